@@ -23,24 +23,24 @@ struct Element {
 }
 
 /// A value and its random number; those with the least numbers stay, so that samples of parts merge into one of the whole.
-struct Drawn {
+struct SampledValue {
     number: u64,
     value: Datum,
     is_null: bool,
 }
 
-impl PartialEq for Drawn {
+impl PartialEq for SampledValue {
     fn eq(&self, other: &Self) -> bool {
         self.number == other.number
     }
 }
-impl Eq for Drawn {}
-impl PartialOrd for Drawn {
+impl Eq for SampledValue {}
+impl PartialOrd for SampledValue {
     fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
         Some(self.cmp(other))
     }
 }
-impl Ord for Drawn {
+impl Ord for SampledValue {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
         self.number.cmp(&other.number)
     }
@@ -48,7 +48,7 @@ impl Ord for Drawn {
 
 /// The state of one group.
 struct Reservoir {
-    drawn: BinaryHeap<Drawn>,
+    drawn: BinaryHeap<SampledValue>,
     size: usize,
     element: Element,
     memory: MemoryContext,
@@ -98,12 +98,12 @@ impl Reservoir {
                 copy
             },
         };
-        self.drawn.push(Drawn { number, value: copy, is_null });
+        self.drawn.push(SampledValue { number, value: copy, is_null });
     }
 
     /// The sample as an array in the current memory context, with its numbers in the same order.
     fn array(&self) -> (Datum, Vec<u64>) {
-        let mut sorted: Vec<&Drawn> = self.drawn.iter().collect();
+        let mut sorted: Vec<&SampledValue> = self.drawn.iter().collect();
         sorted.sort_unstable();
         let mut values: Vec<Datum> = sorted.iter().map(|drawn| drawn.value).collect();
         let mut nulls: Vec<bool> = sorted.iter().map(|drawn| drawn.is_null).collect();

@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 use std::ffi::CStr;
 
 /// A table by its name, a node where it was written, and whether who is told so can see that.
-type Told = (String, NodeId, bool);
+type WriteNotice = (String, NodeId, bool);
 
 /// Nothing is taken back with a savepoint.
 #[derive(Default)]
@@ -27,7 +27,7 @@ struct Writes {
     /// Those that this session has had done.
     own: BTreeSet<(u32, NodeId)>,
     /// Those that others have told of, each with the node whose session that was; `None` for the node that has asked.
-    others: BTreeSet<(Told, Option<NodeId>)>,
+    others: BTreeSet<(WriteNotice, Option<NodeId>)>,
 }
 
 tracked_local! {
@@ -116,7 +116,7 @@ fn to_tell(source: Option<NodeId>, seen_on: NodeId) -> String {
     let own = own.into_iter().filter_map(|(table, node)| Some((name(table.into())?, node, node == seen_on)));
     let others = others.into_iter().filter(|(_, from)| *from != source);
     let others = others.map(|((table, node, is_seen), _)| (table, node, is_seen && node == seen_on));
-    serde_json::json!(own.chain(others).collect::<Vec<Told>>()).to_string()
+    serde_json::json!(own.chain(others).collect::<Vec<WriteNotice>>()).to_string()
 }
 
 /// The argument of `exchange_writes` for a node.
@@ -126,7 +126,7 @@ pub fn for_node(node: NodeId) -> String {
 
 /// Takes note of what it has answered, or of what the node says that has asked.
 pub fn learn(source: Option<NodeId>, text: &str) -> Result<(), OrochiError> {
-    let told: Vec<Told> = serde_json::from_str(text).map_err(|_| OrochiError::InvalidOption {
+    let told: Vec<WriteNotice> = serde_json::from_str(text).map_err(|_| OrochiError::InvalidOption {
         what: "invalid list of writes".into(),
         hint: "This function is reserved for internal use between nodes.".into(),
     })?;

@@ -9,7 +9,7 @@ use super::store::bulk_tombstone::{self, MAX_SUCCESSORS, SpanRows, Successor};
 use super::store::key::{Item, RowNumber, Span};
 use super::store::span_lock::{SpanLock, Turn};
 use super::store::{Store, metapage, tombstones};
-use super::stripe::known_tombstones;
+use super::stripe::tombstone_cache;
 use super::write::route::{self, Route};
 use super::write::write_buffer;
 use crate::monitor::counters::{self, Counter};
@@ -290,7 +290,7 @@ impl Open {
     /// A bulk tombstone that is going to get a row, with room for so many new versions.
     fn insert(store: &Store, row: RowNumber, cid: pg_sys::CommandId, room: usize) -> Self {
         let at = store.insert(Item::BulkTombstone(row).key(), &bulk_tombstone::empty(room), cid, 0);
-        known_tombstones::count(store.relation().file(), row);
+        tombstone_cache::count(store.relation().file(), row);
         counters::add(Counter::BulkTombstones, 1);
         Self { at, successors: 0, room }
     }

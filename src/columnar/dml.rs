@@ -2,7 +2,7 @@
 
 use super::change_log;
 use super::read::{by_number, last_found, lookup};
-use super::row_state::{self, By, Handle, Holders, Resolved};
+use super::row_state::{self, Deleter, Handle, Holders, Resolved};
 use super::store::key::{Item, RowNumber};
 use super::store::{Store, activity, numbers, row, slot, tid};
 use super::write::pressure;
@@ -76,14 +76,14 @@ pub fn take(
             let ctid = tid::to_tid(ending.successor.map_or(row, |next| next.row));
             let failure = TM_FailureData { ctid, xmax: ending.xid, ..Default::default() };
             let result = match (ending.by, policy) {
-                (By::Us(cmax), _) => return Some(Err(gone_by_us(TM_FailureData { cmax, ..failure }, cid))),
-                (By::Committed, _) if ending.successor.is_some() => TM_Result::TM_Updated,
-                (By::Committed, _) => TM_Result::TM_Deleted,
-                (By::Other, None) => TM_Result::TM_BeingModified,
-                (By::Other, Some(policy)) if wait_by_policy(store, ending.xid, tid::to_tid(row), policy) => {
+                (Deleter::Us(cmax), _) => return Some(Err(gone_by_us(TM_FailureData { cmax, ..failure }, cid))),
+                (Deleter::Committed, _) if ending.successor.is_some() => TM_Result::TM_Updated,
+                (Deleter::Committed, _) => TM_Result::TM_Deleted,
+                (Deleter::Other, None) => TM_Result::TM_BeingModified,
+                (Deleter::Other, Some(policy)) if wait_by_policy(store, ending.xid, tid::to_tid(row), policy) => {
                     return None;
                 }
-                (By::Other, Some(_)) => TM_Result::TM_WouldBlock,
+                (Deleter::Other, Some(_)) => TM_Result::TM_WouldBlock,
             };
             Some(Err((result, failure)))
         }

@@ -1,7 +1,7 @@
 //! What columnar tables have to report to `orochi.health()`.
 
 use super::write::pressure;
-use super::{holders, storage, surroundings};
+use super::{holders, server_checks, storage};
 use crate::columnar::settings;
 use crate::monitor::health::{HealthRow, Status, query};
 use crate::pg::transaction::subtransaction;
@@ -9,7 +9,8 @@ use crate::pg::{OpenRel, pg_sys, server};
 
 /// Adds the rows of this subsystem. Registered in `_PG_init`.
 pub fn check(rows: &mut Vec<HealthRow>) {
-    let tables = query::<pg_sys::Oid>(&format!("{TABLES} {}", if server::in_recovery() { PERMANENT } else { OURS }));
+    let tables =
+        query::<pg_sys::Oid>(&format!("{TABLES} {}", if server::in_recovery() { PERMANENT } else { IS_ACCESSIBLE }));
     rows.push(HealthRow::new(
         "columnar tables",
         Status::Ok,
@@ -31,13 +32,13 @@ pub fn check(rows: &mut Vec<HealthRow>) {
         }
     }
     holders::check(rows);
-    surroundings::check(rows);
+    server_checks::check(rows);
 }
 
 const TABLES: &str = "SELECT c.oid, c.oid::pg_catalog.regclass::text FROM pg_catalog.pg_class c \
     JOIN pg_catalog.pg_am a ON a.oid = c.relam WHERE a.amname = 'columnar' AND c.relkind IN ('r', 'm')";
 /// Not the temporary tables of other sessions.
-const OURS: &str = "AND (c.relpersistence <> 't' OR pg_catalog.pg_table_is_visible(c.oid))";
+const IS_ACCESSIBLE: &str = "AND (c.relpersistence <> 't' OR pg_catalog.pg_table_is_visible(c.oid))";
 /// What a standby has the files of.
 const PERMANENT: &str = "AND c.relpersistence = 'p'";
 

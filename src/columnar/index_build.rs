@@ -274,7 +274,7 @@ pub unsafe fn validate(
     // SAFETY: the caller's promise; the slot outlives the evaluator.
     let mut eval = unsafe { IndexEval::new(info, slot.raw()) };
     // SAFETY: the sort holds the index's TIDs in order.
-    let mut known = Known { sort: unsafe { (*state).tuplesort }, head: None, done: false };
+    let mut known = IndexedTids { sort: unsafe { (*state).tuplesort }, head: None, done: false };
     let mut rows = BlockRows::default();
     for block in 0..metapage::next_block(table) {
         check_for_interrupts();
@@ -318,13 +318,13 @@ unsafe fn insert_entry(
 }
 
 /// The TIDs that the index has, in order.
-struct Known {
+struct IndexedTids {
     sort: *mut pg_sys::Tuplesortstate,
     head: Option<RowNumber>,
     done: bool,
 }
 
-impl Known {
+impl IndexedTids {
     /// True if the index has the row. Rows must be asked for in ascending order.
     fn contains(&mut self, row: RowNumber) -> bool {
         while !self.done && self.head.is_none_or(|head| head < row) {

@@ -16,6 +16,7 @@ pub mod reindex;
 pub mod rewrites;
 mod row_lock;
 mod row_state;
+mod server_checks;
 pub mod settings;
 mod sql;
 pub mod statements;
@@ -23,7 +24,6 @@ mod storage;
 pub mod store;
 pub mod stripe;
 pub mod successor;
-mod surroundings;
 mod transaction;
 pub mod unique_keys;
 mod vacuum;
@@ -33,7 +33,7 @@ pub use options::{Sharing, inherit as inherit_options, share as share_options};
 pub use store::slot::took_ops;
 
 use crate::pg::server::shmem;
-use stripe::known_tombstones;
+use stripe::tombstone_cache;
 use write::pressure;
 
 /// Registers what the access method needs in every backend, and the mover.
@@ -42,7 +42,7 @@ pub fn init() {
     mover::register();
     options::register();
     shmem::register(&pressure::AREA);
-    shmem::register(&known_tombstones::AREA);
+    shmem::register(&tombstone_cache::AREA);
     shmem::register(&store::metapage::CHANGES);
     shmem::register(&store::span_lock::AREA);
     shmem::register(&store::span_lock::SPANS);

@@ -17,7 +17,7 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Tables share places, by their hashes: at worst an old snapshot gets an error for another table's sake.
-const PLACES: usize = 4096;
+const SLOTS: usize = 4096;
 
 /// Transactions that have made heaps of columnar tables.
 pub static AREA: Area<Rewrites> = Area::new(c"orochi rewrites");
@@ -25,7 +25,7 @@ pub static AREA: Area<Rewrites> = Area::new(c"orochi rewrites");
 /// The full ids of the newest transactions that have made heaps of tables.
 pub struct Rewrites {
     newest: AtomicU64,
-    of_tables: [AtomicU64; PLACES],
+    of_tables: [AtomicU64; SLOTS],
 }
 
 impl Default for Rewrites {
@@ -40,7 +40,7 @@ impl Rewrites {
         let database = unsafe { pg_sys::MyDatabaseId };
         let key = u64::from(database.to_u32()) << 32 | u64::from(table.to_u32());
         // Fibonacci hashing.
-        &self.of_tables[(key.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 52) as usize % PLACES]
+        &self.of_tables[(key.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 52) as usize % SLOTS]
     }
 }
 

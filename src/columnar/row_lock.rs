@@ -2,7 +2,7 @@
 
 use super::dml::{moved, refuse_to_wait, take, translate, wait_by_policy};
 use super::read::lookup;
-use super::row_state::{self, By, Ending, Handle, Holders, Resolved};
+use super::row_state::{self, Deleter, Ending, Handle, Holders, Resolved};
 use super::store::bulk_tombstone::Successor;
 use super::store::key::{Item, RowNumber};
 use super::store::{Store, tid};
@@ -65,7 +65,7 @@ impl Walk<'_> {
     fn step(&mut self) -> ControlFlow<Outcome> {
         let (store, row, is_later) = (self.store, self.row, self.row != self.found);
         let handle = match row_state::resolve(store, row) {
-            Resolved::Ended(Ending { by: By::Us(_), .. }) if is_later => {
+            Resolved::Ended(Ending { by: Deleter::Us(_), .. }) if is_later => {
                 return Break((TM_Result::TM_Ok, TM_FailureData::default()));
             }
             Resolved::Ended(ending @ Ending { successor: Some(next), .. }) if self.passes(ending, next) => {
@@ -84,15 +84,15 @@ impl Walk<'_> {
     fn passes(&self, ending: Ending, next: Successor) -> bool {
         let is_shared = self.shares_key() && next.keeps_key;
         match ending.by {
-            By::Other => is_shared,
-            By::Committed => is_shared || self.request.find_last,
-            By::Us(command) => self.traversed && command < self.request.cid,
+            Deleter::Other => is_shared,
+            Deleter::Committed => is_shared || self.request.find_last,
+            Deleter::Us(command) => self.traversed && command < self.request.cid,
         }
     }
 
     fn pass(&mut self, ending: Ending, next: Successor) -> ControlFlow<Outcome> {
         // The update may be rolled back.
-        if ending.by == By::Other {
+        if ending.by == Deleter::Other {
             let Some(handle) = row_state::lock_tuple_beside(self.store, self.row, Some(ending)) else {
                 return Continue(());
             };

@@ -5,7 +5,7 @@ use super::store::bulk_tombstone::{self, Successor};
 use super::store::key::{Item, KeyRange, RowNumber};
 use super::store::span_lock::SpanLock;
 use super::store::{Probe, Store, Stored, row, tid, tombstones};
-use super::stripe::known_tombstones;
+use super::stripe::tombstone_cache;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::access::heap;
 use crate::pg::pg_sys;
@@ -38,7 +38,7 @@ impl Handle {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Ending {
     pub xid: pg_sys::TransactionId,
-    pub by: By,
+    pub by: Deleter,
     /// Of a bulk tombstone. Other new versions are found by the lock tuple.
     pub successor: Option<Successor>,
     is_bulk: bool,
@@ -46,7 +46,7 @@ pub struct Ending {
 
 /// Who has made a tombstone.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum By {
+pub enum Deleter {
     Committed,
     /// Another transaction in progress.
     Other,
@@ -93,7 +93,7 @@ impl Holders {
 
     /// Whether the row has gone with its lock tuple, if it has one.
     fn is_ended_singly(&self) -> bool {
-        self.ending.is_some_and(|ending| !ending.is_bulk && ending.by != By::Other)
+        self.ending.is_some_and(|ending| !ending.is_bulk && ending.by != Deleter::Other)
     }
 }
 
@@ -113,12 +113,12 @@ fn ended_with(store: &Store, row: RowNumber, xid: pg_sys::TransactionId) -> Opti
 fn ending(store: &Store, tombstone: &Stored, row: RowNumber) -> Option<Ending> {
     let xid = tombstone.pinned.xmin();
     let by = match tombstone.visible() {
-        true => tombstone.pinned.own_command().map_or(By::Committed, By::Us),
+        true => tombstone.pinned.own_command().map_or(Deleter::Committed, Deleter::Us),
         false => {
             let mut dirty = DirtySnapshot::new();
             store.fetch(tombstone.pinned.tid(), dirty.snap()).filter(Stored::visible)?;
             // It may have committed since the look before this one.
-            dirty.inserter().map_or(By::Committed, |_| By::Other)
+            dirty.inserter().map_or(Deleter::Committed, |_| Deleter::Other)
         }
     };
     let is_bulk = matches!(tombstone.item, Item::BulkTombstone(_));
@@ -194,7 +194,7 @@ pub fn delete_if_free(store: &Store, row: RowNumber, cid: pg_sys::CommandId) -> 
 pub fn insert_tombstone(store: &Store, row: RowNumber, cid: pg_sys::CommandId) {
     snapshot_stripes::note_tombstone(cid);
     store.insert(Item::Tombstone(row).key(), &[], cid, 0);
-    known_tombstones::count(store.relation().file(), row);
+    tombstone_cache::count(store.relation().file(), row);
 }
 
 /// Does something with a row that was found [`Resolved::Free`] if it still is, while nobody else can. It has not left the stripes: a tombstone that is newer than

@@ -17,7 +17,7 @@ use std::cell::Cell;
 
 thread_local! {
     /// The version that has been made last, if its keys are known to be free.
-    static HEIR: Cell<Option<(pg_sys::Oid, RowNumber)>> = const { Cell::new(None) };
+    static CHECKED_VERSION: Cell<Option<(pg_sys::Oid, RowNumber)>> = const { Cell::new(None) };
 }
 
 /// Replaces the functions of an open index of a columnar table, if it is one that foreign keys could refer to.
@@ -45,7 +45,7 @@ pub fn adopt_all(table: Rel) {
 /// entry may come without the lock that a check takes.
 #[inline]
 pub fn note_update(table: Rel, old: RowNumber, new: RowNumber, keeps_key: bool) {
-    HEIR.set((keeps_key && new > old).then(|| (table.oid(), new)));
+    CHECKED_VERSION.set((keeps_key && new > old).then(|| (table.oid(), new)));
 }
 
 /// Whether no two living rows have the same key, at any time.
@@ -72,7 +72,9 @@ unsafe extern "C-unwind" fn insert_entry(
     unsafe {
         let is_free = is_unchanged
             && check == IndexUniqueCheck::UNIQUE_CHECK_YES
-            && HEIR.get().is_some_and(|heir| Some(heir) == tid::from_tid(*row).map(|row| ((*table).rd_id, row)))
+            && CHECKED_VERSION
+                .get()
+                .is_some_and(|heir| Some(heir) == tid::from_tid(*row).map(|row| ((*table).rd_id, row)))
             && am::is_columnar(table)
             && is_enforced(&*index)
             && (*info).ii_Expressions.is_null()

@@ -31,7 +31,7 @@ fn before(xid: pg_sys::TransactionId) -> pg_sys::TransactionId {
 }
 
 /// Decides for each index entry whether its row is dead to all.
-struct Judge {
+struct DeadEntryFilter {
     store: Store,
     horizon: Horizon,
     /// Newest transaction of which the standbys know that what it removed is going.
@@ -47,7 +47,7 @@ struct Judge {
     marked: RowSet,
 }
 
-impl Judge {
+impl DeadEntryFilter {
     fn new(table: Rel, horizon: Horizon) -> Result<Option<Self>, OrochiError> {
         let Some(store) = Store::open(table) else { return Ok(None) };
         let expected = Expected::read(&store);
@@ -166,7 +166,7 @@ fn kept_in_row_store(store: &Store, horizon: Horizon, last: RowNumber, held: Opt
 unsafe extern "C-unwind" fn is_dead(item: pg_sys::ItemPointer, state: *mut std::ffi::c_void) -> bool {
     // SAFETY: the index access method passes a valid TID and the state given to index_bulk_delete.
     unsafe {
-        let judge = &mut *state.cast::<Judge>();
+        let judge = &mut *state.cast::<DeadEntryFilter>();
         tid::from_tid(*item).is_none_or(|row| judge.is_dead(row))
     }
 }
@@ -192,7 +192,7 @@ pub unsafe fn vacuum(table: Rel, params: *mut pg_sys::VacuumParams, strategy: pg
             table.name()
         );
     }
-    let judge = if clean && !indexes.is_empty() { Judge::new(table, horizon).or_raise() } else { None };
+    let judge = if clean && !indexes.is_empty() { DeadEntryFilter::new(table, horizon).or_raise() } else { None };
     let held = judge.as_ref().map(|judge| &judge.held);
     let counted = Store::open(table).map(|store| Rows::count(&store, horizon, held).or_raise());
     let Rows { living, kept } = counted.unwrap_or_default();
@@ -213,7 +213,13 @@ pub unsafe fn vacuum(table: Rel, params: *mut pg_sys::VacuumParams, strategy: pg
 
 /// # Safety
 /// The table and the index must be open.
-unsafe fn vacuum_index(table: Rel, index: Rel, tuples: f64, strategy: pg_sys::BufferAccessStrategy, judge: &mut Judge) {
+unsafe fn vacuum_index(
+    table: Rel,
+    index: Rel,
+    tuples: f64,
+    strategy: pg_sys::BufferAccessStrategy,
+    judge: &mut DeadEntryFilter,
+) {
     // SAFETY: the caller's promise.
     unsafe {
         let mut info = compat::index_vacuum_info(table.raw(), index.raw(), tuples, strategy);

@@ -10,7 +10,7 @@ use crate::pg::pg_sys::*;
 use std::ffi::CString;
 
 /// What is said where nothing kept ours from being taken.
-pub const DEARER: &str = "PostgreSQL's node costs less";
+pub const COSTS_MORE: &str = "PostgreSQL's node costs less";
 
 const SET_OPERATION: &str = "a set operation that is cheap or cannot be hashed";
 const SWITCHED_OFF: &str = "orochi.enable_vectorized_execution is off";
@@ -69,10 +69,10 @@ unsafe fn reason(
                 },
             };
             let own = if settings::enable_vectorized_execution() { None } else { Some(SWITCHED_OFF) };
-            let own = own.or_else(|| (rows_only && reason == DEARER).then_some(NO_BATCHES));
+            let own = own.or_else(|| (rows_only && reason == COSTS_MORE).then_some(NO_BATCHES));
             // What stands above a node of PostgreSQL's may lack more than that costs.
             found = Some(own.unwrap_or(reason));
-            if found != Some(DEARER) || (**above).type_ == NodeTag::T_Agg {
+            if found != Some(COSTS_MORE) || (**above).type_ == NodeTag::T_Agg {
                 return found;
             }
         }
@@ -97,7 +97,7 @@ unsafe fn can_be_batches(plan: *mut Plan) -> bool {
 /// # Safety
 /// `parent` must be a node of a finished plan.
 unsafe fn of_sort(parent: Option<&*mut Plan>) -> Option<&'static str> {
-    let Some(&parent) = parent else { return Some(DEARER) };
+    let Some(&parent) = parent else { return Some(COSTS_MORE) };
     // SAFETY: the cast follows a check of the tag, and the expressions of a Limit are null or nodes.
     unsafe {
         match (*parent).type_ {
@@ -107,7 +107,7 @@ unsafe fn of_sort(parent: Option<&*mut Plan>) -> Option<&'static str> {
                 let is_constant = [limit.limitCount, limit.limitOffset]
                     .iter()
                     .all(|value| value.as_ref().is_none_or(|value| value.type_ == NodeTag::T_Const));
-                Some(if is_constant { DEARER } else { "a LIMIT or OFFSET that is not constant" })
+                Some(if is_constant { COSTS_MORE } else { "a LIMIT or OFFSET that is not constant" })
             }
             _ => None,
         }

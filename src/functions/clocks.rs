@@ -5,9 +5,9 @@
 //! instants that it contains, and after the previous bucket.
 
 /// Around a moment clocks change at most once within it, and by less: some zones have left out a day, or had one twice. In microseconds.
-const NEAR: i64 = 26 * 3_600_000_000;
+const TRANSITION_WINDOW: i64 = 26 * 3_600_000_000;
 /// No clocks go forward and back again within it.
-const QUIET: i64 = 8 * 24 * 3_600_000_000;
+const MIN_ROUND_TRIP: i64 = 8 * 24 * 3_600_000_000;
 const SECOND: i64 = 1_000_000;
 
 /// A change of the clocks, with how far they are ahead of UTC before and from then on.
@@ -52,10 +52,10 @@ pub fn begin(
         let first = first(moment.checked_add(ahead)?)?;
         // If the clocks have not changed since.
         let begin = first.checked_sub(ahead)?;
-        if moment.saturating_sub(begin) < QUIET && offset(begin.saturating_sub(NEAR)) == ahead {
+        if moment.saturating_sub(begin) < MIN_ROUND_TRIP && offset(begin.saturating_sub(TRANSITION_WINDOW)) == ahead {
             return Some(begin);
         }
-        match change(&offset, moment.saturating_sub(NEAR), moment) {
+        match change(&offset, moment.saturating_sub(TRANSITION_WINDOW), moment) {
             // A time that was shown before, of a bucket that had begun by then.
             Some(change) if moment - change.at < change.back() && (length > change.back() || begin < change.at) => {
                 moment = change.at - 1;
@@ -63,8 +63,8 @@ pub fn begin(
             _ => break (first, begin),
         }
     };
-    let later = moment.min(begin.saturating_add(NEAR));
-    let Some(change) = change(&offset, begin.saturating_sub(NEAR), later) else {
+    let later = moment.min(begin.saturating_add(TRANSITION_WINDOW));
+    let Some(change) = change(&offset, begin.saturating_sub(TRANSITION_WINDOW), later) else {
         return first.checked_sub(offset(later));
     };
     let (once, again) = (first.checked_sub(change.before)?, first.checked_sub(change.after)?);

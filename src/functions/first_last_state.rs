@@ -46,13 +46,13 @@ impl Type {
 /// A value that is kept.
 #[repr(C)]
 #[derive(Clone, Copy)]
-struct Kept {
+struct OwnedDatum {
     value: Datum,
     is_null: bool,
     r#type: Type,
 }
 
-impl Kept {
+impl OwnedDatum {
     const NOTHING: Self =
         Self { value: Datum::null(), is_null: true, r#type: Type { oid: pg_sys::InvalidOid, len: 0, by_value: true } };
 
@@ -84,9 +84,9 @@ impl Kept {
 #[repr(C)]
 #[derive(Clone, Copy)]
 pub struct Edge {
-    value: Kept,
+    value: OwnedDatum,
     /// By which rows are compared; NULL as long as there is none.
-    key: Kept,
+    key: OwnedDatum,
     collation: Oid,
 }
 
@@ -148,7 +148,7 @@ pub unsafe fn add(info: FunctionCallInfo, side: Ordering) -> Datum {
         let state = match state(info, 0) {
             Some(state) => state,
             None => {
-                let kept = |number| Kept { r#type: Type::of_argument(info, number), ..Kept::NOTHING };
+                let kept = |number| OwnedDatum { r#type: Type::of_argument(info, number), ..OwnedDatum::NOTHING };
                 Edge { value: kept(1), key: kept(2), collation: (*info).fncollation }.allocate(memory)
             }
         };
@@ -175,7 +175,7 @@ pub unsafe fn merge(info: FunctionCallInfo, side: Ordering) -> Option<Datum> {
         let state = match state(info, 0) {
             Some(state) => state,
             None => {
-                let empty = |kept: &Kept| Kept { r#type: kept.r#type, ..Kept::NOTHING };
+                let empty = |kept: &OwnedDatum| OwnedDatum { r#type: kept.r#type, ..OwnedDatum::NOTHING };
                 Edge { value: empty(&other.value), key: empty(&other.key), collation: other.collation }.allocate(memory)
             }
         };
@@ -198,7 +198,7 @@ pub unsafe fn serialize(info: FunctionCallInfo) -> Vec<u8> {
         let mut bytes = vec![0u8; size_of::<Edge>() + state.value.space() + state.key.space()];
         bytes.as_mut_ptr().cast::<Edge>().write_unaligned(*state);
         let mut place = bytes.as_mut_ptr().add(size_of::<Edge>()).cast::<c_char>();
-        for Kept { value, is_null, r#type } in [state.value, state.key] {
+        for OwnedDatum { value, is_null, r#type } in [state.value, state.key] {
             datumSerialize(value, is_null, r#type.by_value, r#type.len.into(), &mut place);
         }
         bytes

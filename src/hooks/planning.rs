@@ -84,9 +84,9 @@ unsafe fn plan_here(
             reserve::require();
             listing::redirect(query);
         }
-        if cluster::tables::introspection::may_concern(query) {
+        if cluster::tables::shard_hiding::introspection::may_concern(query) {
             reserve::require();
-            cluster::tables::introspection::hide_shards(query);
+            cluster::tables::shard_hiding::introspection::hide_shards(query);
         }
         if !cluster::map::is_absent() {
             cluster::read::prepare(query, text, options, parameters);

@@ -4,7 +4,7 @@ use super::{PREVIOUS, executor, planning, utility};
 use crate::cluster::connection::participant::{self, guards, notify};
 use crate::cluster::connection::serializable;
 use crate::cluster::session::{large_objects, redirect, statements};
-use crate::cluster::tables::trigger_names;
+use crate::cluster::tables::shard_hiding::trigger_names;
 use crate::cluster::{fence, map, removal, snapshot};
 use crate::functions::gapfill;
 use crate::hypertable::stale_plans;

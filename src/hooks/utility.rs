@@ -2,12 +2,13 @@
 
 use super::PREVIOUS;
 use crate::cluster::connection::participant;
-use crate::cluster::tables::sequence_parking;
-use crate::cluster::tables::unsharded::materialized;
-use crate::cluster::tables::{
-    adapt, alter_table, classification, drop_index, dump, indexes, is_here, only, partitions, repeated, single_shard,
-    statements, write_pause,
+use crate::cluster::tables::conversion::single_shard;
+use crate::cluster::tables::ddl::{
+    adapt, alter_table, classification, drop_index, indexes, only, repeated, statements,
 };
+use crate::cluster::tables::sequences::parking;
+use crate::cluster::tables::unsharded::materialized;
+use crate::cluster::tables::{dump, is_here, partitions, write_pause};
 use crate::cluster::{self, write};
 use crate::columnar;
 use crate::columnar::write::write_buffer;
@@ -295,12 +296,12 @@ impl Call {
                 NodeTag::T_TruncateStmt => {
                     self.run_keeping_parts(statement);
                     if (*node.cast::<TruncateStmt>()).restart_seqs && !write::is_alone() {
-                        sequence_parking::after_restart_identity();
+                        parking::after_restart_identity();
                     }
                 }
                 NodeTag::T_AlterSeqStmt if !write::is_alone() => {
-                    self.run_keeping_parts(Ref::of(sequence_parking::before_alter(statement.raw())));
-                    sequence_parking::after_alter(node.cast());
+                    self.run_keeping_parts(Ref::of(parking::before_alter(statement.raw())));
+                    parking::after_alter(node.cast());
                 }
                 NodeTag::T_CreateTrigStmt => {
                     self.run_keeping_parts(statement);

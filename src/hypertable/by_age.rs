@@ -6,8 +6,8 @@ use super::created;
 use super::definition::{Definition, TimeColumn};
 use super::horizon::Horizon;
 use super::key::Kind;
-use super::moment;
 use super::span::Span;
+use super::time_argument;
 use crate::audit::{self, Effect};
 use crate::cluster::connection::participant;
 use crate::cluster::tables::{here, others};
@@ -167,13 +167,13 @@ fn look_at<R>(hypertable: Oid, look: impl FnOnce(Rel, TimeColumn) -> R) -> R {
 }
 
 /// What the functions are given.
-struct Wanted {
+struct Arguments {
     hypertable: Oid,
     /// Each with its name.
     limits: [(&'static str, Given); 4],
 }
 
-impl Wanted {
+impl Arguments {
     /// What a call says; `None` if it names no table.
     fn of(call: Frame) -> Option<Self> {
         let names = ["older_than", "newer_than", "created_before", "created_after"];
@@ -183,7 +183,7 @@ impl Wanted {
 
     fn choice(&self) -> Result<Choice, OrochiError> {
         let kind = look_at(self.hypertable, |_, column| column.kind);
-        let tick = |place: usize, kind| moment::tick(self.limits[place].0, self.limits[place].1, kind);
+        let tick = |place: usize, kind| time_argument::tick(self.limits[place].0, self.limits[place].1, kind);
         Ok(Choice {
             older_than: tick(0, kind)?,
             newer_than: tick(1, kind)?,
@@ -222,7 +222,7 @@ COMMENT ON FUNCTION orochi.show_chunks(regclass, "any", "any", "any", "any", reg
 "#)]
 fn show_chunks(info: pg_sys::FunctionCallInfo) -> SetOfIterator<'static, Oid> {
     // SAFETY: the frame of this call.
-    let wanted = Wanted::of(unsafe { Frame::new(info) });
+    let wanted = Arguments::of(unsafe { Frame::new(info) });
     SetOfIterator::new(wanted.map_or_else(Vec::new, |wanted| wanted.choice().or_raise().find(wanted.hypertable)))
 }
 
@@ -237,7 +237,7 @@ fn drop_chunks(info: pg_sys::FunctionCallInfo) -> SetOfIterator<'static, String>
     server::forbid_if_read_only(c"orochi.drop_chunks()");
     // SAFETY: the frame of this call.
     let call = unsafe { Frame::new(info) };
-    let Some(wanted) = Wanted::of(call) else { return SetOfIterator::new(Vec::new()) };
+    let Some(wanted) = Arguments::of(call) else { return SetOfIterator::new(Vec::new()) };
     let names = audited_drop(wanted.hypertable, || {
         others::take_turn(wanted.hypertable);
         wanted.require_limits().or_raise();

@@ -64,7 +64,7 @@ pub fn provide(table: Rel, column: TimeColumn, ticks: &[i64]) {
 /// Has a process make the chunks of some ticks, unless they are there already; false if no process can.
 pub fn order(table: Rel, column: TimeColumn, ticks: &[i64]) -> bool {
     let request = chunk_requests::request(table.oid(), ticks);
-    let turn = relation::Turn::take(table);
+    let turn = relation::TableMutex::take(table);
     // The first process makes all, unless there was no room for the request.
     let missing = ticks.iter().filter(|tick| matches!(column.place_in(table, **tick), Place::Gap(_)));
     let mut offers = missing.map(|tick| MAKER.offer([i64::from(table.oid().to_u32()), *tick]));

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 const SLOTS: usize = 64;
 
 /// Chunks that one of them asks for at a time.
-pub const MOST: usize = 64;
+pub const MAX_CHUNKS: usize = 64;
 
 /// A slot that is being written.
 const CLAIMED: u64 = u64::MAX;
@@ -19,7 +19,7 @@ const CLAIMED: u64 = u64::MAX;
 struct Slot {
     table: AtomicU64,
     count: AtomicUsize,
-    ticks: [AtomicI64; MOST],
+    ticks: [AtomicI64; MAX_CHUNKS],
 }
 
 impl Default for Slot {
@@ -58,7 +58,7 @@ impl ChunkRequests {
 }
 
 /// The slot of this process, counted from 1, and 0 if it has none: it is cleared at exit even if a [`ChunkRequest`] was never dropped, for a FATAL error does not unwind.
-static MINE: AtomicUsize = AtomicUsize::new(0);
+static OWN_SLOT: AtomicUsize = AtomicUsize::new(0);
 
 /// Lasts until it is dropped.
 #[must_use]
@@ -78,7 +78,7 @@ fn key(table: pg_sys::Oid) -> u64 {
 }
 
 fn clear() {
-    let mine = MINE.swap(0, Ordering::Relaxed).checked_sub(1);
+    let mine = OWN_SLOT.swap(0, Ordering::Relaxed).checked_sub(1);
     if let Some((requests, slot)) = AREA.get().zip(mine) {
         requests.0[slot].table.store(0, Ordering::Release);
     }
@@ -88,7 +88,7 @@ fn clear() {
 pub fn request(table: pg_sys::Oid, ticks: &[i64]) -> ChunkRequest {
     process::at_exit_once(clear);
     let slot = AREA.get().and_then(|requests| requests.add(key(table), ticks));
-    MINE.store(slot.map_or(0, |slot| slot + 1), Ordering::Relaxed);
+    OWN_SLOT.store(slot.map_or(0, |slot| slot + 1), Ordering::Relaxed);
     ChunkRequest(())
 }
 

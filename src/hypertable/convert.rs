@@ -5,10 +5,11 @@ use super::definition::{Definition, Options, TimeColumn};
 use super::interval::Interval;
 use super::key::Kind;
 use crate::cluster::definition::Distribution;
-use crate::cluster::tables::{here, others, storage};
+use crate::cluster::tables::ddl::storage;
+use crate::cluster::tables::{here, others};
 use crate::partitioning::convert::{Before, drop_default_parameter, one, partition_table};
 use crate::partitioning::moving::{self, Parts};
-use crate::partitioning::obstacles::{self, Aim};
+use crate::partitioning::obstacles::{self, ConversionTarget};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;
 use crate::pg::partition::repartition::Strategy;
@@ -19,7 +20,7 @@ use std::cell::RefCell;
 use std::ffi::CStr;
 
 const FUNCTION: &CStr = c"orochi.create_hypertable";
-const AIM: Aim = Aim { table: "a hypertable", column: "the time column" };
+const TARGET: ConversionTarget = ConversionTarget { table: "a hypertable", column: "the time column" };
 
 /// What [`convert`] is asked for.
 pub struct Conversion {
@@ -34,7 +35,7 @@ pub struct Conversion {
 /// Makes a table a hypertable. The caller has checked permissions, and locked it with ACCESS EXCLUSIVE.
 pub fn convert(table: Oid, wanted: &Conversion) -> Result<(), spi::Error> {
     let (name, column) = names(table, wanted.column);
-    crate::cluster::tables::unsharded::reshape::add_shard(table, wanted.column, &AIM)?;
+    crate::cluster::tables::unsharded::reshape::add_shard(table, wanted.column, &TARGET)?;
     let in_shards = matches!(Distribution::of(table), Some(Distribution::Hash { .. }));
     if in_shards && (!partition::is_by_hash(table) || partition::topmost(table).is_some()) {
         let what = format!("cannot make table {name} a hypertable because it is partitioned or a partition");
@@ -45,7 +46,7 @@ pub fn convert(table: Oid, wanted: &Conversion) -> Result<(), spi::Error> {
     let parameters = storage::set_aside(table)?;
     if !in_shards {
         check_not_reference(table, &name);
-        obstacles::check(table, wanted.column, &AIM)?;
+        obstacles::check(table, wanted.column, &TARGET)?;
         check_rows(table, &name, wanted.migrate);
     }
     Spi::run(&format!("ALTER TABLE {name} ALTER COLUMN {column} SET NOT NULL"))?;
@@ -104,7 +105,7 @@ pub fn convert_shards(table: Oid, migrate: bool) -> Result<(), spi::Error> {
     // Columns that were dropped before a shard was made have no numbers there.
     let number = |shard: &Oid| OpenRel::owned(*shard, pg_sys::AccessExclusiveLock).rel().column_number(&column);
     let numbers: Vec<_> = shards.iter().map(number).collect();
-    obstacles::check_below(table, &shards, &column, &AIM)?;
+    obstacles::check_below(table, &shards, &column, &TARGET)?;
     for (shard, number) in shards.into_iter().zip(numbers) {
         check_rows(shard, &name, migrate);
         let before = partition_table(shard, Strategy::Range, number, FUNCTION)?;

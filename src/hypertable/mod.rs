@@ -3,14 +3,14 @@
 //! - [`interval`], [`span`]: time arithmetic, independent of PostgreSQL.
 //! - [`key`], [`cuid`], [`definition`]: the time column and hypertable metadata.
 //! - [`chunk`], [`created`], [`chunk_requests`]: chunk creation, creation times and pending requests.
-//! - [`by_age`], [`moment`]: listing and dropping chunks. [`compress`], [`access_method`]: compression.
+//! - [`by_age`], [`time_argument`]: listing and dropping chunks. [`compress`], [`access_method`]: compression.
 //! - [`horizon`]: what retention has dropped from the target of a mirror.
 //! - [`guard`], [`copy`]: on-demand chunk creation in DML and COPY.
 //! - [`next_chunk`]: chunk pre-creation. [`now`], [`earliest`]: plan-time pruning with `now()`.
 //! - [`stale_plans`]: replanning for chunks that are newer than a plan. [`plan_notes`]: what plans record for that.
 //! - [`convert`]: converting a table to a hypertable, with `partitioning`.
 //! - [`continuous`]: continuous aggregates.
-//! - [`length`], [`sql`]: SQL functions.
+//! - [`interval_argument`], [`sql`]: SQL functions.
 
 mod access_method;
 mod by_age;
@@ -27,9 +27,8 @@ mod earliest;
 pub mod guard;
 pub mod horizon;
 pub mod interval;
+mod interval_argument;
 pub mod key;
-mod length;
-mod moment;
 mod next_chunk;
 pub mod now;
 mod plan_notes;
@@ -37,6 +36,7 @@ pub mod settings;
 pub mod span;
 mod sql;
 pub mod stale_plans;
+mod time_argument;
 
 use crate::partitioning::parts::{self, Attachment};
 

@@ -21,7 +21,7 @@ const STALL_LIMIT: Duration = Duration::from_secs(120);
 /// A chunk is made when this part of the one before it is still to come, or a day if that is less.
 const PART: i64 = 10;
 /// The same where that is less than two looks.
-const SOON: i64 = 2 * PERIOD.as_micros() as i64;
+const MIN_LEAD_TIME: i64 = 2 * PERIOD.as_micros() as i64;
 /// `health()` warns when this part is left and there is no chunk yet.
 const LATE_PART: i64 = 20;
 const DAY: i64 = 86_400_000_000;
@@ -48,7 +48,7 @@ fn missing(table: Rel, definition: &Definition, part: i64) -> Option<Missing> {
     let Place::Chunk(span) = column.place_in(table, now) else { return None };
     let day = column.kind.unit().days().map_or(i64::MAX, |(day, _)| day.max(1));
     let length = span.last.saturating_sub(span.first);
-    let soon = (i128::from(day) * i128::from(SOON) / i128::from(DAY)) as i64;
+    let soon = (i128::from(day) * i128::from(MIN_LEAD_TIME) / i128::from(DAY)) as i64;
     let left = span.last.saturating_sub(now).saturating_sub((length / part).min(day).max(soon));
     let tick = span.last.checked_add(1).filter(|next| column.kind.limits().has(*next))?;
     let due_in = i64::try_from(i128::from(left) * i128::from(DAY) / i128::from(day)).unwrap_or(i64::MAX);

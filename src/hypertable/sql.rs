@@ -3,8 +3,8 @@
 use super::convert::{self, Conversion};
 use super::definition::{Definition, Options};
 use super::interval::Unit;
+use super::interval_argument::{self, HOUR, Length};
 use super::key::Kind;
-use super::length::{self, HOUR, Length};
 use crate::cluster::tables::others;
 use crate::hypertable::settings;
 use crate::pg::error::done;
@@ -98,7 +98,7 @@ fn create(call: Frame, kind_of: KindOf) -> bool {
     let (column, kind) = time_column(open.rel(), &column, kind_of).or_raise();
     drop(open);
     let default = || match kind.unit() {
-        Unit::Number => Err(length::needs_number()),
+        Unit::Number => Err(interval_argument::needs_number()),
         _ => Ok(Length::Number(i64::from(settings::chunk_time_interval_hours()) * HOUR)),
     };
     let length = Length::of(call.given(place::INTERVAL), kind).or_raise().or(range);

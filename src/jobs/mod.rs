@@ -4,16 +4,16 @@
 //! - [`sql`]: functions that add, alter and delete jobs. `schema.sql` has the catalog and the scheduling rules.
 //! - [`scheduler`]: starts due jobs from the database's maintenance worker.
 //! - [`process`]: the job worker.
-//! - `policies.sql`, [`refresh_policy`]: built-in policies. [`present`]: the current time for integer time columns.
+//! - `policies.sql`, [`refresh_policy`]: built-in policies. [`integer_now`]: the current time for integer time columns.
 //! - [`dump`]: dump and restore. [`owners`]: role DDL. [`renames`]: function renames.
 //! - [`copies`]: the policies of distributed hypertables. [`transfer`]: moving a job to another node. [`remote`]: the jobs of other nodes.
 
 mod copies;
 mod dump;
 mod health;
-mod need;
+mod integer_now;
+mod next_visit;
 mod owners;
-mod present;
 mod process;
 mod refresh_policy;
 mod remote;
@@ -36,7 +36,7 @@ pub fn init() {
         ownership: Some(owners::OWNERSHIP),
         ..Attachment::DEFAULT
     });
-    crate::workers::needs::register(need::next);
+    crate::workers::needs::register(next_visit::next);
     crate::monitor::health::register(|rows| hosted::locally(|| health::check(rows)));
 }
 

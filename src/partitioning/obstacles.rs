@@ -10,7 +10,7 @@ use crate::pg::pg_sys::{self, Oid};
 use pgrx::spi;
 
 /// What a table is to become, and by which column, in the words of its users.
-pub struct Aim {
+pub struct ConversionTarget {
     pub table: &'static str,
     pub column: &'static str,
 }
@@ -108,7 +108,7 @@ const NOT_VALID_KEY: Obstacle = Obstacle {
 };
 
 /// Under a publication of all tables or of a schema, the first change of a partition would stop a subscriber.
-fn check_wide_publications(table: Oid, aim: &Aim) -> Result<(), spi::Error> {
+fn check_wide_publications(table: Oid, aim: &ConversionTarget) -> Result<(), spi::Error> {
     const SLOT: &str = "SELECT slot_name::text FROM pg_catalog.pg_replication_slots WHERE plugin = 'pgoutput' AND database = current_database() ORDER BY 1";
     let Some(Publication { name, .. }) = publication::including(table).into_iter().find(|found| !found.is_via_root)
     else {
@@ -133,7 +133,7 @@ pub fn check_all<'a>(
     obstacles: impl IntoIterator<Item = &'a Obstacle>,
     table: Oid,
     column: pg_sys::AttrNumber,
-    aim: &Aim,
+    aim: &ConversionTarget,
 ) -> Result<(), spi::Error> {
     check_relation(obstacles, table, table, column, aim)
 }
@@ -144,7 +144,7 @@ fn check_relation<'a>(
     table: Oid,
     relation: Oid,
     column: pg_sys::AttrNumber,
-    aim: &Aim,
+    aim: &ConversionTarget,
 ) -> Result<(), spi::Error> {
     for obstacle in obstacles {
         if let Some(name) = one(obstacle.query, &[relation.into(), i32::from(column).into()])? {
@@ -157,20 +157,20 @@ fn check_relation<'a>(
 }
 
 /// Raises an error if a table has something that keeps it from what it is to become.
-pub fn check(table: Oid, column: pg_sys::AttrNumber, aim: &Aim) -> Result<(), spi::Error> {
+pub fn check(table: Oid, column: pg_sys::AttrNumber, aim: &ConversionTarget) -> Result<(), spi::Error> {
     check_all(KINDS.iter().chain([&NOT_VALID_KEY]), table, column, aim)?;
     check_definition(table, column, aim)
 }
 
 /// The same for its columns, indexes, constraints and triggers. With column 0 all rows will be in one partition, so any key is possible.
-pub fn check_definition(table: Oid, column: pg_sys::AttrNumber, aim: &Aim) -> Result<(), spi::Error> {
+pub fn check_definition(table: Oid, column: pg_sys::AttrNumber, aim: &ConversionTarget) -> Result<(), spi::Error> {
     let applies = |obstacle: &&Obstacle| column != 0 || !obstacle.problem.contains("COLUMN");
     check_all(OBSTACLES.iter().filter(applies), table, column.max(1), aim)?;
     check_wide_publications(table, aim)
 }
 
 /// The same for a table that is partitioned already, and whose partitions here are to be partitioned by the column with this name.
-pub fn check_below(table: Oid, partitions: &[Oid], column: &str, aim: &Aim) -> Result<(), spi::Error> {
+pub fn check_below(table: Oid, partitions: &[Oid], column: &str, aim: &ConversionTarget) -> Result<(), spi::Error> {
     let number = |table| OpenRel::table(table, pg_sys::NoLock).rel().column_number(column);
     check_all(OBSTACLES.iter().chain([&NOT_VALID_KEY]), table, number(table), aim)?;
     let [ordinary, _, method] = &KINDS;

@@ -6,7 +6,7 @@ use super::{Tier, as_keeper, tables_of};
 use crate::audit::{self, Effect};
 use crate::cluster::moves::capture;
 use crate::columnar::am;
-use crate::columnar::mover::haul::{self, Hauled};
+use crate::columnar::mover::offload::{self, Transferred};
 use crate::objects;
 use crate::objects::fault::{Fault, FaultExt};
 use crate::pg::OpenRel;
@@ -22,7 +22,8 @@ use serde_json::json;
 
 /// Notes a group of objects in a transaction of its own, so that they are found and deleted if the move fails. Then publishes the
 /// holder list, so that a copy of the server cannot delete them.
-const NOTER: BackgroundTask = BackgroundTask { kind: c"orochi tier noter", function: c"orochi_note_objects_main" };
+const GROUP_RECORDER: BackgroundTask =
+    BackgroundTask { kind: c"orochi tier noter", function: c"orochi_note_objects_main" };
 
 /// Entry function of that process.
 // SAFETY: the name is unique to this library.
@@ -74,12 +75,12 @@ fn move_table(table: Oid, tier: Tier) -> Effect {
     let moved = match tier {
         Tier::Hot => {
             call("decompress_chunk", table);
-            Hauled::default()
+            Transferred::default()
         }
-        Tier::Warm if before.far_stripes > 0 => haul::back(open(table).rel()).or_raise(),
+        Tier::Warm if before.far_stripes > 0 => offload::back(open(table).rel()).or_raise(),
         Tier::Warm => {
             call("compress_chunk", table);
-            Hauled::default()
+            Transferred::default()
         }
         Tier::Cold | Tier::Frozen => {
             // Rows that wait are put into stripes first. A table that is no chunk is taken as it is, if it is columnar.
@@ -88,7 +89,7 @@ fn move_table(table: Oid, tier: Tier) -> Effect {
             }
             let open = open(table);
             let group = note(table);
-            haul::away(open.rel(), group, tier == Tier::Frozen).or_raise()
+            offload::away(open.rel(), group, tier == Tier::Frozen).or_raise()
         }
     };
     // A chunk without rows has nothing that could lie elsewhere.
@@ -141,13 +142,13 @@ fn call(function: &str, table: Oid) {
 /// A new group of objects, which is noted.
 fn note(table: Oid) -> u64 {
     let group = random::number();
-    if let Err(failure) = NOTER.run([i64::from(table.to_u32()), group as i64]) {
+    if let Err(failure) = GROUP_RECORDER.run([i64::from(table.to_u32()), group as i64]) {
         failure.raise_as("could not record a move to the object store".into());
     }
     group
 }
 
-fn record(table: Oid, from: Tier, to: Tier, moved: Hauled) {
+fn record(table: Oid, from: Tier, to: Tier, moved: Transferred) {
     let user = server::user_name();
     let statement =
         "INSERT INTO orochi_internal.tier_transition (chunk, chunk_name, from_tier, to_tier, moved_by, stripes, bytes)

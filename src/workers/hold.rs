@@ -12,7 +12,7 @@ use pgrx::callbacks::{PgXactCallbackEvent, register_xact_callback};
 use std::time::{Duration, Instant};
 
 /// A worker that does not end by itself within this time is terminated.
-const PATIENCE: Duration = Duration::from_millis(300);
+const EXIT_TIMEOUT: Duration = Duration::from_millis(300);
 /// After this time the command fails.
 const LIMIT: Duration = Duration::from_secs(15);
 /// How often the waiting session looks.
@@ -58,7 +58,7 @@ fn wait_until_gone(registry: &Registry, database: u32) -> Result<(), WorkerError
         if begun.elapsed() > LIMIT {
             return Err(WorkerError::NotStopped { database, pid: view.pid });
         }
-        if begun.elapsed() > PATIENCE && !terminated && view.pid != 0 {
+        if begun.elapsed() > EXIT_TIMEOUT && !terminated && view.pid != 0 {
             slot.signalled(clock::now());
             terminated = server::process::terminate(view.pid);
         }

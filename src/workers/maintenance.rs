@@ -28,11 +28,11 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 /// A worker that has had nothing to do for this time ends, unless it is the only one.
 const LINGER: Duration = Duration::from_secs(60);
 /// But not if it would have to come back this soon.
-const SOON: Duration = Duration::from_secs(20);
+const MIN_ABSENCE: Duration = Duration::from_secs(20);
 /// After a change the database is looked at again: statistics come late, and a snapshot may have kept rows.
-const SECOND_LOOK: Duration = Duration::from_secs(60);
+const RECHECK_DELAY: Duration = Duration::from_secs(60);
 /// A worker that has work gives way to databases that wait after this time.
-const TURN: Duration = Duration::from_secs(10);
+const TIME_SLICE: Duration = Duration::from_secs(10);
 
 /// The process. It returns, and so ends without a message, when it is not needed any more.
 pub fn run(argument: u64) {
@@ -133,15 +133,15 @@ impl Maintenance {
     fn may_rest(&mut self) -> bool {
         let is_idle = self.jobs.iter().all(|job| !job.has_more);
         let idle_for = self.last_work.elapsed();
-        let must = (is_idle || self.started.elapsed() >= TURN)
+        let must = (is_idle || self.started.elapsed() >= TIME_SLICE)
             && ((is_idle && self.registry.is_pressed()) || self.registry.take_wanted());
         if !must && (!is_idle || idle_for < LINGER || self.dozes_until.is_some()) {
             return false;
         }
         let next = if is_idle { self.next_need() } else { Duration::ZERO };
-        if !must && next < SOON {
+        if !must && next < MIN_ABSENCE {
             // Asking costs a few queries.
-            self.last_work = Instant::now().checked_sub(LINGER - SOON / 2).unwrap_or(self.last_work);
+            self.last_work = Instant::now().checked_sub(LINGER - MIN_ABSENCE / 2).unwrap_or(self.last_work);
             return false;
         }
         let rests = self.registry.rest(self.index, clock::now().saturating_add(clock::micros(next)), must);
@@ -156,13 +156,13 @@ impl Maintenance {
     fn next_need(&mut self) -> Duration {
         let next = self.memory.guarded(|| server::transaction(needs::next)).unwrap_or_else(|failure| {
             process::record(self.registry, self.index, "scheduling the next run", failure);
-            SECOND_LOOK
+            RECHECK_DELAY
         });
         let Some(asked) = self.asked_at else { return next };
         // Jobs that have not looked since somebody asked are due when they are.
         let unseen = self.jobs.iter().filter(|job| job.started.is_none_or(|started| started < asked));
         let unseen = unseen.map(|job| job.due.saturating_duration_since(Instant::now())).min();
-        next.min(unseen.unwrap_or(SECOND_LOOK)).min(SECOND_LOOK)
+        next.min(unseen.unwrap_or(RECHECK_DELAY)).min(RECHECK_DELAY)
     }
 
     fn time_to_next(&self) -> Duration {

@@ -33,7 +33,7 @@ pub struct NoRoom;
 
 /// Slots of this process, as a bit set: they are cleared at exit even if a guard was never dropped, for a FATAL
 /// error does not unwind.
-static MINE: AtomicU64 = AtomicU64::new(0);
+static OWN_SLOTS: AtomicU64 = AtomicU64::new(0);
 
 /// Keeps a transaction id published until dropped. Drop it after the transaction has ended.
 #[must_use]
@@ -47,7 +47,7 @@ pub fn publish(xid: TransactionId) -> Result<MoverXidGuard, NoRoom> {
     let shared = AREA.get().ok_or(NoRoom)?;
     crate::pg::server::process::at_exit_once(release_all);
     let slot = shared.publish(xid.into_inner()).ok_or(NoRoom)?;
-    MINE.fetch_or(1 << slot, Ordering::Relaxed);
+    OWN_SLOTS.fetch_or(1 << slot, Ordering::Relaxed);
     Ok(MoverXidGuard { slot })
 }
 
@@ -74,7 +74,7 @@ fn release_all() {
 }
 
 fn release(slots: u64) {
-    let mine = MINE.fetch_and(!slots, Ordering::Relaxed) & slots;
+    let mine = OWN_SLOTS.fetch_and(!slots, Ordering::Relaxed) & slots;
     if let Some(shared) = AREA.get() {
         (0..SLOTS).filter(|slot| mine & (1 << slot) != 0).for_each(|slot| shared.clear(slot));
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 pub type Need = fn() -> Option<Duration>;
 
 /// Each database with the extension is looked at this often: what should have asked for a look may have been lost.
-const LOOK_AGAIN: Duration = Duration::from_secs(600);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(600);
 
 static NEEDS: Mutex<Vec<Need>> = Mutex::new(Vec::new());
 
@@ -23,5 +23,5 @@ pub fn register(need: Need) {
 pub fn next() -> Duration {
     // Copied, so that one that raises does not leave the list locked.
     let needs = NEEDS.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    needs.iter().filter_map(|need| need()).chain([LOOK_AGAIN]).min().unwrap_or(LOOK_AGAIN)
+    needs.iter().filter_map(|need| need()).chain([RECHECK_INTERVAL]).min().unwrap_or(RECHECK_INTERVAL)
 }

@@ -20,7 +20,7 @@ const STARTING_LIMIT: usize = 2;
 /// Databases that somebody has asked for go before the others, unless those have waited so much longer.
 const PRECEDENCE: Duration = Duration::from_secs(60);
 /// Worker processes of the server that are left to chunks, jobs and parallel queries.
-pub const SPARE: usize = 1;
+pub const RESERVED_WORKERS: usize = 1;
 
 /// Something for the launcher to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,7 +72,7 @@ pub fn most_workers(processes: usize) -> usize {
 
 /// Worker processes that a server needs for so many maintenance workers at the same time, beside others.
 pub fn processes_for(workers: usize, others: usize) -> usize {
-    (2 * (workers + 1)).max(others + 1 + workers + SPARE)
+    (2 * (workers + 1)).max(others + 1 + workers + RESERVED_WORKERS)
 }
 
 /// What the launcher remembers from one round to the next.
@@ -130,7 +130,7 @@ impl Planner {
         let starting = slots.iter().filter(|view| view.slot != LAUNCHER && view.state == State::Starting).count();
         let free = situation.processes.saturating_sub(situation.others + 1 + live);
         // The only worker may have the last process: it ends as soon as it has looked.
-        let spare = if live == 0 && free <= SPARE { 0 } else { SPARE };
+        let spare = if live == 0 && free <= RESERVED_WORKERS { 0 } else { RESERVED_WORKERS };
         let room = free.saturating_sub(spare).min(most_workers(situation.processes).saturating_sub(live));
         let room = if live == 0 && spare == 0 { room.min(1) } else { room };
         let starts = room.min(STARTING_LIMIT.saturating_sub(starting)).min(due.len());
@@ -142,7 +142,7 @@ impl Planner {
             wanted: left.len().saturating_sub(room - starts + leaving) as u32,
             databases: left.len() as u32,
             since: left.iter().map(|due| due.since).filter(|since| *since <= now).min().unwrap_or(0),
-            pressed: free < SPARE && live > 0,
+            pressed: free < RESERVED_WORKERS && live > 0,
         };
         (actions, waiting)
     }
@@ -352,7 +352,7 @@ mod tests {
     fn the_number_that_is_named_suffices() {
         for (workers, others) in [(1, 0), (1, 9), (5, 1), (60, 40)] {
             let processes = processes_for(workers, others);
-            assert!(most_workers(processes) >= workers && processes - others - 1 - workers >= SPARE);
+            assert!(most_workers(processes) >= workers && processes - others - 1 - workers >= RESERVED_WORKERS);
         }
     }
 

@@ -1,7 +1,7 @@
 //! Long-running workers of subsystems, one process of each kind for the whole server.
 //!
 //! Subsystems register theirs in `_PG_init` and say when it is wanted. The launcher starts it, watches it and ends it; on a standby,
-//! a session that needs it does, unless it is registered with [`run_in_recovery`]. Its entry function calls [`enter`], then [`Seat::turn`] at least once a second.
+//! a session that needs it does, unless it is registered with [`run_in_recovery`]. Its entry function calls [`enter`], then [`ServiceSlot::turn`] at least once a second.
 
 use super::Argument;
 use super::clock;
@@ -16,7 +16,7 @@ use std::time::Duration;
 /// There is room for so many kinds.
 pub const SERVICES: usize = 8;
 /// After a process has ended early it is started again this much later, and twice as late each time.
-const PAUSE: Duration = Duration::from_secs(1);
+const RESTART_DELAY: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
 /// A kind of long-running worker.
@@ -99,7 +99,7 @@ pub fn ensure(name: &str) {
 }
 
 fn start(slot: &Slot, service: &Service, index: usize) {
-    let pause = |losses: u32| PAUSE.saturating_mul(1 << losses.min(6)).min(LONGEST_PAUSE);
+    let pause = |losses: u32| RESTART_DELAY.saturating_mul(1 << losses.min(6)).min(LONGEST_PAUSE);
     let now = clock::now();
     let generation = {
         // Somebody else may start it at this moment.
@@ -118,21 +118,21 @@ fn start(slot: &Slot, service: &Service, index: usize) {
 }
 
 /// The place of this process among the workers.
-pub struct Seat {
+pub struct ServiceSlot {
     registry: &'static Registry,
     slot: &'static Slot,
     index: usize,
 }
 
 /// Enters this process, by the argument of its entry function. None if the start was given up meanwhile.
-pub fn enter(argument: u64) -> Option<Seat> {
+pub fn enter(argument: u64) -> Option<ServiceSlot> {
     let registry = registry::get()?;
     let Argument { slot: index, generation } = Argument::unpack(argument);
     let slot = process::enter(registry, index, generation)?;
-    Some(Seat { registry, slot, index })
+    Some(ServiceSlot { registry, slot, index })
 }
 
-impl Seat {
+impl ServiceSlot {
     /// Sleeps until something happens, serves interrupts, and reads settings again that have changed. False if the process is to end.
     pub fn turn(&self, timeout: Duration) -> bool {
         process::turn(self.slot, timeout);

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 const SAMPLES: usize = 32;
 /// Samples within the time that is asked for.
-const WITHIN: u32 = 16;
+const SAMPLES_PER_INTERVAL: u32 = 16;
 
 #[derive(Default)]
 struct Sample {
@@ -31,7 +31,7 @@ impl XidHistory {
     fn note(&self, now: i64, xid: u64, span: Duration) {
         let next = self.next.load(Ordering::Acquire);
         let last = next.checked_sub(1).map(|last| self.samples[last as usize % SAMPLES].at.load(Ordering::Relaxed));
-        if last.is_some_and(|last| clock::between(last, now) < span / WITHIN) {
+        if last.is_some_and(|last| clock::between(last, now) < span / SAMPLES_PER_INTERVAL) {
             return;
         }
         let sample = &self.samples[next as usize % SAMPLES];

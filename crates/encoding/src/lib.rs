@@ -11,80 +11,46 @@
 compile_error!("the stripe format requires a little-endian target");
 
 mod aligned;
-mod alp;
-mod alp_rd;
-mod bloom;
 mod bytes;
-mod column;
-mod compress;
-mod decimal;
-mod decode;
-mod delete_bitmap;
-mod dictionary;
-mod directory;
-mod encode;
+mod codecs;
+mod decoded;
 mod error;
-mod exceptions;
-pub mod flat;
-mod floats;
-mod footer;
-mod footer_codec;
-mod frame;
-mod fsst;
-mod fsst_decode;
-pub mod image;
-mod integers;
-mod meta;
-mod narrow;
-mod numbers;
-mod pack;
-mod patience;
-mod permutation;
-mod prefix_sums;
-mod reader;
-mod row_numbers;
-mod sample;
 pub mod search;
-mod selection;
-mod sketch;
-mod statistics;
-mod symbols;
+mod stripe;
+mod summaries;
 mod types;
-mod values;
-mod vector;
-mod writer;
-mod zone;
 
 #[cfg(test)]
 mod tests;
 
 pub use aligned::AlignedBuf;
-pub use bloom::{equality_hash, has_equality_hash};
 pub use bytes::checksum;
-pub use compress::Method;
-pub use decimal::{Decimal, Parts as NumericParts, canonical as canonical_numeric};
-pub use decode::Decoder;
-pub use delete_bitmap::DeleteBitmap;
-pub use directory::{ColumnDirectory, Encoding, VectorEntry};
+pub use codecs::compress::Method;
+pub use codecs::decimal::{Decimal, Parts as NumericParts, canonical as canonical_numeric};
+pub use codecs::decode::Decoder;
+pub use decoded::filter::first_integer;
+pub use decoded::selection::{Selection, Test};
+pub use decoded::values::{next_value, value_at, varlena_content};
+pub use decoded::vector::{Nulls, Vector};
+pub use decoded::{flat, image};
 pub use error::EncodingError;
-pub use footer::{ColumnEntry, Footer, Position};
-pub use meta::{BlobRef, FarRef, StripeMeta};
-pub use narrow::first_integer;
-pub use permutation::Permutation;
-pub use reader::{
+pub use stripe::delete_bitmap::DeleteBitmap;
+pub use stripe::directory::{ColumnDirectory, Encoding, VectorEntry};
+pub use stripe::footer::{ColumnEntry, Footer, Position};
+pub use stripe::meta::{BlobRef, ColdRef, StripeMeta};
+pub use stripe::permutation::Permutation;
+pub use stripe::reader::{
     ByteSource, check_filter, may_have, read_directory, read_footer, read_row_block, read_statistics, read_vector,
 };
-pub use row_numbers::RowBlock;
-pub use selection::{Selection, Test};
-pub use sketch::Sketch;
-pub use statistics::{ColumnStatistics, MAX_VECTORS_WITHOUT};
+pub use stripe::row_numbers::RowBlock;
+pub use stripe::writer::{Finished, StripeSummary, StripeWriter};
+pub use summaries::bloom::{equality_hash, has_equality_hash};
+pub use summaries::sketch::Sketch;
+pub use summaries::statistics::{ColumnStatistics, MAX_VECTORS_WITHOUT};
+pub use summaries::zone::{Zone, order_keys};
 pub use types::{
     ColumnType, Compression, Limits, MAX_SHORT_CONTENT, MAX_VECTOR_BYTES, MAX_VECTOR_ROWS, Order, Physical, Value,
 };
-pub use values::{next_value, value_at, varlena_content};
-pub use vector::{Nulls, Vector};
-pub use writer::{Finished, StripeSummary, StripeWriter};
-pub use zone::{Zone, order_keys};
 
 /// Result of everything in this crate.
 pub type Result<T, E = EncodingError> = std::result::Result<T, E>;

@@ -25,11 +25,11 @@ pub const APPLIED: &str = "applied";
 
 /// The state machine may take so long to put a snapshot in the place of entries.
 const INSTALLATION: Duration = Duration::from_secs(30);
-const LOOK: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The part of that which says how far it is.
 #[derive(Default, Deserialize)]
-struct Reached {
+struct AppliedPosition {
     last: Option<LogId>,
 }
 
@@ -174,14 +174,15 @@ impl RaftLogStorage<Types> for Store {
     }
 
     async fn purge(&mut self, upto: LogId) -> Storage<()> {
-        let has_applied = || io::Result::Ok(self.value::<Reached>(APPLIED)?.unwrap_or_default().last >= Some(upto));
+        let has_applied =
+            || io::Result::Ok(self.value::<AppliedPosition>(APPLIED)?.unwrap_or_default().last >= Some(upto));
         let until = Instant::now() + INSTALLATION;
         // The consensus also purges what a snapshot from the leader stands for, before that is on the disk. After a crash in between there would be neither.
         while !has_applied().map_err(|error| failed(ErrorVerb::Read, error))? {
             if Instant::now() > until {
                 return Err(failed(ErrorVerb::Delete, ErrorKind::TimedOut.into()));
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         self.remove(..=upto.index, Some(upto)).map_err(|error| failed(ErrorVerb::Delete, error))
     }

@@ -20,7 +20,7 @@ use super::types::{Address, Identity, LogId, Metrics, Raft};
 use crate::peers::Peer;
 use crate::version::Range;
 use failover::Failover;
-use heartbeat::Heard;
+use heartbeat::PeerStatus;
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::{Config, ServerState, SnapshotPolicy};
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,7 +31,7 @@ use std::time::Duration;
 
 /// Times of a member.
 #[derive(Clone, Copy)]
-pub struct Pace {
+pub struct Timing {
     /// Between two signs of life of a leader.
     heartbeat: Duration,
     /// A leader that is silent for longer than the longest election is replaced, when this time has passed once more.
@@ -44,7 +44,7 @@ pub struct Pace {
     snapshot: u64,
 }
 
-impl Default for Pace {
+impl Default for Timing {
     fn default() -> Self {
         let milliseconds = Duration::from_millis;
         // Short enough that a dead leader is replaced within two seconds, and long enough for a leader whose disk takes a second to sync: elections do no
@@ -71,8 +71,8 @@ pub struct Member<C: Channels> {
     raft: Raft,
     machine: Machine,
     network: Network<C>,
-    pace: Pace,
-    heard: Arc<Mutex<BTreeMap<MemberId, Heard>>>,
+    pace: Timing,
+    heard: Arc<Mutex<BTreeMap<MemberId, PeerStatus>>>,
     /// Another member has said that this one was removed.
     departure: Arc<Mutex<Option<Departure>>>,
     /// New addresses that Raft has not applied yet.
@@ -102,7 +102,7 @@ impl Drop for Task {
     }
 }
 
-fn config(cluster: &str, pace: Pace) -> io::Result<Arc<Config>> {
+fn config(cluster: &str, pace: Timing) -> io::Result<Arc<Config>> {
     let milliseconds = |time: Duration| time.as_millis() as u64;
     let config = Config {
         cluster_name: cluster.to_owned(),
@@ -127,7 +127,7 @@ impl<C: Channels> Member<C> {
         publish: Publish,
         channels: C,
         exchange: Arc<Mutex<Exchange>>,
-        pace: Pace,
+        pace: Timing,
     ) -> io::Result<Self> {
         let identity = Arc::new(identity);
         let starts = store.value::<u64>(STARTS)?.unwrap_or(0) + 1;
@@ -266,7 +266,7 @@ impl<C: Channels> Member<C> {
 
     /// Precedes every write to the log.
     fn admit(&self, command: &Command) -> Result<(), Withheld> {
-        let protocol = |(member, heard): (&MemberId, &Heard)| Some((*member, heard.beat.as_ref()?.protocol));
+        let protocol = |(member, heard): (&MemberId, &PeerStatus)| Some((*member, heard.beat.as_ref()?.protocol));
         let mut protocols: BTreeMap<_, _> = lock(&self.heard).iter().filter_map(protocol).collect();
         protocols.insert(self.identity.member, Range::SUPPORTED);
         self.machine.read(|state| state.admit(command, &|member| protocols.get(&member).copied().unwrap_or_default()))
@@ -409,7 +409,7 @@ impl<C: Channels> Member<C> {
         let (heard, state) = (lock(&self.heard).clone(), self.machine.applied().state);
         let peers = state.peers(me);
         let other = |peer: &Peer| {
-            let Heard { beat, at, stuck, trouble, .. } = heard.get(&peer.member).cloned().unwrap_or_default();
+            let PeerStatus { beat, at, stuck, trouble, .. } = heard.get(&peer.member).cloned().unwrap_or_default();
             let heard = beat.map(|beat| (beat, at.elapsed().as_millis() as u64));
             let stuck = stuck.map_or(0, |since| since.elapsed().as_millis() as u64);
             Other { member: peer.member, node: peer.node.unwrap_or(0), address: peer.into(), heard, stuck, trouble }

@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// A member that could not be reached is tried again this much later.
-const PAUSE: Duration = Duration::from_millis(300);
+const RECONNECT_DELAY: Duration = Duration::from_millis(300);
 
 /// Carries messages to one member.
 pub trait Channel: Clone + Send + Sync + 'static {
@@ -46,11 +46,11 @@ pub struct Network<C: Channels> {
 type Open<C> = BTreeMap<MemberId, (Address, C)>;
 
 /// An answer that is on its way.
-type Coming = JoinHandle<io::Result<Vec<u8>>>;
+type PendingReply = JoinHandle<io::Result<Vec<u8>>>;
 
 /// The way to one of them.
 #[derive(Clone)]
-pub struct Way<C> {
+pub struct Route<C> {
     cluster: String,
     me: MemberId,
     pub target: MemberId,
@@ -61,9 +61,9 @@ pub struct Way<C> {
 pub struct Client<C: Channels> {
     network: Network<C>,
     address: Address,
-    way: Way<C::Channel>,
+    way: Route<C::Channel>,
     /// What was asked last, and is not answered yet.
-    pending: Option<(Vec<u8>, Coming)>,
+    pending: Option<(Vec<u8>, PendingReply)>,
 }
 
 impl<C: Channels> Network<C> {
@@ -82,16 +82,18 @@ impl<C: Channels> Network<C> {
     }
 
     /// A new channel. Raft's membership has the address at which a member joined, which counts only if no other is known.
-    pub fn to(&self, target: MemberId, joined_at: &Address) -> Way<C::Channel> {
+    pub fn to(&self, target: MemberId, joined_at: &Address) -> Route<C::Channel> {
         let channel = self.channels.open(self.address_of(target).as_ref().unwrap_or(joined_at));
-        Way { cluster: self.cluster.clone(), me: self.me, target, channel }
+        Route { cluster: self.cluster.clone(), me: self.me, target, channel }
     }
 
     /// The channel that all of openraft's clients for a member share.
-    fn shared(&self, target: MemberId, address: &Address) -> Way<C::Channel> {
+    fn shared(&self, target: MemberId, address: &Address) -> Route<C::Channel> {
         let mut open = lock(&self.open);
         let way = match open.get(&target).filter(|(known, _)| known == address) {
-            Some((_, channel)) => Way { cluster: self.cluster.clone(), me: self.me, target, channel: channel.clone() },
+            Some((_, channel)) => {
+                Route { cluster: self.cluster.clone(), me: self.me, target, channel: channel.clone() }
+            }
             None => self.to(target, address),
         };
         open.insert(target, (address.clone(), way.channel.clone()));
@@ -99,7 +101,7 @@ impl<C: Channels> Network<C> {
     }
 }
 
-impl<C: Channel> Way<C> {
+impl<C: Channel> Route<C> {
     fn message(&self, request: Request) -> io::Result<Vec<u8>> {
         let message = Message {
             cluster: self.cluster.clone(),
@@ -155,11 +157,11 @@ impl<C: Channels> RaftNetworkFactory<Types> for Network<C> {
     }
 }
 
-type Answer<T, E = openraft::error::Infallible> = Result<T, RPCError<MemberId, Address, RaftError<MemberId, E>>>;
+type RpcResult<T, E = openraft::error::Infallible> = Result<T, RPCError<MemberId, Address, RaftError<MemberId, E>>>;
 
 /// What a member has answered, as the consensus wants it.
 #[allow(clippy::result_large_err, reason = "the error is openraft's")]
-fn answer<T, E: std::error::Error>(target: MemberId, result: Result<T, RaftError<MemberId, E>>) -> Answer<T, E> {
+fn answer<T, E: std::error::Error>(target: MemberId, result: Result<T, RaftError<MemberId, E>>) -> RpcResult<T, E> {
     result.map_err(|error| RPCError::RemoteError(RemoteError::new(target, error)))
 }
 
@@ -177,7 +179,7 @@ impl<C: Channels> RaftNetwork<Types> for Client<C> {
         &mut self,
         request: AppendEntriesRequest<Types>,
         _option: RPCOption,
-    ) -> Answer<AppendEntriesResponse<MemberId>> {
+    ) -> RpcResult<AppendEntriesResponse<MemberId>> {
         match self.ask(Request::Append(request)).await.map_err(|error| unreachable(&error))? {
             Reply::Append(result) => answer(self.way.target, result),
             _ => Err(strange().into()),
@@ -188,14 +190,14 @@ impl<C: Channels> RaftNetwork<Types> for Client<C> {
         &mut self,
         request: InstallSnapshotRequest<Types>,
         _option: RPCOption,
-    ) -> Answer<InstallSnapshotResponse<MemberId>, InstallSnapshotError> {
+    ) -> RpcResult<InstallSnapshotResponse<MemberId>, InstallSnapshotError> {
         match self.ask(Request::Snapshot(request)).await.map_err(|error| unreachable(&error))? {
             Reply::Snapshot(result) => answer(self.way.target, result),
             _ => Err(strange().into()),
         }
     }
 
-    async fn vote(&mut self, request: VoteRequest<MemberId>, _option: RPCOption) -> Answer<VoteResponse<MemberId>> {
+    async fn vote(&mut self, request: VoteRequest<MemberId>, _option: RPCOption) -> RpcResult<VoteResponse<MemberId>> {
         match self.ask(Request::Vote(request)).await.map_err(|error| unreachable(&error))? {
             Reply::Vote(result) => answer(self.way.target, result),
             _ => Err(strange().into()),
@@ -203,6 +205,6 @@ impl<C: Channels> RaftNetwork<Types> for Client<C> {
     }
 
     fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(PAUSE))
+        Backoff::new(std::iter::repeat(RECONNECT_DELAY))
     }
 }

@@ -5,7 +5,7 @@ pub use crate::member::TICK;
 
 use crate::failover::Exchange;
 use crate::log::Store;
-use crate::member::{Member, Pace};
+use crate::member::{Member, Timing};
 use crate::message::{Departure, LIMIT, Message, frame};
 use crate::network::{Channel, Channels};
 use crate::types::{Address, Identity};
@@ -85,7 +85,7 @@ impl Server {
         let result = runtime.block_on(async {
             let store = Store::new(log.0)?;
             let member =
-                Member::resume(identity, release, store, publish, Connector(connect), exchange, Pace::default())
+                Member::resume(identity, release, store, publish, Connector(connect), exchange, Timing::default())
                     .await?;
             let sessions = tokio::spawn(accept(listen(&socket)?, member.clone()));
             let result = member.run().await;

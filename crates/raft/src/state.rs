@@ -15,11 +15,11 @@ use std::collections::{BTreeMap, VecDeque};
 pub type MemberId = u64;
 
 /// More nodes than this are refused: each of them votes.
-pub const MOST_NODES: usize = 64;
+pub const MAX_NODES: usize = 64;
 /// So many commands are known again if they come twice.
-const MOST_RECENT: u64 = 100;
+const MAX_RECENT_COMMANDS: u64 = 100;
 /// More shards in a group than this are refused.
-pub const MOST_SHARDS: u32 = 1024;
+pub const MAX_SHARDS: u32 = 1024;
 
 /// A node, and the server that it is at present.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -184,13 +184,13 @@ impl State {
         if let Some((_, outcome)) = self.recent.iter().find(|(known, _)| *known == ticket) {
             return outcome.clone();
         }
-        if after + MOST_RECENT < self.tickets {
+        if after + MAX_RECENT_COMMANDS < self.tickets {
             return Outcome::Refused(Refusal::TooLate);
         }
         let outcome = self.apply(command);
         self.tickets += 1;
         self.recent.push_back((ticket, outcome.clone()));
-        if self.recent.len() as u64 > MOST_RECENT {
+        if self.recent.len() as u64 > MAX_RECENT_COMMANDS {
             self.recent.pop_front();
         }
         outcome
@@ -218,8 +218,8 @@ impl State {
         match known {
             Some(known) if known.active => Outcome::Refused(Refusal::AlreadyMember { node: known.node.id }),
             Some(known) => Outcome::Joining { node: known.node.id, member: known.member },
-            None if self.nodes.len() >= MOST_NODES => {
-                Outcome::Refused(Refusal::TooMany { what: format!("a cluster can have up to {MOST_NODES} nodes") })
+            None if self.nodes.len() >= MAX_NODES => {
+                Outcome::Refused(Refusal::TooMany { what: format!("a cluster can have up to {MAX_NODES} nodes") })
             }
             None => self.push_node(host, port, false),
         }
@@ -263,8 +263,8 @@ impl State {
             let refusal = || Refusal::OtherShardCount { group: group.to_owned(), shards: count };
             return if count == shards { Outcome::Done } else { Outcome::Refused(refusal()) };
         }
-        if shards == 0 || shards > MOST_SHARDS {
-            let what = format!("a co-location group can have 1 to {MOST_SHARDS} shards");
+        if shards == 0 || shards > MAX_SHARDS {
+            let what = format!("a co-location group can have 1 to {MAX_SHARDS} shards");
             return Outcome::Refused(Refusal::TooMany { what });
         }
         // What a node has of this group, then of all.

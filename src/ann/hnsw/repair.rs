@@ -5,7 +5,7 @@ use super::layout::Header;
 use super::options::Options;
 use super::pages::Pages;
 use crate::pg::index::index_pages::wait_for_writers;
-use crate::pg::index::vacuum::breathe;
+use crate::pg::index::vacuum::yield_cpu;
 use orochi_vectors::hnsw::graph::{Entry, Found, Graph, Id, NONE, descend};
 use orochi_vectors::hnsw::linking::{append_link, choose, link_back, nearest};
 use orochi_vectors::hnsw::node_set::NodeSet;
@@ -13,7 +13,7 @@ use orochi_vectors::hnsw::node_set::NodeSet;
 /// The headers of all nodes, read page by page.
 pub fn headers(pages: &Pages) -> impl Iterator<Item = (Id, Header)> {
     pages.node_pages().flat_map(|ids| {
-        breathe();
+        yield_cpu();
         pages.read_page(ids, |id, node| Some((id, Header::of(node))))
     })
 }
@@ -30,7 +30,7 @@ pub fn repair(pages: &Pages, dead: &NodeSet) {
     }
     replace_dead_entry(pages, dead, entry);
     for ids in pages.node_pages() {
-        breathe();
+        yield_cpu();
         let affected = pages.read_page(ids, |id, node| {
             let header = Header::of(node);
             let has_dead_link = pages.layout.links(node).iter().any(|link| dead.contains(*link));
@@ -101,7 +101,7 @@ fn walk(pages: &Pages, from: Id, dead: &NodeSet, reached: &mut NodeSet) {
     reached.insert(from);
     let mut open = vec![from];
     while let Some(id) = open.pop() {
-        breathe();
+        yield_cpu();
         pages.read_node(id, |node| {
             let next = pages.layout.links(node).iter().copied();
             open.extend(next.filter(|next| !dead.contains(*next) && reached.insert(*next)));
@@ -123,7 +123,7 @@ fn search(pages: &Pages, id: Id, level: u8, accept: impl Fn(Id) -> bool) -> Vec<
 fn replace_dead_links(pages: &Pages, id: Id, level: u8, dead: &NodeSet) {
     let code = pages.codes(&[id]);
     loop {
-        breathe();
+        yield_cpu();
         let before = pages.links(id);
         let (lost, kept): (Vec<Id>, Vec<Id>) = before.iter().partition(|link| dead.contains(**link));
         let mut others: Vec<Id> = lost.iter().flat_map(|link| pages.links(*link)).collect();

@@ -56,7 +56,7 @@ fn remove(pages: &Pages, is_gone: impl Fn(Tid) -> bool) -> Removed {
     let mut kept = NodeSet::new();
     has_twin.iter().filter(|id| !is_twin.contains(*id)).for_each(|head| prune_chain(pages, head, &mut kept, &mut dead));
     for id in vacant.iter() {
-        vacuum::breathe();
+        vacuum::yield_cpu();
         // Decided under the page lock, because an insertion may just be adding a twin.
         let retire = |header: Header| if header.next_twin == NONE { header.with_state(State::Dead) } else { header };
         if pages.edit_header(id, retire).state() == State::Dead {
@@ -71,7 +71,7 @@ fn remove(pages: &Pages, is_gone: impl Fn(Tid) -> bool) -> Removed {
     // An insertion that came across a dead node must not see its number reused.
     wait_for_writers(pages.index);
     for id in dead.iter().rev() {
-        vacuum::breathe();
+        vacuum::yield_cpu();
         pages.free(id);
     }
     removed
@@ -80,7 +80,7 @@ fn remove(pages: &Pages, is_gone: impl Fn(Tid) -> bool) -> Removed {
 /// Unlinks the twins behind `previous` that have no row. `kept` holds those from which on a chain is already pruned.
 fn prune_chain(pages: &Pages, mut previous: Id, kept: &mut NodeSet, dead: &mut NodeSet) {
     loop {
-        vacuum::breathe();
+        vacuum::yield_cpu();
         let id = pages.header(previous).next_twin;
         if id == NONE || kept.contains(id) {
             return;
@@ -107,7 +107,7 @@ fn prune_chain(pages: &Pages, mut previous: Id, kept: &mut NodeSet, dead: &mut N
 /// Marks the nodes above dead ones as dead.
 fn retire_upper_nodes(pages: &Pages, upper: &NodeSet, dead: &mut NodeSet) {
     for id in upper.iter() {
-        vacuum::breathe();
+        vacuum::yield_cpu();
         if pages.root((id, pages.header(id).level)).is_none_or(|lowest| dead.contains(lowest)) {
             pages.edit_header(id, |header| header.with_state(State::Dead));
             dead.insert(id);

@@ -33,7 +33,7 @@ fn vacuum_list(lists: &Lists, list: u32, is_dead: impl Fn(Tid) -> bool, removed:
     let is_dead = |page: &[u8], slot| is_dead(layout::tid(layout.key(page, slot)));
     let (mut block, mut first_with_space) = (lists.head(list).first, None);
     while block != NO_PAGE {
-        vacuum::breathe();
+        vacuum::yield_cpu();
         let (dead, len, next) = read(lists.index, block, |page| {
             let dead: Vec<usize> = layout.slots(page).filter(|slot| is_dead(page, *slot)).collect();
             (dead, layout.slots(page).len(), layout::next_page(page))

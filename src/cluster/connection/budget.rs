@@ -26,7 +26,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize
 use std::time::{Duration, Instant};
 
 /// So many sessions are counted.
-const SEATS: usize = 4_096;
+const MAX_SESSIONS: usize = 4_096;
 /// How often the first session in the queue wakes an idle one.
 const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The others are woken when they become the first.
@@ -45,7 +45,7 @@ const CHECK: &str = "node connections";
 
 /// A session that has a share, or waits for one.
 #[derive(Default)]
-struct Seat {
+struct SessionSlot {
     session: AtomicU32,
     /// 1 while it has connections, 2 with side links for nested statements, else 0.
     shares: AtomicU32,
@@ -69,12 +69,12 @@ pub struct Shares {
     capacity: Capacity,
     /// No seat behind these has ever been taken.
     used: AtomicUsize,
-    seats: [Seat; SEATS],
+    seats: [SessionSlot; MAX_SESSIONS],
 }
 
 impl Default for Shares {
     fn default() -> Self {
-        let seats = std::array::from_fn(|_| Seat::default());
+        let seats = std::array::from_fn(|_| SessionSlot::default());
         let (taken, waiting, urgent, limit, capacity, used) = Default::default();
         Self { taken, waiting, urgent, limit, capacity, used, seats }
     }
@@ -83,7 +83,7 @@ impl Default for Shares {
 static AREA: Area<Shares> = Area::new(c"orochi node connections");
 
 thread_local! {
-    static MINE: Cell<Option<&'static Seat>> = const { Cell::new(None) };
+    static OWN_SLOT: Cell<Option<&'static SessionSlot>> = const { Cell::new(None) };
     static TURN: Cell<Option<Turn>> = const { Cell::new(None) };
     /// The session has closed its connections for others, and has not had a share since.
     static WAS_EVICTED: Cell<bool> = const { Cell::new(false) };
@@ -109,21 +109,21 @@ fn is_counted() -> bool {
 }
 
 /// This session's seat; `None` if it is not counted.
-fn seat(shares: &'static Shares) -> Option<&'static Seat> {
-    if MINE.get().is_none() && is_counted() {
+fn seat(shares: &'static Shares) -> Option<&'static SessionSlot> {
+    if OWN_SLOT.get().is_none() && is_counted() {
         process::at_exit_once(leave);
         let me = server::my_pid() as u32;
-        let is_free = |seat: &Seat| seat.session.compare_exchange(0, me, AcqRel, Relaxed).is_ok();
+        let is_free = |seat: &SessionSlot| seat.session.compare_exchange(0, me, AcqRel, Relaxed).is_ok();
         let found = shares.seats.iter().position(is_free);
-        shares.used.fetch_max(found.map_or(SEATS, |place| place + 1), AcqRel);
-        MINE.set(found.map(|place| &shares.seats[place]));
+        shares.used.fetch_max(found.map_or(MAX_SESSIONS, |place| place + 1), AcqRel);
+        OWN_SLOT.set(found.map(|place| &shares.seats[place]));
     }
-    MINE.get()
+    OWN_SLOT.get()
 }
 
 /// Takes part no more.
 fn leave() {
-    if let Some((shares, seat)) = AREA.get().zip(MINE.get()) {
+    if let Some((shares, seat)) = AREA.get().zip(OWN_SLOT.get()) {
         // A termination does not unwind the wait.
         if seat.ticket.load(Acquire) != 0 {
             shares.dequeue(seat);
@@ -134,7 +134,7 @@ fn leave() {
         }
     }
     release();
-    if let Some(seat) = MINE.take() {
+    if let Some(seat) = OWN_SLOT.take() {
         seat.session.store(0, Release);
     }
 }
@@ -151,7 +151,7 @@ pub fn take() -> Result<(), OrochiError> {
         shares.capacity.begin_ramp_up();
     }
     WAS_EVICTED.set(false);
-    let released = if has_queue || !shares.try_take() { Line::join(shares, seat).wait()? } else { None };
+    let released = if has_queue || !shares.try_take() { QueueEntry::join(shares, seat).wait()? } else { None };
     seat.shares.store(1, Relaxed);
     TURN.set(Some(Turn::begin()));
     released.map_or(Ok(()), Released::resume)
@@ -177,25 +177,25 @@ fn is_urgent() -> bool {
 
 /// The session uses its share in another transaction.
 pub fn begin() {
-    if MINE.get().is_some_and(|seat| !seat.is_busy.swap(true, Relaxed)) {
+    if OWN_SLOT.get().is_some_and(|seat| !seat.is_busy.swap(true, Relaxed)) {
         TURN.set(TURN.get().map(Turn::with_transaction_begun));
     }
 }
 
 /// Counts the session's side links as a second share. It does not wait, because a participant is suspended; later sessions do.
 pub fn take_side_share() {
-    if let Some((shares, seat)) = AREA.get().zip(MINE.get()).filter(|(_, seat)| seat.shares.load(Relaxed) == 1) {
+    if let Some((shares, seat)) = AREA.get().zip(OWN_SLOT.get()).filter(|(_, seat)| seat.shares.load(Relaxed) == 1) {
         seat.shares.store(2, Relaxed);
         shares.taken.fetch_add(1, AcqRel);
     }
 }
 
 pub fn has_side_share() -> bool {
-    MINE.get().is_some_and(|seat| seat.shares.load(Relaxed) == 2)
+    OWN_SLOT.get().is_some_and(|seat| seat.shares.load(Relaxed) == 2)
 }
 
 fn release() {
-    let Some((shares, seat)) = AREA.get().zip(MINE.get()) else { return };
+    let Some((shares, seat)) = AREA.get().zip(OWN_SLOT.get()) else { return };
     TURN.take();
     seat.is_busy.store(false, Relaxed);
     shares.taken.fetch_sub(seat.shares.swap(0, Relaxed), AcqRel);
@@ -206,7 +206,7 @@ fn release() {
 pub fn at_end_of_transaction() {
     #[pgrx::pg_guard]
     extern "C-unwind" fn rest() {
-        let Some((shares, seat)) = AREA.get().zip(MINE.get()) else { return };
+        let Some((shares, seat)) = AREA.get().zip(OWN_SLOT.get()) else { return };
         if seat.is_busy.swap(false, Relaxed) {
             TURN.set(TURN.get().map(Turn::with_transaction_ended));
         }
@@ -228,13 +228,13 @@ pub fn at_end_of_transaction() {
             release();
         }
     }
-    if MINE.get().is_some() {
+    if OWN_SLOT.get().is_some() {
         rest();
     }
 }
 
 impl Shares {
-    fn seats(&self) -> &[Seat] {
+    fn seats(&self) -> &[SessionSlot] {
         &self.seats[..self.used.load(Acquire)]
     }
 
@@ -245,13 +245,13 @@ impl Shares {
     }
 
     /// The first session in the queue, and its ticket.
-    fn first(&self) -> Option<(u64, &Seat)> {
+    fn first(&self) -> Option<(u64, &SessionSlot)> {
         let tickets = self.seats().iter().map(|seat| (seat.ticket.load(Acquire), seat));
         tickets.filter(|(ticket, _)| (1..GRANTED).contains(ticket)).min_by_key(|(ticket, _)| *ticket)
     }
 
     /// Grants this session's share and connections to the first in the queue, unless the limit is exceeded. Raises nothing.
-    fn hand_over(&self, seat: &Seat, timeout: Duration) {
+    fn hand_over(&self, seat: &SessionSlot, timeout: Duration) {
         let held = seat.shares.load(Relaxed);
         let is_exceeded = self.taken.load(Relaxed) >= self.limit.load(Relaxed) + held;
         if held == 0 || is_exceeded || self.first().is_none() || !super::in_transaction().is_empty() {
@@ -272,7 +272,7 @@ impl Shares {
     }
 
     /// Ends a wait, and frees a share that was granted but not accepted.
-    fn dequeue(&self, seat: &Seat) {
+    fn dequeue(&self, seat: &SessionSlot) {
         if seat.ticket.swap(0, AcqRel) >= GRANTED {
             self.taken.fetch_sub(1, AcqRel);
         }
@@ -287,7 +287,7 @@ impl Shares {
 
     /// Wakes an idle session, so that it looks whether somebody waits.
     fn wake_idle(&self, number: usize) {
-        let is_idle = |seat: &&Seat| seat.shares.load(Relaxed) > 0 && !seat.is_busy.load(Relaxed);
+        let is_idle = |seat: &&SessionSlot| seat.shares.load(Relaxed) > 0 && !seat.is_busy.load(Relaxed);
         let idle = || self.seats().iter().filter(is_idle);
         let count = idle().count();
         if let Some(seat) = idle().nth(number % count.max(1)) {
@@ -297,14 +297,14 @@ impl Shares {
 }
 
 /// A place in the line, until it is dropped.
-struct Line {
+struct QueueEntry {
     shares: &'static Shares,
-    seat: &'static Seat,
+    seat: &'static SessionSlot,
     inbox: Option<Inbox>,
 }
 
-impl Line {
-    fn join(shares: &'static Shares, seat: &'static Seat) -> Self {
+impl QueueEntry {
+    fn join(shares: &'static Shares, seat: &'static SessionSlot) -> Self {
         let (is_urgent, inbox) = (is_urgent(), Inbox::open().ok());
         seat.is_urgent.store(is_urgent, Relaxed);
         let ticket = workers::now() as u64 + if is_urgent { 1 } else { HEAD_START.as_micros() as u64 };
@@ -321,7 +321,7 @@ impl Line {
         let began = Instant::now();
         let is_limited = super::participant::is_active();
         // SAFETY: a variable of this process.
-        let patience = Duration::from_millis(unsafe { pg_sys::LockTimeout }.max(0) as u64);
+        let wait_limit = Duration::from_millis(unsafe { pg_sys::LockTimeout }.max(0) as u64);
         for number in server::my_pid() as usize.. {
             let ticket = self.seat.ticket.load(Acquire);
             if ticket >= GRANTED {
@@ -336,9 +336,9 @@ impl Line {
                 self.shares.wake_idle(number);
             }
             let interval = if is_first { FIRST_POLL_INTERVAL } else { POLL_INTERVAL };
-            let left = patience.checked_sub(began.elapsed()).map_or(interval, |left| left + FIRST_POLL_INTERVAL);
+            let left = wait_limit.checked_sub(began.elapsed()).map_or(interval, |left| left + FIRST_POLL_INTERVAL);
             process::wait(interval.min(left));
-            if !patience.is_zero() && began.elapsed() > patience {
+            if !wait_limit.is_zero() && began.elapsed() > wait_limit {
                 return Err(OrochiError::NotDone {
                     what: "canceling statement due to lock timeout".into(),
                     sqlstate: PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE,
@@ -359,7 +359,7 @@ impl Line {
     }
 }
 
-impl Drop for Line {
+impl Drop for QueueEntry {
     fn drop(&mut self) {
         self.shares.dequeue(self.seat);
     }

@@ -20,9 +20,9 @@ thread_local! {
 }
 
 /// Goes with the memory of the subtransaction: when that is rolled back, or the transaction ends.
-struct Holds(u64);
+struct SubtransactionMarker(u64);
 
-impl Drop for Holds {
+impl Drop for SubtransactionMarker {
     fn drop(&mut self) {
         STATEMENTS.with_borrow_mut(|all| all.retain(|(number, _)| *number != self.0));
     }
@@ -76,7 +76,7 @@ fn propagate(statement: String) -> Result<(), OrochiError> {
     links().iter().filter(|link| link.may_have_deferred.get()).try_for_each(|link| check(link, false))?;
     LAST.set(LAST.get() + 1);
     // SAFETY: a statement is running, so its (sub)transaction has a memory context.
-    unsafe { ContextOwned::bind_to(pg_sys::CurTransactionContext, Holds(LAST.get())) };
+    unsafe { ContextOwned::bind_to(pg_sys::CurTransactionContext, SubtransactionMarker(LAST.get())) };
     STATEMENTS.with_borrow_mut(|all| all.push((LAST.get(), statement.clone())));
     links().iter().filter(|link| link.may_have_written.get()).try_for_each(|link| check(link, true))
 }

@@ -3,7 +3,7 @@
 use super::failover::Request;
 use super::link::Link;
 use super::protocol::{Message, Origin};
-use super::wait::{self, Patience, Stopped};
+use super::wait::{self, WaitError, WaitLimit};
 use super::{callback, notices};
 use crate::pg::client::libpq::{Answer, Progress, Status, TransactionState};
 use crate::pg::error::OrochiError;
@@ -12,19 +12,19 @@ use std::ffi::CString;
 use std::time::{Duration, Instant};
 
 /// How long an interrupt may go unnoticed during a COMMIT.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// After this time without an answer the node is asked whether it is there, and again after twice as long.
-const SILENCE: Duration = Duration::from_secs(5);
+const FIRST_PROBE_DELAY: Duration = Duration::from_secs(5);
 const MAX_PROBE_INTERVAL: Duration = Duration::from_secs(20);
 /// A node has this long to say what came of a COMMIT that was cancelled.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Link {
     /// Sends the pending statements and these, without a context: they must run no user code.
-    pub fn start_script(&self, statements: &str, patience: Patience) -> Result<(), Stopped> {
+    pub fn start_script(&self, statements: &str, wait_limit: WaitLimit) -> Result<(), WaitError> {
         self.replay.take();
         self.queue_script(None, self.unsent.take(), statements)?;
-        self.wait_for(wait::flush, patience)
+        self.wait_for(wait::flush, wait_limit)
     }
 
     pub(super) fn queue_script(
@@ -32,10 +32,10 @@ impl Link {
         control: Option<String>,
         pending: Vec<String>,
         statements: &str,
-    ) -> Result<(), Stopped> {
+    ) -> Result<(), WaitError> {
         let script: Vec<_> = control.into_iter().chain(pending).chain([statements.to_owned()]).collect();
         let is_sent = CString::new(script.join(";")).is_ok_and(|text| self.connection.send_script(&text));
-        if is_sent { Ok(()) } else { Err(Stopped::Lost) }
+        if is_sent { Ok(()) } else { Err(WaitError::Lost) }
     }
 
     /// Sends a control message by itself, and waits for the outcome.
@@ -57,9 +57,9 @@ impl Link {
     }
 
     /// Waits for the end of statements that are ours, and returns the last rows. An error is that of the first one that has failed.
-    pub fn end_script(&self, patience: Patience) -> Result<Result<Option<Answer>, OrochiError>, Stopped> {
+    pub fn end_script(&self, wait_limit: WaitLimit) -> Result<Result<Option<Answer>, OrochiError>, WaitError> {
         let mut outcome = Ok(None);
-        self.read_script(&mut outcome, patience)?;
+        self.read_script(&mut outcome, wait_limit)?;
         Ok(outcome)
     }
 
@@ -67,10 +67,10 @@ impl Link {
     fn read_script(
         &self,
         outcome: &mut Result<Option<Answer>, OrochiError>,
-        patience: Patience,
-    ) -> Result<(), Stopped> {
+        wait_limit: WaitLimit,
+    ) -> Result<(), WaitError> {
         loop {
-            self.wait_for(wait::receive, patience)?;
+            self.wait_for(wait::receive, wait_limit)?;
             match self.connection.result() {
                 None => return Ok(()),
                 Some(answer) if answer.status() == Status::Failed && outcome.is_ok() => {
@@ -80,7 +80,7 @@ impl Link {
                     }
                 }
                 Some(answer) if answer.status() == Status::Rows && outcome.is_ok() => *outcome = Ok(Some(answer)),
-                Some(_) if !self.connection.is_usable() => return Err(Stopped::Lost),
+                Some(_) if !self.connection.is_usable() => return Err(WaitError::Lost),
                 Some(_) => {}
             }
         }
@@ -119,7 +119,7 @@ impl Link {
             return Ok(self.next()?.filter(|answer| answer.status() == Status::Rows));
         }
         let outcome =
-            self.first_result(|| self.end_script(Patience::Session(None)).map_err(|stopped| self.gone(stopped))?);
+            self.first_result(|| self.end_script(WaitLimit::Session(None)).map_err(|stopped| self.gone(stopped))?);
         notices::deliver();
         outcome
     }
@@ -129,13 +129,13 @@ impl Link {
         if self.connection.has_result() {
             return Ok(());
         }
-        self.wait_for(wait::receive, Patience::Session(None)).map_err(|stopped| self.gone(stopped))
+        self.wait_for(wait::receive, WaitLimit::Session(None)).map_err(|stopped| self.gone(stopped))
     }
 
     /// The same, but returns true as soon as the participant has sent a step of a nested statement.
     pub(super) fn await_answer_or_call(&self) -> Result<bool, OrochiError> {
         if !self.connection.has_result() {
-            self.wait_for(wait::receive_or_call, Patience::Session(None)).map_err(|stopped| self.gone(stopped))?;
+            self.wait_for(wait::receive_or_call, WaitLimit::Session(None)).map_err(|stopped| self.gone(stopped))?;
         }
         Ok(self.conversation.borrow().has_input())
     }
@@ -151,16 +151,20 @@ impl Link {
 
     /// Waits until all output has been sent.
     pub(super) fn flush(&self) -> Result<(), OrochiError> {
-        self.wait_for(wait::flush, Patience::Session(None)).map_err(|stopped| self.gone(stopped))
+        self.wait_for(wait::flush, WaitLimit::Session(None)).map_err(|stopped| self.gone(stopped))
     }
 
     /// Without a deadline, a silent node counts as busy for as long as it answers new connections.
-    fn wait_for(&self, step: fn(&Self, Patience) -> Result<(), Stopped>, patience: Patience) -> Result<(), Stopped> {
-        let Patience::Session(None) = patience else { return step(self, patience) };
-        let mut interval = SILENCE;
+    fn wait_for(
+        &self,
+        step: fn(&Self, WaitLimit) -> Result<(), WaitError>,
+        wait_limit: WaitLimit,
+    ) -> Result<(), WaitError> {
+        let WaitLimit::Session(None) = wait_limit else { return step(self, wait_limit) };
+        let mut interval = FIRST_PROBE_DELAY;
         loop {
-            match step(self, Patience::Session(Some(Instant::now() + interval))) {
-                Err(Stopped::Late) if !self.is_unreachable(true) => interval = (interval * 2).min(MAX_PROBE_INTERVAL),
+            match step(self, WaitLimit::Session(Some(Instant::now() + interval))) {
+                Err(WaitError::Late) if !self.is_unreachable(true) => interval = (interval * 2).min(MAX_PROBE_INTERVAL),
                 outcome => return outcome,
             }
         }
@@ -170,10 +174,12 @@ impl Link {
     pub fn end_commit(&self) -> Result<(), OrochiError> {
         let mut deadline: Option<Instant> = None;
         let mut is_cancel_pending = false;
-        let (mut asked, mut patience) = (Instant::now(), SILENCE);
+        let (mut asked, mut wait_limit) = (Instant::now(), FIRST_PROBE_DELAY);
         let mut outcome = Ok(None);
-        while let Err(stopped) = self.read_script(&mut outcome, Patience::UntilCallback(Instant::now() + LOOK)) {
-            if stopped != Stopped::Late || deadline.is_some_and(|deadline| deadline <= Instant::now()) {
+        while let Err(stopped) =
+            self.read_script(&mut outcome, WaitLimit::UntilCallback(Instant::now() + POLL_INTERVAL))
+        {
+            if stopped != WaitError::Late || deadline.is_some_and(|deadline| deadline <= Instant::now()) {
                 return Err(self.gone(stopped));
             }
             // A deferred trigger that waits for a callback has not committed, so an error here is safe.
@@ -182,11 +188,11 @@ impl Link {
             } else {
                 callback::discard(1);
             }
-            if asked.elapsed() > patience {
+            if asked.elapsed() > wait_limit {
                 if self.is_unreachable(false) {
                     return Err(self.gone(stopped));
                 }
-                (asked, patience) = (Instant::now(), patience * 2);
+                (asked, wait_limit) = (Instant::now(), wait_limit * 2);
             }
             if deadline.is_none() && server::is_interrupted() {
                 is_cancel_pending = !wait::cancel(self, *deadline.insert(Instant::now() + ANSWER_TIMEOUT));
@@ -218,13 +224,13 @@ impl Link {
             TransactionState::Aborted => {
                 Err(OrochiError::Internal(format!("the transaction on node {} has failed", self.node().id)))
             }
-            _ => Err(self.gone(Stopped::Lost)),
+            _ => Err(self.gone(WaitError::Lost)),
         }
     }
 
     /// Fails if the node has failed over, which has lost the transaction there.
     pub fn require_current(&self) -> Result<(), OrochiError> {
-        if self.is_superseded() { Err(self.gone(Stopped::Superseded)) } else { Ok(()) }
+        if self.is_superseded() { Err(self.gone(WaitError::Superseded)) } else { Ok(()) }
     }
 
     /// The transaction at the other end is over.
@@ -260,11 +266,11 @@ impl Link {
 
     /// Whether the connection can be used for another transaction.
     pub fn is_ready(&self) -> bool {
-        self.becomes_ready(Patience::Session(Some(Instant::now() + ANSWER_TIMEOUT)))
+        self.becomes_ready(WaitLimit::Session(Some(Instant::now() + ANSWER_TIMEOUT)))
     }
 
-    pub(super) fn becomes_ready(&self, patience: Patience) -> bool {
-        let has_ended = !self.is_ending.take() || matches!(self.end_script(patience), Ok(Ok(_)));
+    pub(super) fn becomes_ready(&self, wait_limit: WaitLimit) -> bool {
+        let has_ended = !self.is_ending.take() || matches!(self.end_script(wait_limit), Ok(Ok(_)));
         // Takes notice of a connection that the other end has closed, maybe after a last word.
         has_ended && (0..2).all(|_| self.connection.receive() != Progress::Failed) && self.is_usable()
     }

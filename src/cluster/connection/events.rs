@@ -2,7 +2,7 @@
 
 use super::link::Link;
 use super::nesting::savepoint;
-use super::wait::Patience;
+use super::wait::WaitLimit;
 use super::{notices, participant, relay};
 use crate::pg::client::libpq::TransactionState;
 use crate::pg::error::error_fields;
@@ -88,13 +88,13 @@ fn release(links: &[Rc<Link>], level: i32) -> Result<(), OrochiError> {
 /// Nothing may be raised here. A link that has not come back to the savepoint is closed, and the transaction cannot use that node again, nor commit.
 fn roll_back(links: &[Rc<Link>], level: i32) {
     let deadline = Instant::now() + UNDO_TIMEOUT;
-    let patience = Patience::Until(deadline);
+    let wait_limit = WaitLimit::Until(deadline);
     let name = savepoint(level);
     let script = format!("ROLLBACK TO SAVEPOINT {name}; RELEASE SAVEPOINT {name}");
-    let is_sent = |link: &Rc<Link>| link.calm(deadline) && link.start_script(&script, patience).is_ok();
+    let is_sent = |link: &Rc<Link>| link.calm(deadline) && link.start_script(&script, wait_limit).is_ok();
     let sent: Vec<_> = links.iter().map(is_sent).collect();
     for (link, is_sent) in links.iter().zip(sent) {
-        let is_done = is_sent && matches!(link.end_script(patience), Ok(Ok(_)));
+        let is_done = is_sent && matches!(link.end_script(wait_limit), Ok(Ok(_)));
         if !is_done || link.connection.transaction() != TransactionState::Open {
             link.connection.close();
         }

@@ -6,7 +6,7 @@
 use super::link::Link;
 use super::planned::Plans;
 use super::protocol::{Message, RESUMED, Resumed};
-use super::wait::{self, Patience};
+use super::wait::{self, WaitLimit};
 use super::{LINKS, UNFINISHED, budget, credentials, login, turn};
 use crate::cluster::map::{self, ClusterMap, Node, Version};
 use crate::pg::client::libpq::{self, Connection, TransactionState};
@@ -35,9 +35,9 @@ pub struct Released(Vec<Description>, Vec<TcpStream>);
 impl Released {
     /// Takes the session's idle links, and waits up to `timeout` for the end of their read-only transactions. Raises nothing.
     pub fn from_session(timeout: Duration) -> Self {
-        let patience = Patience::Until(Instant::now() + timeout);
+        let wait_limit = WaitLimit::Until(Instant::now() + timeout);
         let links = LINKS.take().into_values().filter_map(Rc::into_inner);
-        let (descriptions, sockets) = links.filter_map(|link| link.release(patience)).take(MAX_DESCRIPTORS).unzip();
+        let (descriptions, sockets) = links.filter_map(|link| link.release(wait_limit)).take(MAX_DESCRIPTORS).unzip();
         Self(descriptions, sockets)
     }
 
@@ -82,11 +82,11 @@ impl Link {
         self.handover_nonce.set((map.cluster_version >= Version::V2).then(credentials::random_token));
     }
 
-    fn release(mut self, patience: Patience) -> Option<(Description, TcpStream)> {
+    fn release(mut self, wait_limit: WaitLimit) -> Option<(Description, TcpStream)> {
         let nonce = self.handover_nonce.take()?;
         if self.level.get() > 0
             || self.is_busy()
-            || !self.becomes_ready(patience)
+            || !self.becomes_ready(wait_limit)
             || self.transaction() != TransactionState::Idle
         {
             return None;
@@ -94,7 +94,7 @@ impl Link {
         let certificate = self.connection.server_certificate()?;
         self.forget_unsent();
         let message = Message::Release { nonce: nonce.clone(), uses_tls: !certificate.is_empty() };
-        self.start_script(&message.to_sql(), patience).ok()?;
+        self.start_script(&message.to_sql(), wait_limit).ok()?;
         let (node, plans) = (Node::clone(&self.node()), std::mem::take(&mut self.plans));
         Some((Description { node, nonce, certificate, plans }, self.connection.detach()?))
     }
@@ -103,11 +103,11 @@ impl Link {
         let connection = Connection::attach(&socket, !certificate.is_empty())?;
         let mut link = Self::new(node, || Ok(connection)).ok()?;
         link.plans = plans;
-        let patience = login::timeout(true);
-        wait::connect(&link, patience).ok()?;
+        let wait_limit = login::timeout(true);
+        wait::connect(&link, wait_limit).ok()?;
         link.connection.server_certificate().filter(|presented| *presented == certificate)?;
-        link.start_script(&credentials::resumption_proof(&nonce).ok()?, patience).ok()?;
-        link.end_script(patience).ok()?.ok()?;
+        link.start_script(&credentials::resumption_proof(&nonce).ok()?, wait_limit).ok()?;
+        link.end_script(wait_limit).ok()?.ok()?;
         let resumed: Resumed = serde_json::from_str(&link.connection.parameter(RESUMED)).ok()?;
         link.cancel_packet.set(Some(resumed.cancel_packet));
         budget::note_spare_slots(link.node().id, resumed.spare_slots);

@@ -9,7 +9,7 @@ use super::protocol::Origin;
 use super::relay::visibility::Caller;
 use super::relay::{Body, Conversation, Peer, Route};
 use super::reply::{Reply, Statement};
-use super::wait::{self, Patience, Stopped};
+use super::wait::{self, WaitError, WaitLimit};
 use crate::cluster::map::Node;
 use crate::cluster::waits;
 use crate::monitor::counters::{self, Counter};
@@ -250,7 +250,7 @@ impl Link {
         pending: Vec<String>,
         control: Option<String>,
         send: impl FnOnce() -> bool,
-    ) -> Result<(), Stopped> {
+    ) -> Result<(), WaitError> {
         if let Some(statement) = &*self.running.borrow() {
             statement.set_preceding(1 + pending.len() + usize::from(control.is_some()));
         }
@@ -262,11 +262,11 @@ impl Link {
             && control.is_none_or(parse)
             && send()
             && connection.sync();
-        if is_sent { Ok(()) } else { Err(Stopped::Lost) }
+        if is_sent { Ok(()) } else { Err(WaitError::Lost) }
     }
 
     /// Sends a statement that has been queued.
-    pub(super) fn transmit(&self, queued: Result<(), Stopped>) -> Result<(), OrochiError> {
+    pub(super) fn transmit(&self, queued: Result<(), WaitError>) -> Result<(), OrochiError> {
         queued
             .map_err(|stopped| self.gone(stopped))
             .and_then(|()| self.flush())
@@ -406,10 +406,10 @@ impl Link {
         self.forwarded_for.take();
         if self.connection.transaction() == TransactionState::Active || self.connection.is_in_pipeline() {
             self.forget_remote_state();
-            let patience = Patience::Until(deadline);
+            let wait_limit = WaitLimit::Until(deadline);
             let mut is_calm = wait::cancel(self, deadline);
             while is_calm {
-                if wait::receive(self, patience).is_err() {
+                if wait::receive(self, wait_limit).is_err() {
                     is_calm = false;
                     break;
                 }
@@ -422,7 +422,7 @@ impl Link {
                     }
                     Some(Status::CopyIn) => {
                         self.connection.end_copy(Some(c"cancelled"));
-                        is_calm = wait::flush(self, patience).is_ok();
+                        is_calm = wait::flush(self, wait_limit).is_ok();
                     }
                     Some(Status::CopyOut) => is_calm = false,
                     Some(_) => {}
@@ -437,12 +437,12 @@ impl Link {
     }
 
     /// The error that a connection is lost, or a node does not answer.
-    pub(super) fn gone(&self, stopped: Stopped) -> OrochiError {
+    pub(super) fn gone(&self, stopped: WaitError) -> OrochiError {
         let Node { id, host, port, .. } = &*self.node();
         let detail = match stopped {
-            Stopped::Lost => self.connection.message(),
-            Stopped::Late => "The request timed out.".into(),
-            Stopped::Superseded => "Another server has taken over the node.".into(),
+            WaitError::Lost => self.connection.message(),
+            WaitError::Late => "The request timed out.".into(),
+            WaitError::Superseded => "Another server has taken over the node.".into(),
         };
         self.connection.close();
         OrochiError::NotDone {
@@ -459,7 +459,7 @@ impl Link {
         let mut report = answer.report();
         // Class 57P: the other session has been ended, not this one.
         if report.sqlstate.is_empty() || report.sqlstate.starts_with("57P") {
-            return self.gone(Stopped::Lost);
+            return self.gone(WaitError::Lost);
         }
         let Node { id, host, port, .. } = &*self.node();
         let place = format!("node {id} at {host}:{port}");

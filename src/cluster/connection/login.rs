@@ -2,7 +2,7 @@
 
 use super::link::Link;
 use super::protocol::{CHALLENGE, Handshake, Incarnation, Message, SPARE_SLOTS};
-use super::wait::{self, Patience, Stopped};
+use super::wait::{self, WaitError, WaitLimit};
 use super::{budget, context, credentials};
 use crate::cluster::map::{self, ClusterMap, Node, NodeId};
 use crate::pg::client::libpq::Connection;
@@ -39,7 +39,7 @@ impl Link {
                 link.allow_handover(&map);
                 link
             }
-            (link, Err(Stopped::Lost)) => connect_as_client(&map, node)?.ok_or_else(|| link.gone(Stopped::Lost))?,
+            (link, Err(WaitError::Lost)) => connect_as_client(&map, node)?.ok_or_else(|| link.gone(WaitError::Lost))?,
             (link, Err(stopped)) => return Err(link.gone(stopped)),
         };
         link.register_backend();
@@ -57,8 +57,8 @@ impl Link {
         let (Ok(Some(map)), Ok(password)) = (map::current(), credentials::password()) else { return false };
         let node = Node::clone(&self.node());
         match connect(&map, &node, credentials::ROLE, &password, timeout(is_interruptible)) {
-            Ok((_, Err(Stopped::Late))) => true,
-            Ok((_, Err(Stopped::Lost))) => {
+            Ok((_, Err(WaitError::Late))) => true,
+            Ok((_, Err(WaitError::Lost))) => {
                 !wait::blocking(self, timeout(is_interruptible), move || host_answers(&node))
             }
             _ => false,
@@ -73,9 +73,9 @@ pub(super) fn missing(id: NodeId) -> OrochiError {
     }
 }
 
-pub(super) fn timeout(is_interruptible: bool) -> Patience {
+pub(super) fn timeout(is_interruptible: bool) -> WaitLimit {
     let deadline = Instant::now() + CONNECT_TIMEOUT;
-    if is_interruptible { Patience::Session(Some(deadline)) } else { Patience::Until(deadline) }
+    if is_interruptible { WaitLimit::Session(Some(deadline)) } else { WaitLimit::Until(deadline) }
 }
 
 /// The server that has answered cannot act as the node.
@@ -119,8 +119,8 @@ fn connect(
     node: &Node,
     user: &CStr,
     password: &CStr,
-    patience: Patience,
-) -> Result<(Link, Result<(), Stopped>), OrochiError> {
+    wait_limit: WaitLimit,
+) -> Result<(Link, Result<(), WaitError>), OrochiError> {
     let [host, port, database] = [node.host.clone(), node.port.to_string(), map.database.clone()]
         .map(|text| CString::new(text).unwrap_or_default());
     let link = Link::new(node.clone(), || {
@@ -139,6 +139,6 @@ fn connect(
             (c"options", OPTIONS),
         ])
     })?;
-    let connected = wait::connect(&link, patience);
+    let connected = wait::connect(&link, wait_limit);
     Ok((link, connected))
 }

@@ -52,7 +52,7 @@ use std::rc::Rc;
 use std::time::Instant;
 
 /// Links that do nothing are closed when a session has more than this.
-const MOST_IDLE: usize = 16;
+const MAX_IDLE_LINKS: usize = 16;
 
 thread_local! {
     static LINKS: RefCell<BTreeMap<NodeId, Rc<Link>>> = const { RefCell::new(BTreeMap::new()) };
@@ -114,7 +114,7 @@ pub fn to_autocommit(id: NodeId) -> Result<Rc<Link>, OrochiError> {
         });
     }
     check_new(id)?;
-    close_idle(MOST_IDLE);
+    close_idle(MAX_IDLE_LINKS);
     budget::take()?;
     // The share may have come with connections.
     if let Some(link) = existing(id) {
@@ -225,7 +225,7 @@ impl Link {
     /// Has the other end's transaction be like the session's on this level. It is told with the next statement.
     fn follow(&self, level: i32) -> Result<(), OrochiError> {
         if !self.connection.is_usable() {
-            return Err(self.gone(wait::Stopped::Lost));
+            return Err(self.gone(wait::WaitError::Lost));
         }
         if self.transaction() == TransactionState::Open {
             self.require_current()?;

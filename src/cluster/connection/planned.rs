@@ -18,7 +18,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 
 /// A session has so many statements planned on a node. Those that write count once for each shard.
-const MOST: usize = 400;
+const MAX_PLANS: usize = 400;
 /// The number of statements that run once: each replaces the previous one.
 const UNCACHED: u64 = 0;
 
@@ -61,7 +61,7 @@ impl Plans {
         if let Some(number) = numbers.get(&key) {
             return (*number, false);
         }
-        if numbers.len() >= MOST {
+        if numbers.len() >= MAX_PLANS {
             numbers.clear();
             self.are_stale.set(true);
         }

@@ -11,7 +11,7 @@ use std::rc::Rc;
 /// Rows are kept in pieces of so many bytes.
 const PIECE: usize = 1 << 20;
 /// What may be kept of one statement.
-const MOST: usize = 256 << 20;
+const MAX_BUFFERED_BYTES: usize = 256 << 20;
 
 /// A statement on a link, as far as it has been read.
 #[derive(Default)]
@@ -72,9 +72,12 @@ impl Statement {
         let (after, size) = (filling.size(), self.size.get() + filling.size() - before);
         drop(filling);
         self.size.set(size);
-        if size > MOST {
+        if size > MAX_BUFFERED_BYTES {
             return Err(OrochiError::TooMuch {
-                what: format!("unread rows of a remote query exceed the buffer limit of {} MB", MOST >> 20),
+                what: format!(
+                    "unread rows of a remote query exceed the buffer limit of {} MB",
+                    MAX_BUFFERED_BYTES >> 20
+                ),
             });
         }
         if after > PIECE {

@@ -5,7 +5,7 @@
 
 use super::link::Link;
 use super::protocol::{Message, RESULT};
-use super::wait::Patience;
+use super::wait::WaitLimit;
 use super::{budget, callback, failover};
 use crate::cluster::map::{self, NodeId};
 use crate::pg::client::socket;
@@ -153,9 +153,9 @@ impl SideLink {
     /// The same for a request that closing the link also fulfills, which happens if it fails. Raises nothing.
     pub fn request_or_close(&self, request: &impl Serialize) {
         self.begin();
-        let patience = Patience::Until(Instant::now() + CLEANUP_TIMEOUT);
-        let is_sent = self.link.start_script(&message(request).to_sql(), patience).is_ok();
-        if !is_sent || !matches!(self.link.end_script(patience), Ok(Ok(_))) {
+        let wait_limit = WaitLimit::Until(Instant::now() + CLEANUP_TIMEOUT);
+        let is_sent = self.link.start_script(&message(request).to_sql(), wait_limit).is_ok();
+        if !is_sent || !matches!(self.link.end_script(wait_limit), Ok(Ok(_))) {
             self.link.close();
         }
         self.end();

@@ -20,7 +20,7 @@ const SHORT_MS: c_int = 20;
 
 /// Why a wait has failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Stopped {
+pub enum WaitError {
     /// The connection is broken; it has a message.
     Lost,
     /// The deadline has passed.
@@ -31,7 +31,7 @@ pub enum Stopped {
 
 /// What may end a wait early.
 #[derive(Clone, Copy)]
-pub enum Patience {
+pub enum WaitLimit {
     /// An interrupt, which raises an error, or the deadline if there is one.
     Session(Option<Instant>),
     /// The deadline only. Nothing is raised, so that transactions can end with it.
@@ -40,23 +40,23 @@ pub enum Patience {
     UntilCallback(Instant),
 }
 
-impl Patience {
+impl WaitLimit {
     /// How long to sleep before the next check.
-    fn slice(self) -> Result<Duration, Stopped> {
+    fn slice(self) -> Result<Duration, WaitError> {
         let (Self::Session(Some(deadline)) | Self::Until(deadline) | Self::UntilCallback(deadline)) = self else {
             return Ok(POLL_INTERVAL);
         };
         if matches!(self, Self::UntilCallback(_)) && super::callback::is_due() {
-            return Err(Stopped::Late);
+            return Err(WaitError::Late);
         }
-        deadline.checked_duration_since(Instant::now()).map(|left| left.min(POLL_INTERVAL)).ok_or(Stopped::Late)
+        deadline.checked_duration_since(Instant::now()).map(|left| left.min(POLL_INTERVAL)).ok_or(WaitError::Late)
     }
 
     /// Waits until the socket is ready for one of `events`.
-    fn wait(self, link: &Link, events: i16) -> Result<(), Stopped> {
+    fn wait(self, link: &Link, events: i16) -> Result<(), WaitError> {
         let socket = link.connection.socket();
         if socket < 0 {
-            return Err(Stopped::Lost);
+            return Err(WaitError::Lost);
         }
         let is_interruptible = matches!(self, Self::Session(_));
         if is_interruptible {
@@ -81,7 +81,7 @@ impl Patience {
                 waits::note_stall();
             }
         }
-        Err(Stopped::Superseded)
+        Err(WaitError::Superseded)
     }
 }
 
@@ -115,17 +115,17 @@ fn poll_with_latch(socket: c_int, events: i16, milliseconds: c_int) -> bool {
 }
 
 /// Runs a blocking network call in a thread, which is abandoned if the wait fails. The call must not use PostgreSQL.
-pub fn blocking(link: &Link, patience: Patience, call: impl FnOnce() -> bool + Send + 'static) -> bool {
+pub fn blocking(link: &Link, wait_limit: WaitLimit, call: impl FnOnce() -> bool + Send + 'static) -> bool {
     let (sender, outcome) = mpsc::channel();
     if link.is_superseded() || process::spawn_thread("orochi link", move || sender.send(call())).is_err() {
         return false;
     }
-    while let Ok(slice) = patience.slice() {
+    while let Ok(slice) = wait_limit.slice() {
         match outcome.recv_timeout(slice) {
             Err(RecvTimeoutError::Timeout) if !link.is_superseded() => {}
             outcome => return outcome == Ok(true),
         }
-        if matches!(patience, Patience::Session(_)) {
+        if matches!(wait_limit, WaitLimit::Session(_)) {
             check_for_interrupts();
         }
     }
@@ -144,51 +144,51 @@ pub fn cancel(link: &Link, deadline: Instant) -> bool {
             // The server closes the connection when it has signaled the backend.
             stream.read(&mut [0])
         };
-        return blocking(link, Patience::Until(deadline), move || send().is_ok());
+        return blocking(link, WaitLimit::Until(deadline), move || send().is_ok());
     }
     // libpq has no non-blocking cancellation before version 17.
     let request = link.connection.cancel_request();
-    blocking(link, Patience::Until(deadline), move || request.send())
+    blocking(link, WaitLimit::Until(deadline), move || request.send())
 }
 
-pub fn connect(link: &Link, patience: Patience) -> Result<(), Stopped> {
+pub fn connect(link: &Link, wait_limit: WaitLimit) -> Result<(), WaitError> {
     let mut wanted = Progress::Write;
     loop {
         match wanted {
             Progress::Done => return Ok(()),
-            Progress::Failed => return Err(Stopped::Lost),
-            Progress::Read => patience.wait(link, libc::POLLIN)?,
-            Progress::Write => patience.wait(link, libc::POLLOUT)?,
+            Progress::Failed => return Err(WaitError::Lost),
+            Progress::Read => wait_limit.wait(link, libc::POLLIN)?,
+            Progress::Write => wait_limit.wait(link, libc::POLLOUT)?,
         }
         wanted = link.connection.go_on_connecting();
     }
 }
 
 /// Sends all buffered output. Input is consumed meanwhile, because the other end may be blocked on writing.
-pub fn flush(link: &Link, patience: Patience) -> Result<(), Stopped> {
+pub fn flush(link: &Link, wait_limit: WaitLimit) -> Result<(), WaitError> {
     loop {
         match link.connection.flush() {
             Progress::Done => return Ok(()),
-            Progress::Failed => return Err(Stopped::Lost),
-            Progress::Read | Progress::Write => patience.wait(link, libc::POLLIN | libc::POLLOUT)?,
+            Progress::Failed => return Err(WaitError::Lost),
+            Progress::Read | Progress::Write => wait_limit.wait(link, libc::POLLIN | libc::POLLOUT)?,
         }
         if link.connection.receive() == Progress::Failed {
-            return Err(Stopped::Lost);
+            return Err(WaitError::Lost);
         }
     }
 }
 
 /// Consumes input until a result is complete.
-pub fn receive(link: &Link, patience: Patience) -> Result<(), Stopped> {
-    receive_until(link, patience, || false)
+pub fn receive(link: &Link, wait_limit: WaitLimit) -> Result<(), WaitError> {
+    receive_until(link, wait_limit, || false)
 }
 
 /// The same, or until the participant has sent a step of a nested statement.
-pub fn receive_or_call(link: &Link, patience: Patience) -> Result<(), Stopped> {
-    receive_until(link, patience, || link.conversation.borrow().has_input())
+pub fn receive_or_call(link: &Link, wait_limit: WaitLimit) -> Result<(), WaitError> {
+    receive_until(link, wait_limit, || link.conversation.borrow().has_input())
 }
 
-fn receive_until(link: &Link, patience: Patience, is_done: impl Fn() -> bool) -> Result<(), Stopped> {
+fn receive_until(link: &Link, wait_limit: WaitLimit, is_done: impl Fn() -> bool) -> Result<(), WaitError> {
     // libpq moves its whole buffer whenever it reads, which would be quadratic with many rows waiting.
     if link.connection.has_result() {
         return Ok(());
@@ -196,9 +196,9 @@ fn receive_until(link: &Link, patience: Patience, is_done: impl Fn() -> bool) ->
     loop {
         match link.connection.receive() {
             Progress::Done => return Ok(()),
-            Progress::Failed => return Err(Stopped::Lost),
+            Progress::Failed => return Err(WaitError::Lost),
             _ if is_done() => return Ok(()),
-            Progress::Read | Progress::Write => patience.wait(link, libc::POLLIN)?,
+            Progress::Read | Progress::Write => wait_limit.wait(link, libc::POLLIN)?,
         }
     }
 }

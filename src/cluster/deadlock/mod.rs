@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 const PERIOD: Duration = Duration::from_secs(1);
 const STALL_LIMIT: Duration = Duration::from_secs(60);
 /// A node that could not be asked is skipped for this long, and for three times what the attempt took, unless it fails over.
-const PAUSE: Duration = Duration::from_secs(5);
+const UNREACHABLE_NODE_BACKOFF: Duration = Duration::from_secs(5);
 
 /// Whether anybody waits for a lock here.
 const WAITS: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_stat_activity WHERE wait_event_type = 'Lock' AND datname = pg_catalog.current_database())";
@@ -86,7 +86,7 @@ fn collect(context: &JobContext, map: &ClusterMap) -> Report {
                 .attempt("detecting distributed deadlocks", || ask(map, node.id, &mut report).or_raise())
                 .is_none()
         {
-            skipped.push((node.clone(), Instant::now() + PAUSE + 3 * began.elapsed()));
+            skipped.push((node.clone(), Instant::now() + UNREACHABLE_NODE_BACKOFF + 3 * began.elapsed()));
         }
         context.progress();
     }

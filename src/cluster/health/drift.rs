@@ -6,7 +6,7 @@
 use super::probe::{self, Probe, Rows};
 use super::{Membership, Session, duplicates, label};
 use crate::cluster::fence::peers::{Peer, Role};
-use crate::cluster::tables::canonical;
+use crate::cluster::tables::recreate::canonical;
 use crate::cluster::{hosted, map};
 use crate::monitor::health::{self, HealthRow, Status};
 use crate::pg::{check_for_interrupts, server};

@@ -42,7 +42,7 @@ pub struct Shared {
 }
 
 pub static AREA: Area<Shared> = Area::new(c"orochi cluster map");
-const NOT_LOOKED: u8 = 0;
+const UNCHECKED: u8 = 0;
 const ABSENT: u8 = 1;
 const POSSIBLE: u8 = 2;
 
@@ -107,10 +107,10 @@ pub fn of_server() -> Result<Option<Rc<ClusterMap>>, OrochiError> {
     let is_at_rest = shared.ended.load(Ordering::SeqCst) == changes;
     let found = read(Path::new(FILE));
     CONFIRMED.set((is_at_rest && matches!(found, Ok(Some(_)))).then_some((now, changes)));
-    if shared.state.load(Ordering::Relaxed) == NOT_LOOKED {
+    if shared.state.load(Ordering::Relaxed) == UNCHECKED {
         let state = if matches!(found, Ok(None)) && !Path::new(FORMER_FILE).exists() { ABSENT } else { POSSIBLE };
         // It may have been written meanwhile.
-        let _ = shared.state.compare_exchange(NOT_LOOKED, state, Ordering::AcqRel, Ordering::Relaxed);
+        let _ = shared.state.compare_exchange(UNCHECKED, state, Ordering::AcqRel, Ordering::Relaxed);
     }
     found
 }

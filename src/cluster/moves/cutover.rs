@@ -10,7 +10,8 @@ use super::{catalog, now, restart, settings};
 use crate::cluster::map::moves::Move;
 use crate::cluster::map::{self, NodeId};
 use crate::cluster::placement::cutover as gate;
-use crate::cluster::tables::{AllNodes, sequence_placement};
+use crate::cluster::tables::AllNodes;
+use crate::cluster::tables::sequences::placement;
 use crate::cluster::transaction::ddl_lock;
 use crate::pg::catalog::unsharded;
 use crate::pg::compat::workers::OWN_SETTINGS;
@@ -46,8 +47,8 @@ pub fn run(running: &Move) -> Result<Instant, OrochiError> {
     let begun =
         catalog::shards(running)?.into_iter().map(|(table, shard)| Transfer::begin(table, shard, running.target));
     let mut transfers = begun.collect::<Result<Vec<_>, _>>()?;
-    let counters = sequence_placement::counters_of_group(&map, &running.group);
-    let move_counters = |()| sequence_placement::move_counters(&map, &counters, running.target);
+    let counters = placement::counters_of_group(&map, &running.group);
+    let move_counters = |()| placement::move_counters(&map, &counters, running.target);
     let mut backoff = settings::lock_timeout().min(MAX_BACKOFF);
     loop {
         let _scratch = ScratchContext::enter();

@@ -9,7 +9,7 @@ use crate::cluster::definition::Distribution;
 use crate::cluster::map::moves::{Ending, Move, MoveResult};
 use crate::cluster::map::{self, ClusterMap, NodeId};
 use crate::cluster::raft::state::moves::Change;
-use crate::cluster::tables::sequence_placement::{self, Departure};
+use crate::cluster::tables::sequences::placement::{self, Departure};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::server::{self, process};
@@ -182,7 +182,7 @@ fn drain_node(node: NotNull<i32>, wait: NotNull<bool>) -> i32 {
         require_no_moves(&map);
         crate::cluster::raft::membership::move_local_objects(&map, node).or_raise();
         crate::cluster::raft::membership::large_objects::evacuate(node).or_raise();
-        sequence_placement::evacuate(&map, node, Departure::Drain).or_raise();
+        placement::evacuate(&map, node, Departure::Drain).or_raise();
         propose(Change::SetDrained { node, is_drained: true }).or_raise();
         execute(rebalance::plan(&current_map(), Goal::Drain(node)).or_raise(), wait.0)
     })

@@ -11,7 +11,7 @@ use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 /// How often a session that waits looks whether it is to be interrupted.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 fn not_done(what: &str, detail: String) -> OrochiError {
     OrochiError::NotDone {
@@ -35,7 +35,7 @@ fn connect(until: Instant) -> io::Result<UnixStream> {
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused) => {
                 // No worker will listen on a copy or on a server that has left.
                 Directory::default().check_startable()?;
-                std::thread::sleep(LOOK);
+                std::thread::sleep(POLL_INTERVAL);
                 pause(until).map_err(|_| error)?;
             }
             result => return result,
@@ -60,7 +60,7 @@ pub fn exchange(framed: &[u8], within: Duration) -> Result<Vec<u8>, OrochiError>
     let until = Instant::now() + within;
     let ask = || {
         let mut stream = connect(until)?;
-        stream.set_read_timeout(Some(LOOK))?;
+        stream.set_read_timeout(Some(POLL_INTERVAL))?;
         stream.set_write_timeout(Some(within))?;
         stream.write_all(framed)?;
         let mut length = [0; 4];

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// How long the cluster may take to agree on the place of shards.
-const PATIENCE: Duration = Duration::from_secs(30);
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sees to it that there is a colocation group with so many shards, and returns a map that has it. A server alone holds all of them. Nothing happens if the
 /// group is there; one with another number of shards is an error. The group stays if the transaction is rolled back.
@@ -25,7 +25,7 @@ pub fn ensure_group(name: &str, shards: u32) -> Result<Rc<ClusterMap>, OrochiErr
     if map.groups.get(name).is_some_and(|known| u32::try_from(known.len()) == Ok(shards)) {
         return Ok(map);
     }
-    match client::propose(Command::CreateShards { group: name.into(), shards }, PATIENCE)? {
+    match client::propose(Command::CreateShards { group: name.into(), shards }, PROPOSAL_TIMEOUT)? {
         Outcome::Done => map::current()?.ok_or_else(|| OrochiError::Internal("the cluster map is missing".into())),
         outcome => Err(refused(outcome)),
     }

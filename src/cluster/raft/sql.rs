@@ -12,7 +12,7 @@ use std::time::Duration;
 
 const STEP_DOWN_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long this server's worker may take to say what it knows.
-const QUESTION: Duration = Duration::from_secs(5);
+const RPC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Hands a message of another member to the worker of this server.
 #[pg_extern(sql = r#"
@@ -135,7 +135,7 @@ fn cluster_health() -> TableIterator<
         name!(detail, String),
     ),
 > {
-    let rows = match view::status(QUESTION).or_raise() {
+    let rows = match view::status(RPC_TIMEOUT).or_raise() {
         None => vec![view::alone()],
         Some(status) => view::rows(&status),
     };
@@ -164,7 +164,7 @@ fn raft_node_status() -> TableIterator<
         name!(map_version, i64),
     ),
 > {
-    let row = match view::status(QUESTION).or_raise() {
+    let row = match view::status(RPC_TIMEOUT).or_raise() {
         None => (Some(1), 1, "leader", 0, Some(1), 0, 0, None, vec![1], 0),
         Some(Status { member, node, beat, snapshot, voters, .. }) => {
             let Beat { role, term, leader, last_entry, applied, version, .. } = beat;

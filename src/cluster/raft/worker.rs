@@ -13,7 +13,7 @@ use crate::pg::client::libpq;
 use crate::pg::pg_sys;
 use crate::pg::server::worker::{self, Failure, WorkMemory};
 use crate::pg::server::{process, threads};
-use crate::workers::services::{self, Seat, Service};
+use crate::workers::services::{self, Service, ServiceSlot};
 use orochi_raft::failover::Exchange;
 use orochi_raft::runtime::lock;
 use orochi_raft::server::{Server, TICK};
@@ -74,7 +74,7 @@ pub extern "C-unwind" fn orochi_cluster_main(argument: pg_sys::Datum) {
 }
 
 /// Carries out the Raft thread's instructions until the member has left the cluster.
-fn run_member(seat: &Seat, directory: &Directory, memory: &WorkMemory) -> io::Result<()> {
+fn run_member(seat: &ServiceSlot, directory: &Directory, memory: &WorkMemory) -> io::Result<()> {
     directory.prepare()?;
     let mut executor = Executor::new(directory.identity()?)?;
     let exchange = Arc::new(Mutex::new(Exchange { observation: executor.observe(), ..Exchange::default() }));

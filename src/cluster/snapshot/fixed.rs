@@ -15,7 +15,7 @@ use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
 /// A node that could not be reached is not tried again for so long, unless a query needs it.
-const PAUSE: Duration = Duration::from_secs(10);
+const UNREACHABLE_NODE_BACKOFF: Duration = Duration::from_secs(10);
 
 /// What is known of the transaction's snapshots.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -30,7 +30,7 @@ enum Fixed {
 
 thread_local! {
     static FIXED: Cell<Fixed> = const { Cell::new(Fixed::No) };
-    static AWAY: RefCell<Vec<(Node, Instant)>> = const { RefCell::new(Vec::new()) };
+    static UNREACHABLE: RefCell<Vec<(Node, Instant)>> = const { RefCell::new(Vec::new()) };
 }
 
 /// The transaction is over.
@@ -63,14 +63,16 @@ pub unsafe fn query(query: *mut pg_sys::QueryDesc, is_first: bool) -> Result<(),
     }
     let mut links = Vec::new();
     for node in map.others() {
-        let is_away = AWAY.with_borrow(|away| away.iter().any(|(away, since)| away == node && since.elapsed() < PAUSE));
+        let is_away = UNREACHABLE.with_borrow(|away| {
+            away.iter().any(|(away, since)| away == node && since.elapsed() < UNREACHABLE_NODE_BACKOFF)
+        });
         if is_away && !asks {
             continue;
         }
         match connection::to(node.id) {
             Ok(link) => links.push(link),
             // Whoever needs it learns that it is away.
-            Err(OrochiError::NotDone { .. }) => AWAY.with_borrow_mut(|away| {
+            Err(OrochiError::NotDone { .. }) => UNREACHABLE.with_borrow_mut(|away| {
                 away.retain(|(away, _)| away.id != node.id);
                 away.push((node.clone(), Instant::now()));
             }),

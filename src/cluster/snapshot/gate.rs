@@ -17,11 +17,11 @@ use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 /// Commits let readers go first for so long, in microseconds; and only for those who came as recently.
-const COURTESY: i64 = 20_000;
+const READER_PRIORITY_MICROS: i64 = 20_000;
 /// How long a query waits for in-doubt transactions beyond `orochi.failover_timeout`.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Between two looks.
-const PAUSE: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Tells the lock from those that users take with the functions for advisory locks, which have 1 or 2 here.
 const CLASS: u16 = 79;
@@ -42,7 +42,7 @@ pub struct Gate {
 
 thread_local! {
     /// This session is one of the readers.
-    static ASKS: Cell<bool> = const { Cell::new(false) };
+    static IS_READER: Cell<bool> = const { Cell::new(false) };
 }
 
 fn tag(database: pg_sys::Oid) -> pg_sys::LOCKTAG {
@@ -102,7 +102,7 @@ pub fn in_doubt() -> OrochiError {
 pub fn wait_for_marks() -> Result<u64, OrochiError> {
     if let Some(gate) = AREA.get() {
         gate.asked_at.store(workers::now(), SeqCst);
-        if !ASKS.replace(true) {
+        if !IS_READER.replace(true) {
             gate.readers.fetch_add(1, SeqCst);
         }
     }
@@ -115,18 +115,18 @@ pub fn wait_for_marks() -> Result<u64, OrochiError> {
         if Instant::now() > deadline {
             return Err(in_doubt());
         }
-        process::wait(PAUSE);
+        process::wait(POLL_INTERVAL);
     }
 }
 
 /// Whether this session is one of the readers.
 pub fn is_asking() -> bool {
-    ASKS.get()
+    IS_READER.get()
 }
 
 /// The session has its snapshots, or has given up.
 pub fn leave() {
-    if let Some(gate) = AREA.get().filter(|_| ASKS.replace(false)) {
+    if let Some(gate) = AREA.get().filter(|_| IS_READER.replace(false)) {
         gate.readers.fetch_sub(1, SeqCst);
     }
 }
@@ -135,12 +135,12 @@ pub fn leave() {
 /// what makes them right.
 pub fn let_readers_go_first() {
     let Some(gate) = AREA.get() else { return };
-    let deadline = workers::now() + COURTESY;
+    let deadline = workers::now() + READER_PRIORITY_MICROS;
     while gate.readers.load(SeqCst) > 0 {
         let now = workers::now();
-        if now > deadline || now - gate.asked_at.load(SeqCst) > COURTESY {
+        if now > deadline || now - gate.asked_at.load(SeqCst) > READER_PRIORITY_MICROS {
             return;
         }
-        process::wait(PAUSE);
+        process::wait(POLL_INTERVAL);
     }
 }

@@ -39,7 +39,7 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 /// After this time it is an error that no moment was found.
-const PATIENCE: Duration = Duration::from_secs(10);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What snapshots are for.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -328,7 +328,7 @@ fn take<T>(
 ) -> Result<T, OrochiError> {
     let take = taking(number);
     let check = format!("SELECT orochi_internal.use_snapshot({number})");
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + SNAPSHOT_TIMEOUT;
     loop {
         links.iter().try_for_each(|link| link.start_reading(&take))?;
         let marks = gate::wait_for_marks()?;

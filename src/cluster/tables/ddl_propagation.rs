@@ -1,6 +1,6 @@
 //! DDL propagation: runs a statement on all nodes, in the session's transaction.
 
-use super::{adapt, added};
+use super::ddl::{adapt, added_columns};
 use crate::cluster::connection::{self, Link, participant};
 use crate::cluster::map::{self, ClusterMap};
 use crate::cluster::transaction::ddl_lock;
@@ -93,7 +93,7 @@ impl AllNodes {
 
     /// Has all other nodes execute a statement of a user, as far as it is about what they have, too.
     pub fn execute(&self, statement: &str, search_path: &str) -> Result<(), OrochiError> {
-        self.execute_with(statement, search_path, &added::Values::new(), None)
+        self.execute_with(statement, search_path, &added_columns::Values::new(), None)
     }
 
     /// The same for one that adds columns with these values, or that reads the current value of a setting.
@@ -101,7 +101,7 @@ impl AllNodes {
         &self,
         statement: &str,
         search_path: &str,
-        added: &added::Values,
+        added: &added_columns::Values,
         setting: Option<&CStr>,
     ) -> Result<(), OrochiError> {
         let [statement, search_path] = texts(statement, search_path);
@@ -178,7 +178,9 @@ fn run_statement(statement: &str, search_path: &str, added_values: JsonbArgument
         what: "invalid values of added columns".into(),
         hint: "Pass a JSON object with string values.".into(),
     };
-    added::give(serde_json::from_value(added_values.parse("added_values").or_raise()).map_err(invalid).or_raise());
+    added_columns::give(
+        serde_json::from_value(added_values.parse("added_values").or_raise()).map_err(invalid).or_raise(),
+    );
     error_fields::keep(|| {
         server::with_setting(c"check_function_bodies", Some(c"off"), || {
             let run = || adapt::sparing_own_tables(statement, || done(Spi::run(statement)));

@@ -59,7 +59,7 @@ impl<'a> GroupRequest<'a> {
     pub fn changes(&self, table: Oid, column: Option<&str>) -> bool {
         let current = Distribution::of(table);
         let Some(Distribution::Hash { shards, group }) = &current else { return current.is_some() };
-        let own_stem = super::maintenance::name_of(table).unwrap_or_default();
+        let own_stem = super::ddl::maintenance::name_of(table).unwrap_or_default();
         super::key::name(table).as_deref() != column
             || self.shards.is_some_and(|count| count.unsigned_abs() != *shards)
             || self.table.is_some_and(|other| Distribution::of(other) != current)
@@ -77,7 +77,7 @@ impl<'a> GroupRequest<'a> {
         }
         let shards = family.map_or(1, |_| self.shards.unwrap_or_else(settings::default_shard_count).unsigned_abs());
         let stem = match (self.with, family) {
-            (NONE, _) => super::maintenance::name_of(table),
+            (NONE, _) => super::ddl::maintenance::name_of(table),
             (_, Some(family)) => one(FAMILY, &[family.into()])?,
             (_, None) => Some(SINGLE_SHARD.into()),
         };
@@ -94,7 +94,7 @@ impl<'a> GroupRequest<'a> {
             return Err(OrochiError::WrongObject { what: format!("table {name} is not hash-distributed") });
         };
         let mismatch = |sqlstate, detail, hint| {
-            let own = super::maintenance::name_of(table).unwrap_or_default();
+            let own = super::ddl::maintenance::name_of(table).unwrap_or_default();
             let what = format!("cannot co-locate table {own} with {name}");
             Err(OrochiError::NotDone { what, sqlstate, detail, hint: Some(hint) })
         };

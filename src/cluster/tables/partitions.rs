@@ -1,9 +1,12 @@
 //! Range and list partitions of a distributed table. Each is a distributed table in the same group, with the same distribution column.
 
+use super::conversion::undistribute;
+use super::conversion::{distribute, hypertable, pending_keys};
+use super::ddl::named;
 use super::ddl_propagation::AllNodes;
 use super::group::{self, GroupRequest};
-use super::{convert, hypertable, key, named, pending_keys};
-use super::{undistribute, unsharded};
+use super::key;
+use super::unsharded;
 use crate::cluster::definition::{self, Distribution};
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
@@ -49,7 +52,7 @@ pub unsafe fn parent_of_new(node: *mut Node) -> Option<Oid> {
 /// `node` must be a valid utility statement.
 pub unsafe fn before(node: *mut Node, is_subcommand: bool) -> Result<(), OrochiError> {
     let refuse = |what: &str, table, hint| {
-        let name = super::maintenance::name_of(table).unwrap_or_default();
+        let name = super::ddl::maintenance::name_of(table).unwrap_or_default();
         Err(OrochiError::Unsupported { what: format!("cannot {what} of distributed table {name}"), hint: Some(hint) })
     };
     // SAFETY: the tag, or the type of a command, proves each cast. Commands on a column have its name.
@@ -142,7 +145,7 @@ fn prepare_attach(parent: Oid, table: Oid, nodes: Option<&AllNodes>) -> Result<(
     if Distribution::of(table).is_none() && !hypertable::is(table) {
         let request = GroupRequest { shards: None, with: group::DEFAULT, table: Some(parent), is_partition: true };
         done(server::with_system_names(|| {
-            convert::distribute(table, column.as_deref(), &request, nodes).and_then(|()| pending_keys::forbid(table))
+            distribute::distribute(table, column.as_deref(), &request, nodes).and_then(|()| pending_keys::forbid(table))
         }));
     }
     if hypertable::is(table) || !fits(table) || key::name(table) != column {

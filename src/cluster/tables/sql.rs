@@ -1,8 +1,8 @@
 //! SQL functions about distributed tables.
 
+use super::conversion::{distribute, pending_keys, reference, undistribute};
 use super::ddl_propagation::AllNodes;
 use super::group::GroupRequest;
-use super::{convert, pending_keys, reference, undistribute};
 use crate::cluster::definition::Distribution;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -30,7 +30,7 @@ fn create_distributed_table(
         if request.changes(table, distribution_column) {
             undistribute::undistribute(table, nodes.as_ref())?;
         }
-        convert::distribute(table, distribution_column, &request, nodes.as_ref())?;
+        distribute::distribute(table, distribution_column, &request, nodes.as_ref())?;
         pending_keys::report(table)
     }));
 }
@@ -47,8 +47,8 @@ fn create_reference_table(table_name: RegClass) {
         if matches!(Distribution::of(table), Some(Distribution::Hash { .. })) {
             undistribute::undistribute(table, nodes.as_ref())?;
         }
-        convert::lock_local(table);
-        convert::with_hook(table, || reference::create(table, nodes.as_ref()))?;
+        distribute::lock_local(table);
+        distribute::with_hook(table, || reference::create(table, nodes.as_ref()))?;
         pending_keys::report(table)
     }));
 }

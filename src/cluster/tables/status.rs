@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::ffi::CString;
 
 /// The number of a server that is alone.
-const ALONE: NodeId = 1;
+const STANDALONE_NODE: NodeId = 1;
 
 /// What a node has of a shard: an estimate of its rows, and bytes.
 type Size = (i64, i64);
@@ -31,7 +31,7 @@ const SHARDS: &str = "SELECT s.shard, pg_catalog.sum(s.rows)::bigint, pg_catalog
 fn places(group: &str, shards: u32) -> Vec<NodeId> {
     let map = map::current().or_raise();
     let known = map.and_then(|map| map.groups.get(group).cloned());
-    known.unwrap_or_else(|| vec![ALONE; shards as usize])
+    known.unwrap_or_else(|| vec![STANDALONE_NODE; shards as usize])
 }
 
 fn found_here(table: &str) -> Result<BTreeMap<i32, Size>, spi::Error> {
@@ -63,7 +63,7 @@ fn shard_status(
         OrochiError::WrongObject { what: format!("table {name} is not hash-distributed") }.raise()
     };
     drop(open);
-    let me = map::current().or_raise().map_or(ALONE, |map| map.me);
+    let me = map::current().or_raise().map_or(STANDALONE_NODE, |map| map.me);
     let places = places(&group, shards);
     let mut found: BTreeMap<NodeId, Option<BTreeMap<i32, Size>>> = BTreeMap::new();
     for node in &places {

@@ -26,7 +26,7 @@ mod supervisor;
 pub use settle::require_settled;
 pub use supervisor::supervise;
 
-use super::connection::wait::{Patience, Stopped};
+use super::connection::wait::{WaitError, WaitLimit};
 use super::connection::{self, Link, serializable};
 use super::{map, session, snapshot, waits};
 use crate::monitor::counters::{self, Counter};
@@ -308,11 +308,11 @@ fn roll_back() {
 
 /// Executes a statement on each link that ends its transaction, and closes those on which that fails. They are returned, with whether the node has not answered.
 fn end_all(links: &[Rc<Link>], statement: impl Fn(&Link) -> String) -> Vec<(Rc<Link>, bool)> {
-    let patience = Patience::Until(Instant::now() + END_TIMEOUT);
+    let patience = WaitLimit::Until(Instant::now() + END_TIMEOUT);
     let sent: Vec<_> = links.iter().map(|link| link.start_script(&statement(link), patience).is_ok()).collect();
     let mut late = Vec::new();
     for (link, is_sent) in links.iter().zip(sent) {
-        let outcome = if is_sent { link.end_script(patience) } else { Err(Stopped::Lost) };
+        let outcome = if is_sent { link.end_script(patience) } else { Err(WaitError::Lost) };
         if !matches!(outcome, Ok(Ok(_))) {
             late.push((link.clone(), outcome.is_err() || !link.is_usable()));
             link.close();

@@ -22,10 +22,10 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 /// Memory for the stripe of a worker, below which there are rather fewer workers: small stripes are slow to read.
-const LEAST_MEMORY: usize = 8 << 20;
+const MIN_WORKER_MEMORY: usize = 8 << 20;
 
 /// For how long lines of a slow input are collected: meanwhile nobody hears of what workers find wrong.
-const PATIENCE: Duration = Duration::from_millis(100);
+const MAX_BATCH_DELAY: Duration = Duration::from_millis(100);
 
 /// What workers have loaded.
 pub struct Loaded {
@@ -48,7 +48,7 @@ pub fn load(
     // Opened before parallel mode, in which no storage relation could be made.
     let store = Store::open_for_write(table);
     let memory = settings::write_buffer_bytes();
-    let wanted = settings::copy_workers().min(parallel::most_workers()).min(memory / LEAST_MEMORY).max(1);
+    let wanted = settings::copy_workers().min(parallel::most_workers()).min(memory / MIN_WORKER_MEMORY).max(1);
     let stripe_bytes = memory / wanted;
     let task = Task { table: table.oid(), columns: columns.to_vec(), stripe_bytes };
     let (mut workers, mut links) = copy::prepare(worker::FUNCTION, wanted, &task);
@@ -64,7 +64,7 @@ pub fn load(
     let blocks = reservation::whole_stripe(Options::of(table).stripe_row_limit());
     let mut leader = Leader {
         output: Output::new(store, cid),
-        hands: links.into_iter().map(Hand::new).collect(),
+        hands: links.into_iter().map(WorkerState::new).collect(),
         workers,
         writing: None,
         turn: 0,
@@ -82,7 +82,7 @@ pub fn load(
 }
 
 /// A worker as the leader sees it.
-struct Hand {
+struct WorkerState {
     link: Link,
     /// Messages that are not sent yet, the first of them perhaps in part.
     outbox: VecDeque<Vec<u8>>,
@@ -92,7 +92,7 @@ struct Hand {
     done: bool,
 }
 
-impl Hand {
+impl WorkerState {
     fn new(link: Link) -> Self {
         Self { link, outbox: VecDeque::new(), ended: false, done: false }
     }
@@ -107,7 +107,7 @@ struct Run {
 
 struct Leader {
     workers: Workers,
-    hands: Vec<Hand>,
+    hands: Vec<WorkerState>,
     output: Output,
     /// Whose stripe is being written.
     writing: Option<usize>,
@@ -309,7 +309,7 @@ fn fill(batch: &mut Batch, input: &mut CopyInput, constrained: bool, most: u32) 
     let columns = input.columns();
     let start = Instant::now();
     input.tidy();
-    while batch.rows() < most && !batch.is_full() && start.elapsed() < PATIENCE {
+    while batch.rows() < most && !batch.is_full() && start.elapsed() < MAX_BATCH_DELAY {
         check_for_interrupts();
         let Some(line) = input.next_line() else { return false };
         // Only errors about a row as a whole show the line's text.

@@ -64,7 +64,7 @@ fn lost() -> ! {
 }
 
 /// A stripe in the making, with the numbers that its rows may have.
-struct Building {
+struct PendingStripe {
     builder: StripeBuilder,
     next: u64,
     last: u64,
@@ -76,7 +76,7 @@ struct Worker {
     limits: Limits,
     converter: Converter,
     target: RowTarget,
-    building: Option<Building>,
+    building: Option<PendingStripe>,
 }
 
 impl Worker {
@@ -113,15 +113,15 @@ impl Worker {
     }
 
     /// Begins a stripe.
-    fn begin(&self, results: &mut Results) -> Building {
+    fn begin(&self, results: &mut Results) -> PendingStripe {
         let (next, last) = results.ask();
         let builder = StripeBuilder::new(self.table, &self.options, self.limits)
             .unwrap_or_else(|error| writer_error(self.table, &error).raise());
-        Building { builder, next, last }
+        PendingStripe { builder, next, last }
     }
 
     /// Adds the row in the slot; true if the stripe is complete.
-    fn push(&mut self, building: &mut Building) -> bool {
+    fn push(&mut self, building: &mut PendingStripe) -> bool {
         // SAFETY: the slot holds a row of the table.
         let pushed = unsafe { building.builder.push(building.next, self.target.slot()) };
         pushed.unwrap_or_else(|error| writer_error(self.table, &error).raise());
@@ -130,7 +130,7 @@ impl Worker {
     }
 
     /// Completes a stripe and sends it.
-    fn send(&self, building: Building, results: &mut Results) {
+    fn send(&self, building: PendingStripe, results: &mut Results) {
         let built = building.builder.finish().unwrap_or_else(|error| writer_error(self.table, &error).raise());
         let Finished { pieces, summary } = built.finished;
         for piece in pieces {

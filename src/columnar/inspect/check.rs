@@ -1,7 +1,7 @@
 //! Verifies a whole stripe and reports corruption.
 
 use crate::columnar::store::Store;
-use crate::columnar::stripe::{self, Described, Keep, OpenStripe};
+use crate::columnar::stripe::{self, CachePolicy, Described, OpenStripe};
 use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
 use orochi_encoding::{MAX_VECTOR_ROWS, Selection};
@@ -58,7 +58,7 @@ pub fn check(store: &Store, described: Described, findings: &mut Vec<Finding>) {
 }
 
 fn read(store: &Store, stripe: &OpenStripe, column: usize, vector: usize) -> Result<(), OrochiError> {
-    let found = stripe.vector(store, column, vector, Keep::Nowhere, None, None)?;
+    let found = stripe.vector(store, column, vector, CachePolicy::Bypass, None, None)?;
     let found = stripe.finish(store, column, found, &Selection::first(MAX_VECTOR_ROWS))?;
     let directory = stripe.directory(store, column)?;
     let zone = directory.entries().get(vector).and_then(|entry| entry.zone);

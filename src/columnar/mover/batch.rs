@@ -15,16 +15,16 @@ use crate::pg::access::page_delete;
 use crate::pg::access::tuple::View;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys;
-use crate::pg::server::process::breathe;
+use crate::pg::server::process::yield_cpu;
 use crate::pg::transaction::snapshot::Snap;
 use orochi_encoding::{DeleteBitmap, StripeMeta};
 use std::time::Instant;
 
 /// Rows that are moved however long that takes, so that every step gets somewhere.
-const AT_LEAST: usize = 64;
+const MIN_ROWS: usize = 64;
 
 /// A row of a batch.
-pub struct Taken {
+pub struct BatchRow {
     pub row: RowNumber,
     /// Where it lies in the row store.
     at: pg_sys::ItemPointerData,
@@ -45,7 +45,7 @@ pub struct TakenOut {
 /// Neighbouring rows, already put into a stripe that is not written yet.
 pub struct Batch {
     pub builder: StripeBuilder,
-    pub taken: Vec<Taken>,
+    pub taken: Vec<BatchRow>,
     /// Where the next batch begins; `None` at the end of the blocks.
     pub next_block: Option<u32>,
 }
@@ -69,7 +69,7 @@ pub fn collect(store: &Store, from: u32, end: u32, limit: usize, snapshot: Snap)
             row::put(store, row, seen.tuple, slot.raw())
                 .and_then(|()| batch.builder.push(row.0, slot.raw()).map_err(fail))
         };
-        batch.taken.push(Taken { row, at: seen.tid, parts: row::part_count(seen.tuple), ordinal: 0 });
+        batch.taken.push(BatchRow { row, at: seen.tid, parts: row::part_count(seen.tuple), ordinal: 0 });
         failed = pushed.err();
         failed.is_none()
     });
@@ -78,7 +78,7 @@ pub fn collect(store: &Store, from: u32, end: u32, limit: usize, snapshot: Snap)
 
 impl Batch {
     /// Writes the bytes of the stripe. Returns its description, which is not written yet, and the rows with their places in it.
-    pub fn write(self, store: &Store, cid: pg_sys::CommandId) -> Result<(StripeMeta, Vec<Taken>), OrochiError> {
+    pub fn write(self, store: &Store, cid: pg_sys::CommandId) -> Result<(StripeMeta, Vec<BatchRow>), OrochiError> {
         let Self { builder, mut taken, .. } = self;
         let built = builder.finish().map_err(|error| write_buffer::writer_error(store.table(), &error))?;
         let ordinals = built.ordinals(taken.len());
@@ -93,7 +93,7 @@ impl Batch {
 /// of it, and how many rows that was about. Those that somebody else is at stay in both.
 pub fn move_rows(
     store: &Store,
-    rows: &[Taken],
+    rows: &[BatchRow],
     missing: &mut DeleteBitmap,
     snapshot: Snap,
     cid: pg_sys::CommandId,
@@ -101,7 +101,7 @@ pub fn move_rows(
     activity::publish_move()?;
     let (started, target) = (Instant::now(), settings::mover_lock_target());
     let (mut out, mut done) = (TakenOut::default(), 0);
-    while done < rows.len() && (done < AT_LEAST || started.elapsed() < target) {
+    while done < rows.len() && (done < MIN_ROWS || started.elapsed() < target) {
         let rest = &rows[done..];
         let page = &rest[..on_one_page(rest.iter().map(|taken| &taken.at))];
         let gone = take_out(store, page, snapshot, cid);
@@ -118,8 +118,8 @@ pub fn move_rows(
 }
 
 /// Deletes rows that lie on one page from the row store. The answer has a bit for each, set if it was there and nobody else is at it.
-fn take_out(store: &Store, rows: &[Taken], snapshot: Snap, cid: pg_sys::CommandId) -> u64 {
-    breathe();
+fn take_out(store: &Store, rows: &[BatchRow], snapshot: Snap, cid: pg_sys::CommandId) -> u64 {
+    yield_cpu();
     let places: Vec<_> = rows.iter().map(|taken| taken.at).collect();
     let keys: Vec<_> = rows.iter().map(|taken| Item::Row { row: taken.row, part: 0 }.key()).collect();
     // VACUUM, or an update within the page, may have put another tuple where one was.
@@ -138,7 +138,7 @@ fn take_out(store: &Store, rows: &[Taken], snapshot: Snap, cid: pg_sys::CommandI
     out
 }
 
-impl Taken {
+impl BatchRow {
     fn take_out_alone(&self, store: &Store, snapshot: Snap, cid: pg_sys::CommandId) -> bool {
         let there = store.fetch(self.at, snapshot).filter(Stored::visible);
         there.is_some_and(|stored| stored.item == (Item::Row { row: self.row, part: 0 }))

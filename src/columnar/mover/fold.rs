@@ -1,6 +1,6 @@
 //! Folds a stripe's tombstones into its delete bitmap.
 
-use super::passed::Passed;
+use super::old_tombstones::OldTombstones;
 use super::rewrite::{command, describe_anew};
 use crate::columnar::store::Store;
 use crate::columnar::store::tombstones::TombstoneSet;
@@ -8,14 +8,14 @@ use crate::columnar::stripe::{self, Described};
 use crate::columnar::write::write_buffer;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
-use crate::pg::server::process::breathe_at;
+use crate::pg::server::process::yield_cpu_at;
 use crate::pg::transaction::snapshot::LatestMvcc;
 use orochi_encoding::DeleteBitmap;
 
 /// Describes a stripe anew with a delete bitmap that has the rows of all tombstones that every snapshot sees, and removes these; false if there are none.
 /// Who reads tombstones reads them before stripes, and so finds the row deleted by one or the other.
 pub fn fold(store: &Store, described: &Described, snapshot: &LatestMvcc) -> Result<bool, OrochiError> {
-    let mut passed = Passed::default();
+    let mut passed = OldTombstones::default();
     let rows = passed.load(store, described, snapshot);
     fold_loaded(store, described, passed, &rows)
 }
@@ -24,7 +24,7 @@ pub fn fold(store: &Store, described: &Described, snapshot: &LatestMvcc) -> Resu
 pub fn fold_loaded(
     store: &Store,
     described: &Described,
-    mut passed: Passed,
+    mut passed: OldTombstones,
     rows: &TombstoneSet,
 ) -> Result<bool, OrochiError> {
     let fail = |error| write_buffer::writer_error(store.table(), &error);
@@ -35,7 +35,7 @@ pub fn fold_loaded(
     };
     let mut folded = 0;
     for (step, row) in rows.rows().enumerate() {
-        breathe_at(step);
+        yield_cpu_at(step);
         let Some(at) = old.find(store, row)? else { continue };
         bitmap.insert(old.footer().ordinal(at).map_err(fail)?).map_err(fail)?;
         passed.leave_out(row);

@@ -18,13 +18,13 @@ const STALL_LIMIT: Duration = Duration::from_secs(300);
 /// Steps on one table before the others get their turn.
 const STEPS: usize = 64;
 /// After so long other jobs of the worker get their turn, and the mover goes on with the table behind the last one.
-const TURN: Duration = Duration::from_secs(1);
+const TIME_SLICE: Duration = Duration::from_secs(1);
 /// A table is looked at this often even if nothing seems to have changed: an old snapshot may have ended, or statistics
 /// may be off.
-const LOOK_AGAIN: Duration = Duration::from_secs(60);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Why a table is left alone for a while.
-struct Rest {
+struct Backoff {
     /// Changes that the table had seen when there was nothing to do; `None` if a step failed.
     changes: Option<i64>,
     until: Instant,
@@ -33,7 +33,7 @@ struct Rest {
 }
 
 thread_local! {
-    static RESTS: RefCell<HashMap<pg_sys::Oid, Rest>> = RefCell::new(HashMap::new());
+    static BACKOFFS: RefCell<HashMap<pg_sys::Oid, Backoff>> = RefCell::new(HashMap::new());
     /// The table that was looked at last.
     static LAST: Cell<pg_sys::Oid> = const { Cell::new(pg_sys::InvalidOid) };
 }
@@ -56,7 +56,7 @@ pub fn register() {
 
 /// Time until the mover has to look at a table that it has left alone with something to do.
 fn next_need() -> Option<Duration> {
-    RESTS.with_borrow(|rests| {
+    BACKOFFS.with_borrow(|rests| {
         let waiting = rests.values().filter(|rest| rest.has_more && settings::mover_enabled());
         waiting.map(|rest| rest.until.saturating_duration_since(Instant::now())).min()
     })
@@ -73,7 +73,7 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
     let seen = tables.partition_point(|table| table.oid.to_u32() <= LAST.get().to_u32());
     tables.rotate_left(seen);
     pressure::keep_only(&tables.iter().map(|table| table.oid).collect::<Vec<_>>());
-    RESTS.with_borrow_mut(|rests| rests.retain(|oid, _| tables.iter().any(|table| table.oid == *oid)));
+    BACKOFFS.with_borrow_mut(|rests| rests.retain(|oid, _| tables.iter().any(|table| table.oid == *oid)));
     for table in &tables {
         if rests(table) {
             continue;
@@ -81,12 +81,12 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
         let (steps, rest) = move_rows(context, table);
         report.work_done += steps as u64;
         report.more |= steps == STEPS;
-        RESTS.with_borrow_mut(|rests| match rest {
+        BACKOFFS.with_borrow_mut(|rests| match rest {
             Some(rest) => rests.insert(table.oid, rest),
             None => rests.remove(&table.oid),
         });
         LAST.set(table.oid);
-        if context.should_stop() || started.elapsed() >= TURN {
+        if context.should_stop() || started.elapsed() >= TIME_SLICE {
             report.more = true;
             break;
         }
@@ -98,18 +98,18 @@ fn rests(table: &Table) -> bool {
     // Sessions report what they have changed now and then; rows that wait are counted at once.
     let unchanged =
         |changes| changes == table.changes && pressure::waiting(table.oid) < settings::row_store_rows() as u64;
-    RESTS.with_borrow(|rests| {
+    BACKOFFS.with_borrow(|rests| {
         let rest = rests.get(&table.oid);
         rest.is_some_and(|rest| rest.changes.is_none_or(unchanged) && Instant::now() < rest.until)
     })
 }
 
 /// Works on one table; returns the number of steps, and why the table is to be left alone afterwards if it is.
-fn move_rows(context: &JobContext, table: &Table) -> (usize, Option<Rest>) {
+fn move_rows(context: &JobContext, table: &Table) -> (usize, Option<Backoff>) {
     let rest = |changes: Option<i64>, until: Option<Instant>| {
-        let latest = Instant::now() + LOOK_AGAIN;
+        let latest = Instant::now() + RECHECK_INTERVAL;
         let has_more = until.is_some() || changes.is_none();
-        Some(Rest { changes, until: until.map_or(latest, |until| until.min(latest)), has_more })
+        Some(Backoff { changes, until: until.map_or(latest, |until| until.min(latest)), has_more })
     };
     let what = format!("moving rows of table \"{}\"", table.name);
     for steps in 0..STEPS {

@@ -1,7 +1,7 @@
 //! Merges small stripes, and rewrites stripes with many deleted rows.
 
 use super::fold::fold_loaded;
-use super::passed::Passed;
+use super::old_tombstones::OldTombstones;
 use super::rewrite::{fresh_snapshot, into_one};
 use super::{Effort, stripes};
 use crate::columnar::store::Store;
@@ -12,14 +12,14 @@ use crate::columnar::write::options::Options;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
-use crate::pg::server::process::breathe_at;
+use crate::pg::server::process::yield_cpu_at;
 use crate::pg::transaction::snapshot::LatestMvcc;
 use orochi_encoding::StripeMeta;
 use std::ops::Range;
 use std::time::Duration;
 
 /// In the background this many small stripes are merged at least, unless they fill a stripe.
-const ENOUGH: usize = 8;
+const MIN_STRIPES: usize = 8;
 
 /// Bytes, once decoded, of the stripes that are merged into one.
 const MERGED_BYTES: u64 = 64 << 20;
@@ -47,7 +47,7 @@ pub fn renew_worn(store: &Store, from: u64, goal: Option<u32>, effort: Effort) -
     let start = all.partition_point(|described| described.meta.first_row < from);
     for (i, described) in all.iter().enumerate().skip(start) {
         check_for_interrupts();
-        let mut passed = Passed::default();
+        let mut passed = OldTombstones::default();
         let tombstones = passed.load(store, described, &snapshot);
         let marked = marked_rows(store, described, &tombstones)?;
         let worn = marked + described.meta.deleted_count > described.meta.row_count / worn_part(effort)
@@ -95,7 +95,7 @@ fn marked_rows(store: &Store, described: &Described, tombstones: &TombstoneSet) 
     let stripe = stripe::open_described(store, *described)?;
     let mut found = 0;
     for (step, row) in tombstones.rows().enumerate() {
-        breathe_at(step);
+        yield_cpu_at(step);
         found += u32::from(stripe.find(store, row)?.is_some());
     }
     Ok(found)
@@ -123,7 +123,7 @@ fn small_run(all: &[Described], effort: Effort, limit: u32) -> Option<Range<usiz
         let enough = match effort {
             Effort::Thorough => run.len() >= 2,
             Effort::Economic => {
-                run.len() >= ENOUGH || (run.len() >= 2 && (rows > limit / 2 || bytes > MERGED_BYTES / 2))
+                run.len() >= MIN_STRIPES || (run.len() >= 2 && (rows > limit / 2 || bytes > MERGED_BYTES / 2))
             }
         };
         if enough {

@@ -9,17 +9,17 @@ mod drain;
 mod fill;
 mod fold;
 pub mod handover;
-pub mod haul;
 mod job;
 mod merge;
-mod pace;
+pub mod offload;
+mod old_tombstones;
 mod pack;
-mod passed;
 mod recluster;
 mod rewrite;
-mod slim;
+mod shrink_index;
 mod sql;
 mod sweep;
+mod throttle;
 mod transfer;
 
 use super::store::key::RowNumber;
@@ -36,12 +36,12 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::transaction::snapshot::LatestMvcc;
 use batch::TakenOut;
 use orochi_encoding::Limits;
-use pace::Pace;
 use pack::Packing;
 use recluster::Clustered;
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
+use throttle::Throttle;
 
 pub use compactor::compact_elsewhere;
 pub use job::register;
@@ -61,7 +61,7 @@ const OVERLAP: u32 = 64;
 
 /// In a large table, gaps in the file, unused lock tuples and rows that were left behind are looked for so much less often than worn stripes: these looks go through all that
 /// waits for VACUUM.
-const SELDOM: u32 = 4;
+const RARE_CHECK_FACTOR: u32 = 4;
 
 /// Where this process is with a table.
 #[derive(Clone, Copy)]
@@ -82,13 +82,13 @@ struct Progress {
     start: u32,
     /// First row number from which on stripes have not been looked at for deleted rows.
     worn_from: u64,
-    whole_passes: Pace,
-    worn: Pace,
+    whole_passes: Throttle,
+    worn: Throttle,
     clustered: Clustered,
-    clustering: Pace,
-    sweeps: Pace,
+    clustering: Throttle,
+    sweeps: Throttle,
     packing: Option<Packing>,
-    packs: Pace,
+    packs: Throttle,
     /// When the first of the looks is due that the last step has left out.
     left_out: Option<Instant>,
     /// A compaction looks at rows and stripes that begin before this virtual block.
@@ -110,13 +110,13 @@ impl Progress {
             tail: 0,
             start: 0,
             worn_from: 0,
-            whole_passes: Pace::default(),
-            worn: Pace::default(),
+            whole_passes: Throttle::default(),
+            worn: Throttle::default(),
             clustered: Clustered::default(),
-            clustering: Pace::default(),
-            sweeps: Pace::default(),
+            clustering: Throttle::default(),
+            sweeps: Throttle::default(),
             packing: None,
-            packs: Pace::default(),
+            packs: Throttle::default(),
             left_out: None,
             goal: None,
             passed: false,
@@ -145,7 +145,7 @@ impl Progress {
     }
 
     /// Whether it is time to look at something, and a note if it is not.
-    fn is_due(&mut self, pace: Pace, effort: Effort) -> bool {
+    fn is_due(&mut self, pace: Throttle, effort: Effort) -> bool {
         let due = effort == Effort::Thorough || pace.due();
         if !due {
             self.left_out = self.left_out.into_iter().chain(pace.until()).min();
@@ -207,7 +207,7 @@ pub fn step(table: Rel, effort: Effort, goal: Option<u32>) -> bool {
         || move_batch(&store, &mut now, effort);
     set_progress(table, now);
     drop(store);
-    done || slim::slim(table)
+    done || shrink_index::slim(table)
 }
 
 /// Opens a table that has rows for a step.
@@ -243,7 +243,7 @@ fn move_batch(store: &Store, now: &mut Progress, effort: Effort) -> bool {
     if now.whole {
         // What the pass has not met was rolled back or deleted, or is left where it is.
         pressure::take_off(table, std::mem::take(&mut now.expected));
-        now.whole_passes.rest(SELDOM * merge::time_to_wear(store).or_raise());
+        now.whole_passes.rest(RARE_CHECK_FACTOR * merge::time_to_wear(store).or_raise());
     }
     now.merge_due
         || merge_small(store, now, effort)
@@ -311,7 +311,7 @@ fn sweep(store: &Store, now: &mut Progress, effort: Effort) -> bool {
     }
     let more = now.sweeps.spend(|| sweep::sweep(store, effort).or_raise());
     if !more {
-        now.sweeps.rest(SELDOM * merge::time_to_wear(store).or_raise());
+        now.sweeps.rest(RARE_CHECK_FACTOR * merge::time_to_wear(store).or_raise());
     }
     more
 }
@@ -324,7 +324,7 @@ fn pack(store: &Store, now: &mut Progress, effort: Effort) -> bool {
     let Progress { packs, packing, .. } = now;
     let more = packs.spend(|| pack::pack(store, packing, effort).or_raise());
     if !more {
-        now.packs.rest(SELDOM * merge::time_to_wear(store).or_raise());
+        now.packs.rest(RARE_CHECK_FACTOR * merge::time_to_wear(store).or_raise());
     }
     more
 }

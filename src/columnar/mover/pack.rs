@@ -21,7 +21,7 @@ use crate::pg::{check_for_interrupts, pg_sys};
 /// Pages of the end that one step looks at.
 const BATCH: u32 = 1024;
 /// Pages that a file may have more than its stripes need, whatever these are.
-const SPARE: u64 = 64;
+const SLACK_PAGES: u64 = 64;
 
 /// How far a file has been packed.
 #[derive(Clone, Copy)]
@@ -71,7 +71,7 @@ fn begin(store: &Store, snapshot: &LatestMvcc, effort: Effort) -> Result<Option<
         // What is in the row store comes and goes.
         Effort::Economic => needed / 2,
     };
-    let worth_it = u64::from(blocks) > needed + spare + SPARE;
+    let worth_it = u64::from(blocks) > needed + spare + SLACK_PAGES;
     let end = u32::try_from(needed + needed / 64).unwrap_or(u32::MAX);
     Ok(worth_it.then_some(Packing { end, tail: blocks, room: [0; 2] }))
 }

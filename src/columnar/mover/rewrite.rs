@@ -1,7 +1,7 @@
 //! Rewrites stripes without their dead rows.
 
 use super::builder;
-use super::passed::Passed;
+use super::old_tombstones::OldTombstones;
 use crate::columnar::read::reader::RowReader;
 use crate::columnar::store::key::RowNumber;
 use crate::columnar::store::slot::OwnSlot;
@@ -11,7 +11,7 @@ use crate::columnar::write::write_buffer;
 use crate::pg::access::heap::{self, TM_Result};
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys;
-use crate::pg::server::process::breathe_at;
+use crate::pg::server::process::yield_cpu_at;
 use crate::pg::transaction::snapshot::LatestMvcc;
 use orochi_encoding::{DeleteBitmap, Position, StripeMeta};
 use std::rc::Rc;
@@ -58,8 +58,8 @@ pub fn for_each_row(
     snapshot: &LatestMvcc,
     any_order: bool,
     mut each: impl FnMut(u64, *mut pg_sys::TupleTableSlot) -> Result<(), OrochiError>,
-) -> Result<Passed, OrochiError> {
-    let (mut dropped, slot) = (Passed::default(), OwnSlot::new(store));
+) -> Result<OldTombstones, OrochiError> {
+    let (mut dropped, slot) = (OldTombstones::default(), OwnSlot::new(store));
     // What may come in any order comes stripe by stripe, so that the places of one stripe's rows are in memory at a time.
     for stripes in group.chunks(if any_order { 1 } else { group.len().max(1) }) {
         let (mut readers, mut rows, mut tombstones) = (Vec::new(), Vec::new(), Vec::new());
@@ -75,7 +75,7 @@ pub fn for_each_row(
             rows.sort_unstable_by_key(|(row, _, _)| *row);
         }
         for (step, (row, reader, at)) in rows.into_iter().enumerate() {
-            breathe_at(step);
+            yield_cpu_at(step);
             if tombstones[reader].contains(RowNumber(row)) {
                 dropped.leave_out(RowNumber(row));
                 continue;
@@ -139,7 +139,7 @@ pub fn describe_anew(
 }
 
 /// Deletes stripes whose rows are elsewhere now, and tombstones that are not needed any more.
-pub fn remove_old(store: &Store, group: &[Described], tombstones: Passed) -> Result<(), OrochiError> {
+pub fn remove_old(store: &Store, group: &[Described], tombstones: OldTombstones) -> Result<(), OrochiError> {
     let cid = command();
     for described in group {
         remove(store, described.tid, cid)?;

@@ -5,7 +5,7 @@
 //! or were updated or deleted concurrently, are skipped. An interrupted transfer leaves a stripe with many deleted
 //! rows, which is rewritten like any other.
 
-use super::batch::{self, Batch, Taken, TakenOut};
+use super::batch::{self, Batch, BatchRow, TakenOut};
 use super::rewrite::{all_missing, command, describe, describe_anew, fresh_snapshot};
 use crate::columnar::settings;
 use crate::columnar::store::Store;
@@ -27,7 +27,7 @@ struct Transfer {
     stripe: Described,
     /// Rows that the stripe does not have.
     missing: DeleteBitmap,
-    rows: Vec<Taken>,
+    rows: Vec<BatchRow>,
     /// How many of them have been dealt with.
     done: usize,
 }

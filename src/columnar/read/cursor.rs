@@ -11,7 +11,7 @@ use crate::columnar::store::tombstones::{self, TombstoneSet};
 use crate::columnar::store::{Store, metapage, row, slot, tid};
 use crate::columnar::stripe::far::{self, lookahead::Lookahead};
 use crate::columnar::stripe::read_ahead::ReadAhead;
-use crate::columnar::stripe::{self, OpenStripe, known_tombstones};
+use crate::columnar::stripe::{self, OpenStripe, tombstone_cache};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
 use crate::pg::transaction::snapshot::{DirtySnapshot, Kind, Snap};
@@ -418,7 +418,7 @@ impl StripeCursor {
         filter: &mut impl Filter,
         forward: bool,
     ) -> Result<Self, OrochiError> {
-        let dead = known_tombstones::of_stripe(store, &stripe.meta, snapshot.for_metadata());
+        let dead = tombstone_cache::of_stripe(store, &stripe.meta, snapshot.for_metadata());
         let range = slice.of(stripe.footer().vector_count());
         let count = range.len();
         let mut vectors = Vec::new();

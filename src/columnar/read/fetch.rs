@@ -14,7 +14,7 @@ use crate::pg::{Rel, pg_sys};
 use std::rc::Rc;
 
 /// A scan that fetches more rows leaves alone what sessions share: it would drive out what they need.
-const FEW: usize = 32;
+const MAX_SHARED_CACHE_ROWS: usize = 32;
 
 /// A fetch: core's part, then ours.
 #[repr(C)]
@@ -72,7 +72,7 @@ impl ColumnarFetch {
 struct FetchState {
     store: Option<Rc<Store>>,
     stripes: SnapshotStripes,
-    dead: Doubt,
+    dead: DeadCheckBackoff,
     /// What has read the last row.
     last: Option<RowReader>,
     fetched: usize,
@@ -81,14 +81,14 @@ struct FetchState {
 /// Whether to ask if a row is dead to all. That costs as much as looking a row up, and while an old snapshot lives the answer is no for
 /// most: after each no twice as many rows are not asked about, after a yes all are.
 #[derive(Default)]
-struct Doubt {
+struct DeadCheckBackoff {
     skip: u32,
     skipped: u32,
 }
 
-impl Doubt {
+impl DeadCheckBackoff {
     /// Rows that are not asked about between two that are, at most.
-    const MOST: u32 = 64;
+    const MAX_SKIPPED_ROWS: u32 = 64;
 
     fn asks(&mut self) -> bool {
         self.skipped += 1;
@@ -97,7 +97,7 @@ impl Doubt {
 
     fn learn(&mut self, is_dead: bool) {
         self.skipped = 0;
-        self.skip = if is_dead { 0 } else { (self.skip * 2).clamp(1, Self::MOST) };
+        self.skip = if is_dead { 0 } else { (self.skip * 2).clamp(1, Self::MAX_SKIPPED_ROWS) };
     }
 }
 
@@ -198,7 +198,7 @@ pub unsafe fn fetch(
         }
         heap::note_serializable_row_read(table, row_tid, snapshot);
         state.fetched += 1;
-        let rows = if state.fetched <= FEW { Rows::Few } else { Rows::Many };
+        let rows = if state.fetched <= MAX_SHARED_CACHE_ROWS { Rows::Few } else { Rows::Many };
         by_number::fetch_with(store, row, slot, &mut state.last, rows, || {
             let found = lookup::find_among(store, row, snapshot, &mut state.stripes)?;
             if snapshot.is_plain() {
@@ -235,7 +235,7 @@ pub unsafe fn is_dead_to_all(fetch: *mut pg_sys::IndexFetchTableData, row_tid: p
 mod unit {
     use super::*;
 
-    fn asked(doubt: &mut Doubt, rows: u32, is_dead: bool) -> u32 {
+    fn asked(doubt: &mut DeadCheckBackoff, rows: u32, is_dead: bool) -> u32 {
         let mut asked = 0;
         for _ in 0..rows {
             if doubt.asks() {
@@ -248,11 +248,11 @@ mod unit {
 
     #[test]
     fn asks_less_while_rows_live_and_always_when_they_are_dead() {
-        let mut doubt = Doubt::default();
+        let mut doubt = DeadCheckBackoff::default();
         assert_eq!(asked(&mut doubt, 100, true), 100);
         let few = asked(&mut doubt, 10_000, false);
         assert!((100..200).contains(&few), "{few}");
         let after_a_hit = asked(&mut doubt, 1000, true);
-        assert!(after_a_hit >= 1000 - Doubt::MOST, "{after_a_hit}");
+        assert!(after_a_hit >= 1000 - DeadCheckBackoff::MAX_SKIPPED_ROWS, "{after_a_hit}");
     }
 }

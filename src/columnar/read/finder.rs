@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 use std::rc::Rc;
 
 /// Stripes that are kept.
-const KEPT: usize = 64;
+const MAX_CACHED_STRIPES: usize = 64;
 
 /// Keeps the stripes in which it has found rows. They may have been written anew since: a snapshot that is older than the finder has to keep their bytes.
 #[derive(Default)]
@@ -58,7 +58,7 @@ impl Finder {
             }
         }
         let Some((stripe, at)) = stripe::find_row(store, row, Snap::latest())? else { return Ok(None) };
-        self.stripes.truncate(KEPT - 1);
+        self.stripes.truncate(MAX_CACHED_STRIPES - 1);
         self.stripes.insert(0, stripe);
         Ok(Some(at))
     }

@@ -26,7 +26,7 @@ pub enum Found {
 }
 
 /// What the row store and the tombstones say about one row number.
-struct Known {
+struct RowEntries {
     row: Option<Stored>,
     /// A row that the snapshot does not see, and that is in no stripe.
     gone: bool,
@@ -109,8 +109,8 @@ fn stays_in_row_store(store: &Store, row: RowNumber, stored: &Stored) -> bool {
     ours || stored.pinned.never_moved()
 }
 
-fn look_at(store: &Store, row: RowNumber, snapshot: Snap, kind: Kind) -> Known {
-    let mut known = Known { row: None, gone: false, dead: false, deleter: None };
+fn look_at(store: &Store, row: RowNumber, snapshot: Snap, kind: Kind) -> RowEntries {
+    let mut known = RowEntries { row: None, gone: false, dead: false, deleter: None };
     let mut items = store.scan_row(row, snapshot);
     while let Some(stored) = items.next_any() {
         match stored.item {

@@ -1,25 +1,25 @@
 //! Filling slots from stripe rows.
 
 mod access;
-mod held;
+mod current_vectors;
 mod single;
 
 use crate::columnar::store::Store;
 use crate::columnar::store::slot::{self, System};
 use crate::columnar::stripe::column_scan::ColumnScan;
-use crate::columnar::stripe::{Keep, OpenStripe, columns, far};
+use crate::columnar::stripe::{CachePolicy, OpenStripe, columns, far};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
 use crate::pg::pg_sys;
 use access::{Access, spare};
-use held::Held;
+use current_vectors::CurrentVectors;
 use orochi_encoding::{MAX_VECTOR_ROWS, Order, Position, Selection, Test, Vector};
 use std::rc::Rc;
 
 /// So many rows are worth looking at all of a vector.
-const MANY: usize = 128;
+const WHOLE_VECTOR_ROWS: usize = 128;
 /// Who has looked up so many rows of a vector is taken to want many.
-const SEVERAL: usize = 32;
+const WHOLE_VECTOR_LOOKUPS: usize = 32;
 
 /// Reads rows of one stripe, vector by vector, and holds on to the vectors that the slot points into.
 pub struct RowReader {
@@ -29,7 +29,7 @@ pub struct RowReader {
     /// The other columns, which nobody asks for: NULL in all rows.
     unwanted: Vec<usize>,
     /// Vectors whose memory the next ones get.
-    recycled: Held,
+    recycled: CurrentVectors,
     /// The slot in which these are NULL already.
     prepared: *mut pg_sys::TupleTableSlot,
     /// The vector that is read.
@@ -41,11 +41,11 @@ pub struct RowReader {
     /// Rows that have been looked up since.
     filled: usize,
     /// Columns that [`Self::narrow`] has decoded already.
-    narrowed: Held,
+    narrowed: CurrentVectors,
     /// By column, for batches and predicates.
     scans: Vec<ColumnScan>,
     wanted: Option<Rc<[bool]>>,
-    keep: Keep,
+    keep: CachePolicy,
     /// Whether its scan prefetches cold vectors.
     pub is_prefetched: bool,
     /// Values of a single row.
@@ -57,7 +57,7 @@ pub struct RowReader {
 impl RowReader {
     /// A reader of all columns that goes through the cache.
     pub fn new(stripe: Rc<OpenStripe>) -> Self {
-        Self { keep: Keep::InSession, ..Self::for_scan(stripe, None) }
+        Self { keep: CachePolicy::InSession, ..Self::for_scan(stripe, None) }
     }
 
     /// A reader for a scan, of the wanted columns (all if `None`), past the cache.
@@ -66,16 +66,16 @@ impl RowReader {
             stripe,
             columns: Vec::new(),
             unwanted: Vec::new(),
-            recycled: Held::default(),
+            recycled: CurrentVectors::default(),
             prepared: std::ptr::null_mut(),
             vector: None,
             selected: Selection::first(0),
             loaded: false,
             filled: 0,
-            narrowed: Held::default(),
+            narrowed: CurrentVectors::default(),
             scans: Vec::new(),
             wanted,
-            keep: Keep::Nowhere,
+            keep: CachePolicy::Bypass,
             is_prefetched: false,
             copies: Vec::new(),
             damage: None,
@@ -162,7 +162,7 @@ impl RowReader {
             return Ok(found.clone());
         }
         let recycled = self.recycled.take(column);
-        let found = if self.keep == Keep::Nowhere && self.stripe.meta.far.is_none() {
+        let found = if self.keep == CachePolicy::Bypass && self.stripe.meta.far.is_none() {
             self.scans.resize_with(self.scans.len().max(column + 1), ColumnScan::default);
             self.scans[column].vector(store, &self.stripe, column, vector, recycled)?
         } else {
@@ -220,11 +220,11 @@ impl RowReader {
         self.unwanted.clear();
         if self.stripe.meta.far.is_some() && !self.is_prefetched {
             let mut columns = self.wanted_columns(store);
-            columns.retain(|column| self.keep == Keep::Nowhere || !self.stripe.is_decoded(*column, vector));
+            columns.retain(|column| self.keep == CachePolicy::Bypass || !self.stripe.is_decoded(*column, vector));
             far::prefetch_columns(store, &self.stripe, &columns, vector as usize);
         }
         // Who goes through the cache may want a single row.
-        let many = self.keep == Keep::Nowhere && self.selected.count() >= MANY;
+        let many = self.keep == CachePolicy::Bypass && self.selected.count() >= WHOLE_VECTOR_ROWS;
         for (column, attribute) in attributes.iter().enumerate() {
             let access = match () {
                 () if attribute.attisdropped => Access::Null,
@@ -316,7 +316,10 @@ impl RowReader {
             }
         }
         self.filled += 1;
-        if self.keep != Keep::Nowhere && self.filled == SEVERAL && self.selected.count() >= MANY {
+        if self.keep != CachePolicy::Bypass
+            && self.filled == WHOLE_VECTOR_LOOKUPS
+            && self.selected.count() >= WHOLE_VECTOR_ROWS
+        {
             for (_, access) in &mut self.columns {
                 *access = std::mem::replace(access, Access::Null).ready();
             }

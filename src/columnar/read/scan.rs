@@ -8,7 +8,7 @@ use super::cursor::{self, All, Cursor, Filter, Sequential, Units};
 use crate::columnar::store::key::{MAX_BLOCKS, ROWS_PER_BLOCK, RowNumber, block_start};
 use crate::columnar::store::tombstones::TombstoneSet;
 use crate::columnar::store::{Store, metapage, slot, tid};
-use crate::columnar::stripe::{far, known_tombstones};
+use crate::columnar::stripe::{far, tombstone_cache};
 use crate::columnar::write::write_buffer;
 use crate::pg::access::heap;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -183,13 +183,13 @@ pub unsafe fn set_filter(scan: pg_sys::TableScanDesc, filter: Box<dyn Filter>) {
     unsafe { state(scan) }.filter = Some(filter);
 }
 
-/// What this session knows of the tombstones on the scan's stripes, for its workers; see [`known_tombstones::tell`].
+/// What this session knows of the tombstones on the scan's stripes, for its workers; see [`tombstone_cache::tell`].
 ///
 /// # Safety
 /// As for [`state`].
 pub unsafe fn tell_tombstones(scan: pg_sys::TableScanDesc) -> Vec<u64> {
     // SAFETY: the caller's promise.
-    unsafe { state(scan) }.store.as_ref().map(known_tombstones::tell).unwrap_or_default()
+    unsafe { state(scan) }.store.as_ref().map(tombstone_cache::tell).unwrap_or_default()
 }
 
 /// Takes over what the leader has told.
@@ -199,7 +199,7 @@ pub unsafe fn tell_tombstones(scan: pg_sys::TableScanDesc) -> Vec<u64> {
 pub unsafe fn learn_tombstones(scan: pg_sys::TableScanDesc, told: &[u64]) {
     // SAFETY: the caller's promise.
     if let Some(store) = &unsafe { state(scan) }.store {
-        known_tombstones::learn(store, told);
+        tombstone_cache::learn(store, told);
     }
 }
 

@@ -7,7 +7,7 @@ use super::lookup::{self, Expected};
 use crate::columnar::store::key::{KeyRange, RowNumber};
 use crate::columnar::store::tombstones::{self, TombstoneSet};
 use crate::columnar::store::{Probe, Store, metapage};
-use crate::columnar::stripe::{self, Described, OpenStripe, known_tombstones};
+use crate::columnar::stripe::{self, Described, OpenStripe, tombstone_cache};
 use crate::pg::access::heap;
 use crate::pg::access::relation::FileId;
 use crate::pg::error::OrochiError;
@@ -19,7 +19,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 /// Look-ups before a list can pay.
-const AT_LEAST: u64 = 32;
+const MIN_LOOKUPS: u64 = 32;
 /// Virtual blocks, of which a full stripe takes some 500, for each look-up more: a list reads all descriptions of the table.
 const BLOCKS_PER_LOOKUP: u64 = 4096;
 
@@ -58,7 +58,7 @@ struct Version {
 }
 
 /// A stripe of a list.
-struct Seen {
+struct VisibleStripe {
     described: Described,
     lookups: u32,
     /// Its tombstones, with how many this backend had made when they were read.
@@ -67,7 +67,7 @@ struct Seen {
 
 /// Stripes in the order of their first rows.
 struct List {
-    stripes: Vec<Seen>,
+    stripes: Vec<VisibleStripe>,
     /// The greatest last row of each stripe and those before it.
     reach: Vec<u64>,
     /// Tombstones that are held.
@@ -94,7 +94,7 @@ pub enum Listed {
     /// There is no list: the snapshot is not one of which it would hold, or the scan has looked up too few rows and no recent stripe has this one.
     Unknown,
     /// No stripe has the row, or its delete bitmap has it.
-    Nowhere,
+    Bypass,
     /// A stripe has it, and the snapshot sees its tombstone.
     Dead,
     /// The stripe that has it.
@@ -156,10 +156,10 @@ impl SnapshotStripes {
 
     fn pays(&mut self, store: &Store) -> bool {
         self.lookups += 1;
-        self.lookups > AT_LEAST
+        self.lookups > MIN_LOOKUPS
             && self.lookups
                 > *self.worth_it.get_or_insert_with(|| {
-                    AT_LEAST + u64::from(metapage::next_block(store.table())) / BLOCKS_PER_LOOKUP
+                    MIN_LOOKUPS + u64::from(metapage::next_block(store.table())) / BLOCKS_PER_LOOKUP
                 })
     }
 }
@@ -197,7 +197,8 @@ impl List {
                 furthest
             })
             .collect();
-        let stripes = stripes.into_iter().map(|described| Seen { described, lookups: 0, dead: None }).collect();
+        let stripes =
+            stripes.into_iter().map(|described| VisibleStripe { described, lookups: 0, dead: None }).collect();
         Self { stripes, reach, tombstones: 0 }
     }
 
@@ -249,14 +250,14 @@ impl Present {
     }
 }
 
-impl Seen {
+impl VisibleStripe {
     /// Reads all tombstones of the stripe once if enough rows of it are looked up; returns how many were read.
     fn read_tombstones(&mut self, store: &Store, snapshot: Snap) -> usize {
         self.lookups = self.lookups.saturating_add(1);
         if self.dead.is_some() || self.lookups <= BEFORE_TOMBSTONES {
             return 0;
         }
-        let dead = known_tombstones::of_stripe(store, &self.described.meta, snapshot);
+        let dead = tombstone_cache::of_stripe(store, &self.described.meta, snapshot);
         let count = dead.words().len();
         self.dead = Some((dead, MADE.get()));
         count

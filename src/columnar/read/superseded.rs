@@ -13,7 +13,7 @@ use crate::pg::{Rel, pg_sys};
 use std::cell::RefCell;
 
 /// Versions that are remembered at most, of 32 bytes each; beyond that all are forgotten.
-const MOST: usize = 1 << 16;
+const MAX_VERSIONS: usize = 1 << 16;
 
 /// Who has updated a version.
 #[derive(Clone, Copy)]
@@ -24,20 +24,20 @@ enum Updater {
 }
 
 #[derive(Default)]
-struct Known {
+struct Cache {
     versions: hashbrown::HashMap<(FileId, RowNumber), Updater>,
     /// Some of them are of the current transaction.
     has_own: bool,
 }
 
 thread_local! {
-    static KNOWN: RefCell<Known> = RefCell::default();
+    static CACHE: RefCell<Cache> = RefCell::default();
 }
 
 /// Remembers a version that a snapshot did not see, if it has been updated. After the one before it, it learns about the rest of their block as well.
 pub fn note(store: &Store, row: RowNumber, stored: &Stored) {
     let before = (store.table().file(), RowNumber(row.0.wrapping_sub(1)));
-    if learn(store, row, stored) && row.offset() % 32 == 2 && KNOWN.with_borrow(|k| k.versions.contains_key(&before)) {
+    if learn(store, row, stored) && row.offset() % 32 == 2 && CACHE.with_borrow(|k| k.versions.contains_key(&before)) {
         let mut rest = Probe::new(store, [KeyRange::blocks(row.block(), row.block())], Snap::any());
         while let Some(stored) = rest.next_any() {
             if let Item::Row { row, part: 0 } = stored.item {
@@ -54,8 +54,8 @@ fn learn(store: &Store, row: RowNumber, stored: &Stored) -> bool {
         None if !Horizon::recent(store.table()).passed(xid) && heap::has_committed(xid) => Updater::Committed(xid),
         None => return false,
     };
-    KNOWN.with_borrow_mut(|known| {
-        if known.versions.len() >= MOST {
+    CACHE.with_borrow_mut(|known| {
+        if known.versions.len() >= MAX_VERSIONS {
             known.versions.clear();
         }
         known.has_own |= command.is_some();
@@ -67,7 +67,7 @@ fn learn(store: &Store, row: RowNumber, stored: &Stored) -> bool {
 /// True if a snapshot is known not to see a version that others may still see.
 #[inline]
 pub fn is_past(table: Rel, row: RowNumber, snapshot: Snap) -> bool {
-    let Some(updater) = KNOWN.with_borrow(|known| known.versions.get(&(table.file(), row)).copied()) else {
+    let Some(updater) = CACHE.with_borrow(|known| known.versions.get(&(table.file(), row)).copied()) else {
         return false;
     };
     let is_now = matches!(snapshot.kind(), Kind::Dirty | Kind::Latest);
@@ -83,7 +83,7 @@ pub fn is_past(table: Rel, row: RowNumber, snapshot: Snap) -> bool {
 
 /// The transaction is over, and some day its number will be another one's.
 pub fn forget_own() {
-    KNOWN.with_borrow_mut(|known| {
+    CACHE.with_borrow_mut(|known| {
         if std::mem::take(&mut known.has_own) {
             known.versions.retain(|_, updater| matches!(updater, Updater::Committed(_)));
         }

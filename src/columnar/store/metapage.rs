@@ -38,7 +38,7 @@ pub struct Meta {
 
 /// What a metapage says that changes once in a file's life at most.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub struct Lasting {
+pub struct StableFields {
     /// False if there is none, of transactions in progress either.
     pub has_bulk_tombstones: bool,
     /// See [`Meta::rewrite_xid`].
@@ -49,8 +49,8 @@ pub struct Lasting {
 pub static CHANGES: Area<AtomicU64> = Area::new(c"orochi metapage changes");
 
 impl Meta {
-    fn lasting(&self) -> Lasting {
-        Lasting { has_bulk_tombstones: self.version >= WITH_BULK_TOMBSTONES, rewrite_xid: self.rewrite_xid }
+    fn lasting(&self) -> StableFields {
+        StableFields { has_bulk_tombstones: self.version >= WITH_BULK_TOMBSTONES, rewrite_xid: self.rewrite_xid }
     }
 
     fn new() -> Self {
@@ -161,17 +161,18 @@ pub fn read(table: Rel) -> Option<Meta> {
 
 /// What lasts of the metapage, which is kept with the relation until [`CHANGES`] counts on. A standby counts nothing, and keeps nothing.
 #[inline]
-pub fn lasting(table: Rel) -> Lasting {
+pub fn lasting(table: Rel) -> StableFields {
     let changes = CHANGES.get().map(|changes| changes.load(Ordering::Acquire));
     // SAFETY: nothing else is kept with a columnar table.
-    if let Some((_, known)) = unsafe { table.kept::<(u64, Lasting)>() }.filter(|(then, _)| Some(*then) == changes) {
+    if let Some((_, known)) = unsafe { table.kept::<(u64, StableFields)>() }.filter(|(then, _)| Some(*then) == changes)
+    {
         return known;
     }
     let changes = changes.filter(|_| !server::in_recovery());
     let found = read(table).map(|meta| meta.lasting());
     if let Some(known) = changes.zip(found) {
         // SAFETY: as above.
-        unsafe { table.keep::<(u64, Lasting)>(known) };
+        unsafe { table.keep::<(u64, StableFields)>(known) };
     }
     found.unwrap_or_default()
 }

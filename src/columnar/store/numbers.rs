@@ -8,7 +8,7 @@ use hashbrown::HashMap;
 use std::cell::RefCell;
 
 /// Tables remembered at most; beyond that all are forgotten, which only costs numbers.
-const REMEMBERED: usize = 1024;
+const MAX_CACHED_TABLES: usize = 1024;
 
 thread_local! {
     /// What this backend has reserved for row stores and not used yet, per table.
@@ -23,7 +23,7 @@ pub fn next(table: Rel) -> RowNumber {
     }
     let first = block_start(metapage::reserve_blocks(table, 1)).0;
     RESERVED.with_borrow_mut(|map| {
-        if map.len() >= REMEMBERED {
+        if map.len() >= MAX_CACHED_TABLES {
             map.clear();
         }
         map.insert(file, (first + 1, first + ROWS_PER_BLOCK));

@@ -280,7 +280,7 @@ impl Store {
 
     /// Calls `each` with all tuples of a range of keys that the snapshot sees, in the order of their keys. What they have in common is done once for
     /// each page, where that is possible. True if no later snapshot can see others of the tuples that were met.
-    pub fn for_each_visible(&self, range: KeyRange, snapshot: Snap, mut each: impl FnMut(Seen<'_>)) -> bool {
+    pub fn for_each_visible(&self, range: KeyRange, snapshot: Snap, mut each: impl FnMut(VisibleTuple<'_>)) -> bool {
         self.while_wanted(range, snapshot, |seen| {
             each(seen);
             true
@@ -288,12 +288,18 @@ impl Store {
     }
 
     /// The same until `each` answers false.
-    pub fn while_wanted(&self, range: KeyRange, snapshot: Snap, mut each: impl FnMut(Seen<'_>) -> bool) -> bool {
+    pub fn while_wanted(
+        &self,
+        range: KeyRange,
+        snapshot: Snap,
+        mut each: impl FnMut(VisibleTuple<'_>) -> bool,
+    ) -> bool {
         let Some(mut pages) = page::Reader::new(self.relation(), snapshot) else {
             let mut items = self.scan(range, snapshot);
             while let Some(stored) = items.next_visible()
-                && each(Seen { item: stored.item, tid: stored.pinned.tid(), tuple: stored.pinned.view() })
-            {}
+                && each(VisibleTuple { item: stored.item, tid: stored.pinned.tid(), tuple: stored.pinned.view() })
+            {
+            }
             return false;
         };
         let mut leaves = Leaves::new(self.indexes()[0].rel(), range);
@@ -306,7 +312,8 @@ impl Store {
             let mut rest = places.as_slice();
             while let Some(run) = pages.open(rest) {
                 gone += run.gone();
-                let mut seen = run.seen().filter_map(|(_, place)| Seen::new(&range, place, pages.tuple(place)?));
+                let mut seen =
+                    run.seen().filter_map(|(_, place)| VisibleTuple::new(&range, place, pages.tuple(place)?));
                 if !seen.all(&mut each) {
                     return pages.all_certain();
                 }
@@ -368,7 +375,7 @@ impl Stored {
 }
 
 /// A storage tuple that a snapshot sees, where it lies.
-pub struct Seen<'a> {
+pub struct VisibleTuple<'a> {
     /// What it is.
     pub item: Item,
     /// Its place.
@@ -377,7 +384,7 @@ pub struct Seen<'a> {
     pub tuple: View<'a>,
 }
 
-impl<'a> Seen<'a> {
+impl<'a> VisibleTuple<'a> {
     /// `None` if the tuple's key is not in the range.
     fn new(range: &KeyRange, tid: pg_sys::ItemPointerData, tuple: View<'a>) -> Option<Self> {
         let (id, seq) = tuple.key()?;

@@ -2,7 +2,7 @@
 
 use super::bulk_tombstone::{SpanRows, rows_of_word};
 use super::key::{Item, KeyRange, RowNumber, Span};
-use super::relation::Seen;
+use super::relation::VisibleTuple;
 use super::{Store, Stored};
 use crate::pg::access::heap;
 use crate::pg::error::OrochiError;
@@ -55,7 +55,7 @@ pub fn each(
     first: RowNumber,
     last: RowNumber,
     snapshot: Snap,
-    mut take: impl FnMut(&Seen<'_>, Word),
+    mut take: impl FnMut(&VisibleTuple<'_>, Word),
 ) -> bool {
     let mut settled = true;
     for range in KeyRange::tombstones(first, last) {

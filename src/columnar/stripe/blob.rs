@@ -8,9 +8,9 @@ use crate::pg::access::heap;
 use crate::pg::access::tuple::MAX_PAYLOAD;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys;
-use crate::pg::server::process::breathe;
+use crate::pg::server::process::yield_cpu;
 use crate::pg::transaction::snapshot::Snap;
-use orochi_encoding::{AlignedBuf, BlobRef, ByteSource, EncodingError, FarRef};
+use orochi_encoding::{AlignedBuf, BlobRef, ByteSource, ColdRef, EncodingError};
 
 /// Bytes of one piece.
 pub const PIECE: usize = MAX_PAYLOAD;
@@ -66,7 +66,7 @@ impl BlobWriter {
     }
 
     fn write_piece(&mut self, store: &Store) {
-        breathe();
+        yield_cpu();
         store.insert(Item::Blob { blob: self.id, piece: self.piece }.key(), &self.pending, self.cid, 0);
         self.pending.clear();
         self.piece += 1;
@@ -82,7 +82,7 @@ pub fn delete(store: &Store, blob: BlobRef, cid: pg_sys::CommandId) {
     // A piece that was packed has left a dead tuple behind.
     let mut items = store.scan(KeyRange::pieces(blob.id, 0, last), Snap::latest());
     while let Some(stored) = items.next_visible() {
-        breathe();
+        yield_cpu();
         heap::delete(store.relation(), stored.pinned.tid(), cid, std::ptr::null_mut(), true, false);
     }
 }
@@ -138,7 +138,7 @@ pub struct BlobSource<'a> {
     /// Where its pieces are.
     pub pieces: &'a Pieces,
     /// What comes before it in the stripe, and is not in the table.
-    pub far: Option<FarRef>,
+    pub far: Option<ColdRef>,
 }
 
 impl BlobSource<'_> {

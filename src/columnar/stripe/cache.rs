@@ -2,8 +2,8 @@
 //! so entries need no invalidation.
 
 use super::codes::Codes;
-use super::known_tombstones::Known;
 use super::pieces::Pieces;
+use super::tombstone_cache::CachedTombstones;
 use crate::columnar::settings;
 use crate::pg::access::relation::FileId;
 use crate::pg::catalog::statistic::{Subject, Summary};
@@ -65,7 +65,7 @@ pub enum Entry {
     /// See [`Part::Deleted`].
     Deleted(Rc<DeleteBitmap>),
     /// See [`Part::Tombstones`].
-    Tombstones(Known),
+    Tombstones(CachedTombstones),
     /// See [`Part::Summary`]. `None` if nothing can be said.
     Summary(Option<Rc<Summary>>),
     /// See [`Part::Widths`].
@@ -111,7 +111,7 @@ pub fn get(file: FileId, blob: u32, part: Part) -> Option<Entry> {
 }
 
 /// What is known of the tombstones on a table's stripes, with the blobs of these.
-pub fn tombstones(file: FileId) -> Vec<(u32, Known)> {
+pub fn tombstones(file: FileId) -> Vec<(u32, CachedTombstones)> {
     CACHE.with_borrow(|cache| {
         let stripes = cache.with_tombstones.iter().filter(|(of, _)| *of == file);
         let known = stripes.filter_map(|(_, blob)| match cache.entries.peek(&(file, *blob, Part::Tombstones))? {

@@ -2,7 +2,7 @@
 
 use super::cache::{self, Entry, Part};
 use super::window::Window;
-use super::{Keep, OpenStripe, shared_cache};
+use super::{CachePolicy, OpenStripe, shared_cache};
 use crate::columnar::settings;
 use crate::columnar::store::Store;
 use crate::pg::error::OrochiError;
@@ -58,8 +58,14 @@ impl ColumnScan {
                 .and_then(|into| shared_cache::get_scanned(stripe, column, vector, into))
                 .is_some();
         if !is_hit {
-            found =
-                stripe.vector(store, column, vector as usize, Keep::Nowhere, Some(found), Some(&mut self.window))?;
+            found = stripe.vector(
+                store,
+                column,
+                vector as usize,
+                CachePolicy::Bypass,
+                Some(found),
+                Some(&mut self.window),
+            )?;
         }
         if is_shared && add_usage(&USED_SHARED, image::len(&found)) <= settings::shared_cache_bytes() / 4 && !is_hit {
             shared_cache::put_scanned(stripe, column, vector, &found);

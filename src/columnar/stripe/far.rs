@@ -17,7 +17,7 @@ use crate::objects::cache::{ENTRY_OVERHEAD, ranges::RangeCache};
 use crate::objects::fault::Fault;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys;
-use orochi_encoding::{AlignedBuf, FarRef, VectorEntry};
+use orochi_encoding::{AlignedBuf, ColdRef, VectorEntry};
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 
@@ -92,12 +92,12 @@ pub fn sampling<R>(body: impl FnOnce() -> R) -> R {
     body()
 }
 
-pub fn blob_id(far: &FarRef) -> BlobId {
+pub fn blob_id(far: &ColdRef) -> BlobId {
     BlobId { group: far.group, number: far.number }
 }
 
 /// The key of one of a stripe's objects.
-pub fn key(far: &FarRef, part: u64) -> String {
+pub fn key(far: &ColdRef, part: u64) -> String {
     blob_id(far).key(part)
 }
 

@@ -6,13 +6,13 @@ pub mod codes;
 pub mod column_scan;
 pub mod columns;
 pub mod far;
-pub mod known_tombstones;
 mod pieces;
 pub mod read_ahead;
 mod recent;
 mod ring;
 pub mod shared_cache;
 pub mod summaries;
+pub mod tombstone_cache;
 mod window;
 
 use super::store::key::{Item, KeyRange, RowNumber};
@@ -21,14 +21,14 @@ use crate::monitor::counters::{self, Counter};
 use crate::pg::access::relation::FileId;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys;
-use crate::pg::server::process::breathe_at;
+use crate::pg::server::process::yield_cpu_at;
 use crate::pg::storage::recent_pages;
 use crate::pg::transaction::snapshot::{Kind, LatestMvcc, Snap};
 use blob::{BlobSource, ReadError};
 use cache::{Entry, Located, Part};
 use far::usage::Usage;
 use orochi_encoding::{
-    AlignedBuf, BlobRef, ByteSource, ColumnDirectory, ColumnStatistics, Decoder, DeleteBitmap, FarRef, Finished,
+    AlignedBuf, BlobRef, ByteSource, ColdRef, ColumnDirectory, ColumnStatistics, Decoder, DeleteBitmap, Finished,
     Footer, MAX_VECTOR_BYTES, MAX_VECTOR_ROWS, Permutation, Position, RowBlock, Selection, StripeMeta, StripeSummary,
     Vector, check_filter, may_have, read_directory, read_footer, read_row_block, read_statistics, read_vector,
 };
@@ -63,9 +63,9 @@ pub fn changes() -> u64 {
 
 /// Where a vector is kept that has been decoded.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Keep {
+pub enum CachePolicy {
     /// Scans of whole stripes would only flush the caches.
-    Nowhere,
+    Bypass,
     InSession,
     /// There, and in the cache of all sessions.
     Shared,
@@ -141,7 +141,7 @@ pub fn stale_reservations(store: &Store, snapshot: Snap) -> Result<Vec<pg_sys::I
 }
 
 /// What the stripes need of the object store that some snapshot may still see, or a crash bring back.
-pub fn far_in_use(store: &Store) -> Result<Vec<FarRef>, OrochiError> {
+pub fn far_in_use(store: &Store) -> Result<Vec<ColdRef>, OrochiError> {
     let mut found = Vec::new();
     for range in KeyRange::all_stripes(metapage::next_block(store.table())) {
         // A description is known to be dead only after somebody has looked at who deleted it, and nobody else may come.
@@ -388,7 +388,7 @@ impl OpenStripe {
         for vector in 0..self.footer().vector_count() {
             let rows = self.rows(store, vector)?;
             for index in 0..rows.len() {
-                breathe_at(index);
+                yield_cpu_at(index);
                 if let Some(number) = rows.get(index) {
                     each(RowNumber(number), Position { vector: vector as u32, index: index as u16 })?;
                 }
@@ -502,12 +502,12 @@ impl OpenStripe {
         store: &Store,
         column: usize,
         vector: usize,
-        keep: Keep,
+        keep: CachePolicy,
         recycled: Option<Rc<Vector>>,
         window: Option<&mut Window>,
     ) -> Result<Rc<Vector>, OrochiError> {
         let part = Part::Vector(column as u32, vector as u32);
-        let is_kept = keep != Keep::Nowhere;
+        let is_kept = keep != CachePolicy::Bypass;
         if is_kept && let Some(Entry::Vector(found)) = cache::get(self.file, self.meta.blob.id, part) {
             return Ok(found);
         }
@@ -538,7 +538,7 @@ impl OpenStripe {
         if is_kept {
             found.finish(&Selection::first(MAX_VECTOR_ROWS)).map_err(|e| fail(e.into()))?;
         }
-        if keep == Keep::Shared {
+        if keep == CachePolicy::Shared {
             shared_cache::put(self, column, vector as u32, &found);
         }
         match Rc::get_mut(&mut place) {

@@ -10,9 +10,9 @@ use pgrx::itemptr::item_pointer_get_both;
 use std::cell::{Cell, RefCell};
 
 /// Streams of more pieces are looked up in the index instead.
-const MOST: u64 = 1 << 16;
+const MAX_CACHED_PIECES: u64 = 1 << 16;
 /// After so many pieces that were not where they had been the index is asked for all of them again.
-const PATIENCE: u32 = 32;
+const MAX_MISSES: u32 = 32;
 
 /// Where the pieces of a stream lie, as far as that is known: they are written one after the other, each on a page of its own. In a new table these pages
 /// follow each other; later some of them are ones that VACUUM has found empty. A hint: whoever goes by it looks whether the piece is there.
@@ -35,7 +35,7 @@ impl Pieces {
 
     /// Bytes that the hint takes at most.
     pub fn memory(&self) -> usize {
-        blob::pages(self.blob).min(MOST) as usize * size_of::<pg_sys::ItemPointerData>()
+        blob::pages(self.blob).min(MAX_CACHED_PIECES) as usize * size_of::<pg_sys::ItemPointerData>()
     }
 
     /// The block where a piece probably is.
@@ -62,7 +62,7 @@ impl Pieces {
         self.first.get()?;
         self.look(store, piece).or_else(|| {
             let missed = self.missed.replace(self.missed.get().wrapping_add(1));
-            if !missed.is_multiple_of(PATIENCE) {
+            if !missed.is_multiple_of(MAX_MISSES) {
                 return None;
             }
             self.locate(store);
@@ -79,7 +79,7 @@ impl Pieces {
     /// Asks the index for the places of all pieces. While some are there twice, which those are for a while that were packed, it cannot tell.
     fn locate(&self, store: &Store) {
         let count = blob::pages(self.blob);
-        let Some(last) = count.checked_sub(1).filter(|_| count <= MOST) else { return };
+        let Some(last) = count.checked_sub(1).filter(|_| count <= MAX_CACHED_PIECES) else { return };
         // Who reads the piece without knowing its place meets the same error, if it is one.
         let mut places = store.places(KeyRange::pieces(self.blob.id, 0, last as u32)).unwrap_or_default();
         if places.len() as u64 != count {

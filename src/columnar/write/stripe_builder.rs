@@ -4,7 +4,7 @@ use super::ordering;
 use super::row_values::{Row, RowValues};
 use crate::columnar::stripe::columns;
 use crate::columnar::write::options::Options;
-use crate::pg::server::process::{breathe, breathe_at};
+use crate::pg::server::process::{yield_cpu, yield_cpu_at};
 use crate::pg::sort::memory_sort::MemorySorter;
 use crate::pg::sort::ranks::OutOfMemory;
 use crate::pg::{Rel, pg_sys};
@@ -32,7 +32,7 @@ impl StripeBuilder {
         let types = unsafe { columns::column_types(table.desc()) };
         let writer = StripeWriter::new(&types, options.compression(), limits)?
             .with_filters(&ordering::filtered(table))
-            .with_pauses(breathe);
+            .with_pauses(yield_cpu);
         // SAFETY: as above.
         let values = unsafe { RowValues::new(table.desc(), &types) };
         Ok(Self { writer, values, sorter: None, limits })
@@ -81,7 +81,7 @@ impl StripeBuilder {
         let Some(sorter) = sorter else { return Ok(Built { finished: writer.finish()?, order: Vec::new() }) };
         let order = sorter.order().map_err(|OutOfMemory| out_of_memory(&sorter))?;
         for (written, place) in order.iter().enumerate() {
-            breathe_at(written);
+            yield_cpu_at(written);
             let (number, row) = sorter.row(*place);
             // SAFETY: the sorter keeps the values of whole rows of the table.
             unsafe { write(&mut writer, &mut values, number, row)? };

@@ -12,14 +12,14 @@ use std::ffi::c_void;
 
 /// What comes first in shared memory.
 #[derive(Default)]
-struct Common {
+struct SharedHeader {
     counts: Counts,
     /// What the leader knows of tombstones on stripes.
     tombstones: Piece,
 }
 
 /// The access method's part comes after it, aligned as PostgreSQL's allocators align.
-const SCAN_OFFSET: usize = size_of::<Common>().next_multiple_of(8);
+const SCAN_OFFSET: usize = size_of::<SharedHeader>().next_multiple_of(8);
 
 #[pg_guard]
 pub unsafe extern "C-unwind" fn estimate(node: *mut CustomScanState, _context: *mut ParallelContext) -> Size {
@@ -38,7 +38,7 @@ pub unsafe extern "C-unwind" fn initialize(
 ) {
     // SAFETY: core's arguments; the memory is as large as `estimate` said.
     unsafe {
-        shared.cast::<Common>().write(Common::default());
+        shared.cast::<SharedHeader>().write(SharedHeader::default());
         let snapshot = (*(*node).ss.ps.state).es_snapshot;
         table_parallelscan_initialize((*node).ss.ss_currentRelation, scan_part(shared), snapshot);
         attach(node, shared);
@@ -77,7 +77,7 @@ unsafe fn tell_tombstones(node: *mut CustomScanState, shared: *mut c_void) -> st
         return Ok(());
     }
     // SAFETY: as above.
-    unsafe { (*shared.cast::<Common>()).tombstones.put(told.into_iter(), area) }
+    unsafe { (*shared.cast::<SharedHeader>()).tombstones.put(told.into_iter(), area) }
 }
 
 /// # Safety
@@ -85,7 +85,9 @@ unsafe fn tell_tombstones(node: *mut CustomScanState, shared: *mut c_void) -> st
 unsafe fn learn_tombstones(node: *mut CustomScanState, shared: *mut c_void) -> std::result::Result<(), OrochiError> {
     // SAFETY: the caller's promise; the leader wrote the piece before it started workers.
     unsafe {
-        if let Some((block, len)) = (*shared.cast::<Common>()).tombstones.locate((*(*node).ss.ps.state).es_query_dsa)? {
+        if let Some((block, len)) =
+            (*shared.cast::<SharedHeader>()).tombstones.locate((*(*node).ss.ps.state).es_query_dsa)?
+        {
             let told = block.read(0, len / size_of::<u64>()).unwrap_or_default();
             scan::learn_tombstones((*node).ss.ss_currentScanDesc, told);
         }
@@ -132,7 +134,7 @@ unsafe fn attach(node: *mut CustomScanState, shared: *mut c_void) {
         (*node).ss.ss_currentScanDesc = desc;
         let state = node::state(node);
         state.finished = false;
-        match shared.cast::<Common>().as_ref() {
+        match shared.cast::<SharedHeader>().as_ref() {
             Some(common) => state.filter.0.borrow_mut().share(&common.counts),
             None => OrochiError::Internal("parallel ColumnarScan has no shared memory".into()).raise(),
         }

@@ -17,7 +17,7 @@ use std::rc::Rc;
 /// Smaller tables do not repay compiling the filter.
 const MIN_ROWS: f64 = 10_000.0;
 /// After a vector of which most rows pass, this many are left to PostgreSQL.
-const PAUSE: usize = 15;
+const SKIPPED_VECTORS: usize = 15;
 
 /// Whether filters may run ahead of the rows that are returned. Below a LIMIT or a cursor, they could fail on a row that is never fetched.
 pub fn is_suitable(root: Planner, rel: PlannerRel) -> bool {
@@ -123,7 +123,7 @@ impl Prefilter {
         }
         self.program.forget_batch();
         if rows.count() * 4 > before * 3 {
-            self.paused = PAUSE + 1;
+            self.paused = SKIPPED_VECTORS + 1;
         }
         // SAFETY: the node is running. ExecScan is fetching a row, so nothing refers to its per-tuple memory.
         unsafe {

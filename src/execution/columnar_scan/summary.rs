@@ -2,7 +2,7 @@
 //! maximum.
 
 use crate::columnar::store::Store;
-use crate::columnar::stripe::{OpenStripe, known_tombstones};
+use crate::columnar::stripe::{OpenStripe, tombstone_cache};
 use crate::pg::error::OrochiError;
 use crate::pg::transaction::snapshot::Snap;
 use orochi_encoding::{Order, Zone};
@@ -13,12 +13,12 @@ pub struct Summary {
     /// Rows.
     pub rows: u64,
     /// What is asked for of columns.
-    pub columns: Vec<Known>,
+    pub columns: Vec<ColumnSummary>,
 }
 
 /// What is known of a column of integers, dates or times.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Known {
+pub struct ColumnSummary {
     /// Its number.
     pub column: usize,
     /// Rows in which it is not NULL.
@@ -27,7 +27,7 @@ pub struct Known {
     zone: Option<Zone>,
 }
 
-impl Known {
+impl ColumnSummary {
     /// Nothing yet of a column.
     pub fn new(column: usize) -> Self {
         Self { column, values: 0, zone: None }
@@ -41,20 +41,20 @@ impl Known {
 
 impl Summary {
     /// Of nothing yet, as a snapshot sees it.
-    pub fn new(snapshot: Snap, columns: Vec<Known>) -> Self {
+    pub fn new(snapshot: Snap, columns: Vec<ColumnSummary>) -> Self {
         Self { snapshot, rows: 0, columns }
     }
 
     /// Adds a stripe; false if it has to be read.
     pub fn add(&mut self, store: &Store, stripe: &OpenStripe) -> Result<bool, OrochiError> {
         let footer = stripe.footer();
-        let fits = |known: &Known| {
+        let fits = |known: &ColumnSummary| {
             footer.columns().get(known.column).is_some_and(|column| column.column_type.order == Order::Signed)
         };
         if stripe.has_deleted() || !self.columns.iter().all(fits) {
             return Ok(false);
         }
-        if !known_tombstones::of_stripe(store, &stripe.meta, self.snapshot.for_metadata()).is_empty() {
+        if !tombstone_cache::of_stripe(store, &stripe.meta, self.snapshot.for_metadata()).is_empty() {
             return Ok(false);
         }
         self.rows += u64::from(footer.row_count());

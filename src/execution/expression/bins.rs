@@ -8,7 +8,7 @@ use crate::pg::pg_sys::{self, Oid};
 /// Microseconds of a day, as `interval` counts it.
 const DAY: i64 = 86_400_000_000;
 /// Timestamps below it are finite, and far from what a bigint holds.
-const USUAL: i64 = 1 << 62;
+const MAX_MAGNITUDE: i64 = 1 << 62;
 /// How far apart the first result and the last argument may be.
 const SPAN: u64 = 1 << 51;
 
@@ -30,7 +30,7 @@ pub fn date_bin(values: &[Rc<Column>]) -> Option<Vec<i64>> {
     };
     let length = length(stride.value(stride.entry(0)))?;
     let (low, high) = bounds(moments);
-    let usual = origin <= low && low <= high && high < USUAL && origin > -USUAL;
+    let usual = origin <= low && low <= high && high < MAX_MAGNITUDE && origin > -MAX_MAGNITUDE;
     let first = usual.then(|| low - (low - origin) % length)?;
     (high.abs_diff(first) < SPAN).then(|| multiples_below(moments, first, length))
 }

@@ -6,7 +6,7 @@ use super::dictionary::Combinations;
 use super::function::Function;
 use super::kernels::numerics::unpacked;
 use super::kernels::{Arguments, Kernel};
-use super::native::{Native, Way};
+use super::native::{CompareAs, Native};
 use super::result_cache::ResultCache;
 use orochi_encoding::Selection;
 use orochi_kernels::batch::{Column, Kind};
@@ -44,7 +44,8 @@ impl Call {
             let result = unpacked(self.per_row(columns, &Selection::first(1), 1)?, self.kind)?;
             return Ok(Rc::new(Column { same: true, ..Rc::unwrap_or_clone(result) }));
         }
-        let is_harmless = matches!(self.shortcuts.native, Some(Native::Compare(_, Way::Content | Way::Padded)));
+        let is_harmless =
+            matches!(self.shortcuts.native, Some(Native::Compare(_, CompareAs::Content | CompareAs::Padded)));
         let Some(combinations) = Combinations::of(columns, rows, self.shortcuts.is_strict, is_harmless) else {
             return self.per_row(columns, rows, len);
         };

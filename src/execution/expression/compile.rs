@@ -5,7 +5,7 @@ use super::function::Function;
 use super::kernels::arrays::{self, Element};
 use super::logic::Connective;
 use super::membership::Membership;
-use super::native::{Native, Way};
+use super::native::{CompareAs, Native};
 use super::row_by_row::RowByRow;
 use super::{Node, Op, Program, Root, kind_of, rewrite};
 use crate::pg::compat::pointers;
@@ -194,7 +194,11 @@ impl Compiler {
         };
         let membership = if test.useOr { Comparison::Equal } else { Comparison::NotEqual };
         let way = match comparison {
-            Some(Native::Compare(op, way @ (Way::Words | Way::Content | Way::Padded))) if op == membership => Some(way),
+            Some(Native::Compare(op, way @ (CompareAs::Words | CompareAs::Content | CompareAs::Padded)))
+                if op == membership =>
+            {
+                Some(way)
+            }
             _ => None,
         };
         match way {

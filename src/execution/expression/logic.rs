@@ -2,7 +2,7 @@
 
 use super::blend::blend;
 use super::kernels::{Kernel, kernel};
-use super::native::Way;
+use super::native::CompareAs;
 use super::{Input, Program, Stop, kind_of};
 use crate::pg::pg_sys;
 use orochi_encoding::Selection;
@@ -142,7 +142,7 @@ pub fn extreme(expression: &pg_sys::MinMaxExpr) -> Option<Kernel> {
     let comparison =
         if expression.op == pg_sys::MinMaxOp::IS_GREATEST { Comparison::Greater } else { Comparison::Less };
     // SAFETY: expressions are compiled inside a transaction.
-    let way = unsafe { Way::of(comparison, r#type, r#type, expression.inputcollid)? };
+    let way = unsafe { CompareAs::of(comparison, r#type, r#type, expression.inputcollid)? };
     kernel(move |arguments| {
         let (rows, len) = (arguments.rows, arguments.len);
         let mut best = arguments.columns.first().filter(|_| arguments.columns.len() > 1)?.clone();

@@ -1,6 +1,6 @@
 //! `x = ANY (array)` and `x <> ALL (array)` with an array that is the same for all rows.
 
-use super::native::Way;
+use super::native::CompareAs;
 use super::row_by_row::RowByRow;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
@@ -13,7 +13,7 @@ use orochi_kernels::batch::{Column, Values, content};
 pub struct Membership {
     array: RowByRow,
     element_type: Oid,
-    way: Way,
+    way: CompareAs,
     /// `<> ALL` rather than `= ANY`.
     negated: bool,
     members: Option<Members>,
@@ -31,7 +31,7 @@ struct Members {
 
 impl Membership {
     /// Membership of a word, or of bytes that are compared as such.
-    pub fn new(array: RowByRow, element_type: Oid, way: Way, negated: bool) -> Self {
+    pub fn new(array: RowByRow, element_type: Oid, way: CompareAs, negated: bool) -> Self {
         Self { array, element_type, way, negated, members: None }
     }
 

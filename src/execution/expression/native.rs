@@ -15,7 +15,7 @@ use std::rc::Rc;
 /// What a function does, as far as it is known here. All are strict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Native {
-    Compare(Comparison, Way),
+    Compare(Comparison, CompareAs),
     /// The width of the result in bytes.
     Integer(IntegerOp, u8),
     /// Both operands and the result are of type `real`, or `double precision`.
@@ -30,7 +30,7 @@ pub enum Native {
 
 /// What comparisons look at.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Way {
+pub enum CompareAs {
     Words,
     /// A date on the left and a timestamp on the right, or the other way round.
     Days {
@@ -101,7 +101,7 @@ impl Native {
         // SAFETY: the caller's promise.
         unsafe {
             let comparison = comparison_of(operator, left)?;
-            Some(Native::Compare(comparison, Way::of(comparison, left, right, collation)?))
+            Some(Native::Compare(comparison, CompareAs::of(comparison, left, right, collation)?))
         }
     }
 
@@ -150,7 +150,7 @@ fn each(values: Operand<'_>, f: impl Fn(i64) -> i64) -> Vec<i64> {
     }
 }
 
-impl Way {
+impl CompareAs {
     /// # Safety
     /// Must be called inside a transaction.
     pub unsafe fn of(comparison: Comparison, left: Oid, right: Oid, collation: Oid) -> Option<Self> {
@@ -159,15 +159,17 @@ impl Way {
         let integer = |t| matches!(t, pg_sys::INT2OID | pg_sys::INT4OID | pg_sys::INT8OID);
         let float = |t| matches!(t, pg_sys::FLOAT4OID | pg_sys::FLOAT8OID);
         let way = match columns::order(left) {
-            Order::Signed if left == right || (integer(left) && integer(right)) => Way::Words,
-            Order::Signed if left == pg_sys::DATEOID && right == pg_sys::TIMESTAMPOID => Way::Days { date_first: true },
+            Order::Signed if left == right || (integer(left) && integer(right)) => CompareAs::Words,
+            Order::Signed if left == pg_sys::DATEOID && right == pg_sys::TIMESTAMPOID => {
+                CompareAs::Days { date_first: true }
+            }
             Order::Signed if left == pg_sys::TIMESTAMPOID && right == pg_sys::DATEOID => {
-                Way::Days { date_first: false }
+                CompareAs::Days { date_first: false }
             }
             Order::Float4 | Order::Float8 if float(left) && float(right) => {
-                Way::Floats(left == pg_sys::FLOAT4OID, right == pg_sys::FLOAT4OID)
+                CompareAs::Floats(left == pg_sys::FLOAT4OID, right == pg_sys::FLOAT4OID)
             }
-            Order::Decimal if left == right => Way::Numeric,
+            Order::Decimal if left == right => CompareAs::Numeric,
             order @ (Order::Bytes | Order::Padded) if left == right => {
                 // SAFETY: as above; catalog look-ups.
                 let by_bytes =
@@ -175,10 +177,10 @@ impl Way {
                 if !by_bytes {
                     return None;
                 }
-                if order == Order::Bytes { Way::Content } else { Way::Padded }
+                if order == Order::Bytes { CompareAs::Content } else { CompareAs::Padded }
             }
             // SAFETY: a catalog lookup, inside a transaction.
-            _ if equality && left == right && unsafe { pg_sys::type_is_enum(left) } => Way::Words,
+            _ if equality && left == right && unsafe { pg_sys::type_is_enum(left) } => CompareAs::Words,
             _ => return None,
         };
         Some(way)
@@ -187,13 +189,13 @@ impl Way {
     /// The part of a text without header that counts.
     #[inline(always)]
     pub fn bare(self, content: &[u8]) -> &[u8] {
-        if self == Way::Padded { unpadded(content) } else { content }
+        if self == CompareAs::Padded { unpadded(content) } else { content }
     }
 
     pub fn compare(self, op: Comparison, a: &Column, b: &Column, rows: &Selection, len: usize) -> Option<Selection> {
         Some(match self {
-            Way::Words => compare_words(op, a.words()?, b.words()?, len),
-            Way::Days { date_first } => {
+            CompareAs::Words => compare_words(op, a.words()?, b.words()?, len),
+            CompareAs::Days { date_first } => {
                 let (dates, moments) = if date_first { (a.words()?, b.words()?) } else { (b.words()?, a.words()?) };
                 if let Some(set) = compare_days(op, dates, moments, date_first, len) {
                     return Some(set);
@@ -207,7 +209,7 @@ impl Way {
                 }
                 set
             }
-            Way::Floats(left_single, right_single) => {
+            CompareAs::Floats(left_single, right_single) => {
                 let (a, b) = (a.words()?, b.words()?);
                 let value = |word: i64, single| if single { float4(word).into() } else { double(word) };
                 let constant = match (a, b) {
@@ -227,12 +229,12 @@ impl Way {
                 }
                 compare_doubles(op, |row| value(a.get(row), left_single), |row| value(b.get(row), right_single), len)
             }
-            Way::Numeric => compare_decimals(op, a.decimals()?, b.decimals()?, len),
-            Way::Content | Way::Padded => {
+            CompareAs::Numeric => compare_decimals(op, a.decimals()?, b.decimals()?, len),
+            CompareAs::Content | CompareAs::Padded => {
                 let (left, right) = (a.bytes()?, b.bytes()?);
                 let entry = |bytes: &Bytes, column: &Column, row| bytes.entry(column.place(row));
                 let (lefts, rights) = (left.contents(), right.contents());
-                let is_plain = self == Way::Content && left.codes.is_none();
+                let is_plain = self == CompareAs::Content && left.codes.is_none();
                 let left = |row| self.bare(lefts.get(entry(left, a, row)));
                 let right = |row| self.bare(rights.get(entry(right, b, row)));
                 match (op, a.same, b.same) {

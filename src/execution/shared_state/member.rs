@@ -1,6 +1,6 @@
 //! Custom scan callbacks of parallel-aware nodes.
 
-use super::{Common, SharedState, size};
+use super::{SharedHeader, SharedState, size};
 use crate::execution::custom_node::state;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{CustomScanState, ParallelContext, Size, shm_toc};
@@ -46,7 +46,7 @@ pub unsafe extern "C-unwind" fn initialize<T: Member>(
         state.forget_rows();
         // Without a segment there are no workers, and so no others.
         let segment = (*context).seg;
-        let begin = || SharedState::create(memory.cast::<Common>(), processes(context), segment);
+        let begin = || SharedState::create(memory.cast::<SharedHeader>(), processes(context), segment);
         *state.shared() = (!segment.is_null()).then(begin);
     }
 }

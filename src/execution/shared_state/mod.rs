@@ -29,7 +29,7 @@ const PIECES: usize = 16;
 
 /// The shared part; [`PIECES`] for each process that may come stand behind it.
 #[repr(C)]
-pub struct Common {
+pub struct SharedHeader {
     barrier: Barrier,
     processes: usize,
     /// What one of the processes has allocated for all.
@@ -53,13 +53,13 @@ pub struct Common {
 /// This process's access to them.
 #[derive(Clone, Copy)]
 pub struct SharedState {
-    common: *mut Common,
+    common: *mut SharedHeader,
     files: SharedFiles,
 }
 
 /// Bytes that the shared part takes for so many processes.
 fn size(processes: usize) -> usize {
-    size_of::<Common>() + processes * PIECES * size_of::<Piece>()
+    size_of::<SharedHeader>() + processes * PIECES * size_of::<Piece>()
 }
 
 impl SharedState {
@@ -67,7 +67,7 @@ impl SharedState {
     ///
     /// # Safety
     /// `place` must be memory of the segment, as large as [`size`] says and aligned, which stays until nobody uses what comes from here.
-    unsafe fn create(place: *mut Common, processes: usize, segment: *mut dsm_segment) -> Self {
+    unsafe fn create(place: *mut SharedHeader, processes: usize, segment: *mut dsm_segment) -> Self {
         // SAFETY: the caller's promise; all fields are set, most to 0.
         unsafe {
             std::ptr::write_bytes(place.cast::<u8>(), 0, size(processes));
@@ -83,7 +83,7 @@ impl SharedState {
     ///
     /// # Safety
     /// `place` must be where [`Self::create`] began one.
-    unsafe fn join(place: *mut Common) -> Self {
+    unsafe fn join(place: *mut SharedHeader) -> Self {
         // SAFETY: the caller's promise; a worker has mapped the segment that its plan came in.
         unsafe {
             let segment = pg_sys::dsm_find_mapping((*place).segment);
@@ -114,7 +114,7 @@ impl SharedState {
     }
 
     /// What is shared.
-    pub fn common(&self) -> &Common {
+    pub fn common(&self) -> &SharedHeader {
         // SAFETY: made by `create`; all that changes is atomic, or the barrier's own.
         unsafe { &*self.common }
     }

@@ -4,7 +4,7 @@ use super::functions::check_aggregates;
 use super::grouping_sets::CONSTANT_KEY;
 use super::key_types::equality_of;
 use super::plan::VOLATILE_KEY;
-use crate::execution::explain_fallback::DEARER;
+use crate::execution::explain_fallback::COSTS_MORE;
 use crate::pg::compat::pointers;
 use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::*;
@@ -50,7 +50,7 @@ unsafe fn of_aggregate(above: *mut Agg) -> &'static str {
         }
         let has_subquery =
             contain_subplans((*above).plan.targetlist.cast()) || contain_subplans((*above).plan.qual.cast());
-        found.unwrap_or(if sets && has_subquery { "a subquery with grouping sets" } else { DEARER })
+        found.unwrap_or(if sets && has_subquery { "a subquery with grouping sets" } else { COSTS_MORE })
     }
 }
 

@@ -2,10 +2,10 @@
 
 use super::aggregates::Aggregates;
 use super::shape::Shape;
-use super::state::{State, trouble};
+use super::state::{State, aggregate_error};
 use crate::execution::columnar_scan::lineage::ScanColumn;
 use crate::execution::columnar_scan::node;
-use crate::execution::columnar_scan::summary::{Known, Summary};
+use crate::execution::columnar_scan::summary::{ColumnSummary, Summary};
 use crate::execution::columnar_scan::zone_filter::SharedFilter;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
@@ -16,7 +16,7 @@ use orochi_kernels::aggregate::{self, Function, Members, Reader};
 use orochi_kernels::batch::{Column, Values};
 
 /// What was asked of the stripes: for each aggregate the column, if it has one.
-pub struct Asked {
+pub struct MetadataRequest {
     filter: SharedFilter,
     columns: Vec<Option<usize>>,
 }
@@ -25,7 +25,7 @@ pub struct Asked {
 ///
 /// # Safety
 /// `node` must have begun, with this child, of which nothing has been read, and `state` be its state.
-pub unsafe fn ask(node: *mut CustomScanState, child: *mut PlanState, state: &State) -> Option<Asked> {
+pub unsafe fn ask(node: *mut CustomScanState, child: *mut PlanState, state: &State) -> Option<MetadataRequest> {
     // SAFETY: the caller's promise.
     unsafe {
         let scan = node::batch_giver(child)?;
@@ -57,14 +57,14 @@ pub unsafe fn ask(node: *mut CustomScanState, child: *mut PlanState, state: &Sta
             });
         }
         let filter = node::state(scan).filter.clone();
-        let known = columns.iter().flatten().map(|column| Known::new(*column)).collect();
+        let known = columns.iter().flatten().map(|column| ColumnSummary::new(*column)).collect();
         let snapshot = Snap::new((*(*node).ss.ps.state).es_snapshot);
         filter.0.borrow_mut().summarize(Some(Summary::new(snapshot, known)));
-        Some(Asked { filter, columns })
+        Some(MetadataRequest { filter, columns })
     }
 }
 
-impl Asked {
+impl MetadataRequest {
     /// Adds what the stripes say, after the others have been read.
     pub fn add_to(self, state: &mut State) -> Result<(), OrochiError> {
         let Some(summary) = self.filter.0.borrow_mut().summarize(None) else { return Ok(()) };
@@ -73,13 +73,13 @@ impl Asked {
         for (aggregate, column) in kernels.iter_mut().zip(self.columns) {
             let known = column.and_then(|_| known.next());
             if let Function::Extreme { .. } = aggregate.function() {
-                let Some(bounds) = known.and_then(Known::bounds) else { continue };
+                let Some(bounds) = known.and_then(ColumnSummary::bounds) else { continue };
                 let column =
                     Column { values: Values::Words(bounds.to_vec().into()), nulls: Selection::none(), same: false };
-                aggregate.add(Some(&column), &Selection::first(2), Members::One(0), server).map_err(trouble)?;
+                aggregate.add(Some(&column), &Selection::first(2), Members::One(0), server).map_err(aggregate_error)?;
             } else {
                 let count = known.map_or(summary.rows, |known| known.values).to_le_bytes();
-                aggregate.merge(0, &mut Reader(&count), server).map_err(trouble)?;
+                aggregate.merge(0, &mut Reader(&count), server).map_err(aggregate_error)?;
             }
         }
         Ok(())

@@ -3,9 +3,9 @@
 use super::batches::Output;
 use super::compile::compile;
 use super::output::RowOutput;
+use super::parallel::Phases;
 use super::plan::Mode;
 use super::state::State;
-use super::together::Phases;
 use super::{fallback, metadata, planning};
 use crate::execution::batch_node::{Batch, BatchNode, Keys};
 use crate::execution::batch_source::Source;

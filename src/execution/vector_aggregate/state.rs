@@ -12,7 +12,7 @@ use super::table::Table;
 use crate::execution::batch_node::Batch;
 use crate::pg::error::OrochiError;
 use orochi_encoding::Selection;
-use orochi_kernels::aggregate::{OutOfMemory, Trouble};
+use orochi_kernels::aggregate::{AggregateError, OutOfMemory};
 use orochi_kernels::batch::{Column, Kind, MAX_ROWS, Values};
 use std::ops::Range;
 use std::rc::Rc;
@@ -174,9 +174,9 @@ pub fn short(_: OutOfMemory) -> OrochiError {
 }
 
 /// What PostgreSQL's aggregates raise.
-pub fn trouble(trouble: Trouble) -> OrochiError {
-    match trouble {
-        Trouble::OutOfMemory => short(OutOfMemory),
-        Trouble::Overflow => OrochiError::FloatOverflow,
+pub fn aggregate_error(aggregate_error: AggregateError) -> OrochiError {
+    match aggregate_error {
+        AggregateError::OutOfMemory => short(OutOfMemory),
+        AggregateError::Overflow => OrochiError::FloatOverflow,
     }
 }

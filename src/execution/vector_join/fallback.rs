@@ -1,7 +1,7 @@
 //! Explains why a plan uses one of PostgreSQL's joins instead of VectorJoin.
 
 use super::planning::is_key_equality;
-use crate::execution::explain_fallback::DEARER;
+use crate::execution::explain_fallback::COSTS_MORE;
 use crate::pg::compat::pointers;
 use crate::pg::node::Ref;
 use crate::pg::pg_sys::*;
@@ -36,7 +36,7 @@ unsafe fn of_join(above: *mut Join, statement: *mut PlannedStmt) -> &'static str
             NodeTag::T_HashJoin => conditions.extend(pointers::<Node>((*above.cast::<HashJoin>()).hashclauses)),
             NodeTag::T_MergeJoin => conditions.extend(pointers::<Node>((*above.cast::<MergeJoin>()).mergeclauses)),
             // What is looked up by the other side's values was joined by them.
-            _ if !(*above.cast::<NestLoop>()).nestParams.is_null() => return DEARER,
+            _ if !(*above.cast::<NestLoop>()).nestParams.is_null() => return COSTS_MORE,
             _ => {}
         }
         let inner = (*above).jointype == JoinType::JOIN_INNER;
@@ -47,7 +47,7 @@ unsafe fn of_join(above: *mut Join, statement: *mut PlannedStmt) -> &'static str
         if (*above).plan.type_ != NodeTag::T_NestLoop && !conditions.iter().any(|clause| is_key(*clause)) {
             return "a join without a vectorizable equality condition";
         }
-        DEARER
+        COSTS_MORE
     }
 }
 

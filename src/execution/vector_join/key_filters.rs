@@ -1,6 +1,6 @@
 //! Pushes runtime filters on the build-side keys down to the probe-side scans.
 
-use super::plan::Way;
+use super::plan::JoinKind;
 use super::state::{State, short};
 use crate::execution::batch_node::Keys;
 use crate::execution::columnar_scan::lineage::column_of;
@@ -91,7 +91,7 @@ pub unsafe fn lineage(
     match column.checked_sub(state.shape.probe) {
         // Rows of the build side would come out as if they had not been met.
         None if !way.marks() => Some((state.probe.source.node, column)),
-        Some(column) if way == Way::Inner && lasting && state.build.source.asks_for_batches() => {
+        Some(column) if way == JoinKind::Inner && lasting && state.build.source.asks_for_batches() => {
             Some((state.build.source.node, column))
         }
         _ => None,

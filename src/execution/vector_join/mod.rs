@@ -1,7 +1,7 @@
 //! VectorJoin: a vectorized hash join.
 //!
 //! The build side is materialized as columns with a chained hash table (see [`Table`](orochi_kernels::join::Table)), and the
-//! probe side is streamed in batches. [`Way`](plan::Way) is the join type. If the build side exceeds the memory limit,
+//! probe side is streamed in batches. [`Way`](plan::JoinKind) is the join type. If the build side exceeds the memory limit,
 //! both sides are hash-partitioned into temporary files and joined one partition at a time.
 //!
 //! L. D. Shapiro: Join Processing in Database Systems with Large Main Memories. TODS 11 (3), 1986 (the hybrid and Grace hash joins).
@@ -16,6 +16,7 @@ mod node;
 mod ordinals;
 mod output;
 mod pairs;
+mod parallel;
 mod partition_file;
 mod plan;
 pub mod planning;
@@ -24,7 +25,6 @@ mod ranges;
 mod semi_keys;
 mod spill;
 mod state;
-mod together;
 
 pub(super) use build::Contexts;
 pub use node::register;

@@ -12,7 +12,7 @@ use orochi_kernels::join::Stored;
 use std::rc::Rc;
 
 /// The probe side's rows of pairs.
-pub enum Lefts {
+pub enum ProbeRows {
     /// Those of a batch, one after the other.
     All(Rc<Batch>),
     /// These rows of a batch.
@@ -24,7 +24,7 @@ pub enum Lefts {
 }
 
 /// The build side's rows of pairs.
-pub enum Rights {
+pub enum BuildRows {
     /// The same row in all pairs.
     One(u32),
     Some(Vec<u32>),
@@ -35,8 +35,8 @@ pub enum Rights {
 /// Pairs, as inputs of expressions.
 pub struct Pairs {
     len: usize,
-    lefts: Lefts,
-    rights: Rights,
+    lefts: ProbeRows,
+    rights: BuildRows,
     shape: Shape,
     kinds: Rc<[Option<Kind>]>,
     stored: Rc<Vec<Stored>>,
@@ -46,7 +46,7 @@ pub struct Pairs {
 
 impl Pairs {
     /// So many pairs.
-    pub fn new(len: usize, lefts: Lefts, rights: Rights, state: &super::state::State) -> Self {
+    pub fn new(len: usize, lefts: ProbeRows, rights: BuildRows, state: &super::state::State) -> Self {
         let (shape, kinds, stored) = (state.shape, state.kinds.clone(), state.columns.clone());
         Self { len, lefts, rights, columns: vec![None; kinds.len()], shape, kinds, stored }
     }
@@ -57,7 +57,7 @@ impl Pairs {
         for number in columns {
             let may_be_wide = match (number.checked_sub(self.shape.probe), &self.lefts) {
                 (Some(build), _) => self.stored[build].widest() * self.len > MAX_BYTES,
-                (None, Lefts::Some(batch, _)) => batch_bytes::may_be_wide(&batch.columns[*number]),
+                (None, ProbeRows::Some(batch, _)) => batch_bytes::may_be_wide(&batch.columns[*number]),
                 _ => false,
             };
             if may_be_wide {
@@ -74,20 +74,20 @@ impl Pairs {
         if number < self.shape.probe {
             let of = |batch: &Batch| batch.columns.get(number).cloned().ok_or_else(missing);
             return Ok(match &self.lefts {
-                Lefts::All(batch) => of(batch)?,
-                Lefts::Some(batch, rows) => Rc::new(of(batch)?.take(rows)),
-                Lefts::Keys(keys) => match keys.iter().find(|(probe, _)| *probe == number) {
+                ProbeRows::All(batch) => of(batch)?,
+                ProbeRows::Some(batch, rows) => Rc::new(of(batch)?.take(rows)),
+                ProbeRows::Keys(keys) => match keys.iter().find(|(probe, _)| *probe == number) {
                     Some((_, build)) => self.make(*build)?,
                     None => null(),
                 },
-                Lefts::None => null(),
+                ProbeRows::None => null(),
             });
         }
         let stored = self.stored.get(number - self.shape.probe).ok_or_else(missing)?;
         Ok(match &self.rights {
-            Rights::Some(rows) => Rc::new(stored.take(rows)),
-            Rights::One(row) => Rc::new(stored.broadcast(*row)),
-            Rights::None => null(),
+            BuildRows::Some(rows) => Rc::new(stored.take(rows)),
+            BuildRows::One(row) => Rc::new(stored.broadcast(*row)),
+            BuildRows::None => null(),
         })
     }
 }

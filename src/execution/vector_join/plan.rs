@@ -12,7 +12,7 @@ use std::ffi::c_void;
 
 /// Which rows a join gives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Way {
+pub enum JoinKind {
     /// Pairs.
     Inner,
     /// Pairs, and rows of the probe side without one.
@@ -31,49 +31,49 @@ pub enum Way {
     BuildAnti,
 }
 
-impl Way {
-    const ALL: [Way; 8] = [
-        Way::Inner,
-        Way::ProbeOuter,
-        Way::BuildOuter,
-        Way::Full,
-        Way::ProbeSemi,
-        Way::ProbeAnti,
-        Way::BuildSemi,
-        Way::BuildAnti,
+impl JoinKind {
+    const ALL: [JoinKind; 8] = [
+        JoinKind::Inner,
+        JoinKind::ProbeOuter,
+        JoinKind::BuildOuter,
+        JoinKind::Full,
+        JoinKind::ProbeSemi,
+        JoinKind::ProbeAnti,
+        JoinKind::BuildSemi,
+        JoinKind::BuildAnti,
     ];
 
     /// Whether rows of the probe side come out that have no pair.
     pub fn gives_lone_probe(self) -> bool {
-        matches!(self, Way::ProbeOuter | Way::Full | Way::ProbeAnti)
+        matches!(self, JoinKind::ProbeOuter | JoinKind::Full | JoinKind::ProbeAnti)
     }
 
     /// Whether rows of the build side come out that have no pair.
     pub fn gives_lone_build(self) -> bool {
-        matches!(self, Way::BuildOuter | Way::Full | Way::BuildAnti)
+        matches!(self, JoinKind::BuildOuter | JoinKind::Full | JoinKind::BuildAnti)
     }
 
     /// Whether rows of the build side come out by whether they were met, at the end.
     pub fn marks(self) -> bool {
-        self.gives_lone_build() || self == Way::BuildSemi
+        self.gives_lone_build() || self == JoinKind::BuildSemi
     }
 
     /// Whether pairs come out.
     pub fn gives_pairs(self) -> bool {
-        matches!(self, Way::Inner | Way::ProbeOuter | Way::BuildOuter | Way::Full)
+        matches!(self, JoinKind::Inner | JoinKind::ProbeOuter | JoinKind::BuildOuter | JoinKind::Full)
     }
 
     /// For EXPLAIN, as PostgreSQL calls it where the probe side is on the left.
     pub fn name(self) -> &'static std::ffi::CStr {
         match self {
-            Way::Inner => c"Inner",
-            Way::ProbeOuter => c"Left",
-            Way::BuildOuter => c"Right",
-            Way::Full => c"Full",
-            Way::ProbeSemi => c"Semi",
-            Way::ProbeAnti => c"Anti",
-            Way::BuildSemi => c"Right Semi",
-            Way::BuildAnti => c"Right Anti",
+            JoinKind::Inner => c"Inner",
+            JoinKind::ProbeOuter => c"Left",
+            JoinKind::BuildOuter => c"Right",
+            JoinKind::Full => c"Full",
+            JoinKind::ProbeSemi => c"Semi",
+            JoinKind::ProbeAnti => c"Anti",
+            JoinKind::BuildSemi => c"Right Semi",
+            JoinKind::BuildAnti => c"Right Anti",
         }
     }
 }
@@ -81,7 +81,7 @@ impl Way {
 /// How many there are of what.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Shape {
-    pub way: Way,
+    pub way: JoinKind,
     /// Columns of the probe side.
     pub probe: usize,
     /// Columns of the build side.
@@ -161,7 +161,7 @@ pub unsafe fn decode(list: *mut List) -> Option<Shape> {
     let bounds = [min, max, end]
         .map(|code| [Bound::Inclusive, Bound::Exclusive, Bound::OpenEnded].get(code.checked_sub(1)?).copied());
     Some(Shape {
-        way: *Way::ALL.get(way)?,
+        way: *JoinKind::ALL.get(way)?,
         null_safe,
         hashed,
         single_reader: single_reader != 0,

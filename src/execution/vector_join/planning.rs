@@ -1,7 +1,7 @@
 //! Planner paths for VectorJoin.
 
 use super::clauses::{Inequality, Sides};
-use super::plan::{self, Columns, Shape, Way};
+use super::plan::{self, Columns, JoinKind, Shape};
 use super::{node, semi_keys};
 use crate::execution::batch_path::string_cost;
 use crate::execution::batch_path::{
@@ -51,7 +51,7 @@ const MEETING_COST: f64 = 1000.0;
 const VALUE_COST: f64 = 0.05;
 
 /// How much more a join may cost than going through all pairs of the few rows that are expected.
-const NEAR: f64 = 1.01;
+const COST_TOLERANCE: f64 = 1.01;
 const FEW_ROWS_COST: f64 = 1.0;
 /// One step of a sort or of a binary search, in units of `cpu_operator_cost`.
 const SEARCH_STEP_COST: f64 = 0.05;
@@ -67,7 +67,7 @@ const MIN_LOOP_PAIRS: f64 = 100.0;
 struct JoinPath {
     base: BatchPath,
     single_reader: bool,
-    way: Way,
+    way: JoinKind,
     clauses: Clauses,
 }
 
@@ -198,13 +198,13 @@ pub unsafe extern "C-unwind" fn add_paths(
         }
         let join = Join { root, output, kind, restrictions };
         let (way, swapped) = match kind {
-            JoinType::JOIN_INNER => (Way::Inner, None),
-            JoinType::JOIN_LEFT => (Way::ProbeOuter, None),
-            JoinType::JOIN_RIGHT => (Way::BuildOuter, None),
-            JoinType::JOIN_FULL => (Way::Full, None),
+            JoinType::JOIN_INNER => (JoinKind::Inner, None),
+            JoinType::JOIN_LEFT => (JoinKind::ProbeOuter, None),
+            JoinType::JOIN_RIGHT => (JoinKind::BuildOuter, None),
+            JoinType::JOIN_FULL => (JoinKind::Full, None),
             // The planner does not ask for these the other way round in all versions, so that is done here.
-            JoinType::JOIN_SEMI => (Way::ProbeSemi, Some(Way::BuildSemi)),
-            JoinType::JOIN_ANTI => (Way::ProbeAnti, Some(Way::BuildAnti)),
+            JoinType::JOIN_SEMI => (JoinKind::ProbeSemi, Some(JoinKind::BuildSemi)),
+            JoinType::JOIN_ANTI => (JoinKind::ProbeAnti, Some(JoinKind::BuildAnti)),
             _ => return,
         };
 
@@ -220,11 +220,11 @@ impl Join {
     ///
     /// # Safety
     /// As for [`add_paths`], here and below.
-    unsafe fn add(&self, probe: *mut RelOptInfo, build: *mut RelOptInfo, way: Way) {
+    unsafe fn add(&self, probe: *mut RelOptInfo, build: *mut RelOptInfo, way: JoinKind) {
         // SAFETY: the caller's promise.
         unsafe {
             let Some(mut clauses) = self.clauses(probe, build) else { return };
-            if way == Way::BuildSemi && !self.add_output_keys(&mut clauses, probe, build) {
+            if way == JoinKind::BuildSemi && !self.add_output_keys(&mut clauses, probe, build) {
                 return;
             }
             let sides = Sides { root: Ref::of(self.root), probe: Ref::of(probe), build: Ref::of(build) };
@@ -309,7 +309,7 @@ impl Join {
                 || query.hasWindowFuncs
                 || [query.sortClause, query.groupClause, query.distinctClause].iter().any(|list| !list.is_null());
             for path in pointers::<Path>((*self.output).pathlist) {
-                let near = (*ours).total_cost <= (*path).total_cost * NEAR + FEW_ROWS_COST;
+                let near = (*ours).total_cost <= (*path).total_cost * COST_TOLERANCE + FEW_ROWS_COST;
                 if all_rows && near && visits_all_pairs(path) {
                     (*self.output).pathlist = list_delete_ptr((*self.output).pathlist, path.cast());
                 }
@@ -370,7 +370,7 @@ impl Join {
         &self,
         probe: *mut Path,
         build: *mut Path,
-        way: Way,
+        way: JoinKind,
         clauses: Clauses,
         rows: f64,
         together: bool,

@@ -1,8 +1,8 @@
 //! Probes the hash table.
 
 use super::build::Contexts;
-use super::pairs::{Lefts, Pairs, Rights};
-use super::plan::Way;
+use super::pairs::{BuildRows, Pairs, ProbeRows};
+use super::plan::JoinKind;
 use super::state::{Joined, Phase, State};
 use crate::execution::batch_node::Batch;
 use crate::pg::check_for_interrupts;
@@ -100,7 +100,7 @@ impl State {
         let keys: Vec<&Column> = keys.iter().map(|key| &**key).collect();
         let mut first = Box::new([NONE; MAX_ROWS]);
         let matched = self.spill.earlier_matches();
-        let needs_one = matches!(self.shape.way, Way::ProbeSemi | Way::ProbeAnti);
+        let needs_one = matches!(self.shape.way, JoinKind::ProbeSemi | JoinKind::ProbeAnti);
         let mut found =
             self.table.first(&keys, &if needs_one { batch.rows.and_not(&matched) } else { batch.rows }, &mut first);
         if !self.ranges.is_empty() && !found.is_empty() {
@@ -118,13 +118,13 @@ impl State {
         if let Some(joined) = self.nested_loop(probing)? {
             return Ok(Some(joined));
         }
-        if !probing.paired && matches!(way, Way::ProbeSemi | Way::ProbeAnti) {
+        if !probing.paired && matches!(way, JoinKind::ProbeSemi | JoinKind::ProbeAnti) {
             let (matched, rights) = self.matched(probing)?;
             probing.paired = true;
             probing.matched = probing.matched.or(&matched);
-            if way == Way::ProbeSemi && !matched.is_empty() {
+            if way == JoinKind::ProbeSemi && !matched.is_empty() {
                 // What stands above may take a key from either side.
-                let rights = Rights::Some(self.build_rows(&rights));
+                let rights = BuildRows::Some(self.build_rows(&rights));
                 return Ok(Some(Joined { pairs: self.in_place(probing, rights), rows: matched }));
             }
         }
@@ -159,19 +159,19 @@ impl State {
             if way.marks() && !way.gives_pairs() && self.marks.contains(build) {
                 continue;
             }
-            let (mut rows, mut pairs) = (probing.found, self.in_place(probing, Rights::One(build)));
+            let (mut rows, mut pairs) = (probing.found, self.in_place(probing, BuildRows::One(build)));
             self.meet(&mut rows, &mut pairs)?;
             probing.matched = probing.matched.or(&rows);
             if way.marks() && !rows.is_empty() {
                 self.marks.set(build);
             }
-            if matches!(way, Way::ProbeSemi | Way::ProbeAnti) {
+            if matches!(way, JoinKind::ProbeSemi | JoinKind::ProbeAnti) {
                 probing.found = probing.found.and_not(&rows);
             }
             // Returning without rows lets the caller free what the quals have allocated.
             return Ok(Some(Joined {
                 pairs,
-                rows: if way.gives_pairs() || way == Way::ProbeSemi { rows } else { Selection::none() },
+                rows: if way.gives_pairs() || way == JoinKind::ProbeSemi { rows } else { Selection::none() },
             }));
         }
         Ok(None)
@@ -179,7 +179,7 @@ impl State {
 
     /// Rows of the probe side as they lie, without the build side.
     fn lone(&mut self, probing: &Probing, rows: Selection) -> Option<Joined> {
-        (!rows.is_empty()).then(|| Joined { pairs: self.in_place(probing, Rights::None), rows })
+        (!rows.is_empty()).then(|| Joined { pairs: self.in_place(probing, BuildRows::None), rows })
     }
 
     /// Whether no row has a second match, and the pairs may be given where the rows lie.
@@ -194,7 +194,7 @@ impl State {
         let len = probing.batch.len;
         let mut rights = self.build_rows(&probing.first[..len]);
         let mut rows = probing.found;
-        let mut pairs = self.in_place(probing, Rights::Some(rights.clone()));
+        let mut pairs = self.in_place(probing, BuildRows::Some(rights.clone()));
         self.meet(&mut rows, &mut pairs)?;
         if self.shape.way.marks() {
             rows.iter().for_each(|row| self.marks.set(rights[row]));
@@ -204,7 +204,7 @@ impl State {
             let failed = probing.found.and_not(&rows);
             if !failed.is_empty() {
                 failed.iter().for_each(|row| rights[row] = NONE);
-                pairs = self.in_place(probing, Rights::Some(rights));
+                pairs = self.in_place(probing, BuildRows::Some(rights));
             }
             rows = probing.batch.rows;
             probing.matched = rows;
@@ -213,12 +213,12 @@ impl State {
     }
 
     /// The rows of a batch where they lie, with what they are paired with.
-    fn in_place(&mut self, probing: &Probing, rights: Rights) -> Pairs {
-        self.pairs(probing.batch.len, Lefts::All(probing.batch.clone()), rights)
+    fn in_place(&mut self, probing: &Probing, rights: BuildRows) -> Pairs {
+        self.pairs(probing.batch.len, ProbeRows::All(probing.batch.clone()), rights)
     }
 
     /// New pairs, of which nothing has been evaluated.
-    fn pairs(&mut self, len: usize, lefts: Lefts, rights: Rights) -> Pairs {
+    fn pairs(&mut self, len: usize, lefts: ProbeRows, rights: BuildRows) -> Pairs {
         self.program.forget_batch();
         Pairs::new(len, lefts, rights, self)
     }
@@ -241,7 +241,7 @@ impl State {
         let mut left = probing.found;
         while !left.is_empty() {
             check_for_interrupts();
-            let mut pairs = self.in_place(probing, Rights::Some(self.build_rows(&current)));
+            let mut pairs = self.in_place(probing, BuildRows::Some(self.build_rows(&current)));
             let mut met = left;
             self.meet(&mut met, &mut pairs)?;
             matched = matched.or(&met);
@@ -286,7 +286,7 @@ impl State {
         }
         let len = lefts.len();
         let (sides, builds) = (lefts.clone(), rights.clone());
-        let mut pairs = self.pairs(len, Lefts::Some(probing.batch.clone(), lefts), Rights::Some(rights));
+        let mut pairs = self.pairs(len, ProbeRows::Some(probing.batch.clone(), lefts), BuildRows::Some(rights));
         let mut rows = Selection::first(len);
         self.meet(&mut rows, &mut pairs)?;
         if self.shape.way.gives_lone_probe() {
@@ -300,7 +300,7 @@ impl State {
 
     /// Rows of the build side that come out at the end, from one on.
     fn rest(&mut self, from: u32) -> Option<Joined> {
-        let wanted = self.shape.way == Way::BuildSemi;
+        let wanted = self.shape.way == JoinKind::BuildSemi;
         let end = self.table.len() as u32;
         let mut rows = Vec::with_capacity(MAX_ROWS);
         let mut at = from;
@@ -313,8 +313,8 @@ impl State {
         self.phase = Phase::Rest(at);
         (!rows.is_empty()).then(|| {
             let len = rows.len();
-            let lefts = if wanted { Lefts::Keys(self.key_columns.clone()) } else { Lefts::None };
-            Joined { pairs: self.pairs(len, lefts, Rights::Some(rows)), rows: Selection::first(len) }
+            let lefts = if wanted { ProbeRows::Keys(self.key_columns.clone()) } else { ProbeRows::None };
+            Joined { pairs: self.pairs(len, lefts, BuildRows::Some(rows)), rows: Selection::first(len) }
         })
     }
 }

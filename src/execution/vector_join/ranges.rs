@@ -1,7 +1,7 @@
 //! Range joins: narrows the matches of each probe row by binary search (see [`RangeIndex`]).
 
 use super::ordinals::{Conversion, NUMERIC_TOLERANCE};
-use super::pairs::{Lefts, Pairs, Rights};
+use super::pairs::{BuildRows, Pairs, ProbeRows};
 use super::plan::Bound;
 use super::state::{SideInput, State, short};
 use crate::execution::batch_node::Batch;
@@ -41,7 +41,7 @@ impl State {
             check_for_interrupts();
             let len = MAX_ROWS.min(total - from);
             let mut pairs =
-                Pairs::new(len, Lefts::None, Rights::Some((from as u32..(from + len) as u32).collect()), self);
+                Pairs::new(len, ProbeRows::None, BuildRows::Some((from as u32..(from + len) as u32).collect()), self);
             let (mut rows, mut starts, mut ends) = (Selection::first(len), [0; MAX_ROWS], [i64::MAX; MAX_ROWS]);
             self.program.forget_batch();
             for range in &self.ranges {

@@ -1,7 +1,7 @@
 //! Builds the executor state from the plan.
 
 use super::passes::Pass;
-use super::plan::{self, SortColumn, Wanted};
+use super::plan::{self, SortColumn, TopNSpec};
 use super::rows::Rows;
 use super::state::{Goal, Phase, State, keeps_most};
 use crate::execution::batch_source::Source;
@@ -19,7 +19,7 @@ use crate::pg::pg_sys::{self, *};
 use orochi_encoding::Order;
 use orochi_kernels::batch::Kind;
 use orochi_kernels::order::Comparator;
-use orochi_kernels::order::{SortKey, Way};
+use orochi_kernels::order::{KeyOrder, SortKey};
 use std::result::Result;
 
 /// # Safety
@@ -50,16 +50,16 @@ pub unsafe fn compile(node: *mut CustomScanState, child: *mut PlanState) -> Resu
             });
         }
         let goal = match wanted {
-            Wanted::First(rows) => Goal::First(rows as usize),
-            Wanted::OfEach(keys) => {
+            TopNSpec::First(rows) => Goal::First(rows as usize),
+            TopNSpec::PerGroup(keys) => {
                 let key = |column: &SortColumn| {
                     let entry = entries.get(column.place)?;
                     Some((kind_of(exprType(*entry))?, default_equality(NodeRef::new(*entry)?)?))
                 };
-                Goal::OfEach(columns.iter().take(keys as usize).filter_map(key).collect())
+                Goal::PerGroup(columns.iter().take(keys as usize).filter_map(key).collect())
             }
         };
-        let bounded = if let Goal::OfEach(groups) = &goal { groups.len() } else { 0 };
+        let bounded = if let Goal::PerGroup(groups) = &goal { groups.len() } else { 0 };
         let origin = columns.get(bounded).and_then(|column| ScanColumn::of(child, column.place));
         let origin = origin.filter(|origin| keys.get(bounded).and_then(SortKey::zone_order) == Some(origin.order));
         let nearest = match (&goal, columns.first()) {
@@ -99,10 +99,10 @@ unsafe fn sort_key(entry: *mut pg_sys::Node, number: usize, column: &SortColumn)
         let (type_oid, collation) = (exprType(entry), exprCollation(entry));
         let kind = kind_of(type_oid)?;
         let way = match native_order(type_oid) {
-            Order::None => Way::Server,
-            order if order.is_exact() => Way::Exact(order),
-            order if sorted_by_bytes(collation, type_oid) => Way::Bounded(order),
-            _ => Way::Server,
+            Order::None => KeyOrder::Server,
+            order if order.is_exact() => KeyOrder::Exact(order),
+            order if sorted_by_bytes(collation, type_oid) => KeyOrder::Bounded(order),
+            _ => KeyOrder::Server,
         };
         Some(SortKey { number, way, kind, descending: column.descending, nulls_first: column.nulls_first })
     }

@@ -32,10 +32,10 @@ pub unsafe extern "C-unwind" fn explain(node: *mut CustomScanState, ancestors: *
         }
         ExplainPropertyList(c"Sort Key".as_ptr(), keys, out);
         match wanted {
-            plan::Wanted::First(rows) => {
+            plan::TopNSpec::First(rows) => {
                 ExplainPropertyInteger(c"First Rows".as_ptr(), std::ptr::null(), rows.into(), out)
             }
-            plan::Wanted::OfEach(groups) => {
+            plan::TopNSpec::PerGroup(groups) => {
                 let distinct = list_copy_head(keys, groups);
                 ExplainPropertyList(c"First Row of Each".as_ptr(), distinct, out);
             }

@@ -3,15 +3,15 @@
 //! Only the sort keys of each batch are evaluated. Other columns are materialized late, for rows that enter the top N.
 //! Once N rows are held, the last one is pushed down to the scan as a bound.
 
+mod candidates;
 mod compile;
 mod explain;
-mod found;
-mod kept;
 mod node;
 mod passes;
 mod plan;
 pub mod planning;
 mod rows;
+mod sorted_rows;
 mod sorter;
 mod state;
 

@@ -13,10 +13,10 @@ use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{CustomScanState, PlanState};
 use crate::pg::transaction::snapshot::Snap;
 use orochi_encoding::Zone;
-use orochi_kernels::order::{SortKey, Way, ranges};
+use orochi_kernels::order::{KeyOrder, SortKey, ranges};
 
 /// Fewer vectors are read in one go.
-const FEW: usize = 16;
+const MIN_VECTORS: usize = 16;
 
 /// What one reading looks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,12 +58,12 @@ pub unsafe fn passes(
 ) -> Result<Vec<Pass>, OrochiError> {
     // SAFETY: the caller's promise.
     let zones = unsafe {
-        match node::batch_giver(child).filter(|_| matches!(key.way, Way::Exact(_)) && can_repeat(child)) {
+        match node::batch_giver(child).filter(|_| matches!(key.way, KeyOrder::Exact(_)) && can_repeat(child)) {
             Some(scan) => zones(scan, origin)?,
             None => Vec::new(),
         }
     };
-    if zones.len() < FEW {
+    if zones.len() < MIN_VECTORS {
         return Ok(vec![Pass::ALL]);
     }
     let rows: f64 = zones.iter().map(|(_, rows)| f64::from(*rows)).sum();

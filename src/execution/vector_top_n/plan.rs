@@ -15,18 +15,18 @@ pub struct SortColumn {
 
 /// What a plan looks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Wanted {
+pub enum TopNSpec {
     /// So many rows.
     First(i32),
     /// The first row of each group; these are told apart by so many of the columns.
-    OfEach(i32),
+    PerGroup(i32),
 }
 
 /// Writes what is wanted and the columns for `custom_private`, in the current memory context, which has to be the plan's.
-pub fn encode(wanted: Wanted, columns: &[SortColumn]) -> *mut List {
+pub fn encode(wanted: TopNSpec, columns: &[SortColumn]) -> *mut List {
     let wanted = match wanted {
-        Wanted::First(rows) => rows,
-        Wanted::OfEach(keys) => -keys,
+        TopNSpec::First(rows) => rows,
+        TopNSpec::PerGroup(keys) => -keys,
     };
     let numbers = columns
         .iter()
@@ -38,11 +38,11 @@ pub fn encode(wanted: Wanted, columns: &[SortColumn]) -> *mut List {
 ///
 /// # Safety
 /// `list` must come from [`encode`], or be a copy.
-pub unsafe fn decode(list: *mut List) -> (Wanted, Vec<SortColumn>) {
+pub unsafe fn decode(list: *mut List) -> (TopNSpec, Vec<SortColumn>) {
     // SAFETY: the caller's promise.
     let numbers = unsafe { int_list(list) };
     let (wanted, columns) = numbers.split_first().map_or((0, &[][..]), |(wanted, columns)| (*wanted, columns));
-    let wanted = if wanted < 0 { Wanted::OfEach(-wanted) } else { Wanted::First(wanted) };
+    let wanted = if wanted < 0 { TopNSpec::PerGroup(-wanted) } else { TopNSpec::First(wanted) };
     let column = |[place, descending, nulls_first]: &[i32; 3]| SortColumn {
         place: *place as usize,
         descending: *descending == 1,

@@ -1,7 +1,7 @@
 //! Planner paths for VectorTopN.
 
 use super::node;
-use super::plan::{self, SortColumn, Wanted};
+use super::plan::{self, SortColumn, TopNSpec};
 use crate::execution::batch_path::string_cost;
 use crate::execution::batch_path::{batch_cost, batch_source};
 use crate::execution::custom_node::Methods;
@@ -64,7 +64,7 @@ pub unsafe fn add_paths(root: *mut PlannerInfo, input: *mut RelOptInfo, output: 
             let Some(columns) = sort_columns((*(*root).parse).sortClause, child).filter(|_| fits(child, rows)) else {
                 continue;
             };
-            let mut path = path(output, child, Wanted::First(limit), &columns, rows).cast::<Path>();
+            let mut path = path(output, child, TopNSpec::First(limit), &columns, rows).cast::<Path>();
             (*path).pathkeys = (*root).sort_pathkeys;
             let first_key = columns.first().map(|column| pointers::<Node>((*(*child).pathtarget).exprs)[column.place]);
             let is_number =
@@ -134,7 +134,7 @@ pub unsafe fn add_distinct_paths(root: *mut PlannerInfo, input: *mut RelOptInfo,
         if !fits(child, rows) {
             return;
         }
-        let path = path(output, child, Wanted::OfEach(keys), &columns, rows).cast::<Path>();
+        let path = path(output, child, TopNSpec::PerGroup(keys), &columns, rows).cast::<Path>();
         let replacing = (*child).rows * (rows / MAX_ROWS as f64).min(1.0) * REPLACE_COST * cpu_operator_cost;
         (*path).startup_cost += replacing;
         (*path).total_cost += replacing;
@@ -215,7 +215,7 @@ unsafe fn sort_columns(order: *mut List, child: *mut Path) -> Option<Vec<SortCol
 unsafe fn path(
     output: *mut RelOptInfo,
     child: *mut Path,
-    wanted: Wanted,
+    wanted: TopNSpec,
     columns: &[SortColumn],
     rows: f64,
 ) -> *mut TopPath {
@@ -231,14 +231,14 @@ unsafe fn path(
         (*base).path.parallel_safe = (*output).consider_parallel && (*child).parallel_safe;
         (*base).path.rows = rows;
         let kept = rows.max(2.0);
-        let walked = if matches!(wanted, Wanted::First(_)) { (kept / MAX_ROWS as f64 - 1.0).max(0.0) } else { 0.0 };
+        let walked = if matches!(wanted, TopNSpec::First(_)) { (kept / MAX_ROWS as f64 - 1.0).max(0.0) } else { 0.0 };
         // Each batch that changes the heap walks all of it.
         let looking = (*child).rows * (columns.len() as f64 + walked) * ROW_COST;
         (*base).path.startup_cost = batch_cost(child) + (looking + kept * kept.log2() * 2.0) * cpu_operator_cost;
         (*base).path.total_cost = (*base).path.startup_cost + (*base).path.rows * cpu_tuple_cost;
         (*base).custom_paths = lappend(std::ptr::null_mut(), child.cast());
         // PostgreSQL's sort, if it has to help, does not leave rows out on the way back.
-        let backwards = if matches!(wanted, Wanted::First(_)) { CUSTOMPATH_SUPPORT_BACKWARD_SCAN } else { 0 };
+        let backwards = if matches!(wanted, TopNSpec::First(_)) { CUSTOMPATH_SUPPORT_BACKWARD_SCAN } else { 0 };
         (*base).flags = CUSTOMPATH_SUPPORT_PROJECTION | backwards;
         (*base).methods = &raw const PATH_METHODS.0;
         path

@@ -1,9 +1,9 @@
 //! Executor state and main loop of VectorTopN.
 
-use super::found::Found;
-use super::kept::Kept;
+use super::candidates::CapturedRows;
 use super::passes::{self, Pass};
 use super::rows::Rows;
+use super::sorted_rows::SortedRows;
 use super::sorter::Sorter;
 use crate::execution::batch_node::Batch;
 use crate::execution::batch_source::Source;
@@ -17,15 +17,15 @@ use orochi_encoding::{Selection, Test};
 use orochi_kernels::aggregate::Equality;
 use orochi_kernels::batch::Kind;
 use orochi_kernels::order::Comparators;
-use orochi_kernels::order::Way;
-use orochi_kernels::order::{Best, Key, KeyColumn, Leaders, SortKey};
+use orochi_kernels::order::KeyOrder;
+use orochi_kernels::order::{FirstPerGroup, Key, KeyColumn, SortKey, TopNHeap};
 
 /// So many rows that are kept here take time to free when the query is cancelled, for each has values of its own.
-const MANY: f64 = 100_000.0;
+const MAX_CANDIDATES: f64 = 100_000.0;
 
 /// Whether all rows of a child are better sorted by PostgreSQL, because many are wanted and few others would be left out.
 pub fn keeps_most(wanted: f64, rows: f64) -> bool {
-    wanted > MANY && wanted * 4.0 > rows
+    wanted > MAX_CANDIDATES && wanted * 4.0 > rows
 }
 
 /// What a node looks for.
@@ -34,15 +34,15 @@ pub enum Goal {
     /// So many rows.
     First(usize),
     /// A row of each group; these are told apart by the first keys.
-    OfEach(Vec<(Kind, Equality)>),
+    PerGroup(Vec<(Kind, Equality)>),
 }
 
 impl Goal {
     /// Where rows are kept.
-    pub fn start(&self) -> Kept {
+    pub fn start(&self) -> CapturedRows {
         match self {
-            Goal::First(limit) => Kept::First(Best::new(*limit)),
-            Goal::OfEach(keys) => Kept::OfEach(Leaders::new(keys), Vec::new()),
+            Goal::First(limit) => CapturedRows::First(TopNHeap::new(*limit)),
+            Goal::PerGroup(keys) => CapturedRows::PerGroup(FirstPerGroup::new(keys), Vec::new()),
         }
     }
 }
@@ -68,7 +68,7 @@ pub struct State {
     pub reservation: Reservation,
     /// What is looked for.
     pub goal: Goal,
-    pub kept: Kept,
+    pub kept: CapturedRows,
     pub rows: Rows,
     pub phase: Phase,
     /// Where the first key comes from that does not tell groups apart, if values lie there in its order, and by whom it is told what is not needed.
@@ -83,7 +83,7 @@ pub struct State {
     pub sorter: Option<Sorter>,
     pub sort_keys: Vec<pg::sort::SortKey>,
     /// The rows in their order, once all have been seen.
-    pub found: Option<Found>,
+    pub found: Option<SortedRows>,
 }
 
 impl State {
@@ -109,7 +109,7 @@ impl State {
     /// # Safety
     /// The query must be running.
     pub unsafe fn forget_files(&mut self) {
-        let found = self.found.take().and_then(Found::into_sorter);
+        let found = self.found.take().and_then(SortedRows::into_sorter);
         for sorter in self.sorter.take().into_iter().chain(found) {
             // SAFETY: the caller's promise.
             unsafe { sorter.end() };
@@ -127,7 +127,7 @@ impl State {
                 self.hand_over();
             }
             self.phase = match &self.goal {
-                Goal::OfEach(_)
+                Goal::PerGroup(_)
                     if !self.sorts_all && self.has_more_columns() && passes::can_repeat(self.source.node) =>
                 {
                     Phase::Note
@@ -154,7 +154,7 @@ impl State {
             }
             if self.phase == Phase::Note {
                 self.phase = Phase::Find;
-                if let (Some((origin, owner)), Goal::OfEach(groups)) = (&self.origin, &self.goal) {
+                if let (Some((origin, owner)), Goal::PerGroup(groups)) = (&self.origin, &self.goal) {
                     origin.bound(*owner, Some(self.kept.span(groups.len())));
                 }
                 self.repeat();
@@ -162,8 +162,8 @@ impl State {
             }
             let kept = std::mem::replace(&mut self.kept, self.goal.start());
             self.found = Some(match self.sorter.take() {
-                None => Found::kept(kept.into_sorted(&self.keys, &self.comparators)?),
-                Some(sorter) => Found::sorted(sorter),
+                None => SortedRows::kept(kept.into_sorted(&self.keys, &self.comparators)?),
+                Some(sorter) => SortedRows::sorted(sorter),
             });
             Ok(())
         }
@@ -195,7 +195,7 @@ impl State {
         let places = self.places.clone();
         let is_key = |column: usize| places.contains(&column);
         // Keys after the leading exact ones mostly break ties, so they are computed only for the remaining candidates.
-        let exact = self.keys.iter().take_while(|key| matches!(key.way, Way::Exact(_))).count();
+        let exact = self.keys.iter().take_while(|key| matches!(key.way, KeyOrder::Exact(_))).count();
         let leading = if exact > 0 && matches!(self.goal, Goal::First(_)) { &places[..exact] } else { &places[..] };
         // SAFETY: the caller's promise.
         unsafe {

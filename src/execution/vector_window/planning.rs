@@ -9,7 +9,7 @@ use super::function::{Function, calls, integer};
 use super::ranking::Rank;
 use super::{compile, node};
 use crate::execution::batch_path::have_kinds;
-use crate::execution::explain_fallback::DEARER;
+use crate::execution::explain_fallback::COSTS_MORE;
 use crate::execution::vector_sort::keys::KeyPlan;
 use crate::execution::vector_sort::path::{
     self, OperatorPath, gather, input_cost, inputs, offer, operator_cost, target,
@@ -261,5 +261,5 @@ pub unsafe fn fallback_reason(plan: *mut pg_sys::Plan, _: *mut pg_sys::PlannedSt
     let window = unsafe { ((*plan).type_ == NodeTag::T_WindowAgg).then(|| Ref::of(plan.cast::<pg_sys::WindowAgg>()))? };
     let frame = Bound::of_frame(window.frameOptions, [child!(window.startOffset), child!(window.endOffset)]);
     let function = calls(children!(window.plan.targetlist)).into_iter().find_map(|call| Function::of_call(call).err());
-    Some(function.or(frame.err()).unwrap_or(DEARER))
+    Some(function.or(frame.err()).unwrap_or(COSTS_MORE))
 }

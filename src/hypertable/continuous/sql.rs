@@ -6,8 +6,8 @@ use super::ranges::below;
 use super::refresh::{Batching, Refresh};
 use super::{create, retention, state, view_ddl};
 use crate::hypertable::key::Kind;
-use crate::hypertable::moment;
 use crate::hypertable::span::Span;
+use crate::hypertable::time_argument;
 use crate::monitor::health::{HealthRow, Status};
 use crate::pg::catalog::relations;
 use crate::pg::error::error_fields;
@@ -24,8 +24,8 @@ use std::ffi::CString;
 /// The whole buckets between arguments 1 and 2.
 fn window(aggregate: &Aggregate, call: Frame) -> Result<Span, OrochiError> {
     let buckets = &aggregate.shape().buckets;
-    let start = moment::tick("window_start", call.given(1), buckets.kind)?.unwrap_or(i64::MIN);
-    let end = moment::tick("window_end", call.given(2), buckets.kind)?.unwrap_or(i64::MAX);
+    let start = time_argument::tick("window_start", call.given(1), buckets.kind)?.unwrap_or(i64::MIN);
+    let end = time_argument::tick("window_end", call.given(2), buckets.kind)?.unwrap_or(i64::MAX);
     if start >= end {
         let what = format!("invalid window for continuous aggregate {}", aggregate.name());
         return Err(OrochiError::InvalidOption { what, hint: "window_start must be before window_end.".into() });

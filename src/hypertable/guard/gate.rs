@@ -144,7 +144,7 @@ impl Gate {
                 }
             }
         }
-        rows < AHEAD && self.wanted.len() < chunk_requests::MOST
+        rows < AHEAD && self.wanted.len() < chunk_requests::MAX_CHUNKS
     }
 
     /// Has the chunks made that have been foreseen. The statement then looks for partitions anew.

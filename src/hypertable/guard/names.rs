@@ -3,7 +3,7 @@
 //! PostgreSQL reports the chunk's index, but applications handle the error by the name of the hypertable's constraint.
 
 use crate::cluster::map;
-use crate::cluster::tables::error_names;
+use crate::cluster::tables::shard_hiding::error_names;
 use crate::hypertable::definition::PROVIDER;
 use crate::pg::catalog::label;
 use crate::pg::compat;

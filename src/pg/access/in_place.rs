@@ -10,7 +10,7 @@ use crate::pg::ffi::infallible;
 use crate::pg::{Rel, pg_sys};
 
 /// Bytes of the record's data at most: each piece has its place on the page and its length, two bytes each, and its bytes (generic_xlog.c).
-const MOST: usize = 32;
+const MAX_RECORD_BYTES: usize = 32;
 
 /// Adds bits to the payload of a storage tuple: each piece says where in it they begin. Readers who lock the page see all pieces or none. False if
 /// it `may` not, which is asked while the page is locked.
@@ -41,7 +41,7 @@ fn set_from(
     let page = Page::read(storage, block);
     let fits = |len: usize| {
         pieces.iter().all(|(at, bits)| first + at + bits.len() <= len)
-            && pieces.iter().map(|(_, bits)| 4 + bits.len()).sum::<usize>() <= MOST
+            && pieces.iter().map(|(_, bits)| 4 + bits.len()).sum::<usize>() <= MAX_RECORD_BYTES
     };
     // SAFETY: the page is pinned, and locked exclusively until the change is logged; all pieces lie within the tuple.
     unsafe {
@@ -59,7 +59,7 @@ fn set_from(
 /// # Safety
 /// The page must be locked exclusively, and have the pieces behind `start`.
 unsafe fn write(storage: Rel, page: &Page, start: usize, pieces: &[(usize, &[u8])]) {
-    let (mut record, mut len, needs_wal) = ([0u8; MOST], 0, storage.needs_wal());
+    let (mut record, mut len, needs_wal) = ([0u8; MAX_RECORD_BYTES], 0, storage.needs_wal());
     // SAFETY: the caller's promise; the record outlives XLogInsert, and an ERROR in between is a PANIC, as for every change of a page.
     unsafe {
         let base = pg_sys::BufferGetPage(page.buffer()).cast::<u8>();

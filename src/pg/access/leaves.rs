@@ -54,7 +54,7 @@ const VERSION: u32 = 4;
 /// BTP_LEAF
 const LEAF: u16 = 1;
 /// BTP_DELETED and BTP_HALF_DEAD
-const GONE: u16 = 1 << 2 | 1 << 4;
+const DELETED_OR_HALF_DEAD: u16 = 1 << 2 | 1 << 4;
 /// INDEX_ALT_TID_MASK: the TID says something else than where a tuple is.
 const ALTERNATIVE: u16 = 0x2000;
 /// BT_IS_POSTING: it says where a list of TIDs begins, and how many there are.
@@ -62,7 +62,7 @@ const LIST: u16 = 0x2000;
 /// BT_OFFSET_MASK: a number, of these or of columns.
 const NUMBER: u16 = 0x0fff;
 /// TIDs on a page, at most (MaxTIDsPerBTreePage).
-const MOST: usize = pg_sys::BLCKSZ as usize / size_of::<ItemPointerData>();
+const MAX_TIDS_PER_PAGE: usize = pg_sys::BLCKSZ as usize / size_of::<ItemPointerData>();
 
 /// What separates two pages: columns that it lacks are before all values.
 type Separator = (i64, i64);
@@ -120,7 +120,7 @@ impl Locked {
 
     /// What a leaf says of itself, whatever its block was used for before.
     fn bounds(&self) -> Option<Bounds> {
-        let opaque = self.opaque().filter(|opaque| opaque.flags & (LEAF | GONE) == LEAF)?;
+        let opaque = self.opaque().filter(|opaque| opaque.flags & (LEAF | DELETED_OR_HALF_DEAD) == LEAF)?;
         let (first, high) = if opaque.next == 0 { (1, (i64::MAX, i64::MAX)) } else { (2, self.separator(1)?) };
         let low = if opaque.previous == 0 { (i64::MIN, i64::MIN) } else { widened(self.key(first)?) };
         Some(Bounds(low, high))
@@ -300,9 +300,9 @@ impl Leaves {
     pub fn next(&mut self, places: &mut Vec<ItemPointerData>) -> Result<bool, OrochiError> {
         check_for_interrupts();
         // Most looks at a single row find one place or none.
-        let room = if places.is_empty() { 0 } else { MOST };
+        let room = if places.is_empty() { 0 } else { MAX_TIDS_PER_PAGE };
         places.try_reserve(room).map_err(|_| OrochiError::OutOfMemory {
-            detail: format!("Failed to allocate memory for {} tuple identifiers.", places.len() + MOST),
+            detail: format!("Failed to allocate memory for {} tuple identifiers.", places.len() + MAX_TIDS_PER_PAGE),
         })?;
         let is_first = self.next == Next::First;
         let leaf = match std::mem::replace(&mut self.next, Next::None) {
@@ -321,7 +321,7 @@ impl Leaves {
         let KeyRange { from, to } = self.range;
         let opaque = page.opaque()?;
         let next = (opaque.next != 0).then_some(opaque.next);
-        if opaque.flags & GONE != 0 {
+        if opaque.flags & DELETED_OR_HALF_DEAD != 0 {
             return Some(next);
         }
         // All but the last page of a level begin with what separates them from the next.
@@ -352,7 +352,7 @@ fn widened(key: Key) -> Separator {
 fn descend(page: &Locked, from: Separator) -> Option<Option<BlockNumber>> {
     let opaque = page.opaque()?;
     let is_last = opaque.next == 0;
-    if !is_last && (opaque.flags & GONE != 0 || page.separator(1)? < from) {
+    if !is_last && (opaque.flags & DELETED_OR_HALF_DEAD != 0 || page.separator(1)? < from) {
         return Some(Some(opaque.next));
     }
     if opaque.level == 0 {

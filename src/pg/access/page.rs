@@ -2,7 +2,7 @@
 
 use super::tuple::View;
 use crate::pg::ffi::infallible;
-use crate::pg::server::process::breathe;
+use crate::pg::server::process::yield_cpu;
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::{Rel, pg_sys};
 
@@ -98,7 +98,7 @@ impl Reader {
         let block = block(places.first()?);
         let (here, rest) = places.split_at(on_one_page(places));
         if self.open.as_ref().is_none_or(|(_, open)| *open != block) {
-            breathe();
+            yield_cpu();
             self.open = None;
             self.open = Some(self.ahead.take().filter(|(_, ahead)| *ahead == block).unwrap_or_else(|| {
                 let page = Page::read(self.heap, block);

@@ -474,9 +474,9 @@ impl Drop for OpenRel {
 }
 
 /// Held while something about a table is done that one session at a time can do, by a lock that stands in nobody else's way.
-pub struct Turn(pg_sys::Oid);
+pub struct TableMutex(pg_sys::Oid);
 
-impl Turn {
+impl TableMutex {
     /// Waits for the turn, and takes in what others have changed before.
     pub fn take(table: Rel) -> Self {
         let oid = table.oid();
@@ -488,7 +488,7 @@ impl Turn {
     }
 }
 
-impl Drop for Turn {
+impl Drop for TableMutex {
     fn drop(&mut self) {
         if !crate::pg::unwinding() {
             // SAFETY: taken in `take`.

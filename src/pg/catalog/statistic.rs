@@ -231,7 +231,7 @@ pub fn operators(type_oid: Oid) -> (Oid, Oid) {
 
 /// How the values of a column are spread.
 #[derive(Debug, Default)]
-pub struct Spread {
+pub struct ValueDistribution {
     /// Common values with their shares of the rows. Only values that are not held elsewhere outlive the statistics.
     pub common: Vec<(Datum, f64)>,
     /// Values that divide the others into parts of equal size.
@@ -244,14 +244,14 @@ pub struct Spread {
 ///
 /// # Safety
 /// `column` must be an expression of the query that is being planned.
-pub unsafe fn spread(root: *mut pg_sys::PlannerInfo, column: *mut pg_sys::Node) -> Option<Spread> {
+pub unsafe fn spread(root: *mut pg_sys::PlannerInfo, column: *mut pg_sys::Node) -> Option<ValueDistribution> {
     // SAFETY: the caller's promise.
     unsafe {
         examine(root, column, |tuple| {
             let common = slot(tuple, pg_sys::STATISTIC_KIND_MCV, |values, numbers| {
                 values.iter().copied().zip(numbers.iter().map(|number| f64::from(*number))).collect()
             });
-            Spread {
+            ValueDistribution {
                 common: common.unwrap_or_default(),
                 histogram: slot(tuple, pg_sys::STATISTIC_KIND_HISTOGRAM, |values, _| values.to_vec())
                     .unwrap_or_default(),

@@ -6,7 +6,7 @@ use std::ffi::{CStr, CString};
 use std::time::{Duration, Instant};
 
 /// How often a session looks whether it is to be interrupted.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Why there is no answer: the other server's error, or that it could not be reached.
 #[derive(Clone, Debug)]
@@ -100,7 +100,7 @@ impl Remote {
             if left.is_zero() {
                 return Err(Failure { message: "timed out waiting for a response".into() });
             }
-            let milliseconds = left.min(LOOK).as_millis() as i32 + 1;
+            let milliseconds = left.min(POLL_INTERVAL).as_millis() as i32 + 1;
             let mut socket = libc::pollfd { fd: self.connection.socket(), events: event, revents: 0 };
             // SAFETY: one structure, as said; a closed socket is reported, not used.
             let ready = unsafe { libc::poll(&raw mut socket, 1, milliseconds) };

@@ -5,7 +5,7 @@ use crate::pg::pg_sys;
 use crate::pg::pg_sys::Datum;
 
 /// A piece up to this size is kept for the next row.
-const KEPT: usize = 8192;
+const MAX_REUSED_BYTES: usize = 8192;
 
 /// Memory of a slot's own for the values that it points to. All zeros is one without memory.
 #[repr(C)]
@@ -62,7 +62,7 @@ impl OwnedValues {
     #[inline]
     pub unsafe fn release(&mut self) {
         self.in_use = false;
-        if self.capacity > KEPT {
+        if self.capacity > MAX_REUSED_BYTES {
             // SAFETY: the caller's promise.
             unsafe { self.free() };
         }

@@ -49,7 +49,7 @@ unsafe fn made(result: *mut IndexBulkDeleteResult) -> *mut IndexBulkDeleteResult
 }
 
 /// Lets VACUUM be cancelled, and sleep as its cost settings say.
-pub fn breathe() {
+pub fn yield_cpu() {
     // SAFETY: no lock is held here.
     unsafe { compat::vacuum_delay_point() };
 }

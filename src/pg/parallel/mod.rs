@@ -10,7 +10,7 @@ use std::ffi::{CStr, c_int};
 use std::time::Duration;
 
 /// How long a process that waits for others sleeps at most; they wake it up.
-const NAP: Duration = Duration::from_secs(1);
+const MAX_SLEEP: Duration = Duration::from_secs(1);
 
 /// Whether this session may start parallel workers here and now.
 pub fn is_possible() -> bool {
@@ -32,7 +32,7 @@ pub fn most_workers() -> usize {
 
 /// Sleeps until somebody sets this process's latch, and serves interrupts: errors of workers are raised.
 pub fn wait() {
-    process::wait(NAP);
+    process::wait(MAX_SLEEP);
 }
 
 /// The workers of a command that runs in parallel mode. They must be ended by [`Self::finish`]; an ERROR ends them by itself.

@@ -18,9 +18,9 @@ use std::sync::Once;
 const INHERITS: u32 = 2611;
 
 /// While it lives, event triggers that are at work are told of no commands: the row that needs a partition may be one that an event trigger writes.
-struct Untold;
+struct HiddenCommands;
 
-impl Untold {
+impl HiddenCommands {
     fn begin() -> Self {
         // SAFETY: does nothing where no event trigger is at work.
         unsafe { pg_sys::EventTriggerInhibitCommandCollection() };
@@ -28,7 +28,7 @@ impl Untold {
     }
 }
 
-impl Drop for Untold {
+impl Drop for HiddenCommands {
     fn drop(&mut self) {
         // SAFETY: as above; raises nothing.
         unsafe { pg_sys::EventTriggerUndoInhibitCommandCollection() };
@@ -64,7 +64,7 @@ pub fn execute_parsed(statement: NodeRef, text: &CStr) {
 
 fn process(statement: *mut pg_sys::PlannedStmt, text: &CStr) {
     let nothing = std::ptr::null_mut::<c_void>();
-    let _untold = Untold::begin();
+    let _untold = HiddenCommands::begin();
     // SAFETY: within a transaction; the text outlives the statement.
     unsafe {
         pg_sys::ProcessUtility(
@@ -105,11 +105,12 @@ impl Attaching {
     /// The parent must be open, and the value stay where it is until it is dropped.
     unsafe fn begin(&mut self) {
         thread_local! {
-            static TOLD: Once = const { Once::new() };
+            static REGISTERED: Once = const { Once::new() };
         }
         // SAFETY: the caller's promise; the hook is taken back when the value is dropped, if not before.
         unsafe {
-            TOLD.with(|told| told.call_once(|| pg_sys::before_shmem_exit(Some(end_at_exit), pg_sys::Datum::from(0))));
+            REGISTERED
+                .with(|told| told.call_once(|| pg_sys::before_shmem_exit(Some(end_at_exit), pg_sys::Datum::from(0))));
             self.uses = Some(std::mem::replace(&mut (*self.parent).rd_refcnt, 1) - 1);
             (*self.parent).rd_isnailed = true;
             self.previous = pg_sys::object_access_hook;
@@ -177,7 +178,7 @@ pub fn attach(parent: Oid, partition: Oid, owner: Oid, statement: &str) {
     let open = OpenRel::table(parent, lock);
     let indexes = owner_guard::fold_index_expressions(open.rel(), owner);
     let text = CString::new(statement).unwrap_or_default();
-    let _untold = Untold::begin();
+    let _untold = HiddenCommands::begin();
     let (mut user, mut context) = (pg_sys::InvalidOid, 0);
     let mut attaching =
         Attaching { parent: open.rel().raw(), partition, owner, guard: None, uses: None, previous: None };

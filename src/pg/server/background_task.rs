@@ -16,9 +16,9 @@ use std::time::{Duration, Instant};
 pub type Arguments = [i64; 2];
 
 /// A counter that all processes of a task share, to deal out the parts of the work.
-pub struct Turns(*const AtomicI64);
+pub struct WorkCounter(*const AtomicI64);
 
-impl Turns {
+impl WorkCounter {
     /// The number of the next part, from 0 on, that nobody else gets.
     pub fn take(&self) -> i64 {
         // SAFETY: at the beginning of memory that stays mapped as long as this process works.
@@ -33,19 +33,19 @@ pub struct BackgroundTask {
 }
 
 /// How long a session waits for room in `max_worker_processes`: tasks are short, but parallel queries are not.
-const PATIENCE: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// The same for work that the session can do itself.
-const LITTLE_PATIENCE: Duration = Duration::from_secs(2);
+const OPTIONAL_START_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often it looks.
-const NAP: Duration = Duration::from_millis(5);
+const START_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How often a session looks at a process whose work it can do itself, and for how long that may be seen to wait for nothing that PostgreSQL knows of. What waits for the end of the
 /// session's transaction looks like that: members of a group do not lock each other out, so no lock is waited for, and no deadlock found.
-const LOOK: Duration = Duration::from_millis(100);
-const SILENCE: Duration = Duration::from_secs(5);
+const STALL_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Workers of a parallel query or index build would join this process, and wait forever for what it has locked as a member of the session's group: nobody leads a group who is in
 /// another one.
-const ALONE: [(&CStr, &CStr); 2] =
+const NO_PARALLEL_WORKERS: [(&CStr, &CStr); 2] =
     [(c"max_parallel_workers_per_gather", c"0"), (c"max_parallel_maintenance_workers", c"0")];
 
 /// What the process gets with its registration.
@@ -55,7 +55,7 @@ struct Order {
     leader: *mut pg_sys::PGPROC,
     leader_pid: c_int,
     database: pg_sys::Oid,
-    /// Memory that begins with the counter of [`Turns`], behind which each process has room for its answer.
+    /// Memory that begins with the counter of [`WorkCounter`], behind which each process has room for its answer.
     memory: pg_sys::dsm_handle,
     /// Which of these processes it is.
     number: u32,
@@ -133,7 +133,7 @@ impl BackgroundTask {
 
     /// The same in any database of the server, even one that is closed to connections.
     pub fn run_in(&self, database: pg_sys::Oid, arguments: Arguments) -> Result<(), Failure> {
-        self.send(database, 1, PATIENCE, false, arguments).unwrap_or_else(|| {
+        self.send(database, 1, START_TIMEOUT, false, arguments).unwrap_or_else(|| {
             Err(Failure {
                 sqlstate: PgSqlErrorCode::ERRCODE_CONFIGURATION_LIMIT_EXCEEDED,
                 message: "Could not start a background worker: all max_worker_processes slots are in use.".into(),
@@ -144,13 +144,13 @@ impl BackgroundTask {
 
     /// The same for work that the session can do itself; false if it has to, because there is no room for a process, or because the process waits for the session.
     pub fn offer(&self, arguments: Arguments) -> Result<bool, Failure> {
-        self.send(database::current(), 1, LITTLE_PATIENCE, true, arguments)
+        self.send(database::current(), 1, OPTIONAL_START_TIMEOUT, true, arguments)
             .map_or(Ok(false), |result| result.map(|()| true))
     }
 
     /// The same for work that need not be done, by up to so many processes at a time, or as many as there is room for.
     pub fn offer_to(&self, most: usize, arguments: Arguments) -> Result<(), Failure> {
-        self.send(database::current(), most, LITTLE_PATIENCE, false, arguments).unwrap_or(Ok(()))
+        self.send(database::current(), most, OPTIONAL_START_TIMEOUT, false, arguments).unwrap_or(Ok(()))
     }
 
     /// Has the work done; `None` if there is no room for a process, or if it was ended for its silence, which is looked for if `watched`.
@@ -218,7 +218,7 @@ impl BackgroundTask {
             if Instant::now() >= deadline {
                 return None;
             }
-            super::process::wait(NAP);
+            super::process::wait(START_POLL_INTERVAL);
         }
     }
 }
@@ -268,7 +268,7 @@ fn wait(processes: &[Process], watched: bool) -> bool {
 fn falls_silent(process: Process) -> bool {
     use pg_sys::BgwHandleStatus::{BGWH_NOT_YET_STARTED, BGWH_STARTED};
     let mut last_sign = Instant::now();
-    while last_sign.elapsed() < SILENCE {
+    while last_sign.elapsed() < STALL_TIMEOUT {
         let mut pid = 0;
         // SAFETY: the handle is valid until the session ends.
         match unsafe { pg_sys::GetBackgroundWorkerPid(process, &mut pid) } {
@@ -276,13 +276,13 @@ fn falls_silent(process: Process) -> bool {
             BGWH_STARTED | BGWH_NOT_YET_STARTED => last_sign = Instant::now(),
             _ => return false,
         }
-        super::process::wait(LOOK);
+        super::process::wait(STALL_POLL_INTERVAL);
     }
     true
 }
 
 /// The process: joins the session, does the work in transactions, one after the other as long as there is more, and says what came of it. The whole of an entry function.
-pub fn serve(mut work: impl FnMut(Arguments, &Turns) -> bool) {
+pub fn serve(mut work: impl FnMut(Arguments, &WorkCounter) -> bool) {
     // SAFETY: the order was written by `start`, which registered this process.
     let order = unsafe { (*pg_sys::MyBgworkerEntry).bgw_extra.as_ptr().cast::<Order>().read_unaligned() };
     // SAFETY: this process has no locks yet. The entry of a process that is gone stays in memory, with another pid.
@@ -290,7 +290,7 @@ pub fn serve(mut work: impl FnMut(Arguments, &Turns) -> bool) {
         return;
     }
     worker::begin_even_if_closed(order.database);
-    worker::set(&ALONE);
+    worker::set(&NO_PARALLEL_WORKERS);
     // SAFETY: settings of this process. What it writes has reached the disk when what the session writes afterwards has.
     unsafe {
         pg_sys::synchronous_commit = pg_sys::SyncCommitLevel::SYNCHRONOUS_COMMIT_OFF as c_int;
@@ -299,7 +299,7 @@ pub fn serve(mut work: impl FnMut(Arguments, &Turns) -> bool) {
     // An ERROR here means that the session has gone and taken the memory along.
     let Ok(Some(segment)) = worker::attempt(|| server::transaction(|| attach(order.memory))) else { return };
     // SAFETY: the segment stays mapped, and begins with the counter.
-    let turns = Turns(unsafe { pg_sys::dsm_segment_address(segment) }.cast());
+    let turns = WorkCounter(unsafe { pg_sys::dsm_segment_address(segment) }.cast());
     let result = worker::attempt(|| {
         while server::transaction(|| work(order.arguments, &turns)) {
             check_for_interrupts();

@@ -44,14 +44,14 @@ unsafe extern "C-unwind" fn end_now(code: c_int, _argument: pg_sys::Datum) {
 }
 
 /// How long a process that lets others go first computes in one go.
-const TURN: Duration = Duration::from_micros(700);
+const TIME_SLICE: Duration = Duration::from_micros(700);
 
 thread_local! {
     /// When this process lets others go first the next time, if it does.
     static NEXT_YIELD: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// Lets other processes go first from now on whenever this one calls [`breathe`], after each turn. Otherwise they wait up to 4 ms for a process that
+/// Lets other processes go first from now on whenever this one calls [`yield_cpu`], after each turn. Otherwise they wait up to 4 ms for a process that
 /// computes: a kernel that preempts lazily (Linux since 6.13) takes the processor away only at its next tick, or when the process enters it.
 pub fn let_others_go_first() {
     ask_for_short_slices();
@@ -66,7 +66,7 @@ fn ask_for_short_slices() {
         let mut wanted: libc::sched_attr = std::mem::zeroed();
         wanted.size = size_of::<libc::sched_attr>() as u32;
         wanted.sched_nice = libc::getpriority(libc::PRIO_PROCESS, 0);
-        wanted.sched_runtime = TURN.as_nanos() as u64;
+        wanted.sched_runtime = TIME_SLICE.as_nanos() as u64;
         if libc::sched_getscheduler(0) == libc::SCHED_OTHER {
             libc::syscall(libc::SYS_sched_setattr, 0, &raw const wanted, 0);
         }
@@ -74,20 +74,20 @@ fn ask_for_short_slices() {
 }
 
 /// Serves interrupts in a loop that computes for long.
-pub fn breathe() {
+pub fn yield_cpu() {
     check_for_interrupts();
     if NEXT_YIELD.get().is_some_and(|next| Instant::now() >= next) {
         // SAFETY: a plain system call.
         unsafe { libc::sched_yield() };
-        NEXT_YIELD.set(Some(Instant::now() + TURN));
+        NEXT_YIELD.set(Some(Instant::now() + TIME_SLICE));
     }
 }
 
 /// The same for a loop over rows, whose steps take hardly longer than a look at the clock.
 #[inline]
-pub fn breathe_at(step: usize) {
+pub fn yield_cpu_at(step: usize) {
     if step.is_multiple_of(32) {
-        breathe();
+        yield_cpu();
     }
 }
 

@@ -6,14 +6,14 @@ use std::cell::RefCell;
 
 thread_local! {
     /// Numbers that were got in advance, for each commit on several nodes takes two; and by which process, whose children must not use them.
-    static STOCK: RefCell<(i32, Vec<u64>)> = const { RefCell::new((0, Vec::new())) };
+    static POOL: RefCell<(i32, Vec<u64>)> = const { RefCell::new((0, Vec::new())) };
 }
 
 /// A number of 64 bits that nobody else gets, in this process or another, and that cannot be guessed.
 pub fn number() -> u64 {
     // SAFETY: a variable of this process.
     let me = unsafe { pg_sys::MyProcPid };
-    if let Some(number) = STOCK.with_borrow_mut(|(owner, numbers)| numbers.pop().filter(|_| *owner == me)) {
+    if let Some(number) = POOL.with_borrow_mut(|(owner, numbers)| numbers.pop().filter(|_| *owner == me)) {
         return number;
     }
     let mut numbers = [0u64; 64];
@@ -21,6 +21,6 @@ pub fn number() -> u64 {
     if !unsafe { pg_sys::pg_strong_random(numbers.as_mut_ptr().cast(), size_of_val(&numbers)) } {
         OrochiError::Internal("could not generate random values".into()).raise();
     }
-    STOCK.set((me, numbers[1..].to_vec()));
+    POOL.set((me, numbers[1..].to_vec()));
     numbers[0]
 }

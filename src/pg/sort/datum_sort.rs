@@ -2,7 +2,7 @@
 
 use crate::pg::pg_sys::submodules::ffi::pg_guard_ffi_boundary;
 use crate::pg::pg_sys::{self, Datum};
-use crate::pg::server::process::breathe;
+use crate::pg::server::process::yield_cpu;
 use std::ffi::{c_int, c_void};
 
 type Comparator = unsafe extern "C-unwind" fn(Datum, Datum, pg_sys::SortSupport) -> c_int;
@@ -34,7 +34,7 @@ unsafe fn serve_interrupts() {
 /// A value with its place in the order in which it came.
 #[derive(Debug, Clone, Copy)]
 #[repr(C)]
-pub struct Placed {
+pub struct IndexedDatum {
     /// The value.
     pub datum: Datum,
     /// Its place.
@@ -43,7 +43,7 @@ pub struct Placed {
     key: u64,
 }
 
-impl Placed {
+impl IndexedDatum {
     pub fn new(datum: Datum, place: u32) -> Self {
         Self { datum, place, key: 0 }
     }
@@ -53,7 +53,7 @@ impl Placed {
 ///
 /// # Safety
 /// `operator` must be the less-than or greater-than operator of a btree order of the values' type, and the values must be valid.
-pub unsafe fn sort(values: &mut [Placed], operator: pg_sys::Oid, collation: pg_sys::Oid, equal: &mut [bool]) {
+pub unsafe fn sort(values: &mut [IndexedDatum], operator: pg_sys::Oid, collation: pg_sys::Oid, equal: &mut [bool]) {
     // SAFETY: the caller's promise. The comparison runs in C's frames and in those of `compare`, which own nothing.
     unsafe {
         let mut support = pg_sys::SortSupportData {
@@ -69,14 +69,20 @@ pub unsafe fn sort(values: &mut [Placed], operator: pg_sys::Oid, collation: pg_s
         values.sort_unstable_by(|a, b| {
             compared += 1;
             if compared.is_multiple_of(STEP) {
-                breathe();
+                yield_cpu();
             }
             (a.key, a.place).cmp(&(b.key, b.place))
         });
         if !decisive {
             let argument = (&raw mut support).cast::<c_void>();
             for alike in values.chunk_by_mut(|a, b| a.key == b.key).filter(|alike| alike.len() > 1) {
-                pg_sys::qsort_arg(alike.as_mut_ptr().cast(), alike.len(), size_of::<Placed>(), Some(compare), argument);
+                pg_sys::qsort_arg(
+                    alike.as_mut_ptr().cast(),
+                    alike.len(),
+                    size_of::<IndexedDatum>(),
+                    Some(compare),
+                    argument,
+                );
             }
         }
         pg_guard_ffi_boundary(|| {
@@ -92,7 +98,7 @@ pub unsafe fn sort(values: &mut [Placed], operator: pg_sys::Oid, collation: pg_s
 ///
 /// # Safety
 /// The values must be valid and of the type that the support is for.
-unsafe fn find_keys(values: &mut [Placed], support: &mut pg_sys::SortSupportData) -> bool {
+unsafe fn find_keys(values: &mut [IndexedDatum], support: &mut pg_sys::SortSupportData) -> bool {
     let is = |function: Comparator| support.comparator.is_some_and(|own| std::ptr::fn_addr_eq(own, function));
     let (signed, short) = (is(ssup_datum_signed_cmp), is(ssup_datum_int32_cmp));
     let unsigned = is(ssup_datum_unsigned_cmp);
@@ -124,7 +130,7 @@ unsafe fn find_keys(values: &mut [Placed], support: &mut pg_sys::SortSupportData
 
 /// # Safety
 /// The values must be valid and of the type that the support is for.
-unsafe fn compare_datums(a: &Placed, b: &Placed, support: pg_sys::SortSupport) -> i32 {
+unsafe fn compare_datums(a: &IndexedDatum, b: &IndexedDatum, support: pg_sys::SortSupport) -> i32 {
     // SAFETY: the caller's promise.
     unsafe {
         let order = (*support).comparator.map_or(0, |comparator| comparator(a.datum, b.datum, support));
@@ -136,7 +142,7 @@ unsafe extern "C-unwind" fn compare(a: *const c_void, b: *const c_void, support:
     // SAFETY: `sort` passes its values and its support.
     unsafe {
         serve_interrupts();
-        let (a, b) = (&*a.cast::<Placed>(), &*b.cast::<Placed>());
+        let (a, b) = (&*a.cast::<IndexedDatum>(), &*b.cast::<IndexedDatum>());
         match compare_datums(a, b, support.cast()) {
             0 => a.place.cmp(&b.place) as i32,
             order => order,

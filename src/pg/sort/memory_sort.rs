@@ -2,11 +2,11 @@
 //! comparator sees only distinct values.
 
 use super::SortKey;
-use super::ranks::{Different, Kind, Result, collect, reserve, with_capacity};
+use super::ranks::{DistinctValues, Kind, Result, collect, reserve, with_capacity};
 use crate::pg::Rel;
 use crate::pg::executor::values::{attributes, fetch_columns, fetched, plain, pointed_bytes};
 use crate::pg::pg_sys::{self, Datum};
-use crate::pg::server::process::breathe;
+use crate::pg::server::process::yield_cpu;
 
 /// Rows that are looked at, or compared, in one go.
 const STEP: usize = 4096;
@@ -21,7 +21,7 @@ pub struct MemorySorter {
     /// The columns of one row behind those of the other.
     values: Vec<Datum>,
     nulls: Vec<bool>,
-    pointed: Pointed,
+    pointed: DatumArena,
 }
 
 impl MemorySorter {
@@ -33,7 +33,7 @@ impl MemorySorter {
             value if value.attbyval => Kind::InPlace,
             pointed => Kind::Pointed(pointed.attlen),
         });
-        let pointed = Pointed { pieces: Vec::new(), words: 0 };
+        let pointed = DatumArena { pieces: Vec::new(), words: 0 };
         Self { keys, columns: columns.collect(), numbers: Vec::new(), values: Vec::new(), nulls: Vec::new(), pointed }
     }
 
@@ -109,11 +109,11 @@ impl MemorySorter {
     fn ranks(&self, key: &SortKey) -> Result<(Vec<u32>, u64)> {
         let column = key.attribute as usize - 1;
         // SAFETY: the operator is one that sorts the column's type; the values are of the column, and `pointed` keeps what they point to.
-        let mut different = unsafe { Different::new(self.columns[column], key.operator, key.collation) };
+        let mut different = unsafe { DistinctValues::new(self.columns[column], key.operator, key.collation) };
         let mut codes: Vec<u32> = with_capacity(self.numbers.len())?;
         for (row, cell) in (column..self.values.len()).step_by(self.columns.len()).enumerate() {
             if row.is_multiple_of(STEP) {
-                breathe();
+                yield_cpu();
             }
             // NULL is none of the values.
             codes.push(if self.nulls[cell] { u32::MAX } else { different.code(self.values[cell])? });
@@ -131,7 +131,7 @@ fn sort(order: &mut [(u64, u32)]) {
     order.sort_unstable_by(|one, other| {
         compared += 1;
         if compared.is_multiple_of(STEP) {
-            breathe();
+            yield_cpu();
         }
         one.cmp(other)
     });
@@ -151,12 +151,12 @@ fn close_ranks(order: &mut [(u64, u32)]) -> u64 {
 }
 
 /// Copies of values that datums point to.
-struct Pointed {
+struct DatumArena {
     pieces: Vec<Vec<u64>>,
     words: usize,
 }
 
-impl Pointed {
+impl DatumArena {
     /// Copies what `whole` makes of a value.
     ///
     /// # Safety

@@ -1,6 +1,6 @@
 //! Maps a column's values to order-preserving integer ranks. PostgreSQL's comparator sees only distinct values.
 
-use super::datum_sort::{self, Placed};
+use super::datum_sort::{self, IndexedDatum};
 use crate::pg::executor::values::pointed_bytes;
 use crate::pg::pg_sys::{Datum, Oid};
 use hashbrown::HashTable;
@@ -24,7 +24,7 @@ pub enum Kind {
 }
 
 /// Values with different bytes, in the order in which they were met.
-pub struct Different {
+pub struct DistinctValues {
     kind: Kind,
     operator: Oid,
     collation: Oid,
@@ -32,7 +32,7 @@ pub struct Different {
     table: HashTable<u32>,
 }
 
-impl Different {
+impl DistinctValues {
     /// # Safety
     /// `operator` must be one that sorts the type of a column, and [`Self::code`] get values of that column only, which stay where they are for as long as
     /// this lives.
@@ -67,7 +67,7 @@ impl Different {
     /// The rank of each by PostgreSQL's comparison, and the greatest.
     pub fn ranks(&self) -> Result<(Vec<u32>, u32)> {
         let mut sorted =
-            collect(self.found.iter().enumerate().map(|(place, datum)| Placed::new(*datum, place as u32)))?;
+            collect(self.found.iter().enumerate().map(|(place, datum)| IndexedDatum::new(*datum, place as u32)))?;
         let mut equal = collect(self.found.iter().map(|_| false))?;
         // SAFETY: as promised to `new`.
         unsafe { datum_sort::sort(&mut sorted, self.operator, self.collation, &mut equal) };
@@ -84,7 +84,7 @@ impl Different {
 /// The bytes that a datum of a column points to.
 fn bytes(kind: Kind, value: &Datum) -> Option<&[u8]> {
     match kind {
-        // SAFETY: as promised to `Different::new`.
+        // SAFETY: as promised to `DistinctValues::new`.
         Kind::Pointed(length) => Some(unsafe { pointed_bytes(*value, length) }),
         Kind::InPlace | Kind::Dropped => None,
     }

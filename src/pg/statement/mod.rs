@@ -45,7 +45,7 @@ pub struct Deparsed<'a> {
 }
 
 /// A session keeps so many plans.
-const MOST_PLANS: usize = 400;
+const MAX_PLANS: usize = 400;
 
 thread_local! {
     /// Plans of statements, by text, roles and number of parameters.
@@ -107,7 +107,7 @@ pub unsafe fn execute_deparsed(
 /// # Safety
 /// Within a transaction.
 unsafe fn forget_plans() {
-    if RUNNING.get() == 0 && PLANS.with_borrow(HashMap::len) >= MOST_PLANS {
+    if RUNNING.get() == 0 && PLANS.with_borrow(HashMap::len) >= MAX_PLANS {
         for plan in PLANS.take().into_values() {
             // SAFETY: kept until now, and nobody executes it.
             unsafe { pg_sys::DropCachedPlan(plan) };

@@ -6,15 +6,15 @@ use crate::pg::pg_sys::{BlockNumber, Buffer};
 use crate::pg::{Rel, compat};
 use std::cell::Cell;
 
-const PLACES: usize = 256;
+const SLOTS: usize = 256;
 
 thread_local! {
     /// A file's number, a block, and the buffer that it was in; 0 is none.
-    static BUFFERS: [Cell<(u32, BlockNumber, Buffer)>; PLACES] = const { [const { Cell::new((0, 0, 0)) }; PLACES] };
+    static BUFFERS: [Cell<(u32, BlockNumber, Buffer)>; SLOTS] = const { [const { Cell::new((0, 0, 0)) }; SLOTS] };
 }
 
 fn place(relation: Rel, block: BlockNumber) -> usize {
-    (relation.file().scattered() + block as usize) % PLACES
+    (relation.file().scattered() + block as usize) % SLOTS
 }
 
 /// Pins a page if it is still where it was. Then the relation has it: the buffers of blocks go before these are cut off.

@@ -24,7 +24,7 @@ pub fn catch_any<R>(sqlstates: &[PgSqlErrorCode], body: impl FnOnce() -> R) -> R
 }
 
 /// How long somebody who only looks waits for a lock.
-const LOOK_TIMEOUT_MS: c_int = 20;
+const PROBE_LOCK_TIMEOUT_MS: c_int = 20;
 
 /// Runs `body`, which only looks at something, in a subtransaction that is rolled back in any case: so it gives back its locks. Where it would
 /// have to wait for a lock the failure is [`is_locked`].
@@ -32,7 +32,7 @@ pub fn look<R>(body: impl FnOnce() -> R) -> Result<R, Failure> {
     // SAFETY: a setting of this process, which is put back below.
     let before = unsafe {
         let before = pg_sys::LockTimeout;
-        pg_sys::LockTimeout = LOOK_TIMEOUT_MS;
+        pg_sys::LockTimeout = PROBE_LOCK_TIMEOUT_MS;
         before
     };
     let restore = move || {

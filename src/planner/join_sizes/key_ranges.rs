@@ -21,9 +21,9 @@ use std::result::Result;
 type Ranges = Vec<RangeInclusive<i64>>;
 
 /// Columns rise and fall together if each does so with the places of the rows at least as much as this.
-const TOGETHER: f64 = 0.95;
+const MIN_CORRELATION: f64 = 0.95;
 /// Estimates that are off by less are left alone.
-const NEAR: f64 = 2.0;
+const MIN_CORRECTION: f64 = 2.0;
 
 /// Corrects the expected rows of a table that is about to be joined.
 ///
@@ -51,7 +51,7 @@ pub unsafe fn left_by_join(root: *mut PlannerInfo, column: *mut Var) -> f64 {
     let share = || unsafe {
         let (key, other) = largest_partner(root, base(root, column)?)?;
         let (own, keys, others) = (ranks(root, column)?, ranks(root, key)?, ranks(root, other)?);
-        ((own.correlation * keys.correlation).abs() >= TOGETHER).then(|| keys.within(&others.all()))
+        ((own.correlation * keys.correlation).abs() >= MIN_CORRELATION).then(|| keys.within(&others.all()))
     };
     share().unwrap_or(1.0)
 }
@@ -147,7 +147,7 @@ unsafe fn correct_one(
             };
             more = more.max(factor);
         }
-        if more > NEAR {
+        if more > MIN_CORRECTION {
             (*rel).rows = ((*rel).rows * more).min((*rel).tuples.max(1.0));
         }
         Ok(())
@@ -194,7 +194,7 @@ fn more_of_range(ranges: &[RangeInclusive<i64>], keys: &Ranks, others: &Ranks) -
 
 /// The same for the ranges of a column that rises or falls with the keys.
 fn more_together(ranges: &[RangeInclusive<i64>], values: &Ranks, keys: &Ranks, others: &Ranks) -> f64 {
-    if (values.correlation * keys.correlation).abs() < TOGETHER {
+    if (values.correlation * keys.correlation).abs() < MIN_CORRELATION {
         return 1.0;
     }
     let falls = values.correlation * keys.correlation < 0.0;

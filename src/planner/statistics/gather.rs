@@ -2,7 +2,7 @@
 
 use super::growth::Distinct;
 use crate::columnar::store::Store;
-use crate::columnar::stripe::{self, Described, Keep, OpenStripe, columns};
+use crate::columnar::stripe::{self, CachePolicy, Described, OpenStripe, columns};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
 use crate::pg::transaction::snapshot::Snap;
@@ -225,7 +225,7 @@ impl Gatherer<'_> {
             }
             self.bytes -= len;
             read += len;
-            let found = open.vector(self.store, self.column, vector, Keep::Nowhere, None, None)?;
+            let found = open.vector(self.store, self.column, vector, CachePolicy::Nowhere, None, None)?;
             let found = open.finish(self.store, self.column, found, &Selection::first(MAX_VECTOR_ROWS))?;
             let mut sketch = Sketch::default();
             let rows = 0..usize::from(entry.rows);

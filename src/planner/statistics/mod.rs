@@ -13,7 +13,7 @@ use crate::pg::executor::values;
 use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::*;
 use crate::pg::server::shmem;
-use crate::pg::sort::ranks::{Different, Kind, Result};
+use crate::pg::sort::ranks::{DistinctValues, Kind, Result};
 use crate::pg::{OpenRel, Rel};
 use distribution::{Facts, Sampled, count_distinct, describe};
 use gather::{Gathered, Weighted, gather, widths};
@@ -128,7 +128,7 @@ fn order(sample: &[Weighted], subject: Subject, less_than: Oid) -> Result<Vec<(u
     unsafe { get_typlenbyval(subject.type_oid, &mut length, &mut by_value) };
     let kind = if by_value { Kind::InPlace } else { Kind::Pointed(length) };
     // SAFETY: the operator is that of the column's type, of which the values are; they point into vectors that are held.
-    let mut different = unsafe { Different::new(kind, less_than, subject.collation) };
+    let mut different = unsafe { DistinctValues::new(kind, less_than, subject.collation) };
     let mut order = Vec::with_capacity(sample.len());
     for (place, value) in sample.iter().enumerate() {
         order.push((different.code(value.datum)?, place as u32));

@@ -18,7 +18,7 @@ use crate::pg::pg_sys::{self, Oid};
 use crate::pg::transaction::snapshot::LatestMvcc;
 use crate::pg::transaction::subtransaction;
 use crate::pg::{OpenRel, server};
-use orochi_encoding::FarRef;
+use orochi_encoding::ColdRef;
 use pgrx::spi::quote_literal;
 use std::time::{Duration, Instant};
 
@@ -72,7 +72,7 @@ fn check(rows: &mut Vec<HealthRow>) {
 }
 
 /// A table's name and cold stripes. `None` if it is locked or dropped, or has damage that the check `columnar table` reports.
-fn cold_stripes(table: Oid, snapshot: &LatestMvcc) -> Option<(String, Vec<FarRef>)> {
+fn cold_stripes(table: Oid, snapshot: &LatestMvcc) -> Option<(String, Vec<ColdRef>)> {
     let list = || {
         let open = OpenRel::try_table(table, pg_sys::AccessShareLock)?;
         let store = am::is_columnar(open.rel().raw()).then(|| Store::open(open.rel())).flatten();

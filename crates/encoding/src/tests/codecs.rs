@@ -1,13 +1,13 @@
 //! Round trips and selection of each encoding.
 
-use super::super::alp;
-use super::super::alp_rd;
 use super::super::bytes::Cursor;
-use super::super::decimal::{Decimal, MAX_RENDERED};
-use super::super::directory::Encoding;
-use super::super::integers::{self, IntegerScratch};
-use super::super::pack::{Unpacked, pack, packed_len, unpack};
 use super::*;
+use crate::codecs::alp;
+use crate::codecs::alp_rd;
+use crate::codecs::decimal::{Decimal, MAX_RENDERED};
+use crate::codecs::integers::{self, IntegerScratch};
+use crate::codecs::pack::{Unpacked, pack, packed_len, unpack};
+use crate::stripe::directory::Encoding;
 
 fn integers_of_all_shapes() -> impl Strategy<Value = Vec<i64>> {
     let len = prop_oneof![4 => 1..80usize, 2 => Just(1024usize), 1 => 1..1024usize];

@@ -1,9 +1,9 @@
 //! Corrupted input must yield an error or the original values, never a panic or wrong values.
 
 use super::super::bytes::{checksum, seal};
-use super::super::compress::Method;
-use super::super::directory::Encoding;
 use super::*;
+use crate::codecs::compress::Method;
+use crate::stripe::directory::Encoding;
 use proptest::sample;
 
 proptest! {

@@ -1,8 +1,8 @@
 //! Bloom filters have no false negatives and few false positives.
 
-use super::super::bloom::{CHUNK_BLOCKS, build, chunk_range, filter_len, hash_in, may_have};
 use super::codecs::numeric;
 use super::*;
+use crate::summaries::bloom::{CHUNK_BLOCKS, build, chunk_range, filter_len, hash_in, may_have};
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]

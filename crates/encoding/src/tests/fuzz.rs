@@ -85,7 +85,7 @@ fn damage_vector(sample: &Sample, random: &mut Random, decoder: &mut Decoder, re
     let mut bytes = sample.bytes[entry.offset as usize..][..entry.stored_len as usize].to_vec();
     random.damage(&mut bytes, 0);
     entry.stored_len = bytes.len() as u32;
-    if entry.compression == super::super::compress::Method::None {
+    if entry.compression == crate::codecs::compress::Method::None {
         entry.raw_len = entry.stored_len;
     }
     if random.below(4) == 0 {

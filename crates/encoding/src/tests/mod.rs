@@ -17,8 +17,8 @@ mod texts;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use super::directory::VectorEntry;
-use super::values::is_compressed;
+use super::decoded::values::is_compressed;
+use super::stripe::directory::VectorEntry;
 use super::*;
 
 /// What tests let a vector decompress to.

@@ -2,8 +2,8 @@
 
 use std::cmp::Ordering;
 
-use super::super::meta::STRIPE_META_MAX_LEN;
 use super::*;
+use crate::stripe::meta::STRIPE_META_MAX_LEN;
 
 /// The key of a value of an exact order.
 fn key_of(order: Order, bytes: &[u8]) -> u64 {
@@ -112,7 +112,7 @@ fn any_meta() -> impl Strategy<Value = StripeMeta> {
     (any::<[u32; 4]>(), 0..u64::MAX / 2, 1..u32::MAX, 0..1u64 << 40, any::<bool>(), any::<u16>()).prop_map(
         |([stripe_id, blob, deleted, span], first_row, row_count, footer_offset, open, columns)| {
             let far_len = if span % 2 == 0 { 0 } else { footer_offset / 2 };
-            let far = FarRef { group: first_row, number: span, len: far_len, frozen: span % 3 == 0 };
+            let far = ColdRef { group: first_row, number: span, len: far_len, frozen: span % 3 == 0 };
             StripeMeta {
                 open,
                 stripe_id,
@@ -165,9 +165,9 @@ fn metadata_that_contradicts_itself_is_refused() {
         StripeMeta { row_count: 11, ..valid },
         StripeMeta { row_count: 0, ..valid },
         StripeMeta { footer_len: 41, ..valid },
-        StripeMeta { far: Some(FarRef { group: 1, number: 1, len: 1, frozen: false }), ..valid },
+        StripeMeta { far: Some(ColdRef { group: 1, number: 1, len: 1, frozen: false }), ..valid },
         StripeMeta {
-            far: Some(FarRef { group: 1, number: 1, len: 61, frozen: false }),
+            far: Some(ColdRef { group: 1, number: 1, len: 61, frozen: false }),
             blob: BlobRef { id: 1, len: 39 },
             ..valid
         },

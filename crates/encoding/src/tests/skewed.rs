@@ -1,8 +1,8 @@
 //! Skewed columns: runs of frequent values among rare ones. Only these select patched frame-of-reference encoding.
 
-use super::super::directory::Encoding;
 use super::codecs::{numeric, stored_with};
 use super::*;
+use crate::stripe::directory::Encoding;
 
 const TEXT: ColumnType = ColumnType::varlena(4, Order::Bytes);
 

@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 
 use super::super::bytes::{Cursor, seal};
-use super::super::integers::IntegerScratch;
 use super::*;
+use crate::codecs::integers::IntegerScratch;
 
 const INT: ColumnType = ColumnType::fixed(8, Order::Signed);
 const TEXT: ColumnType = ColumnType::varlena(4, Order::Bytes);

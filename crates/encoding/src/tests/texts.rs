@@ -1,12 +1,12 @@
 //! FSST round trips with every varlena header type, and rejection of inconsistent input.
 
 use super::super::bytes::Cursor;
-use super::super::directory::Encoding;
-use super::super::fsst_decode::FsstDecoder;
-use super::super::integers::{self, IntegerScratch};
-use super::super::symbols::{SLACK, SymbolTable};
 use super::codecs::stored_with;
 use super::*;
+use crate::codecs::fsst_decode::FsstDecoder;
+use crate::codecs::integers::{self, IntegerScratch};
+use crate::codecs::symbols::{SLACK, SymbolTable};
+use crate::stripe::directory::Encoding;
 
 const TEXT: ColumnType = ColumnType::varlena(4, Order::Bytes);
 

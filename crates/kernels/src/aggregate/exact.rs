@@ -430,7 +430,7 @@ pub fn wide_numeric(value: i128, scale: u8) -> Vec<u8> {
 #[cfg(test)]
 mod unit {
     use super::*;
-    use crate::aggregate::Nobody;
+    use crate::aggregate::StubServer;
 
     fn decimals(values: &[i64], scale: u8) -> Column {
         let decimals = crate::batch::Decimals::new(values.to_vec(), scale);
@@ -441,16 +441,16 @@ mod unit {
     fn sums_take_the_largest_scale() {
         let mut sums = Sums::default();
         sums.grow(2).expect("memory");
-        sums.add(&decimals(&[150, 250, 1], 2), &Selection::first(2), Members::Each(&[0, 1, 0]), &mut Nobody)
+        sums.add(&decimals(&[150, 250, 1], 2), &Selection::first(2), Members::Each(&[0, 1, 0]), &mut StubServer)
             .expect("memory");
-        sums.add(&decimals(&[1, 5], 3), &Selection::first(1), Members::Each(&[0, 0]), &mut Nobody).expect("memory");
+        sums.add(&decimals(&[1, 5], 3), &Selection::first(1), Members::Each(&[0, 0]), &mut StubServer).expect("memory");
         assert_eq!(
             [sums.sums.get(0), sums.sums.get(1)],
             [Sum { total: 1501, count: 2, scale: 3, shown: 3 }, Sum { total: 250, count: 1, scale: 2, shown: 2 }]
         );
         let mut one = Sums::default();
         one.grow(1).expect("memory");
-        one.add(&decimals(&[150, 250, 1], 2), &Selection::first(3), Members::One(0), &mut Nobody).expect("memory");
+        one.add(&decimals(&[150, 250, 1], 2), &Selection::first(3), Members::One(0), &mut StubServer).expect("memory");
         assert_eq!(one.sums.get(0), Sum { total: 401, count: 3, scale: 2, shown: 2 });
     }
 

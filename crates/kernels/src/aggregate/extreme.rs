@@ -40,7 +40,7 @@ enum Candidate<'a> {
 
 /// The same, kept.
 #[derive(Debug, Clone, Default)]
-enum Kept {
+enum OwnedValue {
     #[default]
     Nothing,
     Word(i64),
@@ -48,12 +48,12 @@ enum Kept {
     Bytes(Box<[u8]>),
 }
 
-impl Kept {
+impl OwnedValue {
     #[inline(always)]
     fn add_float<const IS_MAX: bool>(&mut self, value: f64) {
         match self {
-            Kept::Word(known) => *known = better::<IS_MAX>(double(*known), value).to_bits() as i64,
-            empty => *empty = Kept::Word(value.to_bits() as i64),
+            OwnedValue::Word(known) => *known = better::<IS_MAX>(double(*known), value).to_bits() as i64,
+            empty => *empty = OwnedValue::Word(value.to_bits() as i64),
         }
     }
 }
@@ -64,7 +64,7 @@ pub struct Extremes {
     /// Which of two values is kept: the one that is less, or the one that is greater.
     wanted: Ordering,
     order: Order,
-    kept: Vec<Kept>,
+    kept: Vec<OwnedValue>,
     bytes: usize,
     /// `Some(None)` once it has given up.
     ranks: Option<Option<Box<RankFilter>>>,
@@ -79,14 +79,14 @@ impl Extremes {
 
     /// Bytes held.
     pub fn memory(&self) -> usize {
-        self.kept.capacity() * size_of::<Kept>()
+        self.kept.capacity() * size_of::<OwnedValue>()
             + self.bytes
             + self.ranks.iter().flatten().map(|ranks| ranks.memory()).sum::<usize>()
     }
 
     /// Makes room for so many groups.
     pub fn grow(&mut self, groups: usize) -> Result<(), OutOfMemory> {
-        grow(&mut self.kept, groups, Kept::Nothing)
+        grow(&mut self.kept, groups, OwnedValue::Nothing)
     }
 
     /// Considers values that are not NULL. `aggregate` is what the server knows the order by.
@@ -103,14 +103,14 @@ impl Extremes {
             let (kept, is_max) = (self.kept.as_mut_slice(), self.wanted.is_gt());
             if let (Some(words), Some(groups)) = (words.first_chunk::<MAX_ROWS>(), groups.first_chunk())
                 && kept.len() <= FEW_GROUPS
-                && kept.iter().all(|kept| matches!(kept, Kept::Word(_)))
+                && kept.iter().all(|kept| matches!(kept, OwnedValue::Word(_)))
             {
                 // The complement reverses the order.
                 let flip = -i64::from(!is_max);
                 for (kept, found) in
                     kept.iter_mut().zip(reduce_few(rows, groups, i64::MIN, |row| words[row] ^ flip, i64::max))
                 {
-                    if let Kept::Word(best) = kept {
+                    if let OwnedValue::Word(best) = kept {
                         *best = found.max(*best ^ flip) ^ flip;
                     }
                 }
@@ -118,8 +118,8 @@ impl Extremes {
             }
             prefetch_states(kept, rows, groups);
             return rows.iter().for_each(|row| match &mut kept[groups[row] as usize] {
-                Kept::Word(best) => *best = if is_max { words[row].max(*best) } else { words[row].min(*best) },
-                empty => *empty = Kept::Word(words[row]),
+                OwnedValue::Word(best) => *best = if is_max { words[row].max(*best) } else { words[row].min(*best) },
+                empty => *empty = OwnedValue::Word(words[row]),
             });
         }
         let rows = &self.candidates(column, rows, members, aggregate, server).unwrap_or(*rows);
@@ -137,7 +137,7 @@ impl Extremes {
             }
             return self.add_words(words, self.order, rows, members, |extremes, group, word| {
                 match extremes.kept.get_mut(group as usize) {
-                    Some(Kept::Word(known)) if extremes.order == Order::Words => {
+                    Some(OwnedValue::Word(known)) if extremes.order == Order::Words => {
                         *known = if extremes.wanted.is_gt() { word.max(*known) } else { word.min(*known) }
                     }
                     _ => extremes.consider(group, Candidate::Word(word), aggregate, server),
@@ -172,7 +172,7 @@ impl Extremes {
         if let Some((decimals, integers)) = column.decimals() {
             let is_beaten = |row: usize| {
                 matches!(self.kept[members.of(row) as usize],
-    Kept::Decimal(best, scale) if compare_scaled((best, scale), (integers.get(row), decimals.scale)) == wanted)
+    OwnedValue::Decimal(best, scale) if compare_scaled((best, scale), (integers.get(row), decimals.scale)) == wanted)
             };
             let is_rowwise = decimals.shown.is_some() || matches!(members, Members::Each(_));
             return is_rowwise.then(|| rows.filter(|row| !is_beaten(row)));
@@ -276,23 +276,23 @@ impl Extremes {
     fn consider(&mut self, group: u32, new: Candidate<'_>, aggregate: usize, server: &mut dyn Server) {
         let Some(kept) = self.kept.get_mut(group as usize) else { return };
         let known = match kept {
-            Kept::Nothing => None,
-            Kept::Word(word) => Some(Candidate::Word(*word)),
-            Kept::Decimal(value, scale) => Some(Candidate::Decimal(*value, *scale)),
-            Kept::Bytes(bytes) => Some(Candidate::Bytes(bytes)),
+            OwnedValue::Nothing => None,
+            OwnedValue::Word(word) => Some(Candidate::Word(*word)),
+            OwnedValue::Decimal(value, scale) => Some(Candidate::Decimal(*value, *scale)),
+            OwnedValue::Bytes(bytes) => Some(Candidate::Bytes(bytes)),
         };
         if known.is_some_and(|known| compare(self.order, known, new, aggregate, server) == self.wanted) {
             return;
         }
-        if let Kept::Bytes(bytes) = kept {
+        if let OwnedValue::Bytes(bytes) = kept {
             self.bytes -= bytes.len();
         }
         *kept = match new {
-            Candidate::Word(word) => Kept::Word(word),
-            Candidate::Decimal(value, scale) => Kept::Decimal(value, scale),
+            Candidate::Word(word) => OwnedValue::Word(word),
+            Candidate::Decimal(value, scale) => OwnedValue::Decimal(value, scale),
             Candidate::Bytes(bytes) => {
                 self.bytes += bytes.len();
-                Kept::Bytes(bytes.into())
+                OwnedValue::Bytes(bytes.into())
             }
         };
     }
@@ -300,20 +300,20 @@ impl Extremes {
     /// The value of a group as a word, or as bytes with their header.
     pub fn value(&self, group: usize) -> Option<Result<i64, Vec<u8>>> {
         match self.kept.get(group)? {
-            Kept::Nothing => None,
-            Kept::Word(word) => Some(Ok(*word)),
-            Kept::Decimal(value, scale) => Some(Err(wide_numeric((*value).into(), *scale))),
-            Kept::Bytes(bytes) => Some(Err(bytes.to_vec())),
+            OwnedValue::Nothing => None,
+            OwnedValue::Word(word) => Some(Ok(*word)),
+            OwnedValue::Decimal(value, scale) => Some(Err(wide_numeric((*value).into(), *scale))),
+            OwnedValue::Bytes(bytes) => Some(Err(bytes.to_vec())),
         }
     }
 
     /// Appends the value of a group, for [`Self::merge`].
     pub fn save(&self, group: usize, out: &mut Vec<u8>) {
         let value = match self.kept.get(group) {
-            None | Some(Kept::Nothing) => Value::Null,
-            Some(&Kept::Word(word)) => Value::Word(word),
-            Some(&Kept::Decimal(value, scale)) => Value::Decimal(Decimal { value, scale }),
-            Some(Kept::Bytes(bytes)) => Value::Bytes(bytes),
+            None | Some(OwnedValue::Nothing) => Value::Null,
+            Some(&OwnedValue::Word(word)) => Value::Word(word),
+            Some(&OwnedValue::Decimal(value, scale)) => Value::Decimal(Decimal { value, scale }),
+            Some(OwnedValue::Bytes(bytes)) => Value::Bytes(bytes),
         };
         value.save(out);
     }

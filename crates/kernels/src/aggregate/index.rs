@@ -5,9 +5,9 @@ use super::OutOfMemory;
 /// No group.
 pub const UNKNOWN: u32 = u32::MAX;
 /// Words lie close together if there are no more of them between the least and the greatest than this for each group.
-const SPREAD: u64 = 8;
+const MAX_SLOTS_PER_GROUP: u64 = 8;
 /// So many places cost nothing.
-const FEW_PLACES: u64 = 1 << 14;
+const MIN_SLOT_LIMIT: u64 = 1 << 14;
 
 /// Groups by the word of the only key, less the least one.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ impl Direct {
         }
         let before = self.low.abs_diff(low.min(self.low));
         let behind = if high < self.low { 0 } else { high.abs_diff(self.low).saturating_add(1) };
-        let most = (groups as u64).saturating_mul(SPREAD).max(FEW_PLACES);
+        let most = (groups as u64).saturating_mul(MAX_SLOTS_PER_GROUP).max(MIN_SLOT_LIMIT);
         let all = before.saturating_add(behind.max(len as u64));
         if all > most {
             return Ok(false);

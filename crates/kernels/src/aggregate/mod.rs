@@ -11,19 +11,19 @@ mod floats;
 mod groups;
 mod hash_index;
 mod index;
+mod interleaved_sums;
 mod interner;
 mod key;
 mod lookup;
 mod members;
-#[cfg(test)]
-mod nobody;
 mod opaque;
 mod rank_filter;
 pub mod regression;
-mod side_sums;
 mod sketches;
 mod squares;
 mod state;
+#[cfg(test)]
+mod stub_server;
 mod sum_states;
 mod value;
 mod value_buffer;
@@ -34,15 +34,15 @@ mod wire;
 pub use column_codec::{decode_column, encode_column};
 pub use exact::{Server, wide_numeric};
 pub use groups::Groups;
+pub use interleaved_sums::{PendingSum, add_all};
 pub use interner::{Equality, Interner};
 pub use key::{Key, KeyValue, mix};
 pub use members::Members;
-#[cfg(test)]
-pub use nobody::Nobody;
 pub use opaque::Opaque;
-pub use side_sums::{Waiting, add_all};
 pub use sketches::Sketch;
-pub use state::{Aggregate, Function, Order, Outcome, Spread, Trouble};
+pub use state::{Aggregate, AggregateError, Function, Order, Outcome, VarianceSums};
+#[cfg(test)]
+pub use stub_server::StubServer;
 pub use value::{Value, interval_fields, interval_span};
 pub use value_buffer::ValueBuffer;
 pub use wide_decimal::{SUMMAND_HEADER, compare_scaled};

@@ -64,7 +64,7 @@ pub enum Outcome {
     Bytes(Vec<u8>),
     /// A numeric with its header, to be divided by a number.
     Quotient(Vec<u8>, u64),
-    Spread(Spread),
+    VarianceSums(VarianceSums),
     /// A numeric as text, which may exceed the range of the type.
     NumericLiteral(String),
     /// `None` without values.
@@ -73,7 +73,7 @@ pub enum Outcome {
 
 /// Exact sums of values and squares, numerics with their headers, from which a variance is to be computed.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Spread {
+pub struct VarianceSums {
     pub sum: Vec<u8>,
     pub squares: Vec<u8>,
     pub count: u64,
@@ -83,7 +83,7 @@ pub struct Spread {
     pub root: bool,
 }
 
-impl Spread {
+impl VarianceSums {
     /// The numerator and the denominator of a positive variance as numerics, if 128-bit arithmetic suffices.
     pub fn fraction(&self) -> Option<[Vec<u8>; 2]> {
         let ((sum, scale), (squares, squared_scale)) =
@@ -122,21 +122,21 @@ pub struct Aggregate {
 
 /// Why an aggregate cannot go on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Trouble {
+pub enum AggregateError {
     OutOfMemory,
     /// A sum of floats is out of range.
     Overflow,
 }
 
-impl From<OutOfMemory> for Trouble {
+impl From<OutOfMemory> for AggregateError {
     fn from(_: OutOfMemory) -> Self {
-        Trouble::OutOfMemory
+        AggregateError::OutOfMemory
     }
 }
 
-impl From<Overflow> for Trouble {
+impl From<Overflow> for AggregateError {
     fn from(_: Overflow) -> Self {
-        Trouble::Overflow
+        AggregateError::Overflow
     }
 }
 
@@ -200,7 +200,7 @@ impl Aggregate {
         rows: &Selection,
         members: Members<'_>,
         server: &mut dyn Server,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), AggregateError> {
         let rows = column.map_or(*rows, |column| rows.and_not(&column.null_rows()));
         match (&mut self.state, column) {
             (State::Counts(counts), _) => count(counts, &rows, members),
@@ -342,7 +342,7 @@ impl Aggregate {
             return Outcome::NumericLiteral(moments.variance(sample, root));
         }
         let (sum, squares) = squares.numerics(group, server);
-        Outcome::Spread(Spread { sum, squares, count, sample, root })
+        Outcome::Spread(VarianceSums { sum, squares, count, sample, root })
     }
 
     /// Appends what a group has come to so far, for [`Self::merge`].
@@ -370,7 +370,12 @@ impl Aggregate {
     }
 
     /// Adds what [`Self::save`] wrote to a group. `Ok(None)` if these are no such bytes.
-    pub fn merge(&mut self, group: u32, from: &mut Reader<'_>, server: &mut dyn Server) -> Result<Option<()>, Trouble> {
+    pub fn merge(
+        &mut self,
+        group: u32,
+        from: &mut Reader<'_>,
+        server: &mut dyn Server,
+    ) -> Result<Option<()>, AggregateError> {
         let place = group as usize;
         Ok(match &mut self.state {
             State::Counts(counts) => from.word().zip(counts.get_mut(place)).map(|(count, sum)| *sum += count),
@@ -383,7 +388,7 @@ impl Aggregate {
                     (Some(a), Some(b)) => {
                         let total = if self.single { f64::from(a as f32 + b as f32) } else { a + b };
                         if total.is_infinite() && !a.is_infinite() && !b.is_infinite() {
-                            return Err(Trouble::Overflow);
+                            return Err(AggregateError::Overflow);
                         }
                         Some(total)
                     }
@@ -396,7 +401,7 @@ impl Aggregate {
                 let (Some(count), Some(sum), Some(squares)) = (next(), next(), next()) else { return Ok(None) };
                 let Some(known) = moments.0.get_mut(place) else { return Ok(None) };
                 if !known.merge(&Moments { count, sum, squares }) {
-                    return Err(Trouble::Overflow);
+                    return Err(AggregateError::Overflow);
                 }
                 Some(())
             }

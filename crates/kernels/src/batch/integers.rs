@@ -51,11 +51,11 @@ kernel! {
     /// Processors have no vector instructions for the division of integers. That of floats is off by one at most, and numbers below 2^52 become floats, and
     /// integers again, by the bits in front of them.
     pub fn multiples_below(values: &[i64], first: i64, length: i64) -> Vec<i64> {
-        const FRONT: u64 = 0x4330 << 48;
+        const EXPONENT_BITS: u64 = 0x4330 << 48;
         const DIGITS: u64 = (1 << 52) - 1;
-        let (front, part) = (f64::from_bits(FRONT), 1.0 / length as f64);
+        let (front, part) = (f64::from_bits(EXPONENT_BITS), 1.0 / length as f64);
         let below = |value: &i64| {
-            let above = f64::from_bits(value.wrapping_sub(first) as u64 & DIGITS | FRONT) - front;
+            let above = f64::from_bits(value.wrapping_sub(first) as u64 & DIGITS | EXPONENT_BITS) - front;
             let nearest = (above * part + front - front) * length as f64;
             let below = nearest - if nearest > above { length as f64 } else { 0.0 };
             first.wrapping_add(((below + front).to_bits() & DIGITS) as i64)
@@ -156,11 +156,11 @@ fn any(a: Operand<'_>, b: Operand<'_>, f: impl Fn(i64, i64) -> bool) -> bool {
 kernel! {
     /// Quotients or remainders of values from 0 to 2^51 by a positive divisor, computed like [`multiples_below`].
     fn divide_small(values: &[i64], divisor: i64, wants_remainder: bool) -> Vec<i64> {
-        const FRONT: u64 = 0x4330 << 48;
-        let front = f64::from_bits(FRONT);
+        const EXPONENT_BITS: u64 = 0x4330 << 48;
+        let front = f64::from_bits(EXPONENT_BITS);
         collect(values.iter().map(|value| {
-            let float = f64::from_bits(*value as u64 | FRONT) - front;
-            let nearest = ((float / divisor as f64 + front).to_bits() ^ FRONT) as i64;
+            let float = f64::from_bits(*value as u64 | EXPONENT_BITS) - front;
+            let nearest = ((float / divisor as f64 + front).to_bits() ^ EXPONENT_BITS) as i64;
             let rest = value.wrapping_sub(nearest.wrapping_mul(divisor));
             if wants_remainder { rest.wrapping_add(divisor & (rest >> 63)) } else { nearest.wrapping_add(rest >> 63) }
         }))

@@ -6,10 +6,10 @@ use std::rc::Rc;
 
 /// Values of eight bytes.
 #[derive(Debug, Clone)]
-pub struct Words(Place);
+pub struct Words(Storage);
 
 #[derive(Debug, Clone)]
-enum Place {
+enum Storage {
     Own(Vec<i64>),
     /// One whose values [`lying_in`] finds.
     Vector(Rc<Vector>),
@@ -17,13 +17,13 @@ enum Place {
 
 impl Words {
     pub(super) fn are_moderate_floats(&self) -> bool {
-        matches!(&self.0, Place::Vector(vector) if vector.has_only_moderate_floats())
+        matches!(&self.0, Storage::Vector(vector) if vector.has_only_moderate_floats())
     }
 
     /// The values of a vector without a copy, of numerics the integers that they are made of; gives it back if they do not have eight bytes each.
     pub fn shared(vector: Rc<Vector>) -> Result<Self, Rc<Vector>> {
         match lying_in(&vector) {
-            Some(_) => Ok(Self(Place::Vector(vector))),
+            Some(_) => Ok(Self(Storage::Vector(vector))),
             None => Err(vector),
         }
     }
@@ -31,7 +31,7 @@ impl Words {
 
 impl From<Vec<i64>> for Words {
     fn from(words: Vec<i64>) -> Self {
-        Self(Place::Own(words))
+        Self(Storage::Own(words))
     }
 }
 
@@ -48,8 +48,8 @@ impl Deref for Words {
     #[inline]
     fn deref(&self) -> &[i64] {
         match &self.0 {
-            Place::Own(words) => words,
-            Place::Vector(vector) => lying_in(vector).unwrap_or_default(),
+            Storage::Own(words) => words,
+            Storage::Vector(vector) => lying_in(vector).unwrap_or_default(),
         }
     }
 }

@@ -21,7 +21,7 @@ pub struct KeyFilter {
 pub type SharedKeys = Rc<RefCell<Option<KeyFilter>>>;
 
 /// Words lie close enough together for a bit each if there are no more than so many between the least and the greatest for each row.
-const SPREAD: u64 = 64;
+const MAX_BITS_PER_ROW: u64 = 64;
 /// Sparser keys get an exact bitmap too, if it fits in the second-level cache or takes at most an eighth of the memory limit.
 const CACHED_SPREAD: u64 = 1024;
 const CACHED_BITS: u64 = 1 << 23;
@@ -42,7 +42,7 @@ impl KeyFilter {
             return Ok(Some(Self { bits: Vec::new(), low: Some(0), bounds: None }));
         }
         let span = high.abs_diff(low);
-        let direct = span < (rows as u64).saturating_mul(SPREAD).clamp(1 << 18, MAX_BITS)
+        let direct = span < (rows as u64).saturating_mul(MAX_BITS_PER_ROW).clamp(1 << 18, MAX_BITS)
             || span < (rows as u64 * CACHED_SPREAD).min((memory_limit as u64).clamp(CACHED_BITS, MAX_BITS));
         let len = if direct { span as usize / 64 + 1 } else { (rows * HASHED_BITS / 64).next_power_of_two() };
         if len as u64 * 64 > MAX_BITS {

@@ -6,15 +6,15 @@ mod key_ranks;
 mod marks;
 mod offset_cache;
 mod range_index;
+mod shared_build;
 mod stored;
 mod table;
-mod whole;
 
 pub use cells::Cells;
 pub use key_filter::{KeyFilter, SharedKeys};
 pub use marks::Marks;
 pub(crate) use offset_cache::OffsetCache;
 pub use range_index::{Limit, RangeIndex};
+pub use shared_build::{AssemblyError, SharedBuild, describe};
 pub use stored::Stored;
 pub use table::{NONE, Table};
-pub use whole::{Fault, Whole, describe};

@@ -13,11 +13,11 @@ use std::rc::Rc;
 
 /// Values as a column has them, but of all rows.
 #[derive(Debug)]
-enum Held {
+enum StoredValues {
     Truth(Cells<bool>),
     Words(Cells<i64>),
     Decimals(Numbers),
-    Bytes(Texts),
+    Bytes(Strings),
 }
 
 /// Numerics of one scale, as [`Decimals`] has them.
@@ -82,7 +82,7 @@ impl Numbers {
 
 /// Values of any length.
 #[derive(Debug)]
-struct Texts {
+struct Strings {
     physical: Physical,
     bytes: Vec<u8>,
     /// The length of the longest value.
@@ -103,7 +103,7 @@ struct Sealed {
 /// A column of the build side: batches are added to it; then values of any rows are taken from it.
 #[derive(Debug)]
 pub struct Stored {
-    held: Held,
+    held: StoredValues,
     rows: usize,
     /// Rows that are NULL, if there are any.
     nulls: Cells<bool>,
@@ -117,7 +117,7 @@ const CACHED_BYTES: usize = 1 << 20;
 /// Entries that a dictionary may have.
 const MAX_ENTRIES: usize = MAX_ROWS;
 
-impl Texts {
+impl Strings {
     fn new(physical: Physical) -> Self {
         let codes = Some((Interner::new(Equality::Whole), Cells::default()));
         Self { physical, bytes: Vec::new(), widest: 0, starts: Cells::default(), codes }
@@ -232,10 +232,10 @@ impl Stored {
     /// Without rows.
     pub fn new(kind: Kind) -> Self {
         let held = match kind {
-            Kind::Truth => Held::Truth(Cells::default()),
-            Kind::Word(_) | Kind::Float4 | Kind::Float8 => Held::Words(Cells::default()),
-            Kind::Numeric => Held::Decimals(Numbers::default()),
-            Kind::Bytes(physical) => Held::Bytes(Texts::new(physical)),
+            Kind::Truth => StoredValues::Truth(Cells::default()),
+            Kind::Word(_) | Kind::Float4 | Kind::Float8 => StoredValues::Words(Cells::default()),
+            Kind::Numeric => StoredValues::Decimals(Numbers::default()),
+            Kind::Bytes(physical) => StoredValues::Bytes(Strings::new(physical)),
         };
         Self { held, rows: 0, nulls: Cells::default(), sealed: None }
     }
@@ -247,10 +247,10 @@ impl Stored {
             None => 0,
         };
         let held = match &self.held {
-            Held::Truth(values) => values.memory(),
-            Held::Words(words) => words.memory(),
-            Held::Decimals(decimals) => decimals.integers.memory() + decimals.shown.memory(),
-            Held::Bytes(texts) => texts.memory(),
+            StoredValues::Truth(values) => values.memory(),
+            StoredValues::Words(words) => words.memory(),
+            StoredValues::Decimals(decimals) => decimals.integers.memory() + decimals.shown.memory(),
+            StoredValues::Bytes(texts) => texts.memory(),
         };
         sealed + held + self.nulls.memory()
     }
@@ -269,7 +269,7 @@ impl Stored {
                 nulls.extend(rows.iter().map(|row| null.contains(row)));
             }
         }
-        if let Held::Decimals(held) = &mut self.held {
+        if let StoredValues::Decimals(held) = &mut self.held {
             let nothing;
             let decimals = if null == *rows {
                 nothing = Decimals::new(vec![0], held.scale);
@@ -286,19 +286,19 @@ impl Stored {
             self.hold_as_bytes()?;
         }
         match (&mut self.held, &column.values) {
-            (Held::Truth(held), Values::Truth(truth)) => {
+            (StoredValues::Truth(held), Values::Truth(truth)) => {
                 let held = held.own();
                 held.try_reserve(count)?;
                 held.extend(rows.iter().map(|row| truth.contains(column.place(row))));
             }
-            (Held::Words(held), Values::Words(words)) => {
+            (StoredValues::Words(held), Values::Words(words)) => {
                 let held = held.own();
                 held.try_reserve(count)?;
                 append_selected(held, if column.same { &words[..1] } else { words }, rows);
             }
 
-            (Held::Bytes(held), Values::Bytes(bytes)) => held.add(bytes, column, rows)?,
-            (Held::Bytes(held), Values::Decimals(decimals)) => {
+            (StoredValues::Bytes(held), Values::Bytes(bytes)) => held.add(bytes, column, rows)?,
+            (StoredValues::Bytes(held), Values::Decimals(decimals)) => {
                 for row in rows.iter() {
                     match null.contains(row) {
                         true => held.push_nothing()?,
@@ -315,21 +315,21 @@ impl Stored {
 
     /// Numerics that do not fit 64 bits at a common scale are held as bytes from then on.
     fn hold_as_bytes(&mut self) -> Result<(), OutOfMemory> {
-        let Held::Decimals(held) = &mut self.held else { return Ok(()) };
-        let mut texts = Texts::new(Physical::Varlena { align: 4 });
+        let StoredValues::Decimals(held) = &mut self.held else { return Ok(()) };
+        let mut texts = Strings::new(Physical::Varlena { align: 4 });
         for row in 0..self.rows {
             match self.nulls.get(row) {
                 Some(true) => texts.push_nothing()?,
                 _ => push_decimal(&mut texts, held.decimal(row))?,
             }
         }
-        self.held = Held::Bytes(texts);
+        self.held = StoredValues::Bytes(texts);
         Ok(())
     }
 
     /// Says that all rows have been added.
     pub fn seal(&mut self) -> Result<(), OutOfMemory> {
-        if let Held::Bytes(texts) = &mut self.held {
+        if let StoredValues::Bytes(texts) = &mut self.held {
             self.sealed = Some(texts.seal()?);
         }
         Ok(())
@@ -346,7 +346,7 @@ impl Stored {
             }
         }
         let values = match &self.held {
-            Held::Truth(held) => {
+            StoredValues::Truth(held) => {
                 let mut truth = Selection::none();
                 for (place, row) in rows.iter().enumerate() {
                     if held.get(*row as usize).copied().unwrap_or(false) {
@@ -355,14 +355,14 @@ impl Stored {
                 }
                 Values::Truth(truth)
             }
-            Held::Words(held) => Values::Words(taken(held, rows).into()),
-            Held::Decimals(held) => {
+            StoredValues::Words(held) => Values::Words(taken(held, rows).into()),
+            StoredValues::Decimals(held) => {
                 let Numbers { scale, low, high, .. } = *held;
                 let mut decimals = Decimals::within(taken(&held.integers, rows), scale, (low, high));
                 decimals.shown = (!held.shown.is_empty()).then(|| taken(&held.shown, rows));
                 Values::Decimals(decimals)
             }
-            Held::Bytes(texts) => Values::Bytes(self.take_bytes(texts, rows)),
+            StoredValues::Bytes(texts) => Values::Bytes(self.take_bytes(texts, rows)),
         };
         Column { values, nulls, same: false }
     }
@@ -381,10 +381,10 @@ impl Stored {
 
     /// The length of the longest value that is held as bytes.
     pub fn widest(&self) -> usize {
-        if let Held::Bytes(texts) = &self.held { texts.widest } else { 0 }
+        if let StoredValues::Bytes(texts) = &self.held { texts.widest } else { 0 }
     }
 
-    fn take_bytes(&self, texts: &Texts, rows: &[u32]) -> Bytes {
+    fn take_bytes(&self, texts: &Strings, rows: &[u32]) -> Bytes {
         let (memory, entries) = match &self.sealed {
             Some(Sealed { memory, entries }) => (memory.clone(), entries.clone()),
             None => (Rc::new(Memory::Own(AlignedBuf::new())), Rc::from([0])),
@@ -405,7 +405,7 @@ impl Stored {
     }
 }
 
-fn push_decimal(texts: &mut Texts, decimal: Decimal) -> Result<(), OutOfMemory> {
+fn push_decimal(texts: &mut Strings, decimal: Decimal) -> Result<(), OutOfMemory> {
     let mut image = [0; Decimal::MAX_LEN];
     let len = decimal.render(&mut image);
     texts.push(image.get(..len).unwrap_or_default()).map(|_| ())
@@ -420,7 +420,7 @@ mod unit {
 
     /// A column of short texts.
     fn texts(values: &[&str]) -> Column {
-        let mut held = Texts::new(Physical::Varlena { align: 4 });
+        let mut held = Strings::new(Physical::Varlena { align: 4 });
         held.codes = None;
         for value in values {
             let image = [&[(value.len() as u8 + 1) << 1 | 1][..], value.as_bytes()].concat();

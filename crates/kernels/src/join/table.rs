@@ -23,9 +23,9 @@ const MAX_TABLE: usize = UNCHAINED as usize;
 /// The word of NULL in a null-safe key. No interned value has it.
 const NULL_WORD: u64 = u64::MAX;
 /// Words lie close together if there are no more of them between the least and the greatest than this for each row.
-const SPREAD: u64 = 8;
+const MAX_SLOTS_PER_ROW: u64 = 8;
 /// So many places cost nothing.
-const FEW_PLACES: u64 = 4096;
+const MIN_SLOT_LIMIT: u64 = 4096;
 /// The buckets of this many rows are prefetched before the rows are linked.
 const LINK_BLOCK: usize = 64;
 
@@ -304,7 +304,7 @@ fn span((low, high): (i64, i64), rows: usize) -> Option<(u64, usize)> {
         return Some((0, 0));
     }
     let places = high.abs_diff(low).checked_add(1)?;
-    let most = (rows as u64).saturating_mul(SPREAD).max(FEW_PLACES);
+    let most = (rows as u64).saturating_mul(MAX_SLOTS_PER_ROW).max(MIN_SLOT_LIMIT);
     (places <= most).then_some((low as u64, places as usize))
 }
 

@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 
 /// How the values of a sort key compare.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Way {
+pub enum KeyOrder {
     /// As the keys of zone maps do.
     Exact(Order),
     /// The same where these differ, otherwise as the server says.
@@ -22,7 +22,7 @@ pub enum Way {
 pub struct SortKey {
     /// What the server knows it by.
     pub number: usize,
-    pub way: Way,
+    pub way: KeyOrder,
     pub kind: Kind,
     pub descending: bool,
     pub nulls_first: bool,
@@ -38,7 +38,7 @@ pub struct Key {
 }
 
 /// Nothing is known of a value.
-const ANYWHERE: Zone = Zone { min: 0, max: u64::MAX };
+const UNBOUNDED: Zone = Zone { min: 0, max: u64::MAX };
 
 impl SortKey {
     /// The order of two values, or of NULLs; `None` if their images have to tell.
@@ -51,7 +51,7 @@ impl SortKey {
             (_, None) => Some(of_nulls.reverse()),
             (Some(a), Some(b)) if a.max < b.min => Some(self.directed(Ordering::Less)),
             (Some(a), Some(b)) if a.min > b.max => Some(self.directed(Ordering::Greater)),
-            _ if matches!(self.way, Way::Exact(_)) => Some(Ordering::Equal),
+            _ if matches!(self.way, KeyOrder::Exact(_)) => Some(Ordering::Equal),
             _ => None,
         }
     }
@@ -71,15 +71,15 @@ impl SortKey {
     /// The order of the column's zone maps, if values lie in it as they do there.
     pub fn zone_order(&self) -> Option<Order> {
         match self.way {
-            Way::Exact(order) | Way::Bounded(order) => Some(order),
-            Way::Server => None,
+            KeyOrder::Exact(order) | KeyOrder::Bounded(order) => Some(order),
+            KeyOrder::Server => None,
         }
     }
 
     /// What a value has to pass for its row to come before one that has `last`, and whether NULL passes as well. `alone` if there is no further key to decide
     /// between equal ones. `None` if any value may do.
     pub fn bound(&self, last: &Key, alone: bool) -> Option<(Test, bool)> {
-        let strict = alone && matches!(self.way, Way::Exact(_));
+        let strict = alone && matches!(self.way, KeyOrder::Exact(_));
         let (low, high) = match last.zone {
             None if self.nulls_first => return Some((if alone { Test::Never } else { Test::Null }, false)),
             None => return alone.then_some((Test::NotNull, false)),
@@ -129,10 +129,10 @@ impl<'a> KeyColumn<'a> {
     /// Looks at the values of rows.
     pub fn new(key: SortKey, column: &'a Column, rows: &Selection) -> Self {
         let exact = match (key.way, &column.values) {
-            (Way::Exact(Order::Signed), Values::Words(words)) => {
+            (KeyOrder::Exact(Order::Signed), Values::Words(words)) => {
                 words.iter().map(|word| *word as u64 ^ 1 << 63).collect()
             }
-            (Way::Exact(order), values) => {
+            (KeyOrder::Exact(order), values) => {
                 let words = column.words();
                 let word = |row| match values {
                     Values::Truth(truth) => truth.contains(column.place(row)).into(),
@@ -158,12 +158,12 @@ impl<'a> KeyColumn<'a> {
             return None;
         }
         match self.key.way {
-            Way::Exact(_) => {
+            KeyOrder::Exact(_) => {
                 let key = self.exact.get(self.column.place(row)).copied().unwrap_or(0);
                 Some(Zone { min: key, max: key })
             }
-            Way::Bounded(order) => Some(self.bounds(order, row)),
-            Way::Server => Some(ANYWHERE),
+            KeyOrder::Bounded(order) => Some(self.bounds(order, row)),
+            KeyOrder::Server => Some(UNBOUNDED),
         }
     }
 
@@ -172,7 +172,7 @@ impl<'a> KeyColumn<'a> {
             Values::Bytes(bytes) => order_keys(order, bytes.physical, bytes.value(bytes.entry(self.column.place(row)))),
             _ => order_keys(order, Physical::Varlena { align: 4 }, self.image(row, &mut [0; Decimal::MAX_LEN])),
         };
-        zone.unwrap_or(ANYWHERE)
+        zone.unwrap_or(UNBOUNDED)
     }
 
     /// Whether the value of a row lies within a range of keys, or is NULL if that will do.
@@ -199,7 +199,7 @@ impl<'a> KeyColumn<'a> {
     /// The value of a row, to be kept.
     pub fn get(&self, row: usize) -> Key {
         let zone = self.zone(row);
-        let told = zone.is_none() || matches!(self.key.way, Way::Exact(_));
+        let told = zone.is_none() || matches!(self.key.way, KeyOrder::Exact(_));
         let image = if told { Box::default() } else { self.image(row, &mut [0; Decimal::MAX_LEN]).into() };
         Key { zone, image }
     }
@@ -208,7 +208,8 @@ impl<'a> KeyColumn<'a> {
     pub fn may_precede(columns: &[KeyColumn<'_>], rows: &Selection, kept: &[Key]) -> Selection {
         let (mut candidates, mut tied) = (Selection::none(), *rows);
         for (column, kept) in columns.iter().zip(kept) {
-            let (Way::Exact(_), Some(Zone { min: bound, .. }), false) = (column.key.way, kept.zone, column.column.same)
+            let (KeyOrder::Exact(_), Some(Zone { min: bound, .. }), false) =
+                (column.key.way, kept.zone, column.column.same)
             else {
                 break;
             };
@@ -274,7 +275,7 @@ mod unit {
     }
 
     fn key(kind: Kind, order: Order, descending: bool, nulls_first: bool) -> SortKey {
-        SortKey { number: 0, way: Way::Exact(order), kind, descending, nulls_first }
+        SortKey { number: 0, way: KeyOrder::Exact(order), kind, descending, nulls_first }
     }
 
     #[test]

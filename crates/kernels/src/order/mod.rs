@@ -1,10 +1,9 @@
 //! Sorting and top-N selection with PostgreSQL's orderings. Independent of PostgreSQL.
 
 mod arena;
-mod best;
 pub mod block;
+mod first_per_group;
 mod key;
-mod leaders;
 mod ordering;
 mod pruner;
 mod radix;
@@ -12,16 +11,17 @@ mod ranges;
 mod ranking;
 mod sort;
 mod table;
+mod top_n_heap;
 
 pub use arena::Arena;
-pub use best::{Best, Entry};
-pub use key::{Key, KeyColumn, SortKey, Way};
-pub use leaders::Leaders;
+pub use first_per_group::FirstPerGroup;
+pub use key::{Key, KeyColumn, KeyOrder, SortKey};
 pub use ordering::{Boundaries, Comparator, Method, OrderKey, Value, dense_words};
 pub use pruner::Pruner;
 pub use ranges::ranges;
 pub use sort::Permutation;
 pub use table::{ColumnBuffer, Table};
+pub use top_n_heap::{Entry, TopNHeap};
 
 use crate::aggregate::OutOfMemory;
 

@@ -40,13 +40,13 @@ pub fn ranges(key: &SortKey, mut zones: Vec<(Zone, u32)>, wanted: f64) -> Vec<Zo
 
 #[cfg(test)]
 mod unit {
-    use super::super::Way;
+    use super::super::KeyOrder;
     use super::*;
     use crate::batch::Kind;
     use orochi_encoding::Order;
 
     fn divided(descending: bool, zones: &[(u64, u64)], wanted: f64) -> Vec<(u64, u64)> {
-        let way = Way::Exact(Order::Signed);
+        let way = KeyOrder::Exact(Order::Signed);
         let key = SortKey { number: 0, way, kind: Kind::Word(8), descending, nulls_first: false };
         let zones = zones.iter().map(|(min, max)| (Zone { min: *min, max: *max }, 1000)).collect();
         ranges(&key, zones, wanted).iter().map(|range| (range.min, range.max)).collect()

@@ -1,8 +1,8 @@
 //! Heartbeats between all members. They detect failures, and carry leases and new addresses.
 
-use super::{Member, Pace, Task, lock};
+use super::{Member, Task, Timing, lock};
 use crate::message::{Beat, Departure, Reply, Request};
-use crate::network::{Channels, Way};
+use crate::network::{Channels, Route};
 use crate::runtime::{Instant, sleep, timeout};
 use crate::state::MemberId;
 use crate::state::replicas::Relocation;
@@ -16,7 +16,7 @@ const URGENT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What is known of another member.
 #[derive(Clone)]
-pub struct Heard {
+pub struct PeerStatus {
     pub beat: Option<Beat>,
     /// When it last answered, or else was first asked.
     pub at: Instant,
@@ -27,15 +27,15 @@ pub struct Heard {
     pub trouble: Option<String>,
 }
 
-impl Default for Heard {
+impl Default for PeerStatus {
     fn default() -> Self {
         Self { beat: None, at: Instant::now(), asked_at: Instant::now(), stuck: None, trouble: None }
     }
 }
 
-impl Heard {
+impl PeerStatus {
     /// Whether it has answered the last heartbeat, and the next answer is not overdue.
-    pub(super) fn is_fresh(&self, pace: Pace) -> bool {
+    pub(super) fn is_fresh(&self, pace: Timing) -> bool {
         self.beat.is_some() && self.trouble.is_none() && self.at.elapsed() < 2 * pace.beat
     }
 }
@@ -90,7 +90,7 @@ impl<C: Channels> Member<C> {
         }
     }
 
-    async fn watch(self, way: Way<C::Channel>) {
+    async fn watch(self, way: Route<C::Channel>) {
         loop {
             let relocations: Vec<_> = lock(&self.relocations).values().cloned().collect();
             if !relocations.is_empty() {
@@ -136,7 +136,7 @@ impl<C: Channels> Member<C> {
                     heard.trouble.is_none() && heard.beat.as_ref().is_some_and(|last| last.applied == beat.applied);
                 let stuck = (beat.applied < applied).then(|| heard.stuck.filter(|_| is_same).unwrap_or(now));
                 let asked_at = if heard.is_fresh(self.pace) { heard.asked_at } else { now };
-                *heard = Heard { beat: Some(beat), at: now, asked_at, stuck, trouble: None };
+                *heard = PeerStatus { beat: Some(beat), at: now, asked_at, stuck, trouble: None };
             }
             Err(trouble) => heard.trouble = Some(trouble),
         }
@@ -154,7 +154,7 @@ impl<C: Channels> Member<C> {
     /// Whether this member and those whose recent heartbeat passes a test are a majority of the voters.
     pub(super) fn has_majority(&self, max_age: Duration, test: impl Fn(&Beat) -> bool) -> bool {
         let (voters, heard) = (self.voters(), lock(&self.heard));
-        let passes = |heard: &Heard| heard.at.elapsed() < max_age && heard.beat.as_ref().is_some_and(&test);
+        let passes = |heard: &PeerStatus| heard.at.elapsed() < max_age && heard.beat.as_ref().is_some_and(&test);
         let counts = |voter: &&MemberId| **voter == self.identity.member || heard.get(voter).is_some_and(passes);
         2 * voters.iter().filter(counts).count() > voters.len()
     }

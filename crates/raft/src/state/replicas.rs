@@ -2,7 +2,7 @@
 //!
 //! Removing a standby from the in-sync set and promoting it both name the node's [`Stamp`] and advance it, so at most one of them succeeds.
 
-use super::{MOST_NODES, MemberId, NodeState, Outcome, Refusal, State};
+use super::{MAX_NODES, MemberId, NodeState, Outcome, Refusal, State};
 use crate::map::{Node, NodeId};
 use crate::peers::{Peer, Peers, Role};
 use crate::types::Address;
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The limit for standbys and witnesses together.
-pub const MAX_REPLICAS: usize = 2 * MOST_NODES;
+pub const MAX_REPLICAS: usize = 2 * MAX_NODES;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replicas {

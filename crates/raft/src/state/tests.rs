@@ -115,9 +115,9 @@ fn a_command_that_comes_late_changes_nothing() {
     assert_eq!(state.apply(&first), Outcome::Done);
     assert_eq!(state.apply(&once(2, 1, Command::DropShards { group: "a".into() })), Outcome::Done);
     assert_eq!((state.apply(&first), state.groups.len()), (Outcome::Done, 0));
-    for number in 3..3 + MOST_RECENT {
+    for number in 3..3 + MAX_RECENT_COMMANDS {
         state.apply(&once(number, number, create("b", 1)));
     }
     assert_eq!((state.apply(&first), state.groups.len()), (Outcome::Refused(Refusal::TooLate), 1));
-    assert_eq!(state.recent.len() as u64, MOST_RECENT);
+    assert_eq!(state.recent.len() as u64, MAX_RECENT_COMMANDS);
 }

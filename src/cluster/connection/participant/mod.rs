@@ -39,7 +39,7 @@ thread_local! {
     /// The challenge that awaits its answer. It is valid for one attempt.
     static PENDING_CHALLENGE: Cell<Option<String>> = const { Cell::new(None) };
     /// The coordinator and this node, as of the handshake.
-    static ENDS: Cell<Option<[Incarnation; 2]>> = const { Cell::new(None) };
+    static ENDPOINTS: Cell<Option<[Incarnation; 2]>> = const { Cell::new(None) };
     static CONSISTENT_READS: Cell<Option<bool>> = const { Cell::new(None) };
 }
 
@@ -55,7 +55,7 @@ pub fn is_active() -> bool {
 
 /// The coordinator and this node, in a participant.
 pub(super) fn nodes() -> Option<[map::NodeId; 2]> {
-    ENDS.get().filter(|_| is_active()).map(|ends| ends.map(|end| end.node))
+    ENDPOINTS.get().filter(|_| is_active()).map(|ends| ends.map(|end| end.node))
 }
 
 /// That of the innermost statement from another node.
@@ -139,7 +139,7 @@ pub unsafe extern "C-unwind" fn receive(statement: *const pg_sys::VariableSetStm
 fn handle(message: Message) -> Result<(), OrochiError> {
     match message {
         Message::Identify(stated) => {
-            handshake::check(&stated).map(|()| ENDS.set(Some([stated.coordinator, stated.participant])))
+            handshake::check(&stated).map(|()| ENDPOINTS.set(Some([stated.coordinator, stated.participant])))
         }
         Message::Hello => {
             let challenge = credentials::random_token();
@@ -150,7 +150,7 @@ fn handle(message: Message) -> Result<(), OrochiError> {
         Message::Proof(proof) => authenticate(&proof),
         _ if !is_active() => Err(reserved("parameter \"orochi.coordinator\"")),
         Message::Context(origin, level, timestamps, changed, sequences) => {
-            ENDS.get().map_or(Ok(()), handshake::recheck)?;
+            ENDPOINTS.get().map_or(Ok(()), handshake::recheck)?;
             if let Some(session) = &changed {
                 CONSISTENT_READS.set(Some(session.consistent_reads));
             }
@@ -199,7 +199,7 @@ fn authenticate(proof: &str) -> Result<(), OrochiError> {
             if ORIGIN.replace(Some(Origin::User)).is_none() {
                 locked_settings::lock();
                 inherited::install_hooks();
-                if let Some([coordinator, _]) = ENDS.get() {
+                if let Some([coordinator, _]) = ENDPOINTS.get() {
                     registry::enter(coordinator);
                 }
             }

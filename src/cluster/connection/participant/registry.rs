@@ -41,7 +41,7 @@ impl Default for Participants {
 pub static AREA: Area<Participants> = Area::new(c"orochi participants");
 
 thread_local! {
-    static MINE: Cell<Option<&'static Slot>> = const { Cell::new(None) };
+    static OWN_SLOT: Cell<Option<&'static Slot>> = const { Cell::new(None) };
 }
 
 fn slots() -> impl Iterator<Item = &'static Slot> {
@@ -61,12 +61,12 @@ pub(super) fn enter(coordinator: Incarnation) {
         slot.epoch.store(coordinator.epoch, SeqCst);
         slot.node.store(coordinator.node, SeqCst);
         all.used.fetch_max(index + 1, SeqCst);
-        MINE.set(Some(slot));
+        OWN_SLOT.set(Some(slot));
     }
 }
 
 fn leave() {
-    if let Some(slot) = MINE.take() {
+    if let Some(slot) = OWN_SLOT.take() {
         slot.node.store(0, SeqCst);
         slot.prepared.store(0, SeqCst);
         slot.pid.store(0, SeqCst);
@@ -75,7 +75,7 @@ fn leave() {
 
 /// Raises nothing.
 pub fn set_prepared(xid: Option<TransactionId>) {
-    if let Some(slot) = MINE.get() {
+    if let Some(slot) = OWN_SLOT.get() {
         slot.prepared_at.store(workers::now(), SeqCst);
         slot.prepared.store(xid.unwrap_or(pg_sys::InvalidTransactionId).into(), SeqCst);
     }
@@ -83,7 +83,7 @@ pub fn set_prepared(xid: Option<TransactionId>) {
 
 /// `None` if this participant has no slot.
 pub fn answer() -> Option<u64> {
-    MINE.get().map(|slot| slot.answer.load(SeqCst))
+    OWN_SLOT.get().map(|slot| slot.answer.load(SeqCst))
 }
 
 pub fn set_answer(pid: i32, answer: u64) {

@@ -1,6 +1,6 @@
 //! Resets a participant for another session of the same coordinator. A participant with state that cannot be reset exits instead.
 
-use super::{ENDS, ORIGIN, handshake, session};
+use super::{ENDPOINTS, ORIGIN, handshake, session};
 use crate::cluster::connection::protocol::{Origin, RESUMED, Resumed};
 use crate::cluster::connection::{self, capacity, credentials, side};
 use crate::cluster::sequence_values;
@@ -51,7 +51,7 @@ pub(super) fn await_next_session(nonce: &str, uses_tls: bool) {
         && connection::is_unused()
         && !side::is_used()
         && !has_temporary_schema()
-        && ENDS.get().is_some_and(|ends| handshake::recheck(ends).is_ok());
+        && ENDPOINTS.get().is_some_and(|ends| handshake::recheck(ends).is_ok());
     let (true, Some(cancel_packet), Ok(proof)) =
         (is_reusable, protocol_restart::cancel_packet(), credentials::resumption_proof(nonce))
     else {

@@ -13,13 +13,13 @@ use std::ptr;
 
 tracked_local! {
     /// The instrumentation options for the next query of this session.
-    static WANTED: Cell<i32> = const { Cell::new(0) };
+    static NEXT_OPTIONS: Cell<i32> = const { Cell::new(0) };
     /// The instrumented query.
-    static NOTING: Cell<*mut QueryDesc> = const { Cell::new(ptr::null_mut()) };
+    static INSTRUMENTED_QUERY: Cell<*mut QueryDesc> = const { Cell::new(ptr::null_mut()) };
 }
 
 thread_local! {
-    static NOTED: RefCell<String> = const { RefCell::new(String::new()) };
+    static LAST_PLAN: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
 /// Has a node instrument its next query.
@@ -52,7 +52,7 @@ pub fn property(name: &str, text: &str, out: Ref<ExplainState>) {
 
 /// Whether the query that starts has to be told to [`begin`]. Raises nothing.
 pub fn is_wanted() -> bool {
-    WANTED.is_used() && WANTED.get() != 0
+    NEXT_OPTIONS.is_used() && NEXT_OPTIONS.get() != 0
 }
 
 /// Has a query that is about to start note how it is executed. Raises nothing.
@@ -61,13 +61,13 @@ pub fn is_wanted() -> bool {
 /// `query` must be valid.
 pub unsafe fn begin(query: *mut QueryDesc) {
     // SAFETY: the executor reads the options only when it starts.
-    unsafe { (*query).instrument_options |= WANTED.take() };
-    NOTING.set(query);
+    unsafe { (*query).instrument_options |= NEXT_OPTIONS.take() };
+    INSTRUMENTED_QUERY.set(query);
 }
 
 /// Whether [`end`] has to be called for a query that is complete. Raises nothing.
 pub fn is_noting(query: *mut QueryDesc) -> bool {
-    !query.is_null() && NOTING.is_used() && NOTING.get() == query
+    !query.is_null() && INSTRUMENTED_QUERY.is_used() && INSTRUMENTED_QUERY.get() == query
 }
 
 /// Keeps what a query has noted.
@@ -76,9 +76,9 @@ pub fn is_noting(query: *mut QueryDesc) -> bool {
 /// `query` must be complete, and not have ended.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn end(query: *mut QueryDesc) {
-    NOTING.set(ptr::null_mut());
+    INSTRUMENTED_QUERY.set(ptr::null_mut());
     // SAFETY: ExecutorEnd has not run yet.
-    NOTED.set(unsafe { plan_text(query, true) });
+    LAST_PLAN.set(unsafe { plan_text(query, true) });
 }
 
 /// The plan of a query, with what it has noted.
@@ -107,8 +107,8 @@ CREATE FUNCTION orochi_internal.explain_next(instruments int) RETURNS void
     LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
 fn explain_next(instruments: i32) {
-    NOTED.take();
-    WANTED.set(instruments & InstrumentOption::INSTRUMENT_ALL as i32);
+    LAST_PLAN.take();
+    NEXT_OPTIONS.set(instruments & InstrumentOption::INSTRUMENT_ALL as i32);
 }
 
 /// What it has noted, as EXPLAIN ANALYZE says it.
@@ -117,5 +117,5 @@ CREATE FUNCTION orochi_internal.last_explained() RETURNS text
     LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
 fn last_explained() -> String {
-    NOTED.take()
+    LAST_PLAN.take()
 }

@@ -29,7 +29,7 @@ struct Aggregation {
 
 /// What expressions over groups need besides the keys.
 #[derive(Default)]
-struct Ingredients {
+struct AggregateInputs {
     /// Columns that depend on the keys.
     columns: Vec<NodeRef>,
     calls: Vec<NodeRef>,
@@ -103,7 +103,7 @@ impl Aggregation {
         {
             return None;
         }
-        let Ingredients { columns, calls } = self.ingredients(&self.having)?;
+        let AggregateInputs { columns, calls } = self.ingredients(&self.having)?;
         let calls: Vec<_> = calls.into_iter().filter_map(NodeRef::cast).collect();
         let mut select = Select::new(root, &self.input);
         let keys = select.deparser.deparse_outputs(&[&self.keys[..], &columns].concat())?;
@@ -126,8 +126,8 @@ impl Aggregation {
     }
 
     /// Those of the output and of `more`. `None` if nodes cannot provide them.
-    fn ingredients(&self, more: &[NodeRef]) -> Option<Ingredients> {
-        let mut found = Ingredients::default();
+    fn ingredients(&self, more: &[NodeRef]) -> Option<AggregateInputs> {
+        let mut found = AggregateInputs::default();
         let is_complete = self
             .output
             .target()
@@ -143,7 +143,7 @@ impl Aggregation {
         (is_complete && found.columns.iter().all(is_hashable)).then_some(found)
     }
 
-    fn collect(&self, node: NodeRef, found: &mut Ingredients) -> bool {
+    fn collect(&self, node: NodeRef, found: &mut AggregateInputs) -> bool {
         match node.tag() {
             _ if self.keys.iter().any(|key| key.equals(node)) => {}
             NodeTag::T_Var => _ = node.intern(&mut found.columns),

@@ -9,7 +9,7 @@ use crate::cluster::map::ClusterMap;
 use crate::cluster::part;
 use crate::cluster::shard_pruning::DistributionKey;
 use crate::cluster::stream;
-use crate::cluster::tables::alter_table;
+use crate::cluster::tables::ddl::alter_table;
 use crate::cluster::tables::dump;
 use crate::pg::OpenRel;
 use crate::pg::catalog::unsharded;

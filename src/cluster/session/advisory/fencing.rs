@@ -84,7 +84,7 @@ impl Default for Shared {
 pub static AREA: Area<Shared> = Area::new(c"orochi advisory locks");
 
 thread_local! {
-    static MINE: Cell<Option<&'static Holder>> = const { Cell::new(None) };
+    static OWN_SLOT: Cell<Option<&'static Holder>> = const { Cell::new(None) };
 }
 
 fn now() -> u64 {
@@ -93,26 +93,26 @@ fn now() -> u64 {
 
 /// Claims a slot for [`set_holder`].
 pub fn register_holder() -> Result<(), OrochiError> {
-    if MINE.get().is_some() {
+    if OWN_SLOT.get().is_some() {
         return Ok(());
     }
     let shared = AREA.get().ok_or(OrochiError::NotPreloaded)?;
     process::at_exit_once(|| {
         set_holder(None);
-        MINE.take().inspect(|holder| holder.pid.store(0, SeqCst));
+        OWN_SLOT.take().inspect(|holder| holder.pid.store(0, SeqCst));
     });
     let claim = |holder: &Holder| holder.pid.compare_exchange(0, server::my_pid(), SeqCst, SeqCst).is_ok();
     let index = shared.holders.iter().position(claim).ok_or_else(|| OrochiError::TooMuch {
         what: format!("more than {SLOTS} sessions use cluster-wide advisory locks on this server"),
     })?;
     shared.used.fetch_max(index + 1, SeqCst);
-    MINE.set(Some(&shared.holders[index]));
+    OWN_SLOT.set(Some(&shared.holders[index]));
     Ok(())
 }
 
 /// Records whose locks this process has.
 pub fn set_holder(grantor: Option<Grantor>) {
-    MINE.get().inspect(|holder| holder.grantor.store(grantor.map_or(0, Grantor::packed), SeqCst));
+    OWN_SLOT.get().inspect(|holder| holder.grantor.store(grantor.map_or(0, Grantor::packed), SeqCst));
 }
 
 /// Starts the delay when the grantor has changed, or this server has become a primary.

@@ -2,8 +2,9 @@
 
 use crate::cluster::definition::{Distribution, PROVIDER};
 use crate::cluster::map;
+use crate::cluster::tables::ddl::maintenance::name_of;
 use crate::cluster::tables::ddl_propagation::{AllNodes, here, is_here};
-use crate::cluster::tables::{maintenance::name_of, others, sequences};
+use crate::cluster::tables::{others, sequences};
 use crate::partitioning::convert::one;
 use crate::pg::catalog::label;
 use crate::pg::catalog::unsharded::{self, Rows};
@@ -153,7 +154,7 @@ fn partition_by_time(table: Oid, labels: &[HypertableLabel]) -> Result<(), spi::
         .find_map(|label| label.column.as_deref().filter(|_| matches!(label.provider, Provider::Hypertable)));
     let time =
         time.map_or(1, |name| crate::pg::OpenRel::table(table, pg_sys::AccessShareLock).rel().column_number(name));
-    crate::cluster::tables::unsharded::reshape::add_shard(table, time, &crate::cluster::tables::AIM)?;
+    crate::cluster::tables::unsharded::reshape::add_shard(table, time, &crate::cluster::tables::TARGET)?;
     for HypertableLabel { provider, column, label } in labels {
         let object = column
             .as_ref()

@@ -3,8 +3,9 @@
 use super::definition::{self, Definition};
 use crate::cluster::definition::Distribution;
 use crate::cluster::map::{self, NodeId, Version};
+use crate::cluster::tables::ddl::repeated;
 use crate::cluster::tables::ddl_propagation::run_on;
-use crate::cluster::tables::{SYSTEM, is_here, repeated};
+use crate::cluster::tables::{SYSTEM, is_here};
 use crate::cluster::transaction::ddl_lock;
 use crate::cluster::{connection, settings, stream};
 use crate::partitioning::parts::{FollowUp, Stage};

@@ -5,8 +5,8 @@
 use super::publications::is_sharded;
 use crate::cluster::definition::Distribution;
 use crate::cluster::stream;
+use crate::cluster::tables::ddl::named;
 use crate::cluster::tables::ddl_propagation::{is_for_user, is_here};
-use crate::cluster::tables::named;
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::commands::truncate;
 use crate::pg::error::{OrochiError, done};

@@ -6,23 +6,25 @@ mod privileges;
 mod reconcile;
 pub mod write_pause;
 
+use super::conversion::extension_tables;
+use super::conversion::remote_table::label;
+use super::conversion::{obstacles, waiting};
 use super::ddl_propagation::{AllNodes, run_on};
-use super::definitions::Definitions;
-use super::elsewhere::label;
-use super::extension_tables;
+use super::recreate::definitions::Definitions;
+use super::recreate::table_ddl;
+use super::recreate::table_ddl::TableDdl;
+use super::recreate::{attachments, grantors};
 use super::replication::{self, publications, subscriptions};
 use super::sequences::Sequence;
-use super::table_ddl;
-use super::table_ddl::TableDdl;
 use super::unsharded::{self, Rows};
-use super::{SYSTEM, attachments, grantors, obstacles, relocation, sequences, waiting};
+use super::{SYSTEM, relocation, sequences};
 use crate::cluster::definition::Distribution;
 use crate::cluster::hosted;
 use crate::cluster::map::{ClusterMap, NodeId};
 use crate::cluster::snapshot::{self, Isolation};
 use crate::cluster::{connection, raft, settings};
 use crate::partitioning::convert::one;
-use crate::partitioning::obstacles::Aim;
+use crate::partitioning::obstacles::ConversionTarget;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::partition::HashKey;
@@ -76,12 +78,16 @@ fn attempt<R>(body: impl FnOnce() -> R) -> Result<R, Failure> {
 
 /// Refuses tables with features that only a single server supports.
 fn check_tables() {
-    const AIM: Aim = Aim { table: "available on several nodes", column: "the distribution column" };
+    const TARGET: ConversionTarget =
+        ConversionTarget { table: "available on several nodes", column: "the distribution column" };
     refresh_snapshot();
     subscriptions::check_before_second_node().or_raise();
     for (table, _) in done(tables()) {
         let column = HashKey::of(OpenRel::table(table, pg_sys::AccessShareLock).rel()).map_or(0, |key| key.column());
-        done(obstacles::check(table, column, &AIM).and_then(|()| obstacles::check_foreign_keys(table, column, &AIM)));
+        done(
+            obstacles::check(table, column, &TARGET)
+                .and_then(|()| obstacles::check_foreign_keys(table, column, &TARGET)),
+        );
     }
 }
 

@@ -7,13 +7,14 @@ use crate::cluster::map::{self, NodeId};
 use crate::cluster::raft::membership::{connect_to_node, refuse};
 use crate::cluster::sequence_home;
 use crate::cluster::snapshot::{self, Isolation};
-use crate::cluster::tables::canonical;
+use crate::cluster::tables::ddl::maintenance::name_of;
 use crate::cluster::tables::ddl_propagation::{ask_rows, here};
-use crate::cluster::tables::definitions::DEFINITIONS;
+use crate::cluster::tables::recreate::canonical;
+use crate::cluster::tables::recreate::definitions::DEFINITIONS;
+use crate::cluster::tables::recreate::table_ddl;
 use crate::cluster::tables::relocation;
-use crate::cluster::tables::sequence_placement::{self, Departure};
+use crate::cluster::tables::sequences::placement::{self, Departure};
 use crate::cluster::tables::sequences::{self, Sequence};
-use crate::cluster::tables::{maintenance::name_of, table_ddl};
 use crate::partitioning::convert::one;
 use crate::pg::catalog::label;
 use crate::pg::error::done;
@@ -72,10 +73,10 @@ pub fn leaving_node(node: NodeId) -> Result<(), OrochiError> {
     let link = || (node != map.me).then(|| connection::to(node).or_raise());
     let is_reachable = subtransaction::attempt(link).is_ok();
     match is_reachable {
-        true => sequence_placement::evacuate(&map, node, Departure::Removal)?,
-        false => warn_on_error("replace lost sequences", || {
-            sequence_placement::evacuate(&map, node, Departure::Loss).or_raise()
-        }),
+        true => placement::evacuate(&map, node, Departure::Removal)?,
+        false => {
+            warn_on_error("replace lost sequences", || placement::evacuate(&map, node, Departure::Loss).or_raise())
+        }
     }
     for oid in shared.into_iter().filter(|oid| sequence_home::node_of(*oid).is_none()) {
         warn_on_error(&format!("advance sequence {}", name_of(oid).unwrap_or_default()), || {

@@ -1,8 +1,8 @@
 //! REFRESH of a single-shard materialized view. It runs on the owner; other nodes only record whether the view is populated.
 
 use super::request::Request;
+use crate::cluster::tables::ddl::maintenance::{self, FOR_ONE};
 use crate::cluster::tables::ddl_propagation::AllNodes;
-use crate::cluster::tables::maintenance::{self, FOR_ONE};
 use crate::cluster::{connection, placement};
 use crate::partitioning::parts::statements::Next;
 use crate::pg::catalog::relations;

@@ -12,10 +12,11 @@ pub mod reshape;
 
 pub use crate::pg::catalog::unsharded::{Rows, is, is_remote, rows};
 
-use super::convert::{self, FUNCTION, Layout};
+use super::conversion::distribute::{self, FUNCTION, Layout};
+use super::conversion::remote_table::RemoteTable;
+use super::conversion::waiting;
 use super::ddl_propagation::AllNodes;
-use super::elsewhere::Elsewhere;
-use super::{AIM, here, relocation, waiting};
+use super::{TARGET, here, relocation};
 use crate::cluster::definition::{self, Distribution};
 use crate::cluster::map::{self, NodeId, Version};
 use crate::cluster::placement;
@@ -80,14 +81,14 @@ pub fn hierarchy(table: Oid) -> Result<Vec<Oid>, spi::Error> {
 
 /// Checks a local table before any rows move.
 pub(super) fn prepare(table: Oid) -> Result<(), spi::Error> {
-    convert::lock_local(table);
-    check_all([&KINDS], table, 0, &AIM)?;
+    distribute::lock_local(table);
+    check_all([&KINDS], table, 0, &TARGET)?;
     here(|| waiting::release(table))
 }
 
 /// Creates a local table on the other nodes, and hands its rows to the owner.
 pub(super) fn distribute(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
-    let elsewhere = Elsewhere::create(table, layout)?;
+    let elsewhere = RemoteTable::create(table, layout)?;
     if let Some(owner) = elsewhere.link(0) {
         write_buffer::settle(OpenRel::table(table, pg_sys::NoLock).rel());
         if storage::lock_unused(table, FUNCTION).rel().has_blocks() {

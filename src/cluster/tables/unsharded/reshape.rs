@@ -5,16 +5,17 @@
 use super::Rows;
 use super::request::Request;
 use crate::cluster::definition::{self, Distribution};
-use crate::cluster::tables::convert::split_rows;
+use crate::cluster::tables::conversion::distribute::split_rows;
+use crate::cluster::tables::conversion::obstacles::OBJECT_OF_PARTITION;
+use crate::cluster::tables::conversion::{hypertable, obstacles as cluster_obstacles, shard};
+use crate::cluster::tables::ddl::storage as parameters;
 use crate::cluster::tables::ddl_propagation::AllNodes;
-use crate::cluster::tables::obstacles::OBJECT_OF_PARTITION;
+use crate::cluster::tables::recreate::table_ddl;
 use crate::cluster::tables::replication::subscriptions;
-use crate::cluster::tables::{
-    hypertable, key, obstacles as cluster_obstacles, others, relocation, shard, storage as parameters, table_ddl,
-};
+use crate::cluster::tables::{key, others, relocation};
 use crate::columnar::write::write_buffer;
 use crate::partitioning::convert::{oids, partition_table};
-use crate::partitioning::obstacles::{self, Aim, Obstacle};
+use crate::partitioning::obstacles::{self, ConversionTarget, Obstacle};
 use crate::pg::catalog::relations;
 use crate::pg::error::{OrRaise, OrochiError, done};
 use crate::pg::partition::attach::loaded;
@@ -27,7 +28,7 @@ use pgrx::{Spi, pg_extern, spi};
 use std::ffi::CStr;
 
 const UPGRADE: &CStr = c"orochi.upgrade_single_shard_table()";
-const AIM: Aim = Aim { table: "an ordinary table", column: "a column" };
+const TARGET: ConversionTarget = ConversionTarget { table: "an ordinary table", column: "a column" };
 pub const OBJECT_OF_SHARD: Obstacle = Obstacle {
     query: OBJECT_OF_PARTITION,
     problem: "is an index, constraint, trigger or trigger state of a single shard",
@@ -35,7 +36,7 @@ pub const OBJECT_OF_SHARD: Obstacle = Obstacle {
 };
 
 /// Gives an unsharded table the shard that a hypertable needs for its chunks. Does nothing to other tables.
-pub fn add_shard(table: Oid, time_column: pg_sys::AttrNumber, aim: &Aim) -> Result<(), spi::Error> {
+pub fn add_shard(table: Oid, time_column: pg_sys::AttrNumber, aim: &ConversionTarget) -> Result<(), spi::Error> {
     if !super::is(table) {
         return Ok(());
     }
@@ -51,7 +52,7 @@ pub fn add_shard(table: Oid, time_column: pg_sys::AttrNumber, aim: &Aim) -> Resu
 pub(super) fn add_shard_here(table: Oid) -> Result<(), spi::Error> {
     let (rows, distribution) =
         super::rows(table).zip(Distribution::of(table)).ok_or_else(|| wrong_kind(table)).or_raise();
-    obstacles::check_all(&obstacles::KINDS, table, 1, &AIM)?;
+    obstacles::check_all(&obstacles::KINDS, table, 1, &TARGET)?;
     let before = partition_table(table, Strategy::Hash, 0, c"orochi.create_hypertable")?;
     distribution.set(table);
     subscriptions::check_tables(&[table]).or_raise();
@@ -83,7 +84,7 @@ pub(super) fn remove_shard_here(table: Oid, is_columnar: bool) -> Result<(), spi
     crate::cluster::placement::check_copy(table, None).or_raise();
     let is_owner = crate::cluster::map::current().or_raise().is_none_or(|map| super::owner(table).or_raise() == map.me);
     if definition::has_own_shards(table) {
-        obstacles::check_all([&OBJECT_OF_SHARD], table, 0, &AIM)?;
+        obstacles::check_all([&OBJECT_OF_SHARD], table, 0, &TARGET)?;
         absorb_shards(table, is_columnar, None, UPGRADE)?;
     }
     definition::set_label(table, Some(&Rows::here_if(is_owner).label(&group)));

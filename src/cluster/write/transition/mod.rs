@@ -1,11 +1,11 @@
 //! Transition tables of statement triggers, which fire on the coordinator and see the rows of all nodes.
 //!
-//! Each participant captures the rows that it modified ([`kept`]). The coordinator fetches them and adds them to
+//! Each participant captures the rows that it modified ([`captured_rows`]). The coordinator fetches them and adds them to
 //! PostgreSQL's transition tables. Within a statement scope, [`super::participant::statement_triggers`] delivers them instead.
 
-mod kept;
+mod captured_rows;
 
-pub use kept::{keep, may_see_all};
+pub use captured_rows::{keep, may_see_all};
 
 use crate::cluster::codec::Decoder;
 use crate::cluster::connection;
@@ -67,7 +67,7 @@ impl Tables {
 
     /// Takes the rows that this node has kept of the last statement.
     pub fn add_own(&self) -> Result<(), OrochiError> {
-        let mut rows = kept::take()?;
+        let mut rows = captured_rows::take()?;
         while let Some((letter, slot)) = rows.next() {
             // SAFETY: a row of the table.
             unsafe { self.add(letter, slot) };

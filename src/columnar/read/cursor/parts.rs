@@ -110,7 +110,7 @@ impl PlacesCursor {
         layout: &Layout,
         sink: &mut impl RowSink,
     ) -> Result<Vec<usize>, OrochiError> {
-        let mut giver = Giver { store, range: self.range, layout, sink, rows: Vec::new(), any_moved: false };
+        let mut giver = RowFeeder { store, range: self.range, layout, sink, rows: Vec::new(), any_moved: false };
         let mut pages = page::Reader::new(store.relation(), snapshot);
         let mut goes_on = true;
         while goes_on && let Some(rest @ [place, ..]) = self.places.get(self.next..) {
@@ -137,7 +137,7 @@ impl PlacesCursor {
 }
 
 /// Rows on their way into a sink.
-struct Giver<'a, S: RowSink> {
+struct RowFeeder<'a, S: RowSink> {
     store: &'a Store,
     range: KeyRange,
     layout: &'a Layout,
@@ -147,7 +147,7 @@ struct Giver<'a, S: RowSink> {
     any_moved: bool,
 }
 
-impl<S: RowSink> Giver<'_, S> {
+impl<S: RowSink> RowFeeder<'_, S> {
     /// Gives the row whose first part this is, if it is one; false if the sink has enough.
     #[inline]
     fn give(&mut self, first: View<'_>) -> Result<bool, OrochiError> {

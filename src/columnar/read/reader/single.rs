@@ -2,7 +2,7 @@
 
 use super::RowReader;
 use crate::columnar::store::{Store, slot};
-use crate::columnar::stripe::{Keep, shared_cache};
+use crate::columnar::stripe::{CachePolicy, shared_cache};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
@@ -28,7 +28,7 @@ impl RowReader {
             }
             counters::add(Counter::SharedCacheMisses, (shared_cache::AREA.part_len() > 0).into());
         }
-        let keep = std::mem::replace(&mut self.keep, Keep::Shared);
+        let keep = std::mem::replace(&mut self.keep, CachePolicy::Shared);
         // SAFETY: the caller's promise.
         let filled = unsafe { self.fill(store, at, slot) };
         self.keep = keep;

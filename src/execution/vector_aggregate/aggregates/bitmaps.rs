@@ -4,7 +4,7 @@ use super::values::push;
 use super::{Accumulator, Aggregates, Call, Duplicates, Evaluator};
 use crate::execution::expression::Gatherer;
 use crate::execution::records::broken;
-use crate::execution::vector_aggregate::state::{short, trouble};
+use crate::execution::vector_aggregate::state::{aggregate_error, short};
 use crate::pg::error::OrochiError;
 use orochi_encoding::Selection;
 use orochi_kernels::aggregate::{Members, Reader, Value, grow};
@@ -77,7 +77,9 @@ impl Aggregates {
         };
         for row in rows.iter() {
             let state = counts.get(row).to_le_bytes();
-            self.kernels[kernel].merge(members.of(row), &mut Reader(&state), &mut self.server).map_err(trouble)?;
+            self.kernels[kernel]
+                .merge(members.of(row), &mut Reader(&state), &mut self.server)
+                .map_err(aggregate_error)?;
         }
         Ok(())
     }

@@ -24,7 +24,7 @@ use super::approximate::Approximate;
 use super::functions::Holistic;
 use super::key_types::KeyType;
 use super::server::Server;
-use super::state::{short, trouble};
+use super::state::{aggregate_error, short};
 use crate::execution::expression::Gatherer;
 use crate::execution::records::broken;
 use crate::pg::check_for_interrupts;
@@ -33,7 +33,7 @@ use collection::Collection;
 use generic::Generic;
 use holistic::HolisticCall;
 use orochi_encoding::{Physical, Selection};
-use orochi_kernels::aggregate::{Aggregate, Equality, Groups, Members, Outcome, Reader, Value, Waiting, add_all};
+use orochi_kernels::aggregate::{Aggregate, Equality, Groups, Members, Outcome, PendingSum, Reader, Value, add_all};
 use orochi_kernels::batch::{Column, Kind, MAX_ROWS, Values};
 use std::ops::Range;
 use std::rc::Rc;
@@ -199,7 +199,7 @@ impl Aggregates {
                 (Duplicates::Kept, &Evaluator::Kernel(aggregate, _))
                     if !assignment.runs.is_empty() && self.kernels[aggregate].adds_floats() =>
                 {
-                    floats.push(Waiting { aggregate, column: columns[call.arguments[0]].clone(), rows });
+                    floats.push(PendingSum { aggregate, column: columns[call.arguments[0]].clone(), rows });
                     continue;
                 }
                 _ => {}
@@ -210,7 +210,7 @@ impl Aggregates {
             .runs
             .iter()
             .try_for_each(|(run, group)| add_all(&mut self.kernels, &floats, run, *group, &mut self.server))
-            .map_err(trouble)
+            .map_err(aggregate_error)
     }
 
     /// Adds rows to one call, without applying FILTER or DISTINCT.
@@ -230,9 +230,9 @@ impl Aggregates {
             .is_some_and(|argument| self.kernels[kernel].reduces_runs(argument, rows, assignment.members));
         let mut add = |rows: &Selection, members| match rows.is_empty() {
             true => Ok(()),
-            false => {
-                self.kernels[kernel].add(arguments.first().copied(), rows, members, &mut self.server).map_err(trouble)
-            }
+            false => self.kernels[kernel]
+                .add(arguments.first().copied(), rows, members, &mut self.server)
+                .map_err(aggregate_error),
         };
         if reduces_runs || assignment.runs.is_empty() {
             return add(rows, assignment.members);
@@ -278,7 +278,7 @@ impl Aggregates {
                 match &mut call.evaluator {
                     Evaluator::Kernel(kernel, _) => self.kernels[*kernel]
                         .merge(*group, from, &mut self.server)
-                        .map_err(trouble)?
+                        .map_err(aggregate_error)?
                         .ok_or_else(broken)?,
                     Evaluator::Accumulator(accumulator) => accumulator.merge(*group as usize, from)?,
                     Evaluator::Holistic(_) => return Err(not_mergeable()),

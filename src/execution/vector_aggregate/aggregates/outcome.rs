@@ -1,6 +1,8 @@
 //! Converts the results of aggregate kernels to datums.
 
-use crate::execution::vector_aggregate::{approximate::Approximate, server::copied, spread};
+use crate::execution::vector_aggregate::approximate::Approximate;
+use crate::execution::vector_aggregate::server::copied;
+use crate::execution::vector_aggregate::variance;
 use crate::pg::pg_sys::{self, Datum, Oid};
 use orochi_kernels::aggregate::Outcome;
 use orochi_kernels::batch::{Kind, float4_word};
@@ -19,7 +21,7 @@ pub unsafe fn datum(outcome: Outcome, kind: Kind, approximate: Option<&Approxima
             Outcome::Double(value) => Datum::from(value.to_bits()),
             Outcome::Bytes(bytes) => copied(&bytes),
             Outcome::Sketch(sketch) => approximate?.result(sketch.map(|sketch| *sketch))?,
-            Outcome::Spread(spread) => spread::numeric(&spread),
+            Outcome::Spread(spread) => variance::numeric(&spread),
             Outcome::NumericLiteral(text) => {
                 let text = copied((text + "\0").as_bytes()).cast_mut_ptr();
                 pg_sys::OidInputFunctionCall(Oid::from(pg_sys::F_NUMERIC_IN), text, pg_sys::InvalidOid, -1)

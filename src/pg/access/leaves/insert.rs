@@ -2,7 +2,7 @@
 //!
 //! The page change and its WAL record are the same as nbtree's. Page splits and duplicate keys are left to nbtree.
 
-use super::{Entry, GONE, LEAF, Leaves, Locked, widened};
+use super::{DELETED_OR_HALF_DEAD, Entry, LEAF, Leaves, Locked, widened};
 use crate::pg::Rel;
 use crate::pg::access::heap;
 use crate::pg::access::keyscan::{Key, KeyRange};
@@ -30,7 +30,7 @@ pub fn insert(index: Rel, key: Key, tid: ItemPointerData) -> Result<bool, Orochi
 
 /// The number that the entry of a new key gets on the leaf that was found for it, unless that has been split since, or is full.
 fn free_place(leaf: &Locked, key: Key) -> Option<u16> {
-    let opaque = leaf.opaque().filter(|opaque| opaque.flags & (LEAF | GONE | SPLITTING) == LEAF)?;
+    let opaque = leaf.opaque().filter(|opaque| opaque.flags & (LEAF | DELETED_OR_HALF_DEAD | SPLITTING) == LEAF)?;
     let [lower, upper]: [u16; 2] = leaf.at(std::mem::offset_of!(pg_sys::PageHeaderData, pd_lower))?;
     let room = usize::from(upper.checked_sub(lower)?);
     let belongs = opaque.next == 0 || widened(key) < leaf.separator(1)?;

@@ -1,7 +1,7 @@
 //! LZ4 and ZSTD on top of each codec. FSST is never compressed further.
 
 use super::*;
-use crate::compress::Method;
+use crate::codecs::compress::Method;
 
 properties!(every_codec);
 

@@ -2,7 +2,7 @@
 
 use super::stripes::Stored;
 use super::*;
-use crate::compress::Method;
+use crate::codecs::compress::Method;
 
 /// A directory entry for an uncompressed payload without NULLs.
 pub fn entry_for(encoding: Encoding, rows: u16, payload: &[u8]) -> VectorEntry {

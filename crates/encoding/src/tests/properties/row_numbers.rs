@@ -1,7 +1,7 @@
 //! Row-number blocks.
 
 use super::*;
-use crate::row_numbers::{RowBlockEntry, encode_block};
+use crate::stripe::row_numbers::{RowBlockEntry, encode_block};
 
 properties!(every_numbering, malformed_blocks);
 

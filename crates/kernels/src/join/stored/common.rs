@@ -1,9 +1,9 @@
 //! A build-side column shared by parallel workers.
 
-use super::{ALIGN, Cells, Held, Interner, MAX_ENTRIES, Sealed, Stored, Texts};
+use super::{ALIGN, Cells, Interner, MAX_ENTRIES, Sealed, Stored, StoredValues, Strings};
 use crate::aggregate::{Equality, OutOfMemory, Reader};
 use crate::batch::{Kind, Memory};
-use crate::join::whole::Room;
+use crate::join::shared_build::BlockLayout;
 use crate::shared_block::Block;
 use orochi_encoding::{Decimal, Physical};
 use std::rc::Rc;
@@ -54,11 +54,11 @@ pub struct CommonColumn {
 impl Stored {
     fn form(&self) -> Form {
         match &self.held {
-            Held::Truth(_) => Form::Truth,
-            Held::Words(_) => Form::Words,
-            Held::Decimals(decimals) => Form::Decimals(decimals.scale),
-            Held::Bytes(texts) if texts.is_coded() => Form::Coded,
-            Held::Bytes(_) => Form::Plain,
+            StoredValues::Truth(_) => Form::Truth,
+            StoredValues::Words(_) => Form::Words,
+            StoredValues::Decimals(decimals) => Form::Decimals(decimals.scale),
+            StoredValues::Bytes(texts) if texts.is_coded() => Form::Coded,
+            StoredValues::Bytes(_) => Form::Plain,
         }
     }
 
@@ -75,12 +75,14 @@ impl Stored {
             form,
             scale,
             u8::from(!self.nulls.is_empty()),
-            u8::from(matches!(&self.held, Held::Decimals(held) if !held.shown.is_empty())),
+            u8::from(matches!(&self.held, StoredValues::Decimals(held) if !held.shown.is_empty())),
         ]);
         let (bounds, bytes, entries) = match &self.held {
-            Held::Decimals(decimals) => ((decimals.low, decimals.high), 0, &[][..]),
-            Held::Bytes(texts) if texts.is_coded() => ((0, texts.widest as i64), texts.bytes.len(), &texts.starts[..]),
-            Held::Bytes(texts) => ((0, texts.widest as i64), texts.bytes.len(), &[][..]),
+            StoredValues::Decimals(decimals) => ((decimals.low, decimals.high), 0, &[][..]),
+            StoredValues::Bytes(texts) if texts.is_coded() => {
+                ((0, texts.widest as i64), texts.bytes.len(), &texts.starts[..])
+            }
+            StoredValues::Bytes(texts) => ((0, texts.widest as i64), texts.bytes.len(), &[][..]),
             _ => ((0, 0), 0, &[][..]),
         };
         for word in [bounds.0, bounds.1, bytes as i64, entries.len() as i64] {
@@ -125,7 +127,7 @@ impl CommonColumn {
     }
 
     /// Finds places for so many rows.
-    pub fn arrange(&mut self, rows: usize, room: &mut Room) -> Result<(), OutOfMemory> {
+    pub fn arrange(&mut self, rows: usize, room: &mut BlockLayout) -> Result<(), OutOfMemory> {
         self.form = self.common_form();
         if self.shares.iter().any(|share| share.nulls) {
             self.nulls = Some(room.take::<bool>(rows)?);
@@ -164,15 +166,15 @@ impl CommonColumn {
         }
         let written = match (&column.held, form) {
             _ if rows == 0 => true,
-            (Held::Truth(values), Form::Truth) => block.write(self.values + first, values.iter().copied()),
-            (Held::Words(words), Form::Words) => block.write(self.values + first * 8, words.iter().copied()),
-            (Held::Decimals(decimals), Form::Decimals(_)) => {
+            (StoredValues::Truth(values), Form::Truth) => block.write(self.values + first, values.iter().copied()),
+            (StoredValues::Words(words), Form::Words) => block.write(self.values + first * 8, words.iter().copied()),
+            (StoredValues::Decimals(decimals), Form::Decimals(_)) => {
                 block.write(self.values + first * 8, decimals.integers.iter().copied())
                     && self
                         .shown
                         .is_none_or(|at| block.write(at + first, (0..rows).map(|row| decimals.shown_scale(row))))
             }
-            (Held::Decimals(decimals), Form::Plain) => {
+            (StoredValues::Decimals(decimals), Form::Plain) => {
                 let base: usize = before.iter().map(Share::room).sum();
                 let start = |row: usize| (base + row * DECIMAL) as u32;
                 let image = |row: usize| {
@@ -184,7 +186,7 @@ impl CommonColumn {
                 block.write(self.values + first * 4, (0..rows).map(start))
                     && block.write(self.bytes + base, (0..rows).map(image))
             }
-            (Held::Bytes(texts), form) => {
+            (StoredValues::Bytes(texts), form) => {
                 let base: usize = before.iter().map(Share::room).sum();
                 let entries: usize = before.iter().map(|share| share.entries.len()).sum();
                 let start = |start: &u32| start + base as u32;
@@ -214,8 +216,8 @@ impl CommonColumn {
         };
         let mut sealed = None;
         let held = match form {
-            Form::Truth => Held::Truth(block.read(self.values, rows)?.into()),
-            Form::Words => Held::Words(block.read(self.values, rows)?.into()),
+            Form::Truth => StoredValues::Truth(block.read(self.values, rows)?.into()),
+            Form::Words => StoredValues::Words(block.read(self.values, rows)?.into()),
             Form::Decimals(scale) => {
                 let shares = self.shares.iter().filter(|share| share.rows > 0).map(|share| share.bounds);
                 let (low, high) = shares.fold((0, 0), |(low, high), share| (low.min(share.0), high.max(share.1)));
@@ -223,7 +225,7 @@ impl CommonColumn {
                     Some(at) => block.read::<u8>(at, rows)?.into(),
                     None => Cells::default(),
                 };
-                Held::Decimals(super::Numbers {
+                StoredValues::Decimals(super::Numbers {
                     shown,
                     integers: block.read(self.values, rows)?.into(),
                     scale,
@@ -244,7 +246,13 @@ impl CommonColumn {
                 sealed = Some(Sealed { memory, entries: self.entries(form) });
                 let lengths = self.shares.iter().filter(|share| matches!(share.form, Form::Coded | Form::Plain));
                 let widest = lengths.map(|share| share.bounds.1 as usize).max().unwrap_or(0);
-                Held::Bytes(Texts { physical: physical_of(self.kind), widest, bytes: Vec::new(), starts, codes })
+                StoredValues::Bytes(Strings {
+                    physical: physical_of(self.kind),
+                    widest,
+                    bytes: Vec::new(),
+                    starts,
+                    codes,
+                })
             }
         };
         Some(Stored { held, rows, nulls, sealed })

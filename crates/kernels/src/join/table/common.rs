@@ -3,7 +3,7 @@
 use super::{Addressing, Cells, Index, KeyRanks, LINK_BLOCK, NONE, Table, UNCHAINED, addressing, chained_keys};
 use crate::aggregate::{Equality, Key, OutOfMemory, Reader, mix};
 use crate::batch::{Kind, MAX_ROWS};
-use crate::join::whole::{Fault, Room};
+use crate::join::shared_build::{AssemblyError, BlockLayout};
 use crate::shared_block::Block;
 use orochi_simd::prefetch_element;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -51,12 +51,12 @@ impl CommonTable {
     }
 
     /// Adds what [`Table::describe`] said; how many rows that are.
-    pub fn add(&mut self, reader: &mut Reader<'_>, own: bool) -> Result<usize, Fault> {
-        let mut word = || reader.word().ok_or(Fault::Broken);
+    pub fn add(&mut self, reader: &mut Reader<'_>, own: bool) -> Result<usize, AssemblyError> {
+        let mut word = || reader.word().ok_or(AssemblyError::Broken);
         let (rows, mut low, mut high) = (word()? as usize, word()?, word()?);
         let mut numbers = Vec::with_capacity(self.keys.len());
         for key in &mut self.keys {
-            numbers.push(key.take_values(reader)?.ok_or(Fault::Broken)?);
+            numbers.push(key.take_values(reader)?.ok_or(AssemblyError::Broken)?);
         }
         if let Some(known) = numbers.first().filter(|known| !known.is_empty()) {
             // The bounds were those of the numbers there.
@@ -67,7 +67,7 @@ impl CommonTable {
             self.share = Some(Share { first: self.rows, numbers });
         }
         self.rows += rows;
-        if self.rows >= UNCHAINED as usize { Err(Fault::Memory) } else { Ok(rows) }
+        if self.rows >= UNCHAINED as usize { Err(AssemblyError::Memory) } else { Ok(rows) }
     }
 
     /// The lowest key if the index is direct, and the number of buckets.
@@ -79,17 +79,19 @@ impl CommonTable {
     }
 
     /// Must follow the copy phase. Other processes may be linking rows, which leaves those with null keys unchanged.
-    pub fn rank_keys(&mut self, block: Block) -> Result<(), Fault> {
+    pub fn rank_keys(&mut self, block: Block) -> Result<(), AssemblyError> {
         if let (Addressing::Ranked { .. }, _) = addressing(self.keys.len(), self.bounds, self.rows) {
-            let (keys, next) =
-                block.read(self.words[0], self.rows).zip(block.words(self.next, self.rows)).ok_or(Fault::Broken)?;
+            let (keys, next) = block
+                .read(self.words[0], self.rows)
+                .zip(block.words(self.next, self.rows))
+                .ok_or(AssemblyError::Broken)?;
             let next = next.iter().map(|next| next.load(Ordering::Relaxed));
             self.ranks = Some(KeyRanks::new(chained_keys(keys, next), self.bounds)?);
         }
         Ok(())
     }
 
-    pub fn arrange(&mut self, room: &mut Room) -> Result<(), OutOfMemory> {
+    pub fn arrange(&mut self, room: &mut BlockLayout) -> Result<(), OutOfMemory> {
         self.next = room.take::<u32>(self.rows)?;
         let (direct, places) = self.places();
         self.heads = room.take::<u32>(places)?;
@@ -102,7 +104,7 @@ impl CommonTable {
     }
 
     /// Copies words to where others compare theirs with them.
-    pub fn copy(&self, table: &mut Table, block: Block) -> Result<(), Fault> {
+    pub fn copy(&self, table: &mut Table, block: Block) -> Result<(), AssemblyError> {
         let Some(Share { first, numbers }) = &self.share else { return Ok(()) };
         for ((words, numbers), at) in table.words.iter_mut().zip(numbers).zip(&self.words) {
             if !numbers.is_empty() {
@@ -112,12 +114,12 @@ impl CommonTable {
             }
             let compared = self.places().0.is_none();
             if compared && !block.write(at + first * 8, words.iter().copied()) {
-                return Err(Fault::Broken);
+                return Err(AssemblyError::Broken);
             }
         }
         match block.write(self.next + first * 4, table.next.iter().copied()) {
             true => Ok(()),
-            false => Err(Fault::Broken),
+            false => Err(AssemblyError::Broken),
         }
     }
 

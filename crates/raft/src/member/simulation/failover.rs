@@ -219,7 +219,7 @@ async fn run(world: Shared, servers: u16, checks_lease: bool, limits_replay: boo
             address: Address { host: "h".into(), port },
         });
         while !matches!(propose(&world, 1, &add).await, Some(Outcome::Joining { .. })) {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         assert!(create(&world, port, port.into(), None));
         lock(&world).servers.get_mut(&port).unwrap().postgres.in_recovery = port > 2;
@@ -250,7 +250,7 @@ async fn run(world: Shared, servers: u16, checks_lease: bool, limits_replay: boo
     for _ in 0..30 {
         if limits_replay {
             limit_replay(&mut lock(&world), 60);
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         disturb(&world, servers).await;
         oracle::check(&mut lock(&world), true);

@@ -13,7 +13,7 @@ use disk::Disk;
 use network::{Server, Wires, World, kill};
 
 const SERVERS: u16 = 5;
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 type Shared = Arc<Mutex<World>>;
 
@@ -35,13 +35,13 @@ impl Random {
 }
 
 /// Times as in use, with an election timeout that is known, and many snapshots.
-fn pace(random: &mut Random) -> Pace {
-    let Pace { election: (least, most), .. } = Pace::default();
+fn pace(random: &mut Random) -> Timing {
+    let Timing { election: (least, most), .. } = Timing::default();
     let election = least + Duration::from_millis(random.below((most - least).as_millis() as u64));
-    Pace {
+    Timing {
         election: (election, election + Duration::from_millis(1)),
         snapshot: 5 + random.below(20),
-        ..Pace::default()
+        ..Timing::default()
     }
 }
 
@@ -57,7 +57,7 @@ fn start(world: &Shared, port: u16) {
 }
 
 /// What the worker does: see `Server::run`.
-async fn live(world: Shared, port: u16, identity: Identity, disk: Disk, pace: Pace) {
+async fn live(world: Shared, port: u16, identity: Identity, disk: Disk, pace: Timing) {
     let serve = async {
         let (member, told) = (identity.member, world.clone());
         let publish = move |state: &State| {
@@ -152,7 +152,7 @@ async fn add(world: &Shared, asked: u16, port: u16) -> bool {
 
 /// What users know.
 #[derive(Default)]
-struct Known {
+struct ClientView {
     created: BTreeSet<String>,
     dropped: BTreeSet<String>,
 }
@@ -163,7 +163,7 @@ fn state(world: &Shared, port: u16) -> Option<State> {
 }
 
 /// One thing that happens.
-async fn step(world: &Shared, known: &mut Known, number: u64) {
+async fn step(world: &Shared, known: &mut ClientView, number: u64) {
     let (port, other, choice, trouble) = {
         let mut world = lock(world);
         let random = &mut world.random;
@@ -293,16 +293,16 @@ async fn run(world: Shared) {
     let watch = spawn_in(WORLD, async move {
         loop {
             oracle::check(&mut lock(&watched), false);
-            sleep(LOOK / 4).await;
+            sleep(POLL_INTERVAL / 4).await;
         }
     });
     while propose(&world, 1, &Command::CreateShards { group: "first".into(), shards: 1 }).await != Some(Outcome::Done) {
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
     for port in 2..=3 {
         assert!(add(&world, 1, port).await);
     }
-    let mut known = Known::default();
+    let mut known = ClientView::default();
     for number in 0..60 {
         step(&world, &mut known, number).await;
         oracle::check(&mut lock(&world), true);

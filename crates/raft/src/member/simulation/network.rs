@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// Who sends gives up after this time, as over PostgreSQL's connections.
-const PATIENCE: Duration = Duration::from_secs(5);
+const RPC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A server by its port.
 #[derive(Default)]
@@ -101,7 +101,7 @@ impl Wire {
     /// Brings a message there, and the answer back.
     async fn deliver(self, message: Vec<u8>, answer: oneshot::Sender<Vec<u8>>) {
         let way = lock(&self.world).way(self.from, self.to);
-        let Some(way) = way else { return sleep(PATIENCE).await };
+        let Some(way) = way else { return sleep(RPC_TIMEOUT).await };
         sleep(way).await;
         let found = {
             let mut world = lock(&self.world);
@@ -116,7 +116,7 @@ impl Wire {
         let Some((process, member, message)) = found else { return };
         let Ok(reply) = spawn_in(process, answer_of(member, message)).await else { return };
         let way = lock(&self.world).way(self.to, self.from);
-        let Some(way) = way else { return sleep(PATIENCE).await };
+        let Some(way) = way else { return sleep(RPC_TIMEOUT).await };
         sleep(way).await;
         drop(answer.send(serde_json::to_vec(&reply).unwrap()));
     }
@@ -135,7 +135,7 @@ impl Channel for Wire {
         let (sender, receiver) = oneshot::channel();
         // It is on its way though nobody may wait for the answer any more.
         spawn_in(WORLD, self.clone().deliver(message, sender));
-        match timeout(PATIENCE, receiver).await {
+        match timeout(RPC_TIMEOUT, receiver).await {
             Ok(Ok(answer)) => Ok(answer),
             _ => Err(io::Error::other("lost")),
         }

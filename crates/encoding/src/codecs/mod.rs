@@ -1,0 +1,20 @@
+//! The encodings of a vector. [`encode`] selects one, and [`decode`] reads any.
+
+pub mod alp;
+pub mod alp_rd;
+pub mod backoff;
+pub mod compress;
+pub mod decimal;
+pub mod decode;
+pub mod dictionary;
+pub mod encode;
+pub mod exceptions;
+pub mod floats;
+pub mod frame;
+pub mod fsst;
+pub mod fsst_decode;
+pub mod integers;
+pub mod numbers;
+pub mod pack;
+pub mod prefix_sums;
+pub mod symbols;

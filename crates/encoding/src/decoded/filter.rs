@@ -1,0 +1,120 @@
+//! Filters a row selection by a column's values.
+
+use super::selection::{Selection, Test};
+use super::values::value_at;
+use super::vector::{Decimals, Nulls, Vector};
+use crate::summaries::zone::{Zone, order_keys, scaled_zone};
+use crate::types::Order;
+
+impl Vector {
+    /// Takes out of `rows` those whose value cannot pass the test. `order` is that of the column, and of the test's keys.
+    ///
+    /// Rows may stay whose value does not pass, where keys only bound values.
+    pub fn narrow(&self, order: Order, test: &Test, rows: &mut Selection) {
+        match test {
+            Test::Never => return *rows = Selection::first(0),
+            Test::Null => return rows.retain(|row| self.is_null(row)),
+            _ => match self.nulls() {
+                Nulls::None => {}
+                Nulls::All => return *rows = Selection::first(0),
+                Nulls::Some(bitmap) => *rows = rows.and_not(&Selection::from_bytes(bitmap)),
+            },
+        }
+        if !test.needs_order() {
+            return;
+        }
+        if let Some(decimals) = &self.decimals {
+            return decimals.narrow(test, rows);
+        }
+        let physical = self.physical;
+        let passes = |value: Option<&[u8]>| {
+            let keys = value.and_then(|value| order_keys(order, physical, value));
+            keys.is_none_or(|keys| test.meets(keys))
+        };
+        if let Some((codes, entries)) = self.dictionary().filter(|(_, entries)| entries.len() <= rows.count()) {
+            let value = |start: &u32| value_at(physical, self.data().get(*start as usize..)?);
+            let passing = Selection::first(entries.len()).filter(|entry| passes(value(&entries[entry])));
+            return *rows = rows.with_codes(codes, &passing);
+        }
+        let integer = |key: u64| (key ^ (1 << 63)) as i64;
+        match (self.fixed(), test) {
+            (Some((data, len @ (2 | 4 | 8))), Test::Between(low, high)) if order == Order::Signed => {
+                let range = integer(*low)..=integer(*high);
+                match len {
+                    8 => rows.keep(data.as_chunks().0, |value| range.contains(&i64::from_le_bytes(*value))),
+                    4 => rows.keep(data.as_chunks().0, |value| range.contains(&i32::from_le_bytes(*value).into())),
+                    _ => rows.keep(data.as_chunks().0, |value| range.contains(&i16::from_le_bytes(*value).into())),
+                }
+            }
+            (Some((data, 8)), Test::Between(low, high)) if order == Order::Float8 => {
+                rows.keep(data.as_chunks().0, |value| {
+                    (*low..=*high).contains(&crate::summaries::zone::float_key(f64::from_le_bytes(*value)))
+                });
+            }
+            _ => rows.retain(|row| passes(self.get(row))),
+        }
+    }
+}
+
+impl Vector {
+    /// Whether all values may lie within a zone of the column's order, as far as their keys say. They have to be ready.
+    pub fn lies_within(&self, order: Order, zone: Option<Zone>) -> bool {
+        order == Order::None
+            || (0..self.rows).filter_map(|row| self.get(row)).all(|value| {
+                let keys = order_keys(order, self.physical, value);
+                keys.is_none_or(|keys| zone.is_some_and(|zone| zone.overlaps(keys.min, keys.max)))
+            })
+    }
+}
+
+impl Decimals {
+    fn narrow(&self, test: &Test, rows: &mut Selection) {
+        match test {
+            Test::Between(low, high) => {
+                let least = first_integer(|value| self.zone(value).max >= *low);
+                let beyond = first_integer(|value| self.zone(value).min > *high);
+                // Nothing lies beyond a bound that there is not.
+                let (Some(least), greatest) = (least, beyond.map_or(Some(i64::MAX), |beyond| beyond.checked_sub(1)))
+                else {
+                    return *rows = Selection::first(0);
+                };
+                let Some(greatest) = greatest else { return *rows = Selection::first(0) };
+                rows.keep(&self.integers, |value| (least..=greatest).contains(value));
+            }
+            _ => rows.retain(|row| self.integers.get(row).is_none_or(|value| test.meets(self.zone(*value)))),
+        }
+    }
+
+    /// Keys between which an integer lies as a numeric; they grow with it.
+    fn zone(&self, value: i64) -> Zone {
+        scaled_zone(value, self.unit, self.scale)
+    }
+}
+
+/// The least integer for which a condition holds that holds for all greater ones, too.
+pub fn first_integer(holds: impl Fn(i64) -> bool) -> Option<i64> {
+    let (mut low, mut high) = (i64::MIN, i64::MAX);
+    if !holds(high) {
+        return None;
+    }
+    while low < high {
+        let middle = low.midpoint(high);
+        // The middle is rounded towards zero, so it may be the upper end.
+        let middle = if middle == high { low } else { middle };
+        if holds(middle) { high = middle } else { low = middle + 1 }
+    }
+    Some(low)
+}
+
+#[cfg(test)]
+mod unit {
+    use super::first_integer;
+
+    #[test]
+    fn the_least_integer_is_found() {
+        for bound in [i64::MIN, -5, 0, 1, i64::MAX - 1, i64::MAX] {
+            assert_eq!(first_integer(|value| value >= bound), Some(bound));
+        }
+        assert_eq!(first_integer(|_| false), None);
+    }
+}

@@ -1,0 +1,8 @@
+//! Decoded vectors in memory, and filters on them.
+
+pub mod filter;
+pub mod flat;
+pub mod image;
+pub mod selection;
+pub mod values;
+pub mod vector;

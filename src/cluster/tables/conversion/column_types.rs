@@ -1,0 +1,32 @@
+//! Refuses columns whose values cannot be sent between nodes, because their text cannot be parsed again.
+
+use crate::cluster::tables::relocation::stored_columns;
+use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::{self, Oid};
+use crate::pg::{OpenRel, catalog};
+use pgrx::PgSqlErrorCode;
+
+/// Their text is ambiguous if the name is overloaded.
+const AMBIGUOUS: [Oid; 2] = [pg_sys::REGPROCOID, pg_sys::REGOPEROID];
+
+pub fn check(table: Oid) -> Result<(), OrochiError> {
+    let table = OpenRel::table(table, pg_sys::AccessShareLock);
+    let table = table.rel();
+    for column in stored_columns(table) {
+        let (detail, hint) = if catalog::type_contains(column.atttypid, &AMBIGUOUS) {
+            ("The text of regproc and regoper is ambiguous for overloaded names.", "Use regprocedure or regoperator.")
+        } else if catalog::type_contains(column.atttypid, &catalog::TYPES_WITHOUT_INPUT) {
+            ("It contains an internal type that accepts no input.", "Use text.")
+        } else {
+            continue;
+        };
+        let (column, table) = (table.column_name(column.attnum), table.sql_name());
+        return Err(OrochiError::NotDone {
+            what: format!("the type of column \"{column}\" of table {table} cannot be sent between nodes"),
+            sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
+            detail: detail.into(),
+            hint: Some(hint),
+        });
+    }
+    Ok(())
+}

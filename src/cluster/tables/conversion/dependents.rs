@@ -1,0 +1,106 @@
+//! Views and functions that depend on a table. They are on all nodes exactly while all their tables are.
+
+use crate::cluster::map;
+use crate::cluster::settings;
+use crate::cluster::tables::SYSTEM;
+use crate::cluster::tables::ddl::views;
+use crate::cluster::tables::ddl_propagation::AllNodes;
+use crate::cluster::tables::recreate::grantors;
+use crate::pg::catalog::operator_schemas;
+use crate::pg::error::OrRaise;
+use crate::pg::pg_sys::{self, Oid};
+use crate::pg::server;
+use crate::pg::server::owner_code;
+use crate::pg::server::worker::Failure;
+use crate::pg::transaction::subtransaction;
+use pgrx::{Spi, spi};
+
+/// The shared views and functions that depend on some relations. A shared view among those relations is included.
+pub struct Dependents(Vec<Dependent>);
+
+struct Dependent {
+    oid: Oid,
+    owner: Oid,
+    /// After `VIEW` or `ROUTINE`.
+    name: String,
+    definition: String,
+}
+
+impl Dependents {
+    /// Oldest first, without views that also read local tables.
+    pub fn of(tables: &[Oid]) -> Result<Self, spi::Error> {
+        if !settings::ddl_propagation() || map::current().or_raise().is_none() {
+            return Ok(Self(Vec::new()));
+        }
+        let read = |row: spi::SpiHeapTupleData| {
+            let (oid, owner) = (row.get(1)?.unwrap_or_default(), row.get(2)?.unwrap_or_default());
+            Ok(Dependent {
+                oid,
+                owner,
+                name: row.get(3)?.unwrap_or_default(),
+                definition: row.get(4)?.unwrap_or_default(),
+            })
+        };
+        let query = include_str!("dependents.sql");
+        let all = || Spi::connect(|client| client.select(query, None, &[tables.to_vec().into()])?.map(read).collect());
+        // The recursion is estimated at far more rows than it has.
+        let found: Result<Vec<_>, spi::Error> =
+            server::with_setting(c"jit", Some(c"off"), || server::with_portable_settings(all));
+        let is_shared = |object: &Dependent| !object.name.starts_with("VIEW") || views::is_shared(object.oid);
+        Ok(Self(found?.into_iter().filter(is_shared).collect()))
+    }
+
+    /// Drops them on the other nodes, and returns why one remains.
+    pub fn withdraw(&self) -> Option<Failure> {
+        self.in_any_order(|object| object.attempt(&format!("DROP {}", object.name))).pop().map(|(_, failure)| failure)
+    }
+
+    /// Retries `action` while it succeeds for some object, since they may depend on each other in any order. Returns the last failures.
+    fn in_any_order(&self, action: impl Fn(&Dependent) -> Result<(), Failure>) -> Vec<(&Dependent, Failure)> {
+        let mut objects = Vec::from_iter(&self.0);
+        loop {
+            let (count, mut failures) = (objects.len(), Vec::new());
+            objects.retain(|object| action(object).map_err(|failure| failures.push((*object, failure))).is_err());
+            if objects.len() == count {
+                return failures;
+            }
+        }
+    }
+}
+
+impl Dependent {
+    /// Runs statements on all other nodes or none, as the object's owner unless the current user has that role's privileges.
+    fn attempt(&self, statements: &str) -> Result<(), Failure> {
+        let run = || {
+            AllNodes::connect()
+                .and_then(|nodes| nodes.map_or(Ok(()), |nodes| nodes.execute(statements, SYSTEM)))
+                .or_raise()
+        };
+        // SAFETY: a catalog lookup that accepts any OIDs.
+        let is_owner = unsafe { pg_sys::has_privs_of_role(server::current_user(), self.owner) };
+        server::with_portable_text(|| {
+            subtransaction::attempt(|| {
+                if is_owner { owner_code::confine(self.owner, run) } else { server::as_user(self.owner, run) }
+            })
+        })
+    }
+}
+
+/// Creates those of tables that have just been converted on the other nodes.
+pub fn share(tables: &[Oid]) -> Result<(), spi::Error> {
+    let objects = Dependents::of(tables)?;
+    let mut shared = Vec::from_iter(objects.0.iter().map(|object| object.oid));
+    let create = |object: &Dependent| object.attempt(&operator_schemas::wrap(object.oid, object.definition.clone()));
+    for (object, failure) in objects.in_any_order(create) {
+        pgrx::notice!("{} stays local, because another node could not create it: {}", object.name, failure.message);
+        shared.retain(|oid| *oid != object.oid);
+    }
+    grantors::restore_on_others(shared);
+    Ok(())
+}
+
+/// Drops those of a table that is about to become local on the other nodes. Dropping the table there reports any that remain.
+pub fn withdraw(table: Oid) -> Result<(), spi::Error> {
+    Dependents::of(&[table])?.withdraw();
+    Ok(())
+}

@@ -1,0 +1,61 @@
+//! Reference tables, which are replicated to every node.
+
+use super::remote_table::label;
+use super::{dependents, distribute, extension_tables, obstacles, pending_keys, waiting};
+use crate::cluster::connection::Link;
+use crate::cluster::definition::Distribution;
+use crate::cluster::tables::ddl_propagation::AllNodes;
+use crate::cluster::tables::recreate::table_ddl::{self, TableDdl};
+use crate::cluster::tables::recreate::{attachments, grantors};
+use crate::cluster::tables::replication::Handover;
+use crate::cluster::tables::{SYSTEM, relocation, sequences};
+use crate::partitioning::obstacles::ConversionTarget;
+use crate::pg::OpenRel;
+use crate::pg::error::OrRaise;
+use crate::pg::pg_sys::{self, Oid};
+use pgrx::spi;
+use std::rc::Rc;
+
+const TARGET: ConversionTarget = ConversionTarget { table: "a reference table", column: "a column" };
+
+/// Makes a table one that is whole on every node. The caller has checked permissions, and locked it with ACCESS EXCLUSIVE.
+pub fn create(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
+    distribute::make_logged(table)?;
+    obstacles::check_kind(table, &TARGET)?;
+    let Some(nodes) = nodes else {
+        Distribution::Reference.set(table);
+        return Ok(());
+    };
+    let handover = Handover::begin(&[table]).or_raise();
+    waiting::release(table)?;
+    pending_keys::around(&[table], Some(nodes), false, |table| replicate(table, nodes))?;
+    handover.finish().or_raise();
+    dependents::share(&[table])
+}
+
+fn replicate(table: Oid, nodes: &AllNodes) -> Result<(), spi::Error> {
+    obstacles::check(table, 0, &TARGET)?;
+    obstacles::check_foreign_keys(table, 0, &TARGET)?;
+    if nodes.others().any(|link| extension_tables::is_installed_on(link, table)) {
+        nodes.others().try_for_each(|link| extension_tables::adopt(link, table)).or_raise();
+        Distribution::Reference.set(table);
+        table_ddl::compare(nodes, table).or_raise();
+        return Ok(());
+    }
+    let sequences = sequences::export(nodes, table);
+    let links: Vec<Rc<Link>> = nodes.others().cloned().collect();
+    let ddl = TableDdl::of(table, &table_ddl::clauses(table)?)?;
+    let name = OpenRel::table(table, pg_sys::NoLock).rel().sql_name();
+    nodes.run(&ddl.table, SYSTEM).or_raise();
+    relocation::send_table(table, &name, &links).or_raise();
+    // With the label, rows would be for all nodes.
+    let label = label(table, &Distribution::Reference.to_string());
+    nodes
+        .run(&format!("{}{}{}{label}", ddl.links, ddl.restrictions, attachments::statements(&[table])?), SYSTEM)
+        .or_raise();
+    Distribution::Reference.set(table);
+    sequences.iter().for_each(|sequence| sequence.place(nodes));
+    grantors::restore_on_others([sequences::used_by(table), vec![table]].concat());
+    table_ddl::compare(nodes, table).or_raise();
+    Ok(())
+}

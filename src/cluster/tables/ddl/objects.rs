@@ -1,0 +1,319 @@
+//! DDL propagation for objects without rows: schemas, types, functions, views, roles, privileges and so on.
+//!
+//! A new object stays local if it depends on something that other nodes lack. A change to an object that they have reaches them all, or fails.
+
+use super::classification::{self, Scope};
+use super::named::{self, Named};
+use super::shared_object::SharedObject;
+use super::views::{self, Reads};
+use super::{cascade, repeated};
+use crate::cluster::map;
+use crate::cluster::settings;
+use crate::cluster::tables::conversion::column_types;
+use crate::cluster::tables::conversion::dependents::{self, Dependents};
+use crate::cluster::tables::conversion::{extension_tables, new_tables};
+use crate::cluster::tables::ddl_propagation::{AllNodes, ask};
+use crate::cluster::tables::recreate::table_ddl;
+use crate::cluster::transaction::ddl_lock;
+use crate::pg::catalog::{label, relations};
+use crate::pg::error::done;
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::node::parse_tree::{self, string};
+use crate::pg::node::{NodeRef, Ref, field, object_names};
+use crate::pg::pg_sys::{self, Node, NodeTag, Oid, RangeVar};
+use crate::pg::server;
+use crate::pg::transaction::subtransaction;
+use pgrx::prelude::*;
+use std::ffi::CString;
+
+/// A statement that the other nodes have yet to execute.
+pub struct Definition {
+    text: String,
+    search_path: String,
+    /// The setting in its `SET ... FROM CURRENT`.
+    copied_setting: Option<CString>,
+    /// The existing objects that it changes.
+    changed: Vec<SharedObject>,
+    /// Tables of the cluster that may be gone or changed afterwards, with their names.
+    tables: Vec<(Oid, String)>,
+    /// Tables whose column types are supported, and may change with a composite type.
+    retyped: Vec<Oid>,
+    view: Option<View>,
+    members: Option<Members>,
+}
+
+/// The view that a statement creates. It is on all nodes unless it reads a local relation.
+struct View {
+    name: Ref<RangeVar>,
+    replaces: Replaced,
+}
+
+enum Replaced {
+    Nothing,
+    Local,
+    /// A view on all nodes that reads no table, such as the placeholder in a dump. The objects are it and its dependents.
+    Placeholder(Dependents),
+    Shared,
+}
+
+/// Such a statement can run during a shard move. Renaming a role cannot, because nodes exchange roles by name.
+fn changes_only_roles(tag: NodeTag) -> bool {
+    use NodeTag::*;
+    matches!(tag, T_CreateRoleStmt | T_AlterRoleStmt | T_AlterRoleSetStmt | T_DropRoleStmt | T_GrantRoleStmt)
+}
+
+/// Whether a statement that names no relation of the cluster is for all nodes.
+fn is_propagated(statement: NodeRef, named: &Named) -> bool {
+    match classification::of(statement) {
+        Scope::Cluster => true,
+        Scope::Repeatable => !repeated::is_addressed_to_node(),
+        Scope::Relation => {
+            statement.tag() == NodeTag::T_GrantStmt
+                && named.local.iter().copied().any(named::is_installed)
+                && !repeated::is_addressed_to_node()
+        }
+        Scope::Session | Scope::Node | Scope::Publication => false,
+        Scope::Refused => OrochiError::Unsupported {
+            what: "this statement is not supported on a cluster".into(),
+            hint: Some("To run it on this node only, set orochi.enable_ddl_propagation to off."),
+        }
+        .raise(),
+    }
+}
+
+/// Whether a statement creates a function, type or similar object in `pg_temp`, which belongs to this session on this node.
+///
+/// # Safety
+/// `node` must be a valid utility statement.
+unsafe fn creates_temporary_object(node: *mut Node) -> bool {
+    // SAFETY: the tag proves each cast, and the schema is resolved as the statement itself will resolve it.
+    unsafe {
+        let schema_of = |name| pg_sys::QualifiedNameGetCreationNamespace(name, &mut std::ptr::null_mut());
+        pg_sys::isTempNamespace(match (*node).type_ {
+            NodeTag::T_CreateFunctionStmt => schema_of((*node.cast::<pg_sys::CreateFunctionStmt>()).funcname),
+            NodeTag::T_CreateEnumStmt => schema_of((*node.cast::<pg_sys::CreateEnumStmt>()).typeName),
+            NodeTag::T_CreateRangeStmt => schema_of((*node.cast::<pg_sys::CreateRangeStmt>()).typeName),
+            NodeTag::T_CreateDomainStmt => schema_of((*node.cast::<pg_sys::CreateDomainStmt>()).domainname),
+            NodeTag::T_CreateConversionStmt => {
+                schema_of((*node.cast::<pg_sys::CreateConversionStmt>()).conversion_name)
+            }
+            NodeTag::T_CreateOpClassStmt => schema_of((*node.cast::<pg_sys::CreateOpClassStmt>()).opclassname),
+            NodeTag::T_CreateOpFamilyStmt => schema_of((*node.cast::<pg_sys::CreateOpFamilyStmt>()).opfamilyname),
+            NodeTag::T_DefineStmt => schema_of((*node.cast::<pg_sys::DefineStmt>()).defnames),
+            NodeTag::T_CompositeTypeStmt => {
+                pg_sys::RangeVarGetCreationNamespace((*node.cast::<pg_sys::CompositeTypeStmt>()).typevar)
+            }
+            _ => return false,
+        })
+    }
+}
+
+/// The statement, if the other nodes are to execute it: one that names no table of theirs.
+pub fn before(statement: NodeRef, named: &Named, text: impl FnOnce() -> String) -> Option<Definition> {
+    // SAFETY: a variable of this process. Each node runs the script of an extension itself.
+    let is_in_script = unsafe { pg_sys::creating_extension };
+    // A copy of a node has no map, and takes such statements for itself.
+    let is_wanted = named.is_local()
+        && settings::ddl_propagation()
+        && !is_in_script
+        && matches!(map::current(), Ok(Some(_)))
+        && is_propagated(statement, named);
+    // SAFETY: the handle is the utility hook's statement.
+    if !is_wanted || unsafe { creates_temporary_object(statement.raw()) } {
+        return None;
+    }
+
+    let view = statement.cast::<pg_sys::ViewStmt>().and_then(View::before);
+    if changes_only_roles(statement.tag()) {
+        ddl_lock::acquire_allowing_moves().or_raise();
+    } else if view.is_none() {
+        // The DDL lock precedes all other locks.
+        drop(AllNodes::begin().or_raise());
+    }
+    // SAFETY: as above.
+    let tables = match unsafe { super::statements::drops_more(statement.raw()) } {
+        true => cascade::reached_tables(statement),
+        false => Vec::new(),
+    };
+    let alters_type = statement.tag() == NodeTag::T_AlterTableStmt;
+    let mut retyped = if alters_type { label::relations(label::DISTRIBUTED) } else { Vec::new() };
+    retyped.retain(|table| column_types::check(*table).is_ok());
+    Some(Definition {
+        text: text(),
+        search_path: server::search_path(),
+        copied_setting: copied_setting(statement),
+        changed: object_names::changed(statement).into_iter().filter_map(SharedObject::of).collect(),
+        tables,
+        retyped,
+        view,
+        members: Members::before(statement),
+    })
+}
+
+fn copied_setting(statement: NodeRef) -> Option<CString> {
+    let of_database = statement.cast::<pg_sys::AlterDatabaseSetStmt>().and_then(|alter| field!(alter.setstmt));
+    let set =
+        of_database.or_else(|| statement.cast::<pg_sys::AlterRoleSetStmt>().and_then(|alter| field!(alter.setstmt)));
+    let set = set.filter(|set| set.kind == pg_sys::VariableSetKind::VAR_SET_CURRENT)?;
+    CString::new(string!(set.name)?).ok()
+}
+
+/// What remains to do for the tables of an extension or schema.
+enum Members {
+    NewExtension,
+    UpdatedExtension(Vec<Oid>),
+    NewSchema(String),
+}
+
+impl Members {
+    fn before(statement: NodeRef) -> Option<Self> {
+        if let Some(alter) = statement.cast::<pg_sys::AlterExtensionStmt>() {
+            let tables = extension_tables::before_update(&string!(alter.extname)?, &AllNodes::connect().or_raise()?);
+            Some(Self::UpdatedExtension(tables.or_raise()))
+        } else if let Some(create) = statement.cast::<pg_sys::CreateSchemaStmt>() {
+            let role = || {
+                let role = field!(create.authrole)?;
+                // SAFETY: the role specification comes from the parser, and the result is a terminated name.
+                Some(unsafe { std::ffi::CStr::from_ptr(pg_sys::get_rolespec_name(role.raw())) })
+            };
+            let name = || string!(create.schemaname).or_else(|| Some(role()?.to_string_lossy().into_owned()));
+            (!create.schemaElts.is_null() && new_tables::is_single_shard_default()).then(name)?.map(Self::NewSchema)
+        } else {
+            (statement.tag() == NodeTag::T_CreateExtensionStmt).then_some(Self::NewExtension)
+        }
+    }
+
+    fn after(&self, nodes: &AllNodes) {
+        match self {
+            Self::NewExtension => extension_tables::share_lookup_tables(nodes),
+            Self::UpdatedExtension(tables) => extension_tables::after_update(tables, nodes).or_raise(),
+            Self::NewSchema(name) => done(server::with_system_names(|| {
+                pgrx::Spi::run_with_args(
+                    "SELECT orochi.distribute_schema(quote_ident($1)::regnamespace)",
+                    &[name.as_str().into()],
+                )
+            })),
+        }
+    }
+}
+
+impl View {
+    fn before(create: Ref<pg_sys::ViewStmt>) -> Option<Self> {
+        let name = field!(create.view)?;
+        let replaces = match parse_tree::relation_to_create(name).filter(|_| create.replace) {
+            None => Replaced::Nothing,
+            Some(old) if !views::is_shared(old) => Replaced::Local,
+            Some(old) => {
+                drop(AllNodes::begin().or_raise());
+                match Reads::of(old).shared {
+                    true => Replaced::Shared,
+                    false => Replaced::Placeholder(done(Dependents::of(&[old]))),
+                }
+            }
+        };
+        Some(Self { name, replaces })
+    }
+
+    /// Returns whether the other nodes have to execute the statement.
+    fn after(&self) -> bool {
+        let Some(view) = parse_tree::relation_to_create(self.name) else { return false };
+        if relations::class(view).is_none_or(|view| view.relpersistence as u8 != pg_sys::RELPERSISTENCE_PERMANENT) {
+            return false;
+        }
+        let (reads, name) = (Reads::of(view), self.name);
+        let name = string!(name.relname).unwrap_or_default();
+        let Some(own) = reads.own else {
+            drop(AllNodes::begin().or_raise());
+            if matches!(self.replaces, Replaced::Local) {
+                // The statement's text lacks the view's owner, privileges and dependents.
+                done(dependents::withdraw(view).and_then(|()| dependents::share(&[view])));
+                return false;
+            }
+            return true;
+        };
+        let refuse = |detail| OrochiError::NotDone {
+            what: format!("cannot replace view \"{name}\" on this node only"),
+            sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
+            detail,
+            hint: Some("Distribute that relation first, or drop the view and create it again as a local view."),
+        };
+        let conflict = format!("The view exists on all nodes, and its new definition reads local relation {own}.");
+        match &self.replaces {
+            Replaced::Shared => refuse(conflict).raise(),
+            Replaced::Placeholder(objects) => {
+                if let Some(failure) = objects.withdraw() {
+                    refuse(format!("{conflict} Another node could not drop it: {}", failure.message)).raise();
+                }
+            }
+            Replaced::Nothing | Replaced::Local => {}
+        }
+        if reads.shared {
+            pgrx::notice!(
+                "view \"{name}\" is not propagated to other nodes, because it depends on local relation {own}"
+            );
+        }
+        false
+    }
+}
+
+/// Has the other nodes execute a statement that this one has executed.
+pub fn after(definition: &Definition) {
+    if definition.view.as_ref().is_some_and(|view| !view.after()) {
+        return;
+    }
+    definition.retyped.iter().try_for_each(|table| column_types::check(*table)).or_raise();
+    match run(definition) {
+        Ok(()) => {}
+        Err(error) if is_missing(&error) => {
+            definition.changed.iter().try_for_each(|object| object.require_local(&error)).or_raise();
+            pgrx::notice!("statement is not propagated to other nodes, because a dependency is missing there: {error}")
+        }
+        Err(error) => error.raise(),
+    }
+    if let Some(nodes) = AllNodes::connect().or_raise() {
+        definition.members.iter().for_each(|members| members.after(&nodes));
+        // A drop can reach tables that the user cannot name.
+        server::as_superuser(|| definition.tables.iter().try_for_each(|table| compare(&nodes, table))).or_raise();
+    }
+}
+
+/// Has all other nodes execute a statement, or none.
+fn run(definition: &Definition) -> Result<(), OrochiError> {
+    let Definition { text, search_path, copied_setting, .. } = definition;
+    let mut trouble = None;
+    let tried = subtransaction::attempt(|| {
+        let run =
+            |nodes: AllNodes| nodes.execute_with(text, search_path, &Default::default(), copied_setting.as_deref());
+        if let Err(error) = AllNodes::connect().and_then(|nodes| nodes.map_or(Ok(()), run)) {
+            trouble = Some(error);
+            OrochiError::Internal("another node rejected a propagated statement".into()).raise();
+        }
+    });
+    match (tried, trouble) {
+        (Ok(()), _) => Ok(()),
+        (Err(_), Some(error)) => Err(error),
+        (Err(failure), None) => failure.raise_as("could not propagate the statement to other nodes".into()),
+    }
+}
+
+fn is_missing(error: &OrochiError) -> bool {
+    super::shared_object::MISSING.contains(&error.sqlstate())
+}
+
+/// Raises an error unless all nodes have the same of a table, which may be gone.
+fn compare(nodes: &AllNodes, (table, name): &(Oid, String)) -> Result<(), OrochiError> {
+    // SAFETY: a look into the catalog.
+    if unsafe { pg_sys::get_rel_relkind(*table) } != 0 {
+        return table_ddl::compare(nodes, *table);
+    }
+    nodes.others().try_for_each(|link| {
+        let found = ask(link, "SELECT pg_catalog.to_regclass($1)", &[CString::new(name.as_str()).ok()])?;
+        match found.iter().all(String::is_empty) {
+            true => Ok(()),
+            false => Err(OrochiError::Unsupported {
+                what: format!("cannot drop distributed or reference table {name} on this node only"),
+                hint: Some("Drop that table first."),
+            }),
+        }
+    })
+}

@@ -1,0 +1,108 @@
+//! The objects other than tables that a joining node needs: dependencies of tables, and roles.
+
+use crate::cluster::connection;
+use crate::cluster::map::NodeId;
+use crate::cluster::settings;
+use crate::cluster::tables::SYSTEM;
+use crate::cluster::tables::ddl::views;
+use crate::cluster::tables::ddl_propagation::run_on;
+use crate::pg::catalog::operator_schemas;
+use crate::pg::error::OrRaise;
+use crate::pg::server::owner_code;
+use crate::pg::transaction::subtransaction;
+use crate::pg::{pg_sys, server};
+use pgrx::prelude::*;
+use pgrx::spi;
+
+pub const DEFINITIONS: &str =
+    concat!("WITH extensible AS (", include_str!("extensible_objects.sql"), "),", include_str!("definitions.sql"));
+
+/// The step of views, which need tables.
+const VIEWS: i32 = 4;
+
+/// So many names are told.
+const NAMES: usize = 10;
+
+struct Definition {
+    step: i32,
+    object: Option<pg_sys::Oid>,
+    name: String,
+    text: String,
+    owner: Option<pg_sys::Oid>,
+}
+
+/// What a node does not have yet.
+pub struct Definitions(Vec<Definition>);
+
+impl Definitions {
+    /// Schemas, types, functions, roles and so on of this node, and views of what all nodes have.
+    pub fn here() -> Result<Self, spi::Error> {
+        if !settings::ddl_propagation() {
+            return Ok(Self(Vec::new()));
+        }
+        let read = |row: spi::SpiHeapTupleData| {
+            let object = row.get::<i64>(2)?.and_then(|number| u32::try_from(number).ok()).map(pg_sys::Oid::from);
+            let text = |column| Ok::<_, spi::Error>(row.get::<String>(column)?.unwrap_or_default());
+            Ok(Definition {
+                step: row.get(1)?.unwrap_or(0),
+                object,
+                name: text(3)?,
+                text: text(4)?,
+                owner: row.get(5)?,
+            })
+        };
+        let all = || Spi::connect(|client| client.select(DEFINITIONS, None, &[])?.map(read).collect::<Result<_, _>>());
+        server::with_portable_settings(all).map(Self)
+    }
+
+    /// Creates on a node what can be created there, in whatever order they depend on each other; true if there was anything.
+    pub fn create_on(&mut self, node: NodeId, before_tables: bool) -> bool {
+        let initial = self.0.len();
+        loop {
+            let before = self.0.len();
+            self.0.retain(|wanted| {
+                before_tables && wanted.step == VIEWS || !wanted.is_shared() || !wanted.create_on(node)
+            });
+            if self.0.len() == before {
+                return before < initial;
+            }
+        }
+    }
+
+    /// Says what the node does without.
+    pub fn report(mut self, node: NodeId) {
+        self.0.retain(Definition::is_shared);
+        let names: Vec<_> = self.0.iter().take(NAMES).map(|wanted| wanted.name.as_str()).collect();
+        if !names.is_empty() {
+            let more = if self.0.len() > NAMES { ", and others" } else { "" };
+            pgrx::notice!(
+                "skipping objects whose required tables or software are missing on node {node}: {}{more}",
+                names.join(", ")
+            );
+        }
+    }
+}
+
+impl Definition {
+    fn is_shared(&self) -> bool {
+        self.step != VIEWS || self.object.is_some_and(views::is_shared)
+    }
+
+    /// Whether the node has it now. It may have had it before.
+    fn create_on(&self, node: NodeId) -> bool {
+        use PgSqlErrorCode::*;
+        let text =
+            self.object.map_or_else(|| self.text.clone(), |object| operator_schemas::wrap(object, self.text.clone()));
+        let text = format!("SET LOCAL check_function_bodies = off; {text}");
+        let run = || connection::to(node).and_then(|link| run_on(&link, &text, SYSTEM)).or_raise();
+        let tried = subtransaction::attempt(|| self.owner.map_or_else(run, |owner| owner_code::confine(owner, run)));
+        let known = [
+            ERRCODE_UNIQUE_VIOLATION,
+            ERRCODE_DUPLICATE_OBJECT,
+            ERRCODE_DUPLICATE_SCHEMA,
+            ERRCODE_DUPLICATE_FUNCTION,
+            ERRCODE_DUPLICATE_TABLE,
+        ];
+        tried.map_or_else(|failure| known.contains(&failure.sqlstate), |()| true)
+    }
+}
