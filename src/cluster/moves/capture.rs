@@ -120,7 +120,7 @@ pub(super) fn clean_up() {
 
 /// Waits out autovacuum and long transactions without blocking queries, and limits the following waits, which do block them.
 pub(super) fn prepare_to_lock(relation: Oid) {
-    settings::limit_lock_waits(super::cutover::quiet_wait());
+    settings::limit_lock_waits(super::locking::quiet_wait());
     Lock::relation(relation).acquire(pg_sys::ShareUpdateExclusiveLock);
     Lock::relation(relation).wait_for_holders();
     settings::limit_lock_waits(settings::lock_timeout());

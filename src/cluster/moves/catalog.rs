@@ -65,7 +65,7 @@ pub fn shards(running: &Move) -> Result<Vec<(Oid, Oid)>, OrochiError> {
         })
     };
     let sharded = tables(&running.group).into_iter().filter(|table| definition::has_own_shards(*table)).map(find);
-    sharded.chain(super::unsharded::with_storage(&running.group).map(|table| Ok((table, table)))).collect()
+    sharded.chain(unsharded_with_storage(&running.group).map(|table| Ok((table, table)))).collect()
 }
 
 /// The relations that store a shard's rows. The children of an unsharded table are tables of the group themselves.
@@ -104,4 +104,11 @@ impl Definition {
             }),
         }
     }
+}
+
+/// The unsharded tables and materialized views of a group that store rows.
+fn unsharded_with_storage(group: &str) -> impl Iterator<Item = Oid> {
+    tables(group).into_iter().filter(|table| {
+        unsharded::is(*table) && crate::pg::catalog::relation_kind(*table) != pg_sys::RELKIND_PARTITIONED_TABLE
+    })
 }

@@ -21,35 +21,8 @@ const LAYOUT: &str = "SELECT CASE WHEN bool_and(coalesce(NOT a.atthasmissing AND
     FROM pg_attribute a LEFT JOIN pg_type d ON d.oid = a.atttypid LEFT JOIN pg_type t ON t.oid = coalesce(nullif(d.typbasetype, 0), d.oid)
     WHERE a.attrelid = $1 AND a.attnum > 0";
 
-fn layout(relation: Oid) -> Option<String> {
+pub fn layout(relation: Oid) -> Option<String> {
     catalog::query::<(Option<String>,)>(LAYOUT, &[relation.into()]).pop()?.0
-}
-
-/// Sends a relation to its copy on the target: cold stripes by reference, and the rest by `send_rows`, for which `None` means all rows.
-/// Returns whether both now refer to the same objects.
-pub fn send(
-    table: Rel,
-    snapshot: Snap,
-    (target, relation): (NodeId, u32),
-    send_rows: impl Fn(Option<&[ItemPointerData]>) -> Result<(), OrochiError>,
-) -> Result<bool, OrochiError> {
-    let store = am::is_columnar(table.raw()).then(|| Store::open(table)).flatten();
-    let mut stripes = store.as_ref().map_or(Ok(Vec::new()), |store| stripe::list(store, snapshot))?;
-    stripes.retain(|described| described.meta.far.is_some());
-    let (Some(store), Some(first)) = (store, stripes.first().and_then(|first| first.meta.far)) else {
-        return send_rows(None).map(|()| false);
-    };
-    let offer = Request::CanImport { relation, layout: layout(table.oid()), object: far::key(&first, 0) };
-    if !offer.ask::<bool>(target)? {
-        send_rows(None)?;
-        return Request::Upload { relation, is_frozen: first.frozen }.run(target).map(|()| false);
-    }
-    for described in &stripes {
-        let stripe = handover::export(&store, described, snapshot)?;
-        progress::add_rows(stripe.live_rows.into());
-        Request::Import { relation, stripe }.run(target)?;
-    }
-    handover::other_rows(&store, snapshot, |tids| send_rows(Some(tids))).map(|()| true)
 }
 
 /// Whether this node has the source's column layout and bucket.

@@ -2,6 +2,7 @@
 //!
 //! [`crate::cluster::placement::cutover`] is the side of the statements that meet it.
 
+use super::locking::quiet_wait;
 use super::progress::{self, Phase};
 use super::published;
 use super::request::Request;
@@ -28,14 +29,6 @@ use std::time::{Duration, Instant};
 /// After a round of replay that was this short, the one in the cutover will be, too.
 const CAUGHT_UP: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
-const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
-
-/// The limit for lock waits that block nobody. Autovacuum yields after `deadlock_timeout`.
-pub fn quiet_wait() -> Duration {
-    // SAFETY: only the main thread changes settings.
-    settings::lock_timeout()
-        + Duration::from_millis(1000 + u64::from(unsafe { pg_sys::DeadlockTimeout }.unsigned_abs()))
-}
 
 /// Does everything but commit. Returns when statements began to wait.
 pub fn run(running: &Move) -> Result<Instant, OrochiError> {
@@ -69,7 +62,7 @@ pub fn run(running: &Move) -> Result<Instant, OrochiError> {
                 return Ok(paused_at);
             }
             progress::enter(Phase::CatchingUp);
-            super::mover::sleep(backoff);
+            super::sleep(backoff);
             backoff = MAX_BACKOFF.min(2 * backoff);
         }
     }
@@ -116,51 +109,4 @@ fn switch(running: &Move, nodes: &[NodeId], transfers: Vec<Transfer>) -> Result<
     }
     // Last, when even the writers that name a shard directly are locked out.
     published::hand_over(running)
-}
-
-/// Prepares this node for a long transaction. Its statements must know of the move before the cutover.
-pub fn begin(version: u64) -> Result<(), OrochiError> {
-    for (name, value) in OWN_SETTINGS.iter().filter(|(name, _)| name.to_bytes().ends_with(b"_timeout")) {
-        server::set_for_transaction(name, value);
-    }
-    map::awaited(version)?
-        .filter(|map| map.version >= version)
-        .map(drop)
-        .ok_or_else(|| restart("A node has a stale cluster map."))
-}
-
-pub fn await_transactions(group: &str) {
-    catalog::tables(group).into_iter().for_each(|table| Lock::relation(table).wait_for_holders());
-}
-
-pub fn close_gate(group: &str) {
-    gate::close_gate(&catalog::tables(group));
-}
-
-/// Waits until nobody uses the group. A lock request would block the statements that other nodes still send.
-pub fn drain(group: &str, within: Duration) -> Result<(), OrochiError> {
-    let (deadline, tables) = (Instant::now() + within, catalog::tables(group));
-    while tables.iter().any(|table| Lock::relation(*table).is_held_by_others()) {
-        if Instant::now() > deadline {
-            return Err(OrochiError::NotDone {
-                what: format!("could not lock co-location group \"{group}\" for a shard move"),
-                sqlstate: PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE,
-                detail: "Transactions were still using it. The move will retry.".into(),
-                hint: Some("If this repeats, raise orochi.shard_move_lock_timeout."),
-            });
-        }
-        process::wait(DRAIN_POLL_INTERVAL);
-    }
-    Ok(())
-}
-
-/// Locks the group on this node, and records the cutover.
-pub fn lock(group: &str, token: i64) {
-    for table in catalog::tables(group) {
-        OpenRel::table(table, pg_sys::AccessExclusiveLock).rel().invalidate();
-    }
-    drop(gate::internal_table(c"shard_cutover", pg_sys::ExclusiveLock));
-    let sql =
-        "WITH old AS (DELETE FROM orochi_internal.shard_cutover) INSERT INTO orochi_internal.shard_cutover VALUES ($1)";
-    done(Spi::run_with_args(sql, &[token.into()]));
 }

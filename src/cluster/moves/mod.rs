@@ -2,7 +2,7 @@
 //!
 //! - [`sql`]: the functions that queue moves in Raft. [`rebalance`]: measures shards for the [`planner`], which is free of PostgreSQL.
 //! - [`supervisor`]: each node's job, which starts the [`mover`] on the source of a move. [`progress`]: what they share.
-//! - [`transfer`]: copies a shard, and replays what [`capture`] has logged. [`cold`]: chunks in the object store. [`cutover`]: the switch.
+//! - [`transfer`]: copies a shard, and replays what [`capture`] has logged. [`cold`]: chunks in the object store. [`cutover`]: the switch, with [`locking`] on each node.
 //! - [`request`]: what nodes ask of each other. [`staging`], [`replay`]: the target's side. [`catalog`]: what a shard consists of.
 //! - [`unsharded`]: single-shard tables that have no shard. [`published`]: logical replication.
 
@@ -10,7 +10,11 @@ mod audit;
 pub mod capture;
 mod catalog;
 mod cold;
+mod cold_transfer;
 mod cutover;
+mod launch;
+mod locking;
+mod measurement;
 mod mover;
 mod planner;
 mod progress;
@@ -30,8 +34,9 @@ use super::raft::state::{Command, Outcome};
 use super::raft::{client, membership};
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys;
+use crate::pg::server::process;
 use pgrx::PgSqlErrorCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -61,5 +66,13 @@ fn restart(detail: &str) -> OrochiError {
         sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
         detail: detail.into(),
         hint: None,
+    }
+}
+
+/// Sleeps even if the latch is set.
+fn sleep(duration: Duration) {
+    let start = Instant::now();
+    while let Some(left) = duration.checked_sub(start.elapsed()) {
+        process::wait(left.max(Duration::from_millis(1)));
     }
 }

@@ -2,6 +2,7 @@
 //! cutover committed, or starts the move again.
 
 use super::progress::{self, Phase};
+use super::sleep;
 use super::{capture, catalog, cutover, now, propose};
 use crate::cluster::map::moves::{Ending, Move, MoveResult};
 use crate::cluster::placement::cutover::has_committed;
@@ -38,28 +39,6 @@ const SETTINGS: [(&CStr, &CStr); 10] = [
     (c"synchronous_commit", c"on"),
     (c"orochi.read_frozen", c"on"),
 ];
-
-/// The superuser who exists on all nodes.
-pub fn cluster_user() -> pg_sys::Oid {
-    Directory::default()
-        .identity()
-        .map_or(pg_sys::BOOTSTRAP_SUPERUSERID.into(), |identity| role_oid(Some(&identity.user)))
-}
-
-/// Starts the process unless it is running.
-pub fn start() -> Result<(), OrochiError> {
-    let argument = u64::from(database::current().to_u32()) << 32 | u64::from(cluster_user().to_u32());
-    let spec = WorkerSpec { kind: "orochi shard mover", function: "orochi_shard_mover_main", argument };
-    if progress::mover().is_some() || spec.start_now() {
-        return Ok(());
-    }
-    Err(OrochiError::NotDone {
-        what: "could not start the shard mover".into(),
-        sqlstate: PgSqlErrorCode::ERRCODE_CONFIGURATION_LIMIT_EXCEEDED,
-        detail: "All background worker slots are in use.".into(),
-        hint: Some("Raise max_worker_processes."),
-    })
-}
 
 // SAFETY: the name is unique to this library.
 #[pg_guard]
@@ -166,14 +145,6 @@ fn attempt(running: &Move) -> Duration {
         cutover::run(running).or_raise()
     });
     paused_at.elapsed()
-}
-
-/// Sleeps even if the latch is set.
-pub fn sleep(duration: Duration) {
-    let start = Instant::now();
-    while let Some(left) = duration.checked_sub(start.elapsed()) {
-        process::wait(left.max(Duration::from_millis(1)));
-    }
 }
 
 fn describe(failure: &Failure) -> String {

@@ -1,5 +1,6 @@
 //! Measures the shards on all nodes, and turns the planner's choices into queued moves.
 
+use super::measurement::Measurement;
 use super::planner::{self, Shard};
 use super::request::Request;
 use super::{catalog, mover, now, propose, settings};
@@ -14,19 +15,6 @@ use std::time::Duration;
 
 /// Busy sessions report their statistics once a second.
 const LOAD_SAMPLE: Duration = Duration::from_secs(3);
-
-/// Keeps no lock on any shard, because the session may go on to wait for a move.
-const MEASURE: &str = "SELECT d.colocation_group, shard,
-        coalesce(sum(pg_total_relation_size(leaf)), 0),
-        sum(pg_stat_get_tuples_returned(leaf) + pg_stat_get_tuples_inserted(leaf) + pg_stat_get_tuples_updated(leaf) + pg_stat_get_tuples_deleted(leaf)
-            + (SELECT coalesce(sum(pg_stat_get_tuples_returned(indexrelid)), 0) FROM pg_index WHERE indrelid = leaf))
-    FROM orochi.distributed_tables d JOIN pg_seclabel l ON l.objoid = d.table_name AND l.objsubid = 0 AND l.provider = 'orochi_cluster', LATERAL (
-        SELECT rtrim(split_part(pg_get_expr(s.relpartbound, 0), 'remainder ', 2), ')')::int, coalesce(chunk.inhrelid, s.oid)
-        FROM pg_partitioned_table p JOIN pg_inherits i ON i.inhparent = p.partrelid JOIN pg_class s ON s.oid = i.inhrelid
-        LEFT JOIN pg_inherits chunk ON chunk.inhparent = s.oid
-        WHERE p.partrelid = d.table_name AND p.partstrat = 'h' AND l.label NOT LIKE 'shards=1, rows=%'
-        UNION ALL SELECT 0, l.objoid WHERE l.label LIKE 'shards=1, rows=here%') leaves (shard, leaf)
-    GROUP BY 1, 2";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Strategy {
@@ -60,15 +48,6 @@ impl Goal {
     }
 }
 
-/// Group, shard, bytes, and rows read or written so far.
-type Measurement = (String, u32, u64, u64);
-
-pub fn measure_locally() -> Vec<Measurement> {
-    server::with_setting(c"stats_fetch_consistency", Some(c"none"), || {
-        server::with_setting(c"lock_timeout", Some(c"5s"), || catalog::query(MEASURE, &[]))
-    })
-}
-
 /// The bytes and the row counter of each shard. Groups without tables are missing.
 pub type Measurements = BTreeMap<(String, u32), (u64, u64)>;
 
@@ -85,7 +64,7 @@ pub fn plan(map: &ClusterMap, goal: Goal) -> Result<Vec<Move>, OrochiError> {
     let strategy = if let Goal::Balance(strategy, _) = goal { strategy } else { Strategy::Size };
     let (measured, mut later) = (measure(map)?, BTreeMap::new());
     if strategy == Strategy::Load {
-        mover::sleep(LOAD_SAMPLE);
+        super::sleep(LOAD_SAMPLE);
         later = measure(map)?;
     }
     let (mut moves, mut shards) = (Vec::new(), Vec::new());

@@ -3,7 +3,7 @@
 use super::capture::Change;
 use super::catalog::Definition;
 use super::unsharded;
-use super::{cold, cutover, mover, progress, rebalance, replay, staging};
+use super::{cold, launch, locking, measurement, progress, replay, staging};
 use crate::cluster::connection::{self, Reply};
 use crate::cluster::map::{self, NodeId};
 use crate::cluster::tables::here;
@@ -146,14 +146,14 @@ impl Request {
 
     fn execute(&self) -> Result<serde_json::Value, OrochiError> {
         match self {
-            Self::Measure => return Ok(json!(rebalance::measure_locally())),
-            Self::StartMover { version } => map::awaited(*version).and_then(|_| mover::start())?,
+            Self::Measure => return Ok(json!(measurement::measure_locally())),
+            Self::StartMover { version } => map::awaited(*version).and_then(|_| launch::start())?,
             Self::Progress { move_id } => return Ok(json!(progress::report(*move_id))),
-            Self::Begin { version } => cutover::begin(*version)?,
-            Self::AwaitTransactions { group } => cutover::await_transactions(group),
-            Self::CloseGate { group } => cutover::close_gate(group),
-            Self::Drain { group, within } => cutover::drain(group, *within)?,
-            Self::Lock { group, token } => cutover::lock(group, *token),
+            Self::Begin { version } => locking::begin(*version)?,
+            Self::AwaitTransactions { group } => locking::await_transactions(group),
+            Self::CloseGate { group } => locking::close_gate(group),
+            Self::Drain { group, within } => locking::drain(group, *within)?,
+            Self::Lock { group, token } => locking::lock(group, *token),
             Self::Create { table, shard, definition } => {
                 return Ok(json!(staging::create(table, shard.map(Into::into), definition)?));
             }

@@ -1,5 +1,6 @@
 //! The maintenance job that starts and interrupts this node's mover, and runs the background rebalancer.
 
+use super::launch;
 use super::rebalance::{self, Goal, Strategy};
 use super::{capture, mover, now, progress, propose, settings};
 use crate::audit;
@@ -55,7 +56,7 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
 fn supervise(map: &ClusterMap) -> Result<(), OrochiError> {
     if CLEAN_AT.get() != Some(map.version) && progress::mover().is_none() {
         match map.moves.queue.iter().any(|queued| queued.source == map.me) || capture::has_leftovers() {
-            true => mover::start()?,
+            true => launch::start()?,
             false => CLEAN_AT.set(Some(map.version)),
         }
     }
@@ -78,7 +79,7 @@ fn rebalance_if_due(map: &ClusterMap) -> Result<(), OrochiError> {
         return Ok(());
     }
     REBALANCED_AT.set(Instant::now());
-    server::as_user(mover::cluster_user(), || {
+    server::as_user(launch::cluster_user(), || {
         let moves = rebalance::plan(map, Goal::Balance(Strategy::Size, BACKGROUND_THRESHOLD))?;
         if !moves.is_empty() {
             audit::immediate("rebalance_shards", |operation| {

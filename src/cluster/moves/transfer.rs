@@ -1,6 +1,7 @@
 //! Copies one table's shard to the target, chunk by chunk, and keeps the copy up to date.
 
 use super::catalog::{self, Definition};
+use super::cold_transfer;
 use super::progress::{self, Phase};
 use super::request::Request;
 use super::{capture, cold, restart, staging};
@@ -86,8 +87,9 @@ impl Transfer {
             }
             .ask(self.target)?
         };
-        let shares_objects =
-            cold::send(leaf, snapshot, (self.target, on_target), |tids| self.send_rows(leaf, snapshot, tids, &name))?;
+        let shares_objects = cold_transfer::send(leaf, snapshot, (self.target, on_target), |tids| {
+            self.send_rows(leaf, snapshot, tids, &name)
+        })?;
         Ok(Leaf { on_target, position: capture::position(snapshot), shares_objects })
     }
 

@@ -11,13 +11,6 @@ use crate::pg::error::OrochiError;
 use crate::pg::partition::repartition::storage;
 use crate::pg::pg_sys::{self, Oid};
 
-/// The unsharded tables and materialized views of a group that store rows.
-pub fn with_storage(group: &str) -> impl Iterator<Item = Oid> {
-    catalog::tables(group)
-        .into_iter()
-        .filter(|table| unsharded::is(*table) && relation_kind(*table) != pg_sys::RELKIND_PARTITIONED_TABLE)
-}
-
 /// Locks the target's table against autovacuum, and returns its OID and name.
 pub fn open_target(name: &str) -> Result<(u32, String), OrochiError> {
     let table = staging::find(name);

@@ -342,7 +342,7 @@ impl Aggregate {
             return Outcome::NumericLiteral(moments.variance(sample, root));
         }
         let (sum, squares) = squares.numerics(group, server);
-        Outcome::Spread(VarianceSums { sum, squares, count, sample, root })
+        Outcome::VarianceSums(VarianceSums { sum, squares, count, sample, root })
     }
 
     /// Appends what a group has come to so far, for [`Self::merge`].

@@ -32,7 +32,7 @@ impl<C: Channels> Member<C> {
     }
 
     /// Whether the other voters that answer and pass a test are a majority.
-    fn most_other_voters(&self, test: impl Fn(&super::Heard) -> bool) -> bool {
+    fn most_other_voters(&self, test: impl Fn(&super::PeerStatus) -> bool) -> bool {
         let (voters, heard) = (self.voters(), lock(&self.heard));
         let others = voters.iter().filter_map(|voter| heard.get(voter));
         2 * others.filter(|heard| heard.is_fresh(self.pace) && test(heard)).count() > voters.len()

@@ -21,7 +21,7 @@ pub unsafe fn datum(outcome: Outcome, kind: Kind, approximate: Option<&Approxima
             Outcome::Double(value) => Datum::from(value.to_bits()),
             Outcome::Bytes(bytes) => copied(&bytes),
             Outcome::Sketch(sketch) => approximate?.result(sketch.map(|sketch| *sketch))?,
-            Outcome::Spread(spread) => variance::numeric(&spread),
+            Outcome::VarianceSums(spread) => variance::numeric(&spread),
             Outcome::NumericLiteral(text) => {
                 let text = copied((text + "\0").as_bytes()).cast_mut_ptr();
                 pg_sys::OidInputFunctionCall(Oid::from(pg_sys::F_NUMERIC_IN), text, pg_sys::InvalidOid, -1)

@@ -38,6 +38,8 @@ mod strings;
 mod stripes;
 
 use super::{MAX_RAW, MemorySource, Table, Values, varlena};
+use crate::codecs::{dictionary, encode, frame, fsst};
+use crate::summaries::sketch;
 use crate::*;
 use random::Random;
 use stripes::{check_codec, check_column};

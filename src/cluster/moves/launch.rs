@@ -1,0 +1,41 @@
+//! Starts the shard mover.
+
+use super::progress::{self, Phase};
+use super::{capture, catalog, cutover, now, propose};
+use crate::cluster::map::moves::{Ending, Move, MoveResult};
+use crate::cluster::placement::cutover::has_committed;
+use crate::cluster::raft::directory::Directory;
+use crate::cluster::raft::state::moves::Change;
+use crate::cluster::{fence, map, tables};
+use crate::pg::catalog::unsharded;
+use crate::pg::compat::workers::OWN_SETTINGS;
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::pg_sys;
+use crate::pg::server::identity::role_oid;
+use crate::pg::server::worker::{self, Failure, WorkMemory, WorkerSpec};
+use crate::pg::server::{self, database, process};
+use pgrx::prelude::*;
+use std::ffi::CStr;
+use std::time::{Duration, Instant};
+
+/// The superuser who exists on all nodes.
+pub fn cluster_user() -> pg_sys::Oid {
+    Directory::default()
+        .identity()
+        .map_or(pg_sys::BOOTSTRAP_SUPERUSERID.into(), |identity| role_oid(Some(&identity.user)))
+}
+
+/// Starts the process unless it is running.
+pub fn start() -> Result<(), OrochiError> {
+    let argument = u64::from(database::current().to_u32()) << 32 | u64::from(cluster_user().to_u32());
+    let spec = WorkerSpec { kind: "orochi shard mover", function: "orochi_shard_mover_main", argument };
+    if progress::mover().is_some() || spec.start_now() {
+        return Ok(());
+    }
+    Err(OrochiError::NotDone {
+        what: "could not start the shard mover".into(),
+        sqlstate: PgSqlErrorCode::ERRCODE_CONFIGURATION_LIMIT_EXCEEDED,
+        detail: "All background worker slots are in use.".into(),
+        hint: Some("Raise max_worker_processes."),
+    })
+}

@@ -1,0 +1,80 @@
+//! Each node's part in a cutover: it waits for the users of a co-location group, and then locks it.
+
+use super::progress::{self, Phase};
+use super::published;
+use super::request::Request;
+use super::transfer::Transfer;
+use super::{catalog, now, restart, settings};
+use crate::cluster::map::moves::Move;
+use crate::cluster::map::{self, NodeId};
+use crate::cluster::placement::cutover as gate;
+use crate::cluster::tables::AllNodes;
+use crate::cluster::tables::sequences::placement;
+use crate::cluster::transaction::ddl_lock;
+use crate::pg::catalog::unsharded;
+use crate::pg::compat::workers::OWN_SETTINGS;
+use crate::pg::error::done;
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::memory::ScratchContext;
+use crate::pg::server::{self, process, worker};
+use crate::pg::storage::locks::Lock;
+use crate::pg::transaction::subtransaction;
+use crate::pg::{OpenRel, pg_sys};
+use pgrx::{PgSqlErrorCode, Spi};
+use std::time::{Duration, Instant};
+
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// The limit for lock waits that block nobody. Autovacuum yields after `deadlock_timeout`.
+pub fn quiet_wait() -> Duration {
+    // SAFETY: only the main thread changes settings.
+    settings::lock_timeout()
+        + Duration::from_millis(1000 + u64::from(unsafe { pg_sys::DeadlockTimeout }.unsigned_abs()))
+}
+
+/// Prepares this node for a long transaction. Its statements must know of the move before the cutover.
+pub fn begin(version: u64) -> Result<(), OrochiError> {
+    for (name, value) in OWN_SETTINGS.iter().filter(|(name, _)| name.to_bytes().ends_with(b"_timeout")) {
+        server::set_for_transaction(name, value);
+    }
+    map::awaited(version)?
+        .filter(|map| map.version >= version)
+        .map(drop)
+        .ok_or_else(|| restart("A node has a stale cluster map."))
+}
+
+pub fn await_transactions(group: &str) {
+    catalog::tables(group).into_iter().for_each(|table| Lock::relation(table).wait_for_holders());
+}
+
+pub fn close_gate(group: &str) {
+    gate::close_gate(&catalog::tables(group));
+}
+
+/// Waits until nobody uses the group. A lock request would block the statements that other nodes still send.
+pub fn drain(group: &str, within: Duration) -> Result<(), OrochiError> {
+    let (deadline, tables) = (Instant::now() + within, catalog::tables(group));
+    while tables.iter().any(|table| Lock::relation(*table).is_held_by_others()) {
+        if Instant::now() > deadline {
+            return Err(OrochiError::NotDone {
+                what: format!("could not lock co-location group \"{group}\" for a shard move"),
+                sqlstate: PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE,
+                detail: "Transactions were still using it. The move will retry.".into(),
+                hint: Some("If this repeats, raise orochi.shard_move_lock_timeout."),
+            });
+        }
+        process::wait(DRAIN_POLL_INTERVAL);
+    }
+    Ok(())
+}
+
+/// Locks the group on this node, and records the cutover.
+pub fn lock(group: &str, token: i64) {
+    for table in catalog::tables(group) {
+        OpenRel::table(table, pg_sys::AccessExclusiveLock).rel().invalidate();
+    }
+    drop(gate::internal_table(c"shard_cutover", pg_sys::ExclusiveLock));
+    let sql =
+        "WITH old AS (DELETE FROM orochi_internal.shard_cutover) INSERT INTO orochi_internal.shard_cutover VALUES ($1)";
+    done(Spi::run_with_args(sql, &[token.into()]));
+}
