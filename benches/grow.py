@@ -10,7 +10,6 @@ import contextlib
 import itertools
 import json
 import os
-import re
 import sys
 import threading
 import time
@@ -25,10 +24,11 @@ import django  # noqa: E402
 from django.core.management import call_command  # noqa: E402
 from django.db import connections, models, transaction  # noqa: E402
 
-from harness import process, scratch, settings  # noqa: E402
+from harness import docs, process, scratch, settings  # noqa: E402
 from harness.cluster import Cluster  # noqa: E402
 from harness.server import Server  # noqa: E402
 
+TUTORIAL = ROOT / "docs/guides/growing.md"
 DEVICES, READINGS_PER_DEVICE, CLIENTS = settings.size((60, 20, 2), (2000, 500, 4))
 THINK_TIME = settings.size(0.2, 0.01)
 START = datetime.now(UTC).replace(microsecond=0)
@@ -65,7 +65,7 @@ class Deployment:
     def __init__(self, servers: list[Server], twin: Server) -> None:
         self.servers, self.twin = servers, twin
         self.numbers = itertools.count(1)
-        self.steps = iter(re.findall(r"```sql\n(.*?)```", (ROOT / "docs/guides/growing.md").read_text(), re.S))
+        self.steps = iter(docs.blocks(TUTORIAL))
         login = {"ENGINE": "django.db.backends.postgresql", "HOST": "127.0.0.1", "USER": "postgres", "NAME": "postgres"}
         django.conf.settings.configure(
             INSTALLED_APPS=["django.contrib.contenttypes", "django.contrib.auth", "fleet"], DEFAULT_AUTO_FIELD="django.db.models.BigAutoField",
@@ -82,11 +82,11 @@ class Deployment:
                     SELECT id, timestamptz '{START}' - h * INTERVAL '3 hours', h FROM fleet_device, generate_series(1, {READINGS_PER_DEVICE}) h""")
 
     def next_step(self) -> None:
-        """Runs the tutorial's next block on the first server."""
-        text = next(self.steps)
-        print(text, end="", flush=True)
-        text = re.sub(r"'db(\d).example.com', 5432", lambda match: f"'127.0.0.1', {self.servers[int(match[1]) - 1].port}", text)
-        self.servers[0].psql(text.replace("/data/readings", str(self.servers[0].root)))
+        """Runs the tutorial's next block on the first server, and checks its output."""
+        block = next(self.steps)
+        print(block.text, flush=True)
+        text = block.text.replace("/data/readings", str(self.servers[0].root))
+        docs.run(self.servers[0], "postgres", TUTORIAL, block._replace(text=text), self.servers)
 
     def feed(self, number: int) -> None:
         """Gives the pipeline one message."""

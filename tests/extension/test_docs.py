@@ -1,88 +1,42 @@
-"""The documentation: its SQL runs, and its lists of settings and functions are complete.
+"""The documentation: its SQL runs and prints what the pages show, its links resolve, and its lists of settings and functions are complete."""
 
-A block of SQL may have comments before it that say what else is to happen:
-
-    <!-- error: 55000 -->           its last statement fails with this SQLSTATE
-    <!-- not run: REASON -->        it is left alone
-    <!-- without the library -->    it runs on a server that does not preload the library
-"""
-
+import functools
+import itertools
 import re
 from collections import Counter
-from pathlib import Path
-from typing import NamedTuple
 
 import pytest
 
 from harness import settings
+from harness.cluster import Cluster
+from harness.docs import ADDRESS, ROOT, blocks, run, shows
+from harness.machines import Machines
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="the documentation is about columnar tables")
 
-ROOT = Path(__file__).resolve().parents[2]
-PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
-_COMMENT = re.compile(r"<!-- (?P<word>error|not run|without the library)(?:: (?P<rest>.+?))? -->")
+PAGES = [*sorted(ROOT.glob("*.md")), ROOT / "tests/README.md", *sorted((ROOT / "docs").rglob("*.md"))]
+EXAMPLES = {page: [block for block in blocks(page) if "not run" not in block.marks] for page in PAGES}
 
 
-class Block(NamedTuple):
-    """A fenced block of SQL: the line of its first statement, its text, and the comments before it."""
-
-    line: int
-    text: str
-    marks: dict
+def parameters(chosen):
+    """A test for each page that has blocks. File names alone are not unique."""
+    return [pytest.param(page, some, id=str(page.relative_to(ROOT)).removeprefix("docs/")) for page, some in chosen.items() if some]
 
 
-def blocks(page):
-    """The blocks of SQL of a page."""
-    found, marks, body, first = [], {}, None, 0
-    for number, line in enumerate(page.read_text(encoding="utf-8").splitlines(), 1):
-        if body is not None:
-            if line.startswith("```"):
-                found.append(Block(first, "\n".join(body), marks))
-                marks, body = {}, None
-            else:
-                body.append(line)
-        elif line == "```sql":
-            body, first = [], number + 1
-        elif line.startswith("<!--"):
-            comment = _COMMENT.fullmatch(line)
-            assert comment, f"{page.name}:{number}: unknown comment {line}"
-            marks[comment["word"]] = comment["rest"]
-        elif line:
-            assert not marks, f"{page.name}:{number}: a comment about SQL without SQL after it"
-    assert body is None and not marks, f"{page.name} ends inside a block"
-    return found
+def on_one_server(preloaded):
+    """Each page's blocks up to the first that needs a cluster."""
+    def wanted(some):
+        leading = itertools.takewhile(lambda block: not block.marks.keys() & {"nodes", "standbys"}, some)
+        return [block for block in leading if ("without the library" not in block.marks) == preloaded]
+    return parameters({page: wanted(some) for page, some in EXAMPLES.items()})
 
 
-def run(server, database, page, block):
-    """Runs a block as a session of its own; psql splits it, and counts lines as the page does."""
-    text = "\n" * (block.line - 1) + block.text
-    done = server.run("psql", "-X", "-q", "-v", "ON_ERROR_STOP=1", "-v", "VERBOSITY=verbose", "-d", server.dsn(database), "-f", "-",
-                      stdin=text, check=False)
-    expected = block.marks.get("error")
-    if expected is None:
-        message = done.stderr.replace("psql:<stdin>", page.name)
-        assert done.returncode == 0, f"{page.name}:{block.line}: the block fails\n{message}"
-        return
-    error = re.search(r"^psql:<stdin>:(\d+): ERROR:  (\w{5}):", done.stderr, re.M)
-    assert error and error[2] == expected, f"{page.name}:{block.line}: not the error {expected}\n{done.stderr}"
-    last = block.line + block.text.rstrip().count("\n")
-    assert int(error[1]) == last, f"{page.name}:{error[1]}: the error is not of the block's last statement\n{done.stderr}"
+def marked(mark):
+    """All blocks of the pages that have this mark."""
+    return parameters({page: some for page, some in EXAMPLES.items() if any(mark in block.marks for block in some)})
 
 
-def page_id(page):
-    """The test ID of a page. File names alone are not unique."""
-    return str(page.relative_to(ROOT)).removeprefix("docs/")
-
-
-def with_sql(mark=None):
-    """The pages that have blocks for a server of the kind asked for, and these blocks."""
-    def wanted(block):
-        return "not run" not in block.marks and ("without the library" in block.marks) == (mark is not None)
-    chosen = {page: [block for block in blocks(page) if wanted(block)] for page in PAGES}
-    return [pytest.param(page, some, id=page_id(page)) for page, some in chosen.items() if some]
-
-
-@pytest.mark.parametrize("page, some", with_sql())
+@pytest.mark.parametrize("page, some", on_one_server(preloaded=True))
 def test_sql(server, database, page, some):
     """Every block of a page does what the page says, one after the other."""
     if any("CREATE EXTENSION orochi;" in block.text for block in some):
@@ -91,7 +45,7 @@ def test_sql(server, database, page, some):
         run(server, database, page, block)
 
 
-@pytest.mark.parametrize("page, some", with_sql("without the library"))
+@pytest.mark.parametrize("page, some", on_one_server(preloaded=False))
 def test_sql_without_the_library(make_server, page, some):
     """The blocks about servers that do not preload the library, on tables made when it was."""
     server = make_server(name="docs")
@@ -104,6 +58,43 @@ def test_sql_without_the_library(make_server, page, some):
     server.start()
     for block in some:
         run(server, "docs", page, block)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("page, some", marked("nodes"))
+def test_sql_on_a_cluster(installation, copies, page, some):
+    """The page starts with the marked number of nodes. Further servers that it names are running, for it to add."""
+    nodes = next(int(block.marks["nodes"]) for block in some if "nodes" in block.marks)
+    named = [int(number) for block in some for number in ADDRESS.findall(block.text)]
+    copies.extend(Cluster(installation, size=max([nodes, *named])).servers)
+    for server in copies:
+        server.init().start().query("CREATE EXTENSION orochi")
+    for server in copies[1:nodes]:
+        copies[0].query("SELECT orochi.add_node('127.0.0.1', %s)", (server.port,))
+    for block in some:
+        run(copies[int(block.marks.get("on node", 1)) - 1], "postgres", page, block, copies)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("page, some", marked("standbys"))
+def test_sql_with_standbys(installation, page, some):
+    with Machines(installation, relayed=False) as machines:
+        machines.add_standbys()
+        for block in some:
+            if "kill machine" in block.marks:
+                machines.settle()
+                for server in machines.on(int(block.marks["kill machine"])):
+                    server.crash()
+            run(machines.primaries[int(block.marks.get("on node", 1)) - 1], "postgres", page, block)
+
+
+def test_wrong_output_is_detected():
+    printed = " x \n---\n 0\n\n a | b  \n---+----\n 1 | -2\n 3 |  4\n\n"
+    assert shows("a | b\n1 | -2\n3 | ...", printed)
+    for wrong in ("x\n0", "a | b\n1 | 2\n3 | 4", "a | b\n1 | -2", "a | b\n3 | 4\n1 | -2"):
+        assert not shows(wrong, printed)
+    plan = " QUERY PLAN \n---\n Sort\n   Sort Key: a\n   ->  Result\n\n"
+    assert shows("Sort\n  ->  Result", plan) and not shows("  ->  Result\nSort", plan)
 
 
 def tables(page):
@@ -159,16 +150,21 @@ def test_functions(server, database):
     assert documented == real, "\n".join(["undocumented:", *(real - documented), "not in the extension:", *(documented - real)])
 
 
+@functools.cache
 def anchors(page):
     """The names under which a page's headings can be linked to."""
     headings = re.findall(r"^#+ (.*)$", page.read_text(encoding="utf-8"), re.M)
     return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
-@pytest.mark.parametrize("page", PAGES, ids=page_id)
-def test_links(page):
-    """Links between files of the repository lead somewhere."""
-    for target, anchor in re.findall(r"\]\((?!https?:)([^)#]*)(?:#([^)]*))?\)", page.read_text(encoding="utf-8")):
-        path = page.parent / target if target else page
-        assert path.exists(), f"{page.name} links to {target}"
-        assert not anchor or anchor in anchors(path), f"{page.name} links to {target}#{anchor}"
+def test_links():
+    """Links between files of the repository lead somewhere, and some other page links to each page."""
+    broken, linked = [], {ROOT / "README.md"}
+    for page in PAGES:
+        for target, anchor in re.findall(r"\]\((?!https?:)([^)#]*)(?:#([^)]*))?\)", page.read_text(encoding="utf-8")):
+            path = (page.parent / target).resolve() if target else page
+            linked |= {path} - {page}
+            if not path.exists() or anchor and anchor not in anchors(path):
+                broken.append(f"{page.relative_to(ROOT)} links to {target}#{anchor}")
+    assert not broken, "\n".join(broken)
+    assert not set(PAGES) - linked

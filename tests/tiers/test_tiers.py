@@ -8,8 +8,7 @@ import time
 import psycopg2
 import pytest
 
-from extension import test_docs
-from harness import process, settings
+from harness import docs, process, settings
 from harness.objects import SECRET_KEY, ObjectServer
 from harness.server import Server
 from harness.session import ok, perform
@@ -455,8 +454,8 @@ def test_standby(make_server, store, copies):
 def test_documentation(shared, store):
     """The examples of docs/guides/tiers.md run where there is an object store."""
     shared.create_database("docs")
-    for block in test_docs.blocks(test_docs.ROOT / "docs/guides/tiers.md"):
-        test_docs.run(shared, "docs", test_docs.ROOT / "docs/guides/tiers.md", block)
+    for block in docs.blocks(docs.ROOT / "docs/guides/tiers.md"):
+        docs.run(shared, "docs", docs.ROOT / "docs/guides/tiers.md", block)
     shared.query("DROP DATABASE docs WITH (FORCE)")
 
 
