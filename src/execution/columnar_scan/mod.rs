@@ -1,5 +1,17 @@
 //! ColumnarScan: column projection and zone map pruning.
 //!
+//! ```text
+//! SELECT total FROM orders WHERE id < 100;
+//!
+//! Custom Scan (ColumnarScan) on orders
+//!   Filter: (id < 100)
+//!   Columns: 2 of 5
+//!   Zone-Map Filter: (id < 100)
+//! ```
+//!
+//! Stripes and vectors are skipped if their zone maps or Bloom filters rule out the predicates. The others are filtered a vector at a time,
+//! and only the columns that the query uses are decoded. Rows of the row store are read between the stripes.
+//!
 //! - [`planning`], [`estimate`], [`alternatives`]: planner paths. [`node`], [`parallel`], [`explain`]: executor callbacks.
 //! - [`predicate`], [`zone_filter`]: predicate pushdown. [`summary`]: metadata-only results.
 //! - [`cold_cost`], [`chunk_prefetch`]: planning and prefetching for cold chunks.

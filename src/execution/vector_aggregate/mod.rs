@@ -1,5 +1,14 @@
 //! VectorAggregate: vectorized hash aggregation.
 //!
+//! ```text
+//! SELECT customer, sum(total) FROM orders GROUP BY customer;
+//!
+//! Custom Scan (VectorAggregate)
+//!   Group Key: customer
+//!   ->  Custom Scan (ColumnarScan) on orders
+//!         Columns: 2 of 5
+//! ```
+//!
 //! The hash table is keyed by machine words (see [`Groups`](orochi_kernels::aggregate::Groups)), and transition states are
 //! arrays indexed by group. The node's slots have the child's columns, with only the keys filled in, followed by the
 //! aggregates. PostgreSQL evaluates HAVING and the target list.

@@ -1,5 +1,14 @@
 //! VectorSort: sorts batches, for ORDER BY, DISTINCT ON and window functions.
 //!
+//! ```text
+//! SELECT id FROM orders ORDER BY total;
+//!
+//! Custom Scan (VectorSort)
+//!   Sort Key: total
+//!   ->  Custom Scan (ColumnarScan) on orders
+//!         Columns: 2 of 5
+//! ```
+//!
 //! Rows pass up to three stages: top-k pruning, hash partitioning ([`buckets`], with an [`exchange`] between parallel
 //! processes), and the external merge sort of each bucket ([`sorter`]). [`operator`], [`path`] and [`storage`] are
 //! shared with VectorWindow.
