@@ -24,7 +24,7 @@ const MAX_FINDINGS: usize = 100;
 const INVENTORIES: [&str; 2] = [
     concat!(
         "WITH extensible AS (",
-        include_str!("../tables/extensible_objects.sql"),
+        include_str!("../tables/recreate/extensible_objects.sql"),
         "),",
         include_str!("objects.sql")
     ),

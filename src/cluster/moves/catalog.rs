@@ -107,7 +107,7 @@ impl Definition {
 }
 
 /// The unsharded tables and materialized views of a group that store rows.
-fn unsharded_with_storage(group: &str) -> impl Iterator<Item = Oid> {
+pub fn unsharded_with_storage(group: &str) -> impl Iterator<Item = Oid> {
     tables(group).into_iter().filter(|table| {
         unsharded::is(*table) && crate::pg::catalog::relation_kind(*table) != pg_sys::RELKIND_PARTITIONED_TABLE
     })

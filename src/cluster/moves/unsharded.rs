@@ -42,7 +42,7 @@ pub fn place(group: &str, rows: Rows) -> Result<(), OrochiError> {
         }
     }
     if rows == Rows::Elsewhere {
-        capture::uninstall(&Vec::from_iter(with_storage(group)));
+        capture::uninstall(&Vec::from_iter(catalog::unsharded_with_storage(group)));
     }
     Ok(())
 }

@@ -20,7 +20,7 @@ pub mod recreate;
 pub mod relocation;
 pub mod replication;
 mod schema_sync;
-mod sequences;
+pub mod sequences;
 pub mod shard_hiding;
 mod sql;
 mod status;

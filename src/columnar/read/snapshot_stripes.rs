@@ -94,7 +94,7 @@ pub enum Listed {
     /// There is no list: the snapshot is not one of which it would hold, or the scan has looked up too few rows and no recent stripe has this one.
     Unknown,
     /// No stripe has the row, or its delete bitmap has it.
-    Bypass,
+    Nowhere,
     /// A stripe has it, and the snapshot sees its tombstone.
     Dead,
     /// The stripe that has it.

@@ -1,6 +1,6 @@
 //! Executor state and main loop of VectorTopN.
 
-use super::candidates::CapturedRows;
+use super::candidates::Candidates;
 use super::passes::{self, Pass};
 use super::rows::Rows;
 use super::sorted_rows::SortedRows;
@@ -39,10 +39,10 @@ pub enum Goal {
 
 impl Goal {
     /// Where rows are kept.
-    pub fn start(&self) -> CapturedRows {
+    pub fn start(&self) -> Candidates {
         match self {
-            Goal::First(limit) => CapturedRows::First(TopNHeap::new(*limit)),
-            Goal::PerGroup(keys) => CapturedRows::PerGroup(FirstPerGroup::new(keys), Vec::new()),
+            Goal::First(limit) => Candidates::First(TopNHeap::new(*limit)),
+            Goal::PerGroup(keys) => Candidates::PerGroup(FirstPerGroup::new(keys), Vec::new()),
         }
     }
 }
@@ -68,7 +68,7 @@ pub struct State {
     pub reservation: Reservation,
     /// What is looked for.
     pub goal: Goal,
-    pub kept: CapturedRows,
+    pub kept: Candidates,
     pub rows: Rows,
     pub phase: Phase,
     /// Where the first key comes from that does not tell groups apart, if values lie there in its order, and by whom it is told what is not needed.
