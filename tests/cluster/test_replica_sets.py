@@ -152,6 +152,7 @@ def test_strict_mode_and_removal(pair):
     await_audit(primary, "add_standby", "update_replica", "remove_replica")
 
 
+@pytest.mark.slow
 def test_two_machines_switch_over_and_recover_by_hand(pair):
     first, second, _ = pair
     second.query("SELECT orochi.switchover(1)")

@@ -15,7 +15,7 @@ def source(installation):
 @pytest.fixture
 def pair(source, server, database):
     """An empty source database, and an empty database with the extension."""
-    source.query(f"CREATE DATABASE {database} STRATEGY FILE_COPY")
+    source.query(f"CREATE DATABASE {database}")
     made = Pair(source, database, server, database)
     yield made
     made.drop()

@@ -1,18 +1,10 @@
 //! Cold and frozen chunks. Their objects stay where they are, and the cutover makes the target responsible for deleting them.
 
-use super::request::Request;
-use super::{catalog, progress};
-use crate::cluster::map::NodeId;
-use crate::columnar::am;
-use crate::columnar::mover::handover;
-use crate::columnar::store::Store;
-use crate::columnar::stripe::{self, far};
+use super::catalog;
 use crate::objects::{ask::Objects, fault::Fault, fault::FaultExt, settings};
-use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
-use crate::pg::pg_sys::{ItemPointerData, Oid};
-use crate::pg::transaction::snapshot::Snap;
+use crate::pg::pg_sys::Oid;
 use pgrx::Spi;
 
 /// Stripes store values in binary by column number. This is NULL if a column's values are not in them, or may contain this server's OIDs.

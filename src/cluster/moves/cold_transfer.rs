@@ -1,20 +1,17 @@
 //! Sends a relation that may have [cold](super::cold) stripes.
 
 use super::cold::layout;
+use super::progress;
 use super::request::Request;
-use super::{catalog, progress};
 use crate::cluster::map::NodeId;
 use crate::columnar::am;
 use crate::columnar::mover::handover;
 use crate::columnar::store::Store;
 use crate::columnar::stripe::{self, far};
-use crate::objects::{ask::Objects, fault::Fault, fault::FaultExt, settings};
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
-use crate::pg::error::done;
-use crate::pg::pg_sys::{ItemPointerData, Oid};
+use crate::pg::pg_sys::ItemPointerData;
 use crate::pg::transaction::snapshot::Snap;
-use pgrx::Spi;
 
 /// Sends a relation to its copy on the target: cold stripes by reference, and the rest by `send_rows`, for which `None` means all rows.
 /// Returns whether both now refer to the same objects.

@@ -10,20 +10,14 @@ use super::transfer::Transfer;
 use super::{catalog, now, restart, settings};
 use crate::cluster::map::moves::Move;
 use crate::cluster::map::{self, NodeId};
-use crate::cluster::placement::cutover as gate;
 use crate::cluster::tables::AllNodes;
 use crate::cluster::tables::sequences::placement;
 use crate::cluster::transaction::ddl_lock;
 use crate::pg::catalog::unsharded;
-use crate::pg::compat::workers::OWN_SETTINGS;
-use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;
-use crate::pg::server::{self, process, worker};
-use crate::pg::storage::locks::Lock;
+use crate::pg::server::worker;
 use crate::pg::transaction::subtransaction;
-use crate::pg::{OpenRel, pg_sys};
-use pgrx::{PgSqlErrorCode, Spi};
 use std::time::{Duration, Instant};
 
 /// After a round of replay that was this short, the one in the cutover will be, too.

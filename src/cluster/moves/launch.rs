@@ -1,22 +1,13 @@
 //! Starts the shard mover.
 
-use super::progress::{self, Phase};
-use super::{capture, catalog, cutover, now, propose};
-use crate::cluster::map::moves::{Ending, Move, MoveResult};
-use crate::cluster::placement::cutover::has_committed;
+use super::progress;
 use crate::cluster::raft::directory::Directory;
-use crate::cluster::raft::state::moves::Change;
-use crate::cluster::{fence, map, tables};
-use crate::pg::catalog::unsharded;
-use crate::pg::compat::workers::OWN_SETTINGS;
-use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::error::OrochiError;
 use crate::pg::pg_sys;
+use crate::pg::server::database;
 use crate::pg::server::identity::role_oid;
-use crate::pg::server::worker::{self, Failure, WorkMemory, WorkerSpec};
-use crate::pg::server::{self, database, process};
+use crate::pg::server::worker::WorkerSpec;
 use pgrx::prelude::*;
-use std::ffi::CStr;
-use std::time::{Duration, Instant};
 
 /// The superuser who exists on all nodes.
 pub fn cluster_user() -> pg_sys::Oid {

@@ -1,24 +1,13 @@
 //! Each node's part in a cutover: it waits for the users of a co-location group, and then locks it.
 
-use super::progress::{self, Phase};
-use super::published;
-use super::request::Request;
-use super::transfer::Transfer;
-use super::{catalog, now, restart, settings};
-use crate::cluster::map::moves::Move;
-use crate::cluster::map::{self, NodeId};
+use super::{catalog, restart, settings};
+use crate::cluster::map;
 use crate::cluster::placement::cutover as gate;
-use crate::cluster::tables::AllNodes;
-use crate::cluster::tables::sequences::placement;
-use crate::cluster::transaction::ddl_lock;
-use crate::pg::catalog::unsharded;
 use crate::pg::compat::workers::OWN_SETTINGS;
+use crate::pg::error::OrochiError;
 use crate::pg::error::done;
-use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::memory::ScratchContext;
-use crate::pg::server::{self, process, worker};
+use crate::pg::server::{self, process};
 use crate::pg::storage::locks::Lock;
-use crate::pg::transaction::subtransaction;
 use crate::pg::{OpenRel, pg_sys};
 use pgrx::{PgSqlErrorCode, Spi};
 use std::time::{Duration, Instant};

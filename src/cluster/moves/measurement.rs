@@ -1,16 +1,7 @@
 //! The sizes and row counters of this node's shards.
 
-use super::planner::{self, Shard};
-use super::request::Request;
-use super::{catalog, mover, now, propose, settings};
-use crate::cluster::map::moves::Move;
-use crate::cluster::map::{self, ClusterMap, NodeId};
-use crate::cluster::raft::state::moves::Change;
-use crate::pg::error::OrochiError;
-use crate::pg::server::identity::{Identity, role_name};
-use crate::pg::server::{self, random};
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use super::catalog;
+use crate::pg::server;
 
 /// Keeps no lock on any shard, because the session may go on to wait for a move.
 const MEASURE: &str = "SELECT d.colocation_group, shard,

@@ -3,13 +3,13 @@
 use super::measurement::Measurement;
 use super::planner::{self, Shard};
 use super::request::Request;
-use super::{catalog, mover, now, propose, settings};
+use super::{now, propose, settings};
 use crate::cluster::map::moves::Move;
 use crate::cluster::map::{self, ClusterMap, NodeId};
 use crate::cluster::raft::state::moves::Change;
 use crate::pg::error::OrochiError;
 use crate::pg::server::identity::{Identity, role_name};
-use crate::pg::server::{self, random};
+use crate::pg::server::random;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 
 use super::launch;
 use super::rebalance::{self, Goal, Strategy};
-use super::{capture, mover, now, progress, propose, settings};
+use super::{capture, now, progress, propose, settings};
 use crate::audit;
 use crate::cluster::map::moves::{Ending, MoveResult};
 use crate::cluster::map::{self, ClusterMap};

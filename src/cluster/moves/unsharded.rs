@@ -5,11 +5,10 @@ use super::{capture, catalog, staging};
 use crate::cluster::definition;
 use crate::partitioning::moving;
 use crate::pg::OpenRel;
-use crate::pg::catalog::relation_kind;
 use crate::pg::catalog::unsharded::{self, Rows};
 use crate::pg::error::OrochiError;
 use crate::pg::partition::repartition::storage;
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys;
 
 /// Locks the target's table against autovacuum, and returns its OID and name.
 pub fn open_target(name: &str) -> Result<(u32, String), OrochiError> {
