@@ -28,7 +28,7 @@ mod stream;
 mod supervisor;
 mod target_ddl;
 mod transfer;
-mod transform;
+pub(crate) mod transform;
 mod write;
 
 use crate::cluster::hosted;

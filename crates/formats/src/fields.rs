@@ -98,6 +98,17 @@ impl Fields {
         found
     }
 
+    /// For each slot, the index of the top-level name that matches it best.
+    pub(crate) fn best_matches<'a>(&self, names: impl Iterator<Item = &'a str>) -> Vec<Option<usize>> {
+        let mut best = vec![(Match::None, None); self.slots.len()];
+        for (index, name) in names.enumerate() {
+            for (slot, quality) in self.matches(name) {
+                best[slot] = best[slot].max((quality, Some(index)));
+            }
+        }
+        best.into_iter().map(|(_, index)| index).collect()
+    }
+
     /// Whether a row that has none of the fields is an error.
     pub(crate) fn requires_match(&self) -> bool {
         !self.slots.is_empty() && self.whole.is_empty() && self.by_path_head.is_empty()

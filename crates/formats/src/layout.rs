@@ -2,9 +2,13 @@
 
 use super::csv_header::Csv;
 use super::options::{Format, Options};
+use super::typed::Declared;
 use super::{Encoding, Fields, json_framing, line_end};
 use serde::{Deserialize, Serialize};
 use std::rc::Rc;
+
+/// Fields that all rows of a file share, such as partition columns: names, and text or NULL.
+pub type Constants = Vec<(String, Option<String>)>;
 
 #[derive(Debug, Clone)]
 pub struct Layout {
@@ -14,6 +18,8 @@ pub struct Layout {
     pub(crate) syntax: Syntax,
     /// Whether a field without a column is an error.
     pub(crate) strict: bool,
+    pub(crate) schema: Option<Rc<Declared>>,
+    pub(crate) constants: Option<Rc<Constants>>,
 }
 
 #[derive(Debug, Clone)]
@@ -31,12 +37,33 @@ struct Saved {
     encoding: Encoding,
     declared: Option<Encoding>,
     csv: Option<Csv>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    schema: Option<Declared>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    constants: Option<Constants>,
 }
 
 impl Layout {
     /// JSON in UTF-8.
     pub fn json(strict: bool) -> Self {
-        Self { encoding: Encoding::Utf8, declared: None, syntax: Syntax::Json { lines: false }, strict }
+        Self {
+            encoding: Encoding::Utf8,
+            declared: None,
+            syntax: Syntax::Json { lines: false },
+            strict,
+            schema: None,
+            constants: None,
+        }
+    }
+
+    /// Declares the type of the records.
+    pub fn with_schema(self, schema: Option<Rc<Declared>>) -> Self {
+        Self { schema, ..self }
+    }
+
+    /// Supplies values for fields that a row lacks. Those without a column are ignored.
+    pub fn with_constants(self, constants: Constants) -> Self {
+        Self { constants: (!constants.is_empty()).then(|| Rc::new(constants)), ..self }
     }
 
     fn from_options(format: Format, options: &Options) -> Self {
@@ -81,8 +108,15 @@ impl Layout {
 
     pub fn save(&self) -> String {
         let csv = if let Syntax::Csv(csv) = &self.syntax { Some(Csv::clone(csv)) } else { None };
-        serde_json::to_string(&Saved { encoding: self.encoding.clone(), declared: self.declared.clone(), csv })
-            .unwrap_or_default()
+        let (schema, constants) = (self.schema.as_deref().cloned(), self.constants.as_deref().cloned());
+        serde_json::to_string(&Saved {
+            encoding: self.encoding.clone(),
+            declared: self.declared.clone(),
+            csv,
+            schema,
+            constants,
+        })
+        .unwrap_or_default()
     }
 
     /// The layout of a dead letter, from [`Self::save`] and the current options.
@@ -97,7 +131,7 @@ impl Layout {
                 format,
                 options,
                 fields,
-                Saved { encoding: Encoding::AssumedUtf8, declared: None, csv },
+                Saved { encoding: Encoding::AssumedUtf8, declared: None, csv, schema: None, constants: None },
             );
         };
         let saved = serde_json::from_str(saved).map_err(|error| format!("invalid stored layout: {error}"))?;
@@ -105,7 +139,9 @@ impl Layout {
     }
 
     fn from_saved(format: Format, options: &Options, fields: &Fields, saved: Saved) -> Result<Self, String> {
-        let mut layout = Self::from_options(format, options);
+        let mut layout = Self::from_options(format, options)
+            .with_schema(saved.schema.map(Rc::new))
+            .with_constants(saved.constants.unwrap_or_default());
         if saved.encoding != Encoding::AssumedUtf8 && saved.declared == layout.declared {
             layout.encoding = saved.encoding;
         }

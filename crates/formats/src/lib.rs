@@ -29,6 +29,7 @@ mod parser;
 pub mod reader;
 mod text_reader;
 mod thrift;
+pub mod typed;
 #[cfg(test)]
 mod unit;
 mod varint;
@@ -36,7 +37,7 @@ mod varint;
 pub use encoding::{Conversions, Encoding};
 pub use fields::{Field, Fields, Kind, Selector};
 pub use json::members;
-pub use layout::Layout;
+pub use layout::{Constants, Layout};
 pub use parser::{Parser, Row, Value};
 
 /// Larger messages become dead letters.

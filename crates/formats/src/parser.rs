@@ -7,7 +7,7 @@ use super::fields::{Match, extra_field};
 use super::json_writer::JsonWriter;
 use super::layout::Syntax;
 use super::locale::{self, Reading};
-use super::{Field, Fields, Kind, Layout, Malformed, Selector, json};
+use super::{Constants, Field, Fields, Kind, Layout, Malformed, Selector, json};
 use std::borrow::Cow;
 use std::ops::Range;
 use std::rc::Rc;
@@ -45,6 +45,8 @@ pub struct Parser {
     binding: Vec<Option<usize>>,
     /// Cells below an empty header name.
     unnamed: Vec<usize>,
+    /// The constants of the current layout, and the index of each slot's.
+    constants: Option<(Rc<Constants>, Vec<Option<usize>>)>,
 }
 
 impl Parser {
@@ -59,6 +61,12 @@ impl Parser {
         message: &[u8],
         mut each: impl FnMut(&mut Row<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
+        if layout.constants.as_ref() != self.constants.as_ref().map(|bound| &bound.0) {
+            self.constants = layout.constants.clone().map(|constants| {
+                let indexes = self.fields.best_matches(constants.iter().map(|constant| constant.0.as_str()));
+                (constants, indexes)
+            });
+        }
         let text = layout.encoding.decode(message)?;
         let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
         let mut deliver = |parser: &Self, text: &str, csv: Option<&Csv>| {
@@ -234,12 +242,12 @@ impl<'a> Row<'a> {
         let text = match self.csv {
             Some(csv) => match self.parser.binding[slot].map(|index| self.cell(csv, index)) {
                 None if fields.whole.contains(&slot) => Cow::Owned(self.csv_as_json(csv)),
-                None => return Ok(Value::Missing),
+                None => return Ok(self.constant(slot)),
                 Some(Some(text)) if !(field.kind.is_never_empty() && is_blank(text)) => Cow::Borrowed(text),
                 Some(_) => return Ok(Value::Null),
             },
             None => match self.json(slot) {
-                None => return Ok(Value::Missing),
+                None => return Ok(self.constant(slot)),
                 Some("null") => return Ok(Value::Null),
                 Some(raw) if field.kind != Kind::Json && raw.starts_with('"') => json::string(raw)?,
                 Some(raw) if field.kind == Kind::Array && raw.starts_with('[') => {
@@ -262,6 +270,14 @@ impl<'a> Row<'a> {
                 self.converted = text;
                 Ok(Value::Text(&self.converted))
             }
+        }
+    }
+
+    /// The value of a field that the message lacks.
+    fn constant(&self, slot: usize) -> Value<'a> {
+        match self.parser.constants.as_ref().and_then(|(constants, indexes)| constants.get(indexes[slot]?)) {
+            Some((_, value)) => value.as_deref().map_or(Value::Null, Value::Text),
+            None => Value::Missing,
         }
     }
 

@@ -9,10 +9,12 @@ use super::memory::Budget;
 use super::options::{Format, Options};
 use super::parquet::ParquetFile;
 use super::text_reader::TextReader;
+use super::typed::Declared;
 use super::{EXCERPT_BYTES, Fields, Layout, MAX_MESSAGE_BYTES, Malformed};
 use std::io;
 use std::ops::Range;
 use std::panic::{self, AssertUnwindSafe};
+use std::rc::Rc;
 
 /// Receives messages.
 pub trait Sink {
@@ -70,6 +72,7 @@ pub fn open(
             _ => Box::new(AvroFile::open(content, position, budget)?),
         })
     })?;
+    let layout = layout.with_schema(records.schema());
     Ok(Box::new(RecordReader { records, layout, position }))
 }
 
@@ -79,6 +82,11 @@ pub(crate) trait Records {
     fn read(&mut self, out: &mut Output) -> io::Result<Progress>;
 
     fn count(&self) -> Option<i64>;
+
+    /// The type of the records.
+    fn schema(&self) -> Option<Rc<Declared>> {
+        None
+    }
 }
 
 /// Numbers records and delivers them as JSON.

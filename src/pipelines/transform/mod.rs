@@ -4,6 +4,7 @@
 //! rollback, after which the next message continues. This needs no soft errors, so it covers PostgreSQL 15 and every type.
 
 mod coercion;
+mod column_type;
 mod config;
 mod debezium;
 mod epoch;
@@ -11,6 +12,7 @@ mod logical_types;
 mod mapping;
 mod row;
 
+pub use column_type::column_type;
 pub use config::Config;
 pub use mapping::Mapping;
 

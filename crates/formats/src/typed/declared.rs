@@ -1,0 +1,48 @@
+//! The type that a schema declares for a value.
+
+use serde::{Deserialize, Serialize};
+
+/// Values are in the notation of the `JsonWriter` method of the same name. Any value may be null.
+///
+/// Dead letters store this type, so released variants keep their names.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Declared {
+    /// No schema, or a union of several types.
+    #[default]
+    Unknown,
+    Boolean,
+    Integer,
+    Float,
+    Decimal,
+    String,
+    /// Bytes without an annotation, which some writers use for strings.
+    Binary,
+    /// An embedded JSON value.
+    Json,
+    Uuid,
+    Date,
+    Time,
+    Timestamp,
+    Interval,
+    Duration {
+        per_second: i64,
+    },
+    List(Box<Declared>),
+    /// A JSON object with values of this type.
+    Map(Box<Declared>),
+    Struct(Vec<(String, Declared)>),
+}
+
+impl Declared {
+    /// The type of a struct's field, a map's value or a list's element.
+    pub fn child(&self, name: &str) -> &Self {
+        match self {
+            Self::Struct(fields) => {
+                fields.iter().find(|field| field.0 == name).map_or(&Self::Unknown, |field| &field.1)
+            }
+            Self::List(inner) | Self::Map(inner) => inner,
+            _ => &Self::Unknown,
+        }
+    }
+}

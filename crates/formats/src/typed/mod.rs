@@ -1,0 +1,12 @@
+//! Typed records: the types that a schema declares, the types of columns, and the conversion between them.
+//!
+//! A record is JSON, so that paths, `jsonb` columns and dead letters work alike for all formats. Its [`Declared`] type
+//! travels with it in the [`Layout`](crate::Layout), and says what each JSON value means.
+
+mod column_type;
+mod convert;
+mod declared;
+
+pub use column_type::ColumnType;
+pub use convert::Converter;
+pub use declared::Declared;
