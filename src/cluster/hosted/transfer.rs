@@ -96,19 +96,26 @@ impl Transfer {
 
     fn move_rows(&self, Child { table, key, is_identity }: &Child, condition: &str) {
         let (table, noun) = (format!("orochi_internal.{table}"), self.directory.noun);
-        let take = format!(
+        let take = |start: &str| {
+            format!(
             "WITH next AS (SELECT {key}, sum(size) OVER (ORDER BY {key}) - size AS offset
-                    FROM (SELECT {key}, octet_length(t::text) AS size FROM {table} t {condition} ORDER BY {key} LIMIT {BATCH_ROWS}) t),
+                    FROM (SELECT {key}, octet_length(t::text) AS size FROM {table} t {condition} {start} ORDER BY {key} LIMIT {BATCH_ROWS}) t),
                 taken AS (DELETE FROM {table} {condition} AND {key} IN (SELECT {key} FROM next WHERE next.offset < {BATCH_BYTES}) RETURNING *)
             SELECT jsonb_agg(taken ORDER BY {key})::text FROM taken"
-        );
+        )
+        };
         let new_key = if *is_identity { format!(", '{key}', nextval('{table}_{key}_seq')") } else { String::new() };
         let store = format!(
             "INSERT INTO {table} OVERRIDING SYSTEM VALUE SELECT r.* FROM jsonb_array_elements($2::jsonb) e,
                 jsonb_populate_record(NULL::{table}, e || jsonb_build_object('{noun}_id', $1::bigint{new_key})) r"
         );
-        while let Some(rows) = self.on_source(&take) {
+        // Each batch starts at the previous one, or it would pass all deleted rows again.
+        let resume =
+            take(&format!("AND {key} > (SELECT {key} FROM jsonb_populate_record(NULL::{table}, $2::jsonb -> -1))"));
+        let mut batch = self.on_source(&take(""));
+        while let Some(rows) = batch {
             self.on_destination(&store, &rows);
+            batch = self.run(self.source, &resume, &[&self.id.to_string(), &rows]);
         }
     }
 }
