@@ -3,6 +3,7 @@
 //! A value that a node sends is taken as it is. A domain's input function would reject the NULL of an outer join, or an old row under a
 //! NOT VALID constraint, and anonymous records have no input function at all.
 
+use crate::pg::catalog::delimiter;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::stack;
 use crate::pg::node::{NodeRef, child, children, items};
@@ -223,17 +224,6 @@ fn layout(kind: Oid) -> (i32, bool, std::ffi::c_char) {
     // SAFETY: a catalog lookup that writes to locals.
     unsafe { pg_sys::get_typlenbyvalalign(kind, &mut size, &mut by_value, &mut align) };
     (size.into(), by_value, align)
-}
-
-/// What separates the elements in the text of an array.
-fn delimiter(element: Oid) -> u8 {
-    let (mut found, mut parameter, mut function) = (0, pg_sys::InvalidOid, pg_sys::InvalidOid);
-    let input = pg_sys::IOFuncSelector::IOFunc_input;
-    // SAFETY: a catalog lookup that writes to locals.
-    unsafe {
-        pg_sys::get_type_io_data(element, input, &mut 0, &mut false, &mut 0, &mut found, &mut parameter, &mut function)
-    };
-    found as u8
 }
 
 /// # Safety

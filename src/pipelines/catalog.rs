@@ -29,6 +29,11 @@ pub fn is_upgraded() -> bool {
     catalog::relation_exists(Some("orochi_internal"), "pipeline_source_end")
 }
 
+/// Whether it has added the state of change streams, warnings, and the headers of dead letters.
+pub fn has_change_state() -> bool {
+    catalog::relation_exists(Some("orochi_internal"), "pipeline_change_state")
+}
+
 pub struct Definition {
     pub name: String,
     pub owner: pg_sys::Oid,

@@ -1,7 +1,7 @@
 //! Stores rejected messages with what is needed to replay them.
 
 use super::catalog;
-use super::message::{Input, LoadError, Outcome};
+use super::message::{Input, LoadError, NO_DATA, Outcome};
 use super::source::Payload;
 use crate::pg::server::session_settings;
 use orochi_formats::Malformed;
@@ -49,6 +49,9 @@ pub fn store(pipeline: i64, inputs: &[Input], outcomes: &[Outcome]) {
             ("replay", array(&letters, |(input, _)| (!is_replayable(input)).then_some("impossible"))),
         ]);
     }
+    if catalog::has_change_state() {
+        columns.push(("headers", array(&letters, |(input, _)| Some(input.headers).filter(|json| !json.is_empty()))));
+    }
     let (names, mut arguments): (Vec<_>, Vec<_>) = columns.into_iter().unzip();
     let values: Vec<_> = (1..=names.len()).map(|number| format!("unnest(${number})")).collect();
     arguments.push(pipeline.into());
@@ -57,6 +60,14 @@ pub fn store(pipeline: i64, inputs: &[Input], outcomes: &[Outcome]) {
         &format!("INSERT INTO orochi_internal.pipeline_dead_letter ({names}, pipeline_id) SELECT {values}, ${last}"),
         &arguments,
     );
+}
+
+/// Queues the letters at some positions that were waiting for a row.
+pub fn unblock(pipeline: i64, positions: Vec<i64>) {
+    let statement = "UPDATE orochi_internal.pipeline_dead_letter SET replay = 'queued' WHERE pipeline_id = $1 AND sqlstate = $2 AND position = ANY ($3) AND replay IS NULL";
+    if !positions.is_empty() {
+        catalog::execute(statement, &[pipeline.into(), NO_DATA.into(), positions.into()]);
+    }
 }
 
 fn array<'a, T: IntoDatum>(letters: &[Rejection<'a>], value: impl FnMut(Rejection<'a>) -> T) -> DatumWithOid<'a> {

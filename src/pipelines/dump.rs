@@ -1,7 +1,7 @@
 //! Pipelines in dumps. `dump.sql` has the table that pg_dump reads and writes; these functions know who asks.
 
-use super::as_superuser;
 use super::remote::{self, PIPELINES};
+use super::{as_superuser, dump_state};
 use crate::audit::{self, Effect};
 use crate::cluster::hosted::{self, rows};
 use crate::cluster::map::NodeId;
@@ -34,6 +34,10 @@ impl Merger {
             self.letters += 1;
             letter["pipeline_id"] = self.current.into();
             letter["letter_id"] = self.letters.into();
+            return row.to_string();
+        }
+        if row.get("table").is_some() {
+            row["pipeline_id"] = self.current.into();
             return row.to_string();
         }
         let (id, name) = (row["pipeline_id"].as_i64().unwrap_or_default(), row["name"].as_str().unwrap_or_default());
@@ -71,7 +75,11 @@ fn pipelines_to_dump() -> SetOfIterator<'static, String> {
             found.filter_map(|row| row.get::<String>(1).transpose()).collect::<Result<Vec<_>, spi::Error>>()
         })
     });
-    let (own, nodes) = (done(found), rows::dumped_nodes());
+    let with_state = |row: String| {
+        let pages = dump_state::pages(&row);
+        std::iter::once(row).chain(pages)
+    };
+    let (own, nodes) = (done(found).into_iter().flat_map(with_state), rows::dumped_nodes());
     if nodes.is_empty() {
         return SetOfIterator::new(own);
     }
@@ -96,6 +104,9 @@ fn restore_pipeline(dumped: &str) {
     let parsed: Value = serde_json::from_str(dumped).unwrap_or_default();
     if parsed.get("letter").is_some() {
         return restore();
+    }
+    if let Some(table) = parsed["table"].as_str() {
+        return dump_state::restore(table, dumped, reader);
     }
     super::target_ddl::drop_orphan(parsed["name"].as_str().unwrap_or_default(), parsed["pipeline_id"].as_i64());
     audit::transactional("restore_pipeline", |operation| {

@@ -51,6 +51,12 @@ const REJECTED: &str = "SELECT format('pipeline %s (%s)', p.pipeline_id, p.name)
         'Fix the cause and call orochi.replay_dead_letters(), or delete them from orochi.pipeline_dead_letters.'
     FROM orochi_internal.pipeline p WHERE EXISTS (SELECT FROM orochi_internal.pipeline_dead_letter d WHERE d.pipeline_id = p.pipeline_id) ORDER BY p.pipeline_id";
 
+/// Change streams with warnings. Only a caller with the owner's privileges sees them.
+const WARNED: &str = "SELECT format('pipeline %s (%s)', p.pipeline_id, p.name),
+        concat('The target may differ from the source', CASE WHEN pg_has_role($caller::oid, p.owner, 'USAGE') THEN ': ' || string_agg(w.message, '; ' ORDER BY w.subject) END, '.'),
+        'Fix the cause and load the affected rows again. orochi.alter_pipeline() clears the warnings.'
+    FROM orochi_internal.pipeline p JOIN orochi_internal.pipeline_warning w USING (pipeline_id) GROUP BY p.pipeline_id ORDER BY p.pipeline_id";
+
 /// Adds a row for each pipeline that does not run though it should or is stuck, and for each with dead letters. Registered in `_PG_init`.
 pub fn check(rows: &mut Vec<HealthRow>) {
     // Pipelines run on the primary, which reports them.
@@ -58,10 +64,13 @@ pub fn check(rows: &mut Vec<HealthRow>) {
         return;
     }
     let silent = SILENT.replace("$reading", &format!("'{}'", READING.to_string_lossy()));
-    let stopped = STOPPED.replace("$caller", &server::current_user().to_u32().to_string());
+    let [stopped, warned] =
+        [STOPPED, WARNED].map(|query| query.replace("$caller", &server::current_user().to_u32().to_string()));
     let renamed = RENAMED.replace("$hint", &pgrx::spi::quote_literal(RENAME_HINT));
     for (query, status) in
         [(stopped.as_str(), Status::Fail), (&renamed, Status::Fail), (&silent, Status::Fail), (REJECTED, Status::Warn)]
+            .into_iter()
+            .chain(super::catalog::has_change_state().then_some((warned.as_str(), Status::Warn)))
     {
         for [pipeline, detail, hint] in as_superuser(|| findings(query)) {
             rows.push(HealthRow::new("pipeline", status, detail).object(pipeline).hint(hint));

@@ -1,10 +1,10 @@
 //! The transaction that makes delivery exactly-once: it holds the rows, the dead letters and the checkpoints of a batch.
 
-use super::catalog::Definition;
+use super::catalog::{self, Definition};
 use super::message::{Input, LoadError, Outcome, Scope};
 use super::source::Trouble;
 use super::transform::{self, Mapping, Transformed};
-use super::{dead_letters, write};
+use super::{dead_letters, warnings, write};
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys;
 use crate::pg::server::{self, worker};
@@ -73,11 +73,23 @@ impl Loader {
                 if *mapping.fields != *request.fields {
                     return Loaded::Stale;
                 }
-                let outcomes = apply(mapping, inputs).unwrap_or_else(|(count, error)| {
+                let is_ordered = mapping.config.is_ordered && catalog::has_change_state();
+                let policy = write::Policy {
+                    pipeline,
+                    is_ordered,
+                    is_replay: request.is_replay,
+                    on_truncate: mapping.config.on_truncate,
+                    on_ambiguous_null: mapping.config.on_ambiguous_null,
+                };
+                let (outcomes, unblocked) = apply(mapping, inputs, policy).unwrap_or_else(|(count, error)| {
                     suspect = Suspect::Messages(count, Some(error));
                     OrochiError::Internal("the batch is rolled back".into()).raise()
                 });
                 let loaded = finish(&outcomes);
+                // Without stored order, a replay could overwrite a newer change.
+                if is_ordered {
+                    dead_letters::unblock(pipeline, unblocked);
+                }
                 // Deferred constraints are checked at commit.
                 suspect = Suspect::Messages(outcomes.len(), None);
                 loaded
@@ -107,13 +119,17 @@ impl Loader {
     }
 }
 
+/// The outcomes, and the positions of dead letters that can now be replayed.
+type Applied = (Vec<Outcome>, Vec<i64>);
+
 /// Transforms and writes a non-empty prefix of the messages. An error comes with the length of the prefix that contains its cause.
-fn apply(mapping: &Mapping, inputs: &[Input]) -> Result<Vec<Outcome>, (usize, Box<LoadError>)> {
+fn apply(mapping: &Mapping, inputs: &[Input], policy: write::Policy) -> Result<Applied, (usize, Box<LoadError>)> {
     let count = if mapping.config.is_upsert { inputs.len().min(MAX_UPSERT_MESSAGES) } else { inputs.len() };
-    let Transformed { changes, mut outcomes, obstacle } = transform::transform(mapping, &inputs[..count]);
+    let Transformed { changes, mut outcomes, obstacle, warnings } = transform::transform(mapping, &inputs[..count]);
     if let Some(error) = obstacle.filter(|error| outcomes.is_empty() || error.scope == Scope::Server) {
         return Err((1, error));
     }
-    write::write(&changes, &mut outcomes).map_err(|error| (outcomes.len(), error))?;
-    Ok(outcomes)
+    let unblocked = write::write(&changes, &mut outcomes, policy).map_err(|error| (outcomes.len(), error))?;
+    warnings::store(policy.pipeline, &warnings);
+    Ok((outcomes, unblocked))
 }

@@ -17,6 +17,8 @@ pub struct Input<'a> {
     pub timestamp: Option<i64>,
     pub payload: Payload<'a>,
     pub layout: &'a Layout,
+    /// Kafka headers as a JSON object, or empty.
+    pub headers: &'a [u8],
 }
 
 impl<'a> Input<'a> {
@@ -31,7 +33,8 @@ impl<'a> Input<'a> {
             key: message.key,
             timestamp: message.timestamp,
             payload: message.payload,
-            layout: &message.origin.layout,
+            layout: message.layout,
+            headers: message.headers,
         }
     }
 
@@ -76,6 +79,9 @@ pub struct LoadError {
 pub const INVALID_TEXT: &str = "22P02";
 pub const NOT_NULL_VIOLATION: &str = "23502";
 pub const INSUFFICIENT_PRIVILEGE: &str = "42501";
+pub const FEATURE_NOT_SUPPORTED: &str = "0A000";
+/// A change event depends on a row that the target lacks.
+pub const NO_DATA: &str = "02000";
 const SEQUENCE_EXHAUSTED: &str = "2200H";
 /// May concern one row only, such as one for a frozen chunk.
 const WRONG_OBJECT_STATE: &str = "55000";
@@ -91,6 +97,11 @@ impl LoadError {
 
     pub fn with_scope(mut self: Box<Self>, scope: Scope) -> Box<Self> {
         self.scope = scope;
+        self
+    }
+
+    pub fn with_detail(mut self: Box<Self>, detail: &str) -> Box<Self> {
+        self.detail = Some(detail.into());
         self
     }
 

@@ -6,11 +6,14 @@
 //! - [`remote`] and [`dead_letter_view`] reach the pipelines of other nodes.
 //! - [`stream`] takes batches of messages from a [`source`], and [`replay`] takes them from the dead letters.
 //! - [`load`] commits a batch: [`orochi_formats`] parses it, [`transform`] computes typed rows, and [`write`] stores them.
+//! - [`change_state`] holds the order of a change stream, and [`warnings`] what may make its target differ from the source.
 
 mod catalog;
+mod change_state;
 mod dead_letter_view;
 mod dead_letters;
 mod dump;
+mod dump_state;
 mod health;
 mod load;
 mod message;
@@ -29,6 +32,7 @@ mod supervisor;
 mod target_ddl;
 mod transfer;
 pub(crate) mod transform;
+mod warnings;
 mod write;
 
 use crate::cluster::hosted;

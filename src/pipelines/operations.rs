@@ -2,7 +2,7 @@
 
 use super::dead_letter_view::dead_letter_offset;
 use super::source::{Checkpoint, Seek};
-use super::{catalog, remote, sql};
+use super::{catalog, change_state, remote, sql};
 use crate::cluster::hosted::forward;
 use crate::pg::error::OrochiError;
 use crate::pg::fmgr::frame::NotNull;
@@ -103,6 +103,15 @@ fn seek(id: i64, source: Option<&str>, request: Seek) {
         operation.details(json!({"sources": sources, "position": request}));
         pipeline.restart_worker();
         let checkpoints = catalog::checkpoints(id);
+        let is_rewind = match request {
+            Seek::Position(position) => {
+                sources.iter().filter_map(|source| checkpoints.get(source)).any(|known| position < known.position)
+            }
+            other => matches!(other, Seek::Earliest | Seek::Timestamp(_)),
+        };
+        if is_rewind {
+            change_state::reset(id, source.filter(|_| checkpoints.len() > 1));
+        }
         let moved = sources.iter().map(|source| Checkpoint::with_seek(checkpoints.get(source), request));
         let (positions, marks): (Vec<_>, Vec<_>) =
             moved.map(|checkpoint| (checkpoint.position, checkpoint.mark)).unzip();

@@ -127,7 +127,7 @@ impl Preview<'_> {
                 continue;
             }
             let _scratch = crate::pg::memory::ScratchContext::enter();
-            let Transformed { changes, outcomes, obstacle } = transform::transform(self.mapping, &[input]);
+            let Transformed { changes, outcomes, obstacle, .. } = transform::transform(self.mapping, &[input]);
             if let Some(error) = obstacle {
                 self.push(&input, "stop", None, Some(error.to_string()));
                 source.block(input.source, Trouble::failing(input.locate(&error)));
@@ -139,6 +139,10 @@ impl Preview<'_> {
                 Some(Ok(rows)) if !rows.is_empty() => {
                     let mode = if self.mapping.config.is_upsert { "upsert" } else { "insert" };
                     for row in rows.take(self.limit - self.lines.len()) {
+                        if changes.is_truncate(row) {
+                            self.push(&input, "truncate", None, None);
+                            continue;
+                        }
                         self.push(
                             &input,
                             if changes.is_delete(row) { "delete" } else { mode },

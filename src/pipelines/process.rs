@@ -1,6 +1,7 @@
 //! The background worker of a pipeline. It connects as the owner and runs until the pipeline is stopped.
 
 use super::catalog::{self, Definition};
+use super::change_state::Expiry;
 use super::load::Loader;
 use super::message::LoadError;
 use super::out_of_memory::{self, Backoff};
@@ -52,7 +53,7 @@ pub extern "C-unwind" fn orochi_pipeline_main(argument: pg_sys::Datum) {
     if let Some(order) = loader.definition.options.text("dates") {
         worker::set(&[(c"datestyle", &CString::new(order).unwrap_or_default())]);
     }
-    Worker { loader, stream: None, has_replays: true, backoff }.run(&memory);
+    Worker { loader, stream: None, has_replays: true, backoff, expiry: Expiry::new() }.run(&memory);
 }
 
 /// Keeps glibc from returning each batch's memory to the kernel, which would have to fault it in again for the next one.
@@ -85,6 +86,7 @@ struct Worker {
     stream: Option<Stream>,
     has_replays: bool,
     backoff: Option<Backoff>,
+    expiry: Expiry,
 }
 
 impl Worker {
@@ -112,6 +114,9 @@ impl Worker {
                 Ok(Err(trouble)) => (CHECK_INTERVAL, Some(trouble)),
                 Err(failure) => (CHECK_INTERVAL, Some(Trouble::failing(Box::<LoadError>::from(failure).to_string()))),
             };
+            if trouble.is_some() {
+                self.expiry.postpone();
+            }
             let publish = || {
                 // Seek and skip must know the source that the status names.
                 self.stream.iter_mut().for_each(|stream| stream.store_ends(self.loader.pipeline));
@@ -136,6 +141,10 @@ impl Worker {
 
     fn check(&mut self, is_failing: bool) {
         self.has_replays = true;
+        let options = &self.loader.definition.options;
+        if options.text("envelope").is_some() {
+            server::transaction(|| self.expiry.step(self.loader.pipeline, options));
+        }
         if let Some(stream) = &mut self.stream {
             stream.store_ends(self.loader.pipeline);
             // A file may have been refused for a column that has been added since.

@@ -19,23 +19,35 @@ struct Letter {
     partition: Option<i32>,
     timestamp: Option<i64>,
     layout: Option<Vec<u8>>,
+    headers: Vec<u8>,
 }
 
 impl Letter {
     fn input<'a>(&'a self, index: usize, layout: &'a Layout) -> Input<'a> {
         let Self { position, partition, timestamp, .. } = *self;
         let payload = self.bytes.as_deref().map_or(Payload::Tombstone, Payload::Data);
-        Input { index, source: &self.source, partition, position, key: self.key.as_deref(), timestamp, payload, layout }
+        Input {
+            index,
+            source: &self.source,
+            partition,
+            position,
+            key: self.key.as_deref(),
+            timestamp,
+            payload,
+            layout,
+            headers: &self.headers,
+        }
     }
 }
 
 fn queued(pipeline: i64) -> Vec<Letter> {
-    let query = "SELECT letter_id, source, position, COALESCE(raw, convert_to(message, getdatabaseencoding())), key, partition, timestamp_ms, layout
-        FROM (SELECT *, sum(COALESCE(octet_length(raw), octet_length(message), 0) + COALESCE(octet_length(key), 0))
+    let headers = if catalog::has_change_state() { "headers" } else { "NULL::bytea" };
+    let query = format!("SELECT letter_id, source, position, COALESCE(raw, convert_to(message, getdatabaseencoding())), key, partition, timestamp_ms, layout, {headers}
+        FROM (SELECT *, sum(COALESCE(octet_length(raw), octet_length(message), 0) + COALESCE(octet_length(key), 0) + COALESCE(octet_length({headers}), 0))
                 OVER (ORDER BY letter_id ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS bytes_before
             FROM orochi_internal.pipeline_dead_letter WHERE pipeline_id = $1 AND replay = 'queued' ORDER BY letter_id LIMIT $2) d
-        WHERE COALESCE(bytes_before, 0) < $3 ORDER BY letter_id";
-    catalog::query(query, &[pipeline.into(), MAX_REPLAY_LETTERS.into(), MAX_REPLAY_BYTES.into()], |row| {
+        WHERE COALESCE(bytes_before, 0) < $3 ORDER BY letter_id");
+    catalog::query(&query, &[pipeline.into(), MAX_REPLAY_LETTERS.into(), MAX_REPLAY_BYTES.into()], |row| {
         Ok(Letter {
             id: row.get(1)?.unwrap_or_default(),
             source: row.get(2)?.unwrap_or_default(),
@@ -45,6 +57,7 @@ fn queued(pipeline: i64) -> Vec<Letter> {
             partition: row.get(6)?,
             timestamp: row.get(7)?,
             layout: row.get(8)?,
+            headers: row.get(9)?.unwrap_or_default(),
         })
     })
 }

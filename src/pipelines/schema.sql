@@ -60,7 +60,9 @@ CREATE TABLE orochi_internal.pipeline_dead_letter (
     timestamp_ms bigint,
     layout       bytea,
     -- `queued`, or `impossible` for a message that was not stored whole.
-    replay       text
+    replay       text,
+    -- Kafka headers, as JSON in UTF-8.
+    headers      bytea
 );
 CREATE INDEX ON orochi_internal.pipeline_dead_letter (pipeline_id);
 CREATE INDEX ON orochi_internal.pipeline_dead_letter (pipeline_id, letter_id) WHERE replay = 'queued';
@@ -72,6 +74,24 @@ CREATE TABLE orochi_internal.pipeline_source_end (
     position    bigint NOT NULL,
     PRIMARY KEY (pipeline_id, source)
 ) WITH (fillfactor = 70);
+
+-- The versions of recently changed keys, which order a change stream.
+CREATE TABLE orochi_internal.pipeline_change_state (
+    pipeline_id bigint NOT NULL REFERENCES orochi_internal.pipeline ON DELETE CASCADE,
+    updated_at  timestamptz NOT NULL DEFAULT now(),
+    origin      int,
+    key         bytea NOT NULL,
+    value       bytea NOT NULL,
+    PRIMARY KEY (pipeline_id, key)
+) WITH (fillfactor = 85);
+
+-- Why the target of a change stream may differ from its source.
+CREATE TABLE orochi_internal.pipeline_warning (
+    pipeline_id bigint NOT NULL REFERENCES orochi_internal.pipeline ON DELETE CASCADE,
+    subject     text NOT NULL,
+    message     text NOT NULL,
+    PRIMARY KEY (pipeline_id, subject)
+);
 
 -- Makes the process that calls it that of a pipeline, unless it is not wanted or there is another one.
 CREATE FUNCTION orochi_internal.begin_pipeline(begun bigint, role oid) RETURNS SETOF orochi_internal.pipeline
@@ -133,7 +153,8 @@ CREATE VIEW orochi.pipelines AS
         CASE WHEN s.mine THEN p.options END AS options, p.missing,
         CASE WHEN p.state <> 'running' THEN p.state WHEN p.missing <> '{}' THEN 'incomplete' WHEN p.trouble IS NOT NULL AND p.waiting THEN 'waiting'
             WHEN p.trouble IS NOT NULL THEN 'failing' WHEN NOT s.lives AND NOT pg_catalog.pg_is_in_recovery() THEN 'starting' ELSE 'running' END AS status,
-        CASE WHEN p.state IN ('running', 'paused') AND s.mine THEN p.trouble END AS detail,
+        CASE WHEN p.state IN ('running', 'paused') AND s.mine THEN COALESCE(p.trouble,
+            (SELECT string_agg(w.message, '; ' ORDER BY w.subject) FROM orochi_internal.pipeline_warning w WHERE w.pipeline_id = p.pipeline_id)) END AS detail,
         CASE WHEN s.lives THEN p.pid END AS pid, p.created_at, CASE WHEN s.lives THEN p.started_at END AS started_at, orochi_internal.host_node() AS node
     FROM orochi_internal.pipeline p
     CROSS JOIN LATERAL (SELECT pg_catalog.pg_has_role(p.owner, 'USAGE') AS mine, orochi_internal.pipeline_lives(p.pid, p.started_at) AS lives) s

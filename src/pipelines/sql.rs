@@ -1,8 +1,8 @@
 //! SQL functions that create, alter, start, stop and drop pipelines.
 
 use super::catalog::{self, Definition, invalid};
-use super::process;
 use super::remote::{self, PIPELINES};
+use super::{change_state, process, warnings};
 use crate::audit::{self, Effect, Operation};
 use crate::cluster::connection::participant;
 use crate::cluster::definition::Distribution;
@@ -37,6 +37,7 @@ fn validate(definition: &Definition) {
     }
     if definition.options.has_transform() {
         definition.inspect(|_| ());
+        change_state::window(&definition.options);
     }
 }
 
@@ -303,8 +304,18 @@ fn alter_pipeline(pipeline_id: i64, options: JsonbArgument) {
         let changed = known.definition.options.changed(source, format, &given).unwrap_or_else(invalid);
         let names: Vec<_> = given.as_object().into_iter().flat_map(|options| options.keys()).collect();
         operation.details(json!({"options": names}));
+        let resets_order =
+            ["key", "envelope"].into_iter().any(|name| changed.json(name) != known.definition.options.json(name));
         known.definition.options = changed.clone();
         validate(&known.definition);
+        if resets_order || changed.text("envelope").is_some() {
+            // The old worker must not store its warnings or keys again.
+            known.restart_worker();
+            warnings::clear(pipeline_id);
+        }
+        if resets_order {
+            change_state::reset(pipeline_id, None);
+        }
         let missing = changed.missing(source, format);
         let statement = "UPDATE orochi_internal.pipeline SET options = $2, missing = $3, next_start = clock_timestamp(), trouble = NULL, trouble_at = NULL WHERE pipeline_id = $1";
         let arguments = [pipeline_id.into(), JsonB(changed.to_value()).into(), missing.into()];

@@ -4,6 +4,7 @@ use super::catalog::{self, Counts, Progress};
 use super::load::{Loaded, Loader, Request};
 use super::message::{Input, Outcome};
 use super::source::{Batch, Checkpoints, Found, Source, Trouble};
+use super::transform;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::server::{self, worker};
 use orochi_formats::Fields;
@@ -68,7 +69,7 @@ impl Stream {
                     return Ok(Duration::ZERO);
                 }
                 Found::Batch(batch) => {
-                    let all = (0..batch.len()).collect();
+                    let all = transform::load_order(&batch, &loader.definition);
                     (batch, all)
                 }
             },

@@ -20,7 +20,9 @@ const CREATE: &str = "INSERT INTO orochi_internal.pipeline (pipeline_id, name, o
     SELECT $1::bigint, name, owner, source_type, target, format, options, missing, state, created_at, clock_timestamp(), trouble
     FROM jsonb_populate_record(NULL::orochi_internal.pipeline, $2::jsonb) ON CONFLICT (name) DO NOTHING RETURNING name";
 
-const CHILDREN: [Child; 3] = [
+const CHILDREN: [Child; 5] = [
+    Child { table: "pipeline_change_state", key: "key", is_identity: false },
+    Child { table: "pipeline_warning", key: "subject", is_identity: false },
     Child { table: "pipeline_checkpoint", key: "source", is_identity: false },
     Child { table: "pipeline_source_end", key: "source", is_identity: false },
     Child { table: "pipeline_dead_letter", key: "letter_id", is_identity: true },

@@ -2,15 +2,29 @@
 
 use super::json_writer::{JsonWriter, MICROS, MILLIS, NANOS};
 use super::reader::catch_panic;
+use super::typed::Declared;
 use super::{MAX_MESSAGE_BYTES, MAX_NESTING, Malformed};
 use apache_avro::reader::datum::GenericDatumReader;
 use apache_avro::schema::{Name, ResolvedSchema};
 use apache_avro::types::Value;
+use apache_avro::validator::{self, RecordFieldNameValidator};
 use apache_avro::{Schema, util};
 use std::collections::HashMap;
 use std::io;
+use std::rc::Rc;
 
-fn set_limits() {
+/// Polars writes column names as they are, although the specification allows only identifiers.
+struct AnyFieldName;
+
+impl RecordFieldNameValidator for AnyFieldName {
+    fn validate(&self, _name: &str) -> apache_avro::AvroResult<()> {
+        Ok(())
+    }
+}
+
+fn configure_library() {
+    // Fails only if it is set already.
+    let _ = validator::set_record_field_name_validator(Box::new(AnyFieldName));
     util::max_allocation_bytes(MAX_MESSAGE_BYTES);
     util::max_decode_recursion_depth(MAX_NESTING);
 }
@@ -25,34 +39,38 @@ pub struct AvroSchema {
     /// Schemas that `root` refers to, dependencies first.
     references: Vec<Schema>,
     named: HashMap<Name, Schema>,
+    pub declared: Rc<Declared>,
 }
 
 impl AvroSchema {
     pub fn parse(root: &str, references: &[String]) -> io::Result<Self> {
-        set_limits();
+        configure_library();
         catch_panic(|| {
+            let parsed = references.iter().map(String::as_str).chain([root]).map(serde_json::from_str);
+            let declared = Declared::from_avro(&parsed.collect::<Result<Vec<_>, _>>()?);
             let (root, references) = Schema::parse_str_with_list(root, references).map_err(invalid)?;
-            Self::new(root, references)
+            Self::new(root, references, declared)
         })
     }
 
     /// The schema of a container file.
     pub(crate) fn embedded(json: &[u8]) -> io::Result<Self> {
-        set_limits();
+        configure_library();
         let mut schema: serde_json::Value =
             serde_json::from_slice(json).map_err(|error| io::Error::other(format!("invalid Avro schema: {error}")))?;
         // Polars leaves the top-level record unnamed, which the specification forbids.
         if schema["name"] == "" {
             schema["name"] = "_unnamed".into();
         }
-        Self::new(Schema::parse(schema).map_err(invalid)?, Vec::new())
+        let declared = Declared::from_avro(std::slice::from_ref(&schema));
+        Self::new(Schema::parse(schema).map_err(invalid)?, Vec::new(), declared)
     }
 
-    fn new(root: Schema, references: Vec<Schema>) -> io::Result<Self> {
+    fn new(root: Schema, references: Vec<Schema>, declared: Declared) -> io::Result<Self> {
         let resolved =
             ResolvedSchema::new_with_schemata(references.iter().chain([&root]).collect()).map_err(invalid)?;
         let named = resolved.get_names().iter().map(|(name, schema)| (name.clone(), Schema::clone(schema))).collect();
-        Ok(Self { root, references, named })
+        Ok(Self { root, references, named, declared: Rc::new(declared) })
     }
 
     pub(crate) fn decoder(&self) -> apache_avro::AvroResult<GenericDatumReader<'_>> {

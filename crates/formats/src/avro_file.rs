@@ -8,14 +8,18 @@ use super::blob::{Content, decompression_error};
 use super::memory::{Budget, Reservation};
 use super::reader::{Output, Progress, Records};
 use super::require;
+use super::typed::Declared;
 use super::varint::{skip, varint, zigzag};
 use bytes::{Buf, Bytes};
 use std::io::{self, BufRead, BufReader, Read};
+use std::rc::Rc;
 
 /// Memory of a parsed schema, per byte of its JSON.
 const SCHEMA_EXPANSION: usize = 128;
 /// Per block. Records take no bytes if all their fields have type null.
 const MAX_ZERO_LENGTH_RECORDS: u64 = 1 << 20;
+/// As for zstd. The highest preset needs half of it.
+const MAX_XZ_WINDOW_KB: u32 = 128 << 10;
 const TRUNCATED: &str = "invalid Avro data: the file is truncated";
 
 enum Codec {
@@ -23,6 +27,8 @@ enum Codec {
     Deflate,
     Snappy,
     Zstd,
+    Bzip2,
+    Xz,
 }
 
 impl Codec {
@@ -32,6 +38,8 @@ impl Codec {
             b"deflate" => Ok(Self::Deflate),
             b"snappy" => Ok(Self::Snappy),
             b"zstandard" => Ok(Self::Zstd),
+            b"bzip2" => Ok(Self::Bzip2),
+            b"xz" => Ok(Self::Xz),
             _ => {
                 let name = name.get(..40).unwrap_or(name).escape_ascii();
                 Err(io::Error::other(format!("Avro codec \"{name}\" is not supported")))
@@ -45,6 +53,10 @@ impl Codec {
             Self::Null => Ok(stored),
             Self::Deflate => budget.read_to_end(&mut flate2::bufread::DeflateDecoder::new(&stored[..])),
             Self::Zstd => budget.read_to_end(&mut zstd::Decoder::with_buffer(&stored[..])?),
+            Self::Bzip2 => budget.read_to_end(&mut bzip2::bufread::MultiBzDecoder::new(&stored[..])),
+            Self::Xz => {
+                budget.read_to_end(&mut lzma_rust2::XzReader::new_mem_limit(&stored[..], true, MAX_XZ_WINDOW_KB))
+            }
             Self::Snappy => {
                 budget.check(stored.len().saturating_add(varint(&mut &stored[..])? as usize))?;
                 let mut block = stored.to_vec();
@@ -177,6 +189,10 @@ impl Records for AvroFile {
             }
         }
         Ok(Progress::More)
+    }
+
+    fn schema(&self) -> Option<Rc<Declared>> {
+        Some(self.schema.declared.clone())
     }
 
     fn count(&self) -> Option<i64> {

@@ -1,5 +1,6 @@
 //! The fields that a pipeline extracts from each row, and how names in messages match them.
 
+use super::typed::Declared;
 use std::collections::HashMap;
 
 /// The class of a column's type, which decides how values are prepared for its input function.
@@ -64,7 +65,7 @@ pub struct Fields {
 }
 
 /// `customerId`, `Customer ID` and `customer_id` fold to the same string.
-fn fold(name: &str) -> String {
+pub(crate) fn fold(name: &str) -> String {
     name.chars().filter(|c| !matches!(c, '_' | '-' | '.') && !c.is_whitespace()).flat_map(char::to_lowercase).collect()
 }
 
@@ -107,6 +108,16 @@ impl Fields {
             }
         }
         best.into_iter().map(|(_, index)| index).collect()
+    }
+
+    /// Each slot's type in records of type `schema`.
+    pub(crate) fn types_in(&self, schema: &Declared) -> Vec<Declared> {
+        let members = if let Declared::Struct(members) = schema { &members[..] } else { &[] };
+        let find = |(field, index): (&Field, Option<usize>)| match &field.selector {
+            Selector::Path(path) => path.iter().fold(schema, |parent, step| parent.child(step)).clone(),
+            Selector::Name => index.map_or_else(|| schema.child(&field.name), |index| &members[index].1).clone(),
+        };
+        self.slots.iter().zip(self.best_matches(members.iter().map(|member| member.0.as_str()))).map(find).collect()
     }
 
     /// Whether a row that has none of the fields is an error.
@@ -156,7 +167,7 @@ impl Fields {
     }
 }
 
-pub(crate) fn extra_field(name: &str) -> String {
+pub fn extra_field(name: &str) -> String {
     let name = name.replace('\0', " ");
     format!("the target has no column for field \"{name:.200}\". Set option \"extra_fields\" to \"ignore\" to skip it")
 }

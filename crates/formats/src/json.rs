@@ -10,7 +10,7 @@ use std::borrow::Cow;
 use std::fmt;
 
 /// PostgreSQL's limit for arrays (`MAXDIM`).
-const MAX_DIMENSIONS: usize = 6;
+pub const MAX_DIMENSIONS: usize = 6;
 
 fn invalid(error: serde_json::Error) -> Malformed {
     Malformed::Invalid(format!("invalid JSON: {:.200}", error.to_string()))
@@ -73,31 +73,8 @@ pub fn string(raw: &str) -> Result<Cow<'_, str>, Malformed> {
     if text.contains('\0') { Err(invalid_byte("UTF8", 0)) } else { Ok(Cow::Owned(text)) }
 }
 
-/// Appends a raw array as a PostgreSQL array literal. `dimension` counts from 1.
-pub fn array_literal(raw: &str, dimension: usize, out: &mut String) -> Result<(), Malformed> {
-    if dimension > MAX_DIMENSIONS {
-        let message = format!("number of array dimensions exceeds the maximum allowed ({MAX_DIMENSIONS})");
-        return Err(Malformed::Invalid(message));
-    }
-    out.push('{');
-    leading_array::<Malformed>(raw, &mut |element| {
-        if !out.ends_with('{') {
-            out.push(',');
-        }
-        match element.as_bytes().first() {
-            Some(b'[') => array_literal(element, dimension + 1, out)?,
-            Some(b'"') => quote_element(&string(element)?, out),
-            Some(b'{') => quote_element(element, out),
-            Some(b'n') => out.push_str("NULL"),
-            _ => out.push_str(element),
-        }
-        Ok(())
-    })?;
-    out.push('}');
-    Ok(())
-}
-
-fn quote_element(text: &str, out: &mut String) {
+/// Appends an element of an array, composite or `hstore` literal.
+pub fn quote_element(text: &str, out: &mut String) {
     out.push('"');
     for c in text.chars() {
         out.extend(matches!(c, '"' | '\\').then_some('\\'));

@@ -170,14 +170,14 @@ impl Write for Capped<'_> {
 }
 
 /// A date of the proleptic Gregorian calendar, in which year 0 is 1 BC.
-struct Date {
+pub(crate) struct Date {
     year: i64,
     month: i64,
     day: i64,
 }
 
 impl Date {
-    fn from_unix_days(days: i64) -> Self {
+    pub fn from_unix_days(days: i64) -> Self {
         const DAYS_PER_400_YEARS: i64 = 146_097;
         const DAYS_PER_4_YEARS: i64 = 1461;
         // Counting quarter days from 1 March of year 0 puts each leap day at the end of its period.
@@ -190,7 +190,7 @@ impl Date {
         Self { year: year + months / 12, month: months % 12 + 1, day: fifths % 153 / 5 + 1 }
     }
 
-    fn era(&self) -> &'static str {
+    pub fn era(&self) -> &'static str {
         if self.year > 0 { "" } else { " BC" }
     }
 }

@@ -18,7 +18,9 @@ pub struct Layout {
     pub(crate) syntax: Syntax,
     /// Whether a field without a column is an error.
     pub(crate) strict: bool,
-    pub(crate) schema: Option<Rc<Declared>>,
+    pub schema: Option<Rc<Declared>>,
+    /// The type of Kafka keys.
+    pub key_schema: Option<Rc<Declared>>,
     pub(crate) constants: Option<Rc<Constants>>,
 }
 
@@ -40,6 +42,8 @@ struct Saved {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     schema: Option<Declared>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    key_schema: Option<Declared>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     constants: Option<Constants>,
 }
 
@@ -52,6 +56,7 @@ impl Layout {
             syntax: Syntax::Json { lines: false },
             strict,
             schema: None,
+            key_schema: None,
             constants: None,
         }
     }
@@ -114,6 +119,7 @@ impl Layout {
             declared: self.declared.clone(),
             csv,
             schema,
+            key_schema: self.key_schema.as_deref().cloned(),
             constants,
         })
         .unwrap_or_default()
@@ -131,7 +137,14 @@ impl Layout {
                 format,
                 options,
                 fields,
-                Saved { encoding: Encoding::AssumedUtf8, declared: None, csv, schema: None, constants: None },
+                Saved {
+                    encoding: Encoding::AssumedUtf8,
+                    declared: None,
+                    csv,
+                    schema: None,
+                    key_schema: None,
+                    constants: None,
+                },
             );
         };
         let saved = serde_json::from_str(saved).map_err(|error| format!("invalid stored layout: {error}"))?;
@@ -142,6 +155,7 @@ impl Layout {
         let mut layout = Self::from_options(format, options)
             .with_schema(saved.schema.map(Rc::new))
             .with_constants(saved.constants.unwrap_or_default());
+        layout.key_schema = saved.key_schema.map(Rc::new);
         if saved.encoding != Encoding::AssumedUtf8 && saved.declared == layout.declared {
             layout.encoding = saved.encoding;
         }

@@ -1,13 +1,15 @@
 //! Formats: splitting a file into messages, and parsing a message into rows.
 //!
 //! CSV and JSON are parsed in place. Parquet and Avro records are converted to JSON first, so paths, `jsonb` columns and
-//! dead letters work alike for all formats. The caller supplies the [`Conversions`] from legacy encodings.
+//! dead letters work alike for all formats; [`typed`] carries their declared types to the columns.
+//! The caller supplies the [`Conversions`] from legacy encodings.
 
 #![forbid(unsafe_code)]
 
 pub mod avro;
 mod avro_file;
 pub mod blob;
+pub mod change;
 mod csv;
 mod csv_header;
 mod encoding;
@@ -35,7 +37,7 @@ mod unit;
 mod varint;
 
 pub use encoding::{Conversions, Encoding};
-pub use fields::{Field, Fields, Kind, Selector};
+pub use fields::{Field, Fields, Kind, Selector, extra_field};
 pub use json::members;
 pub use layout::{Constants, Layout};
 pub use parser::{Parser, Row, Value};
@@ -60,6 +62,9 @@ pub enum Malformed {
     /// The value depends on a locale that no option specifies.
     #[error("column \"{column}\": \"{value}\" is ambiguous without option \"{option}\"")]
     Ambiguous { column: String, value: String, option: &'static str },
+    /// A value does not fit its column, which the caller names.
+    #[error("{message}")]
+    Conversion { message: String, sqlstate: &'static str, needs_option: bool },
     /// The whole file seems to be in another encoding.
     #[error("byte 0x{byte:02x} is not valid UTF-8. Set option \"encoding\", for example to \"WIN1252\"")]
     UnknownEncoding { byte: u8 },
@@ -74,6 +79,7 @@ impl Malformed {
         match self {
             Self::Invalid(_) | Self::Ambiguous { .. } => "22P02",
             Self::LimitExceeded(_) => "54000",
+            Self::Conversion { sqlstate, .. } => sqlstate,
             Self::Skipped => "57014",
             Self::UnknownEncoding { .. } => "22021",
         }
@@ -81,7 +87,10 @@ impl Malformed {
 
     /// Whether an option is missing, so that the file or partition must wait instead of producing dead letters.
     pub fn blocks(&self) -> bool {
-        matches!(self, Self::Ambiguous { .. } | Self::UnknownEncoding { .. })
+        matches!(
+            self,
+            Self::Ambiguous { .. } | Self::UnknownEncoding { .. } | Self::Conversion { needs_option: true, .. }
+        )
     }
 }
 

@@ -81,6 +81,7 @@ impl Format {
 
     fn options(self, source: SourceType) -> &'static [Spec] {
         match self {
+            Self::Json if source == SourceType::Kafka => JSON_MESSAGES,
             Self::Json => JSON,
             Self::Csv => CSV,
             Self::Avro if source == SourceType::Kafka => AVRO_MESSAGES,
@@ -150,9 +151,14 @@ const KAFKA: &[Spec] = &[
     },
     option("on_loss", Kind::Word(&["stop", "skip"])),
     option("security_protocol", Kind::Word(&["plaintext", "ssl", "sasl_plaintext", "sasl_ssl"])),
-    option("sasl_mechanism", Kind::Word(&["plain", "scram-sha-256", "scram-sha-512"])),
+    option("sasl_mechanism", Kind::Word(&["plain", "scram-sha-256", "scram-sha-512", "oauthbearer"])),
     option("sasl_username", Kind::Text),
     option("sasl_password_file", Kind::Path),
+    option("sasl_token_file", Kind::Path),
+    option("sasl_token_url", Kind::Url),
+    option("sasl_token_ca_file", Kind::Path),
+    option("sasl_scope", Kind::Text),
+    option("sasl_extensions", Kind::List),
     option("ssl_ca_file", Kind::Path),
     option("ssl_certificate_file", Kind::Path),
     option("ssl_key_file", Kind::Path),
@@ -164,14 +170,21 @@ const JSON: &[Spec] = &[option("extra_fields", FIELDS), option("dates", DATES), 
 
 const TYPED_FILES: &[Spec] = &[option("extra_fields", FIELDS), option("dates", DATES)];
 
-const AVRO_MESSAGES: &[Spec] = &[
-    Spec { name: "schema_registry", kind: Kind::Url, required: true, aliases: &["schema_registry_url"] },
-    option("schema_registry_username", Kind::Text),
-    option("schema_registry_password_file", Kind::Path),
-    option("schema_registry_ca_file", Kind::Path),
-    option("extra_fields", FIELDS),
-    option("dates", DATES),
-];
+const fn with_registry(required: bool) -> [Spec; 7] {
+    [
+        Spec { name: "schema_registry", kind: Kind::Url, required, aliases: &["schema_registry_url"] },
+        option("schema_registry_username", Kind::Text),
+        option("schema_registry_password_file", Kind::Path),
+        option("schema_registry_ca_file", Kind::Path),
+        option("extra_fields", FIELDS),
+        option("dates", DATES),
+        option("encoding", Kind::Text),
+    ]
+}
+
+const JSON_MESSAGES: &[Spec] = &with_registry(false);
+/// Without `encoding`.
+const AVRO_MESSAGES: &[Spec] = with_registry(true).split_at(6).0;
 
 const CSV: &[Spec] = &[
     option("columns", Kind::List),
@@ -194,7 +207,17 @@ const TRANSFORM: &[Spec] = &[
     option("mode", Kind::Word(&["insert", "upsert"])),
     option("key", Kind::List),
     option("delete_when", Kind::Text),
-    option("envelope", Kind::Word(&["debezium"])),
+    option("envelope", Kind::Word(&["debezium", "debezium_flat", "connect"])),
+    option("order", Kind::Word(&["source", "arrival"])),
+    option("order_window", Kind::Text),
+    option("on_truncate", Kind::Word(&["apply", "ignore", "reject"])),
+    option("decimal_handling_mode", Kind::Word(&["precise", "string", "double"])),
+    option("binary_handling_mode", Kind::Word(&["bytes", "base64", "base64-url-safe", "hex"])),
+    option("time_precision_mode", Kind::Word(&["adaptive", "adaptive_time_microseconds", "connect"])),
+    option("replace_null_with_default", Kind::Flag),
+    option("on_ambiguous_null", Kind::Word(&["reject", "keep", "apply"])),
+    option("ignore_warnings", Kind::List),
+    option("unavailable_value_placeholder", Kind::Text),
 ];
 
 /// An invalid option.
@@ -268,7 +291,11 @@ impl Options {
             .map(|spec| spec.name)
             .collect();
         if self.text("security_protocol").is_some_and(|protocol| protocol.starts_with("sasl")) {
-            missing.extend(["sasl_username", "sasl_password_file"].iter().filter(|name| !self.0.contains_key(**name)));
+            let needed: &[&str] = match self.text("sasl_mechanism") {
+                Some("oauthbearer") if self.text("sasl_token_url").is_none() => &["sasl_token_file"],
+                _ => &["sasl_username", "sasl_password_file"],
+            };
+            missing.extend(needed.iter().filter(|name| !self.0.contains_key(**name)));
         }
         missing.into_iter().map(str::to_owned).collect()
     }
@@ -277,6 +304,7 @@ impl Options {
     pub fn need_server(&self, source: SourceType) -> bool {
         source == SourceType::S3
             || self.0.contains_key("schema_registry")
+            || self.0.contains_key("sasl_token_url")
             || source.options().iter().any(|spec| matches!(spec.kind, Kind::Path) && self.0.contains_key(spec.name))
     }
 

@@ -7,6 +7,7 @@ use super::fields::{Match, extra_field};
 use super::json_writer::JsonWriter;
 use super::layout::Syntax;
 use super::locale::{self, Reading};
+use super::typed::{ColumnType, Converter, Declared};
 use super::{Constants, Field, Fields, Kind, Layout, Malformed, Selector, json};
 use std::borrow::Cow;
 use std::ops::Range;
@@ -47,6 +48,12 @@ pub struct Parser {
     unnamed: Vec<usize>,
     /// The constants of the current layout, and the index of each slot's.
     constants: Option<(Rc<Constants>, Vec<Option<usize>>)>,
+    /// The schema of the current layout, and each slot's type in it.
+    schema: Option<(Rc<Declared>, Vec<Declared>)>,
+    /// For the slots in `Fields::nested`, the top-level value.
+    heads: Vec<Range<usize>>,
+    /// Whether the current object may have a field without a slot.
+    has_extra: bool,
 }
 
 impl Parser {
@@ -66,6 +73,9 @@ impl Parser {
                 let indexes = self.fields.best_matches(constants.iter().map(|constant| constant.0.as_str()));
                 (constants, indexes)
             });
+        }
+        if layout.schema.as_ref().map(Rc::as_ptr) != self.schema.as_ref().map(|bound| Rc::as_ptr(&bound.0)) {
+            self.schema = layout.schema.as_ref().map(|schema| (schema.clone(), self.fields.types_in(schema)));
         }
         let text = layout.encoding.decode(message)?;
         let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
@@ -97,7 +107,7 @@ impl Parser {
 
     /// Locates every slot's value in the object at the start of `text`, and returns the object's length.
     fn find_members(&mut self, text: &str, strict: bool) -> Result<usize, Malformed> {
-        let Self { fields, keys, members, .. } = self;
+        let Self { fields, keys, members, heads, has_extra, .. } = self;
         let range_of = |part: &str| {
             let start = part.as_ptr().addr() - text.as_ptr().addr();
             start..start + part.len()
@@ -141,7 +151,10 @@ impl Parser {
         if !any_match && fields.requires_match() {
             return Err(Malformed::Invalid("the target has no column for any field of the message".into()));
         }
+        *has_extra = any_extra;
+        heads.clear();
         for &slot in &fields.nested {
+            heads.push(members[slot].range.clone());
             if let Selector::Path(path) = &fields.slots[slot].selector {
                 let range = &mut members[slot].range;
                 *range = json::descend(&text[range.clone()], &path[1..])?.map(range_of).unwrap_or_default();
@@ -235,26 +248,68 @@ impl<'a> Row<'a> {
         (self.csv.is_none() && !range.is_empty()).then(|| &self.text[range])
     }
 
+    /// The raw JSON of the top-level field that contains a slot's value.
+    pub fn top_level_json(&self, slot: usize) -> Option<&'a str> {
+        match self.parser.fields.nested.iter().position(|nested| *nested == slot) {
+            Some(index) => self.text.get(self.parser.heads.get(index)?.clone()),
+            None => self.json(slot),
+        }
+    }
+
     #[inline]
+    pub fn declared(&self, slot: usize) -> &'a Declared {
+        self.parser.schema.as_ref().map_or(&Declared::Unknown, |(_, types)| &types[slot])
+    }
+
+    /// Calls `each` with the names of the JSON fields that no slot reads.
+    pub fn extra_fields(&self, mut each: impl FnMut(&str)) -> Result<(), Malformed> {
+        let Parser { fields, keys, has_extra, .. } = self.parser;
+        if *has_extra && self.csv.is_none() && fields.whole.is_empty() {
+            json::leading_object(self.text, |name, _| {
+                if keys.get(name).map_or_else(|| fields.matches(name).is_empty(), Vec::is_empty) {
+                    each(name);
+                }
+            })?;
+        }
+        Ok(())
+    }
+
+    /// The value for a column of which only the [`Kind`] is known.
     pub fn value(&mut self, slot: usize) -> Result<Value<'_>, Malformed> {
+        let column = match self.parser.fields.slots[slot].kind {
+            Kind::Json => ColumnType::Json,
+            Kind::Array => ColumnType::Array { element: Box::new(ColumnType::Other), delimiter: ',' },
+            _ => ColumnType::Bytea,
+        };
+        self.convert(slot, &Converter::new(column))
+    }
+
+    #[inline]
+    pub fn convert(&mut self, slot: usize, converter: &Converter) -> Result<Value<'_>, Malformed> {
         let fields = &self.parser.fields;
-        let field = &fields.slots[slot];
+        let (field, mut is_converted) = (&fields.slots[slot], false);
         let text = match self.csv {
             Some(csv) => match self.parser.binding[slot].map(|index| self.cell(csv, index)) {
                 None if fields.whole.contains(&slot) => Cow::Owned(self.csv_as_json(csv)),
-                None => return Ok(self.constant(slot)),
+                None => match self.constant(slot) {
+                    Value::Text(text) => Cow::Borrowed(text),
+                    other => return Ok(other),
+                },
                 Some(Some(text)) if !(field.kind.is_never_empty() && is_blank(text)) => Cow::Borrowed(text),
                 Some(_) => return Ok(Value::Null),
             },
             None => match self.json(slot) {
-                None => return Ok(self.constant(slot)),
+                None => match self.constant(slot) {
+                    Value::Text(text) => Cow::Borrowed(text),
+                    other => return Ok(other),
+                },
                 Some("null") => return Ok(Value::Null),
-                Some(raw) if field.kind != Kind::Json && raw.starts_with('"') => json::string(raw)?,
-                Some(raw) if field.kind == Kind::Array && raw.starts_with('[') => {
-                    let mut literal = String::with_capacity(raw.len());
-                    json::array_literal(raw, 1, &mut literal)?;
-                    Cow::Owned(literal)
+                Some(raw) if converter.reads_json || self.parser.schema.is_some() => {
+                    is_converted = true;
+                    converter.convert(raw, self.declared(slot))?.unwrap_or_default()
                 }
+                Some(raw) if field.kind != Kind::Json && raw.starts_with('"') => json::string(raw)?,
+
                 Some(raw) => Cow::Borrowed(raw),
             },
         };
@@ -264,7 +319,11 @@ impl<'a> Row<'a> {
             Kind::Date => fields.knows_dates || text.bytes().take(3).all(|byte| byte.is_ascii_digit()),
             _ => true,
         };
-        match if is_standard { text } else { self.standardize(field, text)? } {
+        let mut text = if is_standard { text } else { self.standardize(field, text)? };
+        if !is_converted && let Some(converted) = converter.convert_text(&text)? {
+            text = converted.into();
+        }
+        match text {
             Cow::Borrowed(text) => Ok(Value::Text(text)),
             Cow::Owned(text) => {
                 self.converted = text;

@@ -41,6 +41,33 @@ impl Type {
         Self { collation: self.collation, ..Self::of(catalog::base_type(self.oid)) }
     }
 
+    /// The modifier of the type, or of the base type of a domain.
+    pub fn modifier(self) -> Option<i32> {
+        let mut typmod = self.typmod;
+        // SAFETY: a catalog lookup that fills in the argument.
+        unsafe { pg_sys::getBaseTypeAndTypmod(self.oid, &mut typmod) };
+        (typmod >= 0).then_some(typmod)
+    }
+
+    /// The type of an array's elements, with the array's modifier.
+    pub fn element(self) -> Option<Self> {
+        let element = catalog::element_type(self.base().oid);
+        (element != Oid::INVALID).then(|| Self { typmod: self.modifier().unwrap_or(-1), ..Self::of(element) })
+    }
+
+    /// The names and types of a composite type's attributes.
+    pub fn attributes(self) -> Vec<(String, Self)> {
+        // SAFETY: the descriptor is a copy in the current memory context, and names are terminated.
+        unsafe {
+            let all = values::attributes(pg_sys::lookup_rowtype_tupdesc_copy(self.base().oid, -1)).iter();
+            all.filter(|field| !field.attisdropped)
+                .map(|field| {
+                    (string(field.attname.data.as_ptr()), Self { typmod: field.atttypmod, ..Self::of(field.atttypid) })
+                })
+                .collect()
+        }
+    }
+
     /// `pg_type.typcategory`.
     pub fn category(self) -> u8 {
         let (mut category, mut preferred) = (0, false);
@@ -111,10 +138,11 @@ pub struct Column {
     pub is_always_identity: bool,
     /// NOT NULL without a default.
     pub is_required: bool,
+    pub is_nullable: bool,
     /// What INSERT computes when the column is omitted, unless that is a plain NULL.
     pub default: Option<NodeRef>,
     /// Whether `default` only checks NULL against a domain.
-    pub(in crate::pg) is_default_null: bool,
+    pub is_default_null: bool,
 }
 
 /// The columns that can be written, in the table's order.
@@ -137,6 +165,7 @@ pub fn insertable(table: Rel) -> Vec<Column> {
             number: attribute.attnum,
             kind,
             is_always_identity: attribute.attidentity as u8 == pg_sys::ATTRIBUTE_IDENTITY_ALWAYS,
+            is_nullable: !attribute.attnotnull,
             is_required: attribute.attnotnull && declared.is_none(),
             default: declared.or(null),
             is_default_null: declared.is_none(),

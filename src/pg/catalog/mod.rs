@@ -78,6 +78,17 @@ pub fn type_name(kind: Oid) -> String {
     unsafe { CStr::from_ptr(pg_sys::format_type_extended(kind, -1, flags)) }.to_string_lossy().into_owned()
 }
 
+/// What separates the elements in the text of an array.
+pub fn delimiter(element: Oid) -> u8 {
+    let (mut found, mut parameter, mut function) = (0, pg_sys::InvalidOid, pg_sys::InvalidOid);
+    let input = pg_sys::IOFuncSelector::IOFunc_input;
+    // SAFETY: a catalog lookup that writes to locals.
+    unsafe {
+        pg_sys::get_type_io_data(element, input, &mut 0, &mut false, &mut 0, &mut found, &mut parameter, &mut function)
+    };
+    found as u8
+}
+
 /// The types of the fields of a composite type.
 pub fn field_types(kind: Oid) -> Vec<Oid> {
     // SAFETY: the descriptor is a copy in the current memory context.

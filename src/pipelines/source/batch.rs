@@ -32,6 +32,9 @@ pub struct Message<'a> {
     /// Unix time in milliseconds.
     pub timestamp: Option<i64>,
     pub payload: Payload<'a>,
+    pub layout: &'a Layout,
+    /// Kafka headers as a JSON object, or empty.
+    pub headers: &'a [u8],
 }
 
 #[derive(Clone, Copy)]
@@ -57,6 +60,9 @@ pub(super) struct Header {
     /// Kafka only: the leader epoch, and the hash of the value as the broker stores it.
     pub epoch: i32,
     pub hash: u64,
+    /// Kafka only: the layout of a message with its own schema, and where its headers are stored.
+    pub layout: Option<Rc<Layout>>,
+    pub headers: Range<u32>,
 }
 
 struct Entry {
@@ -95,6 +101,8 @@ impl Batch {
             position: header.positions.start,
             key: self.bytes(key),
             timestamp: header.timestamp,
+            layout: header.layout.as_deref().unwrap_or(&self.origins[header.origin].layout),
+            headers: &self.data[header.headers.start as usize..header.headers.end as usize],
             payload: match &header.error {
                 Some(error) => Payload::Rejected { bytes: self.bytes(value).unwrap_or_default(), error },
                 None => self.bytes(value).map_or(Payload::Tombstone, Payload::Data),
@@ -117,14 +125,16 @@ impl Batch {
         self.entries.len() >= MAX_MESSAGES || self.data.len() >= MAX_BYTES
     }
 
+    #[inline]
+    pub(super) fn store(&mut self, bytes: &[u8]) -> Range<u32> {
+        self.data.extend_from_slice(bytes);
+        (self.data.len() - bytes.len()) as u32..self.data.len() as u32
+    }
+
     /// Key and value are within the message size limit, so offsets fit in 32 bits.
     #[inline]
     pub(super) fn push(&mut self, header: Header, key: Option<&[u8]>, value: Option<&[u8]>) {
-        let mut store = |bytes: &[u8]| {
-            self.data.extend_from_slice(bytes);
-            (self.data.len() - bytes.len()) as u32..self.data.len() as u32
-        };
-        let (key, value) = (key.map(&mut store), value.map(&mut store));
+        let (key, value) = (key.map(|key| self.store(key)), value.map(|value| self.store(value)));
         self.entries.push(Entry { header, key, value });
     }
 }

@@ -1,7 +1,10 @@
 //! The mapping options, checked as far as that is possible without the target.
 
-use super::epoch::Unit;
+use crate::pipelines::write::{OnAmbiguousNull, OnTruncate};
+use orochi_formats::change::Placeholder;
 use orochi_formats::options::{Format, OptionError, Options};
+use orochi_formats::typed::Hints;
+use orochi_formats::typed::epoch::Unit;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -19,17 +22,48 @@ pub struct Declaration {
     pub path: Option<Vec<String>>,
 }
 
+/// Option `envelope`. Each may come with the `schema` and `payload` wrapper of Kafka Connect.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Envelope {
+    Debezium,
+    /// After Debezium's `ExtractNewRecordState`.
+    Flat,
+    Connect,
+}
+
+const DEBEZIUM_OPTIONS: [&str; 6] = [
+    "on_truncate",
+    "decimal_handling_mode",
+    "binary_handling_mode",
+    "time_precision_mode",
+    "replace_null_with_default",
+    "ignore_warnings",
+];
+const DEBEZIUM_UPSERT_OPTIONS: [&str; 3] = ["order", "order_window", "on_ambiguous_null"];
+
 pub struct Config {
     pub mapping: BTreeMap<String, Rule>,
     pub fields: BTreeMap<String, Declaration>,
     pub filter: Option<String>,
     pub delete_when: Option<String>,
-    /// The unit for all timestamps, or else units by column or field.
-    pub epoch: Option<Unit>,
+    pub hints: Hints,
+    /// Units by column or field.
     pub epochs: BTreeMap<String, Unit>,
     pub is_upsert: bool,
     pub key: Option<Vec<String>>,
+    pub envelope: Option<Envelope>,
     pub is_debezium: bool,
+    /// Whether changes are ordered by source position.
+    pub is_ordered: bool,
+    pub on_truncate: OnTruncate,
+    pub on_ambiguous_null: OnAmbiguousNull,
+    /// `None` where every value is taken literally.
+    pub placeholder: Option<Placeholder>,
+    /// Whether the converter may have replaced NULL with the source column's default.
+    pub may_replace_nulls: bool,
+    pub ignored_warnings: Vec<String>,
+    /// Whether `extra_fields` is unset.
+    pub reports_extra_fields: bool,
     /// Whether `extra_fields` is `error`.
     pub is_strict: bool,
 }
@@ -43,8 +77,13 @@ const EPOCH_HINT: &str = r#"Use "s", "ms", "us", "ns" or "days", or an object th
 impl Config {
     pub fn parse(options: &Options, format: Format) -> Result<Self, OptionError> {
         let conflict = |what: &str, hint: &str| Err(OptionError { what: what.into(), hint: hint.into() });
-        let is_debezium = options.text("envelope").is_some();
-        if is_debezium && format == Format::Csv {
+        let envelope = options.text("envelope").map(|name| match name {
+            "debezium_flat" => Envelope::Flat,
+            "connect" => Envelope::Connect,
+            _ => Envelope::Debezium,
+        });
+        let is_debezium = matches!(envelope, Some(Envelope::Debezium | Envelope::Flat));
+        if envelope.is_some() && format == Format::Csv {
             return conflict("option \"envelope\" cannot be used with format csv", "Use format json or avro.");
         }
         let (key, delete_when) = (options.list("key"), options.text("delete_when").map(str::to_owned));
@@ -53,13 +92,33 @@ impl Config {
         if needs_key && !is_upsert {
             return conflict("options \"key\" and \"delete_when\" require mode \"upsert\"", "Omit option \"mode\".");
         }
+        for (names, applies, requirement) in [
+            (&DEBEZIUM_OPTIONS[..], is_debezium, "a Debezium envelope"),
+            (&DEBEZIUM_UPSERT_OPTIONS, is_debezium && is_upsert, "a Debezium envelope and mode \"upsert\""),
+            (&["unavailable_value_placeholder"], is_debezium || is_upsert, "mode \"upsert\""),
+        ] {
+            if let Some(name) = names.iter().find(|name| !applies && options.json(name).is_some()) {
+                return conflict(
+                    &format!("option \"{name}\" requires {requirement}"),
+                    "Check the options \"envelope\" and \"mode\".",
+                );
+            }
+        }
+        let owned = |name| options.text(name).map(str::to_owned);
         let epoch = options.text("epoch").and_then(Unit::named);
         Ok(Self {
             mapping: entries(options, "mapping", MAPPING_HINT, rule)?,
             fields: entries(options, "fields", FIELDS_HINT, declaration)?,
             filter: options.text("filter").map(str::to_owned),
             delete_when,
-            epoch,
+            hints: Hints {
+                is_debezium,
+                own_unit: None,
+                common_unit: epoch,
+                decimal_handling_mode: owned("decimal_handling_mode"),
+                binary_handling_mode: owned("binary_handling_mode"),
+                time_precision_mode: owned("time_precision_mode"),
+            },
             epochs: match epoch {
                 Some(_) => BTreeMap::new(),
                 None => entries(options, "epoch", EPOCH_HINT, |unit| Unit::named(unit.as_str()?))?,
@@ -67,6 +126,25 @@ impl Config {
             is_upsert,
             key,
             is_debezium,
+            envelope,
+            is_ordered: is_debezium && is_upsert && options.text("order") != Some("arrival"),
+            on_truncate: match options.text("on_truncate") {
+                Some("ignore") => OnTruncate::Ignore,
+                Some("apply") if is_upsert => OnTruncate::Apply,
+                Some("apply") => return conflict("TRUNCATE events require mode \"upsert\"", "Omit option \"mode\"."),
+                None if is_upsert => OnTruncate::ApplyIfSafe,
+                _ => OnTruncate::Reject,
+            },
+            on_ambiguous_null: match options.text("on_ambiguous_null") {
+                Some("keep") => OnAmbiguousNull::Keep,
+                Some("apply") => OnAmbiguousNull::Apply,
+                _ => OnAmbiguousNull::Reject,
+            },
+            placeholder: (is_debezium || is_upsert)
+                .then(|| Placeholder::new(options.text("unavailable_value_placeholder"))),
+            may_replace_nulls: options.flag("replace_null_with_default") != Some(false),
+            ignored_warnings: options.list("ignore_warnings").unwrap_or_default(),
+            reports_extra_fields: options.text("extra_fields").is_none(),
             is_strict: options.text("extra_fields") == Some("error"),
         })
     }

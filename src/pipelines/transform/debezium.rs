@@ -1,132 +1,116 @@
-//! Unwraps Debezium change events, with or without the `schema` and `payload` wrapper of Kafka Connect.
+//! Unwraps Debezium change events and Kafka Connect records, with or without the `schema` and `payload` wrapper.
 
-use super::logical_types::{self, Schema};
-use crate::pipelines::message::LoadError;
-use serde_json::Value;
+use super::config::Envelope;
+use crate::pipelines::message::{Input, LoadError};
+use orochi_formats::Layout;
+use orochi_formats::change::{SourceFields, Version};
+use orochi_formats::typed::Declared;
 use std::rc::Rc;
 
-/// Stands for a TOASTed value that an UPDATE has not changed.
-const UNAVAILABLE: &str = "__debezium_unavailable_value";
-/// The same in an array of UUIDs: the name-based UUID of that string.
-const UNAVAILABLE_UUID: &str = "b68a35a7-17ad-35b3-af2a-ae46edb4545a";
-/// The lengths of a placeholder as JSON, in any of its encodings.
-const PLACEHOLDER_BYTES: std::ops::Range<usize> = UNAVAILABLE.len()..200;
 const MAX_CACHED_SCHEMAS: usize = 8;
-const FEATURE_NOT_SUPPORTED: &str = "0A000";
 
-pub enum Event<'a> {
-    Change(Change<'a>),
-    Tombstone,
-    /// A logical decoding message, which changes no row.
-    Other,
-}
-
+/// An event without its schema.
 pub struct Change<'a> {
-    /// `c`, `r`, `u` or `d`.
+    /// Debezium's `c`, `r`, `u`, `d`, `t` or `m`.
     pub op: &'a str,
-    /// The event without its schema.
     pub envelope: &'a str,
-    /// The new row, or the old one of a delete, as a JSON object with decoded values.
-    pub row: String,
-    /// Whether unavailable values have been left out of `row`.
-    pub is_partial: bool,
+    /// The row images that are objects. A flattened delete has `before`, and other flattened events `after`.
+    pub before: Option<&'a str>,
+    pub after: Option<&'a str>,
+    pub version: Version,
+    pub table: u32,
+    pub is_key_change: bool,
+    /// False only if the event names another connector.
+    pub is_postgres: bool,
 }
 
+impl<'a> Change<'a> {
+    pub fn parse(envelope: &'a str, form: Envelope, input: &Input) -> Result<Self, Box<LoadError>> {
+        let has_header = |name: &str| memchr::memmem::find(input.headers, name.as_bytes()).is_some();
+        let (has_old_key, has_new_key) = (has_header("\"__debezium.oldkey\":"), has_header("\"__debezium.newkey\":"));
+        let (mut source, mut op, mut before, mut after, mut block) = (SourceFields::default(), "", None, None, None);
+        let object = |raw: &'a str| Some(raw).filter(|raw| raw.starts_with('{'));
+        if form == Envelope::Debezium {
+            orochi_formats::members(envelope, |name, value| match name {
+                "op" => op = value.trim_matches('"'),
+                "before" => before = object(value),
+                "after" => after = object(value),
+                "source" => block = object(value),
+                _ => source.add_outer(name, value),
+            })?;
+            block.map(|block| orochi_formats::members(block, |name, value| source.add(name, value))).transpose()?;
+        } else {
+            op = if has_old_key { "c" } else { "u" };
+            orochi_formats::members(envelope, |name, value| match name.strip_prefix("__") {
+                Some("op") if value != "null" => op = value.trim_matches('"'),
+                Some("deleted") if value.trim_matches('"') == "true" => op = "d",
+                Some(name @ ("ts_ms" | "ts_us")) => source.add_outer(name, value),
+                Some(name) => source.add(name.trim_start_matches("source_"), value),
+                None => {}
+            })?;
+            *(if op == "d" { &mut before } else { &mut after }) = Some(envelope);
+        }
+        let version = source.version(op == "r").delivered(input.source, input.position, input.timestamp);
+        let (table, is_postgres) = (source.table_id(), source.may_be_postgres());
+        Ok(Self { op, envelope, before, after, version, table, is_key_change: has_old_key || has_new_key, is_postgres })
+    }
+}
+
+/// The layouts of a payload, and of the row images in it.
+pub struct Layouts {
+    pub whole: Layout,
+    pub before: Layout,
+    pub after: Layout,
+}
+
+/// Caches the layouts of recent schemas.
 #[derive(Default)]
-pub struct Decoder {
-    schemas: Vec<(String, Rc<Schema>)>,
+pub struct Schemas {
+    /// Each with the text of its schema, if that was part of the message.
+    cached: Vec<(Option<String>, Rc<Layouts>)>,
 }
 
-impl Decoder {
-    pub fn event<'a>(&mut self, message: &'a str) -> Result<Event<'a>, Box<LoadError>> {
-        let (schema, envelope) = self.unwrap(message)?;
-        if envelope == "null" {
-            return Ok(Event::Tombstone);
-        }
-        let [op, before, after] = members(envelope, ["op", "before", "after"])?;
-        let op = op.unwrap_or_default().trim_matches('"');
-        let (name, image) = match op {
-            "c" | "r" | "u" => ("after", after),
-            "d" => ("before", before),
-            "m" => return Ok(Event::Other),
-            "t" => return Err(LoadError::rejected(FEATURE_NOT_SUPPORTED, "Debezium TRUNCATE events are not applied")),
-            _ => return Err(LoadError::invalid("not a Debezium change event: \"op\" must be c, r, u or d")),
+impl Schemas {
+    /// Returns the payload of a JSON object. `declared` is the type that the source has found for it.
+    pub fn unwrap<'a>(
+        &mut self,
+        message: &'a str,
+        declared: &Option<Rc<Declared>>,
+    ) -> Result<(&'a str, Rc<Layouts>), Box<LoadError>> {
+        let (text, payload) = split(message)?;
+        let is_match = |(known, layouts): &&(Option<String>, Rc<Layouts>)| {
+            known.as_deref() == text && (text.is_some() || layouts.whole.schema == *declared)
         };
-        match image.filter(|image| image.starts_with('{')) {
-            Some(image) => {
-                let (row, is_partial) = decode_row(image, schema.as_ref().and_then(|schema| schema.field(name)))?;
-                Ok(Event::Change(Change { op, envelope, row, is_partial }))
-            }
-            None => Err(LoadError::invalid(format!("Debezium event \"{op}\" has no object in \"{name}\""))),
+        if let Some((_, layouts)) = self.cached.iter().find(is_match) {
+            return Ok((payload, layouts.clone()));
         }
-    }
-
-    /// Decodes a message key that is a JSON object.
-    pub fn key(&mut self, key: &str) -> Result<String, Box<LoadError>> {
-        let (schema, payload) = self.unwrap(key)?;
-        Ok(decode_row(payload, schema.as_deref())?.0)
-    }
-
-    fn unwrap<'a>(&mut self, message: &'a str) -> Result<(Option<Rc<Schema>>, &'a str), Box<LoadError>> {
-        let [Some(text), Some(payload)] = members(message, ["schema", "payload"])? else { return Ok((None, message)) };
-        if let Some((_, schema)) = self.schemas.iter().find(|cached| cached.0 == text) {
-            return Ok((Some(schema.clone()), payload));
-        }
-        let schema = serde_json::from_str::<Option<Schema>>(text);
-        let schema =
-            schema.map_err(|error| LoadError::invalid(format!("invalid Kafka Connect schema: {error}")))?.map(Rc::new);
-        self.schemas.truncate(MAX_CACHED_SCHEMAS - 1);
-        self.schemas.splice(..0, schema.clone().map(|schema| (text.to_owned(), schema)));
-        Ok((schema, payload))
+        let parsed = text
+            .map(serde_json::from_str)
+            .transpose()
+            .map_err(|error| LoadError::invalid(format!("invalid Kafka Connect schema: {error}")))?;
+        let whole = parsed.map(|schema| Rc::new(Declared::from_connect(&schema))).or_else(|| declared.clone());
+        let [before, after] =
+            ["before", "after"].map(|name| whole.as_ref().map(|whole| Rc::new(whole.child(name).clone())));
+        // The parser binds a schema again whenever its address changes.
+        let before = if before == after { after.clone() } else { before };
+        let [whole, before, after] = [whole, before, after].map(|schema| Layout::json(false).with_schema(schema));
+        let layouts = Rc::new(Layouts { whole, before, after });
+        self.cached.truncate(MAX_CACHED_SCHEMAS - 1);
+        self.cached.insert(0, (text.map(Into::into), layouts.clone()));
+        Ok((payload, layouts))
     }
 }
 
-fn members<'a, const N: usize>(object: &'a str, names: [&str; N]) -> Result<[Option<&'a str>; N], Box<LoadError>> {
-    let mut found = [None; N];
-    orochi_formats::members(object, |name, value| {
-        if let Some(index) = names.iter().position(|wanted| *wanted == name) {
-            found[index] = Some(value);
-        }
-    })?;
-    Ok(found)
-}
-
-/// Returns the decoded object, and whether it lacks unavailable values.
-fn decode_row(image: &str, schema: Option<&Schema>) -> Result<(String, bool), Box<LoadError>> {
-    let (mut row, mut is_partial, mut error) = (String::from("{"), false, None);
-    orochi_formats::members(image, |name, value| {
-        if PLACEHOLDER_BYTES.contains(&value.len())
-            && serde_json::from_str(value).is_ok_and(|value| is_placeholder(&value))
-        {
-            is_partial = true;
-            return;
-        }
-        let decoded = match schema.and_then(|schema| schema.field(name)) {
-            Some(schema) => schema.decode(value).unwrap_or_else(|| {
-                error = Some(LoadError::invalid(format!("field \"{name}\" is not a valid {}", schema.type_name())));
-                value.into()
-            }),
-            None => value.into(),
-        };
-        let separator = if row.len() > 1 { "," } else { "" };
-        row.extend([separator, &Value::from(name).to_string(), ":", &decoded]);
-    })?;
-    error.map_or(Ok((row + "}", is_partial)), Err)
-}
-
-/// Debezium adapts the placeholder to the column: a string, bytes, a map, or an array of it or of its bytes.
-fn is_placeholder(value: &Value) -> bool {
-    match value {
-        Value::String(text) if text.starts_with("\\x") => *text == logical_types::bytea(UNAVAILABLE.as_bytes()),
-        Value::String(text) if text.starts_with("{\"_") => {
-            serde_json::from_str(text).is_ok_and(|map| is_placeholder(&map))
-        }
-        Value::String(text) => {
-            text == UNAVAILABLE || logical_types::base64(text).is_some_and(|bytes| bytes == UNAVAILABLE.as_bytes())
-        }
-        Value::Array(items) if items.len() == 1 => items[0] == UNAVAILABLE_UUID || is_placeholder(&items[0]),
-        Value::Array(items) => items.iter().map(Value::as_u64).eq(UNAVAILABLE.bytes().map(|byte| Some(byte.into()))),
-        Value::Object(map) => map.len() == 1 && map.contains_key(UNAVAILABLE),
-        _ => false,
+/// The schema, if the message has one, and the payload.
+pub fn split(message: &str) -> Result<(Option<&str>, &str), Box<LoadError>> {
+    let (mut schema, mut payload) = (None, None);
+    if memchr::memmem::find(message.as_bytes(), b"\"payload\"").is_some() {
+        // A flattened row may have columns with these names, but not with objects.
+        orochi_formats::members(message, |name, value| match name {
+            "schema" if value.starts_with(['{', 'n']) => schema = Some(value),
+            "payload" if value.starts_with(['{', 'n']) => payload = Some(value),
+            _ => {}
+        })?;
     }
+    Ok(schema.zip(payload).map_or((None, message), |(schema, payload)| (Some(schema), payload)))
 }

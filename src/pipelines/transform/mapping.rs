@@ -1,6 +1,6 @@
 //! Binds the options to the target's columns: which fields to extract from a message, and how each column gets its value.
 
-use super::coercion::Coercion;
+use super::column_type;
 use super::config::{Config, Rule};
 use crate::pg::catalog::columns::Type;
 use crate::pg::error::OrochiError;
@@ -8,6 +8,7 @@ use crate::pg::executor::row_feed::Expression;
 use crate::pg::transaction::subtransaction;
 use crate::pg::{catalog, pg_sys};
 use crate::pipelines::write::Target;
+use orochi_formats::typed::{Converter, Hints};
 use orochi_formats::{Field, Fields, Kind, Selector};
 use std::rc::Rc;
 
@@ -21,15 +22,17 @@ pub enum Metadata {
     KeyBytes,
     Op,
     Envelope,
+    Headers,
 }
 
-const METADATA: [(&str, Metadata, pg_sys::Oid); 8] = [
+const METADATA: [(&str, Metadata, pg_sys::Oid); 9] = [
     ("_source", Metadata::Source, pg_sys::TEXTOID),
     ("_partition", Metadata::Partition, pg_sys::INT4OID),
     ("_offset", Metadata::Offset, pg_sys::INT8OID),
     ("_timestamp", Metadata::Timestamp, pg_sys::TIMESTAMPTZOID),
     ("_key", Metadata::Key, pg_sys::TEXTOID),
     ("_key_bytes", Metadata::KeyBytes, pg_sys::BYTEAOID),
+    ("_headers", Metadata::Headers, pg_sys::JSONBOID),
     ("_op", Metadata::Op, pg_sys::TEXTOID),
     ("_envelope", Metadata::Envelope, pg_sys::JSONBOID),
 ];
@@ -39,13 +42,13 @@ const FIRST_COLUMN: usize = MESSAGE + 1;
 
 /// A named input of the mapping.
 pub struct Variable {
-    name: String,
+    pub name: String,
     /// What errors call it.
     pub label: String,
     pub kind: Type,
-    pub coercion: Coercion,
+    pub converter: Converter,
     pub metadata: Option<Metadata>,
-    selector: Selector,
+    pub selector: Selector,
     /// Its index in the parser's fields, if it is extracted from the message.
     pub slot: Option<usize>,
 }
@@ -129,10 +132,9 @@ impl<'a> Mapping<'a> {
             }
         }
         for name in config.epochs.keys() {
-            if !variables
-                .iter()
-                .any(|variable| variable.name == *name && variable.slot.is_some() && variable.coercion.is_temporal())
-            {
+            if !variables.iter().any(|variable| {
+                variable.name == *name && variable.slot.is_some() && variable.converter.column.scalar().is_temporal()
+            }) {
                 invalid(
                     format!("\"{name}\" in option \"epoch\" is not a date or time field"),
                     "Name a column or a declared field of type timestamptz, timestamp, date, time or interval.",
@@ -176,7 +178,8 @@ fn variables(config: &Config, target: &Target) -> Vec<Variable> {
         name: name.into(),
         label: format!("{noun} \"{name}\""),
         kind,
-        coercion: Coercion::new(name, kind, config),
+        converter: Converter::new(column_type(kind))
+            .with_hints(Hints { own_unit: config.epochs.get(name).copied(), ..config.hints.clone() }),
         metadata: None,
         selector: path.cloned().map_or(Selector::Name, Selector::Path),
         slot: None,
@@ -188,7 +191,7 @@ fn variables(config: &Config, target: &Target) -> Vec<Variable> {
     all.push(variable("metadata", "_message", Type::of(pg_sys::JSONBOID), Some(&Vec::new())));
     for column in &target.columns {
         let path = if let Some(Rule::Path(path)) = config.mapping.get(&column.name) { Some(path) } else { None };
-        all.push(variable("column", &column.name, column.kind.base(), path));
+        all.push(Variable { kind: column.kind.base(), ..variable("column", &column.name, column.kind, path) });
     }
     for (name, field) in &config.fields {
         let kind = checked(&format!("type for field \"{name}\""), "Use a type that a column can have.", || {
@@ -197,6 +200,11 @@ fn variables(config: &Config, target: &Target) -> Vec<Variable> {
         let declared = variable("field", name, kind, field.path.as_ref());
         match all.iter().position(|variable| variable.name == *name) {
             None => all.push(declared),
+            // Pipelines of 0.3.0 may use this name.
+            Some(index) if name == "_headers" => {
+                all[index].name.clear();
+                all.push(declared);
+            }
             Some(index @ FIRST_COLUMN..) if matches!(config.mapping.get(name), Some(Rule::Sql(_) | Rule::Default)) => {
                 all[index] = declared
             }

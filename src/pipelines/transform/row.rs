@@ -1,13 +1,15 @@
 //! Builds one row of the target from the fields and metadata of a message.
 
 use super::debezium::Change;
+use super::fidelity::Fidelity;
 use super::mapping::{Assignment, Formula, Mapping, Metadata, Variable};
-use super::{epoch, logical_types};
 use crate::pg::check_for_interrupts;
 use crate::pg::executor::row_feed::{Cell, Evaluator};
-use crate::pipelines::message::{Input, LoadError, NOT_NULL_VIOLATION};
-use crate::pipelines::write::Changes;
-use orochi_formats::{Row, Value};
+use crate::pipelines::message::{FEATURE_NOT_SUPPORTED, Input, LoadError, NO_DATA, NOT_NULL_VIOLATION};
+use crate::pipelines::write::{Changes, Event, OnAmbiguousNull, OnTruncate, Op};
+use orochi_formats::change::{Placeholder, Version};
+use orochi_formats::typed::{bytea, epoch};
+use orochi_formats::{Malformed, Row, Value};
 use std::borrow::Cow;
 
 /// The memory for the rows of one message.
@@ -41,7 +43,9 @@ impl Record<'_, '_> {
     #[inline(always)]
     fn field(&mut self, variable: &Variable) -> Result<Value<'_>, Box<LoadError>> {
         Ok(match (&mut self.values, variable.slot) {
-            (Values::Fields(row), Some(slot)) => row.value(slot)?,
+            (Values::Fields(row), Some(slot)) => {
+                row.convert(slot, &variable.converter).map_err(|error| labeled(error, variable))?
+            }
             (Values::Key(key), Some(_)) => Value::Text(key),
             (_, None) => Value::Null,
         })
@@ -55,23 +59,53 @@ impl Record<'_, '_> {
             Some(Metadata::Offset) => Some(input.position.to_string().into()),
             Some(Metadata::Timestamp) => input.timestamp.map(|time| epoch::timestamp(i128::from(time) * 1000).into()),
             Some(Metadata::Key) => input.key.map(key_text).transpose()?,
-            Some(Metadata::KeyBytes) => input.key.map(|key| logical_types::bytea(key).into()),
+            Some(Metadata::KeyBytes) => input.key.map(|key| bytea(key).into()),
             Some(Metadata::Op) => {
                 Some(self.change.map_or(if self.is_delete { "d" } else { "c" }, |change| change.op).into())
             }
             Some(Metadata::Envelope) => self.change.map(|change| change.envelope.into()),
+            Some(Metadata::Headers) => (!input.headers.is_empty()).then(|| String::from_utf8_lossy(input.headers)),
             None => match self.field(variable)? {
-                Value::Text(text) => {
-                    Some(variable.coercion.apply(text).map_err(|error| error.within(&variable.label))?)
-                }
+                Value::Text(text) => Some(text.into()),
                 Value::Missing | Value::Null => None,
             },
         })
     }
 
-    /// Whether a variable may depend on a value that Debezium has left out.
-    fn is_unavailable(&mut self, variable: &Variable) -> bool {
-        variable.is_whole_message() || matches!(self.field(variable), Ok(Value::Missing))
+    /// Whether a variable contains the placeholder of an unchanged TOAST value.
+    fn is_unavailable(&self, variable: &Variable, placeholder: &Placeholder) -> bool {
+        let (Values::Fields(row), Some(slot)) = (&self.values, variable.slot) else { return false };
+        let Some(raw) = row.json(slot).filter(|_| variable.is_whole_message()) else {
+            return [row.json(slot), row.top_level_json(slot)]
+                .into_iter()
+                .flatten()
+                .any(|raw| placeholder.matches(raw));
+        };
+        let mut found = false;
+        orochi_formats::members(raw, |_, value| found |= placeholder.matches(value)).is_ok() && found
+    }
+
+    fn event(&self, op: Op) -> Event {
+        let Input { source, position, timestamp, .. } = *self.input;
+        Event {
+            op,
+            version: self.change.map_or_else(
+                || Version::default().delivered(source, position, timestamp),
+                |change| change.version.clone(),
+            ),
+            table: self.change.map(|change| change.table),
+            is_key_change: self.change.is_some_and(|change| change.is_key_change),
+            unavailable: Vec::new(),
+            doubtful: Vec::new(),
+        }
+    }
+}
+
+#[cold]
+pub fn labeled(error: Malformed, variable: &Variable) -> Box<LoadError> {
+    match error {
+        Malformed::Conversion { .. } => Box::<LoadError>::from(error).within(&variable.label),
+        _ => error.into(),
     }
 }
 
@@ -87,7 +121,10 @@ pub struct RowBuilder<'a, 'm> {
     pub mapping: &'m Mapping<'m>,
     pub changes: &'a mut Changes<'m>,
     pub step: &'a mut Step<'m>,
+    pub fidelity: &'a mut Fidelity<'m>,
     pub evaluator: Evaluator,
+    /// The variables of the current record that have placeholders.
+    pub unavailable: Vec<usize>,
     /// The size of `changes` before the current message.
     pub bytes_before: usize,
 }
@@ -98,6 +135,15 @@ impl<'m> RowBuilder<'_, 'm> {
         let (mapping, record) = (self.mapping, &mut record);
         check_for_interrupts();
         self.evaluator.reset();
+        if let Some(placeholder) = &mapping.config.placeholder {
+            // A change log keeps the placeholders in the whole message.
+            let is_unavailable = |variable: &Variable| {
+                (mapping.config.is_upsert || !variable.is_whole_message())
+                    && record.is_unavailable(variable, placeholder)
+            };
+            self.unavailable =
+                (0..mapping.variables.len()).filter(|index| is_unavailable(&mapping.variables[*index])).collect();
+        }
         let is_delete = match &mapping.delete_when {
             Some(condition) if !record.is_delete => self.is_true(condition, record)?,
             _ => record.is_delete,
@@ -110,16 +156,80 @@ impl<'m> RowBuilder<'_, 'm> {
             }
         }
         let (row, key) = (self.changes.push(is_delete), &mapping.target.key);
-        let is_partial = !key.is_empty() && record.change.is_some_and(|change| change.is_partial);
+        let mut omitted = Vec::new();
         for (column, assignment) in mapping.assignments.iter().enumerate() {
-            let is_unavailable = |index: &usize| record.is_unavailable(&mapping.variables[*index]);
-            let is_omitted = is_delete || is_partial && assignment.variables().iter().any(is_unavailable);
-            if !is_omitted || key.contains(&column) {
+            if is_delete && !key.contains(&column) {
+                continue;
+            }
+            if !self.unavailable.is_empty() && self.omits(column, assignment) {
+                omitted.push(column);
+            } else {
                 self.assign(row, column, assignment, record)?;
             }
         }
+        if !key.is_empty() {
+            self.describe(row, record, omitted);
+        }
         *self.step = Step::Parsing;
         self.check(row)
+    }
+
+    /// Whether a column gets no value because of a placeholder.
+    fn omits(&mut self, column: usize, assignment: &Assignment) -> bool {
+        let (Mapping { variables, key_variables, target, .. }, inputs) = (self.mapping, assignment.variables());
+        if !inputs.iter().any(|index| self.unavailable.contains(index)) {
+            return false;
+        } else if target.key.is_empty() || target.key.contains(&column) {
+            return matches!(assignment, Assignment::Variable(_));
+        }
+        let may_have_changed = |index: &usize| {
+            variables[*index].is_whole_message() || !self.unavailable.contains(index) && !key_variables.contains(index)
+        };
+        if inputs.iter().any(may_have_changed) {
+            self.fidelity.note_stale(&target.columns[column].name);
+        }
+        true
+    }
+
+    /// Adds the event of an upserted or deleted row.
+    fn describe(&mut self, row: usize, record: &Record, unavailable: Vec<usize>) {
+        let op = match (self.changes.is_delete(row), record.change) {
+            (true, None) if record.is_delete => Op::Tombstone,
+            (true, _) => Op::Delete,
+            (false, Some(change)) if change.op == "c" || change.is_key_change => Op::Create,
+            (false, _) => Op::Update,
+        };
+        let mut event = Event { unavailable, ..record.event(op) };
+        // With REPLICA IDENTITY FULL, there is an old row, from which Debezium takes unchanged values.
+        if self.mapping.config.on_ambiguous_null != OnAmbiguousNull::Apply
+            && record.change.is_some_and(|change| change.is_postgres && change.op != "r" && change.before.is_none())
+        {
+            let cells = self.changes.rows.cells(row);
+            event.doubtful.extend(self.fidelity.without_placeholder().filter(|column| cells[*column] == Cell::Null));
+        }
+        self.changes.events.push(event);
+    }
+
+    /// Appends a TRUNCATE event, as a row without values.
+    pub fn truncate(&mut self, mut record: Record) -> Result<(), Box<LoadError>> {
+        let Mapping { config, filter, variables, .. } = self.mapping;
+        self.evaluator.reset();
+        let uses_only_metadata =
+            |filter: &&Formula| filter.expression.variables.iter().all(|index| variables[*index].slot.is_none());
+        let passes =
+            filter.as_ref().filter(uses_only_metadata).map(|filter| self.is_true(filter, &mut record)).transpose()?;
+        *self.step = Step::Parsing;
+        if passes == Some(false) || config.on_truncate == OnTruncate::Ignore {
+            return Ok(());
+        } else if config.on_truncate == OnTruncate::Reject {
+            return Err(LoadError::rejected(
+                FEATURE_NOT_SUPPORTED,
+                "the TRUNCATE event is not applied: see options \"mode\" and \"on_truncate\"",
+            ));
+        }
+        self.changes.push(true);
+        self.changes.events.push(record.event(Op::Truncate));
+        Ok(())
     }
 
     #[inline]
@@ -136,12 +246,10 @@ impl<'m> RowBuilder<'_, 'm> {
                 let text = match record.field(variable)? {
                     Value::Missing => return Ok(()),
                     Value::Null => None,
-                    Value::Text(text) => {
-                        Some(variable.coercion.apply(text).map_err(|error| error.within(&variable.label))?)
-                    }
+                    Value::Text(text) => Some(text),
                 };
                 *self.step = Step::Input(&variable.label);
-                let value = self.evaluator.convert(&self.mapping.target.columns[column].kind, text.as_deref());
+                let value = self.evaluator.convert(&self.mapping.target.columns[column].kind, text);
                 self.changes.rows.set(row, column, value);
             }
             Assignment::Formula(formula) => {
@@ -174,7 +282,24 @@ impl<'m> RowBuilder<'_, 'm> {
 
     fn is_true(&mut self, condition: &'m Formula, record: &mut Record) -> Result<bool, Box<LoadError>> {
         self.bind(condition, record)?;
-        Ok(self.evaluator.is_true(&condition.expression))
+        let result = self.evaluator.test(&condition.expression);
+        if result.is_none()
+            && !record.is_delete
+            && condition.expression.variables.iter().any(|index| self.is_unknown(*index))
+        {
+            return Err(LoadError::rejected(
+                NO_DATA,
+                "the condition depends on an unchanged TOAST value, which the event omits",
+            )
+            .with_detail("Set REPLICA IDENTITY FULL on the source table.")
+            .within(&condition.label));
+        }
+        Ok(result == Some(true))
+    }
+
+    /// Whether expressions see a variable as NULL because of a placeholder.
+    fn is_unknown(&self, variable: usize) -> bool {
+        self.unavailable.contains(&variable) && !self.mapping.variables[variable].is_whole_message()
     }
 
     fn bind(&mut self, formula: &'m Formula, record: &mut Record) -> Result<(), Box<LoadError>> {
@@ -182,7 +307,8 @@ impl<'m> RowBuilder<'_, 'm> {
             if !self.evaluator.is_bound(index) {
                 let variable = &self.mapping.variables[index];
                 *self.step = Step::Input(&variable.label);
-                self.evaluator.bind(index, &variable.kind, record.text(variable)?.as_deref());
+                let text = if self.is_unknown(index) { None } else { record.text(variable)? };
+                self.evaluator.bind(index, &variable.kind, text.as_deref());
             }
         }
         *self.step = Step::Expression(&formula.label);

@@ -1,15 +1,18 @@
 //! Writes transformed rows to the target, and isolates the messages that it rejects.
 
+mod ordered;
 mod schedule;
 mod statements;
 mod target;
 
+pub use ordered::{Event, OnAmbiguousNull, OnTruncate, Op, Policy};
 pub use statements::to_json;
 pub use target::Target;
 
 use super::message::{INSUFFICIENT_PRIVILEGE, LoadError, Outcome, Scope};
 use crate::pg::copy;
 use crate::pg::executor::row_feed::{self, Blame, Cell, RowBuffer};
+use ordered::Report;
 use std::ops::Range;
 
 /// COPY's blame can be wrong. With this many splits pending, the search bisects instead.
@@ -20,11 +23,13 @@ pub struct Changes<'a> {
     target: &'a Target,
     pub rows: RowBuffer<'a>,
     deletes: Vec<bool>,
+    /// One for each row, in upsert mode.
+    pub events: Vec<Event>,
 }
 
 impl<'a> Changes<'a> {
     pub fn new(target: &'a Target) -> Self {
-        Self { target, rows: RowBuffer::new(&target.columns), deletes: Vec::new() }
+        Self { target, rows: RowBuffer::new(&target.columns), deletes: Vec::new(), events: Vec::new() }
     }
 
     /// Appends an empty row, and returns its index.
@@ -37,11 +42,16 @@ impl<'a> Changes<'a> {
 
     pub fn truncate(&mut self, rows: usize) {
         self.deletes.truncate(rows);
+        self.events.truncate(rows);
         self.rows.resize(self.deletes.len());
     }
 
     pub fn is_delete(&self, row: usize) -> bool {
         self.deletes[row]
+    }
+
+    pub fn is_truncate(&self, row: usize) -> bool {
+        self.events.get(row).is_some_and(|event| event.op == Op::Truncate)
     }
 
     /// The columns for which a row has a value or an explicit NULL.
@@ -55,12 +65,12 @@ impl<'a> Changes<'a> {
 ///
 /// Each attempt is a subtransaction. A failed one is split around the row that COPY blames, or else in half, and a message is
 /// rejected only after it has failed alone. Attempts then shrink to the distance between errors, which keeps the total work linear.
-/// After an `Err`, the transaction must be rolled back.
-pub fn write(changes: &Changes, outcomes: &mut [Outcome]) -> Result<(), Box<LoadError>> {
+/// Returns the positions of dead letters whose missing rows have arrived. After an `Err`, the transaction must be rolled back.
+pub fn write(changes: &Changes, outcomes: &mut [Outcome], policy: Policy) -> Result<Vec<i64>, Box<LoadError>> {
     let with_rows =
         outcomes.iter().enumerate().filter_map(|(index, outcome)| Some((index, outcome.as_ref().ok()?.clone())));
     let messages: Vec<_> = with_rows.filter(|(_, rows)| !rows.is_empty()).collect();
-    let writer = Writer::new(changes);
+    let (writer, mut unblocked) = (Writer::new(changes, policy), Vec::new());
     let (mut start, mut window, mut clean_since) = (0, messages.len(), 0);
     // The ends of the next attempts, the nearest last.
     let mut splits = Vec::new();
@@ -68,10 +78,17 @@ pub fn write(changes: &Changes, outcomes: &mut [Outcome]) -> Result<(), Box<Load
         let split = splits.pop();
         let end = split.unwrap_or(messages.len().min(start + window));
         let rows = messages[start].1.start..messages[end - 1].1.end;
-        let Err(error) = writer.attempt(rows.clone(), split.is_some() && end - start == 1) else {
-            window = window.max(2 * (end - start));
-            start = end;
-            continue;
+        let error = match writer.attempt(rows.clone(), split.is_some() && end - start == 1) {
+            Ok(report) => {
+                for (row, error) in report.rejected {
+                    outcomes[messages[messages.partition_point(|(_, rows)| rows.end <= row)].0] = Err(error);
+                }
+                unblocked.extend(report.unblocked);
+                window = window.max(2 * (end - start));
+                start = end;
+                continue;
+            }
+            Err(error) => error,
         };
         if error.scope != Scope::Message {
             return Err(error);
@@ -93,26 +110,31 @@ pub fn write(changes: &Changes, outcomes: &mut [Outcome]) -> Result<(), Box<Load
         splits.push(end);
         splits.extend(inner.into_iter().filter(|split| start < *split && *split < end));
     }
-    Ok(())
+    Ok(unblocked)
 }
 
 struct Writer<'a> {
     changes: &'a Changes<'a>,
-    /// The number of each row's key; empty in insert mode.
+    /// The number of each row's key; empty in insert mode, and with a policy.
     keys: Vec<usize>,
+    /// Set if events must be ordered or completed first.
+    policy: Option<Policy>,
     can_copy: bool,
     can_reorder: bool,
 }
 
 impl<'a> Writer<'a> {
-    fn new(changes: &'a Changes<'a>) -> Self {
+    fn new(changes: &'a Changes<'a>, policy: Policy) -> Self {
         let target = changes.target;
-        let keys = if target.key.is_empty() { Vec::new() } else { changes.rows.key_numbers(&target.key) };
+        let is_special = |event: &Event| event.op == Op::Truncate || event.may_be_partial();
+        let policy = (policy.is_ordered || changes.events.iter().any(is_special)).then_some(policy);
+        let keys =
+            if target.key.is_empty() || policy.is_some() { Vec::new() } else { changes.rows.key_numbers(&target.key) };
         let can_copy = target.key.is_empty() && copy::can_replace_insert(target.table());
-        Self { changes, can_copy, can_reorder: keys.len() > 1 && !target.is_order_sensitive(), keys }
+        Self { changes, policy, can_copy, can_reorder: changes.events.len() > 1 && !target.is_order_sensitive(), keys }
     }
 
-    fn attempt(&self, rows: Range<usize>, is_suspect: bool) -> Result<(), Box<LoadError>> {
+    fn attempt(&self, rows: Range<usize>, is_suspect: bool) -> Result<Report, Box<LoadError>> {
         let (changes, target) = (self.changes, self.changes.target);
         // The errors of INSERT name the user's table and constraint instead of a chunk's or a shard's.
         let copies = self.can_copy && !(is_suspect && target.table().is_partitioned());
@@ -120,15 +142,26 @@ impl<'a> Writer<'a> {
         changes.rows.blame.take();
         let result = row_feed::isolated(|| {
             if copies {
-                return statements::copy(changes, rows);
+                statements::copy(changes, rows);
+                return Report::default();
             }
             let schedule = if self.can_reorder { schedule::by_key } else { schedule::in_order };
+            if let Some(policy) = self.policy {
+                return ordered::apply(changes, rows, policy, &|changes| {
+                    let keys = changes.rows.key_numbers(&target.key);
+                    schedule(changes, &keys, 0..keys.len()).iter().for_each(|rows| statements::execute(changes, rows));
+                });
+            }
             for statement in schedule(changes, &self.keys, rows) {
                 current = statement[0];
                 statements::execute(changes, &statement);
             }
+            Report::default()
         });
-        let Err(error) = result.map_err(Box::<LoadError>::from) else { return Ok(()) };
+        let error = match result {
+            Ok(report) => return Ok(report),
+            Err(failure) => Box::<LoadError>::from(failure),
+        };
         let is_policy_violation = || target.is_denied_by_policy(&changes.present(current), changes.is_delete(current));
         let scope = match error.scope {
             Scope::Message if changes.rows.blame.get() == Blame::Default => Scope::Pipeline,

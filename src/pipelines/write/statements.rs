@@ -52,16 +52,7 @@ pub fn execute(changes: &Changes, rows: &[usize]) {
     let run =
         |sql: String| done(selection.offer(|| Spi::connect_mut(|client| Ok(client.update(&sql, None, &[])?.len()))));
     let (table, source) = (target.table().sql_name(), source(target, &columns));
-    // LIMIT tells the planner when there are few rows, so that it uses the key's index.
-    let join = || {
-        let equals =
-            |c: &Column| c.kind.sql_equality(&format!("t.{}", c.sql_name), &format!("excluded.{}", c.sql_name));
-        format!(
-            "(SELECT * FROM {source} LIMIT {}) excluded WHERE {}",
-            rows.len(),
-            list(target, &target.key, " AND ", equals)
-        )
-    };
+    let join = || join(target, &columns, rows.len());
     if changes.is_delete(first) {
         run(format!("DELETE FROM {table} t USING {}", join()));
         return;
@@ -107,11 +98,19 @@ pub fn to_json(changes: &Changes, row: usize) -> Option<String> {
     )
 }
 
-fn source(target: &Target, columns: &[usize]) -> String {
+/// The end of a FROM clause that joins the offered rows, as `excluded`, with the target `t`.
+pub(super) fn join(target: &Target, columns: &[usize], rows: usize) -> String {
+    let equals = |c: &Column| c.kind.sql_equality(&format!("t.{}", c.sql_name), &format!("excluded.{}", c.sql_name));
+    let (source, condition) = (source(target, columns), list(target, &target.key, " AND ", equals));
+    // LIMIT tells the planner when there are few rows, so that it uses the key's index.
+    format!("(SELECT * FROM {source} LIMIT {rows}) excluded WHERE {condition}")
+}
+
+pub(super) fn source(target: &Target, columns: &[usize]) -> String {
     let definitions = list(target, columns, ", ", |column| format!("{} {}", column.sql_name, column.kind.sql_name()));
     format!("orochi_internal.pipeline_rows() AS r ({definitions})")
 }
 
-fn list(target: &Target, columns: &[usize], separator: &str, item: impl Fn(&Column) -> String) -> String {
+pub(super) fn list(target: &Target, columns: &[usize], separator: &str, item: impl Fn(&Column) -> String) -> String {
     columns.iter().map(|column| item(&target.columns[*column])).collect::<Vec<_>>().join(separator)
 }

@@ -11,5 +11,49 @@ pub enum ColumnType {
         element: Box<ColumnType>,
         delimiter: char,
     },
+    Integer,
+    Float,
+    /// Also `money`.
+    Numeric {
+        scale: Option<i32>,
+    },
+    Date,
+    Time {
+        precision: Option<i32>,
+    },
+    Timestamp {
+        precision: Option<i32>,
+    },
+    Interval,
+    Uuid,
+    Bits {
+        length: Option<i32>,
+    },
+    Point,
+    /// PostGIS.
+    Geometry,
+    Hstore,
+    Vector,
+    SparseVector,
+    Composite(Vec<(String, ColumnType)>),
+    /// A type that Debezium does not know, and sends as the bytes of its text.
+    Opaque,
     Other,
+}
+
+impl ColumnType {
+    /// The type of an array's elements, or else the type itself.
+    #[inline]
+    pub fn scalar(&self) -> &Self {
+        if let Self::Array { element, .. } = self { element } else { self }
+    }
+
+    #[inline]
+    pub fn is_temporal(&self) -> bool {
+        matches!(self, Self::Date | Self::Time { .. } | Self::Timestamp { .. } | Self::Interval)
+    }
+
+    pub(super) fn is_number(&self) -> bool {
+        matches!(self, Self::Integer | Self::Float | Self::Numeric { .. })
+    }
 }

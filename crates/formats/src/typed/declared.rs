@@ -1,5 +1,6 @@
 //! The type that a schema declares for a value.
 
+use super::Logical;
 use serde::{Deserialize, Serialize};
 
 /// Values are in the notation of the `JsonWriter` method of the same name. Any value may be null.
@@ -16,7 +17,7 @@ pub enum Declared {
     Float,
     Decimal,
     String,
-    /// Bytes without an annotation, which some writers use for strings.
+    /// Bytes without an annotation, which some writers use for strings. Kafka Connect has them in base64.
     Binary,
     /// An embedded JSON value.
     Json,
@@ -32,9 +33,20 @@ pub enum Declared {
     /// A JSON object with values of this type.
     Map(Box<Declared>),
     Struct(Vec<(String, Declared)>),
+    /// Still in the encoding of Kafka Connect.
+    Logical(Logical),
 }
 
 impl Declared {
+    /// Whether a value may contain something in the encoding of Kafka Connect.
+    pub(super) fn is_encoded(&self) -> bool {
+        match self {
+            Self::Struct(fields) => fields.iter().any(|field| field.1.is_encoded()),
+            Self::List(inner) | Self::Map(inner) => inner.is_encoded(),
+            other => matches!(other, Self::Logical(_) | Self::Binary),
+        }
+    }
+
     /// The type of a struct's field, a map's value or a list's element.
     pub fn child(&self, name: &str) -> &Self {
         match self {

@@ -1,11 +1,14 @@
 //! Numbers that count time since the Unix epoch or since midnight, as input for PostgreSQL's date and time types.
 
+use crate::json_writer::Date;
+use serde::{Deserialize, Serialize};
+
 const SECOND: i128 = 1_000_000;
 const DAY: i128 = 86_400 * SECOND;
 /// The years 1 to 9999, in microseconds. A time outside them means that the unit is wrong.
 pub const PLAUSIBLE: std::ops::Range<i128> = -719_162 * DAY..2_932_897 * DAY;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Unit {
     Days,
     Seconds,
@@ -87,8 +90,6 @@ pub fn time(microseconds: i128) -> String {
 
 /// The proleptic Gregorian date and its era suffix.
 fn civil_date(microseconds: i128) -> (String, &'static str) {
-    const DAYS_FROM_1970_TO_2000: i64 = 10_957;
-    let (year, month, day) = crate::calendar::date(microseconds.div_euclid(DAY) as i64 - DAYS_FROM_1970_TO_2000);
-    let (year, era) = if year > 0 { (year, "") } else { (1 - year, " BC") };
-    (format!("{year:04}-{month:02}-{day:02}"), era)
+    let date = Date::from_unix_days(microseconds.div_euclid(DAY) as i64);
+    (date.to_string(), date.era())
 }

@@ -1,112 +1,116 @@
 //! The logical types of Kafka Connect and Debezium, decoded into PostgreSQL's input syntax.
 
 use super::epoch::{self, Number, Unit};
+use crate::json;
 use base64::prelude::{BASE64_STANDARD, Engine};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use serde_json::value::RawValue;
-use std::borrow::Cow;
-use std::fmt::Write;
 
 /// Decoding a decimal takes quadratic time. This allows about 9,800 digits.
 const MAX_DECIMAL_BYTES: usize = 4096;
 /// The `length` of a bit string without a declared one.
-const UNLIMITED_BITS: i32 = i32::MAX;
+pub(super) const UNLIMITED_BITS: i32 = i32::MAX;
+/// PostgreSQL's limit for a declared length.
+const MAX_BITS: usize = 80 << 20;
 
-/// A Kafka Connect schema, as its JSON converter writes it.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub struct Schema {
-    #[serde(rename = "type")]
-    kind: String,
-    name: Option<String>,
-    field: String,
-    parameters: Value,
-    fields: Vec<Schema>,
-    items: Option<Box<Schema>>,
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Logical {
+    Date,
+    Time(Unit),
+    Timestamp(Unit),
+    Duration(Unit),
+    Decimal { scale: i32 },
+    VariableScaleDecimal,
+    Bits { length: i32 },
+    Point,
+    Geometry,
+    SparseVector,
 }
 
-impl Schema {
-    pub fn field(&self, name: &str) -> Option<&Schema> {
-        self.fields.iter().find(|field| field.field == name)
-    }
-
-    pub fn type_name(&self) -> &str {
-        self.name.as_deref().unwrap_or(&self.kind)
-    }
-
-    fn parameter(&self, name: &str) -> Option<i32> {
-        self.parameters[name].as_str()?.parse().ok()
-    }
-
-    /// Rewrites a JSON value of this schema. `None` if it is invalid.
-    pub fn decode<'a>(&self, json: &'a str) -> Option<Cow<'a, str>> {
-        if json == "null" {
-            return Some(json.into());
-        }
-        if let Some(items) = &self.items {
-            let elements: Vec<&RawValue> = serde_json::from_str(json).ok()?;
-            let decoded: Option<Vec<_>> = elements.iter().map(|element| items.decode(element.get())).collect();
-            return Some(format!("[{}]", decoded?.join(",")).into());
-        }
-        let bytes = || base64(&serde_json::from_str::<String>(json).ok()?);
-        let time = |unit, format: fn(i128) -> String| match infinity(json) {
-            Some(infinity) => Some(infinity.to_owned()),
-            None => Number::parse(json)?.microseconds(unit).map(format),
-        };
+impl Logical {
+    /// `None` for a type that needs no decoding.
+    pub(super) fn named(name: &Value, parameters: &Value) -> Option<Self> {
+        use Unit::{Microseconds, Milliseconds, Nanoseconds};
+        let parameter = |name: &str| parameters[name].as_str()?.parse().ok();
         let prefixes = ["io.debezium.time.", "io.debezium.data.", "org.apache.kafka.connect.data."];
-        let text = match prefixes.iter().find_map(|prefix| self.type_name().strip_prefix(prefix)).unwrap_or_default() {
-            "Date" => time(Unit::Days, epoch::date)?,
-            "Timestamp" => time(Unit::Milliseconds, epoch::timestamp)?,
-            "MicroTimestamp" => time(Unit::Microseconds, epoch::timestamp)?,
-            "NanoTimestamp" => time(Unit::Nanoseconds, epoch::timestamp)?,
-            "Time" => time(Unit::Milliseconds, epoch::time)?,
-            "MicroTime" | "MicroDuration" => time(Unit::Microseconds, epoch::time)?,
-            "NanoTime" | "NanoDuration" => time(Unit::Nanoseconds, epoch::time)?,
-            "Decimal" if json.starts_with('"') => return decimal(bytes()?, self.parameter("scale")?).map(Cow::Owned),
-            "Decimal" => return Some(json.into()),
-            "VariableScaleDecimal" => return variable_scale_decimal(json).map(Cow::Owned),
-            "Bits" => bits(&bytes()?, self.parameter("length")?)?,
-            "geometry.Point" => {
-                let point: Point = serde_json::from_str(json).ok()?;
-                format!("({},{})", point.x, point.y)
-            }
-            "geometry.Geometry" | "geometry.Geography" => {
-                let shape: Value = serde_json::from_str(json).ok()?;
-                let srid = shape["srid"].as_i64().map(|srid| format!("SRID={srid};"));
-                hex(srid.unwrap_or_default(), &base64(shape["wkb"].as_str()?)?)
-            }
-            _ if self.kind == "bytes" => bytea(&bytes()?),
-            _ => return Some(json.into()),
+        Some(match prefixes.iter().find_map(|prefix| name.as_str()?.strip_prefix(prefix))? {
+            "Date" => Self::Date,
+            "Timestamp" => Self::Timestamp(Milliseconds),
+            "MicroTimestamp" => Self::Timestamp(Microseconds),
+            "NanoTimestamp" => Self::Timestamp(Nanoseconds),
+            "Time" => Self::Time(Milliseconds),
+            "MicroTime" => Self::Time(Microseconds),
+            "NanoTime" => Self::Time(Nanoseconds),
+            "MicroDuration" => Self::Duration(Microseconds),
+            "NanoDuration" => Self::Duration(Nanoseconds),
+            // Without a scale, no binary value is valid.
+            "Decimal" => Self::Decimal { scale: parameter("scale").unwrap_or(i32::MAX) },
+            "VariableScaleDecimal" => Self::VariableScaleDecimal,
+            "Bits" => Self::Bits { length: parameter("length").unwrap_or(UNLIMITED_BITS) },
+            "geometry.Point" => Self::Point,
+            "geometry.Geometry" | "geometry.Geography" => Self::Geometry,
+            "SparseVector" | "SparseDoubleVector" => Self::SparseVector,
+            _ => return None,
+        })
+    }
+
+    pub(super) fn is_temporal(self) -> bool {
+        matches!(self, Self::Date | Self::Time(_) | Self::Timestamp(_) | Self::Duration(_))
+    }
+
+    pub(super) fn decode(self, raw: &str) -> Result<String, crate::Malformed> {
+        self.try_decode(raw)
+            .ok_or_else(|| super::convert::unfit(format!("{raw:.200} is not a valid {self:?} of Kafka Connect")))
+    }
+
+    fn try_decode(self, raw: &str) -> Option<String> {
+        let time = |unit, format: fn(i128) -> String| match infinity(raw, unit) {
+            Some(infinity) => Some(infinity.to_owned()),
+            None => Number::parse(raw)?.microseconds(unit).map(format),
         };
-        Some(Value::from(text).to_string().into())
+        let member = |name: &str| json::descend(raw, &[name.into()]).ok().flatten();
+        let binary = |raw: &str| bytes(&serde_json::from_str::<String>(raw).ok()?);
+        match self {
+            Self::Date => time(Unit::Days, epoch::date),
+            Self::Timestamp(unit) => time(unit, epoch::timestamp),
+            Self::Time(unit) | Self::Duration(unit) => time(unit, epoch::time),
+            Self::Decimal { scale } if raw.starts_with('"') => decimal(binary(raw)?, scale),
+            Self::Decimal { .. } => Some(raw.into()),
+            Self::VariableScaleDecimal => decimal(binary(member("value")?)?, member("scale")?.parse().ok()?),
+            Self::Bits { length } => bits(&binary(raw)?, length),
+            Self::Point => Some(format!("({},{})", member("x")?.trim_matches('"'), member("y")?.trim_matches('"'))),
+            Self::Geometry => {
+                let srid = member("srid").filter(|srid| *srid != "null").map(|srid| format!("SRID={srid};"));
+                Some(hex(srid.unwrap_or_default(), &binary(member("wkb")?)?))
+            }
+            Self::SparseVector => {
+                // Pairs in JSON, and records in Avro.
+                #[derive(Deserialize)]
+                struct Entry<'a> {
+                    key: i32,
+                    #[serde(borrow)]
+                    value: &'a serde_json::value::RawValue,
+                }
+                let entries: Vec<Entry> = serde_json::from_str(member("vector")?).ok()?;
+                let entries = Vec::from_iter(entries.iter().map(|entry| format!("{}:{}", entry.key, entry.value)));
+                Some(format!("{{{}}}/{}", entries.join(","), member("dimensions")?))
+            }
+        }
     }
 }
 
-#[derive(Deserialize)]
-struct Point {
-    x: Box<RawValue>,
-    y: Box<RawValue>,
-}
-
-/// Recognizes the numbers that Debezium sends for infinite timestamps.
-pub fn infinity(number: &str) -> Option<&'static str> {
-    match number {
-        "9223372036825200000" => Some("infinity"),
-        "-9223372036832400000" => Some("-infinity"),
+/// Recognizes the numbers that Debezium sends for infinite values. Those of dates differ between snapshot and stream.
+pub(super) fn infinity(number: &str, unit: Unit) -> Option<&'static str> {
+    match (number, unit) {
+        ("9223372036825200000", _)
+        | ("9223372036825200", Unit::Milliseconds)
+        | ("-2147472692" | "-622191234", Unit::Days) => Some("infinity"),
+        ("-9223372036832400000", _)
+        | ("-9223372036832400", Unit::Milliseconds)
+        | ("-2147472691" | "-625821272", Unit::Days) => Some("-infinity"),
         _ => None,
     }
-}
-
-/// Decodes `{"scale": 2, "value": "AfQ="}`. From Avro, the value is a bytea literal instead.
-pub fn variable_scale_decimal(json: &str) -> Option<String> {
-    let number: Value = serde_json::from_str(json).ok()?;
-    let value = number["value"].as_str()?;
-    let bytes = match value.strip_prefix("\\x") {
-        Some(hex) => (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok()).collect(),
-        None => base64(value),
-    };
-    decimal(bytes?, number["scale"].as_i64()?.try_into().ok()?)
 }
 
 /// Formats a big-endian two's complement integer divided by ten to the power of `scale`.
@@ -142,19 +146,34 @@ fn decimal(mut bytes: Vec<u8>, scale: i32) -> Option<String> {
 /// Formats little-endian bytes, whose high zero bytes may be omitted, as a bit string.
 fn bits(bytes: &[u8], length: i32) -> Option<String> {
     let digits = bytes.iter().rev().map(|byte| format!("{byte:08b}")).collect::<Vec<_>>().concat();
-    let width = if length == UNLIMITED_BITS { 1 } else { u16::try_from(length).ok()? };
-    Some(format!("{:0>1$}", digits.trim_start_matches('0'), usize::from(width)))
+    let width = if length == UNLIMITED_BITS {
+        bytes.len().min(1)
+    } else {
+        usize::try_from(length).ok().filter(|length| *length <= MAX_BITS)?
+    };
+    let digits = digits.trim_start_matches('0');
+    Some("0".repeat(width.saturating_sub(digits.len())) + digits)
 }
 
 pub fn bytea(bytes: &[u8]) -> String {
     hex("\\x".into(), bytes)
 }
 
-fn hex(mut text: String, bytes: &[u8]) -> String {
-    bytes.iter().for_each(|byte| _ = write!(text, "{byte:02x}"));
+pub(super) fn hex(mut text: String, bytes: &[u8]) -> String {
+    text.extend(
+        bytes
+            .iter()
+            .flat_map(|byte| [byte >> 4, byte & 15])
+            .map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])),
+    );
     text
 }
 
-pub fn base64(text: &str) -> Option<Vec<u8>> {
-    BASE64_STANDARD.decode(text).ok()
+pub(super) fn from_hex(digits: &str) -> Option<Vec<u8>> {
+    (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok()).collect()
+}
+
+/// Decodes base64 or the hex format of `bytea`.
+pub(super) fn bytes(text: &str) -> Option<Vec<u8>> {
+    text.strip_prefix("\\x").map_or_else(|| BASE64_STANDARD.decode(text).ok(), from_hex)
 }

@@ -4,9 +4,16 @@
 //! travels with it in the [`Layout`](crate::Layout), and says what each JSON value means.
 
 mod column_type;
+mod containers;
 mod convert;
 mod declared;
+pub mod epoch;
+mod logical;
+mod schemaless;
+mod schemas;
+mod temporal;
 
 pub use column_type::ColumnType;
-pub use convert::Converter;
+pub use convert::{Converter, Hints};
 pub use declared::Declared;
+pub use logical::{Logical, bytea};

@@ -1,70 +1,38 @@
-//! Rewrites values that a type's input function would refuse or misread: epoch numbers, and Debezium's encodings without a schema.
+//! Numbers for date and time columns, when no schema declares their unit.
 
-use super::config::Config;
+use super::convert::ambiguous;
 use super::epoch::{self, Number, Unit};
-use super::logical_types;
-use crate::pg::catalog::columns::Type;
-use crate::pg::{catalog, pg_sys};
-use crate::pipelines::message::{LoadError, Scope};
-use std::borrow::Cow;
+use super::{ColumnType, Hints, logical};
+use crate::Malformed;
 
-const DATETIME_OVERFLOW: &str = "22008";
 /// A number with this many digits cannot be a date such as 20250131.
 const MIN_EPOCH_DIGITS: usize = 9;
+/// Debezium counts a month as a twelfth of 365.25 days.
+const MONTH_MICROSECONDS: u128 = 2_629_800_000_000;
+const DAY_MICROSECONDS: i128 = 86_400_000_000;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Class {
-    Timestamp,
-    Date,
-    Time,
-    Interval,
-    Numeric,
-    Bytes,
-    Json,
-    Verbatim,
+fn overflow(message: String, needs_option: bool) -> Malformed {
+    Malformed::Conversion { message, sqlstate: "22008", needs_option }
 }
 
-pub struct Coercion {
-    class: Class,
-    is_array: bool,
-    is_debezium: bool,
-    own_unit: Option<Unit>,
-    common_unit: Option<Unit>,
-}
-
-impl Coercion {
-    pub fn new(name: &str, kind: Type, config: &Config) -> Self {
-        let base = kind.base().oid;
-        let element = Some(catalog::element_type(base)).filter(|element| *element != pg_sys::InvalidOid);
-        let (is_array, is_debezium) = (element.is_some(), config.is_debezium);
-        let class = match element.map_or(base, catalog::base_type) {
-            pg_sys::TIMESTAMPOID | pg_sys::TIMESTAMPTZOID => Class::Timestamp,
-            pg_sys::DATEOID => Class::Date,
-            pg_sys::TIMEOID => Class::Time,
-            pg_sys::INTERVALOID => Class::Interval,
-            pg_sys::NUMERICOID if is_debezium && !is_array => Class::Numeric,
-            pg_sys::BYTEAOID if is_debezium => Class::Bytes,
-            pg_sys::JSONOID | pg_sys::JSONBOID if is_debezium && !is_array => Class::Json,
-            _ => Class::Verbatim,
-        };
-        Self { class, is_array, is_debezium, own_unit: config.epochs.get(name).copied(), common_unit: config.epoch }
-    }
-
-    pub fn is_temporal(&self) -> bool {
-        matches!(self.class, Class::Timestamp | Class::Date | Class::Time | Class::Interval)
-    }
-
+impl Hints {
+    /// `None` if the text stays as it is. `is_number`: a schema declares it as one.
     #[inline]
-    pub fn apply<'a>(&self, text: &'a str) -> Result<Cow<'a, str>, Box<LoadError>> {
-        Ok(match self.class {
-            Class::Verbatim => text.into(),
-            _ if self.is_array => self.array(text)?.into(),
-            _ => self.scalar(text)?.map_or(text.into(), Cow::Owned),
-        })
+    pub(super) fn temporal(
+        &self,
+        text: &str,
+        is_number: bool,
+        column: &ColumnType,
+    ) -> Result<Option<String>, Malformed> {
+        match (column, Number::parse(text.trim_ascii())) {
+            (ColumnType::Array { element, .. }, _) => self.array(text, element).map(Some),
+            (_, Some(number)) => self.number(text.trim_ascii(), number, is_number, column),
+            (_, None) => Ok(None),
+        }
     }
 
-    /// Numbers and base64 contain none of an array literal's punctuation, so splitting at it finds them.
-    fn array(&self, literal: &str) -> Result<String, Box<LoadError>> {
+    /// Numbers contain none of an array literal's punctuation, so splitting at it finds them.
+    fn array(&self, literal: &str, column: &ColumnType) -> Result<String, Malformed> {
         let (mut result, mut start, mut is_quoted) = (String::new(), 0, false);
         for (index, punctuation) in literal.match_indices(['{', '}', ',', '"']) {
             if is_quoted && punctuation != "\"" {
@@ -72,8 +40,8 @@ impl Coercion {
             }
             let element = &literal[start..index];
             let is_value = is_quoted || !matches!(element.trim(), "" | "NULL");
-            match is_value.then(|| self.scalar(element)).transpose()?.flatten() {
-                Some(rewritten) => result += &rewritten.replace('\\', "\\\\"),
+            match is_value.then(|| self.temporal(element, false, column)).transpose()?.flatten() {
+                Some(rewritten) => result += &rewritten,
                 None => result += element,
             }
             result += punctuation;
@@ -83,59 +51,101 @@ impl Coercion {
         Ok(result + &literal[start..])
     }
 
-    /// `None` if the value stays as it is.
-    fn scalar(&self, text: &str) -> Result<Option<String>, Box<LoadError>> {
-        Ok(match self.class {
-            Class::Numeric if text.starts_with('{') => logical_types::variable_scale_decimal(text),
-            Class::Numeric if text.parse::<f64>().is_err() && logical_types::base64(text).is_some() => {
-                return Err(LoadError::invalid(
-                    "cannot decode a binary decimal without its schema: enable the converter's schemas, or set decimal.handling.mode to string",
-                ));
-            }
-            Class::Numeric | Class::Verbatim => None,
-            Class::Bytes => logical_types::base64(text).map(|bytes| logical_types::bytea(&bytes)),
-            Class::Json => serde_json::from_str::<String>(text)
-                .ok()
-                .filter(|inner| serde_json::from_str::<serde::de::IgnoredAny>(inner).is_ok()),
-            _ => match Number::parse(text.trim_ascii()) {
-                Some(number) => self.temporal(text.trim_ascii(), number)?,
-                None => None,
-            },
-        })
-    }
-
-    fn temporal(&self, text: &str, number: Number) -> Result<Option<String>, Box<LoadError>> {
-        let is_duration = matches!(self.class, Class::Time | Class::Interval);
-        if let Some(infinity) = logical_types::infinity(text).filter(|_| self.is_debezium && !is_duration) {
-            return Ok(Some(infinity.into()));
-        }
+    fn number(
+        &self,
+        text: &str,
+        number: Number,
+        is_number: bool,
+        column: &ColumnType,
+    ) -> Result<Option<String>, Malformed> {
+        let is_duration = matches!(column, ColumnType::Time { .. } | ColumnType::Interval);
         let digits = text.trim_start_matches('-').bytes().take_while(u8::is_ascii_digit).count();
         let is_long = digits >= MIN_EPOCH_DIGITS || text.contains(['e', 'E']);
         // YYYYMMDD, YYMMDD and YYYY.DDD, which PostgreSQL documents.
-        let is_date = !text.starts_with('-') && matches!((digits, text.len()), (8, 8) | (6, 6) | (4, 8));
-        let unit = self.own_unit.or(match self.class {
-            Class::Date if self.is_debezium => Some(Unit::Days),
-            Class::Interval if self.is_debezium => Some(Unit::Microseconds),
-            Class::Date => self.common_unit.filter(|unit| *unit == Unit::Days || !is_date),
-            _ => self.common_unit.filter(|_| self.is_debezium || !is_duration),
-        });
-        let Some(unit) = unit else {
-            if !self.is_debezium && (is_duration || is_date) {
-                return Ok(None);
-            }
-            let message = format!(
-                "the number {text} is not a time unless option \"epoch\" gives its unit: s, ms, us, ns or days since 1970"
-            );
-            let scope = if is_long || self.is_debezium { Scope::Origin } else { Scope::Message };
-            return Err(LoadError::rejected(DATETIME_OVERFLOW, message).with_scope(scope));
+        let is_date =
+            !is_duration && !text.starts_with('-') && matches!((digits, text.len()), (8, 8) | (6, 6) | (4, 8));
+        let unit = match column {
+            _ if self.own_unit.is_some() => self.own_unit,
+            _ if self.is_debezium => self.debezium_unit(text, number, column),
+            ColumnType::Date => self.common_unit.filter(|unit| *unit == Unit::Days || !is_date),
+            _ => self.common_unit.filter(|_| !is_duration),
         };
+        if self.is_debezium
+            && !is_duration
+            && let Some(infinity) = logical::infinity(text, unit.unwrap_or(Unit::Milliseconds))
+        {
+            return Ok(Some(infinity.into()));
+        }
+        let Some(unit) = unit else {
+            let remedy = match (self.is_debezium, is_duration) {
+                (true, _) => {
+                    "this column's unit, or option \"time_precision_mode\" the connector's time.precision.mode, by default \"adaptive\""
+                }
+                _ if is_date || is_duration && !is_number => return Ok(None),
+                (_, true) => "this column's unit: s, ms, us, ns or days",
+                (_, false) => "its unit: s, ms, us, ns or days since 1970",
+            };
+            let message = format!("the number {text} is not a time unless option \"epoch\" gives {remedy}");
+            return Err(overflow(message, is_long || is_number || self.is_debezium));
+        };
+        if self.is_debezium && *column == ColumnType::Interval {
+            self.check_interval(text, unit)?;
+        }
+        // Milliseconds are still checked, since the source's precision may exceed the column's.
+        let is_certain = self.is_debezium
+            && matches!((column, unit), (ColumnType::Date, Unit::Days) | (_, Unit::Microseconds))
+            && self.time_precision_mode.is_some();
         match number.microseconds(unit) {
             Some(time) if is_duration => Ok(Some(epoch::time(time))),
-            Some(time) if epoch::PLAUSIBLE.contains(&time) => Ok(Some(epoch::timestamp(time))),
-            _ => Err(LoadError::rejected(
-                DATETIME_OVERFLOW,
+            Some(time) if is_certain || epoch::PLAUSIBLE.contains(&time) => Ok(Some(epoch::timestamp(time))),
+            _ => Err(overflow(
                 format!("{text} is outside the years 1 to 9999: check the unit in option \"epoch\""),
+                false,
             )),
         }
     }
+
+    /// By default, Debezium sends milliseconds up to precision 3, so one unit for all columns may be wrong for some.
+    fn debezium_unit(&self, text: &str, number: Number, column: &ColumnType) -> Option<Unit> {
+        let (precision, valid) = match column {
+            ColumnType::Time { precision } => (precision, 0..DAY_MICROSECONDS + 1),
+            ColumnType::Timestamp { precision } => (precision, epoch::PLAUSIBLE),
+            ColumnType::Date => return Some(Unit::Days),
+            _ => return Some(Unit::Microseconds),
+        };
+        let is_coarse = precision.is_some_and(|precision| precision <= 3);
+        let may_be_milliseconds = || {
+            logical::infinity(text, Unit::Milliseconds).is_some()
+                || number.microseconds(Unit::Milliseconds).is_some_and(|time| time != 0 && valid.contains(&time))
+        };
+        match (self.time_precision_mode.as_deref(), column) {
+            (None, _) => self.common_unit.filter(|unit| {
+                !(is_coarse && matches!(unit, Unit::Microseconds | Unit::Nanoseconds) && may_be_milliseconds())
+            }),
+            (Some("adaptive_time_microseconds"), ColumnType::Time { .. }) => Some(Unit::Microseconds),
+            (Some(mode), _) if is_coarse || mode == "connect" => Some(Unit::Milliseconds),
+            (Some(_), _) => Some(Unit::Microseconds),
+        }
+    }
+
+    /// Refuses an interval from Debezium that may contain months, unless the column has its own unit.
+    pub(super) fn check_interval(&self, text: &str, unit: Unit) -> Result<(), Malformed> {
+        let length = Number::parse(text).and_then(|number| number.microseconds(unit)).unwrap_or_default();
+        if self.own_unit.is_some() || length.unsigned_abs() < MONTH_MICROSECONDS {
+            return Ok(());
+        }
+        Err(ambiguous(format!(
+            "the interval {text} may contain months: set the connector's interval.handling.mode to \"string\", or give this column a unit in option \"epoch\" to load it as hours"
+        )))
+    }
+}
+
+/// The number from which `JsonWriter::duration` has written `raw`.
+pub(super) fn ticks(raw: &str, per_second: i64) -> Option<String> {
+    let text = raw.trim_matches(['"', '-']);
+    let (clock, fraction) = text.split_once('.').unwrap_or((text, "0"));
+    let seconds =
+        clock.split(':').try_fold(0_i64, |total, part| total.checked_mul(60)?.checked_add(part.parse().ok()?))?;
+    let ticks = seconds.checked_mul(per_second)?.checked_add(fraction.parse().ok()?)?;
+    Some(format!("{}{ticks}", if raw.starts_with("\"-") { "-" } else { "" }))
 }

@@ -94,6 +94,22 @@ impl<'a> RowBuffer<'a> {
         self.datums.resize(rows * self.columns.len(), Datum::null());
     }
 
+    /// The value of a cell, which is NULL if it is missing.
+    pub fn get(&self, row: usize, column: usize) -> Value<'_> {
+        let has_value = self.cells(row)[column] == Cell::Value;
+        let content = if has_value { Content::Datum(self.datums(row)[column]) } else { Content::Null };
+        Value { kind: self.columns[column].kind.oid, content }
+    }
+
+    /// The size of a cell's variable-length value, or else 0.
+    pub fn value_bytes(&self, row: usize, column: usize) -> usize {
+        if self.cells(row)[column] != Cell::Value || self.columns[column].kind.length != -1 {
+            return 0;
+        }
+        // SAFETY: the cell has a datum of its column's type, which is a varlena.
+        unsafe { pgrx::varsize_any(self.datums(row)[column].cast_mut_ptr()) }
+    }
+
     /// Copies a value into a cell.
     #[inline]
     pub fn set(&mut self, row: usize, column: usize, value: Value) {

@@ -93,8 +93,9 @@ impl Evaluator {
         Value { kind: expression.result, content: if is_null { Content::Null } else { Content::Datum(datum) } }
     }
 
-    pub fn is_true(&mut self, condition: &Expression) -> bool {
-        matches!(self.evaluate(condition).content, Content::Datum(datum) if datum.value() != 0)
+    /// `None` for NULL.
+    pub fn test(&mut self, condition: &Expression) -> Option<bool> {
+        if let Content::Datum(datum) = self.evaluate(condition).content { Some(datum.value() != 0) } else { None }
     }
 
     fn input(&mut self, kind: &Type, text: Option<&str>) -> Datum {

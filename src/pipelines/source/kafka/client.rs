@@ -3,6 +3,7 @@
 //! librdkafka blocks all signals in its threads, which never call PostgreSQL.
 
 use super::native::NativeConsumer;
+use super::oauth::TokenRefresher;
 use crate::pg::check_for_interrupts;
 use crate::pipelines::source::{Context, Trouble};
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
@@ -19,6 +20,7 @@ const REQUEST_TIMEOUTS: [Duration; 2] = [Duration::from_secs(3), Duration::from_
 pub struct Client {
     pub native: NativeConsumer,
     pub topic: String,
+    tokens: Option<TokenRefresher>,
     c_topic: CString,
     brokers: String,
     timeout: Cell<Duration>,
@@ -35,6 +37,7 @@ pub struct Metadata {
 impl Client {
     pub fn new(context: &Context, fetch_bytes: u64) -> Result<Self, Trouble> {
         let brokers = context.options.list("brokers").unwrap_or_default().join(",");
+        let tokens = TokenRefresher::new(&context.options)?;
         let consumer = configure(context, &brokers, fetch_bytes)?
             .create()
             .map_err(|error| Trouble::failing(format!("could not create the Kafka client: {error}")))?;
@@ -42,7 +45,11 @@ impl Client {
             NativeConsumer::new(consumer).ok_or_else(|| Trouble::failing("the Kafka client has no consumer group"))?;
         let topic = context.options.text("topic").unwrap_or_default().to_owned();
         let c_topic = CString::new(topic.as_str()).unwrap_or_default();
-        Ok(Self { native, topic, c_topic, brokers, timeout: REQUEST_TIMEOUTS[0].into(), failure: None.into() })
+        Ok(Self { native, topic, tokens, c_topic, brokers, timeout: REQUEST_TIMEOUTS[0].into(), failure: None.into() })
+    }
+
+    pub fn refresh_token(&mut self, context: &Context) -> Result<(), Trouble> {
+        self.tokens.as_mut().map_or(Ok(()), |tokens| tokens.refresh(&context.options, &self.native))
     }
 
     pub fn metadata(&self) -> Result<Metadata, KafkaError> {
@@ -198,7 +205,9 @@ fn configure(context: &Context, brokers: &str, fetch_bytes: u64) -> Result<Clien
             config.set(name, value);
         }
     }
-    if let Some(file) = options.text("sasl_password_file") {
+    if options.text("sasl_mechanism") == Some("oauthbearer") {
+        config.set("sasl.mechanisms", "OAUTHBEARER");
+    } else if let Some(file) = options.text("sasl_password_file") {
         config.set("sasl.password", read_secret(file)?);
         config.set("sasl.mechanisms", options.text("sasl_mechanism").unwrap_or("plain").to_uppercase());
     }

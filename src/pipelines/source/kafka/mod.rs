@@ -2,8 +2,11 @@
 //! offsets are only written, for monitoring.
 
 mod client;
+mod decode;
 mod fetch_size;
+mod http;
 mod native;
+mod oauth;
 mod partition;
 mod registry;
 
@@ -11,13 +14,12 @@ use super::batch::{Header, Marker};
 use super::{Batch, Checkpoint, Checkpoints, Context, Found, Origin, Seek, Source, Trouble};
 use crate::pg::check_for_interrupts;
 use client::Client;
+use decode::{Decoded, Decoder};
 use fetch_size::FetchSize;
 use native::{EventData, Record};
-use orochi_formats::options::Format;
 use orochi_formats::{EXCERPT_BYTES, Layout, MAX_MESSAGE_BYTES, Malformed};
 use partition::{Mark, Partition};
 use rdkafka::Offset;
-use registry::Registry;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -37,7 +39,7 @@ pub struct Topic {
     layout: Layout,
     client: Client,
     fetch_size: FetchSize,
-    registry: Option<Registry>,
+    decoder: Decoder,
     topic_id: Option<u128>,
     partitions: BTreeMap<i32, Partition>,
     /// How many partitions the client is fetching.
@@ -52,9 +54,11 @@ pub struct Topic {
 impl Topic {
     pub fn new(context: Context) -> Result<Self, Trouble> {
         let fetch_size = FetchSize::default();
+        let layout =
+            Layout::of_messages(context.format, &context.options, &context.fields).map_err(Trouble::failing)?;
         Ok(Self {
-            layout: Layout::of_messages(context.format, &context.options, &context.fields).map_err(Trouble::failing)?,
-            registry: (context.format == Format::Avro).then(|| Registry::new(&context.options)).transpose()?,
+            decoder: Decoder::new(&context, &layout)?,
+            layout,
             client: Client::new(&context, fetch_size.current)?,
             context,
             fetch_size,
@@ -119,6 +123,7 @@ impl Topic {
         if self.needs_new_client {
             self.client = Client::new(&self.context, self.fetch_size.current)?;
             (self.needs_new_client, self.assigned) = (false, 0);
+            self.client.refresh_token(&self.context)?;
         }
         let reading = self.partitions.values().filter(|partition| partition.is_reading()).count();
         if reading == self.assigned && !self.partitions.values().any(Partition::is_ready) {
@@ -152,16 +157,15 @@ impl Topic {
                     if !partition.accepts(&record) {
                         continue;
                     }
-                    let decoded = match self.registry.as_mut().map(|registry| decode(registry, &record)) {
-                        Some(Err(trouble)) if partition.skips_next => {
-                            Decoded { error: Some(Malformed::Invalid(trouble.what)), ..Decoded::default() }
+                    let decoded = match self.decoder.decode(&record) {
+                        Err(trouble) if partition.skips_next => {
+                            Decoded { error: Some(Box::new(Malformed::Invalid(trouble.what))), ..Decoded::default() }
                         }
-                        Some(Err(trouble)) => {
+                        Err(trouble) => {
                             partition.suspend(trouble, true);
                             continue;
                         }
-                        Some(Ok(decoded)) => decoded,
-                        None => Decoded::default(),
+                        Ok(decoded) => decoded,
                     };
                     let origin = *origins.entry(record.partition).or_insert_with(|| {
                         let (name, layout, marker) = (partition.name.clone(), self.layout.clone(), Rc::clone(&marker));
@@ -194,6 +198,7 @@ impl Topic {
 
     /// Leaves the next batch in `held`, unless it returns checkpoints that must change first.
     fn fetch(&mut self, checkpoints: &Checkpoints) -> Result<Checkpoints, Trouble> {
+        self.client.refresh_token(&self.context)?;
         if self.refreshed.is_none() {
             self.refresh_metadata()?;
         }
@@ -216,34 +221,20 @@ impl Topic {
     }
 }
 
-/// An Avro record as JSON. What is `None` stays as it was received.
-#[derive(Default)]
-struct Decoded {
-    key: Option<Vec<u8>>,
-    value: Option<Vec<u8>>,
-    error: Option<Malformed>,
-}
-
-fn decode(registry: &mut Registry, record: &Record) -> Result<Decoded, Trouble> {
-    // Keys often use another serializer than values.
-    let key = record.key.map(|key| registry.decode(key)).transpose()?.and_then(Result::ok);
-    let key = key.map(|json| serde_json::from_slice::<String>(&json).map_or(json, String::into_bytes));
-    Ok(match record.value.map(|value| registry.decode(value)).transpose()?.transpose() {
-        Ok(value) => Decoded { key, value, error: None },
-        Err(error) => Decoded { key, value: None, error: Some(error) },
-    })
-}
-
 fn append(batch: &mut Batch, origin: usize, record: &Record, decoded: Decoded, skip: bool) {
-    let mut parts = [decoded.key.as_deref().or(record.key), decoded.value.as_deref().or(record.value)];
-    let mut error = decoded.error.or_else(|| skip.then_some(Malformed::Skipped));
+    let headers = decode::headers(record);
+    let mut parts =
+        [decoded.key.as_deref().or(record.key), decoded.value.as_deref().or(record.value), headers.as_deref()];
+    let mut error = decoded.error.or_else(|| skip.then(|| Box::new(Malformed::Skipped)));
     for part in parts.iter_mut().flatten().filter(|part| part.len() > MAX_MESSAGE_BYTES) {
-        (*part, error) = (&part[..EXCERPT_BYTES], Some(Malformed::too_large()));
+        (*part, error) = (&part[..EXCERPT_BYTES], Some(Box::new(Malformed::too_large())));
     }
     let header = Header {
         origin,
         positions: record.offset..record.offset + 1,
-        error: error.map(Box::new),
+        error,
+        layout: decoded.layout,
+        headers: parts[2].map(|json| batch.store(json)).unwrap_or_default(),
         timestamp: record.timestamp,
         epoch: record.epoch,
         hash: partition::hash(record),

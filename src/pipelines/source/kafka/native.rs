@@ -4,10 +4,10 @@
 use rdkafka::bindings as sys;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::RDKafkaErrorCode;
-use std::ffi::{CStr, c_char, c_int, c_void};
+use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::marker::PhantomData;
 use std::ptr::{self, NonNull};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 /// A non-null librdkafka object with its destructor.
 struct Owned<T>(*mut T, unsafe extern "C" fn(*mut T));
@@ -43,6 +43,7 @@ pub struct Record<'a> {
     pub timestamp: Option<i64>,
     pub key: Option<&'a [u8]>,
     pub value: Option<&'a [u8]>,
+    pub headers: Vec<(&'a CStr, Option<&'a [u8]>)>,
 }
 
 pub enum EventData<'a> {
@@ -57,6 +58,10 @@ pub enum EventData<'a> {
     /// As JSON.
     Statistics(String),
     Other,
+}
+
+fn is_ok(code: sys::rd_kafka_resp_err_t) -> bool {
+    code == sys::rd_kafka_resp_err_t::RD_KAFKA_RESP_ERR_NO_ERROR
 }
 
 fn millis(timeout: Duration) -> c_int {
@@ -77,6 +82,28 @@ impl NativeConsumer {
         let event =
             unsafe { Owned::new(sys::rd_kafka_queue_poll(self.queue.0, millis(timeout)), sys::rd_kafka_event_destroy) };
         Some(Event(event?, PhantomData))
+    }
+
+    /// Sets the OAUTHBEARER token for future authentications. False if it or an extension is malformed.
+    pub fn set_token(&self, token: &str, lifetime: Duration, extensions: &[(&str, &str)]) -> bool {
+        let texts = [token].into_iter().chain(extensions.iter().flat_map(|(name, value)| [*name, *value]));
+        let Ok(texts) = texts.map(CString::new).collect::<Result<Vec<_>, _>>() else { return false };
+        let mut pairs: Vec<_> = texts[1..].iter().map(|text| text.as_ptr()).collect();
+        let expiry = (UNIX_EPOCH.elapsed().unwrap_or_default() + lifetime).as_millis() as i64;
+        let (client, mut error) = (self.consumer.client().native_ptr(), [0 as c_char; 128]);
+        // SAFETY: the client is alive, and copies the terminated strings. Both arrays are passed with their lengths.
+        is_ok(unsafe {
+            sys::rd_kafka_oauthbearer_set_token(
+                client,
+                texts[0].as_ptr(),
+                expiry,
+                c"orochi".as_ptr(),
+                pairs.as_mut_ptr(),
+                pairs.len(),
+                error.as_mut_ptr(),
+                error.len(),
+            )
+        })
     }
 
     /// From the last fetch response.
@@ -141,7 +168,21 @@ impl Event<'_> {
                     if code != RDKafkaErrorCode::NoError {
                         return EventData::Error { code, message: code.to_string(), at: Some((partition, offset)) };
                     }
+                    let (mut list, mut headers) = (ptr::null_mut(), Vec::new());
+                    if is_ok(sys::rd_kafka_message_headers(pointer, &raw mut list)) {
+                        let (mut name, mut value, mut size) = (ptr::null(), ptr::null(), 0);
+                        while is_ok(sys::rd_kafka_header_get_all(
+                            list,
+                            headers.len(),
+                            &raw mut name,
+                            &raw mut value,
+                            &raw mut size,
+                        )) {
+                            headers.push((CStr::from_ptr(name), bytes(value.cast_mut(), size)));
+                        }
+                    }
                     EventData::Record(Record {
+                        headers,
                         partition,
                         offset,
                         epoch: sys::rd_kafka_message_leader_epoch(pointer),

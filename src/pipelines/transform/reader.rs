@@ -1,0 +1,165 @@
+//! Finds the records in messages: rows, change events and tombstones.
+
+use super::Mapping;
+use super::config::Envelope;
+use super::debezium::{Change, Layouts, Schemas};
+use super::row::{self, Record, RowBuilder, Values};
+use crate::pipelines::message::{Input, LoadError};
+use crate::pipelines::source::Payload;
+use orochi_formats::{Field, Fields, Kind, Layout, Malformed, Parser, Selector};
+use std::rc::Rc;
+
+pub struct Reader {
+    records: RecordReader,
+    /// Splits a message into envelopes.
+    events: Option<(Parser, Envelope)>,
+}
+
+struct RecordReader {
+    parser: Parser,
+    key_parser: Parser,
+    schemas: Schemas,
+}
+
+impl Reader {
+    pub fn new(mapping: &Mapping) -> Self {
+        let events = mapping.config.envelope.map(|form| {
+            let whole = Field { name: "event".into(), selector: Selector::Path(Vec::new()), kind: Kind::Json };
+            (Parser::new(Rc::new(Fields::new(vec![whole], true))), form)
+        });
+        let parser = || Parser::new(mapping.fields.clone());
+        Self { records: RecordReader { parser: parser(), key_parser: parser(), schemas: Schemas::default() }, events }
+    }
+
+    #[inline]
+    pub fn read(&mut self, input: &Input, builder: &mut RowBuilder) -> Result<(), Box<LoadError>> {
+        let records = &mut self.records;
+        match (input.payload, &mut self.events) {
+            (Payload::Data(bytes), None) => records.parser.parse(input.layout, bytes, |row| {
+                builder.add(Record { input, values: Values::Fields(row), change: None, is_delete: false })
+            }),
+            (Payload::Data(bytes), Some((events, form))) if bytes.trim_ascii() != b"null" => {
+                events.parse(input.layout, bytes, |row| {
+                    records.event(row.json(0).unwrap_or_default(), *form, input, builder)
+                })
+            }
+            (Payload::Data(_) | Payload::Tombstone, _) => records.tombstone(input, builder),
+            (Payload::Rejected { error, .. }, _) => Err(error.clone().into()),
+        }
+    }
+}
+
+impl RecordReader {
+    fn event(
+        &mut self,
+        json: &str,
+        form: Envelope,
+        input: &Input,
+        builder: &mut RowBuilder,
+    ) -> Result<(), Box<LoadError>> {
+        let (payload, layouts) = self.schemas.unwrap(json, &input.layout.schema)?;
+        if payload == "null" {
+            return self.tombstone(input, builder);
+        } else if form == Envelope::Connect {
+            return self.image((payload, &layouts.whole), None, input, builder);
+        }
+        let mut change = Change::parse(payload, form, input)?;
+        let (name, image, layout) = match change.op {
+            "c" | "r" | "u" => ("after", change.after, &layouts.after),
+            "d" => ("before", change.before, &layouts.before),
+            // A logical decoding message.
+            "m" => return Ok(()),
+            "t" => {
+                return builder.truncate(Record {
+                    input,
+                    values: Values::Key(""),
+                    change: Some(&change),
+                    is_delete: true,
+                });
+            }
+            _ => {
+                return Err(LoadError::invalid("not a Debezium change event: \"op\" must be c, r, u, d or t")
+                    .with_detail("For flattened events, set option \"envelope\" to \"debezium_flat\"."));
+            }
+        };
+        let image = image.ok_or_else(|| {
+            LoadError::invalid(format!("Debezium event \"{}\" has no object in \"{name}\"", change.op))
+        })?;
+        if let Some(before) = change
+            .before
+            .filter(|before| change.op == "u" && self.changes_key(before, image, &layouts, builder.mapping))
+        {
+            change.is_key_change = true;
+            self.parser.parse(&layouts.before, before.as_bytes(), |row| {
+                builder.add(Record { input, values: Values::Fields(row), change: Some(&change), is_delete: true })
+            })?;
+        }
+        self.image((image, if form == Envelope::Flat { &layouts.whole } else { layout }), Some(&change), input, builder)
+    }
+
+    fn image(
+        &mut self,
+        (json, layout): (&str, &Layout),
+        change: Option<&Change>,
+        input: &Input,
+        builder: &mut RowBuilder,
+    ) -> Result<(), Box<LoadError>> {
+        let is_delete = builder.mapping.config.is_upsert && change.is_some_and(|change| change.op == "d");
+        self.parser.parse(layout, json.as_bytes(), |row| {
+            let rows = builder.changes.rows.len();
+            builder.add(Record { input, values: Values::Fields(row), change, is_delete })?;
+            if builder.changes.rows.len() > rows { builder.fidelity.check(row, change) } else { Ok(()) }
+        })
+    }
+
+    /// Debezium sends a key change as an update if the target's key is not the source's primary key.
+    fn changes_key(&mut self, before: &str, after: &str, layouts: &Layouts, mapping: &Mapping) -> bool {
+        let variables = mapping.key_variables.iter().map(|index| &mapping.variables[*index]);
+        if mapping.key_variables.is_empty() || variables.clone().any(|variable| variable.is_whole_message()) {
+            return false;
+        }
+        let mut key = |image: &str| {
+            let mut values: Option<Vec<String>> = None;
+            let parsed = self.parser.parse::<Malformed>(&layouts.after, image.as_bytes(), |row| {
+                values = variables
+                    .clone()
+                    .map(|variable| row.json(variable.slot?).filter(|raw| *raw != "null").map(Into::into))
+                    .collect();
+                Ok(())
+            });
+            parsed.ok().and(values)
+        };
+        key(before).is_some_and(|old| key(after).is_some_and(|new| old != new))
+    }
+
+    /// Deletes the row that the message key identifies.
+    fn tombstone(&mut self, input: &Input, builder: &mut RowBuilder) -> Result<(), Box<LoadError>> {
+        let Mapping { config, key_variables, variables, .. } = builder.mapping;
+        let key = match input.key {
+            Some(key) if config.is_upsert => key,
+            // Debezium has sent a delete event before it.
+            _ if config.is_debezium => return Ok(()),
+            _ if config.is_upsert => return Err(LoadError::invalid("the tombstone has no key")),
+            _ => return Err(LoadError::invalid("the message has no value: tombstones require mode \"upsert\"")),
+        };
+        let mut delete = |values: Values| builder.add(Record { input, values, change: None, is_delete: true });
+        if key_variables.is_empty() {
+            return delete(Values::Key(""));
+        }
+        let text = row::key_text(key)?;
+        if key.trim_ascii_start().starts_with(b"{") {
+            let (object, layouts) = self.schemas.unwrap(text.trim(), &input.layout.key_schema)?;
+            // Without an envelope, paths start at the wrapper.
+            let object = if config.envelope.is_some() { object } else { &text };
+            self.key_parser.parse(&layouts.whole, object.as_bytes(), |row| delete(Values::Fields(row)))
+        } else if key_variables.len() == 1 {
+            let variable = &variables[key_variables[0]];
+            let converted = variable.converter.convert_text(&text).map_err(|error| row::labeled(error, variable))?;
+            delete(Values::Key(converted.as_deref().unwrap_or(&text)))
+        } else {
+            Err(LoadError::invalid(
+                "the key of a tombstone must be a JSON object, because the target's key has several fields",
+            ))
+        }
+    }
+}

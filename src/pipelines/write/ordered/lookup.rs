@@ -1,0 +1,92 @@
+//! Reads keys and rows as the pipeline's owner. A key is the UTF-8 text of an array of its columns' texts.
+
+use super::super::statements::{join, list, source};
+use super::{Changes, Target};
+use crate::pg::error::done;
+use crate::pg::executor::row_feed::Selection;
+use crate::pg::executor::select;
+use crate::pg::memory::ScratchContext;
+use crate::pg::server;
+use pgrx::prelude::*;
+use std::collections::HashSet;
+
+/// Runs `body` while the text of a value does not depend on the owner's settings.
+pub fn with_canonical_text<R>(body: impl FnOnce() -> R) -> R {
+    server::with_portable_text(|| {
+        server::with_setting(c"timezone", Some(c"UTC"), || server::with_setting(c"bytea_output", Some(c"hex"), body))
+    })
+}
+
+fn utf8(value: &str) -> String {
+    format!("pg_catalog.convert_to({value}::pg_catalog.text, 'UTF8')")
+}
+
+fn key(target: &Target, alias: &str) -> String {
+    utf8(&format!(
+        "ARRAY[{}]",
+        list(target, &target.key, ", ", |column| format!("{alias}.{}::pg_catalog.text", column.sql_name))
+    ))
+}
+
+/// Runs a query over the keys of `rows`, and returns the values of all result rows.
+fn fetch(changes: &Changes, rows: &[usize], query: &str) -> Vec<Option<Vec<u8>>> {
+    let _scratch = ScratchContext::enter();
+    let run = || {
+        Spi::connect_mut(|client| {
+            let found = client.update(query, None, &[])?;
+            found.flat_map(|row| (1..=row.columns()).map(move |column| row.get(column))).collect()
+        })
+    };
+    done(Selection { buffer: &changes.rows, rows, columns: &changes.target.key }.offer(|| with_canonical_text(run)))
+}
+
+pub fn keys(changes: &Changes, rows: &[usize]) -> Vec<Vec<u8>> {
+    let target = changes.target;
+    let query = format!("SELECT {} FROM {}", key(target, "r"), source(target, &target.key));
+    fetch(changes, rows, &query).into_iter().map(Option::unwrap_or_default).collect()
+}
+
+fn matches(changes: &Changes, rows: &[usize], outputs: &str, condition: &str) -> Vec<Option<Vec<u8>>> {
+    if rows.is_empty() {
+        return Vec::new();
+    }
+    let target = changes.target;
+    fetch(
+        changes,
+        rows,
+        &format!(
+            "SELECT {outputs} FROM {} t, {} AND ({condition})",
+            target.table().sql_name(),
+            join(target, &target.key, rows.len())
+        ),
+    )
+}
+
+/// Those keys of `rows` for which the target has a row `t` that satisfies `condition`.
+pub fn existing(changes: &Changes, rows: &[usize], condition: &str) -> HashSet<Vec<u8>> {
+    matches(changes, rows, &key(changes.target, "excluded"), condition).into_iter().flatten().collect()
+}
+
+/// The names and values of some columns of the target's row with the key of `row`.
+pub fn values(changes: &Changes, row: usize, columns: &[usize]) -> Option<Vec<(String, Option<String>)>> {
+    let target = changes.target;
+    let found = matches(
+        changes,
+        &[row],
+        &list(target, columns, ", ", |column| utf8(&format!("t.{}", column.sql_name))),
+        "true",
+    );
+    found.first()?;
+    let texts = found.into_iter().map(|value| value.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()));
+    Some(columns.iter().map(|column| target.columns[*column].name.clone()).zip(texts).collect())
+}
+
+/// The columns outside the key that the current user may select.
+pub fn readable_columns(target: &Target) -> Vec<usize> {
+    let query = "SELECT ARRAY(SELECT attnum FROM pg_attribute WHERE attrelid = $1 AND has_column_privilege($1, attnum, 'SELECT'))";
+    let numbers: Vec<i16> =
+        done(server::with_system_names(|| select::one(query, &[target.table().oid().into()]))).unwrap_or_default();
+    (0..target.columns.len())
+        .filter(|column| !target.key.contains(column) && numbers.contains(&target.columns[*column].number))
+        .collect()
+}
