@@ -627,6 +627,26 @@ CREATE FUNCTION orochi.num_vals(digest text) RETURNS bigint
     LANGUAGE sql IMMUTABLE PARALLEL SAFE RETURN orochi.num_vals(digest::orochi.tdigest);
 COMMENT ON FUNCTION orochi.num_vals(text) IS 'number of values in a digest that is given as text';
 
+-- The versions of recently changed keys, which order a change stream.
+CREATE TABLE orochi_internal.pipeline_change_state (
+    pipeline_id bigint NOT NULL REFERENCES orochi_internal.pipeline ON DELETE CASCADE,
+    updated_at  timestamptz NOT NULL DEFAULT now(),
+    origin      int,
+    key         bytea NOT NULL,
+    value       bytea NOT NULL,
+    PRIMARY KEY (pipeline_id, key)
+) WITH (fillfactor = 85);
+
+-- Why the target of a change stream may differ from its source.
+CREATE TABLE orochi_internal.pipeline_warning (
+    pipeline_id bigint NOT NULL REFERENCES orochi_internal.pipeline ON DELETE CASCADE,
+    subject     text NOT NULL,
+    message     text NOT NULL,
+    PRIMARY KEY (pipeline_id, subject)
+);
+
+ALTER TABLE orochi_internal.pipeline_dead_letter ADD headers bytea;
+
 -- Jobs and pipelines of other nodes.
 CREATE FUNCTION orochi_internal.host_node() RETURNS int
     LANGUAGE c STABLE AS 'MODULE_PATHNAME', 'host_node_wrapper';
@@ -677,7 +697,8 @@ CREATE OR REPLACE VIEW orochi.pipelines AS
         CASE WHEN s.mine THEN p.options END AS options, p.missing,
         CASE WHEN p.state <> 'running' THEN p.state WHEN p.missing <> '{}' THEN 'incomplete' WHEN p.trouble IS NOT NULL AND p.waiting THEN 'waiting'
             WHEN p.trouble IS NOT NULL THEN 'failing' WHEN NOT s.lives AND NOT pg_catalog.pg_is_in_recovery() THEN 'starting' ELSE 'running' END AS status,
-        CASE WHEN p.state IN ('running', 'paused') AND s.mine THEN p.trouble END AS detail,
+        CASE WHEN p.state IN ('running', 'paused') AND s.mine THEN COALESCE(p.trouble,
+            (SELECT string_agg(w.message, '; ' ORDER BY w.subject) FROM orochi_internal.pipeline_warning w WHERE w.pipeline_id = p.pipeline_id)) END AS detail,
         CASE WHEN s.lives THEN p.pid END AS pid, p.created_at, CASE WHEN s.lives THEN p.started_at END AS started_at, orochi_internal.host_node() AS node
     FROM orochi_internal.pipeline p
     CROSS JOIN LATERAL (SELECT pg_catalog.pg_has_role(p.owner, 'USAGE') AS mine, orochi_internal.pipeline_lives(p.pid, p.started_at) AS lives) s
