@@ -91,6 +91,19 @@ impl Objects {
     }
 }
 
+/// A connection of its own, whose end tells the worker that an operation was abandoned.
+#[derive(Default)]
+pub(super) struct Dedicated(Option<Link>);
+
+impl Dedicated {
+    pub fn ask(&mut self, request: &Request, bytes: &[u8]) -> Result<Answer, Fault> {
+        let shared = LINK.replace(self.0.take());
+        let result = ask(request, bytes, None);
+        self.0 = LINK.replace(shared);
+        result.map(|(answer, _)| answer)
+    }
+}
+
 /// Reads a block through the shared cache, with some of the adjacent blocks in `window`. Returns their offset and bytes.
 pub fn read(blob: BlobId, block: Block, window: Vec<Block>) -> Result<(u64, Vec<u8>, Downloads), Fault> {
     match ask(&Request::Read { blob, block, window }, &[], None)? {

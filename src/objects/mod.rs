@@ -10,6 +10,7 @@ pub mod fault;
 mod setting_enums;
 pub mod settings;
 pub mod state;
+pub mod upload;
 mod wait_policy;
 mod worker;
 

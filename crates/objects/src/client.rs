@@ -2,6 +2,8 @@
 //!
 //! Retries and timeouts are implemented here, because the SDK's cover neither response bodies nor slow transfers that make progress.
 
+mod multipart;
+
 use super::blob;
 use super::config::{Addressing, BucketConfig, Checksum, Encryption};
 use super::credentials::{Refresher, read_file};
@@ -102,7 +104,7 @@ impl Bucket {
         format!("{}{key}", self.prefix)
     }
 
-    pub async fn put(&self, key: &str, bytes: Bytes) -> Result<(), Fault> {
+    fn upload_options(&self) -> (Option<ServerSideEncryption>, Option<ChecksumAlgorithm>) {
         let config = &self.config;
         let encryption = match (config.encryption, &config.kms_key_id) {
             (Encryption::Kms, _) | (_, Some(_)) => Some(ServerSideEncryption::AwsKms),
@@ -115,6 +117,12 @@ impl Bucket {
             Checksum::Crc32c => Some(ChecksumAlgorithm::Crc32C),
             Checksum::Sha256 => Some(ChecksumAlgorithm::Sha256),
         };
+        (encryption, checksum)
+    }
+
+    pub async fn put(&self, key: &str, bytes: Bytes) -> Result<(), Fault> {
+        let config = &self.config;
+        let (encryption, checksum) = self.upload_options();
         // Other objects are small and short-lived, which the cheaper classes charge extra for.
         let class = config.storage_class.as_deref().filter(|_| key.starts_with(blob::PREFIX));
         let request = || {

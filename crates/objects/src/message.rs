@@ -17,7 +17,7 @@ const MAX_HEADER_BYTES: usize = 4 << 20;
 /// Size limit of the data after a header. A block can hold a value of 1 GB.
 const MAX_DATA_BYTES: usize = 2 << 30;
 
-/// All requests are idempotent. Without a `bucket` they refer to the configured bucket and prefix.
+/// All requests can be retried. Without a `bucket` they refer to the configured bucket and prefix.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Request {
     /// Bypasses the cache.
@@ -60,6 +60,37 @@ pub enum Request {
     Outage {
         investigate: bool,
     },
+    /// A connection has one upload at a time, which is aborted when the backend disconnects.
+    StartUpload {
+        bucket: String,
+        key: String,
+    },
+    /// Stores the bytes that follow. Parts are numbered from 1.
+    UploadPart {
+        upload: Upload,
+        number: i32,
+    },
+    CompleteUpload {
+        upload: Upload,
+        parts: Vec<Part>,
+    },
+}
+
+/// A multipart upload.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Upload {
+    pub bucket: String,
+    pub key: String,
+    pub id: String,
+}
+
+/// The receipt for an uploaded part.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Part {
+    pub etag: Option<String>,
+    pub crc32: Option<String>,
+    pub crc32c: Option<String>,
+    pub sha256: Option<String>,
 }
 
 /// What came of it.
@@ -82,6 +113,8 @@ pub enum Answer {
     /// A heartbeat: another answer follows.
     Working,
     Failed(Fault),
+    UploadStarted(Upload),
+    PartUploaded(Part),
 }
 
 /// The first bytes of a message: the lengths of what follows.

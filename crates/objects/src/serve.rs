@@ -8,6 +8,7 @@ use super::fault::Fault;
 use super::message::{self, Answer, PREFIX, Request, SOCKET};
 use super::outage::Detector;
 use super::self_test::{Outcome, SelfTest};
+use crate::message::Upload;
 use bytes::Bytes;
 use std::fs::{self, Permissions};
 use std::io;
@@ -113,7 +114,14 @@ async fn accept(listener: UnixListener, shared: Arc<Shared>) -> io::Result<()> {
         let (stream, _) = listener.accept().await?;
         let shared = shared.clone();
         // A session that goes away ends this with an error that is nobody's business.
-        tokio::spawn(async move { shared.converse(stream).await.ok() });
+        tokio::spawn(async move {
+            let mut upload = None;
+            shared.converse(stream, &mut upload).await.ok();
+            if let Some((upload, bucket)) = upload.zip(shared.bucket.get()) {
+                // If this fails too, the parts stay invisible until a lifecycle rule removes them.
+                bucket.named(&upload.bucket).abort_upload(&upload).await.ok();
+            }
+        });
     }
 }
 
@@ -131,12 +139,12 @@ struct Shared {
 
 impl Shared {
     /// Answers the requests of one session in order. If the session disconnects, the next heartbeat fails and cancels its request.
-    async fn converse(self: &Arc<Self>, mut stream: UnixStream) -> io::Result<()> {
+    async fn converse(self: &Arc<Self>, mut stream: UnixStream, open: &mut Option<Upload>) -> io::Result<()> {
         let (mut input, mut output) = stream.split();
         loop {
             let mut prefix = [0; PREFIX];
             input.read_exact(&mut prefix).await?;
-            let mut work = Box::pin(self.receive(&mut input, prefix));
+            let mut work = Box::pin(self.receive(&mut input, prefix, open));
             let (answer, bytes, _permit) = loop {
                 match timeout(HEARTBEAT_INTERVAL, &mut work).await {
                     Ok(result) => break result?,
@@ -154,6 +162,7 @@ impl Shared {
         self: &Arc<Self>,
         input: &mut ReadHalf<'_>,
         prefix: [u8; PREFIX],
+        open: &mut Option<Upload>,
     ) -> io::Result<(Answer, Bytes, Option<SemaphorePermit<'_>>)> {
         let (header_len, len) = message::lengths(prefix)?;
         let mut header = vec![0; header_len];
@@ -167,11 +176,16 @@ impl Shared {
         let mut bytes = vec![0; len];
         input.read_exact(&mut bytes).await?;
         let (answer, bytes) =
-            self.execute(request, bytes).await.unwrap_or_else(|fault| (Answer::Failed(fault), Bytes::new()));
+            self.execute(request, bytes, open).await.unwrap_or_else(|fault| (Answer::Failed(fault), Bytes::new()));
         Ok((answer, bytes, permit))
     }
 
-    async fn execute(self: &Arc<Self>, request: Request, bytes: Vec<u8>) -> Result<(Answer, Bytes), Fault> {
+    async fn execute(
+        self: &Arc<Self>,
+        request: Request,
+        bytes: Vec<u8>,
+        open: &mut Option<Upload>,
+    ) -> Result<(Answer, Bytes), Fault> {
         let own = self.bucket.get_or_try_init(|| async { Bucket::new(&self.config) }).await?;
         let named = |name: Option<String>| name.map_or_else(|| own.clone(), |name| own.named(&name));
         let mut downloads = Downloads::default();
@@ -191,6 +205,17 @@ impl Shared {
             Request::Delete { bucket, key } => named(bucket).delete(&key).await.map(|()| Answer::Done)?,
             Request::List { bucket, prefix, after, limit } => {
                 Answer::Objects(named(bucket).list(&prefix, after.as_deref(), limit).await?)
+            }
+            Request::StartUpload { bucket, key } => {
+                Answer::UploadStarted(open.insert(own.named(&bucket).start_upload(key).await?).clone())
+            }
+            Request::UploadPart { upload, number } => Answer::PartUploaded(
+                own.named(&upload.bucket).upload_part(open.insert(upload), number, bytes.into()).await?,
+            ),
+            Request::CompleteUpload { upload, parts } => {
+                own.named(&upload.bucket).complete_upload(open.insert(upload), parts).await?;
+                *open = None;
+                Answer::Done
             }
             Request::Probe => own.probe().await.map(|()| Answer::Done)?,
             Request::SelfTest => {
