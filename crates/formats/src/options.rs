@@ -132,11 +132,18 @@ const FILE: &[Spec] = &[
     required("path", Kind::Path),
     option("on_replace", REPLACED),
     option("last_line", Kind::Word(&["auto", "wait", "load"])),
+    option("ignore_table_log", Kind::Flag),
 ];
 
 const REPLACED: Kind = Kind::Word(&["stop", "restart"]);
 
-const S3: &[Spec] = &[required("prefix", Kind::AnyText), option("bucket", Kind::Text), option("on_replace", REPLACED)];
+const S3: &[Spec] = &[
+    required("prefix", Kind::AnyText),
+    option("bucket", Kind::Text),
+    option("pattern", Kind::Text),
+    option("ignore_table_log", Kind::Flag),
+    option("on_replace", REPLACED),
+];
 
 const KAFKA: &[Spec] = &[
     Spec { name: "brokers", kind: Kind::List, required: true, aliases: &["bootstrap_servers"] },

@@ -11,17 +11,19 @@ use super::parquet_pages::CheckedPages;
 use super::parquet_values::{self, Column, Logical};
 use super::reader::{Output, Progress, Records};
 use super::require;
-use parquet::basic::{ConvertedType, Repetition};
+use super::typed::Declared;
+use parquet::basic::{ConvertedType, LogicalType, Repetition};
 use parquet::errors::{ParquetError, Result};
 use parquet::schema::types::Type;
 use std::io;
 use std::ops::Range;
+use std::rc::Rc;
 use std::sync::Arc;
 
 type Columns = [Box<dyn Column>];
 
 /// A field of the schema.
-struct Node {
+pub struct Node {
     name: String,
     repetition: Repetition,
     /// The definition level at which it is present, and the repetition level at which it repeats.
@@ -53,6 +55,11 @@ impl Node {
             children.push(child);
         }
         let name = field.name().to_owned();
+        if let Some(LogicalType::Variant(_)) = field.get_basic_info().logical_type_ref() {
+            return Err(ParquetError::General(format!(
+                "field \"{name}\" has the unsupported type VARIANT. Write it as JSON"
+            )));
+        }
         let is_map = |annotation| matches!(annotation, ConvertedType::MAP | ConvertedType::MAP_KEY_VALUE);
         // In the legacy two-level encoding of lists, the repeated group is the element itself.
         let is_legacy_element = name == "array" || name.ends_with("_tuple");
@@ -67,7 +74,25 @@ impl Node {
         Ok(Self { name, repetition, levels, leaves: first_leaf..end, shape, children })
     }
 
-    fn write(&self, columns: &mut Columns, out: &mut JsonWriter) -> Result<()> {
+    /// Its index among the columns that are read, unless it is nested.
+    pub fn flat_column(&self) -> Option<usize> {
+        (self.shape == Shape::Leaf && self.repetition != Repetition::REPEATED).then_some(self.leaves.start)
+    }
+
+    pub fn declared(&self, file: &ParquetFile) -> Declared {
+        let value = match self.shape {
+            Shape::Leaf => {
+                let (physical, logical) = file.column_type(self.leaves.start);
+                logical.declared(physical)
+            }
+            Shape::Struct => declared_struct(&self.children, file),
+            Shape::Wrapper => self.children[0].declared(file),
+            Shape::MapEntry => return Declared::Map(Box::new(self.children[1].declared(file))),
+        };
+        if self.repetition == Repetition::REPEATED { Declared::List(Box::new(value)) } else { value }
+    }
+
+    pub fn write(&self, columns: &mut Columns, out: &mut JsonWriter) -> Result<()> {
         let mut is_present = columns[self.leaves.start].definition_level()? >= self.levels.0;
         if !is_present {
             columns[self.leaves.clone()].iter_mut().try_for_each(|column| column.skip_null())?;
@@ -107,6 +132,10 @@ impl Node {
     }
 }
 
+fn declared_struct(fields: &[Node], file: &ParquetFile) -> Declared {
+    Declared::Struct(fields.iter().map(|field| (field.name.clone(), field.declared(file))).collect())
+}
+
 fn write_struct(fields: &[Node], columns: &mut Columns, out: &mut JsonWriter) -> Result<()> {
     out.open(b'{');
     for field in fields {
@@ -121,12 +150,12 @@ pub struct ParquetFile {
     blob: Arc<dyn Blob>,
     budget: Budget,
     footer: Footer,
-    fields: Vec<Node>,
+    pub fields: Vec<Node>,
     /// The file's index and the type of each column that is read.
     projection: Vec<(usize, Logical)>,
-    columns: Vec<Box<dyn Column>>,
+    pub columns: Vec<Box<dyn Column>>,
     next_group: usize,
-    rows_left_in_group: i64,
+    pub rows_left_in_group: i64,
     rows_to_skip: i64,
 }
 
@@ -139,12 +168,27 @@ impl ParquetFile {
         budget: Budget,
     ) -> io::Result<Self> {
         let footer = Footer::read(&*content.blob, &budget)?;
+        let wanted: Vec<_> = footer.field_names().map(is_wanted).collect();
+        if !wanted.contains(&true) && footer.rows != 0 {
+            return Err(io::Error::other("the target has no column for any field of the Parquet schema"));
+        }
+        Self::with_fields(Arc::clone(&content.blob), footer, &wanted, first_row, budget)
+    }
+
+    /// `wanted` has a flag for each top-level field.
+    pub fn with_fields(
+        blob: Arc<dyn Blob>,
+        footer: Footer,
+        wanted: &[bool],
+        first_row: i64,
+        budget: Budget,
+    ) -> io::Result<Self> {
         let schema = footer.metadata.file_metadata().schema_descr();
         let types = Logical::of_columns(footer.metadata.file_metadata(), &budget)?;
         let projection =
-            types.into_iter().enumerate().filter(|(leaf, _)| is_wanted(schema.get_column_root(*leaf).name())).collect();
+            types.into_iter().enumerate().filter(|(leaf, _)| wanted[schema.get_column_root_idx(*leaf)]).collect();
         let mut fields: Vec<Node> = Vec::new();
-        for field in schema.root_schema().get_fields().iter().filter(|field| is_wanted(field.name())) {
+        for (field, _) in schema.root_schema().get_fields().iter().zip(wanted).filter(|(_, wanted)| **wanted) {
             fields.push(Node::new(
                 field,
                 ConvertedType::NONE,
@@ -152,12 +196,9 @@ impl ParquetFile {
                 fields.last().map_or(0, |last| last.leaves.end),
             )?);
         }
-        if fields.is_empty() && footer.rows != 0 {
-            return Err(io::Error::other("the target has no column for any field of the Parquet schema"));
-        }
         let rows_to_skip = first_row.max(0);
         Ok(Self {
-            blob: Arc::clone(&content.blob),
+            blob,
             budget,
             footer,
             fields,
@@ -169,8 +210,13 @@ impl ParquetFile {
         })
     }
 
+    pub fn column_type(&self, column: usize) -> (parquet::basic::Type, Logical) {
+        let (leaf, logical) = self.projection[column];
+        (self.footer.metadata.file_metadata().schema_descr().column(leaf).physical_type(), logical)
+    }
+
     /// Moves to the next row group, which may be empty. False at the end of the file.
-    fn advance(&mut self) -> Result<bool> {
+    pub fn advance(&mut self) -> Result<bool> {
         for mut column in self.columns.drain(..) {
             require(column.is_exhausted()?, "Parquet row group has more rows than it declares")?;
         }
@@ -209,10 +255,14 @@ impl Records for ParquetFile {
     fn count(&self) -> Option<i64> {
         Some(self.footer.rows)
     }
+
+    fn schema(&self) -> Option<Rc<Declared>> {
+        Some(Rc::new(declared_struct(&self.fields, self)))
+    }
 }
 
 /// Preserves the kind of an error that has passed through the crate, since it decides whether the file is retried.
-fn to_io_error(error: ParquetError) -> io::Error {
+pub fn to_io_error(error: ParquetError) -> io::Error {
     match error {
         ParquetError::External(cause) => cause.downcast().map_or_else(io::Error::other, |cause| *cause),
         error => error.into(),

@@ -14,13 +14,15 @@ use std::io::{self, BufReader, Read};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-const MAX_PAGE_BYTES: usize = 256 << 20;
+pub const MAX_PAGE_BYTES: usize = 256 << 20;
 const MAX_PAGE_VALUES: usize = 64 << 20;
 /// Estimated memory of a column's decoders, and of its zstd context.
 const DECODER_BYTES: usize = 16 << 10;
 const ZSTD_CONTEXT_BYTES: usize = 96 << 10;
 const LZ4_FRAME_MAGIC: &[u8] = b"\x04\x22\x4d\x18";
 const MAX_LZ4_RATIO: usize = 255;
+/// Starts a nonstandard stream, whose window can take 1 GB instead of 16 MB.
+const BROTLI_LARGE_WINDOW: u8 = 0x11;
 
 // Paths of field IDs in parquet.thrift, from PageHeader.
 const UNCOMPRESSED_SIZE: &[i64] = &[2];
@@ -41,7 +43,7 @@ pub struct Chunk {
 impl Chunk {
     pub fn open(blob: Arc<dyn Blob>, metadata: &ColumnChunkMetaData, rows: usize, budget: &Budget) -> Result<Self> {
         let (codec, mut metadata) = (metadata.compression(), metadata.clone());
-        if let Compression::GZIP(_) = codec {
+        if is_streamed(codec) {
             // The crate would inflate a page whatever its declared size, so `next_page` does it.
             metadata = metadata.into_builder().set_compression(Compression::UNCOMPRESSED).build()?;
         }
@@ -57,12 +59,16 @@ impl Chunk {
         let Some(mut page) = self.pages.get_next_page()? else { return Ok(None) };
         let is_plain = matches!(page, Page::DataPageV2 { is_compressed: false, .. });
         let (Page::DataPage { buf, .. } | Page::DataPageV2 { buf, .. } | Page::DictionaryPage { buf, .. }) = &mut page;
-        if matches!(self.source.codec, Compression::GZIP(_)) && !is_plain {
-            *buf = self.source.header.inflate(buf).map_err(decompression_error)?.into();
+        if is_streamed(self.source.codec) && !is_plain {
+            *buf = self.source.header.inflate(self.source.codec, buf).map_err(decompression_error)?.into();
         }
         *buf = self.source.budget.track(std::mem::take(buf))?;
         Ok(Some(page))
     }
+}
+
+fn is_streamed(codec: Compression) -> bool {
+    matches!(codec, Compression::GZIP(_) | Compression::BROTLI(_))
 }
 
 /// The sizes in the last page header.
@@ -99,13 +105,23 @@ impl Header {
         stored.split_at(self.level_bytes.load(Relaxed).min(stored.len()))
     }
 
-    fn inflate(&self, stored: &[u8]) -> io::Result<Vec<u8>> {
+    fn inflate(&self, codec: Compression, stored: &[u8]) -> io::Result<Vec<u8>> {
         let ((levels, compressed), size) = (self.split(stored), self.uncompressed_bytes.load(Relaxed));
         if levels.len() == size {
             return Ok(levels.to_vec());
         }
         let mut page = Vec::with_capacity(size + 1);
-        levels.chain(flate2::bufread::MultiGzDecoder::new(compressed)).take(size as u64 + 1).read_to_end(&mut page)?;
+        let values: Box<dyn Read> = match codec {
+            Compression::BROTLI(_) => {
+                require(
+                    compressed.first().is_none_or(|byte| byte & 0x7f != BROTLI_LARGE_WINDOW),
+                    "invalid Brotli window",
+                )?;
+                Box::new(brotli_decompressor::Decompressor::new(compressed, DECODER_BYTES))
+            }
+            _ => Box::new(flate2::bufread::MultiGzDecoder::new(compressed)),
+        };
+        levels.chain(values).take(size as u64 + 1).read_to_end(&mut page)?;
         require(page.len() == size, "Parquet page does not have its declared size").map(|()| page)
     }
 }

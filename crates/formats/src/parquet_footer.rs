@@ -47,6 +47,11 @@ impl Footer {
         reject_concatenation(blob, &metadata)?;
         Ok(Self { rows: count_rows(&metadata)?, metadata, _memory })
     }
+
+    /// The top-level fields.
+    pub fn field_names(&self) -> impl Iterator<Item = &str> {
+        self.metadata.file_metadata().schema().get_fields().iter().map(|field| field.name())
+    }
 }
 
 /// Estimates the memory of a decoded footer, and checks the depth of its schema.

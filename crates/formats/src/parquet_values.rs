@@ -1,9 +1,13 @@
 //! Reads one Parquet column and writes its values according to their logical type.
 
+use super::datums::{Cell, Vector};
 use super::json_writer::{JsonWriter, MICROS, MILLIS, NANOS};
 use super::memory::Budget;
+use super::parquet_arrow;
+use super::parquet_casts::{Cast, Fallback, Physical};
 use super::parquet_pages::CheckedPages;
-use parquet::basic::{ConvertedType, LogicalType, TimeUnit};
+use super::typed::Declared;
+use parquet::basic::{ConvertedType, LogicalType, TimeUnit, Type};
 use parquet::column::reader::{ColumnReader, ColumnReaderImpl, get_column_reader};
 use parquet::data_type::{DataType, Int96};
 use parquet::errors::{ParquetError, Result};
@@ -18,7 +22,9 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 const BATCH_ROWS: usize = 32;
 /// Estimated memory of parsed JSON, per byte of its text.
 const JSON_EXPANSION: usize = 32;
-const UNIX_EPOCH_JULIAN_DAY: i64 = 2_440_588;
+/// Converted values are cached in 2 to the power of this many slots.
+const CACHE_BITS: u32 = 8;
+pub const UNIX_EPOCH_JULIAN_DAY: i64 = 2_440_588;
 
 /// A cursor over the entries of a column chunk.
 pub trait Column {
@@ -31,6 +37,8 @@ pub trait Column {
     fn skip_null(&mut self) -> Result<()>;
     /// Writes the current value and advances.
     fn write(&mut self, out: &mut JsonWriter) -> Result<()>;
+    /// Converts between 1 and `rows` values of a column that is not nested.
+    fn read_datums(&mut self, rows: usize, cast: &Cast, fallback: &mut Fallback, out: &mut Vector) -> Result<()>;
 }
 
 #[derive(Clone, Copy)]
@@ -50,11 +58,14 @@ pub enum Logical {
 }
 
 impl Logical {
-    /// The type of each column. Parquet has no durations, so pandas stores integers and notes their unit in its metadata.
+    /// The type of each column. Parquet has no durations, so writers store integers and note their unit in the metadata.
     pub fn of_columns(file: &FileMetaData, budget: &Budget) -> io::Result<Vec<Self>> {
-        let pandas = file.key_value_metadata().into_iter().flatten().find(|entry| entry.key == "pandas");
-        let pandas = pandas.and_then(|entry| entry.value.as_deref()).unwrap_or_default();
-        budget.check(pandas.len() * JSON_EXPANSION)?;
+        let metadata = |key: &str| {
+            let entry = file.key_value_metadata().into_iter().flatten().find(|entry| entry.key == key);
+            entry.and_then(|entry| entry.value.as_deref()).unwrap_or_default()
+        };
+        let (pandas, arrow) = (metadata("pandas"), metadata(parquet_arrow::METADATA_KEY));
+        budget.check((pandas.len() + arrow.len()) * JSON_EXPANSION)?;
         let pandas: serde_json::Value = serde_json::from_str(pandas).unwrap_or_default();
         let mut durations = std::collections::HashMap::new();
         for column in pandas["columns"].as_array().into_iter().flatten() {
@@ -72,7 +83,36 @@ impl Logical {
             (Self::Time { per_second, .. }, Some(_)) | (Self::None, Some(&per_second)) => Self::Duration { per_second },
             (logical, _) => logical,
         };
-        Ok(file.schema_descr().columns().iter().map(|column| of(column)).collect())
+        let (arrow, mut types) = (parquet_arrow::leaf_types(arrow).unwrap_or_default(), Vec::new());
+        for field in file.schema_descr().columns().chunk_by(|a, b| a.path().parts()[0] == b.path().parts()[0]) {
+            let leaves = arrow.get(&field[0].path().parts()[0]).filter(|leaves| leaves.len() == field.len());
+            types.extend(field.iter().enumerate().map(|(leaf, column)| {
+                // The Arrow schema comes first: a cast in pyarrow leaves the metadata of pandas stale.
+                match (Self::of(column), column.physical_type(), leaves) {
+                    (Self::None, Type::INT32 | Type::INT64, Some(leaves)) => leaves[leaf],
+                    _ => of(column),
+                }
+            }));
+        }
+        Ok(types)
+    }
+
+    pub fn declared(self, physical: Type) -> Declared {
+        match (self, physical) {
+            (_, Type::BOOLEAN) => Declared::Boolean,
+            (_, Type::FLOAT | Type::DOUBLE) | (Self::Float16, _) => Declared::Float,
+            (_, Type::INT96) | (Self::Timestamp { .. }, _) => Declared::Timestamp,
+            (Self::None, Type::INT32 | Type::INT64) | (Self::Unsigned, _) => Declared::Integer,
+            (Self::None, _) => Declared::Binary,
+            (Self::Decimal { .. }, _) => Declared::Decimal,
+            (Self::Date, _) => Declared::Date,
+            (Self::Time { .. }, _) => Declared::Time,
+            (Self::Interval, _) => Declared::Interval,
+            (Self::Duration { per_second }, _) => Declared::Duration { per_second },
+            (Self::String, _) => Declared::String,
+            (Self::Json, _) => Declared::Json,
+            (Self::Uuid, _) => Declared::Uuid,
+        }
     }
 
     fn of(column: &ColumnDescriptor) -> Self {
@@ -171,7 +211,7 @@ pub fn open(pages: CheckedPages, logical: Logical) -> Box<dyn Column> {
     }
 }
 
-fn typed<T: DataType>(
+fn typed<T: DataType<T: Physical>>(
     reader: ColumnReaderImpl<T>,
     column: &ColumnDescriptor,
     logical: Logical,
@@ -207,7 +247,22 @@ struct TypedColumn<T: DataType> {
     next_value: usize,
 }
 
-impl<T: DataType> TypedColumn<T> {
+impl<T: DataType<T: Physical>> TypedColumn<T> {
+    /// Decodes up to `limit` rows if all entries are consumed. False at the end of the chunk.
+    fn decode(&mut self, limit: usize) -> Result<bool> {
+        if self.entries.is_empty() {
+            let Self { reader, definitions, repetitions, values, .. } = self;
+            definitions.clear();
+            repetitions.clear();
+            values.clear();
+            let rows = self.batchable_rows.load(Relaxed).clamp(1, limit);
+            let (_, _, levels) = reader.read_records(rows, Some(definitions), Some(repetitions), values)?;
+            self.batchable_rows.store(self.batchable_rows.load(Relaxed).saturating_sub(rows), Relaxed);
+            (self.entries, self.next_value) = (0..levels, 0);
+        }
+        Ok(!self.entries.is_empty())
+    }
+
     fn advance(&mut self, expects_value: bool) -> Result<()> {
         if (self.definition_level()? == self.max_definition) != expects_value {
             return Err(ParquetError::General("inconsistent definition levels".into()));
@@ -221,7 +276,7 @@ fn truncated() -> ParquetError {
     ParquetError::General("a column has fewer rows than its row group".into())
 }
 
-impl<T: DataType> Column for TypedColumn<T> {
+impl<T: DataType<T: Physical>> Column for TypedColumn<T> {
     fn skip_rows(&mut self, count: usize) -> Result<()> {
         let skipped = self.reader.skip_records(count)?;
         // The position within the page is unknown.
@@ -230,17 +285,51 @@ impl<T: DataType> Column for TypedColumn<T> {
     }
 
     fn is_exhausted(&mut self) -> Result<bool> {
-        if self.entries.is_empty() {
-            let Self { reader, definitions, repetitions, values, .. } = self;
-            definitions.clear();
-            repetitions.clear();
-            values.clear();
-            let rows = self.batchable_rows.load(Relaxed).clamp(1, BATCH_ROWS);
-            let (_, _, levels) = reader.read_records(rows, Some(definitions), Some(repetitions), values)?;
-            self.batchable_rows.store(self.batchable_rows.load(Relaxed).saturating_sub(rows), Relaxed);
-            (self.entries, self.next_value) = (0..levels, 0);
+        Ok(!self.decode(BATCH_ROWS)?)
+    }
+
+    fn read_datums(&mut self, rows: usize, cast: &Cast, fallback: &mut Fallback, out: &mut Vector) -> Result<()> {
+        if !self.decode(rows)? {
+            return Err(truncated());
         }
-        Ok(self.entries.is_empty())
+        let (rows, values) = (rows.min(self.entries.len()), &self.values[self.next_value..]);
+        let has_nulls = values.len() < self.entries.len();
+        if let (Cast::Word { range, offset }, false) = (cast, has_nulls)
+            && values[..rows].iter().all(|value| value.integer().is_some_and(|number| range.contains(&number)))
+        {
+            out.extend(values[..rows].iter().map(|value| value.integer().unwrap_or(0) - offset));
+            self.entries.start += rows;
+            self.next_value += rows;
+            return Ok(());
+        }
+        let (mut values, before) = (values.iter(), out.len());
+        let mut cache = [None; 1 << CACHE_BITS];
+        for entry in self.entries.start..self.entries.start + rows {
+            if has_nulls && self.definitions[entry] != self.max_definition {
+                out.push(Cell::NULL);
+                continue;
+            }
+            let value = values.next().ok_or_else(truncated)?;
+            let identity = value.identity();
+            let slot =
+                &mut cache[(identity.unwrap_or(0).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (64 - CACHE_BITS)) as usize];
+            if let Some((_, cell)) = slot.filter(|(cached, _)| Some(*cached) == identity) {
+                out.push(cell);
+                continue;
+            }
+            let cell = cast.apply(value, &mut out.heap).unwrap_or_else(|| {
+                (self.write)(self.logical, value, &mut fallback.json);
+                fallback.convert(&mut out.heap)
+            });
+            *slot = identity.map(|identity| (identity, cell));
+            out.push(cell);
+            if out.is_full() {
+                break;
+            }
+        }
+        self.entries.start += out.len() - before;
+        self.next_value = self.values.len() - values.len();
+        Ok(())
     }
 
     fn definition_level(&mut self) -> Result<i16> {
