@@ -90,7 +90,7 @@ def test_listing_continues_after_the_last_key(db, store, proxy):
     for number in range(60):
         store.put(f"paged/{number:02}", f"id\n{number}\n")
     pipe(db, "t", "s3", "csv", prefix="paged/")
-    process.wait_until(lambda: len(listings()) > 61, 120, "the second listing starts")
+    process.wait_until(lambda: len(listings()) > 2 * 61, 120, "the search for table logs and the first listing are done")
     store.put("paged/60", "id\n60\n")
     wait_for_ids(db, "t", *range(61))
-    assert sum("start-after" not in line for line in listings()) == 1
+    assert sum("start-after" not in line for line in listings()) == 2

@@ -6,6 +6,7 @@ use crate::pg::check_for_interrupts;
 use crate::pipelines::settings;
 use orochi_formats::Malformed;
 use orochi_formats::blob::Content;
+use orochi_formats::dataset::partition_columns;
 use orochi_formats::reader::{self, Progress, Reader, Sink};
 use std::io;
 use std::ops::Range;
@@ -54,7 +55,8 @@ impl Cursor {
         let progress =
             self.reader.read(&mut Appender { batch, position: &mut self.position, skip: &mut self.skips_next });
         if batch.len() > before {
-            let (layout, marker) = (self.reader.layout().clone(), Rc::clone(&self.marker));
+            let layout = self.reader.layout().clone().with_constants(partition_columns(&self.name));
+            let marker = Rc::clone(&self.marker);
             batch.origins.push(Rc::new(Origin { name: self.name.clone(), partition: None, layout, marker }));
         }
         progress

@@ -12,6 +12,7 @@ mod s3;
 pub use batch::{Batch, Origin, Payload};
 pub use checkpoint::{Checkpoint, Checkpoints, Seek};
 use orochi_formats::Fields;
+use orochi_formats::dataset::ManagedTable;
 use orochi_formats::options::{Format, Options, SourceType};
 use std::rc::Rc;
 use std::time::Duration;
@@ -27,6 +28,10 @@ pub struct Context {
 impl Context {
     fn restarts_on_replace(&self) -> bool {
         self.options.text("on_replace") == Some("restart")
+    }
+
+    fn ignores_table_log(&self) -> bool {
+        self.options.flag("ignore_table_log") == Some(true)
     }
 }
 
@@ -83,6 +88,10 @@ impl Trouble {
     /// It may resolve itself.
     pub fn waiting(what: impl Into<String>) -> Self {
         Self { waiting: true, ..Self::failing(what) }
+    }
+
+    fn managed(table: &ManagedTable) -> Self {
+        Self::failing(format!("{table}. Export it as plain files, or set option \"ignore_table_log\" to load them all"))
     }
 
     /// The first of the most serious ones, with the number of the others.

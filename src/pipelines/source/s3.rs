@@ -5,34 +5,32 @@
 
 use super::cursor::{self, Cursor, MAX_BATCH_TIME, MAX_FILES_PER_BATCH, committed_position};
 use super::{Batch, Checkpoint, Checkpoints, Context, Found, Seek, Source, Trouble};
-use crate::objects::ask::Objects;
+use crate::datasets::object::Version;
+use crate::datasets::s3::{Dataset, Problem};
 use crate::objects::fault::Fault;
 use crate::objects::settings;
-use crate::pg::check_for_interrupts;
 use crate::pipelines::out_of_memory::Backoff;
-use orochi_formats::blob::{Blob, Content};
-use orochi_formats::options::Format;
+use orochi_formats::blob::Content;
 use orochi_formats::reader::Progress;
 use orochi_objects::Object;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const LIST_INTERVAL: Duration = Duration::from_secs(2);
-/// Bytes per request and the number of cached blocks. Parquet alternates between its columns.
-const SEQUENTIAL_CACHE: (u64, usize) = (4 << 20, 2);
-const PARQUET_CACHE: (u64, usize) = (1 << 20, 32);
+/// Finding a table's log again may take a whole listing.
+const REFUSAL_INTERVAL: Duration = Duration::from_secs(60);
 /// A mark is the ETag, followed by one of these if positions are not offsets in the object.
 const PARTIAL: &str = ";partial";
 const FINISHED: &str = ";finished";
 
 pub struct Bucket {
     context: Context,
-    objects: Objects,
-    /// `s3://bucket/`
-    url: String,
+    dataset: Dataset,
+    /// Whether a whole listing has found files, but no table format.
+    is_verified: bool,
     listing: Option<Listing>,
     last_key: Option<String>,
     next_listing: Instant,
@@ -72,9 +70,10 @@ impl Bucket {
     pub fn new(context: Context) -> Result<Self, Trouble> {
         let default = settings::place().ok_or_else(|| explain(&Fault::NotSet))?.bucket;
         let bucket = context.options.text("bucket").unwrap_or(&default);
+        let (prefix, pattern) = (context.options.text("prefix").unwrap_or_default(), context.options.text("pattern"));
         Ok(Self {
-            objects: Objects::in_bucket(bucket),
-            url: format!("s3://{bucket}/"),
+            dataset: Dataset::new(bucket, prefix, pattern, context.ignores_table_log()),
+            is_verified: false,
             context,
             listing: None,
             last_key: None,
@@ -90,7 +89,7 @@ impl Bucket {
     }
 
     fn name(&self, object: &Object) -> String {
-        format!("{}{}", self.url, object.key)
+        format!("{}{}", self.dataset.url, object.key)
     }
 
     /// Queues again what was not committed, and returns the checkpoints that mark objects as finished.
@@ -109,14 +108,17 @@ impl Bucket {
     }
 
     /// Queues the unread objects of the next page, and returns checkpoints that must change first.
-    fn list(&mut self, checkpoints: &Checkpoints) -> Result<Checkpoints, Fault> {
+    fn list(&mut self, checkpoints: &Checkpoints) -> Result<Checkpoints, Problem> {
         let is_full = Instant::now() >= self.next_full_listing;
         let after = self.last_key.clone().filter(|_| !is_full);
         let listing = self.listing.get_or_insert(Listing { after, is_full, pages: 0 });
-        let page =
-            self.objects.list(self.context.options.text("prefix").unwrap_or_default(), listing.after.as_deref())?;
-        if let Some(last) = page.last() {
-            listing.after = Some(last.key.clone());
+        let page = self.dataset.page(listing.after.as_deref())?;
+        if !self.is_verified && !page.files.is_empty() {
+            self.dataset.scan(drop)?;
+            self.is_verified = true;
+        }
+        if page.last_key.is_some() {
+            listing.after = page.last_key;
             listing.pages += 1;
         } else if let Some(listing) = self.listing.take() {
             let now = Instant::now();
@@ -126,7 +128,7 @@ impl Bucket {
                 self.blocked.retain(|_, blocked| std::mem::take(&mut blocked.is_listed));
             }
         }
-        Ok(page.into_iter().filter_map(|object| self.enqueue(object, checkpoints)).collect())
+        Ok(page.files.into_iter().filter_map(|object| self.enqueue(object, checkpoints)).collect())
     }
 
     fn enqueue(&mut self, object: Object, checkpoints: &Checkpoints) -> Option<(String, Checkpoint)> {
@@ -182,7 +184,7 @@ impl Bucket {
                 return true;
             }
             self.ends.insert(name, object.bytes as i64);
-            let version = Arc::new(Version::new(self.objects.clone(), object, self.context.format));
+            let version = Arc::new(Version::new(self.dataset.objects.clone(), object, self.context.format));
             (self.open(&version, checkpoints), version)
         };
         let result = cursor.and_then(|mut cursor| {
@@ -217,6 +219,15 @@ impl Bucket {
         self.blocked.insert(name, Blocked { etag, backoff: Backoff::after(error), trouble, is_listed: true });
     }
 
+    fn fail_listing(&mut self, problem: &Problem) {
+        match problem {
+            Problem::Store(fault) => self.suspend(fault),
+            Problem::Managed(table) => {
+                (self.outage, self.next_listing) = (Some(Trouble::managed(table)), Instant::now() + REFUSAL_INTERVAL);
+            }
+        }
+    }
+
     fn suspend(&mut self, fault: &Fault) {
         (self.outage, self.next_listing) = (Some(explain(fault)), Instant::now() + LIST_INTERVAL);
     }
@@ -234,7 +245,7 @@ impl Source for Bucket {
             } else if !self.delivered.is_empty() || started < self.next_listing {
                 break;
             }
-            updates = self.list(checkpoints).inspect_err(|fault| self.suspend(fault)).unwrap_or_default();
+            updates = self.list(checkpoints).inspect_err(|problem| self.fail_listing(problem)).unwrap_or_default();
         }
         match &self.outage {
             _ if !batch.is_empty() => Ok(Found::Batch(batch)),
@@ -274,48 +285,4 @@ fn covers(checkpoint: &Checkpoint, object: &Object) -> bool {
 
 fn explain(fault: &Fault) -> Trouble {
     Trouble { what: format!("{} {}", fault.detail(), fault.hint()), waiting: fault.is_transient() }
-}
-
-/// One version of an object, read in cached blocks.
-struct Version {
-    objects: Objects,
-    object: Object,
-    block_bytes: u64,
-    blocks: Mutex<lru::LruCache<u64, Vec<u8>>>,
-    /// The first failed request, since decoders do not preserve the type of an error.
-    fault: OnceLock<Fault>,
-}
-
-impl Version {
-    fn new(objects: Objects, object: Object, format: Format) -> Self {
-        let (block_bytes, count) = if format == Format::Parquet { PARQUET_CACHE } else { SEQUENTIAL_CACHE };
-        let blocks = Mutex::new(lru::LruCache::new(count.try_into().unwrap_or(std::num::NonZeroUsize::MIN)));
-        Self { objects, object, block_bytes, blocks, fault: OnceLock::new() }
-    }
-
-    fn fetch(&self, start: u64) -> io::Result<Vec<u8>> {
-        let range = start..self.object.bytes.min(start + self.block_bytes);
-        let block = self.objects.get_if_match(&self.object.key, Some(range), &self.object.etag);
-        block.map_err(|fault| io::Error::other(self.fault.get_or_init(|| fault).detail()))
-    }
-}
-
-impl Blob for Version {
-    fn size(&self) -> u64 {
-        self.object.bytes
-    }
-
-    fn read_exact_at(&self, mut buffer: &mut [u8], mut offset: u64) -> io::Result<()> {
-        check_for_interrupts();
-        let mut blocks = self.blocks.lock().unwrap_or_else(PoisonError::into_inner);
-        while !buffer.is_empty() {
-            let within = offset % self.block_bytes;
-            let block = blocks.try_get_or_insert(offset - within, || self.fetch(offset - within))?;
-            match io::Write::write(&mut buffer, block.get(within as usize..).unwrap_or_default())? {
-                0 => return Err(io::Error::other("the object is shorter than its listed size")),
-                copied => offset += copied as u64,
-            }
-        }
-        Ok(())
-    }
 }

@@ -20,7 +20,7 @@ pub struct Stat {
     pub inode: (u64, u64),
     pub id: Option<FileId>,
     pub size: u64,
-    modified: SystemTime,
+    pub modified: SystemTime,
     changed: SystemTime,
 }
 

@@ -113,7 +113,7 @@ impl Files {
         let (path, started) = (self.context.options.text("path").unwrap_or_default(), Instant::now());
         // Also before there are files, to see their first write.
         Path::new(path).ancestors().take(2).find(|path| path.is_dir()).inspect(|path| self.writers.watch(path));
-        let listing::Listing { mut entries, errors } = listing::list(path);
+        let (mut entries, errors) = listing::list(path, self.context.ignores_table_log());
         let outside = self.outside.get_or_insert_with(|| {
             let rotated = checkpoints.iter().filter(|(_, known)| Mark::of(Some(known)).is_outside);
             rotated.map(|(name, _)| name.clone()).collect()
@@ -190,7 +190,9 @@ impl Files {
         plan.deferred.extend(self.replaced.drain());
         due.retain(|entry| !plan.deferred.contains(&entry.name));
         // The rest of a rotated log comes before its successor.
-        due.sort_by_cached_key(|&entry| (committed_position(checkpoints, &entry.name) == 0, &entry.path));
+        due.sort_by_cached_key(|&entry| {
+            (committed_position(checkpoints, &entry.name) == 0, rotation::reading_order(entry, &listed))
+        });
         self.queue = due.into_iter().cloned().collect();
         Checkpoints::new()
     }

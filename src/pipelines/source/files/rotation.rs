@@ -7,6 +7,7 @@ use super::local::Entry;
 use super::mark::{Comparison, FileId, Mark, SAMPLE_BYTES, Sample};
 use crate::pipelines::source::{Checkpoint, Checkpoints};
 use orochi_formats::blob::Content;
+use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -87,6 +88,8 @@ pub fn plan(
     }
     let index = Index::new(listed, &plan.replaced, checkpoints);
     let outside = if restart { siblings(listed, &plan.replaced, checkpoints) } else { Vec::new() };
+    // When each log was last written before its rotation, by the family of its new name.
+    let (mut rotated, mut unread) = (HashMap::new(), Vec::new());
     for entry in unknown.into_iter().chain(&outside) {
         let own = Mark::of(checkpoints.get(&entry.name));
         let continues = own.has_content() && !entry.is_outside && !plan.replaced.contains(&entry.name);
@@ -102,8 +105,17 @@ pub fn plan(
                 plan.deferred.insert(entry.name.clone());
                 continue;
             }
+            Ok(Kinship::New) if !continues => {
+                unread.push(entry);
+                continue;
+            }
             _ => continue,
         };
+        let is_rotation = plan.replaced.contains(original.name) || entry.name.starts_with(original.name);
+        if is_rotation && family(original.name) != family(&entry.name) {
+            let latest = rotated.entry(family(&entry.name)).or_insert(entry.stat.modified);
+            *latest = entry.stat.modified.max(*latest);
+        }
         let mut mark = Mark { file: entry.stat.id, is_outside: entry.is_outside, ..original.mark };
         if mark.file != original.mark.file {
             (mark.size, mark.is_growing) = (None, false);
@@ -113,10 +125,31 @@ pub fn plan(
             plan.moves.entry(original.name.into()).or_default();
         }
     }
+    // Generations that were written and rotated between two scans. They may have taken the names of expired ones.
+    for entry in unread {
+        let is_later = rotated.get(&family(&entry.name)).is_some_and(|time| entry.stat.modified >= *time);
+        if is_later && (entry.stat.id.is_none() || entry.stat.id != Mark::of(checkpoints.get(&entry.name)).file) {
+            let mark = Mark { file: entry.stat.id, is_outside: entry.is_outside, ..Mark::default() };
+            plan.moves.insert(entry.name.clone(), mark.at(0));
+        }
+    }
     for name in plan.replaced.difference(&plan.deferred).filter(|name| restart || listed[name.as_str()].is_outside) {
         plan.moves.entry(name.clone()).or_insert(Checkpoint::at(0));
     }
     Some(plan)
+}
+
+/// What the generations of a log have in common: the directory, and the name without numbers and compression.
+fn family(path: &str) -> (&str, String) {
+    let (directory, name) = path.rsplit_once('/').unwrap_or_default();
+    (directory, name.trim_end_matches(".gz").trim_end_matches(".zst").replace(|c: char| c.is_ascii_digit(), ""))
+}
+
+/// Orders files by path, but puts the generations of a log before it, oldest first.
+pub fn reading_order<'a>(entry: &'a Entry, listed: &HashMap<&str, &Entry>) -> impl Ord + use<'a> {
+    let name = entry.name.as_str();
+    let log = name.match_indices(['.', '-', '_']).map(|(at, _)| &name[..at]).find(|log| listed.contains_key(log));
+    (Path::new(log.unwrap_or(name)), log.is_none(), entry.stat.modified, Reverse(name))
 }
 
 /// Unlisted files next to the replaced ones that have their identity, or their name with a suffix.
