@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from harness import process
 from harness.broker import Broker
 
 
@@ -17,9 +18,10 @@ def connection(server, database):
 
 @pytest.fixture(name="folder")
 def folder_for_files(server):
-    """A directory that the server can read."""
+    """A directory that the server can read and write."""
     path = server.root / f"files-{random.randrange(1 << 30)}"
     path.mkdir(mode=0o755)
+    process.give_away(path)
     return path
 
 

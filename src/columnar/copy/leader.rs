@@ -18,6 +18,7 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::parallel::{self, Received, Sent, Workers};
 use crate::pg::{Rel, check_for_interrupts, pg_sys};
 use orochi_encoding::StripeMeta;
+use orochi_formats::datums;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
@@ -222,9 +223,18 @@ impl Leader {
             let Some(next) = others.find(|index| self.hands[*index].outbox.is_empty()) else { return false };
             (self.turn, self.run) = (next, Run::default());
         }
-        let mut batch = Batch::new(message::ROWS, std::mem::take(memory));
-        let most = self.longest.rows - self.run.rows;
-        match copy::catch(|| fill(&mut batch, input, self.constrained, most)) {
+        let (mut memory, most) = (std::mem::take(memory), self.longest.rows - self.run.rows);
+        let (has_more, rows, message) = if let Some(batches) = input.batches() {
+            memory.clear();
+            memory.resize(datums::ALIGNMENT, message::DATUMS);
+            let rows = batches.encode(most, &mut memory);
+            memory.shrink_to(2 * memory.len());
+            (Ok(rows > 0), rows, memory)
+        } else {
+            let mut batch = Batch::new(message::ROWS, memory);
+            (copy::catch(|| fill(&mut batch, input, self.constrained, most)), batch.rows(), batch.into_message())
+        };
+        match has_more {
             Ok(true) => {}
             Ok(false) => self.rest = None,
             Err(error) => {
@@ -232,10 +242,9 @@ impl Leader {
                 self.give_up();
             }
         }
-        self.sent += u64::from(batch.rows());
-        self.run.rows += batch.rows();
-        if batch.rows() > 0 {
-            let message = batch.into_message();
+        self.sent += u64::from(rows);
+        self.run.rows += rows;
+        if rows > 0 {
             self.run.bytes += message.len();
             self.hands[self.turn].outbox.push_back(message);
         }

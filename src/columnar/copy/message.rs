@@ -22,6 +22,8 @@ pub const DONE: u8 = 5;
 pub const FAILED: u8 = 6;
 /// To a worker that has failed: its error is the one to be reported.
 pub const RAISE: u8 = 7;
+/// To a worker: a batch of datums. The type is repeated up to their alignment.
+pub const DATUMS: u8 = 8;
 
 /// Bytes of a stripe in one message.
 pub const CHUNK: usize = 64 << 10;

@@ -51,7 +51,7 @@ fn fill(statement: &Statement, table: Rel, columns: &[pg_sys::AttrNumber], parse
         unsafe { (CopyInput::begin(statement, table, parse, columns.len()), RowTarget::new(table, parse)) };
     let cid = statement.command();
     let mut rows = 0;
-    let mut may_share = input.has_lines();
+    let mut may_share = input.has_lines() || input.batches().is_some();
     loop {
         check_for_interrupts();
         if may_share && route::stripes_filled(table, cid) >= write_buffer::FIRST_STRIPES {

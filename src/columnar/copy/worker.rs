@@ -10,6 +10,7 @@ use crate::pg::error::error_fields;
 use crate::pg::parallel::{self, Receiver, Sender};
 use crate::pg::{OpenRel, Rel, check_for_interrupts, pg_sys};
 use orochi_encoding::{Finished, Limits};
+use orochi_formats::datums;
 use pgrx::pg_guard;
 
 /// Name under which PostgreSQL finds [`orochi_copy_worker`].
@@ -86,6 +87,11 @@ impl Worker {
             let Some(message) = rows.receive() else { lost() };
             match message.split_first() {
                 Some((&message::ROWS, lines)) => self.take(lines, place, results),
+                Some((&message::DATUMS, _))
+                    if let Some(batch) = datums::Batch::decode(&message[datums::ALIGNMENT..]) =>
+                {
+                    self.take_datums(&batch, place, results);
+                }
                 Some((&message::END, _)) => break,
                 _ => OrochiError::Internal("parallel COPY worker received an unrecognized message type".into()).raise(),
             }
@@ -101,15 +107,20 @@ impl Worker {
             check_for_interrupts();
             place.set(row.line, row.text);
             self.converter.convert(row.fields, place, &mut self.target);
-            let mut building = self.building.take().unwrap_or_else(|| self.begin(results));
-            if self.push(&mut building) {
-                self.send(building, results);
-            } else {
-                self.building = Some(building);
-            }
+            self.push(results);
         }
         // The message's memory is used again.
         place.forget_text();
+    }
+
+    fn take_datums(&mut self, batch: &datums::Batch, place: &mut Place, results: &mut Results) {
+        place.begin_batch(batch);
+        for row in 0..batch.rows {
+            check_for_interrupts();
+            // SAFETY: the leader has read the batch for the task's columns.
+            unsafe { self.converter.convert_datums(batch, row, place, &mut self.target) };
+            self.push(results);
+        }
     }
 
     /// Begins a stripe.
@@ -120,13 +131,21 @@ impl Worker {
         Building { builder, next, last }
     }
 
-    /// Adds the row in the slot; true if the stripe is complete.
-    fn push(&mut self, building: &mut Building) -> bool {
+    /// Adds the row in the slot, and sends the stripe if it is complete.
+    fn push(&mut self, results: &mut Results) {
+        let building = match &mut self.building {
+            Some(building) => building,
+            None => self.building.insert(self.begin(results)),
+        };
         // SAFETY: the slot holds a row of the table.
         let pushed = unsafe { building.builder.push(building.next, self.target.slot()) };
         pushed.unwrap_or_else(|error| writer_error(self.table, &error).raise());
         building.next += 1;
-        building.next > building.last || building.builder.should_flush(self.options.stripe_row_limit())
+        let is_complete =
+            building.next > building.last || building.builder.should_flush(self.options.stripe_row_limit());
+        if is_complete && let Some(building) = self.building.take() {
+            self.send(building, results);
+        }
     }
 
     /// Completes a stripe and sends it.

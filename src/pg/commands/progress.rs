@@ -38,7 +38,7 @@ impl Progress {
     }
 }
 
-fn set(column: u32, value: u64) {
+pub(in crate::pg) fn set(column: u32, value: u64) {
     // SAFETY: as above; the view has this column.
     unsafe { pg_sys::pgstat_progress_update_param(column as i32, value as i64) };
 }

@@ -1,11 +1,13 @@
-//! Converts COPY's text fields to tuples.
+//! Converts COPY's text fields and batches of datums to tuples.
 
 use super::place::Place;
 use super::safety::column_name;
 use super::target::RowTarget;
+use crate::pg::catalog;
 use crate::pg::executor::values;
 use crate::pg::pg_sys::submodules::ffi::pg_guard_ffi_boundary;
 use crate::pg::{Rel, pg_sys};
+use orochi_formats::datums::{Batch, Value};
 use pgrx::PgLogLevel;
 use pgrx::PgSqlErrorCode::ERRCODE_BAD_COPY_FILE_FORMAT;
 use std::ffi::{CStr, c_char, c_int};
@@ -34,6 +36,31 @@ struct Column {
     function: pg_sys::FmgrInfo,
     parameter: pg_sys::Oid,
     modifier: i32,
+    is_domain: bool,
+}
+
+impl Column {
+    /// Calls the input function with UTF-8, or with NULL for the constraints of a domain.
+    #[inline(never)]
+    fn parse(&mut self, value: Value, place: &mut Place) -> Option<pg_sys::Datum> {
+        place.column = self.name;
+        let text = match value {
+            Value::Invalid(why) => raise(c"%s", &crate::pg::types::encoding::message(why)),
+            // SAFETY: the text ends with a NUL byte, which the length excludes.
+            Value::Text(text) => unsafe {
+                pg_sys::pg_any_to_server(
+                    text.as_ptr().cast(),
+                    text.len() as c_int - 1,
+                    pg_sys::pg_enc::PG_UTF8 as c_int,
+                )
+            },
+            _ => std::ptr::null_mut(),
+        };
+        // SAFETY: the function and its arguments were looked up for this column, and the text is terminated or null.
+        let datum = unsafe { pg_sys::InputFunctionCall(&mut self.function, text, self.parameter, self.modifier) };
+        place.column = std::ptr::null();
+        (!text.is_null()).then_some(datum)
+    }
 }
 
 /// Makes rows of a table out of the texts of some columns. The others are NULL.
@@ -57,7 +84,14 @@ impl Converter {
                     pg_sys::getTypeInputInfo(attribute.atttypid, &mut oid, &mut parameter);
                     pg_sys::fmgr_info(oid, &mut function);
                     let name = column_name(table.desc(), attribute.attnum).as_ptr();
-                    Column { number: attribute.attnum, name, function, parameter, modifier: attribute.atttypmod }
+                    Column {
+                        number: attribute.attnum,
+                        name,
+                        function,
+                        parameter,
+                        modifier: attribute.atttypmod,
+                        is_domain: catalog::type_kind(attribute.atttypid) == pg_sys::TYPTYPE_DOMAIN,
+                    }
                 })
                 .collect();
             Self { columns, attributes: attributes.len() }
@@ -76,6 +110,66 @@ impl Converter {
         }
         // SAFETY: the slot has as many values as the table has attributes.
         unsafe { target.next_row(|slot| self.fill(fields, place, slot)) };
+    }
+
+    /// The same for a row of a batch.
+    ///
+    /// # Safety
+    /// The batch must come from a [`BatchSource`](super::BatchSource) for these columns.
+    #[inline]
+    pub unsafe fn convert_datums(&mut self, batch: &Batch, row: usize, place: &mut Place, target: &mut RowTarget) {
+        // SAFETY: the slot is the table's, and all its values are set.
+        unsafe {
+            target.next_row(|slot| {
+                self.fill_datums(batch, row, place, slot);
+                true
+            })
+        };
+    }
+
+    /// Returns the approximate size of the row.
+    ///
+    /// # Safety
+    /// As for [`Self::convert_datums`], and the slot must be an empty one of the table.
+    #[inline]
+    pub(super) unsafe fn fill_datums(
+        &mut self,
+        batch: &Batch,
+        row: usize,
+        place: &mut Place,
+        slot: *mut pg_sys::TupleTableSlot,
+    ) -> usize {
+        use std::slice::from_raw_parts_mut;
+        // SAFETY: both arrays have an entry for each attribute.
+        let (values, nulls) = unsafe {
+            (
+                from_raw_parts_mut((*slot).tts_values, self.attributes),
+                from_raw_parts_mut((*slot).tts_isnull, self.attributes),
+            )
+        };
+        if self.columns.len() < self.attributes {
+            nulls.fill(true);
+        }
+        place.set(batch.start + row as u64 + 1, None);
+        let mut size = self.attributes;
+        for (column, source) in self.columns.iter_mut().zip(&batch.columns) {
+            let datum = match source.get(row) {
+                Value::Word(word) => Some(word.into()),
+                Value::Reference(bytes) => {
+                    size += bytes.len();
+                    Some(bytes.as_ptr().into())
+                }
+                Value::Null if !column.is_domain => None,
+                Value::Text(text) => {
+                    size += text.len();
+                    column.parse(Value::Text(text), place)
+                }
+                _ => column.parse(source.get(row), place),
+            };
+            let index = column.number as usize - 1;
+            (values[index], nulls[index]) = (datum.unwrap_or(pg_sys::Datum::null()), datum.is_none());
+        }
+        size
     }
 
     /// # Safety
@@ -119,7 +213,7 @@ impl Converter {
 
 /// Raises at once, so that whoever stands in the stack of error contexts adds to it: an error raised in Rust is reported when all of
 /// them have gone.
-fn raise(format: &'static CStr, argument: &CStr) {
+fn raise(format: &'static CStr, argument: &CStr) -> ! {
     // SAFETY: a report like PostgreSQL's own; the formats have at most the one argument.
     unsafe {
         pg_guard_ffi_boundary(|| {
@@ -130,4 +224,5 @@ fn raise(format: &'static CStr, argument: &CStr) {
             }
         });
     }
+    unreachable!("an ERROR report returned")
 }

@@ -65,11 +65,12 @@ impl Statement {
         }
     }
 
-    /// PostgreSQL's COPY FROM into the statement's open table. `None` if PostgreSQL would refuse it.
-    pub fn execute_with_rewritten_defaults(&self, table: Rel) -> Option<u64> {
-        let parse = self.parse_state(table, &self.columns(table));
-        let condition = parse.condition(self);
-        // SAFETY: the checks and calls of DoCopy, in its order.
+    /// Whether it passes the checks of PostgreSQL's `DoCopy`.
+    ///
+    /// # Safety
+    /// `condition` must be the statement's analyzed condition, or null.
+    pub(super) unsafe fn is_accepted(&self, table: Rel, parse: &ParseState, condition: *mut pg_sys::List) -> bool {
+        // SAFETY: the table is open, and the condition refers only to its columns.
         unsafe {
             let has_row_security = pg_sys::check_enable_rls(table.oid(), pg_sys::InvalidOid, false)
                 == pg_sys::CheckEnableRlsResult::RLS_ENABLED as i32;
@@ -79,7 +80,17 @@ impl Statement {
             let reads_generated = NodeRef::new(condition).is_some_and(|condition| {
                 condition.contains(&mut |node| node.cast::<pg_sys::Var>().is_some_and(|it| is_generated(it.varattno)))
             });
-            if !self.may_read() || !parse.is_permitted() || has_row_security || reads_generated {
+            self.may_read() && parse.is_permitted() && !has_row_security && !reads_generated
+        }
+    }
+
+    /// PostgreSQL's COPY FROM into the statement's open table. `None` if PostgreSQL would refuse it.
+    pub fn execute_with_rewritten_defaults(&self, table: Rel) -> Option<u64> {
+        let parse = self.parse_state(table, &self.columns(table));
+        let condition = parse.condition(self);
+        // SAFETY: the checks and calls of DoCopy, in its order.
+        unsafe {
+            if !self.is_accepted(table, &parse, condition) {
                 return None;
             }
             if !table.is_temporary() {

@@ -1,8 +1,9 @@
 //! Rows in memory as the input of a COPY.
 
-use super::{CopyInput, Load, Router, Statement};
+use super::row_source::{RowSource, prepare_default};
+use super::{Load, Router, Statement};
 use crate::pg::executor::row_feed::{Blame, Cell, RowBuffer};
-use crate::pg::{Rel, check_for_interrupts, compat, pg_sys};
+use crate::pg::{Rel, compat, pg_sys};
 use std::ops::Range;
 
 /// Whether COPY does to a table what INSERT would, and the current user may insert into all its columns.
@@ -29,7 +30,7 @@ pub struct Feed<'a> {
     end: usize,
     /// For each column of the buffer; null where no default is needed.
     defaults: Vec<*mut pg_sys::ExprState>,
-    pub(super) has_volatile_defaults: bool,
+    has_volatile_defaults: bool,
 }
 
 impl<'a> Feed<'a> {
@@ -42,9 +43,7 @@ impl<'a> Feed<'a> {
             let needed = column.default.filter(|_| rows.clone().any(|row| buffer.cells(row)[index] == Cell::Missing));
             // SAFETY: prepares a default expression as BeginCopyFrom does.
             defaults.push(needed.map_or(std::ptr::null_mut(), |default| unsafe {
-                let planned = pg_sys::expression_planner(default.raw());
-                has_volatile_defaults |= pg_sys::contain_volatile_functions_not_nextval(planned.cast());
-                pg_sys::ExecInitExpr(super::defaults::rewritten(planned).unwrap_or(planned), std::ptr::null_mut())
+                prepare_default(default, &mut has_volatile_defaults)
             }));
         }
         buffer.blame.set(Blame::Unknown);
@@ -70,50 +69,36 @@ impl<'a> Feed<'a> {
                 is_from: true,
                 ..Default::default()
             };
-            let statement = Statement::with_feed(&raw mut raw, self);
-            if delegate(&statement) {
-                return;
+            let source: &dyn RowSource = self;
+            let statement = Statement::new(&raw mut raw, c"".as_ptr(), std::ptr::null_mut()).with_feed(&source);
+            if !delegate(&statement) {
+                statement.load(table, router);
             }
-            let columns = statement.columns(table);
-            let parse = statement.parse_state(table, &columns);
-            let mut input = CopyInput::begin(&statement, table, &parse, columns.len());
-            let mut load = Load::begin(table, &parse, statement.command(), !self.has_volatile_defaults);
-            let mut router = table.is_partitioned().then(|| router(&load));
-            while load.read(&mut input) {
-                check_for_interrupts();
-                match &mut router {
-                    Some(router) => router.store(&mut load, &mut input),
-                    None => load.store_unrouted(&mut input),
-                }
-            }
-            load.forget_batches(&mut input);
-            load.end(router.map(Router::end));
-            input.end();
         }
     }
+}
 
-    pub(super) fn table(&self) -> Rel {
+impl RowSource for Feed<'_> {
+    fn has_volatile_defaults(&self) -> bool {
+        self.has_volatile_defaults
+    }
+
+    fn table(&self) -> Rel {
         self.table
     }
 
-    /// The index and size of the current row.
-    pub(super) fn position(&self) -> (u64, usize) {
+    fn position(&self) -> (u64, usize) {
         match self.buffer.blame.get() {
             Blame::Row(row) => (row as u64, self.buffer.row_bytes(row)),
             _ => (0, 0),
         }
     }
 
-    pub(super) fn blame(&self, blame: Blame) -> Blame {
+    fn blame(&self, blame: Blame) -> Blame {
         self.buffer.blame.replace(blame)
     }
 
-    /// Fills in the values of the next row; false at the end.
-    ///
-    /// # Safety
-    /// `slot` must be an empty slot of the table, and `context` an expression context.
-    #[inline]
-    pub(super) unsafe fn next(&self, context: *mut pg_sys::ExprContext, slot: *mut pg_sys::TupleTableSlot) -> bool {
+    unsafe fn next(&self, context: *mut pg_sys::ExprContext, slot: *mut pg_sys::TupleTableSlot) -> bool {
         let row = self.next.get();
         if row == self.end {
             self.blame(Blame::Unknown);

@@ -1,7 +1,7 @@
 //! COPY input. PostgreSQL opens it, handles the client protocol, converts encodings, and splits lines and fields.
 
-use super::feed::Feed;
 use super::place::Clipped;
+use super::row_source::RowSource;
 use super::statement::{ParseState, Statement};
 use super::target::RowTarget;
 use crate::pg::compat::copy::CopyState;
@@ -48,9 +48,9 @@ impl Line<'_> {
 
 /// The input of a COPY FROM, open.
 pub struct CopyInput {
-    /// Null with a feed, which supports `next_values` but not `next_row` or `next_line`.
+    /// Null with a feed, which has rows but no lines.
     state: pg_sys::CopyFromState,
-    feed: Option<&'static Feed<'static>>,
+    feed: Option<&'static dyn RowSource>,
     columns: usize,
     known: bool,
     hides_values: bool,
@@ -67,7 +67,7 @@ impl CopyInput {
         // SAFETY: the caller's promise.
         unsafe {
             let scratch = new_context(pg_sys::CurrentMemoryContext, c"Orochi COPY");
-            if let Some(feed) = statement.feed.as_ref() {
+            if let Some(feed) = statement.feed.as_ref().copied() {
                 assert!(feed.table().oid() == table.oid(), "the COPY target name now resolves to a different table");
                 return Self {
                     state: std::ptr::null_mut(),
@@ -89,6 +89,11 @@ impl CopyInput {
         self.known
     }
 
+    /// Its batches of datums, if it has them instead of lines.
+    pub fn batches(&self) -> Option<&super::TypedRows> {
+        self.feed?.batches()
+    }
+
     /// How many fields a line is to have.
     pub fn columns(&self) -> usize {
         self.columns
@@ -96,13 +101,10 @@ impl CopyInput {
 
     /// Reads a row into the target's slot and checks the table's constraints; false at the end of the input.
     pub fn next_row(&mut self, target: &mut RowTarget) -> bool {
-        let state = self.state;
-        in_context(state, || {
+        self.in_context(|input| {
             let context = target.expressions();
             // SAFETY: the slot is for rows of the table; NextCopyFrom sets all values.
-            unsafe {
-                target.next_row(|slot| pg_sys::NextCopyFrom(state, context, (*slot).tts_values, (*slot).tts_isnull))
-            }
+            unsafe { target.next_row(|slot| input.next_values(context, slot)) }
         })
     }
 
@@ -166,7 +168,7 @@ impl CopyInput {
     /// Whether defaults may look at the table, as far as can be told.
     pub fn has_volatile_defaults(&mut self) -> bool {
         if let Some(feed) = self.feed {
-            return feed.has_volatile_defaults;
+            return feed.has_volatile_defaults();
         }
         self.known_state().is_none_or(|state| state.volatile_defexprs)
     }

@@ -77,7 +77,7 @@ impl Load {
             (*statement).mt_nrels = 1;
             (*statement).resultRelInfo = root;
             (*statement).rootResultRelInfo = root;
-            let slot = pg_sys::table_slot_create(table.raw(), &mut (*estate).es_tupleTable);
+            let slot = pg_sys::ExecInitExtraTupleSlot(estate, table.desc(), &raw const pg_sys::TTSOpsVirtual);
             let context = pg_sys::MakePerTupleExprContext(estate);
             debug_assert!(!context.is_null());
             pg_sys::AfterTriggerBeginQuery();

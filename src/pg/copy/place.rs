@@ -1,5 +1,6 @@
 //! The error context of COPY: input line and column.
 
+use orochi_formats::datums::Batch;
 use std::ffi::{CStr, CString, c_char, c_int, c_ulonglong, c_void};
 
 use crate::pg::pg_sys;
@@ -54,6 +55,8 @@ pub struct Place {
     callback: pg_sys::ErrorContextCallback,
     relation: CString,
     line: u64,
+    /// For typed input: each file's name, after the number of rows before it.
+    files: Vec<(u64, CString)>,
     /// The line's text, clipped; null if unknown.
     text: *const c_char,
     /// Name of the column whose value is being made; null between values.
@@ -66,7 +69,15 @@ impl Place {
     /// A place in what fills a relation. It is reported from [`Self::enter`] on.
     pub fn new(relation: CString) -> Box<Self> {
         let null = std::ptr::null();
-        Box::new(Self { callback: Default::default(), relation, line: 0, text: null, column: null, value: null })
+        Box::new(Self {
+            callback: Default::default(),
+            relation,
+            line: 0,
+            files: Vec::new(),
+            text: null,
+            column: null,
+            value: null,
+        })
     }
 
     /// Reports the place with every error until [`Self::leave`]. After an ERROR whoever catches it restores the stack.
@@ -94,6 +105,15 @@ impl Place {
         self.value = std::ptr::null();
     }
 
+    /// Reports the lines from this batch on as rows of its file.
+    pub fn begin_batch(&mut self, batch: &Batch) {
+        assert!(batch.is_aligned(), "the datums of a batch are misaligned");
+        if self.files.last().is_none_or(|last| last.0 != batch.file_start) {
+            let file = if batch.file.is_empty() { String::new() } else { format!(", file \"{}\"", batch.file) };
+            self.files.push((batch.file_start, CString::new(file).unwrap_or_default()));
+        }
+    }
+
     /// The line.
     pub fn line(&self) -> u64 {
         self.line
@@ -112,7 +132,14 @@ unsafe extern "C-unwind" fn on_report(argument: *mut c_void) {
         let place = &*argument.cast::<Place>();
         let (relation, line) = (place.relation.as_ptr(), place.line as c_ulonglong);
         set_errcontext_domain(std::ptr::null());
-        if !place.column.is_null() && !place.value.is_null() {
+        if line == 0 {
+            return;
+        }
+        if let Some((start, file)) = place.files.iter().rfind(|(start, _)| *start < line) {
+            let format =
+                if place.column.is_null() { c"COPY %s%s, row %llu" } else { c"COPY %s%s, row %llu, column %s" };
+            errcontext_msg(format.as_ptr(), relation, file.as_ptr(), line - start, place.column);
+        } else if !place.column.is_null() && !place.value.is_null() {
             let value = Clipped::new(CStr::from_ptr(place.value));
             let format = c"COPY %s, line %llu, column %s: \"%s\"";
             errcontext_msg(format.as_ptr(), relation, line, place.column, value.bytes.as_ptr());

@@ -22,31 +22,38 @@ thread_local! {
 /// Has `execute` run a COPY FROM STDIN as a command of its own. The input is what `read` appends, until it returns false.
 pub fn from_reader<R>(
     text: &str,
-    mut read: impl FnMut(&mut Vec<u8>) -> bool,
+    read: impl FnMut(&mut Vec<u8>) -> bool,
     execute: impl FnOnce(&Statement) -> Option<R>,
 ) -> Option<R> {
-    struct Restore(*mut Reader<'static>);
-    impl Drop for Restore {
-        fn drop(&mut self) {
-            CURRENT.set(self.0);
-        }
-    }
     let parsed = parse_tree::single_statement(text)?.cast::<pg_sys::CopyStmt>()?;
     // SAFETY: the parse tree is a COPY in the current memory context, which outlives this call.
-    let mut statement = unsafe { Statement::new(parsed.raw(), c"".as_ptr(), null_mut()) };
-    statement.source = Some(fill);
-    let mut reader = Reader { read: &mut read, buffer: Vec::new(), offset: 0, has_more: true };
-    let _restore = Restore(CURRENT.replace((&raw mut reader).cast()));
+    let statement = unsafe { Statement::new(parsed.raw(), c"".as_ptr(), null_mut()) };
     server::next_command();
-    let result = server::with_snapshot(|| execute(&statement));
+    let result = server::with_snapshot(|| statement.with_reader(read, execute));
     server::next_command();
     result
+}
+
+impl Statement {
+    /// Passes `execute` this COPY FROM STDIN, with the input that `read` appends until it returns false.
+    pub fn with_reader<R>(mut self, mut read: impl FnMut(&mut Vec<u8>) -> bool, execute: impl FnOnce(&Self) -> R) -> R {
+        struct Restore(*mut Reader<'static>);
+        impl Drop for Restore {
+            fn drop(&mut self) {
+                CURRENT.set(self.0);
+            }
+        }
+        self.source = Some(fill);
+        let mut reader = Reader { read: &mut read, buffer: Vec::new(), offset: 0, has_more: true };
+        let _restore = Restore(CURRENT.replace((&raw mut reader).cast()));
+        execute(&self)
+    }
 }
 
 #[pgrx::pg_guard]
 unsafe extern "C-unwind" fn fill(output: *mut c_void, _at_least: c_int, capacity: c_int) -> c_int {
     check_for_interrupts();
-    // SAFETY: only the statement of `from_reader` has this callback, and that function keeps the reader alive without using it.
+    // SAFETY: only the statement of `with_reader` has this callback, and that function keeps the reader alive without using it.
     let (reader, capacity) = (unsafe { &mut *CURRENT.get() }, capacity as usize);
     if reader.buffer.len() - reader.offset < capacity {
         reader.buffer.drain(..std::mem::take(&mut reader.offset));

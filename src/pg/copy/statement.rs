@@ -1,6 +1,6 @@
 //! The COPY statement: its options and privilege checks.
 
-use super::feed::Feed;
+use super::row_source::RowSource;
 use crate::pg::{OpenRel, Rel, compat, pg_sys};
 use std::ffi::{CStr, c_char};
 
@@ -21,7 +21,7 @@ pub struct Statement {
     text: *const c_char,
     environment: *mut pg_sys::QueryEnvironment,
     /// Replaces the file or client as the input, unless it is null.
-    pub(super) feed: *const Feed<'static>,
+    pub(super) feed: *const &'static dyn RowSource,
     /// Replaces the client as the source of the text.
     pub(super) source: pg_sys::copy_data_source_cb,
 }
@@ -38,18 +38,26 @@ impl Statement {
     }
 
     /// # Safety
-    /// `raw` must be a COPY FROM without options. It and `feed` must outlive the value and its input.
-    pub(super) unsafe fn with_feed(raw: *mut pg_sys::CopyStmt, feed: &Feed) -> Self {
-        Self {
-            raw,
-            text: c"".as_ptr(),
-            environment: std::ptr::null_mut(),
-            feed: std::ptr::from_ref(feed).cast(),
-            source: None,
-        }
+    /// It must be a COPY FROM without options, and `feed` must outlive the result and its input.
+    pub(super) unsafe fn with_feed(self, feed: &&dyn RowSource) -> Self {
+        Self { feed: std::ptr::from_ref(feed).cast(), ..self }
     }
 
-    fn get(&self) -> &pg_sys::CopyStmt {
+    /// The same statement with other options, and without a file or program.
+    pub(super) fn with_options(&self, options: Vec<*mut pg_sys::DefElem>) -> Self {
+        // SAFETY: the copy shares its other nodes with the original, which outlives it.
+        let raw = unsafe {
+            crate::pg::node::Ref::alloc(pg_sys::CopyStmt {
+                options: compat::list(options),
+                filename: std::ptr::null_mut(),
+                is_program: false,
+                ..*self.get()
+            })
+        };
+        Self { raw: raw.raw(), ..*self }
+    }
+
+    pub(super) fn get(&self) -> &pg_sys::CopyStmt {
         // SAFETY: `new` was promised that it is valid.
         unsafe { &*self.raw }
     }

@@ -5,4 +5,5 @@ pub mod prewarm;
 pub mod read_ahead;
 pub mod recent_pages;
 pub mod shared_files;
+pub mod spool;
 pub mod temp_file;

@@ -50,3 +50,36 @@ pub fn to_utf8(name: &str, text: &[u8]) -> Result<String, usize> {
     };
     if server::in_transaction() { convert() } else { server::transaction(convert) }
 }
+
+pub fn database_is_utf8() -> bool {
+    // SAFETY: returns a variable that is set when the session starts.
+    unsafe { pg_sys::GetDatabaseEncoding() == pg_sys::pg_enc::PG_UTF8 as c_int }
+}
+
+/// Converts from the database encoding. Raises an error for a character that UTF-8 lacks.
+pub fn database_to_utf8(text: &[u8]) -> std::borrow::Cow<'_, [u8]> {
+    let start = text.as_ptr().cast();
+    // SAFETY: the result is either the argument, or a terminated copy.
+    unsafe {
+        let converted = pg_sys::pg_server_to_any(start, text.len() as c_int, pg_sys::pg_enc::PG_UTF8 as c_int);
+        if converted.cast_const() == start {
+            text.into()
+        } else {
+            std::ffi::CStr::from_ptr(converted).to_bytes().to_vec().into()
+        }
+    }
+}
+
+/// The name of a column in UTF-8.
+pub fn utf8_name(attribute: &pg_sys::FormData_pg_attribute) -> String {
+    let name: Vec<_> = attribute.attname.data.iter().map(|byte| *byte as u8).take_while(|byte| *byte != 0).collect();
+    String::from_utf8_lossy(&database_to_utf8(&name)).into_owned()
+}
+
+/// UTF-8 as a message that is valid in the database encoding.
+pub fn message(text: &[u8]) -> CString {
+    let is_utf8 = database_is_utf8();
+    let bytes =
+        text.iter().filter(|byte| **byte != 0).map(|byte| if is_utf8 || byte.is_ascii() { *byte } else { b'?' });
+    CString::new(bytes.collect::<Vec<_>>()).unwrap_or_default()
+}

@@ -1,0 +1,138 @@
+//! Finds and opens the files of a COPY FROM.
+
+use super::errors;
+use super::location::Location;
+use crate::datasets::object::Version;
+use crate::datasets::{local, s3};
+use crate::objects::ask::Objects;
+use crate::objects::fault::FaultExt;
+use crate::pg::check_for_interrupts;
+use crate::pg::copy::client;
+use crate::pg::copy::program::Program;
+use crate::pg::error::OrochiError;
+use crate::pg::storage::spool::Spool;
+use orochi_formats::blob::Blob;
+use orochi_formats::options::Format;
+use orochi_formats::parquet_batches::Error;
+use orochi_objects::Object;
+use std::ffi::CString;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+pub struct Input {
+    /// Empty for a stream.
+    pub name: String,
+    source: Source,
+}
+
+enum Source {
+    Client,
+    Program(CString),
+    File(PathBuf),
+    Object(Arc<Version>),
+}
+
+impl Input {
+    /// In the order of their names.
+    pub fn list(location: &Location, ignores_table_log: bool) -> Result<Vec<Self>, OrochiError> {
+        let name = location.name();
+        let mut inputs = match location {
+            Location::Client => return Ok(vec![Self { name, source: Source::Client }]),
+            Location::Program(command) => return Ok(vec![Self { name, source: Source::Program(command.clone()) }]),
+            Location::File(path) => list_files(path, ignores_table_log)?,
+            Location::S3 { bucket, key } => {
+                let objects = list_objects(bucket, key, ignores_table_log).map_err(|problem| match problem {
+                    s3::Problem::Store(fault) => fault.at(errors::could_not("read", &name)),
+                    s3::Problem::Managed(table) => errors::managed(&table),
+                })?;
+                let input = |object: Object| Self {
+                    name: format!("s3://{bucket}/{}", object.key),
+                    source: Source::Object(Version::new(Objects::in_bucket(bucket), object, Format::Parquet).into()),
+                };
+                objects.into_iter().map(input).collect()
+            }
+        };
+        inputs.sort_unstable_by(|a, b| a.name.cmp(&b.name));
+        if inputs.is_empty() { Err(errors::no_files(&name)) } else { Ok(inputs) }
+    }
+
+    /// A stream is stored in a temporary file first, since its footer comes last.
+    pub fn open(&self, columns: usize) -> Result<Arc<dyn Blob>, OrochiError> {
+        Ok(match &self.source {
+            Source::Client => Arc::new(Spool::fill(|write| client::receive(columns, write))?),
+            Source::Program(command) => Arc::new(Spool::fill(|write| Program::read_all(command, write))?),
+            Source::File(path) => Arc::new(LocalFile::open(path).map_err(|error| self.explain(error))?),
+            Source::Object(version) => version.clone(),
+        })
+    }
+
+    pub fn explain(&self, error: impl Into<Error>) -> OrochiError {
+        match &self.source {
+            Source::Object(version) if let Some(fault) = version.fault.get() => {
+                fault.at(errors::could_not("read", &self.name))
+            }
+            _ => errors::read(&self.name, error),
+        }
+    }
+}
+
+fn list_files(path: &str, ignores_table_log: bool) -> Result<Vec<Input>, OrochiError> {
+    let inspect = |path: &Path| {
+        let metadata = path.metadata()?;
+        Ok(metadata.is_file().then(|| ((metadata.dev(), metadata.ino()), path.is_symlink(), path.to_owned())))
+    };
+    let local::Listing { mut files, mut problems } = local::list(path, ignores_table_log, inspect);
+    // As in a pipeline, a file with several names is read once.
+    files.sort_unstable();
+    files.dedup_by_key(|file| file.0);
+    let input =
+        |(_, _, path): (_, _, PathBuf)| Input { name: path.to_string_lossy().into_owned(), source: Source::File(path) };
+    Err(match problems.pop() {
+        None => return Ok(files.into_iter().map(input).collect()),
+        Some(local::Problem::Missing { .. }) => errors::no_files(path),
+        Some(local::Problem::Managed(table)) => errors::managed(&table),
+        Some(local::Problem::Unreadable { path, error }) => errors::read(&path.to_string_lossy(), error),
+        Some(special @ local::Problem::Special(_)) => OrochiError::WrongObject { what: special.to_string() },
+    })
+}
+
+/// Like a local path, a key is an object, else a directory, else a pattern.
+fn list_objects(bucket: &str, key: &str, ignores_table_log: bool) -> Result<Vec<Object>, s3::Problem> {
+    let is_directory = key.is_empty() || key.ends_with('/');
+    let first = Objects::in_bucket(bucket).list(key, None)?.into_iter().next();
+    let dataset = match (first, key.find(['*', '?', '['])) {
+        (Some(object), _) if object.key == key && object.bytes > 0 && !is_directory => return Ok(vec![object]),
+        (None, Some(wildcard)) => s3::Dataset::new(bucket, &key[..wildcard], Some(&key[wildcard..]), ignores_table_log),
+        _ => {
+            s3::Dataset::new(bucket, &format!("{key}{}", if is_directory { "" } else { "/" }), None, ignores_table_log)
+        }
+    };
+    let mut objects = Vec::new();
+    dataset.scan(|files| objects.extend(files)).map(|()| objects)
+}
+
+struct LocalFile {
+    file: File,
+    size: u64,
+}
+
+impl LocalFile {
+    fn open(path: &Path) -> io::Result<Self> {
+        let file = File::open(path)?;
+        Ok(Self { size: file.metadata()?.len(), file })
+    }
+}
+
+impl Blob for LocalFile {
+    fn size(&self) -> u64 {
+        self.size
+    }
+
+    fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        check_for_interrupts();
+        self.file.read_exact_at(buffer, offset)
+    }
+}
