@@ -12,11 +12,13 @@ use crate::cluster::{self, write};
 use crate::columnar::write::write_buffer;
 use crate::columnar::{self};
 use crate::hypertable::{self, guard};
+use crate::parquet;
 use crate::partitioning::parts::statements::{self as parts, Next, Stage};
 use crate::pg::catalog::label;
 use crate::pg::compat;
 use crate::pg::copy::Statement;
 use crate::pg::error::OrRaise;
+use crate::pg::error::OrochiError;
 use crate::pg::error::error_fields;
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::reserve;
@@ -333,6 +335,11 @@ impl Call {
                 return;
             }
             guard::names::translated(|| {
+                if let Ok(rows) =
+                    u64::try_from(copy_parquet(Statement::new(node, self.text, self.environment), &statement))
+                {
+                    return report_copied(self.completion, rows);
+                }
                 // A confined operation loads plain tables, and parallel workers would not be confined.
                 if owner_code::is_confined() || !copies(node, self.text, self.environment, self.completion) {
                     if !copies_with_sequences(Statement::new(node, self.text, self.environment), self.completion) {
@@ -498,6 +505,33 @@ unsafe fn report_copied(completion: *mut QueryCompletion, rows: u64) {
         completion.commandTag = CommandTag::CMDTAG_COPY;
         completion.nprocessed = rows;
     }
+}
+
+/// The number of rows, or -1 if the format is not Parquet.
+#[pg_guard]
+extern "C-unwind" fn copy_parquet(statement: Statement, planned: &PlannedStmt) -> i64 {
+    error_fields::keep(|| {
+        if !parquet::is_requested(&statement) {
+            return -1;
+        }
+        let refuse = |why: &str, hint| {
+            Err(OrochiError::Unsupported { what: format!("cannot use COPY with format parquet {why}"), hint })
+        };
+        let rows = match statement.reads_into_table() {
+            _ if owner_code::is_confined() => refuse("in a function that a table conversion or move calls", None),
+            true if PREVIOUS.get().is_some_and(|it| it.process_utility.is_some() && it.checks_permissions) => refuse(
+                "where an auditing library would not see it",
+                Some("List orochi before that library in shared_preload_libraries."),
+            ),
+            true => parquet::import(&statement),
+            false => parquet::export(&statement, planned),
+        }
+        .or_raise();
+        if !write_buffer::is_empty() {
+            write_buffer::flush_current();
+        }
+        rows.cast_signed()
+    })
 }
 
 /// The number of rows, or -1 if the table is this node's alone.
