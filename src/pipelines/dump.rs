@@ -1,7 +1,7 @@
 //! Pipelines in dumps. `dump.sql` has the table that pg_dump reads and writes; these functions know who asks.
 
 use super::remote::{self, PIPELINES};
-use super::{as_superuser, dump_state};
+use super::{as_superuser, catalog, dump_state};
 use crate::audit::{self, Effect};
 use crate::cluster::hosted::{self, rows};
 use crate::cluster::map::NodeId;
@@ -115,6 +115,10 @@ fn restore_pipeline(dumped: &str) {
             .object(parsed["name"].as_str().unwrap_or_default())
             .details(json!({"pipeline_id": id}))
             .hides_message = true;
+        let may_create = "SELECT WHERE has_function_privilege($1, 'orochi.create_pipeline'::regproc, 'EXECUTE')";
+        if catalog::execute(may_create, &[reader.into()]) == 0 {
+            OrochiError::Forbidden { what: "permission denied for function create_pipeline".into() }.raise();
+        }
         remote::reserve_name(parsed["name"].as_str().unwrap_or_default(), true);
         if let Some((id, node)) = id.zip(id.and_then(remote::host)) {
             PIPELINES.duplicate(id, node).raise();

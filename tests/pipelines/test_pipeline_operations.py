@@ -80,3 +80,12 @@ def test_replay_with_new_mapping(db, folder):
     alter(db, 1, fields={"id": "text"}, mapping={"id": "ltrim(id, '#')::int"})
     ok(db, "SELECT orochi.replay_dead_letters(1); COMMIT")
     wait_for(db, f"SELECT ({IDS}), count(*) FROM orochi.pipeline_dead_letters", [("{1,2}", "0")])
+
+
+@pytest.mark.slow
+def test_restore_needs_the_privilege_to_create(db):
+    ok(db, """CREATE TABLE t (id int); SELECT orochi.create_pipeline('p', 'file', 't', 'json', '{}');
+        REVOKE EXECUTE ON FUNCTION orochi.create_pipeline FROM PUBLIC""")
+    dumped, = ok(db, "SELECT orochi_internal.pipelines_to_dump()")
+    ok(db, "SELECT orochi.drop_pipeline(1); SET ROLE pg_monitor")
+    assert perform(db, "SELECT orochi_internal.restore_pipeline(%s)", dumped).error[0] == "42501"
