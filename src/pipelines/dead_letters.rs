@@ -62,6 +62,12 @@ pub fn store(pipeline: i64, inputs: &[Input], outcomes: &[Outcome]) {
     );
 }
 
+/// The positions of the letters that wait for a row.
+pub fn blocked(pipeline: i64) -> Vec<i64> {
+    let query = "SELECT position FROM orochi_internal.pipeline_dead_letter WHERE pipeline_id = $1 AND sqlstate = $2";
+    catalog::query(query, &[pipeline.into(), NO_DATA.into()], |row| Ok(row.get(1)?.unwrap_or_default()))
+}
+
 /// Queues the letters at some positions that were waiting for a row.
 pub fn unblock(pipeline: i64, positions: Vec<i64>) {
     let statement = "UPDATE orochi_internal.pipeline_dead_letter SET replay = 'queued' WHERE pipeline_id = $1 AND sqlstate = $2 AND position = ANY ($3) AND replay IS NULL";

@@ -14,6 +14,7 @@ pub use truncate::OnTruncate;
 use super::{Changes, Target};
 use crate::pg::executor::row_feed::{Cell, Evaluator};
 use crate::pipelines::change_state::{Entries, KeyState, RowVersions, StreamState};
+use crate::pipelines::dead_letters;
 use crate::pipelines::message::{LoadError, NO_DATA};
 use ambiguous_null::{LARGE_BYTES, LargeValues};
 use key_change::KeyChanges;
@@ -97,9 +98,11 @@ pub fn apply(changes: &Changes, rows: Range<usize>, policy: Policy, execute: &dy
             stream.first.get_or_insert_with(|| first.version.clone());
         }
         if first.op == Op::Truncate {
-            report
-                .rejected
-                .extend(truncate::apply(changes.target, first, policy, stream).err().map(|error| (run[0], error)));
+            match truncate::apply(changes.target, first, policy, stream) {
+                // Those that are older no longer need their rows.
+                Ok(()) => report.unblocked.extend(dead_letters::blocked(policy.pipeline)),
+                Err(error) => report.rejected.push((run[0], error)),
+            }
             continue;
         }
         for table in run.iter().filter_map(|row| changes.events[*row].table) {
@@ -192,13 +195,16 @@ impl<'a> Sequencer<'a> {
         if let Some(column) =
             kept.first().filter(|_| !is_duplicate && self.policy.on_ambiguous_null == OnAmbiguousNull::Reject)
         {
+            state.is_deferred |= !exists;
             return Err(ambiguous_null::rejected(target, *column));
         }
         let (omitted, mut handed_over, mut inherited) =
             ([&event.unavailable[..], &kept].concat(), Vec::new(), Vec::new());
         if event.op == Op::Create && !is_duplicate {
             handed_over = self.key_changes.take(event, &omitted).inspect_err(|_| state.is_deferred = true)?;
-        } else if let Some(column) = event.unavailable.first().filter(|_| !exists) {
+        } else if let Some(column) =
+            event.unavailable.first().or(event.doubtful.first().filter(|_| state.is_deferred)).filter(|_| !exists)
+        {
             state.is_deferred = true;
             wait(&mut state.waiting, event);
             return Err(unavailable(target, *column));
