@@ -27,3 +27,9 @@ def block(*ids: int, count: int | None = None, note: bytes = b"", nulls: int = 0
     """One record per ID. `count` replaces their declared number. Nulls take memory, but no space in the file."""
     rest = _sized(note) + (_long(nulls) if nulls else b"") + b"\0"
     return _long(len(ids) if count is None else count) + _sized(b"".join(_long(number) + rest for number in ids)) + _SYNC
+
+
+def container(schema: str, records: list[bytes], codec: str = "null", compress=bytes) -> bytes:
+    """A file with one block of encoded records."""
+    metadata = b"".join(_sized(text.encode()) for text in ("avro.schema", schema, "avro.codec", codec))
+    return b"Obj\x01\x04" + metadata + b"\0" + _SYNC + _long(len(records)) + _sized(compress(b"".join(records))) + _SYNC

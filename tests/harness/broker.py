@@ -25,14 +25,14 @@ class _Producing:
     """For a broker with the attributes `kafka` and `address`."""
 
     def produce(self, topic, messages, partition=None, **config):
-        """Sends messages, each a value or a (key, value) tuple, and returns when the broker has them."""
+        """Sends messages, each a value or a tuple of key, value and optional headers, and returns when the broker has them."""
         producer = self.kafka.Producer({"bootstrap.servers": self.address, "linger.ms": 5, "log_level": 0, **config})
         options = {} if partition is None else {"partition": partition}
         for message in messages:
-            key, value = message if isinstance(message, tuple) else (None, message)
+            key, value, *headers = message if isinstance(message, tuple) else (None, message)
             while True:
                 try:
-                    producer.produce(topic, value, key, **options)
+                    producer.produce(topic, value, key, headers=headers[0] if headers else None, **options)
                     break
                 except BufferError:
                     producer.poll(0.1)

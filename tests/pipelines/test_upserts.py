@@ -105,6 +105,10 @@ TYPES = [
     ("jsonb", logical("data.Json", "string"), '{"a": [1]}', '{"a": [1]}'),
     ("bit(10)", logical("data.Bits", "bytes", length="10"), encoded(b"\5\1"), "0100000101"),
     ("point", logical("data.geometry.Point", "struct"), {"x": 1.5, "y": -2, "wkb": ""}, "(1.5,-2)"),
+    ("date", logical("time.Date"), -2147472692, "infinity"), ("timestamp(3)", logical("time.Timestamp"), -9223372036832400, "-infinity"),
+    ("timestamptz", logical("time.ZonedTimestamp", "string"), "-0043-03-15T00:00:00Z", "0044-03-15 00:00+00 BC"), ("bit(1)", {"type": "boolean"}, True, "1"),
+    ("sparsevec", logical("data.SparseDoubleVector", "struct"), {"dimensions": 9, "vector": [[1, 1.5]]}, "{1:1.5}/9"),
+    ("box[]", {"type": "array", "items": {"type": "bytes"}}, [encoded(b"(1,1),(0,0)"), None], "{(1,1),(0,0);NULL}"),
     ("date[]", {"type": "array", "items": logical("time.Date")}, [1, None], "{1970-01-02,NULL}"), ("date", logical("time.Date"), None, None),
 ]
 
@@ -114,7 +118,7 @@ def test_logical_types(db, folder):
     schema = {"type": "struct", "fields": [{"field": "after", "type": "struct", "fields": [{"field": f"c{i}", **kind[1]} for i, kind in enumerate(TYPES)]}]}
     rows = [{f"c{i}": kind[2] for i, kind in enumerate(TYPES)}, {"c0": "x"}]
     letters = load(db, folder, "t", [{"schema": schema, "payload": {"op": "r", "after": row}} for row in rows], envelope="debezium")
-    assert letters == [("22P02", 'field "c0" is not a valid io.debezium.time.Date')]
+    assert letters == [("22P02", 'column "c0": "x" is not a valid Date of Kafka Connect')]
     assert ok(db, "TABLE t") == ok(db, "SELECT " + ", ".join(f"%s::{kind[0]}" for kind in TYPES), [kind[3] for kind in TYPES])
 
 
@@ -125,10 +129,9 @@ def test_events_without_schema(db, folder):
     unchanged = {"body": UNAVAILABLE, "data": encoded(UNAVAILABLE.encode()), "ns": list(UNAVAILABLE.encode())}
     events = [{"op": "c", "after": {"id": 1, "body": "long", "data": encoded(b"a"), "ns": [1], "day": 1, "at": 10**6, "price": "1.50"}},
               {"op": "c", "after": {"id": 2, "body": ""}}, {"op": "u", "after": {"id": 1, "day": 2, **unchanged}},
-              {"op": "d", "before": {"id": 2, "body": None}, "source": {"lsn": 7}}, None, {"op": "m"}, {"op": "t"}, {"id": 3},
-              {"op": "c", "after": {"id": 4, "body": "", "price": encoded(500)}}]
+              {"op": "d", "before": {"id": 2, "body": None}, "source": {"lsn": 7}}, None, {"op": "m"}, {"op": "t"}, {"id": 3}]
     letters = load(db, folder, "t", events, envelope="debezium", epoch="us", mapping={"size": "length(body)"})
-    assert [code for code, _ in letters] == ["0A000", "22P02", "22P02"] and "decimal.handling.mode" in letters[2][1]
+    assert [code for code, _ in letters] == ["0A000", "22P02"]
     assert ok(db, "TABLE t") == [("1", "long", "4", "\\x61", "{1}", "1970-01-03", "1970-01-01 00:00:01", "1.50")]
     load(db, folder, "log", events, envelope="debezium", mode="insert", filter="_op <> 'c'", mapping={"op": "_op", "lsn": "_envelope['source']['lsn']::int"})
     assert ok(db, "TABLE log ORDER BY id") == [("1", "u", None), ("2", "d", "7")]

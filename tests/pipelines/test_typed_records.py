@@ -1,0 +1,85 @@
+"""Declared types, ambiguous values, Avro codecs, schema framing and Kafka headers."""
+
+import bz2
+import json
+import lzma
+
+import pytest
+
+from harness import avro_files, settings
+from harness.pipelines import alter, create, json_lines, start, wait_for, wait_for_messages, write
+from harness.registry import registry
+from harness.session import ok
+
+pytestmark = [pytest.mark.skipif(not settings.COLUMNAR, reason="about Orochi's workers"), pytest.mark.once]
+
+PREVIEW = "SELECT action, coalesce(data ->> 'v', error) FROM orochi.preview_pipeline(1)"
+DATE = {"type": "int", "connect.name": "io.debezium.time.Date"}
+
+
+def record(name, fields):
+    return {"type": "record", "name": name, "fields": [{"name": field, "type": kind} for field, kind in fields.items()]}
+
+
+def test_ambiguous_values_name_their_option(db, folder):
+    ok(db, "CREATE TABLE t (v int)")
+    create(db, "file", "t", path=f"{folder}/a", envelope="debezium", mode="insert", epoch="us")
+    for kind, value, option, choice, expected in [
+        ("numeric(10,2)", "1434", "decimal_handling_mode", "precise", "-26506.32"), ("numeric", "1434", "decimal_handling_mode", "string", "1434"),
+        ("bytea", "00ff", "binary_handling_mode", "hex", "\\x00ff"), ("timestamp(3)", 86400000, "time_precision_mode", "adaptive", "1970-01-02T00:00:00"),
+        ("interval", 2629800000000, "epoch", {"v": "us"}, "730:30:00"),
+    ]:
+        ok(db, f"ALTER TABLE t ALTER v TYPE {kind} USING NULL")
+        write(folder / "a", json_lines({"op": "c", "after": {"v": value}}))
+        (action, error), = ok(db, PREVIEW)
+        assert action == "stop" and f'"{option}"' in error
+        alter(db, 1, **{option: choice})
+        assert ok(db, PREVIEW) == [("insert", expected)]
+        alter(db, 1, **{option: None})
+
+
+def test_avro_types_and_codecs(db, folder):
+    """The record has no name and its field is no identifier, as Polars writes them."""
+    ok(db, "CREATE TABLE t (v int); CREATE TYPE pair AS (day date, note text)")
+    create(db, "file", "t", "avro", path=f"{folder}/a", mapping={"v": '$."unit price"'})
+    for number, (kind, declared, datum, expected) in enumerate([
+        ("date", ["null", DATE], b"\2\2", "1970-01-02"), ("int", DATE, b"\2", "1"), ("text", "bytes", b"\4ab", "ab"), ("text", "bytes", b"\2\xff", "bytea"),
+        ("jsonb", "string", b"\x0a[1,2]", "[1, 2]"), ("interval", "long", b"\2", '"epoch"'),
+        ("pair[]", {"type": "array", "items": record("r", {"Note": "string", "day": DATE})}, b'\2\2"\2\0', '[{"day":"1970-01-02","note":"\\""}]'),
+    ]):
+        codec = [("bzip2", bz2.compress), ("xz", lzma.compress)][number % 2]
+        ok(db, f"ALTER TABLE t ALTER v TYPE {kind} USING NULL")
+        write(folder / "a", avro_files.container(json.dumps(record("", {"unit price": declared})), [datum], *codec))
+        (action, found), = ok(db, PREVIEW)
+        assert found == expected if action == "insert" else expected in found
+
+
+@pytest.mark.slow
+def test_replay_keeps_types_and_headers(db, broker):
+    """The schema refers to a soft-deleted version, and the tombstone's key has a declared type too."""
+    ok(db, "CREATE TABLE t (day date PRIMARY KEY, headers jsonb CONSTRAINT c CHECK (headers IS NULL))")
+    broker.create_topic("typed")
+    first, second = b"\0\0\0\0\1\2", b"\0\0\0\0\1\4"
+    broker.produce("typed", [(first, first, [("a", b"x"), ("a", b"y"), ("b", b"\xff"), ("c", None)]), second, (second, None)])
+    with registry({"/schemas/ids/1": {"schema": json.dumps(record("outer", {"row": "inner"})), "references": [{"subject": "inner", "version": 1}]},
+                   "/subjects/inner/versions/1?deleted=true": {"schema": json.dumps(record("inner", {"day": DATE}))}}) as url:
+        start(db, "kafka", "t", "avro", brokers=broker.address, topic="typed", schema_registry=url, mode="upsert",
+              mapping={"day": "$.row.day", "headers": "_headers"})
+        wait_for_messages(db, 1, 3, 40)
+    ok(db, "ALTER TABLE t DROP CONSTRAINT c; SELECT orochi.replay_dead_letters(1)")
+    wait_for(db, "TABLE t", [("1970-01-02", json.dumps({"a": "y", "b": "\\xff", "c": None}))])
+
+
+@pytest.mark.slow
+def test_json_with_schemas(db, broker):
+    ok(db, "CREATE TABLE bare (day int PRIMARY KEY); CREATE TABLE typed (day date PRIMARY KEY)")
+    broker.create_topic("framed")
+    first, second = b'\0\0\0\0\1{"day": 1}', b'\0\0\0\0\1{"day": 2}'
+    broker.produce("framed", [first, second, (second, None)])
+    name, source = "org.apache.kafka.connect.data.Date", {"brokers": broker.address, "topic": "framed", "mode": "upsert"}
+    wait_for_messages(db, start(db, "kafka", "bare", **source), 3, 40)
+    broker.produce("framed", [json.dumps({"schema": {"type": "struct", "fields": [{"field": "day", "name": name}]}, "payload": {"day": 3}})])
+    schema = {"properties": {"day": {"oneOf": [{"type": "null"}, {"type": "integer", "title": name}]}}}
+    with registry({"/schemas/ids/1": {"schemaType": "JSON", "schema": json.dumps(schema)}}) as url:
+        wait_for_messages(db, start(db, "kafka", "typed", name="q", schema_registry=url, envelope="connect", **source), 4, 40)
+    assert ok(db, "SELECT * FROM bare, typed ORDER BY 2") == [("1", "1970-01-02"), ("1", "1970-01-04")]
