@@ -1,6 +1,7 @@
 """The map of src/ in docs/architecture.md: a folder uses only what stands below it, so that there is no circle."""
 
 import re
+from graphlib import TopologicalSorter
 from pathlib import Path
 
 import pytest
@@ -90,3 +91,10 @@ def test_folders_use_what_is_below_them():
             if place(known[other], order) < own and not is_part:
                 upwards.add(f"{file.relative_to(ROOT)} uses {known[other].relative_to(ROOT)}")
     assert not upwards, "\n".join(["these stand higher on the map in docs/architecture.md:", *sorted(upwards)])
+
+
+def test_shard_moves_have_no_import_cycle():
+    known = modules()
+    files = {module for module in known if module[:-1] == ("cluster", "moves")}
+    graph = {module: files.intersection(imports(module, known)) - {module} for module in files}
+    assert len(list(TopologicalSorter(graph).static_order())) == len(files) > 1

@@ -5,7 +5,8 @@ import random
 import pytest
 
 from harness import process, settings
-from harness.mirrors import LARGE
+from harness.mirrors import LARGE, Pair
+from harness.objects import ObjectServer
 from harness.session import ok, perform
 
 
@@ -169,3 +170,22 @@ def test_hypertable_with_compression_aggregate_and_retention(pair, converted):
         pair.check(retained)
     assert pair.here("SELECT min(at) >= '2024-01-15' FROM t") == [("t",)]
     pair.here("CALL orochi.verify_mirror('m')")
+
+
+@pytest.mark.slow
+def test_cold_and_frozen_chunks(pair, make_server, copies):
+    copies.append(store := ObjectServer())
+    pair = Pair(pair.source, pair.source_database, make_server(config=store.start().settings()), "postgres")
+    table = "CREATE TABLE t (id int PRIMARY KEY, v int, big text)"
+    pair.there(f"{table}; INSERT INTO t SELECT i, i, {LARGE} FROM generate_series(0, 59) i")
+    pair.here(f"CREATE EXTENSION orochi; ALTER DATABASE postgres SET orochi.read_frozen = on; {table}; SELECT orochi.create_hypertable('t', 'id', 20)")
+    pair.create()
+    for (chunk,), tier in zip(pair.here("SELECT orochi.show_chunks('t')"), ("cold", "frozen"), strict=False):
+        pair.here("SELECT orochi.move_chunk_to_tier(%s, %s)", (chunk, tier))
+    for change in ("UPDATE t SET v = 0 WHERE id % 3 = 0", "DELETE FROM t WHERE id % 5 = 0", "ALTER TABLE t ADD w int DEFAULT 1",
+                   "ALTER TABLE t ALTER v TYPE bigint"):
+        pair.there(change)
+        pair.check("t")
+    pair.fails("55000", "COPY t FROM STDIN (FORMAT parquet)")
+    pair.fails("55000", """SELECT orochi.create_pipeline('p', 'file', 't', 'json', '{"path": "/absent/*.json"}')""")
+    pair.drop()
