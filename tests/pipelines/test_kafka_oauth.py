@@ -71,8 +71,8 @@ def test_token_file_and_client_credentials(db, folder):
         proxy, endpoint = (stack.enter_context(LoopbackServer(handler).running()) for handler in (SaslProxy, TokenEndpoint))
         proxy.upstream, endpoint.issued = tuple(mock.address.split(":")), 0
         mock.produce("t", [id_lines(1)])
-        mock.call("broker_set_host_port", 1, b"127.0.0.1", proxy.server_address[1])
-        common = {"brokers": f"127.0.0.1:{proxy.server_address[1]}", "topic": "t", "security_protocol": "sasl_plaintext", "sasl_mechanism": "OAUTHBEARER",
+        mock.call("broker_set_host_port", 1, b"127.0.0.1", proxy.server_port)
+        common = {"brokers": f"127.0.0.1:{proxy.server_port}", "topic": "t", "security_protocol": "sasl_plaintext", "sasl_mechanism": "OAUTHBEARER",
                   "sasl_extensions": "cluster=a"}
         grant = {"sasl_token_url": endpoint.url, "sasl_username": "me", "sasl_password_file": f"{folder}/b", "sasl_scope": "kafka"}
         for name, options, error, secret in (("a", {"sasl_token_file": f"{folder}/a"}, "SASL", "valid.token"), ("b", grant, "HTTP 401", "secret")):
