@@ -6,28 +6,33 @@ use crate::pg::check_for_interrupts;
 use orochi_formats::blob::Blob;
 use orochi_formats::options::Format;
 use orochi_objects::Object;
+use std::collections::HashSet;
 use std::io;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
-/// Bytes per request and the number of cached blocks. Parquet alternates between its columns.
-const SEQUENTIAL_CACHE: (u64, usize) = (4 << 20, 2);
-const PARQUET_CACHE: (u64, usize) = (1 << 20, 32);
+/// Bytes per request, and the initial and largest number of cached blocks. Parquet alternates between its columns, so
+/// its cache grows whenever a block is downloaded again.
+const SEQUENTIAL_CACHE: (u64, usize, usize) = (4 << 20, 2, 2);
+const PARQUET_CACHE: (u64, usize, usize) = (1 << 20, 32, 256);
 
 /// One version of an object, read in cached blocks.
 pub struct Version {
     objects: Objects,
     pub object: Object,
     block_bytes: u64,
-    blocks: Mutex<lru::LruCache<u64, Vec<u8>>>,
+    /// By offset, with the offsets that have ever been fetched.
+    blocks: Mutex<(lru::LruCache<u64, Vec<u8>>, HashSet<u64>)>,
+    max_blocks: usize,
     /// The first failed request, since decoders do not preserve the type of an error.
     pub fault: OnceLock<Fault>,
 }
 
 impl Version {
     pub fn new(objects: Objects, object: Object, format: Format) -> Self {
-        let (block_bytes, count) = if format == Format::Parquet { PARQUET_CACHE } else { SEQUENTIAL_CACHE };
-        let blocks = Mutex::new(lru::LruCache::new(count.try_into().unwrap_or(std::num::NonZeroUsize::MIN)));
-        Self { objects, object, block_bytes, blocks, fault: OnceLock::new() }
+        let (block_bytes, count, max_blocks) = if format == Format::Parquet { PARQUET_CACHE } else { SEQUENTIAL_CACHE };
+        let blocks =
+            Mutex::new((lru::LruCache::new(count.try_into().unwrap_or(std::num::NonZeroUsize::MIN)), HashSet::new()));
+        Self { objects, object, block_bytes, blocks, max_blocks, fault: OnceLock::new() }
     }
 
     fn fetch(&self, start: u64) -> io::Result<Vec<u8>> {
@@ -44,10 +49,14 @@ impl Blob for Version {
 
     fn read_exact_at(&self, mut buffer: &mut [u8], mut offset: u64) -> io::Result<()> {
         check_for_interrupts();
-        let mut blocks = self.blocks.lock().unwrap_or_else(PoisonError::into_inner);
+        let (blocks, fetched) = &mut *self.blocks.lock().unwrap_or_else(PoisonError::into_inner);
         while !buffer.is_empty() {
             let within = offset % self.block_bytes;
-            let block = blocks.try_get_or_insert(offset - within, || self.fetch(offset - within))?;
+            let start = offset - within;
+            if blocks.cap().get() < self.max_blocks && !blocks.contains(&start) && !fetched.insert(start) {
+                blocks.resize(blocks.cap().saturating_add(1));
+            }
+            let block = blocks.try_get_or_insert(start, || self.fetch(start))?;
             match io::Write::write(&mut buffer, block.get(within as usize..).unwrap_or_default())? {
                 0 => return Err(io::Error::other("the object is shorter than its listed size")),
                 copied => offset += copied as u64,

@@ -58,6 +58,11 @@ impl Dataset {
             each(files);
             after = last_key;
         }
+        self.reject_enclosing_table()
+    }
+
+    /// Looks for a log in the directories above the prefix.
+    pub fn reject_enclosing_table(&self) -> Result<(), Problem> {
         let roots = std::iter::once("").chain(self.prefix.match_indices('/').map(|(at, _)| &self.prefix[..=at]));
         let logs = roots.flat_map(|root| LOG_DIRECTORIES.map(|name| format!("{root}{name}/")));
         for log in logs.filter(|log| !self.ignores_table_log && !log.starts_with(&self.prefix)) {

@@ -20,8 +20,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const LIST_INTERVAL: Duration = Duration::from_secs(2);
-/// Finding a table's log again may take a whole listing.
-const REFUSAL_INTERVAL: Duration = Duration::from_secs(60);
+/// Looking for a table's log takes many requests.
+const TABLE_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// A mark is the ETag, followed by one of these if positions are not offsets in the object.
 const PARTIAL: &str = ";partial";
 const FINISHED: &str = ";finished";
@@ -29,8 +29,8 @@ const FINISHED: &str = ";finished";
 pub struct Bucket {
     context: Context,
     dataset: Dataset,
-    /// Whether a whole listing has found files, but no table format.
-    is_verified: bool,
+    /// When files were last found to belong to no table format.
+    verified: Option<Instant>,
     listing: Option<Listing>,
     last_key: Option<String>,
     next_listing: Instant,
@@ -73,7 +73,7 @@ impl Bucket {
         let (prefix, pattern) = (context.options.text("prefix").unwrap_or_default(), context.options.text("pattern"));
         Ok(Self {
             dataset: Dataset::new(bucket, prefix, pattern, context.ignores_table_log()),
-            is_verified: false,
+            verified: None,
             context,
             listing: None,
             last_key: None,
@@ -113,9 +113,11 @@ impl Bucket {
         let after = self.last_key.clone().filter(|_| !is_full);
         let listing = self.listing.get_or_insert(Listing { after, is_full, pages: 0 });
         let page = self.dataset.page(listing.after.as_deref())?;
-        if !self.is_verified && !page.files.is_empty() {
-            self.dataset.scan(drop)?;
-            self.is_verified = true;
+        let is_unread = |file: &Object| !checkpoints.contains_key(&format!("{}{}", self.dataset.url, file.key));
+        if self.verified.is_none_or(|time| time.elapsed() >= TABLE_CHECK_INTERVAL) && page.files.iter().any(is_unread) {
+            // Later on, the regular listings find the logs below the prefix.
+            self.verified.map_or_else(|| self.dataset.scan(drop), |_| self.dataset.reject_enclosing_table())?;
+            self.verified = Some(Instant::now());
         }
         if page.last_key.is_some() {
             listing.after = page.last_key;
@@ -223,7 +225,8 @@ impl Bucket {
         match problem {
             Problem::Store(fault) => self.suspend(fault),
             Problem::Managed(table) => {
-                (self.outage, self.next_listing) = (Some(Trouble::managed(table)), Instant::now() + REFUSAL_INTERVAL);
+                (self.outage, self.next_listing) =
+                    (Some(Trouble::managed(table)), Instant::now() + TABLE_CHECK_INTERVAL);
             }
         }
     }
