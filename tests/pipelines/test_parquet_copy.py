@@ -156,7 +156,7 @@ def test_cluster_tables(cluster):
     path = cluster.servers[1].root / "a.parquet"
     with closing(cluster.connect(1)) as first, closing(cluster.connect(2)) as second:
         ok(second, f"CREATE TEMP TABLE source AS SELECT i AS id, md5(i::text) AS note FROM generate_series(1, 2000) i; COPY source TO '{path}'")
-        for setup in ("orochi.create_distributed_table('imported', 'id', 6)", "orochi.create_reference_table('imported')", "'single-shard'"):
+        for setup in ("orochi.create_distributed_table('imported', 'id', 6)", "orochi.create_reference_table('imported')", "orochi.create_distributed_table('imported', NULL)"):
             ok(first, "CREATE TABLE imported (id int PRIMARY KEY, note text, n bigserial)")
             ok(first, f"SELECT {setup}")
             load = f"COPY imported (id, note) FROM '{path}'"

@@ -185,7 +185,7 @@ pub struct Column<'a> {
 }
 
 impl<'a> Column<'a> {
-    #[inline]
+    #[inline(always)]
     pub fn get(&self, row: usize) -> Value<'a> {
         let (tag, word) = (self.tags[row], self.words[row]);
         match tag {

@@ -167,7 +167,7 @@ impl Cast {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn apply(&self, value: &impl Physical, heap: &mut Heap) -> Option<Cell> {
         match *self {
             Self::Word { ref range, offset } => {

@@ -209,7 +209,10 @@ impl Load {
                     ExecComputeStoredGenerated(partition, self.estate, row, CmdType::CMD_INSERT);
                 }
                 if !is_foreign {
-                    pg_sys::ExecConstraints(partition, row, self.estate);
+                    // Checking the input saves deforming its copy.
+                    let is_unchanged = map.is_null() && !triggered && !constraints.has_generated_stored;
+                    (*self.slot).tts_tableOid = (*relation).rd_id;
+                    pg_sys::ExecConstraints(partition, if is_unchanged { self.slot } else { row }, self.estate);
                 }
             }
             if (*(*relation).rd_rel).relispartition && (triggered || !is_routed) {

@@ -71,9 +71,7 @@ impl Query {
                 compat::pointers(targets).into_iter().map(|entry| declared_dimensions(&*entry)).collect();
             let plan = pg_sys::pg_plan_query(query, text, pg_sys::CURSOR_OPT_PARALLEL_OK as i32, null_mut());
             let table = table.map(|open| open.rel().oid());
-            if table.is_some_and(|table| !compat::oid_list((*plan).relationOids).contains(&table)) {
-                return unsupported("relation referenced by COPY statement has changed");
-            }
+
             pg_sys::PushCopiedSnapshot(pg_sys::GetActiveSnapshot());
             pg_sys::UpdateActiveSnapshotCommandId();
             let (snapshot, nowhere) = (pg_sys::GetActiveSnapshot(), pg_sys::None_Receiver);
