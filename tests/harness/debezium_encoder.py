@@ -32,7 +32,7 @@ def converter(encoding, is_key):
 
 CONVERTERS = {(encoding, is_key): converter(encoding, is_key) for encoding in ("schemas", "plain", "avro", "flat") for is_key in (False, True)}
 FLATTEN = configured(JClass("io.debezium.transforms.ExtractNewRecordState")(), {
-    "add.fields": "op,lsn,source.ts_us", "delete.tombstone.handling.mode": "rewrite", "replace.null.with.default": "false"})
+    "add.fields": "op,lsn,ts_us,source.ts_us", "delete.tombstone.handling.mode": "rewrite", "replace.null.with.default": "false"})
 
 
 def serialize(encoding, is_key, topic, schema, value):

@@ -109,6 +109,7 @@ def test_positions(db, folder):
         (event("u", 9, 1, body="new"), event("u", 8, 1)),
         # A rebuilt source, a transaction that spans the snapshot, and an INSERT that waited for a DELETE.
         (event("u", 9, 2), event("u", 1, 2, {"ts_ms": 99}, body="new")),
+        (event("u", 9, 8), event("r", 1, 8, {"ts_ms": 99}, body="new")),
         (event("r", 9, 3) | {"ts_ms": 20}, event("u", 8, 3, body="new") | {"ts_ms": 21}),
         (event("d", 9, 4, {"txId": 1, "sequence": '["5","9"]'}), event("c", 8, 4, {"txId": 2, "sequence": '["10","8"]', "ts_ms": 9}, body="new")),
         (event("u", None, 5, {"file": "b.000010", "pos": 4}, body="new"), event("u", None, 5, {"file": "b.000009", "pos": 99})),
@@ -217,3 +218,20 @@ def test_new_source_column(db, folder):
     ok(db, "ALTER TABLE t ADD color text; SELECT orochi.seek_pipeline(1, NULL, 'earliest')")
     wait_for(db, "SELECT color FROM t", [("red",)])
     assert not ok(db, warned)
+
+
+@pytest.mark.slow
+def test_composite_key_of_an_ordinary_owner(db, folder):
+    """A late TRUNCATE finds the stored keys again after the owner's settings have changed."""
+    ok(db, """CREATE ROLE follower LOGIN IN ROLE pg_read_server_files; ALTER ROLE follower SET timezone = 'Asia/Tokyo';
+        CREATE TABLE t (id varchar(9), "At" timestamptz, n int, body text, PRIMARY KEY (id, "At"));
+        GRANT SELECT, INSERT, UPDATE, DELETE ON t TO follower; SET ROLE follower""")
+    try:
+        feed, at = Feed(db, folder), "2025-03-04T05:06:07Z"
+        feed(event("c", 1, "old", at=at), event("c", 4, 'a,"é', at=at), event("c", 5, "NULL", at=at))
+        ok(db, "ALTER ROLE follower SET timezone = 'America/Lima'; ALTER ROLE follower SET datestyle = 'German'")
+        alter(db, 1)
+        feed(event("t", 2), event("d", 3, "NULL", at=at))
+        assert (ok(db, LETTERS), ok(db, "SELECT n FROM t ORDER BY n")) == ([], [("4",), ("5",)])
+    finally:
+        perform(db, "RESET ROLE; DROP OWNED BY follower; DROP ROLE follower")

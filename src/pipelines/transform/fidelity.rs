@@ -78,6 +78,13 @@ impl<'m> Fidelity<'m> {
             })?;
         }
         if let Some(change) = change.filter(|change| change.op != "d") {
+            if config.is_ordered && config.envelope == Some(Envelope::Flat) && change.version.lacks_time() {
+                self.warn(
+                    "time",
+                    "__source_ts_us",
+                    "without it, the changes of a rebuilt source look outdated. Add source.ts_us to add.fields",
+                );
+            }
             let has_text_decimals = config.hints.decimal_handling_mode.as_deref().is_some_and(|mode| mode != "precise");
             for watched in &mut self.watched {
                 let raw = row.json(watched.slot);
@@ -164,7 +171,7 @@ impl Watched<'_> {
         let is_binary_decimal =
             !has_text_decimals && !matches!(declared, Declared::String | Declared::Float | Declared::Integer);
         Some(match (self.scalar, self.class.scalar()) {
-            (pg_sys::NUMERICOID, _) if is_binary_decimal && items().any(|item| item == "null") => {
+            (pg_sys::NUMERICOID, _) if is_binary_decimal && !is_unsupported && items().any(|item| item == "null") => {
                 "a NULL may be NaN or infinity, unless the connector's decimal.handling.mode and option \"decimal_handling_mode\" are \"string\""
             }
             (pg_sys::NAMEOID, _) if raw == "null" => {

@@ -44,6 +44,11 @@ impl Version {
         !self.position.is_empty()
     }
 
+    /// Whether there is a position, but no commit time to confirm it.
+    pub fn lacks_time(&self) -> bool {
+        self.has_position() && self.committed.is_none()
+    }
+
     pub fn has_position_of(&self, other: &Self) -> bool {
         self.has_position()
             && (self.server, &self.position, self.committed) == (other.server, &other.position, other.committed)
@@ -68,7 +73,7 @@ impl Version {
         let has_snapshot = self.is_snapshot || applied.is_snapshot;
         let (committed, captured) =
             (compare(self.committed, applied.committed), compare(self.captured, applied.captured));
-        let time = if has_snapshot { captured } else { committed };
+        let time = if has_snapshot { captured.or(committed.filter(|order| order.is_gt())) } else { committed };
         let is_same_origin = self.origin == applied.origin;
         let may_span_snapshot =
             applied.is_snapshot && !self.is_snapshot && (is_same_origin || time == Some(Ordering::Equal));
