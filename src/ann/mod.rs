@@ -18,6 +18,8 @@ pub mod search;
 mod sparse_functions;
 mod stored;
 
+pub use hnsw::IS_UPGRADING;
+
 pgrx::extension_sql_file!("vector.sql", name = "vectors");
 pgrx::extension_sql_file!("sparsevec.sql", name = "sparsevec", requires = ["vectors"]);
 pgrx::extension_sql_file!("bit.sql", name = "bit_distances");

@@ -132,6 +132,25 @@ def test_upgrade_in_place(postgres_15, copies, released):
             use_replicas(cluster)
 
 
+@pytest.mark.slow
+def test_hnsw_format_changes_with_the_cluster_version(postgres_15):
+    """Until then, a standby may still run the previous library."""
+    with release.restored(postgres_15, "0.3.0") as (cluster, _):
+        first = cluster.connect(1)
+
+        def rebuilt_version():
+            ok(first, "REINDEX INDEX quantized_graph; CHECKPOINT; SET enable_seqscan = off")
+            assert ok(first, "SELECT id FROM quantized ORDER BY graph <-> embed(100) LIMIT 1") == [("100",)]
+            return ok(first, "SELECT get_byte(pg_read_binary_file(pg_relation_filepath('quantized_graph')), 28)")
+
+        for session in (first, cluster.connect(2), cluster.servers[0].connect("single")):
+            ok(session, "ALTER EXTENSION orochi UPDATE")
+        cluster.servers[3].query("ALTER EXTENSION orochi UPDATE")
+        assert rebuilt_version() == [("2",)]
+        process.wait_until(lambda: not perform(first, "SELECT orochi.finalize_upgrade()").error, 60, "the upgrade is finalized", 0.2)
+        assert rebuilt_version() == [("3",)]
+
+
 def test_update_moves_parts_that_set_schema_left_behind(postgres_15):
     with release.restored(postgres_15, "0.3.0") as (cluster, _):
         first, second, single = cluster.connect(1), cluster.connect(2), cluster.servers[0].connect("single")

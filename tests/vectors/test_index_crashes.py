@@ -15,13 +15,14 @@ pytestmark = [pytest.mark.skipif(not settings.COLUMNAR, reason="about the extens
 ROUNDS = settings.size(3, 50)
 ROWS = settings.size(600, 6000)
 WRITERS = 3
-DIMENSIONS = 40
+DIMENSIONS = 128
 SEARCH = f"{FORCE_INDEX}; SET ivfflat.probes = 5"
 
 
 def embedding(seed):
-    """A vector in one of 30 overlapping clusters."""
-    return f"({vector(f'-1 - ({seed}) % 30', DIMENSIONS)} + {vector(seed, DIMENSIONS)} * array_fill(0.7, '{{{DIMENSIONS}}}')::vector)"
+    """A vector in one of 30 clusters. A third of them are so tight that hnsw stores exact vectors."""
+    spread = f"CASE WHEN ({seed}) % 3 = 0 THEN 0.001 ELSE 0.7 END"
+    return f"({vector(f'-1 - ({seed}) % 30', DIMENSIONS)} + {vector(seed, DIMENSIONS)} * array_fill({spread}, '{{{DIMENSIONS}}}')::vector)"
 
 
 def write(session, rng, writer):

@@ -46,12 +46,22 @@ impl<'a> Sparse<'a> {
 
     /// The sum that [`super::distance::sum`] computes for dense vectors.
     pub fn sum(self, op: Op, other: Self) -> f32 {
-        let pairs = self.union(other);
         match op {
-            Op::Product => pairs.fold(0.0, |sum, (_, a, b)| sum + a * b),
-            Op::Square => pairs.fold(0.0, |sum, (_, a, b)| sum + (a - b) * (a - b)),
-            Op::Absolute => pairs.fold(0.0, |sum, (_, a, b)| sum + (a - b).abs()),
+            Op::Product => self.merge(other, |a, b| a * b),
+            Op::Square => self.merge(other, |a, b| (a - b) * (a - b)),
+            Op::Absolute => self.merge(other, |a, b| (a - b).abs()),
         }
+    }
+
+    /// Sums a term over [`Self::union`] without unpredictable branches.
+    fn merge(self, other: Self, term: impl Fn(f32, f32) -> f32) -> f32 {
+        let (mut left, mut right, mut sum) = (0, 0, 0.0);
+        let value_if = |is_taken, value: f32| f32::from_bits(value.to_bits() & u32::from(is_taken).wrapping_neg());
+        while let (Some(a), Some(b)) = (self.indices.get(left), other.indices.get(right)) {
+            sum += term(value_if(a <= b, self.values[left]), value_if(b <= a, other.values[right]));
+            (left, right) = (left + usize::from(a <= b), right + usize::from(b <= a));
+        }
+        self.values[left..].iter().chain(&other.values[right..]).fold(sum, |sum, value| sum + term(*value, 0.0))
     }
 
     /// The result of `<=>`; NaN if either vector is zero.

@@ -1,14 +1,17 @@
 //! Index builds.
 //!
-//! The table is encoded into a temporary file. As many rows as fit `maintenance_work_mem` are then linked in memory, by parallel
-//! workers, and written out. The remaining rows are inserted into the pages one by one.
+//! The table is copied into a temporary file. As many rows as fit `maintenance_work_mem` are then linked in memory, by parallel
+//! workers, and written out. The remaining rows, and a few that need widening, are inserted into the pages one by one.
 
-use super::insert::{add_row, checked_key};
-use super::layout::{Header, Meta, PAGE};
+use super::insert::add_row;
+use super::layout::{Meta, PAGE};
 use super::options::Options;
 use super::pages::Pages;
-use crate::ann::indexed::{Tid, key_of, space_of, tid_of};
+use super::spool::{Spool, split_tail};
+use super::writer::write_graph;
+use crate::ann::indexed::{key_of, space_of};
 use crate::ann::search::Include;
+use crate::ann::stored::corrupted;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::index::build_scan::parallel::{Participant, worker_main};
 use crate::pg::index::build_scan::{self, Build, report_done, report_phase, report_total};
@@ -18,18 +21,15 @@ use crate::pg::sort::maintenance_memory;
 use crate::pg::storage::temp_file::TempFile;
 use crate::pg::{Rel, check_for_interrupts};
 use orochi_vectors::hnsw::codec::Codec;
-use orochi_vectors::hnsw::graph::{Graph, Id, NONE};
+use orochi_vectors::hnsw::graph::{Graph, Id};
 use orochi_vectors::hnsw::memory::{Memory, Shape};
-use orochi_vectors::hnsw::placement::{Placement, place};
+use orochi_vectors::hnsw::node_set::NodeSet;
 use orochi_vectors::space::is_sparse;
 use pgrx::{PgLogLevel, PgSqlErrorCode};
 use std::ffi::{CStr, c_char};
 
-/// The codec is fitted to this many leading rows.
-const SAMPLE_ROWS: usize = 256;
 /// A worker is not worth starting for fewer rows.
 const MIN_ROWS_PER_WORKER: usize = 500;
-const TID_BYTES: usize = 8;
 
 /// Phases in `pg_stat_progress_create_index`, numbered from 1.
 const PHASES: [&CStr; 5] =
@@ -51,28 +51,15 @@ pub extern "C-unwind" fn phase_name(phase: i64) -> *mut c_char {
 #[pgrx::pg_guard]
 pub unsafe extern "C-unwind" fn build(table: Relation, index: Relation, info: *mut IndexInfo) -> *mut IndexBuildResult {
     // SAFETY: these are the arguments of `ambuild`, whose memory context outlives the file.
-    let (build, mut spool) = unsafe { (Build::new(Rel::new(table), Rel::new(index), info), TempFile::create()) };
+    let (build, file) = unsafe { (Build::new(Rel::new(table), Rel::new(index), info), TempFile::create()) };
     report_phase(SCANNING);
-    let (table_rows, rows) = encode_table(&build, &mut spool);
-    spool.rewind().or_raise();
+    // Invalid options fail before the scan.
+    Options::for_build(build.index);
+    let (mut spool, sample) = Spool::fill(&build, file);
+    write_metapages(build.index, sample, append);
+    let Spool { table_rows, rows, .. } = spool;
     report_total(rows as u64);
-    let pages = Pages::open_for_build(build.index);
-    let row_bytes = pages.codec().bytes().next_multiple_of(4) + pages.layout.payload.len() + TID_BYTES;
-    let shape = Shape { rows, row_bytes, m: pages.m() }.within(maintenance_memory());
-    if shape.rows < rows {
-        notify_overflow(build.index, shape.rows, rows);
-    }
-    if rows > 0 {
-        build_in_memory(&build, &pages, shape, &mut spool);
-    }
-    let mut row = vec![0; row_bytes];
-    for done in shape.rows..rows {
-        report_phase(INSERTING);
-        spool.read(&mut row).or_raise();
-        let (tid, payload, code) = split_row(&pages, &row);
-        add_row(&pages, tid, payload, code);
-        report_done(done as u64 + 1);
-    }
+    build_graph(&build, &Pages::open_for_build(build.index), &mut spool);
     spool.close();
     log_all(build.index);
     build_scan::result(table_rows, rows as u64)
@@ -82,17 +69,17 @@ pub unsafe extern "C-unwind" fn build(table: Relation, index: Relation, info: *m
 #[pgrx::pg_guard]
 pub unsafe extern "C-unwind" fn build_empty(index: Relation) {
     // SAFETY: the index is open for the duration of the call.
-    write_metapages(unsafe { Rel::new(index) }, &[], write_initial);
+    write_metapages(unsafe { Rel::new(index) }, Vec::new(), write_initial);
 }
 
 /// Chooses the codec, and writes the pages of an empty index.
-fn write_metapages(index: Rel, sample: &[Vec<u8>], write: fn(Rel, &[u8])) -> Codec {
+fn write_metapages(index: Rel, sample: Vec<Vec<u8>>, write: fn(Rel, &[u8])) {
     let (class, dimensions) = key_of(index);
     if !is_sparse(class.into()) {
         // Rejects unknown classes and too many dimensions.
         space_of(index);
     }
-    let codec = Codec::train(class.into(), dimensions, sample)
+    let codec = Codec::train(class.into(), dimensions, &sample)
         .ok_or_else(|| OrochiError::Internal(format!("no codec for index \"{}\"", index.name())))
         .or_raise();
     let meta = Meta::new(class, dimensions, Options::for_build(index).m, &codec, Include::of(index).bytes());
@@ -102,53 +89,6 @@ fn write_metapages(index: Rel, sample: &[Vec<u8>], write: fn(Rel, &[u8])) -> Cod
     }
     contents.resize(contents.len().next_multiple_of(PAGE), 0);
     contents.chunks(PAGE).for_each(|page| write(index, page));
-    codec
-}
-
-/// Writes the metapages, and spools each row as its padded code, payload and TID. Returns the rows scanned and spooled.
-fn encode_table(build: &Build, spool: &mut TempFile) -> (f64, usize) {
-    let (include, (_, dimensions)) = (Include::of(build.index), key_of(build.index));
-    let (mut codec, mut rows) = (None, 0);
-    let mut flush = |keys: &mut Vec<Vec<u8>>, tails: &mut Vec<Vec<u8>>| {
-        let codec = codec.get_or_insert_with(|| write_metapages(build.index, keys, append));
-        for (key, tail) in keys.drain(..).zip(tails.drain(..)) {
-            let Some(mut row) = codec.encode(&key) else { continue };
-            row.resize(row.len().next_multiple_of(4), 0);
-            row.extend(tail);
-            spool.write(&row);
-            rows += 1;
-        }
-    };
-    let (mut keys, mut tails, mut buffered) = (Vec::new(), Vec::new(), 0);
-    let scanned = build.scan(|row| {
-        let (mut tail, tid) = (vec![0; include.bytes()], tid_of(row.tid));
-        // SAFETY: the scan passes a row of this index, whose key is not null.
-        let key = unsafe {
-            include.encode(row.values, row.nulls, &mut tail);
-            checked_key(row.values[0], dimensions)
-        };
-        tail.extend_from_slice(bytemuck::bytes_of(&[tid.block, tid.offset.into()]));
-        buffered += key.len() + tail.len();
-        keys.push(key.to_vec());
-        tails.push(tail);
-        if keys.len() == SAMPLE_ROWS || buffered > maintenance_memory() / 4 {
-            flush(&mut keys, &mut tails);
-            buffered = 0;
-        }
-    });
-    flush(&mut keys, &mut tails);
-    (scanned, rows)
-}
-
-/// TID, payload and code of a spooled row.
-fn split_row<'a>(pages: &Pages, row: &'a [u8]) -> (Tid, &'a [u8], &'a [u8]) {
-    let (rest, tid) = row.split_at(row.len() - TID_BYTES);
-    let [block, offset]: [u32; 2] = bytemuck::pod_read_unaligned(tid);
-    (
-        Tid { block, offset: offset as u16 },
-        &rest[rest.len() - pages.layout.payload.len()..],
-        &rest[..pages.codec().bytes()],
-    )
 }
 
 fn notify_overflow(index: Rel, fitting: usize, rows: usize) {
@@ -161,23 +101,71 @@ fn notify_overflow(index: Rel, fitting: usize, rows: usize) {
         .report(PgLogLevel::NOTICE);
 }
 
-fn build_in_memory(build: &Build, pages: &Pages, shape: Shape, spool: &mut TempFile) {
+/// Links and writes as many rows as fit into memory, and inserts the others.
+fn build_graph(build: &Build, pages: &Pages, spool: &mut Spool) {
+    let (codec, mut rows) = (pages.codec(), spool.rows);
+    if let Codec::Sparse { .. } = codec {
+        spool.read(|key, _| rows -= usize::from(codec.truncates(key)));
+    }
+    // Few data sets need exact vectors, so the first attempt is without them.
+    let attempt = |exact_bytes: usize| {
+        let row_bytes = (codec.bytes() + exact_bytes).next_multiple_of(4) + spool.tail_bytes;
+        let shape = Shape { rows, row_bytes, exact_bytes, m: pages.m() }.within(maintenance_memory());
+        Some((shape.rows, build_in_memory(build, pages, shape, spool)?))
+    };
+    let attempts = [0].into_iter().chain(codec.exact_bytes());
+    let (fitting, linked) = attempts.filter(|_| rows > 0).find_map(attempt).unwrap_or_else(|| (0, NodeSet::new()));
+    if fitting < rows {
+        notify_overflow(build.index, fitting, rows);
+    }
+    let (mut done, mut number) = (linked.iter().count(), 0);
+    if done == spool.rows {
+        return;
+    }
+    report_phase(INSERTING);
+    spool.read(|key, tail| {
+        let has_number = !codec.truncates(key);
+        if !(has_number && number < fitting && linked.contains(number as Id)) {
+            let (tid, payload) = split_tail(tail, pages.layout.payload.len());
+            add_row(pages, tid, payload, key);
+            done += 1;
+            report_done(done as u64);
+        }
+        number += usize::from(has_number);
+    });
+}
+
+/// Returns the rows that were written, numbered without the truncated ones; `None` if too many need their exact vectors.
+fn build_in_memory(build: &Build, pages: &Pages, shape: Shape, spool: &mut Spool) -> Option<NodeSet> {
     report_phase(LINKING);
     let load = |memory: &mut [u8]| {
         let (header, rows) = memory.split_at_mut(size_of::<Shape>());
         header.copy_from_slice(bytemuck::bytes_of(&shape));
-        for row in rows.chunks_exact_mut(shape.row_bytes).take(shape.rows) {
-            check_for_interrupts();
-            spool.read(row).or_raise();
-        }
+        let mut rows = rows.chunks_exact_mut(shape.row_bytes).take(shape.rows);
+        spool.read(|key, tail| {
+            if !pages.codec().truncates(key)
+                && let Some(row) = rows.next()
+            {
+                let head = shape.encode(pages.codec(), key).unwrap_or_else(|| corrupted("vector"));
+                row[..head.len()].copy_from_slice(&head);
+                row[shape.row_bytes - tail.len()..].copy_from_slice(tail);
+            }
+        });
     };
-    // SAFETY: `load` has filled the memory, which stays borrowed for the call.
-    let finish = |memory: &mut [u8]| write_graph(pages, &unsafe { attach(memory, pages) });
+    let finish = |memory: &mut [u8]| {
+        // SAFETY: `load` has filled the memory, which stays borrowed for the call.
+        let graph = Some(unsafe { attach(memory, pages) }).filter(|graph| !graph.is_abandoned())?;
+        report_phase(WRITING);
+        write_graph(pages, &graph);
+        let mut linked = NodeSet::new();
+        (0..shape.rows as Id).filter(|row| !graph.is_deferred(*row)).for_each(|row| _ = linked.insert(row));
+        Some(linked)
+    };
     let workers = match shape.rows / MIN_ROWS_PER_WORKER {
         0 => 0,
         useful => build.planned_workers().min(useful),
     };
-    build.run(c"orochi_hnsw_build_worker", workers, size_of::<Shape>() + shape.bytes(), load, link_rows, finish);
+    build.run(c"orochi_hnsw_build_worker", workers, size_of::<Shape>() + shape.bytes(), load, link_rows, finish).1
 }
 
 /// # Safety
@@ -205,42 +193,10 @@ fn link_rows(participant: &Participant) {
     let (pages, width) = (Pages::open_for_build(participant.index()), Options::of(participant.index()).ef_construction);
     // SAFETY: the leader has loaded the memory before any participant starts, and unmaps it after all have returned.
     let graph = unsafe { attach(participant.shared(), &pages) };
-    while let Some(done) = graph.link_next_row(width) {
+    while let Some(done) = graph.link_next_row(width, pages.can_widen) {
         check_for_interrupts();
         if participant.is_leader() {
             report_done(done);
         }
     }
-}
-
-fn write_graph(pages: &Pages, graph: &Memory) {
-    report_phase(WRITING);
-    let (layout, per_page) = (&pages.layout, pages.layout.nodes_per_page as usize);
-    let poll = || {
-        check_for_interrupts();
-    };
-    let Placement { order, positions } = place(graph, per_page, poll);
-    let stored = |id: Id| positions[id as usize];
-    for ids in order.chunks(per_page) {
-        poll();
-        let first_block = layout.node(stored(ids[0])).0;
-        let mut contents = vec![0; PAGE * (layout.blocks(stored(ids[0]) + 1) - first_block) as usize];
-        for &id in ids {
-            let (tid, payload, code) = split_row(pages, graph.row(id));
-            let header = Header::new(tid, graph.level(id), graph.below(id).map_or(NONE, stored))
-                .with_next_twin(graph.next_twin(id).map_or(NONE, stored));
-            let links: Vec<Id> = graph.links(id).into_iter().map(stored).collect();
-            let node = layout.encode(header, &links, payload, code);
-            contents[layout.node(stored(id)).1..][..node.len()].copy_from_slice(&node);
-            for (block, at, part) in layout.code_pieces(stored(id)) {
-                contents[PAGE * (block - first_block) as usize + at..][..part.len()].copy_from_slice(&code[part]);
-            }
-        }
-        contents.chunks(PAGE).for_each(|page| append(pages.index, page));
-    }
-    let (entry, level) = graph.entry();
-    pages.edit_meta(|meta| {
-        meta.nodes = graph.nodes();
-        meta.set_entry(Some((stored(entry), level)));
-    });
 }

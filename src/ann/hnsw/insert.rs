@@ -1,6 +1,7 @@
 //! Insertion of a row into the graph on pages.
 
-use super::layout::Header;
+use super::fragments;
+use super::layout::{Header, Node};
 use super::options::Options;
 use super::pages::Pages;
 use crate::ann::indexed::{Tid, check_dimensions, tid_of};
@@ -11,8 +12,9 @@ use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::{Datum, IndexInfo, IndexUniqueCheck, ItemPointer, Relation};
 use crate::pg::types::varlena;
 use orochi_vectors::hnsw::codec::dimensions_of;
-use orochi_vectors::hnsw::graph::{Graph, Id, NONE};
-use orochi_vectors::hnsw::linking;
+use orochi_vectors::hnsw::graph::{Graph, NONE};
+use orochi_vectors::hnsw::linking::{self, NewNode};
+use orochi_vectors::hnsw::widening::Point;
 use std::slice::from_raw_parts;
 
 /// The detoasted payload of a value, which must have the dimensions of the index.
@@ -47,20 +49,28 @@ pub unsafe extern "C-unwind" fn insert(
         let (pages, columns) = (Pages::open(Rel::new(index)), (*(*index).rd_att).natts as usize);
         let mut payload = vec![0; pages.layout.payload.len()];
         Include::of(pages.index).encode(from_raw_parts(values, columns), from_raw_parts(nulls, columns), &mut payload);
-        if let Some(code) = pages.codec().encode(checked_key(*values, pages.dimensions)) {
-            add_row(&pages, tid_of(*tid), &payload, &code);
-        }
+        add_row(&pages, tid_of(*tid), &payload, checked_key(*values, pages.dimensions));
     }
     false
 }
 
-pub fn add_row(pages: &Pages, tid: Tid, payload: &[u8], code: &[u8]) {
-    let level = linking::level_for(xxhash_rust::xxh3::xxh3_64(code), pages.m());
+pub fn add_row(pages: &Pages, tid: Tid, payload: &[u8], key: &[u8]) {
+    let codec = pages.codec();
+    let Some((code, exact)) = codec.encode(key).zip(codec.exact(key)) else { return };
+    let point = Point::new(codec, &code, pages.can_widen.then_some(&exact));
+    let level = linking::level_for(xxhash_rust::xxh3::xxh3_64(key), pages.m());
     let width = Options::of(pages.index).ef_construction;
-    let create = |level, below, links: &[Id]| Some(pages.add(Header::new(tid, level, below), links, payload, code));
+    let create = |NewNode { level, below, links, is_wide }: NewNode| {
+        let (header, is_wide) = (Header::new(tid, level, below), is_wide && pages.can_widen);
+        let id = pages.add(&Node { header, links, payload, code: &codec.with_width(&code, is_wide) });
+        if is_wide && level == 0 {
+            fragments::store(pages, id, &exact);
+        }
+        Some(id)
+    };
     let link = || {
         let entry = pages.meta().entry()?;
-        let top = linking::insert(pages, entry, code, level, width, create)?;
+        let top = linking::insert(pages, entry, &point, level, width, create)?;
         if top.1 > entry.1 {
             pages.edit_meta(|meta| {
                 if meta.entry() == Some(entry) {
@@ -78,7 +88,7 @@ pub fn add_row(pages: &Pages, tid: Tid, payload: &[u8], code: &[u8]) {
     drop(shared);
     let _exclusive = WriterLock::exclusive(pages.index);
     if link().is_none() {
-        let first = create(0, NONE, &[]);
+        let first = create(NewNode { level: 0, below: NONE, links: &[], is_wide: codec.is_wide(&code) });
         pages.edit_meta(|meta| meta.set_entry(first.map(|id| (id, 0))));
     }
 }

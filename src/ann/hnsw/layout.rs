@@ -5,10 +5,13 @@
 //!
 //! In version 1, and if a node would not fit a page, codes are stored separately: each page of nodes is followed by the pages
 //! with their codes. Version 1 has only exact codes and no payload.
+//!
+//! Version 3 adds pages of signatures, each before the pages of its nodes, and [fragments](super::fragments) of exact vectors.
 
 use crate::ann::indexed::Tid;
 use orochi_vectors::hnsw::codec::Codec;
 use orochi_vectors::hnsw::graph::{Entry, Id, NONE};
+use orochi_vectors::hnsw::signature;
 use std::ops::Range;
 
 pub use crate::pg::index::index_pages::CONTENT as PAGE;
@@ -22,6 +25,8 @@ pub enum State {
     Dead = 2,
     /// Its row is gone. It stays in the graph while it has twins.
     Vacant = 3,
+    /// Not a node of the graph: part of the exact vector of one.
+    Fragment = 4,
 }
 
 #[repr(C)]
@@ -31,7 +36,7 @@ pub struct Header {
     offset: u16,
     state: u8,
     pub level: u8,
-    /// The node of the same vector in the next lower layer. In a free node, the next free one.
+    /// The node of the same vector in the next lower layer. In layer 0, the next fragment. In a free node, the next free one.
     pub below: Id,
     /// The next node in the chain of rows with the same code.
     pub next_twin: Id,
@@ -39,7 +44,7 @@ pub struct Header {
 
 /// Position of a node's link count, which the links follow.
 pub const LINK_COUNT: usize = size_of::<Header>();
-const LINKS: usize = LINK_COUNT + 4;
+pub const LINKS: usize = LINK_COUNT + 4;
 
 impl Header {
     pub fn new(tid: Tid, level: u8, below: Id) -> Self {
@@ -51,6 +56,20 @@ impl Header {
         bytemuck::pod_read_unaligned(&node[..size_of::<Self>()])
     }
 
+    /// `remaining` is the even number of bytes in this fragment and the following ones.
+    pub fn fragment(owner: Id, remaining: usize, next: Id) -> Self {
+        Self::new(Tid { block: owner, offset: (remaining / 2) as u16 }, 0, next).with_state(State::Fragment)
+    }
+
+    /// The owner and the remaining bytes of a fragment.
+    pub fn as_fragment(self) -> Option<(Id, usize)> {
+        (self.state() == State::Fragment).then_some((self.block, 2 * usize::from(self.offset)))
+    }
+
+    pub fn with_below(self, below: Id) -> Self {
+        Self { below, ..self }
+    }
+
     pub fn tid(self) -> Tid {
         Tid { block: self.block, offset: self.offset }
     }
@@ -60,6 +79,7 @@ impl Header {
             1 => State::Live,
             2 => State::Dead,
             3 => State::Vacant,
+            4 => State::Fragment,
             _ => State::Free,
         }
     }
@@ -81,6 +101,14 @@ impl Header {
     }
 }
 
+/// The contents of a node.
+pub struct Node<'a> {
+    pub header: Header,
+    pub links: &'a [Id],
+    pub payload: &'a [u8],
+    pub code: &'a [u8],
+}
+
 /// Part of a code: its block, its offset there, and which bytes of the code it holds.
 pub type Piece = (u32, usize, Range<usize>);
 
@@ -96,10 +124,19 @@ pub struct Layout {
     code_pages: u32,
     /// Codes on each of these; 0 if they continue across page boundaries.
     codes_per_page: usize,
+    /// 0 if the index has no signatures.
+    signature_words: usize,
+    /// A group is a page of signatures and the pages of their nodes, or else a page of nodes and the pages of their codes.
+    group_nodes: u32,
+    group_blocks: u32,
 }
 
 impl Layout {
-    pub fn new(meta: &Meta, code_bytes: usize) -> Self {
+    pub fn of(meta: &Meta, codec: &Codec) -> Self {
+        Self::new(meta, codec.bytes(), signature::words(codec))
+    }
+
+    fn new(meta: &Meta, code_bytes: usize, signature_words: usize) -> Self {
         let links_end = LINKS + 8 * usize::from(meta.m);
         let payload = links_end..links_end + usize::from(meta.payload_bytes);
         let is_inline = meta.version > 1 && payload.end + code_bytes <= PAGE;
@@ -111,6 +148,11 @@ impl Layout {
             0 => (nodes * padded).div_ceil(PAGE),
             _ => nodes.div_ceil(codes_per_page),
         };
+        let signature_words = if meta.version >= 3 && is_inline { signature_words } else { 0 };
+        let (group_nodes, group_blocks) = match PAGE.checked_div(8 * signature_words * nodes) {
+            Some(pages) => (pages * nodes, 1 + pages),
+            None => (nodes, 1 + code_pages),
+        };
         Self {
             first_block: meta.center().end.div_ceil(PAGE) as u32,
             payload,
@@ -119,19 +161,66 @@ impl Layout {
             nodes_per_page: nodes as u32,
             code_pages: code_pages as u32,
             codes_per_page,
+            signature_words,
+            group_nodes: group_nodes as u32,
+            group_blocks: group_blocks as u32,
         }
     }
 
     /// Size of an index with this many nodes.
     pub fn blocks(&self, nodes: u32) -> u32 {
-        self.first_block + nodes.div_ceil(self.nodes_per_page) * (1 + self.code_pages)
+        nodes.checked_sub(1).map_or(self.first_block, |last| self.node(last).0 + 1 + self.code_pages)
     }
 
     /// The block of a node, and its offset there.
     #[inline]
     pub fn node(&self, id: Id) -> (u32, usize) {
-        let (page, slot) = (id / self.nodes_per_page, id % self.nodes_per_page);
-        (self.first_block + page * (1 + self.code_pages), slot as usize * self.node_bytes)
+        let (first, position) = self.group(id);
+        let (page, slot) = (position / self.nodes_per_page, position % self.nodes_per_page);
+        (first + u32::from(self.has_signatures()) + page, slot as usize * self.node_bytes)
+    }
+
+    /// The first block of a node's group, and its position among the group's nodes.
+    #[inline]
+    pub fn group(&self, id: Id) -> (u32, u32) {
+        (self.first_block + id / self.group_nodes * self.group_blocks, id % self.group_nodes)
+    }
+
+    #[inline]
+    pub fn has_signatures(&self) -> bool {
+        self.signature_words > 0
+    }
+
+    /// The block of a node's signature, and its 64-bit words there.
+    #[inline]
+    pub fn signature(&self, id: Id) -> (u32, Range<usize>) {
+        let (block, position) = self.group(id);
+        (block, position as usize * self.signature_words..(position as usize + 1) * self.signature_words)
+    }
+
+    /// Bytes of an exact vector per fragment. They follow its link count, or else take the place of its separate code.
+    pub fn fragment_bytes(&self) -> usize {
+        if self.code_pages == 0 { self.node_bytes - LINKS } else { self.code_bytes }
+    }
+
+    /// Passes to `write` the blocks, offsets and bytes of a node. The header comes last.
+    pub fn write_node(&self, id: Id, node: &Node, mut write: impl FnMut(u32, usize, &[u8])) {
+        if self.has_signatures() {
+            let (block, words) = self.signature(id);
+            write(block, 8 * words.start, bytemuck::cast_slice(&signature::encode(node.code)));
+        }
+        self.code_pieces(id).for_each(|(block, at, part)| write(block, at, &node.code[part]));
+        let (block, at) = self.node(id);
+        write(block, at, &self.encode(node));
+    }
+
+    /// The same for a fragment.
+    pub fn write_fragment(&self, id: Id, header: Header, bytes: &[u8], mut write: impl FnMut(u32, usize, &[u8])) {
+        for (block, at, part) in self.code_pieces(id).filter(|piece| piece.2.start < bytes.len()) {
+            write(block, at, &bytes[part.start..part.end.min(bytes.len())]);
+        }
+        let ((block, at), inline) = (self.node(id), if self.code_pages == 0 { bytes } else { &[] });
+        write(block, at, &[bytemuck::bytes_of(&header), &encode_links(&[]), inline].concat());
     }
 
     /// Position of the code in a node; `None` if codes are stored separately.
@@ -165,7 +254,7 @@ impl Layout {
     }
 
     /// The bytes of a node.
-    pub fn encode(&self, header: Header, links: &[Id], payload: &[u8], code: &[u8]) -> Vec<u8> {
+    fn encode(&self, &Node { header, links, payload, code }: &Node) -> Vec<u8> {
         let mut node = [bytemuck::bytes_of(&header), &encode_links(links)].concat();
         node.resize(self.node_bytes, 0);
         node[self.payload.clone()].copy_from_slice(payload);
@@ -207,12 +296,12 @@ pub struct Meta {
 
 impl Meta {
     const MAGIC: u32 = 0x4f52_484e;
-    const VERSION: u16 = 2;
+    const VERSION: u16 = 3;
 
     pub fn new(class: u16, dimensions: u32, m: usize, codec: &Codec, payload_bytes: usize) -> Self {
         Self {
             magic: Self::MAGIC,
-            version: Self::VERSION,
+            version: if super::needs_previous_format() { 2 } else { Self::VERSION },
             dimensions_low: dimensions as u16,
             class,
             m: m as u16,
@@ -233,6 +322,10 @@ impl Meta {
 
     pub fn is_supported(&self) -> bool {
         self.magic == Self::MAGIC && (1..=Self::VERSION).contains(&self.version)
+    }
+
+    pub fn can_widen(&self) -> bool {
+        self.version >= 3
     }
 
     pub fn dimensions(&self) -> u32 {
@@ -260,18 +353,23 @@ mod unit {
     use std::collections::HashSet;
 
     fn layout(version: u16, m: u16, code_bytes: usize) -> Layout {
-        Layout::new(&Meta { version, m, ..bytemuck::Zeroable::zeroed() }, code_bytes)
+        Layout::new(&Meta { version, m, ..bytemuck::Zeroable::zeroed() }, code_bytes, 1 + code_bytes.div_ceil(64))
     }
 
     #[test]
     fn codes_are_whole_and_do_not_overlap() {
         for bytes in [1, 3, 128, 768, 1024, 1536, 2048, 5000, 16_000].map(|dimensions| 4 * dimensions) {
-            for (version, m) in [(1, 2), (1, 16), (1, 100), (2, 2), (2, 16), (2, 100)] {
+            for (version, m) in [(1, 2), (1, 16), (1, 100), (2, 2), (2, 16), (2, 100), (3, 2), (3, 100)] {
                 let layout = layout(version, m, bytes);
                 let mut taken = HashSet::new();
-                for id in 0..3 * layout.nodes_per_page {
+                for id in 0..3 * layout.group_nodes {
                     let (page, at) = layout.node(id);
                     assert!(at + layout.node_bytes <= PAGE && page < layout.blocks(id + 1));
+                    if layout.has_signatures() {
+                        let (block, words) = layout.signature(id);
+                        assert!(block < page && 8 * words.end <= PAGE && taken.insert((block, words.start)));
+                    }
+                    assert!(taken.insert((page, at)));
                     let mut next = layout.inline_code().map_or(0, |code| code.len());
                     for (page, at, part) in layout.code_pieces(id) {
                         assert!(part.start == next && at % 4 == 0 && at + part.len() <= PAGE);
@@ -287,7 +385,7 @@ mod unit {
     #[test]
     fn nodes_round_trip() {
         let (layout, header) = (layout(2, 4, 3), Header::new(Tid { block: 7, offset: 9 }, 2, 5));
-        let node = layout.encode(header, &[8, 2, 3, 4, 5, 6, 7, 1], &[], b"abc");
+        let node = layout.encode(&Node { header, links: &[8, 2, 3, 4, 5, 6, 7, 1], payload: &[], code: b"abc" });
         assert_eq!((Header::of(&node), layout.links(&node)), (header, &[1, 2, 3, 4, 5, 6, 7, 8][..]));
         assert_eq!(&node[layout.inline_code().unwrap()], b"abc");
         assert_eq!(Header::of(&[0; 16]).state(), State::Free);

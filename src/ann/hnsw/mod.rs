@@ -4,10 +4,11 @@
 //! has another node there, which points to the one below. Rows with equal codes form a chain behind one linked node.
 //!
 //! - Algorithms: [`orochi_vectors::hnsw`].
-//! - Storage: [`layout`] and [`pages`], for both format versions.
-//! - Callbacks: [`handler`], [`options`], [`build`], [`insert`], [`scan`], and [`vacuum`] with [`repair`].
+//! - Storage: [`layout`], [`pages`] and [`fragments`], for all format versions.
+//! - Callbacks: [`handler`], [`options`], [`build`] with [`spool`] and [`writer`], [`insert`], [`scan`], and [`vacuum`] with [`repair`].
 
 mod build;
+mod fragments;
 mod handler;
 mod insert;
 mod layout;
@@ -15,4 +16,13 @@ mod options;
 mod pages;
 mod repair;
 mod scan;
+mod spool;
 mod vacuum;
+mod writer;
+
+/// Tells whether servers of the previous release may read this one's files. Set when the library is loaded.
+pub static IS_UPGRADING: std::sync::OnceLock<fn() -> bool> = std::sync::OnceLock::new();
+
+fn needs_previous_format() -> bool {
+    IS_UPGRADING.get().is_some_and(|is_upgrading| is_upgrading())
+}

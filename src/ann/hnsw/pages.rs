@@ -1,14 +1,15 @@
 //! The graph on the pages of an index. Where two pages are locked at once, the lower block is locked first.
 
-use super::layout::{Header, LINK_COUNT, Layout, Meta, PAGE, State, encode_links};
+use super::layout::{Header, LINK_COUNT, Layout, Meta, Node, PAGE, State, encode_links};
 use crate::ann::indexed::{Tid, refuse_pages};
 use crate::pg::error::OrochiError;
-use crate::pg::index::index_pages::{Patch, extend, patch_pages, prefetch, read};
+use crate::pg::index::index_pages::{Patch, extend, patch_pages, peek, prefetch, read};
 use crate::pg::{Rel, check_for_interrupts};
 use bytemuck::bytes_of;
 use orochi_vectors::hnsw::codec::Codec;
 use orochi_vectors::hnsw::graph::{Graph, Id, MAX_NODES, NONE, PREFETCH_BYTES};
 use orochi_vectors::space::{Metric, Space, is_sparse};
+use std::borrow::Cow;
 use std::ops::Range;
 
 /// An open index.
@@ -16,6 +17,7 @@ pub struct Pages {
     pub index: Rel,
     pub layout: Layout,
     pub dimensions: u32,
+    pub can_widen: bool,
     codec: Codec,
     m: usize,
     is_logged: bool,
@@ -26,8 +28,16 @@ impl Pages {
         let meta = read(index, 0, Meta::of);
         let codec =
             meta.is_supported().then(|| read_codec(index, &meta)).flatten().unwrap_or_else(|| refuse_pages(index));
-        let layout = Layout::new(&meta, codec.bytes());
-        Self { index, layout, dimensions: meta.dimensions(), codec, m: meta.m.into(), is_logged: index.needs_wal() }
+        let layout = Layout::of(&meta, &codec);
+        Self {
+            index,
+            layout,
+            dimensions: meta.dimensions(),
+            can_widen: meta.can_widen(),
+            codec,
+            m: meta.m.into(),
+            is_logged: index.needs_wal(),
+        }
     }
 
     /// Opens an index whose build will log all pages at its end.
@@ -41,6 +51,10 @@ impl Pages {
 
     fn patch<R>(&self, block: u32, edit: impl FnOnce(&[u8], &mut Patch) -> R) -> R {
         patch_pages(self.index, self.is_logged, [block], |[page], [patch]| edit(page, patch))
+    }
+
+    pub fn write(&self, block: u32, at: usize, bytes: &[u8]) {
+        self.patch(block, |_, patch| patch.write(at, bytes));
     }
 
     pub fn edit_meta<R>(&self, edit: impl FnOnce(&mut Meta) -> R) -> R {
@@ -89,13 +103,18 @@ impl Pages {
         })
     }
 
-    fn allocate(&self) -> Id {
+    /// Raises an error if an index with this many nodes cannot have another.
+    pub fn check_capacity(&self, nodes: u32) {
+        if nodes >= MAX_NODES {
+            let what = format!("index \"{}\" cannot have more than {MAX_NODES} nodes", self.index.name());
+            OrochiError::TooMuch { what }.raise();
+        }
+    }
+
+    pub fn allocate(&self) -> Id {
         let id = self.edit_meta(|meta| match meta.free {
-            NONE if meta.nodes >= MAX_NODES => {
-                let what = format!("index \"{}\" cannot have more than {MAX_NODES} nodes", self.index.name());
-                OrochiError::TooMuch { what }.raise()
-            }
             NONE => {
+                self.check_capacity(meta.nodes);
                 meta.nodes += 1;
                 meta.nodes - 1
             }
@@ -109,13 +128,9 @@ impl Pages {
     }
 
     /// Stores a new node, to which nothing links yet.
-    pub fn add(&self, header: Header, links: &[Id], payload: &[u8], code: &[u8]) -> Id {
+    pub fn add(&self, node: &Node) -> Id {
         let id = self.allocate();
-        for (block, at, part) in self.layout.code_pieces(id) {
-            self.patch(block, |_, patch| patch.write(at, &code[part]));
-        }
-        let ((block, at), node) = (self.layout.node(id), self.layout.encode(header, links, payload, code));
-        self.patch(block, |_, patch| patch.write(at, &node));
+        self.layout.write_node(id, node, |block, at, bytes| self.write(block, at, bytes));
         id
     }
 
@@ -197,6 +212,17 @@ impl Graph for Pages {
                 }
             });
         }
+    }
+
+    #[inline]
+    fn read_signatures(&self, ids: &[Id], out: &mut Vec<u64>) {
+        let places = || ids.iter().map(|id| self.layout.signature(*id));
+        places().for_each(|(block, words)| prefetch(self.index, block, 8 * words.start..8 * words.end));
+        places().for_each(|(block, words)| peek(self.index, block, words, out));
+    }
+
+    fn exact(&self, id: Id) -> Option<Cow<'_, [u8]>> {
+        self.can_widen.then(|| super::fragments::load(self, id))?.map(Cow::Owned)
     }
 
     fn below(&self, id: Id) -> Option<Id> {

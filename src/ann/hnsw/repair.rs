@@ -6,9 +6,11 @@ use super::options::Options;
 use super::pages::Pages;
 use crate::pg::index::index_pages::wait_for_writers;
 use crate::pg::index::vacuum::breathe;
-use orochi_vectors::hnsw::graph::{Entry, Found, Graph, Id, NONE, descend};
+use orochi_vectors::hnsw::beam::{Target, descend};
+use orochi_vectors::hnsw::graph::{Entry, Found, Graph, Id, NONE};
 use orochi_vectors::hnsw::linking::{append_link, choose, link_back, nearest};
 use orochi_vectors::hnsw::node_set::NodeSet;
+use orochi_vectors::hnsw::widening::Point;
 
 /// The headers of all nodes, read page by page.
 pub fn headers(pages: &Pages) -> impl Iterator<Item = (Id, Header)> {
@@ -112,16 +114,16 @@ fn walk(pages: &Pages, from: Id, dead: &NodeSet, reached: &mut NodeSet) {
 /// The nearest accepted nodes that a node could link to.
 fn search(pages: &Pages, id: Id, level: u8, accept: impl Fn(Id) -> bool) -> Vec<Found> {
     let Some(entry) = pages.meta().entry() else { return Vec::new() };
-    let (code, width) = (pages.codes(&[id]), Options::of(pages.index).ef_construction);
-    let descent = descend(pages, &|other| pages.codec().between(&code, other), entry, width);
-    nearest(pages, &descent, &code, level, width, |other| {
+    let (point, width) = (Point::of_node(pages, id), Options::of(pages.index).ef_construction);
+    let descent = descend(pages, &point, entry, width);
+    nearest(pages, &descent, &point, level, width, |other| {
         other != id && accept(other) && pages.is_linkable(other, level)
     })
 }
 
 /// Replaces links to dead nodes with links to their neighbours. All other links stay, since a node may depend on any of them.
 fn replace_dead_links(pages: &Pages, id: Id, level: u8, dead: &NodeSet) {
-    let code = pages.codes(&[id]);
+    let point = Point::of_node(pages, id);
     loop {
         breathe();
         let before = pages.links(id);
@@ -134,9 +136,7 @@ fn replace_dead_links(pages: &Pages, id: Id, level: u8, dead: &NodeSet) {
         others.dedup();
         others.retain(|other| *other != id && !dead.contains(*other) && !kept.contains(other));
         let mut candidates = Vec::with_capacity(others.len());
-        pages.read_codes(&others, |other, its_code| {
-            candidates.push(Found::new(pages.codec().between(&code, its_code), other))
-        });
+        point.measure(pages, &others, &mut candidates);
         candidates.sort_unstable();
         // A dead node of an interrupted VACUUM may link to freed ones.
         candidates.retain(|candidate| pages.is_linkable(candidate.id(), level));

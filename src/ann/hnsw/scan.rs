@@ -8,9 +8,10 @@ use crate::ann::indexed::vector_bytes;
 use crate::ann::search::{Candidate, Effort, Filter, Mode, Search, Work, settings};
 use crate::pg::pg_sys::Datum;
 use crate::pg::{Rel, check_for_interrupts};
-use orochi_vectors::hnsw::codec::Query;
-use orochi_vectors::hnsw::graph::{Beam, Found, Graph, Id, NONE, descend};
+use orochi_vectors::hnsw::beam::{Beam, Target};
+use orochi_vectors::hnsw::graph::{Found, Graph, Id, NONE};
 use orochi_vectors::hnsw::node_set::NodeSet;
+use orochi_vectors::hnsw::query::Query;
 use std::collections::BinaryHeap;
 
 /// Rounds grow with the number of candidates so far, up to this size.
@@ -27,7 +28,7 @@ const PREVIEW_RATIO: usize = 2;
 
 /// Where further nodes come from.
 enum Stage {
-    Graph(Beam),
+    Graph(Box<Beam>),
     /// The rest of the last sequential pass, and whether it left nodes out.
     Sequential(std::vec::IntoIter<Found>, bool),
     Finished,
@@ -49,13 +50,14 @@ impl Search for Scan {
     unsafe fn start(index: Rel, query: Option<Datum>) -> Self {
         let (pages, ef_search) = (Pages::open(index), settings::ef_search());
         // SAFETY: the operators take two values of the indexed type, and the key is only used to prepare the query.
-        let query = pages.codec().query(query.map(|value| unsafe { checked_key(value, pages.dimensions) }));
+        let key = query.map(|value| unsafe { checked_key(value, pages.dimensions) });
+        let query = Query::new(pages.codec(), key, pages.layout.has_signatures());
         let meta = pages.meta();
         let beam = match meta.entry() {
-            Some(entry) => descend(&pages, &|code| query.distance(code), entry, ef_search).beam(&pages, 0),
+            Some(entry) => Beam::for_query(&pages, &query, entry, ef_search),
             None => Beam::new([]),
         };
-        let (stage, nodes) = (Stage::Graph(beam), meta.nodes as usize);
+        let (stage, nodes) = (Stage::Graph(Box::new(beam)), meta.nodes as usize);
         Self { pages, query, stage, nodes, ef_search, taken: NodeSet::new(), total_width: 0 }
     }
 
@@ -71,7 +73,7 @@ impl Search for Scan {
             && filter.is_active()
             && self.total_width >= ROUNDS_BEFORE_PREVIEW * self.ef_search
         {
-            beam.preview(PREVIEW_RATIO * width, &mut nodes);
+            beam.preview(&self.pages, &self.query, PREVIEW_RATIO * width, &mut nodes);
         }
         self.total_width += width;
         nodes.iter().for_each(|found| self.pages.prefetch_links(found.id()));
@@ -98,11 +100,11 @@ impl Scan {
                 settings::max_scan_tuples().max(share).min(settings::scan_memory() / size_of::<Found>())
             };
             let found = if beam.visited == 0 || beam.visited < max_visited() {
-                beam.next_round(&self.pages, &|code| self.query.distance(code), width)
+                beam.next_round(&self.pages, &self.query, width)
             } else if is_complete() {
                 Vec::new()
             } else {
-                beam.drain(width)
+                beam.drain(&self.pages, &self.query, width)
             };
             if !found.is_empty() {
                 return found;
@@ -124,14 +126,15 @@ impl Scan {
     /// Finds the nearest nodes that have not been taken, as many as memory allows.
     fn sequential_pass(&self) -> Stage {
         let capacity = (settings::scan_memory() / size_of::<Found>()).max(self.nodes / MAX_PASSES);
-        let (mut nearest, mut has_more) = (BinaryHeap::new(), false);
+        let (mut nearest, mut has_more, mut measured) = (BinaryHeap::new(), false, Vec::new());
         for ids in self.pages.node_pages() {
             check_for_interrupts();
             let is_wanted = |id, node: &[u8]| (!self.taken.contains(id) && Header::of(node).has_row()).then_some(id);
-            self.pages.read_codes(&self.pages.read_page(ids, is_wanted), |id, code| {
-                nearest.push(Found::new(self.query.distance(code), id));
+            self.query.measure(&self.pages, &self.pages.read_page(ids, is_wanted), &mut measured);
+            for found in measured.drain(..) {
+                nearest.push(found);
                 has_more |= nearest.len() > capacity && nearest.pop().is_some();
-            });
+            }
         }
         let mut nearest = nearest.into_vec();
         nearest.sort_unstable();
@@ -147,9 +150,7 @@ impl Scan {
                 Header::of(node)
             });
             if header.has_row() && filter.passes(payload) {
-                let tid = header.tid();
-                self.pages
-                    .read_codes(&[id], |_, code| out.push(Candidate { bound: self.query.lower_bound(code), tid }));
+                out.push(Candidate { bound: self.query.lower_bound(&self.pages, id), tid: header.tid() });
             }
             id = header.next_twin;
         }

@@ -3,7 +3,7 @@
 //! 1. Their nodes become vacant, which hides the rows from scans.
 //! 2. Vacant nodes become dead, unless they head a chain of twins. Insertions no longer link to them.
 //! 3. The graph is [repaired](super::repair) so that it does not depend on dead nodes.
-//! 4. They are put on the free list.
+//! 4. They are put on the free list, after their fragments.
 //!
 //! Every step leaves a valid index, and the next VACUUM completes an interrupted one. It needs at most 6 bytes per node.
 
@@ -35,7 +35,8 @@ pub unsafe extern "C-unwind" fn bulk_delete(
 
 fn remove(pages: &Pages, is_gone: impl Fn(Tid) -> bool) -> Removed {
     let mut removed = Removed { rows: 0, live: 0 };
-    let [mut vacant, mut dead, mut upper, mut has_twin, mut is_twin] = std::array::from_fn(|_| NodeSet::new());
+    let [mut vacant, mut dead, mut upper, mut has_twin, mut is_twin, mut fragments] =
+        std::array::from_fn(|_| NodeSet::new());
     for (id, mut header) in headers(pages) {
         if header.has_row() && is_gone(header.tid()) {
             header = pages.edit_header(id, |header| header.with_state(State::Vacant));
@@ -46,6 +47,7 @@ fn remove(pages: &Pages, is_gone: impl Fn(Tid) -> bool) -> Removed {
             State::Vacant => _ = vacant.insert(id),
             State::Dead => _ = dead.insert(id),
             State::Live if header.level > 0 => _ = upper.insert(id),
+            State::Fragment => _ = fragments.insert(id),
             State::Live | State::Free => {}
         }
         if header.is_linkable() && header.next_twin != NONE {
@@ -70,6 +72,12 @@ fn remove(pages: &Pages, is_gone: impl Fn(Tid) -> bool) -> Removed {
     repair(pages, &dead);
     // An insertion that came across a dead node must not see its number reused.
     wait_for_writers(pages.index);
+    for id in fragments.iter().rev() {
+        vacuum::breathe();
+        if pages.header(id).as_fragment().is_some_and(|(owner, _)| dead.contains(owner)) {
+            pages.free(id);
+        }
+    }
     for id in dead.iter().rev() {
         vacuum::breathe();
         pages.free(id);
@@ -91,7 +99,7 @@ fn prune_chain(pages: &Pages, mut previous: Id, kept: &mut NodeSet, dead: &mut N
                 previous = id;
                 continue;
             }
-            State::Free => NONE,
+            State::Free | State::Fragment => NONE,
             State::Vacant | State::Dead => {
                 dead.insert(id);
                 pages.edit_header(id, |header| header.with_state(State::Dead)).next_twin

@@ -178,6 +178,18 @@ pub unsafe fn pin_recent(relation: pg_sys::Relation, block: pg_sys::BlockNumber,
     }
 }
 
+/// The words of the buffer tag of a block in a relation's main fork.
+#[inline]
+pub fn buffer_tag(relation: super::Rel, block: pg_sys::BlockNumber) -> [u32; 5] {
+    // SAFETY: the relation is open.
+    let (entry, file) = (unsafe { &*relation.raw() }, relation.file());
+    #[cfg(feature = "pg15")]
+    let tablespace = entry.rd_node.spcNode;
+    #[cfg(not(feature = "pg15"))]
+    let tablespace = entry.rd_locator.spcOid;
+    [tablespace.to_u32(), file.database, file.number, pg_sys::ForkNumber::MAIN_FORKNUM as u32, block]
+}
+
 /// The storage manager's entry of a relation's file.
 ///
 /// # Safety

@@ -4,7 +4,7 @@ mod patch;
 mod recent;
 
 pub use patch::{Patch, patch, patch_pages};
-pub use recent::prefetch;
+pub use recent::{peek, prefetch};
 
 use crate::pg::ffi::infallible;
 use crate::pg::{Rel, pg_sys};

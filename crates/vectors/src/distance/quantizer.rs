@@ -13,7 +13,7 @@ use orochi_simd::kernel;
 struct Header {
     /// The decoded vector is the integers times this.
     scale: f32,
-    /// Upper bound of the L2 distance between the vector and the decoded vector.
+    /// Upper bound of the L2 distance between the vector and the decoded vector. The sign bit is a [`mark`].
     error: f32,
     /// Sum of the squared integers.
     squares: u32,
@@ -94,7 +94,28 @@ kernel! {
 /// Upper bound of the L2 distance between the encoded and the decoded vector.
 #[inline]
 pub fn error(code: &[u8]) -> f32 {
-    Header::of(code).error
+    Header::of(code).error.abs()
+}
+
+/// Sets a flag that does not affect any distance.
+pub fn mark(code: &mut [u8], is_marked: bool) {
+    let header = Header { error: if is_marked { -error(code) } else { error(code) }, ..Header::of(code) };
+    code[..HEADER].copy_from_slice(bytemuck::bytes_of(&header));
+}
+
+#[inline]
+pub fn is_marked(code: &[u8]) -> bool {
+    Header::of(code).error.is_sign_negative()
+}
+
+/// The scale and the padded integers, whose product is the decoded vector.
+pub fn parts(code: &[u8]) -> (f32, &[i8]) {
+    (Header::of(code).scale, bytemuck::cast_slice(&code[HEADER..]))
+}
+
+#[inline]
+pub fn norm_squared(code: &[u8]) -> f64 {
+    Header::of(code).norm_squared()
 }
 
 /// L2 norm of the decoded vector.
@@ -167,6 +188,11 @@ impl Query {
     /// Upper bound of the L2 distance between the query and its quantized form.
     pub fn error(&self) -> f32 {
         self.error as f32
+    }
+
+    /// L2 norm of the quantized query.
+    pub fn norm(&self) -> f32 {
+        self.norm_squared.sqrt() as f32
     }
 
     #[inline(always)]
@@ -245,11 +271,6 @@ impl Codes {
     fn wide_dot(self, a: &[u8], b: &[u8]) -> f64 {
         let product = self.0.of(bytemuck::cast_slice(&a[HEADER..]), &b[HEADER..]);
         f64::from(Header::of(a).scale) * f64::from(Header::of(b).scale) * f64::from(product)
-    }
-
-    #[inline]
-    pub fn dot(self, a: &[u8], b: &[u8]) -> f32 {
-        self.wide_dot(a, b) as f32
     }
 
     #[inline]

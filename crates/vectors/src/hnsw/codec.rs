@@ -5,7 +5,8 @@
 
 use crate::distance::Op;
 use crate::distance::quantizer::{self, Codes};
-use crate::space::{Metric, ROUNDING, Space, cosine_bound, is_sparse, normalize};
+use crate::ivfflat::codec::floats;
+use crate::space::{Metric, Space, is_sparse, normalize};
 use crate::sparse::Sparse;
 
 /// Vectors with up to this many dimensions are stored exactly.
@@ -14,9 +15,7 @@ const MAX_EXACT_DIMENSIONS: u16 = 32;
 const MIN_SAMPLE: usize = 32;
 /// Elements of a sparse code: at least, without a sample, and at most.
 const SPARSE_CAPACITY: [usize; 3] = [32, 192, 1000];
-/// Standard deviations of the quantization error that [`l2_bound`] allows for.
-const SIGMAS: f64 = 6.0;
-const KEY_HEADER: usize = 4;
+pub(super) const KEY_HEADER: usize = 4;
 
 #[derive(Debug, Clone)]
 pub enum Codec {
@@ -28,16 +27,17 @@ pub enum Codec {
     Sparse { metric: Metric, capacity: usize },
 }
 
-/// A query vector, prepared for one codec.
-pub enum Query {
-    Exact(Space, Vec<u8>),
-    Quantized(Metric, quantizer::Query),
-    /// A sparse code with all elements.
-    Sparse(Metric, Vec<u8>),
-}
-
 pub fn dimensions_of(key: &[u8]) -> u32 {
     key.first_chunk().map_or(0, |bytes| u32::from_le_bytes(*bytes))
+}
+
+/// False for a zero vector under cosine distance.
+pub fn is_indexed(class: i32, key: &[u8]) -> bool {
+    Metric::of(class) != Some(Metric::Cosine)
+        || match Space::of(class, dimensions_of(key) as u16) {
+            Some(space) => space.numbers(&key[KEY_HEADER..]).any(|element| element != 0.0),
+            None => Sparse::from_bytes(key).is_some_and(|vector| vector.values.iter().any(|value| *value != 0.0)),
+        }
 }
 
 impl Codec {
@@ -86,7 +86,13 @@ impl Codec {
         }
     }
 
-    /// `None` for a zero vector under cosine distance, which is not indexed.
+    /// Whether a key has more elements than a sparse code.
+    pub fn truncates(&self, key: &[u8]) -> bool {
+        let Self::Sparse { capacity, .. } = self else { return false };
+        Sparse::from_bytes(key).is_some_and(|vector| vector.indices.len() > *capacity)
+    }
+
+    /// `None` unless the key [is indexed](is_indexed).
     pub fn encode(&self, key: &[u8]) -> Option<Vec<u8>> {
         match self {
             Self::Exact(space) => space.stored(&key[KEY_HEADER..]),
@@ -99,30 +105,13 @@ impl Codec {
         }
     }
 
-    /// Prepares a query. Without a usable key all rows are equally far, and any vector will do.
-    pub fn query(&self, key: Option<&[u8]>) -> Query {
-        match self {
-            Self::Exact(space) => {
-                Query::Exact(*space, key.and_then(|key| self.encode(key)).unwrap_or_else(|| vec![0; space.bytes()]))
-            }
-            Self::Quantized { space, center, .. } => {
-                let vector = key.and_then(|key| transform(*space, center, key));
-                Query::Quantized(space.metric, quantizer::Query::new(vector.as_ref().unwrap_or(center)))
-            }
-            Self::Sparse { metric, .. } => Query::Sparse(
-                *metric,
-                key.and_then(|key| encode_sparse(*metric, None, key)).unwrap_or_else(|| vec![0; 8]),
-            ),
-        }
-    }
-
-    /// The estimated distance between two codes.
+    /// The estimated distance by which two codes are linked.
     #[inline(always)]
     pub fn between(&self, a: &[u8], b: &[u8]) -> f32 {
         match self {
-            Self::Exact(space) => exact_distance(*space, a, b),
+            Self::Exact(space) => link_distance(*space, a, b),
             Self::Quantized { space, codes, .. } => match space.metric {
-                Metric::InnerProduct => -codes.dot(a, b),
+                Metric::InnerProduct => inverted_distance(codes.l2_squared(a, b), [a, b].map(quantizer::norm_squared)),
                 Metric::L1 => codes.l1(a, b),
                 _ => codes.l2_squared(a, b),
             },
@@ -131,65 +120,34 @@ impl Codec {
     }
 }
 
-impl Query {
-    /// The estimated distance, on the scale of [`Codec::between`].
-    #[inline(always)]
-    pub fn distance(&self, code: &[u8]) -> f32 {
-        match self {
-            Self::Exact(space, query) => exact_distance(*space, query, code),
-            Self::Quantized(Metric::InnerProduct, query) => -query.dot(code),
-            Self::Quantized(Metric::L1, query) => query.l1(code),
-            Self::Quantized(_, query) => query.l2_squared(code),
-            Self::Sparse(metric, query) => sparse_distance(*metric, query, code),
-        }
-    }
-
-    /// A lower bound of the SQL operator's result.
-    pub fn lower_bound(&self, code: &[u8]) -> f64 {
-        match self {
-            Self::Exact(space, query) => space.lower_bound(query, code),
-            Self::Quantized(Metric::InnerProduct, query) => query.negative_dot_bound(code),
-            Self::Quantized(Metric::L1, query) => query.l1_bound(code),
-            Self::Quantized(Metric::Cosine, query) => cosine_bound(l2_bound(query, code)),
-            Self::Quantized(_, query) => l2_bound(query, code),
-            Self::Sparse(metric, query) => {
-                let (estimate, omitted) = (f64::from(self.distance(code)), f64::from(decode_sparse(code).1));
-                let estimate = estimate - ROUNDING * estimate.abs();
-                match metric {
-                    Metric::InnerProduct => {
-                        estimate - omitted * norm(Metric::L2, decode_sparse(query).0.values.iter().copied())
-                    }
-                    Metric::L1 => estimate - omitted,
-                    Metric::Cosine => cosine_bound(estimate.sqrt() - omitted),
-                    _ => estimate.sqrt() - omitted,
-                }
-            }
-        }
-    }
-}
-
-/// A probabilistic lower bound of the L2 distance. The quantization error of a rotated vector has a random direction, so only a
-/// small part of it points towards the query. A violation could cost a row its place, but not put rows out of order.
-fn l2_bound(query: &quantizer::Query, code: &[u8]) -> f64 {
-    let (squared, error) = (f64::from(query.l2_squared(code)), f64::from(quantizer::error(code)));
-    let projected = error * SIGMAS / (code.len() as f64).sqrt();
-    let likely = (squared * (1.0 - ROUNDING) - error * error - 2.0 * projected * squared.sqrt()).sqrt();
-    // `max` ignores the NaN that a negative radicand gives.
-    query.l2_bound(code).max(likely - f64::from(query.error()))
-}
-
-fn exact_distance(space: Space, a: &[u8], b: &[u8]) -> f32 {
+pub(super) fn exact_distance(space: Space, a: &[u8], b: &[u8]) -> f32 {
     if space.metric == Metric::Cosine { Space { metric: Metric::L2, ..space } } else { space }.part(a, b)
 }
 
-fn elements(space: Space, key: &[u8]) -> Option<Vec<f32>> {
-    let mut vector: Vec<f32> = space.numbers(&key[KEY_HEADER..]).collect();
+/// The distance by which two exact vectors are linked.
+pub(super) fn link_distance(space: Space, a: &[u8], b: &[u8]) -> f32 {
+    if space.metric != Metric::InnerProduct {
+        return exact_distance(space, a, b);
+    }
+    let norm_squared = |vector| -f64::from(space.part(vector, vector));
+    inverted_distance(Space { metric: Metric::L2, ..space }.part(a, b), [norm_squared(a), norm_squared(b)])
+}
+
+/// The squared L2 distance of two vectors after each is divided by its squared norm (Zhou et al., "Möbius transformation for
+/// fast inner product search on graph", 2019). Linked by inner product itself, all nodes would point to the few longest vectors.
+#[inline(always)]
+fn inverted_distance(l2_squared: f32, [a, b]: [f64; 2]) -> f32 {
+    if l2_squared == 0.0 { 0.0 } else { ((f64::from(l2_squared) / (a * b)) as f32).min(f32::MAX) }
+}
+
+pub(super) fn elements(space: Space, key: &[u8]) -> Option<Vec<f32>> {
+    let mut vector: Vec<f32> = floats(space, &key[KEY_HEADER..]).into_owned();
     (space.metric != Metric::Cosine || normalize(&mut vector)).then_some(vector)
 }
 
 /// Centres and rotates a vector. Both preserve distances, and reduce the quantization error of embeddings that have a common
 /// offset or a few dominant dimensions.
-fn transform(space: Space, center: &[f32], key: &[u8]) -> Option<Vec<f32>> {
+pub(super) fn transform(space: Space, center: &[f32], key: &[u8]) -> Option<Vec<f32>> {
     let mut vector = elements(space, key)?;
     vector.iter_mut().zip(center).for_each(|(element, center)| *element -= center);
     if space.metric != Metric::L1 {
@@ -217,14 +175,14 @@ fn rotate(block: &mut [f32]) {
     }
 }
 
-fn norm(metric: Metric, values: impl Iterator<Item = f32>) -> f64 {
+pub(super) fn norm(metric: Metric, values: impl Iterator<Item = f32>) -> f64 {
     match metric {
         Metric::L1 => values.map(|value| f64::from(value.abs())).sum(),
         _ => values.map(|value| f64::from(value).powi(2)).sum::<f64>().sqrt(),
     }
 }
 
-fn encode_sparse(metric: Metric, capacity: Option<usize>, key: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn encode_sparse(metric: Metric, capacity: Option<usize>, key: &[u8]) -> Option<Vec<u8>> {
     let vector = Sparse::from_bytes(key)?;
     let mut values = vector.values.to_vec();
     if metric == Metric::Cosine && !normalize(&mut values) {
@@ -246,7 +204,7 @@ fn encode_sparse(metric: Metric, capacity: Option<usize>, key: &[u8]) -> Option<
 }
 
 /// The stored elements, and the norm of the omitted ones.
-fn decode_sparse(code: &[u8]) -> (Sparse<'_>, f32) {
+pub(super) fn decode_sparse(code: &[u8]) -> (Sparse<'_>, f32) {
     let words: &[u32] = bytemuck::cast_slice(code);
     let (indices, values) = words[2..].split_at(words.len() / 2 - 1);
     let count = indices.len().min(words[0] as usize);
@@ -255,7 +213,7 @@ fn decode_sparse(code: &[u8]) -> (Sparse<'_>, f32) {
     (vector, f32::from_bits(words[1]))
 }
 
-fn sparse_distance(metric: Metric, a: &[u8], b: &[u8]) -> f32 {
+pub(super) fn sparse_distance(metric: Metric, a: &[u8], b: &[u8]) -> f32 {
     let (a, b) = (decode_sparse(a).0, decode_sparse(b).0);
     match metric {
         Metric::InnerProduct => -a.sum(Op::Product, b),

@@ -2,7 +2,10 @@
 //!
 //! A link is only dropped if its target stays reachable through another neighbour. So no insertion disconnects a node.
 
-use super::graph::{Descent, Entry, Found, Graph, Id, MAX_LEVEL, NONE, descend};
+use super::beam::{Descent, descend};
+use super::codec::Codec;
+use super::graph::{Entry, Found, Graph, Id, MAX_LEVEL, NONE};
+use super::widening::{Group, Point};
 use crate::space::Metric;
 
 /// A distance counts as a gap between clusters if it is this many times a distance between neighbours.
@@ -15,28 +18,35 @@ pub fn level_for(seed: u64, m: usize) -> u8 {
     ((u64::MAX / hash.max(1)).ilog(m as u64) as u8).min(MAX_LEVEL)
 }
 
-/// Inserts a code into the layers up to `level`, and returns its highest node that may become the entry; `None` if
-/// there is no node to link to.
-///
-/// `create` stores a node, given its layer, the node below and its links. It may decline above layer 0.
+/// A node that [`insert`] needs stored.
+#[derive(Clone, Copy)]
+pub struct NewNode<'a> {
+    pub level: u8,
+    pub below: Id,
+    pub links: &'a [Id],
+    pub is_wide: bool,
+}
+
+/// Inserts a vector into the layers up to `level`, and returns its highest node that may become the entry; `None` if
+/// there is no node to link to, or if `create` declines in layer 0.
 pub fn insert(
     graph: &impl Graph,
     entry: Entry,
-    code: &[u8],
+    point: &Point,
     level: u8,
     width: usize,
-    mut create: impl FnMut(u8, Id, &[Id]) -> Option<Id>,
+    mut create: impl FnMut(NewNode) -> Option<Id>,
 ) -> Option<Entry> {
-    let descent = descend(graph, &|other| graph.codec().between(code, other), entry, width);
-    let search = |layer| nearest(graph, &descent, code, layer, width, |id| graph.is_linkable(id, layer));
+    let descent = descend(graph, point, entry, width);
+    let search = |layer| nearest(graph, &descent, point, layer, width, |id| graph.is_linkable(id, layer));
     let mut found = search(0);
     found.first()?;
     let mut links = choose(graph, &found, Vec::new(), 0);
-    let own_distance = graph.codec().between(code, code);
-    let twin = found.iter().find(|other| other.distance() == own_distance && graph.codes(&[other.id()]) == code);
-    let lowest = create(0, NONE, if twin.is_some() { &[] } else { &links })?;
+    let twin = point.twin(graph, &found);
+    let is_wide = twin.is_none() && point.needs_widening(graph, &found);
+    let lowest = create(NewNode { level: 0, below: NONE, links: if twin.is_some() { &[] } else { &links }, is_wide })?;
     if let Some(twin) = twin {
-        if graph.chain(twin.id(), lowest) {
+        if graph.chain(twin, lowest) {
             return Some((lowest, 0));
         }
         graph.replace_links(lowest, &[], &links);
@@ -47,7 +57,7 @@ pub fn insert(
         let layer = top.1 + 1;
         found = search(layer);
         links = choose(graph, &found, Vec::new(), layer);
-        let Some(id) = create(layer, top.0, &links) else { break };
+        let Some(id) = create(NewNode { level: layer, below: top.0, links: &links, is_wide }) else { break };
         link_back(graph, id, &links, layer);
         top = (id, layer);
     }
@@ -60,14 +70,14 @@ pub fn insert(
 pub fn nearest(
     graph: &impl Graph,
     descent: &Descent,
-    code: &[u8],
+    point: &Point,
     level: u8,
     width: usize,
     accept: impl Fn(Id) -> bool,
 ) -> Vec<Found> {
     let mut beam = descent.beam(graph, level);
     loop {
-        let mut found = beam.next_round(graph, &|other| graph.codec().between(code, other), width);
+        let mut found = beam.next_round(graph, point, width);
         let is_exhausted = found.len() < width;
         found.retain(|found| accept(found.id()));
         if is_exhausted || !found.is_empty() {
@@ -81,34 +91,31 @@ pub fn nearest(
 /// A search that descends into another cluster rarely finds its way out, so such a node is promoted.
 fn is_uncovered(graph: &impl Graph, neighbours: &[Found], above: &[Found]) -> bool {
     let ratio = match graph.codec().metric() {
-        Metric::InnerProduct => return false,
-        Metric::L2 | Metric::Cosine => GAP_RATIO * GAP_RATIO,
+        Metric::InnerProduct if matches!(graph.codec(), Codec::Sparse { .. }) => return false,
+        Metric::InnerProduct | Metric::L2 | Metric::Cosine => GAP_RATIO * GAP_RATIO,
         Metric::L1 | Metric::Hamming | Metric::Jaccard => GAP_RATIO,
     };
     let ([first, _, third, ..], [above, ..]) = (neighbours, above) else { return false };
-    let codes = graph.codes(&[first.id(), third.id()]);
-    let (a, b) = codes.split_at(codes.len() / 2);
-    above.distance() > ratio * third.distance() || first.distance() > ratio * graph.codec().between(a, b)
+    let spacing = Group::new(graph, &[first.id(), third.id()]).between(0, 1);
+    above.distance() > ratio * third.distance() || first.distance() > ratio * spacing
 }
 
 /// Extends `links` from candidates sorted by distance: first with those that are nearer to the node than to any link, so that
 /// links lead in all directions, then with the nearest others. Leaves space for links that are added later.
 pub fn choose(graph: &impl Graph, candidates: &[Found], mut links: Vec<Id>, level: u8) -> Vec<Id> {
-    let (codec, max) = (graph.codec(), graph.max_links(level));
-    let (mut codes, mut skipped) = (graph.codes(&links), Vec::with_capacity(candidates.len()));
-    codes.reserve(max * codec.bytes());
+    let max = graph.max_links(level);
+    let (mut group, mut skipped) = (Group::new(graph, &links), Vec::with_capacity(candidates.len()));
     for candidate in candidates {
         if links.len() >= max * 3 / 4 {
             break;
         }
-        graph.read_codes(&[candidate.id()], |id, code| {
-            if codes.chunks_exact(code.len()).any(|link| codec.between(code, link) < candidate.distance()) {
-                skipped.push(id);
-            } else {
-                links.push(id);
-                codes.extend_from_slice(code);
-            }
-        });
+        group.extend(&[candidate.id()]);
+        if (0..links.len()).any(|link| group.between(links.len(), link) < candidate.distance()) {
+            group.pop();
+            skipped.push(candidate.id());
+        } else {
+            links.push(candidate.id());
+        }
     }
     skipped.truncate((max / 2).saturating_sub(links.len()));
     links.append(&mut skipped);
@@ -172,17 +179,16 @@ fn admit(graph: &impl Graph, owner: Id, new: Id, level: u8, must: bool) -> bool 
 /// A link is redundant if a nearer neighbour is closer to its target than the owner is. Detours thus consist of shorter links,
 /// and two concurrent insertions cannot each rely on the link that the other drops.
 fn least_useful(graph: &impl Graph, owner: Id, links: &[Id], new: Id, level: u8, must: bool) -> Option<(Id, bool)> {
-    let (codec, ids) = (graph.codec(), [&[owner, new], links].concat());
-    let (codes, bytes) = (graph.codes(&ids), codec.bytes());
-    let code = |position: u32| &codes[position as usize * bytes..][..bytes];
+    let ids = [&[owner, new], links].concat();
+    let group = Group::new(graph, &ids);
+    let between = |a: u32, b: u32| group.between(a as usize, b as usize);
     let id = |ranked: &Found| ids[ranked.id() as usize];
     let mut ranked: Vec<Found> =
-        (1..ids.len() as u32).map(|position| Found::new(codec.between(code(0), code(position)), position)).collect();
+        (1..ids.len() as u32).map(|position| Found::new(between(0, position), position)).collect();
     ranked.sort_unstable();
     let (mut redundant, mut onward) = (None, Vec::new());
     for (rank, link) in ranked.iter().enumerate().rev() {
-        let mut closer =
-            ranked[..rank].iter().filter(|other| codec.between(code(other.id()), code(link.id())) < link.distance());
+        let mut closer = ranked[..rank].iter().filter(|other| between(other.id(), link.id()) < link.distance());
         if id(link) == new {
             if !must && closer.next().is_some() {
                 return None;

@@ -2,19 +2,24 @@
 //!
 //! The rows are loaded first and do not change; node `n` is row `n` in layer 0, and the nodes of higher layers follow. Links are
 //! read without a lock, and replaced under a spinlock per node.
+//!
+//! Unless the rows include their exact vectors, those that need [widening](super::widening) are deferred: they are not linked.
 
 use super::codec::Codec;
 use super::graph::{Entry, Graph, Id, MAX_NODES, NONE, PREFETCH_BYTES};
-use super::linking;
+use super::linking::{self, NewNode};
+use super::widening::Point;
 use orochi_simd::prefetch;
+use std::borrow::Cow;
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 
-/// Words before the nodes, a cache line: rows claimed, upper nodes allocated, and the entry.
+/// Words before the nodes, a cache line: rows claimed, upper nodes allocated, the entry, and rows deferred.
 const HEADER: usize = 16;
 const CLAIMED: usize = 0;
 const UPPER_NODES: usize = 1;
 const ENTRY: usize = 2;
+const DEFERRED: usize = 3;
 
 /// Words of a node. `NEXT_TWIN` holds the complement, so that zeroed memory means none.
 const LOCK: usize = 0;
@@ -24,6 +29,11 @@ const BELOW: usize = 3;
 const NEXT_TWIN: usize = 4;
 const COUNT: usize = 5;
 const LINKS: usize = 6;
+
+/// The `LEVEL` of a deferred row.
+const DEFERRED_LEVEL: u32 = u32::MAX;
+/// Linking stops when more than one in this many rows are deferred.
+const MAX_DEFERRED_SHARE: usize = 16;
 
 /// A prime above [`MAX_NODES`]. Multiplying by it shuffles the rows, since sorted input yields a poor graph.
 const SHUFFLE: u64 = 2_654_435_761;
@@ -37,6 +47,8 @@ pub struct Shape {
     pub rows: usize,
     /// Size of a row, which starts with its code; a multiple of 4.
     pub row_bytes: usize,
+    /// Size of the exact vector that follows the code; 0 if there is none.
+    pub exact_bytes: usize,
     pub m: usize,
 }
 
@@ -44,6 +56,12 @@ impl Shape {
     /// Allows for the expected upper nodes and for promoted ones.
     fn max_nodes(self) -> usize {
         self.rows + self.rows / (self.m - 1) + self.rows / 8 + 64
+    }
+
+    /// The start of a key's row: its code, and its exact vector if rows have one.
+    pub fn encode(self, codec: &Codec, key: &[u8]) -> Option<Vec<u8>> {
+        let code = codec.encode(key)?;
+        Some(if self.exact_bytes == 0 { code } else { [codec.with_width(&code, true), codec.exact(key)?].concat() })
     }
 
     /// Size of the part that changes.
@@ -104,19 +122,42 @@ impl Memory<'_> {
         (id, self.level(id))
     }
 
+    pub fn is_deferred(&self, id: Id) -> bool {
+        self.node(id)[LEVEL].load(Relaxed) == DEFERRED_LEVEL
+    }
+
+    /// Whether so many rows were deferred that the build should start again with exact vectors.
+    pub fn is_abandoned(&self) -> bool {
+        self.words[DEFERRED].load(Relaxed) as usize > self.shape.rows / MAX_DEFERRED_SHARE
+    }
+
+    /// The exact vector of a node, if it is still needed in the finished graph.
+    pub fn needed_exact(&self, id: Id) -> Option<Cow<'_, [u8]>> {
+        let (exact, code) = (self.exact(id)?, |id| &self.row(id)[..self.codec.bytes()]);
+        let links = self.links(self.root((id, self.level(id)))?);
+        links.into_iter().any(|link| self.codec.is_unresolved(code(id), code(link))).then_some(exact)
+    }
+
     /// Links a row that no other worker has claimed. Returns how many rows are claimed, or `None` if none was left.
-    pub fn link_next_row(&self, width: usize) -> Option<u64> {
+    pub fn link_next_row(&self, width: usize, may_defer: bool) -> Option<u64> {
         let (turn, rows) = (u64::from(self.words[CLAIMED].fetch_add(1, Relaxed)) + 1, self.shape.rows as u64);
-        let row = (turn < rows).then(|| (turn * SHUFFLE % rows) as Id)?;
-        let (code, level) = (&self.row(row)[..self.codec.bytes()], linking::level_for(turn, self.shape.m));
-        let create = |level, below, links: &[Id]| self.create(row, level, below, links);
-        if let Some((top, level)) = linking::insert(self, self.entry(), code, level, width, create) {
+        let row = (turn < rows && !self.is_abandoned()).then(|| (turn * SHUFFLE % rows) as Id)?;
+        let (point, level) = (Point::of_node(self, row), linking::level_for(turn, self.shape.m));
+        let create = |node: NewNode| {
+            if node.is_wide && may_defer && self.shape.exact_bytes == 0 {
+                self.node(row)[LEVEL].store(DEFERRED_LEVEL, Relaxed);
+                self.words[DEFERRED].fetch_add(1, Relaxed);
+                return None;
+            }
+            self.create(row, node)
+        };
+        if let Some((top, level)) = linking::insert(self, self.entry(), &point, level, width, create) {
             let _ = self.words[ENTRY].fetch_update(AcqRel, Acquire, |entry| (level > self.level(entry)).then_some(top));
         }
         Some(turn + 1)
     }
 
-    fn create(&self, row: Id, level: u8, below: Id, links: &[Id]) -> Option<Id> {
+    fn create(&self, row: Id, NewNode { level, below, links, .. }: NewNode) -> Option<Id> {
         let id = if level == 0 { row } else { self.shape.rows as Id + self.words[UPPER_NODES].fetch_add(1, Relaxed) };
         if id as usize >= self.shape.max_nodes() {
             return None;
@@ -154,6 +195,10 @@ impl Graph for Memory<'_> {
             prefetch(&code[code.len() - 1..]);
         });
         ids.iter().for_each(|id| visit(*id, &self.row(*id)[..bytes]));
+    }
+
+    fn exact(&self, id: Id) -> Option<Cow<'_, [u8]>> {
+        (self.shape.exact_bytes > 0).then(|| self.row(id)[self.codec.bytes()..][..self.shape.exact_bytes].into())
     }
 
     fn below(&self, id: Id) -> Option<Id> {

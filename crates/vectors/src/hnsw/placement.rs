@@ -16,7 +16,7 @@ pub fn place(graph: &Memory, per_page: usize, poll: impl Fn()) -> Placement {
     let (mut order, mut positions) = (Vec::with_capacity(nodes), vec![NONE; nodes]);
     let (mut votes, mut frontier, mut links) = (vec![0u16; nodes], Vec::<Id>::new(), Vec::new());
     // The upper layers come first.
-    let mut seeds = (0..graph.nodes()).rev();
+    let mut seeds = (0..graph.nodes()).rev().filter(|id| !graph.is_deferred(*id));
     loop {
         let favourite = (0..frontier.len()).rev().max_by_key(|position| votes[frontier[*position] as usize]);
         let next = favourite.map(|position| frontier.swap_remove(position));

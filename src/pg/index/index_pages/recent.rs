@@ -3,12 +3,13 @@
 //! A graph search touches hundreds of pages for a few nanoseconds each. Knowing their buffers saves the lookups in the shared
 //! buffer table, and lets the CPU load several pages at once. An entry is only a hint: pinning verifies it.
 
-use super::HEADER;
+use super::{CONTENT, HEADER};
 use crate::pg::pg_sys::{self, Buffer};
 use crate::pg::{Rel, compat};
 use orochi_simd::prefetch_line;
 use std::ops::Range;
-use std::sync::atomic::{AtomicI32, AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::Ordering::{Acquire, Relaxed};
+use std::sync::atomic::{AtomicI32, AtomicU32, AtomicU64, fence};
 
 /// Covers 2 GB of index with at most 1 MB of memory.
 const SLOTS: usize = 1 << 18;
@@ -30,12 +31,11 @@ pub fn pin(index: Rel, block: u32) -> Buffer {
     unsafe {
         // Only `ReadBuffer` charges VACUUM's cost balance. A temporary file may have the number of a shared one.
         let needs_lookup = pg_sys::VacuumCostActive || index.is_temporary();
-        let is_popular = || {
+        let state = || {
             let header = pg_sys::BufferDescriptors.add(hint as usize - 1).cast::<pg_sys::BufferDesc>();
-            let state = AtomicU32::from_ptr(&raw mut (*header).state.value).load(Relaxed);
-            state >> pg_sys::BUF_USAGECOUNT_SHIFT & 0xf >= MIN_USAGE_COUNT
+            AtomicU32::from_ptr(&raw mut (*header).state.value).load(Relaxed)
         };
-        if hint > 0 && !needs_lookup && is_popular() && compat::pin_recent(index.raw(), block, hint) {
+        if hint > 0 && !needs_lookup && is_popular(state()) && compat::pin_recent(index.raw(), block, hint) {
             count_hit(index);
             return hint;
         }
@@ -43,6 +43,46 @@ pub fn pin(index: Rel, block: u32) -> Buffer {
         slot.store(buffer, Relaxed);
         buffer
     }
+}
+
+/// Appends 64-bit words of a page's content, without a pin or lock if the page is still in its last buffer.
+///
+/// The words may then be torn by a concurrent write or, in theory, be another page's. They must only guide a heuristic.
+#[inline]
+pub fn peek(index: Rel, block: u32, words: Range<usize>, out: &mut Vec<u64>) {
+    const { assert!(size_of::<pg_sys::BufferTag>() == size_of::<[AtomicU32; 5]>()) };
+    if let Ok(buffer) = usize::try_from(slot(index, block).load(Relaxed) - 1)
+        && !index.is_temporary()
+    {
+        // SAFETY: a positive hint is the number of a shared buffer. Its header and page stay mapped, are aligned, and are
+        // only read atomically, as integers.
+        let (tag, state, content) = unsafe {
+            let header = pg_sys::BufferDescriptors.add(buffer).cast::<pg_sys::BufferDesc>();
+            let content = pg_sys::BufferBlocks.add(buffer * pg_sys::BLCKSZ as usize + HEADER);
+            (
+                &*(&raw const (*header).tag).cast::<[AtomicU32; 5]>(),
+                AtomicU32::from_ptr(&raw mut (*header).state.value),
+                &*content.cast::<[AtomicU64; CONTENT / 8]>(),
+            )
+        };
+        let expected = compat::buffer_tag(index, block);
+        let has_page = || tag.iter().zip(expected).all(|(word, expected)| word.load(Acquire) == expected);
+        let is_usable = |state: u32| state & pg_sys::BM_VALID != 0 && is_popular(state);
+        if has_page() && is_usable(state.load(Acquire)) {
+            out.extend(content[words.clone()].iter().map(|word| word.load(Relaxed)));
+            fence(Acquire);
+            if has_page() {
+                return;
+            }
+            out.truncate(out.len() - words.len());
+        }
+    }
+    super::read(index, block, |page| out.extend_from_slice(&bytemuck::cast_slice(page)[words]));
+}
+
+#[inline]
+fn is_popular(state: u32) -> bool {
+    state >> pg_sys::BUF_USAGECOUNT_SHIFT & 0xf >= MIN_USAGE_COUNT
 }
 
 /// Counts a buffer hit in `pg_statio_all_indexes`.
