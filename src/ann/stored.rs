@@ -63,6 +63,7 @@ pub unsafe fn element_bytes<'a>(value: Datum) -> &'a [u8] {
 
 /// Returns a datum whose SQL type pgrx does not know.
 pub fn returned(datum: Datum) -> Internal {
+    super::search::settings::declare_on_first_value();
     Internal::from(Some(datum))
 }
 

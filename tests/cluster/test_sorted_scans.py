@@ -5,6 +5,7 @@ import re
 import pytest
 
 from harness.session import ok, perform
+from harness.vector_search import vector
 
 #: Created twice: as plain tables in schema `unsharded` of the second node, and distributed in `sharded`.
 TABLES = """
@@ -189,6 +190,18 @@ def test_vector_index(pair, mode):
     ok(session, "RESET enable_sort")
     ok(session, f"DECLARE exact CURSOR FOR SELECT id FROM posts ORDER BY {distance}")
     assert len(set(ok(session, "FETCH ALL exact"))) == 6000
+
+
+@pytest.mark.slow
+def test_vector_index_loses_no_row_to_a_local_filter(pair):
+    session = pair[1]
+    ok(session, f"""BEGIN; CREATE TABLE points AS SELECT id, {vector('id', 24)} AS v FROM generate_series(1, 3000) id;
+        SELECT orochi.create_distributed_table('points', 'id', 3); CREATE INDEX ON points USING ivfflat (v) WITH (lists = 200);
+        ANALYZE points; SET LOCAL enable_sort = off; SET LOCAL jit = off""")
+    for value, in ok(session, "SELECT v FROM points WHERE id <= 5"):
+        query = f"SELECT id FROM points WHERE id % 150 + 0 * random() < 1 ORDER BY v <-> '{value}' LIMIT 20"
+        assert is_merged(session, query)
+        assert ok(session, query) == ok(session, f"SELECT id FROM points WHERE id % 150 = 0 ORDER BY (v <-> '{value}') + 0")
 
 
 @pytest.mark.slow

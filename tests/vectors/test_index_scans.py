@@ -158,3 +158,14 @@ def test_settings(server, database, db, kind):
     outcome = perform(fresh, query)
     assert len(serial) < 100 and (outcome.rows, outcome.notices) == (serial, [])
     fresh.close()
+
+
+def test_settings_before_any_index(server, database, db):
+    ok(db, f"CREATE ROLE {database}; ALTER DATABASE {database} OWNER TO {database}")
+    for statement in ("SHOW hnsw.ef_search", "SELECT '[1]'::vector, current_setting('ivfflat.probes')",
+                      "CREATE FUNCTION f() RETURNS int SET hnsw.ef_search = 100 RETURN 1", "ALTER FUNCTION f SET hnsw.iterative_scan = off",
+                      "ALTER ROLE CURRENT_USER SET ivfflat.probes = 10", f"ALTER DATABASE {database} SET hnsw.ef_search = 50"):
+        fresh = server.connect(database)
+        ok(fresh, f"SET ROLE {database}; {statement}")
+        fresh.close()
+    ok(db, f"REASSIGN OWNED BY {database} TO CURRENT_USER; DROP ROLE {database}")

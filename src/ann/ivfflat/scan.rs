@@ -1,4 +1,4 @@
-//! Searches: each round scans the next `ivfflat.probes` lists and yields their entries as candidates for reranking.
+//! Searches: the first round scans `ivfflat.probes` lists. Each round yields its entries as candidates for reranking.
 
 use super::layout::{self, NO_PAGE, TID_BYTES};
 use super::lists::Lists;
@@ -10,21 +10,29 @@ use crate::pg::pg_sys::Datum;
 use crate::pg::{Rel, check_for_interrupts};
 use orochi_vectors::ivfflat::codec::Probe;
 
+/// Later rounds of a complete scan read this fraction of the first round's lists, and at least that many lists.
+const LATER_ROUND_DIVISOR: usize = 8;
+const MIN_LATER_ROUND: usize = 2;
+
 pub struct ListSearch {
     lists: Lists,
     query: Vec<u8>,
     /// The lists not scanned yet, the nearest first.
     remaining: std::vec::IntoIter<u32>,
+    /// How many of them the next round scans.
+    round: usize,
 }
 
 impl Search for ListSearch {
+    const EXTRA_ROUNDS: usize = 8;
+
     unsafe fn start(index: Rel, query: Option<Datum>) -> Self {
         let lists = Lists::open(index);
         // SAFETY: the query has the type of the operator class.
         let query = wanted(lists.space, query.map_or_else(Vec::new, |query| unsafe { element_bytes(query) }.to_vec()));
         let mut ranked = lists.ranked(lists.space, &query);
         ranked.truncate(settings::max_probes().max(settings::probes()));
-        Self { lists, query, remaining: ranked.into_iter() }
+        Self { lists, query, remaining: ranked.into_iter(), round: settings::probes() }
     }
 
     fn mode() -> Mode {
@@ -33,13 +41,16 @@ impl Search for ListSearch {
 
     fn advance(&mut self, filter: &mut Filter, out: &mut Vec<Candidate>) -> bool {
         let lists = &self.lists;
-        for list in self.remaining.by_ref().take(settings::probes()) {
+        for list in self.remaining.by_ref().take(self.round) {
             let (first, probe) =
                 lists.with_list(list, |head, centroid| (head.first, lists.codec.probe(&self.query, centroid)));
             match filter.is_active() {
                 true => scan_filtered(lists, first, &probe, filter, out),
                 false => scan_all(lists, first, &probe, out),
             }
+        }
+        if Self::mode() == Mode::Complete {
+            self.round = (settings::probes() / LATER_ROUND_DIVISOR).max(MIN_LATER_ROUND);
         }
         self.remaining.len() > 0
     }

@@ -21,6 +21,9 @@ use pgrx::{AllocatedByRust, PgBox};
 
 /// A resumable search of one index for one query vector.
 pub trait Search: Sized {
+    /// A complete scan that has enough rows goes on while each round finds a nearer one, for up to this many rounds.
+    const EXTRA_ROUNDS: usize = 0;
+
     /// # Safety
     /// `query` must be a value of the indexed type, or `None` for NULL. The index must stay open while the search is used.
     unsafe fn start(index: Rel, query: Option<Datum>) -> Self;

@@ -1,7 +1,8 @@
 //! Exact reranking: turns rounds of candidates into batches of sorted rows.
 //!
 //! The first batch is as large as the query's LIMIT, and no row is returned before its batch is full. A near row that
-//! turns up in a late round therefore still takes its proper place.
+//! turns up in a late round therefore still takes its proper place. One that turns up in a later batch is skipped, and a
+//! complete scan then asks to be restarted.
 
 use super::Mode;
 use crate::ann::indexed::Tid;
@@ -56,6 +57,12 @@ pub struct Ranking {
     batch: std::vec::IntoIter<Candidate>,
     last_distance: f64,
     has_more_rounds: bool,
+    /// Whether all rounds precede the first row.
+    is_exhaustive: bool,
+    /// See [`super::Search::EXTRA_ROUNDS`].
+    extra_rounds: usize,
+    returned: usize,
+    skipped: usize,
 }
 
 impl Ranking {
@@ -68,23 +75,41 @@ impl Ranking {
             batch: Vec::new().into_iter(),
             last_distance: f64::NEG_INFINITY,
             has_more_rounds: true,
+            is_exhaustive: false,
+            extra_rounds: 0,
+            returned: 0,
+            skipped: 0,
         }
     }
 
+    /// Only affects a complete scan.
+    pub fn with_effort(self, is_exhaustive: bool, extra_rounds: usize) -> Self {
+        if self.mode == Mode::Complete { Self { is_exhaustive, extra_rounds, ..self } } else { self }
+    }
+
+    /// If a complete scan has skipped rows, a size of the first batch that includes them, with a margin.
+    pub fn needed_batch(&self) -> Option<usize> {
+        (self.mode == Mode::Complete && self.skipped > 0).then(|| (self.returned + self.skipped) * 3 / 2)
+    }
+
     pub fn next(&mut self, source: &mut impl Source) -> Option<Tid> {
+        while self.is_exhaustive && self.has_more_rounds {
+            self.next_round(source);
+        }
         if self.batch.as_slice().is_empty() {
             self.batch = self.next_batch(source).into_iter();
             self.batch_size = self.batch_size.saturating_mul(2);
         }
         let row = self.batch.next()?;
         self.last_distance = row.bound;
+        self.returned += 1;
         Some(row.tid)
     }
 
     fn next_batch(&mut self, source: &mut impl Source) -> Vec<Candidate> {
         let mut best = BinaryHeap::<Candidate>::new();
         let mut displaced = Vec::new();
-        let mut has_improved = false;
+        let (mut has_improved, mut extra_rounds) = (false, self.extra_rounds);
         loop {
             let cutoff = best.peek().filter(|_| best.len() == self.batch_size).map(|worst| worst.bound);
             let is_within = |distance: f64| cutoff.is_none_or(|cutoff| distance.total_cmp(&cutoff).is_lt());
@@ -98,13 +123,19 @@ impl Ranking {
                 continue;
             };
             if !is_within(bound) {
-                break;
+                if !self.has_more_rounds || !has_improved || extra_rounds == 0 {
+                    break;
+                }
+                self.next_round(source);
+                (has_improved, extra_rounds) = (false, extra_rounds - 1);
+                continue;
             }
             self.pending.pop();
             let Some(distance) = source.distance(tid) else { continue };
             // PostgreSQL sorts every NaN last, and -0 with 0.
             let distance = if distance.is_nan() { f64::NAN.abs() } else { distance + 0.0 };
             if self.mode != Mode::RelaxedOrder && distance.total_cmp(&self.last_distance).is_lt() {
+                self.skipped += 1;
                 continue;
             }
             has_improved |= is_within(distance);
@@ -129,7 +160,7 @@ impl Ranking {
             candidate.bound <= self.radius
         });
         self.has_more_rounds &= found == 0 || !round.is_empty() || self.batch_size == usize::MAX;
-        self.pending = round.into_iter().map(Reverse).collect();
+        self.pending.extend(round.into_iter().map(Reverse));
     }
 }
 
@@ -165,6 +196,16 @@ mod unit {
         assert_eq!(rows(Mode::StrictOrder, Some(1), f64::INFINITY), [4, 8, 20, 30]);
         assert_eq!(rows(Mode::RelaxedOrder, Some(1), f64::INFINITY), [4, 8, 20, 2, 30]);
         assert_eq!(rows(Mode::Off, Some(4), f64::INFINITY), [4, 8]);
+    }
+
+    #[test]
+    fn a_complete_scan_reports_or_avoids_skipped_rows() {
+        for (is_exhaustive, count, needed) in [(false, 3, Some(6)), (true, 4, None)] {
+            let mut source = Rounds(vec![vec![8, 4], vec![2, 30]]);
+            let mut ranking = Ranking::new(Mode::Complete, Some(1), f64::INFINITY).with_effort(is_exhaustive, 0);
+            assert_eq!(std::iter::from_fn(|| ranking.next(&mut source)).count(), count);
+            assert_eq!(ranking.needed_batch(), needed);
+        }
     }
 
     #[test]

@@ -76,13 +76,18 @@ pub unsafe extern "C-unwind" fn next<S: Search>(scan: IndexScanDesc, _direction:
     let Some(state) = (unsafe { index::scan_state::<Option<Scan<S>>>(scan) }) else { return false };
     let (search, ranking) = state.running.get_or_insert_with(|| {
         let radius = state.radii.iter().filter_map(Radius::evaluate).fold(f64::INFINITY, f64::min);
-        // An unregistered scan, as in an EvalPlanQual recheck, starts with the smallest batch.
-        let limit = state.node.map_or(Some(1), ScanNode::limit);
+        // Nothing can restart an unregistered scan, as in an EvalPlanQual recheck.
+        let is_exhaustive = state.node.is_none_or(|node| node.progress().is_exhaustive.get());
+        let limit = state.node.map_or(Some(1), |node| Some(node.limit()?.max(node.progress().min_batch.get())));
         // SAFETY: the scan keeps its index open, and the executor keeps the ORDER BY argument until the next rescan.
         let search = state.recheck.in_row_memory(|| unsafe { S::start(Rel::new((*scan).indexRelation), state.query) });
-        (search, Ranking::new(S::mode(), limit, radius))
+        (search, Ranking::new(S::mode(), limit, radius).with_effort(is_exhaustive, S::EXTRA_ROUNDS))
     });
-    let Some(tid) = ranking.next(&mut (search, &mut state.filter, &mut state.recheck)) else { return false };
+    let tid = ranking.next(&mut (search, &mut state.filter, &mut state.recheck));
+    if let Some((node, size)) = state.node.zip(ranking.needed_batch()) {
+        node.progress().needed_batch.set(size);
+    }
+    let Some(tid) = tid else { return false };
     // SAFETY: this is `amgettuple`.
     unsafe { index::found(scan, tid.block, tid.offset) };
     true

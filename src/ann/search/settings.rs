@@ -1,9 +1,11 @@
 //! The settings `hnsw.*` and `ivfflat.*`.
 //!
-//! They are declared on first use of an index, because pgvector's library cannot be loaded into a session that has them.
+//! They are declared when a session first uses a vector or an index, or names them, because pgvector's library cannot be loaded
+//! into a session that has them.
 //! They are read by name: a parallel worker only has placeholders, and a preloaded pgvector may have declared them.
 
 use crate::pg::index::{self, foreign_setting};
+use crate::pg::pg_sys::Node;
 use pgrx::{GucContext, GucFlags, GucRegistry, GucSetting, PostgresGucEnum};
 use std::ffi::CStr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,7 +22,7 @@ pub enum Mode {
     /// It continues within the configured limits, and skips rows that would be out of order.
     #[name = c"strict_order"]
     StrictOrder,
-    /// Like `StrictOrder`, but it reads the whole index if necessary.
+    /// It reads the whole index if necessary, and returns all rows that it finds in order.
     #[name = c"complete"]
     Complete,
 }
@@ -53,9 +55,46 @@ static HNSW_MODE: (&CStr, GucSetting<Mode>) = (c"hnsw.iterative_scan", GucSettin
 static IVFFLAT_MODE: (&CStr, GucSetting<Mode>) = (c"ivfflat.iterative_scan", GucSetting::<Mode>::new(Mode::Complete));
 static MEMORY: (&CStr, GucSetting<f64>) = (c"hnsw.scan_mem_multiplier", GucSetting::<f64>::new(1.0));
 
+static IS_DECLARED: AtomicBool = AtomicBool::new(false);
+
+/// Whether a utility statement may need the settings to be declared. A plain SET does not. Raises nothing.
+///
+/// # Safety
+/// `statement` must be a valid utility statement.
+pub unsafe fn may_be_named(statement: *mut Node) -> bool {
+    let is_ours = |name: &CStr| {
+        let prefix = name.to_bytes().split(|byte| *byte == b'.').next().unwrap_or_default();
+        prefix.eq_ignore_ascii_case(b"hnsw") || prefix.eq_ignore_ascii_case(b"ivfflat")
+    };
+    // SAFETY: both functions have the same requirement.
+    !IS_DECLARED.load(Ordering::Relaxed) && unsafe { index::needs_setting(statement, is_ours) }
+}
+
+/// Called for a statement that [`may_be_named`] has accepted.
+#[pgrx::pg_guard]
+pub extern "C-unwind" fn before_statement() {
+    declare_if_ours();
+}
+
+/// Declares the settings, unless this database's vector indexes are pgvector's or it has none.
+fn declare_if_ours() {
+    if index::is_our_method(c"hnsw") {
+        declare();
+    }
+}
+
+/// Called for each new vector value.
+#[inline]
+pub fn declare_on_first_value() {
+    static IS_CHECKED: AtomicBool = AtomicBool::new(false);
+    if !IS_CHECKED.load(Ordering::Relaxed) && index::can_declare_settings() {
+        IS_CHECKED.store(true, Ordering::Relaxed);
+        declare_if_ours();
+    }
+}
+
 /// Declares the settings that this session does not have yet.
 pub fn declare() {
-    static IS_DECLARED: AtomicBool = AtomicBool::new(false);
     if IS_DECLARED.load(Ordering::Relaxed) || !index::can_declare_settings() {
         return;
     }

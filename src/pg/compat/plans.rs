@@ -96,12 +96,12 @@ pub fn disable(path: &mut pg_sys::Path) {
 ///
 /// # Safety
 /// `root` must be the initialised plan of a query, or null.
-pub unsafe fn visit_plan_states(root: *mut pg_sys::PlanState, visit: fn(*mut pg_sys::PlanState)) {
+pub unsafe fn visit_plan_states(root: *mut pg_sys::PlanState, mut visit: impl FnMut(*mut pg_sys::PlanState)) {
     #[pgrx::pg_guard]
     unsafe extern "C-unwind" fn step(node: *mut pg_sys::PlanState, context: *mut std::ffi::c_void) -> bool {
         // SAFETY: the walker passes valid nodes, and the context is the function that it was started with.
         unsafe {
-            let visit = *context.cast::<fn(*mut pg_sys::PlanState)>();
+            let visit = &mut *context.cast::<&mut dyn FnMut(*mut pg_sys::PlanState)>();
             let mut node = node;
             visit(node);
             // The plan of a statement on one row is such a chain, and the guards around core's walker cost more than the visits.
@@ -118,7 +118,7 @@ pub unsafe fn visit_plan_states(root: *mut pg_sys::PlanState, visit: fn(*mut pg_
             return pg_sys::planstate_tree_walker_impl(node, Some(step), context);
         }
     }
-    let mut visit = visit;
+    let mut visit: &mut dyn FnMut(*mut pg_sys::PlanState) = &mut visit;
     // SAFETY: the caller's promise.
     unsafe {
         if !root.is_null() {

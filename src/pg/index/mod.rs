@@ -6,6 +6,7 @@ pub mod index_pages;
 pub mod path;
 pub mod recheck;
 pub mod reloptions;
+pub mod restart;
 pub mod scan_node;
 pub mod vacuum;
 
@@ -23,7 +24,7 @@ pub fn ordering_routine() -> PgBox<pg_sys::IndexAmRoutine, AllocatedByRust> {
     routine.amoptionalkey = true;
     routine.amusemaintenanceworkmem = true;
     routine.amparallelvacuumoptions = pg_sys::VACUUM_OPTION_PARALLEL_BULKDEL as u8;
-    routine.amvalidate = Some(validate);
+    routine.amvalidate = Some(VALIDATE);
     routine
 }
 
@@ -31,6 +32,26 @@ pub fn ordering_routine() -> PgBox<pg_sys::IndexAmRoutine, AllocatedByRust> {
 #[pgrx::pg_guard]
 unsafe extern "C-unwind" fn validate(_class: pg_sys::Oid) -> bool {
     true
+}
+
+/// Whether a routine comes from [`ordering_routine`].
+fn is_our_routine(routine: &pg_sys::IndexAmRoutine) -> bool {
+    routine.amvalidate.is_some_and(|function| std::ptr::fn_addr_eq(function, VALIDATE))
+}
+
+/// The address of [`validate`], taken in one place so that it is unique.
+static VALIDATE: unsafe extern "C-unwind" fn(pg_sys::Oid) -> bool = validate;
+
+/// Whether this database has an index access method of that name, and this library implements it.
+pub fn is_our_method(name: &std::ffi::CStr) -> bool {
+    // SAFETY: the catalog is only read in a transaction. Both lookups tolerate a missing method.
+    unsafe {
+        pg_sys::IsTransactionState()
+            && pg_sys::MyDatabaseId != pg_sys::InvalidOid
+            && pg_sys::GetIndexAmRoutineByAmId(pg_sys::get_am_oid(name.as_ptr(), true), true)
+                .as_ref()
+                .is_some_and(is_our_routine)
+    }
 }
 
 /// The type modifier of a column, counted from 0; -1 if it has none.
@@ -120,6 +141,33 @@ pub fn is_declared(name: &std::ffi::CStr) -> bool {
     // SAFETY: the name is NUL-terminated; an unknown one has no flags.
     let flags = unsafe { pg_sys::GetConfigOptionFlags(name.as_ptr(), true) };
     flags & pg_sys::GUC_CUSTOM_PLACEHOLDER as i32 == 0 && foreign_setting(name).is_some()
+}
+
+/// Whether a statement shows or stores a wanted setting, for which a placeholder would not do. Raises nothing.
+///
+/// # Safety
+/// `statement` must be a valid utility statement.
+pub unsafe fn needs_setting(statement: *mut pg_sys::Node, is_wanted: impl Fn(&std::ffi::CStr) -> bool) -> bool {
+    use pg_sys::NodeTag::*;
+    // SAFETY: the tag proves each cast. The options of a function are DefElems, and RESET ALL has a null name.
+    unsafe {
+        let is_named = |name: *mut std::ffi::c_char| !name.is_null() && is_wanted(std::ffi::CStr::from_ptr(name));
+        let sets = |set: *mut pg_sys::VariableSetStmt| is_named((*set).name);
+        let has_option = |options| {
+            let mut values =
+                super::compat::pointers::<pg_sys::DefElem>(options).into_iter().map(|option| (*option).arg);
+            values.any(|value| !value.is_null() && (*value).type_ == T_VariableSetStmt && sets(value.cast()))
+        };
+        match (*statement).type_ {
+            T_VariableShowStmt => is_named((*statement.cast::<pg_sys::VariableShowStmt>()).name),
+            T_AlterRoleSetStmt => sets((*statement.cast::<pg_sys::AlterRoleSetStmt>()).setstmt),
+            T_AlterDatabaseSetStmt => sets((*statement.cast::<pg_sys::AlterDatabaseSetStmt>()).setstmt),
+            T_AlterSystemStmt => sets((*statement.cast::<pg_sys::AlterSystemStmt>()).setstmt),
+            T_CreateFunctionStmt => has_option((*statement.cast::<pg_sys::CreateFunctionStmt>()).options),
+            T_AlterFunctionStmt => has_option((*statement.cast::<pg_sys::AlterFunctionStmt>()).actions),
+            _ => false,
+        }
+    }
 }
 
 /// False during a parallel operation, when a new setting could not take over its placeholder's value.

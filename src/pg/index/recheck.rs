@@ -1,6 +1,6 @@
 //! Fetches a candidate of an ordered index scan from the table, applies the scan's quals and computes its exact distance.
 
-use super::scan_node::{Expression, ScanNode, is_repeatable};
+use super::scan_node::{Expression, ScanNode};
 use crate::pg::error::OrochiError;
 use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::{self, ExprContext, ExprState, IndexScanDesc, ItemPointerData, TupleTableSlot};
@@ -24,9 +24,6 @@ impl Recheck {
     /// # Safety
     /// `scan` must come from `index_beginscan` in the current memory context, belong to `node`, and outlive the result.
     pub unsafe fn new(scan: IndexScanDesc, node: Option<ScanNode>) -> Self {
-        let quals = |node: ScanNode| {
-            node.quals().into_iter().take_while(|qual| is_repeatable(*qual)).map(|qual| node.compile(qual)).collect()
-        };
         // SAFETY: such a scan has an open table and index. The index expressions are a copy that is ready for execution.
         unsafe {
             if (*scan).numberOfOrderBys != 1 {
@@ -37,7 +34,7 @@ impl Recheck {
             Self {
                 scan,
                 node,
-                quals: node.map(quals).unwrap_or_default(),
+                quals: node.map(ScanNode::repeatable_quals).unwrap_or_default(),
                 slot: match node {
                     Some(node) => node.scan().ss_ScanTupleSlot,
                     None => pg_sys::table_slot_create((*scan).heapRelation, null_mut()),

@@ -3,6 +3,7 @@
 //! The index access method API passes neither. Nodes are registered after `ExecutorStart`, under the address of the ORDER BY
 //! keys that they later pass to `amrescan`.
 
+use super::restart::{self, Path, Progress};
 use crate::pg::memory::ContextOwned;
 use crate::pg::memory::tracked_local;
 use crate::pg::node::NodeRef;
@@ -14,6 +15,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::mem::ManuallyDrop;
 use std::ptr::null_mut;
+use std::rc::Rc;
 
 tracked_local! {
     static IS_IN_USE: Cell<bool> = const { Cell::new(false) };
@@ -52,30 +54,41 @@ pub unsafe extern "C-unwind" fn register_scans(query: *mut pg_sys::QueryDesc) {
     // SAFETY: the walk passes initialised nodes, whose tags give their types.
     unsafe {
         compat::visit_plan_states((*query).planstate, |node| match (*node).type_ {
-            NodeTag::T_LimitState => register((*node).lefttree, node.cast()),
-            NodeTag::T_IndexScanState => register(node, null_mut()),
+            NodeTag::T_LimitState => {
+                let mut scans = Vec::new();
+                register((*node).lefttree, node.cast(), Path::default(), &mut scans);
+                restart::protect(node.cast(), scans);
+            }
+            NodeTag::T_IndexScanState => register(node, null_mut(), Path::default(), &mut Vec::new()),
             _ => {}
         });
     }
 }
 
-/// Registers the scans whose rows are streamed through `node`.
+/// Registers the scans whose rows are streamed through `node`, and appends them to `scans`.
 ///
 /// # Safety
-/// Both arguments must be null or initialised nodes of one query.
-unsafe fn register(node: *mut PlanState, limit: *mut LimitState) {
+/// Both pointers must be null or initialised nodes of one query.
+unsafe fn register(node: *mut PlanState, limit: *mut LimitState, path: Path, scans: &mut Vec<(Rc<Progress>, Path)>) {
     crate::pg::memory::stack::check_depth();
     // SAFETY: the tag gives the node's type, and its arrays of children have the stated lengths.
     unsafe {
         let Some(state) = node.as_ref() else { return };
-        let each =
-            |nodes: *mut *mut PlanState, count: i32| (0..count as usize).for_each(|n| register(*nodes.add(n), limit));
+        let mut path = path.through(state);
+        let mut descend = |child| register(child, limit, path, scans);
+        let mut each =
+            |nodes: *mut *mut PlanState, count: i32| (0..count as usize).for_each(|n| descend(*nodes.add(n)));
         match state.type_ {
-            NodeTag::T_IndexScanState if (*node.cast::<IndexScanState>()).iss_NumOrderByKeys > 0 => {
-                let keys = (*node.cast::<IndexScanState>()).iss_OrderByKeys;
-                if ScanNode::find(keys).is_none_or(|known| known.limit.is_null()) {
+            NodeTag::T_IndexScanState => {
+                let IndexScanState { iss_OrderByKeys: keys, iss_RelationDesc: index, .. } = *node.cast();
+                let is_ours = index.as_ref().is_some_and(|index| super::is_our_routine(&*index.rd_indam));
+                if is_ours && ScanNode::find(keys).is_none() {
                     ContextOwned::bind_to((*state.state).es_query_cxt, Registration(keys));
-                    NODES.with_borrow_mut(|nodes| nodes.insert(keys, ScanNode { state: node.cast(), limit }));
+                    let progress = restart::track(node);
+                    let scan = ScanNode { state: node.cast(), limit, progress: Rc::as_ptr(&progress) };
+                    NODES.with_borrow_mut(|nodes| nodes.insert(keys, scan));
+                    path.discards = path.discards || scan.has_volatile_quals();
+                    scans.push((progress, path));
                 }
             }
             NodeTag::T_SortState | NodeTag::T_LimitState => {}
@@ -89,12 +102,13 @@ unsafe fn register(node: *mut PlanState, limit: *mut LimitState) {
                 let append = &*node.cast::<pg_sys::MergeAppendState>();
                 each(append.mergeplans, append.ms_nplans);
             }
-            NodeTag::T_SubqueryScanState => register((*node.cast::<pg_sys::SubqueryScanState>()).subplan, limit),
+            NodeTag::T_SubqueryScanState => descend((*node.cast::<pg_sys::SubqueryScanState>()).subplan),
             NodeTag::T_CustomScanState => {
                 let children = compat::pointers((*node.cast::<pg_sys::CustomScanState>()).custom_ps);
-                children.into_iter().chain([state.lefttree]).for_each(|child| register(child, limit));
+                children.into_iter().chain([state.lefttree]).for_each(descend);
+                scans.extend(restart::tracked(node).map(|progress| (progress, path)));
             }
-            _ => register(state.lefttree, limit),
+            _ => descend(state.lefttree),
         }
     }
 }
@@ -111,6 +125,7 @@ pub(super) fn is_repeatable(expression: NodeRef) -> bool {
 pub struct ScanNode {
     state: *mut IndexScanState,
     limit: *mut LimitState,
+    progress: *const Progress,
 }
 
 impl ScanNode {
@@ -137,6 +152,35 @@ impl ScanNode {
         // SAFETY: null, or a node of the running query.
         let limit = unsafe { self.limit.as_ref() }.filter(|limit| !limit.noCount)?;
         usize::try_from(limit.count.saturating_add(limit.offset)).ok()
+    }
+
+    pub fn progress(&self) -> &Progress {
+        // SAFETY: the registry of `restart::track` keeps it until the query ends.
+        unsafe { &*self.progress }
+    }
+
+    /// Whether the quals, including their subqueries, call a volatile function.
+    pub(super) fn has_volatile_quals(self) -> bool {
+        // SAFETY: the subplans of an initialised node are initialised.
+        let in_subplans = || unsafe {
+            let subplans = compat::pointers::<pg_sys::SubPlanState>(self.scan().ps.subPlan);
+            subplans.into_iter().any(|subplan| restart::is_volatile((*subplan).planstate, true))
+        };
+        self.quals().into_iter().any(|qual| !is_repeatable(qual) && (qual.is_volatile() || in_subplans()))
+    }
+
+    /// The leading quals that may be evaluated twice for a row in the node's scan slot.
+    pub(super) fn repeatable_quals(self) -> Vec<Expression> {
+        if self.has_volatile_quals() {
+            return self
+                .quals()
+                .into_iter()
+                .take_while(|qual| is_repeatable(*qual))
+                .map(|qual| self.compile(qual))
+                .collect();
+        }
+        let PlanState { qual: state, ps_ExprContext: context, .. } = self.scan().ps;
+        Vec::from_iter((!state.is_null()).then_some(Expression { state, context, result_type: pg_sys::BOOLOID }))
     }
 
     /// The filter conditions, in evaluation order.

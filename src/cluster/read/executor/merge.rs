@@ -7,6 +7,7 @@ use crate::cluster::map::{self, ClusterMap, NodeId};
 use crate::cluster::read::remote_query::{ColumnFormat, MergeOrder, RemoteQuery};
 use crate::pg::error::OrochiError;
 use crate::pg::ffi::unguarded;
+use crate::pg::index::restart::Progress;
 use crate::pg::memory::{ScratchContext, new_context};
 use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::{self, Datum, TupleDesc};
@@ -33,16 +34,24 @@ pub struct Merge {
     comparator: RowComparator,
     streams: Vec<Stream>,
     is_started: bool,
+    progress: Rc<Progress>,
 }
 
 impl Merge {
     /// # Safety
     /// The current memory context must be the query's, and `scan` the descriptor of the fetcher's scan.
-    pub unsafe fn new(fetcher: &Fetcher, order: &MergeOrder, map: Rc<ClusterMap>, scan: TupleDesc) -> Self {
+    pub unsafe fn new(
+        fetcher: &Fetcher,
+        order: &MergeOrder,
+        map: Rc<ClusterMap>,
+        scan: TupleDesc,
+        progress: Rc<Progress>,
+    ) -> Self {
         let mut query = fetcher.query.clone();
         let nodes = fetcher.nodes(&map);
         // Without a held snapshot, two statements could see different rows.
-        let limit = fetcher.holds_snapshot().then_some(order.first_batch);
+        let limit = (fetcher.holds_snapshot() && !progress.is_exhaustive.get())
+            .then(|| order.first_batch.max(progress.min_batch.get() as u64));
         // SAFETY: everything is allocated in the new context. Each value is copied with the layout of its parameter's type.
         unsafe {
             let memory = new_context(pg_sys::CurrentMemoryContext, c"Orochi merge");
@@ -60,7 +69,7 @@ impl Merge {
                 nodes.into_iter().map(|node| Stream::new(node, descriptor, &query, kilobytes, limit)).collect();
             let comparator = RowComparator::new(&keys);
             pg_sys::MemoryContextSwitchTo(before);
-            Self { memory, order: order.clone(), query, map, values, comparator, streams, is_started: false }
+            Self { memory, order: order.clone(), query, map, values, comparator, streams, is_started: false, progress }
         }
     }
 
@@ -110,7 +119,11 @@ impl Merge {
         }
         streams.iter_mut().try_for_each(|stream| {
             stream.begin_batch();
-            stream.advance(&mut self.comparator, &self.order)
+            stream.advance(&mut self.comparator, &self.order)?;
+            if let Some(size) = stream.needed_batch().filter(|_| self.order.is_approximate) {
+                self.progress.needed_batch.set(self.progress.needed_batch.get().max(size));
+            }
+            Ok(())
         })
     }
 

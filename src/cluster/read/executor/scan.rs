@@ -17,11 +17,13 @@ use crate::pg::compat::{custom_scan, pointers};
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::ffi::unguarded;
+use crate::pg::index::restart::{self, Progress};
 use crate::pg::node::{Ref, field, relids};
 use crate::pg::pg_sys::{
     self, CustomExecMethods, CustomScan, CustomScanState, PlanState, RangeTblEntry, TupleTableSlot,
 };
 use pgrx::pg_guard;
+use std::rc::Rc;
 
 custom_node::named_node!(c"DistributedScan", State);
 
@@ -49,6 +51,8 @@ pub struct State {
     cache: LookupCache,
     /// Of a sorted scan, for the current parameters.
     merge: Option<Merge>,
+    /// Lets a Limit restart a sorted scan whose vector indexes have found a row too late.
+    progress: Option<Rc<Progress>>,
     /// In a recheck: where the scan's only row is recorded, and under which range table index.
     recheck: Option<(Source, pg_sys::Index)>,
 }
@@ -85,6 +89,8 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut pg_sy
         }
         let relation = (*(*node).ss.ps.plan.cast::<pg_sys::Scan>()).scanrelid;
         let source = Source::of(estate).filter(|source| fetcher.query.recheck.is_some() && source.covers(relation));
+        let progress =
+            fetcher.query.order.as_ref().filter(|order| order.is_approximate).map(|_| restart::track(node.cast()));
         custom_node::set_state(
             node,
             State {
@@ -98,6 +104,7 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut pg_sy
                 is_limit_raised: false,
                 cache: LookupCache::default(),
                 merge: None,
+                progress,
                 recheck: source.map(|source| (source, relation)),
             },
         );
@@ -204,7 +211,7 @@ pub unsafe fn raise_limit(node: *mut CustomScanState, consumed: usize) -> bool {
 unsafe extern "C-unwind" fn next_remote_row(scan: *mut pg_sys::ScanState) -> *mut TupleTableSlot {
     // SAFETY: ExecScan passes the node that `execute` gave it. The buffer lives as long as the query, parameter values until the next row.
     error_fields::keep(|| unsafe {
-        let (State { fetcher, inputs, rows, is_fetched, cache, merge, recheck, .. }, slot) =
+        let (State { fetcher, inputs, rows, is_fetched, cache, merge, progress, recheck, .. }, slot) =
             (state(scan.cast()), (*scan).ss_ScanTupleSlot);
         let is_forward = (*(*scan).ps.state).es_direction >= 0;
         if fetcher.query.order.is_some() {
@@ -212,7 +219,13 @@ unsafe extern "C-unwind" fn next_remote_row(scan: *mut pg_sys::ScanState) -> *mu
                 let before = pg_sys::MemoryContextSwitchTo((*(*scan).ps.state).es_query_cxt);
                 let rows = rows.get_or_insert_with(|| RowBuffer::new((*slot).tts_tupleDescriptor, &fetcher.query));
                 if let (None, Some(order), Some(map)) = (&merge, &fetcher.query.order, map::current().or_raise()) {
-                    *merge = Some(Merge::new(fetcher, order, map, (*slot).tts_tupleDescriptor));
+                    *merge = Some(Merge::new(
+                        fetcher,
+                        order,
+                        map,
+                        (*slot).tts_tupleDescriptor,
+                        progress.clone().unwrap_or_default(),
+                    ));
                 }
                 merge.iter_mut().try_for_each(|merge| merge.extend(fetcher, rows)).or_raise();
                 pg_sys::MemoryContextSwitchTo(before);
@@ -251,6 +264,10 @@ unsafe extern "C-unwind" fn rescan(node: *mut CustomScanState) {
         let has_new_input = state.inputs.note_changes(Ref::of(node.cast()));
         let is_stale = std::mem::take(&mut state.is_limit_raised)
             || has_new_input
+            || state
+                .progress
+                .as_ref()
+                .is_some_and(|progress| progress.needed_batch.get() > 0 || progress.is_exhaustive.get())
             || state.recheck.is_some()
             || query.expressions().iter().any(has_changed);
         if query.bulk.as_ref().is_some_and(|bulk| query.parameters[..bulk.parameters].iter().any(has_changed)) {

@@ -38,6 +38,9 @@ pub struct Stream {
     limit: Option<u64>,
     /// The number of rows that the stream has contributed.
     position: u64,
+    /// The rows of the current batch that precede its range of keys, and how many of those earlier batches have contributed.
+    early: u64,
+    expected_early: u64,
 }
 
 fn is_filled(slot: Slot) -> bool {
@@ -67,7 +70,20 @@ impl Stream {
             let slot = |()| pg_sys::MakeSingleTupleTableSlot(descriptor, &raw const pg_sys::TTSOpsMinimalTuple);
             (RowBuffer::with_memory(descriptor, query, kilobytes), [(); 4].map(slot))
         };
-        Self { node, rows, current, previous, lower, upper, has_head: false, is_last_batch: false, limit, position: 0 }
+        Self {
+            node,
+            rows,
+            current,
+            previous,
+            lower,
+            upper,
+            has_head: false,
+            is_last_batch: false,
+            limit,
+            position: 0,
+            early: 0,
+            expected_early: 0,
+        }
     }
 
     pub fn head(&self) -> Option<Slot> {
@@ -102,6 +118,7 @@ impl Stream {
 
     /// To be called when `rows` hold the batch.
     pub fn begin_batch(&mut self) {
+        (self.early, self.expected_early) = (0, self.position);
         self.is_last_batch = self.limit.is_none_or(|limit| (self.rows.len() as u64) < limit);
         self.limit =
             self.limit.and_then(|limit| limit.checked_mul(GROWTH)).filter(|limit| i64::try_from(*limit).is_ok());
@@ -128,10 +145,16 @@ impl Stream {
             if !order.is_approximate && (precedes(self.previous) || is_early && order.is_repeatable) {
                 return Err(out_of_order(self.node));
             }
+            self.early += u64::from(is_early);
             self.has_head = !is_early && (self.is_last_batch || precedes(self.upper));
         }
         self.position += u64::from(self.has_head);
         Ok(())
+    }
+
+    /// If the current batch has rows that earlier ones missed, a size of the first batch that includes them.
+    pub fn needed_batch(&self) -> Option<usize> {
+        (self.early > self.expected_early).then(|| self.rows.len() + 1)
     }
 
     pub fn end(self) {

@@ -1,0 +1,276 @@
+//! Keeps the result of a LIMIT complete when a join or another node discards rows of an approximate index scan.
+//!
+//! Such a scan has to go past the LIMIT, and may then find a row that is nearer than one it has already returned. It cannot return
+//! that row in order. So the input of the Limit node is buffered, and if a scan has skipped a row, that input is computed again with
+//! a first batch that is large enough. Where this could have side effects, the scan reads the whole index before its first row.
+
+use crate::pg::compat;
+use crate::pg::error::OrochiError;
+use crate::pg::memory::{ContextOwned, new_context};
+use crate::pg::node::NodeRef;
+use crate::pg::pg_sys::{self, LimitState, NodeTag, PlanState, TupleTableSlot};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
+use std::mem::ManuallyDrop;
+use std::ptr::null_mut;
+use std::rc::Rc;
+
+/// A larger result is not buffered, and its scans are exhaustive.
+const MAX_BUFFER_BYTES: usize = 64 << 20;
+
+thread_local! {
+    /// By input node. Without a destructor, because memory contexts may be reset while the process exits.
+    static BUFFERS: RefCell<ManuallyDrop<BTreeMap<*mut PlanState, *mut Buffer>>> = const { RefCell::new(ManuallyDrop::new(BTreeMap::new())) };
+    /// By scan node, likewise.
+    static SCANS: RefCell<ManuallyDrop<BTreeMap<*mut PlanState, Rc<Progress>>>> = const { RefCell::new(ManuallyDrop::new(BTreeMap::new())) };
+}
+
+/// What a scan and the buffer above it tell each other.
+#[derive(Default)]
+pub struct Progress {
+    /// Whether the scan must see all candidates before it returns a row.
+    pub is_exhaustive: Cell<bool>,
+    /// The least size of its first batch.
+    pub min_batch: Cell<usize>,
+    /// If it has skipped rows, a size that would have avoided that; else 0.
+    pub needed_batch: Cell<usize>,
+}
+
+/// Removes a scan from the registry when its query's memory is freed.
+struct Tracked(*mut PlanState);
+
+impl Drop for Tracked {
+    fn drop(&mut self) {
+        SCANS.with_borrow_mut(|scans| scans.remove(&self.0));
+    }
+}
+
+/// Announces a scan that may skip rows. Its progress lives as long as the query.
+///
+/// # Safety
+/// `node` must belong to a query that is starting.
+pub unsafe fn track(node: *mut PlanState) -> Rc<Progress> {
+    super::scan_node::note_use();
+    // SAFETY: such a node points to its executor state.
+    unsafe { ContextOwned::bind_to((*(*node).state).es_query_cxt, Tracked(node)) };
+    SCANS.with_borrow_mut(|scans| scans.entry(node).or_default().clone())
+}
+
+pub(super) fn tracked(node: *mut PlanState) -> Option<Rc<Progress>> {
+    SCANS.with_borrow(|scans| scans.get(&node).cloned())
+}
+
+/// What the nodes between a Limit and a scan do.
+#[derive(Default, Clone, Copy)]
+pub(super) struct Path {
+    pub discards: bool,
+    joins: bool,
+    locks: bool,
+}
+
+impl Path {
+    pub fn through(self, node: &PlanState) -> Self {
+        use NodeTag::*;
+        let discards = match node.type_ {
+            T_IndexScanState => false,
+            // SAFETY: the plan of this node is a join.
+            T_NestLoopState
+                if unsafe { (*node.plan.cast::<pg_sys::Join>()).jointype } == pg_sys::JoinType::JOIN_LEFT =>
+            {
+                !node.qual.is_null()
+            }
+            T_AppendState
+            | T_MergeAppendState
+            | T_ResultState
+            | T_IncrementalSortState
+            | T_WindowAggState
+            | T_SubqueryScanState
+            | T_MaterialState
+            | T_GatherState
+            | T_GatherMergeState
+            | T_CustomScanState => !node.qual.is_null(),
+            _ => true,
+        };
+        Self {
+            discards: self.discards || discards,
+            joins: self.joins || !node.righttree.is_null(),
+            locks: self.locks || node.type_ == T_LockRowsState,
+        }
+    }
+}
+
+/// Whether a plan computes values with a volatile function or, if `with_quals`, has one in a condition.
+///
+/// # Safety
+/// `root` must be an initialised node.
+pub(super) unsafe fn is_volatile(root: *mut PlanState, with_quals: bool) -> bool {
+    let mut found = false;
+    // SAFETY: the tag of each plan proves its cast.
+    unsafe {
+        compat::visit_plan_states(root, |node| {
+            let plan = (*node).plan;
+            let (values, conditions) = match (*plan).type_ {
+                NodeTag::T_FunctionScan => ((*plan.cast::<pg_sys::FunctionScan>()).functions, null_mut()),
+                NodeTag::T_ValuesScan => ((*plan.cast::<pg_sys::ValuesScan>()).values_lists, null_mut()),
+                NodeTag::T_Result => (null_mut(), (*plan.cast::<pg_sys::Result>()).resconstantqual.cast()),
+                NodeTag::T_NestLoop | NodeTag::T_HashJoin | NodeTag::T_MergeJoin => {
+                    (null_mut(), (*plan.cast::<pg_sys::Join>()).joinqual)
+                }
+                _ => (null_mut(), null_mut()),
+            };
+            let any = |lists: [*mut pg_sys::List; 2]| {
+                lists.into_iter().flat_map(|list| NodeRef::members(list)).any(NodeRef::is_volatile)
+            };
+            found = found || any([(*plan).targetlist, values]) || (with_quals && any([(*plan).qual, conditions]));
+        });
+    }
+    found
+}
+
+/// Buffers the input of a Limit node if rows of its scans may be discarded.
+///
+/// # Safety
+/// The node's query must have just started, and `scans` must be those that stream rows to it.
+pub(super) unsafe fn protect(limit: *mut LimitState, scans: Vec<(Rc<Progress>, Path)>) {
+    let Some(&(_, path)) = scans.iter().find(|(_, path)| path.discards) else { return };
+    let scans = Vec::from_iter(scans.into_iter().map(|(scan, _)| scan));
+    // SAFETY: a Limit has an initialised input. A portal is active while its query starts, and has a name.
+    unsafe {
+        let (input, query_memory) = ((*limit).ps.lefttree, (*(*limit).ps.state).es_query_cxt);
+        let is_cursor = pg_sys::ActivePortal
+            .as_ref()
+            .is_some_and(|portal| portal.status == pg_sys::PortalStatus::PORTAL_DEFINED && *portal.name != 0);
+        // WHERE CURRENT OF takes its row from the scan or the LockRows node, which must not run ahead.
+        if (is_cursor && (path.locks || !path.joins)) || is_volatile(input, false) {
+            return scans.iter().for_each(|scan| scan.is_exhaustive.set(true));
+        }
+        let buffer = Buffer {
+            limit,
+            input,
+            execute: (*input).ExecProcNode.replace(next_row),
+            scans,
+            locks: path.locks,
+            memory: new_context(query_memory, c"Orochi nearest rows"),
+            rows: VecDeque::new(),
+            slots: None,
+            is_exhausted: false,
+        };
+        if let Some(buffer) = ContextOwned::bind_to(query_memory, buffer).get() {
+            BUFFERS.with_borrow_mut(|buffers| buffers.insert(input, buffer));
+        }
+    }
+}
+
+/// Replaces the `ExecProcNode` of a Limit's input.
+#[pgrx::pg_guard]
+unsafe extern "C-unwind" fn next_row(input: *mut PlanState) -> *mut TupleTableSlot {
+    let Some(buffer) = BUFFERS.with_borrow(|buffers| buffers.get(&input).copied()) else {
+        OrochiError::Internal("the input of a Limit node has lost its buffer".into()).raise()
+    };
+    // SAFETY: a registered buffer is alive, and only its Limit node calls this.
+    unsafe { &mut *buffer }.next()
+}
+
+/// Invariant: the nodes, slots and memory belong to a running query, which owns the buffer.
+struct Buffer {
+    limit: *mut LimitState,
+    input: *mut PlanState,
+    /// The input's own `ExecProcNode`.
+    execute: pg_sys::ExecProcNodeMtd,
+    scans: Vec<Rc<Progress>>,
+    locks: bool,
+    /// Holds the rows.
+    memory: pg_sys::MemoryContext,
+    rows: VecDeque<pg_sys::MinimalTuple>,
+    /// One for reading a row, and one of the kind that the input returns, for which expressions above were compiled.
+    slots: Option<[*mut TupleTableSlot; 2]>,
+    is_exhausted: bool,
+}
+
+impl Buffer {
+    fn next(&mut self) -> *mut TupleTableSlot {
+        // SAFETY: the Limit node is running. Its position is 0 until it has got the first row after a start or rescan.
+        let LimitState { position, noCount: is_unlimited, count, offset, .. } = unsafe { *self.limit };
+        if position == 0 {
+            self.fill(if is_unlimited { 0 } else { count.saturating_add(offset) as usize });
+        }
+        let Some((row, [stored, result])) = self.rows.pop_front().zip(self.slots) else {
+            return self.fetch().unwrap_or(null_mut());
+        };
+        // SAFETY: both slots have the row's descriptor, and the result gets its own copy.
+        unsafe { pg_sys::ExecCopySlot(result, pg_sys::ExecStoreMinimalTuple(row, stored, false)) }
+    }
+
+    /// Runs the input until no scan skips a row. Batches grow geometrically, so this ends.
+    fn fill(&mut self, wanted: usize) {
+        self.scans.iter().for_each(|scan| scan.min_batch.set(0));
+        loop {
+            self.clear();
+            let fits = self.read(wanted);
+            let scans = || self.scans.iter();
+            // Another run would leave rows locked that it does not return, so it only replaces a short result.
+            let is_acceptable = scans().all(|scan| scan.needed_batch.get() == 0) || (self.locks && !self.is_exhausted);
+            if (fits && is_acceptable) || scans().all(|scan| scan.is_exhaustive.get()) {
+                return;
+            }
+            for scan in scans() {
+                scan.min_batch.set(scan.min_batch.get().max(scan.needed_batch.get()));
+                scan.is_exhaustive.set(!fits);
+            }
+            // SAFETY: the input is not running, and none of its rows has left the buffer.
+            unsafe { pg_sys::ExecReScan(self.input) };
+        }
+    }
+
+    fn clear(&mut self) {
+        self.scans.iter().for_each(|scan| scan.needed_batch.set(0));
+        self.rows.clear();
+        self.is_exhausted = false;
+        // SAFETY: the slot that still points to a row does not own it, and is overwritten before it is read.
+        unsafe { pg_sys::MemoryContextReset(self.memory) };
+    }
+
+    /// Buffers up to `wanted` rows; false if they do not fit.
+    fn read(&mut self, wanted: usize) -> bool {
+        let mut bytes = 0;
+        while self.rows.len() < wanted
+            && bytes <= MAX_BUFFER_BYTES
+            && let Some(slot) = self.fetch()
+        {
+            // SAFETY: the slot holds a row. The executor releases the new slots with the others of the query.
+            unsafe {
+                let query = (*self.input).state;
+                let caller = pg_sys::MemoryContextSwitchTo((*query).es_query_cxt);
+                let create = |kind| pg_sys::ExecInitExtraTupleSlot(query, (*slot).tts_tupleDescriptor, kind);
+                self.slots.get_or_insert_with(|| [&raw const pg_sys::TTSOpsMinimalTuple, (*slot).tts_ops].map(create));
+                pg_sys::MemoryContextSwitchTo(self.memory);
+                let row = pg_sys::ExecCopySlotMinimalTuple(slot);
+                pg_sys::MemoryContextSwitchTo(caller);
+                bytes += (*row).t_len as usize;
+                self.rows.push_back(row);
+            }
+        }
+        bytes <= MAX_BUFFER_BYTES
+    }
+
+    fn fetch(&mut self) -> Option<*mut TupleTableSlot> {
+        if self.is_exhausted {
+            return None;
+        }
+        // SAFETY: the node runs with its own function, which it replaces during its first call.
+        unsafe {
+            (*self.input).ExecProcNode = self.execute;
+            let slot = pg_sys::ExecProcNode(self.input);
+            self.execute = (*self.input).ExecProcNode.replace(next_row);
+            self.is_exhausted =
+                slot.as_ref().is_none_or(|slot| u32::from(slot.tts_flags) & pg_sys::TTS_FLAG_EMPTY != 0);
+            (!self.is_exhausted).then_some(slot)
+        }
+    }
+}
+
+impl Drop for Buffer {
+    fn drop(&mut self) {
+        BUFFERS.with_borrow_mut(|buffers| buffers.remove(&self.input));
+    }
+}
