@@ -38,6 +38,7 @@ pub extern "C-unwind" fn _PG_init() {
     monitor::init();
     // The first to see a transaction end is the last to be asked whether it can: other nodes commit after all else here has been written.
     cluster::init();
+    ann::IS_UPGRADING.get_or_init(|| || cluster::map::cluster_version().is_first());
     columnar::init();
     workers::init();
     audit::init();

@@ -38,6 +38,12 @@ pub unsafe extern "C-unwind" fn post_parse_analyze(
             reserve::hold();
             redirect::apply(query, text);
         }
+        // The utility hook would be too late: SHOW looks its setting up to describe its result.
+        if !(*query).utilityStmt.is_null() && crate::ann::search::settings::may_be_named((*query).utilityStmt) {
+            reserve::hold();
+            reserve::require();
+            crate::ann::search::settings::before_statement();
+        }
         if let Some(next) = PREVIOUS.get().and_then(|p| p.post_parse_analyze) {
             next(state, query, jumble);
         }
