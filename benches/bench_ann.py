@@ -20,7 +20,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
 sys.path.insert(1, str(ROOT / "tests"))
-from harness import scratch, settings  # noqa: E402
+from harness import settings  # noqa: E402
 
 sys.path.insert(2, settings.PACKAGES)
 # Idle BLAS threads spin, and would take a CPU from the servers.
@@ -68,9 +68,9 @@ def nearest_sql(table: str = "items", tags: int = data.TAGS) -> str:
 
 
 class Benchmark:
-    def __init__(self, ours: engine.Engine, theirs: engine.Engine, dataset: data.Dataset, queries: int) -> None:
+    def __init__(self, ours: engine.Engine, theirs: engine.Engine, dataset: data.Dataset, queries: int, hnsw_limits: tuple[float, float]) -> None:
         self.ours, self.theirs, self.both = ours, theirs, (ours, theirs)
-        self.dataset, self.queries = dataset, queries
+        self.dataset, self.queries, self.hnsw_limits = dataset, queries, hnsw_limits
         self.results: list[Result] = []
         self.curves: dict[tuple[str, str], list[curves.Point]] = {}
 
@@ -109,7 +109,7 @@ class Benchmark:
         return f"CREATE INDEX items_{kind} ON items USING {kind} (embedding vector_cosine_ops) {include} {options}"
 
     def build(self, kind: str) -> None:
-        self.report(f"{kind} build, seconds", self.run(self.index_sql(kind)), (0.5, 0.8))
+        self.report(f"{kind} build, seconds", [side.build(f"items_{kind}", self.index_sql(kind)) for side in self.both], (0.5, 0.8))
         self.report(f"{kind} size, MB", [side.scalar(f"SELECT pg_relation_size('items_{kind}')") / 2**20 for side in self.both], (0.5, 0.8))
 
     def search(self, kind: str) -> None:
@@ -117,7 +117,7 @@ class Benchmark:
         for side in self.both:
             self.curves[side.name, kind] = self.sweep(side, kind, 0.99)
         self.run("RESET ALL")
-        limits = {("hnsw", 0.95): (3, 2), ("hnsw", 0.99): (3, 2), ("ivfflat", 0.95): (5, 3)}
+        limits = {("hnsw", 0.95): self.hnsw_limits, ("hnsw", 0.99): (3, 2), ("ivfflat", 0.95): (5, 3)}
         for recall in (0.95, 0.99):
             rates = [curves.rate_at(self.curves[side.name, kind], recall) for side in self.both]
             self.report(f"{kind} queries/s at recall {recall}", rates, limits.get((kind, recall)))
@@ -187,7 +187,10 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--parts", type=names, default=",".join(PARTS), help="measurements besides build time and size (default: %(default)s)")
     parser.add_argument("--plot", type=Path, help="write the recall-throughput curves to this SVG file")
     parser.add_argument("--cpu-time", action="store_true", help="measure the backend's CPU time, with serial builds: for a busy machine")
+    parser.add_argument("--keep", type=Path, help="a directory that keeps pgvector's table and index for later runs")
     options = parser.parse_args()
+    if options.keep and (options.indexes, options.parts) != (["hnsw"], ["search"]):
+        parser.error("--keep needs --indexes hnsw --parts search")
     if unknown := (set(options.parts) - set(PARTS)) | (set(options.indexes) - set(SWEEPS)):
         parser.error(f"unknown part or index: {', '.join(sorted(unknown))}")
     if options.plot and not (options.indexes and "search" in options.parts):
@@ -197,7 +200,7 @@ def arguments() -> argparse.Namespace:
 
 def main() -> None:
     options = arguments()
-    if not scratch.installation().has_library("vector"):
+    if not engine.installation("vector").has_library("vector"):
         sys.exit("pgvector is not installed for the server that PG_CONFIG names")
     rows, dimensions, buffers = DATASETS[options.dataset]
     rows = options.rows or settings.size(rows // 10, rows)
@@ -205,13 +208,15 @@ def main() -> None:
     # The size of a heap says little about the work of a build when its vectors are in TOAST.
     workers = 0 if options.cpu_time else len(os.sched_getaffinity(0)) - 1
     config = {"shared_buffers": buffers, "max_parallel_maintenance_workers": str(workers), "min_parallel_table_scan_size": "0"}
-    with engine.start("Orochi", "orochi", config, options.cpu_time) as ours, engine.start("pgvector", "vector", config, options.cpu_time) as theirs:
+    kept = options.keep and options.keep / f"{options.dataset}-{rows}"
+    with engine.start("Orochi", "orochi", config, options.cpu_time) as ours, engine.start("pgvector", "vector", config, options.cpu_time, kept) as theirs:
         version = theirs.scalar("SELECT extversion FROM pg_extension WHERE extname = 'vector'")
         heading = f"{dataset.title}; PostgreSQL {ours.scalar('SHOW server_version')}, pgvector {version}"
-        benchmark = Benchmark(ours, theirs, dataset, options.queries)
+        benchmark = Benchmark(ours, theirs, dataset, options.queries, (4, 2.5) if options.dataset == "real" else (3, 2))
         for side in benchmark.both:
-            side.load("items", dataset.rows)
-            side.load("held_out", dataset.held_out, first_id=rows)
+            if not side.has("held_out"):
+                side.load("items", dataset.rows)
+                side.load("held_out", dataset.held_out, first_id=rows)
         if "exact" in options.parts:
             benchmark.exact()
         for kind in options.indexes:
@@ -219,7 +224,8 @@ def main() -> None:
             for part in (benchmark.search, benchmark.filter, benchmark.insert):
                 if part.__name__ in options.parts:
                     part(kind)
-            benchmark.drop(kind)
+            if not kept:
+                benchmark.drop(kind)
     print(f"\n{heading}, shared_buffers {buffers}\n\n| | Orochi | pgvector | ratio | target | floor | |\n{'|---' * 7}|", *benchmark.results, sep="\n")
     if options.plot:
         options.plot.write_text(curves.plot(heading, benchmark.curves))

@@ -12,8 +12,8 @@ from typing import Any
 import psycopg
 
 from embeddings import np
-from harness import scratch
-from harness.server import Server
+from harness import process, scratch
+from harness.server import Installation, Server
 
 from .data import TAGS
 
@@ -45,6 +45,15 @@ class Engine:
 
     def scalar(self, sql: str) -> Any:  # noqa: ANN401
         return self.connection.execute(sql).fetchall()[0][0]
+
+    def has(self, relation: str) -> bool:
+        return bool(self.scalar(f"SELECT to_regclass('{relation}') IS NOT NULL"))
+
+    def build(self, index: str, sql: str) -> float:
+        """Creates an index unless an earlier run has kept it. Returns the seconds that the build took."""
+        if not self.has(index):
+            self.run(f"COMMENT ON INDEX {index} IS '{self.run(sql)}'; CHECKPOINT")
+        return float(self.scalar(f"SELECT obj_description('{index}'::regclass)"))
 
     def load(self, table: str, vectors: np.ndarray, method: str = "heap", first_id: int = 0) -> None:
         self.run(f"CREATE TABLE {table} (id int, tag int, embedding vector({vectors.shape[1]})) USING {method}")
@@ -91,13 +100,29 @@ def _first_column(result: psycopg.pq.abc.PGresult) -> Sequence[bytes]:
 
 
 @contextlib.contextmanager
-def start(name: str, extension: str, config: dict[str, str], cpu_time: bool) -> Iterator[Engine]:
-    """A new server that has loaded only this extension."""
-    server = Server(scratch.installation(), config={**CONFIG, **config}, preload=extension, name=f"ann-{extension}").init()
+def start(name: str, extension: str, config: dict[str, str], cpu_time: bool, keep: Path | None = None) -> Iterator[Engine]:
+    """A server that has loaded only this extension. `keep` is a data directory that outlives it."""
+    server = Server(installation(extension), config={**CONFIG, **config}, preload=extension, name=f"ann-{extension}")
     try:
+        if keep:
+            keep.mkdir(parents=True, exist_ok=True)
+            process.give_away(keep)
+            server.data = keep.resolve()
+        if (server.data / "PG_VERSION").exists():
+            server.configure(server.config)
+        else:
+            server.init()
         server.start()
         with psycopg.connect(server.dsn(), autocommit=True, prepare_threshold=None) as connection:
-            connection.execute(f"CREATE EXTENSION {extension}")
+            connection.execute(f"CREATE EXTENSION IF NOT EXISTS {extension}")
             yield Engine(name, connection, cpu_time)
+        if keep:
+            server.stop()
     finally:
         server.destroy()
+
+
+def installation(extension: str) -> Installation:
+    """That of PG_CONFIG. PGVECTOR_PG_CONFIG can name a copy of it that has pgvector."""
+    other = os.environ.get("PGVECTOR_PG_CONFIG")
+    return Installation(other) if other and extension == "vector" else scratch.installation()
