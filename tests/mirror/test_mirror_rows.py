@@ -173,8 +173,9 @@ def test_hypertable_with_compression_aggregate_and_retention(pair, converted):
 
 
 @pytest.mark.slow
-def test_cold_and_frozen_chunks(pair, make_server, copies):
-    copies.append(store := ObjectServer())
+def test_cold_and_frozen_chunks(pair, make_server, request):
+    store = ObjectServer()
+    request.addfinalizer(store.destroy)
     pair = Pair(pair.source, pair.source_database, make_server(config=store.start().settings()), "postgres")
     table = "CREATE TABLE t (id int PRIMARY KEY, v int, big text)"
     pair.there(f"{table}; INSERT INTO t SELECT i, i, {LARGE} FROM generate_series(0, 59) i")
@@ -187,5 +188,8 @@ def test_cold_and_frozen_chunks(pair, make_server, copies):
         pair.there(change)
         pair.check("t")
     pair.fails("55000", "COPY t FROM STDIN (FORMAT parquet)")
-    pair.fails("55000", """SELECT orochi.create_pipeline('p', 'file', 't', 'json', '{"path": "/absent/*.json"}')""")
+    (file := pair.server.root / "row.json").write_text('{"id": 100}\n')
+    pair.here("SELECT orochi.start_pipeline(orochi.create_pipeline('p', 'file', 't', 'json', jsonb_build_object('path', %s)))", (str(file),))
+    process.wait_until(lambda: "is mirrored" in str(pair.here("SELECT detail FROM orochi.pipeline_status(1)")), 30, "the pipeline is refused")
+    pair.check("t")
     pair.drop()
