@@ -45,6 +45,7 @@ def test_avro_types_and_codecs(db, folder):
     for number, (kind, declared, datum, expected) in enumerate([
         ("date", ["null", DATE], b"\2\2", "1970-01-02"), ("int", DATE, b"\2", "1"), ("text", "bytes", b"\4ab", "ab"), ("text", "bytes", b"\2\xff", "bytea"),
         ("jsonb", "string", b"\x0a[1,2]", "[1, 2]"), ("interval", "long", b"\2", '"epoch"'),
+        ("numeric", {"type": "bytes", "logicalType": "decimal", "precision": 38, "scale": 2}, b"\0", "0.00"),
         ("pair[]", {"type": "array", "items": record("r", {"Note": "string", "day": DATE})}, b'\2\2"\2\0', '[{"day":"1970-01-02","note":"\\""}]'),
     ]):
         codec = [("bzip2", bz2.compress), ("xz", lzma.compress)][number % 2]

@@ -33,9 +33,21 @@ pub(crate) fn invalid(error: apache_avro::Error) -> io::Error {
     io::Error::other(format!("invalid Avro data: {:.300}", error.to_string().replace('\0', " ")))
 }
 
+/// Turns decimals into plain bytes. Polars writes zero as no bytes, which the library refuses.
+fn strip_decimals(schema: &mut serde_json::Value) {
+    match schema {
+        _ if schema["type"] == "bytes" && schema["logicalType"] == "decimal" => *schema = "bytes".into(),
+        serde_json::Value::Object(members) => members.values_mut().for_each(strip_decimals),
+        serde_json::Value::Array(items) => items.iter_mut().for_each(strip_decimals),
+        _ => {}
+    }
+}
+
 /// A writer's schema.
 pub struct AvroSchema {
     root: Schema,
+    /// What the library decodes instead of `root`.
+    stored: Option<Schema>,
     /// Schemas that `root` refers to, dependencies first.
     references: Vec<Schema>,
     named: HashMap<Name, Schema>,
@@ -59,23 +71,30 @@ impl AvroSchema {
         let mut schema: serde_json::Value =
             serde_json::from_slice(json).map_err(|error| io::Error::other(format!("invalid Avro schema: {error}")))?;
         // Polars leaves the top-level record unnamed, which the specification forbids.
-        if schema["name"] == "" {
+        let stored = (schema["name"] == "").then(|| {
             schema["name"] = "_unnamed".into();
-        }
+            let mut stored = schema.clone();
+            strip_decimals(&mut stored);
+            Schema::parse(stored).map_err(invalid)
+        });
         let declared = Declared::from_avro(std::slice::from_ref(&schema));
-        Self::new(Schema::parse(schema).map_err(invalid)?, Vec::new(), declared)
+        Ok(Self {
+            stored: stored.transpose()?,
+            ..Self::new(Schema::parse(schema).map_err(invalid)?, Vec::new(), declared)?
+        })
     }
 
     fn new(root: Schema, references: Vec<Schema>, declared: Declared) -> io::Result<Self> {
         let resolved =
             ResolvedSchema::new_with_schemata(references.iter().chain([&root]).collect()).map_err(invalid)?;
         let named = resolved.get_names().iter().map(|(name, schema)| (name.clone(), Schema::clone(schema))).collect();
-        Ok(Self { root, references, named, declared: Rc::new(declared) })
+        Ok(Self { root, stored: None, references, named, declared: Rc::new(declared) })
     }
 
     pub(crate) fn decoder(&self) -> apache_avro::AvroResult<GenericDatumReader<'_>> {
-        let schemas = self.references.iter().chain([&self.root]).collect();
-        GenericDatumReader::builder(&self.root).writer_schemata(schemas)?.build()
+        let root = self.stored.as_ref().unwrap_or(&self.root);
+        let schemas = self.references.iter().chain([root]).collect();
+        GenericDatumReader::builder(root).writer_schemata(schemas)?.build()
     }
 
     pub(crate) fn write_root(&self, value: &Value, out: &mut JsonWriter) {
@@ -104,6 +123,12 @@ impl AvroSchema {
             (Value::Long(value), _) => out.value(value),
             (Value::Float(value), _) => out.float(*value),
             (Value::Double(value), _) => out.float(*value),
+            (Value::Bytes(unscaled), Schema::Decimal(schema)) => {
+                out.decimal(
+                    if unscaled.is_empty() { &[0] } else { unscaled },
+                    i64::try_from(schema.scale).unwrap_or(i64::MAX),
+                );
+            }
             (Value::Bytes(bytes) | Value::Fixed(_, bytes), _) => out.binary(bytes),
             (Value::String(text) | Value::Enum(_, text), _) => out.value(text),
             (Value::Uuid(uuid), _) => out.raw(format_args!("\"{uuid}\"")),
