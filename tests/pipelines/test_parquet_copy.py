@@ -91,7 +91,8 @@ def test_a_failed_export_keeps_the_old_file(db, folder, path):
     for columns, sqlstate in [("date 'infinity'", "22008"), ("'NaN'::numeric(5)", "22003"), ("ARRAY[[1]]", "2202E"), ("'[0:0]={1}'::int[]", "2202E"),
                               ("1 a, 2 a", "42701"), ("", "0A000"), ("1 INTO x", "0A000"), ("1 / (9 - i) FROM generate_series(1, 9) i", "22012")]:
         fails(db, f"COPY (SELECT {columns}) TO '{path}' (row_group_size 1)", sqlstate)
-    for rest, sqlstate in [(f"'{path}' (HEADER)", "42601"), (f"'{path}' (compression_level 1)", "22023"), ("'a.parquet'", "42602"), ("'gs://b/a.parquet'", "42602"),
+    for rest, sqlstate in [(f"'{path}' (HEADER)", "42601"), (f"'{path}' (compression_level 1)", "22023"), ("'a.parquet'", "42602"),
+                           ("'gs://b/a.parquet'", "42602"),
                            (f"'{folder}/no/a.parquet'", "58P01"), (f"'{folder}' (FORMAT parquet)", "42809"), ("PROGRAM 'false' (FORMAT parquet)", "38000")]:
         fails(db, f"COPY (SELECT 1) TO {rest}", sqlstate)
     assert list(folder.iterdir()) == [path] and path.read_bytes() == before
@@ -126,7 +127,8 @@ def test_parallel_workers(db, folder):
 def test_views_partitions_and_hypertables(db, path):
     ok(db, f"""CREATE TABLE source AS SELECT i AS id, date '2025-01-01' + i AS day FROM generate_series(1, 30) i; COPY source TO '{path}';
         CREATE TABLE hyper (LIKE source); SELECT orochi.create_hypertable('hyper', 'day');
-        CREATE TABLE parted (LIKE source) PARTITION BY LIST (id); CREATE TABLE one PARTITION OF parted FOR VALUES IN (1); CREATE TABLE rest PARTITION OF parted DEFAULT;
+        CREATE TABLE parted (LIKE source) PARTITION BY LIST (id);
+        CREATE TABLE one PARTITION OF parted FOR VALUES IN (1); CREATE TABLE rest PARTITION OF parted DEFAULT;
         CREATE TABLE base (LIKE source); CREATE VIEW v AS TABLE base;
         CREATE FUNCTION store() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO base SELECT NEW.*; RETURN NEW; END'""")
     fails(db, f"COPY v FROM '{path}'", "42809")
@@ -156,9 +158,9 @@ def test_cluster_tables(cluster):
     path = cluster.servers[1].root / "a.parquet"
     with closing(cluster.connect(1)) as first, closing(cluster.connect(2)) as second:
         ok(second, f"CREATE TEMP TABLE source AS SELECT i AS id, md5(i::text) AS note FROM generate_series(1, 2000) i; COPY source TO '{path}'")
-        for setup in ("orochi.create_distributed_table('imported', 'id', 6)", "orochi.create_reference_table('imported')", "orochi.create_distributed_table('imported', NULL)"):
+        for setup in ("create_distributed_table('imported', 'id', 6)", "create_reference_table('imported')", "create_distributed_table('imported', NULL)"):
             ok(first, "CREATE TABLE imported (id int PRIMARY KEY, note text, n bigserial)")
-            ok(first, f"SELECT {setup}")
+            ok(first, f"SELECT orochi.{setup}")
             load = f"COPY imported (id, note) FROM '{path}'"
             assert perform(second, f"{load} WHERE id = 7").status == "COPY 1"
             fails(second, load, "23505")

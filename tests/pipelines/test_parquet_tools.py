@@ -67,7 +67,8 @@ def test_tools_see_the_same_values_and_bounds(db, folder, tools):
 def test_declared_types_in_copy_and_pipelines(db, folder, tools):
     arrow, took = tools.arrow, datetime.timedelta(minutes=5)
     table = arrow.table({"s": arrow.array([took], arrow.duration("s")), "ns": arrow.array([-took], arrow.duration("ns")), "laps": [[took]], "city": [b"Leeds"],
-                         "big": arrow.array([2**64 - 1], arrow.uint64()), "u": arrow.array([2**32 - 1], arrow.uint32()), "at": [datetime.datetime(1960, 1, 2, 3)],
+                         "big": arrow.array([2**64 - 1], arrow.uint64()), "u": arrow.array([2**32 - 1], arrow.uint32()),
+                         "at": [datetime.datetime(1960, 1, 2, 3)],
                          "kind": arrow.array(["a"]).dictionary_encode(), "nested": [{"n": 1, "d": took}], "nothing": [None]})
     tools.parquet.write_table(table, folder / "pyarrow.parquet", use_deprecated_int96_timestamps=True, compression="brotli")
     tools.polars.from_arrow(table).write_parquet(folder / "polars.parquet")
