@@ -36,7 +36,7 @@ fn validate(definition: &Definition) {
         });
     }
     if definition.options.has_transform() {
-        definition.inspect(|_| ());
+        definition.inspect(super::transform::note_array_bounds);
         change_state::window(&definition.options);
     }
 }

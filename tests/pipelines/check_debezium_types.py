@@ -10,10 +10,10 @@ from harness.debezium_source import CASES
 from harness.pipelines import start, wait_for, wait_for_messages, write
 from harness.registry import registry
 from harness.server import Server
-from harness.session import ok
+from harness.session import ok, perform
 
 WORKERS = 36
-#: Debezium drops the lower bounds of arrays without a trace.
+#: Debezium drops the lower bounds of arrays without a trace, so only a notice at creation says so.
 UNDETECTABLE = ["shifted int[]"]
 #: What Debezium alters or omits even with the recommended settings, besides arrays of other types than these.
 LOSSY = r"timetz|varbit.*|int2vector|oidvector|(ancient|distant) .*|toasted (varbit|vector)"
@@ -64,6 +64,8 @@ def test_every_type(captured, connector, encoding):
                 write(path, b"\n".join([*values, b""]))
             ok(db, f"CREATE TABLE {path.name} (id int PRIMARY KEY, n int, v {CASES[table].kind})")
             running.append((table, len(values), start(db, "file", path.name, name=table, path=str(path), **options_for(connector, encoding))))
+            if CASES[table].name in UNDETECTABLE:
+                assert "array bounds" in str(perform(db, f"SELECT orochi.alter_pipeline({running[-1][2]}, '{{}}')"))
         for table, count, pipeline in running:
             wait_for(db, f"SELECT messages = {count} OR status = 'failing' FROM orochi.pipeline_stats({pipeline}), orochi.pipeline_status({pipeline})",
                      [("t",)], 120)

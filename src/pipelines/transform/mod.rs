@@ -12,6 +12,7 @@ mod merge;
 mod reader;
 mod row;
 
+pub use fidelity::note_array_bounds;
 pub use column_type::column_type;
 pub use config::Config;
 pub use mapping::Mapping;
