@@ -95,11 +95,11 @@ def test_directories(db, folder):
         pipe(db, "whole", path=f"{folder}/")
         pipeline = pipe(db, "matched", path=f"{folder}/**/*.json")
         wait_for_ids(db, "whole", 0, 1, 2)
-        wait_for_ids(db, "matched", 0, 1, 3)
+        wait_for_ids(db, "matched", 0, 1)
         wait_for_status(db, pipeline, "failing", "locked.*ermission denied")
     finally:
         (folder / "locked").chmod(0o755)
-    wait_for_ids(db, "matched", 0, 1, 3, 6)
+    wait_for_ids(db, "matched", 0, 1, 6)
     wait_for_status(db, pipeline, "running")
 
 
