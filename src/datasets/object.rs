@@ -15,13 +15,15 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 const SEQUENTIAL_CACHE: (u64, usize, usize) = (4 << 20, 2, 2);
 const PARQUET_CACHE: (u64, usize, usize) = (1 << 20, 32, 256);
 
+type BlockCache = lru::LruCache<u64, Vec<u8>>;
+
 /// One version of an object, read in cached blocks.
 pub struct Version {
     objects: Objects,
     pub object: Object,
     block_bytes: u64,
     /// By offset, with the offsets that have ever been fetched.
-    blocks: Mutex<(lru::LruCache<u64, Vec<u8>>, HashSet<u64>)>,
+    blocks: Mutex<(BlockCache, HashSet<u64>)>,
     max_blocks: usize,
     /// The first failed request, since decoders do not preserve the type of an error.
     pub fault: OnceLock<Fault>,
