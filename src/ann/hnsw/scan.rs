@@ -69,6 +69,9 @@ impl Search for Scan {
         let width = self.ef_search.max(self.total_width / 8).min(MAX_WIDTH);
         let mut payload = vec![0; self.pages.layout.payload.len()];
         let mut nodes = self.next_nodes(width);
+        if Self::mode() == Mode::Off {
+            nodes.truncate(width);
+        }
         if let Stage::Graph(beam) = &mut self.stage
             && filter.is_active()
             && self.total_width >= ROUNDS_BEFORE_PREVIEW * self.ef_search

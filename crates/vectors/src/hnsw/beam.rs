@@ -110,6 +110,8 @@ impl Beam {
     }
 
     /// The next `width` nodes, nearest first; fewer if no more are reachable.
+    ///
+    /// A round that has widened returns up to a quarter more, which often saves a query with that LIMIT its second round.
     pub fn next_round(&mut self, graph: &impl Graph, target: &impl Target, width: usize) -> Vec<Found> {
         let (least, capacity, lookahead) = match graph.codec().metric() {
             _ if !self.is_adaptive => (width, width, 0.0),
@@ -142,7 +144,7 @@ impl Beam {
             self.seen.insert_all(&mut self.fresh);
         }
         self.fresh.clear();
-        self.overflow.extend(round.best.drain(width.min(round.best.len())..).map(Reverse));
+        self.overflow.extend(round.best.drain(round.cursor.min(width + width / 4)..).map(Reverse));
         round.best
     }
 }
