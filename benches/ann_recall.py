@@ -5,12 +5,13 @@
 
 Each shape is indexed with both index types and all their metrics, before and after loading. Queries are rows that were held out.
 A row counts as found if it is no farther than the tenth of that server's exact search. Exits with 1 if a recall is more than 0.02 below pgvector's.
+pgvector takes most of the time, so it only runs where Orochi's recall is below 0.98.
 """
 
 import argparse
 import json
 import sys
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from pathlib import Path
 
 sys.path.insert(1, str(Path(__file__).resolve().parents[1] / "tests"))
@@ -44,7 +45,7 @@ def load(side: engine.Engine, name: str, rows: int, seed: int) -> None:
             copy.write("".join(literal(type_name, vector) + "\n" for vector in part))
 
 
-def recalls(side: engine.Engine, type_name: str, metric: str) -> Iterator[tuple[str, float]]:
+def recalls(side: engine.Engine, type_name: str, metric: str, only: Container[str] | None = None) -> Iterator[tuple[str, float]]:
     """The recall of each index type and order of loading."""
     nearest = f"SELECT v {OPERATORS[metric]} q.v AS distance FROM {{}} ORDER BY 1 LIMIT {NEIGHBORS}".format
     side.run(f"""SET enable_seqscan = off; DROP TABLE IF EXISTS truth;
@@ -52,11 +53,13 @@ def recalls(side: engine.Engine, type_name: str, metric: str) -> Iterator[tuple[
     for kind in ("hnsw",) if type_name == "sparsevec" or metric in ("l1", "jaccard") else ("hnsw", "ivfflat"):
         steps = [f"CREATE INDEX near ON items USING {kind} (v {type_name}_{metric}_ops)", "INSERT INTO items TABLE source"]
         for order, statements in (("before", steps), ("after", steps[::-1])):
+            if only is not None and f"{kind} {order}" not in only:
+                continue
             side.run("; ".join(["DROP INDEX IF EXISTS near; TRUNCATE items", *statements]))
             hits = f"SELECT count(*) FROM truth q, LATERAL ({nearest('items')}) s WHERE distance <= radius"
             if "'near'" not in str(side.scalar(f"EXPLAIN (FORMAT json) {hits}")):
                 sys.exit(f"{side.name} does not use its {kind} index")
-            yield f"{kind} {order}", side.scalar(hits) / QUERIES / NEIGHBORS
+            yield f"{kind} {order}", side.scalar(hits) / (QUERIES * NEIGHBORS)
 
 
 def arguments() -> argparse.Namespace:
@@ -79,18 +82,21 @@ def main() -> None:
             type_name = SHAPES[name].type_name
             keys = {metric: f"{name} {metric} {options.rows} {options.seed}" for metric in options.metrics.split(",")
                     if (metric in ("hamming", "jaccard")) == (type_name == "bit")}
-            for side in (ours,) if all(key in kept for key in keys.values()) else (ours, theirs):
+            for side in (ours, theirs):
                 load(side, name, options.rows, options.seed)
             for metric, key in keys.items():
-                kept[key] = kept.get(key) or dict(recalls(theirs, type_name, metric))
+                own, other = dict(recalls(ours, type_name, metric)), kept.setdefault(key, {})
+                if missing := [case for case, recall in own.items() if recall < 1 - TOLERANCE and case not in other]:
+                    other.update(recalls(theirs, type_name, metric, missing))
                 print(f"{name:18} {metric:8}", end="")
-                for case, recall in recalls(ours, type_name, metric):
-                    margins.append(round(recall - kept[key][case], 6))
-                    print(f"  {case} {recall:.3f} / {kept[key][case]:.3f}{' MISSED' * (margins[-1] < -TOLERANCE)}", end="")
+                for case, recall in own.items():
+                    margins.append(round(recall - other.get(case, 1), 6))
+                    compared = f"{other[case]:.3f}" if case in other else "-"
+                    print(f"  {case} {recall:.3f} / {compared:5}{' MISSED' * (margins[-1] < -TOLERANCE)}", end="")
                 print(flush=True)
             if options.keep:
                 options.keep.write_text(json.dumps(kept))
-    print(f"{len(margins)} cases; the worst difference is {min(margins):+.3f}")
+    print(f"{len(margins)} cases; the difference is at least {min(margins):+.3f}")
     if min(margins) < -TOLERANCE:
         sys.exit(f"a recall is more than {TOLERANCE} below pgvector's")
 
