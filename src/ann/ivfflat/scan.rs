@@ -8,11 +8,16 @@ use crate::ann::stored::element_bytes;
 use crate::pg::index::index_pages::{prefetch, read};
 use crate::pg::pg_sys::Datum;
 use crate::pg::{Rel, check_for_interrupts};
+use orochi_vectors::ivfflat::centroids::assignment_space;
 use orochi_vectors::ivfflat::codec::Probe;
+use orochi_vectors::space::Metric;
 
 /// Later rounds of a complete scan read this fraction of the first round's lists, and at least that many lists.
 const LATER_ROUND_DIVISOR: usize = 8;
 const MIN_LATER_ROUND: usize = 2;
+/// A centroid says little about the largest inner product in its list. So later rounds of such a search are this many times
+/// larger, and one in this many of their lists is chosen by L2 distance.
+const INNER_PRODUCT_FACTOR: usize = 3;
 
 pub struct ListSearch {
     lists: Lists,
@@ -21,6 +26,7 @@ pub struct ListSearch {
     remaining: std::vec::IntoIter<u32>,
     /// How many of them the next round scans.
     round: usize,
+    later_round: usize,
 }
 
 impl Search for ListSearch {
@@ -31,8 +37,14 @@ impl Search for ListSearch {
         // SAFETY: the query has the type of the operator class.
         let query = wanted(lists.space, query.map_or_else(Vec::new, |query| unsafe { element_bytes(query) }.to_vec()));
         let mut ranked = lists.ranked(lists.space, &query);
-        ranked.truncate(settings::max_probes().max(settings::probes()));
-        Self { lists, query, remaining: ranked.into_iter(), round: settings::probes() }
+        let (round, is_complete) = (settings::probes(), Self::mode() == Mode::Complete);
+        let mut later_round = if is_complete { (round / LATER_ROUND_DIVISOR).max(MIN_LATER_ROUND) } else { round };
+        if is_complete && lists.space.metric == Metric::InnerProduct {
+            ranked = interleave(&ranked, &lists.ranked(assignment_space(lists.space), &query), round);
+            later_round *= INNER_PRODUCT_FACTOR;
+        }
+        ranked.truncate(settings::max_probes().max(round));
+        Self { lists, query, remaining: ranked.into_iter(), round, later_round }
     }
 
     fn mode() -> Mode {
@@ -49,9 +61,7 @@ impl Search for ListSearch {
                 false => scan_all(lists, first, &probe, out),
             }
         }
-        if Self::mode() == Mode::Complete {
-            self.round = (settings::probes() / LATER_ROUND_DIVISOR).max(MIN_LATER_ROUND);
-        }
+        self.round = self.later_round;
         self.remaining.len() > 0
     }
 
@@ -67,6 +77,16 @@ impl Search for ListSearch {
         };
         Effort { first, rows, per_row }
     }
+}
+
+/// Merges two orders of all lists. The first `probes` lists are those by inner product.
+fn interleave(by_product: &[u32], by_l2: &[u32], probes: usize) -> Vec<u32> {
+    let (mut orders, mut is_taken) = ([by_product.iter(), by_l2.iter()], vec![false; by_l2.len()]);
+    let next = |position: usize| {
+        let is_by_l2 = position >= probes && (position - probes).is_multiple_of(INNER_PRODUCT_FACTOR);
+        orders[usize::from(is_by_l2)].find(|list| !std::mem::replace(&mut is_taken[**list as usize], true)).copied()
+    };
+    (0..).map_while(next).collect()
 }
 
 fn scan_all(lists: &Lists, mut block: u32, probe: &Probe, out: &mut Vec<Candidate>) {
