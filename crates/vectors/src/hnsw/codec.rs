@@ -15,6 +15,8 @@ const MAX_EXACT_DIMENSIONS: u16 = 32;
 const MIN_SAMPLE: usize = 32;
 /// Elements of a sparse code: at least, without a sample, and at most.
 const SPARSE_CAPACITY: [usize; 3] = [32, 192, 1000];
+/// Extra weight of a difference in norm in [`inverted_distance`]. It links the longest vectors, the usual results, with each other.
+const NORM_WEIGHT: f64 = 5.0;
 pub(super) const KEY_HEADER: usize = 4;
 
 #[derive(Debug, Clone)]
@@ -137,7 +139,8 @@ pub(super) fn link_distance(space: Space, a: &[u8], b: &[u8]) -> f32 {
 /// fast inner product search on graph", 2019). Linked by inner product itself, all nodes would point to the few longest vectors.
 #[inline(always)]
 fn inverted_distance(l2_squared: f32, [a, b]: [f64; 2]) -> f32 {
-    if l2_squared == 0.0 { 0.0 } else { ((f64::from(l2_squared) / (a * b)) as f32).min(f32::MAX) }
+    let stretched = f64::from(l2_squared) + NORM_WEIGHT * (a.sqrt() - b.sqrt()).powi(2);
+    if stretched == 0.0 { 0.0 } else { ((stretched / (a * b)) as f32).min(f32::MAX) }
 }
 
 pub(super) fn elements(space: Space, key: &[u8]) -> Option<Vec<f32>> {
