@@ -72,7 +72,7 @@ pub fn space_of(indexed: Rel) -> (u16, Space) {
     let (code, dimensions) = key_of(indexed);
     if dimensions > MAX_BITS {
         let what = format!("the key of index \"{}\" cannot have more than {MAX_BITS} dimensions", indexed.name());
-        OrochiError::TooMuch { what }.raise();
+        OrochiError::LimitExceeded { what }.raise();
     }
     let Some(space) = Space::of(code.into(), dimensions as u16) else {
         let what = format!("index \"{}\" has an unsupported operator class", indexed.name());

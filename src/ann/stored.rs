@@ -17,7 +17,7 @@ pub fn raise(fault: Fault) -> ! {
     match fault {
         Fault::Syntax { detail, .. } => OrochiError::InvalidText { what, detail },
         Fault::Range { .. } => OrochiError::OutOfRange { what },
-        Fault::TooLong { .. } => OrochiError::TooMuch { what },
+        Fault::TooLong { .. } => OrochiError::LimitExceeded { what },
         _ => OrochiError::InvalidData { what },
     }
     .raise()

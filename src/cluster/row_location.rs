@@ -37,7 +37,9 @@ pub fn shard_number(node: NodeId, oid: u32, (table, reader): (Oid, Oid)) -> Resu
             shards.len() - 1
         });
         let number = u32::try_from(index + 1).ok().filter(|number| *number < MAX_SHARD_NUMBER);
-        number.ok_or_else(|| OrochiError::TooMuch { what: "this session has locked rows in too many shards".into() })
+        number.ok_or_else(|| OrochiError::LimitExceeded {
+            what: "this session has locked rows in too many shards".into(),
+        })
     })
 }
 

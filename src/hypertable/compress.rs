@@ -76,7 +76,7 @@ fn compress(table: Oid, hypertable: Oid, if_not_compressed: bool) -> Effect {
     }
     let name = open.rel().name();
     if !if_not_compressed {
-        OrochiError::AlreadyThere { what: format!("chunk \"{name}\" is already columnar") }.raise();
+        OrochiError::DuplicateObject { what: format!("chunk \"{name}\" is already columnar") }.raise();
     }
     // Other processes see neither a table that this transaction has made nor what it has changed, and nobody else can be at it.
     if open.rel().is_new_in_transaction() || open.rel().is_locked_by_me(pg_sys::AccessExclusiveLock) {
@@ -98,7 +98,7 @@ fn decompress(table: Oid, if_compressed: bool) -> Effect {
         return Effect::AtCommit;
     }
     if !if_compressed {
-        OrochiError::AlreadyThere { what: format!("chunk \"{}\" is not columnar", open.rel().name()) }.raise();
+        OrochiError::DuplicateObject { what: format!("chunk \"{}\" is not columnar", open.rel().name()) }.raise();
     }
     Effect::None
 }

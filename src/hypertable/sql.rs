@@ -89,7 +89,7 @@ fn create(call: Frame, kind_of: KindOf) -> bool {
     let open = OpenRel::owned(table, pg_sys::AccessExclusiveLock);
     if Definition::of(open.rel()).is_some() {
         if !call.flag(place::IF_NOT_EXISTS, false) {
-            OrochiError::AlreadyThere { what: format!("table \"{}\" is already a hypertable", open.rel().name()) }
+            OrochiError::DuplicateObject { what: format!("table \"{}\" is already a hypertable", open.rel().name()) }
                 .raise();
         }
         pgrx::notice!("table \"{}\" is already a hypertable, skipping", open.rel().name());
@@ -199,7 +199,7 @@ fn set_integer_now_func(hypertable: RegClass, integer_now_func: &str, replace_if
     }
     if found.options.now.is_some() && !replace_if_exists {
         let what = format!("hypertable \"{name}\" already has an integer_now function");
-        OrochiError::AlreadyThere { what }.raise();
+        OrochiError::DuplicateObject { what }.raise();
     }
     let query = "SELECT format('%I.%I', n.nspname, p.proname) FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace
         WHERE p.oid = to_regprocedure($1 || '()')::oid AND p.provolatile <> 'v' AND p.prorettype = ANY ('{smallint, integer, bigint}'::regtype[]) UNION ALL SELECT NULL LIMIT 1";

@@ -72,7 +72,7 @@ pub fn check_new(name: &str) {
         let hint = format!("Use 1 to {MAX_NAME_BYTES} bytes.");
         OrochiError::InvalidOption { what: "invalid mirror name".into(), hint }.raise();
     } else if Mirror::read("name = $1", name.into()).is_some() || remote::host(name).is_some() {
-        OrochiError::AlreadyThere { what: format!("mirror \"{name}\" already exists") }.raise();
+        OrochiError::DuplicateObject { what: format!("mirror \"{name}\" already exists") }.raise();
     }
 }
 

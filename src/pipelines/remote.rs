@@ -55,7 +55,7 @@ pub fn reserve_name(name: &str, is_shared: bool) {
 }
 
 pub fn duplicate_name(name: &str, node: NodeId) -> OrochiError {
-    OrochiError::AlreadyThere { what: format!("pipeline \"{name}\" already exists on node {node}") }
+    OrochiError::DuplicateObject { what: format!("pipeline \"{name}\" already exists on node {node}") }
 }
 
 /// Inserts and deletes a row. Unlike a query, the unique index sees uncommitted pipelines, and those newer than the snapshot.

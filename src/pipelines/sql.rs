@@ -91,7 +91,7 @@ fn create_pipeline(
         ];
         server::begin_writing();
         let id: i64 = catalog::query(statement, &arguments, |row| row.get(1)).pop().flatten().unwrap_or_else(|| {
-            OrochiError::AlreadyThere { what: format!("pipeline \"{}\" already exists", name.0) }.raise()
+            OrochiError::DuplicateObject { what: format!("pipeline \"{}\" already exists", name.0) }.raise()
         });
         let target = relations::sql_name(target.0.0);
         operation.details(

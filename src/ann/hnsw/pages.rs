@@ -107,7 +107,7 @@ impl Pages {
     pub fn check_capacity(&self, nodes: u32) {
         if nodes >= MAX_NODES {
             let what = format!("index \"{}\" cannot have more than {MAX_NODES} nodes", self.index.name());
-            OrochiError::TooMuch { what }.raise();
+            OrochiError::LimitExceeded { what }.raise();
         }
     }
 

@@ -34,7 +34,7 @@ thread_local! {
 
 /// Has the coordinator's [`HANDLER`] execute a request, and waits for the result. If the handler fails, the coordinator cancels this statement.
 pub fn call(me: NodeId, request: &impl Serialize) -> Result<u8, OrochiError> {
-    let unregistered = || OrochiError::TooMuch { what: "too many connections from other nodes".into() };
+    let unregistered = || OrochiError::LimitExceeded { what: "too many connections from other nodes".into() };
     registry::answer().ok_or_else(unregistered)?;
     let token = RandomState::new().hash_one(server::my_pid()) & !RESULT_BITS;
     let request = serde_json::to_value(request).unwrap_or_default();

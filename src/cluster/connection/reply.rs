@@ -73,7 +73,7 @@ impl Statement {
         drop(filling);
         self.size.set(size);
         if size > MAX_BUFFERED_BYTES {
-            return Err(OrochiError::TooMuch {
+            return Err(OrochiError::LimitExceeded {
                 what: format!(
                     "unread rows of a remote query exceed the buffer limit of {} MB",
                     MAX_BUFFERED_BYTES >> 20

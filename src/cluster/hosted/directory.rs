@@ -103,7 +103,8 @@ impl Directory {
                 return id;
             }
         }
-        OrochiError::TooMuch { what: format!("all {IDS_PER_NODE} {} IDs of this node are in use", self.noun) }.raise()
+        OrochiError::LimitExceeded { what: format!("all {IDS_PER_NODE} {} IDs of this node are in use", self.noun) }
+            .raise()
     }
 
     /// The ID that an object has after a move.
@@ -121,6 +122,6 @@ impl Directory {
 
     /// For an ID that a restore finds on another node.
     pub fn duplicate(&self, id: i64, node: NodeId) -> OrochiError {
-        OrochiError::AlreadyThere { what: format!("{} {id} already exists on node {node}", self.noun) }
+        OrochiError::DuplicateObject { what: format!("{} {id} already exists on node {node}", self.noun) }
     }
 }

@@ -479,7 +479,7 @@ pub fn refused(outcome: Outcome) -> OrochiError {
     match refusal {
         Refusal::NotFounded => OrochiError::Internal("the cluster is not initialized".into()),
         Refusal::AlreadyMember { node } => {
-            OrochiError::AlreadyThere { what: format!("the server is already node {node} of this cluster") }
+            OrochiError::DuplicateObject { what: format!("the server is already node {node} of this cluster") }
         }
         Refusal::NoSuchNode { node } => OrochiError::NoSuchObject {
             what: format!("node {node} does not exist"),
@@ -515,6 +515,6 @@ pub fn refused(outcome: Outcome) -> OrochiError {
             "All tables in a co-location group must have the same shard count.",
             None,
         ),
-        Refusal::TooMany { what } => OrochiError::TooMuch { what },
+        Refusal::TooMany { what } => OrochiError::LimitExceeded { what },
     }
 }

@@ -31,7 +31,7 @@ pub fn check(query: Ref<Query>) -> Result<Shape, OrochiError> {
         ));
     }
     if shape.depth() >= MAX_STACK_HEIGHT {
-        return Err(OrochiError::TooMuch {
+        return Err(OrochiError::LimitExceeded {
             what: format!("cannot stack more than {MAX_STACK_HEIGHT} continuous aggregates"),
         });
     }

@@ -69,7 +69,7 @@ impl TextResult {
             return Ok(());
         }
         let what = format!("result of a nested remote query exceeds the limit of {} MB", MAX_RESULT_BYTES >> 20);
-        Err(OrochiError::TooMuch { what })
+        Err(OrochiError::LimitExceeded { what })
     }
 
     pub fn rows(&self) -> usize {

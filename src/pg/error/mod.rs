@@ -62,7 +62,7 @@ pub enum OrochiError {
     NoSuchColumn { what: String },
     /// The object is already what it was to become.
     #[error("{what}")]
-    AlreadyThere { what: String },
+    DuplicateObject { what: String },
     /// Something that another process was to do has failed there, or could not be left to it.
     #[error("{what}")]
     NotDone { what: String, sqlstate: PgSqlErrorCode, detail: String, hint: Option<&'static str> },
@@ -86,7 +86,7 @@ pub enum OrochiError {
     OutOfRange { what: String },
     /// More than a limit allows.
     #[error("{what}")]
-    TooMuch { what: String },
+    LimitExceeded { what: String },
     /// The machinery met a state that it should never meet.
     #[error("{0}")]
     Internal(String),
@@ -109,7 +109,7 @@ impl OrochiError {
             Self::NoSuchObject { .. } => ERRCODE_UNDEFINED_OBJECT,
             Self::Forbidden { .. } => ERRCODE_INSUFFICIENT_PRIVILEGE,
             Self::NoSuchColumn { .. } => ERRCODE_UNDEFINED_COLUMN,
-            Self::AlreadyThere { .. } => ERRCODE_DUPLICATE_OBJECT,
+            Self::DuplicateObject { .. } => ERRCODE_DUPLICATE_OBJECT,
             Self::NotDone { sqlstate, .. } => *sqlstate,
             Self::Reported(report) => PgSqlErrorCode::from(report.code()),
             Self::OutOfMemory { .. } => ERRCODE_OUT_OF_MEMORY,
@@ -117,7 +117,7 @@ impl OrochiError {
             Self::InvalidText { .. } => ERRCODE_INVALID_TEXT_REPRESENTATION,
             Self::InvalidData { .. } => ERRCODE_DATA_EXCEPTION,
             Self::OutOfRange { .. } => ERRCODE_NUMERIC_VALUE_OUT_OF_RANGE,
-            Self::TooMuch { .. } => ERRCODE_PROGRAM_LIMIT_EXCEEDED,
+            Self::LimitExceeded { .. } => ERRCODE_PROGRAM_LIMIT_EXCEEDED,
             Self::Internal(_) => ERRCODE_INTERNAL_ERROR,
         }
     }

@@ -136,10 +136,14 @@ impl<'m> Fidelity<'m> {
 
 /// Raises a notice about the loss that no event shows. It is not a warning, because few arrays have other bounds.
 pub fn note_array_bounds(mapping: &Mapping) {
-    for watched in Fidelity::new(mapping).watched.iter().filter(|watched| matches!(watched.class, ColumnType::Array { .. })) {
+    for watched in
+        Fidelity::new(mapping).watched.iter().filter(|watched| matches!(watched.class, ColumnType::Array { .. }))
+    {
         let column = &mapping.target.columns[watched.column].name;
         if !mapping.config.ignored_warnings.contains(column) {
-            pgrx::notice!("column \"{column}\": Debezium does not send array bounds, so all arrays will start at index 1");
+            pgrx::notice!(
+                "column \"{column}\": Debezium does not send array bounds, so all arrays will start at index 1"
+            );
         }
     }
 }

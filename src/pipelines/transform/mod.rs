@@ -12,9 +12,9 @@ mod merge;
 mod reader;
 mod row;
 
-pub use fidelity::note_array_bounds;
 pub use column_type::column_type;
 pub use config::Config;
+pub use fidelity::note_array_bounds;
 pub use mapping::Mapping;
 pub use merge::load_order;
 

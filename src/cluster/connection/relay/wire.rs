@@ -116,7 +116,7 @@ pub fn deliver_here(process: i32, token: u32, steps: &str) -> Result<(), OrochiE
 pub fn await_coordinator(token: u32) -> Result<Vec<Step>, OrochiError> {
     loop {
         let answer = registry::answer()
-            .ok_or_else(|| OrochiError::TooMuch { what: "too many connections from other nodes".into() })?;
+            .ok_or_else(|| OrochiError::LimitExceeded { what: "too many connections from other nodes".into() })?;
         if answer >> 32 == u64::from(token) {
             let bytes = mailbox::read(answer as u32).ok_or_else(malformed)?;
             return postcard::from_bytes(&bytes).map_err(|_| malformed());

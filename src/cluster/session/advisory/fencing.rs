@@ -102,7 +102,7 @@ pub fn register_holder() -> Result<(), OrochiError> {
         OWN_SLOT.take().inspect(|holder| holder.pid.store(0, SeqCst));
     });
     let claim = |holder: &Holder| holder.pid.compare_exchange(0, server::my_pid(), SeqCst, SeqCst).is_ok();
-    let index = shared.holders.iter().position(claim).ok_or_else(|| OrochiError::TooMuch {
+    let index = shared.holders.iter().position(claim).ok_or_else(|| OrochiError::LimitExceeded {
         what: format!("more than {SLOTS} sessions use cluster-wide advisory locks on this server"),
     })?;
     shared.used.fetch_max(index + 1, SeqCst);

@@ -48,7 +48,7 @@ fn redirected_large_object(fcinfo: pg_sys::FunctionCallInfo) -> pgrx::Internal {
         let arguments = (0..definition.arguments.len()).filter_map(|number| frame.value(number)).collect();
         let call = Call { builtin, definition, arguments };
         if builtin.oid == pg_sys::F_LOREAD && call.arguments[1].value() as i32 > MAX_READ {
-            OrochiError::TooMuch { what: "large object read request is too large".into() }.raise();
+            OrochiError::LimitExceeded { what: "large object read request is too large".into() }.raise();
         }
         match cluster() {
             None => call.run_here(),
@@ -90,7 +90,9 @@ impl Call {
         }
         let prefix = if node == map.me { 0 } else { (node as usize) << DESCRIPTOR_BITS };
         let descriptor = i32::try_from(prefix | result.value()).ok().filter(|_| result.value() >> DESCRIPTOR_BITS == 0);
-        descriptor.map(Datum::from).ok_or_else(|| OrochiError::TooMuch { what: "too many open large objects".into() })
+        descriptor
+            .map(Datum::from)
+            .ok_or_else(|| OrochiError::LimitExceeded { what: "too many open large objects".into() })
     }
 
     fn run_on(&self, node: NodeId) -> Result<Datum, OrochiError> {
@@ -171,6 +173,6 @@ impl Call {
             // SAFETY: the function takes an OID.
             unsafe { call::function(pg_sys::F_LO_UNLINK.into(), &[object.into()]) };
         }
-        Err(OrochiError::TooMuch { what: "could not find an unused OID for a large object".into() })
+        Err(OrochiError::LimitExceeded { what: "could not find an unused OID for a large object".into() })
     }
 }

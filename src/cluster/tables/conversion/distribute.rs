@@ -83,7 +83,8 @@ const PARTITIONED: [Obstacle; 2] = [
 pub fn lock_local(table: Oid) {
     let open = OpenRel::owned(table, pg_sys::AccessExclusiveLock);
     if Distribution::of(table).is_some() {
-        OrochiError::AlreadyThere { what: format!("table \"{}\" is already distributed", open.rel().name()) }.raise();
+        OrochiError::DuplicateObject { what: format!("table \"{}\" is already distributed", open.rel().name()) }
+            .raise();
     }
 }
 

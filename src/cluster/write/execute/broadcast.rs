@@ -104,7 +104,7 @@ pub fn make_self_contained<'a>(
         }
         let what = format!("cannot send more than {MAX_ROWS} rows of \"{}\" to other nodes", relation.entry.name());
         let sent = send(&relation, Delivery { target, nodes: &target.nodes(), key: None }, subqueries)?;
-        all_sent.push((relation, sent.ok_or(OrochiError::TooMuch { what })?));
+        all_sent.push((relation, sent.ok_or(OrochiError::LimitExceeded { what })?));
         // The call that reads an exchange would count as an obstacle.
         tree::replace_entry(relation.query, relation.index, tree::blank_entry());
     }

@@ -65,7 +65,7 @@ impl Planner {
                 "field \"{}\" exceeds the Parquet limits of {MAX_DEPTH} nesting levels and {MAX_LEAVES} columns",
                 column.name
             );
-            return Err(OrochiError::TooMuch { what });
+            return Err(OrochiError::LimitExceeded { what });
         }
         let (first_leaf, mut typmod) = (self.leaves, column.typmod);
         // SAFETY: a catalog lookup.
