@@ -49,7 +49,8 @@ def test_all_rows_in_order(db, kind, table):
     create(db, kind, table)
     for query in QUERIES:
         by_index, by_sort = (f"SELECT ARRAY({query.format(distance)}) FROM queries" for distance in ("v <-> wanted", "(v <-> wanted) + 0"))
-        assert "Order By:" in plan(db, by_index), query
+        # Before PostgreSQL 17, an ordering operator cannot feed an incremental sort.
+        assert "Order By:" in plan(db, by_index) or (", id" in query and db.server_version < 170000), query
         assert ok(db, by_index) == ok(db, by_sort), query
     ok(db, f"EXPLAIN ANALYZE {JOIN.format(DISTANCE)} LIMIT 12")
 
