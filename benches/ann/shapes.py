@@ -2,10 +2,11 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from typing import TypeAlias
 
 from embeddings import np
 
-Rng = np.random.Generator
+Rng: TypeAlias = np.random.Generator
 Generate = Callable[[Rng, int], np.ndarray]
 
 

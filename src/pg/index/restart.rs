@@ -73,11 +73,10 @@ impl Path {
         use NodeTag::*;
         let discards = match node.type_ {
             T_IndexScanState => false,
-            // SAFETY: the plan of this node is a join.
-            T_NestLoopState
-                if unsafe { (*node.plan.cast::<pg_sys::Join>()).jointype } == pg_sys::JoinType::JOIN_LEFT =>
-            {
-                !node.qual.is_null()
+            T_NestLoopState => {
+                // SAFETY: the plan of this node is a join.
+                let kind = unsafe { (*node.plan.cast::<pg_sys::Join>()).jointype };
+                kind != pg_sys::JoinType::JOIN_LEFT || !node.qual.is_null()
             }
             T_AppendState
             | T_MergeAppendState
