@@ -64,11 +64,12 @@ class Bench:
 
     def memory(self, method: str) -> Iterator[Result]:
         rows, peaks = int(self.server.scalar("SELECT count(*) FROM lineitem")), []
+        large, small = (self.run(f"COPY ({' UNION ALL '.join(['TABLE lineitem'] * copies)}) TO '/dev/null' (FORMAT parquet)")[1] for copies in (10, 1))
+        yield f"{method}: export, MB for ten copies and one", large, small, MEMORY_LIMIT
         for limit in (rows, rows // 10):
-            exported = self.run(f"COPY (TABLE lineitem LIMIT {limit}) TO '{self.parquet}'")
-            peaks.append((exported[1], self.run(f"COPY lineitem FROM '{self.parquet}'")[1]))
-        for direction, large, small in zip(("export", "import"), *peaks, strict=True):
-            yield f"{method}: {direction}, MB for all rows and a tenth", large, small, MEMORY_LIMIT
+            self.run(f"COPY (TABLE lineitem LIMIT {limit}) TO '{self.parquet}'")
+            peaks.append(self.run(f"COPY lineitem FROM '{self.parquet}'")[1])
+        yield f"{method}: import, MB for all rows and a tenth", peaks[0], peaks[1], MEMORY_LIMIT
 
 
 def main() -> None:
