@@ -41,6 +41,7 @@ def analyst(server, database):
     server.query("DROP ROLE analyst")
 
 
+@pytest.mark.slow
 def test_as_ordinary_role(analyst, tmp_path, monkeypatch, capsys):
     """Loading, compaction, sizes, queries, plans and changes need no rights beyond those on one's own tables."""
     monkeypatch.setattr(data, "FLIGHTS", FLIGHTS)
