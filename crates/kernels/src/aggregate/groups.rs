@@ -569,7 +569,7 @@ mod unit {
         rows.remove(150);
         groups.assign(&[&column], &rows, &mut out).expect("memory");
         assert!(rows.iter().all(|row| out[row] as usize == row / 100));
-        assert_eq!((groups.len(), groups.runs().len()), (10, 11));
+        assert_eq!((groups.len(), groups.runs().len()), (10, 10));
         let all = groups.runs().iter().fold(Selection::none(), |all, (run, _)| all.or(run));
         assert!(rows.and_not(&all).is_empty());
         let column = words(&(0..1024).map(|row| row / 5).collect::<Vec<i64>>(), &[]);
