@@ -6,7 +6,7 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::select;
 use crate::pg::pg_sys::Oid;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{pg_sys, server};
+use crate::pg::{OidExt, pg_sys, server};
 use pgrx::prelude::*;
 use std::cell::Cell;
 use std::sync::OnceLock;
@@ -52,7 +52,7 @@ unsafe extern "C-unwind" fn get_relation_info(
         if let Some(Some(previous)) = PREVIOUS_HOOK.get() {
             previous(root, table, is_parent, rel);
         }
-        if MEASURED.get() != pg_sys::InvalidOid {
+        if MEASURED.get().is_valid() {
             hide_other_indexes(rel);
         }
     }

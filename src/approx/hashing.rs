@@ -5,10 +5,10 @@
 
 mod containers;
 
-use crate::pg::catalog;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::types::varlena;
+use crate::pg::{OidExt, catalog};
 use orochi_sketches::hash::{self, Hash};
 use std::ffi::{CStr, c_int};
 
@@ -56,7 +56,7 @@ pub struct Hasher {
 impl Hasher {
     pub fn new(r#type: Oid, collation: Oid) -> Result<Self, OrochiError> {
         let base = catalog::base_type(r#type);
-        let collation = if collation == pg_sys::InvalidOid { pg_sys::DEFAULT_COLLATION_OID } else { collation };
+        let collation = if collation.is_invalid() { pg_sys::DEFAULT_COLLATION_OID } else { collation };
         // SAFETY: returns an entry or raises an error.
         let (entry, function) = unsafe {
             let entry = pg_sys::lookup_type_cache(base, pg_sys::TYPECACHE_HASH_EXTENDED_PROC_FINFO as i32);

@@ -1,5 +1,6 @@
 //! A random sample of values of any type: the state of `reservoir_sample`.
 
+use crate::pg::OidExt;
 use crate::pg::error::OrochiError;
 use crate::pg::ffi::externs::guarded;
 use crate::pg::fmgr::aggregate_state::{datum, get, keep};
@@ -136,7 +137,7 @@ pub unsafe fn add(info: FunctionCallInfo, size: usize) -> Datum {
     unsafe {
         let state = get::<Reservoir>(info, 0).unwrap_or_else(|| {
             let r#type = pg_sys::get_fn_expr_argtype((*info).flinfo, 1);
-            if r#type == pg_sys::InvalidOid {
+            if r#type.is_invalid() {
                 OrochiError::Internal("could not determine the argument type".into()).raise();
             }
             keep(info, Reservoir::new(size, r#type, frame::aggregate_memory(info)))

@@ -1,7 +1,7 @@
 //! Safe access to the backend's state: transaction status, roles and the server log.
 
 use crate::pg::error::report::Report;
-use crate::pg::{pg_sys, server};
+use crate::pg::{OidExt, pg_sys, server};
 use pgrx::PgLogLevel;
 use serde::{Deserialize, Serialize};
 use std::ffi::CString;
@@ -36,7 +36,7 @@ pub fn has_privileges_of(role: &str) -> bool {
     let name = CString::new(role).unwrap_or_default();
     // SAFETY: a catalog lookup by a terminated name.
     let role = unsafe { pg_sys::get_role_oid(name.as_ptr(), true) };
-    role != pg_sys::InvalidOid && server::has_rights_of(role)
+    role.is_valid() && server::has_rights_of(role)
 }
 
 pub fn is_utf8() -> bool {

@@ -6,7 +6,7 @@ use crate::pg::access::row_scan;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::transaction::snapshot::LatestMvcc;
 use crate::pg::types::varlena;
-use crate::pg::{OpenRel, pg_sys, server};
+use crate::pg::{LockMode, OidExt, OpenRel, pg_sys, server};
 use pgrx::Spi;
 use pgrx::datum::DatumWithOid;
 use std::convert::Infallible;
@@ -19,7 +19,7 @@ fn oid() -> Option<pg_sys::Oid> {
     let table = unsafe {
         pg_sys::get_relname_relid(c"audit_event".as_ptr(), pg_sys::get_namespace_oid(c"orochi_internal".as_ptr(), true))
     };
-    (table != pg_sys::InvalidOid).then_some(table)
+    table.valid()
 }
 
 pub fn exists() -> bool {
@@ -68,7 +68,7 @@ pub fn prune() {
 
 /// Reads with the latest snapshot, to match the spool.
 pub fn for_each(mut visit: impl FnMut(Event)) {
-    let Some(table) = oid().map(|table| OpenRel::table(table, pg_sys::AccessShareLock)) else { return };
+    let Some(table) = oid().map(|table| OpenRel::table(table, LockMode::AccessShare)) else { return };
     let snapshot = LatestMvcc::take();
     let Ok(()) = row_scan::for_each_row(table.rel(), snapshot.snap(), None, |values, _| {
         // SAFETY: the first column is text NOT NULL, and the scan holds the row.

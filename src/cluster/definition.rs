@@ -12,7 +12,7 @@ use crate::pg::catalog::label;
 use crate::pg::catalog::unsharded::Rows;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::partition::{self, HashKey};
-use crate::pg::{OpenRel, pg_sys, server};
+use crate::pg::{LockMode, OpenRel, pg_sys, server};
 use pgrx::{Spi, spi};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -81,7 +81,7 @@ impl Distribution {
 /// Sets or removes a table's label, and invalidates the plans that depend on it. The caller holds an exclusive lock.
 pub fn set_label(table: pg_sys::Oid, text: Option<&str>) {
     label::set(table, 0, PROVIDER, text);
-    OpenRel::table(table, pg_sys::NoLock).rel().invalidate();
+    OpenRel::table(table, LockMode::NoLock).rel().invalidate();
     // SAFETY: the label was just written, so this is a transaction that can write.
     unsafe { pg_sys::CommandCounterIncrement() };
 }
@@ -137,7 +137,7 @@ fn check(object: &pg_sys::ObjectAddress, text: Option<&str>) {
     if object.classId != pg_sys::RelationRelationId || is_column && text.is_some_and(|text| text != KEY) {
         OrochiError::WrongObject { what: "a distribution label can only be set on a table".into() }.raise();
     }
-    let table = OpenRel::table(object.objectId, pg_sys::AccessShareLock);
+    let table = OpenRel::table(object.objectId, LockMode::AccessShare);
     table.rel().invalidate();
     let Some(text) = text else { return };
     let distribution = (!is_column).then(|| Distribution::parse(text).or_raise());

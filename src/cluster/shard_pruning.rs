@@ -4,7 +4,7 @@ use crate::cluster::map::{ClusterMap, NodeId};
 use crate::pg::node::{NodeRef, children};
 use crate::pg::partition::HashKey;
 use crate::pg::pg_sys::{self, Const, Datum, NodeTag, Oid, OpExpr, ScalarArrayOpExpr, Var};
-use crate::pg::{OpenRel, catalog};
+use crate::pg::{LockMode, OidExt, OpenRel, catalog};
 use std::collections::BTreeSet;
 
 /// The support function that hash partitioning uses (access/hash.h).
@@ -31,7 +31,7 @@ pub struct KeyFilter {
 impl DistributionKey {
     /// The table must be locked.
     pub fn of(table: Oid) -> Option<Self> {
-        let table = OpenRel::table(table, pg_sys::NoLock);
+        let table = OpenRel::table(table, LockMode::NoLock);
         let key = HashKey::of(table.rel())?;
         Some(Self {
             column: key.column(),
@@ -106,7 +106,7 @@ impl DistributionKey {
         unsafe {
             let kind = if pg_sys::IsBinaryCoercible(kind, self.hashed_type) { self.hashed_type } else { kind };
             let function = pg_sys::get_opfamily_proc(self.family, kind, kind, HASHEXTENDED_PROC);
-            if function == pg_sys::InvalidOid || count == 0 {
+            if function.is_invalid() || count == 0 {
                 return Shards::All;
             }
             let (mut hash, mut collation, mut is_null) = (pg_sys::FmgrInfo::default(), self.collation, false);

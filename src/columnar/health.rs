@@ -5,7 +5,7 @@ use super::{holders, server_checks, storage};
 use crate::columnar::settings;
 use crate::monitor::health::{HealthRow, Status, query};
 use crate::pg::transaction::subtransaction;
-use crate::pg::{OpenRel, pg_sys, server};
+use crate::pg::{LockMode, OpenRel, pg_sys, server};
 
 /// Adds the rows of this subsystem. Registered in `_PG_init`.
 pub fn check(rows: &mut Vec<HealthRow>) {
@@ -45,7 +45,7 @@ const PERMANENT: &str = "AND c.relpersistence = 'p'";
 /// A row if too many rows of a table wait for the mover.
 fn backlog(oid: pg_sys::Oid, name: &str) -> Option<HealthRow> {
     // A table that somebody has locked exclusively is not waited for.
-    let table = OpenRel::try_table(oid, pg_sys::AccessShareLock)?;
+    let table = OpenRel::try_table(oid, LockMode::AccessShare)?;
     // SAFETY: no widths are asked for.
     let waiting = unsafe { storage::estimate(table.rel(), std::ptr::null_mut()) }.row_store;
     let limit = settings::backlog_limit_rows();

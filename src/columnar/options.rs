@@ -10,7 +10,7 @@ use crate::pg::catalog::label;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{OpenRel, pg_sys, server};
+use crate::pg::{LockMode, OpenRel, pg_sys, server};
 use pgrx::prelude::*;
 use std::ffi::CStr;
 use std::sync::OnceLock;
@@ -42,7 +42,7 @@ fn check_label(object: &pg_sys::ObjectAddress, text: Option<&str>) {
         OrochiError::WrongObject { what: "columnar options can only be set on a table or a column".into() }.raise();
     }
     // pg_dump may write the options of a hypertable before what makes it one.
-    let open = OpenRel::table(object.objectId, pg_sys::AccessShareLock);
+    let open = OpenRel::table(object.objectId, LockMode::AccessShare);
     let table = if open.rel().is_partitioned() { open } else { columnar(object.objectId) };
     match object.objectSubId {
         0 => drop(Options::parse(text).or_raise()),
@@ -55,16 +55,16 @@ pub fn forget(table: pg_sys::Oid) {
     if label::get(table, 0, PROVIDER).is_some() {
         label::set(table, 0, PROVIDER, None);
     }
-    ordering::forget(OpenRel::table(table, pg_sys::NoLock).rel());
+    ordering::forget(OpenRel::table(table, LockMode::NoLock).rel());
 }
 
 /// Gives a chunk that is columnar, or about to become so, the options of its hypertable.
 pub fn inherit(parent: pg_sys::Oid, chunk: pg_sys::Oid) {
-    let chunk = OpenRel::table(chunk, pg_sys::NoLock);
+    let chunk = OpenRel::table(chunk, LockMode::NoLock);
     if let Some(text) = label::get(parent, 0, PROVIDER) {
         label::set(chunk.rel().oid(), 0, PROVIDER, Some(&text));
     }
-    let parent = OpenRel::table(parent, pg_sys::NoLock);
+    let parent = OpenRel::table(parent, LockMode::NoLock);
     for role in ROLES {
         let columns = ordering::list(parent.rel(), role);
         if !columns.is_empty() {
@@ -77,7 +77,7 @@ pub fn inherit(parent: pg_sys::Oid, chunk: pg_sys::Oid) {
 
 /// Opens a columnar table or a hypertable, whose options are those of new columnar chunks; raises an error if the relation is neither.
 fn columnar(oid: pg_sys::Oid) -> OpenRel {
-    let table = OpenRel::table(oid, pg_sys::AccessShareLock);
+    let table = OpenRel::table(oid, LockMode::AccessShare);
     let is_hypertable = || table.rel().is_partitioned() && label::get(oid, 0, label::HYPERTABLE).is_some();
     if !am::is_columnar(table.rel().raw()) && !is_hypertable() {
         OrochiError::WrongObject { what: format!("\"{}\" is not a columnar table", table.rel().name()) }.raise();

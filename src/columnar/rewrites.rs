@@ -12,7 +12,7 @@ use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::shmem::Area;
 use crate::pg::transaction::horizon::{precedes, tell_standbys};
 use crate::pg::transaction::snapshot::{Kind, Snap};
-use crate::pg::{OpenRel, Rel};
+use crate::pg::{LockMode, OidExt, OpenRel, Rel};
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -46,7 +46,7 @@ impl Rewrites {
 
 /// Notes that this transaction has stored the rows of a table anew, if it has.
 pub fn note(table: Oid) {
-    let open = OpenRel::table(table, pg_sys::AccessShareLock);
+    let open = OpenRel::table(table, LockMode::AccessShare);
     let table = open.rel();
     if table.is_partitioned() || !table.is_new_in_transaction() {
         return;
@@ -72,7 +72,7 @@ thread_local! {
 pub fn tell() {
     if HAS_MADE_HEAPS.get() {
         // Any table stands for the database.
-        let table = OpenRel::table(pg_sys::RelationRelationId, pg_sys::AccessShareLock);
+        let table = OpenRel::table(pg_sys::RelationRelationId, LockMode::AccessShare);
         // SAFETY: within a transaction that has an id.
         tell_standbys(table.rel(), unsafe { pg_sys::GetTopTransactionId() });
     }
@@ -150,10 +150,10 @@ pub unsafe fn may_concern_copy(statement: *const pg_sys::CopyStmt) -> bool {
 pub unsafe extern "C-unwind" fn check_copy(statement: *mut pg_sys::CopyStmt) {
     // SAFETY: the caller's promise; a snapshot is active while a utility statement that needs one is executed.
     unsafe {
-        let lock = pg_sys::AccessShareLock as pg_sys::LOCKMODE;
+        let lock = LockMode::AccessShare.raw();
         let missing_ok = pg_sys::RVROption::RVR_MISSING_OK;
         let oid = pg_sys::RangeVarGetRelidExtended((*statement).relation, lock, missing_ok, None, std::ptr::null_mut());
-        if let Some(open) = (oid != pg_sys::InvalidOid).then(|| OpenRel::locked(oid)).flatten() {
+        if let Some(open) = oid.is_valid().then(|| OpenRel::locked(oid)).flatten() {
             check(open.rel(), Snap::new(pg_sys::GetActiveSnapshot()));
         }
     }

@@ -2,18 +2,18 @@
 
 use super::{am, options, rewrites, storage};
 use crate::pg::catalog::label;
-use crate::pg::compat;
 use crate::pg::pg_sys::*;
+use crate::pg::{LockMode, OidExt, compat};
 
 fn is_columnar_table(oid: Oid) -> bool {
     // SAFETY: opened and closed here; relations of other kinds have no table access method.
     unsafe {
-        let relation = try_relation_open(oid, AccessShareLock as LOCKMODE);
+        let relation = try_relation_open(oid, LockMode::AccessShare.raw());
         if relation.is_null() {
             return false;
         }
         let columnar = am::is_columnar(relation);
-        relation_close(relation, NoLock as LOCKMODE);
+        relation_close(relation, LockMode::NoLock.raw());
         columnar
     }
 }
@@ -32,12 +32,12 @@ pub unsafe fn after_alter_table(statement: *mut AlterTableStmt) {
         }
         let oid = RangeVarGetRelidExtended(
             (*statement).relation,
-            NoLock as i32,
+            LockMode::NoLock.raw(),
             RVROption::RVR_MISSING_OK,
             None,
             std::ptr::null_mut(),
         );
-        if oid == InvalidOid {
+        if oid.is_invalid() {
             return;
         }
         CommandCounterIncrement();

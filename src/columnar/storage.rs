@@ -8,7 +8,7 @@ use crate::pg::error::OrRaise;
 use crate::pg::executor::values;
 use crate::pg::storage::prewarm;
 use crate::pg::transaction::snapshot::Snap;
-use crate::pg::{OpenRel, Rel, check_for_interrupts, compat, pg_sys};
+use crate::pg::{LockMode, OidExt, OpenRel, Rel, check_for_interrupts, compat, pg_sys};
 use std::rc::Rc;
 
 /// Bytes of a fork as the rest of PostgreSQL should see it: the main fork has virtual blocks.
@@ -105,8 +105,8 @@ pub unsafe fn create(table: Rel, locator: *const compat::Locator, persistence: s
 pub fn truncate(table: Rel) {
     write_buffer::discard(table);
     let oid = table.storage_relation();
-    if oid != pg_sys::InvalidOid {
-        let storage = OpenRel::table(oid, pg_sys::AccessExclusiveLock);
+    if oid.is_valid() {
+        let storage = OpenRel::table(oid, LockMode::AccessExclusive);
         // SAFETY: the storage relation is open, and nobody else knows it: it is as new as the table's file.
         unsafe { pg_sys::RelationTruncate(storage.rel().raw(), 0) };
     }
@@ -204,6 +204,6 @@ unsafe fn complete(from: *mut pg_sys::TupleTableSlot, to: *mut pg_sys::TupleTabl
 
 /// Gives a table its storage relation if core did not, because the heap that it was before had none.
 pub fn ensure_storage(table: pg_sys::Oid) {
-    let open = OpenRel::table(table, pg_sys::AccessExclusiveLock);
+    let open = OpenRel::table(table, LockMode::AccessExclusive);
     drop(Store::open_for_write(open.rel()));
 }

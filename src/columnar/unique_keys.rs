@@ -12,7 +12,7 @@ use crate::pg::access::heap;
 use crate::pg::ffi::unguarded;
 use crate::pg::pg_sys::{self, IndexScanDesc, IndexUniqueCheck, ScanDirection};
 use crate::pg::transaction::snapshot::{Kind, Snap};
-use crate::pg::{OpenRel, Rel};
+use crate::pg::{LockMode, OpenRel, Rel};
 use std::cell::Cell;
 
 thread_local! {
@@ -35,7 +35,7 @@ pub fn adopt(index: Rel) {
 /// The same for all indexes of a table that is being updated.
 pub fn adopt_all(table: Rel) {
     for index in table.index_oids() {
-        adopt(OpenRel::index(index, pg_sys::RowExclusiveLock).rel());
+        adopt(OpenRel::index(index, LockMode::RowExclusive).rel());
     }
 }
 

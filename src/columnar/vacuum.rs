@@ -13,7 +13,7 @@ use crate::pg::access::heap;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::transaction::horizon::{self, Horizon, newer};
 use crate::pg::transaction::snapshot::{LatestMvcc, Snap};
-use crate::pg::{OpenRel, Rel, check_for_interrupts, compat, pg_sys};
+use crate::pg::{LockMode, OpenRel, Rel, check_for_interrupts, compat, pg_sys};
 use orochi_encoding::Selection;
 
 /// How often VACUUM of a table tells standbys of single transactions.
@@ -183,7 +183,7 @@ pub unsafe fn vacuum(table: Rel, params: *mut pg_sys::VacuumParams, strategy: pg
     let clean = unsafe { (*params).index_cleanup != pg_sys::VacOptValue::VACOPTVALUE_DISABLED };
     let horizon = Horizon::Oldest(oldest);
     // An index whose concurrent build has failed may have no first block.
-    let opened = table.index_oids().into_iter().map(|oid| OpenRel::index(oid, pg_sys::RowExclusiveLock));
+    let opened = table.index_oids().into_iter().map(|oid| OpenRel::index(oid, LockMode::RowExclusive));
     let indexes: Vec<_> = opened.filter(|index| index.rel().is_ready_index()).collect();
     // SAFETY: as above.
     if clean && indexes.len() > 1 && table.is_temporary() && unsafe { (*params).nworkers } > 0 {

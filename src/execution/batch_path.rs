@@ -3,6 +3,7 @@
 use super::batch_node;
 use super::expression::kind_of;
 use super::subquery_scan;
+use crate::pg::OidExt;
 use crate::pg::compat::pointers;
 use crate::pg::memory::stack;
 use crate::pg::node::NodeRef;
@@ -220,10 +221,10 @@ pub unsafe fn string_cost(expressions: *mut List) -> Cost {
     let (expressions, unit) = unsafe { (NodeRef::new(expressions), cpu_operator_cost) };
     expressions.into_iter().for_each(|all| {
         all.walk(|node| {
-            if let Some(call) = node.cast::<OpExpr>().filter(|call| call.inputcollid != InvalidOid) {
+            if let Some(call) = node.cast::<OpExpr>().filter(|call| call.inputcollid.is_valid()) {
                 let is_equality = matches!(call.opfuncid.to_u32(), F_TEXTEQ | F_TEXTNE | F_BPCHAREQ | F_BPCHARNE);
                 operators += if is_equality { 0.0 } else { STRING_COST };
-            } else if node.cast::<FuncExpr>().is_some_and(|call| call.inputcollid != InvalidOid)
+            } else if node.cast::<FuncExpr>().is_some_and(|call| call.inputcollid.is_valid())
                 || node.tag() == NodeTag::T_SubPlan
             {
                 operators += STRING_COST;

@@ -3,10 +3,10 @@
 //! PostgreSQL's nodes carry a TOAST pointer until the value is needed, and its width estimates count only the pointer.
 
 use super::batch_path::gives_batches;
-use crate::pg::OpenRel;
 use crate::pg::memory::stack;
 use crate::pg::node::{NodeRef, Planner, Ref, children, field, items};
 use crate::pg::pg_sys::{self, Cost, Oid, Path, RTEKind};
+use crate::pg::{LockMode, OidExt, OpenRel};
 
 /// The width that statistics record for an out-of-line value.
 const POINTER_BYTES: i32 = 18;
@@ -54,10 +54,10 @@ fn pages_per_row(root: Planner, expression: NodeRef) -> Option<f64> {
     let table = OpenRel::locked(entry.relid).filter(|table| !crate::columnar::am::is_columnar(table.rel().raw()))?;
     // SAFETY: the table is open and locked, so its TOAST table cannot be dropped.
     unsafe {
-        let toast = Some((*(*table.rel().raw()).rd_rel).reltoastrelid).filter(|oid| *oid != pg_sys::InvalidOid)?;
-        let toast = pg_sys::relation_open(toast, pg_sys::AccessShareLock as i32);
+        let toast = (*(*table.rel().raw()).rd_rel).reltoastrelid.valid()?;
+        let toast = pg_sys::relation_open(toast, LockMode::AccessShare.raw());
         let pages = pg_sys::RelationGetNumberOfBlocksInFork(toast, pg_sys::ForkNumber::MAIN_FORKNUM);
-        pg_sys::relation_close(toast, pg_sys::AccessShareLock as i32);
+        pg_sys::relation_close(toast, LockMode::AccessShare.raw());
         Some(f64::from(pages) / rel.tuples.max(1.0))
     }
 }

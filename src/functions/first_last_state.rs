@@ -1,5 +1,6 @@
 //! The transition state of `first` and `last`: the value from the row with the smallest or largest sort key.
 
+use crate::pg::OidExt;
 use crate::pg::error::OrochiError;
 use crate::pg::ffi::externs::guarded;
 use crate::pg::fmgr::frame;
@@ -33,7 +34,7 @@ impl Type {
         // SAFETY: the caller passes a call with so many arguments.
         unsafe {
             let oid = pg_sys::get_fn_expr_argtype((*info).flinfo, number);
-            if oid == pg_sys::InvalidOid {
+            if oid.is_invalid() {
                 OrochiError::Internal("could not determine the argument type".into()).raise();
             }
             let mut found = Self { oid, len: 0, by_value: false };
@@ -123,7 +124,7 @@ impl Edge {
                 }
                 oid => {
                     let entry = pg_sys::lookup_type_cache(oid, pg_sys::TYPECACHE_CMP_PROC_FINFO as c_int);
-                    if (*entry).cmp_proc_finfo.fn_oid == pg_sys::InvalidOid {
+                    if (*entry).cmp_proc_finfo.fn_oid.is_invalid() {
                         let what = "could not identify an ordering operator for the type of the second argument".into();
                         OrochiError::InvalidOption { what, hint: "Pass the time column.".into() }.raise();
                     }

@@ -17,7 +17,7 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::{Frame, Given};
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{OpenRel, Rel, partition, server};
+use crate::pg::{LockMode, OpenRel, Rel, partition, server};
 use pgrx::prelude::*;
 use serde_json::json;
 
@@ -46,7 +46,7 @@ impl Choice {
     /// The chunks of a table in the order of time.
     fn of(&self, table: Rel, column: TimeColumn) -> Vec<(Span, Oid)> {
         let mut chosen = Vec::new();
-        column.for_each_parent(table, pg_sys::AccessShareLock, |parent| {
+        column.for_each_parent(table, LockMode::AccessShare, |parent| {
             let chunks = partition::ranges(parent)
                 .into_iter()
                 .map(|range| (column.span(range.first, range.next), range.partition));
@@ -141,10 +141,10 @@ impl Choice {
         if !self.find(hypertable).into_iter().any(is_local) {
             return Vec::new();
         }
-        let table = OpenRel::owned(hypertable, pg_sys::AccessExclusiveLock);
+        let table = OpenRel::owned(hypertable, LockMode::AccessExclusive);
         let chunks = self.of(table.rel(), Definition::required(table.rel()).column);
         drop(table);
-        let name = |table| OpenRel::table(table, pg_sys::AccessExclusiveLock).rel().sql_name();
+        let name = |table| OpenRel::table(table, LockMode::AccessExclusive).rel().sql_name();
         let dropped = chunks.into_iter().filter(|(_, chunk)| is_local(*chunk)).map(|(_, chunk)| {
             let (parent, name) = (name(partition::parent(chunk)), name(chunk));
             // DROP alone refuses a chunk that a foreign key could refer to, whether a row does or not.
@@ -160,9 +160,9 @@ impl Choice {
 
 /// Looks at a hypertable without a lock on it that stays.
 fn look_at<R>(hypertable: Oid, look: impl FnOnce(Rel, TimeColumn) -> R) -> R {
-    let table = OpenRel::table(hypertable, pg_sys::AccessShareLock);
+    let table = OpenRel::table(hypertable, LockMode::AccessShare);
     let found = look(table.rel(), Definition::required(table.rel()).column);
-    table.unlock(pg_sys::AccessShareLock);
+    table.unlock(LockMode::AccessShare);
     found
 }
 

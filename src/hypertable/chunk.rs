@@ -16,7 +16,7 @@ use crate::pg::memory::ScratchContext;
 use crate::pg::partition::frozen_partitions::FrozenPartitions;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::background_task::{self, BackgroundTask};
-use crate::pg::{OpenRel, Rel};
+use crate::pg::{LockMode, OpenRel, Rel};
 use crate::workers;
 use pgrx::prelude::*;
 
@@ -46,7 +46,7 @@ fn not_made(table: Rel) -> String {
 
 /// Whether this transaction has changed the table or its indexes, or keeps others from making chunks. A process that was to make one would not see the change, or wait for this transaction.
 fn is_changed_by_me(table: Rel) -> bool {
-    table.is_locked_by_me(pg_sys::ShareUpdateExclusiveLock)
+    table.is_locked_by_me(LockMode::ShareUpdateExclusive)
         || privileges::changed_by_me(table.oid())
         || table.index_oids().into_iter().any(privileges::changed_by_me)
 }
@@ -76,7 +76,7 @@ pub fn order(table: Rel, column: TimeColumn, ticks: &[i64]) -> bool {
 /// Makes the chunks of some ticks in this transaction, in each shard, unless they are there already. Statements may be using the hypertable.
 fn make(table: Oid, ticks: &[i64]) {
     // As ATTACH PARTITION does it, so that nobody else makes a chunk meanwhile.
-    let lock = pg_sys::ShareUpdateExclusiveLock;
+    let lock = LockMode::ShareUpdateExclusive;
     // PostgreSQL leaves over a kilobyte behind for each chunk that there is.
     let _scratch = ScratchContext::enter();
     let open = OpenRel::table(table, lock);

@@ -11,7 +11,7 @@ use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::owner_code;
 use crate::pg::server::shmem;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{OpenRel, compat, partition, server};
+use crate::pg::{LockMode, OpenRel, compat, partition, server};
 use pgrx::prelude::*;
 
 /// What a call of these functions names. Nothing of it stays locked: two sessions with a weak lock would wait for each other for the stronger one.
@@ -30,21 +30,21 @@ impl Chunk {
         server::require_owner_of(chunk);
         // The hypertable is locked first, as by who drops chunks.
         let hypertable = partition::topmost(chunk)
-            .filter(|topmost| Definition::of(OpenRel::table(*topmost, pg_sys::AccessShareLock).rel()).is_some());
-        let open = OpenRel::owned(chunk, pg_sys::AccessShareLock);
+            .filter(|topmost| Definition::of(OpenRel::table(*topmost, LockMode::AccessShare).rel()).is_some());
+        let open = OpenRel::owned(chunk, LockMode::AccessShare);
         let hypertable = hypertable.unwrap_or_else(|| {
             let what = format!("\"{}\" is not a chunk of a hypertable", open.rel().name());
             OrochiError::WrongObject { what }.raise()
         });
         let mut tables = if open.rel().is_partitioned() { partition::leaves(chunk) } else { vec![chunk] };
-        open.unlock(pg_sys::AccessShareLock);
+        open.unlock(LockMode::AccessShare);
         tables.retain(|table| {
-            let open = OpenRel::owned(*table, pg_sys::AccessShareLock);
+            let open = OpenRel::owned(*table, LockMode::AccessShare);
             let is_foreign = open.rel().is_foreign();
             if is_foreign {
                 pgrx::notice!("\"{}\" is a foreign table, skipping", open.rel().name());
             }
-            open.unlock(pg_sys::AccessShareLock);
+            open.unlock(LockMode::AccessShare);
             !is_foreign
         });
         capture::forbid_while_moving(chunk).or_raise();
@@ -56,8 +56,8 @@ impl Chunk {
 fn set_access_method(chunk: OpenRel, method: &str, options_of: Option<Oid>) {
     let oid = chunk.rel().oid();
     // Two sessions that both have this lock would wait for each other for the stronger one.
-    chunk.unlock(pg_sys::AccessShareLock);
-    let chunk = OpenRel::table(oid, pg_sys::AccessExclusiveLock);
+    chunk.unlock(LockMode::AccessShare);
+    let chunk = OpenRel::table(oid, LockMode::AccessExclusive);
     if let Some(hypertable) = options_of {
         columnar::inherit_options(hypertable, oid);
     }
@@ -69,7 +69,7 @@ fn set_access_method(chunk: OpenRel, method: &str, options_of: Option<Oid>) {
 }
 
 fn compress(table: Oid, hypertable: Oid, if_not_compressed: bool) -> Effect {
-    let open = OpenRel::table(table, pg_sys::AccessShareLock);
+    let open = OpenRel::table(table, LockMode::AccessShare);
     if !am::is_columnar(open.rel().raw()) {
         set_access_method(open, "columnar", Some(hypertable));
         return Effect::AtCommit;
@@ -79,7 +79,7 @@ fn compress(table: Oid, hypertable: Oid, if_not_compressed: bool) -> Effect {
         OrochiError::DuplicateObject { what: format!("chunk \"{name}\" is already columnar") }.raise();
     }
     // Other processes see neither a table that this transaction has made nor what it has changed, and nobody else can be at it.
-    if open.rel().is_new_in_transaction() || open.rel().is_locked_by_me(pg_sys::AccessExclusiveLock) {
+    if open.rel().is_new_in_transaction() || open.rel().is_locked_by_me(LockMode::AccessExclusive) {
         drop(open);
         compat::rewrite(table);
         return Effect::AtCommit;
@@ -92,7 +92,7 @@ fn compress(table: Oid, hypertable: Oid, if_not_compressed: bool) -> Effect {
 }
 
 fn decompress(table: Oid, if_compressed: bool) -> Effect {
-    let open = OpenRel::table(table, pg_sys::AccessShareLock);
+    let open = OpenRel::table(table, LockMode::AccessShare);
     if am::is_columnar(open.rel().raw()) {
         set_access_method(open, "heap", None);
         return Effect::AtCommit;

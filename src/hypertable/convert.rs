@@ -14,7 +14,7 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;
 use crate::pg::partition::repartition::Strategy;
 use crate::pg::pg_sys::{self, Oid};
-use crate::pg::{OpenRel, partition};
+use crate::pg::{LockMode, OpenRel, partition};
 use pgrx::{PgSqlErrorCode, Spi, spi};
 use std::cell::RefCell;
 use std::ffi::CStr;
@@ -52,12 +52,12 @@ pub fn convert(table: Oid, wanted: &Conversion) -> Result<(), spi::Error> {
     Spi::run(&format!("ALTER TABLE {name} ALTER COLUMN {column} SET NOT NULL"))?;
     let define = |is_columnar: bool| {
         let options = Options { interval: wanted.interval, method: is_columnar.then(|| "columnar".into()), now: None };
-        options.set(OpenRel::table(table, pg_sys::NoLock).rel());
+        options.set(OpenRel::table(table, LockMode::NoLock).rel());
         // SAFETY: within a function that is not read-only.
         unsafe { pg_sys::CommandCounterIncrement() };
     };
     if in_shards {
-        time.set(OpenRel::table(table, pg_sys::NoLock).rel());
+        time.set(OpenRel::table(table, LockMode::NoLock).rel());
         define(others::has_columnar_shards(table));
         convert_shards(table, wanted.migrate)?;
         others::ask(table, "SELECT orochi_internal.partition_shards($1, $2)", &[Some(wanted.migrate.to_string())]);
@@ -95,7 +95,7 @@ fn check_rows(table: Oid, name: &str, migrate: bool) {
 
 /// Partitions the shards that this node has of a distributed hypertable by its time. The caller has checked permissions, and locked it with ACCESS EXCLUSIVE.
 pub fn convert_shards(table: Oid, migrate: bool) -> Result<(), spi::Error> {
-    let open = OpenRel::table(table, pg_sys::NoLock);
+    let open = OpenRel::table(table, LockMode::NoLock);
     let (name, time) = (open.rel().sql_name(), Definition::required(open.rel()).column);
     if !time.in_shards {
         OrochiError::WrongObject { what: format!("hypertable {name} is not distributed") }.raise();
@@ -103,7 +103,7 @@ pub fn convert_shards(table: Oid, migrate: bool) -> Result<(), spi::Error> {
     let (shards, column) = (partition::own(open.rel()), open.rel().column_name(time.number));
     drop(open);
     // Columns that were dropped before a shard was made have no numbers there.
-    let number = |shard: &Oid| OpenRel::owned(*shard, pg_sys::AccessExclusiveLock).rel().column_number(&column);
+    let number = |shard: &Oid| OpenRel::owned(*shard, LockMode::AccessExclusive).rel().column_number(&column);
     let numbers: Vec<_> = shards.iter().map(number).collect();
     obstacles::check_below(table, &shards, &column, &TARGET)?;
     for (shard, number) in shards.into_iter().zip(numbers) {
@@ -117,7 +117,7 @@ pub fn convert_shards(table: Oid, migrate: bool) -> Result<(), spi::Error> {
 /// Puts the rows that a hypertable or one of its shards had into chunks.
 fn move_rows(before: Before, hypertable: Oid, parent: Oid, column: TimeColumn) {
     let Some(rows) = before.rows else { return };
-    let owner = OpenRel::table(hypertable, pg_sys::NoLock).rel().owner();
+    let owner = OpenRel::table(hypertable, LockMode::NoLock).rel().owner();
     moving::move_rows(rows.open(), owner, &Chunks { hypertable, parent, column, apart: RefCell::default() });
     rows.discard();
 }
@@ -151,7 +151,7 @@ impl Parts for Chunks {
     fn find(&self, tick: i64) -> (Oid, i64, i64) {
         // What PostgreSQL leaves behind for each chunk grows with their number.
         let _scratch = ScratchContext::enter();
-        let [table, open] = [self.hypertable, self.parent].map(|table| OpenRel::table(table, pg_sys::NoLock));
+        let [table, open] = [self.hypertable, self.parent].map(|table| OpenRel::table(table, LockMode::NoLock));
         chunk::make_in(table.rel(), &Definition::required(table.rel()), open.rel(), &[tick]);
         drop(table);
         let ranges = partition::ranges(open.rel()).into_iter();
@@ -169,7 +169,7 @@ impl Parts for Chunks {
     }
 
     fn refuse(&self, is_alive: bool) -> ! {
-        let name = OpenRel::table(self.hypertable, pg_sys::NoLock).rel().sql_name();
+        let name = OpenRel::table(self.hypertable, LockMode::NoLock).rel().sql_name();
         if !is_alive {
             OrochiError::NotDone {
                 what: format!("cannot make table {name} a hypertable yet"),
@@ -193,12 +193,12 @@ impl Parts for Chunks {
 
 /// The table and one of its columns, quoted.
 fn names(table: Oid, column: pg_sys::AttrNumber) -> (String, String) {
-    let open = OpenRel::table(table, pg_sys::NoLock);
+    let open = OpenRel::table(table, LockMode::NoLock);
     (open.rel().sql_name(), open.rel().sql_column(column))
 }
 
 /// The definition of a hypertable that its owner is about to change. The lock is kept.
-pub fn open_hypertable(table: Oid, lock: u32) -> (OpenRel, Definition) {
+pub fn open_hypertable(table: Oid, lock: LockMode) -> (OpenRel, Definition) {
     let table = super::continuous::storage_or_self(table);
     others::take_turn(table);
     let open = OpenRel::owned(table, lock);

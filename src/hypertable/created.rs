@@ -4,7 +4,7 @@
 use super::definition::PROVIDER;
 use crate::pg::catalog::label;
 use crate::pg::error::OrochiError;
-use crate::pg::{OpenRel, pg_sys};
+use crate::pg::{LockMode, OpenRel, pg_sys};
 
 /// What the label begins with.
 const CREATED: &str = "created_at=";
@@ -24,7 +24,7 @@ pub fn of(chunk: pg_sys::Oid) -> Option<i64> {
 /// Checks such a label, which pg_dump writes before the chunk is attached. False if it is another one.
 pub fn check(object: &pg_sys::ObjectAddress, text: &str) -> bool {
     let Some(time) = text.strip_prefix(CREATED) else { return false };
-    if OpenRel::table(object.objectId, pg_sys::AccessShareLock).rel().is_partitioned() {
+    if OpenRel::table(object.objectId, LockMode::AccessShare).rel().is_partitioned() {
         OrochiError::WrongObject {
             what: format!("option \"{CREATED}\" can only be set on a chunk, not on a hypertable"),
         }

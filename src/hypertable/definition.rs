@@ -16,7 +16,7 @@ use crate::pg::catalog::label;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::values::attributes;
 use crate::pg::partition::{self, Found, HashKey};
-use crate::pg::{OpenRel, Rel, pg_sys};
+use crate::pg::{LockMode, OpenRel, Rel, pg_sys};
 use std::fmt;
 
 pub use crate::pg::catalog::label::HYPERTABLE as PROVIDER;
@@ -57,7 +57,7 @@ impl TimeColumn {
     }
 
     /// Calls `each` with the tables whose partitions are chunks: the hypertable, or its shards on this node, which are locked that way.
-    pub fn for_each_parent(self, table: Rel, lock: u32, mut each: impl FnMut(Rel)) {
+    pub fn for_each_parent(self, table: Rel, lock: LockMode, mut each: impl FnMut(Rel)) {
         if !self.in_shards {
             return each(table);
         }
@@ -85,7 +85,7 @@ impl TimeColumn {
     /// What is around a tick, given how to look among partitions. Shards get their chunks together, so a gap in one is a gap in the table.
     pub fn place(self, table: Rel, tick: i64, find: impl Fn(Rel, &dyn Fn(pg_sys::Datum) -> bool) -> Found) -> Place {
         let (mut span, mut has_chunks) = (Span::ALL, true);
-        self.for_each_parent(table, pg_sys::AccessShareLock, |parent| {
+        self.for_each_parent(table, LockMode::AccessShare, |parent| {
             let found = find(parent, &|value| self.limit(value) > tick);
             span = span.and(self.span(found.first, found.next));
             has_chunks &= found.has_partition;
@@ -193,7 +193,7 @@ fn check(object: &pg_sys::ObjectAddress, text: Option<&str>) {
     if object.classId != pg_sys::RelationRelationId {
         misplaced();
     }
-    let table = OpenRel::table(object.objectId, pg_sys::AccessShareLock);
+    let table = OpenRel::table(object.objectId, LockMode::AccessShare);
     let has_shards = HashKey::of(table.rel()).is_some();
     if let Ok(column @ 1..) = pg_sys::AttrNumber::try_from(object.objectSubId)
         && has_shards

@@ -8,7 +8,7 @@ use super::span::Place;
 use crate::monitor::health::{self, HealthRow, Status};
 use crate::pg::error::OrochiError;
 use crate::pg::transaction::subtransaction;
-use crate::pg::{OpenRel, Rel, pg_sys, server};
+use crate::pg::{LockMode, OpenRel, Rel, pg_sys, server};
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
 use crate::workers::needs;
 use pgrx::prelude::*;
@@ -63,9 +63,9 @@ fn due(table: Rel, definition: &Definition, part: i64) -> Option<i64> {
 /// Time until the first hypertable needs its next chunk.
 fn next_need() -> Option<Duration> {
     let of = |oid: pg_sys::Oid| {
-        let table = OpenRel::try_table(oid, pg_sys::AccessShareLock)?;
+        let table = OpenRel::try_table(oid, LockMode::AccessShare)?;
         let missing = Definition::of(table.rel()).and_then(|definition| missing(table.rel(), &definition, PART));
-        table.unlock(pg_sys::AccessShareLock);
+        table.unlock(LockMode::AccessShare);
         missing.map(|missing| Duration::from_micros(missing.due_in.max(0) as u64))
     };
     hypertables().unwrap_or_default().into_iter().filter_map(of).min()
@@ -94,7 +94,7 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
     let mut report = JobReport::default();
     for oid in server::transaction(hypertables)? {
         let made = context.attempt("creating the next chunk of a hypertable", || {
-            let Some(table) = OpenRel::try_table(oid, pg_sys::AccessShareLock) else { return false };
+            let Some(table) = OpenRel::try_table(oid, LockMode::AccessShare) else { return false };
             let Some(definition) = Definition::of(table.rel()) else { return false };
             let Some(tick) = due(table.rel(), &definition, PART) else { return false };
             // A lock holder may be waiting for S3, as ANALYZE of a cold chunk does. The next run tries again.
@@ -123,7 +123,7 @@ fn check(rows: &mut Vec<HealthRow>) {
     for (oid, name) in health::query::<pg_sys::Oid>("SELECT hypertable::oid, hypertable::text FROM orochi.hypertables")
     {
         let look = || {
-            let table = OpenRel::try_table(oid, pg_sys::AccessShareLock)?;
+            let table = OpenRel::try_table(oid, LockMode::AccessShare)?;
             Definition::of(table.rel()).and_then(|definition| due(table.rel(), &definition, LATE_PART))
         };
         if let Ok(Some(_)) = subtransaction::look(look) {

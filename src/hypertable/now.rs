@@ -7,10 +7,10 @@
 use super::definition::Definition;
 use super::earliest::{DAY, earliest};
 use super::key::Kind;
-use crate::pg::OpenRel;
 use crate::pg::compat::{list, pointers};
 use crate::pg::memory::stack;
 use crate::pg::pg_sys::*;
+use crate::pg::{LockMode, OpenRel};
 
 /// Whether a query reads a partitioned table. Asked for every query, and raises nothing.
 ///
@@ -165,7 +165,7 @@ pub unsafe fn is_time(query: *const Query, node: *mut Node) -> bool {
         let Some(entry) = pointers::<RangeTblEntry>((*query).rtable).get(number).copied() else { return false };
         match (*entry).rtekind {
             RTEKind::RTE_RELATION if (*entry).relkind as u8 == RELKIND_PARTITIONED_TABLE => {
-                let table = OpenRel::table((*entry).relid, NoLock);
+                let table = OpenRel::table((*entry).relid, LockMode::NoLock);
                 Definition::of(table.rel()).is_some_and(|found| found.column.number == column.varattno)
             }
             RTEKind::RTE_SUBQUERY => {

@@ -13,7 +13,7 @@ use crate::pg::fmgr::frame::Frame;
 use crate::pg::server::owner_code;
 use crate::pg::server::shmem;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{OpenRel, Rel, pg_sys, server};
+use crate::pg::{LockMode, OpenRel, Rel, pg_sys, server};
 use pgrx::FromDatum;
 use pgrx::datum::{DatumWithOid, Interval as SqlInterval};
 use pgrx::prelude::*;
@@ -86,7 +86,7 @@ fn create(call: Frame, kind_of: KindOf) -> bool {
         .raise();
     }
     others::take_turn(table);
-    let open = OpenRel::owned(table, pg_sys::AccessExclusiveLock);
+    let open = OpenRel::owned(table, LockMode::AccessExclusive);
     if Definition::of(open.rel()).is_some() {
         if !call.flag(place::IF_NOT_EXISTS, false) {
             OrochiError::DuplicateObject { what: format!("table \"{}\" is already a hypertable", open.rel().name()) }
@@ -145,7 +145,7 @@ CREATE FUNCTION orochi_internal.partition_shards(hypertable regclass, migrate_da
 "#)]
 fn partition_shards(hypertable: RegClass, migrate_data: bool) {
     server::forbid_if_read_only(c"orochi_internal.partition_shards()");
-    drop(OpenRel::owned(hypertable.0, pg_sys::AccessExclusiveLock));
+    drop(OpenRel::owned(hypertable.0, LockMode::AccessExclusive));
     done(server::with_system_names(|| {
         owner_code::confine_table(hypertable.0, || convert::convert_shards(hypertable.0, migrate_data))
     }));
@@ -154,7 +154,7 @@ fn partition_shards(hypertable: RegClass, migrate_data: bool) {
 fn set_interval(call: Frame) {
     server::forbid_if_read_only(c"orochi.set_chunk_time_interval()");
     let table = required("hypertable", call.relation(0));
-    let (open, found) = convert::open_hypertable(table, pg_sys::ShareUpdateExclusiveLock);
+    let (open, found) = convert::open_hypertable(table, LockMode::ShareUpdateExclusive);
     let kind = found.column.kind;
     let length = required("chunk_time_interval", Length::of(call.given(1), kind).or_raise());
     let interval = length.interval(kind).or_raise();
@@ -183,7 +183,7 @@ fn set_chunk_time_interval_number(info: pg_sys::FunctionCallInfo) {
 #[pg_extern(volatile, parallel_unsafe)]
 fn set_chunk_access_method(hypertable: RegClass, access_method: Option<&str>) {
     server::forbid_if_read_only(c"orochi.set_chunk_access_method()");
-    let (open, found) = convert::open_hypertable(hypertable.0, pg_sys::ShareUpdateExclusiveLock);
+    let (open, found) = convert::open_hypertable(hypertable.0, LockMode::ShareUpdateExclusive);
     super::access_method::set(open.rel(), found.options, access_method);
 }
 
@@ -191,7 +191,7 @@ fn set_chunk_access_method(hypertable: RegClass, access_method: Option<&str>) {
 #[pg_extern(volatile, parallel_unsafe)]
 fn set_integer_now_func(hypertable: RegClass, integer_now_func: &str, replace_if_exists: default!(bool, false)) {
     server::forbid_if_read_only(c"orochi.set_integer_now_func()");
-    let (open, found) = convert::open_hypertable(hypertable.0, pg_sys::ShareUpdateExclusiveLock);
+    let (open, found) = convert::open_hypertable(hypertable.0, LockMode::ShareUpdateExclusive);
     let name = open.rel().name();
     if found.column.kind.unit() != Unit::Number {
         OrochiError::WrongObject { what: format!("hypertable \"{name}\" does not have an integer time column") }

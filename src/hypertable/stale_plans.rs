@@ -12,7 +12,7 @@ use crate::pg::error::error_fields;
 use crate::pg::memory::{new_context, stack};
 use crate::pg::node::Ref;
 use crate::pg::pg_sys::{self, List, Oid, PlannedStmt, Query, QueryDesc, RTEKind, RangeTblEntry};
-use crate::pg::{OpenRel, compat, partition, statement};
+use crate::pg::{LockMode, OpenRel, compat, partition, statement};
 use pgrx::pg_guard;
 use std::ptr::null_mut;
 
@@ -56,7 +56,7 @@ fn checksum(chunks: impl IntoIterator<Item = Oid>) -> u32 {
 /// The arguments must be those of `get_relation_info_hook`.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn record_chunks(root: *mut pg_sys::PlannerInfo, table: Oid, is_expanded: bool) {
-    let open = OpenRel::table(table, pg_sys::NoLock);
+    let open = OpenRel::table(table, LockMode::NoLock);
     if partition::range_column(open.rel()).is_none() || !parts::has_parts(table) && parts::table_of(table).is_none() {
         return;
     }
@@ -96,7 +96,7 @@ pub unsafe extern "C-unwind" fn keep_query(plan: *mut PlannedStmt, query: *mut Q
 fn is_stale(plan: Ref<PlannedStmt>) -> bool {
     // SAFETY: a statement is starting, where taking any lock would do the same.
     unsafe { pg_sys::AcceptInvalidationMessages() };
-    let current = |table: u32| checksum(partition::own(OpenRel::table(table.into(), pg_sys::AccessShareLock).rel()));
+    let current = |table: u32| checksum(partition::own(OpenRel::table(table.into(), LockMode::AccessShare).rel()));
     values(plan, Note::Table).map(current).ne(values(plan, Note::Checksum))
 }
 

@@ -2,7 +2,7 @@
 
 use crate::monitor::health::{HealthRow, Status, query, report};
 use crate::pg::catalog::Function;
-use crate::pg::pg_sys;
+use crate::pg::{OidExt, pg_sys};
 
 /// `orochi.job_runs` shows the message only to the job's owner.
 const FAILED: &str = "SELECT format('job %s (%s)', job_id, proc),
@@ -38,7 +38,7 @@ const OVERDUE: &str = "WITH policy AS MATERIALIZED (
 pub fn check(rows: &mut Vec<HealthRow>) {
     rows.extend(report("job", Status::Warn, FAILED));
     // The function is missing before ALTER EXTENSION UPDATE.
-    if Function::find(c"orochi_internal", c"restoring_session", &[pg_sys::OIDOID]) != pg_sys::InvalidOid {
+    if Function::find(c"orochi_internal", c"restoring_session", &[pg_sys::OIDOID]).is_valid() {
         rows.extend(super::as_keeper(|| report("job", Status::Warn, HELD_BACK)));
     }
     for (is_gone, job) in query::<bool>(WITHOUT_OWNER) {

@@ -4,7 +4,7 @@ use crate::pg::error::OrochiError;
 use crate::pg::error::done;
 use crate::pg::executor::select;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{OpenRel, pg_sys, server};
+use crate::pg::{LockMode, OpenRel, server};
 use pgrx::prelude::*;
 
 /// The call of the function, by the name that it has in the catalog: the label in which its owner names it may have any text.
@@ -20,7 +20,7 @@ CREATE FUNCTION orochi_internal.integer_now(hypertable regclass) RETURNS bigint
     LANGUAGE c STABLE STRICT AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
 fn integer_now(hypertable: RegClass) -> Option<i64> {
-    let table = OpenRel::table(hypertable.0, pg_sys::AccessShareLock);
+    let table = OpenRel::table(hypertable.0, LockMode::AccessShare);
     server::require_owner(table.rel());
     let call = done(server::with_system_names(|| select::one::<String>(CALL, &[hypertable.0.into()])));
     let Some(call) = call else {

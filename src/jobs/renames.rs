@@ -3,13 +3,13 @@
 
 use super::as_keeper;
 use crate::partitioning::parts::{FollowUp, Stage};
-use crate::pg::OpenRel;
 use crate::pg::catalog::label;
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
 use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::{self, ObjectType, Oid};
 use crate::pg::server::database;
+use crate::pg::{LockMode, OpenRel};
 use crate::workers;
 use pgrx::prelude::*;
 
@@ -38,7 +38,7 @@ fn named_functions() -> Vec<(Oid, String)> {
     let named: Result<Vec<_>, spi::Error> = as_keeper(|| {
         Spi::connect(|client| {
             let found = client.select(query, None, &[])?;
-            found.map(|row| Ok((row.get(1)?.unwrap_or(pg_sys::InvalidOid), row.get(2)?.unwrap_or_default()))).collect()
+            found.map(|row| Ok((row.get(1)?.unwrap_or_default(), row.get(2)?.unwrap_or_default()))).collect()
         })
     });
     done(named)
@@ -69,7 +69,7 @@ fn rename(old: &str, new: &str) {
             OrochiError::Unsupported { what, hint: Some("Choose a name without commas or equals signs.") }.raise();
         }
         // Nobody else may be writing the label.
-        let open = OpenRel::table(table, pg_sys::ShareUpdateExclusiveLock);
+        let open = OpenRel::table(table, LockMode::ShareUpdateExclusive);
         if let Some(text) = label::get(table, 0, label::HYPERTABLE) {
             let text = text.replace(&format!("integer_now_func={old}"), &format!("integer_now_func={new}"));
             label::set(table, 0, label::HYPERTABLE, Some(&text));

@@ -14,7 +14,7 @@ use crate::pg::node::parse_tree::{dropped, relation};
 use crate::pg::node::{NodeRef, Ref, child, field, items};
 use crate::pg::pg_sys::{self, AlterTableType, ObjectType, Oid};
 use crate::pg::transaction::snapshot::Snap;
-use crate::pg::{OpenRel, partition, server};
+use crate::pg::{LockMode, OpenRel, partition, server};
 use pgrx::PgSqlErrorCode;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -83,7 +83,7 @@ pub(super) fn set(table: Oid, text: Option<&str>) {
         return;
     }
     others::take_turn(table);
-    let open = OpenRel::owned(table, pg_sys::AccessShareLock);
+    let open = OpenRel::owned(table, LockMode::AccessShare);
     label::set(table, 0, label::MIRROR, text);
     if text != Some(READY) {
         Horizon::clear(open.rel());
@@ -94,7 +94,7 @@ pub(super) fn set(table: Oid, text: Option<&str>) {
 }
 
 fn invalidate(table: Oid) {
-    for member in partition::family(table, pg_sys::AccessShareLock) {
+    for member in partition::family(table, LockMode::AccessShare) {
         OpenRel::locked(member).iter().for_each(|open| open.rel().invalidate());
     }
 }
@@ -135,7 +135,7 @@ pub extern "C-unwind" fn check_query(query: &Ref<pg_sys::QueryDesc>) {
     let mut checked = Oid::INVALID;
     for entry in query.user_relations() {
         match protection(entry.relid) {
-            Some(_) if entry.rellockmode == pg_sys::RowExclusiveLock as i32 => forbid("change", entry.relid),
+            Some(_) if entry.rellockmode == LockMode::RowExclusive.raw() => forbid("change", entry.relid),
             Some(found) if std::mem::replace(&mut checked, found.table) != found.table => {
                 check_read(found, query.snap())
             }

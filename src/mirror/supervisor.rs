@@ -4,7 +4,8 @@ use super::catalog::{self, Mirror};
 use super::source::require_privilege;
 use super::{errors, worker};
 use crate::cluster::connection::participant;
-use crate::pg::pg_sys::{Oid, ShareLock};
+use crate::pg::LockMode;
+use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, process};
 use crate::pg::storage::locks::Lock;
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
@@ -34,7 +35,7 @@ pub fn worker_lock(mirror: i32) -> Lock {
 #[pg_extern(sql = false)]
 pub fn mirror_has_worker(mirror: i32) -> bool {
     let lock = worker_lock(mirror);
-    lock.try_acquire(ShareLock).then(|| lock.release(ShareLock)).is_none()
+    lock.try_acquire(LockMode::Share).then(|| lock.release(LockMode::Share)).is_none()
 }
 
 fn ids(condition: &str) -> Vec<i32> {

@@ -10,8 +10,8 @@ use crate::pg::catalog::relations;
 use crate::pg::copy::{self, Statement};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;
-use crate::pg::pg_sys::{AccessShareLock, Oid};
-use crate::pg::{OpenRel, server};
+use crate::pg::pg_sys::Oid;
+use crate::pg::{LockMode, OpenRel, server};
 
 pub struct Target {
     pub oid: Oid,
@@ -29,7 +29,7 @@ impl Target {
         server::begin_writing();
         removal::check_table(oid).or_raise();
         // The table must be closed again for DDL, and for the cutover of a shard move.
-        let open = OpenRel::owned(oid, AccessShareLock);
+        let open = OpenRel::owned(oid, LockMode::AccessShare);
         let (name, owner, horizon) = (open.rel().sql_name(), open.rel().owner(), Horizon::of(open.rel()));
         let sql = format!("{}{name}", if open.rel().is_partitioned() { "" } else { "ONLY " });
         drop(open);

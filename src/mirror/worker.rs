@@ -4,9 +4,10 @@ use super::catalog::{Mirror, State, Table, TableState};
 use super::session::{self, Session};
 use super::source::{SHARED_SETTINGS, slot};
 use super::{errors, supervisor};
+use crate::pg::LockMode;
 use crate::pg::error::report::Report;
 use crate::pg::memory::exhaustion::ExitOnExhaustion;
-use crate::pg::pg_sys::{Datum, ExclusiveLock, Oid};
+use crate::pg::pg_sys::{Datum, Oid};
 use crate::pg::server::{self, process, session_settings, worker};
 use pgrx::bgworkers::BackgroundWorker;
 use pgrx::datum::JsonB;
@@ -63,7 +64,7 @@ fn claim(id: i32) -> bool {
     else {
         return false;
     };
-    lock.acquire_for_session(ExclusiveLock);
+    lock.acquire_for_session(LockMode::Exclusive);
     mirror.update("pid = pg_backend_pid()", &[]);
     true
 }

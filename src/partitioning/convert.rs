@@ -2,12 +2,12 @@
 
 use crate::columnar::am;
 use crate::columnar::write::write_buffer;
-use crate::pg::OpenRel;
 use crate::pg::executor::select;
 use crate::pg::partition::repartition::inherit_foreign_key;
 use crate::pg::partition::repartition::{self, Strategy};
 use crate::pg::partition::stand_in::StandIn;
 use crate::pg::pg_sys::{self, Oid};
+use crate::pg::{LockMode, OpenRel};
 use pgrx::{Spi, spi};
 use std::ffi::CStr;
 
@@ -26,7 +26,7 @@ pub fn partition_table(
     column: pg_sys::AttrNumber,
     function: &CStr,
 ) -> Result<Before, spi::Error> {
-    let open = OpenRel::table(table, pg_sys::NoLock);
+    let open = OpenRel::table(table, LockMode::NoLock);
     let is_columnar = am::is_columnar(open.rel().raw());
     write_buffer::settle(open.rel());
     // Rows that are deleted may be there for others.

@@ -9,7 +9,7 @@ use crate::pg::access::heap_rewrite::{Row, Source, Target};
 use crate::pg::commands::progress::{Phase, Progress};
 use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::{self, Datum, Oid};
-use crate::pg::{OpenRel, Rel, compat, server};
+use crate::pg::{LockMode, OpenRel, Rel, compat, server};
 use std::collections::BTreeMap;
 
 /// The partitions of a table that is being filled. Each takes a range of numbers.
@@ -85,7 +85,7 @@ struct Mover<'a, P> {
 
 /// Whether a table has rows for those who come now, whatever policies it has.
 pub fn has_rows(table: Oid) -> bool {
-    let open = OpenRel::table(table, pg_sys::NoLock);
+    let open = OpenRel::table(table, LockMode::NoLock);
     let mut found = false;
     if is_columnar(open.rel().raw()) {
         successor::for_each_row(open.rel(), |_, _| {
@@ -190,7 +190,7 @@ impl<P: Parts> Mover<'_, P> {
             return *first;
         }
         let (table, first, last) = self.wanted.find(number);
-        let columns = places(OpenRel::table(table, pg_sys::AccessExclusiveLock).rel(), self.source.table());
+        let columns = places(OpenRel::table(table, LockMode::AccessExclusive).rel(), self.source.table());
         self.parts.insert(first, Part { table, last, turn: Turn::Now, writer: None, columns, used: 0 });
         first
     }
@@ -212,7 +212,7 @@ impl<P: Parts> Mover<'_, P> {
             part.turn = Turn::Later;
             return false;
         }
-        let table = OpenRel::table(part.table, pg_sys::AccessExclusiveLock);
+        let table = OpenRel::table(part.table, LockMode::AccessExclusive);
         part.writer = Some(match is_columnar(table.rel().raw()) {
             true => Writer::Columnar(Successor::begin(table)),
             false => Writer::Heap(Target::begin(self.source, table)),

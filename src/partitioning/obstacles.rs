@@ -2,11 +2,11 @@
 //! a dump is restored.
 
 use super::convert::one;
-use crate::pg::OpenRel;
 use crate::pg::catalog::relations::sql_name;
 use crate::pg::error::OrochiError;
 use crate::pg::logical::publication::{self, Publication};
 use crate::pg::pg_sys::{self, Oid};
+use crate::pg::{LockMode, OpenRel};
 use pgrx::spi;
 
 /// What a table is to become, and by which column, in the words of its users.
@@ -171,7 +171,7 @@ pub fn check_definition(table: Oid, column: pg_sys::AttrNumber, aim: &Conversion
 
 /// The same for a table that is partitioned already, and whose partitions here are to be partitioned by the column with this name.
 pub fn check_below(table: Oid, partitions: &[Oid], column: &str, aim: &ConversionTarget) -> Result<(), spi::Error> {
-    let number = |table| OpenRel::table(table, pg_sys::NoLock).rel().column_number(column);
+    let number = |table| OpenRel::table(table, LockMode::NoLock).rel().column_number(column);
     check_all(OBSTACLES.iter().chain([&NOT_VALID_KEY]), table, number(table), aim)?;
     let [ordinary, _, method] = &KINDS;
     partitions.iter().try_for_each(|part| {

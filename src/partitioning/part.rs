@@ -6,7 +6,7 @@ use crate::columnar;
 use crate::pg::catalog::constraints;
 use crate::pg::partition::{attach as pg_attach, ddl};
 use crate::pg::pg_sys::{self, Oid};
-use crate::pg::{OpenRel, Rel, qualified_name, server};
+use crate::pg::{LockMode, OpenRel, Rel, qualified_name, server};
 use pgrx::spi;
 use std::ffi::{CStr, CString};
 
@@ -23,7 +23,7 @@ pub fn create(table: Rel, stem: &CStr, suffix: &str, method: Option<&str>) -> Oi
         ));
         // SAFETY: within a transaction; the name is terminated.
         let part = unsafe { pg_sys::get_relname_relid(own.as_ptr(), table.schema()) };
-        if columnar::am::is_columnar(OpenRel::table(part, pg_sys::NoLock).rel().raw()) {
+        if columnar::am::is_columnar(OpenRel::table(part, LockMode::NoLock).rel().raw()) {
             columnar::inherit_options(table.oid(), part);
         }
         inherit::at_creation(table, part);
@@ -37,7 +37,7 @@ pub fn inherit_not_valid(table: Oid, part: Oid) -> Result<(), spi::Error> {
     const QUERY: &str = "SELECT c.oid FROM pg_constraint c JOIN pg_constraint t USING (conname)
         WHERE t.conrelid = $1 AND c.conrelid = $2 AND c.convalidated AND NOT t.convalidated";
     for constraint in server::with_system_names(|| oids(QUERY, &[table.into(), part.into()]))? {
-        OpenRel::table(part, pg_sys::AccessShareLock).rel().invalidate();
+        OpenRel::table(part, LockMode::AccessShare).rel().invalidate();
         constraints::set_validated(constraint, false);
     }
     Ok(())
@@ -45,7 +45,7 @@ pub fn inherit_not_valid(table: Oid, part: Oid) -> Result<(), spi::Error> {
 
 /// Makes such a table a partition, which takes the rows that `values` says as ATTACH PARTITION has it. Statements may be using the partitioned table.
 pub fn attach(table: Rel, part: Oid, values: &str) -> Result<(), spi::Error> {
-    let name = OpenRel::table(part, pg_sys::NoLock).rel().sql_name();
+    let name = OpenRel::table(part, LockMode::NoLock).rel().sql_name();
     let statement = format!("ALTER TABLE {} ATTACH PARTITION {name} FOR VALUES {values}", table.sql_name());
     server::as_superuser(|| {
         pg_attach::attach_empty(table.oid(), part, table.owner(), &statement)?;

@@ -17,6 +17,7 @@ pub mod index;
 pub mod logical;
 pub mod memory;
 pub mod node;
+mod oid;
 pub mod parallel;
 pub mod partition;
 pub mod server;
@@ -28,6 +29,8 @@ pub mod types;
 
 pub use access::relation::{OpenRel, Rel, qualified_name};
 pub use ffi::pg_sys;
+pub use oid::OidExt;
+pub use storage::lock_mode::LockMode;
 
 /// PostgreSQL's `CHECK_FOR_INTERRUPTS()`. Unlike pgrx's macro, it does not inline an error guard.
 #[inline]

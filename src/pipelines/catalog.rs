@@ -7,7 +7,7 @@ use super::write::Target;
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
 use crate::pg::executor::select;
-use crate::pg::{catalog, pg_sys, server};
+use crate::pg::{LockMode, catalog, pg_sys, server};
 use orochi_formats::options::{Format, OptionError, Options, SourceType};
 use pgrx::datum::DatumWithOid;
 use pgrx::prelude::*;
@@ -88,7 +88,7 @@ impl Definition {
     }
 
     /// Locks the target and binds the options to it. The current user must be the owner.
-    pub fn with_mapping<R>(&self, lock: u32, knows_dates: bool, body: impl FnOnce(&Mapping) -> R) -> R {
+    pub fn with_mapping<R>(&self, lock: LockMode, knows_dates: bool, body: impl FnOnce(&Mapping) -> R) -> R {
         let config = Config::parse(&self.options, self.format).unwrap_or_else(invalid);
         let target = Target::open(self.target, lock);
         let target = if config.is_upsert { target.with_key(config.key.as_deref()) } else { target };
@@ -105,7 +105,7 @@ impl Definition {
             {
                 done(select::one::<String>("SELECT pg_catalog.set_config($1, $2, true)", &[name.into(), value.into()]));
             }
-            self.with_mapping(pg_sys::AccessShareLock, knows_dates, body)
+            self.with_mapping(LockMode::AccessShare, knows_dates, body)
         })
     }
 }

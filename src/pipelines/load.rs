@@ -5,8 +5,8 @@ use super::message::{Input, LoadError, Outcome, Scope};
 use super::source::Trouble;
 use super::transform::{self, Mapping, Transformed};
 use super::{dead_letters, warnings, write};
+use crate::pg::LockMode;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys;
 use crate::pg::server::{self, worker};
 use orochi_formats::Fields;
 use std::rc::Rc;
@@ -55,7 +55,7 @@ impl Loader {
 
     /// The fields that the target needs now.
     pub fn fields(&self) -> Rc<Fields> {
-        let lock = pg_sys::AccessShareLock;
+        let lock = LockMode::AccessShare;
         server::transaction(|| self.definition.with_mapping(lock, self.knows_dates, |mapping| mapping.fields.clone()))
     }
 
@@ -94,7 +94,7 @@ impl Loader {
                 suspect = Suspect::Messages(outcomes.len(), None);
                 loaded
             };
-            let lock = pg_sys::RowExclusiveLock;
+            let lock = LockMode::RowExclusive;
             let raised: Box<LoadError> = match worker::attempt(|| {
                 server::transaction(|| self.definition.with_mapping(lock, self.knows_dates, body))
             }) {

@@ -14,7 +14,7 @@ use crate::pg::fmgr::frame::NotNull;
 use crate::pg::pg_sys::panic::ErrorReport;
 use crate::pg::types::jsonb::JsonbArgument;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{OpenRel, pg_sys, server};
+use crate::pg::{LockMode, OpenRel, pg_sys, server};
 use crate::workers;
 use orochi_formats::Encoding;
 use orochi_formats::options::{OptionError, Options};
@@ -103,7 +103,7 @@ fn create_pipeline(
 
 /// Raises an error unless the current user may insert rows into a table.
 fn check_target(target: pg_sys::Oid) {
-    let table = OpenRel::table(target, pg_sys::AccessShareLock);
+    let table = OpenRel::table(target, LockMode::AccessShare);
     let query = "SELECT pg_catalog.has_any_column_privilege($1, 'INSERT')";
     let allowed = done(server::with_system_names(|| Spi::get_one_with_args::<bool>(query, &[target.into()])));
     if allowed != Some(true) {

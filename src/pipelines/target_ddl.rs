@@ -7,9 +7,9 @@ use crate::pg::catalog::{relation_exists, relations};
 use crate::pg::error::OrochiError;
 use crate::pg::node::parse_tree::{relation, string};
 use crate::pg::node::{NodeRef, field};
-use crate::pg::partition;
 use crate::pg::pg_sys::panic::ErrorReport;
 use crate::pg::pg_sys::{self, Oid};
+use crate::pg::{LockMode, partition};
 use pgrx::{PgLogLevel, PgSqlErrorCode};
 use serde_json::json;
 
@@ -66,7 +66,7 @@ pub fn follow(statement: NodeRef, work: &mut FollowUp) {
 /// Pauses the pipelines that would leave a renamed column empty. Only the user knows whether the source's field is renamed too.
 fn after_rename(table: Oid, old: &str, new: &str) {
     let cause = format!("column \"{old}\" was renamed to \"{new}\"");
-    let arguments = [partition::family(table, pg_sys::NoLock).into(), old.into(), cause.as_str().into()];
+    let arguments = [partition::family(table, LockMode::NoLock).into(), old.into(), cause.as_str().into()];
     let affected = format!(
         "SELECT name, state = 'running' FROM orochi_internal.pipeline WHERE {MATCHES_BY_NAME} ORDER BY pipeline_id"
     );

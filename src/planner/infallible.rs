@@ -2,6 +2,7 @@
 //!
 //! Overflow is disregarded for numerics (131,072 digits), and for times that are cast or shifted by a constant (the year 294276).
 
+use crate::pg::OidExt;
 use crate::pg::node::{NodeRef, Ref, children, items};
 use crate::pg::pg_sys::{NodeTag::*, *};
 
@@ -159,11 +160,11 @@ pub fn compares(operator: Oid) -> bool {
         let (mut left, mut right) = (InvalidOid, InvalidOid);
         op_input_types(operator, &raw mut left, &raw mut right);
         // A prefix operator has no left type.
-        if left == InvalidOid {
+        if left.is_invalid() {
             return false;
         }
         let family = (*lookup_type_cache(left, TYPECACHE_BTREE_OPFAMILY as i32)).btree_opf;
-        let known = |operator| family != InvalidOid && op_in_opfamily(operator, family);
+        let known = |operator| family.is_valid() && op_in_opfamily(operator, family);
         is_built_in(operator) && (known(operator) || known(get_negator(operator)))
     }
 }

@@ -11,7 +11,7 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::storage::locks::Lock;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{OpenRel, catalog, check_for_interrupts};
+use crate::pg::{LockMode, OpenRel, catalog, check_for_interrupts};
 use pgrx::prelude::*;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -34,8 +34,8 @@ const REMOTE: &str = "SELECT pg_catalog.encode(orochi_internal.chunk_storage(c.o
 
 /// `None` if the relation has been dropped.
 fn open(relation: Oid) -> Option<OpenRel> {
-    Lock::relation(relation).acquire(pg_sys::AccessShareLock);
-    OpenRel::try_table(relation, pg_sys::AccessShareLock)
+    Lock::relation(relation).acquire(LockMode::AccessShare);
+    OpenRel::try_table(relation, LockMode::AccessShare)
 }
 
 /// Adds the sizes to a row of [`LEAVES`].

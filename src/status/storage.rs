@@ -7,7 +7,7 @@ use crate::pg::error::OrRaise;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::transaction::snapshot::LatestMvcc;
 use crate::pg::transaction::subtransaction;
-use crate::pg::{OpenRel, check_for_interrupts};
+use crate::pg::{LockMode, OpenRel, check_for_interrupts};
 use serde_json::{Value, json};
 
 pub const TIERS: [&str; 4] = ["hot", "warm", "cold", "frozen"];
@@ -37,7 +37,7 @@ pub struct Chunk {
 impl Chunk {
     /// `None` if it is locked exclusively or has been dropped.
     pub fn measure(oid: Oid) -> Option<Self> {
-        let table = OpenRel::try_table(oid, pg_sys::AccessShareLock)?;
+        let table = OpenRel::try_table(oid, LockMode::AccessShare)?;
         // SAFETY: the function takes an OID and returns a bigint or null.
         let size = unsafe { pgrx::direct_function_call::<i64>(pg_sys::pg_total_relation_size, &[Some(oid.into())]) };
         let mut chunk = Self { local_bytes: size?.unsigned_abs(), ..Self::default() };

@@ -16,7 +16,7 @@ use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::transaction::horizon;
-use crate::pg::{OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server};
 use crate::workers::detached;
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
 use pgrx::prelude::*;
@@ -107,7 +107,7 @@ fn groups() -> Vec<Group> {
         let group = |row: pgrx::spi::SpiHeapTupleData| {
             Ok(Group {
                 id: row.get(1)?.unwrap_or_default(),
-                chunk: row.get(2)?.unwrap_or(pg_sys::InvalidOid),
+                chunk: row.get(2)?.unwrap_or_default(),
                 live: row.get(3)?,
                 is_own: row.get(4)? == Some(true),
             })
@@ -118,7 +118,7 @@ fn groups() -> Vec<Group> {
 
 /// Notes the objects of a group that no stripe needs. Where somebody moves the chunk, or changes it altogether, that is left to the next look.
 fn look(group: &Group) {
-    let lock = pg_sys::ShareUpdateExclusiveLock as pg_sys::LOCKMODE;
+    let lock = LockMode::ShareUpdateExclusive.raw();
     // SAFETY: within a transaction, which gives the lock back.
     if !unsafe { pg_sys::ConditionalLockRelationOid(group.chunk, lock) } {
         return;

@@ -21,7 +21,7 @@ use crate::execution::fetches;
 use crate::pg::compat::custom_scan;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{self, Oid};
-use crate::pg::{OpenRel, partition, server};
+use crate::pg::{LockMode, OpenRel, partition, server};
 
 /// Registers the job that deletes objects, the health check, and the S3 counters of index scans in EXPLAIN. Once, in `_PG_init`.
 pub fn init() {
@@ -63,13 +63,13 @@ impl Tier {
 /// The tables of a user's that have the rows of a table, without foreign ones. None stays locked.
 fn tables_of(table: Oid) -> Vec<Oid> {
     server::require_owner_of(table);
-    let open = OpenRel::owned(table, pg_sys::AccessShareLock);
+    let open = OpenRel::owned(table, LockMode::AccessShare);
     let mut tables = if open.rel().is_partitioned() { partition::leaves(table) } else { vec![table] };
-    open.unlock(pg_sys::AccessShareLock);
+    open.unlock(LockMode::AccessShare);
     tables.retain(|table| {
-        let open = OpenRel::table(*table, pg_sys::AccessShareLock);
+        let open = OpenRel::table(*table, LockMode::AccessShare);
         let is_foreign = open.rel().is_foreign();
-        open.unlock(pg_sys::AccessShareLock);
+        open.unlock(LockMode::AccessShare);
         !is_foreign
     });
     tables

@@ -9,7 +9,6 @@ use crate::columnar::am;
 use crate::columnar::mover::offload::{self, Transferred};
 use crate::objects;
 use crate::objects::fault::{Fault, FaultExt};
-use crate::pg::OpenRel;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::{self, Oid};
@@ -17,6 +16,7 @@ use crate::pg::server::background_task::{self, BackgroundTask};
 use crate::pg::server::shmem;
 use crate::pg::server::{self, random};
 use crate::pg::types::regclass::RegClass;
+use crate::pg::{LockMode, OpenRel};
 use pgrx::prelude::*;
 use serde_json::json;
 
@@ -103,7 +103,7 @@ fn move_table(table: Oid, tier: Tier) -> Effect {
 
 /// Looks before anything is done whether a table can be cold.
 fn check(table: Oid) {
-    let open = OpenRel::table(table, pg_sys::AccessShareLock);
+    let open = OpenRel::table(table, LockMode::AccessShare);
     let name = open.rel().name();
     if open.rel().is_temporary() {
         OrochiError::Unsupported {
@@ -112,14 +112,14 @@ fn check(table: Oid) {
         }
         .raise();
     }
-    open.unlock(pg_sys::AccessShareLock);
+    open.unlock(LockMode::AccessShare);
     let reachable = if objects::settings::are_complete() { objects::ask::probe() } else { Err(Fault::NotSet) };
     reachable.map_err(|fault| fault.at(format!("could not move table \"{name}\" to another tier"))).or_raise();
 }
 
 /// Opens a columnar table, and keeps the mover, VACUUM and others who move it away.
 fn open(table: Oid) -> OpenRel {
-    let open = OpenRel::owned(table, pg_sys::ShareUpdateExclusiveLock);
+    let open = OpenRel::owned(table, LockMode::ShareUpdateExclusive);
     if !am::is_columnar(open.rel().raw()) {
         OrochiError::WrongObject { what: format!("\"{}\" is not a columnar table", open.rel().name()) }.raise();
     }

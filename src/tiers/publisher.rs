@@ -5,10 +5,10 @@
 
 use super::holders::{self, Renewal};
 use crate::pg::pg_sys::{self, Oid};
-use crate::pg::server;
 use crate::pg::server::background_task::{self, BackgroundTask};
 use crate::pg::server::database::{self, Database};
 use crate::pg::server::shmem::Area;
+use crate::pg::{LockMode, server};
 use crate::workers::{self, jobs::JobContext};
 use pgrx::prelude::*;
 use std::sync::atomic::{AtomicI64, AtomicU32, Ordering::Relaxed};
@@ -58,7 +58,7 @@ impl Publication {
     pub fn step(&mut self) -> bool {
         let Some(table) = holders::table() else { return false };
         let mut lock = pg_sys::LockRelId { relId: table, dbId: database::current() };
-        let mode = pg_sys::ShareUpdateExclusiveLock as pg_sys::LOCKMODE;
+        let mode = LockMode::ShareUpdateExclusive.raw();
         match std::mem::take(self) {
             Self::Lock => {
                 // Two publishers would overwrite each other's list. The next transaction's snapshot sees what the last one wrote.

@@ -3,13 +3,13 @@
 use super::{Tier, as_keeper, tables_of};
 use crate::columnar::store::Store;
 use crate::columnar::{am, stripe};
-use crate::pg::OpenRel;
 use crate::pg::error::OrRaise;
 use crate::pg::error::done;
 use crate::pg::executor::select;
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
 use crate::pg::transaction::snapshot::LatestMvcc;
 use crate::pg::types::regclass::RegClass;
+use crate::pg::{LockMode, OpenRel};
 use pgrx::prelude::*;
 
 /// Where the stripes of a table are.
@@ -23,7 +23,7 @@ pub struct Placement {
 impl Placement {
     /// Looks at what is committed, and at what this transaction has done.
     pub fn of(table: Oid) -> Self {
-        let open = OpenRel::table(table, pg_sys::AccessShareLock);
+        let open = OpenRel::table(table, LockMode::AccessShare);
         let mut placement = Self { tier: Tier::Hot, stripes: 0, far_stripes: 0, far_bytes: 0 };
         if am::is_columnar(open.rel().raw()) {
             placement.tier = Tier::Warm;
@@ -38,7 +38,7 @@ impl Placement {
                 }
             }
         }
-        open.unlock(pg_sys::AccessShareLock);
+        open.unlock(LockMode::AccessShare);
         placement
     }
 }

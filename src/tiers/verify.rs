@@ -14,7 +14,7 @@ use crate::pg::executor::select;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::transaction::snapshot::LatestMvcc;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server};
 use pgrx::prelude::*;
 
 const OK: &str = "ok";
@@ -53,7 +53,7 @@ fn owned_tables() -> Vec<Oid> {
 
 fn verify_table(table: Oid, checksums: bool) -> Result<Vec<Checked>, OrochiError> {
     // SAFETY: SQL functions run in a transaction, whose end releases the lock after an error.
-    unsafe { pg_sys::LockRelationOid(table, pg_sys::AccessShareLock as pg_sys::LOCKMODE) };
+    unsafe { pg_sys::LockRelationOid(table, LockMode::AccessShare.raw()) };
     let mut objects = Vec::new();
     let Some(open) = OpenRel::if_exists(table) else { return Ok(objects) };
     if let Some(store) = am::is_columnar(open.rel().raw()).then(|| Store::open(open.rel())).flatten() {
@@ -66,7 +66,7 @@ fn verify_table(table: Oid, checksums: bool) -> Result<Vec<Checked>, OrochiError
             objects.extend(if is_suspect { verify_stripe(&store, described, checksums)? } else { found });
         }
     }
-    open.unlock(pg_sys::AccessShareLock);
+    open.unlock(LockMode::AccessShare);
     Ok(objects)
 }
 

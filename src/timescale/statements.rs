@@ -1,6 +1,7 @@
 //! Utility statements in TimescaleDB's dialect. Table options are passed to functions of the alias, which propagate their own effects in a cluster.
 
 use crate::partitioning::parts::statements::Next;
+use crate::pg::OidExt;
 use crate::pg::catalog::{self, timescale_alias};
 use crate::pg::error::{OrochiError, done, error_fields};
 use crate::pg::executor::select;
@@ -72,7 +73,7 @@ fn create_table(statement: Ref<pg_sys::CreateStmt>, execute: impl Fn(NodeRef)) -
     let name = field!(statement.relation)?;
     // SAFETY: catalog lookups by a well-formed name.
     let find = || unsafe { pg_sys::get_relname_relid(name.relname, pg_sys::RangeVarGetCreationNamespace(name.raw())) };
-    let is_new = find() == pg_sys::InvalidOid;
+    let is_new = find().is_invalid();
     let others = list_of(others.into_iter().map(|option| option.node()));
     // SAFETY: the copy keeps the tag and the children of a well-formed statement.
     execute(unsafe { NodeRef::alloc(pg_sys::CreateStmt { options: others, ..*statement }) });

@@ -4,9 +4,9 @@
 
 use crate::cluster::map::NodeId;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys;
 use crate::pg::server::random;
 use crate::pg::server::{self, authentication, database};
+use crate::pg::{LockMode, pg_sys};
 use pgrx::{PgSqlErrorCode, Spi, spi};
 use serde::Deserialize;
 use std::cell::RefCell;
@@ -113,7 +113,7 @@ pub fn ensure_role() -> Result<(), OrochiError> {
     if VERIFIED.with_borrow(|verified| *verified == current) || authentication::has_password(ROLE, &password) {
         VERIFIED.set(current);
     } else {
-        let mode = pg_sys::ExclusiveLock as pg_sys::LOCKMODE;
+        let mode = LockMode::Exclusive.raw();
         // SAFETY: within a transaction. No role has this OID, so the lock only serializes `add_node` with the maintenance worker.
         unsafe { pg_sys::LockSharedObject(pg_sys::AuthIdRelationId, pg_sys::InvalidOid, 0, mode) };
         let verifier = spi::quote_literal(authentication::scram_verifier(ROLE, &password));

@@ -15,9 +15,9 @@ use crate::cluster::map::{self, NodeId};
 use crate::pg::catalog::unsharded;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys;
 use crate::pg::server::shmem::Area;
 use crate::pg::server::{self, database};
+use crate::pg::{LockMode, pg_sys};
 use pgrx::PgSqlErrorCode;
 use std::cell::Cell;
 use std::cmp::Reverse;
@@ -111,7 +111,7 @@ fn certify_here() -> Result<(), OrochiError> {
     };
     // SAFETY: within a serializable transaction, whose snapshot is valid until it ends. An id that this snapshot sees as running is still in the commit log.
     let (age, misses_write, own_id) = unsafe {
-        pg_sys::LockAcquire(&tag, pg_sys::ExclusiveLock as pg_sys::LOCKMODE, false, false);
+        pg_sys::LockAcquire(&tag, LockMode::Exclusive.raw(), false, false);
         let snapshot = pg_sys::GetTransactionSnapshot();
         let writer = last.writer.load(SeqCst);
         let id = pg_sys::TransactionId::from(writer as u32);

@@ -5,7 +5,7 @@ use crate::pg::compat::list;
 use crate::pg::node::plan_tree;
 use crate::pg::node::{NodeRef, Ref, list_of};
 use crate::pg::pg_sys::{self, NodeTag, RTEKind, RangeTblEntry, Var};
-use crate::pg::server;
+use crate::pg::{LockMode, server};
 use std::ffi::{CStr, CString};
 
 /// The name of a table in a join, by its range table index.
@@ -99,7 +99,7 @@ fn from_item((index, entry): &(i32, Ref<RangeTblEntry>)) -> String {
     let Some(subquery) = crate::pg::node::field!(entry.subquery) else {
         return format!(
             "{} AS {}",
-            crate::pg::OpenRel::table(entry.relid, pg_sys::NoLock).rel().sql_name(),
+            crate::pg::OpenRel::table(entry.relid, LockMode::NoLock).rel().sql_name(),
             table_name(*index)
         );
     };

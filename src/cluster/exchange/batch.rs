@@ -5,11 +5,11 @@
 
 use crate::cluster::codec::{Decoder, Encoder};
 use crate::cluster::shippable;
-use crate::pg::catalog;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
 use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::{self, Datum, Oid};
+use crate::pg::{OidExt, catalog};
 use std::ffi::CStr;
 
 const HEADER: usize = 8;
@@ -24,7 +24,7 @@ pub fn is_supported(column: NodeRef) -> bool {
         && !catalog::type_contains(kind, &catalog::TYPES_WITHOUT_INPUT)
 // It names roles, which may exist on one node only.
 && !catalog::type_contains(kind, &[pg_sys::ACLITEMOID])
-        && (collation == pg_sys::InvalidOid) == (catalog::type_collation(kind) == pg_sys::InvalidOid)
+        && collation.is_invalid() == catalog::type_collation(kind).is_invalid()
         && shippable::is_on_all_nodes((pg_sys::CollationRelationId, collation))
 }
 

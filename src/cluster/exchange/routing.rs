@@ -1,9 +1,9 @@
 //! Which nodes get a row of an exchange.
 
 use crate::cluster::map::NodeId;
-use crate::pg::catalog;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{self, Datum, FmgrInfo, Oid};
+use crate::pg::{OidExt, catalog};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -27,11 +27,10 @@ pub struct Partitioning {
 fn type_entry(kind: Oid) -> Option<&'static pg_sys::TypeCacheEntry> {
     let kind = catalog::base_type(kind);
     // Enums hash by OID, also within arrays, ranges and rows.
-    let is_scalar =
-        catalog::type_kind(kind) == pg_sys::TYPTYPE_BASE && catalog::element_type(kind) == pg_sys::InvalidOid;
+    let is_scalar = catalog::type_kind(kind) == pg_sys::TYPTYPE_BASE && catalog::element_type(kind).is_invalid();
     // SAFETY: type cache entries live as long as the process.
     let entry = unsafe { &*pg_sys::lookup_type_cache(kind, pg_sys::TYPECACHE_HASH_EXTENDED_PROC as i32) };
-    (is_scalar && entry.hash_extended_proc != pg_sys::InvalidOid).then_some(entry)
+    (is_scalar && entry.hash_extended_proc.is_valid()).then_some(entry)
 }
 
 /// The operator family by which a type is partitioned, and its input type. `None` unless all nodes compute the same hashes.

@@ -1,6 +1,7 @@
 //! Where the fence is checked: at login, when a statement starts, and before a commit.
 
 use super::{IS_ADMITTED, IS_EXEMPT, MESSAGE, Mode, check, closure, explain, is_closed, sessions};
+use crate::pg::OidExt;
 use crate::pg::compat::{pointers, workers::Port};
 use crate::pg::error::OrRaise;
 use crate::pg::error::error_fields;
@@ -106,7 +107,7 @@ pub unsafe extern "C-unwind" fn check_plan(plan: *const pg_sys::PlannedStmt, ser
     let is_ours = |table| unsafe {
         let schemas = [c"orochi", c"orochi_internal"].map(|name| pg_sys::get_namespace_oid(name.as_ptr(), true));
         schemas.contains(&pg_sys::get_rel_namespace(table))
-            && pg_sys::getExtensionOfObject(pg_sys::RelationRelationId, table) != pg_sys::InvalidOid
+            && pg_sys::getExtensionOfObject(pg_sys::RelationRelationId, table).is_valid()
     };
     let is_fenced =
         |table: pg_sys::Oid| table.to_u32() >= pg_sys::FirstNormalObjectId && !(is_client && is_ours(table));

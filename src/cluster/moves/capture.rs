@@ -15,7 +15,7 @@ use crate::pg::partition::{self, ddl};
 use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::storage::locks::Lock;
 use crate::pg::transaction::snapshot::Snap;
-use crate::pg::{OpenRel, Rel, compat, server};
+use crate::pg::{LockMode, OpenRel, Rel, compat, server};
 use pgrx::prelude::*;
 use std::ffi::CStr;
 
@@ -46,7 +46,7 @@ pub(super) fn is_installed(relation: Rel) -> bool {
 }
 
 pub(super) fn install(relation: Oid) {
-    if !is_installed(OpenRel::table(relation, pg_sys::AccessShareLock).rel()) {
+    if !is_installed(OpenRel::table(relation, LockMode::AccessShare).rel()) {
         row_trigger::create(relation, function());
     }
 }
@@ -57,7 +57,7 @@ fn is_moving(relation: Oid) -> bool {
     let Some(running) = map.moves.running().filter(|running| running.source == map.me) else { return false };
     let Some(table) = crate::cluster::definition::table_of_shard(relation) else { return false };
     let Some(Distribution::Hash { shards, group }) = Distribution::of(table) else { return false };
-    let shard = partition::by_remainder(OpenRel::table(table, pg_sys::AccessShareLock).rel(), running.shard, shards);
+    let shard = partition::by_remainder(OpenRel::table(table, LockMode::AccessShare).rel(), running.shard, shards);
     group == running.group && shard.is_some_and(|shard| shard == relation || shard == partition::parent(relation))
 }
 
@@ -95,7 +95,7 @@ pub(super) fn uninstall(tables: &[Oid]) {
 }
 
 fn has_log_entries() -> bool {
-    internal_table(c"shard_change", pg_sys::AccessShareLock).is_some_and(|log| log.rel().physical_blocks() > 0)
+    internal_table(c"shard_change", LockMode::AccessShare).is_some_and(|log| log.rel().physical_blocks() > 0)
 }
 
 pub(super) fn has_leftovers() -> bool {
@@ -121,7 +121,7 @@ pub(super) fn clean_up() {
 /// Waits out autovacuum and long transactions without blocking queries, and limits the following waits, which do block them.
 pub(super) fn prepare_to_lock(relation: Oid) {
     settings::limit_lock_waits(super::locking::quiet_wait());
-    Lock::relation(relation).acquire(pg_sys::ShareUpdateExclusiveLock);
+    Lock::relation(relation).acquire(LockMode::ShareUpdateExclusive);
     Lock::relation(relation).wait_for_holders();
     settings::limit_lock_waits(settings::lock_timeout());
 }
@@ -172,7 +172,7 @@ pub(super) fn read(
 #[pg_extern(sql = false)]
 fn log_shard_change(call: pg_sys::FunctionCallInfo) {
     let misuse = || OrochiError::WrongObject { what: "log_shard_change() is reserved for shard moves".into() };
-    let log = internal_table(c"shard_change", pg_sys::RowExclusiveLock).ok_or_else(misuse).or_raise();
+    let log = internal_table(c"shard_change", LockMode::RowExclusive).ok_or_else(misuse).or_raise();
     // SAFETY: the context is checked to be that of an internal trigger, which `install` makes an AFTER ROW trigger. The values have the
     // types of the log's columns, and a composite datum is a varlena without external references.
     unsafe {

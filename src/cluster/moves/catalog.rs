@@ -7,7 +7,7 @@ use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::{select, values};
 use crate::pg::pg_sys::{self, Oid};
-use crate::pg::{OpenRel, Rel, partition, server};
+use crate::pg::{LockMode, OpenRel, Rel, partition, server};
 use pgrx::datum::DatumWithOid;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -26,7 +26,7 @@ pub fn oids(sql: &str, arguments: &[DatumWithOid]) -> Vec<Oid> {
 }
 
 pub fn name(relation: Oid) -> String {
-    OpenRel::table(relation, pg_sys::AccessShareLock).rel().sql_name()
+    OpenRel::table(relation, LockMode::AccessShare).rel().sql_name()
 }
 
 pub fn columns(table: Rel) -> Vec<pg_sys::FormData_pg_attribute> {
@@ -51,7 +51,7 @@ pub fn shard_count(table: Oid) -> u32 {
 /// Each table that a move concerns, with its shard on this node. An unsharded table is its own shard.
 pub fn shards(running: &Move) -> Result<Vec<(Oid, Oid)>, OrochiError> {
     let find = |table| {
-        let open = OpenRel::try_table(table, pg_sys::AccessShareLock)
+        let open = OpenRel::try_table(table, LockMode::AccessShare)
             .ok_or_else(|| super::restart("A table of the group is locked."))?;
         let shard = partition::by_remainder(open.rel(), running.shard, shard_count(table));
         shard.map(|shard| (table, shard)).ok_or_else(|| OrochiError::NoSuchObject {

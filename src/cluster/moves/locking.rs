@@ -8,7 +8,7 @@ use crate::pg::error::OrochiError;
 use crate::pg::error::done;
 use crate::pg::server::{self, process};
 use crate::pg::storage::locks::Lock;
-use crate::pg::{OpenRel, pg_sys};
+use crate::pg::{LockMode, OpenRel, pg_sys};
 use pgrx::{PgSqlErrorCode, Spi};
 use std::time::{Duration, Instant};
 
@@ -60,9 +60,9 @@ pub fn drain(group: &str, within: Duration) -> Result<(), OrochiError> {
 /// Locks the group on this node, and records the cutover.
 pub fn lock(group: &str, token: i64) {
     for table in catalog::tables(group) {
-        OpenRel::table(table, pg_sys::AccessExclusiveLock).rel().invalidate();
+        OpenRel::table(table, LockMode::AccessExclusive).rel().invalidate();
     }
-    drop(gate::internal_table(c"shard_cutover", pg_sys::ExclusiveLock));
+    drop(gate::internal_table(c"shard_cutover", LockMode::Exclusive));
     let sql =
         "WITH old AS (DELETE FROM orochi_internal.shard_cutover) INSERT INTO orochi_internal.shard_cutover VALUES ($1)";
     done(Spi::run_with_args(sql, &[token.into()]));

@@ -12,7 +12,7 @@ use crate::pg::logical;
 use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::server::owner_code;
 use crate::pg::transaction::snapshot::LatestMvcc;
-use crate::pg::{OpenRel, Rel, server};
+use crate::pg::{LockMode, OpenRel, Rel, server};
 use pgrx::Spi;
 use pgrx::datum::DatumWithOid;
 use std::ffi::CString;
@@ -31,7 +31,7 @@ const INDEX_CONDITIONS: &str = "SELECT string_agg(format(
     GROUP BY i.indexrelid, i.indisprimary, i.indisunique HAVING min(n) = 0 ORDER BY i.indisprimary DESC, i.indisunique DESC, count(*) DESC LIMIT 1";
 
 pub fn apply(relation: Oid, changes: &[Change]) -> Result<(), OrochiError> {
-    let open = OpenRel::table(relation, pg_sys::RowExclusiveLock);
+    let open = OpenRel::table(relation, LockMode::RowExclusive);
     // SAFETY: a catalog lookup that accepts any OID.
     let row_type = unsafe { pg_sys::get_rel_type_id(relation) };
     let mut decoder = Decoder::new(row_type, -1);

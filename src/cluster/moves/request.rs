@@ -11,7 +11,7 @@ use crate::columnar::mover::handover::{self, ColdStripe};
 use crate::pg::catalog::unsharded::Rows;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::{OpenRel, pg_sys, server};
+use crate::pg::{LockMode, OpenRel, server};
 use pgrx::prelude::*;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -163,7 +163,7 @@ impl Request {
                 return Ok(json!(cold::can_import((*relation).into(), layout.as_deref(), object)?));
             }
             Self::Import { relation, stripe } => {
-                handover::import(OpenRel::table((*relation).into(), pg_sys::AccessExclusiveLock).rel(), stripe)?
+                handover::import(OpenRel::table((*relation).into(), LockMode::AccessExclusive).rel(), stripe)?
             }
             Self::Upload { relation, is_frozen } => cold::upload((*relation).into(), *is_frozen),
             Self::BuildIndexes { table, shard } => staging::build_indexes(table, (*shard).into()),

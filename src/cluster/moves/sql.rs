@@ -14,7 +14,7 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::server::{self, process};
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{OpenRel, pg_sys};
+use crate::pg::{LockMode, OpenRel};
 use pgrx::prelude::*;
 use serde_json::json;
 use std::ffi::CStr;
@@ -113,9 +113,9 @@ fn move_shard(table_name: RegClass, shard: NotNull<i32>, target_node: NotNull<i3
             .relation(table_name.0)
             .details(json!({"shard": shard.0, "target_node": target_node.0, "wait": wait.0}));
         let map = begin(c"orochi.move_shard()");
-        let open = OpenRel::table(table_name.0, pg_sys::AccessShareLock);
+        let open = OpenRel::table(table_name.0, LockMode::AccessShare);
         let (name, distribution) = (open.rel().sql_name(), Distribution::of(table_name.0));
-        open.unlock(pg_sys::AccessShareLock);
+        open.unlock(LockMode::AccessShare);
         let Some(Distribution::Hash { shards, group }) = distribution else {
             OrochiError::WrongObject { what: format!("table {name} has no shards") }.raise()
         };

@@ -11,16 +11,16 @@ use crate::pg::error::done;
 use crate::pg::partition::attach::loaded;
 use crate::pg::partition::repartition::Strategy;
 use crate::pg::partition::{self, ddl};
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
 use crate::pg::server::identity::role_name;
 use crate::pg::server::owner_code;
-use crate::pg::{OpenRel, Rel, server};
+use crate::pg::{LockMode, OpenRel, Rel, server};
 use pgrx::spi::{quote_identifier, quote_literal};
 use std::ffi::CString;
 
 /// The lock is weak enough to be held for the whole move.
 fn open(relation: Oid) -> OpenRel {
-    OpenRel::table(relation, pg_sys::AccessShareLock)
+    OpenRel::table(relation, LockMode::AccessShare)
 }
 
 pub fn find(table: &str) -> Oid {

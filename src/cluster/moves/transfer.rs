@@ -14,7 +14,7 @@ use crate::pg::memory::ScratchContext;
 use crate::pg::partition::attach::loaded;
 use crate::pg::pg_sys::{self, ItemPointerData, Oid};
 use crate::pg::transaction::snapshot::{LatestMvcc, Snap};
-use crate::pg::{OpenRel, Rel, partition, server};
+use crate::pg::{LockMode, OpenRel, Rel, partition, server};
 use std::collections::BTreeMap;
 
 const REPLAY_BATCH_BYTES: usize = 4 << 20;
@@ -62,7 +62,7 @@ impl Transfer {
         for oid in &current {
             let _scratch = ScratchContext::enter();
             // Keeps out rewrites, which the trigger would not see, and autovacuum, which the cutover would have to wait for.
-            let open = OpenRel::table(*oid, pg_sys::ShareUpdateExclusiveLock);
+            let open = OpenRel::table(*oid, LockMode::ShareUpdateExclusive);
             if !capture::is_installed(open.rel()) {
                 return Err(restart("A table or chunk was created while the move started."));
             }
@@ -129,8 +129,8 @@ impl Transfer {
     /// Attaches the copy and drops the original. The table must be locked exclusively on both nodes.
     pub fn switch(mut self, number: u32) -> Result<(), OrochiError> {
         // Statements can also name a shard or chunk directly.
-        drop(OpenRel::table(self.shard, pg_sys::AccessExclusiveLock));
-        partition::family(self.shard, pg_sys::AccessExclusiveLock);
+        drop(OpenRel::table(self.shard, LockMode::AccessExclusive));
+        partition::family(self.shard, LockMode::AccessExclusive);
         self.catch_up()?;
         for (oid, leaf) in self.leaves.iter().filter(|(_, leaf)| leaf.shares_objects) {
             Request::AdoptObjects { relation: leaf.on_target, groups: cold::release((*oid).into()) }

@@ -4,16 +4,15 @@
 use super::{capture, catalog, staging};
 use crate::cluster::definition;
 use crate::partitioning::moving;
-use crate::pg::OpenRel;
 use crate::pg::catalog::unsharded::{self, Rows};
 use crate::pg::error::OrochiError;
 use crate::pg::partition::repartition::storage;
-use crate::pg::pg_sys;
+use crate::pg::{LockMode, OpenRel};
 
 /// Locks the target's table against autovacuum, and returns its OID and name.
 pub fn open_target(name: &str) -> Result<(u32, String), OrochiError> {
     let table = staging::find(name);
-    drop(OpenRel::table(table, pg_sys::ShareUpdateExclusiveLock));
+    drop(OpenRel::table(table, LockMode::ShareUpdateExclusive));
     if !unsharded::is_remote(table) || moving::has_rows(table) {
         return Err(misplaced(name));
     }
@@ -36,7 +35,7 @@ pub fn place(group: &str, rows: Rows) -> Result<(), OrochiError> {
             return Err(misplaced(&catalog::name(table)));
         }
         definition::set_label(table, Some(&rows.label(group)));
-        if rows == Rows::Elsewhere && OpenRel::table(table, pg_sys::NoLock).rel().has_blocks() {
+        if rows == Rows::Elsewhere && OpenRel::table(table, LockMode::NoLock).rel().has_blocks() {
             storage::clear(table, c"orochi.move_shard()");
         }
     }

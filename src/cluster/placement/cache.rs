@@ -7,7 +7,7 @@ use crate::pg::catalog::unsharded::{self, Rows};
 use crate::pg::pg_sys::{self, Oid, TransactionId};
 use crate::pg::transaction::horizon::precedes;
 use crate::pg::transaction::snapshot::Snap;
-use crate::pg::{OpenRel, partition, server};
+use crate::pg::{LockMode, OpenRel, partition, server};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -117,7 +117,7 @@ impl Table {
 
     /// Adding a range or list partition must not fail the running transactions that read its parent.
     fn is_new_empty_partition(&self, snapshot: Snap) -> bool {
-        let is_empty = |shard| OpenRel::table(shard, pg_sys::AccessShareLock).rel().physical_blocks() == 0;
+        let is_empty = |shard| OpenRel::table(shard, LockMode::AccessShare).rel().physical_blocks() == 0;
         self.filled_by.iter().all(|xid| Some((*xid as u32).into()) == self.labeled_by)
             && partition::topmost(self.oid).and_then(get).is_some_and(|root| root.is_visible_to(snapshot))
             && partition::leaves(self.oid).into_iter().all(is_empty)
@@ -126,7 +126,7 @@ impl Table {
 
 /// On a single server, the owner may have split a shard into partitions with a larger modulus.
 fn attached(table: Oid, shards: usize) -> Vec<bool> {
-    let open = OpenRel::table(table, pg_sys::AccessShareLock);
+    let open = OpenRel::table(table, LockMode::AccessShare);
     // SAFETY: the table is open and hash-partitioned, so it has an index for each remainder, which is negative without a partition.
     let partitions = unsafe {
         let bounds = (*pg_sys::RelationGetPartitionDesc(open.rel().raw(), true)).boundinfo.as_ref();

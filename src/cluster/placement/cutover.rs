@@ -11,7 +11,6 @@ use super::cache::{self, Table};
 use crate::cluster::connection::participant;
 use crate::cluster::map::moves::Move;
 use crate::cluster::map::{self, ClusterMap};
-use crate::pg::OpenRel;
 use crate::pg::access::row_scan;
 use crate::pg::compat::locks::holds_row_exclusive;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -21,6 +20,7 @@ use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::{database, process};
 use crate::pg::storage::locks::{self, Lock};
 use crate::pg::transaction::snapshot::Snap;
+use crate::pg::{LockMode, OidExt, OpenRel};
 use pgrx::{PgSqlErrorCode, pg_guard};
 use std::cell::Cell;
 use std::ffi::{CStr, c_void};
@@ -46,7 +46,7 @@ fn gate() -> Lock {
 
 /// Closes this node's gate until the end of the transaction, and sends cached plans on these tables back to the planner.
 pub fn close_gate(tables: &[Oid]) {
-    gate().acquire(pg_sys::ExclusiveLock);
+    gate().acquire(LockMode::Exclusive);
     for table in tables {
         let rc = pg_sys::SharedInvalRelcacheMsg {
             id: pg_sys::SHAREDINVALRELCACHE_ID as i8,
@@ -93,8 +93,8 @@ pub(super) fn pass_gate(mut tables: Vec<Oid>) -> Result<(), OrochiError> {
         let columns = || tables.iter().copied().map(column_types).collect::<Vec<_>>();
         let before = columns();
         let wait = || {
-            gate().acquire(pg_sys::ShareLock);
-            gate().release(pg_sys::ShareLock);
+            gate().acquire(LockMode::Share);
+            gate().release(LockMode::Share);
         };
         if HAS_PASSED.get() || process::is_parallel_worker() || !locks::without_table_locks(&tables, wait) {
             MUST_REPLAN.set(true);
@@ -131,7 +131,7 @@ pub(super) fn settled_map_for(table: &Table) -> Result<Option<Rc<ClusterMap>>, O
 
 /// Whether this transaction is the cutover, which sees its own record when it replays changes into an unsharded table.
 fn is_own_transaction() -> bool {
-    let Some(table) = internal_table(c"shard_cutover", pg_sys::AccessShareLock) else { return false };
+    let Some(table) = internal_table(c"shard_cutover", LockMode::AccessShare) else { return false };
     holds_row_exclusive(table.rel().oid())
 }
 
@@ -164,17 +164,17 @@ fn not_switched(group: &str, detail: &str) -> OrochiError {
 }
 
 /// A table in `orochi_internal`; `None` before ALTER EXTENSION UPDATE has created it.
-pub fn internal_table(name: &CStr, lock: u32) -> Option<OpenRel> {
+pub fn internal_table(name: &CStr, lock: LockMode) -> Option<OpenRel> {
     // SAFETY: catalog lookups with terminated names.
     let table = unsafe {
         pg_sys::get_relname_relid(name.as_ptr(), pg_sys::get_namespace_oid(c"orochi_internal".as_ptr(), true))
     };
-    (table != pg_sys::InvalidOid).then(|| OpenRel::table(table, lock))
+    table.is_valid().then(|| OpenRel::table(table, lock))
 }
 
 /// Whether the cutover of a move has committed on this node, whatever the transaction's snapshot is. Waits for one that is prepared.
 pub fn has_committed(running: &Move) -> bool {
-    let lock = pg_sys::RowShareLock;
+    let lock = LockMode::RowShare;
     let Some(table) = internal_table(c"shard_cutover", lock) else { return false };
     let mut is_found = false;
     let Ok(()) = row_scan::for_each_row(table.rel(), Snap::latest(), None, |values, _| {

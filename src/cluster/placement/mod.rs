@@ -22,7 +22,7 @@ use crate::pg::pg_sys::{self, Oid, QueryDesc, RangeTblEntry};
 use crate::pg::server::{self, process};
 use crate::pg::transaction::query_snapshot::{self, KeptSnapshot};
 use crate::pg::transaction::snapshot::Snap;
-use crate::pg::{OpenRel, compat};
+use crate::pg::{LockMode, OpenRel, compat};
 use cache::Table;
 use pgrx::{PgSqlErrorCode, pg_guard};
 
@@ -169,7 +169,7 @@ fn mismatch(table: &Table, map: Option<&ClusterMap>) -> Option<String> {
 }
 
 fn name(table: &Table) -> String {
-    OpenRel::table(table.oid, pg_sys::AccessShareLock).rel().name()
+    OpenRel::table(table.oid, LockMode::AccessShare).rel().name()
 }
 
 fn retry(table: &Table, detail: String) -> OrochiError {

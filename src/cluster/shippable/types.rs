@@ -1,9 +1,9 @@
 //! Which values can be sent between nodes as text.
 
 use super::objects;
-use crate::pg::catalog;
 use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::{self, Const, Oid};
+use crate::pg::{OidExt, catalog};
 
 /// Whether every node has the type and reads its text as the same value. The text of `money` depends on `lc_monetary`, which can change after planning.
 pub fn is_transferable(kind: Oid) -> bool {
@@ -43,7 +43,7 @@ pub fn has_styled_text(kind: Oid) -> bool {
     ];
     catalog::any_type_within(kind, &|part| {
         [pg_sys::TYPTYPE_BASE, pg_sys::TYPTYPE_PSEUDO].contains(&catalog::type_kind(part))
-            && catalog::element_type(part) == pg_sys::InvalidOid
+            && catalog::element_type(part).is_invalid()
             && !plain.contains(&part)
     })
 }

@@ -7,9 +7,9 @@
 use crate::cluster::fence;
 use crate::pg::compat::locks;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys;
 use crate::pg::server::shmem::Area;
 use crate::pg::server::{database, process};
+use crate::pg::{LockMode, pg_sys};
 use crate::workers;
 use pgrx::PgSqlErrorCode;
 use std::cell::Cell;
@@ -58,9 +58,7 @@ fn tag(database: pg_sys::Oid) -> pg_sys::LOCKTAG {
 /// Marks this node's part of a distributed transaction, until it has ended. Before anybody can decide that it is committed.
 pub fn mark() {
     // SAFETY: within a transaction; nobody holds a mode of this lock that conflicts.
-    unsafe {
-        pg_sys::LockAcquire(&tag(database::current()), pg_sys::RowExclusiveLock as pg_sys::LOCKMODE, false, false)
-    };
+    unsafe { pg_sys::LockAcquire(&tag(database::current()), LockMode::RowExclusive.raw(), false, false) };
     // After the lock is there, and before anybody can see what it stands for.
     if let Some(gate) = AREA.get() {
         gate.marks.fetch_add(1, SeqCst);

@@ -4,10 +4,10 @@ use crate::pg::catalog::statistic_transfer::{ColumnStatistics, ExtendedStatistic
 use crate::pg::catalog::{self, relations, unsharded};
 use crate::pg::error::done;
 use crate::pg::executor::select;
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, owner_code};
 use crate::pg::transaction::subtransaction;
-use crate::pg::{OpenRel, compat};
+use crate::pg::{LockMode, OpenRel, compat};
 use pgrx::Spi;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -41,7 +41,7 @@ struct RelationStatistics {
 impl TableStatistics {
     /// `None` unless this node has the rows and can lock the table at once.
     pub fn read(name: String) -> Option<Self> {
-        let table = try_lock(&name, pg_sys::AccessShareLock, unsharded::Rows::Here)?;
+        let table = try_lock(&name, LockMode::AccessShare, unsharded::Rows::Here)?;
         let relation = |(oid, signature)| {
             let class = relations::class(oid)?;
             let read = |(number, _)| INHERITANCE.map(|inherited| ColumnStatistics::read(oid, number, inherited));
@@ -60,7 +60,7 @@ impl TableStatistics {
 
     /// Stores them for this node's empty copy, unless that is locked or has changed.
     pub fn write(&self) {
-        let table = try_lock(&self.name, pg_sys::ShareUpdateExclusiveLock, unsharded::Rows::Elsewhere);
+        let table = try_lock(&self.name, LockMode::ShareUpdateExclusive, unsharded::Rows::Elsewhere);
         let Some(table) = table.filter(|table| signature(*table) == self.signature) else { return };
         let (relations, objects) = (list(RELATIONS, table), list(OBJECTS, table));
         let write = || {
@@ -85,7 +85,7 @@ impl TableStatistics {
 
 impl RelationStatistics {
     fn write(&self, relation: Oid) {
-        let Some(open) = OpenRel::try_table(relation, pg_sys::AccessShareLock) else { return };
+        let Some(open) = OpenRel::try_table(relation, LockMode::AccessShare) else { return };
         compat::set_measured_size(open.rel(), self.pages.cast_unsigned(), self.rows.into());
         for ((number, _), pair) in columns(relation).into_iter().zip(&self.columns) {
             for (statistics, inherited) in pair.iter().zip(INHERITANCE) {
@@ -96,14 +96,14 @@ impl RelationStatistics {
     }
 }
 
-fn try_lock(name: &str, mode: u32, rows: unsharded::Rows) -> Option<Oid> {
+fn try_lock(name: &str, mode: LockMode, rows: unsharded::Rows) -> Option<Oid> {
     let table = done(select::one("SELECT to_regclass($1)::oid", &[name.into()]))?;
     OpenRel::try_table(table, mode).and_then(|_| (unsharded::rows(table) == Some(rows)).then_some(table))
 }
 
 /// The number of each column, and its name and type.
 fn columns(relation: Oid) -> Vec<(i16, String)> {
-    let Some(open) = OpenRel::try_table(relation, pg_sys::AccessShareLock) else { return Vec::new() };
+    let Some(open) = OpenRel::try_table(relation, LockMode::AccessShare) else { return Vec::new() };
     // SAFETY: the relation stays open while its descriptor is read.
     let live = unsafe { compat::attributes(open.rel().desc()) }.iter().filter(|column| !column.attisdropped);
     live.map(|it| (it.attnum, format!("{} {}", open.rel().sql_column(it.attnum), catalog::type_name(it.atttypid))))

@@ -6,8 +6,8 @@ use crate::cluster::settings;
 use crate::cluster::shard_pruning::Shards;
 use crate::partitioning::convert::one;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::pg_sys::{self, Oid};
-use crate::pg::{OpenRel, partition};
+use crate::pg::pg_sys::Oid;
+use crate::pg::{LockMode, OpenRel, partition};
 use pgrx::PgSqlErrorCode::{ERRCODE_FEATURE_NOT_SUPPORTED, ERRCODE_INVALID_PARAMETER_VALUE};
 use pgrx::spi;
 
@@ -86,7 +86,7 @@ impl<'a> GroupRequest<'a> {
 
     /// The shard count and group of `other`, if `table` can be co-located with it.
     fn colocated_with(&self, table: Oid, other: Oid, family: Option<Oid>) -> Result<(u32, String), OrochiError> {
-        let open = OpenRel::table(other, pg_sys::AccessShareLock);
+        let open = OpenRel::table(other, LockMode::AccessShare);
         let name = open.rel().sql_name();
         let (Some(Distribution::Hash { shards, group }), Some(key)) =
             (Distribution::of(other), partition::HashKey::of(open.rel()))

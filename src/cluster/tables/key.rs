@@ -4,7 +4,7 @@ use crate::partitioning::convert::one;
 use crate::pg::error::OrochiError;
 use crate::pg::partition::{self, HashKey};
 use crate::pg::pg_sys::{self, Oid};
-use crate::pg::{OpenRel, Rel};
+use crate::pg::{LockMode, OpenRel, Rel};
 use pgrx::spi;
 
 /// What a type consists of, and by which collations. It finds the first part whose hash is not the same on each server: enums and names of objects are stored as numbers
@@ -24,12 +24,12 @@ const DIFFERS: &str = "WITH RECURSIVE part(type, rule) AS (
 /// The name of a locked distributed table's distribution column; `None` for a single-shard table.
 pub fn name(table: Oid) -> Option<String> {
     let column = number(table);
-    (column != 0).then(|| OpenRel::table(table, pg_sys::NoLock).rel().column_name(column))
+    (column != 0).then(|| OpenRel::table(table, LockMode::NoLock).rel().column_name(column))
 }
 
 /// Its number; 0 for a single-shard or reference table.
 pub fn number(table: Oid) -> pg_sys::AttrNumber {
-    HashKey::of(OpenRel::table(table, pg_sys::AccessShareLock).rel()).map_or(0, |key| key.column())
+    HashKey::of(OpenRel::table(table, LockMode::AccessShare).rel()).map_or(0, |key| key.column())
 }
 
 /// The hash operator family of a column; raises an error if the table cannot be distributed by it.

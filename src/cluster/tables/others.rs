@@ -8,7 +8,7 @@ use crate::pg::error::OrRaise;
 use crate::pg::error::done;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server};
 use pgrx::prelude::*;
 use std::ffi::{CStr, CString};
 
@@ -29,7 +29,7 @@ fn nodes(table: Oid) -> Option<AllNodes> {
 }
 
 fn name(table: Oid) -> String {
-    OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_name()
+    OpenRel::table(table, LockMode::AccessShare).rel().sql_name()
 }
 
 /// Waits until its owner may change a table. To be called before that is locked: whoever waits for the turn must hold no table.

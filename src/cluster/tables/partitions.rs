@@ -13,7 +13,7 @@ use crate::pg::error::OrochiError;
 use crate::pg::error::done;
 use crate::pg::partition::repartition;
 use crate::pg::pg_sys::{self, AlterTableType, Node, NodeTag, Oid, RangeVar};
-use crate::pg::{OpenRel, server};
+use crate::pg::{LockMode, OidExt, OpenRel, server};
 use std::ffi::CStr;
 
 /// Whether a relation is a distributed table that the user has partitioned.
@@ -80,7 +80,7 @@ pub unsafe fn before(node: *mut Node, is_subcommand: bool) -> Result<(), OrochiE
         }
         server::require_owner_of(table);
         let nodes = AllNodes::begin()?;
-        drop(OpenRel::owned(table, pg_sys::AlterTableGetLockLevel(alter.cmds) as u32));
+        drop(OpenRel::owned(table, LockMode::from_raw(pg_sys::AlterTableGetLockLevel(alter.cmds))));
         pointers::<pg_sys::AlterTableCmd>(alter.cmds).into_iter().try_for_each(|command| {
             let partition = (*command).def.cast::<pg_sys::PartitionCmd>();
             match (*command).subtype {
@@ -132,10 +132,10 @@ pub unsafe fn after_alter_table(statement: &pg_sys::AlterTableStmt) {
 
 fn prepare_attach(parent: Oid, table: Oid, nodes: Option<&AllNodes>) -> Result<(), OrochiError> {
     // PostgreSQL reports a missing table.
-    if table == pg_sys::InvalidOid {
+    if table.is_invalid() {
         return Ok(());
     }
-    let (name, column) = (OpenRel::owned(table, pg_sys::AccessExclusiveLock).rel().sql_name(), key::name(parent));
+    let (name, column) = (OpenRel::owned(table, LockMode::AccessExclusive).rel().sql_name(), key::name(parent));
     // With single-shard tables as the default, a new partition is one until it is attached.
     let fits =
         |table| Distribution::of(table) == Distribution::of(parent) && unsharded::is(table) == unsharded::is(parent);

@@ -8,7 +8,7 @@ use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{OpenRel, pg_sys, server};
+use crate::pg::{LockMode, OpenRel, server};
 use pgrx::prelude::*;
 
 /// Makes a table a distributed one: rows with equal values in the column lie in the same one of its shards. Without a column it has one shard.
@@ -26,7 +26,7 @@ fn create_distributed_table(
     let nodes = AllNodes::begin().or_raise();
     done(server::with_system_names(|| {
         let table = table_name.0;
-        drop(OpenRel::owned(table, pg_sys::AccessShareLock));
+        drop(OpenRel::owned(table, LockMode::AccessShare));
         if request.changes(table, distribution_column) {
             undistribute::undistribute(table, nodes.as_ref())?;
         }
@@ -43,7 +43,7 @@ fn create_reference_table(table_name: RegClass) {
     let nodes = AllNodes::begin().or_raise();
     done(server::with_system_names(|| {
         let table = table_name.0;
-        drop(OpenRel::owned(table, pg_sys::AccessShareLock));
+        drop(OpenRel::owned(table, LockMode::AccessShare));
         if matches!(Distribution::of(table), Some(Distribution::Hash { .. })) {
             undistribute::undistribute(table, nodes.as_ref())?;
         }
@@ -59,7 +59,7 @@ fn undistribute_table(table_name: RegClass) {
     server::forbid_if_read_only(c"orochi.undistribute_table()");
     server::require_owner_of(table_name.0);
     let nodes = AllNodes::begin().or_raise();
-    let open = OpenRel::owned(table_name.0, pg_sys::AccessShareLock);
+    let open = OpenRel::owned(table_name.0, LockMode::AccessShare);
     if Distribution::of(table_name.0).is_none() {
         OrochiError::WrongObject { what: format!("table \"{}\" is not distributed", open.rel().name()) }.raise();
     }

@@ -7,7 +7,7 @@ use crate::cluster::map::{self, NodeId};
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{OpenRel, pg_sys};
+use crate::pg::{LockMode, OpenRel};
 use pgrx::prelude::*;
 use pgrx::spi;
 use std::collections::BTreeMap;
@@ -57,7 +57,7 @@ fn shard_status(
     'static,
     (name!(shard, i32), name!(node, i32), name!(rows, Option<i64>), name!(bytes, Option<i64>), name!(state, String)),
 > {
-    let open = OpenRel::table(table_name.0, pg_sys::AccessShareLock);
+    let open = OpenRel::table(table_name.0, LockMode::AccessShare);
     let name = open.rel().sql_name();
     let Some(Distribution::Hash { shards, group }) = Distribution::of(table_name.0) else {
         OrochiError::WrongObject { what: format!("table {name} is not hash-distributed") }.raise()

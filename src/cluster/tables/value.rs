@@ -5,7 +5,7 @@ use crate::pg::error::OrochiError;
 use crate::pg::fmgr::frame::{Frame, Given};
 use crate::pg::partition::{self, HashKey};
 use crate::pg::pg_sys::{self, Datum, Oid};
-use crate::pg::{OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server};
 use pgrx::prelude::*;
 use std::ffi::{CStr, CString};
 
@@ -48,7 +48,7 @@ fn get_shard_for_value(info: pg_sys::FunctionCallInfo) -> i32 {
     // SAFETY: the frame of this call.
     let call = unsafe { Frame::new(info) };
     let Some(table) = call.relation(0) else { OrochiError::NullArgument { argument: "table_name".into() }.raise() };
-    let open = OpenRel::table(table, pg_sys::AccessShareLock);
+    let open = OpenRel::table(table, LockMode::AccessShare);
     match (Distribution::of(table), HashKey::of(open.rel())) {
         (Some(Distribution::Hash { .. }), Some(key)) if key.column() == 0 => 0,
         (Some(Distribution::Hash { shards, .. }), Some(key)) => {

@@ -4,7 +4,7 @@ use crate::cluster::connection::node_query;
 use crate::cluster::map::{ClusterMap, NodeId};
 use crate::pg::error::OrochiError;
 use crate::pg::transaction::commit_guard;
-use crate::pg::{OpenRel, pg_sys, server};
+use crate::pg::{LockMode, OidExt, OpenRel, pg_sys, server};
 use pgrx::prelude::*;
 
 /// Opens the table for writing, which a restore point blocks.
@@ -14,7 +14,7 @@ fn open() -> Option<OpenRel> {
         let schema = pg_sys::get_namespace_oid(c"orochi_internal".as_ptr(), true);
         pg_sys::get_relname_relid(c"distributed_transaction".as_ptr(), schema)
     };
-    (table != pg_sys::InvalidOid).then(|| OpenRel::table(table, pg_sys::RowExclusiveLock))
+    table.is_valid().then(|| OpenRel::table(table, LockMode::RowExclusive))
 }
 
 /// Waits while a restore point is being created.

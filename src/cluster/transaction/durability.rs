@@ -7,6 +7,7 @@ use crate::cluster::connection::participant::{self, registry};
 use crate::cluster::connection::{self, standby};
 use crate::cluster::map;
 use crate::cluster::snapshot::orphans;
+use crate::pg::OidExt;
 use crate::pg::compat::locks;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -104,7 +105,7 @@ pub extern "C-unwind" fn flush_sequences() {
         standby::await_flush(lsn, None)
     }
     let has_other_nodes = || matches!(map::current(), Ok(Some(map)) if map.nodes.len() > 1);
-    if database::current() != pg_sys::InvalidOid && !server::in_recovery() && has_other_nodes() {
+    if database::current().is_valid() && !server::in_recovery() && has_other_nodes() {
         error_fields::keep(|| flush().or_raise());
     }
 }

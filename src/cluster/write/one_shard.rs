@@ -7,7 +7,7 @@ use super::target::has_triggers;
 use crate::cluster::{part, snapshot};
 use crate::pg::executor::values;
 use crate::pg::pg_sys::*;
-use crate::pg::{OpenRel, Rel, compat, partition};
+use crate::pg::{LockMode, OpenRel, Rel, compat, partition};
 use std::ffi::CStr;
 
 /// Whether a statement has one table, under an alias that names a shard. Raises nothing.
@@ -54,9 +54,9 @@ pub unsafe extern "C-unwind" fn narrow(query: *mut Query) -> bool {
         if !is_plain {
             return false;
         }
-        let table = OpenRel::table((*entry).relid, NoLock);
+        let table = OpenRel::table((*entry).relid, LockMode::NoLock);
         let Some(oid) = partition::by_remainder(table.rel(), number, shards) else { return false };
-        let shard = OpenRel::table(oid, (*entry).rellockmode as u32);
+        let shard = OpenRel::table(oid, LockMode::from_raw((*entry).rellockmode));
         if [table.rel(), shard.rel()].into_iter().any(has_triggers)
             || shard.rel().is_partitioned()
             || !has_same_columns(table.rel(), shard.rel())

@@ -7,7 +7,7 @@ use crate::pg::catalog::unsharded;
 use crate::pg::error::OrochiError;
 use crate::pg::partition::{self, HashKey};
 use crate::pg::pg_sys::{self, Datum, Oid, Trigger};
-use crate::pg::{OpenRel, Rel};
+use crate::pg::{LockMode, OpenRel, Rel};
 use std::rc::Rc;
 
 /// An open table and its placement in the current cluster map.
@@ -141,7 +141,7 @@ impl UserTriggers {
                 }
             }
             let Some(other) = reached.get(visited) else { return Self { cascades_to: reached, ..found } };
-            next = with_those_of_partitions(OpenRel::table(*other, pg_sys::AccessShareLock).rel());
+            next = with_those_of_partitions(OpenRel::table(*other, LockMode::AccessShare).rel());
             visited += 1;
         }
         Self { any: true, per_cascaded_statement: true, cascades_to: reached }
@@ -172,7 +172,7 @@ pub fn user_partitions(table: Rel) -> impl Iterator<Item = Option<OpenRel>> {
         .or_else(|| is_parent.then(|| partition::below(table.oid())))
         .into_iter()
         .flatten()
-        .map(|member| OpenRel::try_table(member, pg_sys::AccessShareLock))
+        .map(|member| OpenRel::try_table(member, LockMode::AccessShare))
 }
 
 /// Whether row security applies to the current user.
@@ -184,5 +184,5 @@ pub fn hides_rows(table: Oid) -> bool {
 
 /// Opens a table that the running statement has locked.
 pub fn open(table: Oid) -> OpenRel {
-    OpenRel::table(table, pg_sys::NoLock)
+    OpenRel::table(table, LockMode::NoLock)
 }

@@ -6,7 +6,7 @@ use crate::pg::node::{NodeRef, Ref, Tagged, bool_expr, child, children, field, i
 use crate::pg::pg_sys::{
     self, Alias, CmdType, Datum, FromExpr, List, NodeTag, Oid, Query, RTEKind, RangeTblEntry, TargetEntry, Var,
 };
-use crate::pg::{Rel, compat};
+use crate::pg::{LockMode, Rel, compat};
 use std::collections::BTreeMap;
 use std::ffi::CString;
 use std::ptr::null_mut;
@@ -388,7 +388,7 @@ pub fn insert_into(table: Rel) -> Ref<Query> {
     let query = select(Vec::new(), None, Vec::new());
     // SAFETY: the table is open and locked; the parse state has just this entry.
     let entry = unsafe {
-        let (state, lock) = (pg_sys::make_parsestate(null_mut()), pg_sys::RowExclusiveLock as i32);
+        let (state, lock) = (pg_sys::make_parsestate(null_mut()), LockMode::RowExclusive.raw());
         Ref::of((*pg_sys::addRangeTableEntryForRelation(state, table.raw(), lock, null_mut(), false, false)).p_rte)
     };
     set!(query, commandType = CmdType::CMD_INSERT, rtable = vec![entry], resultRelation = 1);

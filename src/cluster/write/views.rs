@@ -5,7 +5,7 @@ use crate::pg::node::build::orochi_function_name;
 use crate::pg::node::plan_tree;
 use crate::pg::node::{NodeRef, Ref, case_when, child, children, field, items, list_of};
 use crate::pg::pg_sys::{self, Oid, Query, RangeTblEntry, WithCheckOption};
-use crate::pg::{compat, server};
+use crate::pg::{OidExt, compat, server};
 
 pgrx::extension_sql!(
     r#"
@@ -37,7 +37,7 @@ pub fn is_through_view(statement: Ref<Query>) -> bool {
 /// The view owner whose privileges and policies apply to an entry.
 pub fn owner(query: Ref<Query>, entry: Ref<RangeTblEntry>) -> Option<Oid> {
     // SAFETY: reads two handles, and checks the entry's index into the query's permissions.
-    Some(unsafe { compat::rights_of(query.raw(), entry.raw()) }).filter(|owner| *owner != pg_sys::InvalidOid)
+    unsafe { compat::rights_of(query.raw(), entry.raw()) }.valid()
 }
 
 /// The same, unless that is the current user.

@@ -8,7 +8,7 @@ use crate::pg::copy::{self, Converter, Link, Numbers, Place, RowTarget, Task};
 use crate::pg::error::OrochiError;
 use crate::pg::error::error_fields;
 use crate::pg::parallel::{self, Receiver, Sender};
-use crate::pg::{OpenRel, Rel, check_for_interrupts, pg_sys};
+use crate::pg::{LockMode, OpenRel, Rel, check_for_interrupts, pg_sys};
 use orochi_encoding::{Finished, Limits};
 use orochi_formats::datums;
 use pgrx::pg_guard;
@@ -32,7 +32,7 @@ pub unsafe extern "C-unwind" fn orochi_copy_worker(segment: *mut pg_sys::dsm_seg
 }
 
 fn work(task: &Task, link: Link) {
-    let open = OpenRel::table(task.table, pg_sys::AccessShareLock);
+    let open = OpenRel::table(task.table, LockMode::AccessShare);
     let table = open.rel();
     // SAFETY: the table is open until the end, and the memory context stays.
     let (converter, target) =

@@ -11,11 +11,11 @@ use super::stripe::{self, Described};
 use super::write::write_buffer;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::transaction::snapshot::LatestMvcc;
-use crate::pg::{OpenRel, check_for_interrupts, pg_sys};
+use crate::pg::{LockMode, OpenRel, check_for_interrupts, pg_sys};
 
 /// Opens a columnar table that the user owns.
 fn open_owned(table_name: pg_sys::Oid) -> OpenRel {
-    let table = OpenRel::owned(table_name, pg_sys::AccessShareLock);
+    let table = OpenRel::owned(table_name, LockMode::AccessShare);
     if !am::is_columnar(table.rel().raw()) {
         OrochiError::WrongObject { what: format!("\"{}\" is not a columnar table", table.rel().name()) }.raise();
     }

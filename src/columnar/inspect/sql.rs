@@ -5,8 +5,8 @@ use super::{distinct, for_each_stripe, open_owned, salvage};
 use crate::columnar::store::Store;
 use crate::columnar::stripe;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::pg_sys;
 use crate::pg::types::regclass::RegClass;
+use crate::pg::{OidExt, pg_sys};
 use orochi_encoding::ColumnDirectory;
 use pgrx::prelude::*;
 
@@ -143,7 +143,7 @@ fn columnar_salvage(fcinfo: pg_sys::FunctionCallInfo) -> pgrx::datum::Internal {
     unsafe {
         let row_type = pg_sys::get_fn_expr_argtype((*fcinfo).flinfo, 0);
         let table_name = pg_sys::typeidTypeRelid(row_type);
-        if table_name == pg_sys::InvalidOid {
+        if table_name.is_invalid() {
             OrochiError::WrongObject {
                 what: "argument of columnar_salvage must have the row type of a columnar table".into(),
             }

@@ -12,7 +12,7 @@ use crate::pg::server::worker::Failure;
 use crate::pg::server::{self, process};
 use crate::pg::transaction::snapshot::LatestMvcc;
 use crate::pg::transaction::subtransaction;
-use crate::pg::{OpenRel, Rel};
+use crate::pg::{LockMode, OpenRel, Rel};
 use crate::workers::settings;
 use pgrx::{Spi, pg_guard};
 
@@ -34,7 +34,7 @@ pub extern "C-unwind" fn orochi_compact_main(_argument: pg_sys::Datum) {
     let mut goal = None;
     process::let_others_go_first();
     background_task::serve(|[table, parts], turns| {
-        let open = OpenRel::table(Oid::from(table as u32), pg_sys::ShareUpdateExclusiveLock);
+        let open = OpenRel::table(Oid::from(table as u32), LockMode::ShareUpdateExclusive);
         let table = open.rel();
         am::is_columnar(table.raw())
             && match parts {
@@ -47,7 +47,7 @@ pub extern "C-unwind" fn orochi_compact_main(_argument: pg_sys::Datum) {
 /// Gives a columnar table full and sorted stripes. Other processes must see the table as this one does. Returns whether its stripes have changed.
 pub fn compact_elsewhere(table: Oid) -> Result<bool, Failure> {
     // Keeps the mover from the stripes that are being filled. The processes are in this session's lock group, so they need not wait.
-    let open = || OpenRel::table(table, pg_sys::ShareUpdateExclusiveLock);
+    let open = || OpenRel::table(table, LockMode::ShareUpdateExclusive);
     let before = stripe_ids(open().rel());
     fill_elsewhere(open().rel())?;
     COMPACTOR.run([table.to_u32().into(), 0])?;
@@ -76,7 +76,7 @@ fn fill_elsewhere(table: Rel) -> Result<(), Failure> {
 pub fn help(table: Rel) -> Result<(), Failure> {
     let private = table.is_temporary()
         || table.is_new_in_transaction()
-        || table.is_locked_by_me(pg_sys::AccessExclusiveLock)
+        || table.is_locked_by_me(LockMode::AccessExclusive)
         || has_own_settings();
     if private { Ok(()) } else { fill_elsewhere(table) }
 }

@@ -5,7 +5,7 @@ use crate::columnar::am;
 use crate::columnar::settings;
 use crate::columnar::write::pressure;
 use crate::monitor::counters::{self, Counter};
-use crate::pg::{OpenRel, pg_sys, server};
+use crate::pg::{LockMode, OpenRel, pg_sys, server};
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
 use crate::workers::needs;
 use pgrx::prelude::*;
@@ -162,7 +162,7 @@ fn one_step(oid: pg_sys::Oid) -> Outcome {
     // Losing the commit in a crash loses the stripe and brings back the rows it took, so there is nothing to wait for. Other jobs of the process do have to wait.
     server::set_for_transaction(c"synchronous_commit", c"off");
     // The lock is only tried, so the mover never queues.
-    let Some(table) = OpenRel::try_table(oid, pg_sys::ShareUpdateExclusiveLock) else { return Outcome::Busy };
+    let Some(table) = OpenRel::try_table(oid, LockMode::ShareUpdateExclusive) else { return Outcome::Busy };
     if am::is_columnar(table.rel().raw()) && step(table.rel(), Effort::Economic, None) {
         Outcome::More
     } else {

@@ -3,7 +3,7 @@
 
 use crate::monitor::counters::{self, Counter};
 use crate::pg::commands::reindex;
-use crate::pg::{OpenRel, Rel, pg_sys};
+use crate::pg::{LockMode, OpenRel, Rel, pg_sys};
 
 /// Entries that a page has in a new index: 20 bytes each, nine tenths full.
 const ENTRIES: f64 = 366.0;
@@ -22,7 +22,7 @@ pub fn slim(table: Rel) -> bool {
 
 /// The storage relation's index, if it has many more pages than entries for them.
 fn worth_it(table: Rel) -> Option<pg_sys::Oid> {
-    let lock = pg_sys::AccessShareLock;
+    let lock = LockMode::AccessShare;
     let storage = OpenRel::try_table(table.storage_relation(), lock)?;
     let [oid] = storage.rel().index_oids()[..] else { return None };
     let short = storage.rel().physical_blocks() <= MAX_STORAGE_PAGES;

@@ -5,7 +5,7 @@ use crate::columnar::am;
 use crate::pg::error::OrochiError;
 use crate::pg::server::shmem;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{OpenRel, pg_sys};
+use crate::pg::{LockMode, OpenRel};
 use pgrx::prelude::*;
 
 /// Begins a compaction of a columnar table: other processes fill stripes if there are processors for them, and the steps that follow in this session look at everything anew. Returns their goal, the virtual
@@ -35,7 +35,7 @@ fn open(table_name: RegClass, what: &'static std::ffi::CStr) -> OpenRel {
         OrochiError::NotPreloaded.raise();
     }
     crate::pg::server::forbid_if_read_only(what);
-    let table = OpenRel::owned(table_name.0, pg_sys::ShareUpdateExclusiveLock);
+    let table = OpenRel::owned(table_name.0, LockMode::ShareUpdateExclusive);
     if !am::is_columnar(table.rel().raw()) {
         OrochiError::WrongObject { what: format!("\"{}\" is not a columnar table", table.rel().name()) }.raise();
     }

@@ -8,7 +8,7 @@ use crate::pg::access::page::Page;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::{self, shmem::Area};
 use crate::pg::storage::recent_pages;
-use crate::pg::{OpenRel, Rel, check_for_interrupts, pg_sys};
+use crate::pg::{LockMode, OidExt, OpenRel, Rel, check_for_interrupts, pg_sys};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 const MAGIC: u32 = 0x4f52_4f43;
@@ -102,7 +102,7 @@ impl Drop for Locked {
 fn extend(table: Rel) {
     // SAFETY: the relation is open for writing; the extension lock keeps others from making it longer.
     unsafe {
-        let lock = pg_sys::ExclusiveLock as pg_sys::LOCKMODE;
+        let lock = LockMode::Exclusive.raw();
         pg_sys::LockRelationForExtension(table.raw(), lock);
         if table.physical_blocks() == 0 {
             pg_sys::ReleaseBuffer(pg_sys::ReadBufferExtended(
@@ -181,10 +181,10 @@ pub fn lasting(table: Rel) -> StableFields {
 /// anything says that the page was lost, unless another backend has made it just now.
 fn peek_again(table: Rel) -> Result<Option<Meta>, OrochiError> {
     let oid = table.storage_relation();
-    if oid == pg_sys::InvalidOid {
+    if oid.is_invalid() {
         return Ok(None);
     }
-    let storage = OpenRel::table(oid, pg_sys::AccessShareLock);
+    let storage = OpenRel::table(oid, LockMode::AccessShare);
     if !has_tuples(storage.rel()) {
         return Ok(None);
     }

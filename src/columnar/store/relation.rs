@@ -13,7 +13,7 @@ use crate::pg::executor::values;
 use crate::pg::ffi::externs;
 use crate::pg::ffi::infallible;
 use crate::pg::transaction::snapshot::Snap;
-use crate::pg::{OpenRel, Rel, pg_sys};
+use crate::pg::{LockMode, OidExt, OpenRel, Rel, pg_sys};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::ffi::CStr;
 
@@ -24,7 +24,7 @@ thread_local! {
 /// The storage relation and its indexes, open.
 pub struct Store {
     indexes: OnceCell<Vec<OpenRel>>,
-    lock: u32,
+    lock: LockMode,
     storage: OpenRel,
     table: Rel,
     /// The row that was last found to be inserted or deleted by the current transaction.
@@ -59,14 +59,14 @@ impl Store {
     pub fn open(table: Rel) -> Option<Self> {
         // A statement that changes the table is going to need the stronger lock, and so takes one instead of two.
         // SAFETY: the table is open.
-        let changes = unsafe { infallible::CheckRelationLockedByMe(table.raw(), pg_sys::RowExclusiveLock as _, false) };
-        Self::open_with(table, if changes { pg_sys::RowExclusiveLock } else { pg_sys::AccessShareLock })
+        let changes = unsafe { infallible::CheckRelationLockedByMe(table.raw(), LockMode::RowExclusive.raw(), false) };
+        Self::open_with(table, if changes { LockMode::RowExclusive } else { LockMode::AccessShare })
     }
 
     /// Opens the storage relation for writing, making it if the table came without one (a heap table of fixed-width columns
     /// has none, and neither has its rewritten successor).
     pub fn open_for_write(table: Rel) -> Self {
-        if let Some(store) = Self::open_with(table, pg_sys::RowExclusiveLock) {
+        if let Some(store) = Self::open_with(table, LockMode::RowExclusive) {
             return store;
         }
         // SAFETY: only a rewrite meets a table without a storage relation, and it holds the exclusive lock that creation needs;
@@ -75,12 +75,12 @@ impl Store {
             externs::NewHeapCreateToastTable(
                 table.oid(),
                 pg_sys::Datum::from(0usize),
-                pg_sys::AccessExclusiveLock as pg_sys::LOCKMODE,
+                LockMode::AccessExclusive.raw(),
                 pg_sys::InvalidOid,
             );
             pg_sys::CommandCounterIncrement();
         }
-        Self::open_with(table, pg_sys::RowExclusiveLock).unwrap_or_else(|| {
+        Self::open_with(table, LockMode::RowExclusive).unwrap_or_else(|| {
             OrochiError::Internal(format!("columnar table \"{}\" has no storage relation", table.name())).raise()
         })
     }
@@ -88,16 +88,16 @@ impl Store {
     /// Opens it once more when it has been opened for writing, and that is not rolled back. The index is opened when it is needed.
     #[inline]
     pub fn open_again(table: Rel) -> Option<Self> {
-        Some(Self::of(table, OpenRel::again(table.storage_relation())?, pg_sys::RowExclusiveLock))
+        Some(Self::of(table, OpenRel::again(table.storage_relation())?, LockMode::RowExclusive))
     }
 
-    fn open_with(table: Rel, lock: u32) -> Option<Self> {
-        let oid = Some(table.storage_relation()).filter(|oid| *oid != pg_sys::InvalidOid)?;
+    fn open_with(table: Rel, lock: LockMode) -> Option<Self> {
+        let oid = table.storage_relation().valid()?;
         Some(Self::of(table, OpenRel::part(oid, lock), lock)).inspect(|store| _ = store.indexes())
     }
 
     #[inline]
-    fn of(table: Rel, storage: OpenRel, lock: u32) -> Self {
+    fn of(table: Rel, storage: OpenRel, lock: LockMode) -> Self {
         Self { indexes: OnceCell::new(), lock, storage, table, in_progress: Cell::new(None), blocks: Cell::new(0) }
     }
 
@@ -140,14 +140,14 @@ impl Store {
 
     /// Whether it is locked for writing.
     pub fn is_for_write(&self) -> bool {
-        self.lock == pg_sys::RowExclusiveLock
+        self.lock == LockMode::RowExclusive
     }
 
     /// Keeps others from building its index concurrently until the transaction ends; false if somebody may be doing so now.
     pub fn exclude_concurrent_build(&self) -> bool {
         // A build that begins now waits for our lock.
         self.relation().index_oids().len() == 1
-            || OpenRel::try_table(self.relation().oid(), pg_sys::ShareUpdateExclusiveLock).is_some()
+            || OpenRel::try_table(self.relation().oid(), LockMode::ShareUpdateExclusive).is_some()
     }
 
     /// Whether the storage relation has a block.
@@ -451,7 +451,7 @@ impl Items<'_> {
 mod tests {
     use super::*;
     use crate::columnar::store::key::block_start;
-    use crate::pg::pg_sys;
+
     use pgrx::prelude::*;
 
     /// Leaves say what an index scan says, also of keys that are there several times, and of ranges that end within a leaf.
@@ -466,7 +466,7 @@ mod tests {
         )
         .expect("a table");
         let oid = Spi::get_one("SELECT 'places'::regclass::oid").expect("an oid").expect("a table");
-        let table = OpenRel::table(oid, pg_sys::AccessShareLock);
+        let table = OpenRel::table(oid, LockMode::AccessShare);
         let store = Store::open(table.rel()).expect("a storage relation");
         let ends =
             [(0, 500), (0, 0), (7, 7), (3, 150), (199, 201), (400, 499)].map(|(a, b)| (block_start(a), block_start(b)));

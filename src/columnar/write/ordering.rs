@@ -9,7 +9,7 @@ use crate::pg::catalog::label;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::values;
 use crate::pg::sort::SortKey;
-use crate::pg::{OpenRel, Rel, compat, pg_sys};
+use crate::pg::{LockMode, OidExt, OpenRel, Rel, compat, pg_sys};
 use orochi_encoding::has_equality_hash;
 use std::ffi::CStr;
 use std::fmt;
@@ -171,7 +171,7 @@ fn keys(table: Rel) -> Vec<Key> {
 
 /// For each column of a table whether its stripes are to have a Bloom filter of it: the option names it, or an index has it.
 pub fn filtered(table: Rel) -> Vec<bool> {
-    let indexed = compat::indexed_columns(OpenRel::table(table.lasting_oid(), pg_sys::NoLock).rel());
+    let indexed = compat::indexed_columns(OpenRel::table(table.lasting_oid(), LockMode::NoLock).rel());
     let named = keys(table);
     let is_named = |number| named.iter().any(|key| key.label.role == Role::Filter && key.attribute == number);
     attributes(table).iter().map(|a| is_named(a.attnum) || indexed.contains(&a.attnum)).collect()
@@ -180,7 +180,7 @@ pub fn filtered(table: Rel) -> Vec<bool> {
 /// The same key in the order of the values' bytes: where equal values are to lie together any order will do, and this one takes the shortest time.
 fn in_byte_order(key: SortKey) -> SortKey {
     // SAFETY: a catalog look-up.
-    let may = key.collation != pg_sys::InvalidOid && unsafe { pg_sys::get_collation_isdeterministic(key.collation) };
+    let may = key.collation.is_valid() && unsafe { pg_sys::get_collation_isdeterministic(key.collation) };
     if may { SortKey { collation: pg_sys::C_COLLATION_OID, ..key } } else { key }
 }
 
@@ -278,7 +278,7 @@ fn sort_key(attribute: &pg_sys::FormData_pg_attribute, direction: Direction) -> 
     // SAFETY: a catalog look-up; entries of the type cache live as long as the process.
     let operators = unsafe { &*pg_sys::lookup_type_cache(attribute.atttypid, flags as i32) };
     let operator = if direction.descending { operators.gt_opr } else { operators.lt_opr };
-    (operator != pg_sys::InvalidOid).then_some(SortKey {
+    operator.is_valid().then_some(SortKey {
         attribute: attribute.attnum,
         operator,
         collation: attribute.attcollation,

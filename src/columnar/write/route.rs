@@ -5,7 +5,7 @@ use crate::columnar::settings;
 use crate::columnar::store::activity;
 use crate::pg::access::relation::FileId;
 use crate::pg::ffi::infallible;
-use crate::pg::{OpenRel, Rel, pg_sys};
+use crate::pg::{LockMode, OpenRel, Rel, pg_sys};
 use hashbrown::HashMap;
 use std::cell::RefCell;
 
@@ -127,5 +127,5 @@ fn may_buffer(table: Rel) -> bool {
 
 fn needs_values_at_once(table: Rel) -> bool {
     let indexes = table.index_oids();
-    indexes.into_iter().any(|oid| OpenRel::index(oid, pg_sys::AccessShareLock).rel().is_index_that_reads_rows())
+    indexes.into_iter().any(|oid| OpenRel::index(oid, LockMode::AccessShare).rel().is_index_that_reads_rows())
 }

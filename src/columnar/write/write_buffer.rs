@@ -19,7 +19,7 @@ use crate::pg::error::OrochiError;
 use crate::pg::ffi::infallible;
 use crate::pg::memory::tracked_local;
 use crate::pg::transaction::snapshot::Snap;
-use crate::pg::{OpenRel, Rel, pg_sys};
+use crate::pg::{LockMode, OpenRel, Rel, pg_sys};
 use orochi_encoding::{EncodingError, Finished, Limits};
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -218,7 +218,7 @@ fn keep_budget() {
 }
 
 fn flush_opening(position: usize, table: pg_sys::Oid) {
-    let open = OpenRel::table(table, pg_sys::RowExclusiveLock);
+    let open = OpenRel::table(table, LockMode::RowExclusive);
     flush_at(position, open.rel());
 }
 

@@ -5,12 +5,12 @@ use crate::columnar::read::cursor;
 use crate::columnar::store::Store;
 use crate::columnar::stripe::{self, far::lookahead::Lookahead};
 use crate::objects::settings;
-use crate::pg::Rel;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::{AppendRelInfo, AppendState, CustomScanState, InvalidOid, NodeTag, PlanState, Scan};
+use crate::pg::pg_sys::{AppendRelInfo, AppendState, CustomScanState, NodeTag, PlanState, Scan};
 use crate::pg::server::process;
 use crate::pg::transaction::snapshot::Snap;
+use crate::pg::{OidExt, Rel};
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -37,7 +37,7 @@ pub unsafe fn link(append: &AppendState) {
             return;
         }
         let relations = pointers::<AppendRelInfo>((*(*append.ps.state).es_plannedstmt).appendRelations);
-        let partitions = relations.into_iter().map(|info| &*info).filter(|info| info.parent_reloid != InvalidOid);
+        let partitions = relations.into_iter().map(|info| &*info).filter(|info| info.parent_reloid.is_valid());
         let parents: HashMap<_, _> = partitions.map(|info| (info.child_relid, info.parent_relid)).collect();
         // Partitions share their conditions, so evaluating these early raises no error that the query would have avoided.
         let mut tables = HashMap::<_, Vec<_>>::new();

@@ -8,7 +8,6 @@ use crate::execution::batch_path::string_cost;
 use crate::execution::batch_path::{BatchPath, batch_cost, can_project, fitting_target, gives_batches};
 use crate::execution::custom_node::Methods;
 use crate::execution::settings;
-use crate::pg::OpenRel;
 use crate::pg::access::heap;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrRaise;
@@ -16,6 +15,7 @@ use crate::pg::node::Ref;
 use crate::pg::node::named_columns::wanted_columns;
 use crate::pg::pg_sys::*;
 use crate::pg::server::shmem;
+use crate::pg::{LockMode, OpenRel};
 use pgrx::pg_guard;
 use std::cell::Cell;
 
@@ -65,7 +65,7 @@ pub unsafe fn set_rel_pathlist(root: *mut PlannerInfo, rel: *mut RelOptInfo, ind
         if !settings::enable_columnar_scan() || !shmem::is_preloaded() || !is_plain_scan(rel, entry) {
             return;
         }
-        let table = OpenRel::table((*entry).relid, NoLock);
+        let table = OpenRel::table((*entry).relid, LockMode::NoLock);
         if !am::is_columnar(table.rel().raw()) {
             return;
         }

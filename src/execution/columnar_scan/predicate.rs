@@ -2,6 +2,7 @@
 
 use super::zone_filter::Condition;
 use crate::columnar::stripe::columns;
+use crate::pg::OidExt;
 use crate::pg::catalog::collation::{equal_by_bytes, sorted_by_bytes};
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
@@ -221,13 +222,13 @@ pub unsafe extern "C-unwind" fn calls_user_functions(node: *mut Node, context: *
 /// # Safety
 /// Must be called inside a transaction.
 unsafe fn strategy(column: &Column, operator: Oid, collation: Oid) -> Option<(i32, Oid)> {
-    if column.order == Order::None || operator == InvalidOid {
+    if column.order == Order::None || operator.is_invalid() {
         return None;
     }
     // SAFETY: the caller's promise; catalog look-ups.
     unsafe {
         let family = (*lookup_type_cache(column.type_oid, TYPECACHE_BTREE_OPFAMILY as i32)).btree_opf;
-        if family == InvalidOid || !op_in_opfamily(operator, family) {
+        if family.is_invalid() || !op_in_opfamily(operator, family) {
             return None;
         }
         let (mut strategy, mut left, mut right) = (0, InvalidOid, InvalidOid);

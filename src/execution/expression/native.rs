@@ -2,6 +2,7 @@
 
 use super::datums::base_type;
 use crate::columnar::stripe::columns;
+use crate::pg::OidExt;
 use crate::pg::catalog::collation::{equal_by_bytes, sorted_by_bytes};
 use crate::pg::pg_sys::{self, Oid};
 use orochi_encoding::{Order, Selection};
@@ -278,7 +279,7 @@ pub unsafe fn comparison_of(operator: Oid, left: Oid) -> Option<Comparison> {
     // SAFETY: the caller's promise; catalog look-ups.
     unsafe {
         let family = (*pg_sys::lookup_type_cache(left, pg_sys::TYPECACHE_BTREE_OPFAMILY as i32)).btree_opf;
-        if family == pg_sys::InvalidOid {
+        if family.is_invalid() {
             return None;
         }
         let strategy_of = |operator| match pg_sys::op_in_opfamily(operator, family) {
@@ -294,8 +295,7 @@ pub unsafe fn comparison_of(operator: Oid, left: Oid) -> Option<Comparison> {
             Some(_) => None,
             None => {
                 let negator = pg_sys::get_negator(operator);
-                let equal =
-                    negator != pg_sys::InvalidOid && strategy_of(negator) == Some(pg_sys::BTEqualStrategyNumber);
+                let equal = negator.is_valid() && strategy_of(negator) == Some(pg_sys::BTEqualStrategyNumber);
                 equal.then_some(Comparison::NotEqual)
             }
         }

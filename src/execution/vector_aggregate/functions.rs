@@ -7,10 +7,10 @@ use crate::columnar::stripe::columns;
 use crate::execution::expression::kind_of;
 use crate::pg::catalog::aggregate_support::AggregateSupport;
 use crate::pg::catalog::{self, collation::sorted_by_bytes};
-use crate::pg::compat;
 use crate::pg::node::build::orochi_function_name;
 use crate::pg::node::{NodeRef, Ref, child, children, items};
 use crate::pg::pg_sys::{self, Aggref, Oid};
+use crate::pg::{OidExt, compat};
 use orochi_encoding::Physical;
 use orochi_kernels::aggregate::{Function, Order};
 use orochi_kernels::batch::Kind;
@@ -137,9 +137,9 @@ fn native(call: Ref<Aggref>, arguments: &[NodeRef]) -> Option<Method> {
         return Some(Method::Kernel(Function::Extreme { greatest, order }));
     }
     let entry = type_entry(key, pg_sys::TYPECACHE_LT_OPR | pg_sys::TYPECACHE_GT_OPR);
-    let has_collation = call.inputcollid != pg_sys::InvalidOid || catalog::type_collation(key) == pg_sys::InvalidOid;
+    let has_collation = call.inputcollid.is_valid() || catalog::type_collation(key).is_invalid();
     let operator = if greatest { entry.gt_opr } else { entry.lt_opr };
-    (has_collation && operator != pg_sys::InvalidOid).then_some(Method::FirstBy(operator))
+    (has_collation && operator.is_valid()).then_some(Method::FirstBy(operator))
 }
 
 fn simple(function: Oid) -> Option<Function> {
@@ -205,7 +205,7 @@ fn extreme_order(type_oid: Oid, collation: Oid) -> Option<Order> {
         Kind::Bytes(Physical::Varlena { .. }) if is_bytewise() => Order::Memory,
         Kind::Bytes(Physical::Fixed { .. }) if is_bytewise() => Order::Fixed,
         Kind::Bytes(Physical::Varlena { .. })
-            if type_entry(type_oid, pg_sys::TYPECACHE_CMP_PROC).cmp_proc != pg_sys::InvalidOid =>
+            if type_entry(type_oid, pg_sys::TYPECACHE_CMP_PROC).cmp_proc.is_valid() =>
         {
             Order::Server
         }

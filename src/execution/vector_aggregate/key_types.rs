@@ -4,10 +4,10 @@ use super::server::copied;
 use crate::columnar::stripe::columns;
 use crate::execution::expression::kind_of;
 use crate::pg::catalog::{self, collation::equal_by_bytes};
-use crate::pg::check_for_interrupts;
 use crate::pg::memory::ScratchContext;
 use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::{self, Oid, TypeCacheEntry};
+use crate::pg::{OidExt, check_for_interrupts};
 use orochi_encoding::{Order, Physical};
 use orochi_kernels::aggregate::{Equality, Opaque};
 use orochi_kernels::batch::Kind;
@@ -47,7 +47,7 @@ pub fn key_type(expression: NodeRef) -> Option<KeyType> {
         (_, Order::Padded) if is_deterministic => Equality::Padded,
         _ if base == pg_sys::INTERVALOID => Equality::Interval,
         _ if [pg_sys::XIDOID, pg_sys::CIDOID].contains(&base) || has_equal_images(base) => bytewise,
-        (Kind::Bytes(_), _) if (is_deterministic || collation != pg_sys::InvalidOid) && is_hashable(base) => {
+        (Kind::Bytes(_), _) if (is_deterministic || collation.is_valid()) && is_hashable(base) => {
             Equality::Opaque(Opaque { type_oid: base.to_u32(), collation: collation.to_u32(), hash, equal })
         }
         _ => return None,
@@ -70,7 +70,7 @@ fn has_equal_images(type_oid: Oid) -> bool {
 
 fn is_hashable(type_oid: Oid) -> bool {
     let entry = type_entry(type_oid, pg_sys::TYPECACHE_EQ_OPR | pg_sys::TYPECACHE_HASH_PROC);
-    entry.eq_opr != pg_sys::InvalidOid && entry.hash_proc != pg_sys::InvalidOid
+    entry.eq_opr.is_valid() && entry.hash_proc.is_valid()
 }
 
 fn hash(opaque: &Opaque, value: &[u8]) -> u32 {

@@ -1,8 +1,8 @@
 //! Callbacks from the aggregation kernels into PostgreSQL.
 
-use crate::pg::check_for_interrupts;
 use crate::pg::executor::values::pointed_bytes;
 use crate::pg::pg_sys::{self, Datum, FmgrInfo, Oid};
+use crate::pg::{OidExt, check_for_interrupts};
 use orochi_kernels::aggregate;
 use std::cmp::Ordering;
 
@@ -22,7 +22,7 @@ impl Server {
         // SAFETY: catalog look-ups, inside a transaction.
         unsafe {
             let entry = pg_sys::lookup_type_cache(type_oid, pg_sys::TYPECACHE_CMP_PROC as i32);
-            if (*entry).cmp_proc == pg_sys::InvalidOid {
+            if (*entry).cmp_proc.is_invalid() {
                 return None;
             }
             let mut info = Box::new(FmgrInfo::default());

@@ -14,6 +14,7 @@ use crate::execution::memory;
 use crate::execution::settings;
 use crate::execution::toast_cost::toast_cost;
 use crate::execution::vector_aggregate::equality_of;
+use crate::pg::OidExt;
 use crate::pg::catalog::equality::is_default_equality;
 use crate::pg::compat::{list, pointers};
 use crate::pg::error::OrochiError;
@@ -358,7 +359,7 @@ impl Join {
         // SAFETY: the restrictions are those of the join that is being planned.
         let has_equality = self.restrictions.iter().any(|info| unsafe {
             (**info).can_join
-                && (**info).hashjoinoperator != InvalidOid
+                && (**info).hashjoinoperator.is_valid()
                 && list_member_ptr(found.residual, (**info).clause.cast())
         });
         let usable = !found.probe_keys.is_null() || !(has_equality || self.kind == JoinType::JOIN_FULL);
@@ -564,7 +565,7 @@ unsafe fn key_of(
     // SAFETY: the caller's promise; the node has the type that its tag says.
     unsafe {
         let clause = (*info).clause.cast::<OpExpr>();
-        if !(*info).can_join || (*info).hashjoinoperator == InvalidOid || (*clause).xpr.type_ != NodeTag::T_OpExpr {
+        if !(*info).can_join || (*info).hashjoinoperator.is_invalid() || (*clause).xpr.type_ != NodeTag::T_OpExpr {
             return None;
         }
         let &[left, right] = pointers::<Node>((*clause).args).as_slice() else { return None };
@@ -589,7 +590,7 @@ pub fn is_key_equality(call: Ref<OpExpr>) -> bool {
     unsafe {
         let collations = [call.inputcollid, left.collation(), right.collation()];
         (collations == [call.inputcollid; 3]
-            || collations.iter().all(|collation| *collation == InvalidOid || get_collation_isdeterministic(*collation)))
+            || collations.iter().all(|collation| collation.is_invalid() || get_collation_isdeterministic(*collation)))
             && alike(left.raw(), right.raw())
             && is_default_equality(call.opno, left.result_type())
     }

@@ -3,6 +3,7 @@
 use super::comparator::SortSupport;
 use crate::columnar::stripe::columns;
 use crate::execution::expression::kind_of;
+use crate::pg::OidExt;
 use crate::pg::catalog::collation::{equal_by_bytes, sorted_by_bytes};
 use crate::pg::node::{NodeRef, Ref};
 use crate::pg::pg_sys::{self, Oid, PathTarget, SortGroupClause};
@@ -57,7 +58,7 @@ impl KeyPlan {
         };
         let key = |clause: Ref<SortGroupClause>| {
             let column = references.iter().position(|reference| *reference == clause.tleSortGroupRef)?;
-            (clause.sortop != pg_sys::InvalidOid).then_some(Self {
+            clause.sortop.is_valid().then_some(Self {
                 column,
                 operator: clause.sortop,
                 nulls_first: clause.nulls_first,

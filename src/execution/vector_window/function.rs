@@ -8,6 +8,7 @@ use super::spool::{Chunk, Spool};
 use crate::execution::batch_path::{can_project, have_kinds};
 use crate::execution::vector_sort::keys::default_operators;
 use crate::execution::vector_sort::planning::builtin_name;
+use crate::pg::OidExt;
 use crate::pg::error::OrochiError;
 use crate::pg::node::{NodeRef, Ref, child, children, list_of};
 use crate::pg::pg_sys::*;
@@ -78,7 +79,7 @@ impl Function {
             (name @ ("sum" | "avg"), INT2OID | INT4OID | INT8OID | NUMERICOID) => {
                 Self::Exact { is_average: name == "avg" }
             }
-            (name @ ("min" | "max"), _) if default_operators(input)[0] != InvalidOid => {
+            (name @ ("min" | "max"), _) if default_operators(input)[0].is_valid() => {
                 Self::Extreme { is_max: name == "max" }
             }
             ("sum", FLOAT4OID) => Self::Float(Statistic::RealSum),

@@ -3,13 +3,13 @@
 use super::bounds;
 use super::layer::{Layer, nested};
 use super::marker::{self, BucketCall, Marker};
-use crate::pg::compat;
 use crate::pg::error::OrochiError;
 use crate::pg::node::build::{self, Strategy};
 use crate::pg::node::{NodeRef, Ref, bigint, bool_expr, case_when, child, children, items, list_of, null_test};
 use crate::pg::pg_sys::BoolExprType::{AND_EXPR, NOT_EXPR, OR_EXPR};
 use crate::pg::pg_sys::NullTestType::{IS_NOT_NULL, IS_NULL};
 use crate::pg::pg_sys::{self, ANYELEMENTOID, ANYOID, BOOLOID, List, NodeTag, Oid, Query, SortGroupClause};
+use crate::pg::{OidExt, compat};
 use std::ptr::null_mut;
 
 /// The number of the only window of `neighbors`.
@@ -91,7 +91,7 @@ impl Rewrite {
                 "Group by the call itself. The select list may use it in any expression.",
             ));
         };
-        if series.iter().any(|key| key.0.sortop == pg_sys::InvalidOid) {
+        if series.iter().any(|key| key.0.sortop.is_invalid()) {
             return Err(unsupported(
                 "time_bucket_gapfill requires sortable GROUP BY columns",
                 "Cast them to a type such as text.",

@@ -5,7 +5,7 @@ use crate::pg::catalog::{self, Function, relations};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{NodeRef, children};
 use crate::pg::pg_sys::{self, Oid};
-use crate::pg::{OpenRel, server};
+use crate::pg::{LockMode, OidExt, OpenRel, server};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::mem::ManuallyDrop;
@@ -35,7 +35,7 @@ thread_local! {
 
 extern "C-unwind" fn on_invalidation(_argument: pg_sys::Datum, relation: Oid) {
     INVALIDATIONS.set(INVALIDATIONS.get() + 1);
-    if relation == pg_sys::InvalidOid || CACHE.with_borrow(|cache| cache.contains_key(&relation.to_u32())) {
+    if relation.is_invalid() || CACHE.with_borrow(|cache| cache.contains_key(&relation.to_u32())) {
         IS_OUTDATED.set(true);
     }
 }
@@ -81,7 +81,7 @@ impl Aggregate {
     }
 
     /// Locks the view of an aggregate that the current user owns.
-    pub fn owned(view: Oid, lock: u32) -> Rc<Self> {
+    pub fn owned(view: Oid, lock: LockMode) -> Rc<Self> {
         let name = OpenRel::owned(view, lock).rel().name();
         let wrong = || OrochiError::WrongObject { what: format!("\"{name}\" is not a continuous aggregate") };
         Self::of_view(view).ok_or_else(wrong).or_raise()

@@ -10,9 +10,9 @@ use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::Frame;
 use crate::pg::node::{NodeRef, children};
-use crate::pg::partition;
 use crate::pg::pg_sys::{self, Datum, FunctionCallInfo, Oid};
 use crate::pg::storage::locks::Lock;
+use crate::pg::{LockMode, OidExt, partition};
 use pgrx::datum::DatumWithOid;
 use pgrx::{PgMemoryContexts, pg_extern, pg_guard};
 use std::rc::Rc;
@@ -41,7 +41,7 @@ struct Capture {
 
 /// Waits for the transactions that may still use an older threshold, including prepared ones. Blocks none.
 pub fn wait_for_writers(aggregate: &Aggregate) {
-    Lock::relation(aggregate.definition).wait_for_conflicts(pg_sys::ExclusiveLock);
+    Lock::relation(aggregate.definition).wait_for_conflicts(LockMode::Exclusive);
 }
 
 fn misuse(function: &str) -> OrochiError {
@@ -59,7 +59,7 @@ impl Capture {
             protection: None,
         };
         // An UPDATE that moves a referenced row also fires the hypertable's own trigger, for a row without a table.
-        let table = call.relation(TABLE).filter(|table| *table != pg_sys::InvalidOid);
+        let table = call.relation(TABLE).filter(|table| table.is_valid());
         let Some((table, aggregate)) = table.zip(call.relation(LOG).and_then(Aggregate::of_part)) else {
             return Ok(capture);
         };
@@ -75,7 +75,7 @@ impl Capture {
             _ => return Err(misuse("log_change")),
         }
         // Locked first: a refresh that raises the threshold later finds this transaction.
-        Lock::relation(aggregate.definition).acquire(pg_sys::RowShareLock);
+        Lock::relation(aggregate.definition).acquire(LockMode::RowShare);
         capture.threshold = state::highest_threshold(&aggregate);
         capture.aggregate = Some(aggregate);
         Ok(capture)

@@ -17,7 +17,7 @@ use crate::pg::node::{Planner, Ref, items};
 use crate::pg::pg_sys::{self, Oid, PlannedStmt, QueryDesc};
 use crate::pg::transaction::query_snapshot;
 use crate::pg::transaction::snapshot::Snap;
-use crate::pg::{OpenRel, partition};
+use crate::pg::{LockMode, OpenRel, partition};
 use pgrx::{PgSqlErrorCode, pg_guard};
 
 /// Notes in a plan that it is expected to read these buckets.
@@ -31,9 +31,9 @@ pub fn record(root: Planner, aggregate: &Aggregate, buckets: Span) {
 
 /// Returns this node's chunks that overlap `times`.
 fn lock_chunks(table: Oid, times: &Ranges) -> Vec<Oid> {
-    let (open, mut chunks) = (OpenRel::table(table, pg_sys::AccessShareLock), Vec::new());
+    let (open, mut chunks) = (OpenRel::table(table, LockMode::AccessShare), Vec::new());
     if let Some(column) = TimeColumn::of(open.rel()) {
-        column.for_each_parent(open.rel(), pg_sys::AccessShareLock, |parent| {
+        column.for_each_parent(open.rel(), LockMode::AccessShare, |parent| {
             let needed = |range: &partition::Range| {
                 times.overlaps(column.kind.bucket_span(column.span(range.first, range.next)))
             };
@@ -42,7 +42,7 @@ fn lock_chunks(table: Oid, times: &Ranges) -> Vec<Oid> {
     }
     for chunk in &chunks {
         // SAFETY: takes any OID, and reads the invalidations of the transaction that it has waited for.
-        unsafe { pg_sys::LockRelationOid(*chunk, pg_sys::AccessShareLock as _) };
+        unsafe { pg_sys::LockRelationOid(*chunk, LockMode::AccessShare.raw()) };
     }
     chunks
 }

@@ -11,7 +11,7 @@ use crate::pg::memory::ScratchContext;
 use crate::pg::node::{self, NodeRef, Ref, field, items};
 use crate::pg::pg_sys::{self, Query};
 use crate::pg::transaction::snapshot::Snap;
-use crate::pg::{OpenRel, compat};
+use crate::pg::{LockMode, OpenRel, compat};
 use std::ffi::CString;
 use std::ptr::null_mut;
 
@@ -39,7 +39,7 @@ fn bounds(kind: Kind, span: Span) -> impl Iterator<Item = (&'static str, i64)> {
 
 /// An SQL condition that selects a span by a column of a table.
 pub fn condition(aggregate: &Aggregate, table: pg_sys::Oid, column: pg_sys::AttrNumber, span: Span) -> String {
-    let (column, shape) = (OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_column(column), aggregate.shape());
+    let (column, shape) = (OpenRel::table(table, LockMode::AccessShare).rel().sql_column(column), aggregate.shape());
     let kind = if table == shape.hypertable { shape.hypertable_kind } else { shape.buckets.kind };
     bounds(kind, span)
         .fold("true".into(), |all, (operator, tick)| format!("{all} AND {column} {operator} {}", kind.literal(tick)))

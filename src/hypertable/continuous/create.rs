@@ -13,7 +13,7 @@ use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{Ref, items};
 use crate::pg::pg_sys::{self, AttrNumber, Oid, Query};
-use crate::pg::{OpenRel, qualified_name, server};
+use crate::pg::{LockMode, OidExt, OpenRel, qualified_name, server};
 use pgrx::spi::{quote_identifier, quote_literal};
 use std::cell::Cell;
 use std::ffi::{CStr, CString};
@@ -106,7 +106,7 @@ impl NewAggregate<'_> {
             let view = server::with_setting(c"orochi.default_table_type", Some(c"local"), || {
                 self.create_parts(oid_of(&definition), &shape)
             });
-            let aggregate = Aggregate::owned(view, pg_sys::AccessExclusiveLock);
+            let aggregate = Aggregate::owned(view, LockMode::AccessExclusive);
             state::lock(&aggregate);
             self.options.apply(&aggregate);
             if Distribution::of(shape.hypertable).is_some() {
@@ -150,7 +150,7 @@ impl NewAggregate<'_> {
     }
 
     fn partition_storage(&self, storage: Oid, shape: &Shape) {
-        let open = |table| OpenRel::table(table, pg_sys::AccessShareLock);
+        let open = |table| OpenRel::table(table, LockMode::AccessShare);
         let (bucket, kind) = (open(storage).rel().column_name(shape.bucket_column), shape.buckets.kind);
         let provisional = if kind.unit().days().is_some() { "1 day" } else { "1" };
         run(
@@ -170,7 +170,7 @@ impl NewAggregate<'_> {
             return;
         }
         let query = self.query;
-        let sortable = items!(query.groupClause, SortGroupClause).filter(|clause| clause.sortop != pg_sys::InvalidOid);
+        let sortable = items!(query.groupClause, SortGroupClause).filter(|clause| clause.sortop.is_valid());
         for key in sortable
             .filter_map(|clause| query.target_of(clause))
             .filter(|key| !key.resjunk && key.resno != shape.bucket_column)

@@ -8,17 +8,15 @@ use super::shape::resolve;
 use super::{fetch, run, table_ddl, triggers, unsupported};
 use crate::cluster::definition::Distribution;
 use crate::partitioning::parts::Conversion;
-use crate::pg::OpenRel;
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::partition::HashKey;
 use crate::pg::pg_sys::{self, AttrNumber, Oid};
 use crate::pg::server::{self, owner_code};
+use crate::pg::{LockMode, OpenRel};
 
 /// The distribution column of a table.
 pub fn key(table: Oid) -> Option<AttrNumber> {
-    HashKey::of(OpenRel::table(table, pg_sys::AccessShareLock).rel())
-        .map(|key| key.column())
-        .filter(|column| *column > 0)
+    HashKey::of(OpenRel::table(table, LockMode::AccessShare).rel()).map(|key| key.column()).filter(|column| *column > 0)
 }
 
 /// The output column that has the hypertable's distribution value.
@@ -49,7 +47,7 @@ pub fn parts(aggregate: &Aggregate) {
     }
     distribute(aggregate.log, key.map(|_| "key".into()), true);
     let output = key_output(aggregate)
-        .map(|number| OpenRel::table(aggregate.storage, pg_sys::AccessShareLock).rel().column_name(number));
+        .map(|number| OpenRel::table(aggregate.storage, LockMode::AccessShare).rel().column_name(number));
     let is_colocated = output.is_some() || key.is_none();
     distribute(aggregate.storage, output, is_colocated);
     run("SELECT orochi.create_reference_table($1)", &[aggregate.state.into()]);

@@ -7,8 +7,8 @@ use crate::hypertable::span::Span;
 use crate::pg::catalog::relations::sql_name;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::ScratchContext;
-use crate::pg::pg_sys::{self, Oid};
-use crate::pg::{OpenRel, catalog};
+use crate::pg::pg_sys::Oid;
+use crate::pg::{LockMode, OpenRel, catalog};
 use pgrx::PgSqlErrorCode;
 
 /// The number of distinct buckets that are held in memory to check their alignment.
@@ -66,7 +66,7 @@ impl Import<'_> {
     }
 
     fn bucket(&self) -> String {
-        let storage = OpenRel::table(self.aggregate.storage, pg_sys::AccessShareLock);
+        let storage = OpenRel::table(self.aggregate.storage, LockMode::AccessShare);
         storage.rel().sql_column(self.aggregate.shape().bucket_column)
     }
 

@@ -5,7 +5,7 @@ use super::unsupported;
 use crate::pg::catalog::{self, relations};
 use crate::pg::node::parse_tree::{relation, string};
 use crate::pg::node::{NodeRef, Ref, children, field, items};
-use crate::pg::{OpenRel, pg_sys};
+use crate::pg::{LockMode, OpenRel, pg_sys};
 
 fn refuse(aggregate: &Aggregate) -> ! {
     unsupported(
@@ -42,7 +42,7 @@ pub fn check_query(request: NodeRef) -> Option<()> {
     let request = request.cast::<pg_sys::SupportRequestSimplify>()?;
     let call = field!(request.fcall)?;
     let aggregate = Aggregate::of_part(catalog::type_relation(children!(call.args).first()?.result_type()))?;
-    let view = OpenRel::table(aggregate.view, pg_sys::AccessShareLock);
+    let view = OpenRel::table(aggregate.view, LockMode::AccessShare);
     // SAFETY: the view is open, and the options of a view are null or `ViewOptions`.
     let is_invoker = unsafe { (*view.rel().raw()).rd_options.cast::<pg_sys::ViewOptions>().as_ref() }?.security_invoker;
     let is_secured = || aggregate.shape().tables().filter_map(relations::class).any(|table| table.relrowsecurity);

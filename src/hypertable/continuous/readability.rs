@@ -12,11 +12,11 @@ use crate::pg::catalog::relations::sql_name;
 use crate::pg::error::done;
 use crate::pg::executor::select;
 use crate::pg::pg_sys::{self, Oid};
-use crate::pg::server;
 use crate::pg::server::background_task::{self, BackgroundTask};
 use crate::pg::server::worker::{self, Failure};
 use crate::pg::storage::locks::Lock;
 use crate::pg::transaction::subtransaction;
+use crate::pg::{LockMode, server};
 use pgrx::{PgTryBuilder, pg_guard};
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
@@ -64,7 +64,7 @@ fn check(rows: &mut Vec<HealthRow>) {
         // One probe at a time. If it does not finish, the recorded failures stand.
         let lock = Lock::object(pg_sys::ProcedureRelationId, aggregate::scan_function());
         drop(subtransaction::look(|| {
-            lock.try_acquire(pg_sys::ShareUpdateExclusiveLock).then(|| PROBE.offer_to(1, [0, 0]))
+            lock.try_acquire(LockMode::ShareUpdateExclusive).then(|| PROBE.offer_to(1, [0, 0]))
         }));
     }
     for failure in FAILURES.list() {

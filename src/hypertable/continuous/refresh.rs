@@ -19,7 +19,7 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{OpenRel, check_for_interrupts, server};
+use crate::pg::{LockMode, OpenRel, check_for_interrupts, server};
 use pgrx::spi::quote_literal;
 use pgrx::{PgSqlErrorCode, pg_extern};
 use std::time::{Duration, Instant};
@@ -60,7 +60,7 @@ pub fn require_read_committed(aggregate: &Aggregate) -> Result<(), OrochiError> 
 /// Replaces the stored rows of whole buckets, and returns how many there are now. To be called within [`State::update`].
 pub fn materialize(aggregate: &Aggregate, buckets: &Ranges) -> u64 {
     // The locks keep the triggers from being dropped.
-    aggregate.shape().tables().for_each(|table| drop(OpenRel::table(table, pg_sys::AccessShareLock)));
+    aggregate.shape().tables().for_each(|table| drop(OpenRel::table(table, LockMode::AccessShare)));
     triggers::require(aggregate).or_raise();
     let storage = sql_name(aggregate.storage);
     let insert = format!("INSERT INTO {storage} SELECT * FROM {}", compute::from_item(aggregate));
@@ -123,7 +123,7 @@ impl Refresh {
     fn step<R>(&self, commit: &dyn Fn(), body: impl FnOnce(&Aggregate) -> R) -> R {
         commit();
         let _scratch = ScratchContext::enter();
-        server::with_snapshot(|| body(&Aggregate::owned(self.view, pg_sys::AccessShareLock)))
+        server::with_snapshot(|| body(&Aggregate::owned(self.view, LockMode::AccessShare)))
     }
 
     fn run_steps(&self, commit: &dyn Fn()) {
@@ -225,8 +225,7 @@ impl Refresh {
 }
 
 pub fn chunk_width(hypertable: Oid) -> i64 {
-    let Definition { column, options } =
-        Definition::required(OpenRel::table(hypertable, pg_sys::AccessShareLock).rel());
+    let Definition { column, options } = Definition::required(OpenRel::table(hypertable, LockMode::AccessShare).rel());
     let chunk = column.kind.bucket_span(options.interval.around(column.kind.unit(), 0));
     chunk.last.saturating_sub(chunk.first).saturating_add(1)
 }
@@ -238,7 +237,7 @@ fn newest_time(aggregate: &Aggregate, first: i64) -> Option<i64> {
 fn extreme_time(aggregate: &Aggregate, function: &str, span: Span) -> Option<i64> {
     let (table, time) = (aggregate.shape().hypertable, aggregate.shape().hypertable_time);
     let (column, condition) = (
-        OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_column(time),
+        OpenRel::table(table, LockMode::AccessShare).rel().sql_column(time),
         compute::condition(aggregate, table, time, span),
     );
     if let kind @ Kind::Uuid = aggregate.shape().hypertable_kind {
@@ -268,7 +267,7 @@ fn wait_on_all_nodes(aggregate: &Aggregate, boundary: i64) {
 /// Step 2 on another node, which may not have finished the two-phase commit of step 1.
 #[pg_extern(sql = false)]
 fn wait_for_writers(view: RegClass, threshold: i64) {
-    let (aggregate, deadline) = (Aggregate::owned(view.0, pg_sys::AccessShareLock), Instant::now() + THRESHOLD_TIMEOUT);
+    let (aggregate, deadline) = (Aggregate::owned(view.0, LockMode::AccessShare), Instant::now() + THRESHOLD_TIMEOUT);
     while state::tick(&aggregate, "threshold") < threshold {
         if Instant::now() > deadline {
             OrochiError::NotDone {

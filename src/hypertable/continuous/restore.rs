@@ -13,10 +13,10 @@ use crate::partitioning::parts;
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::error::error_fields;
 use crate::pg::node::{Ref, field};
-use crate::pg::partition;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::{self, restored};
 use crate::pg::storage::locks::Lock;
+use crate::pg::{LockMode, OidExt, partition};
 use pgrx::pg_guard;
 use std::cell::RefCell;
 
@@ -58,7 +58,7 @@ fn has_history(aggregate: &Aggregate) -> bool {
 
 fn before_load(target: Oid) -> Option<()> {
     let table = partition::topmost(target).unwrap_or(target);
-    if participant::is_internal() || server::binary_upgrade() || aggregate::scan_function() == pg_sys::InvalidOid {
+    if participant::is_internal() || server::binary_upgrade() || aggregate::scan_function().is_invalid() {
         return None;
     }
     let (part_of, has_parts) = (Aggregate::of_part(table), parts::has_parts(table));
@@ -86,7 +86,7 @@ fn before_load(target: Oid) -> Option<()> {
 }
 
 fn discard_state(aggregate: &Aggregate) {
-    state_lock(aggregate).acquire_for_session(pg_sys::ShareLock);
+    state_lock(aggregate).acquire_for_session(LockMode::Share);
     LOADED.with_borrow_mut(|loaded| loaded.push(aggregate.state));
     if state::token(aggregate).is_some() {
         aggregate.as_owner(|| run(&format!("DELETE FROM {} WHERE isempty(sealed)", sql_name(aggregate.state)), &[]));

@@ -5,10 +5,10 @@ use super::ranges::{Ranges, below};
 use super::state::{self, State};
 use super::{capture, refresh, run, sealed, triggers};
 use crate::hypertable::span::Span;
-use crate::pg::OpenRel;
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::{self, Oid};
+use crate::pg::{LockMode, OpenRel};
 use pgrx::PgSqlErrorCode;
 use std::rc::Rc;
 
@@ -72,7 +72,7 @@ impl Dependents {
         let precompute = |aggregate: &Rc<Aggregate>| {
             refresh::require_read_committed(aggregate).or_raise();
             // Keeps the query from being redefined.
-            drop(OpenRel::table(aggregate.definition, pg_sys::AccessShareLock));
+            drop(OpenRel::table(aggregate.definition, LockMode::AccessShare));
             let mut spans: Vec<_> = chunks.iter().map(|chunk| aggregate.shape().buckets.covering(*chunk)).collect();
             spans.sort_by_key(|span| span.first);
             spans.dedup();

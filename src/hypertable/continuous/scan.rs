@@ -10,7 +10,7 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::Frame;
 use crate::pg::node::Ref;
 use crate::pg::statement::SetTuplestoreDestReceiverParams;
-use crate::pg::{OpenRel, catalog, pg_sys};
+use crate::pg::{LockMode, OpenRel, catalog, pg_sys};
 use pgrx::{FromDatum, PgSqlErrorCode, pg_extern};
 
 /// More stale ranges than this are merged, since each is planned separately.
@@ -82,7 +82,7 @@ fn scan(
     filters: &[Filter],
     receiver: Ref<pg_sys::DestReceiver>,
 ) -> Result<(), OrochiError> {
-    let definition = OpenRel::table(aggregate.definition, pg_sys::AccessShareLock);
+    let definition = OpenRel::table(aggregate.definition, LockMode::AccessShare);
     let (shape, column) = (aggregate.shape(), |number| definition.rel().sql_column(number));
     let on_others: Vec<_> = filters.iter().filter(|filter| filter.column != shape.bucket_column).collect();
     let needed = stale.within(Filter::buckets(aggregate, filters));

@@ -7,9 +7,10 @@ use super::ranges::{Ranges, below};
 use super::{compute, fetch, run, state, triggers};
 use crate::hypertable::settings;
 use crate::hypertable::span::Span;
+use crate::pg::LockMode;
 use crate::pg::catalog::relations::sql_name;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::pg_sys::{self, AttrNumber, Oid};
+use crate::pg::pg_sys::{AttrNumber, Oid};
 use crate::pg::storage::locks::Lock;
 use pgrx::PgSqlErrorCode;
 
@@ -24,7 +25,7 @@ pub struct Protection {
 
 impl Protection {
     pub fn of(aggregate: &Aggregate) -> Self {
-        Lock::relation(aggregate.log).acquire(pg_sys::RowExclusiveLock);
+        Lock::relation(aggregate.log).acquire(LockMode::RowExclusive);
         let mut buckets = state::ranges(aggregate, "sealed");
         if buckets.is_empty() || settings::ignore_sealed_writes() {
             return Self::default();

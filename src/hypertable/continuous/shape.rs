@@ -6,13 +6,13 @@ use super::unsupported;
 use crate::hypertable::definition::Definition;
 use crate::hypertable::key::Kind;
 use crate::hypertable::span::Span;
-use crate::pg::OpenRel;
 use crate::pg::catalog::timescale_alias;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::stack;
 use crate::pg::node::build::orochi_function_name;
 use crate::pg::node::{NodeRef, Ref, child, children, items};
 use crate::pg::pg_sys::{self, AttrNumber, Oid, Query, Var};
+use crate::pg::{LockMode, OpenRel};
 use std::rc::Rc;
 
 pub struct Shape {
@@ -99,9 +99,9 @@ impl Shape {
         let (hypertable, hypertable_time, source_time, mut joined) = match parent.as_deref().map(Aggregate::shape) {
             Some(below) => (below.hypertable, below.hypertable_time, below.bucket_column, below.joined.clone()),
             None => {
-                let open = OpenRel::table(source, pg_sys::AccessShareLock);
+                let open = OpenRel::table(source, LockMode::AccessShare);
                 let column = Definition::of(open.rel())?.column.number;
-                open.unlock(pg_sys::AccessShareLock);
+                open.unlock(LockMode::AccessShare);
                 (source, column, column, Vec::new())
             }
         };

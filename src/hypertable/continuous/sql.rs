@@ -17,7 +17,7 @@ use crate::pg::node::{NodeRef, Ref};
 use crate::pg::pg_sys::Oid;
 use crate::pg::types::jsonb::JsonbArgument;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{pg_sys, server};
+use crate::pg::{LockMode, pg_sys, server};
 use pgrx::prelude::*;
 use std::ffi::CString;
 
@@ -59,7 +59,7 @@ fn refresh_continuous_aggregate(
         Frame::new(info)
     };
     let batching = options.map(|options| batching(&options).or_raise()).unwrap_or_default();
-    let window = server::with_snapshot(|| window(&Aggregate::owned(view.0, pg_sys::AccessShareLock), call)).or_raise();
+    let window = server::with_snapshot(|| window(&Aggregate::owned(view.0, LockMode::AccessShare), call)).or_raise();
     if window.first > window.last {
         return pgrx::notice!("the refresh window contains no whole bucket");
     }
@@ -69,7 +69,7 @@ fn refresh_continuous_aggregate(
 #[pg_extern(sql = false)]
 fn unseal_continuous_aggregate(view: RegClass, info: pg_sys::FunctionCallInfo) {
     server::forbid_if_read_only(c"unseal_continuous_aggregate()");
-    let aggregate = Aggregate::owned(view.0, pg_sys::AccessShareLock);
+    let aggregate = Aggregate::owned(view.0, LockMode::AccessShare);
     // SAFETY: the frame of this call.
     retention::unseal(&aggregate, window(&aggregate, unsafe { Frame::new(info) }).or_raise());
 }
@@ -84,7 +84,7 @@ fn import_continuous_aggregate(
     info: pg_sys::FunctionCallInfo,
 ) -> i64 {
     server::forbid_if_read_only(c"import_continuous_aggregate()");
-    let aggregate = Aggregate::owned(view.0, pg_sys::AccessShareLock);
+    let aggregate = Aggregate::owned(view.0, LockMode::AccessShare);
     // SAFETY: the frame of this call.
     let window = window(&aggregate, unsafe { Frame::new(info) }).or_raise();
     let import = Import { aggregate: &aggregate, source: source.0, window, overwrite: overwrite.0 };
@@ -155,7 +155,7 @@ fn aggregate_watermark(view: RegClass) -> Option<String> {
 
 pub fn check_health(rows: &mut Vec<HealthRow>) {
     for aggregate in Aggregate::all() {
-        let Some(_state) = crate::pg::OpenRel::try_table(aggregate.state, pg_sys::AccessShareLock) else { continue };
+        let Some(_state) = crate::pg::OpenRel::try_table(aggregate.state, LockMode::AccessShare) else { continue };
         if ["ignored", "materialized"]
             .iter()
             .all(|name| state::column_number(&aggregate, name, pg_sys::INT8MULTIRANGEOID).is_some())

@@ -9,7 +9,7 @@ use crate::pg::catalog::relations::sql_name;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::transaction::snapshot::{LatestMvcc, Snap};
-use crate::pg::{OpenRel, catalog, partition, server};
+use crate::pg::{LockMode, OpenRel, catalog, partition, server};
 use pgrx::datum::DatumWithOid;
 use std::ffi::{CStr, CString};
 
@@ -69,7 +69,7 @@ fn for_each_version(
     snapshot: Option<Snap>,
     each: impl FnMut(Datum),
 ) {
-    let open = OpenRel::table(aggregate.state, pg_sys::AccessShareLock);
+    let open = OpenRel::table(aggregate.state, LockMode::AccessShare);
     let Some(number) = column_number(aggregate, column, expected) else {
         OrochiError::WrongObject {
             what: format!("the state table of continuous aggregate {} was altered", aggregate.name()),
@@ -107,8 +107,8 @@ pub fn expired(aggregate: &Aggregate) -> Ranges {
 pub fn locally_stale(aggregate: &Aggregate, buckets: &Ranges) -> Ranges {
     const MAX_LOG_ENTRIES: usize = 256;
     let mut entries = Vec::new();
-    for table in partition::family(aggregate.log, pg_sys::AccessShareLock) {
-        let open = OpenRel::table(table, pg_sys::AccessShareLock);
+    for table in partition::family(aggregate.log, LockMode::AccessShare) {
+        let open = OpenRel::table(table, LockMode::AccessShare);
         // SAFETY: a system cache lookup, which returns an invalid type for a missing column.
         let has_ranges = unsafe { pg_sys::get_atttype(table, 1) } == pg_sys::INT8MULTIRANGEOID;
         if has_ranges && catalog::relation_kind(table) == pg_sys::RELKIND_RELATION {

@@ -15,7 +15,7 @@ use crate::pg::error::done;
 use crate::pg::node::{NodeRef, Ref, child, children, field, items};
 use crate::pg::partition;
 use crate::pg::pg_sys::{self, DropBehavior, NodeTag, ObjectType, Oid};
-use crate::pg::{OpenRel, catalog, server};
+use crate::pg::{LockMode, OpenRel, catalog, server};
 use std::cell::Cell;
 use std::rc::Rc;
 
@@ -86,14 +86,14 @@ fn times(table: Oid, chunk: Oid) -> Span {
     if table == chunk {
         return Span::ALL;
     }
-    let (open, mut found) = (OpenRel::table(table, pg_sys::AccessShareLock), Span::ALL);
+    let (open, mut found) = (OpenRel::table(table, LockMode::AccessShare), Span::ALL);
     if let Some(column) = TimeColumn::of(open.rel()) {
-        column.for_each_parent(open.rel(), pg_sys::AccessShareLock, |parent| {
+        column.for_each_parent(open.rel(), LockMode::AccessShare, |parent| {
             let range = partition::ranges(parent).into_iter().find(|range| range.partition == chunk);
             found = range.map_or(found, |range| column.kind.bucket_span(column.span(range.first, range.next)));
         });
     }
-    open.unlock(pg_sys::AccessShareLock);
+    open.unlock(LockMode::AccessShare);
     found
 }
 

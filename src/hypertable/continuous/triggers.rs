@@ -8,7 +8,7 @@ use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::commands::row_trigger::INVALIDATION_PREFIX;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{self, Oid};
-use crate::pg::{OpenRel, catalog, partition, server};
+use crate::pg::{LockMode, OpenRel, catalog, partition, server};
 use pgrx::PgSqlErrorCode;
 use pgrx::spi::{quote_identifier, quote_literal};
 use std::rc::Rc;
@@ -94,7 +94,7 @@ pub fn install(aggregate: &Aggregate) {
         };
         let numbers =
             [shape.hypertable_time].into_iter().chain(distribute::key(table)).filter(|_| table == shape.hypertable);
-        let quoted = numbers.map(|number| OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_column(number));
+        let quoted = numbers.map(|number| OpenRel::table(table, LockMode::AccessShare).rel().sql_column(number));
         let columns: Vec<_> = std::iter::once("tableoid".into()).chain(quoted).collect();
         for (event, rows) in ROW_EVENTS {
             let call = |row| format!("orochi_internal.log_change({log}, {row}.{})", columns.join(&format!(", {row}.")));

@@ -14,7 +14,7 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{NodeRef, Ref, child, children, field, items};
 use crate::pg::pg_sys::ObjectType::{OBJECT_COLUMN, OBJECT_MATVIEW, OBJECT_VIEW};
 use crate::pg::pg_sys::{self, AlterTableType, NodeTag, Oid, RangeVar};
-use crate::pg::{OpenRel, catalog, server};
+use crate::pg::{LockMode, OidExt, OpenRel, catalog, server};
 use pgrx::spi::quote_identifier;
 use std::ffi::CStr;
 use std::rc::Rc;
@@ -42,7 +42,7 @@ pub(super) fn lock_for_ddl(view: Oid) -> Rc<Aggregate> {
     server::forbid_if_read_only(c"ALTER MATERIALIZED VIEW");
     server::require_owner_of(view);
     others::take_turn(aggregate::storage_or_self(view));
-    Aggregate::owned(view, pg_sys::AccessExclusiveLock)
+    Aggregate::owned(view, LockMode::AccessExclusive)
 }
 
 /// A copy of the statement that applies to the view or its storage. Other nodes get the user's text, and do the same.
@@ -140,7 +140,7 @@ fn set_schema(statement: Ref<pg_sys::AlterObjectSchemaStmt>) -> Option<()> {
     }
     let action = format!("SET SCHEMA {}", quote_identifier(string!(statement.newschema)?));
     for part in lock_for_ddl(target).parts() {
-        let indexes = OpenRel::table(part, pg_sys::AccessExclusiveLock).rel().index_oids();
+        let indexes = OpenRel::table(part, LockMode::AccessExclusive).rel().index_oids();
         for member in indexes.into_iter().chain([part]).filter(|member| *member != target) {
             if let Some(name) = replacement_name(member, schema) {
                 alter_parts(&[member], &format!("RENAME TO {}", quote_identifier(name.to_string_lossy())));
@@ -198,7 +198,7 @@ fn create(statement: Ref<pg_sys::CreateTableAsStmt>, is_top_level: bool) -> Opti
     let into = field!(statement.into).filter(|_| statement.objtype == OBJECT_MATVIEW)?;
     let options: Vec<_> = items!(into.options, DefElem).collect();
     options.iter().find(|option| options::name(**option) == ("continuous".into(), true))?;
-    if aggregate::scan_function() == pg_sys::InvalidOid {
+    if aggregate::scan_function().is_invalid() {
         // In a database without Orochi, the statement may be meant for TimescaleDB.
         server::database::has_extension(crate::workers::EXTENSION).then_some(())?;
         let what = "continuous aggregates need a newer version of extension \"orochi\"".into();
@@ -232,7 +232,7 @@ fn create(statement: Ref<pg_sys::CreateTableAsStmt>, is_top_level: bool) -> Opti
     if !into.skipData && may_commit {
         Refresh::whole(view).run();
     } else if !into.skipData {
-        refresh::require_read_committed(&Aggregate::owned(view, pg_sys::AccessShareLock)).or_raise();
+        refresh::require_read_committed(&Aggregate::owned(view, LockMode::AccessShare)).or_raise();
         Refresh::whole(view).run_in_creating_transaction();
     }
     Some(())

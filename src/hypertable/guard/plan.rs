@@ -3,9 +3,9 @@
 use super::node::SCAN_METHODS;
 use super::triggers;
 use crate::hypertable::definition::Definition;
-use crate::pg::OpenRel;
 use crate::pg::compat::{int_list, list, list_of_ints, pointers};
 use crate::pg::pg_sys::*;
+use crate::pg::{LockMode, OpenRel};
 
 /// Whether a plan may write to a hypertable. Asked for every plan, and raises nothing.
 ///
@@ -71,7 +71,7 @@ unsafe fn protect(statement: &PlannedStmt, modify: *mut ModifyTable) {
     // SAFETY: the caller's promise.
     unsafe {
         let Some(entry) = entry(statement, (*modify).nominalRelation) else { return };
-        let table = OpenRel::table((*entry).relid, NoLock);
+        let table = OpenRel::table((*entry).relid, LockMode::NoLock);
         let Some(definition) = Definition::of(table.rel()) else { return };
         let place = match (*modify).operation {
             CmdType::CMD_INSERT => Some(i32::from(definition.column.number)),

@@ -4,6 +4,7 @@
 //! returns.
 
 use super::node;
+use crate::pg::OidExt;
 use crate::pg::pg_sys::*;
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -62,7 +63,7 @@ pub unsafe fn watch(statement: *mut ModifyTableState, guard: *mut CustomScanStat
             for place in 0..(*triggers).numtriggers.max(0) as usize {
                 let trigger = (*triggers).triggers.add(place);
                 let call = (*partition).ri_TrigFunctions.add(place);
-                if (*trigger).tgtype as u32 & (KIND | TRIGGER_TYPE_INSTEAD) != KIND || (*call).fn_oid != InvalidOid {
+                if (*trigger).tgtype as u32 & (KIND | TRIGGER_TYPE_INSTEAD) != KIND || (*call).fn_oid.is_valid() {
                     continue;
                 }
                 fmgr_info_cxt((*trigger).tgfoid, call, memory);

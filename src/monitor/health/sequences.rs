@@ -2,10 +2,10 @@
 
 use super::{HealthRow, Status, rows};
 use crate::pg::access::row_scan;
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::transaction::subtransaction;
-use crate::pg::{OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server};
 use pgrx::spi::{self, SpiHeapTupleData};
 
 /// Whether a sequence has its counter on another node, which checks it.
@@ -56,7 +56,7 @@ impl Sequence {
 
     /// `None` if the sequence is locked or dropped. `pg_sequence_last_value` would wait for locks, and is NULL after a RESTART.
     fn next_value(&self) -> Option<i128> {
-        let (open, mut next) = (OpenRel::try_table(self.oid, pg_sys::AccessShareLock)?, None);
+        let (open, mut next) = (OpenRel::try_table(self.oid, LockMode::AccessShare)?, None);
         let scanned = row_scan::for_each_row(open.rel(), Snap::any(), None, |values, _| {
             let [last_value, _log_count, is_called] = values else { return Err(()) };
             next =

@@ -15,7 +15,7 @@ use crate::pg::node::{self, Ref, field, items};
 use crate::pg::partition::{self, ddl};
 use crate::pg::pg_sys::{self, AlterTableCmd, AlterTableStmt, Oid};
 use crate::pg::server::session_settings;
-use crate::pg::{OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server};
 use pgrx::PgSqlErrorCode;
 use std::ffi::CStr;
 
@@ -49,13 +49,13 @@ pub fn execute(statement: Ref<AlterTableStmt>, text: &CStr, run: impl FnOnce(Ref
 }
 
 /// Checks and locks the statement's table as PostgreSQL would, if it has parts.
-fn lock_table(statement: Ref<AlterTableStmt>) -> Option<(Oid, u32)> {
+fn lock_table(statement: Ref<AlterTableStmt>) -> Option<(Oid, LockMode)> {
     relation(field!(statement.relation)).filter(|table| super::has_parts(*table) && !server::binary_upgrade())?;
     server::forbid_if_read_only(c"ALTER TABLE");
     // SAFETY: both functions only read the well-formed statement.
     let (table, lock) = unsafe {
         let lock = pg_sys::AlterTableGetLockLevel(statement.cmds);
-        (pg_sys::AlterTableLookupRelation(statement.raw(), lock), lock as u32)
+        (pg_sys::AlterTableLookupRelation(statement.raw(), lock), LockMode::from_raw(lock))
     };
     super::has_parts(table).then_some((table, lock))
 }
@@ -92,7 +92,7 @@ fn alter_part(table: Oid, part: Oid, statement: Ref<AlterTableStmt>, text: &CStr
     });
     let Some(name) = range_var(part).filter(|_| !own.cmds.is_null()) else { return };
     if items!(own.cmds, AlterTableCmd).any(makes_columnar)
-        && !am::is_columnar(OpenRel::table(part, pg_sys::NoLock).rel().raw())
+        && !am::is_columnar(OpenRel::table(part, LockMode::NoLock).rel().raw())
     {
         columnar::inherit_options(table, part);
     }

@@ -1,6 +1,7 @@
 //! The registry of what higher layers attach to tables: chunk options, continuous aggregates, policies and pipelines.
 
 use super::{FollowUp, Stage};
+use crate::pg::OidExt;
 use crate::pg::node::{NodeRef, Ref, field, items};
 use crate::pg::pg_sys::{self, Oid, RoleSpec};
 use crate::pg::server::database;
@@ -99,5 +100,5 @@ impl Ownership {
 
 fn role(name: Ref<RoleSpec>) -> Option<Oid> {
     // SAFETY: a catalog lookup by a well-formed name.
-    Some(unsafe { pg_sys::get_rolespec_oid(name.raw(), true) }).filter(|role| *role != pg_sys::InvalidOid)
+    unsafe { pg_sys::get_rolespec_oid(name.raw(), true) }.valid()
 }

@@ -3,7 +3,7 @@
 use crate::pg::error::done;
 use crate::pg::partition::{self, ddl};
 use crate::pg::pg_sys::{self, Oid};
-use crate::pg::{OpenRel, catalog, server};
+use crate::pg::{LockMode, OpenRel, catalog, server};
 use pgrx::{Spi, spi};
 
 /// Gives a partition, which has its indexes, the replica identity of its table: without one the changes of its rows could not be published.
@@ -12,7 +12,7 @@ pub fn inherit(table: Oid, part: Oid) -> Result<(), spi::Error> {
         return Ok(());
     }
     // Planning the query takes as long as making a small table.
-    if [table, part].into_iter().all(|oid| OpenRel::table(oid, pg_sys::AccessShareLock).rel().has_default_identity()) {
+    if [table, part].into_iter().all(|oid| OpenRel::table(oid, LockMode::AccessShare).rel().has_default_identity()) {
         return Ok(());
     }
     let query = "SELECT CASE h.relreplident WHEN c.relreplident THEN CASE WHEN h.relreplident = 'i' THEN 'USING INDEX ' || i.name END
@@ -23,7 +23,7 @@ pub fn inherit(table: Oid, part: Oid) -> Result<(), spi::Error> {
             WHERE own.indrelid = c.oid AND above.indrelid = $1 AND above.indisreplident AND NOT own.indisreplident) i ON true
         WHERE h.oid = $1 AND c.oid = $2";
     if let Some(identity) = Spi::get_one_with_args::<String>(query, &[table.into(), part.into()])? {
-        let name = OpenRel::table(part, pg_sys::AccessExclusiveLock).rel().sql_name();
+        let name = OpenRel::table(part, LockMode::AccessExclusive).rel().sql_name();
         ddl::execute(&format!("ALTER TABLE {name} REPLICA IDENTITY {identity}"));
     }
     Ok(())

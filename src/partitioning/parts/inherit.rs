@@ -7,7 +7,7 @@ use crate::pg::error::done;
 use crate::pg::executor::values::attributes;
 use crate::pg::partition::{self, ddl};
 use crate::pg::pg_sys::{self, Oid};
-use crate::pg::{OpenRel, Rel, server};
+use crate::pg::{LockMode, OpenRel, Rel, server};
 use pgrx::spi::{self, quote_identifier};
 
 /// For a table that is to become a part.
@@ -28,9 +28,9 @@ pub fn at_attachment(parent: Oid, part: Oid) -> Result<(), spi::Error> {
 
 /// For a table that a user has attached. It keeps its own storage settings, on which a restore relies.
 pub(super) fn adopt(table: Oid, partition: Oid) {
-    for part in partition::family(partition, pg_sys::NoLock) {
+    for part in partition::family(partition, LockMode::NoLock) {
         privileges::copy(table, part);
-        if !server::binary_upgrade() && OpenRel::table(part, pg_sys::AccessShareLock).rel().has_default_identity() {
+        if !server::binary_upgrade() && OpenRel::table(part, LockMode::AccessShare).rel().has_default_identity() {
             done(server::with_system_names(|| identity::inherit(partition::parent(part), part)));
         }
     }
@@ -38,7 +38,7 @@ pub(super) fn adopt(table: Oid, partition: Oid) {
 
 /// For CREATE TABLE ... PARTITION OF.
 pub(super) fn adopt_new(table: Oid, part: Oid, has_own_parameters: bool) {
-    column_settings(OpenRel::table(table, pg_sys::AccessShareLock).rel(), part);
+    column_settings(OpenRel::table(table, LockMode::AccessShare).rel(), part);
     if !has_own_parameters && catalog::relation_kind(part) == pg_sys::RELKIND_RELATION {
         parameters::inherit(table, part);
     }

@@ -9,8 +9,8 @@ use crate::pg::catalog::privileges;
 use crate::pg::error::done;
 use crate::pg::node::parse_tree::relation;
 use crate::pg::node::{Ref, items};
-use crate::pg::pg_sys::{self, GrantStmt, GrantTargetType, ObjectType, Oid};
-use crate::pg::{OpenRel, partition, server};
+use crate::pg::pg_sys::{GrantStmt, GrantTargetType, ObjectType, Oid};
+use crate::pg::{LockMode, OpenRel, partition, server};
 
 /// The relations that a GRANT or REVOKE names. ALL TABLES stands for all that may have parts, which can be in another schema.
 fn granted(statement: Ref<GrantStmt>) -> Vec<Oid> {
@@ -36,7 +36,7 @@ pub fn before_grant(statement: Ref<GrantStmt>) {
     }
     for table in granted(statement).into_iter().flat_map(|named| partition::ancestors(named).chain([named])) {
         if super::has_parts(table) && server::owns(table) {
-            drop(OpenRel::table(table, pg_sys::ShareUpdateExclusiveLock));
+            drop(OpenRel::table(table, LockMode::ShareUpdateExclusive));
         }
     }
 }
@@ -47,6 +47,6 @@ pub fn after_grant(statement: Ref<GrantStmt>) {
 
 /// Gives all parts their table's owner, privileges and row security flags.
 pub fn pass_on(table: Oid) {
-    drop(OpenRel::table(table, pg_sys::ShareUpdateExclusiveLock));
+    drop(OpenRel::table(table, LockMode::ShareUpdateExclusive));
     super::of(table).into_iter().for_each(|part| privileges::copy(table, part));
 }

@@ -8,7 +8,7 @@ use crate::pg::commands::set_schema;
 use crate::pg::error::done;
 use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::{self, ObjectAccessType, Oid};
-use crate::pg::server;
+use crate::pg::{LockMode, server};
 use pgrx::pg_extern;
 use std::collections::BTreeSet;
 
@@ -28,7 +28,7 @@ pub fn follow(execute: impl FnOnce()) {
 fn gather(table: Oid, is_source: impl Fn(Oid) -> bool) {
     // SAFETY: within a statement that writes. The lock excludes chunk creation and shard moves, and accepts a dropped table.
     unsafe {
-        pg_sys::LockRelationOid(table, pg_sys::AccessExclusiveLock as pg_sys::LOCKMODE);
+        pg_sys::LockRelationOid(table, LockMode::AccessExclusive.raw());
         pg_sys::CommandCounterIncrement();
     }
     let Some(home) = schema_of(table) else { return };

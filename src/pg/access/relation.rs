@@ -2,7 +2,7 @@
 
 use crate::pg::error::OrochiError;
 use crate::pg::ffi::infallible;
-use crate::pg::{compat, pg_sys, server};
+use crate::pg::{LockMode, compat, pg_sys, server};
 use std::ffi::{CStr, CString};
 
 /// A relation that somebody keeps open. Copying it does not open it again.
@@ -196,9 +196,9 @@ impl Rel {
     }
 
     /// Whether this transaction holds a lock on the relation, of a mode or a stronger one.
-    pub fn is_locked_by_me(self, mode: u32) -> bool {
+    pub fn is_locked_by_me(self, mode: LockMode) -> bool {
         // SAFETY: the relation is open.
-        unsafe { pg_sys::CheckRelationLockedByMe(self.0, mode as pg_sys::LOCKMODE, true) }
+        unsafe { pg_sys::CheckRelationLockedByMe(self.0, mode.raw(), true) }
     }
 
     fn column(self, number: pg_sys::AttrNumber) -> Option<&'static pg_sys::FormData_pg_attribute> {
@@ -373,10 +373,10 @@ pub struct OpenRel(Rel);
 
 impl OpenRel {
     /// Opens a table; raises an error if the OID is that of none.
-    pub fn table(oid: pg_sys::Oid, lock: u32) -> Self {
+    pub fn table(oid: pg_sys::Oid, lock: LockMode) -> Self {
         // SAFETY: inside a transaction; a relation that is not null is open.
         unsafe {
-            let relation = pg_sys::try_table_open(oid, lock as pg_sys::LOCKMODE);
+            let relation = pg_sys::try_table_open(oid, lock.raw());
             if relation.is_null() {
                 OrochiError::NoSuchRelation { oid }.raise();
             }
@@ -385,14 +385,14 @@ impl OpenRel {
     }
 
     /// Opens a relation that belongs to a table which is open, and so is there.
-    pub fn part(oid: pg_sys::Oid, lock: u32) -> Self {
+    pub fn part(oid: pg_sys::Oid, lock: LockMode) -> Self {
         // SAFETY: relation_open raises an ERROR rather than returning an invalid relation.
-        Self(unsafe { Rel::new(pg_sys::relation_open(oid, lock as pg_sys::LOCKMODE)) })
+        Self(unsafe { Rel::new(pg_sys::relation_open(oid, lock.raw())) })
     }
 
     /// Opens a table for something that only its owner may do. He is asked for before the lock, for who waits for one holds up all others who come later;
     /// and once more after it, for the table may have another owner by then.
-    pub fn owned(oid: pg_sys::Oid, lock: u32) -> Self {
+    pub fn owned(oid: pg_sys::Oid, lock: LockMode) -> Self {
         server::require_owner_of(oid);
         let open = Self::table(oid, lock);
         server::require_owner_of(oid);
@@ -419,10 +419,10 @@ impl OpenRel {
     }
 
     /// Opens a table if its lock is free and it is still there. Never waits.
-    pub fn try_table(oid: pg_sys::Oid, lock: u32) -> Option<Self> {
+    pub fn try_table(oid: pg_sys::Oid, lock: LockMode) -> Option<Self> {
         // SAFETY: inside a transaction; the relation is opened under the lock, so it stays.
         unsafe {
-            if !pg_sys::ConditionalLockRelationOid(oid, lock as pg_sys::LOCKMODE) {
+            if !pg_sys::ConditionalLockRelationOid(oid, lock.raw()) {
                 return None;
             }
             let relation = pg_sys::try_relation_open(oid, pg_sys::NoLock as pg_sys::LOCKMODE);
@@ -440,9 +440,9 @@ impl OpenRel {
     }
 
     /// Opens an index.
-    pub fn index(oid: pg_sys::Oid, lock: u32) -> Self {
+    pub fn index(oid: pg_sys::Oid, lock: LockMode) -> Self {
         // SAFETY: index_open raises an ERROR rather than returning an invalid relation.
-        Self(unsafe { Rel::new(pg_sys::index_open(oid, lock as pg_sys::LOCKMODE)) })
+        Self(unsafe { Rel::new(pg_sys::index_open(oid, lock.raw())) })
     }
 
     /// Lets go of the relation without closing it: the resource owner has done so.
@@ -451,9 +451,9 @@ impl OpenRel {
     }
 
     /// Closes the relation, and gives back the lock with which it was opened.
-    pub fn unlock(self, lock: u32) {
+    pub fn unlock(self, lock: LockMode) {
         // SAFETY: opened in the constructor, and not closed again.
-        unsafe { pg_sys::relation_close(self.0.raw(), lock as pg_sys::LOCKMODE) };
+        unsafe { pg_sys::relation_close(self.0.raw(), lock.raw()) };
         self.abandon();
     }
 

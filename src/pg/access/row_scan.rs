@@ -3,7 +3,7 @@
 use super::heap;
 use crate::pg::pg_sys::{self, Datum, Oid, TransactionId};
 use crate::pg::transaction::snapshot::Snap;
-use crate::pg::{OpenRel, Rel, check_for_interrupts};
+use crate::pg::{LockMode, OpenRel, Rel, check_for_interrupts};
 
 /// Passes `each` the values of the rows that a snapshot sees: all of them, or those with these TIDs.
 pub fn for_each_row<E>(
@@ -91,7 +91,7 @@ pub unsafe fn catalog_rows_at<T>(
     keys: &[(i16, u32, Datum)],
     read: impl Fn(pg_sys::HeapTuple) -> T,
 ) -> Vec<T> {
-    let catalog = OpenRel::table(catalog, pg_sys::AccessShareLock);
+    let catalog = OpenRel::table(catalog, LockMode::AccessShare);
     let mut scan_keys = vec![pg_sys::ScanKeyData::default(); keys.len()];
     // SAFETY: the keys outlive the scan. Rows are read while the scan has them.
     let found = unsafe {
@@ -111,6 +111,6 @@ pub unsafe fn catalog_rows_at<T>(
         pg_sys::systable_endscan(scan);
         found
     };
-    catalog.unlock(pg_sys::AccessShareLock);
+    catalog.unlock(LockMode::AccessShare);
     found
 }

@@ -1,9 +1,9 @@
 //! Sequences below their SQL functions. Nothing here checks privileges or takes a relation lock, except where noted.
 
-use crate::pg::OpenRel;
 use crate::pg::catalog::relations;
 use crate::pg::ffi::externs::guarded;
 use crate::pg::pg_sys::{self, ForkNumber, Oid, SysCacheIdentifier};
+use crate::pg::{LockMode, OpenRel};
 use serde::{Deserialize, Serialize};
 use std::ffi::{CStr, CString, c_int};
 
@@ -136,7 +136,7 @@ pub fn initialize(sequence: Oid, state: State) {
 
 /// Returns the previous state.
 fn update_fork(sequence: Oid, fork: ForkNumber::Type, change: impl FnOnce(State) -> Option<State>) -> State {
-    let open = OpenRel::table(sequence, pg_sys::NoLock);
+    let open = OpenRel::table(sequence, LockMode::NoLock);
     assert!(parameters(sequence).is_some(), "relation is not a sequence");
     let is_init = fork == ForkNumber::INIT_FORKNUM;
     let needs_wal = is_init || open.rel().needs_wal();

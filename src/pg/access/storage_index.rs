@@ -5,7 +5,7 @@ use super::heap;
 use crate::pg::ffi::infallible;
 use crate::pg::pg_sys::{self, Oid, SysCacheIdentifier};
 use crate::pg::transaction::snapshot::Snap;
-use crate::pg::{OpenRel, Rel};
+use crate::pg::{LockMode, OpenRel, Rel};
 
 /// What pg_index says of an index.
 #[derive(Clone, Copy)]
@@ -15,7 +15,7 @@ struct State {
 }
 
 /// Opens the indexes that get entries, the valid one first. The lock on the storage relation keeps that so: a concurrent build waits for it before each step.
-pub fn open(storage: Rel, lock: u32) -> Vec<OpenRel> {
+pub fn open(storage: Rel, lock: LockMode) -> Vec<OpenRel> {
     if let [only] = storage.index_oids()[..] {
         let index = OpenRel::index(only, lock);
         // SAFETY: an open index has its pg_index row.
@@ -32,7 +32,7 @@ pub fn open(storage: Rel, lock: u32) -> Vec<OpenRel> {
 ///
 /// The relation cache cannot be asked: it takes these for indexes of the system, whose states it does not read again while they are open.
 fn ready(storage: Rel) -> Vec<State> {
-    let lock = pg_sys::AccessShareLock;
+    let lock = LockMode::AccessShare;
     let catalog = OpenRel::part(pg_sys::IndexRelationId, lock);
     let mut key = pg_sys::ScanKeyData::default();
     // SAFETY: the key is that of the catalog's index, and rows are read while the scan has them; their columns up to the flags have fixed places.
@@ -54,7 +54,7 @@ fn ready(storage: Rel) -> Vec<State> {
 }
 
 /// Opens an index and brings the cache up to date, which VACUUM and REINDEX go by.
-fn open_as(state: State, lock: u32) -> OpenRel {
+fn open_as(state: State, lock: LockMode) -> OpenRel {
     let index = OpenRel::index(state.oid, lock);
     // SAFETY: an open index has a copy of its pg_index row that is this process's own; PostgreSQL writes these fields so for other indexes.
     unsafe {

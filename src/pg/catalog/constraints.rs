@@ -1,10 +1,10 @@
 //! Lookups and changes in `pg_constraint`.
 
-use crate::pg::OpenRel;
 use crate::pg::compat::{oid_list, pointers};
 use crate::pg::partition::stand_in;
 use crate::pg::pg_sys::ffi::pg_guard_ffi_boundary;
 use crate::pg::pg_sys::{self, Oid};
+use crate::pg::{LockMode, OpenRel};
 use std::ffi::{CStr, CString, c_char};
 
 /// OIDs of pg_constraint, and of its index on name and schema.
@@ -109,7 +109,7 @@ pub fn referenced_table(constraint: Oid) -> Option<Oid> {
 
 /// The foreign keys of a locked table, including the derived ones.
 pub fn foreign_keys(table: Oid) -> Vec<Oid> {
-    let open = OpenRel::table(table, pg_sys::NoLock);
+    let open = OpenRel::table(table, LockMode::NoLock);
     // SAFETY: the relation cache's list is copied before anything can invalidate it.
     unsafe {
         let keys = pointers::<pg_sys::ForeignKeyCacheInfo>(pg_sys::RelationGetFKeyList(open.rel().raw()));

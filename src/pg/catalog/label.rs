@@ -4,8 +4,8 @@ use std::ffi::{CStr, CString};
 use std::sync::{Once, OnceLock};
 
 use crate::pg::access::row_scan;
-use crate::pg::pg_sys;
 use crate::pg::transaction::snapshot::Snap;
+use crate::pg::{LockMode, pg_sys};
 
 /// `pg_seclabel` and its index.
 const CATALOG: (u32, u32) = (3596, 3597);
@@ -109,7 +109,7 @@ pub fn get(relation: pg_sys::Oid, column: i32, provider: &CStr) -> Option<String
 
 /// Whether a relation has this label in a snapshot.
 pub fn is_visible(relation: pg_sys::Oid, provider: &CStr, label: &str, snapshot: Snap) -> bool {
-    let catalog = crate::pg::OpenRel::table(CATALOG.0.into(), pg_sys::AccessShareLock);
+    let catalog = crate::pg::OpenRel::table(CATALOG.0.into(), LockMode::AccessShare);
     let keys = [(1, pg_sys::F_OIDEQ, relation.into()), (2, pg_sys::F_OIDEQ, pg_sys::RelationRelationId.into())];
     // SAFETY: the keys are the index's first columns. Columns 4 and 5 are the provider and the label, which are text and not null.
     let matches = unsafe {
@@ -119,7 +119,7 @@ pub fn is_visible(relation: pg_sys::Oid, provider: &CStr, label: &str, snapshot:
             text(4) == provider && text(5).to_bytes() == label.as_bytes()
         })
     };
-    catalog.unlock(pg_sys::AccessShareLock);
+    catalog.unlock(LockMode::AccessShare);
     matches.contains(&true)
 }
 

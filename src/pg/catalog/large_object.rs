@@ -1,7 +1,7 @@
 //! The catalogs of large objects.
 
-use crate::pg::OpenRel;
 use crate::pg::pg_sys::{self, Oid};
+use crate::pg::{LockMode, OpenRel};
 
 pub const PAGES: Oid = Oid::from_u32(2613);
 pub const METADATA: Oid = Oid::from_u32(2995);
@@ -19,8 +19,8 @@ pub enum Visibility {
 
 /// Whether this server has an object. Takes the lock that reading or writing it would take, until the transaction ends.
 pub fn exists(object: Oid, visibility: Visibility) -> bool {
-    drop(OpenRel::table(PAGES, pg_sys::RowExclusiveLock));
-    let catalog = OpenRel::table(METADATA, pg_sys::AccessShareLock);
+    drop(OpenRel::table(PAGES, LockMode::RowExclusive));
+    let catalog = OpenRel::table(METADATA, LockMode::AccessShare);
     let mut dirty = pg_sys::SnapshotData { snapshot_type: pg_sys::SnapshotType::SNAPSHOT_DIRTY, ..Default::default() };
     let mut key = pg_sys::ScanKeyData::default();
     // SAFETY: the catalog, the key on its OID column and the snapshot outlive the scan.

@@ -6,7 +6,7 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{NodeRef, Ref};
 use crate::pg::pg_sys::{self, Oid, SysCacheIdentifier};
 use crate::pg::transaction::snapshot::Snap;
-use crate::pg::{OpenRel, qualified_name, server};
+use crate::pg::{LockMode, OpenRel, qualified_name, server};
 use std::ffi::CStr;
 
 const PG_DEPEND: u32 = 2608;
@@ -57,7 +57,7 @@ pub fn is_rewritten_since(table: Oid, snapshot: Snap) -> bool {
         })
     };
     files.iter().any(|file| *file != current.relfilenode)
-        && !OpenRel::table(table, pg_sys::AccessShareLock).rel().is_new_in_transaction()
+        && !OpenRel::table(table, LockMode::AccessShare).rel().is_new_in_transaction()
 }
 
 /// The qualified and quoted name. Raises an error if the relation is gone.

@@ -3,7 +3,7 @@
 use crate::pg::pg_sys::{self, Datum, Oid, SysCacheIdentifier};
 use crate::pg::types::text_io::{input, output};
 use crate::pg::types::varlena;
-use crate::pg::{OpenRel, compat};
+use crate::pg::{LockMode, OpenRel, compat};
 use serde::{Deserialize, Serialize};
 use std::ffi::CString;
 
@@ -35,7 +35,7 @@ impl Row {
 
     /// The columns after the key.
     fn fields(&self) -> Vec<pg_sys::FormData_pg_attribute> {
-        let catalog = OpenRel::table(self.catalog, pg_sys::AccessShareLock);
+        let catalog = OpenRel::table(self.catalog, LockMode::AccessShare);
         // SAFETY: the catalog is open while its descriptor is copied.
         unsafe { compat::attributes(catalog.rel().desc())[self.key.len()..].to_vec() }
     }
@@ -56,7 +56,7 @@ impl Row {
     /// # Safety
     /// The values must have the types of [`Self::fields`].
     unsafe fn write(&self, fields: Option<Vec<Option<Datum>>>) {
-        let catalog = OpenRel::table(self.catalog, pg_sys::RowExclusiveLock);
+        let catalog = OpenRel::table(self.catalog, LockMode::RowExclusive);
         let new = fields.filter(|fields| fields.len() == self.fields().len()).map(|fields| {
             let all = self.key.iter().copied().map(Some).chain(fields);
             let (mut values, mut nulls): (Vec<_>, Vec<_>) =

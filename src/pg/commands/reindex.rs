@@ -3,7 +3,7 @@
 use crate::pg::access::relation::OpenRel;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::transaction::horizon;
-use crate::pg::{Rel, compat};
+use crate::pg::{LockMode, Rel, compat};
 
 /// Builds an index anew, which keeps others from writing to its table and from reading it by the index until the transaction ends. False, and nothing
 /// done, if anybody has the index or writes to the table, this session included. Never waits.
@@ -11,7 +11,7 @@ pub fn rebuild_unless_used(table: Oid, index: Oid) -> bool {
     if is_locked(index) {
         return false;
     }
-    let Some(table) = OpenRel::try_table(table, pg_sys::ShareLock) else { return false };
+    let Some(table) = OpenRel::try_table(table, LockMode::Share) else { return false };
     // SAFETY: within a transaction; what is locked by then stays so until it ends.
     if !unsafe { pg_sys::ConditionalLockRelationOid(index, pg_sys::AccessExclusiveLock as pg_sys::LOCKMODE) } {
         return false;

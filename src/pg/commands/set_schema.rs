@@ -1,13 +1,13 @@
 //! SET SCHEMA for relations with generated names, which give way in a collision.
 
-use crate::pg::OpenRel;
 use crate::pg::catalog::relations;
 use crate::pg::pg_sys::{self, Oid, SysCacheIdentifier};
+use crate::pg::{LockMode, OpenRel};
 use std::ffi::{CStr, CString};
 
 /// Moves a table with its indexes and types. Checks no privileges, and fires no event triggers.
 pub fn move_table(table: Oid, schema: Oid) {
-    let open = OpenRel::table(table, pg_sys::AccessExclusiveLock);
+    let open = OpenRel::table(table, LockMode::AccessExclusive);
     let old = open.rel().schema();
     if old == schema {
         return;

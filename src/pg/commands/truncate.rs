@@ -2,9 +2,9 @@
 
 pub mod triggers;
 
-use crate::pg::compat;
 use crate::pg::partition::family;
 use crate::pg::pg_sys::{self, Oid};
+use crate::pg::{LockMode, compat};
 use pgrx::pg_guard;
 use std::ffi::c_void;
 
@@ -27,7 +27,7 @@ unsafe fn lock_tables(statement: *mut pg_sys::TruncateStmt) -> [Vec<Oid>; 2] {
     unsafe {
         for named in compat::pointers::<pg_sys::RangeVar>((*statement).relations) {
             let table = pg_sys::RangeVarGetRelidExtended(named, LOCK, 0, Some(check_rights), std::ptr::null_mut());
-            let members = if (*named).inh { family(table, pg_sys::AccessExclusiveLock) } else { vec![table] };
+            let members = if (*named).inh { family(table, LockMode::AccessExclusive) } else { vec![table] };
             tables.extend(members.into_iter().filter(|member| seen.insert(*member)));
         }
         let named = tables.len();

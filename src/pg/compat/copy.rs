@@ -1,6 +1,6 @@
 //! COPY FROM: the state of a running command, and the range table of its target.
 
-use crate::pg::{Rel, pg_sys};
+use crate::pg::{LockMode, Rel, pg_sys};
 use std::ffi::{c_char, c_int, c_uint, c_void};
 
 /// The front of `struct CopyFromStateData` (commands/copyfrom_internal.h), up to the line last read.
@@ -146,7 +146,7 @@ impl CopyState {
 pub unsafe fn parse_state(
     table: Rel,
     columns: &[pg_sys::AttrNumber],
-    lock: u32,
+    lock: LockMode,
     text: *const c_char,
     environment: *mut pg_sys::QueryEnvironment,
 ) -> *mut pg_sys::ParseState {

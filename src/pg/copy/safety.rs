@@ -2,7 +2,7 @@
 
 use crate::pg::executor::values;
 use crate::pg::memory::stack;
-use crate::pg::{OpenRel, Rel, pg_sys};
+use crate::pg::{LockMode, OpenRel, Rel, pg_sys};
 use std::ffi::CStr;
 
 /// Whether nothing happens when a row comes into the table but that it is stored and indexed: no triggers, foreign keys, unique keys,
@@ -21,7 +21,7 @@ pub fn is_plain(table: Rel) -> bool {
 
 /// Whether an index may get its entries when all rows are stored: nothing about a row can be wrong for it.
 fn may_wait(index: pg_sys::Oid) -> bool {
-    let open = OpenRel::index(index, pg_sys::RowExclusiveLock);
+    let open = OpenRel::index(index, LockMode::RowExclusive);
     let relation = open.rel().raw();
     // SAFETY: an open index has its pg_index row.
     let (is_unique, computes) = unsafe {

@@ -1,7 +1,7 @@
 //! The COPY statement: its options and privilege checks.
 
 use super::row_source::RowSource;
-use crate::pg::{OpenRel, Rel, compat, pg_sys};
+use crate::pg::{LockMode, OpenRel, Rel, compat, pg_sys};
 use std::ffi::{CStr, c_char};
 
 /// Options that change nothing but how lines are read.
@@ -129,20 +129,20 @@ impl Statement {
 
     /// The table, open and locked as COPY locks it; `None` if there is none of the name.
     pub fn open(&self) -> Option<OpenRel> {
-        self.open_with(pg_sys::RowExclusiveLock)
+        self.open_with(LockMode::RowExclusive)
     }
 
     /// The table that is written out, open and locked for that; `None` if there is none of the name.
     pub fn open_to_read(&self) -> Option<OpenRel> {
-        self.open_with(pg_sys::AccessShareLock)
+        self.open_with(LockMode::AccessShare)
     }
 
-    fn open_with(&self, lock: u32) -> Option<OpenRel> {
+    fn open_with(&self, lock: LockMode) -> Option<OpenRel> {
         // SAFETY: the statement has a table's name.
         let oid = unsafe {
             pg_sys::RangeVarGetRelidExtended(
                 self.get().relation,
-                lock as pg_sys::LOCKMODE,
+                lock.raw(),
                 pg_sys::RVROption::RVR_MISSING_OK,
                 None,
                 std::ptr::null_mut(),
@@ -176,7 +176,7 @@ impl Statement {
 
     /// A parse state that names the table and the columns.
     pub fn parse_state(&self, table: Rel, columns: &[pg_sys::AttrNumber]) -> ParseState {
-        let lock = pg_sys::RowExclusiveLock;
+        let lock = LockMode::RowExclusive;
         // SAFETY: the text outlives the statement; `open` took the lock.
         ParseState(unsafe { compat::copy::parse_state(table, columns, lock, self.text, self.environment) })
     }

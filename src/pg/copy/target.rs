@@ -1,7 +1,7 @@
 //! The target table of a COPY.
 
 use super::statement::ParseState;
-use crate::pg::{Rel, compat, pg_sys};
+use crate::pg::{LockMode, Rel, compat, pg_sys};
 use std::rc::Rc;
 
 /// A slot for one row of a table at a time, and what the executor needs to check the table's constraints.
@@ -57,7 +57,7 @@ impl RowTarget {
         let (text, environment) = (std::ptr::null(), std::ptr::null_mut());
         // SAFETY: the caller's promise; the state lives until the worker ends.
         unsafe {
-            let state = compat::copy::parse_state(table, columns, pg_sys::AccessShareLock, text, environment);
+            let state = compat::copy::parse_state(table, columns, LockMode::AccessShare, text, environment);
             Self::with_state(table, state)
         }
     }

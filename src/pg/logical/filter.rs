@@ -4,7 +4,7 @@ use crate::pg::Rel;
 use crate::pg::error::error_fields;
 use crate::pg::memory::reserve;
 use crate::pg::pg_sys::{self, Relation, ReorderBuffer, ReorderBufferChange, ReorderBufferTXN};
-use crate::pg::{OpenRel, partition, server};
+use crate::pg::{LockMode, OpenRel, partition, server};
 use std::ffi::CStr;
 use std::sync::{LazyLock, OnceLock};
 
@@ -108,7 +108,7 @@ unsafe extern "C-unwind" fn close_leaked_references(buffer: *mut ReorderBuffer, 
         }
         let lineages = tables.iter().flat_map(|table| partition::ancestors((**table).rd_id).chain([(**table).rd_id]));
         for open in
-            lineages.filter_map(OpenRel::again).filter(|open| !open.rel().is_locked_by_me(pg_sys::AccessShareLock))
+            lineages.filter_map(OpenRel::again).filter(|open| !open.rel().is_locked_by_me(LockMode::AccessShare))
         {
             let entry = open.rel().raw();
             (1 + i32::from(tables.contains(&entry))..(*entry).rd_refcnt).for_each(|_| pg_sys::RelationClose(entry));

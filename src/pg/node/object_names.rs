@@ -2,6 +2,7 @@
 
 use super::parse_tree::{self, string};
 use super::{NodeRef, Ref, child, children, field, items, list_of, plan_tree};
+use crate::pg::LockMode;
 use crate::pg::catalog::Object;
 use crate::pg::pg_sys::{self, NodeTag, ObjectType, ObjectType::*, Oid};
 use crate::pg::server::database;
@@ -127,7 +128,7 @@ pub fn role(name: Ref<pg_sys::RoleSpec>) -> Option<Object> {
 
 /// Looks up a name in the form that the grammar gives to this kind, and keeps the object from being dropped.
 pub fn find(kind: ObjectType::Type, name: NodeRef) -> Option<Object> {
-    find_and_lock(kind, name, pg_sys::AccessShareLock)
+    find_and_lock(kind, name, LockMode::AccessShare)
 }
 
 /// The objects that a DROP names. Except for relations, they get the statement's own lock, because upgrading a weaker one could deadlock.
@@ -138,12 +139,12 @@ pub fn dropped(statement: Ref<pg_sys::DropStmt>) -> Vec<Object> {
         }
         kind => {
             let names = children!(statement.objects).into_iter();
-            names.filter_map(|name| find_and_lock(kind, name, pg_sys::AccessExclusiveLock)).collect()
+            names.filter_map(|name| find_and_lock(kind, name, LockMode::AccessExclusive)).collect()
         }
     }
 }
 
-fn find_and_lock(kind: ObjectType::Type, name: NodeRef, lock: u32) -> Option<Object> {
+fn find_and_lock(kind: ObjectType::Type, name: NodeRef, lock: LockMode) -> Option<Object> {
     let mut relation = std::ptr::null_mut();
     // SAFETY: the name is the grammar's for this kind, except that some statements name a type with a list.
     let address = unsafe {

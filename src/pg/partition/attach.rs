@@ -9,7 +9,7 @@ pub mod loaded;
 
 use super::ddl;
 use crate::pg::pg_sys::{self, Oid};
-use crate::pg::{OpenRel, compat};
+use crate::pg::{LockMode, OpenRel, compat};
 use pgrx::{Spi, spi};
 use std::cell::Cell;
 use std::ffi::{CString, c_char};
@@ -78,7 +78,7 @@ struct Hidden(OpenRel);
 impl Hidden {
     fn new(table: Oid) -> Self {
         // Open, so that its entry in the relation cache stays where it is.
-        let open = OpenRel::table(table, pg_sys::NoLock);
+        let open = OpenRel::table(table, LockMode::NoLock);
         hide_foreign_keys(table);
         Self(open)
     }
@@ -95,7 +95,7 @@ impl Drop for Hidden {
 /// The foreign keys of a table, without those that belong to another one because the table that it names is partitioned.
 fn foreign_keys(table: Oid) -> Result<Vec<ForeignKey>, spi::Error> {
     // SAFETY: the table is open; the list is the relation cache's own. Planning the query takes as long as making a small table.
-    if unsafe { pg_sys::RelationGetFKeyList(OpenRel::table(table, pg_sys::NoLock).rel().raw()) }.is_null() {
+    if unsafe { pg_sys::RelationGetFKeyList(OpenRel::table(table, LockMode::NoLock).rel().raw()) }.is_null() {
         return Ok(Vec::new());
     }
     let query = "SELECT c.oid, c.conname::text, c.condeferrable, c.condeferred, c.convalidated, c.confrelid, c.conindid,

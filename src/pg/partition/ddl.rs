@@ -6,10 +6,10 @@
 //! to the owner first.
 
 use super::owner_guard::{self, OwnerGuard};
-use crate::pg::OpenRel;
 use crate::pg::error::OrochiError;
 use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::{self, Oid};
+use crate::pg::{LockMode, OpenRel};
 use std::cell::Cell;
 use std::ffi::{CStr, CString, c_int, c_void};
 use std::sync::Once;
@@ -174,7 +174,7 @@ unsafe extern "C-unwind" fn on_access(
 
 /// Executes the ALTER TABLE that makes a table a partition, also if statements of this session are using the parent. Both belong to `owner`.
 pub fn attach(parent: Oid, partition: Oid, owner: Oid, statement: &str) {
-    let lock = pg_sys::ShareUpdateExclusiveLock;
+    let lock = LockMode::ShareUpdateExclusive;
     let open = OpenRel::table(parent, lock);
     let indexes = owner_guard::fold_index_expressions(open.rel(), owner);
     let text = CString::new(statement).unwrap_or_default();
@@ -193,7 +193,7 @@ pub fn attach(parent: Oid, partition: Oid, owner: Oid, statement: &str) {
             ..Default::default()
         };
         attaching.begin();
-        pg_sys::AlterTable((*planned).utilityStmt.cast(), lock as pg_sys::LOCKMODE, &mut utility);
+        pg_sys::AlterTable((*planned).utilityStmt.cast(), lock.raw(), &mut utility);
         if attaching.uses.is_some() {
             OrochiError::Internal("ATTACH PARTITION did not invoke the expected hook".into()).raise();
         }
@@ -201,5 +201,5 @@ pub fn attach(parent: Oid, partition: Oid, owner: Oid, statement: &str) {
         pg_sys::SetUserIdAndSecContext(user, context);
         pg_sys::CommandCounterIncrement();
     }
-    indexes.into_iter().for_each(|index| index.unlock(pg_sys::AccessShareLock));
+    indexes.into_iter().for_each(|index| index.unlock(LockMode::AccessShare));
 }

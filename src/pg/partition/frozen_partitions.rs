@@ -2,7 +2,7 @@
 //! twice for each.
 
 use crate::pg::pg_sys::{self, Oid};
-use crate::pg::{OpenRel, Rel};
+use crate::pg::{LockMode, OpenRel, Rel};
 use std::cell::Cell;
 use std::sync::Once;
 
@@ -24,7 +24,7 @@ impl FrozenPartitions {
             return None;
         }
         // Descriptions are kept for as long as the table is open.
-        let open = OpenRel::table(table.oid(), pg_sys::NoLock);
+        let open = OpenRel::table(table.oid(), LockMode::NoLock);
         let table = open.rel().raw();
         // SAFETY: the table is open and partitioned, in a transaction that is about to write.
         FROZEN.set(Some(unsafe {

@@ -14,8 +14,8 @@ use super::memory::ScratchContext;
 use super::server::{self, owner_code};
 use super::{Rel, compat};
 use crate::pg::catalog::unsharded;
-use crate::pg::pg_sys;
 use crate::pg::pg_sys::{EState, ModifyTableState, PartitionRangeDatumKind, PartitionTupleRouting};
+use crate::pg::{LockMode, pg_sys};
 
 /// The front of `struct PartitionKeyData` (utils/partcache.h).
 #[repr(C)]
@@ -108,9 +108,9 @@ pub fn is_by_hash(table: pg_sys::Oid) -> bool {
 }
 
 /// A table with those that inherit from it, its partitions among them, theirs and so on; all are locked that way.
-pub fn family(table: pg_sys::Oid, lock: u32) -> Vec<pg_sys::Oid> {
+pub fn family(table: pg_sys::Oid, lock: LockMode) -> Vec<pg_sys::Oid> {
     // SAFETY: within a transaction; the list is one of OIDs.
-    unsafe { compat::oid_list(find_all_inheritors(table, lock as pg_sys::LOCKMODE, std::ptr::null_mut())) }
+    unsafe { compat::oid_list(find_all_inheritors(table, lock.raw(), std::ptr::null_mut())) }
 }
 
 /// The tables that have the rows of a partitioned one, whatever lies between. None is locked.
@@ -120,12 +120,12 @@ pub fn leaves(table: pg_sys::Oid) -> Vec<pg_sys::Oid> {
         let kind = unsafe { pg_sys::get_rel_relkind(*table) };
         kind as u8 != pg_sys::RELKIND_PARTITIONED_TABLE
     };
-    family(table, pg_sys::NoLock).into_iter().filter(has_rows).collect()
+    family(table, LockMode::NoLock).into_iter().filter(has_rows).collect()
 }
 
 /// The partitions of a table, and theirs.
 pub fn below(table: pg_sys::Oid) -> Vec<pg_sys::Oid> {
-    family(table, pg_sys::NoLock).into_iter().filter(|found| *found != table).collect()
+    family(table, LockMode::NoLock).into_iter().filter(|found| *found != table).collect()
 }
 
 /// The partitions of a partitioned table, without theirs. None is locked.

@@ -6,7 +6,7 @@
 //! evaluation and inlining, and switch to the owner first. Index builds switch by themselves.
 
 use crate::pg::pg_sys::{self, ObjectAccessType, Oid};
-use crate::pg::{OpenRel, Rel, compat, server};
+use crate::pg::{LockMode, OpenRel, Rel, compat, server};
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 
@@ -28,7 +28,7 @@ thread_local! {
 /// evaluates nothing and does not trip the guard before the triggers are cloned.
 pub fn fold_index_expressions(table: Rel, owner: Oid) -> Vec<OpenRel> {
     let fold = |index| {
-        let index = OpenRel::index(index, pg_sys::AccessShareLock);
+        let index = OpenRel::index(index, LockMode::AccessShare);
         // SAFETY: the index is open; the result is left to the current memory context.
         unsafe { pg_sys::BuildIndexInfo(index.rel().raw()) };
         index

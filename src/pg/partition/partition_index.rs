@@ -8,7 +8,7 @@ use crate::pg::error::OrochiError;
 use crate::pg::ffi::externs::guarded;
 use crate::pg::memory::stack::check_depth;
 use crate::pg::pg_sys::{self, IndexStmt, Oid};
-use crate::pg::{OpenRel, partition, server};
+use crate::pg::{LockMode, OpenRel, partition, server};
 use std::ffi::c_char;
 
 guarded! {
@@ -36,7 +36,7 @@ pub unsafe fn commit_and_go_on() {
 }
 
 /// The partitions of an index's table that are partitioned themselves, each with the result of [`of_partition`].
-fn intermediate_levels(index: Oid, lock: u32) -> Vec<(Oid, Oid)> {
+fn intermediate_levels(index: Oid, lock: LockMode) -> Vec<(Oid, Oid)> {
     check_depth();
     // SAFETY: a catalog lookup that tolerates a dropped relation.
     let is_partitioned =
@@ -49,7 +49,7 @@ fn intermediate_levels(index: Oid, lock: u32) -> Vec<(Oid, Oid)> {
 pub fn prepare(index: Oid) -> Result<(), OrochiError> {
     set_valid(index, false)?;
     for (part, _) in
-        intermediate_levels(index, pg_sys::ShareLock).into_iter().filter(|(_, own)| *own == pg_sys::InvalidOid)
+        intermediate_levels(index, LockMode::Share).into_iter().filter(|(_, own)| *own == pg_sys::InvalidOid)
     {
         // SAFETY: the partition and the index are locked, and the parsed statement names a relation.
         unsafe {
@@ -58,14 +58,14 @@ pub fn prepare(index: Oid) -> Result<(), OrochiError> {
             compat::define_partition_index(part, only, index);
             pg_sys::CommandCounterIncrement();
         }
-        of_partition(part, index, pg_sys::ShareLock).map_or(Ok(()), prepare)?;
+        of_partition(part, index, LockMode::Share).map_or(Ok(()), prepare)?;
     }
     Ok(())
 }
 
 /// The leaf partitions, each with the index of its direct parent.
 fn leaves(index: Oid) -> Vec<(Oid, Oid)> {
-    let levels = intermediate_levels(index, pg_sys::AccessShareLock);
+    let levels = intermediate_levels(index, LockMode::AccessShare);
     let direct =
         partition::own(open(index).0.rel()).into_iter().filter(|part| levels.iter().all(|level| level.0 != *part));
     direct.map(|part| (part, index)).chain(levels.iter().flat_map(|(_, own)| leaves(*own))).collect()
@@ -84,7 +84,7 @@ pub unsafe fn build(index: Oid) {
             commit_and_go_on();
             pg_sys::PushActiveSnapshot(pg_sys::GetTransactionSnapshot());
             drop(open(index));
-            if of_partition(part, index, pg_sys::ShareUpdateExclusiveLock) == Some(pg_sys::InvalidOid) {
+            if of_partition(part, index, LockMode::ShareUpdateExclusive) == Some(pg_sys::InvalidOid) {
                 compat::define_partition_index(part, statement(index, part), index);
                 pg_sys::MemoryContextSwitchTo(memory);
             }
@@ -101,14 +101,14 @@ fn open(index: Oid) -> (OpenRel, OpenRel) {
         OrochiError::WrongObject { what: format!("relation with OID {} is not a partitioned index", index.to_u32()) }
             .raise();
     }
-    (OpenRel::owned(table, pg_sys::AccessShareLock), OpenRel::index(index, pg_sys::AccessShareLock))
+    (OpenRel::owned(table, LockMode::AccessShare), OpenRel::index(index, LockMode::AccessShare))
 }
 
 /// The index of a partition that belongs to one of its table: invalid if it lacks that, `None` if it needs none, or is gone.
-fn of_partition(part: Oid, index: Oid, lock: u32) -> Option<Oid> {
+fn of_partition(part: Oid, index: Oid, lock: LockMode) -> Option<Oid> {
     // SAFETY: within a transaction; the partition is locked before it is looked at.
     unsafe {
-        pg_sys::LockRelationOid(part, lock as pg_sys::LOCKMODE);
+        pg_sys::LockRelationOid(part, lock.raw());
         let open = OpenRel::locked(part).filter(|open| !open.rel().is_foreign())?;
         let is_attached = partition::ancestors(part).next() == Some(pg_sys::IndexGetRelation(index, false));
         is_attached.then(|| index_get_partition(open.rel().raw(), index))
@@ -138,14 +138,14 @@ unsafe fn statement(index: Oid, part: Oid) -> *mut IndexStmt {
 /// Says whether queries may rely on an index, which they may only if each partition has a valid one.
 pub fn set_valid(index: Oid, is_valid: bool) -> Result<(), OrochiError> {
     if is_valid {
-        let levels = intermediate_levels(index, pg_sys::AccessShareLock).into_iter();
+        let levels = intermediate_levels(index, LockMode::AccessShare).into_iter();
         levels.filter(|(_, own)| *own != pg_sys::InvalidOid).try_for_each(|(_, own)| set_valid(own, true))?;
     }
     let (table, open) = open(index);
     // SAFETY: the index of a partition is there as long as its table's is.
     let is_built = |own: Oid| own != pg_sys::InvalidOid && unsafe { pg_sys::get_index_isvalid(own) };
     let parts = if is_valid { partition::below(table.rel().oid()) } else { Vec::new() };
-    if !parts.into_iter().all(|part| of_partition(part, index, pg_sys::AccessShareLock).is_none_or(is_built)) {
+    if !parts.into_iter().all(|part| of_partition(part, index, LockMode::AccessShare).is_none_or(is_built)) {
         return Err(OrochiError::NotDone {
             what: format!("partitioned index \"{}\" is incomplete", open.rel().name()),
             sqlstate: pgrx::PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
@@ -153,7 +153,7 @@ pub fn set_valid(index: Oid, is_valid: bool) -> Result<(), OrochiError> {
             hint: Some("Drop the index, and create it again."),
         });
     }
-    let catalog = OpenRel::table(pg_sys::IndexRelationId, pg_sys::RowExclusiveLock);
+    let catalog = OpenRel::table(pg_sys::IndexRelationId, LockMode::RowExclusive);
     // SAFETY: an open index has its row of pg_index, which begins with the fixed part; a copy is changed.
     unsafe {
         let none = pg_sys::Datum::null();

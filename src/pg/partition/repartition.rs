@@ -9,7 +9,7 @@ pub mod storage;
 use super::CONSTANT_KEY;
 use super::stand_in::{address, change_class, change_row, entry};
 use crate::pg::pg_sys::{self, Oid};
-use crate::pg::{OpenRel, Rel, compat};
+use crate::pg::{LockMode, OpenRel, Rel, compat};
 use std::ffi::{CStr, CString};
 use std::ptr::null_mut;
 
@@ -38,7 +38,7 @@ const CONSTRAINTS: u32 = 2606;
 /// Makes a table one that is partitioned by a column, or by [`CONSTANT_KEY`] for column 0. Its rows are gone afterwards. It must be locked with ACCESS EXCLUSIVE, in use by nobody, and
 /// have nothing that partitioned tables cannot have. `function` is what it is done for.
 pub fn partition_by(table: Oid, strategy: Strategy, column: pg_sys::AttrNumber, function: &CStr) {
-    let open = OpenRel::table(table, pg_sys::NoLock);
+    let open = OpenRel::table(table, LockMode::NoLock);
     let indexes = open.rel().index_oids();
     // SAFETY: relations are open while their storage is dropped, which happens at commit. The entries of the relation cache learn of their new
     // kinds first: until then nothing that is rebuilt may look for files.
@@ -47,7 +47,7 @@ pub fn partition_by(table: Oid, strategy: Strategy, column: pg_sys::AttrNumber, 
         forget_statistics(open.rel(), &indexes);
         pg_sys::RelationClearMissing(open.rel().raw());
         for index in indexes {
-            let open = OpenRel::index(index, pg_sys::AccessExclusiveLock);
+            let open = OpenRel::index(index, LockMode::AccessExclusive);
             let cache = pg_sys::SysCacheIdentifier::INDEXRELID;
             change_row(pg_sys::IndexRelationId, cache, index, |form: &mut pg_sys::FormData_pg_index| {
                 form.indisclustered = false;
@@ -66,12 +66,12 @@ pub fn partition_by(table: Oid, strategy: Strategy, column: pg_sys::AttrNumber, 
         store_key(table, strategy, column);
         pg_sys::CommandCounterIncrement();
     }
-    cached_key::reload(OpenRel::table(table, pg_sys::NoLock).rel());
+    cached_key::reload(OpenRel::table(table, LockMode::NoLock).rel());
 }
 
 /// Gives a partitioned table another key. It must have no partitions, and be locked as for [`partition_by`].
 pub fn replace_key(table: Oid, strategy: Strategy, column: pg_sys::AttrNumber, function: &CStr) {
-    let open = OpenRel::table(table, pg_sys::NoLock);
+    let open = OpenRel::table(table, LockMode::NoLock);
     let (class, internal) = (pg_sys::RelationRelationId, pg_sys::DependencyType::DEPENDENCY_INTERNAL);
     // SAFETY: nobody uses the table, and its catalog rows become visible together. Only key columns depend internally on a user's table.
     unsafe {
@@ -90,10 +90,10 @@ pub fn inherit_identity_columns(table: Oid) {
     if pg_sys::PG_VERSION_NUM < 170_000 {
         return;
     }
-    let open = OpenRel::table(table, pg_sys::NoLock);
+    let open = OpenRel::table(table, LockMode::NoLock);
     // SAFETY: the table is open, and its partitions have columns of the same names. The fixed part of a copy of each row is changed.
     unsafe {
-        let catalog = OpenRel::table(pg_sys::AttributeRelationId, pg_sys::RowExclusiveLock);
+        let catalog = OpenRel::table(pg_sys::AttributeRelationId, LockMode::RowExclusive);
         let columns = compat::attributes(open.rel().desc()).to_vec();
         for column in columns.iter().filter(|column| column.attidentity != 0 && !column.attisdropped) {
             for member in super::below(table) {
@@ -197,7 +197,7 @@ unsafe fn drop_storage(toast: Oid) {
 /// # Safety
 /// The table must be a partitioned one without a key.
 unsafe fn store_key(table: Oid, strategy: Strategy, mut column: pg_sys::AttrNumber) {
-    let open = OpenRel::table(table, pg_sys::NoLock);
+    let open = OpenRel::table(table, LockMode::NoLock);
     // SAFETY: the caller's promise.
     unsafe {
         let (kind, mut collation, expressions) = match column {

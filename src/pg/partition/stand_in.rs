@@ -2,7 +2,7 @@
 
 use crate::pg::ffi::externs::guarded;
 use crate::pg::pg_sys::{self, LOCKMODE, Oid};
-use crate::pg::{OpenRel, compat};
+use crate::pg::{LockMode, OpenRel, compat};
 use std::ffi::CStr;
 
 guarded! {
@@ -45,13 +45,13 @@ impl StandIn {
     pub fn take_rows(table: Oid, function: &CStr) -> Self {
         // SAFETY: the caller's promise. What happens to files and to their entries in the relation cache is what CLUSTER does when it exchanges them.
         unsafe {
-            let open = OpenRel::table(table, pg_sys::NoLock);
+            let open = OpenRel::table(table, LockMode::NoLock);
             pg_sys::CheckTableNotInUse(open.rel().raw(), function.as_ptr());
             let form = &*(*open.rel().raw()).rd_rel;
             let (space, method, persistence) = (form.reltablespace, form.relam, form.relpersistence);
             let own = make_new_heap(table, space, method, persistence, pg_sys::AccessExclusiveLock as LOCKMODE);
             copy_missing_values(open.rel().desc(), table, own);
-            let successor = OpenRel::table(own, pg_sys::NoLock);
+            let successor = OpenRel::table(own, LockMode::NoLock);
             let [theirs, ours] = [&open, &successor].map(|open| Files::of(&*(*open.rel().raw()).rd_rel));
             change_class(table, |form| ours.give(form));
             change_class(own, |form| theirs.give(form));
@@ -75,7 +75,7 @@ impl StandIn {
 
     /// The table, which nobody else knows.
     pub fn open(&self) -> OpenRel {
-        OpenRel::table(self.0, pg_sys::AccessExclusiveLock)
+        OpenRel::table(self.0, LockMode::AccessExclusive)
     }
 
     /// Drops it with the rows.

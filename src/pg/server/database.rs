@@ -2,7 +2,7 @@
 
 use std::ffi::CStr;
 
-use crate::pg::pg_sys;
+use crate::pg::{LockMode, pg_sys};
 
 /// A database as `pg_database` describes it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,11 +64,11 @@ pub fn has_extension(name: &'static CStr) -> bool {
 
 /// Keeps sessions apart until the end of the transaction: those that ask for it `alone` from all that call this.
 pub fn lock_extension(name: &'static CStr, alone: bool) {
-    let mode = if alone { pg_sys::ShareRowExclusiveLock } else { pg_sys::RowExclusiveLock };
+    let mode = if alone { LockMode::ShareRowExclusive } else { LockMode::RowExclusive };
     // SAFETY: as above; a database without the extension has none to lock.
     unsafe {
         let extension = pg_sys::get_extension_oid(name.as_ptr(), true);
-        pg_sys::LockDatabaseObject(pg_sys::ExtensionRelationId, extension, 0, mode as pg_sys::LOCKMODE);
+        pg_sys::LockDatabaseObject(pg_sys::ExtensionRelationId, extension, 0, mode.raw());
     }
 }
 

@@ -2,6 +2,7 @@
 //! superuser has installed the extension.
 
 use super::database;
+use crate::pg::LockMode;
 use crate::pg::pg_sys::{self, Node, NodeTag, ObjectType};
 use crate::pg::storage::locks::Lock;
 use std::ffi::{CStr, c_char};
@@ -60,5 +61,5 @@ pub fn has_dump_settings() -> bool {
 /// Keeps a role's jobs from starting until this session ends. `orochi_internal.restoring_session()` looks for the lock.
 pub fn hold_back_jobs(owner: pg_sys::Oid) {
     const LOCK_CLASS: u16 = 90;
-    Lock::advisory(LOCK_CLASS).with_key(owner).acquire_for_session(pg_sys::ShareLock);
+    Lock::advisory(LOCK_CLASS).with_key(owner).acquire_for_session(LockMode::Share);
 }

@@ -5,10 +5,10 @@
 //! tables that a modifying statement only reads: their subqueries may be absent from the coordinator's plan.
 
 use super::supplied_columns;
-use crate::pg::OpenRel;
 use crate::pg::compat::pointers;
 use crate::pg::node::{NodeRef, Ref};
 use crate::pg::pg_sys::{self, AclMode, NodeTag, Oid, PlannedStmt, Query, RangeTblEntry};
+use crate::pg::{LockMode, OpenRel};
 use std::ffi::{CStr, c_int};
 
 #[cfg(not(feature = "pg15"))]
@@ -61,7 +61,7 @@ pub(super) unsafe fn restrict_to_supplied(query: *mut Query, text: &CStr) {
     // SAFETY: the parser has locked the result relation, and has given it permission information that the query owns.
     unsafe {
         let Some(entry) = Ref::of(query).entry((*query).resultRelation) else { return };
-        let supplied = supplied_columns::parse(OpenRel::table(entry.relid, pg_sys::NoLock).rel(), text);
+        let supplied = supplied_columns::parse(OpenRel::table(entry.relid, LockMode::NoLock).rel(), text);
         #[cfg(feature = "pg15")]
         let permissions = &mut *entry.raw();
         #[cfg(not(feature = "pg15"))]

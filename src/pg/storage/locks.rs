@@ -2,7 +2,7 @@
 
 use crate::pg::pg_sys::{self, LOCKMODE, LOCKTAG, Oid};
 use crate::pg::server::database;
-use crate::pg::{OpenRel, compat};
+use crate::pg::{LockMode, OpenRel, compat};
 
 /// A lockable object of the current database.
 #[derive(Clone, Copy)]
@@ -42,36 +42,35 @@ impl Lock {
     }
 
     /// Until the session ends or runs DISCARD ALL. An abort releases it too, unless it is advisory.
-    pub fn acquire_for_session(self, mode: u32) {
+    pub fn acquire_for_session(self, mode: LockMode) {
         // SAFETY: the tag is complete, and PostgreSQL checks the mode.
-        unsafe { pg_sys::LockAcquire(&self.0, mode as LOCKMODE, true, false) };
+        unsafe { pg_sys::LockAcquire(&self.0, mode.raw(), true, false) };
     }
 
     /// Until the transaction ends.
-    pub fn acquire(self, mode: u32) {
+    pub fn acquire(self, mode: LockMode) {
         // SAFETY: the tag is complete, and PostgreSQL checks the mode.
-        unsafe { pg_sys::LockAcquire(&self.0, mode as LOCKMODE, false, false) };
+        unsafe { pg_sys::LockAcquire(&self.0, mode.raw(), false, false) };
     }
 
     /// The same without waiting; false if another transaction has a conflicting lock.
-    pub fn try_acquire(self, mode: u32) -> bool {
+    pub fn try_acquire(self, mode: LockMode) -> bool {
         // SAFETY: the tag is complete, and PostgreSQL checks the mode.
         unsafe {
-            pg_sys::LockAcquire(&self.0, mode as LOCKMODE, false, true)
-                != pg_sys::LockAcquireResult::LOCKACQUIRE_NOT_AVAIL
+            pg_sys::LockAcquire(&self.0, mode.raw(), false, true) != pg_sys::LockAcquireResult::LOCKACQUIRE_NOT_AVAIL
         }
     }
 
     /// Makes a session lock end with the current transaction.
-    pub fn release_with_transaction(self, mode: u32) {
+    pub fn release_with_transaction(self, mode: LockMode) {
         self.acquire(mode);
         // SAFETY: releasing a lock that is not held is only a warning.
-        unsafe { pg_sys::LockRelease(&self.0, mode as LOCKMODE, true) };
+        unsafe { pg_sys::LockRelease(&self.0, mode.raw(), true) };
     }
 
-    pub fn release(self, mode: u32) {
+    pub fn release(self, mode: LockMode) {
         // SAFETY: releasing a lock that is not held is only a warning.
-        unsafe { pg_sys::LockRelease(&self.0, mode as LOCKMODE, false) };
+        unsafe { pg_sys::LockRelease(&self.0, mode.raw(), false) };
     }
 
     /// Whether another transaction holds it in any mode, prepared ones included.
@@ -86,13 +85,13 @@ impl Lock {
 
     /// Waits for the transactions that hold it now, without blocking new ones.
     pub fn wait_for_holders(self) {
-        self.wait_for_conflicts(pg_sys::AccessExclusiveLock);
+        self.wait_for_conflicts(LockMode::AccessExclusive);
     }
 
     /// The same for those whose lock conflicts with `mode`.
-    pub fn wait_for_conflicts(self, mode: u32) {
+    pub fn wait_for_conflicts(self, mode: LockMode) {
         // SAFETY: takes a complete tag by value.
-        unsafe { pg_sys::WaitForLockers(self.0, mode as LOCKMODE, false) };
+        unsafe { pg_sys::WaitForLockers(self.0, mode.raw(), false) };
     }
 }
 
@@ -102,22 +101,22 @@ impl Lock {
 pub fn without_table_locks(tables: &[Oid], wait: impl FnOnce()) -> bool {
     let mut held = Vec::new();
     for table in tables {
-        let open = OpenRel::table(*table, pg_sys::NoLock);
+        let open = OpenRel::table(*table, LockMode::NoLock);
         let (relation, lock) = (open.rel().raw(), Lock::relation(*table));
         // SAFETY: the relation is open. A local lock entry has `numLockOwners` owners, and lives while the lock is held.
         unsafe {
-            if (*relation).rd_refcnt > 1 || open.rel().is_locked_by_me(pg_sys::ShareUpdateExclusiveLock) {
+            if (*relation).rd_refcnt > 1 || open.rel().is_locked_by_me(LockMode::ShareUpdateExclusive) {
                 return false;
             }
-            let modes = pg_sys::AccessShareLock..=pg_sys::RowExclusiveLock;
-            for mode in modes.filter(|mode| pg_sys::CheckRelationLockedByMe(relation, *mode as LOCKMODE, false)) {
-                let entry = compat::acquire_local_lock(&lock.0, mode as LOCKMODE);
+            let modes = [LockMode::AccessShare, LockMode::RowShare, LockMode::RowExclusive].into_iter();
+            for mode in modes.filter(|mode| pg_sys::CheckRelationLockedByMe(relation, mode.raw(), false)) {
+                let entry = compat::acquire_local_lock(&lock.0, mode.raw());
                 lock.release(mode);
                 for owner in std::slice::from_raw_parts((*entry).lockOwners, (*entry).numLockOwners as usize) {
                     if owner.owner.is_null() {
                         return false;
                     }
-                    held.extend((0..owner.nLocks).map(|_| (*table, mode as LOCKMODE, owner.owner)));
+                    held.extend((0..owner.nLocks).map(|_| (*table, mode.raw(), owner.owner)));
                 }
             }
         }

@@ -3,11 +3,11 @@
 //! `nextval()` logs 32 values ahead, so a value may depend on another transaction's record. It keeps ROW EXCLUSIVE on the sequence until the transaction ends,
 //! which identifies the sequences in use however they were called.
 
-use crate::pg::OpenRel;
 use crate::pg::access::sequence::Parameters;
 use crate::pg::compat::locks;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::replication::Lsn;
+use crate::pg::{LockMode, OpenRel};
 use std::cell::{Cell, RefCell};
 use std::ffi::c_int;
 use std::ptr::null_mut;
@@ -52,7 +52,7 @@ fn in_use(only_cycling: bool) -> Vec<Oid> {
 }
 
 fn list() -> Vec<(Oid, bool)> {
-    let catalog = OpenRel::table(PG_SEQUENCE, pg_sys::AccessShareLock);
+    let catalog = OpenRel::table(PG_SEQUENCE, LockMode::AccessShare);
     // SAFETY: the catalog stays open during the scan, and its rows have this layout.
     unsafe {
         let scan =
@@ -66,7 +66,7 @@ fn list() -> Vec<(Oid, bool)> {
 }
 
 fn page_lsn(sequence: Oid) -> Lsn {
-    let sequence = OpenRel::table(sequence, pg_sys::NoLock);
+    let sequence = OpenRel::table(sequence, LockMode::NoLock);
     // SAFETY: the transaction has locked the sequence, which has exactly one page. It is read under its content lock.
     unsafe {
         let buffer = pg_sys::ReadBuffer(sequence.rel().raw(), 0);

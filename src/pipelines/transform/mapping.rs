@@ -6,7 +6,7 @@ use crate::pg::catalog::columns::Type;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::row_feed::Expression;
 use crate::pg::transaction::subtransaction;
-use crate::pg::{catalog, pg_sys};
+use crate::pg::{OidExt, catalog, pg_sys};
 use crate::pipelines::write::Target;
 use orochi_formats::typed::{Converter, Hints};
 use orochi_formats::{Field, Fields, Kind, Selector};
@@ -221,7 +221,7 @@ fn field_kind(kind: Type) -> Kind {
     let base = kind.base();
     match base.category() {
         _ if matches!(base.oid, pg_sys::JSONOID | pg_sys::JSONBOID) => Kind::Json,
-        _ if catalog::element_type(base.oid) != pg_sys::InvalidOid => Kind::Array,
+        _ if catalog::element_type(base.oid).is_valid() => Kind::Array,
         _ if matches!(base.oid, pg_sys::INT2OID | pg_sys::INT4OID | pg_sys::INT8OID) => Kind::Integer,
         pg_sys::TYPCATEGORY_NUMERIC => Kind::Number,
         pg_sys::TYPCATEGORY_DATETIME => Kind::Date,

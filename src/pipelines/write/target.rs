@@ -6,7 +6,7 @@ use crate::pg::catalog::unsharded;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::select;
-use crate::pg::{OpenRel, Rel, pg_sys, server};
+use crate::pg::{LockMode, OpenRel, Rel, pg_sys, server};
 use pgrx::PgSqlErrorCode;
 use pgrx::datum::DatumWithOid;
 
@@ -18,15 +18,15 @@ pub struct Target {
 }
 
 impl Target {
-    pub fn open(table: pg_sys::Oid, lock: u32) -> Self {
+    pub fn open(table: pg_sys::Oid, lock: LockMode) -> Self {
         // Waiting for the cutover of a shard move releases the lock, which is possible only while the table is not open.
         if (OpenRel::table(table, lock).rel().is_partitioned() || unsharded::is(table))
-            && lock == pg_sys::RowExclusiveLock
+            && lock == LockMode::RowExclusive
         {
             placement::check_copy(table, None).or_raise();
         }
         crate::mirror::guard::forbid("load", table);
-        let table = OpenRel::table(table, pg_sys::NoLock);
+        let table = OpenRel::table(table, LockMode::NoLock);
         Self { columns: columns::insertable(table.rel()), table, key: Vec::new() }
     }
 

@@ -6,10 +6,10 @@
 //! combined selectivity of `1/n`.
 
 use crate::columnar::am;
-use crate::pg::OpenRel;
 use crate::pg::compat::{list, pointers};
 use crate::pg::memory::stack;
 use crate::pg::pg_sys::*;
+use crate::pg::{OidExt, OpenRel};
 use crate::planner::joined_subqueries;
 use pgrx::pg_guard;
 
@@ -175,7 +175,7 @@ fn matched(
             let turned = equality.right == key && equality.left.0 == other;
             // SAFETY: a look into the catalog; an operator without a commutator has none that is valid.
             let operator = || unsafe { get_commutator(equality.operator) };
-            turned.then(|| (key.1, equality.left.1, operator())).filter(|found| found.2 != InvalidOid)
+            turned.then(|| (key.1, equality.left.1, operator())).filter(|found| found.2.is_valid())
         })
     };
     columns.iter().map(of).collect()

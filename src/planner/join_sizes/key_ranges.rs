@@ -8,11 +8,11 @@
 use crate::execution::columnar_scan::estimate::known_conditions;
 use crate::execution::columnar_scan::zone_filter::Condition;
 use crate::execution::ranks::{Ranks, ranks};
-use crate::pg::OpenRel;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
 use crate::pg::pg_sys::*;
+use crate::pg::{LockMode, OpenRel};
 use orochi_encoding::{Order, Test};
 use std::ops::RangeInclusive;
 use std::result::Result;
@@ -126,7 +126,7 @@ unsafe fn correct_one(
     // SAFETY: the caller's promise; the planner holds a lock on each of its tables.
     unsafe {
         let entry = *(*root).simple_rte_array.add((*rel).relid as usize);
-        let table = OpenRel::table((*entry).relid, NoLock);
+        let table = OpenRel::table((*entry).relid, LockMode::NoLock);
         let clauses = extract_actual_clauses((*rel).baserestrictinfo, false);
         let conditions = known_conditions(root, rel, clauses, table.rel().desc())?;
         let wanted = wanted(&conditions);

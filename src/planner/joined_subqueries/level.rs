@@ -2,12 +2,12 @@
 
 use super::nodes::reference;
 use super::rewrite::{add_entry, add_subquery};
-use crate::pg::compat;
 use crate::pg::node::{NodeRef, Ref, bool_expr, children, field, items, list_of};
 use crate::pg::pg_sys::{
     self, CmdType, FromExpr, JoinExpr, JoinType, NodeTag, Query, RTEKind, RangeTblEntry, SortGroupClause, TargetEntry,
     Var,
 };
+use crate::pg::{OidExt, compat};
 use crate::planner::nesting::Nesting;
 use std::ptr::null_mut;
 
@@ -147,7 +147,7 @@ pub fn add_key(query: Ref<Query>, value: NodeRef) -> Option<NodeRef> {
             null_mut(),
             &mut clause.hashable,
         );
-        (clause.sortop != pg_sys::InvalidOid).then(|| NodeRef::alloc(clause))
+        clause.sortop.is_valid().then(|| NodeRef::alloc(clause))
     }
 }
 

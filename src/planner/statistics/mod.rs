@@ -14,7 +14,7 @@ use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::*;
 use crate::pg::server::shmem;
 use crate::pg::sort::ranks::{DistinctValues, Kind, Result};
-use crate::pg::{OpenRel, Rel};
+use crate::pg::{LockMode, OidExt, OpenRel, Rel};
 use distribution::{Facts, Sampled, count_distinct, describe};
 use gather::{Gathered, Weighted, gather, widths};
 use std::rc::Rc;
@@ -54,7 +54,7 @@ pub fn average_width(relation: Oid, attribute: i16) -> i32 {
     let Some(column) = column.filter(|_| shmem::is_preloaded() && !statistic::is_analyzed(relation, attribute)) else {
         return 0;
     };
-    let make = || widths(OpenRel::table(relation, NoLock).rel()).or_raise();
+    let make = || widths(OpenRel::table(relation, LockMode::NoLock).rel()).or_raise();
     summaries::widths(relation, make).and_then(|widths| widths.get(column).copied()).unwrap_or(0)
 }
 
@@ -64,7 +64,7 @@ fn summary(relation: Oid, attribute: i16) -> Option<Rc<Summary>> {
     if !shmem::is_preloaded() || statistic::is_analyzed(relation, attribute) {
         return None;
     }
-    let table = OpenRel::table(relation, NoLock);
+    let table = OpenRel::table(relation, LockMode::NoLock);
     // SAFETY: the descriptor is valid while the table is open.
     let found = unsafe { values::attributes(table.rel().desc()) }.get(column)?;
     let subject = Subject { relation, attribute, type_oid: found.atttypid, collation: found.attcollation };
@@ -76,7 +76,7 @@ fn summarize(table: Rel, column: usize, subject: Subject) -> Option<Summary> {
     let gathered = gather(table, column).or_raise()?;
     let scratch = ScratchContext::enter();
     let (less_than, equal) = statistic::operators(subject.type_oid);
-    let (slots, distinct) = match less_than != InvalidOid && equal != InvalidOid {
+    let (slots, distinct) = match less_than.is_valid() && equal.is_valid() {
         true => slots(&gathered, subject, less_than, equal),
         false => (Vec::new(), distinct(&gathered, &[])),
     };

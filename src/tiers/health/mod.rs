@@ -14,10 +14,10 @@ use crate::objects::blob::{self, BlobId, PART};
 use crate::objects::{fault::Fault, settings, state};
 use crate::pg::catalog::{self, relations};
 use crate::pg::error::OrRaise;
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
 use crate::pg::transaction::snapshot::LatestMvcc;
 use crate::pg::transaction::subtransaction;
-use crate::pg::{OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server};
 use orochi_encoding::ColdRef;
 use pgrx::spi::quote_literal;
 use std::time::{Duration, Instant};
@@ -74,7 +74,7 @@ fn check(rows: &mut Vec<HealthRow>) {
 /// A table's name and cold stripes. `None` if it is locked or dropped, or has damage that the check `columnar table` reports.
 fn cold_stripes(table: Oid, snapshot: &LatestMvcc) -> Option<(String, Vec<ColdRef>)> {
     let list = || {
-        let open = OpenRel::try_table(table, pg_sys::AccessShareLock)?;
+        let open = OpenRel::try_table(table, LockMode::AccessShare)?;
         let store = am::is_columnar(open.rel().raw()).then(|| Store::open(open.rel())).flatten();
         let stripes = store.map(|store| stripe::list(&store, snapshot.snap()).or_raise()).unwrap_or_default();
         Some((relations::sql_name(table), stripes.iter().filter_map(|described| described.meta.far).collect()))

@@ -6,7 +6,7 @@ use crate::cluster::definition::Distribution;
 use crate::cluster::part;
 use crate::pg::compat::pointers;
 use crate::pg::pg_sys::{self, Node, NodeTag, PlannedStmt, RangeTblEntry};
-use crate::pg::{OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server};
 use pgrx::pg_guard;
 use std::ffi::CStr;
 
@@ -21,12 +21,12 @@ pub unsafe extern "C-unwind" fn check_user_plan(plan: *const PlannedStmt) {
         for entry in pointers::<RangeTblEntry>((*plan).rtable).into_iter().map(|entry| &*entry) {
             let is_part =
                 |alias: &pg_sys::Alias| part::version(&CStr::from_ptr(alias.aliasname).to_string_lossy()).is_some();
-            if entry.rellockmode == pg_sys::RowExclusiveLock as i32
+            if entry.rellockmode == LockMode::RowExclusive.raw()
                 && entry.alias.as_ref().is_some_and(is_part)
                 && Distribution::of(entry.relid).is_some()
                 && !server::is_superuser()
             {
-                let name = OpenRel::table(entry.relid, pg_sys::NoLock).rel().sql_name();
+                let name = OpenRel::table(entry.relid, LockMode::NoLock).rel().sql_name();
                 reserved(&format!("writing directly to the local shards of table {name}")).raise();
             }
         }

@@ -9,8 +9,8 @@ use crate::cluster::fence::peers::Peers;
 use crate::cluster::raft::directory::Directory;
 use crate::cluster::raft::membership::{self, refuse};
 use crate::cluster::raft::state::MemberId;
+use crate::pg::LockMode;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::pg_sys;
 use crate::pg::server::config_files::{self, ConfigFiles};
 use crate::pg::server::{self, parameter};
 use crate::pg::storage::locks::Lock;
@@ -85,7 +85,7 @@ fn not_ready(what: &str) -> OrochiError {
 /// Excludes other changes until the end of the session or of the transaction. Works on a standby, too.
 pub fn lock(for_session: bool) {
     let acquire = if for_session { Lock::acquire_for_session } else { Lock::acquire };
-    server::with_setting(c"lock_timeout", Some(c"20s"), || acquire(Lock::advisory(LOCK_CLASS), pg_sys::ExclusiveLock));
+    server::with_setting(c"lock_timeout", Some(c"20s"), || acquire(Lock::advisory(LOCK_CLASS), LockMode::Exclusive));
 }
 
 fn prepare(changes: &Changes, last_member: Option<MemberId>) -> Result<Preview, OrochiError> {

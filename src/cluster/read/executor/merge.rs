@@ -13,7 +13,7 @@ use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::{self, Datum, TupleDesc};
 use crate::pg::sort::SortKey;
 use crate::pg::sort::comparator::RowComparator;
-use crate::pg::{compat, server};
+use crate::pg::{OidExt, compat, server};
 use std::rc::Rc;
 
 /// Rows that are merged at a time, so that a buffer on disk does not alternate between reading and writing.
@@ -103,7 +103,7 @@ impl Merge {
         query.template += &streams[0].clauses(&self.order);
         query.is_cached = false;
         // A cursor may be read under another role than the one that opened it.
-        if query.reader == pg_sys::InvalidOid && fetcher.user != server::current_user() {
+        if query.reader.is_invalid() && fetcher.user != server::current_user() {
             query.reader = fetcher.user;
         }
         // If a shard of the group has moved, the old version makes the node raise a serialization failure.

@@ -9,9 +9,8 @@ use crate::cluster::part;
 use crate::cluster::row_location::{RemoteShard, numbered_shard};
 use crate::cluster::snapshot::{self, Isolation, Point};
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys;
 use crate::pg::statement::{CheckAs, Deparsed};
-use crate::pg::{OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server};
 use pgrx::PgSqlErrorCode;
 use std::ffi::{CStr, CString};
 use std::rc::Rc;
@@ -99,7 +98,7 @@ impl RemoteRow {
     fn try_lock(&self, link: &Rc<Link>, lock: &Lock, by_snapshot: bool) -> Result<Option<(Tid, bool)>, OrochiError> {
         let map = map::current()?.ok_or_else(|| OrochiError::Internal("a remote row has no cluster".into()))?;
         // Through the parent, whose policies apply.
-        let table = OpenRel::table(self.shard.table, pg_sys::NoLock).rel().sql_name();
+        let table = OpenRel::table(self.shard.table, LockMode::NoLock).rel().sql_name();
         let alias = if by_snapshot { part::alias_by_snapshot(map.version, 1) } else { part::alias(map.version, 1) };
         let is_own = if self.is_updated { IS_OWN_VERSION } else { "false" };
         let text = format!(

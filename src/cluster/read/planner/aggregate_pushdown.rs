@@ -8,6 +8,7 @@ use super::{estimate, partial_aggregates};
 use crate::cluster::read::remote_query::{ColumnFormat, RemoteQuery};
 use crate::execution::batch_path::batch_cost;
 use crate::execution::vector_aggregate::all_depend;
+use crate::pg::OidExt;
 use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, children, field, list_of};
 use crate::pg::pg_sys::{self, AggSplit, Cost, NodeTag, Path, PathTarget};
 use std::rc::Rc;
@@ -137,8 +138,7 @@ impl Aggregation {
             .all(|expression| self.collect(*expression, &mut found));
         // SAFETY: type cache entries live as long as the process.
         let is_hashable = |column: &NodeRef| unsafe {
-            (*pg_sys::lookup_type_cache(column.result_type(), pg_sys::TYPECACHE_HASH_PROC as i32)).hash_proc
-                != pg_sys::InvalidOid
+            (*pg_sys::lookup_type_cache(column.result_type(), pg_sys::TYPECACHE_HASH_PROC as i32)).hash_proc.is_valid()
         };
         (is_complete && found.columns.iter().all(is_hashable)).then_some(found)
     }

@@ -1,8 +1,8 @@
 //! Costs of reading other nodes, and the size of a distributed table.
 
-use crate::pg::OpenRel;
 use crate::pg::node::{Planner, PlannerRel, Ref};
 use crate::pg::pg_sys::{self, Cost, Path};
+use crate::pg::{LockMode, OpenRel};
 
 /// Rows of a table that has no shard here and was never analysed.
 pub const UNKNOWN_ROWS: f64 = 1000.0;
@@ -56,7 +56,7 @@ pub fn local_pages(root: Planner) -> f64 {
         rel.rtekind == pg_sys::RTEKind::RTE_RELATION && rel.pages == ASSUMED_PAGES && !rel.is_dummy()
     };
     let missing = root.base_rels().into_iter().filter(is_assumed).map(|rel| {
-        let table = OpenRel::table(root.entry(rel).relid, pg_sys::NoLock);
+        let table = OpenRel::table(root.entry(rel).relid, LockMode::NoLock);
         // SAFETY: the table is open.
         let is_heap = unsafe { (*table.rel().raw()).rd_tableam == pg_sys::GetHeapamTableAmRoutine() };
         if is_heap { ASSUMED_PAGES.saturating_sub(table.rel().physical_blocks()) } else { 0 }
@@ -69,7 +69,7 @@ pub fn set_table_size(root: Planner, rel: PlannerRel, local: Option<Ref<Path>>, 
     let (tuples, rows, width) = match local {
         Some(local) => (rel.tuples * scale, local.rows * scale, rel.target().width),
         None => {
-            let measured = OpenRel::table(root.entry(rel).relid, pg_sys::NoLock).rel().measured_rows();
+            let measured = OpenRel::table(root.entry(rel).relid, LockMode::NoLock).rel().measured_rows();
             let tuples = measured.map(|(_, rows)| rows).filter(|rows| *rows > 0.0).unwrap_or(UNKNOWN_ROWS);
             let widths = rel.target().expressions().into_iter().map(|column| {
                 // SAFETY: a catalog lookup by OID, and planning runs in a transaction.

@@ -15,10 +15,10 @@ use crate::approx::call::SketchCall;
 use crate::cluster::read::remote_query::ColumnFormat;
 use crate::cluster::shippable;
 use crate::pg::catalog::{self, Aggregate, Function};
-use crate::pg::compat;
 use crate::pg::error::OrochiError;
 use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, Relids, child, children, field, items, null_test};
 use crate::pg::pg_sys::{self, AggSplit, Aggref, NodeTag, Path, Query, TargetEntry};
+use crate::pg::{OidExt, compat};
 use pgrx::FromDatum;
 use std::ptr::null_mut;
 
@@ -59,9 +59,8 @@ fn has_portable_state(call: Ref<Aggref>) -> bool {
     let is_sketch = Aggregate::get(call.aggfnoid)
         .serialize
         .is_some_and(|function| Function::get(function).name == "hyperloglog_serialize");
-    let is_scalar = |kind| {
-        catalog::type_kind(kind) != pg_sys::TYPTYPE_COMPOSITE && catalog::element_type(kind) == pg_sys::InvalidOid
-    };
+    let is_scalar =
+        |kind| catalog::type_kind(kind) != pg_sys::TYPTYPE_COMPOSITE && catalog::element_type(kind).is_invalid();
     let is_stable = |kind| {
         !is_polymorphic(&kind) && (catalog::is_builtin(kind) || is_sketch && is_scalar(catalog::base_type(kind)))
     };

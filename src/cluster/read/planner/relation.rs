@@ -3,11 +3,11 @@
 use crate::cluster::map;
 use crate::cluster::read::remote_query::ExchangeInput;
 use crate::cluster::shard_pruning::{DistributionKey, KeyFilter, Shards};
-use crate::pg::OpenRel;
 use crate::pg::memory::ContextOwned;
 use crate::pg::memory::stack;
 use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, Relids, relids};
 use crate::pg::pg_sys::{self, Cost, Oid, Path, Var};
+use crate::pg::{LockMode, OpenRel};
 use std::rc::Rc;
 
 /// A table or join whose conditions are all shippable.
@@ -141,7 +141,7 @@ impl ShippedRel {
     pub fn of_base_rel(root: Planner, rel: PlannerRel) -> Self {
         let (entry, tables) = (root.entry(rel), relids!(rel.relids));
         let has_policies = entry.rtekind == pg_sys::RTEKind::RTE_RELATION
-            && OpenRel::table(entry.relid, pg_sys::NoLock).rel().has_policies();
+            && OpenRel::table(entry.relid, LockMode::NoLock).rel().has_policies();
         let (reader, source, filters) = (root.reader(rel), Source::Table, Vec::new());
         Self {
             rel,

@@ -9,7 +9,7 @@ use crate::cluster::exchange;
 use crate::cluster::read::remote_query::{ColumnFormat, RemoteQuery};
 use crate::pg::memory::stack;
 use crate::pg::node::{NodeRef, Planner, Ref};
-use crate::pg::{OpenRel, pg_sys};
+use crate::pg::{LockMode, OpenRel};
 
 /// A clause of conditions that all have to hold, with a leading space; empty if there are none.
 pub fn conjunction(keyword: &str, conditions: &[String]) -> String {
@@ -96,7 +96,7 @@ impl<'a> Select<'a> {
             }
             Source::UnionAll(branches) => {
                 let deparse = |Branch { table, columns }: &Branch| {
-                    let open = OpenRel::table(self.root.entry(table.rel).relid, pg_sys::NoLock);
+                    let open = OpenRel::table(self.root.entry(table.rel).relid, LockMode::NoLock);
                     let output = |(number, column): &(i16, i16)| {
                         format!("{} AS {}", open.rel().sql_column(*column), column_name(*number as usize))
                     };
@@ -108,7 +108,7 @@ impl<'a> Select<'a> {
             Source::Table => {
                 // With a semijoin as its filter, `rel` is a join relation.
                 let table = ShippedRel::of(self.root.base_rels().into_iter().find(|table| table.index() == index)?)?;
-                let open = OpenRel::table(self.root.entry(table.rel).relid, pg_sys::NoLock);
+                let open = OpenRel::table(self.root.entry(table.rel).relid, LockMode::NoLock);
                 let used = self.deparser.columns.iter().filter(|(relation, _)| *relation == index);
                 let columns: Vec<_> = used.map(|(_, column)| open.rel().sql_column(*column)).collect();
                 format!("SELECT {} FROM {}", columns.join(", "), self.table(&table)?)

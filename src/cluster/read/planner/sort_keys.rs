@@ -5,7 +5,7 @@ use crate::cluster::read::remote_query::MergeKey;
 use crate::cluster::shippable;
 use crate::pg::node::{NodeRef, PlannerRel, Ref, child, field, items, relids};
 use crate::pg::pg_sys::{self, NodeTag, Oid, OpExpr, PathKey};
-use crate::pg::{catalog, compat, server};
+use crate::pg::{OidExt, catalog, compat, server};
 use std::ffi::CStr;
 
 #[derive(Clone, Copy)]
@@ -40,7 +40,7 @@ impl Key {
                 && ignores_settings(value)
                 && shippable::is_transferable(kind)
                 && !shippable::contains_oid_alias(kind)
-                && (collation == pg_sys::InvalidOid) == (catalog::type_collation(kind) == pg_sys::InvalidOid);
+                && collation.is_invalid() == catalog::type_collation(kind).is_invalid();
             is_portable.then_some(Self { pathkey, value, operator, collation })
         })
     }
@@ -86,7 +86,7 @@ fn default_operator(kind: Oid, pathkey: Ref<PathKey>) -> Option<Oid> {
     // SAFETY: type cache entries live as long as the process.
     let entry = unsafe { &*pg_sys::lookup_type_cache(kind, wanted as i32) };
     let operator = if compat::is_descending(&pathkey) { entry.gt_opr } else { entry.lt_opr };
-    (entry.btree_opf == pathkey.pk_opfamily && operator != pg_sys::InvalidOid).then_some(operator)
+    (entry.btree_opf == pathkey.pk_opfamily && operator.is_valid()).then_some(operator)
 }
 
 /// Whether all functions of columns are immutable. A setting such as the time zone can change between two fetches from a cursor.

@@ -21,7 +21,7 @@ use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, child, children, field,
 use crate::pg::pg_sys::{self, Path, RelOptKind, RestrictInfo, Var};
 use crate::pg::server;
 use crate::pg::types::text_io;
-use crate::pg::{OpenRel, compat};
+use crate::pg::{LockMode, OidExt, OpenRel, compat};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::ptr::null_mut;
@@ -101,7 +101,7 @@ fn is_expanded_partition(root: Planner, rel: PlannerRel) -> bool {
     rel.reloptkind == RelOptKind::RELOPT_OTHER_MEMBER_REL && {
         // SAFETY: a member of an append relation has its entry in this array.
         let parent = unsafe { (**root.append_rel_array.add(rel.relid as usize)).parent_reloid };
-        parent != pg_sys::InvalidOid && Distribution::of(parent).is_some()
+        parent.is_valid() && Distribution::of(parent).is_some()
     }
 }
 
@@ -133,7 +133,7 @@ impl Table {
     }
 
     fn open(&self) -> OpenRel {
-        OpenRel::table(self.root.entry(self.rel).relid, pg_sys::NoLock)
+        OpenRel::table(self.root.entry(self.rel).relid, LockMode::NoLock)
     }
 
     /// The unsorted scan, then the sorted ones. `scale` is the number of all shards for each local one.

@@ -11,12 +11,12 @@ use crate::cluster::shard_pruning::DistributionKey;
 use crate::cluster::stream;
 use crate::cluster::tables::ddl::alter_table;
 use crate::cluster::tables::dump;
-use crate::pg::OpenRel;
 use crate::pg::catalog::unsharded;
 use crate::pg::error::OrRaise;
 use crate::pg::node::build;
 use crate::pg::node::{NodeRef, Ref, child, field, items};
 use crate::pg::pg_sys::{self, JoinExpr, Query, RTEKind, RangeTblEntry, RangeTblRef, Var};
+use crate::pg::{LockMode, OpenRel};
 use std::ffi::{CStr, CString};
 
 /// Connections between nodes use UTF8.
@@ -127,7 +127,7 @@ fn joined_with_shard(query: Ref<Query>, join: Ref<JoinExpr>) -> Option<Ref<Range
     if join.jointype != pg_sys::JoinType::JOIN_LEFT || !is_partitioned(&table) {
         return None;
     }
-    let parent = OpenRel::table(definition::table_of_shard(shard.relid)?, pg_sys::AccessShareLock);
+    let parent = OpenRel::table(definition::table_of_shard(shard.relid)?, LockMode::AccessShare);
     if Distribution::of(parent.rel().oid())? != Distribution::of(table.relid)? {
         return None;
     }

@@ -5,7 +5,7 @@ use crate::cluster::deparse::template;
 use crate::pg::catalog::{relations, unsharded};
 use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, children, items};
 use crate::pg::pg_sys::{self, RangeTblEntry, Var};
-use crate::pg::{Rel, partition};
+use crate::pg::{LockMode, Rel, partition};
 use pgrx::spi::quote_literal;
 
 /// The pages and rows on the owner, as of its last VACUUM or ANALYZE. An empty table is likely to have grown since.
@@ -77,6 +77,6 @@ fn local_table_oid(table: Rel) -> String {
     };
     format!(
         "CASE tableoid {}END",
-        String::from_iter(partition::family(table.oid(), pg_sys::AccessShareLock).into_iter().map(branch))
+        String::from_iter(partition::family(table.oid(), LockMode::AccessShare).into_iter().map(branch))
     )
 }

@@ -23,7 +23,7 @@ use crate::pg::catalog::unsharded;
 use crate::pg::memory::stack;
 use crate::pg::node::{NodeRef, Planner, Ref, child, field, items};
 use crate::pg::pg_sys::{self, CmdType, Oid, Query, RTEKind, RangeTblEntry, SubLink, SubLinkType};
-use crate::pg::{OpenRel, compat, server};
+use crate::pg::{LockMode, OpenRel, compat, server};
 use std::collections::HashMap;
 
 /// Replaces the largest queries of a statement that gain from running on the nodes.
@@ -177,7 +177,7 @@ fn common_placement(query: Ref<Query>) -> Option<(RemoteQuery, HashMap<Oid, Dist
             }
             _ => return None,
         }
-        base.may_write |= is_locked || OpenRel::table(entry.relid, pg_sys::NoLock).rel().has_policies();
+        base.may_write |= is_locked || OpenRel::table(entry.relid, LockMode::NoLock).rel().has_policies();
     }
     Some((base, keys))
 }

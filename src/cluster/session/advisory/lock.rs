@@ -1,5 +1,6 @@
 //! A user's advisory lock, and its entry in this server's lock table.
 
+use crate::pg::LockMode;
 use crate::pg::pg_sys::{self, LOCKMODE, LOCKTAG};
 use crate::pg::server::database;
 use serde::{Deserialize, Serialize};
@@ -53,7 +54,7 @@ impl Lock {
     }
 
     fn mode(self) -> LOCKMODE {
-        (if self.is_shared { pg_sys::ShareLock } else { pg_sys::ExclusiveLock }) as LOCKMODE
+        (if self.is_shared { LockMode::Share } else { LockMode::Exclusive }) as LOCKMODE
     }
 
     /// False if it is unavailable and `waits` is false.

@@ -10,7 +10,7 @@ use crate::cluster::settings::Scope;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::tracked_local;
 use crate::pg::storage::locks::Lock;
-use crate::pg::{OpenRel, pg_sys, server};
+use crate::pg::{LockMode, OidExt, OpenRel, pg_sys, server};
 use pgrx::IntoDatum;
 use std::cell::RefCell;
 use std::collections::HashSet;
@@ -79,7 +79,7 @@ pub fn write() -> Result<(), OrochiError> {
         pending.list.iter().skip(first).map(|(_, notification)| notification.clone()).collect()
     });
     let Some(map) = session::cluster_for(Scope::Cluster).filter(|_| !new.is_empty()) else { return Ok(()) };
-    subscribers::sending_lock().acquire(pg_sys::ShareLock);
+    subscribers::sending_lock().acquire(LockMode::Share);
     for node in map.others() {
         let channels = Subscription::of(node.id).channels();
         let wanted: Vec<&Notification> =
@@ -99,7 +99,7 @@ fn insert(node: NodeId, notifications: &str) -> Result<(), OrochiError> {
         let schema = pg_sys::get_namespace_oid(c"orochi_internal".as_ptr(), true);
         pg_sys::get_relname_relid(c"notification_outbox".as_ptr(), schema)
     };
-    let table = (table != pg_sys::InvalidOid).then(|| OpenRel::table(table, pg_sys::RowExclusiveLock));
+    let table = table.is_valid().then(|| OpenRel::table(table, LockMode::RowExclusive));
     // SAFETY: the descriptor is valid while the table is open.
     let table =
         table.filter(|table| unsafe { (*table.rel().desc()).natts } == 4).ok_or_else(|| OrochiError::NoSuchObject {
@@ -126,7 +126,7 @@ fn insert(node: NodeId, notifications: &str) -> Result<(), OrochiError> {
 /// Call once the participants have prepared. [`await_participants`] then waits for this transaction.
 pub fn mark_committing() {
     if !connection::in_transaction().is_empty() {
-        Lock::advisory(COMMITTING_LOCK_CLASS).acquire(pg_sys::ShareLock);
+        Lock::advisory(COMMITTING_LOCK_CLASS).acquire(LockMode::Share);
     }
 }
 

@@ -1,5 +1,6 @@
 //! The built-in functions that are redirected, and their replacements in `orochi_internal`.
 
+use crate::pg::OidExt;
 use crate::pg::catalog::Function;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{self, BYTEAOID, INT4OID, INT8OID, OIDOID, Oid, TEXTOID};
@@ -199,5 +200,5 @@ impl Builtin {
 }
 
 pub fn internal_function(name: &CStr, arguments: &[Oid]) -> Option<Oid> {
-    Some(Function::find(c"orochi_internal", name, arguments)).filter(|found| *found != pg_sys::InvalidOid)
+    Function::find(c"orochi_internal", name, arguments).valid()
 }

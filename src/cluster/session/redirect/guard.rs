@@ -6,6 +6,7 @@
 use super::builtins::{Builtin, Family};
 use crate::cluster::connection::participant;
 use crate::cluster::{sequence_home, sequence_values, session};
+use crate::pg::OidExt;
 use crate::pg::catalog::object_access;
 use crate::pg::error::{OrochiError, error_fields};
 use crate::pg::pg_sys::{self, Oid};
@@ -26,7 +27,7 @@ pub fn has_seen_nextval() -> bool {
 pub fn install() {
     #[pg_guard]
     extern "C-unwind" fn install_in_member() {
-        if database::current() != pg_sys::InvalidOid && super::is_member() {
+        if database::current().is_valid() && super::is_member() {
             object_access::watch_function_calls(on_call);
             // SAFETY: only marks plans as invalid. Those from before the server joined have the original calls.
             unsafe { pg_sys::ResetPlanCache() };

@@ -9,7 +9,7 @@ use crate::pg::access::sequence::{self, Name, State};
 use crate::pg::catalog::relations;
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::pg_sys::{self, Oid};
-use crate::pg::{OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server};
 use pgrx::prelude::*;
 use serde::{Deserialize, Serialize};
 use std::sync::OnceLock;
@@ -55,9 +55,9 @@ pub fn lock(sequence: Oid) -> Option<NodeId> {
     sequence_home::node_of(sequence)?;
     // A stronger lock on a parked copy would deadlock with ALTER SEQUENCE, which locks the nodes one by one.
     let is_remote = sequence_home::remote_node_of(sequence).is_some();
-    drop(OpenRel::table(sequence, if is_remote { pg_sys::AccessShareLock } else { pg_sys::RowExclusiveLock }));
+    drop(OpenRel::table(sequence, if is_remote { LockMode::AccessShare } else { LockMode::RowExclusive }));
     if is_remote && sequence_home::remote_node_of(sequence).is_none() {
-        drop(OpenRel::table(sequence, pg_sys::RowExclusiveLock));
+        drop(OpenRel::table(sequence, LockMode::RowExclusive));
     }
     sequence_home::remote_node_of(sequence)
 }
@@ -114,7 +114,7 @@ fn execute(sequence: Oid, operation: Operation) -> Result<(Vec<i64>, State), Oro
 }
 
 fn execute_here(oid: Oid, operation: Operation) -> Reply {
-    drop(OpenRel::table(oid, pg_sys::RowExclusiveLock));
+    drop(OpenRel::table(oid, LockMode::RowExclusive));
     if let Some(home) = sequence_home::remote_node_of(oid) {
         return Reply::MovedTo(home);
     }

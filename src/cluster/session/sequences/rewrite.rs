@@ -3,6 +3,7 @@
 use crate::cluster::sequence_home;
 use crate::cluster::session::redirect;
 use crate::cluster::session::redirect::builtins::{self, Builtin};
+use crate::pg::LockMode;
 use crate::pg::error::error_fields;
 use crate::pg::node::{NodeRef, Ref, build, items};
 use crate::pg::pg_sys::{self, FuncExpr, NextValueExpr, NodeTag, Oid, Query, RTEKind, Var};
@@ -79,7 +80,7 @@ unsafe fn replace_scans(query: Ref<Query>) {
     for (index, entry) in (1..).zip(items!(query.rtable, RangeTblEntry)) {
         if entry.rtekind != RTEKind::RTE_RELATION
             || entry.relkind as u8 != pg_sys::RELKIND_SEQUENCE
-            || entry.rellockmode != pg_sys::AccessShareLock as i32
+            || entry.rellockmode != LockMode::AccessShare.raw()
             || sequence_home::node_of(entry.relid).is_none()
             || query
                 .node()

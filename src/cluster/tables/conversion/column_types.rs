@@ -3,14 +3,14 @@
 use crate::cluster::tables::relocation::stored_columns;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{self, Oid};
-use crate::pg::{OpenRel, catalog};
+use crate::pg::{LockMode, OpenRel, catalog};
 use pgrx::PgSqlErrorCode;
 
 /// Their text is ambiguous if the name is overloaded.
 const AMBIGUOUS: [Oid; 2] = [pg_sys::REGPROCOID, pg_sys::REGOPEROID];
 
 pub fn check(table: Oid) -> Result<(), OrochiError> {
-    let table = OpenRel::table(table, pg_sys::AccessShareLock);
+    let table = OpenRel::table(table, LockMode::AccessShare);
     let table = table.rel();
     for column in stored_columns(table) {
         let (detail, hint) = if catalog::type_contains(column.atttypid, &AMBIGUOUS) {

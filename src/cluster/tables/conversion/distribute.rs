@@ -22,7 +22,7 @@ use crate::pg::partition::{self, HashKey};
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::owner_code;
 use crate::pg::server::shmem;
-use crate::pg::{OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server};
 use pgrx::{Spi, spi};
 use std::ffi::CStr;
 
@@ -42,7 +42,7 @@ pub struct Layout<'a> {
 impl Layout<'_> {
     /// The number of the distribution column, which differs between partitions; 0 without one.
     pub fn column_in(&self, table: Oid) -> pg_sys::AttrNumber {
-        self.column.map_or(0, |name| OpenRel::table(table, pg_sys::NoLock).rel().column_number(name))
+        self.column.map_or(0, |name| OpenRel::table(table, LockMode::NoLock).rel().column_number(name))
     }
 
     pub fn distribution(&self) -> Distribution {
@@ -81,7 +81,7 @@ const PARTITIONED: [Obstacle; 2] = [
 
 /// Locks a table of the current user's that is about to be converted.
 pub fn lock_local(table: Oid) {
-    let open = OpenRel::owned(table, pg_sys::AccessExclusiveLock);
+    let open = OpenRel::owned(table, LockMode::AccessExclusive);
     if Distribution::of(table).is_some() {
         OrochiError::DuplicateObject { what: format!("table \"{}\" is already distributed", open.rel().name()) }
             .raise();
@@ -99,7 +99,7 @@ pub fn distribute(
         OrochiError::NotPreloaded.raise();
     }
     lock_local(table);
-    let family = column.map(|name| key::family(OpenRel::table(table, pg_sys::NoLock).rel(), name)).transpose()?;
+    let family = column.map(|name| key::family(OpenRel::table(table, LockMode::NoLock).rel(), name)).transpose()?;
     let (shards, group) = request.group(table, family)?;
     let is_unsharded = column.is_none()
         && unsharded::are_supported()
@@ -132,7 +132,7 @@ pub fn run_confined(
 
 /// Distributes a locked table, and then each of its partitions.
 pub fn convert(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
-    let (mut members, is_hypertable) = (partition::family(table, pg_sys::AccessExclusiveLock), hypertable::is(table));
+    let (mut members, is_hypertable) = (partition::family(table, LockMode::AccessExclusive), hypertable::is(table));
     if is_hypertable {
         members.truncate(1);
     } else if layout.is_unsharded {
@@ -174,7 +174,7 @@ pub fn make_logged(table: Oid) -> Result<(), spi::Error> {
 }
 
 fn is_partitioned(table: Oid) -> bool {
-    OpenRel::table(table, pg_sys::NoLock).rel().is_partitioned()
+    OpenRel::table(table, LockMode::NoLock).rel().is_partitioned()
 }
 
 /// Checks a table before any rows move. Returns the result of [`set_aside`].
@@ -232,7 +232,7 @@ fn convert_leaf(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
 
 /// Copies the rows of `source` into one table for each shard of `table`. `column` is the distribution column of `source`.
 pub fn split_rows(source: OpenRel, table: Oid, column: pg_sys::AttrNumber, parts: &[Oid]) {
-    let open = OpenRel::table(table, pg_sys::NoLock);
+    let open = OpenRel::table(table, LockMode::NoLock);
     let key =
         HashKey::of(open.rel()).ok_or_else(|| OrochiError::Internal("the table has no hash key".into())).or_raise();
     moving::move_rows(source, open.rel().owner(), &Shards { table, key, column, parts });
@@ -252,7 +252,7 @@ fn set_aside(table: Oid) -> Result<Option<String>, spi::Error> {
         ) changes (remove, restore)",
         storage::PARAMETERS
     );
-    let name = OpenRel::table(table, pg_sys::NoLock).rel().sql_name();
+    let name = OpenRel::table(table, LockMode::NoLock).rel().sql_name();
     server::with_portable_settings(|| {
         let (remove, restore) = Spi::get_two_with_args::<String, String>(&query, &[name.into()])?;
         let restore = restore.map(|statements| operator_schemas::wrap(table, statements));

@@ -8,11 +8,11 @@ use crate::cluster::tables::ddl_propagation::{AllNodes, ask, run_on};
 use crate::cluster::tables::recreate::table_ddl;
 use crate::cluster::tables::{SYSTEM, relocation, sequences};
 use crate::partitioning::convert::oids;
-use crate::pg::OpenRel;
 use crate::pg::catalog::{self, relations};
 use crate::pg::error::{OrRaise, OrochiError, done};
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::{self, owner_code};
+use crate::pg::{LockMode, OpenRel};
 use pgrx::PgSqlErrorCode;
 use std::ffi::CString;
 use std::rc::Rc;
@@ -80,7 +80,7 @@ pub fn share_lookup_tables(nodes: &AllNodes) {
     server::with_system_names(|| {
         for (extension, name) in LOOKUP_TABLES {
             for table in done(oids(&format!("{MEMBERS} AND c.relname = $2"), &[extension.into(), name.into()])) {
-                if OpenRel::table(table, pg_sys::AccessShareLock).rel().is_new_in_transaction()
+                if OpenRel::table(table, LockMode::AccessShare).rel().is_new_in_transaction()
                     && Distribution::of(table).is_none()
                     && server::owns(table)
                 {
@@ -106,7 +106,7 @@ pub fn before_update(extension: &str, nodes: &AllNodes) -> Result<Vec<Oid>, Oroc
                 hint: Some("Update it on each node with orochi.enable_ddl_propagation off."),
             });
         }
-        drop(OpenRel::owned(table, pg_sys::AccessExclusiveLock));
+        drop(OpenRel::owned(table, LockMode::AccessExclusive));
         nodes.run(&format!("LOCK TABLE {name}; SECURITY LABEL FOR orochi_cluster ON TABLE {name} IS NULL"), SYSTEM)?;
         definition::set_label(table, None);
     }

@@ -18,9 +18,9 @@ use crate::pg::executor::select;
 use crate::pg::memory::ScratchContext;
 use crate::pg::partition;
 use crate::pg::partition::repartition::{self, Strategy};
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, owner_code};
-use crate::pg::{OpenRel, compat};
+use crate::pg::{LockMode, OpenRel, compat};
 use pgrx::{PgSqlErrorCode, spi};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -51,7 +51,7 @@ impl Part {
             Some(node) => server::as_superuser(|| {
                 owner_code::confine_table(target, || relocation::fetch_rows(node, &self.name, target))
             }),
-            None => relocation::copy_locally(OpenRel::table(self.oid.into(), pg_sys::NoLock).rel(), target),
+            None => relocation::copy_locally(OpenRel::table(self.oid.into(), LockMode::NoLock).rel(), target),
         }
         .or_raise();
     }
@@ -118,7 +118,7 @@ impl Shards {
     /// Copies the rows. The table must have lost its label here, and still exist on the other nodes.
     pub fn gather(&self) -> Result<(), spi::Error> {
         for leaf in partition::leaves(self.table) {
-            write_buffer::settle(OpenRel::table(leaf, pg_sys::AccessExclusiveLock).rel());
+            write_buffer::settle(OpenRel::table(leaf, LockMode::AccessExclusive).rel());
         }
         owner_code::confine_table(self.table, || {
             if hypertable::is(self.table) { self.fill_chunks() } else { self.fill_table() }
@@ -144,14 +144,14 @@ impl Shards {
         chunks.iter().zip(filled).try_for_each(|(Chunk { first, next, .. }, chunk)| {
             let _scratch = ScratchContext::enter();
             let bounds = hypertable::range([first.as_deref(), next.as_deref()]);
-            part::attach(OpenRel::table(table, pg_sys::NoLock).rel(), chunk, &bounds)
+            part::attach(OpenRel::table(table, LockMode::NoLock).rel(), chunk, &bounds)
         })
     }
 
     fn fill_chunk(&self, chunk: &Chunk) -> Result<Oid, spi::Error> {
         let _scratch = ScratchContext::enter();
         let leaves = Vec::from_iter(chunk.leaves.iter().map(|position| &self.leaves[*position]));
-        let (open, is_columnar) = (OpenRel::table(self.table, pg_sys::NoLock), are_columnar(leaves.iter().copied()));
+        let (open, is_columnar) = (OpenRel::table(self.table, LockMode::NoLock), are_columnar(leaves.iter().copied()));
         let method = if is_columnar { "columnar" } else { "heap" };
         let new = part::create(open.rel(), &open.rel().c_name(), &leaves[0].suffix, Some(method));
         part::inherit_not_valid(self.table, new)?;

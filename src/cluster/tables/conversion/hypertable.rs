@@ -24,7 +24,7 @@ use crate::pg::partition::repartition::{self, Strategy};
 use crate::pg::partition::{self, ddl, stand_in};
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{OpenRel, compat, server};
+use crate::pg::{LockMode, OpenRel, compat, server};
 use pgrx::prelude::*;
 use pgrx::spi::{self, quote_literal};
 
@@ -45,7 +45,7 @@ const OBSTACLES: [Obstacle; 2] = [
 
 pub fn is(table: Oid) -> bool {
     label::get(table, 0, label::HYPERTABLE).is_some()
-        && OpenRel::table(table, pg_sys::AccessShareLock).rel().is_partitioned()
+        && OpenRel::table(table, LockMode::AccessShare).rel().is_partitioned()
 }
 
 /// The lower and upper bound of a chunk as text; `None` where it is unbounded.
@@ -54,7 +54,7 @@ type Bounds<'a> = [Option<&'a str>; 2];
 /// The table and its chunks must be locked.
 pub fn convert(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
     obstacles::check_all(&OBSTACLES, table, 0, &TARGET)?;
-    let open = OpenRel::table(table, pg_sys::NoLock);
+    let open = OpenRel::table(table, LockMode::NoLock);
     let name = open.rel().sql_name();
     let missing = || OrochiError::Internal(format!("hypertable {name} has no time column"));
     let time = partition::range_column(open.rel()).ok_or_else(missing).or_raise();
@@ -69,7 +69,7 @@ pub fn convert(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
     for (chunk, _) in &chunks {
         let _scratch = ScratchContext::enter();
         reshape::drop_derived_keys(*chunk)?;
-        let chunk = OpenRel::table(*chunk, pg_sys::NoLock).rel().sql_name();
+        let chunk = OpenRel::table(*chunk, LockMode::NoLock).rel().sql_name();
         ddl::execute(&format!("ALTER TABLE {name} DETACH PARTITION {chunk}"));
     }
     repartition::replace_key(table, Strategy::Hash, layout.column_in(table), FUNCTION);
@@ -101,9 +101,9 @@ fn split_chunk(
     elsewhere: &RemoteTable,
 ) -> Result<(), spi::Error> {
     let _scratch = ScratchContext::enter();
-    let source = OpenRel::table(chunk, pg_sys::NoLock);
+    let source = OpenRel::table(chunk, LockMode::NoLock);
     let method = if am::is_columnar(source.rel().raw()) { "columnar" } else { "heap" };
-    let (name, stem) = (source.rel().name(), OpenRel::table(table, pg_sys::NoLock).rel().name() + "_");
+    let (name, stem) = (source.rel().name(), OpenRel::table(table, LockMode::NoLock).rel().name() + "_");
     let suffix = name.strip_prefix(&stem).unwrap_or(&name);
     let created_at = label::get(chunk, 0, label::HYPERTABLE);
     let parts: Vec<_> = (0..layout.shards).map(|shard| create(table, shard, method, suffix)).collect();
@@ -140,7 +140,7 @@ fn create(table: Oid, shard: u32, method: &str, suffix: &str) -> Oid {
     /// PostgreSQL shortens only the stem of a generated name.
     const MAX_SUFFIX_BYTES: usize = 32;
     let _scratch = ScratchContext::enter();
-    let open = OpenRel::owned(table, pg_sys::ShareUpdateExclusiveLock);
+    let open = OpenRel::owned(table, LockMode::ShareUpdateExclusive);
     let suffix = (suffix.len().saturating_sub(MAX_SUFFIX_BYTES)..=suffix.len()).find_map(|start| suffix.get(start..));
     part::create(
         open.rel(),
@@ -152,7 +152,7 @@ fn create(table: Oid, shard: u32, method: &str, suffix: &str) -> Oid {
 
 fn attach(table: Oid, shard: u32, chunk: Oid, bounds: Bounds) -> Result<(), spi::Error> {
     let _scratch = ScratchContext::enter();
-    let lock = pg_sys::ShareUpdateExclusiveLock;
+    let lock = LockMode::ShareUpdateExclusive;
     let open = OpenRel::owned(table, lock);
     let parent = match Distribution::of(table) {
         Some(Distribution::Hash { shards, .. }) => partition::by_remainder(open.rel(), shard, shards),
@@ -166,7 +166,7 @@ fn attach(table: Oid, shard: u32, chunk: Oid, bounds: Bounds) -> Result<(), spi:
         let what = format!("this node has no shard {shard} of \"{}\" that is partitioned by time", open.rel().name());
         OrochiError::WrongObject { what }.raise()
     };
-    if am::is_columnar(OpenRel::owned(chunk, pg_sys::AccessExclusiveLock).rel().raw()) {
+    if am::is_columnar(OpenRel::owned(chunk, LockMode::AccessExclusive).rel().raw()) {
         // Full and sorted stripes, as compress_chunk() leaves them.
         compat::rewrite(chunk);
     }

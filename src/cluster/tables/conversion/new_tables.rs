@@ -8,12 +8,12 @@ use crate::cluster::tables::ddl_propagation::AllNodes;
 use crate::cluster::tables::group::{self, GroupRequest};
 use crate::cluster::tables::unsharded;
 use crate::cluster::tables::{key, partitions};
-use crate::pg::catalog;
 use crate::pg::error::OrRaise;
 use crate::pg::node::{Ref, items, parse_tree};
 use crate::pg::pg_sys::{self, Node, NodeTag, Oid};
 use crate::pg::server::session_settings;
 use crate::pg::server::{self, database};
+use crate::pg::{OidExt, catalog};
 use crate::workers::EXTENSION;
 use pgrx::guc::{GucContext, GucFlags, GucRegistry, GucSetting, PostgresGucEnum};
 use pgrx::spi;
@@ -96,13 +96,13 @@ impl NewTable {
                 name: CStr::from_ptr((*name).relname).into(),
                 parent,
             };
-            if pg_sys::isTempNamespace(table.schema) || table.oid() != pg_sys::InvalidOid {
+            if pg_sys::isTempNamespace(table.schema) || table.oid().is_valid() {
                 return None;
             }
             drop(AllNodes::begin().or_raise());
             // Another session may have created it during the wait.
             pg_sys::AcceptInvalidationMessages();
-            (table.oid() == pg_sys::InvalidOid).then_some(table)
+            table.oid().is_invalid().then_some(table)
         }
     }
 

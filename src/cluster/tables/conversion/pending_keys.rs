@@ -13,9 +13,9 @@ use crate::partitioning::convert::{oids, one};
 use crate::partitioning::moving;
 use crate::pg::catalog::constraints;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
 use crate::pg::server::owner_code;
-use crate::pg::{OpenRel, partition, server};
+use crate::pg::{LockMode, OpenRel, partition, server};
 use pgrx::prelude::*;
 use pgrx::spi::{self, quote_identifier, quote_literal};
 
@@ -39,12 +39,12 @@ fn is_local(table: Oid) -> bool {
 }
 
 fn name(table: Oid) -> String {
-    OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_name()
+    OpenRel::table(table, LockMode::AccessShare).rel().sql_name()
 }
 
 /// The other table of a key may belong to another role.
 fn as_owner_of<R>(table: Oid, body: impl FnOnce() -> R) -> R {
-    let owner = OpenRel::table(table, pg_sys::AccessShareLock).rel().owner();
+    let owner = OpenRel::table(table, LockMode::AccessShare).rel().owner();
     if server::owns(table) { owner_code::confine(owner, body) } else { server::as_user(owner, body) }
 }
 
@@ -138,8 +138,8 @@ impl Guard {
 }
 
 fn has_rows(table: Oid) -> bool {
-    drop(OpenRel::table(table, pg_sys::ShareRowExclusiveLock));
-    partition::family(table, pg_sys::ShareRowExclusiveLock);
+    drop(OpenRel::table(table, LockMode::ShareRowExclusive));
+    partition::family(table, LockMode::ShareRowExclusive);
     partition::leaves(table).into_iter().any(moving::has_rows)
 }
 
@@ -213,7 +213,7 @@ pub fn remove_obsolete() -> Result<(), spi::Error> {
 
 /// The names of the tables that pending keys link with a table or its partitions.
 fn awaited_by(table: Oid) -> Result<Option<String>, spi::Error> {
-    let members = partition::family(table, pg_sys::NoLock);
+    let members = partition::family(table, LockMode::NoLock);
     let guards = Guard::all()?.into_iter().filter(|guard| members.contains(&guard.table));
     let names: std::collections::BTreeSet<_> =
         guards.filter_map(|guard| Some(name(guard.key?.other_than(guard.table)))).collect();

@@ -10,9 +10,9 @@ use crate::cluster::tables::recreate::{attachments, grantors};
 use crate::cluster::tables::replication::Handover;
 use crate::cluster::tables::{SYSTEM, relocation, sequences};
 use crate::partitioning::obstacles::ConversionTarget;
-use crate::pg::OpenRel;
 use crate::pg::error::OrRaise;
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
+use crate::pg::{LockMode, OpenRel};
 use pgrx::spi;
 use std::rc::Rc;
 
@@ -45,7 +45,7 @@ fn replicate(table: Oid, nodes: &AllNodes) -> Result<(), spi::Error> {
     let sequences = sequences::export(nodes, table);
     let links: Vec<Rc<Link>> = nodes.others().cloned().collect();
     let ddl = TableDdl::of(table, &table_ddl::clauses(table)?)?;
-    let name = OpenRel::table(table, pg_sys::NoLock).rel().sql_name();
+    let name = OpenRel::table(table, LockMode::NoLock).rel().sql_name();
     nodes.run(&ddl.table, SYSTEM).or_raise();
     relocation::send_table(table, &name, &links).or_raise();
     // With the label, rows would be for all nodes.

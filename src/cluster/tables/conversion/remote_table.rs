@@ -12,10 +12,10 @@ use crate::cluster::tables::recreate::grantors;
 use crate::cluster::tables::recreate::table_ddl::{self, TableDdl};
 use crate::cluster::tables::unsharded::{self, Rows};
 use crate::cluster::tables::{SYSTEM, TARGET, relocation, sequences};
-use crate::pg::OpenRel;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::partition::stand_in;
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
+use crate::pg::{LockMode, OidExt, OpenRel};
 use pgrx::spi;
 use std::ffi::CString;
 use std::rc::Rc;
@@ -49,7 +49,7 @@ impl<'a> RemoteTable<'a> {
         let places = map.groups.get(&layout.group).filter(|places| places.len() == layout.shards as usize).cloned();
         let places =
             places.ok_or_else(|| OrochiError::Internal(format!("group {} has no nodes", layout.group))).or_raise();
-        let name = OpenRel::table(table, pg_sys::NoLock).rel().sql_name();
+        let name = OpenRel::table(table, LockMode::NoLock).rel().sql_name();
         let ddl = TableDdl::of(table, &table_ddl::clauses(table)?)?;
         for link in nodes.others() {
             let label = label(table, &layout.label(Rows::here_if(places.contains(&link.node().id))));
@@ -67,7 +67,7 @@ impl<'a> RemoteTable<'a> {
     pub fn create_shard(&self, shard: u32, method: &str, part: Oid) {
         let Some(link) = self.link(shard) else { return };
         let created = self.call(link, "create_shard($1, $3, $2)", shard, &[Some(method)]);
-        if part != pg_sys::InvalidOid {
+        if part.is_valid() {
             hand_over(part, &created, link);
         }
         self.call(link, "attach_shard($1, $3, $2)", shard, &[Some(&created)]);

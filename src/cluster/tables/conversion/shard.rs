@@ -5,9 +5,9 @@ use crate::partitioning::part;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server};
 use pgrx::prelude::*;
 use pgrx::spi;
 
@@ -15,20 +15,20 @@ use pgrx::spi;
 pub fn create(table: Oid, method: &str, number: u32) -> Oid {
     // What PostgreSQL leaves behind for each partition grows with their number.
     let _scratch = ScratchContext::enter();
-    let open = OpenRel::table(table, pg_sys::ShareUpdateExclusiveLock);
+    let open = OpenRel::table(table, LockMode::ShareUpdateExclusive);
     part::create(open.rel(), &open.rel().c_name(), &format!("shard_{number}"), Some(method))
 }
 
 /// Makes such a table a shard, and looks whether its rows belong there.
 pub fn attach(table: Oid, shard: Oid, shards: u32, number: u32) -> Result<(), spi::Error> {
     let _scratch = ScratchContext::enter();
-    let open = OpenRel::table(table, pg_sys::ShareUpdateExclusiveLock);
+    let open = OpenRel::table(table, LockMode::ShareUpdateExclusive);
     part::attach(open.rel(), shard, &format!("WITH (MODULUS {shards}, REMAINDER {number})"))
 }
 
 /// The number of shards of a table that its owner is about to change.
 fn owned(table: Oid) -> u32 {
-    drop(OpenRel::owned(table, pg_sys::ShareUpdateExclusiveLock));
+    drop(OpenRel::owned(table, LockMode::ShareUpdateExclusive));
     let Some(Distribution::Hash { shards, .. }) =
         Distribution::of(table).filter(|_| !crate::cluster::tables::unsharded::is(table))
     else {
@@ -60,6 +60,6 @@ CREATE FUNCTION orochi_internal.attach_shard(table_name regclass, part regclass,
 fn attach_shard(table_name: RegClass, part: RegClass, shard: i32) {
     server::forbid_if_read_only(c"orochi_internal.attach_shard()");
     let shards = owned(table_name.0);
-    drop(OpenRel::owned(part.0, pg_sys::AccessExclusiveLock));
+    drop(OpenRel::owned(part.0, LockMode::AccessExclusive));
     done(server::with_system_names(|| attach(table_name.0, part.0, shards, shard.unsigned_abs())));
 }

@@ -21,7 +21,7 @@ use crate::pg::partition::repartition::cached_key;
 use crate::pg::partition::{self, HashKey};
 use crate::pg::pg_sys::{self, AlterTableType, ConstrType, Node, NodeTag, Oid, PlannedStmt};
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server};
 use pgrx::prelude::*;
 use pgrx::spi;
 
@@ -43,7 +43,7 @@ pub unsafe extern "C-unwind" fn execute_with_any_keys(statement: *mut PlannedStm
         if !may_be_one || unsharded::is(table) || server::in_recovery() || !server::owns(table) {
             return false;
         }
-        pg_sys::LockRelationOid(table, lock as pg_sys::LOCKMODE);
+        pg_sys::LockRelationOid(table, lock.raw());
         let members = partition::family(table, lock);
         let mut tables = definition::shard_parents(table);
         tables.retain(|table| {
@@ -63,14 +63,14 @@ pub unsafe extern "C-unwind" fn execute_with_any_keys(statement: *mut PlannedStm
 ///
 /// # Safety
 /// `node` must be a valid ALTER TABLE or CREATE INDEX statement.
-unsafe fn indexed_table(node: *mut Node) -> Option<(Oid, u32)> {
+unsafe fn indexed_table(node: *mut Node) -> Option<(Oid, LockMode)> {
     const WITH_INDEX: [ConstrType::Type; 3] =
         [ConstrType::CONSTR_PRIMARY, ConstrType::CONSTR_UNIQUE, ConstrType::CONSTR_EXCLUSION];
     // SAFETY: the tag, or the type of a command, proves each cast.
     unsafe {
         if (*node).type_ == NodeTag::T_IndexStmt {
             let index = &*node.cast::<pg_sys::IndexStmt>();
-            return (index.unique && !index.concurrent).then(|| (named::relation(index.relation), pg_sys::ShareLock));
+            return (index.unique && !index.concurrent).then(|| (named::relation(index.relation), LockMode::Share));
         }
         let alter = &*node.cast::<pg_sys::AlterTableStmt>();
         let name =
@@ -83,7 +83,7 @@ unsafe fn indexed_table(node: *mut Node) -> Option<(Oid, u32)> {
                 AlterTableType::AT_AttachPartition => Some((*(*command).def.cast::<pg_sys::PartitionCmd>()).name),
                 _ => None,
             })?;
-        Some((named::relation(name), pg_sys::AccessExclusiveLock))
+        Some((named::relation(name), LockMode::AccessExclusive))
     }
 }
 

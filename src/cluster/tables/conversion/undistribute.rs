@@ -14,8 +14,8 @@ use crate::partitioning::obstacles::{ConversionTarget, Obstacle, check_all};
 use crate::partitioning::parts::Conversion;
 use crate::pg::catalog::{label, relations::sql_name};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::pg_sys::{self, Oid};
-use crate::pg::{OpenRel, partition, server};
+use crate::pg::pg_sys::Oid;
+use crate::pg::{LockMode, OpenRel, partition, server};
 use pgrx::{Spi, spi};
 
 pub const TARGET: ConversionTarget = ConversionTarget { table: "a local table", column: "the distribution column" };
@@ -73,9 +73,9 @@ fn lock(table: Oid, nodes: Option<&AllNodes>) -> Result<Vec<Oid>, spi::Error> {
     } else {
         lock()?
     }
-    let mut tables = partition::family(table, pg_sys::NoLock);
+    let mut tables = partition::family(table, LockMode::NoLock);
     tables.retain(|member| Distribution::of(*member).is_some());
-    tables.iter().for_each(|member| drop(OpenRel::owned(*member, pg_sys::AccessExclusiveLock)));
+    tables.iter().for_each(|member| drop(OpenRel::owned(*member, LockMode::AccessExclusive)));
     Ok(tables)
 }
 

@@ -9,7 +9,7 @@ use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{self, Node, NodeTag, Oid};
 use crate::pg::server::owner_code;
-use crate::pg::{OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server};
 use pgrx::prelude::*;
 use pgrx::spi;
 
@@ -41,9 +41,9 @@ pub fn guard() -> Result<(), spi::Error> {
 }
 
 fn guard_table(table: Oid) -> Result<(), spi::Error> {
-    let name = OpenRel::table(table, pg_sys::ShareRowExclusiveLock).rel().sql_name();
+    let name = OpenRel::table(table, LockMode::ShareRowExclusive).rel().sql_name();
     // Only row triggers also fire for writes that name a partition.
-    let is_partitioned = OpenRel::table(table, pg_sys::NoLock).rel().is_partitioned();
+    let is_partitioned = OpenRel::table(table, LockMode::NoLock).rel().is_partitioned();
     let (timing, level) = if is_partitioned { ("AFTER", "ROW") } else { ("BEFORE", "STATEMENT") };
     let create = format!(
         "CREATE OR REPLACE TRIGGER {GUARD} {timing} INSERT OR UPDATE ON {name} FOR EACH {level} EXECUTE FUNCTION orochi_internal.wait_for_distribution();
@@ -71,7 +71,7 @@ pub fn release(table: Oid) -> Result<(), spi::Error> {
     let guarded = "SELECT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = $1 AND tgname = 'orochi_waits')";
     server::with_system_names(|| {
         if Spi::get_one_with_args::<bool>(guarded, &[table.into()])? == Some(true) {
-            let name = OpenRel::table(table, pg_sys::NoLock).rel().sql_name();
+            let name = OpenRel::table(table, LockMode::NoLock).rel().sql_name();
             Spi::run(&format!("DROP TRIGGER {GUARD} ON {name}"))?;
         }
         Ok(())

@@ -8,7 +8,7 @@ use crate::pg::error::OrochiError;
 use crate::pg::error::done;
 use crate::pg::node::{NodeRef, Ref, items, list_of, object_names, parse_tree};
 use crate::pg::pg_sys::{self, List, Node, NodeTag, ObjectType::*, RangeVar};
-use crate::pg::server;
+use crate::pg::{OidExt, server};
 use pgrx::{PgSqlErrorCode, Spi, pg_guard};
 
 /// Tables that this node has for itself, with their columns.
@@ -112,7 +112,7 @@ unsafe fn keep_existing(statement: NodeRef) -> bool {
         } else if let Some(grant) = statement.cast::<pg_sys::GrantRoleStmt>() {
             let exists = |name: NodeRef| {
                 let name = name.cast::<pg_sys::AccessPriv>().filter(|name| !name.priv_name.is_null());
-                name.is_none_or(|name| pg_sys::get_role_oid(name.priv_name, true) != pg_sys::InvalidOid)
+                name.is_none_or(|name| pg_sys::get_role_oid(name.priv_name, true).is_valid())
             };
             keep(&raw mut (*grant.raw()).grantee_roles, &is_role)
                 && keep(&raw mut (*grant.raw()).granted_roles, &exists)

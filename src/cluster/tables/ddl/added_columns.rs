@@ -18,7 +18,7 @@ use crate::pg::error::OrochiError;
 use crate::pg::node::{NodeRef, Ref, items};
 use crate::pg::pg_sys::{self, AlterTableCmd, AlterTableType, Node, Oid};
 use crate::pg::server::{self, owner_code};
-use crate::pg::{OpenRel, Rel};
+use crate::pg::{LockMode, OpenRel, Rel};
 use pgrx::spi::quote_literal;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -51,13 +51,13 @@ impl Backfill {
             return None;
         }
         server::forbid_if_read_only(c"ALTER TABLE");
-        drop(OpenRel::owned(table, pg_sys::AccessExclusiveLock));
+        drop(OpenRel::owned(table, LockMode::AccessExclusive));
         Some(Self { table, before: relations::class(table)?, may_diverge })
     }
 
     /// After the statement has run here. `execute` runs it on the other nodes.
     pub fn propagate(&self, nodes: &AllNodes, execute: impl FnOnce(&Values)) -> Result<(), OrochiError> {
-        let open = OpenRel::table(self.table, pg_sys::NoLock);
+        let open = OpenRel::table(self.table, LockMode::NoLock);
         let (name, mut values, mut cleanup, mut may_diverge) =
             (open.rel().sql_name(), Values::new(), String::new(), self.may_diverge);
         for column in

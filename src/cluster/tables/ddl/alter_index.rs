@@ -1,10 +1,10 @@
 //! Changes to a partitioned index that PostgreSQL implements only for ordinary indexes.
 
-use crate::pg::OpenRel;
 use crate::pg::compat::pointers;
 use crate::pg::partition::{self, ddl, stand_in};
 use crate::pg::pg_sys::ffi::pg_guard_ffi_boundary;
 use crate::pg::pg_sys::{self, AlterTableCmd, AlterTableType, Oid};
+use crate::pg::{LockMode, OidExt, OpenRel};
 use std::collections::HashMap;
 use std::ffi::{CStr, c_char};
 use std::ptr::{null, null_mut};
@@ -26,7 +26,7 @@ unsafe extern "C-unwind" {
 /// # Safety
 /// `statement` must be a private copy with that one command, parsed from `text`. The current user must own the table.
 pub unsafe fn add_constraint(table: Oid, statement: *mut pg_sys::AlterTableStmt, text: *const c_char) {
-    let lock = pg_sys::AccessExclusiveLock;
+    let lock = LockMode::AccessExclusive;
     partition::family(table, lock);
     // SAFETY: all relations are locked. Parse analysis verifies that the index can back the constraint, and describes it as an `IndexStmt`.
     unsafe {
@@ -79,9 +79,9 @@ fn create_constraint(index: Oid, parent: Option<Oid>, key: &pg_sys::IndexStmt) -
     let kind = if key.primary { b'p' } else { b'u' };
     // SAFETY: the table stays open, and the name and description are those of its index.
     unsafe {
-        let table = OpenRel::table(pg_sys::IndexGetRelation(index, false), pg_sys::NoLock);
-        let info = pg_sys::BuildIndexInfo(OpenRel::index(index, pg_sys::NoLock).rel().raw());
-        let (name, parent) = (pg_sys::get_rel_name(index), parent.unwrap_or(pg_sys::InvalidOid));
+        let table = OpenRel::table(pg_sys::IndexGetRelation(index, false), LockMode::NoLock);
+        let info = pg_sys::BuildIndexInfo(OpenRel::index(index, LockMode::NoLock).rel().raw());
+        let (name, parent) = (pg_sys::get_rel_name(index), parent.unwrap_or_default());
         let constraint = pg_sys::index_constraint_create(
             table.rel().raw(),
             index,
@@ -95,7 +95,7 @@ fn create_constraint(index: Oid, parent: Option<Oid>, key: &pg_sys::IndexStmt) -
         )
         .objectId;
         pg_sys::CommandCounterIncrement();
-        if parent != pg_sys::InvalidOid {
+        if parent.is_valid() {
             let table = table.rel().oid();
             pg_guard_ffi_boundary(|| ConstraintSetParentConstraint(constraint, parent, table));
         }
@@ -110,7 +110,7 @@ fn create_constraint(index: Oid, parent: Option<Oid>, key: &pg_sys::IndexStmt) -
 /// # Safety
 /// `command` must be one of these two. The current user must own the index.
 pub unsafe fn set_parameters(index: Oid, command: &AlterTableCmd) {
-    let open = OpenRel::index(index, pg_sys::AccessExclusiveLock);
+    let open = OpenRel::index(index, LockMode::AccessExclusive);
     let (cache, mut column) = (pg_sys::SysCacheIdentifier::RELOID as i32, [pg_sys::Anum_pg_class_reloptions as i32]);
     // SAFETY: the lock keeps the catalog row in place. A null datum stands for no parameters, and the access method validates the new ones.
     unsafe {
@@ -119,7 +119,7 @@ pub unsafe fn set_parameters(index: Oid, command: &AlterTableCmd) {
         let is_reset = command.subtype == AlterTableType::AT_ResetRelOptions;
         let mut new = [pg_sys::transformRelOptions(old, command.def.cast(), null(), null_mut(), false, is_reset)];
         pg_sys::index_reloptions((*(*open.rel().raw()).rd_indam).amoptions, new[0], true);
-        let catalog = OpenRel::table(pg_sys::RelationRelationId, pg_sys::RowExclusiveLock);
+        let catalog = OpenRel::table(pg_sys::RelationRelationId, LockMode::RowExclusive);
         let mut is_null = [new[0].is_null()];
         let changed = pg_sys::heap_modify_tuple_by_cols(
             row,

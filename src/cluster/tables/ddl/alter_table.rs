@@ -17,7 +17,7 @@ use crate::pg::error::error_fields;
 use crate::pg::node::{Ref, parse_tree};
 use crate::pg::partition::ddl;
 use crate::pg::pg_sys::{self, AlterTableCmd, AlterTableStmt, AlterTableType, Constraint, Oid, PlannedStmt};
-use crate::pg::{OpenRel, partition, server};
+use crate::pg::{LockMode, OidExt, OpenRel, partition, server};
 use std::cell::Cell;
 use std::ffi::{CStr, c_char};
 use std::ptr::null_mut;
@@ -91,11 +91,11 @@ pub unsafe extern "C-unwind" fn execute(statement: *mut PlannedStmt, text: *cons
             run(&commands);
             // PostgreSQL invalidates only the child. A shipped query that is being planned for the parent would keep scanning it.
             for command in commands.iter().filter(|command| (***command).subtype == AlterTableType::AT_DropInherit) {
-                OpenRel::table(named::relation((**command).def.cast()), pg_sys::AccessShareLock).rel().invalidate();
+                OpenRel::table(named::relation((**command).def.cast()), LockMode::AccessShare).rel().invalidate();
             }
             return true;
         }
-        drop(OpenRel::owned(table, pg_sys::AlterTableGetLockLevel(alter.cmds) as u32));
+        drop(OpenRel::owned(table, LockMode::from_raw(pg_sys::AlterTableGetLockLevel(alter.cmds))));
         let [for_table, using_index, added, validated] =
             [Step::Table, Step::UsingIndex, Step::AddForeignKey, Step::Validate].map(|wanted| {
                 commands.iter().copied().filter(|command| step(&**command) == wanted).collect::<Vec<_>>()
@@ -142,8 +142,8 @@ unsafe fn set_index_parameters(statement: *mut PlannedStmt, text: *const c_char,
             return false;
         }
         server::forbid_if_read_only(c"ALTER INDEX");
-        drop(OpenRel::owned(table, pg_sys::ShareUpdateExclusiveLock));
-        for member in partition::family(index, pg_sys::AccessShareLock) {
+        drop(OpenRel::owned(table, LockMode::ShareUpdateExclusive));
+        for member in partition::family(index, LockMode::AccessShare) {
             match pg_sys::get_rel_relkind(member) as u8 {
                 pg_sys::RELKIND_INDEX => run_on_shard(with_commands(statement, &commands), text, member),
                 _ => commands.iter().for_each(|command| match moves(command) {
@@ -206,7 +206,7 @@ unsafe fn run_on_shard(statement: *mut PlannedStmt, text: *const c_char, shard: 
 pub unsafe extern "C-unwind" fn after_create_sequence(statement: *const pg_sys::CreateSeqStmt) {
     // SAFETY: the statement names a sequence. Only ALTER TABLE sets its owner.
     let (sequence, is_for_column) =
-        unsafe { (named::relation((*statement).sequence), (*statement).ownerId != pg_sys::InvalidOid) };
+        unsafe { (named::relation((*statement).sequence), (*statement).ownerId.is_valid()) };
     let is_propagated = !ddl_propagation::is_here() || ddl_propagation::is_for_user();
     if IS_ON_ALL_NODES.get()
         && is_for_column

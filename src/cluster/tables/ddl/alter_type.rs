@@ -13,7 +13,7 @@ use crate::pg::memory::stack;
 use crate::pg::node::parse_tree::string;
 use crate::pg::node::{NodeRef, Ref, items};
 use crate::pg::pg_sys::{self, AlterTableCmd, AlterTableStmt, AlterTableType, NodeTag, Oid};
-use crate::pg::{OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server};
 
 /// Participants adopt the coordinator's timestamps.
 const TIMESTAMPS: [u32; 3] = [pg_sys::F_NOW, pg_sys::F_TRANSACTION_TIMESTAMP, pg_sys::F_STATEMENT_TIMESTAMP];
@@ -40,11 +40,11 @@ fn mutable_expressions(statement: Ref<AlterTableStmt>, table: Oid) -> Vec<NodeRe
         let commands = commands.filter(|command| (**command).subtype == AlterTableType::AT_AlterColumnType);
         let expressions = commands.map(|command| (*(*command).def.cast::<pg_sys::ColumnDef>()).raw_default);
         let analyze = |expression: *mut pg_sys::Node| {
-            let open = OpenRel::owned(table, pg_sys::AccessExclusiveLock);
+            let open = OpenRel::owned(table, LockMode::AccessExclusive);
             let state = compat::copy::parse_state(
                 open.rel(),
                 &[],
-                pg_sys::AccessShareLock,
+                LockMode::AccessShare,
                 std::ptr::null(),
                 std::ptr::null_mut(),
             );

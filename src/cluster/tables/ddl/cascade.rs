@@ -5,8 +5,8 @@ use crate::cluster::tables::schema_sync;
 use crate::pg::error::done;
 use crate::pg::executor::select;
 use crate::pg::node::{NodeRef, object_names};
-use crate::pg::pg_sys::{self, Oid};
-use crate::pg::{OpenRel, server};
+use crate::pg::pg_sys::Oid;
+use crate::pg::{LockMode, OpenRel, server};
 
 /// Follows dependents, and the owners of internal objects. A relation is reached if it is among them, or if one of them belongs to it.
 const REACHED: &str = "WITH RECURSIVE dropped (class, oid) AS (
@@ -30,5 +30,5 @@ pub fn reached(statement: NodeRef) -> Option<Vec<Oid>> {
 pub fn reached_tables(statement: NodeRef) -> Vec<(Oid, String)> {
     let Some(relations) = reached(statement) else { return done(server::with_system_names(schema_sync::named_tables)) };
     let tables = relations.into_iter().filter(|relation| Distribution::of(*relation).is_some());
-    tables.map(|table| (table, OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_name())).collect()
+    tables.map(|table| (table, OpenRel::table(table, LockMode::AccessShare).rel().sql_name())).collect()
 }

@@ -4,7 +4,6 @@
 //! `t_a_fkey1`. Nodes have different numbers of shards, so they would choose different names for the next unnamed key.
 
 use crate::partitioning::convert::oids;
-use crate::pg::OpenRel;
 use crate::pg::catalog::constraints;
 use crate::pg::error::done;
 use crate::pg::node::parse_tree::{self, string};
@@ -12,6 +11,7 @@ use crate::pg::node::{Ref, items};
 use crate::pg::partition::{self, ddl};
 use crate::pg::pg_sys::{self, AlterTableStmt, AlterTableType, Oid};
 use crate::pg::server::{self, owner_code};
+use crate::pg::{LockMode, OpenRel};
 use pgrx::Spi;
 use pgrx::spi::quote_identifier;
 
@@ -55,7 +55,7 @@ pub fn around_type_change(statement: Ref<AlterTableStmt>, table: Oid, execute: i
         return execute();
     }
     server::forbid_if_read_only(c"ALTER TABLE");
-    drop(OpenRel::owned(table, pg_sys::AccessExclusiveLock));
+    drop(OpenRel::owned(table, LockMode::AccessExclusive));
     let remove = |key: Oid| {
         let (drop, add, comment) = done(Spi::get_three_with_args::<String, String, String>(STATEMENTS, &[key.into()]));
         let found = (constraints::table(key)?, add?, comment?);
@@ -63,7 +63,7 @@ pub fn around_type_change(statement: Ref<AlterTableStmt>, table: Oid, execute: i
         Some(found)
     };
     // As in PostgreSQL, the other table may belong to another role.
-    let arguments = [partition::family(table, pg_sys::NoLock).into(), retyped.into(), columns.into(), keys.into()];
+    let arguments = [partition::family(table, LockMode::NoLock).into(), retyped.into(), columns.into(), keys.into()];
     let removed =
         server::as_superuser(|| Vec::from_iter(done(oids(RETYPED, &arguments)).into_iter().filter_map(remove)));
     execute();
@@ -97,7 +97,7 @@ fn rename_derived(table: Oid) {
 /// Validates a foreign key shard by shard. Does nothing for other constraints.
 pub fn validate(table: Oid, constraint: Oid) {
     for (relation, key) in family(table, constraint) {
-        let open = OpenRel::table(relation, pg_sys::NoLock);
+        let open = OpenRel::table(relation, LockMode::NoLock);
         let leaf = (!open.rel().is_partitioned()).then(|| open.rel().sql_name());
         drop(open);
         match (leaf, constraints::name(key)) {
@@ -111,7 +111,7 @@ pub fn validate(table: Oid, constraint: Oid) {
 
 /// A foreign key and all constraints derived from it, each with its relation.
 fn family(table: Oid, key: Oid) -> Vec<(Oid, Oid)> {
-    let relations = partition::family(table, pg_sys::ShareUpdateExclusiveLock).into_iter();
+    let relations = partition::family(table, LockMode::ShareUpdateExclusive).into_iter();
     let keys =
         relations.flat_map(|relation| constraints::foreign_keys(relation).into_iter().map(move |key| (relation, key)));
     keys.filter(|(_, derived)| constraints::root(*derived) == key).collect()

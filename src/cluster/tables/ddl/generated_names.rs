@@ -5,13 +5,13 @@ use crate::cluster::tables::ddl_propagation::{AllNodes, ask_rows, run_on};
 use crate::cluster::tables::recreate::{canonical, table_ddl};
 use crate::cluster::tables::{SYSTEM, partitions};
 use crate::partitioning::convert::one;
-use crate::pg::OpenRel;
 use crate::pg::access::relation::qualified_name;
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
 use crate::pg::partition::ddl;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server;
+use crate::pg::{LockMode, OpenRel};
 use pgrx::spi::quote_identifier;
 use pgrx::{Spi, spi};
 use std::ffi::CString;
@@ -65,7 +65,7 @@ impl Named {
 /// Renames an index that only this node has so far, if its generated name is taken on another node. Returns the name.
 pub fn avoid_other_nodes(index: Oid) -> Result<String, OrochiError> {
     const TAKEN: &str = "SELECT '' WHERE pg_catalog.to_regclass($1) IS NOT NULL";
-    let open = OpenRel::index(index, pg_sys::AccessShareLock);
+    let open = OpenRel::index(index, LockMode::AccessShare);
     let (old, schema, nodes) = (open.rel().name(), open.rel().schema(), AllNodes::connect()?);
     drop(open);
     let (mut name, mut number) = (old.clone(), 0);

@@ -8,7 +8,7 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{Ref, items, parse_tree};
 use crate::pg::partition::ddl;
 use crate::pg::pg_sys::{self, AlterTableStmt, ColumnDef, ConstrType, Constraint, DefElem, NodeTag, Oid};
-use crate::pg::{OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server};
 use pgrx::spi::{quote_identifier, quote_literal};
 use std::ffi::{CStr, c_char};
 
@@ -49,7 +49,7 @@ unsafe fn replace_identity(table: Oid, column: &mut ColumnDef, may_exist: bool) 
         let identity =
             &*constraints.remove(constraints.iter().position(|it| (**it).contype == ConstrType::CONSTR_IDENTITY)?);
         server::forbid_if_read_only(c"ALTER TABLE");
-        drop(OpenRel::owned(table, pg_sys::AccessExclusiveLock));
+        drop(OpenRel::owned(table, LockMode::AccessExclusive));
         if may_exist && pg_sys::get_attnum(table, column.colname) != 0 {
             return None;
         }
@@ -72,7 +72,7 @@ unsafe fn replace_identity(table: Oid, column: &mut ColumnDef, may_exist: bool) 
 /// # Safety
 /// `column` and its `identity` must come from the parser, and the table be locked.
 unsafe fn create_sequence(table: Oid, column: &ColumnDef, identity: &Constraint) -> Oid {
-    let open = OpenRel::table(table, pg_sys::NoLock);
+    let open = OpenRel::table(table, LockMode::NoLock);
     let table = open.rel();
     // SAFETY: the options are DefElems, of which SEQUENCE NAME has a qualified name.
     unsafe {
@@ -118,12 +118,12 @@ impl Identity {
             sql_name(self.sequence)
         ));
         let owned_by = owned_by.ok_or_else(|| OrochiError::Internal("expected one statement".into())).or_raise();
-        let number = OpenRel::table(table, pg_sys::NoLock).rel().column_number(&self.column);
+        let number = OpenRel::table(table, LockMode::NoLock).rel().column_number(&self.column);
         // SAFETY: the statement was just parsed. The column exists, and its table is locked exclusively.
         unsafe {
             (*owned_by.raw::<pg_sys::AlterSeqStmt>()).for_identity = true;
             ddl::execute_parsed(owned_by, c"");
-            let catalog = OpenRel::table(pg_sys::AttributeRelationId, pg_sys::RowExclusiveLock);
+            let catalog = OpenRel::table(pg_sys::AttributeRelationId, LockMode::RowExclusive);
             let row = pg_sys::SearchSysCacheCopyAttNum(table, number);
             (*pg_sys::GETSTRUCT(row).cast::<pg_sys::FormData_pg_attribute>()).attidentity = self.kind;
             pg_sys::CatalogTupleUpdate(catalog.rel().raw(), &raw mut (*row).t_self, row);

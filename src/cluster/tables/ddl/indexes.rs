@@ -20,7 +20,7 @@ use crate::pg::partition::{self, partition_index};
 use crate::pg::pg_sys::{self, IndexStmt, Oid, PlannedStmt, ProcessUtilityContext};
 use crate::pg::storage::locks::Lock;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server};
 use pgrx::prelude::*;
 use pgrx::spi::quote_literal;
 use std::ffi::{CStr, c_char};
@@ -82,7 +82,7 @@ unsafe fn create_whole(statement: *mut PlannedStmt, text: *const c_char, table: 
         let is_unnamed = (*(*statement).utilityStmt.cast::<IndexStmt>()).idxname.is_null();
         // Fails if a node is away, before anything is made.
         AllNodes::connect()?;
-        let Some(index) = define(statement, text, table, pg_sys::ShareUpdateExclusiveLock) else { return Ok(()) };
+        let Some(index) = define(statement, text, table, LockMode::ShareUpdateExclusive) else { return Ok(()) };
         if is_unnamed {
             server::with_snapshot(|| generated_names::avoid_other_nodes(index))?;
         }
@@ -92,7 +92,7 @@ unsafe fn create_whole(statement: *mut PlannedStmt, text: *const c_char, table: 
         let set_valid = |is_valid| {
             if unsharded::is_remote(table) {
                 server::with_snapshot(|| {
-                    let open = OpenRel::table(table, pg_sys::ShareUpdateExclusiveLock);
+                    let open = OpenRel::table(table, LockMode::ShareUpdateExclusive);
                     if open.rel().index_oids().contains(&index) {
                         let cache = pg_sys::SysCacheIdentifier::INDEXRELID;
                         partition::stand_in::change_row(
@@ -127,7 +127,7 @@ unsafe fn create_partitioned(
         let statement = pg_sys::copyObjectImpl(statement.cast()).cast::<PlannedStmt>();
         let only = &mut *(*statement).utilityStmt.cast::<IndexStmt>();
         (only.concurrent, (*only.relation).inh) = (false, false);
-        define(statement, text, table, pg_sys::ShareRowExclusiveLock)
+        define(statement, text, table, LockMode::ShareRowExclusive)
     };
     let Some(index) = made else { return Ok(()) };
     // SAFETY: the statement is a CREATE INDEX, of which only a copy has been executed.
@@ -136,7 +136,7 @@ unsafe fn create_partitioned(
     }
     // Tells health() that the invalid index is being built.
     let in_progress = Lock::object(pg_sys::IndexRelationId, index);
-    in_progress.acquire_for_session(pg_sys::AccessShareLock);
+    in_progress.acquire_for_session(LockMode::AccessShare);
     // Without partitions it would be valid at once.
     partition_index::prepare(index)?;
     let others: Vec<_> = nodes.map_or_else(Vec::new, |nodes| nodes.others().map(|link| link.node().id).collect());
@@ -160,7 +160,7 @@ unsafe fn create_partitioned(
     // SAFETY: as above.
     unsafe { partition_index::build(index) };
     elsewhere.iter().try_for_each(Maintenance::execute)?;
-    in_progress.release_with_transaction(pg_sys::AccessShareLock);
+    in_progress.release_with_transaction(LockMode::AccessShare);
     server::with_snapshot(|| {
         let nodes = if is_distributed { AllNodes::begin()? } else { None };
         partition_index::set_valid(index, true)?;
@@ -174,7 +174,7 @@ unsafe fn create_partitioned(
 ///
 /// # Safety
 /// As for [`create_whole`]; `lock` must conflict with itself, so that the new index is nobody else's.
-unsafe fn define(statement: *mut PlannedStmt, text: *const c_char, table: Oid, lock: u32) -> Option<Oid> {
+unsafe fn define(statement: *mut PlannedStmt, text: *const c_char, table: Oid, lock: LockMode) -> Option<Oid> {
     let before = OpenRel::owned(table, lock).rel().index_oids();
     let context = ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL;
     // SAFETY: the caller's promise; CREATE INDEX has no parameters and gives no rows.
@@ -190,7 +190,7 @@ unsafe fn define(statement: *mut PlannedStmt, text: *const c_char, table: Oid, l
             null_mut(),
         );
     });
-    OpenRel::table(table, pg_sys::AccessShareLock).rel().index_oids().into_iter().find(|index| !before.contains(index))
+    OpenRel::table(table, LockMode::AccessShare).rel().index_oids().into_iter().find(|index| !before.contains(index))
 }
 
 /// What has other nodes build an index of this one.

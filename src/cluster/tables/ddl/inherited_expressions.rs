@@ -8,7 +8,7 @@ use crate::pg::node::parse_tree::relation;
 use crate::pg::node::{Ref, child, field, items};
 use crate::pg::partition::{self, attach::loaded};
 use crate::pg::pg_sys::{self, AlterTableCmd, AlterTableStmt, AlterTableType, Oid};
-use crate::pg::{OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server};
 use pgrx::datum::DatumWithOid;
 use pgrx::{Spi, spi};
 use std::ffi::{CStr, CString};
@@ -26,8 +26,8 @@ pub fn align(statement: Ref<AlterTableStmt>, table: Oid) {
     for (parent, child) in items!(statement.cmds, AlterTableCmd).filter_map(link) {
         if Distribution::of(parent).is_some() && Distribution::of(child).is_some() {
             server::forbid_if_read_only(c"ALTER TABLE");
-            drop(OpenRel::owned(parent, pg_sys::ShareUpdateExclusiveLock));
-            drop(OpenRel::owned(child, pg_sys::AccessExclusiveLock));
+            drop(OpenRel::owned(parent, LockMode::ShareUpdateExclusive));
+            drop(OpenRel::owned(child, LockMode::AccessExclusive));
             done(server::with_portable_settings(|| copy_equivalent(parent, child)));
         }
     }
@@ -39,12 +39,12 @@ fn copy_equivalent(parent: Oid, child: Oid) -> Result<(), spi::Error> {
         let is_equivalent = canonical::text(&text(4)?) == canonical::text(&text(5)?);
         Ok(row.get::<Oid>(1)?.filter(|_| is_equivalent).zip(Some((text(2)?, text(3)?))))
     };
-    let arguments = [parent.into(), partition::family(child, pg_sys::AccessExclusiveLock).into()];
+    let arguments = [parent.into(), partition::family(child, LockMode::AccessExclusive).into()];
     let found: Result<Vec<_>, spi::Error> = Spi::connect_mut(|client| {
         client.update(include_str!("inherited_expressions.sql"), None, &arguments)?.map(read).collect()
     });
     for (table, (update, tree)) in found?.into_iter().flatten() {
-        let [from, to] = [parent, table].map(|table| OpenRel::table(table, pg_sys::NoLock));
+        let [from, to] = [parent, table].map(|table| OpenRel::table(table, LockMode::NoLock));
         let tree = CString::new(tree).unwrap_or_default();
         // SAFETY: the tree is an expression of the parent from the catalog. Mapping fails unless the child has the same columns, and
         // pg_node_tree is stored like text.

@@ -15,7 +15,7 @@ use crate::pg::executor::select;
 use crate::pg::node::plan_tree;
 use crate::pg::partition::{self, partition_index};
 use crate::pg::pg_sys::{self, Node, NodeTag, Oid, RangeVar};
-use crate::pg::{OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server};
 use pgrx::spi::{quote_identifier, quote_literal};
 use std::collections::BTreeSet;
 use std::ffi::{CStr, c_char};
@@ -151,13 +151,13 @@ impl Maintenance {
         let has_committed = !unsafe { pg_sys::ActiveSnapshotSet() };
         let named = self.tables.iter().filter(|table| unsharded::is(**table));
         let tables =
-            BTreeSet::from_iter(named.flat_map(|table| partition::family(*table, pg_sys::NoLock)).map(Oid::to_u32));
+            BTreeSet::from_iter(named.flat_map(|table| partition::family(*table, LockMode::NoLock)).map(Oid::to_u32));
         for table in tables.into_iter().map(Oid::from) {
             // A table that the statement has skipped must not stay locked until the transaction ends.
             let is_locked = || {
-                OpenRel::try_table(table, pg_sys::AccessShareLock).is_some_and(|open| {
-                    let is_locked = open.rel().is_locked_by_me(pg_sys::ShareUpdateExclusiveLock);
-                    open.unlock(pg_sys::AccessShareLock);
+                OpenRel::try_table(table, LockMode::AccessShare).is_some_and(|open| {
+                    let is_locked = open.rel().is_locked_by_me(LockMode::ShareUpdateExclusive);
+                    open.unlock(LockMode::AccessShare);
                     is_locked
                 })
             };

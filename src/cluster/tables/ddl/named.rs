@@ -6,7 +6,7 @@ use crate::cluster::tables::sequences;
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{self, NodeTag, Oid, RangeVar};
-use crate::pg::{catalog, partition};
+use crate::pg::{LockMode, OidExt, catalog, partition};
 use std::ffi::CStr;
 
 /// The relations that a statement names.
@@ -229,11 +229,11 @@ pub unsafe fn find(name: *mut RangeVar) -> Option<(Oid, String)> {
         let found = relation(name);
         let of_index = pg_sys::IndexGetRelation(found, true);
         (
-            if of_index == pg_sys::InvalidOid { found } else { of_index },
+            if of_index.is_invalid() { found } else { of_index },
             CStr::from_ptr((*name).relname).to_string_lossy().into_owned(),
         )
     };
-    (relation != pg_sys::InvalidOid).then_some((relation, shown))
+    relation.is_valid().then_some((relation, shown))
 }
 
 /// The relation of a name, which is not locked; invalid if there is none.
@@ -241,7 +241,7 @@ pub unsafe fn find(name: *mut RangeVar) -> Option<(Oid, String)> {
 /// # Safety
 /// `name` must be valid.
 pub unsafe fn relation(name: *mut RangeVar) -> Oid {
-    let (lock, if_there) = (pg_sys::NoLock as pg_sys::LOCKMODE, pg_sys::RVROption::RVR_MISSING_OK);
+    let (lock, if_there) = (LockMode::NoLock.raw(), pg_sys::RVROption::RVR_MISSING_OK);
     // SAFETY: the caller's promise; looks into the catalog.
     unsafe { pg_sys::RangeVarGetRelidExtended(name, lock, if_there, None, std::ptr::null_mut()) }
 }

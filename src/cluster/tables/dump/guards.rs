@@ -15,7 +15,7 @@ use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{self, Node, NodeTag, Oid, TimestampTz};
 use crate::pg::server::{self, session_settings};
-use crate::pg::{OpenRel, partition};
+use crate::pg::{LockMode, OpenRel, partition};
 use pgrx::PgSqlErrorCode;
 use std::cell::Cell;
 use std::ffi::CStr;
@@ -111,7 +111,7 @@ pub unsafe fn check_statement(node: *mut Node, text: &CStr) -> Result<(), Orochi
 fn require_all_shards(table: Oid) -> Result<(), OrochiError> {
     let Some(Distribution::Hash { shards, .. }) = Distribution::of(table) else { return Ok(()) };
     let here = match definition::has_own_shards(table) {
-        true => partition::own(OpenRel::table(table, pg_sys::AccessShareLock).rel()).len(),
+        true => partition::own(OpenRel::table(table, LockMode::AccessShare).rel()).len(),
         false if unsharded::is_remote(table) => 0,
         false => return Ok(()),
     };

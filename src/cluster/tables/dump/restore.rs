@@ -6,6 +6,7 @@ use crate::cluster::tables::ddl::maintenance::name_of;
 use crate::cluster::tables::ddl_propagation::{AllNodes, here, is_here};
 use crate::cluster::tables::{others, sequences};
 use crate::partitioning::convert::one;
+use crate::pg::LockMode;
 use crate::pg::catalog::label;
 use crate::pg::catalog::unsharded::{self, Rows};
 use crate::pg::error::done;
@@ -93,7 +94,7 @@ pub unsafe fn execute(statement: &pg_sys::SecLabelStmt) -> bool {
             _ => return false,
         };
         let name = pg_sys::makeRangeVarFromNameList(statement.object.cast());
-        (text, pg_sys::RangeVarGetRelidExtended(name, pg_sys::NoLock as _, 0, None, std::ptr::null_mut()))
+        (text, pg_sys::RangeVarGetRelidExtended(name, LockMode::NoLock.raw(), 0, None, std::ptr::null_mut()))
     };
     server::forbid_if_read_only(c"SECURITY LABEL");
     server::require_owner_of(relation);
@@ -152,8 +153,7 @@ fn partition_by_time(table: Oid, labels: &[HypertableLabel]) -> Result<(), spi::
     let time = labels
         .iter()
         .find_map(|label| label.column.as_deref().filter(|_| matches!(label.provider, Provider::Hypertable)));
-    let time =
-        time.map_or(1, |name| crate::pg::OpenRel::table(table, pg_sys::AccessShareLock).rel().column_number(name));
+    let time = time.map_or(1, |name| crate::pg::OpenRel::table(table, LockMode::AccessShare).rel().column_number(name));
     crate::cluster::tables::unsharded::reshape::add_shard(table, time, &crate::cluster::tables::TARGET)?;
     for HypertableLabel { provider, column, label } in labels {
         let object = column

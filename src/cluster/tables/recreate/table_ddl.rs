@@ -6,7 +6,7 @@ use crate::pg::catalog::{operator_schemas, relations};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::select;
 use crate::pg::pg_sys::{self, Oid};
-use crate::pg::{OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server};
 use pgrx::prelude::*;
 use pgrx::spi;
 use std::cell::Cell;
@@ -120,7 +120,7 @@ pub fn compare(nodes: &AllNodes, table: Oid) -> Result<(), OrochiError> {
 /// That error, told apart from a failure to reach a node.
 pub fn difference(nodes: &AllNodes, table: Oid) -> Result<Option<OrochiError>, OrochiError> {
     let own = canonical::statements(&description(table));
-    let name = OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_name();
+    let name = OpenRel::table(table, LockMode::AccessShare).rel().sql_name();
     for link in nodes.others() {
         let query = "SELECT orochi_internal.table_statements(pg_catalog.to_regclass($1))";
         let theirs = canonical::statements(&ask(link, query, &[CString::new(name.as_str()).ok()])?);

@@ -5,8 +5,8 @@ use crate::cluster::connection;
 use crate::cluster::map::NodeId;
 use crate::pg::catalog::relations;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::{self, Oid};
-use crate::pg::{OpenRel, server};
+use crate::pg::pg_sys::Oid;
+use crate::pg::{LockMode, OpenRel, server};
 
 /// Appends the rows that a reference or unsharded table has on `source` to this node's copy, which must be locked.
 pub fn fetch_table(source: NodeId, table: Oid) -> Result<(), OrochiError> {
@@ -16,8 +16,8 @@ pub fn fetch_table(source: NodeId, table: Oid) -> Result<(), OrochiError> {
 /// The same for the rows of the relation `name` on `source`, such as a shard.
 pub fn fetch_rows(source: NodeId, name: &str, table: Oid) -> Result<(), OrochiError> {
     with_exact_text(|| {
-        let columns = column_list(OpenRel::table(table, pg_sys::NoLock).rel(), "");
-        let owner = OpenRel::table(table, pg_sys::NoLock).rel().owner();
+        let columns = column_list(OpenRel::table(table, LockMode::NoLock).rel(), "");
+        let owner = OpenRel::table(table, LockMode::NoLock).rel().owner();
         let (link, mut loader) = (connection::to(source)?, Loader::begin(table));
         let reply = link.query(&format!("SELECT {columns} FROM ONLY {name}"), &[])?;
         while let Some(answer) = reply.next()? {

@@ -7,7 +7,7 @@ use crate::pg::access::raw_insert::RawInsert;
 use crate::pg::access::row_scan;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{self, Datum, Oid};
-use crate::pg::{OpenRel, Rel, server};
+use crate::pg::{LockMode, OpenRel, Rel, server};
 use pgrx::PgSqlErrorCode;
 use std::ffi::CStr;
 
@@ -30,7 +30,7 @@ fn mismatch(table: Rel) -> OrochiError {
 impl Loader {
     /// For rows that have the table's [`stored_columns`].
     pub fn begin(table: Oid) -> Self {
-        let insert = RawInsert::begin(OpenRel::table(table, pg_sys::RowExclusiveLock));
+        let insert = RawInsert::begin(OpenRel::table(table, LockMode::RowExclusive));
         let columns = stored_columns(insert.table()).into_iter();
         let columns =
             columns.map(|column| (column.attnum as usize - 1, Decoder::new(column.atttypid, column.atttypmod)));

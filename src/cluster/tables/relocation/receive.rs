@@ -5,7 +5,7 @@ use crate::cluster::connection::participant;
 use crate::pg::catalog::unsharded;
 use crate::pg::copy::{CopyInput, Statement};
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
-use crate::pg::{OpenRel, pg_sys, server};
+use crate::pg::{LockMode, OpenRel, pg_sys, server};
 
 /// Executes a top-level COPY if it is a relocation; true if it did. In a statement that a user has written, the option is unknown.
 #[pgrx::pg_guard]
@@ -30,7 +30,7 @@ fn load(statement: &Statement, names: &str) -> Result<(), OrochiError> {
     loader.order_by(&names)?;
     // PostgreSQL reads no fields for a table with only generated columns. Any other table will do for splitting lines.
     let stand_in = (statement.columns(table).is_empty() && !names.is_empty())
-        .then(|| OpenRel::table(pg_sys::AccessMethodRelationId, pg_sys::RowExclusiveLock));
+        .then(|| OpenRel::table(pg_sys::AccessMethodRelationId, LockMode::RowExclusive));
     let table = stand_in.as_ref().map_or(table, OpenRel::rel);
     let columns = statement.columns(table);
     let parse = statement.parse_state(table, &columns);

@@ -9,7 +9,7 @@ use crate::pg::commands::progress::{Phase, Progress};
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{self, FormData_pg_attribute, ItemPointerData, Oid};
 use crate::pg::transaction::snapshot::Snap;
-use crate::pg::{OpenRel, Rel};
+use crate::pg::{LockMode, OpenRel, Rel};
 use orochi_raft::version::Version;
 use pgrx::spi::quote_literal;
 use std::rc::Rc;
@@ -36,7 +36,7 @@ fn copy_statement(from: Rel, to: &str) -> (String, Vec<FormData_pg_attribute>) {
 
 /// Sends all rows of a table that is locked against writers.
 pub fn send_table(from: Oid, to: &str, links: &[Rc<Link>]) -> Result<(), OrochiError> {
-    let table = OpenRel::table(from, pg_sys::AccessShareLock);
+    let table = OpenRel::table(from, LockMode::AccessShare);
     let (progress, mut total) = (Progress::begin(from, Phase::Writing), 0);
     send_rows(table.rel(), current_rows().snap(), None, to, links, |rows| {
         total += rows;

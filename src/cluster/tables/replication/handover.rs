@@ -10,9 +10,9 @@ use crate::pg::compat::locks::holds_row_exclusive;
 use crate::pg::error::{OrRaise, OrochiError, done};
 use crate::pg::executor::select;
 use crate::pg::logical::publication;
-use crate::pg::pg_sys::{AccessShareLock, NoLock, Oid};
+use crate::pg::pg_sys::Oid;
 use crate::pg::transaction::subtransaction;
-use crate::pg::{OpenRel, partition, server};
+use crate::pg::{LockMode, OpenRel, partition, server};
 use pgrx::PgSqlErrorCode;
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashSet};
@@ -54,8 +54,10 @@ impl Handover {
         } else {
             GATHERED.set((now, published.iter().copied().collect()));
         }
-        handover.written =
-            published.iter().copied().find(|table| partition::family(*table, NoLock).into_iter().any(is_written));
+        handover.written = published
+            .iter()
+            .copied()
+            .find(|table| partition::family(*table, LockMode::NoLock).into_iter().any(is_written));
         handover.sources = stream::nodes_of(&map, first);
         handover.sources.iter().try_for_each(|node| consumers::await_confirmation(&map, *node))?;
         Ok(handover)
@@ -116,7 +118,7 @@ impl Handover {
 /// Whether this transaction may have changed or truncated a locked table.
 fn is_written(table: Oid) -> bool {
     holds_row_exclusive(table)
-        || has_replaced_file(table) && OpenRel::table(table, AccessShareLock).rel().is_new_in_transaction()
+        || has_replaced_file(table) && OpenRel::table(table, LockMode::AccessShare).rel().is_new_in_transaction()
 }
 
 fn has_replaced_file(table: Oid) -> bool {
@@ -126,7 +128,7 @@ fn has_replaced_file(table: Oid) -> bool {
 /// False for a locked table of which no change can be on its way to a consumer. VACUUM and TRUNCATE also leave empty files.
 fn has_had_rows(table: Oid) -> bool {
     const INSERTED: &str = "SELECT pg_catalog.pg_stat_get_tuples_inserted($1)";
-    let open = OpenRel::table(table, NoLock);
+    let open = OpenRel::table(table, LockMode::NoLock);
     !open.rel().is_foreign()
         && (open.rel().has_blocks()
             || has_replaced_file(table)

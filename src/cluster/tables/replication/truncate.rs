@@ -15,8 +15,8 @@ use crate::pg::logical::image::Columns;
 use crate::pg::logical::{self, publication, record};
 use crate::pg::memory::ScratchContext;
 use crate::pg::node::Ref;
-use crate::pg::pg_sys::{AccessExclusiveLock, Oid, TruncateStmt};
-use crate::pg::{OpenRel, partition, server};
+use crate::pg::pg_sys::{Oid, TruncateStmt};
+use crate::pg::{LockMode, OpenRel, partition, server};
 use pgrx::PgSqlErrorCode;
 use std::collections::HashSet;
 
@@ -39,7 +39,7 @@ pub fn before(statement: Ref<TruncateStmt>) -> Result<(), OrochiError> {
         check(table)?;
         for leaf in partition::leaves(table).into_iter().filter(|leaf| logged.insert(*leaf)) {
             let _scratch = ScratchContext::enter();
-            let open = OpenRel::table(leaf, AccessExclusiveLock);
+            let open = OpenRel::table(leaf, LockMode::AccessExclusive);
             if !open.rel().is_foreign() && open.rel().is_logged() {
                 let identity =
                     Columns::identity(open.rel()).ok_or_else(|| refusal(table, "it has no replica identity"))?;

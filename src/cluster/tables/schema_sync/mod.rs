@@ -32,7 +32,7 @@ use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::owner_code;
 use crate::pg::server::worker::Failure;
 use crate::pg::transaction::{query_snapshot, subtransaction};
-use crate::pg::{OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server};
 use pgrx::{Spi, spi};
 use std::collections::BTreeSet;
 
@@ -83,7 +83,7 @@ fn check_tables() {
     refresh_snapshot();
     subscriptions::check_before_second_node().or_raise();
     for (table, _) in done(tables()) {
-        let column = HashKey::of(OpenRel::table(table, pg_sys::AccessShareLock).rel()).map_or(0, |key| key.column());
+        let column = HashKey::of(OpenRel::table(table, LockMode::AccessShare).rel()).map_or(0, |key| key.column());
         done(
             obstacles::check(table, column, &TARGET)
                 .and_then(|()| obstacles::check_foreign_keys(table, column, &TARGET)),
@@ -170,8 +170,7 @@ fn copy_schema(node: NodeId) -> Result<(), OrochiError> {
 /// Creates the tables in whatever order they and the definitions depend on each other. Returns the statements that need all of them.
 fn create_tables(node: NodeId, definitions: &mut Definitions) -> Vec<(Oid, String)> {
     let (mut missing, mut remaining) = (done(tables()), Vec::new());
-    let has_other_owner =
-        |table| OpenRel::table(table, pg_sys::AccessShareLock).rel().owner() != server::current_user();
+    let has_other_owner = |table| OpenRel::table(table, LockMode::AccessShare).rel().owner() != server::current_user();
     loop {
         // An owner's code needs that role's privileges.
         if missing.iter().any(|(table, _)| has_other_owner(*table)) {
@@ -192,14 +191,14 @@ fn create_tables(node: NodeId, definitions: &mut Definitions) -> Vec<(Oid, Strin
         if !definitions.create_on(node, false) && missing.len() == before {
             failure.raise_as(format!(
                 "could not create table {}",
-                OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_name()
+                OpenRel::table(table, LockMode::AccessShare).rel().sql_name()
             ));
         }
     }
 }
 
 fn create_table(node: NodeId, table: Oid) -> String {
-    let name = OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_name();
+    let name = OpenRel::table(table, LockMode::AccessShare).rel().sql_name();
     let ddl = done(TableDdl::of(table, &done(table_ddl::clauses(table))));
     let link = connection::to(node).or_raise();
     if is_reference(table) && extension_tables::is_installed_on(&link, table) {
@@ -223,7 +222,7 @@ fn create_table(node: NodeId, table: Oid) -> String {
 
 /// The tables of the cluster with their names, which are kept from others' changes.
 pub fn named_tables() -> Result<Vec<(Oid, String)>, spi::Error> {
-    let name = |table| OpenRel::table(table, pg_sys::AccessShareLock).rel().sql_name();
+    let name = |table| OpenRel::table(table, LockMode::AccessShare).rel().sql_name();
     Ok(tables()?.into_iter().map(|(table, _)| (table, name(table))).collect())
 }
 
@@ -233,6 +232,6 @@ pub fn tables() -> Result<Vec<(Oid, String)>, spi::Error> {
         WHERE l.provider = 'orochi_cluster' AND l.classoid = 'pg_catalog.pg_class'::regclass AND l.objsubid = 0 ORDER BY c.oid";
     Spi::connect(|client| {
         let found = client.select(query, None, &[])?;
-        found.map(|row| Ok((row.get(1)?.unwrap_or(pg_sys::InvalidOid), row.get(2)?.unwrap_or_default()))).collect()
+        found.map(|row| Ok((row.get(1)?.unwrap_or_default(), row.get(2)?.unwrap_or_default()))).collect()
     })
 }

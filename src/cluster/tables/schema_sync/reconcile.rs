@@ -23,7 +23,7 @@ use crate::pg::logical;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::owner_code;
 use crate::pg::transaction::subtransaction;
-use crate::pg::{OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server};
 use pgrx::{PgSqlErrorCode, Spi};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -166,7 +166,7 @@ fn copy_reference_table(source: NodeId, table: Oid, name: &str) {
     let [disable, enable] = [false, true].map(|enabled| done(one(TRIGGERS, &[table.into(), enabled.into()])));
     // Without its label, writes to the table stay on this node. No other transaction sees that.
     label::set(table, 0, PROVIDER, None);
-    OpenRel::table(table, pg_sys::RowExclusiveLock).rel().invalidate();
+    OpenRel::table(table, LockMode::RowExclusive).rel().invalidate();
     // SAFETY: within a transaction that writes.
     unsafe { pg_sys::CommandCounterIncrement() };
     server::with_setting(c"session_replication_role", Some(c"replica"), || {

@@ -11,9 +11,9 @@ use crate::pg::client::remote::Remote;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::{self, Node, NodeTag, Oid, TransactionStmtKind};
-use crate::pg::server;
 use crate::pg::server::shmem::Area;
 use crate::pg::transaction::subtransaction;
+use crate::pg::{LockMode, server};
 use pgrx::{PgMemoryContexts, PgSqlErrorCode, Spi};
 use std::cell::RefCell;
 use std::ffi::CString;
@@ -104,7 +104,7 @@ fn lock_all(relations: &[Oid], gates: &Gates, until: Instant, locked: &mut usize
         |lock: &dyn Fn()| server::with_setting(c"lock_timeout", CString::new(remaining()).ok().as_deref(), lock);
     for relation in relations {
         // SAFETY: within a transaction, any OID can be locked.
-        in_time(&|| unsafe { pg_sys::LockRelationOid(*relation, pg_sys::ShareRowExclusiveLock as _) });
+        in_time(&|| unsafe { pg_sys::LockRelationOid(*relation, LockMode::ShareRowExclusive.raw()) });
         *locked += 1;
     }
     in_time(&|| done(Spi::run(&format!("SELECT pg_catalog.pg_advisory_xact_lock({CLASS}, {GATE})"))));
@@ -160,7 +160,7 @@ pub extern "C-unwind" fn wait(statement: NodeTag) {
     if statement != NodeTag::T_TransactionStmt {
         enter_gate();
         // SAFETY: releases the lock that was just acquired.
-        unsafe { pg_sys::LockRelease(&gate(), pg_sys::ShareLock as _, false) };
+        unsafe { pg_sys::LockRelease(&gate(), LockMode::Share.raw(), false) };
         return;
     }
     let deadline = Instant::now() + MAX_ATTEMPT;
@@ -183,5 +183,5 @@ fn gate() -> pg_sys::LOCKTAG {
 /// Keeps nodes from joining until the end of the transaction. To be called before the list of nodes is read.
 pub fn enter_gate() {
     // SAFETY: the tag is that of an advisory lock with two keys, which the transaction's end releases.
-    unsafe { pg_sys::LockAcquire(&gate(), pg_sys::ShareLock as _, false, false) };
+    unsafe { pg_sys::LockAcquire(&gate(), LockMode::Share.raw(), false, false) };
 }

@@ -26,8 +26,8 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::select;
 use crate::pg::partition::ddl;
 use crate::pg::pg_sys::{self, DependencyType, Oid};
-use crate::pg::server;
 use crate::pg::server::owner_code;
+use crate::pg::{LockMode, server};
 use pgrx::PgSqlErrorCode;
 use std::ffi::CStr;
 
@@ -380,7 +380,7 @@ pub fn register() {
             OrochiError::WrongObject { what: "provider \"orochi_sequence\" labels only sequences".into() }.raise();
         }
         text.filter(|text| sequence_home::parse(text).is_none()).map(Declared::parse).transpose().or_raise();
-        crate::pg::OpenRel::table(object.objectId, pg_sys::NoLock).rel().invalidate();
+        crate::pg::OpenRel::table(object.objectId, LockMode::NoLock).rel().invalidate();
     });
     crate::monitor::health::sequences::IS_REMOTE.get_or_init(|| |oid| sequence_home::remote_node_of(oid).is_some());
 }

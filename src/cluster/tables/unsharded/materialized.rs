@@ -9,7 +9,7 @@ use crate::pg::catalog::relations;
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::node::{Ref, field, parse_tree};
 use crate::pg::pg_sys::{self, Oid, PlannedStmt, RefreshMatViewStmt};
-use crate::pg::{OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server};
 use std::ffi::c_char;
 
 /// Executes the statement if it is for such a view; true if it is done.
@@ -34,7 +34,7 @@ pub unsafe extern "C-unwind" fn refresh(statement: *mut PlannedStmt, text: *cons
         // On the owner, a weaker lock first would deadlock with another REFRESH.
         let is_remote = super::is_remote(view);
         if is_remote {
-            drop(OpenRel::table(view, pg_sys::AccessShareLock));
+            drop(OpenRel::table(view, LockMode::AccessShare));
         }
         let changes_state = changes_state();
         if is_remote && super::is_remote(view) {
@@ -45,7 +45,7 @@ pub unsafe extern "C-unwind" fn refresh(statement: *mut PlannedStmt, text: *cons
             placement::require_rows_here(view).or_raise();
         }
         if changes_state {
-            let (nodes, owner) = (AllNodes::begin().or_raise(), OpenRel::table(view, pg_sys::NoLock).rel().owner());
+            let (nodes, owner) = (AllNodes::begin().or_raise(), OpenRel::table(view, LockMode::NoLock).rel().owner());
             server::as_user(owner, || Request::SetPopulated(!refresh.skipData).run_everywhere(view, nodes.as_ref()));
         }
         true

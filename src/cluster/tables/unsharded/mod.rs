@@ -28,7 +28,7 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::partition::repartition::storage;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::owner_code;
-use crate::pg::{OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server};
 use pgrx::spi;
 use request::Request;
 
@@ -66,7 +66,7 @@ pub fn hierarchy(table: Oid) -> Result<Vec<Oid>, spi::Error> {
     let (mut ordered, mut pending, is_local) = (Vec::new(), vec![table], Distribution::of(table).is_none());
     let mut listed = std::collections::HashSet::new();
     while let Some(member) = pending.pop() {
-        drop(OpenRel::owned(member, pg_sys::AccessExclusiveLock));
+        drop(OpenRel::owned(member, LockMode::AccessExclusive));
         let is_missing = |other: &Oid| !listed.contains(other) && Distribution::of(*other).is_none() == is_local;
         if let Some(parent) = oids(PARENTS, &[member.into()])?.into_iter().find(is_missing) {
             pending.extend([member, parent]);
@@ -90,7 +90,7 @@ pub(super) fn prepare(table: Oid) -> Result<(), spi::Error> {
 pub(super) fn distribute(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
     let elsewhere = RemoteTable::create(table, layout)?;
     if let Some(owner) = elsewhere.link(0) {
-        write_buffer::settle(OpenRel::table(table, pg_sys::NoLock).rel());
+        write_buffer::settle(OpenRel::table(table, LockMode::NoLock).rel());
         if storage::lock_unused(table, FUNCTION).rel().has_blocks() {
             relocation::send_table(table, &relations::sql_name(table), std::slice::from_ref(owner)).or_raise();
             storage::clear(table, FUNCTION);

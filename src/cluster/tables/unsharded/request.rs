@@ -12,7 +12,7 @@ use crate::pg::partition::stand_in::change_class;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::owner_code;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server};
 use pgrx::{Spi, pg_extern, spi};
 use serde::{Deserialize, Serialize};
 use std::ffi::CString;
@@ -57,7 +57,7 @@ impl Request {
     }
 
     fn run_here(&self, table: Oid) {
-        drop(OpenRel::owned(table, pg_sys::AccessExclusiveLock));
+        drop(OpenRel::owned(table, LockMode::AccessExclusive));
         done(server::with_system_names(|| here(|| self.execute(table))));
     }
 
@@ -88,7 +88,7 @@ impl Request {
                     }
                     .raise();
                 }
-                write_buffer::settle(OpenRel::table(table, pg_sys::NoLock).rel());
+                write_buffer::settle(OpenRel::table(table, LockMode::NoLock).rel());
                 storage::clear(table, c"ALTER TABLE");
                 Ok(())
             }

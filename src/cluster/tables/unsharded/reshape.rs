@@ -23,7 +23,7 @@ use crate::pg::partition::repartition::{Strategy, storage};
 use crate::pg::partition::stand_in::StandIn;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{OpenRel, partition, server};
+use crate::pg::{LockMode, OpenRel, partition, server};
 use pgrx::{Spi, pg_extern, spi};
 use std::ffi::CStr;
 
@@ -115,7 +115,7 @@ pub fn absorb_shards(
 ) -> Result<(), spi::Error> {
     let mut rows = Vec::new();
     for shard in partition::leaves(table) {
-        write_buffer::settle(OpenRel::table(shard, pg_sys::AccessExclusiveLock).rel());
+        write_buffer::settle(OpenRel::table(shard, LockMode::AccessExclusive).rel());
         rows.push(StandIn::take_rows(shard, function));
     }
     drop_shards(table)?;
@@ -146,7 +146,7 @@ fn upgrade_single_shard_table(table_name: RegClass) -> bool {
         OrochiError::Unsupported { what, hint: Some("Call orochi.finalize_upgrade() first.") }.raise();
     }
     let nodes = AllNodes::begin().or_raise();
-    drop(OpenRel::owned(table_name.0, pg_sys::AccessExclusiveLock));
+    drop(OpenRel::owned(table_name.0, LockMode::AccessExclusive));
     group_of(table_name.0);
     let is_needed = !super::is(table_name.0);
     if is_needed {

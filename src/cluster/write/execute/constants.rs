@@ -7,11 +7,11 @@
 use super::subquery::Subqueries;
 use crate::cluster::shippable::{self, hoisting::Hoisting, hoisting::in_whole_query};
 use crate::cluster::write::tree::{self, Nil, set};
-use crate::pg::catalog;
 use crate::pg::error::OrRaise;
 use crate::pg::node::{NodeRef, Ref, child, children, list_of};
 use crate::pg::pg_sys::{self, NodeTag, Param, ParamKind, Query, SubLink, SubLinkType};
 use crate::pg::transaction::subtransaction;
+use crate::pg::{OidExt, catalog};
 
 pub fn fold(statement: Ref<Query>, subqueries: &Subqueries) -> Ref<Query> {
     tree::as_query(Folder(Some(subqueries)).fold(statement.node(), Context::Always))
@@ -127,8 +127,7 @@ fn as_array_comparison(node: NodeRef) -> Option<NodeRef> {
     let column =
         column.without_relabeling().cast::<Param>().filter(|column| column.paramkind == ParamKind::PARAM_SUBLINK)?;
     // SAFETY: a system cache lookup.
-    if unsafe { pg_sys::get_array_type(column.paramtype) } == pg_sys::InvalidOid
-        || !shippable::is_transferable(column.paramtype)
+    if unsafe { pg_sys::get_array_type(column.paramtype) }.is_invalid() || !shippable::is_transferable(column.paramtype)
     {
         return None;
     }

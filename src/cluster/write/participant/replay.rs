@@ -13,7 +13,7 @@ use crate::cluster::write::target;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::{self, Datum, ResultRelInfo, Trigger, TupleTableSlot};
-use crate::pg::{OpenRel, Rel, check_for_interrupts};
+use crate::pg::{LockMode, OpenRel, Rel, check_for_interrupts};
 use serde::{Deserialize, Serialize};
 use std::ffi::{CStr, CString};
 use std::ptr::null_mut;
@@ -87,7 +87,7 @@ pub fn open_by_name(schema: &CStr, table: &CStr) -> OpenRel {
     // SAFETY: the names are terminated, and outlive the lookup.
     let oid = crate::pg::server::as_superuser(|| unsafe {
         let name = pg_sys::makeRangeVar(schema.as_ptr().cast_mut(), table.as_ptr().cast_mut(), -1);
-        pg_sys::RangeVarGetRelidExtended(name, pg_sys::RowExclusiveLock as i32, 0, None, null_mut())
+        pg_sys::RangeVarGetRelidExtended(name, LockMode::RowExclusive.raw(), 0, None, null_mut())
     });
     target::open(oid)
 }

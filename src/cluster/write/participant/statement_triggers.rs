@@ -11,12 +11,12 @@ use crate::cluster::map::NodeId;
 use crate::cluster::write::remote_actions::Action;
 use crate::cluster::write::transition::{self, Tables};
 use crate::cluster::write::triggers::{self, with_executor_state};
-use crate::pg::Rel;
 use crate::pg::compat::pointers;
 use crate::pg::error::{OrRaise, error_fields};
 use crate::pg::executor::trigger_depth;
 use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::{self, CmdType, Datum, EState, Oid, QueryDesc, ResultRelInfo, Tuplestorestate};
+use crate::pg::{LockMode, Rel};
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -115,7 +115,7 @@ impl Firing {
         // SAFETY: PostgreSQL looks for a trigger's relation in this list, and closes its members with the state.
         unsafe {
             let previous = pg_sys::MemoryContextSwitchTo((*self.estate).es_query_cxt);
-            let added = triggers::result_relation(Rel::new(pg_sys::table_open(table, pg_sys::NoLock as i32)));
+            let added = triggers::result_relation(Rel::new(pg_sys::table_open(table, LockMode::NoLock.raw())));
             let all = pg_sys::lappend((*self.estate).es_trig_target_relations, added.cast());
             (*self.estate).es_trig_target_relations = all;
             for relation in pointers::<ResultRelInfo>(all) {

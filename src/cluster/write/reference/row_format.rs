@@ -4,8 +4,8 @@ use crate::cluster::codec::Encoder;
 use crate::cluster::tables::relocation::stored_columns;
 use crate::cluster::write::row_store::Row;
 use crate::pg::memory::ScratchContext;
-use crate::pg::pg_sys::{self, FormData_pg_attribute, Oid};
-use crate::pg::{OpenRel, Rel};
+use crate::pg::pg_sys::{FormData_pg_attribute, Oid};
+use crate::pg::{LockMode, OpenRel, Rel};
 
 /// A value for each of the [`stored_columns`].
 pub type TextRow = Vec<Option<String>>;
@@ -13,7 +13,7 @@ pub type TextRow = Vec<Option<String>>;
 /// The primary key, if it is a B-tree that is unique at every moment. Otherwise all columns identify a row.
 pub fn identity_index(table: Rel) -> Option<Oid> {
     table.index_oids().into_iter().find(|index| {
-        let index = OpenRel::index(*index, pg_sys::AccessShareLock);
+        let index = OpenRel::index(*index, LockMode::AccessShare);
         // SAFETY: an open index has its row of pg_index.
         let form = unsafe { &*(*index.rel().raw()).rd_index };
         form.indisprimary && form.indimmediate && form.indisvalid && !form.indisexclusion

@@ -8,7 +8,7 @@ use crate::pg::executor::row_queue::RowQueue;
 use crate::pg::memory::ContextOwned;
 use crate::pg::pg_sys::{self, Datum, FunctionCallInfo, Oid, ResultRelInfo, TupleTableSlot, Tuplestorestate};
 use crate::pg::types::exact_text::ExactText;
-use crate::pg::{OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server};
 use pgrx::prelude::*;
 use std::cell::RefCell;
 use std::ffi::CStr;
@@ -127,7 +127,7 @@ CREATE FUNCTION orochi_internal.changed_rows() RETURNS SETOF text
 "#)]
 fn changed_rows() -> SetOfIterator<'static, String> {
     let mut kept = take().or_raise();
-    let table = OpenRel::table(kept.table, pg_sys::AccessShareLock);
+    let table = OpenRel::table(kept.table, LockMode::AccessShare);
     if !may_see_all(kept.table) {
         OrochiError::NotDone {
             what: format!("permission denied for table {}", table.rel().name()),

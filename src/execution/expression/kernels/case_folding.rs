@@ -2,6 +2,7 @@
 
 use super::{Arguments, Kernel, kernel};
 use crate::execution::expression::datums::{VARLENA, owned_bytes};
+use crate::pg::OidExt;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::types::varlena;
 use orochi_kernels::batch::{Bytes, Values};
@@ -28,7 +29,7 @@ pub fn folds_like_ascii(collation: Oid) -> bool {
     let call = |function: u32| unsafe {
         varlena::bytes(pg_sys::OidFunctionCall1Coll(function.into(), collation, varlena::value(&[&ascii])))
     };
-    collation != pg_sys::InvalidOid
+    collation.is_valid()
         && call(pg_sys::F_LOWER_TEXT) == ascii.to_ascii_lowercase()
         && call(pg_sys::F_UPPER_TEXT) == ascii.to_ascii_uppercase()
 }

@@ -5,7 +5,7 @@
 
 use super::lock_tables;
 use crate::pg::pg_sys::{self, Oid};
-use crate::pg::{OpenRel, compat};
+use crate::pg::{LockMode, OpenRel, compat};
 use std::ffi::{CStr, CString, c_char};
 
 /// Disabled triggers, each with its table and its former `tgenabled`, in firing order.
@@ -69,7 +69,7 @@ impl Suspended {
 
 /// Sets `tgenabled` of a statement trigger, which has no clones on partitions.
 fn set_state(table: Oid, name: &CStr, state: c_char) {
-    let open = OpenRel::table(table, pg_sys::NoLock);
+    let open = OpenRel::table(table, LockMode::NoLock);
     let (table, name) = (open.rel().raw(), name.as_ptr());
     // SAFETY: the table is open and locked exclusively, and the name is terminated.
     unsafe {

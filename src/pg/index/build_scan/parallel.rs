@@ -3,7 +3,7 @@
 use super::{Build, Row};
 use crate::pg::error::error_fields;
 use crate::pg::parallel::{self, Inherited, Workers};
-use crate::pg::{OpenRel, Rel, pg_sys};
+use crate::pg::{LockMode, OpenRel, Rel, pg_sys};
 use std::ffi::CStr;
 use std::ptr::{null_mut, slice_from_raw_parts_mut};
 use std::sync::atomic::Ordering::Relaxed;
@@ -147,8 +147,8 @@ pub unsafe fn worker_main(
         let header = &*inherited.memory(HEADER).cast::<Header>();
         // The leader's lock modes; members of a lock group do not conflict.
         let (table_lock, index_lock) = match header.is_concurrent {
-            true => (pg_sys::ShareUpdateExclusiveLock, pg_sys::RowExclusiveLock),
-            false => (pg_sys::ShareLock, pg_sys::AccessExclusiveLock),
+            true => (LockMode::ShareUpdateExclusive, LockMode::RowExclusive),
+            false => (LockMode::Share, LockMode::AccessExclusive),
         };
         let (table, index) = (OpenRel::table(header.table, table_lock), OpenRel::index(header.index, index_lock));
         let info = pg_sys::BuildIndexInfo(index.rel().raw());

@@ -4,7 +4,7 @@ use crate::pg::catalog::constraints;
 use crate::pg::compat::pointers;
 use crate::pg::ffi::externs::guarded;
 use crate::pg::pg_sys::{self, List, NodeTag, Oid};
-use crate::pg::{OpenRel, partition};
+use crate::pg::{LockMode, OpenRel, partition};
 use pgrx::spi;
 use std::ffi::{CStr, CString, c_char};
 use std::ptr::{null, null_mut};
@@ -22,8 +22,8 @@ const BOUND_CONSTRAINT: &CStr = c"orochi_partition_bound";
 
 /// Builds the indexes of `parent` on a future partition, so that ATTACH PARTITION only has to link them.
 pub fn build_indexes(parent: Oid, table: Oid) {
-    let _parent = OpenRel::table(parent, pg_sys::AccessShareLock);
-    let schema = OpenRel::table(table, pg_sys::AccessExclusiveLock).rel().schema();
+    let _parent = OpenRel::table(parent, LockMode::AccessShare);
+    let schema = OpenRel::table(table, LockMode::AccessExclusive).rel().schema();
     let mut clause = pg_sys::TableLikeClause {
         type_: NodeTag::T_TableLikeClause,
         relation: null_mut(),
@@ -77,7 +77,7 @@ pub fn without_validation(
 
 fn add_bound_constraint(parent: Oid, table: Oid, modulus: u32, remainder: u32) {
     let open =
-        [OpenRel::table(parent, pg_sys::ShareUpdateExclusiveLock), OpenRel::table(table, pg_sys::AccessExclusiveLock)];
+        [OpenRel::table(parent, LockMode::ShareUpdateExclusive), OpenRel::table(table, LockMode::AccessExclusive)];
     let [parent, table] = open.each_ref().map(|open| open.rel().raw());
     let mut bound = pg_sys::PartitionBoundSpec {
         type_: NodeTag::T_PartitionBoundSpec,

@@ -4,7 +4,7 @@ use crate::pg::catalog::relations;
 use crate::pg::ffi::externs::guarded;
 use crate::pg::partition::stand_in::{address, change_class};
 use crate::pg::pg_sys::{self, DependencyType, Oid};
-use crate::pg::{OpenRel, compat, partition, server};
+use crate::pg::{LockMode, OpenRel, compat, partition, server};
 use std::ffi::CStr;
 
 guarded! {
@@ -14,7 +14,7 @@ guarded! {
 
 /// Locks a table exclusively, and fails if this session is using it. The error names `function`.
 pub fn lock_unused(table: Oid, function: &CStr) -> OpenRel {
-    let open = OpenRel::table(table, pg_sys::AccessExclusiveLock);
+    let open = OpenRel::table(table, LockMode::AccessExclusive);
     // SAFETY: the table is open, and the name is terminated.
     unsafe { pg_sys::CheckTableNotInUse(open.rel().raw(), function.as_ptr()) };
     open
@@ -30,7 +30,7 @@ pub fn clear(table: Oid, function: &CStr) {
     let relations = || std::iter::once(table).chain(toast);
     // SAFETY: both relations have storage, and are locked and unused. The steps are those of TRUNCATE.
     unsafe {
-        relations().for_each(|oid| compat::set_new_file(OpenRel::table(oid, pg_sys::AccessExclusiveLock).rel()));
+        relations().for_each(|oid| compat::set_new_file(OpenRel::table(oid, LockMode::AccessExclusive).rel()));
         server::as_user(open.rel().owner(), || relations().rev().for_each(|oid| compat::reindex_table(oid)));
         pg_sys::pgstat_count_truncate(open.rel().raw());
     }
@@ -42,7 +42,7 @@ pub fn unpartition(table: Oid, method: Oid, function: &CStr) {
     assert!(open.rel().is_partitioned() && partition::below(table).is_empty(), "not an empty partitioned table");
     let indexes = open.rel().index_oids();
     drop(open);
-    indexes.iter().for_each(|index| drop(OpenRel::index(*index, pg_sys::AccessExclusiveLock)));
+    indexes.iter().for_each(|index| drop(OpenRel::index(*index, LockMode::AccessExclusive)));
     let kinds =
         indexes.into_iter().map(|index| (index, pg_sys::RELKIND_INDEX)).chain([(table, pg_sys::RELKIND_RELATION)]);
     let (class, methods) = (pg_sys::RelationRelationId, pg_sys::AccessMethodRelationId);
@@ -65,7 +65,7 @@ pub fn unpartition(table: Oid, method: Oid, function: &CStr) {
         // A parent's partition descriptor caches which partitions are leaves.
         partition::ancestors(table).for_each(|parent| pg_sys::CacheInvalidateRelcacheByRelid(parent));
         pg_sys::CommandCounterIncrement();
-        compat::set_new_file(OpenRel::table(table, pg_sys::NoLock).rel());
+        compat::set_new_file(OpenRel::table(table, LockMode::NoLock).rel());
         NewRelationCreateToastTable(table, pg_sys::Datum::null());
     }
     clear(table, function);
