@@ -80,7 +80,7 @@ codec-coverage: ## check that the property tests reach every branch of the codec
 	@scripts/codec-coverage
 
 build-times: ## time an edit and, at full size, the demo and CI: fails above the budgets
-	@python3 benches/build_times.py $(ARGS)
+	@python3 -m benches.extension.build_times $(ARGS)
 
 # How much a table is bloated depends on how fast the mover is beside the writers.
 reuse: export OROCHI_RELEASE := $(if $(filter full,$(SIZE)),1,0)
@@ -251,4 +251,4 @@ gauges: size scans encodings hypertable-copy many-chunks ## measure size, scans,
 
 encodings: ## print ratio and decode rate of the encodings against other libraries
 	@scripts/setup build gauge
-	@/usr/bin/python3 benches/encodings.py
+	@/usr/bin/python3 -m benches.storage.encodings

@@ -2,8 +2,8 @@
 
 from dataclasses import dataclass
 
-import embeddings
-from embeddings import np
+from benches.datasets import embeddings
+from benches.datasets.embeddings import np
 
 NEIGHBORS = 10
 #: Rows are spread evenly over this many values of the filter column.

@@ -11,7 +11,7 @@ from typing import Any
 
 import psycopg
 
-from embeddings import np
+from benches.datasets.embeddings import np
 from harness import process, scratch
 from harness.server import Installation, Server
 

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from embeddings import np
+from benches.datasets.embeddings import np
 
 Rng: TypeAlias = np.random.Generator
 Generate = Callable[[Rng, int], np.ndarray]

@@ -20,11 +20,13 @@ from harness.server import Server
 from harness.session import ok, perform
 from harness.shards import Nodes
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "benches"))
-import queries_tpch  # noqa: E402
-import results  # noqa: E402
-import tpcds  # noqa: E402
-import tpch  # noqa: E402
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+from benches.common import results  # noqa: E402
+from benches.datasets import (
+    queries_tpch,  # noqa: E402
+    tpcds,  # noqa: E402
+    tpch,  # noqa: E402
+)
 
 pytestmark = [pytest.mark.once, pytest.mark.skipif(not settings.COLUMNAR, reason="needs Orochi")]
 

@@ -1,4 +1,4 @@
-"""Three machines under load lose one of them. benches/failover.py runs more rounds and measures them."""
+"""Three machines under load lose one of them. benches/cluster/failover.py runs more rounds and measures them."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""A primary is replaced if it cannot serve, and only then. benches/failover.py adds load, full volumes and one-way partitions."""
+"""A primary is replaced if it cannot serve, and only then. benches/cluster/failover.py adds load, full volumes and one-way partitions."""
 
 import shutil
 import signal

@@ -14,5 +14,6 @@ from harness import settings
 @pytest.mark.skipif(not settings.COLUMNAR, reason="about columnar tables")
 def test_mixed_workload(installation):
     environment = {**os.environ, "PG_CONFIG": str(installation.bindir / "pg_config"), "OROCHI_SIZE": "ci"}
-    done = subprocess.run([sys.executable, Path(__file__).parents[2] / "benches/bench_htap.py"], env=environment, capture_output=True, text=True, check=False)
+    done = subprocess.run([sys.executable, "-m", "benches.queries.bench_htap"], cwd=Path(__file__).parents[2],
+                          env=environment, capture_output=True, text=True, check=False)
     assert done.returncode == 0 and "queries/s" in done.stdout, done.stdout + done.stderr

@@ -8,10 +8,10 @@ import pytest
 from harness import settings
 from harness.server import Server
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "benches"))
-import queries_tpch  # noqa: E402
-import results  # noqa: E402
-import tpch  # noqa: E402
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+from benches.datasets import queries_tpch  # noqa: E402
+from benches.common import results  # noqa: E402
+from benches.datasets import tpch  # noqa: E402
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="compares columnar tables with heaps")
 

@@ -1,4 +1,4 @@
-"""A cluster that runs the previous release's library is upgraded under load. benches/rolling_upgrade.py limits the pauses."""
+"""A cluster that runs the previous release's library is upgraded under load. benches/cluster/rolling_upgrade.py limits the pauses."""
 
 import pytest
 

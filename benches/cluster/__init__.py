@@ -1,0 +1,1 @@
+"""Sharding, failover and rebalancing."""

@@ -1,0 +1,1 @@
+"""Runs queries on several engines and compares their results."""

@@ -1,0 +1,1 @@
+"""Build times, and the overhead on plain PostgreSQL."""

@@ -1,0 +1,1 @@
+"""Pipelines, Parquet and mirrors."""

@@ -1,0 +1,1 @@
+"""Analytical queries, relative to DuckDB and heaps."""

@@ -1,0 +1,1 @@
+"""Size, memory, scans and writes of columnar tables."""

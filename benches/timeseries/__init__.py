@@ -1,0 +1,1 @@
+"""Hypertables, continuous aggregates and tiering."""
