@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from harness import namespaces, process, settings
+from harness import docs, namespaces, process, settings
 
 pytestmark = [pytest.mark.slow, pytest.mark.once, pytest.mark.timeout(3 * settings.TIMEOUT),
               pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")]
@@ -42,10 +42,17 @@ del sys.argv[:2]
 runpy.run_path(shutil.which(sys.argv[0]), run_name="__main__")"""
 
 
-def guide(heading):
-    """The code blocks of a section."""
-    section = (ROOT / "docs/guides/deployment.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
-    return [textwrap.dedent(block).strip() for block in re.findall(r"(?:^    .*\n)+", section, re.M)]
+def section(heading, part="guides"):
+    return (ROOT / "docs" / part / "deployment.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+
+
+def guide(heading, part="guides"):
+    """The indented code blocks of a section."""
+    return [textwrap.dedent(block).strip() for block in re.findall(r"(?<=\n\n)(?:    .*\n)+", section(heading, part))]
+
+
+def assert_shown(heading, printed):
+    assert docs.shows_command(re.search(r"```text\n(.*?)```", section(heading), re.S)[1], printed), printed
 
 
 @pytest.fixture(scope="module")
@@ -120,7 +127,8 @@ def test_three_nodes_survive_the_loss_of_each_machine(machines):
     assert "join on b.example.com" in c.run(join.replace("256MB", "512MB"))
     output = b.run(join)
     server = output.splitlines()[-1]
-    assert "every node can fail over" in output and "verify-full" in server and SECRET not in output
+    assert_shown("Three nodes", output)
+    assert SECRET not in output
     assert await_health(a) == ["a:5432", "c:5432", "b:5432"]
     assert [sql(a, f"host={machine.host} port=5433", "SHOW shared_buffers") for machine in machines] == ["32MB", "32MB", "64MB"]
     assert "no encryption" in sql(a, f"host={b.host} sslmode=disable", "", 2)
@@ -147,6 +155,9 @@ def test_one_node_and_its_operation(machines):
     b.run(join)
     assert "cannot fail over" in a.run("orochi_ctl restart", 1)
     server = c.run(join).splitlines()[-1]
+    process.wait_until(lambda: sql(a, server, "SELECT bool_and(voter) FROM orochi.replication_status()") == "t", 60, "all servers vote", 1)
+    await_health(a)
+    assert_shown("Operating", a.run("orochi_ctl status"))
     sql(a, server, "CREATE TABLE t (key int, batch bigint)")
 
     def on_all(query):
@@ -221,7 +232,7 @@ def test_debian_cluster_rejoins(machines, installation):
         psql -U postgres -c 'CREATE EXTENSION orochi'
         {control} create-standby -D ~postgres/standby --primary {server} --host 127.0.0.1 --port 5433
         runuser -u postgres -- {installation.bindir}/pg_ctl -D ~postgres/standby -l /var/log/postgresql/standby.log start
-        rm ~postgres/{major}/main/postmaster.opts""", stdin=guide("Debian clusters")[0].replace("/15/", f"/{major}/"))
+        rm ~postgres/{major}/main/postmaster.opts""", stdin=guide("Debian clusters", "reference")[0].replace("/15/", f"/{major}/"))
     in_sync = "SELECT port FROM orochi.replication_status() WHERE in_sync"
     process.wait_until(lambda: sql(machine, "host=127.0.0.1 port=5433", in_sync, None) == "5433", 120, "the standby is in sync", 1)
     machine.run(f"{control} switchover -d {server}")

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from harness import process, settings, tellers
+from harness import docs, process, settings, tellers
 from harness.cluster import Cluster
 from harness.session import ok
 
@@ -84,8 +84,11 @@ def test_runbook(source, installation, make_server, copies):
     two, one, node = Cluster(installation, size=2), make_server(), source.servers[1]
     copies += two.servers
     variables = [f"PATH={installation.bindir}:/usr/bin:/bin", f"SOURCE={node.dsn()}", f"CLUSTER={two.start().servers[1].dsn()}", f"SERVER={one.dsn()}"]
+    before, after = docs.blocks(RUNBOOK)
+    docs.run(node, "postgres", RUNBOOK, before)
     for block in re.findall(r"```sh\n(.*?)```", RUNBOOK.read_text(), re.S):
         process.run(["env", *variables, "bash", "-eo", "pipefail", "-c", block], node.root)
+    docs.run(two.servers[0], "postgres", RUNBOOK, after)
     for servers in (two.servers, [one]):
         for server in servers:
             for question in QUESTIONS:
@@ -99,6 +102,7 @@ def test_runbook(source, installation, make_server, copies):
     assert not two.disasters()
     one.create_database("again", extension=False)
     one.psql(dump(one).stdout, "again")
+    node.query("DROP TABLE invoices")
 
 
 @pytest.mark.slow

@@ -9,7 +9,7 @@ import pytest
 
 from harness import settings
 from harness.cluster import Cluster
-from harness.docs import ADDRESS, ROOT, blocks, run, shows
+from harness.docs import ADDRESS, ROOT, blocks, run, shows, shows_command
 from harness.machines import Machines
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="the documentation is about columnar tables")
@@ -95,6 +95,7 @@ def test_wrong_output_is_detected():
         assert not shows(wrong, printed)
     plan = " QUERY PLAN \n---\n Sort\n   Sort Key: a\n   ->  Result\n\n"
     assert shows("Sort\n  ->  Result", plan) and not shows("  ->  Result\nSort", plan)
+    assert shows_command("a  ...", "x\na b") and not shows_command("x", "x\na b") and not shows_command("x\ny", "x")
 
 
 def tables(page):

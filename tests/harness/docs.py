@@ -1,14 +1,17 @@
 """Runs the SQL examples of a Markdown page, and compares their output. CONTRIBUTING.md describes the markup."""
 
 import re
+import time
 from pathlib import Path
 from typing import NamedTuple
 
 ROOT = Path(__file__).resolve().parents[2]
-_COMMENT = re.compile(r"^<!-- (error|not run|without the library|nodes|standbys|on node|kill machine)(?:: (.+?))? -->$", re.M)
+_COMMENT = re.compile(r"^<!-- (error|eventually|not run|without the library|nodes|standbys|on node|kill machine)(?:: (.+?))? -->$", re.M)
 _EXAMPLE = re.compile(r"^(?P<comments>(?:<!--[^\n]*\n+)*)```sql\n(?P<sql>.*?)\n```$(?:\n+```(?:text)?\n(?P<output>.*?)\n```$)?", re.M | re.S)
 #: How examples name the Nth server.
 ADDRESS = re.compile(r"'db(\d)\.example\.com', 5432")
+#: Seconds until a block that is marked `eventually` must print its output.
+EVENTUALLY_TIMEOUT = 60
 
 
 class Block(NamedTuple):
@@ -52,18 +55,40 @@ def shows(output, printed):
     return len(shown) <= len(results) and all(map(_shows_result, shown, results[-len(shown):]))
 
 
-def run(server, database, page, block, servers=()):
-    """Runs a block in a session of its own. `servers` stand for db1.example.com, db2.example.com and so on."""
-    text = ADDRESS.sub(lambda match: f"'127.0.0.1', {servers[int(match[1]) - 1].port}", block.text)
+def shows_command(output, printed):
+    """Whether `output` is the last lines that a program has printed, apart from their padding."""
+    shown, lines = ([" ".join(line.split()) for line in text.splitlines()] for text in (output, printed))
+    return len(shown) <= len(lines) and all(map(_matches, shown, lines[-len(shown):]))
+
+
+def _execute(server, database, page, block, text):
+    """Returns what the block's output is compared with: the results, the notices or the expected error."""
     # The padding makes psql count lines as the page does.
     done = server.run("psql", "-X", "-q", "-P", "footer=off", "-v", "ON_ERROR_STOP=1", "-v", "VERBOSITY=verbose", "-d", server.dsn(database), "-f", "-",
                       stdin="\n" * (block.line - 1) + text, check=False)
-    where, printed = f"{page.name}:{block.line}", done.stdout
+    where = f"{page.name}:{block.line}"
     if sqlstate := block.marks.get("error"):
         last = block.line + text.rstrip().count("\n")
         error = re.search(rf"^psql:<stdin>:{last}: ERROR:  {sqlstate}: (.*(?:\n(?:DETAIL|HINT): .*)*)", done.stderr, re.M)
         assert error, f"{where}: the last statement does not fail with {sqlstate}\n{done.stderr}"
-        printed = f"ERROR:  {error[1]}"
-    else:
-        assert done.returncode == 0, f"{where}: the block fails\n{done.stderr.replace('psql:<stdin>', page.name)}"
-    assert block.output is None or shows(block.output, printed), f"{where}: the page shows\n{block.output}\nbut psql prints\n{printed}"
+        return f"ERROR:  {error[1]}"
+    assert done.returncode == 0, f"{where}: the block fails\n{done.stderr.replace('psql:<stdin>', page.name)}"
+    if block.output and block.output.startswith("NOTICE:"):
+        return "\n".join(f"NOTICE:  {message}" for message in re.findall(r"NOTICE:  \w{5}: (.*)", done.stderr))
+    return done.stdout
+
+
+def run(server, database, page, block, servers=(), hosts=None):
+    """Runs a block in a session of its own.
+
+    `servers` stand for db1.example.com, db2.example.com and so on. `hosts` has the server for each `host=NAME.example.com` in a connection string.
+    """
+    text = ADDRESS.sub(lambda match: f"'127.0.0.1', {servers[int(match[1]) - 1].port}", block.text).replace("/tmp/", f"{server.root}/")
+    if hosts:
+        text = re.sub(r"host=(\w+)\.example\.com", lambda match: f"host=127.0.0.1 port={hosts[match[1]].port}", text)
+    printed = _execute(server, database, page, block, text)
+    deadline = time.monotonic() + EVENTUALLY_TIMEOUT
+    while "eventually" in block.marks and not shows(block.output, printed) and time.monotonic() < deadline:
+        time.sleep(0.5)
+        printed = _execute(server, database, page, block, text.splitlines()[-1])
+    assert block.output is None or shows(block.output, printed), f"{page.name}:{block.line}: the page shows\n{block.output}\nbut psql prints\n{printed}"

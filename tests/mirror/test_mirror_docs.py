@@ -1,22 +1,16 @@
 """The tutorial and the guide, on two servers."""
 
-import re
-from pathlib import Path
-
 import pytest
 
-from harness import process
+from harness import docs, process
 from harness.mirrors import Pair, source_server
 
 pytestmark = pytest.mark.slow
 
 
-def blocks(page):
-    """The server, the statements and the printed output of each example."""
-    text = (Path(__file__).parents[2] / "docs/guides" / page).read_text()
-    found = re.findall(r"<!-- not run: on (Orochi|the source),.*?```sql\n(.*?)```\n(?:\n```\n(.*?)```)?", text, re.S)
-    assert len(found) == text.count("```sql")
-    return found
+def blocks(name):
+    page = docs.ROOT / "docs/guides" / name
+    return [(page, block) for block in docs.blocks(page)]
 
 
 @pytest.fixture
@@ -30,14 +24,9 @@ def shop(installation, make_server, copies):
 
 
 def run(shop, examples):
-    for side, sql, expected in examples:
-        for name, server in (("old", shop.source), ("new", shop.server)):
-            sql = sql.replace(f"{name}.example.com", f"127.0.0.1 port={server.port}")
-        assert "example.com" not in sql
-        server = shop.server if side == "Orochi" else shop.source
-        done = server.run("psql", "-Xq", "-v", "ON_ERROR_STOP=1", server.dsn("shop"), stdin=sql)
-        expected, printed = (re.sub(r"[\s-]|\d\d:[\d:.]+", "", text) for text in (expected, done.stdout + done.stderr))
-        assert expected in printed
+    sides = {"on Orochi": shop.server, "on the source": shop.source}
+    for page, block in examples:
+        docs.run(sides[block.marks["not run"].partition(",")[0]], "shop", page, block, hosts={"old": shop.source, "new": shop.server})
 
 
 def test_tutorial(shop):

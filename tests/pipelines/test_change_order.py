@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from harness import settings
+from harness import docs, settings
 from harness.pipelines import alter, json_lines, load, start, wait_for, wait_for_messages, write
 from harness.session import ok, perform
 
@@ -235,3 +235,16 @@ def test_composite_key_of_an_ordinary_owner(db, folder):
         assert (ok(db, LETTERS), ok(db, "SELECT n FROM t ORDER BY n")) == ([], [("4",), ("5",)])
     finally:
         perform(db, "RESET ROLE; DROP OWNED BY follower; DROP ROLE follower")
+
+
+@pytest.mark.slow
+def test_guide(server, database, broker):
+    """The walkthrough, with a synthetic snapshot event in place of the connector."""
+    page, row = docs.ROOT / "docs/guides/debezium.md", {"id": 1, "total": "19.99", "note": "gift", "placed": 1741064767123}
+    fields = [{"field": "id", "type": "int32"}, {"field": "total", "type": "string"}, {"field": "note", "type": "string"},
+              {"field": "placed", "type": "int64", "name": "io.debezium.time.Timestamp"}]
+    schema = {"type": "struct", "fields": [{"field": image, "type": "struct", "fields": fields} for image in ("before", "after")]}
+    broker.create_topic("shop.public.orders")
+    broker.produce("shop.public.orders", [json.dumps({"schema": schema, "payload": {**event("r", 1), "after": row}})])
+    for block in docs.blocks(page):
+        docs.run(server, database, page, block._replace(text=block.text.replace("kafka.example.com:9092", broker.address)))

@@ -2,7 +2,7 @@
 
 import pytest
 
-from harness import health, process
+from harness import docs, health, process
 from harness.consumers import COLUMNS, CONFIG, LARGE, TIMEOUT, VIA_ROOT, Subscriber, await_equal, create_slot_on_standby
 from harness.copying import copy, write
 from harness.session import ok, perform
@@ -19,6 +19,16 @@ def publisher(make_server):
     server = make_server(config={**CONFIG, "orochi.row_store_rows": 50}, name="source")
     server.query("CREATE EXTENSION orochi")
     return server
+
+
+def test_guide(source, make_server):
+    page, subscriber = docs.ROOT / "docs/guides/logical-replication.md", make_server(preload="", name="subscriber")
+    source.create_database("shop")
+    subscriber.create_database("shop", extension=False)
+    sides = {None: source, "on the subscriber": subscriber, "needs a cluster": None}
+    for block in docs.blocks(page):
+        if server := sides[block.marks.get("not run")]:
+            docs.run(server, "shop", page, block, hosts={"db1": source})
 
 
 @pytest.mark.parametrize("method, tables, identity, options", [
