@@ -6,17 +6,16 @@ use super::wait_policy::WaitPolicy;
 use super::{SERVICE, settings};
 use crate::pg::server::process::{self, ExternalFile};
 use crate::workers::{hold, services};
+use orochi_ipc::Client;
 use orochi_objects::Object;
-use orochi_objects::message::{self, Answer, PREFIX, Request, SOCKET};
+use orochi_objects::message::{self, Answer, Request, SIZE_LIMITS, SOCKET};
 use orochi_objects::self_test::Outcome;
 use std::cell::RefCell;
-use std::io::{self, ErrorKind, Read, Write};
+use std::io;
 use std::ops::Range;
-use std::os::fd::AsRawFd;
-use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
-/// How long a session waits for a worker that is on its way.
+/// How long a session waits for the worker to start.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The worker sends heartbeats during a slow request, so a longer silence means that it is stuck.
@@ -30,11 +29,11 @@ const OUTAGE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A job's request that takes this long has the worker test the object store.
 const SLOW_REQUEST: Duration = Duration::from_secs(1);
 
-/// The socket, and its place among the files that PostgreSQL counts.
-struct Link(UnixStream, #[allow(dead_code, reason = "held")] ExternalFile);
+/// A connection to the worker, and the reservation of its file descriptor.
+struct Link(Client, #[allow(dead_code, reason = "held")] ExternalFile);
 
 thread_local! {
-    /// Taken out while there is a request on it, so that one that is interrupted takes it along.
+    /// Empty during a request, so that an interrupted request closes its connection.
     static LINK: RefCell<Option<Link>> = const { RefCell::new(None) };
 }
 
@@ -185,79 +184,39 @@ impl Limits {
     }
 }
 
-/// Connects to the worker, and has it started if need be.
+/// Connects to the worker, and starts it if necessary.
 fn connect(deadline: Option<Instant>) -> Result<Link, Fault> {
-    let until = deadline.unwrap_or_else(|| Instant::now() + START_TIMEOUT);
-    loop {
-        if let Ok(stream) = UnixStream::connect(SOCKET)
-            && stream.set_nonblocking(true).is_ok()
-            && let Some(file) = ExternalFile::reserve()
-        {
-            return Ok(Link(stream, file));
-        }
-        if Instant::now() >= until {
+    let deadline = deadline.unwrap_or_else(|| Instant::now() + START_TIMEOUT);
+    let before_retry = || {
+        if Instant::now() >= deadline {
             return Err(Fault::NoWorker);
         }
         services::ensure(SERVICE);
         process::wait(POLL_INTERVAL);
+        Ok(())
+    };
+    loop {
+        let client = Client::connect(SOCKET, SIZE_LIMITS, process::wait_for_socket, |_| before_retry())?;
+        match ExternalFile::reserve() {
+            Some(file) => return Ok(Link(client, file)),
+            None => before_retry()?,
+        }
     }
 }
 
+/// An error that wraps a [`Fault`] ends the request. After any other, it can be retried on a new connection.
 fn exchange(mut link: Link, request: &Request, bytes: &[u8], limits: Limits) -> io::Result<(Answer, Vec<u8>)> {
-    let stream = &mut link.0;
-    send(stream, &message::head(request, bytes.len())?, limits)?;
-    send(stream, bytes, limits)?;
+    let timeout = |waited| {
+        let left = SILENCE_TIMEOUT.checked_sub(waited).ok_or(Fault::NoWorker);
+        left.and_then(|left| Ok(left.min(limits.check()?))).map_err(io::Error::other)
+    };
+    link.0.send(&message::encode(request)?, bytes, &timeout)?;
     loop {
-        let mut prefix = [0; PREFIX];
-        receive(stream, &mut prefix, limits)?;
-        let (header_len, len) = message::lengths(prefix)?;
-        let (mut header, mut bytes) = (vec![0; header_len], Vec::new());
-        bytes.try_reserve_exact(len)?;
-        bytes.resize(len, 0);
-        receive(stream, &mut header, limits)?;
-        receive(stream, &mut bytes, limits)?;
-        let answer = message::parse(&header)?;
+        let frame = link.0.receive(&timeout)?;
+        let answer = message::parse(&frame.header)?;
         if !matches!(answer, Answer::Working) {
             LINK.set(Some(link));
-            return Ok((answer, bytes));
+            return Ok((answer, frame.data));
         }
-    }
-}
-
-fn send(stream: &mut UnixStream, mut rest: &[u8], limits: Limits) -> io::Result<()> {
-    let until = Instant::now() + SILENCE_TIMEOUT;
-    while !rest.is_empty() {
-        match stream.write(rest) {
-            Ok(written) => rest = rest.get(written..).unwrap_or_default(),
-            Err(error) => wait(stream, &error, true, until, limits)?,
-        }
-    }
-    Ok(())
-}
-
-fn receive(stream: &mut UnixStream, into: &mut [u8], limits: Limits) -> io::Result<()> {
-    let until = Instant::now() + SILENCE_TIMEOUT;
-    let mut done = 0;
-    while let Some(rest) = into.get_mut(done..).filter(|rest| !rest.is_empty()) {
-        match stream.read(rest) {
-            Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
-            Ok(count) => done += count,
-            Err(error) => wait(stream, &error, false, until, limits)?,
-        }
-    }
-    Ok(())
-}
-
-/// Waits after an error that only says that there is nothing to do yet. An error that wraps a [`Fault`] ends the request.
-fn wait(stream: &UnixStream, error: &io::Error, to_write: bool, until: Instant, limits: Limits) -> io::Result<()> {
-    let left = until.saturating_duration_since(Instant::now());
-    match error.kind() {
-        ErrorKind::Interrupted => Ok(()),
-        ErrorKind::WouldBlock if !left.is_zero() => {
-            process::wait_for_socket(stream.as_raw_fd(), to_write, left.min(limits.check().map_err(io::Error::other)?));
-            Ok(())
-        }
-        ErrorKind::WouldBlock => Err(io::Error::other(Fault::NoWorker)),
-        kind => Err(kind.into()),
     }
 }

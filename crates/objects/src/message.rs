@@ -5,6 +5,7 @@ use super::client::Object;
 use super::fault::Fault;
 use super::outage::Outage;
 use super::self_test::Outcome;
+use orochi_ipc::SizeLimits;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::ops::Range;
@@ -12,10 +13,8 @@ use std::ops::Range;
 /// The socket, from the data directory, which is the working directory of every process. What is in this folder is not part of base backups.
 pub const SOCKET: &str = "pg_stat_tmp/orochi.objects";
 
-/// Size limit of a header, which may list 1,000 keys or the blocks of a prefetch.
-const MAX_HEADER_BYTES: usize = 4 << 20;
-/// Size limit of the data after a header. A block can hold a value of 1 GB.
-const MAX_DATA_BYTES: usize = 2 << 30;
+/// A header may list 1,000 keys or the blocks of a prefetch. The data may be a block with a value of 1 GB.
+pub const SIZE_LIMITS: SizeLimits = SizeLimits { header: 4 << 20, data: 2 << 30 };
 
 /// All requests can be retried. Without a `bucket` they refer to the configured bucket and prefix.
 #[derive(Debug, Serialize, Deserialize)]
@@ -93,7 +92,7 @@ pub struct Part {
     pub sha256: Option<String>,
 }
 
-/// What came of it.
+/// The reply to a [`Request`].
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Answer {
     /// It is done; the bytes of an object follow if they were asked for.
@@ -117,37 +116,12 @@ pub enum Answer {
     PartUploaded(Part),
 }
 
-/// The first bytes of a message: the lengths of what follows.
-pub const PREFIX: usize = 8;
-
-/// A message but for its bytes, of which there will be `len`.
-pub fn head<T: Serialize>(message: &T, len: usize) -> io::Result<Vec<u8>> {
-    let header = postcard::to_allocvec(message).map_err(io::Error::other)?;
-    let number = |len: usize, most: usize| {
-        u32::try_from(len)
-            .ok()
-            .filter(|_| len <= most)
-            .ok_or_else(|| io::Error::other("message exceeds the size limit"))
-    };
-    let mut head = Vec::with_capacity(PREFIX + header.len());
-    head.extend_from_slice(&number(header.len(), MAX_HEADER_BYTES)?.to_le_bytes());
-    head.extend_from_slice(&number(len, MAX_DATA_BYTES)?.to_le_bytes());
-    head.extend_from_slice(&header);
-    Ok(head)
+/// Serializes a header.
+pub fn encode(message: &impl Serialize) -> io::Result<Vec<u8>> {
+    postcard::to_allocvec(message).map_err(io::Error::other)
 }
 
-/// The lengths of header and bytes that a prefix announces.
-pub fn lengths(prefix: [u8; PREFIX]) -> io::Result<(usize, usize)> {
-    let number =
-        |from: usize| prefix[from..from + 4].iter().rev().fold(0usize, |number, byte| number << 8 | usize::from(*byte));
-    let (header, bytes) = (number(0), number(4));
-    if header > MAX_HEADER_BYTES || bytes > MAX_DATA_BYTES {
-        return Err(io::Error::other("message exceeds the size limit"));
-    }
-    Ok((header, bytes))
-}
-
-/// Reads a header.
+/// Deserializes a header.
 pub fn parse<'a, T: Deserialize<'a>>(header: &'a [u8]) -> io::Result<T> {
     postcard::from_bytes(header).map_err(io::Error::other)
 }
@@ -158,11 +132,8 @@ mod tests {
 
     #[test]
     fn messages_survive() {
-        let head = head(&Request::Put { bucket: None, key: "a".into() }, 300).unwrap_or_default();
-        let (prefix, header) = head.split_first_chunk().map(|(a, b)| (*a, b)).unwrap_or_default();
-        assert_eq!(lengths(prefix).ok(), Some((header.len(), 300)));
-        assert!(matches!(parse(header), Ok(Request::Put { bucket: None, key }) if key == "a"));
-        assert!(lengths([0xff; PREFIX]).is_err());
+        let header = encode(&Request::Put { bucket: None, key: "a".into() }).unwrap_or_default();
+        assert!(matches!(parse(&header), Ok(Request::Put { bucket: None, key }) if key == "a"));
         assert!(parse::<Request>(&[77]).is_err());
     }
 }

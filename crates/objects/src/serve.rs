@@ -5,19 +5,17 @@ use super::cache::Cache;
 use super::client::Bucket;
 use super::config::{BucketConfig, CacheConfig};
 use super::fault::Fault;
-use super::message::{self, Answer, PREFIX, Request, SOCKET};
+use super::message::{self, Answer, Request, SIZE_LIMITS, SOCKET};
 use super::outage::Detector;
 use super::self_test::{Outcome, SelfTest};
 use crate::message::Upload;
 use bytes::Bytes;
-use std::fs::{self, Permissions};
+use orochi_ipc::{Lengths, server as ipc};
 use std::io;
-use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream, unix::ReadHalf};
 use tokio::sync::{Mutex, OnceCell, Semaphore, SemaphorePermit, oneshot};
 use tokio::time::timeout;
@@ -69,7 +67,7 @@ impl Drop for Server {
     fn drop(&mut self) {
         self.stop.take();
         if let Some(thread) = self.thread.take() {
-            // What it says does not matter any more.
+            // Errors during shutdown are irrelevant.
             thread.join().ok();
         }
     }
@@ -84,11 +82,7 @@ fn serve(
     let runtime =
         tokio::runtime::Builder::new_current_thread().max_blocking_threads(BLOCKING_THREADS).enable_all().build()?;
     let result = runtime.block_on(async {
-        // What a worker before this one has left.
-        fs::remove_file(SOCKET)
-            .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })?;
-        let listener = UnixListener::bind(SOCKET)?;
-        fs::set_permissions(SOCKET, Permissions::from_mode(0o600))?;
+        let listener = ipc::listen(SOCKET)?;
         let shared = Arc::new(Shared {
             config,
             bucket: OnceCell::new(),
@@ -113,10 +107,10 @@ async fn accept(listener: UnixListener, shared: Arc<Shared>) -> io::Result<()> {
     loop {
         let (stream, _) = listener.accept().await?;
         let shared = shared.clone();
-        // A session that goes away ends this with an error that is nobody's business.
+        // Every session ends with an I/O error when it disconnects, so errors are not logged.
         tokio::spawn(async move {
             let mut upload = None;
-            shared.converse(stream, &mut upload).await.ok();
+            shared.serve_session(stream, &mut upload).await.ok();
             if let Some((upload, bucket)) = upload.zip(shared.bucket.get()) {
                 // If this fails too, the parts stay invisible until a lifecycle rule removes them.
                 bucket.named(&upload.bucket).abort_upload(&upload).await.ok();
@@ -139,20 +133,18 @@ struct Shared {
 
 impl Shared {
     /// Answers the requests of one session in order. If the session disconnects, the next heartbeat fails and cancels its request.
-    async fn converse(self: &Arc<Self>, mut stream: UnixStream, open: &mut Option<Upload>) -> io::Result<()> {
+    async fn serve_session(self: &Arc<Self>, mut stream: UnixStream, open: &mut Option<Upload>) -> io::Result<()> {
         let (mut input, mut output) = stream.split();
         loop {
-            let mut prefix = [0; PREFIX];
-            input.read_exact(&mut prefix).await?;
-            let mut work = Box::pin(self.receive(&mut input, prefix, open));
+            let lengths = ipc::receive_lengths(&mut input, SIZE_LIMITS).await?;
+            let mut work = Box::pin(self.receive(&mut input, lengths, open));
             let (answer, bytes, _permit) = loop {
                 match timeout(HEARTBEAT_INTERVAL, &mut work).await {
                     Ok(result) => break result?,
-                    Err(_) => output.write_all(&message::head(&Answer::Working, 0)?).await?,
+                    Err(_) => ipc::send(&mut output, SIZE_LIMITS, &message::encode(&Answer::Working)?, &[]).await?,
                 }
             };
-            output.write_all(&message::head(&answer, bytes.len())?).await?;
-            output.write_all(&bytes).await?;
+            ipc::send(&mut output, SIZE_LIMITS, &message::encode(&answer)?, &bytes).await?;
             self.served.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -161,20 +153,16 @@ impl Shared {
     async fn receive(
         self: &Arc<Self>,
         input: &mut ReadHalf<'_>,
-        prefix: [u8; PREFIX],
+        lengths: Lengths,
         open: &mut Option<Upload>,
     ) -> io::Result<(Answer, Bytes, Option<SemaphorePermit<'_>>)> {
-        let (header_len, len) = message::lengths(prefix)?;
-        let mut header = vec![0; header_len];
-        input.read_exact(&mut header).await?;
-        let request = message::parse(&header)?;
+        let request = message::parse(&ipc::receive_part(input, lengths.header).await?)?;
         let permit = match request {
             Request::Prefetch { .. } | Request::SelfTest | Request::Outage { .. } => None,
             Request::Read { .. } => self.reads.acquire().await.ok(),
             _ => self.transfers.acquire().await.ok(),
         };
-        let mut bytes = vec![0; len];
-        input.read_exact(&mut bytes).await?;
+        let bytes = ipc::receive_part(input, lengths.data).await?;
         let (answer, bytes) =
             self.execute(request, bytes, open).await.unwrap_or_else(|fault| (Answer::Failed(fault), Bytes::new()));
         Ok((answer, bytes, permit))

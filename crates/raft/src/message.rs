@@ -14,12 +14,13 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse, VoteRequest,
     VoteResponse,
 };
+use orochi_ipc::SizeLimits;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A longer message is refused.
-pub const LIMIT: usize = 64 << 20;
+/// On the worker's socket, a message is the JSON header of a frame.
+pub const SIZE_LIMITS: SizeLimits = SizeLimits { header: 64 << 20, data: 0 };
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Message {
@@ -227,8 +228,8 @@ impl Message {
         Self { cluster: String::new(), from: 0, to: 0, protocol: Range::SUPPORTED, request }
     }
 
-    pub fn to_frame(&self) -> serde_json::Result<Vec<u8>> {
-        frame(self)
+    pub fn to_json(&self) -> serde_json::Result<Vec<u8>> {
+        serde_json::to_vec(self)
     }
 }
 
@@ -236,13 +237,4 @@ impl Reply {
     pub fn parse(bytes: &[u8]) -> serde_json::Result<Self> {
         serde_json::from_slice(bytes)
     }
-}
-
-/// Writes a message with its length before it.
-pub(crate) fn frame<T: Serialize>(message: &T) -> serde_json::Result<Vec<u8>> {
-    let mut bytes = vec![0; 4];
-    serde_json::to_writer(&mut bytes, message)?;
-    let length = u32::try_from(bytes.len() - 4).unwrap_or(u32::MAX);
-    bytes[..4].copy_from_slice(&length.to_be_bytes());
-    Ok(bytes)
 }

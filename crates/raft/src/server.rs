@@ -6,17 +6,15 @@ pub use crate::member::TICK;
 use crate::failover::Exchange;
 use crate::log::Store;
 use crate::member::{Member, Timing};
-use crate::message::{Departure, LIMIT, Message, frame};
+use crate::message::{Departure, Message, SIZE_LIMITS};
 use crate::network::{Channel, Channels};
 use crate::types::{Address, Identity};
+use orochi_ipc::server as ipc;
 use redb::Database;
-use std::fs::{self, Permissions};
-use std::io::{self, ErrorKind};
-use std::os::unix::fs::PermissionsExt;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 
 const ACCEPT_RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -87,7 +85,7 @@ impl Server {
             let member =
                 Member::resume(identity, release, store, publish, Connector(connect), exchange, Timing::default())
                     .await?;
-            let sessions = tokio::spawn(accept(listen(&socket)?, member.clone()));
+            let sessions = tokio::spawn(accept(ipc::listen(&socket)?, member.clone()));
             let result = member.run().await;
             sessions.abort();
             result
@@ -98,21 +96,10 @@ impl Server {
     }
 }
 
-fn listen(path: &Path) -> io::Result<UnixListener> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let listener = UnixListener::bind(path)?;
-    // Nobody else can enter the directory; this is for who changes that.
-    fs::set_permissions(path, Permissions::from_mode(0o600))?;
-    Ok(listener)
-}
-
 async fn accept(listener: UnixListener, member: Member<Connector>) {
     loop {
         match listener.accept().await {
-            Ok((stream, _)) => drop(tokio::spawn(talk(stream, member.clone()))),
+            Ok((stream, _)) => drop(tokio::spawn(serve_session(stream, member.clone()))),
             // There are too many open files; some will be closed.
             Err(_) => tokio::time::sleep(ACCEPT_RETRY_INTERVAL).await,
         }
@@ -120,16 +107,10 @@ async fn accept(listener: UnixListener, member: Member<Connector>) {
 }
 
 /// Answers one session until it ends.
-async fn talk(mut stream: UnixStream, member: Member<Connector>) -> io::Result<()> {
+async fn serve_session(mut stream: UnixStream, member: Member<Connector>) -> io::Result<()> {
     loop {
-        let length = stream.read_u32().await? as usize;
-        if length > LIMIT {
-            return Err(ErrorKind::InvalidData.into());
-        }
-        let mut bytes = vec![0; length];
-        stream.read_exact(&mut bytes).await?;
-        let message: Message = serde_json::from_slice(&bytes)?;
+        let message: Message = serde_json::from_slice(&ipc::receive(&mut stream, SIZE_LIMITS).await?.header)?;
         let reply = member.answer(message).await;
-        stream.write_all(&frame(&reply)?).await?;
+        ipc::send(&mut stream, SIZE_LIMITS, &serde_json::to_vec(&reply)?, &[]).await?;
     }
 }

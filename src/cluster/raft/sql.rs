@@ -21,9 +21,8 @@ CREATE FUNCTION orochi_internal.cluster_message(message bytea) RETURNS bytea
 "#)]
 fn cluster_message(message: &[u8]) -> Vec<u8> {
     membership::require_superuser().or_raise();
-    let length = u32::try_from(message.len()).unwrap_or(u32::MAX).to_be_bytes();
     // After this time the sender opens another session, so waiting longer would use up the connection slots.
-    client::exchange(&[&length, message].concat(), super::link::RPC_TIMEOUT).or_raise()
+    client::exchange(message, super::link::RPC_TIMEOUT).or_raise()
 }
 
 /// What this server says to one that wants to add it and listens at a port.

@@ -5,16 +5,16 @@
 
 use super::collector::{self, Kind};
 use super::worker::MainThread;
+use orochi_ipc::{SizeLimits, server as ipc};
 use serde::de::DeserializeOwned;
 use std::collections::HashMap;
+use std::io::ErrorKind;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
-use tokio::net::UnixListener;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
-const MAX_OUTPUT_BYTES: u64 = 32 << 20;
+const MAX_OUTPUT_BYTES: u32 = 32 << 20;
 
 #[derive(Clone, Debug, Default, thiserror::Error)]
 pub enum CollectionError {
@@ -30,7 +30,7 @@ pub enum CollectionError {
     #[error("The result is larger than 32 MB.")]
     TooLarge,
     #[error("Could not read from the collector process: {0}.")]
-    Socket(std::io::ErrorKind),
+    Socket(ErrorKind),
 }
 
 impl From<std::io::Error> for CollectionError {
@@ -41,14 +41,14 @@ impl From<std::io::Error> for CollectionError {
 
 #[derive(Clone, Default)]
 pub struct Output {
-    lines: Vec<Arc<str>>,
-    /// Why there are no further lines.
+    results: Vec<Arc<[u8]>>,
+    /// Why there are no further results.
     error: CollectionError,
 }
 
 impl Output {
     pub fn result<T: DeserializeOwned>(&self, index: usize) -> Result<T, String> {
-        let parsed = self.lines.get(index).and_then(|line| serde_json::from_str(line).ok());
+        let parsed = self.results.get(index).and_then(|json| serde_json::from_slice(json).ok());
         parsed.unwrap_or_else(|| Err(self.error.to_string()))
     }
 }
@@ -105,27 +105,33 @@ impl Launcher {
     async fn collect(&self, database: String, output: &watch::Sender<Output>) -> Result<(), CollectionError> {
         let _turn = self.turn.acquire().await;
         let (kind, deadline) = (self.kind, Instant::now() + self.timeout);
-        drop(std::fs::remove_file(kind.socket()));
-        let socket = UnixListener::bind(kind.socket())?;
+        let socket = ipc::listen(kind.socket())?;
+        let mut limits = SizeLimits { header: MAX_OUTPUT_BYTES, data: 0 };
         let id = self.main.call(move || collector::start(kind, &database)).await.ok_or(CollectionError::Failed)??;
         let accept = async {
             loop {
                 // The collector of an abandoned collection may connect late.
                 let (mut stream, _) = socket.accept().await?;
-                if stream.read_u64().await? == id {
+                if ipc::receive(&mut stream, limits).await?.header == id.to_be_bytes() {
                     return Ok::<_, CollectionError>(stream);
                 }
             }
         };
-        let stream = timeout(self.timeout, accept).await.map_err(|_| CollectionError::Timeout)??;
-        let mut lines = BufReader::new(stream.take(MAX_OUTPUT_BYTES)).lines();
-        while let Some(line) = lines.next_line().await? {
-            output.send_modify(|output| output.lines.push(line.into()));
-        }
-        match lines.get_ref().get_ref().limit() {
-            0 => Err(CollectionError::TooLarge),
-            _ if Instant::now() >= deadline => Err(CollectionError::Timeout),
-            _ => Ok(()),
+        let mut stream = timeout(self.timeout, accept).await.map_err(|_| CollectionError::Timeout)??;
+        let end = loop {
+            match ipc::receive(&mut stream, limits).await {
+                Ok(frame) => {
+                    limits.header -= frame.header.len() as u32;
+                    output.send_modify(|output| output.results.push(frame.header.into()));
+                }
+                Err(error) => break error.kind(),
+            }
+        };
+        match end {
+            ErrorKind::InvalidData => Err(CollectionError::TooLarge),
+            ErrorKind::UnexpectedEof if Instant::now() >= deadline => Err(CollectionError::Timeout),
+            ErrorKind::UnexpectedEof => Ok(()),
+            other => Err(CollectionError::Socket(other)),
         }
     }
 }

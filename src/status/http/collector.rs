@@ -1,4 +1,4 @@
-//! The process that reads one database for a scrape or a page, with the privileges of `pg_monitor`. It writes a line of JSON per result.
+//! The process that reads one database for a scrape or a page, with the privileges of `pg_monitor`. It sends a frame of JSON per result.
 
 use super::collection::CollectionError;
 use super::settings;
@@ -6,14 +6,17 @@ use crate::cluster::fence;
 use crate::monitor::metrics;
 use crate::pg::pg_sys;
 use crate::pg::server::worker::{self, WorkerSpec};
-use crate::pg::server::{self, database};
+use crate::pg::server::{self, database, process};
 use crate::status::{page, reports};
+use orochi_ipc::{Client, SizeLimits};
 use pgrx::prelude::*;
 use serde::Serialize;
 use std::ffi::CString;
-use std::io::{self, Write};
-use std::os::unix::net::UnixStream;
-use std::time::Duration;
+use std::io;
+use std::time::{Duration, Instant};
+
+/// The HTTP thread limits the total size, so that it can report the reason.
+const SIZE_LIMITS: SizeLimits = SizeLimits { header: u32::MAX, data: 0 };
 
 #[derive(Clone, Copy)]
 pub enum Kind {
@@ -59,20 +62,21 @@ pub extern "C-unwind" fn orochi_collector_main(argument: pg_sys::Datum) {
 fn run(argument: u64) -> io::Result<()> {
     let kind = if argument >> 32 == Kind::Page as u64 { Kind::Page } else { Kind::Metrics };
     // Connected first, so that the HTTP thread notices any later exit.
-    let mut stream = UnixStream::connect(kind.socket())?;
-    stream.set_write_timeout(Some(settings::timeout() / 2))?;
-    stream.write_all(&argument.to_be_bytes())?;
+    let mut client = Client::connect(kind.socket(), SIZE_LIMITS, process::wait_for_socket, Err)?;
+    let timeout = settings::timeout() / 2;
+    let mut send = |header: &[u8]| client.send(header, &[], &orochi_ipc::until(Instant::now() + timeout));
+    send(&argument.to_be_bytes())?;
     worker::start_heartbeat(kind.timeout(settings::timeout()), terminate);
     worker::begin(Some(pg_sys::Oid::from(argument as u32)));
     worker::set(&[(c"max_parallel_workers_per_gather", c"0"), (c"lock_timeout", c"1s")]);
     fence::treat_as_client();
     match kind {
-        Kind::Metrics => send(&mut stream, metrics::samples),
-        Kind::Page => page::REPORTS.into_iter().try_for_each(|report| send(&mut stream, report)),
+        Kind::Metrics => send(&collect(metrics::samples)?),
+        Kind::Page => page::REPORTS.into_iter().try_for_each(|report| send(&collect(report)?)),
     }
 }
 
-fn send<T: Serialize>(stream: &mut UnixStream, read: fn() -> T) -> io::Result<()> {
+fn collect<T: Serialize>(read: fn() -> T) -> serde_json::Result<Vec<u8>> {
     let result = worker::attempt(|| {
         server::transaction(|| {
             reports::require_extension();
@@ -81,7 +85,7 @@ fn send<T: Serialize>(stream: &mut UnixStream, read: fn() -> T) -> io::Result<()
     });
     let result =
         result.map_err(|failure| format!("Error: {}. {}", failure.message, failure.detail.unwrap_or_default()));
-    stream.write_all((serde_json::to_string(&result)? + "\n").as_bytes())
+    serde_json::to_vec(&result)
 }
 
 /// Runs in a signal handler. Unlike a statement timeout, termination cannot be caught.
