@@ -7,26 +7,24 @@
 //! A queued session may hold row locks that share holders wait for. It is *urgent*: it goes first, turns are cut short for it,
 //! and it times out after [`LIMIT`]. To keep that rare, a session that has lost its share queues again before it writes.
 
-use super::capacity::Capacity;
 use super::handover::Released;
+use super::shares::{AREA, MAX_SESSIONS, OWN_SLOT, SessionSlot, Shares, TURN, budget, has_side_share};
 use super::turn::Turn;
+use super::{backend, pool, side};
 use crate::cluster::map;
-use crate::cluster::settings;
 use crate::monitor::health::{HealthRow, Status};
 use crate::pg::error::OrochiError;
 use crate::pg::memory::exhaustion;
 use crate::pg::pg_sys;
 use crate::pg::server::descriptor_passing::Inbox;
-use crate::pg::server::shmem::{self, Area};
+use crate::pg::server::shmem;
 use crate::pg::server::{self, process};
 use crate::workers;
 use pgrx::{PgSqlErrorCode, Spi};
 use std::cell::Cell;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::*};
+use std::sync::atomic::Ordering::*;
 use std::time::{Duration, Instant};
 
-/// So many sessions are counted.
-const MAX_SESSIONS: usize = 4_096;
 /// How often the first session in the queue wakes an idle one.
 const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The others are woken when they become the first.
@@ -43,63 +41,9 @@ const RELEASE_TIMEOUT: Duration = Duration::from_millis(200);
 const GRANTED: u64 = 1 << 63;
 const CHECK: &str = "node connections";
 
-/// A session that has a share, or waits for one.
-#[derive(Default)]
-struct SessionSlot {
-    session: AtomicU32,
-    /// 1 while it has connections, 2 with side links for nested statements, else 0.
-    shares: AtomicU32,
-    /// In a transaction that uses other nodes.
-    is_busy: AtomicBool,
-    /// Its place in the line, 0 if it does not wait; and since when it does, in microseconds of the workers' clock.
-    ticket: AtomicU64,
-    since: AtomicI64,
-    /// Others wait for its locks.
-    gives_up: AtomicBool,
-    is_urgent: AtomicBool,
-}
-
-/// The shares of this server's sessions.
-pub struct Shares {
-    taken: AtomicU32,
-    waiting: AtomicU32,
-    urgent: AtomicU32,
-    /// The last result of [`budget`].
-    limit: AtomicU32,
-    capacity: Capacity,
-    /// No seat behind these has ever been taken.
-    used: AtomicUsize,
-    seats: [SessionSlot; MAX_SESSIONS],
-}
-
-impl Default for Shares {
-    fn default() -> Self {
-        let seats = std::array::from_fn(|_| SessionSlot::default());
-        let (taken, waiting, urgent, limit, capacity, used) = Default::default();
-        Self { taken, waiting, urgent, limit, capacity, used, seats }
-    }
-}
-
-static AREA: Area<Shares> = Area::new(c"orochi node connections");
-
 thread_local! {
-    static OWN_SLOT: Cell<Option<&'static SessionSlot>> = const { Cell::new(None) };
-    static TURN: Cell<Option<Turn>> = const { Cell::new(None) };
     /// The session has closed its connections for others, and has not had a share since.
     static WAS_EVICTED: Cell<bool> = const { Cell::new(false) };
-}
-
-/// How many connections there may be to a node.
-pub(super) fn budget() -> u32 {
-    match settings::max_node_connections() {
-        0 => AREA.get().map_or(1, |shares| shares.capacity.per_node()),
-        set => set,
-    }
-}
-
-/// Records what a node has reported in a handshake.
-pub(super) fn note_spare_slots(node: map::NodeId, slots: u32) {
-    AREA.get().inspect(|shares| shares.capacity.record(node, slots));
 }
 
 /// Workers are few, and others wait for what they do.
@@ -157,11 +101,6 @@ pub fn take() -> Result<(), OrochiError> {
     released.map_or(Ok(()), Released::resume)
 }
 
-/// Extends the session's turn by this much work.
-pub(super) fn charge(work: Duration) {
-    TURN.set(TURN.get().map(|turn| turn.with_more_work(work)));
-}
-
 /// Before a write to this node's shards. The transaction will probably need other nodes too, and had better wait without row locks.
 pub fn before_local_write() -> Result<(), OrochiError> {
     // SAFETY: reads the transaction state of this process.
@@ -172,7 +111,7 @@ pub fn before_local_write() -> Result<(), OrochiError> {
 /// Whether share holders may be waiting for this session.
 fn is_urgent() -> bool {
     // SAFETY: reads the transaction state of this process.
-    super::participant::is_active() || unsafe { pg_sys::GetTopTransactionIdIfAny() } != pg_sys::InvalidTransactionId
+    backend::is_active() || unsafe { pg_sys::GetTopTransactionIdIfAny() } != pg_sys::InvalidTransactionId
 }
 
 /// The session uses its share in another transaction.
@@ -180,18 +119,6 @@ pub fn begin() {
     if OWN_SLOT.get().is_some_and(|seat| !seat.is_busy.swap(true, Relaxed)) {
         TURN.set(TURN.get().map(Turn::with_transaction_begun));
     }
-}
-
-/// Counts the session's side links as a second share. It does not wait, because a participant is suspended; later sessions do.
-pub fn take_side_share() {
-    if let Some((shares, seat)) = AREA.get().zip(OWN_SLOT.get()).filter(|(_, seat)| seat.shares.load(Relaxed) == 1) {
-        seat.shares.store(2, Relaxed);
-        shares.taken.fetch_add(1, AcqRel);
-    }
-}
-
-pub fn has_side_share() -> bool {
-    OWN_SLOT.get().is_some_and(|seat| seat.shares.load(Relaxed) == 2)
 }
 
 fn release() {
@@ -217,13 +144,13 @@ pub fn at_end_of_transaction() {
             if !turn.is_over(is_exceeded || shares.urgent.load(Relaxed) > 0) || shares.first().is_none() {
                 return;
             }
-            WAS_EVICTED.set(!super::is_unused());
+            WAS_EVICTED.set(!pool::is_unused());
             shares.hand_over(seat, RELEASE_TIMEOUT);
-            super::close_idle(0);
+            pool::close_idle(0);
         }
-        if super::is_unused() {
+        if pool::is_unused() {
             if has_side_share() {
-                super::side::close_idle();
+                side::close_idle();
             }
             release();
         }
@@ -254,11 +181,11 @@ impl Shares {
     fn hand_over(&self, seat: &SessionSlot, timeout: Duration) {
         let held = seat.shares.load(Relaxed);
         let is_exceeded = self.taken.load(Relaxed) >= self.limit.load(Relaxed) + held;
-        if held == 0 || is_exceeded || self.first().is_none() || !super::in_transaction().is_empty() {
+        if held == 0 || is_exceeded || self.first().is_none() || !pool::in_transaction().is_empty() {
             return;
         }
         if has_side_share() {
-            super::side::close_idle();
+            side::close_idle();
         }
         let released = Released::from_session(timeout);
         while let Some((ticket, next)) = self.first() {
@@ -319,7 +246,7 @@ impl QueueEntry {
     /// Waits for a share. A participant's wait is limited, because others may be waiting for its coordinator's share.
     fn wait(&self) -> Result<Option<Released>, OrochiError> {
         let began = Instant::now();
-        let is_limited = super::participant::is_active();
+        let is_limited = backend::is_active();
         // SAFETY: a variable of this process.
         let wait_limit = Duration::from_millis(unsafe { pg_sys::LockTimeout }.max(0) as u64);
         for number in server::my_pid() as usize.. {

@@ -3,7 +3,7 @@
 //! The request travels as an INFO message, which the coordinator reads when it next waits for that participant. The main link is busy with the statement,
 //! so the answer goes over a side link, and from there through shared memory.
 
-use super::participant::{notify, registry};
+use super::backend::{self, registry};
 use super::protocol::{CALLBACK_SQLSTATE, Callback, Message};
 use super::side;
 use crate::cluster::map::NodeId;
@@ -13,7 +13,7 @@ use crate::pg::server::{self, process};
 use pgrx::PgLogLevel;
 use serde::Serialize;
 use serde_json::Value;
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -29,7 +29,6 @@ pub static HANDLER: OnceLock<fn(Value) -> Result<u8, OrochiError>> = OnceLock::n
 thread_local! {
     /// At most one for each participant.
     static RECEIVED: RefCell<Vec<Callback>> = const { RefCell::new(Vec::new()) };
-    static IS_SUSPENDED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Has the coordinator's [`HANDLER`] execute a request, and waits for the result. If the handler fails, the coordinator cancels this statement.
@@ -38,7 +37,7 @@ pub fn call(me: NodeId, request: &impl Serialize) -> Result<u8, OrochiError> {
     registry::answer().ok_or_else(unregistered)?;
     let token = RandomState::new().hash_one(server::my_pid()) & !RESULT_BITS;
     let request = serde_json::to_value(request).unwrap_or_default();
-    let callback = Callback { level: notify::statement_level(), node: me, process: server::my_pid(), token, request };
+    let callback = Callback { level: backend::statement_level(), node: me, process: server::my_pid(), token, request };
     let message = serde_json::to_string(&callback).unwrap_or_default();
     Report { sqlstate: CALLBACK_SQLSTATE.into(), message, ..Report::default() }.emit(PgLogLevel::INFO);
     loop {
@@ -56,15 +55,15 @@ pub(super) fn receive(message: &str) {
 
 /// Whether [`serve`] has work.
 pub(super) fn is_due() -> bool {
-    !IS_SUSPENDED.get() && RECEIVED.with_borrow(|received| !received.is_empty())
+    !side::are_callbacks_suspended() && RECEIVED.with_borrow(|received| !received.is_empty())
 }
 
 /// Executes the queued requests. One stays queued until it is answered, because its statement may outlive an error here.
 pub(super) fn serve() {
     while let (false, Some(callback), Some(handler)) =
-        (IS_SUSPENDED.get(), RECEIVED.with_borrow(|received| received.first().cloned()), HANDLER.get())
+        (side::are_callbacks_suspended(), RECEIVED.with_borrow(|received| received.first().cloned()), HANDLER.get())
     {
-        let _suspended = suspend();
+        let _suspended = side::suspend_callbacks();
         let Callback { node, process, token, request, .. } = callback;
         let answer = Message::Answer { process, answer: token | u64::from(handler(request).or_raise()) };
         side::to(node).and_then(|side| side.send(&answer)).or_raise();
@@ -75,17 +74,4 @@ pub(super) fn serve() {
 /// The (sub)transaction at `level` has been rolled back, and its statements canceled.
 pub(super) fn discard(level: i32) {
     RECEIVED.with_borrow_mut(|received| received.retain(|callback| callback.level < level));
-}
-
-/// While it lives, no request is served: serving one uses the side links.
-pub(super) struct Suspended(bool);
-
-pub(super) fn suspend() -> Suspended {
-    Suspended(IS_SUSPENDED.replace(true))
-}
-
-impl Drop for Suspended {
-    fn drop(&mut self) {
-        IS_SUSPENDED.set(self.0);
-    }
 }

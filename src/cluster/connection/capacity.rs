@@ -2,8 +2,8 @@
 //!
 //! A node reports its spare slots with every login and handover, so the reports are recent when they matter.
 
+use super::backend::registry;
 use super::credentials;
-use super::participant::registry;
 use crate::cluster::map::{self, NodeId};
 use crate::pg::{pg_sys, server};
 use crate::workers;

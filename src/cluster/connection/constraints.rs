@@ -1,40 +1,16 @@
 //! Propagates SET CONSTRAINTS to all participants, including those that join the transaction later.
 
-use super::{Link, participant, relay};
+use super::link::Link;
+use super::{acquire, backend, nesting, pool};
 use crate::cluster::definition::Distribution;
 use crate::pg::catalog::constraints;
 use crate::pg::compat::pointers;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::memory::ContextOwned;
 use crate::pg::{pg_sys, qualified_name};
-use std::cell::{Cell, RefCell};
 use std::ffi::CStr;
 
 const COMMAND: &str = "SET CONSTRAINTS";
-
-thread_local! {
-    /// The statements of the transaction that have not been rolled back, by numbers that grow.
-    static STATEMENTS: RefCell<Vec<(u64, String)>> = const { RefCell::new(Vec::new()) };
-    static LAST: Cell<u64> = const { Cell::new(0) };
-}
-
-/// Goes with the memory of the subtransaction: when that is rolled back, or the transaction ends.
-struct SubtransactionMarker(u64);
-
-impl Drop for SubtransactionMarker {
-    fn drop(&mut self) {
-        STATEMENTS.with_borrow_mut(|all| all.retain(|(number, _)| *number != self.0));
-    }
-}
-
-/// Adds the statements behind the one that a node was `told` last to a script.
-pub(super) fn follow(told: &mut u64, script: &mut Vec<String>) {
-    STATEMENTS.with_borrow(|all| {
-        script.extend(all.iter().filter(|(number, _)| number > told).map(|(_, statement)| statement.clone()));
-        *told = all.last().map_or(*told, |(number, _)| *number);
-    });
-}
 
 /// Has other nodes do what this one has done.
 ///
@@ -60,24 +36,22 @@ pub unsafe extern "C-unwind" fn after(statement: *const pg_sys::ConstraintsSetSt
 }
 
 fn propagate(statement: String) -> Result<(), OrochiError> {
-    if let Some([coordinator, _]) = participant::nodes().filter(|_| relay::is_upstream() && !is_received()) {
-        return super::to(coordinator)?.start_for_client(&statement);
+    if let Some([coordinator, _]) = backend::nodes().filter(|_| backend::is_upstream() && !is_received()) {
+        return acquire::to(coordinator)?.start_for_client(&statement);
     }
     let check = |link: &Link, is_pending: bool| {
-        let link = super::to(link.node().id)?;
+        let link = acquire::to(link.node().id)?;
         if link.route.is_some() {
             return link.start_for_client(&statement);
         }
         link.unsent.borrow_mut().extend((!is_pending).then(|| statement.clone()));
         link.run_pending(None)
     };
-    let links = || if relay::is_upstream() { Vec::new() } else { super::in_transaction() };
+    let links = || if backend::is_upstream() { Vec::new() } else { pool::in_transaction() };
     // User triggers fire first. Once the statement is pending, it would accompany their nested statements.
     links().iter().filter(|link| link.may_have_deferred.get()).try_for_each(|link| check(link, false))?;
-    LAST.set(LAST.get() + 1);
-    // SAFETY: a statement is running, so its (sub)transaction has a memory context.
-    unsafe { ContextOwned::bind_to(pg_sys::CurTransactionContext, SubtransactionMarker(LAST.get())) };
-    STATEMENTS.with_borrow_mut(|all| all.push((LAST.get(), statement.clone())));
+    nesting::record_constraints(statement.clone());
+
     links().iter().filter(|link| link.may_have_written.get()).try_for_each(|link| check(link, true))
 }
 

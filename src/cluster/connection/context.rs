@@ -1,9 +1,7 @@
 //! The roles, settings and timestamps that accompany each statement to another node.
 
-use super::link::Link;
-use super::protocol::{Message, Origin, Session, Setting};
-use super::relay::visibility::Caller;
-use super::{notices, participant, relay};
+use super::backend::{self, BOOTSTRAP_SUPERUSER};
+use super::protocol::{Origin, Session, Setting};
 use crate::cluster::map::{self, Version};
 use crate::pg::executor::output_styles::Styles;
 use crate::pg::server::client_info::ClientInfo;
@@ -48,8 +46,6 @@ fn is_forwarded(name: &str) -> bool {
     }
 }
 
-pub(super) const BOOTSTRAP_SUPERUSER: pg_sys::Oid = pg_sys::Oid::from_u32(pg_sys::BOOTSTRAP_SUPERUSERID);
-
 /// Whether this is a background worker that acts for no user.
 pub(super) fn is_system_worker(identity: Identity) -> bool {
     identity.session_user == BOOTSTRAP_SUPERUSER && !replication::is_client_backend()
@@ -69,7 +65,7 @@ pub struct SessionState {
 }
 
 impl SessionState {
-    fn get() -> Self {
+    pub fn get() -> Self {
         let has_settings = compat::may_have_own_setting(is_forwarded);
         Self {
             identity: Identity::get(),
@@ -79,12 +75,12 @@ impl SessionState {
             // SAFETY: only the main thread changes settings.
             date_order: unsafe { pg_sys::DateOrder } as u32,
             styles: Styles::current(),
-            consistent_reads: participant::wants_consistent_reads(),
+            consistent_reads: backend::wants_consistent_reads(),
             serialized_settings: if has_settings { session_settings::state() } else { Vec::new() },
         }
     }
 
-    fn to_session(&self) -> Session {
+    pub fn to_session(&self) -> Session {
         let setting =
             |name: &str, value: &str, is_privileged| Setting { name: name.into(), value: value.into(), is_privileged };
         // Participants write dates in ISO format, and read them in the client's field order.
@@ -128,48 +124,9 @@ pub(super) fn current_session() -> Session {
 
 /// The session at the moment when a statement is sent.
 #[derive(Clone)]
-pub(super) struct Context {
-    origin: Origin,
-    level: i32,
-    timestamps: Timestamps,
-    state: Rc<SessionState>,
-}
-
-impl Link {
-    pub(super) fn take_caller(&self) -> Caller {
-        self.forwarded_for.take().unwrap_or_else(Caller::current)
-    }
-
-    /// The origin of a pipelined statement that may run user code.
-    pub(super) fn client_origin(&self) -> Origin {
-        let caller = self.take_caller();
-        if self.level.get() > 0 && relay::is_available() { Origin::Relaying(caller) } else { Origin::Client }
-    }
-
-    pub(super) fn context(&self, origin: Origin) -> Context {
-        Context {
-            origin,
-            level: self.level.get().max(1),
-            timestamps: Timestamps::get(),
-            state: Rc::new(SessionState::get()),
-        }
-    }
-
-    /// The control message for the next statement. It must be sent before anything else can fail.
-    pub(super) fn describe(&self, context: &Context) -> String {
-        let Context { origin, level, timestamps, state } = context.clone();
-        let session = (self.sent_session.borrow().as_ref() != Some(&state)).then(|| state.to_session());
-        self.relays.set(matches!(origin, Origin::Relaying(_)));
-        self.sent_session.replace(Some(state));
-        self.connection.on_notice(if origin == Origin::Internal { &notices::NOTIFICATIONS } else { &notices::ALL });
-        let sequences = crate::cluster::sequence_values::changes_since(&self.sent_sequences);
-        Message::Context(origin, level, timestamps, session, sequences.map(Box::new)).to_sql()
-    }
-
-    /// After an error or a cancellation, it is unknown which control messages the participant has processed.
-    pub(super) fn forget_remote_state(&self) {
-        self.sent_session.take();
-        self.sent_sequences.take();
-        self.plans.forget();
-    }
+pub struct Context {
+    pub origin: Origin,
+    pub level: i32,
+    pub timestamps: Timestamps,
+    pub state: Rc<SessionState>,
 }

@@ -1,10 +1,8 @@
 //! Transaction control statements on a connection to another node.
 
-use super::failover::Request;
-use super::link::Link;
+use super::link::{Link, Request, SessionEvents, WaitError};
 use super::protocol::{Message, Origin};
-use super::wait::{self, WaitError, WaitLimit};
-use super::{callback, notices};
+use super::wait::{self, WaitLimit};
 use crate::pg::client::libpq::{Answer, Progress, Status, TransactionState};
 use crate::pg::error::OrochiError;
 use crate::pg::server;
@@ -120,7 +118,7 @@ impl Link {
         }
         let outcome =
             self.first_result(|| self.end_script(WaitLimit::Session(None)).map_err(|stopped| self.gone(stopped))?);
-        notices::deliver();
+        Self::deliver_notices();
         outcome
     }
 
@@ -184,9 +182,9 @@ impl Link {
             }
             // A deferred trigger that waits for a callback has not committed, so an error here is safe.
             if deadline.is_none() {
-                callback::serve();
+                Self::serve_callbacks();
             } else {
-                callback::discard(1);
+                Self::discard_callbacks();
             }
             if asked.elapsed() > wait_limit {
                 if self.is_unreachable(false) {
@@ -206,7 +204,7 @@ impl Link {
             server::forget_cancel();
         }
         // The outcome is final: an interrupt while a notice is reported must not turn it into a failure.
-        server::holding_interrupts(notices::deliver);
+        server::holding_interrupts(Self::deliver_notices);
         outcome.map(drop)
     }
 

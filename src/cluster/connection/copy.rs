@@ -1,7 +1,7 @@
 //! Streams COPY FROM data to another node, which inserts rows while the coordinator produces more.
 
 use super::link::Link;
-use super::reply::Statement;
+use super::statement::Statement;
 use crate::pg::client::libpq::Status;
 use crate::pg::error::OrochiError;
 use std::rc::Rc;

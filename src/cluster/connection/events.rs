@@ -3,7 +3,7 @@
 use super::link::Link;
 use super::nesting::savepoint;
 use super::wait::WaitLimit;
-use super::{notices, participant, relay};
+use super::{backend, notices, pool, relay};
 use crate::pg::client::libpq::TransactionState;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -32,7 +32,7 @@ unsafe extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type,
     match event {
         _ if exhaustion::is_exiting() => {}
         XACT_EVENT_ABORT if analysis::is_active() => analysis::abort(),
-        XACT_EVENT_COMMIT | XACT_EVENT_PREPARE if participant::is_active() => {
+        XACT_EVENT_COMMIT | XACT_EVENT_PREPARE if backend::is_active() => {
             CurrentUser::clear_context();
         }
         _ => {}
@@ -50,19 +50,19 @@ unsafe extern "C-unwind" fn at_subtransaction_event(
     if exhaustion::is_exiting() {
         return;
     }
-    if [SUBXACT_EVENT_PRE_COMMIT_SUB, SUBXACT_EVENT_ABORT_SUB].contains(&event) && !super::is_unused() {
+    if [SUBXACT_EVENT_PRE_COMMIT_SUB, SUBXACT_EVENT_ABORT_SUB].contains(&event) && !pool::is_unused() {
         end_subtransaction(event == SUBXACT_EVENT_ABORT_SUB);
     }
     if event == SUBXACT_EVENT_ABORT_SUB && analysis::is_active() {
         analysis::abort();
     }
     if [SUBXACT_EVENT_COMMIT_SUB, SUBXACT_EVENT_ABORT_SUB].contains(&event)
-        && (participant::is_active() || !super::is_unused())
+        && (backend::is_active() || !pool::is_unused())
     {
         relay::end_subtransaction(event == SUBXACT_EVENT_COMMIT_SUB);
     }
-    if [SUBXACT_EVENT_COMMIT_SUB, SUBXACT_EVENT_ABORT_SUB].contains(&event) && participant::is_active() {
-        participant::notify::end_subtransaction(event == SUBXACT_EVENT_COMMIT_SUB);
+    if [SUBXACT_EVENT_COMMIT_SUB, SUBXACT_EVENT_ABORT_SUB].contains(&event) && backend::is_active() {
+        backend::notify::end_subtransaction(event == SUBXACT_EVENT_COMMIT_SUB);
     }
 }
 
@@ -70,7 +70,7 @@ unsafe extern "C-unwind" fn at_subtransaction_event(
 extern "C-unwind" fn end_subtransaction(is_rolled_back: bool) {
     // SAFETY: the level that ends.
     let level = unsafe { pg_sys::GetCurrentTransactionNestLevel() };
-    let links = super::in_transaction().into_iter().filter(|link| link.level.get() >= level).collect::<Vec<_>>();
+    let links = pool::in_transaction().into_iter().filter(|link| link.level.get() >= level).collect::<Vec<_>>();
     match is_rolled_back {
         true => roll_back(&links, level),
         false => error_fields::keep(|| release(&links, level).or_raise()),

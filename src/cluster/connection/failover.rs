@@ -3,10 +3,9 @@
 //! Connecting is retried until a standby has taken over. A cached link may turn out to be dead only after a statement was sent on it, so the first statement of a
 //! remote transaction is kept until its first result, and sent again to the new primary. The first attempt cannot have committed anything.
 
+use super::backend::is_superseded;
 use super::context::Context;
-use super::link::Link;
-use super::notices;
-use super::protocol::Message;
+use super::link::{Link, Replay, Request, SessionEvents};
 use crate::cluster::fence;
 use crate::cluster::map::{self, NodeId};
 use crate::pg::client::libpq::TransactionState;
@@ -14,7 +13,6 @@ use crate::pg::error::OrochiError;
 use crate::pg::server::process;
 use pgrx::PgSqlErrorCode::{ERRCODE_CONNECTION_FAILURE, ERRCODE_SQLSERVER_REJECTED_ESTABLISHMENT_OF_SQLCONNECTION};
 use std::cell::Cell;
-use std::ffi::CString;
 use std::time::{Duration, Instant};
 
 /// How long a statement waits beyond `orochi.failover_timeout`.
@@ -39,11 +37,6 @@ pub fn without_waiting<R>(body: impl FnOnce() -> R) -> R {
     }
     let _restore = Restore(FAILS_FAST.replace(true));
     body()
-}
-
-/// Whether the map has another epoch for a node. Raises nothing.
-pub fn is_superseded(node: NodeId, epoch: u64) -> bool {
-    matches!(map::of_server(), Ok(Some(map)) if map.node(node).is_some_and(|node| node.epoch != epoch))
 }
 
 /// Whether an error says that no server answers as the node.
@@ -77,23 +70,6 @@ pub(super) fn open(id: NodeId) -> Result<Link, OrochiError> {
     }
 }
 
-pub(super) enum Request {
-    Script(String),
-    Statement(CString, Vec<Option<CString>>),
-    Deparsed { name: CString, prepare: Box<Message>, parameters: Vec<Option<CString>> },
-}
-
-/// All that is needed to send a statement on a new connection.
-pub(super) struct Replay {
-    context: Context,
-    /// BEGIN and savepoints.
-    pending: Vec<String>,
-    request: Request,
-    /// A notice is a result too: it may carry a NOTIFY.
-    notices: u64,
-    attempts: u8,
-}
-
 impl Link {
     pub fn is_superseded(&self) -> bool {
         let node = self.node();
@@ -114,7 +90,7 @@ impl Link {
         let is_kept = is_first && self.transaction() == TransactionState::Idle && self.has_standby();
         self.replay.replace(is_kept.then(|| {
             let (context, pending) = (context.clone(), pending.clone());
-            Box::new(Replay { context, pending, request: request(), notices: notices::count(), attempts: 0 })
+            Box::new(Replay { context, pending, request: request(), notices: Self::notice_count(), attempts: 0 })
         }));
     }
 
@@ -134,7 +110,7 @@ impl Link {
     /// Reconnects and sends the kept statement again, or returns the error.
     pub(super) fn replay_after(&self, error: OrochiError) -> Result<(), OrochiError> {
         let Some(mut replay) = self.replay.take() else { return Err(error) };
-        if !is_unavailable(&error) || replay.attempts == MAX_REPLAYS || replay.notices != notices::count() {
+        if !is_unavailable(&error) || replay.attempts == MAX_REPLAYS || replay.notices != Self::notice_count() {
             return Err(error);
         }
         replay.attempts += 1;

@@ -4,10 +4,11 @@
 //! that the login has accepted, and then proves that it knows the cluster secret. After any failure the socket is closed, and the session logs in as usual.
 
 use super::link::Link;
-use super::planned::Plans;
+use super::plans::Plans;
+use super::pool::{LINKS, UNFINISHED};
 use super::protocol::{Message, RESUMED, Resumed};
 use super::wait::{self, WaitLimit};
-use super::{LINKS, UNFINISHED, budget, credentials, login, turn};
+use super::{credentials, login, shares, turn};
 use crate::cluster::map::{self, ClusterMap, Node, Version};
 use crate::pg::client::libpq::{self, Connection, TransactionState};
 use crate::pg::error::OrochiError;
@@ -71,7 +72,7 @@ impl Released {
                 LINKS.with_borrow_mut(|links| links.insert(id, Rc::new(link)));
             }
         }
-        budget::charge((turn::cpu_time() - cpu_before) * turn::HANDOVER_FACTOR);
+        shares::charge((turn::cpu_time() - cpu_before) * turn::HANDOVER_FACTOR);
         Ok(())
     }
 }
@@ -110,9 +111,9 @@ impl Link {
         link.end_script(wait_limit).ok()?.ok()?;
         let resumed: Resumed = serde_json::from_str(&link.connection.parameter(RESUMED)).ok()?;
         link.cancel_packet.set(Some(resumed.cancel_packet));
-        budget::note_spare_slots(link.node().id, resumed.spare_slots);
+        shares::note_spare_slots(link.node().id, resumed.spare_slots);
         if resumed.has_reset_plans {
-            budget::charge(turn::REPLANNING);
+            shares::charge(turn::REPLANNING);
         }
         // `current_setting` must not find a setting that this session has never defined.
         resumed.placeholders.iter().all(|name| Parameter::find(name).is_some()).then_some(link)

@@ -3,7 +3,7 @@
 use super::link::Link;
 use super::protocol::{CHALLENGE, Handshake, Incarnation, Message, SPARE_SLOTS};
 use super::wait::{self, WaitError, WaitLimit};
-use super::{budget, context, credentials};
+use super::{context, credentials, shares};
 use crate::cluster::map::{self, ClusterMap, Node, NodeId};
 use crate::pg::client::libpq::Connection;
 use crate::pg::error::OrochiError;
@@ -47,7 +47,7 @@ impl Link {
         link.control(&Message::Hello)?;
         link.control(&Message::Proof(credentials::proof(id, &link.connection.parameter(CHALLENGE))?))?;
         if let Ok(slots) = link.connection.parameter(SPARE_SLOTS).parse() {
-            budget::note_spare_slots(id, slots);
+            shares::note_spare_slots(id, slots);
         }
         Ok(link)
     }

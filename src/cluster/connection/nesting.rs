@@ -1,7 +1,9 @@
 //! Mirrors the session's transaction and savepoints on a participant.
 
 use crate::pg::compat::workers::find_setting;
+use crate::pg::memory::ContextOwned;
 use crate::pg::pg_sys;
+use std::cell::{Cell, RefCell};
 
 /// The participant's state at one nesting level.
 #[derive(Default, Clone, Copy)]
@@ -28,7 +30,7 @@ impl Levels {
             self.0.extend(self.0.last().copied());
         }
         let Some(level) = self.0.last_mut() else { return script };
-        super::constraints::follow(&mut level.constraints, &mut script);
+        follow_constraints(&mut level.constraints, &mut script);
         // SAFETY: only the main thread changes settings.
         if unsafe { pg_sys::XactReadOnly } && !level.is_read_only {
             script.push("SET LOCAL transaction_read_only = on".into());
@@ -70,4 +72,35 @@ fn overrides_read_only_default() -> bool {
 /// The name of the savepoint that begins a level.
 pub fn savepoint(level: i32) -> String {
     format!("orochi_{level}")
+}
+
+thread_local! {
+    /// The statements of the transaction that have not been rolled back, by numbers that grow.
+    static STATEMENTS: RefCell<Vec<(u64, String)>> = const { RefCell::new(Vec::new()) };
+    static LAST: Cell<u64> = const { Cell::new(0) };
+}
+
+/// Goes with the memory of the subtransaction: when that is rolled back, or the transaction ends.
+struct SubtransactionMarker(u64);
+
+impl Drop for SubtransactionMarker {
+    fn drop(&mut self) {
+        STATEMENTS.with_borrow_mut(|all| all.retain(|(number, _)| *number != self.0));
+    }
+}
+
+/// Adds the statements behind the one that a node was `told` last to a script.
+fn follow_constraints(told: &mut u64, script: &mut Vec<String>) {
+    STATEMENTS.with_borrow(|all| {
+        script.extend(all.iter().filter(|(number, _)| number > told).map(|(_, statement)| statement.clone()));
+        *told = all.last().map_or(*told, |(number, _)| *number);
+    });
+}
+
+/// Records a SET CONSTRAINTS, which each link sends with its next statement.
+pub fn record_constraints(statement: String) {
+    LAST.set(LAST.get() + 1);
+    // SAFETY: a statement is running, so its (sub)transaction has a memory context.
+    unsafe { ContextOwned::bind_to(pg_sys::CurTransactionContext, SubtransactionMarker(LAST.get())) };
+    STATEMENTS.with_borrow_mut(|all| all.push((LAST.get(), statement)));
 }

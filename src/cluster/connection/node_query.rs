@@ -1,5 +1,6 @@
 //! Runs an internal statement on any node, this one included, in the current transaction.
 
+use super::acquire;
 use crate::cluster::map::{ClusterMap, NodeId};
 use crate::pg::error::OrochiError;
 use crate::pg::server;
@@ -12,7 +13,7 @@ pub fn run(map: &ClusterMap, node: NodeId, statement: &str, parameters: &[&str])
         return run_here(statement, parameters);
     }
     let parameters: Vec<_> = parameters.iter().map(|value| CString::new(*value).ok()).collect();
-    let reply = super::to(node)?.query(statement, &parameters)?;
+    let reply = acquire::to(node)?.query(statement, &parameters)?;
     let mut found = Vec::new();
     while let Some(answer) = reply.next()? {
         found.extend((0..answer.rows()).filter_map(|row| Some(answer.value(row, 0)?.to_string_lossy().into_owned())));
@@ -38,7 +39,7 @@ pub fn run_here(statement: &str, parameters: &[&str]) -> Result<Vec<String>, Oro
 /// The value that a statement returns on another node. It commits by itself, unless the node has joined the transaction.
 pub fn scalar(node: NodeId, statement: &str, parameters: &[&str]) -> Result<Option<String>, OrochiError> {
     let parameters: Vec<_> = parameters.iter().map(|value| CString::new(*value).ok()).collect();
-    let (reply, mut found) = (super::to_autocommit(node)?.query_reading(statement, &parameters)?, None);
+    let (reply, mut found) = (acquire::to_autocommit(node)?.query_reading(statement, &parameters)?, None);
     while let Some(answer) = reply.next()? {
         if answer.rows() > 0 {
             found = answer.value(0, 0).map(|value| value.to_string_lossy().into_owned());

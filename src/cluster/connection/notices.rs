@@ -2,13 +2,15 @@
 //!
 //! libpq reports them in a callback that must not raise errors, so they are queued. The queues are drained whenever the session waits for a node or reads its result.
 
-use super::participant::notify;
+use super::backend::notify;
+use super::conversation::{Envelope, Step};
 use super::protocol::{CALLBACK_SQLSTATE, NOTIFICATION_SQLSTATE, Notification, RELAY_SQLSTATE, SETTINGS_SQLSTATE};
-use super::{callback, relay, remote_settings};
+use super::{callback, pool, remote_settings};
 use crate::cluster::sequence_values;
 use crate::pg::client::libpq::{Answer, NoticeHandler};
 use crate::pg::error::report::Report;
 use crate::pg::server;
+use base64::prelude::{BASE64_STANDARD, Engine};
 use pgrx::PgLogLevel;
 use std::cell::{Cell, RefCell};
 
@@ -45,7 +47,7 @@ fn receive(notice: &Answer, forwards_notices: bool) {
         }
     } else if report.sqlstate == RELAY_SQLSTATE {
         if level == PgLogLevel::INFO && notice.error_field(b'F').as_deref() == Some("orochi") {
-            relay::receive(report);
+            receive_steps(report);
         }
     } else if (forwards_notices || concerns_rows(notice, level, &report)) && !report.sqlstate.starts_with("57P") {
         NOTICES.with_borrow_mut(|notices| notices.push((level, report)));
@@ -87,7 +89,7 @@ pub fn deliver() {
     forward();
     // What follows the end of a mirrored subtransaction does not belong to it.
     if (callback::is_due() || remote_settings::is_pending() || RECEIVED.with_borrow(|received| !received.is_empty()))
-        && relay::has_pending_end()
+        && pool::has_pending_end()
     {
         return;
     }
@@ -106,4 +108,16 @@ pub fn discard(level: i32) {
     callback::discard(level);
     remote_settings::discard(level);
     RECEIVED.with_borrow_mut(|received| received.retain(|notification| notification.level < level));
+}
+
+/// Queues a participant's message on its link. Raises nothing.
+fn receive_steps(mut report: Report) {
+    let bytes = BASE64_STANDARD.decode(&report.message).unwrap_or_default();
+    let Ok(Envelope { sender, token, mut steps }) = postcard::from_bytes(&bytes) else { return };
+    if let Some(Step::Execute(request)) = steps.last_mut() {
+        request.context = report.context.take();
+    }
+    if let Some(link) = pool::existing(sender) {
+        link.conversation.borrow_mut().receive(token, steps);
+    }
 }

@@ -4,7 +4,6 @@
 //! analysis, so in a pipeline a Parse message is enough. It counts only at the very start of the text that came over the connection: functions cannot send one, and
 //! the coordinator never puts user text there.
 
-use super::relay::visibility::Caller;
 use crate::cluster::map::{ClusterMap, NodeId};
 use crate::cluster::sequence_values::Changes;
 use crate::pg::executor::output_styles::Styles;
@@ -178,3 +177,10 @@ impl Message {
         [PREFIX, &json, "'"].concat()
     }
 }
+
+/// Identifies a statement scope among all backends of a transaction.
+pub type ScopeId = i64;
+
+/// What a statement inherits from the code that sends it: the scope as of which it reads, and `pg_trigger_depth()`.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Caller(pub Option<ScopeId>, pub u32);

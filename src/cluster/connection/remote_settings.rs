@@ -1,6 +1,6 @@
 //! Repeats in the client's session the SET commands that user code has run on a participant. Since cluster version 2.
 
-use super::participant::{notify, session};
+use super::backend::{self, session};
 use super::protocol::SETTINGS_SQLSTATE;
 use crate::pg::error::report::Report;
 use crate::pg::server::{self, setting_changes::Change};
@@ -21,7 +21,7 @@ thread_local! {
 pub fn report(mut changes: Vec<Change>) {
     changes.retain(|change| !NOT_REPEATED.contains(&change.name.as_str()));
     changes.iter().for_each(|change| session::track(&change.name));
-    let message = serde_json::to_string(&(notify::statement_level(), changes)).unwrap_or_default();
+    let message = serde_json::to_string(&(backend::statement_level(), changes)).unwrap_or_default();
     Report { sqlstate: SETTINGS_SQLSTATE.into(), message, ..Report::default() }.emit(PgLogLevel::INFO);
 }
 

@@ -10,7 +10,8 @@
 //! predecessor. The test is conservative: it ignores which rows were used. A restart loses nothing that matters, because all later snapshots are newer, and
 //! PostgreSQL assumes that a recovered prepared transaction has conflicts.
 
-use crate::cluster::connection::{self, Link};
+use super::link::Link;
+use super::pool;
 use crate::cluster::map::{self, NodeId};
 use crate::pg::catalog::unsharded;
 use crate::pg::compat::pointers;
@@ -91,7 +92,7 @@ pub fn certify(links: &[Rc<Link>], here: Option<NodeId>) -> Result<(), OrochiErr
 
 /// Certifies a participant's part. What it has read on further nodes was in transactions of their own, which the coordinator cannot order.
 pub fn certify_for_coordinator() -> Result<(), OrochiError> {
-    let Some(link) = connection::in_transaction().into_iter().next() else { return certify_here() };
+    let Some(link) = pool::in_transaction().into_iter().next() else { return certify_here() };
     Err(OrochiError::NotDone {
         what: "cannot commit a SERIALIZABLE transaction in which a remote trigger or policy used a further node".into(),
         sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,

@@ -6,7 +6,7 @@
 use super::link::Link;
 use super::protocol::{Message, RESULT};
 use super::wait::WaitLimit;
-use super::{budget, callback, failover};
+use super::{failover, shares};
 use crate::cluster::map::{self, NodeId};
 use crate::pg::client::socket;
 use crate::pg::error::OrochiError;
@@ -40,6 +40,7 @@ tracked_local! {
 thread_local! {
     /// This session is counted in [`AREA`].
     static MAY_KEEP_IDLE: Cell<bool> = const { Cell::new(false) };
+    static ARE_CALLBACKS_SUSPENDED: Cell<bool> = const { Cell::new(false) };
 }
 
 pub struct SideLink {
@@ -57,7 +58,7 @@ pub fn existing(node: NodeId) -> Option<Rc<SideLink>> {
 
 /// The session's side link to a node. Waits for a failover if one is possible.
 pub fn to(node: NodeId) -> Result<Rc<SideLink>, OrochiError> {
-    let _suspended = callback::suspend();
+    let _suspended = suspend_callbacks();
     if let Some(side) = existing(node) {
         side.recover();
         let is_current = map::current()?.is_some_and(|map| map.node(node) == Some(&*side.link.node()));
@@ -89,10 +90,10 @@ pub fn recover() {
 
 /// After a transaction: closes the links that are not vital, unless few sessions keep theirs.
 pub fn rest() {
-    if all().iter().all(|side| side.is_vital.get()) || MAY_KEEP_IDLE.get() || budget::has_side_share() {
+    if all().iter().all(|side| side.is_vital.get()) || MAY_KEEP_IDLE.get() || shares::has_side_share() {
         return;
     }
-    let limit = budget::budget().div_ceil(2);
+    let limit = shares::budget().div_ceil(2);
     let join = |count: &AtomicU32| count.fetch_update(SeqCst, SeqCst, |n| (n < limit).then_some(n + 1)).is_ok();
     MAY_KEEP_IDLE.set(AREA.get().is_some_and(join));
     if !MAY_KEEP_IDLE.get() {
@@ -143,7 +144,7 @@ impl SideLink {
     }
 
     pub(super) fn send(&self, message: &Message) -> Result<(), OrochiError> {
-        let _suspended = callback::suspend();
+        let _suspended = suspend_callbacks();
         self.begin();
         let outcome = self.link.control(message);
         self.end();
@@ -196,4 +197,21 @@ impl SideLink {
             self.is_armed.set(socket::terminate_on_input(self.link.connection.socket(), is_armed) && is_armed);
         }
     }
+}
+
+/// While it lives, no callback is served: serving one uses the side links.
+pub(super) struct Suspended(bool);
+
+pub(super) fn suspend_callbacks() -> Suspended {
+    Suspended(ARE_CALLBACKS_SUSPENDED.replace(true))
+}
+
+impl Drop for Suspended {
+    fn drop(&mut self) {
+        ARE_CALLBACKS_SUSPENDED.set(self.0);
+    }
+}
+
+pub(super) fn are_callbacks_suspended() -> bool {
+    ARE_CALLBACKS_SUSPENDED.get()
 }

@@ -1,6 +1,7 @@
 //! `orochi.run_on_nodes`.
 
-use super::Reply;
+use super::acquire;
+use super::reply::Reply;
 use crate::cluster::map::{self, NodeId};
 use crate::pg::client::libpq::Status;
 use crate::pg::compat::pointers;
@@ -36,7 +37,7 @@ fn run(statement: &str, node_ids: Option<Vec<Option<i32>>>) -> Result<Vec<Row>, 
             hint: "Execute the statement directly, or omit this node from node_ids.".into(),
         });
     }
-    let send = |id: NodeId| super::to(id)?.query_user_text(statement, &[]);
+    let send = |id: NodeId| acquire::to(id)?.query_user_text(statement, &[]);
     let replies =
         nodes.iter().map(|id| Ok((*id, send(*id)?))).collect::<Result<Vec<(NodeId, Reply)>, OrochiError>>()?;
     let mut rows = Vec::new();

@@ -1,6 +1,6 @@
 //! Waiting for a connection. Every wait ends when the node fails over, even if its old server is frozen.
 
-use super::link::Link;
+use super::link::{Link, SessionEvents};
 use crate::cluster::waits;
 use crate::pg::client::libpq::Progress;
 use crate::pg::server::process;
@@ -11,23 +11,14 @@ use std::net::TcpStream;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
+pub use super::link::WaitError;
+
 /// A session that has waited this long may be part of a deadlock.
 const STALL: Duration = Duration::from_secs(1);
 /// How often the node's epoch is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Most answers take less, also those that wait for a disk.
 const SHORT_MS: c_int = 20;
-
-/// Why a wait has failed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum WaitError {
-    /// The connection is broken; it has a message.
-    Lost,
-    /// The deadline has passed.
-    Late,
-    /// Another server has become the node.
-    Superseded,
-}
 
 /// What may end a wait early.
 #[derive(Clone, Copy)]
@@ -46,7 +37,7 @@ impl WaitLimit {
         let (Self::Session(Some(deadline)) | Self::Until(deadline) | Self::UntilCallback(deadline)) = self else {
             return Ok(POLL_INTERVAL);
         };
-        if matches!(self, Self::UntilCallback(_)) && super::callback::is_due() {
+        if matches!(self, Self::UntilCallback(_)) && Link::is_callback_due() {
             return Err(WaitError::Late);
         }
         deadline.checked_duration_since(Instant::now()).map(|left| left.min(POLL_INTERVAL)).ok_or(WaitError::Late)
@@ -60,7 +51,7 @@ impl WaitLimit {
         }
         let is_interruptible = matches!(self, Self::Session(_));
         if is_interruptible {
-            super::notices::deliver();
+            Link::deliver_notices();
             // Most answers come at once, and a wait on the latch takes longer to set up.
             if events == libc::POLLIN && poll(socket, events, SHORT_MS) {
                 check_for_interrupts();

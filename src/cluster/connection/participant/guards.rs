@@ -1,6 +1,6 @@
 //! Keeps users from writing one node's part of a table, which would bypass statement triggers and let the copies of a reference table diverge.
 
-use super::{ORIGIN, reserved};
+use crate::cluster::connection::backend::{self, reserved};
 use crate::cluster::connection::protocol::{Origin, STATEMENT_PREFIX};
 use crate::cluster::definition::Distribution;
 use crate::cluster::part;
@@ -44,7 +44,7 @@ pub unsafe extern "C-unwind" fn check_copy(statement: *const pg_sys::CopyStmt, i
         let mut options = pointers::<pg_sys::DefElem>((*statement).options).into_iter();
         options.any(|option| CStr::from_ptr((*option).defname).to_bytes() == part::COPY_OPTION.as_bytes())
     };
-    if is_part && !(is_top_level && ORIGIN.get() == Some(Origin::Client) || server::is_superuser()) {
+    if is_part && !(is_top_level && backend::origin() == Some(Origin::Client) || server::is_superuser()) {
         reserved(&format!("COPY option \"{}\"", part::COPY_OPTION)).raise();
     }
 }

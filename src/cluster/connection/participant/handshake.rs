@@ -1,7 +1,7 @@
 //! Connection handshake: verifies the protocol version, the cluster, the node ID and the epochs of both ends.
 
 use crate::cluster::connection::protocol::{Handshake, Incarnation};
-use crate::cluster::connection::{credentials, failover};
+use crate::cluster::connection::{backend, credentials};
 use crate::cluster::map;
 use crate::pg::error::OrochiError;
 use crate::pg::server::{self, process};
@@ -69,7 +69,7 @@ pub fn check(handshake: &Handshake) -> Result<(), OrochiError> {
 
 /// Before each statement: neither end has been replaced since the handshake.
 pub fn recheck(ends: [Incarnation; 2]) -> Result<(), OrochiError> {
-    let Some(Incarnation { node, epoch }) = ends.into_iter().find(|end| failover::is_superseded(end.node, end.epoch))
+    let Some(Incarnation { node, epoch }) = ends.into_iter().find(|end| backend::is_superseded(end.node, end.epoch))
     else {
         return Ok(());
     };

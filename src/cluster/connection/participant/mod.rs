@@ -1,18 +1,18 @@
 //! The backend at the far end of a connection between nodes.
 //!
 //! It becomes a participant by answering a challenge, and then runs each statement in the session that the coordinator describes.
+//! That state is in [`backend`].
 //!
-//! - [`handshake`]: cluster, node and epoch. [`registry`]: all participants of the server.
-//! - [`session`]: roles and settings. [`notify`]: NOTIFY. [`guards`]: what only a coordinator may do. [`reuse`]: serving another session.
+//! [`handshake`]: cluster, node and epoch. [`guards`]: what only a coordinator may do. [`reuse`]: serving another session.
 
 pub mod guards;
 mod handshake;
-pub mod notify;
-pub mod registry;
 pub mod reuse;
-pub(super) mod session;
 
-use super::protocol::{CHALLENGE, Incarnation, Message, Origin, PREFIX, SPARE_SLOTS};
+pub use super::backend::{is_active, notify, registry, wants_consistent_reads};
+
+use super::backend::{self, CONSISTENT_READS, ENDPOINTS, STATEMENT_LEVEL, reserved, session};
+use super::protocol::{CHALLENGE, Message, Origin, PREFIX, SPARE_SLOTS};
 use super::{capacity, credentials, relay, remote_settings, serializable, side, standby};
 use crate::cluster::map;
 use crate::pg::compat::pointers;
@@ -20,7 +20,6 @@ use crate::pg::compat::session::{F_SYSTEM_USER, system_user};
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::{inherited, output_styles};
-use crate::pg::memory::tracked_local;
 use crate::pg::node::plan_tree;
 use crate::pg::pg_sys::{self, Node, NodeTag};
 use crate::pg::server::identity::role_oid;
@@ -30,37 +29,14 @@ use pgrx::{PgSqlErrorCode, pg_guard};
 use std::cell::Cell;
 use std::ffi::{CStr, CString, c_char};
 
-tracked_local! {
-    /// The origin of the current statement; `None` unless this backend is a participant.
-    static ORIGIN: Cell<Option<Origin>> = const { Cell::new(None) };
-}
-
 thread_local! {
     /// The challenge that awaits its answer. It is valid for one attempt.
     static PENDING_CHALLENGE: Cell<Option<String>> = const { Cell::new(None) };
-    /// The coordinator and this node, as of the handshake.
-    static ENDPOINTS: Cell<Option<[Incarnation; 2]>> = const { Cell::new(None) };
-    static CONSISTENT_READS: Cell<Option<bool>> = const { Cell::new(None) };
-}
-
-/// The client's `orochi.consistent_reads`. The setting itself is off in a participant.
-pub fn wants_consistent_reads() -> bool {
-    CONSISTENT_READS.get().unwrap_or_else(crate::cluster::settings::consistent_reads)
-}
-
-/// Whether this backend serves another node. User code runs here too, so this authorizes nothing.
-pub fn is_active() -> bool {
-    ORIGIN.is_used() && ORIGIN.get().is_some()
-}
-
-/// The coordinator and this node, in a participant.
-pub(super) fn nodes() -> Option<[map::NodeId; 2]> {
-    ENDPOINTS.get().filter(|_| is_active()).map(|ends| ends.map(|end| end.node))
 }
 
 /// That of the innermost statement from another node.
 fn origin() -> Option<Origin> {
-    relay::nested_origin().or(ORIGIN.get())
+    relay::nested_origin().or(backend::origin())
 }
 
 /// Whether the current top-level statement is one of the coordinator's own, such as propagated DDL.
@@ -76,15 +52,6 @@ pub fn is_for_client() -> bool {
 /// Restricts an operation that changes only this node to coordinators and superusers.
 pub fn require_coordinator(operation: &str) -> Result<(), OrochiError> {
     if is_internal() || server::is_superuser() { Ok(()) } else { Err(reserved(operation)) }
-}
-
-fn reserved(operation: &str) -> OrochiError {
-    OrochiError::NotDone {
-        what: format!("permission denied for {operation}"),
-        sqlstate: PgSqlErrorCode::ERRCODE_INSUFFICIENT_PRIVILEGE,
-        detail: "It is reserved for the statements that nodes send to each other.".into(),
-        hint: Some("Use ordinary statements, which reach all nodes."),
-    }
 }
 
 /// An expression is being prepared to call a function. Unguarded: it owns nothing.
@@ -155,8 +122,8 @@ fn handle(message: Message) -> Result<(), OrochiError> {
                 CONSISTENT_READS.set(Some(session.consistent_reads));
             }
             let origin = relay::begin_statement(origin);
-            ORIGIN.set(Some(origin));
-            notify::set_statement_level(level);
+            backend::set_origin(origin);
+            STATEMENT_LEVEL.set(level);
             hidden::restore();
             setting_changes::send_to(
                 (origin == Origin::Client && relay::is_available()).then_some(remote_settings::report),
@@ -196,7 +163,7 @@ fn handle(message: Message) -> Result<(), OrochiError> {
 fn authenticate(proof: &str) -> Result<(), OrochiError> {
     let detail = match (PENDING_CHALLENGE.take(), map::current()?) {
         (Some(challenge), Some(map)) if credentials::proof(map.me, &challenge)? == proof => {
-            if ORIGIN.replace(Some(Origin::User)).is_none() {
+            if backend::set_origin(Origin::User).is_none() {
                 locked_settings::lock();
                 inherited::install_hooks();
                 if let Some([coordinator, _]) = ENDPOINTS.get() {

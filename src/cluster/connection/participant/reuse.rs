@@ -1,8 +1,9 @@
 //! Resets a participant for another session of the same coordinator. A participant with state that cannot be reset exits instead.
 
-use super::{ENDPOINTS, ORIGIN, handshake, session};
+use super::handshake;
+use crate::cluster::connection::backend::{self, ENDPOINTS, session};
 use crate::cluster::connection::protocol::{Origin, RESUMED, Resumed};
-use crate::cluster::connection::{self, capacity, credentials, side};
+use crate::cluster::connection::{capacity, credentials, pool, side};
 use crate::cluster::sequence_values;
 use crate::pg::access::sequence;
 
@@ -48,7 +49,7 @@ pub fn note_utility_statement(tag: NodeTag) {
 
 pub(super) fn await_next_session(nonce: &str, uses_tls: bool) {
     let is_reusable = RESIDUE.get() < Residue::Unknown
-        && connection::is_unused()
+        && pool::is_unused()
         && !side::is_used()
         && !has_temporary_schema()
         && ENDPOINTS.get().is_some_and(|ends| handshake::recheck(ends).is_ok());
@@ -78,7 +79,7 @@ fn has_temporary_schema() -> bool {
 }
 
 fn reset(resets_plans: bool) {
-    ORIGIN.set(Some(Origin::User));
+    backend::set_origin(Origin::User);
     session::forget();
     sequence::discard();
     sequence_values::reset();

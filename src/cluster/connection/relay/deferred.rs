@@ -1,7 +1,8 @@
 //! Fires the deferred triggers of participants before the commit begins, while every node can still be written.
 
+use crate::cluster::connection::link::Link;
+use crate::cluster::connection::pool;
 use crate::cluster::connection::protocol::Message;
-use crate::cluster::connection::{self, Link};
 use crate::pg::error::{OrRaise, error_fields};
 use crate::pg::pg_sys::{self, XactEvent};
 use std::cell::Cell;
@@ -40,7 +41,7 @@ unsafe extern "C-unwind" fn at_transaction_event(event: XactEvent::Type, _argume
 #[pgrx::pg_guard]
 extern "C-unwind" fn fire_all(is_prepare: bool) {
     error_fields::keep(|| {
-        while let Some(link) = connection::in_transaction().into_iter().find(|link| link.may_have_deferred.take()) {
+        while let Some(link) = pool::in_transaction().into_iter().find(|link| link.may_have_deferred.take()) {
             link.require_current().and_then(|()| link.run_pending(Some(Message::FireDeferred))).or_raise();
             fire_here();
             // SAFETY: repeats the loop that PostgreSQL has run just before the callbacks.

@@ -1,11 +1,12 @@
 //! Executes a nested statement with its sender's role and settings, here or on the node that it is for.
 
 use super::deferred;
-use super::visibility::Caller;
-use super::wire::{Body, Request};
-use crate::cluster::connection::participant::session::find_role;
-use crate::cluster::connection::protocol::{Origin, Session};
-use crate::cluster::connection::{self, Reply, Shape, context};
+use crate::cluster::connection::backend::session::find_role;
+use crate::cluster::connection::conversation::{Body, Request};
+use crate::cluster::connection::plans::Shape;
+use crate::cluster::connection::protocol::{Caller, Origin, Session};
+use crate::cluster::connection::reply::Reply;
+use crate::cluster::connection::{acquire, context};
 use crate::cluster::map::{self, NodeId};
 use crate::pg::client::row_buffer::TextResult;
 use crate::pg::error::OrochiError;
@@ -166,7 +167,7 @@ fn run_here(request: &Request) -> Result<TextResult, OrochiError> {
 }
 
 fn forward(request: &Request) -> Result<TextResult, OrochiError> {
-    let link = connection::to(request.node)?;
+    let link = acquire::to(request.node)?;
     if request.may_write {
         deferred::expect_on(&link);
     }

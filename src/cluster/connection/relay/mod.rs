@@ -4,39 +4,25 @@
 //! coordinator, and is *suspended* until the reply. The coordinator executes each one itself, or passes it to the node's backend. A suspended backend executes
 //! statements too, so calls nest across nodes as they do in one process.
 //!
-//! - [`route`]: links that relay. [`peer`]: calls and mirrored subtransactions. [`wire`]: their messages.
+//! - [`route`]: links that relay. [`peer`]: calls and mirrored subtransactions. [`wire`]: their transport.
 //! - [`execute`]: the receiving end. [`visibility`]: what it sees. [`deferred`]: triggers that fire at commit.
 
 pub mod deferred;
 mod execute;
 mod peer;
 mod route;
-pub mod visibility;
 mod wire;
 
+pub use super::backend::{is_relay_available as is_available, is_upstream, visibility};
 pub use execute::depth;
 pub(super) use execute::origin as nested_origin;
-pub(super) use peer::{Conversation, Peer, end_subtransaction, has_pending_end};
-pub(super) use route::{Route, relayed_link};
-pub(super) use wire::{Body, deliver_here, receive};
+pub(super) use peer::{Peer, end_subtransaction};
+pub(super) use route::relayed_link;
+pub(super) use wire::deliver_here;
 
+use super::backend::IS_UPSTREAM;
+use super::conversation::Conversation;
 use super::protocol::Origin;
-use crate::cluster::map::{self, Version};
-use std::cell::Cell;
-
-thread_local! {
-    static IS_UPSTREAM: Cell<bool> = const { Cell::new(false) };
-}
-
-/// Whether all nodes support nested statements.
-pub fn is_available() -> bool {
-    map::cluster_version() >= Version::V2
-}
-
-/// Whether this backend reaches other nodes through its coordinator.
-pub fn is_upstream() -> bool {
-    IS_UPSTREAM.get()
-}
 
 /// Whether links may be relayed, and so cannot stream.
 pub fn is_active() -> bool {

@@ -6,10 +6,10 @@
 //!
 //! Any other interruption breaks the conversation, which fails the participant's whole statement.
 
-use super::execute;
-use super::wire::{self, Request, Step};
-use crate::cluster::connection::participant::notify;
-use crate::cluster::connection::{self, Link, notices};
+use super::{execute, wire};
+use crate::cluster::connection::conversation::{Conversation, Request, Shared, Step};
+use crate::cluster::connection::link::Link;
+use crate::cluster::connection::{backend, notices, pool};
 use crate::pg::client::row_buffer::TextResult;
 use crate::pg::error::report::Report;
 use crate::pg::error::{OrRaise, OrochiError, capture};
@@ -22,59 +22,8 @@ use std::collections::VecDeque;
 const QUERY_CANCELED: &str = "57014";
 const READ_ONLY_TRANSACTION: &str = "25006";
 
-#[derive(Default)]
-pub struct Conversation {
-    inbox: VecDeque<Step>,
-    /// Sent with the next call or reply.
-    outbox: Vec<Step>,
-    /// Set while the participant is suspended.
-    token: Option<u32>,
-    /// The subtransactions that both ends are in, innermost last.
-    shared: Vec<Shared>,
-    /// Why the conversation is broken.
-    failure: Option<Box<Report>>,
-}
-
-#[derive(Clone, Copy)]
-struct Shared {
-    /// In this backend.
-    level: i32,
-    is_mirror: bool,
-}
-
 thread_local! {
     static WITH_COORDINATOR: RefCell<Conversation> = RefCell::default();
-}
-
-impl Conversation {
-    pub fn reset(&mut self) {
-        *self = Self::default();
-    }
-
-    pub(super) fn receive(&mut self, token: Option<u32>, steps: Vec<Step>) {
-        self.token = token;
-        self.inbox.extend(steps);
-    }
-
-    pub fn has_input(&self) -> bool {
-        !self.inbox.is_empty()
-    }
-
-    pub fn is_suspended(&self) -> bool {
-        self.token.is_some()
-    }
-
-    pub fn is_being_served(&self) -> bool {
-        self.is_suspended() && !self.has_input()
-    }
-
-    pub fn check(&self) -> Result<(), OrochiError> {
-        self.failure.clone().map_or(Ok(()), |report| Err(OrochiError::Reported(report)))
-    }
-
-    fn is_ending(&self) -> bool {
-        matches!(self.inbox.front(), Some(Step::End { .. }))
-    }
 }
 
 /// The other end.
@@ -109,7 +58,7 @@ impl Peer<'_> {
     /// The innermost transaction level of this backend that the peer is in too.
     fn shared_level(self) -> i32 {
         self.with(|it| it.shared.last().map(|shared| shared.level)).unwrap_or_else(|| match self {
-            Self::Coordinator => notify::statement_level(),
+            Self::Coordinator => backend::statement_level(),
             Self::Participant(link) => link.level.get(),
         })
     }
@@ -271,10 +220,5 @@ impl Peer<'_> {
 pub extern "C-unwind" fn end_subtransaction(is_committed: bool) {
     let level = server::transaction_level();
     Peer::Coordinator.end_level(level, is_committed);
-    connection::in_transaction().iter().for_each(|link| Peer::Participant(link).end_level(level, is_committed));
-}
-
-/// Whether this backend still mirrors a subtransaction that has ended.
-pub fn has_pending_end() -> bool {
-    connection::in_transaction().iter().any(|link| link.conversation.borrow().is_ending())
+    pool::in_transaction().iter().for_each(|link| Peer::Participant(link).end_level(level, is_committed));
 }

@@ -1,11 +1,13 @@
 //! Relayed links, which have no connection. A statement on one has finished when it has been sent.
 
+use super::deferred;
 use super::peer::Peer;
-use super::wire::{Body, Request};
-use super::{deferred, visibility};
+use crate::cluster::connection::backend::{self, visibility};
+use crate::cluster::connection::conversation::{Body, Request};
+use crate::cluster::connection::link::{Link, Route};
 use crate::cluster::connection::protocol::{Origin, Session};
-use crate::cluster::connection::reply::Statement;
-use crate::cluster::connection::{self, Link};
+use crate::cluster::connection::statement::Statement;
+use crate::cluster::connection::{login, pool};
 use crate::cluster::map::{self, NodeId};
 use crate::pg::client::libpq::Connection;
 use crate::pg::error::OrochiError;
@@ -15,20 +17,14 @@ use pgrx::PgSqlErrorCode;
 use std::ffi::CString;
 use std::rc::Rc;
 
-pub enum Route {
-    Coordinator,
-    /// To the suspended participant at the end of this link.
-    Participant(Rc<Link>),
-}
-
 /// The link to use, if no statement can be sent to the node directly.
 pub fn relayed_link(id: NodeId) -> Result<Option<Rc<Link>>, OrochiError> {
-    let route = match connection::existing(id) {
-        _ if super::is_upstream() => Route::Coordinator,
+    let route = match pool::existing(id) {
+        _ if backend::is_upstream() => Route::Coordinator,
         Some(link) if is_suspended(&link)? => Route::Participant(link),
         _ => return Ok(None),
     };
-    if super::is_upstream() && connection::has_written() {
+    if backend::is_upstream() && pool::has_written() {
         return Err(OrochiError::NotDone {
             what: format!("cannot use node {id} from a remote trigger or function in this transaction"),
             sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
@@ -36,7 +32,7 @@ pub fn relayed_link(id: NodeId) -> Result<Option<Rc<Link>>, OrochiError> {
             hint: Some("Call orochi.run_on_nodes() in a separate transaction."),
         });
     }
-    let node = map::current()?.and_then(|map| map.node(id).cloned()).ok_or_else(|| connection::login::missing(id))?;
+    let node = map::current()?.and_then(|map| map.node(id).cloned()).ok_or_else(|| login::missing(id))?;
     let mut link = Link::new(node, Connection::closed)?;
     link.route = Some(route);
     Ok(Some(Rc::new(link)))

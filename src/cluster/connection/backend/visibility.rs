@@ -3,15 +3,13 @@
 //! A policy or a STABLE function runs under its statement's snapshot, and must not see what that statement has already written on other nodes. So its queries
 //! name the statement's scope, and each node reads at the command ID with which the scope began there.
 
-use crate::cluster::connection::participant;
+use crate::cluster::connection::protocol::Caller;
 use crate::pg::executor::trigger_depth;
 use crate::pg::memory::tracked_local;
 use crate::pg::pg_sys::{self, CommandId};
-use serde::{Deserialize, Serialize};
 use std::cell::{Cell, RefCell};
 
-/// A [`unique_number`].
-pub type ScopeId = i64;
+pub use crate::cluster::connection::protocol::ScopeId;
 
 /// The bits of a [`unique_number`] that count.
 const COUNTER_BITS: u32 = 40;
@@ -32,7 +30,7 @@ thread_local! {
 /// A positive number that no other backend of the transaction generates.
 pub fn unique_number() -> i64 {
     LAST.set(LAST.get() + 1);
-    i64::from(participant::nodes().map_or(0, |[_, me]| me)) << COUNTER_BITS | LAST.get()
+    i64::from(super::nodes().map_or(0, |[_, me]| me)) << COUNTER_BITS | LAST.get()
 }
 
 /// Identifies the backend that has generated a number or its negative.
@@ -74,16 +72,12 @@ fn scope_of_active_snapshot() -> Option<ScopeId> {
     }
     // SAFETY: the active snapshot is read only if there is one.
     let active = unsafe { pg_sys::ActiveSnapshotSet().then(|| (*pg_sys::GetActiveSnapshot()).curcid) }?;
-    let me = u64::from(participant::nodes().map_or(0, |[_, me]| me));
+    let me = u64::from(super::nodes().map_or(0, |[_, me]| me));
     let matches = |(id, command_id): &&(ScopeId, CommandId)| {
         *command_id == active && (issuer(*id) != me || [REQUESTED.get(), EXECUTING.get()].contains(&Some(*id)))
     };
     SCOPES.with_borrow(|scopes| scopes.iter().find(matches).map(|(id, _)| *id))
 }
-
-/// What a statement inherits from the code that sends it: the scope as of which it reads, and `pg_trigger_depth()`.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Caller(Option<ScopeId>, u32);
 
 impl Caller {
     pub fn current() -> Self {
@@ -91,7 +85,7 @@ impl Caller {
     }
 
     /// Applies to the statement that this backend has received. Returns the previous state.
-    pub(super) fn adopt(self) -> Self {
+    pub fn adopt(self) -> Self {
         Self(REQUESTED.replace(self.0), trigger_depth::set_minimum(self.1))
     }
 }
@@ -104,7 +98,7 @@ pub fn requested_command_id() -> Option<CommandId> {
 }
 
 /// Restores [`SNAPSHOT_IN_USE`] after a call, during which other backends may have changed it.
-pub(super) struct Saved(i64);
+pub struct Saved(i64);
 
 impl Saved {
     pub fn new() -> Self {

@@ -3,7 +3,7 @@
 //! The description of the session is not transactional. It is compared with the actual state before every statement, which undoes the effects of rollbacks and
 //! of SET in user code alike.
 
-use crate::cluster::connection::context::BOOTSTRAP_SUPERUSER;
+use super::BOOTSTRAP_SUPERUSER;
 use crate::cluster::connection::protocol::{Origin, Session};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::output_styles::{self, Styles};
@@ -72,7 +72,7 @@ pub fn apply(changed: Option<Session>, origin: Origin) -> Result<(), OrochiError
 }
 
 /// No statement can run until the next session has been described.
-pub(super) fn forget() {
+pub fn forget() {
     DESIRED.take();
 }
 

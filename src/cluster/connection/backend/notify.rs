@@ -11,7 +11,7 @@ use crate::pg::pg_sys;
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, authentication};
 use pgrx::prelude::*;
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::ffi::{CStr, CString, c_char};
 use std::sync::OnceLock;
 
@@ -28,18 +28,8 @@ const PG_NOTIFY: Oid = Oid::from_u32(pg_sys::F_PG_NOTIFY);
 pub static ON_ISSUE: OnceLock<fn(&str, &str)> = OnceLock::new();
 
 thread_local! {
-    /// The transaction nesting level of the coordinator's statement.
-    static STATEMENT_LEVEL: Cell<i32> = const { Cell::new(1) };
     /// In ascending order of level. Like PostgreSQL's own list, it grows with the notifications of the open subtransactions.
     static PENDING: RefCell<Vec<Notification>> = const { RefCell::new(Vec::new()) };
-}
-
-pub(super) fn set_statement_level(level: i32) {
-    STATEMENT_LEVEL.set(level);
-}
-
-pub fn statement_level() -> i32 {
-    STATEMENT_LEVEL.get()
 }
 
 /// Issues a notification in the client's session, whichever node that is on.
@@ -64,7 +54,7 @@ pub fn issue_here(channel: &str, payload: &str) {
 }
 
 fn forward(notification: Notification) {
-    if notification.level > STATEMENT_LEVEL.get() {
+    if notification.level > super::statement_level() {
         return PENDING.with_borrow_mut(|pending| pending.push(notification));
     }
     let message = serde_json::to_string(&notification).unwrap_or_default();

@@ -1,6 +1,5 @@
 //! The participants of this server in shared memory: whom each one serves, and what it has prepared.
 
-use crate::cluster::connection::failover;
 use crate::cluster::connection::protocol::Incarnation;
 use crate::pg::pg_sys::{self, TransactionId};
 use crate::pg::server::shmem::Area;
@@ -52,7 +51,7 @@ pub fn count() -> usize {
     slots().filter(|slot| slot.pid.load(SeqCst) != 0).count()
 }
 
-pub(super) fn enter(coordinator: Incarnation) {
+pub fn enter(coordinator: Incarnation) {
     let Some(all) = AREA.get() else { return };
     process::at_exit_once(leave);
     let claim = |slot: &Slot| slot.pid.compare_exchange(0, server::my_pid(), SeqCst, SeqCst).is_ok();
@@ -107,7 +106,7 @@ pub fn take_overdue(age: Duration) -> impl Iterator<Item = TransactionId> {
 pub fn terminate_superseded() {
     for slot in slots() {
         let pid = slot.pid.load(SeqCst);
-        if failover::is_superseded(slot.node.load(SeqCst), slot.epoch.load(SeqCst)) && slot.pid.load(SeqCst) == pid {
+        if super::is_superseded(slot.node.load(SeqCst), slot.epoch.load(SeqCst)) && slot.pid.load(SeqCst) == pid {
             process::terminate(pid);
         }
     }

@@ -1,0 +1,349 @@
+//! Sends statements on a link in pipeline mode, together with their context, and reads their results.
+
+use super::backend;
+use super::context::{self, Context, SessionState};
+use super::conversation::Body;
+use super::link::{Link, Request, SessionEvents, WaitError};
+use super::protocol::{Caller, Message, Origin};
+use super::reply::Reply;
+use super::statement::Statement;
+use super::wait::{self, WaitLimit};
+use crate::monitor::counters::{self, Counter};
+use crate::pg::client::libpq::{Answer, Status, TransactionState};
+use crate::pg::error::OrochiError;
+use crate::pg::server::timestamps::Timestamps;
+use std::ffi::CString;
+use std::rc::Rc;
+use std::time::Instant;
+
+/// What a running statement does next.
+enum Event {
+    Answer(Answer),
+    /// It has sent a step of a nested statement.
+    Call,
+    End,
+}
+
+impl Link {
+    /// Sends a statement, and does not wait for what comes of it; [`next`](Self::next) reads that. What has not been read of the one before is dropped: who
+    /// reads a statement while others may need the link uses [`query`](Self::query).
+    pub fn send(&self, statement: &str, parameters: &[Option<CString>]) -> Result<(), OrochiError> {
+        self.may_have_written.set(true);
+        self.send_as(Origin::Internal, statement, parameters)
+    }
+
+    pub(super) fn send_as(
+        &self,
+        origin: Origin,
+        statement: &str,
+        parameters: &[Option<CString>],
+    ) -> Result<(), OrochiError> {
+        self.sent.take();
+        let sent = self.launch(origin, statement, parameters)?;
+        self.sent.replace(Some(sent));
+        Ok(())
+    }
+
+    /// The next rows of the statement that was sent, or the message of its end; `None` after that.
+    pub fn next(&self) -> Result<Option<Answer>, OrochiError> {
+        let sent = self.sent.borrow().clone();
+        sent.map_or(Ok(None), |sent| self.read(&sent))
+    }
+
+    /// Sends a statement, and does not wait for what comes of it. The link can be used for others before that has been read.
+    pub fn query(self: &Rc<Self>, statement: &str, parameters: &[Option<CString>]) -> Result<Reply, OrochiError> {
+        self.may_have_written.set(true);
+        self.query_reading(statement, parameters)
+    }
+
+    /// The same for a statement that writes nothing.
+    pub fn query_reading(
+        self: &Rc<Self>,
+        statement: &str,
+        parameters: &[Option<CString>],
+    ) -> Result<Reply, OrochiError> {
+        Ok(Reply::new(self.clone(), self.launch(Origin::Internal, statement, parameters)?))
+    }
+
+    /// The same for one statement that a user wrote.
+    pub fn query_user_text(self: &Rc<Self>, statement: &str, values: &[Option<CString>]) -> Result<Reply, OrochiError> {
+        self.may_have_written.set(true);
+        // The leading space keeps it from being a control message.
+        Ok(Reply::new(self.clone(), self.launch(Origin::User, &format!(" {statement}"), values)?))
+    }
+
+    /// The same for a utility statement that runs the client's queries, which may use other nodes within its transaction.
+    pub fn query_for_client(self: &Rc<Self>, statement: &str) -> Result<Reply, OrochiError> {
+        self.may_have_written.set(true);
+        Ok(Reply::new(self.clone(), self.launch(self.client_origin(), statement, &[])?))
+    }
+
+    pub(super) fn begin_statement(&self) -> Rc<Statement> {
+        counters::add(Counter::RemoteStatements, 1);
+        self.running.borrow_mut().insert(Rc::default()).clone()
+    }
+
+    /// Executes a statement, and returns how many rows it has written.
+    pub fn execute(&self, statement: &str, parameters: &[Option<CString>]) -> Result<u64, OrochiError> {
+        self.may_have_written.set(true);
+        let statement = self.launch(Origin::Internal, statement, parameters)?;
+        let mut affected = 0;
+        while let Some(answer) = self.read(&statement)? {
+            affected = answer.affected();
+        }
+        Ok(affected)
+    }
+
+    pub(super) fn launch(
+        &self,
+        origin: Origin,
+        statement: &str,
+        parameters: &[Option<CString>],
+    ) -> Result<Rc<Statement>, OrochiError> {
+        if let Some(route) = &self.route {
+            return self.relay(route, origin, &context::current_session(), Body::Sql(statement.into()), parameters);
+        }
+        let text =
+            CString::new(statement).map_err(|_| OrochiError::Internal("statement contains a null byte".into()))?;
+        self.make_free()?;
+        let context = self.context(origin);
+        self.keep_for_replay(&context, false, || Request::Statement(text.clone(), parameters.to_vec()));
+        self.launch_pipeline(self.describe(&context), None, || self.connection.send(&text, parameters))
+    }
+
+    /// Sends in one round trip: the context, the pending statements, a further control message, and the statement that `send` queues.
+    pub(super) fn launch_pipeline(
+        &self,
+        context: String,
+        control: Option<String>,
+        send: impl FnOnce() -> bool,
+    ) -> Result<Rc<Statement>, OrochiError> {
+        let statement = self.begin_statement();
+        self.transmit(self.queue_pipeline(context, self.unsent.take(), control, send))?;
+        Ok(statement)
+    }
+
+    pub(super) fn queue_pipeline(
+        &self,
+        context: String,
+        pending: Vec<String>,
+        control: Option<String>,
+        send: impl FnOnce() -> bool,
+    ) -> Result<(), WaitError> {
+        if let Some(statement) = &*self.running.borrow() {
+            statement.set_preceding(1 + pending.len() + usize::from(control.is_some()));
+        }
+        let connection = &self.connection;
+        let parse = |message: String| CString::new(message).is_ok_and(|text| connection.prepare(c"", &text));
+        let is_sent = connection.begin_pipeline()
+            && parse(context)
+            && pending.into_iter().all(|text| CString::new(text).is_ok_and(|text| connection.send(&text, &[])))
+            && control.is_none_or(parse)
+            && send()
+            && connection.sync();
+        if is_sent { Ok(()) } else { Err(WaitError::Lost) }
+    }
+
+    /// Sends a statement that has been queued.
+    pub(super) fn transmit(&self, queued: Result<(), WaitError>) -> Result<(), OrochiError> {
+        queued
+            .map_err(|stopped| self.gone(stopped))
+            .and_then(|()| self.flush())
+            .or_else(|error| self.replay_after(error))
+    }
+
+    /// Reads what is left of the statement that runs, and keeps it if somebody will want it.
+    pub(super) fn make_free(&self) -> Result<(), OrochiError> {
+        while self.buffer_until_call()? {
+            self.serve_nested_call()?;
+        }
+        Ok(())
+    }
+
+    /// The same, but returns true as soon as the participant has sent a step of a nested statement.
+    pub(super) fn buffer_until_call(&self) -> Result<bool, OrochiError> {
+        self.conversation.borrow().check()?;
+        let Some(statement) = self.running.borrow().clone() else { return Ok(false) };
+        self.end_copy()?;
+        // One is held here, one by the link.
+        let is_wanted = Rc::strong_count(&statement) > 2;
+        loop {
+            match self.receive(&statement)? {
+                Event::Answer(answer) if is_wanted => statement.keep(answer)?,
+                Event::Answer(_) => {}
+                Event::Call => return Ok(true),
+                Event::End => return Ok(false),
+            }
+        }
+    }
+
+    /// The next of what comes of a statement, kept or not.
+    pub(super) fn read(&self, statement: &Rc<Statement>) -> Result<Option<Answer>, OrochiError> {
+        loop {
+            self.conversation.borrow().check()?;
+            match statement.kept() {
+                None if !statement.has_ended() => {}
+                kept => return Ok(kept),
+            }
+            match self.receive(statement)? {
+                Event::Answer(answer) => return Ok(Some(answer)),
+                Event::Call => self.serve_nested_call()?,
+                Event::End => return Ok(None),
+            }
+        }
+    }
+
+    /// The next of what comes of the statement that runs.
+    fn receive(&self, statement: &Rc<Statement>) -> Result<Event, OrochiError> {
+        if !self.is_running(statement) {
+            return Err(OrochiError::Internal(
+                "cannot fetch the result of a remote statement after its transaction has ended".into(),
+            ));
+        }
+        if self.conversation.borrow().is_being_served() {
+            return Err(OrochiError::Internal("cannot wait for a remote statement from within that statement".into()));
+        }
+        self.first_result(|| self.receive_once(statement))
+    }
+
+    fn receive_once(&self, statement: &Statement) -> Result<Event, OrochiError> {
+        loop {
+            match self.result()? {
+                Event::Call => return Ok(Event::Call),
+                Event::Answer(answer) if answer.status() == Status::Failed => {
+                    let error = self.failed(&answer);
+                    if !self.connection.is_usable() {
+                        return Err(error);
+                    }
+                    while self.connection.is_usable() && matches!(self.result()?, Event::Answer(_)) {}
+                    self.end_running();
+                    Self::deliver_notices();
+                    return Err(error);
+                }
+                Event::End => {
+                    self.end_running();
+                    Self::deliver_notices();
+                    if self.level.get() > 0 && self.connection.transaction() == TransactionState::Idle {
+                        self.connection.close();
+                        return Err(OrochiError::Unsupported {
+                            what: "a remote statement must not end its transaction".into(),
+                            hint: None,
+                        });
+                    }
+                    return Ok(Event::End);
+                }
+                Event::Answer(answer) => {
+                    if statement.place(&answer) == 0 {
+                        return Ok(Event::Answer(answer));
+                    }
+                }
+            }
+        }
+    }
+
+    /// The next result, of whichever statement.
+    fn result(&self) -> Result<Event, OrochiError> {
+        loop {
+            if self.await_answer_or_call()? {
+                return Ok(Event::Call);
+            }
+            match self.connection.result() {
+                // One of several statements that were sent at once has ended; the next may have many rows.
+                None if self.connection.is_in_pipeline() && self.connection.is_usable() => {
+                    self.connection.give_rows_singly();
+                }
+                Some(answer) if answer.status() == Status::Synced => {
+                    self.connection.end_pipeline();
+                    return Ok(Event::End);
+                }
+                answer => return Ok(answer.map_or(Event::End, Event::Answer)),
+            }
+        }
+    }
+
+    pub(super) fn is_running(&self, statement: &Rc<Statement>) -> bool {
+        self.running.borrow().as_ref().is_some_and(|running| Rc::ptr_eq(running, statement))
+    }
+
+    fn end_running(&self) {
+        if let Some(statement) = self.running.take() {
+            statement.end();
+        }
+    }
+
+    /// Whether a statement runs, or what is left of one is to be read.
+    pub(super) fn is_busy(&self) -> bool {
+        self.running.borrow().is_some()
+    }
+
+    /// Has whatever runs end, so that the transaction can. False if the connection is of no use any more.
+    pub fn calm(&self, deadline: Instant) -> bool {
+        self.sent.take();
+        self.running.take();
+        self.replay.take();
+        self.takes_rows.set(false);
+        self.forwarded_for.take();
+        if self.connection.transaction() == TransactionState::Active || self.connection.is_in_pipeline() {
+            self.forget_remote_state();
+            let wait_limit = WaitLimit::Until(deadline);
+            let mut is_calm = wait::cancel(self, deadline);
+            while is_calm {
+                if wait::receive(self, wait_limit).is_err() {
+                    is_calm = false;
+                    break;
+                }
+                match self.connection.result().map(|answer| answer.status()) {
+                    None if self.connection.is_in_pipeline() && self.connection.is_usable() => {}
+                    None => break,
+                    Some(Status::Synced) => {
+                        self.connection.end_pipeline();
+                        break;
+                    }
+                    Some(Status::CopyIn) => {
+                        self.connection.end_copy(Some(c"cancelled"));
+                        is_calm = wait::flush(self, wait_limit).is_ok();
+                    }
+                    Some(Status::CopyOut) => is_calm = false,
+                    Some(_) => {}
+                }
+            }
+            if !is_calm {
+                self.connection.close();
+            }
+        }
+        self.conversation.borrow_mut().reset();
+        self.connection.is_usable()
+    }
+}
+
+impl Link {
+    pub(super) fn take_caller(&self) -> Caller {
+        self.forwarded_for.take().unwrap_or_else(Caller::current)
+    }
+
+    /// The origin of a pipelined statement that may run user code.
+    pub(super) fn client_origin(&self) -> Origin {
+        let caller = self.take_caller();
+        if self.level.get() > 0 && backend::is_relay_available() { Origin::Relaying(caller) } else { Origin::Client }
+    }
+
+    pub(super) fn context(&self, origin: Origin) -> Context {
+        Context {
+            origin,
+            level: self.level.get().max(1),
+            timestamps: Timestamps::get(),
+            state: Rc::new(SessionState::get()),
+        }
+    }
+
+    /// The control message for the next statement. It must be sent before anything else can fail.
+    pub(super) fn describe(&self, context: &Context) -> String {
+        let Context { origin, level, timestamps, state } = context.clone();
+        let session = (self.sent_session.borrow().as_ref() != Some(&state)).then(|| state.to_session());
+        self.relays.set(matches!(origin, Origin::Relaying(_)));
+        self.sent_session.replace(Some(state));
+        self.connection.on_notice(Self::notice_handler(origin));
+        let sequences = crate::cluster::sequence_values::changes_since(&self.sent_sequences);
+        Message::Context(origin, level, timestamps, session, sequences.map(Box::new)).to_sql()
+    }
+}
