@@ -13,6 +13,14 @@ SRC = ROOT / "src"
 _ROW = re.compile(r"^\| `([\w/]+(?:\.rs)?)` \|", re.MULTILINE)
 _NOT_CODE = re.compile(r'//[^\n]*|r#".*?"#|"(?:\\.|[^"\\])*"', re.DOTALL)
 _USE = re.compile(r"\buse\s+([^;]+);")
+_SAFETY = re.compile(r"// SAFETY:(.*(?:\n *//.*)*)")
+_STOCK_PHRASE = re.compile(
+    r"\b(?:(?:by |per )?(?:the )?caller(?:'s (?:promises?|contract|guarantees?)| (?:promises|guarantees)(?: it| this)?)"
+    r"|(?:promised|guaranteed) by the caller|as promised|(?:the )?same|(?:as|see) (?:above|before|below)"
+    r"|(?:core|postgresql)'s arguments?|likewise|ditto|and)\b",
+    re.IGNORECASE,
+)
+MAX_RAW_BINDING_USES = 2_500
 _PATH = re.compile(r"\b(?:crate|super|self)(?:::\w+)+")
 
 
@@ -93,8 +101,25 @@ def test_folders_use_what_is_below_them():
     assert not upwards, "\n".join(["these stand higher on the map in docs/architecture.md:", *sorted(upwards)])
 
 
-def test_shard_moves_have_no_import_cycle():
+@pytest.mark.parametrize("folder", ["moves", "connection"])
+def test_cluster_folder_has_no_import_cycle(folder):
     known = modules()
-    files = {module for module in known if module[:-1] == ("cluster", "moves")}
+    files = {module for module in known if module[:2] == ("cluster", folder)}
     graph = {module: files.intersection(imports(module, known)) - {module} for module in files}
     assert len(list(TopologicalSorter(graph).static_order())) == len(files) > 1
+
+
+def test_safety_comments_give_a_reason():
+    without_reason = []
+    for file in [*SRC.rglob("*.rs"), *ROOT.glob("crates/*/src/**/*.rs")]:
+        text = file.read_text(encoding="utf-8")
+        for comment in _SAFETY.finditer(text):
+            if not re.search(r"\w", _STOCK_PHRASE.sub("", comment[1])):
+                line = text.count("\n", 0, comment.start()) + 1
+                without_reason.append(f"{file.relative_to(ROOT)}:{line}")
+    assert not without_reason, "\n".join(["say why these unsafe blocks are sound:", *sorted(without_reason)])
+
+
+def test_features_use_wrappers_instead_of_raw_bindings():
+    uses = sum(file.read_text(encoding="utf-8").count("pg_sys::") for module, file in modules().items() if module[0] != "pg")
+    assert uses < MAX_RAW_BINDING_USES, "use the wrappers in src/pg, or add one"
