@@ -1,24 +1,34 @@
 //! Catalog lookups by OID. They need a transaction, and raise an error for an object that does not exist.
 
 pub mod aggregate_support;
+mod builtin;
 pub mod collation;
 pub mod columns;
 pub mod constraints;
 pub mod equality;
 pub mod expressions;
 pub mod invalidation;
+mod kinds;
 pub mod label;
 pub mod large_object;
+pub mod lookup;
 pub mod memo;
+pub mod names;
 pub mod object_access;
 pub mod operator_schemas;
+pub mod operators;
 pub mod options;
 pub mod privileges;
 pub mod relations;
+pub mod roles;
 pub mod statistic;
 pub mod statistic_transfer;
 pub mod timescale_alias;
+pub mod types;
 pub mod unsharded;
+
+pub use builtin::{BuiltinType, Catalog, is_user_defined};
+pub use kinds::{RelKind, TypeKind, Volatility};
 
 use super::error::OrochiError;
 use crate::pg::pg_sys::{self, Datum, Oid, SysCacheIdentifier};
@@ -33,6 +43,7 @@ macro_rules! lookups {
         }
     )*};
 }
+use lookups;
 
 lookups! {
     volatility: func_volatile -> u8;

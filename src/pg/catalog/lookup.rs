@@ -1,0 +1,75 @@
+//! Finds objects by name or through another object. Takes no locks and checks no privileges.
+
+use super::lookups;
+use crate::pg::pg_sys::{self, AttrNumber, Oid};
+use std::ffi::CStr;
+
+fn valid(oid: Oid) -> Option<Oid> {
+    (oid != Oid::INVALID).then_some(oid)
+}
+
+pub fn schema(name: &CStr) -> Option<Oid> {
+    // SAFETY: the lookup only reads `name`, which is a C string.
+    valid(unsafe { pg_sys::get_namespace_oid(name.as_ptr(), true) })
+}
+
+pub fn role(name: &CStr) -> Option<Oid> {
+    // SAFETY: the lookup only reads `name`, which is a C string.
+    valid(unsafe { pg_sys::get_role_oid(name.as_ptr(), true) })
+}
+
+pub fn extension(name: &CStr) -> Option<Oid> {
+    // SAFETY: the lookup only reads `name`, which is a C string.
+    valid(unsafe { pg_sys::get_extension_oid(name.as_ptr(), true) })
+}
+
+/// Raises PostgreSQL's error if there is none.
+pub fn required_schema(name: &CStr) -> Oid {
+    // SAFETY: the lookup only reads `name`, which is a C string.
+    unsafe { pg_sys::get_namespace_oid(name.as_ptr(), false) }
+}
+
+/// Raises PostgreSQL's error if there is none.
+pub fn required_role(name: &CStr) -> Oid {
+    // SAFETY: the lookup only reads `name`, which is a C string.
+    unsafe { pg_sys::get_role_oid(name.as_ptr(), false) }
+}
+
+pub fn relation_in(schema: Oid, name: &CStr) -> Option<Oid> {
+    // SAFETY: the lookup only reads `name`, which is a C string.
+    valid(unsafe { pg_sys::get_relname_relid(name.as_ptr(), schema) })
+}
+
+pub fn relation(schema_name: &CStr, name: &CStr) -> Option<Oid> {
+    relation_in(schema(schema_name)?, name)
+}
+
+/// System columns have negative numbers.
+pub fn column(relation: Oid, name: &CStr) -> Option<AttrNumber> {
+    // SAFETY: the lookup only reads `name`, which is a C string.
+    Some(unsafe { pg_sys::get_attnum(relation, name.as_ptr()) }).filter(|number| *number != 0)
+}
+
+/// Invalid if there is no such column.
+pub fn column_type(relation: Oid, column: AttrNumber) -> Oid {
+    // SAFETY: a catalog lookup that takes and returns plain values.
+    unsafe { pg_sys::get_atttype(relation, column) }
+}
+
+/// `None` unless `index` is an index.
+pub fn index_table(index: Oid) -> Option<Oid> {
+    // SAFETY: a catalog lookup that takes and returns plain values.
+    valid(unsafe { pg_sys::IndexGetRelation(index, true) })
+}
+
+lookups! {
+    /// Invalid if the relation does not exist.
+    relation_schema: get_rel_namespace -> Oid;
+    /// Invalid if the relation has none.
+    row_type: get_rel_type_id -> Oid;
+    function_schema: get_func_namespace -> Oid;
+    is_partition: get_rel_relispartition -> bool;
+    is_valid_index: get_index_isvalid -> bool;
+    /// Whether it is this session's temporary schema.
+    is_own_temporary_schema: isTempNamespace -> bool;
+}
