@@ -1,5 +1,6 @@
 //! Heap and relation access: tuples, pages and B-tree scans below the executor.
 
+pub mod formed_tuple;
 pub mod free_space;
 pub mod heap;
 pub mod heap_rewrite;
@@ -15,4 +16,5 @@ pub mod sample;
 pub mod sequence;
 pub mod speculative;
 pub mod storage_index;
+pub mod tid;
 pub mod tuple;

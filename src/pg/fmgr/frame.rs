@@ -79,7 +79,67 @@ pub struct Given {
     pub value: Option<pg_sys::Datum>,
 }
 
+// SAFETY: like `FunctionCallInfo`, this is a virtual argument that consumes none of the SQL arguments.
+unsafe impl<'fcx> ArgAbi<'fcx> for Frame {
+    #[inline]
+    unsafe fn unbox_arg_unchecked(arg: Arg<'_, 'fcx>) -> Self {
+        // SAFETY: returns the frame of the running call without reading an argument.
+        Self(unsafe { FunctionCallInfo::unbox_arg_unchecked(arg) })
+    }
+
+    #[inline]
+    fn is_virtual_arg() -> bool {
+        true
+    }
+}
+
+// SAFETY: like `FunctionCallInfo`, it does not appear in the SQL signature.
+unsafe impl SqlTranslatable for Frame {
+    const TYPE_IDENT: &'static str = FunctionCallInfo::TYPE_IDENT;
+    const TYPE_ORIGIN: TypeOrigin = FunctionCallInfo::TYPE_ORIGIN;
+    const ARGUMENT_SQL: Result<SqlMappingRef, ArgumentError> = FunctionCallInfo::ARGUMENT_SQL;
+    const RETURN_SQL: Result<ReturnsRef, ReturnsError> = FunctionCallInfo::RETURN_SQL;
+}
+
 impl Frame {
+    #[inline]
+    pub fn raw(self) -> FunctionCallInfo {
+        self.0
+    }
+
+    #[inline]
+    pub fn argument_count(self) -> usize {
+        // SAFETY: the frame is valid while its call runs.
+        unsafe { (*self.0).nargs as usize }
+    }
+
+    /// Invalid if the caller supplied no expression.
+    pub fn argument_type(self, number: usize) -> pg_sys::Oid {
+        // SAFETY: the frame is valid while its call runs. The function accepts a null `flinfo` and checks the number.
+        unsafe { pg_sys::get_fn_expr_argtype((*self.0).flinfo, number as i32) }
+    }
+
+    #[inline]
+    pub fn collation(self) -> pg_sys::Oid {
+        // SAFETY: the frame is valid while its call runs.
+        unsafe { (*self.0).fncollation }
+    }
+
+    /// The called function; invalid in a `DirectFunctionCall`.
+    pub fn function(self) -> pg_sys::Oid {
+        // SAFETY: the frame is valid while its call runs, and so is its `flinfo` unless it is null.
+        unsafe { (*self.0).flinfo.as_ref() }.map_or(pg_sys::InvalidOid, |info| info.fn_oid)
+    }
+
+    /// False in a procedure that may commit.
+    pub fn is_atomic(self) -> bool {
+        // SAFETY: the frame's context is null or a node, whose tag is checked before the cast.
+        unsafe {
+            let context = (*self.0).context;
+            !pgrx::is_a(context, pg_sys::NodeTag::T_CallContext) || (*context.cast::<pg_sys::CallContext>()).atomic
+        }
+    }
+
     /// # Safety
     /// `info` must be the frame of a call that lasts as long as the value is used.
     pub unsafe fn new(info: FunctionCallInfo) -> Self {
@@ -87,6 +147,7 @@ impl Frame {
     }
 
     /// An argument, counted from 0; `None` if it is NULL or was not passed.
+    #[inline]
     pub fn value(self, number: usize) -> Option<pg_sys::Datum> {
         // SAFETY: `new` was promised the frame of a call, which says how many arguments there are.
         let found = unsafe { (number < (*self.0).nargs as usize).then(|| argument(self.0, number)) };

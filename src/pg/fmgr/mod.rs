@@ -3,3 +3,4 @@
 pub mod aggregate_state;
 pub mod call;
 pub mod frame;
+pub mod function;

@@ -1,8 +1,12 @@
 //! Transactions, snapshots and commit.
 
+pub mod callbacks;
 pub mod commit_guard;
 pub mod horizon;
+pub mod ids;
 pub mod query_snapshot;
 pub mod sequence_wal;
 pub mod snapshot;
+pub mod snapshot_guards;
+pub mod state;
 pub mod subtransaction;

@@ -1,5 +1,6 @@
 //! Data types and their representations.
 
+pub mod array;
 pub mod encoding;
 pub mod exact_text;
 pub mod jsonb;

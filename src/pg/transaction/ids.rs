@@ -1,0 +1,165 @@
+//! Transaction, subtransaction and command ids. PostgreSQL's are all 32-bit integers; these types cannot be confused.
+
+use crate::pg::ffi::infallible;
+use crate::pg::pg_sys::{self, TransactionId};
+
+/// A 32-bit transaction id. It wraps around, so it has [`Self::precedes`] instead of `Ord`. The default is invalid.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[repr(transparent)]
+pub struct Xid(TransactionId);
+
+impl Xid {
+    pub const INVALID: Self = Self(TransactionId::INVALID);
+    pub const FROZEN: Self = Self(TransactionId::FROZEN);
+
+    /// The id of the current subtransaction or transaction, which is assigned if necessary.
+    #[inline]
+    pub fn current() -> Self {
+        // SAFETY: takes no arguments, and raises an error where no id can be assigned.
+        Self(unsafe { pg_sys::GetCurrentTransactionId() })
+    }
+
+    /// The id of the top-level transaction, which is assigned if necessary.
+    pub fn top() -> Self {
+        // SAFETY: takes no arguments, and raises an error where no id can be assigned.
+        Self(unsafe { pg_sys::GetTopTransactionId() })
+    }
+
+    /// The id of the top-level transaction, if it has written anything.
+    #[inline]
+    pub fn top_if_assigned() -> Option<Self> {
+        // SAFETY: reads a variable of this process.
+        Self(unsafe { pg_sys::GetTopTransactionIdIfAny() }).valid()
+    }
+
+    #[inline]
+    pub fn raw(self) -> TransactionId {
+        self.0
+    }
+
+    #[inline]
+    pub fn to_u32(self) -> u32 {
+        self.0.into_inner()
+    }
+
+    #[inline]
+    pub fn is_valid(self) -> bool {
+        self != Self::INVALID
+    }
+
+    #[inline]
+    pub fn valid(self) -> Option<Self> {
+        self.is_valid().then_some(self)
+    }
+
+    /// False for the invalid, bootstrap and frozen ids.
+    #[inline]
+    pub fn is_normal(self) -> bool {
+        self.0 >= TransactionId::FIRST_NORMAL
+    }
+
+    /// `TransactionIdPrecedes`, inlined because scans call it for each tuple.
+    #[inline]
+    pub fn precedes(self, other: Self) -> bool {
+        let (from, to) = (self.to_u32(), other.to_u32());
+        if self.is_normal() && other.is_normal() { (from.wrapping_sub(to) as i32) < 0 } else { from < to }
+    }
+
+    /// The newer of two ids, ignoring special ones.
+    #[inline]
+    pub fn newer(self, other: Self) -> Self {
+        if !other.is_normal() || (self.is_normal() && other.precedes(self)) { self } else { other }
+    }
+
+    /// Whether it is this transaction, or one of its subtransactions that has not aborted.
+    #[inline]
+    pub fn is_current(self) -> bool {
+        // SAFETY: only compares the number with this process's transaction state.
+        unsafe { infallible::TransactionIdIsCurrentTransactionId(self.0) }
+    }
+
+    #[inline]
+    pub fn is_in_progress(self) -> bool {
+        // SAFETY: searches the process array under its lock, for any number.
+        unsafe { pg_sys::TransactionIdIsInProgress(self.0) }
+    }
+
+    /// The status in the commit log, which is set shortly before new snapshots see the commit.
+    #[inline]
+    pub fn did_commit(self) -> bool {
+        // SAFETY: raises an error for an id that the commit log does not cover.
+        unsafe { pg_sys::TransactionIdDidCommit(self.0) }
+    }
+
+    /// Whether every snapshot that is taken from now on sees it as committed.
+    #[inline]
+    pub fn has_committed(self) -> bool {
+        !self.is_in_progress() && self.did_commit()
+    }
+}
+
+impl From<TransactionId> for Xid {
+    #[inline]
+    fn from(xid: TransactionId) -> Self {
+        Self(xid)
+    }
+}
+
+impl From<u32> for Xid {
+    #[inline]
+    fn from(xid: u32) -> Self {
+        Self(xid.into())
+    }
+}
+
+/// [`Xid::current`] with its epoch.
+pub fn current_full_xid() -> u64 {
+    // SAFETY: takes no arguments, and raises an error where no id can be assigned.
+    unsafe { pg_sys::GetCurrentFullTransactionId() }.value
+}
+
+/// [`Xid::top`] with its epoch.
+pub fn top_full_xid() -> u64 {
+    // SAFETY: takes no arguments, and raises an error where no id can be assigned.
+    unsafe { pg_sys::GetTopFullTransactionId() }.value
+}
+
+/// [`Xid::top_if_assigned`] with its epoch.
+pub fn top_full_xid_if_assigned() -> Option<u64> {
+    // SAFETY: reads a variable of this process.
+    Some(unsafe { pg_sys::GetTopFullTransactionIdIfAny() }.value).filter(|xid| *xid != 0)
+}
+
+/// The number of a command within its transaction.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[repr(transparent)]
+pub struct Cid(pub pg_sys::CommandId);
+
+impl Cid {
+    /// The current command, for reading.
+    #[inline]
+    pub fn current() -> Self {
+        // SAFETY: reads a variable of this process.
+        Self(unsafe { pg_sys::GetCurrentCommandId(false) })
+    }
+
+    /// The current command, marked as used so that the next command gets another id.
+    #[inline]
+    pub fn for_write() -> Self {
+        // SAFETY: reads one variable of this process and sets another.
+        Self(unsafe { pg_sys::GetCurrentCommandId(true) })
+    }
+}
+
+/// The number of a subtransaction within its transaction. Later subtransactions have higher numbers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[repr(transparent)]
+pub struct SubXid(pub pg_sys::SubTransactionId);
+
+impl SubXid {
+    #[inline]
+    pub fn current() -> Self {
+        // SAFETY: reads the current transaction state, which always exists.
+        Self(unsafe { infallible::GetCurrentSubTransactionId() })
+    }
+}
