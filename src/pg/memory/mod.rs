@@ -1,5 +1,6 @@
 //! Rust values whose life is bound to a PostgreSQL memory context, and contexts for pieces of work.
 
+mod context;
 pub mod context_buffer;
 pub mod exhaustion;
 #[cfg(not(test))]
@@ -8,6 +9,8 @@ pub mod reserve;
 pub mod stack;
 mod tracked_local;
 
+#[allow(unused_imports)]
+pub use context::{Context, OwnedContext, hash_mem_bytes, work_mem_bytes, work_mem_kilobytes};
 pub use tracked_local::TrackedLocal;
 pub(crate) use tracked_local::tracked_local;
 

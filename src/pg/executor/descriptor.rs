@@ -1,0 +1,100 @@
+//! Tuple descriptors. New ones are allocated in the current memory context.
+
+use super::handle::handle;
+use crate::pg::node::{NodeRef, Ref, list_of};
+use crate::pg::pg_sys::{self, Datum, FormData_pg_attribute, Oid, TargetEntry};
+use crate::pg::{Rel, compat};
+use std::ffi::CStr;
+
+handle! {
+    /// Invariant: a complete tuple descriptor that outlives the handle and the attributes borrowed from it.
+    Descriptor(pg_sys::TupleDescData)
+}
+
+impl Descriptor {
+    /// From the name and type of each column.
+    pub fn of_columns(columns: &[(&CStr, Oid)]) -> Self {
+        Self::build(None, columns)
+    }
+
+    /// The first `count` columns, followed by new ones.
+    pub fn extended(self, count: usize, columns: &[(&CStr, Oid)]) -> Self {
+        assert!(count <= self.len());
+        Self::build(Some((self, count as i16)), columns)
+    }
+
+    fn build(prefix: Option<(Self, i16)>, columns: &[(&CStr, Oid)]) -> Self {
+        let (source, count) = prefix.map_or((std::ptr::null_mut(), 0), |(source, count)| (source.raw(), count));
+        assert!(count as usize + columns.len() < i16::MAX as usize);
+        // SAFETY: the source has at least `count` columns, and every entry of the template is initialized.
+        unsafe {
+            let result = pg_sys::CreateTemplateTupleDesc(i32::from(count) + columns.len() as i32);
+            (1..=count).for_each(|number| pg_sys::TupleDescCopyEntry(result, number, source, number));
+            for ((name, kind), number) in columns.iter().zip(count + 1..) {
+                pg_sys::TupleDescInitEntry(result, number, name.as_ptr(), *kind, -1, 0);
+            }
+            Self::of(result)
+        }
+    }
+
+    pub fn of_expressions(expressions: impl IntoIterator<Item = NodeRef>) -> Self {
+        // SAFETY: the list holds well-formed nodes; one that is no expression raises an error.
+        unsafe { Self::of(pg_sys::ExecTypeFromExprList(list_of(expressions))) }
+    }
+
+    /// Includes junk columns.
+    pub fn of_targets(targets: impl IntoIterator<Item = Ref<TargetEntry>>) -> Self {
+        // SAFETY: the list holds well-formed target entries.
+        unsafe { Self::of(pg_sys::ExecTypeFromTL(list_of(targets.into_iter().map(Ref::node)))) }
+    }
+
+    /// Includes dropped columns.
+    #[inline]
+    pub fn len(self) -> usize {
+        self.natts as usize
+    }
+
+    /// Includes dropped columns.
+    #[inline]
+    pub fn attributes<'a>(self) -> &'a [FormData_pg_attribute] {
+        // SAFETY: by the type's invariant, the descriptor outlives the slice.
+        unsafe { compat::attributes(self.raw()) }
+    }
+
+    /// The columns that are not dropped.
+    pub fn live_attributes<'a>(self) -> impl Iterator<Item = &'a FormData_pg_attribute> {
+        self.attributes().iter().filter(|attribute| !attribute.attisdropped)
+    }
+
+    /// In the server encoding.
+    pub fn name<'a>(self, index: usize) -> &'a CStr {
+        // SAFETY: a `name` is terminated.
+        unsafe { CStr::from_ptr(self.attributes()[index].attname.data.as_ptr()) }
+    }
+
+    /// The value of a column in rows that were written before it was added.
+    pub fn missing_value(self, index: usize) -> Option<Datum> {
+        assert!(index < self.len());
+        super::values::missing_value(self.raw(), index)
+    }
+
+    /// Without constraints and defaults.
+    pub fn copy(self) -> Self {
+        // SAFETY: only reads the descriptor.
+        unsafe { Self::of(pg_sys::CreateTupleDescCopy(self.raw())) }
+    }
+
+    /// Registers an anonymous row type, so that composite values can refer to it.
+    pub fn bless(self) -> Self {
+        // SAFETY: sets the type modifier of a complete descriptor, and returns its argument.
+        unsafe { Self::of(pg_sys::BlessTupleDesc(self.raw())) }
+    }
+}
+
+impl Rel {
+    #[inline]
+    pub fn descriptor(self) -> Descriptor {
+        // SAFETY: an open relation has a descriptor.
+        unsafe { Descriptor::of(self.desc()) }
+    }
+}
