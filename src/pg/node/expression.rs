@@ -23,6 +23,17 @@ impl NodeRef {
         input_collation: exprInputCollation -> Oid;
         /// Whether it refers to a column of its own query level.
         has_columns: contain_var_clause -> bool;
+        /// Whether it has a subquery, planned or not.
+        has_subplans: contain_subplans -> bool;
+        /// The expression must have no unplanned subqueries.
+        has_aggregates: contain_agg_clause -> bool;
+        has_window_functions: contain_windowfuncs -> bool;
+        /// Whether it calls a stable or volatile function.
+        is_mutable: contain_mutable_functions -> bool;
+        is_nonstrict: contain_nonstrict_functions -> bool;
+        /// Whether it passes a column to a function that is not leakproof.
+        leaks_columns: contain_leaked_vars -> bool;
+        returns_set: expression_returns_set -> bool;
     }
 
     /// Structural equality.

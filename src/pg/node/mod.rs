@@ -1,112 +1,42 @@
-//! A safe, read-only handle for the nodes of query trees, and constructors for simple expressions.
+//! Safe handles for the nodes of queries, paths and plans, and constructors for simple expressions.
 
 pub mod build;
+pub mod construct;
+pub mod costs;
+mod edit;
 mod expression;
+mod inspect;
+mod kinds;
+mod lists;
 pub mod named_columns;
 pub mod object_names;
 pub mod parse_tree;
+pub mod paths;
 pub mod plan_links;
 pub mod plan_tree;
 mod planner;
+mod plans;
 mod query;
+mod tags;
 mod typed;
+mod view;
 
+pub use edit::{FieldValue, Nil};
+pub(crate) use edit::{make, set};
 pub use expression::{bigint, limit_with_offset};
+pub use kinds::{Command, EntryKind, JoinKind, SubLinkKind};
+pub use lists::NodeList;
+pub(crate) use lists::nodes;
 pub use planner::{Planner, PlannerRel};
+pub use tags::Tagged;
 pub use typed::{Ref, Relids};
-pub(crate) use typed::{child, children, field, items, relids};
+pub(crate) use typed::{c_string, child, children, field, items, relids};
+pub use view::{PathView, PlanView, View};
 
 use super::compat::{list, pointers};
 use crate::pg::pg_sys::{self, List, Node, NodeTag};
 use std::ffi::c_void;
 use std::ptr::NonNull;
-
-/// A node structure that [`NodeRef::get`] can return.
-///
-/// # Safety
-/// Every node with one of `TAGS` must have the layout of `Self`.
-pub unsafe trait Tagged {
-    const TAGS: &[NodeTag];
-}
-
-macro_rules! tagged {
-    ($($node:ident: $($tag:ident)|*,)*) => {$(
-        // SAFETY: the pairs of structure and tag are those of PostgreSQL's primnodes.h and parsenodes.h.
-        unsafe impl Tagged for pg_sys::$node {
-            const TAGS: &[NodeTag] = &[$(NodeTag::$tag),*];
-        }
-    )*};
-}
-
-tagged! {
-    AggPath: T_AggPath,
-    Aggref: T_Aggref,
-    Alias: T_Alias,
-    AppendRelInfo: T_AppendRelInfo,
-    ArrayCoerceExpr: T_ArrayCoerceExpr,
-    ArrayExpr: T_ArrayExpr,
-    BoolExpr: T_BoolExpr,
-    BooleanTest: T_BooleanTest,
-    CaseExpr: T_CaseExpr,
-    CaseWhen: T_CaseWhen,
-    CoalesceExpr: T_CoalesceExpr,
-    CoerceToDomain: T_CoerceToDomain,
-    CoerceViaIO: T_CoerceViaIO,
-    CollateExpr: T_CollateExpr,
-    CommonTableExpr: T_CommonTableExpr,
-    Const: T_Const,
-    CustomPath: T_CustomPath,
-    CustomScan: T_CustomScan,
-    EquivalenceClass: T_EquivalenceClass,
-    EquivalenceMember: T_EquivalenceMember,
-    FieldSelect: T_FieldSelect,
-    FieldStore: T_FieldStore,
-    FromExpr: T_FromExpr,
-    FuncExpr: T_FuncExpr,
-    GroupingFunc: T_GroupingFunc,
-    JoinExpr: T_JoinExpr,
-    List: T_List,
-    MemoizePath: T_MemoizePath,
-    MergeAction: T_MergeAction,
-    MinMaxExpr: T_MinMaxExpr,
-    NestPath: T_NestPath,
-    NextValueExpr: T_NextValueExpr,
-    NullTest: T_NullTest,
-    OnConflictExpr: T_OnConflictExpr,
-    OpExpr: T_OpExpr | T_DistinctExpr | T_NullIfExpr,
-    Param: T_Param,
-    PathKey: T_PathKey,
-    PlanInvalItem: T_PlanInvalItem,
-    PlanRowMark: T_PlanRowMark,
-    ProjectionPath: T_ProjectionPath,
-    Query: T_Query,
-    RangeTblEntry: T_RangeTblEntry,
-    RangeTblFunction: T_RangeTblFunction,
-    RangeTblRef: T_RangeTblRef,
-    RelOptInfo: T_RelOptInfo,
-    RelabelType: T_RelabelType,
-    RestrictInfo: T_RestrictInfo,
-    RowCompareExpr: T_RowCompareExpr,
-    RowExpr: T_RowExpr,
-    RowMarkClause: T_RowMarkClause,
-    ScalarArrayOpExpr: T_ScalarArrayOpExpr,
-    SetOperationStmt: T_SetOperationStmt,
-    SetToDefault: T_SetToDefault,
-    SortGroupClause: T_SortGroupClause,
-    SpecialJoinInfo: T_SpecialJoinInfo,
-    SubLink: T_SubLink,
-    SubPlan: T_SubPlan,
-    SubscriptingRef: T_SubscriptingRef,
-    TargetEntry: T_TargetEntry,
-    Var: T_Var,
-    WindowClause: T_WindowClause,
-    WindowFunc: T_WindowFunc,
-    WithCheckOption: T_WithCheckOption,
-    // Abstract types: a typed handle converts to a node, but no node converts to them.
-    Expr: ,
-    Node: ,
-    Path: ,
-}
 
 /// Invariant: points to a well-formed node, whose memory context outlives the handle and every handle derived from it.
 #[derive(Clone, Copy)]

@@ -1,6 +1,6 @@
 //! Handles for the planner's state. They are valid while their query is being planned.
 
-use super::{NodeRef, Ref, children, field, items, list_of, relids};
+use super::{NodeList, NodeRef, Ref, Relids, children, field, items, list_of, relids};
 use crate::pg::compat;
 use crate::pg::pg_sys::{
     self, Oid, Path, PathTarget, PlanRowMark, PlannerInfo, Query, RangeTblEntry, RelOptInfo, RestrictInfo,
@@ -37,6 +37,52 @@ impl Planner {
     /// The range table entry of a base relation.
     pub fn entry(self, rel: PlannerRel) -> Ref<RangeTblEntry> {
         self.query().entry(rel.index()).unwrap_or_else(|| unreachable!("not a base relation"))
+    }
+
+    /// The table, subquery or partition with a range table index.
+    #[inline]
+    pub fn rel_at(self, index: i32) -> Option<PlannerRel> {
+        let exists = (0..self.simple_rel_array_size).contains(&index) && !self.simple_rel_array.is_null();
+        // SAFETY: the index is within the array, whose elements are null or relations.
+        exists.then(|| unsafe { Ref::new(*self.simple_rel_array.add(index as usize)) })?
+    }
+
+    /// `None` also before the planner has set up its base relations.
+    #[inline]
+    pub fn entry_at(self, index: i32) -> Option<Ref<RangeTblEntry>> {
+        let exists = (0..self.simple_rel_array_size).contains(&index) && !self.simple_rte_array.is_null();
+        // SAFETY: the index is within the array, whose elements are null or range table entries.
+        exists.then(|| unsafe { Ref::new(*self.simple_rte_array.add(index as usize)) })?
+    }
+
+    /// The target of an upper relation, once the planner has chosen it.
+    pub fn upper_target(self, stage: pg_sys::UpperRelationKind::Type) -> Option<Ref<PathTarget>> {
+        // SAFETY: a pointer field of a handle's structure.
+        unsafe { Ref::new(self.upper_targets[stage as usize]) }
+    }
+
+    /// The relations that an expression refers to.
+    pub fn relids_of(self, expression: NodeRef) -> Relids {
+        // SAFETY: reads a handle's tree, and returns null or a new set.
+        Relids(unsafe { Ref::new(pg_sys::pull_varnos(self.raw(), expression.raw())) })
+    }
+
+    /// Whether a parallel worker may evaluate an expression or a list of them.
+    pub fn is_parallel_safe(self, expression: impl Into<Option<NodeRef>>) -> bool {
+        // SAFETY: reads a handle's tree and the catalog.
+        expression.into().is_none_or(|node| unsafe { pg_sys::is_parallel_safe(self.raw(), node.raw()) })
+    }
+
+    /// Like [`Self::fold`], but also evaluates stable functions and all bound parameters.
+    pub fn estimate(self, expression: NodeRef) -> NodeRef {
+        // SAFETY: returns a new well-formed expression.
+        unsafe { NodeRef::new(pg_sys::estimate_expression_value(self.raw(), expression.raw())) }.unwrap_or(expression)
+    }
+
+    /// The items of GROUP BY that are not redundant.
+    pub fn group_clauses(self) -> NodeList {
+        // SAFETY: one of two list fields of this state.
+        unsafe { NodeList::new(compat::group_clauses(self.raw())) }
     }
 
     /// All tables and subqueries, including partitions.
@@ -116,14 +162,12 @@ impl Planner {
 
     /// The items of GROUP BY that are not redundant, each with its expression.
     pub fn group_keys(self) -> Vec<(Ref<pg_sys::SortGroupClause>, NodeRef)> {
-        // SAFETY: one of two list fields of this state.
-        let clauses = unsafe { NodeRef::members(compat::group_clauses(self.raw())) };
         let with_value = |clause: Ref<pg_sys::SortGroupClause>| {
             let target = items!(self.processed_tlist, TargetEntry)
                 .find(|target| target.ressortgroupref == clause.tleSortGroupRef)?;
             Some((clause, target.value()))
         };
-        clauses.into_iter().filter_map(NodeRef::cast).filter_map(with_value).collect()
+        self.group_clauses().items().filter_map(with_value).collect()
     }
 }
 
@@ -195,7 +239,7 @@ impl Ref<PathTarget> {
 
 impl Ref<Path> {
     /// The tables that a parameterised path needs values from.
-    pub fn required_outer(self) -> super::Relids {
+    pub fn required_outer(self) -> Relids {
         field!(self.param_info).map(|needs| relids!(needs.ppi_req_outer)).unwrap_or_default()
     }
 }

@@ -1,12 +1,13 @@
 //! Navigation in analysed queries.
 
-use super::{NodeRef, Ref, child, field, items};
+use super::{NodeRef, Ref, c_string, child, field, items, nodes, set};
 use crate::pg::compat;
 use crate::pg::pg_sys::{self, Alias, List, NodeTag, Query, RTEKind, RangeTblEntry, SortGroupClause, TargetEntry};
 use std::ffi::CStr;
 
 impl Ref<List> {
     /// The member of a list of nodes with this number, counted from 1.
+    #[inline]
     pub fn member(self, number: i32) -> Option<NodeRef> {
         let exists = self.type_ == NodeTag::T_List && (1..=self.length).contains(&number);
         // SAFETY: the list holds pointers, and the index is within its length.
@@ -17,6 +18,28 @@ impl Ref<List> {
 impl Ref<Query> {
     pub fn entry(self, index: i32) -> Option<Ref<RangeTblEntry>> {
         field!(self.rtable)?.member(index)?.cast()
+    }
+
+    /// The range table. Allocates nothing.
+    #[inline]
+    pub fn entries(self) -> impl Iterator<Item = Ref<RangeTblEntry>> + Clone {
+        nodes!(self.rtable).items()
+    }
+
+    /// Appends to the range table, and returns the new index.
+    pub fn add_entry(self, entry: Ref<RangeTblEntry>) -> i32 {
+        set!(self, rtable = nodes!(self.rtable).append(entry));
+        nodes!(self.rtable).len() as i32
+    }
+
+    /// The condition of WHERE.
+    pub fn where_clause(self) -> Option<NodeRef> {
+        field!(self.jointree).and_then(|tree| child!(tree.quals))
+    }
+
+    /// The CTE of this level that an entry names.
+    pub fn cte_for(self, entry: Ref<RangeTblEntry>) -> Option<Ref<pg_sys::CommonTableExpr>> {
+        items!(self.cteList, CommonTableExpr).find(|&cte| c_string!(cte.ctename) == c_string!(entry.ctename))
     }
 
     /// The target list without junk entries.
@@ -68,6 +91,12 @@ impl Ref<TargetEntry> {
 }
 
 impl Ref<RangeTblEntry> {
+    /// The table or view, if the entry is one.
+    #[inline]
+    pub fn relation(self) -> Option<pg_sys::Oid> {
+        self.is_relation().then_some(self.relid)
+    }
+
     /// The name by which the query refers to it.
     pub fn name(self) -> String {
         field!(self.eref).map(Ref::<Alias>::name).unwrap_or_default()

@@ -1,4 +1,4 @@
-//! Typed, read-only handles for the structures of the parser and the planner, and macros that follow their pointers.
+//! Typed handles for the structures of the parser and the planner, and macros that follow their pointers.
 
 use super::{NodeRef, Tagged};
 use crate::pg::pg_sys::{self, Bitmapset, List, NodeTag};
@@ -82,6 +82,12 @@ impl<T: Tagged> Ref<T> {
     }
 }
 
+impl<T: Tagged> From<Ref<T>> for NodeRef {
+    fn from(node: Ref<T>) -> Self {
+        node.node()
+    }
+}
+
 impl NodeRef {
     /// The node itself, if it is a `T`.
     pub fn cast<T: Tagged>(self) -> Option<Ref<T>> {
@@ -112,6 +118,32 @@ impl Relids {
     pub fn is_subset(self, other: Self) -> bool {
         // SAFETY: reads the sets of two handles.
         unsafe { pg_sys::bms_is_subset(self.raw(), other.raw()) }
+    }
+
+    pub fn single(index: i32) -> Self {
+        // SAFETY: allocates a new set, or raises an error for a negative index.
+        Self(unsafe { Ref::new(pg_sys::bms_make_singleton(index)) })
+    }
+
+    pub fn is_empty(self) -> bool {
+        self.0.is_none() || self.iter().next().is_none()
+    }
+
+    /// The member of a set that has exactly one.
+    pub fn only(self) -> Option<i32> {
+        let mut member = 0;
+        // SAFETY: reads a handle's set, and writes to a local.
+        unsafe { pg_sys::bms_get_singleton_member(self.raw(), &mut member) }.then_some(member)
+    }
+
+    pub fn equals(self, other: Self) -> bool {
+        // SAFETY: reads the sets of two handles.
+        unsafe { pg_sys::bms_equal(self.raw(), other.raw()) }
+    }
+
+    pub fn overlaps(self, other: Self) -> bool {
+        // SAFETY: reads the sets of two handles.
+        unsafe { pg_sys::bms_overlap(self.raw(), other.raw()) }
     }
 
     pub fn union(self, other: Self) -> Self {
@@ -161,4 +193,15 @@ macro_rules! relids {
     ($($path:tt)+) => { $crate::pg::node::Relids($crate::pg::node::field!($($path)+)) };
 }
 
-pub(crate) use {child, children, field, items, relids};
+/// `c_string!(entry.ctename)`: a string field as an `Option<&CStr>`, which lives as long as its node.
+macro_rules! c_string {
+    ($($path:tt)+) => {
+        $crate::pg::node::field!($($path)+).map(|first| {
+            // SAFETY: the strings of a well-formed node are terminated.
+            #[allow(unused_unsafe)]
+            unsafe { std::ffi::CStr::from_ptr(first.raw()) }
+        })
+    };
+}
+
+pub(crate) use {c_string, child, children, field, items, relids};
