@@ -2,6 +2,7 @@
 
 pub mod capture;
 pub mod error_fields;
+pub mod log_hook;
 pub mod report;
 pub mod reraise;
 

@@ -1,10 +1,12 @@
 //! The server as a set of processes: shared memory, locks on it, signals, background workers.
 
 pub mod authentication;
+pub mod backend;
 pub mod background_task;
 pub mod client_info;
 pub mod clients;
 pub mod config_files;
+pub mod core_settings;
 pub mod database;
 pub mod descriptor_passing;
 pub mod disk;

@@ -11,6 +11,7 @@ mod privileges;
 pub mod rules;
 pub mod supplied_columns;
 pub mod text_query;
+pub mod trigger_call;
 
 pub use privileges::{CheckAs, is_deparsed, waive_checked_privileges};
 

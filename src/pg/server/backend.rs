@@ -1,0 +1,95 @@
+//! The state of this backend: its kind, the client's statement and the active portal.
+
+use std::ffi::CStr;
+
+use crate::pg::pg_sys;
+
+/// The number of this parallel worker, counted from 0; `None` in any other process.
+#[inline]
+pub fn parallel_worker_number() -> Option<usize> {
+    // SAFETY: only the main thread writes the variable.
+    usize::try_from(unsafe { pg_sys::ParallelWorkerNumber }).ok()
+}
+
+/// Whether this is a regular backend with a client connection.
+pub fn is_client_backend() -> bool {
+    // SAFETY: the variable is set once, when the process starts.
+    unsafe { pg_sys::MyBackendType == pg_sys::BackendType::B_BACKEND }
+}
+
+pub fn is_wal_sender() -> bool {
+    // SAFETY: the variable is set once, from the startup packet.
+    unsafe { pg_sys::am_walsender }
+}
+
+/// Whether the process is running its exit callbacks.
+pub fn is_exiting() -> bool {
+    // SAFETY: only the main thread writes the flag.
+    unsafe { pg_sys::proc_exit_inprogress }
+}
+
+/// Whether a foreign key check or action is running, or a trigger that it has fired.
+pub fn in_foreign_key_query() -> bool {
+    // SAFETY: the function only tests a flag of the security context.
+    unsafe { pg_sys::InNoForceRLSOperation() }
+}
+
+/// `clock_timestamp()`.
+pub fn clock_timestamp() -> i64 {
+    // SAFETY: the function only reads the system clock.
+    unsafe { pg_sys::GetCurrentTimestamp() }
+}
+
+/// The identifier that initdb has given this data directory.
+pub fn system_identifier() -> u64 {
+    // SAFETY: the control file is in shared memory before any backend starts.
+    unsafe { pg_sys::GetSystemIdentifier() }
+}
+
+/// Whether the backend is processing a statement of its client.
+#[inline]
+pub fn has_client_statement() -> bool {
+    // SAFETY: only the main thread writes the pointer, and it is not dereferenced.
+    !unsafe { pg_sys::debug_query_string }.is_null()
+}
+
+/// Calls `read` with the text that the client has sent. `None` between statements.
+pub fn with_client_statement<R>(read: impl FnOnce(&CStr) -> R) -> Option<R> {
+    // SAFETY: the pointer is not null, and its terminated text lives until the statement that this call is part of ends.
+    has_client_statement().then(|| read(unsafe { CStr::from_ptr(pg_sys::debug_query_string) }))
+}
+
+/// Runs `body`, whose log messages then have neither STATEMENT nor CONTEXT lines. Interrupts are held meanwhile.
+pub fn without_log_context(body: impl FnOnce()) {
+    // SAFETY: PostgreSQL accepts null for both variables, and error recovery resets them if `body` does not return.
+    super::holding_interrupts(|| unsafe {
+        let saved = (pg_sys::debug_query_string, pg_sys::error_context_stack);
+        (pg_sys::debug_query_string, pg_sys::error_context_stack) = (std::ptr::null(), std::ptr::null_mut());
+        body();
+        (pg_sys::debug_query_string, pg_sys::error_context_stack) = saved;
+    });
+}
+
+/// Raises an error if `command` runs in a transaction block, or is called from a function.
+pub fn require_top_level(is_top_level: bool, command: &CStr) {
+    // SAFETY: the name is terminated, and is only used in the error message.
+    unsafe { pg_sys::PreventInTransactionBlock(is_top_level, command.as_ptr()) }
+}
+
+/// Properties of the portal that is starting or running.
+#[derive(Clone, Copy)]
+pub struct ActivePortal {
+    /// It comes from DECLARE or from a cursor of PL/pgSQL.
+    pub is_cursor: bool,
+    /// It is starting and `pg_cursors` does not list it, like that of EXECUTE.
+    pub is_starting_hidden: bool,
+}
+
+#[inline]
+pub fn active_portal() -> Option<ActivePortal> {
+    // SAFETY: the pointer is null or a portal in use, which cannot be dropped. Its fields are copied at once.
+    unsafe { pg_sys::ActivePortal.as_ref() }.map(|portal| ActivePortal {
+        is_cursor: portal.cursorOptions & pg_sys::CURSOR_OPT_FAST_PLAN as i32 != 0,
+        is_starting_hidden: !portal.visible && portal.status == pg_sys::PortalStatus::PORTAL_DEFINED,
+    })
+}
