@@ -41,6 +41,34 @@ impl Lock {
         Self(LOCKTAG { locktag_field3: key.to_u32(), ..self.0 })
     }
 
+    /// Sets both keys, which are `classid` and `objid` in `pg_locks`.
+    pub fn with_keys(self, first: u32, second: u32) -> Self {
+        Self(LOCKTAG { locktag_field2: first, locktag_field3: second, ..self.0 })
+    }
+
+    /// The same object in another database.
+    pub fn in_database(self, database: Oid) -> Self {
+        Self(LOCKTAG { locktag_field1: database.to_u32(), ..self.0 })
+    }
+
+    /// The other transactions that hold it in ROW EXCLUSIVE mode or a stronger one.
+    pub fn writers(self) -> Vec<compat::locks::Holder> {
+        compat::locks::writers(&self.0)
+    }
+
+    /// Returns false instead of waiting for a conflicting lock.
+    pub fn try_acquire_for_session(self, mode: LockMode) -> bool {
+        // SAFETY: the tag is complete, and PostgreSQL checks the mode.
+        let result = unsafe { pg_sys::LockAcquire(&self.0, mode.raw(), true, true) };
+        result != pg_sys::LockAcquireResult::LOCKACQUIRE_NOT_AVAIL
+    }
+
+    /// False, with a WARNING, unless it is held at that level.
+    pub fn try_release(self, mode: LockMode, is_session_lock: bool) -> bool {
+        // SAFETY: the tag is complete, and releasing a lock that is not held is only a warning.
+        unsafe { pg_sys::LockRelease(&self.0, mode.raw(), is_session_lock) }
+    }
+
     /// Until the session ends or runs DISCARD ALL. An abort releases it too, unless it is advisory.
     pub fn acquire_for_session(self, mode: LockMode) {
         // SAFETY: the tag is complete, and PostgreSQL checks the mode.
@@ -93,6 +121,24 @@ impl Lock {
         // SAFETY: takes a complete tag by value.
         unsafe { pg_sys::WaitForLockers(self.0, mode.raw(), false) };
     }
+}
+
+/// Locks a relation until the transaction ends, and processes the invalidations that the wait has let through.
+pub fn lock_relation(relation: Oid, mode: LockMode) {
+    // SAFETY: any OID can be locked, and PostgreSQL checks the mode.
+    unsafe { pg_sys::LockRelationOid(relation, mode.raw()) }
+}
+
+/// Like [`lock_relation`], but returns false instead of waiting.
+pub fn try_lock_relation(relation: Oid, mode: LockMode) -> bool {
+    // SAFETY: any OID can be locked, and PostgreSQL checks the mode.
+    unsafe { pg_sys::ConditionalLockRelationOid(relation, mode.raw()) }
+}
+
+/// `pg_advisory_unlock_all()`.
+pub fn release_session_advisory_locks() {
+    // SAFETY: the lock method exists, and no relation relies on its locks.
+    unsafe { pg_sys::LockReleaseSession(pg_sys::USER_LOCKMETHOD as _) };
 }
 
 /// Runs `wait` without this transaction's locks on some tables, and then takes them again for the same resource owners.
