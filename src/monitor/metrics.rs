@@ -11,7 +11,7 @@ use std::sync::{Mutex, PoisonError};
 pub struct MetricRow {
     /// Name; counters end in `_total`, others in their unit where they have one.
     pub name: &'static str,
-    /// What tells rows of one name apart.
+    /// Distinguishes the samples of one metric.
     pub labels: Map<String, Value>,
     /// The number.
     pub value: f64,

@@ -45,7 +45,7 @@ pub struct Objects {
 }
 
 impl Objects {
-    /// Those of another bucket. Whoever lets users name one has to know that the keys are the server's.
+    /// Those of another bucket. Callers must check privileges, because requests use the server's credentials.
     pub fn in_bucket(name: &str) -> Self {
         Self { bucket: Some(name.to_owned()), deadline: None }
     }

@@ -19,7 +19,7 @@ pub use orochi_objects::{blob, cache};
 use crate::monitor::health;
 use crate::workers::services::{self, Service};
 
-/// What `orochi.workers()` calls the worker.
+/// The worker's name in `orochi.workers()`.
 const SERVICE: &str = "objects";
 
 /// Registers the worker and the health check. Once, in `_PG_init`.

@@ -437,7 +437,7 @@ pub fn cleanup_interval() -> Duration {
 /// # Safety
 /// `value` must be the first argument of a GUC check hook.
 unsafe fn check(value: *mut *mut c_char, fits: fn(&str) -> bool, detail: &'static CStr) -> bool {
-    // SAFETY: null, or a terminated string.
+    // SAFETY: a string setting's check hook gets a valid pointer to the new value, which is null or terminated.
     let text = unsafe { if (*value).is_null() { return true } else { CStr::from_ptr(*value) } };
     let good = text.is_empty() || text.to_str().is_ok_and(fits);
     if !good {

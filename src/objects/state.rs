@@ -3,8 +3,9 @@
 use super::fault::Fault;
 use super::{ask, settings};
 use crate::monitor::health::{HealthRow, Status};
+use crate::pg::catalog::roles;
 use crate::pg::executor::select;
-use crate::pg::{pg_sys, server};
+use crate::pg::server;
 use orochi_objects::self_test::WRITE_STEP;
 use std::cell::Cell;
 
@@ -51,5 +52,5 @@ fn is_only_read() -> bool {
         AND NOT EXISTS (SELECT FROM orochi_internal.object_group)";
     let query = || server::with_system_names(|| select::one(QUERY, &[]));
     crate::pg::catalog::relation_exists(Some("orochi_internal"), "pipeline")
-        && matches!(server::as_user(pg_sys::BOOTSTRAP_SUPERUSERID.into(), query), Ok(Some(true)))
+        && matches!(server::as_user(roles::BOOTSTRAP_SUPERUSER, query), Ok(Some(true)))
 }

@@ -12,7 +12,7 @@ use pgrx::prelude::*;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-/// How often the process looks at its settings and at its thread.
+/// How often the process checks its settings and its thread.
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// The thread, what bucket it serves, and the size of its cache.
@@ -32,7 +32,7 @@ fn run(argument: u64) {
     services::start_heartbeat();
     process::at_exit_once(stop);
     loop {
-        match look_after_thread() {
+        match supervise_thread() {
             Ok(served) => seat.add_work(served),
             Err(why) => return seat.record("serving object store requests", failure(why)),
         }
@@ -42,8 +42,8 @@ fn run(argument: u64) {
     }
 }
 
-/// Sees to it that there is a thread for the bucket of the settings. Returns how many requests it has served since the last look.
-fn look_after_thread() -> Result<u64, String> {
+/// Ensures that a thread serves the configured bucket. Returns the number of requests since the last call.
+fn supervise_thread() -> Result<u64, String> {
     let (place, cache) = (settings::place(), settings::cache());
     let mut running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
     if let Some((of, size, server)) = running.as_mut()

@@ -6,12 +6,14 @@ use crate::cluster::connection::node_query;
 use crate::cluster::definition::Distribution;
 use crate::cluster::map::{self, ClusterMap, Version};
 use crate::columnar::write::write_buffer;
+use crate::pg::catalog::RelKind;
 use crate::pg::catalog::unsharded;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
+use crate::pg::storage::disk_usage;
 use crate::pg::storage::locks::Lock;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{LockMode, OpenRel, catalog, check_for_interrupts};
+use crate::pg::{LockMode, OpenRel, check_for_interrupts};
 use pgrx::prelude::*;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -44,8 +46,7 @@ fn measure(mut row: Value) -> Option<Value> {
     let oid = Oid::from(row["chunk"].as_u64()? as u32);
     write_buffer::settle(open(oid)?.rel());
     let chunk = Chunk::measure(oid)?;
-    // SAFETY: the function takes an OID and returns a bigint or null.
-    let indexes = unsafe { pgrx::direct_function_call::<i64>(pg_sys::pg_indexes_size, &[Some(oid.into())]) }?;
+    let indexes = disk_usage::indexes(oid)?;
     let stored = chunk.local_bytes.saturating_sub(indexes.unsigned_abs()) + chunk.object_bytes;
     let outside_stripes = stored.saturating_sub(chunk.compressed_bytes);
     row["tier"] = json!(TIERS[chunk.tier]);
@@ -87,8 +88,8 @@ fn remote_chunks(map: &ClusterMap, group: &str, table: &str) -> Result<Vec<Value
 #[pg_extern(sql = false)]
 fn chunk_storage(relation: RegClass, all_nodes: bool) -> Option<Vec<u8>> {
     let name = open(relation.0)?.rel().sql_name();
-    let tables = [pg_sys::RELKIND_RELATION, pg_sys::RELKIND_PARTITIONED_TABLE, pg_sys::RELKIND_MATVIEW];
-    if !tables.contains(&catalog::relation_kind(relation.0)) {
+    let tables = [RelKind::TABLE, RelKind::PARTITIONED_TABLE, RelKind::MATVIEW];
+    if !tables.contains(&RelKind::of(relation.0)) {
         OrochiError::WrongObject { what: format!("{name} is not a table, materialized view or continuous aggregate") }
             .raise();
     }

@@ -4,6 +4,7 @@ use super::reports::{self, Report};
 use super::storage;
 use crate::monitor::metrics::MetricRow;
 use crate::pg::server::{database, shmem};
+use crate::pg::transaction::state;
 use crate::pg::transaction::subtransaction;
 use serde_json::Value;
 
@@ -80,8 +81,7 @@ impl Gauge {
 /// A source that fails leaves the others intact.
 pub fn measure(metrics: &mut Vec<MetricRow>) {
     // Before 0.3.0, metrics() was declared to allow parallel mode, which forbids subtransactions.
-    // SAFETY: reads the transaction state of this process.
-    if !shmem::is_preloaded() || unsafe { pgrx::pg_sys::IsInParallelMode() } {
+    if !shmem::is_preloaded() || state::in_parallel_mode() {
         return;
     }
     let database = database::name(database::current());

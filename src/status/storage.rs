@@ -4,7 +4,8 @@ use super::reports;
 use crate::columnar::store::Store;
 use crate::columnar::{am, stripe};
 use crate::pg::error::OrRaise;
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
+use crate::pg::storage::disk_usage;
 use crate::pg::transaction::snapshot::LatestMvcc;
 use crate::pg::transaction::subtransaction;
 use crate::pg::{LockMode, OpenRel, check_for_interrupts};
@@ -38,8 +39,7 @@ impl Chunk {
     /// `None` if it is locked exclusively or has been dropped.
     pub fn measure(oid: Oid) -> Option<Self> {
         let table = OpenRel::try_table(oid, LockMode::AccessShare)?;
-        // SAFETY: the function takes an OID and returns a bigint or null.
-        let size = unsafe { pgrx::direct_function_call::<i64>(pg_sys::pg_total_relation_size, &[Some(oid.into())]) };
+        let size = disk_usage::total(oid);
         let mut chunk = Self { local_bytes: size?.unsigned_abs(), ..Self::default() };
         if am::is_columnar(table.rel().raw()) {
             chunk.tier = 1;

@@ -2,13 +2,13 @@
 
 use pgrx::prelude::*;
 
-use crate::pg::pg_sys;
+use crate::pg::pg_sys::Datum;
 
 /// The launcher's process.
 // SAFETY: the name is unique to this library.
 #[pg_guard]
 #[unsafe(no_mangle)]
-pub extern "C-unwind" fn orochi_launcher_main(_argument: pg_sys::Datum) {
+pub extern "C-unwind" fn orochi_launcher_main(_argument: Datum) {
     super::launcher::run();
 }
 
@@ -16,7 +16,7 @@ pub extern "C-unwind" fn orochi_launcher_main(_argument: pg_sys::Datum) {
 // SAFETY: the name is unique to this library.
 #[pg_guard]
 #[unsafe(no_mangle)]
-pub extern "C-unwind" fn orochi_maintenance_main(argument: pg_sys::Datum) {
+pub extern "C-unwind" fn orochi_maintenance_main(argument: Datum) {
     super::maintenance::run(argument.value() as u64);
 }
 
@@ -24,6 +24,6 @@ pub extern "C-unwind" fn orochi_maintenance_main(argument: pg_sys::Datum) {
 // SAFETY: the name is unique to this library.
 #[pg_guard]
 #[unsafe(no_mangle)]
-pub extern "C-unwind" fn orochi_detached_main(argument: pg_sys::Datum) {
+pub extern "C-unwind" fn orochi_detached_main(argument: Datum) {
     super::detached::run(argument.value() as u64);
 }

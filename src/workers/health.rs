@@ -15,9 +15,9 @@ const CHECK: &str = "workers";
 const RECENT: Duration = Duration::from_secs(600);
 /// A process that is missing for less than this is on its way: after a start, a promotion, or the end of the one before.
 const GRACE: Duration = Duration::from_secs(6);
-/// Processes in a row that ended early, from which on the check says so.
+/// The number of consecutive early exits that the check reports.
 const LOSSES: u32 = 3;
-/// Databases take turns; one that has waited for longer than this needs more room.
+/// A database that waits longer for its turn indicates too few worker slots.
 const LONG_WAIT: Duration = Duration::from_secs(30);
 /// Worker processes that Orochi needs for good: the launcher, and one that goes from database to database.
 const OWN: usize = 2;

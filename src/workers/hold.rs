@@ -15,10 +15,10 @@ use std::time::{Duration, Instant};
 const EXIT_TIMEOUT: Duration = Duration::from_millis(300);
 /// After this time the command fails.
 const LIMIT: Duration = Duration::from_secs(15);
-/// How often the waiting session looks.
+/// How often the session checks whether the workers have exited.
 const POLL: Duration = Duration::from_millis(10);
 
-/// Keeps the worker of a database away until dropped; then the launcher is told to look at the database.
+/// Suspends a database's worker. Dropping it makes the launcher check the database again.
 #[must_use]
 pub struct Hold {
     place: Option<(&'static Registry, usize)>,
@@ -104,7 +104,7 @@ pub unsafe fn hold_for_statement(statement: *mut pg_sys::Node) {
     if !shmem::is_preloaded() || !server::in_transaction() {
         return;
     }
-    // SAFETY: the caller's promise, and a transaction is open.
+    // SAFETY: `statement` is the parse tree that ProcessUtility received, and the test above has found a transaction for catalog lookups.
     if let Some(database) = unsafe { server::utility::claim(statement, EXTENSION) } {
         stop_for_database(database).unwrap_or_else(|error| error.raise()).until_transaction_end();
     }

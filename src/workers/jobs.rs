@@ -25,7 +25,7 @@ pub struct JobSpec {
     pub run: fn(&JobContext) -> Result<JobReport, JobError>,
 }
 
-/// What a run has done.
+/// The result of a run.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct JobReport {
     /// Units of work, as the job counts them.
@@ -49,7 +49,7 @@ impl<E: std::error::Error> From<E> for JobError {
     }
 }
 
-/// What a run may ask of its worker.
+/// The worker's interface for a running job.
 pub struct JobContext {
     registry: &'static Registry,
     slot: &'static Slot,
@@ -73,7 +73,7 @@ impl JobContext {
         }
     }
 
-    /// Tells that the run gets on. To be called at least as often as the job's stall limit says.
+    /// Reports progress. Call it at least once within the job's stall limit.
     pub fn progress(&self) {
         self.slot.progress(clock::now());
     }

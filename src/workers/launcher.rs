@@ -18,9 +18,9 @@ use std::time::{Duration, Instant};
 const FUNCTION: &str = "orochi_launcher_main";
 /// A killed launcher is back well within 10 seconds of its last sign of life.
 const RESTART_AFTER: Duration = Duration::from_secs(1);
-/// How often `pg_database` is read when nobody asks for a look.
+/// How often `pg_database` is read without a request.
 const LISTING_PERIOD: Duration = Duration::from_secs(10);
-/// After the server had no room for a worker, the next attempt is made this much later.
+/// The retry delay when no worker slot was free.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 /// The log says that databases wait for a process when the first has waited this long, and once an hour as long as that lasts.
 const LONG_WAIT: Duration = Duration::from_secs(60);

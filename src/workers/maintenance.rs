@@ -12,7 +12,7 @@ use crate::pg::server::{self, database};
 use std::ffi::CString;
 use std::time::{Duration, Instant};
 
-/// What `orochi.workers()` calls this kind of worker.
+/// The worker's name in `orochi.workers()`.
 pub const NAME: &str = "maintenance";
 /// `backend_type` of the process.
 pub const KIND: &str = "orochi maintenance";
@@ -59,9 +59,9 @@ struct Maintenance {
     extension_checked_at: Option<Instant>,
     watcher: Watcher,
     started: Instant,
-    /// When there was work last, or somebody asked for a look.
+    /// The time of the last work or request.
     last_work: Instant,
-    /// When somebody asked for a look last, until the second look after that.
+    /// The time of the last request, until the second check after it.
     asked_at: Option<Instant>,
     /// The only worker stays, to watch the launcher. Without anything to do it runs no jobs until then.
     dozes_until: Option<Instant>,
@@ -99,7 +99,7 @@ impl Maintenance {
 
     fn serve(mut self) {
         while !self.slot.stop_requested() {
-            if !self.extension_is_there() {
+            if !self.has_extension() {
                 return self.slot.find_absent();
             }
             self.watcher.round(self.registry, |view| view.slot == LAUNCHER);
@@ -159,7 +159,7 @@ impl Maintenance {
             RECHECK_DELAY
         });
         let Some(asked) = self.asked_at else { return next };
-        // Jobs that have not looked since somebody asked are due when they are.
+        // Jobs that have not run since the last request keep their schedule.
         let unseen = self.jobs.iter().filter(|job| job.started.is_none_or(|started| started < asked));
         let unseen = unseen.map(|job| job.due.saturating_duration_since(Instant::now())).min();
         next.min(unseen.unwrap_or(RECHECK_DELAY)).min(RECHECK_DELAY)
@@ -174,8 +174,8 @@ impl Maintenance {
         next.unwrap_or(PERIOD).min(PERIOD)
     }
 
-    /// True if the database has the extension, as far as the last look says. A look that fails changes nothing.
-    fn extension_is_there(&mut self) -> bool {
+    /// Whether the last successful check has found the extension.
+    fn has_extension(&mut self) -> bool {
         if self.extension_checked_at.is_some_and(|at| at.elapsed() < EXTENSION_CHECK_PERIOD) {
             return true;
         }
@@ -230,7 +230,7 @@ impl Maintenance {
     }
 }
 
-/// Time until a job is tried again after so many failures in a row.
+/// The retry delay after consecutive failures.
 fn pause_after(failures_in_row: u32, interval: Duration) -> Duration {
     let doubled = PERIOD.saturating_mul(1 << failures_in_row.min(6));
     doubled.min(LONGEST_PAUSE).max(interval)

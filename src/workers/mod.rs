@@ -83,7 +83,7 @@ pub enum WorkerError {
     /// The worker is still there.
     #[error("background worker of database with OID {database} did not stop")]
     NotStopped { database: u32, pid: i32 },
-    /// No room for one more session that keeps workers away.
+    /// All slots for suspending workers are in use.
     #[error("too many sessions are suspending background workers")]
     TooManyHolds,
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 /// transaction with a snapshot.
 pub type Need = fn() -> Option<Duration>;
 
-/// Each database with the extension is looked at this often: what should have asked for a look may have been lost.
+/// Each database with the extension is checked this often, in case a request was lost.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(600);
 
 static NEEDS: Mutex<Vec<Need>> = Mutex::new(Vec::new());

@@ -17,7 +17,7 @@ const RESTART_GAP: Duration = Duration::from_secs(3);
 const LONGEST_GAP: Duration = Duration::from_secs(60);
 /// Processes that may be starting at the same time.
 const STARTING_LIMIT: usize = 2;
-/// Databases that somebody has asked for go before the others, unless those have waited so much longer.
+/// Requested databases go first, unless others have waited this much longer.
 const PRECEDENCE: Duration = Duration::from_secs(60);
 /// Worker processes of the server that are left to chunks, jobs and parallel queries.
 pub const RESERVED_WORKERS: usize = 1;
@@ -33,7 +33,7 @@ pub enum Action {
     Stop { slot: usize },
 }
 
-/// What the launcher sees.
+/// The input of one round of the launcher.
 pub struct Situation<'a> {
     /// Now.
     pub now: i64,
@@ -49,7 +49,7 @@ pub struct Situation<'a> {
     pub others: usize,
 }
 
-/// A database that is due for a look.
+/// A database that is due for a check.
 struct Due {
     /// Since when it waits.
     since: i64,
@@ -75,7 +75,7 @@ pub fn processes_for(workers: usize, others: usize) -> usize {
     (2 * (workers + 1)).max(others + 1 + workers + RESERVED_WORKERS)
 }
 
-/// What the launcher remembers from one round to the next.
+/// The launcher's state between rounds.
 #[derive(Debug, Default)]
 pub struct Planner {
     /// When each database was first seen.
@@ -84,14 +84,14 @@ pub struct Planner {
     absent: HashMap<u32, i64>,
     /// Databases whose slot others needed: when their worker rested last, and when it is wanted again.
     displaced: HashMap<u32, (i64, i64)>,
-    /// When somebody last asked for a look at a database. A process that started earlier may have looked too early.
+    /// The last request for each database. A process that started earlier may have missed the change.
     asked: HashMap<u32, i64>,
-    /// When somebody last asked for a look at all.
+    /// The last request for all databases.
     asked_for_all: Option<i64>,
 }
 
 impl Planner {
-    /// Notes that somebody asks for a look at databases.
+    /// Records requests to check databases.
     pub fn note(&mut self, kicks: &Kicks, now: i64) {
         self.asked.extend(kicks.databases.iter().map(|database| (*database, now)));
         self.asked_for_all = if kicks.all { Some(now) } else { self.asked_for_all };
@@ -102,7 +102,7 @@ impl Planner {
         self.displaced.insert(view.database, (view.left_at, view.wake_at));
     }
 
-    /// Decides what to do now, and says who waits.
+    /// Returns the actions that are due, and the databases that must wait.
     pub fn plan(&mut self, situation: &Situation) -> (Vec<Action>, Waiting) {
         let Situation { now, databases, slots, .. } = *situation;
         for known in [&mut self.seen, &mut self.absent, &mut self.asked] {
@@ -175,13 +175,13 @@ impl Planner {
         found
     }
 
-    /// When a database without a slot is to be looked at, and whether nobody has asked for that.
+    /// When a database without a slot is due, and whether that check is unrequested.
     fn due_without_slot(&mut self, database: u32, now: i64) -> (i64, bool) {
         let first = *self.seen.entry(database).or_insert(now);
         let asked = self.asked.get(&database).copied().max(self.asked_for_all);
         let next_after = |checked: &i64| (*checked, checked.saturating_add(clock::micros(RECHECK)));
         let last = self.absent.get(&database).map(next_after).or_else(|| self.displaced.get(&database).copied());
-        // A look that began before somebody asked may have been too early.
+        // A check that began before the request may have missed the change.
         match asked.filter(|asked| last.is_none_or(|(looked, _)| *asked >= looked)) {
             Some(asked) => (asked.min(now), false),
             None => last.map_or((first, true), |(_, next)| (next, true)),
@@ -189,7 +189,7 @@ impl Planner {
     }
 }
 
-/// Time between two starts after so many processes have been lost.
+/// The restart delay after `losses` early exits.
 fn gap(losses: u32) -> Duration {
     RESTART_GAP.saturating_mul(1 << losses.saturating_sub(1).min(5)).min(LONGEST_GAP)
 }

@@ -10,7 +10,7 @@ use pgrx::PgLogLevel;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// Every worker gives a sign of life, and looks around, at least this often.
+/// The maximum interval between a worker's heartbeats and watchdog checks.
 pub const PERIOD: Duration = Duration::from_secs(1);
 
 /// Slot of this process plus 1; 0 in processes that are no workers.

@@ -18,7 +18,7 @@ pub const LAUNCHER: usize = 0;
 pub const DETACHED: usize = SLOTS + SERVICES;
 /// Sessions that can hold back the worker of a database at the same time.
 const HOLDS: usize = 32;
-/// Databases that can wait for the launcher's attention one by one; with more, it looks at all.
+/// The capacity of the launcher's request queue. After an overflow, it checks all databases.
 const KICKS: usize = 32;
 
 /// Guards what spans several words: error texts, and starting a worker against holding it back.
@@ -51,7 +51,7 @@ pub struct Registry {
     waiting: AtomicU32,
     /// Since when one of them has waited; 0 if none waits.
     waiting_since: AtomicI64,
-    /// The server's other processes need room: workers with nothing to do are to end.
+    /// Worker slots are scarce, so idle workers should exit.
     pressed: AtomicBool,
 }
 
@@ -129,7 +129,7 @@ impl Registry {
         self.slot(index).filter(|_| !held).map(|slot| slot.prepare(database, clock::now()))
     }
 
-    /// Since when a launcher that was never there has been missed, by those who ask.
+    /// When a launcher that has never started was first found missing.
     pub fn missed_since(&self, now: i64) -> i64 {
         match self.missed_since.compare_exchange(0, now, ORDER, ORDER) {
             Ok(_) => now,
@@ -137,7 +137,7 @@ impl Registry {
         }
     }
 
-    /// The launcher says how many databases wait for a process, since when, and whether others need room.
+    /// Publishes how many databases wait for a worker, since when, and whether slots are scarce.
     pub fn set_waiting(&self, waiting: Waiting) {
         self.wanted.store(waiting.wanted, ORDER);
         self.waiting.store(waiting.databases, ORDER);
@@ -155,7 +155,7 @@ impl Registry {
         self.wanted.fetch_update(ORDER, ORDER, |wanted| wanted.checked_sub(1)).is_ok()
     }
 
-    /// True if a worker without work is to make room.
+    /// Whether an idle worker should free its slot.
     pub fn is_pressed(&self) -> bool {
         self.pressed.load(ORDER)
     }
@@ -212,7 +212,7 @@ impl Registry {
         self.holds.iter().map(|hold| hold.database.load(ORDER)).filter(|database| *database != 0).collect()
     }
 
-    /// Has the launcher look at a database in its next round. False if it would anyway.
+    /// Queues a database for the launcher's next round. False if it is queued already.
     fn remember_kick(&self, database: u32) -> bool {
         if self.kicks.iter().any(|kick| kick.load(ORDER) == database) {
             return false;
@@ -221,7 +221,7 @@ impl Registry {
         self.kicks.iter().any(place) || !self.kick_all.swap(true, ORDER)
     }
 
-    /// Something has changed in a database that its worker should look at. True if the launcher has to start it.
+    /// Notifies a database's worker of a change. True if the launcher has to start it.
     pub fn ask(&self, database: u32) -> bool {
         match self.slot_of(database) {
             Some(slot) if slot.state() != State::NoExtension => slot.ask(clock::now()),
@@ -240,7 +240,7 @@ impl Registry {
         process::wake(self.launcher().pid());
     }
 
-    /// Takes the databases that wait for a look.
+    /// Takes the databases that are queued for a check.
     pub fn take_kicks(&self) -> Kicks {
         let databases = self.kicks.iter().map(|kick| kick.swap(0, ORDER)).filter(|database| *database != 0);
         Kicks { databases: databases.collect(), all: self.kick_all.swap(false, ORDER) }
@@ -256,7 +256,7 @@ pub struct Waiting {
     pub databases: u32,
     /// Since when the first of them has.
     pub since: i64,
-    /// Others need room.
+    /// Other processes need worker slots.
     pub pressed: bool,
 }
 

@@ -13,7 +13,7 @@ use crate::pg::server::worker::{Failure, WorkerSpec};
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-/// There is room for so many kinds.
+/// The maximum number of services.
 pub const SERVICES: usize = 8;
 /// After a process has ended early it is started again this much later, and twice as late each time.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
@@ -22,13 +22,13 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 /// A kind of long-running worker.
 #[derive(Clone, Copy)]
 pub struct Service {
-    /// What `orochi.workers()` calls it.
+    /// The worker's name in `orochi.workers()`.
     pub name: &'static str,
     /// `backend_type` of its process.
     pub process: &'static str,
     /// Exported entry function.
     pub function: &'static str,
-    /// Whether there is to be a process. Asked in any process, often: it looks at settings or shared memory only.
+    /// Whether the service should run. Any process may call it often, so it reads only settings or shared memory.
     pub wanted: fn() -> bool,
 }
 

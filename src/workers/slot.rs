@@ -88,9 +88,9 @@ pub struct Slot {
     work_done: AtomicU64,
     /// When the last process ended.
     left_at: AtomicI64,
-    /// Processes in a row that ended early, without having been asked to.
+    /// The number of consecutive early exits that the check reports.
     losses: AtomicU32,
-    /// What the worker will be when its process has ended, if that has decided to; 0 before.
+    /// The state after a voluntary exit; 0 until the worker decides to exit.
     leaving: AtomicU32,
     /// When a resting worker is to be started.
     wake_at: AtomicI64,
@@ -153,7 +153,7 @@ pub struct View {
     pub job: Option<usize>,
     /// Longest silence that the running job may keep.
     pub stall_limit: Duration,
-    /// When the process was last told to end because it was silent.
+    /// When the process was last terminated for missing heartbeats.
     pub signalled_at: i64,
     /// Starts after the first.
     pub restarts: u64,
@@ -165,7 +165,7 @@ pub struct View {
     pub work_done: u64,
     /// When the last process ended.
     pub left_at: i64,
-    /// Processes in a row that ended early, without having been asked to.
+    /// The number of consecutive early exits that the check reports.
     pub losses: u32,
     /// The process is about to end by itself.
     pub leaving: bool,
@@ -291,7 +291,7 @@ impl Slot {
             state => {
                 self.losses.store(0, ORDER);
                 self.leave(state);
-                // Whoever has asked meanwhile has met a worker that lives.
+                // A request during the exit has seen a live worker, and has not woken the launcher.
                 if self.asked.load(ORDER) {
                     self.wake(clock::now());
                 }
@@ -315,7 +315,7 @@ impl Slot {
         self.state().is_live() && self.leaving.load(ORDER) == 0
     }
 
-    /// Somebody has changed something that the worker should look at. True if the launcher has to start it.
+    /// Notifies the worker of a change. True if the launcher has to start it.
     pub fn ask(&self, now: i64) -> bool {
         if !self.asked.load(ORDER) {
             self.asked.store(true, ORDER);
@@ -328,7 +328,7 @@ impl Slot {
         self.wake_at.fetch_min(now, ORDER) > now
     }
 
-    /// Whether anybody has asked since the last call. The worker calls it before it looks.
+    /// Whether there was a request since the last call. The worker calls it before it checks for work.
     pub fn take_asked(&self) -> bool {
         self.asked.load(ORDER) && self.asked.swap(false, ORDER)
     }
@@ -347,7 +347,7 @@ impl Slot {
         self.progress_at.store(now, ORDER);
     }
 
-    /// The process was told to end because it was silent.
+    /// Records that the process was terminated for missing heartbeats.
     pub fn signalled(&self, now: i64) {
         self.signalled_at.store(now, ORDER);
     }

@@ -19,7 +19,7 @@ struct Sample {
 /// Transaction ids of earlier times.
 pub static AREA: Area<XidHistory> = Area::new(c"orochi transaction history");
 
-/// Samples in a ring. The launcher is the only one who writes.
+/// A ring buffer of samples, which only the launcher writes.
 #[derive(Default)]
 pub struct XidHistory {
     samples: [Sample; SAMPLES],
@@ -27,7 +27,7 @@ pub struct XidHistory {
 }
 
 impl XidHistory {
-    /// Notes the next transaction id, unless that was done a moment ago for somebody who asks for what was so long before.
+    /// Records the next transaction ID, unless the last sample is recent relative to `span`.
     fn note(&self, now: i64, xid: u64, span: Duration) {
         let next = self.next.load(Ordering::Acquire);
         let last = next.checked_sub(1).map(|last| self.samples[last as usize % SAMPLES].at.load(Ordering::Relaxed));
@@ -58,7 +58,7 @@ pub fn note(xid: u64, span: Duration) {
     }
 }
 
-/// The next transaction id as it was so long ago; `None` if nobody has looked then.
+/// The next transaction ID as of `span` ago; `None` without a sample from then.
 pub fn before(span: Duration) -> Option<u64> {
     AREA.get()?.at(clock::now() - clock::micros(span))
 }

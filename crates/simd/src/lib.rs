@@ -185,10 +185,10 @@ macro_rules! kernel {
             }
 
             match $crate::level() {
-                // SAFETY: the level says that the processor has these instructions.
+                // SAFETY: `level()` returns this only if the CPU has the features that `avx512` enables.
                 #[cfg(target_arch = "x86_64")]
                 $crate::Level::Avx512 => unsafe { avx512($($arg),*) },
-                // SAFETY: as above.
+                // SAFETY: `level()` returns this only if the CPU has the features that `avx2` enables.
                 #[cfg(target_arch = "x86_64")]
                 $crate::Level::Avx2 => unsafe { avx2($($arg),*) },
                 _ => baseline($($arg),*),

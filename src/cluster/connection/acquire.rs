@@ -6,12 +6,13 @@ use super::{budget, failover, shares, turn};
 use crate::cluster::map::{self, NodeId};
 use crate::pg::client::libpq::TransactionState;
 use crate::pg::error::OrochiError;
-use crate::pg::{pg_sys, server};
+use crate::pg::server;
+use crate::pg::server::process;
 use pgrx::PgSqlErrorCode;
 use std::cell::Cell;
 use std::rc::Rc;
 
-/// Links that do nothing are closed when a session has more than this.
+/// Idle links are closed when a session has more links than this.
 const MAX_IDLE_LINKS: usize = 16;
 
 thread_local! {
@@ -29,8 +30,7 @@ pub fn to(id: NodeId) -> Result<Rc<Link>, OrochiError> {
 
 /// The same for a statement that needs no transaction block on the node. It joins the transaction that is already open there, if any.
 pub fn to_autocommit(id: NodeId) -> Result<Rc<Link>, OrochiError> {
-    // SAFETY: a variable of this process.
-    if unsafe { pg_sys::ParallelWorkerNumber } >= 0 {
+    if process::is_parallel_worker() {
         return Err(OrochiError::Internal("cannot connect to other nodes from a parallel worker".into()));
     }
     if let Some(link) = Link::relayed(id)? {
@@ -91,10 +91,10 @@ fn check_new(id: NodeId) -> Result<(), OrochiError> {
 }
 
 impl Link {
-    /// Has the other end's transaction be like the session's on this level. It is told with the next statement.
+    /// Queues the statements that bring the remote transaction to this nesting level.
     fn follow(&self, level: i32) -> Result<(), OrochiError> {
         if !self.connection.is_usable() {
-            return Err(self.gone(WaitError::Lost));
+            return Err(self.connection_error(WaitError::Lost));
         }
         if self.transaction() == TransactionState::Open {
             self.require_current()?;

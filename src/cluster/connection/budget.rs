@@ -5,7 +5,7 @@
 //! passed on between transactions, together with their connections, and idle sessions are woken to pass on theirs.
 //!
 //! A queued session may hold row locks that share holders wait for. It is *urgent*: it goes first, turns are cut short for it,
-//! and it times out after [`LIMIT`]. To keep that rare, a session that has lost its share queues again before it writes.
+//! and it times out after [`URGENT_TIMEOUT`]. To keep that rare, a session that has lost its share queues again before it writes.
 
 use super::handover::Released;
 use super::shares::{AREA, MAX_SESSIONS, OWN_SLOT, SessionSlot, Shares, TURN, budget, has_side_share};
@@ -15,10 +15,12 @@ use crate::cluster::map;
 use crate::monitor::health::{HealthRow, Status};
 use crate::pg::error::OrochiError;
 use crate::pg::memory::exhaustion;
-use crate::pg::pg_sys;
+use crate::pg::server::core_settings;
 use crate::pg::server::descriptor_passing::Inbox;
 use crate::pg::server::shmem;
 use crate::pg::server::{self, process};
+use crate::pg::transaction::ids::Xid;
+use crate::pg::transaction::state;
 use crate::workers;
 use pgrx::{PgSqlErrorCode, Spi};
 use std::cell::Cell;
@@ -31,10 +33,10 @@ const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Urgent sessions overtake those that have waited for less than this.
 const HEAD_START: Duration = Duration::from_secs(30);
-/// Who may keep others from giving up their shares waits no longer.
-const LIMIT: Duration = Duration::from_secs(10);
-/// Who waits longer is told of by `orochi.health()`.
-const LONG: Duration = Duration::from_secs(5);
+/// The timeout of a queued session that share holders may be waiting for.
+const URGENT_TIMEOUT: Duration = Duration::from_secs(10);
+/// `orochi.health()` reports longer waits.
+const LONG_WAIT: Duration = Duration::from_secs(5);
 /// How long a handover waits for the end of read-only transactions on other nodes.
 const RELEASE_TIMEOUT: Duration = Duration::from_millis(200);
 /// Replaces the ticket of a session that has been granted a share. The low bits are the grantor's process ID.
@@ -48,46 +50,45 @@ thread_local! {
 
 /// Workers are few, and others wait for what they do.
 fn is_counted() -> bool {
-    // SAFETY: a variable of this process.
-    unsafe { pg_sys::MyBackendType == pg_sys::BackendType::B_BACKEND }
+    server::backend::is_client_backend()
 }
 
-/// This session's seat; `None` if it is not counted.
-fn seat(shares: &'static Shares) -> Option<&'static SessionSlot> {
+/// This session's slot; `None` if it is not counted.
+fn slot(shares: &'static Shares) -> Option<&'static SessionSlot> {
     if OWN_SLOT.get().is_none() && is_counted() {
         process::at_exit_once(leave);
         let me = server::my_pid() as u32;
-        let is_free = |seat: &SessionSlot| seat.session.compare_exchange(0, me, AcqRel, Relaxed).is_ok();
-        let found = shares.seats.iter().position(is_free);
-        shares.used.fetch_max(found.map_or(MAX_SESSIONS, |place| place + 1), AcqRel);
-        OWN_SLOT.set(found.map(|place| &shares.seats[place]));
+        let is_free = |slot: &SessionSlot| slot.session.compare_exchange(0, me, AcqRel, Relaxed).is_ok();
+        let found = shares.slots.iter().position(is_free);
+        shares.used.fetch_max(found.map_or(MAX_SESSIONS, |index| index + 1), AcqRel);
+        OWN_SLOT.set(found.map(|index| &shares.slots[index]));
     }
     OWN_SLOT.get()
 }
 
-/// Takes part no more.
+/// Frees the session's share and slot at process exit.
 fn leave() {
-    if let Some((shares, seat)) = AREA.get().zip(OWN_SLOT.get()) {
+    if let Some((shares, slot)) = AREA.get().zip(OWN_SLOT.get()) {
         // A termination does not unwind the wait.
-        if seat.ticket.load(Acquire) != 0 {
-            shares.dequeue(seat);
+        if slot.ticket.load(Acquire) != 0 {
+            shares.dequeue(slot);
             Inbox::unlink();
         }
-        if !seat.is_busy.load(Relaxed) && !exhaustion::is_exiting() {
-            shares.hand_over(seat, Duration::ZERO);
+        if !slot.is_busy.load(Relaxed) && !exhaustion::is_exiting() {
+            shares.hand_over(slot, Duration::ZERO);
         }
     }
     release();
-    if let Some(seat) = OWN_SLOT.take() {
-        seat.session.store(0, Release);
+    if let Some(slot) = OWN_SLOT.take() {
+        slot.session.store(0, Release);
     }
 }
 
 /// Acquires the session's share before a connection is opened. [`release`] returns it.
 pub fn take() -> Result<(), OrochiError> {
-    let Some((shares, seat)) = AREA.get().and_then(|shares| Some((shares, seat(shares)?))) else { return Ok(()) };
+    let Some((shares, slot)) = AREA.get().and_then(|shares| Some((shares, slot(shares)?))) else { return Ok(()) };
     begin();
-    if seat.shares.load(Relaxed) > 0 {
+    if slot.shares.load(Relaxed) > 0 {
         return Ok(());
     }
     let has_queue = shares.waiting.load(Relaxed) > 0;
@@ -95,37 +96,34 @@ pub fn take() -> Result<(), OrochiError> {
         shares.capacity.begin_ramp_up();
     }
     WAS_EVICTED.set(false);
-    let released = if has_queue || !shares.try_take() { QueueEntry::join(shares, seat).wait()? } else { None };
-    seat.shares.store(1, Relaxed);
+    let released = if has_queue || !shares.try_take() { QueueEntry::join(shares, slot).wait()? } else { None };
+    slot.shares.store(1, Relaxed);
     TURN.set(Some(Turn::begin()));
     released.map_or(Ok(()), Released::resume)
 }
 
 /// Before a write to this node's shards. The transaction will probably need other nodes too, and had better wait without row locks.
 pub fn before_local_write() -> Result<(), OrochiError> {
-    // SAFETY: reads the transaction state of this process.
-    let may_continue = || unsafe { pg_sys::IsTransactionBlock() };
-    if WAS_EVICTED.get() && may_continue() && !is_urgent() { take() } else { Ok(()) }
+    if WAS_EVICTED.get() && state::is_block() && !is_urgent() { take() } else { Ok(()) }
 }
 
 /// Whether share holders may be waiting for this session.
 fn is_urgent() -> bool {
-    // SAFETY: reads the transaction state of this process.
-    backend::is_active() || unsafe { pg_sys::GetTopTransactionIdIfAny() } != pg_sys::InvalidTransactionId
+    backend::is_active() || Xid::top_if_assigned().is_some()
 }
 
 /// The session uses its share in another transaction.
 pub fn begin() {
-    if OWN_SLOT.get().is_some_and(|seat| !seat.is_busy.swap(true, Relaxed)) {
+    if OWN_SLOT.get().is_some_and(|slot| !slot.is_busy.swap(true, Relaxed)) {
         TURN.set(TURN.get().map(Turn::with_transaction_begun));
     }
 }
 
 fn release() {
-    let Some((shares, seat)) = AREA.get().zip(OWN_SLOT.get()) else { return };
+    let Some((shares, slot)) = AREA.get().zip(OWN_SLOT.get()) else { return };
     TURN.take();
-    seat.is_busy.store(false, Relaxed);
-    shares.taken.fetch_sub(seat.shares.swap(0, Relaxed), AcqRel);
+    slot.is_busy.store(false, Relaxed);
+    shares.taken.fetch_sub(slot.shares.swap(0, Relaxed), AcqRel);
     shares.wake_first();
 }
 
@@ -133,8 +131,8 @@ fn release() {
 pub fn at_end_of_transaction() {
     #[pgrx::pg_guard]
     extern "C-unwind" fn rest() {
-        let Some((shares, seat)) = AREA.get().zip(OWN_SLOT.get()) else { return };
-        if seat.is_busy.swap(false, Relaxed) {
+        let Some((shares, slot)) = AREA.get().zip(OWN_SLOT.get()) else { return };
+        if slot.is_busy.swap(false, Relaxed) {
             TURN.set(TURN.get().map(Turn::with_transaction_ended));
         }
         let Some(turn) = TURN.get() else { return };
@@ -145,7 +143,7 @@ pub fn at_end_of_transaction() {
                 return;
             }
             WAS_EVICTED.set(!pool::is_unused());
-            shares.hand_over(seat, RELEASE_TIMEOUT);
+            shares.hand_over(slot, RELEASE_TIMEOUT);
             pool::close_idle(0);
         }
         if pool::is_unused() {
@@ -161,8 +159,8 @@ pub fn at_end_of_transaction() {
 }
 
 impl Shares {
-    fn seats(&self) -> &[SessionSlot] {
-        &self.seats[..self.used.load(Acquire)]
+    fn slots(&self) -> &[SessionSlot] {
+        &self.slots[..self.used.load(Acquire)]
     }
 
     fn try_take(&self) -> bool {
@@ -173,13 +171,13 @@ impl Shares {
 
     /// The first session in the queue, and its ticket.
     fn first(&self) -> Option<(u64, &SessionSlot)> {
-        let tickets = self.seats().iter().map(|seat| (seat.ticket.load(Acquire), seat));
+        let tickets = self.slots().iter().map(|slot| (slot.ticket.load(Acquire), slot));
         tickets.filter(|(ticket, _)| (1..GRANTED).contains(ticket)).min_by_key(|(ticket, _)| *ticket)
     }
 
     /// Grants this session's share and connections to the first in the queue, unless the limit is exceeded. Raises nothing.
-    fn hand_over(&self, seat: &SessionSlot, timeout: Duration) {
-        let held = seat.shares.load(Relaxed);
+    fn hand_over(&self, slot: &SessionSlot, timeout: Duration) {
+        let held = slot.shares.load(Relaxed);
         let is_exceeded = self.taken.load(Relaxed) >= self.limit.load(Relaxed) + held;
         if held == 0 || is_exceeded || self.first().is_none() || !pool::in_transaction().is_empty() {
             return;
@@ -192,70 +190,69 @@ impl Shares {
             let session = next.session.load(Relaxed) as i32;
             released.offer_to(session);
             if next.ticket.compare_exchange(ticket, GRANTED | server::my_pid() as u64, AcqRel, Relaxed).is_ok() {
-                seat.shares.fetch_sub(1, Relaxed);
+                slot.shares.fetch_sub(1, Relaxed);
                 return process::wake(session);
             }
         }
     }
 
     /// Ends a wait, and frees a share that was granted but not accepted.
-    fn dequeue(&self, seat: &SessionSlot) {
-        if seat.ticket.swap(0, AcqRel) >= GRANTED {
+    fn dequeue(&self, slot: &SessionSlot) {
+        if slot.ticket.swap(0, AcqRel) >= GRANTED {
             self.taken.fetch_sub(1, AcqRel);
         }
         self.waiting.fetch_sub(1, AcqRel);
-        self.urgent.fetch_sub(seat.is_urgent.load(Relaxed).into(), AcqRel);
+        self.urgent.fetch_sub(slot.is_urgent.load(Relaxed).into(), AcqRel);
         self.wake_first();
     }
 
     fn wake_first(&self) {
-        self.first().inspect(|(_, seat)| process::wake(seat.session.load(Relaxed) as i32));
+        self.first().inspect(|(_, slot)| process::wake(slot.session.load(Relaxed) as i32));
     }
 
-    /// Wakes an idle session, so that it looks whether somebody waits.
+    /// Wakes an idle session, so that it checks the queue.
     fn wake_idle(&self, number: usize) {
-        let is_idle = |seat: &&SessionSlot| seat.shares.load(Relaxed) > 0 && !seat.is_busy.load(Relaxed);
-        let idle = || self.seats().iter().filter(is_idle);
+        let is_idle = |slot: &&SessionSlot| slot.shares.load(Relaxed) > 0 && !slot.is_busy.load(Relaxed);
+        let idle = || self.slots().iter().filter(is_idle);
         let count = idle().count();
-        if let Some(seat) = idle().nth(number % count.max(1)) {
-            process::run_empty_transaction(seat.session.load(Relaxed) as i32);
+        if let Some(slot) = idle().nth(number % count.max(1)) {
+            process::run_empty_transaction(slot.session.load(Relaxed) as i32);
         }
     }
 }
 
-/// A place in the line, until it is dropped.
+/// Leaves the queue when dropped.
 struct QueueEntry {
     shares: &'static Shares,
-    seat: &'static SessionSlot,
+    slot: &'static SessionSlot,
     inbox: Option<Inbox>,
 }
 
 impl QueueEntry {
-    fn join(shares: &'static Shares, seat: &'static SessionSlot) -> Self {
+    fn join(shares: &'static Shares, slot: &'static SessionSlot) -> Self {
         let (is_urgent, inbox) = (is_urgent(), Inbox::open().ok());
-        seat.is_urgent.store(is_urgent, Relaxed);
+        slot.is_urgent.store(is_urgent, Relaxed);
         let ticket = workers::now() as u64 + if is_urgent { 1 } else { HEAD_START.as_micros() as u64 };
         shares.urgent.fetch_add(is_urgent.into(), AcqRel);
-        seat.gives_up.store(false, Relaxed);
-        seat.since.store(workers::now(), Relaxed);
-        seat.ticket.store(ticket, Release);
+        slot.is_canceled.store(false, Relaxed);
+        slot.since.store(workers::now(), Relaxed);
+        slot.ticket.store(ticket, Release);
         shares.waiting.fetch_add(1, AcqRel);
-        Self { shares, seat, inbox }
+        Self { shares, slot, inbox }
     }
 
     /// Waits for a share. A participant's wait is limited, because others may be waiting for its coordinator's share.
     fn wait(&self) -> Result<Option<Released>, OrochiError> {
         let began = Instant::now();
         let is_limited = backend::is_active();
-        // SAFETY: a variable of this process.
-        let wait_limit = Duration::from_millis(unsafe { pg_sys::LockTimeout }.max(0) as u64);
+        let wait_limit = core_settings::lock_timeout();
         for number in server::my_pid() as usize.. {
-            let ticket = self.seat.ticket.load(Acquire);
+            let ticket = self.slot.ticket.load(Acquire);
             if ticket >= GRANTED {
-                self.seat.ticket.store(0, Release);
+                self.slot.ticket.store(0, Release);
                 return Ok(self.inbox.as_ref().and_then(|inbox| Released::receive(inbox, (ticket - GRANTED) as i32)));
             }
-            let is_first = self.shares.first().is_some_and(|(_, first)| std::ptr::eq(first, self.seat));
+            let is_first = self.shares.first().is_some_and(|(_, first)| std::ptr::eq(first, self.slot));
             if is_first {
                 if self.shares.try_take() {
                     break;
@@ -273,7 +270,7 @@ impl QueueEntry {
                     hint: None,
                 });
             }
-            if self.seat.gives_up.load(Relaxed) || is_limited && began.elapsed() > LIMIT {
+            if self.slot.is_canceled.load(Relaxed) || is_limited && began.elapsed() > URGENT_TIMEOUT {
                 return Err(OrochiError::NotDone {
                     what: "no connection to another node is available".into(),
                     sqlstate: PgSqlErrorCode::ERRCODE_TOO_MANY_CONNECTIONS,
@@ -288,13 +285,13 @@ impl QueueEntry {
 
 impl Drop for QueueEntry {
     fn drop(&mut self) {
-        self.shares.dequeue(self.seat);
+        self.shares.dequeue(self.slot);
     }
 }
 
-/// Has sessions give up that have waited for long while others wait for their locks. Only in a transaction.
+/// Cancels the long waits of queued sessions whose locks block others. Only in a transaction.
 pub fn end_deadlocks() -> Result<(), pgrx::spi::Error> {
-    let late = waiting_for(LIMIT);
+    let late = waiting_for(URGENT_TIMEOUT);
     if late.is_empty() {
         return Ok(());
     }
@@ -302,18 +299,18 @@ pub fn end_deadlocks() -> Result<(), pgrx::spi::Error> {
         WHERE a.wait_event_type = 'Lock' AND blocker = ANY ($1)";
     Spi::connect(|client| {
         for row in client.select(blocking, None, &[late.into()])? {
-            row.get::<i32>(1)?.into_iter().for_each(give_up);
+            row.get::<i32>(1)?.into_iter().for_each(cancel_wait);
         }
         Ok(())
     })
 }
 
-/// Says that sessions wait for long.
+/// The health check for long waits.
 fn check(rows: &mut Vec<HealthRow>) {
     if !matches!(map::current(), Ok(Some(_))) {
         return;
     }
-    let late = waiting_for(LONG).len();
+    let late = waiting_for(LONG_WAIT).len();
     if late == 0 {
         return rows.push(HealthRow::new(
             CHECK,
@@ -323,7 +320,7 @@ fn check(rows: &mut Vec<HealthRow>) {
     }
     let detail = format!(
         "{late} sessions have waited for more than {} seconds for one of {} connections to other nodes.",
-        LONG.as_secs(),
+        LONG_WAIT.as_secs(),
         budget()
     );
     let hint = "Raise orochi.max_node_connections here and max_connections on the other nodes, or reduce the number of client sessions.";
@@ -339,14 +336,14 @@ pub fn register() {
 /// Sessions that have waited for a share for longer than this.
 fn waiting_for(time: Duration) -> Vec<i32> {
     let before = workers::now() - time.as_micros() as i64;
-    let seats = AREA.get().filter(|shares| shares.waiting.load(Relaxed) > 0).map_or(&[][..], Shares::seats);
-    let late = seats.iter().filter(|seat| seat.ticket.load(Acquire) > 0 && seat.since.load(Relaxed) < before);
-    late.map(|seat| seat.session.load(Relaxed) as i32).collect()
+    let slots = AREA.get().filter(|shares| shares.waiting.load(Relaxed) > 0).map_or(&[][..], Shares::slots);
+    let late = slots.iter().filter(|slot| slot.ticket.load(Acquire) > 0 && slot.since.load(Relaxed) < before);
+    late.map(|slot| slot.session.load(Relaxed) as i32).collect()
 }
 
-/// Has a session that waits give up: others wait for its locks.
-fn give_up(session: i32) {
-    let seats = AREA.get().map_or(&[][..], Shares::seats);
-    let its = seats.iter().filter(|seat| seat.session.load(Relaxed) == session as u32);
-    its.for_each(|seat| seat.gives_up.store(true, Relaxed));
+/// Cancels a session's wait, because its locks block others.
+fn cancel_wait(session: i32) {
+    let slots = AREA.get().map_or(&[][..], Shares::slots);
+    let its = slots.iter().filter(|slot| slot.session.load(Relaxed) == session as u32);
+    its.for_each(|slot| slot.is_canceled.store(true, Relaxed));
 }

@@ -5,7 +5,8 @@
 use super::backend::registry;
 use super::credentials;
 use crate::cluster::map::{self, NodeId};
-use crate::pg::{pg_sys, server};
+use crate::pg::catalog::lookup;
+use crate::pg::server;
 use crate::workers;
 use std::sync::atomic::{AtomicI64, AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
@@ -30,17 +31,15 @@ pub struct Capacity {
 ///
 /// Participants that are starting or exiting must not count as clients, or each new connection would close another. Only in a transaction.
 pub fn spare_slots() -> u32 {
-    // SAFETY: a catalog lookup by a terminated name.
-    let cluster_role = unsafe { pg_sys::get_role_oid(credentials::ROLE.as_ptr(), true) };
+    let cluster_role = lookup::role(credentials::ROLE);
     let roles = server::clients::login_roles();
-    let participants = roles.iter().filter(|role| **role == cluster_role).count().max(registry::count());
+    let participants = roles.iter().filter(|role| Some(**role) == cluster_role).count().max(registry::count());
     slots_beside(roles.len().saturating_sub(participants) as i32)
 }
 
 /// The same if every backend that is logging in turns out to be a client.
 fn assumed_spare_slots() -> u32 {
-    // SAFETY: counts the process array under its lock; the invalid OID means all databases.
-    slots_beside(unsafe { pg_sys::CountDBConnections(pg_sys::InvalidOid) } - registry::count() as i32)
+    slots_beside(server::instance::connection_count() - registry::count() as i32)
 }
 
 fn slots_beside(clients: i32) -> u32 {

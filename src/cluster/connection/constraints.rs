@@ -4,33 +4,35 @@ use super::link::Link;
 use super::{acquire, backend, nesting, pool};
 use crate::cluster::definition::Distribution;
 use crate::pg::catalog::constraints;
-use crate::pg::compat::pointers;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::node::{Ref, c_string, nodes};
+use crate::pg::server::backend::with_client_statement;
 use crate::pg::{pg_sys, qualified_name};
-use std::ffi::CStr;
 
 const COMMAND: &str = "SET CONSTRAINTS";
 
-/// Has other nodes do what this one has done.
+/// Propagates a statement that has succeeded on this node.
 ///
 /// # Safety
 /// `statement` must be valid, and have been executed.
 #[pgrx::pg_guard]
 pub unsafe extern "C-unwind" fn after(statement: *const pg_sys::ConstraintsSetStmt) {
-    // SAFETY: the caller's promise; it has names, whose texts are terminated.
-    error_fields::keep(|| unsafe {
-        let named = pointers::<pg_sys::RangeVar>((*statement).constraints);
-        let shared = named.iter().filter_map(|name| {
-            let (schema, tables) = constraints::find(*name)?;
+    // SAFETY: the parse tree lives until ProcessUtility returns.
+    let statement = unsafe { Ref::of(statement.cast_mut()) };
+    error_fields::keep(|| {
+        let named = nodes!(statement.constraints);
+        let shared = named.items::<pg_sys::RangeVar>().filter_map(|name| {
+            // SAFETY: `name` is a node of that parse tree.
+            let (schema, tables) = unsafe { constraints::find(name.raw()) }?;
             let is_shared = tables.into_iter().any(|table| Distribution::of(table).is_some());
-            is_shared.then(|| qualified_name(schema, CStr::from_ptr((**name).relname)))
+            is_shared.then(|| qualified_name(schema, c_string!(name.relname).unwrap_or_default()))
         });
         let names = if named.is_empty() { "ALL".to_owned() } else { shared.collect::<Vec<_>>().join(", ") };
         if names.is_empty() {
             return;
         }
-        let mode = if (*statement).deferred { "DEFERRED" } else { "IMMEDIATE" };
+        let mode = if statement.deferred { "DEFERRED" } else { "IMMEDIATE" };
         propagate(format!("{COMMAND} {names} {mode}")).or_raise();
     });
 }
@@ -57,7 +59,5 @@ fn propagate(statement: String) -> Result<(), OrochiError> {
 
 /// Whether the statement comes from the coordinator, rather than from a function.
 fn is_received() -> bool {
-    // SAFETY: null, or the terminated text of the running statement.
-    let text = unsafe { pg_sys::debug_query_string.as_ref().map(|text| CStr::from_ptr(text)) };
-    text.is_some_and(|text| text.to_bytes().starts_with(COMMAND.as_bytes()))
+    with_client_statement(|text| text.to_bytes().starts_with(COMMAND.as_bytes())) == Some(true)
 }

@@ -1,8 +1,9 @@
 //! The roles, settings and timestamps that accompany each statement to another node.
 
-use super::backend::{self, BOOTSTRAP_SUPERUSER};
+use super::backend;
 use super::protocol::{Origin, Session, Setting};
 use crate::cluster::map::{self, Version};
+use crate::pg::catalog::roles::BOOTSTRAP_SUPERUSER;
 use crate::pg::executor::output_styles::Styles;
 use crate::pg::server::client_info::ClientInfo;
 use crate::pg::server::identity::{Identity, role_name};
@@ -10,6 +11,7 @@ use crate::pg::server::owner_code;
 use crate::pg::server::replication;
 use crate::pg::server::session_settings;
 use crate::pg::server::timestamps::Timestamps;
+use crate::pg::types::date_order::DateOrder;
 use crate::pg::{compat, pg_sys};
 use std::ffi::CStr;
 use std::rc::Rc;
@@ -58,7 +60,7 @@ pub struct SessionState {
     code_owner: Option<pg_sys::Oid>,
     search_path: String,
     always_forwarded: [String; ALWAYS_FORWARDED.len()],
-    date_order: u32,
+    date_order: DateOrder,
     styles: Option<Styles>,
     consistent_reads: bool,
     serialized_settings: Vec<u8>,
@@ -72,8 +74,7 @@ impl SessionState {
             code_owner: owner_code::pending_owner(),
             search_path: session_settings::get(c"search_path"),
             always_forwarded: ALWAYS_FORWARDED.map(session_settings::get),
-            // SAFETY: only the main thread changes settings.
-            date_order: unsafe { pg_sys::DateOrder } as u32,
+            date_order: DateOrder::current(),
             styles: Styles::current(),
             consistent_reads: backend::wants_consistent_reads(),
             serialized_settings: if has_settings { session_settings::state() } else { Vec::new() },
@@ -85,9 +86,9 @@ impl SessionState {
             |name: &str, value: &str, is_privileged| Setting { name: name.into(), value: value.into(), is_privileged };
         // Participants write dates in ISO format, and read them in the client's field order.
         let date_style = match self.date_order {
-            pg_sys::DATEORDER_YMD => "ISO, YMD",
-            pg_sys::DATEORDER_DMY => "ISO, DMY",
-            _ => "ISO, MDY",
+            DateOrder::Ymd => "ISO, YMD",
+            DateOrder::Dmy => "ISO, DMY",
+            DateOrder::Mdy => "ISO, MDY",
         };
         let mut settings = vec![setting("DateStyle", date_style, false)];
         for (name, value) in ALWAYS_FORWARDED.iter().zip(&self.always_forwarded) {

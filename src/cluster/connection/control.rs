@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 
 /// How long an interrupt may go unnoticed during a COMMIT.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// After this time without an answer the node is asked whether it is there, and again after twice as long.
+/// A silent node is probed after this time, and then with exponential backoff.
 const FIRST_PROBE_DELAY: Duration = Duration::from_secs(5);
 const MAX_PROBE_INTERVAL: Duration = Duration::from_secs(20);
-/// A node has this long to say what came of a COMMIT that was cancelled.
+/// How long to wait for the outcome of a canceled COMMIT.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Link {
@@ -38,7 +38,7 @@ impl Link {
 
     /// Sends a control message by itself, and waits for the outcome.
     pub(super) fn control(&self, message: &Message) -> Result<(), OrochiError> {
-        self.make_free()?;
+        self.drain()?;
         self.replay.take();
         self.transmit(self.queue_script(Some(message.to_sql()), self.unsent.take(), ""))?;
         self.end().map(drop)
@@ -54,7 +54,7 @@ impl Link {
         self.control(&Message::StandbyBarrier)
     }
 
-    /// Waits for the end of statements that are ours, and returns the last rows. An error is that of the first one that has failed.
+    /// Waits for a script, and returns its last rows or its first error.
     pub fn end_script(&self, wait_limit: WaitLimit) -> Result<Result<Option<Answer>, OrochiError>, WaitError> {
         let mut outcome = Ok(None);
         self.read_script(&mut outcome, wait_limit)?;
@@ -105,7 +105,7 @@ impl Link {
         if self.route.is_some() {
             return self.send_as(origin, statements, &[]);
         }
-        self.make_free()?;
+        self.drain()?;
         let context = self.context(origin);
         self.keep_for_replay(&context, false, || Request::Script(statements.into()));
         self.transmit(self.queue_script(Some(self.describe(&context)), self.unsent.take(), statements))
@@ -116,8 +116,9 @@ impl Link {
         if self.route.is_some() {
             return Ok(self.next()?.filter(|answer| answer.status() == Status::Rows));
         }
-        let outcome =
-            self.first_result(|| self.end_script(WaitLimit::Session(None)).map_err(|stopped| self.gone(stopped))?);
+        let outcome = self.first_result(|| {
+            self.end_script(WaitLimit::Session(None)).map_err(|stopped| self.connection_error(stopped))?
+        });
         Self::deliver_notices();
         outcome
     }
@@ -127,29 +128,30 @@ impl Link {
         if self.connection.has_result() {
             return Ok(());
         }
-        self.wait_for(wait::receive, WaitLimit::Session(None)).map_err(|stopped| self.gone(stopped))
+        self.wait_for(wait::receive, WaitLimit::Session(None)).map_err(|stopped| self.connection_error(stopped))
     }
 
     /// The same, but returns true as soon as the participant has sent a step of a nested statement.
     pub(super) fn await_answer_or_call(&self) -> Result<bool, OrochiError> {
         if !self.connection.has_result() {
-            self.wait_for(wait::receive_or_call, WaitLimit::Session(None)).map_err(|stopped| self.gone(stopped))?;
+            self.wait_for(wait::receive_or_call, WaitLimit::Session(None))
+                .map_err(|stopped| self.connection_error(stopped))?;
         }
         Ok(self.conversation.borrow().has_input())
     }
 
     /// Executes the pending statements and a control message, either of which may fire triggers.
     pub(super) fn run_pending(&self, control: Option<Message>) -> Result<(), OrochiError> {
-        self.make_free()?;
+        self.drain()?;
         self.replay.take();
         let (context, control) = (self.context(self.client_origin()), control.map(|message| message.to_sql()));
         self.launch_pipeline(self.describe(&context), control, || self.connection.send(c"SELECT", &[]))?;
-        self.make_free()
+        self.drain()
     }
 
     /// Waits until all output has been sent.
     pub(super) fn flush(&self) -> Result<(), OrochiError> {
-        self.wait_for(wait::flush, WaitLimit::Session(None)).map_err(|stopped| self.gone(stopped))
+        self.wait_for(wait::flush, WaitLimit::Session(None)).map_err(|stopped| self.connection_error(stopped))
     }
 
     /// Without a deadline, a silent node counts as busy for as long as it answers new connections.
@@ -168,7 +170,7 @@ impl Link {
         }
     }
 
-    /// Waits for the end of a COMMIT. Whoever interrupts the session cancels it there, and learns what came of it: it may have been too late.
+    /// Waits for a COMMIT. An interrupt cancels it, but still awaits the outcome, because it may have committed already.
     pub fn end_commit(&self) -> Result<(), OrochiError> {
         let mut deadline: Option<Instant> = None;
         let mut is_cancel_pending = false;
@@ -178,7 +180,7 @@ impl Link {
             self.read_script(&mut outcome, WaitLimit::UntilCallback(Instant::now() + POLL_INTERVAL))
         {
             if stopped != WaitError::Late || deadline.is_some_and(|deadline| deadline <= Instant::now()) {
-                return Err(self.gone(stopped));
+                return Err(self.connection_error(stopped));
             }
             // A deferred trigger that waits for a callback has not committed, so an error here is safe.
             if deadline.is_none() {
@@ -188,7 +190,7 @@ impl Link {
             }
             if asked.elapsed() > wait_limit {
                 if self.is_unreachable(false) {
-                    return Err(self.gone(stopped));
+                    return Err(self.connection_error(stopped));
                 }
                 (asked, wait_limit) = (Instant::now(), wait_limit * 2);
             }
@@ -216,19 +218,19 @@ impl Link {
 
     /// Raises an error unless the transaction at the other end can be committed.
     pub fn require_open(&self) -> Result<(), OrochiError> {
-        self.make_free()?;
+        self.drain()?;
         match self.transaction() {
             TransactionState::Open => Ok(()),
             TransactionState::Aborted => {
                 Err(OrochiError::Internal(format!("the transaction on node {} has failed", self.node().id)))
             }
-            _ => Err(self.gone(WaitError::Lost)),
+            _ => Err(self.connection_error(WaitError::Lost)),
         }
     }
 
     /// Fails if the node has failed over, which has lost the transaction there.
     pub fn require_current(&self) -> Result<(), OrochiError> {
-        if self.is_superseded() { Err(self.gone(WaitError::Superseded)) } else { Ok(()) }
+        if self.is_superseded() { Err(self.connection_error(WaitError::Superseded)) } else { Ok(()) }
     }
 
     /// The transaction at the other end is over.
@@ -240,7 +242,7 @@ impl Link {
         self.conversation.borrow_mut().reset();
     }
 
-    /// Whether the transaction there has not begun yet. Then it need not.
+    /// Discards a remote transaction whose BEGIN has not been sent. Returns whether there was one.
     pub fn forget_unbegun(&self) -> bool {
         let is_unbegun =
             self.level.get() > 0 && !self.unsent.borrow().is_empty() && self.transaction() == TransactionState::Idle;
@@ -257,7 +259,7 @@ impl Link {
         self.has_ended();
     }
 
-    /// What was to be sent is of no use any more: the transaction is rolled back.
+    /// Discards the pending statements at a rollback.
     pub fn forget_unsent(&self) {
         self.unsent.take();
     }
@@ -269,7 +271,7 @@ impl Link {
 
     pub(super) fn becomes_ready(&self, wait_limit: WaitLimit) -> bool {
         let has_ended = !self.is_ending.take() || matches!(self.end_script(wait_limit), Ok(Ok(_)));
-        // Takes notice of a connection that the other end has closed, maybe after a last word.
+        // Detects a connection that the server has closed, possibly after a final error message.
         has_ended && (0..2).all(|_| self.connection.receive() != Progress::Failed) && self.is_usable()
     }
 

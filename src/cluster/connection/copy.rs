@@ -6,11 +6,11 @@ use crate::pg::client::libpq::Status;
 use crate::pg::error::OrochiError;
 use std::rc::Rc;
 
-/// A `COPY ... FROM STDIN` that has begun. Whoever needs its link meanwhile ends it.
+/// A running `COPY ... FROM STDIN`. Any other statement on its link ends it.
 pub struct CopyIn(Rc<Statement>);
 
 impl Link {
-    /// Begins one.
+    /// Starts a `COPY ... FROM STDIN`.
     pub fn begin_copy(&self, statement: &str) -> Result<CopyIn, OrochiError> {
         if self.route.is_some() {
             return Err(OrochiError::Unsupported {
@@ -26,11 +26,11 @@ impl Link {
     }
 
     fn await_copy_in(&self, statement: &str) -> Result<(), OrochiError> {
-        while !self.takes_rows.get() {
+        while !self.is_copying.get() {
             self.await_answer()?;
             match self.connection.result() {
                 Some(answer) if answer.status() == Status::Done => {}
-                Some(answer) if answer.status() == Status::CopyIn => self.takes_rows.set(true),
+                Some(answer) if answer.status() == Status::CopyIn => self.is_copying.set(true),
                 Some(answer) if answer.status() == Status::Failed => return Err(self.failed(&answer)),
                 _ => return Err(OrochiError::Internal(format!("not a COPY FROM STDIN: {statement}"))),
             }
@@ -40,21 +40,21 @@ impl Link {
 
     /// Whether it has not been ended.
     pub fn takes_rows_of(&self, copy: &CopyIn) -> bool {
-        self.takes_rows.get() && self.is_running(&copy.0)
+        self.is_copying.get() && self.is_running(&copy.0)
     }
 
     /// Sends what [`copy_row`] has written to the COPY that takes rows.
     pub fn copy(&self, data: &[u8]) -> Result<(), OrochiError> {
-        // In pieces, so that the library does not keep all of them.
+        // Flushing each chunk bounds libpq's output buffer.
         data.chunks(1 << 16).try_for_each(|piece| {
             self.connection.copy(piece);
             self.flush()
         })
     }
 
-    /// Says that there are no more rows, if a COPY takes any, and does not wait until they are stored.
+    /// Ends the input of a running COPY, if any, without waiting for its result.
     pub fn end_copy(&self) -> Result<(), OrochiError> {
-        if self.takes_rows.take() {
+        if self.is_copying.take() {
             self.connection.end_copy(None);
             self.flush()?;
         }

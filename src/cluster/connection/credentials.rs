@@ -3,7 +3,9 @@
 //! The role has no privileges, and its password is derived from the secret. Logging in is not enough to act for other roles: that takes the answer to a challenge.
 
 use crate::cluster::map::NodeId;
+use crate::pg::catalog::{Catalog, lookup};
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::Oid;
 use crate::pg::server::random;
 use crate::pg::server::{self, authentication, database};
 use crate::pg::{LockMode, pg_sys};
@@ -38,7 +40,7 @@ impl Member {
 
 thread_local! {
     /// The role and password that this process has verified, which takes milliseconds.
-    static VERIFIED: RefCell<Option<(pg_sys::Oid, CString)>> = const { RefCell::new(None) };
+    static VERIFIED: RefCell<Option<(Oid, CString)>> = const { RefCell::new(None) };
 }
 
 /// 256 random bits in hexadecimal digits.
@@ -106,8 +108,7 @@ pub fn resumption_proof(nonce: &str) -> Result<String, OrochiError> {
 
 /// Creates the role on this server, or repairs its password and its CONNECT privilege. The caller is a superuser.
 pub fn ensure_role() -> Result<(), OrochiError> {
-    // SAFETY: a catalog lookup by a terminated name.
-    let find = || unsafe { pg_sys::get_role_oid(ROLE.as_ptr(), true) };
+    let find = || lookup::role(ROLE).unwrap_or(Oid::INVALID);
     let (name, password) = (ROLE.to_string_lossy(), password()?);
     let current = Some((find(), password.clone()));
     if VERIFIED.with_borrow(|verified| *verified == current) || authentication::has_password(ROLE, &password) {
@@ -115,10 +116,10 @@ pub fn ensure_role() -> Result<(), OrochiError> {
     } else {
         let mode = LockMode::Exclusive.raw();
         // SAFETY: within a transaction. No role has this OID, so the lock only serializes `add_node` with the maintenance worker.
-        unsafe { pg_sys::LockSharedObject(pg_sys::AuthIdRelationId, pg_sys::InvalidOid, 0, mode) };
+        unsafe { pg_sys::LockSharedObject(Catalog::Role.oid(), Oid::INVALID, 0, mode) };
         let verifier = spi::quote_literal(authentication::scram_verifier(ROLE, &password));
         run_locally(&match find() {
-            pg_sys::InvalidOid => format!("CREATE ROLE {name} LOGIN NOINHERIT PASSWORD {verifier}"),
+            Oid::INVALID => format!("CREATE ROLE {name} LOGIN NOINHERIT PASSWORD {verifier}"),
             _ => format!("ALTER ROLE {name} PASSWORD {verifier}"),
         })?;
     }

@@ -8,31 +8,28 @@ use crate::pg::client::libpq::TransactionState;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::exhaustion;
-use crate::pg::pg_sys;
+use crate::pg::server;
 use crate::pg::server::identity::CurrentUser;
 use crate::pg::statement::analysis;
-use std::ffi::c_void;
+use crate::pg::transaction::callbacks::{self, Event, SubEvent};
+use crate::pg::transaction::ids::SubXid;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// Nodes have this long to undo what was done behind a savepoint.
+/// The timeout of a remote ROLLBACK TO SAVEPOINT.
 const UNDO_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn register() {
-    // SAFETY: the callbacks live as long as the process.
-    unsafe {
-        pg_sys::RegisterXactCallback(Some(at_transaction_event), std::ptr::null_mut());
-        pg_sys::RegisterSubXactCallback(Some(at_subtransaction_event), std::ptr::null_mut());
-    }
+    callbacks::register(at_transaction_event);
+    callbacks::register_sub(at_subtransaction_event);
 }
 
 /// Not guarded: it owns nothing.
-unsafe extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type, _argument: *mut c_void) {
-    use pg_sys::XactEvent::*;
+extern "C-unwind" fn at_transaction_event(event: Event) {
     match event {
         _ if exhaustion::is_exiting() => {}
-        XACT_EVENT_ABORT if analysis::is_active() => analysis::abort(),
-        XACT_EVENT_COMMIT | XACT_EVENT_PREPARE if backend::is_active() => {
+        Event::Abort if analysis::is_active() => analysis::abort(),
+        Event::Commit | Event::Prepare if backend::is_active() => {
             CurrentUser::clear_context();
         }
         _ => {}
@@ -40,36 +37,27 @@ unsafe extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type,
 }
 
 /// Not guarded: it owns nothing, and what it calls is.
-unsafe extern "C-unwind" fn at_subtransaction_event(
-    event: pg_sys::SubXactEvent::Type,
-    _id: pg_sys::SubTransactionId,
-    _parent: pg_sys::SubTransactionId,
-    _argument: *mut c_void,
-) {
-    use pg_sys::SubXactEvent::*;
+extern "C-unwind" fn at_subtransaction_event(event: SubEvent, _id: SubXid, _parent: SubXid) {
     if exhaustion::is_exiting() {
         return;
     }
-    if [SUBXACT_EVENT_PRE_COMMIT_SUB, SUBXACT_EVENT_ABORT_SUB].contains(&event) && !pool::is_unused() {
-        end_subtransaction(event == SUBXACT_EVENT_ABORT_SUB);
+    if [SubEvent::PreCommit, SubEvent::Abort].contains(&event) && !pool::is_unused() {
+        end_subtransaction(event == SubEvent::Abort);
     }
-    if event == SUBXACT_EVENT_ABORT_SUB && analysis::is_active() {
+    if event == SubEvent::Abort && analysis::is_active() {
         analysis::abort();
     }
-    if [SUBXACT_EVENT_COMMIT_SUB, SUBXACT_EVENT_ABORT_SUB].contains(&event)
-        && (backend::is_active() || !pool::is_unused())
-    {
-        relay::end_subtransaction(event == SUBXACT_EVENT_COMMIT_SUB);
+    if [SubEvent::Commit, SubEvent::Abort].contains(&event) && (backend::is_active() || !pool::is_unused()) {
+        relay::end_subtransaction(event == SubEvent::Commit);
     }
-    if [SUBXACT_EVENT_COMMIT_SUB, SUBXACT_EVENT_ABORT_SUB].contains(&event) && backend::is_active() {
-        backend::notify::end_subtransaction(event == SUBXACT_EVENT_COMMIT_SUB);
+    if [SubEvent::Commit, SubEvent::Abort].contains(&event) && backend::is_active() {
+        backend::notify::end_subtransaction(event == SubEvent::Commit);
     }
 }
 
 #[pgrx::pg_guard]
 extern "C-unwind" fn end_subtransaction(is_rolled_back: bool) {
-    // SAFETY: the level that ends.
-    let level = unsafe { pg_sys::GetCurrentTransactionNestLevel() };
+    let level = server::transaction_level();
     let links = pool::in_transaction().into_iter().filter(|link| link.level.get() >= level).collect::<Vec<_>>();
     match is_rolled_back {
         true => roll_back(&links, level),

@@ -10,18 +10,18 @@ use crate::cluster::map::{Node, NodeId};
 use crate::cluster::waits;
 use crate::pg::client::libpq::{Answer, Connection, NoticeHandler};
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys;
+use crate::pg::server::process::ExternalFile;
 use pgrx::PgSqlErrorCode;
 use std::cell::{Cell, RefCell};
 use std::ffi::CString;
 use std::rc::Rc;
 use std::time::Instant;
 
-/// A connection to a node. It has one statement at a time; what is left of the one before is kept for whoever reads it.
+/// A connection to a node. It runs one statement at a time, and buffers the unread results of the previous one.
 pub struct Link {
     node: RefCell<Rc<Node>>,
     pub(super) connection: Connection,
-    _socket: Socket,
+    _socket: ExternalFile,
     /// The process at the other end.
     process: Cell<i32>,
     /// Set if another session may take over the connection.
@@ -31,29 +31,29 @@ pub struct Link {
     /// Whether the node has a standby, and when that was read.
     pub(super) has_standby: Cell<Option<(bool, Instant)>>,
     pub(super) replay: RefCell<Option<Box<Replay>>>,
-    /// How many transactions deep the other end is: 0 has none, 1 a transaction, more are savepoints.
+    /// The remote nesting level: 0 without a transaction, 1 in one, and more with savepoints.
     pub(super) level: Cell<i32>,
     pub(super) levels: RefCell<Levels>,
     /// The session as the participant knows it.
     pub(super) sent_session: RefCell<Option<Rc<SessionState>>>,
     /// The version of the session's sequence values that the participant has.
     pub(super) sent_sequences: Cell<u64>,
-    /// By which of the session's snapshots the other end reads parts of tables.
+    /// The number of the session's snapshot under which the participant reads its shards.
     pub(in crate::cluster) point: Cell<i64>,
     /// Statements to be sent with the next one: they begin the transaction there, or follow the session's.
     pub(super) unsent: RefCell<Vec<String>>,
     /// The transaction there may have written something.
     pub(in crate::cluster) may_have_written: Cell<bool>,
-    /// It has for certain.
+    /// The remote transaction has certainly written rows.
     pub(in crate::cluster) has_written_rows: Cell<bool>,
-    /// A transaction there is ending that has only read.
+    /// The COMMIT of a read-only remote transaction is in flight.
     pub(super) is_ending: Cell<bool>,
     /// The statement that runs is a COPY FROM whose data has not ended.
-    pub(super) takes_rows: Cell<bool>,
+    pub(super) is_copying: Cell<bool>,
     pub(super) plans: Plans,
-    /// The statement that runs, until all that comes of it has been read.
+    /// The running statement, until all its results have been read.
     pub(super) running: RefCell<Option<Rc<Statement>>>,
-    /// The last one that `send` was told.
+    /// The statement of the last `send`.
     pub(super) sent: RefCell<Option<Rc<Statement>>>,
     /// Set if the link has no connection of its own.
     pub(super) route: Option<Route>,
@@ -138,16 +138,14 @@ impl Link {
         node: Node,
         start: impl FnOnce() -> Result<Connection, OrochiError>,
     ) -> Result<Self, OrochiError> {
-        // SAFETY: counts the sockets of this process, which has one thread.
-        if !unsafe { pg_sys::AcquireExternalFD() } {
+        let Some(socket) = ExternalFile::reserve() else {
             return Err(OrochiError::NotDone {
                 what: format!("could not connect to node {}", node.id),
                 sqlstate: PgSqlErrorCode::ERRCODE_INSUFFICIENT_RESOURCES,
                 detail: "This session has too many open files.".into(),
                 hint: Some("Raise max_files_per_process."),
             });
-        }
-        let socket = Socket;
+        };
         Ok(Self {
             node: RefCell::new(Rc::new(node)),
             connection: start()?,
@@ -166,7 +164,7 @@ impl Link {
             may_have_written: Cell::new(false),
             has_written_rows: Cell::new(false),
             is_ending: Cell::new(false),
-            takes_rows: Cell::new(false),
+            is_copying: Cell::new(false),
             plans: Plans::default(),
             running: RefCell::default(),
             sent: RefCell::default(),
@@ -207,7 +205,7 @@ impl Link {
     }
 
     /// The error that a connection is lost, or a node does not answer.
-    pub(super) fn gone(&self, stopped: WaitError) -> OrochiError {
+    pub(super) fn connection_error(&self, stopped: WaitError) -> OrochiError {
         let Node { id, host, port, .. } = &*self.node();
         let detail = match stopped {
             WaitError::Lost => self.connection.message(),
@@ -229,7 +227,7 @@ impl Link {
         let mut report = answer.report();
         // Class 57P: the other session has been ended, not this one.
         if report.sqlstate.is_empty() || report.sqlstate.starts_with("57P") {
-            return self.gone(WaitError::Lost);
+            return self.connection_error(WaitError::Lost);
         }
         let Node { id, host, port, .. } = &*self.node();
         let place = format!("node {id} at {host}:{port}");
@@ -243,15 +241,5 @@ impl Drop for Link {
         if self.route.is_none() {
             waits::forget(self.node().id, self.process.get());
         }
-    }
-}
-
-/// A socket that is counted.
-struct Socket;
-
-impl Drop for Socket {
-    fn drop(&mut self) {
-        // SAFETY: counted when the connection began.
-        unsafe { pg_sys::ReleaseExternalFD() };
     }
 }

@@ -39,8 +39,10 @@ impl Link {
                 link.allow_handover(&map);
                 link
             }
-            (link, Err(WaitError::Lost)) => connect_as_client(&map, node)?.ok_or_else(|| link.gone(WaitError::Lost))?,
-            (link, Err(stopped)) => return Err(link.gone(stopped)),
+            (link, Err(WaitError::Lost)) => {
+                connect_as_client(&map, node)?.ok_or_else(|| link.connection_error(WaitError::Lost))?
+            }
+            (link, Err(stopped)) => return Err(link.connection_error(stopped)),
         };
         link.register_backend();
         link.control(&Message::Identify(handshake)).map_err(|error| rejected(node, error))?;

@@ -1,8 +1,9 @@
 //! Mirrors the session's transaction and savepoints on a participant.
 
 use crate::pg::compat::workers::find_setting;
-use crate::pg::memory::ContextOwned;
+use crate::pg::memory::Context;
 use crate::pg::pg_sys;
+use crate::pg::transaction::state::{self, Isolation};
 use std::cell::{Cell, RefCell};
 
 /// The participant's state at one nesting level.
@@ -31,8 +32,7 @@ impl Levels {
         }
         let Some(level) = self.0.last_mut() else { return script };
         follow_constraints(&mut level.constraints, &mut script);
-        // SAFETY: only the main thread changes settings.
-        if unsafe { pg_sys::XactReadOnly } && !level.is_read_only {
+        if state::is_read_only() && !level.is_read_only {
             script.push("SET LOCAL transaction_read_only = on".into());
             level.is_read_only = true;
         }
@@ -48,14 +48,12 @@ impl Levels {
 }
 
 fn begin() -> String {
-    // SAFETY: variables of this process.
-    let (isolation, deferrable) = unsafe { (pg_sys::XactIsoLevel as u32, pg_sys::XactDeferrable) };
-    let isolation = match isolation {
-        pg_sys::XACT_SERIALIZABLE => "SERIALIZABLE",
-        pg_sys::XACT_REPEATABLE_READ => "REPEATABLE READ",
+    let isolation = match state::isolation() {
+        Isolation::Serializable => "SERIALIZABLE",
+        Isolation::RepeatableRead => "REPEATABLE READ",
         _ => "READ COMMITTED",
     };
-    let deferrable = if deferrable { " DEFERRABLE" } else { "" };
+    let deferrable = if state::is_deferrable() { " DEFERRABLE" } else { "" };
     let access = if overrides_read_only_default() { " READ WRITE" } else { "" };
     format!("BEGIN ISOLATION LEVEL {isolation}{deferrable}{access}")
 }
@@ -66,7 +64,7 @@ fn overrides_read_only_default() -> bool {
         static SETTING: *const pg_sys::config_bool = find_setting(c"default_transaction_read_only").cast();
     }
     // SAFETY: the record of a built-in Boolean setting is static.
-    SETTING.with(|setting| unsafe { !pg_sys::XactReadOnly && (**setting).reset_val })
+    SETTING.with(|setting| !state::is_read_only() && unsafe { (**setting).reset_val })
 }
 
 /// The name of the savepoint that begins a level.
@@ -75,12 +73,12 @@ pub fn savepoint(level: i32) -> String {
 }
 
 thread_local! {
-    /// The statements of the transaction that have not been rolled back, by numbers that grow.
+    /// The transaction's SET CONSTRAINTS statements that have not been rolled back, with ascending numbers.
     static STATEMENTS: RefCell<Vec<(u64, String)>> = const { RefCell::new(Vec::new()) };
     static LAST: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Goes with the memory of the subtransaction: when that is rolled back, or the transaction ends.
+/// Dropped with the subtransaction's memory context: at its rollback, or at the end of the transaction.
 struct SubtransactionMarker(u64);
 
 impl Drop for SubtransactionMarker {
@@ -89,18 +87,17 @@ impl Drop for SubtransactionMarker {
     }
 }
 
-/// Adds the statements behind the one that a node was `told` last to a script.
-fn follow_constraints(told: &mut u64, script: &mut Vec<String>) {
+/// Appends the statements after number `last_sent` to a script.
+fn follow_constraints(last_sent: &mut u64, script: &mut Vec<String>) {
     STATEMENTS.with_borrow(|all| {
-        script.extend(all.iter().filter(|(number, _)| number > told).map(|(_, statement)| statement.clone()));
-        *told = all.last().map_or(*told, |(number, _)| *number);
+        script.extend(all.iter().filter(|(number, _)| number > last_sent).map(|(_, statement)| statement.clone()));
+        *last_sent = all.last().map_or(*last_sent, |(number, _)| *number);
     });
 }
 
 /// Records a SET CONSTRAINTS, which each link sends with its next statement.
 pub fn record_constraints(statement: String) {
     LAST.set(LAST.get() + 1);
-    // SAFETY: a statement is running, so its (sub)transaction has a memory context.
-    unsafe { ContextOwned::bind_to(pg_sys::CurTransactionContext, SubtransactionMarker(LAST.get())) };
+    Context::subtransaction().own(SubtransactionMarker(LAST.get()));
     STATEMENTS.with_borrow_mut(|all| all.push((LAST.get(), statement)));
 }

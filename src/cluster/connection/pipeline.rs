@@ -25,8 +25,8 @@ enum Event {
 }
 
 impl Link {
-    /// Sends a statement, and does not wait for what comes of it; [`next`](Self::next) reads that. What has not been read of the one before is dropped: who
-    /// reads a statement while others may need the link uses [`query`](Self::query).
+    /// Sends a statement without waiting; [`next`](Self::next) reads its results. Unread results of the previous one are discarded,
+    /// so use [`query`](Self::query) if other code may need the link meanwhile.
     pub fn send(&self, statement: &str, parameters: &[Option<CString>]) -> Result<(), OrochiError> {
         self.may_have_written.set(true);
         self.send_as(Origin::Internal, statement, parameters)
@@ -50,7 +50,7 @@ impl Link {
         sent.map_or(Ok(None), |sent| self.read(&sent))
     }
 
-    /// Sends a statement, and does not wait for what comes of it. The link can be used for others before that has been read.
+    /// Sends a statement without waiting. The link can run other statements before the reply has been read.
     pub fn query(self: &Rc<Self>, statement: &str, parameters: &[Option<CString>]) -> Result<Reply, OrochiError> {
         self.may_have_written.set(true);
         self.query_reading(statement, parameters)
@@ -105,7 +105,7 @@ impl Link {
         }
         let text =
             CString::new(statement).map_err(|_| OrochiError::Internal("statement contains a null byte".into()))?;
-        self.make_free()?;
+        self.drain()?;
         let context = self.context(origin);
         self.keep_for_replay(&context, false, || Request::Statement(text.clone(), parameters.to_vec()));
         self.launch_pipeline(self.describe(&context), None, || self.connection.send(&text, parameters))
@@ -147,13 +147,13 @@ impl Link {
     /// Sends a statement that has been queued.
     pub(super) fn transmit(&self, queued: Result<(), WaitError>) -> Result<(), OrochiError> {
         queued
-            .map_err(|stopped| self.gone(stopped))
+            .map_err(|stopped| self.connection_error(stopped))
             .and_then(|()| self.flush())
             .or_else(|error| self.replay_after(error))
     }
 
-    /// Reads what is left of the statement that runs, and keeps it if somebody will want it.
-    pub(super) fn make_free(&self) -> Result<(), OrochiError> {
+    /// Drains the running statement, and buffers its results if it still has a reader.
+    pub(super) fn drain(&self) -> Result<(), OrochiError> {
         while self.buffer_until_call()? {
             self.serve_nested_call()?;
         }
@@ -169,7 +169,7 @@ impl Link {
         let is_wanted = Rc::strong_count(&statement) > 2;
         loop {
             match self.receive(&statement)? {
-                Event::Answer(answer) if is_wanted => statement.keep(answer)?,
+                Event::Answer(answer) if is_wanted => statement.buffer(answer)?,
                 Event::Answer(_) => {}
                 Event::Call => return Ok(true),
                 Event::End => return Ok(false),
@@ -177,13 +177,13 @@ impl Link {
         }
     }
 
-    /// The next of what comes of a statement, kept or not.
+    /// A statement's next result, from its buffer or the connection.
     pub(super) fn read(&self, statement: &Rc<Statement>) -> Result<Option<Answer>, OrochiError> {
         loop {
             self.conversation.borrow().check()?;
-            match statement.kept() {
+            match statement.buffered() {
                 None if !statement.has_ended() => {}
-                kept => return Ok(kept),
+                buffered => return Ok(buffered),
             }
             match self.receive(statement)? {
                 Event::Answer(answer) => return Ok(Some(answer)),
@@ -193,7 +193,7 @@ impl Link {
         }
     }
 
-    /// The next of what comes of the statement that runs.
+    /// The next event of the running statement.
     fn receive(&self, statement: &Rc<Statement>) -> Result<Event, OrochiError> {
         if !self.is_running(statement) {
             return Err(OrochiError::Internal(
@@ -233,7 +233,7 @@ impl Link {
                     return Ok(Event::End);
                 }
                 Event::Answer(answer) => {
-                    if statement.place(&answer) == 0 {
+                    if statement.position(&answer) == 0 {
                         return Ok(Event::Answer(answer));
                     }
                 }
@@ -276,20 +276,20 @@ impl Link {
         self.running.borrow().is_some()
     }
 
-    /// Has whatever runs end, so that the transaction can. False if the connection is of no use any more.
+    /// Cancels and drains the running statement, so that the transaction can end. False if the connection is unusable.
     pub fn calm(&self, deadline: Instant) -> bool {
         self.sent.take();
         self.running.take();
         self.replay.take();
-        self.takes_rows.set(false);
+        self.is_copying.set(false);
         self.forwarded_for.take();
         if self.connection.transaction() == TransactionState::Active || self.connection.is_in_pipeline() {
             self.forget_remote_state();
             let wait_limit = WaitLimit::Until(deadline);
-            let mut is_calm = wait::cancel(self, deadline);
-            while is_calm {
+            let mut is_drained = wait::cancel(self, deadline);
+            while is_drained {
                 if wait::receive(self, wait_limit).is_err() {
-                    is_calm = false;
+                    is_drained = false;
                     break;
                 }
                 match self.connection.result().map(|answer| answer.status()) {
@@ -301,13 +301,13 @@ impl Link {
                     }
                     Some(Status::CopyIn) => {
                         self.connection.end_copy(Some(c"cancelled"));
-                        is_calm = wait::flush(self, wait_limit).is_ok();
+                        is_drained = wait::flush(self, wait_limit).is_ok();
                     }
-                    Some(Status::CopyOut) => is_calm = false,
+                    Some(Status::CopyOut) => is_drained = false,
                     Some(_) => {}
                 }
             }
-            if !is_calm {
+            if !is_drained {
                 self.connection.close();
             }
         }

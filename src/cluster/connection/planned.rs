@@ -46,7 +46,7 @@ impl Link {
         shape: Option<Shape>,
         parameters: &[Option<CString>],
     ) -> Result<Reply, OrochiError> {
-        self.make_free()?;
+        self.drain()?;
         let (target_role, source_role) = (role_name(statement.check_as.target), role_name(statement.check_as.sources));
         let forwarded = FORWARDED.with_borrow(Vec::clone);
         let state = if forwarded.is_empty() { Vec::new() } else { session_settings::state() };

@@ -6,7 +6,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-/// A session has so many statements planned on a node. Those that write count once for each shard.
+/// The limit of prepared statements per link. Writes count once for each shard.
 const MAX_PLANS: usize = 400;
 
 /// The types of the columns that a statement gives. With others, after ALTER TABLE, it is another statement: a prepared one would fail.
@@ -29,7 +29,7 @@ type Key = (String, [u32; 2], Shape);
 pub struct Plans {
     numbers: RefCell<HashMap<Key, u64>>,
     last_number: Cell<u64>,
-    /// There are others that are not needed any more.
+    /// The participant has further statements, which are obsolete.
     are_stale: Cell<bool>,
 }
 
@@ -52,12 +52,12 @@ impl Plans {
         (number, true)
     }
 
-    /// Nobody knows which of them are there.
+    /// Invalidates all entries, because the participant's state is unknown.
     pub fn forget(&self) {
         self.are_stale.set(!self.numbers.take().is_empty() || self.are_stale.get());
     }
 
-    /// Whether plans are to be dropped there, of which this end knows none then.
+    /// Whether the participant must drop its statements. If so, this clears the entries.
     pub fn drop_stale(&self) -> bool {
         let are_stale = self.are_stale.take();
         if are_stale {

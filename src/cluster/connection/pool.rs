@@ -11,7 +11,7 @@ use std::time::Instant;
 
 thread_local! {
     pub static LINKS: RefCell<BTreeMap<NodeId, Rc<Link>>> = const { RefCell::new(BTreeMap::new()) };
-    /// Statements that nodes have not executed in time when a transaction ended, and whose they are.
+    /// COMMIT PREPARED statements that have timed out, with their node and role.
     pub static UNFINISHED: RefCell<Vec<(NodeId, pg_sys::Oid, String)>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -52,7 +52,7 @@ pub fn may_have_written() -> bool {
     LINKS.with_borrow(|links| links.values().any(|link| link.may_have_written.get()))
 }
 
-/// Ends queries that have no transaction on their nodes, for nobody waits for them any more.
+/// Cancels abandoned queries that run outside a remote transaction.
 pub fn calm_readers(deadline: Instant) {
     let is_reader = |link: &&Rc<Link>| link.level.get() == 0 && link.is_busy();
     let readers: Vec<_> = LINKS.with_borrow(|links| links.values().filter(is_reader).cloned().collect());
@@ -67,12 +67,12 @@ pub fn in_transaction() -> Vec<Rc<Link>> {
     LINKS.with_borrow(|links| links.values().filter(|link| link.level.get() > 0).cloned().collect())
 }
 
-/// Forgets links that are of no use any more. Transactions have ended.
+/// Removes broken links. Only between transactions.
 pub fn forget_lost() {
     LINKS.with_borrow_mut(|links| links.retain(|_, link| link.connection.is_usable()));
 }
 
-/// Closes links without a transaction if there are more than so many.
+/// Closes all idle links if the session has more than `most` links.
 pub fn close_idle(most: usize) {
     LINKS.with_borrow_mut(|links| {
         if links.len() > most {
@@ -81,12 +81,12 @@ pub fn close_idle(most: usize) {
     });
 }
 
-/// DISCARD ALL ends what the session is known by elsewhere.
+/// DISCARD ALL closes idle links, which discards the session's remote state.
 ///
 /// # Safety
 /// `statement` must be valid.
 pub unsafe fn discard(statement: *mut pg_sys::DiscardStmt) {
-    // SAFETY: the caller's promise.
+    // SAFETY: `statement` is the parse tree that ProcessUtility received, and is only read.
     if unsafe { (*statement).target } == pg_sys::DiscardMode::DISCARD_ALL {
         close_idle(0);
     }

@@ -6,7 +6,7 @@ use crate::pg::client::libpq::Answer;
 use crate::pg::error::OrochiError;
 use std::rc::Rc;
 
-/// What comes of a statement; whatever else uses the link meanwhile. Dropped, the rest is not kept.
+/// A statement's results, which survive other uses of the link. Dropping it discards the unread ones.
 pub struct Reply {
     link: Rc<Link>,
     statement: Rc<Statement>,

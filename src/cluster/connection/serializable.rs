@@ -14,10 +14,15 @@ use super::link::Link;
 use super::pool;
 use crate::cluster::map::{self, NodeId};
 use crate::pg::catalog::unsharded;
-use crate::pg::compat::pointers;
+use crate::pg::catalog::{RelKind, is_user_defined};
 use crate::pg::error::OrochiError;
+use crate::pg::node::Ref;
+use crate::pg::server;
 use crate::pg::server::shmem::Area;
-use crate::pg::server::{self, database};
+use crate::pg::storage::locks::Lock;
+use crate::pg::transaction::ids::{self, Xid};
+use crate::pg::transaction::snapshot_guards::RegisteredSnapshot;
+use crate::pg::transaction::state;
 use crate::pg::{LockMode, pg_sys};
 use pgrx::PgSqlErrorCode;
 use std::cell::Cell;
@@ -47,8 +52,7 @@ thread_local! {
 
 /// Raises nothing.
 pub fn is_active() -> bool {
-    // SAFETY: only the main thread changes settings.
-    unsafe { pg_sys::XactIsoLevel as u32 == pg_sys::XACT_SERIALIZABLE }
+    state::is_serializable()
 }
 
 /// Raises nothing.
@@ -66,11 +70,11 @@ pub fn uses_local_rows() -> bool {
 /// `plan` must be valid.
 #[pgrx::pg_guard]
 pub unsafe extern "C-unwind" fn note_plan(plan: *const pg_sys::PlannedStmt) {
-    // SAFETY: a range table is a list of entries.
-    let mut entries = unsafe { pointers::<pg_sys::RangeTblEntry>((*plan).rtable).into_iter().map(|entry| &*entry) };
-    if entries.any(|entry| {
-        entry.relkind as u8 == pg_sys::RELKIND_RELATION
-            && entry.relid.to_u32() >= pg_sys::FirstNormalObjectId
+    // SAFETY: the executor's plan outlives this call.
+    let plan = unsafe { Ref::of(plan.cast_mut()) };
+    if plan.entries().any(|entry| {
+        RelKind::new(entry.relkind) == RelKind::TABLE
+            && is_user_defined(entry.relid)
             && !unsharded::is_remote(entry.relid)
     }) {
         set_uses_local_rows(true);
@@ -103,25 +107,15 @@ pub fn certify_for_coordinator() -> Result<(), OrochiError> {
 
 fn certify_here() -> Result<(), OrochiError> {
     let last = AREA.get().ok_or(OrochiError::NotPreloaded)?;
-    let tag = pg_sys::LOCKTAG {
-        locktag_field1: database::current().to_u32(),
-        locktag_field4: LOCK_CLASS,
-        locktag_type: pg_sys::LockTagType::LOCKTAG_ADVISORY as u8,
-        locktag_lockmethodid: pg_sys::USER_LOCKMETHOD as u8,
-        ..Default::default()
-    };
-    // SAFETY: within a serializable transaction, whose snapshot is valid until it ends. An id that this snapshot sees as running is still in the commit log.
-    let (age, misses_write, own_id) = unsafe {
-        pg_sys::LockAcquire(&tag, LockMode::Exclusive.raw(), false, false);
-        let snapshot = pg_sys::GetTransactionSnapshot();
-        let writer = last.writer.load(SeqCst);
-        let id = pg_sys::TransactionId::from(writer as u32);
-        let misses_write = writer >= with_epoch((*snapshot).xmin)
-            && pg_sys::XidInMVCCSnapshot(id, snapshot)
-            && pg_sys::TransactionIdDidCommit(id);
-        let age = (with_epoch((*snapshot).xmax), Reverse((*snapshot).xcnt));
-        (age, misses_write, pg_sys::GetTopFullTransactionIdIfAny().value)
-    };
+    Lock::advisory(LOCK_CLASS).acquire(LockMode::Exclusive);
+    let snapshot = RegisteredSnapshot::transaction();
+    // SAFETY: the snapshot is registered until this function returns.
+    let bounds = unsafe { Ref::of(snapshot.snap().raw()) };
+    let writer = last.writer.load(SeqCst);
+    let id = Xid::from(writer as u32);
+    // An ID that the snapshot sees as running is still in the commit log.
+    let misses_write = writer >= with_epoch(bounds.xmin.into()) && snapshot.snap().is_concurrent(id) && id.did_commit();
+    let age = (with_epoch(bounds.xmax.into()), Reverse(bounds.xcnt));
     if misses_write || age < (last.xmax.load(SeqCst), Reverse(last.running.load(SeqCst))) {
         let me = map::current()?.map_or(0, |map| map.me);
         return Err(OrochiError::NotDone {
@@ -134,12 +128,12 @@ fn certify_here() -> Result<(), OrochiError> {
     let (xmax, Reverse(running)) = age;
     last.xmax.store(xmax, SeqCst);
     last.running.store(running, SeqCst);
-    last.writer.store(own_id, SeqCst);
+    last.writer.store(ids::top_full_xid_if_assigned().unwrap_or(0), SeqCst);
     Ok(())
 }
 
 /// The full form of a recent transaction id.
-fn with_epoch(id: pg_sys::TransactionId) -> u64 {
+fn with_epoch(id: Xid) -> u64 {
     let next = server::next_transaction_id();
-    next - u64::from((next as u32).wrapping_sub(id.into_inner()))
+    next - u64::from((next as u32).wrapping_sub(id.to_u32()))
 }

@@ -9,7 +9,7 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::*};
 use std::time::Duration;
 
-/// So many sessions are counted.
+/// Further sessions are not counted.
 pub const MAX_SESSIONS: usize = 4_096;
 
 /// A session that has a share, or waits for one.
@@ -20,11 +20,11 @@ pub struct SessionSlot {
     pub shares: AtomicU32,
     /// In a transaction that uses other nodes.
     pub is_busy: AtomicBool,
-    /// Its place in the line, 0 if it does not wait; and since when it does, in microseconds of the workers' clock.
+    /// Its position in the queue, or 0; and when it joined, in microseconds of the workers' clock.
     pub ticket: AtomicU64,
     pub since: AtomicI64,
     /// Others wait for its locks.
-    pub gives_up: AtomicBool,
+    pub is_canceled: AtomicBool,
     pub is_urgent: AtomicBool,
 }
 
@@ -36,16 +36,16 @@ pub struct Shares {
     /// The last result of [`budget`].
     pub limit: AtomicU32,
     pub capacity: Capacity,
-    /// No seat behind these has ever been taken.
+    /// No later slot has ever been used.
     pub used: AtomicUsize,
-    pub seats: [SessionSlot; MAX_SESSIONS],
+    pub slots: [SessionSlot; MAX_SESSIONS],
 }
 
 impl Default for Shares {
     fn default() -> Self {
-        let seats = std::array::from_fn(|_| SessionSlot::default());
+        let slots = std::array::from_fn(|_| SessionSlot::default());
         let (taken, waiting, urgent, limit, capacity, used) = Default::default();
-        Self { taken, waiting, urgent, limit, capacity, used, seats }
+        Self { taken, waiting, urgent, limit, capacity, used, slots }
     }
 }
 
@@ -76,12 +76,12 @@ pub fn charge(work: Duration) {
 
 /// Counts the session's side links as a second share. It does not wait, because a participant is suspended; later sessions do.
 pub fn take_side_share() {
-    if let Some((shares, seat)) = AREA.get().zip(OWN_SLOT.get()).filter(|(_, seat)| seat.shares.load(Relaxed) == 1) {
-        seat.shares.store(2, Relaxed);
+    if let Some((shares, slot)) = AREA.get().zip(OWN_SLOT.get()).filter(|(_, slot)| slot.shares.load(Relaxed) == 1) {
+        slot.shares.store(2, Relaxed);
         shares.taken.fetch_add(1, AcqRel);
     }
 }
 
 pub fn has_side_share() -> bool {
-    OWN_SLOT.get().is_some_and(|seat| seat.shares.load(Relaxed) == 2)
+    OWN_SLOT.get().is_some_and(|slot| slot.shares.load(Relaxed) == 2)
 }

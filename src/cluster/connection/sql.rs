@@ -4,13 +4,12 @@ use super::acquire;
 use super::reply::Reply;
 use crate::cluster::map::{self, NodeId};
 use crate::pg::client::libpq::Status;
-use crate::pg::compat::pointers;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
-use crate::pg::pg_sys;
+use crate::pg::node::NodeRef;
+use crate::pg::node::parse_tree::{self, Utility};
 use pgrx::prelude::*;
-use std::ffi::CString;
 
 type Row = (i32, Option<Vec<Option<String>>>);
 
@@ -66,19 +65,13 @@ fn run(statement: &str, node_ids: Option<Vec<Option<i32>>>) -> Result<Vec<Row>, 
 
 /// Raises an error unless the text is one statement, which leaves the transaction alone.
 fn require_one(text: &str) -> Result<(), OrochiError> {
-    let text = CString::new(text).unwrap_or_default();
-    // SAFETY: within a transaction; the parser returns statements.
-    let tags = unsafe {
-        let statements = pointers::<pg_sys::RawStmt>(pg_sys::pg_parse_query(text.as_ptr()));
-        statements.iter().map(|statement| (*(**statement).stmt).type_).collect::<Vec<_>>()
-    };
-    match tags[..] {
-        [pg_sys::NodeTag::T_TransactionStmt] => Err(OrochiError::Unsupported {
+    match parse_tree::single_statement(text).map(NodeRef::utility) {
+        Some(Utility::Transaction(_)) => Err(OrochiError::Unsupported {
             what: "run_on_nodes() does not support transaction control statements".into(),
             hint: Some("Remote transactions commit or roll back with the local transaction."),
         }),
-        [_] => Ok(()),
-        _ => Err(OrochiError::Unsupported {
+        Some(_) => Ok(()),
+        None => Err(OrochiError::Unsupported {
             what: "run_on_nodes() cannot execute multiple statements in one call".into(),
             hint: None,
         }),

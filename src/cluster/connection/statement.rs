@@ -6,10 +6,10 @@ use crate::pg::error::OrochiError;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 
-/// Rows are kept in pieces of so many bytes.
-const PIECE: usize = 1 << 20;
+/// The size of a chunk of buffered rows.
+const CHUNK_BYTES: usize = 1 << 20;
 
-/// What may be kept of one statement.
+/// The buffer limit of one statement.
 const MAX_BUFFERED_BYTES: usize = 256 << 20;
 
 /// A statement on a link, as far as it has been read.
@@ -17,28 +17,28 @@ const MAX_BUFFERED_BYTES: usize = 256 << 20;
 pub struct Statement {
     has_ended: Cell<bool>,
     /// Which of the statements that were sent at once the next result belongs to; its own is 0. Those before begin the transaction.
-    place: Cell<i32>,
-    /// What came while others needed the link.
-    kept: RefCell<VecDeque<Answer>>,
+    position: Cell<i32>,
+    /// Results that were read to free the link.
+    buffered: RefCell<VecDeque<Answer>>,
     filling: RefCell<KeptRows>,
     size: Cell<usize>,
 }
 
 impl Statement {
     pub(super) fn finished(result: TextResult) -> Self {
-        Self { has_ended: true.into(), kept: RefCell::new([result.into()].into()), ..Self::default() }
+        Self { has_ended: true.into(), buffered: RefCell::new([result.into()].into()), ..Self::default() }
     }
 
-    /// It is sent after so many others.
+    /// Sets the number of statements that precede it in the pipeline.
     pub(super) fn set_preceding(&self, others: usize) {
-        self.place.set(-i32::try_from(others).unwrap_or(0));
+        self.position.set(-i32::try_from(others).unwrap_or(0));
     }
 
     /// Which statement a result belongs to.
-    pub(super) fn place(&self, answer: &Answer) -> i32 {
-        let place = self.place.get();
-        self.place.set(place + i32::from(answer.status() == Status::Done));
-        place
+    pub(super) fn position(&self, answer: &Answer) -> i32 {
+        let position = self.position.get();
+        self.position.set(position + i32::from(answer.status() == Status::Done));
+        position
     }
 
     pub(super) fn has_ended(&self) -> bool {
@@ -49,15 +49,15 @@ impl Statement {
         self.has_ended.set(true);
     }
 
-    pub(super) fn kept(&self) -> Option<Answer> {
-        let kept = self.kept.borrow_mut().pop_front();
-        kept.or_else(|| Some(self.filling.take()).filter(|rows| rows.rows() > 0).map(Answer::from))
+    pub(super) fn buffered(&self) -> Option<Answer> {
+        let buffered = self.buffered.borrow_mut().pop_front();
+        buffered.or_else(|| Some(self.filling.take()).filter(|rows| rows.rows() > 0).map(Answer::from))
     }
 
-    pub(super) fn keep(&self, answer: Answer) -> Result<(), OrochiError> {
+    pub(super) fn buffer(&self, answer: Answer) -> Result<(), OrochiError> {
         if answer.status() != Status::Rows || answer.columns() == 0 {
-            self.close_piece();
-            self.kept.borrow_mut().push_back(answer);
+            self.close_chunk();
+            self.buffered.borrow_mut().push_back(answer);
             return Ok(());
         }
         let mut filling = self.filling.borrow_mut();
@@ -79,16 +79,16 @@ impl Statement {
                 ),
             });
         }
-        if after > PIECE {
-            self.close_piece();
+        if after > CHUNK_BYTES {
+            self.close_chunk();
         }
         Ok(())
     }
 
-    fn close_piece(&self) {
+    fn close_chunk(&self) {
         let rows = self.filling.take();
         if rows.rows() > 0 {
-            self.kept.borrow_mut().push_back(rows.into());
+            self.buffered.borrow_mut().push_back(rows.into());
         }
     }
 }

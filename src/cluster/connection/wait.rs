@@ -2,10 +2,11 @@
 
 use super::link::{Link, SessionEvents};
 use crate::cluster::waits;
+use crate::pg::check_for_interrupts;
 use crate::pg::client::libpq::Progress;
+use crate::pg::client::socket::{self, poll};
 use crate::pg::server::process;
-use crate::pg::{check_for_interrupts, pg_sys};
-use std::ffi::{c_int, c_long};
+use std::ffi::c_int;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -61,11 +62,8 @@ impl WaitLimit {
         let began = Instant::now();
         while !link.is_superseded() {
             let milliseconds = self.slice()?.as_millis().max(1) as c_int;
-            if if is_interruptible {
-                poll_with_latch(socket, events, milliseconds)
-            } else {
-                poll(socket, events, milliseconds)
-            } {
+            let poll = if is_interruptible { poll_interruptibly } else { poll };
+            if poll(socket, events, milliseconds) {
                 return Ok(());
             }
             if began.elapsed() >= STALL {
@@ -74,35 +72,6 @@ impl WaitLimit {
         }
         Err(WaitError::Superseded)
     }
-}
-
-/// False after the timeout or a signal.
-fn poll(socket: c_int, events: i16, milliseconds: c_int) -> bool {
-    let mut one = libc::pollfd { fd: socket, events, revents: 0 };
-    // SAFETY: the array has one entry.
-    unsafe { libc::poll(&mut one, 1, milliseconds) > 0 }
-}
-
-/// The same, and serves interrupts.
-fn poll_with_latch(socket: c_int, events: i16, milliseconds: c_int) -> bool {
-    let flag = |event: i16, flag: u32| if events & event != 0 { flag } else { 0 };
-    let ready = flag(libc::POLLIN, pg_sys::WL_SOCKET_READABLE) | flag(libc::POLLOUT, pg_sys::WL_SOCKET_WRITEABLE);
-    let all = (ready | pg_sys::WL_LATCH_SET | pg_sys::WL_TIMEOUT | pg_sys::WL_EXIT_ON_PM_DEATH) as c_int;
-    // SAFETY: the latch is this process's own; the socket is open.
-    let happened = unsafe {
-        let happened = pg_sys::WaitLatchOrSocket(
-            pg_sys::MyLatch,
-            all,
-            socket,
-            c_long::from(milliseconds),
-            pg_sys::PG_WAIT_EXTENSION,
-        );
-        pg_sys::ResetLatch(pg_sys::MyLatch);
-        happened
-    };
-    waits::check();
-    check_for_interrupts();
-    happened as u32 & ready != 0
 }
 
 /// Runs a blocking network call in a thread, which is abandoned if the wait fails. The call must not use PostgreSQL.
@@ -192,4 +161,12 @@ fn receive_until(link: &Link, wait_limit: WaitLimit, is_done: impl Fn() -> bool)
             Progress::Read | Progress::Write => wait_limit.wait(link, libc::POLLIN)?,
         }
     }
+}
+
+/// Serves interrupts, and fails if this session is the victim of a distributed deadlock.
+fn poll_interruptibly(socket: c_int, events: i16, milliseconds: c_int) -> bool {
+    let is_ready = socket::poll_with_latch(socket, events, milliseconds);
+    waits::check();
+    check_for_interrupts();
+    is_ready
 }

@@ -42,7 +42,7 @@ struct Note {
     has_marker: bool,
 }
 
-/// What tells a file from a copy of it.
+/// Distinguishes a file from its copies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Mark {
     inode: u64,
@@ -88,7 +88,7 @@ impl Directory {
         self.start_log(identity)
     }
 
-    /// Who this server is; an error if the log is lost, or if this is a copy of a member's directory.
+    /// This server's identity; an error if the log is lost, or if this is a copy of a member's directory.
     pub fn identity(&self) -> io::Result<Identity> {
         let note: Note = self.read(IDENTITY)?;
         if self.is_retired() {
@@ -103,7 +103,7 @@ impl Directory {
         Ok(note.identity)
     }
 
-    /// Who this server was before it lost its log, if that is what has happened.
+    /// This server's former identity, if it has lost its log.
     pub fn lost(&self) -> Option<Identity> {
         self.saved_identity().filter(|_| !self.path(LOG).exists())
     }

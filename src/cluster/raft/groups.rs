@@ -14,7 +14,7 @@ use std::time::Duration;
 /// How long the cluster may take to agree on the place of shards.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Sees to it that there is a colocation group with so many shards, and returns a map that has it. A server alone holds all of them. Nothing happens if the
+/// Creates a colocation group, and returns a map that has it. A standalone server holds all its shards. Nothing happens if the
 /// group is there; one with another number of shards is an error. The group stays if the transaction is rolled back.
 pub fn ensure_group(name: &str, shards: u32) -> Result<Rc<ClusterMap>, OrochiError> {
     // Until the end of the transaction this server does not become one of several.

@@ -11,7 +11,7 @@ use std::time::Duration;
 const CHECK: &str = "cluster";
 /// Timeout for the Raft worker's status.
 const RPC_TIMEOUT: Duration = Duration::from_secs(1);
-/// A node that is behind and applies nothing for so long is named.
+/// A lagging node is reported after this time without progress.
 const STUCK_MS: u64 = 5_000;
 
 /// Checks that this server is a member and has a quorum, and reports unreachable nodes.

@@ -8,14 +8,14 @@ use std::ffi::CStr;
 use std::io;
 use std::time::{Duration, Instant};
 
-/// A connection is made, and a message answered, within this time, or the connection is given up. Who asks may give up earlier; the next then waits.
+/// The timeout for connecting and getting a reply. If a caller gives up earlier, the next message waits for the connection.
 pub const RPC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Hands a message to the worker there. Bytes are written as hexadecimal digits.
 const STATEMENT: &CStr =
     c"SELECT pg_catalog.encode(orochi_internal.cluster_message(pg_catalog.decode($1, 'hex')), 'hex')";
 
-/// There are several messages a second, which nobody wants to find in the server's log.
+/// Disables statement logging, because there are several messages a second.
 const OPTIONS: &str = "-c search_path=pg_catalog -c statement_timeout=60s -c default_transaction_read_only=off -c log_statement=none \
     -c log_min_duration_statement=-1 -c log_duration=off -c default_transaction_isolation=read\\ committed -c idle_session_timeout=0";
 
@@ -38,7 +38,7 @@ pub fn parameters<'a>(
     ]
 }
 
-/// One connection to a member, which is made when it is needed.
+/// A connection to a member, opened on demand.
 pub struct Link {
     address: Address,
     database: String,

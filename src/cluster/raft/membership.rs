@@ -40,7 +40,7 @@ const RPC_TIMEOUT: Duration = Duration::from_secs(15);
 const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What has to happen to tables when servers come and go. `cluster::tables` registers it.
+/// Callbacks for tables when nodes are added or removed. `cluster::tables` registers them.
 pub struct Tables {
     /// Raises an error if a table of a single server cannot be on several nodes.
     pub check: fn(),
@@ -72,7 +72,7 @@ pub fn tables() -> Result<&'static Tables, OrochiError> {
     TABLES.get().ok_or_else(|| OrochiError::Internal("the distributed table callbacks are not registered".into()))
 }
 
-/// What a server says of itself to one that wants it in its cluster.
+/// A server's description for the node that is adding it.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Candidate {
     /// Tells whether it is the same server.
@@ -161,7 +161,7 @@ fn distributed_tables() -> i64 {
     found.ok().flatten().unwrap_or(0)
 }
 
-/// What this server says to one that listens at a port and wants to add it.
+/// Describes this server to the node that is adding it, which listens on `port`.
 pub fn describe(port: i32) -> Result<Candidate, OrochiError> {
     require_superuser()?;
     let host = server::with_system_names(|| Spi::get_one::<String>("SELECT host(inet_client_addr())"));

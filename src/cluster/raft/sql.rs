@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 const STEP_DOWN_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long this server's worker may take to say what it knows.
+/// The timeout of a status request to the local worker.
 const RPC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Hands a message of another member to the worker of this server.
@@ -25,7 +25,7 @@ fn cluster_message(message: &[u8]) -> Vec<u8> {
     client::exchange(message, super::link::RPC_TIMEOUT).or_raise()
 }
 
-/// What this server says to one that wants to add it and listens at a port.
+/// Describes this server to the node that is adding it, which listens on `port`.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.cluster_candidate(port int) RETURNS text
     LANGUAGE c STRICT AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
@@ -34,7 +34,7 @@ fn cluster_candidate(port: i32) -> String {
     serde_json::to_string(&membership::describe(port).or_raise()).map_err(strange).or_raise()
 }
 
-/// Makes this server a member as another one says.
+/// Joins the cluster at another node's invitation.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.cluster_join(invitation text) RETURNS void
     LANGUAGE c STRICT AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
@@ -76,7 +76,7 @@ fn forget_cluster() {
     })
 }
 
-/// Has another node lead if this one does, and says which leads then.
+/// Transfers Raft leadership if this node has it, and returns the new leader.
 #[pg_extern(volatile, parallel_unsafe)]
 fn raft_step_down() -> Option<i32> {
     audit::immediate("raft_step_down", |_| {

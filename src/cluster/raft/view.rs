@@ -26,7 +26,7 @@ pub struct Row {
     pub detail: String,
 }
 
-/// What this server's member knows; `None` if the server is alone.
+/// This server's Raft status; `None` on a standalone server.
 pub fn status(within: Duration) -> Result<Option<Status>, OrochiError> {
     Directory::default().is_member().then(|| client::status(within)).transpose()
 }
@@ -46,7 +46,7 @@ pub fn alone() -> Row {
     }
 }
 
-/// What a member has said lately.
+/// A member's heartbeat, if it is recent.
 fn fresh(heard: Option<&(Beat, u64)>) -> Option<&Beat> {
     heard.filter(|(_, ago)| *ago < SILENCE_MS).map(|(beat, _)| beat)
 }
@@ -99,7 +99,7 @@ pub fn rows(status: &Status) -> Vec<Row> {
         let detail = match (&other.trouble, beat) {
             (_, Some(_)) if joins => format!("The node is joining from {}.", other.address),
             (_, Some(_)) => "The node is reachable.".to_owned(),
-            // What libpq says may name files and users.
+            // libpq's messages may name files and users.
             (Some(trouble), None) if server::user_is_monitor() => {
                 format!(
                     "The node is unreachable at {}: {}",

@@ -22,7 +22,7 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-/// What `orochi.workers()` calls it.
+/// The worker's name in `orochi.workers()`.
 pub const NAME: &str = "cluster";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A persistent failure is logged this often.

@@ -1,7 +1,8 @@
 //! The health check `invalid index`.
 
 use super::{HealthRow, Status, query, rows, settings};
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::catalog::lookup;
+use crate::pg::pg_sys::Oid;
 use crate::pg::server;
 use crate::pg::transaction::subtransaction;
 
@@ -25,8 +26,7 @@ pub fn check(found: &mut Vec<HealthRow>) {
     });
     for ((index, object), hint) in candidates {
         // A build may have finished since the query's snapshot.
-        // SAFETY: a system cache lookup, which raises an error if the index has been dropped.
-        if matches!(subtransaction::look(|| unsafe { pg_sys::get_index_isvalid(index) }), Ok(false)) {
+        if matches!(subtransaction::look(|| lookup::is_valid_index(index)), Ok(false)) {
             let detail = "The index is invalid and is not being built. Queries cannot rely on it, and it may not enforce uniqueness.";
             found.push(HealthRow::new(CHECK, Status::Warn, detail).object(object).hint(hint));
         }

@@ -92,7 +92,7 @@ fn library() -> Result<&'static Functions, OrochiError> {
     if let Some(functions) = FUNCTIONS.get() {
         return Ok(functions);
     }
-    // SAFETY: a file of the server itself, loaded once.
+    // SAFETY: the name is terminated. Only the main thread gets here, because it calls `load` before it starts others.
     unsafe { pg_sys::load_file(c"libpqwalreceiver".as_ptr(), false) };
     let found =
         Functions::find().ok_or_else(|| OrochiError::Internal("could not find a required function in libpq".into()))?;
@@ -111,7 +111,7 @@ fn pointers(values: &[Option<CString>]) -> (c_int, Vec<*const c_char>) {
 }
 
 fn text(pointer: *const c_char) -> String {
-    // SAFETY: null, or a terminated string that the library keeps for the moment.
+    // SAFETY: callers pass null or a terminated string of libpq, which is copied before the next call can free it.
     let text = (!pointer.is_null()).then(|| unsafe { CStr::from_ptr(pointer) }.to_string_lossy().trim().to_owned());
     text.unwrap_or_default()
 }
@@ -207,12 +207,12 @@ impl Drop for CancelRequest {
 
 /// A connection, which closes when dropped. No method waits for the server.
 pub struct Connection {
-    /// Null once it is closed, which libpq takes for a connection that is of no use.
+    /// Owned and live, or null once closed. libpq treats null as a bad connection.
     raw: Cell<Opaque>,
     library: &'static Functions,
 }
 
-// SAFETY: libpq allows a connection in any thread, in one at a time.
+// SAFETY: libpq allows a connection in any thread, one at a time, and the type is not `Sync`.
 unsafe impl Send for Connection {}
 
 impl Connection {
@@ -242,14 +242,14 @@ impl Connection {
         unsafe { (self.library.PQsetErrorVerbosity)(self.raw.get(), PQERRORS_VERBOSE) };
     }
 
-    /// Goes on connecting.
+    /// Advances the connection attempt.
     pub fn go_on_connecting(&self) -> Progress {
-        // SAFETY: the connection is open or null, here and below.
+        // SAFETY: `raw` is a live connection, or null, for which polling fails.
         match unsafe { (self.library.PQconnectPoll)(self.raw.get()) } {
             1 => Progress::Read,
             2 => Progress::Write,
             3 => {
-                // SAFETY: as above.
+                // SAFETY: polling has just succeeded, so `raw` is a live connection.
                 unsafe { (self.library.PQsetnonblocking)(self.raw.get(), 1) };
                 Progress::Done
             }
@@ -257,14 +257,14 @@ impl Connection {
         }
     }
 
-    /// Whether the connection is of use.
+    /// Whether the connection is established and intact.
     pub fn is_usable(&self) -> bool {
-        // SAFETY: as above.
+        // SAFETY: `raw` is a live connection, or null, which has the status CONNECTION_BAD.
         unsafe { (self.library.PQstatus)(self.raw.get()) == 0 }
     }
 
     pub fn transaction(&self) -> TransactionState {
-        // SAFETY: as above.
+        // SAFETY: `raw` is a live connection, or null, which has the status PQTRANS_UNKNOWN.
         match unsafe { (self.library.PQtransactionStatus)(self.raw.get()) } {
             0 => TransactionState::Idle,
             1 => TransactionState::Active,
@@ -276,13 +276,13 @@ impl Connection {
 
     /// The socket to wait for; -1 if there is none.
     pub fn socket(&self) -> c_int {
-        // SAFETY: as above.
+        // SAFETY: `raw` is a live connection, or null, which yields -1.
         unsafe { (self.library.PQsocket)(self.raw.get()) }
     }
 
     /// The process at the other end.
     pub fn process(&self) -> c_int {
-        // SAFETY: as above.
+        // SAFETY: `raw` is a live connection, or null, which yields 0.
         unsafe { (self.library.PQbackendPID)(self.raw.get()) }
     }
 
@@ -298,9 +298,9 @@ impl Connection {
         unsafe { (self.library.PQsetNoticeReceiver)(self.raw.get(), receive_notice, argument) };
     }
 
-    /// What went wrong last.
+    /// The last error message.
     pub fn message(&self) -> String {
-        // SAFETY: as above.
+        // SAFETY: `raw` is a live connection, or null, which yields a static message.
         text(unsafe { (self.library.PQerrorMessage)(self.raw.get()) })
     }
 
@@ -308,13 +308,13 @@ impl Connection {
     pub fn send(&self, statement: &CStr, parameters: &[Option<CString>]) -> bool {
         let (count, values) = pointers(parameters);
         let (raw, text) = (self.raw.get(), statement.as_ptr());
-        // SAFETY: as many values as said, which are terminated; types are the server's to find.
+        // SAFETY: `raw` is live or null, and `values` has `count` null or terminated strings. Types, lengths and formats are optional.
         unsafe { (self.library.PQsendQueryParams)(raw, text, count, null(), values.as_ptr(), null(), null(), 0) == 1 }
     }
 
-    /// Has a statement planned under a name; false if that failed.
+    /// Sends a Parse message; false if that failed.
     pub fn prepare(&self, name: &CStr, statement: &CStr) -> bool {
-        // SAFETY: both are terminated; types are the server's to find.
+        // SAFETY: `raw` is live or null, both strings are terminated, and no parameter types are announced.
         unsafe { (self.library.PQsendPrepare)(self.raw.get(), name.as_ptr(), statement.as_ptr(), 0, null()) == 1 }
     }
 
@@ -322,49 +322,49 @@ impl Connection {
     pub fn send_prepared(&self, name: &CStr, parameters: &[Option<CString>]) -> bool {
         let (count, values) = pointers(parameters);
         let (raw, name) = (self.raw.get(), name.as_ptr());
-        // SAFETY: as many values as said, which are terminated.
+        // SAFETY: `raw` is live or null, and `values` has `count` null or terminated strings. Lengths and formats are optional.
         unsafe { (self.library.PQsendQueryPrepared)(raw, name, count, values.as_ptr(), null(), null(), 0) == 1 }
     }
 
     /// From now on several statements can be sent before the first one has been answered, until [`Self::sync`].
     pub fn begin_pipeline(&self) -> bool {
-        // SAFETY: the connection is open or null, here and below.
+        // SAFETY: `raw` is live or null. libpq rejects a null or busy connection.
         unsafe { (self.library.PQenterPipelineMode)(self.raw.get()) == 1 }
     }
 
-    /// Ends what is sent at once. The last result has the status `Synced`.
+    /// Ends a pipeline with a Sync message. Its result has the status `Synced`.
     pub fn sync(&self) -> bool {
-        // SAFETY: as above.
+        // SAFETY: `raw` is live or null. libpq rejects a connection that is null or not in pipeline mode.
         unsafe { (self.library.PQpipelineSync)(self.raw.get()) == 1 }
     }
 
-    /// All has been answered that was sent at once.
+    /// Leaves pipeline mode, after all results have been read.
     pub fn end_pipeline(&self) -> bool {
-        // SAFETY: as above.
+        // SAFETY: `raw` is live or null. libpq rejects a connection that is null or has pending results.
         unsafe { (self.library.PQexitPipelineMode)(self.raw.get()) == 1 }
     }
 
-    /// Whether statements are sent at once.
+    /// Whether the connection is in pipeline mode.
     pub fn is_in_pipeline(&self) -> bool {
-        // SAFETY: as above.
+        // SAFETY: `raw` is a live connection, or null, which yields PQ_PIPELINE_OFF.
         unsafe { (self.library.PQpipelineStatus)(self.raw.get()) != 0 }
     }
 
     /// Sends one or more statements without parameters; false if that failed. Each has a result of its own.
     pub fn send_script(&self, statements: &CStr) -> bool {
-        // SAFETY: as above.
+        // SAFETY: `raw` is live or null, and libpq copies the terminated text.
         unsafe { (self.library.PQsendQuery)(self.raw.get(), statements.as_ptr()) == 1 }
     }
 
-    /// Has rows of what was sent just now come one by one.
+    /// Selects single-row mode for the current statement.
     pub fn give_rows_singly(&self) -> bool {
-        // SAFETY: as above.
+        // SAFETY: `raw` is live or null. libpq rejects the call unless a query has just been sent.
         unsafe { (self.library.PQsetSingleRowMode)(self.raw.get()) == 1 }
     }
 
-    /// Sends what is waiting to be sent: `Write` if some is left, for which the socket has no room.
+    /// Flushes the output buffer: `Write` if the socket is full.
     pub fn flush(&self) -> Progress {
-        // SAFETY: as above.
+        // SAFETY: `raw` is a live connection, or null, which yields -1.
         match unsafe { (self.library.PQflush)(self.raw.get()) } {
             0 => Progress::Done,
             1 => Progress::Write,
@@ -372,15 +372,15 @@ impl Connection {
         }
     }
 
-    /// Whether a result is complete, of what was taken in.
+    /// Whether the input buffer has a complete result.
     pub fn has_result(&self) -> bool {
-        // SAFETY: as above.
+        // SAFETY: `raw` is live unless it is null, which is tested first.
         unsafe { !self.raw.get().is_null() && (self.library.PQisBusy)(self.raw.get()) == 0 }
     }
 
-    /// Takes in what has arrived: `Read` if a result is not complete yet.
+    /// Consumes available input: `Read` if no result is complete yet.
     pub fn receive(&self) -> Progress {
-        // SAFETY: as above.
+        // SAFETY: `raw` is a live connection, or null, for which the first call fails.
         unsafe {
             if (self.library.PQconsumeInput)(self.raw.get()) == 0 {
                 return Progress::Failed;
@@ -391,7 +391,7 @@ impl Connection {
 
     /// The next result, which has to be complete; `None` after the last.
     pub fn result(&self) -> Option<Answer> {
-        // SAFETY: as above.
+        // SAFETY: `raw` is a live connection, or null, which has no result. `Raw` becomes the result's only owner.
         let raw = unsafe { (self.library.PQgetResult)(self.raw.get()) };
         (!raw.is_null()).then_some(Answer(Source::Library(Raw { raw, library: self.library })))
     }
@@ -399,7 +399,7 @@ impl Connection {
     /// Sends bytes of a COPY: `Write` if there is no room for them yet.
     pub fn copy(&self, data: &[u8]) -> Progress {
         let Ok(length) = c_int::try_from(data.len()) else { return Progress::Failed };
-        // SAFETY: as many bytes as said.
+        // SAFETY: `raw` is live or null, and libpq copies the `length` bytes of `data`.
         match unsafe { (self.library.PQputCopyData)(self.raw.get(), data.as_ptr().cast(), length) } {
             1 => Progress::Done,
             0 => Progress::Write,
@@ -434,7 +434,7 @@ impl Connection {
 
     /// Ends a COPY, with an error if a reason is given.
     pub fn end_copy(&self, reason: Option<&CStr>) -> Progress {
-        // SAFETY: null or a terminated string.
+        // SAFETY: `raw` is live or null, and the reason is null or terminated.
         match unsafe { (self.library.PQputCopyEnd)(self.raw.get(), reason.map_or(null(), CStr::as_ptr)) } {
             1 => Progress::Done,
             0 => Progress::Write,
@@ -465,7 +465,7 @@ impl Connection {
 
     /// Closes the connection, whoever still refers to it.
     pub fn close(&self) {
-        // SAFETY: open until now, or null.
+        // SAFETY: `raw` is live or null, and is replaced with null, so it is freed once.
         unsafe { (self.library.PQfinish)(self.raw.replace(null_mut())) }
     }
 }
@@ -487,7 +487,7 @@ pub enum Status {
     CopyIn,
     /// The server sends the data of a COPY.
     CopyOut,
-    /// All that was sent at once has been answered.
+    /// The end of a pipeline.
     Synced,
     Failed,
 }
@@ -507,7 +507,7 @@ struct Raw {
     library: &'static Functions,
 }
 
-// SAFETY: results are memory of their own.
+// SAFETY: a `PGresult` does not refer to its connection, and `Raw` is its only owner.
 unsafe impl Send for Raw {}
 
 impl From<KeptRows> for Answer {
@@ -527,7 +527,7 @@ impl Answer {
         let Source::Library(Raw { raw, library }) = &self.0 else {
             return if self.rows() == 0 { Status::Done } else { Status::Rows };
         };
-        // SAFETY: the result is there, here and below.
+        // SAFETY: `raw` is a result that lives as long as `self`.
         match unsafe { (library.PQresultStatus)(*raw) } {
             // PGRES_COMMAND_OK, and PGRES_TUPLES_OK: in single-row mode without rows, after the last
             1 => Status::Done,
@@ -544,7 +544,7 @@ impl Answer {
     /// A field of an error: its code in libpq-fe.h, such as `b'M'`.
     pub fn error_field(&self, code: u8) -> Option<String> {
         let Source::Library(Raw { raw, library }) = &self.0 else { return None };
-        // SAFETY: as above.
+        // SAFETY: `raw` lives as long as `self`, and an unknown code yields null.
         let field = unsafe { (library.PQresultErrorField)(*raw, c_int::from(code)) };
         (!field.is_null()).then(|| text(field))
     }
@@ -567,7 +567,7 @@ impl Answer {
 
     pub fn rows(&self) -> usize {
         match &self.0 {
-            // SAFETY: as above.
+            // SAFETY: `from.raw` is a result that lives as long as `self`.
             Source::Library(from) => usize::try_from(unsafe { (from.library.PQntuples)(from.raw) }).unwrap_or(0),
             Source::Kept(rows) => rows.rows(),
             Source::Whole(result) => result.rows(),
@@ -576,7 +576,7 @@ impl Answer {
 
     pub fn columns(&self) -> usize {
         match &self.0 {
-            // SAFETY: as above.
+            // SAFETY: `from.raw` is a result that lives as long as `self`.
             Source::Library(from) => usize::try_from(unsafe { (from.library.PQnfields)(from.raw) }).unwrap_or(0),
             Source::Kept(rows) => rows.columns(),
             Source::Whole(result) => result.columns,
@@ -592,7 +592,7 @@ impl Answer {
             Source::Whole(result) => return result.value(row, column),
         };
         let (row, column) = (row as c_int, column as c_int);
-        // SAFETY: the caller's promise; values in text format are terminated, and live as long as the result.
+        // SAFETY: libpq reports a position out of range as null. Other values are terminated, and live as long as the result that `self` owns.
         unsafe {
             let is_null = (library.PQgetisnull)(*raw, row, column) == 1;
             (!is_null).then(|| CStr::from_ptr((library.PQgetvalue)(*raw, row, column)))
@@ -606,14 +606,14 @@ impl Answer {
             Source::Kept(_) => return 0,
             Source::Whole(result) => return result.affected,
         };
-        // SAFETY: as above.
+        // SAFETY: `raw` lives as long as `self`, and owns the returned string.
         text(unsafe { (library.PQcmdTuples)(*raw) }).parse().unwrap_or(0)
     }
 }
 
 impl Drop for Raw {
     fn drop(&mut self) {
-        // SAFETY: there until now.
+        // SAFETY: this value owns the result; `receive_notice` never drops the ones that it borrows.
         unsafe { (self.library.PQclear)(self.raw) }
     }
 }

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::ffi::{CStr, CString};
 use std::time::{Duration, Instant};
 
-/// How often a session looks whether it is to be interrupted.
+/// How often a wait checks for interrupts.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Why there is no answer: the other server's error, or that it could not be reached.
@@ -17,19 +17,19 @@ pub struct Failure {
 /// Rows of values as text.
 pub type Rows = Vec<Vec<Option<String>>>;
 
-/// A connection that waits, for as long as each call says. After a failure to reach the other server it is of no use.
+/// A blocking connection with a deadline for each call. It is unusable after a network failure.
 pub struct Remote {
     connection: Connection,
     /// Called now and then while it waits; a session serves its interrupts there.
-    look: fn(),
+    on_wait: fn(),
     /// A statement was sent whose end has not come.
     busy: Cell<bool>,
 }
 
 impl Remote {
     /// Connects with parameters as libpq names them.
-    pub fn connect(parameters: &[(&CStr, &str)], until: Instant, look: fn()) -> Result<Self, Failure> {
-        Self::start(parameters, look)?.log_in(until)
+    pub fn connect(parameters: &[(&CStr, &str)], until: Instant, on_wait: fn()) -> Result<Self, Failure> {
+        Self::start(parameters, on_wait)?.log_in(until)
     }
 
     /// Logs in and out. The message of a refusal includes its SQLSTATE.
@@ -39,14 +39,14 @@ impl Remote {
         remote.log_in(until).map(drop)
     }
 
-    fn start(parameters: &[(&CStr, &str)], look: fn()) -> Result<Self, Failure> {
+    fn start(parameters: &[(&CStr, &str)], on_wait: fn()) -> Result<Self, Failure> {
         let unreachable = |message: String| Failure { message };
         let values: Result<Vec<CString>, _> = parameters.iter().map(|(_, value)| CString::new(*value)).collect();
         let values = values.map_err(|_| unreachable("parameter contains a null byte".into()))?;
         let pairs: Vec<(&CStr, &CStr)> =
             parameters.iter().zip(&values).map(|((name, _), value)| (*name, value.as_c_str())).collect();
         let connection = Connection::start(&pairs).map_err(|error| unreachable(error.to_string()))?;
-        Ok(Self { connection, look, busy: Cell::new(false) })
+        Ok(Self { connection, on_wait, busy: Cell::new(false) })
     }
 
     fn log_in(self, until: Instant) -> Result<Self, Failure> {
@@ -86,9 +86,9 @@ impl Remote {
         error.map_or(Ok(rows), Err)
     }
 
-    /// Calls `go_on` until it has nothing to wait for, first for what is given.
-    fn wait(&self, first: Progress, until: Instant, go_on: impl Fn() -> Progress) -> Result<(), Failure> {
-        let mut wanted = if first == Progress::Read { go_on() } else { first };
+    /// Calls `advance` until it has nothing to wait for, first for what is given.
+    fn wait(&self, first: Progress, until: Instant, advance: impl Fn() -> Progress) -> Result<(), Failure> {
+        let mut wanted = if first == Progress::Read { advance() } else { first };
         loop {
             let event = match wanted {
                 Progress::Done => return Ok(()),
@@ -101,12 +101,10 @@ impl Remote {
                 return Err(Failure { message: "timed out waiting for a response".into() });
             }
             let milliseconds = left.min(POLL_INTERVAL).as_millis() as i32 + 1;
-            let mut socket = libc::pollfd { fd: self.connection.socket(), events: event, revents: 0 };
-            // SAFETY: one structure, as said; a closed socket is reported, not used.
-            let ready = unsafe { libc::poll(&raw mut socket, 1, milliseconds) };
-            (self.look)();
-            if ready > 0 {
-                wanted = go_on();
+            let is_ready = super::socket::poll(self.connection.socket(), event, milliseconds);
+            (self.on_wait)();
+            if is_ready {
+                wanted = advance();
             }
         }
     }

@@ -1,6 +1,7 @@
-//! Options of a connection's socket. All functions accept the descriptor -1 of a closed connection.
+//! Socket options and waits. Except for [`poll_with_latch`], all functions accept the descriptor -1 of a closed connection.
 
-use std::ffi::c_int;
+use crate::pg::pg_sys;
+use std::ffi::{c_int, c_long};
 use std::time::Duration;
 
 /// From fcntl.h on Linux; the libc crate lacks it.
@@ -40,7 +41,33 @@ pub fn has_input(socket: c_int) -> bool {
 /// Whether the socket becomes readable, or writable, in time. Serves no interrupts, so any thread may call it.
 pub fn await_ready(socket: c_int, to_write: bool, timeout: Duration) -> bool {
     let events = if to_write { libc::POLLOUT } else { libc::POLLIN };
-    let mut entry = libc::pollfd { fd: socket, events, revents: 0 };
+    poll(socket, events, timeout.as_millis() as c_int)
+}
+
+/// Waits for `POLLIN` or `POLLOUT`. False after the timeout or a signal.
+pub fn poll(socket: c_int, events: i16, milliseconds: c_int) -> bool {
+    let mut one = libc::pollfd { fd: socket, events, revents: 0 };
     // SAFETY: the array has one entry.
-    unsafe { libc::poll(&mut entry, 1, timeout.as_millis() as c_int) > 0 }
+    unsafe { libc::poll(&mut one, 1, milliseconds) > 0 }
+}
+
+/// Like [`poll`], but also returns when the latch is set, and resets it. The caller must then check for interrupts.
+pub fn poll_with_latch(socket: c_int, events: i16, milliseconds: c_int) -> bool {
+    let flag = |event: i16, flag: u32| if events & event != 0 { flag } else { 0 };
+    let ready = flag(libc::POLLIN, pg_sys::WL_SOCKET_READABLE) | flag(libc::POLLOUT, pg_sys::WL_SOCKET_WRITEABLE);
+    let all = (ready | pg_sys::WL_LATCH_SET | pg_sys::WL_TIMEOUT | pg_sys::WL_EXIT_ON_PM_DEATH) as c_int;
+    // SAFETY: the latch is this process's own; a socket that is not open raises an error.
+    let happened = unsafe {
+        let happened = pg_sys::WaitLatchOrSocket(
+            pg_sys::MyLatch,
+            all,
+            socket,
+            c_long::from(milliseconds),
+            pg_sys::PG_WAIT_EXTENSION,
+        );
+        pg_sys::ResetLatch(pg_sys::MyLatch);
+        happened
+    };
+
+    happened as u32 & ready != 0
 }

@@ -42,7 +42,7 @@ pub struct CopyState {
     defexprs: *mut *mut pg_sys::ExprState,
     #[cfg(not(feature = "pg15"))]
     defaults: *mut bool,
-    /// Defaults may look at the table.
+    /// Some default is volatile, and may read the table.
     pub volatile_defexprs: bool,
     range_table: *mut pg_sys::List,
     #[cfg(not(feature = "pg15"))]
@@ -120,7 +120,7 @@ impl CopyState {
         return None;
         #[cfg(not(any(feature = "pg15", feature = "pg16")))]
         {
-            // SAFETY: COPY has made the context if it wants one.
+            // SAFETY: `escontext` is null without ON_ERROR. Otherwise BeginCopyFrom has allocated it together with this state.
             let context = unsafe { self.escontext.as_mut() }?;
             #[cfg(feature = "pg17")]
             let most = u64::MAX;
@@ -150,7 +150,7 @@ pub unsafe fn parse_state(
     text: *const c_char,
     environment: *mut pg_sys::QueryEnvironment,
 ) -> *mut pg_sys::ParseState {
-    // SAFETY: the caller's promise.
+    // SAFETY: `table` is open and locked in mode `lock`, and `text` outlives the new state. A relation's namespace item has an entry and permission information.
     unsafe {
         let state = pg_sys::make_parsestate(std::ptr::null_mut());
         (*state).p_sourcetext = text;
@@ -166,13 +166,13 @@ pub unsafe fn parse_state(
         // Conditions name its columns.
         pg_sys::addNSItemToQuery(state, item, false, true, true);
         #[cfg(feature = "pg15")]
-        let rights = &mut *(*item).p_rte;
+        let permissions = &mut *(*item).p_rte;
         #[cfg(not(feature = "pg15"))]
-        let rights = &mut *(*item).p_perminfo;
-        rights.requiredPerms = pg_sys::ACL_INSERT as pg_sys::AclMode;
+        let permissions = &mut *(*item).p_perminfo;
+        permissions.requiredPerms = pg_sys::ACL_INSERT as pg_sys::AclMode;
         for column in columns {
             let member = c_int::from(*column) - pg_sys::FirstLowInvalidHeapAttributeNumber;
-            rights.insertedCols = pg_sys::bms_add_member(rights.insertedCols, member);
+            permissions.insertedCols = pg_sys::bms_add_member(permissions.insertedCols, member);
         }
         state
     }
@@ -183,7 +183,7 @@ pub unsafe fn parse_state(
 /// # Safety
 /// The state must be valid.
 pub unsafe fn is_permitted(state: *mut pg_sys::ParseState) -> bool {
-    // SAFETY: the caller's promise.
+    // SAFETY: `state` is a valid parse state, so its range table and permission list match.
     unsafe {
         #[cfg(feature = "pg15")]
         return pg_sys::ExecCheckRTPerms((*state).p_rtable, false);
@@ -197,7 +197,7 @@ pub unsafe fn is_permitted(state: *mut pg_sys::ParseState) -> bool {
 /// # Safety
 /// Both must be valid, and the parse state must live as long.
 pub unsafe fn init_range_table(estate: *mut pg_sys::EState, state: *mut pg_sys::ParseState) {
-    // SAFETY: the caller's promise.
+    // SAFETY: `estate` stores pointers to the lists of `state`, which lives as long as it does.
     unsafe {
         #[cfg(feature = "pg15")]
         pg_sys::ExecInitRangeTable(estate, (*state).p_rtable);
@@ -216,7 +216,7 @@ pub unsafe fn root_to_partition(
     partition: *mut pg_sys::ResultRelInfo,
     estate: *mut pg_sys::EState,
 ) -> *mut pg_sys::TupleConversionMap {
-    // SAFETY: the caller's promise.
+    // SAFETY: ExecFindPartition has initialized `partition` for `estate`, including the link to its root.
     unsafe {
         #[cfg(feature = "pg15")]
         return {
@@ -228,7 +228,7 @@ pub unsafe fn root_to_partition(
     }
 }
 
-/// Makes the index entries of a new row. Returns the indexes whose constraints are to be checked later, in a list that is the caller's.
+/// Inserts a row's index entries. Returns a new list of the indexes with deferred constraint checks.
 ///
 /// # Safety
 /// The relation's indexes must be open, and `slot` must hold a row of it whose TID is set.
@@ -238,7 +238,7 @@ pub unsafe fn insert_index_entries(
     estate: *mut pg_sys::EState,
 ) -> *mut pg_sys::List {
     let (conflict, arbiters) = (std::ptr::null_mut(), std::ptr::null_mut());
-    // SAFETY: the caller's promise.
+    // SAFETY: the indexes of `info` are open, and `slot` has a stored row. Only speculative insertion uses the two null arguments.
     unsafe {
         #[cfg(feature = "pg15")]
         return pg_sys::ExecInsertIndexTuples(info, slot, estate, false, false, conflict, arbiters);

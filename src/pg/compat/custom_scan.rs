@@ -10,14 +10,14 @@ pub unsafe fn set_slot_ops(node: *mut pg_sys::CustomScanState, ops: *const pg_sy
     #[cfg(feature = "pg15")]
     let _ = (node, ops);
     #[cfg(not(feature = "pg15"))]
-    // SAFETY: the caller's promise.
+    // SAFETY: `node` is a valid state that the executor has not initialized yet; `ops` is only stored.
     unsafe {
         (*node).slotOps = ops;
     }
 }
 
 /// The same, to be called when the node begins. PostgreSQL 15 has by then prepared the node for a virtual slot, and
-/// everything that was compiled for that one is compiled anew.
+/// its expressions are compiled again.
 ///
 /// # Safety
 /// `node` must be in its begin callback.
@@ -29,7 +29,7 @@ pub unsafe fn apply_slot_ops(
     #[cfg(not(feature = "pg15"))]
     let _ = (node, estate, ops);
     #[cfg(feature = "pg15")]
-    // SAFETY: the caller's promise. Subplans were registered when the expressions were compiled for the first time.
+    // SAFETY: ExecInitCustomScan sets the plan and scan slot of `node` before its begin callback. Compiling again rebuilds the list of subplans.
     unsafe {
         let scan = &raw mut (*node).ss;
         let plan = (*scan).ps.plan;

@@ -7,7 +7,7 @@ use crate::pg::pg_sys;
 /// # Safety
 /// `relation` must be open.
 pub unsafe fn dead_rows(relation: pg_sys::Relation) -> i64 {
-    // SAFETY: the caller's promise; the server keeps the entry for this process.
+    // SAFETY: `relation` is open. Its statistics entry and pending counts are null or local to this backend, and nothing here frees them.
     unsafe {
         let reported = pg_sys::pgstat_fetch_stat_tabentry((*relation).rd_id).as_ref().map_or(0, |entry| {
             #[cfg(feature = "pg15")]

@@ -1,4 +1,4 @@
-//! What differs between PostgreSQL majors. No other module has version conditions.
+//! Differences between PostgreSQL majors. New version conditions belong here.
 //!
 //! What is not only spelt differently has two modules, `until` the last major of the old way and `since` the first of the new,
 //! which export the same names.
@@ -89,7 +89,7 @@ const NO_SUBTRANSACTION: pg_sys::SubTransactionId = 0;
 /// # Safety
 /// `relation` must be open.
 pub unsafe fn is_new_in_transaction(relation: pg_sys::Relation) -> bool {
-    // SAFETY: the caller's promise.
+    // SAFETY: `relation` is open, which pins its cache entry.
     let relation = unsafe { &*relation };
     #[cfg(feature = "pg15")]
     let file = relation.rd_firstRelfilenodeSubid;
@@ -101,9 +101,9 @@ pub unsafe fn is_new_in_transaction(relation: pg_sys::Relation) -> bool {
 /// Tells the relation cache that the file of one relation is about to be another's, and that the first gets a new one.
 ///
 /// # Safety
-/// Both relations must be open, and locked against everybody else.
+/// Both relations must be open, and locked exclusively.
 pub unsafe fn hand_over_file(from: pg_sys::Relation, to: pg_sys::Relation) {
-    // SAFETY: the caller's promise.
+    // SAFETY: both cache entries are open, and the exclusive locks keep other sessions from using either file.
     unsafe {
         (*to).rd_createSubid = (*from).rd_createSubid;
         #[cfg(feature = "pg15")]
@@ -125,9 +125,9 @@ pub unsafe fn hand_over_file(from: pg_sys::Relation, to: pg_sys::Relation) {
 /// keeps those out of indexes that only older snapshots see.
 ///
 /// # Safety
-/// The relation must be open, and locked against everybody else.
+/// The relation must be open, and locked exclusively.
 pub unsafe fn pass_for_old(relation: pg_sys::Relation) {
-    // SAFETY: the caller's promise.
+    // SAFETY: `relation` is open, and `files` points to fields of its cache entry, which is local to this backend.
     unsafe {
         let made = std::mem::replace(&mut (*relation).rd_createSubid, NO_SUBTRANSACTION);
         #[cfg(feature = "pg15")]
@@ -145,9 +145,9 @@ pub unsafe fn pass_for_old(relation: pg_sys::Relation) {
 /// Tells the relation cache that a relation has no file any more, new or not.
 ///
 /// # Safety
-/// The relation must be open, and locked against everybody else.
+/// The relation must be open, and locked exclusively.
 pub unsafe fn forget_file(relation: pg_sys::Relation) {
-    // SAFETY: the caller's promise.
+    // SAFETY: `relation` is open, and only integers of its backend-local cache entry change.
     unsafe {
         #[cfg(feature = "pg15")]
         {
@@ -168,7 +168,7 @@ pub unsafe fn forget_file(relation: pg_sys::Relation) {
 /// `relation` must be open, and `buffer` one that the server has.
 #[inline]
 pub unsafe fn pin_recent(relation: pg_sys::Relation, block: pg_sys::BlockNumber, buffer: pg_sys::Buffer) -> bool {
-    // SAFETY: the caller's promise.
+    // SAFETY: `relation` is open, and `buffer` is in range. ReadRecentBuffer compares the tag before it pins.
     unsafe {
         #[cfg(feature = "pg15")]
         let file = (*relation).rd_node;
@@ -195,7 +195,7 @@ pub fn buffer_tag(relation: super::Rel, block: pg_sys::BlockNumber) -> [u32; 5] 
 /// # Safety
 /// `relation` must be open; the entry must not be kept across anything that can process invalidations.
 pub unsafe fn smgr(relation: pg_sys::Relation) -> pg_sys::SMgrRelation {
-    // SAFETY: the caller's promise.
+    // SAFETY: `relation` is open, so its file locator and backend number are initialized.
     unsafe {
         #[cfg(feature = "pg15")]
         return pg_sys::smgropen((*relation).rd_node, (*relation).rd_backend);
@@ -212,7 +212,7 @@ pub unsafe fn oid_list(list: *mut pg_sys::List) -> Vec<pg_sys::Oid> {
     if list.is_null() {
         return Vec::new();
     }
-    // SAFETY: the caller's promise; `elements` has `length` cells.
+    // SAFETY: `list` is a non-null OID list, whose `elements` has `length` cells.
     unsafe { (0..(*list).length as usize).map(|i| (*(*list).elements.add(i)).oid_value).collect() }
 }
 
@@ -224,13 +224,13 @@ pub unsafe fn int_list(list: *mut pg_sys::List) -> Vec<i32> {
     if list.is_null() {
         return Vec::new();
     }
-    // SAFETY: the caller's promise; `elements` has `length` cells.
+    // SAFETY: `list` is a non-null integer list, whose `elements` has `length` cells.
     unsafe { (0..(*list).length as usize).map(|i| (*(*list).elements.add(i)).int_value).collect() }
 }
 
 /// An integer list, in the current memory context.
 pub fn list_of_ints(numbers: impl IntoIterator<Item = i32>) -> *mut pg_sys::List {
-    // SAFETY: the list is empty, or was made here.
+    // SAFETY: `list` is NIL, or the integer list that the previous call returned.
     let append = |list, number| unsafe { pg_sys::lappend_int(list, number) };
     numbers.into_iter().fold(std::ptr::null_mut(), append)
 }
@@ -245,7 +245,7 @@ pub fn header_ptr(header: &pg_sys::HeapTupleHeaderData) -> pg_sys::HeapTupleHead
 /// # Safety
 /// `relation` must be open.
 pub unsafe fn attrs_valid(relation: pg_sys::Relation) -> bool {
-    // SAFETY: the caller's promise.
+    // SAFETY: `relation` is open, which pins its cache entry.
     unsafe {
         #[cfg(feature = "pg15")]
         return !(*relation).rd_indexattr.is_null();
@@ -269,12 +269,12 @@ pub unsafe fn heap_update(
     mode: *mut pg_sys::LockTupleMode::Type,
 ) -> pg_sys::TM_Result::Type {
     #[cfg(feature = "pg15")]
-    // SAFETY: the caller's promise.
+    // SAFETY: this function has the contract of `heap_update`, and passes its arguments unchanged.
     unsafe {
         pg_sys::heap_update(relation, tid, new, cid, crosscheck, wait, failure, mode)
     }
     #[cfg(not(feature = "pg15"))]
-    // SAFETY: the caller's promise.
+    // SAFETY: this function has the contract of `heap_update`; the additional output is a local.
     unsafe {
         let mut indexes = pg_sys::TU_UpdateIndexes::TU_None;
         pg_sys::heap_update(relation, tid, new, cid, crosscheck, wait, failure, mode, &mut indexes)
@@ -286,7 +286,7 @@ pub unsafe fn heap_update(
 /// # Safety
 /// `desc` must stay valid while the slice is used.
 pub unsafe fn attributes<'a>(desc: pg_sys::TupleDesc) -> &'a [pg_sys::FormData_pg_attribute] {
-    // SAFETY: the caller's promise; a descriptor is followed by `natts` attributes (on 18 behind the compact ones).
+    // SAFETY: `desc` outlives the slice, and its allocation ends with `natts` attributes (on 18, after as many compact ones).
     unsafe {
         let natts = (*desc).natts as usize;
         #[cfg(feature = "pg18")]
@@ -305,7 +305,7 @@ pub unsafe fn attributes<'a>(desc: pg_sys::TupleDesc) -> &'a [pg_sys::FormData_p
 /// # Safety
 /// `relation` must be open.
 pub unsafe fn count_update(relation: pg_sys::Relation) {
-    // SAFETY: the caller's promise.
+    // SAFETY: `relation` is open, and the function creates its counters on demand.
     unsafe {
         #[cfg(feature = "pg15")]
         pg_sys::pgstat_count_heap_update(relation, false);
@@ -319,7 +319,7 @@ pub unsafe fn count_update(relation: pg_sys::Relation) {
 /// # Safety
 /// Must be called with no buffer locked.
 pub unsafe fn conditional_wait(xid: pg_sys::TransactionId) -> bool {
-    // SAFETY: the caller's promise.
+    // SAFETY: takes only an ID. No buffer is locked, so the lock manager may be entered.
     unsafe {
         #[cfg(feature = "pg18")]
         return pg_sys::ConditionalXactLockTableWait(xid, false);
@@ -335,7 +335,7 @@ pub unsafe fn conditional_wait(xid: pg_sys::TransactionId) -> bool {
 pub unsafe fn next_sorted_datum(sort: *mut pg_sys::Tuplesortstate) -> Option<pg_sys::Datum> {
     let mut value = pg_sys::Datum::from(0usize);
     let mut null = false;
-    // SAFETY: the caller's promise.
+    // SAFETY: `sort` is a finished datum sort. The outputs are locals, and the abbreviated key is optional.
     let found = unsafe {
         #[cfg(feature = "pg15")]
         let found = pg_sys::tuplesort_getdatum(sort, true, &mut value, &mut null, std::ptr::null_mut());
@@ -352,7 +352,7 @@ pub unsafe fn next_sorted_datum(sort: *mut pg_sys::Tuplesortstate) -> Option<pg_
 /// `relation` must be open.
 #[inline]
 unsafe fn access_counts(relation: pg_sys::Relation) -> *mut pg_sys::PgStat_TableStatus {
-    // SAFETY: the caller's promise. Counters come into being with the first access, as in pgstat_should_count_relation.
+    // SAFETY: `relation` is open. pgstat_assoc_relation requires enabled statistics and no counters yet, as tested here.
     unsafe {
         if (*relation).pgstat_info.is_null() && (*relation).pgstat_enabled {
             pg_sys::pgstat_assoc_relation(relation);
@@ -366,7 +366,7 @@ unsafe fn access_counts(relation: pg_sys::Relation) -> *mut pg_sys::PgStat_Table
 /// # Safety
 /// `relation` must be open.
 pub unsafe fn count_scan(relation: pg_sys::Relation) {
-    // SAFETY: the caller's promise.
+    // SAFETY: `relation` is open, and its counters are null or local to this backend.
     unsafe {
         if let Some(info) = access_counts(relation).as_mut() {
             #[cfg(feature = "pg15")]
@@ -387,7 +387,7 @@ pub unsafe fn count_scan(relation: pg_sys::Relation) {
 /// `relation` must be open.
 #[inline]
 pub unsafe fn count_scan_rows(relation: pg_sys::Relation, rows: i64) {
-    // SAFETY: the caller's promise.
+    // SAFETY: `relation` is open, and its counters are null or local to this backend.
     unsafe {
         if let Some(info) = access_counts(relation).as_mut() {
             #[cfg(feature = "pg15")]
@@ -402,10 +402,10 @@ pub unsafe fn count_scan_rows(relation: pg_sys::Relation, rows: i64) {
     }
 }
 
-/// What tells how a table is partitioned: a letter.
+/// The type of a partitioning strategy code.
 #[cfg(feature = "pg15")]
 pub type PartitionStrategy = std::ffi::c_char;
-/// What tells how a table is partitioned: a letter.
+/// The type of a partitioning strategy code.
 #[cfg(not(feature = "pg15"))]
 pub type PartitionStrategy = pg_sys::PartitionStrategy::Type;
 
@@ -444,7 +444,7 @@ const REUSE_PAGE_LEN: usize = std::mem::offset_of!(ReusePage, is_catalog) + 1;
 pub unsafe fn log_removal(relation: pg_sys::Relation, xid: u64) {
     /// XLOG_BTREE_REUSE_PAGE
     const INFO: u8 = 0xd0;
-    // SAFETY: the caller's promise; the record's padding is zeroed, and XLogInsert copies it.
+    // SAFETY: `relation` is open, and this process may write WAL. Zeros are a valid `ReusePage`, which lives until XLogInsert has copied it.
     unsafe {
         let mut record: ReusePage = std::mem::zeroed();
         #[cfg(feature = "pg15")]
@@ -488,7 +488,7 @@ pub unsafe fn pointers<T>(list: *mut pg_sys::List) -> Vec<*mut T> {
     if list.is_null() {
         return Vec::new();
     }
-    // SAFETY: the caller's promise; `elements` has `length` cells.
+    // SAFETY: `list` is a non-null pointer list, whose `elements` has `length` cells.
     unsafe { (0..(*list).length as usize).map(|i| (*(*list).elements.add(i)).ptr_value.cast()).collect() }
 }
 
@@ -497,7 +497,7 @@ pub unsafe fn pointers<T>(list: *mut pg_sys::List) -> Vec<*mut T> {
 /// # Safety
 /// The nodes must be valid.
 pub unsafe fn list<T>(nodes: impl IntoIterator<Item = *mut T>) -> *mut pg_sys::List {
-    // SAFETY: the caller's promise.
+    // SAFETY: `list` is NIL or the result of the previous call, and `node` is only stored.
     nodes.into_iter().fold(std::ptr::null_mut(), |list, node| unsafe { pg_sys::lappend(list, node.cast()) })
 }
 
@@ -506,7 +506,7 @@ pub unsafe fn list<T>(nodes: impl IntoIterator<Item = *mut T>) -> *mut pg_sys::L
 /// # Safety
 /// Must be called inside a transaction.
 pub unsafe fn check_execute(function: pg_sys::Oid, kind: pg_sys::ObjectType::Type) {
-    // SAFETY: the caller's promise.
+    // SAFETY: catalog lookups within a transaction. A missing function raises an error before its name is needed.
     unsafe {
         #[cfg(feature = "pg15")]
         let result = pg_sys::pg_proc_aclcheck(function, pg_sys::GetUserId(), pg_sys::ACL_EXECUTE);
@@ -528,7 +528,7 @@ pub unsafe fn check_execute(function: pg_sys::Oid, kind: pg_sys::ObjectType::Typ
 /// # Safety
 /// Must be called inside a transaction.
 pub unsafe fn owns_relation(relation: pg_sys::Oid, role: pg_sys::Oid) -> bool {
-    // SAFETY: the caller's promise.
+    // SAFETY: a catalog lookup within a transaction, which raises an error for an unknown relation.
     unsafe {
         #[cfg(feature = "pg15")]
         return pg_sys::pg_class_ownercheck(relation, role);
@@ -537,13 +537,13 @@ pub unsafe fn owns_relation(relation: pg_sys::Oid, role: pg_sys::Oid) -> bool {
     }
 }
 
-/// Builds the index of a partition that belongs to one of its table. Rights are not checked.
+/// Builds the index of a partition that belongs to one of its table. Privileges are not checked.
 ///
 /// # Safety
 /// The partition must be locked, and `statement` analysed for it.
 pub unsafe fn define_partition_index(partition: pg_sys::Oid, statement: *mut pg_sys::IndexStmt, parent: pg_sys::Oid) {
     let none = pg_sys::InvalidOid;
-    // SAFETY: the caller's promise.
+    // SAFETY: `partition` is locked, and `statement` has been analyzed for its columns.
     unsafe {
         #[cfg(feature = "pg15")]
         pg_sys::DefineIndex(partition, statement, none, parent, none, false, false, true, false, true);

@@ -8,7 +8,7 @@ use crate::pg::pg_sys;
 /// # Safety
 /// `root` must be the planner's.
 pub unsafe fn group_clauses(root: *mut pg_sys::PlannerInfo) -> *mut pg_sys::List {
-    // SAFETY: the caller's promise.
+    // SAFETY: `root` is being planned, so `parse` points to its query.
     unsafe {
         #[cfg(feature = "pg15")]
         return (*(*root).parse).groupClause;
@@ -25,7 +25,7 @@ pub unsafe fn group_clauses(root: *mut pg_sys::PlannerInfo) -> *mut pg_sys::List
 /// # Safety
 /// `root` must be the planner's.
 pub unsafe fn marks_groups(root: *mut pg_sys::PlannerInfo) -> bool {
-    // SAFETY: the caller's promise.
+    // SAFETY: `root` is being planned, so `parse` points to its query.
     unsafe { cfg!(feature = "pg18") && !(*(*root).parse).groupingSets.is_null() }
 }
 
@@ -35,7 +35,7 @@ pub unsafe fn marks_groups(root: *mut pg_sys::PlannerInfo) -> bool {
 /// `expression` must be one of the query that `root` plans.
 pub unsafe fn without_group_marks(root: *mut pg_sys::PlannerInfo, expression: *mut pg_sys::Node) -> *mut pg_sys::Node {
     #[cfg(feature = "pg18")]
-    // SAFETY: the caller's promise.
+    // SAFETY: `root` is being planned, and `expression` belongs to it. The function returns a copy, and accepts null for no exceptions.
     unsafe {
         if marks_groups(root) && (*root).group_rtindex > 0 {
             let mark = pg_sys::bms_make_singleton((*root).group_rtindex);
@@ -52,7 +52,7 @@ pub unsafe fn without_group_marks(root: *mut pg_sys::PlannerInfo, expression: *m
 /// # Safety
 /// `state` must be that of a projection, and `context` its context.
 pub unsafe fn evaluate_projection(state: *mut pg_sys::ExprState, context: *mut pg_sys::ExprContext) {
-    // SAFETY: the caller's promise.
+    // SAFETY: `state` was compiled for `context`. On 18 a projection ends with EEOP_DONE_NO_RETURN, which never writes the null flag.
     unsafe {
         let old = pg_sys::MemoryContextSwitchTo((*context).ecxt_per_tuple_memory);
         let mut null = false;
@@ -75,7 +75,7 @@ pub unsafe fn disabled_nodes(plan: *mut pg_sys::Plan) -> i32 {
         let _ = plan;
         0
     }
-    // SAFETY: the caller's promise.
+    // SAFETY: `plan` is a valid node, and every plan type begins with these fields.
     #[cfg(feature = "pg18")]
     unsafe {
         (*plan).disabled_nodes
@@ -119,7 +119,7 @@ pub unsafe fn visit_plan_states(root: *mut pg_sys::PlanState, mut visit: impl Fn
         }
     }
     let mut visit: &mut dyn FnMut(*mut pg_sys::PlanState) = &mut visit;
-    // SAFETY: the caller's promise.
+    // SAFETY: `root` is an initialized plan state, and the context points to `visit`, which has the type that `step` expects and outlives the walk.
     unsafe {
         if !root.is_null() {
             step(root, (&raw mut visit).cast());
@@ -140,7 +140,7 @@ fn has_no_child_but_outer(node: &pg_sys::PlanState) -> bool {
 /// # Safety
 /// `out` must be valid.
 pub unsafe fn explains_tables(out: *mut pg_sys::ExplainState) -> bool {
-    // SAFETY: the caller's promise.
+    // SAFETY: `out` is the state of a running EXPLAIN, whose range table is NIL or a list.
     unsafe {
         #[cfg(not(feature = "pg18"))]
         let tables = pg_sys::list_length((*out).rtable);

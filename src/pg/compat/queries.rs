@@ -20,7 +20,7 @@ use std::ffi::c_void;
 pub unsafe fn take_nulling_joins(node: *mut pg_sys::Node, from: *mut pg_sys::Node) {
     #[cfg(feature = "pg15")]
     let _ = (node, from);
-    // SAFETY: the caller's promise; each node has the type that its tag says.
+    // SAFETY: `node` and `from` have the same type, which the tag identifies. The set is copied, not shared.
     #[cfg(not(feature = "pg15"))]
     unsafe {
         match (*node).type_ {
@@ -44,21 +44,21 @@ pub unsafe fn take_nulling_joins(node: *mut pg_sys::Node, from: *mut pg_sys::Nod
 pub unsafe fn add_nulling_join(column: *mut pg_sys::Var, join: i32) {
     #[cfg(feature = "pg15")]
     let _ = (column, join);
-    // SAFETY: the caller's promise.
+    // SAFETY: `column` is a valid Var, whose set is null or palloc'd, and is replaced by the result.
     #[cfg(not(feature = "pg15"))]
     unsafe {
         (*column).varnullingrels = pg_sys::bms_add_member((*column).varnullingrels, join);
     }
 }
 
-/// Has rights checked for a table of a query that was copied from another one, as they are there. Up to 15 the table says which, itself.
+/// Copies the privilege check of a table to another query. In 15 it is part of the range table entry.
 ///
 /// # Safety
 /// `entry` must be the only table of `to`, and a copy of one of `from`.
 pub unsafe fn copy_permissions(from: *mut pg_sys::Query, entry: *mut pg_sys::RangeTblEntry, to: *mut pg_sys::Query) {
     #[cfg(feature = "pg15")]
     let _ = (from, entry, to);
-    // SAFETY: the caller's promise; the list holds what its name says.
+    // SAFETY: both queries and `entry` are valid. `rteperminfos` holds `RTEPermissionInfo` nodes, and the index is checked.
     #[cfg(not(feature = "pg15"))]
     unsafe {
         let number = (*entry).perminfoindex.checked_sub(1).unwrap_or(u32::MAX) as usize;
@@ -71,12 +71,12 @@ pub unsafe fn copy_permissions(from: *mut pg_sys::Query, entry: *mut pg_sys::Ran
     }
 }
 
-/// Before a table of a query is replaced by a partition with the same columns: the rights that it needs stay with a copy that nothing refers to.
+/// Before a table of a query is replaced by a partition with the same columns: the privileges that it needs stay with a copy that nothing refers to.
 ///
 /// # Safety
 /// `entry` must be a table of the analysed query.
 pub unsafe fn leave_permissions(query: *mut pg_sys::Query, entry: *mut pg_sys::RangeTblEntry, partition: pg_sys::Oid) {
-    // SAFETY: the caller's promise; from 16 on such a table has an entry in the list of rights.
+    // SAFETY: `entry` is a table of the analyzed `query`, so from 16 on its `perminfoindex` is a position in `rteperminfos`.
     unsafe {
         let table = pg_sys::copyObjectImpl(entry.cast()).cast::<pg_sys::RangeTblEntry>();
         (*table).inh = false;
@@ -95,12 +95,12 @@ pub unsafe fn leave_permissions(query: *mut pg_sys::Query, entry: *mut pg_sys::R
     }
 }
 
-/// Has no rights asked for on a table of a plan.
+/// Disables the privilege check of a table in a plan.
 ///
 /// # Safety
-/// `entry` must be a table of the plan for which rights are noted.
+/// `entry` must be a table of the plan for which privileges are noted.
 pub unsafe fn waive_permissions(plan: *mut pg_sys::PlannedStmt, entry: *mut pg_sys::RangeTblEntry) {
-    // SAFETY: the caller's promise. From 16 on something has to be required, so that is done of who has all rights.
+    // SAFETY: `entry` has permission information, so its index is within `permInfos`. From 16 on the required privileges must not be empty, hence the superuser.
     unsafe {
         #[cfg(feature = "pg15")]
         {
@@ -115,12 +115,12 @@ pub unsafe fn waive_permissions(plan: *mut pg_sys::PlannedStmt, entry: *mut pg_s
     }
 }
 
-/// Whose rights a table of a query needs: those of the owner of the view that names it. Invalid for the current user's.
+/// The role whose privileges are checked: the owner of the view that names the table. Invalid for the current user.
 ///
 /// # Safety
 /// `entry` must be a table of the analysed query.
 pub unsafe fn rights_of(query: *const pg_sys::Query, entry: *const pg_sys::RangeTblEntry) -> pg_sys::Oid {
-    // SAFETY: the caller's promise; the list holds what its name says.
+    // SAFETY: `entry` belongs to the valid `query`. `rteperminfos` holds `RTEPermissionInfo` nodes, and the index is checked.
     unsafe {
         #[cfg(feature = "pg15")]
         return if query.is_null() { pg_sys::InvalidOid } else { (*entry).checkAsUser };
@@ -133,12 +133,12 @@ pub unsafe fn rights_of(query: *const pg_sys::Query, entry: *const pg_sys::Range
     }
 }
 
-/// Whose rights a table is read with: the owner's of the view that names it. Invalid for the current user's.
+/// The role whose privileges are checked: the owner of the view that names the table. Invalid for the current user.
 ///
 /// # Safety
 /// Both must belong to the same base relation, which is being planned.
 pub unsafe fn reader(rel: *mut pg_sys::RelOptInfo, entry: *mut pg_sys::RangeTblEntry) -> pg_sys::Oid {
-    // SAFETY: the caller's promise.
+    // SAFETY: `rel` and `entry` describe a base relation, and live until planning ends.
     unsafe {
         #[cfg(feature = "pg15")]
         return if rel.is_null() { pg_sys::InvalidOid } else { (*entry).checkAsUser };
@@ -166,7 +166,7 @@ fn declared(change: Mutator) -> Option<Mutator> {
 /// # Safety
 /// `node` must be an expression.
 pub unsafe fn mutate_expression(node: *mut pg_sys::Node, change: Mutator, context: *mut c_void) -> *mut pg_sys::Node {
-    // SAFETY: the caller's promise.
+    // SAFETY: `node` is an expression tree. PostgreSQL passes `context` to `change` without reading it.
     unsafe { expression_tree_mutator(node, declared(change), context) }
 }
 
@@ -175,7 +175,7 @@ pub unsafe fn mutate_expression(node: *mut pg_sys::Node, change: Mutator, contex
 /// # Safety
 /// `query` must be valid.
 pub unsafe fn mutate_query(query: *mut pg_sys::Query, change: Mutator, context: *mut c_void) -> *mut pg_sys::Query {
-    // SAFETY: the caller's promise.
+    // SAFETY: `query` is a valid tree. PostgreSQL passes `context` to `change` without reading it.
     unsafe { query_tree_mutator(query, declared(change), context, 0) }
 }
 
@@ -184,7 +184,7 @@ pub unsafe fn mutate_query(query: *mut pg_sys::Query, change: Mutator, context: 
 /// # Safety
 /// `columns` must be columns of a base relation, before it is joined.
 pub unsafe fn need_at_top(root: *mut pg_sys::PlannerInfo, columns: *mut pg_sys::List) {
-    // SAFETY: the caller's promise.
+    // SAFETY: `columns` are Vars of a base relation of `root`, whose target list can grow until it is joined.
     unsafe {
         let top = pg_sys::bms_make_singleton(0);
         #[cfg(feature = "pg15")]
@@ -200,7 +200,7 @@ pub unsafe fn need_at_top(root: *mut pg_sys::PlannerInfo, columns: *mut pg_sys::
 /// `column` must be valid.
 pub unsafe fn is_old_value(column: *const pg_sys::Var) -> bool {
     #[cfg(feature = "pg18")]
-    // SAFETY: the caller's promise.
+    // SAFETY: `column` points to a valid Var, which is only read.
     return unsafe { (*column).varreturningtype } == pg_sys::VarReturningType::VAR_RETURNING_OLD;
     #[cfg(not(feature = "pg18"))]
     return column.is_null();

@@ -12,21 +12,21 @@ pub fn set_current_xact_test(
     ops.is_current_xact_tuple = Some(test);
 }
 
-/// Builds all indexes of a table anew.
+/// Rebuilds all indexes of a table.
 ///
 /// # Safety
-/// The table must be locked against everybody else, and not open in this session.
+/// The table must be locked exclusively, and not open in this session.
 pub unsafe fn reindex_table(table: pg_sys::Oid) {
-    // SAFETY: the caller's promise.
+    // SAFETY: the table is locked exclusively and not in use. The statement is optional, and the parameters outlive the call.
     unsafe { pg_sys::reindex_relation(std::ptr::null(), table, 0, &pg_sys::ReindexParams::default()) };
 }
 
-/// Builds an index anew.
+/// Rebuilds an index.
 ///
 /// # Safety
 /// The index must be one that is ready, its table locked in share mode and it exclusively, and it must not be open in this session.
 pub unsafe fn reindex(index: pg_sys::Oid, persistence: std::ffi::c_char) {
-    // SAFETY: the caller's promise; without a statement event triggers hear nothing.
+    // SAFETY: the index and its table are locked, and the index is not in use. A null statement only skips event triggers.
     unsafe { pg_sys::reindex_index(std::ptr::null(), index, true, persistence, &pg_sys::ReindexParams::default()) }
 }
 
@@ -92,11 +92,11 @@ pub fn snapshots_expire() -> bool {
     false
 }
 
-/// The actions of a MERGE on a partition: for rows that have a partner, for those that have none, and for partners without a row.
+/// A partition's MERGE actions: MATCHED, NOT MATCHED BY SOURCE, and NOT MATCHED BY TARGET.
 ///
 /// # Safety
 /// `partition` must belong to a MERGE that has begun.
 pub unsafe fn merge_actions(partition: *const pg_sys::ResultRelInfo) -> [*mut pg_sys::List; 3] {
-    // SAFETY: the caller's promise.
+    // SAFETY: `partition` belongs to a running MERGE, which has initialized its action lists.
     unsafe { (*partition).ri_MergeActions }
 }

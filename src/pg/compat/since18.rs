@@ -14,19 +14,19 @@ pub unsafe fn index_beginscan(
     snapshot: pg_sys::Snapshot,
     keys: i32,
 ) -> pg_sys::IndexScanDesc {
-    // SAFETY: the caller's promise.
+    // SAFETY: both relations are open, and `snapshot` outlives the scan, as `index_beginscan` requires.
     unsafe { pg_sys::index_beginscan(table, index, snapshot, std::ptr::null_mut(), keys, 0) }
 }
 
-/// What says which of the plans of an Append are needed; null if all are.
+/// The run-time pruning information of an Append, or null.
 ///
 /// # Safety
 /// Both must be valid, and the one be part of the other.
 pub unsafe fn pruning(plan: *mut pg_sys::PlannedStmt, append: *mut pg_sys::Append) -> *mut pg_sys::PartitionPruneInfo {
-    // SAFETY: the caller's promise.
+    // SAFETY: `append` is a valid plan node, which is only read.
     match unsafe { (*append).part_prune_index } {
         ..0 => std::ptr::null_mut(),
-        // SAFETY: as above.
+        // SAFETY: `append` belongs to `plan`, so a non-negative index is within `partPruneInfos`.
         place => unsafe { pg_sys::list_nth((*plan).partPruneInfos, place).cast() },
     }
 }
@@ -36,7 +36,7 @@ pub unsafe fn pruning(plan: *mut pg_sys::PlannedStmt, append: *mut pg_sys::Appen
 /// # Safety
 /// Both must be valid.
 pub unsafe fn init_parallel_scan(relation: pg_sys::Relation, shared: *mut pg_sys::ParallelTableScanDescData) {
-    // SAFETY: the caller's promise.
+    // SAFETY: `relation` is open, and `shared` is a valid descriptor that no worker uses yet.
     unsafe {
         (*shared).phs_locator = (*relation).rd_locator;
         (*shared).phs_syncscan = false;
@@ -58,7 +58,7 @@ struct LocaleFront {
 }
 
 crate::pg::ffi::externs::guarded! {
-    /// Stores a table anew, and closes it (commands/cluster.h).
+    /// Rewrites a table, and closes it (commands/cluster.h).
     fn cluster_rel(table: pg_sys::Relation, index: pg_sys::Oid, options: *const u32);
     /// Makes an entry of pg_constraint (catalog/pg_constraint.h).
     fn CreateConstraintEntry(
@@ -105,7 +105,7 @@ crate::pg::ffi::externs::guarded! {
 /// # Safety
 /// Must be called inside a transaction.
 pub unsafe fn collation_is_c(collation: pg_sys::Oid) -> bool {
-    // SAFETY: the caller's promise; the locale starts with these fields.
+    // SAFETY: a catalog lookup within a transaction. The locale is cached for the session, and begins with the fields of `LocaleFront`.
     unsafe {
         pg_newlocale_from_collation(collation).cast::<LocaleFront>().as_ref().is_some_and(|locale| locale.collate_is_c)
     }
@@ -120,7 +120,7 @@ pub unsafe fn form_minimal_tuple(
     values: *mut pg_sys::Datum,
     nulls: *mut bool,
 ) -> pg_sys::MinimalTuple {
-    // SAFETY: the caller's promise; nothing in front of the row.
+    // SAFETY: `values` and `nulls` have an element for each column of `desc`.
     unsafe { pg_sys::heap_form_minimal_tuple(desc, values, nulls, 0) }
 }
 
@@ -131,7 +131,7 @@ pub unsafe fn form_minimal_tuple(
 pub unsafe fn create_foreign_key(key: &ForeignKey, partition: pg_sys::Oid, columns: &[i16]) -> pg_sys::Oid {
     let count = columns.len() as c_int;
     let [update, delete, match_type] = key.letters;
-    // SAFETY: the caller's promise; the lists have as many entries as is said.
+    // SAFETY: both tables are locked. `columns` and the key's column and operator arrays have `count` elements, and the null arguments are optional.
     unsafe {
         CreateConstraintEntry(
             key.name.as_ptr(),
@@ -184,7 +184,7 @@ pub fn forget_pages(form: &mut pg_sys::FormData_pg_class) {
 /// # Safety
 /// `query` must have started, and not have run.
 pub unsafe fn run_executor(query: *mut pg_sys::QueryDesc) {
-    // SAFETY: the caller's promise.
+    // SAFETY: ExecutorStart has initialized `query`, and this is its only run.
     unsafe { pg_sys::ExecutorRun(query, pg_sys::ScanDirection::ForwardScanDirection, 0) }
 }
 
@@ -194,7 +194,7 @@ pub unsafe fn run_executor(query: *mut pg_sys::QueryDesc) {
 /// `portal` must be valid and started.
 pub unsafe fn run_portal(portal: pg_sys::Portal) {
     let all = core::ffi::c_long::MAX;
-    // SAFETY: the caller's promise; the receiver that takes nothing is constant.
+    // SAFETY: `portal` has been started. The DestNone receiver is static, and the completion tag is optional.
     unsafe {
         let nowhere = pg_sys::CreateDestReceiver(pg_sys::CommandDest::DestNone);
         pg_sys::PortalRun(portal, all, true, nowhere, nowhere, std::ptr::null_mut());
@@ -206,19 +206,19 @@ pub unsafe fn run_portal(portal: pg_sys::Portal) {
 /// # Safety
 /// No lightweight lock may be held.
 pub unsafe fn vacuum_delay_point() {
-    // SAFETY: the caller's promise.
+    // SAFETY: no LWLock is held, so the process may sleep or raise an error.
     unsafe { pg_sys::vacuum_delay_point(false) }
 }
 
-/// Stores the rows of a table anew, as VACUUM FULL does. Nobody may have it open.
+/// Rewrites a table, as VACUUM FULL does. It must not be open.
 pub fn rewrite(table: pg_sys::Oid) {
-    // SAFETY: within a transaction that has an active snapshot; without options, which are one number.
+    // SAFETY: callers have a transaction and an active snapshot. `ClusterParams` consists of one 32-bit word of flags.
     unsafe { cluster_rel(pg_sys::table_open(table, pg_sys::AccessExclusiveLock as i32), pg_sys::InvalidOid, &0) }
 }
 
 /// Counts a search of an index for EXPLAIN.
 pub fn count_search(scan: &mut pg_sys::IndexScanDescData) {
-    // SAFETY: null, or what the node that has begun the scan keeps as long as that.
+    // SAFETY: `instrument` is null, or points into the plan node that owns the scan.
     if let Some(counts) = unsafe { scan.instrument.as_mut() } {
         counts.nsearches += 1;
     }

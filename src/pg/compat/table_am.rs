@@ -2,14 +2,17 @@
 
 use pgrx::pg_guard;
 
-use crate::pg::pg_sys::*;
+use crate::pg::pg_sys::{
+    self, BlockNumber, BufferAccessStrategy, CommandId, ItemPointer, LockTupleMode, MultiXactId, OffsetNumber,
+    Relation, Snapshot, TBMIterateResult, TM_FailureData, TM_Result, TableScanDesc, TransactionId, TupleTableSlot,
+};
 
 /// The callbacks in one form.
 pub trait Versioned {
     /// `tuple_update`; every index gets a new entry.
     ///
     /// # Safety
-    /// Core's arguments.
+    /// The arguments must be those that PostgreSQL has passed to this callback.
     unsafe fn update(
         relation: Relation,
         item: ItemPointer,
@@ -24,7 +27,7 @@ pub trait Versioned {
     /// `relation_set_new_filenode`, `relation_set_new_filelocator`.
     ///
     /// # Safety
-    /// Core's arguments.
+    /// The arguments must be those that PostgreSQL has passed to this callback.
     unsafe fn set_new_file(
         relation: Relation,
         locator: *const super::Locator,
@@ -47,7 +50,7 @@ pub trait Versioned {
 }
 
 /// Sets the callbacks.
-pub fn install<T: Versioned>(routine: &mut TableAmRoutine) {
+pub fn install<T: Versioned>(routine: &mut pg_sys::TableAmRoutine) {
     routine.tuple_update = Some(tuple_update::<T>);
     routine.scan_analyze_next_block = Some(analyze_next_block::<T>);
     #[cfg(feature = "pg15")]
@@ -70,9 +73,9 @@ type UpdateIndexes = bool;
 #[cfg(feature = "pg15")]
 const ALL_INDEXES: UpdateIndexes = true;
 #[cfg(not(feature = "pg15"))]
-type UpdateIndexes = TU_UpdateIndexes::Type;
+type UpdateIndexes = pg_sys::TU_UpdateIndexes::Type;
 #[cfg(not(feature = "pg15"))]
-const ALL_INDEXES: UpdateIndexes = TU_UpdateIndexes::TU_All;
+const ALL_INDEXES: UpdateIndexes = pg_sys::TU_UpdateIndexes::TU_All;
 
 #[pg_guard]
 unsafe extern "C-unwind" fn tuple_update<T: Versioned>(
@@ -87,7 +90,7 @@ unsafe extern "C-unwind" fn tuple_update<T: Versioned>(
     mode: *mut LockTupleMode::Type,
     indexes: *mut UpdateIndexes,
 ) -> TM_Result::Type {
-    // SAFETY: core's arguments.
+    // SAFETY: `table_tuple_update` passes an open relation, a filled slot and writable outputs, including `indexes`.
     unsafe {
         *indexes = ALL_INDEXES;
         T::update(relation, item, new, cid, crosscheck, wait, failure, mode)
@@ -102,7 +105,7 @@ unsafe extern "C-unwind" fn set_new_file<T: Versioned>(
     freeze: *mut TransactionId,
     minmulti: *mut MultiXactId,
 ) {
-    // SAFETY: core's arguments.
+    // SAFETY: PostgreSQL passes an open relation, its new locator and two writable horizons, all valid during the call.
     unsafe { T::set_new_file(relation, locator, persistence, freeze, minmulti) }
 }
 
@@ -113,7 +116,7 @@ unsafe extern "C-unwind" fn analyze_next_block<T: Versioned>(
     block: BlockNumber,
     _strategy: BufferAccessStrategy,
 ) -> bool {
-    // SAFETY: core's arguments.
+    // SAFETY: ANALYZE passes the scan that it has begun with this access method.
     unsafe { T::load_block(desc, block, None) };
     // A block without rows has its share of the dead ones, too.
     true
@@ -121,12 +124,15 @@ unsafe extern "C-unwind" fn analyze_next_block<T: Versioned>(
 
 #[cfg(not(any(feature = "pg15", feature = "pg16")))]
 #[pg_guard]
-unsafe extern "C-unwind" fn analyze_next_block<T: Versioned>(desc: TableScanDesc, stream: *mut ReadStream) -> bool {
-    // SAFETY: core's arguments; the stream only tells which blocks the sample has, nothing is read through it.
+unsafe extern "C-unwind" fn analyze_next_block<T: Versioned>(
+    desc: TableScanDesc,
+    stream: *mut pg_sys::ReadStream,
+) -> bool {
+    // SAFETY: ANALYZE passes its open scan and stream. The stream only yields block numbers, so no virtual block is read.
     unsafe {
         let mut strategy = std::ptr::null_mut();
         let block = read_stream_next_block(stream, &mut strategy);
-        if block == InvalidBlockNumber {
+        if block == pg_sys::InvalidBlockNumber {
             return false;
         }
         T::load_block(desc, block, None);
@@ -137,13 +143,13 @@ unsafe extern "C-unwind" fn analyze_next_block<T: Versioned>(desc: TableScanDesc
 #[cfg(not(any(feature = "pg15", feature = "pg16")))]
 crate::pg::ffi::externs::guarded! {
     /// The next block that a stream would read (storage/read_stream.h).
-    fn read_stream_next_block(stream: *mut ReadStream, strategy: *mut BufferAccessStrategy) -> BlockNumber;
+    fn read_stream_next_block(stream: *mut pg_sys::ReadStream, strategy: *mut BufferAccessStrategy) -> BlockNumber;
 }
 
 #[cfg(not(feature = "pg18"))]
 #[pg_guard]
 unsafe extern "C-unwind" fn bitmap_next_block<T: Versioned>(desc: TableScanDesc, page: *mut TBMIterateResult) -> bool {
-    // SAFETY: core's arguments; an exact page lists its offsets.
+    // SAFETY: the executor passes its open scan and the current bitmap page, which has `ntuples` offsets unless that is negative.
     unsafe {
         let exact = usize::try_from((*page).ntuples).ok().map(|count| (*page).offsets.as_slice(count));
         T::load_block(desc, (*page).blockno, exact)
@@ -157,7 +163,7 @@ unsafe extern "C-unwind" fn bitmap_next_tuple<T: Versioned>(
     _page: *mut TBMIterateResult,
     slot: *mut TupleTableSlot,
 ) -> bool {
-    // SAFETY: core's arguments.
+    // SAFETY: the executor passes its open scan and a slot of the scanned table.
     unsafe { T::next_in_block(desc, slot) }
 }
 
@@ -174,11 +180,11 @@ unsafe extern "C-unwind" fn bitmap_next_tuple<T: Versioned>(
     lossy_pages: *mut u64,
     exact_pages: *mut u64,
 ) -> bool {
-    // SAFETY: core's arguments; core keeps the iterator in the scan.
+    // SAFETY: the executor passes an open bitmap scan with its iterator, a slot of the table and writable outputs. `offsets` is passed with its length.
     unsafe {
         while !T::next_in_block(desc, slot) {
             let mut page = TBMIterateResult::default();
-            if !tbm_iterate(&raw mut (*desc).st.rs_tbmiterator, &mut page) {
+            if !pg_sys::tbm_iterate(&raw mut (*desc).st.rs_tbmiterator, &mut page) {
                 return false;
             }
             *recheck = page.recheck;
@@ -188,7 +194,7 @@ unsafe extern "C-unwind" fn bitmap_next_tuple<T: Versioned>(
             } else {
                 *exact_pages += 1;
                 let mut offsets = [0; MAX_OFFSETS];
-                let count = tbm_extract_page_tuple(&mut page, offsets.as_mut_ptr(), offsets.len() as u32);
+                let count = pg_sys::tbm_extract_page_tuple(&mut page, offsets.as_mut_ptr(), offsets.len() as u32);
                 T::load_block(desc, page.blockno, Some(&offsets[..count.max(0) as usize]));
             }
         }

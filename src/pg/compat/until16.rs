@@ -9,28 +9,28 @@ pub fn set_current_xact_test(
 ) {
 }
 
-/// Builds all indexes of a table anew.
+/// Rebuilds all indexes of a table.
 ///
 /// # Safety
-/// The table must be locked against everybody else, and not open in this session.
+/// The table must be locked exclusively, and not open in this session.
 pub unsafe fn reindex_table(table: pg_sys::Oid) {
-    // SAFETY: the caller's promise.
+    // SAFETY: the table is locked exclusively and not in use, and the parameters outlive the call.
     unsafe { pg_sys::reindex_relation(table, 0, &mut pg_sys::ReindexParams::default()) };
 }
 
-/// Builds an index anew.
+/// Rebuilds an index.
 ///
 /// # Safety
 /// The index must be one that is ready, its table locked in share mode and it exclusively, and it must not be open in this session.
 pub unsafe fn reindex(index: pg_sys::Oid, persistence: std::ffi::c_char) {
-    // SAFETY: the caller's promise.
+    // SAFETY: the index and its table are locked, the index is not in use, and the parameters outlive the call.
     unsafe { pg_sys::reindex_index(index, true, persistence, &mut pg_sys::ReindexParams::default()) }
 }
 
 /// ANALYZE prefetches blocks of the main fork, which a columnar table does not have; beyond the first gigabyte of virtual
 /// blocks that is an error. In an autovacuum worker nobody but ANALYZE and VACUUM loses by prefetching nothing.
 pub fn avoid_prefetch_in_autovacuum() {
-    // SAFETY: a plain test and a plain variable of this process.
+    // SAFETY: only the main thread uses the setting, and 0 is within its range.
     unsafe {
         if is_autovacuum_worker() {
             pg_sys::maintenance_io_concurrency = 0;
@@ -41,7 +41,7 @@ pub fn avoid_prefetch_in_autovacuum() {
 /// # Safety
 /// None beyond running in a backend.
 unsafe fn is_autovacuum_worker() -> bool {
-    // SAFETY: reads a variable of this process.
+    // SAFETY: set once when the process starts.
     unsafe { pg_sys::MyBackendType == pg_sys::BackendType::B_AUTOVAC_WORKER }
 }
 
@@ -49,7 +49,7 @@ static SAVED_CONCURRENCY: std::sync::atomic::AtomicI32 = std::sync::atomic::Atom
 
 /// Stops prefetching until [`restore_prefetch`], for the reason that [`avoid_prefetch_in_autovacuum`] gives.
 pub fn stop_prefetch() {
-    // SAFETY: a plain variable of this process.
+    // SAFETY: only the main thread uses the setting, and 0 is within its range.
     unsafe {
         let previous = pg_sys::maintenance_io_concurrency;
         if SAVED_CONCURRENCY.load(std::sync::atomic::Ordering::Relaxed) < 0 {
@@ -63,7 +63,7 @@ pub fn stop_prefetch() {
 pub fn restore_prefetch() {
     let saved = SAVED_CONCURRENCY.swap(-1, std::sync::atomic::Ordering::Relaxed);
     if saved >= 0 {
-        // SAFETY: a plain variable of this process.
+        // SAFETY: only the main thread uses the setting, and `saved` is its earlier value.
         unsafe { pg_sys::maintenance_io_concurrency = saved };
     }
 }
@@ -81,11 +81,11 @@ pub fn snapshots_expire() -> bool {
     unsafe { pg_sys::old_snapshot_threshold >= 0 }
 }
 
-/// The actions of a MERGE on a partition: for rows that have a partner, for those that have none, and for partners without a row.
+/// A partition's MERGE actions: MATCHED, NOT MATCHED BY SOURCE, and NOT MATCHED BY TARGET.
 ///
 /// # Safety
 /// `partition` must belong to a MERGE that has begun.
 pub unsafe fn merge_actions(partition: *const pg_sys::ResultRelInfo) -> [*mut pg_sys::List; 3] {
-    // SAFETY: the caller's promise.
+    // SAFETY: `partition` belongs to a running MERGE, which has initialized its action lists.
     unsafe { [(*partition).ri_matchedMergeAction, std::ptr::null_mut(), (*partition).ri_notMatchedMergeAction] }
 }

@@ -14,16 +14,16 @@ pub unsafe fn index_beginscan(
     snapshot: pg_sys::Snapshot,
     keys: i32,
 ) -> pg_sys::IndexScanDesc {
-    // SAFETY: the caller's promise.
+    // SAFETY: both relations are open, and `snapshot` outlives the scan, as `index_beginscan` requires.
     unsafe { pg_sys::index_beginscan(table, index, snapshot, keys, 0) }
 }
 
-/// What says which of the plans of an Append are needed; null if all are.
+/// The run-time pruning information of an Append, or null.
 ///
 /// # Safety
 /// Both must be valid.
 pub unsafe fn pruning(_plan: *mut pg_sys::PlannedStmt, append: *mut pg_sys::Append) -> *mut pg_sys::PartitionPruneInfo {
-    // SAFETY: the caller's promise.
+    // SAFETY: `append` is a valid plan node, which is only read.
     unsafe { (*append).part_prune_info }
 }
 
@@ -32,7 +32,7 @@ pub unsafe fn pruning(_plan: *mut pg_sys::PlannedStmt, append: *mut pg_sys::Appe
 /// # Safety
 /// Both must be valid.
 pub unsafe fn init_parallel_scan(relation: pg_sys::Relation, shared: *mut pg_sys::ParallelTableScanDescData) {
-    // SAFETY: the caller's promise.
+    // SAFETY: `relation` is open, and `shared` is a valid descriptor that no worker uses yet.
     unsafe {
         (*shared).phs_relid = (*relation).rd_id;
         (*shared).phs_syncscan = false;
@@ -44,12 +44,12 @@ pub unsafe fn init_parallel_scan(relation: pg_sys::Relation, shared: *mut pg_sys
 /// # Safety
 /// `scan` must be valid.
 pub unsafe fn stop_bitmap_prefetch(scan: *mut pg_sys::BitmapHeapScanState) {
-    // SAFETY: the caller's promise.
+    // SAFETY: `scan` is a valid node, and 0 is the value that `effective_io_concurrency = 0` gives it.
     unsafe { (*scan).prefetch_maximum = 0 };
 }
 
 crate::pg::ffi::externs::guarded! {
-    /// Stores a table anew (commands/cluster.h).
+    /// Rewrites a table (commands/cluster.h).
     fn cluster_rel(table: pg_sys::Oid, index: pg_sys::Oid, options: *const u32);
     /// Makes an entry of pg_constraint (catalog/pg_constraint.h).
     fn CreateConstraintEntry(
@@ -94,7 +94,7 @@ crate::pg::ffi::externs::guarded! {
 /// # Safety
 /// Must be called inside a transaction.
 pub unsafe fn collation_is_c(collation: pg_sys::Oid) -> bool {
-    // SAFETY: the caller's promise.
+    // SAFETY: a catalog lookup within a transaction, which raises an error for an unknown collation.
     unsafe { lc_collate_is_c(collation) }
 }
 
@@ -107,7 +107,7 @@ pub unsafe fn form_minimal_tuple(
     values: *mut pg_sys::Datum,
     nulls: *mut bool,
 ) -> pg_sys::MinimalTuple {
-    // SAFETY: the caller's promise.
+    // SAFETY: `values` and `nulls` have an element for each column of `desc`.
     unsafe { pg_sys::heap_form_minimal_tuple(desc, values, nulls) }
 }
 
@@ -120,7 +120,7 @@ pub unsafe fn create_foreign_key(key: &ForeignKey, partition: pg_sys::Oid, colum
     let [update, delete, match_type] = key.letters;
     // 18 brought constraints that are not enforced, and those of periods.
     debug_assert!(key.enforced && !key.period);
-    // SAFETY: the caller's promise; the lists have as many entries as is said.
+    // SAFETY: both tables are locked. `columns` and the key's column and operator arrays have `count` elements, and the null arguments are optional.
     unsafe {
         CreateConstraintEntry(
             key.name.as_ptr(),
@@ -170,7 +170,7 @@ pub fn forget_pages(form: &mut pg_sys::FormData_pg_class) {
 /// # Safety
 /// `query` must have started, and not have run.
 pub unsafe fn run_executor(query: *mut pg_sys::QueryDesc) {
-    // SAFETY: the caller's promise.
+    // SAFETY: ExecutorStart has initialized `query`, and this is its only run.
     unsafe { pg_sys::ExecutorRun(query, pg_sys::ScanDirection::ForwardScanDirection, 0, true) }
 }
 
@@ -180,7 +180,7 @@ pub unsafe fn run_executor(query: *mut pg_sys::QueryDesc) {
 /// `portal` must be valid and started.
 pub unsafe fn run_portal(portal: pg_sys::Portal) {
     let all = core::ffi::c_long::MAX;
-    // SAFETY: the caller's promise; the receiver that takes nothing is constant.
+    // SAFETY: `portal` has been started. The DestNone receiver is static, and the completion tag is optional.
     unsafe {
         let nowhere = pg_sys::CreateDestReceiver(pg_sys::CommandDest::DestNone);
         pg_sys::PortalRun(portal, all, true, true, nowhere, nowhere, std::ptr::null_mut());
@@ -192,13 +192,13 @@ pub unsafe fn run_portal(portal: pg_sys::Portal) {
 /// # Safety
 /// No lightweight lock may be held.
 pub unsafe fn vacuum_delay_point() {
-    // SAFETY: the caller's promise.
+    // SAFETY: no LWLock is held, so the process may sleep or raise an error.
     unsafe { pg_sys::vacuum_delay_point() }
 }
 
-/// Stores the rows of a table anew, as VACUUM FULL does. Nobody may have it open.
+/// Rewrites a table, as VACUUM FULL does. It must not be open.
 pub fn rewrite(table: pg_sys::Oid) {
-    // SAFETY: within a transaction that has an active snapshot; without options, which are one number.
+    // SAFETY: callers have a transaction and an active snapshot. `ClusterParams` consists of one 32-bit word of flags.
     unsafe { cluster_rel(table, pg_sys::InvalidOid, &0) }
 }
 

@@ -13,7 +13,7 @@ pub unsafe fn update_relstats(
     has_index: bool,
     frozen: pg_sys::TransactionId,
 ) {
-    // SAFETY: the caller's promise.
+    // SAFETY: `relation` is open, the transaction may write pg_class, and both outputs are locals.
     unsafe {
         let multi = if frozen == pg_sys::InvalidTransactionId {
             pg_sys::MultiXactId::from(0u32)
@@ -56,7 +56,7 @@ pub unsafe fn update_relstats(
 /// # Safety
 /// `relation` must be open.
 pub unsafe fn report_vacuum(relation: pg_sys::Relation, live: i64, dead: i64, started: i64) {
-    // SAFETY: the caller's promise.
+    // SAFETY: `relation` is open, and only its OID is passed on.
     unsafe {
         #[cfg(feature = "pg18")]
         pg_sys::pgstat_report_vacuum((*relation).rd_id, false, live, dead, started);
@@ -68,7 +68,7 @@ pub unsafe fn report_vacuum(relation: pg_sys::Relation, live: i64, dead: i64, st
     }
 }
 
-/// What an index's VACUUM callbacks are told.
+/// The argument of an index's VACUUM callbacks.
 ///
 /// # Safety
 /// Both relations must be open.

@@ -12,12 +12,12 @@ pub const USER_TIMEOUT: c_int = 12;
 #[cfg(not(any(feature = "pg15", feature = "pg16")))]
 pub const USER_TIMEOUT: c_int = 13;
 
-/// What a session shows of itself, by its place among those that there are, from 1 on; null if there is none.
+/// A backend's status entry, by its index from 1; null if there is none.
 ///
 /// # Safety
 /// Within a transaction, whose memory the result is in.
 pub unsafe fn session_status(place: c_int) -> *const pg_sys::PgBackendStatus {
-    // SAFETY: the caller's promise; the first field of the local status is what the session shows.
+    // SAFETY: the transaction owns the status snapshot, and the function checks the index. `LocalPgBackendStatus` begins with a `PgBackendStatus`.
     unsafe {
         #[cfg(feature = "pg15")]
         return pg_sys::pgstat_fetch_stat_local_beentry(place).cast();
@@ -34,7 +34,7 @@ pub type SignalHandler = unsafe extern "C-unwind" fn(c_int);
 /// # Safety
 /// The handler must be safe to run at any point of the process.
 pub unsafe fn set_signal_handler(signal: u32, handler: SignalHandler) {
-    // SAFETY: the caller's promise.
+    // SAFETY: `handler` is async-signal-safe, and the library is never unloaded.
     unsafe {
         #[cfg(not(feature = "pg18"))]
         pg_sys::pqsignal(signal as c_int, Some(handler));
@@ -75,7 +75,7 @@ pub fn find_setting(name: &CStr) -> *mut pg_sys::config_generic {
 
 /// Memory that a check hook may hand to the assign hook of its setting; null if there is none. PostgreSQL frees it.
 pub fn setting_memory(bytes: usize) -> *mut std::ffi::c_void {
-    // SAFETY: what PostgreSQL frees by `free` and by `guc_free` is made by these.
+    // SAFETY: both allocators accept any size, and return null on failure. Each matches the function with which its major frees `extra`.
     unsafe {
         #[cfg(feature = "pg15")]
         return libc::malloc(bytes);

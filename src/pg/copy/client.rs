@@ -49,7 +49,7 @@ fn put(kind: u8, body: &[u8]) {
 }
 
 fn begin(kind: u8, columns: usize) -> Result<(), OrochiError> {
-    // SAFETY: reads a variable of this process.
+    // SAFETY: only the main thread uses the variable.
     if unsafe { pg_sys::whereToSendOutput } != pg_sys::CommandDest::DestRemote {
         return Err(OrochiError::Unsupported {
             what: "COPY with STDIN or STDOUT needs a client connection".into(),

@@ -73,7 +73,7 @@ impl Converter {
     /// # Safety
     /// The table must stay open while the converter is used, and the current memory context must live as long.
     pub unsafe fn new(table: Rel, columns: &[pg_sys::AttrNumber]) -> Self {
-        // SAFETY: the caller's promise.
+        // SAFETY: the open table owns the descriptor and the column names. The current memory context, which `fmgr_info` records, outlives the converter.
         unsafe {
             let attributes = values::attributes(table.desc());
             let listed = columns.iter().filter_map(|number| attributes.iter().find(|a| a.attnum == *number));
@@ -181,7 +181,7 @@ impl Converter {
         slot: *mut pg_sys::TupleTableSlot,
     ) -> bool {
         let (columns, attributes) = (&mut self.columns, self.attributes);
-        // SAFETY: the caller's promise; the closure owns nothing. A field that is not terminated counts as NULL.
+        // SAFETY: `slot` is the table's, so both arrays have `attributes` elements. Only terminated fields reach input functions, and the closure owns nothing.
         let missing = unsafe {
             let (values, nulls) = ((*slot).tts_values, (*slot).tts_isnull);
             std::ptr::write_bytes(values, 0, attributes);

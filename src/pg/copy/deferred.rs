@@ -23,12 +23,12 @@ impl Deferred {
 /// Runs `body`. An ERROR that says that data are wrong or violate a constraint is handed back; others pass, for the state that they leave
 /// may not allow to wait.
 pub fn catch<R>(body: impl FnOnce() -> R) -> Result<R, Deferred> {
-    // SAFETY: variables of this process, put back to what was valid before.
+    // SAFETY: only the main thread uses these variables, and the pointers are only copied.
     let (memory, owner, context) =
         unsafe { (pg_sys::CurrentMemoryContext, pg_sys::CurrentResourceOwner, pg_sys::error_context_stack) };
     let result = PgTryBuilder::new(AssertUnwindSafe(|| Ok(body()))).catch_others(|caught| Err(defer(caught))).execute();
     if result.is_err() {
-        // SAFETY: as above.
+        // SAFETY: all three belong to enclosing frames, and no abort has run that could have freed them.
         unsafe {
             pg_sys::CurrentMemoryContext = memory;
             pg_sys::CurrentResourceOwner = owner;

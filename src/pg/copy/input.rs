@@ -41,8 +41,7 @@ impl Line<'_> {
 
     /// Hands out the line as an error shows it, with a NUL byte at the end.
     pub fn with_text<R>(&self, use_it: impl FnOnce(&[u8]) -> R) -> R {
-        // SAFETY: the text is terminated.
-        use_it(unsafe { Clipped::new(self.text) }.as_bytes())
+        use_it(Clipped::new(self.text).as_bytes())
     }
 }
 
@@ -64,7 +63,7 @@ impl CopyInput {
     /// # Safety
     /// `parse` must be the statement's parse state for the table, and outlive the input.
     pub unsafe fn begin(statement: &Statement, table: Rel, parse: &ParseState, columns: usize) -> Self {
-        // SAFETY: the caller's promise.
+        // SAFETY: `parse` is the statement's state for the open `table`. `feed` is null or outlives the input, and `is_known` follows no pointer of the new state.
         unsafe {
             let scratch = new_context(pg_sys::CurrentMemoryContext, c"Orochi COPY");
             if let Some(feed) = statement.feed.as_ref().copied() {
@@ -145,7 +144,7 @@ impl CopyInput {
         }
     }
 
-    /// Runs `body`, whose errors say where COPY is.
+    /// Runs `body` with COPY's error context.
     pub fn in_context<R>(&mut self, body: impl FnOnce(&mut Self) -> R) -> R {
         if self.feed.is_some() || self.hides_values && !self.known {
             return body(self);
@@ -161,7 +160,7 @@ impl CopyInput {
 
     /// The state, if its layout is known.
     fn known_state(&mut self) -> Option<&mut CopyState> {
-        // SAFETY: the input is open.
+        // SAFETY: `known` is set only for a non-null state with the layout of `CopyState`, which lives until `end`.
         self.known.then(|| unsafe { &mut *self.state.cast::<CopyState>() })
     }
 
@@ -217,12 +216,12 @@ impl CopyInput {
         }
     }
 
-    /// Reads a line; `None` at the end of the input.
+    /// Reads a line; `None` at the end of the input. Requires [`Self::has_lines`].
     pub fn next_line(&mut self) -> Option<Line<'_>> {
         let (mut fields, mut count): (*mut *mut c_char, c_int) = (std::ptr::null_mut(), 0);
         let state = self.state;
         let found = in_context(state, || {
-            // SAFETY: the input is open, and its lines are texts.
+            // SAFETY: callers have checked `has_lines`, so `state` is an open COPY in text or CSV format. `scratch` lives until `end`.
             unsafe {
                 let old = pg_sys::MemoryContextSwitchTo(self.scratch);
                 let found = pg_sys::NextCopyFromRawFields(state, &mut fields, &mut count);
@@ -233,7 +232,7 @@ impl CopyInput {
         if !found {
             return None;
         }
-        // SAFETY: the layout is known, or nobody asks for lines; fields and line stay until the next one is read.
+        // SAFETY: `has_lines` implies the layout of `CopyState`. The fields and the line are valid until the next read, which the borrow prevents.
         unsafe {
             let state = &*self.state.cast::<CopyState>();
             let fields = match usize::try_from(count) {
@@ -257,7 +256,7 @@ impl CopyInput {
 
     /// Frees what reading lines has left behind.
     pub fn tidy(&mut self) {
-        // SAFETY: made in `begin`; nothing in it is used between lines.
+        // SAFETY: `scratch` lives until `end`, and no `Line` is borrowed during this call.
         unsafe { pg_sys::MemoryContextReset(self.scratch) }
     }
 
@@ -271,7 +270,7 @@ impl CopyInput {
 
     /// Closes the input.
     pub fn end(self) {
-        // SAFETY: opened in `begin`, closed once.
+        // SAFETY: `state` is an open COPY unless there is a feed. Consuming `self` frees it and `scratch` once.
         unsafe {
             if self.feed.is_none() {
                 pg_sys::EndCopyFrom(self.state);
@@ -281,17 +280,17 @@ impl CopyInput {
     }
 }
 
-/// Puts the stack of what errors say about their place back to what it was, also if there was one: what Rust raises is reported after its frames are gone.
+/// Restores the error context stack, also while unwinding: a Rust error is reported after its frames are gone.
 struct PreviousContext(*mut pg_sys::ErrorContextCallback);
 
 impl Drop for PreviousContext {
     fn drop(&mut self) {
-        // SAFETY: a variable of this process, and what it was in a frame that still stands.
+        // SAFETY: the saved entry is null, or belongs to an enclosing frame.
         unsafe { pg_sys::error_context_stack = self.0 };
     }
 }
 
-/// Runs `body`, whose errors say where COPY is.
+/// Runs `body` with COPY's error context.
 fn in_context<R>(state: pg_sys::CopyFromState, body: impl FnOnce() -> R) -> R {
     with_callback(CopyFromErrorCallback, state, body)
 }
@@ -306,7 +305,7 @@ fn with_callback<R>(
     state: pg_sys::CopyFromState,
     body: impl FnOnce() -> R,
 ) -> R {
-    // SAFETY: the frame stands while it is on the stack.
+    // SAFETY: `_before` removes `callback` from the error context stack before it goes out of scope, also while unwinding.
     unsafe {
         let previous = pg_sys::error_context_stack;
         let mut callback = pg_sys::ErrorContextCallback { previous, callback: Some(describe), arg: state.cast() };

@@ -15,13 +15,13 @@ guarded! {
     fn ExecComputeStoredGenerated(info: *mut ResultRelInfo, estate: *mut EState, slot: *mut TupleTableSlot, command: CmdType::Type);
 }
 
-/// Rows that are stored together, at most, and bytes of input after which no more are waited for.
+/// Buffered rows are flushed at this count, or this size of their input.
 const MAX_ROWS: usize = 1_000;
 const MAX_BYTES: usize = 65_536;
-/// Partitions that have rows waiting, at most.
+/// The maximum number of partitions with buffered rows.
 const MAX_BATCHES: usize = 32;
 
-/// Rows that wait for one partition.
+/// The buffered rows of one partition.
 struct Batch {
     partition: *mut ResultRelInfo,
     bulk: pg_sys::BulkInsertState,
@@ -39,27 +39,27 @@ pub struct Load {
     /// The row that was read last.
     slot: *mut TupleTableSlot,
     command: pg_sys::CommandId,
-    /// Rows may wait: nothing that runs before one is stored can look at those before.
-    waits: bool,
+    /// Rows may be buffered, because no trigger or default can read earlier ones.
+    may_buffer: bool,
     batches: Vec<Batch>,
-    waiting: usize,
+    buffered: usize,
     bytes: usize,
     rows: u64,
 }
 
-/// Whether something runs before each row is stored that may look at the table.
+/// Whether the relation has BEFORE ROW INSERT triggers, which may read it.
 unsafe fn has_before_triggers(info: *const ResultRelInfo) -> bool {
-    // SAFETY: the caller passes an initialised description.
+    // SAFETY: `info` is an initialized result relation, whose trigger descriptor is null or its own copy.
     unsafe { (*info).ri_TrigDesc.as_ref().is_some_and(|triggers| triggers.trig_insert_before_row) }
 }
 
 impl Load {
-    /// Begins the statement, and runs the triggers before it. `waits` says that defaults do not look at the table.
+    /// Begins the statement, and fires BEFORE STATEMENT triggers. `may_buffer` requires that no default reads the table.
     ///
     /// # Safety
     /// `parse` must be for `table`, a plain or partitioned table; both must outlive the value.
-    pub unsafe fn begin(table: Rel, parse: &ParseState, command: pg_sys::CommandId, waits: bool) -> Self {
-        // SAFETY: the caller's promise; nodes are zeroed and get their type.
+    pub unsafe fn begin(table: Rel, parse: &ParseState, command: pg_sys::CommandId, may_buffer: bool) -> Self {
+        // SAFETY: `parse` has the open `table` as entry 1. The nodes are zeroed, tagged and allocated in the executor's context, as in CopyFrom.
         unsafe {
             let estate = pg_sys::CreateExecutorState();
             let old = pg_sys::MemoryContextSwitchTo((*estate).es_query_cxt);
@@ -86,21 +86,21 @@ impl Load {
                 pg_sys::MakeTransitionCaptureState(triggers, table.oid(), CmdType::CMD_INSERT);
             pg_sys::MemoryContextSwitchTo(old);
             pg_sys::ExecBSInsertTriggers(estate, root);
-            let waits = waits && !has_before_triggers(root) && (*statement).mt_transition_capture.is_null();
+            let may_buffer = may_buffer && !has_before_triggers(root) && (*statement).mt_transition_capture.is_null();
             let batches = Vec::new();
-            Self { table, estate, root, statement, slot, command, waits, batches, waiting: 0, bytes: 0, rows: 0 }
+            Self { table, estate, root, statement, slot, command, may_buffer, batches, buffered: 0, bytes: 0, rows: 0 }
         }
     }
 
-    /// Where rows go.
+    /// Sets up tuple routing.
     pub fn routing(&self) -> Routing {
-        // SAFETY: made in `begin`; the caller ends the routing before the load.
+        // SAFETY: `statement` lives in the executor state, which `end` frees only after it has closed the routing.
         unsafe { Routing::begin(self.statement) }
     }
 
     /// Reads the next row of the input; false at the end.
     pub fn read(&mut self, input: &mut CopyInput) -> bool {
-        // SAFETY: made in `begin`; the values live as long as the memory of the row.
+        // SAFETY: `begin` has created the per-tuple context and the table's virtual slot. The values live in that context until the next row.
         unsafe {
             let context = (*self.estate).es_per_tuple_exprcontext;
             pg_sys::MemoryContextReset((*context).ecxt_per_tuple_memory);
@@ -118,8 +118,8 @@ impl Load {
 
     /// A queue for rows that are read before their turn, if nobody can tell.
     pub fn queue(&self) -> Option<RowQueue> {
-        // SAFETY: made in `begin`.
-        self.waits.then(|| unsafe { RowQueue::new(self.slot, (*self.estate).es_query_cxt) })
+        // SAFETY: `slot` and the query context belong to `estate`, which lives until `end`.
+        self.may_buffer.then(|| unsafe { RowQueue::new(self.slot, (*self.estate).es_query_cxt) })
     }
 
     /// Has the row that was read last wait in such a queue.
@@ -150,7 +150,7 @@ impl Load {
 
     /// Raises an error if the row that was read last violates a constraint of the table, as if that had no partitions.
     pub fn check(&self) {
-        // SAFETY: made in `begin`; the slot holds a row.
+        // SAFETY: `root`, its open relation and `slot` belong to `estate`, which lives until `end`. `read` has filled the slot.
         unsafe {
             if let Some(constraints) = (*(*(*self.root).ri_RelationDesc).rd_att).constr.as_ref() {
                 if constraints.has_generated_stored {
@@ -163,7 +163,7 @@ impl Load {
 
     /// Stores the row that was read last, soon.
     pub fn store(&mut self, routing: &Routing, input: &mut CopyInput) {
-        // SAFETY: made in `begin`; the slot holds a row.
+        // SAFETY: `routing` was created for the statement whose target is `root`, and `read` has filled `slot`.
         self.store_in(unsafe { routing.partition(self.root, self.slot) }, input);
     }
 
@@ -220,10 +220,10 @@ impl Load {
             }
             pg_sys::ExecMaterializeSlot(row);
             self.batches[number].lines.push(line);
-            self.waiting += 1;
+            self.buffered += 1;
             self.bytes += bytes;
             let alone = triggered || (is_foreign && (*partition).ri_BatchSize <= 1);
-            if !self.waits || alone || self.waiting >= MAX_ROWS || self.bytes >= MAX_BYTES {
+            if !self.may_buffer || alone || self.buffered >= MAX_ROWS || self.bytes >= MAX_BYTES {
                 self.flush(input);
             }
         }
@@ -237,7 +237,7 @@ impl Load {
         if self.batches.len() >= MAX_BATCHES {
             self.forget_batches(input);
         }
-        // SAFETY: freed by `forget_batches`, or with its memory after an ERROR.
+        // SAFETY: `estate` lives until `end`. Its context owns the new state, unless `forget_batches` frees that earlier.
         let bulk = unsafe {
             let old = pg_sys::MemoryContextSwitchTo((*self.estate).es_query_cxt);
             let bulk = pg_sys::GetBulkInsertState();
@@ -248,13 +248,13 @@ impl Load {
         self.batches.len() - 1
     }
 
-    /// Stores the rows that wait.
+    /// Inserts the buffered rows.
     pub fn flush(&mut self, input: &mut CopyInput) {
         let (estate, command) = (self.estate, self.command);
-        // SAFETY: made in `begin`.
+        // SAFETY: `statement` is allocated in `estate`, which lives until `end`.
         let capture = unsafe { (*self.statement).mt_transition_capture };
         for batch in self.batches.iter_mut().filter(|batch| !batch.lines.is_empty()) {
-            // SAFETY: as above; as many slots as lines hold rows of the partition.
+            // SAFETY: a batch's partition stays open until `forget_batches`, and the batch has a filled slot for each of its lines.
             input.at_lines(|line| unsafe {
                 self.rows += match (*batch.partition).ri_FdwRoutine.as_ref() {
                     Some(wrapper) => batch.send(wrapper, estate, capture, line),
@@ -262,7 +262,7 @@ impl Load {
                 }
             });
         }
-        (self.waiting, self.bytes) = (0, 0);
+        (self.buffered, self.bytes) = (0, 0);
         input.report_rows(self.rows);
     }
 
@@ -270,7 +270,7 @@ impl Load {
     pub fn forget_batches(&mut self, input: &mut CopyInput) {
         self.flush(input);
         for batch in self.batches.drain(..) {
-            // SAFETY: made in `batch`, and used no longer.
+            // SAFETY: the drained batch is the only owner of its bulk state and slots, and its partition is still open.
             unsafe {
                 pg_sys::FreeBulkInsertState(batch.bulk);
                 batch.slots.into_iter().for_each(|slot| pg_sys::ExecDropSingleTupleTableSlot(slot));
@@ -279,9 +279,9 @@ impl Load {
         }
     }
 
-    /// Runs the triggers behind the statement, and returns how many rows there were. No row may be waiting.
+    /// Fires AFTER triggers, and returns the row count. All rows must have been flushed.
     pub fn end(self, routing: impl Into<Option<Routing>>) -> u64 {
-        // SAFETY: made in `begin`, ended once.
+        // SAFETY: closes the trigger level and executor state of `begin` in CopyFrom's order. Consuming `self` prevents later use.
         unsafe {
             pg_sys::ExecASInsertTriggers(self.estate, self.root, (*self.statement).mt_transition_capture);
             pg_sys::AfterTriggerEndQuery(self.estate);
@@ -356,7 +356,7 @@ impl Batch {
         }
     }
 
-    /// Stores the rows, and returns how many; `line` is told whose turn it is.
+    /// Inserts the rows, and returns their number. `line` receives the current line number for errors.
     unsafe fn store(
         &mut self,
         estate: *mut EState,
@@ -407,7 +407,7 @@ pub trait Router {
     fn end(self: Box<Self>) -> Routing;
 }
 
-/// Where all partitions are there.
+/// For tables whose partitions all exist.
 impl Router for Routing {
     fn store(&mut self, load: &mut Load, input: &mut CopyInput) {
         load.store(self, input);

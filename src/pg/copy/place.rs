@@ -25,9 +25,7 @@ pub(super) struct Clipped {
 }
 
 impl Clipped {
-    /// # Safety
-    /// `text` must be terminated.
-    pub(super) unsafe fn new(text: &CStr) -> Self {
+    pub(super) fn new(text: &CStr) -> Self {
         let whole = text.to_bytes_with_nul();
         let mut clipped = Self { bytes: [0; SHOWN + ELLIPSIS.len()], len: whole.len() };
         if whole.len() <= SHOWN + 1 {
@@ -50,7 +48,7 @@ impl Clipped {
     }
 }
 
-/// The place of the row that is being made, as errors are to report it.
+/// The input position of the current row, for error reports.
 pub struct Place {
     callback: pg_sys::ErrorContextCallback,
     relation: CString,
@@ -93,7 +91,7 @@ impl Place {
 
     /// Undoes [`Self::enter`].
     pub fn leave(self: &mut Box<Self>) {
-        // SAFETY: this is the top of the stack again.
+        // SAFETY: `enter` has saved `previous`, which is null or belongs to an enclosing frame.
         unsafe { pg_sys::error_context_stack = self.callback.previous };
     }
 

@@ -15,12 +15,12 @@ pub fn is_plain(table: Rel) -> bool {
         && !form.relispartition
         && !form.relrowsecurity
         && relation.trigdesc.is_null()
-        && table.index_oids().into_iter().all(may_wait)
+        && table.index_oids().into_iter().all(is_deferrable)
         && attributes(table).iter().all(|a| a.attgenerated == 0 && a.attidentity == 0)
 }
 
-/// Whether an index may get its entries when all rows are stored: nothing about a row can be wrong for it.
-fn may_wait(index: pg_sys::Oid) -> bool {
+/// Whether index insertion can be deferred until all rows are stored, because it cannot reject a row.
+fn is_deferrable(index: pg_sys::Oid) -> bool {
     let open = OpenRel::index(index, LockMode::RowExclusive);
     let relation = open.rel().raw();
     // SAFETY: an open index has its pg_index row.
@@ -33,7 +33,7 @@ fn may_wait(index: pg_sys::Oid) -> bool {
 }
 
 fn attributes<'a>(table: Rel) -> &'a [pg_sys::FormData_pg_attribute] {
-    // SAFETY: the descriptor is valid while the table is open, which is longer than anybody here looks at it.
+    // SAFETY: the open table owns the descriptor, and no caller in this file returns the slice.
     unsafe { values::attributes(table.desc()) }
 }
 
@@ -43,14 +43,14 @@ pub fn types_are_safe(table: Rel, columns: &[pg_sys::AttrNumber]) -> bool {
         if columns.contains(&attribute.attnum) {
             return has_safe_input(attribute.atttypid);
         }
-        // SAFETY: a catalog look-up.
+        // SAFETY: a system cache lookup of a live column's type. The result is only compared with null.
         let none = unsafe { pg_sys::get_typdefault(attribute.atttypid).is_null() };
         !attribute.atthasdef && none && kind(attribute.atttypid) != pg_sys::TYPTYPE_DOMAIN
     })
 }
 
 fn kind(type_oid: pg_sys::Oid) -> u8 {
-    // SAFETY: a catalog look-up.
+    // SAFETY: a system cache lookup, which returns 0 for an unknown type.
     unsafe { pg_sys::get_typtype(type_oid) as u8 }
 }
 
@@ -61,7 +61,7 @@ fn has_safe_input(type_oid: pg_sys::Oid) -> bool {
     let builtin = type_oid.to_u32() < pg_sys::FirstNormalObjectId;
     let known = match kind(type_oid) {
         pg_sys::TYPTYPE_BASE => {
-            // SAFETY: a catalog look-up.
+            // SAFETY: a system cache lookup, which returns the invalid OID unless the type is an array.
             let element = unsafe { pg_sys::get_element_type(type_oid) };
             element == pg_sys::InvalidOid || has_safe_input(element)
         }
@@ -73,7 +73,7 @@ fn has_safe_input(type_oid: pg_sys::Oid) -> bool {
         return false;
     }
     let (mut function, mut parameter) = (pg_sys::InvalidOid, pg_sys::InvalidOid);
-    // SAFETY: catalog look-ups; a column's type has an input function, or an ERROR says so.
+    // SAFETY: catalog lookups; a column's type has an input function, or an ERROR says so.
     unsafe {
         pg_sys::getTypeInputInfo(type_oid, &mut function, &mut parameter);
         is_safe(function)
@@ -83,7 +83,7 @@ fn has_safe_input(type_oid: pg_sys::Oid) -> bool {
 /// # Safety
 /// Must be called inside a transaction.
 unsafe fn is_safe(function: pg_sys::Oid) -> bool {
-    // SAFETY: the caller's promise.
+    // SAFETY: a system cache lookup within a transaction, which raises an error for an unknown function.
     unsafe { pg_sys::func_parallel(function) as u8 == pg_sys::PROPARALLEL_SAFE }
 }
 
@@ -108,7 +108,7 @@ pub fn checks_are_safe(table: Rel) -> bool {
 
 /// Whether workers may sort by the given operators.
 pub fn orders_are_safe(operators: impl Iterator<Item = pg_sys::Oid>) -> bool {
-    // SAFETY: catalog look-ups; entries of the type cache live as long as the process.
+    // SAFETY: catalog lookups; entries of the type cache live as long as the process.
     operators.into_iter().all(|operator| unsafe {
         let (mut left, mut right) = (pg_sys::InvalidOid, pg_sys::InvalidOid);
         pg_sys::op_input_types(operator, &mut left, &mut right);
@@ -122,7 +122,7 @@ pub fn orders_are_safe(operators: impl Iterator<Item = pg_sys::Oid>) -> bool {
 /// # Safety
 /// The descriptor must be valid while the name is used.
 pub(super) unsafe fn column_name<'a>(desc: pg_sys::TupleDesc, column: pg_sys::AttrNumber) -> &'a CStr {
-    // SAFETY: the caller's promise; names end with a NUL byte.
+    // SAFETY: `desc` outlives the result, the index is checked, and a `NameData` is terminated.
     unsafe {
         let attributes = values::attributes(desc);
         attributes

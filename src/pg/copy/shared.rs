@@ -33,7 +33,7 @@ struct SharedTask {
     stripe_bytes: u64,
 }
 
-/// What is going on at [`Numbers`].
+/// The states of [`Numbers`].
 const IDLE: u32 = 0;
 const WANTED: u32 = 1;
 const GIVEN: u32 = 2;
@@ -51,7 +51,7 @@ pub struct Numbers(*const SharedNumbers);
 
 impl Numbers {
     fn shared(&self) -> &SharedNumbers {
-        // SAFETY: links are used while the shared memory is there.
+        // SAFETY: the pointer is into the parallel context's segment, which is mapped while links are used. All fields are atomic.
         unsafe { &*self.0 }
     }
 
@@ -126,7 +126,7 @@ pub fn prepare(function: &'static CStr, count: usize, task: &Task) -> (Workers, 
 /// # Safety
 /// The arguments must be those of a worker's function, started by a leader that called [`prepare`].
 pub unsafe fn join(segment: *mut pg_sys::dsm_segment, toc: *mut pg_sys::shm_toc) -> (Task, Link) {
-    // SAFETY: the caller's promise.
+    // SAFETY: the leader's `prepare` has written the task and its columns under these keys, with two queues and one `SharedNumbers` for each worker number.
     unsafe {
         let inherited = Inherited::new(segment, toc);
         let shared = &*inherited.memory(TASK).cast::<SharedTask>();

@@ -58,7 +58,7 @@ impl Statement {
     }
 
     pub(super) fn get(&self) -> &pg_sys::CopyStmt {
-        // SAFETY: `new` was promised that it is valid.
+        // SAFETY: `raw` is the parse tree that `new` requires to outlive this value, or a copy in the statement's memory context.
         unsafe { &*self.raw }
     }
 
@@ -170,7 +170,7 @@ impl Statement {
         } else {
             pg_sys::ROLE_PG_READ_SERVER_FILES
         };
-        // SAFETY: within a transaction.
+        // SAFETY: a statement runs within a transaction, so role memberships can be looked up.
         self.get().filename.is_null() || unsafe { pg_sys::has_privs_of_role(pg_sys::GetUserId(), role.into()) }
     }
 
@@ -224,17 +224,17 @@ pub struct ParseState(*mut pg_sys::ParseState);
 impl ParseState {
     /// Whether the current user may insert into the columns.
     pub fn is_permitted(&self) -> bool {
-        // SAFETY: made by `parse_state`.
+        // SAFETY: `Statement::parse_state` has allocated the state in the statement's memory context.
         unsafe { compat::copy::is_permitted(self.0) }
     }
 
-    /// What the rows of the input have to meet, for `ExecInitQual`: null for all. The user needs more rights for it.
+    /// The WHERE clause for `ExecInitQual`, or null. Analyzing it adds to the required privileges.
     pub fn condition(&self, statement: &Statement) -> *mut pg_sys::List {
         let raw = statement.get().whereClause;
         if raw.is_null() {
             return std::ptr::null_mut();
         }
-        // SAFETY: made by `parse_state`; as COPY does it. The statement may be executed again, so a copy is taken.
+        // SAFETY: the state has the table in its namespace, as in DoCopy. Analysis changes only a copy of the non-null clause.
         unsafe {
             let kind = pg_sys::ParseExprKind::EXPR_KIND_COPY_WHERE;
             let found = pg_sys::transformExpr(self.0, pg_sys::copyObjectImpl(raw.cast()).cast(), kind);
@@ -253,6 +253,6 @@ impl ParseState {
 /// # Safety
 /// `option` must be a valid option called `format`.
 unsafe fn is_line_format(option: *mut pg_sys::DefElem) -> bool {
-    // SAFETY: the caller's promise; defGetString returns a terminated string or raises what COPY would raise.
+    // SAFETY: `option` is a valid `DefElem`, for which defGetString returns a terminated string or raises an error.
     unsafe { [c"text", c"csv"].contains(&CStr::from_ptr(pg_sys::defGetString(option))) }
 }

@@ -20,7 +20,7 @@ impl RowTarget {
     /// # Safety
     /// `state` must be for `table`; both must outlive the target.
     pub unsafe fn new(table: Rel, state: &ParseState) -> Self {
-        // SAFETY: the caller's promise.
+        // SAFETY: `state` is for `table`, and both outlive the target. `with_state` returns an initialized `estate` and `info`.
         unsafe {
             let target = Self::with_state(table, state.raw());
             let old = pg_sys::MemoryContextSwitchTo((*target.estate).es_query_cxt);
@@ -33,7 +33,7 @@ impl RowTarget {
     /// # Safety
     /// As for [`Self::new`].
     unsafe fn with_state(table: Rel, state: *mut pg_sys::ParseState) -> Self {
-        // SAFETY: the caller's promise.
+        // SAFETY: `state` has the open `table` as entry 1. `info` is zeroed and tagged, and lives in the executor's context with the slot.
         unsafe {
             let estate = pg_sys::CreateExecutorState();
             let old = pg_sys::MemoryContextSwitchTo((*estate).es_query_cxt);
@@ -55,7 +55,7 @@ impl RowTarget {
     /// The table must outlive the target.
     pub unsafe fn for_worker(table: Rel, columns: &[pg_sys::AttrNumber]) -> Self {
         let (text, environment) = (std::ptr::null(), std::ptr::null_mut());
-        // SAFETY: the caller's promise; the state lives until the worker ends.
+        // SAFETY: the worker holds ACCESS SHARE on `table`, text and environment are optional, and the state lives until the worker ends.
         unsafe {
             let state = compat::copy::parse_state(table, columns, LockMode::AccessShare, text, environment);
             Self::with_state(table, state)
@@ -69,13 +69,13 @@ impl RowTarget {
 
     /// Whether the table has indexes.
     pub fn is_indexed(&self) -> bool {
-        // SAFETY: made in `new`.
+        // SAFETY: `info` is allocated in `estate`, which lives until `end`.
         unsafe { (*self.info).ri_NumIndices > 0 }
     }
 
-    /// Which columns indexes look at.
+    /// Which columns are indexed.
     pub fn indexed_columns(&self) -> Rc<[bool]> {
-        // SAFETY: the descriptions of the open indexes, and their columns.
+        // SAFETY: the table is open, and ExecOpenIndices has filled `ri_NumIndices` entries of `ri_IndexRelationInfo`.
         unsafe {
             let mut indexed = vec![false; usize::try_from((*self.table.desc()).natts).unwrap_or(0)];
             for index in 0..usize::try_from((*self.info).ri_NumIndices).unwrap_or(0) {
@@ -101,7 +101,7 @@ impl RowTarget {
         if !self.is_indexed() {
             return;
         }
-        // SAFETY: the caller's promise; the indexes are open.
+        // SAFETY: `slot` has the row's indexed columns and TID, and `new` has opened the indexes of `info`.
         unsafe {
             (*slot).tts_tableOid = self.table.oid();
             compat::copy::insert_index_entries(self.info, slot, self.estate);
@@ -110,7 +110,7 @@ impl RowTarget {
 
     /// Forgets what was allocated for the last row.
     pub fn tidy(&mut self) {
-        // SAFETY: made in `new`.
+        // SAFETY: `context` lives until `end`, and its per-tuple memory holds only the finished row.
         unsafe { pg_sys::MemoryContextReset((*self.context).ecxt_per_tuple_memory) };
     }
 
@@ -130,7 +130,7 @@ impl RowTarget {
     /// # Safety
     /// If it says so, `fill` must have set all values of the slot.
     pub(super) unsafe fn next_row(&mut self, fill: impl FnOnce(*mut pg_sys::TupleTableSlot) -> bool) -> bool {
-        // SAFETY: made in `new`; the caller's promise.
+        // SAFETY: `slot`, `context` and `info` live until `end`. The row is stored only after `fill` has set all its values.
         unsafe {
             pg_sys::ExecClearTuple(self.slot);
             pg_sys::MemoryContextReset((*self.context).ecxt_per_tuple_memory);
@@ -152,7 +152,7 @@ impl RowTarget {
 
     /// Frees everything. Not done on drop: after an ERROR the memory context does it.
     pub fn end(self) {
-        // SAFETY: made in `new`, ended once.
+        // SAFETY: the target owns the slot, the open indexes and `estate`, and consuming it frees each once.
         unsafe {
             pg_sys::ExecDropSingleTupleTableSlot(self.slot);
             pg_sys::ExecCloseIndices(self.info);

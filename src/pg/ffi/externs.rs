@@ -20,7 +20,7 @@ macro_rules! guarded {
             #[allow(non_snake_case, clippy::too_many_arguments)]
             #[inline(never)]
             pub unsafe fn $name($($argument: $type),*) $(-> $result)? {
-                // SAFETY: the caller's promise.
+                // SAFETY: the wrapper has the contract of the C function, and the closure owns nothing that a longjmp could skip.
                 unsafe { pgrx::pg_sys::submodules::ffi::pg_guard_ffi_boundary(|| raw::$name($($argument),*)) }
             }
         )+

@@ -1,6 +1,7 @@
 //! Data types and their representations.
 
 pub mod array;
+pub mod date_order;
 pub mod encoding;
 pub mod exact_text;
 pub mod jsonb;

@@ -4,7 +4,7 @@ use super::collection::CollectionError;
 use super::settings;
 use crate::cluster::fence;
 use crate::monitor::metrics;
-use crate::pg::pg_sys;
+use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::server::worker::{self, WorkerSpec};
 use crate::pg::server::{self, database, process};
 use crate::status::{page, reports};
@@ -53,7 +53,7 @@ pub fn start(kind: Kind, database: &str) -> Result<u64, CollectionError> {
 // SAFETY: the name is unique to this library.
 #[pg_guard]
 #[unsafe(no_mangle)]
-pub extern "C-unwind" fn orochi_collector_main(argument: pg_sys::Datum) {
+pub extern "C-unwind" fn orochi_collector_main(argument: Datum) {
     if let Err(error) = run(argument.value() as u64) {
         log!("could not send results to the Orochi HTTP worker: {error}");
     }
@@ -67,7 +67,7 @@ fn run(argument: u64) -> io::Result<()> {
     let mut send = |header: &[u8]| client.send(header, &[], &orochi_ipc::until(Instant::now() + timeout));
     send(&argument.to_be_bytes())?;
     worker::start_heartbeat(kind.timeout(settings::timeout()), terminate);
-    worker::begin(Some(pg_sys::Oid::from(argument as u32)));
+    worker::begin(Some(Oid::from(argument as u32)));
     worker::set(&[(c"max_parallel_workers_per_gather", c"0"), (c"lock_timeout", c"1s")]);
     fence::treat_as_client();
     match kind {

@@ -171,7 +171,7 @@ mod unit {
         };
         let memory: &'static mut [u64] = vec![7; whole(9).len().div_ceil(8) + 8].leak();
         let start = memory.as_ptr().align_offset(LINE);
-        // SAFETY: the memory stays, and one process after the other uses it.
+        // SAFETY: `memory` is leaked, aligned and long enough, and the simulated processes use it in turn.
         let block = unsafe { Block::new(memory[start..].as_mut_ptr().cast(), whole(9).len()) };
         for (number, (table, columns)) in shares.iter_mut().enumerate() {
             whole(number).copy(table, std::mem::take(columns), block).expect("copied");

@@ -12,7 +12,6 @@ use super::protocol::{Incarnation, Origin};
 use crate::cluster::map::{self, NodeId, Version};
 use crate::pg::error::OrochiError;
 use crate::pg::memory::tracked_local;
-use crate::pg::pg_sys;
 use pgrx::PgSqlErrorCode;
 use std::cell::Cell;
 
@@ -23,10 +22,10 @@ tracked_local! {
 
 thread_local! {
     /// The coordinator and this node, as of the handshake.
-        pub(super) static ENDPOINTS: Cell<Option<[Incarnation; 2]>> = const { Cell::new(None) };
+    pub(super) static ENDPOINTS: Cell<Option<[Incarnation; 2]>> = const { Cell::new(None) };
     pub(super) static CONSISTENT_READS: Cell<Option<bool>> = const { Cell::new(None) };
     /// The transaction nesting level of the coordinator's statement.
-        pub(super) static STATEMENT_LEVEL: Cell<i32> = const { Cell::new(1) };
+    pub(super) static STATEMENT_LEVEL: Cell<i32> = const { Cell::new(1) };
     pub(super) static IS_UPSTREAM: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -82,5 +81,3 @@ pub fn is_upstream() -> bool {
 pub fn is_superseded(node: NodeId, epoch: u64) -> bool {
     matches!(map::of_server(), Ok(Some(map)) if map.node(node).is_some_and(|node| node.epoch != epoch))
 }
-
-pub(super) const BOOTSTRAP_SUPERUSER: pg_sys::Oid = pg_sys::Oid::from_u32(pg_sys::BOOTSTRAP_SUPERUSERID);

@@ -7,12 +7,13 @@ use crate::cluster::connection::protocol::{NOTIFICATION_SQLSTATE, Notification};
 use crate::pg::error::OrochiError;
 use crate::pg::error::report::Report;
 use crate::pg::ffi::externs::guarded;
+use crate::pg::node::{Ref, c_string};
 use crate::pg::pg_sys;
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, authentication};
 use pgrx::prelude::*;
 use std::cell::RefCell;
-use std::ffi::{CStr, CString, c_char};
+use std::ffi::{CString, c_char};
 use std::sync::OnceLock;
 
 guarded! {
@@ -77,11 +78,11 @@ pub extern "C-unwind" fn end_subtransaction(is_committed: bool) {
 /// `statement` must be valid.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn execute(statement: *const pg_sys::NotifyStmt) {
-    // SAFETY: the channel is a terminated string, and so is the payload unless it is null.
-    unsafe {
-        let payload = if (*statement).payload.is_null() { c"" } else { CStr::from_ptr((*statement).payload) };
-        issue(&CStr::from_ptr((*statement).conditionname).to_string_lossy(), &payload.to_string_lossy());
-    }
+    // SAFETY: the parse tree lives until ProcessUtility returns.
+    let statement = unsafe { Ref::of(statement.cast_mut()) };
+    let [channel, payload] = [c_string!(statement.conditionname), c_string!(statement.payload)]
+        .map(|text| text.unwrap_or_default().to_string_lossy());
+    issue(&channel, &payload);
 }
 
 /// Replaces `pg_notify` on participants with extension version 0.3.0.

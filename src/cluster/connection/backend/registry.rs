@@ -1,7 +1,7 @@
 //! The participants of this server in shared memory: whom each one serves, and what it has prepared.
 
 use crate::cluster::connection::protocol::Incarnation;
-use crate::pg::pg_sys::{self, TransactionId};
+use crate::pg::pg_sys::TransactionId;
 use crate::pg::server::shmem::Area;
 use crate::pg::server::{self, process};
 use crate::workers;
@@ -76,7 +76,7 @@ fn leave() {
 pub fn set_prepared(xid: Option<TransactionId>) {
     if let Some(slot) = OWN_SLOT.get() {
         slot.prepared_at.store(workers::now(), SeqCst);
-        slot.prepared.store(xid.unwrap_or(pg_sys::InvalidTransactionId).into(), SeqCst);
+        slot.prepared.store(xid.map_or(0, u32::from), SeqCst);
     }
 }
 

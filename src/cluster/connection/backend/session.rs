@@ -3,11 +3,13 @@
 //! The description of the session is not transactional. It is compared with the actual state before every statement, which undoes the effects of rollbacks and
 //! of SET in user code alike.
 
-use super::BOOTSTRAP_SUPERUSER;
 use crate::cluster::connection::protocol::{Origin, Session};
+use crate::pg::catalog::lookup;
+use crate::pg::catalog::roles::BOOTSTRAP_SUPERUSER;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::output_styles::{self, Styles};
-use crate::pg::pg_sys;
+use crate::pg::pg_sys::Oid;
+use crate::pg::server::clients;
 use crate::pg::server::identity::{CurrentUser, Identity, role_oid};
 use crate::pg::server::owner_code;
 use crate::pg::server::session_settings;
@@ -54,8 +56,7 @@ pub fn apply(changed: Option<Session>, origin: Origin) -> Result<(), OrochiError
             .identity
             .ok_or_else(|| OrochiError::Internal("the coordinator has not sent its session state".into()))?
             .adopt();
-        // SAFETY: a catalog lookup by a terminated name, within the control message's transaction.
-        owner_code::adopt(desired.code_owner.as_ref().map(|name| unsafe { pg_sys::get_role_oid(name.as_ptr(), true) }));
+        owner_code::adopt(desired.code_owner.as_ref().map(|name| lookup::role(name).unwrap_or(Oid::INVALID)));
         output_styles::adopt(desired.styles.filter(|_| origin == Origin::Client));
         let path = if origin == Origin::Internal { c"pg_catalog, pg_temp" } else { &desired.search_path };
         if !session_settings::equals(c"search_path", path) {
@@ -121,16 +122,13 @@ impl Desired {
 }
 
 /// One of the session's roles on this node.
-pub fn find_role(session: &Session, name: &Option<String>) -> pg_sys::Oid {
+pub fn find_role(session: &Session, name: &Option<String>) -> Oid {
     match name {
-        Some(text) if *name == session.system_role && !is_superuser(text) => BOOTSTRAP_SUPERUSER,
+        Some(text) if *name == session.system_role && !clients::is_superuser(&to_c(text.clone())) => {
+            BOOTSTRAP_SUPERUSER
+        }
         _ => role_oid(name.as_deref()),
     }
-}
-
-fn is_superuser(name: &str) -> bool {
-    // SAFETY: catalog lookups within a transaction. A missing role has the invalid OID, which is no superuser.
-    unsafe { pg_sys::superuser_arg(pg_sys::get_role_oid(to_c(name.into()).as_ptr(), true)) }
 }
 
 fn to_c(text: String) -> CString {

@@ -6,7 +6,8 @@
 use crate::cluster::connection::protocol::Caller;
 use crate::pg::executor::trigger_depth;
 use crate::pg::memory::tracked_local;
-use crate::pg::pg_sys::{self, CommandId};
+use crate::pg::pg_sys::CommandId;
+use crate::pg::transaction::snapshot::Snap;
 use std::cell::{Cell, RefCell};
 
 pub use crate::cluster::connection::protocol::ScopeId;
@@ -70,8 +71,7 @@ fn scope_of_active_snapshot() -> Option<ScopeId> {
     if SCOPES.with_borrow(Vec::is_empty) {
         return None;
     }
-    // SAFETY: the active snapshot is read only if there is one.
-    let active = unsafe { pg_sys::ActiveSnapshotSet().then(|| (*pg_sys::GetActiveSnapshot()).curcid) }?;
+    let active = Snap::active()?.command().0;
     let me = u64::from(super::nodes().map_or(0, |[_, me]| me));
     let matches = |(id, command_id): &&(ScopeId, CommandId)| {
         *command_id == active && (issuer(*id) != me || [REQUESTED.get(), EXECUTING.get()].contains(&Some(*id)))

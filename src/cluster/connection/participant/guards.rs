@@ -4,8 +4,9 @@ use crate::cluster::connection::backend::{self, reserved};
 use crate::cluster::connection::protocol::{Origin, STATEMENT_PREFIX};
 use crate::cluster::definition::Distribution;
 use crate::cluster::part;
-use crate::pg::compat::pointers;
-use crate::pg::pg_sys::{self, Node, NodeTag, PlannedStmt, RangeTblEntry};
+use crate::pg::node::parse_tree::Utility;
+use crate::pg::node::{NodeRef, Ref, c_string, child, field, items};
+use crate::pg::pg_sys::{self, Node, PlannedStmt};
 use crate::pg::{LockMode, OpenRel, server};
 use pgrx::pg_guard;
 use std::ffi::CStr;
@@ -16,19 +17,17 @@ use std::ffi::CStr;
 /// `plan` must be about to start.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn check_user_plan(plan: *const PlannedStmt) {
-    // SAFETY: a range table holds entries, whose aliases have names and whose tables are locked by now.
-    unsafe {
-        for entry in pointers::<RangeTblEntry>((*plan).rtable).into_iter().map(|entry| &*entry) {
-            let is_part =
-                |alias: &pg_sys::Alias| part::version(&CStr::from_ptr(alias.aliasname).to_string_lossy()).is_some();
-            if entry.rellockmode == LockMode::RowExclusive.raw()
-                && entry.alias.as_ref().is_some_and(is_part)
-                && Distribution::of(entry.relid).is_some()
-                && !server::is_superuser()
-            {
-                let name = OpenRel::table(entry.relid, LockMode::NoLock).rel().sql_name();
-                reserved(&format!("writing directly to the local shards of table {name}")).raise();
-            }
+    // SAFETY: the executor's plan outlives this call.
+    let plan = unsafe { Ref::of(plan.cast_mut()) };
+    for entry in plan.entries() {
+        let alias = || field!(entry.alias).and_then(|alias| c_string!(alias.aliasname));
+        if entry.rellockmode == LockMode::RowExclusive.raw()
+            && alias().is_some_and(|alias| part::version(&alias.to_string_lossy()).is_some())
+            && Distribution::of(entry.relid).is_some()
+            && !server::is_superuser()
+        {
+            let name = OpenRel::table(entry.relid, LockMode::NoLock).rel().sql_name();
+            reserved(&format!("writing directly to the local shards of table {name}")).raise();
         }
     }
 }
@@ -39,11 +38,10 @@ pub unsafe extern "C-unwind" fn check_user_plan(plan: *const PlannedStmt) {
 /// `statement` must be valid.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn check_copy(statement: *const pg_sys::CopyStmt, is_top_level: bool) {
-    // SAFETY: the options are named `DefElem` nodes.
-    let is_part = unsafe {
-        let mut options = pointers::<pg_sys::DefElem>((*statement).options).into_iter();
-        options.any(|option| CStr::from_ptr((*option).defname).to_bytes() == part::COPY_OPTION.as_bytes())
-    };
+    // SAFETY: the parse tree lives until ProcessUtility returns.
+    let statement = unsafe { Ref::of(statement.cast_mut()) };
+    let mut names = items!(statement.options, DefElem).filter_map(|option| c_string!(option.defname));
+    let is_part = names.any(|name| name.to_bytes() == part::COPY_OPTION.as_bytes());
     if is_part && !(is_top_level && backend::origin() == Some(Origin::Client) || server::is_superuser()) {
         reserved(&format!("COPY option \"{}\"", part::COPY_OPTION)).raise();
     }
@@ -55,21 +53,21 @@ pub unsafe extern "C-unwind" fn check_copy(statement: *const pg_sys::CopyStmt, i
 /// `statement` must be a valid utility statement.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn check_prepared_name(statement: *const Node) {
-    let mut node = statement;
-    // SAFETY: each cast follows the node's tag, and both statements have a name.
-    let name = unsafe {
-        CStr::from_ptr(loop {
-            node = match node.as_ref().map(|node| node.type_) {
-                Some(NodeTag::T_ExplainStmt) => (*node.cast::<pg_sys::ExplainStmt>()).query,
-                Some(NodeTag::T_CreateTableAsStmt) => (*node.cast::<pg_sys::CreateTableAsStmt>()).query,
-                Some(NodeTag::T_Query) => (*node.cast::<pg_sys::Query>()).utilityStmt,
-                Some(NodeTag::T_ExecuteStmt) => break (*node.cast::<pg_sys::ExecuteStmt>()).name,
-                Some(NodeTag::T_PrepareStmt) => break (*node.cast::<pg_sys::PrepareStmt>()).name,
-                _ => return,
-            };
-        })
-    };
+    // SAFETY: the parse tree lives until ProcessUtility returns.
+    let statement = unsafe { NodeRef::new(statement.cast_mut()) };
+    let Some(name) = statement.and_then(prepared_name) else { return };
     if name.to_bytes().starts_with(STATEMENT_PREFIX.as_bytes()) {
         reserved(&format!("prepared statement \"{}\"", name.to_string_lossy())).raise();
+    }
+}
+
+/// The name in a PREPARE or EXECUTE, which may be within EXPLAIN or CREATE TABLE AS.
+fn prepared_name<'a>(node: NodeRef) -> Option<&'a CStr> {
+    match node.utility() {
+        Utility::Execute(execute) => c_string!(execute.name),
+        Utility::Prepare(prepare) => c_string!(prepare.name),
+        Utility::Explain(explain) => prepared_name(child!(explain.query)?),
+        Utility::CreateTableAs(create) => prepared_name(child!(create.query)?),
+        _ => prepared_name(node.as_query().and_then(|query| child!(query.utilityStmt))?),
     }
 }

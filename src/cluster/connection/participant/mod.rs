@@ -21,7 +21,7 @@ use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::{inherited, output_styles};
 use crate::pg::node::plan_tree;
-use crate::pg::pg_sys::{self, Node, NodeTag};
+use crate::pg::pg_sys::{self, Node, NodeTag, Oid};
 use crate::pg::server::identity::role_oid;
 use crate::pg::server::{self, authentication, locked_settings, setting_changes};
 use crate::pg::statement::{CheckAs, Deparsed, hidden, prepared};
@@ -55,7 +55,7 @@ pub fn require_coordinator(operation: &str) -> Result<(), OrochiError> {
 }
 
 /// An expression is being prepared to call a function. Unguarded: it owns nothing.
-pub fn before_call(function: pg_sys::Oid) {
+pub fn before_call(function: Oid) {
     #[pg_guard]
     extern "C-unwind" fn publish_system_user() {
         if system_user::publish() {

@@ -6,11 +6,12 @@ use crate::cluster::connection::protocol::{Origin, RESUMED, Resumed};
 use crate::cluster::connection::{capacity, credentials, pool, side};
 use crate::cluster::sequence_values;
 use crate::pg::access::sequence;
+use crate::pg::server::discard;
 
-use crate::pg::pg_sys::{self, NodeTag, Oid};
+use crate::pg::pg_sys::{NodeTag, Oid};
 use crate::pg::server::function_language::{self, Residue};
-use crate::pg::server::{authentication, protocol_restart, random, session_settings};
-use pgrx::{IntoDatum, pg_guard};
+use crate::pg::server::{authentication, protocol_restart, session_settings};
+use pgrx::pg_guard;
 use std::cell::Cell;
 use std::ffi::CString;
 
@@ -51,7 +52,7 @@ pub(super) fn await_next_session(nonce: &str, uses_tls: bool) {
     let is_reusable = RESIDUE.get() < Residue::Unknown
         && pool::is_unused()
         && !side::is_used()
-        && !has_temporary_schema()
+        && !discard::has_temporary_schema()
         && ENDPOINTS.get().is_some_and(|ends| handshake::recheck(ends).is_ok());
     let (true, Some(cancel_packet), Ok(proof)) =
         (is_reusable, protocol_restart::cancel_packet(), credentials::resumption_proof(nonce))
@@ -71,26 +72,15 @@ pub(super) fn await_next_session(nonce: &str, uses_tls: bool) {
     authentication::report_parameter(RESUMED, &CString::new(json).unwrap_or_default());
 }
 
-fn has_temporary_schema() -> bool {
-    let (mut schema, mut toast_schema) = (Oid::INVALID, Oid::INVALID);
-    // SAFETY: copies two variables of this process.
-    unsafe { pg_sys::GetTempNamespaceState(&mut schema, &mut toast_schema) };
-    schema != Oid::INVALID
-}
-
 fn reset(resets_plans: bool) {
     backend::set_origin(Origin::User);
     session::forget();
     sequence::discard();
     sequence_values::reset();
-    let seed = random::number() as i64 as f64 / i64::MAX as f64;
-    // SAFETY: within a transaction that has run nothing else, as DISCARD ALL is. `setseed` takes one double between -1 and 1.
-    unsafe {
-        pg_sys::ResetAllOptions();
-        pg_sys::LockReleaseAll(pg_sys::USER_LOCKMETHOD as pg_sys::LOCKMETHODID, true);
-        pgrx::direct_function_call_as_datum(pg_sys::setseed, &[seed.into_datum()]);
-        if resets_plans {
-            pg_sys::ResetPlanCache();
-        }
+    discard::settings();
+    discard::advisory_locks();
+    discard::random_seed();
+    if resets_plans {
+        discard::plans();
     }
 }

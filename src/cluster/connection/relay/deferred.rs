@@ -4,10 +4,9 @@ use crate::cluster::connection::link::Link;
 use crate::cluster::connection::pool;
 use crate::cluster::connection::protocol::Message;
 use crate::pg::error::{OrRaise, error_fields};
-use crate::pg::pg_sys::{self, XactEvent};
+use crate::pg::pg_sys;
+use crate::pg::transaction::callbacks::{self, Event};
 use std::cell::Cell;
-use std::ffi::c_void;
-use std::ptr::null_mut;
 
 thread_local! {
     static IS_EXPECTED: Cell<bool> = const { Cell::new(false) };
@@ -19,20 +18,15 @@ pub fn expect_on(link: &Link) {
     link.may_have_deferred.set(true);
     if link.route.is_none() && !IS_EXPECTED.replace(true) {
         // The newest callback runs first. The others, such as the one that flushes columnar tables, must see what the triggers write here.
-        // SAFETY: the callback lives as long as the process, and is not running, because the flag was clear.
-        unsafe {
-            pg_sys::UnregisterXactCallback(Some(at_transaction_event), null_mut());
-            pg_sys::RegisterXactCallback(Some(at_transaction_event), null_mut());
-        }
+        // SAFETY: the only list entry that this frees is that of `at_transaction_event`, which is not running, because the flag was clear.
+        unsafe { callbacks::register_first(at_transaction_event) };
     }
 }
 
 /// Unguarded: it owns nothing.
-unsafe extern "C-unwind" fn at_transaction_event(event: XactEvent::Type, _argument: *mut c_void) {
+extern "C-unwind" fn at_transaction_event(event: Event) {
     match event {
-        XactEvent::XACT_EVENT_PRE_COMMIT | XactEvent::XACT_EVENT_PRE_PREPARE if IS_EXPECTED.get() => {
-            fire_all(event == XactEvent::XACT_EVENT_PRE_PREPARE)
-        }
+        Event::PreCommit | Event::PrePrepare if IS_EXPECTED.get() => fire_all(event == Event::PrePrepare),
         _ => IS_EXPECTED.set(false),
     }
 }

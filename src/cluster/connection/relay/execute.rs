@@ -16,6 +16,7 @@ use crate::pg::server::identity::{CurrentUser, role_oid};
 use crate::pg::server::{owner_code, session_settings};
 use crate::pg::statement::text_query::{self, TextQuery};
 use crate::pg::statement::{CheckAs, Deparsed};
+use crate::pg::transaction::state;
 use lru::LruCache;
 use pgrx::PgSqlErrorCode;
 use std::cell::{Cell, RefCell};
@@ -108,8 +109,7 @@ pub fn run(request: &Request) -> Result<TextResult, OrochiError> {
 
 /// The same, without writing. Only in a subtransaction, whose end restores the mode.
 pub fn read_only(request: &Request) -> Result<TextResult, OrochiError> {
-    // SAFETY: only the main thread uses the flag.
-    unsafe { pg_sys::XactReadOnly = true };
+    state::set_read_only();
     run(request)
 }
 

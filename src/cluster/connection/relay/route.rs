@@ -11,8 +11,10 @@ use crate::cluster::connection::{login, pool};
 use crate::cluster::map::{self, NodeId};
 use crate::pg::client::libpq::Connection;
 use crate::pg::error::OrochiError;
+use crate::pg::server;
+use crate::pg::transaction::ids::Xid;
 use crate::pg::transaction::sequence_wal;
-use crate::pg::{pg_sys, server};
+use crate::pg::transaction::state;
 use pgrx::PgSqlErrorCode;
 use std::ffi::CString;
 use std::rc::Rc;
@@ -60,10 +62,7 @@ impl Route {
         let peer = match self {
             Self::Coordinator => {
                 // Sequence values may be stored on the other node. With a transaction ID, this one flushes them before that commits.
-                // SAFETY: reads the state of this process.
-                let needs_id = unsafe {
-                    pg_sys::GetTopTransactionIdIfAny() == pg_sys::InvalidTransactionId && !pg_sys::IsInParallelMode()
-                };
+                let needs_id = Xid::top_if_assigned().is_none() && !state::in_parallel_mode();
                 if may_write && needs_id && sequence_wal::required_lsn().is_some() {
                     server::begin_writing();
                 }

@@ -4,12 +4,13 @@
 //! statements of superusers, who can turn logging off anyway. Other roles must not evade the log by adding a comment.
 
 use crate::pg::error::OrochiError;
+use crate::pg::error::log_hook::LogHook;
+use crate::pg::memory::Context;
 use crate::pg::pg_sys::{self, ErrorData};
 use crate::pg::server::{authentication, replication, worker};
 use pgrx::{PgLogLevel, PgSqlErrorCode, pg_guard};
 use std::ffi::{CStr, CString, c_char};
 use std::ptr::null_mut;
-use std::sync::OnceLock;
 
 const MASK: &str = "********";
 const SECRET_SUFFIXES: [&str; 6] = ["secret", "_key", "token", "password", "passphrase_command", "external_id"];
@@ -19,7 +20,7 @@ const WITHHELD: &CStr = c"<statement withheld: it may contain the value of a sec
 /// The postmaster's message at a reload, before translation.
 const CHANGED: &CStr = c"parameter \"%s\" changed to \"%s\"";
 
-static PREVIOUS: OnceLock<pg_sys::emit_log_hook_type> = OnceLock::new();
+static HOOK: LogHook = LogHook::new();
 
 /// Goes by the name, so that it also covers the settings of other extensions and of applications.
 pub fn is_secret(name: &str) -> bool {
@@ -42,11 +43,7 @@ pub fn hide_activity() {
 }
 
 pub fn register() {
-    // SAFETY: the process is single-threaded while the library is loaded.
-    unsafe {
-        PREVIOUS.get_or_init(|| pg_sys::emit_log_hook);
-        pg_sys::emit_log_hook = Some(before_log);
-    }
+    HOOK.install(before_log);
 }
 
 /// Unguarded, and allocates nothing for other reports: it also sees those about a lack of memory.
@@ -68,7 +65,7 @@ unsafe extern "C-unwind" fn before_log(report: *mut ErrorData) {
         {
             withhold_statement(report, quotes_statement);
         }
-        if let Some(Some(previous)) = PREVIOUS.get() {
+        if let Some(previous) = HOOK.previous() {
             previous(report);
         }
     }
@@ -79,7 +76,7 @@ unsafe extern "C-unwind" fn before_log(report: *mut ErrorData) {
 unsafe fn replace(field: &mut *mut c_char, text: Option<&CStr>) {
     // SAFETY: a report owns its strings, and frees those that are not null.
     unsafe {
-        let old = std::mem::replace(field, text.map_or(null_mut(), |text| pg_sys::pstrdup(text.as_ptr())));
+        let old = std::mem::replace(field, text.map_or(null_mut(), |text| Context::current().copy_string(text)));
         if !old.is_null() {
             pg_sys::pfree(old.cast());
         }

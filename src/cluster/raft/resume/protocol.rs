@@ -14,10 +14,11 @@ use crate::cluster::raft::state::{Command, MemberId, Outcome};
 use crate::cluster::raft::types::Address;
 use crate::cluster::raft::upgrade::Support;
 use crate::cluster::raft::{client, link, view, worker};
+use crate::pg::check_for_interrupts;
 use crate::pg::client::remote::Remote;
 use crate::pg::error::OrochiError;
+use crate::pg::server::instance;
 use crate::pg::server::{self, database};
-use crate::pg::{check_for_interrupts, pg_sys};
 use crate::workers::{EXTENSION, services};
 use pgrx::PgSqlErrorCode;
 use serde::de::DeserializeOwned;
@@ -82,8 +83,7 @@ impl Description {
     pub fn of_this_server() -> Result<Self, OrochiError> {
         let member = |identity: Identity| Some((identity.cluster, client::status(CONNECT_TIMEOUT).ok()?));
         Ok(Self {
-            // SAFETY: both are set before any backend starts.
-            instance: unsafe { (pg_sys::PostmasterPid, pg_sys::PgStartTime) },
+            instance: instance::id(),
             record: Record::load()?,
             member: Directory::default().identity().ok().and_then(member),
             waits_at: Intent::read().waits_at(),

@@ -5,10 +5,11 @@ use crate::cluster::fence::peers::{Peer, Peers, Role};
 use crate::cluster::map::{self, ClusterMap};
 use crate::cluster::raft::directory::Directory;
 use crate::cluster::raft::membership::not_written;
+use crate::pg::catalog;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::select;
+use crate::pg::server::backend::system_identifier;
 use crate::pg::server::{self, authentication, database};
-use crate::pg::{catalog, pg_sys};
 use crate::workers::EXTENSION;
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
 use pgrx::Spi;
@@ -32,11 +33,6 @@ pub struct Record {
     pub peers: Peers,
     /// PostgreSQL's system identifier, which pg_upgrade changes.
     system: u64,
-}
-
-fn system_identifier() -> u64 {
-    // SAFETY: reads a constant from the control file in shared memory.
-    unsafe { pg_sys::GetSystemIdentifier() }
 }
 
 fn internal(error: impl std::fmt::Display) -> OrochiError {

@@ -68,7 +68,7 @@ impl Planner {
             return Err(OrochiError::LimitExceeded { what });
         }
         let (first_leaf, mut typmod) = (self.leaves, column.typmod);
-        // SAFETY: a catalog lookup.
+        // SAFETY: a system cache lookup, which writes to a local and raises an error for an unknown type.
         let kind = unsafe { pg_sys::getBaseTypeAndTypmod(column.kind, &mut typmod) };
         let element = |kind, typmod| OutputColumn { name: column.name.clone(), kind, typmod, dimensions: 0 };
         let (shape, field) = match catalog::element_type(kind) {
@@ -98,7 +98,7 @@ impl Planner {
         depth: Depth,
     ) -> Result<(Shape, FieldType), OrochiError> {
         let mut storage = (0, false, 0);
-        // SAFETY: a catalog lookup.
+        // SAFETY: a system cache lookup, whose three outputs are fields of a local.
         unsafe { pg_sys::get_typlenbyvalalign(element.kind, &mut storage.0, &mut storage.1, &mut storage.2) };
         let (element, field) = self.plan(element, Depth { lists: depth.lists + dimensions, ..depth })?;
         let array = Array { element, storage, dimensions, outer_lists: depth.lists as u8, cast };
@@ -128,7 +128,7 @@ fn vector_cast(kind: pg_sys::Oid) -> Option<pg_sys::FmgrInfo> {
     let is_vector = catalog::type_kind(kind) == pg_sys::TYPTYPE_BASE
         && matches!(catalog::type_name(kind).rsplit('.').next(), Some("vector" | "halfvec"));
     let (context, mut cast) = (pg_sys::CoercionContext::COERCION_EXPLICIT, pg_sys::InvalidOid);
-    // SAFETY: a catalog lookup.
+    // SAFETY: catalog lookups of two existing types, whose output is a local.
     let path = is_vector
         .then(|| unsafe { pg_sys::find_coercion_pathway(pg_sys::FLOAT4ARRAYOID, kind, context, &mut cast) })?;
     (path == pg_sys::CoercionPathType::COERCION_PATH_FUNC).then(|| function(cast))

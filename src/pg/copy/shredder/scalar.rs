@@ -71,7 +71,7 @@ impl Encoder {
             }
             _ => {
                 let mut output = pg_sys::InvalidOid;
-                // SAFETY: a catalog lookup.
+                // SAFETY: a system cache lookup, which writes to locals and raises an error for an unknown type.
                 unsafe { pg_sys::getTypeOutputInfo(kind, &mut output, &mut false) };
                 // Within a list or struct, the reader could not tell JSON's null from NULL.
                 let is_json = matches!(kind, pg_sys::JSONOID | pg_sys::JSONBOID) && !is_nested;
