@@ -1,89 +1,63 @@
 //! Propagates SET CONSTRAINTS to all participants, including those that join the transaction later.
 
-use super::{Link, participant, relay};
+use super::link::Link;
+use super::{acquire, backend, nesting, pool};
 use crate::cluster::definition::Distribution;
 use crate::pg::catalog::constraints;
-use crate::pg::compat::pointers;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::memory::ContextOwned;
+use crate::pg::node::{Ref, c_string, nodes};
+use crate::pg::server::backend::with_client_statement;
 use crate::pg::{pg_sys, qualified_name};
-use std::cell::{Cell, RefCell};
-use std::ffi::CStr;
 
 const COMMAND: &str = "SET CONSTRAINTS";
 
-thread_local! {
-    /// The statements of the transaction that have not been rolled back, by numbers that grow.
-    static STATEMENTS: RefCell<Vec<(u64, String)>> = const { RefCell::new(Vec::new()) };
-    static LAST: Cell<u64> = const { Cell::new(0) };
-}
-
-/// Goes with the memory of the subtransaction: when that is rolled back, or the transaction ends.
-struct SubtransactionMarker(u64);
-
-impl Drop for SubtransactionMarker {
-    fn drop(&mut self) {
-        STATEMENTS.with_borrow_mut(|all| all.retain(|(number, _)| *number != self.0));
-    }
-}
-
-/// Adds the statements behind the one that a node was `told` last to a script.
-pub(super) fn follow(told: &mut u64, script: &mut Vec<String>) {
-    STATEMENTS.with_borrow(|all| {
-        script.extend(all.iter().filter(|(number, _)| number > told).map(|(_, statement)| statement.clone()));
-        *told = all.last().map_or(*told, |(number, _)| *number);
-    });
-}
-
-/// Has other nodes do what this one has done.
+/// Propagates a statement that has succeeded on this node.
 ///
 /// # Safety
 /// `statement` must be valid, and have been executed.
 #[pgrx::pg_guard]
 pub unsafe extern "C-unwind" fn after(statement: *const pg_sys::ConstraintsSetStmt) {
-    // SAFETY: the caller's promise; it has names, whose texts are terminated.
-    error_fields::keep(|| unsafe {
-        let named = pointers::<pg_sys::RangeVar>((*statement).constraints);
-        let shared = named.iter().filter_map(|name| {
-            let (schema, tables) = constraints::find(*name)?;
+    // SAFETY: the parse tree lives until ProcessUtility returns.
+    let statement = unsafe { Ref::of(statement.cast_mut()) };
+    error_fields::keep(|| {
+        let named = nodes!(statement.constraints);
+        let shared = named.items::<pg_sys::RangeVar>().filter_map(|name| {
+            // SAFETY: `name` is a node of that parse tree.
+            let (schema, tables) = unsafe { constraints::find(name.raw()) }?;
             let is_shared = tables.into_iter().any(|table| Distribution::of(table).is_some());
-            is_shared.then(|| qualified_name(schema, CStr::from_ptr((**name).relname)))
+            is_shared.then(|| qualified_name(schema, c_string!(name.relname).unwrap_or_default()))
         });
         let names = if named.is_empty() { "ALL".to_owned() } else { shared.collect::<Vec<_>>().join(", ") };
         if names.is_empty() {
             return;
         }
-        let mode = if (*statement).deferred { "DEFERRED" } else { "IMMEDIATE" };
+        let mode = if statement.deferred { "DEFERRED" } else { "IMMEDIATE" };
         propagate(format!("{COMMAND} {names} {mode}")).or_raise();
     });
 }
 
 fn propagate(statement: String) -> Result<(), OrochiError> {
-    if let Some([coordinator, _]) = participant::nodes().filter(|_| relay::is_upstream() && !is_received()) {
-        return super::to(coordinator)?.start_for_client(&statement);
+    if let Some([coordinator, _]) = backend::nodes().filter(|_| backend::is_upstream() && !is_received()) {
+        return acquire::to(coordinator)?.start_for_client(&statement);
     }
     let check = |link: &Link, is_pending: bool| {
-        let link = super::to(link.node().id)?;
+        let link = acquire::to(link.node().id)?;
         if link.route.is_some() {
             return link.start_for_client(&statement);
         }
         link.unsent.borrow_mut().extend((!is_pending).then(|| statement.clone()));
         link.run_pending(None)
     };
-    let links = || if relay::is_upstream() { Vec::new() } else { super::in_transaction() };
+    let links = || if backend::is_upstream() { Vec::new() } else { pool::in_transaction() };
     // User triggers fire first. Once the statement is pending, it would accompany their nested statements.
     links().iter().filter(|link| link.may_have_deferred.get()).try_for_each(|link| check(link, false))?;
-    LAST.set(LAST.get() + 1);
-    // SAFETY: a statement is running, so its (sub)transaction has a memory context.
-    unsafe { ContextOwned::bind_to(pg_sys::CurTransactionContext, SubtransactionMarker(LAST.get())) };
-    STATEMENTS.with_borrow_mut(|all| all.push((LAST.get(), statement.clone())));
+    nesting::record_constraints(statement.clone());
+
     links().iter().filter(|link| link.may_have_written.get()).try_for_each(|link| check(link, true))
 }
 
 /// Whether the statement comes from the coordinator, rather than from a function.
 fn is_received() -> bool {
-    // SAFETY: null, or the terminated text of the running statement.
-    let text = unsafe { pg_sys::debug_query_string.as_ref().map(|text| CStr::from_ptr(text)) };
-    text.is_some_and(|text| text.to_bytes().starts_with(COMMAND.as_bytes()))
+    with_client_statement(|text| text.to_bytes().starts_with(COMMAND.as_bytes())) == Some(true)
 }

@@ -1,10 +1,9 @@
 //! The roles, settings and timestamps that accompany each statement to another node.
 
-use super::link::Link;
-use super::protocol::{Message, Origin, Session, Setting};
-use super::relay::visibility::Caller;
-use super::{notices, participant, relay};
+use super::backend;
+use super::protocol::{Origin, Session, Setting};
 use crate::cluster::map::{self, Version};
+use crate::pg::catalog::roles::BOOTSTRAP_SUPERUSER;
 use crate::pg::executor::output_styles::Styles;
 use crate::pg::server::client_info::ClientInfo;
 use crate::pg::server::identity::{Identity, role_name};
@@ -12,6 +11,7 @@ use crate::pg::server::owner_code;
 use crate::pg::server::replication;
 use crate::pg::server::session_settings;
 use crate::pg::server::timestamps::Timestamps;
+use crate::pg::types::date_order::DateOrder;
 use crate::pg::{compat, pg_sys};
 use std::ffi::CStr;
 use std::rc::Rc;
@@ -48,8 +48,6 @@ fn is_forwarded(name: &str) -> bool {
     }
 }
 
-pub(super) const BOOTSTRAP_SUPERUSER: pg_sys::Oid = pg_sys::Oid::from_u32(pg_sys::BOOTSTRAP_SUPERUSERID);
-
 /// Whether this is a background worker that acts for no user.
 pub(super) fn is_system_worker(identity: Identity) -> bool {
     identity.session_user == BOOTSTRAP_SUPERUSER && !replication::is_client_backend()
@@ -62,36 +60,35 @@ pub struct SessionState {
     code_owner: Option<pg_sys::Oid>,
     search_path: String,
     always_forwarded: [String; ALWAYS_FORWARDED.len()],
-    date_order: u32,
+    date_order: DateOrder,
     styles: Option<Styles>,
     consistent_reads: bool,
     serialized_settings: Vec<u8>,
 }
 
 impl SessionState {
-    fn get() -> Self {
+    pub fn get() -> Self {
         let has_settings = compat::may_have_own_setting(is_forwarded);
         Self {
             identity: Identity::get(),
             code_owner: owner_code::pending_owner(),
             search_path: session_settings::get(c"search_path"),
             always_forwarded: ALWAYS_FORWARDED.map(session_settings::get),
-            // SAFETY: only the main thread changes settings.
-            date_order: unsafe { pg_sys::DateOrder } as u32,
+            date_order: DateOrder::current(),
             styles: Styles::current(),
-            consistent_reads: participant::wants_consistent_reads(),
+            consistent_reads: backend::wants_consistent_reads(),
             serialized_settings: if has_settings { session_settings::state() } else { Vec::new() },
         }
     }
 
-    fn to_session(&self) -> Session {
+    pub fn to_session(&self) -> Session {
         let setting =
             |name: &str, value: &str, is_privileged| Setting { name: name.into(), value: value.into(), is_privileged };
         // Participants write dates in ISO format, and read them in the client's field order.
         let date_style = match self.date_order {
-            pg_sys::DATEORDER_YMD => "ISO, YMD",
-            pg_sys::DATEORDER_DMY => "ISO, DMY",
-            _ => "ISO, MDY",
+            DateOrder::Ymd => "ISO, YMD",
+            DateOrder::Dmy => "ISO, DMY",
+            DateOrder::Mdy => "ISO, MDY",
         };
         let mut settings = vec![setting("DateStyle", date_style, false)];
         for (name, value) in ALWAYS_FORWARDED.iter().zip(&self.always_forwarded) {
@@ -128,48 +125,9 @@ pub(super) fn current_session() -> Session {
 
 /// The session at the moment when a statement is sent.
 #[derive(Clone)]
-pub(super) struct Context {
-    origin: Origin,
-    level: i32,
-    timestamps: Timestamps,
-    state: Rc<SessionState>,
-}
-
-impl Link {
-    pub(super) fn take_caller(&self) -> Caller {
-        self.forwarded_for.take().unwrap_or_else(Caller::current)
-    }
-
-    /// The origin of a pipelined statement that may run user code.
-    pub(super) fn client_origin(&self) -> Origin {
-        let caller = self.take_caller();
-        if self.level.get() > 0 && relay::is_available() { Origin::Relaying(caller) } else { Origin::Client }
-    }
-
-    pub(super) fn context(&self, origin: Origin) -> Context {
-        Context {
-            origin,
-            level: self.level.get().max(1),
-            timestamps: Timestamps::get(),
-            state: Rc::new(SessionState::get()),
-        }
-    }
-
-    /// The control message for the next statement. It must be sent before anything else can fail.
-    pub(super) fn describe(&self, context: &Context) -> String {
-        let Context { origin, level, timestamps, state } = context.clone();
-        let session = (self.sent_session.borrow().as_ref() != Some(&state)).then(|| state.to_session());
-        self.relays.set(matches!(origin, Origin::Relaying(_)));
-        self.sent_session.replace(Some(state));
-        self.connection.on_notice(if origin == Origin::Internal { &notices::NOTIFICATIONS } else { &notices::ALL });
-        let sequences = crate::cluster::sequence_values::changes_since(&self.sent_sequences);
-        Message::Context(origin, level, timestamps, session, sequences.map(Box::new)).to_sql()
-    }
-
-    /// After an error or a cancellation, it is unknown which control messages the participant has processed.
-    pub(super) fn forget_remote_state(&self) {
-        self.sent_session.take();
-        self.sent_sequences.take();
-        self.plans.forget();
-    }
+pub struct Context {
+    pub origin: Origin,
+    pub level: i32,
+    pub timestamps: Timestamps,
+    pub state: Rc<SessionState>,
 }

@@ -3,7 +3,7 @@
 use super::link::Link;
 use super::protocol::{CHALLENGE, Handshake, Incarnation, Message, SPARE_SLOTS};
 use super::wait::{self, WaitError, WaitLimit};
-use super::{budget, context, credentials};
+use super::{context, credentials, shares};
 use crate::cluster::map::{self, ClusterMap, Node, NodeId};
 use crate::pg::client::libpq::Connection;
 use crate::pg::error::OrochiError;
@@ -39,15 +39,17 @@ impl Link {
                 link.allow_handover(&map);
                 link
             }
-            (link, Err(WaitError::Lost)) => connect_as_client(&map, node)?.ok_or_else(|| link.gone(WaitError::Lost))?,
-            (link, Err(stopped)) => return Err(link.gone(stopped)),
+            (link, Err(WaitError::Lost)) => {
+                connect_as_client(&map, node)?.ok_or_else(|| link.connection_error(WaitError::Lost))?
+            }
+            (link, Err(stopped)) => return Err(link.connection_error(stopped)),
         };
         link.register_backend();
         link.control(&Message::Identify(handshake)).map_err(|error| rejected(node, error))?;
         link.control(&Message::Hello)?;
         link.control(&Message::Proof(credentials::proof(id, &link.connection.parameter(CHALLENGE))?))?;
         if let Ok(slots) = link.connection.parameter(SPARE_SLOTS).parse() {
-            budget::note_spare_slots(id, slots);
+            shares::note_spare_slots(id, slots);
         }
         Ok(link)
     }

@@ -1,7 +1,10 @@
 //! Mirrors the session's transaction and savepoints on a participant.
 
 use crate::pg::compat::workers::find_setting;
+use crate::pg::memory::Context;
 use crate::pg::pg_sys;
+use crate::pg::transaction::state::{self, Isolation};
+use std::cell::{Cell, RefCell};
 
 /// The participant's state at one nesting level.
 #[derive(Default, Clone, Copy)]
@@ -28,9 +31,8 @@ impl Levels {
             self.0.extend(self.0.last().copied());
         }
         let Some(level) = self.0.last_mut() else { return script };
-        super::constraints::follow(&mut level.constraints, &mut script);
-        // SAFETY: only the main thread changes settings.
-        if unsafe { pg_sys::XactReadOnly } && !level.is_read_only {
+        follow_constraints(&mut level.constraints, &mut script);
+        if state::is_read_only() && !level.is_read_only {
             script.push("SET LOCAL transaction_read_only = on".into());
             level.is_read_only = true;
         }
@@ -46,14 +48,12 @@ impl Levels {
 }
 
 fn begin() -> String {
-    // SAFETY: variables of this process.
-    let (isolation, deferrable) = unsafe { (pg_sys::XactIsoLevel as u32, pg_sys::XactDeferrable) };
-    let isolation = match isolation {
-        pg_sys::XACT_SERIALIZABLE => "SERIALIZABLE",
-        pg_sys::XACT_REPEATABLE_READ => "REPEATABLE READ",
+    let isolation = match state::isolation() {
+        Isolation::Serializable => "SERIALIZABLE",
+        Isolation::RepeatableRead => "REPEATABLE READ",
         _ => "READ COMMITTED",
     };
-    let deferrable = if deferrable { " DEFERRABLE" } else { "" };
+    let deferrable = if state::is_deferrable() { " DEFERRABLE" } else { "" };
     let access = if overrides_read_only_default() { " READ WRITE" } else { "" };
     format!("BEGIN ISOLATION LEVEL {isolation}{deferrable}{access}")
 }
@@ -64,10 +64,40 @@ fn overrides_read_only_default() -> bool {
         static SETTING: *const pg_sys::config_bool = find_setting(c"default_transaction_read_only").cast();
     }
     // SAFETY: the record of a built-in Boolean setting is static.
-    SETTING.with(|setting| unsafe { !pg_sys::XactReadOnly && (**setting).reset_val })
+    SETTING.with(|setting| !state::is_read_only() && unsafe { (**setting).reset_val })
 }
 
 /// The name of the savepoint that begins a level.
 pub fn savepoint(level: i32) -> String {
     format!("orochi_{level}")
+}
+
+thread_local! {
+    /// The transaction's SET CONSTRAINTS statements that have not been rolled back, with ascending numbers.
+    static STATEMENTS: RefCell<Vec<(u64, String)>> = const { RefCell::new(Vec::new()) };
+    static LAST: Cell<u64> = const { Cell::new(0) };
+}
+
+/// Dropped with the subtransaction's memory context: at its rollback, or at the end of the transaction.
+struct SubtransactionMarker(u64);
+
+impl Drop for SubtransactionMarker {
+    fn drop(&mut self) {
+        STATEMENTS.with_borrow_mut(|all| all.retain(|(number, _)| *number != self.0));
+    }
+}
+
+/// Appends the statements after number `last_sent` to a script.
+fn follow_constraints(last_sent: &mut u64, script: &mut Vec<String>) {
+    STATEMENTS.with_borrow(|all| {
+        script.extend(all.iter().filter(|(number, _)| number > last_sent).map(|(_, statement)| statement.clone()));
+        *last_sent = all.last().map_or(*last_sent, |(number, _)| *number);
+    });
+}
+
+/// Records a SET CONSTRAINTS, which each link sends with its next statement.
+pub fn record_constraints(statement: String) {
+    LAST.set(LAST.get() + 1);
+    Context::subtransaction().own(SubtransactionMarker(LAST.get()));
+    STATEMENTS.with_borrow_mut(|all| all.push((LAST.get(), statement)));
 }

@@ -1,15 +1,18 @@
 //! Waiting for a connection. Every wait ends when the node fails over, even if its old server is frozen.
 
-use super::link::Link;
+use super::link::{Link, SessionEvents};
 use crate::cluster::waits;
+use crate::pg::check_for_interrupts;
 use crate::pg::client::libpq::Progress;
+use crate::pg::client::socket::{self, poll};
 use crate::pg::server::process;
-use crate::pg::{check_for_interrupts, pg_sys};
-use std::ffi::{c_int, c_long};
+use std::ffi::c_int;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
+
+pub use super::link::WaitError;
 
 /// A session that has waited this long may be part of a deadlock.
 const STALL: Duration = Duration::from_secs(1);
@@ -17,17 +20,6 @@ const STALL: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Most answers take less, also those that wait for a disk.
 const SHORT_MS: c_int = 20;
-
-/// Why a wait has failed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum WaitError {
-    /// The connection is broken; it has a message.
-    Lost,
-    /// The deadline has passed.
-    Late,
-    /// Another server has become the node.
-    Superseded,
-}
 
 /// What may end a wait early.
 #[derive(Clone, Copy)]
@@ -46,7 +38,7 @@ impl WaitLimit {
         let (Self::Session(Some(deadline)) | Self::Until(deadline) | Self::UntilCallback(deadline)) = self else {
             return Ok(POLL_INTERVAL);
         };
-        if matches!(self, Self::UntilCallback(_)) && super::callback::is_due() {
+        if matches!(self, Self::UntilCallback(_)) && Link::is_callback_due() {
             return Err(WaitError::Late);
         }
         deadline.checked_duration_since(Instant::now()).map(|left| left.min(POLL_INTERVAL)).ok_or(WaitError::Late)
@@ -60,7 +52,7 @@ impl WaitLimit {
         }
         let is_interruptible = matches!(self, Self::Session(_));
         if is_interruptible {
-            super::notices::deliver();
+            Link::deliver_notices();
             // Most answers come at once, and a wait on the latch takes longer to set up.
             if events == libc::POLLIN && poll(socket, events, SHORT_MS) {
                 check_for_interrupts();
@@ -70,11 +62,8 @@ impl WaitLimit {
         let began = Instant::now();
         while !link.is_superseded() {
             let milliseconds = self.slice()?.as_millis().max(1) as c_int;
-            if if is_interruptible {
-                poll_with_latch(socket, events, milliseconds)
-            } else {
-                poll(socket, events, milliseconds)
-            } {
+            let poll = if is_interruptible { poll_interruptibly } else { poll };
+            if poll(socket, events, milliseconds) {
                 return Ok(());
             }
             if began.elapsed() >= STALL {
@@ -83,35 +72,6 @@ impl WaitLimit {
         }
         Err(WaitError::Superseded)
     }
-}
-
-/// False after the timeout or a signal.
-fn poll(socket: c_int, events: i16, milliseconds: c_int) -> bool {
-    let mut one = libc::pollfd { fd: socket, events, revents: 0 };
-    // SAFETY: the array has one entry.
-    unsafe { libc::poll(&mut one, 1, milliseconds) > 0 }
-}
-
-/// The same, and serves interrupts.
-fn poll_with_latch(socket: c_int, events: i16, milliseconds: c_int) -> bool {
-    let flag = |event: i16, flag: u32| if events & event != 0 { flag } else { 0 };
-    let ready = flag(libc::POLLIN, pg_sys::WL_SOCKET_READABLE) | flag(libc::POLLOUT, pg_sys::WL_SOCKET_WRITEABLE);
-    let all = (ready | pg_sys::WL_LATCH_SET | pg_sys::WL_TIMEOUT | pg_sys::WL_EXIT_ON_PM_DEATH) as c_int;
-    // SAFETY: the latch is this process's own; the socket is open.
-    let happened = unsafe {
-        let happened = pg_sys::WaitLatchOrSocket(
-            pg_sys::MyLatch,
-            all,
-            socket,
-            c_long::from(milliseconds),
-            pg_sys::PG_WAIT_EXTENSION,
-        );
-        pg_sys::ResetLatch(pg_sys::MyLatch);
-        happened
-    };
-    waits::check();
-    check_for_interrupts();
-    happened as u32 & ready != 0
 }
 
 /// Runs a blocking network call in a thread, which is abandoned if the wait fails. The call must not use PostgreSQL.
@@ -201,4 +161,12 @@ fn receive_until(link: &Link, wait_limit: WaitLimit, is_done: impl Fn() -> bool)
             Progress::Read | Progress::Write => wait_limit.wait(link, libc::POLLIN)?,
         }
     }
+}
+
+/// Serves interrupts, and fails if this session is the victim of a distributed deadlock.
+fn poll_interruptibly(socket: c_int, events: i16, milliseconds: c_int) -> bool {
+    let is_ready = socket::poll_with_latch(socket, events, milliseconds);
+    waits::check();
+    check_for_interrupts();
+    is_ready
 }

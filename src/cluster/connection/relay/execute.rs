@@ -1,11 +1,12 @@
 //! Executes a nested statement with its sender's role and settings, here or on the node that it is for.
 
 use super::deferred;
-use super::visibility::Caller;
-use super::wire::{Body, Request};
-use crate::cluster::connection::participant::session::find_role;
-use crate::cluster::connection::protocol::{Origin, Session};
-use crate::cluster::connection::{self, Reply, Shape, context};
+use crate::cluster::connection::backend::session::find_role;
+use crate::cluster::connection::conversation::{Body, Request};
+use crate::cluster::connection::plans::Shape;
+use crate::cluster::connection::protocol::{Caller, Origin, Session};
+use crate::cluster::connection::reply::Reply;
+use crate::cluster::connection::{acquire, context};
 use crate::cluster::map::{self, NodeId};
 use crate::pg::client::row_buffer::TextResult;
 use crate::pg::error::OrochiError;
@@ -15,6 +16,7 @@ use crate::pg::server::identity::{CurrentUser, role_oid};
 use crate::pg::server::{owner_code, session_settings};
 use crate::pg::statement::text_query::{self, TextQuery};
 use crate::pg::statement::{CheckAs, Deparsed};
+use crate::pg::transaction::state;
 use lru::LruCache;
 use pgrx::PgSqlErrorCode;
 use std::cell::{Cell, RefCell};
@@ -107,8 +109,7 @@ pub fn run(request: &Request) -> Result<TextResult, OrochiError> {
 
 /// The same, without writing. Only in a subtransaction, whose end restores the mode.
 pub fn read_only(request: &Request) -> Result<TextResult, OrochiError> {
-    // SAFETY: only the main thread uses the flag.
-    unsafe { pg_sys::XactReadOnly = true };
+    state::set_read_only();
     run(request)
 }
 
@@ -166,7 +167,7 @@ fn run_here(request: &Request) -> Result<TextResult, OrochiError> {
 }
 
 fn forward(request: &Request) -> Result<TextResult, OrochiError> {
-    let link = connection::to(request.node)?;
+    let link = acquire::to(request.node)?;
     if request.may_write {
         deferred::expect_on(&link);
     }
