@@ -16,12 +16,19 @@ pub(crate) fn varlena_len(bytes: &[u8]) -> Option<usize> {
     }
 }
 
+/// The length of a pointer into a TOAST table, which equals its tag. Batches can hold such pointers, but stripes never do.
+#[inline]
+fn toast_pointer_len(bytes: &[u8]) -> Option<usize> {
+    const VARTAG_ONDISK: u8 = 18;
+    bytes.starts_with(&[0x01, VARTAG_ONDISK]).then_some(VARTAG_ONDISK.into())
+}
+
 /// The value at the front of the bytes, with its header or NUL byte.
 #[inline]
 pub fn value_at(physical: Physical, bytes: &[u8]) -> Option<&[u8]> {
     match physical {
         Physical::Fixed { len } => bytes.get(..usize::from(len)),
-        Physical::Varlena { .. } => bytes.get(..varlena_len(bytes)?),
+        Physical::Varlena { .. } => bytes.get(..varlena_len(bytes).or_else(|| toast_pointer_len(bytes))?),
         Physical::CString => bytes.split_inclusive(|byte| *byte == 0).next(),
     }
 }

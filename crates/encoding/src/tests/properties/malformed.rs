@@ -96,6 +96,9 @@ fn variable_length_payloads() {
     }
     assert_eq!((next_value(UUID.physical, &[0; 16], 0), next_value(Physical::CString, &[], 1)), (None, None));
     assert_eq!(value_at(TEXT.physical, &[]), None);
+    let pointer = |tag| [&[1, tag][..], &[0; 20]].concat();
+    assert_eq!(value_at(TEXT.physical, &pointer(18)).map(<[u8]>::len), Some(18));
+    assert_eq!(value_at(TEXT.physical, &pointer(1)), None);
 }
 
 #[test]
