@@ -2,7 +2,7 @@
 
 use crate::pg::pg_sys::{self, LOCKMODE, LOCKTAG, Oid};
 use crate::pg::server::database;
-use crate::pg::{OpenRel, compat};
+use crate::pg::{LockMode, OpenRel, compat};
 
 /// A lockable object of the current database.
 #[derive(Clone, Copy)]
@@ -41,37 +41,64 @@ impl Lock {
         Self(LOCKTAG { locktag_field3: key.to_u32(), ..self.0 })
     }
 
-    /// Until the session ends or runs DISCARD ALL. An abort releases it too, unless it is advisory.
-    pub fn acquire_for_session(self, mode: u32) {
+    /// Sets both keys, which are `classid` and `objid` in `pg_locks`.
+    pub fn with_keys(self, first: u32, second: u32) -> Self {
+        Self(LOCKTAG { locktag_field2: first, locktag_field3: second, ..self.0 })
+    }
+
+    /// The same object in another database.
+    pub fn in_database(self, database: Oid) -> Self {
+        Self(LOCKTAG { locktag_field1: database.to_u32(), ..self.0 })
+    }
+
+    /// The other transactions that hold it in ROW EXCLUSIVE mode or a stronger one.
+    pub fn writers(self) -> Vec<compat::locks::Holder> {
+        compat::locks::writers(&self.0)
+    }
+
+    /// Returns false instead of waiting for a conflicting lock.
+    pub fn try_acquire_for_session(self, mode: LockMode) -> bool {
         // SAFETY: the tag is complete, and PostgreSQL checks the mode.
-        unsafe { pg_sys::LockAcquire(&self.0, mode as LOCKMODE, true, false) };
+        let result = unsafe { pg_sys::LockAcquire(&self.0, mode.raw(), true, true) };
+        result != pg_sys::LockAcquireResult::LOCKACQUIRE_NOT_AVAIL
+    }
+
+    /// False, with a WARNING, unless it is held at that level.
+    pub fn try_release(self, mode: LockMode, is_session_lock: bool) -> bool {
+        // SAFETY: the tag is complete, and releasing a lock that is not held is only a warning.
+        unsafe { pg_sys::LockRelease(&self.0, mode.raw(), is_session_lock) }
+    }
+
+    /// Until the session ends or runs DISCARD ALL. An abort releases it too, unless it is advisory.
+    pub fn acquire_for_session(self, mode: LockMode) {
+        // SAFETY: the tag is complete, and PostgreSQL checks the mode.
+        unsafe { pg_sys::LockAcquire(&self.0, mode.raw(), true, false) };
     }
 
     /// Until the transaction ends.
-    pub fn acquire(self, mode: u32) {
+    pub fn acquire(self, mode: LockMode) {
         // SAFETY: the tag is complete, and PostgreSQL checks the mode.
-        unsafe { pg_sys::LockAcquire(&self.0, mode as LOCKMODE, false, false) };
+        unsafe { pg_sys::LockAcquire(&self.0, mode.raw(), false, false) };
     }
 
     /// The same without waiting; false if another transaction has a conflicting lock.
-    pub fn try_acquire(self, mode: u32) -> bool {
+    pub fn try_acquire(self, mode: LockMode) -> bool {
         // SAFETY: the tag is complete, and PostgreSQL checks the mode.
         unsafe {
-            pg_sys::LockAcquire(&self.0, mode as LOCKMODE, false, true)
-                != pg_sys::LockAcquireResult::LOCKACQUIRE_NOT_AVAIL
+            pg_sys::LockAcquire(&self.0, mode.raw(), false, true) != pg_sys::LockAcquireResult::LOCKACQUIRE_NOT_AVAIL
         }
     }
 
     /// Makes a session lock end with the current transaction.
-    pub fn release_with_transaction(self, mode: u32) {
+    pub fn release_with_transaction(self, mode: LockMode) {
         self.acquire(mode);
         // SAFETY: releasing a lock that is not held is only a warning.
-        unsafe { pg_sys::LockRelease(&self.0, mode as LOCKMODE, true) };
+        unsafe { pg_sys::LockRelease(&self.0, mode.raw(), true) };
     }
 
-    pub fn release(self, mode: u32) {
+    pub fn release(self, mode: LockMode) {
         // SAFETY: releasing a lock that is not held is only a warning.
-        unsafe { pg_sys::LockRelease(&self.0, mode as LOCKMODE, false) };
+        unsafe { pg_sys::LockRelease(&self.0, mode.raw(), false) };
     }
 
     /// Whether another transaction holds it in any mode, prepared ones included.
@@ -86,14 +113,32 @@ impl Lock {
 
     /// Waits for the transactions that hold it now, without blocking new ones.
     pub fn wait_for_holders(self) {
-        self.wait_for_conflicts(pg_sys::AccessExclusiveLock);
+        self.wait_for_conflicts(LockMode::AccessExclusive);
     }
 
     /// The same for those whose lock conflicts with `mode`.
-    pub fn wait_for_conflicts(self, mode: u32) {
+    pub fn wait_for_conflicts(self, mode: LockMode) {
         // SAFETY: takes a complete tag by value.
-        unsafe { pg_sys::WaitForLockers(self.0, mode as LOCKMODE, false) };
+        unsafe { pg_sys::WaitForLockers(self.0, mode.raw(), false) };
     }
+}
+
+/// Locks a relation until the transaction ends, and processes the invalidations that the wait has let through.
+pub fn lock_relation(relation: Oid, mode: LockMode) {
+    // SAFETY: any OID can be locked, and PostgreSQL checks the mode.
+    unsafe { pg_sys::LockRelationOid(relation, mode.raw()) }
+}
+
+/// Like [`lock_relation`], but returns false instead of waiting.
+pub fn try_lock_relation(relation: Oid, mode: LockMode) -> bool {
+    // SAFETY: any OID can be locked, and PostgreSQL checks the mode.
+    unsafe { pg_sys::ConditionalLockRelationOid(relation, mode.raw()) }
+}
+
+/// `pg_advisory_unlock_all()`.
+pub fn release_session_advisory_locks() {
+    // SAFETY: the lock method exists, and no relation relies on its locks.
+    unsafe { pg_sys::LockReleaseSession(pg_sys::USER_LOCKMETHOD as _) };
 }
 
 /// Runs `wait` without this transaction's locks on some tables, and then takes them again for the same resource owners.
@@ -102,22 +147,22 @@ impl Lock {
 pub fn without_table_locks(tables: &[Oid], wait: impl FnOnce()) -> bool {
     let mut held = Vec::new();
     for table in tables {
-        let open = OpenRel::table(*table, pg_sys::NoLock);
+        let open = OpenRel::table(*table, LockMode::NoLock);
         let (relation, lock) = (open.rel().raw(), Lock::relation(*table));
         // SAFETY: the relation is open. A local lock entry has `numLockOwners` owners, and lives while the lock is held.
         unsafe {
-            if (*relation).rd_refcnt > 1 || open.rel().is_locked_by_me(pg_sys::ShareUpdateExclusiveLock) {
+            if (*relation).rd_refcnt > 1 || open.rel().is_locked_by_me(LockMode::ShareUpdateExclusive) {
                 return false;
             }
-            let modes = pg_sys::AccessShareLock..=pg_sys::RowExclusiveLock;
-            for mode in modes.filter(|mode| pg_sys::CheckRelationLockedByMe(relation, *mode as LOCKMODE, false)) {
-                let entry = compat::acquire_local_lock(&lock.0, mode as LOCKMODE);
+            let modes = [LockMode::AccessShare, LockMode::RowShare, LockMode::RowExclusive].into_iter();
+            for mode in modes.filter(|mode| pg_sys::CheckRelationLockedByMe(relation, mode.raw(), false)) {
+                let entry = compat::acquire_local_lock(&lock.0, mode.raw());
                 lock.release(mode);
                 for owner in std::slice::from_raw_parts((*entry).lockOwners, (*entry).numLockOwners as usize) {
                     if owner.owner.is_null() {
                         return false;
                     }
-                    held.extend((0..owner.nLocks).map(|_| (*table, mode as LOCKMODE, owner.owner)));
+                    held.extend((0..owner.nLocks).map(|_| (*table, mode.raw(), owner.owner)));
                 }
             }
         }
