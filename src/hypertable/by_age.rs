@@ -2,28 +2,27 @@
 
 use super::continuous::retention::{self, Dependents};
 use super::continuous::storage_or_self;
-use super::created;
 use super::definition::{Definition, TimeColumn};
 use super::horizon::Horizon;
 use super::key::Kind;
 use super::span::Span;
-use super::time_argument;
+use super::{created, time_argument};
 use crate::audit::{self, Effect};
 use crate::cluster::connection::participant;
 use crate::cluster::tables::{here, others};
-use crate::pg::catalog::{label, relations};
-use crate::pg::error::done;
-use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::catalog::{RelKind, label, relations};
+use crate::pg::error::{OrRaise, OrochiError, done};
 use crate::pg::fmgr::frame::{Frame, Given};
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
 use crate::pg::types::regclass::RegClass;
 use crate::pg::{LockMode, OpenRel, Rel, partition, server};
 use pgrx::prelude::*;
 use serde_json::json;
 
-/// Which chunks are meant: those that meet all that is given. Ticks are those of the time column, and microseconds since 2000.
+/// Selects the chunks that meet all given conditions. The first two are ticks of the time column, and the others microseconds
+/// since 2000.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-struct Choice {
+struct ChunkFilter {
     /// All of their times are before this tick.
     older_than: Option<i64>,
     /// All of their times are at or after this tick.
@@ -32,15 +31,15 @@ struct Choice {
     created_after: Option<i64>,
 }
 
-impl Choice {
-    fn has(&self, span: Span, created: impl Fn() -> Option<i64>) -> bool {
-        let made = |wanted: Option<i64>, holds: fn(i64, i64) -> bool| {
+impl ChunkFilter {
+    fn matches(&self, span: Span, created: impl Fn() -> Option<i64>) -> bool {
+        let is_created = |wanted: Option<i64>, holds: fn(i64, i64) -> bool| {
             wanted.is_none_or(|limit| created().is_some_and(|created| holds(created, limit)))
         };
         self.older_than.is_none_or(|limit| span.last < limit)
             && self.newer_than.is_none_or(|limit| span.first >= limit)
-            && made(self.created_before, |created, limit| created < limit)
-            && made(self.created_after, |created, limit| created >= limit)
+            && is_created(self.created_before, |created, limit| created < limit)
+            && is_created(self.created_after, |created, limit| created >= limit)
     }
 
     /// The chunks of a table in the order of time.
@@ -50,22 +49,25 @@ impl Choice {
             let chunks = partition::ranges(parent)
                 .into_iter()
                 .map(|range| (column.span(range.first, range.next), range.partition));
-            chosen.extend(chunks.filter(|(span, chunk)| self.has(*span, || created::of(*chunk))));
+            chosen.extend(chunks.filter(|(span, chunk)| self.matches(*span, || created::of(*chunk))));
         });
         chosen.sort_by_key(|(span, _)| span.first);
         chosen
     }
 
-    /// The same without a lock on the hypertable that stays.
+    /// The same, but releases the lock on the hypertable.
     fn find(&self, hypertable: Oid) -> Vec<Oid> {
-        look_at(hypertable, |table, column| self.of(table, column)).into_iter().map(|(_, chunk)| chunk).collect()
+        with_hypertable(hypertable, |table, column| self.of(table, column))
+            .into_iter()
+            .map(|(_, chunk)| chunk)
+            .collect()
     }
 
     fn local_spans(&self, hypertable: Oid) -> impl Iterator<Item = Span> + use<> {
-        look_at(hypertable, |table, column| self.of(table, column)).into_iter().map(|(span, _)| span)
+        with_hypertable(hypertable, |table, column| self.of(table, column)).into_iter().map(|(span, _)| span)
     }
 
-    /// Calls a function with the hypertable and this choice on the other nodes.
+    /// Calls a function with the hypertable and this filter on the other nodes.
     fn on_other_nodes(&self, hypertable: Oid, function: &str) -> Vec<String> {
         let ticks = [self.older_than, self.newer_than, self.created_before, self.created_after];
         let query = format!("SELECT orochi_internal.{function}($1, $2, $3, $4, $5)");
@@ -74,7 +76,7 @@ impl Choice {
 
     /// The times of the chosen chunks on all nodes, in the ticks of aggregates' buckets.
     fn spans(&self, hypertable: Oid) -> Vec<Span> {
-        let kind = look_at(hypertable, |_, column| column.kind);
+        let kind = with_hypertable(hypertable, |_, column| column.kind);
         self.all_spans(hypertable).into_iter().map(|span| kind.bucket_span(span)).collect()
     }
 
@@ -89,7 +91,7 @@ impl Choice {
             .collect()
     }
 
-    /// Prepares continuous aggregates for the drop, which may narrow the choice. False if there is nothing to drop.
+    /// Prepares continuous aggregates for the drop, which may narrow the filter. False if there is nothing to drop.
     fn prepare_aggregates(&mut self, hypertable: Oid) -> bool {
         let is_retention = self.older_than.is_some() || self.created_before.is_some();
         if is_retention {
@@ -98,7 +100,7 @@ impl Choice {
         let Some(dependents) = Dependents::of(hypertable) else { return true };
         let mut spans = self.spans(hypertable);
         if is_retention {
-            let kind = look_at(hypertable, |_, column| column.kind);
+            let kind = with_hypertable(hypertable, |_, column| column.kind);
             let (requested, expired) = (kind.bucket_tick(self.older_than.unwrap_or(i64::MAX)), spans.len());
             let cutoff = dependents.cutoff(requested);
             self.older_than = Some(kind.from(kind.bucket_kind(), cutoff));
@@ -132,12 +134,13 @@ impl Choice {
         }
         done(Spi::run(&format!("LOCK TABLE {}", relations::sql_name(hypertable))));
         let end = self.all_spans(hypertable).iter().map(|span| span.last.saturating_add(1)).max();
-        end.map(|end| look_at(hypertable, |table, column| Horizon::advance(table, column, end))).is_some()
+        end.map(|end| with_hypertable(hypertable, |table, column| Horizon::advance(table, column, end))).is_some()
     }
 
     /// Drops those that this node has, and returns their names. The caller has checked permissions.
     fn drop(&self, hypertable: Oid) -> Vec<String> {
-        // The lock keeps everybody out, so it is taken only if there is something to drop, and at once: whoever waited for it with a weaker one would be in the way.
+        // The exclusive lock is taken only if there is something to drop. No weaker lock is held meanwhile, because upgrading
+        // could deadlock.
         if !self.find(hypertable).into_iter().any(is_local) {
             return Vec::new();
         }
@@ -158,15 +161,15 @@ impl Choice {
     }
 }
 
-/// Looks at a hypertable without a lock on it that stays.
-fn look_at<R>(hypertable: Oid, look: impl FnOnce(Rel, TimeColumn) -> R) -> R {
+/// Opens and locks a hypertable only for the duration of `body`.
+fn with_hypertable<R>(hypertable: Oid, body: impl FnOnce(Rel, TimeColumn) -> R) -> R {
     let table = OpenRel::table(hypertable, LockMode::AccessShare);
-    let found = look(table.rel(), Definition::required(table.rel()).column);
+    let found = body(table.rel(), Definition::required(table.rel()).column);
     table.unlock(LockMode::AccessShare);
     found
 }
 
-/// What the functions are given.
+/// The arguments of `show_chunks` and `drop_chunks`.
 struct Arguments {
     hypertable: Oid,
     /// Each with its name.
@@ -174,17 +177,17 @@ struct Arguments {
 }
 
 impl Arguments {
-    /// What a call says; `None` if it names no table.
+    /// `None` if the call names no table.
     fn of(call: Frame) -> Option<Self> {
         let names = ["older_than", "newer_than", "created_before", "created_after"];
-        let limits = std::array::from_fn(|place| (names[place], call.given(place + 1)));
+        let limits = std::array::from_fn(|position| (names[position], call.given(position + 1)));
         Some(Self { hypertable: storage_or_self(call.relation(0).or_else(|| call.relation(HYPERTABLE))?), limits })
     }
 
-    fn choice(&self) -> Result<Choice, OrochiError> {
-        let kind = look_at(self.hypertable, |_, column| column.kind);
-        let tick = |place: usize, kind| time_argument::tick(self.limits[place].0, self.limits[place].1, kind);
-        Ok(Choice {
+    fn filter(&self) -> Result<ChunkFilter, OrochiError> {
+        let kind = with_hypertable(self.hypertable, |_, column| column.kind);
+        let tick = |position: usize, kind| time_argument::tick(self.limits[position].0, self.limits[position].1, kind);
+        Ok(ChunkFilter {
             older_than: tick(0, kind)?,
             newer_than: tick(1, kind)?,
             created_before: tick(2, Kind::TimestampTz)?,
@@ -192,7 +195,7 @@ impl Arguments {
         })
     }
 
-    /// Refuses to choose chunks for good by nothing, or by a value that turned out to be NULL: that would be all of them.
+    /// Refuses a call without limits or with a null one, which would drop all chunks.
     fn require_limits(&self) -> Result<(), OrochiError> {
         if let Some((name, _)) = self.limits.iter().find(|(_, given)| given.is_null_of_a_type()) {
             let hint = "Omit the argument to apply no such limit.";
@@ -208,9 +211,9 @@ impl Arguments {
     }
 }
 
-/// Where the argument `hypertable` is, which version 0.1.0 had in the first place: both names can be used.
+/// The position of `hypertable`, the name that version 0.1.0 had for the first argument. Both names work.
 const HYPERTABLE: usize = 5;
-/// Where `verbose` is.
+/// The position of `verbose`.
 const VERBOSE: usize = 6;
 
 /// Lists chunks of a hypertable in the order of time: all, or those that meet each of the conditions given.
@@ -220,33 +223,32 @@ CREATE FUNCTION orochi.show_chunks(relation regclass DEFAULT NULL, older_than "a
 RETURNS SETOF regclass STABLE PARALLEL RESTRICTED LANGUAGE c AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 COMMENT ON FUNCTION orochi.show_chunks(regclass, "any", "any", "any", "any", regclass) IS 'lists the chunks of a hypertable in time order';
 "#)]
-fn show_chunks(info: pg_sys::FunctionCallInfo) -> SetOfIterator<'static, Oid> {
-    // SAFETY: the frame of this call.
-    let wanted = Arguments::of(unsafe { Frame::new(info) });
-    SetOfIterator::new(wanted.map_or_else(Vec::new, |wanted| wanted.choice().or_raise().find(wanted.hypertable)))
+fn show_chunks(call: Frame) -> SetOfIterator<'static, Oid> {
+    let arguments = Arguments::of(call);
+    SetOfIterator::new(
+        arguments.map_or_else(Vec::new, |arguments| arguments.filter().or_raise().find(arguments.hypertable)),
+    )
 }
 
-/// Drops chunks that meet each of the conditions given, at least one, and returns their names. Chunks with rows that a foreign key refers to stay, as an error says.
+/// Drops the chunks that meet all given conditions, and returns their names. Fails if a foreign key references one of their rows.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi.drop_chunks(relation regclass DEFAULT NULL, older_than "any" DEFAULT NULL, newer_than "any" DEFAULT NULL,
     created_before "any" DEFAULT NULL, created_after "any" DEFAULT NULL, hypertable regclass DEFAULT NULL, verbose boolean DEFAULT false)
 RETURNS SETOF text VOLATILE PARALLEL UNSAFE LANGUAGE c AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 COMMENT ON FUNCTION orochi.drop_chunks(regclass, "any", "any", "any", "any", regclass, boolean) IS 'drops chunks of a hypertable, and returns their names';
 "#)]
-fn drop_chunks(info: pg_sys::FunctionCallInfo) -> SetOfIterator<'static, String> {
+fn drop_chunks(call: Frame) -> SetOfIterator<'static, String> {
     server::forbid_if_read_only(c"orochi.drop_chunks()");
-    // SAFETY: the frame of this call.
-    let call = unsafe { Frame::new(info) };
-    let Some(wanted) = Arguments::of(call) else { return SetOfIterator::new(Vec::new()) };
-    let names = audited_drop(wanted.hypertable, || {
-        others::take_turn(wanted.hypertable);
-        wanted.require_limits().or_raise();
-        let mut choice = wanted.choice().or_raise();
-        if !choice.prepare_aggregates(wanted.hypertable) || !choice.prepare_mirror(wanted.hypertable) {
+    let Some(arguments) = Arguments::of(call) else { return SetOfIterator::new(Vec::new()) };
+    let names = audited_drop(arguments.hypertable, || {
+        others::take_turn(arguments.hypertable);
+        arguments.require_limits().or_raise();
+        let mut filter = arguments.filter().or_raise();
+        if !filter.prepare_aggregates(arguments.hypertable) || !filter.prepare_mirror(arguments.hypertable) {
             return Vec::new();
         }
-        let mut names = choice.drop(wanted.hypertable);
-        names.extend(choice.on_other_nodes(wanted.hypertable, "drop_own_chunks"));
+        let mut names = filter.drop(arguments.hypertable);
+        names.extend(filter.on_other_nodes(arguments.hypertable, "drop_own_chunks"));
         names
     });
     if call.flag(VERBOSE, false) {
@@ -255,7 +257,7 @@ fn drop_chunks(info: pg_sys::FunctionCallInfo) -> SetOfIterator<'static, String>
     SetOfIterator::new(names)
 }
 
-/// Drops the chunks that this node has, for the node on which `drop_chunks` was called. Times are ticks, so that all go by the same.
+/// Drops this node's chunks for the coordinator of `drop_chunks`. Times are ticks, so that all nodes use the same cutoff.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.drop_own_chunks(hypertable regclass, older_than bigint, newer_than bigint, created_before bigint, created_after bigint) RETURNS SETOF text
     LANGUAGE c VOLATILE PARALLEL UNSAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
@@ -269,7 +271,7 @@ fn drop_own_chunks(
 ) -> SetOfIterator<'static, String> {
     server::forbid_if_read_only(c"orochi_internal.drop_own_chunks()");
     server::require_owner_of(hypertable.0);
-    let drop = || Choice { older_than, newer_than, created_before, created_after }.drop(hypertable.0);
+    let drop = || ChunkFilter { older_than, newer_than, created_before, created_after }.drop(hypertable.0);
     // The coordinator's event lists the chunks of all nodes.
     SetOfIterator::new(if participant::is_internal() { drop() } else { audited_drop(hypertable.0, drop) })
 }
@@ -295,14 +297,13 @@ fn chunk_bounds(
     created_before: Option<i64>,
     created_after: Option<i64>,
 ) -> SetOfIterator<'static, i64> {
-    let spans = Choice { older_than, newer_than, created_before, created_after }.local_spans(hypertable.0);
+    let spans = ChunkFilter { older_than, newer_than, created_before, created_after }.local_spans(hypertable.0);
     SetOfIterator::new(spans.flat_map(|span| [span.first, span.last]))
 }
 
 /// Whether a chunk has its rows here. Foreign tables are partitions that users have attached, such as an archive, and stay.
 fn is_local(chunk: Oid) -> bool {
-    // SAFETY: a look into the catalog; what is gone meanwhile has no kind.
-    unsafe { pg_sys::get_rel_relkind(chunk) as u8 != pg_sys::RELKIND_FOREIGN_TABLE }
+    RelKind::of(chunk) != RelKind::FOREIGN_TABLE
 }
 
 #[cfg(test)]
@@ -312,13 +313,13 @@ mod unit {
     #[test]
     fn chunks_lie_wholly_on_one_side() {
         let span = Span { first: 10, last: 19 };
-        let has = |choice: Choice| choice.has(span, || Some(5));
-        assert!(has(Choice::default()));
-        assert!(has(Choice { older_than: Some(20), newer_than: Some(10), ..Choice::default() }));
-        assert!(!has(Choice { older_than: Some(19), ..Choice::default() }));
-        assert!(!has(Choice { newer_than: Some(11), ..Choice::default() }));
-        assert!(has(Choice { created_before: Some(6), created_after: Some(5), ..Choice::default() }));
-        assert!(!has(Choice { created_before: Some(5), ..Choice::default() }));
-        assert!(!Choice { created_after: Some(0), ..Choice::default() }.has(span, || None));
+        let has = |filter: ChunkFilter| filter.matches(span, || Some(5));
+        assert!(has(ChunkFilter::default()));
+        assert!(has(ChunkFilter { older_than: Some(20), newer_than: Some(10), ..ChunkFilter::default() }));
+        assert!(!has(ChunkFilter { older_than: Some(19), ..ChunkFilter::default() }));
+        assert!(!has(ChunkFilter { newer_than: Some(11), ..ChunkFilter::default() }));
+        assert!(has(ChunkFilter { created_before: Some(6), created_after: Some(5), ..ChunkFilter::default() }));
+        assert!(!has(ChunkFilter { created_before: Some(5), ..ChunkFilter::default() }));
+        assert!(!ChunkFilter { created_after: Some(0), ..ChunkFilter::default() }.matches(span, || None));
     }
 }

@@ -1,21 +1,21 @@
 //! Pending chunk requests. One worker creates all requested chunks of a hypertable as a batch, which is faster than one
 //! at a time.
 
-use crate::pg::pg_sys;
-use crate::pg::server::process;
+use crate::pg::pg_sys::Oid;
 use crate::pg::server::shmem::Area;
+use crate::pg::server::{database, process};
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
-/// Sessions that can say what they want. The others get their chunks one by one.
+/// The number of concurrent requests. Further sessions get their chunks one at a time.
 const SLOTS: usize = 64;
 
-/// Chunks that one of them asks for at a time.
+/// Chunks per request.
 pub const MAX_CHUNKS: usize = 64;
 
 /// A slot that is being written.
 const CLAIMED: u64 = u64::MAX;
 
-/// What a session waits for: a hypertable, 0 if there is none, and some times.
+/// A request: a hypertable, or 0 if the slot is free, and ticks.
 struct Slot {
     table: AtomicU64,
     count: AtomicUsize,
@@ -44,7 +44,7 @@ impl ChunkRequests {
     fn add(&self, table: u64, ticks: &[i64]) -> Option<usize> {
         let claim = |slot: &Slot| slot.table.compare_exchange(0, CLAIMED, Ordering::AcqRel, Ordering::Relaxed).is_ok();
         let found = self.0.iter().position(claim)?;
-        self.0[found].ticks.iter().zip(ticks).for_each(|(place, tick)| place.store(*tick, Ordering::Relaxed));
+        self.0[found].ticks.iter().zip(ticks).for_each(|(cell, tick)| cell.store(*tick, Ordering::Relaxed));
         self.0[found].count.store(ticks.len(), Ordering::Relaxed);
         self.0[found].table.store(table, Ordering::Release);
         Some(found)
@@ -57,7 +57,8 @@ impl ChunkRequests {
     }
 }
 
-/// The slot of this process, counted from 1, and 0 if it has none: it is cleared at exit even if a [`ChunkRequest`] was never dropped, for a FATAL error does not unwind.
+/// This process's slot, counted from 1, or 0. It is also cleared at exit, because a FATAL error does not drop the
+/// [`ChunkRequest`].
 static OWN_SLOT: AtomicUsize = AtomicUsize::new(0);
 
 /// Lasts until it is dropped.
@@ -70,10 +71,9 @@ impl Drop for ChunkRequest {
     }
 }
 
-/// Names a hypertable in all of the server.
-fn key(table: pg_sys::Oid) -> u64 {
-    // SAFETY: a variable of this process.
-    let database = unsafe { pg_sys::MyDatabaseId };
+/// Identifies a hypertable across databases.
+fn key(table: Oid) -> u64 {
+    let database = database::current();
     u64::from(database.to_u32()) << 32 | u64::from(table.to_u32())
 }
 
@@ -84,16 +84,16 @@ fn clear() {
     }
 }
 
-/// Says that this session waits for the chunks of some times.
-pub fn request(table: pg_sys::Oid, ticks: &[i64]) -> ChunkRequest {
+/// Publishes the ticks whose chunks this session waits for.
+pub fn request(table: Oid, ticks: &[i64]) -> ChunkRequest {
     process::at_exit_once(clear);
     let slot = AREA.get().and_then(|requests| requests.add(key(table), ticks));
     OWN_SLOT.store(slot.map_or(0, |slot| slot + 1), Ordering::Relaxed);
     ChunkRequest(())
 }
 
-/// The times of a hypertable whose chunks somebody waits for.
-pub fn of(table: pg_sys::Oid) -> Vec<i64> {
+/// The requested ticks of a hypertable.
+pub fn of(table: Oid) -> Vec<i64> {
     AREA.get().map_or_else(Vec::new, |requests| requests.of(key(table)))
 }
 

@@ -7,14 +7,13 @@ use crate::cluster::tables::here;
 use crate::columnar::{self, am, mover};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::Frame;
-use crate::pg::pg_sys::{self, Oid};
-use crate::pg::server::owner_code;
-use crate::pg::server::shmem;
+use crate::pg::pg_sys::Oid;
+use crate::pg::server::{self, owner_code, shmem};
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{LockMode, OpenRel, compat, partition, server};
+use crate::pg::{LockMode, OpenRel, compat, partition};
 use pgrx::prelude::*;
 
-/// What a call of these functions names. Nothing of it stays locked: two sessions with a weak lock would wait for each other for the stronger one.
+/// The target of a call. It is not left locked, because two sessions that upgrade a weak lock would deadlock.
 struct Chunk {
     hypertable: Oid,
     /// The chunk, or its partitions if it has any; without foreign tables, whose rows are elsewhere.
@@ -28,7 +27,7 @@ impl Chunk {
             OrochiError::NotPreloaded.raise();
         }
         server::require_owner_of(chunk);
-        // The hypertable is locked first, as by who drops chunks.
+        // The hypertable is locked first, as in `drop_chunks`.
         let hypertable = partition::topmost(chunk)
             .filter(|topmost| Definition::of(OpenRel::table(*topmost, LockMode::AccessShare).rel()).is_some());
         let open = OpenRel::owned(chunk, LockMode::AccessShare);
@@ -55,7 +54,7 @@ impl Chunk {
 /// Rewrites a chunk, which is locked until the end of the transaction. A columnar one gets the options of its hypertable.
 fn set_access_method(chunk: OpenRel, method: &str, options_of: Option<Oid>) {
     let oid = chunk.rel().oid();
-    // Two sessions that both have this lock would wait for each other for the stronger one.
+    // Upgrading the lock could deadlock.
     chunk.unlock(LockMode::AccessShare);
     let chunk = OpenRel::table(oid, LockMode::AccessExclusive);
     if let Some(hypertable) = options_of {
@@ -78,7 +77,7 @@ fn compress(table: Oid, hypertable: Oid, if_not_compressed: bool) -> Effect {
     if !if_not_compressed {
         OrochiError::DuplicateObject { what: format!("chunk \"{name}\" is already columnar") }.raise();
     }
-    // Other processes see neither a table that this transaction has made nor what it has changed, and nobody else can be at it.
+    // A worker would not see this transaction's new table or changes, and no other session can be using it.
     if open.rel().is_new_in_transaction() || open.rel().is_locked_by_me(LockMode::AccessExclusive) {
         drop(open);
         compat::rewrite(table);
@@ -112,17 +111,15 @@ fn change_chunk(action: &str, chunk: Oid, change: impl Fn(Oid, Oid) -> Effect) {
     });
 }
 
-/// Compresses a chunk of a hypertable, and returns it. Version 0.1.0 had two arguments, and called the first one `chunk`: both names can be used. `recompress` says what
-/// happens anyway.
+/// Compresses a chunk and returns it. `chunk` is version 0.1.0's name for the first argument. `recompress` is ignored, because a
+/// columnar chunk is always recompressed.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi.compress_chunk(uncompressed_chunk regclass DEFAULT NULL, if_not_compressed boolean DEFAULT true, recompress boolean DEFAULT false,
     chunk regclass DEFAULT NULL)
 RETURNS regclass VOLATILE PARALLEL UNSAFE LANGUAGE c AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn compress_chunk(info: pg_sys::FunctionCallInfo) -> Option<RegClass> {
+fn compress_chunk(call: Frame) -> Option<RegClass> {
     server::forbid_if_read_only(c"orochi.compress_chunk()");
-    // SAFETY: the frame of this call.
-    let call = unsafe { Frame::new(info) };
     let chunk = call.relation(0).or_else(|| call.relation(3))?;
     change_chunk("compress_chunk", chunk, |table, hypertable| compress(table, hypertable, call.flag(1, true)));
     Some(RegClass(chunk))
@@ -133,10 +130,8 @@ fn compress_chunk(info: pg_sys::FunctionCallInfo) -> Option<RegClass> {
 CREATE FUNCTION orochi.decompress_chunk(uncompressed_chunk regclass DEFAULT NULL, if_compressed boolean DEFAULT true, chunk regclass DEFAULT NULL)
 RETURNS regclass VOLATILE PARALLEL UNSAFE LANGUAGE c AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn decompress_chunk(info: pg_sys::FunctionCallInfo) -> Option<RegClass> {
+fn decompress_chunk(call: Frame) -> Option<RegClass> {
     server::forbid_if_read_only(c"orochi.decompress_chunk()");
-    // SAFETY: the frame of this call.
-    let call = unsafe { Frame::new(info) };
     let chunk = call.relation(0).or_else(|| call.relation(2))?;
     change_chunk("decompress_chunk", chunk, |table, _| decompress(table, call.flag(1, true)));
     Some(RegClass(chunk))

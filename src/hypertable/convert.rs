@@ -13,8 +13,8 @@ use crate::partitioning::obstacles::{self, ConversionTarget};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;
 use crate::pg::partition::repartition::Strategy;
-use crate::pg::pg_sys::{self, Oid};
-use crate::pg::{LockMode, OpenRel, partition};
+use crate::pg::pg_sys::{AttrNumber, Datum, Oid};
+use crate::pg::{LockMode, OpenRel, partition, server};
 use pgrx::{PgSqlErrorCode, Spi, spi};
 use std::cell::RefCell;
 use std::ffi::CStr;
@@ -22,9 +22,9 @@ use std::ffi::CStr;
 const FUNCTION: &CStr = c"orochi.create_hypertable";
 const TARGET: ConversionTarget = ConversionTarget { table: "a hypertable", column: "the time column" };
 
-/// What [`convert`] is asked for.
+/// The arguments of [`convert`].
 pub struct Conversion {
-    pub column: pg_sys::AttrNumber,
+    pub column: AttrNumber,
     pub kind: Kind,
     pub interval: Interval,
     pub default_index: bool,
@@ -33,42 +33,41 @@ pub struct Conversion {
 }
 
 /// Makes a table a hypertable. The caller has checked permissions, and locked it with ACCESS EXCLUSIVE.
-pub fn convert(table: Oid, wanted: &Conversion) -> Result<(), spi::Error> {
-    let (name, column) = names(table, wanted.column);
-    crate::cluster::tables::unsharded::reshape::add_shard(table, wanted.column, &TARGET)?;
+pub fn convert(table: Oid, request: &Conversion) -> Result<(), spi::Error> {
+    let (name, column) = names(table, request.column);
+    crate::cluster::tables::unsharded::reshape::add_shard(table, request.column, &TARGET)?;
     let in_shards = matches!(Distribution::of(table), Some(Distribution::Hash { .. }));
     if in_shards && (!partition::is_by_hash(table) || partition::topmost(table).is_some()) {
         let what = format!("cannot make table {name} a hypertable because it is partitioned or a partition");
         OrochiError::Unsupported { what, hint: Some("Use a table without user-defined partitioning.") }.raise();
     }
-    let time = TimeColumn { number: wanted.column, kind: wanted.kind, in_shards };
+    let time = TimeColumn { number: request.column, kind: request.kind, in_shards };
     drop_default_parameter(table)?;
     let parameters = storage::set_aside(table)?;
     if !in_shards {
         check_not_reference(table, &name);
-        obstacles::check(table, wanted.column, &TARGET)?;
-        check_rows(table, &name, wanted.migrate);
+        obstacles::check(table, request.column, &TARGET)?;
+        check_rows(table, &name, request.migrate);
     }
     Spi::run(&format!("ALTER TABLE {name} ALTER COLUMN {column} SET NOT NULL"))?;
     let define = |is_columnar: bool| {
-        let options = Options { interval: wanted.interval, method: is_columnar.then(|| "columnar".into()), now: None };
+        let options = Options { interval: request.interval, method: is_columnar.then(|| "columnar".into()), now: None };
         options.set(OpenRel::table(table, LockMode::NoLock).rel());
-        // SAFETY: within a function that is not read-only.
-        unsafe { pg_sys::CommandCounterIncrement() };
+        server::next_command();
     };
     if in_shards {
         time.set(OpenRel::table(table, LockMode::NoLock).rel());
         define(others::has_columnar_shards(table));
-        convert_shards(table, wanted.migrate)?;
-        others::ask(table, "SELECT orochi_internal.partition_shards($1, $2)", &[Some(wanted.migrate.to_string())]);
+        convert_shards(table, request.migrate)?;
+        others::ask(table, "SELECT orochi_internal.partition_shards($1, $2)", &[Some(request.migrate.to_string())]);
     } else {
-        let before = partition_table(table, Strategy::Range, wanted.column, FUNCTION)?;
+        let before = partition_table(table, Strategy::Range, request.column, FUNCTION)?;
         define(before.is_columnar);
         move_rows(before, table, table, time);
     }
     parameters.as_deref().map_or(Ok(()), Spi::run)?;
     let is_indexed = "SELECT indexrelid::text FROM pg_catalog.pg_index WHERE indrelid = $1 AND indkey[0] = $2 LIMIT 1";
-    if wanted.default_index && one(is_indexed, &[table.into(), i32::from(wanted.column).into()])?.is_none() {
+    if request.default_index && one(is_indexed, &[table.into(), i32::from(request.column).into()])?.is_none() {
         Spi::run(&format!("CREATE INDEX ON {name} ({column} DESC)"))?;
     }
     Ok(())
@@ -102,7 +101,7 @@ pub fn convert_shards(table: Oid, migrate: bool) -> Result<(), spi::Error> {
     }
     let (shards, column) = (partition::own(open.rel()), open.rel().column_name(time.number));
     drop(open);
-    // Columns that were dropped before a shard was made have no numbers there.
+    // A shard lacks the columns that were dropped before it was created, so its attribute numbers can differ.
     let number = |shard: &Oid| OpenRel::owned(*shard, LockMode::AccessExclusive).rel().column_number(&column);
     let numbers: Vec<_> = shards.iter().map(number).collect();
     obstacles::check_below(table, &shards, &column, &TARGET)?;
@@ -118,7 +117,7 @@ pub fn convert_shards(table: Oid, migrate: bool) -> Result<(), spi::Error> {
 fn move_rows(before: Before, hypertable: Oid, parent: Oid, column: TimeColumn) {
     let Some(rows) = before.rows else { return };
     let owner = OpenRel::table(hypertable, LockMode::NoLock).rel().owner();
-    moving::move_rows(rows.open(), owner, &Chunks { hypertable, parent, column, apart: RefCell::default() });
+    moving::move_rows(rows.open(), owner, &Chunks { hypertable, parent, column, detached: RefCell::default() });
     rows.discard();
 }
 
@@ -128,8 +127,9 @@ struct Chunks {
     /// The same, or one of its shards, and the time column there.
     parent: Oid,
     column: TimeColumn,
-    /// Chunks that are made. PostgreSQL looks at all partitions of a table whenever it gets another one, so they are put apart until all are there: their times are known not to overlap.
-    apart: RefCell<Vec<Oid>>,
+    /// The new chunks. Attaching a partition examines all others, so they stay detached until the end. Their ranges cannot
+    /// overlap.
+    detached: RefCell<Vec<Oid>>,
 }
 
 impl Parts for Chunks {
@@ -137,22 +137,22 @@ impl Parts for Chunks {
         self.hypertable
     }
 
-    fn column(&self) -> pg_sys::AttrNumber {
+    fn column(&self) -> AttrNumber {
         self.column.number
     }
 
-    fn number(&self, value: Option<pg_sys::Datum>) -> Option<i64> {
+    fn number(&self, value: Option<Datum>) -> Option<i64> {
         let kind = self.column.kind;
-        // SAFETY: a value of the time column.
+        // SAFETY: the mover passes the value of `Self::column`, whose type `kind` describes.
         let tick = |value| unsafe { kind.has_time(value).then(|| kind.tick(value)) };
         value.and_then(tick).filter(|tick| kind.limits().has(*tick))
     }
 
     fn find(&self, tick: i64) -> (Oid, i64, i64) {
-        // What PostgreSQL leaves behind for each chunk grows with their number.
+        // PostgreSQL's memory leak per chunk grows with the number of chunks.
         let _scratch = ScratchContext::enter();
         let [table, open] = [self.hypertable, self.parent].map(|table| OpenRel::table(table, LockMode::NoLock));
-        chunk::make_in(table.rel(), &Definition::required(table.rel()), open.rel(), &[tick]);
+        chunk::create_in(table.rel(), &Definition::required(table.rel()), open.rel(), &[tick]);
         drop(table);
         let ranges = partition::ranges(open.rel()).into_iter();
         let mut spans = ranges.map(|range| (self.column.span(range.first, range.next), range.partition));
@@ -160,12 +160,12 @@ impl Parts for Chunks {
         let (span, table) = spans.find(|(span, _)| span.has(tick)).ok_or_else(missing).or_raise();
         drop(open);
         partition::put_apart(self.parent, table);
-        self.apart.borrow_mut().push(table);
+        self.detached.borrow_mut().push(table);
         (table, span.first, span.last)
     }
 
     fn settle(&self) {
-        partition::put_back(self.parent, &self.apart.take());
+        partition::put_back(self.parent, &self.detached.take());
     }
 
     fn refuse(&self, is_alive: bool) -> ! {
@@ -192,7 +192,7 @@ impl Parts for Chunks {
 }
 
 /// The table and one of its columns, quoted.
-fn names(table: Oid, column: pg_sys::AttrNumber) -> (String, String) {
+fn names(table: Oid, column: AttrNumber) -> (String, String) {
     let open = OpenRel::table(table, LockMode::NoLock);
     (open.rel().sql_name(), open.rel().sql_column(column))
 }

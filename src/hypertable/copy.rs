@@ -12,8 +12,8 @@ use crate::pg::executor::row_queue::RowQueue;
 use crate::pg::partition::Routing;
 use crate::pg::{check_for_interrupts, server};
 
-/// Executes a COPY that fills a hypertable, and returns the number of rows. `None` if it is left to PostgreSQL: so are all errors about rights and
-/// options.
+/// Executes a COPY into a hypertable, and returns the number of rows. `None` leaves it to PostgreSQL, which also reports all
+/// errors about privileges and options.
 pub fn execute(statement: &Statement) -> Option<u64> {
     if !statement.may_read() {
         return None;
@@ -31,9 +31,9 @@ pub fn execute(statement: &Statement) -> Option<u64> {
         return None;
     }
     server::forbid_if_read_only(c"COPY FROM");
-    // SAFETY: the table and the parse state live until the end.
+    // SAFETY: `open` and `parse` are dropped after `input.end()`.
     let mut input = unsafe { CopyInput::begin(statement, table, &parse, columns.len()) };
-    // SAFETY: both live until the end.
+    // SAFETY: `open` and `parse` are dropped after `load.end()`.
     let mut load = unsafe { Load::begin(table, &parse, statement.command(), !input.has_volatile_defaults()) };
     let mut gate = Gate::by(load.routing(), column);
     let mut queue = load.queue();
@@ -41,9 +41,10 @@ pub fn execute(statement: &Statement) -> Option<u64> {
         let mut has_more = true;
         while has_more && load.read(input) {
             check_for_interrupts();
-            // SAFETY: a value of the time column.
-            let looks_ahead = load.value(gate.column()).is_some_and(|time| unsafe { gate.looks_ahead(time) });
-            match queue.as_mut().filter(|_| looks_ahead) {
+            // SAFETY: the value is read from the gate's time column of the current row.
+            let should_read_ahead =
+                load.value(gate.column()).is_some_and(|time| unsafe { gate.should_read_ahead(time) });
+            match queue.as_mut().filter(|_| should_read_ahead) {
                 Some(queue) => has_more = store_with_next(&mut gate, &mut load, input, queue),
                 None => gate.store(&mut load, input),
             }
@@ -56,7 +57,7 @@ pub fn execute(statement: &Statement) -> Option<u64> {
     Some(rows)
 }
 
-/// Stores the row that was read last and some more, whose chunks are made together; false if the input has ended.
+/// Stores the current row and reads ahead, so that several chunks are created at once; false at the end of the input.
 fn store_with_next(gate: &mut Gate, load: &mut Load, input: &mut CopyInput, queue: &mut RowQueue) -> bool {
     load.forget_batches(input);
     let mut lines = Vec::new();
@@ -64,15 +65,15 @@ fn store_with_next(gate: &mut Gate, load: &mut Load, input: &mut CopyInput, queu
         check_for_interrupts();
         load.put_off(queue);
         lines.push(input.place().0);
-        // SAFETY: a value of the time column.
-        if !unsafe { gate.foresee(load.value(gate.column()), lines.len()) } {
+        // SAFETY: the value is read from the gate's time column of the current row.
+        if !unsafe { gate.read_ahead(load.value(gate.column()), lines.len()) } {
             break true;
         }
         if !load.read(input) {
             break false;
         }
     };
-    input.at_line(lines[0], |_| gate.provide_foreseen());
+    input.at_line(lines[0], |_| gate.create_pending());
     for line in lines {
         check_for_interrupts();
         load.take_up(queue);
@@ -81,7 +82,7 @@ fn store_with_next(gate: &mut Gate, load: &mut Load, input: &mut CopyInput, queu
     has_more
 }
 
-/// What finds the partitions for the rows of a load into any partitioned table.
+/// The tuple router for a load into any partitioned table.
 pub fn router(load: &Load) -> Box<dyn Router> {
     let routing = load.routing();
     match Definition::of(routing.table()) {
@@ -94,13 +95,13 @@ impl Router for Gate {
     #[inline]
     fn store(&mut self, load: &mut Load, input: &mut CopyInput) {
         match load.value(self.column()) {
-            // There will be no chunk for it; that a value is missing says more.
+            // A NOT NULL violation is a clearer error than a missing partition.
             None => load.check(),
-            // SAFETY: a value of the time column.
+            // SAFETY: the value is read from the gate's time column of the current row.
             Some(time) => unsafe {
-                if !self.knows(time) && self.misses(time) {
+                if !self.is_in_last_chunk(time) && self.lacks_chunk(time) {
                     load.forget_batches(input);
-                    self.provide(time);
+                    self.create_chunk(time);
                 }
             },
         }

@@ -4,20 +4,21 @@
 use super::definition::PROVIDER;
 use crate::pg::catalog::label;
 use crate::pg::error::OrochiError;
-use crate::pg::{LockMode, OpenRel, pg_sys};
+use crate::pg::pg_sys::{self, Oid};
+use crate::pg::transaction::state;
+use crate::pg::{LockMode, OpenRel};
 
-/// What the label begins with.
+/// The label's prefix.
 const CREATED: &str = "created_at=";
 
-/// Notes that a chunk was made by this transaction.
-pub fn note(chunk: pg_sys::Oid) {
-    // SAFETY: within a transaction.
-    let now = unsafe { pg_sys::GetCurrentTransactionStartTimestamp() };
+/// Records this transaction's start as a chunk's creation time.
+pub fn note(chunk: Oid) {
+    let now = state::start_time();
     label::set(chunk, 0, PROVIDER, Some(&format!("{CREATED}{now}")));
 }
 
-/// When a chunk was made; `None` of a table that was attached.
-pub fn of(chunk: pg_sys::Oid) -> Option<i64> {
+/// A chunk's creation time; `None` for a table that a user has attached.
+pub fn of(chunk: Oid) -> Option<i64> {
     label::get(chunk, 0, PROVIDER)?.strip_prefix(CREATED)?.parse().ok()
 }
 

@@ -10,13 +10,13 @@
 use super::created;
 use super::interval::Interval;
 use super::key::Kind;
-use super::span::{Place, Span};
+use super::span::{Coverage, Span};
 use crate::cluster::tables::others;
-use crate::pg::catalog::label;
+use crate::pg::catalog::{Catalog, label};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::executor::values::attributes;
 use crate::pg::partition::{self, Found, HashKey};
-use crate::pg::{LockMode, OpenRel, Rel, pg_sys};
+use crate::pg::pg_sys::{self, AttrNumber, Datum};
+use crate::pg::{LockMode, OpenRel, Rel};
 use std::fmt;
 
 pub use crate::pg::catalog::label::HYPERTABLE as PROVIDER;
@@ -29,7 +29,7 @@ const TIME: &str = "time";
 /// The column by whose ranges a table is partitioned, or its shards are.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TimeColumn {
-    pub number: pg_sys::AttrNumber,
+    pub number: AttrNumber,
     pub kind: Kind,
     /// Whether chunks are partitions of the table's shards.
     pub in_shards: bool,
@@ -45,13 +45,12 @@ impl TimeColumn {
         }
         HashKey::of(table)?;
         label::get(table.oid(), 0, PROVIDER)?;
-        // SAFETY: the table is open.
-        let present = unsafe { attributes(table.desc()) }.iter().filter(|column| !column.attisdropped);
+        let present = table.descriptor().live_attributes();
         let mut times = present.filter_map(|found| column(found.attnum, true));
         times.find(|column| label::get(table.oid(), column.number.into(), PROVIDER).is_some())
     }
 
-    /// Says of a distributed table that this is its time column. The caller has checked permissions, and holds an exclusive lock.
+    /// Labels the time column of a distributed table. The caller has checked privileges, and holds an exclusive lock.
     pub fn set(self, table: Rel) {
         label::set(table.oid(), self.number.into(), PROVIDER, Some(TIME));
     }
@@ -70,42 +69,43 @@ impl TimeColumn {
         }
     }
 
-    /// The tick of a limit between partitions, which has the type of the column.
-    fn limit(self, value: pg_sys::Datum) -> i64 {
-        // SAFETY: see above.
+    /// The tick of a partition bound.
+    fn bound(self, value: Datum) -> i64 {
+        // SAFETY: callers pass finite range bounds of a table that is partitioned by this column, so they have its type.
         unsafe { self.kind.tick(value) }
     }
 
-    /// What lies from one limit up to the next, `None` where there is no end.
-    pub fn span(self, first: Option<pg_sys::Datum>, next: Option<pg_sys::Datum>) -> Span {
-        let first = first.map_or(i64::MIN, |first| self.limit(first));
-        Span { first, last: next.map_or(i64::MAX, |next| self.limit(next).saturating_sub(1)) }
+    /// The span between two partition bounds; `None` is unbounded.
+    pub fn span(self, first: Option<Datum>, next: Option<Datum>) -> Span {
+        let first = first.map_or(i64::MIN, |first| self.bound(first));
+        Span { first, last: next.map_or(i64::MAX, |next| self.bound(next).saturating_sub(1)) }
     }
 
-    /// What is around a tick, given how to look among partitions. Shards get their chunks together, so a gap in one is a gap in the table.
-    pub fn place(self, table: Rel, tick: i64, find: impl Fn(Rel, &dyn Fn(pg_sys::Datum) -> bool) -> Found) -> Place {
+    /// The chunk or gap that contains a tick; `find` searches the partition bounds. Shards get their chunks together, so a gap in
+    /// one is a gap in the table.
+    pub fn coverage_by(self, table: Rel, tick: i64, find: impl Fn(Rel, &dyn Fn(Datum) -> bool) -> Found) -> Coverage {
         let (mut span, mut has_chunks) = (Span::ALL, true);
         self.for_each_parent(table, LockMode::AccessShare, |parent| {
-            let found = find(parent, &|value| self.limit(value) > tick);
+            let found = find(parent, &|value| self.bound(value) > tick);
             span = span.and(self.span(found.first, found.next));
             has_chunks &= found.has_partition;
         });
-        if has_chunks { Place::Chunk(span) } else { Place::Gap(span) }
+        if has_chunks { Coverage::Chunk(span) } else { Coverage::Gap(span) }
     }
 
-    /// What is around a tick in a table.
-    pub fn place_in(self, table: Rel, tick: i64) -> Place {
-        self.place(table, tick, |table, is_after| partition::find(table, is_after))
+    /// The chunk or gap that contains a tick.
+    pub fn coverage(self, table: Rel, tick: i64) -> Coverage {
+        self.coverage_by(table, tick, |table, is_after| partition::find(table, is_after))
     }
 }
 
-/// What the label says.
+/// The contents of the label.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Options {
     pub interval: Interval,
     /// Name of the access method of new chunks, unless it is that of the hypertable or the default.
     pub method: Option<String>,
-    /// Name of the function that says what the present is, where times are numbers.
+    /// The function that returns the current time for an integer time column.
     pub now: Option<String>,
 }
 
@@ -137,7 +137,8 @@ impl Options {
         Some(Self::parse(&label::get(table.oid(), 0, PROVIDER)?).or_raise())
     }
 
-    /// Makes them those of a table, on all nodes that have it. The caller has checked permissions, and holds a lock that keeps chunks from being made.
+    /// Stores them on all nodes that have the table. The caller has checked privileges, and holds a lock that blocks chunk
+    /// creation.
     pub fn set(&self, table: Rel) {
         label::set(table.oid(), 0, PROVIDER, Some(&self.to_string()));
         table.invalidate();
@@ -153,7 +154,7 @@ fn invalid(text: &str) -> OrochiError {
     }
 }
 
-/// What chunks of a hypertable are like.
+/// A hypertable's time column and options.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Definition {
     pub column: TimeColumn,
@@ -190,12 +191,12 @@ fn check(object: &pg_sys::ObjectAddress, text: Option<&str>) {
     let Some(text) = text else { return };
     let misplaced =
         || -> ! { OrochiError::WrongObject { what: "hypertable options can only be set on a table".into() }.raise() };
-    if object.classId != pg_sys::RelationRelationId {
+    if !Catalog::Relation.is(object.classId) {
         misplaced();
     }
     let table = OpenRel::table(object.objectId, LockMode::AccessShare);
     let has_shards = HashKey::of(table.rel()).is_some();
-    if let Ok(column @ 1..) = pg_sys::AttrNumber::try_from(object.objectSubId)
+    if let Ok(column @ 1..) = AttrNumber::try_from(object.objectSubId)
         && has_shards
         && text == TIME
         && Kind::of_column(table.rel().column_type(column)).is_some()

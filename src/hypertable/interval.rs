@@ -11,7 +11,7 @@ const MONDAY: i64 = 2;
 /// PostgreSQL's epoch, 1 January 2000, in days from that of Unix.
 const EPOCH: i64 = crate::pg::types::POSTGRES_EPOCH_SECONDS / 86_400;
 
-/// What a tick is.
+/// The unit of ticks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Unit {
     /// Microseconds from 1 January 2000: timestamps.
@@ -20,7 +20,7 @@ pub enum Unit {
     Day,
     /// Milliseconds from 1 January 1970: UUIDs of version 7.
     Millisecond,
-    /// A number that means what its user says.
+    /// An integer with a user-defined meaning.
     Number,
 }
 
@@ -69,7 +69,7 @@ impl Interval {
                 let begin = |month| i128::from(epoch) + i128::from(first_day(month)) * i128::from(day);
                 Span { first: clamp(begin(first)), last: clamp(begin(first + count) - 1) }
             }
-            // Numbers have no months: refused when the hypertable is made.
+            // Refused when the hypertable is created.
             (Self::Months(_), None) => Span { first: tick, last: tick },
         }
     }

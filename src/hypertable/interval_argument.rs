@@ -2,18 +2,18 @@
 
 use super::interval::{Interval, Unit};
 use super::key::Kind;
+use crate::pg::catalog::BuiltinType;
 use crate::pg::error::OrochiError;
 use crate::pg::fmgr::frame::Given;
-use crate::pg::pg_sys;
 use pgrx::datum::Interval as SqlInterval;
 use pgrx::{FromDatum, Spi};
 
 /// Microseconds of an hour.
 pub const HOUR: i64 = 3_600_000_000;
-/// Whoever means seconds or milliseconds by a number of microseconds gets less than this, for chunks of up to a year or a week.
-const SHORTEST_NUMBER: i128 = HOUR as i128 / 4;
-/// Shorter chunks than of a second are a mistake in any case.
-const SHORTEST: i128 = 1_000_000;
+/// Catches seconds or milliseconds that are passed as microseconds, for chunks of up to a year or a week.
+const MIN_INTEGER_LENGTH: i128 = HOUR as i128 / 4;
+/// Chunks shorter than a second are always a mistake.
+const MIN_LENGTH: i128 = 1_000_000;
 
 /// A length as it was written.
 #[derive(Clone, Copy)]
@@ -36,21 +36,21 @@ impl From<SqlInterval> for Length {
 }
 
 impl Length {
-    /// What a function was given for a kind of time column; `None` for NULL.
+    /// Parses an argument for a kind of time column; `None` for NULL.
     pub fn of(given: Given, kind: Kind) -> Result<Option<Self>, OrochiError> {
         let Some(value) = given.value else { return Ok(None) };
         let is_number = kind.unit() == Unit::Number;
-        let found = match (given.text(), given.r#type) {
+        let found = match (given.text(), BuiltinType::of(given.r#type)) {
             (Some(text), _) if is_number => text.trim().parse().ok().map(Self::Number),
             (Some(text), _) => {
                 let interval = Spi::get_one_with_args::<SqlInterval>("SELECT $1::interval", &[text.into()]);
                 interval.map_err(|error| OrochiError::Internal(error.to_string()))?.map(Self::from)
             }
-            // SAFETY: the value is of its type.
-            (None, pg_sys::INTERVALOID) => unsafe { SqlInterval::from_datum(value, false) }.map(Self::from),
-            (None, pg_sys::INT8OID) => Some(Self::Number(value.value() as i64)),
-            (None, pg_sys::INT4OID) => Some(Self::Number(i64::from(value.value() as i32))),
-            (None, pg_sys::INT2OID) => Some(Self::Number(i64::from(value.value() as i16))),
+            // SAFETY: this arm has matched the argument's type as interval, and the value is not null.
+            (None, Some(BuiltinType::Interval)) => unsafe { SqlInterval::from_datum(value, false) }.map(Self::from),
+            (None, Some(BuiltinType::Int8)) => Some(Self::Number(value.value() as i64)),
+            (None, Some(BuiltinType::Int4)) => Some(Self::Number(i64::from(value.value() as i32))),
+            (None, Some(BuiltinType::Int2)) => Some(Self::Number(i64::from(value.value() as i16))),
             _ => None,
         };
         found.map(Some).ok_or_else(|| match is_number {
@@ -64,8 +64,8 @@ impl Length {
         let (months, microseconds, shortest) = match (kind.unit(), self) {
             (Unit::Number, Self::Number(number)) => (0, i128::from(number), 1),
             (Unit::Number, Self::Time { .. }) => return Err(needs_number()),
-            (_, Self::Number(number)) => (0, i128::from(number), SHORTEST_NUMBER),
-            (_, Self::Time { months, microseconds }) => (months, microseconds, SHORTEST),
+            (_, Self::Number(number)) => (0, i128::from(number), MIN_INTEGER_LENGTH),
+            (_, Self::Time { months, microseconds }) => (months, microseconds, MIN_LENGTH),
         };
         if months != 0 {
             return match months > 0 && microseconds == 0 {
@@ -96,7 +96,7 @@ impl Length {
     }
 }
 
-/// Numbers mean what their user says, so nobody else knows how many are enough.
+/// An integer column has no known unit, so there is no default.
 pub fn needs_number() -> OrochiError {
     let hint = "Specify the interval in the column's units, such as chunk_time_interval => 86400.";
     invalid("an integer time column requires an integer chunk_time_interval", hint)

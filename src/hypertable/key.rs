@@ -4,7 +4,8 @@ use super::cuid;
 use super::interval::Unit;
 use super::span::Span;
 use crate::calendar;
-use crate::pg::pg_sys;
+use crate::pg::catalog::BuiltinType;
+use crate::pg::pg_sys::{Datum, Oid};
 use pgrx::{FromDatum, IntoDatum};
 
 /// Types that a time column may have.
@@ -35,25 +36,26 @@ const UUID_TIMES: Span = Span { first: 0, last: (1 << 48) - 1 };
 
 impl Kind {
     /// The kind of a type.
-    pub fn of(r#type: pg_sys::Oid) -> Option<Self> {
-        match r#type {
-            pg_sys::TIMESTAMPTZOID => Some(Self::TimestampTz),
-            pg_sys::TIMESTAMPOID => Some(Self::Timestamp),
-            pg_sys::DATEOID => Some(Self::Date),
-            pg_sys::INT2OID => Some(Self::SmallInt),
-            pg_sys::INT4OID => Some(Self::Integer),
-            pg_sys::INT8OID => Some(Self::BigInt),
-            pg_sys::UUIDOID => Some(Self::Uuid),
+    pub fn of(r#type: Oid) -> Option<Self> {
+        match BuiltinType::of(r#type)? {
+            BuiltinType::TimestampTz => Some(Self::TimestampTz),
+            BuiltinType::Timestamp => Some(Self::Timestamp),
+            BuiltinType::Date => Some(Self::Date),
+            BuiltinType::Int2 => Some(Self::SmallInt),
+            BuiltinType::Int4 => Some(Self::Integer),
+            BuiltinType::Int8 => Some(Self::BigInt),
+            BuiltinType::Uuid => Some(Self::Uuid),
             _ => None,
         }
     }
 
     /// The kind of a hypertable's time column, in which strings are CUIDs.
-    pub fn of_column(r#type: pg_sys::Oid) -> Option<Self> {
-        Self::of(r#type).or([pg_sys::TEXTOID, pg_sys::VARCHAROID].contains(&r#type).then_some(Self::Cuid))
+    pub fn of_column(r#type: Oid) -> Option<Self> {
+        Self::of(r#type)
+            .or([BuiltinType::Text.oid(), BuiltinType::Varchar.oid()].contains(&r#type).then_some(Self::Cuid))
     }
 
-    /// What its ticks are.
+    /// The unit of its ticks.
     pub fn unit(self) -> Unit {
         match self {
             Self::TimestampTz | Self::Timestamp => Unit::Microsecond,
@@ -81,12 +83,12 @@ impl Kind {
     /// # Safety
     /// `value` must be of the type, and not null.
     #[inline]
-    pub unsafe fn tick(self, value: pg_sys::Datum) -> i64 {
+    pub unsafe fn tick(self, value: Datum) -> i64 {
         match self {
             Self::TimestampTz | Self::Timestamp | Self::BigInt => value.value() as i64,
             Self::Date | Self::Integer => i64::from(value.value() as i32),
             Self::SmallInt => i64::from(value.value() as i16),
-            // SAFETY: the caller's promise; a UUID has 16 bytes.
+            // SAFETY: a value of this kind points to the 16 bytes of a UUID.
             Self::Uuid => unsafe { (u64::from_be_bytes(*value.cast_mut_ptr::<[u8; 8]>()) >> 16) as i64 },
             // SAFETY: a value of this kind is a string.
             Self::Cuid => unsafe { cuid_second(value) }.unwrap_or_default(),
@@ -97,7 +99,7 @@ impl Kind {
     ///
     /// # Safety
     /// As for [`Self::tick`].
-    pub unsafe fn has_time(self, value: pg_sys::Datum) -> bool {
+    pub unsafe fn has_time(self, value: Datum) -> bool {
         match self {
             // SAFETY: a UUID has 16 bytes.
             Self::Uuid => unsafe { (*value.cast_mut_ptr::<[u8; 16]>())[6] >> 4 == 7 },
@@ -125,7 +127,7 @@ impl Kind {
     }
 
     /// The first value of a tick; `None` for CUIDs, which cannot be bucketed.
-    pub fn datum(self, tick: i64) -> Option<pg_sys::Datum> {
+    pub fn datum(self, tick: i64) -> Option<Datum> {
         match self {
             Self::Uuid => pgrx::Uuid::from_bytes(((tick as u128) << 80).to_be_bytes()).into_datum(),
             Self::Cuid => None,
@@ -165,7 +167,7 @@ impl Kind {
         }
     }
 
-    /// A limit between chunks as SQL: the first value of a tick.
+    /// A partition bound as SQL: the first value of a tick.
     pub fn literal(self, tick: i64) -> String {
         match self {
             Self::SmallInt | Self::Integer | Self::BigInt => format!("'{tick}'"),
@@ -206,7 +208,7 @@ impl Kind {
 /// # Safety
 /// `value` must be a string, and not null.
 #[inline(never)]
-unsafe fn cuid_second(value: pg_sys::Datum) -> Option<i64> {
+unsafe fn cuid_second(value: Datum) -> Option<i64> {
     if cfg!(test) {
         unreachable!("the unit test binary is not linked with a server, and cannot detoast");
     }
@@ -254,14 +256,14 @@ mod unit {
     #[test]
     fn uuids_have_a_time() {
         let mut uuid = *b"\x01\x90\xab\xcd\xef\x01\x70\x00\x80\x00\x00\x00\x00\x00\x00\x00";
-        let value = pg_sys::Datum::from(uuid.as_mut_ptr());
-        // SAFETY: a UUID.
+        let value = Datum::from(uuid.as_mut_ptr());
+        // SAFETY: the datum points to the 16 bytes of `uuid`.
         unsafe {
             assert_eq!(Kind::Uuid.tick(value), 0x0190_abcd_ef01);
             assert!(Kind::Uuid.has_time(value));
         }
         uuid[6] = 0x40;
-        // SAFETY: as above.
-        unsafe { assert!(!Kind::Uuid.has_time(pg_sys::Datum::from(uuid.as_mut_ptr()))) };
+        // SAFETY: the datum points to the 16 bytes of `uuid`.
+        unsafe { assert!(!Kind::Uuid.has_time(Datum::from(uuid.as_mut_ptr()))) };
     }
 }

@@ -7,173 +7,133 @@
 use super::definition::Definition;
 use super::earliest::{DAY, earliest};
 use super::key::Kind;
-use crate::pg::compat::{list, pointers};
+use crate::pg::catalog::{RelKind, operators, types};
 use crate::pg::memory::stack;
-use crate::pg::pg_sys::*;
+use crate::pg::node::build::{self, Strategy};
+use crate::pg::node::{
+    EntryKind, NodeRef, Ref, View, child, children, comparison, construct, field, items, nodes, set,
+};
+use crate::pg::pg_sys::{Node, Oid, Query};
 use crate::pg::{LockMode, OpenRel};
 
-/// Whether a query reads a partitioned table. Asked for every query, and raises nothing.
+/// Whether a query reads a partitioned table. Called for every query, and raises nothing.
 ///
 /// # Safety
-/// `query` must be a valid query.
+/// `query` must be a rewritten query.
 pub unsafe fn may_concern(query: *const Query) -> bool {
-    // SAFETY: the caller's promise; range tables hold their entries.
-    unsafe {
-        let Some(entries) = (*query).rtable.as_ref() else { return false };
-        (0..entries.length as usize).any(|index| {
-            let entry = (*entries.elements.add(index)).ptr_value.cast::<RangeTblEntry>();
-            match (*entry).rtekind {
-                RTEKind::RTE_RELATION => (*entry).relkind as u8 == RELKIND_PARTITIONED_TABLE,
-                // `add_constants` then reports the depth.
-                RTEKind::RTE_SUBQUERY => stack::is_too_deep() || may_concern((*entry).subquery),
-                _ => false,
-            }
-        })
-    }
+    // SAFETY: a rewritten query is well-formed, and is only read.
+    reads_partitioned_table(unsafe { Ref::of(query.cast_mut()) })
 }
 
-/// Gives the companions to the conditions of a query and its subqueries.
+fn reads_partitioned_table(query: Ref<Query>) -> bool {
+    query.entries().any(|entry| match entry.kind() {
+        EntryKind::Relation => entry.relation_kind() == RelKind::PARTITIONED_TABLE,
+        // `add_constants` then reports the depth.
+        EntryKind::Subquery => stack::is_too_deep() || field!(entry.subquery).is_some_and(reads_partitioned_table),
+        _ => false,
+    })
+}
+
+/// Adds the implied predicates to a query and its subqueries in FROM.
 ///
 /// # Safety
-/// `query` must be a valid query that has not been planned, and its tables locked.
+/// `query` must be a rewritten query that has not been planned, and its tables locked.
 #[pgrx::pg_guard]
 pub unsafe extern "C-unwind" fn add_constants(query: *mut Query) {
+    // SAFETY: a rewritten query is well-formed, and the planner may modify it.
+    visit_query(unsafe { Ref::of(query) });
+}
+
+fn visit_query(query: Ref<Query>) {
     stack::check_depth();
-    // SAFETY: the caller's promise.
-    unsafe {
-        for entry in pointers::<RangeTblEntry>((*query).rtable) {
-            if (*entry).rtekind == RTEKind::RTE_SUBQUERY {
-                add_constants((*entry).subquery);
-            }
+    query
+        .entries()
+        .filter(|entry| entry.is_subquery())
+        .filter_map(|entry| field!(entry.subquery))
+        .for_each(visit_query);
+    visit_join_tree(query, child!(query.jointree));
+}
+
+fn visit_join_tree(query: Ref<Query>, node: Option<NodeRef>) {
+    stack::check_depth();
+    match node.map(NodeRef::view) {
+        Some(View::FromExpr(from)) => {
+            nodes!(from.fromlist).iter().for_each(|item| visit_join_tree(query, Some(item)));
+            set!(from, quals = child!(from.quals).map(|quals| with_constants(query, quals)));
         }
-        visit(query, (*query).jointree.cast());
+        Some(View::JoinExpr(join)) => {
+            visit_join_tree(query, child!(join.larg));
+            visit_join_tree(query, child!(join.rarg));
+            set!(join, quals = child!(join.quals).map(|quals| with_constants(query, quals)));
+        }
+        _ => {}
     }
 }
 
-/// Looks at the conditions of a part of a query's FROM.
+fn with_constants(query: Ref<Query>, quals: NodeRef) -> NodeRef {
+    let all = quals.as_bool_expr().filter(|all| all.is_and()).map_or_else(|| vec![quals], |all| children!(all.args));
+    let implied: Vec<_> = all.iter().filter_map(|condition| implied_bound(query, *condition)).collect();
+    if implied.is_empty() { quals } else { construct::and(all.into_iter().chain(implied)) }
+}
+
+/// `time >= constant`, if a condition gives a hypertable's time column a lower bound that advances with the clock.
+pub fn implied_bound(query: Ref<Query>, condition: NodeRef) -> Option<NodeRef> {
+    let operation = condition.as_op()?;
+    let [left, right] = operation.operands()?;
+    let is_first = is_time_column(query, left);
+    if !is_first && !is_time_column(query, right) {
+        return None;
+    }
+    let (column, bound) = if is_first { (left, right) } else { (right, left) };
+    let r#type = column.result_type();
+    let kind = Kind::of(r#type).filter(|kind| [Kind::TimestampTz, Kind::Timestamp, Kind::Date].contains(kind))?;
+    let family = types::btree_family(r#type);
+    let is_lower_bound = match operators::btree_strategy(operation.opno, family)? {
+        Strategy::Greater | Strategy::GreaterEqual => is_first,
+        Strategy::Less | Strategy::LessEqual => !is_first,
+        Strategy::Equal => false,
+    };
+    if !is_lower_bound {
+        return None;
+    }
+    let earliest = earliest(bound, kind == Kind::TimestampTz)?;
+    let tick = if kind == Kind::Date { earliest.div_euclid(DAY) } else { earliest };
+    let operator = operators::btree_member(family, r#type, r#type, Strategy::GreaterEqual);
+    kind.limits().has(tick).then(|| comparison(operator, Oid::INVALID, [column.copy(), build::constant(r#type, tick)]))
+}
+
+/// Whether an expression is the time column of a hypertable, directly or through subqueries.
+pub fn is_time_column(query: Ref<Query>, node: NodeRef) -> bool {
+    stack::check_depth();
+    let Some(column) = node.as_var().filter(|column| column.varlevelsup == 0) else { return false };
+    let Some(entry) = query.entry(column.varno) else { return false };
+    match entry.kind() {
+        EntryKind::Relation if entry.relation_kind() == RelKind::PARTITIONED_TABLE => {
+            let table = OpenRel::table(entry.relid, LockMode::NoLock);
+            Definition::of(table.rel()).is_some_and(|found| found.column.number == column.varattno)
+        }
+        EntryKind::Subquery => field!(entry.subquery).is_some_and(|subquery| {
+            let output = items!(subquery.targetList, TargetEntry).find(|output| output.resno == column.varattno);
+            output.is_some_and(|output| is_time_column(subquery, output.value()))
+        }),
+        _ => false,
+    }
+}
+
+/// [`implied_bound`] for pointers.
 ///
 /// # Safety
-/// `node` must belong to the join tree of `query`.
-unsafe fn visit(query: *mut Query, node: *mut Node) {
-    stack::check_depth();
-    // SAFETY: the caller's promise; each node has the type that its tag says.
-    unsafe {
-        let Some(known) = node.as_ref() else { return };
-        match known.type_ {
-            NodeTag::T_FromExpr => {
-                let from = node.cast::<FromExpr>();
-                pointers::<Node>((*from).fromlist).into_iter().for_each(|item| visit(query, item));
-                (*from).quals = with_constants(query, (*from).quals);
-            }
-            NodeTag::T_JoinExpr => {
-                let join = node.cast::<JoinExpr>();
-                visit(query, (*join).larg);
-                visit(query, (*join).rarg);
-                (*join).quals = with_constants(query, (*join).quals);
-            }
-            _ => {}
-        }
-    }
-}
-
-/// # Safety
-/// `conditions` must be null or an expression of `query`.
-unsafe fn with_constants(query: *mut Query, conditions: *mut Node) -> *mut Node {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let all = match conditions.as_ref() {
-            None => return conditions,
-            Some(node) if node.type_ == NodeTag::T_BoolExpr => {
-                let several = conditions.cast::<BoolExpr>();
-                if (*several).boolop != BoolExprType::AND_EXPR {
-                    return conditions;
-                }
-                pointers::<Node>((*several).args)
-            }
-            Some(_) => vec![conditions],
-        };
-        let companions: Vec<_> = all.iter().filter_map(|condition| companion(query, *condition)).collect();
-        if companions.is_empty() {
-            return conditions;
-        }
-        makeBoolExpr(BoolExprType::AND_EXPR, list(all.into_iter().chain(companions)), -1).cast()
-    }
-}
-
-/// The companion of a condition, if it says that the time of a hypertable is after one that goes on.
-///
-/// # Safety
-/// `condition` must be an expression of `query`.
-#[allow(non_upper_case_globals)]
+/// `condition` must be an expression of the rewritten `query`.
 pub unsafe fn companion(query: *mut Query, condition: *mut Node) -> Option<*mut Node> {
-    // SAFETY: the caller's promise; an operator with two operands has a list of two.
-    unsafe {
-        if (*condition).type_ != NodeTag::T_OpExpr {
-            return None;
-        }
-        let comparison = condition.cast::<OpExpr>();
-        let operands = pointers::<Node>((*comparison).args);
-        let [left, right] = operands[..] else { return None };
-        let is_first = is_time(query, left);
-        if !is_first && !is_time(query, right) {
-            return None;
-        }
-        let (column, moment) = if is_first { (left, right) } else { (right, left) };
-        let r#type = exprType(column);
-        let kind = Kind::of(r#type).filter(|kind| [Kind::TimestampTz, Kind::Timestamp, Kind::Date].contains(kind))?;
-        let family = (*lookup_type_cache(r#type, TYPECACHE_BTREE_OPFAMILY as i32)).btree_opf;
-        let is_after = match get_op_opfamily_strategy((*comparison).opno, family) as u32 {
-            BTGreaterStrategyNumber | BTGreaterEqualStrategyNumber => is_first,
-            BTLessStrategyNumber | BTLessEqualStrategyNumber => !is_first,
-            _ => false,
-        };
-        if !is_after {
-            return None;
-        }
-        let earliest = earliest(moment, kind == Kind::TimestampTz)?;
-        let (tick, value) = match kind {
-            Kind::Date => {
-                let day = i32::try_from(earliest.div_euclid(DAY)).ok()?;
-                (day.into(), Datum::from(day))
-            }
-            _ => (earliest, Datum::from(earliest)),
-        };
-        if !kind.limits().has(tick) {
-            return None;
-        }
-        let operator = get_opfamily_member(family, r#type, r#type, BTGreaterEqualStrategyNumber as i16);
-        let len = if kind == Kind::Date { 4 } else { 8 };
-        let constant = makeConst(r#type, -1, InvalidOid, len, value, false, true);
-        let column = copyObjectImpl(column.cast()).cast();
-        Some(make_opclause(operator, BOOLOID, false, column, constant.cast(), InvalidOid, InvalidOid).cast())
-    }
+    // SAFETY: a rewritten query and its expressions are well-formed.
+    unsafe { implied_bound(Ref::of(query), NodeRef::new(condition)?) }.map(NodeRef::raw)
 }
 
-/// Whether an expression is the time column of a hypertable, or of a subquery that has it from there.
+/// [`is_time_column`] for pointers.
 ///
 /// # Safety
-/// `node` must be an expression of `query`.
+/// `node` must be an expression of the rewritten `query`.
 pub unsafe fn is_time(query: *const Query, node: *mut Node) -> bool {
-    stack::check_depth();
-    // SAFETY: the caller's promise; a column names an entry of the range table, of a subquery one of its results.
-    unsafe {
-        if (*node).type_ != NodeTag::T_Var || (*node.cast::<Var>()).varlevelsup != 0 {
-            return false;
-        }
-        let column = &*node.cast::<Var>();
-        let number = usize::try_from(column.varno).unwrap_or(0).wrapping_sub(1);
-        let Some(entry) = pointers::<RangeTblEntry>((*query).rtable).get(number).copied() else { return false };
-        match (*entry).rtekind {
-            RTEKind::RTE_RELATION if (*entry).relkind as u8 == RELKIND_PARTITIONED_TABLE => {
-                let table = OpenRel::table((*entry).relid, LockMode::NoLock);
-                Definition::of(table.rel()).is_some_and(|found| found.column.number == column.varattno)
-            }
-            RTEKind::RTE_SUBQUERY => {
-                let number = usize::try_from(column.varattno).unwrap_or(0).wrapping_sub(1);
-                let result = pointers::<TargetEntry>((*(*entry).subquery).targetList).get(number).copied();
-                result.is_some_and(|result| is_time((*entry).subquery, (*result).expr.cast()))
-            }
-            _ => false,
-        }
-    }
+    // SAFETY: a rewritten query and its expressions are well-formed.
+    unsafe { is_time_column(Ref::of(query.cast_mut()), Ref::of(node).node()) }
 }

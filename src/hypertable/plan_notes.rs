@@ -1,7 +1,7 @@
 //! Numbers that accompany a plan as invalidation items, which PostgreSQL copies into the plan cache and otherwise ignores.
 
-use crate::pg::node::{Ref, items};
-use crate::pg::pg_sys::{self, List, PlanInvalItem, PlannedStmt};
+use crate::pg::node::{Planner, Ref, field, items, make, nodes, set};
+use crate::pg::pg_sys::{PlanInvalItem, PlannedStmt};
 
 /// Values of `PlanInvalItem::cacheId` that no system cache has.
 #[derive(Clone, Copy)]
@@ -14,12 +14,20 @@ pub enum Note {
     AggregateRead = -0x4F04,
 }
 
-/// # Safety
-/// `items` must be null, or a list that only the caller refers to.
-pub unsafe fn append(items: &mut *mut List, note: Note, value: u32) {
-    let item = PlanInvalItem { type_: pg_sys::NodeTag::T_PlanInvalItem, cacheId: note as i32, hashValue: value };
-    // SAFETY: the item has no pointers, and the list is replaced by the result.
-    unsafe { *items = pg_sys::lappend(*items, Ref::alloc(item).raw().cast()) };
+/// Adds a note to the plan that is being built.
+pub fn record(root: Planner, note: Note, value: u32) {
+    if let Some(global) = field!(root.glob) {
+        set!(global, invalItems = nodes!(global.invalItems).append(item(note, value)));
+    }
+}
+
+/// Adds a note to a finished plan.
+pub fn append(plan: Ref<PlannedStmt>, note: Note, value: u32) {
+    set!(plan, invalItems = nodes!(plan.invalItems).append(item(note, value)));
+}
+
+fn item(note: Note, value: u32) -> Ref<PlanInvalItem> {
+    make!(PlanInvalItem, cacheId = note as i32, hashValue = value)
 }
 
 pub fn values(plan: Ref<PlannedStmt>, note: Note) -> impl Iterator<Item = u32> {

@@ -2,7 +2,7 @@
 //!
 //! Time is counted in ticks here, whatever the type of the time column is (`key.rs`).
 
-/// A stretch of ticks, both ends included.
+/// A range of ticks, including both ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Span {
     pub first: i64,
@@ -10,7 +10,7 @@ pub struct Span {
 }
 
 impl Span {
-    /// All there is.
+    /// All ticks.
     pub const ALL: Self = Self { first: i64::MIN, last: i64::MAX };
     /// Has no tick.
     pub const NONE: Self = Self { first: 0, last: -1 };
@@ -21,16 +21,16 @@ impl Span {
         self.first <= tick && tick <= self.last
     }
 
-    /// What two stretches that have a tick in common share.
+    /// The intersection.
     pub fn and(self, other: Self) -> Self {
         Self { first: self.first.max(other.first), last: self.last.min(other.last) }
     }
 }
 
-/// What is around a tick.
+/// The chunk or gap that contains a tick.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Place {
-    /// A chunk, or what a default partition takes.
+pub enum Coverage {
+    /// A chunk, or a range that the default partition covers.
     Chunk(Span),
     /// A gap between chunks.
     Gap(Span),

@@ -7,22 +7,22 @@ use super::interval_argument::{self, HOUR, Length};
 use super::key::Kind;
 use crate::cluster::tables::others;
 use crate::hypertable::settings;
-use crate::pg::error::done;
-use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::catalog::BuiltinType;
+use crate::pg::error::{OrRaise, OrochiError, done};
 use crate::pg::fmgr::frame::Frame;
-use crate::pg::server::owner_code;
-use crate::pg::server::shmem;
+use crate::pg::pg_sys::{AttrNumber, Oid};
+use crate::pg::server::{self, owner_code, shmem};
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{LockMode, OpenRel, Rel, pg_sys, server};
+use crate::pg::{LockMode, OpenRel, Rel};
 use pgrx::FromDatum;
 use pgrx::datum::{DatumWithOid, Interval as SqlInterval};
 use pgrx::prelude::*;
 
 /// Decides which types a time column may have.
-type KindOf = fn(pg_sys::Oid) -> Option<Kind>;
+type KindOf = fn(Oid) -> Option<Kind>;
 
 /// The number and kind of the column that is to be the time column.
-fn time_column(table: Rel, name: &str, kind_of: KindOf) -> Result<(pg_sys::AttrNumber, Kind), OrochiError> {
+fn time_column(table: Rel, name: &str, kind_of: KindOf) -> Result<(AttrNumber, Kind), OrochiError> {
     let column = table.column_number(name);
     let kind = kind_of(table.column_type(column)).ok_or_else(|| {
         let what = format!("column \"{name}\" cannot be the time column of a hypertable");
@@ -32,7 +32,7 @@ fn time_column(table: Rel, name: &str, kind_of: KindOf) -> Result<(pg_sys::AttrN
     Ok((column, kind))
 }
 
-/// An argument that has to be there; functions of 0.1.0 had it in the first place and by another name, so both can be used.
+/// A required argument. It has a default only so that its name from version 0.1.0 also works.
 fn required<T>(name: &str, value: Option<T>) -> T {
     let what = || OrochiError::InvalidOption {
         what: format!("{name} must not be null"),
@@ -41,14 +41,14 @@ fn required<T>(name: &str, value: Option<T>) -> T {
     value.ok_or_else(what).or_raise()
 }
 
-/// Where `create_hypertable` has its arguments. Those that 0.1.0 knows come first, as it has them.
-mod place {
+/// The argument positions of `create_hypertable`. Those of version 0.1.0 come first.
+mod position {
     pub const COLUMN: usize = 1;
     pub const INTERVAL: usize = 2;
     pub const DEFAULT_INDEXES: usize = 3;
     pub const IF_NOT_EXISTS: usize = 4;
     pub const MIGRATE: usize = 5;
-    /// By what else TimescaleDB partitions, and into how many.
+    /// TimescaleDB's space partitioning: the column and the number of partitions.
     pub const SPACE: [usize; 2] = [6, 7];
     /// Table and column by the names that 0.1.0 has for them.
     pub const OLD: [usize; 2] = [8, 9];
@@ -56,18 +56,18 @@ mod place {
 
 /// The name of the time column, and the length of chunks that `by_range` may have given with it.
 fn column(call: Frame) -> (String, Option<Length>) {
-    let given = call.given(place::COLUMN);
-    if let (Some(value), false) = (given.value, [pg_sys::TEXTOID, pg_sys::InvalidOid].contains(&given.r#type)) {
-        // SAFETY: a value of the type `time_range`.
+    let given = call.given(position::COLUMN);
+    if let (Some(value), false) = (given.value, [BuiltinType::Text.oid(), Oid::INVALID].contains(&given.r#type)) {
+        // SAFETY: the call reports this type for the value, and outlives the query below.
         let range = unsafe { DatumWithOid::new(value, given.r#type) };
         let query = "SELECT ($1).column_name::text, ($1).length, ($1).number";
         let found = Spi::get_three_with_args::<String, SqlInterval, i64>(query, &[range]);
         let (name, length, number) = found.map_err(|error| OrochiError::Internal(error.to_string())).or_raise();
         return (required("column_name", name), number.map(Length::Number).or(length.map(Length::from)));
     }
-    // SAFETY: arguments of type text.
-    let text = |place| call.value(place).and_then(|value| unsafe { String::from_datum(value, false) });
-    (required("time_column_name", text(place::COLUMN).or_else(|| text(place::OLD[1]))), None)
+    // SAFETY: the first position has been checked to be text, and the second is declared as text.
+    let text = |position| call.value(position).and_then(|value| unsafe { String::from_datum(value, false) });
+    (required("time_column_name", text(position::COLUMN).or_else(|| text(position::OLD[1]))), None)
 }
 
 fn create(call: Frame, kind_of: KindOf) -> bool {
@@ -75,9 +75,9 @@ fn create(call: Frame, kind_of: KindOf) -> bool {
     if !shmem::is_preloaded() {
         OrochiError::NotPreloaded.raise();
     }
-    let table = required("relation", call.relation(0).or_else(|| call.relation(place::OLD[0])));
+    let table = required("relation", call.relation(0).or_else(|| call.relation(position::OLD[0])));
     let (column, range) = column(call);
-    if place::SPACE.iter().any(|place| call.value(*place).is_some()) {
+    if position::SPACE.iter().any(|position| call.value(*position).is_some()) {
         let hint = "Omit partitioning_column and number_partitions. Use the columnar option segment_by to cluster rows by a column, or call orochi.create_distributed_table() first to shard the table.";
         OrochiError::Unsupported {
             what: "space partitioning of hypertables is not supported".into(),
@@ -88,7 +88,7 @@ fn create(call: Frame, kind_of: KindOf) -> bool {
     others::take_turn(table);
     let open = OpenRel::owned(table, LockMode::AccessExclusive);
     if Definition::of(open.rel()).is_some() {
-        if !call.flag(place::IF_NOT_EXISTS, false) {
+        if !call.flag(position::IF_NOT_EXISTS, false) {
             OrochiError::DuplicateObject { what: format!("table \"{}\" is already a hypertable", open.rel().name()) }
                 .raise();
         }
@@ -101,16 +101,16 @@ fn create(call: Frame, kind_of: KindOf) -> bool {
         Unit::Number => Err(interval_argument::needs_number()),
         _ => Ok(Length::Number(i64::from(settings::chunk_time_interval_hours()) * HOUR)),
     };
-    let length = Length::of(call.given(place::INTERVAL), kind).or_raise().or(range);
+    let length = Length::of(call.given(position::INTERVAL), kind).or_raise().or(range);
     let length = length.map_or_else(default, Ok).or_raise();
     let interval = length.interval(kind).or_raise();
-    let (default_index, migrate) = (call.flag(place::DEFAULT_INDEXES, true), call.flag(place::MIGRATE, false));
+    let (default_index, migrate) = (call.flag(position::DEFAULT_INDEXES, true), call.flag(position::MIGRATE, false));
     let wanted = Conversion { column, kind, interval, default_index, migrate };
     done(server::with_system_names(|| owner_code::confine_table(table, || convert::convert(table, &wanted))));
     true
 }
 
-/// Makes a table a hypertable: one that is partitioned by time into chunks, which come into being when rows for them do. Returns false if it was one.
+/// Converts a table to a hypertable, whose chunks are created on demand. Returns false if it already is one.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi.create_hypertable(relation regclass DEFAULT NULL, time_column_name text DEFAULT NULL, chunk_time_interval "any" DEFAULT NULL,
     create_default_indexes boolean DEFAULT true, if_not_exists boolean DEFAULT false, migrate_data boolean DEFAULT false,
@@ -119,23 +119,20 @@ RETURNS boolean VOLATILE PARALLEL UNSAFE LANGUAGE c AS 'MODULE_PATHNAME', '@FUNC
 COMMENT ON FUNCTION orochi.create_hypertable(regclass, text, "any", boolean, boolean, boolean, text, integer, regclass, text) IS
     'converts a table to a hypertable, which is partitioned by time into automatically created chunks';
 "#)]
-fn create_hypertable(info: pg_sys::FunctionCallInfo) -> bool {
-    // SAFETY: the frame of this call.
-    create(unsafe { Frame::new(info) }, Kind::of)
+fn create_hypertable(call: Frame) -> bool {
+    create(call, Kind::of)
 }
 
 /// What 0.1.0 called if the interval was a number.
 #[pg_extern(sql = false)]
-fn create_hypertable_number(info: pg_sys::FunctionCallInfo) -> bool {
-    // SAFETY: the frame of this call.
-    create(unsafe { Frame::new(info) }, Kind::of)
+fn create_hypertable_number(call: Frame) -> bool {
+    create(call, Kind::of)
 }
 
 /// For the `timescaledb` alias, whose `time_partitioning_func` says that a string column holds CUIDs.
 #[pg_extern(sql = false)]
-fn create_cuid_hypertable(info: pg_sys::FunctionCallInfo) -> bool {
-    // SAFETY: the frame of this call.
-    create(unsafe { Frame::new(info) }, Kind::of_column)
+fn create_cuid_hypertable(call: Frame) -> bool {
+    create(call, Kind::of_column)
 }
 
 /// Partitions the shards that this node has of a table by time, for the node that makes it a hypertable.
@@ -161,22 +158,20 @@ fn set_interval(call: Frame) {
     Options { interval, ..found.options }.set(open.rel());
 }
 
-/// Sets how long new chunks of a hypertable are. Chunks that are there stay as they are.
+/// Sets the interval of new chunks. Existing chunks do not change.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi.set_chunk_time_interval(hypertable regclass, chunk_time_interval "any")
 RETURNS void VOLATILE PARALLEL UNSAFE LANGUAGE c AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 COMMENT ON FUNCTION orochi.set_chunk_time_interval(regclass, "any") IS 'sets the time interval of new chunks of a hypertable';
 "#)]
-fn set_chunk_time_interval(info: pg_sys::FunctionCallInfo) {
-    // SAFETY: the frame of this call.
-    set_interval(unsafe { Frame::new(info) });
+fn set_chunk_time_interval(call: Frame) {
+    set_interval(call);
 }
 
 /// What 0.1.0 called if the interval was a number.
 #[pg_extern(sql = false)]
-fn set_chunk_time_interval_number(info: pg_sys::FunctionCallInfo) {
-    // SAFETY: the frame of this call.
-    set_interval(unsafe { Frame::new(info) });
+fn set_chunk_time_interval_number(call: Frame) {
+    set_interval(call);
 }
 
 /// Sets the access method of new chunks, such as `columnar`; NULL for that of the hypertable or, before PostgreSQL 17, the default. Chunks that are there stay as they are.
@@ -187,7 +182,7 @@ fn set_chunk_access_method(hypertable: RegClass, access_method: Option<&str>) {
     super::access_method::set(open.rel(), found.options, access_method);
 }
 
-/// Names the function that says what the present is in a hypertable whose times are numbers: policies ask it.
+/// Sets the function that gives policies the current time of an integer time column.
 #[pg_extern(volatile, parallel_unsafe)]
 fn set_integer_now_func(hypertable: RegClass, integer_now_func: &str, replace_if_exists: default!(bool, false)) {
     server::forbid_if_read_only(c"orochi.set_integer_now_func()");

@@ -6,13 +6,15 @@
 //! Each plan carries a checksum of the chunks that the planner saw, and a copy of its query. Both are nodes that PostgreSQL copies
 //! into the plan cache and otherwise ignores. The checksums are compared once the snapshot is final.
 
-use super::plan_notes::{Note, append, values};
+use super::plan_notes::{Note, append, record, values};
 use crate::partitioning::parts;
+use crate::pg::catalog::RelKind;
 use crate::pg::error::error_fields;
-use crate::pg::memory::{new_context, stack};
-use crate::pg::node::Ref;
-use crate::pg::pg_sys::{self, List, Oid, PlannedStmt, Query, QueryDesc, RTEKind, RangeTblEntry};
-use crate::pg::{LockMode, OpenRel, compat, partition, statement};
+use crate::pg::executor::ExecFlags;
+use crate::pg::memory::{Context, stack};
+use crate::pg::node::{EntryKind, Ref, construct, field, make, nodes, set};
+use crate::pg::pg_sys::{self, Oid, PlannedStmt, Query, QueryDesc};
+use crate::pg::{LockMode, OpenRel, partition, statement};
 use pgrx::pg_guard;
 use std::ptr::null_mut;
 
@@ -21,21 +23,20 @@ use std::ptr::null_mut;
 /// # Safety
 /// `query` must be a rewritten query.
 pub unsafe fn may_concern(query: *const Query) -> bool {
-    // SAFETY: a range table is null or a list of entries, and the entry of a subquery has a query.
-    unsafe {
-        let may_scan = |cell: &pg_sys::ListCell| {
-            let entry = &*cell.ptr_value.cast::<RangeTblEntry>();
-            match entry.rtekind {
-                RTEKind::RTE_RELATION => entry.relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE && entry.inh,
-                RTEKind::RTE_SUBQUERY => stack::is_too_deep() || may_concern(entry.subquery),
-                // The planner may inline it.
-                kind => kind == RTEKind::RTE_FUNCTION,
-            }
-        };
-        let has_scans =
-            |list: &List| std::slice::from_raw_parts(list.elements, list.length as usize).iter().any(may_scan);
-        (*query).hasSubLinks || !(*query).cteList.is_null() || (*query).rtable.as_ref().is_some_and(has_scans)
-    }
+    // SAFETY: a rewritten query is well-formed, and is only read.
+    may_scan_partitions(unsafe { Ref::of(query.cast_mut()) })
+}
+
+fn may_scan_partitions(query: Ref<Query>) -> bool {
+    query.hasSubLinks
+        || !query.cteList.is_null()
+        || query.entries().any(|entry| match entry.kind() {
+            EntryKind::Relation => entry.relation_kind() == RelKind::PARTITIONED_TABLE && entry.inh,
+            EntryKind::Subquery => stack::is_too_deep() || field!(entry.subquery).is_some_and(may_scan_partitions),
+            // The planner may inline it.
+            EntryKind::Function => true,
+            _ => false,
+        })
 }
 
 /// # Safety
@@ -66,8 +67,8 @@ pub unsafe extern "C-unwind" fn record_chunks(root: *mut pg_sys::PlannerInfo, ta
         let seen =
             is_expanded.then(|| &*pg_sys::PartitionDirectoryLookup((*global).partition_directory, open.rel().raw()));
         let chunks = seen.into_iter().flat_map(|seen| (0..seen.nparts as usize).map(|index| *seen.oids.add(index)));
-        append(&mut (*global).invalItems, Note::Table, table.to_u32());
-        append(&mut (*global).invalItems, Note::Checksum, checksum(chunks));
+        record(Ref::of(root), Note::Table, table.to_u32());
+        record(Ref::of(root), Note::Checksum, checksum(chunks));
     }
 }
 
@@ -77,19 +78,17 @@ pub unsafe extern "C-unwind" fn record_chunks(root: *mut pg_sys::PlannerInfo, ta
 /// `plan` must be new, and `query` the result of [`copy_query`] for it.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn keep_query(plan: *mut PlannedStmt, query: *mut Query, options: i32) {
-    // SAFETY: nothing else refers to the new plan's lists, and no plan node refers to the added entry.
-    unsafe {
-        if values(Ref::of(plan), Note::Table).next().is_some() {
-            let entry = Ref::alloc(RangeTblEntry {
-                type_: pg_sys::NodeTag::T_RangeTblEntry,
-                rtekind: RTEKind::RTE_RESULT,
-                eref: pg_sys::makeAlias(c"*RESULT*".as_ptr(), null_mut()),
-                subquery: query,
-                ..Default::default()
-            });
-            (*plan).rtable = pg_sys::lappend((*plan).rtable, entry.raw().cast());
-            append(&mut (*plan).invalItems, Note::CursorOptions, options.cast_unsigned());
-        }
+    // SAFETY: both trees are well-formed, and nothing else refers to the new plan's lists.
+    let (plan, query) = unsafe { (Ref::of(plan), Ref::new(query)) };
+    if values(plan, Note::Table).next().is_some() {
+        let entry = make!(
+            RangeTblEntry,
+            rtekind = EntryKind::Result,
+            eref = construct::alias(c"*RESULT*", []),
+            subquery = query
+        );
+        set!(plan, rtable = nodes!(plan.rtable).append(entry));
+        append(plan, Note::CursorOptions, options.cast_unsigned());
     }
 }
 
@@ -112,23 +111,21 @@ pub unsafe extern "C-unwind" fn replan(query: *mut QueryDesc, flags: i32) -> pg_
         let Some(mut options) = values(plan, Note::CursorOptions).next().filter(|_| is_stale(plan)) else {
             return null_mut();
         };
-        let entries = compat::pointers::<RangeTblEntry>(plan.rtable);
-        let Some(original) = entries.into_iter().rev().find_map(|entry| Ref::new((*entry).subquery)) else {
+        let Some(original) = plan.entries().filter_map(|entry| field!(entry.subquery)).last() else {
             return null_mut();
         };
         // A cursor without SCROLL can move backward if its first plan allowed that.
-        if flags.cast_unsigned() & pg_sys::EXEC_FLAG_BACKWARD != 0 {
+        if ExecFlags(flags).needs_backward() {
             options |= pg_sys::CURSOR_OPT_SCROLL;
         }
-        let memory = new_context(pg_sys::CurrentMemoryContext, c"Orochi replanned statement");
-        let previous = pg_sys::MemoryContextSwitchTo(memory);
-        (*query).plannedstmt =
-            pg_sys::pg_plan_query(original.copy().raw(), (*query).sourceText, options.cast_signed(), (*query).params);
-        pg_sys::MemoryContextSwitchTo(previous);
+        let memory = Context::current().child(c"Orochi replanned statement");
+        (*query).plannedstmt = memory.run(|| {
+            pg_sys::pg_plan_query(original.copy().raw(), (*query).sourceText, options.cast_signed(), (*query).params)
+        });
         if statement::is_deparsed(plan.stmt_location) {
             statement::waive_checked_privileges((*query).plannedstmt);
         }
-        memory
+        memory.raw()
     })
 }
 

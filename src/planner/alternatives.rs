@@ -6,24 +6,22 @@ use crate::columnar::am;
 use crate::execution;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::OpenRel;
-use crate::pg::node::{Ref, field, items};
-use crate::pg::pg_sys::{self, CmdType, ParamListInfo, PlannedStmt, Query, RTEKind, RangeTblEntry};
+use crate::pg::node::{Command, Ref, field};
+use crate::pg::pg_sys::{ParamListInfo, PlannedStmt, Query, RangeTblEntry};
 use pgrx::pg_guard;
 
 /// Planning again takes about this many cost units per range table entry, times a safety factor.
 const MIN_COST_PER_ENTRY: f64 = 400.0;
 
 fn may_be_columnar(entry: Ref<RangeTblEntry>) -> bool {
-    entry.rtekind == RTEKind::RTE_RELATION
+    entry.is_relation()
         && OpenRel::locked(entry.relid)
             .is_some_and(|table| table.rel().is_partitioned() || am::is_columnar(table.rel().raw()))
 }
 
 /// Rows that are locked or updated can be rechecked one by one, with the plan's nodes.
 fn only_reads(levels: &[Ref<Query>]) -> bool {
-    levels
-        .iter()
-        .all(|level| matches!(level.commandType, CmdType::CMD_SELECT | CmdType::CMD_INSERT) && level.rowMarks.is_null())
+    levels.iter().all(|level| matches!(level.command(), Command::Select | Command::Insert) && level.rowMarks.is_null())
 }
 
 /// A copy of the statement if it may have other forms, and otherwise null.
@@ -32,11 +30,11 @@ fn only_reads(levels: &[Ref<Query>]) -> bool {
 /// `query` must be a rewritten query that has not been planned.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn copy_if_any(query: *mut Query) -> *mut Query {
-    // SAFETY: such a query is well-formed.
-    let (statement, has_aggregates) =
-        unsafe { (Ref::of(query), settings::enable_joined_subqueries() && joined_subqueries::has_any(query)) };
+    // SAFETY: the rewriter returns well-formed trees, which live until planning ends.
+    let statement = unsafe { Ref::of(query) };
+    let has_aggregates = settings::enable_joined_subqueries() && joined_subqueries::has_any(statement);
     let levels = statement.levels();
-    let entries = || levels.iter().flat_map(|&level| items!(level.rtable, RangeTblEntry));
+    let entries = || levels.iter().flat_map(|&level| level.entries());
     let has_others = levels.iter().any(|level| level.hasSubLinks || level.hasTargetSRFs || !level.cteList.is_null())
         || entries().any(|entry| entry.lateral);
     if has_aggregates || (has_others && entries().any(may_be_columnar)) {
@@ -93,7 +91,7 @@ pub unsafe extern "C-unwind" fn cheapest(
     plan: *mut PlannedStmt,
     text: *const std::ffi::c_char,
     options: i32,
-    parameters: pg_sys::ParamListInfo,
+    parameters: ParamListInfo,
 ) -> *mut PlannedStmt {
     // SAFETY: both trees are well-formed, and only copies of the query are changed or planned.
     let mut search = unsafe {
@@ -101,13 +99,11 @@ pub unsafe extern "C-unwind" fn cheapest(
     };
     let is_analytical = execution::planning::has_scans() && only_reads(&search.query.levels());
     if settings::enable_joined_subqueries() {
-        // SAFETY: the query has not been planned.
-        unsafe {
-            if joined_subqueries::has_any(query) {
-                for form in [Form::Lateral, Form::Grouped, Form::Restricted] {
-                    Ref::new(joined_subqueries::alternative(query, form))
-                        .into_iter()
-                        .for_each(|other| search.consider(other, Some(form)));
+        let original = search.query;
+        if joined_subqueries::has_any(original) {
+            for form in [Form::Lateral, Form::Grouped, Form::Restricted] {
+                if let Some(other) = joined_subqueries::alternative(original, form) {
+                    search.consider(other, Some(form));
                 }
             }
         }

@@ -2,8 +2,8 @@
 
 use super::nesting::Nesting;
 use crate::pg::memory::stack;
-use crate::pg::node::{NodeRef, Ref, field, items};
-use crate::pg::pg_sys::{self, CmdType, NodeTag, Query, TargetEntry, Var};
+use crate::pg::node::{NodeRef, Ref, field, set};
+use crate::pg::pg_sys::{self, Query, TargetEntry, Var};
 use std::collections::{BTreeMap, BTreeSet};
 
 struct Liveness<'a> {
@@ -16,23 +16,17 @@ struct Liveness<'a> {
 
 /// Removing a subquery would also remove the privilege checks of its tables.
 fn is_removable(output: Ref<TargetEntry>) -> bool {
-    output.ressortgroupref == 0
-        && !output.value().is_volatile()
-        && !output.value().contains(&mut |node| node.tag() == NodeTag::T_SubLink)
+    output.ressortgroupref == 0 && !output.value().is_volatile() && !output.value().has_sublinks()
 }
 
-/// Returns whether any output was removed.
-///
-/// # Safety
-/// Nothing else may use the statement, which must not have been planned.
-pub unsafe fn prune(statement: Ref<Query>, nesting: &Nesting) -> bool {
+/// Changes a statement that has not been planned. Returns whether any output was removed.
+pub fn prune(statement: Ref<Query>, nesting: &Nesting) -> bool {
     let mut liveness = Liveness { nesting, unused: BTreeMap::new(), deferred: BTreeSet::new() };
     for level in statement.levels().into_iter().filter(|level| level.setOperations.is_null()) {
-        for entry in items!(level.rtable, RangeTblEntry) {
+        for entry in level.entries() {
             liveness.deferred.insert(entry.joinaliasvars.cast());
-            let is_plain = |source: &Ref<Query>| {
-                source.commandType == CmdType::CMD_SELECT && source.setOperations.is_null() && !source.hasTargetSRFs
-            };
+            let is_plain =
+                |source: &Ref<Query>| source.is_select() && source.setOperations.is_null() && !source.hasTargetSRFs;
             let Some(source) = nesting.source(level, entry).filter(is_plain) else { continue };
             for output in source.outputs().filter(|output| is_removable(*output)) {
                 liveness.unused.insert((source.raw(), output.resno), output);
@@ -42,8 +36,7 @@ pub unsafe fn prune(statement: Ref<Query>, nesting: &Nesting) -> bool {
     }
     liveness.visit(statement.node(), statement);
     for output in liveness.unused.values() {
-        // SAFETY: the caller owns the statement, and the constant has the type of the expression.
-        unsafe { (*output.raw()).expr = output.value().as_null().raw() };
+        set!(*output, expr = output.value().as_null());
     }
     !liveness.unused.is_empty()
 }
@@ -51,7 +44,7 @@ pub unsafe fn prune(statement: Ref<Query>, nesting: &Nesting) -> bool {
 impl Liveness<'_> {
     fn visit(&mut self, node: NodeRef, level: Ref<Query>) {
         stack::check_depth();
-        if let Some(column) = node.cast::<Var>() {
+        if let Some(column) = node.as_var() {
             self.mark(column, level);
         } else if !self.deferred.contains(&node.raw()) {
             node.for_each_child(|child| self.visit(child, node.cast().unwrap_or(level)));

@@ -7,11 +7,10 @@
 use super::column_pruning;
 use super::infallible::{can_fail, is_infallible};
 use super::nesting::{Cte, Nesting, body, has_joins};
-use crate::pg::catalog::{label, unsharded};
+use crate::pg::catalog::{self, RelKind, Volatility, label, unsharded};
 use crate::pg::memory::stack;
-use crate::pg::node::{NodeRef, Ref, bigint, child, field, items};
-use crate::pg::pg_sys::{self, CTEMaterialize, CmdType, NodeTag, Query, RTEKind, RangeTblEntry, Var};
-use std::ffi::CStr;
+use crate::pg::node::{JoinKind, NodeRef, Ref, SubLinkKind, bigint, child, field, items, set};
+use crate::pg::pg_sys::{CTEMaterialize, Query, RangeTblEntry, Var};
 
 const MAX_REFERENCES: i32 = 16;
 /// The range table entries of all copies of a CTE. Chains would otherwise grow exponentially.
@@ -38,8 +37,7 @@ pub fn alternatives(statement: Ref<Query>) -> Vec<Ref<Query>> {
     }
     let pruned = statement.copy();
     let nesting = Nesting::of(pruned);
-    // SAFETY: nothing else has the copy.
-    let mut found = Vec::from_iter(unsafe { column_pruning::prune(pruned, &nesting) }.then_some(pruned));
+    let mut found = Vec::from_iter(column_pruning::prune(pruned, &nesting).then_some(pruned));
     let all: Vec<_> = ctes(pruned).into_iter().filter(|cte| is_candidate(*cte, &nesting)).collect();
     let select = |test: fn(Ref<Query>) -> bool| -> Vec<Cte> {
         all.iter().copied().filter(|cte| !levels_of(*cte, &nesting).into_iter().any(test)).collect()
@@ -61,12 +59,10 @@ pub fn alternatives(statement: Ref<Query>) -> Vec<Ref<Query>> {
         for (original, cte) in
             ctes(pruned).into_iter().zip(ctes(copy)).filter(|(original, _)| inlined.contains(original))
         {
-            // SAFETY: nothing else has the copy. A candidate has no LIMIT or OFFSET of its own.
-            unsafe {
-                (*cte.raw()).ctematerialized = CTEMaterialize::CTEMaterializeNever;
-                if let Some(body) = body(cte).filter(|_| !analysis.candidates.contains(&original)) {
-                    (*body.raw()).limitOffset = bigint(0).raw();
-                }
+            set!(cte, ctematerialized = CTEMaterialize::CTEMaterializeNever);
+            if let Some(body) = body(cte).filter(|_| !analysis.candidates.contains(&original)) {
+                // A candidate has no LIMIT or OFFSET of its own.
+                set!(body, limitOffset = bigint(0));
             }
         }
         found.push(copy);
@@ -84,13 +80,13 @@ fn removes_rows(query: Ref<Query>) -> bool {
         || !query.havingQual.is_null()
         || !query.setOperations.is_null()
         || field!(query.jointree).is_some_and(|tree| !tree.quals.is_null())
-        || items!(query.rtable, RangeTblEntry).any(|entry| !entry.securityQuals.is_null())
+        || query.entries().any(|entry| !entry.securityQuals.is_null())
 }
 
 /// What remains of a budget of range table entries after inlining all CTEs into a query.
 fn entries_left(query: Ref<Query>, nesting: &Nesting, mut budget: usize) -> Option<usize> {
     for level in query.levels() {
-        for entry in items!(level.rtable, RangeTblEntry) {
+        for entry in level.entries() {
             budget = budget.checked_sub(1)?;
             if let Some(source) = nesting.cte(level, entry).and_then(body) {
                 budget = entries_left(source, nesting, budget)?;
@@ -106,13 +102,11 @@ fn subquery(entry: Ref<RangeTblEntry>) -> Option<Ref<Query>> {
 
 /// The CTE that an entry of the innermost level reads, if any, and the levels around the entry's query.
 fn referenced_cte(entry: Ref<RangeTblEntry>, levels: &[Ref<Query>]) -> (Option<Cte>, &[Ref<Query>]) {
-    if entry.rtekind != RTEKind::RTE_CTE {
+    if !entry.is_cte() {
         return (None, levels);
     }
     let levels = &levels[..levels.len().saturating_sub(entry.ctelevelsup as usize)];
-    // SAFETY: a CTE and each reference to it have terminated names.
-    let is_named = |cte: &Cte| unsafe { CStr::from_ptr(cte.ctename) == CStr::from_ptr(entry.ctename) };
-    (levels.last().and_then(|&owner| items!(owner.cteList, CommonTableExpr).find(is_named)), levels)
+    (levels.last().and_then(|owner| owner.cte_for(entry)), levels)
 }
 
 fn is_candidate(cte: Cte, nesting: &Nesting) -> bool {
@@ -128,53 +122,46 @@ fn is_candidate(cte: Cte, nesting: &Nesting) -> bool {
 
 /// Whether a node's result is independent of row order, and comes from this server's snapshot.
 fn is_deterministic(node: NodeRef) -> bool {
-    if let Some(query) = node.cast::<Query>() {
+    if let Some(query) = node.as_query() {
         let is_stable = |entry: Ref<RangeTblEntry>| {
             let is_remote =
                 || label::get(entry.relid, 0, label::DISTRIBUTED).is_some() || unsharded::is_remote(entry.relid);
-            !(entry.rtekind == RTEKind::RTE_RELATION && is_remote())
+            !(entry.is_relation() && is_remote())
                 && entry.tablesample.is_null()
-                && entry.relkind as u8 != pg_sys::RELKIND_FOREIGN_TABLE
+                && entry.relation_kind() != RelKind::FOREIGN_TABLE
         };
         return !(query.has_limit() || query.hasDistinctOn || query.hasWindowFuncs)
-            && query.commandType == CmdType::CMD_SELECT
-            && items!(query.rtable, RangeTblEntry).all(is_stable);
+            && query.is_select()
+            && query.entries().all(is_stable);
     }
-    if let Some(call) = node.cast::<pg_sys::Aggref>() {
+    if let Some(call) = node.as_aggref() {
         return super::infallible::is_exact(call);
     }
-    let collects_rows =
-        node.cast::<pg_sys::SubLink>().is_some_and(|link| link.subLinkType == pg_sys::SubLinkType::ARRAY_SUBLINK);
-    // SAFETY: the function exists, since an expression calls it.
-    let is_immutable = |function| unsafe { pg_sys::func_volatile(function) } as u8 == pg_sys::PROVOLATILE_IMMUTABLE;
+    let collects_rows = node.as_sublink().is_some_and(|link| link.kind() == SubLinkKind::Array);
+    let is_immutable = |function| Volatility::of(function) == Volatility::Immutable;
     !collects_rows
-        && node
-            .functions()
-            .into_iter()
-            .all(|function| function.to_u32() < pg_sys::FirstNormalObjectId || is_immutable(function))
+        && node.functions().into_iter().all(|function| !catalog::is_user_defined(function) || is_immutable(function))
 }
 
 /// Whether a query is planned separately, so that only single-relation predicates are pushed into it.
 fn stays_separate(query: Ref<Query>) -> bool {
-    let mut branches = items!(query.rtable, RangeTblEntry).filter_map(subquery);
+    let mut branches = query.entries().filter_map(subquery);
     query.is_grouped() || (!query.setOperations.is_null() && branches.all(|branch| branch.is_grouped()))
 }
 
 /// Whether inlining merges joins of this query into the outer query's.
 fn exposes_joins(query: Ref<Query>, nesting: &Nesting) -> bool {
     stack::check_depth();
-    let mut sources = items!(query.rtable, RangeTblEntry).filter_map(|entry| nesting.source(query, entry));
+    let mut sources = query.entries().filter_map(|entry| nesting.source(query, entry));
     !query.is_grouped() && (has_joins(query) || sources.any(|source| exposes_joins(source, nesting)))
 }
 
 /// The planner can evaluate sort keys, grouping keys and the nullable outputs of outer joins below other joins.
 fn evaluates_outputs_early(query: Ref<Query>) -> bool {
-    let is_outer_join = |entry: Ref<RangeTblEntry>| {
-        entry.rtekind == RTEKind::RTE_JOIN && entry.jointype != pg_sys::JoinType::JOIN_INNER
-    };
-    items!(query.rtable, RangeTblEntry).any(is_outer_join)
+    let is_outer_join = |entry: Ref<RangeTblEntry>| entry.is_join() && entry.join_kind() != JoinKind::Inner;
+    query.entries().any(is_outer_join)
         || items!(query.targetList, TargetEntry)
-            .any(|entry| entry.ressortgroupref != 0 && entry.value().tag() != NodeTag::T_Aggref)
+            .any(|entry| entry.ressortgroupref != 0 && entry.value().as_aggref().is_none())
 }
 
 /// What is applied to a column on its way to a predicate.
@@ -200,14 +187,11 @@ impl Analysis<'_> {
     fn check_outputs(&mut self, statement: Ref<Query>) {
         let levels = statement.levels();
         let mut outputs = levels.iter().flat_map(|&level| {
-            let keys =
-                items!(level.rtable, RangeTblEntry).filter_map(crate::pg::compat::group_expressions).map(Ref::node);
+            let keys = level.entries().filter_map(crate::pg::compat::group_expressions).map(Ref::node);
             items!(level.targetList, TargetEntry).map(Ref::value).chain(keys)
         });
-        let is_late = |output: NodeRef| {
-            output.contains(&mut |node| node.tag() == NodeTag::T_Aggref)
-                && !output.contains(&mut |node| node.tag() == NodeTag::T_SubLink)
-        };
+        let is_late =
+            |output: NodeRef| output.contains(&mut |node| node.as_aggref().is_some()) && !output.has_sublinks();
         if levels.iter().copied().any(evaluates_outputs_early)
             && outputs.any(|output| !is_late(output) && !is_infallible(output))
         {
@@ -222,7 +206,7 @@ impl Analysis<'_> {
     /// The outputs of a sublink can become join clauses.
     fn check_level(&mut self, levels: &[Ref<Query>], is_sublink: bool) {
         let Some(&query) = levels.last().filter(|_| !self.candidates.is_empty()) else { return };
-        let is_lateral = items!(query.rtable, RangeTblEntry).any(|entry| entry.lateral);
+        let is_lateral = query.entries().any(|entry| entry.lateral);
         if is_lateral || query.hasRecursive {
             self.reject_filtered();
         }
@@ -245,7 +229,7 @@ impl Analysis<'_> {
         stack::check_depth();
         self.steps += 1;
         let Some(&query) = levels.last().filter(|_| self.steps <= MAX_STEPS) else { return self.candidates.clear() };
-        for entry in items!(query.rtable, RangeTblEntry).filter(|entry| !entry.self_reference) {
+        for entry in query.entries().filter(|entry| !entry.self_reference) {
             let (cte, outer) = referenced_cte(entry, levels);
             if let Some(source) = cte.map_or_else(|| subquery(entry), body).filter(|source| !stays_separate(*source)) {
                 self.candidates.retain(|candidate| Some(*candidate) != cte);
@@ -255,8 +239,8 @@ impl Analysis<'_> {
     }
 
     fn check_nested(&mut self, node: NodeRef, levels: &[Ref<Query>]) {
-        node.for_each_child(|child| match child.cast::<Query>() {
-            Some(query) => self.check_level(&[levels, &[query]].concat(), node.tag() == NodeTag::T_SubLink),
+        node.for_each_child(|child| match child.as_query() {
+            Some(query) => self.check_level(&[levels, &[query]].concat(), node.as_sublink().is_some()),
             None => self.check_nested(child, levels),
         });
     }
@@ -268,18 +252,18 @@ impl Analysis<'_> {
         if self.steps > MAX_STEPS {
             return self.candidates.clear();
         }
-        if let Some(var) = node.cast::<Var>() {
+        if let Some(var) = node.as_var() {
             return self.trace_column(var, levels, risk, within);
         }
-        if let Some(query) = node.cast::<Query>() {
+        if let Some(query) = node.as_query() {
             // A correlated subquery can fail for the rows that the CTE would have removed.
             return node.walk(|inner| {
-                if inner.cast::<Var>().is_some_and(|var| var.varlevelsup > 0) && query.is_correlated() {
+                if inner.as_var().is_some_and(|var| var.varlevelsup > 0) && query.is_correlated() {
                     self.reject_filtered();
                 }
             });
         }
-        if node.tag() == NodeTag::T_Aggref {
+        if node.as_aggref().is_some() {
             return self.reject_if(risk != Risk::None, within);
         }
         if risk == Risk::None && can_fail(node) {
@@ -298,7 +282,7 @@ impl Analysis<'_> {
             return self.trace(expression, levels, risk, within);
         }
         let mut source = subquery(entry);
-        if entry.rtekind == RTEKind::RTE_CTE {
+        if entry.is_cte() {
             let cte;
             (cte, levels) = referenced_cte(entry, levels);
             source = cte.and_then(body);
@@ -319,7 +303,7 @@ impl Analysis<'_> {
         self.reject_if(risk != Risk::None, within);
         let levels = [outer, &[query]].concat();
         if !query.setOperations.is_null() {
-            for branch in items!(query.rtable, RangeTblEntry).filter_map(subquery) {
+            for branch in query.entries().filter_map(subquery) {
                 self.trace_output(branch, column, &levels, risk, within);
             }
         } else if let Some(output) = query.outputs().find(|output| output.resno == column) {
@@ -335,5 +319,5 @@ impl Analysis<'_> {
 
 fn joins_relations(expression: NodeRef) -> bool {
     let mut first = None;
-    expression.contains(&mut |node| node.cast::<Var>().is_some_and(|var| *first.get_or_insert(var.varno) != var.varno))
+    expression.contains(&mut |node| node.as_var().is_some_and(|var| *first.get_or_insert(var.varno) != var.varno))
 }

@@ -2,21 +2,21 @@
 //! computes the year once per group.
 
 use crate::columnar::am;
-use crate::pg::OpenRel;
-use crate::pg::compat;
-use crate::pg::node::{NodeRef, Ref, field, items, list_of};
-use crate::pg::pg_sys::{self, NodeTag, Oid, Query, RTEKind, RangeTblEntry, SortGroupClause, Var};
+use crate::pg::catalog::{self, BuiltinType};
+use crate::pg::node::{NodeRef, Ref, View, field, items, set};
+use crate::pg::pg_sys::{Oid, Query, RangeTblEntry, SortGroupClause};
+use crate::pg::{OpenRel, compat};
 use pgrx::pg_guard;
 
 /// Types whose equal values are identical. A function could tell 1.0 from 1.00, or 0 from -0.
 const EXACT_TYPES: [Oid; 7] = [
-    pg_sys::INT2OID,
-    pg_sys::INT4OID,
-    pg_sys::INT8OID,
-    pg_sys::DATEOID,
-    pg_sys::TIMESTAMPOID,
-    pg_sys::TIMESTAMPTZOID,
-    pg_sys::UUIDOID,
+    BuiltinType::Int2.oid(),
+    BuiltinType::Int4.oid(),
+    BuiltinType::Int8.oid(),
+    BuiltinType::Date.oid(),
+    BuiltinType::Timestamp.oid(),
+    BuiltinType::TimestampTz.oid(),
+    BuiltinType::Uuid.oid(),
 ];
 
 /// Allocates nothing.
@@ -36,8 +36,8 @@ pub unsafe extern "C-unwind" fn remove(statement: *mut Query) {
     // SAFETY: the rewriter returns well-formed trees.
     for query in unsafe { Ref::of(statement) }.levels().into_iter().filter(|query| may_concern(*query)) {
         if let Some(keys) = independent_keys(query) {
-            // SAFETY: the planner owns the tree. It removes redundant keys in the same way.
-            unsafe { (*query.raw()).groupClause = list_of(keys) };
+            // The planner removes redundant keys in the same way.
+            set!(query, groupClause = keys);
         }
     }
 }
@@ -49,31 +49,30 @@ fn independent_keys(query: Ref<Query>) -> Option<Vec<NodeRef>> {
         .collect::<Option<Vec<_>>>()?;
     let is_exact_key = |column: NodeRef| {
         EXACT_TYPES.contains(&column.result_type())
-            && keys.iter().any(|(clause, key)| key.equals(column) && clause.eqop.to_u32() < pg_sys::FirstGenbkiObjectId)
+            && keys.iter().any(|(clause, key)| key.equals(column) && catalog::is_builtin(clause.eqop))
     };
     let is_dependent = |key: NodeRef| {
         let mut is_unknown =
-            |node: NodeRef| node.tag() == NodeTag::T_SubLink || node.tag() == NodeTag::T_Var && !is_exact_key(node);
-        key.tag() != NodeTag::T_Var && key.has_columns() && !key.contains(&mut is_unknown) && !key.is_volatile()
+            |node: NodeRef| node.as_sublink().is_some() || node.as_var().is_some() && !is_exact_key(node);
+        key.as_var().is_none() && key.has_columns() && !key.contains(&mut is_unknown) && !key.is_volatile()
     };
     let independent: Vec<_> =
         keys.iter().filter(|(_, key)| !is_dependent(*key)).map(|(clause, _)| clause.node()).collect();
     let applies = independent.len() < keys.len()
-        && items!(query.rtable, RangeTblEntry).any(is_columnar)
-        && !query.node().contains(&mut |node| node.tag() == NodeTag::T_GroupingFunc);
+        && query.entries().any(is_columnar)
+        && !query.node().contains(&mut |node| matches!(node.view(), View::GroupingFunc(_)));
     applies.then_some(independent)
 }
 
 /// From PostgreSQL 18 on, the target list refers to grouping expressions through a range table entry.
 fn expression(query: Ref<Query>, clause: Ref<SortGroupClause>) -> Option<NodeRef> {
     let value = query.target_of(clause)?.value();
-    let column = value.cast::<Var>().filter(|column| column.varlevelsup == 0);
+    let column = value.as_var().filter(|column| column.varlevelsup == 0);
     column
         .and_then(|column| compat::group_expressions(query.entry(column.varno)?)?.member(column.varattno.into()))
         .or(Some(value))
 }
 
 fn is_columnar(entry: Ref<RangeTblEntry>) -> bool {
-    entry.rtekind == RTEKind::RTE_RELATION
-        && OpenRel::locked(entry.relid).is_some_and(|table| am::is_columnar(table.rel().raw()))
+    entry.is_relation() && OpenRel::locked(entry.relid).is_some_and(|table| am::is_columnar(table.rel().raw()))
 }

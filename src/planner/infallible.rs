@@ -3,8 +3,9 @@
 //! Overflow is disregarded for numerics (131,072 digits), and for times that are cast or shifted by a constant (the year 294276).
 
 use crate::pg::OidExt;
-use crate::pg::node::{NodeRef, Ref, children, items};
-use crate::pg::pg_sys::{NodeTag::*, *};
+use crate::pg::catalog::{self, BuiltinType, RelKind, TypeKind, Volatility, operators, types};
+use crate::pg::node::{NodeRef, Ref, SubLinkKind, View, children, nodes};
+use crate::pg::pg_sys::{self, Aggref, Oid};
 
 /// Of a whole expression or query. It is also deterministic.
 pub fn is_infallible(node: NodeRef) -> bool {
@@ -14,125 +15,111 @@ pub fn is_infallible(node: NodeRef) -> bool {
 /// The planner evaluates such an expression, whichever rows there are.
 fn is_folded(node: NodeRef) -> bool {
     let has_others = node.contains(&mut |part| {
-        !matches!(part.tag(), T_Const | T_List | T_OpExpr | T_FuncExpr | T_RelabelType | T_CoerceViaIO)
+        !matches!(
+            part.view(),
+            View::Const(_)
+                | View::List(_)
+                | View::OpExpr(_)
+                | View::FuncExpr(_)
+                | View::RelabelType(_)
+                | View::CoerceViaIO(_)
+        )
     });
-    // SAFETY: the handle is a well-formed expression.
-    !has_others && !unsafe { contain_mutable_functions(node.raw()) || expression_returns_set(node.raw()) }
+    !has_others && !node.is_mutable() && !node.returns_set()
 }
 
 /// Of the node itself, without its arguments.
 pub fn can_fail(node: NodeRef) -> bool {
-    if let Some(call) = node.cast::<OpExpr>() {
-        return !compares(call.opno)
-            && !node.functions().iter().all(|function| is_total(*function, &children!(call.args)));
+    match node.view() {
+        View::OpExpr(call) | View::DistinctExpr(call) | View::NullIfExpr(call) => {
+            !compares(call.opno) && !node.functions().iter().all(|function| is_total(*function, &children!(call.args)))
+        }
+        View::Query(query) => {
+            let is_irregular =
+                query.entries().any(|entry| entry.self_reference || entry.relation_kind() == RelKind::FOREIGN_TABLE);
+            is_irregular || query.has_limit() || query.hasDistinctOn || !query.rowMarks.is_null()
+        }
+        View::FuncExpr(call) => !is_total(call.funcid, &children!(call.args)),
+        View::ScalarArrayOpExpr(call) => !compares(call.opno),
+        View::Aggref(call) => !is_exact(call),
+        View::ArrayExpr(array) => array.multidims,
+        View::SubLink(link) => !matches!(link.kind(), SubLinkKind::Exists | SubLinkKind::Any),
+        View::Var(_)
+        | View::Const(_)
+        | View::Param(_)
+        | View::List(_)
+        | View::FromExpr(_)
+        | View::JoinExpr(_)
+        | View::RangeTblRef(_)
+        | View::TargetEntry(_)
+        | View::SortGroupClause(_)
+        | View::SetOperationStmt(_)
+        | View::BoolExpr(_)
+        | View::NullTest(_)
+        | View::BooleanTest(_)
+        | View::RelabelType(_)
+        | View::CollateExpr(_)
+        | View::CoalesceExpr(_)
+        | View::CaseExpr(_)
+        | View::CaseTestExpr(_)
+        | View::MinMaxExpr(_)
+        | View::SQLValueFunction(_) => false,
+        _ => true,
     }
-    if let Some(query) = node.cast::<Query>() {
-        let is_irregular = items!(query.rtable, RangeTblEntry)
-            .any(|entry| entry.self_reference || entry.relkind as u8 == RELKIND_FOREIGN_TABLE);
-        return is_irregular || query.has_limit() || query.hasDistinctOn || !query.rowMarks.is_null();
-    }
-    !(node.cast::<FuncExpr>().is_some_and(|call| is_total(call.funcid, &children!(call.args)))
-        || node.cast::<ScalarArrayOpExpr>().is_some_and(|call| compares(call.opno))
-        || node.cast::<Aggref>().is_some_and(is_exact)
-        || node.cast::<ArrayExpr>().is_some_and(|array| !array.multidims)
-        || node
-            .cast::<SubLink>()
-            .is_some_and(|link| matches!(link.subLinkType, SubLinkType::EXISTS_SUBLINK | SubLinkType::ANY_SUBLINK))
-        || matches!(
-            node.tag(),
-            T_Var
-                | T_Const
-                | T_Param
-                | T_List
-                | T_FromExpr
-                | T_JoinExpr
-                | T_RangeTblRef
-                | T_TargetEntry
-                | T_SortGroupClause
-                | T_SetOperationStmt
-                | T_BoolExpr
-                | T_NullTest
-                | T_BooleanTest
-                | T_RelabelType
-                | T_CollateExpr
-                | T_CoalesceExpr
-                | T_CaseExpr
-                | T_CaseTestExpr
-                | T_MinMaxExpr
-                | T_SQLValueFunction
-        ))
 }
 
 fn is_total(function: Oid, arguments: &[NodeRef]) -> bool {
     let is_constant = |number: usize| arguments.get(number).is_some_and(|argument| is_folded(*argument));
     let second = || arguments.get(1).map(|argument| argument.without_implicit_casts());
     match function.to_u32() {
-        F_NOW
-        | F_LOWER_TEXT
-        | F_UPPER_TEXT
-        | F_BTRIM_TEXT
-        | F_LENGTH_TEXT
-        | F_TEXT_BPCHAR
-        | F_NUMERIC_ADD
-        | F_NUMERIC_SUB
-        | F_NUMERIC_MUL
-        | F_JSONB_OBJECT_FIELD
-        | F_JSONB_OBJECT_FIELD_TEXT
-        | F_JSONB_EXTRACT_PATH
-        | F_JSONB_EXTRACT_PATH_TEXT
-        | F_JSONB_CONTAINS
-        | F_STRING_TO_ARRAY_TEXT_TEXT
-        | F_DATE_TIMESTAMP
-        | F_DATE_TIMESTAMPTZ
-        | F_TIMESTAMP_DATE
-        | F_TIMESTAMPTZ_DATE
-        | F_TIMESTAMP_TIMESTAMPTZ
-        | F_TIMESTAMPTZ_TIMESTAMP => true,
-        F_DATE_PLI
-        | F_DATE_MII
-        | F_DATE_PL_INTERVAL
-        | F_DATE_MI_INTERVAL
-        | F_TIMESTAMP_PL_INTERVAL
-        | F_TIMESTAMP_MI_INTERVAL
-        | F_TIMESTAMPTZ_PL_INTERVAL
-        | F_TIMESTAMPTZ_MI_INTERVAL => is_constant(1),
-        F_DATE_TRUNC_TEXT_TIMESTAMP
-        | F_DATE_TRUNC_TEXT_TIMESTAMPTZ
-        | F_EXTRACT_TEXT_DATE
-        | F_EXTRACT_TEXT_TIMESTAMP
-        | F_EXTRACT_TEXT_TIMESTAMPTZ => is_constant(0),
-        F_INT4DIV | F_INT4MOD | F_INT84DIV | F_INT8MOD | F_NUMERIC_DIV => {
+        _ if is_now_or_time_cast(function) => true,
+        _ if is_time_shift(function) => is_constant(1),
+        pg_sys::F_LOWER_TEXT
+        | pg_sys::F_UPPER_TEXT
+        | pg_sys::F_BTRIM_TEXT
+        | pg_sys::F_LENGTH_TEXT
+        | pg_sys::F_TEXT_BPCHAR
+        | pg_sys::F_NUMERIC_ADD
+        | pg_sys::F_NUMERIC_SUB
+        | pg_sys::F_NUMERIC_MUL
+        | pg_sys::F_JSONB_OBJECT_FIELD
+        | pg_sys::F_JSONB_OBJECT_FIELD_TEXT
+        | pg_sys::F_JSONB_EXTRACT_PATH
+        | pg_sys::F_JSONB_EXTRACT_PATH_TEXT
+        | pg_sys::F_JSONB_CONTAINS
+        | pg_sys::F_STRING_TO_ARRAY_TEXT_TEXT => true,
+        pg_sys::F_DATE_TRUNC_TEXT_TIMESTAMP
+        | pg_sys::F_DATE_TRUNC_TEXT_TIMESTAMPTZ
+        | pg_sys::F_EXTRACT_TEXT_DATE
+        | pg_sys::F_EXTRACT_TEXT_TIMESTAMP
+        | pg_sys::F_EXTRACT_TEXT_TIMESTAMPTZ => is_constant(0),
+        pg_sys::F_INT4DIV | pg_sys::F_INT4MOD | pg_sys::F_INT84DIV | pg_sys::F_INT8MOD | pg_sys::F_NUMERIC_DIV => {
             second().and_then(NodeRef::constant_value::<i32>).is_some_and(|divisor| divisor > 0)
         }
-        F_TEXTLIKE | F_TEXTNLIKE | F_TEXTICLIKE | F_TEXTICNLIKE => {
-            second().and_then(NodeRef::cast::<Const>).is_some_and(|pattern| {
-                // SAFETY: the constant is a string that is not null.
-                !pattern.constisnull
-                    && !unsafe { std::ffi::CStr::from_ptr(text_to_cstring(pattern.constvalue.cast_mut_ptr())) }
-                        .to_bytes()
-                        .ends_with(b"\\")
-            })
+        pg_sys::F_TEXTLIKE | pg_sys::F_TEXTNLIKE | pg_sys::F_TEXTICLIKE | pg_sys::F_TEXTICNLIKE => {
+            second().and_then(NodeRef::constant_bytes).is_some_and(|pattern| !pattern.ends_with(b"\\"))
         }
-        number => {
-            number < FirstNormalObjectId
-                // SAFETY: the function exists, since an expression calls it.
-                && unsafe { get_func_leakproof(function) && func_volatile(function) as u8 != PROVOLATILE_VOLATILE }
+        _ => {
+            !catalog::is_user_defined(function)
+                && catalog::is_leakproof(function)
+                && Volatility::of(function) != Volatility::Volatile
         }
     }
 }
 
 /// Whether an aggregate function can neither overflow nor depend on row order.
 pub fn is_exact(call: Ref<Aggref>) -> bool {
-    if call.agglevelsup != 0 || !call.aggdirectargs.is_null() || !call.aggorder.is_null() || !is_built_in(call.aggfnoid)
+    if call.agglevelsup != 0
+        || !call.aggdirectargs.is_null()
+        || !call.aggorder.is_null()
+        || catalog::is_user_defined(call.aggfnoid)
     {
         return false;
     }
-    let exact = |of: &Oid| matches!(*of, INT2OID | INT4OID | INT8OID | NUMERICOID);
-    // SAFETY: `aggargtypes` is a list of OIDs.
-    let types = unsafe { crate::pg::compat::oid_list(call.aggargtypes) };
+    let exact = |of: &Oid| BuiltinType::is_integer(*of) || BuiltinType::Numeric.is(*of);
+    let types = nodes!(call.aggargtypes).oids();
     match name_of(call.aggfnoid).as_slice() {
-        // SAFETY: a catalog lookup during planning, which accepts any OID.
-        b"min" | b"max" => types.iter().all(|of| unsafe { get_typtype(*of) } as u8 == TYPTYPE_BASE),
+        b"min" | b"max" => types.iter().all(|of| TypeKind::of(*of) == TypeKind::Base),
         b"count" | b"bool_and" | b"bool_or" | b"every" | b"bit_and" | b"bit_or" => true,
         b"sum" | b"avg" | b"stddev" | b"stddev_samp" | b"stddev_pop" | b"variance" | b"var_samp" | b"var_pop" => {
             types.iter().all(exact)
@@ -141,30 +128,43 @@ pub fn is_exact(call: Ref<Aggref>) -> bool {
     }
 }
 
-fn is_built_in(function: Oid) -> bool {
-    function.to_u32() < FirstNormalObjectId
+/// `now()`, or a cast between dates and timestamps.
+pub fn is_now_or_time_cast(function: Oid) -> bool {
+    matches!(
+        function.to_u32(),
+        pg_sys::F_NOW
+            | pg_sys::F_DATE_TIMESTAMP
+            | pg_sys::F_DATE_TIMESTAMPTZ
+            | pg_sys::F_TIMESTAMP_DATE
+            | pg_sys::F_TIMESTAMPTZ_DATE
+            | pg_sys::F_TIMESTAMP_TIMESTAMPTZ
+            | pg_sys::F_TIMESTAMPTZ_TIMESTAMP
+    )
+}
+
+/// A date or timestamp plus or minus its second argument.
+pub fn is_time_shift(function: Oid) -> bool {
+    matches!(
+        function.to_u32(),
+        pg_sys::F_DATE_PLI
+            | pg_sys::F_DATE_MII
+            | pg_sys::F_DATE_PL_INTERVAL
+            | pg_sys::F_DATE_MI_INTERVAL
+            | pg_sys::F_TIMESTAMP_PL_INTERVAL
+            | pg_sys::F_TIMESTAMP_MI_INTERVAL
+            | pg_sys::F_TIMESTAMPTZ_PL_INTERVAL
+            | pg_sys::F_TIMESTAMPTZ_MI_INTERVAL
+    )
 }
 
 pub fn name_of(function: Oid) -> Vec<u8> {
-    // SAFETY: a catalog look-up; the name is a string of its own.
-    unsafe {
-        let name = get_func_name(function);
-        if name.is_null() { Vec::new() } else { std::ffi::CStr::from_ptr(name).to_bytes().to_vec() }
-    }
+    catalog::names::function(function).unwrap_or_default().into_bytes()
 }
 
-/// Whether an operator compares, as those of B-trees do and their negators.
+/// Whether an operator is a built-in B-tree comparison, or the negator of one.
 pub fn compares(operator: Oid) -> bool {
-    // SAFETY: catalog look-ups; the cache's entry stays.
-    unsafe {
-        let (mut left, mut right) = (InvalidOid, InvalidOid);
-        op_input_types(operator, &raw mut left, &raw mut right);
-        // A prefix operator has no left type.
-        if left.is_invalid() {
-            return false;
-        }
-        let family = (*lookup_type_cache(left, TYPECACHE_BTREE_OPFAMILY as i32)).btree_opf;
-        let known = |operator| family.is_valid() && op_in_opfamily(operator, family);
-        is_built_in(operator) && (known(operator) || known(get_negator(operator)))
-    }
+    // A prefix operator has no left type.
+    let Some(family) = operators::input_types(operator).0.valid().map(types::btree_family) else { return false };
+    let is_member = |operator| family.is_valid() && operators::is_in_family(operator, family);
+    !catalog::is_user_defined(operator) && (is_member(operator) || is_member(operators::negator(operator)))
 }

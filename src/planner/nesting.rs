@@ -1,9 +1,8 @@
 //! Resolves references between the query levels of a statement.
 
-use crate::pg::node::{NodeRef, Ref, children, field, items};
-use crate::pg::pg_sys::{CommonTableExpr, NodeTag, Query, RTEKind, RangeTblEntry};
+use crate::pg::node::{NodeRef, Ref, children, field};
+use crate::pg::pg_sys::{CommonTableExpr, Query, RangeTblEntry};
 use std::collections::BTreeMap;
-use std::ffi::CStr;
 
 pub type Cte = Ref<CommonTableExpr>;
 
@@ -17,7 +16,7 @@ pub fn body(cte: Cte) -> Option<Ref<Query>> {
 /// Whether FROM or a subquery expression can become a join.
 pub fn has_joins(query: Ref<Query>) -> bool {
     let from = field!(query.jointree).map_or_else(Vec::new, |tree| children!(tree.fromlist));
-    query.hasSubLinks || from.len() > 1 || from.iter().any(|item| item.tag() != NodeTag::T_RangeTblRef)
+    query.hasSubLinks || from.len() > 1 || from.iter().any(|item| item.as_table_ref().is_none())
 }
 
 impl Nesting {
@@ -34,7 +33,7 @@ impl Nesting {
 
     /// Records the queries in a node that belongs to `owner`.
     pub fn add(&mut self, node: NodeRef, owner: Ref<Query>) {
-        match node.cast::<Query>() {
+        match node.as_query() {
             Some(query) => {
                 self.0.insert(query.raw(), owner);
                 self.refresh(query);
@@ -49,10 +48,8 @@ impl Nesting {
 
     /// The CTE that an entry of a query reads.
     pub fn cte(&self, query: Ref<Query>, entry: Ref<RangeTblEntry>) -> Option<Cte> {
-        let owner = self.ancestor(query, entry.ctelevelsup).filter(|_| entry.rtekind == RTEKind::RTE_CTE)?;
-        // SAFETY: CTEs and their references have names.
-        items!(owner.cteList, CommonTableExpr)
-            .find(|cte| unsafe { CStr::from_ptr(cte.ctename) == CStr::from_ptr(entry.ctename) })
+        let owner = self.ancestor(query, entry.ctelevelsup).filter(|_| entry.is_cte())?;
+        owner.cte_for(entry)
     }
 
     /// The subquery or CTE body behind an entry of a query.
@@ -65,8 +62,7 @@ impl Nesting {
         let (mut found, mut visited) = (query.levels(), 0);
         while let Some(&level) = found.get(visited) {
             visited += 1;
-            for source in items!(level.rtable, RangeTblEntry)
-                .filter_map(|entry| body(self.cte(level, entry).filter(|cte| follows(*cte))?))
+            for source in level.entries().filter_map(|entry| body(self.cte(level, entry).filter(|cte| follows(*cte))?))
             {
                 if !found.contains(&source) {
                     found.extend(source.levels());

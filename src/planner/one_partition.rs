@@ -4,64 +4,54 @@
 //! therefore replan on every execution.
 
 use crate::pg::catalog::label;
-use crate::pg::compat::{self, pointers};
-use crate::pg::pg_sys::*;
+use crate::pg::node::{Ref, field, nodes, set};
+use crate::pg::pg_sys::{self, Append, Oid, Plan, PlannedStmt};
 
-/// Whether [`count_one`] has to be called for a plan, asked for every one. Raises nothing.
-///
-/// # Safety
-/// `plan` must be valid.
-pub unsafe fn may_concern(plan: *mut PlannedStmt) -> bool {
-    // SAFETY: the caller's promise; the tag says which type a node has.
-    unsafe {
-        let mut next = (*plan).planTree;
-        while !next.is_null() && (*next).type_ != NodeTag::T_Append {
-            next = (*next).lefttree;
-        }
-        !next.is_null() && !compat::pruning(plan, next.cast()).is_null()
-    }
+/// The top node of a plan and its outer descendants. An Append is the last of them.
+#[inline]
+fn outer_chain(plan: Ref<PlannedStmt>) -> impl Iterator<Item = Ref<Plan>> {
+    std::iter::successors(field!(plan.planTree), |&node| field!(node.lefttree))
 }
 
-/// Corrects the cost of a finished plan.
+#[inline]
+fn find_append(plan: Ref<PlannedStmt>) -> Option<Ref<Append>> {
+    outer_chain(plan).find_map(|node| node.node().cast())
+}
+
+/// Whether a plan needs [`count_one`]. Called for every plan, and raises nothing.
 ///
 /// # Safety
-/// `plan` must be valid, and its tables locked.
+/// `plan` must be a finished plan.
+pub unsafe fn may_concern(plan: *mut PlannedStmt) -> bool {
+    // SAFETY: a finished plan is well-formed, and the handle does not outlive the call.
+    let plan = unsafe { Ref::of(plan) };
+    find_append(plan).is_some_and(|append| plan.pruning(append).is_some())
+}
+
+/// Corrects the cost of a plan.
+///
+/// # Safety
+/// `plan` must be a finished plan whose tables are locked.
 #[pgrx::pg_guard]
 pub unsafe extern "C-unwind" fn count_one(plan: *mut PlannedStmt) {
-    // SAFETY: the caller's promise; the tag says which type a node has.
-    unsafe {
-        let mut above = Vec::new();
-        let mut next = (*plan).planTree;
-        while !next.is_null() && (*next).type_ != NodeTag::T_Append {
-            above.push(next);
-            next = (*next).lefttree;
-        }
-        if next.is_null() || !reads_one(plan, next.cast()) {
-            return;
-        }
-        let parts = pointers::<Plan>((*next.cast::<Append>()).appendplans).len().max(1) as f64;
-        let others = (*next).total_cost * (1.0 - 1.0 / parts);
-        for plan in above.into_iter().chain([next]) {
-            (*plan).total_cost = ((*plan).total_cost - others).max(0.0);
-            (*plan).startup_cost = (*plan).startup_cost.min((*plan).total_cost);
-        }
+    // SAFETY: a finished plan is well-formed, and the handle does not outlive the call.
+    let plan = unsafe { Ref::of(plan) };
+    let Some(append) = find_append(plan) else { return };
+    if pruned_table(plan, append).is_none_or(|table| label::get(table, 0, label::DISTRIBUTED).is_none()) {
+        return;
+    }
+    let partitions = nodes!(append.appendplans).len().max(1) as f64;
+    let saved = append.plan.total_cost * (1.0 - 1.0 / partitions);
+    for node in outer_chain(plan) {
+        let total = (node.total_cost - saved).max(0.0);
+        set!(node, total_cost = total, startup_cost = node.startup_cost.min(total));
     }
 }
 
-/// Whether the parameters of a statement leave one partition of several that are told apart by hash.
-///
-/// # Safety
-/// As for [`count_one`]; `append` must be part of the plan.
-unsafe fn reads_one(plan: *mut PlannedStmt, append: *mut Append) -> bool {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let Some(pruned) = compat::pruning(plan, append).as_ref() else { return false };
-        let &[parts] = pointers::<List>(pruned.prune_infos).as_slice() else { return false };
-        let &[table] = pointers::<PartitionedRelPruneInfo>(parts).as_slice() else { return false };
-        if (*table).initial_pruning_steps.is_null() {
-            return false;
-        }
-        let entry = list_nth((*plan).rtable, (*table).rtindex as i32 - 1).cast::<RangeTblEntry>();
-        label::get((*entry).relid, 0, label::DISTRIBUTED).is_some()
-    }
+/// The table of an Append, if it has one level of partitions and prunes them at executor startup.
+fn pruned_table(plan: Ref<PlannedStmt>, append: Ref<Append>) -> Option<Oid> {
+    let pruning = plan.pruning(append)?;
+    let table = nodes!(pruning.prune_infos).only()?.as_list().only()?.cast::<pg_sys::PartitionedRelPruneInfo>()?;
+    field!(table.initial_pruning_steps)?;
+    Some(plan.entry(table.rtindex.cast_signed())?.relid)
 }

@@ -3,14 +3,13 @@
 //! `l EXCEPT r` becomes `SELECT x FROM (SELECT x, true a, NULL b FROM l UNION ALL SELECT x, NULL, true FROM r) GROUP BY x HAVING count(b) < 1`.
 //! The ALL forms repeat each group with `generate_series`.
 
-use crate::pg::compat;
+use crate::pg::catalog::BuiltinType;
 use crate::pg::memory::stack;
 use crate::pg::node::build::{self, Strategy};
-use crate::pg::node::{NodeRef, Ref, bigint, child, items, list_of};
+use crate::pg::node::construct::{self, from, table_ref};
+use crate::pg::node::{EntryKind, Nil, NodeList, NodeRef, Ref, bigint, child, items, make, nodes, set};
 use crate::pg::pg_sys::SetOperation::{SETOP_EXCEPT, SETOP_UNION};
-use crate::pg::pg_sys::{
-    self, BOOLOID, INT8OID, NodeTag, Oid, Query, RTEKind, RangeTblEntry, RangeTblRef, SetOperationStmt,
-};
+use crate::pg::pg_sys::{self, Oid, Query, SetOperationStmt};
 use pgrx::pg_guard;
 use std::ptr::null_mut;
 
@@ -32,7 +31,7 @@ pub unsafe fn may_concern(query: *mut Query) -> bool {
     // SAFETY: the handle does not outlive the call.
     let query = unsafe { Ref::of(query) };
     let mut entries = (1..).map_while(|index| query.entry(index));
-    query.hasSubLinks || !query.cteList.is_null() || entries.any(|entry| entry.rtekind == RTEKind::RTE_SUBQUERY)
+    query.hasSubLinks || !query.cteList.is_null() || entries.any(|entry| entry.is_subquery())
 }
 
 /// A copy of the query if [`rewrite`] would change it, otherwise null.
@@ -59,16 +58,16 @@ pub unsafe extern "C-unwind" fn rewrite(query: *mut Query) {
         let replacement = convert(level, tree, 0);
         if !level.has_limit() && !accepts_predicates(level, tree) {
             // OFFSET 0 is an optimization fence that adds no plan node.
-            edit(level, |level| level.limitOffset = bigint(0).raw());
+            set!(level, limitOffset = bigint(0));
         }
         // The target list refers to the leftmost branch. Other entries may carry privilege checks, and keep their numbers.
-        for (position, branch) in parts(tree).into_iter().filter_map(NodeRef::cast::<RangeTblRef>).enumerate() {
+        for (position, branch) in parts(tree).into_iter().filter_map(NodeRef::as_table_ref).enumerate() {
             let Some(entry) = level.entry(branch.rtindex) else { continue };
             if position == 0 {
-                edit(entry, |entry| entry.subquery = replacement.raw());
-                edit(level, |level| (level.setOperations, level.jointree) = (null_mut(), from([branch.rtindex])));
+                set!(entry, subquery = replacement);
+                set!(level, setOperations = Nil, jointree = from([table_ref(branch.rtindex)], []));
             } else {
-                edit(entry, |entry| (entry.rtekind, entry.subquery) = (RTEKind::RTE_RESULT, null_mut()));
+                set!(entry, rtekind = EntryKind::Result, subquery = Nil);
             }
         }
     }
@@ -88,9 +87,9 @@ fn is_eligible(query: Ref<Query>) -> bool {
         items!(operation.groupClauses, SortGroupClause).all(|clause| clause.hashable)
             && column_types(*operation)
                 .iter()
-                .all(|(r#type, ..)| ![pg_sys::RECORDOID, pg_sys::RECORDARRAYOID].contains(r#type))
+                .all(|(r#type, ..)| ![BuiltinType::Record.oid(), BuiltinType::RecordArray.oid()].contains(r#type))
     };
-    let is_recursive = |level: Ref<Query>| items!(level.rtable, RangeTblEntry).any(|entry| entry.self_reference);
+    let is_recursive = |level: Ref<Query>| level.entries().any(|entry| entry.self_reference);
     operations.iter().any(|operation| !operation.groupClauses.is_null())
         && operations.len() < MAX_BRANCHES
         && query.outputs().count() <= MAX_COLUMNS
@@ -100,25 +99,21 @@ fn is_eligible(query: Ref<Query>) -> bool {
 
 /// The type, modifier and collation of each column.
 fn column_types(operation: Operation) -> Vec<(Oid, i32, Oid)> {
-    // SAFETY: the parser fills these lists with OIDs, integers and OIDs, one per column.
-    unsafe {
-        let oid = |list: *mut pg_sys::List, column| (*(*list).elements.add(column)).oid_value;
-        let modifiers = compat::int_list(operation.colTypmods).into_iter().enumerate();
-        modifiers
-            .map(|(column, modifier)| (oid(operation.colTypes, column), modifier, oid(operation.colCollations, column)))
-            .collect()
-    }
+    let types = nodes!(operation.colTypes).oids().into_iter().zip(nodes!(operation.colTypmods).ints());
+    types
+        .zip(nodes!(operation.colCollations).oids())
+        .map(|((r#type, modifier), collation)| (r#type, modifier, collation))
+        .collect()
 }
 
 /// A query for a part of the tree, which will be `depth` levels further down than the branches were.
 fn convert(owner: Ref<Query>, tree: NodeRef, depth: i32) -> Ref<Query> {
     stack::check_depth();
     let Some(operation) = tree.cast::<SetOperationStmt>() else {
-        let entry = tree.cast::<RangeTblRef>().and_then(|branch| owner.entry(branch.rtindex));
-        let branch = entry.and_then(|entry| child!(entry.subquery)?.cast::<Query>());
+        let entry = tree.as_table_ref().and_then(|branch| owner.entry(branch.rtindex));
+        let branch = entry.and_then(|entry| child!(entry.subquery)?.as_query());
         let branch = branch.unwrap_or_else(|| unreachable!("a branch of a set operation is not a subquery"));
-        // SAFETY: the branch belongs to the private copy, and is moved once.
-        unsafe { pg_sys::IncrementVarSublevelsUp(branch.raw().cast(), depth, 1) };
+        branch.node().shift_levels(depth, 1);
         return branch;
     };
     let (types, is_counted) = (column_types(operation), operation.op != SETOP_UNION);
@@ -127,32 +122,32 @@ fn convert(owner: Ref<Query>, tree: NodeRef, depth: i32) -> Ref<Query> {
             // Below the projection, the aggregation, the UNION ALL and this SELECT.
             let input = convert(owner, tree, depth + 4);
             let values = columns(input).into_iter().zip(&types).map(|(value, r#type)| coerce(value, *r#type));
-            let markers = [0, 1].map(|marker| build::constant(BOOLOID, (marker == side).then_some(true)));
+            let markers =
+                [0, 1].map(|marker| build::constant(BuiltinType::Bool.oid(), (marker == side).then_some(true)));
             select(input, values.chain(markers.into_iter().filter(|_| is_counted)).collect())
         });
     let all = union_all(&sides.collect::<Vec<_>>());
     let (mut outputs, mut having) = (columns(all), None);
     if let [left, right] = outputs.split_off(types.len())[..] {
         let function = if operation.op == SETOP_EXCEPT { pg_sys::F_INT8MI } else { pg_sys::F_INT8SMALLER };
-        let copies = build::call(function.into(), INT8OID, &[count(left), count(right)]);
+        let copies = build::call(function.into(), BuiltinType::Int8.oid(), &[count(left), count(right)]);
         match (operation.all, operation.op) {
-            (true, _) => {
-                outputs.push(build::call(pg_sys::F_GENERATE_SERIES_INT8_INT8.into(), INT8OID, &[bigint(1), copies]))
-            }
+            (true, _) => outputs.push(build::call(
+                pg_sys::F_GENERATE_SERIES_INT8_INT8.into(),
+                BuiltinType::Int8.oid(),
+                &[bigint(1), copies],
+            )),
             (false, SETOP_EXCEPT) => having = Some(Strategy::Less.apply(count(right), bigint(1))),
             (false, _) => having = Some(Strategy::Greater.apply(copies, bigint(0))),
         }
     }
     let grouped = select(all, outputs);
     for (clause, target) in items!(operation.groupClauses, SortGroupClause).zip(grouped.outputs()) {
-        edit(target, |target| target.ressortgroupref = target.resno as u32);
-        edit(clause, |clause| clause.tleSortGroupRef = target.ressortgroupref);
+        set!(target, ressortgroupref = target.resno as u32);
+        set!(clause, tleSortGroupRef = target.ressortgroupref);
     }
-    edit(grouped, |query| {
-        query.groupClause = operation.groupClauses;
-        query.havingQual = having.map_or(null_mut(), NodeRef::raw);
-        (query.hasAggs, query.hasTargetSRFs) = (is_counted, is_counted && operation.all);
-    });
+    set!(grouped, groupClause = nodes!(operation.groupClauses), havingQual = having);
+    set!(grouped, hasAggs = is_counted, hasTargetSRFs = is_counted && operation.all);
     select(grouped, columns(grouped)[..types.len()].to_vec())
 }
 
@@ -164,13 +159,7 @@ fn accepts_predicates(query: Ref<Query>, tree: NodeRef) -> bool {
         types(branch).eq(types(query)) && !has_barrier && !branch.node().is_volatile()
     };
     parts(tree).into_iter().filter_map(NodeRef::cast::<SetOperationStmt>).all(|operation| operation.op != SETOP_EXCEPT)
-        && items!(query.rtable, RangeTblEntry).filter_map(|entry| child!(entry.subquery)?.cast()).all(is_plain)
-}
-
-/// Changes a node of the private copy, or a new one.
-fn edit<T>(node: Ref<T>, change: impl FnOnce(&mut T)) {
-    // SAFETY: no caller's closure reads the same node through another handle.
-    change(unsafe { &mut *node.raw() });
+        && query.entries().filter_map(|entry| child!(entry.subquery)?.cast()).all(is_plain)
 }
 
 fn coerce(value: NodeRef, (r#type, modifier, collation): (Oid, i32, Oid)) -> NodeRef {
@@ -187,87 +176,49 @@ fn columns(query: Ref<Query>) -> Vec<NodeRef> {
     query.outputs().map(|output| output.value().as_column(1, output.resno)).collect()
 }
 
-fn reference(rtindex: i32) -> NodeRef {
-    // SAFETY: the node has its tag and no children.
-    unsafe { NodeRef::alloc(RangeTblRef { type_: NodeTag::T_RangeTblRef, rtindex }) }
-}
-
-fn from<const N: usize>(entries: [i32; N]) -> *mut pg_sys::FromExpr {
-    // SAFETY: the list has only range table references.
-    unsafe { pg_sys::makeFromExpr(list_of(entries.map(reference)), null_mut()) }
-}
-
 fn subquery_entry(query: Ref<Query>) -> NodeRef {
-    let names = query.outputs().map(|output| crate::pg::node::plan_tree::string(&format!("column{}", output.resno)));
-    // SAFETY: a subquery entry needs only its query and the names of its columns.
-    unsafe {
-        let eref = pg_sys::makeAlias(c"setop".as_ptr(), compat::list(names));
-        NodeRef::alloc(RangeTblEntry {
-            type_: NodeTag::T_RangeTblEntry,
-            rtekind: RTEKind::RTE_SUBQUERY,
-            subquery: query.raw(),
-            eref,
-            inFromCl: true,
-            ..Default::default()
-        })
-    }
+    let names = query.outputs().map(|output| construct::name(&format!("column{}", output.resno)));
+    construct::subquery_entry(query, construct::alias(c"setop", names)).node()
 }
 
 fn select(input: Ref<Query>, outputs: Vec<NodeRef>) -> Ref<Query> {
     let targets =
         outputs.into_iter().zip(1..).map(|(value, number)| value.as_target(number, &format!("column{number}")).node());
-    let query = Query {
-        type_: NodeTag::T_Query,
-        commandType: pg_sys::CmdType::CMD_SELECT,
-        canSetTag: true,
-        rtable: list_of([subquery_entry(input)]),
-        jointree: from([1]),
-        targetList: list_of(targets),
-        ..Default::default()
-    };
-    // SAFETY: the node has its tag, and its lists were built from valid nodes.
-    unsafe { Ref::alloc(query) }
+    let query = construct::select(from([table_ref(1)], []));
+    set!(query, rtable = [subquery_entry(input)], targetList = NodeList::of(targets));
+    query
 }
 
 /// Of two queries with the same column types.
 fn union_all(sides: &[Ref<Query>]) -> Ref<Query> {
     let outputs = columns(sides[0]);
-    let oids = |of: fn(NodeRef) -> Oid| {
-        // SAFETY: `list` is null or has only OIDs.
-        outputs.iter().fold(null_mut(), |list, output| unsafe { pg_sys::lappend_oid(list, of(*output)) })
-    };
-    let operation = SetOperationStmt {
-        type_: NodeTag::T_SetOperationStmt,
-        op: SETOP_UNION,
-        all: true,
-        larg: reference(1).raw(),
-        rarg: reference(2).raw(),
-        colTypes: oids(NodeRef::result_type),
-        colTypmods: compat::list_of_ints(outputs.iter().map(|output| output.typmod())),
-        colCollations: oids(NodeRef::collation),
-        groupClauses: null_mut(),
-    };
-    // SAFETY: the node has its tag, and its children were just built.
-    let operation = unsafe { NodeRef::alloc(operation) };
-    let (query, entries) = (select(sides[0], outputs), list_of(sides.iter().copied().map(subquery_entry)));
-    edit(query, |query| (query.setOperations, query.rtable, query.jointree) = (operation.raw(), entries, from([])));
+    let operation = make!(
+        SetOperationStmt,
+        op = SETOP_UNION,
+        all = true,
+        larg = table_ref(1),
+        rarg = table_ref(2),
+        colTypes = NodeList::of_oids(outputs.iter().map(|output| output.result_type())),
+        colTypmods = NodeList::of_ints(outputs.iter().map(|output| output.typmod())),
+        colCollations = NodeList::of_oids(outputs.iter().map(|output| output.collation()))
+    );
+    let (query, entries) = (select(sides[0], outputs), NodeList::of(sides.iter().copied().map(subquery_entry)));
+    set!(query, setOperations = operation.node(), rtable = entries, jointree = from([], []));
     query
 }
 
 fn count(marker: NodeRef) -> NodeRef {
-    // SAFETY: these are the fields that the parser sets; the planner assigns the others.
-    unsafe {
-        NodeRef::alloc(pg_sys::Aggref {
-            xpr: pg_sys::Expr { type_: NodeTag::T_Aggref },
-            aggfnoid: pg_sys::F_COUNT_ANY.into(),
-            aggtype: INT8OID,
-            aggargtypes: pg_sys::lappend_oid(null_mut(), BOOLOID),
-            args: list_of([marker.as_target(1, "").node()]),
-            aggkind: b'n' as std::ffi::c_char,
-            aggno: -1,
-            aggtransno: -1,
-            location: -1,
-            ..Default::default()
-        })
-    }
+    // These are the fields that the parser sets; the planner assigns the others.
+    make!(
+        Aggref,
+        aggfnoid = Oid::from(pg_sys::F_COUNT_ANY),
+        aggtype = BuiltinType::Int8.oid(),
+        aggargtypes = NodeList::of_oids([BuiltinType::Bool.oid()]),
+        args = [marker.as_target(1, "")],
+        aggkind = b'n' as std::ffi::c_char,
+        aggno = -1,
+        aggtransno = -1,
+        location = -1
+    )
+    .node()
 }

@@ -13,46 +13,45 @@ pub mod operators;
 pub mod template;
 mod verify;
 
-use crate::pg::compat;
-use crate::pg::compat::pointers;
-use crate::pg::node::{NodeRef, Ref};
-use crate::pg::node::{field, items};
-use crate::pg::pg_sys::{self, CmdType, MergeAction, Query};
-use crate::pg::{catalog, server};
-use std::ffi::CStr;
+use crate::pg::catalog::{self, Catalog};
+use crate::pg::node::{Command, EntryKind, NodeRef, Ref, field, items, nodes, set};
+use crate::pg::pg_sys::{self, Query};
+use crate::pg::{compat, server};
 
 /// The SQL of a statement. [`operators::unshippable`] must have found nothing in it.
 ///
 /// # Safety
 /// `query` must be a rewritten, unplanned statement whose tables are locked.
 pub unsafe fn statement(query: *mut Query) -> String {
-    // SAFETY: the lists are replaced in a deep copy, which the deparser may also modify.
-    unsafe {
-        let original = normalize(compat::expand_returning(Ref::of(query)));
-        if (*query).querySource != pg_sys::QuerySource::QSRC_ORIGINAL {
-            original.walk(|node| node.cast().into_iter().for_each(join_old_first));
-        }
-        let copy = Ref::of(original.copy().raw::<Query>());
-        copy.levels().into_iter().for_each(show_joined_entries);
-        copy.levels().into_iter().for_each(|level| name_actual_entries(level.node(), level, 0));
-        let query = &mut *copy.raw();
-        if query.commandType == CmdType::CMD_UPDATE {
-            query.targetList = assignments::restore(NodeRef::members(query.targetList));
-        }
-        if let Some(conflict) = query.onConflict.as_mut() {
-            conflict.onConflictSet = assignments::restore(NodeRef::members(conflict.onConflictSet));
-        }
-        for action in pointers::<MergeAction>(query.mergeActionList) {
-            (*action).targetList = assignments::restore(NodeRef::members((*action).targetList));
-        }
-        server::with_portable_settings(|| {
-            let text = CStr::from_ptr(pg_sys::pg_get_querydef(query, false)).to_string_lossy().into_owned();
-            if cfg!(debug_assertions) {
-                verify::statement(original, &text);
-            }
-            text
-        })
+    // SAFETY: a rewritten statement is well-formed, and only copies of it are changed.
+    query_text(unsafe { Ref::of(query) })
+}
+
+/// Like [`statement`], for a handle.
+pub fn query_text(query: Ref<Query>) -> String {
+    let original = normalize(compat::expand_returning(query));
+    if query.querySource != pg_sys::QuerySource::QSRC_ORIGINAL {
+        original.walk(|node| node.cast().into_iter().for_each(join_old_first));
     }
+    let copy = original.copy().as_query().unwrap_or_else(|| unreachable!("the copy of a query is not a query"));
+    copy.levels().into_iter().for_each(show_joined_entries);
+    copy.levels().into_iter().for_each(|level| name_actual_entries(level.node(), level, 0));
+    if copy.command() == Command::Update {
+        set!(copy, targetList = assignments::restore(nodes!(copy.targetList)));
+    }
+    if let Some(conflict) = field!(copy.onConflict) {
+        set!(conflict, onConflictSet = assignments::restore(nodes!(conflict.onConflictSet)));
+    }
+    for action in items!(copy.mergeActionList, MergeAction) {
+        set!(action, targetList = assignments::restore(nodes!(action.targetList)));
+    }
+    server::with_portable_settings(|| {
+        let text = copy.definition();
+        if cfg!(debug_assertions) {
+            verify::statement(original, &text);
+        }
+        text
+    })
 }
 
 /// A copy of a tree whose text resolves to the same operators and functions on every node.
@@ -60,12 +59,11 @@ fn normalize(tree: NodeRef) -> NodeRef {
     let tree = operators::qualify(tree);
     // A cast that was created without DDL propagation exists on one node only, unlike its function.
     tree.walk(|node| {
-        if let Some(call) = node.cast::<pg_sys::FuncExpr>().filter(|call| !catalog::is_builtin(call.funcid))
+        if let Some(call) = node.as_func().filter(|call| !catalog::is_builtin(call.funcid))
             && call.funcformat != pg_sys::CoercionForm::COERCE_EXPLICIT_CALL
-            && !catalog::is_extension_member((pg_sys::ProcedureRelationId, call.funcid))
+            && !catalog::is_extension_member(Catalog::Function.object(call.funcid))
         {
-            // SAFETY: the node belongs to the copy, and the field only says how it is printed.
-            unsafe { (*call.raw()).funcformat = pg_sys::CoercionForm::COERCE_EXPLICIT_CALL };
+            set!(call, funcformat = pg_sys::CoercionForm::COERCE_EXPLICIT_CALL);
         }
     });
     tree
@@ -76,32 +74,27 @@ fn show_joined_entries(query: Ref<Query>) {
     let joined = field!(query.jointree).into_iter().flat_map(|from| items!(from.fromlist, RangeTblRef));
     for entry in joined.filter(|item| item.rtindex != query.resultRelation).filter_map(|item| query.entry(item.rtindex))
     {
-        // SAFETY: the entry belongs to a private copy of the statement.
-        unsafe { (*entry.raw()).inFromCl |= entry.rtekind != pg_sys::RTEKind::RTE_RESULT };
+        set!(entry, inFromCl = entry.inFromCl || entry.kind() != EntryKind::Result);
     }
 }
 
 /// The deparser names the entry that the user wrote, which is right for a join. A rule's OLD and NEW have been replaced since.
 fn name_actual_entries(node: NodeRef, query: Ref<Query>, depth: u32) {
-    if let Some(column) = node.cast::<pg_sys::Var>().filter(|column| column.varlevelsup == depth)
-        && query.entry(column.varnosyn.cast_signed()).is_none_or(|entry| entry.rtekind != pg_sys::RTEKind::RTE_JOIN)
+    if let Some(column) = node.as_var().filter(|column| column.varlevelsup == depth)
+        && query.entry(column.varnosyn.cast_signed()).is_none_or(|entry| !entry.is_join())
     {
-        // SAFETY: the tree is the deparser's own copy.
-        unsafe {
-            ((*column.raw()).varnosyn, (*column.raw()).varattnosyn) = (column.varno.cast_unsigned(), column.varattno)
-        };
+        set!(column, varnosyn = column.varno.cast_unsigned(), varattnosyn = column.varattno);
     }
-    node.for_each_child(|child| name_actual_entries(child, query, depth + u32::from(child.cast::<Query>().is_some())));
+    node.for_each_child(|child| name_actual_entries(child, query, depth + u32::from(child.as_query().is_some())));
 }
 
 /// The action of a rule has OLD last in FROM, after the LATERAL subqueries that refer to it.
 fn join_old_first(query: Ref<Query>) {
     let Some(from) = field!(query.jointree) else { return };
     let mut joined = crate::pg::node::children!(from.fromlist);
-    let last = joined.last().and_then(|item| query.entry(item.cast::<pg_sys::RangeTblRef>()?.rtindex));
+    let last = joined.last().and_then(|item| query.entry(item.as_table_ref()?.rtindex));
     if last.is_some_and(|entry| !entry.lateral) {
         joined.rotate_right(1);
-        // SAFETY: the query is the deparser's own copy.
-        unsafe { (*from.raw()).fromlist = crate::pg::node::list_of(joined) };
+        set!(from, fromlist = joined);
     }
 }

@@ -4,12 +4,12 @@
 //! IS DISTINCT FROM, NULLIF, simple CASE and row comparisons into plain operator calls, which deparse as `OPERATOR(schema.=)`.
 //! [`unshippable`] finds the forms that cannot be expanded.
 
-use crate::pg::node::{NodeRef, bool_expr, case_when, comparison, list_of, null_test};
-use crate::pg::pg_sys::BoolExprType::{AND_EXPR, NOT_EXPR, OR_EXPR};
-use crate::pg::pg_sys::NullTestType::{IS_NOT_NULL, IS_NULL};
-use crate::pg::pg_sys::{
-    self, ArrayCoerceExpr, BoolExpr, CaseExpr, CaseWhen, JoinExpr, NodeTag, Oid, OpExpr, RowCompareExpr, SubLink,
+use crate::pg::catalog::{self, operators};
+use crate::pg::node::build::Strategy;
+use crate::pg::node::{
+    Nil, NodeList, NodeRef, Ref, View, case_when, child, children, comparison, construct, copy_with, items, nodes,
 };
+use crate::pg::pg_sys::{ArrayCoerceExpr, CaseExpr, CaseWhen, Oid, OpExpr, RowCompareExpr};
 
 /// Expansion repeats operands, so nested constructs grow exponentially. No subexpression is written more often than this.
 const MAX_COPIES: usize = 10_000;
@@ -36,18 +36,12 @@ fn find_unshippable(node: NodeRef, mut copies: usize) -> Option<&'static str> {
             return Some("deeply nested implicit comparisons");
         }
     }
-    // SAFETY: children of a handle's node.
-    let (using, subquery_test) = unsafe {
-        let join = node.get::<JoinExpr>().filter(|join| !join.usingClause.is_null());
-        (
-            join.and_then(|join| NodeRef::new(join.quals)),
-            node.get::<SubLink>().and_then(|link| NodeRef::new(link.testexpr)),
-        )
-    };
+    let using = node.as_join().filter(|join| !join.usingClause.is_null()).and_then(|join| child!(join.quals));
+    let subquery_test = node.as_sublink().and_then(|link| child!(link.testexpr));
     if using.is_some_and(compares_with_user_operator) {
         return Some("JOIN USING or NATURAL JOIN");
     }
-    if subquery_test.is_some_and(|test| test.tag() != NodeTag::T_OpExpr && compares_with_user_operator(test)) {
+    if subquery_test.is_some_and(|test| test.as_op().is_none() && compares_with_user_operator(test)) {
         return Some("a comparison of a row with a subquery");
     }
     let mut found = None;
@@ -59,15 +53,14 @@ fn find_unshippable(node: NodeRef, mut copies: usize) -> Option<&'static str> {
 }
 
 fn is_user_operator(operator: Oid) -> bool {
-    operator.to_u32() >= pg_sys::FirstGenbkiObjectId
+    !catalog::is_builtin(operator)
 }
 
 /// For a comparison, or the AND or OR of several.
 fn compares_with_user_operator(test: NodeRef) -> bool {
-    // SAFETY: children of a handle's node.
-    let parts = test.get::<BoolExpr>().map_or_else(|| vec![test], |all| unsafe { NodeRef::members(all.args) });
+    let parts = test.as_bool_expr().map_or_else(|| vec![test], |all| children!(all.args));
     Construct::of(test).is_some()
-        || parts.into_iter().filter_map(NodeRef::get::<OpExpr>).any(|call| is_user_operator(call.opno))
+        || parts.into_iter().filter_map(NodeRef::cast::<OpExpr>).any(|call| is_user_operator(call.opno))
 }
 
 /// An operator with its collation and operands.
@@ -80,9 +73,8 @@ struct Comparison {
 
 impl Comparison {
     fn of(node: NodeRef) -> Option<Self> {
-        let call = node.get::<OpExpr>()?;
-        // SAFETY: children of a handle's node.
-        let operands = unsafe { NodeRef::members(call.args) }.try_into().ok()?;
+        let call = node.cast::<OpExpr>()?;
+        let operands = call.operands()?;
         Some(Self { operator: call.opno, collation: call.inputcollid, operands })
     }
 
@@ -92,13 +84,8 @@ impl Comparison {
 
     /// The same operands with the equality operator of a B-tree operator family.
     fn equality(self, family: Oid) -> Self {
-        let (mut left, mut right) = (pg_sys::InvalidOid, pg_sys::InvalidOid);
-        // SAFETY: catalog lookups that write to the two locals.
-        let operator = unsafe {
-            pg_sys::op_input_types(self.operator, &mut left, &mut right);
-            pg_sys::get_opfamily_member(family, left, right, pg_sys::BTEqualStrategyNumber as i16)
-        };
-        Self { operator, ..self }
+        let (left, right) = operators::input_types(self.operator);
+        Self { operator: operators::btree_member(family, left, right, Strategy::Equal), ..self }
     }
 }
 
@@ -107,9 +94,9 @@ enum Construct {
     Distinct(Comparison),
     NullIf(Comparison),
     SimpleCase {
-        case: CaseExpr,
+        case: Ref<CaseExpr>,
         operand: NodeRef,
-        branches: Vec<(CaseWhen, NodeRef)>,
+        branches: Vec<(Ref<CaseWhen>, NodeRef)>,
     },
     /// Each pair of columns, with the family of its operator.
     RowComparison(Vec<(Comparison, Oid)>),
@@ -118,42 +105,39 @@ enum Construct {
 impl Construct {
     fn of(node: NodeRef) -> Option<Self> {
         let by_user_operator = || Comparison::of(node).filter(|comparison| is_user_operator(comparison.operator));
-        match node.tag() {
-            NodeTag::T_DistinctExpr => by_user_operator().map(Self::Distinct),
-            NodeTag::T_NullIfExpr => by_user_operator().map(Self::NullIf),
-            NodeTag::T_CaseExpr => Self::of_case(node),
-            NodeTag::T_RowCompareExpr => Self::of_rows(node),
+        match node.view() {
+            View::DistinctExpr(_) => by_user_operator().map(Self::Distinct),
+            View::NullIfExpr(_) => by_user_operator().map(Self::NullIf),
+            View::CaseExpr(case) => Self::of_case(case),
+            View::RowCompareExpr(rows) => Self::of_rows(rows),
             _ => None,
         }
     }
 
-    fn of_case(node: NodeRef) -> Option<Self> {
-        let case = node.get::<CaseExpr>()?;
-        // SAFETY: descendants of a handle's node.
-        let (operand, branches): (_, Vec<_>) = unsafe {
-            let branches = NodeRef::members(case.args).into_iter().filter_map(NodeRef::get::<CaseWhen>);
-            (NodeRef::new(case.arg)?, branches.filter_map(|when| Some((when, NodeRef::new(when.expr)?))).collect())
-        };
+    fn of_case(case: Ref<CaseExpr>) -> Option<Self> {
+        let operand = child!(case.arg)?;
+        let branches: Vec<_> =
+            items!(case.args, CaseWhen).filter_map(|when| Some((when, child!(when.expr)?))).collect();
         // Constant folding may have simplified a test to something other than `operand = value`, which the deparser cannot print.
         let is_printable = |test: Comparison| {
             !is_user_operator(test.operator)
-                && test.operands[0].without_implicit_casts().tag() == NodeTag::T_CaseTestExpr
+                && matches!(test.operands[0].without_implicit_casts().view(), View::CaseTestExpr(_))
         };
         let is_kept = branches.iter().all(|(_, test)| Comparison::of(*test).is_some_and(is_printable));
         (!is_kept).then_some(Self::SimpleCase { case, operand, branches })
     }
 
-    fn of_rows(node: NodeRef) -> Option<Self> {
-        let rows = node.get::<RowCompareExpr>()?;
-        // SAFETY: children of a handle's node, whose five lists have one member per column.
-        let columns: Vec<_> = unsafe {
-            let oid = |list: *mut pg_sys::List, index| (*(*list).elements.add(index)).oid_value;
-            let column = |(index, (left, right))| {
-                let (operator, collation) = (oid(rows.opnos, index), oid(rows.inputcollids, index));
-                (Comparison { operator, collation, operands: [left, right] }, oid(rows.opfamilies, index))
-            };
-            NodeRef::members(rows.largs).into_iter().zip(NodeRef::members(rows.rargs)).enumerate().map(column).collect()
+    fn of_rows(rows: Ref<RowCompareExpr>) -> Option<Self> {
+        let [operators, collations, families] =
+            [nodes!(rows.opnos), nodes!(rows.inputcollids), nodes!(rows.opfamilies)].map(NodeList::oids);
+        let column = |(index, (left, right)): (usize, _)| {
+            (
+                Comparison { operator: operators[index], collation: collations[index], operands: [left, right] },
+                families[index],
+            )
         };
+        let columns: Vec<_> =
+            nodes!(rows.largs).iter().zip(nodes!(rows.rargs).iter()).enumerate().map(column).collect();
         columns.iter().any(|(column, _)| is_user_operator(column.operator)).then_some(Self::RowComparison(columns))
     }
 
@@ -169,22 +153,24 @@ impl Construct {
     fn expand(self) -> Option<NodeRef> {
         match self {
             Self::Distinct(equality) => {
-                let either = |test| bool_expr(OR_EXPR, equality.operands.map(|operand| null_test(operand, test)));
-                Some(case_when(either(IS_NULL), Some(either(IS_NOT_NULL)), bool_expr(NOT_EXPR, [equality.call()])))
+                let either = |test: fn(NodeRef) -> NodeRef| construct::or(equality.operands.map(test));
+                Some(case_when(
+                    either(construct::is_null),
+                    Some(either(construct::is_not_null)),
+                    construct::not(equality.call()),
+                ))
             }
             Self::NullIf(equality) => {
                 // NULLIF never passes a null value to the operator, which need not be strict.
-                let present = equality.operands.map(|operand| null_test(operand, IS_NOT_NULL));
-                let are_equal = bool_expr(AND_EXPR, present.into_iter().chain([equality.call()]));
+                let present = equality.operands.map(construct::is_not_null);
+                let are_equal = construct::and(present.into_iter().chain([equality.call()]));
                 Some(case_when(are_equal, None, equality.operands[0]))
             }
-            // SAFETY: copies of well-formed nodes, whose new children come from handles.
-            Self::SimpleCase { case, operand, branches } => unsafe {
+            Self::SimpleCase { case, operand, branches } => {
                 let searched =
-                    |(when, test)| NodeRef::alloc(CaseWhen { expr: substitute(test, operand).raw(), ..when });
-                let args = list_of(branches.into_iter().map(searched));
-                Some(NodeRef::alloc(CaseExpr { arg: std::ptr::null_mut(), args, ..case }))
-            },
+                    branches.into_iter().map(|(when, test)| copy_with!(when, expr = substitute(test, operand)));
+                Some(copy_with!(case, arg = Nil, args = NodeList::of(searched)).node())
+            }
             // The first pair that is not equal decides, or else the last one.
             Self::RowComparison(mut columns) => {
                 let last = columns.pop()?.0.call();
@@ -198,12 +184,12 @@ impl Construct {
 
 /// Puts the operand of a simple CASE in the place of its placeholder in a WHEN test.
 fn substitute(test: NodeRef, operand: NodeRef) -> NodeRef {
-    if test.tag() == NodeTag::T_CaseTestExpr {
+    if matches!(test.view(), View::CaseTestExpr(_)) {
         return operand;
     }
     // Nested simple CASEs and array casts use the same placeholder for values of their own, except in their input.
     let input =
-        test.get::<CaseExpr>().map(|case| case.arg).or_else(|| test.get::<ArrayCoerceExpr>().map(|cast| cast.arg));
+        test.cast::<CaseExpr>().map(|case| case.arg).or_else(|| test.cast::<ArrayCoerceExpr>().map(|cast| cast.arg));
     test.map_children(&mut |child| match input {
         Some(input) if !input.is_null() && input != child.raw() => child,
         _ => substitute(child, operand),

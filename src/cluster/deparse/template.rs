@@ -2,10 +2,9 @@
 
 use crate::cluster::definition::Distribution;
 use crate::cluster::part;
-use crate::pg::node::children;
-use crate::pg::node::{Ref, field, items};
-use crate::pg::pg_sys::RangeTblEntry;
-use crate::pg::pg_sys::{self, Query, RTEKind};
+use crate::pg::catalog::BuiltinType;
+use crate::pg::node::{EntryKind, Ref, children, construct, field, items, set};
+use crate::pg::pg_sys::{Query, RangeTblEntry};
 use std::ffi::CString;
 
 /// Encloses the number of an alias. SQL cannot contain it.
@@ -44,24 +43,22 @@ pub fn of_query(query: Ref<Query>) -> String {
     let version = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), ());
     let query = query.copy();
     let mut count = 0;
-    for entry in query.levels().into_iter().flat_map(|level| items!(level.rtable, RangeTblEntry)) {
-        let is_distributed = entry.rtekind == RTEKind::RTE_RELATION
-            && matches!(Distribution::of(entry.relid), Some(Distribution::Hash { .. }));
-        let name = match entry.rtekind {
+    for entry in query.levels().into_iter().flat_map(|level| level.entries()) {
+        let is_distributed =
+            entry.is_relation() && matches!(Distribution::of(entry.relid), Some(Distribution::Hash { .. }));
+        let name = match entry.kind() {
             _ if is_distributed => {
                 count += 1;
                 part::alias(version, count)
             }
             // An expanded view has no alias, which PostgreSQL 15 requires.
-            RTEKind::RTE_SUBQUERY if entry.alias.is_null() => entry.name(),
+            EntryKind::Subquery if entry.alias.is_null() => entry.name(),
             _ => continue,
         };
-        let columns = field!(entry.alias).map_or(std::ptr::null_mut(), |alias| alias.colnames);
-        // SAFETY: the entry belongs to the copy, and makeAlias copies the name.
-        unsafe { (*entry.raw()).alias = pg_sys::makeAlias(CString::new(name).unwrap_or_default().as_ptr(), columns) };
+        let columns = field!(entry.alias).map_or_else(Vec::new, |alias| children!(alias.colnames));
+        set!(entry, alias = construct::alias(&CString::new(name).unwrap_or_default(), columns));
     }
-    // SAFETY: a handle's query; the deparser locks its tables.
-    let text = on_one_line(&unsafe { super::statement(query.raw()) });
+    let text = on_one_line(&super::query_text(query));
     from_sql(&text, version)
 }
 
@@ -83,24 +80,23 @@ fn on_one_line(sql: &str) -> String {
 /// Whether the SQL of a rewritten query says all that its tree does.
 pub fn survives_deparsing(query: Ref<Query>) -> bool {
     let has_whole_rows = query.node().contains(&mut |node| {
-        node.cast::<pg_sys::Var>().is_some_and(|row| row.varattno == 0 && row.vartype == pg_sys::RECORDOID)
+        node.as_var().is_some_and(|row| row.varattno == 0 && BuiltinType::Record.is(row.vartype))
     });
     // The deparser makes column names unique, which `to_json(row)` would show.
     let has_duplicate_names = |entry: Ref<RangeTblEntry>| {
         let names = field!(entry.eref).map_or_else(Vec::new, |names| children!(names.colnames));
-        let is_visible =
-            entry.rtekind != RTEKind::RTE_RELATION && (entry.rtekind != RTEKind::RTE_JOIN || !entry.alias.is_null());
+        let is_visible = !entry.is_relation() && (!entry.is_join() || !entry.alias.is_null());
         is_visible
             && names.iter().enumerate().any(|(index, name)| names[..index].iter().any(|other| other.equals(*name)))
     };
     query.levels().into_iter().all(|level| {
-        level.limitOption != pg_sys::LimitOption::LIMIT_OPTION_WITH_TIES
+        !level.has_ties()
             && items!(level.rowMarks, RowMarkClause).all(|mark| !mark.pushedDown)
-            && items!(level.rtable, RangeTblEntry).all(|entry| {
+            && level.entries().all(|entry| {
                 !entry.security_barrier
-                    && entry.rtekind != RTEKind::RTE_NAMEDTUPLESTORE
+                    && entry.kind() != EntryKind::NamedTuplestore
 // In the action of a rule. The deparser would omit the tables that it refers to.
-&& (entry.rtekind != RTEKind::RTE_VALUES || !entry.lateral)
+&& (entry.kind() != EntryKind::Values || !entry.lateral)
                     && !(has_whole_rows && has_duplicate_names(entry))
             })
     })

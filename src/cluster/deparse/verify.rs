@@ -4,27 +4,18 @@
 //! operators and their collations, columns, constants and clauses. Casts, aliases and NULL constants have no token.
 
 use crate::cluster::codec::Encoder;
-use crate::pg::compat::{self, pointers};
 use crate::pg::error::OrochiError;
-use crate::pg::ffi::externs::guarded;
-use crate::pg::node::{NodeRef, Ref, child, children, field, items};
-use crate::pg::pg_sys::{self, NodeTag, Query, TargetEntry};
-use crate::pg::server;
+use crate::pg::node::sql_text::{self, Parsed};
+use crate::pg::node::{Command, EntryKind, NodeRef, Ref, View, child, children, field, items, nodes};
+use crate::pg::pg_sys::{self, Query, TargetEntry};
+use crate::pg::{compat, server};
+use pg_sys::CoercionForm::{COERCE_EXPLICIT_CAST, COERCE_IMPLICIT_CAST};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{CStr, CString};
-use std::ptr::null_mut;
-
-guarded! {
-    /// Adds the items of FROM to a parse state (parser/parse_clause.h).
-    fn transformFromClause(state: *mut pg_sys::ParseState, items: *mut pg_sys::List);
-    /// Lets the parser infer the types of parameters (parser/parse_param.h).
-    fn setup_parse_variable_parameters(state: *mut pg_sys::ParseState, types: *mut *mut pg_sys::Oid, count: *mut i32);
-}
 
 /// Raises an internal error unless `text` means `original`.
 pub fn statement(original: NodeRef, text: &str) {
-    // SAFETY: the state and the raw statement come from `check`.
-    check(original, text, |state, raw| unsafe { pg_sys::transformTopLevelStmt(state, raw).cast() });
+    check(original, text, Parsed::Statement);
 }
 
 /// The same for an expression over items of FROM.
@@ -32,42 +23,18 @@ pub fn expression(original: NodeRef, text: &str, from: &[String]) {
     if from.is_empty() {
         return;
     }
-    // SAFETY: the raw statement is this SELECT, which has a first target.
-    check(original, &format!("SELECT {text} FROM {}", from.join(", ")), |state, raw| unsafe {
-        let select = (*raw).stmt.cast::<pg_sys::SelectStmt>();
-        transformFromClause(state, (*select).fromClause);
-        let value = (*pointers::<pg_sys::ResTarget>((*select).targetList)[0]).val;
-        let parsed = pg_sys::transformExpr(state, value, pg_sys::ParseExprKind::EXPR_KIND_SELECT_TARGET);
-        pg_sys::assign_expr_collations(state, parsed);
-        parsed
-    });
+    check(original, &format!("SELECT {text} FROM {}", from.join(", ")), Parsed::FirstOutput);
 }
 
-fn check(
-    original: NodeRef,
-    text: &str,
-    analyse: impl FnOnce(*mut pg_sys::ParseState, *mut pg_sys::RawStmt) -> *mut pg_sys::Node,
-) {
+fn check(original: NodeRef, text: &str, part: Parsed) {
     let source = CString::new(text).unwrap_or_default();
     let mut known = BTreeMap::new();
     original.walk(|node| {
-        let parameter = node.cast::<pg_sys::Param>().filter(|found| found.paramkind == pg_sys::ParamKind::PARAM_EXTERN);
+        let parameter = node.as_param().filter(|found| found.is_external());
         known.extend(parameter.map(|parameter| (parameter.paramid, parameter.paramtype)));
     });
     // The user may lack privileges on schemas that a view refers to. Nothing is executed.
-    // SAFETY: the array has an entry for each parameter, and the locals outlive the analysis.
-    let parsed = server::as_superuser(|| unsafe {
-        let mut count = known.keys().last().copied().unwrap_or(0);
-        let mut types = pg_sys::palloc0(size_of::<pg_sys::Oid>() * count as usize).cast::<pg_sys::Oid>();
-        known.iter().for_each(|(number, kind)| types.add(*number as usize - 1).write(*kind));
-        let state = pg_sys::make_parsestate(null_mut());
-        (*state).p_sourcetext = source.as_ptr();
-        setup_parse_variable_parameters(state, &raw mut types, &raw mut count);
-        let [raw] = pointers::<pg_sys::RawStmt>(pg_sys::pg_parse_query(source.as_ptr()))[..] else { return None };
-        let parsed = NodeRef::new(analyse(state, raw));
-        pg_sys::free_parsestate(state);
-        parsed
-    });
+    let parsed = server::as_superuser(|| sql_text::analyze_with_parameters(&source, &known, part));
     let [expected, found] = [Some(original), parsed].map(|tree| Tokens::of(&[], tree));
     if expected != found {
         let start = expected.iter().zip(&found).take_while(|(one, other)| one == other).count().saturating_sub(2);
@@ -101,11 +68,9 @@ impl Tokens {
             self.scope.pop();
         } else if let Some(column) = node.cast() {
             self.add_column(column);
-        } else if let Some(reference) = node.cast::<pg_sys::RangeTblRef>() {
+        } else if let Some(reference) = node.as_table_ref() {
             self.add_entry(reference.rtindex);
-        } else if let Some(connective) =
-            node.cast::<pg_sys::BoolExpr>().filter(|found| found.boolop != pg_sys::BoolExprType::NOT_EXPR)
-        {
+        } else if let Some(connective) = node.as_bool_expr().filter(|found| !found.is_not()) {
             // Between the operands, because the parser flattens nested ANDs and ORs.
             for (index, operand) in children!(connective.args).into_iter().enumerate() {
                 self.found.extend((index > 0).then(|| format!("connective {}", connective.boolop)));
@@ -128,7 +93,7 @@ impl Tokens {
 
     fn add_query(&mut self, query: Ref<Query>) {
         self.add_clause("WITH", child!(query.cteList));
-        if query.commandType == pg_sys::CmdType::CMD_SELECT {
+        if query.is_select() {
             query.outputs().for_each(|output| self.add(output.value()));
         } else {
             self.found.push(format!(
@@ -167,7 +132,7 @@ impl Tokens {
             self.add_assignments(children!(conflict.onConflictSet));
             self.add_clause("WHERE", child!(conflict.onConflictWhere));
         }
-        if query.commandType == pg_sys::CmdType::CMD_MERGE {
+        if query.command() == Command::Merge {
             self.add_clause("ON", compat::merge_join_condition(query));
         }
         for action in items!(query.mergeActionList, MergeAction) {
@@ -190,7 +155,7 @@ impl Tokens {
     fn add_entry(&mut self, index: i32) {
         let query = self.scope.last().filter(|query| query.resultRelation != index);
         let Some(entry) = query.and_then(|query| query.entry(index)) else { return };
-        self.found.extend((entry.rtekind == pg_sys::RTEKind::RTE_RELATION).then(|| format!("table {:?}", entry.relid)));
+        self.found.extend((entry.is_relation()).then(|| format!("table {:?}", entry.relid)));
         [child!(entry.subquery), child!(entry.functions), child!(entry.values_lists)]
             .into_iter()
             .flatten()
@@ -204,9 +169,9 @@ impl Tokens {
         };
         if let Some(expression) = entry.aliased_expression(column.varattno) {
             self.found.extend(Self::of(scope, Some(expression)));
-        } else if entry.rtekind == pg_sys::RTEKind::RTE_RELATION {
+        } else if entry.is_relation() {
             self.found.push(format!("column {:?}.{} {}", entry.relid, column.varattno, entry.relkind));
-        } else if entry.rtekind != pg_sys::RTEKind::RTE_VALUES && !field!(entry.subquery).is_some_and(is_values) {
+        } else if entry.kind() != EntryKind::Values && !field!(entry.subquery).is_some_and(is_values) {
             self.found.push(format!("output {}", column.varattno));
         }
     }
@@ -214,38 +179,47 @@ impl Tokens {
 
 /// The parser wraps VALUES in a subquery.
 fn is_values(query: Ref<Query>) -> bool {
-    query.entry(1).is_some_and(|entry| {
-        entry.rtekind == pg_sys::RTEKind::RTE_VALUES || field!(entry.subquery).is_some_and(is_values)
-    })
+    query
+        .entry(1)
+        .is_some_and(|entry| entry.kind() == EntryKind::Values || field!(entry.subquery).is_some_and(is_values))
 }
 
 fn cast_input(node: NodeRef) -> Option<NodeRef> {
-    use pg_sys::CoercionForm::{COERCE_EXPLICIT_CAST, COERCE_IMPLICIT_CAST};
-    let call = node
-        .cast::<pg_sys::FuncExpr>()
-        .filter(|call| [COERCE_EXPLICIT_CAST, COERCE_IMPLICIT_CAST].contains(&call.funcformat));
-    let array = node.cast::<pg_sys::ArrayCoerceExpr>();
-    call.and_then(|call| children!(call.args).first().copied()).or_else(|| array.and_then(|array| child!(array.arg)))
+    match node.view() {
+        View::FuncExpr(call) if [COERCE_EXPLICIT_CAST, COERCE_IMPLICIT_CAST].contains(&call.funcformat) => {
+            nodes!(call.args).get(0)
+        }
+        View::ArrayCoerceExpr(array) => child!(array.arg),
+        _ => None,
+    }
 }
 
 fn token(node: NodeRef) -> Option<String> {
-    use NodeTag::*;
-    let detail = match node.tag() {
-        T_List | T_TargetEntry | T_FromExpr | T_RelabelType | T_CoerceViaIO | T_CoerceToDomain | T_CollateExpr
-        | T_ConvertRowtypeExpr | T_SetToDefault | T_CaseTestExpr | T_SortGroupClause => return None,
-        T_Const => {
-            let value = node.cast::<pg_sys::Const>().filter(|value| !value.constisnull)?;
+    let detail = match node.view() {
+        View::List(_)
+        | View::TargetEntry(_)
+        | View::FromExpr(_)
+        | View::RelabelType(_)
+        | View::CoerceViaIO(_)
+        | View::CoerceToDomain(_)
+        | View::CollateExpr(_)
+        | View::ConvertRowtypeExpr(_)
+        | View::SetToDefault(_)
+        | View::CaseTestExpr(_)
+        | View::SortGroupClause(_) => return None,
+        View::Const(value) if value.constisnull => return None,
+        View::Const(value) => {
             // SAFETY: a constant's value has the constant's type, and the text is copied at once.
             let text: &CStr = unsafe { Encoder::new(value.consttype).encode(value.constvalue) };
             text.to_string_lossy().into_owned()
         }
         // The upper half of a multiple assignment's number counts subqueries, whose order may change.
-        T_Param => (node.cast::<pg_sys::Param>()?.paramid & 0xFFFF).to_string(),
-        T_NullTest => node.cast::<pg_sys::NullTest>()?.nulltesttype.to_string(),
-        T_BooleanTest => node.cast::<pg_sys::BooleanTest>()?.booltesttype.to_string(),
-        T_FieldSelect => node.cast::<pg_sys::FieldSelect>()?.fieldnum.to_string(),
-        T_JoinExpr => node.cast::<pg_sys::JoinExpr>()?.jointype.to_string(),
-        T_SubLink => node.cast::<pg_sys::SubLink>()?.subLinkType.to_string(),
+        View::Param(it) => (it.paramid & 0xFFFF).to_string(),
+        View::NullTest(it) => it.nulltesttype.to_string(),
+        View::BooleanTest(it) => it.booltesttype.to_string(),
+        View::FieldSelect(it) => it.fieldnum.to_string(),
+        View::JoinExpr(it) => it.jointype.to_string(),
+        View::SubLink(it) => it.subLinkType.to_string(),
         _ => format!("{:?} {:?}", node.functions(), node.input_collation()),
     };
     Some(format!("{:?} {detail}", node.tag()))

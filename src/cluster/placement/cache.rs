@@ -2,10 +2,12 @@
 
 use crate::cluster::definition::{self, Distribution, PROVIDER};
 use crate::pg::access::{heap, row_scan};
+use crate::pg::catalog;
 use crate::pg::catalog::invalidation::Listener;
 use crate::pg::catalog::unsharded::{self, Rows};
 use crate::pg::pg_sys::{self, Oid, TransactionId};
 use crate::pg::transaction::horizon::precedes;
+use crate::pg::transaction::ids::Xid;
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::{LockMode, OpenRel, partition, server};
 use std::cell::{Cell, RefCell};
@@ -36,14 +38,14 @@ fn invalidate(relation: Oid) {
     // An entry depends on all ancestors of its partition.
     SHARDS.take();
     TABLES.with_borrow_mut(|tables| match relation {
-        pg_sys::InvalidOid => tables.clear(),
+        Oid::INVALID => tables.clear(),
         _ => drop(tables.remove(&relation.to_u32())),
     });
 }
 
 /// `None` for other relations.
 pub fn get(relation: Oid) -> Option<Rc<Table>> {
-    if relation.to_u32() < pg_sys::FirstNormalObjectId {
+    if !catalog::is_user_defined(relation) {
         return None;
     }
     if let Some(known) = TABLES.with_borrow(|tables| tables.get(&relation.to_u32()).cloned()) {
@@ -93,7 +95,7 @@ impl Table {
             _ => (Vec::from_iter(unsharded::rows(oid).map(|rows| rows == Rows::Here)), Vec::new()),
         };
         let (labeled_by, next) = (row_scan::labeled_by(oid, PROVIDER), server::next_transaction_id());
-        let unfrozen = attached_by.into_iter().chain(labeled_by).filter(|xid| *xid >= pg_sys::FirstNormalTransactionId);
+        let unfrozen = attached_by.into_iter().chain(labeled_by).filter(|xid| Xid::from(*xid).is_normal());
         let filled_by =
             unfrozen.map(|xid| next.saturating_sub((next as u32).wrapping_sub(xid.into()).into())).collect();
         Some(Self { oid, distribution, attached, precedes_cutover: Cell::new(None), labeled_by, filled_by })

@@ -12,18 +12,20 @@ use crate::cluster::connection::participant;
 use crate::cluster::map::moves::Move;
 use crate::cluster::map::{self, ClusterMap};
 use crate::pg::access::row_scan;
+use crate::pg::catalog::{caches, lookup};
 use crate::pg::compat::locks::holds_row_exclusive;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::values;
-use crate::pg::node::{Ref, items};
+use crate::pg::node::Ref;
 use crate::pg::pg_sys::{self, Oid};
-use crate::pg::server::{database, process};
+use crate::pg::server::process;
 use crate::pg::storage::locks::{self, Lock};
+use crate::pg::transaction::callbacks::{self, Event};
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::{LockMode, OidExt, OpenRel};
 use pgrx::{PgSqlErrorCode, pg_guard};
 use std::cell::Cell;
-use std::ffi::{CStr, c_void};
+use std::ffi::CStr;
 use std::rc::Rc;
 use std::sync::Once;
 use std::time::{Duration, Instant};
@@ -47,15 +49,7 @@ fn gate() -> Lock {
 /// Closes this node's gate until the end of the transaction, and sends cached plans on these tables back to the planner.
 pub fn close_gate(tables: &[Oid]) {
     gate().acquire(LockMode::Exclusive);
-    for table in tables {
-        let rc = pg_sys::SharedInvalRelcacheMsg {
-            id: pg_sys::SHAREDINVALRELCACHE_ID as i8,
-            dbId: database::current(),
-            relId: *table,
-        };
-        // SAFETY: one complete message. Backends accept spurious invalidations at any time.
-        unsafe { pg_sys::SendSharedInvalidMessages(&pg_sys::SharedInvalidationMessage { rc }, 1) };
-    }
+    tables.iter().copied().for_each(caches::invalidate_relation_now);
 }
 
 fn moving_group() -> Option<String> {
@@ -69,8 +63,8 @@ pub unsafe extern "C-unwind" fn before_planning(query: *mut pg_sys::Query) {
     if moving_group().is_some() {
         // SAFETY: the query lives until it is planned.
         let levels = unsafe { Ref::of(query) }.levels();
-        let entries = levels.into_iter().flat_map(|level| items!(level.rtable, RangeTblEntry));
-        let tables = entries.filter(|entry| entry.rtekind == pg_sys::RTEKind::RTE_RELATION).map(|entry| entry.relid);
+        let entries = levels.into_iter().flat_map(|level| level.entries());
+        let tables = entries.filter_map(|entry| entry.relation());
         pass_gate(tables.collect()).or_raise();
     }
 }
@@ -108,8 +102,7 @@ pub(super) fn pass_gate(mut tables: Vec<Oid>) -> Result<(), OrochiError> {
 /// What an analyzed statement relies on. `None` if the table was dropped or undistributed.
 fn column_types(table: Oid) -> Option<Vec<(Oid, i32, Oid)>> {
     let open = OpenRel::if_exists(table).filter(|_| cache::get(table).is_some_and(|table| table.group().is_some()))?;
-    // SAFETY: the descriptor is valid while the table is open.
-    let columns = unsafe { values::attributes(open.rel().desc()) };
+    let columns = open.rel().descriptor().attributes();
     Some(columns.iter().map(|column| (column.atttypid, column.atttypmod, column.attcollation)).collect())
 }
 
@@ -119,8 +112,7 @@ pub(super) fn settled_map_for(table: &Table) -> Result<Option<Rc<ClusterMap>>, O
     let running = map.as_ref().and_then(|map| map.moves.running());
     let Some(running) = running.filter(|running| table.group() == Some(&running.group)) else { return Ok(map) };
     static REGISTERED: Once = Once::new();
-    // SAFETY: the callback lives as long as the process.
-    REGISTERED.call_once(|| unsafe { pg_sys::RegisterXactCallback(Some(at_transaction_event), std::ptr::null_mut()) });
+    REGISTERED.call_once(|| callbacks::register(at_transaction_event));
     HAS_PASSED.set(true);
     if table.precedes_cutover.get() != Some(running.token()) && has_committed(running) {
         return if is_own_transaction() { Ok(map) } else { settled_map(&running.group) };
@@ -165,11 +157,7 @@ fn not_switched(group: &str, detail: &str) -> OrochiError {
 
 /// A table in `orochi_internal`; `None` before ALTER EXTENSION UPDATE has created it.
 pub fn internal_table(name: &CStr, lock: LockMode) -> Option<OpenRel> {
-    // SAFETY: catalog lookups with terminated names.
-    let table = unsafe {
-        pg_sys::get_relname_relid(name.as_ptr(), pg_sys::get_namespace_oid(c"orochi_internal".as_ptr(), true))
-    };
-    table.is_valid().then(|| OpenRel::table(table, lock))
+    lookup::relation(c"orochi_internal", name).map(|table| OpenRel::table(table, lock))
 }
 
 /// Whether the cutover of a move has committed on this node, whatever the transaction's snapshot is. Waits for one that is prepared.
@@ -186,13 +174,11 @@ pub fn has_committed(running: &Move) -> bool {
 }
 
 #[pg_guard]
-unsafe extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type, _argument: *mut c_void) {
-    use pg_sys::XactEvent::*;
-    if matches!(event, XACT_EVENT_COMMIT | XACT_EVENT_ABORT | XACT_EVENT_PREPARE) {
+extern "C-unwind" fn at_transaction_event(event: Event) {
+    if matches!(event, Event::Commit | Event::Abort | Event::Prepare) {
         HAS_PASSED.set(false);
         if MUST_REPLAN.take() {
-            // SAFETY: only marks plans as invalid.
-            unsafe { pg_sys::ResetPlanCache() };
+            caches::invalidate_plans();
         }
     }
 }

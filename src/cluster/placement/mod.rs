@@ -15,14 +15,15 @@ pub use cache::{shard_of, table_of_shard};
 use super::definition::Distribution;
 use super::map::{self, ClusterMap};
 use super::{part, snapshot};
-use crate::pg::catalog::unsharded;
+use crate::pg::catalog::{RelKind, unsharded};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::node::{Ref, field, items};
+use crate::pg::executor::ExecFlags;
+use crate::pg::node::{Command, Ref, field, nodes};
 use crate::pg::pg_sys::{self, Oid, QueryDesc, RangeTblEntry};
 use crate::pg::server::{self, process};
 use crate::pg::transaction::query_snapshot::{self, KeptSnapshot};
-use crate::pg::transaction::snapshot::Snap;
-use crate::pg::{LockMode, OpenRel, compat};
+use crate::pg::transaction::state;
+use crate::pg::{LockMode, OpenRel};
 use cache::Table;
 use pgrx::{PgSqlErrorCode, pg_guard};
 
@@ -34,17 +35,14 @@ pub const RESUME_HINT: &str =
 /// # Safety
 /// `query` must be about to start.
 pub unsafe fn may_concern(query: *mut QueryDesc, flags: i32) -> bool {
-    // SAFETY: a range table is null, or a list of entries.
-    unsafe {
-        let Some(tables) = (*(*query).plannedstmt).rtable.as_ref() else { return false };
-        let may_be_distributed = |cell: &pg_sys::ListCell| {
-            let entry = &*cell.ptr_value.cast::<RangeTblEntry>();
-            entry.relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE || unsharded::may_be(entry)
-        };
-        flags as u32 & pg_sys::EXEC_FLAG_EXPLAIN_ONLY == 0
-            && (!map::is_absent()
-                || std::slice::from_raw_parts(tables.elements, tables.length as usize).iter().any(may_be_distributed))
-    }
+    // SAFETY: a query that is about to start has a plan.
+    let plan = unsafe { Ref::of((*query).plannedstmt) };
+    !plan.rtable.is_null()
+        && !ExecFlags(flags).is_explain_only()
+        && (!map::is_absent()
+            || plan
+                .entries()
+                .any(|entry| entry.relation_kind() == RelKind::PARTITIONED_TABLE || unsharded::may_be(&entry)))
 }
 
 /// # Safety
@@ -55,38 +53,32 @@ pub unsafe extern "C-unwind" fn check_query(query: *mut QueryDesc) {
         return;
     }
     // SAFETY: a query that is about to start has a plan.
-    let plan = unsafe { Ref::of((*query).plannedstmt) };
-    for (entry, index) in items!(plan.rtable, RangeTblEntry).zip(1..) {
+    let (query, plan) = unsafe { (Ref::of(query), Ref::of((*query).plannedstmt)) };
+    for (entry, index) in plan.entries().zip(1..) {
         let Some(table) = table_of(entry) else { continue };
         let alias = field!(entry.alias).map(|alias| alias.name()).unwrap_or_default();
         check_shards(&table, part::version(&alias)).or_raise();
-        // SAFETY: the snapshot is checked for null, and the result relations are a list of integers.
-        unsafe {
-            let snapshot = (*query).snapshot;
-            if snapshot.is_null() || table.is_visible_to(Snap::new(snapshot)) || !matches!(map::current(), Ok(Some(_)))
-            {
-                continue;
-            }
-            let only_inserts = plan.commandType == pg_sys::CmdType::CMD_INSERT
-                && !plan.hasModifyingCTE
-                && compat::int_list(plan.resultRelations).contains(&index);
-            if !only_inserts && (part::is_by_snapshot(alias.as_bytes()) || !renew_snapshot(query)) {
-                retry(&table, "Its rows reached this node after the snapshot was taken.".into()).raise();
-            }
+        if query.snap().is_none_or(|snapshot| table.is_visible_to(snapshot)) || !matches!(map::current(), Ok(Some(_))) {
+            continue;
+        }
+        let only_inserts = plan.command() == Command::Insert
+            && !plan.hasModifyingCTE
+            && nodes!(plan.resultRelations).ints().contains(&index);
+        // SAFETY: the query has not started, and its snapshot was checked above.
+        if !only_inserts && (part::is_by_snapshot(alias.as_bytes()) || !unsafe { renew_snapshot(query.raw()) }) {
+            retry(&table, "Its rows reached this node after the snapshot was taken.".into()).raise();
         }
     }
 }
 
 /// Whether a plan, whose tables are locked, uses a distributed or reference table.
 pub fn is_distributed(plan: Ref<pg_sys::PlannedStmt>) -> bool {
-    items!(plan.rtable, RangeTblEntry).any(|entry| table_of(entry).is_some())
+    plan.entries().any(|entry| table_of(entry).is_some())
 }
 
 fn table_of(entry: Ref<RangeTblEntry>) -> Option<std::rc::Rc<Table>> {
-    let may_be_labeled = entry.rtekind == pg_sys::RTEKind::RTE_RELATION
-        && (entry.relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE
-            || !map::is_absent()
-            || unsharded::is(entry.relid));
+    let may_be_labeled = entry.is_relation()
+        && (entry.relation_kind() == RelKind::PARTITIONED_TABLE || !map::is_absent() || unsharded::is(entry.relid));
     may_be_labeled.then(|| cache::get(entry.relid)).flatten()
 }
 
@@ -113,7 +105,7 @@ pub unsafe fn renew_snapshot(query: *mut QueryDesc) -> bool {
     unsafe {
         let is_renewable = snapshot::isolation() == snapshot::Isolation::Statement
             && snapshot::point((*query).snapshot).is_none()
-            && !pg_sys::IsInParallelMode()
+            && !state::in_parallel_mode()
             && query_snapshot::is_replaceable(query);
         if is_renewable {
             let (command, newer) = ((*(*query).snapshot).curcid, KeptSnapshot::take());

@@ -1,13 +1,13 @@
 //! Logical replication writes below the planner, and so to one node only. This stops subscriptions that predate the checks in DDL.
 
-use crate::cluster::map;
-use crate::cluster::stream;
+use crate::cluster::{map, stream};
 use crate::pg::catalog::invalidation::Listener;
 use crate::pg::catalog::relations;
 use crate::pg::compat::locks;
 use crate::pg::error::{OrochiError, error_fields};
 use crate::pg::logical::subscription;
-use crate::pg::pg_sys::{self, Oid, XactEvent};
+use crate::pg::pg_sys::Oid;
+use crate::pg::transaction::callbacks::{self, Event};
 use pgrx::{PgSqlErrorCode, pg_guard};
 use std::cell::Cell;
 
@@ -18,17 +18,13 @@ thread_local! {
 
 /// Once, in `_PG_init`, after the callback of distributed transactions, so that this one runs first.
 pub fn register() {
-    // SAFETY: the callback ignores its argument, and the library is never unloaded.
-    unsafe { pg_sys::RegisterXactCallback(Some(at_transaction_event), std::ptr::null_mut()) };
+    callbacks::register(at_transaction_event);
 }
 
-unsafe extern "C-unwind" fn at_transaction_event(event: XactEvent::Type, _: *mut std::ffi::c_void) {
+extern "C-unwind" fn at_transaction_event(event: Event) {
     // SAFETY: reads a variable of this process.
     let is_worker = || unsafe { crate::pg::ffi::unguarded::IsLogicalWorker() };
-    if matches!(event, XactEvent::XACT_EVENT_PRE_COMMIT | XactEvent::XACT_EVENT_PRE_PREPARE)
-        && !map::is_absent()
-        && is_worker()
-    {
+    if matches!(event, Event::PreCommit | Event::PrePrepare) && !map::is_absent() && is_worker() {
         check_writes();
     }
 }

@@ -16,8 +16,8 @@ pub use planner::statistics::describe_key;
 use crate::cluster::map;
 use crate::cluster::row_location::has_row_locations;
 use crate::pg::catalog::unsharded;
-use crate::pg::node::Ref;
-use crate::pg::pg_sys::{self, PlannerInfo, RelOptInfo};
+use crate::pg::node::{JoinKind, Ref};
+use crate::pg::pg_sys::{self, Oid, PlannerInfo, RelOptInfo};
 use pgrx::pg_guard;
 use std::ffi::{CStr, c_char};
 
@@ -33,7 +33,7 @@ pub fn register() {
 /// Adapts a statement to the cluster before it is planned.
 ///
 /// # Safety
-/// Arguments as core passes them to `planner_hook`.
+/// The arguments must be those of `planner_hook`.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn prepare(
     query: *mut pg_sys::Query,
@@ -58,13 +58,13 @@ pub unsafe extern "C-unwind" fn prepare(
 /// Gives a distributed table, a UNION ALL of such tables or a pushed down query its paths.
 ///
 /// # Safety
-/// Arguments as core passes them to `set_rel_pathlist_hook`.
+/// The arguments must be those of `set_rel_pathlist_hook`.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn set_rel_pathlist(root: *mut PlannerInfo, rel: *mut RelOptInfo) {
     // SAFETY: the hook's arguments are valid until planning ends.
     let (root, rel) = unsafe { (Ref::of(root), Ref::of(rel)) };
     match root.entry(rel) {
-        entry if entry.rtekind == pg_sys::RTEKind::RTE_RELATION => planner::table_scan::set_paths(root, rel),
+        entry if entry.is_relation() => planner::table_scan::set_paths(root, rel),
         entry if entry.inh => planner::union_all::restore_members(root, rel),
         _ => query_pushdown::placeholder::set_paths(root, rel),
     }
@@ -73,7 +73,7 @@ pub unsafe extern "C-unwind" fn set_rel_pathlist(root: *mut PlannerInfo, rel: *m
 /// Replaces the paths of an unsharded table if its rows are on another node, and returns whether they are.
 ///
 /// # Safety
-/// Arguments as core passes them to `set_rel_pathlist_hook`.
+/// The arguments must be those of `set_rel_pathlist_hook`.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn set_unsharded_paths(root: *mut PlannerInfo, rel: *mut RelOptInfo) -> bool {
     // SAFETY: both belong to the query that is being planned.
@@ -84,9 +84,9 @@ pub unsafe extern "C-unwind" fn set_unsharded_paths(root: *mut PlannerInfo, rel:
 }
 
 /// # Safety
-/// Arguments as core passes them to `get_relation_info_hook`.
+/// The arguments must be those of `get_relation_info_hook`.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn describe_unsharded(table: pg_sys::Oid, rel: *mut RelOptInfo) {
+pub unsafe extern "C-unwind" fn describe_unsharded(table: Oid, rel: *mut RelOptInfo) {
     if unsharded::is_remote(table) {
         // SAFETY: core has just filled in the relation.
         planner::unsharded_scan::describe(table, unsafe { Ref::of(rel) });
@@ -99,7 +99,7 @@ pub fn is_in_use() -> bool {
 }
 
 /// # Safety
-/// Arguments as core passes them to `set_join_pathlist_hook`.
+/// The arguments must be those of `set_join_pathlist_hook`.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn add_join_paths(
     root: *mut PlannerInfo,
@@ -112,13 +112,13 @@ pub unsafe extern "C-unwind" fn add_join_paths(
     // SAFETY: the hook's arguments are valid until it returns.
     let (root, output, sides, extra) =
         unsafe { (Ref::of(root), Ref::of(output), [Ref::of(outer), Ref::of(inner)], Ref::of(extra)) };
-    planner::join_pushdown::Join { root, output, kind, extra }.add_path(sides);
+    planner::join_pushdown::Join { root, output, kind: JoinKind::of(kind), extra }.add_path(sides);
 }
 
 /// To be called after all other paths of the stage have been added.
 ///
 /// # Safety
-/// Arguments as core passes them to `create_upper_paths_hook`.
+/// The arguments must be those of `create_upper_paths_hook`.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn add_upper_paths(
     root: *mut PlannerInfo,
@@ -129,9 +129,7 @@ pub unsafe extern "C-unwind" fn add_upper_paths(
     // SAFETY: the hook's arguments are valid until planning ends. Some stages have no input.
     let (root, input, output) = unsafe { (Ref::of(root), Ref::new(input), Ref::of(output)) };
     match (stage, input) {
-        (pg_sys::UpperRelationKind::UPPERREL_GROUP_AGG, Some(input))
-            if output.reloptkind == pg_sys::RelOptKind::RELOPT_UPPER_REL =>
-        {
+        (pg_sys::UpperRelationKind::UPPERREL_GROUP_AGG, Some(input)) if output.is_upper() => {
             planner::aggregate_pushdown::add_path(root, input, output);
             planner::partial_aggregates::emit_states(root, input, output);
         }

@@ -4,9 +4,10 @@ use crate::cluster::deparse::template;
 use crate::cluster::map::ClusterMap;
 use crate::cluster::part;
 use crate::cluster::shard_pruning::{DistributionKey, KeyFilter, Shards, shard_count};
+use crate::pg::catalog::BuiltinType;
 use crate::pg::error::OrochiError;
-use crate::pg::node::{NodeRef, Ref, children, field, list_of};
-use crate::pg::pg_sys::{self, AttrNumber, Const, CustomScan, List, Oid, PlanRowMark, Query, TargetEntry, Var};
+use crate::pg::node::{NodeList, NodeRef, Ref, build, children, field};
+use crate::pg::pg_sys::{self, AttrNumber, CustomScan, Datum, List, Oid, PlanRowMark, Query, TargetEntry};
 use pgrx::IntoDatum;
 use serde::{Deserialize, Serialize};
 
@@ -206,7 +207,7 @@ impl RemoteQuery {
 
     /// # Safety
     /// `value` must be that of the key filter.
-    pub unsafe fn shards(&self, value: Option<pg_sys::Datum>, map: &ClusterMap) -> Shards {
+    pub unsafe fn shards(&self, value: Option<Datum>, map: &ClusterMap) -> Shards {
         let (Some(key), Some(filter)) = (DistributionKey::of(self.table), self.key_filter) else { return Shards::All };
         // SAFETY: the planner has found the filter for this table's key.
         match unsafe { key.shards(filter, value, shard_count(map, &self.group)) } {
@@ -234,25 +235,18 @@ impl RemoteQuery {
     }
 
     /// For `custom_private` and `custom_exprs`, in the current memory context.
-    pub fn encode(&self) -> [*mut List; 2] {
+    pub fn encode(&self) -> [NodeList; 2] {
         let layout = Layout {
             has_row_limit: self.row_limit.is_some(),
             key_is_array: self.key_filter.map(|filter| filter.is_array),
         };
-        let bytes = postcard::to_allocvec(&(self, layout)).ok().into_datum().unwrap_or_else(|| malformed());
-        // SAFETY: the datum is a bytea in the current memory context.
-        let bytes =
-            unsafe { Ref::of(pg_sys::makeConst(pg_sys::BYTEAOID, -1, pg_sys::InvalidOid, -1, bytes, false, false)) };
-        [list_of([bytes.node()].into_iter().chain(self.fallback.map(Ref::node))), list_of(self.expressions())]
+        let bytes = postcard::to_allocvec(&(self, layout)).unwrap_or_else(|_| malformed());
+        let bytes = build::constant(BuiltinType::Bytea.oid(), bytes);
+        [NodeList::of([bytes].into_iter().chain(self.fallback.map(Ref::node))), NodeList::of(self.expressions())]
     }
 
     fn decode(private: &[NodeRef], mut expressions: Vec<NodeRef>) -> Self {
-        let bytes = private
-            .first()
-            .and_then(|node| node.cast::<Const>())
-            .filter(|value| value.consttype == pg_sys::BYTEAOID && !value.constisnull);
-        // SAFETY: the constant is a bytea that `encode` made, so it is not toasted.
-        let bytes = bytes.map(|bytes| unsafe { pgrx::varlena_to_byte_slice(bytes.constvalue.cast_mut_ptr()) });
+        let bytes = private.first().and_then(|node| node.constant_bytes());
         let (query, layout): (Self, Layout) =
             bytes.and_then(|bytes| postcard::from_bytes(bytes).ok()).unwrap_or_else(|| malformed());
         let key_filter =
@@ -268,9 +262,8 @@ impl RemoteQuery {
     }
 
     /// As one list, for a path or a placeholder.
-    pub fn pack(&self) -> *mut List {
-        // SAFETY: both are new lists; the second may be null.
-        unsafe { crate::pg::compat::list(self.encode()) }
+    pub fn pack(&self) -> NodeList {
+        NodeList::of_lists(self.encode())
     }
 
     pub fn unpack(packed: Option<Ref<List>>) -> Self {
@@ -291,15 +284,14 @@ impl RemoteQuery {
 
 /// PostgreSQL replaces an expression that is also a scan column, such as `$1` in GROUP BY, by that column. It has no value before the query is sent.
 fn restore_expressions(node: NodeRef, columns: Ref<List>) -> NodeRef {
-    let column = node.cast::<Var>().and_then(|column| columns.member(column.varattno.into())?.cast::<TargetEntry>());
+    let column = node.as_var().and_then(|column| columns.member(column.varattno.into())?.cast::<TargetEntry>());
     column.map_or_else(|| node.map_children(&mut |child| restore_expressions(child, columns)), Ref::value)
 }
 
 pub fn executor_parameters(expression: NodeRef) -> Vec<i32> {
     let mut found = Vec::new();
     expression.walk(|node| {
-        let parameter =
-            node.cast::<pg_sys::Param>().filter(|parameter| parameter.paramkind == pg_sys::ParamKind::PARAM_EXEC);
+        let parameter = node.as_param().filter(|parameter| parameter.is_exec());
         found.extend(parameter.map(|parameter| parameter.paramid));
     });
     found

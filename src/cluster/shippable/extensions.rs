@@ -3,8 +3,9 @@
 //! A node gives the coordinator's result if it has the coordinator's value of that setting, wherever the value comes from.
 
 use crate::cluster::connection::Link;
-use crate::pg::catalog;
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::catalog::{self, Catalog};
+use crate::pg::fmgr::function::Callable;
+use crate::pg::pg_sys::Oid;
 use std::ffi::CStr;
 
 /// The extension, the function and its setting.
@@ -18,13 +19,13 @@ const KNOWN: &[(&str, &str, &CStr)] = &[
 
 /// Whether a function is one of them. If so, its setting accompanies the session's deparsed statements from now on.
 pub fn make_portable(function: Oid, name: &str) -> bool {
-    let extension = || catalog::extension_of((pg_sys::ProcedureRelationId, function));
+    let extension = || catalog::extension_of(Catalog::Function.object(function));
     let Some((.., setting)) = KNOWN.iter().find(|known| known.1 == name && extension().as_deref() == Some(known.0))
     else {
         return false;
     };
-    // SAFETY: writes to a local. It loads the function's library, which defines the setting.
-    unsafe { pg_sys::fmgr_info(function, &mut pg_sys::FmgrInfo::default()) };
+    // Loads the function's library, which defines the setting.
+    Callable::lookup(function);
     Link::always_forward(setting);
     true
 }

@@ -2,19 +2,19 @@
 
 use super::Shippability::{self, *};
 use super::{extensions, objects};
-use crate::pg::catalog::{self, Aggregate, Function};
+use crate::pg::catalog::{self, Aggregate, BuiltinType, Catalog, Function, Volatility};
 use crate::pg::node::build::orochi_function_name;
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
 use std::cell::RefCell;
 use std::collections::HashMap;
 
 const TIMES: [Oid; 6] = [
-    pg_sys::DATEOID,
-    pg_sys::TIMEOID,
-    pg_sys::TIMETZOID,
-    pg_sys::TIMESTAMPOID,
-    pg_sys::TIMESTAMPTZOID,
-    pg_sys::INTERVALOID,
+    BuiltinType::Date.oid(),
+    BuiltinType::Time.oid(),
+    BuiltinType::TimeTz.oid(),
+    BuiltinType::Timestamp.oid(),
+    BuiltinType::TimestampTz.oid(),
+    BuiltinType::Interval.oid(),
 ];
 
 /// Stable only because of enum labels, the encoding, or settings that follow the session: the time zone, date order and locale.
@@ -45,7 +45,7 @@ pub fn of_function(function: Oid) -> Shippability {
 fn classify(function: Oid) -> Shippability {
     let definition = Function::get(function);
     let is_reserved = RESERVED.contains(&definition.name.as_str()) && orochi_function_name(function).is_some();
-    if is_reserved || !objects::is_on_all_nodes((pg_sys::ProcedureRelationId, function)) {
+    if is_reserved || !objects::is_on_all_nodes(Catalog::Function.object(function)) {
         return CoordinatorOnly;
     }
     // Every aggregate is declared immutable.
@@ -53,23 +53,23 @@ fn classify(function: Oid) -> Shippability {
         let Aggregate { transition, finalize, .. } = Aggregate::get(function);
         return transition.into_iter().chain(finalize).map(of_function).fold(Portable, Ord::max);
     }
-    match catalog::volatility(function) {
+    match Volatility::of(function) {
         volatility if catalog::is_builtin(function) => of_builtin(&definition, volatility),
-        pg_sys::PROVOLATILE_IMMUTABLE => Portable,
-        pg_sys::PROVOLATILE_STABLE if extensions::make_portable(function, &definition.name) => Portable,
+        Volatility::Immutable => Portable,
+        Volatility::Stable if extensions::make_portable(function, &definition.name) => Portable,
         _ => NodeDependent,
     }
 }
 
-fn of_builtin(function: &Function, volatility: u8) -> Shippability {
+fn of_builtin(function: &Function, volatility: Volatility) -> Shippability {
     let name = function.name.as_str();
     let is_among = |names: &str| names.split(' ').any(|other| other == name);
     match volatility {
-        pg_sys::PROVOLATILE_IMMUTABLE if is_among(BY_OID) => NodeDependent,
-        pg_sys::PROVOLATILE_IMMUTABLE if is_among("float4out float8out interval_out") => Formatting,
-        pg_sys::PROVOLATILE_IMMUTABLE => Portable,
-        pg_sys::PROVOLATILE_VOLATILE if is_among(RANDOM) => Random,
-        pg_sys::PROVOLATILE_VOLATILE => CoordinatorOnly,
+        Volatility::Immutable if is_among(BY_OID) => NodeDependent,
+        Volatility::Immutable if is_among("float4out float8out interval_out") => Formatting,
+        Volatility::Immutable => Portable,
+        Volatility::Volatile if is_among(RANDOM) => Random,
+        Volatility::Volatile => CoordinatorOnly,
         _ if is_among(STORAGE) => Portable,
         _ if is_among(PORTABLE) || is_time_arithmetic(function) && !function.arguments.is_empty() && name != "age" => {
             Portable
@@ -84,5 +84,5 @@ fn of_builtin(function: &Function, volatility: u8) -> Shippability {
 /// `now()`, and casts, comparisons and sums of times.
 pub fn is_time_arithmetic(function: &Function) -> bool {
     function.arguments.iter().all(|kind| TIMES.contains(kind))
-        && (TIMES.contains(&function.result) || function.result == pg_sys::BOOLOID)
+        && (TIMES.contains(&function.result) || BuiltinType::Bool.is(function.result))
 }

@@ -5,9 +5,9 @@
 
 use super::{Shippability, functions, is_structure, of_node, types};
 use crate::cluster::deparse::operators;
-use crate::pg::catalog::{self, Function};
-use crate::pg::node::{NodeRef, child, children, items};
-use crate::pg::pg_sys::{self, Aggref, CaseExpr, CoalesceExpr, NodeTag, Param, ParamKind};
+use crate::pg::catalog::{self, Function, Volatility};
+use crate::pg::node::{NodeRef, View, child, children, items};
+use crate::pg::pg_sys::{CaseExpr, CoalesceExpr, ParamKind};
 
 /// Where the value of a Var or Param comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub enum Origin {
 
 /// The origins in a query that has not been planned and is shipped whole.
 pub fn in_whole_query(leaf: NodeRef) -> Origin {
-    match leaf.cast::<Param>().map(|parameter| parameter.paramkind) {
+    match leaf.as_param().map(|parameter| parameter.paramkind) {
         Some(ParamKind::PARAM_EXTERN) => Origin::Given,
         Some(ParamKind::PARAM_EXEC) => Origin::Unavailable,
         _ => Origin::Remote,
@@ -37,32 +37,57 @@ pub struct Hoisting<'a>(pub &'a dyn Fn(NodeRef) -> Origin);
 impl Hoisting<'_> {
     /// Whether an expression has one value for a whole execution of the shipped statement.
     pub fn is_invariant(self, node: NodeRef) -> bool {
-        !is_structure(node) && node.tag() != NodeTag::T_NamedArgExpr && !self.varies(node, false) && !node.is_volatile()
+        !is_structure(node)
+            && !matches!(node.view(), View::NamedArgExpr(_))
+            && !self.varies(node, false)
+            && !node.is_volatile()
     }
 
     /// `is_bound` says that a CASE or array cast within the expression provides the value of a CaseTestExpr.
     fn varies(self, node: NodeRef, is_bound: bool) -> bool {
-        use NodeTag::*;
-        let input = node.cast::<CaseExpr>().and_then(|case| child!(case.arg));
-        let input = input.or_else(|| node.cast::<pg_sys::ArrayCoerceExpr>().and_then(|cast| child!(cast.arg)));
-        match node.tag() {
-            T_Var | T_Param => !matches!(self.0(node), Origin::Given | Origin::Subquery),
-            T_CaseTestExpr => !is_bound,
-            T_FuncExpr if node.cast::<pg_sys::FuncExpr>().is_some_and(|call| call.funcretset) => true,
-            T_OpExpr if node.cast::<pg_sys::OpExpr>().is_some_and(|call| call.opretset) => true,
-            T_List | T_Const | T_SQLValueFunction | T_FuncExpr | T_NamedArgExpr | T_OpExpr | T_DistinctExpr
-            | T_NullIfExpr | T_ScalarArrayOpExpr | T_BoolExpr | T_RelabelType | T_CoerceViaIO | T_ArrayCoerceExpr
-            | T_CoerceToDomain | T_CaseExpr | T_CaseWhen | T_ArrayExpr | T_RowExpr | T_CoalesceExpr | T_MinMaxExpr
-            | T_NullTest | T_BooleanTest | T_FieldSelect | T_SubscriptingRef => node.any_child(&mut |child| {
-                self.varies(child, is_bound || input.is_some_and(|input| input.raw::<()>() != child.raw()))
-            }),
+        let input = match node.view() {
+            View::CaseExpr(case) => child!(case.arg),
+            View::ArrayCoerceExpr(cast) => child!(cast.arg),
+            _ => None,
+        };
+        match node.view() {
+            View::Var(_) | View::Param(_) => !matches!(self.0(node), Origin::Given | Origin::Subquery),
+            View::CaseTestExpr(_) => !is_bound,
+            View::FuncExpr(call) if call.funcretset => true,
+            View::OpExpr(call) if call.opretset => true,
+            View::List(_)
+            | View::Const(_)
+            | View::SQLValueFunction(_)
+            | View::FuncExpr(_)
+            | View::NamedArgExpr(_)
+            | View::OpExpr(_)
+            | View::DistinctExpr(_)
+            | View::NullIfExpr(_)
+            | View::ScalarArrayOpExpr(_)
+            | View::BoolExpr(_)
+            | View::RelabelType(_)
+            | View::CoerceViaIO(_)
+            | View::ArrayCoerceExpr(_)
+            | View::CoerceToDomain(_)
+            | View::CaseExpr(_)
+            | View::CaseWhen(_)
+            | View::ArrayExpr(_)
+            | View::RowExpr(_)
+            | View::CoalesceExpr(_)
+            | View::MinMaxExpr(_)
+            | View::NullTest(_)
+            | View::BooleanTest(_)
+            | View::FieldSelect(_)
+            | View::SubscriptingRef(_) => {
+                node.any_child(&mut |child| self.varies(child, is_bound || input.is_some_and(|input| !input.is(child))))
+            }
             _ => true,
         }
     }
 
     /// Whether an expression is sent as a parameter.
     pub fn is_hoisted(self, node: NodeRef) -> bool {
-        let is_leaf = |node: NodeRef| matches!(node.tag(), NodeTag::T_Var | NodeTag::T_Param);
+        let is_leaf = |node: NodeRef| matches!(node.view(), View::Var(_) | View::Param(_));
         self.is_invariant(node)
             && node.contains(&mut |part| is_leaf(part) || of_node(part) != Shippability::Portable || is_stable_call(part))
             && types::is_transferable(node.result_type())
@@ -93,7 +118,7 @@ impl Hoisting<'_> {
             };
         }
         let mut class = of_node(node);
-        let is_missing = matches!(node.tag(), NodeTag::T_Var | NodeTag::T_Param) && self.0(node) != Origin::Remote;
+        let is_missing = matches!(node.view(), View::Var(_) | View::Param(_)) && self.0(node) != Origin::Remote;
         if class == Shippability::CoordinatorOnly || is_missing || !is_accepted(node) {
             return Shippability::CoordinatorOnly;
         }
@@ -117,12 +142,10 @@ impl Hoisting<'_> {
         } else if let Some(first_present) = node.cast::<CoalesceExpr>() {
             all = children!(first_present.args);
             1
-        } else if let Some(call) = node.cast::<Aggref>().filter(|call| !call.aggfilter.is_null()) {
+        } else if let Some(call) = node.as_aggref().filter(|call| !call.aggfilter.is_null()) {
             all.extend([child!(call.aggfilter), child!(call.args), child!(call.aggdirectargs)].into_iter().flatten());
             1
-        } else if let Some(any) =
-            node.cast::<pg_sys::BoolExpr>().filter(|any| any.boolop == pg_sys::BoolExprType::OR_EXPR)
-        {
+        } else if let Some(any) = node.as_bool_expr().filter(|any| any.is_or()) {
             // `$1 = 0 OR x > 100 / $1` is a guard in practice, although SQL promises no order of evaluation.
             all = children!(any.args);
             all.iter().position(|arm| self.is_invariant(*arm)).map_or(all.len(), |guard| guard + 1)
@@ -140,9 +163,9 @@ impl Hoisting<'_> {
             catalog::is_leakproof(function)
                 || catalog::is_builtin(function) && functions::is_time_arithmetic(&Function::get(function))
         };
-        node.contains(&mut |part| match part.tag() {
-            NodeTag::T_Param => self.0(part) == Origin::Subquery,
-            NodeTag::T_CoerceToDomain => true,
+        node.contains(&mut |part| match part.view() {
+            View::Param(_) => self.0(part) == Origin::Subquery,
+            View::CoerceToDomain(_) => true,
             _ => !part.functions().into_iter().all(is_total),
         })
     }
@@ -158,5 +181,5 @@ impl Hoisting<'_> {
 }
 
 fn is_stable_call(node: NodeRef) -> bool {
-    node.functions().into_iter().any(|function| catalog::volatility(function) == pg_sys::PROVOLATILE_STABLE)
+    node.functions().into_iter().any(|function| Volatility::of(function) == Volatility::Stable)
 }

@@ -16,9 +16,10 @@ pub use functions::of_function;
 pub use objects::is_on_all_nodes;
 pub use types::is_transferable;
 
-use crate::pg::node::{NodeRef, Ref, items};
-use crate::pg::pg_sys::{self, NodeTag, Query, Var};
-use crate::pg::{catalog, compat};
+use crate::pg::catalog::{self, Catalog};
+use crate::pg::compat;
+use crate::pg::node::{NodeRef, Ref, View, items};
+use crate::pg::pg_sys::{self, NodeTag, Oid, Query};
 
 /// Ordered from the least to the most restricted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,8 +48,8 @@ pub fn has_default_output_styles() -> bool {
 
 /// Whether a node of class [`Shippability::Formatting`] converts a value to which the output styles apply.
 pub fn uses_output_styles(node: NodeRef) -> bool {
-    match node.tag() {
-        NodeTag::T_FuncExpr | NodeTag::T_OpExpr | NodeTag::T_CoerceViaIO => {
+    match node.view() {
+        View::FuncExpr(_) | View::OpExpr(_) | View::CoerceViaIO(_) => {
             operands(node).into_iter().chain([node]).any(|value| types::has_styled_text(value.result_type()))
         }
         _ => !compat::is_returning_input(node),
@@ -58,38 +59,62 @@ pub fn uses_output_styles(node: NodeRef) -> bool {
 /// The class of one node of a query, without regard to its children. Whether its tables, system columns and parameters are available on the other node is
 /// for the caller to decide.
 pub fn of_node(node: NodeRef) -> Shippability {
-    use NodeTag::*;
     use Shippability::*;
-    let own = match node.tag() {
-        T_Query if node.cast().is_some_and(has_ambiguous_keys) => return CoordinatorOnly,
+    let own = match node.view() {
+        View::Query(query) if has_ambiguous_keys(query) => return CoordinatorOnly,
         _ if is_structure(node) => return Portable,
-        T_SubPlan | T_AlternativeSubPlan | T_PlaceHolderVar | T_NextValueExpr | T_CurrentOfExpr => {
+        View::SubPlan(_)
+        | View::AlternativeSubPlan(_)
+        | View::PlaceHolderVar(_)
+        | View::NextValueExpr(_)
+        | View::CurrentOfExpr(_) => {
             return CoordinatorOnly;
         }
-        T_SQLValueFunction => NodeDependent,
-        T_Var
-            if node
-                .cast::<Var>()
-                .is_some_and(|column| i32::from(column.varattno) == pg_sys::TableOidAttributeNumber) =>
-        {
-            NodeDependent
-        }
-        T_Const if types::is_builtin_search_configuration(node) => return Portable,
-        T_Const if !types::has_literal(node) => CoordinatorOnly,
-        T_Var | T_Const | T_Param | T_Aggref | T_GroupingFunc | T_WindowFunc | T_SubscriptingRef | T_FuncExpr
-        | T_NamedArgExpr | T_OpExpr | T_DistinctExpr | T_NullIfExpr | T_ScalarArrayOpExpr | T_BoolExpr | T_SubLink
-        | T_FieldSelect | T_FieldStore | T_RelabelType | T_CoerceViaIO | T_ArrayCoerceExpr | T_CollateExpr
-        | T_CaseExpr | T_CaseTestExpr | T_ArrayExpr | T_RowExpr | T_RowCompareExpr | T_CoalesceExpr | T_MinMaxExpr
-        | T_NullTest | T_BooleanTest | T_CoerceToDomain | T_SetToDefault => Portable,
+        View::SQLValueFunction(_) => NodeDependent,
+        View::Var(column) if column.is_table_oid() => NodeDependent,
+        View::Const(_) if types::is_builtin_search_configuration(node) => return Portable,
+        View::Const(_) if !types::has_literal(node) => CoordinatorOnly,
+        View::Var(_)
+        | View::Const(_)
+        | View::Param(_)
+        | View::Aggref(_)
+        | View::GroupingFunc(_)
+        | View::WindowFunc(_)
+        | View::SubscriptingRef(_)
+        | View::FuncExpr(_)
+        | View::NamedArgExpr(_)
+        | View::OpExpr(_)
+        | View::DistinctExpr(_)
+        | View::NullIfExpr(_)
+        | View::ScalarArrayOpExpr(_)
+        | View::BoolExpr(_)
+        | View::SubLink(_)
+        | View::FieldSelect(_)
+        | View::FieldStore(_)
+        | View::RelabelType(_)
+        | View::CoerceViaIO(_)
+        | View::ArrayCoerceExpr(_)
+        | View::CollateExpr(_)
+        | View::CaseExpr(_)
+        | View::CaseTestExpr(_)
+        | View::ArrayExpr(_)
+        | View::RowExpr(_)
+        | View::RowCompareExpr(_)
+        | View::CoalesceExpr(_)
+        | View::MinMaxExpr(_)
+        | View::NullTest(_)
+        | View::BooleanTest(_)
+        | View::CoerceToDomain(_)
+        | View::SetToDefault(_) => Portable,
         // XML and SQL/JSON constructs.
         _ => return Formatting,
     };
     // Within a row or passed on as it is, an OID is harmless.
-    let inspects_oid = node.tag() != T_RowExpr && operands(node).into_iter().any(types::is_local_oid);
+    let inspects_oid = !matches!(node.view(), View::RowExpr(_)) && operands(node).into_iter().any(types::is_local_oid);
     let own = if inspects_oid { own.max(NodeDependent) } else { own };
-    let operator = node.cast::<pg_sys::OpExpr>().map(|call| (pg_sys::OperatorRelationId, call.opno));
-    let named = [(pg_sys::TypeRelationId, node.result_type()), (pg_sys::CollationRelationId, node.collation())];
-    if node.tag() != T_Var && !named.into_iter().chain(operator).all(objects::is_on_all_nodes) {
+    let operator = node.cast::<pg_sys::OpExpr>().map(|call| Catalog::Operator.object(call.opno));
+    let named = [Catalog::Type.object(node.result_type()), Catalog::Collation.object(node.collation())];
+    if node.as_var().is_none() && !named.into_iter().chain(operator).all(objects::is_on_all_nodes) {
         return CoordinatorOnly;
     }
     node.functions().into_iter().map(of_function).fold(own, Ord::max)
@@ -136,8 +161,8 @@ pub fn is_structure(node: NodeRef) -> bool {
 /// The expressions directly below a node.
 fn operands(node: NodeRef) -> Vec<NodeRef> {
     let mut found = Vec::new();
-    node.for_each_child(|child| match child.tag() {
-        NodeTag::T_Query => {}
+    node.for_each_child(|child| match child.view() {
+        View::Query(_) => {}
         _ if is_structure(child) => found.extend(operands(child)),
         _ => found.push(child),
     });
@@ -146,11 +171,12 @@ fn operands(node: NodeRef) -> Vec<NodeRef> {
 
 /// Whether parsing a planned expression's text gives this node the collations that it has. The planner removes COLLATE clauses.
 pub fn keeps_collation(node: NodeRef) -> bool {
-    use NodeTag::*;
-    if is_structure(node) || matches!(node.tag(), T_Var | T_Const | T_CaseTestExpr | T_FieldSelect) {
+    if is_structure(node)
+        || matches!(node.view(), View::Var(_) | View::Const(_) | View::CaseTestExpr(_) | View::FieldSelect(_))
+    {
         return true;
     }
-    let (none, default) = (pg_sys::InvalidOid, pg_sys::DEFAULT_COLLATION_OID);
+    let (none, default) = (Oid::INVALID, pg_sys::DEFAULT_COLLATION_OID);
     let mut inputs: Vec<_> =
         operands(node).into_iter().map(NodeRef::collation).filter(|found| *found != none).collect();
     // The default collation yields to any other.

@@ -4,8 +4,7 @@
 //! node has.
 
 use crate::cluster::definition::Distribution;
-use crate::pg::catalog::{self, Object};
-use crate::pg::pg_sys;
+use crate::pg::catalog::{self, Catalog, Object, RelKind};
 
 pub fn is_on_all_nodes(object: Object) -> bool {
     if catalog::is_builtin(object.1) {
@@ -15,19 +14,16 @@ pub fn is_on_all_nodes(object: Object) -> bool {
     while let Some(&(class, oid)) = found.get(next) {
         next += 1;
         let dependencies = catalog::dependencies((class, oid));
-        if dependencies.iter().any(|(class, _)| *class == pg_sys::ExtensionRelationId) {
+        if dependencies.iter().any(|(class, _)| Catalog::Extension.is(*class)) {
             continue;
         }
-        match class {
-            pg_sys::NamespaceRelationId if !catalog::is_temporary_schema(oid) => continue,
-            pg_sys::RelationRelationId if Distribution::of(oid).is_some() => continue,
-            pg_sys::RelationRelationId if catalog::relation_kind(oid) == pg_sys::RELKIND_COMPOSITE_TYPE => {}
-            pg_sys::TypeRelationId
-            | pg_sys::ProcedureRelationId
-            | pg_sys::OperatorRelationId
-            | pg_sys::CollationRelationId => {}
+        match Catalog::of(class) {
+            Some(Catalog::Schema) if !catalog::is_temporary_schema(oid) => continue,
+            Some(Catalog::Relation) if Distribution::of(oid).is_some() => continue,
+            Some(Catalog::Relation) if RelKind::of(oid) == RelKind::COMPOSITE_TYPE => {}
+            Some(Catalog::Type | Catalog::Function | Catalog::Operator | Catalog::Collation) => {}
             // Created by initdb, as PL/pgSQL and the stemming configurations are.
-            _ if oid.to_u32() < pg_sys::FirstNormalObjectId => continue,
+            _ if !catalog::is_user_defined(oid) => continue,
             _ => return false,
         }
         for dependency in dependencies {

@@ -1,28 +1,30 @@
 //! Which values can be sent between nodes as text.
 
 use super::objects;
+use crate::pg::OidExt;
+use crate::pg::catalog::{self, BuiltinType, Catalog, TypeKind};
 use crate::pg::node::NodeRef;
-use crate::pg::pg_sys::{self, Const, Oid};
-use crate::pg::{OidExt, catalog};
+use crate::pg::pg_sys::Oid;
 
 /// Whether every node has the type and reads its text as the same value. The text of `money` depends on `lc_monetary`, which can change after planning.
 pub fn is_transferable(kind: Oid) -> bool {
-    catalog::type_kind(kind) != pg_sys::TYPTYPE_PSEUDO
-        && !catalog::type_contains(kind, &[pg_sys::MONEYOID])
-        && objects::is_on_all_nodes((pg_sys::TypeRelationId, kind))
+    TypeKind::of(kind) != TypeKind::Pseudo
+        && !catalog::type_contains(kind, &[BuiltinType::Money.oid()])
+        && objects::is_on_all_nodes(Catalog::Type.object(kind))
 }
 
 /// Whether a constant can be written in SQL.
 pub fn has_literal(node: NodeRef) -> bool {
-    node.cast::<Const>().is_some_and(|value| {
-        value.constisnull || value.consttype == pg_sys::UNKNOWNOID || is_transferable(value.consttype)
+    node.as_const().is_some_and(|value| {
+        value.constisnull || BuiltinType::Unknown.is(value.consttype) || is_transferable(value.consttype)
     })
 }
 
 /// As in `to_tsvector('english', body)`.
 pub fn is_builtin_search_configuration(node: NodeRef) -> bool {
-    node.cast::<Const>().is_some_and(|value| {
-        value.consttype == pg_sys::REGCONFIGOID && (value.constvalue.value() as u32) < pg_sys::FirstNormalObjectId
+    node.as_const().is_some_and(|value| {
+        BuiltinType::Regconfig.is(value.consttype)
+            && !catalog::is_user_defined((value.constvalue.value() as u32).into())
     })
 }
 
@@ -33,16 +35,11 @@ pub fn is_local_oid(node: NodeRef) -> bool {
 
 /// Whether the text of a type may depend on DateStyle, IntervalStyle or `extra_float_digits`.
 pub fn has_styled_text(kind: Oid) -> bool {
-    use pg_sys::{
-        BOOLOID, BPCHAROID, INT2OID, INT4OID, INT8OID, JSONBOID, JSONOID, NUMERICOID, TEXTOID, UNKNOWNOID, UUIDOID,
-        VARCHAROID,
-    };
-    let plain = [
-        BOOLOID, BPCHAROID, INT2OID, INT4OID, INT8OID, JSONBOID, JSONOID, NUMERICOID, TEXTOID, UNKNOWNOID, UUIDOID,
-        VARCHAROID,
-    ];
+    use BuiltinType::*;
+    let plain =
+        [Bool, Bpchar, Int2, Int4, Int8, Jsonb, Json, Numeric, Text, Unknown, Uuid, Varchar].map(BuiltinType::oid);
     catalog::any_type_within(kind, &|part| {
-        [pg_sys::TYPTYPE_BASE, pg_sys::TYPTYPE_PSEUDO].contains(&catalog::type_kind(part))
+        [TypeKind::Base, TypeKind::Pseudo].contains(&TypeKind::of(part))
             && catalog::element_type(part).is_invalid()
             && !plain.contains(&part)
     })

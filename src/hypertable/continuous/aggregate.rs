@@ -1,10 +1,10 @@
 //! Finds the parts of a continuous aggregate. Its view names them in a call of `continuous_rows`, so they survive renames and dumps.
 
 use super::shape::Shape;
-use crate::pg::catalog::{self, Function, relations};
+use crate::pg::catalog::{self, BuiltinType, Catalog, Function, RelKind, relations};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{NodeRef, children};
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::{LockMode, OidExt, OpenRel, server};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -33,7 +33,7 @@ thread_local! {
     static INVALIDATIONS: Cell<u64> = const { Cell::new(0) };
 }
 
-extern "C-unwind" fn on_invalidation(_argument: pg_sys::Datum, relation: Oid) {
+extern "C-unwind" fn on_invalidation(_argument: Datum, relation: Oid) {
     INVALIDATIONS.set(INVALIDATIONS.get() + 1);
     if relation.is_invalid() || CACHE.with_borrow(|cache| cache.contains_key(&relation.to_u32())) {
         IS_OUTDATED.set(true);
@@ -42,8 +42,8 @@ extern "C-unwind" fn on_invalidation(_argument: pg_sys::Datum, relation: Oid) {
 
 /// Invalid before ALTER EXTENSION UPDATE.
 pub fn scan_function() -> Oid {
-    use pg_sys::{ANYELEMENTOID, INT8MULTIRANGEOID, REGCLASSOID, UUIDOID};
-    let arguments = [ANYELEMENTOID, REGCLASSOID, REGCLASSOID, REGCLASSOID, UUIDOID, INT8MULTIRANGEOID];
+    use BuiltinType::{AnyElement, Int8Multirange, Regclass, Uuid};
+    let arguments = [AnyElement, Regclass, Regclass, Regclass, Uuid, Int8Multirange].map(BuiltinType::oid);
     Function::find(c"orochi_internal", c"continuous_rows", &arguments)
 }
 
@@ -75,9 +75,7 @@ impl Aggregate {
     }
 
     pub fn of_view(view: Oid) -> Option<Rc<Self>> {
-        (catalog::relation_kind(view) == pg_sys::RELKIND_VIEW)
-            .then(|| Self::of_part(view))?
-            .filter(|found| found.view == view)
+        (RelKind::of(view) == RelKind::VIEW).then(|| Self::of_part(view))?.filter(|found| found.view == view)
     }
 
     /// Locks the view of an aggregate that the current user owns.
@@ -88,7 +86,7 @@ impl Aggregate {
     }
 
     pub fn all() -> Vec<Rc<Self>> {
-        relations::views_using((pg_sys::ProcedureRelationId, scan_function()))
+        relations::views_using(Catalog::Function.object(scan_function()))
             .into_iter()
             .filter_map(Self::of_view)
             .collect()
@@ -96,8 +94,8 @@ impl Aggregate {
 
     fn load(part: Oid) -> Option<Self> {
         let function = scan_function();
-        let callers = relations::views_using((pg_sys::ProcedureRelationId, function));
-        let views = relations::views_using((pg_sys::RelationRelationId, part));
+        let callers = relations::views_using(Catalog::Function.object(function));
+        let views = relations::views_using(Catalog::Relation.object(part));
         let mut found =
             views.into_iter().filter(|view| callers.contains(view)).filter_map(|view| Self::parse(view, function));
         found.find(|found| found.parts().contains(&part))
@@ -106,12 +104,12 @@ impl Aggregate {
     fn parse(view: Oid, function: Oid) -> Option<Self> {
         let mut call = None;
         relations::view_query(view)?.node().contains(&mut |node| {
-            call = node.cast::<pg_sys::FuncExpr>().filter(|call| call.funcid == function);
+            call = node.as_func().filter(|call| call.funcid == function);
             call.is_some()
         });
         let call = call?;
         let [row, definition, state, log, _token, stale] = children!(call.args)[..] else { return None };
-        let relation = |node: NodeRef| Some(Oid::from(node.cast::<pg_sys::Const>()?.constvalue.value() as u32));
+        let relation = |node: NodeRef| Some(Oid::from(node.as_const()?.constvalue.value() as u32));
         let owner = |relation| relations::class(relation).map(|class| class.relowner);
         let found = Self {
             view,
@@ -120,7 +118,7 @@ impl Aggregate {
             state: relation(state)?,
             log: relation(log)?,
             owner: owner(view)?,
-            materialized_only: stale.cast::<pg_sys::Const>().is_some(),
+            materialized_only: stale.as_const().is_some(),
             shape: OnceCell::new(),
         };
         found.parts().into_iter().all(|part| owner(part) == Some(found.owner)).then_some(found)

@@ -2,60 +2,35 @@
 
 use crate::hypertable::key::Kind;
 use crate::hypertable::span::Span;
+use crate::pg::executor::unary_expression::UnaryExpression;
 use crate::pg::node::NodeRef;
-use crate::pg::{memory, pg_sys};
+use crate::pg::server::backend;
 
 pub struct Buckets {
     pub kind: Kind,
-    memory: pg_sys::MemoryContext,
-    expression: *mut pg_sys::ExprState,
-    context: *mut pg_sys::ExprContext,
+    expression: UnaryExpression,
 }
 
 fn with_parameter(node: NodeRef) -> NodeRef {
     if super::shape::time_column(node).is_none() {
         return node.map_children(&mut with_parameter);
     }
-    let (xpr, paramkind) = (pg_sys::Expr { type_: pg_sys::NodeTag::T_Param }, pg_sys::ParamKind::PARAM_EXEC);
-    // SAFETY: the tag is set, and a parameter has no children.
-    unsafe {
-        NodeRef::alloc(pg_sys::Param {
-            xpr,
-            paramkind,
-            paramtype: node.result_type(),
-            paramtypmod: -1,
-            ..Default::default()
-        })
-    }
+    UnaryExpression::argument(node.result_type())
 }
 
 impl Buckets {
     /// The only time expression in `call`, and its result, are of this kind, which is passed by value.
     pub fn new(call: NodeRef, kind: Kind) -> Self {
-        // SAFETY: everything is allocated in a new context, which outlives its parent only once nothing can fail.
-        unsafe {
-            let memory = memory::new_context(pg_sys::CurrentMemoryContext, c"continuous aggregate buckets");
-            let previous = pg_sys::MemoryContextSwitchTo(memory);
-            let planned = pg_sys::expression_planner(with_parameter(call.copy()).raw());
-            let expression = pg_sys::ExecInitExpr(planned, std::ptr::null_mut());
-            let context = pg_sys::CreateStandaloneExprContext();
-            (*context).ecxt_param_exec_vals = pg_sys::palloc0(size_of::<pg_sys::ParamExecData>()).cast();
-            pg_sys::MemoryContextSwitchTo(previous);
-            pg_sys::MemoryContextSetParent(memory, pg_sys::TopMemoryContext);
-            Self { kind, memory, expression, context }
+        Self {
+            kind,
+            expression: UnaryExpression::compile(c"continuous aggregate buckets", || with_parameter(call.copy())),
         }
     }
 
     /// `None` if an argument of the call is NULL.
     pub fn evaluate(&self, tick: i64) -> Option<i64> {
-        let mut is_null = false;
-        // SAFETY: the context has the expression's one parameter, and a tick is the datum of its type.
-        unsafe {
-            pg_sys::MemoryContextReset((*self.context).ecxt_per_tuple_memory);
-            (*(*self.context).ecxt_param_exec_vals).value = tick.into();
-            let bucket = pg_sys::ExecEvalExprSwitchContext(self.expression, self.context, &mut is_null);
-            (!is_null).then(|| self.kind.tick(bucket))
-        }
+        // SAFETY: the argument and the result are of this kind, which is passed by value, so a tick is its datum.
+        unsafe { self.expression.evaluate(tick.into()).map(|bucket| self.kind.tick(bucket)) }
     }
 
     /// The first tick of a tick's bucket. Ticks at or beyond the type's limits are unbounded.
@@ -117,14 +92,6 @@ impl Buckets {
     pub fn open(&self) -> Option<i64> {
         const DAY: i64 = 86_400_000_000;
         let (ticks_per_day, _) = self.kind.unit().days()?;
-        // SAFETY: reads the clock.
-        Some(self.floor(unsafe { pg_sys::GetCurrentTimestamp() } / (DAY / ticks_per_day)))
-    }
-}
-
-impl Drop for Buckets {
-    fn drop(&mut self) {
-        // SAFETY: the context belongs to this value alone.
-        unsafe { pg_sys::MemoryContextDelete(self.memory) }
+        Some(self.floor(backend::clock_timestamp() / (DAY / ticks_per_day)))
     }
 }

@@ -6,11 +6,11 @@ use super::sealed::Protection;
 use super::{state, triggers};
 use crate::hypertable::key::Kind;
 use crate::hypertable::span::Span;
-use crate::pg::error::error_fields;
-use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::fmgr::frame::Frame;
 use crate::pg::node::{NodeRef, children};
 use crate::pg::pg_sys::{self, Datum, FunctionCallInfo, Oid};
+use crate::pg::statement::trigger_call::TriggerCall;
 use crate::pg::storage::locks::Lock;
 use crate::pg::{LockMode, OidExt, partition};
 use pgrx::datum::DatumWithOid;
@@ -116,11 +116,8 @@ impl Capture {
 
 /// Whether the table argument is `OLD.tableoid` or `NEW.tableoid` in a WHEN condition, which no query can imitate.
 fn is_trigger_condition(call: NodeRef) -> bool {
-    let table = call.cast::<pg_sys::FuncExpr>().and_then(|call| children!(call.args).get(TABLE)?.cast::<pg_sys::Var>());
-    table.is_some_and(|table| {
-        [pg_sys::INNER_VAR, pg_sys::OUTER_VAR].contains(&table.varno)
-            && i32::from(table.varattno) == pg_sys::TableOidAttributeNumber
-    })
+    let table = call.as_func().and_then(|call| children!(call.args).get(TABLE)?.as_var());
+    table.is_some_and(|table| [pg_sys::INNER_VAR, pg_sys::OUTER_VAR].contains(&table.varno) && table.is_table_oid())
 }
 
 #[pg_guard]
@@ -179,9 +176,7 @@ pub fn invalidate_table(table: Oid, times: &Ranges) {
 /// The trigger function, which only TRUNCATE reaches.
 #[pg_extern(sql = false)]
 fn invalidate_aggregates(info: FunctionCallInfo) {
-    // SAFETY: the context of a trigger call describes an open table.
-    let table = unsafe {
-        pgrx::called_as_trigger(info).then(|| (*(*(*info).context.cast::<pg_sys::TriggerData>()).tg_relation).rd_id)
-    };
+    // SAFETY: `info` is the frame of this call, which the result does not outlive.
+    let table = unsafe { TriggerCall::new(info) }.map(|call| call.table().oid());
     invalidate_table(table.ok_or_else(|| misuse("invalidate_aggregates")).or_raise(), &Span::ALL.into());
 }

@@ -13,8 +13,9 @@ use crate::hypertable::plan_notes::{self, Note};
 use crate::hypertable::span::Span;
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::error::{OrochiError, error_fields};
-use crate::pg::node::{Planner, Ref, items};
-use crate::pg::pg_sys::{self, Oid, PlannedStmt, QueryDesc};
+use crate::pg::node::{Planner, Ref};
+use crate::pg::pg_sys::{Oid, PlannedStmt, QueryDesc};
+use crate::pg::storage::locks;
 use crate::pg::transaction::query_snapshot;
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::{LockMode, OpenRel, partition};
@@ -24,8 +25,7 @@ use pgrx::{PgSqlErrorCode, pg_guard};
 pub fn record(root: Planner, aggregate: &Aggregate, buckets: Span) {
     let halves = [buckets.first, buckets.last].into_iter().flat_map(|tick| [(tick >> 32) as u32, tick as u32]);
     for value in std::iter::once(aggregate.storage.to_u32()).chain(halves) {
-        // SAFETY: only the running planner refers to its list.
-        unsafe { plan_notes::append(&mut (*root.glob).invalItems, Note::AggregateRead, value) };
+        plan_notes::record(root, Note::AggregateRead, value);
     }
 }
 
@@ -41,8 +41,7 @@ fn lock_chunks(table: Oid, times: &Ranges) -> Vec<Oid> {
         });
     }
     for chunk in &chunks {
-        // SAFETY: takes any OID, and reads the invalidations of the transaction that it has waited for.
-        unsafe { pg_sys::LockRelationOid(*chunk, LockMode::AccessShare.raw()) };
+        locks::lock_relation(*chunk, LockMode::AccessShare);
     }
     chunks
 }
@@ -92,7 +91,7 @@ pub fn check(aggregate: &Aggregate, plan: Ref<PlannedStmt>, snapshot: Snap) -> R
     if snapshot::isolation() != Isolation::Statement {
         return Ok(());
     }
-    let mut tables = items!(plan.rtable, RangeTblEntry).map(|entry| entry.relid);
+    let mut tables = plan.entries().map(|entry| entry.relid);
     let Some(chunk) = tables.find(|table| relations::is_rewritten_since(*table, snapshot)) else { return Ok(()) };
     Err(OrochiError::NotDone {
         what: format!("could not read continuous aggregate {}", aggregate.name()),

@@ -6,14 +6,17 @@ use crate::hypertable::key::Kind;
 use crate::hypertable::span::Span;
 use crate::pg::catalog::relations::sql_name;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::executor::staged_statement::StagedStatement;
 use crate::pg::fmgr::frame::Given;
 use crate::pg::memory::ScratchContext;
-use crate::pg::node::{self, NodeRef, Ref, field, items};
-use crate::pg::pg_sys::{self, Query};
+use crate::pg::node::build::Strategy;
+use crate::pg::node::{Ref, child, construct, field, set};
+use crate::pg::pg_sys::{self, AttrNumber, Oid, Query};
 use crate::pg::transaction::snapshot::Snap;
-use crate::pg::{LockMode, OpenRel, compat};
+use crate::pg::transaction::snapshot_guards::ActiveSnapshot;
+use crate::pg::{LockMode, OpenRel};
+use Strategy::{Greater, GreaterEqual, Less, LessEqual};
 use std::ffi::CString;
-use std::ptr::null_mut;
 
 const ALIAS: &str = "definition";
 
@@ -23,57 +26,42 @@ pub fn from_item(aggregate: &Aggregate) -> String {
 }
 
 /// The operators and ticks that select a span. Ends beyond the type's limits select its infinities.
-fn bounds(kind: Kind, span: Span) -> impl Iterator<Item = (&'static str, i64)> {
+fn bounds(kind: Kind, span: Span) -> impl Iterator<Item = (Strategy, i64)> {
     let limits = kind.limits();
     if kind == Kind::Uuid {
         // A tick has many UUIDs, so both bounds are the first UUID of a tick.
         let after = |time| (kind.from(Kind::TimestampTz, time) + 1).max(limits.first);
         let (first, end) = (after(span.first.saturating_sub(1)), after(span.last));
-        let lower = if limits.has(first) { (">=", first) } else { ("<", limits.first) };
-        return [Some(lower), limits.has(end).then_some(("<", end))].into_iter().flatten();
+        let lower = if limits.has(first) { (GreaterEqual, first) } else { (Less, limits.first) };
+        return [Some(lower), limits.has(end).then_some((Less, end))].into_iter().flatten();
     }
-    let lower = if span.first > limits.last { (">", limits.last) } else { (">=", span.first.max(limits.first)) };
-    let upper = if span.last < limits.first { ("<", limits.first) } else { ("<=", span.last.min(limits.last)) };
+    let lower =
+        if span.first > limits.last { (Greater, limits.last) } else { (GreaterEqual, span.first.max(limits.first)) };
+    let upper = if span.last < limits.first { (Less, limits.first) } else { (LessEqual, span.last.min(limits.last)) };
     [(span.first > i64::MIN).then_some(lower), (span.last < i64::MAX).then_some(upper)].into_iter().flatten()
 }
 
 /// An SQL condition that selects a span by a column of a table.
-pub fn condition(aggregate: &Aggregate, table: pg_sys::Oid, column: pg_sys::AttrNumber, span: Span) -> String {
+pub fn condition(aggregate: &Aggregate, table: Oid, column: AttrNumber, span: Span) -> String {
     let (column, shape) = (OpenRel::table(table, LockMode::AccessShare).rel().sql_column(column), aggregate.shape());
     let kind = if table == shape.hypertable { shape.hypertable_kind } else { shape.buckets.kind };
-    bounds(kind, span)
-        .fold("true".into(), |all, (operator, tick)| format!("{all} AND {column} {operator} {}", kind.literal(tick)))
+    bounds(kind, span).fold("true".into(), |all, (operator, tick)| {
+        format!("{all} AND {column} {} {}", operator.symbol(), kind.literal(tick))
+    })
 }
 
 fn restrict(aggregate: &Aggregate, statement: Ref<Query>, span: Span) -> Option<()> {
-    let entry = statement
-        .levels()
-        .into_iter()
-        .find_map(|level| items!(level.rtable, RangeTblEntry).find(|entry| entry.name() == ALIAS))?;
+    let entry = statement.levels().into_iter().find_map(|level| level.entries().find(|entry| entry.name() == ALIAS))?;
     let definition = field!(entry.subquery)?;
     let (from, time) = (field!(definition.jointree)?, aggregate.shape().time);
     let time_kind = Kind::of(time.vartype)?;
     for (operator, tick) in bounds(time_kind, span) {
-        let (name, kind) = (CString::new(operator).ok()?, time.vartype);
-        // SAFETY: the query is this statement's copy of the one that `time` comes from, and the datum has its type.
-        unsafe {
-            let operator =
-                pg_sys::OpernameGetOprid(compat::list([pg_sys::makeString(name.as_ptr().cast_mut())]), kind, kind);
-            let column =
-                NodeRef::new(pg_sys::makeVar(time.varno, time.varattno, kind, time.vartypmod, pg_sys::InvalidOid, 0))?;
-            let value = NodeRef::new(pg_sys::makeConst(
-                kind,
-                -1,
-                pg_sys::InvalidOid,
-                pg_sys::get_typlen(kind).into(),
-                time_kind.datum(tick)?,
-                false,
-                pg_sys::get_typbyval(kind),
-            ))?;
-            let comparison = node::comparison(operator, pg_sys::InvalidOid, [column, value]);
-            pg_sys::set_opfuncid(comparison.raw());
-            (*from.raw()).quals = pg_sys::make_and_qual(from.quals, comparison.raw());
-        }
+        let column = construct::var(time.varno, time.varattno, time.vartype, time.vartypmod, Oid::INVALID);
+        // SAFETY: `time_kind` is the kind of this type, and allocates a UUID in the same context as the node.
+        let value = unsafe { construct::datum_constant(time.vartype, -1, Oid::INVALID, Some(time_kind.datum(tick)?)) };
+        let comparison = operator.apply(column.node(), value).as_op()?;
+        set!(comparison, opfuncid = comparison.function());
+        set!(from, quals = construct::and(child!(from.quals).into_iter().chain([comparison.node()])));
     }
     Some(())
 }
@@ -90,64 +78,14 @@ pub fn execute(
 ) -> u64 {
     let _scratch = ScratchContext::enter();
     let text = CString::new(statement).unwrap_or_default();
-    let types: Vec<_> = parameters.iter().map(|parameter| parameter.r#type).collect();
-    // SAFETY: the text is one statement and outlives its execution, and the list has room for all parameters. An abort ends the executor.
-    unsafe {
-        let values = pg_sys::makeParamList(types.len() as i32);
-        for (index, Given { value, r#type }) in parameters.iter().copied().enumerate() {
-            let (isnull, value, pflags) = (value.is_none(), value.unwrap_or(0.into()), pg_sys::PARAM_FLAG_CONST as u16);
-            (*values).params.as_mut_ptr().add(index).write(pg_sys::ParamExternData {
-                value,
-                isnull,
-                pflags,
-                ptype: r#type,
-            });
-        }
-        let raw = pg_sys::list_nth(pg_sys::pg_parse_query(text.as_ptr()), 0).cast();
-        let queries = pg_sys::pg_analyze_and_rewrite_fixedparams(
-            raw,
-            text.as_ptr(),
-            types.as_ptr(),
-            types.len() as i32,
-            null_mut(),
-        );
-        let query = match NodeRef::members(queries)[..] {
-            [query] => query.cast::<Query>().filter(|query| restrict(aggregate, *query, span).is_some()),
-            _ => None,
-        };
-        let altered = || OrochiError::WrongObject {
-            what: format!("an internal relation of continuous aggregate {} has an unexpected rule", aggregate.name()),
-        };
-        let plan = pg_sys::pg_plan_query(
-            query.ok_or_else(altered).or_raise().raw(),
-            text.as_ptr(),
-            pg_sys::CURSOR_OPT_PARALLEL_OK as i32,
-            values,
-        );
-        pg_sys::PushActiveSnapshot(if receiver.is_some() {
-            pg_sys::GetActiveSnapshot()
-        } else {
-            pg_sys::GetTransactionSnapshot()
-        });
-        chunk_locks::check(aggregate, Ref::of(plan), Snap::new(pg_sys::GetActiveSnapshot())).or_raise();
-        let destination = receiver.map_or(pg_sys::None_Receiver, Ref::raw);
-        let query = pg_sys::CreateQueryDesc(
-            plan,
-            text.as_ptr(),
-            pg_sys::GetActiveSnapshot(),
-            null_mut(),
-            destination,
-            values,
-            null_mut(),
-            0,
-        );
-        pg_sys::ExecutorStart(query, 0);
-        compat::run_executor(query);
-        let rows = (*(*query).estate).es_processed;
-        pg_sys::ExecutorFinish(query);
-        pg_sys::ExecutorEnd(query);
-        pg_sys::FreeQueryDesc(query);
-        pg_sys::PopActiveSnapshot();
-        rows
-    }
+    // SAFETY: the parameters are arguments of the running function call, with the types that it reports.
+    let statement = unsafe { StagedStatement::new(&text, parameters) };
+    let query = statement.rewrite().filter(|query| restrict(aggregate, *query, span).is_some());
+    let altered = || OrochiError::WrongObject {
+        what: format!("an internal relation of continuous aggregate {} has an unexpected rule", aggregate.name()),
+    };
+    let plan = statement.plan(query.ok_or_else(altered).or_raise());
+    let snapshot = receiver.and_then(|_| Snap::active()).map_or_else(ActiveSnapshot::transaction, ActiveSnapshot::push);
+    chunk_locks::check(aggregate, plan, snapshot.snap()).or_raise();
+    statement.run(plan, &snapshot, receiver)
 }

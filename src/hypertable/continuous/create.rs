@@ -1,7 +1,7 @@
 //! Creates and redefines the relations of an aggregate. Everything is SQL run by the user, so privileges and DDL propagation apply.
 
 use super::aggregate::Aggregate;
-use super::options::{Options, text};
+use super::options::Options;
 use super::shape::{self, Shape};
 use super::{distribute, fetch, refresh, run, state, table_ddl, triggers, validate};
 use crate::cluster::definition::Distribution;
@@ -57,9 +57,7 @@ pub struct NewAggregate<'a> {
 
 /// Runs a CREATE VIEW under the user's `search_path`, by which JOIN USING and similar constructs find their operators.
 fn define(command: &str, query: Ref<Query>) {
-    // SAFETY: deparses a copy of an analyzed query into a terminated string.
-    let deparse = || unsafe { text(pg_sys::pg_get_querydef(query.copy().raw(), false)) };
-    server::with_portable_text(|| run(&format!("{command} AS {}", deparse()), &[]));
+    server::with_portable_text(|| run(&format!("{command} AS {}", query.copy().definition()), &[]));
 }
 
 fn oid_of(name: &str) -> Oid {

@@ -10,7 +10,7 @@ use crate::cluster::definition::Distribution;
 use crate::partitioning::parts::Conversion;
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::partition::HashKey;
-use crate::pg::pg_sys::{self, AttrNumber, Oid};
+use crate::pg::pg_sys::{AttrNumber, Oid};
 use crate::pg::server::{self, owner_code};
 use crate::pg::{LockMode, OpenRel};
 
@@ -23,9 +23,7 @@ pub fn key(table: Oid) -> Option<AttrNumber> {
 fn key_output(aggregate: &Aggregate) -> Option<AttrNumber> {
     let (shape, query) = (aggregate.shape(), relations::view_query(aggregate.definition)?);
     let wanted = (shape.time.varno, shape.parent.as_deref().map_or_else(|| key(shape.hypertable), key_output)?);
-    let is_key = |node| {
-        resolve(query, node).cast::<pg_sys::Var>().is_some_and(|column| (column.varno, column.varattno) == wanted)
-    };
+    let is_key = |node| resolve(query, node).as_var().is_some_and(|column| (column.varno, column.varattno) == wanted);
     query.outputs().find(|output| is_key(output.value())).map(|output| output.resno)
 }
 

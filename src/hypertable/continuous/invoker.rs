@@ -3,7 +3,7 @@
 use super::aggregate::Aggregate;
 use super::unsupported;
 use crate::pg::catalog::{self, relations};
-use crate::pg::node::parse_tree::{relation, string};
+use crate::pg::node::parse_tree::{Utility, relation, string};
 use crate::pg::node::{NodeRef, Ref, children, field, items};
 use crate::pg::{LockMode, OpenRel, pg_sys};
 
@@ -23,14 +23,16 @@ fn enables_it(option: Ref<pg_sys::DefElem>) -> bool {
 
 /// Checks ALTER VIEW and CREATE OR REPLACE VIEW.
 pub fn check_statement(statement: NodeRef) -> Option<()> {
-    let (name, options): (_, Vec<_>) = match statement.cast::<pg_sys::ViewStmt>() {
-        Some(view) => (field!(view.view).filter(|_| view.replace), items!(view.options, DefElem).collect()),
-        None => {
-            let alter = statement.cast::<pg_sys::AlterTableStmt>()?;
+    let (name, options): (_, Vec<_>) = match statement.utility() {
+        Utility::CreateView(view) => {
+            (field!(view.view).filter(|_| view.replace), items!(view.options, DefElem).collect())
+        }
+        Utility::AlterTable(alter) => {
             let sets =
                 items!(alter.cmds, AlterTableCmd).filter(|it| it.subtype == pg_sys::AlterTableType::AT_SetRelOptions);
             (field!(alter.relation), sets.flat_map(|command| items!(command.def, DefElem)).collect())
         }
+        _ => return None,
     };
     let aggregate = Aggregate::of_part(relation(name.filter(|_| !options.is_empty()))?)?;
     options.into_iter().any(enables_it).then(|| refuse(&aggregate))

@@ -5,6 +5,7 @@ use super::{create, run, state};
 use crate::hypertable::span::Span;
 use crate::pg::error::OrochiError;
 use crate::pg::node::Ref;
+use crate::pg::node::parse_tree::string;
 use crate::pg::pg_sys::{self, DefElem};
 use std::ffi::{CStr, c_char};
 
@@ -31,8 +32,10 @@ pub unsafe fn text(string: *const c_char) -> String {
 
 /// An option's name, and whether it has one of our prefixes.
 pub fn name(option: Ref<DefElem>) -> (String, bool) {
-    // SAFETY: both are strings of a parse tree.
-    unsafe { (text(option.defname), PREFIXES.contains(&text(option.defnamespace).as_str())) }
+    (
+        string!(option.defname).unwrap_or_default(),
+        string!(option.defnamespace).is_some_and(|prefix| PREFIXES.contains(&prefix.as_str())),
+    )
 }
 
 impl Options {

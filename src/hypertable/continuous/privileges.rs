@@ -4,7 +4,7 @@
 
 use super::aggregate::Aggregate;
 use super::parse_tree::{range_var, relation};
-use crate::pg::node::{self, NodeRef, Ref, children, items};
+use crate::pg::node::{NodeRef, Ref, children, copy_with, items};
 use crate::pg::pg_sys::{self, GrantStmt, Oid};
 use crate::pg::server;
 
@@ -17,7 +17,7 @@ pub fn revoked_roles(statement: Ref<GrantStmt>) -> Vec<Oid> {
         return Vec::new();
     }
     let oid = |role: Ref<pg_sys::RoleSpec>| match role.roletype {
-        pg_sys::RoleSpecType::ROLESPEC_PUBLIC => pg_sys::InvalidOid,
+        pg_sys::RoleSpecType::ROLESPEC_PUBLIC => Oid::INVALID,
         // SAFETY: looks up a well-formed role, and raises the statement's own error if it is missing.
         _ => unsafe { pg_sys::get_rolespec_oid(role.raw(), false) },
     };
@@ -53,9 +53,5 @@ pub fn include_parts(statement: Ref<GrantStmt>) -> Option<NodeRef> {
         .filter_map(range_var)
         .map(Ref::node)
         .collect();
-    (!parts.is_empty()).then(|| {
-        let objects = node::list_of(children!(statement.objects).into_iter().chain(parts));
-        // SAFETY: the copy keeps the tag and the other children of a well-formed statement.
-        unsafe { NodeRef::alloc(GrantStmt { objects, ..*statement }) }
-    })
+    (!parts.is_empty()).then(|| copy_with!(statement, objects = [children!(statement.objects), parts].concat()).node())
 }

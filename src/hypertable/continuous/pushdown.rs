@@ -7,9 +7,10 @@ use super::aggregate::Aggregate;
 use super::chunk_locks;
 use crate::hypertable::key::Kind;
 use crate::hypertable::span::Span;
-use crate::pg::catalog;
+use crate::pg::catalog::{self, operators, types};
 use crate::pg::fmgr::frame::{Frame, Given};
-use crate::pg::node::{self, NodeRef, Planner, Ref, child, children, field, items};
+use crate::pg::node::build::Strategy;
+use crate::pg::node::{self, NodeRef, Planner, Ref, View, child, children, field, items, nodes, set};
 use crate::pg::pg_sys::{self, AttrNumber, FuncExpr, Oid};
 use pgrx::pg_extern;
 
@@ -25,11 +26,6 @@ pub struct Filter {
     pub value: Given,
 }
 
-fn btree_family(kind: Oid) -> Oid {
-    // SAFETY: entries of the type cache are never freed.
-    unsafe { (*pg_sys::lookup_type_cache(kind, pg_sys::TYPECACHE_BTREE_OPFAMILY as i32)).btree_opf }
-}
-
 impl Filter {
     pub fn all(call: Frame) -> Vec<Self> {
         let read = |first| {
@@ -42,12 +38,7 @@ impl Filter {
 
     /// The filter of three arguments, with the value that the planner expects.
     fn estimate(root: Planner, arguments: &[NodeRef]) -> Option<Self> {
-        let constant = |index: usize| {
-            // SAFETY: the planner is running, and the result is a new expression.
-            let estimated =
-                unsafe { NodeRef::new(pg_sys::estimate_expression_value(root.raw(), arguments[index].raw())) };
-            estimated?.cast::<pg_sys::Const>()
-        };
+        let constant = |index: usize| root.estimate(arguments[index]).as_const();
         let (column, operator, value) =
             (constant(0)?.constvalue.value(), constant(1)?.constvalue.value(), constant(2)?);
         let value = Given { value: (!value.constisnull).then_some(value.constvalue), r#type: value.consttype };
@@ -93,38 +84,26 @@ impl Filter {
 
 /// The arguments for a built-in comparison of a column with a value that is fixed during the scan.
 fn filter_arguments(clause: NodeRef) -> Option<[NodeRef; 3]> {
-    let any = clause.cast::<pg_sys::ScalarArrayOpExpr>().filter(|any| any.useOr);
-    let plain = clause.cast::<pg_sys::OpExpr>().filter(|_| clause.tag() == pg_sys::NodeTag::T_OpExpr);
-    let (operator, operands) =
-        any.map(|any| (any.opno, children!(any.args))).or(plain.map(|plain| (plain.opno, children!(plain.args))))?;
-    let [left, right] = operands[..] else { return None };
-    let is_commuted = any.is_none() && right.has_columns();
-    let (operand, value) = if is_commuted { (right, left) } else { (left, right) };
-    let column = operand.without_relabeling().cast::<pg_sys::Var>().filter(|column| column.varattno > 0)?;
-    // SAFETY: a catalog lookup, and a walk that only reads the tree.
-    let (strategy, has_subplans) = unsafe {
-        (
-            pg_sys::get_op_opfamily_strategy(operator, btree_family(column.vartype)),
-            pg_sys::contain_subplans(value.raw()),
-        )
-    };
-    let index = match strategy {
-        3 if any.is_some() => 5,
-        1..=5 if any.is_none() => {
-            if is_commuted {
-                5 - strategy
-            } else {
-                strategy - 1
-            }
-        }
+    let (operator, [left, right], is_any) = match clause.view() {
+        View::ScalarArrayOpExpr(any) if any.useOr => (any.opno, nodes!(any.args).pair()?, true),
+        View::OpExpr(plain) => (plain.opno, plain.operands()?, false),
         _ => return None,
     };
-    let is_fixed = !value.has_columns() && !value.is_volatile() && !has_subplans;
+    let is_commuted = !is_any && right.has_columns();
+    let (operand, value) = if is_commuted { (right, left) } else { (left, right) };
+    let column = operand.without_relabeling().as_var().filter(|column| column.varattno > 0)?;
+    let index = match operators::btree_strategy(operator, types::btree_family(column.vartype))? {
+        Strategy::Equal if is_any => 5,
+        _ if is_any => return None,
+        strategy if is_commuted => 5 - strategy as i32,
+        strategy => strategy as i32 - 1,
+    };
+    let is_fixed = !value.has_columns() && !value.is_volatile() && !value.has_subplans();
     let resolves_alike = catalog::is_builtin(operator)
         && catalog::is_builtin(column.vartype)
         && catalog::is_builtin(value.result_type())
         && clause.input_collation() == column.varcollid
-        && [pg_sys::InvalidOid, pg_sys::DEFAULT_COLLATION_OID].contains(&catalog::type_collation(value.result_type()));
+        && [Oid::INVALID, pg_sys::DEFAULT_COLLATION_OID].contains(&catalog::type_collation(value.result_type()));
     (is_fixed && resolves_alike)
         .then(|| [node::bigint(column.varattno.into()), node::bigint(index.into()), value.copy()])
 }
@@ -149,21 +128,16 @@ fn record_buckets(root: Planner, arguments: &[NodeRef]) -> Option<()> {
 
 /// The planner asks for a row estimate once it has given the function scan its conditions. The answer is always the default.
 #[pg_extern(sql = false)]
-fn continuous_rows_support(info: pg_sys::FunctionCallInfo) {
-    // SAFETY: the argument is a request node, whose tag proves its type. The call belongs to the planner's own copy of the query.
-    unsafe {
-        let request =
-            Frame::new(info).value(0).and_then(|request| NodeRef::new(request.cast_mut_ptr::<pg_sys::Node>()));
-        request.and_then(super::invoker::check_query);
-        let Some(request) = request.filter(|request| request.tag() == pg_sys::NodeTag::T_SupportRequestRows) else {
-            return;
-        };
-        let request = Ref::<pg_sys::SupportRequestRows>::of(request.raw());
-        if let Some((root, call)) = field!(request.root).zip(child!(request.node).and_then(NodeRef::cast))
-            && let Some(arguments) = arguments(root, call)
-        {
-            record_buckets(root, &arguments);
-            (*call.raw()).args = node::list_of(arguments);
-        }
+fn continuous_rows_support(frame: Frame) {
+    // SAFETY: the argument of a support function is a request node.
+    let request = frame.value(0).and_then(|request| unsafe { NodeRef::new(request.cast_mut_ptr::<pg_sys::Node>()) });
+    request.and_then(super::invoker::check_query);
+    if let Some(request) = request.and_then(NodeRef::cast::<pg_sys::SupportRequestRows>)
+        && let Some((root, call)) = field!(request.root).zip(child!(request.node).and_then(NodeRef::as_func))
+        && let Some(arguments) = arguments(root, call)
+    {
+        record_buckets(root, &arguments);
+        // The call belongs to the planner's own copy of the query.
+        set!(call, args = arguments);
     }
 }

@@ -8,15 +8,17 @@ use super::state;
 use crate::cluster::map;
 use crate::monitor::health::{self, HealthRow, Status, settings};
 use crate::monitor::read_failures::ReadFailures;
+use crate::pg::LockMode;
+use crate::pg::catalog::Catalog;
 use crate::pg::catalog::relations::sql_name;
 use crate::pg::error::done;
 use crate::pg::executor::select;
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::{Datum, Oid};
+use crate::pg::server;
 use crate::pg::server::background_task::{self, BackgroundTask};
 use crate::pg::server::worker::{self, Failure};
 use crate::pg::storage::locks::Lock;
 use crate::pg::transaction::subtransaction;
-use crate::pg::{LockMode, server};
 use pgrx::{PgTryBuilder, pg_guard};
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
@@ -62,7 +64,7 @@ fn check(rows: &mut Vec<HealthRow>) {
     // The probe of a distributed aggregate connects to other nodes.
     if !FAILURES.list().is_empty() && (settings::covers_cluster() || map::is_absent()) {
         // One probe at a time. If it does not finish, the recorded failures stand.
-        let lock = Lock::object(pg_sys::ProcedureRelationId, aggregate::scan_function());
+        let lock = Lock::object(Catalog::Function.oid(), aggregate::scan_function());
         drop(subtransaction::look(|| {
             lock.try_acquire(LockMode::ShareUpdateExclusive).then(|| PROBE.offer_to(1, [0, 0]))
         }));
@@ -99,7 +101,7 @@ fn computed(view: Oid) -> Option<std::rc::Rc<Aggregate>> {
 // SAFETY: the name is unique to this library.
 #[pg_guard]
 #[unsafe(no_mangle)]
-pub extern "C-unwind" fn orochi_probe_aggregates_main(_argument: pg_sys::Datum) {
+pub extern "C-unwind" fn orochi_probe_aggregates_main(_argument: Datum) {
     background_task::serve(|_, _| {
         worker::terminate_after(PROBE_TIMEOUT);
         server::set_for_transaction(c"transaction_read_only", c"on");

@@ -7,7 +7,8 @@ use super::aggregate::Aggregate;
 use super::table_ddl;
 use crate::pg::catalog::privileges;
 use crate::pg::ffi::unguarded;
-use crate::pg::{partition, pg_sys, server};
+use crate::pg::transaction::callbacks::{self, Event};
+use crate::pg::{partition, server};
 use std::collections::BTreeSet;
 use std::ffi::c_void;
 use std::ptr::null_mut;
@@ -19,15 +20,13 @@ crate::pg::ffi::externs::guarded! {
 
 /// Once, in `_PG_init`.
 pub fn register() {
-    // SAFETY: the callback lives as long as the process.
-    unsafe { pg_sys::RegisterXactCallback(Some(at_transaction_event), null_mut()) };
+    callbacks::register(at_transaction_event);
 }
 
 /// Not guarded: every transaction calls it, and it owns nothing.
-extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type, _argument: *mut c_void) {
-    use pg_sys::XactEvent::{XACT_EVENT_PRE_COMMIT, XACT_EVENT_PRE_PREPARE};
+extern "C-unwind" fn at_transaction_event(event: Event) {
     // SAFETY: reads a variable of this process.
-    if matches!(event, XACT_EVENT_PRE_COMMIT | XACT_EVENT_PRE_PREPARE) && unsafe { unguarded::IsLogicalWorker() } {
+    if matches!(event, Event::PreCommit | Event::PrePrepare) && unsafe { unguarded::IsLogicalWorker() } {
         invalidate_truncated_chunks();
     }
 }

@@ -5,9 +5,10 @@ use super::ranges::{Ranges, below};
 use super::state::{self, State};
 use super::{capture, refresh, run, sealed, triggers};
 use crate::hypertable::span::Span;
+use crate::pg::catalog::Catalog;
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
 use crate::pg::{LockMode, OpenRel};
 use pgrx::PgSqlErrorCode;
 use std::rc::Rc;
@@ -160,8 +161,7 @@ fn warn_of_ignored(aggregate: &Aggregate) {
 /// [`Dependents`] are found by their triggers, which a restore creates last. Until then, retention would destroy their history.
 pub fn require_triggers(table: Oid) {
     let source = Aggregate::of_part(table).map_or(table, |stored| stored.view);
-    for aggregate in
-        relations::views_using((pg_sys::RelationRelationId, source)).into_iter().filter_map(Aggregate::of_part)
+    for aggregate in relations::views_using(Catalog::Relation.object(source)).into_iter().filter_map(Aggregate::of_part)
     {
         triggers::require(&aggregate).or_raise();
     }

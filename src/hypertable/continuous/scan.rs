@@ -4,13 +4,11 @@ use super::aggregate::Aggregate;
 use super::pushdown::Filter;
 use super::ranges::Ranges;
 use super::{compute, state};
-use crate::pg::catalog::relations;
-use crate::pg::error::error_fields;
-use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::catalog::{self, relations};
+use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::fmgr::frame::Frame;
 use crate::pg::node::Ref;
-use crate::pg::statement::SetTuplestoreDestReceiverParams;
-use crate::pg::{LockMode, OpenRel, catalog, pg_sys};
+use crate::pg::{LockMode, OpenRel, pg_sys};
 use pgrx::{FromDatum, PgSqlErrorCode, pg_extern};
 
 /// More stale ranges than this are merged, since each is planned separately.
@@ -22,12 +20,12 @@ const TOKEN: usize = 4;
 const STALE: usize = 5;
 
 #[pg_extern(sql = false)]
-fn continuous_rows(info: pg_sys::FunctionCallInfo) {
-    // SAFETY: the frame of this call, whose arguments have their declared types.
-    error_fields::keep(|| unsafe {
-        let call = Frame::new(info);
-        let token = call.value(TOKEN).and_then(|token| pgrx::Uuid::from_datum(token, false));
-        let stale = call.value(STALE).map(|stale| state::ranges_of(stale)).unwrap_or_default();
+fn continuous_rows(call: Frame) {
+    error_fields::keep(|| {
+        // SAFETY: this argument is declared as a uuid.
+        let token = call.value(TOKEN).and_then(|token| unsafe { pgrx::Uuid::from_datum(token, false) });
+        // SAFETY: this argument is declared as an int8multirange.
+        let stale = call.value(STALE).map(|stale| unsafe { state::ranges_of(stale) }).unwrap_or_default();
         let row_type = call.given(ROW).r#type;
         let storage = catalog::type_relation(row_type);
         let wrong = || OrochiError::WrongObject {
@@ -35,7 +33,9 @@ fn continuous_rows(info: pg_sys::FunctionCallInfo) {
         };
         let aggregate =
             Aggregate::of_part(storage).filter(|found| found.storage == storage).ok_or_else(wrong).or_raise();
-        let receiver = materialized_result(info, row_type);
+        let mismatch = c"the storage of a continuous aggregate does not match its query";
+        let misplaced = || OrochiError::WrongObject { what: "continuous_rows() must be called in FROM".into() };
+        let receiver = call.result_receiver(row_type, mismatch).ok_or_else(misplaced).or_raise();
         if !stale.is_empty() {
             authorize(&aggregate, token).or_raise();
             let filters = Filter::all(call);
@@ -52,28 +52,6 @@ fn authorize(aggregate: &Aggregate, token: Option<pgrx::Uuid>) -> Result<(), Oro
         return Ok(());
     }
     Err(OrochiError::Forbidden { what: format!("permission denied for continuous aggregate {}", aggregate.name()) })
-}
-
-/// A receiver whose rows are the function's result. They spill to disk beyond `work_mem`.
-///
-/// # Safety
-/// `info` must be the frame of a function that returns a set of this composite type.
-unsafe fn materialized_result(info: pg_sys::FunctionCallInfo, row_type: pg_sys::Oid) -> Ref<pg_sys::DestReceiver> {
-    // SAFETY: the executor passes such a function a `ReturnSetInfo`, and frees the store and the descriptor. The receiver checks the row type.
-    unsafe {
-        let missing = || OrochiError::WrongObject { what: "continuous_rows() must be called in FROM".into() };
-        let result = (*info).resultinfo.cast::<pg_sys::ReturnSetInfo>().as_mut().ok_or_else(missing).or_raise();
-        let memory = (*result.econtext).ecxt_per_query_memory;
-        let previous = pg_sys::MemoryContextSwitchTo(memory);
-        result.returnMode = pg_sys::SetFunctionReturnMode::SFRM_Materialize;
-        result.setResult = pg_sys::tuplestore_begin_heap(true, false, pg_sys::work_mem);
-        result.setDesc = pg_sys::lookup_rowtype_tupdesc_copy(row_type, -1);
-        pg_sys::MemoryContextSwitchTo(previous);
-        let receiver = pg_sys::CreateDestReceiver(pg_sys::CommandDest::DestTuplestore);
-        let mismatch = c"the storage of a continuous aggregate does not match its query";
-        SetTuplestoreDestReceiverParams(receiver, result.setResult, memory, false, result.setDesc, mismatch.as_ptr());
-        Ref::of(receiver)
-    }
 }
 
 fn scan(

@@ -10,7 +10,7 @@ use crate::pg::catalog::timescale_alias;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::stack;
 use crate::pg::node::build::orochi_function_name;
-use crate::pg::node::{NodeRef, Ref, child, children, items};
+use crate::pg::node::{NodeRef, Ref, View, child, children, items};
 use crate::pg::pg_sys::{self, AttrNumber, Oid, Query, Var};
 use crate::pg::{LockMode, OpenRel};
 use std::rc::Rc;
@@ -39,37 +39,33 @@ pub fn invalid(detail: impl Into<String>, hint: &'static str) -> OrochiError {
 
 /// Looks through the aliases of joins and of GROUP BY.
 pub fn resolve(query: Ref<Query>, node: NodeRef) -> NodeRef {
-    let aliased = node.cast::<Var>().and_then(|column| query.entry(column.varno)?.aliased_expression(column.varattno));
+    let aliased = node.as_var().and_then(|column| query.entry(column.varno)?.aliased_expression(column.varattno));
     aliased.map_or(node, |aliased| resolve(query, aliased))
 }
 
 /// The range table indexes in a part of FROM.
 pub fn members(from: Option<NodeRef>) -> Vec<i32> {
     let mut found = Vec::new();
-    from.inspect(|from| {
-        from.walk(|node| found.extend(node.cast::<pg_sys::RangeTblRef>().map(|member| member.rtindex)))
-    });
+    from.inspect(|from| from.walk(|node| found.extend(node.as_table_ref().map(|member| member.rtindex))));
     found
 }
 
 /// The column in a time expression: the column itself, or its `uuid_timestamp`.
 pub fn time_column(node: NodeRef) -> Option<Ref<Var>> {
-    let Some(call) = node.cast::<pg_sys::FuncExpr>() else { return node.cast() };
+    let Some(call) = node.as_func() else { return node.cast() };
     timescale_alias::function_name(call.funcid, &["uuid_timestamp"])?;
     children!(call.args).first()?.cast()
 }
 
 /// The column in a call of `time_bucket` whose other arguments have none.
 fn bucketed_column(node: NodeRef) -> Option<Ref<Var>> {
-    let call = node.cast::<pg_sys::FuncExpr>()?;
+    let call = node.as_func()?;
     if orochi_function_name(call.funcid)? != "time_bucket" {
         return None;
     }
     let mut variable = children!(call.args).into_iter().zip(0..).filter(|(argument, _)| argument.has_columns());
     let (mut argument, mut position) = variable.next()?;
-    if argument.tag() == pg_sys::NodeTag::T_NamedArgExpr {
-        // SAFETY: the tag proves the type.
-        let named = unsafe { Ref::<pg_sys::NamedArgExpr>::of(argument.raw()) };
+    if let View::NamedArgExpr(named) = argument.view() {
         (argument, position) = (child!(named.arg)?, named.argnumber);
     }
     time_column(argument).filter(|_| position == 1 && variable.next().is_none())
@@ -91,9 +87,7 @@ impl Shape {
     fn with_bucket(query: Ref<Query>, key: Ref<pg_sys::TargetEntry>) -> Option<Self> {
         let call = resolve(query, key.value());
         let time = resolve(query, bucketed_column(call)?.node()).get::<Var>()?;
-        let relation = |index| {
-            query.entry(index).filter(|entry| entry.rtekind == pg_sys::RTEKind::RTE_RELATION).map(|entry| entry.relid)
-        };
+        let relation = |index| query.entry(index)?.relation();
         let source = relation(time.varno)?;
         let parent = Aggregate::of_view(source);
         let (hypertable, hypertable_time, source_time, mut joined) = match parent.as_deref().map(Aggregate::shape) {

@@ -9,15 +9,14 @@ use crate::hypertable::key::Kind;
 use crate::hypertable::span::Span;
 use crate::hypertable::time_argument;
 use crate::monitor::health::{HealthRow, Status};
-use crate::pg::catalog::relations;
-use crate::pg::error::error_fields;
-use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::catalog::{BuiltinType, relations};
+use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::fmgr::frame::{Frame, NotNull};
-use crate::pg::node::{NodeRef, Ref};
+use crate::pg::node::sql_text;
 use crate::pg::pg_sys::Oid;
 use crate::pg::types::jsonb::JsonbArgument;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{LockMode, pg_sys, server};
+use crate::pg::{LockMode, server, transaction};
 use pgrx::prelude::*;
 use std::ffi::CString;
 
@@ -48,16 +47,11 @@ fn refresh_continuous_aggregate(
     _end: Option<pgrx::AnyElement>,
     force: Option<bool>,
     options: Option<JsonbArgument>,
-    info: pg_sys::FunctionCallInfo,
+    call: Frame,
 ) {
     const NAME: &std::ffi::CStr = c"refresh_continuous_aggregate()";
     server::forbid_if_read_only(NAME);
-    // SAFETY: the frame of a procedure, whose context is a `CallContext`.
-    let call = unsafe {
-        let is_atomic = (*info).context.cast::<pg_sys::CallContext>().as_ref().is_none_or(|context| context.atomic);
-        pg_sys::PreventInTransactionBlock(!is_atomic, NAME.as_ptr());
-        Frame::new(info)
-    };
+    transaction::state::prevent_in_block(!call.is_atomic(), NAME);
     let batching = options.map(|options| batching(&options).or_raise()).unwrap_or_default();
     let window = server::with_snapshot(|| window(&Aggregate::owned(view.0, LockMode::AccessShare), call)).or_raise();
     if window.first > window.last {
@@ -67,11 +61,10 @@ fn refresh_continuous_aggregate(
 }
 
 #[pg_extern(sql = false)]
-fn unseal_continuous_aggregate(view: RegClass, info: pg_sys::FunctionCallInfo) {
+fn unseal_continuous_aggregate(view: RegClass, call: Frame) {
     server::forbid_if_read_only(c"unseal_continuous_aggregate()");
     let aggregate = Aggregate::owned(view.0, LockMode::AccessShare);
-    // SAFETY: the frame of this call.
-    retention::unseal(&aggregate, window(&aggregate, unsafe { Frame::new(info) }).or_raise());
+    retention::unseal(&aggregate, window(&aggregate, call).or_raise());
 }
 
 #[pg_extern(sql = false)]
@@ -81,12 +74,11 @@ fn import_continuous_aggregate(
     _end: Option<pgrx::AnyElement>,
     source: RegClass,
     overwrite: NotNull<bool>,
-    info: pg_sys::FunctionCallInfo,
+    call: Frame,
 ) -> i64 {
     server::forbid_if_read_only(c"import_continuous_aggregate()");
     let aggregate = Aggregate::owned(view.0, LockMode::AccessShare);
-    // SAFETY: the frame of this call.
-    let window = window(&aggregate, unsafe { Frame::new(info) }).or_raise();
+    let window = window(&aggregate, call).or_raise();
     let import = Import { aggregate: &aggregate, source: source.0, window, overwrite: overwrite.0 };
     error_fields::keep(|| server::with_system_names(|| import.run()).or_raise())
 }
@@ -95,27 +87,12 @@ fn import_continuous_aggregate(
 fn redefine_continuous_aggregate(view: RegClass, query: NotNull<&str>) {
     let aggregate = view_ddl::lock_for_ddl(view.0);
     let text = CString::new(query.0).unwrap_or_default();
-    // SAFETY: the text is terminated, the parser returns raw statements, and their analysis returns a query.
-    let query = unsafe {
-        match NodeRef::members(pg_sys::pg_parse_query(text.as_ptr()))[..] {
-            [raw] => Ref::new(pg_sys::parse_analyze_fixedparams(
-                raw.raw(),
-                text.as_ptr(),
-                std::ptr::null(),
-                0,
-                std::ptr::null_mut(),
-            )),
-            _ => None,
-        }
-    };
+    let query = sql_text::analyze(&text);
     let invalid = || OrochiError::InvalidOption {
         what: "invalid continuous aggregate query".into(),
         hint: "Pass a single SELECT statement.".into(),
     };
-    create::redefine(
-        &aggregate,
-        query.filter(|query| query.commandType == pg_sys::CmdType::CMD_SELECT).ok_or_else(invalid).or_raise(),
-    );
+    create::redefine(&aggregate, query.filter(|query| query.is_select()).ok_or_else(invalid).or_raise());
 }
 
 #[pg_extern(sql = false)]
@@ -158,7 +135,7 @@ pub fn check_health(rows: &mut Vec<HealthRow>) {
         let Some(_state) = crate::pg::OpenRel::try_table(aggregate.state, LockMode::AccessShare) else { continue };
         if ["ignored", "materialized"]
             .iter()
-            .all(|name| state::column_number(&aggregate, name, pg_sys::INT8MULTIRANGEOID).is_some())
+            .all(|name| state::column_number(&aggregate, name, BuiltinType::Int8Multirange.oid()).is_some())
             && !state::ranges(&aggregate, "ignored").minus(&state::expired(&aggregate)).is_empty()
         {
             let detail = "Rows have changed in buckets that retention has sealed. The aggregate ignores these changes.";

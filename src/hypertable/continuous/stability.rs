@@ -1,29 +1,29 @@
 //! Whether a defining query gives the same result in every session. Some functions are STABLE only because of arguments
 //! that a call may not have: `jsonb_agg` depends on the time zone for `timestamptz`, but on nothing for `integer`.
 
-use crate::pg::catalog::{self, Function};
-use crate::pg::node::{NodeRef, Ref, children, items};
-use crate::pg::pg_sys::{self, Aggref, FuncExpr, Oid, OpExpr, Query};
+use crate::pg::catalog::{self, BuiltinType, Function};
+use crate::pg::node::{NodeRef, Ref, View, children, items, set};
+use crate::pg::pg_sys::{self, Oid, Query};
 
 /// Types whose output functions are IMMUTABLE. `bytea` is missing, because it depends on `bytea_output` nevertheless.
 const FIXED_TEXT: [Oid; 14] = [
-    pg_sys::BOOLOID,
-    pg_sys::INT2OID,
-    pg_sys::INT4OID,
-    pg_sys::INT8OID,
-    pg_sys::FLOAT4OID,
-    pg_sys::FLOAT8OID,
-    pg_sys::NUMERICOID,
-    pg_sys::TEXTOID,
-    pg_sys::VARCHAROID,
-    pg_sys::BPCHAROID,
-    pg_sys::UNKNOWNOID,
-    pg_sys::UUIDOID,
-    pg_sys::JSONOID,
-    pg_sys::JSONBOID,
+    BuiltinType::Bool.oid(),
+    BuiltinType::Int2.oid(),
+    BuiltinType::Int4.oid(),
+    BuiltinType::Int8.oid(),
+    BuiltinType::Float4.oid(),
+    BuiltinType::Float8.oid(),
+    BuiltinType::Numeric.oid(),
+    BuiltinType::Text.oid(),
+    BuiltinType::Varchar.oid(),
+    BuiltinType::Bpchar.oid(),
+    BuiltinType::Unknown.oid(),
+    BuiltinType::Uuid.oid(),
+    BuiltinType::Json.oid(),
+    BuiltinType::Jsonb.oid(),
 ];
 /// JSON has these in ISO 8601, regardless of `DateStyle`.
-const FIXED_JSON: [Oid; 2] = [pg_sys::DATEOID, pg_sys::TIMESTAMPOID];
+const FIXED_JSON: [Oid; 2] = [BuiltinType::Date.oid(), BuiltinType::Timestamp.oid()];
 
 fn is_immutable_call(function: Oid, arguments: &[NodeRef]) -> bool {
     let all_fixed = |more: &[Oid]| {
@@ -50,21 +50,20 @@ fn is_immutable_call(function: Oid, arguments: &[NodeRef]) -> bool {
 pub fn is_mutable(query: Ref<Query>) -> bool {
     let copy = query.copy().node();
     let masked = |function, arguments: Vec<NodeRef>| match is_immutable_call(function, &arguments) {
-        true => pg_sys::F_INT4PL.into(),
+        true => Oid::from(pg_sys::F_INT4PL),
         false => function,
     };
-    // SAFETY: the copy is private and never executed. The check only reads it and the catalog.
-    unsafe {
-        copy.walk(|node| {
-            if let Some(call) = node.cast::<FuncExpr>() {
-                (*call.raw()).funcid = masked(call.funcid, children!(call.args));
-            } else if let Some(call) = node.cast::<OpExpr>() {
-                (*call.raw()).opfuncid = masked(pg_sys::get_opcode(call.opno), children!(call.args));
-            } else if let Some(call) = node.cast::<Aggref>() {
-                let arguments = items!(call.args, TargetEntry).filter(|argument| !argument.resjunk);
-                (*call.raw()).aggfnoid = masked(call.aggfnoid, arguments.map(|argument| argument.value()).collect());
-            }
-        });
-        pg_sys::contain_mutable_functions(copy.raw())
-    }
+    // The copy is never executed.
+    copy.walk(|node| match node.view() {
+        View::FuncExpr(call) => set!(call, funcid = masked(call.funcid, children!(call.args))),
+        View::OpExpr(call) | View::DistinctExpr(call) | View::NullIfExpr(call) => {
+            set!(call, opfuncid = masked(call.function(), children!(call.args)))
+        }
+        View::Aggref(call) => {
+            let arguments = items!(call.args, TargetEntry).filter(|argument| !argument.resjunk);
+            set!(call, aggfnoid = masked(call.aggfnoid, arguments.map(|argument| argument.value()).collect()));
+        }
+        _ => {}
+    });
+    copy.is_mutable()
 }

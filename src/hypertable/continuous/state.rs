@@ -6,12 +6,14 @@ use super::{fetch, run, triggers};
 use crate::hypertable::span::Span;
 use crate::pg::access::row_scan;
 use crate::pg::catalog::relations::sql_name;
+use crate::pg::catalog::{BuiltinType, RelKind, lookup};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::pg_sys::{self, Datum, Oid};
+use crate::pg::fmgr::function;
+use crate::pg::pg_sys::{self, AttrNumber, Datum, Oid};
 use crate::pg::transaction::snapshot::{LatestMvcc, Snap};
-use crate::pg::{LockMode, OpenRel, catalog, partition, server};
+use crate::pg::{LockMode, OpenRel, partition, server};
 use pgrx::datum::DatumWithOid;
-use std::ffi::{CStr, CString};
+use std::ffi::CString;
 
 pub const COLUMNS: &str = "singleton boolean PRIMARY KEY DEFAULT true, token uuid NOT NULL, threshold bigint, watermark bigint,
     materialized int8multirange NOT NULL DEFAULT '{}', sealed int8multirange NOT NULL DEFAULT '{}', ignored int8multirange NOT NULL DEFAULT '{}'";
@@ -36,22 +38,16 @@ pub struct State {
 /// # Safety
 /// `value` must be an `int8multirange`.
 pub unsafe fn ranges_of(value: Datum) -> Ranges {
-    // SAFETY: the type's output function returns a terminated string.
-    Ranges::parse(
-        &unsafe { CStr::from_ptr(pg_sys::OidOutputFunctionCall(pg_sys::F_MULTIRANGE_OUT.into(), value)) }
-            .to_string_lossy(),
-    )
+    // SAFETY: `multirange_out` accepts any multirange, and its text is parsed at once.
+    Ranges::parse(&unsafe { function::output_with(pg_sys::F_MULTIRANGE_OUT, value) }.to_string_lossy())
 }
 
 /// `None` if the owner has altered the table, which must be locked.
-pub fn column_number(aggregate: &Aggregate, column: &str, expected: Oid) -> Option<pg_sys::AttrNumber> {
+pub fn column_number(aggregate: &Aggregate, column: &str, expected: Oid) -> Option<AttrNumber> {
     let name = CString::new(column).ok()?;
-    // SAFETY: system cache lookups, which return invalid values for a missing column.
-    let number = unsafe {
-        Some(pg_sys::get_attnum(aggregate.state, name.as_ptr()))
-            .filter(|number| pg_sys::get_atttype(aggregate.state, *number) == expected)
-    };
-    number.filter(|_| catalog::relation_kind(aggregate.state) == pg_sys::RELKIND_RELATION)
+    let number = lookup::column(aggregate.state, &name)
+        .filter(|number| lookup::column_type(aggregate.state, *number) == expected);
+    number.filter(|_| RelKind::of(aggregate.state) == RelKind::TABLE)
 }
 
 /// The latest value of a column, at any isolation level. There is no row after a schema-only restore.
@@ -79,7 +75,7 @@ fn for_each_version(
     for_each_value(&open, number, snapshot.unwrap_or(LatestMvcc::take().snap()), each);
 }
 
-fn for_each_value(table: &OpenRel, column: pg_sys::AttrNumber, snapshot: Snap, mut each: impl FnMut(Datum)) {
+fn for_each_value(table: &OpenRel, column: AttrNumber, snapshot: Snap, mut each: impl FnMut(Datum)) {
     let index = column as usize - 1;
     row_scan::for_each_row(table.rel(), snapshot, None, |values, nulls| {
         if !nulls[index] {
@@ -93,7 +89,7 @@ fn for_each_value(table: &OpenRel, column: pg_sys::AttrNumber, snapshot: Snap, m
 /// The threshold for writers, which includes an uncommitted one. Logging too much is harmless.
 pub fn highest_threshold(aggregate: &Aggregate) -> i64 {
     let mut highest = i64::MIN;
-    for_each_version(aggregate, "threshold", pg_sys::INT8OID, Some(Snap::any()), |value| {
+    for_each_version(aggregate, "threshold", BuiltinType::Int8.oid(), Some(Snap::any()), |value| {
         highest = highest.max(value.value() as i64);
     });
     highest
@@ -109,9 +105,8 @@ pub fn locally_stale(aggregate: &Aggregate, buckets: &Ranges) -> Ranges {
     let mut entries = Vec::new();
     for table in partition::family(aggregate.log, LockMode::AccessShare) {
         let open = OpenRel::table(table, LockMode::AccessShare);
-        // SAFETY: a system cache lookup, which returns an invalid type for a missing column.
-        let has_ranges = unsafe { pg_sys::get_atttype(table, 1) } == pg_sys::INT8MULTIRANGEOID;
-        if has_ranges && catalog::relation_kind(table) == pg_sys::RELKIND_RELATION {
+        let has_ranges = lookup::column_type(table, 1) == BuiltinType::Int8Multirange.oid();
+        if has_ranges && RelKind::of(table) == RelKind::TABLE {
             for_each_value(&open, 1, LatestMvcc::take().snap(), |value| {
                 // SAFETY: the column's type was checked.
                 entries.extend((entries.len() < MAX_LOG_ENTRIES).then(|| unsafe { ranges_of(value) }));
@@ -127,17 +122,18 @@ pub fn locally_stale(aggregate: &Aggregate, buckets: &Ranges) -> Ranges {
 }
 
 pub fn tick(aggregate: &Aggregate, column: &str) -> i64 {
-    latest(aggregate, column, pg_sys::INT8OID, |value| value.value() as i64).unwrap_or(i64::MIN)
+    latest(aggregate, column, BuiltinType::Int8.oid(), |value| value.value() as i64).unwrap_or(i64::MIN)
 }
 
 pub fn ranges(aggregate: &Aggregate, column: &str) -> Ranges {
     // SAFETY: `latest` checks the column's type.
-    latest(aggregate, column, pg_sys::INT8MULTIRANGEOID, |value| unsafe { ranges_of(value) }).unwrap_or_default()
+    latest(aggregate, column, BuiltinType::Int8Multirange.oid(), |value| unsafe { ranges_of(value) })
+        .unwrap_or_default()
 }
 
 pub fn token(aggregate: &Aggregate) -> Option<pgrx::Uuid> {
     // SAFETY: `latest` checks the column's type.
-    latest(aggregate, "token", pg_sys::UUIDOID, |value| unsafe { pgrx::FromDatum::from_datum(value, false) })?
+    latest(aggregate, "token", BuiltinType::Uuid.oid(), |value| unsafe { pgrx::FromDatum::from_datum(value, false) })?
 }
 
 /// For when a role that may know the token loses its access.

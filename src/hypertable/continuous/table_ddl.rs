@@ -10,12 +10,13 @@ use crate::hypertable::definition::TimeColumn;
 use crate::hypertable::span::Span;
 use crate::partitioning::convert::oids;
 use crate::partitioning::parts::{self, FollowUp, Stage};
+use crate::pg::catalog::RelKind;
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::error::done;
+use crate::pg::node::parse_tree::Utility;
 use crate::pg::node::{NodeRef, Ref, child, children, field, items};
-use crate::pg::partition;
-use crate::pg::pg_sys::{self, DropBehavior, NodeTag, ObjectType, Oid};
-use crate::pg::{LockMode, OpenRel, catalog, server};
+use crate::pg::pg_sys::{self, DropBehavior, ObjectType, Oid};
+use crate::pg::{LockMode, OpenRel, partition, server};
 use std::cell::Cell;
 use std::rc::Rc;
 
@@ -37,11 +38,7 @@ pub(super) fn is_unobserved() -> bool {
 }
 
 pub(super) fn object_name(part: Oid) -> String {
-    format!(
-        "{} {}",
-        if catalog::relation_kind(part) == pg_sys::RELKIND_VIEW { "VIEW" } else { "TABLE" },
-        sql_name(part)
-    )
+    format!("{} {}", if RelKind::of(part) == RelKind::VIEW { "VIEW" } else { "TABLE" }, sql_name(part))
 }
 
 enum Effect {
@@ -72,7 +69,7 @@ pub fn follow(statement: NodeRef, work: &mut FollowUp) {
 /// The table that a relation is, or is a partition of, if an aggregate reads it or is stored in it.
 fn tracked_table(relation: Oid) -> Option<Oid> {
     let class = relations::class(relation)?;
-    if !class.relhastriggers && !class.relispartition && class.relkind as u8 != pg_sys::RELKIND_PARTITIONED_TABLE {
+    if !class.relhastriggers && !class.relispartition && RelKind::new(class.relkind) != RelKind::PARTITIONED_TABLE {
         return None;
     }
     let is_tracked = |table: &Oid| {
@@ -113,25 +110,23 @@ fn forbid_child(parent: Option<Oid>) {
 }
 
 fn collect(node: NodeRef, effects: &mut Vec<Effect>) -> Option<()> {
-    match node.tag() {
-        NodeTag::T_AlterTableStmt => {
-            let statement = node.cast::<pg_sys::AlterTableStmt>()?;
+    match node.utility() {
+        Utility::AlterTable(statement) => {
             let table = relation(field!(statement.relation))?;
             effects.extend(items!(statement.cmds, AlterTableCmd).filter_map(|command| alteration(table, command)));
         }
         // The coordinator logs for all nodes, and `drop_chunks` for itself.
         _ if is_here() => {}
-        NodeTag::T_DropStmt => collect_drop(node.cast()?, effects),
-        NodeTag::T_GrantStmt => {
-            for role in privileges::revoked_roles(node.cast()?) {
+        Utility::Drop(statement) => collect_drop(statement, effects),
+        Utility::Grant(statement) => {
+            for role in privileges::revoked_roles(statement) {
                 let readable = Aggregate::all()
                     .into_iter()
                     .filter(|found| role != found.owner && privileges::can_read_token(role, found));
                 effects.extend(readable.map(|aggregate| Effect::Revoked(aggregate, role)));
             }
         }
-        NodeTag::T_TruncateStmt => {
-            let statement = node.cast::<pg_sys::TruncateStmt>()?;
+        Utility::Truncate(statement) => {
             let mut tables: Vec<_> =
                 items!(statement.relations, RangeVar).filter_map(|name| relation(Some(name))).collect();
             if statement.behavior == DropBehavior::DROP_CASCADE {
@@ -139,11 +134,9 @@ fn collect(node: NodeRef, effects: &mut Vec<Effect>) -> Option<()> {
             }
             effects.extend(tables.into_iter().map(Effect::Changed));
         }
-        NodeTag::T_CreateStmt | NodeTag::T_CreateForeignTableStmt => {
-            // SAFETY: CREATE FOREIGN TABLE starts with the structure of CREATE TABLE.
-            let statement = unsafe { Ref::<pg_sys::CreateStmt>::of(node.raw()) };
+        kind @ (Utility::CreateTable(statement) | Utility::CreateForeignTable(statement)) => {
             let is_logged = field!(statement.relation)?.relpersistence as u8 == pg_sys::RELPERSISTENCE_PERMANENT;
-            if statement.partbound.is_null() || !is_logged || node.tag() == NodeTag::T_CreateForeignTableStmt {
+            if statement.partbound.is_null() || !is_logged || matches!(kind, Utility::CreateForeignTable(_)) {
                 items!(statement.inhRelations, RangeVar).for_each(|parent| forbid_child(relation(Some(parent))));
             }
         }

@@ -5,10 +5,11 @@ use super::{distribute, run};
 use crate::cluster::definition::Distribution;
 use crate::cluster::tables::here;
 use crate::pg::catalog::relations::{self, sql_name};
+use crate::pg::catalog::{self, Catalog};
 use crate::pg::commands::row_trigger::INVALIDATION_PREFIX;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::{self, Oid};
-use crate::pg::{LockMode, OpenRel, catalog, partition, server};
+use crate::pg::pg_sys::Oid;
+use crate::pg::{LockMode, OpenRel, partition, server};
 use pgrx::PgSqlErrorCode;
 use pgrx::spi::{quote_identifier, quote_literal};
 use std::rc::Rc;
@@ -25,8 +26,8 @@ pub struct Trigger {
 /// The invalidation triggers of a table, which need not be locked.
 pub fn of(table: Oid) -> Vec<Trigger> {
     let recognize = |trigger: relations::Trigger| {
-        let used = catalog::dependencies((pg_sys::TriggerRelationId, trigger.oid)).into_iter();
-        let mut logs = used.filter(|(class, object)| *class == pg_sys::RelationRelationId && *object != table);
+        let used = catalog::dependencies(Catalog::Trigger.object(trigger.oid)).into_iter();
+        let mut logs = used.filter(|(class, object)| Catalog::Relation.is(*class) && *object != table);
         let aggregate = logs.find_map(|(_, log)| Aggregate::of_part(log))?;
         Some(Trigger {
             name: trigger.name,

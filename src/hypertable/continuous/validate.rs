@@ -5,11 +5,10 @@ use super::buckets::Buckets;
 use super::shape::{Shape, invalid, members};
 use super::stability;
 use crate::cluster::definition::Distribution;
-use crate::pg::catalog::label;
-use crate::pg::catalog::relations;
+use crate::pg::catalog::{RelKind, label, relations};
 use crate::pg::error::OrochiError;
-use crate::pg::node::{NodeRef, Ref, child, items};
-use crate::pg::pg_sys::{self, JoinType, Oid, Query, RTEKind};
+use crate::pg::node::{JoinKind, NodeRef, Ref, child, items};
+use crate::pg::pg_sys::{self, Oid, Query};
 use crate::pg::{partition, server};
 
 const MAX_STACK_HEIGHT: usize = 16;
@@ -48,16 +47,16 @@ pub fn check(query: Ref<Query>) -> Result<Shape, OrochiError> {
 
 fn check_clauses(query: Ref<Query>) -> Result<(), OrochiError> {
     let entries = || members(child!(query.jointree)).into_iter().filter_map(|index| query.entry(index));
-    let is_special = |node: NodeRef| node.cast::<pg_sys::Var>().is_some_and(|column| column.varattno <= 0);
+    let is_special = |node: NodeRef| node.as_var().is_some_and(|column| column.varattno <= 0);
     let clauses = [
         (!query.cteList.is_null(), "WITH"),
         (!query.setOperations.is_null(), "UNION, INTERSECT or EXCEPT"),
-        (query.hasSubLinks || entries().any(|entry| entry.rtekind == RTEKind::RTE_SUBQUERY), "A subquery"),
+        (query.hasSubLinks || entries().any(|entry| entry.is_subquery()), "A subquery"),
         (query.has_limit(), "LIMIT or OFFSET"),
         (query.hasDistinctOn, "DISTINCT ON"),
         (!query.groupingSets.is_null(), "GROUPING SETS, ROLLUP or CUBE"),
         (entries().any(|entry| !entry.tablesample.is_null()), "TABLESAMPLE"),
-        (entries().any(|entry| entry.relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE && !entry.inh), "ONLY"),
+        (entries().any(|entry| entry.relation_kind() == RelKind::PARTITIONED_TABLE && !entry.inh), "ONLY"),
         (query.node().contains(&mut |node| is_special(node)), "A system column or whole-row reference"),
         (stability::is_mutable(query), "A function or cast that is not IMMUTABLE"),
     ];
@@ -68,10 +67,10 @@ fn check_clauses(query: Ref<Query>) -> Result<(), OrochiError> {
 }
 
 fn makes_nullable(node: NodeRef, source: i32) -> bool {
-    let nullable = node.cast::<pg_sys::JoinExpr>().and_then(|join| match join.jointype {
-        JoinType::JOIN_INNER => None,
-        JoinType::JOIN_LEFT => child!(join.rarg),
-        JoinType::JOIN_RIGHT => child!(join.larg),
+    let nullable = node.as_join().and_then(|join| match join.kind() {
+        JoinKind::Inner => None,
+        JoinKind::Left => child!(join.rarg),
+        JoinKind::Right => child!(join.larg),
         _ => Some(node),
     });
     members(nullable).contains(&source)
@@ -108,12 +107,12 @@ fn check_table(table: Oid) -> Result<(), OrochiError> {
 /// Whether rows change only through this server's statements.
 pub fn is_trackable(class: &pg_sys::FormData_pg_class) -> bool {
     class.relpersistence as u8 == pg_sys::RELPERSISTENCE_PERMANENT
-        && class.relkind as u8 != pg_sys::RELKIND_FOREIGN_TABLE
+        && RelKind::new(class.relkind) != RelKind::FOREIGN_TABLE
 }
 
 fn check_joined(table: Oid, hypertable: Oid) -> Result<(), OrochiError> {
     let is_plain =
-        |class: pg_sys::FormData_pg_class| class.relkind as u8 == pg_sys::RELKIND_RELATION && !class.relhassubclass;
+        |class: pg_sys::FormData_pg_class| RelKind::new(class.relkind) == RelKind::TABLE && !class.relhassubclass;
     let expected = label::get(hypertable, 0, label::DISTRIBUTED).map(|_| Distribution::Reference);
     if relations::class(table).is_some_and(is_plain) && Distribution::of(table) == expected {
         return Ok(());

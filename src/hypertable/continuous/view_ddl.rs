@@ -9,12 +9,14 @@ use super::{invoker, privileges, retention, run, state, table_ddl, unsupported};
 use crate::cluster::tables::{is_here, others};
 use crate::hypertable::span::Span;
 use crate::pg::catalog::relations::{self, sql_name};
+use crate::pg::catalog::{self, lookup};
 use crate::pg::commands::set_schema::replacement_name;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::node::{NodeRef, Ref, child, children, field, items};
+use crate::pg::node::parse_tree::Utility;
+use crate::pg::node::{NodeRef, Ref, c_string, child, children, copy_with, field, items};
 use crate::pg::pg_sys::ObjectType::{OBJECT_COLUMN, OBJECT_MATVIEW, OBJECT_VIEW};
-use crate::pg::pg_sys::{self, AlterTableType, NodeTag, Oid, RangeVar};
-use crate::pg::{LockMode, OidExt, OpenRel, catalog, server};
+use crate::pg::pg_sys::{self, AlterTableType, Oid, RangeVar};
+use crate::pg::{LockMode, OidExt, OpenRel, server, transaction};
 use pgrx::spi::quote_identifier;
 use std::ffi::CStr;
 use std::rc::Rc;
@@ -47,46 +49,41 @@ pub(super) fn lock_for_ddl(view: Oid) -> Rc<Aggregate> {
 
 /// A copy of the statement that applies to the view or its storage. Other nodes get the user's text, and do the same.
 fn redirect(node: NodeRef) -> Option<NodeRef> {
-    if let Some(revoke) = node.cast() {
-        return privileges::include_parts(revoke);
-    }
-    // SAFETY: each copy keeps the tag and the children of a well-formed statement.
-    unsafe {
-        if let Some(drop) = node.cast::<pg_sys::DropStmt>().filter(|drop| drop.removeType == OBJECT_MATVIEW) {
+    match node.utility() {
+        Utility::Grant(revoke) => privileges::include_parts(revoke),
+        Utility::Drop(drop) if drop.removeType == OBJECT_MATVIEW => {
             let names_aggregates =
                 dropped(drop).next().is_some() && dropped(drop).all(|view| Aggregate::of_view(view).is_some());
-            return names_aggregates.then(|| NodeRef::alloc(pg_sys::DropStmt { removeType: OBJECT_VIEW, ..*drop }));
+            names_aggregates.then(|| copy_with!(drop, removeType = OBJECT_VIEW).node())
         }
-        if let Some(rename) = node.cast::<pg_sys::RenameStmt>().filter(|rename| rename.renameType == OBJECT_MATVIEW) {
-            return named(field!(rename.relation))
-                .map(|_| NodeRef::alloc(pg_sys::RenameStmt { renameType: OBJECT_VIEW, ..*rename }));
+        Utility::Rename(rename) if rename.renameType == OBJECT_MATVIEW => {
+            named(field!(rename.relation)).map(|_| copy_with!(rename, renameType = OBJECT_VIEW).node())
         }
-        if let Some(comment) = node.cast::<pg_sys::CommentStmt>().filter(|comment| comment.objtype == OBJECT_MATVIEW) {
+        Utility::Comment(comment) if comment.objtype == OBJECT_MATVIEW => {
             Aggregate::of_view(qualified_relation(children!(comment.object))?)?;
-            return Some(NodeRef::alloc(pg_sys::CommentStmt { objtype: OBJECT_VIEW, ..*comment }));
+            Some(copy_with!(comment, objtype = OBJECT_VIEW).node())
         }
-        let index = node.cast::<pg_sys::IndexStmt>()?;
-        let relation = range_var(named(field!(index.relation))?.storage)?.raw();
-        Some(NodeRef::alloc(pg_sys::IndexStmt { relation, ..*index }))
+        Utility::CreateIndex(index) => {
+            let storage = range_var(named(field!(index.relation))?.storage)?;
+            Some(copy_with!(index, relation = storage).node())
+        }
+        _ => None,
     }
 }
 
 /// `None` if the statement is left to PostgreSQL.
 fn execute(node: NodeRef, is_top_level: bool) -> Option<()> {
-    match node.tag() {
-        NodeTag::T_CreateTableAsStmt => create(node.cast()?, is_top_level)?,
-        NodeTag::T_DropStmt => drop_several(node.cast()?)?,
-        NodeTag::T_AlterTableStmt => alter(node.cast()?)?,
-        NodeTag::T_RefreshMatViewStmt => {
-            let statement = node.cast::<pg_sys::RefreshMatViewStmt>().filter(|statement| !statement.skipData)?;
+    match node.utility() {
+        Utility::CreateTableAs(statement) => create(statement, is_top_level)?,
+        Utility::Drop(statement) => drop_several(statement)?,
+        Utility::AlterTable(statement) => alter(statement)?,
+        Utility::Refresh(statement) if !statement.skipData => {
             let view = named(field!(statement.relation))?.view;
             server::forbid_if_read_only(c"REFRESH MATERIALIZED VIEW");
-            // SAFETY: takes a terminated name.
-            unsafe { pg_sys::PreventInTransactionBlock(is_top_level, c"REFRESH of a continuous aggregate".as_ptr()) };
+            transaction::state::prevent_in_block(is_top_level, c"REFRESH of a continuous aggregate");
             Refresh::whole(view).run();
         }
-        NodeTag::T_RenameStmt => {
-            let rename = node.cast::<pg_sys::RenameStmt>().filter(|rename| rename.renameType == OBJECT_COLUMN)?;
+        Utility::Rename(rename) if rename.renameType == OBJECT_COLUMN => {
             let aggregate = lock_for_ddl(named(field!(rename.relation))?.view);
             let [old, new] = [string!(rename.subname)?, string!(rename.newname)?].map(quote_identifier);
             alter_parts(
@@ -96,9 +93,8 @@ fn execute(node: NodeRef, is_top_level: bool) -> Option<()> {
             // The view's query lists the function's columns by name.
             table_ddl::unobserved(|| super::create::replace_view(&aggregate, aggregate.materialized_only));
         }
-        NodeTag::T_AlterObjectSchemaStmt => set_schema(node.cast()?)?,
-        _ => {
-            let truncate = node.cast::<pg_sys::TruncateStmt>()?;
+        Utility::AlterObjectSchema(statement) => set_schema(statement)?,
+        Utility::Truncate(truncate) => {
             for found in
                 items!(truncate.relations, RangeVar).map(|name| named(Some(name))).collect::<Option<Vec<_>>>()?
             {
@@ -107,6 +103,7 @@ fn execute(node: NodeRef, is_top_level: bool) -> Option<()> {
                 table_ddl::unobserved(|| run(&format!("TRUNCATE {}", sql_name(aggregate.storage)), &[]));
             }
         }
+        _ => return None,
     }
     Some(())
 }
@@ -130,8 +127,7 @@ fn drop_several(statement: Ref<pg_sys::DropStmt>) -> Option<()> {
 fn set_schema(statement: Ref<pg_sys::AlterObjectSchemaStmt>) -> Option<()> {
     let target = relation(field!(statement.relation))?;
     let aggregate = Aggregate::of_part(target)?;
-    // SAFETY: the statement has a terminated schema name.
-    let schema = unsafe { pg_sys::get_namespace_oid(statement.newschema, false) };
+    let schema = lookup::required_schema(c_string!(statement.newschema)?);
     if target != aggregate.view {
         relations::class(aggregate.view).filter(|view| view.relnamespace != schema)?;
         let what = format!("cannot change the schema of {}", sql_name(target));
@@ -213,7 +209,7 @@ fn create(statement: Ref<pg_sys::CreateTableAsStmt>, is_top_level: bool) -> Opti
         (
             pg_sys::RangeVarGetCreationNamespace(into.rel),
             CStr::from_ptr((*into.rel).relname),
-            !pg_sys::IsInTransactionBlock(is_top_level),
+            !transaction::state::is_in_block(is_top_level),
         )
     };
     if catalog::is_temporary_schema(schema) {

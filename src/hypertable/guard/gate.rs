@@ -1,27 +1,26 @@
 //! Ensures that a chunk exists for each row that a statement writes to a hypertable.
 
 use crate::hypertable::definition::{Definition, TimeColumn};
-use crate::hypertable::span::{Place, Span};
+use crate::hypertable::span::{Coverage, Span};
 use crate::hypertable::{chunk, chunk_requests};
 use crate::pg::error::OrochiError;
 use crate::pg::partition::Routing;
 use crate::pg::pg_sys::Datum;
 
-/// Chunks that a statement has made one by one, before it looks ahead for further ones.
-const ONE_BY_ONE: i64 = 2;
-/// Rows that it looks ahead at most.
-const AHEAD: usize = 8192;
+/// A statement creates this many chunks one at a time before it starts to read ahead.
+const READ_AHEAD_THRESHOLD: i64 = 2;
+const MAX_READ_AHEAD_ROWS: usize = 8192;
 
-/// Where the rows of a statement go, and what is known of it.
+/// A statement's tuple routing, with a cache of the last chunk.
 pub struct Gate {
     pub routing: Routing,
     column: TimeColumn,
-    /// The chunk of the last row that was asked about.
-    known: Span,
-    /// Chunks that were not there for the statement when a row came.
+    /// The chunk of the last checked row.
+    last_chunk: Span,
+    /// The number of chunks that the statement has found missing.
     pub missing: i64,
-    /// Chunks that rows ahead need, each with the time of such a row.
-    wanted: Vec<(Span, i64)>,
+    /// The missing chunks of queued rows, each with the tick of one such row.
+    pending: Vec<(Span, i64)>,
 }
 
 impl Gate {
@@ -32,7 +31,7 @@ impl Gate {
 
     /// Of a statement whose table has this time column.
     pub fn by(routing: Routing, column: TimeColumn) -> Self {
-        Self { routing, column, known: Span::NONE, missing: 0, wanted: Vec::new() }
+        Self { routing, column, last_chunk: Span::NONE, missing: 0, pending: Vec::new() }
     }
 
     /// Whether the chunk of a time is that of the last row. Raises nothing.
@@ -40,47 +39,47 @@ impl Gate {
     /// # Safety
     /// `value` must be of the time column's type, and not null.
     #[inline]
-    pub unsafe fn knows(&self, value: Datum) -> bool {
-        // SAFETY: the caller's promise.
-        self.known.has(unsafe { self.column.kind.tick(value) })
+    pub unsafe fn is_in_last_chunk(&self, value: Datum) -> bool {
+        // SAFETY: `value` is a non-null value of the time column, whose type `column.kind` describes.
+        self.last_chunk.has(unsafe { self.column.kind.tick(value) })
     }
 
-    /// Whether rows have to have a time.
+    /// Whether the time column is NOT NULL.
     pub fn needs_time(&self) -> bool {
         self.routing.table().column_is_required(self.column.number)
     }
 
-    /// What is around a tick, for the statement.
-    fn place(&self, tick: i64) -> Place {
-        self.column.place(self.routing.table(), tick, |table, is_after| self.routing.find(table, is_after))
+    /// The chunk or gap that contains a tick, as the statement sees it.
+    fn coverage(&self, tick: i64) -> Coverage {
+        self.column.coverage_by(self.routing.table(), tick, |table, is_after| self.routing.find(table, is_after))
     }
 
-    /// Whether a time has no chunk that the statement knows of. False for an infinite one: PostgreSQL then says that there is no partition.
+    /// Whether the statement sees no chunk for a time. False for infinity, for which PostgreSQL reports a missing partition.
     ///
     /// # Safety
-    /// As for [`Self::knows`].
-    pub unsafe fn misses(&mut self, value: Datum) -> bool {
-        // SAFETY: the caller's promise.
+    /// As for [`Self::is_in_last_chunk`].
+    pub unsafe fn lacks_chunk(&mut self, value: Datum) -> bool {
+        // SAFETY: `value` is a non-null value of the time column, whose type `column.kind` describes.
         let tick = unsafe { self.column.kind.tick(value) };
         if !self.column.kind.limits().has(tick) {
             return false;
         }
-        match self.place(tick) {
-            Place::Gap(_) => true,
-            Place::Chunk(span) => {
-                self.known = span;
+        match self.coverage(tick) {
+            Coverage::Gap(_) => true,
+            Coverage::Chunk(span) => {
+                self.last_chunk = span;
                 false
             }
         }
     }
 
-    /// Sees to it that there is a chunk for a time that [`Self::misses`] one. The statement then looks for partitions anew.
+    /// Creates the chunk of a time for which [`Self::lacks_chunk`] holds, and reloads the statement's partitions.
     ///
     /// # Safety
-    /// As for [`Self::knows`].
-    pub unsafe fn provide(&mut self, value: Datum) {
+    /// As for [`Self::is_in_last_chunk`].
+    pub unsafe fn create_chunk(&mut self, value: Datum) {
         let (column, table) = (self.column, self.routing.table());
-        // SAFETY: the caller's promise.
+        // SAFETY: `value` is a non-null value of the time column, whose type `column.kind` describes.
         let (tick, has_time) = unsafe { (column.kind.tick(value), column.kind.has_time(value)) };
         if !has_time {
             let (value, hint) = match column.kind {
@@ -95,69 +94,70 @@ impl Gate {
             }
             .raise();
         }
-        chunk::provide(table, column, &[tick]);
+        chunk::ensure(table, column, &[tick]);
         self.routing.renew();
         self.missing += 1;
-        match self.place(tick) {
-            Place::Chunk(span) => self.known = span,
-            Place::Gap(_) => OrochiError::Internal("could not find newly created chunk".into()).raise(),
+        match self.coverage(tick) {
+            Coverage::Chunk(span) => self.last_chunk = span,
+            Coverage::Gap(_) => OrochiError::Internal("could not find newly created chunk".into()).raise(),
         }
     }
 
-    /// Sees to it that there is a chunk for a time.
+    /// Ensures that a time has a chunk.
     ///
     /// # Safety
-    /// As for [`Self::knows`].
-    pub unsafe fn admit(&mut self, value: Datum) {
-        // SAFETY: the caller's promise.
+    /// As for [`Self::is_in_last_chunk`].
+    pub unsafe fn ensure_chunk(&mut self, value: Datum) {
+        // SAFETY: `value` is a non-null value of the time column, whose type `column.kind` describes.
         unsafe {
-            if !self.knows(value) && self.misses(value) {
-                self.provide(value);
+            if !self.is_in_last_chunk(value) && self.lacks_chunk(value) {
+                self.create_chunk(value);
             }
         }
     }
 
-    /// Whether to look at further rows before a row with this time is stored, so that their chunks are made together with its own.
+    /// Whether to read ahead before storing a row with this time, so that several chunks are created at once.
     ///
     /// # Safety
-    /// As for [`Self::knows`].
-    pub unsafe fn looks_ahead(&mut self, value: Datum) -> bool {
-        // SAFETY: the caller's promise.
-        self.missing >= ONE_BY_ONE && unsafe { !self.knows(value) && self.misses(value) }
+    /// As for [`Self::is_in_last_chunk`].
+    pub unsafe fn should_read_ahead(&mut self, value: Datum) -> bool {
+        // SAFETY: `value` is a non-null value of the time column, whose type `column.kind` describes.
+        self.missing >= READ_AHEAD_THRESHOLD && unsafe { !self.is_in_last_chunk(value) && self.lacks_chunk(value) }
     }
 
-    /// Notes the time of a row ahead, which is the last of so many; false if that is far enough.
+    /// Records the time of the last of so many queued rows; false once enough are queued. An invalid time is reported later, when
+    /// its row is stored.
     ///
     /// # Safety
-    /// As for [`Self::knows`].
-    pub unsafe fn foresee(&mut self, value: Option<Datum>, rows: usize) -> bool {
+    /// As for [`Self::is_in_last_chunk`].
+    pub unsafe fn read_ahead(&mut self, value: Option<Datum>, rows: usize) -> bool {
         let kind = self.column.kind;
-        // SAFETY: the caller's promise. What is wrong with a time is said when it is its row's turn.
+        // SAFETY: `value` is a non-null value of the time column, whose type `column.kind` describes.
         let tick = value.and_then(|value| unsafe { kind.has_time(value).then(|| kind.tick(value)) });
-        if let Some(tick) = tick.filter(|tick| kind.limits().has(*tick) && !self.known.has(*tick))
-            && !self.wanted.iter().rev().any(|(span, _)| span.has(tick))
+        if let Some(tick) = tick.filter(|tick| kind.limits().has(*tick) && !self.last_chunk.has(*tick))
+            && !self.pending.iter().rev().any(|(span, _)| span.has(tick))
         {
-            match self.place(tick) {
-                Place::Chunk(span) => self.known = span,
-                Place::Gap(gap) => {
-                    self.wanted.push((Definition::required(self.routing.table()).chunk(tick, gap), tick))
+            match self.coverage(tick) {
+                Coverage::Chunk(span) => self.last_chunk = span,
+                Coverage::Gap(gap) => {
+                    self.pending.push((Definition::required(self.routing.table()).chunk(tick, gap), tick))
                 }
             }
         }
-        rows < AHEAD && self.wanted.len() < chunk_requests::MAX_CHUNKS
+        rows < MAX_READ_AHEAD_ROWS && self.pending.len() < chunk_requests::MAX_CHUNKS
     }
 
-    /// Has the chunks made that have been foreseen. The statement then looks for partitions anew.
-    pub fn provide_foreseen(&mut self) {
-        let ticks: Vec<i64> = self.wanted.drain(..).map(|(_, tick)| tick).collect();
+    /// Creates the chunks of the queued rows, and reloads the statement's partitions.
+    pub fn create_pending(&mut self) {
+        let ticks: Vec<i64> = self.pending.drain(..).map(|(_, tick)| tick).collect();
         if !ticks.is_empty() {
-            chunk::provide(self.routing.table(), self.column, &ticks);
+            chunk::ensure(self.routing.table(), self.column, &ticks);
             self.routing.renew();
             self.missing += ticks.len() as i64;
         }
     }
 
-    /// Which column has the time, from 1.
+    /// The attribute number of the time column.
     pub fn column(&self) -> usize {
         usize::from(self.column.number.unsigned_abs())
     }

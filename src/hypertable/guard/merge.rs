@@ -4,47 +4,43 @@
 //! wraps each action's projection and checks the time of its result.
 
 use super::node;
-use crate::pg::compat::{self, pointers};
-use crate::pg::pg_sys::*;
+use crate::pg::node::{Command, Ref, field};
+use crate::pg::pg_sys::{AttrNumber, CustomScanState, Datum, ExprContext, ExprState, ModifyTableState, ResultRelInfo};
 use std::collections::HashMap;
 
-/// What evaluates an expression.
+/// The type of `ExprState::evalfunc`.
 type Evaluate = unsafe extern "C-unwind" fn(*mut ExprState, *mut ExprContext, *mut bool) -> Datum;
 
-/// How an action makes its rows, of which table they are, and which of their columns has the time, from 1.
+/// An action's original projection, the table whose rows it produces, and the number of their time column.
 struct Action {
-    make: Evaluate,
-    table: *mut ResultRelInfo,
+    project: Evaluate,
+    table: Ref<ResultRelInfo>,
     column: usize,
 }
 
-/// The actions of a MERGE that write rows, by what makes them.
+/// The actions of a MERGE that write rows, by their projections.
 pub struct Actions(HashMap<*mut ExprState, Action>);
 
 impl Actions {
-    /// Has the actions of a MERGE tell of the rows that they make. `column` is the time column of the hypertable.
+    /// Wraps the projections of a MERGE's actions. `column` is the time column of the hypertable.
     ///
     /// # Safety
-    /// `statement` must be a MERGE that has begun, with a guard below it that keeps the value.
-    pub unsafe fn watch(statement: *mut ModifyTableState, column: AttrNumber) -> Self {
-        let mut actions = HashMap::new();
-        // SAFETY: the caller's promise. Each partition has actions of its own; those that insert make rows of the hypertable, the others of the partition.
-        unsafe {
-            let name = get_attname((*(*(*statement).rootResultRelInfo).ri_RelationDesc).rd_id, column, false);
-            for number in 0..(*statement).mt_nrels.max(0) as usize {
-                let partition = (*statement).resultRelInfo.add(number);
-                let states =
-                    compat::merge_actions(partition).into_iter().flat_map(|list| pointers::<MergeActionState>(list));
-                for state in states {
-                    let Some(projection) = (*state).mas_proj.as_mut() else { continue };
-                    let (table, column) = match (*(*state).mas_action).commandType {
-                        CmdType::CMD_INSERT => ((*statement).rootResultRelInfo, column),
-                        _ => (partition, get_attnum((*(*partition).ri_RelationDesc).rd_id, name)),
-                    };
-                    if let Some(evaluate) = projection.pi_state.evalfunc.replace(make) {
-                        let action = Action { make: evaluate, table, column: usize::from(column.unsigned_abs()) };
-                        actions.insert(&raw mut projection.pi_state, action);
-                    }
+    /// `statement` must not have run yet, and the guard below it must store the result.
+    pub unsafe fn watch(statement: Ref<ModifyTableState>, column: AttrNumber) -> Self {
+        let (mut actions, root) = (HashMap::new(), statement.root_target());
+        for partition in statement.planned_targets() {
+            for state in partition.merge_action_states() {
+                let Some((projection, action)) = field!(state.mas_proj).zip(field!(state.mas_action)) else { continue };
+                // INSERT actions produce rows of the hypertable, and the others rows of their partition.
+                let (table, column) = match action.command() {
+                    Command::Insert => (root, column),
+                    _ => (partition, root.open_table().column_in_partition(column, partition.open_table().oid())),
+                };
+                // SAFETY: the statement has not run, so nothing is evaluating the projection.
+                let expression = unsafe { &mut (*projection.raw()).pi_state };
+                if let Some(evaluate) = expression.evalfunc.replace(project) {
+                    let action = Action { project: evaluate, table, column: usize::from(column.unsigned_abs()) };
+                    actions.insert(std::ptr::from_mut(expression), action);
                 }
             }
         }
@@ -52,25 +48,25 @@ impl Actions {
     }
 }
 
-/// Makes the row of an action, and sees to it that there is a chunk for it. Not guarded, as the guard's own function is not: what an expression raises passes over
-/// this frame, which owns nothing.
-unsafe extern "C-unwind" fn make(state: *mut ExprState, context: *mut ExprContext, null: *mut bool) -> Datum {
-    // SAFETY: core's arguments. The state is one of those that were put into the guard of its statement.
+/// Projects the row of an action, and ensures that it has a chunk. Not guarded: errors skip this frame, which owns nothing.
+unsafe extern "C-unwind" fn project(state: *mut ExprState, context: *mut ExprContext, null: *mut bool) -> Datum {
+    // SAFETY: `watch` installs this function only in projections of a ModifyTable whose child is a guard. The original
+    // function gets the same arguments, and fills all columns of `resultslot`.
     unsafe {
         let guard = (*(*state).parent).lefttree.cast::<CustomScanState>();
         let Some(action) = node::actions(guard).and_then(|actions| actions.0.get_mut(&state)) else {
             return Datum::null();
         };
-        // The first call puts another function in its place.
-        (*state).evalfunc = Some(action.make);
-        let result = (action.make)(state, context, null);
-        if let Some(evaluate) = (*state).evalfunc.replace(make) {
-            action.make = evaluate;
+        // The first evaluation replaces `evalfunc`.
+        (*state).evalfunc = Some(action.project);
+        let result = (action.project)(state, context, null);
+        if let Some(evaluate) = (*state).evalfunc.replace(project) {
+            action.project = evaluate;
         }
-        let (place, row) = (action.column - 1, (*state).resultslot);
-        match *(*row).tts_isnull.add(place) {
-            true => node::refuse(guard, action.table, row),
-            false => node::admit_time(guard, *(*row).tts_values.add(place)),
+        let (index, row) = (action.column - 1, (*state).resultslot);
+        match *(*row).tts_isnull.add(index) {
+            true => node::refuse(guard, Some(action.table), row),
+            false => node::check_time(guard, *(*row).tts_values.add(index)),
         }
         result
     }

@@ -5,17 +5,19 @@
 use crate::cluster::map;
 use crate::cluster::tables::shard_hiding::error_names;
 use crate::hypertable::definition::PROVIDER;
-use crate::pg::catalog::label;
+use crate::pg::catalog::{label, lookup, names};
 use crate::pg::compat;
 use crate::pg::error::reraise;
+use crate::pg::executor::ExecNode;
+use crate::pg::node::{Command, Ref, c_string, set};
 use crate::pg::partition::topmost;
 use crate::pg::pg_sys::errcodes::PgSqlErrorCode;
-use crate::pg::pg_sys::*;
+use crate::pg::pg_sys::{ErrorData, ModifyTableState, Oid, PlanState, PlannedStmt, QueryDesc, TupleTableSlot};
 use pgrx::pg_guard;
-use std::ffi::{CStr, CString, c_char};
+use std::ffi::{CStr, CString};
 use std::sync::OnceLock;
 
-/// What executes a ModifyTable.
+/// PostgreSQL's `ExecModifyTable`.
 static MODIFY: OnceLock<unsafe extern "C-unwind" fn(*mut PlanState) -> *mut TupleTableSlot> = OnceLock::new();
 
 /// Whether the errors of a plan may name chunks or shards. Raises nothing.
@@ -23,37 +25,35 @@ static MODIFY: OnceLock<unsafe extern "C-unwind" fn(*mut PlanState) -> *mut Tupl
 /// # Safety
 /// `plan` must be valid.
 pub unsafe fn concerns(plan: *const PlannedStmt) -> bool {
-    // SAFETY: only reads the plan.
-    unsafe { super::concerns(plan) || (*plan).commandType != CmdType::CMD_SELECT && !map::is_absent() }
+    // SAFETY: `plan` points to a finished plan, which is only read.
+    unsafe { super::concerns(plan) || Command::of((*plan).commandType) != Command::Select && !map::is_absent() }
 }
 
-/// Has the statements of a query that write to partitioned tables name constraints of hypertables.
+/// Wraps the ModifyTable nodes of partitioned tables, so that their errors name the hypertable's constraints.
 ///
 /// # Safety
 /// `query` must be valid and started, and not have run yet.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn watch(query: *mut QueryDesc) {
     fn visit(node: *mut PlanState) {
-        // SAFETY: a valid node of the type that its tag says; nothing runs yet.
+        // SAFETY: the walker passes the initialized nodes of the query.
+        let Some(statement) = unsafe { ExecNode::of(node) }.downcast::<ModifyTableState>() else { return };
+        let table = statement.root_target().open_table();
+        // SAFETY: the executor holds the table open, and no node is running yet.
         unsafe {
-            if (*node).type_ != NodeTag::T_ModifyTableState {
-                return;
-            }
-            let table = (*(*node.cast::<ModifyTableState>()).rootResultRelInfo).ri_RelationDesc;
-            if ((*(*table).rd_rel).relkind as u8 == RELKIND_PARTITIONED_TABLE
-                || (*(*table).rd_rel).relispartition && !map::is_absent())
+            if (table.is_partitioned() || (*(*table.raw()).rd_rel).relispartition && !map::is_absent())
                 && let Some(modify) = (*node).ExecProcNodeReal.replace(execute)
             {
                 MODIFY.get_or_init(|| modify);
             }
         }
     }
-    // SAFETY: the caller's promise.
+    // SAFETY: a started query has an initialized plan state.
     unsafe { compat::visit_plan_states((*query).planstate, visit) };
 }
 
 unsafe extern "C-unwind" fn execute(node: *mut PlanState) -> *mut TupleTableSlot {
-    // SAFETY: core's argument. `watch` has noted what there was.
+    // SAFETY: `node` is a ModifyTable, whose original function `watch` has saved. The closure owns nothing.
     unsafe {
         match MODIFY.get() {
             Some(modify) => translated(|| modify(node)),
@@ -62,53 +62,49 @@ unsafe extern "C-unwind" fn execute(node: *mut PlanState) -> *mut TupleTableSlot
     }
 }
 
-/// Calls `body`, which writes to tables. ERRORs pass as they were raised, but that they name constraints of hypertables and distributed tables.
+/// Calls `body`, and translates the constraint names in its errors to those of hypertables and distributed tables.
 ///
 /// # Safety
 /// As for [`reraise::changing`].
 pub unsafe fn translated<T>(body: impl FnOnce() -> T) -> T {
-    // SAFETY: the caller's promise.
+    // SAFETY: `body` meets the requirements of `changing`, and `translate` stores only palloc'd strings in the report.
     unsafe { reraise::changing(PgSqlErrorCode::ERRCODE_INTEGRITY_CONSTRAINT_VIOLATION as i32, translate, body) }
 }
 
-/// Puts the names that the hypertable has in the place of those of the chunk.
+/// Replaces the chunk's names by the hypertable's.
 ///
 /// # Safety
 /// `report` must be valid, and have its texts in memory of the current context.
 #[pg_guard]
 unsafe extern "C-unwind" fn translate(report: *mut ErrorData) {
-    // SAFETY: the caller's promise.
-    unsafe {
+    // SAFETY: `changing` passes a complete copy of the error, which nothing else uses during the call.
+    let report = unsafe {
         error_names::translate(report);
-        let report = &mut *report;
-        let (Some(schema), Some(index)) = (text(report.schema_name), text(report.constraint_name)) else { return };
-        let Some((table, constraint)) = declared(schema, index) else { return };
-        if let Some(message) = text(report.message) {
-            let quoted = |name: &CStr| format!("\"{}\"", name.to_string_lossy());
-            let changed = message.to_string_lossy().replace(&quoted(index), &quoted(&constraint));
-            report.message = CString::new(changed).map_or(report.message, |changed| pstrdup(changed.as_ptr()));
-        }
-        report.constraint_name = pstrdup(constraint.as_ptr());
-        report.table_name = get_rel_name(table);
-        report.schema_name = get_namespace_name(get_rel_namespace(table));
+        Ref::of(report)
+    };
+    let (Some(schema), Some(index)) = (c_string!(report.schema_name), c_string!(report.constraint_name)) else {
+        return;
+    };
+    let Some((table, constraint)) = hypertable_constraint(schema, index) else { return };
+    let quoted = |name: &CStr| format!("\"{}\"", name.to_string_lossy());
+    if let Some(message) = c_string!(report.message)
+        && let Ok(changed) = CString::new(message.to_string_lossy().replace(&quoted(index), &quoted(&constraint)))
+    {
+        set!(report, message = changed.as_c_str());
     }
+    set!(
+        report,
+        constraint_name = constraint.as_c_str(),
+        table_name = names::relation(table).as_deref(),
+        schema_name = names::schema(lookup::relation_schema(table)).as_deref()
+    );
 }
 
 /// The hypertable that a chunk's index belongs to, and the name that the index has there.
-fn declared(schema: &CStr, index: &CStr) -> Option<(Oid, CString)> {
-    // SAFETY: within a transaction. A unique index holds no lock when it reports a row: it looks into the catalog itself.
-    unsafe {
-        let index = get_relname_relid(index.as_ptr(), get_namespace_oid(schema.as_ptr(), true));
-        let top = topmost(index)?;
-        let table = IndexGetRelation(top, true);
-        label::get(table, 0, PROVIDER)?;
-        Some((table, text(get_rel_name(top))?.to_owned()))
-    }
-}
-
-/// # Safety
-/// `text` must be null or a terminated string that outlives the result.
-unsafe fn text<'a>(text: *mut c_char) -> Option<&'a CStr> {
-    // SAFETY: the caller's promise.
-    (!text.is_null()).then(|| unsafe { CStr::from_ptr(text) })
+fn hypertable_constraint(schema: &CStr, index: &CStr) -> Option<(Oid, CString)> {
+    // Catalog access is possible here: a unique index has released its buffer lock when it reports a violation.
+    let top = topmost(lookup::relation(schema, index)?)?;
+    let table = lookup::index_table(top)?;
+    label::get(table, 0, PROVIDER)?;
+    Some((table, names::relation(top)?))
 }

@@ -5,14 +5,17 @@ use super::merge::Actions;
 use super::{triggers, untimed};
 use crate::execution::custom_node::{self, Methods};
 use crate::pg::compat::{int_list, visit_plan_states};
-use crate::pg::error::error_fields;
-use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::executor::row_queue::RowQueue;
+use crate::pg::executor::{CustomNode, ExecFlags, ExecNode, Explain, Slot};
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::tracked_local;
+use crate::pg::node::{Command, Ref};
 use crate::pg::partition::Routing;
-use crate::pg::pg_sys::*;
-use crate::pg::{Rel, pg_sys};
+use crate::pg::pg_sys::{
+    self, AttrNumber, CustomExecMethods, CustomScan, CustomScanState, Datum, EState, ExplainState, List,
+    ModifyTableState, PlanState, QueryDesc, ResultRelInfo, TupleTableSlot,
+};
 use pgrx::pg_guard;
 use std::cell::Cell;
 
@@ -29,7 +32,7 @@ static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
 });
 
 tracked_local! {
-    /// A guard has begun, and does not know its statement yet.
+    /// A guard has begun, and is not bound to its ModifyTable yet.
     static BEGUN: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -38,35 +41,36 @@ pub fn begun() -> bool {
     BEGUN.is_used() && BEGUN.replace(false)
 }
 
-/// What the node knows besides core's part.
+/// The node's private state.
 pub struct State {
-    /// Which column of the rows has the time, from 1. Those of a MERGE do not have it, nor those of an UPDATE that only triggers give another time: 0.
-    place: usize,
+    /// The time column of the input rows, counted from 1. It is 0 for MERGE, and for an UPDATE in which only triggers change the
+    /// time.
+    position: usize,
     /// Of a MERGE.
     actions: Option<Actions>,
     gate: Option<Gate>,
     /// Triggers may still give rows a time.
-    triggered: bool,
-    /// Nobody would notice if rows of the child were computed before earlier ones are stored.
-    may_look_ahead: bool,
-    /// Such rows.
-    ahead: Option<RowQueue>,
-    /// The child has said that there are no more, which it need not say twice.
+    has_triggers: bool,
+    /// Computing input rows before earlier ones are stored has no visible effect.
+    may_read_ahead: bool,
+    /// The rows that have been read ahead.
+    queue: Option<RowQueue>,
+    /// The child has returned its last row, and must not be called again.
     is_exhausted: bool,
 }
 
 #[pg_guard]
 unsafe extern "C-unwind" fn create(plan: *mut CustomScan) -> *mut pg_sys::Node {
-    // SAFETY: core makes nodes in the memory of the query, from plans of ours.
+    // SAFETY: `plan::add` built this plan with a list of integers, and the methods are static.
     unsafe {
-        let place = int_list((*plan).custom_private).first().map_or(0, |place| *place as usize);
+        let position = int_list((*plan).custom_private).first().map_or(0, |position| *position as usize);
         let state = State {
-            place,
+            position,
             actions: None,
             gate: None,
-            triggered: false,
-            may_look_ahead: false,
-            ahead: None,
+            has_triggers: false,
+            may_read_ahead: false,
+            queue: None,
             is_exhausted: false,
         };
         custom_node::create(&raw const EXEC_METHODS.0, Some(state)).cast()
@@ -74,91 +78,88 @@ unsafe extern "C-unwind" fn create(plan: *mut CustomScan) -> *mut pg_sys::Node {
 }
 
 #[pg_guard]
-unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut EState, flags: i32) {
-    // SAFETY: core's arguments. Rows are handed on in the child's slots, or in that of the queue.
+unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, _estate: *mut EState, flags: i32) {
+    // SAFETY: the executor passes the node that it is initializing, and nothing else borrows it.
     unsafe {
+        let child = CustomNode::of(node).init_outer(ExecFlags(flags));
+        // Rows are returned in the child's slots, or in that of the queue.
         let state = &mut (*node).ss.ps;
-        let child = ExecInitNode((*state.plan).lefttree, estate, flags);
-        state.lefttree = child;
-        state.resultops = ExecGetResultSlotOps(child, std::ptr::null_mut());
+        state.resultops = pg_sys::ExecGetResultSlotOps(child.raw(), std::ptr::null_mut());
         (state.resultopsset, state.resultopsfixed) = (true, false);
-        if (*estate).es_epq_active.is_null() {
+        if !child.executor().is_rechecking() {
             BEGUN.set(true);
         }
     }
 }
 
-/// Tells the guards of a query, which has just begun, where their rows go.
+/// Binds the guards of a query that has just started to their ModifyTable nodes.
 ///
 /// # Safety
 /// `query` must be valid and started.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn bind(query: *mut QueryDesc) {
     fn visit(node: *mut PlanState) {
-        // SAFETY: a valid node of the type that its tag says; nothing runs yet.
+        // SAFETY: the walker passes initialized nodes, and the methods prove that the child is a guard. Nothing runs yet, so its
+        // state is not borrowed.
         unsafe {
-            if (*node).type_ != NodeTag::T_ModifyTableState || (*node).lefttree.is_null() {
+            let Some(statement) =
+                ExecNode::of(node).downcast::<ModifyTableState>().filter(|it| !it.ps.lefttree.is_null())
+            else {
                 return;
-            }
+            };
             if let Some(guard) = custom_node::with_methods((*node).lefttree, &raw const EXEC_METHODS.0) {
-                let (state, statement) = (state(guard), node.cast::<ModifyTableState>());
-                state.gate = Gate::new(Routing::new(statement));
+                let (state, command) = (state(guard), Command::of(statement.operation));
+                state.gate = Gate::new(Routing::new(statement.raw()));
                 let Some(column) = state.gate.as_ref().map(|gate| gate.column() as AttrNumber) else { return };
-                state.may_look_ahead = is_unobserved(statement);
-                if (*statement).operation == CmdType::CMD_MERGE {
+                state.may_read_ahead = is_unobserved(statement);
+                if command == Command::Merge {
                     state.actions = Some(Actions::watch(statement, column));
                 }
-                if (*statement).operation != CmdType::CMD_INSERT {
-                    state.triggered = triggers::watch(statement, guard, column);
+                if command != Command::Insert {
+                    state.has_triggers = triggers::watch(statement, guard, column);
                 }
             }
         }
     }
-    // SAFETY: the caller's promise.
+    // SAFETY: a started query has an initialized plan state.
     unsafe { visit_plan_states((*query).planstate, visit) };
 }
 
-/// Whether a statement inserts rows without anything that could tell when they were computed: functions of users, triggers before them, RETURNING.
-///
-/// # Safety
-/// `statement` must have begun.
-unsafe fn is_unobserved(statement: *mut ModifyTableState) -> bool {
-    // SAFETY: the caller's promise. A plan lists the functions that are not PostgreSQL's own, to be made anew when they change.
-    unsafe {
-        let plan = &*(*(*statement).ps.state).es_plannedstmt;
-        let table = Rel::new((*(*statement).rootResultRelInfo).ri_RelationDesc);
-        (*statement).operation == CmdType::CMD_INSERT
-            && plan.invalItems.is_null()
-            && !plan.hasModifyingCTE
-            && !plan.hasReturning
-            && !table.has_before_row_triggers()
-    }
+/// Whether a statement is an INSERT in which nothing can observe when a row is computed: no user functions, BEFORE triggers or RETURNING.
+fn is_unobserved(statement: Ref<ModifyTableState>) -> bool {
+    let plan = statement.exec_node().executor().statement();
+    Command::of(statement.operation) == Command::Insert
+// A plan has an invalidation item for each user-defined function.
+&& plan.is_some_and(|plan| plan.invalItems.is_null() && !plan.hasModifyingCTE && !plan.hasReturning)
+&& !statement.root_target().open_table().has_before_row_triggers()
 }
 
-/// The guard of the statement that a node belongs to: another one if the node makes a row anew that somebody else has changed while the statement waited (EvalPlanQual).
+/// The guard that is bound to the statement. During an EvalPlanQual recheck, `node` is an unbound copy of it.
 ///
 /// # Safety
 /// `node` must be a guard that is asked for a row.
 unsafe fn guard_of(node: *mut CustomScanState) -> *mut CustomScanState {
-    // SAFETY: the caller's promise. Only a ModifyTable has guards, and it has them make rows anew by its own `mt_epqstate`.
+    // SAFETY: a guard is always the child of a ModifyTable, so an active EPQ state is the `mt_epqstate` field of one.
     unsafe {
-        let again = (*(*node).ss.ps.state).es_epq_active;
-        if again.is_null() {
+        let recheck = (*(*node).ss.ps.state).es_epq_active;
+        if recheck.is_null() {
             return node;
         }
-        let statement = again.byte_sub(std::mem::offset_of!(ModifyTableState, mt_epqstate)).cast::<ModifyTableState>();
+        let statement =
+            recheck.byte_sub(std::mem::offset_of!(ModifyTableState, mt_epqstate)).cast::<ModifyTableState>();
         (*statement).ps.lefttree.cast()
     }
 }
 
-/// The next row. Not guarded: what the child raises passes over this frame, which owns nothing, as it was raised.
+/// The next row. Not guarded: the child's errors skip this frame, which owns nothing.
 unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTableSlot {
-    // SAFETY: core's arguments.
+    // SAFETY: the executor calls this for a guard that has begun. The planner chose `position` as the time column of the child's
+    // rows, and the queue returns copies of those.
     unsafe {
-        let waiting = custom_node::known_state::<State>(node).and_then(|state| state.ahead.as_ref());
-        let is_waiting = waiting.is_some_and(|rows| rows.len() > 0);
-        let mut slot = if is_waiting { take_waiting(node) } else { next_of_child(node) };
-        let Some(&mut State { place: place @ 1.., may_look_ahead, .. }) = custom_node::known_state::<State>(node)
+        let queued = custom_node::known_state::<State>(node).and_then(|state| state.queue.as_ref());
+        let is_queued = queued.is_some_and(|rows| rows.len() > 0);
+        let mut slot = if is_queued { dequeue(node) } else { next_of_child(node) };
+        let Some(&mut State { position: position @ 1.., may_read_ahead, .. }) = custom_node::known_state::<State>(node)
         else {
             return slot;
         };
@@ -166,16 +167,16 @@ unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTab
             return slot;
         }
         let guard = guard_of(node);
-        if may_look_ahead && !is_waiting && time(slot, place).is_some_and(|time| is_far(node, time)) {
-            while !slot.is_null() && foresee(node, slot) {
+        if may_read_ahead && !is_queued && time(slot, position).is_some_and(|time| should_read_ahead(node, time)) {
+            while !slot.is_null() && read_ahead(node, slot) {
                 slot = next_of_child(node);
             }
-            provide_foreseen(node);
-            slot = take_waiting(node);
+            create_pending(node);
+            slot = dequeue(node);
         }
-        match time(slot, place) {
-            None => refuse(guard, std::ptr::null_mut(), slot),
-            Some(time) => admit_time(guard, time),
+        match time(slot, position) {
+            None => refuse(guard, None, slot),
+            Some(time) => check_time(guard, time),
         }
         slot
     }
@@ -187,7 +188,7 @@ unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTab
 /// `node` must be a guard that has begun.
 #[inline]
 unsafe fn next_of_child(node: *mut CustomScanState) -> *mut TupleTableSlot {
-    // SAFETY: the caller's promise; the child has begun.
+    // SAFETY: `begin` initialized the child, and the state is not borrowed while the child runs.
     unsafe {
         let child = (*node).ss.ps.lefttree;
         if !(*child).chgParam.is_null() {
@@ -196,11 +197,11 @@ unsafe fn next_of_child(node: *mut CustomScanState) -> *mut TupleTableSlot {
         let is_exhausted = custom_node::known_state::<State>(node).is_some_and(|state| state.is_exhausted);
         let Some(next) = (*child).ExecProcNode.filter(|_| !is_exhausted) else { return std::ptr::null_mut() };
         let slot = next(child);
-        if !slot.is_null() && u32::from((*slot).tts_flags) & TTS_FLAG_EMPTY == 0 {
+        if Slot::new(slot).is_some_and(|slot| !slot.is_empty()) {
             return slot;
         }
         if let Some(state) = custom_node::known_state::<State>(node) {
-            state.is_exhausted = state.may_look_ahead;
+            state.is_exhausted = state.may_read_ahead;
         }
         std::ptr::null_mut()
     }
@@ -211,66 +212,66 @@ unsafe fn next_of_child(node: *mut CustomScanState) -> *mut TupleTableSlot {
 /// # Safety
 /// `slot` must hold a row that has the column.
 #[inline]
-unsafe fn time(slot: *mut TupleTableSlot, place: usize) -> Option<Datum> {
-    // SAFETY: the caller's promise.
+unsafe fn time(slot: *mut TupleTableSlot, position: usize) -> Option<Datum> {
+    // SAFETY: the row has column `position`, and the arrays are filled up to it before they are read.
     unsafe {
-        if ((*slot).tts_nvalid as usize) < place {
-            unguarded::slot_getsomeattrs_int(slot, place as i32);
+        if ((*slot).tts_nvalid as usize) < position {
+            unguarded::slot_getsomeattrs_int(slot, position as i32);
         }
-        (!*(*slot).tts_isnull.add(place - 1)).then(|| *(*slot).tts_values.add(place - 1))
+        (!*(*slot).tts_isnull.add(position - 1)).then(|| *(*slot).tts_values.add(position - 1))
     }
 }
 
-/// Whether to look at the rows after one with this time first. The caller must own nothing.
+/// Whether to read ahead before returning a row with this time. The caller must own nothing.
 ///
 /// # Safety
 /// `node` must be a guard, `value` a time.
 #[inline]
-unsafe fn is_far(node: *mut CustomScanState, value: Datum) -> bool {
+unsafe fn should_read_ahead(node: *mut CustomScanState, value: Datum) -> bool {
     #[pg_guard]
-    unsafe extern "C-unwind" fn ask(node: *mut CustomScanState, value: Datum) -> bool {
-        // SAFETY: as for the function around this one.
-        unsafe { state(node).gate.as_mut().is_some_and(|gate| gate.looks_ahead(value)) }
+    unsafe extern "C-unwind" fn guarded(node: *mut CustomScanState, value: Datum) -> bool {
+        // SAFETY: `node` is a guard whose earlier borrow has ended, and `value` comes from the time column.
+        unsafe { state(node).gate.as_mut().is_some_and(|gate| gate.should_read_ahead(value)) }
     }
-    // SAFETY: the caller's promise.
+    // SAFETY: `create` gave this guard its state, and `value` comes from the time column.
     unsafe {
         let gate = custom_node::known_state::<State>(node).and_then(|state| state.gate.as_ref());
-        gate.is_some_and(|gate| gate.missing > 0 && !gate.knows(value)) && ask(node, value)
+        gate.is_some_and(|gate| gate.missing > 0 && !gate.is_in_last_chunk(value)) && guarded(node, value)
     }
 }
 
-/// Has a row wait, and notes its chunk; false if there are enough.
+/// Queues a row and records its chunk; false once enough are queued.
 ///
 /// # Safety
 /// `node` must be a guard that knows its statement, `slot` hold a row of its child.
 #[pg_guard]
-unsafe extern "C-unwind" fn foresee(node: *mut CustomScanState, slot: *mut TupleTableSlot) -> bool {
-    // SAFETY: the caller's promise; the queue lives as long as the query.
+unsafe extern "C-unwind" fn read_ahead(node: *mut CustomScanState, slot: *mut TupleTableSlot) -> bool {
+    // SAFETY: `slot` holds a row of the child with the time at `position`, and the queue's memory lives as long as the query.
     unsafe {
-        let State { gate: Some(gate), ahead, place, .. } = state(node) else { return false };
-        let ahead = ahead.get_or_insert_with(|| RowQueue::new(slot, (*(*node).ss.ps.state).es_query_cxt));
-        ahead.push(slot);
-        slot_getsomeattrs(slot, *place as i32);
-        gate.foresee(time(slot, *place), ahead.len())
+        let State { gate: Some(gate), queue, position, .. } = state(node) else { return false };
+        let queue = queue.get_or_insert_with(|| RowQueue::new(slot, (*(*node).ss.ps.state).es_query_cxt));
+        queue.push(slot);
+        Slot::of(slot).deform(*position);
+        gate.read_ahead(time(slot, *position), queue.len())
     }
 }
 
 /// # Safety
 /// `node` must be a guard.
 #[pg_guard]
-unsafe extern "C-unwind" fn provide_foreseen(node: *mut CustomScanState) {
-    // SAFETY: the caller's promise.
+unsafe extern "C-unwind" fn create_pending(node: *mut CustomScanState) {
+    // SAFETY: `create` gave this guard its state, and `execute` holds no borrow of it.
     if let Some(gate) = unsafe { &mut state(node).gate } {
-        gate.provide_foreseen();
+        gate.create_pending();
     }
 }
 
 /// # Safety
-/// `node` must be a guard of which rows wait.
+/// `node` must be a guard with queued rows.
 #[pg_guard]
-unsafe extern "C-unwind" fn take_waiting(node: *mut CustomScanState) -> *mut TupleTableSlot {
-    // SAFETY: the caller's promise.
-    let slot = unsafe { state(node) }.ahead.as_mut().and_then(RowQueue::pop);
+unsafe extern "C-unwind" fn dequeue(node: *mut CustomScanState) -> *mut TupleTableSlot {
+    // SAFETY: `create` gave this guard its state, and `execute` holds no borrow of it.
+    let slot = unsafe { state(node) }.queue.as_mut().and_then(RowQueue::pop);
     slot.ok_or_else(|| OrochiError::Internal("could not find a row that was queued for chunk creation".into()))
         .or_raise()
 }
@@ -280,67 +281,67 @@ unsafe extern "C-unwind" fn take_waiting(node: *mut CustomScanState) -> *mut Tup
 /// # Safety
 /// `node` must be a guard that knows its statement.
 pub unsafe fn actions<'a>(node: *mut CustomScanState) -> Option<&'a mut Actions> {
-    // SAFETY: the caller's promise.
+    // SAFETY: `create` gave this guard its state, and the guard is not running while its parent projects a row.
     unsafe { custom_node::known_state::<State>(node) }.and_then(|state| state.actions.as_mut())
 }
 
-/// Sees to it that there is a chunk for a row with this time. The caller must own nothing.
+/// Ensures that a time has a chunk. The caller must own nothing.
 ///
 /// # Safety
 /// `node` must be a guard, `value` a time.
 #[inline]
-pub unsafe fn admit_time(node: *mut CustomScanState, value: Datum) {
-    // SAFETY: the caller's promise.
+pub unsafe fn check_time(node: *mut CustomScanState, value: Datum) {
+    // SAFETY: `create` gave this guard its state, and `value` has the type of its gate's time column.
     unsafe {
         if let Some(State { gate: Some(gate), .. }) = custom_node::known_state::<State>(node)
-            && !gate.knows(value)
+            && !gate.is_in_last_chunk(value)
         {
-            admit(node, value);
+            ensure_chunk(node, value);
         }
     }
 }
 
-/// Says of a row without a time what is said of it in a table that is not partitioned; PostgreSQL would say that there is no partition for it. `table` is the one whose columns the
-/// row has; null for a row of the plan.
+/// Raises a NOT NULL violation for a row without a time, where PostgreSQL would report a missing partition. `table` has the row's
+/// columns; `None` for a row of the plan.
 ///
 /// # Safety
 /// `node` must be a guard that knows its statement, `row` hold a row that it writes.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn refuse(
     node: *mut CustomScanState,
-    table: *mut ResultRelInfo,
+    table: Option<Ref<ResultRelInfo>>,
     row: *mut TupleTableSlot,
 ) {
-    // SAFETY: the caller's promise.
+    // SAFETY: the gate's statement is this guard's parent, which is running and about to write `row`.
     unsafe {
-        if let State { gate: Some(gate), triggered: false, .. } = state(node)
+        if let State { gate: Some(gate), has_triggers: false, .. } = state(node)
             && gate.needs_time()
         {
-            error_fields::keep(|| untimed::refuse(gate.routing.statement(), table, row));
+            error_fields::keep(|| untimed::refuse(Ref::of(gate.routing.statement()), table, Slot::of(row)));
         }
     }
 }
 
-/// Sees to it that there is a chunk for a time.
+/// The slow path of [`check_time`].
 ///
 /// # Safety
 /// `node` must be a guard that knows its statement, `value` a time.
 #[pg_guard]
-unsafe extern "C-unwind" fn admit(node: *mut CustomScanState, value: Datum) {
-    // SAFETY: the caller's promise.
+unsafe extern "C-unwind" fn ensure_chunk(node: *mut CustomScanState, value: Datum) {
+    // SAFETY: `create` gave this guard its state, and `value` has the type of its gate's time column.
     unsafe {
         if let State { gate: Some(gate), .. } = state(node) {
-            gate.admit(value);
+            gate.ensure_chunk(value);
         }
     }
 }
 
 #[pg_guard]
 unsafe extern "C-unwind" fn rescan(node: *mut CustomScanState) {
-    // SAFETY: core's arguments.
+    // SAFETY: the executor rescans a guard between `begin` and `end`, so it has its state and child.
     unsafe {
         let state = state(node);
-        state.ahead.iter_mut().for_each(RowQueue::clear);
+        state.queue.iter_mut().for_each(RowQueue::clear);
         state.is_exhausted = false;
         custom_node::rescan_child(node, (*node).ss.ps.lefttree);
     }
@@ -348,26 +349,26 @@ unsafe extern "C-unwind" fn rescan(node: *mut CustomScanState) {
 
 #[pg_guard]
 unsafe extern "C-unwind" fn end(node: *mut CustomScanState) {
-    // SAFETY: core's arguments.
+    // SAFETY: the executor ends a node once, and uses neither its state nor its child afterwards.
     unsafe {
         let state = state(node);
         if let Some(gate) = &mut state.gate {
             gate.routing.end();
         }
-        state.ahead.take().into_iter().for_each(RowQueue::end);
+        state.queue.take().into_iter().for_each(RowQueue::end);
         triggers::forget(node);
-        ExecEndNode((*node).ss.ps.lefttree);
+        ExecNode::of((*node).ss.ps.lefttree).end();
         custom_node::drop_state::<State>(node);
     }
 }
 
 #[pg_guard]
 unsafe extern "C-unwind" fn explain(node: *mut CustomScanState, _ancestors: *mut List, out: *mut ExplainState) {
-    // SAFETY: core's arguments; nothing runs meanwhile.
+    // SAFETY: EXPLAIN passes its own state, and a guard that is idle and has not ended.
     unsafe {
         if (*out).analyze {
             let missing = state(node).gate.as_ref().map_or(0, |gate| gate.missing);
-            ExplainPropertyInteger(c"Missing Chunks".as_ptr(), std::ptr::null(), missing, out);
+            Explain::of(out).integer(c"Missing Chunks", missing);
         }
     }
 }

@@ -3,160 +3,82 @@
 use super::node::SCAN_METHODS;
 use super::triggers;
 use crate::hypertable::definition::Definition;
-use crate::pg::compat::{int_list, list, list_of_ints, pointers};
-use crate::pg::pg_sys::*;
-use crate::pg::{LockMode, OpenRel};
+use crate::pg::catalog::RelKind;
+use crate::pg::node::{Command, NodeList, Ref, field, items, make, nodes, set};
+use crate::pg::pg_sys::{self, AttrNumber, ModifyTable, Oid, Plan, PlannedStmt, TargetEntry};
+use crate::pg::{LockMode, OpenRel, Rel};
 
-/// Whether a plan may write to a hypertable. Asked for every plan, and raises nothing.
+/// Whether a plan may write to a hypertable. Called for every plan, and raises nothing.
 ///
 /// # Safety
-/// `plan` must be valid.
+/// `plan` must be a finished plan.
 pub unsafe fn concerns(plan: *const PlannedStmt) -> bool {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let plan = &*plan;
-        let writes = matches!(plan.commandType, CmdType::CMD_INSERT | CmdType::CMD_UPDATE | CmdType::CMD_MERGE);
-        plan.hasModifyingCTE || (writes && writes_to_partitions(plan, plan.planTree))
-    }
+    // SAFETY: a finished plan is well-formed, and is only read.
+    let plan = unsafe { Ref::of(plan.cast_mut()) };
+    let writes = matches!(plan.command(), Command::Insert | Command::Update | Command::Merge);
+    plan.hasModifyingCTE || writes && field!(plan.planTree).and_then(|top| partitioned_target(plan, top)).is_some()
 }
 
-/// Whether a plan's top is a ModifyTable for a partitioned table.
-///
-/// # Safety
-/// `top` must be null or a plan of `statement`.
-unsafe fn writes_to_partitions(statement: &PlannedStmt, top: *const Plan) -> bool {
-    // SAFETY: the caller's promise; the tag says which type the node has.
-    unsafe {
-        !top.is_null()
-            && (*top).type_ == NodeTag::T_ModifyTable
-            && entry(statement, (*top.cast::<ModifyTable>()).nominalRelation)
-                .is_some_and(|entry| (*entry).relkind as u8 == RELKIND_PARTITIONED_TABLE)
-    }
+/// A node and its table, if it is a ModifyTable for a partitioned one.
+fn partitioned_target(statement: Ref<PlannedStmt>, top: Ref<Plan>) -> Option<(Ref<ModifyTable>, Oid)> {
+    let modify = top.node().cast::<ModifyTable>()?;
+    let entry = statement.entry(modify.nominalRelation.cast_signed())?;
+    (entry.relation_kind() == RelKind::PARTITIONED_TABLE).then_some((modify, entry.relid))
 }
 
-/// An entry of the range table, which counts from 1.
+/// Adds a guard wherever rows are inserted into a hypertable, or their time may change.
 ///
 /// # Safety
-/// `statement` must be valid.
-unsafe fn entry(statement: &PlannedStmt, index: Index) -> Option<*mut RangeTblEntry> {
-    // SAFETY: the caller's promise; a range table is a list of entries.
-    unsafe {
-        let table = statement.rtable.as_ref()?;
-        let index = usize::try_from(index).ok()?.checked_sub(1).filter(|index| *index < table.length as usize)?;
-        Some((*table.elements.add(index)).ptr_value.cast())
-    }
-}
-
-/// Puts guards where rows are inserted into hypertables, or may get another time.
-///
-/// # Safety
-/// `plan` must be valid, and its tables locked.
+/// `plan` must be a finished plan that is not in use yet, and its tables locked.
 #[pgrx::pg_guard]
 pub unsafe extern "C-unwind" fn add(plan: *mut PlannedStmt) {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let statement = &*plan;
-        // Those of WITH are subplans.
-        for top in std::iter::once(statement.planTree).chain(pointers::<Plan>(statement.subplans)) {
-            if writes_to_partitions(statement, top) {
-                protect(statement, top.cast());
-            }
+    // SAFETY: a finished plan is well-formed, and no executor refers to it yet.
+    let statement = unsafe { Ref::of(plan) };
+    // Data-modifying CTEs are subplans.
+    for (modify, table) in statement.roots().filter_map(|top| partitioned_target(statement, top)) {
+        if let Some((position, child)) = time_position(statement, modify, table).zip(field!(modify.plan.lefttree)) {
+            let columns = NodeList::of(items!(child.targetlist, TargetEntry).map(passed_through));
+            let guard = child.below_custom_scan(&SCAN_METHODS.0, columns);
+            set!(guard, custom_private = NodeList::of_ints([position]));
+            set!(modify, plan.lefttree = guard.as_plan());
         }
     }
 }
 
-/// # Safety
-/// `modify` must write to a partitioned table, and be a plan of `statement`.
-unsafe fn protect(statement: &PlannedStmt, modify: *mut ModifyTable) {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let Some(entry) = entry(statement, (*modify).nominalRelation) else { return };
-        let table = OpenRel::table((*entry).relid, LockMode::NoLock);
-        let Some(definition) = Definition::of(table.rel()) else { return };
-        let place = match (*modify).operation {
-            CmdType::CMD_INSERT => Some(i32::from(definition.column.number)),
-            // Triggers may change the time, too: the guard then looks at what they return.
-            CmdType::CMD_UPDATE => updated_place(statement, modify, (*entry).relid, definition.column.number)
-                .or_else(|| triggers::may_change_updates((*table.rel().raw()).trigdesc).then_some(0)),
-            // Its actions say what the time will be.
-            CmdType::CMD_MERGE => Some(0),
-            _ => None,
-        };
-        if let Some(place) = place {
-            (*modify).plan.lefttree = guard((*modify).plan.lefttree, place);
-        }
+/// The column of the input rows that has the new time, or 0 if it is computed later. `None` if no guard is needed.
+fn time_position(statement: Ref<PlannedStmt>, modify: Ref<ModifyTable>, table: Oid) -> Option<i32> {
+    let table = OpenRel::table(table, LockMode::NoLock);
+    let column = Definition::of(table.rel())?.column.number;
+    match modify.command() {
+        Command::Insert => Some(column.into()),
+        // Triggers may change the time too. The guard then checks the rows that they return.
+        Command::Update => assigned_position(statement, modify, table.rel(), column)
+            .or_else(|| table.rel().has_before_update_row_triggers().then_some(0)),
+        // Its actions compute the time.
+        Command::Merge => Some(0),
+        _ => None,
     }
 }
 
-/// Where in the rows of an UPDATE the new time is; `None` if it stays. They begin with the columns that are set, whose numbers are those of the
-/// partition that is updated.
-///
-/// # Safety
-/// As for [`protect`].
-unsafe fn updated_place(
-    statement: &PlannedStmt,
-    modify: *const ModifyTable,
-    table: Oid,
+/// The input rows of an UPDATE start with the assigned columns. The plan lists those by their numbers in each partition.
+fn assigned_position(
+    statement: Ref<PlannedStmt>,
+    modify: Ref<ModifyTable>,
+    table: Rel,
     column: AttrNumber,
 ) -> Option<i32> {
-    // SAFETY: the caller's promise; both lists begin with the same partition.
-    unsafe {
-        let partition = int_list((*modify).resultRelations).first().copied()?;
-        let partition = (*entry(statement, partition as Index)?).relid;
-        let number = get_attnum(partition, get_attname(table, column, false));
-        let set = int_list(pointers::<List>((*modify).updateColnosLists).first().copied()?);
-        set.iter().position(|set| *set == i32::from(number)).map(|place| place as i32 + 1)
-    }
+    let partition = statement.entry(*nodes!(modify.resultRelations).ints().first()?)?.relid;
+    let number = i32::from(table.column_in_partition(column, partition));
+    let assigned = nodes!(modify.updateColnosLists).lists().next()?.ints();
+    assigned.iter().position(|assigned| *assigned == number).map(|position| position as i32 + 1)
 }
 
-/// A guard above `child`, whose rows it passes on.
-///
-/// # Safety
-/// `child` must be a valid plan.
-unsafe fn guard(child: *mut Plan, place: i32) -> *mut Plan {
-    // SAFETY: the caller's promise; the node is zeroed, then its fields are set.
-    unsafe {
-        let scan = palloc0(size_of::<CustomScan>()).cast::<CustomScan>();
-        (*scan).scan.plan = Plan {
-            type_: NodeTag::T_CustomScan,
-            startup_cost: (*child).startup_cost,
-            total_cost: (*child).total_cost,
-            plan_rows: (*child).plan_rows,
-            plan_width: (*child).plan_width,
-            // Only nodes that run in parallel are told apart by it.
-            plan_node_id: -1,
-            targetlist: list(pointers::<TargetEntry>((*child).targetlist).into_iter().map(|entry| passed_on(entry))),
-            lefttree: child,
-            extParam: bms_copy((*child).extParam),
-            allParam: bms_copy((*child).allParam),
-            ..Default::default()
-        };
-        (*scan).custom_private = list_of_ints([place]);
-        (*scan).methods = &raw const SCAN_METHODS.0;
-        scan.cast()
+/// A reference to a column of the child.
+fn passed_through(entry: Ref<TargetEntry>) -> Ref<TargetEntry> {
+    // PostgreSQL requires a null constant for dropped and generated columns.
+    if entry.value().is_null_constant() {
+        return entry.copy();
     }
-}
-
-/// A column of the child.
-///
-/// # Safety
-/// `entry` must be one of the child's target list.
-unsafe fn passed_on(entry: *mut TargetEntry) -> *mut TargetEntry {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let expression = (*entry).expr.cast::<Node>();
-        // For columns that are dropped or generated PostgreSQL wants to see that nothing is given.
-        if (*expression).type_ == NodeTag::T_Const && (*expression.cast::<Const>()).constisnull {
-            return copyObjectImpl(entry.cast()).cast();
-        }
-        let variable = makeVar(
-            OUTER_VAR as _,
-            (*entry).resno,
-            exprType(expression),
-            exprTypmod(expression),
-            exprCollation(expression),
-            0,
-        );
-        makeTargetEntry(variable.cast(), (*entry).resno, (*entry).resname, (*entry).resjunk)
-    }
+    let column = entry.value().as_column(pg_sys::OUTER_VAR, entry.resno);
+    make!(TargetEntry, expr = column, resno = entry.resno, resname = field!(entry.resname), resjunk = entry.resjunk)
 }

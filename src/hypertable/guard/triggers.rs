@@ -5,80 +5,66 @@
 
 use super::node;
 use crate::pg::OidExt;
-use crate::pg::pg_sys::*;
+use crate::pg::node::{Ref, field};
+use crate::pg::pg_sys::{
+    self, AttrNumber, CustomScanState, Datum, FmgrInfo, FunctionCallInfo, HeapTuple, HeapTupleData, ModifyTableState,
+    Relation, TriggerData,
+};
+use crate::pg::transaction::state;
 use std::cell::RefCell;
 use std::collections::HashMap;
 
 /// A trigger function.
 type Function = unsafe extern "C-unwind" fn(FunctionCallInfo) -> Datum;
 
-/// What a function is called by, whose statement has the guard, and which column has the time in the rows that it returns.
+/// A trigger's original function, its statement's guard, and the time column of the rows that it returns.
 #[derive(Clone, Copy)]
-struct Watched {
+struct WrappedTrigger {
     function: Function,
     guard: *mut CustomScanState,
     column: AttrNumber,
 }
 
-/// The functions of running statements, by what PostgreSQL looks them up in, and when their transaction began. Those of a statement that has ended with an ERROR stay until another
-/// transaction comes; nobody asks for them.
+/// The wrapped triggers of the transaction that began at `since`. Entries of a failed statement are never read, and are removed
+/// by a later transaction.
 #[derive(Default)]
 struct Functions {
-    since: TimestampTz,
-    watched: HashMap<*mut FmgrInfo, Watched>,
+    since: i64,
+    watched: HashMap<*mut FmgrInfo, WrappedTrigger>,
 }
 
 thread_local! {
     static FUNCTIONS: RefCell<Functions> = RefCell::default();
 }
 
-/// Whether triggers may change rows that are updated.
-///
-/// # Safety
-/// `triggers` must be null or valid.
-pub unsafe fn may_change_updates(triggers: *const TriggerDesc) -> bool {
-    // SAFETY: the caller's promise.
-    unsafe { triggers.as_ref() }.is_some_and(|triggers| triggers.trig_update_before_row)
-}
-
-/// Has the triggers of a statement tell of the rows that they return; false if there are none that could change a row. `column` is the time column of the hypertable.
+/// Wraps the BEFORE UPDATE row triggers of a statement; false if there are none. `column` is the hypertable's time column.
 ///
 /// # Safety
 /// `statement` must have begun, and `guard` stand below it.
-pub unsafe fn watch(statement: *mut ModifyTableState, guard: *mut CustomScanState, column: AttrNumber) -> bool {
-    const KIND: u32 = TRIGGER_TYPE_ROW | TRIGGER_TYPE_BEFORE | TRIGGER_TYPE_UPDATE;
+pub unsafe fn watch(statement: Ref<ModifyTableState>, guard: *mut CustomScanState, column: AttrNumber) -> bool {
     let mut found = false;
-    // SAFETY: the caller's promise. PostgreSQL looks a function up when it first calls it, and keeps what it has found for as long as the statement runs.
-    unsafe {
-        let memory = (*(*statement).ps.state).es_query_cxt;
-        for number in 0..(*statement).mt_nrels.max(0) as usize {
-            let partition = (*statement).resultRelInfo.add(number);
-            let triggers = (*partition).ri_TrigDesc;
-            if !may_change_updates(triggers) {
-                continue;
-            }
-            found = true;
-            let name = get_attname((*(*(*statement).rootResultRelInfo).ri_RelationDesc).rd_id, column, false);
-            let column = get_attnum((*(*partition).ri_RelationDesc).rd_id, name);
-            for place in 0..(*triggers).numtriggers.max(0) as usize {
-                let trigger = (*triggers).triggers.add(place);
-                let call = (*partition).ri_TrigFunctions.add(place);
-                if (*trigger).tgtype as u32 & (KIND | TRIGGER_TYPE_INSTEAD) != KIND || (*call).fn_oid.is_valid() {
-                    continue;
-                }
-                fmgr_info_cxt((*trigger).tgfoid, call, memory);
-                if let Some(function) = (*call).fn_addr.replace(fire) {
-                    note(call, Watched { function, guard, column });
-                }
+    for partition in statement.planned_targets() {
+        if !field!(partition.ri_TrigDesc).is_some_and(|triggers| triggers.trig_update_before_row) {
+            continue;
+        }
+        found = true;
+        let column = statement.root_target().open_table().column_in_partition(column, partition.open_table().oid());
+        for (trigger, call) in partition.before_update_row_triggers().filter(|(_, call)| call.fn_oid.is_invalid()) {
+            // SAFETY: PostgreSQL would fill `call` like this when the trigger first fires, and reuses it for the whole statement.
+            let function = unsafe {
+                pg_sys::fmgr_info_cxt(trigger.tgfoid, call.raw(), statement.exec_node().executor().context().raw());
+                (*call.raw()).fn_addr.replace(fire)
+            };
+            if let Some(function) = function {
+                register(call.raw(), WrappedTrigger { function, guard, column });
             }
         }
     }
     found
 }
 
-fn note(call: *mut FmgrInfo, watched: Watched) {
-    // SAFETY: within a transaction.
-    let since = unsafe { GetCurrentTransactionStartTimestamp() };
+fn register(call: *mut FmgrInfo, watched: WrappedTrigger) {
+    let since = state::start_time();
     FUNCTIONS.with_borrow_mut(|functions| {
         if functions.since != since {
             *functions = Functions { since, watched: HashMap::new() };
@@ -92,9 +78,10 @@ pub fn forget(guard: *mut CustomScanState) {
     FUNCTIONS.with_borrow_mut(|functions| functions.watched.retain(|_, watched| watched.guard != guard));
 }
 
-/// Calls a function, and sees to it that there is a chunk for the row that it returns. Not guarded: what the function raises passes over this frame, which owns nothing.
+/// Calls the trigger, and ensures that the returned row has a chunk. Not guarded: errors skip this frame, which owns nothing.
 unsafe extern "C-unwind" fn fire(call: FunctionCallInfo) -> Datum {
-    // SAFETY: core's argument. The function is one of those that `watch` has noted; a trigger returns a row of its table, or nothing.
+    // SAFETY: `watch` installs this function only for row triggers, so the frame's context is a `TriggerData`, and the original
+    // function returns null or a row of `tg_relation`.
     unsafe {
         let Some(watched) = FUNCTIONS.with_borrow(|functions| functions.watched.get(&(*call).flinfo).copied()) else {
             return Datum::null();
@@ -102,7 +89,7 @@ unsafe extern "C-unwind" fn fire(call: FunctionCallInfo) -> Datum {
         let result = (watched.function)(call);
         let row = result.cast_mut_ptr::<HeapTupleData>();
         if !(*call).isnull && !row.is_null() {
-            look(&watched, (*(*call).context.cast::<TriggerData>()).tg_relation, row);
+            check_row(&watched, (*(*call).context.cast::<TriggerData>()).tg_relation, row);
         }
         result
     }
@@ -112,25 +99,25 @@ unsafe extern "C-unwind" fn fire(call: FunctionCallInfo) -> Datum {
 /// `row` must be one of the table.
 #[pgrx::pg_guard]
 unsafe extern "C-unwind" fn time_of(table: Relation, row: HeapTuple, column: AttrNumber, null: *mut bool) -> Datum {
-    // SAFETY: the caller's promise. What an old row does not have was added later, and has not changed.
+    // SAFETY: `row` has the table's descriptor, and the column is read only if the row has it and it is not null.
     unsafe {
         let column = i32::from(column);
-        let description = (*table).rd_att;
-        *null = column > i32::from((*(*row).t_data).t_infomask2 & HEAP_NATTS_MASK as u16)
-            || heap_attisnull(row, column, description);
-        if *null { Datum::null() } else { nocachegetattr(row, column, description) }
+        let descriptor = (*table).rd_att;
+        *null = column > i32::from((*(*row).t_data).t_infomask2 & pg_sys::HEAP_NATTS_MASK as u16)
+            || pg_sys::heap_attisnull(row, column, descriptor);
+        if *null { Datum::null() } else { pg_sys::nocachegetattr(row, column, descriptor) }
     }
 }
 
 /// # Safety
 /// `row` must be one of the table that the watched function has returned.
-unsafe fn look(watched: &Watched, table: Relation, row: HeapTuple) {
+unsafe fn check_row(watched: &WrappedTrigger, table: Relation, row: HeapTuple) {
     let mut null = false;
-    // SAFETY: the caller's promise; the guard stands as long as the statement.
+    // SAFETY: `watched.column` is the time column of `table`, and the guard lives as long as the statement that fires the trigger.
     unsafe {
         let time = time_of(table, row, watched.column, &mut null);
         if !null {
-            node::admit_time(watched.guard, time);
+            node::check_time(watched.guard, time);
         }
     }
 }

@@ -1,112 +1,89 @@
 //! Raises the same error for a NULL time value as an unpartitioned table would, with all its fields.
 
-use crate::pg::compat::{int_list, pointers};
+use crate::pg::catalog::RelKind;
 use crate::pg::copy::ExecComputeStoredGenerated;
-use crate::pg::pg_sys::*;
+use crate::pg::executor::{Descriptor, Slot, SlotKind};
+use crate::pg::node::{Command, Ref, field, nodes};
+use crate::pg::pg_sys::{self, ModifyTable, ModifyTableState, Oid, ResultRelInfo};
+use crate::pg::transaction::snapshot::Snap;
 
-/// Raises the error that the constraints of the hypertable give for a row. `table` is the one whose columns the row has; null for a row of the plan.
+/// Raises the error that the hypertable's constraints give for a row. `table` has the row's columns; `None` for a row of the plan.
 ///
 /// # Safety
-/// `statement` must be running, and `row` hold a row that it is about to write.
-pub unsafe fn refuse(statement: *mut ModifyTableState, table: *mut ResultRelInfo, row: *mut TupleTableSlot) {
-    // SAFETY: the caller's promise. Slots go with the statement, which ends here.
+/// `statement` must be running, and `row` hold the values that it is about to write.
+pub unsafe fn refuse(statement: Ref<ModifyTableState>, table: Option<Ref<ResultRelInfo>>, row: Slot) {
+    let root = statement.root_target();
+    let source = match table {
+        // SAFETY: without a table, the row comes from the plan of this UPDATE.
+        None if Command::of(statement.operation) == Command::Update => unsafe { updated(statement, row) },
+        _ => Some((table.unwrap_or(root), row)),
+    };
+    let Some((table, row)) = source else { return };
+    let (descriptor, executor) = (root.open_table().descriptor(), statement.ps.state);
+    // SAFETY: `row` starts with the columns of `table`, which are the root's unless there is a map. The slots are freed with the
+    // statement, which ends here.
     unsafe {
-        let root = (*statement).rootResultRelInfo;
-        let (table, row) = match (table.is_null(), (*statement).operation) {
-            (false, _) => (table, row),
-            (true, CmdType::CMD_UPDATE) => match updated(statement, row) {
-                Some(updated) => updated,
-                None => return,
-            },
-            (true, _) => (root, row),
+        let row = copied(row, row.descriptor());
+        let map = if table == root { None } else { Ref::new(pg_sys::ExecGetChildToRootMap(table.raw())) };
+        let whole = match map {
+            Some(map) => Slot::of(pg_sys::execute_attr_map_slot(
+                map.attrMap,
+                row.raw(),
+                Slot::standalone(descriptor, SlotKind::Virtual).raw(),
+            )),
+            None => copied(row, descriptor),
         };
-        let row = copied(row);
-        let relation = (*root).ri_RelationDesc;
-        let whole = MakeSingleTupleTableSlot((*relation).rd_att, &raw const TTSOpsVirtual);
-        let map = if table == root { std::ptr::null_mut() } else { ExecGetChildToRootMap(table) };
-        match map.as_ref() {
-            Some(map) => {
-                execute_attr_map_slot(map.attrMap, row, whole);
-            }
-            None => {
-                take_values(whole, row);
-                ExecStoreVirtualTuple(whole);
-            }
-        }
-        (*whole).tts_tableOid = (*relation).rd_id;
-        let estate = (*statement).ps.state;
-        if let Some(constraints) = (*(*relation).rd_att).constr.as_ref() {
+        whole.set_table(root.open_table().oid());
+        if let Some(constraints) = field!(descriptor.constr) {
             if constraints.has_generated_stored {
-                ExecComputeStoredGenerated(root, estate, whole, CmdType::CMD_INSERT);
+                ExecComputeStoredGenerated(root.raw(), executor, whole.raw(), Command::Insert.raw());
             }
-            ExecConstraints(root, whole, estate);
+            pg_sys::ExecConstraints(root.raw(), whole.raw(), executor);
         }
     }
 }
 
-/// A row in a slot of its own. What a MERGE has just made has its values, but is not said to be a row yet.
-unsafe fn copied(row: *mut TupleTableSlot) -> *mut TupleTableSlot {
-    // SAFETY: the caller passes a row, or the values of one.
+/// A row in a new virtual slot.
+///
+/// # Safety
+/// `row` must start with the descriptor's columns. It may be marked empty if it has its values, as during a MERGE projection.
+unsafe fn copied(row: Slot, descriptor: Descriptor) -> Slot {
+    if !row.is_empty() {
+        row.deform(row.descriptor().len());
+    }
+    let copy = Slot::standalone(descriptor, SlotKind::Virtual);
+    // SAFETY: each index is within both slots, and the arrays of `row` are filled.
     unsafe {
-        if u32::from((*row).tts_flags) & TTS_FLAG_EMPTY == 0 {
-            slot_getallattrs(row);
+        for index in 0..descriptor.len().min(row.descriptor().len()) {
+            copy.set_datum(index, *row.tts_values.add(index), *row.tts_isnull.add(index));
         }
-        let copy = MakeSingleTupleTableSlot((*row).tts_tupleDescriptor, &raw const TTSOpsVirtual);
-        take_values(copy, row);
-        ExecStoreVirtualTuple(copy)
+        copy.mark_filled()
     }
 }
 
-/// Puts the values of a row into an empty virtual slot.
-unsafe fn take_values(target: *mut TupleTableSlot, row: *mut TupleTableSlot) {
-    // SAFETY: the caller passes a slot whose columns the row begins with, and has fetched them.
+/// The new version of a row, and its partition; `None` for a foreign table.
+///
+/// # Safety
+/// `planned` must be an input row of this UPDATE: the assigned columns, and junk columns that identify the old row.
+unsafe fn updated(statement: Ref<ModifyTableState>, planned: Slot) -> Option<(Ref<ResultRelInfo>, Slot)> {
+    let partition = match statement.mt_resultOidAttno {
+        0 => field!(statement.resultRelInfo)?,
+        number => statement.planned_target(Oid::from(planned.value(number as usize - 1)?.value() as u32))?,
+    };
+    let table = Some(partition.open_table()).filter(|table| table.kind() == RelKind::TABLE)?;
+    let tid = planned.value(partition.ri_RowIdAttNo as usize - 1)?;
+    let plan = statement.exec_node().plan().node().cast::<ModifyTable>()?;
+    let index = partition.ri_RangeTableIndex.cast_signed();
+    let position = nodes!(plan.resultRelations).ints().iter().position(|relation| *relation == index)?;
+    let assigned = nodes!(plan.updateColnosLists).lists().nth(position)?.ints();
+    // SAFETY: the row identity of a plain table is a TID, and `assigned` maps the leading columns of `planned` to the table's.
     unsafe {
-        let count = (*(*target).tts_tupleDescriptor).natts.min((*(*row).tts_tupleDescriptor).natts) as usize;
-        std::ptr::copy_nonoverlapping((*row).tts_values, (*target).tts_values, count);
-        std::ptr::copy_nonoverlapping((*row).tts_isnull, (*target).tts_isnull, count);
-    }
-}
-
-/// The row that an UPDATE makes of one of its plan, which has the columns that are set and the place of the old row, with the partition that it is in. `None` if that is no table
-/// of this server.
-unsafe fn updated(
-    statement: *mut ModifyTableState,
-    planned: *mut TupleTableSlot,
-) -> Option<(*mut ResultRelInfo, *mut TupleTableSlot)> {
-    // SAFETY: the caller passes a statement that is running, and a row of its plan; both are as `ExecModifyTable` has them.
-    unsafe {
-        let mut null = false;
-        let partition = match (*statement).mt_resultOidAttno {
-            0 => (*statement).resultRelInfo,
-            number => {
-                let oid = slot_getattr(planned, number, &mut null);
-                ExecLookupResultRelByOid(statement, Oid::from(oid.value() as u32), true, false)
-            }
-        };
-        let partition_info = partition.as_ref()?;
-        let relation = partition_info.ri_RelationDesc;
-        if (*(*relation).rd_rel).relkind as u8 != RELKIND_RELATION {
+        let old = Slot::of(pg_sys::table_slot_create(table.raw(), std::ptr::null_mut()));
+        if !pg_sys::table_tuple_fetch_row_version(table.raw(), tid.cast_mut_ptr(), Snap::any().raw(), old.raw()) {
             return None;
         }
-        let place = slot_getattr(planned, partition_info.ri_RowIdAttNo.into(), &mut null);
-        let old = table_slot_create(relation, std::ptr::null_mut());
-        if !table_tuple_fetch_row_version(relation, place.cast_mut_ptr(), &raw mut SnapshotAnyData, old) {
-            return None;
-        }
-        slot_getallattrs(old);
-        slot_getallattrs(planned);
-        let new = MakeSingleTupleTableSlot((*relation).rd_att, &raw const TTSOpsVirtual);
-        take_values(new, old);
-        let plan = &*(*statement).ps.plan.cast::<ModifyTable>();
-        let number = partition_info.ri_RangeTableIndex as i32;
-        let found = int_list(plan.resultRelations).iter().position(|relation| *relation == number)?;
-        let set = int_list(pointers::<List>(plan.updateColnosLists).get(found).copied()?);
-        for (from, to) in set.into_iter().enumerate() {
-            let to = (to - 1) as usize;
-            *(*new).tts_values.add(to) = *(*planned).tts_values.add(from);
-            *(*new).tts_isnull.add(to) = *(*planned).tts_isnull.add(from);
-        }
-        ExecStoreVirtualTuple(new);
+        let new = copied(old, table.descriptor());
+        assigned.into_iter().enumerate().for_each(|(from, to)| new.set(to as usize - 1, planned.value(from)));
         Some((partition, new))
     }
 }

@@ -2,6 +2,7 @@
 
 pub mod aggregate_support;
 mod builtin;
+pub mod caches;
 pub mod collation;
 pub mod columns;
 pub mod constraints;

@@ -7,6 +7,7 @@ mod explain;
 pub(super) mod handle;
 pub mod index_expressions;
 pub mod inherited;
+mod modify_targets;
 pub mod nested_query;
 pub mod output_styles;
 pub mod owned_values;
@@ -15,9 +16,11 @@ pub mod row_feed;
 pub mod row_queue;
 pub mod select;
 mod slot;
+pub mod staged_statement;
 mod state;
 pub mod trigger_depth;
 mod tuplestore;
+pub mod unary_expression;
 pub mod values;
 
 #[allow(unused_imports)]

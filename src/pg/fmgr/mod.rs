@@ -4,3 +4,4 @@ pub mod aggregate_state;
 pub mod call;
 pub mod frame;
 pub mod function;
+mod result_receiver;

@@ -1,6 +1,8 @@
 //! Constructors for function calls and other expressions that query rewrites need.
 
 use super::{NodeRef, Ref, comparison, list_of};
+use crate::pg::catalog::operators;
+use crate::pg::catalog::types::btree_family;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{self, CoercionForm, Datum, Expr, FuncExpr, InvalidOid, NodeTag, Oid, SysCacheIdentifier};
 use pgrx::{FromDatum, IntoDatum};
@@ -23,10 +25,13 @@ impl Strategy {
             .find(|one| *one as i32 == number)
     }
 
+    pub fn symbol(self) -> &'static str {
+        ["<", "<=", "=", ">=", ">"][self as usize - 1]
+    }
+
     /// The operator in the left type's default family.
     pub fn operator(self, left: Oid, right: Oid) -> Oid {
-        // SAFETY: a system cache lookup.
-        match unsafe { pg_sys::get_opfamily_member(btree_family(left), left, right, self as i16) } {
+        match operators::btree_member(btree_family(left), left, right, self) {
             found if found != InvalidOid => found,
             _ => OrochiError::Internal(format!("no operator {self:?} for types {left:?} and {right:?}")).raise(),
         }
@@ -50,11 +55,6 @@ impl Strategy {
             Some((found, Self::from_number(if is_commuted { 6 - number } else { number })?, other))
         })
     }
-}
-
-fn btree_family(r#type: Oid) -> Oid {
-    // SAFETY: returns an entry or raises an error.
-    unsafe { (*pg_sys::lookup_type_cache(r#type, pg_sys::TYPECACHE_BTREE_OPFAMILY as i32)).btree_opf }
 }
 
 /// The functions that the planner looks for, and that the `timescaledb` alias copies into its own schema.
@@ -136,7 +136,7 @@ pub fn coalesce(values: [NodeRef; 2]) -> NodeRef {
     unsafe { NodeRef::alloc(pg_sys::CoalesceExpr { xpr, coalescetype, args: list_of(values), ..Default::default() }) }
 }
 
-/// GREATEST or LEAST, likewise.
+/// GREATEST or LEAST of two expressions with the same type, which has no collation.
 pub fn min_max(op: pg_sys::MinMaxOp::Type, values: [NodeRef; 2]) -> NodeRef {
     let (xpr, minmaxtype) = (Expr { type_: NodeTag::T_MinMaxExpr }, values[0].result_type());
     // SAFETY: the tag is set, and the children come from handles.

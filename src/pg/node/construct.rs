@@ -4,7 +4,7 @@ use super::{Command, EntryKind, NodeList, NodeRef, Ref, bool_expr, make, null_te
 use crate::pg::pg_sys::{
     self, Alias, BoolExprType, CoercionForm, Datum, FromExpr, NullTestType, Oid, Query, RangeTblEntry, TargetEntry, Var,
 };
-use std::ffi::CStr;
+use std::ffi::{CStr, CString};
 
 pub fn var(index: i32, number: i16, r#type: Oid, typmod: i32, collation: Oid) -> Ref<Var> {
     // SAFETY: takes numbers only, and returns a new node.
@@ -47,6 +47,11 @@ pub fn integer(value: i32) -> NodeRef {
 /// A String node, as in lists of names.
 pub fn string(text: &CStr) -> NodeRef {
     make!(String, sval = text).node()
+}
+
+/// A [`string`] for a generated name.
+pub fn name(text: &str) -> NodeRef {
+    string(&CString::new(text).unwrap_or_default())
 }
 
 /// The same value under a type with the same representation.
@@ -115,4 +120,23 @@ pub fn select(tree: Ref<FromExpr>) -> Ref<Query> {
 /// A subquery in FROM. `names` has a name for each output.
 pub fn subquery_entry(query: Ref<Query>, names: Ref<Alias>) -> Ref<RangeTblEntry> {
     make!(RangeTblEntry, rtekind = EntryKind::Subquery, subquery = query, eref = names, inFromCl = true)
+}
+
+/// An item of GROUP BY or ORDER BY with the default operators of a key's type. Missing ones are invalid, or an error if required.
+pub fn group_clause(key: NodeRef, reference: u32, requires_equality: bool) -> Ref<pg_sys::SortGroupClause> {
+    let (r#type, mut less, mut equal, mut hashable) = (key.result_type(), Oid::INVALID, Oid::INVALID, false);
+    // SAFETY: a type cache lookup that writes to the locals; the output that is null is optional.
+    unsafe {
+        pg_sys::get_sort_group_operators(
+            r#type,
+            false,
+            requires_equality,
+            false,
+            &mut less,
+            &mut equal,
+            std::ptr::null_mut(),
+            &mut hashable,
+        )
+    };
+    make!(SortGroupClause, tleSortGroupRef = reference, sortop = less, eqop = equal, hashable = hashable)
 }

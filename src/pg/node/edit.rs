@@ -103,7 +103,16 @@ macro_rules! make {
     }};
 }
 
-pub(crate) use {make, set};
+/// `copy_with!(entry, resno = 1)`: a shallow copy, followed by [`set!`].
+macro_rules! copy_with {
+    ($node:expr, $($fields:tt)+) => {{
+        let node = $crate::pg::node::Ref::shallow_copy($node);
+        $crate::pg::node::set!(node, $($fields)+);
+        node
+    }};
+}
+
+pub(crate) use {copy_with, make, set};
 
 impl<T: Tagged + Copy> Ref<T> {
     /// A node in the current memory context that has only its tag.
@@ -119,8 +128,14 @@ impl<T: Tagged + Copy> Ref<T> {
     /// A copy that shares its children with the original. `T` must be the node's own type, not one that it starts with.
     pub fn shallow_copy(self) -> Self {
         assert!(self.node().tag() == T::TAGS[0] || T::TAGS == pg_sys::OpExpr::TAGS);
-        // SAFETY: the fields are all those of a well-formed node.
         unsafe { Self::alloc(*self) }
+    }
+
+    /// Overwrites the node with a shallow copy of another one, so that all references to it see the change.
+    pub fn assign(self, other: Self) {
+        const { assert!(T::TAGS.len() == 1) };
+        // SAFETY: both nodes are exactly a `T`, and no borrow of a node outlives a field access.
+        unsafe { *self.raw() = *other };
     }
 }
 

@@ -72,6 +72,28 @@ impl NodeRef {
         self.as_const().filter(|value| !value.constisnull).map(|value| value.constvalue)
     }
 
+    /// The contents of a varlena constant that is not null. They live as long as the node and the current memory context.
+    pub fn constant_bytes<'a>(self) -> Option<&'a [u8]> {
+        let value = self.as_const().filter(|value| value.constlen == -1)?;
+        // SAFETY: a constant of variable length is a varlena.
+        unsafe { pgrx::FromDatum::from_datum(value.constvalue, value.constisnull) }
+    }
+
+    pub fn constant_interval(self) -> Option<pg_sys::Interval> {
+        let value = self.as_const().filter(|value| value.consttype == pg_sys::INTERVALOID && !value.constisnull)?;
+        // SAFETY: the constant is an interval, which is passed by reference.
+        Some(unsafe { *value.constvalue.cast_mut_ptr() })
+    }
+
+    /// The function and the arguments of a function call or a plain operator.
+    pub fn called_function(self) -> Option<(Oid, NodeList)> {
+        match self.view() {
+            super::View::FuncExpr(call) => Some((call.funcid, nodes!(call.args))),
+            super::View::OpExpr(call) => Some((call.function(), nodes!(call.args))),
+            _ => None,
+        }
+    }
+
     /// The contents of a String node, which live as long as the node.
     pub fn string_value<'a>(self) -> Option<&'a CStr> {
         self.cast::<pg_sys::String>().and_then(|node| c_string!(node.sval))
@@ -101,5 +123,12 @@ impl Ref<SubLink> {
     /// `None` before parse analysis.
     pub fn query(self) -> Option<Ref<Query>> {
         child!(self.subselect)?.as_query()
+    }
+}
+
+impl Ref<pg_sys::Var> {
+    /// Whether it is the system column `tableoid`.
+    pub fn is_table_oid(self) -> bool {
+        i32::from(self.varattno) == pg_sys::TableOidAttributeNumber
     }
 }

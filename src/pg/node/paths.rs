@@ -114,6 +114,44 @@ impl Planner {
         }
     }
 
+    /// Adds Gather and Gather Merge paths for a relation's partial paths.
+    pub fn add_gather_paths(self, rel: PlannerRel) {
+        // SAFETY: both come from handles.
+        unsafe { pg_sys::generate_gather_paths(self.raw(), rel.raw(), false) };
+    }
+
+    /// Adds Append paths over members whose cheapest paths have been selected.
+    pub fn add_append_paths(self, rel: PlannerRel, members: &[PlannerRel]) {
+        assert!(members.iter().all(|member| !member.cheapest_total_path.is_null()));
+        // SAFETY: the list is new, and each member has a cheapest path.
+        unsafe { pg_sys::add_paths_to_append_rel(self.raw(), rel.raw(), NodeList::of(members.iter().copied()).raw()) };
+    }
+
+    /// One step of the query's aggregation: hashed, or plain without GROUP BY. The aggregates themselves are not costed.
+    pub fn hash_aggregation(
+        self,
+        output: PlannerRel,
+        input: Ref<Path>,
+        split: pg_sys::AggSplit::Type,
+        having: NodeList,
+        groups: f64,
+    ) -> Ref<Path> {
+        use pg_sys::AggStrategy::{AGG_HASHED, AGG_PLAIN, AGG_SORTED};
+        // With only constant keys, no input gives no group.
+        let without_keys = if self.query().groupClause.is_null() { AGG_PLAIN } else { AGG_SORTED };
+        let strategy = if self.group_keys().is_empty() { without_keys } else { AGG_HASHED };
+        let (clauses, costs) = (self.group_clauses().raw(), pg_sys::AggClauseCosts::default());
+        let (root, rel, input, target, having) =
+            (self.raw(), output.raw(), input.raw(), output.reltarget, having.raw());
+        // SAFETY: `costs` is only read during the call, the rest comes from handles, and the new node starts with a Path.
+        unsafe {
+            Ref::of(
+                pg_sys::create_agg_path(root, rel, input, target, strategy, split, clauses, having, &costs, groups)
+                    .cast(),
+            )
+        }
+    }
+
     /// The pathkeys for sort clauses that refer to a target list.
     pub fn pathkeys(self, clauses: NodeList, targets: NodeList) -> NodeList {
         let (clauses, targets) = (clauses.raw_of::<pg_sys::SortGroupClause>(), targets.raw_of::<pg_sys::TargetEntry>());

@@ -1,22 +1,21 @@
 //! The pointers by which a finished plan refers to its nodes, for passes that insert nodes.
 
+use super::Ref;
 use crate::pg::pg_sys::{Append, CustomScan, List, MergeAppend, NodeTag, Plan, PlannedStmt, SubqueryScan};
 
-/// Replaces each node by the result of `replace`, children first. The result's own children are not visited.
-///
-/// # Safety
-/// `statement` must be a finished plan that is not in use yet, and `replace` must return a plan with the same columns.
-pub unsafe fn replace_nodes(statement: *mut PlannedStmt, replace: &mut dyn FnMut(*mut Plan) -> *mut Plan) {
-    // SAFETY: both fields hold plans.
+/// Replaces each node of a plan that is not in use yet by one with the same columns, children first. The replacement's own children
+/// are not visited.
+pub fn replace_nodes(statement: Ref<PlannedStmt>, replace: &mut dyn FnMut(Ref<Plan>) -> Ref<Plan>) {
+    // SAFETY: both fields of a handle's statement hold plans.
     unsafe {
-        visit(&raw mut (*statement).planTree, replace);
-        visit_list((*statement).subplans, replace);
+        visit(&raw mut (*statement.raw()).planTree, replace);
+        visit_list(statement.subplans, replace);
     }
 }
 
 /// # Safety
 /// `plans` must be a list of plans or null pointers.
-unsafe fn visit_list(plans: *mut List, replace: &mut dyn FnMut(*mut Plan) -> *mut Plan) {
+unsafe fn visit_list(plans: *mut List, replace: &mut dyn FnMut(Ref<Plan>) -> Ref<Plan>) {
     // SAFETY: null is the empty list, and the indexes are within its length.
     unsafe {
         for index in 0..plans.as_ref().map_or(0, |plans| plans.length as usize) {
@@ -27,7 +26,7 @@ unsafe fn visit_list(plans: *mut List, replace: &mut dyn FnMut(*mut Plan) -> *mu
 
 /// # Safety
 /// `link` must point to a plan or a null pointer.
-unsafe fn visit(link: *mut *mut Plan, replace: &mut dyn FnMut(*mut Plan) -> *mut Plan) {
+unsafe fn visit(link: *mut *mut Plan, replace: &mut dyn FnMut(Ref<Plan>) -> Ref<Plan>) {
     crate::pg::memory::stack::check_depth();
     // SAFETY: the tag gives the node's type.
     unsafe {
@@ -42,6 +41,6 @@ unsafe fn visit(link: *mut *mut Plan, replace: &mut dyn FnMut(*mut Plan) -> *mut
         }
         visit(&raw mut (*plan).lefttree, replace);
         visit(&raw mut (*plan).righttree, replace);
-        *link = replace(plan);
+        *link = replace(Ref::of(plan)).raw();
     }
 }

@@ -9,7 +9,7 @@ use std::ffi::{CStr, CString};
 /// # Safety
 /// `plan` must be valid.
 pub unsafe fn plans_below(plan: *mut Plan) -> Vec<*mut Plan> {
-    // SAFETY: the caller's promise; the tag says which type the node has.
+    // SAFETY: `plan` is a plan node, and its tag is checked before each cast.
     unsafe {
         let mut below = match (*plan).type_ {
             NodeTag::T_Append => pointers((*plan.cast::<Append>()).appendplans),
@@ -35,6 +35,6 @@ pub fn string(text: &str) -> *mut Node {
 /// # Safety
 /// `node` must come from [`string`].
 pub unsafe fn text(node: *mut Node) -> String {
-    // SAFETY: the caller's promise.
+    // SAFETY: `node` is a String node, whose value is terminated.
     unsafe { CStr::from_ptr((*node.cast::<pg_sys::String>()).sval).to_string_lossy().into_owned() }
 }

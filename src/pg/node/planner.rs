@@ -2,6 +2,7 @@
 
 use super::{NodeList, NodeRef, Ref, Relids, children, field, items, list_of, relids};
 use crate::pg::compat;
+use crate::pg::ffi::externs;
 use crate::pg::pg_sys::{
     self, Oid, Path, PathTarget, PlanRowMark, PlannerInfo, Query, RangeTblEntry, RelOptInfo, RestrictInfo,
 };
@@ -59,6 +60,39 @@ impl Planner {
     pub fn upper_target(self, stage: pg_sys::UpperRelationKind::Type) -> Option<Ref<PathTarget>> {
         // SAFETY: a pointer field of a handle's structure.
         unsafe { Ref::new(self.upper_targets[stage as usize]) }
+    }
+
+    /// The upper relations that exist for a stage.
+    pub fn upper_rels_of(self, stage: pg_sys::UpperRelationKind::Type) -> NodeList {
+        // SAFETY: a list field of a handle's structure.
+        unsafe { NodeList::new(self.upper_rels[stage as usize]) }
+    }
+
+    /// The relation for the query's result.
+    pub fn final_rel(self) -> PlannerRel {
+        // SAFETY: returns the existing relation, or creates it.
+        unsafe { Ref::of(pg_sys::fetch_upper_rel(self.raw(), pg_sys::UpperRelationKind::UPPERREL_FINAL, null_mut())) }
+    }
+
+    /// What ties a partition or a branch of UNION ALL to its parent.
+    pub fn append_link(self, member: PlannerRel) -> Option<Ref<pg_sys::AppendRelInfo>> {
+        let exists = member.index() < self.simple_rel_array_size && !self.append_rel_array.is_null();
+        // SAFETY: the array is as long as `simple_rel_array`, and its elements may be null.
+        exists.then(|| unsafe { Ref::new(*self.append_rel_array.add(member.relid as usize)) })?
+    }
+
+    /// Whether the conditions of a base relation contradict each other or its constraints.
+    pub fn has_contradictory_quals(self, rel: PlannerRel) -> bool {
+        let entry = self.entry(rel).raw();
+        // A member of a UNION ALL does not keep the conditions that excluded it.
+        if let Some(link) = self.append_link(rel) && let Some(parent) = self.rel_at(link.parent_relid.cast_signed())
+// SAFETY: the parent, the entry and the link are those of the relation.
+&& !unsafe { externs::apply_child_basequals(self.raw(), parent.raw(), rel.raw(), entry, link.raw()) }
+        {
+            return true;
+        }
+        // SAFETY: the entry is that of the relation.
+        unsafe { pg_sys::relation_excluded_by_constraints(self.raw(), rel.raw(), entry) }
     }
 
     /// The relations that an expression refers to.

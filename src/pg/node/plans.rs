@@ -1,7 +1,8 @@
 //! Navigation in finished plans.
 
-use super::{NodeList, PlanView, Ref, field, make, nodes};
-use crate::pg::pg_sys::{CustomScan, CustomScanMethods, Plan, PlannedStmt, RangeTblEntry};
+use super::{NodeList, PlanView, Ref, field, make, nodes, relids, set};
+use crate::pg::compat;
+use crate::pg::pg_sys::{self, CustomScan, CustomScanMethods, Plan, PlannedStmt, RangeTblEntry};
 
 impl Ref<PlannedStmt> {
     #[inline]
@@ -12,6 +13,13 @@ impl Ref<PlannedStmt> {
     #[inline]
     pub fn entries(self) -> impl Iterator<Item = Ref<RangeTblEntry>> {
         nodes!(self.rtable).items()
+    }
+
+    /// The run-time partition pruning of one of its nodes.
+    #[inline]
+    pub fn pruning(self, append: Ref<pg_sys::Append>) -> Option<Ref<pg_sys::PartitionPruneInfo>> {
+        // SAFETY: the result is null or part of the plan, in which the node's index is valid.
+        unsafe { Ref::new(compat::pruning(self.raw(), append.raw())) }
     }
 
     /// The top nodes of the main plan and of its subplans.
@@ -31,6 +39,29 @@ impl Ref<Plan> {
             _ => (NodeList::EMPTY, None),
         };
         members.items().chain([subquery, field!(self.lefttree), field!(self.righttree)].into_iter().flatten())
+    }
+
+    pub fn can_scan_backward(self) -> bool {
+        // SAFETY: only reads a handle's plan.
+        unsafe { pg_sys::ExecSupportsBackwardScan(self.raw()) }
+    }
+
+    /// A custom scan with this finished plan as its outer child, and with the same estimates and parameters.
+    pub fn below_custom_scan(self, methods: &'static CustomScanMethods, targets: NodeList) -> Ref<CustomScan> {
+        let scan = Ref::custom_scan(methods, targets);
+        set!(
+            scan.as_plan(),
+            lefttree = self,
+            startup_cost = self.startup_cost,
+            total_cost = self.total_cost,
+            plan_rows = self.plan_rows,
+            plan_width = self.plan_width,
+            extParam = relids!(self.extParam),
+            allParam = relids!(self.allParam),
+            // Only parallel nodes need a unique ID.
+            plan_node_id = -1
+        );
+        scan
     }
 
     /// The node, if it is a custom scan with these methods.

@@ -1,6 +1,7 @@
 //! Navigation in analysed queries.
 
 use super::{NodeRef, Ref, c_string, child, field, items, nodes, set};
+use crate::pg::catalog::RelKind;
 use crate::pg::compat;
 use crate::pg::pg_sys::{self, Alias, List, NodeTag, Query, RTEKind, RangeTblEntry, SortGroupClause, TargetEntry};
 use std::ffi::CStr;
@@ -95,6 +96,11 @@ impl Ref<RangeTblEntry> {
     #[inline]
     pub fn relation(self) -> Option<pg_sys::Oid> {
         self.is_relation().then_some(self.relid)
+    }
+
+    #[inline]
+    pub fn relation_kind(self) -> RelKind {
+        RelKind::new(self.relkind)
     }
 
     /// The name by which the query refers to it.

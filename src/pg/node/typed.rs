@@ -7,6 +7,7 @@ use std::ptr::NonNull;
 
 /// Invariant: points to a well-formed `T`, whose memory context outlives the handle. Every pointer field of a well-formed structure is
 /// null or meets the same invariant, which is why [`field!`], [`child!`], [`children!`], [`items!`] and [`relids!`] are safe.
+#[repr(transparent)]
 pub struct Ref<T>(NonNull<T>);
 
 impl<T> Clone for Ref<T> {

@@ -3,6 +3,7 @@
 pub mod array;
 pub mod encoding;
 pub mod exact_text;
+pub mod interval_syntax;
 pub mod jsonb;
 pub mod range;
 pub mod regclass;

@@ -3,15 +3,15 @@
 //! PostgreSQL expects a ninth of all pairs to pass `x >= low AND x < high`, however many intervals there are.
 
 use crate::pg::node::build::Strategy;
-use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, children, items, relids};
-use crate::pg::pg_sys::{self, RestrictInfo};
+use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, children, items, relids, set};
+use crate::pg::pg_sys::RestrictInfo;
 
 /// The assumed number of intervals that contain a point.
 const OVERLAP: f64 = 2.0;
 
 /// The operand from `points` of a clause between the two relations, and how it is compared.
 fn point(clause: Ref<RestrictInfo>, points: PlannerRel) -> Option<(NodeRef, Strategy)> {
-    let call = clause.condition().cast::<pg_sys::OpExpr>().filter(|_| clause.can_join)?;
+    let call = clause.condition().as_op().filter(|_| clause.can_join)?;
     let own = *children!(call.args).get(usize::from(relids!(clause.right_relids).is_subset(relids!(points.relids))))?;
     Strategy::of(call.node(), |operand| operand.is(own).then_some(operand))
         .map(|(operand, strategy, _)| (operand, strategy))
@@ -29,18 +29,14 @@ pub fn correct(root: Planner, relations: &[PlannerRel]) {
             let is_band = a.equals(b)
                 && a_strategy.min(b_strategy) < Strategy::Equal
                 && a_strategy.max(b_strategy) > Strategy::Equal;
-            // SAFETY: the relations and clauses belong to the query that `root` plans, and no join has been estimated with them.
-            unsafe {
-                if !is_band || pg_sys::have_relevant_eclass_joinclause(root.raw(), points.raw(), intervals.raw()) {
-                    continue;
-                }
-                let is_semi = items!(root.join_info_list, SpecialJoinInfo)
-                    .any(|join| matches!(join.jointype, pg_sys::JoinType::JOIN_SEMI | pg_sys::JoinType::JOIN_ANTI));
-                for clause in [first, second].map(Ref::raw) {
-                    (*clause).norm_selec = (OVERLAP / intervals.rows).sqrt();
-                    if !is_semi {
-                        (*clause).outer_selec = (*clause).norm_selec;
-                    }
+            if !is_band || root.has_equijoin(points, intervals) {
+                continue;
+            }
+            let is_semi = root.semi_and_anti_joins().next().is_some();
+            for clause in [first, second] {
+                set!(clause, norm_selec = (OVERLAP / intervals.rows).sqrt());
+                if !is_semi {
+                    set!(clause, outer_selec = clause.norm_selec);
                 }
             }
         }

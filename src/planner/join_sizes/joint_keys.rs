@@ -5,113 +5,42 @@
 //! selects less than one row of the larger table, the columns are presented to the planner as a foreign key, which
 //! gives exactly that selectivity.
 
-use crate::pg::catalog::statistic::different_values;
-use crate::pg::compat::{list, pointers};
-use crate::pg::pg_sys::*;
+use crate::pg::node::{Planner, PlannerRel, Ref, relids};
+use crate::pg::pg_sys::{self, EquivalenceClass};
 
-/// Columns that two relations are joined by.
-struct Pair {
-    /// The larger relation, and the other one.
-    referenced: *mut RelOptInfo,
-    referencing: *mut RelOptInfo,
-    classes: Vec<*mut EquivalenceClass>,
-}
-
-/// Describes the columns by which pairs of relations are joined.
-///
-/// # Safety
-/// The relations must be about to be joined in the query that `root` plans.
-pub unsafe fn describe(root: *mut PlannerInfo, relations: &[*mut RelOptInfo]) {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let classes = pointers::<EquivalenceClass>((*root).eq_classes);
-        let is_plain = |class: &*mut EquivalenceClass| !(**class).ec_has_const && !(**class).ec_has_volatile;
-        let joining: Vec<_> = classes.into_iter().filter(is_plain).collect();
-        if joining.len() < 2 {
-            return;
-        }
-        // Of the groups that stand for a subquery more rows are expected than there are, so that each row finds one.
-        let as_they_are = |rel: &*mut RelOptInfo| {
-            (**rel).reloptkind == RelOptKind::RELOPT_BASEREL && (**rel).rows <= (**rel).tuples.max(1.0)
-        };
-        let relations: Vec<_> =
-            relations.iter().copied().filter(as_they_are).filter(|rel| !is_only_looked_for(root, *rel)).collect();
-        for (at, first) in relations.iter().enumerate() {
-            for second in relations.iter().skip(at + 1) {
-                let of_both = |class: &&*mut EquivalenceClass| {
-                    bms_overlap((***class).ec_relids, (**first).relids)
-                        && bms_overlap((***class).ec_relids, (**second).relids)
-                };
-                let classes: Vec<_> = joining.iter().filter(of_both).copied().collect();
-                let (referenced, referencing) =
-                    if (**first).tuples >= (**second).tuples { (*first, *second) } else { (*second, *first) };
-                let pair = Pair { referenced, referencing, classes };
-                if (2..=INDEX_MAX_KEYS as usize).contains(&pair.classes.len()) && pair.is_underestimated(root) {
-                    (*root).fkey_list = list_concat((*root).fkey_list, list([pair.as_key()]));
-                }
+/// Adds a foreign key for each pair of relations whose join would be underestimated.
+pub fn describe(root: Planner, relations: &[PlannerRel]) {
+    let joining: Vec<_> = root.join_classes().collect();
+    if joining.len() < 2 {
+        return;
+    }
+    // The estimate of a decorrelated subquery is inflated on purpose, so that each outer row finds a group.
+    let is_plain = |rel: &PlannerRel| rel.is_base() && rel.rows <= rel.tuples.max(1.0);
+    let relations: Vec<_> =
+        relations.iter().copied().filter(is_plain).filter(|rel| !is_semi_join_input(root, *rel)).collect();
+    for (position, &first) in relations.iter().enumerate() {
+        for &second in &relations[position + 1..] {
+            let classes: Vec<_> =
+                joining.iter().copied().filter(|class| class.mentions(first) && class.mentions(second)).collect();
+            let (larger, smaller) = if first.tuples >= second.tuples { (first, second) } else { (second, first) };
+            let values = classes
+                .iter()
+                .map(|&class| distinct_values(root, class, larger).max(distinct_values(root, class, smaller)));
+            if (2..=pg_sys::INDEX_MAX_KEYS as usize).contains(&classes.len())
+                && values.product::<f64>() > larger.tuples.max(1.0)
+            {
+                root.assume_matched_foreign_key(smaller.relid, larger.relid, &classes);
             }
         }
     }
 }
 
-/// Whether a relation is on the inner side of a semi or anti join, of which core would expect that all rows have a match.
-///
-/// # Safety
-/// As for [`describe`].
-unsafe fn is_only_looked_for(root: *mut PlannerInfo, rel: *mut RelOptInfo) -> bool {
-    // SAFETY: the caller's promise.
-    unsafe {
-        pointers::<SpecialJoinInfo>((*root).join_info_list).into_iter().any(|join| {
-            matches!((*join).jointype, JoinType::JOIN_SEMI | JoinType::JOIN_ANTI)
-                && bms_overlap((*join).syn_righthand, (*rel).relids)
-        })
-    }
+/// Whether a relation is on the inner side of a semi or anti join. With a foreign key, PostgreSQL would expect every row to match.
+fn is_semi_join_input(root: Planner, rel: PlannerRel) -> bool {
+    root.semi_and_anti_joins().any(|join| relids!(join.syn_righthand).overlaps(relids!(rel.relids)))
 }
 
-impl Pair {
-    /// Whether core takes the columns to have more combinations of values than the larger relation has rows.
-    ///
-    /// # Safety
-    /// As for [`describe`].
-    unsafe fn is_underestimated(&self, root: *mut PlannerInfo) -> bool {
-        // SAFETY: the caller's promise.
-        unsafe {
-            let of = |class, rel| values_of(root, class, rel);
-            let values = |class: &*mut EquivalenceClass| of(*class, self.referenced).max(of(*class, self.referencing));
-            self.classes.iter().map(values).product::<f64>() > (*self.referenced).tuples.max(1.0)
-        }
-    }
-
-    /// The columns as core knows a foreign key whose columns it has matched with conditions.
-    ///
-    /// # Safety
-    /// As for [`describe`]; there must be no more columns than an index has.
-    unsafe fn as_key(&self) -> *mut ForeignKeyOptInfo {
-        // SAFETY: the caller's promise; the node is zeroed, then its fields are set.
-        unsafe {
-            let key = palloc0(size_of::<ForeignKeyOptInfo>()).cast::<ForeignKeyOptInfo>();
-            (*key).type_ = NodeTag::T_ForeignKeyOptInfo;
-            ((*key).con_relid, (*key).ref_relid) = ((*self.referencing).relid, (*self.referenced).relid);
-            ((*key).nkeys, (*key).nmatched_ec) = (self.classes.len() as i32, self.classes.len() as i32);
-            for (place, class) in (*key).eclass.iter_mut().zip(&self.classes) {
-                *place = *class;
-            }
-            key
-        }
-    }
-}
-
-/// How many different values a relation's member of a class of equal expressions has.
-///
-/// # Safety
-/// As for [`describe`].
-unsafe fn values_of(root: *mut PlannerInfo, class: *mut EquivalenceClass, rel: *mut RelOptInfo) -> f64 {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let members = pointers::<EquivalenceMember>((*class).ec_members);
-        let Some(member) = members.into_iter().find(|member| bms_equal((**member).em_relids, (*rel).relids)) else {
-            return 1.0;
-        };
-        different_values(root, (*member).em_expr.cast()).0
-    }
+/// Of a relation's member of an equivalence class.
+fn distinct_values(root: Planner, class: Ref<EquivalenceClass>, rel: PlannerRel) -> f64 {
+    class.member_of(rel).map_or(1.0, |member| root.distinct_estimate(member).0)
 }

@@ -4,7 +4,7 @@
 //! in columnar tables are expensive, so that error costs far more than a needless hash join would.
 
 use crate::execution::batch_path::batch_source;
-use crate::pg::node::Ref;
+use crate::pg::node::{JoinKind, Ref, set};
 use crate::pg::pg_sys::{JoinType, RelOptInfo};
 
 const LARGE_INPUT: f64 = 1000.0;
@@ -25,15 +25,14 @@ pub unsafe extern "C-unwind" fn apply(
     // SAFETY: the hook receives three relations of the query that is being planned.
     let [join, outer, inner] = [join, outer, inner].map(|rel| unsafe { Ref::of(rel) });
     let smaller = outer.rows.min(inner.rows);
-    let bound = if kind == JoinType::JOIN_ANTI { outer.rows * MIN_UNMATCHED } else { smaller.sqrt() }.round();
+    let bound = if JoinKind::of(kind) == JoinKind::Anti { outer.rows * MIN_UNMATCHED } else { smaller.sqrt() }.round();
     // SAFETY: `pathlist` is a list of paths.
     let is_vectorized = || unsafe { batch_source(outer.pathlist) }.is_some();
     if smaller < LARGE_INPUT || join.rows < 1.0 || join.rows >= bound || !is_vectorized() {
         return;
     }
     for path in join.paths().into_iter().chain(join.partial_paths()).filter(|path| path.param_info.is_null()) {
-        // SAFETY: the join is still being planned, so no other path refers to this one.
-        unsafe { (*path.raw()).rows *= bound / join.rows };
+        set!(path, rows = path.rows * (bound / join.rows));
     }
     join.set_rows(bound);
 }

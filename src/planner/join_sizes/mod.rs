@@ -9,27 +9,24 @@ mod joint_keys;
 mod key_ranges;
 pub mod lower_bound;
 
-use crate::pg::compat::pointers;
 use crate::pg::error::OrRaise;
-use crate::pg::node::Ref;
-use crate::pg::pg_sys::*;
+use crate::pg::node::{NodeList, Ref};
+use crate::pg::pg_sys::{List, PlannerInfo};
 use pgrx::pg_guard;
 
-pub use key_ranges::left_by_join;
+pub use key_ranges::fraction_after_join;
 
-/// Corrects what core expects of relations that are about to be joined.
+/// Corrects the estimates of relations that are about to be joined.
 ///
 /// # Safety
-/// Arguments as core passes them to `join_search_hook`.
+/// The arguments must be those of `join_search_hook`.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn correct(root: *mut PlannerInfo, relations: *mut List) {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let relations = pointers::<RelOptInfo>(relations);
-        for rel in &relations {
-            key_ranges::correct(root, *rel).or_raise();
-        }
-        joint_keys::describe(root, &relations);
-        bands::correct(Ref::of(root), &Vec::from_iter(relations.iter().map(|rel| Ref::of(*rel))));
+    // SAFETY: the hook receives the planner's state and a list of its relations, which outlive the join search.
+    let (root, relations) = unsafe { (Ref::of(root), Vec::from_iter(NodeList::new(relations).items())) };
+    for rel in &relations {
+        key_ranges::correct(root, *rel).or_raise();
     }
+    joint_keys::describe(root, &relations);
+    bands::correct(root, &relations);
 }

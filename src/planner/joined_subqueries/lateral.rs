@@ -1,11 +1,14 @@
 //! Decorrelates LATERAL subqueries that aggregate or have a LIMIT.
 
 use super::keyed::{is_total, limits};
-use super::level::{Level, add_output, all_of, columns_of_level, from, select, set};
-use crate::pg::compat::{self, list};
+use super::level::{Level, add_output, columns_of_level};
+use super::rewrite::column_name;
+use crate::pg::catalog::BuiltinType;
+use crate::pg::compat;
 use crate::pg::memory::stack;
-use crate::pg::node::{NodeRef, Ref, child, children, field, list_of};
-use crate::pg::pg_sys::{self, JoinExpr, JoinType, Query, RangeTblEntry, RangeTblRef};
+use crate::pg::node::construct::{all_of, from, select};
+use crate::pg::node::{JoinKind, NodeList, NodeRef, Ref, SubLinkKind, child, children, field, nodes, set};
+use crate::pg::pg_sys::{Query, RangeTblEntry};
 
 /// A LATERAL subquery in FROM.
 #[derive(Clone, Copy)]
@@ -23,35 +26,34 @@ pub fn rewrite(level: &mut Level<'_>) -> bool {
             if let Some(join) = lateral.join_totals(level, left.clone()) {
                 (left, is_changed) = (vec![join], true);
             } else if let Some(conditions) = lateral.uncorrelate(level) {
-                set!(tree.quals = all_of(child!(tree.quals).into_iter().chain(conditions)));
+                set!(tree, quals = all_of(child!(tree.quals).into_iter().chain(conditions)));
                 is_changed = true;
             }
         }
         left.push(item);
     }
-    set!(tree.fromlist = list_of(left));
+    set!(tree, fromlist = NodeList::of(left));
     is_changed
 }
 
 fn rewrite_join(level: &mut Level<'_>, item: NodeRef) -> bool {
     stack::check_depth();
     let Some((join, left, right)) =
-        item.cast::<JoinExpr>().and_then(|join| Some((join, child!(join.larg)?, child!(join.rarg)?)))
+        item.as_join().and_then(|join| Some((join, child!(join.larg)?, child!(join.rarg)?)))
     else {
         return false;
     };
     let is_changed = rewrite_join(level, left) | rewrite_join(level, right);
     let Some(lateral) = Lateral::find(level, right, &[left]) else { return is_changed };
-    let is_inner =
-        join.jointype == JoinType::JOIN_INNER || child!(join.quals).and_then(NodeRef::constant_value) == Some(true);
+    let is_inner = join.kind() == JoinKind::Inner || child!(join.quals).and_then(NodeRef::constant_value) == Some(true);
     if is_inner
         && let Some(entry) = level.query.entry(join.rtindex)
         && let Some(left) = lateral.join_totals(level, vec![left])
     {
-        set!(join.larg = left.raw());
+        set!(join, larg = left);
         // The subquery always has a row.
-        set!(join.jointype = JoinType::JOIN_INNER);
-        set!(entry.jointype = JoinType::JOIN_INNER);
+        set!(join, jointype = JoinKind::Inner);
+        set!(entry, jointype = JoinKind::Inner);
         for column in columns_of_level(level.query.node(), -1) {
             // SAFETY: the column belongs to the private copy.
             compat::remove_nulling_join(unsafe { &mut *column.raw() }, join.rtindex);
@@ -59,29 +61,28 @@ fn rewrite_join(level: &mut Level<'_>, item: NodeRef) -> bool {
         return true;
     }
     let Some(conditions) = lateral.uncorrelate(level) else { return is_changed };
-    set!(join.quals = all_of(conditions.into_iter().chain(child!(join.quals))));
+    set!(join, quals = all_of(conditions.into_iter().chain(child!(join.quals))));
     true
 }
 
 /// Whether a node may build a value from rows in their order of arrival, as `array_agg` without ORDER BY does.
 fn collects_in_order(node: NodeRef) -> bool {
-    let is_number =
-        |call: Ref<pg_sys::Aggref>| [pg_sys::FLOAT4OID, pg_sys::FLOAT8OID, pg_sys::INT8OID].contains(&call.aggtype);
-    node.cast::<pg_sys::Aggref>()
-        .is_some_and(|call| call.aggorder.is_null() && !is_number(call) && !crate::planner::infallible::is_exact(call))
-        || node.cast::<pg_sys::SubLink>().is_some_and(|link| link.subLinkType == pg_sys::SubLinkType::ARRAY_SUBLINK)
+    let is_number = |result| BuiltinType::is_float(result) || BuiltinType::Int8.is(result);
+    node.as_aggref().is_some_and(|call| {
+        call.aggorder.is_null() && !is_number(call.aggtype) && !crate::planner::infallible::is_exact(call)
+    }) || node.as_sublink().is_some_and(|link| link.kind() == SubLinkKind::Array)
 }
 
 /// Whether an item of FROM contains a range table entry.
 fn provides(item: NodeRef, index: i32) -> bool {
-    let own = item.cast::<RangeTblRef>().map(|table| table.rtindex).or_else(|| Some(item.cast::<JoinExpr>()?.rtindex));
-    own == Some(index) || (item.cast::<Query>().is_none() && item.any_child(&mut |child| provides(child, index)))
+    let own = item.as_table_ref().map(|table| table.rtindex).or_else(|| Some(item.as_join()?.rtindex));
+    own == Some(index) || (item.as_query().is_none() && item.any_child(&mut |child| provides(child, index)))
 }
 
 impl Lateral {
     /// The item, if it refers only to `left`.
     fn find(level: &Level<'_>, item: NodeRef, left: &[NodeRef]) -> Option<Self> {
-        let index = item.cast::<RangeTblRef>()?.rtindex;
+        let index = item.as_table_ref()?.rtindex;
         let entry = level.query.entry(index).filter(|entry| entry.lateral)?;
         let query = field!(entry.subquery)?;
         columns_of_level(query.node(), 0)
@@ -95,11 +96,10 @@ impl Lateral {
         let (join, outputs) = level.join_totals(left, Some(self.query).filter(|query| is_total(*query))?, true)?;
         let (entry, projection) = (self.entry, select(from([], [])));
         for output in outputs {
-            // SAFETY: the expression is a new copy.
-            unsafe { pg_sys::IncrementVarSublevelsUp(output.raw(), 1, 0) };
+            output.shift_levels(1, 0);
             add_output(projection, output);
         }
-        set!(entry.subquery = projection.raw());
+        set!(entry, subquery = projection);
         Some(join)
     }
 
@@ -119,13 +119,10 @@ impl Lateral {
         }
         let (keyed, names) = (level.keyed(query.copy(), query.is_grouped(), false)?, field!(entry.eref)?);
         let added = keyed.query.outputs().skip(query.outputs().count());
-        // SAFETY: all outputs have names, and the list belongs to the private copy.
-        let columns = unsafe {
-            pg_sys::list_concat(names.colnames, list(added.map(|output| pg_sys::makeString(output.resname))))
-        };
-        set!(names.colnames = columns);
-        set!(entry.subquery = keyed.query.raw());
-        set!(entry.lateral = false);
+        let columns = added.map(column_name).fold(nodes!(names.colnames), NodeList::append);
+        set!(names, colnames = columns);
+        set!(entry, subquery = keyed.query);
+        set!(entry, lateral = false);
         Some(keyed.conditions(index))
     }
 }

@@ -9,7 +9,6 @@ mod estimate;
 mod keyed;
 mod lateral;
 mod level;
-mod nodes;
 mod restriction;
 mod rewrite;
 mod safety;
@@ -19,39 +18,34 @@ mod subquery;
 
 pub use estimate::{correct_groups, is_grouped, plan_as};
 pub use level::{REWRITES, rewritten};
+pub use rewrite::{alternative, has_any};
 
 use crate::columnar::am;
-use crate::pg::catalog::label;
-use crate::pg::catalog::unsharded;
+use crate::pg::catalog::{label, unsharded};
+use crate::pg::node::{Command, Ref};
 use crate::pg::pg_sys::ffi::pg_guard_ffi_boundary;
-use crate::pg::pg_sys::{self, CmdType, PlannedStmt, Query, RTEKind};
+use crate::pg::pg_sys::{self, Oid, PlannedStmt, Query};
+use crate::pg::transaction::state;
 use crate::pg::transaction::subtransaction::attempt;
 use crate::pg::{OpenRel, compat};
-
 use pgrx::pg_guard;
 use std::ffi::c_char;
 
-/// Whether a query may have subqueries or set-returning functions; a quick look at its top.
+/// Whether a query may have subqueries or set-returning functions. Checks only its top level.
 ///
 /// # Safety
 /// `query` must be a valid query.
 pub unsafe fn may_have(query: *mut Query) -> bool {
-    // SAFETY: the caller's promise; range tables hold their entries.
-    unsafe {
-        if (*query).commandType == CmdType::CMD_UTILITY {
-            return false;
-        }
-        let entries = (*query).rtable;
-        let nested = !entries.is_null()
-            && (0..(*entries).length as usize).any(|i| {
-                let entry = (*(*entries).elements.add(i)).ptr_value.cast::<pg_sys::RangeTblEntry>();
-                (*entry).rtekind == RTEKind::RTE_SUBQUERY
-            });
-        (*query).hasSubLinks || (*query).hasTargetSRFs || nested || !(*query).cteList.is_null()
-    }
+    // SAFETY: the query is well-formed, and the handle does not outlive the call.
+    let query = unsafe { Ref::of(query) };
+    query.command() != Command::Utility
+        && (query.hasSubLinks
+            || query.hasTargetSRFs
+            || !query.cteList.is_null()
+            || query.entries().any(|entry| entry.is_subquery()))
 }
 
-/// What stands in the place of a subquery.
+/// What replaces a subquery.
 #[repr(C)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Form {
@@ -59,35 +53,12 @@ pub enum Form {
     Lateral,
     /// The groups of all keys.
     Grouped,
-    /// The groups of keys that the query around it may ask for, as far as one of its tables says which.
+    /// The groups of only those keys that pass the filters of one outer table.
     Restricted,
 }
 
-/// Whether a query has correlated aggregates over columnar or distributed tables that can be joined.
-///
-/// # Safety
-/// `query` must have been rewritten, but not yet planned.
-#[pg_guard]
-pub unsafe extern "C-unwind" fn has_any(query: *mut Query) -> bool {
-    // SAFETY: the caller's promise.
-    unsafe { rewrite::has_any(query) }
-}
-
-/// A copy of a query whose correlated aggregates over columnar or distributed tables are joins of a form; null if that is the same as another form.
-///
-/// # Safety
-/// As for [`has_any`].
-#[pg_guard]
-pub unsafe extern "C-unwind" fn alternative(query: *mut Query, form: Form) -> *mut Query {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let copy = pg_sys::copyObjectImpl(query.cast()).cast::<Query>();
-        if rewrite::rewrite(copy, form) { copy } else { std::ptr::null_mut() }
-    }
-}
-
-/// The plan of another form of a query, by the planner that comes next; null if there is none. An error in it is none of the query itself, which has been planned: the
-/// planner may have seen that a subquery is not needed, and then never looks into it.
+/// Plans another form of a query; null if that fails. Errors are ignored, because the original has been planned: the planner may
+/// have removed a subquery from it without evaluating its constants.
 ///
 /// # Safety
 /// The arguments must be those of `planner_hook`, with the query that [`alternative`] made.
@@ -100,20 +71,18 @@ pub unsafe extern "C-unwind" fn plan(
     options: i32,
     parameters: pg_sys::ParamListInfo,
 ) -> *mut PlannedStmt {
-    // SAFETY: the caller's promise.
-    unsafe {
-        // While processes work together no subtransaction can begin.
-        if pg_sys::IsInParallelMode() {
-            return std::ptr::null_mut();
-        }
-        plan_as(form.copied());
-        let planned = attempt(|| pg_guard_ffi_boundary(|| planner(query, text, options, parameters)));
-        plan_as(None);
-        planned.unwrap_or(std::ptr::null_mut())
+    // No subtransaction can begin in parallel mode.
+    if state::in_parallel_mode() {
+        return std::ptr::null_mut();
     }
+    plan_as(form.copied());
+    // SAFETY: the planner gets the hook's arguments with an equivalent query, and the closure owns nothing.
+    let planned = attempt(|| unsafe { pg_guard_ffi_boundary(|| planner(query, text, options, parameters)) });
+    plan_as(None);
+    planned.unwrap_or(std::ptr::null_mut())
 }
 
-/// What plans a query.
+/// The signature of `planner_hook`.
 pub type Planner =
     unsafe extern "C-unwind" fn(*mut Query, *const c_char, i32, pg_sys::ParamListInfo) -> *mut PlannedStmt;
 
@@ -122,7 +91,7 @@ pub type Planner =
 /// # Safety
 /// Both must be plans.
 pub unsafe fn is_cheaper(a: *mut PlannedStmt, b: *mut PlannedStmt) -> bool {
-    // SAFETY: the caller's promise.
+    // SAFETY: a statement that the planner has returned has a plan tree.
     let cost = |plan: *mut PlannedStmt| unsafe {
         let top = (*plan).planTree;
         (compat::disabled_nodes(top), (*top).total_cost)
@@ -130,8 +99,8 @@ pub unsafe fn is_cheaper(a: *mut PlannedStmt, b: *mut PlannedStmt) -> bool {
     cost(a) < cost(b)
 }
 
-/// Whether a relation, on which a lock has to be held, is a columnar table, or one that may lie on several nodes: to look into those again for each row takes long.
-fn is_read_as_whole(relation: pg_sys::Oid) -> bool {
+/// Whether a locked table is columnar or may be on other nodes, so that a lookup per outer row is slow.
+fn has_expensive_lookups(relation: Oid) -> bool {
     let distributed = |open: &OpenRel| {
         open.rel().is_partitioned() && label::get(relation, 0, label::DISTRIBUTED).is_some()
             || unsharded::is_remote(relation)

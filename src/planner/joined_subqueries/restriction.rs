@@ -4,210 +4,125 @@
 //! further condition, `t.k IN (SELECT k FROM part WHERE size = 15)`: the magic set of Mumick, Finkelstein, Pirahesh and Ramakrishnan (Magic is Relevant, 1990), as
 //! far as one table with its own conditions gives it.
 
-use super::nodes::{node, reference};
-use super::rewrite::column_like;
 use super::safety::is_count;
-use super::subquery::Correlated;
-use crate::pg::compat::{self, list, pointers};
+use super::subquery::{Correlated, Correlation};
+use crate::pg::catalog;
 use crate::pg::memory::stack;
-use crate::pg::pg_sys::{
-    self, CmdType, FromExpr, JoinExpr, JoinType, Node, NodeTag, Param, Query, QuerySource, RTEKind, RangeTblEntry,
-    RangeTblRef, SubLink, SubLinkType, Var,
+use crate::pg::node::{
+    JoinKind, NodeList, NodeRef, Planner, Ref, SubLinkKind, View, child, construct, make, nodes, set,
 };
-use pgrx::pg_guard;
-use std::ffi::c_void;
+use crate::pg::pg_sys::{self, Query, RangeTblEntry};
 
-/// The condition that the subquery's keys are among those that the query may ask for; `None` if nothing is known of them.
+/// The condition that restricts a subquery to the keys that the outer query may need; `None` if nothing is known about them.
 ///
-/// # Safety
-/// `all` must have been found in `query`, which must not have been changed yet, and `subquery` be one of them.
-pub unsafe fn restriction(query: *mut Query, all: &[Correlated], subquery: &Correlated) -> Option<*mut Node> {
-    // SAFETY: the caller's promise; nodes have the types that their tags say.
-    unsafe {
-        let table = common_table(subquery)?;
-        let entry = pointers::<RangeTblEntry>((*query).rtable).get(table as usize - 1).copied()?;
-        let plain = (*entry).rtekind == RTEKind::RTE_RELATION && (*entry).securityQuals.is_null();
-        if !plain || !(*entry).tablesample.is_null() || !is_inner((*query).jointree.cast(), table) {
-            return None;
-        }
-        let conditions: Vec<*mut Node> =
-            pointers::<Node>(pg_sys::make_ands_implicit((*(*query).jointree).quals.cast()))
-                .into_iter()
-                .filter(|condition| concerns_only(*condition, table, all))
-                .collect();
-        // Those with subqueries may be evaluated after what stands in the place of this one: then that must do no harm if it is NULL.
-        let harmless = may_be_null(query, subquery);
-        let conditions: Vec<*mut Node> =
-            conditions.into_iter().filter(|condition| harmless || !pg_sys::contain_subplans(*condition)).collect();
-        (!conditions.is_empty()).then(|| among(subquery, keys_of(query, entry, table, subquery, &conditions)))
+/// `all` are the correlated subqueries of `query`, which must not have been rewritten yet.
+pub fn restriction(query: Ref<Query>, all: &[Correlated], subquery: &Correlated) -> Option<NodeRef> {
+    let table = common_table(subquery)?;
+    let entry = query.entry(table)?;
+    let is_plain = entry.is_relation() && entry.securityQuals.is_null() && entry.tablesample.is_null();
+    if !is_plain || !is_inner(child!(query.jointree)?, table) {
+        return None;
     }
+    let conditions = query.where_clause()?.implicit_and();
+    let mut filters: Vec<_> = conditions.iter().filter(|condition| concerns_only(*condition, table, all)).collect();
+    // A filter with a subquery may be evaluated after the expression that replaces this subquery, which then sees NULL.
+    if !tolerates_null(conditions, subquery) {
+        filters.retain(|filter| !filter.has_subplans());
+    }
+    let filter = construct::all_of(filters)?.copy();
+    Some(membership_test(subquery, select_keys(query, entry, table, subquery, filter)))
 }
 
-/// The only table of the query around it that a subquery is compared with, if it is compared with columns.
-unsafe fn common_table(subquery: &Correlated) -> Option<i32> {
-    let table = |value: *mut Node| {
-        let var = value.cast::<Var>();
-        // SAFETY: the node has the type that its tag says.
-        unsafe {
-            let column = (*value).type_ == NodeTag::T_Var && (*var).varlevelsup == 1 && (*var).varattno > 0;
-            column.then_some((*var).varno)
-        }
+/// The outer table, if all correlations compare with plain columns of the same one.
+fn common_table(subquery: &Correlated) -> Option<i32> {
+    let table = |correlation: &Correlation| {
+        correlation.value.as_var().filter(|var| var.varlevelsup == 1 && var.varattno > 0).map(|var| var.varno)
     };
-    let first = table(subquery.correlations.first()?.value)?;
-    subquery.correlations.iter().all(|correlation| table(correlation.value) == Some(first)).then_some(first)
+    let first = table(subquery.correlations.first()?)?;
+    subquery.correlations.iter().all(|correlation| table(correlation) == Some(first)).then_some(first)
 }
 
-/// Whether a table is joined by inner joins only.
-///
-/// # Safety
-/// `part` must be a part of a query's FROM, here and below.
-unsafe fn is_inner(part: *mut Node, table: i32) -> bool {
+/// Whether an item of FROM reaches a table through inner joins only.
+fn is_inner(item: NodeRef, table: i32) -> bool {
     stack::check_depth();
-    // SAFETY: the caller's promise; the node has the type that its tag says.
-    unsafe {
-        match (*part).type_ {
-            NodeTag::T_RangeTblRef => (*part.cast::<RangeTblRef>()).rtindex == table,
-            NodeTag::T_FromExpr => {
-                pointers::<Node>((*part.cast::<FromExpr>()).fromlist).into_iter().any(|part| is_inner(part, table))
-            }
-            NodeTag::T_JoinExpr => {
-                let join = part.cast::<JoinExpr>();
-                (*join).jointype == JoinType::JOIN_INNER
-                    && (is_inner((*join).larg, table) || is_inner((*join).rarg, table))
-            }
-            _ => false,
+    match item.view() {
+        View::RangeTblRef(reference) => reference.rtindex == table,
+        View::FromExpr(from) => nodes!(from.fromlist).iter().any(|item| is_inner(item, table)),
+        View::JoinExpr(join) if join.kind() == JoinKind::Inner => {
+            [child!(join.larg), child!(join.rarg)].into_iter().flatten().any(|side| is_inner(side, table))
         }
+        _ => false,
     }
 }
 
-/// Whether a condition can be asked of a table's rows by themselves, and is not one with a subquery that is to be joined.
-unsafe fn concerns_only(condition: *mut Node, table: i32, all: &[Correlated]) -> bool {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let tables = pg_sys::pull_varnos(std::ptr::null_mut(), condition);
-        let mut search = Links { all, found: false };
-        find_link(condition, (&raw mut search).cast());
-        !search.found
-            && pg_sys::bms_membership(tables) == pg_sys::BMS_Membership::BMS_SINGLETON
-            && pg_sys::bms_is_member(table, tables)
-            && !pg_sys::contain_volatile_functions(condition)
+/// Whether a condition filters a table on its own, and has none of the subqueries that will be joined.
+fn concerns_only(condition: NodeRef, table: i32, all: &[Correlated]) -> bool {
+    let mut is_joined = |node: NodeRef| all.iter().any(|subquery| node.is(subquery.link.node()));
+    !condition.contains_in_level(&mut is_joined)
+        && Planner::for_folding(None).relids_of(condition).only() == Some(table)
+        && !condition.is_volatile()
+}
+
+/// Whether a spurious NULL from the subquery cannot cause an error, because only strict functions receive it.
+fn tolerates_null(conditions: NodeList, subquery: &Correlated) -> bool {
+    !subquery.calls.iter().copied().any(is_count)
+        && !inspects_null(subquery.value)
+        && conditions.iter().find(|condition| subquery.occurs_in(*condition)).is_some_and(|user| !inspects_null(user))
+}
+
+fn inspects_null(node: NodeRef) -> bool {
+    match node.view() {
+        View::Var(_) | View::Const(_) | View::Param(_) | View::Aggref(_) | View::SubLink(_) => false,
+        View::List(_) | View::RelabelType(_) => node.any_operand(&mut inspects_null),
+        _ => node
+            .called_function()
+            .is_none_or(|(function, _)| !catalog::is_strict(function) || node.any_operand(&mut inspects_null)),
     }
 }
 
-struct Links<'a> {
-    all: &'a [Correlated],
-    found: bool,
-}
-
-#[pg_guard]
-unsafe extern "C-unwind" fn find_link(node: *mut Node, context: *mut c_void) -> bool {
-    // SAFETY: called by `concerns_only` with its search, and by PostgreSQL's walker with the same.
-    unsafe {
-        let Some(search) = context.cast::<Links<'_>>().as_mut().filter(|_| !node.is_null()) else { return false };
-        search.found |= search.all.iter().any(|known| known.link.cast() == node);
-        // Subqueries at deeper levels are found when these are looked at.
-        (*node).type_ != NodeTag::T_Query && pg_sys::expression_tree_walker(node, Some(find_link), context)
-    }
-}
-
-/// Whether a subquery can be NULL where it is not, for rows that do not come out, without raising an error: only strict functions look at it.
-unsafe fn may_be_null(query: *mut Query, subquery: &Correlated) -> bool {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let above = pointers::<Node>(pg_sys::make_ands_implicit((*(*query).jointree).quals.cast()));
-        let around = above.into_iter().find(|condition| {
-            let mut search = Links { all: std::slice::from_ref(subquery), found: false };
-            find_link(*condition, (&raw mut search).cast());
-            search.found
-        });
-        !subquery.calls.iter().any(|call| is_count(&**call))
-            && !looks_at_null(subquery.value, std::ptr::null_mut())
-            && around.is_some_and(|around| !looks_at_null(around, std::ptr::null_mut()))
-    }
-}
-
-#[pg_guard]
-unsafe extern "C-unwind" fn looks_at_null(node: *mut Node, context: *mut c_void) -> bool {
-    // SAFETY: called with the nodes of an expression, each of which has the type that its tag says.
-    unsafe {
-        if node.is_null() {
-            return false;
-        }
-        match (*node).type_ {
-            NodeTag::T_OpExpr => {
-                let call = node.cast::<pg_sys::OpExpr>();
-                !pg_sys::func_strict(pg_sys::get_opcode((*call).opno))
-                    || pg_sys::expression_tree_walker(node, Some(looks_at_null), context)
-            }
-            NodeTag::T_FuncExpr => {
-                let call = node.cast::<pg_sys::FuncExpr>();
-                !pg_sys::func_strict((*call).funcid)
-                    || pg_sys::expression_tree_walker(node, Some(looks_at_null), context)
-            }
-            NodeTag::T_List | NodeTag::T_RelabelType => {
-                pg_sys::expression_tree_walker(node, Some(looks_at_null), context)
-            }
-            NodeTag::T_Var | NodeTag::T_Const | NodeTag::T_Param | NodeTag::T_Aggref | NodeTag::T_SubLink => false,
-            _ => true,
-        }
-    }
-}
-
-/// The columns that the subquery is compared with, of the rows of a table that meet conditions.
-unsafe fn keys_of(
-    query: *mut Query,
-    entry: *mut RangeTblEntry,
+/// `SELECT correlated columns FROM table WHERE filter`. Changes `filter`.
+fn select_keys(
+    query: Ref<Query>,
+    entry: Ref<RangeTblEntry>,
     table: i32,
     subquery: &Correlated,
-    conditions: &[*mut Node],
-) -> *mut Query {
-    // SAFETY: the caller's promise; nodes are made zeroed, then their fields are set.
-    unsafe {
-        let keys = node::<Query>(NodeTag::T_Query);
-        let conditions = pg_sys::make_ands_explicit(list(conditions.iter().copied()));
-        let copy = pg_sys::copyObjectImpl(conditions.cast()).cast::<Node>();
-        // The table is the only one here. Columns of queries further out are two levels further away.
-        pg_sys::ChangeVarNodes(copy, table, 1, 0);
-        pg_sys::IncrementVarSublevelsUp(copy, 2, 1);
-        let entry = pg_sys::copyObjectImpl(entry.cast()).cast::<RangeTblEntry>();
-        compat::copy_permissions(query, entry, keys);
-        (*keys).commandType = CmdType::CMD_SELECT;
-        (*keys).querySource = QuerySource::QSRC_ORIGINAL;
-        (*keys).canSetTag = true;
-        (*keys).rtable = list([entry]);
-        (*keys).jointree = pg_sys::makeFromExpr(list([reference(1)]), copy);
-        (*keys).hasSubLinks = pg_sys::contain_subplans(copy);
-        let entries = subquery.correlations.iter().enumerate().map(|(at, correlation)| {
-            let column = pg_sys::copyObjectImpl(correlation.value.cast()).cast::<Var>();
-            pg_sys::IncrementVarSublevelsUp(column.cast(), -1, 1);
-            pg_sys::ChangeVarNodes(column.cast(), table, 1, 0);
-            pg_sys::makeTargetEntry(column.cast(), at as i16 + 1, pg_sys::pstrdup(c"key".as_ptr()), false)
-        });
-        (*keys).targetList = list(entries.collect::<Vec<_>>());
-        keys
-    }
+    filter: NodeRef,
+) -> Ref<Query> {
+    // The table is the only one here, and outer queries are two more levels up.
+    filter.renumber(table, 1);
+    filter.shift_levels(2, 1);
+    let outputs = subquery.correlations.iter().zip(1..).map(|(correlation, number)| {
+        let column = correlation.outer_value();
+        column.renumber(table, 1);
+        construct::target(column, number, Some(c"key"))
+    });
+    let keys = query.select_from_table(entry, [filter]);
+    set!(keys, hasSubLinks = filter.has_subplans(), targetList = NodeList::of(outputs));
+    keys
 }
 
 /// `(keys of the subquery) IN (keys)`.
-unsafe fn among(subquery: &Correlated, keys: *mut Query) -> *mut Node {
-    // SAFETY: the caller's promise; nodes are made zeroed, then their fields are set.
-    unsafe {
-        let tests = subquery.correlations.iter().enumerate().map(|(at, correlation)| {
-            let key = node::<Param>(NodeTag::T_Param);
-            (*key).paramkind = pg_sys::ParamKind::PARAM_SUBLINK;
-            (*key).paramid = at as i32 + 1;
-            let like = column_like(1, at, correlation.value);
-            ((*key).paramtype, (*key).paramtypmod, (*key).paramcollid) =
-                ((*like).vartype, (*like).vartypmod, (*like).varcollid);
-            (*key).location = -1;
-            correlation.between(pg_sys::copyObjectImpl(correlation.key.cast()).cast(), key.cast())
-        });
-        let link = node::<SubLink>(NodeTag::T_SubLink);
-        (*link).subLinkType = SubLinkType::ANY_SUBLINK;
-        (*link).testexpr = pg_sys::make_ands_explicit(list(tests.collect::<Vec<_>>())).cast();
-        (*link).operName = list([pg_sys::makeString(pg_sys::pstrdup(c"=".as_ptr()))]);
-        (*link).subselect = keys.cast();
-        (*link).location = -1;
-        link.cast()
-    }
+fn membership_test(subquery: &Correlated, keys: Ref<Query>) -> NodeRef {
+    let tests = subquery.correlations.iter().zip(1..).map(|(correlation, number): (_, i32)| {
+        let value = correlation.value;
+        let output = make!(
+            Param,
+            paramkind = pg_sys::ParamKind::PARAM_SUBLINK,
+            paramid = number,
+            paramtype = value.result_type(),
+            paramtypmod = value.typmod(),
+            paramcollid = value.collation(),
+            location = -1
+        );
+        correlation.with_operands(correlation.key.copy(), output.node())
+    });
+    make!(
+        SubLink,
+        subLinkType = SubLinkKind::Any,
+        testexpr = construct::and(tests),
+        operName = [construct::string(c"=")],
+        subselect = keys.node(),
+        location = -1
+    )
+    .node()
 }

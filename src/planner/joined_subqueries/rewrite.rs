@@ -1,393 +1,199 @@
 //! Finds correlated aggregate subqueries at any depth and rewrites them as joins.
 
-use super::Form;
-use super::nodes::{node, reference};
 use super::restriction::restriction;
 use super::safety::is_count;
-use super::subquery::{Correlated, Correlation, reads_as_whole, shares_expressions};
-use crate::pg::compat::{self, list, pointers};
-use crate::pg::node::Ref;
-use crate::pg::pg_sys::{
-    self, Aggref, CmdType, CoalesceExpr, FromExpr, JoinExpr, JoinType, List, Node, NodeTag, Query, RTEKind,
-    RangeTblEntry, SortGroupClause, SubLink, TargetEntry, Var,
+use super::subquery::{Correlated, shares_ctes};
+use super::{Form, has_expensive_lookups};
+use crate::pg::node::build::coalesce;
+use crate::pg::node::{
+    EntryKind, JoinKind, NodeList, NodeRef, Ref, bigint, c_string, child, children, construct, field, items, make,
+    nodes, set,
 };
-use pgrx::pg_guard;
-use std::ffi::{CStr, c_void};
+use crate::pg::pg_sys::{Aggref, FromExpr, JoinExpr, Query, TargetEntry};
+use std::ffi::CStr;
 
-/// What the groups of a subquery are called.
+/// The alias of a grouped subquery.
 pub const GROUPED: &CStr = c"grouped";
 
-/// What the walk through a query does at each level.
-struct Walk {
-    /// What is made of subqueries; nothing if it only looks for some.
-    form: Option<Form>,
-    found: bool,
-    /// Some of them have conditions on their keys that they did not have.
-    restricted: bool,
-    /// The statement has grouping sets. They tell two references to a subquery's value apart, but not two to a joined column.
-    keeps_outputs: bool,
+/// Whether an unplanned statement has correlated aggregates that can be joined, and reads a columnar or distributed table.
+pub fn has_any(statement: Ref<Query>) -> bool {
+    let levels = statement.levels();
+    let skips_outputs = has_grouping_sets(&levels);
+    levels.iter().any(|level| !correlated_in(*level, skips_outputs).is_empty())
+        && levels
+            .iter()
+            .flat_map(|level| level.entries())
+            .filter_map(|entry| entry.relation())
+            .any(has_expensive_lookups)
 }
 
-/// Whether a query has such subqueries at any depth.
-///
-/// # Safety
-/// `query` must have been rewritten, but not yet planned.
-pub unsafe fn has_any(query: *mut Query) -> bool {
-    // SAFETY: the caller's promise.
-    unsafe { walk(query, None).found && reads_as_whole(query) }
-}
-
-/// Makes joins of them, in place. False if that is no other query than another form gives.
-///
-/// # Safety
-/// As for [`has_any`], and nobody else may have the query.
-pub unsafe fn rewrite(query: *mut Query, form: Form) -> bool {
-    // SAFETY: the caller's promise.
-    let walk = unsafe { walk(query, Some(form)) };
-    form != Form::Restricted || walk.restricted
-}
-
-unsafe fn walk(query: *mut Query, form: Option<Form>) -> Walk {
-    // SAFETY: a rewritten query is well-formed, and is only read here.
-    let keeps_outputs = unsafe { Ref::of(query) }.levels().iter().any(|level| !level.groupingSets.is_null());
-    let mut walk = Walk { form, found: false, restricted: false, keeps_outputs };
-    // SAFETY: the caller's promise.
-    unsafe { enter(query.cast(), (&raw mut walk).cast()) };
-    walk
-}
-
-#[pg_guard]
-unsafe extern "C-unwind" fn enter(node: *mut Node, context: *mut c_void) -> bool {
-    // SAFETY: called by `walk` with its context, and by PostgreSQL's walkers with the same.
-    unsafe {
-        let Some(walk) = context.cast::<Walk>().as_mut().filter(|_| !node.is_null()) else { return false };
-        if (*node).type_ != NodeTag::T_Query {
-            return pg_sys::expression_tree_walker(node, Some(enter), context);
+/// A copy of an unplanned statement with those subqueries joined; `None` if it would equal another form.
+pub fn alternative(statement: Ref<Query>, form: Form) -> Option<Ref<Query>> {
+    let copy = statement.copy();
+    let (skips_outputs, mut is_restricted) = (has_grouping_sets(&copy.levels()), false);
+    // Each level is rewritten before the walk enters it, so the subqueries that restrictions copy are rewritten too.
+    copy.node().walk(|node| {
+        if let Some(query) = node.as_query() {
+            is_restricted |= join_all(query, &correlated_in(query, skips_outputs), form);
         }
-        let query = node.cast::<Query>();
-        let found = correlated_in(query, walk.keeps_outputs);
-        walk.found |= !found.is_empty();
-        match walk.form {
-            Some(form) if !found.is_empty() => walk.restricted |= join_all(query, &found, form),
-            None if walk.found => return true,
-            _ => {}
-        }
-        pg_sys::query_tree_walker(query, Some(enter), context, 0)
+    });
+    (form != Form::Restricted || is_restricted).then_some(copy)
+}
+
+/// Grouping sets distinguish two references to a subquery's value, but not two to a joined column.
+fn has_grouping_sets(levels: &[Ref<Query>]) -> bool {
+    levels.iter().any(|level| !level.groupingSets.is_null())
+}
+
+/// The subqueries of one level that can be joined: those in WHERE, and in the outputs of a query that does not aggregate.
+fn correlated_in(query: Ref<Query>, skips_outputs: bool) -> Vec<Correlated> {
+    let mut found = Vec::new();
+    // Locked or modified rows are rechecked one by one.
+    let is_plain = query.is_select() && query.rowMarks.is_null() && query.setOperations.is_null();
+    if !is_plain || !query.hasSubLinks || field!(query.jointree).is_none_or(|tree| tree.fromlist.is_null()) {
+        return found;
+    }
+    let outputs = child!(query.targetList).filter(|_| !query.hasAggs && query.groupClause.is_null() && !skips_outputs);
+    query.where_clause().into_iter().chain(outputs).for_each(|clause| collect(clause, &mut found));
+    found.retain(|subquery| shares_ctes(query, subquery.query));
+    found
+}
+
+fn collect(node: NodeRef, found: &mut Vec<Correlated>) {
+    match node.as_sublink() {
+        Some(link) => found.extend(Correlated::examine(link)),
+        None => node.for_each_child(|child| collect(child, found)),
     }
 }
 
-/// The subqueries of one level that can be joined: those in WHERE, and in the columns of a query that does not aggregate.
-///
-/// # Safety
-/// `query` must be a valid query.
-unsafe fn correlated_in(query: *mut Query, keeps_outputs: bool) -> Vec<Correlated> {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let q = &*query;
-        let mut found = Vec::new();
-        // Rows that are locked or changed are looked up again one by one.
-        let plain = q.commandType == CmdType::CMD_SELECT && q.rowMarks.is_null() && q.setOperations.is_null();
-        if !plain || !q.hasSubLinks || q.jointree.is_null() || (*q.jointree).fromlist.is_null() {
-            return found;
-        }
-        look((*q.jointree).quals, (&raw mut found).cast());
-        if !q.hasAggs && q.groupClause.is_null() && !keeps_outputs {
-            look(q.targetList.cast(), (&raw mut found).cast());
-        }
-        found.retain(|subquery| shares_expressions(query, subquery.query));
-        found
-    }
-}
-
-#[pg_guard]
-unsafe extern "C-unwind" fn look(node: *mut Node, context: *mut c_void) -> bool {
-    // SAFETY: called by `correlated_in` with its list, and by PostgreSQL's walker with the same.
-    unsafe {
-        let Some(found) = context.cast::<Vec<Correlated>>().as_mut().filter(|_| !node.is_null()) else { return false };
-        if (*node).type_ != NodeTag::T_SubLink {
-            return pg_sys::expression_tree_walker(node, Some(look), context);
-        }
-        found.extend(Correlated::examine(node.cast()));
-        false
-    }
-}
-
-/// The expressions that stand for subqueries, and where they go.
-struct Replacements(Vec<(*mut SubLink, *mut Node)>);
-
-/// Joins subqueries with their query; whether some were restricted.
-///
-/// # Safety
-/// `found` must have been found in `query`, which nobody else may have.
-unsafe fn join_all(query: *mut Query, found: &[Correlated], form: Form) -> bool {
-    // SAFETY: the caller's promise; the mutator leaves the rest of the query as it is.
-    unsafe {
-        let mut replacements = Replacements(Vec::with_capacity(found.len()));
-        let restrictions = found.iter().map(|subquery| match form {
-            Form::Restricted => restriction(query, found, subquery),
-            _ => None,
-        });
-        let restrictions: Vec<Option<*mut Node>> = restrictions.collect();
-        for (subquery, restriction) in found.iter().zip(&restrictions) {
-            let value = match form {
-                Form::Lateral => join_lateral(query, subquery),
-                Form::Grouped | Form::Restricted => join_groups(query, subquery, *restriction),
-            };
-            replacements.0.push((subquery.link, value));
-        }
-        let context: *mut c_void = (&raw mut replacements).cast();
-        let tree = (*query).jointree;
-        (*tree).quals = replace((*tree).quals, context);
-        (*query).targetList = replace((*query).targetList.cast(), context).cast();
-        restrictions.iter().any(Option::is_some)
-    }
-}
-
-#[pg_guard]
-unsafe extern "C-unwind" fn replace(node: *mut Node, context: *mut c_void) -> *mut Node {
-    // SAFETY: called by `join_all` with its replacements, and by PostgreSQL's mutator with the same.
-    unsafe {
-        let Some(known) = context.cast::<Replacements>().as_ref().filter(|_| !node.is_null()) else { return node };
-        match known.0.iter().find(|(link, _)| link.cast() == node) {
-            Some((_, value)) => *value,
-            None => compat::mutate_expression(node, replace, context),
-        }
-    }
-}
-
-/// Joins a query with one of its subqueries as it is, and gives the expression that stands for that.
-///
-/// # Safety
-/// As for [`join_all`].
-unsafe fn join_lateral(query: *mut Query, subquery: &Correlated) -> *mut Node {
-    // SAFETY: the caller's promise.
-    unsafe {
-        (*subquery.query).targetList = columns(subquery, 0);
-        let at = add_subquery(query, subquery.query, c"lateral", true);
-        let tree = (*query).jointree;
-        (*tree).fromlist = pg_sys::lappend((*tree).fromlist, reference(at).cast());
-        value(subquery, Place { table: at, join: None, keys: 0 })
-    }
-}
-
-/// Joins a query with the groups of one of its subqueries, and gives the expression that stands for that.
-///
-/// # Safety
-/// As for [`join_all`].
-unsafe fn join_groups(query: *mut Query, subquery: &Correlated, restriction: Option<*mut Node>) -> *mut Node {
-    // SAFETY: the caller's promise; nodes are made zeroed, then their fields are set.
-    unsafe {
-        let groups = add_subquery(query, group(subquery, restriction), GROUPED, false);
-        let joined = node::<RangeTblEntry>(NodeTag::T_RangeTblEntry);
-        (*joined).rtekind = RTEKind::RTE_JOIN;
-        (*joined).jointype = JoinType::JOIN_LEFT;
-        (*joined).eref = pg_sys::makeAlias(c"unnamed_join".as_ptr(), std::ptr::null_mut());
-        (*joined).inFromCl = true;
-        let number = add_entry(query, joined);
-
-        let tree = (*query).jointree;
-        let left = match pointers::<Node>((*tree).fromlist).as_slice() {
-            &[only] => only,
-            _ => pg_sys::makeFromExpr((*tree).fromlist, std::ptr::null_mut()).cast(),
+/// Joins subqueries with their query, and returns whether any was restricted.
+fn join_all(query: Ref<Query>, subqueries: &[Correlated], form: Form) -> bool {
+    let Some(tree) = field!(query.jointree).filter(|_| !subqueries.is_empty()) else { return false };
+    let restrict = |subquery| if form == Form::Restricted { restriction(query, subqueries, subquery) } else { None };
+    let restrictions: Vec<_> = subqueries.iter().map(restrict).collect();
+    let mut replacements = Vec::with_capacity(subqueries.len());
+    for (subquery, restriction) in subqueries.iter().zip(&restrictions) {
+        let columns = match form {
+            Form::Lateral => join_lateral(query, tree, subquery),
+            Form::Grouped | Form::Restricted => join_groups(query, tree, subquery, *restriction),
         };
-        let keys = subquery.correlations.iter().enumerate().map(|(at, found)| key_clause(found, groups, at));
-        let join = node::<JoinExpr>(NodeTag::T_JoinExpr);
-        (*join).jointype = JoinType::JOIN_LEFT;
-        (*join).larg = left;
-        (*join).rarg = reference(groups).cast();
-        (*join).quals = pg_sys::make_ands_explicit(list(keys)).cast();
-        (*join).rtindex = number;
-        (*tree).fromlist = list(std::iter::once(join));
-        value(subquery, Place { table: groups, join: Some(number), keys: subquery.correlations.len() })
+        let value = columns.substitute(subquery.value.copy(), &subquery.calls);
+        value.shift_levels(-1, 1);
+        replacements.push((subquery.link.node(), value));
+    }
+    set!(tree, quals = child!(tree.quals).map(|quals| replace(quals, &replacements)));
+    set!(query, targetList = child!(query.targetList).map(|outputs| replace(outputs, &replacements).as_list()));
+    restrictions.iter().any(Option::is_some)
+}
+
+fn replace(node: NodeRef, replacements: &[(NodeRef, NodeRef)]) -> NodeRef {
+    match replacements.iter().find(|(link, _)| link.is(node)) {
+        Some((_, value)) => *value,
+        None => node.map_operands(&mut |operand| replace(operand, replacements)),
     }
 }
 
-/// The subquery, changed to give its keys and aggregates by group, of rows that also meet a restriction.
-///
-/// # Safety
-/// As for [`join_all`].
-unsafe fn group(subquery: &Correlated, restriction: Option<*mut Node>) -> *mut Query {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let query = subquery.query;
-        let tree: *mut FromExpr = (*query).jointree;
-        let conditions: Vec<*mut Node> = subquery.conditions.iter().copied().chain(restriction).collect();
-        (*query).hasSubLinks |= restriction.is_some();
-        (*tree).quals = match conditions.as_slice() {
-            [] => std::ptr::null_mut(),
-            _ => pg_sys::make_ands_explicit(list(conditions)).cast(),
-        };
-        (*query).targetList = columns(subquery, subquery.correlations.len());
-        let clauses = subquery.correlations.iter().enumerate().map(|(at, correlation)| {
-            let clause = node::<SortGroupClause>(NodeTag::T_SortGroupClause);
-            let of = pg_sys::exprType(correlation.key);
-            (*clause).tleSortGroupRef = at as u32 + 1;
-            pg_sys::get_sort_group_operators(
-                of,
-                false,
-                true,
-                false,
-                &raw mut (*clause).sortop,
-                &raw mut (*clause).eqop,
-                std::ptr::null_mut(),
-                &raw mut (*clause).hashable,
-            );
-            clause
-        });
-        (*query).groupClause = list(clauses.collect::<Vec<_>>());
-        query
-    }
+fn join_lateral(query: Ref<Query>, tree: Ref<FromExpr>, subquery: &Correlated) -> AggregateColumns {
+    set!(subquery.query, targetList = outputs(subquery, 0));
+    let table = add_subquery(query, subquery.query, c"lateral", true);
+    set!(tree, fromlist = nodes!(tree.fromlist).append(construct::table_ref(table)));
+    AggregateColumns { table, join: None, keys: 0 }
 }
 
-/// The columns of a subquery that is joined: its first keys, by which it is grouped, and its aggregates.
-///
-/// # Safety
-/// As for [`join_all`].
-unsafe fn columns(subquery: &Correlated, keys: usize) -> *mut List {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let grouped = subquery.correlations.iter().take(keys).map(|correlation| (correlation.key, c"key"));
-        let calls = subquery.calls.iter().map(|call| (call.cast::<Node>(), c"aggregate"));
-        let entries = grouped.chain(calls).enumerate().map(|(at, (expression, name))| {
-            let copy = pg_sys::copyObjectImpl(expression.cast()).cast();
-            let entry = pg_sys::makeTargetEntry(copy, at as i16 + 1, pg_sys::pstrdup(name.as_ptr()), false);
-            if at < keys {
-                (*entry).ressortgroupref = at as u32 + 1;
-            }
-            entry
-        });
-        list(entries.collect::<Vec<_>>())
-    }
+fn join_groups(
+    query: Ref<Query>,
+    tree: Ref<FromExpr>,
+    subquery: &Correlated,
+    restriction: Option<NodeRef>,
+) -> AggregateColumns {
+    group_by_keys(subquery, restriction);
+    let table = add_subquery(query, subquery.query, GROUPED, false);
+    let conditions = subquery.correlations.iter().enumerate().map(|(position, key)| key.join_clause(table, position));
+    let join = add_left_join(query, children!(tree.fromlist), table, conditions);
+    set!(tree, fromlist = [join]);
+    AggregateColumns { table, join: Some(join.rtindex), keys: subquery.correlations.len() }
 }
 
-/// The condition by which the groups are joined: that of the subquery with the group's key.
-///
-/// # Safety
-/// As for [`join_all`]; `groups` must be the number of the subquery among the query's tables, whose columns have been set.
-pub unsafe fn key_clause(correlation: &Correlation, groups: i32, at: usize) -> *mut Node {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let value = pg_sys::copyObjectImpl(correlation.value.cast()).cast::<Node>();
-        pg_sys::IncrementVarSublevelsUp(value, -1, 1);
-        let key = column_like(groups, at, correlation.key).cast::<Node>();
-        correlation.between(key, value)
-    }
+/// Replaces the subquery's correlations by a GROUP BY.
+fn group_by_keys(subquery: &Correlated, restriction: Option<NodeRef>) {
+    let Correlated { query, tree, correlations, conditions, .. } = subquery;
+    let clauses = correlations.iter().zip(1..).map(|(it, reference)| construct::group_clause(it.key, reference, true));
+    set!(*tree, quals = construct::all_of(conditions.iter().copied().chain(restriction)));
+    set!(
+        *query,
+        hasSubLinks = query.hasSubLinks || restriction.is_some(),
+        targetList = outputs(subquery, correlations.len()),
+        groupClause = NodeList::of(clauses)
+    );
 }
 
-/// Where a subquery's aggregates are after it has been joined.
+/// The target list of a joined subquery: so many grouping keys, and then its aggregates.
+fn outputs(subquery: &Correlated, keys: usize) -> NodeList {
+    let grouped = subquery.correlations.iter().take(keys).map(|correlation| (correlation.key, c"key"));
+    let calls = subquery.calls.iter().map(|call| (call.node(), c"aggregate"));
+    NodeList::of(grouped.chain(calls).zip(1..).map(|((value, name), number)| {
+        let entry = construct::target(value.copy(), number, Some(name));
+        if number as usize <= keys {
+            set!(entry, ressortgroupref = number as u32);
+        }
+        entry
+    }))
+}
+
+/// Where the outer query finds the aggregates of a joined subquery.
 #[derive(Clone, Copy)]
-struct Place {
-    /// Its number among the tables.
+struct AggregateColumns {
+    /// The subquery's range table index.
     table: i32,
-    /// The outer join that makes them NULL where there is no group.
+    /// The outer join that makes them NULL for a missing group.
     join: Option<i32>,
-    /// How many keys come before them.
+    /// The number of columns before them.
     keys: usize,
 }
 
-/// The subquery's value, from its columns.
-///
-/// # Safety
-/// As for [`join_all`]; the subquery's columns must have been set.
-unsafe fn value(subquery: &Correlated, place: Place) -> *mut Node {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let mut results = Results { calls: &subquery.calls, place };
-        let copy = pg_sys::copyObjectImpl(subquery.value.cast()).cast::<Node>();
-        let value = result(copy, (&raw mut results).cast());
-        pg_sys::IncrementVarSublevelsUp(value, -1, 1);
-        value
-    }
-}
-
-struct Results<'a> {
-    calls: &'a [*mut Aggref],
-    place: Place,
-}
-
-#[pg_guard]
-unsafe extern "C-unwind" fn result(node: *mut Node, context: *mut c_void) -> *mut Node {
-    // SAFETY: called by `value` with its results, and by PostgreSQL's mutator with the same.
-    unsafe {
-        let Some(results) = context.cast::<Results<'_>>().as_ref().filter(|_| !node.is_null()) else { return node };
-        if (*node).type_ != NodeTag::T_Aggref {
-            return compat::mutate_expression(node, result, context);
-        }
-        let Some(at) = results.calls.iter().position(|call| pg_sys::equal(call.cast(), node.cast())) else {
-            return node;
+impl AggregateColumns {
+    /// Replaces the aggregates of an expression by their columns.
+    fn substitute(self, node: NodeRef, calls: &[Ref<Aggref>]) -> NodeRef {
+        let Some(call) = node.as_aggref() else {
+            return node.map_operands(&mut |operand| self.substitute(operand, calls));
         };
-        let Place { table, join, keys } = results.place;
-        let found = column_like(table, keys + at, node);
-        let Some(join) = join else { return found.cast() };
-        compat::add_nulling_join(found, join);
-        if is_count(&*node.cast::<Aggref>()) { or_zero(found) } else { found.cast() }
+        let Some(position) = calls.iter().position(|other| other.node().equals(node)) else { return node };
+        let column = node.as_column(self.table, (self.keys + position) as i16 + 1);
+        let Some(join) = self.join else { return column };
+        column.mark_nullable_by(join);
+        if is_count(call) { coalesce([column, bigint(0)]) } else { column }
     }
 }
 
-/// # Safety
-/// `count` must be a column of type bigint.
-unsafe fn or_zero(count: *mut Var) -> *mut Node {
-    // SAFETY: nodes are made zeroed, then their fields are set.
-    unsafe {
-        let zero = pg_sys::makeConst(pg_sys::INT8OID, -1, pg_sys::InvalidOid, 8, 0.into(), false, true);
-        let either = node::<CoalesceExpr>(NodeTag::T_CoalesceExpr);
-        (*either).coalescetype = pg_sys::INT8OID;
-        (*either).args = list([count.cast::<Node>(), zero.cast()]);
-        (*either).location = -1;
-        either.cast()
-    }
+/// Adds a subquery with named outputs to the range table, and returns its index.
+pub fn add_subquery(query: Ref<Query>, subquery: Ref<Query>, name: &CStr, is_lateral: bool) -> i32 {
+    let columns = items!(subquery.targetList, TargetEntry).map(column_name);
+    let entry = construct::subquery_entry(subquery, construct::alias(name, columns));
+    set!(entry, alias = construct::alias(name, []), lateral = is_lateral);
+    query.add_entry(entry)
 }
 
-/// A column of a joined subquery, numbered from 0, with the type of what it holds.
-///
-/// # Safety
-/// `of` must be an expression.
-pub unsafe fn column_like(table: i32, at: usize, of: *mut Node) -> *mut Var {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let (kind, modifier, collation) = (pg_sys::exprType(of), pg_sys::exprTypmod(of), pg_sys::exprCollation(of));
-        pg_sys::makeVar(table as _, at as i16 + 1, kind, modifier, collation, 0)
-    }
+/// For the column list of an alias.
+pub fn column_name(output: Ref<TargetEntry>) -> NodeRef {
+    construct::string(c_string!(output.resname).unwrap_or_default())
 }
 
-/// Names of columns, as aliases want them.
-///
-/// # Safety
-/// `entries` must be a target list.
-unsafe fn names(entries: *mut List) -> *mut List {
-    // SAFETY: the caller's promise; the names are strings of their own.
-    unsafe {
-        let strings = pointers::<TargetEntry>(entries).into_iter().map(|entry| pg_sys::makeString((*entry).resname));
-        list(strings.collect::<Vec<_>>())
-    }
-}
-
-/// Adds a subquery to a query's tables; gives its number.
-///
-/// # Safety
-/// Both must be valid queries, the second one's columns named.
-pub unsafe fn add_subquery(query: *mut Query, subquery: *mut Query, name: &CStr, lateral: bool) -> i32 {
-    // SAFETY: the caller's promise; the node is made zeroed, then its fields are set.
-    unsafe {
-        let entry = node::<RangeTblEntry>(NodeTag::T_RangeTblEntry);
-        (*entry).rtekind = RTEKind::RTE_SUBQUERY;
-        (*entry).subquery = subquery;
-        (*entry).alias = pg_sys::makeAlias(name.as_ptr(), std::ptr::null_mut());
-        (*entry).eref = pg_sys::makeAlias(name.as_ptr(), names((*subquery).targetList));
-        (*entry).lateral = lateral;
-        (*entry).inFromCl = true;
-        add_entry(query, entry)
-    }
-}
-
-/// Adds a table to a query; gives its number.
-///
-/// # Safety
-/// `query` must be a valid query.
-pub unsafe fn add_entry(query: *mut Query, entry: *mut RangeTblEntry) -> i32 {
-    // SAFETY: the caller's promise.
-    unsafe {
-        (*query).rtable = pg_sys::lappend((*query).rtable, entry.cast());
-        (*(*query).rtable).length
-    }
+/// `(left, ...) LEFT JOIN right ON conditions`. No column refers to the join's range table entry, so it needs no aliases.
+pub fn add_left_join(
+    query: Ref<Query>,
+    left: Vec<NodeRef>,
+    right: i32,
+    conditions: impl IntoIterator<Item = NodeRef>,
+) -> Ref<JoinExpr> {
+    let names = construct::alias(c"unnamed_join", []);
+    let entry =
+        make!(RangeTblEntry, rtekind = EntryKind::Join, jointype = JoinKind::Left, eref = names, inFromCl = true);
+    make!(
+        JoinExpr,
+        jointype = JoinKind::Left,
+        larg = if let [only] = left[..] { only } else { construct::from(left, []).node() },
+        rarg = construct::table_ref(right),
+        quals = construct::all_of(conditions),
+        rtindex = query.add_entry(entry)
+    )
 }

@@ -1,7 +1,7 @@
 //! Derives most common values, a histogram and the correlation from a sorted sample, as in pg_statistic. Independent of
 //! PostgreSQL.
 
-/// Most common values, and bounds of the histogram less one.
+/// The statistics target: the number of most common values, and of histogram buckets.
 const TARGET: usize = 100;
 
 /// A sampled value.
@@ -9,7 +9,7 @@ const TARGET: usize = 100;
 pub struct Sampled {
     /// How many values it stands for.
     pub weight: f64,
-    /// What comes before it in the table counts as much.
+    /// The total weight of the values before it in the table.
     pub position: f64,
     /// Whether it equals the one before.
     pub repeated: bool,
@@ -17,27 +17,26 @@ pub struct Sampled {
 
 /// What is known of the column besides the sample.
 #[derive(Debug, Clone, Copy)]
-pub struct Facts {
-    /// Values of the table, those included that are not sampled for their length.
+pub struct ColumnTotals {
+    /// The table's non-null values, including those too wide to sample.
     pub values: f64,
     /// Rows of the table.
     pub rows: f64,
-    /// Different values.
     pub distinct: f64,
-    /// Whether the number of different values is taken to grow with the table.
+    /// Whether the distinct count is assumed to scale with the table.
     pub grows: bool,
-    /// Whether some values are not sampled for their length.
+    /// Whether some values are too wide to sample.
     pub wide: bool,
 }
 
-/// The distribution of values. Values are named by their places among the sorted ones.
+/// Values are identified by their indexes in the sorted sample.
 #[derive(Debug, Default, PartialEq)]
 pub struct Distribution {
-    /// Common values with their shares of the rows, the most common first.
+    /// Most common values with their frequencies, in descending order.
     pub common: Vec<(usize, f64)>,
     /// Values that divide the others into parts of equal size.
     pub histogram: Vec<usize>,
-    /// How far the order of the values is that of the rows, -1 to 1.
+    /// Between the sort order and the physical order, from -1 to 1.
     pub correlation: Option<f64>,
 }
 
@@ -63,19 +62,19 @@ fn groups(sorted: &[Sampled]) -> Vec<Group> {
     groups
 }
 
-/// How many of the sampled values are different, and of how many of these there is only one.
+/// The number of distinct values in the sample, and of those that occur once.
 pub fn count_distinct(sorted: &[Sampled]) -> (usize, usize) {
     let groups = groups(sorted);
     (groups.len(), groups.iter().filter(|group| group.count == 1).count())
 }
 
 /// Describes sorted values.
-pub fn describe(sorted: &[Sampled], facts: &Facts) -> Distribution {
+pub fn describe(sorted: &[Sampled], totals: &ColumnTotals) -> Distribution {
     let groups = groups(sorted);
     if groups.is_empty() {
         return Distribution::default();
     }
-    let common = common(&groups, sorted.len(), facts);
+    let common = common(&groups, sorted.len(), totals);
     let mut is_common = vec![false; groups.len()];
     for index in &common {
         is_common[*index] = true;
@@ -83,29 +82,29 @@ pub fn describe(sorted: &[Sampled], facts: &Facts) -> Distribution {
     let others = groups.iter().zip(&is_common).filter(|(_, common)| !**common).map(|(group, _)| *group);
     Distribution {
         histogram: histogram(sorted, &others.collect::<Vec<_>>()),
-        common: common.iter().map(|index| (groups[*index].first, groups[*index].weight / facts.rows)).collect(),
+        common: common.iter().map(|index| (groups[*index].first, groups[*index].weight / totals.rows)).collect(),
         correlation: correlation(sorted),
     }
 }
 
 /// Indexes of the groups that are common, the most common first.
-fn common(groups: &[Group], sampled: usize, facts: &Facts) -> Vec<usize> {
+fn common(groups: &[Group], sampled: usize, totals: &ColumnTotals) -> Vec<usize> {
     let mut order: Vec<usize> = (0..groups.len()).collect();
     order.sort_by(|a, b| groups[*b].weight.total_cmp(&groups[*a].weight).then(a.cmp(b)));
-    // Few values: all of them, and no other is taken to occur.
-    let all = groups.len() <= TARGET && !facts.grows && !facts.wide && facts.distinct < groups.len() as f64 + 0.5;
+    // With few distinct values, the list is assumed to be complete.
+    let all = groups.len() <= TARGET && !totals.grows && !totals.wide && totals.distinct < groups.len() as f64 + 0.5;
     if all {
         return order;
     }
     order.retain(|index| groups[*index].count > 1);
     order.truncate(TARGET);
-    let mut rest: f64 = facts.values - order.iter().map(|index| groups[*index].weight).sum::<f64>();
-    // A value is common if chance alone does not explain that there are more of it than of the average of those that are not. Of many that are
-    // not some are met more often by chance, hence three deviations.
+    let mut rest: f64 = totals.values - order.iter().map(|index| groups[*index].weight).sum::<f64>();
+    // A value is common if it is significantly more frequent than the average of the others. With many values, some exceed the
+    // average by chance, hence three standard deviations.
     while let Some(last) = order.last() {
         let group = groups[*last];
-        let others = (facts.distinct - order.len() as f64).max(1.0);
-        let share = (rest.max(0.0) / others / facts.values).min(1.0);
+        let others = (totals.distinct - order.len() as f64).max(1.0);
+        let share = (rest.max(0.0) / others / totals.values).min(1.0);
         let expected = share * sampled as f64;
         let deviation = (expected * (1.0 - share)).max(0.0).sqrt();
         if group.count as f64 > expected + 3.0 * deviation + 1.0 {
@@ -117,30 +116,30 @@ fn common(groups: &[Group], sampled: usize, facts: &Facts) -> Vec<usize> {
     order
 }
 
-/// Places of values with as much weight from one to the next.
+/// The indexes of the bounds of an equal-weight histogram.
 fn histogram(sorted: &[Sampled], groups: &[Group]) -> Vec<usize> {
     if groups.len() < 2 {
         return Vec::new();
     }
-    let places: Vec<usize> = groups.iter().flat_map(|group| group.first..group.first + group.count).collect();
-    let total: f64 = places.iter().map(|place| sorted[*place].weight).sum();
+    let indexes: Vec<usize> = groups.iter().flat_map(|group| group.first..group.first + group.count).collect();
+    let total: f64 = indexes.iter().map(|index| sorted[*index].weight).sum();
     let bounds = groups.len().min(TARGET + 1);
     let mut found = Vec::with_capacity(bounds);
     let (mut before, mut next) = (0.0, 0);
-    for place in &places {
-        before += sorted[*place].weight;
+    for index in &indexes {
+        before += sorted[*index].weight;
         // The last bound is the greatest value.
         while next + 1 < bounds && before > total * next as f64 / (bounds - 1) as f64 {
-            found.push(*place);
+            found.push(*index);
             next += 1;
         }
     }
     found.truncate(bounds - 1);
-    found.extend(places.last());
+    found.extend(indexes.last());
     found
 }
 
-/// Correlation of the places of values in the table with those in their order.
+/// The correlation between physical position and rank.
 fn correlation(sorted: &[Sampled]) -> Option<f64> {
     if sorted.len() < 2 {
         return None;
@@ -177,18 +176,18 @@ mod tests {
         (order.iter().map(|index| values[*index]).collect(), sampled)
     }
 
-    fn facts(values: usize, distinct: f64) -> Facts {
-        Facts { values: values as f64, rows: values as f64, distinct, grows: false, wide: false }
+    fn totals(values: usize, distinct: f64) -> ColumnTotals {
+        ColumnTotals { values: values as f64, rows: values as f64, distinct, grows: false, wide: false }
     }
 
     #[test]
     fn few_values_are_all_common() {
         let values: Vec<u32> = (0..1000).map(|i| if i % 10 == 0 { 7 } else { i % 3 }).collect();
         let (names, sampled) = sorted(&values, 2.0);
-        let found = describe(&sampled, &Facts { rows: 4000.0, ..facts(2000, 4.0) });
+        let found = describe(&sampled, &ColumnTotals { rows: 4000.0, ..totals(2000, 4.0) });
         assert_eq!(found.common.len(), 4);
         assert!(found.histogram.is_empty());
-        let seven = found.common.iter().find(|(place, _)| names[*place] == 7).map(|(_, share)| *share);
+        let seven = found.common.iter().find(|(index, _)| names[*index] == 7).map(|(_, share)| *share);
         assert!((seven.unwrap_or(0.0) - 0.05).abs() < 1e-9);
     }
 
@@ -197,11 +196,11 @@ mod tests {
         // Half of the values are one of two, the others are spread over 10,000.
         let values: Vec<u32> = (0..8000u32).map(|i| if i % 4 < 2 { i % 4 } else { 10 + i * 7919 % 10_000 }).collect();
         let (names, sampled) = sorted(&values, 10.0);
-        let found = describe(&sampled, &facts(80_000, 10_000.0));
-        assert_eq!(found.common.iter().map(|(place, _)| names[*place]).collect::<Vec<_>>(), [0, 1]);
+        let found = describe(&sampled, &totals(80_000, 10_000.0));
+        assert_eq!(found.common.iter().map(|(index, _)| names[*index]).collect::<Vec<_>>(), [0, 1]);
         assert!((found.common[0].1 - 0.25).abs() < 1e-9);
         assert_eq!(found.histogram.len(), 101);
-        assert!(found.histogram.iter().all(|place| names[*place] >= 10));
+        assert!(found.histogram.iter().all(|index| names[*index] >= 10));
         let middle = names[found.histogram[50]];
         assert!((4700..5300).contains(&middle), "{middle}");
     }
@@ -209,7 +208,7 @@ mod tests {
     #[test]
     fn different_values_have_no_common_ones() {
         let (names, sampled) = sorted(&(0..5000).rev().collect::<Vec<_>>(), 3.0);
-        let found = describe(&sampled, &Facts { grows: true, ..facts(15_000, 15_000.0) });
+        let found = describe(&sampled, &ColumnTotals { grows: true, ..totals(15_000, 15_000.0) });
         assert!(found.common.is_empty());
         assert_eq!((names[found.histogram[0]], names[found.histogram[100]]), (0, 4999));
         assert!((found.correlation.unwrap_or(0.0) + 1.0).abs() < 1e-6);
@@ -218,8 +217,8 @@ mod tests {
     #[test]
     fn two_values_have_two_bounds() {
         let (_, sampled) = sorted(&[5, 9], 1.0);
-        let found = describe(&sampled, &Facts { grows: true, ..facts(2, 2.0) });
+        let found = describe(&sampled, &ColumnTotals { grows: true, ..totals(2, 2.0) });
         assert_eq!(found.histogram, [0, 1]);
-        assert_eq!(describe(&[], &facts(0, 0.0)), Distribution::default());
+        assert_eq!(describe(&[], &totals(0, 0.0)), Distribution::default());
     }
 }

@@ -5,19 +5,19 @@ use crate::columnar::store::Store;
 use crate::columnar::stripe::{self, CachePolicy, Described, OpenStripe, columns};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
+use crate::pg::pg_sys::{self, Datum};
 use crate::pg::transaction::snapshot::Snap;
-use crate::pg::{Rel, check_for_interrupts, pg_sys};
+use crate::pg::{Rel, check_for_interrupts};
 use orochi_encoding::{ColumnEntry, ColumnStatistics, ColumnType, MAX_VECTOR_ROWS, Order, Selection, Sketch, Vector};
 use std::rc::Rc;
 
-/// Stripes that are looked at.
-const STRIPES: usize = 64;
-/// Vectors that are read of all those stripes that have no statistics, but one of each at least.
-const VECTORS: usize = 128;
-/// Values that are sorted.
-const VALUES: usize = 8192;
-/// Bytes that these vectors have at most.
-const VECTOR_BYTES: u64 = 32 << 20;
+/// The number of stripes to sample.
+const MAX_STRIPES: usize = 64;
+/// The vectors to read from all stripes without statistics together. At least one of each is read.
+const MAX_VECTORS: usize = 128;
+const MAX_SAMPLE_SIZE: usize = 8192;
+/// The total size of the vectors that are read.
+const MAX_VECTOR_BYTES: u64 = 32 << 20;
 /// Longer values are not sorted.
 const MAX_WIDTH: usize = 1024;
 
@@ -28,8 +28,7 @@ const WIDTH_STRIPES: usize = 8;
 pub fn widths(table: Rel) -> Result<Vec<i32>, OrochiError> {
     let Some(store) = Store::open(table) else { return Ok(Vec::new()) };
     let all = stripe::list(&store, Snap::latest())?;
-    // SAFETY: the descriptor is valid while the table is open.
-    let attributes = unsafe { values::attributes(table.desc()) };
+    let attributes = table.descriptor().attributes();
     let mut sums = vec![(0.0, 0.0); attributes.len()];
     for described in all.iter().step_by(all.len().div_ceil(WIDTH_STRIPES).max(1)) {
         let Ok(open) = stripe::open_described(&store, *described) else { continue };
@@ -54,24 +53,23 @@ fn value_bytes(entry: &ColumnEntry, attribute: &pg_sys::FormData_pg_attribute, r
 
 /// A sampled value.
 pub struct Weighted {
-    pub datum: pg_sys::Datum,
+    pub datum: Datum,
     /// How many values of the table come before it.
     pub position: f64,
     /// How many it stands for.
     pub weight: f64,
 }
 
-/// What is known of a column.
+/// The merged statistics of a column.
 #[derive(Default)]
 pub struct Gathered {
-    /// Rows of the stripes that were looked at.
+    /// Rows of the sampled stripes.
     pub rows: f64,
     /// Rows of all stripes.
     pub all_rows: f64,
     pub nulls: f64,
     /// Bytes of the values that are not NULL.
     pub bytes: f64,
-    /// Different values.
     pub distinct: Distinct,
     /// Sampled values in the order of the table. They point into `owners`.
     pub sample: Vec<Weighted>,
@@ -85,27 +83,26 @@ pub struct Gathered {
 
 /// Values of one stripe, before it is known how many each stands for.
 #[derive(Default)]
-struct Part {
-    datums: Vec<pg_sys::Datum>,
+struct StripeSample {
+    datums: Vec<Datum>,
     wide: usize,
 }
 
-/// Looks at the stripes of a table. What cannot be read is left out: planning does not depend on it. `None` without stripes.
+/// Samples the stripes of a table; `None` if it has none. Unreadable ones are skipped, so that planning does not fail.
 pub fn gather(table: Rel, column: usize) -> Result<Option<Gathered>, OrochiError> {
     let Some(store) = Store::open(table) else { return Ok(None) };
-    // SAFETY: the descriptor is valid while the table is open.
-    let attributes = unsafe { values::attributes(table.desc()) };
+    let attributes = table.descriptor().attributes();
     let Some(attribute) = attributes.get(column) else { return Ok(None) };
     let all = stripe::list(&store, Snap::latest())?;
-    let step = all.len().div_ceil(STRIPES).max(1);
+    let step = all.len().div_ceil(MAX_STRIPES).max(1);
     let chosen: Vec<&Described> = all.iter().step_by(step).collect();
     let mut gatherer = Gatherer {
         store: &store,
         column,
         attribute,
-        vectors: (VECTORS / chosen.len().max(1)).max(1),
-        share: VECTOR_BYTES / chosen.len().max(1) as u64,
-        bytes: VECTOR_BYTES,
+        vectors: (MAX_VECTORS / chosen.len().max(1)).max(1),
+        share: MAX_VECTOR_BYTES / chosen.len().max(1) as u64,
+        bytes: MAX_VECTOR_BYTES,
         gathered: Gathered { complete: step == 1, ..Default::default() },
     };
     gatherer.gathered.all_rows = all.iter().map(|described| f64::from(described.meta.row_count)).sum();
@@ -115,7 +112,7 @@ pub fn gather(table: Rel, column: usize) -> Result<Option<Gathered>, OrochiError
         parts.push(gatherer.stripe(described));
     }
     let mut gathered = gatherer.gathered;
-    gathered.take(parts);
+    gathered.merge_samples(parts);
     Ok((gathered.rows > 0.0).then_some(gathered))
 }
 
@@ -123,18 +120,18 @@ struct Gatherer<'a> {
     store: &'a Store,
     column: usize,
     attribute: &'a pg_sys::FormData_pg_attribute,
-    /// Vectors that are read of a stripe that has no statistics.
+    /// The vectors to read from each stripe without statistics.
     vectors: usize,
-    /// Bytes that they may have, if it is more than one.
+    /// The byte budget per stripe, which its first vector may exceed.
     share: u64,
-    /// Bytes that all vectors yet to be read may have.
+    /// The remaining byte budget.
     bytes: u64,
     gathered: Gathered,
 }
 
 impl Gatherer<'_> {
     /// Adds a stripe and returns its sampled values with the number that they stand for.
-    fn stripe(&mut self, described: &Described) -> Option<(Part, f64)> {
+    fn stripe(&mut self, described: &Described) -> Option<(StripeSample, f64)> {
         let open = self.readable(stripe::open_described(self.store, *described))?;
         let rows = f64::from(described.meta.row_count);
         let expected = columns::column_type(self.attribute);
@@ -170,21 +167,21 @@ impl Gatherer<'_> {
         Some((part, values))
     }
 
-    /// What could be read; if nothing could, not all values are known.
+    /// Marks the sample as incomplete after an error.
     fn readable<T>(&mut self, result: Result<T, OrochiError>) -> Option<T> {
         self.gathered.complete &= result.is_ok();
         result.ok()
     }
 
-    /// Of a stripe that was written before the column was added all rows have the same value.
-    fn missing(&mut self, column: &ColumnType, rows: f64) -> Option<(Part, f64)> {
+    /// In a stripe that predates the column, all rows have the same value.
+    fn missing(&mut self, column: &ColumnType, rows: f64) -> Option<(StripeSample, f64)> {
         self.gathered.rows += rows;
         let Some(datum) = values::missing_value(self.store.table().desc(), self.column) else {
             self.gathered.nulls += rows;
             return None;
         };
         let mut sketch = Sketch::default();
-        // SAFETY: the value is one of the column's.
+        // SAFETY: `datum` is the missing value of this attribute, which the open table's descriptor owns.
         unsafe {
             self.gathered.bytes += rows * values::size(datum, self.attribute) as f64;
             let word = datum.value().to_le_bytes();
@@ -196,25 +193,25 @@ impl Gatherer<'_> {
         }
         self.gathered.distinct.add(&sketch, rows);
         self.gathered.complete = false;
-        // As many as make it a common value.
-        Some((Part { datums: vec![datum; 64], wide: 0 }, rows))
+        // Enough copies to make it a most common value.
+        Some((StripeSample { datums: vec![datum; 64], wide: 0 }, rows))
     }
 
-    /// Takes what the writer of the stripe has left.
-    fn stored(&mut self, found: ColumnStatistics, values: f64) -> Part {
+    /// Uses the statistics stored in the stripe.
+    fn stored(&mut self, found: ColumnStatistics, values: f64) -> StripeSample {
         self.gathered.complete = false;
         self.gathered.distinct.add(&found.distinct, values);
-        let mut part = Part { datums: Vec::new(), wide: found.wide };
-        self.keep(Rc::new(found.sample), &mut part);
+        let mut part = StripeSample { datums: Vec::new(), wide: found.wide };
+        self.add_vector(Rc::new(found.sample), &mut part);
         part
     }
 
-    /// Reads some vectors of a stripe that has few.
-    fn read(&mut self, open: &Rc<OpenStripe>, column: &ColumnType, values: f64) -> Result<Part, OrochiError> {
+    /// Samples the vectors of a stripe without statistics.
+    fn read(&mut self, open: &Rc<OpenStripe>, column: &ColumnType, values: f64) -> Result<StripeSample, OrochiError> {
         let count = open.footer().vector_count();
         let step = count.div_ceil(self.vectors).max(1);
         self.gathered.complete &= step == 1;
-        let mut part = Part::default();
+        let mut part = StripeSample::default();
         let directory = open.directory(self.store, self.column)?;
         let (mut sketches, mut read) = (Vec::new(), 0);
         for (vector, entry) in directory.entries().iter().enumerate().step_by(step) {
@@ -231,9 +228,9 @@ impl Gatherer<'_> {
             let rows = 0..usize::from(entry.rows);
             rows.filter_map(|row| found.get(row)).for_each(|value| sketch.add(column, value));
             sketches.push((sketch, f64::from(entry.rows - entry.null_count)));
-            self.keep(found, &mut part);
+            self.add_vector(found, &mut part);
         }
-        // Of a whole stripe it is known what all of its values are.
+        // All values of the stripe have been read.
         if step == 1 && sketches.len() == count {
             let mut whole = Sketch::default();
             sketches.iter().for_each(|(sketch, _)| whole.merge(sketch));
@@ -244,8 +241,8 @@ impl Gatherer<'_> {
         Ok(part)
     }
 
-    /// Notes the values of a vector.
-    fn keep(&mut self, vector: Rc<Vector>, part: &mut Part) {
+    /// Adds the values of a vector to the sample.
+    fn add_vector(&mut self, vector: Rc<Vector>, part: &mut StripeSample) {
         for row in 0..MAX_VECTOR_ROWS {
             let Some(value) = vector.get(row) else { continue };
             // A compressed value would have to be decompressed for each comparison.
@@ -253,9 +250,9 @@ impl Gatherer<'_> {
             if value.len() > MAX_WIDTH || compressed {
                 part.wide += 1;
             } else if self.attribute.attbyval {
-                part.datums.extend(vector.word(row).map(|word| pg_sys::Datum::from(word as usize)));
+                part.datums.extend(vector.word(row).map(|word| Datum::from(word as usize)));
             } else {
-                part.datums.push(pg_sys::Datum::from(value.as_ptr()));
+                part.datums.push(Datum::from(value.as_ptr()));
             }
         }
         self.gathered.owners.push(vector);
@@ -263,10 +260,10 @@ impl Gatherer<'_> {
 }
 
 impl Gathered {
-    /// Makes one sample of those of the stripes: each value stands for its share of the stripe's, and not too many are kept.
-    fn take(&mut self, parts: Vec<Option<(Part, f64)>>) {
+    /// Merges the stripes' samples into one of bounded size, weighting each value by the rows that it represents.
+    fn merge_samples(&mut self, parts: Vec<Option<(StripeSample, f64)>>) {
         let total: usize = parts.iter().flatten().map(|(part, _)| part.datums.len()).sum();
-        self.complete &= total <= VALUES;
+        self.complete &= total <= MAX_SAMPLE_SIZE;
         let (mut position, mut random) = (0.0, Random(0));
         for (part, values) in parts.into_iter().flatten() {
             let sampled = part.datums.len() + part.wide;
@@ -276,11 +273,15 @@ impl Gathered {
             let narrow = values * part.datums.len() as f64 / sampled as f64;
             self.wide += values - narrow;
             self.complete &= part.wide == 0;
-            let kept = if total > VALUES { (part.datums.len() * VALUES).div_ceil(total) } else { part.datums.len() };
+            let kept = if total > MAX_SAMPLE_SIZE {
+                (part.datums.len() * MAX_SAMPLE_SIZE).div_ceil(total)
+            } else {
+                part.datums.len()
+            };
             let weight = narrow / kept.max(1) as f64;
             for index in 0..kept {
                 let (start, end) = (index * part.datums.len() / kept, (index + 1) * part.datums.len() / kept);
-                // Any of each stretch: values may repeat with a period.
+                // A random one of each interval, because values may be periodic.
                 let chosen = start + random.below(end - start);
                 let Some(datum) = part.datums.get(chosen) else { continue };
                 self.sample.push(Weighted { datum: *datum, position, weight });
@@ -290,7 +291,7 @@ impl Gathered {
     }
 }
 
-/// A sequence of numbers that is always the same, so that plans are.
+/// A deterministic generator, so that plans are reproducible.
 struct Random(u64);
 
 impl Random {

@@ -2,7 +2,7 @@
 
 use orochi_encoding::Sketch;
 
-/// Sketches of the parts that were looked at, and of every other one of them: how the number grows from these to those tells how it goes on.
+/// Sketches of all sampled parts and of every second one. The growth between the two is extrapolated.
 #[derive(Default)]
 pub struct Distinct {
     all: Sketch,
@@ -24,19 +24,19 @@ impl Distinct {
         self.parts += 1;
     }
 
-    /// Different ones among as many values, if the parts are like the rest.
+    /// The distinct count among so many values, if the sampled parts are representative.
     pub fn estimate(&self, values: f64) -> f64 {
         let seen = self.all.estimate().min(self.all_values);
         if seen < 1.0 || values <= self.all_values {
             return seen.min(values);
         }
-        // As a power of the number of values: 0 where all different ones have been met, 1 where each part has its own.
+        // The exponent is 0 if all distinct values have been seen, and 1 if no two parts share any.
         let before = self.half.estimate().min(self.half_values);
         let exponent = match self.half_values < self.all_values && before >= 1.0 {
             true => ((seen / before).ln() / (self.all_values / self.half_values).ln()).clamp(0.0, 1.0),
             false => 1.0,
         };
-        // An error of the sketches is no growth.
+        // Growth within the error of the sketches is ignored.
         let exponent = if exponent < 0.1 { 0.0 } else { exponent };
         (seen * (values / self.all_values).powf(exponent)).min(values)
     }

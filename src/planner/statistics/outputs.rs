@@ -3,19 +3,17 @@
 //! PostgreSQL has them only for ungrouped table columns and, before version 17, not for CTEs. It then assumes a
 //! selectivity of 1/200 for `kind = 'store'`, even if a UNION ALL produces only two kinds.
 
-use crate::pg::catalog::statistic::{Scalars, Subject, Summary, different_values, free};
-use crate::pg::compat::{int_list, pointers};
+use crate::pg::catalog::statistic::{Scalars, Subject, Summary};
 use crate::pg::memory::stack;
-use crate::pg::node::Ref;
-use crate::pg::pg_sys::*;
-use crate::planner::join_sizes::left_by_join;
-use std::ffi::CStr;
+use crate::pg::node::{EntryKind, NodeRef, Planner, Ref, View, c_string, child, field, items, nodes};
+use crate::pg::pg_sys::{AttrNumber, Oid, RangeTblEntry, VariableStatData};
+use crate::planner::join_sizes::fraction_after_join;
 
 /// What is known of an output column.
 enum Values {
-    /// It has these, each once.
-    Constants(Vec<*mut Const>),
-    /// It has so many.
+    /// Its distinct values.
+    Constants(Vec<NodeRef>),
+    /// The number of its distinct values.
     Count(f64),
 }
 
@@ -27,13 +25,12 @@ impl Values {
         }
     }
 
-    /// What both have together: constants once, and of other values those of the one that has more.
-    fn and(self, other: Self) -> Self {
+    /// Merges constants. Otherwise takes the larger count.
+    fn union(self, other: Self) -> Self {
         match (self, other) {
             (Self::Constants(mut all), Self::Constants(more)) => {
                 for constant in more {
-                    // SAFETY: both are constants of the query.
-                    if !all.iter().any(|found| unsafe { equal(found.cast(), constant.cast()) }) {
+                    if !all.iter().any(|found| found.equals(constant)) {
                         all.push(constant);
                     }
                 }
@@ -44,144 +41,95 @@ impl Values {
     }
 }
 
-/// Gives the planner statistics of a column of a subquery or a common table expression; false if it knows better, or nothing is known.
-///
-/// # Safety
-/// Arguments as core passes them to `get_relation_stats_hook`.
-pub unsafe fn describe(
-    root: *mut PlannerInfo,
-    entry: *mut RangeTblEntry,
+/// Provides statistics for a column of a subquery or CTE; false if the planner has better ones, or nothing is known.
+pub fn describe(
+    root: Planner,
+    entry: Ref<RangeTblEntry>,
     attribute: AttrNumber,
-    variable: *mut VariableStatData,
+    variable: Ref<VariableStatData>,
 ) -> bool {
-    // SAFETY: the caller's promise. The row is freed as core does it with its own.
-    unsafe {
-        let entries = (0..(*root).simple_rel_array_size as usize).map(|at| *(*root).simple_rte_array.add(at));
-        let Some(number) = entries.skip(1).position(|found| found == entry).map(|at| at + 1) else { return false };
-        let is_subquery = (*entry).rtekind == RTEKind::RTE_SUBQUERY;
-        let values = match subroot(root, number) {
-            Some(inner) if !is_subquery || !(*(*inner).parse).groupClause.is_null() => output(inner, attribute),
-            None if is_subquery && (*entry).inh && attribute > 0 => members(root, number, attribute),
-            _ => None,
-        };
-        let Some(values) = values else { return false };
-        let subject = Subject { relation: InvalidOid, attribute, type_oid: InvalidOid, collation: InvalidOid };
-        let scalars = Scalars { null_fraction: 0.0, width: 0, distinct: values.count().max(1.0) };
-        (*variable).statsTuple = Summary::form(subject, &scalars, &[]).copy();
-        (*variable).freefunc = Some(free);
-        (*variable).acl_ok = true;
-        true
-    }
+    let Some(index) = (1..root.simple_rel_array_size).find(|index| root.entry_at(*index) == Some(entry)) else {
+        return false;
+    };
+    let values = match subroot(root, index) {
+        Some(inner) if !entry.is_subquery() || !inner.query().groupClause.is_null() => output(inner, attribute),
+        None if entry.is_subquery() && entry.inh && attribute > 0 => members(root, index, attribute),
+        _ => None,
+    };
+    let Some(values) = values else { return false };
+    let subject = Subject { relation: Oid::INVALID, attribute, type_oid: Oid::INVALID, collation: Oid::INVALID };
+    let scalars = Scalars { null_fraction: 0.0, width: 0, distinct: values.count().max(1.0) };
+    // SAFETY: without slots, there is no datum to read.
+    variable.set_statistics(&unsafe { Summary::form(subject, &scalars, &[]) }, true);
+    true
 }
 
-/// How the query of a subquery or a common table expression was planned, if it was.
-///
-/// # Safety
-/// `root` must be valid, and `number` that of one of its tables.
-unsafe fn subroot(root: *mut PlannerInfo, number: usize) -> Option<*mut PlannerInfo> {
-    // SAFETY: the caller's promise; each level of the query has a list of its common table expressions and one of their plans.
-    unsafe {
-        let entry = &**(*root).simple_rte_array.add(number);
-        let found = match entry.rtekind {
-            RTEKind::RTE_SUBQUERY if !entry.inh => {
-                let rel = *(*root).simple_rel_array.add(number);
-                if rel.is_null() { std::ptr::null_mut() } else { (*rel).subroot }
-            }
-            RTEKind::RTE_CTE if !entry.self_reference => {
-                let mut outer = root;
-                for _ in 0..entry.ctelevelsup {
-                    outer = (*outer).parent_root;
-                    if outer.is_null() {
-                        return None;
-                    }
-                }
-                let name = CStr::from_ptr(entry.ctename);
-                let all = pointers::<CommonTableExpr>((*(*outer).parse).cteList);
-                let at = all.into_iter().position(|found| CStr::from_ptr((*found).ctename) == name)?;
-                let plan = *int_list((*outer).cte_plan_ids).get(at)?;
-                *pointers::<PlannerInfo>((*(*root).glob).subroots).get(usize::try_from(plan).ok()?.checked_sub(1)?)?
-            }
-            _ => return None,
-        };
-        (!found.is_null()).then_some(found)
-    }
-}
-
-/// The values of a query's output column.
-///
-/// # Safety
-/// `root` must be that of a planned query.
-unsafe fn output(root: *mut PlannerInfo, attribute: AttrNumber) -> Option<Values> {
-    stack::check_depth();
-    // SAFETY: the caller's promise.
-    unsafe {
-        let query = &*(*root).parse;
-        // NULLs take the place of values that are not grouped.
-        if !query.setOperations.is_null() || !query.groupingSets.is_null() {
-            return None;
+/// The planner state of a subquery or CTE, if it has been planned.
+fn subroot(root: Planner, index: i32) -> Option<Planner> {
+    let entry = root.entry_at(index)?;
+    match entry.kind() {
+        EntryKind::Subquery if !entry.inh => root.rel_at(index).and_then(|rel| field!(rel.subroot)),
+        EntryKind::Cte if !entry.self_reference => {
+            let owner = (0..entry.ctelevelsup).try_fold(root, |level, _| field!(level.parent_root))?;
+            let (query, global) = (owner.query(), field!(root.glob)?);
+            let position = items!(query.cteList, CommonTableExpr)
+                .position(|cte| c_string!(cte.ctename) == c_string!(entry.ctename))?;
+            field!(global.subroots)?.member(*nodes!(owner.cte_plan_ids).ints().get(position)?)?.cast()
         }
-        let target = get_tle_by_resno(query.targetList, attribute);
-        if target.is_null() { None } else { values(root, (*target).expr.cast()) }
+        _ => None,
     }
 }
 
-/// The values of an expression of a query.
-///
-/// # Safety
-/// As for [`output`]; `node` must be an expression of it.
-unsafe fn values(root: *mut PlannerInfo, node: *mut Node) -> Option<Values> {
+/// The values of a planned query's output column.
+fn output(root: Planner, attribute: AttrNumber) -> Option<Values> {
     stack::check_depth();
-    // SAFETY: the caller's promise; each node has the type that its tag says.
-    unsafe {
-        match (*node).type_ {
-            NodeTag::T_Const => return Some(Values::Constants(vec![node.cast()])),
-            NodeTag::T_RelabelType => return values(root, (*node.cast::<RelabelType>()).arg.cast()),
-            NodeTag::T_Var => {
-                let var = &*node.cast::<Var>();
-                let number = usize::try_from(var.varno).ok()?;
-                if var.varlevelsup > 0 || var.varattno <= 0 || number >= (*root).simple_rel_array_size as usize {
-                    return None;
-                }
-                let entry = &**(*root).simple_rte_array.add(number);
-                if entry.rtekind == RTEKind::RTE_SUBQUERY && entry.inh {
-                    return members(root, number, var.varattno);
-                }
-                if let Some(inner) = subroot(root, number) {
-                    return output(inner, var.varattno);
-                }
+    let query = root.query();
+    // Grouping sets replace omitted keys by NULL.
+    if !query.setOperations.is_null() || !query.groupingSets.is_null() {
+        return None;
+    }
+    values(root, items!(query.targetList, TargetEntry).find(|target| target.resno == attribute)?.value())
+}
+
+/// The values of an expression of a planned query.
+fn values(root: Planner, node: NodeRef) -> Option<Values> {
+    stack::check_depth();
+    match node.view() {
+        View::Const(_) => return Some(Values::Constants(vec![node])),
+        View::RelabelType(cast) => return values(root, child!(cast.arg)?),
+        View::Var(var) => {
+            let entry = root.entry_at(var.varno).filter(|_| var.varlevelsup == 0 && var.varattno > 0)?;
+            if entry.is_subquery() && entry.inh {
+                return members(root, var.varno, var.varattno);
             }
-            _ => {}
-        }
-        let (count, known) = different_values(root, node);
-        let left = if (*node).type_ == NodeTag::T_Var { left_by_join(root, node.cast()) } else { 1.0 };
-        known.then_some(Values::Count((count * left).max(1.0)))
-    }
-}
-
-/// The values of a column of a UNION ALL, which stands in the query as one table with members.
-///
-/// # Safety
-/// As for [`values`].
-unsafe fn members(root: *mut PlannerInfo, parent: usize, attribute: AttrNumber) -> Option<Values> {
-    stack::check_depth();
-    // SAFETY: the caller's promise.
-    unsafe {
-        let mut all: Option<Values> = None;
-        for member in pointers::<AppendRelInfo>((*root).append_rel_list) {
-            if (*member).parent_relid as usize == parent {
-                let column = *pointers::<Node>((*member).translated_vars).get(attribute as usize - 1)?;
-                // Members that are not planned yet have no statistics, and empty ones add no values.
-                let rel = Ref::new(*(*root).simple_rel_array.add((*member).child_relid as usize))?;
-                if rel.is_dummy() {
-                    continue;
-                }
-                let found = values(root, column)?;
-                all = Some(match all {
-                    Some(before) => before.and(found),
-                    None => found,
-                });
+            if let Some(inner) = subroot(root, var.varno) {
+                return output(inner, var.varattno);
             }
         }
-        all
+        _ => {}
     }
+    let (count, is_known) = root.distinct_estimate(node);
+    let fraction = node.as_var().map_or(1.0, |column| fraction_after_join(root, column));
+    is_known.then_some(Values::Count((count * fraction).max(1.0)))
+}
+
+/// The values of a column of a UNION ALL that has become an append relation.
+fn members(root: Planner, parent: i32, attribute: AttrNumber) -> Option<Values> {
+    stack::check_depth();
+    let mut all: Option<Values> = None;
+    for member in
+        items!(root.append_rel_list, AppendRelInfo).filter(|member| member.parent_relid.cast_signed() == parent)
+    {
+        let column = field!(member.translated_vars)?.member(attribute.into())?;
+        // Members that are not planned yet have no statistics, and empty ones add no values.
+        if root.rel_at(member.child_relid.cast_signed())?.is_dummy() {
+            continue;
+        }
+        let found = values(root, column)?;
+        all = Some(match all {
+            Some(before) => before.union(found),
+            None => found,
+        });
+    }
+    all
 }

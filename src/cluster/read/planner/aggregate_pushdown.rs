@@ -9,8 +9,9 @@ use crate::cluster::read::remote_query::{ColumnFormat, RemoteQuery};
 use crate::execution::batch_path::batch_cost;
 use crate::execution::vector_aggregate::all_depend;
 use crate::pg::OidExt;
-use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, children, field, list_of};
-use crate::pg::pg_sys::{self, AggSplit, Cost, NodeTag, Path, PathTarget};
+use crate::pg::catalog::types;
+use crate::pg::node::{NodeList, NodeRef, Planner, PlannerRel, Ref, View, children, field};
+use crate::pg::pg_sys::{AggSplit, Cost, Path, PathTarget};
 use std::rc::Rc;
 
 /// Below this cost, planning a query takes a node longer than executing it.
@@ -55,8 +56,7 @@ pub fn add_path(root: Planner, input: PlannerRel, output: PlannerRel) {
     let cost = costs.min_by(f64::total_cmp).unwrap_or(0.0) + estimate::operator_cost(input.rel.rows * fraction);
     let aggregation = Aggregation { root, input, output, keys, having: children!(query.havingQual), cost, fraction };
     if let Some(path) = aggregation.complete_groups().or_else(|| aggregation.partial_groups()) {
-        // SAFETY: a new path of this relation, whose handle is not used again.
-        unsafe { pg_sys::add_path(output.raw(), path.raw()) };
+        output.add_path(path);
     }
 }
 
@@ -68,7 +68,7 @@ impl Aggregation {
                 .into_iter()
                 .any(|(clause, key)| column.is(key) && column.key.is_equality(clause.eqop, key.collation()))
         })?;
-        let (all, returned) = (self.ingredients(&self.having)?, self.ingredients(&[])?);
+        let (all, returned) = (self.required_inputs(&self.having)?, self.required_inputs(&[])?);
         // SAFETY: the columns belong to this query's aggregation.
         if !unsafe { all_depend(root.raw(), &all.columns.iter().map(|column| column.raw()).collect::<Vec<_>>()) } {
             return None;
@@ -90,10 +90,7 @@ impl Aggregation {
         }
         let rows = root.group_count(&self.keys, self.input.rel.rows) * root.selectivity(self.having.clone());
         let groups = self.scan(root.target(outputs.into_iter().map(|output| (output, 0))), rows, query);
-        // SAFETY: the scan returns every ingredient of the target.
-        Some(unsafe {
-            Ref::of(pg_sys::create_projection_path(root.raw(), output.raw(), groups.raw(), output.reltarget).cast())
-        })
+        Some(root.projection(output, groups, output.target()))
     }
 
     fn partial_groups(&self) -> Option<Ref<Path>> {
@@ -104,7 +101,7 @@ impl Aggregation {
         {
             return None;
         }
-        let AggregateInputs { columns, calls } = self.ingredients(&self.having)?;
+        let AggregateInputs { columns, calls } = self.required_inputs(&self.having)?;
         let calls: Vec<_> = calls.into_iter().filter_map(NodeRef::cast).collect();
         let mut select = Select::new(root, &self.input);
         let keys = select.deparser.deparse_outputs(&[&self.keys[..], &columns].concat())?;
@@ -119,15 +116,12 @@ impl Aggregation {
         let input_rows = self.input.rel.rows;
         let rows = (root.group_count(&self.keys, input_rows * fraction) / fraction.max(1e-3)).min(input_rows);
         let states = self.scan(root.target(keys.chain(others)), rows, query);
-        let (having, groups) = (list_of(self.having.clone()), root.group_count(&self.keys, input_rows));
-        // SAFETY: the scan returns the keys with their references, and the state of every aggregate in the target and in HAVING.
-        Some(unsafe {
-            partial_aggregates::hash_path(root, output, states, AggSplit::AGGSPLIT_FINAL_DESERIAL, having, groups)
-        })
+        let (having, groups) = (NodeList::of(self.having.clone()), root.group_count(&self.keys, input_rows));
+        Some(root.hash_aggregation(output, states, AggSplit::AGGSPLIT_FINAL_DESERIAL, having, groups))
     }
 
     /// Those of the output and of `more`. `None` if nodes cannot provide them.
-    fn ingredients(&self, more: &[NodeRef]) -> Option<AggregateInputs> {
+    fn required_inputs(&self, more: &[NodeRef]) -> Option<AggregateInputs> {
         let mut found = AggregateInputs::default();
         let is_complete = self
             .output
@@ -136,19 +130,16 @@ impl Aggregation {
             .iter()
             .chain(more)
             .all(|expression| self.collect(*expression, &mut found));
-        // SAFETY: type cache entries live as long as the process.
-        let is_hashable = |column: &NodeRef| unsafe {
-            (*pg_sys::lookup_type_cache(column.result_type(), pg_sys::TYPECACHE_HASH_PROC as i32)).hash_proc.is_valid()
-        };
+        let is_hashable = |column: &NodeRef| types::hash_function(column.result_type()).is_valid();
         (is_complete && found.columns.iter().all(is_hashable)).then_some(found)
     }
 
     fn collect(&self, node: NodeRef, found: &mut AggregateInputs) -> bool {
-        match node.tag() {
+        match node.view() {
             _ if self.keys.iter().any(|key| key.equals(node)) => {}
-            NodeTag::T_Var => _ = node.intern(&mut found.columns),
-            NodeTag::T_Aggref => _ = node.intern(&mut found.calls),
-            NodeTag::T_GroupingFunc | NodeTag::T_PlaceHolderVar => return false,
+            View::Var(_) => _ = node.intern(&mut found.columns),
+            View::Aggref(_) => _ = node.intern(&mut found.calls),
+            View::GroupingFunc(_) | View::PlaceHolderVar(_) => return false,
             _ => return !node.any_child(&mut |child| !self.collect(child, found)),
         }
         true

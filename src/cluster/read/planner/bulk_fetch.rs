@@ -3,28 +3,21 @@
 use super::estimate;
 use crate::cluster::read::executor::lookup_cache::ROW_OVERHEAD;
 use crate::cluster::read::remote_query::{BulkFetch, LookupKey};
-use crate::pg::catalog;
-use crate::pg::node::{NodeRef, PlannerRel, children, field};
-use crate::pg::pg_sys::{self, NodeTag, OpExpr, Var};
+use crate::pg::node::{NodeRef, PlannerRel, field};
+use crate::pg::{catalog, memory};
 
 /// The hashable equalities between a column and a parameter, among the conditions that depend on the outer row.
 pub fn keys(rel: PlannerRel, conditions: &[NodeRef], parameters: &[NodeRef]) -> Vec<LookupKey> {
     let key = |condition: &NodeRef| {
-        let call = condition.cast::<OpExpr>().filter(|_| condition.tag() == NodeTag::T_OpExpr)?;
-        let sides: [NodeRef; 2] = children!(call.args).try_into().ok()?;
-        let (mut left, mut right) = (pg_sys::InvalidOid, pg_sys::InvalidOid);
-        // SAFETY: catalog lookups that write to locals.
-        let is_hashable = unsafe {
-            pg_sys::op_hashjoinable(call.opno, sides[0].result_type())
-                && pg_sys::get_op_hash_functions(call.opno, &mut left, &mut right)
-        };
-        if !is_hashable || !condition.functions().into_iter().all(catalog::is_strict) {
+        let call = condition.as_op()?;
+        let (sides, (left, right)) = (call.operands()?, call.hash_functions()?);
+        if !condition.functions().into_iter().all(catalog::is_strict) {
             return None;
         }
         [(0, left, right), (1, right, left)].into_iter().find_map(|(side, column_hash, parameter_hash)| {
             let column = sides[side]
                 .without_relabeling()
-                .cast::<Var>()
+                .as_var()
                 .filter(|column| column.varno == rel.index() && column.varattno > 0)?;
             let parameter = parameters.iter().position(|value| value.equals(sides[1 - side]))?;
             Some(LookupKey {
@@ -41,8 +34,7 @@ pub fn keys(rel: PlannerRel, conditions: &[NodeRef], parameters: &[NodeRef]) -> 
 
 /// `select` lacks the conditions that depend on the outer row, and uses the first `parameters`. It returns about `rows` rows.
 pub fn plan(rel: PlannerRel, select: String, parameters: usize, keys: Vec<LookupKey>, rows: f64) -> Option<BulkFetch> {
-    // SAFETY: reads two settings.
-    let max_rows = unsafe { pg_sys::get_hash_memory_limit() } / (rel.target().width as usize + ROW_OVERHEAD);
+    let max_rows = memory::hash_mem_bytes() / (rel.target().width as usize + ROW_OVERHEAD);
     let cost =
         field!(rel.cheapest_total_path)?.total_cost.max(estimate::fan_out_cost() + estimate::transfer_cost(rows));
     // Settings may make round trips free.

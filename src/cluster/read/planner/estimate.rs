@@ -1,6 +1,7 @@
 //! Costs of reading other nodes, and the size of a distributed table.
 
-use crate::pg::node::{Planner, PlannerRel, Ref};
+use crate::pg::catalog::types;
+use crate::pg::node::{EntryKind, Planner, PlannerRel, Ref, costs, set};
 use crate::pg::pg_sys::{self, Cost, Path};
 use crate::pg::{LockMode, OpenRel};
 
@@ -11,8 +12,7 @@ pub const ASSUMED_PAGES: pg_sys::BlockNumber = 10;
 
 /// A cached query on one node.
 pub fn lookup_cost() -> Cost {
-    // SAFETY: reads a setting of this process.
-    10.0 * unsafe { pg_sys::seq_page_cost }
+    10.0 * costs::seq_page_cost()
 }
 
 /// A query on all nodes, with their snapshots.
@@ -21,8 +21,7 @@ pub fn fan_out_cost() -> Cost {
 }
 
 pub fn transfer_cost(rows: f64) -> Cost {
-    // SAFETY: reads a setting of this process.
-    rows * 10.0 * unsafe { pg_sys::cpu_tuple_cost }
+    rows * 10.0 * costs::cpu_tuple_cost()
 }
 
 /// Delivering so many rows to nodes in batches, and planning a query for them there.
@@ -36,8 +35,7 @@ pub fn width_factor(width: i32) -> f64 {
 }
 
 pub fn tuple_cost(rows: f64) -> Cost {
-    // SAFETY: reads a setting of this process.
-    rows * unsafe { pg_sys::cpu_tuple_cost }
+    rows * costs::cpu_tuple_cost()
 }
 
 /// Finding the first `limit` of so many rows, as PostgreSQL estimates it.
@@ -46,15 +44,13 @@ pub fn sort_cost(rows: f64, limit: f64) -> Cost {
 }
 
 pub fn operator_cost(rows: f64) -> Cost {
-    // SAFETY: reads a setting of this process.
-    rows * unsafe { pg_sys::cpu_operator_cost }
+    rows * costs::cpu_operator_cost()
 }
 
 /// The actual number of pages in the query's tables on this node.
 pub fn local_pages(root: Planner) -> f64 {
-    let is_assumed = |rel: &PlannerRel| {
-        rel.rtekind == pg_sys::RTEKind::RTE_RELATION && rel.pages == ASSUMED_PAGES && !rel.is_dummy()
-    };
+    let is_assumed =
+        |rel: &PlannerRel| rel.entry_kind() == EntryKind::Relation && rel.pages == ASSUMED_PAGES && !rel.is_dummy();
     let missing = root.base_rels().into_iter().filter(is_assumed).map(|rel| {
         let table = OpenRel::table(root.entry(rel).relid, LockMode::NoLock);
         // SAFETY: the table is open.
@@ -71,14 +67,15 @@ pub fn set_table_size(root: Planner, rel: PlannerRel, local: Option<Ref<Path>>, 
         None => {
             let measured = OpenRel::table(root.entry(rel).relid, LockMode::NoLock).rel().measured_rows();
             let tuples = measured.map(|(_, rows)| rows).filter(|rows| *rows > 0.0).unwrap_or(UNKNOWN_ROWS);
-            let widths = rel.target().expressions().into_iter().map(|column| {
-                // SAFETY: a catalog lookup by OID, and planning runs in a transaction.
-                unsafe { pg_sys::get_typavgwidth(column.result_type(), column.typmod()) }
-            });
+            let widths = rel
+                .target()
+                .expressions()
+                .into_iter()
+                .map(|column| types::average_width(column.result_type(), column.typmod()));
             (tuples, tuples * root.selectivity(rel.restrictions().into_iter().map(Ref::node)), widths.sum())
         }
     };
-    // SAFETY: estimates, which may have any value.
-    unsafe { ((*rel.raw()).tuples, (*rel.target().raw()).width) = (tuples, width) };
+    set!(rel, tuples = tuples);
+    set!(rel.target(), width = width);
     rel.set_rows(rows);
 }

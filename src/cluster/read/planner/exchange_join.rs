@@ -109,7 +109,7 @@ fn candidates(join: Join, rels: [PlannerRel; 2], shipped: &[Option<Rc<ShippedRel
 /// The operands of `column = column` as partition keys, if equal values have equal hashes.
 fn equated_columns(condition: NodeRef, any_key: DistributionKey) -> Option<[KeyColumn; 2]> {
     let as_key = |operand: NodeRef| {
-        let column = operand.without_relabeling().cast::<Var>().filter(|it| catalog::is_deterministic(it.varcollid))?;
+        let column = operand.without_relabeling().as_var().filter(|it| catalog::is_deterministic(it.varcollid))?;
         let mut key = any_key;
         (key.column, (key.family, key.hashed_type)) = (column.varattno, exchange::hash_family(column.vartype)?);
         key.equated(condition).map(|_| KeyColumn { relation: column.varno, column: column.varattno, key })
@@ -136,7 +136,7 @@ impl Movable {
         };
         let path = field!(rel.cheapest_total_path).filter(|path| path.param_info.is_null() && !rel.is_dummy())?;
         let as_column =
-            |value: NodeRef| value.cast::<Var>().filter(|column| column.varattno > 0 && exchange::is_supported(value));
+            |value: NodeRef| value.as_var().filter(|column| column.varattno > 0 && exchange::is_supported(value));
         let columns: Vec<_> =
             field!(path.pathtarget)?.expressions().into_iter().map(as_column).collect::<Option<_>>()?;
         let fits = (1..=pg_sys::MaxHeapAttributeNumber as usize).contains(&columns.len());

@@ -6,13 +6,14 @@ use super::predicate_pushdown::Deparser;
 use super::relation::{self, Annotation, Branch, Filter, KeyColumn, KeyGrouping, Sharding, ShippedRel, Source};
 use super::select;
 use crate::cluster::definition::Distribution;
+use crate::pg::catalog::RelKind;
 use crate::pg::node::{NodeRef, Planner, PlannerRel, children, field, items, relids};
-use crate::pg::pg_sys::{self, RTEKind, RelOptKind, Var};
+use crate::pg::pg_sys;
 use std::rc::Rc;
 
 /// One side of a join, if nodes can compute it.
 pub fn shipped(root: Planner, rel: PlannerRel) -> Option<Rc<ShippedRel>> {
-    if rel.fdw_private.is_null() && rel.fdwroutine.is_null() && rel.reloptkind == RelOptKind::RELOPT_BASEREL {
+    if rel.fdw_private.is_null() && rel.fdwroutine.is_null() && rel.is_base() {
         let found = relation::in_context_of(rel, || {
             reference_table(root, rel).or_else(|| grouped_subquery(root, rel)).or_else(|| union_all(root, rel))
         });
@@ -36,8 +37,7 @@ pub fn is_shippable(root: Planner, rel: PlannerRel) -> bool {
 
 fn reference_table(root: Planner, rel: PlannerRel) -> Option<ShippedRel> {
     let entry = root.entry(rel);
-    let is_table =
-        entry.rtekind == RTEKind::RTE_RELATION && entry.relkind as u8 == pg_sys::RELKIND_RELATION && !entry.inh;
+    let is_table = entry.is_relation() && entry.relation_kind() == RelKind::TABLE && !entry.inh;
     let is_reference = is_table && Distribution::of(entry.relid) == Some(Distribution::Reference);
     (is_reference && is_shippable(root, rel)).then(|| ShippedRel::of_base_rel(root, rel))
 }
@@ -63,7 +63,7 @@ fn grouped_subquery(root: Planner, rel: PlannerRel) -> Option<ShippedRel> {
 /// PostgreSQL has already copied the union's conditions to its branches.
 fn union_all(root: Planner, rel: PlannerRel) -> Option<ShippedRel> {
     let entry = root.entry(rel);
-    if entry.rtekind != RTEKind::RTE_SUBQUERY || !entry.inh || !is_shippable(root, rel) {
+    if !entry.is_subquery() || !entry.inh || !is_shippable(root, rel) {
         return None;
     }
     let mut branches = Vec::new();
@@ -71,8 +71,8 @@ fn union_all(root: Planner, rel: PlannerRel) -> Option<ShippedRel> {
         let table = ShippedRel::of(root.base_rels().into_iter().find(|table| table.relid == member.child_relid)?)?;
         let outputs = children!(member.translated_vars);
         let translate = |used: NodeRef| {
-            let used = used.cast::<Var>()?;
-            let column = outputs.get(usize::try_from(used.varattno - 1).ok()?)?.cast::<Var>()?;
+            let used = used.as_var()?;
+            let column = outputs.get(usize::try_from(used.varattno - 1).ok()?)?.as_var()?;
             let is_plain = column.varno == table.rel.index() && column.varattno > 0 && column.varlevelsup == 0;
             (is_plain && column.varcollid == used.varcollid).then_some((used.varattno, column.varattno))
         };
@@ -112,12 +112,7 @@ fn sole_grouping(rel: PlannerRel) -> Option<Rc<KeyGrouping>> {
     let does_more = query.hasWindowFuncs
         || query.has_limit()
         || [query.distinctClause, root.init_plans, rel.subplan_params].iter().any(|list| !list.is_null());
-    // SAFETY: a list field of a handle's planner state.
-    let [groups] =
-        unsafe { NodeRef::members(root.upper_rels[pg_sys::UpperRelationKind::UPPERREL_GROUP_AGG as usize]) }[..]
-    else {
-        return None;
-    };
+    let groups = root.upper_rels_of(pg_sys::UpperRelationKind::UPPERREL_GROUP_AGG).only()?;
     match Annotation::of(groups.cast()?)? {
         Annotation::Grouped(grouping) if !does_more => Some(grouping),
         _ => None,

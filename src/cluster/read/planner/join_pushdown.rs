@@ -10,11 +10,13 @@ use super::sorted_scan::{self, Order};
 use super::{deduplication, estimate, exchange_join, join_inputs, limit_pushdown, partial_aggregates};
 use crate::cluster::read::remote_query::{ColumnFormat, RemoteQuery};
 use crate::cluster::shippable;
+use crate::pg::catalog::{self, operators};
+use crate::pg::compat;
 use crate::pg::error::OrochiError;
-use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, child, field, items, relids};
-use crate::pg::pg_sys::JoinType::{self, JOIN_ANTI, JOIN_INNER, JOIN_LEFT, JOIN_RIGHT, JOIN_SEMI};
-use crate::pg::pg_sys::{self, Path, RestrictInfo, Var};
-use crate::pg::{catalog, compat};
+use crate::pg::node::{
+    JoinKind, Nil, NodeRef, PathView, Planner, PlannerRel, Ref, child, field, items, nodes, relids, set,
+};
+use crate::pg::pg_sys::{self, Path, RestrictInfo};
 use std::rc::Rc;
 
 /// One way to form a join relation from two others.
@@ -22,14 +24,14 @@ use std::rc::Rc;
 pub struct Join {
     pub root: Planner,
     pub output: PlannerRel,
-    pub kind: JoinType::Type,
+    pub kind: JoinKind,
     pub extra: Ref<pg_sys::JoinPathExtraData>,
 }
 
 impl Join {
     pub fn add_path(self, sides: [PlannerRel; 2]) {
         let Self { root, output, .. } = self;
-        let is_plain = output.reloptkind == pg_sys::RelOptKind::RELOPT_JOINREL
+        let is_plain = output.is_join()
             && output.fdwroutine.is_null()
             && output.lateral_relids.is_null()
             && !root.hasPseudoConstantQuals;
@@ -88,8 +90,7 @@ impl Join {
                 filter: Vec::new(),
             }
         });
-        // SAFETY: a new path of this relation, whose handle is not used again.
-        unsafe { pg_sys::add_path(self.output.raw(), path.raw()) };
+        self.output.add_path(path);
     }
 
     /// Records that nodes can compute the join, if these two sides show it. Returns the paths that join their local rows.
@@ -111,32 +112,34 @@ impl Join {
     /// The join as a shipped relation, if nodes can compute it from these sides.
     pub(super) fn combine_sides(self, outer: &Rc<ShippedRel>, inner: &Rc<ShippedRel>) -> Option<ShippedRel> {
         match self.kind {
-            JOIN_RIGHT => Self { kind: JOIN_LEFT, ..self }.combine(inner, outer),
+            JoinKind::Right => Self { kind: JoinKind::Left, ..self }.combine(inner, outer),
             _ => self.combine(outer, inner),
         }
     }
 
     fn combine(self, left: &Rc<ShippedRel>, right: &Rc<ShippedRel>) -> Option<ShippedRel> {
         let Self { root, output, kind, extra } = self;
-        if ![JOIN_INNER, JOIN_LEFT, JOIN_SEMI, JOIN_ANTI].contains(&kind) || left.reader != right.reader {
+        if ![JoinKind::Inner, JoinKind::Left, JoinKind::Semi, JoinKind::Anti].contains(&kind)
+            || left.reader != right.reader
+        {
             return None;
         }
         let (visible, tables) = (left.visible.union(right.visible), left.tables.union(right.tables));
         let deparser = Deparser::new(root, visible);
         let is_where = |clause: &Ref<RestrictInfo>| {
-            matches!(kind, JOIN_LEFT | JOIN_ANTI)
+            matches!(kind, JoinKind::Left | JoinKind::Anti)
                 && (clause.is_pushed_down || !relids!(clause.required_relids).is_subset(relids!(output.relids)))
         };
         let (after, on): (Vec<_>, Vec<_>) = items!(extra.restrictlist, RestrictInfo).partition(is_where);
-        let has_spurious_nulls = kind != JOIN_INNER && left.is_replicated() && !right.is_replicated();
+        let has_spurious_nulls = kind != JoinKind::Inner && left.is_replicated() && !right.is_replicated();
         let sharding = match (&left.sharding, &right.sharding) {
             (Some(one), Some(other)) if !self.is_colocated(one, other, &on) => return None,
-            (Some(one), Some(other)) if kind == JOIN_INNER => {
+            (Some(one), Some(other)) if kind == JoinKind::Inner => {
                 let filtered = if left.has_single_key() || other.key_filter.is_none() { one } else { other };
                 Some(Sharding { keys: [&one.keys[..], &other.keys].concat(), ..filtered.clone() })
             }
             (None, Some(other)) if has_spurious_nulls => {
-                let is_harmless = kind == JOIN_LEFT
+                let is_harmless = kind == JoinKind::Left
                     && after.is_empty()
                     && root.is_covered_by(output)
                     && partial_aggregates::ignore_null_rows(root, right.tables);
@@ -146,25 +149,25 @@ impl Join {
         };
         let is_shippable =
             |clause: &Ref<RestrictInfo>| !clause.pseudoconstant && deparser.is_shippable(clause.condition());
-        if !on.iter().chain(&after).all(is_shippable) || kind == JOIN_ANTI && !after.is_empty() {
+        if !on.iter().chain(&after).all(is_shippable) || kind == JoinKind::Anti && !after.is_empty() {
             return None;
         }
         let [after, on] = [after, on]
             .map(|clauses| clauses.into_iter().map(|clause| Filter::Condition(clause.condition())).collect::<Vec<_>>());
         let sides = [left.clone(), right.clone()];
         let (source, visible, filters) = match kind {
-            JOIN_INNER => (Source::Join { sides, on, is_outer: false }, visible, right.filters.clone()),
-            JOIN_LEFT => {
+            JoinKind::Inner => (Source::Join { sides, on, is_outer: false }, visible, right.filters.clone()),
+            JoinKind::Left => {
                 (Source::Join { sides, on: [on, right.filters.clone()].concat(), is_outer: true }, visible, after)
             }
             _ => (
                 left.source.clone(),
                 left.visible,
-                vec![Filter::Exists { rows: right.clone(), on, is_negated: kind == JOIN_ANTI }],
+                vec![Filter::Exists { rows: right.clone(), on, is_negated: kind == JoinKind::Anti }],
             ),
         };
         let is_column = |value: NodeRef| {
-            value.cast::<Var>().is_some_and(|column| {
+            value.as_var().is_some_and(|column| {
                 column.varattno > 0 && visible.contains(column.varno) && shippable::is_transferable(column.vartype)
             })
         };
@@ -190,7 +193,7 @@ impl Join {
             one.key.family == other.key.family
                 && (one.key.is_single_shard()
                     || equated.any(|[a, b]| one.is(a) && other.is(b) || one.is(b) && other.is(a))
-                    || self.kind == JOIN_INNER && are_equivalent(self.root, one, other))
+                    || self.kind == JoinKind::Inner && are_equivalent(self.root, one, other))
         };
         left.group == right.group && left.keys.iter().any(|one| right.keys.iter().any(|other| are_equal(one, other)))
     }
@@ -200,8 +203,8 @@ impl Join {
     pub(super) fn plan_local_shards(self, best: PlannerRel, sides: [&ShippedRel; 2]) -> Option<PlannerRel> {
         let Self { root, output, kind, extra } = self;
         let preserved = match kind {
-            JOIN_LEFT | JOIN_ANTI => &sides[..1],
-            JOIN_RIGHT => &sides[1..],
+            JoinKind::Left | JoinKind::Anti => &sides[..1],
+            JoinKind::Right => &sides[1..],
             _ => &sides,
         };
         if preserved.iter().any(|side| side.is_empty_locally()) {
@@ -219,34 +222,19 @@ impl Join {
                     .fold(1.0, f64::min),
         );
         let [outer, inner] = sides.map(|side| side.local);
-        // SAFETY: the arguments of the hook's caller, with copies of its three relations. Both inputs have paths.
-        unsafe {
-            [outer, inner]
-                .into_iter()
-                .filter(|side| side.pathlist.is_null())
-                .for_each(|side| pg_sys::mark_dummy_rel(side.raw()));
-            (*candidate.raw()).ppilist = std::ptr::null_mut();
-            (*candidate.raw()).consider_parallel = outer.consider_parallel
-                && inner.consider_parallel
-                && [extra.restrictlist, output.target().exprs]
-                    .iter()
-                    .all(|list| pg_sys::is_parallel_safe(root.raw(), list.cast()));
-            pg_sys::add_paths_to_joinrel(
-                root.raw(),
-                candidate.raw(),
-                outer.raw(),
-                inner.raw(),
-                kind,
-                extra.sjinfo,
-                extra.restrictlist,
-            );
-            pg_sys::generate_gather_paths(root.raw(), candidate.raw(), false);
-        }
+        [outer, inner].into_iter().filter(|side| side.pathlist.is_null()).for_each(PlannerRel::mark_dummy);
+        let target = output.target();
+        let is_parallel = outer.consider_parallel
+            && inner.consider_parallel
+            && root.is_parallel_safe(child!(extra.restrictlist))
+            && root.is_parallel_safe(child!(target.exprs));
+        set!(candidate, ppilist = Nil, consider_parallel = is_parallel);
+        root.add_join_paths(candidate, [outer, inner], kind, extra);
+        root.add_gather_paths(candidate);
         let cheapest = candidate.paths().into_iter().find(|path| path.param_info.is_null())?;
         if best.paths().first().is_none_or(|known| cheapest.total_cost < known.total_cost) {
             best.set_rows(candidate.rows);
-            // SAFETY: the flag goes with the paths that are taken over.
-            unsafe { (*best.raw()).consider_parallel = candidate.consider_parallel };
+            set!(best, consider_parallel = candidate.consider_parallel);
             best.set_paths([cheapest], candidate.partial_paths().into_iter().take(1));
             best.adopt_paths();
         }
@@ -263,12 +251,13 @@ fn are_equivalent(root: Planner, one: &KeyColumn, other: &KeyColumn) -> bool {
                 .filter_map(|member| child!(member.em_expr))
                 .any(|member| key.is(member) && !compat::is_nullable_by_join(member.without_relabeling()))
         };
-        // SAFETY: catalog lookups, and `ec_opfamilies` is a list of OIDs.
-        let agrees_with_hash = || unsafe {
+        let agrees_with_hash = || {
             let strategy = pg_sys::HTEqualStrategyNumber as i16;
-            let equality =
-                pg_sys::get_opfamily_member(one.key.family, one.key.hashed_type, other.key.hashed_type, strategy);
-            compat::oid_list(class.ec_opfamilies).into_iter().any(|family| pg_sys::op_in_opfamily(equality, family))
+            // SAFETY: a system cache lookup, which accepts any OIDs.
+            let equality = unsafe {
+                pg_sys::get_opfamily_member(one.key.family, one.key.hashed_type, other.key.hashed_type, strategy)
+            };
+            nodes!(class.ec_opfamilies).oids().into_iter().any(|family| operators::is_in_family(equality, family))
         };
         !class.ec_has_volatile
             && has(one)
@@ -279,8 +268,8 @@ fn are_equivalent(root: Planner, one: &KeyColumn, other: &KeyColumn) -> bool {
 }
 
 fn is_lookup_loop(path: Ref<Path>) -> bool {
-    let inner = path.node().cast::<pg_sys::NestPath>().and_then(|join| field!(join.jpath.innerjoinpath));
-    inner.is_some_and(|inner| path::is_distributed(inner) && !inner.param_info.is_null())
+    let PathView::NestPath(join) = path.view() else { return false };
+    field!(join.jpath.innerjoinpath).is_some_and(|inner| path::is_distributed(inner) && !inner.param_info.is_null())
 }
 
 fn remote_query(

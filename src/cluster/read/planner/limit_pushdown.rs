@@ -2,16 +2,16 @@
 
 use super::predicate_pushdown::Deparser;
 use crate::cluster::shippable;
+use crate::pg::catalog::types;
 use crate::pg::node::{NodeRef, Planner, PlannerRel, bigint, child, items, limit_with_offset};
-use crate::pg::pg_sys::{self, NodeTag, RelOptKind};
+use crate::pg::pg_sys;
 
 /// Nodes send so many more rows that are yet to be locked, to replace those that are skipped. ClusterLock asks for more if it has to.
 const SPARE_ROWS: i64 = 100;
 
 /// ORDER BY and LIMIT for a relation whose conditions are all shipped. For rows that are yet to be locked, also the number of rows in that LIMIT.
 pub fn of_rows(root: Planner, rel: PlannerRel, deparser: &mut Deparser) -> Option<(String, Option<NodeRef>)> {
-    let is_top =
-        matches!(rel.reloptkind, RelOptKind::RELOPT_BASEREL | RelOptKind::RELOPT_JOINREL) && root.is_covered_by(rel);
+    let is_top = (rel.is_base() || rel.is_join()) && root.is_covered_by(rel);
     if !is_top || !rel.lateral_relids.is_null() || is_grouped(root) {
         return None;
     }
@@ -36,7 +36,7 @@ fn is_grouped(root: Planner) -> bool {
 
 fn needed_rows(root: Planner) -> Option<NodeRef> {
     let query = root.query();
-    let is_plain = query.commandType == pg_sys::CmdType::CMD_SELECT
+    let is_plain = query.is_select()
         && query.limitOption == pg_sys::LimitOption::LIMIT_OPTION_COUNT
         && !query.hasWindowFuncs
         && !query.hasTargetSRFs
@@ -51,16 +51,12 @@ fn clauses(root: Planner, count: NodeRef, deparser: &mut Deparser) -> Option<Str
     for clause in items!(query.sortClause, SortGroupClause) {
         let key = query.target_of(clause)?.value();
         // A constant does not affect the order, and would be read as a column number.
-        if key.tag() == NodeTag::T_Const {
+        if key.as_const().is_some() {
             continue;
         }
-        // SAFETY: type cache entries live as long as the process.
-        let operators = unsafe {
-            &*pg_sys::lookup_type_cache(key.result_type(), (pg_sys::TYPECACHE_LT_OPR | pg_sys::TYPECACHE_GT_OPR) as i32)
-        };
-        let (_, direction) = [(operators.lt_opr, "ASC"), (operators.gt_opr, "DESC")]
-            .into_iter()
-            .find(|(operator, _)| *operator == clause.sortop)?;
+        let (less, greater) = types::ordering_operators(key.result_type());
+        let (_, direction) =
+            [(less, "ASC"), (greater, "DESC")].into_iter().find(|(operator, _)| *operator == clause.sortop)?;
         keys.push((key, direction, if clause.nulls_first { "FIRST" } else { "LAST" }));
     }
     // Checked first, so that a failure leaves no unused parameter behind.

@@ -14,21 +14,22 @@ use super::predicate_pushdown::Deparser;
 use crate::approx::call::SketchCall;
 use crate::cluster::read::remote_query::ColumnFormat;
 use crate::cluster::shippable;
-use crate::pg::catalog::{self, Aggregate, Function};
+use crate::pg::OidExt;
+use crate::pg::catalog::{self, Aggregate, BuiltinType, Function, TypeKind};
 use crate::pg::error::OrochiError;
-use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, Relids, child, children, field, items, null_test};
-use crate::pg::pg_sys::{self, AggSplit, Aggref, NodeTag, Path, Query, TargetEntry};
-use crate::pg::{OidExt, compat};
+use crate::pg::node::{
+    Nil, NodeList, NodeRef, Planner, PlannerRel, Ref, Relids, View, c_string, child, children, construct, field, items,
+    set,
+};
+use crate::pg::pg_sys::{self, AggSplit, Aggref, Oid, Query, TargetEntry};
 use pgrx::FromDatum;
-use std::ptr::null_mut;
 
 const MARKER: &str = "partial aggregation";
 
 /// A call that returns its serialised state.
 pub fn state_of(call: Ref<Aggref>) -> NodeRef {
     let partial = call.copy();
-    // SAFETY: modifies the copy of a call whose transition type the planner has resolved.
-    unsafe { pg_sys::mark_partial_aggref(partial.raw(), AggSplit::AGGSPLIT_INITIAL_SERIAL) };
+    partial.mark_partial();
     partial.node()
 }
 
@@ -50,17 +51,16 @@ pub(super) fn deparse(calls: &[Ref<Aggref>], deparser: &mut Deparser) -> Option<
 
 /// The internal state of a polymorphic aggregate may contain the OIDs of its argument types, their collation or enum values.
 fn has_portable_state(call: Ref<Aggref>) -> bool {
-    if call.aggtranstype != pg_sys::INTERNALOID {
+    if !BuiltinType::Internal.is(call.aggtranstype) {
         return shippable::is_transferable(call.aggtranstype);
     }
-    let is_polymorphic = |kind: &pg_sys::Oid| catalog::type_kind(*kind) == pg_sys::TYPTYPE_PSEUDO;
+    let is_polymorphic = |kind: &Oid| TypeKind::of(*kind) == TypeKind::Pseudo;
     let definition = Function::get(call.aggfnoid);
     // Sketches hash the labels of enums.
     let is_sketch = Aggregate::get(call.aggfnoid)
         .serialize
         .is_some_and(|function| Function::get(function).name == "hyperloglog_serialize");
-    let is_scalar =
-        |kind| catalog::type_kind(kind) != pg_sys::TYPTYPE_COMPOSITE && catalog::element_type(kind).is_invalid();
+    let is_scalar = |kind| TypeKind::of(kind) != TypeKind::Composite && catalog::element_type(kind).is_invalid();
     let is_stable = |kind| {
         !is_polymorphic(&kind) && (catalog::is_builtin(kind) || is_sketch && is_scalar(catalog::base_type(kind)))
     };
@@ -74,9 +74,17 @@ fn is_own_state(call: Ref<Aggref>) -> bool {
 }
 
 fn is_count_and_sum(call: Ref<Aggref>) -> bool {
-    use pg_sys::*;
-    [F_AVG_INT2, F_AVG_INT4, F_AVG_INT8, F_AVG_FLOAT4, F_AVG_FLOAT8, F_AVG_NUMERIC, F_SUM_INT8, F_SUM_NUMERIC]
-        .contains(&call.aggfnoid.to_u32())
+    [
+        pg_sys::F_AVG_INT2,
+        pg_sys::F_AVG_INT4,
+        pg_sys::F_AVG_INT8,
+        pg_sys::F_AVG_FLOAT4,
+        pg_sys::F_AVG_FLOAT8,
+        pg_sys::F_AVG_NUMERIC,
+        pg_sys::F_SUM_INT8,
+        pg_sys::F_SUM_NUMERIC,
+    ]
+    .contains(&call.aggfnoid.to_u32())
 }
 
 fn in_plain_sql(call: Ref<Aggref>, deparser: &mut Deparser) -> Option<(String, ColumnFormat)> {
@@ -107,22 +115,17 @@ fn in_plain_sql(call: Ref<Aggref>, deparser: &mut Deparser) -> Option<(String, C
 /// Whether a row in which all columns of the `nullable` tables are null adds nothing to a query's aggregation but its group.
 pub(super) fn ignore_null_rows(root: Planner, nullable: Relids) -> bool {
     fn is_affected(node: NodeRef, nullable: Relids) -> bool {
-        let Some(call) = node.cast::<Aggref>() else {
-            return node.cast::<pg_sys::Var>().is_some_and(|column| nullable.contains(column.varno))
-                || matches!(node.tag(), NodeTag::T_PlaceHolderVar | NodeTag::T_GroupingFunc)
+        let Some(call) = node.as_aggref() else {
+            return node.as_var().is_some_and(|column| nullable.contains(column.varno))
+                || matches!(node.view(), View::PlaceHolderVar(_) | View::GroupingFunc(_))
                 || node.any_child(&mut |child| is_affected(child, nullable));
         };
         let skips_nulls = Aggregate::get(call.aggfnoid).transition.is_some_and(catalog::is_strict)
             || is_count_and_sum(call)
             || [pg_sys::F_SUM_INT2, pg_sys::F_SUM_INT4].contains(&call.aggfnoid.to_u32());
         // Below IS NOT NULL, PostgreSQL tells false from null.
-        let mut tests = items!(call.args, TargetEntry)
-            .map(|argument| null_test(argument.value(), pg_sys::NullTestType::IS_NOT_NULL));
-        !(skips_nulls
-            && tests.any(|test| {
-                // SAFETY: both handles point into the query being planned, and both functions only read them.
-                unsafe { pg_sys::bms_overlap(pg_sys::find_nonnullable_rels(test.raw()), nullable.raw()) }
-            }))
+        let mut tests = items!(call.args, TargetEntry).map(|argument| construct::is_not_null(argument.value()));
+        !(skips_nulls && tests.any(|test| test.nonnullable_rels().overlaps(nullable)))
     }
     let query = root.query();
     query.hasAggs
@@ -134,11 +137,9 @@ pub(super) fn ignore_null_rows(root: Planner, nullable: Relids) -> bool {
 
 fn has_marker(query: Ref<Query>) -> Option<bool> {
     let test = child!(query.havingQual)?.cast::<pg_sys::NullTest>()?;
-    let call = child!(test.arg)?.cast::<pg_sys::FuncExpr>()?;
-    let name =
-        children!(call.args).first()?.cast::<pg_sys::Const>().filter(|name| name.consttype == pg_sys::TEXTOID)?;
-    // SAFETY: the constant is a text, which is a varlena of bytes.
-    Some(unsafe { <&[u8]>::from_datum(name.constvalue, name.constisnull) }? == MARKER.as_bytes())
+    let call = child!(test.arg)?.as_func()?;
+    let name = children!(call.args).first()?.as_const().filter(|name| BuiltinType::Text.is(name.consttype))?;
+    Some(name.node().constant_bytes()? == MARKER.as_bytes())
 }
 
 /// On the node, before planning: replaces each CASE by its aggregate, relabelled as the state's type. Its column gets the empty name, which
@@ -156,29 +157,22 @@ pub fn recognize(query: Ref<Query>) {
             let case = target.value().cast::<pg_sys::CaseExpr>()?;
             let when = items!(case.args, CaseWhen).next()?;
             let test = child!(when.expr)?.cast::<pg_sys::NullTest>()?;
-            child!(test.arg)?.cast::<Aggref>()
+            child!(test.arg)?.as_aggref()
         };
         // A key that is selected twice is grouped by once.
-        if !target.value().contains(&mut |node| matches!(node.tag(), NodeTag::T_Aggref | NodeTag::T_SubLink)) {
+        if !target.value().contains(&mut |node| matches!(node.view(), View::Aggref(_) | View::SubLink(_))) {
             continue;
         }
         let (call, state) = (call().unwrap_or_else(|| malformed()), target.value());
-        let form = pg_sys::CoercionForm::COERCE_IMPLICIT_CAST;
-        // SAFETY: `emit_states` either gives the call this type or raises an error, before anything is executed.
-        unsafe {
-            (*target.raw()).expr =
-                pg_sys::makeRelabelType(call.raw().cast(), state.result_type(), -1, state.collation(), form).cast();
-            (*target.raw()).resname = pg_sys::pstrdup(c"".as_ptr());
-        }
+        // `emit_states` either gives the call this type or raises an error, before anything is executed.
+        set!(target, expr = construct::relabel(call.node(), state.result_type(), -1, state.collation()), resname = c"");
     }
-    // SAFETY: the planner may modify its query.
-    unsafe { (*query.raw()).havingQual = null_mut() };
+    set!(query, havingQual = Nil);
 }
 
 /// On the node: turns the aggregation of a recognised query into a partial one.
 pub fn emit_states(root: Planner, input: PlannerRel, output: PlannerRel) {
-    // SAFETY: a name that is not null is terminated.
-    let is_state = |target: &Ref<TargetEntry>| !target.resname.is_null() && unsafe { *target.resname } == 0;
+    let is_state = |&target: &Ref<TargetEntry>| c_string!(target.resname) == Some(c"");
     let states: Vec<_> = items!(root.processed_tlist, TargetEntry).filter(is_state).map(Ref::value).collect();
     if states.is_empty() {
         return;
@@ -187,72 +181,26 @@ pub fn emit_states(root: Planner, input: PlannerRel, output: PlannerRel) {
         malformed();
     }
     for state in states {
-        let call = state.without_relabeling().cast::<Aggref>().unwrap_or_else(|| malformed());
+        let call = state.without_relabeling().as_aggref().unwrap_or_else(|| malformed());
         let declared = catalog::base_type(state.result_type());
-        // SAFETY: the target list and the relation's target share this node, and all paths that finalise it are replaced below.
-        unsafe { pg_sys::mark_partial_aggref(call.raw(), AggSplit::AGGSPLIT_INITIAL_SERIAL) };
+        // The target list and the relation's target share this node, and all paths that finalize it are replaced below.
+        call.mark_partial();
         if catalog::base_type(call.aggtype) != declared {
             malformed();
         }
     }
     let cheapest = output.paths().first().and_then(|path| path.node().cast::<pg_sys::AggPath>());
     let rows = field!(input.cheapest_total_path).unwrap_or_else(|| malformed());
-    // SAFETY: a finalising path's input returns the keys and all states, and `rows` is the input of this aggregation.
-    let path = unsafe {
-        match cheapest.filter(|path| path.aggsplit == AggSplit::AGGSPLIT_FINAL_DESERIAL) {
-            // The coordinator combines the states of parallel workers too.
-            Some(path) => {
-                Ref::of(pg_sys::create_projection_path(root.raw(), output.raw(), path.subpath, output.reltarget).cast())
-            }
-            None => hash_path(
-                root,
-                output,
-                rows,
-                AggSplit::AGGSPLIT_INITIAL_SERIAL,
-                null_mut(),
-                output.paths().first().map_or(1.0, |path| path.rows),
-            ),
+    let finalizing = cheapest.filter(|path| path.aggsplit == AggSplit::AGGSPLIT_FINAL_DESERIAL);
+    let path = match finalizing.and_then(|path| field!(path.subpath)) {
+        // The coordinator combines the states of parallel workers too.
+        Some(states) => root.projection(output, states, output.target()),
+        None => {
+            let groups = output.paths().first().map_or(1.0, |path| path.rows);
+            root.hash_aggregation(output, rows, AggSplit::AGGSPLIT_INITIAL_SERIAL, NodeList::EMPTY, groups)
         }
     };
     output.set_paths([path], []);
-}
-
-/// A hashed aggregation, or a plain one without GROUP BY.
-///
-/// # Safety
-/// `input` must return what this step of the query's aggregation needs, and `having` must be a list of conditions on the groups.
-pub(super) unsafe fn hash_path(
-    root: Planner,
-    output: PlannerRel,
-    input: Ref<Path>,
-    split: AggSplit::Type,
-    having: *mut pg_sys::List,
-    groups: f64,
-) -> Ref<Path> {
-    use pg_sys::AggStrategy::{AGG_HASHED, AGG_PLAIN, AGG_SORTED};
-    // With only constant keys, no input gives no group.
-    let without_keys = if root.query().groupClause.is_null() { AGG_PLAIN } else { AGG_SORTED };
-    let (strategy, costs) =
-        (if root.group_keys().is_empty() { without_keys } else { AGG_HASHED }, pg_sys::AggClauseCosts::default());
-    // SAFETY: the clauses and the target are those of this query's aggregation.
-    unsafe {
-        let clauses = compat::group_clauses(root.raw());
-        Ref::of(
-            pg_sys::create_agg_path(
-                root.raw(),
-                output.raw(),
-                input.raw(),
-                output.reltarget,
-                strategy,
-                split,
-                clauses,
-                having,
-                &costs,
-                groups,
-            )
-            .cast(),
-        )
-    }
 }
 
 fn malformed() -> ! {

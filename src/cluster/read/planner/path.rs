@@ -5,12 +5,10 @@ use crate::cluster::read::executor::scan;
 use crate::cluster::read::remote_query::RemoteQuery;
 use crate::cluster::snapshot;
 use crate::execution::custom_node::Methods;
-use crate::pg::memory::ContextOwned;
-use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, field, list_of};
-use crate::pg::pg_sys::{
-    self, Cost, CustomPath, CustomPathMethods, CustomScan, List, NodeTag, Path, PathTarget, RestrictInfo,
-};
-use std::ptr::null_mut;
+use crate::pg::compat;
+use crate::pg::memory::{Context, ContextOwned};
+use crate::pg::node::{NodeList, NodeRef, PathView, Planner, PlannerRel, Ref, field, paths, set};
+use crate::pg::pg_sys::{self, Cost, CustomPath, CustomPathMethods, List, Path, PathTarget, RestrictInfo};
 
 static METHODS: Methods<CustomPathMethods> = Methods(CustomPathMethods {
     CustomName: scan::NAME.as_ptr(),
@@ -47,8 +45,8 @@ pub struct ScanPath {
     /// Reads the coordinator's own shards.
     pub local: Option<Ref<Path>>,
     pub parameterization: Option<Ref<pg_sys::ParamPathInfo>>,
-    /// Null unless the scan merges sorted rows.
-    pub pathkeys: *mut List,
+    /// Empty unless the scan merges sorted rows.
+    pub pathkeys: NodeList,
     pub rows: f64,
     pub startup_cost: Cost,
     pub total_cost: Cost,
@@ -66,7 +64,7 @@ impl ScanPath {
             target: rel.target(),
             local,
             parameterization: None,
-            pathkeys: null_mut(),
+            pathkeys: NodeList::EMPTY,
             rows: rel.rows,
             startup_cost,
             total_cost,
@@ -85,47 +83,32 @@ impl ScanPath {
 
     /// The same for a query that reads the rows of other paths from exchanges. If there are any, `local` must be `None`.
     pub fn build_with_inputs(self, inputs: Vec<Ref<Path>>, plan: impl Fn(Chosen) -> Scan + 'static) -> Ref<Path> {
-        let path = Path {
-            type_: NodeTag::T_CustomPath,
-            pathtype: NodeTag::T_CustomScan,
-            parent: self.rel.raw(),
-            pathtarget: self.target.raw(),
-            param_info: self.parameterization.map_or(null_mut(), Ref::raw),
-            pathkeys: self.pathkeys,
-            rows: self.rows,
-            startup_cost: self.startup_cost.min(self.total_cost),
-            total_cost: self.total_cost,
-            ..Default::default()
-        };
-        // SAFETY: all pointers come from handles. PostgreSQL does not look into a path's private list, whose closure lives as long as the path.
-        unsafe {
-            let custom_private =
-                crate::pg::compat::list([Ref::alloc(ContextOwned::<Plan>::bind(Box::new(plan))).raw()]);
-            let custom_paths = list_of(self.local.into_iter().chain(inputs).map(Ref::node));
-            Ref::of(
-                Ref::alloc(CustomPath {
-                    path,
-                    custom_paths,
-                    custom_private,
-                    methods: &raw const METHODS.0,
-                    ..Default::default()
-                })
-                .raw()
-                .cast(),
-            )
-        }
+        let custom = paths::custom(&METHODS.0, self.rel);
+        set!(
+            custom,
+            path.pathtarget = self.target,
+            path.param_info = self.parameterization,
+            path.pathkeys = self.pathkeys,
+            path.rows = self.rows,
+            path.startup_cost = self.startup_cost.min(self.total_cost),
+            path.total_cost = self.total_cost,
+            custom_paths = NodeList::of(self.local.into_iter().chain(inputs))
+        );
+        let plan = Context::current().alloc(ContextOwned::<Plan>::bind(Box::new(plan)));
+        // SAFETY: PostgreSQL does not read a path's private list, and the closure lives in the same context as the path.
+        unsafe { (*custom.raw()).custom_private = compat::list([plan]) };
+        custom.as_path()
     }
 }
 
 /// Whether a path is a DistributedScan, possibly below a projection or a cache.
 pub fn is_distributed(path: Ref<Path>) -> bool {
-    let projected = path.node().cast::<pg_sys::ProjectionPath>().and_then(|path| field!(path.subpath));
-    let below = projected.or_else(|| path.node().cast::<pg_sys::MemoizePath>().and_then(|path| field!(path.subpath)));
-    below
-        .unwrap_or(path)
-        .node()
-        .cast::<CustomPath>()
-        .is_some_and(|path| std::ptr::eq(path.methods, &raw const METHODS.0))
+    let below = match path.view() {
+        PathView::ProjectionPath(path) => field!(path.subpath),
+        PathView::MemoizePath(path) => field!(path.subpath),
+        _ => None,
+    };
+    below.unwrap_or(path).as_custom(&METHODS.0).is_some()
 }
 
 #[pgrx::pg_guard]
@@ -137,43 +120,35 @@ unsafe extern "C-unwind" fn create_plan(
     clauses: *mut List,
     children: *mut List,
 ) -> *mut pg_sys::Plan {
-    // SAFETY: core's arguments, for a path that `ScanPath::build` has made.
-    let (chosen, plan) = unsafe {
-        let clauses = NodeRef::members(clauses).into_iter().filter_map(NodeRef::cast::<RestrictInfo>);
-        // A Result node above checks pseudoconstant conditions.
-        let conditions = clauses.filter(|clause| !clause.pseudoconstant).map(Ref::condition).collect();
-        let outputs = Ref::of((*path).path.pathtarget).expressions();
-        let plan = (*pg_sys::list_nth((*path).custom_private, 0).cast::<ContextOwned<Plan>>()).get();
-        (Chosen { root: Ref::of(root), rel: Ref::of(rel), path: Ref::of(path.cast()), outputs, conditions }, plan)
+    // SAFETY: the planner passes its own state, the chosen path, and three lists of nodes, which all outlive the call.
+    let (root, rel, path, [targets, clauses, children]) = unsafe {
+        (Ref::of(root), Ref::of(rel), Ref::of(path), [targets, clauses, children].map(|list| NodeList::new(list)))
     };
-    let relation = chosen.rel.relid;
+    // SAFETY: only `build_with_inputs` creates paths with this callback, and it stores the closure there.
+    let plan = unsafe { (*pg_sys::list_nth(path.custom_private, 0).cast::<ContextOwned<Plan>>()).get() };
+    // A Result node above checks pseudoconstant conditions.
+    let conditions =
+        clauses.items::<RestrictInfo>().filter(|clause| !clause.pseudoconstant).map(Ref::condition).collect();
+    let chosen = Chosen { root, rel, path: path.as_path(), outputs: path.as_path().target().expressions(), conditions };
+
     let Some(Scan { query, columns, filter }) = plan.map(|plan| plan(chosen)) else {
         unreachable!("path without a closure")
     };
     snapshot::note_plan();
-    let [custom_private, custom_exprs] = query.encode();
-    let plan =
-        pg_sys::Plan { type_: NodeTag::T_CustomScan, targetlist: targets, qual: list_of(filter), ..Default::default() };
-    let custom_plans = if query.includes_coordinator && query.inputs.is_empty() { null_mut() } else { children };
-    // SAFETY: the list holds the plans of the path's children.
-    let is_scrollable = !query.inputs.is_empty()
-        || unsafe { NodeRef::members(custom_plans).iter().all(|child| pg_sys::ExecSupportsBackwardScan(child.raw())) };
-    let scan = CustomScan {
-        scan: pg_sys::Scan { plan, scanrelid: if columns.is_some() { 0 } else { relation } },
-        flags: if is_scrollable { pg_sys::CUSTOMPATH_SUPPORT_BACKWARD_SCAN } else { 0 },
-        custom_plans,
-        custom_scan_tlist: list_of(
-            columns
-                .into_iter()
-                .flatten()
-                .zip(1..)
-                .map(|(column, number)| column.copy().as_target(number, "column").node()),
-        ),
-        custom_exprs,
-        custom_private,
-        methods: &raw const scan::SCAN_METHODS.0,
-        ..Default::default()
-    };
-    // SAFETY: the node has its tag, and its lists are core's or new.
-    unsafe { NodeRef::alloc(scan) }.raw()
+    let [private, expressions] = query.encode();
+    let children = if query.includes_coordinator && query.inputs.is_empty() { NodeList::EMPTY } else { children };
+    let is_scrollable = !query.inputs.is_empty() || children.items().all(Ref::can_scan_backward);
+    let outputs = columns.iter().flatten().zip(1..).map(|(column, number)| column.copy().as_target(number, "column"));
+    let node = Ref::custom_scan(&scan::SCAN_METHODS.0, targets);
+    set!(
+        node,
+        scan.plan.qual = filter,
+        scan.scanrelid = if columns.is_some() { 0 } else { rel.relid },
+        flags = if is_scrollable { pg_sys::CUSTOMPATH_SUPPORT_BACKWARD_SCAN } else { 0 },
+        custom_plans = children,
+        custom_scan_tlist = NodeList::of(outputs),
+        custom_exprs = expressions,
+        custom_private = private
+    );
+    node.as_plan().raw()
 }

@@ -11,7 +11,7 @@ use crate::cluster::shard_pruning::{DistributionKey, KeyFilter};
 use crate::cluster::shippable::hoisting::{Hoisting, Origin};
 use crate::cluster::shippable::{self, Shippability};
 use crate::pg::node::{NodeRef, Planner, Ref, Relids};
-use crate::pg::pg_sys::{Param, ParamKind, RangeTblEntry, Var};
+use crate::pg::pg_sys::{ParamKind, RangeTblEntry};
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -65,7 +65,7 @@ impl Deparser {
 
     fn origin(&self, leaf: NodeRef) -> Origin {
         let pays_per_row = || self.root.only_reads() && !(1.0..FEW_PAGES).contains(&estimate::local_pages(self.root));
-        match (leaf.cast::<Var>().filter(|column| column.varlevelsup == 0), leaf.cast::<Param>()) {
+        match (leaf.as_var().filter(|column| column.varlevelsup == 0), leaf.as_param()) {
             (Some(column), _) if self.outer.contains(column.varno) => Origin::Given,
             (Some(column), _)
                 if self.relations.contains(column.varno)
@@ -95,7 +95,7 @@ impl Deparser {
         let mut parameters = std::mem::take(&mut self.parameters);
         let shipped = Hoisting(&|leaf| self.origin(leaf)).replace(expression, &mut parameters);
         self.parameters = parameters;
-        shipped.walk(|node| self.columns.extend(node.cast::<Var>().map(|column| (column.varno, column.varattno))));
+        shipped.walk(|node| self.columns.extend(node.as_var().map(|column| (column.varno, column.varattno))));
         let entries = self.relations.iter().filter_map(|index| Some((index, self.entry(index)?)));
         let mut is_complete = true;
         let shipped = if self.inputs.is_empty() { shipped } else { self.over_inputs(shipped, &mut is_complete) };
@@ -113,8 +113,7 @@ impl Deparser {
 
     /// A copy that refers to the columns of inputs instead of those of their tables. Clears the flag if an input lacks one.
     fn over_inputs(&self, node: NodeRef, is_complete: &mut bool) -> NodeRef {
-        let Some((column, input)) = node.cast::<Var>().and_then(|column| Some((column, self.input(column.varno)?)))
-        else {
+        let Some((column, input)) = node.as_var().and_then(|column| Some((column, self.input(column.varno)?))) else {
             return node.map_children(&mut |child| self.over_inputs(child, is_complete));
         };
         let position = input.columns.iter().position(|it| (it.varno, it.varattno) == (column.varno, column.varattno));
@@ -157,7 +156,7 @@ impl Deparser {
     }
 
     pub fn varies_per_outer_row(&self, expression: NodeRef) -> bool {
-        expression.contains(&mut |node| node.cast::<Var>().is_some_and(|column| self.outer.contains(column.varno)))
+        expression.contains(&mut |node| node.as_var().is_some_and(|column| self.outer.contains(column.varno)))
             || executor_parameters(expression).into_iter().any(|number| !self.root.is_subquery_result(number))
     }
 }

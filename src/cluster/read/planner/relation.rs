@@ -3,10 +3,9 @@
 use crate::cluster::map;
 use crate::cluster::read::remote_query::ExchangeInput;
 use crate::cluster::shard_pruning::{DistributionKey, KeyFilter, Shards};
-use crate::pg::memory::ContextOwned;
-use crate::pg::memory::stack;
+use crate::pg::memory::{Context, ContextOwned, stack};
 use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, Relids, relids};
-use crate::pg::pg_sys::{self, Cost, Oid, Path, Var};
+use crate::pg::pg_sys::{Cost, Oid, Path, Var};
 use crate::pg::{LockMode, OpenRel};
 use std::rc::Rc;
 
@@ -80,7 +79,7 @@ pub struct KeyColumn {
 
 impl KeyColumn {
     pub fn is(&self, expression: NodeRef) -> bool {
-        let column = expression.without_relabeling().cast::<Var>();
+        let column = expression.without_relabeling().as_var();
         column.is_some_and(|column| (column.varno, column.varattno) == (self.relation, self.column))
     }
 }
@@ -140,8 +139,7 @@ impl ShippedRel {
     /// A base relation, as if every node had all of its rows.
     pub fn of_base_rel(root: Planner, rel: PlannerRel) -> Self {
         let (entry, tables) = (root.entry(rel), relids!(rel.relids));
-        let has_policies = entry.rtekind == pg_sys::RTEKind::RTE_RELATION
-            && OpenRel::table(entry.relid, LockMode::NoLock).rel().has_policies();
+        let has_policies = entry.is_relation() && OpenRel::table(entry.relid, LockMode::NoLock).rel().has_policies();
         let (reader, source, filters) = (root.reader(rel), Source::Table, Vec::new());
         Self {
             rel,
@@ -205,7 +203,7 @@ impl ShippedRel {
     /// Whether it contains a subquery or UNION ALL, for which `local` has only an estimate.
     pub fn lacks_local_plan(&self, root: Planner) -> bool {
         let mut entries = self.tables.iter().filter_map(|index| root.query().entry(index));
-        entries.any(|entry| entry.rtekind == pg_sys::RTEKind::RTE_SUBQUERY)
+        entries.any(|entry| entry.is_subquery())
     }
 
     /// The grouped subqueries among its tables.
@@ -227,11 +225,7 @@ impl ShippedRel {
     /// for subqueries that it has proven empty. Only when the plan is created.
     pub fn keep_privilege_checks(&self) {
         for grouping in self.subqueries() {
-            let stage = pg_sys::UpperRelationKind::UPPERREL_FINAL;
-            // SAFETY: the subquery has been planned, and its paths are not part of the chosen plan.
-            unsafe {
-                pg_sys::mark_dummy_rel(pg_sys::fetch_upper_rel(grouping.root.raw(), stage, std::ptr::null_mut()))
-            };
+            grouping.root.final_rel().mark_dummy();
         }
     }
 }
@@ -273,19 +267,13 @@ impl Annotation {
 
 /// The genetic optimiser builds joins in short-lived memory contexts, and base relations outlive them.
 pub fn in_context_of<R>(rel: PlannerRel, body: impl FnOnce() -> R) -> R {
-    // SAFETY: a relation is allocated with palloc. After an error the context is switched by whoever handles it.
-    unsafe {
-        let before = pg_sys::MemoryContextSwitchTo(pg_sys::GetMemoryChunkContext(rel.raw().cast()));
-        let result = body();
-        pg_sys::MemoryContextSwitchTo(before);
-        result
-    }
+    // SAFETY: the planner and `local_copy` allocate each relation with its own palloc.
+    unsafe { Context::containing(rel) }.run(body)
 }
 
 /// A shallow copy of a relation, for the paths to the coordinator's rows.
 pub fn local_copy(rel: PlannerRel) -> PlannerRel {
-    // SAFETY: a copy of a well-formed relation.
-    let copy = unsafe { Ref::alloc(*rel) };
+    let copy = rel.shallow_copy();
     Annotation::Unshippable.attach(copy);
     copy
 }

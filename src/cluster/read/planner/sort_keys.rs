@@ -3,9 +3,10 @@
 use super::predicate_pushdown::Deparser;
 use crate::cluster::read::remote_query::MergeKey;
 use crate::cluster::shippable;
+use crate::pg::catalog::{self, BuiltinType, Catalog, Volatility, types};
 use crate::pg::node::{NodeRef, PlannerRel, Ref, child, field, items, relids};
-use crate::pg::pg_sys::{self, NodeTag, Oid, OpExpr, PathKey};
-use crate::pg::{OidExt, catalog, compat, server};
+use crate::pg::pg_sys::{self, Oid, OpExpr, PathKey};
+use crate::pg::{OidExt, compat, server};
 use std::ffi::CStr;
 
 #[derive(Clone, Copy)]
@@ -20,8 +21,7 @@ impl Key {
     pub fn of(pathkey: Ref<PathKey>, rel: PlannerRel, deparser: &Deparser) -> Option<Self> {
         let class = field!(pathkey.pk_eclass).filter(|class| !class.ec_has_volatile)?;
         let collation = class.ec_collation;
-        let objects =
-            [(pg_sys::OperatorFamilyRelationId, pathkey.pk_opfamily), (pg_sys::CollationRelationId, collation)];
+        let objects = [Catalog::OperatorFamily.object(pathkey.pk_opfamily), Catalog::Collation.object(collation)];
         if !objects.into_iter().all(shippable::is_on_all_nodes) {
             return None;
         }
@@ -46,14 +46,14 @@ impl Key {
     }
 
     pub fn is_column(&self) -> bool {
-        self.value.tag() == NodeTag::T_Var
+        self.value.as_var().is_some()
     }
 
     /// Whether it may be an operator for which an extension has an approximate index.
     pub fn is_distance(&self) -> bool {
-        self.value.cast::<OpExpr>().is_some_and(|call| {
-            !catalog::is_builtin(call.opno) && [pg_sys::FLOAT4OID, pg_sys::FLOAT8OID].contains(&call.opresulttype)
-        })
+        self.value
+            .cast::<OpExpr>()
+            .is_some_and(|call| !catalog::is_builtin(call.opno) && BuiltinType::is_float(call.opresulttype))
     }
 
     pub fn deparse(&self, deparser: &mut Deparser) -> Option<String> {
@@ -82,15 +82,13 @@ impl Key {
 
 /// The operator that ASC or DESC stands for, if that gives the pathkey's order.
 fn default_operator(kind: Oid, pathkey: Ref<PathKey>) -> Option<Oid> {
-    let wanted = pg_sys::TYPECACHE_LT_OPR | pg_sys::TYPECACHE_GT_OPR | pg_sys::TYPECACHE_BTREE_OPFAMILY;
-    // SAFETY: type cache entries live as long as the process.
-    let entry = unsafe { &*pg_sys::lookup_type_cache(kind, wanted as i32) };
-    let operator = if compat::is_descending(&pathkey) { entry.gt_opr } else { entry.lt_opr };
-    (entry.btree_opf == pathkey.pk_opfamily && operator.is_valid()).then_some(operator)
+    let (less, greater) = types::ordering_operators(kind);
+    let operator = if compat::is_descending(&pathkey) { greater } else { less };
+    operator.valid().filter(|_| types::btree_family(kind) == pathkey.pk_opfamily)
 }
 
 /// Whether all functions of columns are immutable. A setting such as the time zone can change between two fetches from a cursor.
 pub fn ignores_settings(expression: NodeRef) -> bool {
-    let is_mutable = |function| catalog::volatility(function) != pg_sys::PROVOLATILE_IMMUTABLE;
+    let is_mutable = |function| Volatility::of(function) != Volatility::Immutable;
     !expression.contains(&mut |node| node.functions().into_iter().any(is_mutable) && node.has_columns())
 }

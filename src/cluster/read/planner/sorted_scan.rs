@@ -8,8 +8,8 @@ use super::sort_keys::{self, Key};
 use super::{estimate, limit_pushdown};
 use crate::cluster::read::remote_query::MergeOrder;
 use crate::pg::memory::stack;
-use crate::pg::node::{Planner, Ref, Relids, child, field, items, list_of};
-use crate::pg::pg_sys::{self, Cost, NodeTag, Path, PathKey};
+use crate::pg::node::{NodeList, Planner, Ref, Relids, child, field, items};
+use crate::pg::pg_sys::{self, Cost, Path, PathKey};
 
 /// The smallest first batch, in rows per node.
 const MIN_BATCH: f64 = 32.0;
@@ -163,7 +163,7 @@ impl Input {
         let transfer = unsorted.total_cost - unsorted.local.map_or(0.0, |local| local.total_cost);
         let path = ScanPath {
             local: None,
-            pathkeys: list_of(order.keys.iter().map(|key| key.pathkey.node())),
+            pathkeys: NodeList::of(order.keys.iter().map(|key| key.pathkey)),
             startup_cost: first + fetch,
             total_cost: all.max(first) + fetch + transfer.max(0.0) + merge,
             ..*unsorted
@@ -175,15 +175,8 @@ impl Input {
 /// Whether a path joins a sorted scan on the coordinator.
 pub fn is_joined_in(path: Ref<Path>) -> bool {
     stack::check_depth();
-    let inputs = match path.type_ {
-        NodeTag::T_NestPath | NodeTag::T_MergePath | NodeTag::T_HashPath => {
-            // SAFETY: these three structures begin with a JoinPath.
-            let join = unsafe { Ref::of(path.raw().cast::<pg_sys::JoinPath>()) };
-            [field!(join.outerjoinpath), field!(join.innerjoinpath)]
-        }
-        _ => return false,
-    };
-    inputs
+    let Some(join) = path.node().cast::<pg_sys::JoinPath>() else { return false };
+    [field!(join.outerjoinpath), field!(join.innerjoinpath)]
         .into_iter()
         .flatten()
         .any(|input| path::is_distributed(input) && !input.pathkeys.is_null() || is_joined_in(input))

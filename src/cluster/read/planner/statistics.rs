@@ -11,7 +11,7 @@ use crate::pg::pg_sys::{self, RangeTblEntry};
 /// Scales the number of distinct values to the whole table. Returns false for other columns.
 ///
 /// # Safety
-/// Arguments as core passes them to `get_relation_stats_hook`, for a partitioned table.
+/// The arguments must be those of `get_relation_stats_hook`, for a partitioned table.
 #[pgrx::pg_guard]
 pub unsafe extern "C-unwind" fn describe_key(
     root: *mut pg_sys::PlannerInfo,

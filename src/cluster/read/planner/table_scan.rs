@@ -4,27 +4,24 @@ use super::path::{Chosen, Scan, ScanPath};
 use super::predicate_pushdown::Deparser;
 use super::relation::{self, Annotation, KeyColumn, Sharding, ShippedRel};
 use super::sorted_scan::{self, Order};
-use super::unsharded_scan;
-use super::{bulk_fetch, deduplication, estimate, join_inputs, limit_pushdown, row_locks, select, table_scope};
+use super::{
+    bulk_fetch, deduplication, estimate, join_inputs, limit_pushdown, row_locks, select, table_scope, unsharded_scan,
+};
 use crate::cluster::definition::Distribution;
 use crate::cluster::deparse::template;
 use crate::cluster::read::remote_query::{ColumnFormat, Locking, RemoteQuery, RowFetch, locking_clause};
 use crate::cluster::row_location::has_row_locations;
 use crate::cluster::shard_pruning::{DistributionKey, KeyFilter, Shards};
-use crate::cluster::shippable;
-use crate::cluster::{map, part, snapshot};
-use crate::pg::catalog::unsharded;
-use crate::pg::catalog::{self};
+use crate::cluster::{map, part, shippable, snapshot};
+use crate::pg::catalog::{self, BuiltinType, Catalog, unsharded};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ContextOwned;
-use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, child, children, field, items, relids};
-use crate::pg::pg_sys::{self, Path, RelOptKind, RestrictInfo, Var};
-use crate::pg::server;
+use crate::pg::node::{Nil, NodeRef, Planner, PlannerRel, Ref, child, children, construct, field, items, relids, set};
+use crate::pg::pg_sys::{self, Path, RestrictInfo};
 use crate::pg::types::text_io;
-use crate::pg::{LockMode, OidExt, OpenRel, compat};
+use crate::pg::{LockMode, OidExt, OpenRel, server};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
-use std::ptr::null_mut;
 use std::rc::Rc;
 
 /// Above this, the coordinator's own rows are streamed from a child plan instead of being buffered while the other nodes search.
@@ -33,7 +30,7 @@ const MAX_BUFFERED_ROWS: f64 = 100_000.0;
 thread_local! {
     static IS_IN_USE: Cell<bool> = const { Cell::new(false) };
     /// Partition schemes that are hidden from the planner, with their relations.
-    static HIDDEN: RefCell<Vec<(Planner, PlannerRel, pg_sys::PartitionScheme)>> = const { RefCell::new(Vec::new()) };
+    static HIDDEN: RefCell<Vec<(Planner, PlannerRel, Option<Ref<pg_sys::PartitionSchemeData>>)>> = const { RefCell::new(Vec::new()) };
 }
 
 pub fn is_in_use() -> bool {
@@ -98,11 +95,8 @@ pub fn set_paths(root: Planner, rel: PlannerRel) {
 
 /// Whether a relation is a range or list partition below a table of the query, whose scan includes the other nodes already.
 fn is_expanded_partition(root: Planner, rel: PlannerRel) -> bool {
-    rel.reloptkind == RelOptKind::RELOPT_OTHER_MEMBER_REL && {
-        // SAFETY: a member of an append relation has its entry in this array.
-        let parent = unsafe { (**root.append_rel_array.add(rel.relid as usize)).parent_reloid };
-        parent.is_valid() && Distribution::of(parent).is_some()
-    }
+    rel.is_member()
+        && root.append_link(rel).and_then(|link| link.parent_reloid.valid()).and_then(Distribution::of).is_some()
 }
 
 fn conditions(restrictions: impl IntoIterator<Item = Ref<RestrictInfo>>) -> Vec<NodeRef> {
@@ -114,7 +108,7 @@ pub fn used_columns<'a>(rel: PlannerRel, expressions: impl IntoIterator<Item = &
     let mut used = BTreeSet::new();
     for expression in expressions {
         expression.walk(|node| {
-            used.extend(node.cast::<Var>().filter(|column| column.varno == rel.index()).map(|column| column.varattno))
+            used.extend(node.as_var().filter(|column| column.varno == rel.index()).map(|column| column.varattno))
         });
     }
     used
@@ -145,8 +139,8 @@ impl Table {
         let has_local_filter = !unshipped.is_empty();
         let locking =
             row_locks::prepare(root, rel, has_single_key, has_local_filter || has_row_locations(root.query()));
-        // SAFETY: core would make this call right after the hook.
-        unsafe { pg_sys::generate_gather_paths(root.raw(), rel.raw(), false) };
+        // PostgreSQL would do this right after the hook.
+        root.add_gather_paths(rel);
         if (!root.is_covered_by(rel) || root.query().is_grouped()) && join_inputs::is_shippable(root, rel) {
             let local = relation::local_copy(rel);
             local.adopt_paths();
@@ -170,9 +164,7 @@ impl Table {
             let fetched = (rel.rows / root.selectivity(unshipped).max(1e-9)).min(rel.tuples);
             path.total_cost += estimate::transfer_cost((fetched - rel.rows).max(0.0));
         }
-        // SAFETY: every path of a base relation needs at least its lateral references.
-        path.parameterization =
-            unsafe { Ref::new(pg_sys::get_baserel_parampathinfo(root.raw(), rel.raw(), rel.lateral_relids)) };
+        path.parameterization = root.parameterization(rel, relids!(rel.lateral_relids));
         let sorted = self.sorted_paths(path, if has_single_key { 1.0 } else { scale }, has_local_filter);
         let build = |(path, order): (ScanPath, Option<Order>)| {
             let table = self.clone();
@@ -189,7 +181,7 @@ impl Table {
         let (root, rel, deparser) = (self.root, self.rel, self.deparser());
         let is_lookup = |condition| deparser.varies_per_outer_row(condition) && deparser.is_shippable(condition);
         // Each batch would draw another sample. A scan that is repeated for outer rows has its lookup cache instead.
-        if rel.reloptkind != RelOptKind::RELOPT_BASEREL
+        if !rel.is_base()
             || !root.entry(rel).tablesample.is_null()
             || !self.system_columns().is_empty()
             || conditions(rel.restrictions()).into_iter().any(is_lookup)
@@ -207,9 +199,7 @@ impl Table {
         let needs = field!(local.param_info)?;
         let deparser = self.deparser().with_outer(local.required_outer());
         let join_conditions = conditions(items!(needs.ppi_clauses, RestrictInfo));
-        let is_plain = rel.reloptkind == RelOptKind::RELOPT_BASEREL
-            && rel.lateral_relids.is_null()
-            && root.entry(rel).tablesample.is_null();
+        let is_plain = rel.is_base() && rel.lateral_relids.is_null() && root.entry(rel).tablesample.is_null();
         if !is_plain
             || join_conditions.is_empty()
             || !join_conditions.iter().all(|condition| deparser.is_shippable(*condition))
@@ -270,8 +260,7 @@ impl Table {
             filter.splice(..0, per_row);
         }
         let used = used_columns(rel, outputs.iter().chain(&filter));
-        // SAFETY: the descriptor is valid while the table is open.
-        let columns = unsafe { compat::attributes(table.rel().desc()) }.iter();
+        let columns = table.rel().descriptor().attributes().iter();
         let columns: Vec<_> = columns
             .filter(|column| !column.attisdropped && (used.contains(&0) || used.contains(&column.attnum)))
             .collect();
@@ -296,18 +285,7 @@ impl Table {
         let is_plain =
             root.only_reads() && filter.is_empty() && sample.is_empty() && !limit_pushdown::may_stop_early(root);
         if is_plain && !is_cached && tail.is_empty() && !fetches_system_columns {
-            // SAFETY: makeVar takes numbers only, and returns a new node.
-            let columns = columns.iter().map(|column| unsafe {
-                Ref::of(pg_sys::makeVar(
-                    rel.index(),
-                    column.attnum,
-                    column.atttypid,
-                    column.atttypmod,
-                    column.attcollation,
-                    0,
-                ))
-                .node()
-            });
+            let columns = columns.iter().map(|column| construct::column(rel.index(), column).node());
             tail = deduplication::clause(root, rel, &columns.collect::<Vec<_>>()).unwrap_or_default();
         }
         let is_search = !is_cached && !shipped.is_empty() && rel.rows < MAX_BUFFERED_ROWS;
@@ -349,9 +327,9 @@ impl Table {
         let Some(sample) = field!(entry.tablesample) else { return Some(String::new()) };
         // A method such as SYSTEM_ROWS would apply its limit to each shard.
         let is_supported = catalog::is_builtin(sample.tsmhandler)
-            || self.is_unsharded() && shippable::is_on_all_nodes((pg_sys::ProcedureRelationId, sample.tsmhandler));
+            || self.is_unsharded() && shippable::is_on_all_nodes(Catalog::Function.object(sample.tsmhandler));
         // SAFETY: a `regproc` is an OID.
-        let name = || unsafe { text_io::output(pg_sys::REGPROCOID, sample.tsmhandler.into()) };
+        let name = || unsafe { text_io::output(BuiltinType::Regproc.oid(), sample.tsmhandler.into()) };
         let method = is_supported.then(|| server::with_system_names(name))?;
         let mut clause =
             format!(" TABLESAMPLE {method} ({})", deparser.deparse_all(&children!(sample.args))?.join(", "));
@@ -416,24 +394,7 @@ impl Table {
 
 /// Whether the conditions contradict each other. A relation is also a dummy if no matching shard is local.
 fn is_excluded(root: Planner, rel: PlannerRel) -> bool {
-    let member = || items!(root.append_rel_list, AppendRelInfo).find(|member| member.child_relid == rel.relid);
-    // SAFETY: the entry and the AppendRelInfo are those of the relation.
-    rel.is_dummy()
-        && unsafe {
-            // A member of a UNION ALL does not keep the conditions that excluded it.
-            let is_false = |member: Ref<pg_sys::AppendRelInfo>| {
-                let parent = pg_sys::find_base_rel(root.raw(), member.parent_relid.cast_signed());
-                !crate::pg::ffi::externs::apply_child_basequals(
-                    root.raw(),
-                    parent,
-                    rel.raw(),
-                    root.entry(rel).raw(),
-                    member.raw(),
-                )
-            };
-            member().is_some_and(is_false)
-                || pg_sys::relation_excluded_by_constraints(root.raw(), rel.raw(), root.entry(rel).raw())
-        }
+    rel.is_dummy() && root.has_contradictory_quals(rel)
 }
 
 /// PostgreSQL would join and aggregate partition by partition, and would miss those on other nodes.
@@ -446,17 +407,15 @@ fn hide_partitioning(root: Planner, rel: PlannerRel) {
         }
     }
     ContextOwned::bind(Registered(rel));
-    HIDDEN.with_borrow_mut(|hidden| hidden.push((root, rel, rel.part_scheme)));
-    // SAFETY: without a scheme the planner treats the relation as not partitioned.
-    unsafe { ((*rel.raw()).consider_partitionwise_join, (*rel.raw()).part_scheme) = (false, null_mut()) };
+    HIDDEN.with_borrow_mut(|hidden| hidden.push((root, rel, field!(rel.part_scheme))));
+    set!(rel, consider_partitionwise_join = false, part_scheme = Nil);
 }
 
 /// Lets parameters prune the local shards at run time. To be called when all paths of a query level exist.
 pub fn restore_partition_pruning(root: Planner) {
     HIDDEN.with_borrow_mut(|hidden| {
         for (_, rel, scheme) in hidden.extract_if(.., |(owner, ..)| *owner == root) {
-            // SAFETY: puts back the relation's own scheme.
-            unsafe { (*rel.raw()).part_scheme = scheme };
+            set!(rel, part_scheme = scheme);
         }
     });
 }

@@ -6,23 +6,22 @@
 use crate::cluster::connection::participant;
 use crate::cluster::definition::{self, Distribution};
 use crate::cluster::map::ClusterMap;
-use crate::cluster::part;
 use crate::cluster::shard_pruning::DistributionKey;
-use crate::cluster::stream;
 use crate::cluster::tables::ddl::alter_table;
 use crate::cluster::tables::dump;
-use crate::pg::catalog::unsharded;
+use crate::cluster::{part, stream};
+use crate::pg::catalog::{RelKind, unsharded};
 use crate::pg::error::OrRaise;
-use crate::pg::node::build;
-use crate::pg::node::{NodeRef, Ref, child, field, items};
-use crate::pg::pg_sys::{self, JoinExpr, Query, RTEKind, RangeTblEntry, RangeTblRef, Var};
+use crate::pg::node::{JoinKind, NodeRef, Ref, child, construct, field, items, set};
+use crate::pg::pg_sys::{JoinExpr, Query, RangeTblEntry};
+use crate::pg::server::backend;
+use crate::pg::types::encoding;
 use crate::pg::{LockMode, OpenRel};
 use std::ffi::{CStr, CString};
 
 /// Connections between nodes use UTF8.
 pub fn is_encoding_supported() -> bool {
-    // SAFETY: reads a variable of this process.
-    unsafe { pg_sys::GetDatabaseEncoding() == pg_sys::pg_enc::PG_UTF8 as i32 }
+    encoding::database_is_utf8()
 }
 
 /// Whether an entry stands for this node's shards.
@@ -32,13 +31,12 @@ pub fn is_local(entry: Ref<RangeTblEntry>) -> bool {
 }
 
 fn is_partitioned(entry: &Ref<RangeTblEntry>) -> bool {
-    entry.rtekind == RTEKind::RTE_RELATION && entry.relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE
+    entry.is_relation() && entry.relation_kind() == RelKind::PARTITIONED_TABLE
 }
 
 /// Marks the tables of a statement that is about to be planned. Returns whether it may read whole distributed tables and no part of one.
 pub fn resolve(statement: Ref<Query>, text: Option<&CStr>, map: &ClusterMap) -> bool {
-    // SAFETY: reads the security context of this process.
-    let is_integrity_check = unsafe { pg_sys::InNoForceRLSOperation() };
+    let is_integrity_check = backend::in_foreign_key_query();
     if stream::is_initial_copy() && text.is_some_and(crate::pg::server::is_client_statement) {
         restrict_to_stream(statement);
     }
@@ -51,7 +49,7 @@ pub fn resolve(statement: Ref<Query>, text: Option<&CStr>, map: &ClusterMap) -> 
     if checks_all_rows
         || is_integrity_check && text.starts_with(b"SELECT 1 FROM ") && text.ends_with(b" FOR KEY SHARE OF x")
     {
-        items!(statement.rtable, RangeTblEntry).for_each(|entry| rename(entry, part::HERE));
+        statement.entries().for_each(|entry| rename(entry, part::HERE));
     }
     let (mut has_whole, mut has_part) = (false, false);
     for query in statement.levels() {
@@ -59,7 +57,7 @@ pub fn resolve(statement: Ref<Query>, text: Option<&CStr>, map: &ClusterMap) -> 
         for entry in joins.filter_map(|join| joined_with_shard(query, join)) {
             rename(entry, &CString::new(part::alias(map.version, 0)).unwrap_or_default());
         }
-        for (entry, index) in items!(query.rtable, RangeTblEntry).zip(1..) {
+        for (entry, index) in query.entries().zip(1..) {
             let rows = unsharded::rows_of(&entry);
             if rows.is_none() && !is_partitioned(&entry) {
                 continue;
@@ -77,8 +75,7 @@ pub fn resolve(statement: Ref<Query>, text: Option<&CStr>, map: &ClusterMap) -> 
                         has_part = true;
                         continue;
                     }
-                    // SAFETY: the planner may modify its query, and expands the flag itself.
-                    unsafe { (*entry.raw()).inh = true };
+                    set!(entry, inh = true);
                 }
             }
         }
@@ -88,31 +85,21 @@ pub fn resolve(statement: Ref<Query>, text: Option<&CStr>, map: &ClusterMap) -> 
 
 /// Restricts the first table of a SELECT to the rows that this node publishes. Policies and joins still read whole tables.
 fn restrict_to_stream(query: Ref<Query>) {
-    let entry = query
-        .entry(1)
-        .filter(|entry| entry.rtekind == RTEKind::RTE_RELATION && Distribution::of(entry.relid).is_some());
+    let entry = query.entry(1).filter(|entry| entry.is_relation() && Distribution::of(entry.relid).is_some());
     let Some((entry, from)) = entry.zip(field!(query.jointree)) else { return };
-    if query.commandType != pg_sys::CmdType::CMD_SELECT
-        || is_local(entry)
-        || participant::is_active()
-        || dump::has_begun()
-    {
+    if !query.is_select() || is_local(entry) || participant::is_active() || dump::has_begun() {
         return;
     }
     rename(entry, part::HERE);
-    // SAFETY: the planner may change its query, and the condition is a well-formed expression.
-    unsafe {
-        (*entry.raw()).inh |= definition::has_own_shards(entry.relid);
-        if stream::is_published_elsewhere(entry.relid).or_raise() {
-            (*from.raw()).quals = build::constant(pg_sys::BOOLOID, false).raw();
-        }
+    set!(entry, inh = definition::has_own_shards(entry.relid) || entry.inh);
+    if stream::is_published_elsewhere(entry.relid).or_raise() {
+        set!(from, quals = construct::boolean(false));
     }
 }
 
 fn rename(entry: Ref<RangeTblEntry>, name: &CStr) {
     if let Some(names) = field!(entry.eref) {
-        // SAFETY: the planner may modify its query, and the name is copied.
-        unsafe { (*names.raw()).aliasname = pg_sys::pstrdup(name.as_ptr()) };
+        set!(names, aliasname = name);
     }
 }
 
@@ -120,11 +107,11 @@ fn rename(entry: Ref<RangeTblEntry>, name: &CStr) {
 /// their tables locked, so they could not query each other.
 fn joined_with_shard(query: Ref<Query>, join: Ref<JoinExpr>) -> Option<Ref<RangeTblEntry>> {
     let side = |node: Option<NodeRef>| {
-        let index = node?.cast::<RangeTblRef>()?.rtindex;
-        Some((index, query.entry(index).filter(|entry| entry.rtekind == RTEKind::RTE_RELATION)?))
+        let index = node?.as_table_ref()?.rtindex;
+        Some((index, query.entry(index).filter(|entry| entry.is_relation())?))
     };
     let ((shard_index, shard), (table_index, table)) = (side(child!(join.larg))?, side(child!(join.rarg))?);
-    if join.jointype != pg_sys::JoinType::JOIN_LEFT || !is_partitioned(&table) {
+    if join.kind() != JoinKind::Left || !is_partitioned(&table) {
         return None;
     }
     let parent = OpenRel::table(definition::table_of_shard(shard.relid)?, LockMode::AccessShare);
@@ -135,11 +122,9 @@ fn joined_with_shard(query: Ref<Query>, join: Ref<JoinExpr>) -> Option<Ref<Range
     if key.is_single_shard() {
         return Some(table);
     }
-    // SAFETY: catalog lookups; a partition's columns have the names of its parent's.
-    let shard_column =
-        unsafe { pg_sys::get_attnum(shard.relid, pg_sys::get_attname(parent.rel().oid(), parent_key.column, false)) };
+    let shard_column = parent.rel().column_in_partition(parent_key.column, shard.relid);
     let column = |side: NodeRef| {
-        side.without_relabeling().cast::<Var>().map(|column| (column.varlevelsup, column.varno, column.varattno))
+        side.without_relabeling().as_var().map(|column| (column.varlevelsup, column.varno, column.varattno))
     };
     let mut equated = child!(join.quals)?
         .conjuncts()

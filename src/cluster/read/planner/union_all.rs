@@ -3,8 +3,8 @@
 //! PostgreSQL plans the branches as members of one relation, and marks it empty before they get paths if it finds no partition in any.
 
 use super::table_scan;
-use crate::pg::node::{Planner, PlannerRel, Ref, items, list_of};
-use crate::pg::pg_sys;
+use crate::pg::catalog::RelKind;
+use crate::pg::node::{Planner, PlannerRel, items, set};
 
 pub fn restore_members(root: Planner, rel: PlannerRel) {
     crate::pg::memory::stack::check_depth();
@@ -19,8 +19,8 @@ pub fn restore_members(root: Planner, rel: PlannerRel) {
     members.retain(|member| indexes.contains(&member.relid));
     for member in &members {
         match root.entry(*member) {
-            entry if entry.rtekind == pg_sys::RTEKind::RTE_SUBQUERY && entry.inh => restore_members(root, *member),
-            entry if entry.relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE => table_scan::set_paths(root, *member),
+            entry if entry.is_subquery() && entry.inh => restore_members(root, *member),
+            entry if entry.relation_kind() == RelKind::PARTITIONED_TABLE => table_scan::set_paths(root, *member),
             _ => {}
         }
     }
@@ -32,10 +32,7 @@ pub fn restore_members(root: Planner, rel: PlannerRel) {
     rel.set_rows(members.iter().map(|member| member.rows).sum());
     rel.set_paths([], []);
     rel.forbid_parallelism();
-    // SAFETY: sets two estimates, and appends members that have their cheapest paths.
-    unsafe {
-        (*rel.raw()).tuples = members.iter().map(|member| member.tuples).sum();
-        (*rel.target().raw()).width = members.iter().map(|member| member.target().width).max().unwrap_or(0);
-        pg_sys::add_paths_to_append_rel(root.raw(), rel.raw(), list_of(members.into_iter().map(Ref::node)));
-    }
+    set!(rel, tuples = members.iter().map(|member| member.tuples).sum::<f64>());
+    set!(rel.target(), width = members.iter().map(|member| member.target().width).max().unwrap_or(0));
+    root.add_append_paths(rel, &members);
 }

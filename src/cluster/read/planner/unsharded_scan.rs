@@ -3,41 +3,35 @@
 use super::estimate::{ASSUMED_PAGES, UNKNOWN_ROWS};
 use crate::cluster::deparse::template;
 use crate::pg::catalog::{relations, unsharded};
-use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, children, items};
-use crate::pg::pg_sys::{self, RangeTblEntry, Var};
+use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, items, set};
+use crate::pg::pg_sys::{self, Oid, RangeTblEntry};
 use crate::pg::{LockMode, Rel, partition};
 use pgrx::spi::quote_literal;
 
 /// The pages and rows on the owner, as of its last VACUUM or ANALYZE. An empty table is likely to have grown since.
-fn size(relation: pg_sys::Oid) -> Option<(pg_sys::BlockNumber, f64)> {
+fn size(relation: Oid) -> Option<(pg_sys::BlockNumber, f64)> {
     let class = relations::class(relation).filter(|class| class.reltuples > 0.0)?;
     Some((class.relpages.max(1).cast_unsigned(), class.reltuples.into()))
 }
 
 /// Replaces what the planner has learned from the empty table.
-pub fn describe(table: pg_sys::Oid, rel: PlannerRel) {
+pub fn describe(table: Oid, rel: PlannerRel) {
     let (pages, rows) = size(table).unwrap_or((ASSUMED_PAGES, UNKNOWN_ROWS));
-    // SAFETY: the relation and its list of indexes belong to the current planner run, and have no paths yet.
-    unsafe {
-        ((*rel.raw()).pages, (*rel.raw()).tuples) = (pages, rows);
-        for index in children!(rel.indexlist).into_iter().map(NodeRef::raw::<pg_sys::IndexOptInfo>) {
-            // The owner's index may be invalid after a concurrent build, so this one must prove no uniqueness.
-            ((*index).tuples, (*index).immediate) = (rows, false);
-            (*index).pages = size((*index).indexoid).map_or((*index).pages, |(pages, _)| pages);
-        }
+    set!(rel, pages = pages, tuples = rows);
+    for index in items!(rel.indexlist, IndexOptInfo) {
+        // The owner's index may be invalid after a concurrent build, so this one must prove no uniqueness.
+        set!(index, immediate = false);
+        set!(index, tuples = rows, pages = size(index.indexoid).map_or(index.pages, |(pages, _)| pages));
     }
 }
 
 /// Drops the paths for the empty table and its children, and keeps LockRows from looking for rows in the children.
 pub fn discard_local_paths(root: Planner, rel: PlannerRel) {
-    // SAFETY: the relation is not joined yet, and the row marks belong to the same query level.
-    unsafe {
-        pg_sys::mark_dummy_rel(rel.raw());
-        let parent = root.row_mark(rel).map(|mark| mark.prti);
-        items!(root.rowMarks, PlanRowMark)
-            .filter(|mark| Some(mark.prti) == parent && mark.prti == rel.relid)
-            .for_each(|mark| (*mark.raw()).isParent = true);
-    }
+    rel.mark_dummy();
+    let parent = root.row_mark(rel).map(|mark| mark.prti);
+    items!(root.rowMarks, PlanRowMark)
+        .filter(|mark| Some(mark.prti) == parent && mark.prti == rel.relid)
+        .for_each(|mark| set!(mark, isParent = true));
 }
 
 /// The name of any table in a remote FROM clause. The planner has cleared `inh` unless the query includes children.
@@ -58,7 +52,7 @@ pub fn columns<'a>(
     for expression in expressions {
         expression.walk(|node| {
             used.extend(
-                node.cast::<Var>().filter(|column| column.varno == rel.index()).map(|column| (column.varattno, node)),
+                node.as_var().filter(|column| column.varno == rel.index()).map(|column| (column.varattno, node)),
             )
         });
     }
@@ -72,7 +66,7 @@ pub fn columns<'a>(
 
 /// Translates the owner's `tableoid` to this node's.
 fn local_table_oid(table: Rel) -> String {
-    let branch = |member: pg_sys::Oid| {
+    let branch = |member: Oid| {
         format!("WHEN {}::regclass THEN '{}'::oid ", quote_literal(relations::sql_name(member)), member.to_u32())
     };
     format!(

@@ -19,12 +19,13 @@ use crate::cluster::map::ClusterMap;
 use crate::cluster::shard_pruning::{DistributionKey, KeyFilter, shard_count};
 use crate::cluster::shippable::hoisting::{Hoisting, in_whole_query};
 use crate::cluster::shippable::{self, Shippability};
-use crate::pg::catalog::unsharded;
+use crate::pg::catalog::{Catalog, RelKind, unsharded};
 use crate::pg::memory::stack;
-use crate::pg::node::{NodeRef, Planner, Ref, child, field, items};
-use crate::pg::pg_sys::{self, CmdType, Oid, Query, RTEKind, RangeTblEntry, SubLink, SubLinkType};
+use crate::pg::node::{Command, Nil, NodeRef, Planner, Ref, SubLinkKind, field, items, set};
+use crate::pg::pg_sys::{self, Oid, Query, RangeTblEntry};
 use crate::pg::{LockMode, OpenRel, compat, server};
 use std::collections::HashMap;
+use std::ffi::CString;
 
 /// Replaces the largest queries of a statement that gain from running on the nodes.
 pub fn apply(
@@ -41,7 +42,7 @@ pub fn apply(
 
 /// The path planner ships these as well, and reads local shards without a nested query.
 fn is_table_scan(query: Ref<Query>) -> bool {
-    matches!(items!(query.rtable, RangeTblEntry).collect::<Vec<_>>()[..], [entry] if entry.rtekind == RTEKind::RTE_RELATION && !unsharded::is(entry.relid))
+    matches!(query.entries().collect::<Vec<_>>()[..], [entry] if entry.is_relation() && !unsharded::is(entry.relid))
         && !query.hasSubLinks
         && !query.node().contains(&mut inspects_storage)
         && !condenses_rows(query)
@@ -50,7 +51,7 @@ fn is_table_scan(query: Ref<Query>) -> bool {
 
 /// Whether an expression has to see a value before its transfer.
 fn inspects_storage(node: NodeRef) -> bool {
-    node.cast::<pg_sys::FuncExpr>()
+    node.as_func()
         .is_some_and(|call| [pg_sys::F_PG_COLUMN_SIZE, pg_sys::F_PG_COLUMN_COMPRESSION].contains(&call.funcid.to_u32()))
 }
 
@@ -60,16 +61,13 @@ fn condenses_rows(query: Ref<Query>) -> bool {
 }
 
 fn tables(query: Ref<Query>) -> impl Iterator<Item = (Ref<Query>, Ref<RangeTblEntry>)> {
-    let entries = query
-        .levels()
-        .into_iter()
-        .flat_map(|level| items!(level.rtable, RangeTblEntry).map(move |entry| (level, entry)));
-    entries.filter(|(_, entry)| entry.rtekind == RTEKind::RTE_RELATION && entry.relkind as u8 != pg_sys::RELKIND_VIEW)
+    let entries = query.levels().into_iter().flat_map(|level| level.entries().map(move |entry| (level, entry)));
+    entries.filter(|(_, entry)| entry.is_relation() && entry.relation_kind() != RelKind::VIEW)
 }
 
 fn reads_distributed_table(query: Ref<Query>) -> bool {
     tables(query).any(|(_, entry)| {
-        entry.relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE && Distribution::of(entry.relid).is_some()
+        entry.relation_kind() == RelKind::PARTITIONED_TABLE && Distribution::of(entry.relid).is_some()
             || unsharded::is_remote(entry.relid)
     })
 }
@@ -78,14 +76,12 @@ fn reads_distributed_table(query: Ref<Query>) -> bool {
 fn needs_query_pushdown(query: Ref<Query>) -> bool {
     let runs_per_row = |subquery: Ref<Query>| subquery.is_correlated() && reads_distributed_table(subquery);
     query.node().contains(&mut |node| {
-        if let Some(link) = node.cast::<SubLink>() {
-            return matches!(link.subLinkType, SubLinkType::EXPR_SUBLINK | SubLinkType::ARRAY_SUBLINK)
-                && child!(link.subselect).and_then(NodeRef::cast).is_some_and(runs_per_row);
+        if let Some(link) = node.as_sublink() {
+            return matches!(link.kind(), SubLinkKind::Scalar | SubLinkKind::Array)
+                && link.query().is_some_and(runs_per_row);
         }
-        node.cast::<Query>().is_some_and(|level| {
-            let mut lateral = items!(level.rtable, RangeTblEntry)
-                .filter(|entry| entry.lateral)
-                .filter_map(|entry| field!(entry.subquery));
+        node.as_query().is_some_and(|level| {
+            let mut lateral = level.entries().filter(|entry| entry.lateral).filter_map(|entry| field!(entry.subquery));
             level.hasWindowFuncs
                 || level.hasDistinctOn
                 || !level.is_grouped() && level.outputs().any(|output| output.value().contains(&mut inspects_storage))
@@ -104,15 +100,12 @@ struct Pushdown<'a> {
 impl Pushdown<'_> {
     fn visit(&self, node: NodeRef, is_top: bool) {
         stack::check_depth();
-        if let Some(query) = node.cast::<Query>() {
-            if query.commandType == CmdType::CMD_SELECT
-                && self.kept != Some(query)
-                && self.replace(query, is_top).is_some()
-            {
+        if let Some(query) = node.as_query() {
+            if query.is_select() && self.kept != Some(query) && self.replace(query, is_top).is_some() {
                 return;
             }
             // Rechecking a modified or locked row needs whole rows of the other tables.
-            if !matches!(query.commandType, CmdType::CMD_SELECT | CmdType::CMD_INSERT) || !query.rowMarks.is_null() {
+            if !matches!(query.command(), Command::Select | Command::Insert) || !query.rowMarks.is_null() {
                 return;
             }
             union_limit::push_into_branches(query, reads_distributed_table);
@@ -160,11 +153,11 @@ fn common_placement(query: Ref<Query>) -> Option<(RemoteQuery, HashMap<Oid, Dist
     for (level, entry) in tables(query) {
         // SAFETY: the entry belongs to this level.
         let owner = unsafe { compat::rights_of(level.raw(), entry.raw()) };
-        base.reader = if owner == server::current_user() { pg_sys::InvalidOid } else { owner };
+        base.reader = if owner == server::current_user() { Oid::INVALID } else { owner };
         let is_locked =
             items!(level.rowMarks, RowMarkClause).any(|mark| level.entry(mark.rti.cast_signed()) == Some(entry));
         let can_sample = field!(entry.tablesample).is_none_or(|sample| {
-            unsharded::is(entry.relid) && shippable::is_on_all_nodes((pg_sys::ProcedureRelationId, sample.tsmhandler))
+            unsharded::is(entry.relid) && shippable::is_on_all_nodes(Catalog::Function.object(sample.tsmhandler))
         });
         if *common_reader.get_or_insert(base.reader) != base.reader || !can_sample {
             return None;
@@ -185,12 +178,10 @@ fn common_placement(query: Ref<Query>) -> Option<(RemoteQuery, HashMap<Oid, Dist
 /// Replaces a query by the coordinator's part, if the other part is shippable.
 fn ship(query: Ref<Query>, parts: split::Parts, mut remote: RemoteQuery, is_top: bool) -> Option<()> {
     let shipped = parts.remote.copy();
-    // SAFETY: modifies the copy. Nodes add the policies themselves.
-    unsafe {
-        tables(shipped).for_each(|(_, entry)| (*entry.raw()).securityQuals = std::ptr::null_mut());
-        for (output, number) in shipped.outputs().zip(1..) {
-            (*output.raw()).resname = output.value().as_target(0, &column_name(number)).resname;
-        }
+    // Nodes add the policies themselves.
+    tables(shipped).for_each(|(_, entry)| set!(entry, securityQuals = Nil));
+    for (output, number) in shipped.outputs().zip(1..) {
+        set!(output, resname = CString::new(column_name(number)).unwrap_or_default().as_c_str());
     }
     let accepted = match is_top && shippable::has_default_output_styles() {
         true if remote.is_router => Shippability::Random,
@@ -213,5 +204,5 @@ fn ship(query: Ref<Query>, parts: split::Parts, mut remote: RemoteQuery, is_top:
 }
 
 fn uses_system_columns(query: Ref<Query>) -> bool {
-    query.node().contains(&mut |node| node.cast::<pg_sys::Var>().is_some_and(|column| column.varattno < 0))
+    query.node().contains(&mut |node| node.as_var().is_some_and(|column| column.varattno < 0))
 }

@@ -3,70 +3,42 @@
 //! Its range table has one entry that FROM does not use, with the original query. PostgreSQL does not plan that, but adds its tables and
 //! views to the plan, so they are locked and their privileges checked as usual.
 
-use super::split::{Parts, empty_select};
+use super::split::Parts;
 use crate::cluster::deparse::expression::column_name;
 use crate::cluster::read::planner::path::{Chosen, Scan, ScanPath};
 use crate::cluster::read::planner::predicate_pushdown::Deparser;
 use crate::cluster::read::planner::{estimate, select, table_scan};
 use crate::cluster::read::remote_query::{ColumnFormat, RemoteQuery};
-use crate::pg::compat;
-use crate::pg::node::plan_tree;
-use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, bigint, children, field, list_of, relids};
-use crate::pg::pg_sys::{self, NodeTag, Query, RangeTblEntry};
-use std::ffi::CStr;
-use std::ptr::null_mut;
+use crate::pg::node::{
+    Nil, NodeList, NodeRef, Planner, PlannerRel, Ref, bigint, c_string, children, construct, field, relids, set,
+};
+use crate::pg::pg_sys::{self, Query, RangeTblEntry};
 
-fn subquery_entry(query: Ref<Query>) -> RangeTblEntry {
-    // SAFETY: a name that is not null is terminated, and makeAlias gets a list of strings.
-    let eref = unsafe {
-        let names = query
-            .outputs()
-            .map(|output| if output.resname.is_null() { c"sort_key" } else { CStr::from_ptr(output.resname) });
-        pg_sys::makeAlias(
-            c"remote".as_ptr(),
-            compat::list(names.map(|name| plan_tree::string(&name.to_string_lossy()))),
-        )
-    };
-    RangeTblEntry {
-        type_: NodeTag::T_RangeTblEntry,
-        rtekind: pg_sys::RTEKind::RTE_SUBQUERY,
-        subquery: query.raw(),
-        eref,
-        ..Default::default()
-    }
+fn subquery_entry(query: Ref<Query>) -> Ref<RangeTblEntry> {
+    let names = query.outputs().map(|output| construct::string(c_string!(output.resname).unwrap_or(c"sort_key")));
+    construct::subquery_entry(query, construct::alias(c"remote", names))
 }
 
 /// Overwrites a query with its local part, which reads a placeholder for the remote one.
 pub(super) fn install(query: Ref<Query>, Parts { remote, local }: Parts, remote_query: &RemoteQuery) {
-    // SAFETY: every node gets its tag. A subquery entry does not use `values_lists`: it is copied with the tree, and walkers skip it.
-    unsafe {
-        let placeholder = Ref::alloc(Query {
-            rtable: list_of([NodeRef::alloc(RangeTblEntry {
-                values_lists: remote_query.pack(),
-                ..subquery_entry(remote)
-            })]),
-            jointree: pg_sys::makeFromExpr(null_mut(), null_mut()),
-            targetList: list_of(
-                remote.outputs().map(|output| output.value().as_null().as_target(output.resno, "column").node()),
-            ),
-            limitOffset: bigint(0).raw(),
-            ..empty_select()
-        });
-        let entry =
-            NodeRef::alloc(RangeTblEntry { subquery: placeholder.raw(), inFromCl: true, ..subquery_entry(remote) });
-        let rtable = pg_sys::lappend(local.rtable, entry.raw());
-        let from = NodeRef::alloc(pg_sys::RangeTblRef { type_: NodeTag::T_RangeTblRef, rtindex: (*rtable).length });
-        *query.raw() = Query {
-            rtable,
-            jointree: pg_sys::makeFromExpr(list_of([from]), null_mut()),
-            queryId: query.queryId,
-            querySource: query.querySource,
-            canSetTag: query.canSetTag,
-            stmt_location: query.stmt_location,
-            stmt_len: query.stmt_len,
-            ..local
-        };
-    }
+    let (carrier, entry) = (subquery_entry(remote), subquery_entry(remote));
+    // A subquery entry does not use `values_lists`: it is copied with the tree, and walkers skip it.
+    set!(carrier, inFromCl = false, values_lists = remote_query.pack());
+    let nulls = remote.outputs().map(|output| output.value().as_null().as_target(output.resno, "column"));
+    let placeholder = construct::select(construct::from([], []));
+    set!(placeholder, rtable = [carrier], targetList = NodeList::of(nulls), limitOffset = bigint(0));
+    set!(entry, subquery = placeholder);
+    let index = local.add_entry(entry);
+    set!(
+        local,
+        jointree = construct::from([construct::table_ref(index)], []),
+        queryId = query.queryId,
+        querySource = query.querySource,
+        canSetTag = query.canSetTag,
+        stmt_location = query.stmt_location,
+        stmt_len = query.stmt_len
+    );
+    query.assign(local);
 }
 
 /// Replaces the paths of a subquery if it is a placeholder.
@@ -81,8 +53,10 @@ pub fn set_paths(root: Planner, rel: PlannerRel) {
     let mut query = RemoteQuery::unpack(Some(packed));
     let key = query.key_filter.as_mut().map(|filter| &mut filter.value);
     query.parameters.iter_mut().chain(key).for_each(|value| *value = root.fold(*value));
-    // SAFETY: without a subroot, `set_plan_references` takes the subquery's tables from its parse tree. The reader depends on the role.
-    unsafe { ((*rel.raw()).subroot, (*global.raw()).dependsOnRole) = (null_mut(), true) };
+    // Without a subroot, `set_plan_references` takes the subquery's tables from its parse tree.
+    set!(rel, subroot = Nil);
+    // The reader depends on the role.
+    set!(global, dependsOnRole = true);
     if rel.is_dummy() {
         return;
     }
@@ -93,17 +67,14 @@ pub fn set_paths(root: Planner, rel: PlannerRel) {
         let plan = unsafe {
             Ref::of((*pg_sys::standard_planner(original.copy().raw(), c"".as_ptr(), 0, global.boundParams)).planTree)
         };
-        // SAFETY: an estimate, which may have any value.
-        unsafe { (*rel.raw()).tuples = plan.plan_rows };
+        set!(rel, tuples = plan.plan_rows);
         rel.set_rows(plan.plan_rows * root.selectivity(children!(rel.baserestrictinfo)));
         cost = if query.is_router { cost } else { estimate::fan_out_cost() } + estimate::transfer_cost(plan.plan_rows);
     }
     let columns: Vec<_> =
         original.outputs().map(|output| output.value().as_column(rel.index(), output.resno)).collect();
     let mut path = ScanPath::new(rel, None).with_blocking_cost(cost);
-    // SAFETY: every path of a base relation needs at least its lateral references.
-    path.parameterization =
-        unsafe { Ref::new(pg_sys::get_baserel_parampathinfo(root.raw(), rel.raw(), rel.lateral_relids)) };
+    path.parameterization = root.parameterization(rel, relids!(rel.lateral_relids));
     rel.set_paths([path.build(move |chosen| plan(chosen, query.clone(), &columns))], []);
     rel.forbid_parallelism();
 }
