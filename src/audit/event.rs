@@ -2,6 +2,7 @@
 
 use super::{backend, settings};
 use crate::pg::server::{self, worker};
+use crate::pg::types::encoding::database_is_utf8;
 use pgrx::PgSqlErrorCode;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -119,7 +120,7 @@ impl Event {
     /// JSON that can be cast to `jsonb` in this database.
     pub fn to_sql(&self) -> String {
         let json = serde_json::to_string(self).unwrap_or_default();
-        if backend::is_utf8() { json } else { json.replace(|character: char| !character.is_ascii(), "?") }
+        if database_is_utf8() { json } else { json.replace(|character: char| !character.is_ascii(), "?") }
     }
 
     pub fn log(&self) {

@@ -5,16 +5,16 @@ use super::event::{Event, Outcome, now, truncated};
 use super::spool::{self, Entry, Spool, SpoolFile};
 use super::table;
 use crate::pg::catalog::relations;
-use crate::pg::pg_sys::{self, Oid, XactEvent};
+use crate::pg::pg_sys::Oid;
 use crate::pg::server::identity::{Identity, role_name};
 use crate::pg::server::worker::Failure;
 use crate::pg::server::{self, database, process};
 use crate::pg::server::{random, session_settings};
+use crate::pg::transaction::callbacks;
 use crate::workers;
 use pgrx::PgTryBuilder;
 use serde_json::Value;
 use std::cell::RefCell;
-use std::ffi::c_void;
 use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::sync::Once;
@@ -146,9 +146,7 @@ impl Operation {
         let path = self.save(Some(xid)).file.take().map(|file| file.path);
         UNCOMMITTED.with_borrow_mut(|list| list.push(Uncommitted { event: self.event.clone(), xid, path, has_row }));
         static REGISTERED: Once = Once::new();
-        // SAFETY: the library is never unloaded.
-        REGISTERED
-            .call_once(|| unsafe { pg_sys::RegisterXactCallback(Some(at_transaction_event), std::ptr::null_mut()) });
+        REGISTERED.call_once(|| callbacks::register(at_transaction_event));
     }
 }
 
@@ -157,17 +155,17 @@ thread_local! {
 }
 
 #[pgrx::pg_guard]
-extern "C-unwind" fn at_transaction_event(event: XactEvent::Type, _argument: *mut c_void) {
+extern "C-unwind" fn at_transaction_event(event: callbacks::Event) {
     match event {
-        XactEvent::XACT_EVENT_COMMIT | XactEvent::XACT_EVENT_ABORT => {
+        callbacks::Event::Commit | callbacks::Event::Abort => {
             for operation in UNCOMMITTED.take() {
                 // Its subtransaction may have been rolled back.
-                let has_committed = event == XactEvent::XACT_EVENT_COMMIT && operation.xid.has_committed();
+                let has_committed = event == callbacks::Event::Commit && operation.xid.has_committed();
                 operation.resolve(has_committed);
             }
         }
         // The job resolves these.
-        XactEvent::XACT_EVENT_PREPARE => UNCOMMITTED.set(Vec::new()),
+        callbacks::Event::Prepare => UNCOMMITTED.set(Vec::new()),
         _ => {}
     }
 }

@@ -9,7 +9,7 @@ use super::backend::{self, Xid};
 use super::event::{Event, Outcome, to_json};
 use super::settings;
 use crate::pg::pg_sys::Oid;
-use crate::pg::server::random;
+use crate::pg::server::{core_settings, random};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -100,7 +100,7 @@ impl SpoolFile {
 
     /// Makes the file and its directories durable.
     pub fn sync(&self) {
-        if backend::uses_fsync() {
+        if core_settings::fsync() {
             let sync = |path| File::open(Path::new(".").join(path))?.sync_all();
             checked(&self.path, self.path.ancestors().try_for_each(sync));
         }

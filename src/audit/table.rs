@@ -3,10 +3,12 @@
 use super::event::{Event, retention_cutoff, to_json};
 use super::settings;
 use crate::pg::access::row_scan;
+use crate::pg::catalog::lookup;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::pg_sys::Oid;
 use crate::pg::transaction::snapshot::LatestMvcc;
 use crate::pg::types::varlena;
-use crate::pg::{LockMode, OidExt, OpenRel, pg_sys, server};
+use crate::pg::{LockMode, OpenRel, server};
 use pgrx::Spi;
 use pgrx::datum::DatumWithOid;
 use std::convert::Infallible;
@@ -14,12 +16,8 @@ use std::convert::Infallible;
 pgrx::extension_sql_file!("schema.sql", name = "audit_log", requires = ["internal_schema"]);
 
 /// `None` before ALTER EXTENSION UPDATE.
-fn oid() -> Option<pg_sys::Oid> {
-    // SAFETY: catalog lookups by terminated names.
-    let table = unsafe {
-        pg_sys::get_relname_relid(c"audit_event".as_ptr(), pg_sys::get_namespace_oid(c"orochi_internal".as_ptr(), true))
-    };
-    table.valid()
+fn oid() -> Option<Oid> {
+    lookup::relation(c"orochi_internal", c"audit_event")
 }
 
 pub fn exists() -> bool {

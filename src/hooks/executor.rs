@@ -10,11 +10,12 @@ use crate::pg::compat;
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::reserve;
 use crate::pg::node::Ref;
-use crate::pg::pg_sys::*;
+use crate::pg::pg_sys::{CmdType, EXEC_FLAG_EXPLAIN_ONLY, QueryDesc};
 use pgrx::pg_guard;
 
 pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32) {
-    // SAFETY: core's arguments.
+    // SAFETY: ExecutorStart passes a query with its plan, and `estate` is read only after `next` has created it. This frame owns
+    // nothing that an ERROR could skip.
     unsafe {
         reserve::hold();
         if flags & EXEC_FLAG_EXPLAIN_ONLY as i32 == 0 && crate::mirror::guard::may_concern(Ref::of(query)) {
@@ -75,7 +76,7 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
             reserve::require();
             columnar::rewrites::check_query(query);
         }
-        // Not when a scan begins: 17 begins bitmap scans when it has decided about prefetching.
+        // The start of a scan would be too late: PostgreSQL 17 decides on prefetching before it begins a bitmap scan.
         if columnar::took_ops() {
             reserve::require();
             prepare_fetches(query);
@@ -127,7 +128,7 @@ unsafe extern "C-unwind" fn prepare_fetches(query: *mut QueryDesc) {
 }
 
 pub unsafe extern "C-unwind" fn executor_finish(query: *mut QueryDesc) {
-    // SAFETY: core's arguments.
+    // SAFETY: ExecutorFinish passes a started query, whose plan and state live until ExecutorEnd. This frame owns nothing.
     unsafe {
         let finish = || {
             if !write_buffer::is_empty() || columnar::bulk::is_active() {
@@ -136,7 +137,7 @@ pub unsafe extern "C-unwind" fn executor_finish(query: *mut QueryDesc) {
             let next = PREVIOUS.get().and_then(|p| p.executor_finish).unwrap_or(unguarded::standard_ExecutorFinish);
             next(query);
         };
-        // Constraints that are checked at the end of a statement are, now.
+        // End-of-statement constraints are checked here.
         match guard::names::concerns((*query).plannedstmt) {
             true => guard::names::translated(finish),
             false => finish(),
@@ -153,8 +154,7 @@ pub unsafe extern "C-unwind" fn executor_finish(query: *mut QueryDesc) {
     }
 }
 
-/// A query's rows go into stripes when it ends. Not those of the statement whose function ran it: they would make a stripe
-/// for every call.
+/// Flushes the rows that this query has written. Those of a calling statement stay buffered, or each function call would create a stripe.
 ///
 /// # Safety
 /// `query` must be valid and started.

@@ -10,32 +10,39 @@ mod query_counters;
 mod session;
 mod utility;
 
-use crate::pg::pg_sys::*;
+use crate::pg::pg_sys;
 use crate::pg::server::owner_code;
 use crate::pg::storage::prewarm;
 use std::sync::OnceLock;
 
-/// The hooks that were there before.
+/// The previously installed hooks.
 struct Previous {
-    post_parse_analyze: post_parse_analyze_hook_type,
-    needs_fmgr: needs_fmgr_hook_type,
-    fmgr: fmgr_hook_type,
-    planner: planner_hook_type,
-    executor_start: ExecutorStart_hook_type,
-    executor_finish: ExecutorFinish_hook_type,
-    process_utility: ProcessUtility_hook_type,
-    set_rel_pathlist: set_rel_pathlist_hook_type,
-    join_search: join_search_hook_type,
-    set_join_pathlist: set_join_pathlist_hook_type,
-    create_upper_paths: create_upper_paths_hook_type,
-    get_relation_info: get_relation_info_hook_type,
-    get_relation_stats: get_relation_stats_hook_type,
-    get_attavgwidth: get_attavgwidth_hook_type,
+    post_parse_analyze: pg_sys::post_parse_analyze_hook_type,
+    needs_fmgr: pg_sys::needs_fmgr_hook_type,
+    fmgr: pg_sys::fmgr_hook_type,
+    planner: pg_sys::planner_hook_type,
+    executor_start: pg_sys::ExecutorStart_hook_type,
+    executor_finish: pg_sys::ExecutorFinish_hook_type,
+    process_utility: pg_sys::ProcessUtility_hook_type,
+    set_rel_pathlist: pg_sys::set_rel_pathlist_hook_type,
+    join_search: pg_sys::join_search_hook_type,
+    set_join_pathlist: pg_sys::set_join_pathlist_hook_type,
+    create_upper_paths: pg_sys::create_upper_paths_hook_type,
+    get_relation_info: pg_sys::get_relation_info_hook_type,
+    get_relation_stats: pg_sys::get_relation_stats_hook_type,
+    get_attavgwidth: pg_sys::get_attavgwidth_hook_type,
     /// Whether a library watches permission checks, as pgAudit and sepgsql do.
     checks_permissions: bool,
 }
 
 static PREVIOUS: OnceLock<Previous> = OnceLock::new();
+
+/// Sets a hook, and returns its predecessor.
+macro_rules! install {
+    ($hook:ident, $function:path) => {
+        (&raw mut pg_sys::$hook).replace(Some($function))
+    };
+}
 
 /// Installs the hooks. Once, in `_PG_init`.
 pub fn init() {
@@ -43,36 +50,22 @@ pub fn init() {
     // SAFETY: called while the library is loaded, before any query of this process runs.
     unsafe {
         let _ = PREVIOUS.set(Previous {
-            post_parse_analyze: post_parse_analyze_hook,
-            needs_fmgr: needs_fmgr_hook,
-            fmgr: fmgr_hook,
-            planner: planner_hook,
-            executor_start: ExecutorStart_hook,
-            executor_finish: ExecutorFinish_hook,
-            process_utility: ProcessUtility_hook,
-            set_rel_pathlist: set_rel_pathlist_hook,
-            join_search: join_search_hook,
-            set_join_pathlist: set_join_pathlist_hook,
-            create_upper_paths: create_upper_paths_hook,
-            get_relation_info: get_relation_info_hook,
-            get_relation_stats: get_relation_stats_hook,
-            get_attavgwidth: get_attavgwidth_hook,
-            checks_permissions: { ExecutorCheckPerms_hook }.is_some(),
+            post_parse_analyze: install!(post_parse_analyze_hook, session::post_parse_analyze),
+            needs_fmgr: install!(needs_fmgr_hook, session::needs_fmgr),
+            fmgr: install!(fmgr_hook, session::fmgr),
+            planner: install!(planner_hook, session::plan),
+            executor_start: install!(ExecutorStart_hook, session::executor_start),
+            executor_finish: install!(ExecutorFinish_hook, executor::executor_finish),
+            process_utility: install!(ProcessUtility_hook, session::process_utility),
+            set_rel_pathlist: install!(set_rel_pathlist_hook, paths::set_rel_pathlist),
+            join_search: install!(join_search_hook, paths::join_search),
+            set_join_pathlist: install!(set_join_pathlist_hook, paths::set_join_pathlist),
+            create_upper_paths: install!(create_upper_paths_hook, paths::create_upper_paths),
+            get_relation_info: install!(get_relation_info_hook, paths::get_relation_info),
+            get_relation_stats: install!(get_relation_stats_hook, paths::get_relation_stats),
+            get_attavgwidth: install!(get_attavgwidth_hook, paths::get_attavgwidth),
+            checks_permissions: { pg_sys::ExecutorCheckPerms_hook }.is_some(),
         });
-        post_parse_analyze_hook = Some(session::post_parse_analyze);
-        needs_fmgr_hook = Some(session::needs_fmgr);
-        fmgr_hook = Some(session::fmgr);
-        planner_hook = Some(session::plan);
-        ExecutorStart_hook = Some(session::executor_start);
-        ExecutorFinish_hook = Some(executor::executor_finish);
-        ProcessUtility_hook = Some(session::process_utility);
-        set_rel_pathlist_hook = Some(paths::set_rel_pathlist);
-        join_search_hook = Some(paths::join_search);
-        set_join_pathlist_hook = Some(paths::set_join_pathlist);
-        create_upper_paths_hook = Some(paths::create_upper_paths);
-        get_relation_info_hook = Some(paths::get_relation_info);
-        get_relation_stats_hook = Some(paths::get_relation_stats);
-        get_attavgwidth_hook = Some(paths::get_attavgwidth);
     }
     owner_code::init();
 }

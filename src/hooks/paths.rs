@@ -1,13 +1,16 @@
-//! Hooks within the planner: paths, and what they are estimated by.
+//! Planner hooks for paths and statistics.
 
 use super::PREVIOUS;
 use crate::columnar::am;
 use crate::columnar::stripe::summaries;
-use crate::pg::catalog::unsharded;
+use crate::pg::catalog::{RelKind, unsharded};
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::reserve;
 use crate::pg::node::Ref;
-use crate::pg::pg_sys::*;
+use crate::pg::pg_sys::{
+    self, AttrNumber, GroupPathExtraData, Index, JoinPathExtraData, JoinType, List, Oid, PlannerInfo, RTEKind,
+    RangeTblEntry, RelOptInfo, RelOptKind, UpperRelationKind, VariableStatData,
+};
 use crate::{cluster, execution, functions, planner};
 use pgrx::pg_guard;
 
@@ -17,7 +20,7 @@ pub unsafe extern "C-unwind" fn set_rel_pathlist(
     index: Index,
     entry: *mut RangeTblEntry,
 ) {
-    // SAFETY: core's arguments.
+    // SAFETY: the planner passes a base relation of `root` with its range table entry, and holds its lock. This frame owns nothing.
     unsafe {
         if let Some(previous) = PREVIOUS.get().and_then(|p| p.set_rel_pathlist) {
             previous(root, rel, index, entry);
@@ -29,7 +32,7 @@ pub unsafe extern "C-unwind" fn set_rel_pathlist(
             }
         }
         if (*entry).rtekind == RTEKind::RTE_RELATION
-            && (*entry).relkind as u8 != RELKIND_PARTITIONED_TABLE
+            && RelKind::new((*entry).relkind) != RelKind::PARTITIONED_TABLE
             && uses_columnar((*entry).relid)
         {
             reserve::require();
@@ -40,8 +43,8 @@ pub unsafe extern "C-unwind" fn set_rel_pathlist(
                 limit_workers(root, rel);
             }
             planner::joined_subqueries::correct_groups(root, rel, entry);
-            let is_partitioned =
-                (*entry).relkind as u8 == RELKIND_PARTITIONED_TABLE && (*entry).rtekind == RTEKind::RTE_RELATION;
+            let is_partitioned = RelKind::new((*entry).relkind) == RelKind::PARTITIONED_TABLE
+                && (*entry).rtekind == RTEKind::RTE_RELATION;
             if (is_partitioned || (*entry).rtekind == RTEKind::RTE_SUBQUERY) && !cluster::map::is_absent() {
                 reserve::require();
                 cluster::read::set_rel_pathlist(root, rel);
@@ -71,7 +74,7 @@ unsafe fn uses_columnar(relation: Oid) -> bool {
 }
 
 /// # Safety
-/// Core's arguments.
+/// The arguments must be those of a running `set_rel_pathlist_hook`.
 #[pg_guard]
 unsafe extern "C-unwind" fn plan_columnar_scan(
     root: *mut PlannerInfo,
@@ -79,15 +82,15 @@ unsafe extern "C-unwind" fn plan_columnar_scan(
     index: Index,
     entry: *mut RangeTblEntry,
 ) {
-    // SAFETY: the planner hook's arguments are passed on unchanged.
+    // SAFETY: `rel` is the base relation of `root` with this index and entry, and the hook has checked that it is columnar.
     unsafe { execution::planning::set_rel_pathlist(root, rel, index, entry) }
 }
 
 /// # Safety
-/// Core's arguments.
+/// The arguments must be those of a running `set_rel_pathlist_hook`.
 #[pg_guard]
 unsafe extern "C-unwind" fn limit_workers(root: *mut PlannerInfo, rel: *mut RelOptInfo) {
-    // SAFETY: the planner hook's arguments are passed on unchanged.
+    // SAFETY: `rel` is a relation of `root`, whose paths the hook may change.
     unsafe { execution::planning::limit_workers(root, rel) }
 }
 
@@ -96,14 +99,14 @@ pub unsafe extern "C-unwind" fn join_search(
     levels: i32,
     relations: *mut List,
 ) -> *mut RelOptInfo {
-    // SAFETY: core's arguments; without the hook it goes on in the same way.
+    // SAFETY: `relations` lists the relations of `root` to join, and the fallback is that of `make_rel_from_joinlist`.
     unsafe {
         if execution::planning::has_scans() {
             planner::join_sizes::correct(root, relations);
         }
         match PREVIOUS.get().and_then(|p| p.join_search) {
             Some(previous) => previous(root, levels, relations),
-            None if enable_geqo && levels >= geqo_threshold => unguarded::geqo(root, levels, relations),
+            None if pg_sys::enable_geqo && levels >= pg_sys::geqo_threshold => unguarded::geqo(root, levels, relations),
             None => unguarded::standard_join_search(root, levels, relations),
         }
     }
@@ -117,7 +120,7 @@ pub unsafe extern "C-unwind" fn set_join_pathlist(
     kind: JoinType::Type,
     extra: *mut JoinPathExtraData,
 ) {
-    // SAFETY: core's arguments.
+    // SAFETY: the three relations belong to `root`, and `extra` lives until the hook returns. This frame owns nothing.
     unsafe {
         if let Some(previous) = PREVIOUS.get().and_then(|p| p.set_join_pathlist) {
             previous(root, output, outer, inner, kind, extra);
@@ -141,7 +144,7 @@ pub unsafe extern "C-unwind" fn create_upper_paths(
     output: *mut RelOptInfo,
     extra: *mut std::ffi::c_void,
 ) {
-    // SAFETY: core's arguments.
+    // SAFETY: the relations belong to `root`. `extra` is read only for grouping, where it is a `GroupPathExtraData`.
     unsafe {
         if let Some(previous) = PREVIOUS.get().and_then(|p| p.create_upper_paths) {
             previous(root, stage, input, output, extra);
@@ -165,7 +168,7 @@ pub unsafe extern "C-unwind" fn create_upper_paths(
 }
 
 /// # Safety
-/// Core's arguments.
+/// The arguments must be those of a running `create_upper_paths_hook`.
 #[pg_guard]
 unsafe extern "C-unwind" fn plan_upper(
     root: *mut PlannerInfo,
@@ -174,13 +177,13 @@ unsafe extern "C-unwind" fn plan_upper(
     output: *mut RelOptInfo,
     extra: *mut GroupPathExtraData,
 ) {
-    // SAFETY: the planner hook's arguments are passed on unchanged.
+    // SAFETY: each of these stages has an input and an output relation in `root`, and only grouping reads `extra`.
     unsafe {
         let (planner, from, to) = (Ref::of(root), Ref::of(input), Ref::of(output));
         if stage == UpperRelationKind::UPPERREL_FINAL {
             return execution::vector_sort::planning::add_limit_paths(planner, from, to);
         }
-        // Core has appended the partitions again, with what the query wants of them.
+        // PostgreSQL has rebuilt the Append paths for the query's target list.
         execution::planning::limit_workers(root, input);
         match stage {
             UpperRelationKind::UPPERREL_ORDERED => {
@@ -204,21 +207,22 @@ pub unsafe extern "C-unwind" fn get_relation_info(
     is_parent: bool,
     rel: *mut RelOptInfo,
 ) {
-    // SAFETY: core's arguments.
+    // SAFETY: `rel` is a base relation of `root`, so `relid` is within `simple_rte_array` and the range table is not empty.
     unsafe {
         if let Some(previous) = PREVIOUS.get().and_then(|p| p.get_relation_info) {
             previous(root, relation, is_parent, rel);
         }
+        let entry = || &**(*root).simple_rte_array.add((*rel).relid as usize);
         if !cluster::map::is_absent() {
             cluster::placement::cutover::before_expanding(relation);
-            if unsharded::may_be(&**(*root).simple_rte_array.add((*rel).relid as usize)) {
+            if unsharded::may_be(entry()) {
                 cluster::read::describe_unsharded(relation, rel);
             }
-            if (**(*root).simple_rte_array.add((*rel).relid as usize)).relkind as u8 == RELKIND_SEQUENCE {
+            if RelKind::new(entry().relkind) == RelKind::SEQUENCE {
                 cluster::session::sequences::rewrite::check_scan(relation);
             }
         }
-        if (**(*root).simple_rte_array.add((*rel).relid as usize)).relkind as u8 == RELKIND_PARTITIONED_TABLE {
+        if RelKind::new(entry().relkind) == RelKind::PARTITIONED_TABLE {
             reserve::require();
             crate::hypertable::stale_plans::record_chunks(root, relation, is_parent);
         }
@@ -238,14 +242,14 @@ pub unsafe extern "C-unwind" fn get_relation_stats(
     attribute: AttrNumber,
     variable: *mut VariableStatData,
 ) -> bool {
-    // SAFETY: core's arguments.
+    // SAFETY: `entry` is in the range table of `root`, which holds its lock, and `variable` is the planner's output structure.
     unsafe {
         if let Some(previous) = PREVIOUS.get().and_then(|p| p.get_relation_stats)
             && previous(root, entry, attribute, variable)
         {
             return true;
         }
-        if (*entry).relkind as u8 == RELKIND_PARTITIONED_TABLE && cluster::read::is_in_use() {
+        if RelKind::new((*entry).relkind) == RelKind::PARTITIONED_TABLE && cluster::read::is_in_use() {
             return cluster::read::describe_key(root, entry, attribute, variable);
         }
         if (*entry).rtekind == RTEKind::RTE_FUNCTION && cluster::exchange::statistics::may_concern() {
@@ -261,7 +265,7 @@ pub unsafe extern "C-unwind" fn get_relation_stats(
 }
 
 /// # Safety
-/// Core's arguments.
+/// The arguments must be those of a running `get_relation_stats_hook`.
 #[pg_guard]
 unsafe extern "C-unwind" fn describe_variable(
     root: *mut PlannerInfo,
@@ -269,12 +273,12 @@ unsafe extern "C-unwind" fn describe_variable(
     attribute: AttrNumber,
     variable: *mut VariableStatData,
 ) -> bool {
-    // SAFETY: the planner hook's arguments are passed on unchanged.
+    // SAFETY: `entry` belongs to `root`, and the hook may fill `variable`.
     unsafe { planner::statistics::describe_variable(root, entry, attribute, variable) }
 }
 
 pub unsafe extern "C-unwind" fn get_attavgwidth(relation: Oid, attribute: AttrNumber) -> i32 {
-    // SAFETY: core's arguments.
+    // SAFETY: the previous hook takes plain values, and the planner asks only about relations that it has locked.
     unsafe {
         let known = PREVIOUS.get().and_then(|p| p.get_attavgwidth).map_or(0, |previous| previous(relation, attribute));
         let ours = known <= 0 && summaries::is_noted(relation) && uses_columnar(relation);

@@ -11,7 +11,7 @@ use crate::pg::ffi::unguarded;
 use crate::pg::logical::listing;
 use crate::pg::memory::reserve;
 use crate::pg::node::Ref;
-use crate::pg::pg_sys::*;
+use crate::pg::pg_sys::{CURSOR_OPT_FAST_PLAN, CmdType, ParamListInfo, PlannedStmt, Query};
 use crate::pg::server::restored;
 use crate::planner::dependent_keys;
 use crate::planner::{self, one_partition};
@@ -24,7 +24,7 @@ pub unsafe extern "C-unwind" fn plan(
     parameters: ParamListInfo,
 ) -> *mut PlannedStmt {
     counters::add(Counter::QueriesPlanned, 1);
-    // SAFETY: core's arguments.
+    // SAFETY: the planner passes a rewritten query that it may modify, with its text and parameters. This frame owns nothing.
     unsafe {
         if (*query).commandType == CmdType::CMD_INSERT && restored::has_dump_settings() {
             reserve::hold();
@@ -64,10 +64,10 @@ pub unsafe extern "C-unwind" fn plan(
     }
 }
 
-/// Plans what this server is to do.
+/// Plans the local part of a query.
 ///
 /// # Safety
-/// As for the hook.
+/// The arguments must be those of a planner hook, and no caller may own anything.
 unsafe fn plan_here(
     query: *mut Query,
     text: *const std::ffi::c_char,
@@ -76,7 +76,7 @@ unsafe fn plan_here(
 ) -> *mut PlannedStmt {
     use execution::planning::note_scans;
     use planner::joined_subqueries::{may_have, plan_as};
-    // SAFETY: core's arguments. The other forms are made first, for planning uses a query up.
+    // SAFETY: `query` is modifiable, and is copied for alternative forms before planning consumes it. This frame owns nothing.
     unsafe {
         let next = plan_form;
         reserve::hold();
@@ -98,14 +98,14 @@ unsafe fn plan_here(
         }
         plan_as(None);
         // Planning may evaluate functions whose queries are planned meanwhile.
-        let around = note_scans(false);
+        let outer_has_scans = note_scans(false);
         let copy = if may_have(query) { alternatives::copy_if_any(query) } else { std::ptr::null_mut() };
         let mut best = next(query, text, options, parameters);
         if !copy.is_null() {
             reserve::require();
             best = alternatives::cheapest(next, copy, best, text, options, parameters);
         }
-        note_scans(around);
+        note_scans(outer_has_scans);
         finish_plan(best);
         best
     }
@@ -114,7 +114,7 @@ unsafe fn plan_here(
 /// Plans one form of a query. Whether it reads columnar tables or partitions is known only afterwards.
 ///
 /// # Safety
-/// As for the hook.
+/// The arguments must be those of a planner hook, and no caller may own anything.
 unsafe extern "C-unwind" fn plan_form(
     query: *mut Query,
     text: *const std::ffi::c_char,

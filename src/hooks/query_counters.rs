@@ -9,13 +9,13 @@ use crate::pg::compat::{executor_run, pointers};
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::reserve;
 use crate::pg::node::Ref;
-use crate::pg::pg_sys::*;
+use crate::pg::pg_sys::{self, ExecutorFinish_hook_type, Oid, QueryDesc, ResultRelInfo};
 use crate::pg::server::{self, process};
+use crate::pg::transaction::callbacks::{self, Event, SubEvent};
+use crate::pg::transaction::ids::SubXid;
 use pgrx::pg_guard;
 use std::cell::Cell;
 use std::collections::BTreeSet;
-use std::ffi::c_void;
-use std::ptr::null_mut;
 use std::sync::OnceLock;
 
 static PREVIOUS_FINISH: OnceLock<ExecutorFinish_hook_type> = OnceLock::new();
@@ -63,17 +63,15 @@ fn is_distributed(query: Ref<QueryDesc>) -> bool {
 
 fn install() -> ExecutorFinish_hook_type {
     executor_run::wrap(watch);
-    // SAFETY: the callbacks live as long as the process, and the previous hook stays in the chain.
-    unsafe {
-        RegisterXactCallback(Some(at_transaction_event), null_mut());
-        RegisterSubXactCallback(Some(at_subtransaction_event), null_mut());
-        (&raw mut ExecutorFinish_hook).replace(Some(finish))
-    }
+    callbacks::register(at_transaction_event);
+    callbacks::register_sub(at_subtransaction_event);
+    // SAFETY: only the main thread uses the variable, and `finish` calls the previous hook.
+    unsafe { (&raw mut pg_sys::ExecutorFinish_hook).replace(Some(finish)) }
 }
 
 /// Runs one stage of a started query.
 unsafe fn watch(query: *mut QueryDesc, stage: &dyn Fn()) {
-    // SAFETY: `query` is an executor hook's argument.
+    // SAFETY: the executor hooks pass a started query, which lives until ExecutorEnd.
     let is_watched = is_outermost() && unsafe { enter(query) };
     stage();
     if is_watched {
@@ -84,14 +82,14 @@ unsafe fn watch(query: *mut QueryDesc, stage: &dyn Fn()) {
 #[pg_guard]
 unsafe extern "C-unwind" fn enter(query: *mut QueryDesc) -> bool {
     reserve::hold();
-    // SAFETY: `query` is an executor hook's argument.
+    // SAFETY: `watch` passes a started query, which lives until ExecutorEnd.
     EXECUTING_AT.set(is_distributed(unsafe { Ref::of(query) }).then(server::transaction_level));
     EXECUTING_AT.get().is_some()
 }
 
 unsafe extern "C-unwind" fn finish(query: *mut QueryDesc) {
     let next = PREVIOUS_FINISH.get().copied().flatten().unwrap_or(unguarded::standard_ExecutorFinish);
-    // SAFETY: the executor's argument is passed on unchanged.
+    // SAFETY: ExecutorFinish passes a started query, whose state outlives `next`.
     unsafe {
         watch(query, &|| next(query));
         count_shards(query);
@@ -117,19 +115,14 @@ unsafe extern "C-unwind" fn count_shards(query: *mut QueryDesc) {
     }
 }
 
-unsafe extern "C-unwind" fn at_transaction_event(event: XactEvent::Type, _: *mut c_void) {
-    if event == XactEvent::XACT_EVENT_ABORT {
+extern "C-unwind" fn at_transaction_event(event: Event) {
+    if event == Event::Abort {
         count_failure();
     }
 }
 
-unsafe extern "C-unwind" fn at_subtransaction_event(
-    event: SubXactEvent::Type,
-    _: SubTransactionId,
-    _: SubTransactionId,
-    _: *mut c_void,
-) {
-    if event == SubXactEvent::SUBXACT_EVENT_ABORT_SUB {
+extern "C-unwind" fn at_subtransaction_event(event: SubEvent, _: SubXid, _: SubXid) {
+    if event == SubEvent::Abort {
         count_failure();
     }
 }

@@ -8,13 +8,18 @@ use crate::cluster::tables::shard_hiding::trigger_names;
 use crate::cluster::{fence, map, removal, snapshot};
 use crate::functions::gapfill;
 use crate::hypertable::stale_plans;
+use crate::pg::commands::utility::UtilityPlan;
 use crate::pg::memory::reserve;
-use crate::pg::pg_sys::*;
+use crate::pg::node::Ref;
+use crate::pg::pg_sys::{
+    CmdType, Datum, DestReceiver, FmgrHookEventType, FmgrInfo, JumbleState, NodeTag, Oid, ParamListInfo, ParseState,
+    PlannedStmt, ProcessUtilityContext, Query, QueryCompletion, QueryDesc, QueryEnvironment,
+};
 use crate::pg::server::identity::CurrentUser;
 use crate::pg::server::setting_changes;
 use crate::pg::server::timestamps;
 use crate::pg::statement::{self, analysis};
-use std::ffi::{CStr, c_char};
+use std::ffi::c_char;
 
 pub unsafe extern "C-unwind" fn post_parse_analyze(
     state: *mut ParseState,
@@ -56,7 +61,7 @@ pub unsafe extern "C-unwind" fn plan(
     options: i32,
     parameters: ParamListInfo,
 ) -> *mut PlannedStmt {
-    // SAFETY: the planner's arguments are passed on.
+    // SAFETY: the planner passes a rewritten query that it may modify, with its text and parameters. This frame owns nothing.
     unsafe {
         if !map::is_absent() {
             statement::rules::resume();
@@ -122,43 +127,40 @@ pub unsafe extern "C-unwind" fn process_utility(
         let next = || {
             utility::process_utility(statement, text, read_only, context, params, environment, destination, completion)
         };
-        let node = (*statement).utilityStmt;
-        if participant::is_control_message(node, text, (*statement).stmt_location) {
+        let node = UtilityPlan::new(statement).node();
+        if participant::is_control_message(node.raw(), text, (*statement).stmt_location) {
             return;
         }
-        if (*node).type_ == NodeTag::T_CopyStmt && !map::is_absent() {
+        if node.tag() == NodeTag::T_CopyStmt && !map::is_absent() {
             reserve::hold();
             reserve::require();
             if fence::is_closed() {
                 fence::check_copy();
             }
-            guards::check_copy(node.cast(), context == ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL);
+            guards::check_copy(node.raw(), context == ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL);
             serializable::set_uses_local_rows(true);
         }
-        if (*node).type_ == NodeTag::T_VariableSetStmt {
-            let set = &*node.cast::<VariableSetStmt>();
-            if set.kind == VariableSetKind::VAR_SET_MULTI && CStr::from_ptr(set.name) == c"TRANSACTION SNAPSHOT" {
-                snapshot::note_import();
-            }
+        if node.as_set().is_some_and(Ref::imports_snapshot) {
+            snapshot::note_import();
         }
-        if large_objects::statements::may_concern((*node).type_) {
+        if large_objects::statements::may_concern(node.tag()) {
             reserve::hold();
             if large_objects::statements::forward(statement, text) {
                 return;
             }
         }
         if !participant::is_active() {
-            if !statements::may_concern((*node).type_) {
+            if !statements::may_concern(node.tag()) {
                 return next();
             }
             // The portal keeps the parse tree of these statements.
             next();
             reserve::require();
-            return statements::after(node);
+            return statements::after(node.raw());
         }
-        participant::reuse::note_utility_statement((*node).type_);
+        participant::reuse::note_utility_statement(node.tag());
         timestamps::restore();
-        match (*node).type_ {
+        match node.tag() {
             NodeTag::T_ConstraintsSetStmt => {
                 setting_changes::record(&|| crate::pg::executor::output_styles::with_adopted(&next))
             }
@@ -167,17 +169,15 @@ pub unsafe extern "C-unwind" fn process_utility(
                 setting_changes::expect();
                 next();
             }
-            NodeTag::T_NotifyStmt => notify::execute(node.cast()),
+            NodeTag::T_NotifyStmt => notify::execute(node.raw()),
             // A rollback restores the savepoint's security context and then `role`, for which that context must be clear.
-            NodeTag::T_TransactionStmt
-                if (*node.cast::<TransactionStmt>()).kind == TransactionStmtKind::TRANS_STMT_SAVEPOINT =>
-            {
+            NodeTag::T_TransactionStmt if node.as_transaction().is_some_and(Ref::is_savepoint) => {
                 let user = CurrentUser::clear_context();
                 next();
                 user.set();
             }
             _ => {
-                guards::check_prepared_name(node);
+                guards::check_prepared_name(node.raw());
                 next();
             }
         }
@@ -191,7 +191,7 @@ pub unsafe extern "C-unwind" fn needs_fmgr(function: Oid) -> bool {
     analysis::is_active() && analysis::watches(function)
         || !map::is_absent() && (redirect::prevents_inlining(function) || trigger_names::watches(function))
         || gapfill::prevents_inlining(function)
-        // SAFETY: the argument is passed on unchanged.
+        // SAFETY: the previous hook takes a plain OID, and this frame owns nothing.
         || PREVIOUS.get().and_then(|p| p.needs_fmgr).is_some_and(|next| unsafe { next(function) })
 }
 
@@ -200,7 +200,7 @@ pub unsafe extern "C-unwind" fn fmgr(event: FmgrHookEventType::Type, function: *
         analysis::on_call(event);
     }
     if let Some(next) = PREVIOUS.get().and_then(|p| p.fmgr) {
-        // SAFETY: the arguments are passed on unchanged.
+        // SAFETY: both pointers belong to the function manager for this call, and the previous hook gets them unchanged.
         unsafe { next(event, function, argument) };
     }
     if event == FmgrHookEventType::FHET_START && !map::is_absent() {

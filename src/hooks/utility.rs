@@ -1,4 +1,4 @@
-//! The hook around statements that are not planned.
+//! The ProcessUtility hook.
 
 use super::PREVIOUS;
 use crate::cluster::connection::participant;
@@ -16,6 +16,7 @@ use crate::hypertable::{self, guard};
 use crate::parquet;
 use crate::partitioning::parts::statements::{self as parts, Next, Stage};
 use crate::pg::catalog::label;
+use crate::pg::commands::utility::{Origin, UtilityPlan};
 use crate::pg::compat;
 use crate::pg::copy::Statement;
 use crate::pg::error::OrRaise;
@@ -23,9 +24,14 @@ use crate::pg::error::OrochiError;
 use crate::pg::error::error_fields;
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::reserve;
-use crate::pg::node::Ref;
-use crate::pg::pg_sys::*;
+use crate::pg::node::NodeRef;
+use crate::pg::node::parse_tree::Utility;
+use crate::pg::pg_sys::{
+    self, CommandTag, DestReceiver, NodeTag, ParamListInfo, PlannedStmt, ProcessUtilityContext, QueryCompletion,
+    QueryEnvironment,
+};
 use crate::pg::server::owner_code;
+use crate::pg::transaction::state;
 use crate::{ann, timescale, workers};
 use pgrx::pg_guard;
 
@@ -43,7 +49,7 @@ struct Wrapped<'a> {
 #[pg_guard]
 extern "C-unwind" fn call_wrapped(call: &Wrapped) {
     // SAFETY: the bodies in this file own nothing that an ERROR could leak.
-    error_fields::keep(|| (call.wrapper)(&|| unsafe { ffi::pg_guard_ffi_boundary(call.body) }));
+    error_fields::keep(|| (call.wrapper)(&|| unsafe { pg_sys::ffi::pg_guard_ffi_boundary(call.body) }));
 }
 
 /// Calls `body`, through `wrapper` if that is needed.
@@ -70,8 +76,6 @@ struct Call {
     completion: *mut QueryCompletion,
 }
 
-type Planned = Ref<PlannedStmt>;
-
 pub unsafe extern "C-unwind" fn process_utility(
     statement: *mut PlannedStmt,
     text: *const std::ffi::c_char,
@@ -84,50 +88,59 @@ pub unsafe extern "C-unwind" fn process_utility(
 ) {
     reserve::hold();
     let call = Call { text, read_only, context, params, environment, destination, completion };
-    // SAFETY: core passes a well-formed utility statement.
-    let statement = unsafe { Ref::of(statement) };
+    // SAFETY: ProcessUtility passes a planned utility statement, which lives until the hook returns.
+    let statement = unsafe { UtilityPlan::new(statement) };
     let is_confined = !call.is_top_level() && owner_code::is_confined();
     cluster::session::sequences::synchronize();
     wrap_if(is_confined, &|body| owner_code::outside_statement(body), &|| call.dispatch(statement));
     cluster::session::sequences::synchronize();
 }
 
-fn tag_of(statement: Planned) -> NodeTag {
-    // SAFETY: the hook only gets utility statements.
-    unsafe { (*statement.utilityStmt).type_ }
-}
-
 /// Adapts a step to the subsystems, which pass it the statement that they were given, or a changed copy.
-fn on_pointer(step: impl Fn(Planned)) -> impl Fn(*mut PlannedStmt) {
-    // SAFETY: such a statement is well-formed.
-    move |statement| step(unsafe { Ref::of(statement) })
+fn on_pointer(step: impl Fn(UtilityPlan)) -> impl Fn(*mut PlannedStmt) {
+    // SAFETY: a subsystem passes on the hook's statement, or a copy that holds another well-formed parse tree.
+    move |statement| step(unsafe { UtilityPlan::new(statement) })
 }
 
 impl Call {
+    fn origin(self) -> Origin {
+        // SAFETY: by the type's invariant, both are arguments of a hook that has not returned.
+        unsafe { Origin::new(self.text, self.context) }
+    }
+
+    /// Call it before guarded code, which may allocate.
+    #[inline(always)]
+    fn require_reserve(self) {
+        // SAFETY: a `Call` is used only in the hook's frames, which own nothing.
+        unsafe { reserve::require() }
+    }
+
     fn is_top_level(self) -> bool {
-        self.context == ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL
+        self.origin().is_top_level()
     }
 
     fn is_subcommand(self) -> bool {
-        self.context == ProcessUtilityContext::PROCESS_UTILITY_SUBCOMMAND
+        self.origin().is_subcommand()
     }
 
     /// The stages of a statement. `cluster::tables::classification` decides what other nodes have to do with it.
-    fn dispatch(self, statement: Planned) {
-        // SAFETY: the statement is well-formed, and the tag proves the cast.
-        unsafe {
-            if write_pause::may_delay(statement.utilityStmt) {
-                reserve::require();
-                write_pause::wait(tag_of(statement));
+    fn dispatch(self, statement: UtilityPlan) {
+        if write_pause::may_delay(statement.node()) {
+            self.require_reserve();
+            write_pause::wait(statement.tag());
+        }
+        // The most frequent utility statements skip the checks for DDL.
+        if let Some(transaction) = statement.node().as_transaction() {
+            if transaction.is_two_phase() {
+                self.require_reserve();
+                // SAFETY: the node is the hook's PREPARE TRANSACTION, COMMIT PREPARED or ROLLBACK PREPARED.
+                unsafe { cluster::transaction::before_prepare(transaction.raw()) };
             }
-            // The most frequent utility statements skip the checks for DDL.
-            if tag_of(statement) == NodeTag::T_TransactionStmt {
-                before_transaction_statement(statement.utilityStmt.cast());
-                return self.pass_on(statement);
-            }
+            return self.pass_on(statement);
         }
         // Propagated statements are edited in place, and one within a function has a cached tree.
-        let statement = if self.read_only && is_here() { private_copy(statement) } else { statement };
+        // SAFETY: the hook's frames own nothing.
+        let statement = if self.read_only && is_here() { unsafe { statement.copy_unguarded() } } else { statement };
         if self.intercept(statement) {
             return;
         }
@@ -139,116 +152,113 @@ impl Call {
     }
 
     /// Returns true if an alias extension or a dump has dealt with the statement, or it was propagated and is not for this node.
-    fn intercept(self, statement: Planned) -> bool {
-        let node = statement.utilityStmt;
+    fn intercept(self, statement: UtilityPlan) -> bool {
+        let node = statement.node();
         // SAFETY: each subsystem gets a statement that its `may_concern` has accepted.
         unsafe {
             if is_here() {
-                reserve::require();
-                if !adapt::omit_missing(node) {
+                self.require_reserve();
+                if !adapt::omit_missing(statement) {
                     return true;
                 }
             }
-            if ann::alias::may_concern(node) {
-                reserve::require();
-                if ann::alias::intercept(node) {
+            if ann::alias::may_concern(node.raw()) {
+                self.require_reserve();
+                if ann::alias::intercept(node.raw()) {
                     return true;
                 }
             }
-            if timescale::statements::may_concern(tag_of(statement)) {
-                reserve::require();
+            if timescale::statements::may_concern(statement.tag()) {
+                self.require_reserve();
                 if timescale::statements::intercept(statement.raw(), &Next(&on_pointer(|plain| self.dispatch(plain)))) {
                     return true;
                 }
             }
             dump::may_concern(node) && {
-                reserve::require();
-                dump::intercept(node, self.text)
+                self.require_reserve();
+                dump::intercept(statement, self.origin())
             }
         }
     }
 
     /// The statement that covers a table's chunks and shards; `None` if it has been executed.
-    fn rewrite(self, statement: Planned) -> Option<Planned> {
-        // SAFETY: each function returns its argument or a well-formed copy, and `intercept` may return null.
-        unsafe {
-            let mut statement = Ref::of(read_whole(statement.raw()));
-            if parts::may_concern(tag_of(statement)) && !self.is_subcommand() {
-                reserve::require();
-                statement = Ref::new(parts::intercept(statement.raw(), self.is_top_level()))?;
-            }
-            if only::may_concern(tag_of(statement)) && !self.is_subcommand() {
-                reserve::require();
-                statement = Ref::of(only::include_shards(statement.raw()));
-            }
-            Some(statement)
+    fn rewrite(self, mut statement: UtilityPlan) -> Option<UtilityPlan> {
+        // COPY TO cannot read a distributed table, so it becomes a COPY of a query.
+        if statement.node().as_copy().is_some() {
+            self.require_reserve();
+            // SAFETY: the statement is a COPY, and the result is null or a well-formed copy of it.
+            statement = unsafe {
+                write::copy::as_query(statement.raw()).as_mut().map_or(statement, |copy| UtilityPlan::new(copy))
+            };
         }
+        if parts::may_concern(statement.tag()) && !self.is_subcommand() {
+            self.require_reserve();
+            statement = parts::intercept(statement, self.is_top_level())?;
+        }
+        if only::may_concern(statement.tag()) && !self.is_subcommand() {
+            self.require_reserve();
+            statement = only::include_shards(statement);
+        }
+        Some(statement)
     }
 
     /// Refuses a statement, or prepares this server for it.
-    fn check(self, statement: Planned) {
-        let (node, tag) = (statement.utilityStmt, tag_of(statement));
-        // SAFETY: the tag proves each cast.
+    fn check(self, statement: UtilityPlan) {
+        let copy = statement.node().as_copy();
+        if needs_preparation(statement.tag()) {
+            self.require_reserve();
+            before_utility(statement);
+        }
+        let Some(copy) = copy else { return };
+        // SAFETY: `copy` is the hook's statement, checked to be a COPY.
         unsafe {
-            if concerns_us(tag) {
-                reserve::require();
-                before_utility(node);
+            if crate::pg::server::restored::has_dump_settings() {
+                self.require_reserve();
+                hypertable::continuous::restore::before_copy(copy.raw());
             }
-            if tag == NodeTag::T_CopyStmt && crate::pg::server::restored::has_dump_settings() {
-                reserve::require();
-                hypertable::continuous::restore::before_copy(node.cast());
-            }
-            if tag == NodeTag::T_CopyStmt {
-                reserve::require();
-                crate::mirror::guard::check_copy(&Ref::of(node.cast()));
-            }
-            if tag == NodeTag::T_CopyStmt && columnar::rewrites::may_concern_copy(node.cast()) {
-                reserve::require();
-                columnar::rewrites::check_copy(node.cast());
+            self.require_reserve();
+            crate::mirror::guard::check_copy(&copy);
+            if columnar::rewrites::may_concern_copy(copy.raw()) {
+                self.require_reserve();
+                columnar::rewrites::check_copy(copy.raw());
             }
         }
     }
 
     /// Returns true if it has executed a statement that takes several transactions.
-    fn execute_concurrently(self, statement: Planned) -> bool {
-        let node = statement.utilityStmt;
-        // SAFETY: the tag proves each cast.
-        unsafe {
-            match tag_of(statement) {
-                NodeTag::T_IndexStmt if (*node.cast::<IndexStmt>()).concurrent => {
-                    reserve::require();
-                    indexes::create(statement.raw(), self.text, self.context)
-                }
-                NodeTag::T_DropStmt if (*node.cast::<DropStmt>()).concurrent => {
-                    reserve::require();
-                    drop_index::concurrently(node.cast(), self.context)
-                }
-
-                _ => false,
-            }
+    fn execute_concurrently(self, statement: UtilityPlan) -> bool {
+        if statement.node().as_create_index().is_some_and(|create| create.concurrent) {
+            self.require_reserve();
+            // SAFETY: the hook's frames keep no relation open.
+            unsafe { indexes::create(statement, self.origin()) }
+        } else if statement.node().as_drop().is_some_and(|drop| drop.concurrent) {
+            self.require_reserve();
+            drop_index::concurrently(statement, self.origin())
+        } else {
+            false
         }
     }
 
     /// Executes a statement here, then on the table's parts and on other nodes.
-    fn execute_everywhere(self, statement: Planned) {
+    fn execute_everywhere(self, statement: UtilityPlan) {
         // Read first, because some statements free their own parse tree.
-        let (node, tag) = (statement.utilityStmt, tag_of(statement));
+        let tag = statement.tag();
         // SAFETY: each `after` gets the result of its `before` for this statement.
         unsafe {
             let (mut pending, mut follow_up, mut may_be_done) = (std::ptr::null_mut(), std::ptr::null_mut(), false);
             if classification::may_concern(tag) {
                 if participant::is_active() || is_here() {
-                    reserve::require();
-                    if !adapt::omit_local(node) {
+                    self.require_reserve();
+                    if !adapt::omit_local(statement) {
                         return;
                     }
-                    may_be_done = repeated::may_be_done(node);
+                    may_be_done = repeated::may_be_done(statement);
                 }
-                pending = statements::before(statement.raw(), self.text, self.context);
+                pending = statements::before(statement, self.origin());
             }
             if parts::may_concern(tag) {
-                reserve::require();
-                follow_up = parts::before(node, self.is_subcommand());
+                self.require_reserve();
+                follow_up = parts::before(statement, self.is_subcommand());
             }
             wrap_if(may_be_done, &|body| repeated::execute(tag, body), &|| self.execute(statement));
             if !follow_up.is_null() {
@@ -264,25 +274,25 @@ impl Call {
     }
 
     /// Executes a statement on this node.
-    fn execute(self, statement: Planned) {
-        let (node, run) = (statement.utilityStmt, || self.run(statement));
+    fn execute(self, statement: UtilityPlan) {
+        let (node, run) = (statement.node(), || self.run(statement));
         // SAFETY: the tag proves each cast, and these statements keep their parse trees.
         unsafe {
-            match tag_of(statement) {
+            match statement.tag() {
                 NodeTag::T_CopyStmt => self.copy(statement),
                 NodeTag::T_ConstraintsSetStmt => {
                     guard::names::translated(run);
                     if !write::is_alone() {
-                        reserve::require();
-                        cluster::connection::constraints::after(node.cast());
+                        self.require_reserve();
+                        cluster::connection::constraints::after(node.raw());
                     }
                 }
                 NodeTag::T_AlterTableStmt => {
                     self.alter_table(statement);
-                    after_alter_table(node.cast());
+                    after_alter_table(statement);
                 }
-                // Only such a one can be concurrent, and an error in it is one of the whole transaction.
-                NodeTag::T_ReindexStmt if self.is_top_level() && !IsTransactionBlock() => {
+                // Only such a REINDEX can be concurrent, and its failure aborts the whole transaction.
+                NodeTag::T_ReindexStmt if self.is_top_level() && !state::is_block() => {
                     columnar::reindex::begin();
                     run();
                     columnar::reindex::end();
@@ -290,34 +300,35 @@ impl Call {
                 NodeTag::T_IndexStmt if self.is_subcommand() => guard::names::translated(run),
                 NodeTag::T_IndexStmt => guard::names::translated(|| self.run_with_any_keys(statement)),
                 NodeTag::T_RefreshMatViewStmt => {
-                    reserve::require();
-                    if !materialized::refresh(statement.raw(), self.text, &Next(&on_pointer(|plain| self.run(plain)))) {
+                    self.require_reserve();
+                    if !materialized::refresh(statement, self.origin(), &Next(&on_pointer(|plain| self.run(plain)))) {
                         self.run_keeping_parts(statement);
                     }
                 }
                 NodeTag::T_TruncateStmt => {
+                    let restarts = node.cast::<pg_sys::TruncateStmt>().is_some_and(|truncate| truncate.restart_seqs);
                     self.run_keeping_parts(statement);
-                    if (*node.cast::<TruncateStmt>()).restart_seqs && !write::is_alone() {
+                    if restarts && !write::is_alone() {
                         parking::after_restart_identity();
                     }
                 }
                 NodeTag::T_AlterSeqStmt if !write::is_alone() => {
-                    self.run_keeping_parts(Ref::of(parking::before_alter(statement.raw())));
-                    parking::after_alter(node.cast());
+                    self.run_keeping_parts(parking::before_alter(statement));
+                    parking::after_alter(statement);
                 }
                 NodeTag::T_CreateTrigStmt => {
                     self.run_keeping_parts(statement);
-                    reserve::require();
-                    crate::partitioning::parts::triggers::after_create(node.cast());
+                    self.require_reserve();
+                    crate::partitioning::parts::triggers::after_create(statement);
                 }
-                NodeTag::T_CreateSchemaStmt | NodeTag::T_CommentStmt if is_restored(node) => {}
+                NodeTag::T_CreateSchemaStmt | NodeTag::T_CommentStmt if self.is_restored(node) => {}
                 NodeTag::T_VacuumStmt => {
                     self.run_keeping_parts(statement);
                     compat::restore_prefetch();
                 }
                 NodeTag::T_CreateSeqStmt if self.is_subcommand() && !write::is_alone() => {
                     self.run_keeping_parts(statement);
-                    alter_table::after_create_sequence(node.cast());
+                    alter_table::after_create_sequence(statement);
                 }
                 _ => self.run_keeping_parts(statement),
             }
@@ -326,8 +337,8 @@ impl Call {
 
     /// # Safety
     /// The statement must be a COPY.
-    unsafe fn copy(self, statement: Planned) {
-        let node = statement.utilityStmt.cast();
+    unsafe fn copy(self, statement: UtilityPlan) {
+        let node = statement.node().raw();
         // SAFETY: the node is a COPY, and the other arguments are the hook's.
         unsafe {
             if self.is_top_level()
@@ -337,13 +348,13 @@ impl Call {
             }
             guard::names::translated(|| {
                 if let Ok(rows) =
-                    u64::try_from(copy_parquet(Statement::new(node, self.text, self.environment), &statement))
+                    u64::try_from(copy_parquet(Statement::new(node, self.text, self.environment), &statement.planned()))
                 {
                     return report_copied(self.completion, rows);
                 }
                 // A confined operation loads plain tables, and parallel workers would not be confined.
-                if owner_code::is_confined() || !copies(node, self.text, self.environment, self.completion) {
-                    if !copies_with_sequences(Statement::new(node, self.text, self.environment), self.completion) {
+                if owner_code::is_confined() || !execute_copy(node, self.text, self.environment, self.completion) {
+                    if !copy_with_sequences(Statement::new(node, self.text, self.environment), self.completion) {
                         self.run(statement);
                     }
                     if !write_buffer::is_empty() {
@@ -354,95 +365,55 @@ impl Call {
         }
     }
 
-    /// # Safety
-    /// The statement must be an ALTER TABLE.
-    unsafe fn alter_table(self, statement: Planned) {
+    fn alter_table(self, statement: UtilityPlan) {
         if self.is_subcommand() {
             return self.run_keeping_parts(statement);
         }
-        let with_any_keys = on_pointer(|statement| self.run_with_any_keys(statement));
-        // SAFETY: both functions get an ALTER TABLE with its text, and pass on that or a copy.
-        unsafe {
-            let alter = |statement| {
-                if !alter_table::execute(statement, self.text, &Next(&with_any_keys)) {
-                    with_any_keys(statement);
-                }
-            };
-            guard::names::translated(|| {
-                if !parts::alter_table(statement.raw(), self.text, &Next(&alter)) {
-                    alter(statement.raw());
-                }
-            });
-        }
+        let with_any_keys = |statement| self.run_with_any_keys(statement);
+        let alter = |statement| {
+            if !alter_table::execute(statement, self.origin(), &Next(&on_pointer(with_any_keys))) {
+                with_any_keys(statement);
+            }
+        };
+        let with_parts = || {
+            if !parts::alter_table(statement, self.origin(), &Next(&on_pointer(alter))) {
+                alter(statement);
+            }
+        };
+        // SAFETY: neither the closures nor the hook's frames own anything.
+        unsafe { guard::names::translated(with_parts) }
     }
 
-    fn run_with_any_keys(self, statement: Planned) {
-        // SAFETY: the function checks the statement's tag itself.
-        if !unsafe { single_shard::execute_with_any_keys(statement.raw(), &Next(&on_pointer(|plain| self.run(plain)))) }
-        {
+    /// Whether a restore's CREATE SCHEMA or COMMENT has nothing to do.
+    fn is_restored(self, statement: NodeRef) -> bool {
+        self.require_reserve();
+        // SAFETY: the statement comes from a handle, and the name is a static C string.
+        unsafe { crate::pg::server::restored::is_done(statement.raw(), workers::EXTENSION.as_ptr()) }
+    }
+
+    fn run_with_any_keys(self, statement: UtilityPlan) {
+        if !single_shard::execute_with_any_keys(statement, &Next(&on_pointer(|plain| self.run(plain)))) {
             self.run(statement);
         }
     }
 
-    fn run_keeping_parts(self, statement: Planned) {
-        let node = statement.utilityStmt;
-        // SAFETY: `around` gets a statement that `may_separate` has accepted.
-        unsafe { wrap_if(parts::may_separate(node), &|body| parts::around(node, body), &|| self.run(statement)) }
+    fn run_keeping_parts(self, statement: UtilityPlan) {
+        let node = statement.node();
+        wrap_if(parts::may_separate(node), &|body| parts::around(node, body), &|| self.run(statement))
     }
 
-    fn run(self, statement: Planned) {
-        let tag = tag_of(statement);
+    fn run(self, statement: UtilityPlan) {
+        let tag = statement.tag();
         wrap_if(owner_code::is_confined(), &|body| owner_code::utility_statement(tag, body), &|| {
             self.pass_on(statement)
         });
     }
 
-    fn pass_on(self, statement: Planned) {
+    fn pass_on(self, statement: UtilityPlan) {
         let Self { text, read_only, context, params, environment, destination, completion } = self;
         let next = PREVIOUS.get().and_then(|p| p.process_utility).unwrap_or(unguarded::standard_ProcessUtility);
-        // SAFETY: the arguments are the hook's own.
+        // SAFETY: the statement is the hook's or a copy, and the other arguments belong to the call that is still running.
         unsafe { next(statement.raw(), text, read_only, context, params, environment, destination, completion) }
-    }
-}
-
-/// # Safety
-/// `statement` must be the utility hook's.
-unsafe fn before_transaction_statement(statement: *mut TransactionStmt) {
-    use TransactionStmtKind::{TRANS_STMT_COMMIT_PREPARED, TRANS_STMT_PREPARE, TRANS_STMT_ROLLBACK_PREPARED};
-    // SAFETY: `before_prepare` gets only its three kinds, and the utility hook's frames own nothing.
-    unsafe {
-        if matches!((*statement).kind, TRANS_STMT_PREPARE | TRANS_STMT_COMMIT_PREPARED | TRANS_STMT_ROLLBACK_PREPARED) {
-            reserve::require();
-            cluster::transaction::before_prepare(statement);
-        }
-    }
-}
-
-/// Whether there is nothing to do for a statement that makes a schema or a comment.
-///
-/// # Safety
-/// `statement` must be valid.
-unsafe fn is_restored(statement: *mut Node) -> bool {
-    // SAFETY: the statement is the utility hook's, whose frame owns nothing.
-    unsafe {
-        reserve::require();
-        crate::pg::server::restored::is_done(statement, workers::EXTENSION.as_ptr())
-    }
-}
-
-/// A statement that writes a distributed table out as one that selects from it, for COPY does not know such tables; others as they are.
-///
-/// # Safety
-/// `statement` must be valid.
-unsafe fn read_whole(statement: *mut PlannedStmt) -> *mut PlannedStmt {
-    // SAFETY: the statement is the utility hook's, whose frame owns nothing.
-    unsafe {
-        if (*(*statement).utilityStmt).type_ != NodeTag::T_CopyStmt {
-            return statement;
-        }
-        reserve::require();
-        let changed = write::copy::as_query(statement);
-        if changed.is_null() { statement } else { changed }
     }
 }
 
@@ -451,8 +422,8 @@ unsafe fn read_whole(statement: *mut PlannedStmt) -> *mut PlannedStmt {
 ///
 /// # Safety
 /// The arguments must be those of the hook, the statement a COPY.
-unsafe fn copies(
-    statement: *mut CopyStmt,
+unsafe fn execute_copy(
+    statement: *mut pg_sys::CopyStmt,
     text: *const std::ffi::c_char,
     environment: *mut QueryEnvironment,
     completion: *mut QueryCompletion,
@@ -470,12 +441,12 @@ unsafe fn copies(
                 return true;
             }
         }
-        let alone = PREVIOUS.get().is_some_and(|previous| previous.process_utility.is_none());
+        let is_only_hook = PREVIOUS.get().is_some_and(|previous| previous.process_utility.is_none());
         let is_audited = PREVIOUS.get().is_some_and(|previous| previous.checks_permissions);
-        if !alone && is_audited || !statement.fills_table() {
+        if !is_only_hook && is_audited || !statement.fills_table() {
             return false;
         }
-        let rows = copy_from(statement, alone);
+        let rows = copy_from(statement, is_only_hook);
         let Ok(rows) = u64::try_from(rows) else { return false };
         report_copied(completion, rows);
         true
@@ -486,7 +457,7 @@ unsafe fn copies(
 ///
 /// # Safety
 /// `completion` must be the hook's.
-unsafe fn copies_with_sequences(statement: Statement, completion: *mut QueryCompletion) -> bool {
+unsafe fn copy_with_sequences(statement: Statement, completion: *mut QueryCompletion) -> bool {
     // An auditing library must see the statement.
     let is_audited = PREVIOUS.get().is_some_and(|it| it.process_utility.is_some() && it.checks_permissions);
     if write::is_alone() || owner_code::is_confined() || is_audited {
@@ -535,9 +506,9 @@ extern "C-unwind" fn copy_parquet(statement: Statement, planned: &PlannedStmt) -
     })
 }
 
-/// The number of rows, or -1 if the table is this node's alone.
+/// The number of rows, or -1 if the table is local.
 #[pg_guard]
-unsafe extern "C-unwind" fn copy_to_nodes(statement: Statement) -> i64 {
+extern "C-unwind" fn copy_to_nodes(statement: Statement) -> i64 {
     error_fields::keep(|| {
         write::copy::fill(&statement, hypertable::copy::router)
             .or_raise()
@@ -545,9 +516,9 @@ unsafe extern "C-unwind" fn copy_to_nodes(statement: Statement) -> i64 {
     })
 }
 
-/// The number of rows, or -1 if the statement is left to PostgreSQL. What its input functions and constraints report keeps all fields.
+/// The number of rows, or -1 if the statement is left to PostgreSQL. Errors keep all their fields.
 #[pg_guard]
-unsafe extern "C-unwind" fn copy_from(statement: Statement, may_use_workers: bool) -> i64 {
+extern "C-unwind" fn copy_from(statement: Statement, may_use_workers: bool) -> i64 {
     error_fields::keep(|| {
         let rows = hypertable::copy::execute(&statement).or_else(|| {
             (may_use_workers && columnar::copy::is_wanted()).then(|| columnar::copy::execute(&statement)).flatten()
@@ -557,39 +528,28 @@ unsafe extern "C-unwind" fn copy_from(statement: Statement, may_use_workers: boo
 }
 
 /// True for the kinds of statement that [`before_utility`] does something about.
-fn concerns_us(tag: NodeTag) -> bool {
+fn needs_preparation(tag: NodeTag) -> bool {
     use NodeTag::*;
     matches!(tag, T_SecLabelStmt | T_VacuumStmt | T_DiscardStmt) || workers::may_need_database_alone(tag)
 }
 
-/// # Safety
-/// `node` must be a valid utility statement.
 #[pg_guard]
-unsafe extern "C-unwind" fn before_utility(node: *mut Node) {
-    // SAFETY: each cast follows the node's tag.
+extern "C-unwind" fn before_utility(statement: UtilityPlan) {
+    // SAFETY: each function gets the hook's statement, checked to be of its kind. `execute` restores prefetching after VACUUM.
     unsafe {
-        match (*node).type_ {
-            NodeTag::T_SecLabelStmt => label::before_statement(node.cast()),
-
-            NodeTag::T_VacuumStmt => compat::stop_prefetch(),
-            NodeTag::T_DiscardStmt => cluster::connection::discard(node.cast()),
-            _ => workers::hold_for_statement(node),
+        match statement.node().utility() {
+            Utility::SecurityLabel(statement) => label::before_statement(statement),
+            Utility::Vacuum(_) => compat::stop_prefetch(),
+            Utility::Discard(discard) => cluster::connection::discard(discard.raw()),
+            _ => workers::hold_for_statement(statement.node().raw()),
         }
     }
 }
 
-/// # Safety
-/// `statement` must be an ALTER TABLE statement that has been executed.
 #[pg_guard]
-unsafe extern "C-unwind" fn after_alter_table(statement: *mut AlterTableStmt) {
+extern "C-unwind" fn after_alter_table(statement: UtilityPlan) {
+    let Some(alter) = statement.node().as_alter_table() else { return };
+    partitions::after_alter_table(alter);
     // SAFETY: ALTER TABLE keeps its parse tree after execution.
-    unsafe {
-        partitions::after_alter_table(&*statement);
-        columnar::statements::after_alter_table(statement);
-    }
-}
-
-fn private_copy(statement: Planned) -> Planned {
-    // SAFETY: copies a valid tree. The call is unguarded, like the hook's frames.
-    unsafe { Ref::of(unguarded::copyObjectImpl(statement.raw().cast()).cast()) }
+    unsafe { columnar::statements::after_alter_table(alter.raw()) }
 }

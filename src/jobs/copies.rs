@@ -1,6 +1,6 @@
 //! The policy of a distributed hypertable has a job on every node. These copies change together.
 
-use super::as_keeper;
+use super::as_catalog_owner;
 use crate::cluster::definition::Distribution;
 use crate::cluster::tables::{self, others};
 use crate::cluster::{hosted, map, settings};
@@ -41,7 +41,8 @@ impl Copies {
                 if found.is_empty() { Ok((None, None, None)) } else { found.first().get_three() }
             })
         };
-        let (table, procedure, is_default) = done(matches!(map::current(), Ok(Some(_))).then(|| as_keeper(read))?);
+        let (table, procedure, is_default) =
+            done(matches!(map::current(), Ok(Some(_))).then(|| as_catalog_owner(read))?);
         let table = table.filter(|table| Distribution::of(*table).is_some())?;
         Some(Self { table, procedure: procedure?, is_default: is_default? })
     }
@@ -62,7 +63,7 @@ impl Copies {
 
     /// `arguments` are those of `alter_job`, which this node has already applied.
     pub fn alter(&self, arguments: &[DatumWithOid]) {
-        let texts = as_keeper(|| server::with_portable_text(|| select::one(ARGUMENTS, arguments)));
+        let texts = as_catalog_owner(|| server::with_portable_text(|| select::one(ARGUMENTS, arguments)));
         let call = "format('SELECT orochi.alter_job(%s, %L, %L, %L, %L, %L, %L, %L, %L, %L)', job_id,
             $3::text, $4::text, $5::text, $6::text, $7::text, $8::text, $9::text, $10::text, $11::text)";
         self.run(call, done(texts).unwrap_or_default());
@@ -81,7 +82,7 @@ pub fn share_id(job: i32) {
     let Some(Copies { table, procedure, .. }) = hosted::cluster().and_then(|_| Copies::find(job)) else { return };
     let statement = "UPDATE orochi_internal.job j SET job_id = $3 WHERE hypertable = to_regclass($1) AND proc = $2
         AND NOT EXISTS (SELECT FROM orochi_internal.job WHERE job_id = $3) AND NOT EXISTS (SELECT FROM orochi_internal.job_run WHERE job_id = j.job_id)";
-    as_keeper(|| others::ask(table, statement, &[Some(procedure), Some(job.to_string())]));
+    as_catalog_owner(|| others::ask(table, statement, &[Some(procedure), Some(job.to_string())]));
 }
 
 /// Distributing a hypertable copies its policies, and those of its continuous aggregates.
@@ -91,7 +92,7 @@ pub fn around_conversion(kind: Conversion, table: Oid, convert: &mut dyn FnMut()
     }
     let query = "SELECT array_agg(job_id) FROM orochi_internal.job
         WHERE hypertable IS NOT NULL AND NOT EXISTS (SELECT FROM pg_seclabel WHERE objoid = hypertable AND provider = 'orochi_cluster')";
-    let local_policies = done(as_keeper(|| select::one::<Vec<i32>>(query, &[])));
+    let local_policies = done(as_catalog_owner(|| select::one::<Vec<i32>>(query, &[])));
     convert();
     local_policies.into_iter().flatten().for_each(share_id);
     // The copies of a table that has become local would clash with new ones.
@@ -99,7 +100,7 @@ pub fn around_conversion(kind: Conversion, table: Oid, convert: &mut dyn FnMut()
         && Distribution::of(table).is_none()
         && let Some(nodes) = tables::AllNodes::connect().or_raise()
     {
-        as_keeper(|| nodes.run(super::dump::DELETE_ORPHANS, "pg_catalog, pg_temp")).or_raise();
+        as_catalog_owner(|| nodes.run(super::dump::DELETE_ORPHANS, "pg_catalog, pg_temp")).or_raise();
     }
 }
 

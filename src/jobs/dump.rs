@@ -3,7 +3,7 @@
 
 use super::remote::JOBS;
 use super::sql::check;
-use super::{as_keeper, copies};
+use super::{as_catalog_owner, copies};
 use crate::cluster::connection::node_query;
 use crate::cluster::hosted::{self, rows};
 use crate::pg::error::{OrRaise, done};
@@ -21,7 +21,7 @@ const COPY_POLICY: &str = "SELECT orochi_internal.run_on_others(orochi_internal.
 /// The policies of dropped tables would keep their IDs until the scheduler's next round.
 pub(super) const DELETE_ORPHANS: &str = "DELETE FROM orochi_internal.job WHERE hypertable IS NOT NULL AND NOT EXISTS (SELECT FROM pg_class WHERE oid = hypertable)";
 
-/// The jobs of whom the current user has the rights, as JSON.
+/// The jobs of roles whose privileges the current user has, as JSON.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.jobs_to_dump() RETURNS SETOF text
     LANGUAGE c STABLE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
@@ -29,7 +29,7 @@ CREATE FUNCTION orochi_internal.jobs_to_dump() RETURNS SETOF text
 fn jobs_to_dump() -> SetOfIterator<'static, String> {
     let reader = server::current_user();
     let query = "SELECT orochi_internal.jobs_of($1)";
-    let jobs = as_keeper(|| {
+    let jobs = as_catalog_owner(|| {
         Spi::connect(|client| {
             let found = client.select(query, None, &[reader.into()])?;
             found.filter_map(|row| row.get::<String>(1).transpose()).collect::<Result<Vec<_>, spi::Error>>()
@@ -52,12 +52,13 @@ fn jobs_to_dump() -> SetOfIterator<'static, String> {
 }
 
 fn id_of(dumped: &str) -> i64 {
-    done(as_keeper(|| select::one("SELECT ($1::jsonb ->> 'job_id')::bigint", &[dumped.into()]))).unwrap_or_default()
+    done(as_catalog_owner(|| select::one("SELECT ($1::jsonb ->> 'job_id')::bigint", &[dumped.into()])))
+        .unwrap_or_default()
 }
 
 fn with_id(dumped: &str, id: i64) -> String {
     let query = "SELECT ($1::jsonb || jsonb_build_object('job_id', $2))::text";
-    done(as_keeper(|| select::one(query, &[dumped.into(), id.into()]))).unwrap_or_default()
+    done(as_catalog_owner(|| select::one(query, &[dumped.into(), id.into()]))).unwrap_or_default()
 }
 
 /// Gives a job a new ID if any node uses its own. A job that has already been restored is an error.
@@ -66,14 +67,17 @@ fn renumbered(dumped: &str) -> Option<String> {
     let hosts = JOBS.hosts(id).found;
     let query = "SELECT '' FROM orochi_internal.job WHERE job_id = $1::bigint AND hypertable IS NULL AND proc = $2::jsonb ->> 'proc'";
     for host in &hosts {
-        if !as_keeper(|| node_query::run(&map, host.node, query, &[&id.to_string(), dumped])).or_raise().is_empty() {
+        if !as_catalog_owner(|| node_query::run(&map, host.node, query, &[&id.to_string(), dumped]))
+            .or_raise()
+            .is_empty()
+        {
             JOBS.duplicate(id, host.node).raise();
         }
     }
     (!hosts.is_empty()).then(|| with_id(dumped, JOBS.allocate()))
 }
 
-/// Makes a job of what [`jobs_to_dump`] has returned.
+/// Restores a job from the output of [`jobs_to_dump`].
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.restore_job(dumped text) RETURNS void
     LANGUAGE c STRICT AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
@@ -81,12 +85,12 @@ CREATE FUNCTION orochi_internal.restore_job(dumped text) RETURNS void
 fn restore_job(dumped: &str) {
     server::forbid_if_read_only(c"orochi_internal.restore_job()");
     let reader = server::current_user();
-    done(as_keeper(|| Spi::run(DELETE_ORPHANS)));
+    done(as_catalog_owner(|| Spi::run(DELETE_ORPHANS)));
     let renumbered = renumbered(dumped);
     let dumped = renumbered.as_deref().unwrap_or(dumped);
     let statement = "SELECT orochi_internal.restore_job_for($1::jsonb, $2)";
-    let restored = as_keeper(|| Spi::get_one_with_args::<i32>(statement, &[dumped.into(), reader.into()]));
-    // A policy whose hypertable is not there is left out.
+    let restored = as_catalog_owner(|| Spi::get_one_with_args::<i32>(statement, &[dumped.into(), reader.into()]));
+    // A policy whose hypertable is missing is skipped.
     if let Some(job) = done(restored) {
         check(job);
         hold_back(job, dumped);
@@ -102,7 +106,7 @@ fn restore_job(dumped: &str) {
 /// `add_node` marks the policies that it copies as `live`.
 fn hold_back(job: i32, dumped: &str) {
     let query = "SELECT (SELECT owner::oid FROM orochi.jobs WHERE job_id = $1 AND NOT $2::jsonb ? 'live')";
-    if let Some(owner) = done(as_keeper(|| Spi::get_one_with_args(query, &[job.into(), dumped.into()]))) {
+    if let Some(owner) = done(as_catalog_owner(|| Spi::get_one_with_args(query, &[job.into(), dumped.into()]))) {
         server::restored::hold_back_jobs(owner);
     }
 }

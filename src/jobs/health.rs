@@ -1,8 +1,8 @@
 //! What jobs have to report to `orochi.health()`.
 
 use crate::monitor::health::{HealthRow, Status, query, report};
-use crate::pg::catalog::Function;
-use crate::pg::{OidExt, pg_sys};
+use crate::pg::OidExt;
+use crate::pg::catalog::{BuiltinType, Function};
 
 /// `orochi.job_runs` shows the message only to the job's owner.
 const FAILED: &str = "SELECT format('job %s (%s)', job_id, proc),
@@ -25,7 +25,7 @@ const HELD_BACK: &str = "SELECT format('job %s (%s)', job_id, proc), format('The
         'If the restore has finished, close its session.'
     FROM orochi.jobs, orochi_internal.restoring_session(owner) pid WHERE next_start < now() AND pid IS NOT NULL ORDER BY job_id";
 
-/// Chunks on the heap that a compression policy should have come to twice.
+/// Heap chunks that two runs of a compression policy should have compressed.
 const OVERDUE: &str = "WITH policy AS MATERIALIZED (
         SELECT to_regclass(config ->> 'hypertable') AS hypertable, (config ->> 'compress_after')::interval + 2 * schedule_interval AS age FROM orochi.jobs
         WHERE proc = 'orochi.policy_compression' AND jsonb_typeof(config -> 'compress_after') = 'string')
@@ -38,8 +38,8 @@ const OVERDUE: &str = "WITH policy AS MATERIALIZED (
 pub fn check(rows: &mut Vec<HealthRow>) {
     rows.extend(report("job", Status::Warn, FAILED));
     // The function is missing before ALTER EXTENSION UPDATE.
-    if Function::find(c"orochi_internal", c"restoring_session", &[pg_sys::OIDOID]).is_valid() {
-        rows.extend(super::as_keeper(|| report("job", Status::Warn, HELD_BACK)));
+    if Function::find(c"orochi_internal", c"restoring_session", &[BuiltinType::Oid.oid()]).is_valid() {
+        rows.extend(super::as_catalog_owner(|| report("job", Status::Warn, HELD_BACK)));
     }
     for (is_gone, job) in query::<bool>(WITHOUT_OWNER) {
         let (detail, hint) = match is_gone {

@@ -7,14 +7,14 @@ use crate::pg::types::regclass::RegClass;
 use crate::pg::{LockMode, OpenRel, server};
 use pgrx::prelude::*;
 
-/// The call of the function, by the name that it has in the catalog: the label in which its owner names it may have any text.
+/// Builds the call from the name in the catalog, because the owner can put any text into the label.
 const CALL: &str = "SELECT format('SELECT %I.%I()::pg_catalog.int8', n.nspname, p.proname)
     FROM orochi.hypertables h JOIN pg_catalog.pg_proc p ON p.oid = to_regprocedure(h.integer_now_func || '()')::oid
     JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace
     WHERE h.hypertable = $1 AND p.provolatile <> 'v' AND p.prorettype = ANY ('{smallint, integer, bigint}'::regtype[])
     UNION ALL SELECT NULL LIMIT 1";
 
-/// Calls the function with the rights of the hypertable's owner, which the current user must have.
+/// Calls the function as the hypertable's owner, whose privileges the current user must have.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.integer_now(hypertable regclass) RETURNS bigint
     LANGUAGE c STABLE STRICT AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';

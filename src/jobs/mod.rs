@@ -25,9 +25,10 @@ mod transfer;
 
 use crate::cluster::hosted;
 use crate::partitioning::parts::{self, Attachment};
-use crate::pg::{pg_sys, server};
+use crate::pg::catalog::roles;
+use crate::pg::server;
 
-/// Registers the scheduler, and what health() says of jobs. Once, in `_PG_init`.
+/// Registers the scheduler and the health checks for jobs. Once, in `_PG_init`.
 pub fn init() {
     scheduler::register();
     parts::register(Attachment {
@@ -40,7 +41,7 @@ pub fn init() {
     crate::monitor::health::register(|rows| hosted::locally(|| health::check(rows)));
 }
 
-/// Runs `body` with the rights to read and write the tables of jobs. Views show only this node's.
-fn as_keeper<R>(body: impl FnOnce() -> R) -> R {
-    server::as_user(pg_sys::Oid::from(pg_sys::BOOTSTRAP_SUPERUSERID), || hosted::locally(body))
+/// Runs `body` with privileges on the job tables. Views show only this node's jobs.
+fn as_catalog_owner<R>(body: impl FnOnce() -> R) -> R {
+    server::as_user(roles::BOOTSTRAP_SUPERUSER, || hosted::locally(body))
 }

@@ -3,7 +3,7 @@
 use pgrx::prelude::*;
 use std::time::Duration;
 
-/// Seconds until the first job is due. While one runs somebody has to see whether its process still lives, and how long it takes.
+/// Seconds until the first job is due. A running job is polled for its process and its runtime.
 const NEXT: &str = "SELECT GREATEST(LEAST(
     (SELECT EXTRACT(epoch FROM min(next_start) - clock_timestamp()) FROM orochi_internal.job WHERE scheduled),
     (SELECT 10 FROM orochi_internal.job_run WHERE status IN ('starting', 'running') LIMIT 1)), 0)::float8";

@@ -1,18 +1,18 @@
 //! The job worker: connects as the job's owner, runs the job and records the result.
 
-use super::{as_keeper, copies, remote};
+use super::{as_catalog_owner, copies, remote};
 use crate::cluster::removal;
 use crate::pg::error::OrRaise;
 use crate::pg::executor::select;
-use crate::pg::pg_sys;
+use crate::pg::pg_sys::{Datum, Oid};
 use crate::pg::server::{self, top_level, worker};
 use crate::workers::JOB_KIND;
 use pgrx::bgworkers::BackgroundWorker;
 use pgrx::prelude::*;
 use std::ffi::CString;
 
-/// Starts the process of a run in this database, which connects as the owner, or as a superuser if that is 0. False if `max_worker_processes` leaves no room.
-pub fn start(run: i64, owner: pg_sys::Oid) -> bool {
+/// Starts the worker for a run, which connects as the owner, or as a superuser if that is 0. False if `max_worker_processes` is exhausted.
+pub fn start(run: i64, owner: Oid) -> bool {
     let database = u64::from(server::database::current().to_u32());
     let argument = database << 32 | u64::from(owner.to_u32());
     let spec = worker::WorkerSpec { kind: JOB_KIND, function: "orochi_job_main", argument };
@@ -23,14 +23,14 @@ pub fn start(run: i64, owner: pg_sys::Oid) -> bool {
 // SAFETY: the name is unique to this library.
 #[pg_guard]
 #[unsafe(no_mangle)]
-pub extern "C-unwind" fn orochi_job_main(argument: pg_sys::Datum) {
+pub extern "C-unwind" fn orochi_job_main(argument: Datum) {
     let packed = argument.value() as u64;
-    let (database, owner) = (pg_sys::Oid::from((packed >> 32) as u32), pg_sys::Oid::from(packed as u32));
+    let (database, owner) = (Oid::from((packed >> 32) as u32), Oid::from(packed as u32));
     let Ok(run) = BackgroundWorker::get_extra().parse::<i64>() else { return };
     worker::begin_as(database, owner);
-    let statement = worker::attempt(|| server::transaction(|| as_keeper(|| begin_run(run))));
+    let statement = worker::attempt(|| server::transaction(|| as_catalog_owner(|| begin_run(run))));
     let outcome = statement.and_then(|statement| {
-        // Somebody has removed the job meanwhile.
+        // The job was deleted concurrently.
         let Ok(Some(statement)) = statement.map(|found| found.and_then(|text| CString::new(text).ok())) else {
             return Ok(());
         };
@@ -50,7 +50,7 @@ pub extern "C-unwind" fn orochi_job_main(argument: pg_sys::Datum) {
     });
     let failure = failure.as_ref().map(|(sqlstate, message, detail)| (sqlstate.as_str(), *message, *detail));
     // If this fails, too, the scheduler finds a run without a process.
-    let _ = worker::attempt(|| server::transaction(|| as_keeper(|| end_run(run, failure))));
+    let _ = worker::attempt(|| server::transaction(|| as_catalog_owner(|| end_run(run, failure))));
 }
 
 fn begin_run(run: i64) -> Result<Option<String>, spi::Error> {
@@ -67,7 +67,7 @@ fn begin_run(run: i64) -> Result<Option<String>, spi::Error> {
     Spi::get_one_with_args("SELECT orochi_internal.begin_run($1)", &[run.into()])
 }
 
-/// Notes that a run has ended: with SQLSTATE, message and detail of its error, if it had one.
+/// Records the end of a run, with the SQLSTATE, message and detail of any error.
 pub fn end_run(run: i64, failure: Option<(&str, &str, Option<&str>)>) -> Result<(), spi::Error> {
     let (sqlstate, message) = (failure.map(|failure| failure.0), failure.map(|failure| failure.1));
     let detail = failure.and_then(|failure| failure.2);

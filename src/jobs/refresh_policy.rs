@@ -3,7 +3,7 @@
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
 use crate::pg::fmgr::frame::Frame;
-use crate::pg::{pg_sys, server};
+use crate::pg::server;
 use pgrx::datum::DatumWithOid;
 use pgrx::prelude::*;
 
@@ -15,10 +15,8 @@ const ADD: &str = "SELECT orochi_internal.add_refresh_policy($1,
         || jsonb_strip_nulls(jsonb_build_object('buckets_per_batch', $9, 'max_batches_per_execution', $10, 'refresh_newest_first', $11)), $4, $5, $6, $7)";
 
 #[pg_extern(sql = false)]
-fn add_continuous_aggregate_policy(info: pg_sys::FunctionCallInfo) -> Option<i32> {
+fn add_continuous_aggregate_policy(call: Frame) -> Option<i32> {
     server::forbid_if_read_only(c"orochi.add_continuous_aggregate_policy()");
-    // SAFETY: the frame of this call.
-    let call = unsafe { Frame::new(info) };
     if !call.flag(INCLUDE_TIERED_DATA, true) {
         let what = "a continuous aggregate cannot exclude tiered data".into();
         OrochiError::Unsupported {

@@ -1,6 +1,6 @@
 //! The jobs of other nodes.
 
-use super::as_keeper;
+use super::as_catalog_owner;
 use crate::cluster::hosted::directory::Directory;
 use crate::cluster::hosted::rows;
 use crate::cluster::map::NodeId;
@@ -39,13 +39,14 @@ pub fn locate(job: i32) -> Location {
     }
     let Some(host) = JOBS.remote_host(job.into()) else { return Location::Here(job) };
     let query = "SELECT job_id FROM orochi_internal.job WHERE proc || ' ' || hypertable::text = $1";
-    done(as_keeper(|| select::one(query, &[host.copy_of.into()]))).map_or(Location::Remote(host.node), Location::Here)
+    done(as_catalog_owner(|| select::one(query, &[host.copy_of.into()])))
+        .map_or(Location::Remote(host.node), Location::Here)
 }
 
 /// The owner and the statement of another node's job, which the current user wants to run.
 pub fn statement(node: NodeId, job: i32) -> (Oid, String) {
     let query = "SELECT unnest(ARRAY[pg_get_userbyid(owner)::text, orochi_internal.job_statement(j)]) FROM orochi_internal.job j WHERE job_id = $1 AND hypertable IS NULL";
-    let found = as_keeper(|| Vec::from_iter(rows::read(node, query, &[&job.to_string()]).or_raise()));
+    let found = as_catalog_owner(|| Vec::from_iter(rows::read(node, query, &[&job.to_string()]).or_raise()));
     let Ok([owner, statement]) = <[_; 2]>::try_from(found) else {
         OrochiError::Unsupported {
             what: format!("cannot run job {job} here, because it is a policy that only node {node} has"),
@@ -68,7 +69,7 @@ CREATE FUNCTION orochi_internal.remote_job_rows(view_name text) RETURNS SETOF js
 fn remote_job_rows(view_name: &str) -> SetOfIterator<'static, String> {
     match view_name {
         "jobs" => SetOfIterator::new(rows::of_view("jobs", |node| {
-            let ids: String = as_keeper(|| rows::read(node, UNSHARED, &[]).map(Iterator::collect))?;
+            let ids: String = as_catalog_owner(|| rows::read(node, UNSHARED, &[]).map(Iterator::collect))?;
             let query = "SELECT to_json(j) FROM (SELECT *, pg_get_userbyid(owner) AS owner_name FROM orochi.jobs WHERE job_id = ANY ($1)) j";
             rows::read(node, query, &[&ids])
         })),

@@ -1,23 +1,27 @@
 //! Updates references to job procedures and `integer_now` functions when a function or its schema is renamed. They are
 //! stored by name so that they survive pg_dump.
 
-use super::as_keeper;
+use super::as_catalog_owner;
 use crate::partitioning::parts::{FollowUp, Stage};
 use crate::pg::catalog::label;
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
 use crate::pg::node::NodeRef;
-use crate::pg::pg_sys::{self, ObjectType, Oid};
+use crate::pg::node::parse_tree::Utility;
+use crate::pg::pg_sys::{ObjectType, Oid};
 use crate::pg::server::database;
-use crate::pg::{LockMode, OpenRel};
+use crate::pg::{LockMode, OpenRel, server};
 use crate::workers;
 use pgrx::prelude::*;
 
 pub fn follow(statement: NodeRef, work: &mut FollowUp) {
     use ObjectType::*;
-    let renamed = statement.cast::<pg_sys::RenameStmt>().map(|rename| rename.renameType);
-    let kind = renamed.or(statement.cast::<pg_sys::AlterObjectSchemaStmt>().map(|alter| alter.objectType));
-    if matches!(kind, Some(OBJECT_FUNCTION | OBJECT_PROCEDURE | OBJECT_ROUTINE | OBJECT_SCHEMA | OBJECT_EXTENSION)) {
+    let kind = match statement.utility() {
+        Utility::Rename(rename) => rename.renameType,
+        Utility::AlterObjectSchema(alter) => alter.objectType,
+        _ => return,
+    };
+    if matches!(kind, OBJECT_FUNCTION | OBJECT_PROCEDURE | OBJECT_ROUTINE | OBJECT_SCHEMA | OBJECT_EXTENSION) {
         let named = named_functions();
         work.after(Stage::ThisNode, move || update_names(&named));
     }
@@ -25,17 +29,15 @@ pub fn follow(statement: NodeRef, work: &mut FollowUp) {
 
 /// The functions that are referenced, each with its stored name.
 fn named_functions() -> Vec<(Oid, String)> {
-    // SAFETY: a variable of this process.
-    let is_made = unsafe { pg_sys::creating_extension };
-    // An extension that is being made, which may be this one, has functions that nobody can have named yet.
-    if is_made || !database::has_extension(workers::EXTENSION) {
+    // Nothing can reference the functions of an extension that is being created, which may be Orochi itself.
+    if server::in_extension_script() || !database::has_extension(workers::EXTENSION) {
         return Vec::new();
     }
     let query = "SELECT DISTINCT p.oid, k.name FROM (
             SELECT substring(label FROM 'integer_now_func=([^,]*)'), '' FROM pg_seclabel WHERE provider = 'orochi_hypertable' AND label LIKE '%integer_now_func=%'
             UNION ALL SELECT proc, '23 3802' FROM orochi_internal.job WHERE proc NOT LIKE 'orochi.%') k (name, arguments)
         JOIN pg_proc p ON p.proargtypes::text = k.arguments JOIN pg_namespace n ON n.oid = p.pronamespace WHERE k.name = format('%I.%I', n.nspname, p.proname)";
-    let named: Result<Vec<_>, spi::Error> = as_keeper(|| {
+    let named: Result<Vec<_>, spi::Error> = as_catalog_owner(|| {
         Spi::connect(|client| {
             let found = client.select(query, None, &[])?;
             found.map(|row| Ok((row.get(1)?.unwrap_or_default(), row.get(2)?.unwrap_or_default()))).collect()
@@ -46,7 +48,7 @@ fn named_functions() -> Vec<(Oid, String)> {
 
 fn update_names(named: &[(Oid, String)]) {
     let query = "SELECT format('%I.%I', n.nspname, p.proname) FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace WHERE p.oid = $1";
-    as_keeper(|| {
+    as_catalog_owner(|| {
         for (function, old) in named {
             match done(Spi::get_one_with_args::<String>(query, &[(*function).into()])) {
                 Some(new) if new != *old => rename(old, &new),

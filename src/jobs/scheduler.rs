@@ -1,15 +1,16 @@
 //! Finds the jobs that are due, and starts their processes.
 
 use super::process;
-use crate::pg::{pg_sys, server};
+use crate::pg::pg_sys::Oid;
+use crate::pg::server;
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
 use pgrx::prelude::*;
 use std::cell::Cell;
 use std::time::Duration;
 
-/// How often the maintenance worker looks.
+/// The polling interval of the maintenance worker.
 const PERIOD: Duration = Duration::from_secs(1);
-/// A look takes milliseconds, but may wait for who changes a job.
+/// A poll takes milliseconds, but may wait for a transaction that changes a job.
 const STALL_LIMIT: Duration = Duration::from_secs(60);
 
 /// Runs that a previous primary, or this server before a crash, was about to start. They would otherwise block their jobs for a minute.
@@ -20,7 +21,7 @@ thread_local! {
     static IS_FIRST_RUN: Cell<bool> = const { Cell::new(true) };
 }
 
-/// Makes it a job of every maintenance worker.
+/// Registers the scheduler with every maintenance worker.
 pub fn register() {
     jobs::register(JobSpec { name: "scheduler", interval: || PERIOD, stall_limit: STALL_LIMIT, run });
 }
@@ -30,7 +31,7 @@ fn run(_context: &JobContext) -> Result<JobReport, JobError> {
         server::transaction(|| Spi::connect(|client| client.select(END_REPLAYED_RUNS, None, &[]).map(drop)))?;
     }
     let mut started = 0;
-    let next = || Spi::get_two::<i64, pg_sys::Oid>("SELECT run, owner FROM orochi_internal.schedule()");
+    let next = || Spi::get_two::<i64, Oid>("SELECT run, owner FROM orochi_internal.schedule()");
     while let (Some(run), Some(owner)) = server::transaction(next)? {
         if !process::start(run, owner) {
             server::transaction(|| {

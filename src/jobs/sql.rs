@@ -1,6 +1,6 @@
 //! Functions that add, change and remove jobs.
 
-use super::as_keeper;
+use super::as_catalog_owner;
 use super::copies::{self, Copies};
 use super::remote::{self, JOBS, Location};
 use crate::cluster::hosted::forward;
@@ -8,6 +8,7 @@ use crate::pg::error::OrochiError;
 use crate::pg::error::done;
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::pg_sys;
+use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, top_level};
 use crate::pg::types::jsonb::JsonbArgument;
 use crate::workers;
@@ -15,11 +16,10 @@ use pgrx::datum::{Interval, TimestampWithTimeZone};
 use pgrx::prelude::*;
 use std::ffi::CString;
 
-/// What the names of policies begin with. Their owner is that of a table, who need not log in, and their code is ours.
+/// The prefix of policy procedures. They run only Orochi's code, as a table's owner, who needs no LOGIN attribute.
 const POLICY: &str = "orochi.policy_";
 
-/// Name of a job's function with its schema, quoted; raises an error if the current user cannot call it. It is looked for by the session's search_path, so the
-/// query names everything with its schema.
+/// The qualified and quoted name of a job's function. It is resolved with the session's `search_path`, so the query qualifies all names.
 fn function(name: &str) -> String {
     let query = "SELECT pg_catalog.format('%I.%I', n.nspname, p.proname)
         FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_namespace n ON n.oid OPERATOR(pg_catalog.=) p.pronamespace
@@ -37,10 +37,10 @@ fn function(name: &str) -> String {
     })
 }
 
-/// Makes sure that a job is there, and that the current user has the rights of its owner, who is returned.
-fn require_owner(job: i32) -> pg_sys::Oid {
+/// Checks that a job exists and that the current user has its owner's privileges. Returns the owner.
+fn require_owner(job: i32) -> Oid {
     let query = "SELECT owner::oid FROM orochi.jobs WHERE job_id = $1 UNION ALL SELECT NULL LIMIT 1";
-    let owner = done(as_keeper(|| Spi::get_one_with_args::<pg_sys::Oid>(query, &[job.into()])));
+    let owner = done(as_catalog_owner(|| Spi::get_one_with_args::<Oid>(query, &[job.into()])));
     let Some(owner) = owner else {
         OrochiError::NoSuchObject {
             what: format!("job {job} does not exist"),
@@ -54,7 +54,7 @@ fn require_owner(job: i32) -> pg_sys::Oid {
     owner
 }
 
-/// Adds a job: a function or procedure with the arguments `(job_id int, config jsonb)` that runs in the background, with the rights of the current user. Returns its number.
+/// Schedules a function or procedure with the arguments `(job_id int, config jsonb)` to run as the current user. Returns the job ID.
 #[pg_extern(volatile, parallel_unsafe)]
 fn add_job(
     proc: NotNull<&str>,
@@ -87,7 +87,7 @@ fn add_job(
         fixed_schedule.0.into(),
         JOBS.allocate().into(),
     ];
-    let Some(job) = done(as_keeper(|| Spi::get_one_with_args::<i32>(statement, &arguments))) else {
+    let Some(job) = done(as_catalog_owner(|| Spi::get_one_with_args::<i32>(statement, &arguments))) else {
         let hint = "See the preceding warning for the cause.".into();
         OrochiError::InvalidOption { what: "invalid policy configuration".into(), hint }.raise()
     };
@@ -97,19 +97,19 @@ fn add_job(
     job
 }
 
-/// Raises an error if something about the schedule of a job makes no sense. Its time zone is looked up for it.
+/// Raises an error if a job's schedule or time zone is invalid.
 pub fn check(job: i32) {
     let query = "SELECT CASE WHEN NOT isfinite(initial_start) THEN 'initial_start'
             WHEN schedule_interval <= '0' OR orochi_internal.next_start(j, now()) IS NULL THEN 'schedule_interval'
             WHEN max_runtime < '0' THEN 'max_runtime' WHEN max_retries < -1 THEN 'max_retries' WHEN retry_period <= '0' THEN 'retry_period' END
         FROM orochi_internal.job j WHERE job_id = $1";
-    if let Some(argument) = done(as_keeper(|| Spi::get_one_with_args::<String>(query, &[job.into()]))) {
+    if let Some(argument) = done(as_catalog_owner(|| Spi::get_one_with_args::<String>(query, &[job.into()]))) {
         let hint = "Intervals must be positive and cannot mix months with smaller units.".into();
         OrochiError::InvalidOption { what: format!("invalid {argument}"), hint }.raise();
     }
 }
 
-/// Changes a job. What is NULL stays as it is.
+/// Changes a job. NULL arguments leave their settings unchanged.
 #[pg_extern(volatile, parallel_unsafe)]
 #[allow(clippy::too_many_arguments, reason = "each can be named in SQL")]
 fn alter_job(
@@ -149,13 +149,13 @@ fn alter_job(
     }
     require_owner(job_id);
     let copies = Copies::to_change(job_id);
-    done(as_keeper(|| Spi::run_with_args(statement, &arguments)));
+    done(as_catalog_owner(|| Spi::run_with_args(statement, &arguments)));
     check(job_id);
     copies.inspect(|copies| copies.alter(&arguments));
     workers::ask_at_commit();
 }
 
-/// Removes a job and what is known of its runs. A run that goes on does so until its end.
+/// Deletes a job and its history. A run in progress continues.
 #[pg_extern(volatile, parallel_unsafe)]
 fn delete_job(job_id: i32) {
     server::forbid_if_read_only(c"orochi.delete_job()");
@@ -165,10 +165,12 @@ fn delete_job(job_id: i32) {
     };
     require_owner(job_id);
     Copies::to_change(job_id).inspect(Copies::delete);
-    done(as_keeper(|| Spi::run_with_args("DELETE FROM orochi_internal.job WHERE job_id = $1", &[job_id.into()])));
+    done(as_catalog_owner(|| {
+        Spi::run_with_args("DELETE FROM orochi_internal.job WHERE job_id = $1", &[job_id.into()])
+    }));
 }
 
-/// Runs a job now, in this session and with the rights of its owner. For somebody else it runs so that it can do nothing to the session, and cannot commit.
+/// Runs a job in this session with its owner's privileges. Another role's job cannot change the session or commit.
 #[pg_extern(sql = r#"
 CREATE PROCEDURE orochi.run_job(job_id int)
     LANGUAGE c AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
@@ -178,14 +180,14 @@ fn run_job(job_id: NotNull<i32>, info: pg_sys::FunctionCallInfo) {
     let NotNull(job_id) = job_id;
     server::forbid_in_recovery(c"orochi.run_job()");
     let query = "SELECT orochi_internal.job_statement(j) FROM orochi_internal.job j WHERE job_id = $1";
-    let read = |job: i32| done(as_keeper(|| Spi::get_one_with_args::<String>(query, &[job.into()])));
+    let read = |job: i32| done(as_catalog_owner(|| Spi::get_one_with_args::<String>(query, &[job.into()])));
     let (owner, statement) = match remote::locate(job_id) {
         Location::Here(job) => (require_owner(job), read(job).unwrap_or_default()),
         Location::Remote(node) => remote::statement(node, job_id),
     };
     if owner == server::current_user() || statement.starts_with(&format!("CALL {POLICY}")) {
         let statement = CString::new(statement).unwrap_or_default();
-        // SAFETY: the frame of a procedure.
+        // SAFETY: `info` is the frame of this call, and `run_job` is declared as a procedure.
         unsafe { top_level::execute_within(info, &statement) };
     } else {
         done(server::as_owner(owner, || Spi::run(&statement)));

@@ -167,7 +167,7 @@ impl Table {
         self.state == TableState::Ready || self.state == TableState::Copying && self.copied_through.is_some()
     }
 
-    /// Has the next synchronization replace all rows.
+    /// Makes the next synchronization replace all rows.
     pub fn invalidate(&mut self) {
         (self.copied_through, self.rows_copied, self.problem) = (None, 0, None);
         if self.state != TableState::Copying {

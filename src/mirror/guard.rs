@@ -8,11 +8,11 @@ use crate::cluster::tables::{dump, is_here, others};
 use crate::hypertable::horizon::Horizon;
 use crate::partitioning::parts::{self, Attachment, Conversion, FollowUp};
 use crate::pg::catalog::invalidation::Listener;
-use crate::pg::catalog::{label, relations};
+use crate::pg::catalog::{Catalog, label, relations};
 use crate::pg::error::OrochiError;
-use crate::pg::node::parse_tree::{dropped, relation};
-use crate::pg::node::{NodeRef, Ref, child, field, items};
-use crate::pg::pg_sys::{self, AlterTableType, ObjectType, Oid};
+use crate::pg::node::parse_tree::{Utility, dropped, relation};
+use crate::pg::node::{NodeRef, Ref, child, field, nodes};
+use crate::pg::pg_sys::{self, AlterTableType, Oid};
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::{LockMode, OpenRel, partition, server};
 use pgrx::PgSqlErrorCode;
@@ -45,7 +45,7 @@ pub(super) fn register() {
         let is_valid = |text: &str| {
             if object.objectSubId == 0 { [COPYING, READY].contains(&text) } else { text.parse::<i64>().is_ok() }
         };
-        if object.classId != pg_sys::RelationRelationId || !text.is_none_or(is_valid) {
+        if !Catalog::Relation.is(object.classId) || !text.is_none_or(is_valid) {
             let hint = "Use orochi.create_mirror(), which sets the label.".into();
             OrochiError::InvalidOption { what: "invalid mirror label".into(), hint }.raise();
         }
@@ -209,25 +209,23 @@ fn check_ddl(statement: NodeRef, _: &mut FollowUp) {
         AT_ForceRowSecurity,
         AT_AddInherit,
     ];
-    if let Some(drop) = statement.cast::<pg_sys::DropStmt>().filter(|drop| drop.removeType == ObjectType::OBJECT_TABLE)
-    {
-        dropped(drop).for_each(|table| forbid("drop", table));
-    } else if let Some(truncate) = statement.cast::<pg_sys::TruncateStmt>() {
-        let mut tables = Vec::from_iter(items!(truncate.relations, RangeVar).filter_map(|name| relation(Some(name))));
-        if truncate.behavior == pg_sys::DropBehavior::DROP_CASCADE {
-            relations::add_referencing_tables(&mut tables);
+    match statement.utility() {
+        Utility::Drop(drop) if drop.is_for_tables() => dropped(drop).for_each(|table| forbid("drop", table)),
+        Utility::Truncate(truncate) => {
+            let mut tables = Vec::from_iter(nodes!(truncate.relations).iter().filter_map(|name| relation(name.cast())));
+            if truncate.cascades() {
+                relations::add_referencing_tables(&mut tables);
+            }
+            tables.into_iter().for_each(|table| forbid("truncate", table));
         }
-        tables.into_iter().for_each(|table| forbid("truncate", table));
-    } else if let Some(rename) =
-        statement.cast::<pg_sys::RenameStmt>().filter(|it| it.renameType == ObjectType::OBJECT_COLUMN)
-    {
-        relation(field!(rename.relation)).into_iter().for_each(|table| forbid("alter", table));
-    } else if let Some(alter) = statement.cast::<pg_sys::AlterTableStmt>()
-        && items!(alter.cmds, AlterTableCmd).any(|command| REFUSED.contains(&command.subtype))
-    {
-        let partitions =
-            items!(alter.cmds, AlterTableCmd).filter_map(|command| child!(command.def)?.cast::<pg_sys::PartitionCmd>());
-        let names = partitions.map(|partition| field!(partition.name)).chain([field!(alter.relation)]);
-        names.filter_map(relation).for_each(|table| forbid("alter", table));
+        Utility::Rename(rename) if rename.is_for_column() => {
+            relation(field!(rename.relation)).into_iter().for_each(|table| forbid("alter", table))
+        }
+        Utility::AlterTable(alter) if alter.commands().any(|command| REFUSED.contains(&command.subtype)) => {
+            let partitions = alter.commands().filter_map(|command| child!(command.def)?.cast::<pg_sys::PartitionCmd>());
+            let names = partitions.map(|partition| field!(partition.name)).chain([field!(alter.relation)]);
+            names.filter_map(relation).for_each(|table| forbid("alter", table));
+        }
+        _ => {}
     }
 }

@@ -6,7 +6,7 @@ use crate::partitioning::parts::{FollowUp, Ownership};
 use crate::pg::error::OrochiError;
 use crate::pg::node::parse_tree::string;
 use crate::pg::node::{NodeRef, items};
-use crate::pg::pg_sys::{DropStmt, ObjectType, Oid};
+use crate::pg::pg_sys::Oid;
 use crate::pg::server;
 use pgrx::PgSqlErrorCode;
 
@@ -44,7 +44,7 @@ fn transfer(roles: Vec<Oid>, new: Option<Oid>) {
 }
 
 pub fn follow(statement: NodeRef, _: &mut FollowUp) {
-    if let Some(drop) = statement.cast::<DropStmt>().filter(|drop| drop.removeType == ObjectType::OBJECT_EXTENSION)
+    if let Some(drop) = statement.as_drop().filter(|drop| drop.is_for_extensions())
         && items!(drop.objects, String).any(|name| string!(name.sval).as_deref() == Some("orochi"))
     {
         forbid("extension orochi", None);

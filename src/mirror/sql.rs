@@ -191,7 +191,7 @@ fn resync_mirror(name: NotNull<&str>, tables: Option<Names>) {
     });
 }
 
-/// Has the worker copy all tables with a new slot.
+/// Requests a new copy of all tables, with a new slot.
 fn start_over(mirror: &Mirror) {
     let endpoint = Endpoint::new(&mirror.connection, mirror.owner);
     let control = Source::connect(&endpoint);

@@ -6,30 +6,30 @@ use crate::pg::executor::select;
 use crate::pg::partition::repartition::inherit_foreign_key;
 use crate::pg::partition::repartition::{self, Strategy};
 use crate::pg::partition::stand_in::StandIn;
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::{AttrNumber, Oid};
 use crate::pg::{LockMode, OpenRel};
 use pgrx::{Spi, spi};
 use std::ffi::CStr;
 
-/// What a table was before.
+/// The state of a table before its conversion.
 pub struct Before {
     /// Its rows, unless it never had any.
     pub rows: Option<StandIn>,
     pub is_columnar: bool,
 }
 
-/// Makes a table one that is partitioned by a column, and has no partitions. The caller has checked permissions and obstacles, and locked the table with
-/// ACCESS EXCLUSIVE; `function` is what the user has called.
+/// Partitions a table by a column, without creating partitions. The caller has checked privileges and obstacles, and holds
+/// ACCESS EXCLUSIVE. Errors name `function`.
 pub fn partition_table(
     table: Oid,
     strategy: Strategy,
-    column: pg_sys::AttrNumber,
+    column: AttrNumber,
     function: &CStr,
 ) -> Result<Before, spi::Error> {
     let open = OpenRel::table(table, LockMode::NoLock);
     let is_columnar = am::is_columnar(open.rel().raw());
     write_buffer::settle(open.rel());
-    // Rows that are deleted may be there for others.
+    // Deleted rows may be visible to older snapshots.
     let has_file = open.rel().physical_blocks() > 0;
     drop(open);
     let rows = has_file.then(|| StandIn::take_rows(table, function));
@@ -38,7 +38,7 @@ pub fn partition_table(
     Ok(Before { rows, is_columnar })
 }
 
-/// Takes a storage parameter from a table that says what holds without it. Some programs always write it, and a partitioned table cannot have any.
+/// Resets a storage parameter that has its default value. Some programs always set it, and a partitioned table cannot have any.
 pub fn drop_default_parameter(table: Oid) -> Result<(), spi::Error> {
     let name = one(
         "SELECT oid::regclass::text FROM pg_catalog.pg_class WHERE oid = $1 AND reloptions = '{fillfactor=100}'",
@@ -52,7 +52,7 @@ fn foreign_keys(table: Oid) -> Result<Vec<Oid>, spi::Error> {
     oids("SELECT oid FROM pg_catalog.pg_constraint WHERE conrelid = $1 AND contype = 'f'", &[table.into()])
 }
 
-/// The text that a query finds, if it finds a row.
+/// The text in the first row of a query, if there is one.
 pub fn one(query: &str, arguments: &[pgrx::datum::DatumWithOid]) -> Result<Option<String>, spi::Error> {
     select::one(query, arguments)
 }

@@ -8,7 +8,8 @@ use crate::columnar::successor::{self, Successor};
 use crate::pg::access::heap_rewrite::{Row, Source, Target};
 use crate::pg::commands::progress::{Phase, Progress};
 use crate::pg::memory::ScratchContext;
-use crate::pg::pg_sys::{self, Datum, Oid};
+use crate::pg::pg_sys::{AttrNumber, Datum, Oid};
+use crate::pg::server::core_settings;
 use crate::pg::{LockMode, OpenRel, Rel, compat, server};
 use std::collections::BTreeMap;
 
@@ -16,22 +17,22 @@ use std::collections::BTreeMap;
 pub trait Parts {
     /// The table.
     fn table(&self) -> Oid;
-    /// The column that decides; 0 if none does.
-    fn column(&self) -> pg_sys::AttrNumber;
-    /// The number of a row with this value there, `None` for NULL; and none if there can be no partition for it.
+    /// The partitioning column; 0 if there is none.
+    fn column(&self) -> AttrNumber;
+    /// The routing number for a value of that column, or for NULL. `None` if no partition can hold it.
     fn number(&self, value: Option<Datum>) -> Option<i64>;
-    /// The partition that takes a number, and the first and the last that it takes. It is made if need be.
+    /// The partition for a number, with its first and last number. Creates it if necessary.
     fn find(&self, number: i64) -> (Oid, i64, i64);
-    /// Says that a row has no number.
+    /// Raises the error for a row without a routing number.
     fn refuse(&self, is_alive: bool) -> !;
-    /// All rows are in their partitions, which are there to stay.
+    /// Called when all rows are in their partitions.
     fn settle(&self) {}
 }
 
-/// Kilobytes that a partition takes while it is filled.
-const KILOBYTES: i32 = 300;
-/// After so many rows for others a partition has probably got all of its own: tables are mostly in the order of time.
-const IDLE: u64 = 100_000;
+/// The memory that one open writer needs.
+const WRITER_KILOBYTES: i32 = 300;
+/// A partition that has received none of this many rows is probably complete, because most tables are in time order.
+const IDLE_ROWS: u64 = 100_000;
 
 /// What fills a partition.
 enum Writer {
@@ -48,42 +49,42 @@ impl Writer {
     }
 }
 
-/// Whether the rows of a partition are taken in this round of reading the table.
+/// The pass over the source table in which a partition is filled.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Turn {
-    Now,
-    /// There was no room for it.
-    Later,
-    /// It has them.
-    Over,
+enum Pass {
+    Current,
+    /// The limit of open writers was reached.
+    Deferred,
+    /// An earlier pass has filled it.
+    Done,
 }
 
 struct Part {
     table: Oid,
     last: i64,
-    turn: Turn,
+    pass: Pass,
     writer: Option<Writer>,
-    /// Where its columns are in the rows.
+    /// The positions of its columns in the source rows.
     columns: Vec<usize>,
     /// The number of the last row that came for it.
-    used: u64,
+    last_used: u64,
 }
 
 struct Mover<'a, P> {
-    wanted: &'a P,
+    partitions: &'a P,
     progress: &'a Progress,
     source: &'a Source,
     /// By their first numbers.
     parts: BTreeMap<i64, Part>,
     /// How many may be filled at the same time.
-    room: usize,
-    filled: usize,
+    max_writers: usize,
+    writers: usize,
     rows: u64,
-    /// How many there were when this round began.
-    before: u64,
+    /// The value of `rows` when this pass began.
+    rows_before_pass: u64,
 }
 
-/// Whether a table has rows for those who come now, whatever policies it has.
+/// Whether a table has live rows, regardless of row security.
 pub fn has_rows(table: Oid) -> bool {
     let open = OpenRel::table(table, LockMode::NoLock);
     let mut found = false;
@@ -102,64 +103,71 @@ pub fn has_rows(table: Oid) -> bool {
 }
 
 /// Puts the rows of a table into the partitions of another one with the same columns, which belongs to `owner`.
-pub fn move_rows(table: OpenRel, owner: Oid, wanted: &impl Parts) {
-    let progress = &Progress::begin(wanted.table(), Phase::Reading);
+pub fn move_rows(table: OpenRel, owner: Oid, partitions: &impl Parts) {
+    let progress = &Progress::begin(partitions.table(), Phase::Reading);
     let source = Source::new(table);
-    // SAFETY: a setting of this process.
-    let memory = unsafe { pg_sys::maintenance_work_mem };
-    let room = (memory / KILOBYTES).clamp(16, 1000) as usize;
-    let mut mover =
-        Mover { wanted, progress, source: &source, parts: BTreeMap::new(), room, filled: 0, rows: 0, before: 0 };
-    while mover.round() {}
-    wanted.settle();
+    let memory = core_settings::maintenance_work_mem_kb();
+    let max_writers = (memory / WRITER_KILOBYTES).clamp(16, 1000) as usize;
+    let mut mover = Mover {
+        partitions,
+        progress,
+        source: &source,
+        parts: BTreeMap::new(),
+        max_writers,
+        writers: 0,
+        rows: 0,
+        rows_before_pass: 0,
+    };
+    while mover.run_pass() {}
+    partitions.settle();
     progress.read(mover.rows);
     progress.phase(Phase::Indexing);
-    // Indexes are built as REINDEX does it: their functions run with the owner's rights, and know no other names than the system's.
+    // As in REINDEX, index functions run with the owner's privileges and a safe `search_path`.
     server::as_user(owner, || {
         for part in mover.parts.values() {
             let _scratch = ScratchContext::enter();
-            // SAFETY: this transaction has made the partition, and closed it.
+            // SAFETY: this transaction has created the partition, and its writer has closed it.
             unsafe { compat::reindex_table(part.table) };
         }
     });
 }
 
 impl<P: Parts> Mover<'_, P> {
-    /// Reads the table, and fills as many partitions as there is room for. True if some are left.
-    fn round(&mut self) -> bool {
+    /// Scans the table, and fills as many partitions as memory allows. True if another pass is needed.
+    fn run_pass(&mut self) -> bool {
         let source = self.source;
-        self.before = self.rows;
+        self.rows_before_pass = self.rows;
         if is_columnar(source.table().raw()) {
             successor::for_each_row(source.table(), |values, nulls| {
-                self.take(values, nulls, None);
+                self.route(values, nulls, None);
                 true
             });
         } else {
             source.for_each(|row| {
-                self.take(row.values, row.nulls, Some(row));
+                self.route(row.values, row.nulls, Some(row));
                 true
             });
         }
-        let mut is_left = false;
+        let mut has_deferred = false;
         for part in self.parts.values_mut() {
             if let Some(writer) = part.writer.take() {
                 writer.end();
             }
-            part.turn = match part.turn {
-                Turn::Later => Turn::Now,
-                _ => Turn::Over,
+            part.pass = match part.pass {
+                Pass::Deferred => Pass::Current,
+                _ => Pass::Done,
             };
-            is_left |= part.turn == Turn::Now;
+            has_deferred |= part.pass == Pass::Current;
         }
-        self.filled = 0;
-        is_left
+        self.writers = 0;
+        has_deferred
     }
 
-    fn take(&mut self, values: &[pg_sys::Datum], nulls: &[bool], row: Option<&Row>) {
-        let column = usize::from(self.wanted.column().unsigned_abs()).checked_sub(1);
-        let Some(number) = self.wanted.number(column.filter(|column| !nulls[*column]).map(|column| values[column]))
+    fn route(&mut self, values: &[Datum], nulls: &[bool], row: Option<&Row>) {
+        let column = usize::from(self.partitions.column().unsigned_abs()).checked_sub(1);
+        let Some(number) = self.partitions.number(column.filter(|column| !nulls[*column]).map(|column| values[column]))
         else {
-            self.wanted.refuse(row.is_none_or(|row| row.is_alive))
+            self.partitions.refuse(row.is_none_or(|row| row.is_alive))
         };
         self.rows += 1;
         if self.rows.is_multiple_of(1000) {
@@ -167,14 +175,14 @@ impl<P: Parts> Mover<'_, P> {
         }
         let first = self.find(number);
         let Some(part) = self.parts.get(&first) else { return };
-        if part.turn != Turn::Now || (part.writer.is_none() && !self.open(first)) {
+        if part.pass != Pass::Current || (part.writer.is_none() && !self.open(first)) {
             return;
         }
         let Some(part) = self.parts.get_mut(&first) else { return };
-        part.used = self.rows;
+        part.last_used = self.rows;
         match (&mut part.writer, row) {
             (Some(Writer::Heap(target)), Some(row)) => target.store(row, &part.columns),
-            // SAFETY: both tables have the same columns.
+            // SAFETY: `columns` maps each column of the partition to the source column of the same name and type.
             (Some(Writer::Columnar(successor)), row) if row.is_none_or(|row| row.is_alive) => unsafe {
                 successor.store(part.columns.iter().map(|column| (values[*column], nulls[*column])));
             },
@@ -189,27 +197,29 @@ impl<P: Parts> Mover<'_, P> {
         {
             return *first;
         }
-        let (table, first, last) = self.wanted.find(number);
-        let columns = places(OpenRel::table(table, LockMode::AccessExclusive).rel(), self.source.table());
-        self.parts.insert(first, Part { table, last, turn: Turn::Now, writer: None, columns, used: 0 });
+        let (table, first, last) = self.partitions.find(number);
+        let columns = source_columns(OpenRel::table(table, LockMode::AccessExclusive).rel(), self.source.table());
+        self.parts.insert(first, Part { table, last, pass: Pass::Current, writer: None, columns, last_used: 0 });
         first
     }
 
-    /// Begins to fill a partition, or goes on. False if there is no room, and it has not got any row in this round.
+    /// Opens or reopens a partition's writer. False if the partition is deferred to a later pass.
     fn open(&mut self, first: i64) -> bool {
-        if self.filled == self.room {
-            let has_begun = self.parts.get(&first).is_some_and(|part| part.used > self.before);
+        if self.writers == self.max_writers {
+            let has_begun = self.parts.get(&first).is_some_and(|part| part.last_used > self.rows_before_pass);
             let open = self.parts.values_mut().filter(|part| part.writer.is_some());
-            let idle = open.min_by_key(|part| part.used).filter(|part| has_begun || part.used + IDLE < self.rows);
+            let idle = open
+                .min_by_key(|part| part.last_used)
+                .filter(|part| has_begun || part.last_used + IDLE_ROWS < self.rows);
             if let Some(writer) = idle.and_then(|part| part.writer.take()) {
                 writer.end();
-                self.filled -= 1;
+                self.writers -= 1;
             }
         }
-        let has_room = self.filled < self.room;
+        let can_open = self.writers < self.max_writers;
         let Some(part) = self.parts.get_mut(&first) else { return false };
-        if !has_room {
-            part.turn = Turn::Later;
+        if !can_open {
+            part.pass = Pass::Deferred;
             return false;
         }
         let table = OpenRel::table(part.table, LockMode::AccessExclusive);
@@ -217,16 +227,14 @@ impl<P: Parts> Mover<'_, P> {
             true => Writer::Columnar(Successor::begin(table)),
             false => Writer::Heap(Target::begin(self.source, table)),
         });
-        self.filled += 1;
+        self.writers += 1;
         true
     }
 }
 
-/// Where each column of a partition is in the rows of another table.
-fn places(part: Rel, from: Rel) -> Vec<usize> {
-    // SAFETY: both are open.
-    let [own, theirs] = [part, from].map(|table| unsafe { compat::attributes(table.desc()) });
-    let name = |attribute: &pg_sys::FormData_pg_attribute| attribute.attname.data;
-    let place = |wanted| theirs.iter().position(|column| !column.attisdropped && name(column) == name(wanted));
-    own.iter().map(|column| place(column).unwrap_or(0)).collect()
+/// The position of each column of a partition in the source table.
+fn source_columns(part: Rel, source: Rel) -> Vec<usize> {
+    let [targets, sources] = [part, source].map(|table| table.descriptor().attributes());
+    let position = |name| sources.iter().position(|column| !column.attisdropped && column.attname.data == name);
+    targets.iter().map(|column| position(column.attname.data).unwrap_or(0)).collect()
 }

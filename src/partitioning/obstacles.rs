@@ -5,24 +5,25 @@ use super::convert::one;
 use crate::pg::catalog::relations::sql_name;
 use crate::pg::error::OrochiError;
 use crate::pg::logical::publication::{self, Publication};
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::{AttrNumber, Oid};
 use crate::pg::{LockMode, OpenRel};
 use pgrx::spi;
 
-/// What a table is to become, and by which column, in the words of its users.
+/// The result of a conversion and its key column, as error messages name them.
 pub struct ConversionTarget {
     pub table: &'static str,
     pub column: &'static str,
 }
 
-/// A query that names it, given the table and the number of the column by which it is to be partitioned; what is wrong with it, where `COLUMN` stands for that; and what helps.
+/// A query that finds the offending object, given the table and the number of the key column; the problem, in which `COLUMN`
+/// stands for that column; and a hint.
 pub struct Obstacle {
     pub query: &'static str,
     pub problem: &'static str,
     pub hint: &'static str,
 }
 
-/// What no table can be.
+/// Obstacles to every conversion.
 pub const KINDS: [Obstacle; 3] = [
     Obstacle {
         query: "SELECT relname::text FROM pg_catalog.pg_class WHERE oid = $1 AND $2 > 0 AND (relkind <> 'r' OR relpersistence <> 'p')",
@@ -132,7 +133,7 @@ fn check_wide_publications(table: Oid, aim: &ConversionTarget) -> Result<(), spi
 pub fn check_all<'a>(
     obstacles: impl IntoIterator<Item = &'a Obstacle>,
     table: Oid,
-    column: pg_sys::AttrNumber,
+    column: AttrNumber,
     aim: &ConversionTarget,
 ) -> Result<(), spi::Error> {
     check_relation(obstacles, table, table, column, aim)
@@ -143,7 +144,7 @@ fn check_relation<'a>(
     obstacles: impl IntoIterator<Item = &'a Obstacle>,
     table: Oid,
     relation: Oid,
-    column: pg_sys::AttrNumber,
+    column: AttrNumber,
     aim: &ConversionTarget,
 ) -> Result<(), spi::Error> {
     for obstacle in obstacles {
@@ -156,14 +157,14 @@ fn check_relation<'a>(
     Ok(())
 }
 
-/// Raises an error if a table has something that keeps it from what it is to become.
-pub fn check(table: Oid, column: pg_sys::AttrNumber, aim: &ConversionTarget) -> Result<(), spi::Error> {
+/// Raises an error if a table has a feature that prevents the conversion.
+pub fn check(table: Oid, column: AttrNumber, aim: &ConversionTarget) -> Result<(), spi::Error> {
     check_all(KINDS.iter().chain([&NOT_VALID_KEY]), table, column, aim)?;
     check_definition(table, column, aim)
 }
 
 /// The same for its columns, indexes, constraints and triggers. With column 0 all rows will be in one partition, so any key is possible.
-pub fn check_definition(table: Oid, column: pg_sys::AttrNumber, aim: &ConversionTarget) -> Result<(), spi::Error> {
+pub fn check_definition(table: Oid, column: AttrNumber, aim: &ConversionTarget) -> Result<(), spi::Error> {
     let applies = |obstacle: &&Obstacle| column != 0 || !obstacle.problem.contains("COLUMN");
     check_all(OBSTACLES.iter().filter(applies), table, column.max(1), aim)?;
     check_wide_publications(table, aim)

@@ -7,7 +7,8 @@ use super::write::Target;
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
 use crate::pg::executor::select;
-use crate::pg::{LockMode, catalog, pg_sys, server};
+use crate::pg::pg_sys::Oid;
+use crate::pg::{LockMode, catalog, server};
 use orochi_formats::options::{Format, OptionError, Options, SourceType};
 use pgrx::datum::DatumWithOid;
 use pgrx::prelude::*;
@@ -36,9 +37,9 @@ pub fn has_change_state() -> bool {
 
 pub struct Definition {
     pub name: String,
-    pub owner: pg_sys::Oid,
+    pub owner: Oid,
     pub source: SourceType,
-    pub target: pg_sys::Oid,
+    pub target: Oid,
     pub format: Format,
     pub options: Options,
 }
@@ -49,7 +50,7 @@ impl Definition {
 
     pub fn read(row: &SpiHeapTupleData) -> spi::Result<Result<Self, OptionError>> {
         let text = |column| row.get::<String>(column).map(Option::unwrap_or_default);
-        let oid = |column| row.get::<pg_sys::Oid>(column).map(Option::unwrap_or_default);
+        let oid = |column| row.get::<Oid>(column).map(Option::unwrap_or_default);
         let options = Options::checked(row.get::<pgrx::JsonB>(6)?.map(|options| options.0).unwrap_or_default());
         let (name, owner, target) = (text(1)?, oid(2)?, oid(4)?);
         Ok(kinds(&text(3)?, &text(5)?).map(|(source, format)| Self { name, owner, source, target, format, options }))

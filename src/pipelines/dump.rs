@@ -61,7 +61,7 @@ impl Merger {
     }
 }
 
-/// The pipelines of whom the current user has the rights, and their dead letters, as JSON.
+/// The pipelines of roles whose privileges the current user has, and their dead letters, as JSON.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.pipelines_to_dump() RETURNS SETOF text
     LANGUAGE c STABLE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
@@ -91,7 +91,7 @@ fn pipelines_to_dump() -> SetOfIterator<'static, String> {
     SetOfIterator::new(own.chain(remote).map(move |(node, row)| merger.add(node, &row)))
 }
 
-/// Makes a pipeline or a dead letter of what [`pipelines_to_dump`] has returned.
+/// Restores a pipeline or a dead letter from the output of [`pipelines_to_dump`].
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.restore_pipeline(dumped text) RETURNS void
     LANGUAGE c STRICT AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';

@@ -37,8 +37,9 @@ mod write;
 
 use crate::cluster::hosted;
 use crate::partitioning::parts::{self, Attachment};
+use crate::pg::catalog::roles;
+use crate::pg::server;
 use crate::pg::types::encoding::{character_lengths, is_known, to_utf8};
-use crate::pg::{pg_sys, server};
 
 /// Registers the encoding conversions, the supervisor and the health check. Called from `_PG_init`.
 pub fn init() {
@@ -55,5 +56,5 @@ pub fn init() {
 
 /// Runs `body` as a superuser, to access the pipeline tables. It must not evaluate user code. Views show only this node's pipelines.
 fn as_superuser<R>(body: impl FnOnce() -> R) -> R {
-    server::as_user(pg_sys::Oid::from(pg_sys::BOOTSTRAP_SUPERUSERID), || hosted::locally(body))
+    server::as_user(roles::BOOTSTRAP_SUPERUSER, || hosted::locally(body))
 }

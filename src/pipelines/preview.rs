@@ -2,7 +2,7 @@
 
 use super::catalog::{self, Definition};
 use super::message::Input;
-use super::source::{Batch, Checkpoints, Found, Source, Trouble};
+use super::source::{Batch, Checkpoints, Polled, Source, Trouble};
 use super::transform::{self, Mapping, Transformed};
 use super::{remote, sql, write};
 use crate::cluster::hosted::forward;
@@ -99,12 +99,12 @@ impl Preview<'_> {
             let polled = source.poll(&self.checkpoints);
             let may_wait = (is_kafka || source.pause().is_zero()) && Instant::now() < deadline;
             match polled {
-                Ok(Found::Checkpoints(moved)) => self.checkpoints.extend(moved),
-                Ok(Found::Batch(batch)) => {
+                Ok(Polled::Checkpoints(moved)) => self.checkpoints.extend(moved),
+                Ok(Polled::Batch(batch)) => {
                     self.add(&batch, &mut *source);
                     deadline = Instant::now() + NEXT_TIMEOUT;
                 }
-                Ok(Found::Nothing) | Err(Trouble { waiting: true, .. }) if may_wait => {
+                Ok(Polled::Nothing) | Err(Trouble { waiting: true, .. }) if may_wait => {
                     server::process::wait(RETRY_INTERVAL)
                 }
                 other => match other.err().or_else(|| source.trouble()) {

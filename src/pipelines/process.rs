@@ -10,7 +10,7 @@ use super::source::Trouble;
 use super::stream::{READING, Stream, WRITING};
 use crate::cluster::removal;
 use crate::pg::memory::exhaustion::ExitOnExhaustion;
-use crate::pg::pg_sys;
+use crate::pg::pg_sys::{Datum, Oid};
 use crate::pg::server::{self, worker};
 use pgrx::bgworkers::BackgroundWorker;
 use pgrx::prelude::*;
@@ -25,7 +25,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RESTART_DELAY: Duration = Duration::from_secs(4);
 
 /// Starts the worker of a pipeline in this database. False if `max_worker_processes` is exhausted.
-pub fn start(pipeline: i64, owner: pg_sys::Oid) -> bool {
+pub fn start(pipeline: i64, owner: Oid) -> bool {
     let database = u64::from(server::database::current().to_u32());
     let argument = database << 32 | u64::from(owner.to_u32());
     let spec = worker::WorkerSpec { kind: KIND, function: "orochi_pipeline_main", argument };
@@ -36,9 +36,9 @@ pub fn start(pipeline: i64, owner: pg_sys::Oid) -> bool {
 // SAFETY: the name is unique to this library.
 #[pg_guard]
 #[unsafe(no_mangle)]
-pub extern "C-unwind" fn orochi_pipeline_main(argument: pg_sys::Datum) {
+pub extern "C-unwind" fn orochi_pipeline_main(argument: Datum) {
     let packed = argument.value() as u64;
-    let (database, owner) = (pg_sys::Oid::from((packed >> 32) as u32), pg_sys::Oid::from(packed as u32));
+    let (database, owner) = (Oid::from((packed >> 32) as u32), Oid::from(packed as u32));
     let Ok(pipeline) = BackgroundWorker::get_extra().parse::<i64>() else { return };
     server::process::leave_threads_at_exit();
     retain_batch_memory();
@@ -66,7 +66,7 @@ fn retain_batch_memory() {
 }
 
 /// Registers this process as the pipeline's worker. `None` if the pipeline should not run, or already has one.
-fn claim(pipeline: i64, owner: pg_sys::Oid) -> Option<Result<Loader, Trouble>> {
+fn claim(pipeline: i64, owner: Oid) -> Option<Result<Loader, Trouble>> {
     server::begin_writing();
     let query = format!("SELECT {} FROM orochi_internal.begin_pipeline($1, $2)", Definition::COLUMNS);
     let definition = catalog::query(&query, &[pipeline.into(), owner.into()], |row| Definition::read(&row)).pop()?;

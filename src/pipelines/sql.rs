@@ -11,10 +11,11 @@ use crate::pg::catalog::relations;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
+use crate::pg::pg_sys::Oid;
 use crate::pg::pg_sys::panic::ErrorReport;
 use crate::pg::types::jsonb::JsonbArgument;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{LockMode, OpenRel, pg_sys, server};
+use crate::pg::{LockMode, OpenRel, server};
 use crate::workers;
 use orochi_formats::Encoding;
 use orochi_formats::options::{OptionError, Options};
@@ -102,7 +103,7 @@ fn create_pipeline(
 }
 
 /// Raises an error unless the current user may insert rows into a table.
-fn check_target(target: pg_sys::Oid) {
+fn check_target(target: Oid) {
     let table = OpenRel::table(target, LockMode::AccessShare);
     let query = "SELECT pg_catalog.has_any_column_privilege($1, 'INSERT')";
     let allowed = done(server::with_system_names(|| Spi::get_one_with_args::<bool>(query, &[target.into()])));

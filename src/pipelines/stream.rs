@@ -3,7 +3,7 @@
 use super::catalog::{self, Counts, Progress};
 use super::load::{Loaded, Loader, Request};
 use super::message::{Input, Outcome};
-use super::source::{Batch, Checkpoints, Found, Source, Trouble};
+use super::source::{Batch, Checkpoints, Polled, Source, Trouble};
 use super::transform;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::server::{self, worker};
@@ -59,8 +59,8 @@ impl Stream {
         let (batch, inputs) = match self.pending.take() {
             Some(pending) => pending,
             None => match self.source.poll(&self.checkpoints)? {
-                Found::Nothing => return Ok(self.source.pause()),
-                Found::Checkpoints(moved) => {
+                Polled::Nothing => return Ok(self.source.pause()),
+                Polled::Checkpoints(moved) => {
                     let progress = |(source, checkpoint)| Progress { source, checkpoint, counts: Counts::default() };
                     let progress: Vec<_> = moved.into_iter().map(progress).collect();
                     server::transaction(|| catalog::advance(loader.pipeline, &self.checkpoints, &progress));
@@ -68,7 +68,7 @@ impl Stream {
                     self.source.committed(&self.checkpoints);
                     return Ok(Duration::ZERO);
                 }
-                Found::Batch(batch) => {
+                Polled::Batch(batch) => {
                     let all = transform::load_order(&batch, &loader.definition);
                     (batch, all)
                 }

@@ -3,7 +3,8 @@
 use super::{as_superuser, owners, process};
 use crate::pg::error::done;
 use crate::pg::executor::select;
-use crate::pg::{pg_sys, server};
+use crate::pg::pg_sys::Oid;
+use crate::pg::server;
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
 use crate::workers::needs;
 use pgrx::prelude::*;
@@ -35,7 +36,7 @@ fn run(_context: &JobContext) -> Result<JobReport, JobError> {
         let orphans = "DELETE FROM orochi_internal.pipeline WHERE pipeline_id IN (SELECT p.pipeline_id FROM orochi_internal.pipeline p
             WHERE pg_table_is_visible(p.target) IS NULL FOR UPDATE SKIP LOCKED)";
         owners::cascade("drop_pipeline", orphans, &[], json!({"cause": "target dropped"}));
-        Spi::get_two::<i64, pg_sys::Oid>("SELECT pipeline, role FROM orochi_internal.pipeline_to_start()")
+        Spi::get_two::<i64, Oid>("SELECT pipeline, role FROM orochi_internal.pipeline_to_start()")
     };
     while let (Some(pipeline), Some(owner)) = server::transaction(next)? {
         if !process::start(pipeline, owner) {

@@ -5,10 +5,10 @@ use crate::cluster::tables::others;
 use crate::partitioning::parts::{Conversion, FollowUp, Stage};
 use crate::pg::catalog::{relation_exists, relations};
 use crate::pg::error::OrochiError;
-use crate::pg::node::parse_tree::{relation, string};
+use crate::pg::node::parse_tree::{Utility, relation, string};
 use crate::pg::node::{NodeRef, field};
+use crate::pg::pg_sys::Oid;
 use crate::pg::pg_sys::panic::ErrorReport;
-use crate::pg::pg_sys::{self, Oid};
 use crate::pg::{LockMode, partition};
 use pgrx::{PgLogLevel, PgSqlErrorCode};
 use serde_json::json;
@@ -51,8 +51,8 @@ pub fn around_conversion(kind: Conversion, table: Oid, make_local: &mut dyn FnMu
 }
 
 pub fn follow(statement: NodeRef, work: &mut FollowUp) {
-    if let Some(rename) = statement.cast::<pg_sys::RenameStmt>()
-        && rename.renameType == pg_sys::ObjectType::OBJECT_COLUMN
+    if let Utility::Rename(rename) = statement.utility()
+        && rename.is_for_column()
         && let Some((old, new)) = string!(rename.subname).zip(string!(rename.newname))
     {
         work.after(Stage::ThisNode, move || {

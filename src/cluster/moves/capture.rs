@@ -7,17 +7,22 @@ use super::{catalog, settings};
 use crate::cluster::definition::Distribution;
 use crate::cluster::map;
 use crate::cluster::placement::cutover::internal_table;
+use crate::pg::catalog::{Catalog, Function, RelKind};
 use crate::pg::commands::row_trigger;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::executor::Slot;
+use crate::pg::fmgr::function;
 use crate::pg::partition::attach::loaded;
 use crate::pg::partition::{self, ddl};
 use crate::pg::pg_sys::{self, Datum, Oid};
+use crate::pg::statement::trigger_call::{TriggerCall, TriggerEvent};
 use crate::pg::storage::locks::Lock;
+use crate::pg::transaction::ids;
 use crate::pg::transaction::snapshot::Snap;
-use crate::pg::{LockMode, OpenRel, Rel, compat, server};
+use crate::pg::transaction::snapshot_guards::ActiveSnapshot;
+use crate::pg::{LockMode, OpenRel, Rel, server};
 use pgrx::prelude::*;
-use std::ffi::CStr;
 
 const FETCH_ROWS: i64 = 500;
 
@@ -32,17 +37,12 @@ const NET_CHANGES: &str = r#"SELECT orochi_internal.row_image_text(image) COLLAT
 
 /// Invalid before ALTER EXTENSION UPDATE.
 fn function() -> Oid {
-    // SAFETY: a catalog lookup that only reads the terminated names.
-    server::as_superuser(|| unsafe {
-        let name = [c"orochi_internal", c"log_shard_change"].map(|part| pg_sys::makeString(part.as_ptr().cast_mut()));
-        pg_sys::LookupFuncName(compat::list(name), 0, std::ptr::null(), true)
-    })
+    Function::find(c"orochi_internal", c"log_shard_change", &[])
 }
 
 /// A materialized view needs no trigger: the lock of the move blocks REFRESH.
 pub(super) fn is_installed(relation: Rel) -> bool {
-    row_trigger::exists(relation, function())
-        || crate::pg::catalog::relation_kind(relation.oid()) == pg_sys::RELKIND_MATVIEW
+    row_trigger::exists(relation, function()) || RelKind::of(relation.oid()) == RelKind::MATVIEW
 }
 
 pub(super) fn install(relation: Oid) {
@@ -90,7 +90,7 @@ fn triggers() -> Vec<(u32, u32)> {
 /// Drops the triggers of tables that are locked exclusively.
 pub(super) fn uninstall(tables: &[Oid]) {
     for (trigger, _) in triggers().into_iter().filter(|(_, table)| tables.contains(&(*table).into())) {
-        loaded::drop_object(pg_sys::TriggerRelationId, trigger.into());
+        loaded::drop_object(Catalog::Trigger.oid(), trigger.into());
     }
 }
 
@@ -107,7 +107,7 @@ pub(super) fn clean_up() {
     for (trigger, relation) in server::transaction(triggers) {
         server::transaction(|| {
             prepare_to_lock(relation.into());
-            loaded::drop_object(pg_sys::TriggerRelationId, trigger.into());
+            loaded::drop_object(Catalog::Trigger.oid(), trigger.into());
         });
     }
     server::transaction(|| {
@@ -128,15 +128,11 @@ pub(super) fn prepare_to_lock(relation: Oid) {
 
 /// A snapshot as a `pg_snapshot` literal.
 pub(super) fn position(snapshot: Snap) -> String {
-    // SAFETY: pg_current_snapshot() describes the active snapshot, and its type's output function returns a terminated string.
-    unsafe {
-        pg_sys::PushActiveSnapshot(snapshot.raw());
-        let value = pg_sys::OidFunctionCall0Coll(pg_sys::F_PG_CURRENT_SNAPSHOT.into(), pg_sys::InvalidOid);
-        pg_sys::PopActiveSnapshot();
-        CStr::from_ptr(pg_sys::OidOutputFunctionCall(pg_sys::F_PG_SNAPSHOT_OUT.into(), value))
-            .to_string_lossy()
-            .into_owned()
-    }
+    let _active = ActiveSnapshot::push(snapshot);
+    // SAFETY: pg_current_snapshot() takes no arguments and returns a `pg_snapshot`, whose text is copied at once.
+    let text =
+        unsafe { function::output_with(pg_sys::F_PG_SNAPSHOT_OUT, function::call(pg_sys::F_PG_CURRENT_SNAPSHOT, [])) };
+    text.to_string_lossy().into_owned()
 }
 
 /// Passes `each` the net changes of a relation between two positions. The sort spills to disk beyond `work_mem`.
@@ -173,25 +169,25 @@ pub(super) fn read(
 fn log_shard_change(call: pg_sys::FunctionCallInfo) {
     let misuse = || OrochiError::WrongObject { what: "log_shard_change() is reserved for shard moves".into() };
     let log = internal_table(c"shard_change", LockMode::RowExclusive).ok_or_else(misuse).or_raise();
-    // SAFETY: the context is checked to be that of an internal trigger, which `install` makes an AFTER ROW trigger. The values have the
-    // types of the log's columns, and a composite datum is a varlena without external references.
-    unsafe {
-        let trigger = (*call).context.cast::<pg_sys::TriggerData>();
-        if !pgrx::called_as_trigger(call) || !(*(*trigger).tg_trigger).tgisinternal || (*log.rel().desc()).natts != 4 {
-            misuse().raise();
-        }
-        let (trigger, xid) = (&*trigger, pg_sys::GetTopFullTransactionId().value);
-        let entries: &[(_, i32)] = match trigger.tg_event & pg_sys::TRIGGER_EVENT_OPMASK {
-            pg_sys::TRIGGER_EVENT_INSERT => &[(trigger.tg_trigslot, 1)],
-            pg_sys::TRIGGER_EVENT_DELETE => &[(trigger.tg_trigslot, -1)],
-            _ => &[(trigger.tg_trigslot, -1), (trigger.tg_newslot, 1)],
-        };
-        for (slot, copies) in entries {
-            pg_sys::slot_getallattrs(*slot);
-            let (relation, columns) = ((*trigger.tg_relation).rd_id, (*trigger.tg_relation).rd_att);
-            let row = pg_sys::heap_form_tuple(columns, (**slot).tts_values, (**slot).tts_isnull);
-            let mut values: [Datum; 4] =
-                [relation.into(), xid.into(), (*copies).into(), pg_sys::heap_copy_tuple_as_datum(row, columns)];
+    // SAFETY: `call` is the frame of this call.
+    let trigger =
+        unsafe { TriggerCall::new(call) }.filter(|trigger| trigger.is_internal() && log.rel().descriptor().len() == 4);
+    let (trigger, xid) = (trigger.ok_or_else(misuse).or_raise(), ids::top_full_xid());
+    let (table, rows) = (trigger.table(), trigger.data());
+    let entries: &[(_, i32)] = match trigger.event() {
+        TriggerEvent::Insert => &[(rows.tg_trigslot, 1)],
+        TriggerEvent::Delete => &[(rows.tg_trigslot, -1)],
+        _ => &[(rows.tg_trigslot, -1), (rows.tg_newslot, 1)],
+    };
+    for (slot, copies) in entries {
+        // SAFETY: only `install` creates an internal trigger for this function, AFTER ROW, so the slot holds a row of the table. The
+        // values have the types of the log's columns, and a composite datum is a varlena without external references.
+        unsafe {
+            let slot = Slot::of(*slot);
+            slot.deform(slot.descriptor().len());
+            let row = pg_sys::heap_form_tuple(table.desc(), slot.tts_values, slot.tts_isnull);
+            let image = pg_sys::heap_copy_tuple_as_datum(row, table.desc());
+            let mut values: [Datum; 4] = [table.oid().into(), xid.into(), (*copies).into(), image];
             let entry = pg_sys::heap_form_tuple(log.rel().desc(), values.as_mut_ptr(), [false; 4].as_mut_ptr());
             pg_sys::CatalogTupleInsert(log.rel().raw(), entry);
         }
@@ -204,9 +200,7 @@ fn row_image_text(call: pg_sys::FunctionCallInfo) -> String {
         OrochiError::WrongObject { what: "row_image_text() is reserved for shard moves".into() }.raise();
     }
     // SAFETY: the mover runs no user code, and passes only images that were logged while it has had their table locked.
-    unsafe {
-        CStr::from_ptr(pg_sys::OidOutputFunctionCall(pg_sys::F_RECORD_OUT.into(), pgrx::pg_getarg_datum_raw(call, 0)))
-    }
-    .to_string_lossy()
-    .into_owned()
+    unsafe { function::output_with(pg_sys::F_RECORD_OUT, pgrx::pg_getarg_datum_raw(call, 0)) }
+        .to_string_lossy()
+        .into_owned()
 }

@@ -2,10 +2,10 @@
 
 use crate::cluster::definition::{self, Distribution};
 use crate::cluster::map::moves::Move;
-use crate::pg::catalog::unsharded;
+use crate::pg::catalog::{RelKind, unsharded};
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::executor::{select, values};
+use crate::pg::executor::select;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::{LockMode, OpenRel, Rel, partition, server};
 use pgrx::datum::DatumWithOid;
@@ -30,8 +30,7 @@ pub fn name(relation: Oid) -> String {
 }
 
 pub fn columns(table: Rel) -> Vec<pg_sys::FormData_pg_attribute> {
-    // SAFETY: the descriptor is copied while the table is open.
-    unsafe { values::attributes(table.desc()) }.iter().filter(|column| !column.attisdropped).copied().collect()
+    table.descriptor().live_attributes().copied().collect()
 }
 
 /// All tables of a group, partitioned ones before their partitions. None is locked.
@@ -108,7 +107,5 @@ impl Definition {
 
 /// The unsharded tables and materialized views of a group that store rows.
 pub fn unsharded_with_storage(group: &str) -> impl Iterator<Item = Oid> {
-    tables(group).into_iter().filter(|table| {
-        unsharded::is(*table) && crate::pg::catalog::relation_kind(*table) != pg_sys::RELKIND_PARTITIONED_TABLE
-    })
+    tables(group).into_iter().filter(|table| unsharded::is(*table) && RelKind::of(*table) != RelKind::PARTITIONED_TABLE)
 }

@@ -2,18 +2,17 @@
 
 use super::progress;
 use crate::cluster::raft::directory::Directory;
+use crate::pg::catalog::roles;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys;
+use crate::pg::pg_sys::Oid;
 use crate::pg::server::database;
 use crate::pg::server::identity::role_oid;
 use crate::pg::server::worker::WorkerSpec;
 use pgrx::prelude::*;
 
 /// The superuser who exists on all nodes.
-pub fn cluster_user() -> pg_sys::Oid {
-    Directory::default()
-        .identity()
-        .map_or(pg_sys::BOOTSTRAP_SUPERUSERID.into(), |identity| role_oid(Some(&identity.user)))
+pub fn cluster_user() -> Oid {
+    Directory::default().identity().map_or(roles::BOOTSTRAP_SUPERUSER, |identity| role_oid(Some(&identity.user)))
 }
 
 /// Starts the process unless it is running.

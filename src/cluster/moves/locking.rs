@@ -6,9 +6,9 @@ use crate::cluster::placement::cutover as gate;
 use crate::pg::compat::workers::OWN_SETTINGS;
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
-use crate::pg::server::{self, process};
+use crate::pg::server::{self, core_settings, process};
 use crate::pg::storage::locks::Lock;
-use crate::pg::{LockMode, OpenRel, pg_sys};
+use crate::pg::{LockMode, OpenRel};
 use pgrx::{PgSqlErrorCode, Spi};
 use std::time::{Duration, Instant};
 
@@ -16,9 +16,7 @@ const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The limit for lock waits that block nobody. Autovacuum yields after `deadlock_timeout`.
 pub fn quiet_wait() -> Duration {
-    // SAFETY: only the main thread changes settings.
-    settings::lock_timeout()
-        + Duration::from_millis(1000 + u64::from(unsafe { pg_sys::DeadlockTimeout }.unsigned_abs()))
+    settings::lock_timeout() + core_settings::deadlock_timeout() + Duration::from_secs(1)
 }
 
 /// Prepares this node for a long transaction. Its statements must know of the move before the cutover.

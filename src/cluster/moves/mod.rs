@@ -33,8 +33,7 @@ use super::raft::state::moves::Change;
 use super::raft::state::{Command, Outcome};
 use super::raft::{client, membership};
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys;
-use crate::pg::server::process;
+use crate::pg::server::{backend, process};
 use pgrx::PgSqlErrorCode;
 use std::time::{Duration, Instant};
 
@@ -55,8 +54,7 @@ fn propose(change: Change) -> Result<(), OrochiError> {
 }
 
 fn now() -> i64 {
-    // SAFETY: reads the clock.
-    unsafe { pg_sys::GetCurrentTimestamp() }
+    backend::clock_timestamp()
 }
 
 /// An error after which the move starts over.

@@ -11,7 +11,7 @@ use crate::cluster::{fence, map, tables};
 use crate::pg::catalog::unsharded;
 use crate::pg::compat::workers::OWN_SETTINGS;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::pg_sys;
+use crate::pg::pg_sys::Datum;
 use crate::pg::server::worker::{self, Failure, WorkMemory};
 use crate::pg::server::{self, process};
 use pgrx::prelude::*;
@@ -41,7 +41,7 @@ const SETTINGS: [(&CStr, &CStr); 10] = [
 // SAFETY: the name is unique to this library.
 #[pg_guard]
 #[unsafe(no_mangle)]
-pub extern "C-unwind" fn orochi_shard_mover_main(argument: pg_sys::Datum) {
+pub extern "C-unwind" fn orochi_shard_mover_main(argument: Datum) {
     worker::begin_as(((argument.value() >> 32) as u32).into(), (argument.value() as u32).into());
     let fixed = OWN_SETTINGS.iter().filter(|(name, _)| ![c"search_path", c"lock_timeout"].contains(name));
     worker::set(&Vec::from_iter(fixed.copied()));

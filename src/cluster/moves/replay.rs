@@ -5,13 +5,14 @@ use super::catalog;
 use crate::cluster::codec::Decoder;
 use crate::cluster::part;
 use crate::cluster::tables::relocation::{self, Loader};
-use crate::pg::catalog::unsharded;
+use crate::pg::catalog::{lookup, types, unsharded};
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
 use crate::pg::logical;
 use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::server::owner_code;
 use crate::pg::transaction::snapshot::LatestMvcc;
+use crate::pg::types::array::FlatArray;
 use crate::pg::{LockMode, OpenRel, Rel, server};
 use pgrx::Spi;
 use pgrx::datum::DatumWithOid;
@@ -32,24 +33,15 @@ const INDEX_CONDITIONS: &str = "SELECT string_agg(format(
 
 pub fn apply(relation: Oid, changes: &[Change]) -> Result<(), OrochiError> {
     let open = OpenRel::table(relation, LockMode::RowExclusive);
-    // SAFETY: a catalog lookup that accepts any OID.
-    let row_type = unsafe { pg_sys::get_rel_type_id(relation) };
+    let row_type = lookup::row_type(relation);
     let mut decoder = Decoder::new(row_type, -1);
     let decode = |(row, copies): &Change| (decoder.decode(&CString::new(row.as_str()).unwrap_or_default()), *copies);
     let (removed, added): (Vec<_>, Vec<_>) = changes.iter().map(decode).partition(|(_, copies)| *copies < 0);
     if !removed.is_empty() {
         let (mut rows, copies): (Vec<Datum>, _) = removed.into_iter().map(|(row, copies)| (row, -copies)).unzip();
-        // SAFETY: the rows were decoded as the row type, whose values are varlenas with double alignment.
+        // SAFETY: the rows were decoded as the row type, which is the element type of the array.
         let rows = unsafe {
-            let array = pg_sys::construct_array(
-                rows.as_mut_ptr(),
-                rows.len() as i32,
-                row_type,
-                -1,
-                false,
-                pg_sys::TYPALIGN_DOUBLE as _,
-            );
-            DatumWithOid::new(Datum::from(array), pg_sys::get_array_type(row_type))
+            DatumWithOid::new(FlatArray::build(row_type, &mut rows, None).datum(), types::array_of(row_type))
         };
         remove(open.rel(), rows, copies)?;
     }

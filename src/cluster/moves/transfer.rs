@@ -8,11 +8,11 @@ use super::{capture, cold, restart, staging};
 use crate::cluster::connection;
 use crate::cluster::map::NodeId;
 use crate::cluster::tables::relocation;
-use crate::pg::catalog::unsharded;
+use crate::pg::catalog::{Catalog, unsharded};
 use crate::pg::error::OrochiError;
 use crate::pg::memory::ScratchContext;
 use crate::pg::partition::attach::loaded;
-use crate::pg::pg_sys::{self, ItemPointerData, Oid};
+use crate::pg::pg_sys::{ItemPointerData, Oid};
 use crate::pg::transaction::snapshot::{LatestMvcc, Snap};
 use crate::pg::{LockMode, OpenRel, Rel, partition, server};
 use std::collections::BTreeMap;
@@ -142,7 +142,7 @@ impl Transfer {
         Request::Attach { table: self.table, shard: self.new_shard.0, number }.run(self.target)?;
         let derived_keys = "SELECT oid::bigint FROM pg_constraint WHERE confrelid = $1 AND conparentid <> 0";
         catalog::oids(derived_keys, &[self.shard.into()]).into_iter().for_each(loaded::drop_derived_key);
-        loaded::drop_object(pg_sys::RelationRelationId, self.shard);
+        loaded::drop_object(Catalog::Relation.oid(), self.shard);
         Ok(())
     }
 }

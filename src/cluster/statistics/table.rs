@@ -104,8 +104,7 @@ fn try_lock(name: &str, mode: LockMode, rows: unsharded::Rows) -> Option<Oid> {
 /// The number of each column, and its name and type.
 fn columns(relation: Oid) -> Vec<(i16, String)> {
     let Some(open) = OpenRel::try_table(relation, LockMode::AccessShare) else { return Vec::new() };
-    // SAFETY: the relation stays open while its descriptor is read.
-    let live = unsafe { compat::attributes(open.rel().desc()) }.iter().filter(|column| !column.attisdropped);
+    let live = open.rel().descriptor().live_attributes();
     live.map(|it| (it.attnum, format!("{} {}", open.rel().sql_column(it.attnum), catalog::type_name(it.atttypid))))
         .collect()
 }

@@ -4,7 +4,7 @@ use crate::cluster::connection::{failover, node_query};
 use crate::cluster::map::{self, ClusterMap, NodeId, Version};
 use crate::pg::error::{OrRaise, done};
 use crate::pg::executor::select;
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::{Datum, Oid};
 use crate::pg::server::shmem::Area;
 use crate::pg::server::worker::{self, WorkMemory, WorkerSpec};
 use crate::pg::server::{self, database, process};
@@ -54,7 +54,7 @@ pub fn supervise(map: &ClusterMap) {
 // SAFETY: the name is unique to this library.
 #[pg_guard]
 #[unsafe(no_mangle)]
-pub extern "C-unwind" fn orochi_statistics_main(argument: pg_sys::Datum) {
+pub extern "C-unwind" fn orochi_statistics_main(argument: Datum) {
     if AREA.get().is_none_or(|shared| shared.is_running.swap(true, SeqCst)) {
         return;
     }

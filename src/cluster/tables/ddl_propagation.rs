@@ -18,9 +18,9 @@ use std::rc::Rc;
 use std::thread::LocalKey;
 
 thread_local! {
-    /// Another node has asked for what this session does, and asks the others itself.
+    /// This session is executing a propagated statement, which it must not propagate again.
     static HERE: Cell<bool> = const { Cell::new(false) };
-    /// What it has asked for is a statement of its user.
+    /// The propagated statement was written by a user.
     static FOR_USER: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -29,7 +29,7 @@ pub fn is_here() -> bool {
     HERE.get()
 }
 
-/// Whether the session executes a statement of a user of another node.
+/// Whether the session is executing a user's statement that a coordinator has propagated.
 pub fn is_for_user() -> bool {
     FOR_USER.get()
 }
@@ -41,23 +41,23 @@ pub fn here<R>(body: impl FnOnce() -> R) -> R {
 
 /// Runs `body` with a flag set, and restores the flag afterwards, also on an error.
 pub fn while_set<R>(flag: &'static LocalKey<Cell<bool>>, body: impl FnOnce() -> R) -> R {
-    struct Before(&'static LocalKey<Cell<bool>>, bool);
-    impl Drop for Before {
+    struct RestoreFlag(&'static LocalKey<Cell<bool>>, bool);
+    impl Drop for RestoreFlag {
         fn drop(&mut self) {
             self.0.set(self.1);
         }
     }
-    let _before = Before(flag, flag.replace(true));
+    let _restore = RestoreFlag(flag, flag.replace(true));
     body()
 }
 
-/// All nodes, while the definitions of tables change. One transaction in the cluster at a time has it.
+/// Connections to all nodes for DDL. The DDL lock admits one such transaction at a time.
 pub struct AllNodes {
     pub map: Rc<ClusterMap>,
     links: Vec<Rc<Link>>,
 }
 
-/// Settings that say what a statement means, and that do not follow the session otherwise.
+/// Settings that affect the meaning of a statement, and are not otherwise propagated.
 const STATEMENT_SETTINGS: &[&CStr] = &[
     c"datestyle",
     c"intervalstyle",
@@ -68,13 +68,13 @@ const STATEMENT_SETTINGS: &[&CStr] = &[
 ];
 
 impl AllNodes {
-    /// Waits for its turn, until the end of the transaction; `None` on a server that is alone. To be called before any table is locked.
+    /// Takes the DDL lock until the transaction ends; `None` on a single server. Call it before any table is locked.
     pub fn begin() -> Result<Option<Self>, OrochiError> {
         ddl_lock::acquire()?;
         Self::connect()
     }
 
-    /// The nodes in a transaction that has its turn.
+    /// For a transaction that already holds the DDL lock.
     pub fn connect() -> Result<Option<Self>, OrochiError> {
         let Some(map) = map::current()? else { return Ok(None) };
         let links: Result<_, _> = map.others().map(|node| connection::to(node.id)).collect();
@@ -86,12 +86,12 @@ impl AllNodes {
         self.links.iter()
     }
 
-    /// Has all other nodes execute statements, whose names mean what they do with this `search_path`.
+    /// Executes statements on all other nodes, with this `search_path`.
     pub fn run(&self, statements: &str, search_path: &str) -> Result<(), OrochiError> {
         self.others().try_for_each(|link| run_on(link, statements, search_path))
     }
 
-    /// Has all other nodes execute a statement of a user, as far as it is about what they have, too.
+    /// Executes a user's statement on all other nodes, which omit the objects that they do not share.
     pub fn execute(&self, statement: &str, search_path: &str) -> Result<(), OrochiError> {
         self.execute_with(statement, search_path, &added_columns::Values::new(), None)
     }
@@ -123,7 +123,7 @@ impl AllNodes {
     }
 }
 
-/// Has a node execute statements.
+/// Executes statements on one node.
 pub fn run_on(link: &Link, statements: &str, search_path: &str) -> Result<(), OrochiError> {
     link.execute("SELECT orochi_internal.run_here($1, $2)", &texts(statements, search_path)).map(drop)
 }
@@ -132,7 +132,7 @@ fn texts(statements: &str, search_path: &str) -> [Option<CString>; 2] {
     [statements, search_path].map(|text| CString::new(text).ok())
 }
 
-/// What a node answers to a query.
+/// The rows of a query on another node.
 pub fn ask_rows(link: &Link, query: &str, parameters: &[Option<CString>]) -> Result<Vec<Vec<String>>, OrochiError> {
     link.send(query, parameters)?;
     let mut found = Vec::new();
@@ -145,12 +145,12 @@ pub fn ask_rows(link: &Link, query: &str, parameters: &[Option<CString>]) -> Res
     Ok(found)
 }
 
-/// What a node answers to a query: the first value of each row.
+/// The first column of a query on another node.
 pub fn ask(link: &Link, query: &str, parameters: &[Option<CString>]) -> Result<Vec<String>, OrochiError> {
     Ok(ask_rows(link, query, parameters)?.into_iter().filter_map(|row| row.into_iter().next()).collect())
 }
 
-/// Executes statements that another node has sent to all, with the rights of the user.
+/// Executes propagated statements with the user's privileges.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.run_here(statements text, search_path text) RETURNS void
     LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
@@ -166,7 +166,7 @@ fn locally(search_path: &str, body: impl FnOnce()) {
     server::with_setting(c"search_path", Some(&path), || here(body));
 }
 
-/// Executes a statement that a user has given to another node, with his rights. What functions name may not be here.
+/// Executes a user's propagated statement with that user's privileges. Function bodies may refer to objects that this node lacks.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.run_statement(statement text, search_path text, added_values jsonb) RETURNS void
     LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
@@ -178,7 +178,7 @@ fn run_statement(statement: &str, search_path: &str, added_values: JsonbArgument
         what: "invalid values of added columns".into(),
         hint: "Pass a JSON object with string values.".into(),
     };
-    added_columns::give(
+    added_columns::set_received(
         serde_json::from_value(added_values.parse("added_values").or_raise()).map_err(invalid).or_raise(),
     );
     error_fields::keep(|| {

@@ -18,12 +18,12 @@ const NONE: &str = "none";
 /// Stands for the operator family in the name of the default group of single-shard tables.
 const SINGLE_SHARD: &str = "single_shard";
 
-/// What a user asks for.
+/// The requested shard count and co-location.
 pub struct GroupRequest<'a> {
     pub shards: Option<i32>,
     /// `default`, `none`, or the name of a table.
     pub with: &'a str,
-    /// That table, by the names that the user sees.
+    /// That table, resolved with the user's `search_path`.
     pub table: Option<Oid>,
     /// The new table is about to become a partition of that one.
     pub is_partition: bool,

@@ -3,12 +3,12 @@
 use crate::partitioning::convert::one;
 use crate::pg::error::OrochiError;
 use crate::pg::partition::{self, HashKey};
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::{AttrNumber, Oid};
 use crate::pg::{LockMode, OpenRel, Rel};
 use pgrx::spi;
 
-/// What a type consists of, and by which collations. It finds the first part whose hash is not the same on each server: enums and names of objects are stored as numbers
-/// that each server gives, and other comparisons than those of bytes come from the operating system's libraries.
+/// Finds the first component of a type whose hash differs between servers. Enums and OID aliases are stored as server-specific OIDs, and
+/// nondeterministic collations depend on the operating system's libraries.
 const DIFFERS: &str = "WITH RECURSIVE part(type, rule) AS (
         SELECT atttypid, attcollation FROM pg_catalog.pg_attribute WHERE attrelid = $1 AND attnum = $2
         UNION SELECT inside.type, inside.rule FROM part p JOIN pg_catalog.pg_type t ON t.oid = p.type CROSS JOIN LATERAL (
@@ -28,7 +28,7 @@ pub fn name(table: Oid) -> Option<String> {
 }
 
 /// Its number; 0 for a single-shard or reference table.
-pub fn number(table: Oid) -> pg_sys::AttrNumber {
+pub fn number(table: Oid) -> AttrNumber {
     HashKey::of(OpenRel::table(table, LockMode::AccessShare).rel()).map_or(0, |key| key.column())
 }
 

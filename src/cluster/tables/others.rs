@@ -6,7 +6,7 @@ use crate::cluster::definition::Distribution;
 use crate::partitioning::convert::one;
 use crate::pg::error::OrRaise;
 use crate::pg::error::done;
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
 use crate::pg::types::regclass::RegClass;
 use crate::pg::{LockMode, OpenRel, server};
 use pgrx::prelude::*;
@@ -22,7 +22,7 @@ const LABELS: &str = "SELECT string_agg(format('SECURITY LABEL FOR %I ON %s IS %
 const METHOD: &str = "SELECT a.amname::pg_catalog.text FROM pg_catalog.pg_inherits i JOIN pg_catalog.pg_class c ON c.oid = i.inhrelid JOIN pg_catalog.pg_am a ON a.oid = c.relam
     WHERE i.inhparent = pg_catalog.to_regclass($1) LIMIT 1";
 
-/// The nodes that have the table, too; `None` as well if another node has asked for what this session does.
+/// The other nodes that have the table; `None` also if this session is executing a propagated call.
 fn nodes(table: Oid) -> Option<AllNodes> {
     let is_shared = !ddl_propagation::is_here() && Distribution::of(table).is_some();
     is_shared.then(|| AllNodes::begin().or_raise()).flatten()
@@ -32,24 +32,23 @@ fn name(table: Oid) -> String {
     OpenRel::table(table, LockMode::AccessShare).rel().sql_name()
 }
 
-/// Waits until its owner may change a table. To be called before that is locked: whoever waits for the turn must hold no table.
+/// Checks ownership and takes the DDL lock, which must precede table locks.
 pub fn take_turn(table: Oid) {
     server::require_owner_of(table);
     drop(nodes(table));
 }
 
-/// Gives the table the labels of a provider that it has here.
+/// Copies a provider's labels on a table to the other nodes.
 pub fn share_labels(table: Oid, provider: &CStr) {
     let Some(nodes) = nodes(table) else { return };
-    // SAFETY: within a function that has written labels, which are to be seen.
-    unsafe { pg_sys::CommandCounterIncrement() };
+    server::next_command();
     let provider = provider.to_string_lossy();
     let statements =
         server::with_system_names(|| Spi::get_one_with_args::<String>(LABELS, &[table.into(), (&*provider).into()]));
     nodes.run(&done(statements).unwrap_or_default(), SYSTEM).or_raise();
 }
 
-/// The first values of the rows that they answer to a query, whose parameters are the table's name and these.
+/// Runs a query on the other nodes, and returns the first column. `$1` is the name of the table.
 pub fn ask(table: Oid, query: &str, parameters: &[Option<String>]) -> Vec<String> {
     let Some(nodes) = nodes(table) else { return Vec::new() };
     let texts = std::iter::once(Some(name(table))).chain(parameters.iter().cloned());
@@ -63,7 +62,7 @@ pub fn has_columnar_shards(table: Oid) -> bool {
     method.as_deref() == Some("columnar")
 }
 
-/// Has the other nodes that have a table of the caller's execute a statement, with the caller's rights.
+/// Executes a statement with the caller's privileges on the other nodes that have the caller's table.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.run_on_others(table_name regclass, statement text) RETURNS void
     LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';

@@ -11,7 +11,7 @@ use crate::pg::types::regclass::RegClass;
 use crate::pg::{LockMode, OpenRel, server};
 use pgrx::prelude::*;
 
-/// Makes a table a distributed one: rows with equal values in the column lie in the same one of its shards. Without a column it has one shard.
+/// Distributes a table by the hash of a column. Without a column it has one shard.
 #[pg_extern(volatile, parallel_unsafe)]
 fn create_distributed_table(
     table_name: RegClass,
@@ -21,7 +21,7 @@ fn create_distributed_table(
 ) {
     server::forbid_if_read_only(c"orochi.create_distributed_table()");
     let request = done(GroupRequest::new(shard_count, colocate_with.0));
-    // Whoever waits for the turn must hold no table.
+    // The DDL lock precedes table locks.
     server::require_owner_of(table_name.0);
     let nodes = AllNodes::begin().or_raise();
     done(server::with_system_names(|| {
@@ -35,7 +35,7 @@ fn create_distributed_table(
     }));
 }
 
-/// Makes a table one that is whole on every node.
+/// Replicates a table to every node.
 #[pg_extern(volatile, parallel_unsafe)]
 fn create_reference_table(table_name: RegClass) {
     server::forbid_if_read_only(c"orochi.create_reference_table()");
@@ -53,7 +53,7 @@ fn create_reference_table(table_name: RegClass) {
     }));
 }
 
-/// Makes a table of the cluster an ordinary one of this node, with all its rows.
+/// Converts a distributed or reference table to a local table with all its rows.
 #[pg_extern(volatile, parallel_unsafe)]
 fn undistribute_table(table_name: RegClass) {
     server::forbid_if_read_only(c"orochi.undistribute_table()");

@@ -13,10 +13,10 @@ use pgrx::spi;
 use std::collections::BTreeMap;
 use std::ffi::CString;
 
-/// The number of a server that is alone.
+/// The node ID of a single server.
 const STANDALONE_NODE: NodeId = 1;
 
-/// What a node has of a shard: an estimate of its rows, and bytes.
+/// The estimated row count and the size of a shard.
 type Size = (i64, i64);
 
 /// Finds the shards of a table that are on a node.
@@ -48,7 +48,7 @@ fn found_at(node: NodeId, table: &str) -> Result<BTreeMap<i32, Size>, OrochiErro
     Ok(rows.iter().map(|row| (number(row, 0) as i32, (number(row, 1), number(row, 2)))).collect())
 }
 
-/// The shards of a distributed table: their nodes, sizes, and whether they are there.
+/// The shards of a distributed table, with their nodes, sizes and availability.
 #[pg_extern(volatile, parallel_unsafe)]
 #[allow(clippy::type_complexity, reason = "pgrx reads the columns from the type")]
 fn shard_status(

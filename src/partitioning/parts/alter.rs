@@ -3,7 +3,7 @@
 use super::parameters;
 use super::subcommands::{Rule, rule};
 use crate::columnar::{self, am};
-use crate::pg::catalog::{self, privileges, relations::sql_name};
+use crate::pg::catalog::{RelKind, privileges, relations::sql_name};
 use crate::pg::compat::alter_table::{
     PARENTS_HAVE_ACCESS_METHOD,
     subtypes::{AT_SetAccessMethod, AT_SetTableSpace},
@@ -11,9 +11,9 @@ use crate::pg::compat::alter_table::{
 use crate::pg::error::OrochiError;
 use crate::pg::memory::ScratchContext;
 use crate::pg::node::parse_tree::{range_var, relation, string};
-use crate::pg::node::{self, Ref, field, items};
+use crate::pg::node::{Ref, field, set};
 use crate::pg::partition::{self, ddl};
-use crate::pg::pg_sys::{self, AlterTableCmd, AlterTableStmt, Oid};
+use crate::pg::pg_sys::{AlterTableCmd, AlterTableStmt, Oid};
 use crate::pg::server::session_settings;
 use crate::pg::{LockMode, OpenRel, server};
 use pgrx::PgSqlErrorCode;
@@ -21,15 +21,15 @@ use std::ffi::CStr;
 
 /// Calls `run` with the table's own subcommands, and then alters the parts. `None` if the statement needs nothing of this.
 pub fn execute(statement: Ref<AlterTableStmt>, text: &CStr, run: impl FnOnce(Ref<AlterTableStmt>)) -> Option<()> {
-    let commands: Vec<_> = items!(statement.cmds, AlterTableCmd).collect();
+    let commands: Vec<_> = statement.commands().collect();
     commands.iter().find(|it| matches!(rule(it.subtype), Rule::Repeated | Rule::Storage | Rule::Refused { .. }))?;
     let (table, lock) = lock_table(statement)?;
     commands.iter().for_each(|command| check(table, *command));
     let is_hypertable = super::is_hypertable(table);
-    run(with_commands(statement, |command| match command.subtype == AT_SetAccessMethod {
+    run(statement.with_commands(statement.commands().filter(|command| match command.subtype == AT_SetAccessMethod {
         true => is_hypertable && PARENTS_HAVE_ACCESS_METHOD,
         false => rule(command.subtype) != Rule::Storage,
-    }));
+    })));
     if is_hypertable {
         parameters::update(table, &commands);
     }
@@ -41,7 +41,7 @@ pub fn execute(statement: Ref<AlterTableStmt>, text: &CStr, run: impl FnOnce(Ref
         }
         // Moving a partitioned table to the default tablespace deletes all its shared dependencies. REASSIGN OWNED would then
         // change the owner of the parts only.
-        if sets_tablespace && catalog::relation_kind(member) == pg_sys::RELKIND_PARTITIONED_TABLE {
+        if sets_tablespace && RelKind::of(member) == RelKind::PARTITIONED_TABLE {
             privileges::record_role_dependencies(member);
         }
     }
@@ -52,11 +52,8 @@ pub fn execute(statement: Ref<AlterTableStmt>, text: &CStr, run: impl FnOnce(Ref
 fn lock_table(statement: Ref<AlterTableStmt>) -> Option<(Oid, LockMode)> {
     relation(field!(statement.relation)).filter(|table| super::has_parts(*table) && !server::binary_upgrade())?;
     server::forbid_if_read_only(c"ALTER TABLE");
-    // SAFETY: both functions only read the well-formed statement.
-    let (table, lock) = unsafe {
-        let lock = pg_sys::AlterTableGetLockLevel(statement.cmds);
-        (pg_sys::AlterTableLookupRelation(statement.raw(), lock), LockMode::from_raw(lock))
-    };
+    let lock = statement.lock_mode();
+    let table = statement.lock_relation(lock);
     super::has_parts(table).then_some((table, lock))
 }
 
@@ -72,32 +69,20 @@ fn check(table: Oid, command: Ref<AlterTableCmd>) {
     }
 }
 
-/// A deep copy of a statement, with some of its subcommands. Without any, it still fires event triggers.
-fn with_commands(
-    statement: Ref<AlterTableStmt>,
-    is_wanted: impl Fn(&Ref<AlterTableCmd>) -> bool,
-) -> Ref<AlterTableStmt> {
-    let cmds = node::list_of(items!(statement.cmds, AlterTableCmd).filter(is_wanted).map(Ref::node));
-    // SAFETY: keeps the tag and the children of a well-formed statement.
-    unsafe { Ref::alloc(AlterTableStmt { cmds, ..*statement }) }.copy()
-}
-
 fn alter_part(table: Oid, part: Oid, statement: Ref<AlterTableStmt>, text: &CStr) {
     let _scratch = ScratchContext::enter();
-    let kind = catalog::relation_kind(part);
-    let own = with_commands(statement, |command| match rule(command.subtype) {
-        Rule::Repeated => kind != pg_sys::RELKIND_FOREIGN_TABLE,
-        Rule::Storage => kind == pg_sys::RELKIND_RELATION,
+    let kind = RelKind::of(part);
+    let own = statement.with_commands(statement.commands().filter(|command| match rule(command.subtype) {
+        Rule::Repeated => kind != RelKind::FOREIGN_TABLE,
+        Rule::Storage => kind == RelKind::TABLE,
         _ => false,
-    });
+    }));
     let Some(name) = range_var(part).filter(|_| !own.cmds.is_null()) else { return };
-    if items!(own.cmds, AlterTableCmd).any(makes_columnar)
-        && !am::is_columnar(OpenRel::table(part, LockMode::NoLock).rel().raw())
-    {
+    if own.commands().any(makes_columnar) && !am::is_columnar(OpenRel::table(part, LockMode::NoLock).rel().raw()) {
         columnar::inherit_options(table, part);
     }
-    // SAFETY: keeps the tag and the children of a private, well-formed statement.
-    ddl::execute_parsed(unsafe { Ref::alloc(AlterTableStmt { relation: name.raw(), ..*own }) }.node(), text);
+    set!(own, relation = name);
+    ddl::execute_parsed(own.node(), text);
 }
 
 fn makes_columnar(command: Ref<AlterTableCmd>) -> bool {

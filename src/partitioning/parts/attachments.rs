@@ -1,9 +1,9 @@
 //! The registry of what higher layers attach to tables: chunk options, continuous aggregates, policies and pipelines.
 
 use super::{FollowUp, Stage};
-use crate::pg::OidExt;
-use crate::pg::node::{NodeRef, Ref, field, items};
-use crate::pg::pg_sys::{self, Oid, RoleSpec};
+use crate::pg::node::parse_tree::Utility;
+use crate::pg::node::{NodeList, NodeRef, Ref, field, nodes};
+use crate::pg::pg_sys::Oid;
 use crate::pg::server::database;
 use crate::workers;
 use std::sync::{Mutex, PoisonError};
@@ -86,19 +86,16 @@ impl Ownership {
                 }
             })
         };
-        if let Some(drop) = statement.cast::<pg_sys::DropRoleStmt>().filter(|_| is_installed()) {
-            (self.forbid_drop)(items!(drop.roles, RoleSpec).filter_map(role).collect());
-        } else if let Some(drop) = statement.cast::<pg_sys::DropOwnedStmt>() {
-            transfer(items!(drop.roles, RoleSpec).filter_map(role).collect(), None);
-        } else if let Some(reassign) = statement.cast::<pg_sys::ReassignOwnedStmt>()
-            && let Some(new) = field!(reassign.newrole).and_then(role)
-        {
-            transfer(items!(reassign.roles, RoleSpec).filter_map(role).collect(), Some(new));
+        let roles = |names: NodeList| names.items().filter_map(Ref::role).collect();
+        match statement.utility() {
+            Utility::DropRole(drop) if is_installed() => (self.forbid_drop)(roles(nodes!(drop.roles))),
+            Utility::DropOwned(drop) => transfer(roles(nodes!(drop.roles)), None),
+            Utility::ReassignOwned(reassign) => {
+                if let Some(new) = field!(reassign.newrole).and_then(Ref::role) {
+                    transfer(roles(nodes!(reassign.roles)), Some(new));
+                }
+            }
+            _ => {}
         }
     }
-}
-
-fn role(name: Ref<RoleSpec>) -> Option<Oid> {
-    // SAFETY: a catalog lookup by a well-formed name.
-    unsafe { pg_sys::get_rolespec_oid(name.raw(), true) }.valid()
 }

@@ -5,11 +5,10 @@
 use super::schema;
 use crate::partitioning::convert::oids;
 use crate::pg::catalog::relations::{self, sql_name};
-use crate::pg::catalog::{self, object_access};
-use crate::pg::compat::pointers;
+use crate::pg::catalog::{RelKind, lookup, object_access};
 use crate::pg::error::{OrochiError, done};
-use crate::pg::node::{Ref, parse_tree};
-use crate::pg::pg_sys::{self, ObjectAccessType, ObjectType, Oid};
+use crate::pg::node::{NodeRef, Ref, nodes, parse_tree};
+use crate::pg::pg_sys::{self, ObjectAccessType, Oid};
 use crate::pg::{partition, server};
 use pgrx::PgSqlErrorCode;
 
@@ -23,8 +22,7 @@ struct DroppedPart {
 impl DroppedPart {
     /// `None` for a foreign chunk too, whose rows are elsewhere.
     fn of(relation: Oid) -> Option<Self> {
-        let is_table =
-            [pg_sys::RELKIND_RELATION, pg_sys::RELKIND_PARTITIONED_TABLE].contains(&catalog::relation_kind(relation));
+        let is_table = [RelKind::TABLE, RelKind::PARTITIONED_TABLE].contains(&RelKind::of(relation));
         let table = is_table.then(|| super::table_of(relation))??;
         Some(Self {
             name: sql_name(relation),
@@ -34,26 +32,13 @@ impl DroppedPart {
     }
 }
 
-/// # Safety
-/// `statement` must come from the parser.
-pub unsafe fn around_drop(statement: &pg_sys::DropStmt, execute: impl FnOnce()) {
-    let mut named = Vec::new();
-    // SAFETY: a table is named by a list of strings, and a schema by a string.
-    unsafe {
-        match statement.removeType {
-            ObjectType::OBJECT_TABLE => {
-                let names = pointers(statement.objects).into_iter();
-                named.extend(
-                    names.filter_map(|name| parse_tree::relation(Ref::new(pg_sys::makeRangeVarFromNameList(name)))),
-                );
-            }
-            ObjectType::OBJECT_SCHEMA => {
-                server::forbid_if_read_only(c"DROP SCHEMA");
-                let names = pointers::<pg_sys::String>(statement.objects).into_iter();
-                schema::evacuate(&owned(names.map(|name| pg_sys::get_namespace_oid((*name).sval, true)).collect()));
-            }
-            _ => {}
-        }
+pub fn around_drop(statement: Ref<pg_sys::DropStmt>, execute: impl FnOnce()) {
+    let (names, mut named) = (nodes!(statement.objects), Vec::new());
+    if statement.is_for_tables() {
+        named.extend(names.lists().map(parse_tree::relation_name).filter_map(parse_tree::relation));
+    } else if statement.is_for_schemas() {
+        server::forbid_if_read_only(c"DROP SCHEMA");
+        schema::evacuate(&owned(names.iter().filter_map(NodeRef::string_value).filter_map(lookup::schema).collect()));
     }
     protect(&named, execute);
 }

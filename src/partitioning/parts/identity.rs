@@ -1,14 +1,15 @@
 //! Propagates a table's replica identity to its partitions, which do not inherit it.
 
+use crate::pg::catalog::RelKind;
 use crate::pg::error::done;
 use crate::pg::partition::{self, ddl};
-use crate::pg::pg_sys::{self, Oid};
-use crate::pg::{LockMode, OpenRel, catalog, server};
+use crate::pg::pg_sys::Oid;
+use crate::pg::{LockMode, OpenRel, server};
 use pgrx::{Spi, spi};
 
 /// Gives a partition, which has its indexes, the replica identity of its table: without one the changes of its rows could not be published.
 pub fn inherit(table: Oid, part: Oid) -> Result<(), spi::Error> {
-    if catalog::relation_kind(part) == pg_sys::RELKIND_FOREIGN_TABLE {
+    if RelKind::of(part) == RelKind::FOREIGN_TABLE {
         return Ok(());
     }
     // Planning the query takes as long as making a small table.

@@ -2,9 +2,8 @@
 
 use super::{identity, parameters};
 use crate::pg::catalog::relations::{self, sql_name};
-use crate::pg::catalog::{self, options, privileges};
+use crate::pg::catalog::{RelKind, options, privileges};
 use crate::pg::error::done;
-use crate::pg::executor::values::attributes;
 use crate::pg::partition::{self, ddl};
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::{LockMode, OpenRel, Rel, server};
@@ -39,7 +38,7 @@ pub(super) fn adopt(table: Oid, partition: Oid) {
 /// For CREATE TABLE ... PARTITION OF.
 pub(super) fn adopt_new(table: Oid, part: Oid, has_own_parameters: bool) {
     column_settings(OpenRel::table(table, LockMode::AccessShare).rel(), part);
-    if !has_own_parameters && catalog::relation_kind(part) == pg_sys::RELKIND_RELATION {
+    if !has_own_parameters && RelKind::of(part) == RelKind::TABLE {
         parameters::inherit(table, part);
     }
     adopt(table, part);
@@ -47,8 +46,7 @@ pub(super) fn adopt_new(table: Oid, part: Oid, has_own_parameters: bool) {
 
 fn column_settings(table: Rel, part: Oid) {
     let mut commands = Vec::new();
-    // SAFETY: the table is open, and the numbers are copied at once.
-    let columns = unsafe { attributes(table.desc()) }.iter().filter(|column| !column.attisdropped);
+    let columns = table.descriptor().live_attributes();
     for column in columns.map(|column| column.attnum).collect::<Vec<_>>() {
         let mut set = |what: String| commands.push(format!("ALTER {} SET {what}", table.sql_column(column)));
         if let Some(target) = options::statistics_target(table.oid(), column) {

@@ -23,9 +23,9 @@ pub mod triggers;
 pub use attachments::{Attachment, Conversion, Ownership, around_conversion, register};
 pub use statements::{FollowUp, Stage};
 
-use crate::pg::catalog::{self, label};
+use crate::pg::catalog::{RelKind, label};
 use crate::pg::partition;
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
 
 /// Once, in `_PG_init`.
 pub fn init() {
@@ -40,7 +40,7 @@ pub fn is_hypertable(relation: Oid) -> bool {
 /// Whether a relation is a hypertable, or a distributed table whose partitions are shards.
 pub fn has_parts(relation: Oid) -> bool {
     let has_label = |provider| label::get(relation, 0, provider).is_some();
-    catalog::relation_kind(relation) == pg_sys::RELKIND_PARTITIONED_TABLE
+    RelKind::of(relation) == RelKind::PARTITIONED_TABLE
         && (has_label(label::HYPERTABLE) || partition::is_by_hash(relation) && has_label(label::DISTRIBUTED))
 }
 

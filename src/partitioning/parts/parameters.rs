@@ -1,11 +1,12 @@
 //! The storage parameters of a hypertable's new chunks. A partitioned table cannot have any, so they are in a security label.
 
 use crate::pg::catalog::options::{self, Options};
-use crate::pg::catalog::{label, relations::sql_name};
+use crate::pg::catalog::{Catalog, label, relations::sql_name};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::node::{Ref, items};
+use crate::pg::node::parse_tree::Subcommand;
+use crate::pg::node::{NodeList, Ref};
 use crate::pg::partition::ddl;
-use crate::pg::pg_sys::{self, AlterTableCmd, AlterTableType, Oid};
+use crate::pg::pg_sys::{AlterTableCmd, Oid};
 use serde::{Deserialize, Serialize};
 use std::ffi::CStr;
 
@@ -20,7 +21,7 @@ enum Label {
 pub fn register() {
     // A restore may set the label before the table is a hypertable.
     label::register(PROVIDER, |object, text| {
-        if object.classId != pg_sys::RelationRelationId || object.objectSubId != 0 {
+        if !Catalog::Relation.is(object.classId) || object.objectSubId != 0 {
             OrochiError::WrongObject { what: "storage parameters can only be set on a table".into() }.raise();
         }
         options::validate_for_table(&text.map(parse).unwrap_or_default());
@@ -45,10 +46,10 @@ pub fn update(table: Oid, commands: &[Ref<AlterTableCmd>]) {
     let old = of(table);
     let mut new = old.clone();
     for &command in commands {
-        let named = || items!(command.def, DefElem).map(options::entry);
-        match command.subtype {
-            AlterTableType::AT_SetRelOptions => new.extend(named()),
-            AlterTableType::AT_ResetRelOptions => new.retain(|name, _| named().all(|(reset, _)| reset != *name)),
+        let entries = |list: NodeList| list.options().map(options::entry);
+        match command.kind() {
+            Subcommand::SetParameters(list) => new.extend(entries(list)),
+            Subcommand::ResetParameters(list) => new.retain(|name, _| entries(list).all(|(reset, _)| reset != *name)),
             _ => {}
         }
     }

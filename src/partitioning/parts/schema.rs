@@ -7,7 +7,8 @@ use crate::pg::catalog::{object_access, relations};
 use crate::pg::commands::set_schema;
 use crate::pg::error::done;
 use crate::pg::memory::ScratchContext;
-use crate::pg::pg_sys::{self, ObjectAccessType, Oid};
+use crate::pg::pg_sys::{ObjectAccessType, Oid};
+use crate::pg::storage::locks::lock_relation;
 use crate::pg::{LockMode, server};
 use pgrx::pg_extern;
 use std::collections::BTreeSet;
@@ -26,11 +27,9 @@ pub fn follow(execute: impl FnOnce()) {
 
 /// Moves a table's strays out of the schemas for which `is_source` holds.
 fn gather(table: Oid, is_source: impl Fn(Oid) -> bool) {
-    // SAFETY: within a statement that writes. The lock excludes chunk creation and shard moves, and accepts a dropped table.
-    unsafe {
-        pg_sys::LockRelationOid(table, LockMode::AccessExclusive.raw());
-        pg_sys::CommandCounterIncrement();
-    }
+    // The lock excludes chunk creation and shard moves, and accepts a dropped table.
+    lock_relation(table, LockMode::AccessExclusive);
+    server::next_command();
     let Some(home) = schema_of(table) else { return };
     for part in super::of(table) {
         if schema_of(part).is_some_and(|schema| schema != home && is_source(schema)) {

@@ -2,10 +2,23 @@
 
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
-use crate::pg::node::NodeRef;
+use crate::pg::node::{NodeRef, Ref};
 use crate::pg::pg_sys::{self, Node, Oid};
-use crate::pg::{Rel, catalog};
+use crate::pg::{LockMode, OpenRel, Rel, catalog};
 use std::ffi::{CStr, CString, c_char};
+
+/// The type categories that matter for conversions.
+#[derive(Clone, Copy)]
+pub enum Category {
+    Boolean,
+    DateTime,
+    Enum,
+    Network,
+    Numeric,
+    String,
+    Timespan,
+    Other,
+}
 
 /// A data type that a column can have.
 #[derive(Debug, Clone, Copy)]
@@ -69,11 +82,20 @@ impl Type {
     }
 
     /// `pg_type.typcategory`.
-    pub fn category(self) -> u8 {
+    pub fn category(self) -> Category {
         let (mut category, mut preferred) = (0, false);
         // SAFETY: a catalog lookup that fills in the arguments.
         unsafe { pg_sys::get_type_category_preferred(self.oid, &mut category, &mut preferred) };
-        category as u8
+        match category as u8 {
+            pg_sys::TYPCATEGORY_BOOLEAN => Category::Boolean,
+            pg_sys::TYPCATEGORY_DATETIME => Category::DateTime,
+            pg_sys::TYPCATEGORY_ENUM => Category::Enum,
+            pg_sys::TYPCATEGORY_NETWORK => Category::Network,
+            pg_sys::TYPCATEGORY_NUMERIC => Category::Numeric,
+            pg_sys::TYPCATEGORY_STRING => Category::String,
+            pg_sys::TYPCATEGORY_TIMESPAN => Category::Timespan,
+            _ => Category::Other,
+        }
     }
 
     /// The qualified name, with length or precision.
@@ -179,4 +201,15 @@ pub fn insertable(table: Rel) -> Vec<Column> {
 unsafe fn string(text: *const c_char) -> String {
     // SAFETY: the string is terminated, and is copied at once.
     unsafe { CStr::from_ptr(text) }.to_string_lossy().into_owned()
+}
+
+/// Sets `attidentity` of a column whose table is locked exclusively. The change is visible to the next command.
+pub fn set_identity(table: Oid, column: pg_sys::AttrNumber, identity: c_char) {
+    let catalog = OpenRel::table(pg_sys::AttributeRelationId, LockMode::RowExclusive);
+    // SAFETY: the row is a checked copy from pg_attribute, of which only the fixed part is changed.
+    unsafe {
+        let row = Ref::of(pg_sys::SearchSysCacheCopyAttNum(table, column)).raw();
+        (*pg_sys::GETSTRUCT(row).cast::<pg_sys::FormData_pg_attribute>()).attidentity = identity;
+        pg_sys::CatalogTupleUpdate(catalog.rel().raw(), &raw mut (*row).t_self, row);
+    }
 }

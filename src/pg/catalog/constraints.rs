@@ -1,5 +1,6 @@
 //! Lookups and changes in `pg_constraint`.
 
+use crate::pg::catalog::names;
 use crate::pg::compat::{oid_list, pointers};
 use crate::pg::partition::stand_in;
 use crate::pg::pg_sys::ffi::pg_guard_ffi_boundary;
@@ -16,7 +17,8 @@ const BY_NAME: u32 = 2664;
 /// # Safety
 /// `name` must be valid.
 pub unsafe fn find(name: *const pg_sys::RangeVar) -> Option<(Oid, Vec<Oid>)> {
-    // SAFETY: the caller's promise; the keys are those of the index, and rows are read while the scan has them.
+    // SAFETY: `name` is a live RangeVar with C strings. The key is the first column of the index, and each row is read before the next
+    // is fetched.
     unsafe {
         let schemas = match (*name).schemaname.is_null() {
             true => oid_list(pg_sys::fetch_search_path(true)),
@@ -62,11 +64,7 @@ pub fn by_name(table: Oid, name: &CStr) -> Option<Oid> {
 }
 
 pub fn name(constraint: Oid) -> Option<String> {
-    // SAFETY: the lookup returns null or a terminated string.
-    unsafe {
-        let name = pg_sys::get_constraint_name(constraint);
-        (!name.is_null()).then(|| CStr::from_ptr(name).to_string_lossy().into_owned())
-    }
+    names::constraint(constraint).map(|name| name.to_string_lossy().into_owned())
 }
 
 fn oid_column(constraint: Oid, column: &CStr) -> Option<Oid> {

@@ -36,3 +36,15 @@ impl Listener {
         COUNT.get()
     }
 }
+
+/// Applies the catalog changes that other sessions have committed.
+pub fn accept_messages() {
+    // SAFETY: every lock acquisition does the same, so all code must tolerate it.
+    unsafe { pg_sys::AcceptInvalidationMessages() }
+}
+
+/// Makes all sessions rebuild their relation caches and plans when this transaction commits.
+pub fn invalidate_all_relations() {
+    // SAFETY: only queues a message for the current transaction.
+    unsafe { pg_sys::CacheInvalidateRelcacheAll() }
+}

@@ -1,5 +1,6 @@
 //! Security labels of relations and their columns.
 
+use crate::pg::node::{Ref, c_string};
 use std::ffi::{CStr, CString};
 use std::sync::{Once, OnceLock};
 
@@ -10,9 +11,9 @@ use crate::pg::{LockMode, pg_sys};
 /// `pg_seclabel` and its index.
 const CATALOG: (u32, u32) = (3596, 3597);
 
-/// The provider whose labels say what a hypertable's chunks are like.
+/// The provider whose labels hold a hypertable's chunk options.
 pub const HYPERTABLE: &CStr = c"orochi_hypertable";
-/// The provider whose labels say how a table lies on the nodes of a cluster.
+/// The provider whose labels hold a table's distribution.
 pub const DISTRIBUTED: &CStr = c"orochi_cluster";
 /// The provider whose labels mark the targets of mirrors.
 pub const MIRROR: &CStr = c"orochi_mirror";
@@ -24,8 +25,8 @@ pub type Check = fn(&pg_sys::ObjectAddress, Option<&str>);
 struct Provider {
     registered: OnceLock<(&'static CStr, Check)>,
     hook: unsafe extern "C-unwind" fn(*const pg_sys::ObjectAddress, *const std::ffi::c_char),
-    /// PostgreSQL knows it.
-    known: Once,
+    /// Registers it with PostgreSQL.
+    installed: Once,
 }
 
 static PROVIDERS: [Provider; 6] = [
@@ -40,7 +41,7 @@ static PROVIDERS: [Provider; 6] = [
 const fn provider(
     hook: unsafe extern "C-unwind" fn(*const pg_sys::ObjectAddress, *const std::ffi::c_char),
 ) -> Provider {
-    Provider { registered: OnceLock::new(), hook, known: Once::new() }
+    Provider { registered: OnceLock::new(), hook, installed: Once::new() }
 }
 
 #[pgrx::pg_guard]
@@ -57,7 +58,7 @@ unsafe extern "C-unwind" fn check_label<const INDEX: usize>(
     }
 }
 
-/// Says that there is a label provider, and what its labels must look like. Once per process and provider, in `_PG_init`.
+/// Declares a label provider and its validation. Once per process and provider, in `_PG_init`.
 pub fn register(name: &'static CStr, check: Check) {
     let free = PROVIDERS.iter().find(|provider| provider.registered.get().is_none());
     debug_assert!(free.is_some(), "too many security label providers");
@@ -66,24 +67,17 @@ pub fn register(name: &'static CStr, check: Check) {
     }
 }
 
-/// Makes a provider known to core when a statement names it. Not earlier: a statement that names no provider goes to
-/// the only one there is, and it is not meant for us.
-///
-/// # Safety
-/// `statement` must be a SECURITY LABEL statement.
-pub unsafe fn before_statement(statement: *const pg_sys::SecLabelStmt) {
-    // SAFETY: the caller's promise; names and functions live as long as the process.
-    unsafe {
-        let named = (*statement).provider;
-        if named.is_null() {
-            return;
-        }
-        for provider in &PROVIDERS {
-            if let Some((name, _)) = provider.registered.get()
-                && CStr::from_ptr(named) == *name
-            {
-                provider.known.call_once(|| pg_sys::register_label_provider(name.as_ptr(), Some(provider.hook)));
-            }
+/// Registers a provider with PostgreSQL when a statement first names it. Any earlier, it would receive statements without a FOR clause.
+pub fn before_statement(statement: Ref<pg_sys::SecLabelStmt>) {
+    let Some(named) = c_string!(statement.provider) else { return };
+    for provider in &PROVIDERS {
+        if let Some((name, _)) = provider.registered.get()
+            && named == *name
+        {
+            // SAFETY: the name and the function live as long as the process.
+            provider
+                .installed
+                .call_once(|| unsafe { pg_sys::register_label_provider(name.as_ptr(), Some(provider.hook)) });
         }
     }
 }
@@ -94,7 +88,10 @@ fn address(relation: pg_sys::Oid, column: i32) -> pg_sys::ObjectAddress {
 
 /// Label of a relation, if `column` is 0, or of one of its columns.
 pub fn get(relation: pg_sys::Oid, column: i32, provider: &CStr) -> Option<String> {
-    let object = address(relation, column);
+    of_object(address(relation, column), provider)
+}
+
+pub fn of_object(object: pg_sys::ObjectAddress, provider: &CStr) -> Option<String> {
     // SAFETY: returns null or a palloc'd terminated string.
     unsafe {
         let label = pg_sys::GetSecurityLabel(&object, provider.as_ptr());
@@ -136,7 +133,10 @@ pub fn relations(provider: &CStr) -> Vec<pg_sys::Oid> {
 
 /// Sets or removes the label of a relation or a column. The caller has checked permissions and the label.
 pub fn set(relation: pg_sys::Oid, column: i32, provider: &CStr, label: Option<&str>) {
-    let object = address(relation, column);
+    set_on_object(address(relation, column), provider, label);
+}
+
+pub fn set_on_object(object: pg_sys::ObjectAddress, provider: &CStr, label: Option<&str>) {
     let text = label.and_then(|label| CString::new(label).ok());
     // SAFETY: both strings are terminated and live during the call.
     unsafe {

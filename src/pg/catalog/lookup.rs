@@ -1,26 +1,23 @@
 //! Finds objects by name or through another object. Takes no locks and checks no privileges.
 
 use super::lookups;
+use crate::pg::OidExt;
 use crate::pg::pg_sys::{self, AttrNumber, Oid};
 use std::ffi::CStr;
 
-fn valid(oid: Oid) -> Option<Oid> {
-    (oid != Oid::INVALID).then_some(oid)
-}
-
 pub fn schema(name: &CStr) -> Option<Oid> {
     // SAFETY: the lookup only reads `name`, which is a C string.
-    valid(unsafe { pg_sys::get_namespace_oid(name.as_ptr(), true) })
+    unsafe { pg_sys::get_namespace_oid(name.as_ptr(), true) }.valid()
 }
 
 pub fn role(name: &CStr) -> Option<Oid> {
     // SAFETY: the lookup only reads `name`, which is a C string.
-    valid(unsafe { pg_sys::get_role_oid(name.as_ptr(), true) })
+    unsafe { pg_sys::get_role_oid(name.as_ptr(), true) }.valid()
 }
 
 pub fn extension(name: &CStr) -> Option<Oid> {
     // SAFETY: the lookup only reads `name`, which is a C string.
-    valid(unsafe { pg_sys::get_extension_oid(name.as_ptr(), true) })
+    unsafe { pg_sys::get_extension_oid(name.as_ptr(), true) }.valid()
 }
 
 /// Raises PostgreSQL's error if there is none.
@@ -37,7 +34,7 @@ pub fn required_role(name: &CStr) -> Oid {
 
 pub fn relation_in(schema: Oid, name: &CStr) -> Option<Oid> {
     // SAFETY: the lookup only reads `name`, which is a C string.
-    valid(unsafe { pg_sys::get_relname_relid(name.as_ptr(), schema) })
+    unsafe { pg_sys::get_relname_relid(name.as_ptr(), schema) }.valid()
 }
 
 pub fn relation(schema_name: &CStr, name: &CStr) -> Option<Oid> {
@@ -59,7 +56,7 @@ pub fn column_type(relation: Oid, column: AttrNumber) -> Oid {
 /// `None` unless `index` is an index.
 pub fn index_table(index: Oid) -> Option<Oid> {
     // SAFETY: a catalog lookup that takes and returns plain values.
-    valid(unsafe { pg_sys::IndexGetRelation(index, true) })
+    unsafe { pg_sys::IndexGetRelation(index, true) }.valid()
 }
 
 lookups! {

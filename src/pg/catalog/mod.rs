@@ -21,6 +21,7 @@ pub mod options;
 pub mod privileges;
 pub mod relations;
 pub mod roles;
+pub mod sequences;
 pub mod statistic;
 pub mod statistic_transfer;
 pub mod timescale_alias;

@@ -2,12 +2,13 @@
 
 use crate::pg::compat::list;
 use crate::pg::node::parse_tree::string;
-use crate::pg::node::{NodeRef, Ref};
+use crate::pg::node::{NodeList, NodeRef, Ref};
+use crate::pg::partition::stand_in;
 use crate::pg::pg_sys::{self, AttrNumber, DefElem, Oid, SysCacheIdentifier};
+use crate::pg::{LockMode, OpenRel, server};
 use pgrx::pg_sys::AsPgCStr;
 use pgrx::spi::{quote_identifier, quote_literal};
 use std::collections::BTreeMap;
-use std::ffi::CStr;
 use std::ptr::{null, null_mut};
 
 /// Values by name, which may have a namespace: `toast.autovacuum_enabled`.
@@ -16,9 +17,7 @@ pub type Options = BTreeMap<String, String>;
 /// The name and value of an option in a statement.
 pub fn entry(option: Ref<DefElem>) -> (String, String) {
     let name: Vec<_> = string!(option.defnamespace).into_iter().chain(string!(option.defname)).collect();
-    // SAFETY: returns the argument of a well-formed option as a terminated string.
-    let value = || unsafe { CStr::from_ptr(pg_sys::defGetString(option.raw())) }.to_string_lossy().into_owned();
-    (name.join("."), if option.arg.is_null() { "true".into() } else { value() })
+    (name.join("."), option.text().unwrap_or(c"true").to_string_lossy().into_owned())
 }
 
 /// The list in `SET (...)`.
@@ -66,4 +65,23 @@ pub fn statistics_target(table: Oid, column: AttrNumber) -> Option<i16> {
         pg_sys::ReleaseSysCache(row);
         Some(target.value() as i16).filter(|target| !is_null && *target >= 0)
     }
+}
+
+/// Sets or resets storage parameters of one index, which may be partitioned. Checks no privileges.
+pub fn alter_index(index: Oid, changes: NodeList, is_reset: bool) {
+    let (open, changes) = (OpenRel::index(index, LockMode::AccessExclusive), changes.raw_of::<DefElem>());
+    let (cache, mut column) = (SysCacheIdentifier::RELOID as i32, pg_sys::Anum_pg_class_reloptions as i32);
+    // SAFETY: an open index has a pg_class row and an access method. A null datum stands for no parameters.
+    unsafe {
+        let row = stand_in::entry(cache, index, 0);
+        let old = pg_sys::SysCacheGetAttr(cache, row, column as i16, &mut false);
+        let mut new = pg_sys::transformRelOptions(old, changes, null(), null_mut(), false, is_reset);
+        pg_sys::index_reloptions((*(*open.rel().raw()).rd_indam).amoptions, new, true);
+        let (catalog, mut is_null) =
+            (OpenRel::table(pg_sys::RelationRelationId, LockMode::RowExclusive), new.is_null());
+        let changed =
+            pg_sys::heap_modify_tuple_by_cols(row, catalog.rel().desc(), 1, &mut column, &mut new, &mut is_null);
+        pg_sys::CatalogTupleUpdate(catalog.rel().raw(), &raw mut (*row).t_self, changed);
+    }
+    server::next_command();
 }

@@ -10,8 +10,8 @@ const CACHE: c_int = pg_sys::SysCacheIdentifier::RELOID as c_int;
 const PRIVILEGES: usize = pg_sys::Anum_pg_class_relacl as usize - 1;
 
 /// A copy of a relation's row; null if there is none.
-unsafe fn row(relation: Oid) -> HeapTuple {
-    // SAFETY: within a transaction.
+fn row(relation: Oid) -> HeapTuple {
+    // SAFETY: the cache of pg_class is keyed by an OID.
     unsafe { entry(CACHE, relation, 0) }
 }
 
@@ -46,7 +46,7 @@ unsafe fn bytes<'a>(privileges: *const pg_sys::Acl) -> &'a [u8] {
     unsafe { std::slice::from_raw_parts(privileges.cast(), pgrx::varsize_any(privileges.cast())) }
 }
 
-/// Who is named in privileges.
+/// The roles that an ACL mentions.
 unsafe fn members(privileges: *const pg_sys::Acl) -> (c_int, *mut Oid) {
     let mut members = std::ptr::null_mut();
     // SAFETY: the caller passes null or valid privileges.
@@ -54,11 +54,11 @@ unsafe fn members(privileges: *const pg_sys::Acl) -> (c_int, *mut Oid) {
     (count, members)
 }
 
-/// Gives a relation the owner, the privileges and the row security of another one. What cannot have row security, as foreign tables, is its owner's alone if the other one has it. Rights
-/// on single columns are not copied.
+/// Copies the owner, privileges and row security flags of a relation, but not its column privileges. If the source has row security
+/// and the target cannot, as a foreign table, only the owner gets access.
 pub fn copy(from: Oid, to: Oid) {
     let _scratch = ScratchContext::enter();
-    // SAFETY: within a transaction; all rows are copies.
+    // SAFETY: all rows are checked copies from pg_class, which live in the scratch context. The arrays cover all its columns.
     unsafe {
         let (source, target) = (row(from), row(to));
         if source.is_null() || target.is_null() {
@@ -74,21 +74,21 @@ pub fn copy(from: Oid, to: Oid) {
             [pg_sys::RELKIND_RELATION, pg_sys::RELKIND_PARTITIONED_TABLE].contains(&(form(target).relkind as u8));
         let wanted = if secured && !can_be_secured { std::ptr::null_mut() } else { privileges(source) };
         let (secured, forced) = (secured && can_be_secured, forced && can_be_secured);
-        let is_right = |target| {
+        let is_up_to_date = |target| {
             let form = form(target);
             form.relrowsecurity == secured
                 && form.relforcerowsecurity == forced
                 && bytes(privileges(target)) == bytes(wanted)
         };
-        if is_right(row(to)) {
+        if is_up_to_date(row(to)) {
             return;
         }
-        // Who stores the relation anew, as a policy that compresses it does, changes the same row: the second of both would fail.
+        // A concurrent rewrite, as by a compression policy, updates the same row, and the later of the two updates would fail.
         pg_sys::LockRelationOid(to, pg_sys::AccessShareLock as LOCKMODE);
         let catalog = pg_sys::table_open(pg_sys::RelationRelationId, pg_sys::RowExclusiveLock as LOCKMODE);
         let target = lock(catalog, to);
         if !target.is_null() {
-            let mut place = (*target).t_self;
+            let mut tid = (*target).t_self;
             let (old_count, old) = members(privileges(target));
             let (new_count, new) = members(wanted);
             form(target).relrowsecurity = secured;
@@ -106,7 +106,7 @@ pub fn copy(from: Oid, to: Oid) {
             );
             pg_sys::CatalogTupleUpdate(catalog, &mut (*changed).t_self, changed);
             pg_sys::updateAclDependencies(pg_sys::RelationRelationId, to, 0, owner, old_count, old, new_count, new);
-            pg_sys::UnlockTuple(catalog, &mut place, pg_sys::ExclusiveLock as LOCKMODE);
+            pg_sys::UnlockTuple(catalog, &mut tid, pg_sys::ExclusiveLock as LOCKMODE);
         }
         pg_sys::table_close(catalog, pg_sys::RowExclusiveLock as LOCKMODE);
         pg_sys::CommandCounterIncrement();
@@ -144,21 +144,21 @@ unsafe fn lock(catalog: pg_sys::Relation, relation: Oid) -> HeapTuple {
             if found.is_null() {
                 return found;
             }
-            let mut place = (*found).t_self;
-            pg_sys::LockTuple(catalog, &mut place, pg_sys::ExclusiveLock as LOCKMODE);
+            let mut tid = (*found).t_self;
+            pg_sys::LockTuple(catalog, &mut tid, pg_sys::ExclusiveLock as LOCKMODE);
             pg_sys::AcceptInvalidationMessages();
             found = row(relation);
-            if !found.is_null() && pg_sys::ItemPointerEquals(&mut (*found).t_self, &mut place) {
+            if !found.is_null() && pg_sys::ItemPointerEquals(&mut (*found).t_self, &mut tid) {
                 return found;
             }
-            pg_sys::UnlockTuple(catalog, &mut place, pg_sys::ExclusiveLock as LOCKMODE);
+            pg_sys::UnlockTuple(catalog, &mut tid, pg_sys::ExclusiveLock as LOCKMODE);
         }
     }
 }
 
-/// Whether this transaction has changed what pg_class says of a relation: others would wait for its end before they change that.
+/// Whether this transaction has updated a relation's pg_class row, which blocks other updates of it.
 pub fn changed_by_me(relation: Oid) -> bool {
-    // SAFETY: within a transaction; the copy of the row has its header.
+    // SAFETY: the row is a checked copy with its header, and is freed after its last use.
     unsafe {
         let row = row(relation);
         if row.is_null() {

@@ -138,3 +138,17 @@ pub fn add_referencing_tables(tables: &mut Vec<Oid>) {
         }
     }
 }
+
+pub fn is_permanent(relation: Oid) -> bool {
+    class(relation).is_some_and(|class| class.relpersistence as u8 == pg_sys::RELPERSISTENCE_PERMANENT)
+}
+
+pub fn is_temporary(relation: Oid) -> bool {
+    class(relation).is_some_and(|class| class.relpersistence as u8 == pg_sys::RELPERSISTENCE_TEMP)
+}
+
+/// The CREATE INDEX statement of an index, with its tablespace.
+pub fn index_definition(index: Oid) -> String {
+    // SAFETY: the function returns a C string, or raises an error for a missing index.
+    unsafe { CStr::from_ptr(pg_sys::pg_get_indexdef_string(index)) }.to_string_lossy().into_owned()
+}

@@ -36,9 +36,9 @@ pub struct Subject {
     pub collation: Oid,
 }
 
-/// What the row says apart from its slots.
+/// The scalar columns of the row.
 pub struct Scalars {
-    /// Share of NULLs.
+    /// Fraction of NULLs.
     pub null_fraction: f64,
     /// Average bytes of a value.
     pub width: i32,
@@ -61,7 +61,7 @@ pub fn is_analyzed(relation: Oid, attribute: i16) -> bool {
 }
 
 impl Summary {
-    /// Makes the row.
+    /// Forms the row.
     ///
     /// # Safety
     /// Values must be of the subject's type.
@@ -70,8 +70,8 @@ impl Summary {
         let mut values = [Datum::from(0usize); COLUMNS];
         let mut nulls = [false; COLUMNS];
         let mut set = |column: u32, value: Datum| {
-            if let Some(place) = values.get_mut(column as usize - 1) {
-                *place = value;
+            if let Some(field) = values.get_mut(column as usize - 1) {
+                *field = value;
             }
         };
         set(pg_sys::Anum_pg_statistic_starelid, Datum::from(subject.relation));
@@ -90,11 +90,11 @@ impl Summary {
             );
             let collation = slot.map_or(pg_sys::InvalidOid, |_| subject.collation);
             set(pg_sys::Anum_pg_statistic_stacoll1 + index, Datum::from(collation));
-            let places = [
+            let columns = [
                 (pg_sys::Anum_pg_statistic_stanumbers1 + index, numbers.is_empty()),
                 (pg_sys::Anum_pg_statistic_stavalues1 + index, members.is_empty()),
             ];
-            for (column, empty) in places {
+            for (column, empty) in columns {
                 if let Some(null) = nulls.get_mut(column as usize - 1) {
                     *null = empty;
                 }
@@ -148,7 +148,7 @@ fn float(value: f64) -> Datum {
 /// # Safety
 /// `values` must be of type `element`.
 unsafe fn array(values: &[Datum], element: Oid) -> Datum {
-    // SAFETY: the caller's promise; the function only reads the values.
+    // SAFETY: the values have the element type, whose layout is looked up here, and are only read.
     unsafe {
         let (mut len, mut by_value, mut align) = (0, false, 0);
         pg_sys::get_typlenbyvalalign(element, &mut len, &mut by_value, &mut align);
@@ -160,11 +160,11 @@ unsafe fn array(values: &[Datum], element: Oid) -> Datum {
 
 /// Frees a tuple that [`Summary::copy`] made, for core, which calls it without a guard.
 pub unsafe extern "C-unwind" fn free(tuple: pg_sys::HeapTuple) {
-    // SAFETY: the tuple is one that was made for core.
+    // SAFETY: `Summary::copy` allocated the tuple as one chunk, and the planner frees it once.
     unsafe { unguarded::pfree(tuple.cast()) }
 }
 
-/// Whether the user may see all values of a column: statistics then need no leakproof functions. As in core, the rights are those on the
+/// Whether the user may see all values of a column: statistics then need no leakproof functions. As in core, the privileges are those on the
 /// table that the query names, of which this one may be a partition, and no row may be hidden.
 ///
 /// # Safety
@@ -174,7 +174,7 @@ pub unsafe fn may_see_values(
     entry: *mut pg_sys::RangeTblEntry,
     mut attribute: i16,
 ) -> bool {
-    // SAFETY: the caller's promise; arrays have as many members as the planner says.
+    // SAFETY: `root` is being planned. Its arrays are checked for null, and every index is found in them or is a parent's.
     unsafe {
         let entries = (*root).simple_rte_array;
         if entries.is_null() {
@@ -221,7 +221,7 @@ pub unsafe fn may_see_values(
 /// The less-than and the equality operator of a type's default btree order, `InvalidOid` where there is none.
 pub fn operators(type_oid: Oid) -> (Oid, Oid) {
     let (mut less_than, mut equal) = (pg_sys::InvalidOid, pg_sys::InvalidOid);
-    // SAFETY: the function fills what it is given, and nothing is required.
+    // SAFETY: the output pointers refer to locals or are null, which the function accepts.
     unsafe {
         let null = std::ptr::null_mut();
         pg_sys::get_sort_group_operators(type_oid, false, false, false, &mut less_than, &mut equal, null, null.cast());
@@ -229,23 +229,23 @@ pub fn operators(type_oid: Oid) -> (Oid, Oid) {
     (less_than, equal)
 }
 
-/// How the values of a column are spread.
+/// The distribution of the values of a column.
 #[derive(Debug, Default)]
 pub struct ValueDistribution {
-    /// Common values with their shares of the rows. Only values that are not held elsewhere outlive the statistics.
+    /// The most common values with their frequencies. Only pass-by-value datums outlive the statistics.
     pub common: Vec<(Datum, f64)>,
-    /// Values that divide the others into parts of equal size.
+    /// The bounds of an equi-depth histogram of the other values.
     pub histogram: Vec<Datum>,
-    /// How far the values rise (1) or fall (-1) with the places of their rows; 0 if nothing is known.
+    /// The correlation of the values with the physical row order, from -1 to 1; 0 if unknown.
     pub correlation: f64,
 }
 
-/// What is known of the spread of a column whose type is passed by value; `None` if there are no statistics.
+/// The distribution of a column whose type is passed by value; `None` without statistics.
 ///
 /// # Safety
 /// `column` must be an expression of the query that is being planned.
 pub unsafe fn spread(root: *mut pg_sys::PlannerInfo, column: *mut pg_sys::Node) -> Option<ValueDistribution> {
-    // SAFETY: the caller's promise.
+    // SAFETY: `column` belongs to `root`, and `examine` passes a pinned row of pg_statistic.
     unsafe {
         examine(root, column, |tuple| {
             let common = slot(tuple, pg_sys::STATISTIC_KIND_MCV, |values, numbers| {
@@ -261,75 +261,75 @@ pub unsafe fn spread(root: *mut pg_sys::PlannerInfo, column: *mut pg_sys::Node) 
     }
 }
 
-/// How far the values of a column rise (1) or fall (-1) with the places of their rows; 0 if nothing is known.
+/// The correlation of a column with the physical row order, from -1 to 1; 0 if unknown.
 ///
 /// # Safety
 /// `column` must be an expression of the query that is being planned.
 pub unsafe fn correlation(root: *mut pg_sys::PlannerInfo, column: *mut pg_sys::Node) -> f64 {
-    // SAFETY: the caller's promise.
+    // SAFETY: `column` belongs to `root`, and `examine` passes a pinned row of pg_statistic.
     unsafe { examine(root, column, |tuple| correlation_of(tuple)).unwrap_or(0.0) }
 }
 
 /// # Safety
 /// `tuple` must be a row of pg_statistic.
 unsafe fn correlation_of(tuple: pg_sys::HeapTuple) -> f64 {
-    // SAFETY: the caller's promise.
+    // SAFETY: `tuple` is a row of pg_statistic, and the number is copied out of its slot.
     let found = unsafe { slot(tuple, pg_sys::STATISTIC_KIND_CORRELATION, |_, numbers| numbers.first().copied()) };
     found.flatten().map_or(0.0, f64::from)
 }
 
-/// How many different values an expression has, and whether that is known rather than core's guess.
+/// The number of distinct values of an expression, and whether it comes from statistics rather than a default.
 ///
 /// # Safety
 /// `expression` must be one of the query that is being planned.
 pub unsafe fn different_values(root: *mut pg_sys::PlannerInfo, expression: *mut pg_sys::Node) -> (f64, bool) {
-    // SAFETY: the caller's promise; what was found is freed as core does it.
+    // SAFETY: `expression` belongs to `root`, and `variable` is released after its last use.
     unsafe {
         let mut variable = pg_sys::VariableStatData::default();
         pg_sys::examine_variable(root, expression, 0, &mut variable);
-        let mut guessed = false;
-        let count = pg_sys::get_variable_numdistinct(&mut variable, &mut guessed);
+        let mut is_default = false;
+        let count = pg_sys::get_variable_numdistinct(&mut variable, &mut is_default);
         release(&variable);
-        (count.max(1.0), !guessed)
+        (count.max(1.0), !is_default)
     }
 }
 
-/// Looks at a column's row of pg_statistic, if there is one.
+/// Passes a column's row of pg_statistic to `inspect`, if there is one.
 ///
 /// # Safety
 /// `column` must be an expression of the query that is being planned.
 unsafe fn examine<T>(
     root: *mut pg_sys::PlannerInfo,
     column: *mut pg_sys::Node,
-    look: impl FnOnce(pg_sys::HeapTuple) -> T,
+    inspect: impl FnOnce(pg_sys::HeapTuple) -> T,
 ) -> Option<T> {
-    // SAFETY: the caller's promise; what was found is freed as core does it.
+    // SAFETY: `column` belongs to `root`, and the row is released only after `inspect` has returned.
     unsafe {
         let mut variable = pg_sys::VariableStatData::default();
         pg_sys::examine_variable(root, column, 0, &mut variable);
-        let found = (!variable.statsTuple.is_null()).then(|| look(variable.statsTuple));
+        let found = (!variable.statsTuple.is_null()).then(|| inspect(variable.statsTuple));
         release(&variable);
         found
     }
 }
 
-/// Lets go of what `examine_variable` has found.
+/// Releases the row that `examine_variable` has found.
 ///
 /// # Safety
 /// It must not be used afterwards.
 unsafe fn release(variable: &pg_sys::VariableStatData) {
     if let Some(free) = variable.freefunc.filter(|_| !variable.statsTuple.is_null()) {
-        // SAFETY: the caller's promise.
+        // SAFETY: `examine_variable` paired this function with the row, which is not null and is not used again.
         unsafe { free(variable.statsTuple) }
     }
 }
 
-/// Looks at the values and the numbers of a slot, if the row has it.
+/// Passes the values and numbers of a slot to `inspect`, if the row has it.
 ///
 /// # Safety
 /// `tuple` must be a row of pg_statistic.
-unsafe fn slot<T>(tuple: pg_sys::HeapTuple, kind: u32, look: impl FnOnce(&[Datum], &[f32]) -> T) -> Option<T> {
-    // SAFETY: the caller's promise; the slot says how many there are.
+unsafe fn slot<T>(tuple: pg_sys::HeapTuple, kind: u32, inspect: impl FnOnce(&[Datum], &[f32]) -> T) -> Option<T> {
+    // SAFETY: `tuple` is a row of pg_statistic. The slot has the lengths of its arrays, and is freed after `inspect` has returned.
     unsafe {
         let mut slot = pg_sys::AttStatsSlot::default();
         let both = (pg_sys::ATTSTATSSLOT_VALUES | pg_sys::ATTSTATSSLOT_NUMBERS) as i32;
@@ -342,17 +342,17 @@ unsafe fn slot<T>(tuple: pg_sys::HeapTuple, kind: u32, look: impl FnOnce(&[Datum
         if !pg_sys::get_attstatsslot(&mut slot, tuple, kind as i32, pg_sys::InvalidOid, wanted) {
             return None;
         }
-        let found = look(all(slot.values, slot.nvalues), all(slot.numbers, slot.nnumbers));
+        let found = inspect(all(slot.values, slot.nvalues), all(slot.numbers, slot.nnumbers));
         pg_sys::free_attstatsslot(&mut slot);
         Some(found)
     }
 }
 
-/// An array of core's, which may be none.
+/// A C array, which may be null.
 ///
 /// # Safety
-/// There must be so many elements.
+/// `first` must be null or point to `count` elements.
 unsafe fn all<'a, T>(first: *const T, count: i32) -> &'a [T] {
-    // SAFETY: the caller's promise.
+    // SAFETY: `first` is not null here, and points to `count` elements.
     if first.is_null() { &[] } else { unsafe { std::slice::from_raw_parts(first, count.max(0) as usize) } }
 }

@@ -152,7 +152,7 @@ impl ExtendedStatistics {
     /// The statistics must come from the same build of PostgreSQL, and an object with the same column numbers and built-in types.
     pub unsafe fn write(statistics: Option<&Self>, object: Oid, is_inherited: bool) {
         let fields = statistics.map(|it| it.0.iter().map(|bytes| Some(varlena::value(&[bytes.as_deref()?]))).collect());
-        // SAFETY: under that condition, the bytes mean the same here.
+        // SAFETY: the fields are varlenas in a format that depends only on the build, the column numbers and the built-in types.
         unsafe { Row::of_object(object, is_inherited).write(fields) };
     }
 }

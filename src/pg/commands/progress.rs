@@ -2,7 +2,7 @@
 
 use crate::pg::pg_sys;
 
-/// What is being done, by the numbers that the view has names for.
+/// The phases, by their numbers in the view.
 #[derive(Clone, Copy)]
 pub enum Phase {
     Reading = 1,
@@ -27,25 +27,25 @@ impl Progress {
         set(pg_sys::PROGRESS_CLUSTER_PHASE, phase as u64);
     }
 
-    /// So many rows have been read.
+    /// Reports the number of rows read.
     pub fn read(&self, rows: u64) {
         set(pg_sys::PROGRESS_CLUSTER_HEAP_TUPLES_SCANNED, rows);
     }
 
-    /// So many have been written.
+    /// Reports the number of rows written.
     pub fn written(&self, rows: u64) {
         set(pg_sys::PROGRESS_CLUSTER_HEAP_TUPLES_WRITTEN, rows);
     }
 }
 
 pub(in crate::pg) fn set(column: u32, value: u64) {
-    // SAFETY: as above; the view has this column.
+    // SAFETY: writes to this process's own entry, and the callers pass `PROGRESS_*` constants, which are within its array.
     unsafe { pg_sys::pgstat_progress_update_param(column as i32, value as i64) };
 }
 
 impl Drop for Progress {
     fn drop(&mut self) {
-        // SAFETY: as above; raises nothing.
+        // SAFETY: resets this process's own entry, and raises nothing.
         unsafe { pg_sys::pgstat_progress_end_command() };
     }
 }

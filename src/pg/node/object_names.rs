@@ -1,11 +1,13 @@
 //! The existing objects, other than relations and their parts, that a utility statement changes.
 
 use super::parse_tree::{self, string};
-use super::{NodeRef, Ref, child, children, field, items, list_of, plan_tree};
+use super::{NodeRef, Ref, child, children, field, items};
 use crate::pg::LockMode;
-use crate::pg::catalog::Object;
+use crate::pg::catalog::{Catalog, Object, lookup};
+use crate::pg::node::{NodeList, construct};
 use crate::pg::pg_sys::{self, NodeTag, ObjectType, ObjectType::*, Oid};
 use crate::pg::server::database;
+use std::ffi::CString;
 
 /// The kind of object in a statement that can name several kinds.
 pub fn kind(statement: NodeRef) -> Option<ObjectType::Type> {
@@ -120,10 +122,7 @@ pub fn granted_on(grant: Ref<pg_sys::GrantStmt>, name: NodeRef) -> Option<Object
 
 /// `None` for a missing role, and for PUBLIC.
 pub fn role(name: Ref<pg_sys::RoleSpec>) -> Option<Object> {
-    // SAFETY: a catalog lookup by a well-formed name.
-    let find = || unsafe { pg_sys::get_rolespec_oid(name.raw(), true) };
-    let found = (name.roletype != pg_sys::RoleSpecType::ROLESPEC_PUBLIC).then(find);
-    existing((pg_sys::AuthIdRelationId, found?))
+    if name.is_public() { None } else { Some(Catalog::Role.object(name.role()?)) }
 }
 
 /// Looks up a name in the form that the grammar gives to this kind, and keeps the object from being dropped.
@@ -165,18 +164,15 @@ fn existing(object: Object) -> Option<Object> {
 
 fn row_type(name: NodeRef) -> Option<Object> {
     let relation = parse_tree::relation(name.cast())?;
-    // SAFETY: a catalog lookup that accepts any OID.
-    existing((pg_sys::TypeRelationId, unsafe { pg_sys::get_rel_type_id(relation) }))
+    existing((pg_sys::TypeRelationId, lookup::row_type(relation)))
 }
 
 fn word(text: &str) -> Option<NodeRef> {
-    // SAFETY: a new String node.
-    unsafe { NodeRef::new(plan_tree::string(text)) }
+    Some(construct::string(&CString::new(text).unwrap_or_default()))
 }
 
 fn joined(parts: impl IntoIterator<Item = NodeRef>) -> Option<NodeRef> {
-    // SAFETY: a new list of well-formed nodes, or null.
-    unsafe { NodeRef::new(list_of(parts)) }
+    NodeList::of(parts).node()
 }
 
 fn input_types(parameters: Vec<NodeRef>) -> Vec<NodeRef> {

@@ -1,12 +1,22 @@
 //! Typed access to utility statements, and the relations that they name. Nothing is locked.
 
+mod alter_table;
+mod analysis;
+mod options;
+mod properties;
+mod relation_names;
 mod utility;
 
+pub use alter_table::Subcommand;
+pub use analysis::{analyze, analyze_and_rewrite, analyze_using_clause};
+pub use options::new_option;
+pub use relation_names::{creation_schema, relation_name, table_of_member, table_of_statistics};
 pub use utility::Utility;
 
 use crate::pg::catalog::relations;
-use crate::pg::node::{NodeRef, Ref, Tagged, children};
+use crate::pg::node::{NodeList, NodeRef, Ref, Tagged, child, children, nodes};
 use crate::pg::pg_sys::{self, NodeTag, Oid, RangeVar};
+use std::ffi::{CStr, CString};
 
 macro_rules! tagged {
     ($($node:ident: $tag:ident,)*) => {$(
@@ -121,14 +131,21 @@ tagged! {
 
 /// The raw parse tree of a text that is exactly one statement.
 pub fn single_statement(text: &str) -> Option<NodeRef> {
-    let text = std::ffi::CString::new(text).ok()?;
-    // SAFETY: the parser returns a list of RawStmt nodes in the current memory context, which do not point into the text.
-    unsafe {
-        match crate::pg::compat::pointers::<pg_sys::RawStmt>(pg_sys::pg_parse_query(text.as_ptr()))[..] {
-            [statement] => NodeRef::new((*statement).stmt),
-            _ => None,
-        }
-    }
+    let statement = parse(&CString::new(text).ok()?).only()?.cast::<pg_sys::RawStmt>()?;
+    child!(statement.stmt)
+}
+
+/// The `RawStmt` nodes of a text.
+fn parse(text: &CStr) -> NodeList {
+    // SAFETY: the parser returns a list of nodes in the current memory context, which do not point into the text.
+    unsafe { NodeList::new(pg_sys::pg_parse_query(text.as_ptr())) }
+}
+
+/// The raw parse tree of an expression.
+pub fn expression(text: &str) -> Option<NodeRef> {
+    let select = single_statement(&format!("SELECT {text}"))?.cast::<pg_sys::SelectStmt>()?;
+    let target = nodes!(select.targetList).only()?.cast::<pg_sys::ResTarget>()?;
+    child!(target.val)
 }
 
 /// `None` if there is no such relation.

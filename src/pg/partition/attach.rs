@@ -19,8 +19,8 @@ use std::sync::Once;
 const CONSTRAINTS: u32 = 2606;
 
 thread_local! {
-    /// The table whose foreign keys are not to be seen.
-    static WITHOUT: Cell<Oid> = const { Cell::new(pg_sys::InvalidOid) };
+    /// The table whose foreign keys are hidden.
+    static HIDDEN_TABLE: Cell<Oid> = const { Cell::new(pg_sys::InvalidOid) };
 }
 
 /// A foreign key of a partitioned table. [`compat`] hands it to PostgreSQL.
@@ -32,15 +32,15 @@ pub struct ForeignKey {
     pub enforced: bool,
     pub validated: bool,
     pub period: bool,
-    /// The table that it names, and the unique index there.
+    /// The referenced table and its unique index.
     pub target: Oid,
     pub index: Oid,
-    /// What happens on UPDATE and DELETE there, and the match type, as letters.
+    /// The ON UPDATE and ON DELETE actions and the match type, as in pg_constraint.
     pub letters: [c_char; 3],
-    /// Numbers of the columns here and there.
+    /// The numbers of the referencing and the referenced columns.
     pub columns: Vec<i16>,
     pub target_columns: Vec<i16>,
-    /// Equality operators between there and here, there and there, here and here.
+    /// `conpfeqop`, `conppeqop` and `conffeqop`.
     pub operators: [Vec<Oid>; 3],
     /// Columns that ON DELETE SET sets, if not all.
     pub set_columns: Vec<i16>,
@@ -55,15 +55,15 @@ impl ForeignKey {
     }
 }
 
-/// Makes an empty table a partition of another one; both belong to `owner`. `statement` is the ALTER TABLE that does it; it locks no table that a foreign key names. Statements
-/// of this session may be using the parent.
+/// Attaches an empty table with the ALTER TABLE in `statement`, without locking referenced tables. Both tables belong to `owner`.
+/// Statements of this session may be using the parent.
 pub fn attach_empty(parent: Oid, partition: Oid, owner: Oid, statement: &str) -> Result<(), spi::Error> {
     let keys = foreign_keys(parent)?;
     if keys.is_empty() {
         ddl::attach(parent, partition, owner, statement);
         return Ok(());
     }
-    let hidden = Hidden::new(parent);
+    let hidden = HiddenForeignKeys::new(parent);
     ddl::attach(parent, partition, owner, statement);
     drop(hidden);
     for key in &keys {
@@ -73,9 +73,9 @@ pub fn attach_empty(parent: Oid, partition: Oid, owner: Oid, statement: &str) ->
 }
 
 /// Makes this process see a table without foreign keys, until it is dropped.
-struct Hidden(OpenRel);
+struct HiddenForeignKeys(OpenRel);
 
-impl Hidden {
+impl HiddenForeignKeys {
     fn new(table: Oid) -> Self {
         // Open, so that its entry in the relation cache stays where it is.
         let open = OpenRel::table(table, LockMode::NoLock);
@@ -84,9 +84,9 @@ impl Hidden {
     }
 }
 
-impl Drop for Hidden {
+impl Drop for HiddenForeignKeys {
     fn drop(&mut self) {
-        WITHOUT.set(pg_sys::InvalidOid);
+        HIDDEN_TABLE.set(pg_sys::InvalidOid);
         // SAFETY: the table is open; PostgreSQL makes the list when it next needs it.
         unsafe { (*self.0.rel().raw()).rd_fkeyvalid = false };
     }
@@ -140,11 +140,11 @@ fn foreign_keys(table: Oid) -> Result<Vec<ForeignKey>, spi::Error> {
     })
 }
 
-/// Makes this process see a table without foreign keys, until [`WITHOUT`] says otherwise.
+/// Makes this process see a table without foreign keys, until [`HIDDEN_TABLE`] says otherwise.
 fn hide_foreign_keys(table: Oid) {
     #[pgrx::pg_guard]
     unsafe extern "C-unwind" fn on_invalidation(_argument: pg_sys::Datum, relation: Oid) {
-        let hidden = WITHOUT.get();
+        let hidden = HIDDEN_TABLE.get();
         // At the end of a transaction that an ERROR has ended nothing can be looked up, nor needs to be.
         if hidden != pg_sys::InvalidOid
             && crate::pg::server::in_transaction()
@@ -157,7 +157,7 @@ fn hide_foreign_keys(table: Oid) {
     // SAFETY: the callback lives as long as the process.
     REGISTERED
         .call_once(|| unsafe { pg_sys::CacheRegisterRelcacheCallback(Some(on_invalidation), pg_sys::Datum::from(0)) });
-    WITHOUT.set(table);
+    HIDDEN_TABLE.set(table);
     empty_list(table);
 }
 
@@ -165,7 +165,7 @@ fn hide_foreign_keys(table: Oid) {
 /// to the entry of the relation cache.
 fn empty_list(table: Oid) {
     // Opening a table may process invalidations, which lead here again.
-    let hidden = WITHOUT.replace(pg_sys::InvalidOid);
+    let hidden = HIDDEN_TABLE.replace(pg_sys::InvalidOid);
     // SAFETY: this process holds a lock on the table; the reference is given back.
     unsafe {
         let relation = pg_sys::RelationIdGetRelation(table);
@@ -175,7 +175,7 @@ fn empty_list(table: Oid) {
             pg_sys::RelationClose(relation);
         }
     }
-    WITHOUT.set(hidden);
+    HIDDEN_TABLE.set(hidden);
 }
 
 /// Gives a partition the constraint and the triggers of a foreign key.

@@ -17,12 +17,12 @@ use std::sync::Once;
 /// OID of pg_inherits.
 const INHERITS: u32 = 2611;
 
-/// While it lives, event triggers that are at work are told of no commands: the row that needs a partition may be one that an event trigger writes.
+/// Suspends command collection for running event triggers, which may themselves write the row that needs a partition.
 struct HiddenCommands;
 
 impl HiddenCommands {
     fn begin() -> Self {
-        // SAFETY: does nothing where no event trigger is at work.
+        // SAFETY: sets a flag if an event trigger is running.
         unsafe { pg_sys::EventTriggerInhibitCommandCollection() };
         Self
     }
@@ -30,7 +30,7 @@ impl HiddenCommands {
 
 impl Drop for HiddenCommands {
     fn drop(&mut self) {
-        // SAFETY: as above; raises nothing.
+        // SAFETY: clears a flag if an event trigger is running, and raises nothing.
         unsafe { pg_sys::EventTriggerUndoInhibitCommandCollection() };
     }
 }
@@ -64,8 +64,8 @@ pub fn execute_parsed(statement: NodeRef, text: &CStr) {
 
 fn process(statement: *mut pg_sys::PlannedStmt, text: &CStr) {
     let nothing = std::ptr::null_mut::<c_void>();
-    let _untold = HiddenCommands::begin();
-    // SAFETY: within a transaction; the text outlives the statement.
+    let _hidden = HiddenCommands::begin();
+    // SAFETY: `planned` has built the statement, whose text outlives the call. The null arguments are optional.
     unsafe {
         pg_sys::ProcessUtility(
             statement,
@@ -92,14 +92,14 @@ struct Attaching {
     partition: Oid,
     owner: Oid,
     guard: Option<OwnerGuard>,
-    /// How often the parent is open for others; `None` once PostgreSQL knows of them again.
+    /// The parent's other references; `None` once they are restored.
     uses: Option<c_int>,
     previous: pg_sys::object_access_hook_type,
 }
 
 impl Attaching {
-    /// ALTER TABLE refuses a table that a statement of the session uses, for most of its forms would pull the rug from under it. A partition that is added does not: others add
-    /// them beside running statements as well. So PostgreSQL sees the parent as one of those that it keeps open all the time, which stay when nobody uses them.
+    /// ALTER TABLE refuses a table that this session is using. Attaching a partition is safe then, as it is during other sessions'
+    /// statements. So the other references are hidden, and the relation cache entry is nailed so that it is not freed.
     ///
     /// # Safety
     /// The parent must be open, and the value stay where it is until it is dropped.
@@ -107,10 +107,10 @@ impl Attaching {
         thread_local! {
             static REGISTERED: Once = const { Once::new() };
         }
-        // SAFETY: the caller's promise; the hook is taken back when the value is dropped, if not before.
+        // SAFETY: `parent` is open and `self` does not move. `end` restores the entry and the hook, on drop or at process exit.
         unsafe {
             REGISTERED
-                .with(|told| told.call_once(|| pg_sys::before_shmem_exit(Some(end_at_exit), pg_sys::Datum::from(0))));
+                .with(|once| once.call_once(|| pg_sys::before_shmem_exit(Some(end_at_exit), pg_sys::Datum::from(0))));
             self.uses = Some(std::mem::replace(&mut (*self.parent).rd_refcnt, 1) - 1);
             (*self.parent).rd_isnailed = true;
             self.previous = pg_sys::object_access_hook;
@@ -119,10 +119,10 @@ impl Attaching {
         ATTACHING.set(self);
     }
 
-    /// Takes back what [`Self::begin`] has changed.
+    /// Undoes [`Self::begin`].
     fn end(&mut self) {
         let Some(uses) = self.uses.take() else { return };
-        // SAFETY: the parent is open; a variable of this process.
+        // SAFETY: `attach` keeps the parent open, and only the main thread uses the hook.
         unsafe {
             (*self.parent).rd_refcnt += uses;
             (*self.parent).rd_isnailed = false;
@@ -138,15 +138,15 @@ impl Drop for Attaching {
     }
 }
 
-/// A process that is told to end leaves without unwinding, and then counts who uses its tables. Not guarded: it owns nothing, and raises nothing.
+/// A terminated process exits without unwinding, and then releases its references. Not guarded: it owns and raises nothing.
 unsafe extern "C-unwind" fn end_at_exit(_code: c_int, _argument: pg_sys::Datum) {
-    // SAFETY: the value is on the stack, on top of which the process is ending.
+    // SAFETY: `ATTACHING` is null or points into a frame that is still on the stack, because exit does not unwind.
     if let Some(attaching) = unsafe { ATTACHING.get().as_mut() } {
         attaching.end();
     }
 }
 
-/// PostgreSQL tells that it has changed an object: also that a table has become a partition, before it makes indexes, triggers and constraints for it. Not guarded: it owns
+/// Detects that the table has become a partition, before its indexes, triggers and constraints are created. Not guarded: it owns
 /// nothing, and raises nothing of its own.
 unsafe extern "C-unwind" fn on_access(
     access: pg_sys::ObjectAccessType::Type,
@@ -155,7 +155,7 @@ unsafe extern "C-unwind" fn on_access(
     part: c_int,
     argument: *mut c_void,
 ) {
-    // SAFETY: the value stays as long as its hook.
+    // SAFETY: `ATTACHING` points to a local of `attach`, and is cleared before that is dropped.
     unsafe {
         let Some(attaching) = ATTACHING.get().as_mut() else { return };
         let previous = attaching.previous;
@@ -178,7 +178,7 @@ pub fn attach(parent: Oid, partition: Oid, owner: Oid, statement: &str) {
     let open = OpenRel::table(parent, lock);
     let indexes = owner_guard::fold_index_expressions(open.rel(), owner);
     let text = CString::new(statement).unwrap_or_default();
-    let _untold = HiddenCommands::begin();
+    let _hidden = HiddenCommands::begin();
     let (mut user, mut context) = (pg_sys::InvalidOid, 0);
     let mut attaching =
         Attaching { parent: open.rel().raw(), partition, owner, guard: None, uses: None, previous: None };

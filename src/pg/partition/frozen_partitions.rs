@@ -7,7 +7,7 @@ use std::cell::Cell;
 use std::sync::Once;
 
 thread_local! {
-    /// The table, the description that it keeps, and the transaction.
+    /// The table, the descriptor that it keeps, and the transaction.
     static FROZEN: Cell<Option<(pg_sys::Relation, pg_sys::PartitionDesc, pg_sys::TransactionId)>> = const { Cell::new(None) };
 }
 
@@ -23,7 +23,7 @@ impl FrozenPartitions {
         if FROZEN.get().is_some() {
             return None;
         }
-        // Descriptions are kept for as long as the table is open.
+        // Descriptors are kept for as long as the table is open.
         let open = OpenRel::table(table.oid(), LockMode::NoLock);
         let table = open.rel().raw();
         // SAFETY: the table is open and partitioned, in a transaction that is about to write.
@@ -37,19 +37,19 @@ impl FrozenPartitions {
 impl Drop for FrozenPartitions {
     fn drop(&mut self) {
         FROZEN.set(None);
-        // SAFETY: the table is open; PostgreSQL makes a description when it next needs one.
+        // SAFETY: the table is open; PostgreSQL makes a descriptor when it next needs one.
         unsafe { (*self.0.rel().raw()).rd_partdesc = std::ptr::null_mut() };
     }
 }
 
-/// Called after the entry of the relation cache has been made anew. Not guarded: it raises nothing.
+/// Called after the entry of the relation cache has been rebuilt. Not guarded: it raises nothing.
 unsafe extern "C-unwind" fn on_invalidation(_argument: pg_sys::Datum, _relation: Oid) {
-    let Some((table, description, transaction)) = FROZEN.get() else { return };
-    // SAFETY: the table is open while that transaction runs, so its entry and the description are where they were.
+    let Some((table, descriptor, transaction)) = FROZEN.get() else { return };
+    // SAFETY: the table is open while that transaction runs, so its entry and the descriptor are where they were.
     unsafe {
-        // A process that is told to end leaves without unwinding, and may begin another one.
+        // A terminated process exits without unwinding, and may start another transaction.
         if pg_sys::IsTransactionState() && pg_sys::GetTopTransactionIdIfAny() == transaction {
-            (*table).rd_partdesc = description;
+            (*table).rd_partdesc = descriptor;
         }
     }
 }

@@ -13,7 +13,7 @@ use super::ffi::externs::guarded;
 use super::memory::ScratchContext;
 use super::server::{self, owner_code};
 use super::{Rel, compat};
-use crate::pg::catalog::unsharded;
+use crate::pg::catalog::{RelKind, lookup, unsharded};
 use crate::pg::pg_sys::{EState, ModifyTableState, PartitionRangeDatumKind, PartitionTupleRouting};
 use crate::pg::{LockMode, pg_sys};
 
@@ -34,15 +34,15 @@ pub struct Key {
 }
 
 guarded! {
-    /// By what a table is partitioned, null if it is not (utils/partcache.h).
+    /// The partition key; null for other tables (utils/partcache.h).
     fn RelationGetPartitionKey(relation: pg_sys::Relation) -> *const Key;
     /// The table whose partition a relation is (catalog/partition.h).
     fn get_partition_parent(relation: pg_sys::Oid, even_if_detached: bool) -> pg_sys::Oid;
     /// A table, its partitions, theirs and so on (catalog/pg_inherits.h).
     fn find_all_inheritors(table: pg_sys::Oid, lock: pg_sys::LOCKMODE, parents: *mut *mut pg_sys::List) -> *mut pg_sys::List;
-    /// Says that a relation inherits from another one (catalog/pg_inherits.h).
+    /// Adds a row to pg_inherits (catalog/pg_inherits.h).
     fn StoreSingleInheritance(relation: pg_sys::Oid, parent: pg_sys::Oid, number: i32);
-    /// Says that it does not any more (catalog/pg_inherits.h).
+    /// Deletes that row (catalog/pg_inherits.h).
     fn DeleteInheritsTuple(relation: pg_sys::Oid, parent: pg_sys::Oid, detaching: bool, name: *const std::ffi::c_char) -> bool;
     /// Prepares to find partitions for rows (executor/execPartition.h).
     fn ExecSetupPartitionTupleRouting(estate: *mut EState, relation: pg_sys::Relation) -> *mut PartitionTupleRouting;
@@ -70,23 +70,14 @@ fn key(table: Rel) -> *const Key {
     }
 }
 
-/// The table or index that is partitioned, and whose partition, or a partition's partition, a relation is.
+/// The root of the partition tree that a table or index is a partition in.
 pub fn topmost(relation: pg_sys::Oid) -> Option<pg_sys::Oid> {
-    // SAFETY: within a transaction; a partition has a parent, also while it is being detached. What is no relation is no partition.
-    unsafe {
-        let mut top = None;
-        while pg_sys::get_rel_relispartition(top.unwrap_or(relation)) {
-            top = Some(get_partition_parent(top.unwrap_or(relation), true));
-        }
-        top
-    }
+    ancestors(relation).last()
 }
 
 /// The parent of a partition, its parent, and so on.
 pub fn ancestors(relation: pg_sys::Oid) -> impl Iterator<Item = pg_sys::Oid> {
-    // SAFETY: a catalog lookup that accepts any OID.
-    let above =
-        |relation: &pg_sys::Oid| unsafe { pg_sys::get_rel_relispartition(*relation) }.then(|| parent(*relation));
+    let above = |relation: &pg_sys::Oid| lookup::is_partition(*relation).then(|| parent(*relation));
     std::iter::successors(above(&relation), above)
 }
 
@@ -107,19 +98,15 @@ pub fn is_by_hash(table: pg_sys::Oid) -> bool {
     }
 }
 
-/// A table with those that inherit from it, its partitions among them, theirs and so on; all are locked that way.
+/// A table and all its descendants, each locked in this mode.
 pub fn family(table: pg_sys::Oid, lock: LockMode) -> Vec<pg_sys::Oid> {
     // SAFETY: within a transaction; the list is one of OIDs.
     unsafe { compat::oid_list(find_all_inheritors(table, lock.raw(), std::ptr::null_mut())) }
 }
 
-/// The tables that have the rows of a partitioned one, whatever lies between. None is locked.
+/// The leaf partitions of a table, at any depth. None is locked.
 pub fn leaves(table: pg_sys::Oid) -> Vec<pg_sys::Oid> {
-    let has_rows = |table: &pg_sys::Oid| {
-        // SAFETY: a look into the catalog.
-        let kind = unsafe { pg_sys::get_rel_relkind(*table) };
-        kind as u8 != pg_sys::RELKIND_PARTITIONED_TABLE
-    };
+    let has_rows = |table: &pg_sys::Oid| RelKind::of(*table) != RelKind::PARTITIONED_TABLE;
     family(table, LockMode::NoLock).into_iter().filter(has_rows).collect()
 }
 
@@ -132,14 +119,14 @@ pub fn below(table: pg_sys::Oid) -> Vec<pg_sys::Oid> {
 pub fn own(table: Rel) -> Vec<pg_sys::Oid> {
     // SAFETY: the table is open and partitioned; its description has an OID for each partition.
     unsafe {
-        let partitions = &*described(table);
+        let partitions = &*descriptor(table);
         (0..usize::try_from(partitions.nparts).unwrap_or(0)).map(|number| *partitions.oids.add(number)).collect()
     }
 }
 
 /// The table whose partition a partition is.
 pub fn parent(partition: pg_sys::Oid) -> pg_sys::Oid {
-    // SAFETY: within a transaction; what is no partition is an error.
+    // SAFETY: a catalog scan by OID, which raises an error for a relation that is no partition.
     unsafe { get_partition_parent(partition, true) }
 }
 
@@ -155,35 +142,35 @@ pub fn attached_to(relation: pg_sys::Oid) -> Option<pg_sys::Oid> {
     }
 }
 
-/// Has PostgreSQL not see a partition among those of its table, which this transaction has made. [`put_back`] has to follow in the same transaction.
+/// Hides a partition from its table, which this transaction has created. [`put_back`] must follow in the same transaction.
 pub fn put_apart(table: pg_sys::Oid, partition: pg_sys::Oid) {
-    // SAFETY: nobody else knows the tables.
+    // SAFETY: deletes a row of pg_inherits by OID, for tables that only this transaction can see. The name is optional.
     unsafe {
         DeleteInheritsTuple(partition, table, false, std::ptr::null());
-        see_partitions_anew(table);
+        invalidate_partitions(table);
     }
 }
 
-/// Puts back what [`put_apart`] has taken away.
+/// Undoes [`put_apart`].
 pub fn put_back(table: pg_sys::Oid, partitions: &[pg_sys::Oid]) {
-    // SAFETY: as above.
+    // SAFETY: inserts rows of pg_inherits by OID, for tables that only this transaction can see.
     unsafe {
         partitions.iter().for_each(|partition| StoreSingleInheritance(*partition, table, 1));
-        see_partitions_anew(table);
+        invalidate_partitions(table);
     }
 }
 
 /// # Safety
 /// Within a transaction that writes.
-unsafe fn see_partitions_anew(table: pg_sys::Oid) {
-    // SAFETY: the caller's promise.
+unsafe fn invalidate_partitions(table: pg_sys::Oid) {
+    // SAFETY: queues an invalidation by OID, and raises an error for a missing table.
     unsafe {
         pg_sys::CacheInvalidateRelcacheByRelid(table);
         pg_sys::CommandCounterIncrement();
     }
 }
 
-/// The column by whose ranges a table is partitioned, if it is by one alone.
+/// The key column of a table that is range-partitioned on a single column.
 pub fn range_column(table: Rel) -> Option<pg_sys::AttrNumber> {
     /// PARTITION_STRATEGY_RANGE
     const RANGE: u8 = b'r';
@@ -193,8 +180,8 @@ pub fn range_column(table: Rel) -> Option<pg_sys::AttrNumber> {
     // SAFETY: the table is open; its key stays as long.
     unsafe {
         let key = key(table).as_ref()?;
-        let alone = key.strategy as u8 == RANGE && key.columns == 1;
-        alone.then(|| *key.numbers).filter(|number| *number > 0)
+        let is_single_column = key.strategy as u8 == RANGE && key.columns == 1;
+        is_single_column.then(|| *key.numbers).filter(|number| *number > 0)
     }
 }
 
@@ -213,7 +200,7 @@ pub fn hash_family(column_type: pg_sys::Oid) -> Option<pg_sys::Oid> {
     }
 }
 
-/// The number by which partitions by hash tell a value of a type from others; `None` if there is no such partition.
+/// The partition hash of a value; `None` if its type cannot be hash-partitioned.
 pub fn hash_of(value_type: pg_sys::Oid, value: Option<pg_sys::Datum>) -> Option<u64> {
     hash_family(value_type)?;
     let (mut is_null, mut value) = (value.is_none(), value.unwrap_or(pg_sys::Datum::null()));
@@ -323,7 +310,7 @@ impl HashKey<'_> {
     pub fn remainder(&self, value: Option<pg_sys::Datum>, modulus: u32) -> u32 {
         let (mut is_null, mut value) = (value.is_none(), value.unwrap_or(pg_sys::Datum::null()));
         let Self { function, mut collation, .. } = *self;
-        // SAFETY: the caller's value is one of the column.
+        // SAFETY: the function and collation are those of the key column, and the value comes from that column.
         let hash = unsafe {
             pg_sys::compute_partition_hash_value(1, function, &raw mut collation, &raw mut value, &raw mut is_null)
         };
@@ -331,7 +318,7 @@ impl HashKey<'_> {
     }
 }
 
-/// What is around a value: from its first value up to the first one after it, `None` where there is no end.
+/// The partition or gap that contains a value. The upper bound is exclusive, and `None` is unbounded.
 pub struct Found {
     /// Whether rows with these values have a partition.
     pub has_partition: bool,
@@ -339,19 +326,19 @@ pub struct Found {
     pub next: Option<pg_sys::Datum>,
 }
 
-/// A partition with its first value and the first one after it, `None` where there is no end.
+/// A partition with its bounds. The upper one is exclusive, and `None` is unbounded.
 pub struct Range {
     pub partition: pg_sys::Oid,
     pub first: Option<pg_sys::Datum>,
     pub next: Option<pg_sys::Datum>,
 }
 
-/// Describes the partitions of a table, for as long as it stays open. PostgreSQL reads them anew after each change, and leaves what it needs for that, over
-/// a kilobyte per partition, in the current memory context.
+/// The partition descriptor, valid while the table is open. PostgreSQL rebuilds it after each change, and leaks over a kilobyte per
+/// partition into the current memory context.
 ///
 /// # Safety
 /// The table must be partitioned.
-unsafe fn described(table: Rel) -> pg_sys::PartitionDesc {
+unsafe fn descriptor(table: Rel) -> pg_sys::PartitionDesc {
     let _scratch = ScratchContext::enter();
     key(table);
     // SAFETY: the table is open; the description has memory of its own.
@@ -363,10 +350,10 @@ pub fn by_remainder(table: Rel, remainder: u32, modulus: u32) -> Option<pg_sys::
     is_by_hash(table.oid()).then(|| HashKey::of(table))??;
     // SAFETY: the table is open and partitioned by hash: there is an index for each remainder of the greatest modulus, negative without a partition.
     unsafe {
-        let partitions = described(table);
+        let partitions = descriptor(table);
         let bounds = (*partitions).boundinfo.as_ref()?;
-        let is_there = u32::try_from(bounds.nindexes) == Ok(modulus) && remainder < modulus;
-        let index = usize::try_from(is_there.then(|| *bounds.indexes.add(remainder as usize))?).ok()?;
+        let exists = u32::try_from(bounds.nindexes) == Ok(modulus) && remainder < modulus;
+        let index = usize::try_from(exists.then(|| *bounds.indexes.add(remainder as usize))?).ok()?;
         Some(*(*partitions).oids.add(index))
     }
 }
@@ -375,7 +362,7 @@ pub fn by_remainder(table: Rel, remainder: u32, modulus: u32) -> Option<pg_sys::
 pub fn ranges(table: Rel) -> Vec<Range> {
     // SAFETY: the table is open and partitioned by ranges of one column; see `find_among` for how its partitions are described.
     unsafe {
-        let partitions = described(table);
+        let partitions = descriptor(table);
         let Some(bounds) = (*partitions).boundinfo.as_ref() else { return Vec::new() };
         let limit = |number: usize| {
             let is_value = **bounds.kind.add(number) == PartitionRangeDatumKind::PARTITION_RANGE_DATUM_VALUE;
@@ -389,17 +376,17 @@ pub fn ranges(table: Rel) -> Vec<Range> {
     }
 }
 
-/// Finds what is around a value; `is_after` says whether a limit comes after it.
+/// Finds the range that contains a value. `is_after` tests whether a bound is greater than the value.
 pub fn find(table: Rel, is_after: impl Fn(pg_sys::Datum) -> bool) -> Found {
     // SAFETY: the table is open and partitioned by ranges of one column.
-    unsafe { find_among(described(table), is_after) }
+    unsafe { find_among(descriptor(table), is_after) }
 }
 
 /// # Safety
 /// `partitions` must describe those of a table that is partitioned by ranges of one column.
 unsafe fn find_among(partitions: pg_sys::PartitionDesc, is_after: impl Fn(pg_sys::Datum) -> bool) -> Found {
     use PartitionRangeDatumKind::{PARTITION_RANGE_DATUM_MAXVALUE as MAX, PARTITION_RANGE_DATUM_MINVALUE as MIN};
-    // SAFETY: the caller's promise. There are `ndatums` limits in order; the partition that begins with limit n has the index n + 1, and there are no others.
+    // SAFETY: the descriptor is for ranges of one column: it has `ndatums` sorted bounds, and `indexes` has one more entry.
     unsafe {
         let Some(bounds) = (*partitions).boundinfo.as_ref() else {
             return Found { has_partition: false, first: None, next: None };
@@ -425,31 +412,31 @@ unsafe fn find_among(partitions: pg_sys::PartitionDesc, is_after: impl Fn(pg_sys
     }
 }
 
-/// Where a running statement sends the rows that it writes to a partitioned table.
+/// Tuple routing for a running statement that writes to a partitioned table.
 pub struct Routing {
     statement: *mut ModifyTableState,
-    /// What was used before: triggers that wait and subplans still refer to it.
-    before: Vec<*mut PartitionTupleRouting>,
+    /// Replaced routings, to which queued triggers and subplans still refer.
+    retired: Vec<*mut PartitionTupleRouting>,
     directories: Vec<pg_sys::PartitionDirectory>,
-    /// Nobody else closes what is used now.
-    alone: bool,
+    /// There is no plan node that would close the current routing.
+    is_standalone: bool,
 }
 
 impl Routing {
     /// # Safety
     /// `statement` must write to a partitioned table, have begun, and outlive the value.
     pub unsafe fn new(statement: *mut ModifyTableState) -> Self {
-        Self { statement, before: Vec::new(), directories: Vec::new(), alone: false }
+        Self { statement, retired: Vec::new(), directories: Vec::new(), is_standalone: false }
     }
 
-    /// For a statement that is no plan, which begins to look for partitions with this.
+    /// Sets up tuple routing for a statement without a plan.
     ///
     /// # Safety
     /// As for [`Self::new`]; [`Self::end`] closes what the statement has used.
     pub unsafe fn begin(statement: *mut ModifyTableState) -> Self {
-        let routing = Self { statement, before: Vec::new(), directories: Vec::new(), alone: true };
+        let routing = Self { statement, retired: Vec::new(), directories: Vec::new(), is_standalone: true };
         let estate = routing.estate();
-        // SAFETY: the caller's promise; what the statement keeps has to live as long as it does.
+        // SAFETY: the statement has its executor state and an open partitioned table. The routing is allocated in the query's context.
         unsafe {
             let old = pg_sys::MemoryContextSwitchTo((*estate).es_query_cxt);
             (*statement).mt_partition_tuple_routing = ExecSetupPartitionTupleRouting(estate, routing.table().raw());
@@ -467,7 +454,7 @@ impl Routing {
         root: *mut pg_sys::ResultRelInfo,
         slot: *mut pg_sys::TupleTableSlot,
     ) -> *mut pg_sys::ResultRelInfo {
-        // SAFETY: the caller's promise.
+        // SAFETY: `begin` has set up the routing for the table of `root`, and `slot` holds a row of it.
         unsafe {
             let routing = (*self.statement).mt_partition_tuple_routing;
             ExecFindPartition(self.statement, root, routing, slot, self.estate())
@@ -481,33 +468,34 @@ impl Routing {
 
     /// The partitioned table.
     pub fn table(&self) -> Rel {
-        // SAFETY: `new` was promised a statement that has begun: it keeps its table open.
+        // SAFETY: a statement that has begun keeps its root result relation open.
         unsafe { Rel::new((*(*self.statement).rootResultRelInfo).ri_RelationDesc) }
     }
 
     fn estate(&self) -> *mut EState {
-        // SAFETY: as above.
+        // SAFETY: the constructors require a statement that has begun and outlives `self`.
         unsafe { (*self.statement).ps.state }
     }
 
     /// As [`find`], for this statement, which does not see partitions that came after its start. `table` is its own, or a partition of that.
     pub fn find(&self, table: Rel, is_after: impl Fn(pg_sys::Datum) -> bool) -> Found {
-        // SAFETY: as above. A statement looks up its partitions in its directory, which it makes when it first needs one.
+        // SAFETY: the executor state outlives `self`, and the table is open. The directory is created on first use, in the query's context.
         unsafe {
             let estate = self.estate();
             if (*estate).es_partition_directory.is_null() {
-                let whole = pg_sys::XactIsoLevel >= pg_sys::XACT_REPEATABLE_READ as i32;
-                (*estate).es_partition_directory = pg_sys::CreatePartitionDirectory((*estate).es_query_cxt, !whole);
+                let uses_one_snapshot = pg_sys::XactIsoLevel >= pg_sys::XACT_REPEATABLE_READ as i32;
+                (*estate).es_partition_directory =
+                    pg_sys::CreatePartitionDirectory((*estate).es_query_cxt, !uses_one_snapshot);
             }
             let partitions = pg_sys::PartitionDirectoryLookup((*estate).es_partition_directory, table.raw());
             find_among(partitions, is_after)
         }
     }
 
-    /// Has the statement see all partitions that there are now.
+    /// Makes new partitions visible to the statement.
     pub fn renew(&mut self) {
         let estate = self.estate();
-        // SAFETY: as above; what the statement keeps has to live as long as it does.
+        // SAFETY: the statement outlives `self`. The old routing and directory stay alive until `end`, and the new ones are in the query's context.
         unsafe {
             let old = pg_sys::MemoryContextSwitchTo((*estate).es_query_cxt);
             if !(*estate).es_partition_directory.is_null() {
@@ -516,7 +504,7 @@ impl Routing {
             }
             // An UPDATE makes it when the first row leaves its partition.
             if !(*self.statement).mt_partition_tuple_routing.is_null() {
-                self.before.push((*self.statement).mt_partition_tuple_routing);
+                self.retired.push((*self.statement).mt_partition_tuple_routing);
                 (*self.statement).mt_partition_tuple_routing =
                     ExecSetupPartitionTupleRouting(estate, self.table().raw());
             }
@@ -524,14 +512,14 @@ impl Routing {
         }
     }
 
-    /// Closes what was used before, and what [`Self::begin`] made. Not done on drop: after an ERROR the resource owner does it.
+    /// Closes the replaced routings, and the one from [`Self::begin`]. Not done on drop: after an ERROR the resource owner does it.
     pub fn end(&mut self) {
-        // SAFETY: nobody refers to it when the statement ends.
+        // SAFETY: the statement has ended, so no trigger or subplan uses these routings and directories. Draining frees each once.
         unsafe {
-            if self.alone {
-                self.before.push((*self.statement).mt_partition_tuple_routing);
+            if self.is_standalone {
+                self.retired.push((*self.statement).mt_partition_tuple_routing);
             }
-            for routing in self.before.drain(..) {
+            for routing in self.retired.drain(..) {
                 ExecCleanupTupleRouting(self.statement, routing);
             }
             for directory in self.directories.drain(..) {

@@ -103,7 +103,7 @@ unsafe extern "C-unwind" fn on_access(
         switch_to_owner(state.owner, object);
     }
     if let Some(previous) = state.previous_access {
-        // SAFETY: PostgreSQL's own arguments; this frame owns nothing that an ERROR could leak.
+        // SAFETY: the previous hook gets the event and its `argument` unchanged, and this frame owns nothing that an ERROR could leak.
         unsafe { previous(access, class, object, part, argument) };
     }
 }
@@ -116,6 +116,6 @@ unsafe extern "C-unwind" fn on_lookup(function: Oid) -> bool {
     if !server::function_language::is_compiled(function) {
         switch_to_owner(state.owner, function);
     }
-    // SAFETY: PostgreSQL's own argument; this frame owns nothing that an ERROR could leak.
+    // SAFETY: the previous hook takes a plain OID, and this frame owns nothing that an ERROR could leak.
     state.previous_lookup.is_some_and(|previous| unsafe { previous(function) })
 }

@@ -3,6 +3,7 @@
 //! The parent gets an invalid index. Each partition's index is built concurrently and attached from the start, so DROP
 //! INDEX cleans up after a failure.
 
+use crate::pg::catalog::{RelKind, lookup};
 use crate::pg::compat::{self, pointers};
 use crate::pg::error::OrochiError;
 use crate::pg::ffi::externs::guarded;
@@ -22,8 +23,8 @@ guarded! {
 ///
 /// # Safety
 /// Only in a utility statement outside of a transaction block, while nothing is open; the current memory context must outlive the transaction.
-pub unsafe fn commit_and_go_on() {
-    // SAFETY: the caller's promise; VACUUM does the same.
+pub unsafe fn commit_and_begin() {
+    // SAFETY: the statement is outside a transaction block with nothing open, as in VACUUM, and `memory` survives the commit.
     unsafe {
         let memory = pg_sys::CurrentMemoryContext;
         if pg_sys::ActiveSnapshotSet() {
@@ -38,9 +39,7 @@ pub unsafe fn commit_and_go_on() {
 /// The partitions of an index's table that are partitioned themselves, each with the result of [`of_partition`].
 fn intermediate_levels(index: Oid, lock: LockMode) -> Vec<(Oid, Oid)> {
     check_depth();
-    // SAFETY: a catalog lookup that tolerates a dropped relation.
-    let is_partitioned =
-        |part: &Oid| unsafe { pg_sys::get_rel_relkind(*part) } as u8 == pg_sys::RELKIND_PARTITIONED_TABLE;
+    let is_partitioned = |part: &Oid| RelKind::of(*part) == RelKind::PARTITIONED_TABLE;
     let parts = partition::own(open(index).0.rel()).into_iter().filter(is_partitioned);
     parts.filter_map(|part| Some((part, of_partition(part, index, lock)?))).collect()
 }
@@ -71,17 +70,18 @@ fn leaves(index: Oid) -> Vec<(Oid, Oid)> {
     direct.map(|part| (part, index)).chain(levels.iter().flat_map(|(_, own)| leaves(*own))).collect()
 }
 
-/// Builds an index on all partitions that lack it, each in transactions of its own. Partitions that come meanwhile get it from PostgreSQL.
+/// Builds an index on all partitions that lack it, in separate transactions. PostgreSQL indexes partitions that are added meanwhile.
 ///
 /// # Safety
-/// As for [`commit_and_go_on`].
+/// As for [`commit_and_begin`].
 pub unsafe fn build(index: Oid) {
     let parts = leaves(index);
-    // SAFETY: the caller's promise; nothing is open between the steps. A build takes the snapshot away when it commits.
+    // SAFETY: there is no transaction block, nothing is open between the steps, and `memory` survives the commits. `of_partition` locks
+    // the partition, and a concurrent build pops the snapshot itself.
     unsafe {
         let memory = pg_sys::CurrentMemoryContext;
         for (part, index) in parts {
-            commit_and_go_on();
+            commit_and_begin();
             pg_sys::PushActiveSnapshot(pg_sys::GetTransactionSnapshot());
             drop(open(index));
             if of_partition(part, index, LockMode::ShareUpdateExclusive) == Some(pg_sys::InvalidOid) {
@@ -89,15 +89,14 @@ pub unsafe fn build(index: Oid) {
                 pg_sys::MemoryContextSwitchTo(memory);
             }
         }
-        commit_and_go_on();
+        commit_and_begin();
     }
 }
 
-/// A partitioned table of the user's and its index.
+/// Opens a partitioned index and its table, which the current user must own.
 fn open(index: Oid) -> (OpenRel, OpenRel) {
-    // SAFETY: looks into the catalog.
-    let (kind, table) = unsafe { (pg_sys::get_rel_relkind(index) as u8, pg_sys::IndexGetRelation(index, true)) };
-    if kind != pg_sys::RELKIND_PARTITIONED_INDEX {
+    let (kind, table) = (RelKind::of(index), lookup::index_table(index).unwrap_or_default());
+    if kind != RelKind::PARTITIONED_INDEX {
         OrochiError::WrongObject { what: format!("relation with OID {} is not a partitioned index", index.to_u32()) }
             .raise();
     }
@@ -106,7 +105,7 @@ fn open(index: Oid) -> (OpenRel, OpenRel) {
 
 /// The index of a partition that belongs to one of its table: invalid if it lacks that, `None` if it needs none, or is gone.
 fn of_partition(part: Oid, index: Oid, lock: LockMode) -> Option<Oid> {
-    // SAFETY: within a transaction; the partition is locked before it is looked at.
+    // SAFETY: the partition is locked and open while its indexes are searched.
     unsafe {
         pg_sys::LockRelationOid(part, lock.raw());
         let open = OpenRel::locked(part).filter(|open| !open.rel().is_foreign())?;
@@ -115,12 +114,12 @@ fn of_partition(part: Oid, index: Oid, lock: LockMode) -> Option<Oid> {
     }
 }
 
-/// What builds the like of an index on a partition.
+/// The statement that builds a matching index on a partition.
 ///
 /// # Safety
 /// Both must be locked.
 unsafe fn statement(index: Oid, part: Oid) -> *mut IndexStmt {
-    // SAFETY: the caller's promise; the definition of an index is one CREATE INDEX.
+    // SAFETY: the index and the partition are locked, and an index definition parses to exactly one `IndexStmt`.
     server::with_portable_settings(|| unsafe {
         let text = pg_sys::pg_get_indexdef_string(index);
         let statement = (*pointers::<pg_sys::RawStmt>(pg_sys::pg_parse_query(text))[0]).stmt.cast::<IndexStmt>();
@@ -135,15 +134,14 @@ unsafe fn statement(index: Oid, part: Oid) -> *mut IndexStmt {
     })
 }
 
-/// Says whether queries may rely on an index, which they may only if each partition has a valid one.
+/// Marks an index as valid or invalid. It can be valid only if each partition has a valid one.
 pub fn set_valid(index: Oid, is_valid: bool) -> Result<(), OrochiError> {
     if is_valid {
         let levels = intermediate_levels(index, LockMode::AccessShare).into_iter();
         levels.filter(|(_, own)| *own != pg_sys::InvalidOid).try_for_each(|(_, own)| set_valid(own, true))?;
     }
     let (table, open) = open(index);
-    // SAFETY: the index of a partition is there as long as its table's is.
-    let is_built = |own: Oid| own != pg_sys::InvalidOid && unsafe { pg_sys::get_index_isvalid(own) };
+    let is_built = |own: Oid| own != pg_sys::InvalidOid && lookup::is_valid_index(own);
     let parts = if is_valid { partition::below(table.rel().oid()) } else { Vec::new() };
     if !parts.into_iter().all(|part| of_partition(part, index, LockMode::AccessShare).is_none_or(is_built)) {
         return Err(OrochiError::NotDone {
@@ -165,4 +163,16 @@ pub fn set_valid(index: Oid, is_valid: bool) -> Result<(), OrochiError> {
         pg_sys::CommandCounterIncrement();
     }
     Ok(())
+}
+
+/// Sets `indisvalid` of one index without any check, unless the index has been dropped.
+pub fn mark_valid(table: Oid, index: Oid, is_valid: bool) {
+    let open = OpenRel::table(table, LockMode::ShareUpdateExclusive);
+    if open.rel().index_oids().contains(&index) {
+        let (catalog, cache) = (pg_sys::IndexRelationId, pg_sys::SysCacheIdentifier::INDEXRELID);
+        let change = |form: &mut pg_sys::FormData_pg_index| form.indisvalid = is_valid;
+        // SAFETY: the cache and the form are those of pg_index, and the table's lock prevents the index from being dropped.
+        unsafe { partition::stand_in::change_row(catalog, cache, index, change) };
+        open.rel().invalidate();
+    }
 }

@@ -13,7 +13,7 @@ use crate::pg::{LockMode, OpenRel, Rel, compat};
 use std::ffi::{CStr, CString};
 use std::ptr::null_mut;
 
-/// By what rows are told apart.
+/// The partitioning strategy.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Strategy {
     Range,
@@ -35,8 +35,8 @@ impl Strategy {
 /// OID of pg_constraint.
 const CONSTRAINTS: u32 = 2606;
 
-/// Makes a table one that is partitioned by a column, or by [`CONSTANT_KEY`] for column 0. Its rows are gone afterwards. It must be locked with ACCESS EXCLUSIVE, in use by nobody, and
-/// have nothing that partitioned tables cannot have. `function` is what it is done for.
+/// Partitions a table by a column, or by [`CONSTANT_KEY`] for column 0, and discards its rows. It must be locked exclusively, unused,
+/// and have no feature that partitioned tables lack. Errors name `function`.
 pub fn partition_by(table: Oid, strategy: Strategy, column: pg_sys::AttrNumber, function: &CStr) {
     let open = OpenRel::table(table, LockMode::NoLock);
     let indexes = open.rel().index_oids();
@@ -44,7 +44,7 @@ pub fn partition_by(table: Oid, strategy: Strategy, column: pg_sys::AttrNumber, 
     // kinds first: until then nothing that is rebuilt may look for files.
     unsafe {
         pg_sys::CheckTableNotInUse(open.rel().raw(), function.as_ptr());
-        forget_statistics(open.rel(), &indexes);
+        remove_statistics(open.rel(), &indexes);
         pg_sys::RelationClearMissing(open.rel().raw());
         for index in indexes {
             let open = OpenRel::index(index, LockMode::AccessExclusive);
@@ -52,14 +52,14 @@ pub fn partition_by(table: Oid, strategy: Strategy, column: pg_sys::AttrNumber, 
             change_row(pg_sys::IndexRelationId, cache, index, |form: &mut pg_sys::FormData_pg_index| {
                 form.indisclustered = false;
             });
-            strip(open.rel(), pg_sys::RELKIND_PARTITIONED_INDEX);
+            remove_storage(open.rel(), pg_sys::RELKIND_PARTITIONED_INDEX);
         }
         let toast = open.rel().storage_relation();
-        strip(open.rel(), pg_sys::RELKIND_PARTITIONED_TABLE);
+        remove_storage(open.rel(), pg_sys::RELKIND_PARTITIONED_TABLE);
         pg_sys::CommandCounterIncrement();
         drop(open);
         if toast != pg_sys::InvalidOid {
-            drop_storage(toast);
+            drop_toast_table(toast);
         }
         // A parent's partition descriptor caches which partitions are leaves.
         super::ancestors(table).for_each(|parent| pg_sys::CacheInvalidateRelcacheByRelid(parent));
@@ -106,7 +106,7 @@ pub fn inherit_identity_columns(table: Oid) {
     }
 }
 
-/// Foreign keys of a partitioned table are its partitions', too: says so of one.
+/// Clears `connoinherit`, because partitions inherit the foreign keys of a partitioned table.
 pub fn inherit_foreign_key(constraint: Oid) {
     let cache = pg_sys::SysCacheIdentifier::CONSTROID as i32;
     // SAFETY: the table is locked. The arrays have a member for each column of the catalog, whose columns differ between majors.
@@ -125,12 +125,12 @@ pub fn inherit_foreign_key(constraint: Oid) {
     }
 }
 
-/// Statistics are of the rows in the table alone, and it has none.
+/// Non-inherited statistics describe rows that the table no longer has.
 ///
 /// # Safety
 /// The table must be locked against everybody else.
-unsafe fn forget_statistics(table: Rel, indexes: &[Oid]) {
-    // SAFETY: the caller's promise; the list is one of OIDs.
+unsafe fn remove_statistics(table: Rel, indexes: &[Oid]) {
+    // SAFETY: the table is open and locked exclusively, and its list of statistics objects holds OIDs.
     unsafe {
         pg_sys::RemoveStatistics(table.oid(), 0);
         indexes.iter().for_each(|index| pg_sys::RemoveStatistics(*index, 0));
@@ -140,17 +140,17 @@ unsafe fn forget_statistics(table: Rel, indexes: &[Oid]) {
     }
 }
 
-/// Drops the storage of a relation, and says in the catalog that it has none, and another kind.
+/// Drops the files of a relation, and gives it a kind without storage.
 ///
 /// # Safety
 /// The relation must be locked against everybody else.
-unsafe fn strip(relation: Rel, kind: u8) {
-    // SAFETY: the caller's promise; the relation is open.
+unsafe fn remove_storage(relation: Rel, kind: u8) {
+    // SAFETY: the relation is open and locked exclusively, so `rd_rel` is valid and no other session uses its files.
     unsafe {
         let form = &mut *(*relation.raw()).rd_rel;
         let is_table = kind == pg_sys::RELKIND_PARTITIONED_TABLE;
         pg_sys::RelationDropStorage(relation.raw());
-        // Partitioned indexes are not counted, and PostgreSQL would not look whether somebody still counts for this one.
+        // Partitioned indexes have no cumulative statistics, so PostgreSQL would not unlink this entry.
         pg_sys::pgstat_unlink_relation(relation.raw());
         compat::forget_file(relation.raw());
         change_class(relation.oid(), |form| {
@@ -165,7 +165,7 @@ unsafe fn strip(relation: Rel, kind: u8) {
                 form.relminmxid = pg_sys::MultiXactId::from(0u32);
             }
         });
-        // Of relations with files PostgreSQL asks the files for it.
+        // Only relations without storage record a dependency on their tablespace.
         if form.reltablespace != pg_sys::InvalidOid {
             pg_sys::recordDependencyOnTablespace(pg_sys::RelationRelationId, relation.oid(), form.reltablespace);
         }
@@ -182,8 +182,8 @@ unsafe fn strip(relation: Rel, kind: u8) {
 ///
 /// # Safety
 /// Nothing may refer to it any more.
-unsafe fn drop_storage(toast: Oid) {
-    // SAFETY: the caller's promise.
+unsafe fn drop_toast_table(toast: Oid) {
+    // SAFETY: the table no longer refers to its TOAST table, which is deleted by OID.
     unsafe {
         pg_sys::deleteDependencyRecordsFor(pg_sys::RelationRelationId, toast, false);
         pg_sys::CommandCounterIncrement();
@@ -198,7 +198,7 @@ unsafe fn drop_storage(toast: Oid) {
 /// The table must be a partitioned one without a key.
 unsafe fn store_key(table: Oid, strategy: Strategy, mut column: pg_sys::AttrNumber) {
     let open = OpenRel::table(table, LockMode::NoLock);
-    // SAFETY: the caller's promise.
+    // SAFETY: the table is open, partitioned and without a key. Each array argument is one local, for the single key column.
     unsafe {
         let (kind, mut collation, expressions) = match column {
             0 => (pg_sys::BOOLOID, pg_sys::InvalidOid, compat::list([constant_key()])),

@@ -6,11 +6,11 @@ use crate::pg::{LockMode, OpenRel, compat};
 use std::ffi::CStr;
 
 guarded! {
-    /// Makes an empty table of the columns of another one, for its owner and in its schema (commands/cluster.h).
+    /// Creates an empty table with the columns, owner and schema of another one (commands/cluster.h).
     fn make_new_heap(table: Oid, tablespace: Oid, method: Oid, persistence: std::ffi::c_char, lock: LOCKMODE) -> Oid;
 }
 
-/// What says in pg_class where the rows of a table are, and what is known of them.
+/// The columns of pg_class that describe the files of a table.
 struct Files {
     file: pg_sys::Oid,
     storage: Oid,
@@ -28,7 +28,7 @@ impl Files {
         }
     }
 
-    fn give(&self, form: &mut pg_sys::FormData_pg_class) {
+    fn store_in(&self, form: &mut pg_sys::FormData_pg_class) {
         form.relfilenode = self.file;
         form.reltoastrelid = self.storage;
         (form.relfrozenxid, form.relminmxid) = self.oldest;
@@ -40,10 +40,9 @@ impl Files {
 pub struct StandIn(Oid);
 
 impl StandIn {
-    /// Takes the rows of a table, which is empty afterwards. It must be locked with ACCESS EXCLUSIVE; `function`, for which it is done, is named if
-    /// somebody uses it.
+    /// Takes over the rows of an exclusively locked table, and leaves it empty. The error for a table in use names `function`.
     pub fn take_rows(table: Oid, function: &CStr) -> Self {
-        // SAFETY: the caller's promise. What happens to files and to their entries in the relation cache is what CLUSTER does when it exchanges them.
+        // SAFETY: both tables are open, unused and locked exclusively. Their files and cache entries are swapped as in CLUSTER.
         unsafe {
             let open = OpenRel::table(table, LockMode::NoLock);
             pg_sys::CheckTableNotInUse(open.rel().raw(), function.as_ptr());
@@ -52,17 +51,17 @@ impl StandIn {
             let own = make_new_heap(table, space, method, persistence, pg_sys::AccessExclusiveLock as LOCKMODE);
             copy_missing_values(open.rel().desc(), table, own);
             let successor = OpenRel::table(own, LockMode::NoLock);
-            let [theirs, ours] = [&open, &successor].map(|open| Files::of(&*(*open.rel().raw()).rd_rel));
-            change_class(table, |form| ours.give(form));
-            change_class(own, |form| theirs.give(form));
+            let [filled, empty] = [&open, &successor].map(|open| Files::of(&*(*open.rel().raw()).rd_rel));
+            change_class(table, |form| empty.store_in(form));
+            change_class(own, |form| filled.store_in(form));
             compat::hand_over_file(open.rel().raw(), successor.rel().raw());
             drop((open, successor));
-            for storage in [theirs.storage, ours.storage] {
+            for storage in [filled.storage, empty.storage] {
                 if storage != pg_sys::InvalidOid {
                     pg_sys::deleteDependencyRecordsFor(pg_sys::RelationRelationId, storage, false);
                 }
             }
-            for (storage, owner) in [(theirs.storage, own), (ours.storage, table)] {
+            for (storage, owner) in [(filled.storage, own), (empty.storage, table)] {
                 if storage != pg_sys::InvalidOid {
                     let [storage, owner] = [storage, owner].map(address);
                     pg_sys::recordDependencyOn(&storage, &owner, pg_sys::DependencyType::DEPENDENCY_INTERNAL);
@@ -73,7 +72,7 @@ impl StandIn {
         }
     }
 
-    /// The table, which nobody else knows.
+    /// Opens the table, which only this transaction can see.
     pub fn open(&self) -> OpenRel {
         OpenRel::table(self.0, LockMode::AccessExclusive)
     }
@@ -84,16 +83,16 @@ impl StandIn {
     }
 }
 
-/// Drops a table of which nobody else knows.
+/// Drops an internal table, without event triggers.
 pub fn drop_table(table: Oid) {
-    // SAFETY: within a transaction; nobody has it open.
+    // SAFETY: the address is a temporary, and PostgreSQL raises an error if the table is missing or in use.
     unsafe {
         let internal = pg_sys::PERFORM_DELETION_INTERNAL as i32;
         pg_sys::performDeletion(&address(table), pg_sys::DropBehavior::DROP_RESTRICT, internal);
     }
 }
 
-/// A relation as dependencies name it.
+/// The object address of a relation.
 pub fn address(relation: Oid) -> pg_sys::ObjectAddress {
     pg_sys::ObjectAddress { classId: pg_sys::RelationRelationId, objectId: relation, objectSubId: 0 }
 }
@@ -104,7 +103,7 @@ pub fn address(relation: Oid) -> pg_sys::ObjectAddress {
 /// `cache` must be one with such a key.
 pub unsafe fn entry(cache: i32, key: Oid, number: pg_sys::AttrNumber) -> pg_sys::HeapTuple {
     let zero = pg_sys::Datum::from(0usize);
-    // SAFETY: within a transaction.
+    // SAFETY: the cache is keyed by an OID and at most a column number, both passed by value.
     unsafe { pg_sys::SearchSysCacheCopy(cache, key.into(), number.into(), zero, zero) }
 }
 
@@ -118,7 +117,7 @@ pub unsafe fn change_row<Form>(
     oid: Oid,
     change: impl FnOnce(&mut Form),
 ) {
-    // SAFETY: the caller's promise; the copy of the row begins with the fixed part.
+    // SAFETY: the lock keeps the row in existence, and its copy starts with a `Form`.
     unsafe {
         let catalog = pg_sys::table_open(catalog, pg_sys::RowExclusiveLock as LOCKMODE);
         let tuple = entry(cache as i32, oid, 0);
@@ -134,11 +133,11 @@ pub unsafe fn change_row<Form>(
 /// # Safety
 /// The relation must be locked against everybody else.
 pub unsafe fn change_class(relation: Oid, change: impl FnOnce(&mut pg_sys::FormData_pg_class)) {
-    // SAFETY: the caller's promise.
+    // SAFETY: the catalog, the cache and the form are those of pg_class, and the relation is locked.
     unsafe { change_row(pg_sys::RelationRelationId, pg_sys::SysCacheIdentifier::RELOID, relation, change) }
 }
 
-/// Rows from before ADD COLUMN have no value for the column: its catalog entry has it, which goes with the rows.
+/// Copies `attmissingval`, which supplies the value for rows that predate ADD COLUMN.
 ///
 /// # Safety
 /// `desc` must be the row descriptor of `table`, and `own` have the same columns.
@@ -146,7 +145,7 @@ unsafe fn copy_missing_values(desc: pg_sys::TupleDesc, table: Oid, own: Oid) {
     const COLUMNS: usize = pg_sys::Natts_pg_attribute as usize;
     const HAS: usize = pg_sys::Anum_pg_attribute_atthasmissing as usize - 1;
     const VALUE: usize = pg_sys::Anum_pg_attribute_attmissingval as usize - 1;
-    // SAFETY: the caller's promise; the arrays have a member for each column of the catalog.
+    // SAFETY: both tables have a pg_attribute row for each column of `desc`, and the arrays cover all columns of that catalog.
     unsafe {
         let cache = pg_sys::SysCacheIdentifier::ATTNUM as i32;
         let missing =

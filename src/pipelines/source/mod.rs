@@ -35,7 +35,7 @@ impl Context {
     }
 }
 
-pub enum Found {
+pub enum Polled {
     Batch(Batch),
     /// Checkpoints that move without messages. They must be committed before the next poll.
     Checkpoints(Checkpoints),
@@ -45,7 +45,7 @@ pub enum Found {
 pub trait Source {
     /// Continues from `checkpoints`, so messages that were returned but not committed come again. An error affects the
     /// whole source, which retries at the next call.
-    fn poll(&mut self, checkpoints: &Checkpoints) -> Result<Found, Trouble>;
+    fn poll(&mut self, checkpoints: &Checkpoints) -> Result<Polled, Trouble>;
 
     /// How long to wait after [`Found::Nothing`].
     fn pause(&self) -> Duration;

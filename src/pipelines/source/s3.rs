@@ -4,7 +4,7 @@
 //! has, so an idle pipeline sends a constant number of requests.
 
 use super::cursor::{self, Cursor, MAX_BATCH_TIME, MAX_FILES_PER_BATCH, committed_position};
-use super::{Batch, Checkpoint, Checkpoints, Context, Found, Seek, Source, Trouble};
+use super::{Batch, Checkpoint, Checkpoints, Context, Polled, Seek, Source, Trouble};
 use crate::datasets::object::Version;
 use crate::datasets::s3::{Dataset, Problem};
 use crate::objects::fault::Fault;
@@ -237,7 +237,7 @@ impl Bucket {
 }
 
 impl Source for Bucket {
-    fn poll(&mut self, checkpoints: &Checkpoints) -> Result<Found, Trouble> {
+    fn poll(&mut self, checkpoints: &Checkpoints) -> Result<Polled, Trouble> {
         let (mut updates, mut batch, started) = (self.settle(checkpoints), Batch::default(), Instant::now());
         self.outage.take_if(|_| started >= self.next_listing);
         while updates.is_empty() && self.outage.is_none() && !batch.is_full() {
@@ -251,10 +251,10 @@ impl Source for Bucket {
             updates = self.list(checkpoints).inspect_err(|problem| self.fail_listing(problem)).unwrap_or_default();
         }
         match &self.outage {
-            _ if !batch.is_empty() => Ok(Found::Batch(batch)),
+            _ if !batch.is_empty() => Ok(Polled::Batch(batch)),
             Some(trouble) if updates.is_empty() => Err(trouble.clone()),
-            None if updates.is_empty() && self.listing.is_none() => Ok(Found::Nothing),
-            _ => Ok(Found::Checkpoints(updates)),
+            None if updates.is_empty() && self.listing.is_none() => Ok(Polled::Nothing),
+            _ => Ok(Polled::Checkpoints(updates)),
         }
     }
 

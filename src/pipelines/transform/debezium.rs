@@ -72,7 +72,7 @@ pub struct Schemas {
 
 impl Schemas {
     /// Returns the payload of a JSON object. `declared` is the type that the source has found for it.
-    pub fn unwrap<'a>(
+    pub fn extract_payload<'a>(
         &mut self,
         message: &'a str,
         declared: &Option<Rc<Declared>>,

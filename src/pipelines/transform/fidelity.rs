@@ -4,7 +4,8 @@
 use super::config::Envelope;
 use super::debezium::Change;
 use super::mapping::{Assignment, Mapping};
-use crate::pg::{catalog, pg_sys};
+use crate::pg::catalog::{BuiltinType, TypeKind};
+use crate::pg::pg_sys::Oid;
 use crate::pipelines::message::LoadError;
 use crate::pipelines::warnings::{MAX_WARNINGS, Warnings};
 use orochi_formats::typed::{ColumnType, Declared};
@@ -20,7 +21,7 @@ struct Watched<'m> {
     slot: usize,
     class: &'m ColumnType,
     /// The base type, of the elements for an array.
-    scalar: pg_sys::Oid,
+    scalar: Oid,
     has_domain_elements: bool,
     is_enum: bool,
     is_by_name: bool,
@@ -48,7 +49,7 @@ impl<'m> Fidelity<'m> {
                 class: &variable.converter.column,
                 scalar,
                 has_domain_elements: scalar != element.oid,
-                is_enum: catalog::type_kind(scalar) == pg_sys::TYPTYPE_ENUM,
+                is_enum: TypeKind::of(scalar) == TypeKind::Enum,
                 is_by_name: variable.selector == Selector::Name,
                 is_missing: None,
                 loss: None,
@@ -155,11 +156,11 @@ fn subject(cause: &str, name: &str) -> String {
 
 impl Watched<'_> {
     fn lacks_placeholder(&self) -> bool {
-        use pg_sys::{BYTEAOID, DATEOID, INT4OID, INT8OID, JSONBOID, TEXTOID, UUIDOID};
+        use BuiltinType::{Bytea, Date, Int4, Int8, Jsonb, Text, Uuid};
         match self.class {
             ColumnType::Array { .. } => {
                 self.has_domain_elements
-                    || ![TEXTOID, INT4OID, INT8OID, UUIDOID, DATEOID, JSONBOID, BYTEAOID].contains(&self.scalar)
+                    || !matches!(BuiltinType::of(self.scalar), Some(Text | Int4 | Int8 | Uuid | Date | Jsonb | Bytea))
             }
             other => matches!(
                 other,
@@ -184,11 +185,13 @@ impl Watched<'_> {
             || matches!(self.class.scalar(), ColumnType::Opaque | ColumnType::Composite(_) | ColumnType::Bits { .. });
         let is_binary_decimal =
             !has_text_decimals && !matches!(declared, Declared::String | Declared::Float | Declared::Integer);
-        Some(match (self.scalar, self.class.scalar()) {
-            (pg_sys::NUMERICOID, _) if is_binary_decimal && !is_unsupported && items().any(|item| item == "null") => {
+        Some(match (BuiltinType::of(self.scalar), self.class.scalar()) {
+            (Some(BuiltinType::Numeric), _)
+                if is_binary_decimal && !is_unsupported && items().any(|item| item == "null") =>
+            {
                 "a NULL may be NaN or infinity, unless the connector's decimal.handling.mode and option \"decimal_handling_mode\" are \"string\""
             }
-            (pg_sys::NAMEOID, _) if raw == "null" => {
+            (Some(BuiltinType::Name), _) if raw == "null" => {
                 "Debezium streams NULL for type name, unless include.unknown.datatypes is set"
             }
             _ if raw == "null" && is_array && is_unsupported => "Debezium sends NULL for some arrays of this type",
@@ -199,8 +202,10 @@ impl Watched<'_> {
             _ if self.has_domain_elements && *declared == Declared::Unknown => {
                 "Debezium encodes arrays of domains, which need a schema to be decoded"
             }
-            (pg_sys::VARBITOID, _) => "Debezium does not send the length of a bit string, so leading zeros may differ",
-            (pg_sys::TIMETZOID, _) => "Debezium converts times to UTC, and drops fractional seconds in arrays",
+            (Some(BuiltinType::Varbit), _) => {
+                "Debezium does not send the length of a bit string, so leading zeros may differ"
+            }
+            (Some(BuiltinType::TimeTz), _) => "Debezium converts times to UTC, and drops fractional seconds in arrays",
             (_, ColumnType::Interval) if !raw.contains('"') => {
                 "intervals are approximate, unless the connector's interval.handling.mode is \"string\""
             }

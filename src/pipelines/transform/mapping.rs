@@ -2,11 +2,12 @@
 
 use super::column_type;
 use super::config::{Config, Rule};
-use crate::pg::catalog::columns::Type;
+use crate::pg::catalog::BuiltinType;
+use crate::pg::catalog::columns::{Category, Type};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::row_feed::Expression;
 use crate::pg::transaction::subtransaction;
-use crate::pg::{OidExt, catalog, pg_sys};
+use crate::pg::{OidExt, catalog};
 use crate::pipelines::write::Target;
 use orochi_formats::typed::{Converter, Hints};
 use orochi_formats::{Field, Fields, Kind, Selector};
@@ -25,16 +26,16 @@ pub enum Metadata {
     Headers,
 }
 
-const METADATA: [(&str, Metadata, pg_sys::Oid); 9] = [
-    ("_source", Metadata::Source, pg_sys::TEXTOID),
-    ("_partition", Metadata::Partition, pg_sys::INT4OID),
-    ("_offset", Metadata::Offset, pg_sys::INT8OID),
-    ("_timestamp", Metadata::Timestamp, pg_sys::TIMESTAMPTZOID),
-    ("_key", Metadata::Key, pg_sys::TEXTOID),
-    ("_key_bytes", Metadata::KeyBytes, pg_sys::BYTEAOID),
-    ("_headers", Metadata::Headers, pg_sys::JSONBOID),
-    ("_op", Metadata::Op, pg_sys::TEXTOID),
-    ("_envelope", Metadata::Envelope, pg_sys::JSONBOID),
+const METADATA: [(&str, Metadata, BuiltinType); 9] = [
+    ("_source", Metadata::Source, BuiltinType::Text),
+    ("_partition", Metadata::Partition, BuiltinType::Int4),
+    ("_offset", Metadata::Offset, BuiltinType::Int8),
+    ("_timestamp", Metadata::Timestamp, BuiltinType::TimestampTz),
+    ("_key", Metadata::Key, BuiltinType::Text),
+    ("_key_bytes", Metadata::KeyBytes, BuiltinType::Bytea),
+    ("_headers", Metadata::Headers, BuiltinType::Jsonb),
+    ("_op", Metadata::Op, BuiltinType::Text),
+    ("_envelope", Metadata::Envelope, BuiltinType::Jsonb),
 ];
 /// Variables are numbered in this order: metadata, `_message`, columns, declared fields.
 const MESSAGE: usize = METADATA.len();
@@ -114,7 +115,7 @@ impl<'a> Mapping<'a> {
             .collect();
         let [filter, delete_when] =
             [("filter", &config.filter), ("delete_when", &config.delete_when)].map(|(option, text)| {
-                Some(formula(format!("option \"{option}\""), text.as_ref()?, Type::of(pg_sys::BOOLOID), None))
+                Some(formula(format!("option \"{option}\""), text.as_ref()?, Type::of(BuiltinType::Bool.oid()), None))
             });
 
         let mut is_used = vec![false; variables.len()];
@@ -184,11 +185,11 @@ fn variables(config: &Config, target: &Target) -> Vec<Variable> {
         selector: path.cloned().map_or(Selector::Name, Selector::Path),
         slot: None,
     };
-    let mut all = Vec::from(METADATA.map(|(name, metadata, oid)| Variable {
+    let mut all = Vec::from(METADATA.map(|(name, metadata, kind)| Variable {
         metadata: Some(metadata),
-        ..variable("metadata", name, Type::of(oid), None)
+        ..variable("metadata", name, Type::of(kind.oid()), None)
     }));
-    all.push(variable("metadata", "_message", Type::of(pg_sys::JSONBOID), Some(&Vec::new())));
+    all.push(variable("metadata", "_message", Type::of(BuiltinType::Jsonb.oid()), Some(&Vec::new())));
     for column in &target.columns {
         let path = if let Some(Rule::Path(path)) = config.mapping.get(&column.name) { Some(path) } else { None };
         all.push(Variable { kind: column.kind.base(), ..variable("column", &column.name, column.kind, path) });
@@ -220,12 +221,12 @@ fn variables(config: &Config, target: &Target) -> Vec<Variable> {
 fn field_kind(kind: Type) -> Kind {
     let base = kind.base();
     match base.category() {
-        _ if matches!(base.oid, pg_sys::JSONOID | pg_sys::JSONBOID) => Kind::Json,
+        _ if matches!(BuiltinType::of(base.oid), Some(BuiltinType::Json | BuiltinType::Jsonb)) => Kind::Json,
         _ if catalog::element_type(base.oid).is_valid() => Kind::Array,
-        _ if matches!(base.oid, pg_sys::INT2OID | pg_sys::INT4OID | pg_sys::INT8OID) => Kind::Integer,
-        pg_sys::TYPCATEGORY_NUMERIC => Kind::Number,
-        pg_sys::TYPCATEGORY_DATETIME => Kind::Date,
-        pg_sys::TYPCATEGORY_TIMESPAN | pg_sys::TYPCATEGORY_BOOLEAN => Kind::NeverEmpty,
+        _ if BuiltinType::is_integer(base.oid) => Kind::Integer,
+        Category::Numeric => Kind::Number,
+        Category::DateTime => Kind::Date,
+        Category::Timespan | Category::Boolean => Kind::NeverEmpty,
         _ => Kind::Plain,
     }
 }

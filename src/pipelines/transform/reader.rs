@@ -57,7 +57,7 @@ impl RecordReader {
         input: &Input,
         builder: &mut RowBuilder,
     ) -> Result<(), Box<LoadError>> {
-        let (payload, layouts) = self.schemas.unwrap(json, &input.layout.schema)?;
+        let (payload, layouts) = self.schemas.extract_payload(json, &input.layout.schema)?;
         if payload == "null" {
             return self.tombstone(input, builder);
         } else if form == Envelope::Connect {
@@ -148,7 +148,7 @@ impl RecordReader {
         }
         let text = row::key_text(key)?;
         if key.trim_ascii_start().starts_with(b"{") {
-            let (object, layouts) = self.schemas.unwrap(text.trim(), &input.layout.key_schema)?;
+            let (object, layouts) = self.schemas.extract_payload(text.trim(), &input.layout.key_schema)?;
             // Without an envelope, paths start at the wrapper.
             let object = if config.envelope.is_some() { object } else { &text };
             self.key_parser.parse(&layouts.whole, object.as_bytes(), |row| delete(Values::Fields(row)))

@@ -10,6 +10,7 @@ use crate::pg::copy::{Feed, Statement};
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::row_feed::{self, Selection};
+use crate::pg::pg_sys::Datum;
 use crate::pg::{pg_sys, server};
 use pgrx::prelude::*;
 use std::ops::Range;
@@ -22,7 +23,7 @@ CREATE FUNCTION orochi_internal.pipeline_rows() RETURNS SETOF record
 fn pipeline_rows(info: pg_sys::FunctionCallInfo) -> pgrx::datum::Internal {
     // SAFETY: the function is declared above to return SETOF record.
     unsafe { row_feed::serve(info) };
-    pgrx::datum::Internal::from(Some(pg_sys::Datum::from(0_usize)))
+    pgrx::datum::Internal::from(Some(Datum::from(0_usize)))
 }
 
 /// Inserts rows through the same paths as the utility hook's COPY.

@@ -6,7 +6,8 @@ use crate::pg::catalog::unsharded;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::select;
-use crate::pg::{LockMode, OpenRel, Rel, pg_sys, server};
+use crate::pg::pg_sys::Oid;
+use crate::pg::{LockMode, OpenRel, Rel, server};
 use pgrx::PgSqlErrorCode;
 use pgrx::datum::DatumWithOid;
 
@@ -18,7 +19,7 @@ pub struct Target {
 }
 
 impl Target {
-    pub fn open(table: pg_sys::Oid, lock: LockMode) -> Self {
+    pub fn open(table: Oid, lock: LockMode) -> Self {
         // Waiting for the cutover of a shard move releases the lock, which is possible only while the table is not open.
         if (OpenRel::table(table, lock).rel().is_partitioned() || unsharded::is(table))
             && lock == LockMode::RowExclusive

@@ -1,13 +1,14 @@
 //! Refuses columns whose values cannot be sent between nodes, because their text cannot be parsed again.
 
 use crate::cluster::tables::relocation::stored_columns;
+use crate::pg::catalog::BuiltinType;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
 use crate::pg::{LockMode, OpenRel, catalog};
 use pgrx::PgSqlErrorCode;
 
 /// Their text is ambiguous if the name is overloaded.
-const AMBIGUOUS: [Oid; 2] = [pg_sys::REGPROCOID, pg_sys::REGOPEROID];
+const AMBIGUOUS: [Oid; 2] = [BuiltinType::Regproc.oid(), BuiltinType::Regoper.oid()];
 
 pub fn check(table: Oid) -> Result<(), OrochiError> {
     let table = OpenRel::table(table, LockMode::AccessShare);

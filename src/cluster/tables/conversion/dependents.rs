@@ -6,9 +6,9 @@ use crate::cluster::tables::SYSTEM;
 use crate::cluster::tables::ddl::views;
 use crate::cluster::tables::ddl_propagation::AllNodes;
 use crate::cluster::tables::recreate::grantors;
-use crate::pg::catalog::operator_schemas;
+use crate::pg::catalog::{operator_schemas, roles};
 use crate::pg::error::OrRaise;
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
 use crate::pg::server;
 use crate::pg::server::owner_code;
 use crate::pg::server::worker::Failure;
@@ -76,8 +76,7 @@ impl Dependent {
                 .and_then(|nodes| nodes.map_or(Ok(()), |nodes| nodes.execute(statements, SYSTEM)))
                 .or_raise()
         };
-        // SAFETY: a catalog lookup that accepts any OIDs.
-        let is_owner = unsafe { pg_sys::has_privs_of_role(server::current_user(), self.owner) };
+        let is_owner = roles::has_privileges_of(server::current_user(), self.owner);
         server::with_portable_text(|| {
             subtransaction::attempt(|| {
                 if is_owner { owner_code::confine(self.owner, run) } else { server::as_user(self.owner, run) }

@@ -19,7 +19,7 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;
 use crate::pg::partition::repartition::Strategy;
 use crate::pg::partition::{self, HashKey};
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::{AttrNumber, Datum, Oid};
 use crate::pg::server::owner_code;
 use crate::pg::server::shmem;
 use crate::pg::{LockMode, OpenRel, server};
@@ -41,7 +41,7 @@ pub struct Layout<'a> {
 
 impl Layout<'_> {
     /// The number of the distribution column, which differs between partitions; 0 without one.
-    pub fn column_in(&self, table: Oid) -> pg_sys::AttrNumber {
+    pub fn column_in(&self, table: Oid) -> AttrNumber {
         self.column.map_or(0, |name| OpenRel::table(table, LockMode::NoLock).rel().column_number(name))
     }
 
@@ -55,7 +55,7 @@ impl Layout<'_> {
     }
 }
 
-/// What the table that a user names must not be.
+/// Obstacles for the table that the user has named.
 pub const NOT_STANDALONE: Obstacle = Obstacle {
     query: "SELECT relname::text FROM pg_class c WHERE oid = $1 AND $2 >= 0
         AND EXISTS (SELECT FROM pg_inherits WHERE inhrelid = c.oid OR inhparent = c.oid AND c.relkind <> 'p')",
@@ -63,7 +63,7 @@ pub const NOT_STANDALONE: Obstacle = Obstacle {
     hint: "Distribute the partitioned parent, or use a plain table.",
 };
 
-/// What a partitioned table must not be, at any level.
+/// Obstacles for a partitioned table, at any level.
 const PARTITIONED: [Obstacle; 2] = [
     Obstacle {
         query: "SELECT relname::text FROM pg_class c JOIN pg_partitioned_table p ON p.partrelid = c.oid
@@ -214,8 +214,7 @@ fn convert_leaf(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
     for number in 0..layout.shards {
         // Rows for other nodes are collected here first.
         let is_here = elsewhere.link(number).is_none();
-        let part =
-            if is_here || before.rows.is_some() { shard::create(table, method, number) } else { pg_sys::InvalidOid };
+        let part = if is_here || before.rows.is_some() { shard::create(table, method, number) } else { Oid::INVALID };
         if is_here {
             shard::attach(table, part, layout.shards, number)?;
         }
@@ -231,7 +230,7 @@ fn convert_leaf(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
 }
 
 /// Copies the rows of `source` into one table for each shard of `table`. `column` is the distribution column of `source`.
-pub fn split_rows(source: OpenRel, table: Oid, column: pg_sys::AttrNumber, parts: &[Oid]) {
+pub fn split_rows(source: OpenRel, table: Oid, column: AttrNumber, parts: &[Oid]) {
     let open = OpenRel::table(table, LockMode::NoLock);
     let key =
         HashKey::of(open.rel()).ok_or_else(|| OrochiError::Internal("the table has no hash key".into())).or_raise();
@@ -264,7 +263,7 @@ fn set_aside(table: Oid) -> Result<Option<String>, spi::Error> {
 struct Shards<'a> {
     table: Oid,
     key: HashKey<'a>,
-    column: pg_sys::AttrNumber,
+    column: AttrNumber,
     parts: &'a [Oid],
 }
 
@@ -273,11 +272,11 @@ impl Parts for Shards<'_> {
         self.table
     }
 
-    fn column(&self) -> pg_sys::AttrNumber {
+    fn column(&self) -> AttrNumber {
         self.column
     }
 
-    fn number(&self, value: Option<pg_sys::Datum>) -> Option<i64> {
+    fn number(&self, value: Option<Datum>) -> Option<i64> {
         Some(i64::from(self.key.remainder(value, self.parts.len() as u32)))
     }
 

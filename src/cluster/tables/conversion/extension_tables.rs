@@ -8,9 +8,9 @@ use crate::cluster::tables::ddl_propagation::{AllNodes, ask, run_on};
 use crate::cluster::tables::recreate::table_ddl;
 use crate::cluster::tables::{SYSTEM, relocation, sequences};
 use crate::partitioning::convert::oids;
-use crate::pg::catalog::{self, relations};
+use crate::pg::catalog::{self, Catalog, relations};
 use crate::pg::error::{OrRaise, OrochiError, done};
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, owner_code};
 use crate::pg::{LockMode, OpenRel};
 use pgrx::PgSqlErrorCode;
@@ -33,7 +33,7 @@ fn membership(link: &Link, table: Oid) -> Result<Option<bool>, OrochiError> {
 
 /// Whether an extension has created the table on that node too.
 pub fn is_installed_on(link: &Link, table: Oid) -> bool {
-    catalog::is_extension_member((pg_sys::RelationRelationId, table))
+    catalog::is_extension_member(Catalog::Relation.object(table))
         && map::cluster_version() >= Version::V2
         && sequences::used_by(table).is_empty()
         && membership(link, table).or_raise().is_some()

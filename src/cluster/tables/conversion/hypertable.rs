@@ -22,7 +22,7 @@ use crate::pg::fmgr::frame::NotNull;
 use crate::pg::memory::ScratchContext;
 use crate::pg::partition::repartition::{self, Strategy};
 use crate::pg::partition::{self, ddl, stand_in};
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
 use crate::pg::types::regclass::RegClass;
 use crate::pg::{LockMode, OpenRel, compat, server};
 use pgrx::prelude::*;
@@ -77,7 +77,7 @@ pub fn convert(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
     let elsewhere = RemoteTable::create(table, layout)?;
     for number in 0..layout.shards {
         match elsewhere.link(number) {
-            Some(_) => elsewhere.create_shard(number, "heap", pg_sys::InvalidOid),
+            Some(_) => elsewhere.create_shard(number, "heap", Oid::INVALID),
             None => shard::attach(table, shard::create(table, "heap", number), layout.shards, number)?,
         }
     }

@@ -8,16 +8,18 @@ use crate::cluster::tables::ddl_propagation::AllNodes;
 use crate::cluster::tables::group::{self, GroupRequest};
 use crate::cluster::tables::unsharded;
 use crate::cluster::tables::{key, partitions};
+use crate::pg::OidExt;
+use crate::pg::catalog::{RelKind, invalidation, lookup};
 use crate::pg::error::OrRaise;
-use crate::pg::node::{Ref, items, parse_tree};
-use crate::pg::pg_sys::{self, Node, NodeTag, Oid};
+use crate::pg::node::parse_tree::Utility;
+use crate::pg::node::{NodeRef, field, nodes, parse_tree};
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::session_settings;
 use crate::pg::server::{self, database};
-use crate::pg::{OidExt, catalog};
 use crate::workers::EXTENSION;
 use pgrx::guc::{GucContext, GucFlags, GucRegistry, GucSetting, PostgresGucEnum};
 use pgrx::spi;
-use std::ffi::{CStr, CString};
+use std::ffi::CString;
 
 #[derive(Clone, Copy, PartialEq, Eq, PostgresGucEnum)]
 enum TableType {
@@ -48,8 +50,7 @@ pub fn is_single_shard_set() -> bool {
 /// A dump, which clears `search_path`, says itself how each table is distributed, and creates shards as ordinary tables.
 pub fn is_single_shard_default() -> bool {
     is_single_shard_set()
-        // SAFETY: reads a variable of this process.
-        && !unsafe { pg_sys::creating_extension }
+        && !server::in_extension_script()
         && !session_settings::get(c"search_path").is_empty()
         && database::has_extension(EXTENSION)
 }
@@ -64,57 +65,44 @@ pub struct NewTable {
 
 impl NewTable {
     /// The table, if it has to be distributed after the statement.
-    ///
-    /// # Safety
-    /// `node` must be a valid utility statement.
-    pub unsafe fn of(node: *mut Node) -> Option<Self> {
+    pub fn of(statement: NodeRef) -> Option<Self> {
         if server::binary_upgrade() {
             return None;
         }
-        // SAFETY: the tag proves each cast, and both statements name their table.
-        unsafe {
-            let mut parent = None;
-            let name = match (*node).type_ {
-                NodeTag::T_CreateStmt => {
-                    let create = Ref::of(node.cast::<pg_sys::CreateStmt>());
-                    let mut parents =
-                        items!(create.inhRelations, RangeVar).filter_map(|name| parse_tree::relation(Some(name)));
-                    parent = partitions::parent_of_new(node).or_else(|| parents.find(|parent| unsharded::is(*parent)));
-                    let is_wanted = parent.is_some() || create.inhRelations.is_null() && is_single_shard_default();
-                    is_wanted.then_some(create.relation)?
-                }
-                NodeTag::T_CreateTableAsStmt => {
-                    let create = &*node.cast::<pg_sys::CreateTableAsStmt>();
-                    ((create.objtype == pg_sys::ObjectType::OBJECT_TABLE || unsharded::are_supported())
-                        && is_single_shard_default())
-                    .then_some((*create.into).rel)?
-                }
-                _ => return None,
-            };
-            let table = Self {
-                schema: pg_sys::RangeVarGetCreationNamespace(name),
-                name: CStr::from_ptr((*name).relname).into(),
-                parent,
-            };
-            if pg_sys::isTempNamespace(table.schema) || table.oid().is_valid() {
-                return None;
+        let (name, parent) = match statement.utility() {
+            Utility::CreateTable(create) => {
+                let mut parents =
+                    nodes!(create.inhRelations).iter().filter_map(|name| parse_tree::relation(name.cast()));
+                let parent =
+                    partitions::parent_of_new(statement).or_else(|| parents.find(|parent| unsharded::is(*parent)));
+                let is_wanted = parent.is_some() || create.inhRelations.is_null() && is_single_shard_default();
+                (field!(create.relation).filter(|_| is_wanted)?, parent)
             }
-            drop(AllNodes::begin().or_raise());
-            // Another session may have created it during the wait.
-            pg_sys::AcceptInvalidationMessages();
-            table.oid().is_invalid().then_some(table)
+            Utility::CreateTableAs(create) => {
+                let is_supported = create.objtype == pg_sys::ObjectType::OBJECT_TABLE || unsharded::are_supported();
+                let into = field!(create.into).filter(|_| is_supported && is_single_shard_default())?;
+                (field!(into.rel)?, None)
+            }
+            _ => return None,
+        };
+        let table = Self { schema: name.creation_schema(), name: name.name().into(), parent };
+        if lookup::is_own_temporary_schema(table.schema) || table.oid().is_valid() {
+            return None;
         }
+        drop(AllNodes::begin().or_raise());
+        // Another session may have created it during the wait.
+        invalidation::accept_messages();
+        table.oid().is_invalid().then_some(table)
     }
 
     fn oid(&self) -> Oid {
-        // SAFETY: a catalog lookup with a terminated name.
-        unsafe { pg_sys::get_relname_relid(self.name.as_ptr(), self.schema) }
+        lookup::relation_in(self.schema, &self.name).unwrap_or_default()
     }
 
     pub fn distribute(&self) -> Result<(), spi::Error> {
         let (table, nodes) = (self.oid(), AllNodes::connect().or_raise());
         let (parent, nodes) = (self.parent, nodes.as_ref());
-        if catalog::relation_kind(table) == pg_sys::RELKIND_MATVIEW
+        if RelKind::of(table) == RelKind::MATVIEW
             && let Some(local) = Reads::of(table).own
         {
             pgrx::notice!(

@@ -4,7 +4,7 @@ use crate::cluster::map;
 use crate::cluster::tables::unsharded;
 use crate::partitioning::obstacles::{ConversionTarget, KINDS, Obstacle, check_all};
 use crate::pg::error::OrRaise;
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::{AttrNumber, Oid};
 use pgrx::spi;
 
 /// As in `partitioning`; the column is that by which the table is distributed, or 0.
@@ -53,8 +53,7 @@ pub const OBJECT_OF_PARTITION: &str = "SELECT name::text FROM pg_inherits i, LAT
             AND tgenabled IS DISTINCT FROM (SELECT tgenabled FROM pg_trigger WHERE oid = g.tgparentid)) own (name)
     WHERE i.inhparent = $1 AND $2 >= 0";
 
-/// A row and the one that it names have to be on the same node: all have those of reference tables, and tables that lie together have equal keys together.
-/// A pending key is checked when its referenced table is converted, which removes the TRUNCATE trigger there.
+/// A row and the row that it references must be on the same node: in a reference table, or in a co-located table with an equal key.
 const FOREIGN_KEYS: [Obstacle; 1] = [Obstacle {
     query: "SELECT k.conname::text FROM pg_catalog.pg_constraint k WHERE k.conrelid = $1 AND k.contype = 'f' AND k.conparentid = 0
         AND NOT EXISTS (SELECT FROM pg_catalog.pg_trigger g WHERE g.tgrelid = k.confrelid AND starts_with(g.tgname::text, 'Orochi_pending_' || k.oid || '_') AND g.tgtype & 32 <> 0)
@@ -70,7 +69,7 @@ const FOREIGN_KEYS: [Obstacle; 1] = [Obstacle {
 }];
 
 /// Raises an error if a table has something that other nodes could not have.
-pub fn check(table: Oid, column: pg_sys::AttrNumber, aim: &ConversionTarget) -> Result<(), spi::Error> {
+pub fn check(table: Oid, column: AttrNumber, aim: &ConversionTarget) -> Result<(), spi::Error> {
     super::column_types::check(table).or_raise();
     crate::cluster::tables::replication::publications::check_table(table).or_raise();
     if unsharded::is(table) {
@@ -82,13 +81,13 @@ pub fn check(table: Oid, column: pg_sys::AttrNumber, aim: &ConversionTarget) -> 
     }
 }
 
-/// Raises an error unless a table is an ordinary one, of its own, whose changes are kept.
+/// Raises an error unless a table is ordinary, standalone and durable.
 pub fn check_kind(table: Oid, aim: &ConversionTarget) -> Result<(), spi::Error> {
     let [ordinary, _, method] = &KINDS;
     check_all([ordinary, &super::distribute::NOT_STANDALONE, method], table, 1, aim)
 }
 
-/// Raises an error if rows of a table may refer to rows on other nodes. The table has to say already how it is distributed.
-pub fn check_foreign_keys(table: Oid, column: pg_sys::AttrNumber, aim: &ConversionTarget) -> Result<(), spi::Error> {
+/// Raises an error if rows of a table may reference rows on other nodes. The table must already have its distribution label.
+pub fn check_foreign_keys(table: Oid, column: AttrNumber, aim: &ConversionTarget) -> Result<(), spi::Error> {
     check_all(&FOREIGN_KEYS, table, column, aim)
 }

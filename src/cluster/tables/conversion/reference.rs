@@ -18,7 +18,7 @@ use std::rc::Rc;
 
 const TARGET: ConversionTarget = ConversionTarget { table: "a reference table", column: "a column" };
 
-/// Makes a table one that is whole on every node. The caller has checked permissions, and locked it with ACCESS EXCLUSIVE.
+/// Replicates a table to every node. The caller has checked privileges, and holds ACCESS EXCLUSIVE.
 pub fn create(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
     distribute::make_logged(table)?;
     obstacles::check_kind(table, &TARGET)?;
@@ -48,7 +48,7 @@ fn replicate(table: Oid, nodes: &AllNodes) -> Result<(), spi::Error> {
     let name = OpenRel::table(table, LockMode::NoLock).rel().sql_name();
     nodes.run(&ddl.table, SYSTEM).or_raise();
     relocation::send_table(table, &name, &links).or_raise();
-    // With the label, rows would be for all nodes.
+    // With the label, writes would go to all nodes.
     let label = label(table, &Distribution::Reference.to_string());
     nodes
         .run(&format!("{}{}{}{label}", ddl.links, ddl.restrictions, attachments::statements(&[table])?), SYSTEM)

@@ -11,15 +11,15 @@ use crate::pg::{LockMode, OpenRel, server};
 use pgrx::prelude::*;
 use pgrx::spi;
 
-/// Makes an empty table that can become a shard.
+/// Creates an empty table that can become a shard.
 pub fn create(table: Oid, method: &str, number: u32) -> Oid {
-    // What PostgreSQL leaves behind for each partition grows with their number.
+    // The memory that PostgreSQL leaks for each partition grows with their number.
     let _scratch = ScratchContext::enter();
     let open = OpenRel::table(table, LockMode::ShareUpdateExclusive);
     part::create(open.rel(), &open.rel().c_name(), &format!("shard_{number}"), Some(method))
 }
 
-/// Makes such a table a shard, and looks whether its rows belong there.
+/// Attaches such a table as a shard, and validates its rows.
 pub fn attach(table: Oid, shard: Oid, shards: u32, number: u32) -> Result<(), spi::Error> {
     let _scratch = ScratchContext::enter();
     let open = OpenRel::table(table, LockMode::ShareUpdateExclusive);
@@ -37,7 +37,7 @@ fn owned(table: Oid) -> u32 {
     shards
 }
 
-/// Makes an empty table that can become a shard of another one, for a node that has its rows.
+/// Creates an empty table that can become a shard, for the node that will send its rows.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.create_shard(table_name regclass, access_method text, shard int) RETURNS regclass
     LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
@@ -52,7 +52,7 @@ fn create_shard(table_name: RegClass, access_method: &str, shard: i32) -> RegCla
     RegClass(server::with_system_names(|| create(table_name.0, access_method, number.ok_or_else(wrong).or_raise())))
 }
 
-/// Makes a table that `create_shard` has made a shard.
+/// Attaches a table from `create_shard` as a shard.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.attach_shard(table_name regclass, part regclass, shard int) RETURNS void
     LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';

@@ -11,15 +11,17 @@ use crate::cluster::tables::group::GroupRequest;
 use crate::cluster::tables::unsharded;
 use crate::partitioning::convert::oids;
 use crate::partitioning::parts::statements::Next;
-use crate::pg::compat::alter_table::subtypes;
-use crate::pg::compat::pointers;
+use crate::pg::commands::utility::UtilityPlan;
 use crate::pg::error::done;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
+use crate::pg::node::parse_tree::Subcommand;
+use crate::pg::node::{NodeRef, field};
 use crate::pg::partition::repartition::cached_key;
 use crate::pg::partition::{self, HashKey};
-use crate::pg::pg_sys::{self, AlterTableType, ConstrType, Node, NodeTag, Oid, PlannedStmt};
+use crate::pg::pg_sys::Oid;
+use crate::pg::storage::locks::lock_relation;
 use crate::pg::types::regclass::RegClass;
 use crate::pg::{LockMode, OpenRel, server};
 use pgrx::prelude::*;
@@ -27,14 +29,10 @@ use pgrx::spi;
 
 /// Executes a statement that may create a unique or exclusion index on a single-shard table; false for any other. PostgreSQL would
 /// require the partition key in the index.
-///
-/// # Safety
-/// `statement` must be the utility hook's, for ALTER TABLE or CREATE INDEX.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn execute_with_any_keys(statement: *mut PlannedStmt, next: &Next) -> bool {
-    // SAFETY: the statement is valid and of these kinds. `next` raises PostgreSQL's errors, so it is called behind a boundary.
-    error_fields::keep(|| unsafe {
-        let Some((table, lock)) = indexed_table((*statement).utilityStmt) else { return false };
+pub extern "C-unwind" fn execute_with_any_keys(statement: UtilityPlan, next: &Next) -> bool {
+    error_fields::keep(|| {
+        let Some((table, lock)) = indexed_table(statement.node()) else { return false };
         // A table that another node is creating here has no label yet.
         let may_be_one = match Distribution::of(table) {
             Some(distribution) => matches!(distribution, Distribution::Hash { shards: 1, .. }),
@@ -43,7 +41,7 @@ pub unsafe extern "C-unwind" fn execute_with_any_keys(statement: *mut PlannedStm
         if !may_be_one || unsharded::is(table) || server::in_recovery() || !server::owns(table) {
             return false;
         }
-        pg_sys::LockRelationOid(table, lock.raw());
+        lock_relation(table, lock);
         let members = partition::family(table, lock);
         let mut tables = definition::shard_parents(table);
         tables.retain(|table| {
@@ -52,7 +50,7 @@ pub unsafe extern "C-unwind" fn execute_with_any_keys(statement: *mut PlannedStm
         if tables.is_empty() {
             return false;
         }
-        cached_key::without_columns(&tables, || pg_sys::ffi::pg_guard_ffi_boundary(|| next.0(statement)));
+        cached_key::without_columns(&tables, || next.run(statement));
         // A shard may have cached its partition constraint meanwhile.
         members.into_iter().filter_map(OpenRel::locked).for_each(|member| member.rel().invalidate());
         true
@@ -60,31 +58,18 @@ pub unsafe extern "C-unwind" fn execute_with_any_keys(statement: *mut PlannedStm
 }
 
 /// The table on which a statement may create such an index, and the lock that it takes.
-///
-/// # Safety
-/// `node` must be a valid ALTER TABLE or CREATE INDEX statement.
-unsafe fn indexed_table(node: *mut Node) -> Option<(Oid, LockMode)> {
-    const WITH_INDEX: [ConstrType::Type; 3] =
-        [ConstrType::CONSTR_PRIMARY, ConstrType::CONSTR_UNIQUE, ConstrType::CONSTR_EXCLUSION];
-    // SAFETY: the tag, or the type of a command, proves each cast.
-    unsafe {
-        if (*node).type_ == NodeTag::T_IndexStmt {
-            let index = &*node.cast::<pg_sys::IndexStmt>();
-            return (index.unique && !index.concurrent).then(|| (named::relation(index.relation), LockMode::Share));
-        }
-        let alter = &*node.cast::<pg_sys::AlterTableStmt>();
-        let name =
-            pointers::<pg_sys::AlterTableCmd>(alter.cmds).into_iter().find_map(|command| match (*command).subtype {
-                AlterTableType::AT_AddColumn | AlterTableType::AT_AlterColumnType => Some(alter.relation),
-                subtypes::AT_SetExpression => Some(alter.relation),
-                AlterTableType::AT_AddConstraint => WITH_INDEX
-                    .contains(&(*(*command).def.cast::<pg_sys::Constraint>()).contype)
-                    .then_some(alter.relation),
-                AlterTableType::AT_AttachPartition => Some((*(*command).def.cast::<pg_sys::PartitionCmd>()).name),
-                _ => None,
-            })?;
-        Some((named::relation(name), LockMode::AccessExclusive))
+fn indexed_table(statement: NodeRef) -> Option<(Oid, LockMode)> {
+    if let Some(index) = statement.as_create_index() {
+        return (index.unique && !index.concurrent).then(|| (named::relation(field!(index.relation)), LockMode::Share));
     }
+    let alter = statement.as_alter_table()?;
+    let name = alter.commands().find_map(|command| match command.kind() {
+        Subcommand::AddColumn(_) | Subcommand::AlterColumnType(_) | Subcommand::SetExpression => field!(alter.relation),
+        Subcommand::AddConstraint(constraint) if constraint.has_index() => field!(alter.relation),
+        Subcommand::AttachPartition(attach) => field!(attach.name),
+        _ => None,
+    })?;
+    Some((named::relation(name), LockMode::AccessExclusive))
 }
 
 const TABLES: &str = "SELECT oid FROM pg_class c WHERE relnamespace = $1 AND relkind IN ('r', 'p') AND NOT relispartition AND oid >= 16384

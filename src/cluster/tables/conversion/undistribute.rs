@@ -8,10 +8,11 @@ use crate::cluster::snapshot::{self, Isolation};
 use crate::cluster::tables::ddl_propagation::{AllNodes, here};
 use crate::cluster::tables::recreate::table_ddl;
 use crate::cluster::tables::replication::Handover;
-use crate::cluster::tables::sequences::{self, Sequence};
+use crate::cluster::tables::sequences::Sequence;
 use crate::cluster::tables::{SYSTEM, key, unsharded};
 use crate::partitioning::obstacles::{ConversionTarget, Obstacle, check_all};
 use crate::partitioning::parts::Conversion;
+use crate::pg::catalog::sequences::owned_by;
 use crate::pg::catalog::{label, relations::sql_name};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
@@ -42,7 +43,7 @@ fn make_local(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
     // The attachments of each table can refuse, and stop their workers.
     tables.iter().try_for_each(|table| distribute::run_confined(Conversion::ToLocal, *table, || Ok(())))?;
     let read = if nodes.is_some() { Sequence::read_shared } else { Sequence::read };
-    let owned = tables.iter().copied().flat_map(sequences::owned_by);
+    let owned = tables.iter().copied().flat_map(owned_by);
     let unshare: String = owned.map(|sequence| read(sequence).unshared(nodes)).collect();
     Dependents::of(&tables)?.withdraw();
     pending_keys::around_undistribution(&tables, nodes, || {

@@ -5,9 +5,10 @@
 
 use crate::cluster::map;
 use crate::partitioning::convert::oids;
-use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::{self, Node, NodeTag, Oid};
+use crate::pg::node::parse_tree::Utility;
+use crate::pg::node::{NodeRef, Ref, child, nodes};
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::owner_code;
 use crate::pg::{LockMode, OpenRel, server};
 use pgrx::prelude::*;
@@ -22,12 +23,11 @@ const REFERRING: &str = "SELECT DISTINCT k.conrelid FROM pg_constraint k
         AND NOT EXISTS (SELECT FROM pg_catalog.pg_trigger g WHERE g.tgrelid = k.conrelid AND starts_with(g.tgname::text, 'Orochi_pending_' || k.oid || '_'))
         AND NOT EXISTS (SELECT FROM pg_seclabel o WHERE o.objoid = k.conrelid AND o.classoid = l.classoid AND o.objsubid = 0 AND o.provider = l.provider)";
 
-/// Sees to it that no local table that refers to a distributed one has rows, or gets some. To be called when either may be new.
+/// Ensures that local tables that reference distributed ones are empty, and stay so. Call it when either may be new.
 pub fn guard() -> Result<(), spi::Error> {
-    // A copy of a node has no map.
+    // A cloned server has no cluster map.
     let Ok(Some(_)) = map::current() else { return Ok(()) };
-    // SAFETY: within a statement that writes, whose changes the query has to see.
-    unsafe { pg_sys::CommandCounterIncrement() };
+    server::next_command();
     let tables: Vec<Oid> = server::with_system_names(|| {
         Spi::connect(|client| {
             client
@@ -49,7 +49,7 @@ fn guard_table(table: Oid) -> Result<(), spi::Error> {
         "CREATE OR REPLACE TRIGGER {GUARD} {timing} INSERT OR UPDATE ON {name} FOR EACH {level} EXECUTE FUNCTION orochi_internal.wait_for_distribution();
          ALTER TABLE {name} ENABLE ALWAYS TRIGGER {GUARD}"
     );
-    // The owner of the other table may be another one, and policies must hide no row.
+    // The table may have another owner, and row security must not hide any row.
     let has_rows = server::as_superuser(|| {
         owner_code::confine_table(table, || {
             Spi::run(&create)?;
@@ -66,7 +66,7 @@ fn guard_table(table: Oid) -> Result<(), spi::Error> {
     Ok(())
 }
 
-/// Lets a table have rows that is about to be distributed.
+/// Allows writes to a table that is about to be distributed.
 pub fn release(table: Oid) -> Result<(), spi::Error> {
     let guarded = "SELECT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = $1 AND tgname = 'orochi_waits')";
     server::with_system_names(|| {
@@ -86,42 +86,20 @@ pub fn release_referencing(tables: &[Oid]) -> Result<(), spi::Error> {
     oids(&query, &[tables.to_vec().into()])?.into_iter().try_for_each(release)
 }
 
-/// Whether a statement about a table of this node gives it a foreign key.
-///
-/// # Safety
-/// `node` must be a valid utility statement.
-pub unsafe fn may_refer(node: *mut Node) -> bool {
-    // SAFETY: the caller's promise; the tag says which type a node has.
-    unsafe {
-        match (*node).type_ {
-            NodeTag::T_CreateStmt => {
-                let parts = pointers::<Node>((*node.cast::<pg_sys::CreateStmt>()).tableElts);
-                parts.into_iter().any(|part| is_foreign_key(part))
-            }
-            NodeTag::T_AlterTableStmt => {
-                let commands = pointers::<pg_sys::AlterTableCmd>((*node.cast::<pg_sys::AlterTableStmt>()).cmds);
-                commands.into_iter().any(|command| is_foreign_key((*command).def))
-            }
-            _ => false,
-        }
+/// Whether a statement on a local table adds a foreign key.
+pub fn may_refer(statement: NodeRef) -> bool {
+    match statement.utility() {
+        Utility::CreateTable(create) => nodes!(create.tableElts).iter().any(is_foreign_key),
+        Utility::AlterTable(alter) => alter.commands().filter_map(|command| child!(command.def)).any(is_foreign_key),
+        _ => false,
     }
 }
 
 /// Whether a part of a definition is a foreign key, or a column that has one.
-unsafe fn is_foreign_key(part: *mut Node) -> bool {
-    // SAFETY: as for `may_refer`.
-    unsafe {
-        if part.is_null() {
-            return false;
-        }
-        match (*part).type_ {
-            NodeTag::T_Constraint => (*part.cast::<pg_sys::Constraint>()).contype == pg_sys::ConstrType::CONSTR_FOREIGN,
-            NodeTag::T_ColumnDef => {
-                let constraints = pointers::<Node>((*part.cast::<pg_sys::ColumnDef>()).constraints);
-                constraints.into_iter().any(|constraint| is_foreign_key(constraint))
-            }
-            _ => false,
-        }
+fn is_foreign_key(part: NodeRef) -> bool {
+    match part.cast::<pg_sys::ColumnDef>() {
+        Some(column) => column.constraints().any(Ref::is_foreign_key),
+        None => part.cast().is_some_and(Ref::is_foreign_key),
     }
 }
 

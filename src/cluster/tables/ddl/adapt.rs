@@ -3,18 +3,20 @@
 use super::named::{self, Kind};
 use super::{added_columns, cascade};
 use crate::cluster::tables::ddl_propagation;
-use crate::pg::compat::{list, pointers};
+use crate::pg::catalog::{Catalog, lookup};
+use crate::pg::commands::utility::UtilityPlan;
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
-use crate::pg::node::{NodeRef, Ref, items, list_of, object_names, parse_tree};
-use crate::pg::pg_sys::{self, List, Node, NodeTag, ObjectType::*, RangeVar};
-use crate::pg::{OidExt, server};
+use crate::pg::node::parse_tree::{Subcommand, Utility};
+use crate::pg::node::{Nil, NodeList, NodeRef, Ref, c_string, child, field, nodes, object_names, parse_tree, set};
+use crate::pg::pg_sys::{self, ObjectType::*, RangeVar};
+use crate::pg::server;
 use pgrx::{PgSqlErrorCode, Spi, pg_guard};
 
-/// Tables that this node has for itself, with their columns.
+/// This node's local tables, with their columns.
 const OWN_TABLES: &str = include_str!("own_tables.sql");
 
-/// Executes a statement, which must not take anything away that only this node has: its user may not know of it.
+/// Executes a statement, and fails if it drops a local table or column, which the coordinator's user may not know of.
 pub fn sparing_own_tables(statement: &str, body: impl FnOnce()) {
     let text = statement.to_ascii_lowercase();
     if !["cascade", "owned"].iter().any(|word| text.contains(word)) {
@@ -43,172 +45,125 @@ pub fn sparing_own_tables(statement: &str, body: impl FnOnce()) {
 }
 
 /// Whether a statement has a list of relations, each of which could have a statement of its own.
-///
-/// # Safety
-/// `node` must be a valid utility statement.
-pub unsafe fn has_list(node: *mut Node) -> bool {
-    // SAFETY: the caller's promise.
-    let tag = unsafe { (*node).type_ };
-    matches!(tag, NodeTag::T_DropStmt | NodeTag::T_TruncateStmt | NodeTag::T_LockStmt | NodeTag::T_GrantStmt)
+pub fn has_list(statement: NodeRef) -> bool {
+    matches!(statement.utility(), Utility::Drop(_) | Utility::Truncate(_) | Utility::Lock(_) | Utility::Grant(_))
 }
 
 /// Whether the current statement is one that a coordinator has propagated, and not part of an extension's script, which means this node's objects.
 fn is_received() -> bool {
-    // SAFETY: a variable of this process.
-    ddl_propagation::is_for_user() && !unsafe { pg_sys::creating_extension }
+    ddl_propagation::is_for_user() && !server::in_extension_script()
 }
 
 /// The first step, before anything looks up the statement's roles. Returns false if nothing of it is left for this node.
 ///
-/// # Safety
-/// `node` must be a valid utility statement. A propagated one must be a private copy.
+/// A propagated statement is edited in place, so it must not be a cached one.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn omit_missing(node: *mut Node) -> bool {
-    // SAFETY: only this frame uses the statement meanwhile.
-    !is_received() || unsafe { keep_existing(Ref::of(node).node()) }
+pub extern "C-unwind" fn omit_missing(statement: UtilityPlan) -> bool {
+    !is_received() || keep_existing(statement.node())
 }
 
 /// The last step before execution, with the same result.
-///
-/// # Safety
-/// As for [`omit_missing`].
 #[pg_guard]
-pub unsafe extern "C-unwind" fn omit_local(node: *mut Node) -> bool {
-    // SAFETY: only this frame uses the statement meanwhile.
-    !is_received()
-        || unsafe {
-            adapt(node);
-            Ref::of(node).node().cast::<pg_sys::GrantStmt>().is_none_or(|grant| !grant.objects.is_null())
-        }
+pub extern "C-unwind" fn omit_local(statement: UtilityPlan) -> bool {
+    if !is_received() {
+        return true;
+    }
+    adapt(statement.node());
+    statement.node().as_grant().is_none_or(|grant| !grant.objects.is_null())
 }
 
 /// Leaves out the roles and objects that this node lacks, which have no privileges here. Returns false if a list becomes empty.
-///
-/// # Safety
-/// Nobody else may read the statement.
-unsafe fn keep_existing(statement: NodeRef) -> bool {
-    let is_role = |name: NodeRef| {
-        name.cast::<pg_sys::RoleSpec>().is_none_or(|role| {
-            role.roletype == pg_sys::RoleSpecType::ROLESPEC_PUBLIC || object_names::role(role).is_some()
-        })
-    };
-    let keep = |names: *mut *mut List, exists: &dyn Fn(NodeRef) -> bool| {
-        // SAFETY: every caller passes a list field of the statement.
-        unsafe {
-            let was_empty = (*names).is_null();
-            *names = list_of(NodeRef::members(*names).into_iter().filter(|name| exists(*name)));
-            was_empty || !(*names).is_null()
+fn keep_existing(statement: NodeRef) -> bool {
+    /// Filters a list field, and returns false if that empties it.
+    macro_rules! retain {
+        ($node:ident.$field:ident, $exists:expr) => {{
+            let names = nodes!($node.$field);
+            set!($node, $field = NodeList::of(names.iter().filter($exists)));
+            names.is_empty() || !$node.$field.is_null()
+        }};
+    }
+    let is_role =
+        |name: &NodeRef| name.cast::<pg_sys::RoleSpec>().is_none_or(|role| role.is_public() || role.role().is_some());
+    match statement.utility() {
+        Utility::Grant(grant) => {
+            let is_shared = |name: &NodeRef| match object_names::granted_on(grant, *name) {
+                Some((catalog, database)) if Catalog::Database.is(catalog) => database == server::database::current(),
+                object => object.is_some(),
+            };
+            retain!(grant.grantees, is_role) && (grant.names_relations() || retain!(grant.objects, is_shared))
         }
-    };
-    // SAFETY: the tag proves each cast. The options of ALTER DEFAULT PRIVILEGES are lists of schemas or of roles.
-    unsafe {
-        if let Some(grant) = statement.cast::<pg_sys::GrantStmt>() {
-            let is_shared = |name| match object_names::granted_on(grant, name) {
-                Some((pg_sys::DatabaseRelationId, database)) => database == server::database::current(),
-                found => found.is_some(),
+        Utility::GrantRole(grant) => {
+            let exists = |name: &NodeRef| {
+                let name = name.cast::<pg_sys::AccessPriv>().and_then(|name| c_string!(name.priv_name));
+                name.is_none_or(|name| lookup::role(name).is_some())
             };
-            keep(&raw mut (*grant.raw()).grantees, &is_role)
-                && (is_on_relations(&grant) || keep(&raw mut (*grant.raw()).objects, &is_shared))
-        } else if let Some(grant) = statement.cast::<pg_sys::GrantRoleStmt>() {
-            let exists = |name: NodeRef| {
-                let name = name.cast::<pg_sys::AccessPriv>().filter(|name| !name.priv_name.is_null());
-                name.is_none_or(|name| pg_sys::get_role_oid(name.priv_name, true).is_valid())
-            };
-            keep(&raw mut (*grant.raw()).grantee_roles, &is_role)
-                && keep(&raw mut (*grant.raw()).granted_roles, &exists)
-        } else if let Some(alter) = statement.cast::<pg_sys::AlterDefaultPrivilegesStmt>() {
-            let exists = |name: NodeRef| match name.tag() {
-                NodeTag::T_String => object_names::find(OBJECT_SCHEMA, name).is_some(),
-                _ => is_role(name),
-            };
-            keep(&raw mut (*alter.action).grantees, &is_role)
-                && items!(alter.options, DefElem).all(|option| keep((&raw mut (*option.raw()).arg).cast(), &exists))
-        } else if let Some(drop) = statement.cast::<pg_sys::DropOwnedStmt>() {
-            keep(&raw mut (*drop.raw()).roles, &is_role)
-        } else if let Some(reassign) = statement.cast::<pg_sys::ReassignOwnedStmt>() {
-            keep(&raw mut (*reassign.raw()).roles, &is_role)
-        } else {
-            true
+            retain!(grant.grantee_roles, is_role) && retain!(grant.granted_roles, exists)
         }
+        Utility::AlterDefaultPrivileges(alter) => {
+            // Each option is a list of schemas or of roles.
+            let exists = |name: &NodeRef| match name.string_value() {
+                Some(_) => object_names::find(OBJECT_SCHEMA, *name).is_some(),
+                None => is_role(name),
+            };
+            field!(alter.action).is_none_or(|grant| retain!(grant.grantees, is_role))
+                && nodes!(alter.options).options().all(|option| {
+                    let Some(names) = child!(option.arg) else { return true };
+                    set!(option, arg = NodeList::of(names.as_list().iter().filter(exists)).node());
+                    !option.arg.is_null()
+                })
+        }
+        Utility::DropOwned(drop) => retain!(drop.roles, is_role),
+        Utility::ReassignOwned(reassign) => retain!(reassign.roles, is_role),
+        _ => true,
     }
 }
 
-fn is_on_relations(grant: &pg_sys::GrantStmt) -> bool {
-    [OBJECT_TABLE, OBJECT_SEQUENCE].contains(&grant.objtype)
-        && grant.targtype == pg_sys::GrantTargetType::ACL_TARGET_OBJECT
-}
-
-/// Leaves out the relations that only one node has, and has the statement accept what is done already.
-///
-/// # Safety
-/// `node` must be a valid utility statement, which nobody else reads.
-unsafe fn adapt(node: *mut Node) {
-    // SAFETY: the tag proves each cast, and the grammar gives each list the type that is read.
-    unsafe {
-        match (*node).type_ {
-            NodeTag::T_DropStmt => {
-                let drop = &mut *node.cast::<pg_sys::DropStmt>();
-                drop.missing_ok = true;
-                if [OBJECT_TABLE, OBJECT_INDEX, pg_sys::ObjectType::OBJECT_MATVIEW, OBJECT_VIEW, OBJECT_SEQUENCE]
-                    .contains(&drop.removeType)
-                {
-                    drop.objects = shared(drop.objects, |name: *mut List| pg_sys::makeRangeVarFromNameList(name));
-                } else if drop.removeType == OBJECT_STATISTIC_EXT {
-                    drop.objects = shared(drop.objects, |name| named::table_of_statistics(name));
+/// Omits the relations that only one node has, and makes the statement idempotent.
+fn adapt(statement: NodeRef) {
+    match statement.utility() {
+        Utility::Drop(drop) => {
+            set!(drop, missing_ok = true);
+            let relation = match drop.removeType {
+                OBJECT_TABLE | OBJECT_INDEX | OBJECT_MATVIEW | OBJECT_VIEW | OBJECT_SEQUENCE => {
+                    parse_tree::relation_name
                 }
-            }
-            NodeTag::T_AlterTableStmt => {
-                let alter = &mut *node.cast::<pg_sys::AlterTableStmt>();
-                // Only one node has a pending foreign key.
-                for command in pointers::<pg_sys::AlterTableCmd>(alter.cmds) {
-                    (*command).missing_ok |= (*command).subtype == pg_sys::AlterTableType::AT_DropConstraint;
-                }
-                added_columns::adapt(alter);
-            }
-            NodeTag::T_TruncateStmt => {
-                let truncate = &mut *node.cast::<pg_sys::TruncateStmt>();
-                truncate.relations = shared(truncate.relations, |name| name);
-            }
-            NodeTag::T_LockStmt => {
-                let lock = &mut *node.cast::<pg_sys::LockStmt>();
-                lock.relations = shared(lock.relations, |name| name);
-            }
-            NodeTag::T_GrantStmt => {
-                let grant = &mut *node.cast::<pg_sys::GrantStmt>();
-                if is_on_relations(grant) {
-                    let names = pointers::<RangeVar>(grant.objects).into_iter();
-                    let (installed, others): (Vec<_>, Vec<_>) = names.partition(|name| {
-                        Kind::named(*name) == Some(Kind::Other) && named::is_installed(named::relation(*name))
-                    });
-                    let mut others = pointers(shared(list(others), |name| name));
-                    others.retain(|name| installed.is_empty() || Kind::named(*name).is_some());
-                    grant.objects = list(installed.into_iter().chain(others));
-                }
-            }
-            // What the statement makes inside of the schema is the other node's.
-            NodeTag::T_CreateSchemaStmt => {
-                let create = &mut *node.cast::<pg_sys::CreateSchemaStmt>();
-                (create.if_not_exists, create.schemaElts) = (true, std::ptr::null_mut());
-            }
-            NodeTag::T_CreateExtensionStmt => (*node.cast::<pg_sys::CreateExtensionStmt>()).if_not_exists = true,
-            NodeTag::T_DropRoleStmt => (*node.cast::<pg_sys::DropRoleStmt>()).missing_ok = true,
-            _ => {}
+                OBJECT_STATISTIC_EXT => parse_tree::table_of_statistics,
+                _ => return,
+            };
+            set!(drop, objects = shared(nodes!(drop.objects), |name| relation(name.as_list())));
         }
+        Utility::AlterTable(alter) => {
+            // Only one node has a pending foreign key.
+            for command in alter.commands().filter(|command| matches!(command.kind(), Subcommand::DropConstraint)) {
+                set!(command, missing_ok = true);
+            }
+            added_columns::adapt(alter);
+        }
+        Utility::Truncate(truncate) => set!(truncate, relations = shared(nodes!(truncate.relations), NodeRef::cast)),
+        Utility::Lock(lock) => set!(lock, relations = shared(nodes!(lock.relations), NodeRef::cast)),
+        Utility::Grant(grant) if grant.names_relations() => {
+            let (installed, others): (Vec<_>, Vec<_>) = nodes!(grant.objects).iter().partition(|name| {
+                Kind::named(name.cast()) == Some(Kind::Other)
+                    && named::is_installed(parse_tree::relation(name.cast()).unwrap_or_default())
+            });
+            let mut others = shared(NodeList::of(others), NodeRef::cast);
+            others.retain(|name| installed.is_empty() || Kind::named(name.cast()).is_some());
+            set!(grant, objects = [installed, others].concat());
+        }
+        // The schema's elements are local to the coordinator.
+        Utility::CreateSchema(create) => set!(create, if_not_exists = true, schemaElts = Nil),
+        Utility::CreateExtension(create) => set!(create, if_not_exists = true),
+        Utility::DropRole(drop) => set!(drop, missing_ok = true),
+        _ => {}
     }
 }
 
-/// The names in a list that are those of relations which all nodes have. If there is none, those of relations that are missing, which PostgreSQL reports.
-///
-/// # Safety
-/// The names must be valid.
-unsafe fn shared<T>(names: *mut List, relation: impl Fn(*mut T) -> *mut RangeVar) -> *mut List {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let found = pointers::<T>(names).into_iter().map(|name| (name, Kind::named(relation(name))));
-        let (shared, others): (Vec<_>, Vec<_>) =
-            found.partition(|(_, kind)| matches!(kind, Some(Kind::Table | Kind::View | Kind::Sequence)));
-        let missing: Vec<_> = others.into_iter().filter(|(_, kind)| kind.is_none()).collect();
-        let wanted = if shared.is_empty() { missing } else { shared };
-        list(wanted.into_iter().map(|(name, _)| name))
-    }
+/// The names of shared relations in a list. If there are none, those of missing relations, which PostgreSQL reports.
+fn shared(names: NodeList, relation: impl Fn(NodeRef) -> Option<Ref<RangeVar>>) -> Vec<NodeRef> {
+    let found = names.iter().map(|name| (name, Kind::named(relation(name))));
+    let (shared, others): (Vec<_>, Vec<_>) =
+        found.partition(|(_, kind)| matches!(kind, Some(Kind::Table | Kind::View | Kind::Sequence)));
+    let missing: Vec<_> = others.into_iter().filter(|(_, kind)| kind.is_none()).collect();
+    let wanted = if shared.is_empty() { missing } else { shared };
+    wanted.into_iter().map(|(name, _)| name).collect()
 }

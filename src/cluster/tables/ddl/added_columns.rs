@@ -12,23 +12,23 @@ use crate::cluster::tables::ddl_propagation::AllNodes;
 use crate::cluster::tables::unsharded::request::Request;
 use crate::cluster::tables::{SYSTEM, relocation};
 use crate::partitioning::moving;
-use crate::pg::catalog::relations;
-use crate::pg::compat::pointers;
+use crate::pg::catalog::{expressions, lookup, relations};
 use crate::pg::error::OrochiError;
-use crate::pg::node::{NodeRef, Ref, items};
-use crate::pg::pg_sys::{self, AlterTableCmd, AlterTableType, Node, Oid};
+use crate::pg::executor::Executor;
+use crate::pg::node::parse_tree::Subcommand;
+use crate::pg::node::{NodeRef, Ref, child, field, make, nodes, parse_tree, set};
+use crate::pg::pg_sys::{self, AlterTableType, Oid};
 use crate::pg::server::{self, owner_code};
 use crate::pg::{LockMode, OpenRel, Rel};
 use pgrx::spi::quote_literal;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::ffi::{CStr, CString};
 
-/// By the names of the columns, as text.
+/// The value of each new column as text, by column name.
 pub type Values = BTreeMap<String, Option<String>>;
 
 thread_local! {
-    /// Those of the statement that another node has sent.
+    /// The values that came with the propagated statement.
     static RECEIVED: RefCell<Values> = RefCell::default();
 }
 
@@ -44,7 +44,7 @@ impl Backfill {
     /// Before the statement. `using` is the class of its USING expressions.
     pub fn begin(statement: Ref<pg_sys::AlterTableStmt>, table: Oid, using: Shippability) -> Option<Self> {
         use AlterTableType::{AT_AddColumn, AT_AlterColumnType, AT_ColumnDefault};
-        let has = |subtype| items!(statement.cmds, AlterTableCmd).any(|command| command.subtype == subtype);
+        let has = |subtype| statement.commands().any(|command| command.subtype == subtype);
         let replaces_default = has(AT_AddColumn) && has(AT_ColumnDefault) && !has(AT_AlterColumnType);
         let may_diverge = using >= Shippability::Random || replaces_default;
         if !may_diverge && !has(AT_AddColumn) {
@@ -96,72 +96,41 @@ impl Backfill {
 }
 
 fn mutable_default(table: Rel, column: i16) -> Option<NodeRef> {
-    // SAFETY: the table is open and has the column. The result is an expression or null.
-    unsafe {
-        NodeRef::new(pg_sys::build_column_default(table.raw(), column.into()))
-            .filter(|default| pg_sys::contain_mutable_functions(default.raw()))
-    }
+    expressions::column_default(table, column).filter(|default| default.is_mutable())
 }
 
 fn evaluate(default: NodeRef) -> Option<String> {
     // SAFETY: a default refers to no column, and its text is copied before the executor state is freed.
     unsafe {
-        let state = pg_sys::CreateExecutorState();
-        let prepared = (pg_sys::ExecPrepareExpr(default.raw(), state), default.result_type());
-        let text = parameters::written(&[prepared], pg_sys::MakePerTupleExprContext(state)).pop().flatten();
-        pg_sys::FreeExecutorState(state);
+        let state = Executor::of(pg_sys::CreateExecutorState());
+        let prepared = (state.prepare(default).raw(), default.result_type());
+        let text = parameters::written(&[prepared], state.per_tuple_context().raw()).pop().flatten();
+        pg_sys::FreeExecutorState(state.raw());
         text.map(|text| text.to_string_lossy().into_owned())
     }
 }
 
-/// Says which values the next statement of another node has.
-pub fn give(values: Values) {
+/// Stores the values for the next propagated statement.
+pub fn set_received(values: Values) {
     RECEIVED.set(values);
 }
 
-/// Has a statement of another node fill columns with the values that were given.
-///
-/// # Safety
-/// The statement must be as the parser has made it, and nobody else may read it.
-pub unsafe fn adapt(statement: &mut pg_sys::AlterTableStmt) {
-    let mut given = RECEIVED.take();
-    // SAFETY: the caller's promise; lists hold what the grammar puts there, and the new command is zeroed and gets its type.
-    unsafe {
-        let table = super::named::relation(statement.relation);
-        let added = pointers::<AlterTableCmd>(statement.cmds)
-            .into_iter()
-            .filter(|command| (**command).subtype == AlterTableType::AT_AddColumn);
-        for command in added {
-            let column = &mut *(*command).def.cast::<pg_sys::ColumnDef>();
-            let is_skipped = (*command).missing_ok && pg_sys::get_attnum(table, column.colname) != 0;
-            let mut constraints = pointers::<pg_sys::Constraint>(column.constraints).into_iter();
-            if let Some(value) =
-                given.remove(&*CStr::from_ptr(column.colname).to_string_lossy()).filter(|_| !is_skipped)
-            {
-                let Some(default) =
-                    constraints.find(|constraint| (**constraint).contype == pg_sys::ConstrType::CONSTR_DEFAULT)
-                else {
-                    column.raw_default = literal(value);
-                    continue;
-                };
-                let set = pg_sys::palloc0(size_of::<AlterTableCmd>()).cast::<AlterTableCmd>();
-                (*set).type_ = pg_sys::NodeTag::T_AlterTableCmd;
-                ((*set).subtype, (*set).name) = (AlterTableType::AT_ColumnDefault, column.colname);
-                (*set).def = std::mem::replace(&mut (*default).raw_expr, literal(value));
-                statement.cmds = pg_sys::lappend(statement.cmds, set.cast());
-            }
-        }
-    }
-}
-
-/// A literal without a type, as the parser makes it.
-fn literal(value: Option<String>) -> *mut Node {
-    let text =
-        CString::new(format!("SELECT {}", value.map_or_else(|| "NULL".into(), quote_literal))).unwrap_or_default();
-    // SAFETY: the text is one SELECT with one column.
-    unsafe {
-        let select =
-            (*pointers::<pg_sys::RawStmt>(pg_sys::pg_parse_query(text.as_ptr()))[0]).stmt.cast::<pg_sys::SelectStmt>();
-        (*pointers::<pg_sys::ResTarget>((*select).targetList)[0]).val
+/// Edits a propagated statement, so that it fills its new columns with the coordinator's values.
+pub fn adapt(statement: Ref<pg_sys::AlterTableStmt>) {
+    let mut received = RECEIVED.take();
+    let table = super::named::relation(field!(statement.relation));
+    for command in Vec::from_iter(statement.commands()) {
+        let Subcommand::AddColumn(column) = command.kind() else { continue };
+        let is_skipped = command.missing_ok && lookup::column(table, column.name()).is_some();
+        let Some(value) = received.remove(&*column.name().to_string_lossy()).filter(|_| !is_skipped) else { continue };
+        let literal = parse_tree::expression(&value.map_or_else(|| "NULL".into(), quote_literal));
+        let Some(default) = column.constraints().find(|constraint| constraint.is_default()) else {
+            set!(column, raw_default = literal);
+            continue;
+        };
+        let subtype = AlterTableType::AT_ColumnDefault;
+        let set_default = make!(AlterTableCmd, subtype = subtype, name = column.name(), def = child!(default.raw_expr));
+        set!(default, raw_expr = literal);
+        set!(statement, cmds = nodes!(statement.cmds).append(set_default));
     }
 }

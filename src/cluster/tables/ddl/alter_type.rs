@@ -7,12 +7,11 @@ use crate::cluster::tables::conversion::undistribute;
 use crate::cluster::tables::ddl_propagation::AllNodes;
 use crate::cluster::tables::key;
 use crate::pg::catalog::relations::sql_name;
-use crate::pg::compat::{self, pointers};
 use crate::pg::error::{OrRaise, done};
 use crate::pg::memory::stack;
-use crate::pg::node::parse_tree::string;
-use crate::pg::node::{NodeRef, Ref, items};
-use crate::pg::pg_sys::{self, AlterTableCmd, AlterTableStmt, AlterTableType, NodeTag, Oid};
+use crate::pg::node::parse_tree::{Subcommand, string};
+use crate::pg::node::{NodeRef, Ref, child, parse_tree};
+use crate::pg::pg_sys::{self, AlterTableStmt, NodeTag, Oid};
 use crate::pg::{LockMode, OpenRel, server};
 
 /// Participants adopt the coordinator's timestamps.
@@ -24,7 +23,7 @@ pub fn shippability(statement: Ref<AlterTableStmt>, table: Oid) -> Shippability 
     for expression in mutable_expressions(statement, table) {
         expression.walk(|node| {
             let follows_session = node.tag() == NodeTag::T_SQLValueFunction
-                || node.cast::<pg_sys::FuncExpr>().is_some_and(|call| TIMESTAMPS.contains(&call.funcid.to_u32()));
+                || node.as_func().is_some_and(|call| TIMESTAMPS.contains(&call.funcid.to_u32()));
             if !follows_session {
                 class = class.max(shippable::of_node(node));
             }
@@ -34,26 +33,15 @@ pub fn shippability(statement: Ref<AlterTableStmt>, table: Oid) -> Shippability 
 }
 
 fn mutable_expressions(statement: Ref<AlterTableStmt>, table: Oid) -> Vec<NodeRef> {
-    // SAFETY: the definition in such a command is a ColumnDef. A copy of its raw expression is analyzed, for the locked table.
-    unsafe {
-        let commands = pointers::<AlterTableCmd>(statement.cmds).into_iter();
-        let commands = commands.filter(|command| (**command).subtype == AlterTableType::AT_AlterColumnType);
-        let expressions = commands.map(|command| (*(*command).def.cast::<pg_sys::ColumnDef>()).raw_default);
-        let analyze = |expression: *mut pg_sys::Node| {
-            let open = OpenRel::owned(table, LockMode::AccessExclusive);
-            let state = compat::copy::parse_state(
-                open.rel(),
-                &[],
-                LockMode::AccessShare,
-                std::ptr::null(),
-                std::ptr::null_mut(),
-            );
-            let kind = pg_sys::ParseExprKind::EXPR_KIND_ALTER_COL_TRANSFORM;
-            let analyzed = pg_sys::transformExpr(state, pg_sys::copyObjectImpl(expression.cast()).cast(), kind);
-            NodeRef::new(analyzed).filter(|_| pg_sys::contain_mutable_functions(analyzed))
-        };
-        expressions.filter(|expression| !only_casts(*expression)).filter_map(analyze).collect()
-    }
+    let expressions = statement.commands().filter_map(|command| match command.kind() {
+        Subcommand::AlterColumnType(column) => child!(column.raw_default),
+        _ => None,
+    });
+    let analyze = |expression| {
+        let open = OpenRel::owned(table, LockMode::AccessExclusive);
+        parse_tree::analyze_using_clause(open.rel(), expression).filter(|analyzed| analyzed.is_mutable())
+    };
+    expressions.filter(|expression| !only_casts(*expression)).filter_map(analyze).collect()
 }
 
 /// A sharded table that is local during one statement, whose expressions only the coordinator can evaluate.
@@ -68,10 +56,9 @@ impl Gathered {
     /// `None` for a reference table, and for a statement that will fail because it changes the distribution column.
     pub fn begin(statement: Ref<AlterTableStmt>, table: Oid) -> Option<Self> {
         let Distribution::Hash { shards, group } = Distribution::of(table)? else { return None };
-        let (column, changes) = (key::name(table), [AlterTableType::AT_AlterColumnType, AlterTableType::AT_DropColumn]);
-        if items!(statement.cmds, AlterTableCmd)
-            .any(|command| changes.contains(&command.subtype) && string!(command.name) == column)
-        {
+        let column = key::name(table);
+        let is_change = |kind| matches!(kind, Subcommand::AlterColumnType(_) | Subcommand::DropColumn);
+        if statement.commands().any(|command| is_change(command.kind()) && string!(command.name) == column) {
             return None;
         }
         server::forbid_if_read_only(c"ALTER TABLE");
@@ -92,17 +79,11 @@ impl Gathered {
     }
 }
 
-/// Whether an expression does no more to a column than ALTER COLUMN ... TYPE does by itself; tools for migrations write such ones.
-///
-/// # Safety
-/// `expression` must be null, or as the parser has made it.
-unsafe fn only_casts(expression: *mut pg_sys::Node) -> bool {
+/// Whether a raw expression only casts a column, as the statement does without USING. Migration tools generate such clauses.
+fn only_casts(expression: NodeRef) -> bool {
     stack::check_depth();
-    // SAFETY: the caller's promise; the tag says which type the node has.
-    unsafe {
-        expression.as_ref().is_none_or(|node| match node.type_ {
-            NodeTag::T_TypeCast => only_casts((*expression.cast::<pg_sys::TypeCast>()).arg),
-            tag => tag == NodeTag::T_ColumnRef,
-        })
+    match expression.cast::<pg_sys::TypeCast>() {
+        Some(cast) => child!(cast.arg).is_none_or(only_casts),
+        None => expression.tag() == NodeTag::T_ColumnRef,
     }
 }

@@ -2,9 +2,9 @@
 //!
 //! A statement or kind that is missing here, such as one of a new PostgreSQL version, is refused on a cluster.
 
-use crate::pg::node::parse_tree::string;
-use crate::pg::node::{NodeRef, child, children, object_names};
-use crate::pg::pg_sys::{self, NodeTag, ObjectType};
+use crate::pg::node::parse_tree::Utility;
+use crate::pg::node::{NodeRef, Ref, c_string, child, nodes, object_names};
+use crate::pg::pg_sys::{NodeTag, ObjectType};
 use crate::pg::server::database;
 use crate::workers::EXTENSION;
 
@@ -129,9 +129,8 @@ pub fn of(statement: NodeRef) -> Scope {
             None => return Scope::Refused,
         },
     };
-    let is_for_schema = |grant: pg_sys::GrantStmt| grant.targtype == pg_sys::GrantTargetType::ACL_TARGET_ALL_IN_SCHEMA;
     match of_kind(kind) {
-        _ if statement.get().is_some_and(is_for_schema) => Scope::Cluster,
+        _ if statement.as_grant().is_some_and(Ref::is_for_all_in_schema) => Scope::Cluster,
         _ if changes_own_extension(statement) => Scope::Node,
         _ if kind == ObjectType::OBJECT_DATABASE && !names_this_database(statement) => Scope::Node,
         Scope::Cluster
@@ -145,27 +144,23 @@ pub fn of(statement: NodeRef) -> Scope {
 
 /// A rolling upgrade updates Orochi node by node.
 fn changes_own_extension(statement: NodeRef) -> bool {
-    let updated = statement.cast::<pg_sys::AlterExtensionStmt>().and_then(|alter| string!(alter.extname));
-    let name = updated
-        .or_else(|| statement.cast::<pg_sys::AlterExtensionContentsStmt>().and_then(|alter| string!(alter.extname)));
-    name.is_some_and(|name| name.as_bytes() == EXTENSION.to_bytes())
+    match statement.utility() {
+        Utility::AlterExtension(alter) => c_string!(alter.extname) == Some(EXTENSION),
+        Utility::AlterExtensionContents(alter) => c_string!(alter.extname) == Some(EXTENSION),
+        _ => false,
+    }
 }
 
 /// Only the distributed database is shared.
 fn names_this_database(statement: NodeRef) -> bool {
-    let text = |name: NodeRef| name.cast::<pg_sys::String>().and_then(|name| string!(name.sval));
-    let names: Vec<String> = if let Some(alter) = statement.cast::<pg_sys::AlterDatabaseStmt>() {
-        string!(alter.dbname).into_iter().collect()
-    } else if let Some(alter) = statement.cast::<pg_sys::AlterDatabaseSetStmt>() {
-        string!(alter.dbname).into_iter().collect()
-    } else if let Some(grant) = statement.cast::<pg_sys::GrantStmt>() {
-        children!(grant.objects).into_iter().filter_map(text).collect()
-    } else if let Some(alter) = statement.cast::<pg_sys::AlterOwnerStmt>() {
-        child!(alter.object).and_then(text).into_iter().collect()
-    } else if let Some(comment) = statement.cast::<pg_sys::CommentStmt>() {
-        child!(comment.object).and_then(text).into_iter().collect()
-    } else {
-        Vec::new()
+    let names = match statement.utility() {
+        Utility::AlterDatabase(alter) => Vec::from_iter(c_string!(alter.dbname)),
+        Utility::AlterDatabaseSet(alter) => Vec::from_iter(c_string!(alter.dbname)),
+        Utility::Grant(grant) => nodes!(grant.objects).iter().filter_map(NodeRef::string_value).collect(),
+        Utility::AlterOwner(alter) => Vec::from_iter(child!(alter.object).and_then(NodeRef::string_value)),
+        Utility::Comment(comment) => Vec::from_iter(child!(comment.object).and_then(NodeRef::string_value)),
+        _ => Vec::new(),
     };
-    database::name(database::current()).is_some_and(|current| names.contains(&current))
+    database::name(database::current())
+        .is_some_and(|current| names.iter().any(|name| name.to_string_lossy() == current))
 }

@@ -6,12 +6,13 @@ use super::maintenance::name_of;
 use super::named;
 use crate::cluster::definition;
 use crate::cluster::tables::ddl_propagation;
+use crate::pg::catalog::lookup;
 use crate::pg::check_for_interrupts;
-use crate::pg::compat::pointers;
+use crate::pg::commands::utility::{Origin, UtilityPlan};
 use crate::pg::error::done;
-use crate::pg::pg_sys::{self, ProcessUtilityContext};
-use crate::pg::server::{self, process};
-use crate::pg::transaction::subtransaction;
+use crate::pg::node::{nodes, parse_tree};
+use crate::pg::server::{self, core_settings, process};
+use crate::pg::transaction::{state, subtransaction};
 use std::ffi::CStr;
 use std::time::{Duration, Instant};
 
@@ -19,28 +20,19 @@ const LOCK_TIMEOUT: &CStr = c"100ms";
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Executes the statement if it is for such an index; true if it is done.
-///
-/// # Safety
-/// `statement` must be a valid DROP INDEX CONCURRENTLY.
 #[pgrx::pg_guard]
-pub unsafe extern "C-unwind" fn concurrently(
-    statement: *const pg_sys::DropStmt,
-    context: ProcessUtilityContext::Type,
-) -> bool {
-    // SAFETY: the statement lists qualified names, and the lookups accept missing relations.
-    let (name, timeout) = unsafe {
-        let &[name] = &pointers((*statement).objects)[..] else { return false };
-        let index = named::relation(pg_sys::makeRangeVarFromNameList(name));
-        let table = pg_sys::IndexGetRelation(index, true);
-        let is_ours = definition::Distribution::of(table).is_some() && definition::has_own_shards(table);
-        if !is_ours || (*statement).behavior == pg_sys::DropBehavior::DROP_CASCADE || ddl_propagation::is_here() {
-            return false;
-        }
-        let is_top_level = context == ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL;
-        pg_sys::PreventInTransactionBlock(is_top_level, c"DROP INDEX CONCURRENTLY".as_ptr());
-        server::forbid_if_read_only(c"DROP INDEX");
-        (name_of(index).unwrap_or_default(), Duration::from_millis(pg_sys::LockTimeout.unsigned_abs().into()))
-    };
+pub extern "C-unwind" fn concurrently(statement: UtilityPlan, origin: Origin) -> bool {
+    let Some(drop) = statement.node().as_drop() else { return false };
+    let Some(name) = nodes!(drop.objects).only() else { return false };
+    let index = named::relation(parse_tree::relation_name(name.as_list()));
+    let table = lookup::index_table(index).unwrap_or_default();
+    let is_ours = definition::Distribution::of(table).is_some() && definition::has_own_shards(table);
+    if !is_ours || drop.cascades() || ddl_propagation::is_here() {
+        return false;
+    }
+    state::prevent_in_block(origin.is_top_level(), c"DROP INDEX CONCURRENTLY");
+    server::forbid_if_read_only(c"DROP INDEX");
+    let (name, timeout) = (name_of(index).unwrap_or_default(), core_settings::lock_timeout());
     let (text, start) = (format!("DROP INDEX IF EXISTS {name}"), Instant::now());
     let drop_index = || server::with_setting(c"lock_timeout", Some(LOCK_TIMEOUT), || done(pgrx::Spi::run(&text)));
     while let Err(failure) = subtransaction::attempt(drop_index) {

@@ -6,8 +6,8 @@
 use crate::partitioning::convert::oids;
 use crate::pg::catalog::constraints;
 use crate::pg::error::done;
-use crate::pg::node::parse_tree::{self, string};
-use crate::pg::node::{Ref, items};
+use crate::pg::node::parse_tree::{self, Subcommand, string};
+use crate::pg::node::{NodeRef, Ref, set};
 use crate::pg::partition::{self, ddl};
 use crate::pg::pg_sys::{self, AlterTableStmt, AlterTableType, Oid};
 use crate::pg::server::{self, owner_code};
@@ -45,7 +45,7 @@ pub fn around_type_change(statement: Ref<AlterTableStmt>, table: Oid, execute: i
         format('ALTER TABLE %s ADD CONSTRAINT %I %s', conrelid::regclass, conname, pg_get_constraintdef(oid)),
         format('COMMENT ON CONSTRAINT %I ON %s IS %L', conname, conrelid::regclass, obj_description(oid, 'pg_constraint')) FROM pg_constraint WHERE oid = $1";
     let names = |subtype| {
-        let commands = items!(statement.cmds, AlterTableCmd).filter(|command| command.subtype == subtype);
+        let commands = statement.commands().filter(|command| command.subtype == subtype);
         Vec::from_iter(commands.filter_map(|command| string!(command.name)))
     };
     let [retyped, columns, keys] =
@@ -68,13 +68,13 @@ pub fn around_type_change(statement: Ref<AlterTableStmt>, table: Oid, execute: i
         server::as_superuser(|| Vec::from_iter(done(oids(RETYPED, &arguments)).into_iter().filter_map(remove)));
     execute();
     for (table, definition, comment) in removed {
-        let Some(alter) = parse_tree::single_statement(&definition).and_then(|node| node.cast::<AlterTableStmt>())
-        else {
+        let Some(alter) = parse_tree::single_statement(&definition).and_then(NodeRef::as_alter_table) else {
             continue;
         };
-        for command in items!(alter.cmds, AlterTableCmd) {
-            // SAFETY: the statement was just parsed, and adds a constraint.
-            unsafe { (*command.def.cast::<pg_sys::Constraint>()).initially_valid = true };
+        for command in alter.commands() {
+            if let Subcommand::AddConstraint(key) = command.kind() {
+                set!(key, initially_valid = true);
+            }
         }
         server::as_superuser(|| {
             owner_code::confine_table(table, || add(table, true, || ddl::execute_parsed(alter.node(), c"")));

@@ -3,11 +3,12 @@
 
 use crate::cluster::definition::Distribution;
 use crate::cluster::tables::recreate::canonical;
+use crate::pg::catalog::BuiltinType;
 use crate::pg::error::done;
-use crate::pg::node::parse_tree::relation;
-use crate::pg::node::{Ref, child, field, items};
+use crate::pg::node::parse_tree::{Subcommand, relation};
+use crate::pg::node::{Ref, field};
 use crate::pg::partition::{self, attach::loaded};
-use crate::pg::pg_sys::{self, AlterTableCmd, AlterTableStmt, AlterTableType, Oid};
+use crate::pg::pg_sys::{self, AlterTableStmt, Oid};
 use crate::pg::{LockMode, OpenRel, server};
 use pgrx::datum::DatumWithOid;
 use pgrx::{Spi, spi};
@@ -15,15 +16,12 @@ use std::ffi::{CStr, CString};
 
 /// Before an ALTER TABLE of `table`.
 pub fn align(statement: Ref<AlterTableStmt>, table: Oid) {
-    let link = |command: Ref<AlterTableCmd>| match command.subtype {
-        AlterTableType::AT_AddInherit => Some((relation(child!(command.def)?.cast())?, table)),
-        AlterTableType::AT_AttachPartition => {
-            let attach = child!(command.def)?.cast::<pg_sys::PartitionCmd>()?;
-            Some((table, relation(field!(attach.name))?))
-        }
+    let link = |command| match command {
+        Subcommand::Inherit(parent) => Some((relation(Some(parent))?, table)),
+        Subcommand::AttachPartition(attach) => Some((table, relation(field!(attach.name))?)),
         _ => None,
     };
-    for (parent, child) in items!(statement.cmds, AlterTableCmd).filter_map(link) {
+    for (parent, child) in statement.commands().filter_map(|command| link(command.kind())) {
         if Distribution::of(parent).is_some() && Distribution::of(child).is_some() {
             server::forbid_if_read_only(c"ALTER TABLE");
             drop(OpenRel::owned(parent, LockMode::ShareUpdateExclusive));
@@ -57,7 +55,7 @@ fn copy_equivalent(parent: Oid, child: Oid) -> Result<(), spi::Error> {
             );
             DatumWithOid::new(
                 CStr::from_ptr(pg_sys::nodeToString(mapped.cast())).to_string_lossy().into_owned(),
-                pg_sys::PG_NODE_TREEOID,
+                BuiltinType::NodeTree.oid(),
             )
         };
         to.rel().invalidate();

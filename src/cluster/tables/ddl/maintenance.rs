@@ -8,19 +8,22 @@ use crate::cluster::tables::schema_sync;
 use crate::cluster::{settings, statistics};
 use crate::partitioning::convert::oids;
 use crate::pg::access::relation::qualified_name;
-use crate::pg::catalog::unsharded;
-use crate::pg::compat::pointers;
+use crate::pg::catalog::{lookup, names, unsharded};
+use crate::pg::commands::utility::{self, Origin};
 use crate::pg::error::{OrRaise, OrochiError, done};
 use crate::pg::executor::select;
-use crate::pg::node::plan_tree;
+use crate::pg::memory::Context;
+use crate::pg::node::parse_tree::{Utility, string};
+use crate::pg::node::{NodeList, NodeRef, Ref, child, field, nodes, parse_tree};
 use crate::pg::partition::{self, partition_index};
-use crate::pg::pg_sys::{self, Node, NodeTag, Oid, RangeVar};
+use crate::pg::pg_sys::{self, Oid, RangeVar};
+use crate::pg::transaction::snapshot::Snap;
+use crate::pg::transaction::{snapshot_guards, state};
 use crate::pg::{LockMode, OpenRel, server};
 use pgrx::spi::{quote_identifier, quote_literal};
 use std::collections::BTreeSet;
-use std::ffi::{CStr, c_char};
 
-/// What a statement begins with that is for the node that gets it. No function could run it.
+/// The prefix of a statement that its receiver must not propagate. These statements cannot run inside a function.
 pub const FOR_ONE: &str = "/* orochi_part */ ";
 
 /// A statement for each of the other nodes.
@@ -29,7 +32,7 @@ pub struct Maintenance {
     text: String,
     /// It is part of the session's transaction, whose tables and rows it has to see.
     is_in_transaction: bool,
-    /// Nodes that are away do without it.
+    /// Unreachable nodes are skipped.
     is_optional: bool,
     /// The items of VACUUM's list, which follows the text. A table may be dropped while this node is working.
     list: Vec<(Oid, String)>,
@@ -39,67 +42,51 @@ pub struct Maintenance {
     first: Option<NodeId>,
 }
 
-/// Whether another node has sent a statement, and sees to the rest itself.
-///
-/// # Safety
-/// `text` must be terminated.
-pub unsafe fn is_for_one(text: *const c_char) -> bool {
-    // SAFETY: the caller's promise.
-    unsafe { CStr::from_ptr(text) }.to_bytes().starts_with(FOR_ONE.as_bytes())
+/// Whether a coordinator has sent the statement for this node only.
+pub fn is_for_one(origin: Origin) -> bool {
+    origin.text().to_bytes().starts_with(FOR_ONE.as_bytes())
 }
 
 impl Maintenance {
-    /// One that all nodes have to execute, outside of transactions.
-    pub fn needed(text: String) -> Self {
+    /// A statement that every node must execute, outside a transaction block.
+    pub fn required(text: String) -> Self {
         Self { text, ..Self::default() }
     }
 
     /// Whether a statement is of these kinds.
-    ///
-    /// # Safety
-    /// `node` must be a valid utility statement, here and below.
-    pub unsafe fn is(node: *mut Node) -> bool {
-        // SAFETY: the caller's promise; the tag says which type the node has.
-        unsafe {
-            match (*node).type_ {
-                NodeTag::T_DropStmt => (*node.cast::<pg_sys::DropStmt>()).concurrent,
-                tag => matches!(tag, NodeTag::T_VacuumStmt | NodeTag::T_ReindexStmt | NodeTag::T_ClusterStmt),
-            }
+    pub fn is(statement: NodeRef) -> bool {
+        match statement.utility() {
+            Utility::Drop(drop) => drop.concurrent,
+            other => matches!(other, Utility::Vacuum(_) | Utility::Reindex(_) | Utility::Cluster(_)),
         }
     }
 
     /// What other nodes have to do for such a statement, if anything.
-    ///
-    /// # Safety
-    /// As above.
-    pub unsafe fn of(node: *mut Node, is_top_level: bool) -> Option<Self> {
-        // What is wrong with the map must not keep a server from being vacuumed.
+    pub fn of(statement: NodeRef, is_top_level: bool) -> Option<Self> {
+        // An unreadable cluster map must not prevent VACUUM.
         map::current().ok().flatten()?;
-        // SAFETY: the caller's promise; the tag says which type the node has.
-        unsafe {
-            let on = |name, text| Self {
-                text,
-                tables: Vec::from_iter(named::find(name).map(|(table, _)| table)),
-                ..Self::default()
-            };
-            let mut maintenance = match (*node).type_ {
-                NodeTag::T_DropStmt => {
-                    let name = *pointers((*node.cast::<pg_sys::DropStmt>()).objects).first()?;
-                    let index = shared(pg_sys::makeRangeVarFromNameList(name))?;
-                    return Some(Self::needed(format!("DROP INDEX CONCURRENTLY IF EXISTS {index}")));
-                }
-                _ if !settings::ddl_propagation() => return None,
-                NodeTag::T_VacuumStmt => vacuum(&*node.cast())?,
-                NodeTag::T_ClusterStmt => on((*node.cast::<pg_sys::ClusterStmt>()).relation, cluster(&*node.cast())?),
-                _ => on((*node.cast::<pg_sys::ReindexStmt>()).relation, reindex(&*node.cast())?),
-            };
-            maintenance.is_in_transaction = !is_top_level || pg_sys::IsTransactionBlock();
-            maintenance.is_optional = (*node).type_ == NodeTag::T_VacuumStmt && !maintenance.is_in_transaction;
-            if (*node).type_ == NodeTag::T_ReindexStmt {
-                maintenance.validate_on_owner().or_raise();
+        let on = |name, text| Self {
+            text,
+            tables: Vec::from_iter(named::find(name).map(|(table, _)| table)),
+            ..Self::default()
+        };
+        let mut maintenance = match statement.utility() {
+            Utility::Drop(drop) => {
+                let index = shared(parse_tree::relation_name(nodes!(drop.objects).get(0)?.as_list()))?;
+                return Some(Self::required(format!("DROP INDEX CONCURRENTLY IF EXISTS {index}")));
             }
-            Some(maintenance)
+            _ if !settings::ddl_propagation() => return None,
+            Utility::Vacuum(command) => vacuum(command)?,
+            Utility::Cluster(command) => on(field!(command.relation), cluster(command)?),
+            Utility::Reindex(command) => on(field!(command.relation), reindex(command)?),
+            _ => return None,
+        };
+        maintenance.is_in_transaction = !is_top_level || state::is_block();
+        maintenance.is_optional = matches!(statement.utility(), Utility::Vacuum(_)) && !maintenance.is_in_transaction;
+        if let Utility::Reindex(_) = statement.utility() {
+            maintenance.validate_on_owner().or_raise();
         }
+        Some(maintenance)
     }
 
     /// An invalid index can always be rebuilt on an empty copy, so the owner of an unsharded table goes first.
@@ -117,7 +104,7 @@ impl Maintenance {
         Ok(())
     }
 
-    /// Has the other nodes execute it, all at once.
+    /// Executes it on the other nodes, in parallel.
     pub fn execute(&self) -> Result<(), OrochiError> {
         let Some(map) = map::current()? else { return Ok(()) };
         let list = Vec::from_iter(
@@ -137,8 +124,8 @@ impl Maintenance {
                 }
             }
         }
-        // SAFETY: within a transaction. Who builds an index here for another node would wait for this snapshot.
-        unsafe { pg_sys::InvalidateCatalogSnapshot() };
+        // Another coordinator's concurrent index build on this node would wait for this snapshot.
+        snapshot_guards::invalidate_catalog_snapshot();
         for reply in replies {
             while reply.next()?.is_some() {}
         }
@@ -147,8 +134,7 @@ impl Maintenance {
 
     fn copy_statistics(&self, map: &ClusterMap, nodes: &[NodeId]) -> Result<(), OrochiError> {
         // A statement that uses transactions of its own has dropped its snapshot.
-        // SAFETY: reads the snapshot stack of this process.
-        let has_committed = !unsafe { pg_sys::ActiveSnapshotSet() };
+        let has_committed = Snap::active().is_none();
         let named = self.tables.iter().filter(|table| unsharded::is(**table));
         let tables =
             BTreeSet::from_iter(named.flat_map(|table| partition::family(*table, LockMode::NoLock)).map(Oid::to_u32));
@@ -163,12 +149,10 @@ impl Maintenance {
             };
             // Each commit frees the locks and memory of one table.
             if !self.is_in_transaction && has_committed {
+                utility::switch_to_portal_context();
                 // SAFETY: this is a top-level statement outside a transaction block, with nothing open, and its portal outlives the commit.
-                unsafe {
-                    pg_sys::MemoryContextSwitchTo(pg_sys::PortalContext);
-                    partition_index::commit_and_go_on();
-                    pg_sys::MemoryContextSwitchTo(pg_sys::TopTransactionContext);
-                }
+                unsafe { partition_index::commit_and_begin() };
+                Context::transaction().switch_to();
             } else if self.is_in_transaction && !is_locked() {
                 continue;
             }
@@ -188,63 +172,46 @@ impl Maintenance {
     }
 }
 
-/// # Safety
-/// The statement must be valid, here and below.
-unsafe fn vacuum(statement: &pg_sys::VacuumStmt) -> Option<Maintenance> {
-    // SAFETY: the caller's promise; the lists hold tables, and names of columns.
-    unsafe {
-        let named = |table: *mut pg_sys::VacuumRelation| {
-            let columns = pointers((*table).va_cols).into_iter().map(|name| quote_identifier(plan_tree::text(name)));
-            let name = shared((*table).relation)?;
-            let only = if (*(*table).relation).inh { "" } else { "ONLY " };
-            Some((named::relation((*table).relation), format!("{only}{name}{}", in_parentheses(columns))))
-        };
-        let options = options(statement.options);
-        let list: Vec<_> = match statement.rels.is_null() && !options.contains("only_database_stats") {
-            true => nameable_tables().into_iter().filter_map(|table| Some((table, name_of(table)?))).collect(),
-            false => pointers(statement.rels).into_iter().filter_map(named).collect(),
-        };
-        let command = if statement.is_vacuumcmd { "VACUUM" } else { "ANALYZE" };
-        let (text, tables) = (format!("{command}{options}"), list.iter().map(|(table, _)| *table).collect());
-        (!list.is_empty()).then(|| Maintenance { text, list, tables, ..Maintenance::default() })
-    }
+fn vacuum(statement: Ref<pg_sys::VacuumStmt>) -> Option<Maintenance> {
+    let named = |table: Ref<pg_sys::VacuumRelation>| {
+        let columns = nodes!(table.va_cols).iter().filter_map(NodeRef::string_value);
+        let columns = columns.map(|name| quote_identifier(name.to_string_lossy()));
+        let relation = field!(table.relation)?;
+        let name = shared(Some(relation))?;
+        let only = if relation.inh { "" } else { "ONLY " };
+        Some((named::relation(relation), format!("{only}{name}{}", in_parentheses(columns))))
+    };
+    let options = options(nodes!(statement.options));
+    let list: Vec<_> = match statement.rels.is_null() && !options.contains("only_database_stats") {
+        true => nameable_tables().into_iter().filter_map(|table| Some((table, name_of(table)?))).collect(),
+        false => nodes!(statement.rels).items().filter_map(named).collect(),
+    };
+    let command = if statement.is_vacuumcmd { "VACUUM" } else { "ANALYZE" };
+    let (text, tables) = (format!("{command}{options}"), list.iter().map(|(table, _)| *table).collect());
+    (!list.is_empty()).then(|| Maintenance { text, list, tables, ..Maintenance::default() })
 }
 
-/// # Safety
-/// As above.
-unsafe fn cluster(statement: &pg_sys::ClusterStmt) -> Option<String> {
-    // SAFETY: the names in a valid statement are null or terminated, and its options are `DefElem`s.
-    unsafe {
-        let table = if statement.relation.is_null() { String::new() } else { shared(statement.relation)? };
-        let index = statement.indexname.as_ref().map(|name| quote_identifier(CStr::from_ptr(name).to_string_lossy()));
-        // Before PostgreSQL 17, options in parentheses need a table.
-        let options = if table.is_empty() { String::new() } else { options(statement.params) };
-        Some(format!("CLUSTER{options} {table}{}", index.map(|name| format!(" USING {name}")).unwrap_or_default()))
-    }
+fn cluster(statement: Ref<pg_sys::ClusterStmt>) -> Option<String> {
+    let table = if statement.relation.is_null() { String::new() } else { shared(field!(statement.relation))? };
+    let index = string!(statement.indexname).map(quote_identifier);
+    // Before PostgreSQL 17, options in parentheses need a table.
+    let options = if table.is_empty() { String::new() } else { options(nodes!(statement.params)) };
+    Some(format!("CLUSTER{options} {table}{}", index.map(|name| format!(" USING {name}")).unwrap_or_default()))
 }
 
-/// # Safety
-/// As above.
-unsafe fn reindex(statement: &pg_sys::ReindexStmt) -> Option<String> {
+fn reindex(statement: Ref<pg_sys::ReindexStmt>) -> Option<String> {
     let kind = if statement.kind == pg_sys::ReindexObjectType::REINDEX_OBJECT_INDEX { "INDEX" } else { "TABLE" };
-    // SAFETY: the caller's promise; only those two kinds name a relation.
-    unsafe { Some(format!("REINDEX{} {kind} {}", options(statement.params), shared(statement.relation)?)) }
+    Some(format!("REINDEX{} {kind} {}", options(nodes!(statement.params)), shared(field!(statement.relation))?))
 }
 
-/// # Safety
-/// `options` must be a list of `DefElem`.
-unsafe fn options(options: *mut pg_sys::List) -> String {
-    // SAFETY: the caller's promise.
-    let options = unsafe { pointers::<pg_sys::DefElem>(options) };
-    // SAFETY: names and values of options are terminated.
-    in_parentheses(options.into_iter().map(|option| unsafe {
-        let name = quote_identifier(CStr::from_ptr((*option).defname).to_string_lossy());
-        let Some(argument) = (*option).arg.as_ref() else { return name };
-        let value = CStr::from_ptr(pg_sys::defGetString(option)).to_string_lossy();
-        format!(
-            "{name} {}",
-            if argument.type_ == NodeTag::T_Integer { value.into_owned() } else { quote_literal(value) }
-        )
+fn options(options: NodeList) -> String {
+    in_parentheses(options.options().map(|option| {
+        let name = quote_identifier(option.name().to_string_lossy());
+        match (child!(option.arg).and_then(NodeRef::integer_value), option.text()) {
+            (Some(number), _) => format!("{name} {number}"),
+            (None, Some(text)) => format!("{name} {}", quote_literal(text.to_string_lossy())),
+            (None, None) => name,
+        }
     }))
 }
 
@@ -253,22 +220,14 @@ fn in_parentheses(items: impl Iterator<Item = String>) -> String {
     if items.is_empty() { String::new() } else { format!(" ({})", items.join(", ")) }
 }
 
-/// The whole name of a table or index that all nodes have.
-///
-/// # Safety
-/// `name` must be null or valid.
-unsafe fn shared(name: *mut RangeVar) -> Option<String> {
-    // SAFETY: the caller's promise; a name that is found is not null.
-    unsafe { (Kind::named(name)? == Kind::Table).then(|| name_of(named::relation(name)))? }
+/// The qualified name of a table or index that all nodes have.
+fn shared(name: Option<Ref<RangeVar>>) -> Option<String> {
+    (Kind::named(name)? == Kind::Table).then(|| name_of(named::relation(name)))?
 }
 
 /// The name of a relation with its schema, unless it is gone.
 pub fn name_of(relation: Oid) -> Option<String> {
-    // SAFETY: looks into the catalog; a name that is there is terminated.
-    unsafe {
-        let (schema, name) = (pg_sys::get_rel_namespace(relation), pg_sys::get_rel_name(relation));
-        (!name.is_null()).then(|| qualified_name(schema, CStr::from_ptr(name)))
-    }
+    Some(qualified_name(lookup::relation_schema(relation), &names::relation(relation)?))
 }
 
 /// The cluster's tables in schemas that the current user may use. Naming any other would fail the whole statement.

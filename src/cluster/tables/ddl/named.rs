@@ -3,11 +3,12 @@
 use super::views;
 use crate::cluster::definition::Distribution;
 use crate::cluster::tables::sequences;
-use crate::pg::compat::pointers;
+use crate::pg::catalog::{Catalog, lookup};
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::{self, NodeTag, Oid, RangeVar};
-use crate::pg::{LockMode, OidExt, catalog, partition};
-use std::ffi::CStr;
+use crate::pg::node::parse_tree::Utility;
+use crate::pg::node::{NodeList, NodeRef, Ref, child, field, nodes, parse_tree};
+use crate::pg::pg_sys::{self, Oid, RangeVar};
+use crate::pg::{catalog, partition};
 
 /// The relations that a statement names.
 #[derive(Default)]
@@ -25,109 +26,61 @@ pub struct Named {
 }
 
 impl Named {
-    /// # Safety
-    /// `node` must be a valid utility statement.
-    pub unsafe fn by(node: *mut pg_sys::Node) -> Self {
+    pub fn by(statement: NodeRef) -> Self {
         use pg_sys::ObjectType::*;
         let mut named = Self::default();
-        // SAFETY: the tag says which type the node has, and its kind of object what its lists hold.
-        unsafe {
-            let mut one = |name: *mut RangeVar| named.add(name);
-            let of_list = |name: *mut pg_sys::Node| pg_sys::makeRangeVarFromNameList(name.cast());
-            let without_last = |name| table_of_member(name);
-            let of_statistics = |kind, name| {
-                if kind == OBJECT_STATISTIC_EXT { table_of_statistics(name) } else { std::ptr::null_mut() }
-            };
-            match (*node).type_ {
-                NodeTag::T_DropStmt => {
-                    let drop = &*node.cast::<pg_sys::DropStmt>();
-                    for name in pointers::<pg_sys::Node>(drop.objects) {
-                        match drop.removeType {
-                            OBJECT_TABLE | OBJECT_INDEX | OBJECT_MATVIEW | OBJECT_VIEW | OBJECT_SEQUENCE => {
-                                one(of_list(name))
-                            }
-                            OBJECT_STATISTIC_EXT => one(table_of_statistics(name)),
-                            OBJECT_POLICY | OBJECT_TRIGGER | OBJECT_RULE => one(without_last(name)),
-                            _ => {}
-                        }
-                    }
+        let mut add = |name| named.add(name);
+        let relation_of = |kind, name: Option<NodeRef>| {
+            let name = name?.as_list();
+            match kind {
+                OBJECT_TABLE | OBJECT_INDEX | OBJECT_MATVIEW | OBJECT_VIEW | OBJECT_SEQUENCE => {
+                    parse_tree::relation_name(name)
                 }
-                NodeTag::T_TruncateStmt => {
-                    pointers((*node.cast::<pg_sys::TruncateStmt>()).relations).into_iter().for_each(one)
+                OBJECT_COLUMN | OBJECT_TABCONSTRAINT | OBJECT_RULE | OBJECT_POLICY | OBJECT_TRIGGER => {
+                    parse_tree::table_of_member(name)
                 }
-                NodeTag::T_LockStmt => pointers((*node.cast::<pg_sys::LockStmt>()).relations).into_iter().for_each(one),
-                NodeTag::T_AlterTableStmt => one((*node.cast::<pg_sys::AlterTableStmt>()).relation),
-                NodeTag::T_RenameStmt => {
-                    let rename = &*node.cast::<pg_sys::RenameStmt>();
-                    one(rename.relation);
-                    one(of_statistics(rename.renameType, rename.object));
-                }
-                NodeTag::T_IndexStmt => one((*node.cast::<pg_sys::IndexStmt>()).relation),
-                NodeTag::T_AlterObjectSchemaStmt => {
-                    let alter = &*node.cast::<pg_sys::AlterObjectSchemaStmt>();
-                    one(alter.relation);
-                    one(of_statistics(alter.objectType, alter.object));
-                }
-                NodeTag::T_AlterOwnerStmt => {
-                    let alter = &*node.cast::<pg_sys::AlterOwnerStmt>();
-                    one(of_statistics(alter.objectType, alter.object));
-                }
-                NodeTag::T_AlterObjectDependsStmt => one((*node.cast::<pg_sys::AlterObjectDependsStmt>()).relation),
-                NodeTag::T_AlterStatsStmt => {
-                    one(table_of_statistics((*node.cast::<pg_sys::AlterStatsStmt>()).defnames.cast()))
-                }
-                NodeTag::T_CreatePolicyStmt => one((*node.cast::<pg_sys::CreatePolicyStmt>()).table),
-                NodeTag::T_AlterPolicyStmt => one((*node.cast::<pg_sys::AlterPolicyStmt>()).table),
-                NodeTag::T_CreateTrigStmt => one((*node.cast::<pg_sys::CreateTrigStmt>()).relation),
-                NodeTag::T_RuleStmt => one((*node.cast::<pg_sys::RuleStmt>()).relation),
-                NodeTag::T_CreateStatsStmt => {
-                    let relations = pointers::<pg_sys::Node>((*node.cast::<pg_sys::CreateStatsStmt>()).relations);
-                    relations
-                        .into_iter()
-                        .filter(|name| (**name).type_ == NodeTag::T_RangeVar)
-                        .for_each(|name| one(name.cast()));
-                }
-
-                NodeTag::T_GrantStmt => {
-                    let grant = &*node.cast::<pg_sys::GrantStmt>();
-                    if [OBJECT_TABLE, OBJECT_SEQUENCE].contains(&grant.objtype)
-                        && grant.targtype == pg_sys::GrantTargetType::ACL_TARGET_OBJECT
-                    {
-                        pointers(grant.objects).into_iter().for_each(one);
-                    }
-                }
-                NodeTag::T_CommentStmt => {
-                    let comment = &*node.cast::<pg_sys::CommentStmt>();
-                    match comment.objtype {
-                        OBJECT_TABLE | OBJECT_INDEX | OBJECT_MATVIEW | OBJECT_VIEW | OBJECT_SEQUENCE => {
-                            one(of_list(comment.object))
-                        }
-                        OBJECT_STATISTIC_EXT => one(table_of_statistics(comment.object)),
-                        OBJECT_COLUMN | OBJECT_TABCONSTRAINT | OBJECT_RULE | OBJECT_POLICY | OBJECT_TRIGGER => {
-                            one(without_last(comment.object))
-                        }
-                        _ => {}
-                    }
-                }
-                NodeTag::T_SecLabelStmt => {
-                    let label = &*node.cast::<pg_sys::SecLabelStmt>();
-                    match label.objtype {
-                        OBJECT_TABLE | OBJECT_MATVIEW => one(of_list(label.object)),
-                        OBJECT_COLUMN => one(without_last(label.object)),
-                        _ => {}
-                    }
-                }
-                _ => {}
+                OBJECT_STATISTIC_EXT => parse_tree::table_of_statistics(name),
+                _ => None,
             }
+        };
+        let of_statistics = |kind, name| if kind == OBJECT_STATISTIC_EXT { relation_of(kind, name) } else { None };
+        let each = |names: NodeList| names.iter().map(NodeRef::cast);
+        match statement.utility() {
+            Utility::Drop(drop) => {
+                nodes!(drop.objects).iter().for_each(|name| add(relation_of(drop.removeType, Some(name))))
+            }
+            Utility::Truncate(truncate) => each(nodes!(truncate.relations)).for_each(add),
+            Utility::Lock(lock) => each(nodes!(lock.relations)).for_each(add),
+            Utility::AlterTable(alter) => add(field!(alter.relation)),
+            Utility::Rename(rename) => {
+                add(field!(rename.relation));
+                add(of_statistics(rename.renameType, child!(rename.object)));
+            }
+            Utility::CreateIndex(create) => add(field!(create.relation)),
+            Utility::AlterObjectSchema(alter) => {
+                add(field!(alter.relation));
+                add(of_statistics(alter.objectType, child!(alter.object)));
+            }
+            Utility::AlterOwner(alter) => add(of_statistics(alter.objectType, child!(alter.object))),
+            Utility::AlterObjectDepends(alter) => add(field!(alter.relation)),
+            Utility::AlterStatistics(alter) => add(parse_tree::table_of_statistics(nodes!(alter.defnames))),
+            Utility::CreatePolicy(create) => add(field!(create.table)),
+            Utility::AlterPolicy(alter) => add(field!(alter.table)),
+            Utility::CreateTrigger(create) => add(field!(create.relation)),
+            Utility::CreateRule(create) => add(field!(create.relation)),
+            Utility::CreateStatistics(create) => each(nodes!(create.relations)).for_each(add),
+            Utility::Grant(grant) if grant.names_relations() => each(nodes!(grant.objects)).for_each(add),
+            Utility::Comment(comment) => add(relation_of(comment.objtype, child!(comment.object))),
+            Utility::SecurityLabel(label) if [OBJECT_TABLE, OBJECT_MATVIEW, OBJECT_COLUMN].contains(&label.objtype) => {
+                add(relation_of(label.objtype, child!(label.object)))
+            }
+            _ => {}
         }
         named
     }
 
-    /// # Safety
-    /// `name` must be null or valid.
-    unsafe fn add(&mut self, name: *mut RangeVar) {
-        // SAFETY: the caller's promise.
-        let Some((relation, shown)) = (unsafe { find(name) }) else { return };
+    fn add(&mut self, name: Option<Ref<RangeVar>>) {
+        let Some((relation, shown)) = find(name) else { return };
         match Kind::of(relation) {
             Kind::Table => self.ours.push((relation, shown)),
             Kind::View | Kind::Sequence => self.has_shared_objects = true,
@@ -200,75 +153,24 @@ impl Kind {
         }
     }
 
-    /// That of what is named, if it is there.
-    ///
-    /// # Safety
-    /// `name` must be null or valid.
-    pub unsafe fn named(name: *mut RangeVar) -> Option<Self> {
-        // SAFETY: the caller's promise.
-        unsafe { find(name) }.map(|(relation, _)| Self::of(relation))
+    /// `None` if there is no such relation.
+    pub fn named(name: Option<Ref<RangeVar>>) -> Option<Self> {
+        find(name).map(|(relation, _)| Self::of(relation))
     }
 }
 
 /// Whether a relation comes with PostgreSQL or an extension. Each node has its own rows, but the privileges are the cluster's.
 pub fn is_installed(relation: Oid) -> bool {
-    relation.to_u32() < pg_sys::FirstNormalObjectId
-        || catalog::is_extension_member((pg_sys::RelationRelationId, relation))
+    !catalog::is_user_defined(relation) || catalog::is_extension_member(Catalog::Relation.object(relation))
 }
 
-/// The relation of a name, or the table if that is of an index; and the name.
-///
-/// # Safety
-/// `name` must be null or valid.
-pub unsafe fn find(name: *mut RangeVar) -> Option<(Oid, String)> {
-    if name.is_null() {
-        return None;
-    }
-    // SAFETY: the caller's promise; looks into the catalog.
-    let (relation, shown) = unsafe {
-        let found = relation(name);
-        let of_index = pg_sys::IndexGetRelation(found, true);
-        (
-            if of_index.is_invalid() { found } else { of_index },
-            CStr::from_ptr((*name).relname).to_string_lossy().into_owned(),
-        )
-    };
-    relation.is_valid().then_some((relation, shown))
+/// The relation with this name, or its table if it is an index, and the unqualified name.
+pub fn find(name: Option<Ref<RangeVar>>) -> Option<(Oid, String)> {
+    let relation = parse_tree::relation(name)?;
+    Some((lookup::index_table(relation).unwrap_or(relation), name?.name().to_string_lossy().into_owned()))
 }
 
 /// The relation of a name, which is not locked; invalid if there is none.
-///
-/// # Safety
-/// `name` must be valid.
-pub unsafe fn relation(name: *mut RangeVar) -> Oid {
-    let (lock, if_there) = (LockMode::NoLock.raw(), pg_sys::RVROption::RVR_MISSING_OK);
-    // SAFETY: the caller's promise; looks into the catalog.
-    unsafe { pg_sys::RangeVarGetRelidExtended(name, lock, if_there, None, std::ptr::null_mut()) }
-}
-
-/// The table in the qualified name of a column, constraint, policy or trigger; null if the name has only one part.
-///
-/// # Safety
-/// `name` must be a non-empty list of strings.
-pub unsafe fn table_of_member(name: *mut pg_sys::Node) -> *mut RangeVar {
-    // SAFETY: a copy is truncated, and the empty list is null.
-    unsafe {
-        let parts = pg_sys::list_copy(name.cast());
-        let table = pg_sys::list_truncate(parts, (*parts).length - 1);
-        if table.is_null() { std::ptr::null_mut() } else { pg_sys::makeRangeVarFromNameList(table) }
-    }
-}
-
-/// The table of a statistics object; null if there is no such object.
-///
-/// # Safety
-/// `name` must be a non-empty list of strings.
-pub unsafe fn table_of_statistics(name: *mut pg_sys::Node) -> *mut RangeVar {
-    // SAFETY: catalog lookups that accept missing objects.
-    unsafe {
-        let table = pg_sys::StatisticsGetRelation(pg_sys::get_statistics_object_oid(name.cast(), true), true);
-        let (schema, name) =
-            (pg_sys::get_namespace_name(pg_sys::get_rel_namespace(table)), pg_sys::get_rel_name(table));
-        if name.is_null() { std::ptr::null_mut() } else { pg_sys::makeRangeVar(schema, name, -1) }
-    }
+pub fn relation(name: impl Into<Option<Ref<RangeVar>>>) -> Oid {
+    parse_tree::relation(name.into()).unwrap_or_default()
 }

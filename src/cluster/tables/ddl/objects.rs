@@ -15,12 +15,12 @@ use crate::cluster::tables::conversion::{extension_tables, new_tables};
 use crate::cluster::tables::ddl_propagation::{AllNodes, ask};
 use crate::cluster::tables::recreate::table_ddl;
 use crate::cluster::transaction::ddl_lock;
-use crate::pg::catalog::{label, relations};
+use crate::pg::catalog::{label, lookup, relations};
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::node::parse_tree::{self, string};
-use crate::pg::node::{NodeRef, Ref, field, object_names};
-use crate::pg::pg_sys::{self, Node, NodeTag, Oid, RangeVar};
+use crate::pg::node::parse_tree::{self, Utility, string};
+use crate::pg::node::{NodeRef, Ref, field, nodes, object_names};
+use crate::pg::pg_sys::{self, NodeTag, Oid, RangeVar};
 use crate::pg::server;
 use crate::pg::transaction::subtransaction;
 use pgrx::prelude::*;
@@ -82,56 +82,44 @@ fn is_propagated(statement: NodeRef, named: &Named) -> bool {
 }
 
 /// Whether a statement creates a function, type or similar object in `pg_temp`, which belongs to this session on this node.
-///
-/// # Safety
-/// `node` must be a valid utility statement.
-unsafe fn creates_temporary_object(node: *mut Node) -> bool {
-    // SAFETY: the tag proves each cast, and the schema is resolved as the statement itself will resolve it.
-    unsafe {
-        let schema_of = |name| pg_sys::QualifiedNameGetCreationNamespace(name, &mut std::ptr::null_mut());
-        pg_sys::isTempNamespace(match (*node).type_ {
-            NodeTag::T_CreateFunctionStmt => schema_of((*node.cast::<pg_sys::CreateFunctionStmt>()).funcname),
-            NodeTag::T_CreateEnumStmt => schema_of((*node.cast::<pg_sys::CreateEnumStmt>()).typeName),
-            NodeTag::T_CreateRangeStmt => schema_of((*node.cast::<pg_sys::CreateRangeStmt>()).typeName),
-            NodeTag::T_CreateDomainStmt => schema_of((*node.cast::<pg_sys::CreateDomainStmt>()).domainname),
-            NodeTag::T_CreateConversionStmt => {
-                schema_of((*node.cast::<pg_sys::CreateConversionStmt>()).conversion_name)
-            }
-            NodeTag::T_CreateOpClassStmt => schema_of((*node.cast::<pg_sys::CreateOpClassStmt>()).opclassname),
-            NodeTag::T_CreateOpFamilyStmt => schema_of((*node.cast::<pg_sys::CreateOpFamilyStmt>()).opfamilyname),
-            NodeTag::T_DefineStmt => schema_of((*node.cast::<pg_sys::DefineStmt>()).defnames),
-            NodeTag::T_CompositeTypeStmt => {
-                pg_sys::RangeVarGetCreationNamespace((*node.cast::<pg_sys::CompositeTypeStmt>()).typevar)
-            }
-            _ => return false,
-        })
-    }
+fn creates_temporary_object(statement: NodeRef) -> bool {
+    let name = match statement.utility() {
+        Utility::CreateFunction(create) => nodes!(create.funcname),
+        Utility::CreateEnum(create) => nodes!(create.typeName),
+        Utility::CreateRange(create) => nodes!(create.typeName),
+        Utility::CreateDomain(create) => nodes!(create.domainname),
+        Utility::CreateConversion(create) => nodes!(create.conversion_name),
+        Utility::CreateOpClass(create) => nodes!(create.opclassname),
+        Utility::CreateOpFamily(create) => nodes!(create.opfamilyname),
+        Utility::Define(create) => nodes!(create.defnames),
+        Utility::CreateCompositeType(create) => return field!(create.typevar).is_some_and(Ref::creates_temporary),
+        _ => return false,
+    };
+    lookup::is_own_temporary_schema(parse_tree::creation_schema(name))
 }
 
 /// The statement, if the other nodes are to execute it: one that names no table of theirs.
 pub fn before(statement: NodeRef, named: &Named, text: impl FnOnce() -> String) -> Option<Definition> {
-    // SAFETY: a variable of this process. Each node runs the script of an extension itself.
-    let is_in_script = unsafe { pg_sys::creating_extension };
-    // A copy of a node has no map, and takes such statements for itself.
+    // Each node runs the script of an extension itself.
+    let is_in_script = server::in_extension_script();
+    // A cloned server has no cluster map, and executes such statements locally.
     let is_wanted = named.is_local()
         && settings::ddl_propagation()
         && !is_in_script
         && matches!(map::current(), Ok(Some(_)))
         && is_propagated(statement, named);
-    // SAFETY: the handle is the utility hook's statement.
-    if !is_wanted || unsafe { creates_temporary_object(statement.raw()) } {
+    if !is_wanted || creates_temporary_object(statement) {
         return None;
     }
 
-    let view = statement.cast::<pg_sys::ViewStmt>().and_then(View::before);
+    let view = statement.cast().and_then(View::before);
     if changes_only_roles(statement.tag()) {
         ddl_lock::acquire_allowing_moves().or_raise();
     } else if view.is_none() {
         // The DDL lock precedes all other locks.
         drop(AllNodes::begin().or_raise());
     }
-    // SAFETY: as above.
-    let tables = match unsafe { super::statements::drops_more(statement.raw()) } {
+    let tables = match super::statements::drops_more(statement) {
         true => cascade::reached_tables(statement),
         false => Vec::new(),
     };
@@ -151,10 +139,12 @@ pub fn before(statement: NodeRef, named: &Named, text: impl FnOnce() -> String) 
 }
 
 fn copied_setting(statement: NodeRef) -> Option<CString> {
-    let of_database = statement.cast::<pg_sys::AlterDatabaseSetStmt>().and_then(|alter| field!(alter.setstmt));
-    let set =
-        of_database.or_else(|| statement.cast::<pg_sys::AlterRoleSetStmt>().and_then(|alter| field!(alter.setstmt)));
-    let set = set.filter(|set| set.kind == pg_sys::VariableSetKind::VAR_SET_CURRENT)?;
+    let set = match statement.utility() {
+        Utility::AlterDatabaseSet(alter) => field!(alter.setstmt),
+        Utility::AlterRoleSet(alter) => field!(alter.setstmt),
+        _ => None,
+    };
+    let set = set.filter(|set| set.is_from_current())?;
     CString::new(string!(set.name)?).ok()
 }
 
@@ -167,16 +157,11 @@ enum Members {
 
 impl Members {
     fn before(statement: NodeRef) -> Option<Self> {
-        if let Some(alter) = statement.cast::<pg_sys::AlterExtensionStmt>() {
+        if let Utility::AlterExtension(alter) = statement.utility() {
             let tables = extension_tables::before_update(&string!(alter.extname)?, &AllNodes::connect().or_raise()?);
             Some(Self::UpdatedExtension(tables.or_raise()))
-        } else if let Some(create) = statement.cast::<pg_sys::CreateSchemaStmt>() {
-            let role = || {
-                let role = field!(create.authrole)?;
-                // SAFETY: the role specification comes from the parser, and the result is a terminated name.
-                Some(unsafe { std::ffi::CStr::from_ptr(pg_sys::get_rolespec_name(role.raw())) })
-            };
-            let name = || string!(create.schemaname).or_else(|| Some(role()?.to_string_lossy().into_owned()));
+        } else if let Utility::CreateSchema(create) = statement.utility() {
+            let name = || string!(create.schemaname).or_else(|| field!(create.authrole).map(Ref::role_name));
             (!create.schemaElts.is_null() && new_tables::is_single_shard_default()).then(name)?.map(Self::NewSchema)
         } else {
             (statement.tag() == NodeTag::T_CreateExtensionStmt).then_some(Self::NewExtension)
@@ -217,7 +202,7 @@ impl View {
     /// Returns whether the other nodes have to execute the statement.
     fn after(&self) -> bool {
         let Some(view) = parse_tree::relation_to_create(self.name) else { return false };
-        if relations::class(view).is_none_or(|view| view.relpersistence as u8 != pg_sys::RELPERSISTENCE_PERMANENT) {
+        if !relations::is_permanent(view) {
             return false;
         }
         let (reads, name) = (Reads::of(view), self.name);
@@ -256,7 +241,7 @@ impl View {
     }
 }
 
-/// Has the other nodes execute a statement that this one has executed.
+/// Propagates a statement that this node has executed.
 pub fn after(definition: &Definition) {
     if definition.view.as_ref().is_some_and(|view| !view.after()) {
         return;
@@ -277,19 +262,19 @@ pub fn after(definition: &Definition) {
     }
 }
 
-/// Has all other nodes execute a statement, or none.
+/// Executes a statement on all other nodes, or on none.
 fn run(definition: &Definition) -> Result<(), OrochiError> {
     let Definition { text, search_path, copied_setting, .. } = definition;
-    let mut trouble = None;
-    let tried = subtransaction::attempt(|| {
+    let mut remote_error = None;
+    let outcome = subtransaction::attempt(|| {
         let run =
             |nodes: AllNodes| nodes.execute_with(text, search_path, &Default::default(), copied_setting.as_deref());
         if let Err(error) = AllNodes::connect().and_then(|nodes| nodes.map_or(Ok(()), run)) {
-            trouble = Some(error);
+            remote_error = Some(error);
             OrochiError::Internal("another node rejected a propagated statement".into()).raise();
         }
     });
-    match (tried, trouble) {
+    match (outcome, remote_error) {
         (Ok(()), _) => Ok(()),
         (Err(_), Some(error)) => Err(error),
         (Err(failure), None) => failure.raise_as("could not propagate the statement to other nodes".into()),
@@ -300,10 +285,9 @@ fn is_missing(error: &OrochiError) -> bool {
     super::shared_object::MISSING.contains(&error.sqlstate())
 }
 
-/// Raises an error unless all nodes have the same of a table, which may be gone.
+/// Raises an error unless all nodes have the same definition of a table, or all have dropped it.
 fn compare(nodes: &AllNodes, (table, name): &(Oid, String)) -> Result<(), OrochiError> {
-    // SAFETY: a look into the catalog.
-    if unsafe { pg_sys::get_rel_relkind(*table) } != 0 {
+    if relations::class(*table).is_some() {
         return table_ddl::compare(nodes, *table);
     }
     nodes.others().try_for_each(|link| {

@@ -7,8 +7,9 @@
 use super::classification::{self, Scope};
 use crate::cluster::connection::participant;
 use crate::cluster::tables::ddl_propagation;
-use crate::pg::node::NodeRef;
-use crate::pg::pg_sys::{self, NodeTag};
+use crate::pg::commands::utility::UtilityPlan;
+use crate::pg::pg_sys::NodeTag;
+use crate::pg::server;
 use crate::pg::transaction::subtransaction;
 use pgrx::PgSqlErrorCode::{self, ERRCODE_DUPLICATE_OBJECT, ERRCODE_UNDEFINED_OBJECT, ERRCODE_UNIQUE_VIOLATION};
 use pgrx::pg_guard;
@@ -40,19 +41,12 @@ fn errors_when_done(tag: NodeTag) -> &'static [PgSqlErrorCode] {
 }
 
 /// Whether a statement has to run through [`execute`].
-///
-/// # Safety
-/// `statement` must be a valid utility statement.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn may_be_done(statement: *mut pg_sys::Node) -> bool {
-    // SAFETY: the statement is the utility hook's, and the flag a variable of this process.
-    let (statement, is_in_script) = unsafe { (NodeRef::new(statement), pg_sys::creating_extension) };
+pub extern "C-unwind" fn may_be_done(statement: UtilityPlan) -> bool {
     (is_addressed_to_node() || ddl_propagation::is_for_user())
-        && !is_in_script
-        && statement.is_some_and(|statement| {
-            !errors_when_done(statement.tag()).is_empty()
-                && matches!(classification::of(statement), Scope::Repeatable | Scope::Publication)
-        })
+        && !server::in_extension_script()
+        && !errors_when_done(statement.tag()).is_empty()
+        && matches!(classification::of(statement.node()), Scope::Repeatable | Scope::Publication)
 }
 
 pub fn execute(tag: NodeTag, statement: &dyn Fn()) {

@@ -3,11 +3,11 @@
 use crate::cluster::connection;
 use crate::cluster::map::NodeId;
 use crate::cluster::tables::ddl_propagation::{AllNodes, ask};
-use crate::pg::catalog::{self, Object};
+use crate::pg::catalog::{self, Catalog, Object};
 use crate::pg::error::{OrRaise, OrochiError, done};
 use crate::pg::executor::select;
+use crate::pg::server;
 use crate::pg::transaction::subtransaction;
-use crate::pg::{pg_sys, server};
 use pgrx::PgSqlErrorCode::{self, *};
 use std::ffi::CString;
 
@@ -35,7 +35,7 @@ pub struct SharedObject {
 impl SharedObject {
     /// `None` for a temporary object.
     pub fn of((class, oid): Object) -> Option<Self> {
-        let is_temporary = |(class, oid)| class == pg_sys::NamespaceRelationId && catalog::is_temporary_schema(oid);
+        let is_temporary = |(class, oid)| Catalog::Schema.is(class) && catalog::is_temporary_schema(oid);
         if catalog::dependencies((class, oid)).into_iter().any(is_temporary) {
             return None;
         }

@@ -20,16 +20,16 @@ use crate::cluster::{map, removal};
 use crate::partitioning::obstacles::ConversionTarget;
 use crate::partitioning::parts::{self, subcommands};
 use crate::pg::commands::truncate::triggers::Suspended;
-use crate::pg::compat::pointers;
+use crate::pg::commands::utility::{Origin, UtilityPlan};
 use crate::pg::error::done;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::node::Ref;
-use crate::pg::pg_sys::{self, NodeTag, Oid};
+use crate::pg::node::parse_tree::{Subcommand, Utility};
+use crate::pg::node::{NodeRef, field};
+use crate::pg::pg_sys::Oid;
 use crate::pg::server;
-use crate::pg::statement::own_text;
 use pgrx::{PgMemoryContexts, pg_guard};
-use std::ffi::{CStr, c_char};
+use std::ffi::CStr;
 
 const TARGET: ConversionTarget =
     ConversionTarget { table: "match the requested definition", column: "the distribution column" };
@@ -63,184 +63,141 @@ struct Shared {
     /// A setting that it depends on.
     setting: Option<&'static CStr>,
     backfill: Option<Box<added_columns::Backfill>>,
-    /// Whether the tables are there afterwards, and may be other ones.
+    /// Whether the tables still exist afterwards, and their definitions may have changed.
     compares: bool,
 }
 
-/// Looks at a statement before this node executes it. The result is null if the other nodes have nothing to do with it; else they have the statement to execute, by [`after`].
-///
-/// # Safety
-/// The arguments must be those of the hook for utility statements.
+/// Prepares the propagation of a statement before this node executes it. Null if [`after`] has nothing to do.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn before(
-    statement: *const pg_sys::PlannedStmt,
-    text: *const c_char,
-    context: pg_sys::ProcessUtilityContext::Type,
-) -> *mut Pending {
+pub extern "C-unwind" fn before(statement: UtilityPlan, origin: Origin) -> *mut Pending {
     if ddl_propagation::is_here() && !ddl_propagation::is_for_user() || server::in_recovery() {
         return std::ptr::null_mut();
     }
-    let is_subcommand = context == pg_sys::ProcessUtilityContext::PROCESS_UTILITY_SUBCOMMAND;
-    // SAFETY: the hook's statement is valid, and outlives the result, which is freed with the current memory context.
-    unsafe {
-        let node = (*statement).utilityStmt;
-        let may_drop_keys = !is_subcommand && may_drop_keys(node) && matches!(map::current(), Ok(Some(_)));
-        let pending = |task: Option<Task>, sequences: Vec<Effect>| {
-            // TRUNCATE triggers fire on the coordinator only, AFTER triggers once all nodes have truncated.
-            let truncate_triggers = match (&task, (*node).type_) {
-                (Some(_), NodeTag::T_TruncateStmt) => Suspended::begin(node.cast(), |_, is_before| !is_before),
-                (None, NodeTag::T_TruncateStmt) if ddl_propagation::is_for_user() => {
-                    Suspended::begin(node.cast(), |table, _| Distribution::of(table).is_some())
-                }
-                _ => Suspended::default(),
-            };
-            if task.is_none() && sequences.is_empty() && !may_drop_keys && truncate_triggers.is_empty() {
-                return std::ptr::null_mut();
+    let is_subcommand = origin.is_subcommand();
+    let node = statement.node();
+    let may_drop_keys = !is_subcommand && may_drop_keys(node) && matches!(map::current(), Ok(Some(_)));
+    let pending = |task: Option<Task>, sequences: Vec<Effect>| {
+        // TRUNCATE triggers fire on the coordinator only, AFTER triggers once all nodes have truncated.
+        let truncate_triggers = match (&task, node.utility()) {
+            (Some(_), Utility::Truncate(truncate)) => Suspended::begin(truncate, |_, is_before| !is_before),
+            (None, Utility::Truncate(truncate)) if ddl_propagation::is_for_user() => {
+                Suspended::begin(truncate, |table, _| Distribution::of(table).is_some())
             }
-            PgMemoryContexts::CurrentMemoryContext.leak_and_drop_on_delete(Pending {
-                task,
-                sequences,
-                may_drop_keys,
-                truncate_triggers,
-            })
+            _ => Suspended::default(),
         };
-        if !ddl_propagation::is_here() {
-            error_fields::keep(|| partitions::before(node, is_subcommand).or_raise());
+        if task.is_none() && sequences.is_empty() && !may_drop_keys && truncate_triggers.is_empty() {
+            return std::ptr::null_mut();
         }
-        if ddl_propagation::is_here() || is_subcommand {
-            return pending(None, Vec::new());
-        }
-        database::check(node).and_then(|()| local_use::check(node)).or_raise();
-        let named = Named::by(node);
-        let sequences = effects::effects(node, &named.local);
-        let task = task(statement, text, context, named).filter(|task| {
-            // The effects change the same tables on the other nodes.
-            sequences.is_empty() || !matches!(task, Task::Compare(_))
-        });
-        pending(task, sequences)
+        PgMemoryContexts::CurrentMemoryContext.leak_and_drop_on_delete(Pending {
+            task,
+            sequences,
+            may_drop_keys,
+            truncate_triggers,
+        })
+    };
+    if !ddl_propagation::is_here() {
+        error_fields::keep(|| partitions::before(node, is_subcommand).or_raise());
     }
+    if ddl_propagation::is_here() || is_subcommand {
+        return pending(None, Vec::new());
+    }
+    database::check(node).and_then(|()| local_use::check(node)).or_raise();
+    let named = Named::by(node);
+    let sequences = effects::effects(node, &named.local);
+    let task = task(statement, origin, named).filter(|task| {
+        // The effects change the same tables on the other nodes.
+        sequences.is_empty() || !matches!(task, Task::Compare(_))
+    });
+    pending(task, sequences)
 }
 
 /// Whether a statement may drop foreign keys.
-///
-/// # Safety
-/// `node` must be a valid utility statement.
-unsafe fn may_drop_keys(node: *mut pg_sys::Node) -> bool {
-    use pg_sys::AlterTableType::{AT_DropColumn, AT_DropConstraint};
-    // SAFETY: the tag proves each cast.
-    unsafe {
-        match (*node).type_ {
-            NodeTag::T_DropStmt
-                if (*node.cast::<pg_sys::DropStmt>()).removeType == pg_sys::ObjectType::OBJECT_TABLE =>
-            {
-                true
-            }
-            NodeTag::T_AlterTableStmt => {
-                pointers::<pg_sys::AlterTableCmd>((*node.cast::<pg_sys::AlterTableStmt>()).cmds)
-                    .into_iter()
-                    .any(|command| [AT_DropColumn, AT_DropConstraint].contains(&(*command).subtype))
-            }
-            _ => drops_more(node),
-        }
+fn may_drop_keys(statement: NodeRef) -> bool {
+    match statement.utility() {
+        Utility::Drop(drop) if drop.is_for_tables() => true,
+        Utility::AlterTable(alter) => alter
+            .commands()
+            .any(|command| matches!(command.kind(), Subcommand::DropColumn | Subcommand::DropConstraint)),
+        _ => drops_more(statement),
     }
 }
 
-/// # Safety
-/// As for [`before`]; `named` must describe the statement.
-unsafe fn task(
-    statement: *const pg_sys::PlannedStmt,
-    text: *const c_char,
-    context: pg_sys::ProcessUtilityContext::Type,
-    named: Named,
-) -> Option<Task> {
-    // SAFETY: the hook's statement and text are valid, and the tag proves each cast.
-    unsafe {
-        let node = (*statement).utilityStmt;
-        if let Some(table) = NewTable::of(node) {
-            return Some(Task::Distribute(table));
-        }
-        if Maintenance::is(node) {
-            let is_top_level = context == pg_sys::ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL;
-            let others = (!maintenance::is_for_one(text)).then(|| Maintenance::of(node, is_top_level));
-            return others.flatten().map(Task::Maintain);
-        }
-        if (*node).type_ == NodeTag::T_IndexStmt
-            && (*node.cast::<pg_sys::IndexStmt>()).concurrent
-            && maintenance::is_for_one(text)
-        {
-            return None;
-        }
-        // pg_dump locks each partition.
-        let named = if (*node).type_ == NodeTag::T_LockStmt { named.without_shards() } else { named };
-        if let Some(definition) = objects::before(Ref::of(node).node(), &named, || own_text(&*statement, text)) {
-            return Some(Task::Define(definition));
-        }
-        if named.is_local() && drops_more(node) {
-            if matches!(map::current(), Ok(None)) {
-                return None;
-            }
-            let tables = cascade::reached_tables(Ref::of(node).node());
-            if tables.is_empty() || map::current().or_raise().is_none() {
-                return None;
-            }
-            let described = tables.into_iter().map(|(table, name)| (table, name, table_ddl::description(table)));
-            return Some(Task::Compare(described.collect()));
-        }
-        if named.is_local() && waiting::may_refer(node) {
-            return Some(Task::Guard);
-        }
-        // A removed node's tables can still be dumped and dropped.
-        if named.has_tables() && !matches!((*node).type_, NodeTag::T_LockStmt | NodeTag::T_DropStmt) {
-            removal::check().or_raise();
-        }
-        // A copy of a node has no map, and is of use for what is not distributed.
-        if named.is_local() || map::current().or_raise().is_none() {
-            return None;
-        }
-        let tables = named.tables(adapt::has_list(node));
-        let are_unsharded = tables.iter().all(|(table, _)| unsharded::is(*table));
-        let compares = !tables.is_empty() && check(node, are_unsharded);
-        // Whoever waits for the turn must not hold a table that another one needs for his.
-        if (*node).type_ != NodeTag::T_LockStmt {
-            drop(AllNodes::begin().or_raise());
-        }
-        let mut backfill = None;
-        if let (NodeTag::T_AlterTableStmt, [(table, _)]) = ((*node).type_, &tables[..])
-            && !are_unsharded
-        {
-            let alter = Ref::of(node.cast());
-            let using = alter_type::shippability(alter, *table);
-            if using > Shippability::Random
-                && let Some(table) = alter_type::Gathered::begin(alter, *table)
-            {
-                return Some(Task::Redistribute(table));
-            }
-            backfill = added_columns::Backfill::begin(alter, *table, using).map(Box::new);
-        }
-        let may_create_index = matches!((*node).type_, NodeTag::T_IndexStmt | NodeTag::T_AlterTableStmt);
-        let setting = Some(c"default_tablespace")
-            .filter(|name| may_create_index && !server::session_settings::get(name).is_empty());
-        let text = own_text(&*statement, text);
-        Some(Task::Run(Shared { text, search_path: server::search_path(), tables, setting, backfill, compares }))
+fn task(statement: UtilityPlan, origin: Origin, named: Named) -> Option<Task> {
+    let node = statement.node();
+    if let Some(table) = NewTable::of(node) {
+        return Some(Task::Distribute(table));
     }
+    if Maintenance::is(node) {
+        let others = (!maintenance::is_for_one(origin)).then(|| Maintenance::of(node, origin.is_top_level()));
+        return others.flatten().map(Task::Maintain);
+    }
+    if node.as_create_index().is_some_and(|create| create.concurrent) && maintenance::is_for_one(origin) {
+        return None;
+    }
+    let is_lock = matches!(node.utility(), Utility::Lock(_));
+    // pg_dump locks each partition.
+    let named = if is_lock { named.without_shards() } else { named };
+    if let Some(definition) = objects::before(node, &named, || origin.text_of(statement)) {
+        return Some(Task::Define(definition));
+    }
+    if named.is_local() && drops_more(node) {
+        if matches!(map::current(), Ok(None)) {
+            return None;
+        }
+        let tables = cascade::reached_tables(node);
+        if tables.is_empty() || map::current().or_raise().is_none() {
+            return None;
+        }
+        let described = tables.into_iter().map(|(table, name)| (table, name, table_ddl::description(table)));
+        return Some(Task::Compare(described.collect()));
+    }
+    if named.is_local() && waiting::may_refer(node) {
+        return Some(Task::Guard);
+    }
+    // A removed node's tables can still be dumped and dropped.
+    if named.has_tables() && !matches!(node.utility(), Utility::Lock(_) | Utility::Drop(_)) {
+        removal::check().or_raise();
+    }
+    // A cloned server has no cluster map, but its local tables remain usable.
+    if named.is_local() || map::current().or_raise().is_none() {
+        return None;
+    }
+    let tables = named.tables(adapt::has_list(node));
+    let are_unsharded = tables.iter().all(|(table, _)| unsharded::is(*table));
+    let compares = !tables.is_empty() && check(node, are_unsharded);
+    // The DDL lock precedes table locks.
+    if !is_lock {
+        drop(AllNodes::begin().or_raise());
+    }
+    let mut backfill = None;
+    if let (Utility::AlterTable(alter), [(table, _)]) = (node.utility(), &tables[..])
+        && !are_unsharded
+    {
+        let using = alter_type::shippability(alter, *table);
+        if using > Shippability::Random
+            && let Some(table) = alter_type::Gathered::begin(alter, *table)
+        {
+            return Some(Task::Redistribute(table));
+        }
+        backfill = added_columns::Backfill::begin(alter, *table, using).map(Box::new);
+    }
+    let may_create_index = matches!(node.utility(), Utility::CreateIndex(_) | Utility::AlterTable(_));
+    let setting =
+        Some(c"default_tablespace").filter(|name| may_create_index && !server::session_settings::get(name).is_empty());
+    let text = origin.text_of(statement);
+    Some(Task::Run(Shared { text, search_path: server::search_path(), tables, setting, backfill, compares }))
 }
 
 /// Whether a statement may drop parts of tables that it does not name.
-///
-/// # Safety
-/// `node` must be a valid utility statement.
-pub unsafe fn drops_more(node: *mut pg_sys::Node) -> bool {
-    // SAFETY: the caller's promise; the tag says which type the node has.
-    unsafe {
-        match (*node).type_ {
-            NodeTag::T_DropOwnedStmt => true,
-            NodeTag::T_DropStmt => (*node.cast::<pg_sys::DropStmt>()).behavior == pg_sys::DropBehavior::DROP_CASCADE,
-            _ => false,
-        }
+pub fn drops_more(statement: NodeRef) -> bool {
+    match statement.utility() {
+        Utility::DropOwned(_) => true,
+        Utility::Drop(drop) => drop.cascades(),
+        _ => false,
     }
 }
 
-/// Has the other nodes execute a statement that this one has executed.
+/// Propagates a statement that this node has executed.
 ///
 /// # Safety
 /// `pending` must come from [`before`], for the same statement.
@@ -272,8 +229,7 @@ fn finish(task: &Task) {
         Task::Guard => return done(waiting::guard()),
     };
     if pending.compares {
-        // SAFETY: within a statement that writes.
-        unsafe { pg_sys::CommandCounterIncrement() };
+        server::next_command();
         for (table, _) in &pending.tables {
             server::with_system_names(|| check_result(*table));
         }
@@ -295,7 +251,7 @@ fn finish(task: &Task) {
     }
 }
 
-/// Refuses to leave a table behind that is another one than on other nodes.
+/// Raises an error if the statement has changed a table on this node only.
 fn check_unchanged((table, name, before): &(Oid, String, Vec<String>)) {
     if table_ddl::description(*table) != *before {
         let what = format!("cannot alter distributed or reference table {name} on this node only");
@@ -303,59 +259,47 @@ fn check_unchanged((table, name, before): &(Oid, String, Vec<String>)) {
     }
 }
 
-/// Refuses what has come out if other nodes could not have it.
+/// Raises an error if the resulting definition cannot be distributed.
 fn check_result(table: Oid) {
     let column = key::number(table);
     done(obstacles::check(table, column, &TARGET).and_then(|()| obstacles::check_foreign_keys(table, column, &TARGET)));
 }
 
-/// Refuses what nodes might do in different ways. Returns whether the resulting tables are to be compared.
-///
-/// # Safety
-/// `node` must be a valid utility statement that names tables of the cluster.
-unsafe fn check(node: *mut pg_sys::Node, are_unsharded: bool) -> bool {
-    use pg_sys::AlterTableType::*;
+/// Refuses statements whose effect could differ between nodes. Returns whether the resulting tables are to be compared.
+fn check(node: NodeRef, are_unsharded: bool) -> bool {
     let refuse = |what: &str, hint| -> ! {
         OrochiError::Unsupported { what: format!("{what} is not supported on distributed or reference tables"), hint }
             .raise()
     };
     let has_older_nodes = map::cluster_version() < map::Version::V2;
-    // SAFETY: the caller's promise; the tag says which type the node has.
-    unsafe {
-        match (*node).type_ {
-            NodeTag::T_TruncateStmt | NodeTag::T_LockStmt => return false,
-            NodeTag::T_DropStmt => {
-                use pg_sys::ObjectType::*;
-                let drop = &*node.cast::<pg_sys::DropStmt>();
-                return ![OBJECT_TABLE, pg_sys::ObjectType::OBJECT_MATVIEW].contains(&drop.removeType);
-            }
-            // Only one node has rows, so the nodes cannot come to different results.
-            NodeTag::T_AlterTableStmt if are_unsharded => {}
-            NodeTag::T_SecLabelStmt => {
-                refuse("SECURITY LABEL", Some("Use orochi.create_distributed_table() to set a table's distribution."))
-            }
+    match node.utility() {
+        Utility::Truncate(_) | Utility::Lock(_) => return false,
+        Utility::Drop(drop) => return !drop.is_for_tables() && !drop.is_for_materialized_views(),
+        // Only one node has rows, so the nodes cannot come to different results.
+        Utility::AlterTable(_) if are_unsharded => {}
+        Utility::SecurityLabel(_) => {
+            refuse("SECURITY LABEL", Some("Use orochi.create_distributed_table() to set a table's distribution."))
+        }
 
-            NodeTag::T_AlterTableStmt => {
-                let alter = &*node.cast::<pg_sys::AlterTableStmt>();
-                for command in pointers::<pg_sys::AlterTableCmd>(alter.cmds) {
-                    let command = &*command;
-                    let changes_partitions = [AT_AttachPartition, AT_DetachPartition].contains(&command.subtype)
-                        && partitions::parent_named(alter.relation).is_some();
-                    if !subcommands::can_propagate(command.subtype, has_older_nodes) && !changes_partitions {
-                        refuse("this form of ALTER TABLE", None);
-                    }
-                    // Older nodes would not change their chunks.
-                    if subcommands::rule(command.subtype) == subcommands::Rule::Storage
-                        && has_older_nodes
-                        && parts::is_hypertable(named::relation(alter.relation))
-                    {
-                        let what = "cannot change the storage of a distributed hypertable during an upgrade".into();
-                        OrochiError::Unsupported { what, hint: Some("Call orochi.finalize_upgrade() first.") }.raise();
-                    }
+        Utility::AlterTable(alter) => {
+            for command in alter.commands() {
+                let changes_partitions =
+                    matches!(command.kind(), Subcommand::AttachPartition(_) | Subcommand::DetachPartition(_))
+                        && partitions::parent_named(field!(alter.relation)).is_some();
+                if !subcommands::can_propagate(command.subtype, has_older_nodes) && !changes_partitions {
+                    refuse("this form of ALTER TABLE", None);
+                }
+                // Older nodes would not change their chunks.
+                if subcommands::rule(command.subtype) == subcommands::Rule::Storage
+                    && has_older_nodes
+                    && parts::is_hypertable(named::relation(field!(alter.relation)))
+                {
+                    let what = "cannot change the storage of a distributed hypertable during an upgrade".into();
+                    OrochiError::Unsupported { what, hint: Some("Call orochi.finalize_upgrade() first.") }.raise();
                 }
             }
-            _ => {}
         }
+        _ => {}
     }
     true
 }

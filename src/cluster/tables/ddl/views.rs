@@ -2,17 +2,18 @@
 
 use crate::cluster::map;
 use crate::cluster::settings;
+use crate::pg::catalog::RelKind;
 use crate::pg::error::done;
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
 use crate::pg::server;
 use pgrx::prelude::*;
 
-/// What the view `$1` reads, through other views: the name of a relation that this node has for itself, and whether there is one that all nodes have.
+/// What view `$1` reads, also through other views: the name of a local relation, and whether there is a shared one.
 const READS: &str = include_str!("views.sql");
 
 /// What a view reads besides other views.
 pub struct Reads {
-    /// A relation that this node has for itself, the view among them if it is temporary.
+    /// A local relation, which is the view itself if it is temporary.
     pub own: Option<String>,
     /// Whether it reads a table of the cluster.
     pub shared: bool,
@@ -27,14 +28,12 @@ impl Reads {
     }
 }
 
-/// Whether all nodes have a relation because it is a view of what all have, and statements about such are for all.
+/// Whether a relation is a view that reads only shared relations, and DDL on it is propagated.
 pub fn is_shared(relation: Oid) -> bool {
-    // SAFETY: a look into the catalog, within a transaction.
-    let kind = unsafe { pg_sys::get_rel_relkind(relation) } as u8;
-    kind == pg_sys::RELKIND_VIEW
+    RelKind::of(relation) == RelKind::VIEW
         && settings::ddl_propagation()
-        // SAFETY: reads a variable of this process. Each node runs the script of an extension itself.
-        && !unsafe { pg_sys::creating_extension }
+        // Each node runs the script of an extension itself.
+        && !server::in_extension_script()
         && matches!(map::current(), Ok(Some(_)))
         && Reads::of(relation).own.is_none()
 }

@@ -3,20 +3,20 @@
 //! A query is recognized by the names of its result columns, and becomes the subquery `q` of one that replaces some columns and
 //! filters rows. The outer query has no join, so it preserves the order on which pg_dump relies.
 
-use super::{DUMP, Layout, guards, layout, patterns, transaction_start};
+use super::{DUMP, Layout, guards, layout, patterns};
 use crate::cluster::tables::ddl_propagation::{AllNodes, ask};
 use crate::cluster::tables::sequences::{self, Sequence};
 use crate::partitioning::convert::one;
-use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
-use crate::pg::node::Ref;
-use crate::pg::pg_sys::{self, Oid, Query};
+use crate::pg::node::{Ref, c_string, parse_tree};
+use crate::pg::pg_sys::{Oid, Query};
 use crate::pg::server;
+use crate::pg::server::backend;
+use crate::pg::transaction::state;
 use pgrx::spi::{quote_identifier, quote_literal};
 use serde_json::{Map, Value, json};
 use std::ffi::{CStr, CString};
-use std::ptr::{null, null_mut};
 
 /// The tables whose partitions are shards.
 pub(super) const SHARDED: &str =
@@ -43,16 +43,17 @@ pub unsafe fn rewrite(query: Ref<Query>) -> Result<bool, OrochiError> {
         // SAFETY: the planner may change the query.
         unsafe { crate::cluster::session::large_objects::catalog_queries::include_other_nodes(query) };
     }
-    // SAFETY: variables of this process. A client's own query is planned before its portal runs.
-    if unsafe { !pg_sys::ActivePortal.is_null() || pg_sys::debug_query_string.is_null() } {
+    // A client's own query is planned before its portal runs.
+    if backend::active_portal().is_some() {
         return Ok(false);
     }
-    let named = query.outputs().filter(|column| !column.resname.is_null());
-    // SAFETY: column names are terminated, and live as long as the query.
-    let names: Vec<_> = named.map(|column| unsafe { CStr::from_ptr(column.resname) }.to_string_lossy()).collect();
+    backend::with_client_statement(|text| rewrite_client_query(query, text)).unwrap_or(Ok(false))
+}
+
+fn rewrite_client_query(query: Ref<Query>, text: &CStr) -> Result<bool, OrochiError> {
+    let names =
+        Vec::from_iter(query.outputs().filter_map(|column| c_string!(column.resname)).map(CStr::to_string_lossy));
     let names: Vec<&str> = names.iter().map(AsRef::as_ref).collect();
-    // SAFETY: checked for null above, and valid until the client's query ends.
-    let text = unsafe { CStr::from_ptr(pg_sys::debug_query_string) };
     if names == ["oid"]
         && let Some(text) = patterns::with_parts(text.to_bytes())
     {
@@ -65,7 +66,7 @@ pub unsafe fn rewrite(query: Ref<Query>) -> Result<bool, OrochiError> {
     let has = |wanted: &[&str]| wanted.iter().all(|name| names.contains(name));
     let lists_tables = has(&["is_identity_sequence", "owning_tab", "relkind", "amname", "toast_reloptions"]);
     if lists_tables {
-        DUMP.set(Some((transaction_start(), guards::choose_layout()?)));
+        DUMP.set(Some((state::start_time(), guards::choose_layout()?)));
     }
     if layout() != Some(Layout::Logical) {
         return Ok(false);
@@ -101,11 +102,9 @@ pub unsafe fn rewrite(query: Ref<Query>) -> Result<bool, OrochiError> {
 /// The planner must be free to change `query`, and `text` must be a SELECT with the same columns.
 unsafe fn replace(query: Ref<Query>, text: Vec<u8>) {
     let text = CString::new(text).unwrap_or_default();
-    // SAFETY: a SELECT is rewritten to exactly one query.
-    unsafe {
-        let raw = pointers(pg_sys::pg_parse_query(text.as_ptr()))[0];
-        let queries = pg_sys::pg_analyze_and_rewrite_fixedparams(raw, text.as_ptr(), null(), 0, null_mut());
-        *query.raw() = *pointers::<Query>(queries)[0];
+    if let Some(replacement) = parse_tree::analyze_and_rewrite(&text) {
+        // SAFETY: both queries come from handles and have the same columns, and no borrow of `query` is live.
+        unsafe { *query.raw() = *replacement };
     }
 }
 

@@ -1,6 +1,6 @@
 //! Refuses dumps that would hold a part of the database, or rows from different snapshots.
 
-use super::{Layout, layout, transaction_start};
+use super::{Layout, layout};
 use crate::cluster::definition::{self, Distribution};
 use crate::cluster::raft::membership::local_objects;
 use crate::cluster::session::large_objects;
@@ -11,10 +11,12 @@ use crate::cluster::tables::ddl::named;
 use crate::cluster::tables::ddl_propagation::{AllNodes, ask, is_here};
 use crate::cluster::{hosted, map};
 use crate::pg::catalog::unsharded;
-use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::{self, Node, NodeTag, Oid, TimestampTz};
+use crate::pg::node::parse_tree::Utility;
+use crate::pg::node::{NodeRef, c_string, child, field, items};
+use crate::pg::pg_sys::{Oid, TimestampTz};
 use crate::pg::server::{self, session_settings};
+use crate::pg::transaction::state;
 use crate::pg::{LockMode, OpenRel, partition};
 use pgrx::PgSqlErrorCode;
 use std::cell::Cell;
@@ -38,7 +40,7 @@ pub fn unsupported(what: String, detail: &str, hint: &'static str) -> OrochiErro
 
 /// Called before SET TRANSACTION SNAPSHOT.
 pub fn note_imported_snapshot() {
-    IMPORTED.set(Some(transaction_start()));
+    IMPORTED.set(Some(state::start_time()));
     // The first query would replace the snapshot with a cluster-wide one, which a single node does not need.
     if matches!(map::current(), Ok(Some(map)) if map.nodes.len() == 1) {
         server::set_for_transaction(c"orochi.consistent_reads", c"off");
@@ -56,9 +58,8 @@ pub fn choose_layout() -> Result<Layout, OrochiError> {
 }
 
 fn require_one_snapshot() -> Result<(), OrochiError> {
-    // SAFETY: reads a variable of this process.
-    let has_exported = unsafe { pg_sys::XactHasExportedSnapshots() };
-    let (detail, hint) = if has_exported || IMPORTED.get() == Some(transaction_start()) {
+    let has_exported = state::has_exported_snapshots();
+    let (detail, hint) = if has_exported || IMPORTED.get() == Some(state::start_time()) {
         ("An exported snapshot covers one node only.", "Run pg_dump without --jobs and --snapshot.")
     } else if snapshot::isolation() != Isolation::Transaction {
         ("Only REPEATABLE READ has one snapshot for all nodes.", "Run pg_dump without --serializable-deferrable.")
@@ -70,9 +71,7 @@ fn require_one_snapshot() -> Result<(), OrochiError> {
     Err(unsupported("cannot dump all nodes from one snapshot".into(), detail, hint))
 }
 
-/// # Safety
-/// `node` must be a valid utility statement.
-pub unsafe fn check_statement(node: *mut Node, text: &CStr) -> Result<(), OrochiError> {
+pub fn check_statement(statement: NodeRef, text: &CStr) -> Result<(), OrochiError> {
     if settings::dump_own_shards() || server::binary_upgrade() || is_here() {
         return Ok(());
     }
@@ -80,31 +79,20 @@ pub unsafe fn check_statement(node: *mut Node, text: &CStr) -> Result<(), Orochi
         return if text.to_string_lossy().contains(WHOLE_DATABASE) { check_other_nodes() } else { Ok(()) };
     }
     let check_shard = |shard| definition::table_of_shard(shard).map_or(Ok(()), require_all_shards);
-    // SAFETY: the tag proves each cast, and the query of a cursor is analysed.
-    unsafe {
-        match (*node).type_ {
-            NodeTag::T_CopyStmt => {
-                let copy = &*node.cast::<pg_sys::CopyStmt>();
-                if copy.is_from || copy.relation.is_null() {
-                    Ok(())
-                } else {
-                    check_shard(named::relation(copy.relation))
-                }
-            }
-            // With --inserts.
-            NodeTag::T_DeclareCursorStmt => {
-                let cursor = &*node.cast::<pg_sys::DeclareCursorStmt>();
-                let is_dump = CStr::from_ptr(cursor.portalname) == c"_pg_dump_cursor";
-                let entries = pointers::<pg_sys::RangeTblEntry>((*cursor.query.cast::<pg_sys::Query>()).rtable);
-                entries.into_iter().filter(|_| is_dump).try_for_each(|entry| check_shard((*entry).relid))
-            }
-            // pg_dump locks every table that it dumps, even one without a local shard. The name catches versions with unknown queries.
-            NodeTag::T_LockStmt if layout().is_some() || session_settings::equals(c"application_name", c"pg_dump") => {
-                let names = pointers((*node.cast::<pg_sys::LockStmt>()).relations);
-                names.into_iter().try_for_each(|name| require_all_shards(named::relation(name)))
-            }
-            _ => Ok(()),
+    match statement.utility() {
+        Utility::Copy(copy) if !copy.is_from && !copy.relation.is_null() => {
+            check_shard(named::relation(field!(copy.relation)))
         }
+        // With --inserts.
+        Utility::DeclareCursor(cursor) if c_string!(cursor.portalname) == Some(c"_pg_dump_cursor") => {
+            let query = child!(cursor.query).and_then(NodeRef::as_query);
+            query.into_iter().flat_map(|query| query.entries()).try_for_each(|entry| check_shard(entry.relid))
+        }
+        // pg_dump locks every table that it dumps, even one without a local shard. The name catches versions with unknown queries.
+        Utility::Lock(lock) if layout().is_some() || session_settings::equals(c"application_name", c"pg_dump") => {
+            items!(lock.relations, RangeVar).try_for_each(|name| require_all_shards(named::relation(name)))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -7,15 +7,16 @@ use crate::cluster::tables::ddl_propagation::{AllNodes, here, is_here};
 use crate::cluster::tables::{others, sequences};
 use crate::partitioning::convert::one;
 use crate::pg::LockMode;
-use crate::pg::catalog::label;
 use crate::pg::catalog::unsharded::{self, Rows};
+use crate::pg::catalog::{Catalog, label, lookup};
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::node::{Ref, c_string, child, parse_tree};
 use crate::pg::pg_sys::{self, ObjectType, Oid};
 use crate::pg::server::{self, restored};
 use pgrx::spi::{self, Spi, quote_identifier, quote_literal};
 use serde::Deserialize;
-use std::ffi::{CStr, CString};
+use std::ffi::CStr;
 
 /// Records a restored table's distribution in the dumped cluster. The label is on the row type, where pg_dump does not look.
 const ORIGIN: &CStr = c"orochi_restored";
@@ -59,43 +60,27 @@ impl Provider {
     }
 }
 
-fn row_type(table: Oid) -> pg_sys::ObjectAddress {
-    // SAFETY: a catalog lookup that accepts any OID.
-    let row_type = unsafe { pg_sys::get_rel_type_id(table) };
-    pg_sys::ObjectAddress { classId: pg_sys::TypeRelationId, objectId: row_type, objectSubId: 0 }
-}
-
 /// Whether a table comes from a dump of a cluster, which has no statements for its shards.
 pub fn is_restored(table: Oid) -> bool {
-    // SAFETY: a catalog lookup with a terminated name.
-    unsafe { !pg_sys::GetSecurityLabel(&row_type(table), ORIGIN.as_ptr()).is_null() }
+    label::of_object(Catalog::Type.address(lookup::row_type(table)), ORIGIN).is_some()
 }
 
 /// Executes the statement if its label comes from a dump; true if it did.
-///
-/// # Safety
-/// `statement` must come from the parser.
-pub unsafe fn execute(statement: &pg_sys::SecLabelStmt) -> bool {
+pub fn execute(statement: Ref<pg_sys::SecLabelStmt>) -> bool {
     let is_relation = [ObjectType::OBJECT_TABLE, ObjectType::OBJECT_MATVIEW, ObjectType::OBJECT_SEQUENCE]
         .contains(&statement.objtype);
-    if !is_relation || statement.provider.is_null() || statement.label.is_null() {
-        return false;
-    }
-    // SAFETY: both strings are terminated, and the name of a relation is a list of strings.
-    let (text, relation) = unsafe {
-        let text = CStr::from_ptr(statement.label).to_bytes();
-        let provider = CStr::from_ptr(statement.provider);
-        let text = match provider == sequences::PROVIDER && text.starts_with(b"node=") {
-            // A single server's dump has the label itself.
-            true if restored::has_dump_settings() && !is_here() && matches!(map::current(), Ok(Some(_))) => {
-                br#"{"kind": "sequence"}"#
-            }
-            _ if provider == PROVIDER && (text.starts_with(b"{") || of_single_server(text).is_some()) => text,
-            _ => return false,
-        };
-        let name = pg_sys::makeRangeVarFromNameList(statement.object.cast());
-        (text, pg_sys::RangeVarGetRelidExtended(name, LockMode::NoLock.raw(), 0, None, std::ptr::null_mut()))
+    let Some(provider) = c_string!(statement.provider).filter(|_| is_relation) else { return false };
+    let Some(text) = c_string!(statement.label).map(CStr::to_bytes) else { return false };
+    let text = match provider == sequences::PROVIDER && text.starts_with(b"node=") {
+        // A single server's dump has the label itself.
+        true if restored::has_dump_settings() && !is_here() && matches!(map::current(), Ok(Some(_))) => {
+            br#"{"kind": "sequence"}"#
+        }
+        _ if provider == PROVIDER && (text.starts_with(b"{") || of_single_server(text).is_some()) => text,
+        _ => return false,
     };
+    let name = child!(statement.object).and_then(|name| parse_tree::relation_name(name.as_list()));
+    let Some(relation) = name.map(|name| name.resolve()) else { return false };
     server::forbid_if_read_only(c"SECURITY LABEL");
     server::require_owner_of(relation);
     let invalid = |error| OrochiError::InvalidOption {
@@ -141,9 +126,7 @@ fn distribute(table: Oid, column: Option<String>, shard_count: u16, group: Strin
     let shard_count = column.is_some().then_some(i32::from(shard_count));
     let arguments = [table.into(), column.into(), shard_count.into(), colocate_with.into()];
     Spi::run_with_args("SELECT orochi.create_distributed_table($1::regclass, $2, $3, $4)", &arguments)?;
-    let origin = CString::new(origin).unwrap_or_default();
-    // SAFETY: both strings are terminated, and the conversion has locked the table.
-    unsafe { pg_sys::SetSecurityLabel(&row_type(table), ORIGIN.as_ptr(), origin.as_ptr()) };
+    label::set_on_object(Catalog::Type.address(lookup::row_type(table)), ORIGIN, Some(&origin));
     Ok(())
 }
 

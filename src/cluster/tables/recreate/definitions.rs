@@ -8,9 +8,10 @@ use crate::cluster::tables::ddl::views;
 use crate::cluster::tables::ddl_propagation::run_on;
 use crate::pg::catalog::operator_schemas;
 use crate::pg::error::OrRaise;
+use crate::pg::pg_sys::Oid;
+use crate::pg::server;
 use crate::pg::server::owner_code;
 use crate::pg::transaction::subtransaction;
-use crate::pg::{pg_sys, server};
 use pgrx::prelude::*;
 use pgrx::spi;
 
@@ -20,15 +21,15 @@ pub const DEFINITIONS: &str =
 /// The step of views, which need tables.
 const VIEWS: i32 = 4;
 
-/// So many names are told.
+/// The maximum number of names in a report.
 const NAMES: usize = 10;
 
 struct Definition {
     step: i32,
-    object: Option<pg_sys::Oid>,
+    object: Option<Oid>,
     name: String,
     text: String,
-    owner: Option<pg_sys::Oid>,
+    owner: Option<Oid>,
 }
 
 /// What a node does not have yet.
@@ -41,7 +42,7 @@ impl Definitions {
             return Ok(Self(Vec::new()));
         }
         let read = |row: spi::SpiHeapTupleData| {
-            let object = row.get::<i64>(2)?.and_then(|number| u32::try_from(number).ok()).map(pg_sys::Oid::from);
+            let object = row.get::<i64>(2)?.and_then(|number| u32::try_from(number).ok()).map(Oid::from);
             let text = |column| Ok::<_, spi::Error>(row.get::<String>(column)?.unwrap_or_default());
             Ok(Definition {
                 step: row.get(1)?.unwrap_or(0),
@@ -69,7 +70,7 @@ impl Definitions {
         }
     }
 
-    /// Says what the node does without.
+    /// Reports the objects that could not be created on the node.
     pub fn report(mut self, node: NodeId) {
         self.0.retain(Definition::is_shared);
         let names: Vec<_> = self.0.iter().take(NAMES).map(|wanted| wanted.name.as_str()).collect();

@@ -10,7 +10,7 @@ use crate::cluster::tables::ddl::shared_object::SharedObject;
 use crate::cluster::tables::ddl_propagation::{ask, run_on};
 use crate::pg::catalog::Object;
 use crate::pg::error::{OrRaise, OrochiError, done};
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
 use crate::pg::server;
 use crate::pg::transaction::subtransaction;
 use pgrx::{Spi, spi};
@@ -58,8 +58,7 @@ pub fn restore_on_others(objects: Vec<Oid>) {
 }
 
 fn restore(nodes: impl IntoIterator<Item = NodeId>, objects: Option<Vec<Oid>>) {
-    // SAFETY: within a transaction that writes, whose changes the query has to see.
-    unsafe { pg_sys::CommandCounterIncrement() };
+    server::next_command();
     let grants = done(server::with_system_names(|| read(objects)));
     for node in nodes {
         for grant @ Grant { object, statement, .. } in &grants {

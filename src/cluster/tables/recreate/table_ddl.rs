@@ -2,10 +2,10 @@
 
 use super::canonical;
 use crate::cluster::tables::ddl_propagation::{AllNodes, ask};
-use crate::pg::catalog::{operator_schemas, relations};
+use crate::pg::catalog::{BuiltinType, operator_schemas, relations};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::select;
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
 use crate::pg::{LockMode, OpenRel, server};
 use pgrx::prelude::*;
 use pgrx::spi;
@@ -30,7 +30,7 @@ const ROW_SECURITY: i32 = 12;
 /// The first step that sets privileges.
 const PRIVILEGES: i32 = 17;
 
-/// The statements that make a table, in their order.
+/// The statements that create a table, in order.
 pub struct TableDdl {
     pub table: String,
     /// ATTACH PARTITION, foreign keys and triggers.
@@ -90,7 +90,9 @@ fn statements(table: Oid, clauses: &str) -> Result<Vec<(i32, String)>, spi::Erro
             let plan = match PLAN.get() {
                 Some(plan) => plan,
                 None => Box::leak(Box::new(
-                    client.prepare(STATEMENTS, &[pg_sys::OIDOID.into(), pg_sys::TEXTOID.into()])?.keep(),
+                    client
+                        .prepare(STATEMENTS, &[BuiltinType::Oid.oid().into(), BuiltinType::Text.oid().into()])?
+                        .keep(),
                 )),
             };
             PLAN.set(Some(plan));
@@ -104,7 +106,7 @@ fn statements(table: Oid, clauses: &str) -> Result<Vec<(i32, String)>, spi::Erro
     server::with_portable_settings(|| server::with_setting(c"plan_cache_mode", Some(c"force_generic_plan"), read))
 }
 
-/// What is the same for equal tables on all nodes. The order of statements comes from the numbers of objects, which differ.
+/// A description that is equal for equal tables on all nodes. It ignores the order of statements, which depends on OIDs.
 pub fn description(table: Oid) -> Vec<String> {
     let found = statements(table, "").map_err(|error| OrochiError::Internal(error.to_string())).or_raise();
     let mut texts: Vec<String> = found.into_iter().map(|(_, text)| text).collect();
@@ -112,12 +114,12 @@ pub fn description(table: Oid) -> Vec<String> {
     texts
 }
 
-/// Raises an error if another node describes a table in other words.
+/// Raises an error if another node's definition of a table differs.
 pub fn compare(nodes: &AllNodes, table: Oid) -> Result<(), OrochiError> {
     difference(nodes, table)?.map_or(Ok(()), Err)
 }
 
-/// That error, told apart from a failure to reach a node.
+/// Distinguishes that error from a failure to reach a node.
 pub fn difference(nodes: &AllNodes, table: Oid) -> Result<Option<OrochiError>, OrochiError> {
     let own = canonical::statements(&description(table));
     let name = OpenRel::table(table, LockMode::AccessShare).rel().sql_name();
@@ -141,7 +143,7 @@ pub fn difference(nodes: &AllNodes, table: Oid) -> Result<Option<OrochiError>, O
     Ok(None)
 }
 
-/// The statements that would make a table like this one on another node, by which nodes compare theirs.
+/// The statements that would recreate a table, by which nodes compare their definitions.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.table_statements(table_name regclass) RETURNS SETOF text
     LANGUAGE c STABLE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';

@@ -82,8 +82,7 @@ impl Loader {
     pub fn finish(self) {
         let table = self.insert.finish();
         server::as_user(table.rel().owner(), write_buffer::flush_current);
-        // SAFETY: the transaction has just written, so it is not in parallel mode.
-        unsafe { pg_sys::CommandCounterIncrement() };
+        server::next_command();
     }
 }
 

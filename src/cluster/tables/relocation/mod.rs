@@ -13,8 +13,7 @@ pub use loader::{Loader, copy_locally};
 pub use receive::receive;
 pub use send::{is_verbatim, send_rows, send_table};
 
-use crate::pg::executor::values::attributes;
-use crate::pg::pg_sys::{self, FormData_pg_attribute};
+use crate::pg::pg_sys::FormData_pg_attribute;
 use crate::pg::transaction::snapshot::LatestMvcc;
 use crate::pg::{Rel, server};
 
@@ -23,9 +22,8 @@ const COPY_OPTION: &str = "orochi_stored_columns";
 
 /// Without dropped and virtual columns. Their order is the same on all nodes, but their numbers may differ.
 pub fn stored_columns(table: Rel) -> Vec<FormData_pg_attribute> {
-    // SAFETY: the attributes are copied while the table is open.
-    let all = unsafe { attributes(table.desc()) }.iter();
-    all.filter(|column| !column.attisdropped && column.attgenerated as u8 != b'v').copied().collect()
+    let all = table.descriptor().live_attributes();
+    all.filter(|column| column.attgenerated as u8 != b'v').copied().collect()
 }
 
 /// The [`stored_columns`] as an SQL list, each after `prefix`.
@@ -47,7 +45,6 @@ pub fn with_exact_text<R>(body: impl FnOnce() -> R) -> R {
 
 /// Sees all rows of a table that is locked against writers, at any isolation level.
 fn current_rows() -> LatestMvcc {
-    // SAFETY: relocation runs in a transaction that writes, outside parallel mode.
-    unsafe { pg_sys::CommandCounterIncrement() };
+    server::next_command();
     LatestMvcc::take()
 }

@@ -2,10 +2,11 @@
 
 use super::{COPY_OPTION, Loader};
 use crate::cluster::connection::participant;
-use crate::pg::catalog::unsharded;
+use crate::pg::catalog::{Catalog, unsharded};
 use crate::pg::copy::{CopyInput, Statement};
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
-use crate::pg::{LockMode, OpenRel, pg_sys, server};
+use crate::pg::pg_sys::Oid;
+use crate::pg::{LockMode, OpenRel, server};
 
 /// Executes a top-level COPY if it is a relocation; true if it did. In a statement that a user has written, the option is unknown.
 #[pgrx::pg_guard]
@@ -30,7 +31,7 @@ fn load(statement: &Statement, names: &str) -> Result<(), OrochiError> {
     loader.order_by(&names)?;
     // PostgreSQL reads no fields for a table with only generated columns. Any other table will do for splitting lines.
     let stand_in = (statement.columns(table).is_empty() && !names.is_empty())
-        .then(|| OpenRel::table(pg_sys::AccessMethodRelationId, LockMode::RowExclusive));
+        .then(|| OpenRel::table(Catalog::AccessMethod.oid(), LockMode::RowExclusive));
     let table = stand_in.as_ref().map_or(table, OpenRel::rel);
     let columns = statement.columns(table);
     let parse = statement.parse_state(table, &columns);
@@ -46,6 +47,6 @@ fn load(statement: &Statement, names: &str) -> Result<(), OrochiError> {
     Ok(())
 }
 
-fn is_move_target(table: pgrx::pg_sys::Oid) -> bool {
+fn is_move_target(table: Oid) -> bool {
     unsharded::is_remote(table) && server::is_superuser()
 }

@@ -7,7 +7,8 @@ use crate::cluster::map;
 use crate::pg::access::row_scan;
 use crate::pg::commands::progress::{Phase, Progress};
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::{self, FormData_pg_attribute, ItemPointerData, Oid};
+use crate::pg::memory::Context;
+use crate::pg::pg_sys::{FormData_pg_attribute, ItemPointerData, Oid};
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::{LockMode, OpenRel, Rel};
 use orochi_raft::version::Version;
@@ -71,12 +72,12 @@ pub fn send_rows(
         row_scan::for_each_row(from, snapshot, tids, |values, nulls| {
             // SAFETY: each encoder is that of its column, and the texts are copied before their memory is reset.
             unsafe {
-                let previous = pg_sys::MemoryContextSwitchTo(texts.value());
+                let previous = Context::of(texts.value()).switch_to();
                 let encode = |(index, encoder): &mut (usize, Encoder)| {
                     (!nulls[*index]).then(|| encoder.encode(values[*index]).to_bytes())
                 };
                 copy_row(&mut batch, encoders.iter_mut().map(encode));
-                pg_sys::MemoryContextSwitchTo(previous);
+                previous.switch_to();
                 texts.reset();
             }
             rows += 1;

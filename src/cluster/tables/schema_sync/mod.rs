@@ -25,10 +25,11 @@ use crate::cluster::snapshot::{self, Isolation};
 use crate::cluster::{connection, raft, settings};
 use crate::partitioning::convert::one;
 use crate::partitioning::obstacles::ConversionTarget;
+use crate::pg::catalog::invalidation;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::partition::HashKey;
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
 use crate::pg::server::owner_code;
 use crate::pg::server::worker::Failure;
 use crate::pg::transaction::{query_snapshot, subtransaction};
@@ -150,8 +151,8 @@ fn copy_schema(node: NodeId) -> Result<(), OrochiError> {
         }
     }
     if was_alone {
-        // SAFETY: within a transaction. Cached plans of a single server write only to that server.
-        unsafe { pg_sys::CacheInvalidateRelcacheAll() };
+        // Cached plans of a single server write only to that server.
+        invalidation::invalidate_all_relations();
     }
     // Views may depend on constraints, and on sequences that are shared only now.
     definitions.create_on(node, false);
@@ -220,7 +221,7 @@ fn create_table(node: NodeId, table: Oid) -> String {
     label + &ddl.links + &ddl.restrictions
 }
 
-/// The tables of the cluster with their names, which are kept from others' changes.
+/// The tables of the cluster with their names, locked against concurrent DDL.
 pub fn named_tables() -> Result<Vec<(Oid, String)>, spi::Error> {
     let name = |table| OpenRel::table(table, LockMode::AccessShare).rel().sql_name();
     Ok(tables()?.into_iter().map(|(table, _)| (table, name(table))).collect())

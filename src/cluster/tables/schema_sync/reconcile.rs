@@ -20,7 +20,7 @@ use crate::pg::catalog::label;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::logical;
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
 use crate::pg::server::owner_code;
 use crate::pg::transaction::subtransaction;
 use crate::pg::{LockMode, OpenRel, server};
@@ -167,8 +167,7 @@ fn copy_reference_table(source: NodeId, table: Oid, name: &str) {
     // Without its label, writes to the table stay on this node. No other transaction sees that.
     label::set(table, 0, PROVIDER, None);
     OpenRel::table(table, LockMode::RowExclusive).rel().invalidate();
-    // SAFETY: within a transaction that writes.
-    unsafe { pg_sys::CommandCounterIncrement() };
+    server::next_command();
     server::with_setting(c"session_replication_role", Some(c"replica"), || {
         disable.iter().for_each(|statements| done(Spi::run(statements)));
         done(owner_code::restricted_statement(|| logical::unpublished(|| Spi::run(&format!("DELETE FROM {name}")))));

@@ -10,8 +10,11 @@ use crate::cluster::raft::membership::{connect_to_node, refuse};
 use crate::pg::client::remote::Remote;
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::pg_sys::{self, Node, NodeTag, Oid, TransactionStmtKind};
+use crate::pg::node::NodeRef;
+use crate::pg::pg_sys::{NodeTag, Oid};
 use crate::pg::server::shmem::Area;
+use crate::pg::server::{backend, core_settings};
+use crate::pg::storage::locks::{Lock, lock_relation};
 use crate::pg::transaction::subtransaction;
 use crate::pg::{LockMode, server};
 use pgrx::{PgMemoryContexts, PgSqlErrorCode, Spi};
@@ -44,12 +47,7 @@ impl Drop for Gates {
     }
 }
 
-fn now() -> pg_sys::TimestampTz {
-    // SAFETY: reads the system clock.
-    unsafe { pg_sys::GetCurrentTimestamp() }
-}
-
-fn delay_transactions_until(end: pg_sys::TimestampTz) {
+fn delay_transactions_until(end: i64) {
     AREA.get().inspect(|until| until.store(end, Ordering::Relaxed));
 }
 
@@ -63,13 +61,11 @@ fn not_paused(detail: String) -> OrochiError {
 pub fn begin(map: &ClusterMap, mut relations: Vec<Oid>) -> Result<(), OrochiError> {
     let open = map.others().filter(|node| !HELD.with_borrow(|held| held.contains(&node.id)));
     let gates = Gates(open.map(|node| Ok((node.id, connect_to_node(node)?))).collect::<Result<_, OrochiError>>()?);
-    // SAFETY: reads a setting of this process.
-    let budget =
-        MAX_ATTEMPT.min(Duration::from_millis(unsafe { pg_sys::DeadlockTimeout }.unsigned_abs().into()) * 3 / 4);
+    let budget = MAX_ATTEMPT.min(core_settings::deadlock_timeout() * 3 / 4);
     let deadline = Instant::now() + TIMEOUT;
     loop {
         if relations.len() > 1 {
-            delay_transactions_until(now() + budget.as_micros() as i64);
+            delay_transactions_until(backend::clock_timestamp() + budget.as_micros() as i64);
         }
         let mut locked = 0;
         let outcome = subtransaction::attempt(|| lock_all(&relations, &gates, Instant::now() + budget, &mut locked));
@@ -103,8 +99,7 @@ fn lock_all(relations: &[Oid], gates: &Gates, until: Instant, locked: &mut usize
     let in_time =
         |lock: &dyn Fn()| server::with_setting(c"lock_timeout", CString::new(remaining()).ok().as_deref(), lock);
     for relation in relations {
-        // SAFETY: within a transaction, any OID can be locked.
-        in_time(&|| unsafe { pg_sys::LockRelationOid(*relation, LockMode::ShareRowExclusive.raw()) });
+        in_time(&|| lock_relation(*relation, LockMode::ShareRowExclusive));
         *locked += 1;
     }
     in_time(&|| done(Spi::run(&format!("SELECT pg_catalog.pg_advisory_xact_lock({CLASS}, {GATE})"))));
@@ -136,20 +131,15 @@ fn wait_for_recovery(gates: &Gates, deadline: Instant) -> Result<(), OrochiError
 
 /// Whether a statement has to call [`wait`]: BEGIN while locks are being taken, and statements that reach every node without the
 /// DDL lock. Raises nothing.
-///
-/// # Safety
-/// `node` must be a valid utility statement.
-pub unsafe fn may_delay(node: *const Node) -> bool {
-    use TransactionStmtKind::{TRANS_STMT_BEGIN, TRANS_STMT_START};
-    // SAFETY: the tag proves the cast.
-    unsafe {
-        match (*node).type_ {
-            NodeTag::T_TransactionStmt => {
-                AREA.get().is_some_and(|until| until.load(Ordering::Relaxed) != 0)
-                    && [TRANS_STMT_BEGIN, TRANS_STMT_START].contains(&(*node.cast::<pg_sys::TransactionStmt>()).kind)
-            }
-            NodeTag::T_LockStmt | NodeTag::T_VacuumStmt => !map::is_absent() && !participant::is_active(),
-            _ => false,
+pub fn may_delay(statement: NodeRef) -> bool {
+    match statement.as_transaction() {
+        Some(transaction) => {
+            AREA.get().is_some_and(|until| until.load(Ordering::Relaxed) != 0) && transaction.is_begin()
+        }
+        None => {
+            matches!(statement.tag(), NodeTag::T_LockStmt | NodeTag::T_VacuumStmt)
+                && !map::is_absent()
+                && !participant::is_active()
         }
     }
 }
@@ -159,29 +149,22 @@ pub unsafe fn may_delay(node: *const Node) -> bool {
 pub extern "C-unwind" fn wait(statement: NodeTag) {
     if statement != NodeTag::T_TransactionStmt {
         enter_gate();
-        // SAFETY: releases the lock that was just acquired.
-        unsafe { pg_sys::LockRelease(&gate(), LockMode::Share.raw(), false) };
+        gate().release(LockMode::Share);
         return;
     }
     let deadline = Instant::now() + MAX_ATTEMPT;
-    while AREA.get().is_some_and(|until| now() < until.load(Ordering::Relaxed)) && Instant::now() < deadline {
+    while AREA.get().is_some_and(|until| backend::clock_timestamp() < until.load(Ordering::Relaxed))
+        && Instant::now() < deadline
+    {
         server::process::wait(POLL_INTERVAL);
     }
 }
 
-fn gate() -> pg_sys::LOCKTAG {
-    pg_sys::LOCKTAG {
-        locktag_field1: server::database::current().to_u32(),
-        locktag_field2: CLASS,
-        locktag_field3: GATE,
-        locktag_field4: 2,
-        locktag_type: pg_sys::LockTagType::LOCKTAG_ADVISORY as u8,
-        locktag_lockmethodid: pg_sys::USER_LOCKMETHOD as u8,
-    }
+fn gate() -> Lock {
+    Lock::advisory(2).with_keys(CLASS, GATE)
 }
 
 /// Keeps nodes from joining until the end of the transaction. To be called before the list of nodes is read.
 pub fn enter_gate() {
-    // SAFETY: the tag is that of an advisory lock with two keys, which the transaction's end releases.
-    unsafe { pg_sys::LockAcquire(&gate(), LockMode::Share.raw(), false, false) };
+    gate().acquire(LockMode::Share);
 }

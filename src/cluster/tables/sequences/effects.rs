@@ -11,14 +11,14 @@ use crate::cluster::tables::ddl_propagation::AllNodes;
 use crate::cluster::tables::sequences;
 use crate::cluster::{map, settings};
 use crate::partitioning::convert::one;
-use crate::pg::compat::pointers;
+use crate::pg::catalog::invalidation;
+use crate::pg::catalog::sequences::owned_by;
 use crate::pg::error::OrRaise;
 use crate::pg::error::done;
-use crate::pg::node::parse_tree::relation_to_create;
-use crate::pg::node::{Ref, field};
-use crate::pg::pg_sys::{self, AlterTableType, Node, NodeTag, Oid, RangeVar};
+use crate::pg::node::parse_tree::{Subcommand, Utility, relation_to_create};
+use crate::pg::node::{NodeRef, Ref, field, nodes};
+use crate::pg::pg_sys::{self, Oid, RangeVar};
 use crate::pg::server;
-use std::ffi::CStr;
 
 /// An effect that is propagated after the coordinator has executed the statement.
 pub enum Effect {
@@ -33,16 +33,10 @@ pub enum Effect {
 }
 
 /// The effects that a statement will have. `local_tables` are the relations in it that only this node has.
-///
-/// # Safety
-/// `node` must be a valid utility statement that outlives the effects.
-pub unsafe fn effects(node: *mut Node, local_tables: &[Oid]) -> Vec<Effect> {
+pub fn effects(statement: NodeRef, local_tables: &[Oid]) -> Vec<Effect> {
     if !matches!(map::current(), Ok(Some(_))) {
-        // SAFETY: the tag proves the cast.
-        let create = unsafe {
-            ((*node).type_ == NodeTag::T_CreateSeqStmt).then(|| Ref::of(node.cast::<pg_sys::CreateSeqStmt>()))
-        };
-        let name = create.filter(|create| is_shared_standalone(*create)).and_then(|create| field!(create.sequence));
+        let name =
+            statement.cast().filter(|create| is_shared_standalone(*create)).and_then(|create| field!(create.sequence));
         return Vec::from_iter(name.filter(|name| relation_to_create(*name).is_none()).map(Effect::CreatedAlone));
     }
     let altered = |sequence, change| {
@@ -50,47 +44,39 @@ pub unsafe fn effects(node: *mut Node, local_tables: &[Oid]) -> Vec<Effect> {
         drop(AllNodes::begin().or_raise());
         Effect::Altered { before: Sequence::read_shared(sequence), change, was_shared: sequences::is_shared(sequence) }
     };
-    // SAFETY: the tag proves each cast, and the grammar puts sequence options into these lists.
-    unsafe {
-        let gets_shared_owner = |options| Kind::named(sequences::owned_by_clause(options)) == Some(Kind::Table);
-        match (*node).type_ {
-            NodeTag::T_CreateSeqStmt => {
-                let create = &*node.cast::<pg_sys::CreateSeqStmt>();
-                if !(gets_shared_owner(create.options) || is_shared_standalone(Ref::of(node.cast())))
-                    || create.if_not_exists && relation_to_create(Ref::of(create.sequence)).is_some()
-                {
-                    return Vec::new();
-                }
-                drop(AllNodes::begin().or_raise());
-                // Another session may have created it during the wait.
-                pg_sys::AcceptInvalidationMessages();
-                if relation_to_create(Ref::of(create.sequence)).is_some() {
-                    return Vec::new();
-                }
-                vec![Effect::Created(Ref::of(create.sequence), Change::parse(create.options))]
+    let gets_shared_owner = |options| Kind::named(sequences::owned_by_clause(options)) == Some(Kind::Table);
+    match statement.utility() {
+        Utility::CreateSequence(create) => {
+            let (Some(name), options) = (field!(create.sequence), nodes!(create.options)) else { return Vec::new() };
+            if !(gets_shared_owner(options) || is_shared_standalone(create))
+                || create.if_not_exists && relation_to_create(name).is_some()
+            {
+                return Vec::new();
             }
-            NodeTag::T_AlterSeqStmt => {
-                let alter = &*node.cast::<pg_sys::AlterSeqStmt>();
-                let sequence = named::relation(alter.sequence);
-                let is_shared = sequences::is_shared(sequence)
-                    || sequences::is_sequence(sequence) && gets_shared_owner(alter.options);
-                is_shared.then(|| altered(sequence, Change::parse(alter.options))).into_iter().collect()
+            drop(AllNodes::begin().or_raise());
+            // Another session may have created it during the wait.
+            invalidation::accept_messages();
+            if relation_to_create(name).is_some() {
+                return Vec::new();
             }
-            NodeTag::T_AlterTableStmt => {
-                let alter = &*node.cast::<pg_sys::AlterTableStmt>();
-                let commands = pointers::<pg_sys::AlterTableCmd>(alter.cmds).into_iter().map(|command| &*command);
-                let identities = commands
-                    .filter(|command| command.subtype == AlterTableType::AT_SetIdentity)
-                    .filter_map(|command| {
-                        let sequence =
-                            sequences::of_identity(named::relation(alter.relation), CStr::from_ptr(command.name))?;
-                        sequences::is_shared(sequence).then(|| altered(sequence, Change::parse(command.def.cast())))
-                    });
-                identities.chain(following(local_tables)).collect()
-            }
-            NodeTag::T_DropStmt | NodeTag::T_AlterObjectSchemaStmt => following(local_tables).collect(),
-            _ => Vec::new(),
+            vec![Effect::Created(name, Change::parse(options))]
         }
+        Utility::AlterSequence(alter) => {
+            let (sequence, options) = (named::relation(field!(alter.sequence)), nodes!(alter.options));
+            let is_shared =
+                sequences::is_shared(sequence) || sequences::is_sequence(sequence) && gets_shared_owner(options);
+            is_shared.then(|| altered(sequence, Change::parse(options))).into_iter().collect()
+        }
+        Utility::AlterTable(alter) => {
+            let identities = alter.commands().filter_map(|command| {
+                let Subcommand::SetIdentity(options) = command.kind() else { return None };
+                let sequence = sequences::of_identity(named::relation(field!(alter.relation)), command.name())?;
+                sequences::is_shared(sequence).then(|| altered(sequence, Change::parse(options)))
+            });
+            identities.chain(following(local_tables)).collect()
+        }
+        Utility::Drop(_) | Utility::AlterObjectSchema(_) => following(local_tables).collect(),
+        _ => Vec::new(),
     }
 }
 
@@ -100,12 +86,12 @@ fn is_shared_standalone(create: Ref<pg_sys::CreateSeqStmt>) -> bool {
         && settings::ddl_propagation()
         && placement::is_supported()
         && !repeated::is_addressed_to_node()
-        // SAFETY: the statement has sequence options and a name.
-        && unsafe { sequences::owned_by_clause(create.options).is_null() && !pg_sys::isTempNamespace(pg_sys::RangeVarGetCreationNamespace(create.sequence)) }
+        && sequences::owned_by_clause(nodes!(create.options)).is_none()
+        && !field!(create.sequence).is_some_and(Ref::creates_temporary)
 }
 
 fn following(local_tables: &[Oid]) -> impl Iterator<Item = Effect> {
-    let owned = local_tables.iter().flat_map(|table| sequences::owned_by(*table));
+    let owned = local_tables.iter().flat_map(|table| owned_by(*table));
     owned.filter(|sequence| sequences::is_shared(*sequence)).filter_map(|sequence| {
         drop(AllNodes::begin().or_raise());
         let name = name_of(sequence)?;

@@ -11,7 +11,6 @@ pub mod setval;
 
 use super::SYSTEM;
 use super::ddl::maintenance::name_of;
-use super::ddl::named;
 use super::ddl_propagation::{AllNodes, ask, run_on};
 use crate::cluster::connection::Link;
 use crate::cluster::definition::Distribution;
@@ -19,13 +18,13 @@ use crate::cluster::map::NodeId;
 use crate::cluster::sequence_home;
 use crate::cluster::session::sequences::counter;
 use crate::partitioning::convert::one;
-use crate::pg::catalog::label;
-use crate::pg::compat::{oid_list, pointers};
+use crate::pg::catalog::{self, BuiltinType, Catalog, RelKind, label, lookup, names, relations};
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::select;
+use crate::pg::node::{NodeList, Ref, child, parse_tree};
 use crate::pg::partition::ddl;
-use crate::pg::pg_sys::{self, DependencyType, Oid};
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::owner_code;
 use crate::pg::{LockMode, server};
 use pgrx::PgSqlErrorCode;
@@ -53,8 +52,11 @@ const COLUMN_QUERIES: &str = "SELECT array_agg(format('SELECT %1$s(%2$I)::int8 F
                 WHERE d.refclassid = 'pg_class'::regclass AND d.refobjid = $1)";
 
 /// The types of sequences, each with its stride: the number of copies that can be interleaved.
-const TYPES: [(Oid, &str, i64); 3] =
-    [(pg_sys::INT2OID, "smallint", 16), (pg_sys::INT4OID, "integer", 64), (pg_sys::INT8OID, "bigint", 1024)];
+const TYPES: [(Oid, &str, i64); 3] = [
+    (BuiltinType::Int2.oid(), "smallint", 16),
+    (BuiltinType::Int4.oid(), "integer", 64),
+    (BuiltinType::Int8.oid(), "bigint", 1024),
+];
 
 /// The parameters that differ between the user's declaration and a node's copy.
 #[derive(Clone, Copy)]
@@ -101,21 +103,15 @@ pub struct Change {
 }
 
 impl Change {
-    /// # Safety
-    /// `options` must be a list of `DefElem` from the grammar of sequence options.
-    pub unsafe fn parse(options: *mut pg_sys::List) -> Self {
+    pub fn parse(options: NodeList) -> Self {
         let mut change = Self::default();
-        // SAFETY: every option has a name, and `defGetInt64` raises an error for an argument that is no integer.
-        unsafe {
-            for option in pointers::<pg_sys::DefElem>(options) {
-                let value = || (!(*option).arg.is_null()).then(|| pg_sys::defGetInt64(option));
-                match CStr::from_ptr((*option).defname).to_bytes() {
-                    b"increment" => change.increment = value(),
-                    b"start" => change.start = value(),
-                    b"restart" => change.restart = Some(value()),
-                    b"owned_by" => change.owned_by = true,
-                    _ => {}
-                }
+        for option in options.options() {
+            match option.name().to_bytes() {
+                b"increment" => change.increment = option.integer(),
+                b"start" => change.start = option.integer(),
+                b"restart" => change.restart = Some(option.integer()),
+                b"owned_by" => change.owned_by = true,
+                _ => {}
             }
         }
         change
@@ -173,7 +169,7 @@ impl Sequence {
 
     /// Creates it on a node, unless CREATE TABLE will do so for an identity column of a table for which `is_created` holds.
     pub fn create_on(&self, link: &Link, is_created: impl Fn(Oid) -> bool) {
-        if !owner(self.oid, DependencyType::DEPENDENCY_INTERNAL).is_some_and(|(table, _)| is_created(table)) {
+        if !catalog::sequences::identity_column(self.oid).is_some_and(|(table, _)| is_created(table)) {
             let statements = done(server::with_portable_settings(|| one(CREATE, &[self.oid.into()])));
             run_on(link, &statements.unwrap_or_default(), SYSTEM).or_raise();
         }
@@ -376,7 +372,7 @@ impl Sequence {
 /// Registers the label provider. Once, in `_PG_init`.
 pub fn register() {
     label::register(PROVIDER, |object, text| {
-        if object.classId != pg_sys::RelationRelationId || !is_sequence(object.objectId) {
+        if !Catalog::Relation.is(object.classId) || !is_sequence(object.objectId) {
             OrochiError::WrongObject { what: "provider \"orochi_sequence\" labels only sequences".into() }.raise();
         }
         text.filter(|text| sequence_home::parse(text).is_none()).map(Declared::parse).transpose().or_raise();
@@ -386,8 +382,7 @@ pub fn register() {
 }
 
 pub fn is_sequence(relation: Oid) -> bool {
-    // SAFETY: a catalog lookup that accepts any OID.
-    unsafe { pg_sys::get_rel_relkind(relation) as u8 == pg_sys::RELKIND_SEQUENCE }
+    RelKind::of(relation) == RelKind::SEQUENCE
 }
 
 pub fn has_label(sequence: Oid) -> bool {
@@ -399,36 +394,19 @@ pub fn is_shared(relation: Oid) -> bool {
     is_sequence(relation) && (has_label(relation) || owning_column(relation).is_some())
 }
 
-/// The table and column on which a sequence has this kind of dependency.
-fn owner(sequence: Oid, kind: DependencyType::Type) -> Option<(Oid, i32)> {
-    let (mut table, mut column) = (pg_sys::InvalidOid, 0);
-    // SAFETY: a catalog lookup that writes to the two locals.
-    unsafe { pg_sys::sequenceIsOwned(sequence, kind as _, &mut table, &mut column) }.then_some((table, column))
-}
-
 /// The qualified name of the column that owns a sequence, if it is in a distributed or reference table.
 pub fn owning_column(sequence: Oid) -> Option<String> {
-    let kinds = [DependencyType::DEPENDENCY_AUTO, DependencyType::DEPENDENCY_INTERNAL];
-    let (table, column) = kinds.into_iter().find_map(|kind| owner(sequence, kind))?;
+    let (table, column) = catalog::sequences::owning_column(sequence)?;
     Distribution::of(table)?;
-    // SAFETY: `get_attname` raises an error instead of returning null.
-    let column = unsafe { CStr::from_ptr(pg_sys::quote_identifier(pg_sys::get_attname(table, column as i16, false))) };
-    Some(format!("{}.{}", name_of(table)?, column.to_string_lossy()))
-}
-
-/// The sequences that a table owns.
-pub fn owned_by(table: Oid) -> Vec<Oid> {
-    // SAFETY: a catalog lookup that returns a list of OIDs.
-    unsafe { oid_list(pg_sys::getOwnedSequences(table)) }
+    Some(format!("{}.{}", name_of(table)?, names::quoted(&names::column(table, column)?)))
 }
 
 /// The sequence of an identity column.
 pub fn of_identity(table: Oid, column: &CStr) -> Option<Oid> {
-    // SAFETY: a catalog lookup with a terminated name.
-    let column = unsafe { pg_sys::get_attnum(table, column.as_ptr()) }.into();
-    owned_by(table)
+    let column = lookup::column(table, column)?;
+    catalog::sequences::owned_by(table)
         .into_iter()
-        .find(|sequence| owner(*sequence, DependencyType::DEPENDENCY_INTERNAL) == Some((table, column)))
+        .find(|sequence| catalog::sequences::identity_column(*sequence) == Some((table, column)))
 }
 
 /// The sequences that a table owns or uses in a default.
@@ -463,8 +441,7 @@ pub fn export(nodes: &AllNodes, table: Oid) -> Vec<Sequence> {
 fn export_one(nodes: &AllNodes, oid: Oid, table: Option<Oid>) -> Sequence {
     server::require_owner_of(oid);
     let sequence = Sequence::read(oid);
-    // SAFETY: a catalog lookup for a relation that exists.
-    if unsafe { pg_sys::get_rel_persistence(oid) } as u8 == pg_sys::RELPERSISTENCE_TEMP {
+    if relations::is_temporary(oid) {
         let what = format!("cannot share temporary sequence {} between nodes", sequence.name);
         OrochiError::Unsupported { what, hint: Some("Use a permanent sequence.") }.raise();
     }
@@ -472,18 +449,10 @@ fn export_one(nodes: &AllNodes, oid: Oid, table: Option<Oid>) -> Sequence {
     sequence
 }
 
-/// The table in the OWNED BY clause of sequence options; null if there is none.
-///
-/// # Safety
-/// As for [`Change::parse`].
-pub unsafe fn owned_by_clause(options: *mut pg_sys::List) -> *mut pg_sys::RangeVar {
-    // SAFETY: the argument of OWNED BY is a list of names.
-    unsafe {
-        let clause = pointers::<pg_sys::DefElem>(options)
-            .into_iter()
-            .find(|option| CStr::from_ptr((**option).defname) == c"owned_by");
-        clause.map_or(std::ptr::null_mut(), |clause| named::table_of_member((*clause).arg))
-    }
+/// The table in the OWNED BY clause of sequence options.
+pub fn owned_by_clause(options: NodeList) -> Option<Ref<pg_sys::RangeVar>> {
+    let clause = options.option(c"owned_by")?;
+    parse_tree::table_of_member(child!(clause.arg)?.as_list())
 }
 
 #[cfg(test)]

@@ -5,49 +5,38 @@ use crate::cluster::tables::ddl::named;
 use crate::cluster::tables::ddl_propagation::run_on;
 use crate::cluster::tables::{SYSTEM, sequences};
 use crate::cluster::{connection, sequence_home};
-use crate::pg::OpenRel;
 use crate::pg::catalog::relations;
-use crate::pg::compat::{locks, pointers};
+use crate::pg::commands::utility::UtilityPlan;
+use crate::pg::compat::locks;
 use crate::pg::error::{OrRaise, error_fields};
-use crate::pg::pg_sys::{self, AlterSeqStmt, DefElem, PlannedStmt};
+use crate::pg::node::parse_tree::Utility;
+use crate::pg::node::{field, nodes, parse_tree, set};
+use crate::pg::{OpenRel, server};
 use pgrx::pg_guard;
-use std::ffi::CStr;
 
 /// The statement to execute instead. A parked copy is restarted, because its position need not fit the new range.
-///
-/// # Safety
-/// `statement` must be the utility hook's, for ALTER SEQUENCE.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn before_alter(statement: *mut PlannedStmt) -> *mut PlannedStmt {
-    // SAFETY: the options are named `DefElem` nodes, and only a copy is changed.
-    unsafe {
-        let copy = pg_sys::copyObjectImpl(statement.cast()).cast::<PlannedStmt>();
-        let alter = &mut *(*copy).utilityStmt.cast::<AlterSeqStmt>();
-        let restarts = pointers::<DefElem>(alter.options).iter().any(|it| CStr::from_ptr((**it).defname) == c"restart");
-        let sequence = named::relation(alter.sequence);
-        if !restarts && sequence_home::remote_node_of(sequence).is_some() {
-            // ADD COLUMN sets the owner after it has filled the rows. Parking the copy again would hide that from the check at commit.
-            if OpenRel::again(sequence).is_some_and(|open| open.rel().is_new_in_transaction())
-                && !sequence_home::is_parked(sequence)
-            {
-                not_redirected(sequence).raise();
-            }
-            let restart = pg_sys::makeDefElem(pg_sys::pstrdup(c"restart".as_ptr()), std::ptr::null_mut(), -1);
-            alter.options = pg_sys::lappend(alter.options, restart.cast());
+pub extern "C-unwind" fn before_alter(statement: UtilityPlan) -> UtilityPlan {
+    let Utility::AlterSequence(alter) = statement.node().copy().utility() else { return statement };
+    let restarts = nodes!(alter.options).option(c"restart").is_some();
+    let sequence = named::relation(field!(alter.sequence));
+    if !restarts && sequence_home::remote_node_of(sequence).is_some() {
+        // ADD COLUMN sets the owner after it has filled the rows. Parking the copy again would hide that from the check at commit.
+        if OpenRel::again(sequence).is_some_and(|open| open.rel().is_new_in_transaction())
+            && !sequence_home::is_parked(sequence)
+        {
+            not_redirected(sequence).raise();
         }
-        copy
+        set!(alter, options = nodes!(alter.options).append(parse_tree::new_option(c"restart", None)));
     }
+    statement.with_node(alter)
 }
 
-/// # Safety
-/// `statement` must have been executed.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn after_alter(statement: *const AlterSeqStmt) {
-    // SAFETY: the statement keeps its parse tree, and has written.
-    let sequence = unsafe {
-        pg_sys::CommandCounterIncrement();
-        named::relation((*statement).sequence)
-    };
+pub extern "C-unwind" fn after_alter(statement: UtilityPlan) {
+    let Utility::AlterSequence(alter) = statement.node().utility() else { return };
+    server::next_command();
+    let sequence = named::relation(field!(alter.sequence));
     if sequence_home::remote_node_of(sequence).is_some() {
         sequence_home::park(sequence);
     }

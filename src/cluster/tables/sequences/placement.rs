@@ -90,8 +90,7 @@ impl Sequence {
 
     /// Completes a sequence that was just created on the other nodes, or adapts a single-counter sequence to the tables that use it now.
     pub fn place(&self, nodes: &AllNodes) {
-        // SAFETY: within a transaction that writes.
-        unsafe { pg_sys::CommandCounterIncrement() };
+        server::next_command();
         let current = sequence_home::node_of(self.oid);
         let fallback = self.needs_single_counter().then(|| current.unwrap_or_else(|| default_home(&nodes.map)));
         match (current, choose_home(self.oid).or(fallback)) {

@@ -10,7 +10,8 @@ use crate::cluster::{sequence_home, sequence_values};
 use crate::pg::access::sequence;
 use crate::pg::catalog::relations;
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::fmgr::function;
+use crate::pg::pg_sys::Oid;
 use pgrx::prelude::*;
 use std::ffi::CStr;
 
@@ -61,9 +62,7 @@ fn set_copies(map: &ClusterMap, counter: Oid, number: i64, is_called: bool) -> R
 fn set_copies_before_v2(builtin: &Builtin, counter: Oid, number: i64, is_called: bool) {
     let function = builtin.counterpart(c"set_sequence").unwrap_or_default();
     // SAFETY: the function has the signature of `setval`, whose types are all passed by value. An invalid OID raises an error.
-    unsafe {
-        pg_sys::OidFunctionCall3Coll(function, pg_sys::InvalidOid, counter.into(), number.into(), is_called.into())
-    };
+    unsafe { function::call(function, [counter.into(), number.into(), is_called.into()]) };
 }
 
 /// Sets only this node's copy.

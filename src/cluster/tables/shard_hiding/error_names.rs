@@ -4,23 +4,20 @@
 //! such as deferred constraints at COMMIT, are translated just before they are logged and sent.
 
 use crate::cluster::definition::table_of_shard;
-use crate::pg::catalog::constraints;
+use crate::pg::catalog::{constraints, lookup, names};
+use crate::pg::error::log_hook::LogHook;
 use crate::pg::error::reraise;
+use crate::pg::node::{Ref, c_string, set};
 use crate::pg::pg_sys::{self, ErrorData};
 use crate::pg::{partition, server};
 use pgrx::{PgLogLevel, PgSqlErrorCode, pg_guard};
-use std::ffi::{CStr, CString, c_char};
-use std::sync::OnceLock;
+use std::ffi::CString;
 
-static PREVIOUS: OnceLock<pg_sys::emit_log_hook_type> = OnceLock::new();
+static HOOK: LogHook = LogHook::new();
 
 /// Installs the hook. Once, in `_PG_init`.
 pub fn register() {
-    // SAFETY: the process is single-threaded while the library is loaded.
-    unsafe {
-        PREVIOUS.get_or_init(|| pg_sys::emit_log_hook);
-        pg_sys::emit_log_hook = Some(before_report);
-    }
+    HOOK.install(before_report);
 }
 
 unsafe extern "C-unwind" fn before_report(report: *mut ErrorData) {
@@ -33,7 +30,7 @@ unsafe extern "C-unwind" fn before_report(report: *mut ErrorData) {
         {
             translate_guarded(report);
         }
-        if let Some(Some(previous)) = PREVIOUS.get() {
+        if let Some(previous) = HOOK.previous() {
             previous(report);
         }
     }
@@ -50,47 +47,42 @@ unsafe extern "C-unwind" fn translate_guarded(report: *mut ErrorData) {
 /// # Safety
 /// `report` must be valid, with its strings in the current memory context.
 pub unsafe fn translate(report: *mut ErrorData) {
-    // SAFETY: fields are null or terminated strings, and are replaced with strings from the current memory context.
-    unsafe {
-        let report = &mut *report;
-        // The partition constraint has no name, and is the shard's own.
-        let is_partition_bound =
-            report.sqlerrcode == PgSqlErrorCode::ERRCODE_CHECK_VIOLATION as i32 && report.constraint_name.is_null();
-        if report.schema_name.is_null()
-            || report.table_name.is_null()
-            || is_partition_bound
-            || !server::in_transaction()
-        {
-            return;
-        }
-        let schema = pg_sys::get_namespace_oid(report.schema_name, true);
-        let relation = pg_sys::get_relname_relid(report.table_name, schema);
-        let name = (!report.constraint_name.is_null()).then(|| CStr::from_ptr(report.constraint_name));
-        let constraint = name.and_then(|name| constraints::by_name(relation, name));
-        let shards = std::iter::once(relation).chain(constraint.and_then(constraints::referenced_table));
-        let mut names: Vec<_> = shards
-            .filter_map(|shard| Some((pg_sys::get_rel_name(shard), pg_sys::get_rel_name(table_of_shard(shard)?))))
-            .collect();
-        if names.is_empty() {
-            return;
-        }
-        let by_index = name.and_then(|name| {
-            let mut above = partition::ancestors(pg_sys::get_relname_relid(name.as_ptr(), schema));
-            above.find(|index| Some(pg_sys::IndexGetRelation(*index, true)) == table_of_shard(relation))
-        });
-        let declared = by_index.map(|index| pg_sys::get_rel_name(index));
-        if let Some(declared) = declared.or_else(|| Some(pg_sys::get_constraint_name(constraints::root(constraint?)))) {
-            names.push((std::mem::replace(&mut report.constraint_name, declared), declared));
-        }
-        if let Some(table) = table_of_shard(relation) {
-            report.table_name = pg_sys::get_rel_name(table);
-            report.schema_name = pg_sys::get_namespace_name(pg_sys::get_rel_namespace(table));
-        }
-        let bytes = |text: *mut c_char| (!text.is_null()).then(|| CStr::from_ptr(text).to_bytes());
-        let names: Vec<_> = names.into_iter().filter_map(|(old, new)| bytes(old).zip(bytes(new))).collect();
-        if let Some(Ok(message)) = bytes(report.message).map(|message| CString::new(replace_names(message, &names))) {
-            report.message = pg_sys::pstrdup(message.as_ptr());
-        }
+    // SAFETY: the report outlives this call, and its string fields are null or C strings.
+    let report = unsafe { Ref::of(report) };
+    let (Some(schema), Some(table)) = (c_string!(report.schema_name), c_string!(report.table_name)) else { return };
+    let name = c_string!(report.constraint_name);
+    // The partition constraint has no name, and is the shard's own.
+    let is_partition_bound = report.sqlerrcode == PgSqlErrorCode::ERRCODE_CHECK_VIOLATION as i32 && name.is_none();
+    if is_partition_bound || !server::in_transaction() {
+        return;
+    }
+    let Some(schema) = lookup::schema(schema) else { return };
+    let Some(relation) = lookup::relation_in(schema, table) else { return };
+    let constraint = name.and_then(|name| constraints::by_name(relation, name));
+    let shards = std::iter::once(relation).chain(constraint.and_then(constraints::referenced_table));
+    let mut replacements =
+        Vec::from_iter(shards.filter_map(|shard| names::relation(table_of_shard(shard)?).zip(names::relation(shard))));
+    if replacements.is_empty() {
+        return;
+    }
+    let table = table_of_shard(relation);
+    let parent_index = name.and_then(|name| {
+        let mut above = partition::ancestors(lookup::relation_in(schema, name)?);
+        above.find(|index| table.is_some() && lookup::index_table(*index) == table)
+    });
+    let declared = parent_index.and_then(names::relation).or_else(|| names::constraint(constraints::root(constraint?)));
+    if let Some((declared, name)) = declared.zip(name) {
+        set!(report, constraint_name = declared.as_c_str());
+        replacements.push((declared, name.to_owned()));
+    }
+    if let Some(table) = table {
+        let (name, schema) = (names::relation(table), names::schema(lookup::relation_schema(table)));
+        set!(report, table_name = name.as_deref(), schema_name = schema.as_deref());
+    }
+    let names = Vec::from_iter(replacements.iter().map(|(new, old)| (old.to_bytes(), new.to_bytes())));
+    if let Some(Ok(message)) = c_string!(report.message).map(|old| CString::new(replace_names(old.to_bytes(), &names)))
+    {
+        set!(report, message = message.as_c_str());
     }
 }
 

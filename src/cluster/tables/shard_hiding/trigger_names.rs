@@ -4,7 +4,7 @@
 //! storage, and get the real one.
 
 use crate::cluster::placement;
-use crate::pg::catalog::relations;
+use crate::pg::catalog::{BuiltinType, relations};
 use crate::pg::pg_sys::{self, Datum, FmgrInfo, FormData_pg_class, Oid};
 use crate::pg::server::function_language;
 use pgrx::pg_guard;
@@ -18,7 +18,7 @@ thread_local! {
 /// Whether [`divert`] must see the calls of a function.
 #[pg_guard]
 pub extern "C-unwind" fn watches(function: Oid) -> bool {
-    pgrx::pg_catalog::pg_proc::PgProc::new(function).is_some_and(|found| found.prorettype() == pg_sys::TRIGGEROID)
+    pgrx::pg_catalog::pg_proc::PgProc::new(function).is_some_and(|found| BuiltinType::Trigger.is(found.prorettype()))
         && !function_language::is_compiled(function)
 }
 

@@ -6,21 +6,18 @@ use crate::cluster::tables::ddl_propagation::AllNodes;
 use crate::cluster::{connection, placement};
 use crate::partitioning::parts::statements::Next;
 use crate::pg::catalog::relations;
+use crate::pg::commands::utility::{Origin, UtilityPlan};
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::node::parse_tree::Utility;
 use crate::pg::node::{Ref, field, parse_tree};
-use crate::pg::pg_sys::{self, Oid, PlannedStmt, RefreshMatViewStmt};
+use crate::pg::pg_sys::{Oid, RefreshMatViewStmt};
 use crate::pg::{LockMode, OpenRel, server};
-use std::ffi::c_char;
 
 /// Executes the statement if it is for such a view; true if it is done.
-///
-/// # Safety
-/// The arguments must be the utility hook's, for REFRESH MATERIALIZED VIEW.
 #[pgrx::pg_guard]
-pub unsafe extern "C-unwind" fn refresh(statement: *mut PlannedStmt, text: *const c_char, next: &Next) -> bool {
-    // SAFETY: the hook has checked the tag, and its text is terminated.
-    let (refresh, is_forwarded) =
-        unsafe { (Ref::of((*statement).utilityStmt.cast::<RefreshMatViewStmt>()), maintenance::is_for_one(text)) };
+pub extern "C-unwind" fn refresh(statement: UtilityPlan, origin: Origin, next: &Next) -> bool {
+    let Utility::Refresh(refresh) = statement.node().utility() else { return false };
+    let is_forwarded = maintenance::is_for_one(origin);
     error_fields::keep(|| {
         let is_ours = |view: &Oid| super::is(*view) && super::keyword(*view) != "TABLE";
         let Some(view) = parse_tree::relation(field!(refresh.relation)).filter(is_ours) else { return false };
@@ -40,8 +37,7 @@ pub unsafe extern "C-unwind" fn refresh(statement: *mut PlannedStmt, text: *cons
         if is_remote && super::is_remote(view) {
             forward(view, refresh).or_raise();
         } else {
-            // SAFETY: `next` raises PostgreSQL's errors, so it is called behind a boundary.
-            unsafe { pg_sys::ffi::pg_guard_ffi_boundary(|| next.0(statement)) };
+            next.run(statement);
             placement::require_rows_here(view).or_raise();
         }
         if changes_state {

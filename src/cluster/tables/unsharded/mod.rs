@@ -23,7 +23,7 @@ use crate::cluster::placement;
 use crate::columnar::write::write_buffer;
 use crate::partitioning::convert::oids;
 use crate::partitioning::obstacles::{Obstacle, check_all};
-use crate::pg::catalog::{self, relations};
+use crate::pg::catalog::{RelKind, relations};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::partition::repartition::storage;
 use crate::pg::pg_sys::{self, Oid};
@@ -47,7 +47,7 @@ pub fn are_supported() -> bool {
 
 /// What DROP, COMMENT and SECURITY LABEL call a relation.
 pub fn keyword(table: Oid) -> &'static str {
-    if catalog::relation_kind(table) == pg_sys::RELKIND_MATVIEW { "MATERIALIZED VIEW" } else { "TABLE" }
+    if RelKind::of(table) == RelKind::MATVIEW { "MATERIALIZED VIEW" } else { "TABLE" }
 }
 
 /// The node that has the rows of a locked table.
@@ -110,7 +110,7 @@ pub(super) fn lock_everywhere(tables: &[Oid], nodes: Option<&AllNodes>) {
 pub(super) fn make_local(tables: &[Oid]) -> Result<(), OrochiError> {
     for &table in tables {
         let has_rows = |class: pg_sys::FormData_pg_class| {
-            class.relispopulated && class.relkind as u8 != pg_sys::RELKIND_PARTITIONED_TABLE
+            class.relispopulated && RelKind::new(class.relkind) != RelKind::PARTITIONED_TABLE
         };
         if is_remote(table) && relations::class(table).is_some_and(has_rows) {
             let source = owner(table)?;

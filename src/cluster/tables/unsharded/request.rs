@@ -5,11 +5,11 @@ use crate::cluster::connection::participant;
 use crate::cluster::definition::Distribution;
 use crate::cluster::tables::ddl_propagation::{AllNodes, ask, here};
 use crate::columnar::write::write_buffer;
-use crate::pg::catalog::{self, relations};
+use crate::pg::catalog::{RelKind, relations};
 use crate::pg::error::{OrRaise, OrochiError, done, error_fields};
 use crate::pg::partition::repartition::storage;
 use crate::pg::partition::stand_in::change_class;
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
 use crate::pg::server::owner_code;
 use crate::pg::types::regclass::RegClass;
 use crate::pg::{LockMode, OpenRel, server};
@@ -68,17 +68,15 @@ impl Request {
                 Spi::run_with_args(MARK_INHERITED, &[table.into(), columns.clone().into(), constraints.clone().into()])
             }),
             Self::SetPopulated(is_populated) => {
-                if catalog::relation_kind(table) != pg_sys::RELKIND_MATVIEW {
+                if RelKind::of(table) != RelKind::MATVIEW {
                     OrochiError::WrongObject {
                         what: format!("{} is not a materialized view", relations::sql_name(table)),
                     }
                     .raise();
                 }
-                // SAFETY: the view is locked exclusively.
-                unsafe {
-                    change_class(table, |form| form.relispopulated = *is_populated);
-                    pg_sys::CommandCounterIncrement();
-                }
+                // SAFETY: the view exists, and `run_here` has locked it exclusively.
+                unsafe { change_class(table, |form| form.relispopulated = *is_populated) };
+                server::next_command();
                 Ok(())
             }
             Self::ClearCopy => {

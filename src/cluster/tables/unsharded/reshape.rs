@@ -16,12 +16,12 @@ use crate::cluster::tables::{key, others, relocation};
 use crate::columnar::write::write_buffer;
 use crate::partitioning::convert::{oids, partition_table};
 use crate::partitioning::obstacles::{self, ConversionTarget, Obstacle};
-use crate::pg::catalog::relations;
+use crate::pg::catalog::{Catalog, relations};
 use crate::pg::error::{OrRaise, OrochiError, done};
 use crate::pg::partition::attach::loaded;
 use crate::pg::partition::repartition::{Strategy, storage};
 use crate::pg::partition::stand_in::StandIn;
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::{AttrNumber, Oid};
 use crate::pg::types::regclass::RegClass;
 use crate::pg::{LockMode, OpenRel, partition, server};
 use pgrx::{Spi, pg_extern, spi};
@@ -36,7 +36,7 @@ pub const OBJECT_OF_SHARD: Obstacle = Obstacle {
 };
 
 /// Gives an unsharded table the shard that a hypertable needs for its chunks. Does nothing to other tables.
-pub fn add_shard(table: Oid, time_column: pg_sys::AttrNumber, aim: &ConversionTarget) -> Result<(), spi::Error> {
+pub fn add_shard(table: Oid, time_column: AttrNumber, aim: &ConversionTarget) -> Result<(), spi::Error> {
     if !super::is(table) {
         return Ok(());
     }
@@ -101,7 +101,7 @@ pub fn drop_derived_keys(partition: Oid) -> Result<(), spi::Error> {
 pub fn drop_shards(table: Oid) -> Result<(), spi::Error> {
     for part in partition::below(table).into_iter().rev() {
         drop_derived_keys(part)?;
-        loaded::drop_object(pg_sys::RelationRelationId, part);
+        loaded::drop_object(Catalog::Relation.oid(), part);
     }
     Ok(())
 }

@@ -3,9 +3,9 @@
 //! They are disabled in the catalog while the statement runs. No other session can tell, because TRUNCATE locks the tables
 //! exclusively, and an error rolls the change back.
 
-use super::lock_tables;
+use crate::pg::node::Ref;
 use crate::pg::pg_sys::{self, Oid};
-use crate::pg::{LockMode, OpenRel, compat};
+use crate::pg::{LockMode, OpenRel, compat, server};
 use std::ffi::{CStr, CString, c_char};
 
 /// Disabled triggers, each with its table and its former `tgenabled`, in firing order.
@@ -15,15 +15,12 @@ pub struct Suspended(Vec<(Oid, CString, c_char)>);
 impl Suspended {
     /// Locks the tables of a statement, and disables the user's TRUNCATE triggers that `select` picks by their table and by whether
     /// they are BEFORE triggers.
-    ///
-    /// # Safety
-    /// `statement` must be a valid TRUNCATE that is about to be executed.
-    pub unsafe fn begin(statement: *mut pg_sys::TruncateStmt, select: impl Fn(Oid, bool) -> bool) -> Self {
+    pub fn begin(statement: Ref<pg_sys::TruncateStmt>, select: impl Fn(Oid, bool) -> bool) -> Self {
         let mut found = Vec::new();
-        // SAFETY: the statement is valid. A trigger descriptor has `numtriggers` entries, and no invalidation is processed while
+        // SAFETY: a trigger descriptor has `numtriggers` entries, and no invalidation is processed while
         // they are copied.
         unsafe {
-            for table in lock_tables(statement).concat() {
+            for table in super::tables(statement) {
                 let Some(open) = OpenRel::locked(table) else { continue };
                 let Some(all) = (*open.rel().raw()).trigdesc.as_ref() else { continue };
                 for trigger in std::slice::from_raw_parts(all.triggers, all.numtriggers as usize) {
@@ -70,13 +67,6 @@ impl Suspended {
 /// Sets `tgenabled` of a statement trigger, which has no clones on partitions.
 fn set_state(table: Oid, name: &CStr, state: c_char) {
     let open = OpenRel::table(table, LockMode::NoLock);
-    let (table, name) = (open.rel().raw(), name.as_ptr());
-    // SAFETY: the table is open and locked exclusively, and the name is terminated.
-    unsafe {
-        #[cfg(feature = "pg15")]
-        pg_sys::EnableDisableTrigger(table, name, state, true, super::LOCK);
-        #[cfg(not(feature = "pg15"))]
-        pg_sys::EnableDisableTrigger(table, name, pg_sys::InvalidOid, state, true, false, super::LOCK);
-        pg_sys::CommandCounterIncrement();
-    }
+    compat::trigger_state::set(open.rel(), name, state);
+    server::next_command();
 }

@@ -11,7 +11,7 @@ mod rotation;
 mod writers;
 
 use super::cursor::{MAX_BATCH_TIME, MAX_FILES_PER_BATCH, committed_position};
-use super::{Batch, Checkpoints, Context, Found, Source, Trouble};
+use super::{Batch, Checkpoints, Context, Polled, Source, Trouble};
 use crate::pipelines::out_of_memory::Backoff;
 use local::{Entry, SETTLE_TIME, Stat};
 use mark::Mark;
@@ -252,7 +252,7 @@ impl Files {
 }
 
 impl Source for Files {
-    fn poll(&mut self, checkpoints: &Checkpoints) -> Result<Found, Trouble> {
+    fn poll(&mut self, checkpoints: &Checkpoints) -> Result<Polled, Trouble> {
         if std::mem::take(&mut self.is_reading) {
             self.seen.clear();
             self.queue.clear();
@@ -270,7 +270,7 @@ impl Source for Files {
             }
         }
         if !updates.is_empty() {
-            return Ok(Found::Checkpoints(updates));
+            return Ok(Polled::Checkpoints(updates));
         }
         let (mut batch, started) = (Batch::default(), Instant::now());
         self.is_reading = true;
@@ -285,9 +285,9 @@ impl Source for Files {
         }
         self.is_reading = false;
         Ok(match (batch.is_empty(), self.queue.is_empty()) {
-            (false, _) => Found::Batch(batch),
-            (true, false) => Found::Checkpoints(updates),
-            (true, true) => Found::Nothing,
+            (false, _) => Polled::Batch(batch),
+            (true, false) => Polled::Checkpoints(updates),
+            (true, true) => Polled::Nothing,
         })
     }
 

@@ -11,7 +11,7 @@ mod partition;
 mod registry;
 
 use super::batch::{Header, Marker};
-use super::{Batch, Checkpoint, Checkpoints, Context, Found, Origin, Seek, Source, Trouble};
+use super::{Batch, Checkpoint, Checkpoints, Context, Origin, Polled, Seek, Source, Trouble};
 use crate::pg::check_for_interrupts;
 use client::Client;
 use decode::{Decoded, Decoder};
@@ -243,15 +243,15 @@ fn append(batch: &mut Batch, origin: usize, record: &Record, decoded: Decoded, s
 }
 
 impl Source for Topic {
-    fn poll(&mut self, checkpoints: &Checkpoints) -> Result<Found, Trouble> {
+    fn poll(&mut self, checkpoints: &Checkpoints) -> Result<Polled, Trouble> {
         let mut updates = self.take_resolved();
         if updates.is_empty() && self.held.is_none() {
             updates = self.fetch(checkpoints)?;
         }
         Ok(if updates.is_empty() {
-            self.held.take().map_or(Found::Nothing, Found::Batch)
+            self.held.take().map_or(Polled::Nothing, Polled::Batch)
         } else {
-            Found::Checkpoints(updates)
+            Polled::Checkpoints(updates)
         })
     }
 
