@@ -79,8 +79,14 @@ pub fn alter_index(index: Oid, changes: NodeList, is_reset: bool) {
         pg_sys::index_reloptions((*(*open.rel().raw()).rd_indam).amoptions, new, true);
         let (catalog, mut is_null) =
             (OpenRel::table(pg_sys::RelationRelationId, LockMode::RowExclusive), new.is_null());
-        let changed =
-            pg_sys::heap_modify_tuple_by_cols(row, catalog.rel().desc(), 1, &mut column, &mut new, &mut is_null);
+        let changed = pg_sys::heap_modify_tuple_by_cols(
+            row,
+            catalog.rel().desc(),
+            1,
+            &raw mut column,
+            &raw mut new,
+            &raw mut is_null,
+        );
         pg_sys::CatalogTupleUpdate(catalog.rel().raw(), &raw mut (*row).t_self, changed);
     }
     server::next_command();
