@@ -245,7 +245,7 @@ impl ExternalFile {
     /// None if there are too many.
     pub fn reserve() -> Option<Self> {
         // SAFETY: counts.
-        unsafe { pg_sys::AcquireExternalFD() }.then_some(Self(()))
+        if unsafe { pg_sys::AcquireExternalFD() } { Some(Self(())) } else { None }
     }
 }
 
