@@ -23,12 +23,12 @@ const REFERENCE: &str = "reference";
 /// The label of the distribution column of a range- or list-partitioned table.
 pub const KEY: &str = "key";
 
-/// How a table lies on the nodes.
+/// How a table is placed on the nodes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Distribution {
-    /// By hash, into so many shards, which lie where those of the group do.
+    /// Hash-partitioned into shards, which are co-located with those of the group.
     Hash { shards: u32, group: String },
-    /// Whole on every node.
+    /// Replicated to every node.
     Reference,
 }
 
@@ -60,12 +60,12 @@ impl Distribution {
         }
     }
 
-    /// That of a table, if it has one.
+    /// A table's distribution, if it has one.
     pub fn of(table: pg_sys::Oid) -> Option<Self> {
         Some(Self::parse(&label::get(table, 0, PROVIDER)?).or_raise())
     }
 
-    /// Makes it that of a table. The caller has checked permissions and holds an exclusive lock.
+    /// Labels a table. The caller has checked privileges and holds an exclusive lock.
     pub fn set(&self, table: pg_sys::Oid) {
         set_label(table, Some(&self.to_string()));
     }

@@ -33,25 +33,25 @@ pub fn with_node(node: i32) -> Result<(std::rc::Rc<ClusterMap>, NodeId), OrochiE
     found.ok_or_else(|| OrochiError::NoSuchObject { what: format!("node {node} does not exist"), hint })
 }
 
-/// The asking node and this one have to agree on who holds what.
-pub fn check_version(map: &ClusterMap, asked: u64) -> Result<(), OrochiError> {
-    if map.stands_for(asked) || asked > map.version && awaited(asked)?.is_some_and(|map| map.stands_for(asked)) {
+/// The coordinator must have routed its statement with this node's placements.
+pub fn check_version(map: &ClusterMap, routed: u64) -> Result<(), OrochiError> {
+    if map.stands_for(routed) || routed > map.version && awaited(routed)?.is_some_and(|map| map.stands_for(routed)) {
         return Ok(());
     }
-    Err(stale(map, asked))
+    Err(stale(map, routed))
 }
 
 /// A write to a reference table must also know of all nodes.
-pub fn check_nodes(map: &ClusterMap, asked: u64) -> Result<(), OrochiError> {
-    if asked < map.moves.joined_at { Err(stale(map, asked)) } else { check_version(map, asked) }
+pub fn check_nodes(map: &ClusterMap, routed: u64) -> Result<(), OrochiError> {
+    if routed < map.moves.joined_at { Err(stale(map, routed)) } else { check_version(map, routed) }
 }
 
-fn stale(map: &ClusterMap, asked: u64) -> OrochiError {
+fn stale(map: &ClusterMap, routed: u64) -> OrochiError {
     OrochiError::NotDone {
         what: "could not execute the statement due to a concurrent change of the cluster map".into(),
         sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
         detail: format!(
-            "The statement was routed with version {asked} of the cluster map, but this node has version {}.",
+            "The statement was routed with version {routed} of the cluster map, but this node has version {}.",
             map.version
         ),
         hint: Some("Retry the statement."),

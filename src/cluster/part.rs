@@ -12,12 +12,13 @@ use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{self, PlannedStmt, RangeTblEntry};
 use std::ffi::CStr;
 
-/// What such an alias begins with.
+/// The prefix of a part alias.
 const PREFIX: &str = "orochi_part_";
-/// What it may end with.
+/// The suffix that requests a held snapshot.
 const BY_SNAPSHOT: &str = "s";
 
-/// The name of a table of which a foreign key checks the rows that are here, by whichever map: PostgreSQL keeps such plans for good.
+/// The alias for foreign key checks of local rows. It has no map version, because PostgreSQL caches their plans
+/// indefinitely.
 pub const HERE: &CStr = c"orochi_part_here";
 
 /// COPY has no alias. It gets the version as an option, which PostgreSQL does not see.
@@ -28,17 +29,17 @@ pub fn alias(version: u64, number: usize) -> String {
     format!("{PREFIX}{version}_{number}")
 }
 
-/// The same for a table that is to be read by the snapshot that the asking node has had taken.
+/// The same for a table that is read with the snapshot that the node holds for the coordinator.
 pub fn alias_by_snapshot(version: u64, number: usize) -> String {
     alias(version, number) + BY_SNAPSHOT
 }
 
-/// The alias for the only table of a statement that concerns one shard, of so many.
+/// The alias for the only table of a single-shard statement.
 pub fn alias_of_shard(version: u64, shard: u32, shards: usize) -> String {
     format!("{}_{shard}_{shards}", alias(version, 0))
 }
 
-/// The shard that an alias names, and of how many.
+/// The shard that an alias names, and the shard count.
 pub fn shard(alias: &str) -> Option<(u32, u32)> {
     let mut numbers = alias.strip_prefix(PREFIX)?.splitn(4, '_').skip(2).map(str::parse);
     Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
@@ -56,7 +57,7 @@ pub fn version(alias: &str) -> Option<u64> {
     version.parse().ok().filter(|_| is_ours)
 }
 
-/// Refuses a plan that asks for parts by another map than the present one: it may have been kept since.
+/// Refuses a cached plan whose part aliases have an outdated map version.
 ///
 /// # Safety
 /// `plan` must be valid.

@@ -18,15 +18,15 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::ffi::CStr;
 
-/// A table by its name, a node where it was written, and whether who is told so can see that.
+/// A table's name, a node where it was written, and whether the recipient can see that write.
 type WriteNotice = (String, NodeId, bool);
 
-/// Nothing is taken back with a savepoint.
+/// A rollback to a savepoint removes no entries.
 #[derive(Default)]
 struct Writes {
-    /// Those that this session has had done.
+    /// This session's writes.
     own: BTreeSet<(u32, NodeId)>,
-    /// Those that others have told of, each with the node whose session that was; `None` for the node that has asked.
+    /// The writes that other sessions have reported, each with the reporting node; `None` for the coordinator.
     others: BTreeSet<(WriteNotice, Option<NodeId>)>,
 }
 
@@ -45,7 +45,7 @@ pub fn forget() {
     }
 }
 
-/// Whether others have told of writes. Raises nothing.
+/// Whether other sessions have reported writes. Raises nothing.
 pub fn is_any() -> bool {
     WRITES.with_borrow(|writes| writes.as_ref().is_some_and(|writes| !writes.others.is_empty()))
 }
@@ -71,7 +71,7 @@ pub fn write(table: Oid, node: NodeId) -> Result<(), OrochiError> {
 pub fn require_seen(table: Oid, node: NodeId) -> Result<(), OrochiError> {
     let Some(table) = is_any().then(|| name(table)).flatten() else { return Ok(()) };
     let hidden = (table, node, false);
-    match change(|writes| writes.others.iter().any(|(told, _)| *told == hidden)) {
+    match change(|writes| writes.others.iter().any(|(reported, _)| *reported == hidden)) {
         false => Ok(()),
         true => Err(OrochiError::Unsupported {
             what: format!(
@@ -110,8 +110,9 @@ pub unsafe extern "C-unwind" fn check_query(query: *mut pg_sys::QueryDesc) {
     }
 }
 
-/// What this session knows of, but for what it has from the same source. All that was written through a session on a node is seen there, and by who has asked that session.
-fn to_tell(source: Option<NodeId>, seen_on: NodeId) -> String {
+/// The known writes, except those that `source` has reported. A write through a participant is visible to it and to its
+/// coordinator.
+fn report(source: Option<NodeId>, seen_on: NodeId) -> String {
     let (own, others) = change(|writes| (writes.own.clone(), writes.others.clone()));
     let own = own.into_iter().filter_map(|(table, node)| Some((name(table.into())?, node, node == seen_on)));
     let others = others.into_iter().filter(|(_, from)| *from != source);
@@ -121,25 +122,25 @@ fn to_tell(source: Option<NodeId>, seen_on: NodeId) -> String {
 
 /// The argument of `exchange_writes` for a node.
 pub fn for_node(node: NodeId) -> String {
-    to_tell(Some(node), node)
+    report(Some(node), node)
 }
 
-/// Takes note of what it has answered, or of what the node says that has asked.
+/// Records the writes that a participant has reported, or the coordinator for `None`.
 pub fn learn(source: Option<NodeId>, text: &str) -> Result<(), OrochiError> {
-    let told: Vec<WriteNotice> = serde_json::from_str(text).map_err(|_| OrochiError::InvalidOption {
+    let reported: Vec<WriteNotice> = serde_json::from_str(text).map_err(|_| OrochiError::InvalidOption {
         what: "invalid list of writes".into(),
         hint: "This function is reserved for internal use between nodes.".into(),
     })?;
-    change(|writes| writes.others.extend(told.into_iter().map(|told| (told, source))));
+    change(|writes| writes.others.extend(reported.into_iter().map(|reported| (reported, source))));
     Ok(())
 }
 
-/// Takes note of what the transaction has written through other sessions, and says what it has through this one.
+/// Records the transaction's writes in other sessions, and returns those of this one.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.exchange_writes(writes text) RETURNS text
     STRICT LANGUAGE c AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
 fn exchange_writes(writes: &str) -> String {
     learn(None, writes).or_raise();
-    to_tell(None, map::current().or_raise().map_or(0, |map| map.me))
+    report(None, map::current().or_raise().map_or(0, |map| map.me))
 }

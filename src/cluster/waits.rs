@@ -8,10 +8,10 @@ use crate::workers;
 use pgrx::PgSqlErrorCode;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering};
 
-/// So many connections to other nodes are known. Deadlocks of further ones last until somebody gives up.
+/// The number of tracked connections. Deadlocks of further ones are not detected.
 const SLOTS: usize = 4_096;
 
-/// A stall is looked into for so many microseconds; sessions note it each second.
+/// How long a stall counts as recent, in microseconds. Sessions report it each second.
 const RECENT: i64 = 5_000_000;
 
 /// A process of another node that works for a session.
@@ -21,7 +21,7 @@ struct Slot {
     session: AtomicU32,
     node: AtomicU32,
     process: AtomicU32,
-    /// The session is to give up.
+    /// The session was chosen as a deadlock victim.
     is_victim: AtomicBool,
 }
 
@@ -31,7 +31,7 @@ pub static AREA: Area<Links> = Area::new(c"orochi links");
 /// The shared table.
 pub struct Links {
     slots: [Slot; SLOTS],
-    /// When a session has waited for another node for a while, in microseconds of the workers' clock.
+    /// When a session last reported a stall, in microseconds of the workers' clock.
     stalled_at: AtomicI64,
 }
 
@@ -49,26 +49,26 @@ fn slots() -> std::slice::Iter<'static, Slot> {
     AREA.get().map_or(&[][..], |links| &links.slots).iter()
 }
 
-/// Notes that this session waits for another node, and has for a while.
+/// Reports that this session has been waiting for another node.
 pub fn note_stall() {
     if let Some(links) = AREA.get() {
         links.stalled_at.store(workers::now(), Ordering::Relaxed);
     }
 }
 
-/// Whether any session has, a moment ago.
+/// Whether any session has recently reported a stall.
 pub fn has_stalled() -> bool {
     let at = AREA.get().map_or(0, |links| links.stalled_at.load(Ordering::Relaxed));
     at != 0 && workers::now().saturating_sub(at) < RECENT
 }
 
-fn mine() -> impl Iterator<Item = &'static Slot> {
+fn own_slots() -> impl Iterator<Item = &'static Slot> {
     slots().filter(|slot| slot.session.load(Ordering::Acquire) == me())
 }
 
-/// Tells of a connection, until `forget` is called or the process ends.
+/// Publishes a connection, until `forget` is called or the process exits.
 pub fn add(node: NodeId, process: i32) {
-    process::at_exit_once(|| mine().for_each(clear));
+    process::at_exit_once(|| own_slots().for_each(clear));
     let claim = |slot: &&Slot| slot.session.compare_exchange(0, me(), Ordering::AcqRel, Ordering::Relaxed).is_ok();
     if let Some(slot) = slots().find(claim) {
         slot.node.store(node, Ordering::Relaxed);
@@ -78,10 +78,10 @@ pub fn add(node: NodeId, process: i32) {
 
 /// The connection is closed.
 pub fn forget(node: NodeId, process: i32) {
-    let is_it = |slot: &&Slot| {
+    let matches = |slot: &&Slot| {
         slot.node.load(Ordering::Relaxed) == node && slot.process.load(Ordering::Acquire) == process as u32
     };
-    if let Some(slot) = mine().find(is_it) {
+    if let Some(slot) = own_slots().find(matches) {
         clear(slot);
     }
 }
@@ -101,18 +101,18 @@ pub fn all() -> Vec<(u32, NodeId, u32)> {
     slots().map(read).filter(|(session, _, process)| *session != 0 && *process != 0).collect()
 }
 
-/// Tells a session why it will be cancelled.
+/// Marks a session as a deadlock victim, before it is cancelled.
 pub fn mark(session: i32) {
-    let its = slots().filter(|slot| slot.session.load(Ordering::Acquire) == session as u32);
-    its.for_each(|slot| slot.is_victim.store(true, Ordering::Release));
+    let of_session = slots().filter(|slot| slot.session.load(Ordering::Acquire) == session as u32);
+    of_session.for_each(|slot| slot.is_victim.store(true, Ordering::Release));
 }
 
-/// Whether this session was told so; once.
+/// Returns and clears this session's victim mark.
 pub fn take_mark() -> bool {
-    mine().fold(false, |found, slot| slot.is_victim.swap(false, Ordering::AcqRel) | found)
+    own_slots().fold(false, |found, slot| slot.is_victim.swap(false, Ordering::AcqRel) | found)
 }
 
-/// Raises the error if this session was cancelled for this reason.
+/// Raises the deadlock error if this session was cancelled as a victim.
 pub fn check() {
     if server::is_interrupted() && take_mark() {
         server::forget_cancel();

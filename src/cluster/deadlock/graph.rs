@@ -6,17 +6,17 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A process of a node.
 pub type Process = (NodeId, i32);
 
-/// What a node tells: sessions that its own have on others, and who waits there for whose locks.
+/// The connections and lock waits that nodes have reported.
 #[derive(Default, Debug)]
 pub struct Report {
-    /// A process elsewhere, and the session that it works for.
+    /// The session that each participant works for.
     links: BTreeMap<Process, Process>,
-    /// Who waits, for whom, and when the transaction of who waits has begun.
+    /// The waiter, its blocker, and the start of the waiter's transaction.
     waits: BTreeSet<(Process, Process, i64)>,
 }
 
 impl Report {
-    /// Takes in a line: `link`, process, node and process there, or `wait`, process, process, time.
+    /// Parses a line: `link <session> <node> <participant>` or `wait <waiter> <blocker> <start>`.
     pub fn add(&mut self, node: NodeId, line: &str) -> Option<()> {
         let (kind, numbers) = line.split_once(' ')?;
         let numbers: Vec<i64> = numbers.split(' ').map(str::parse).collect::<Result<_, _>>().ok()?;
@@ -29,10 +29,10 @@ impl Report {
         Some(())
     }
 
-    /// The session that a process works for: itself, unless another node has begun it.
+    /// The session that a process works for: itself, unless it is a participant.
     fn home(&self, process: Process) -> Process {
         let mut found = process;
-        // A statement may go on from node to node, but not in a circle.
+        // Participants may have participants of their own, but never in a cycle.
         for _ in 0..8 {
             let Some(home) = self.links.get(&found) else { break };
             found = *home;
@@ -40,7 +40,8 @@ impl Report {
         found
     }
 
-    /// One session of each circle of waits: the youngest of those that wait on another node, where there is one, for they can be told why.
+    /// One session of each cycle: the youngest. Those that wait on another node are preferred, because they can report
+    /// the reason.
     pub fn victims(&self) -> BTreeSet<Process> {
         let mut victims = BTreeSet::new();
         let mut waits: BTreeSet<(Process, Process, bool, i64)> = self
@@ -52,8 +53,8 @@ impl Report {
                 (self.home(*waiter), self.home(*blocker), self.home(*waiter) != *waiter, *begun)
             })
             .collect();
-        while let Some(circle) = circle(&mut waits) {
-            let victim = circle.iter().max_by_key(|(waiter, _, is_elsewhere, begun)| (*is_elsewhere, *begun, *waiter));
+        while let Some(cycle) = cycle(&mut waits) {
+            let victim = cycle.iter().max_by_key(|(waiter, _, is_remote, begun)| (*is_remote, *begun, *waiter));
             let Some((victim, ..)) = victim.copied() else { break };
             waits.retain(|(waiter, ..)| *waiter != victim);
             victims.insert(victim);
@@ -62,8 +63,8 @@ impl Report {
     }
 }
 
-/// A circle of waits, if there is one. Waits that lead to none are left out on the way.
-fn circle(waits: &mut BTreeSet<(Process, Process, bool, i64)>) -> Option<Vec<(Process, Process, bool, i64)>> {
+/// Finds a cycle, after removing the edges that lead to none.
+fn cycle(waits: &mut BTreeSet<(Process, Process, bool, i64)>) -> Option<Vec<(Process, Process, bool, i64)>> {
     loop {
         let waiters: BTreeSet<Process> = waits.iter().map(|(waiter, ..)| *waiter).collect();
         let before = waits.len();

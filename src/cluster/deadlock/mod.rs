@@ -17,16 +17,17 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-/// As often as a server looks by default.
+/// The default of `deadlock_timeout`.
 const PERIOD: Duration = Duration::from_secs(1);
 const STALL_LIMIT: Duration = Duration::from_secs(60);
 /// A node that could not be asked is skipped for this long, and for three times what the attempt took, unless it fails over.
 const UNREACHABLE_NODE_BACKOFF: Duration = Duration::from_secs(5);
 
-/// Whether anybody waits for a lock here.
+/// Whether any session of this database waits for a lock.
 const WAITS: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_stat_activity WHERE wait_event_type = 'Lock' AND datname = pg_catalog.current_database())";
 
-/// What a node tells. The turn to have a chunk made is given back before its transaction ends, so who waits for it is stuck only if the maker is.
+/// A node's edges. The lock for chunk creation is released before its transaction ends, so its waiters count only while
+/// the chunk maker is blocked.
 const REPORT: &str = "SELECT 'link ' || link FROM orochi_internal.links() link
     UNION ALL SELECT pg_catalog.format('wait %s %s %s', a.pid, blocker, (extract(epoch FROM a.xact_start) * 1000000)::bigint)
     FROM pg_catalog.pg_stat_activity a, pg_catalog.unnest(pg_catalog.pg_blocking_pids(a.pid)) blocker
@@ -35,7 +36,8 @@ const REPORT: &str = "SELECT 'link ' || link FROM orochi_internal.links() link
             OR EXISTS (SELECT FROM pg_catalog.pg_stat_activity m WHERE m.backend_type = 'orochi chunk maker' AND m.wait_event_type = 'Lock'))";
 
 thread_local! {
-    /// Who had to give up at the last look. Nodes are asked one after the other, so what they tell together may never have been: it has to be so twice.
+    /// The victims of the previous run. Nodes are queried one after the other, so a cycle may be spurious and has to be
+    /// seen twice.
     static SUSPECTS: RefCell<BTreeSet<Process>> = const { RefCell::new(BTreeSet::new()) };
     static SKIPPED_UNTIL: RefCell<Vec<(Node, Instant)>> = const { RefCell::new(Vec::new()) };
 }
@@ -52,18 +54,18 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
     context.attempt("detecting deadlocks on node connections", || {
         budget::end_deadlocks().map_err(|error| OrochiError::Internal(error.to_string())).or_raise()
     });
-    // Who has to give up waits for another node, or for a lock of this one.
-    let is_wanted = || {
+    // A victim waits for another node or for a local lock.
+    let has_waiters = || {
         !database::is_other_than(&map.database)
             && (waits::has_stalled() || Spi::get_one::<bool>(WAITS) == Ok(Some(true)))
     };
-    if !server::transaction(is_wanted) {
+    if !server::transaction(has_waiters) {
         return Ok(JobReport::default());
     }
     let victims = failover::without_waiting(|| collect(context, &map)).victims();
     let before = SUSPECTS.replace(victims.clone());
-    let certain: Vec<_> = victims.intersection(&before).filter(|(node, _)| *node == map.me).collect();
-    for (_, session) in &certain {
+    let confirmed: Vec<_> = victims.intersection(&before).filter(|(node, _)| *node == map.me).collect();
+    for (_, session) in &confirmed {
         waits::mark(*session);
         context.attempt("resolving a distributed deadlock", || {
             Spi::run_with_args("SELECT pg_catalog.pg_cancel_backend($1)", &[(*session).into()])
@@ -71,7 +73,7 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
                 .or_raise();
         });
     }
-    Ok(JobReport { work_done: certain.len() as u64, more: false })
+    Ok(JobReport { work_done: confirmed.len() as u64, more: false })
 }
 
 /// The wait-for graph of the reachable nodes. A cycle in a part of the graph is a deadlock all the same.
@@ -83,7 +85,7 @@ fn collect(context: &JobContext, map: &ClusterMap) -> Report {
         let began = Instant::now();
         if skipped.iter().all(|(other, _)| other != node)
             && context
-                .attempt("detecting distributed deadlocks", || ask(map, node.id, &mut report).or_raise())
+                .attempt("detecting distributed deadlocks", || query_node(map, node.id, &mut report).or_raise())
                 .is_none()
         {
             skipped.push((node.clone(), Instant::now() + UNREACHABLE_NODE_BACKOFF + 3 * began.elapsed()));
@@ -94,7 +96,7 @@ fn collect(context: &JobContext, map: &ClusterMap) -> Report {
     report
 }
 
-fn ask(map: &ClusterMap, node: NodeId, report: &mut Report) -> Result<(), OrochiError> {
+fn query_node(map: &ClusterMap, node: NodeId, report: &mut Report) -> Result<(), OrochiError> {
     for line in connection::node_query::run(map, node, REPORT, &[])? {
         report.add(node, &line);
     }

@@ -14,7 +14,7 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// Where the map is, seen from the data directory, which is every process's working directory.
+/// Relative to the data directory, which is every process's working directory.
 pub const FILE: &str = "orochi_cluster/map.json";
 
 /// The last map of a server that was removed from its cluster.
@@ -25,18 +25,18 @@ pub const MARKER: &str = "orochi_cluster/pgsql_tmp.original";
 
 pub const RESUME_HINT: &str = "To make this server the node, call orochi.resume_node() on it.";
 
-/// So long a statement waits for a map that another node has already.
-const CATCHING_UP: Duration = Duration::from_secs(2);
+/// How long a statement waits for a version of the map that another node already has.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A file that somebody else than this server has changed or removed goes unnoticed for so long.
-const TRUSTED: Duration = Duration::from_millis(50);
+/// How long an external change of the file may go unnoticed.
+const CACHE_TTL: Duration = Duration::from_millis(50);
 
-/// What the server's processes know of the file. Every statement asks, several times.
+/// The file's state in shared memory. Every statement reads it several times.
 #[derive(Default)]
 pub struct Shared {
-    /// Whether there may be one: most servers belong to no cluster.
+    /// Whether the file may exist: most servers belong to no cluster.
     state: AtomicU8,
-    /// How many changes of it the server has begun, and how many it has ended.
+    /// The numbers of started and of finished changes.
     begun: AtomicU64,
     ended: AtomicU64,
 }
@@ -52,7 +52,7 @@ pub fn is_absent() -> bool {
     AREA.get().is_some_and(|known| known.state.load(Ordering::Acquire) == ABSENT)
 }
 
-/// Writes or removes the file by `change`, and has processes look at it anew.
+/// Calls `change`, which writes or removes the file, and invalidates the caches of all processes.
 pub fn change<T>(change: impl FnOnce() -> T) -> T {
     let Some(shared) = AREA.get() else { return change() };
     shared.state.store(POSSIBLE, Ordering::Release);
@@ -62,38 +62,38 @@ pub fn change<T>(change: impl FnOnce() -> T) -> T {
     outcome
 }
 
-/// What the file has.
+/// The file's format.
 #[derive(Serialize, Deserialize)]
 struct Content {
-    /// The number of the file itself, by which a copy of the data directory is known: it must not act for the node.
+    /// The file's own inode number. It exposes a copy of the data directory, which must not act as the node.
     inode: Option<u64>,
-    /// The map is valid only beside [`MARKER`]. False in version 0.2.0-dev.
+    /// The map is valid only if [`MARKER`] exists. False in version 0.2.0-dev.
     #[serde(default)]
     has_marker: bool,
     #[serde(flatten)]
     map: ClusterMap,
 }
 
-/// The bytes of a file with this number that has the map.
+/// Serializes a map for the file with this inode number.
 pub fn to_bytes(map: &ClusterMap, inode: u64) -> serde_json::Result<Vec<u8>> {
     serde_json::to_vec(&Content { inode: Some(inode), has_marker: true, map: map.clone() })
 }
 
-/// By what a file is told from the one before: it is never written in place.
+/// Inode and modification time. They identify a version, because the file is never written in place.
 type Identity = (u64, i64, i64);
 
 thread_local! {
-    static KNOWN: RefCell<Option<(Identity, Rc<ClusterMap>)>> = const { RefCell::new(None) };
-    /// When the file was last found to be the known one, and after how many changes.
+    static CACHED: RefCell<Option<(Identity, Rc<ClusterMap>)>> = const { RefCell::new(None) };
+    /// When the cache was last validated, and the change count at that time.
     static CONFIRMED: Cell<Option<(Instant, u64)>> = const { Cell::new(None) };
 }
 
-/// The map of the cluster that this database belongs to; `None` if the server is alone, and in all of its databases but the distributed one.
+/// The map of this database's cluster. `None` on a standalone server, and in all databases but the distributed one.
 pub fn current() -> Result<Option<Rc<ClusterMap>>, OrochiError> {
     Ok(of_server()?.filter(|map| !database::is_other_than(&map.database)))
 }
 
-/// The same in whichever database.
+/// The server's map, in any database.
 pub fn of_server() -> Result<Option<Rc<ClusterMap>>, OrochiError> {
     // pg_upgrade copies each node as it is.
     if is_absent() || server::binary_upgrade() {
@@ -101,12 +101,12 @@ pub fn of_server() -> Result<Option<Rc<ClusterMap>>, OrochiError> {
     }
     let Some(shared) = AREA.get() else { return read(Path::new(FILE)) };
     let (now, changes) = (Instant::now(), shared.begun.load(Ordering::SeqCst));
-    if CONFIRMED.get().is_some_and(|(then, before)| before == changes && now - then < TRUSTED) {
-        return Ok(KNOWN.with_borrow(|known| known.as_ref().map(|(_, map)| map.clone())));
+    if CONFIRMED.get().is_some_and(|(then, before)| before == changes && now - then < CACHE_TTL) {
+        return Ok(CACHED.with_borrow(|known| known.as_ref().map(|(_, map)| map.clone())));
     }
-    let is_at_rest = shared.ended.load(Ordering::SeqCst) == changes;
+    let is_stable = shared.ended.load(Ordering::SeqCst) == changes;
     let found = read(Path::new(FILE));
-    CONFIRMED.set((is_at_rest && matches!(found, Ok(Some(_)))).then_some((now, changes)));
+    CONFIRMED.set((is_stable && matches!(found, Ok(Some(_)))).then_some((now, changes)));
     if shared.state.load(Ordering::Relaxed) == UNCHECKED {
         let state = if matches!(found, Ok(None)) && !Path::new(FORMER_FILE).exists() { ABSENT } else { POSSIBLE };
         // It may have been written meanwhile.
@@ -115,9 +115,9 @@ pub fn of_server() -> Result<Option<Rc<ClusterMap>>, OrochiError> {
     found
 }
 
-/// The same once it has a version at least, or after [`CATCHING_UP`].
+/// [`current`], after waiting up to [`CATCH_UP_TIMEOUT`] for at least this version.
 pub fn awaited(version: u64) -> Result<Option<Rc<ClusterMap>>, OrochiError> {
-    let deadline = Instant::now() + CATCHING_UP;
+    let deadline = Instant::now() + CATCH_UP_TIMEOUT;
     while current()?.is_some_and(|map| map.version < version) && Instant::now() < deadline {
         server::process::wait(Duration::from_millis(2));
     }
@@ -125,22 +125,22 @@ pub fn awaited(version: u64) -> Result<Option<Rc<ClusterMap>>, OrochiError> {
 }
 
 fn read(path: &Path) -> Result<Option<Rc<ClusterMap>>, OrochiError> {
-    let wrong = |error: &dyn std::fmt::Display| OrochiError::Internal(format!("could not read {FILE}: {error}"));
+    let unreadable = |error: &dyn std::fmt::Display| OrochiError::Internal(format!("could not read {FILE}: {error}"));
     let found = match fs::metadata(path) {
         Ok(found) => found,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(wrong(&error)),
+        Err(error) => return Err(unreadable(&error)),
     };
     let identity = |found: &fs::Metadata| (found.ino(), found.mtime(), found.mtime_nsec());
-    if let Some((known, map)) = KNOWN.with_borrow(Clone::clone)
+    if let Some((known, map)) = CACHED.with_borrow(Clone::clone)
         && known == identity(&found)
     {
         return Ok(Some(map));
     }
     // The file may be replaced at any moment, so inode and text come from one descriptor.
     let opened = fs::File::open(path).and_then(|file| Ok((file.metadata()?, std::io::read_to_string(file)?)));
-    let (found, text) = opened.map_err(|error| wrong(&error))?;
-    let Content { inode, has_marker, map } = serde_json::from_str(&text).map_err(|error| wrong(&error))?;
+    let (found, text) = opened.map_err(|error| unreadable(&error))?;
+    let Content { inode, has_marker, map } = serde_json::from_str(&text).map_err(|error| unreadable(&error))?;
     if inode.is_some_and(|inode| inode != found.ino()) || has_marker && !Path::new(MARKER).exists() {
         return Err(OrochiError::NotDone {
             what: format!("this server is a copy of node {}", map.me),
@@ -150,7 +150,7 @@ fn read(path: &Path) -> Result<Option<Rc<ClusterMap>>, OrochiError> {
         });
     }
     let map = Rc::new(map);
-    KNOWN.set(Some((identity(&found), map.clone())));
+    CACHED.set(Some((identity(&found), map.clone())));
     Ok(Some(map))
 }
 

@@ -14,17 +14,17 @@ use pgrx::PgSqlErrorCode;
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
-/// A node that could not be reached is not tried again for so long, unless a query needs it.
+/// How long an unreachable node is skipped, unless a query needs it.
 const UNREACHABLE_NODE_BACKOFF: Duration = Duration::from_secs(10);
 
-/// What is known of the transaction's snapshots.
+/// Which nodes have the transaction's snapshot.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fixed {
-    /// Nothing.
+    /// None yet.
     No,
-    /// When this node's was taken, nothing was marked here, and so much had been.
+    /// Only this node. No transaction was marked then, and the mark counter had this value.
     Here(u64),
-    /// All nodes have one, of one moment. Others the transaction cannot read.
+    /// All reachable nodes. The transaction cannot read the others.
     All,
 }
 
@@ -39,18 +39,18 @@ pub fn forget() {
     connection::refuse_new(false);
 }
 
-/// Gives a query that is about to start what the transaction sees.
+/// Gives a starting query the transaction's snapshot.
 ///
 /// # Safety
 /// `query` must be valid.
 pub unsafe fn query(query: *mut pg_sys::QueryDesc, is_first: bool) -> Result<(), OrochiError> {
-    // What is wrong with the map concerns distributed tables only.
+    // An unreadable map must not affect local tables.
     let Some(map) = map::current().ok().flatten().filter(|_| FIXED.get() != Fixed::All) else { return Ok(()) };
     // SAFETY: the caller's promise.
     let reads = unsafe { super::reads(query)? };
-    let asks = !reads.nodes.is_empty();
+    let reads_others = !reads.nodes.is_empty();
     // SAFETY: state of this process.
-    let is_needed = asks || (is_first && unsafe { pg_sys::IsTransactionBlock() });
+    let is_needed = reads_others || (is_first && unsafe { pg_sys::IsTransactionBlock() });
     if !is_needed {
         let before = gate::marks();
         if is_first && !gate::is_marked() {
@@ -63,33 +63,35 @@ pub unsafe fn query(query: *mut pg_sys::QueryDesc, is_first: bool) -> Result<(),
     }
     let mut links = Vec::new();
     for node in map.others() {
-        let is_away = UNREACHABLE.with_borrow(|away| {
-            away.iter().any(|(away, since)| away == node && since.elapsed() < UNREACHABLE_NODE_BACKOFF)
+        let is_unreachable = UNREACHABLE.with_borrow(|unreachable| {
+            unreachable
+                .iter()
+                .any(|(unreachable, since)| unreachable == node && since.elapsed() < UNREACHABLE_NODE_BACKOFF)
         });
-        if is_away && !asks {
+        if is_unreachable && !reads_others {
             continue;
         }
         match connection::to(node.id) {
             Ok(link) => links.push(link),
-            // Whoever needs it learns that it is away.
-            Err(OrochiError::NotDone { .. }) => UNREACHABLE.with_borrow_mut(|away| {
-                away.retain(|(away, _)| away.id != node.id);
-                away.push((node.clone(), Instant::now()));
+            // A query that needs the node reports the error.
+            Err(OrochiError::NotDone { .. }) => UNREACHABLE.with_borrow_mut(|unreachable| {
+                unreachable.retain(|(unreachable, _)| unreachable.id != node.id);
+                unreachable.push((node.clone(), Instant::now()));
             }),
             Err(error) => return Err(error),
         }
     }
-    let known = FIXED.get();
+    let fixed = FIXED.get();
     let here = || {
         if is_first {
             renew_transaction_snapshot();
             return Ok(());
         }
-        match known {
+        match fixed {
             Fixed::Here(marks) if marks == gate::marks() => Ok(()),
-            _ => {
-                Err(late("A distributed transaction committed on this node after the local snapshot was taken.".into()))
-            }
+            _ => Err(serialization_failure(
+                "A distributed transaction committed on this node after the local snapshot was taken.".into(),
+            )),
         }
     };
     take(&links, 0, here, |()| ())?;
@@ -102,7 +104,7 @@ pub unsafe fn query(query: *mut pg_sys::QueryDesc, is_first: bool) -> Result<(),
     Ok(())
 }
 
-fn late(detail: String) -> OrochiError {
+fn serialization_failure(detail: String) -> OrochiError {
     OrochiError::NotDone {
         what: "could not extend the transaction snapshot to all nodes".into(),
         sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,

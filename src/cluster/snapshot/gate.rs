@@ -16,14 +16,14 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
-/// Commits let readers go first for so long, in microseconds; and only for those who came as recently.
+/// How long a commit yields to readers, and how recently these must have arrived.
 const READER_PRIORITY_MICROS: i64 = 20_000;
 /// How long a query waits for in-doubt transactions beyond `orochi.failover_timeout`.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Between two looks.
+/// Between checks of the lock.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Tells the lock from those that users take with the functions for advisory locks, which have 1 or 2 here.
+/// Distinguishes the lock from users' advisory locks, whose class is 1 or 2.
 const CLASS: u16 = 79;
 
 /// The shared part.
@@ -36,8 +36,8 @@ pub struct Gate {
     marks: AtomicU64,
     /// How many sessions want to take snapshots.
     readers: AtomicU32,
-    /// When the last of them came, in microseconds of the workers' clock.
-    asked_at: AtomicI64,
+    /// When the latest reader arrived, in microseconds of the workers' clock.
+    requested_at: AtomicI64,
 }
 
 thread_local! {
@@ -55,11 +55,11 @@ fn tag(database: pg_sys::Oid) -> pg_sys::LOCKTAG {
     }
 }
 
-/// Marks this node's part of a distributed transaction, until it has ended. Before anybody can decide that it is committed.
+/// Marks this node's part of a distributed transaction until it ends. Must precede the commit decision.
 pub fn mark() {
     // SAFETY: within a transaction; nobody holds a mode of this lock that conflicts.
     unsafe { pg_sys::LockAcquire(&tag(database::current()), LockMode::RowExclusive.raw(), false, false) };
-    // After the lock is there, and before anybody can see what it stands for.
+    // The counter advances after the lock is taken, and before the transaction becomes visible anywhere.
     if let Some(gate) = AREA.get() {
         gate.marks.fetch_add(1, SeqCst);
     }
@@ -96,10 +96,10 @@ pub fn in_doubt() -> OrochiError {
     }
 }
 
-/// Waits until no transaction is marked here, and returns how many had been before that was so.
+/// Waits until no transaction is marked here. Returns the counter from before the successful check.
 pub fn wait_for_marks() -> Result<u64, OrochiError> {
     if let Some(gate) = AREA.get() {
-        gate.asked_at.store(workers::now(), SeqCst);
+        gate.requested_at.store(workers::now(), SeqCst);
         if !IS_READER.replace(true) {
             gate.readers.fetch_add(1, SeqCst);
         }
@@ -118,7 +118,7 @@ pub fn wait_for_marks() -> Result<u64, OrochiError> {
 }
 
 /// Whether this session is one of the readers.
-pub fn is_asking() -> bool {
+pub fn is_reader() -> bool {
     IS_READER.get()
 }
 
@@ -129,14 +129,14 @@ pub fn leave() {
     }
 }
 
-/// Called before a distributed transaction is marked anywhere: lets those go first who want to take snapshots. That saves them further attempts; it is not
-/// what makes them right.
+/// Yields to sessions that are taking snapshots, before a transaction is marked anywhere. This saves them retries, and
+/// is not needed for correctness.
 pub fn let_readers_go_first() {
     let Some(gate) = AREA.get() else { return };
     let deadline = workers::now() + READER_PRIORITY_MICROS;
     while gate.readers.load(SeqCst) > 0 {
         let now = workers::now();
-        if now > deadline || now - gate.asked_at.load(SeqCst) > READER_PRIORITY_MICROS {
+        if now > deadline || now - gate.requested_at.load(SeqCst) > READER_PRIORITY_MICROS {
             return;
         }
         process::wait(POLL_INTERVAL);

@@ -17,7 +17,7 @@ use std::ffi::CStr;
 struct Held {
     /// By their numbers.
     snapshots: Vec<(i64, KeptSnapshot)>,
-    /// How many distributed transactions had been marked when the last one was taken.
+    /// The mark counter when the last snapshot was taken.
     marks: u64,
 }
 
@@ -39,8 +39,9 @@ pub fn forget(is_over: bool) {
     }
 }
 
-/// Takes a snapshot in which no distributed transaction is half committed on this node. The asking node knows it by its number, and still reads by the others that it names.
-/// One with a negative number is that of any statement, and only keeps a query from seeing what its transaction writes later.
+/// Takes a snapshot while no distributed transaction is partially committed on this node. The coordinator refers to it
+/// by `number`, and still uses the `others`. A negative number requests an ordinary statement snapshot, which only
+/// hides the transaction's later writes.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.take_snapshot(number bigint, others bigint[]) RETURNS void
     STRICT LANGUAGE c AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
@@ -67,7 +68,8 @@ fn take_snapshot(number: i64, others: pgrx::Array<i64>) {
     });
 }
 
-/// Has parts of tables be read by a snapshot that was taken. Returns whether no distributed transaction has begun to commit on this node since the last one was.
+/// Selects the held snapshot for the following fragments. Returns false if a distributed transaction has been marked
+/// since the last snapshot was taken.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.use_snapshot(number bigint) RETURNS boolean
     STRICT LANGUAGE c AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
@@ -75,11 +77,11 @@ CREATE FUNCTION orochi_internal.use_snapshot(number bigint) RETURNS boolean
 fn use_snapshot(number: i64) -> bool {
     HELD.with_borrow_mut(|held| {
         SNAPSHOT_IN_USE.set(number);
-        let is_whole = held.marks == gate::marks();
-        if is_whole {
+        let is_consistent = held.marks == gate::marks();
+        if is_consistent {
             gate::leave();
         }
-        is_whole
+        is_consistent
     })
 }
 

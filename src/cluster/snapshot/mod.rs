@@ -38,21 +38,21 @@ use std::rc::{Rc, Weak};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-/// After this time it is an error that no moment was found.
+/// How long a coordinator retries.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What snapshots are for.
+/// The lifetime of a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Isolation {
     /// READ COMMITTED.
     Statement,
     /// REPEATABLE READ.
     Transaction,
-    /// SERIALIZABLE: PostgreSQL knows the moment of that snapshot, so it cannot be changed.
+    /// SERIALIZABLE: predicate locking depends on the snapshot, so it cannot be replaced.
     Serializable,
 }
 
-/// That of the transaction.
+/// The current transaction's isolation level.
 pub fn isolation() -> Isolation {
     // SAFETY: a variable of this process.
     match unsafe { pg_sys::XactIsoLevel } as u32 {
@@ -62,10 +62,10 @@ pub fn isolation() -> Isolation {
     }
 }
 
-/// The snapshots by which a query reads the nodes.
+/// A distributed snapshot: one snapshot on each node that a query reads.
 pub struct Point {
     number: i64,
-    /// That of this node.
+    /// The local snapshot.
     here: pg_sys::Snapshot,
     /// The other nodes that have taken theirs.
     nodes: RefCell<BTreeSet<NodeId>>,
@@ -83,11 +83,11 @@ tracked_local! {
 thread_local! {
     /// Queries that are being started, by their snapshots.
     static STARTING: RefCell<Vec<(pg_sys::Snapshot, Option<Rc<Point>>)>> = const { RefCell::new(Vec::new()) };
-    /// Of queries that may still ask other nodes.
+    /// The distributed snapshots of running queries.
     static POINTS: RefCell<Vec<Weak<Point>>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Registers the callbacks of this process, and who knows what queries read. Once, in `_PG_init`.
+/// Once, in `_PG_init`.
 pub fn register(reader: Reader) {
     let _ = READER.set(reader);
     query_snapshot::register();
@@ -99,7 +99,7 @@ pub fn register(reader: Reader) {
 
 /// Not guarded: it owns nothing, what it calls is, and most transactions have nothing to forget.
 unsafe extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type, _argument: *mut c_void) {
-    if !super::map::is_absent() || HAS_READ.is_used() && HAS_READ.get() || held::is_any() || gate::is_asking() {
+    if !super::map::is_absent() || HAS_READ.is_used() && HAS_READ.get() || held::is_any() || gate::is_reader() {
         end_transaction(event);
     }
 }
@@ -200,11 +200,11 @@ pub unsafe fn after_start(query: *mut pg_sys::QueryDesc, start: Start) {
 /// What a plan reads.
 #[derive(Default)]
 pub struct Reads {
-    /// How often other nodes are asked.
+    /// The number of remote scans.
     pub scans: usize,
-    /// The other nodes, each with the role that it is asked as; invalid for the current user.
+    /// The other nodes, each with the role that reads there; invalid for the current user.
     pub nodes: BTreeSet<(NodeId, u32)>,
-    /// Nodes may be asked again and again, for other values.
+    /// A remote scan may be repeated with other parameters.
     pub repeats: bool,
     /// Tables of this node are read, too.
     pub here: bool,
@@ -245,10 +245,10 @@ unsafe fn reads(query: *mut pg_sys::QueryDesc) -> Result<Reads, OrochiError> {
     Ok(reads)
 }
 
-/// By what the query that is being started and has this snapshot reads other nodes; none if each may take its own.
+/// The distributed snapshot of the starting query that has this local one. `None` if each node may take its own.
 pub fn point(snapshot: pg_sys::Snapshot) -> Option<Rc<Point>> {
-    let is_it = |(its, _): &&(pg_sys::Snapshot, _)| *its == snapshot;
-    STARTING.with_borrow(|starting| starting.iter().rev().find(is_it).and_then(|(_, point)| point.clone()))
+    let matches = |(other, _): &&(pg_sys::Snapshot, _)| *other == snapshot;
+    STARTING.with_borrow(|starting| starting.iter().rev().find(matches).and_then(|(_, point)| point.clone()))
 }
 
 /// # Safety
@@ -260,8 +260,8 @@ unsafe fn find_point(query: *mut pg_sys::QueryDesc) -> Result<Option<Rc<Point>>,
         if pg_sys::ParallelWorkerNumber >= 0 || server::in_recovery() {
             return Ok(None);
         }
-        if let Some(known) = known(query) {
-            return Ok(Some(known));
+        if let Some(inherited) = inherited(query) {
+            return Ok(Some(inherited));
         }
         if !query_snapshot::is_replaceable(query) {
             return Ok(None);
@@ -277,15 +277,15 @@ unsafe fn find_point(query: *mut pg_sys::QueryDesc) -> Result<Option<Rc<Point>>,
         let nodes: BTreeSet<NodeId> = reads.nodes.iter().map(|(node, _)| *node).collect();
         let links = nodes.iter().map(|node| connection::to(*node)).collect::<Result<Vec<_>, _>>()?;
         let number = connection::relay::visibility::unique_number();
-        let is_of_one_moment = is_consistent && isolation() == Isolation::Statement;
-        let number = if is_of_one_moment { number } else { -number };
-        if is_of_one_moment {
+        let is_synchronized = is_consistent && isolation() == Isolation::Statement;
+        let number = if is_synchronized { number } else { -number };
+        if is_synchronized {
             let snapshot = take(&links, number, || Ok(KeptSnapshot::take()), KeptSnapshot::release)?;
             snapshot.give_to(query);
             snapshot.release();
         } else {
-            // Nodes may be asked late, as by a cursor, and must not give what the transaction has written by then.
-            let take = taking(number);
+            // A cursor may read a node later, and must not see what the transaction has written by then.
+            let take = take_statement(number);
             links.iter().try_for_each(|link| link.start_reading(&take))?;
             links.iter().try_for_each(|link| link.end().map(drop))?;
         }
@@ -296,8 +296,8 @@ unsafe fn find_point(query: *mut pg_sys::QueryDesc) -> Result<Option<Rc<Point>>,
     }
 }
 
-/// The statement by which a node takes a snapshot, and forgets those that are not in use.
-fn taking(number: i64) -> String {
+/// The statement with which a node takes a snapshot, and releases the unused ones.
+fn take_statement(number: i64) -> String {
     let others = POINTS.with_borrow_mut(|points| {
         points.retain(|point| point.strong_count() > 0);
         let numbers = points.iter().filter_map(Weak::upgrade).map(|point| point.number.to_string());
@@ -306,27 +306,27 @@ fn taking(number: i64) -> String {
     format!("SELECT orochi_internal.take_snapshot({number}, '{{{others}}}')")
 }
 
-/// A query of a function that is not volatile has the snapshot of the query that calls it, and reads other nodes as that does.
+/// A query in a non-volatile function shares the snapshot of its caller, and so its distributed snapshot.
 ///
 /// # Safety
 /// `query` must be valid.
-unsafe fn known(query: *mut pg_sys::QueryDesc) -> Option<Rc<Point>> {
+unsafe fn inherited(query: *mut pg_sys::QueryDesc) -> Option<Rc<Point>> {
     // SAFETY: the caller's promise.
     unsafe {
-        let is_it = |point: &Rc<Point>| point.here == (*query).snapshot;
-        let find = || POINTS.with_borrow(|points| points.iter().filter_map(Weak::upgrade).find(is_it));
+        let matches = |point: &Rc<Point>| point.here == (*query).snapshot;
+        let find = || POINTS.with_borrow(|points| points.iter().filter_map(Weak::upgrade).find(matches));
         query_snapshot::is_shared(query).then(find).flatten()
     }
 }
 
-/// Has the nodes and this one take snapshots of one moment. `here` takes this one's, `forget` drops it if others are needed.
+/// Takes a consistent snapshot on all nodes. `here` takes the local one, and `forget` releases it before a retry.
 fn take<T>(
     links: &[Rc<Link>],
     number: i64,
     here: impl Fn() -> Result<T, OrochiError>,
     forget: impl Fn(T),
 ) -> Result<T, OrochiError> {
-    let take = taking(number);
+    let take = take_statement(number);
     let check = format!("SELECT orochi_internal.use_snapshot({number})");
     let deadline = Instant::now() + SNAPSHOT_TIMEOUT;
     loop {
@@ -335,12 +335,12 @@ fn take<T>(
         let snapshot = here()?;
         links.iter().try_for_each(|link| link.end().map(drop))?;
         links.iter().try_for_each(|link| link.start_reading(&check))?;
-        let mut is_whole = marks == gate::marks();
+        let mut is_consistent = marks == gate::marks();
         for link in links {
             let answer = link.end()?;
-            is_whole &= answer.is_some_and(|answer| answer.value(0, 0) == Some(c"t"));
+            is_consistent &= answer.is_some_and(|answer| answer.value(0, 0) == Some(c"t"));
         }
-        if is_whole {
+        if is_consistent {
             gate::leave();
             return Ok(snapshot);
         }
@@ -357,11 +357,11 @@ fn take<T>(
 }
 
 impl Point {
-    /// Has parts of tables be read by this on a node.
+    /// Makes the following fragments on a node read with this snapshot.
     pub fn use_on(&self, link: &Link) -> Result<(), OrochiError> {
         // A stable function shares the snapshot of its caller, but may read more nodes.
         if self.nodes.borrow_mut().insert(link.node().id) {
-            link.start_reading(&taking(self.number))?;
+            link.start_reading(&take_statement(self.number))?;
             link.end()?;
         }
         if link.point.replace(self.number) != self.number {

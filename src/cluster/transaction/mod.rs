@@ -50,7 +50,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 type Links = Vec<Rc<Link>>;
 
-/// What other nodes have prepared, or are about to.
+/// The participants that have prepared, or are about to.
 struct Prepared {
     name: String,
     links: Links,
@@ -60,8 +60,8 @@ thread_local! {
     static PREPARED: RefCell<Option<Prepared>> = const { RefCell::new(None) };
 }
 
-/// Registers the callbacks of this process. Once, in `_PG_init`, before those of whoever writes at the end of a transaction: the last to be registered is
-/// called first.
+/// Once, in `_PG_init`, before the callbacks that write at the end of a transaction: the last one registered runs
+/// first.
 pub fn register() {
     // SAFETY: the callback lives as long as the process.
     unsafe { pg_sys::RegisterXactCallback(Some(at_transaction_event), std::ptr::null_mut()) };
@@ -118,7 +118,8 @@ extern "C-unwind" fn end_transaction(event: pg_sys::XactEvent::Type) {
     });
 }
 
-/// Commits on other nodes if that is all there is to commit, else has them prepare. Everything that can fail has to fail here.
+/// Commits in one phase if only one node has written, and otherwise prepares the participants. Nothing may fail
+/// afterwards.
 fn prepare_to_commit(mut links: Links) -> Result<(), OrochiError> {
     links.retain(|link| !link.forget_unbegun());
     for link in &links {
@@ -205,7 +206,8 @@ fn end_for_user_prepare(mut links: Links) -> Result<(), OrochiError> {
     links.iter().try_for_each(|link| link.require_open().map(|()| link.end_reading()))
 }
 
-/// Ends what triggers of a node's part have begun on further nodes. They may have read only: the node that decides knows nothing of them.
+/// Ends the transactions that a participant's triggers have opened on further nodes. They must be read-only, because
+/// the coordinator does not know them.
 fn end_reading(mut links: Links) -> Result<(), OrochiError> {
     links.retain(|link| !link.forget_unbegun());
     links.iter().try_for_each(|link| link.require_open())?;
@@ -224,7 +226,7 @@ fn end_reading(mut links: Links) -> Result<(), OrochiError> {
     }
 }
 
-/// Which nodes have written, and which have only read. Constraints that have waited are checked now, for their triggers may write.
+/// Splits the links into writers and readers. Deferred constraints are checked first, because their triggers may write.
 fn writers(links: Links) -> Result<(Links, Links), OrochiError> {
     let script =
         "SET CONSTRAINTS ALL IMMEDIATE; SELECT 1 WHERE pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL";
@@ -240,17 +242,17 @@ fn writers(links: Links) -> Result<(Links, Links), OrochiError> {
 fn commit(links: &[Rc<Link>]) -> Result<(), OrochiError> {
     for link in links {
         link.require_current()?;
-        link.start_for_client("COMMIT").map_err(|error| unknown(link, error))?;
+        link.start_for_client("COMMIT").map_err(|error| unknown_outcome(link, error))?;
     }
     for link in links {
-        link.end_commit().map_err(|error| unknown(link, error))?;
+        link.end_commit().map_err(|error| unknown_outcome(link, error))?;
         link.has_ended();
     }
     Ok(())
 }
 
 /// A node that is lost while it commits may have done so.
-fn unknown(link: &Link, error: OrochiError) -> OrochiError {
+fn unknown_outcome(link: &Link, error: OrochiError) -> OrochiError {
     match error {
         OrochiError::NotDone { what, detail, .. } if !link.is_usable() => OrochiError::NotDone {
             what,
@@ -267,7 +269,7 @@ fn run_on_all(links: &[Rc<Link>], script: &str) -> Result<(), OrochiError> {
     links.iter().try_for_each(|link| link.end().map(drop))
 }
 
-/// The transaction has been committed, so nothing can be raised any more. What a node does not do in time it does later by itself.
+/// Phase two. The transaction has committed, so no error may be raised. Recovery finishes it on nodes that time out.
 fn commit_prepared() {
     let Some(prepared) = PREPARED.take() else { return };
     counters::add(Counter::DistributedTransactions, 1);
@@ -284,7 +286,8 @@ fn commit_prepared() {
     connection::forget_lost();
 }
 
-/// Nothing can be raised here, either. Sessions whose connection is closed roll back by themselves, and what they have prepared as soon as they have asked.
+/// No error may be raised during an abort. A disconnected participant rolls back by itself, and recovery resolves a
+/// prepared one.
 fn roll_back() {
     let prepared = PREPARED.take();
     waits::take_mark();
@@ -308,11 +311,11 @@ fn roll_back() {
 
 /// Executes a statement on each link that ends its transaction, and closes those on which that fails. They are returned, with whether the node has not answered.
 fn end_all(links: &[Rc<Link>], statement: impl Fn(&Link) -> String) -> Vec<(Rc<Link>, bool)> {
-    let patience = WaitLimit::Until(Instant::now() + END_TIMEOUT);
-    let sent: Vec<_> = links.iter().map(|link| link.start_script(&statement(link), patience).is_ok()).collect();
+    let limit = WaitLimit::Until(Instant::now() + END_TIMEOUT);
+    let sent: Vec<_> = links.iter().map(|link| link.start_script(&statement(link), limit).is_ok()).collect();
     let mut late = Vec::new();
     for (link, is_sent) in links.iter().zip(sent) {
-        let outcome = if is_sent { link.end_script(patience) } else { Err(WaitError::Lost) };
+        let outcome = if is_sent { link.end_script(limit) } else { Err(WaitError::Lost) };
         if !matches!(outcome, Ok(Ok(_))) {
             late.push((link.clone(), outcome.is_err() || !link.is_usable()));
             link.close();

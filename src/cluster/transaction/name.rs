@@ -3,7 +3,7 @@
 use crate::cluster::map::NodeId;
 use crate::pg::server::random;
 
-/// What they begin with.
+/// The prefix of all such identifiers.
 pub const PREFIX: &str = "orochi_";
 
 /// `orochi_`, the coordinator, 128 random bits, and the number of nodes that prepare. Unlike a transaction id, it is not reused after a failover or a restore.

@@ -22,9 +22,9 @@ use std::time::Duration;
 
 /// Phase two normally follows within milliseconds. This is less than `END_TIMEOUT`, after which the client is answered without it.
 pub const OVERDUE: Duration = Duration::from_secs(2);
-/// How often the maintenance worker looks. What is in doubt holds locks.
+/// Between runs. In-doubt transactions hold locks.
 const PERIOD: Duration = Duration::from_secs(1);
-/// A look takes milliseconds, but each node may keep it waiting for some seconds.
+/// A run takes milliseconds, but may wait some seconds for each node.
 const STALL_LIMIT: Duration = Duration::from_secs(120);
 /// Decisions that one run deletes.
 const BATCH: i64 = 1_000;
@@ -35,14 +35,15 @@ const PREPARED: &str = "SELECT gid FROM pg_prepared_xacts WHERE database = curre
 
 const STILL_PREPARED: &str = "SELECT gid FROM pg_prepared_xacts WHERE gid = ANY (string_to_array($1, ','))";
 
-/// What was decided here, with each participant.
+/// This node's decisions, with a row for each participant.
 const DECIDED: &str =
     "SELECT name, participant FROM (SELECT name, participants FROM orochi_internal.distributed_transaction
         WHERE decided_at < pg_catalog.clock_timestamp() - interval '5 seconds' LIMIT $1) t
     LEFT JOIN LATERAL pg_catalog.unnest(participants) participant ON true";
 
-/// Waits for the transaction that has this name, if it runs. Rows that come of it say that it will never commit.
-const ASK: &str = "INSERT INTO orochi_internal.distributed_transaction (name, is_committed, participants)
+/// Waits for the named transaction if it is running. If the row is inserted, that transaction can never commit.
+const ABORT_IF_UNDECIDED: &str =
+    "INSERT INTO orochi_internal.distributed_transaction (name, is_committed, participants)
     VALUES ($1, false, '{}') ON CONFLICT (name) DO NOTHING RETURNING name";
 
 pub fn register() {
@@ -56,7 +57,7 @@ fn next_need() -> Option<Duration> {
     (!database::is_other_than(&map.database)).then_some(PERIOD)
 }
 
-/// A copy of a node has no map: what is prepared there is not its to end.
+/// A copy of a node has no map, and must not resolve the prepared transactions.
 fn run(context: &JobContext) -> Result<JobReport, JobError> {
     let Some(map) = map::current().ok().flatten().filter(|_| !server::in_recovery()) else {
         return Ok(JobReport::default());
@@ -72,8 +73,8 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
         if context.should_stop() { None } else { context.attempt("resolving an in-doubt transaction", ask) }
     };
     let ended = if supervisor::is_running() { 0 } else { resolve_all(attempt) };
-    let forgotten = failover::without_waiting(|| forget_done(context, &map));
-    Ok(JobReport { work_done: ended + forgotten, more: forgotten >= BATCH as u64 })
+    let deleted = failover::without_waiting(|| delete_applied(context, &map));
+    Ok(JobReport { work_done: ended + deleted, more: deleted >= BATCH as u64 })
 }
 
 /// Recovery must not wait for the orphans that it resolves, nor for a standby in a commit that cannot be cancelled. A crash may lose what it writes.
@@ -113,7 +114,7 @@ pub fn resolve_all(attempt: impl Fn(&dyn Fn() -> Option<bool>) -> Option<Option<
 /// Whether the coordinator has committed a transaction; `None` while it is still running there.
 fn ask(map: &ClusterMap, node: NodeId, name: &str) -> Option<bool> {
     server::set_for_transaction(c"lock_timeout", c"20ms");
-    match subtransaction::attempt(|| node_query::run(map, node, ASK, &[name]).or_raise()) {
+    match subtransaction::attempt(|| node_query::run(map, node, ABORT_IF_UNDECIDED, &[name]).or_raise()) {
         Ok(_) => {}
         Err(failure) if subtransaction::is_locked(&failure) => return None,
         Err(failure) => {
@@ -130,15 +131,15 @@ fn standby_barrier(map: &ClusterMap, node: NodeId) -> Result<(), OrochiError> {
     if node == map.me { standby::barrier() } else { connection::to(node)?.standby_barrier() }
 }
 
-/// Ends a transaction that is prepared here; false if somebody else has.
+/// Finishes a prepared transaction; false if another process has done so.
 fn end(name: &str, is_committed: bool) -> bool {
     let verb = if is_committed { "COMMIT" } else { "ROLLBACK" };
     let statement = CString::new(format!("{verb} PREPARED '{name}'")).unwrap_or_default();
     worker::attempt(|| top_level::execute(&statement)).is_ok()
 }
 
-/// Forgets decisions that no participant needs any more: each had prepared before the decision, and has nothing prepared now.
-fn forget_done(context: &JobContext, map: &ClusterMap) -> u64 {
+/// Deletes the decisions that no participant needs: each had prepared before the decision, and has finished since.
+fn delete_applied(context: &JobContext, map: &ClusterMap) -> u64 {
     let decided = server::transaction(|| {
         configure_transaction();
         list(DECIDED, |row| Ok(row.get::<String>(1)?.map(|name| (name, row.get::<i32>(2)))))
@@ -146,7 +147,7 @@ fn forget_done(context: &JobContext, map: &ClusterMap) -> u64 {
     let mut waiting: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
     let mut names = Vec::new();
     for (name, participant) in decided {
-        // A node that was removed ends nothing any more.
+        // A removed node resolves no transactions.
         if let Ok(Some(participant)) = participant
             && map.node(participant as NodeId).is_some()
         {

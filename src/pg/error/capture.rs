@@ -41,7 +41,7 @@ fn catch<R>(body: impl FnOnce() -> R) -> Result<R, Box<Report>> {
 /// # Safety
 /// The strings of `data` must be null or terminated.
 unsafe fn to_report(data: &pg_sys::ErrorData) -> Report {
-    // SAFETY: only called with those strings.
+    // SAFETY: each `field` is a string of `data`, and is not null here, so it is terminated.
     let text =
         |field: *mut c_char| (!field.is_null()).then(|| unsafe { CStr::from_ptr(field) }.to_string_lossy().into());
     Report {
@@ -58,10 +58,10 @@ unsafe fn to_report(data: &pg_sys::ErrorData) -> Report {
     }
 }
 
-/// Shows `see` an error of `body`, and raises it again. `see` must not call PostgreSQL.
-pub fn inspect<R>(body: impl FnOnce() -> R, see: impl FnOnce(Box<Report>)) -> R {
+/// Passes an error of `body` to `observe`, and rethrows it. `observe` must not call PostgreSQL.
+pub fn inspect<R>(body: impl FnOnce() -> R, observe: impl FnOnce(Box<Report>)) -> R {
     catch(body).unwrap_or_else(|report| {
-        see(report.clone());
+        observe(report.clone());
         report.raise()
     })
 }

@@ -1,9 +1,8 @@
 //! Preserves the ERROR fields that pgrx's guard discards.
 //!
-//! pgrx's guard takes an ERROR apart when it enters Rust and builds a new one when it leaves, of message, detail, hint
-//! and SQLSTATE only. Where PostgreSQL calls us and we evaluate what users wrote (an index expression, say), context, object
-//! names and positions must come through as well. So [`keep`] stands in PostgreSQL's stack of error context callbacks:
-//! it copies these fields while the first ERROR is being raised, and adds them while the second one is.
+//! pgrx's guard turns an ERROR into a panic, and raises a new ERROR with only its message, detail, hint and SQLSTATE.
+//! Errors of user code, such as an index expression, also need their context, object names and positions. So [`keep`]
+//! pushes an error context callback, which copies these fields from the first ERROR and adds them to the second.
 
 use pgrx::PgLogLevel;
 use std::cell::{Cell, RefCell};
@@ -16,7 +15,7 @@ unsafe extern "C-unwind" {
     fn errcontext_msg(format: *const c_char, ...) -> c_int;
 }
 
-/// What is copied.
+/// The fields that the guard would discard.
 #[derive(Default)]
 struct Fields {
     context: Option<CString>,
@@ -29,13 +28,13 @@ struct Fields {
 /// One call of [`keep`].
 struct Frame {
     callback: pg_sys::ErrorContextCallback,
-    /// The ERROR has passed, and is about to be raised anew.
+    /// The ERROR has unwound this frame, and is about to be rethrown.
     replay: Cell<bool>,
     fields: RefCell<Option<Fields>>,
 }
 
 thread_local! {
-    /// Frames by depth. They stay, because PostgreSQL refers to the one that an ERROR has passed until the ERROR is raised anew.
+    /// Frames by depth. They are never freed, because PostgreSQL refers to an unwound one until the ERROR is rethrown.
     static FRAMES: RefCell<Vec<*mut Frame>> = const { RefCell::new(Vec::new()) };
     static DEPTH: Cell<usize> = const { Cell::new(0) };
 }
@@ -58,8 +57,8 @@ impl Drop for Leave {
     }
 }
 
-/// Calls `body`; an ERROR that passes it keeps all its fields. Only as the whole of a guarded function, for the ERROR has
-/// to be raised anew right after.
+/// Calls `body`, and preserves all fields of its ERROR. It must be the whole body of a guarded function, because the
+/// ERROR has to be rethrown right afterwards.
 pub fn keep<R>(body: impl FnOnce() -> R) -> R {
     let frame = enter();
     let _leave = Leave(frame);
@@ -80,7 +79,7 @@ fn enter() -> *mut Frame {
             frames.push(Box::into_raw(Box::new(frame)));
         }
         let frame = frames[depth];
-        // SAFETY: the frame is not in use: nobody is at this depth.
+        // SAFETY: frames are never freed, and no running call has this depth.
         unsafe {
             (*frame).replay.set(false);
             (*frame).fields.replace(None);
@@ -92,7 +91,7 @@ fn enter() -> *mut Frame {
     })
 }
 
-/// PostgreSQL calls this for each report that is made while the frame stands.
+/// The error context callback.
 unsafe extern "C-unwind" fn on_report(argument: *mut c_void) {
     // SAFETY: the argument is the frame, which is never freed.
     let frame = unsafe { &*argument.cast::<Frame>() };
@@ -108,7 +107,7 @@ unsafe extern "C-unwind" fn on_report(argument: *mut c_void) {
 /// The fields of the report being built, if it is an ERROR.
 fn current() -> Option<Fields> {
     // PostgreSQL completes reads in critical sections, where it may log but nobody may allocate. An ERROR is a PANIC there.
-    // SAFETY: a counter of the process.
+    // SAFETY: only the main thread writes the counter.
     if unsafe { pg_sys::CritSectionCount } > 0 {
         return None;
     }
@@ -131,14 +130,14 @@ fn current() -> Option<Fields> {
     }
 }
 
-/// Has the ERROR that is on its way keep the names that it has been given since it was raised.
+/// Updates the saved object names of the ERROR that is being raised.
 ///
 /// # Safety
-/// `report` must be valid.
+/// The strings of `report` must be null or terminated.
 pub unsafe fn rename(report: &pg_sys::ErrorData) {
     FRAMES.with_borrow(|frames| {
         for frame in frames.iter().take(DEPTH.get()) {
-            // SAFETY: frames are never freed; the caller's promise.
+            // SAFETY: frames are never freed, and the names in `report` are null or terminated.
             unsafe {
                 if let Some(fields) = (**frame).fields.borrow_mut().as_mut() {
                     fields.names = names(report);
@@ -149,18 +148,18 @@ pub unsafe fn rename(report: &pg_sys::ErrorData) {
 }
 
 /// # Safety
-/// `report` must be valid.
+/// The strings of `report` must be null or terminated.
 unsafe fn names(report: &pg_sys::ErrorData) -> [Option<CString>; 5] {
     let names =
         [report.schema_name, report.table_name, report.column_name, report.datatype_name, report.constraint_name];
-    // SAFETY: the caller's promise.
+    // SAFETY: each name is a string of `report`, so it is null or terminated.
     names.map(|name| unsafe { text(name) })
 }
 
 /// # Safety
 /// `field` must be null or a terminated string.
 unsafe fn text(field: *mut c_char) -> Option<CString> {
-    // SAFETY: the caller's promise.
+    // SAFETY: `field` is not null here, so it is terminated. It is copied at once.
     (!field.is_null()).then(|| unsafe { CStr::from_ptr(field) }.to_owned())
 }
 
@@ -171,7 +170,7 @@ fn add(fields: Fields) {
     };
     let codes =
         [PG_DIAG_SCHEMA_NAME, PG_DIAG_TABLE_NAME, PG_DIAG_COLUMN_NAME, PG_DIAG_DATATYPE_NAME, PG_DIAG_CONSTRAINT_NAME];
-    // SAFETY: called within a report; PostgreSQL copies the texts.
+    // SAFETY: a context callback runs while a report is being built, and PostgreSQL copies the terminated strings.
     unsafe {
         for (code, name) in codes.into_iter().zip(fields.names) {
             if let Some(name) = name {

@@ -20,7 +20,8 @@ pub enum OrochiError {
     /// The table was rewritten by a transaction that this snapshot does not see.
     #[error("could not read table \"{relation}\" with a snapshot older than its last rewrite")]
     RewrittenSince { relation: String },
-    /// The index of the table's storage relation was built anew by a transaction that this standby's snapshot does not see.
+    /// The index of the table's storage relation was rebuilt by a transaction that this standby's snapshot does not
+    /// see.
     #[error("could not read table \"{relation}\" with a snapshot older than its last REINDEX")]
     ReindexedSince { relation: String },
     /// The table's metapage has a format version that this library does not know.
@@ -31,7 +32,7 @@ pub enum OrochiError {
     /// A numbering space is used up.
     #[error("columnar table \"{relation}\" has run out of {what}")]
     Exhausted { relation: String, what: &'static str },
-    /// Rows that are kept, but not to be read by accident.
+    /// A frozen table was read without `orochi.read_frozen`.
     #[error("table \"{relation}\" is frozen")]
     Frozen { relation: String },
     /// The library is not in shared_preload_libraries.
@@ -52,31 +53,31 @@ pub enum OrochiError {
     /// An OID that was passed is that of no relation, or of one that is gone.
     #[error("relation with OID {oid} does not exist")]
     NoSuchRelation { oid: pg_sys::Oid },
-    /// An object that was named is not there.
+    /// A named object does not exist.
     #[error("{what}")]
     NoSuchObject { what: String, hint: &'static str },
-    /// The current user may not do it.
+    /// The current user lacks a privilege.
     #[error("{what}")]
     Forbidden { what: String },
-    /// A column that was named is not there.
+    /// A named column does not exist.
     #[error("{what}")]
     NoSuchColumn { what: String },
-    /// The object is already what it was to become.
+    /// The object already exists, or already has the requested kind.
     #[error("{what}")]
     DuplicateObject { what: String },
-    /// Something that another process was to do has failed there, or could not be left to it.
+    /// An operation has failed, with an explicit SQLSTATE and DETAIL.
     #[error("{what}")]
     NotDone { what: String, sqlstate: PgSqlErrorCode, detail: String, hint: Option<&'static str> },
-    /// What another node has answered, with all its fields.
+    /// An error of another node, with all its fields.
     #[error("{}", .0.message)]
     Reported(Box<super::error::report::Report>),
-    /// Memory that was asked for could not be had.
+    /// An allocation has failed.
     #[error("out of memory")]
     OutOfMemory { detail: String },
-    /// A sum of floats that are finite is not. The words are PostgreSQL's.
+    /// A sum of finite floats has overflowed. The message is PostgreSQL's.
     #[error("value out of range: overflow")]
     FloatOverflow,
-    /// A text is no value of a type.
+    /// Invalid input syntax for a type.
     #[error("{what}")]
     InvalidText { what: String, detail: &'static str },
     /// A value is not one that its type, or the function, can take.
@@ -88,13 +89,13 @@ pub enum OrochiError {
     /// More than a limit allows.
     #[error("{what}")]
     LimitExceeded { what: String },
-    /// The machinery met a state that it should never meet.
+    /// An invariant is violated.
     #[error("{0}")]
     Internal(String),
 }
 
 impl OrochiError {
-    /// The code of the ERROR that it is.
+    /// The error's SQLSTATE.
     pub fn sqlstate(&self) -> PgSqlErrorCode {
         use PgSqlErrorCode::*;
         match self {

@@ -6,7 +6,7 @@ use std::ptr::null_mut;
 
 use crate::pg::pg_sys;
 
-/// What was reported. Fields that are not there are `None`.
+/// The fields of an error or notice.
 #[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct Report {
     /// Five characters.
@@ -23,12 +23,12 @@ pub struct Report {
 }
 
 impl Report {
-    /// The code as PostgreSQL keeps it: five characters of six bits each.
+    /// The SQLSTATE in PostgreSQL's encoding: five characters of six bits each.
     pub fn code(&self) -> c_int {
         self.sqlstate.bytes().rev().fold(0, |code, byte| code << 6 | (c_int::from(byte) - c_int::from(b'0')) & 0x3F)
     }
 
-    /// Raises it as an ERROR. [`keep`](super::error_fields::keep) has names and context come through guards.
+    /// Raises it as an ERROR. Names and context pass pgrx's guard only within [`keep`](super::error_fields::keep).
     pub fn raise(&self) -> ! {
         self.emit(PgLogLevel::ERROR);
         unreachable!("an ERROR report returned")
@@ -67,7 +67,7 @@ impl Report {
             funcname: c"remote".as_ptr().cast::<c_char>(),
             ..Default::default()
         };
-        // SAFETY: PostgreSQL copies the texts; the guard makes a panic of the ERROR, which frees them.
+        // SAFETY: every string in `data` is null or terminated, and outlives the call, which copies it.
         unsafe { pg_sys::ThrowErrorData(&mut data) };
     }
 }

@@ -12,16 +12,16 @@ use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
-/// What the work is told.
+/// The arguments of a task.
 pub type Arguments = [i64; 2];
 
-/// A counter that all processes of a task share, to deal out the parts of the work.
+/// A counter that the workers of a task share, to claim parts of the work.
 pub struct WorkCounter(*const AtomicI64);
 
 impl WorkCounter {
-    /// The number of the next part, from 0 on, that nobody else gets.
+    /// Claims the next part, counted from 0.
     pub fn take(&self) -> i64 {
-        // SAFETY: at the beginning of memory that stays mapped as long as this process works.
+        // SAFETY: the counter is at the start of the task's segment, whose mapping is pinned until the worker exits.
         unsafe { &*self.0 }.fetch_add(1, Ordering::Relaxed)
     }
 }
@@ -32,63 +32,63 @@ pub struct BackgroundTask {
     pub function: &'static CStr,
 }
 
-/// How long a session waits for room in `max_worker_processes`: tasks are short, but parallel queries are not.
+/// How long a session waits for a slot of `max_worker_processes`: tasks are short, but parallel queries are not.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// The same for work that the session can do itself.
 const OPTIONAL_START_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often it looks.
+/// Between attempts to register a worker.
 const START_POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// How often a session looks at a process whose work it can do itself, and for how long that may be seen to wait for nothing that PostgreSQL knows of. What waits for the end of the
-/// session's transaction looks like that: members of a group do not lock each other out, so no lock is waited for, and no deadlock found.
+/// How often a session polls the worker of an optional task, and how long that may run without a wait event. A worker
+/// that waits for the session's transaction spins like that: members of a lock group do not conflict, so there is no
+/// lock wait and no deadlock check.
 const STALL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Workers of a parallel query or index build would join this process, and wait forever for what it has locked as a member of the session's group: nobody leads a group who is in
-/// another one.
+/// A member of a lock group cannot lead another one, so its parallel workers would wait forever for its locks.
 const NO_PARALLEL_WORKERS: [(&CStr, &CStr); 2] =
     [(c"max_parallel_workers_per_gather", c"0"), (c"max_parallel_maintenance_workers", c"0")];
 
-/// What the process gets with its registration.
+/// Passed to the worker in `bgw_extra`.
 #[repr(C)]
 #[derive(Clone, Copy)]
-struct Order {
+struct Request {
     leader: *mut pg_sys::PGPROC,
     leader_pid: c_int,
     database: pg_sys::Oid,
-    /// Memory that begins with the counter of [`WorkCounter`], behind which each process has room for its answer.
+    /// A segment with the [`WorkCounter`], followed by an [`Outcome`] for each worker.
     memory: pg_sys::dsm_handle,
-    /// Which of these processes it is.
+    /// The index of this worker's outcome.
     number: u32,
     lock_timeout: c_int,
     arguments: Arguments,
 }
 
-/// Bytes of a message in an [`Answer`].
-const TEXT: usize = 1_000;
+/// Bytes of a message in an [`Outcome`].
+const MESSAGE_BYTES: usize = 1_000;
 
-/// What the process leaves behind, in shared memory.
+/// The result of a worker, in shared memory.
 #[repr(C)]
-struct Answer {
+struct Outcome {
     /// [`DONE`] or [`FAILED`]; 0 while there is no answer.
     state: u32,
     sqlstate: i32,
-    message: [u8; TEXT],
-    detail: [u8; TEXT],
+    message: [u8; MESSAGE_BYTES],
+    detail: [u8; MESSAGE_BYTES],
 }
 
 const DONE: u32 = 1;
 const FAILED: u32 = 2;
 
-/// Where the answer of a process is.
+/// The outcome of a worker.
 ///
 /// # Safety
-/// The segment must have room for it.
-unsafe fn answer(segment: *mut pg_sys::dsm_segment, number: usize) -> *mut Answer {
-    // SAFETY: the caller's promise.
-    unsafe { pg_sys::dsm_segment_address(segment).cast::<AtomicI64>().add(1).cast::<Answer>().add(number) }
+/// `segment` must be a mapped task segment for more than `number` workers.
+unsafe fn outcome(segment: *mut pg_sys::dsm_segment, number: usize) -> *mut Outcome {
+    // SAFETY: the segment has the counter and more than `number` outcomes, so the offset is within it.
+    unsafe { pg_sys::dsm_segment_address(segment).cast::<AtomicI64>().add(1).cast::<Outcome>().add(number) }
 }
 
-impl Answer {
+impl Outcome {
     fn read(&self) -> Result<(), Failure> {
         let text = |bytes: &[u8]| {
             let text = CStr::from_bytes_until_nul(bytes).map(|text| text.to_string_lossy().into_owned());
@@ -110,9 +110,9 @@ impl Answer {
     }
 
     fn write(&mut self, result: &Result<(), Failure>) {
-        let write = |target: &mut [u8; TEXT], text: &str| {
-            let room = text.floor_char_boundary(TEXT - 1);
-            target[..room].copy_from_slice(&text.as_bytes()[..room]);
+        let write = |target: &mut [u8; MESSAGE_BYTES], text: &str| {
+            let length = text.floor_char_boundary(MESSAGE_BYTES - 1);
+            target[..length].copy_from_slice(&text.as_bytes()[..length]);
         };
         self.state = DONE;
         if let Err(failure) = result {
@@ -125,8 +125,8 @@ impl Answer {
 }
 
 impl BackgroundTask {
-    /// Has the work done. It is committed when this returns, and stays if the session's transaction rolls back. An ERROR meanwhile, such as a
-    /// request to cancel the statement, ends the process first.
+    /// Runs the task. It has committed when this returns, even if the session's transaction later rolls back. An ERROR
+    /// during the wait, such as a cancellation, terminates the worker first.
     pub fn run(&self, arguments: Arguments) -> Result<(), Failure> {
         self.run_in(database::current(), arguments)
     }
@@ -142,33 +142,35 @@ impl BackgroundTask {
         })
     }
 
-    /// The same for work that the session can do itself; false if it has to, because there is no room for a process, or because the process waits for the session.
+    /// The same for work that the session can do itself. False if it has to, because no worker slot is free or the
+    /// worker waits for the session.
     pub fn offer(&self, arguments: Arguments) -> Result<bool, Failure> {
         self.send(database::current(), 1, OPTIONAL_START_TIMEOUT, true, arguments)
             .map_or(Ok(false), |result| result.map(|()| true))
     }
 
-    /// The same for work that need not be done, by up to so many processes at a time, or as many as there is room for.
-    pub fn offer_to(&self, most: usize, arguments: Arguments) -> Result<(), Failure> {
-        self.send(database::current(), most, OPTIONAL_START_TIMEOUT, false, arguments).unwrap_or(Ok(()))
+    /// The same for optional work, with up to `max_workers` workers.
+    pub fn offer_to(&self, max_workers: usize, arguments: Arguments) -> Result<(), Failure> {
+        self.send(database::current(), max_workers, OPTIONAL_START_TIMEOUT, false, arguments).unwrap_or(Ok(()))
     }
 
-    /// Has the work done; `None` if there is no room for a process, or if it was ended for its silence, which is looked for if `watched`.
+    /// Runs the task. `None` if no worker slot is free, or if `detects_stall` and a worker was terminated for stalling.
     fn send(
         &self,
         database: pg_sys::Oid,
-        most: usize,
-        patience: Duration,
-        watched: bool,
+        max_workers: usize,
+        timeout: Duration,
+        detects_stall: bool,
         arguments: Arguments,
     ) -> Option<Result<(), Failure>> {
-        // SAFETY: within a transaction; the segment stays until it is detached, or the transaction ends.
+        // SAFETY: the segment is zeroed, has an outcome for each worker, and stays mapped until it is detached here.
+        // Outcomes are read after their workers have exited.
         unsafe {
             pg_sys::BecomeLockGroupLeader();
-            let bytes = size_of::<AtomicI64>() + most * size_of::<Answer>();
+            let bytes = size_of::<AtomicI64>() + max_workers * size_of::<Outcome>();
             let segment = pg_sys::dsm_create(bytes, 0);
             std::ptr::write_bytes(pg_sys::dsm_segment_address(segment).cast::<u8>(), 0, bytes);
-            let order = |number: usize| Order {
+            let request = |number: usize| Request {
                 leader: pg_sys::MyProc,
                 leader_pid: pg_sys::MyProcPid,
                 database,
@@ -178,21 +180,22 @@ impl BackgroundTask {
                 arguments,
             };
             // Only the first one is waited for, so nothing can fail once one is running.
-            let patience = |number| if number == 0 { patience } else { Duration::ZERO };
-            let processes: Vec<_> = (0..most).map_while(|number| self.start(order(number), patience(number))).collect();
-            let was_ended = !wait(&processes, watched);
-            let answers = (0..processes.len()).map(|number| (*answer(segment, number)).read());
-            let result = answers.fold(Ok(()), Result::and);
+            let timeout = |number| if number == 0 { timeout } else { Duration::ZERO };
+            let processes: Vec<_> =
+                (0..max_workers).map_while(|number| self.start(request(number), timeout(number))).collect();
+            let was_terminated = !wait(&processes, detects_stall);
+            let outcomes = (0..processes.len()).map(|number| (*outcome(segment, number)).read());
+            let result = outcomes.fold(Ok(()), Result::and);
             pg_sys::dsm_detach(segment);
-            // Others have to see what was done.
+            // The task may have changed the catalogs.
             pg_sys::AcceptInvalidationMessages();
-            // What was done in time is done.
-            (!processes.is_empty() && (!was_ended || result.is_ok())).then_some(result)
+            // A worker may have finished just before it was terminated.
+            (!processes.is_empty() && (!was_terminated || result.is_ok())).then_some(result)
         }
     }
 
-    /// Starts a process as soon as there is room for it.
-    fn start(&self, order: Order, patience: Duration) -> Option<Process> {
+    /// Starts a worker as soon as a slot is free.
+    fn start(&self, request: Request, timeout: Duration) -> Option<Process> {
         let mut worker = pg_sys::BackgroundWorker {
             bgw_flags: (pg_sys::BGWORKER_SHMEM_ACCESS | pg_sys::BGWORKER_BACKEND_DATABASE_CONNECTION) as c_int,
             bgw_start_time: pg_sys::BgWorkerStartTime::BgWorkerStart_ConsistentState,
@@ -205,13 +208,13 @@ impl BackgroundTask {
         copy_text(&mut worker.bgw_type, self.kind);
         copy_text(&mut worker.bgw_library_name, c"orochi");
         copy_text(&mut worker.bgw_function_name, self.function);
-        const { assert!(size_of::<Order>() <= pg_sys::BGW_EXTRALEN as usize) };
-        // SAFETY: there is room for the order, whose bytes nobody else reads.
-        unsafe { worker.bgw_extra.as_mut_ptr().cast::<Order>().write_unaligned(order) };
-        let deadline = Instant::now() + patience;
+        const { assert!(size_of::<Request>() <= pg_sys::BGW_EXTRALEN as usize) };
+        // SAFETY: the assertion proves that the request fits into `bgw_extra`, and the write needs no alignment.
+        unsafe { worker.bgw_extra.as_mut_ptr().cast::<Request>().write_unaligned(request) };
+        let deadline = Instant::now() + timeout;
         loop {
             let mut handle = std::ptr::null_mut();
-            // SAFETY: the description is complete.
+            // SAFETY: the names in `worker` are terminated, PostgreSQL copies the structure, and `handle` is a local.
             if unsafe { pg_sys::RegisterDynamicBackgroundWorker(&mut worker, &mut handle) } {
                 return Some(handle);
             }
@@ -231,16 +234,18 @@ fn copy_text(target: &mut [c_char], text: &CStr) {
 
 type Process = *mut pg_sys::BackgroundWorkerHandle;
 
-/// Waits for the end of all processes. None is left alone: they rely on the session's locks. False if one was `watched` and ended, because it waited for the session.
-fn wait(processes: &[Process], watched: bool) -> bool {
+/// Waits until all workers have exited, even after an error, because they rely on the session's locks. False if they
+/// were terminated for stalling.
+fn wait(processes: &[Process], detects_stall: bool) -> bool {
     let shut_down = || {
         for process in processes {
-            // SAFETY: the handle is valid until the session ends.
+            // SAFETY: `start` allocated the handle in the current memory context, which is not reset during the wait.
             unsafe { pg_sys::WaitForBackgroundWorkerShutdown(*process) };
         }
     };
     let end = || {
-        // SAFETY: as above. They end at their next check for interrupts; this process must not leave before.
+        // SAFETY: the handles live in the caller's memory context. Interrupts are held, so the wait returns and the
+        // count is restored.
         unsafe {
             processes.iter().for_each(|process| pg_sys::TerminateBackgroundWorker(*process));
             pg_sys::InterruptHoldoffCount += 1;
@@ -249,12 +254,12 @@ fn wait(processes: &[Process], watched: bool) -> bool {
         }
     };
     let wait = || {
-        let is_silent = watched && processes.iter().any(|process| falls_silent(*process));
-        if is_silent {
+        let is_stalled = detects_stall && processes.iter().any(|process| stalls(*process));
+        if is_stalled {
             end();
         }
         shut_down();
-        !is_silent
+        !is_stalled
     };
     PgTryBuilder::new(AssertUnwindSafe(wait))
         .catch_others(|caught| {
@@ -264,16 +269,16 @@ fn wait(processes: &[Process], watched: bool) -> bool {
         .execute()
 }
 
-/// Waits for the end of a process, or until it has been silent for too long.
-fn falls_silent(process: Process) -> bool {
+/// Waits until a worker exits, or has had no wait event for [`STALL_TIMEOUT`].
+fn stalls(process: Process) -> bool {
     use pg_sys::BgwHandleStatus::{BGWH_NOT_YET_STARTED, BGWH_STARTED};
-    let mut last_sign = Instant::now();
-    while last_sign.elapsed() < STALL_TIMEOUT {
+    let mut last_wait = Instant::now();
+    while last_wait.elapsed() < STALL_TIMEOUT {
         let mut pid = 0;
-        // SAFETY: the handle is valid until the session ends.
+        // SAFETY: `start` allocated the handle in the current memory context, which is not reset during the wait.
         match unsafe { pg_sys::GetBackgroundWorkerPid(process, &mut pid) } {
             BGWH_STARTED if !super::process::waits_for_something(pid) => {}
-            BGWH_STARTED | BGWH_NOT_YET_STARTED => last_sign = Instant::now(),
+            BGWH_STARTED | BGWH_NOT_YET_STARTED => last_wait = Instant::now(),
             _ => return false,
         }
         super::process::wait(STALL_POLL_INTERVAL);
@@ -281,37 +286,38 @@ fn falls_silent(process: Process) -> bool {
     true
 }
 
-/// The process: joins the session, does the work in transactions, one after the other as long as there is more, and says what came of it. The whole of an entry function.
+/// The body of a worker's entry function. Joins the session's lock group, calls `work` in separate transactions until
+/// it returns false, and stores the outcome.
 pub fn serve(mut work: impl FnMut(Arguments, &WorkCounter) -> bool) {
-    // SAFETY: the order was written by `start`, which registered this process.
-    let order = unsafe { (*pg_sys::MyBgworkerEntry).bgw_extra.as_ptr().cast::<Order>().read_unaligned() };
+    // SAFETY: `start` registered this worker, and wrote a request to its `bgw_extra`.
+    let request = unsafe { (*pg_sys::MyBgworkerEntry).bgw_extra.as_ptr().cast::<Request>().read_unaligned() };
     // SAFETY: this process has no locks yet. The entry of a process that is gone stays in memory, with another pid.
-    if !unsafe { pg_sys::BecomeLockGroupMember(order.leader, order.leader_pid) } {
+    if !unsafe { pg_sys::BecomeLockGroupMember(request.leader, request.leader_pid) } {
         return;
     }
-    worker::begin_even_if_closed(order.database);
+    worker::begin_even_if_closed(request.database);
     worker::set(&NO_PARALLEL_WORKERS);
-    // SAFETY: settings of this process. What it writes has reached the disk when what the session writes afterwards has.
+    // SAFETY: only this thread writes the settings. The session's own commit flushes the worker's earlier WAL.
     unsafe {
         pg_sys::synchronous_commit = pg_sys::SyncCommitLevel::SYNCHRONOUS_COMMIT_OFF as c_int;
-        pg_sys::LockTimeout = order.lock_timeout;
+        pg_sys::LockTimeout = request.lock_timeout;
     }
-    // An ERROR here means that the session has gone and taken the memory along.
-    let Ok(Some(segment)) = worker::attempt(|| server::transaction(|| attach(order.memory))) else { return };
+    // An ERROR here means that the session has exited and the segment is gone.
+    let Ok(Some(segment)) = worker::attempt(|| server::transaction(|| attach(request.memory))) else { return };
     // SAFETY: the segment stays mapped, and begins with the counter.
-    let turns = WorkCounter(unsafe { pg_sys::dsm_segment_address(segment) }.cast());
+    let counter = WorkCounter(unsafe { pg_sys::dsm_segment_address(segment) }.cast());
     let result = worker::attempt(|| {
-        while server::transaction(|| work(order.arguments, &turns)) {
+        while server::transaction(|| work(request.arguments, &counter)) {
             check_for_interrupts();
         }
     });
     // SAFETY: the segment holds the answer, which nobody reads before this process has ended.
-    unsafe { (*answer(segment, order.number as usize)).write(&result) };
+    unsafe { (*outcome(segment, request.number as usize)).write(&result) };
 }
 
 /// Maps a segment until the process ends; `None` if it is gone.
 fn attach(handle: pg_sys::dsm_handle) -> Option<*mut pg_sys::dsm_segment> {
-    // SAFETY: within a transaction, beyond which the mapping is to last.
+    // SAFETY: `dsm_attach` accepts any handle, and its result is checked for null.
     unsafe {
         let segment = pg_sys::dsm_attach(handle);
         if segment.is_null() {

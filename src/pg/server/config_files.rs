@@ -35,8 +35,8 @@ fn parse(file: &CStr, must_exist: bool, error: &mut Option<String>) -> BTreeMap<
             if entry.errmsg.is_null() {
                 values.insert(owned(entry.name).to_ascii_lowercase(), owned(entry.value));
             } else if error.is_none() {
-                let place = format!(" in file \"{}\" line {}", owned(entry.filename), entry.sourceline);
-                *error = Some(owned(entry.errmsg) + if entry.filename.is_null() { "" } else { &place });
+                let location = format!(" in file \"{}\" line {}", owned(entry.filename), entry.sourceline);
+                *error = Some(owned(entry.errmsg) + if entry.filename.is_null() { "" } else { &location });
             }
         }
         pg_sys::FreeConfigVariables(head);
@@ -67,7 +67,7 @@ pub fn modified_at() -> [Option<SystemTime>; 2] {
 
 /// When this process last applied the files.
 pub fn loaded_at() -> pg_sys::TimestampTz {
-    // SAFETY: a variable of this process.
+    // SAFETY: only the main thread writes the variable, during a reload.
     unsafe { pg_sys::PgReloadTime }
 }
 

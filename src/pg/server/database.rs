@@ -62,10 +62,10 @@ pub fn has_extension(name: &'static CStr) -> bool {
     unsafe { pg_sys::get_extension_oid(name.as_ptr(), true) != pg_sys::InvalidOid }
 }
 
-/// Keeps sessions apart until the end of the transaction: those that ask for it `alone` from all that call this.
-pub fn lock_extension(name: &'static CStr, alone: bool) {
-    let mode = if alone { LockMode::ShareRowExclusive } else { LockMode::RowExclusive };
-    // SAFETY: as above; a database without the extension has none to lock.
+/// Locks the extension until the end of the transaction. An exclusive lock conflicts with all other callers.
+pub fn lock_extension(name: &'static CStr, is_exclusive: bool) {
+    let mode = if is_exclusive { LockMode::ShareRowExclusive } else { LockMode::RowExclusive };
+    // SAFETY: the name is terminated. Any OID can be locked, including the invalid one of a missing extension.
     unsafe {
         let extension = pg_sys::get_extension_oid(name.as_ptr(), true);
         pg_sys::LockDatabaseObject(pg_sys::ExtensionRelationId, extension, 0, mode.raw());
@@ -87,13 +87,14 @@ pub fn name(oid: pg_sys::Oid) -> Option<String> {
     }
 }
 
-/// Whether this process is connected to a database with another name. False where that cannot be found out: in a worker between its transactions, before it has asked once.
+/// Whether this process is connected to a database with another name. False outside a transaction until the name has
+/// been cached.
 pub fn is_other_than(wanted: &str) -> bool {
     thread_local! {
-        /// A database keeps its name while somebody is connected to it.
+        /// A database cannot be renamed while it has connections.
         static OWN: std::cell::OnceCell<String> = const { std::cell::OnceCell::new() };
     }
-    // Hooks that have no guard ask, too. The row is in the cache since the process has connected.
+    // Unguarded hooks call this too. The row has been in the system cache since the process connected.
     // SAFETY: within a transaction; the name is null or terminated.
     let look_up = || unsafe {
         let name = crate::pg::ffi::unguarded::get_database_name(current());

@@ -6,7 +6,7 @@ use crate::pg::pg_sys::{self, LWLockMode};
 use std::ffi::CStr;
 use std::sync::atomic::{AtomicPtr, Ordering};
 
-/// A lightweight lock of ours, or several for things of one kind. The name is what wait events show.
+/// A tranche of `COUNT` lightweight locks. Wait events show its name.
 pub struct LwLock<const COUNT: usize = 1> {
     name: &'static CStr,
     locks: AtomicPtr<pg_sys::LWLockPadded>,
@@ -31,12 +31,12 @@ impl LwLock {
 }
 
 impl<const COUNT: usize> LwLock<COUNT> {
-    /// Locks that are not there yet.
+    /// The locks are allocated when the server starts.
     pub const fn new(name: &'static CStr) -> Self {
         Self { name, locks: AtomicPtr::new(std::ptr::null_mut()) }
     }
 
-    /// Waits for the lock of the thing with a number, in exclusive mode.
+    /// Acquires the lock of a partition in exclusive mode.
     #[inline]
     pub fn exclusive_of(&self, number: usize) -> LwLockGuard {
         self.acquire(number, LWLockMode::LW_EXCLUSIVE)
@@ -54,7 +54,7 @@ impl<const COUNT: usize> LwLock<COUNT> {
         if locks.is_null() {
             return LwLockGuard { lock: std::ptr::null_mut() };
         }
-        // SAFETY: `attach` has set it to so many locks, which live as long as the process.
+        // SAFETY: `locks` is the tranche's array of `COUNT` locks, which stays mapped as long as the process lives.
         unsafe {
             let lock = &raw mut (*locks.add(number % COUNT)).lock;
             infallible::LWLockAcquire(lock, mode);

@@ -16,7 +16,8 @@ thread_local! {
 /// The bytes can be [`read`] until the next call, or until this process exits.
 pub fn publish(bytes: &[u8]) -> dsm_handle {
     let size = (HEADER + bytes.len()).max(MIN_SIZE);
-    // SAFETY: the mapping is pinned until it is detached here. It is aligned, and has room for header and bytes.
+    // SAFETY: the mapping is pinned until it is detached here. It is aligned, and large enough for the header and the
+    // bytes.
     unsafe {
         if PUBLISHED.get().1 != size {
             let (old, _) = PUBLISHED.replace((null_mut(), 0));

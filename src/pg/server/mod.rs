@@ -46,7 +46,7 @@ use std::ffi::CStr;
 /// True while the postmaster loads `shared_preload_libraries`: the only time at which shared memory, locks and
 /// static background workers can be asked for.
 pub fn preloading() -> bool {
-    // SAFETY: a plain flag of this process.
+    // SAFETY: the flag is only written during startup, by this thread.
     unsafe { pg_sys::process_shared_preload_libraries_in_progress }
 }
 
@@ -59,7 +59,7 @@ pub fn shared_buffers() -> usize {
 
 /// True while pg_upgrade runs the server: nothing may be written, no worker may run.
 pub fn binary_upgrade() -> bool {
-    // SAFETY: a plain flag of this process.
+    // SAFETY: the flag is only written during startup, by this thread.
     unsafe { pg_sys::IsBinaryUpgrade }
 }
 
@@ -77,7 +77,7 @@ pub fn define_enum<T: GucEnum>(
     assigned: pg_sys::GucEnumAssignHook,
 ) {
     let flags = GucFlags::default();
-    // SAFETY: hooks are given by `settings` only, and do not panic.
+    // SAFETY: the registry keeps only static strings and a static setting. Orochi's assign hooks do not panic.
     unsafe {
         GucRegistry::define_enum_guc_with_hooks(name, short, long, setting, context, flags, None, assigned, None)
     };
@@ -97,7 +97,7 @@ pub fn in_extension_script() -> bool {
 
 /// `statement_timestamp()`.
 pub fn statement_start() -> i64 {
-    // SAFETY: it reads a variable.
+    // SAFETY: the function returns a variable of xact.c, in any transaction state.
     unsafe { pg_sys::GetCurrentStatementStartTimestamp() }
 }
 
@@ -109,13 +109,13 @@ pub fn my_pid() -> i32 {
 
 /// True if a transaction is open and has not failed.
 pub fn in_transaction() -> bool {
-    // SAFETY: reads the state of this process.
+    // SAFETY: the function reads the current transaction state, which always exists.
     unsafe { pg_sys::IsTransactionState() }
 }
 
 /// The transaction nesting level: 1 at top level, and one more for each subtransaction.
 pub fn transaction_level() -> i32 {
-    // SAFETY: reads the state of this process.
+    // SAFETY: the function reads the current transaction state, which always exists.
     unsafe { pg_sys::GetCurrentTransactionNestLevel() }
 }
 
@@ -153,7 +153,7 @@ pub fn forbid_if_read_only(command: &'static CStr) {
     }
 }
 
-/// The same on a standby alone.
+/// Raises an error on a standby only.
 pub fn forbid_in_recovery(command: &'static CStr) {
     // SAFETY: called in a transaction; the name is terminated.
     unsafe { pg_sys::PreventCommandDuringRecovery(command.as_ptr()) }
@@ -161,13 +161,13 @@ pub fn forbid_in_recovery(command: &'static CStr) {
 
 /// True on a standby, and during crash recovery.
 pub fn in_recovery() -> bool {
-    // SAFETY: reads shared memory.
+    // SAFETY: it reads a flag in the WAL control area, which exists before any child process.
     unsafe { infallible::RecoveryInProgress() }
 }
 
-/// Gives the transaction its id, with which pgrx has each further query see what was committed before it.
+/// Assigns a transaction ID. pgrx then runs SPI queries as read-write, each with a new snapshot.
 pub fn begin_writing() {
-    // SAFETY: within a transaction.
+    // SAFETY: it takes no arguments, and raises an error in recovery and in parallel mode.
     unsafe { pg_sys::GetCurrentTransactionId() };
 }
 
@@ -179,7 +179,7 @@ pub fn next_command() {
 
 /// The id that the next transaction will get, with its epoch.
 pub fn next_transaction_id() -> u64 {
-    // SAFETY: reads shared memory.
+    // SAFETY: it copies the shared counter under XidGenLock, and needs no transaction.
     unsafe { pg_sys::ReadNextFullTransactionId() }.value
 }
 
@@ -199,7 +199,7 @@ pub fn max_connections() -> i32 {
 pub fn set_default(name: &'static CStr, value: i32) {
     let value = std::ffi::CString::new(value.to_string()).unwrap_or_default();
     let (context, source) = (pg_sys::GucContext::PGC_POSTMASTER, pg_sys::GucSource::PGC_S_DYNAMIC_DEFAULT);
-    // SAFETY: PostgreSQL copies the texts.
+    // SAFETY: both strings are terminated, and PostgreSQL copies them.
     unsafe { pg_sys::SetConfigOption(name.as_ptr(), value.as_ptr(), context, source) };
 }
 
@@ -219,12 +219,12 @@ pub fn transaction<T>(work: impl FnOnce() -> T) -> T {
     unsafe {
         pg_sys::SetCurrentStatementStartTimestamp();
         pg_sys::StartTransactionCommand();
-        // A database or a role may have read-only transactions by default, which is meant for users, and not for what is noted of their jobs.
+        // `default_transaction_read_only` is meant for users, not for Orochi's bookkeeping.
         pg_sys::XactReadOnly = infallible::RecoveryInProgress();
         pg_sys::PushActiveSnapshot(pg_sys::GetTransactionSnapshot());
     }
     let result = work();
-    // SAFETY: begun above.
+    // SAFETY: `work` has returned normally, so this function's snapshot and transaction are the current ones.
     unsafe {
         pg_sys::PopActiveSnapshot();
         pg_sys::CommitTransactionCommand();
@@ -232,19 +232,19 @@ pub fn transaction<T>(work: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Runs `body`, which executes SQL, where a transaction ends and no statement runs.
+/// Runs `body` with a new active snapshot, as needed for SQL at the end of a transaction.
 pub fn with_snapshot<T>(body: impl FnOnce() -> T) -> T {
-    // SAFETY: within a transaction, whose end forgets the snapshot after an ERROR.
+    // SAFETY: the snapshot is copied when it is pushed. After an ERROR the abort pops it.
     unsafe { pg_sys::PushActiveSnapshot(pg_sys::GetTransactionSnapshot()) };
     let result = body();
-    // SAFETY: pushed above.
+    // SAFETY: `body` has popped what it pushed, so this function's snapshot is on top.
     unsafe { pg_sys::PopActiveSnapshot() };
     result
 }
 
-/// Whether somebody wants this process to stop what it does.
+/// Whether a cancellation or termination is pending.
 pub fn is_interrupted() -> bool {
-    // SAFETY: flags that signal handlers set.
+    // SAFETY: the flags are `sig_atomic_t`, so a signal handler cannot tear a read.
     unsafe { pg_sys::InterruptPending != 0 && (pg_sys::QueryCancelPending != 0 || pg_sys::ProcDiePending != 0) }
 }
 
@@ -253,37 +253,37 @@ pub fn holding_interrupts(body: impl FnOnce()) {
     // SAFETY: only the main thread changes the counter, and an ERROR resets it.
     unsafe { pg_sys::InterruptHoldoffCount += 1 };
     body();
-    // SAFETY: incremented above.
+    // SAFETY: `body` has returned normally, so the counter still includes this function's increment.
     unsafe { pg_sys::InterruptHoldoffCount -= 1 };
 }
 
-/// Forgets that somebody wanted the statement to be cancelled.
+/// Clears a pending cancellation.
 pub fn forget_cancel() {
-    // SAFETY: a flag that the check for interrupts looks at.
+    // SAFETY: the flag is a `sig_atomic_t`, which PostgreSQL's error recovery clears in the same way.
     unsafe { pg_sys::QueryCancelPending = 0 };
 }
 
-/// Raises an error where a transaction was begun: what the command does, a ROLLBACK does not undo.
+/// Raises an error in a transaction block, for a command that ROLLBACK cannot undo.
 pub fn forbid_in_transaction_block(command: &'static CStr) {
     // SAFETY: called in a transaction; the name is terminated.
     unsafe { pg_sys::PreventInTransactionBlock(true, command.as_ptr()) }
 }
 
-/// Whose rights count now.
+/// `current_user`.
 pub fn current_user() -> pg_sys::Oid {
-    // SAFETY: a variable of this process.
+    // SAFETY: the function returns a variable that is set when the process connects.
     unsafe { pg_sys::GetUserId() }
 }
 
-/// The name of whose rights count now.
+/// The name of the current user.
 pub fn user_name() -> String {
-    // SAFETY: within a transaction; a terminated string that lives as long as that.
+    // SAFETY: without `noerr`, the lookup returns a terminated string or raises an error.
     unsafe { CStr::from_ptr(pg_sys::GetUserNameFromId(pg_sys::GetUserId(), false)) }.to_string_lossy().into_owned()
 }
 
-/// Whether the current user has the rights of a role.
+/// Whether the current user has the privileges of a role.
 pub fn has_rights_of(role: pg_sys::Oid) -> bool {
-    // SAFETY: within a transaction.
+    // SAFETY: system cache lookups, which accept any OID.
     unsafe { pg_sys::has_privs_of_role(pg_sys::GetUserId(), role) }
 }
 
@@ -293,53 +293,53 @@ pub fn can_log_in(role: pg_sys::Oid) -> bool {
     with_system_names(|| pgrx::Spi::get_one_with_args(query, &[role.into()])) == Ok(Some(true))
 }
 
-/// Runs `body` as another user, who can do nothing to the session by functions that it calls. Names without a schema are those of PostgreSQL: whoever chose the
-/// session's `search_path` must not choose what runs with the user's rights.
+/// Runs `body` as another user, in a security-restricted operation. `search_path` is fixed, so that the session cannot
+/// choose the code that runs with that user's privileges.
 pub fn as_user<R>(user: pg_sys::Oid, body: impl FnOnce() -> R) -> R {
     restricted_to(user, || with_system_names(body))
 }
 
-/// The same for code that the user has written, and that means what it does in a new session of his: names are those that the server has him see.
+/// Like [`as_user`], but for the user's own code, with the default `search_path`.
 pub fn as_owner<R>(user: pg_sys::Oid, body: impl FnOnce() -> R) -> R {
     restricted_to(user, || with_setting(c"search_path", None, body))
 }
 
 fn restricted_to<R>(user: pg_sys::Oid, body: impl FnOnce() -> R) -> R {
     let (mut before, mut context) = (pg_sys::InvalidOid, 0);
-    // SAFETY: variables of this process; the end of the transaction puts them back after an ERROR.
+    // SAFETY: the outputs are locals. After an ERROR the abort restores the user.
     unsafe {
         pg_sys::GetUserIdAndSecContext(&mut before, &mut context);
         pg_sys::SetUserIdAndSecContext(user, context | pg_sys::SECURITY_RESTRICTED_OPERATION as i32);
     }
     let result = owner_code::outside_statement(body);
-    // SAFETY: as above.
+    // SAFETY: restores the user and the security context that were saved before `body`.
     unsafe { pg_sys::SetUserIdAndSecContext(before, context) };
     result
 }
 
-/// Runs `body`, for which names without a schema are those of PostgreSQL, whatever the session's `search_path` is.
+/// Runs `body` with only `pg_catalog` and `pg_temp` in `search_path`.
 pub fn with_system_names<R>(body: impl FnOnce() -> R) -> R {
     with_setting(c"search_path", Some(c"pg_catalog, pg_temp"), body)
 }
 
-/// Runs `body`, in which values and expressions become text that means the same in another session: one whose `search_path` has only PostgreSQL's own schema.
+/// Runs `body` with settings under which values and expressions print in a form that any session can read.
 pub fn with_portable_settings<R>(body: impl FnOnce() -> R) -> R {
     with_system_names(|| with_portable_text(body))
 }
 
-/// Runs `body` with all rights: it must run no code of users. Tables go where their statements say, or where the database is.
+/// Runs `body` as the bootstrap superuser, without a default tablespace. It must run no user code.
 pub fn as_superuser<R>(body: impl FnOnce() -> R) -> R {
     let superuser = pg_sys::Oid::from(pg_sys::BOOTSTRAP_SUPERUSERID);
     as_user(superuser, || with_setting(c"default_tablespace", Some(c""), body))
 }
 
-/// Runs `body` while a setting has another value, or that with which the session began. Settings that `body` changes are put back as well.
+/// Runs `body` with a setting changed, or reset for `None`. Settings that `body` changes are restored as well.
 pub fn with_setting<R>(name: &CStr, value: Option<&CStr>, body: impl FnOnce() -> R) -> R {
-    // SAFETY: within a transaction, whose end puts the setting back after an ERROR.
+    // SAFETY: it only increments the nesting level. After an ERROR the abort closes the level.
     let level = unsafe { pg_sys::NewGUCNestLevel() };
     set(name, value, pg_sys::GucAction::GUC_ACTION_SAVE);
     let result = body();
-    // SAFETY: the level from above.
+    // SAFETY: `level` is still open, because `body` has closed only its own levels.
     unsafe { pg_sys::AtEOXact_GUC(false, level) };
     result
 }
@@ -352,7 +352,7 @@ pub fn set_for_transaction(name: &CStr, value: &CStr) {
 pub(super) fn set(name: &CStr, value: Option<&CStr>, action: pg_sys::GucAction::Type) {
     let value = value.map_or(std::ptr::null(), CStr::as_ptr);
     let (context, source) = (pg_sys::GucContext::PGC_SUSET, pg_sys::GucSource::PGC_S_SESSION);
-    // SAFETY: both texts are terminated; within a transaction, whose end puts the setting back.
+    // SAFETY: the name is terminated, the value is terminated or null for RESET, and both are copied.
     unsafe { pg_sys::set_config_option(name.as_ptr(), value, context, source, action, true, 0, false) };
 }
 
@@ -367,7 +367,7 @@ pub fn with_portable_text<R>(body: impl FnOnce() -> R) -> R {
 
 /// Runs `body` while backslashes in literals and NULL in arrays mean what they do by default.
 pub fn with_standard_literals<R>(body: impl FnOnce() -> R) -> R {
-    // SAFETY: variables of this process.
+    // SAFETY: both are boolean settings, which only the main thread writes.
     if unsafe { pg_sys::standard_conforming_strings && pg_sys::Array_nulls } {
         return body();
     }
@@ -376,7 +376,7 @@ pub fn with_standard_literals<R>(body: impl FnOnce() -> R) -> R {
 
 /// The session's `search_path`.
 pub fn search_path() -> String {
-    // SAFETY: the setting is always there, and terminated.
+    // SAFETY: without `missing_ok`, the result is a terminated string. It is copied at once.
     unsafe { CStr::from_ptr(pg_sys::GetConfigOption(c"search_path".as_ptr(), false, false)) }
         .to_string_lossy()
         .into_owned()
@@ -384,7 +384,7 @@ pub fn search_path() -> String {
 
 /// Whether the current user owns a relation.
 pub fn owns(relation: pg_sys::Oid) -> bool {
-    // SAFETY: within a transaction.
+    // SAFETY: a system cache lookup, which raises an error for an unknown OID.
     unsafe { super::compat::owns_relation(relation, pg_sys::GetUserId()) }
 }
 
@@ -395,7 +395,7 @@ pub fn require_owner(relation: super::Rel) {
 
 /// The same for a relation that need not be locked: 42P01 if it is gone.
 pub fn require_owner_of(relation: pg_sys::Oid) {
-    // SAFETY: within a transaction; a name that is there is terminated.
+    // SAFETY: the lookups accept any OID, and the name is checked for null before it is used.
     unsafe {
         let name = pg_sys::get_rel_name(relation);
         if name.is_null() {

@@ -31,37 +31,37 @@ extern "C-unwind" fn run_exit_callbacks(_code: i32, _arg: pg_sys::Datum) {
     }
 }
 
-/// Has this process end without the clean-up of C libraries, which would pull memory from under threads that still run. To be called before anything else asks to be told of the
-/// end: PostgreSQL's own clean-up comes before.
+/// Makes this process exit without the destructors of C libraries, which would free memory that other threads still
+/// use. Call it before other exit callbacks are registered, so that they run first.
 pub fn leave_threads_at_exit() {
     // SAFETY: `end_now` raises nothing.
     unsafe { pg_sys::on_proc_exit(Some(end_now), pg_sys::Datum::from(0)) };
 }
 
 unsafe extern "C-unwind" fn end_now(code: c_int, _argument: pg_sys::Datum) {
-    // SAFETY: a plain system call.
+    // SAFETY: `_exit` takes no pointer and does not return. The other exit callbacks have run.
     unsafe { libc::_exit(code) }
 }
 
-/// How long a process that lets others go first computes in one go.
+/// How long a yielding process runs between two yields.
 const TIME_SLICE: Duration = Duration::from_micros(700);
 
 thread_local! {
-    /// When this process lets others go first the next time, if it does.
+    /// When this process next yields the CPU, if yielding is enabled.
     static NEXT_YIELD: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// Lets other processes go first from now on whenever this one calls [`yield_cpu`], after each turn. Otherwise they wait up to 4 ms for a process that
-/// computes: a kernel that preempts lazily (Linux since 6.13) takes the processor away only at its next tick, or when the process enters it.
+/// Makes [`yield_cpu`] yield after each time slice. Otherwise other processes wait up to 4 ms for a busy one: with lazy
+/// preemption (Linux 6.13 and later), it loses the CPU only at the next tick or system call.
 pub fn let_others_go_first() {
-    ask_for_short_slices();
+    request_short_slices();
     NEXT_YIELD.set(Some(Instant::now()));
 }
 
-/// Who gives way is charged for the rest of its slice, some 3 ms. So this process asks for slices as long as its turns, which Linux gives since 6.12. What is too old for that, or
-/// has another policy, stays as it is.
-fn ask_for_short_slices() {
-    // SAFETY: plain system calls about this process; the structure is made of numbers.
+/// A process that yields is charged for the rest of its slice, about 3 ms. So this one requests slices of
+/// [`TIME_SLICE`], which Linux supports since 6.12. Older kernels and other scheduling policies are unaffected.
+fn request_short_slices() {
+    // SAFETY: `sched_attr` has only integers, so zero is valid. The kernel reads `size` bytes of it.
     unsafe {
         let mut wanted: libc::sched_attr = std::mem::zeroed();
         wanted.size = size_of::<libc::sched_attr>() as u32;
@@ -77,13 +77,13 @@ fn ask_for_short_slices() {
 pub fn yield_cpu() {
     check_for_interrupts();
     if NEXT_YIELD.get().is_some_and(|next| Instant::now() >= next) {
-        // SAFETY: a plain system call.
+        // SAFETY: `sched_yield` takes no arguments and touches no memory.
         unsafe { libc::sched_yield() };
         NEXT_YIELD.set(Some(Instant::now() + TIME_SLICE));
     }
 }
 
-/// The same for a loop over rows, whose steps take hardly longer than a look at the clock.
+/// The same for a loop over rows, where reading the clock in each step would be too slow.
 #[inline]
 pub fn yield_cpu_at(step: usize) {
     if step.is_multiple_of(32) {
@@ -94,7 +94,7 @@ pub fn yield_cpu_at(step: usize) {
 /// True in a process that runs a part of another's statement.
 #[inline]
 pub fn is_parallel_worker() -> bool {
-    // SAFETY: a plain read of this process's state.
+    // SAFETY: only the main thread writes the variable.
     unsafe { pg_sys::ParallelWorkerNumber >= 0 }
 }
 
@@ -116,7 +116,7 @@ pub fn is_server_process(pid: i32) -> bool {
     pid != 0 && unsafe { !pg_sys::BackendPidGetProc(pid).is_null() }
 }
 
-/// Whether a process waits for something that PostgreSQL knows of, such as a lock or a disk.
+/// Whether a process reports a wait event, such as a lock or I/O.
 pub fn waits_for_something(pid: i32) -> bool {
     // SAFETY: PGPROC entries are never freed; the number may change while it is read.
     unsafe {
@@ -141,10 +141,10 @@ pub fn wake(pid: i32) {
     }
 }
 
-/// Has a session that waits for its client run an empty transaction, as it does when it has to catch up with changes of the catalogs. Callbacks of
-/// transactions are called then. Does nothing if it is gone.
+/// Sends a catchup interrupt, on which an idle session runs an empty transaction and so its transaction callbacks. Does
+/// nothing if the process has exited.
 pub fn run_empty_transaction(pid: i32) {
-    // SAFETY: finds the process by its number; one that is busy notices it later.
+    // SAFETY: with -1 as the slot, PostgreSQL searches for the PID, and signals nothing if it is unknown.
     unsafe { pg_sys::SendProcSignal(pid, pg_sys::ProcSignalReason::PROCSIG_CATCHUP_INTERRUPT, -1) };
 }
 
@@ -152,7 +152,7 @@ pub fn run_empty_transaction(pid: i32) {
 /// Returns false if it is gone. `pid` must come from the registry, which forgets a process when it exits. SIGKILL is
 /// no option: it makes the server restart.
 pub fn terminate(pid: i32) -> bool {
-    // SAFETY: plain system calls.
+    // SAFETY: `kill` takes no pointer, and a positive PID addresses one process, never a group.
     pid > 0 && unsafe { libc::kill(pid, libc::SIGCONT) == 0 && libc::kill(pid, libc::SIGTERM) == 0 }
 }
 
@@ -163,8 +163,8 @@ pub fn wait(timeout: Duration) {
     check_for_interrupts();
 }
 
-/// The same between two pieces of work of a background worker: a request to end, which each stop of the server makes, is obeyed without a
-/// message. With `code` 0 the server forgets the worker, with 1 it starts one again that it has started by itself.
+/// The same for an idle background worker, which exits without a message when it is terminated, as at each shutdown.
+/// With `code` 0 the postmaster unregisters the worker; with 1 it restarts a static one.
 pub fn wait_or_exit(timeout: Duration, code: c_int) {
     sleep(timeout);
     // SAFETY: reads a flag of this process; no transaction is open, and nothing that lives on the stack has to be dropped.
@@ -186,12 +186,12 @@ fn sleep(timeout: Duration) {
     }
 }
 
-/// Process ids of the background workers that show themselves: all that are connected to shared memory. Only in a transaction.
+/// The PIDs of the background workers in `pg_stat_activity`. Only in a transaction.
 pub fn background_workers() -> Vec<i32> {
-    // SAFETY: within a transaction, which keeps what it has learnt of others.
+    // SAFETY: no arguments. The status array is copied into memory that lasts for the transaction.
     let count = unsafe { pg_sys::pgstat_fetch_stat_numbackends() };
-    // SAFETY: there are so many; the result stays as long as the transaction.
-    let status = |place| unsafe { workers::session_status(place).as_ref() };
+    // SAFETY: the index is within the transaction's copy of the status array, which has `count` entries.
+    let status = |index| unsafe { workers::session_status(index).as_ref() };
     let is_worker = |status: &&pg_sys::PgBackendStatus| status.st_backendType == pg_sys::BackendType::B_BG_WORKER;
     (1..=count).filter_map(status).filter(is_worker).map(|status| status.st_procpid).collect()
 }
@@ -205,23 +205,23 @@ pub fn background_worker_kind(pid: i32) -> Option<String> {
     }
 }
 
-/// Microseconds of a timestamp.
+/// In microseconds, the unit of timestamps.
 const SECOND: i64 = 1_000_000;
 
-/// How many other sessions have been at work within the last second, as far as this transaction knows.
+/// The number of other sessions that were active within the last second, by the transaction's statistics snapshot.
 pub fn sessions_at_work() -> usize {
-    // SAFETY: within a transaction, which keeps what it has learnt of others.
+    // SAFETY: no arguments. The status array is copied into memory that lasts for the transaction.
     let (count, now) = unsafe { (pg_sys::pgstat_fetch_stat_numbackends(), pg_sys::GetCurrentTimestamp()) };
-    let is_at_work = |place: &i32| {
-        // SAFETY: there are so many; the result stays as long as the transaction.
-        unsafe { workers::session_status(*place).as_ref() }.is_some_and(|session| {
+    let is_active = |index: &i32| {
+        // SAFETY: the index is within the transaction's copy of the status array, which has `count` entries.
+        unsafe { workers::session_status(*index).as_ref() }.is_some_and(|session| {
             session.st_backendType == pg_sys::BackendType::B_BACKEND
                 && session.st_procpid != super::my_pid()
                 && (session.st_state == pg_sys::BackendState::STATE_RUNNING
                     || now - session.st_state_start_timestamp < SECOND)
         })
     };
-    (1..=count).filter(is_at_work).count()
+    (1..=count).filter(is_active).count()
 }
 
 /// Waits until a socket can be read, or written to, this process's latch is set, or `timeout` has passed, and serves interrupts. Ends the process if the
@@ -238,20 +238,20 @@ pub fn wait_for_socket(socket: c_int, to_write: bool, timeout: Duration) {
     check_for_interrupts();
 }
 
-/// A file or socket that PostgreSQL does not manage, but counts, so that there is room for its own.
+/// Reserves a file descriptor that PostgreSQL does not manage, so that enough remain for its own files.
 pub struct ExternalFile(());
 
 impl ExternalFile {
     /// None if there are too many.
     pub fn reserve() -> Option<Self> {
-        // SAFETY: counts.
+        // SAFETY: it only updates fd.c's count, and may close cached virtual descriptors.
         if unsafe { pg_sys::AcquireExternalFD() } { Some(Self(())) } else { None }
     }
 }
 
 impl Drop for ExternalFile {
     fn drop(&mut self) {
-        // SAFETY: reserved before.
+        // SAFETY: each value of this type stands for one successful reservation.
         unsafe { pg_sys::ReleaseExternalFD() };
     }
 }

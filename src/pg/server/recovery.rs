@@ -40,7 +40,7 @@ pub fn has_target() -> bool {
 }
 
 pub fn has_apply_delay() -> bool {
-    // SAFETY: a setting of this process.
+    // SAFETY: only the main thread writes the setting.
     unsafe { pg_sys::recovery_min_apply_delay > 0 }
 }
 

@@ -14,17 +14,17 @@ const OLD_COMMENT: &CStr = c"Orochi: columnar tables that behave like tables";
 /// must have the extension's name.
 ///
 /// # Safety
-/// `statement` must be a valid utility statement, and the name terminated and there for ever.
+/// `statement` must be a utility statement's parse tree, and `extension` a static, terminated string.
 #[pgrx::pg_guard]
 pub unsafe extern "C-unwind" fn is_done(statement: *const Node, extension: *const c_char) -> bool {
-    // SAFETY: the caller's promise; the tag says which type the node has.
+    // SAFETY: `extension` is terminated. The tag proves each cast, and the grammar names an extension by a String node.
     unsafe {
         let extension = CStr::from_ptr(extension);
         match (*statement).type_ {
             NodeTag::T_CreateSchemaStmt => {
                 let create = &*statement.cast::<pg_sys::CreateSchemaStmt>();
                 let is_plain = create.schemaElts.is_null() && create.authrole.is_null() && !create.if_not_exists;
-                is_plain && is(create.schemaname, extension) && database::has_extension(extension) && {
+                is_plain && equals(create.schemaname, extension) && database::has_extension(extension) && {
                     pgrx::notice!("schema \"{}\" already exists, skipping", extension.to_string_lossy());
                     true
                 }
@@ -32,12 +32,12 @@ pub unsafe extern "C-unwind" fn is_done(statement: *const Node, extension: *cons
             NodeTag::T_CommentStmt => {
                 let comment = &*statement.cast::<pg_sys::CommentStmt>();
                 let names = comment.objtype == ObjectType::OBJECT_EXTENSION
-                    && is((*comment.object.cast::<pg_sys::String>()).sval, extension);
+                    && equals((*comment.object.cast::<pg_sys::String>()).sval, extension);
                 names && !comment.comment.is_null() && {
                     let found = pg_sys::get_extension_oid(extension.as_ptr(), true);
-                    let known = pg_sys::GetComment(found, pg_sys::ExtensionRelationId, 0);
-                    is(known, CStr::from_ptr(comment.comment))
-                        || (found != pg_sys::InvalidOid && is(comment.comment, OLD_COMMENT))
+                    let current = pg_sys::GetComment(found, pg_sys::ExtensionRelationId, 0);
+                    equals(current, CStr::from_ptr(comment.comment))
+                        || (found != pg_sys::InvalidOid && equals(comment.comment, OLD_COMMENT))
                 }
             }
             _ => false,
@@ -47,8 +47,8 @@ pub unsafe extern "C-unwind" fn is_done(statement: *const Node, extension: *cons
 
 /// # Safety
 /// `text` must be null or terminated.
-unsafe fn is(text: *const c_char, other: &CStr) -> bool {
-    // SAFETY: the caller's promise.
+unsafe fn equals(text: *const c_char, other: &CStr) -> bool {
+    // SAFETY: `text` is not null here, so it is terminated.
     !text.is_null() && unsafe { CStr::from_ptr(text) } == other
 }
 

@@ -15,9 +15,9 @@ pub fn state() -> Vec<u8> {
     }
 }
 
-/// Calls `see` with the name and value of each setting that comes from the role, the client or SET, and with whether a superuser has set it.
-pub fn visit(state: &[u8], see: impl FnMut(&str, &str, bool)) {
-    visit_from(pg_sys::GucSource::PGC_S_USER, state, see);
+/// Calls `visitor` with the name and value of each setting that comes from the role, the client or SET, and with whether a superuser has set it.
+pub fn visit(state: &[u8], visitor: impl FnMut(&str, &str, bool)) {
+    visit_from(pg_sys::GucSource::PGC_S_USER, state, visitor);
 }
 
 /// The value of a setting in the current `state`. Unlike [`get`], it does not round a configured real number.
@@ -31,7 +31,7 @@ pub fn exact_value(state: &[u8], name: &CStr) -> String {
     found.unwrap_or_else(|| get(name))
 }
 
-fn visit_from(lowest_source: pg_sys::GucSource::Type, state: &[u8], mut see: impl FnMut(&str, &str, bool)) {
+fn visit_from(lowest_source: pg_sys::GucSource::Type, state: &[u8], mut visitor: impl FnMut(&str, &str, bool)) {
     let mut rest = state;
     let Some(length) = number(&mut rest) else { return };
     rest = rest.get(..length as usize).unwrap_or_default();
@@ -43,7 +43,7 @@ fn visit_from(lowest_source: pg_sys::GucSource::Type, state: &[u8], mut see: imp
         rest = rest.get(skipped + 12..).unwrap_or_default();
         if source >= lowest_source {
             let is_privileged = [pg_sys::GucContext::PGC_SUSET, pg_sys::GucContext::PGC_SU_BACKEND].contains(&context);
-            see(&name.to_string_lossy(), &value.to_string_lossy(), is_privileged);
+            visitor(&name.to_string_lossy(), &value.to_string_lossy(), is_privileged);
         }
     }
 }
@@ -91,7 +91,7 @@ pub fn scoped<R>(keeps_changes: bool, body: impl FnOnce() -> R) -> R {
     // SAFETY: within a transaction, whose abort closes the level after an ERROR.
     let level = unsafe { pg_sys::NewGUCNestLevel() };
     let result = body();
-    // SAFETY: opened above.
+    // SAFETY: `level` is still open, because `body` has closed only its own levels.
     unsafe { pg_sys::AtEOXact_GUC(keeps_changes, level) };
     result
 }

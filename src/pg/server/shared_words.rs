@@ -14,14 +14,14 @@ pub struct SharedWords {
     name: &'static CStr,
     /// Bytes of all parts together.
     size: fn() -> usize,
-    /// Prepares a part, in which there may be anything.
+    /// Initializes a part.
     clear: fn(&mut [u64]),
     words: AtomicPtr<u64>,
     locks: LwLock<PARTS>,
 }
 
 impl SharedWords {
-    /// Memory that is not there yet. `size` must say the same for as long as the server runs.
+    /// The memory is allocated when the server starts. `size` must be constant while the server runs.
     pub const fn new(name: &'static CStr, size: fn() -> usize, clear: fn(&mut [u64])) -> Self {
         Self { name, size, clear, words: AtomicPtr::new(std::ptr::null_mut()), locks: LwLock::new(name) }
     }
@@ -39,19 +39,19 @@ impl SharedWords {
         (!words.is_null()).then(|| words.wrapping_add(part % PARTS * self.part_len()))
     }
 
-    /// Looks at a part, which must take no more than a moment; `None` if there is no memory.
+    /// Reads a part under its lock, so `read` must be brief. `None` if there is no memory.
     #[inline]
-    pub fn read<T>(&self, part: usize, look: impl FnOnce(&[u64]) -> Option<T>) -> Option<T> {
+    pub fn read<T>(&self, part: usize, read: impl FnOnce(&[u64]) -> Option<T>) -> Option<T> {
         let (words, _lock) = (self.start(part)?, self.locks.shared_of(part));
-        // SAFETY: `attach` has made parts of that length; nobody changes this one while its lock is held.
-        look(unsafe { std::slice::from_raw_parts(words, self.part_len()) })
+        // SAFETY: `attach` has allocated parts of that length, and the shared lock excludes writers.
+        read(unsafe { std::slice::from_raw_parts(words, self.part_len()) })
     }
 
-    /// Changes one likewise.
+    /// Changes a part under its exclusive lock.
     pub fn write(&self, part: usize, change: impl FnOnce(&mut [u64])) {
         if let Some(words) = self.start(part) {
             let _lock = self.locks.exclusive_of(part);
-            // SAFETY: `attach` has made parts of that length; nobody else looks at this one while its lock is held.
+            // SAFETY: `attach` has allocated parts of that length, and the exclusive lock excludes all other access.
             change(unsafe { std::slice::from_raw_parts_mut(words, self.part_len()) });
         }
     }
@@ -63,7 +63,7 @@ impl SharedWords {
 
 impl SharedPart for SharedWords {
     fn request(&self) {
-        // SAFETY: called from the request hook.
+        // SAFETY: it only adds to a size, which PostgreSQL allows in the request hook.
         unsafe { pg_sys::RequestAddinShmemSpace(self.bytes()) };
         self.locks.request();
     }

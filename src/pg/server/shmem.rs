@@ -27,7 +27,7 @@ pub trait SharedPart: Sync {
 }
 
 impl<T: Default + Sync + 'static> Area<T> {
-    /// An area that is not there yet. `name` is unique in the server.
+    /// The memory is allocated when the server starts. `name` must be unique in the server.
     pub const fn new(name: &'static CStr) -> Self {
         const { assert!(!std::mem::needs_drop::<T>(), "shared memory holds plain values only") };
         Self { name, value: AtomicPtr::new(std::ptr::null_mut()) }
@@ -53,7 +53,7 @@ impl<T: Default + Sync + 'static> SharedPart for Area<T> {
         // memory, otherwise it returns at least `size` bytes aligned to a cache line.
         let value = unsafe { pg_sys::ShmemInitStruct(self.name.as_ptr(), size_of::<T>(), &mut found) }.cast::<T>();
         if !found {
-            // SAFETY: `value` has room for a T, and no other process sees it yet.
+            // SAFETY: `value` has the size and alignment of a `T`, and no other process sees it yet.
             unsafe { value.write(T::default()) };
         }
         self.value.store(value, Ordering::Release);
@@ -82,7 +82,7 @@ pub fn is_preloaded() -> bool {
     ATTACHED.load(Ordering::Relaxed)
 }
 
-/// Has the server set up what is registered, if the library is being preloaded. Once, in `_PG_init`.
+/// Installs the hooks that allocate the registered parts, if the library is being preloaded. Once, in `_PG_init`.
 pub fn init() {
     if !super::preloading() {
         return;

@@ -4,8 +4,8 @@ use std::ffi::c_int;
 
 use crate::pg::pg_sys;
 
-/// When this process has left shared memory, it ends at once: what libraries do at exit must not meet threads that still use them. Once, before the
-/// first thread.
+/// Makes this process exit right after it has detached from shared memory, so that the destructors of libraries do not
+/// race with its threads. Call it once, before the first thread starts.
 pub fn end_without_waiting() {
     // SAFETY: the callback raises nothing.
     unsafe { pg_sys::on_proc_exit(Some(end), pg_sys::Datum::from(0)) };

@@ -8,8 +8,8 @@ use std::ffi::CStr;
 
 /// Executes a text with one or more statements, each in a transaction of its own. An ERROR leaves the transaction open.
 pub fn execute(text: &CStr) {
-    // SAFETY: called in a background worker between transactions. What is planned lives in memory of its own, since a statement may end the
-    // transaction in which it was.
+    // SAFETY: called in a background worker between transactions, and `text` outlives the statements. Parse trees and
+    // plans have their own context, because a statement may commit.
     unsafe {
         let memory = new_context(pg_sys::TopMemoryContext, c"Orochi statement");
         pg_sys::debug_query_string = text.as_ptr();
@@ -29,9 +29,9 @@ pub fn execute(text: &CStr) {
 }
 
 /// # Safety
-/// No transaction may be open.
+/// No transaction may be open, and `memory` must be a live context.
 unsafe fn begin(memory: pg_sys::MemoryContext) {
-    // SAFETY: the caller's promise.
+    // SAFETY: no transaction is open, and `memory` is deleted only after the last statement.
     unsafe {
         pg_sys::SetCurrentStatementStartTimestamp();
         pg_sys::StartTransactionCommand();
@@ -42,7 +42,7 @@ unsafe fn begin(memory: pg_sys::MemoryContext) {
 /// # Safety
 /// `statement` must be one of `text`, and a transaction be open.
 unsafe fn run(statement: *mut pg_sys::RawStmt, text: &CStr) {
-    // SAFETY: the caller's promise.
+    // SAFETY: the steps of `exec_simple_query`. `statement` was parsed from `text`, and both outlive the portal.
     unsafe {
         let (none, text) = (std::ptr::null_mut(), text.as_ptr());
         let needs_snapshot = pg_sys::analyze_requires_snapshot(statement);
@@ -69,7 +69,8 @@ unsafe fn run(statement: *mut pg_sys::RawStmt, text: &CStr) {
 /// # Safety
 /// `info` must be the frame of the procedure.
 pub unsafe fn execute_within(info: pg_sys::FunctionCallInfo, statement: &CStr) {
-    // SAFETY: the caller's promise: the context of a CALL is of this type.
+    // SAFETY: `info` is the frame of a procedure, whose context is null or a `CallContext`. SPI only reads the text and
+    // the options.
     unsafe {
         let atomic = (*info).context.cast::<pg_sys::CallContext>().as_ref().is_none_or(|context| context.atomic);
         let options = pg_sys::SPIExecuteOptions { allow_nonatomic: !atomic, ..Default::default() };

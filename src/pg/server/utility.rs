@@ -4,15 +4,15 @@ use std::ffi::{CStr, c_char};
 
 use crate::pg::pg_sys;
 
-/// The database that a statement needs for itself: DROP DATABASE, ALTER DATABASE RENAME and SET TABLESPACE their
-/// database, CREATE DATABASE its template, DROP and ALTER EXTENSION `extension` the current one. None for other
-/// statements, for databases that do not exist, and if the user lacks the rights that the statement asks for.
+/// The database to which a statement needs exclusive access: the target of DROP DATABASE and of ALTER DATABASE RENAME
+/// or SET TABLESPACE, the template of CREATE DATABASE, or the current one for DROP and ALTER of `extension`. `None` for
+/// other statements, for a missing database, and if the user lacks the privileges for the statement.
 ///
 /// # Safety
 /// `statement` must be a valid parse tree of a utility statement, and a transaction must be open.
 pub unsafe fn claim(statement: *mut pg_sys::Node, extension: &CStr) -> Option<pg_sys::Oid> {
     use pg_sys::NodeTag::*;
-    // SAFETY: the caller's promise; the tag says which type the node has, and its strings are terminated.
+    // SAFETY: `statement` is a parse tree: its tag proves each cast, and its strings are null or terminated.
     unsafe {
         match (*statement).type_ {
             T_DropdbStmt => owned_database((*statement.cast::<pg_sys::DropdbStmt>()).dbname),
@@ -38,7 +38,7 @@ pub unsafe fn claim(statement: *mut pg_sys::Node, extension: &CStr) -> Option<pg
     }
 }
 
-/// True for the kinds of statement that [`claim`] looks into.
+/// True for the kinds of statement that [`claim`] inspects.
 pub fn may_claim(tag: pg_sys::NodeTag) -> bool {
     use pg_sys::NodeTag::*;
     matches!(
@@ -47,13 +47,12 @@ pub fn may_claim(tag: pg_sys::NodeTag) -> bool {
     )
 }
 
-/// The current database, if `name` is the extension's. Who neither owns the database nor is a superuser cannot own the
-/// extension.
+/// The current database, if `name` is the extension's. Only the database's owner or a superuser can own the extension.
 ///
 /// # Safety
 /// `name` must be null or a terminated string.
 unsafe fn current_if(name: *const c_char, extension: &CStr) -> Option<pg_sys::Oid> {
-    // SAFETY: the caller's promise.
+    // SAFETY: `name` is not null here, so it is a terminated string.
     let matches = !name.is_null() && unsafe { CStr::from_ptr(name) } == extension;
     let database = super::database::current();
     // SAFETY: callers of `claim` have a transaction open.
@@ -65,7 +64,8 @@ unsafe fn current_if(name: *const c_char, extension: &CStr) -> Option<pg_sys::Oi
 /// # Safety
 /// As for [`claim`].
 unsafe fn template(create: &pg_sys::CreatedbStmt) -> Option<pg_sys::Oid> {
-    // SAFETY: the caller's promise; defGetString raises unless the option is a string.
+    // SAFETY: the grammar builds `options` from DefElem nodes. defGetString returns a terminated string or raises an
+    // error.
     unsafe {
         let name = match option(create.options, c"template") {
             Some(option) if !(*option).arg.is_null() => pg_sys::defGetString(option),
@@ -84,7 +84,7 @@ unsafe fn owned_database(name: *const c_char) -> Option<pg_sys::Oid> {
     if name.is_null() {
         return None;
     }
-    // SAFETY: the caller's promise.
+    // SAFETY: `name` is not null here, so it is terminated. `claim` runs in a transaction, as the lookups require.
     unsafe {
         let database = pg_sys::get_database_oid(name, true);
         is_owned(database).then_some(database)
@@ -96,7 +96,7 @@ unsafe fn owned_database(name: *const c_char) -> Option<pg_sys::Oid> {
 /// # Safety
 /// A transaction must be open.
 unsafe fn is_owned(database: pg_sys::Oid) -> bool {
-    // SAFETY: the caller's promise; tuples of pg_database begin with the fixed part that FormData describes.
+    // SAFETY: DATABASEOID is keyed by OID, and its tuples begin with a `FormData_pg_database`.
     unsafe {
         syscache(pg_sys::SysCacheIdentifier::DATABASEOID, database, |tuple| {
             let owner = (*pg_sys::GETSTRUCT(tuple).cast::<pg_sys::FormData_pg_database>()).datdba;
@@ -110,7 +110,7 @@ unsafe fn is_owned(database: pg_sys::Oid) -> bool {
 /// # Safety
 /// A transaction must be open.
 unsafe fn may_create_databases() -> bool {
-    // SAFETY: the caller's promise; tuples of pg_authid begin with the fixed part that FormData describes.
+    // SAFETY: AUTHOID is keyed by OID, and its tuples begin with a `FormData_pg_authid`.
     unsafe {
         syscache(pg_sys::SysCacheIdentifier::AUTHOID, pg_sys::GetUserId(), |tuple| {
             let role = &*pg_sys::GETSTRUCT(tuple).cast::<pg_sys::FormData_pg_authid>();
@@ -119,22 +119,23 @@ unsafe fn may_create_databases() -> bool {
     }
 }
 
-/// Asks something of the catalog row with an OID; false if there is none.
+/// Tests the catalog row with an OID; false if there is none.
 ///
 /// # Safety
 /// A transaction must be open, and `cache` must have the OID as its only key.
 unsafe fn syscache(
     cache: pg_sys::SysCacheIdentifier::Type,
     oid: pg_sys::Oid,
-    ask: impl FnOnce(pg_sys::HeapTuple) -> bool,
+    test: impl FnOnce(pg_sys::HeapTuple) -> bool,
 ) -> bool {
-    // SAFETY: the caller's promise; an ERROR in between leaves the tuple to transaction abort.
+    // SAFETY: the cache takes one OID key. The tuple is pinned until it is released here, or by the abort after an
+    // ERROR.
     unsafe {
         let tuple = pg_sys::SearchSysCache1(cache as i32, pg_sys::Datum::from(oid));
         if tuple.is_null() {
             return false;
         }
-        let answer = ask(tuple);
+        let answer = test(tuple);
         pg_sys::ReleaseSysCache(tuple);
         answer
     }
@@ -145,7 +146,7 @@ unsafe fn syscache(
 /// # Safety
 /// `options` must be NIL or a list of DefElem.
 unsafe fn option(options: *mut pg_sys::List, name: &CStr) -> Option<*mut pg_sys::DefElem> {
-    // SAFETY: the caller's promise.
+    // SAFETY: every member of `options` is a DefElem, whose name is terminated and never null.
     unsafe {
         let mut options = items(options).map(|item| item.cast::<pg_sys::DefElem>());
         options.find(|item| CStr::from_ptr((**item).defname) == name)
@@ -157,9 +158,9 @@ unsafe fn option(options: *mut pg_sys::List, name: &CStr) -> Option<*mut pg_sys:
 /// # Safety
 /// `list` must be NIL or a list of nodes, and stay as it is while the iterator lives.
 unsafe fn items(list: *mut pg_sys::List) -> impl Iterator<Item = *mut pg_sys::Node> {
-    // SAFETY: the caller's promise; `elements` has `length` cells.
+    // SAFETY: a list that is not NIL has a header.
     let length = if list.is_null() { 0 } else { unsafe { (*list).length as usize } };
-    // SAFETY: as above.
+    // SAFETY: `index` is below the list's length, which does not change while the iterator lives.
     (0..length).map(move |index| unsafe { (*(*list).elements.add(index)).ptr_value.cast::<pg_sys::Node>() })
 }
 
@@ -168,7 +169,7 @@ unsafe fn items(list: *mut pg_sys::List) -> impl Iterator<Item = *mut pg_sys::No
 /// # Safety
 /// `node` must be a valid node.
 unsafe fn string(node: *mut pg_sys::Node) -> *const c_char {
-    // SAFETY: the caller's promise; the tag says which type the node has.
+    // SAFETY: every node starts with its tag, which proves the cast.
     unsafe {
         match (*node).type_ {
             pg_sys::NodeTag::T_String => (*node.cast::<pg_sys::String>()).sval,

@@ -59,14 +59,14 @@ impl WorkerSpec {
         self.builder().set_start_time(time).set_restart_time(Some(restart_after)).load();
     }
 
-    /// Starts a worker that is not restarted by the postmaster. False if `max_worker_processes` leaves no room.
+    /// Starts a worker that the postmaster does not restart. False if no slot of `max_worker_processes` is free.
     pub fn start_now(&self) -> bool {
         self.start_now_with("")
     }
 
     /// The same, with a text for the worker, of less than 128 bytes.
     pub fn start_now_with(&self, text: &str) -> bool {
-        // Where somebody asks for it, a standby too, it can run.
+        // It may also run on a standby.
         let builder = self.builder().set_start_time(BgWorkerStartTime::ConsistentState);
         let builder = builder.set_extra(text).set_restart_time(None).set_notify_pid(super::my_pid());
         builder.load_dynamic().is_ok()
@@ -85,7 +85,7 @@ pub fn begin_even_if_closed(database: pg_sys::Oid) {
 }
 
 fn connect(database: Option<pg_sys::Oid>, flags: u32) {
-    take_signals();
+    install_signal_handlers();
     // SAFETY: called once, in a background worker that was registered for a database connection.
     unsafe {
         match database {
@@ -97,25 +97,25 @@ fn connect(database: Option<pg_sys::Oid>, flags: u32) {
     report_activity(None);
 }
 
-/// Sets parameters of this process for good, whatever the configuration says.
+/// Overrides settings for the life of this process.
 pub fn set(values: &[(&CStr, &CStr)]) {
     let (context, source) = (pg_sys::GucContext::PGC_SUSET, pg_sys::GucSource::PGC_S_OVERRIDE);
     for (name, value) in values {
-        // SAFETY: a process that is connected, outside a transaction.
+        // SAFETY: both strings are terminated, and are copied. An override needs no transaction.
         unsafe { pg_sys::SetConfigOption(name.as_ptr(), value.as_ptr(), context, source) };
     }
 }
 
 /// The same for a worker that acts for a user, whose settings it has. Raises if the role may not log in.
 pub fn begin_as(database: pg_sys::Oid, role: pg_sys::Oid) {
-    take_signals();
-    // SAFETY: as for `begin`.
+    install_signal_handlers();
+    // SAFETY: called once, in a background worker that was registered for a database connection.
     unsafe { pg_sys::BackgroundWorkerInitializeConnectionByOid(database, role, 0) };
     report_activity(None);
 }
 
-fn take_signals() {
-    // SAFETY: called once, when a background worker begins.
+fn install_signal_handlers() {
+    // SAFETY: both handlers are PostgreSQL's own, and are installed before signals are unblocked.
     unsafe {
         set_signal_handler(pg_sys::SIGTERM, handlers::die);
         set_signal_handler(pg_sys::SIGHUP, handlers::SignalHandlerForConfigReload);
@@ -126,7 +126,7 @@ fn take_signals() {
 /// A SQLSTATE as text.
 pub fn sqlstate_text(code: PgSqlErrorCode) -> String {
     let code = code as i32;
-    (0..5).map(|place| char::from(((code >> (6 * place) & 0x3f) as u8) + b'0')).collect()
+    (0..5).map(|position| char::from(((code >> (6 * position) & 0x3f) as u8) + b'0')).collect()
 }
 
 /// Shows in `pg_stat_activity` what the worker is doing, or that it waits.
@@ -146,7 +146,8 @@ pub fn report_activity(activity: Option<&CStr>) {
 /// `beat` runs in a signal handler: it may use atomics and the clock, nothing else.
 pub fn start_heartbeat(period: Duration, beat: unsafe extern "C-unwind" fn()) {
     let period_ms = c_int::try_from(period.as_millis()).unwrap_or(c_int::MAX);
-    // SAFETY: the handler obeys the rule above; the worker machinery has set up timeouts before the entry function.
+    // SAFETY: `beat` is async-signal-safe, and PostgreSQL initializes timeouts before it calls a worker's entry
+    // function.
     unsafe {
         let first = pg_sys::GetCurrentTimestamp() + i64::from(period_ms) * 1_000;
         pg_sys::ffi::pg_guard_ffi_boundary(|| {
@@ -166,7 +167,8 @@ pub fn terminate_after(limit: Duration) {
 
 /// Makes this worker the victim of its deadlocks.
 ///
-/// PostgreSQL fails the process that finds a cycle, and each looks only once, after `deadlock_timeout`. This one looks at once, and then repeatedly.
+/// PostgreSQL fails the process that finds a cycle, and each checks only once, after `deadlock_timeout`. This one
+/// checks at once, and then repeatedly.
 pub fn yield_in_deadlocks() {
     // SAFETY: a setting, which only this thread changes.
     let timeout = unsafe { pg_sys::DeadlockTimeout }.unsigned_abs();
@@ -182,7 +184,7 @@ pub fn autovacuum_interval() -> Duration {
 
 /// Reads the configuration files again if the server was told to.
 pub fn reload_settings() {
-    // SAFETY: plain flags of this process; the reload happens outside a transaction, as it should.
+    // SAFETY: the flag is a `sig_atomic_t`, and workers reload between transactions.
     unsafe {
         if pg_sys::ConfigReloadPending != 0 {
             pg_sys::ConfigReloadPending = 0;
@@ -191,9 +193,9 @@ pub fn reload_settings() {
     }
 }
 
-/// Sends statistics that have piled up to where other processes see them. Only outside a transaction.
+/// Flushes pending statistics to shared memory. Only outside a transaction.
 pub fn report_statistics() {
-    // SAFETY: no preconditions besides the one above.
+    // SAFETY: it takes no pointer, and workers call it between transactions, as it asserts.
     unsafe { pg_sys::pgstat_report_stat(false) };
 }
 
@@ -205,7 +207,7 @@ pub fn in_transaction<R>(body: impl FnOnce() -> R) -> R {
         pg_sys::StartTransactionCommand();
     }
     let result = body();
-    // SAFETY: commits the transaction from above.
+    // SAFETY: `body` has returned normally, so the transaction that was started here is still open.
     unsafe { pg_sys::CommitTransactionCommand() };
     result
 }
@@ -250,7 +252,7 @@ impl From<&CaughtError> for Failure {
     }
 }
 
-/// Memory of the pieces of work of a worker; emptied after each.
+/// A worker's memory context, which is reset after each task.
 pub struct WorkMemory(pg_sys::MemoryContext);
 
 impl WorkMemory {
@@ -284,7 +286,7 @@ pub fn attempt<R>(body: impl FnOnce() -> R) -> Result<R, Failure> {
         .execute();
     if result.is_err() {
         recover();
-        // SAFETY: see above.
+        // SAFETY: `memory` was current before the aborted transaction began, so the abort has not freed it.
         unsafe { pg_sys::MemoryContextSwitchTo(memory) };
     }
     result
@@ -292,7 +294,7 @@ pub fn attempt<R>(body: impl FnOnce() -> R) -> Result<R, Failure> {
 
 /// Aborts the open transaction, if there is one, with all its subtransactions.
 pub fn abort_transaction() {
-    // SAFETY: allowed in any state.
+    // SAFETY: the function handles every transaction state, including none.
     unsafe { pg_sys::AbortOutOfAnyTransaction() };
 }
 

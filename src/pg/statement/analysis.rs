@@ -174,7 +174,7 @@ pub extern "C-unwind" fn on_call(event: FmgrHookEventType::Type) {
         (event == FmgrHookEventType::FHET_END && analysis.calls == 0).then(|| SEARCH_PATH.to_owned())
     });
     if let Some(path) = path {
-        // SAFETY: reads the state of this process.
+        // SAFETY: the function reads the current transaction state, which always exists.
         let is_parallel = unsafe { pg_sys::IsInParallelMode() };
         let action = if is_parallel { GucAction::GUC_ACTION_SAVE } else { GucAction::GUC_ACTION_LOCAL };
         server::set(c"search_path", Some(&path), action);

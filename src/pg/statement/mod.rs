@@ -45,7 +45,7 @@ pub struct Deparsed<'a> {
     pub check_as: CheckAs,
 }
 
-/// A session keeps so many plans.
+/// The capacity of a session's plan cache.
 const MAX_PLANS: usize = 400;
 
 thread_local! {
@@ -94,7 +94,7 @@ pub unsafe fn execute_deparsed(
     unsafe {
         (*source).cursor_options &= !(pg_sys::CURSOR_OPT_PARALLEL_OK as i32);
         if let Some(key) = key.filter(|_| cached.is_none()) {
-            forget_plans();
+            evict_plans();
             pg_sys::SaveCachedPlan(source);
             PLANS.with_borrow_mut(|plans| plans.insert(key, source));
         }
@@ -103,14 +103,14 @@ pub unsafe fn execute_deparsed(
     }
 }
 
-/// Makes room if there are many plans.
+/// Empties a full plan cache.
 ///
 /// # Safety
 /// Within a transaction.
-unsafe fn forget_plans() {
+unsafe fn evict_plans() {
     if RUNNING.get() == 0 && PLANS.with_borrow(HashMap::len) >= MAX_PLANS {
         for plan in PLANS.take().into_values() {
-            // SAFETY: kept until now, and nobody executes it.
+            // SAFETY: the plan was saved and has just left the cache, and no plan is running.
             unsafe { pg_sys::DropCachedPlan(plan) };
         }
     }
@@ -170,17 +170,17 @@ unsafe fn texts(parameters: &[Option<CString>]) -> pg_sys::ParamListInfo {
     if parameters.is_empty() {
         return std::ptr::null_mut();
     }
-    // SAFETY: the list has room for as many.
+    // SAFETY: the new list has an element for each parameter, and each string is terminated.
     unsafe {
         let list = pg_sys::makeParamList(parameters.len() as i32);
-        let places = (*list).params.as_mut_ptr();
+        let elements = (*list).params.as_mut_ptr();
         for (number, value) in parameters.iter().enumerate() {
-            let place = &mut *places.add(number);
-            place.ptype = pg_sys::TEXTOID;
-            place.pflags = pg_sys::PARAM_FLAG_CONST as u16;
-            place.isnull = value.is_none();
+            let element = &mut *elements.add(number);
+            element.ptype = pg_sys::TEXTOID;
+            element.pflags = pg_sys::PARAM_FLAG_CONST as u16;
+            element.isnull = value.is_none();
             if let Some(value) = value {
-                place.value = pg_sys::Datum::from(pg_sys::cstring_to_text(value.as_ptr()));
+                element.value = pg_sys::Datum::from(pg_sys::cstring_to_text(value.as_ptr()));
             }
         }
         list
@@ -192,7 +192,7 @@ unsafe fn texts(parameters: &[Option<CString>]) -> pg_sys::ParamListInfo {
 /// # Safety
 /// `text` must be terminated.
 pub unsafe fn own_text(statement: &pg_sys::PlannedStmt, text: *const c_char) -> String {
-    // SAFETY: the text is terminated; where the statement is, the parser has said.
+    // SAFETY: `text` is terminated, and the statement's offsets are clamped to its length.
     let whole = unsafe { CStr::from_ptr(text) }.to_bytes();
     let start = usize::try_from(statement.stmt_location).unwrap_or(0).min(whole.len());
     let length = usize::try_from(statement.stmt_len).ok().filter(|length| *length > 0);

@@ -94,7 +94,7 @@ unsafe fn bind(types: *const Oid, count: c_int, texts: &[Option<CString>]) -> Re
     if texts.len() != count as usize {
         return Err(OrochiError::Internal(format!("statement needs {count} parameters, but got {}", texts.len())));
     }
-    // SAFETY: the list has room for `count` values. Input functions accept a null pointer for NULL.
+    // SAFETY: `types` and the new list have `count` elements. Input functions accept a null pointer for NULL.
     unsafe {
         let list = if count == 0 { null_mut() } else { pg_sys::makeParamList(count) };
         for (index, text) in texts.iter().enumerate() {

@@ -11,7 +11,7 @@ use std::cell::Cell;
 use std::ffi::CStr;
 use std::sync::OnceLock;
 
-/// The hooks that were there before.
+/// The preceding hooks.
 struct Previous {
     needs: pg_sys::needs_fmgr_hook_type,
     hook: pg_sys::fmgr_hook_type,
@@ -21,7 +21,7 @@ static PREVIOUS: OnceLock<Previous> = OnceLock::new();
 
 thread_local! {
     /// Whether pg_prewarm is running.
-    static RUNS: Cell<bool> = const { Cell::new(false) };
+    static IS_RUNNING: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Installs the hooks. Once, in `_PG_init`.
@@ -29,22 +29,22 @@ pub fn init() {
     // SAFETY: called while the library is loaded, before any query of this process runs.
     unsafe {
         let _ = PREVIOUS.set(Previous { needs: pg_sys::needs_fmgr_hook, hook: pg_sys::fmgr_hook });
-        pg_sys::needs_fmgr_hook = Some(is_wanted);
+        pg_sys::needs_fmgr_hook = Some(needs_hook);
         pg_sys::fmgr_hook = Some(on_call);
     }
 }
 
-/// Whether calls of a function are to be told. Asked whenever a function is looked up.
+/// Whether [`on_call`] has to see the calls of a function. Called for each function lookup.
 #[pgrx::pg_guard]
-unsafe extern "C-unwind" fn is_wanted(function: Oid) -> bool {
-    // SAFETY: core asks within a transaction; a name is terminated.
+unsafe extern "C-unwind" fn needs_hook(function: Oid) -> bool {
+    // SAFETY: functions are looked up within a transaction, and the preceding hook gets its argument unchanged.
     unsafe { is_prewarm(function) || PREVIOUS.get().and_then(|p| p.needs).is_some_and(|previous| previous(function)) }
 }
 
 /// # Safety
 /// Within a transaction.
 unsafe fn is_prewarm(function: Oid) -> bool {
-    // SAFETY: the caller's promise; a name is terminated.
+    // SAFETY: the lookup returns null or a palloc'd, terminated name, which is freed after its last use.
     unsafe {
         let name = pg_sys::get_func_name(function);
         let is_prewarm = !name.is_null() && CStr::from_ptr(name) == c"pg_prewarm";
@@ -57,10 +57,10 @@ unsafe fn is_prewarm(function: Oid) -> bool {
 
 #[pgrx::pg_guard]
 unsafe extern "C-unwind" fn on_call(event: FmgrHookEventType::Type, function: *mut FmgrInfo, argument: *mut Datum) {
-    // SAFETY: core's arguments.
+    // SAFETY: `function` is the lookup data of the running call, and the preceding hook gets its arguments unchanged.
     unsafe {
         if is_prewarm((*function).fn_oid) {
-            RUNS.set(event == FmgrHookEventType::FHET_START);
+            IS_RUNNING.set(event == FmgrHookEventType::FHET_START);
         }
         if let Some(previous) = PREVIOUS.get()
             && let Some(hook) = previous.hook
@@ -73,7 +73,7 @@ unsafe extern "C-unwind" fn on_call(event: FmgrHookEventType::Type, function: *m
 
 /// Raises an error if pg_prewarm asks for the blocks of a table that has none in its own file.
 pub fn refuse(table: Rel) {
-    if RUNS.get() {
+    if IS_RUNNING.get() {
         OrochiError::Unsupported {
             what: format!("cannot prewarm columnar table \"{}\" directly", table.name()),
             hint: Some("Prewarm its storage relation: SELECT pg_prewarm(reltoastrelid::regclass) FROM pg_class WHERE oid = '...'::regclass."),

@@ -13,35 +13,36 @@ thread_local! {
     static BUFFERS: [Cell<(u32, BlockNumber, Buffer)>; SLOTS] = const { [const { Cell::new((0, 0, 0)) }; SLOTS] };
 }
 
-fn place(relation: Rel, block: BlockNumber) -> usize {
+fn slot(relation: Rel, block: BlockNumber) -> usize {
     (relation.file().scattered() + block as usize) % SLOTS
 }
 
-/// Pins a page if it is still where it was. Then the relation has it: the buffers of blocks go before these are cut off.
+/// Pins a page if it is still in its cached buffer. That proves that the block exists, because truncation drops buffers
+/// first.
 #[inline]
 pub fn again(relation: Rel, block: BlockNumber) -> Option<Page> {
     let file = relation.file().number;
-    let (of, was, buffer) = BUFFERS.with(|all| all[place(relation, block)].get());
+    let (cached_file, cached_block, buffer) = BUFFERS.with(|all| all[slot(relation, block)].get());
     // A temporary file may have the number of another one.
-    let is_known = (of, was) == (file, block) && buffer > 0 && !relation.is_temporary();
+    let is_cached = (cached_file, cached_block) == (file, block) && buffer > 0 && !relation.is_temporary();
     // SAFETY: the relation is open, and the buffer one of the server's; if the answer is true it is pinned.
-    unsafe { (is_known && compat::pin_recent(relation.raw(), block, buffer)).then(|| Page::pinned(buffer)) }
+    unsafe { (is_cached && compat::pin_recent(relation.raw(), block, buffer)).then(|| Page::pinned(buffer)) }
 }
 
-/// Pins a page that the relation has.
+/// Pins a page that exists.
 #[inline]
 pub fn read(relation: Rel, block: BlockNumber) -> Page {
-    again(relation, block).unwrap_or_else(|| read_anew(relation, block))
+    again(relation, block).unwrap_or_else(|| read_and_cache(relation, block))
 }
 
-/// Pins a page that it may not have.
+/// Pins a page that may be beyond the relation's end.
 #[inline]
 pub fn read_if_there(relation: Rel, block: BlockNumber) -> Option<Page> {
-    again(relation, block).or_else(|| (block < relation.physical_blocks()).then(|| read_anew(relation, block)))
+    again(relation, block).or_else(|| (block < relation.physical_blocks()).then(|| read_and_cache(relation, block)))
 }
 
-fn read_anew(relation: Rel, block: BlockNumber) -> Page {
+fn read_and_cache(relation: Rel, block: BlockNumber) -> Page {
     let (file, page) = (relation.file().number, Page::read(relation, block));
-    BUFFERS.with(|all| all[place(relation, block)].set((file, block, page.buffer())));
+    BUFFERS.with(|all| all[slot(relation, block)].set((file, block, page.buffer())));
     page
 }

@@ -7,34 +7,36 @@ use std::ffi::{CStr, c_int};
 /// `O_RDONLY` (fcntl.h).
 const READ_ONLY: c_int = 0;
 
-/// Access to the files of a set, which lies in shared memory.
+/// A handle for a file set in shared memory.
 #[derive(Debug, Clone, Copy)]
 pub struct SharedFiles(*mut pg_sys::SharedFileSet);
 
 impl SharedFiles {
-    /// Begins a set.
+    /// Initializes a set.
     ///
     /// # Safety
-    /// `place` must lie in this segment, and stay there until nobody uses the set.
-    pub unsafe fn create(place: *mut pg_sys::SharedFileSet, segment: *mut pg_sys::dsm_segment) -> Self {
-        // SAFETY: the caller's promise.
-        unsafe { pg_sys::SharedFileSetInit(place, segment) };
-        Self(place)
+    /// `set` must be within `segment`, which must stay mapped while the handle is used.
+    pub unsafe fn create(set: *mut pg_sys::SharedFileSet, segment: *mut pg_sys::dsm_segment) -> Self {
+        // SAFETY: `set` is writable memory of the mapped `segment`, so it outlives the detach callback that this
+        // registers.
+        unsafe { pg_sys::SharedFileSetInit(set, segment) };
+        Self(set)
     }
 
-    /// Uses the set that another process has begun.
+    /// Attaches to a set that another process has initialized.
     ///
     /// # Safety
-    /// As for [`Self::create`], by which the set must have been made.
-    pub unsafe fn join(place: *mut pg_sys::SharedFileSet, segment: *mut pg_sys::dsm_segment) -> Self {
-        // SAFETY: the caller's promise.
-        unsafe { pg_sys::SharedFileSetAttach(place, segment) };
-        Self(place)
+    /// As for [`Self::create`], which must have initialized the set.
+    pub unsafe fn join(set: *mut pg_sys::SharedFileSet, segment: *mut pg_sys::dsm_segment) -> Self {
+        // SAFETY: `set` is an initialized set in the mapped `segment`, so it outlives the detach callback that this
+        // registers.
+        unsafe { pg_sys::SharedFileSetAttach(set, segment) };
+        Self(set)
     }
 
     /// Removes all files, which nobody may use.
     pub fn clear(self) {
-        // SAFETY: the set exists.
+        // SAFETY: the handle's set is initialized, and its segment is mapped.
         unsafe { pg_sys::SharedFileSetDeleteAll(self.0) };
     }
 
@@ -43,7 +45,8 @@ impl SharedFiles {
     /// # Safety
     /// The current memory context must live as long as the file.
     pub unsafe fn write(self, name: &CStr) -> TempFile {
-        // SAFETY: the caller's promise; the set exists.
+        // SAFETY: the set's segment is mapped, and the name is terminated. The current context outlives the new
+        // `BufFile`.
         unsafe { TempFile::new(pg_sys::BufFileCreateFileSet(&raw mut (*self.0).fs, name.as_ptr())) }
     }
 
@@ -52,7 +55,8 @@ impl SharedFiles {
     /// # Safety
     /// As for [`Self::write`].
     pub unsafe fn read(self, name: &CStr) -> Option<TempFile> {
-        // SAFETY: the caller's promise; the set exists.
+        // SAFETY: the set's segment is mapped, and the name is terminated. The current context outlives the new
+        // `BufFile`.
         unsafe {
             let file = pg_sys::BufFileOpenFileSet(&raw mut (*self.0).fs, name.as_ptr(), READ_ONLY, true);
             (!file.is_null()).then(|| TempFile::new(file))

@@ -15,7 +15,7 @@ pub struct Spool {
 
 // SAFETY: the `parquet` crate requires these bounds of a `Blob`, but its readers start no threads.
 unsafe impl Send for Spool {}
-// SAFETY: as for `Send`.
+// SAFETY: the `parquet` crate's readers start no threads, so only the main thread borrows the cell.
 unsafe impl Sync for Spool {}
 
 impl Spool {

@@ -12,7 +12,7 @@ pub struct TempFile {
 }
 
 impl TempFile {
-    /// One that is open.
+    /// Takes ownership of an open file.
     ///
     /// # Safety
     /// `file` must not be used in any other way.
@@ -27,7 +27,7 @@ impl TempFile {
 
     /// Lets other processes read a file that was made for them, and closes it.
     pub fn publish(self) {
-        // SAFETY: the file is open.
+        // SAFETY: `self.file` is open: only `close` closes it, and that consumes its single owner.
         unsafe { pg_sys::BufFileExportFileSet(self.file) };
         self.close();
     }
@@ -37,7 +37,8 @@ impl TempFile {
     /// # Safety
     /// The current memory context must live as long as the file.
     pub unsafe fn create() -> Self {
-        // SAFETY: the caller's promise.
+        // SAFETY: the `BufFile` is new and has no other owner. It is allocated in the current context, which outlives
+        // it.
         unsafe {
             pg_sys::PrepareTempTablespaces();
             Self::new(pg_sys::BufFileCreateTemp(false))
@@ -50,18 +51,19 @@ impl TempFile {
         unsafe { pg_sys::BufFileWrite(self.file, bytes.as_ptr().cast_mut().cast(), bytes.len()) };
     }
 
-    /// Goes to the start.
+    /// Seeks to the start.
     pub fn rewind(&mut self) -> Result<(), OrochiError> {
-        // SAFETY: the file is open.
+        // SAFETY: `self.file` is open: only `close` closes it, and that consumes its single owner.
         match unsafe { pg_sys::BufFileSeek(self.file, 0, 0, 0) } {
             0 => Ok(()),
             _ => Err(OrochiError::Internal("could not rewind a temporary file".into())),
         }
     }
 
-    /// Goes to a byte offset, which must not lie after the end.
+    /// Seeks to a byte offset, which must not be beyond the end.
     pub fn seek(&mut self, offset: usize) -> Result<(), OrochiError> {
-        // SAFETY: the file is open. An offset beyond the first segment carries over into the others.
+        // SAFETY: `self.file` is open until `close` consumes it. An offset beyond the first segment carries over into
+        // the others.
         match unsafe { pg_sys::BufFileSeek(self.file, 0, offset as _, 0) } {
             0 => Ok(()),
             _ => Err(OrochiError::Internal(format!("could not seek to offset {offset} of a temporary file"))),
@@ -91,14 +93,14 @@ impl TempFile {
     pub fn read_from(&mut self, offset: u64, buffer: &mut [u8]) -> Result<bool, OrochiError> {
         /// `MAX_PHYSICAL_FILESIZE` of buffile.c.
         const SEGMENT: u64 = 1 << 30;
-        // SAFETY: the file is open.
+        // SAFETY: `self.file` is open: only `close` closes it, and that consumes its single owner.
         let status = unsafe { pg_sys::BufFileSeek(self.file, (offset / SEGMENT) as i32, (offset % SEGMENT) as _, 0) };
         Ok(status == 0 && self.read(buffer)?)
     }
 
     /// Removes the file.
     pub fn close(self) {
-        // SAFETY: the file is open.
+        // SAFETY: `self.file` is open: only `close` closes it, and that consumes its single owner.
         unsafe { pg_sys::BufFileClose(self.file) };
         if let Some(following) = self.following {
             following.close();

@@ -13,9 +13,9 @@ use crate::pg::statement::supplied_columns;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// A buffer is sent when it has as many bytes. They fit into a socket's buffer, so that this node need not wait while the other one stores them.
+/// The size at which a buffer is sent. It fits into a socket buffer, so the coordinator need not wait for the node.
 const MAX_BYTES: usize = 32 << 10;
-/// A node's COPY ends after so many rows. Only then does it tell of an error, and until then the lines of its rows are kept.
+/// The rows of one remote COPY. Errors arrive only at its end, so line numbers are retained until then.
 const MAX_ROWS: usize = 1 << 20;
 
 /// A column that is sent, by its number, and how its values become text.
@@ -27,7 +27,7 @@ enum Text {
     Other(Encoder),
 }
 
-/// What waits for a node, and what the node is storing.
+/// The unsent rows for a node, and its running COPY.
 #[derive(Default)]
 struct NodeBuffer {
     data: Vec<u8>,
@@ -115,7 +115,7 @@ impl CopyBuffer {
         Ok(())
     }
 
-    /// Sends what waits, and does not wait until it is stored.
+    /// Sends the remaining rows without waiting for the nodes.
     pub fn send_rest(&mut self) -> Result<(), CopyError> {
         for (node, buffer) in &mut self.buffers {
             self.rows += buffer.send(*node, &self.statement, self.max_rows)?;
@@ -124,7 +124,7 @@ impl CopyBuffer {
         Ok(())
     }
 
-    /// Returns after that how many rows the other nodes have stored.
+    /// Waits for the nodes, and returns the number of rows that they have stored.
     pub fn finish(mut self) -> Result<u64, CopyError> {
         for buffer in self.buffers.values_mut() {
             self.rows += buffer.sent.take().map_or(Ok(0), RemoteCopy::stored)?;
@@ -163,7 +163,7 @@ impl Text {
 }
 
 impl NodeBuffer {
-    /// Hands the rows to the node's COPY, or to a new one. Returns how many rows the one before that has stored.
+    /// Sends the rows to the node's COPY, or starts a new one. Returns the row count of a COPY that has ended.
     fn send(&mut self, node: NodeId, statement: &str, max_rows: usize) -> Result<u64, CopyError> {
         if self.data.is_empty() {
             return Ok(0);
@@ -191,7 +191,7 @@ impl RemoteCopy {
     }
 }
 
-/// An error that names a line of a buffer as one of the line that this comes from.
+/// Translates the line number in a remote error to that of the client's input.
 fn located(error: OrochiError, lines: &[u64]) -> CopyError {
     let OrochiError::Reported(mut report) = error else { return error.into() };
     let (first, rest) = report.context.as_deref().map_or(("", ""), |text| text.split_once('\n').unwrap_or((text, "")));
@@ -204,8 +204,8 @@ fn located(error: OrochiError, lines: &[u64]) -> CopyError {
 
 /// The line that an error of COPY is about: `COPY table, line 7`, in any language.
 fn line_of(context: &str) -> Option<usize> {
-    let (_, place) = context.strip_prefix("COPY ")?.rsplit_once(", ")?;
-    place.split(|letter: char| !letter.is_ascii_digit()).find(|part| !part.is_empty())?.parse().ok()
+    let (_, location) = context.strip_prefix("COPY ")?.rsplit_once(", ")?;
+    location.split(|letter: char| !letter.is_ascii_digit()).find(|part| !part.is_empty())?.parse().ok()
 }
 
 #[cfg(test)]

@@ -26,7 +26,8 @@ use crate::pg::statement::supplied_columns;
 use crate::pg::{Rel, check_for_interrupts, server};
 use buffer::{CopyBuffer, CopyError};
 
-/// Executes a COPY that fills a table which lies on several nodes, and returns the number of rows. `None` if it is PostgreSQL's. `router` says where the rows of this node go.
+/// Executes COPY FROM for a table that involves other nodes, and returns the number of rows. `None` if it is left to
+/// PostgreSQL. `router` routes the local rows to their partitions.
 pub fn fill(statement: &Statement, router: fn(&Load) -> Box<dyn Router>) -> Result<Option<u64>, OrochiError> {
     if !statement.reads_into_table() {
         return Ok(None);
@@ -56,7 +57,7 @@ pub fn fill(statement: &Statement, router: fn(&Load) -> Box<dyn Router>) -> Resu
         if is_part { supplied_columns::parse(table, statement.text()).unwrap_or_default() } else { columns.clone() };
     let parse = statement.parse_state(table, &supplied);
     let condition = parse.condition(statement);
-    // PostgreSQL says what is wrong.
+    // PostgreSQL reports these errors.
     if !statement.may_read() || !is_part && !parse.is_permitted() || target::hides_rows(table.oid()) {
         return Ok(None);
     }
@@ -94,7 +95,7 @@ pub fn fill(statement: &Statement, router: fn(&Load) -> Box<dyn Router>) -> Resu
             "Omit ON_ERROR.",
         ));
     }
-    // Triggers of users may need the links while rows are on their way.
+    // User code may need the connections while rows are streaming.
     let runs_user_code = || checks_domains || target::has_triggers(table) || volatile::checks_observe_changes(table);
     let is_streamed = is_part
         || condition.is_null()
@@ -160,7 +161,7 @@ unsafe fn stream(
     rows + buffer.finish().unwrap_or_else(|fault| raise(input, fault))
 }
 
-/// Raises an error of another node, which says what line of the input it is about.
+/// Raises an error of another node, with the input line as its context.
 fn raise(input: &mut CopyInput, fault: CopyError) -> ! {
     let CopyError { error, line } = fault;
     let Some(line) = line else { error.raise() };
