@@ -10,13 +10,12 @@ use crate::cluster::shard_pruning::DistributionKey;
 use crate::cluster::shippable::hoisting::{Hoisting, in_whole_query};
 use crate::pg::compat;
 use crate::pg::memory::stack;
-use crate::pg::node::{NodeRef, Planner, Ref, child, children, field, items};
-use crate::pg::pg_sys::{
-    self, FromExpr, JoinExpr, JoinType, Oid, Query, RTEKind, RangeTblEntry, RangeTblRef, SetOperationStmt, SubLink, Var,
+use crate::pg::node::{
+    Command, EntryKind, JoinKind, NodeRef, Planner, Ref, SubLinkKind, View, child, children, field, items,
 };
+use crate::pg::pg_sys::{self, FromExpr, JoinExpr, Oid, Query, RangeTblEntry, SetOperationStmt};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
-use std::ffi::CStr;
 
 /// The search backtracks. It gives up after visiting this many items of FROM.
 const MAX_STEPS: u32 = 5_000;
@@ -49,7 +48,7 @@ impl Facts {
     fn column(&self, mut value: NodeRef) -> Option<Column> {
         let mut level = self.level();
         loop {
-            let column = value.without_relabeling().cast::<Var>()?;
+            let column = value.without_relabeling().as_var()?;
             level = level.checked_sub(column.varlevelsup as usize)?;
             match self.levels[level].entry(column.varno)?.aliased_expression(column.varattno) {
                 Some(aliased) => value = aliased,
@@ -140,7 +139,7 @@ impl Analysis {
         let Some(mut facts) = child!(statement.jointree).and_then(|from| self.inner_joins(from, facts, false)) else {
             return false;
         };
-        if statement.commandType == pg_sys::CmdType::CMD_MERGE {
+        if statement.command() == Command::Merge {
             // ON does not hold for unmatched rows, of which only the place of storage is known.
             facts.columns.retain(|(_, index, number), _| {
                 let stored = statement.entry(*index).filter(|entry| !self.is_supplied(*entry));
@@ -157,7 +156,7 @@ impl Analysis {
     fn is_router_value(&self, value: NodeRef) -> bool {
         // Drivers send equal values as different parameters. Nothing else is folded, since it may be in a branch that is never taken.
         let known = |value: NodeRef| match value.without_relabeling() {
-            parameter if parameter.tag() == pg_sys::NodeTag::T_Param => self.folding.fold(parameter),
+            parameter if parameter.as_param().is_some() => self.folding.fold(parameter),
             other => other,
         };
         self.router_value.get().is_some_and(|router_value| known(router_value).equals(known(value)))
@@ -240,7 +239,7 @@ impl Analysis {
             left.retain(|number, _| right.contains_key(number));
             return Some(left);
         }
-        let entry = parent.entry(node.cast::<RangeTblRef>()?.rtindex)?;
+        let entry = parent.entry(node.as_table_ref()?.rtindex)?;
         let branch = field!(entry.subquery)?;
         let is_same = |one: NodeRef, other: NodeRef| {
             (one.result_type(), one.collation()) == (other.result_type(), other.collation())
@@ -259,7 +258,7 @@ impl Analysis {
         let (mut items, mut conditions) = (Vec::new(), Vec::new());
         flatten(tree, &mut items, &mut conditions);
         let query = *facts.levels.last()?;
-        let entries = items.iter().filter_map(|item| query.entry(item.cast::<RangeTblRef>()?.rtindex));
+        let entries = items.iter().filter_map(|item| query.entry(item.as_table_ref()?.rtindex));
         let policies = entries.filter_map(|entry| child!(entry.securityQuals)).flat_map(NodeRef::conjuncts);
         let equalities: Vec<_> =
             conditions.iter().copied().chain(policies).filter_map(|condition| self.key.equated(condition)).collect();
@@ -303,22 +302,22 @@ impl Analysis {
         if let Some(join) = item.cast() {
             return self.outer_join(join, facts, drives);
         }
-        let (level, index) = (facts.level(), item.cast::<RangeTblRef>()?.rtindex);
+        let (level, index) = (facts.level(), item.as_table_ref()?.rtindex);
         let entry = facts.levels[level].entry(index)?;
         let filtered: Vec<_> = facts
             .columns
             .range((level, index, 1)..=(level, index, i16::MAX))
             .map(|((.., number), _)| *number)
             .collect();
-        let outputs = match (entry.rtekind, self.keys.get(&entry.relid)) {
+        let outputs = match (entry.kind(), self.keys.get(&entry.relid)) {
             _ if self.is_supplied(entry) => Outputs::new(),
-            (RTEKind::RTE_RELATION, Some(key)) => {
+            (EntryKind::Relation, Some(key)) => {
                 let is_proven = key.family == self.key.family && (drives || filtered.contains(&key.column));
                 is_proven.then(|| [(key.column, Locality::Local)].into())?
             }
-            (RTEKind::RTE_SUBQUERY, _) if drives && entry.lateral => return None,
-            (RTEKind::RTE_SUBQUERY, _) => self.subquery(field!(entry.subquery)?, facts, &filtered, drives)?,
-            (RTEKind::RTE_CTE, _) => self.common_table(entry, facts, &filtered, drives)?,
+            (EntryKind::Subquery, _) if drives && entry.lateral => return None,
+            (EntryKind::Subquery, _) => self.subquery(field!(entry.subquery)?, facts, &filtered, drives)?,
+            (EntryKind::Cte, _) => self.common_table(entry, facts, &filtered, drives)?,
             // The same on every node.
             _ => (!drives).then(Outputs::new)?,
         };
@@ -335,13 +334,13 @@ impl Analysis {
         let conditions = child!(join.quals).map_or_else(Vec::new, NodeRef::conjuncts);
         let are_complete =
             |facts: &Facts| conditions.iter().all(|condition| self.is_complete_condition(*condition, facts));
-        if join.jointype == JoinType::JOIN_FULL {
+        if join.kind() == JoinKind::Full {
             let is_proven = !drives
                 && sides.iter().all(|side| self.inner_joins(*side, facts.clone(), false).is_some())
                 && are_complete(facts);
             return is_proven.then(|| facts.clone());
         }
-        if join.jointype == JoinType::JOIN_RIGHT {
+        if join.kind() == JoinKind::Right {
             sides.reverse();
         }
         let [preserved, nullable] = sides;
@@ -367,10 +366,8 @@ impl Analysis {
     ) -> Option<Outputs> {
         let level = facts.level().checked_sub(entry.ctelevelsup as usize)?;
         let owner = facts.levels[level];
-        // SAFETY: a CTE and a reference to one have terminated names.
-        let definition = items!(owner.cteList, CommonTableExpr)
-            .find(|cte| unsafe { CStr::from_ptr(cte.ctename) == CStr::from_ptr(entry.ctename) })?;
-        let query = child!(definition.ctequery)?.cast::<Query>()?;
+        let definition = owner.cte_for(entry)?;
+        let query = child!(definition.ctequery)?.as_query()?;
         let mut outer = facts.clone();
         outer.levels.truncate(level + 1);
         outer.columns.retain(|column, _| column.0 < level);
@@ -401,15 +398,11 @@ impl Analysis {
     /// For a conjunct of WHERE or ON. There null counts as false, so `local IN (SELECT ...)` needs only the subquery's local values.
     fn is_complete_condition(&self, condition: NodeRef, facts: &Facts) -> bool {
         let semijoin = || {
-            let link =
-                condition.cast::<SubLink>().filter(|link| link.subLinkType == pg_sys::SubLinkType::ANY_SUBLINK)?;
+            let link = condition.as_sublink().filter(|link| link.kind() == SubLinkKind::Any)?;
             let test = child!(link.testexpr).filter(|test| self.has_complete_subqueries(*test, facts))?;
             let filtered = test.conjuncts().into_iter().filter_map(|comparison| {
                 let [value, output] = self.key.equated(comparison)?;
-                facts
-                    .locality(value)
-                    .and(output.without_relabeling().cast::<pg_sys::Param>())
-                    .map(|output| output.paramid as i16)
+                facts.locality(value).and(output.without_relabeling().as_param()).map(|output| output.paramid as i16)
             });
             Some(self.subquery(child!(link.subselect)?.cast()?, facts, &filtered.collect::<Vec<_>>(), false).is_some())
         };
@@ -426,7 +419,7 @@ impl Analysis {
 
 fn is_in_branch(tree: NodeRef, value: NodeRef) -> bool {
     tree.contains(&mut |node| {
-        matches!(node.tag(), pg_sys::NodeTag::T_CaseExpr | pg_sys::NodeTag::T_CoalesceExpr)
+        matches!(node.view(), View::CaseExpr(_) | View::CoalesceExpr(_))
             && node.any_child(&mut |branch| branch.contains(&mut |part| part.raw::<()>() == value.raw()))
     })
 }
@@ -434,9 +427,9 @@ fn is_in_branch(tree: NodeRef, value: NodeRef) -> bool {
 /// Collects the items and the conditions of nested inner joins.
 fn flatten(tree: NodeRef, items: &mut Vec<NodeRef>, conditions: &mut Vec<NodeRef>) {
     stack::check_depth();
-    let (members, condition) = match (tree.cast::<FromExpr>(), tree.cast::<JoinExpr>()) {
+    let (members, condition) = match (tree.cast::<FromExpr>(), tree.as_join()) {
         (Some(from), _) => (children!(from.fromlist), child!(from.quals)),
-        (_, Some(join)) if join.jointype == JoinType::JOIN_INNER => {
+        (_, Some(join)) if join.kind() == JoinKind::Inner => {
             (child!(join.larg).into_iter().chain(child!(join.rarg)).collect(), child!(join.quals))
         }
         _ => return items.push(tree),
@@ -448,8 +441,8 @@ fn flatten(tree: NodeRef, items: &mut Vec<NodeRef>, conditions: &mut Vec<NodeRef
 /// Whether a side of a join has a range table entry.
 fn includes(tree: NodeRef, index: i32) -> bool {
     stack::check_depth();
-    match tree.cast::<JoinExpr>() {
+    match tree.as_join() {
         Some(join) => child!(join.larg).into_iter().chain(child!(join.rarg)).any(|side| includes(side, index)),
-        None => tree.cast::<RangeTblRef>().is_some_and(|reference| reference.rtindex == index),
+        None => tree.as_table_ref().is_some_and(|reference| reference.rtindex == index),
     }
 }

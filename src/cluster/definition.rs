@@ -8,11 +8,12 @@
 //!
 //! A range- or list-partitioned table has the same label as all its partitions, and its distribution column has the label `key`.
 
-use crate::pg::catalog::label;
 use crate::pg::catalog::unsharded::Rows;
+use crate::pg::catalog::{Catalog, RelKind, label};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::partition::{self, HashKey};
-use crate::pg::{LockMode, OpenRel, pg_sys, server};
+use crate::pg::pg_sys::{self, Oid};
+use crate::pg::{LockMode, OpenRel, server};
 use pgrx::{Spi, spi};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -61,12 +62,12 @@ impl Distribution {
     }
 
     /// A table's distribution, if it has one.
-    pub fn of(table: pg_sys::Oid) -> Option<Self> {
+    pub fn of(table: Oid) -> Option<Self> {
         Some(Self::parse(&label::get(table, 0, PROVIDER)?).or_raise())
     }
 
     /// Labels a table. The caller has checked privileges and holds an exclusive lock.
-    pub fn set(&self, table: pg_sys::Oid) {
+    pub fn set(&self, table: Oid) {
         set_label(table, Some(&self.to_string()));
     }
 
@@ -79,20 +80,19 @@ impl Distribution {
 }
 
 /// Sets or removes a table's label, and invalidates the plans that depend on it. The caller holds an exclusive lock.
-pub fn set_label(table: pg_sys::Oid, text: Option<&str>) {
+pub fn set_label(table: Oid, text: Option<&str>) {
     label::set(table, 0, PROVIDER, text);
     OpenRel::table(table, LockMode::NoLock).rel().invalidate();
-    // SAFETY: the label was just written, so this is a transaction that can write.
-    unsafe { pg_sys::CommandCounterIncrement() };
+    server::next_command();
 }
 
 /// Whether a distributed table's partitions are shards. Those of a range- or list-partitioned one are distributed tables themselves.
-pub fn has_own_shards(table: pg_sys::Oid) -> bool {
+pub fn has_own_shards(table: Oid) -> bool {
     partition::is_by_hash(table)
 }
 
 /// The tables to which a distributed table's shards are attached: itself, or its lowest range or list partitions. None is locked.
-pub fn shard_parents(table: pg_sys::Oid) -> Vec<pg_sys::Oid> {
+pub fn shard_parents(table: Oid) -> Vec<Oid> {
     if has_own_shards(table) {
         return vec![table];
     }
@@ -100,8 +100,8 @@ pub fn shard_parents(table: pg_sys::Oid) -> Vec<pg_sys::Oid> {
 }
 
 /// The distributed table of a shard, or of a chunk in a shard.
-pub fn table_of_shard(relation: pg_sys::Oid) -> Option<pg_sys::Oid> {
-    let is_labeled = |table: &pg_sys::Oid| label::get(*table, 0, PROVIDER).is_some();
+pub fn table_of_shard(relation: Oid) -> Option<Oid> {
+    let is_labeled = |table: &Oid| label::get(*table, 0, PROVIDER).is_some();
     partition::ancestors(relation).find(is_labeled).filter(|_| !is_labeled(&relation))
 }
 
@@ -134,7 +134,7 @@ pub fn register() {
 
 fn check(object: &pg_sys::ObjectAddress, text: Option<&str>) {
     let is_column = object.objectSubId != 0;
-    if object.classId != pg_sys::RelationRelationId || is_column && text.is_some_and(|text| text != KEY) {
+    if !Catalog::Relation.is(object.classId) || is_column && text.is_some_and(|text| text != KEY) {
         OrochiError::WrongObject { what: "a distribution label can only be set on a table".into() }.raise();
     }
     let table = OpenRel::table(object.objectId, LockMode::AccessShare);
@@ -143,8 +143,7 @@ fn check(object: &pg_sys::ObjectAddress, text: Option<&str>) {
     let distribution = (!is_column).then(|| Distribution::parse(text).or_raise());
     let fits = match distribution {
         _ if Rows::parse(text).is_some() => {
-            [pg_sys::RELKIND_RELATION, pg_sys::RELKIND_PARTITIONED_TABLE, pg_sys::RELKIND_MATVIEW]
-                .contains(&crate::pg::catalog::relation_kind(object.objectId))
+            [RelKind::TABLE, RelKind::PARTITIONED_TABLE, RelKind::MATVIEW].contains(&RelKind::of(object.objectId))
                 && !table.rel().is_temporary()
                 && label::get(object.objectId, 0, label::HYPERTABLE).is_none()
         }

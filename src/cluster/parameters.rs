@@ -1,32 +1,32 @@
 //! Values as parameters of statements for other nodes.
 
 use super::codec::Encoder;
-use crate::pg::node::{NodeRef, Ref};
-use crate::pg::pg_sys::*;
+use crate::pg::executor::{CompiledExpr, EvalContext};
+use crate::pg::node::{NodeRef, make};
+use crate::pg::pg_sys::{CoercionForm, Datum, ExprContext, ExprState, Oid, ParamKind};
 use std::ffi::CString;
 
 /// `$number::type`, which stands for an expression.
 pub fn placeholder(number: i32, value: NodeRef) -> NodeRef {
     let (kind, collation) = (value.result_type(), value.collation());
-    let parameter = Param {
-        xpr: Expr { type_: NodeTag::T_Param },
-        paramkind: ParamKind::PARAM_EXTERN,
-        paramid: number,
-        paramtype: kind,
-        paramtypmod: -1,
-        paramcollid: collation,
-        location: -1,
-    };
-    // SAFETY: the parameter has its tag and no children, and the cast is to its own type.
-    unsafe {
-        Ref::of(makeRelabelType(
-            NodeRef::alloc(parameter).raw(),
-            kind,
-            -1,
-            collation,
-            CoercionForm::COERCE_EXPLICIT_CAST,
-        ))
-    }
+    let parameter = make!(
+        Param,
+        paramkind = ParamKind::PARAM_EXTERN,
+        paramid = number,
+        paramtype = kind,
+        paramtypmod = -1,
+        paramcollid = collation,
+        location = -1
+    );
+    make!(
+        RelabelType,
+        arg = parameter.node(),
+        resulttype = kind,
+        resulttypmod = -1,
+        resultcollid = collation,
+        relabelformat = CoercionForm::COERCE_EXPLICIT_CAST,
+        location = -1
+    )
     .node()
 }
 
@@ -45,8 +45,6 @@ pub unsafe fn written(expressions: &[(*mut ExprState, Oid)], context: *mut ExprC
 /// # Safety
 /// The expression must belong to the plan node of this context. The value is allocated in its per-tuple memory.
 pub unsafe fn evaluate(expression: *mut ExprState, context: *mut ExprContext) -> Option<Datum> {
-    let mut is_null = false;
     // SAFETY: the context provides the parameters that the expression was initialised for.
-    let value = unsafe { ExecEvalExprSwitchContext(expression, context, &mut is_null) };
-    (!is_null).then_some(value)
+    unsafe { CompiledExpr::of(expression).evaluate(EvalContext::of(context)) }
 }

@@ -6,10 +6,10 @@
 //! coordinator used for routing.
 
 use super::map;
-use crate::pg::catalog::unsharded;
-use crate::pg::compat::pointers;
+use crate::pg::catalog::{RelKind, unsharded};
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::{self, PlannedStmt, RangeTblEntry};
+use crate::pg::node::{Ref, c_string, field};
+use crate::pg::pg_sys::PlannedStmt;
 use std::ffi::CStr;
 
 /// The prefix of a part alias.
@@ -58,22 +58,14 @@ pub fn version(alias: &str) -> Option<u64> {
 }
 
 /// Refuses a cached plan whose part aliases have an outdated map version.
-///
-/// # Safety
-/// `plan` must be valid.
-pub unsafe fn check_plan(plan: *mut PlannedStmt) -> Result<(), OrochiError> {
-    // SAFETY: the caller's promise; a range table is a list of entries, and those of tables have names.
-    let asked = unsafe {
-        let entries = pointers::<RangeTblEntry>((*plan).rtable).into_iter();
-        let tables = entries.filter(|entry| {
-            (**entry).relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE || unsharded::may_be(&**entry)
-        });
-        // As the statement has written it, if it has: a table that is there for its rights alone gets another name.
-        let mut names = tables.flat_map(|entry| [(*entry).alias, (*entry).eref]).filter_map(|name| name.as_ref());
-        names.find_map(|name| version(CStr::from_ptr(name.aliasname).to_str().ok()?))
-    };
-    let Some(asked) = asked else { return Ok(()) };
-    map::current()?.map_or(Ok(()), |map| map::check_version(&map, asked))
+pub fn check_plan(plan: Ref<PlannedStmt>) -> Result<(), OrochiError> {
+    let tables = plan
+        .entries()
+        .filter(|entry| RelKind::new(entry.relkind) == RelKind::PARTITIONED_TABLE || unsharded::may_be(entry));
+    // The written alias comes first, because an entry that remains only for its privilege check gets another name.
+    let mut names = tables.flat_map(|entry| [field!(entry.alias), field!(entry.eref)]).flatten();
+    let Some(routed) = names.find_map(|name| version(c_string!(name.aliasname)?.to_str().ok()?)) else { return Ok(()) };
+    map::current()?.map_or(Ok(()), |map| map::check_version(&map, routed))
 }
 
 #[cfg(test)]

@@ -8,10 +8,11 @@ use super::map::{self, ClusterMap};
 use crate::pg::catalog::label;
 use crate::pg::compat::locks;
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
-use crate::pg::pg_sys::{self, Oid, XactEvent};
+use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, database};
+use crate::pg::transaction::callbacks::{self, Event};
+use crate::pg::transaction::ids::Xid;
 use pgrx::{PgSqlErrorCode, pg_guard};
-use std::ffi::c_void;
 use std::path::Path;
 
 pub const HINT: &str = "Connect to a node of the cluster. To add this server again, drop its distributed and reference tables, and call orochi.add_node() on a node. To use it as a standalone server, call orochi.forget_cluster() here.";
@@ -19,8 +20,7 @@ pub const HINT: &str = "Connect to a node of the cluster. To add this server aga
 /// Once, in `_PG_init`, after the callback of distributed transactions: this one runs before other nodes commit.
 pub fn register() {
     if server::preloading() {
-        // SAFETY: the callback lives as long as the process.
-        unsafe { pg_sys::RegisterXactCallback(Some(at_transaction_event), std::ptr::null_mut()) };
+        callbacks::register(at_transaction_event);
     }
 }
 
@@ -66,13 +66,8 @@ pub extern "C-unwind" fn check_writes() {
     }
 }
 
-unsafe extern "C-unwind" fn at_transaction_event(event: XactEvent::Type, _: *mut c_void) {
-    // SAFETY: reads a variable of this process.
-    let has_written = || unsafe { pg_sys::GetTopTransactionIdIfAny() } != pg_sys::InvalidTransactionId;
-    if matches!(event, XactEvent::XACT_EVENT_PRE_COMMIT | XactEvent::XACT_EVENT_PRE_PREPARE)
-        && is_removed()
-        && has_written()
-    {
+extern "C-unwind" fn at_transaction_event(event: Event) {
+    if event.is_before_end() && is_removed() && Xid::top_if_assigned().is_some() {
         check_writes();
     }
 }

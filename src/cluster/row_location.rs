@@ -2,10 +2,9 @@
 
 use super::map::NodeId;
 use crate::pg::error::OrochiError;
-use crate::pg::node::{Ref, items};
+use crate::pg::node::{Ref, c_string, items};
 use crate::pg::pg_sys::{self, Oid};
 use std::cell::RefCell;
-use std::ffi::CStr;
 
 /// Begins the names of the hidden columns that locate the rows of a cursor.
 pub const LOCATION_PREFIX: &str = "orochi_key_location_";
@@ -49,8 +48,8 @@ pub fn numbered_shard(number: u32) -> Option<RemoteShard> {
 
 /// Whether a cursor has hidden system columns for WHERE CURRENT OF.
 pub fn has_row_locations(query: Ref<pg_sys::Query>) -> bool {
-    items!(query.targetList, TargetEntry).filter(|entry| entry.resjunk && !entry.resname.is_null()).any(|entry| {
-        // SAFETY: the name of a target entry is terminated.
-        unsafe { CStr::from_ptr(entry.resname) }.to_bytes().starts_with(LOCATION_PREFIX.as_bytes())
-    })
+    let mut names = items!(query.targetList, TargetEntry)
+        .filter(|entry| entry.resjunk)
+        .filter_map(|entry| c_string!(entry.resname));
+    names.any(|name| name.to_bytes().starts_with(LOCATION_PREFIX.as_bytes()))
 }

@@ -7,7 +7,7 @@ use super::map::{self, NodeId};
 use crate::pg::access::sequence::{self, State};
 use crate::pg::catalog::invalidation::Listener;
 use crate::pg::catalog::label;
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ffi::CStr;
@@ -31,7 +31,7 @@ pub fn parse(label: &str) -> Option<NodeId> {
 
 fn invalidate(relation: Oid) {
     HOMES.with_borrow_mut(|homes| match relation {
-        pg_sys::InvalidOid => homes.clear(),
+        Oid::INVALID => homes.clear(),
         _ => drop(homes.remove(&relation.to_u32())),
     });
 }

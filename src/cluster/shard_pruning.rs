@@ -1,10 +1,13 @@
 //! Shard pruning: which shards and nodes can have rows that meet a statement's conditions.
 
 use crate::cluster::map::{ClusterMap, NodeId};
-use crate::pg::node::{NodeRef, children};
+use crate::pg::catalog::{self, operators, types};
+use crate::pg::node::{NodeRef, children, construct};
 use crate::pg::partition::HashKey;
-use crate::pg::pg_sys::{self, Const, Datum, NodeTag, Oid, OpExpr, ScalarArrayOpExpr, Var};
-use crate::pg::{LockMode, OidExt, OpenRel, catalog};
+use crate::pg::partition::key_hasher::KeyHasher;
+use crate::pg::pg_sys::{Datum, Oid, ScalarArrayOpExpr};
+use crate::pg::types::array::FlatArray;
+use crate::pg::{LockMode, OidExt, OpenRel};
 use std::collections::BTreeSet;
 
 /// The support function that hash partitioning uses (access/hash.h).
@@ -47,8 +50,7 @@ impl DistributionKey {
 
     /// The key of all rows of a single-shard table.
     pub fn constant_value(&self) -> Option<NodeRef> {
-        // SAFETY: makeBoolConst returns a new node.
-        self.is_single_shard().then(|| unsafe { NodeRef::new(pg_sys::makeBoolConst(true, false)) })?
+        self.is_single_shard().then(|| construct::boolean(true))
     }
 
     /// Whether values that an operator calls equal are in the same shard.
@@ -58,7 +60,7 @@ impl DistributionKey {
 
     /// The operands of a condition that is such an equality.
     pub fn equated(&self, condition: NodeRef) -> Option<[NodeRef; 2]> {
-        let call = condition.cast::<OpExpr>().filter(|_| condition.tag() == NodeTag::T_OpExpr)?;
+        let call = condition.as_op()?;
         children!(call.args).try_into().ok().filter(|_| self.is_equality(call.opno, call.inputcollid))
     }
 
@@ -71,7 +73,7 @@ impl DistributionKey {
         is_known: impl Fn(NodeRef) -> bool,
     ) -> Option<KeyFilter> {
         let is_key = |side: NodeRef| {
-            let column = side.without_relabeling().cast::<Var>();
+            let column = side.without_relabeling().as_var();
             column
                 .is_some_and(|column| (column.varno, column.varattno, column.varlevelsup) == (relation, self.column, 0))
         };
@@ -84,12 +86,12 @@ impl DistributionKey {
             let value = if is_key(left) { right } else { (any.is_none() && is_key(right)).then_some(left)? };
             is_known(value).then_some(KeyFilter { value, is_array: any.is_some() })
         });
-        filters.min_by_key(|filter| (filter.is_array, filter.value.tag() != NodeTag::T_Const))
+        filters.min_by_key(|filter| (filter.is_array, filter.value.as_const().is_none()))
     }
 
     /// The shards, out of `count`, that a filter selects if its value is a constant.
     pub fn constant_shards(&self, filter: KeyFilter, count: usize) -> Shards {
-        let Some(constant) = filter.value.cast::<Const>() else { return Shards::All };
+        let Some(constant) = filter.value.as_const() else { return Shards::All };
         // SAFETY: a constant's value has the constant's type.
         unsafe { self.shards(filter, (!constant.constisnull).then_some(constant.constvalue), count) }
     }
@@ -102,27 +104,20 @@ impl DistributionKey {
         let Some(value) = value else { return Shards::Only(BTreeSet::new()) };
         let kind = catalog::base_type(filter.value.result_type());
         let kind = if filter.is_array { catalog::base_type(catalog::element_type(kind)) } else { kind };
-        // SAFETY: the function hashes the values' own type, or one with the same representation.
+        let kind = if types::is_binary_coercible(kind, self.hashed_type) { self.hashed_type } else { kind };
+        let function = operators::support_function(self.family, kind, kind, HASHEXTENDED_PROC);
+        if function.is_invalid() || count == 0 {
+            return Shards::All;
+        }
+        let mut hasher = KeyHasher::new(function, self.collation);
+        // SAFETY: `value` is an array if the filter says so. The function hashes the type of the value or of its elements, or
+        // one with the same representation.
         unsafe {
-            let kind = if pg_sys::IsBinaryCoercible(kind, self.hashed_type) { self.hashed_type } else { kind };
-            let function = pg_sys::get_opfamily_proc(self.family, kind, kind, HASHEXTENDED_PROC);
-            if function.is_invalid() || count == 0 {
-                return Shards::All;
-            }
-            let (mut hash, mut collation, mut is_null) = (pg_sys::FmgrInfo::default(), self.collation, false);
-            pg_sys::fmgr_info(function, &mut hash);
-            let values = if filter.is_array { super::codec::array_elements(value) } else { vec![Some(value)] };
-            let shards = values.into_iter().flatten().map(|mut value| {
-                let hash = pg_sys::compute_partition_hash_value(
-                    1,
-                    &mut hash,
-                    &raw mut collation,
-                    &raw mut value,
-                    &raw mut is_null,
-                );
-                (hash % count as u64) as u32
-            });
-            Shards::Only(shards.collect())
+            let mut shard = |value| hasher.remainder(Some(value), count) as u32;
+            Shards::Only(match filter.is_array {
+                true => FlatArray::from_datum(value).elements().flatten().map(shard).collect(),
+                false => [shard(value)].into(),
+            })
         }
     }
 }

@@ -8,15 +8,15 @@
 //! and nodes that they have written, before and after each statement with triggers.
 
 use super::map::{self, NodeId};
-use crate::pg::compat::pointers;
+use crate::pg::catalog::{lookup, names};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::tracked_local;
+use crate::pg::node::Ref;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::qualified_name;
 use pgrx::{pg_extern, pg_guard};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::ffi::CStr;
 
 /// A table's name, a node where it was written, and whether the recipient can see that write.
 type WriteNotice = (String, NodeId, bool);
@@ -54,11 +54,7 @@ pub fn is_any() -> bool {
 fn name(table: Oid) -> Option<String> {
     // A write to a partition is one to its table.
     let table = crate::pg::partition::topmost(table).unwrap_or(table);
-    // SAFETY: within a transaction; a name that is there is terminated.
-    unsafe {
-        let own = pg_sys::get_rel_name(table);
-        (!own.is_null()).then(|| qualified_name(pg_sys::get_rel_namespace(table), CStr::from_ptr(own)))
-    }
+    names::relation(table).map(|name| qualified_name(lookup::relation_schema(table), &name))
 }
 
 /// Notes that a table is about to be written on a node.
@@ -88,24 +84,21 @@ pub fn require_seen(table: Oid, node: NodeId) -> Result<(), OrochiError> {
 /// The same for all tables of a plan.
 ///
 /// # Safety
-/// `plan` must be valid.
+/// `plan` must be that of a starting or running query.
 pub unsafe fn require_all_seen(plan: *const pg_sys::PlannedStmt, node: NodeId) -> Result<(), OrochiError> {
-    // SAFETY: the caller's promise; a range table is a list of entries.
-    unsafe {
-        let entries = pointers::<pg_sys::RangeTblEntry>((*plan).rtable).into_iter();
-        let mut tables = entries.filter(|entry| (**entry).rtekind == pg_sys::RTEKind::RTE_RELATION);
-        tables.try_for_each(|entry| require_seen((*entry).relid, node))
-    }
+    // SAFETY: the plan lives as long as its query, and is only read.
+    let plan = unsafe { Ref::of(plan.cast_mut()) };
+    plan.entries().filter_map(|entry| entry.relation()).try_for_each(|table| require_seen(table, node))
 }
 
 /// The same for the rows of this node.
 ///
 /// # Safety
-/// `query` must be valid.
+/// `query` must be the argument of the ExecutorStart hook.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn check_query(query: *mut pg_sys::QueryDesc) {
     if let Some(map) = map::current().or_raise() {
-        // SAFETY: the caller's promise.
+        // SAFETY: the hook's descriptor is live, and has its plan.
         unsafe { require_all_seen((*query).plannedstmt, map.me) }.or_raise();
     }
 }

@@ -111,7 +111,7 @@ mod unit {
     }
 
     #[test]
-    fn each_circle_loses_one() {
+    fn each_cycle_has_one_victim() {
         let lines = [
             (1, "wait 1 2 1"),
             (1, "wait 2 1 2"),

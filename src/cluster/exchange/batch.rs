@@ -5,11 +5,12 @@
 
 use crate::cluster::codec::{Decoder, Encoder};
 use crate::cluster::shippable;
+use crate::pg::OidExt;
+use crate::pg::catalog::{self, BuiltinType, Catalog};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
 use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::{self, Datum, Oid};
-use crate::pg::{OidExt, catalog};
 use std::ffi::CStr;
 
 const HEADER: usize = 8;
@@ -23,9 +24,9 @@ pub fn is_supported(column: NodeRef) -> bool {
         && !catalog::contains_oid_alias(kind)
         && !catalog::type_contains(kind, &catalog::TYPES_WITHOUT_INPUT)
 // It names roles, which may exist on one node only.
-&& !catalog::type_contains(kind, &[pg_sys::ACLITEMOID])
+&& !catalog::type_contains(kind, &[BuiltinType::AclItem.oid()])
         && collation.is_invalid() == catalog::type_collation(kind).is_invalid()
-        && shippable::is_on_all_nodes((pg_sys::CollationRelationId, collation))
+        && shippable::is_on_all_nodes(Catalog::Collation.object(collation))
 }
 
 pub fn malformed() -> OrochiError {
@@ -34,7 +35,7 @@ pub fn malformed() -> OrochiError {
 
 /// `T` converts from or to text.
 enum Format<T> {
-    /// Passed by value, with so many bytes.
+    /// Passed by value, with this size in bytes.
     Word(usize),
     Fixed(usize),
     Varlena,
@@ -43,14 +44,14 @@ enum Format<T> {
 
 impl<T> Format<T> {
     fn of(kind: Oid, text: impl FnOnce() -> T) -> Self {
-        use pg_sys::*;
-        match catalog::base_type(kind) {
-            BOOLOID => Self::Word(1),
-            INT2OID => Self::Word(2),
-            INT4OID | FLOAT4OID | DATEOID => Self::Word(4),
-            INT8OID | FLOAT8OID | TIMEOID | TIMESTAMPOID | TIMESTAMPTZOID => Self::Word(8),
-            UUIDOID | INTERVALOID => Self::Fixed(16),
-            TEXTOID | VARCHAROID | BPCHAROID | BYTEAOID | NUMERICOID | JSONBOID => Self::Varlena,
+        use BuiltinType::*;
+        match BuiltinType::of(catalog::base_type(kind)) {
+            Some(Bool) => Self::Word(1),
+            Some(Int2) => Self::Word(2),
+            Some(Int4 | Float4 | Date) => Self::Word(4),
+            Some(Int8 | Float8 | Time | Timestamp | TimestampTz) => Self::Word(8),
+            Some(Uuid | Interval) => Self::Fixed(16),
+            Some(Text | Varchar | Bpchar | Bytea | Numeric | Jsonb) => Self::Varlena,
             _ => Self::Text(text()),
         }
     }
@@ -180,7 +181,8 @@ impl RowDecoder {
                     Format::Word(_) => bytes.iter().rev().fold(0u64, |word, byte| word << 8 | u64::from(*byte)).into(),
                     Format::Fixed(size) if *size == bytes.len() => bytes.as_ptr().into(),
                     Format::Fixed(_) => return Err(malformed()),
-                    // SAFETY: copies so many bytes behind a new header, and does not inspect them.
+                    // SAFETY: the pointer and the length are those of one slice, which is copied without being
+                    // inspected.
                     Format::Varlena => unsafe {
                         pg_sys::cstring_to_text_with_len(bytes.as_ptr().cast(), bytes.len() as i32).into()
                     },

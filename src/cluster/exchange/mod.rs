@@ -19,19 +19,20 @@ pub use routing::{Partitioning, Routing, hash_family};
 
 use super::connection::{self, Reply, Shape};
 use super::map::{self, NodeId, Version};
+use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
-use crate::pg::executor::values;
+use crate::pg::executor::{ExecNode, Slot};
+use crate::pg::memory::ScratchContext;
 use crate::pg::node::Ref;
-use crate::pg::pg_sys::{self, PlanState, TupleTableSlot};
+use crate::pg::pg_sys::PlanState;
 use crate::pg::server::random;
 use crate::pg::statement::{CheckAs, Deparsed};
-use crate::pg::{check_for_interrupts, memory::ScratchContext};
 use sql::Request;
 use std::collections::BTreeSet;
 use std::ffi::CString;
 use std::sync::OnceLock;
 
-/// Has the nodes that compute a plan node's rows add them to an exchange. Returns false if that is not possible.
+/// Makes the nodes that compute a plan node's rows add them to an exchange. Returns false if that is not possible.
 pub type RemoteProducer = fn(Ref<PlanState>, &mut Exchange) -> Result<bool, OrochiError>;
 
 static REMOTE_PRODUCER: OnceLock<RemoteProducer> = OnceLock::new();
@@ -75,36 +76,26 @@ impl Exchange {
         if REMOTE_PRODUCER.get().map_or(Ok(false), |produce| produce(plan, self))? {
             return self.relay();
         }
-        // SAFETY: an initialised node runs in its query's memory context, and returns null or slots of one row type.
-        unsafe {
-            let next = || {
-                let before = pg_sys::MemoryContextSwitchTo((*plan.state).es_query_cxt);
-                let slot = pg_sys::ExecProcNode(plan.raw());
-                pg_sys::MemoryContextSwitchTo(before);
-                (!slot.is_null() && u32::from((*slot).tts_flags) & pg_sys::TTS_FLAG_EMPTY == 0).then_some(slot)
-            };
-            self.send_rows(std::iter::from_fn(next))
-        }
+        let plan = ExecNode::from(plan);
+        let rows = std::iter::from_fn(|| plan.executor().context().run(|| plan.next_row()));
+        // SAFETY: all rows of a plan node have its result type.
+        unsafe { self.send_rows(rows) }
     }
 
     /// Delivers rows that the coordinator has.
     ///
     /// # Safety
-    /// Each slot must hold a row until the next one is requested, all with the same column types.
-    pub unsafe fn send_rows(&mut self, rows: impl Iterator<Item = *mut TupleTableSlot>) -> Result<(), OrochiError> {
+    /// All slots must have the same column types.
+    pub unsafe fn send_rows(&mut self, rows: impl Iterator<Item = Slot>) -> Result<(), OrochiError> {
         self.open([self.me].into())?;
         let store = store::find(self.id)?;
         for slot in rows {
             let _scratch = ScratchContext::enter();
-            // SAFETY: the values are extracted first, and have the types of the slot's descriptor.
-            unsafe {
-                let columns = values::attributes((*slot).tts_tupleDescriptor);
-                values::fetch_columns(slot, columns.len());
-                store.borrow_mut().add_row(
-                    || columns.iter().map(|column| column.atttypid).collect(),
-                    |index| (!*(*slot).tts_isnull.add(index)).then(|| *(*slot).tts_values.add(index)),
-                )?;
-            }
+            let columns = slot.descriptor().attributes();
+            slot.deform(columns.len());
+            let types = || columns.iter().map(|column| column.atttypid).collect();
+            // SAFETY: the values have the types of the slot's descriptor, which are the same for all rows.
+            unsafe { store.borrow_mut().add_row(types, |index| slot.value(index)) }?;
         }
         self.relay()
     }

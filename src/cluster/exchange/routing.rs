@@ -1,9 +1,11 @@
 //! Which nodes get a row of an exchange.
 
 use crate::cluster::map::NodeId;
+use crate::pg::OidExt;
+use crate::pg::catalog::{self, TypeKind};
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::{self, Datum, FmgrInfo, Oid};
-use crate::pg::{OidExt, catalog};
+use crate::pg::partition::key_hasher::KeyHasher;
+use crate::pg::pg_sys::{self, Datum, Oid};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -27,7 +29,7 @@ pub struct Partitioning {
 fn type_entry(kind: Oid) -> Option<&'static pg_sys::TypeCacheEntry> {
     let kind = catalog::base_type(kind);
     // Enums hash by OID, also within arrays, ranges and rows.
-    let is_scalar = catalog::type_kind(kind) == pg_sys::TYPTYPE_BASE && catalog::element_type(kind).is_invalid();
+    let is_scalar = TypeKind::of(kind) == TypeKind::Base && catalog::element_type(kind).is_invalid();
     // SAFETY: type cache entries live as long as the process.
     let entry = unsafe { &*pg_sys::lookup_type_cache(kind, pg_sys::TYPECACHE_HASH_EXTENDED_PROC as i32) };
     (is_scalar && entry.hash_extended_proc.is_valid()).then_some(entry)
@@ -41,7 +43,7 @@ pub fn hash_family(kind: Oid) -> Option<(Oid, Oid)> {
 /// Valid as long as the memory context in which it was created.
 pub struct Partitioner {
     partitioning: Partitioning,
-    hash: FmgrInfo,
+    hasher: KeyHasher,
 }
 
 impl Partitioner {
@@ -50,10 +52,8 @@ impl Partitioner {
         let entry = entry
             .filter(|_| !partitioning.placements.is_empty())
             .ok_or_else(|| OrochiError::Internal("an exchange has an invalid partition key".into()))?;
-        let mut hash = FmgrInfo::default();
-        // SAFETY: a catalog lookup that writes to a local.
-        unsafe { pg_sys::fmgr_info(entry.hash_extended_proc, &mut hash) };
-        Ok(Self { partitioning, hash })
+        // All deterministic collations hash alike.
+        Ok(Self { partitioning, hasher: KeyHasher::new(entry.hash_extended_proc, pg_sys::C_COLLATION_OID) })
     }
 
     /// # Safety
@@ -61,14 +61,7 @@ impl Partitioner {
     #[inline]
     pub unsafe fn node(&mut self, value: impl Fn(usize) -> Option<Datum>) -> NodeId {
         let Partitioning { column, placements } = &self.partitioning;
-        let key = value(*column);
-        // All deterministic collations hash alike.
-        let (mut is_null, mut key, mut collation) =
-            (key.is_none(), key.unwrap_or(Datum::null()), pg_sys::C_COLLATION_OID);
-        // SAFETY: the function is that of the key's type.
-        let hash = unsafe {
-            pg_sys::compute_partition_hash_value(1, &mut self.hash, &raw mut collation, &raw mut key, &raw mut is_null)
-        };
-        placements[(hash % placements.len() as u64) as usize]
+        // SAFETY: the hasher has the extended hash function of this column's type.
+        placements[unsafe { self.hasher.remainder(value(*column), placements.len()) }]
     }
 }

@@ -3,15 +3,16 @@
 use super::batch::{Batch, malformed};
 use crate::cluster::map::NodeId;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::{self, MemoryContext, ResourceOwner};
+use crate::pg::memory::Context;
 use crate::pg::storage::temp_file::TempFile;
+use crate::pg::transaction::resource_owner::ResourceOwner;
 
 /// A node, or `None` for all consumers.
 pub type Destination = Option<NodeId>;
 
 /// Invariant: the memory context and the resource owner outlive it. After an error, they free the file.
 pub struct Spool {
-    home: (MemoryContext, ResourceOwner),
+    home: (Context, ResourceOwner),
     free_memory: usize,
     batches: Vec<(Destination, Batch)>,
     file: Option<TempFile>,
@@ -21,9 +22,7 @@ pub struct Spool {
 }
 
 impl Spool {
-    /// # Safety
-    /// `home` must meet the type's invariant.
-    pub unsafe fn new(home: (MemoryContext, ResourceOwner), memory: usize) -> Self {
+    pub fn new(home: (Context, ResourceOwner), memory: usize) -> Self {
         Self { home, free_memory: memory, batches: Vec::new(), file: None, position: 0, rows: 0 }
     }
 
@@ -34,15 +33,9 @@ impl Spool {
             batch.0.shrink_to_fit();
             return self.batches.push((destination, batch));
         }
-        // SAFETY: the file outlives the statement, so it is created in the spool's home. An abort resets both variables.
-        let file = self.file.get_or_insert_with(|| unsafe {
-            let context = pg_sys::MemoryContextSwitchTo(self.home.0);
-            let owner = (&raw mut pg_sys::CurrentResourceOwner).replace(self.home.1);
-            let file = TempFile::create();
-            pg_sys::CurrentResourceOwner = owner;
-            pg_sys::MemoryContextSwitchTo(context);
-            file
-        });
+        // SAFETY: the file is allocated in the spool's memory context, which outlives the spool.
+        let file =
+            self.file.get_or_insert_with(|| self.home.0.run(|| self.home.1.run(|| unsafe { TempFile::create() })));
         file.write(bytemuck::bytes_of(&[destination.map_or(u64::MAX, u64::from), batch.0.len() as u64]));
         file.write(&batch.0);
     }

@@ -8,13 +8,13 @@ use super::routing::Routing;
 use super::spool::Destination;
 use super::store;
 use crate::cluster::deparse::expression::column_name;
+use crate::pg::catalog::{self, BuiltinType};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::executor::values;
+use crate::pg::fmgr::call_site;
 use crate::pg::fmgr::frame::Frame;
 use crate::pg::memory::ScratchContext;
-use crate::pg::node::{NodeRef, build};
-use crate::pg::pg_sys::{self, FunctionCallInfo};
-use crate::pg::{catalog, check_for_interrupts, server, statement};
+use crate::pg::node::{NodeRef, Ref, build};
+use crate::pg::{check_for_interrupts, pg_sys, server, statement};
 use base64::prelude::{BASE64_STANDARD_NO_PAD as BASE64, Engine};
 use pgrx::{PgSqlErrorCode, extension_sql, pg_extern};
 use serde::{Deserialize, Serialize};
@@ -67,8 +67,8 @@ pub fn consuming(id: &str, alias: &str, columns: &[NodeRef]) -> String {
 
 /// The call in such an item.
 pub fn consuming_call(id: i64) -> NodeRef {
-    let function = build::function(c"orochi_internal", c"exchange_rows", &[pg_sys::INT8OID]);
-    build::call(function, pg_sys::RECORDOID, &[crate::pg::node::bigint(id)])
+    let function = build::function(c"orochi_internal", c"exchange_rows", &[BuiltinType::Int8.oid()]);
+    build::call(function, BuiltinType::Record.oid(), &[crate::pg::node::bigint(id)])
 }
 
 #[derive(Serialize, Deserialize)]
@@ -109,16 +109,13 @@ pub(super) fn parse_taken(text: &str) -> Result<(Destination, u64, &str), Orochi
     Ok((destination, rows, batch))
 }
 
-pub(super) fn is_authorized(call: NodeRef) -> bool {
-    call.cast::<pg_sys::FuncExpr>().is_some_and(|call| statement::is_deparsed(call.location))
+pub(super) fn is_authorized(call: Ref<pg_sys::FuncExpr>) -> bool {
+    statement::is_deparsed(call.location)
 }
 
-/// # Safety
-/// `info` must be the frame of a call through the function manager.
 #[inline]
-unsafe fn authorize(info: FunctionCallInfo) {
-    // SAFETY: such a call has its lookup information, whose expression is a node or null.
-    if !unsafe { NodeRef::new((*(*info).flinfo).fn_expr) }.is_some_and(is_authorized) {
+fn authorize(frame: Frame) {
+    if !call_site::expression(frame).is_some_and(is_authorized) {
         OrochiError::NotDone {
             what: "permission denied for the rows of an exchange".into(),
             sqlstate: PgSqlErrorCode::ERRCODE_INSUFFICIENT_PRIVILEGE,
@@ -130,9 +127,8 @@ unsafe fn authorize(info: FunctionCallInfo) {
 }
 
 #[pg_extern(sql = false)]
-fn exchange_request(exchange: i64, request: &str, batch: &str, info: FunctionCallInfo) -> Option<String> {
-    // SAFETY: the frame of this call.
-    unsafe { authorize(info) };
+fn exchange_request(exchange: i64, request: &str, batch: &str, frame: Frame) -> Option<String> {
+    authorize(frame);
     let invalid = |error| OrochiError::Internal(format!("invalid request from the coordinator: {error}"));
     serde_json::from_str::<Request>(request)
         .map_err(invalid)
@@ -141,32 +137,22 @@ fn exchange_request(exchange: i64, request: &str, batch: &str, info: FunctionCal
 }
 
 #[pg_extern(sql = false)]
-fn exchange_add(info: FunctionCallInfo) -> bool {
-    // SAFETY: the frame of this call. A producing query has one call, so the types are the same for all rows.
-    unsafe {
-        authorize(info);
-        let call = Frame::new(info);
-        let store = store::find(call.value(0).map_or(0, |id| id.value() as i64)).or_raise();
-        let types = || (1..(*info).nargs as usize).map(|number| call.given(number).r#type).collect();
-        store.borrow_mut().add_row(types, |index| call.value(index + 1)).or_raise();
-    }
+fn exchange_add(frame: Frame) -> bool {
+    authorize(frame);
+    let store = store::find(frame.value(0).map_or(0, |id| id.value() as i64)).or_raise();
+    let types = || (1..frame.argument_count()).map(|number| frame.argument_type(number)).collect();
+    // SAFETY: types and values are those of the same arguments. A producing query has one call, so all rows have these types.
+    unsafe { store.borrow_mut().add_row(types, |index| frame.value(index + 1)) }.or_raise();
     true
 }
 
 #[pg_extern(sql = false)]
-fn exchange_rows(exchange: i64, info: FunctionCallInfo) {
-    // SAFETY: an authorized call is in FROM, so it has a `ReturnSetInfo` with a descriptor. The executor frees the tuplestore.
-    let (rows, descriptor, columns) = unsafe {
-        authorize(info);
-        let result = &mut *(*info).resultinfo.cast::<pg_sys::ReturnSetInfo>();
-        let is_scrollable = result.allowedModes & pg_sys::SetFunctionReturnMode::SFRM_Materialize_Random as i32 != 0;
-        let before = pg_sys::MemoryContextSwitchTo((*result.econtext).ecxt_per_query_memory);
-        result.returnMode = pg_sys::SetFunctionReturnMode::SFRM_Materialize;
-        result.setResult = pg_sys::tuplestore_begin_heap(is_scrollable, false, pg_sys::work_mem);
-        pg_sys::MemoryContextSwitchTo(before);
-        (result.setResult, result.expectedDesc, values::attributes(result.expectedDesc))
-    };
-    let mut decoder = RowDecoder::new(&Vec::from_iter(columns.iter().map(|column| column.atttypid)));
+fn exchange_rows(exchange: i64, frame: Frame) {
+    authorize(frame);
+    let result = call_site::materialize(frame)
+        .ok_or_else(|| OrochiError::Internal("exchange_rows was called outside FROM".into()));
+    let (rows, descriptor) = result.or_raise();
+    let mut decoder = RowDecoder::new(&Vec::from_iter(descriptor.attributes().iter().map(|column| column.atttypid)));
     let store = store::find(exchange).or_raise();
     let incoming = &mut store.borrow_mut().incoming;
     incoming.rewind();
@@ -174,9 +160,7 @@ fn exchange_rows(exchange: i64, info: FunctionCallInfo) {
         check_for_interrupts();
         let _scratch = ScratchContext::enter();
         // SAFETY: the decoder was created for the descriptor, and the tuplestore copies the values.
-        let put = |values: &mut [_], nulls: &mut [_]| unsafe {
-            pg_sys::tuplestore_putvalues(rows, descriptor, values.as_mut_ptr(), nulls.as_mut_ptr());
-        };
+        let put = |values: &mut [_], nulls: &mut [_]| unsafe { rows.push_values(descriptor, values, nulls) };
         decoder.decode(&batch, put).or_raise();
     }
 }

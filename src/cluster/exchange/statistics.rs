@@ -5,8 +5,8 @@ use super::sql::is_authorized;
 use super::store::{self, Store};
 use crate::pg::catalog::statistic::{self, Scalars, Subject, Summary};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::node::{NodeRef, Ref, build, child, children, items};
-use crate::pg::pg_sys::{self, RangeTblEntry};
+use crate::pg::node::{NodeRef, Ref, build, child, children, items, set};
+use crate::pg::pg_sys::{self, Datum, Oid, RangeTblEntry};
 use pgrx::{Internal, pg_extern};
 use std::cell::RefCell;
 use std::collections::HashSet;
@@ -20,29 +20,26 @@ const SAMPLE_ROWS: usize = 10_000;
 const PROPORTIONAL: f64 = 0.1;
 
 fn store_of(call: NodeRef) -> Option<Rc<RefCell<Store>>> {
-    let call = call.cast::<pg_sys::FuncExpr>().filter(|_| is_authorized(call))?;
+    let call = call.as_func().filter(|call| is_authorized(*call))?;
     build::orochi_function_name(call.funcid).filter(|name| name == "exchange_rows")?;
     store::find(children!(call.args).first()?.constant_value()?).ok()
 }
 
 #[pg_extern(sql = false)]
 fn exchange_rows_support(request: Internal) -> Internal {
-    // SAFETY: the argument is a request node, whose tag proves its type.
-    let answer = request.unwrap().filter(|request| unsafe {
-        NodeRef::new(request.cast_mut_ptr::<pg_sys::Node>())
-            .filter(|node| node.tag() == pg_sys::NodeTag::T_SupportRequestRows)
-            .map(|node| Ref::<pg_sys::SupportRequestRows>::of(node.raw()))
-            .and_then(|request| Some((request, store_of(child!(request.node)?)?)))
-            .map(|(request, store)| (*request.raw()).rows = store.borrow().incoming.rows as f64)
-            .is_some()
-    });
-    Some(answer.unwrap_or(pg_sys::Datum::null())).into()
+    let estimate = |argument: Datum| {
+        // SAFETY: the planner passes a support function a request node, which it may fill in.
+        let request = unsafe { NodeRef::new(argument.cast_mut_ptr::<()>()) }?.cast::<pg_sys::SupportRequestRows>()?;
+        set!(request, rows = store_of(child!(request.node)?)?.borrow().incoming.rows as f64);
+        Some(argument)
+    };
+    Some(request.unwrap().and_then(estimate).unwrap_or(Datum::null())).into()
 }
 
 /// Returns false for other functions.
 ///
 /// # Safety
-/// Arguments as core passes them to `get_relation_stats_hook`, for a function in FROM.
+/// The arguments must be those of `get_relation_stats_hook`, for a function in FROM.
 #[pgrx::pg_guard]
 pub unsafe extern "C-unwind" fn describe_column(
     entry: *mut RangeTblEntry,
@@ -60,9 +57,9 @@ pub unsafe extern "C-unwind" fn describe_column(
         let scalars = sample(store, attribute as usize - 1, function.funccolcount as usize).or_raise();
         store.statistics.insert(attribute, scalars);
     }
-    let none = pg_sys::InvalidOid;
+    let none = Oid::INVALID;
     let subject = Subject { relation: none, attribute, type_oid: none, collation: none };
-    // SAFETY: the row has no values, and the planner frees it through `freefunc`.
+    // SAFETY: `variable` is the hook's output. The row has no value slots, and the planner frees it through `freefunc`.
     unsafe {
         (*variable).statsTuple = Summary::form(subject, &store.statistics[&attribute], &[]).copy();
         (*variable).freefunc = Some(statistic::free);

@@ -8,8 +8,9 @@ use super::spool::{Destination, Spool};
 use crate::cluster::map::{self, NodeId};
 use crate::pg::catalog::statistic::Scalars;
 use crate::pg::error::OrochiError;
-use crate::pg::memory::{ContextOwned, new_context, tracked_local};
-use crate::pg::pg_sys::{self, Datum, MemoryContext, Oid};
+use crate::pg::memory::{Context, tracked_local, work_mem_bytes};
+use crate::pg::pg_sys::{Datum, Oid};
+use crate::pg::transaction::resource_owner::ResourceOwner;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -32,7 +33,7 @@ impl Drop for Registration {
 }
 
 pub struct Store {
-    memory: MemoryContext,
+    memory: Context,
     me: NodeId,
     routing: Routing,
     /// Created for the first row.
@@ -57,13 +58,9 @@ pub fn open(id: i64, routing: Routing) -> Result<(), OrochiError> {
         Some(_) => routing.consumers.iter().map(|node| (Some(*node), Batch::default())).collect(),
         None => vec![(None, Batch::default())],
     };
-    // SAFETY: the context and the resource owner are those of the subtransaction, at whose end the store is gone.
-    let (memory, share, [outgoing, incoming]) = unsafe {
-        let (memory, share) =
-            (new_context(pg_sys::CurTransactionContext, c"Orochi exchange"), pg_sys::work_mem as usize * 1024 / 3);
-        ContextOwned::bind_to(memory, Registration(id));
-        (memory, share, [(); 2].map(|()| Spool::new((memory, pg_sys::CurTransactionResourceOwner), share)))
-    };
+    let (memory, share) = (Context::subtransaction().child(c"Orochi exchange"), work_mem_bytes() / 3);
+    memory.own(Registration(id));
+    let [outgoing, incoming] = [(); 2].map(|()| Spool::new((memory, ResourceOwner::subtransaction()), share));
     let batch_size = (share / filling.len().max(1)).clamp(MIN_BATCH, MAX_BATCH);
     let store = Store {
         memory,
@@ -92,7 +89,7 @@ pub fn close(id: i64) -> Result<(), OrochiError> {
     store.incoming.clear();
     store.outgoing.clear();
     // SAFETY: the store's own context. Deleting it unregisters the store, so nothing in it is used again.
-    unsafe { pg_sys::MemoryContextDelete(store.memory) };
+    unsafe { store.memory.delete() };
     Ok(())
 }
 
@@ -111,11 +108,11 @@ impl Store {
             Some(writer) => writer,
             None => self.writer.insert(self.new_writer(&types())?),
         };
-        // SAFETY: it was created for these types.
+        // SAFETY: the partitioner was created for the first row's types, which every row has.
         let destination = partitioner.as_mut().map(|partitioner| unsafe { partitioner.node(&value) });
         if let Ok(index) = self.filling.binary_search_by_key(&destination, |(destination, _)| *destination) {
             let (_, batch) = &mut self.filling[index];
-            // SAFETY: likewise.
+            // SAFETY: the encoder was created for the first row's types, which every row has.
             unsafe { encoder.append(batch, value) };
             if batch.0.len() >= self.batch_size {
                 let batch = std::mem::take(batch);
@@ -126,13 +123,11 @@ impl Store {
     }
 
     fn new_writer(&self, types: &[Oid]) -> Result<(RowEncoder, Option<Partitioner>), OrochiError> {
-        // SAFETY: the context lives as long as the store.
-        let before = unsafe { pg_sys::MemoryContextSwitchTo(self.memory) };
-        let partitioner = self.routing.partitioning.clone().map(|partitioning| Partitioner::new(partitioning, types));
-        let encoder = RowEncoder::new(types);
-        // SAFETY: restores the caller's context.
-        unsafe { pg_sys::MemoryContextSwitchTo(before) };
-        Ok((encoder, partitioner.transpose()?))
+        self.memory.run(|| {
+            let partitioner =
+                self.routing.partitioning.clone().map(|partitioning| Partitioner::new(partitioning, types));
+            Ok((RowEncoder::new(types), partitioner.transpose()?))
+        })
     }
 
     fn complete(&mut self, destination: Destination, batch: Batch) {

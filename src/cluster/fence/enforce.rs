@@ -1,15 +1,17 @@
 //! Where the fence is checked: at login, when a statement starts, and before a commit.
 
 use super::{IS_ADMITTED, IS_EXEMPT, MESSAGE, Mode, check, closure, explain, is_closed, sessions};
-use crate::pg::OidExt;
-use crate::pg::compat::{pointers, workers::Port};
-use crate::pg::error::OrRaise;
-use crate::pg::error::error_fields;
+use crate::pg::catalog::{self, Catalog, lookup};
+use crate::pg::compat::workers::Port;
+use crate::pg::error::{OrRaise, error_fields};
+use crate::pg::node::Ref;
 use crate::pg::pg_sys::panic::ErrorReport;
-use crate::pg::pg_sys::{self, XactEvent};
-use crate::pg::server::{self, process};
+use crate::pg::pg_sys::{self, Oid};
+use crate::pg::server::{self, backend, process};
+use crate::pg::transaction::callbacks::{self, Event};
+use crate::pg::transaction::ids::Xid;
 use pgrx::{PgLogLevel, PgSqlErrorCode, pg_guard};
-use std::ffi::{CStr, c_int, c_void};
+use std::ffi::{CStr, c_int};
 use std::sync::OnceLock;
 
 /// Applications that may log in to a fenced server. Their statements are fenced like any other.
@@ -29,8 +31,8 @@ pub(super) fn register() {
         unsafe {
             PREVIOUS.get_or_init(|| ClientAuthentication_hook);
             ClientAuthentication_hook = Some(after_authentication);
-            pg_sys::RegisterXactCallback(Some(at_transaction_event), std::ptr::null_mut());
         }
+        callbacks::register(at_transaction_event);
     }
 }
 
@@ -40,7 +42,7 @@ unsafe extern "C-unwind" fn after_authentication(port: *const Port, status: c_in
         if let Some(Some(previous)) = PREVIOUS.get() {
             previous(port, status);
         }
-        if status == 0 && !pg_sys::am_walsender {
+        if status == 0 && !backend::is_wal_sender() {
             check_login(port);
         }
     }
@@ -73,8 +75,8 @@ unsafe extern "C-unwind" fn check_login(port: *const Port) {
     }
 }
 
-unsafe extern "C-unwind" fn at_transaction_event(event: XactEvent::Type, _: *mut c_void) {
-    if !matches!(event, XactEvent::XACT_EVENT_PRE_COMMIT | XactEvent::XACT_EVENT_PRE_PREPARE) {
+extern "C-unwind" fn at_transaction_event(event: Event) {
+    if !event.is_before_end() {
         IS_ADMITTED.set(false);
         IS_EXEMPT.set(false);
     } else if is_closed() {
@@ -84,8 +86,8 @@ unsafe extern "C-unwind" fn at_transaction_event(event: XactEvent::Type, _: *mut
 
 #[pg_guard]
 extern "C-unwind" fn check_commit() {
-    // SAFETY: both read variables of this process. An exiting backend commits only to drop its temporary tables.
-    if unsafe { pg_sys::GetTopTransactionIdIfAny() != pg_sys::InvalidTransactionId && !pg_sys::proc_exit_inprogress } {
+    // An exiting backend commits only to drop its temporary tables.
+    if Xid::top_if_assigned().is_some() && !backend::is_exiting() {
         error_fields::keep(|| check().or_raise());
     }
 }
@@ -103,17 +105,13 @@ pub extern "C-unwind" fn check_copy() {
 #[pg_guard]
 pub unsafe extern "C-unwind" fn check_plan(plan: *const pg_sys::PlannedStmt, serves_other_node: bool) {
     let is_client = super::is_client() && !serves_other_node;
-    // SAFETY: catalog lookups within the statement's transaction, by terminated names.
-    let is_ours = |table| unsafe {
-        let schemas = [c"orochi", c"orochi_internal"].map(|name| pg_sys::get_namespace_oid(name.as_ptr(), true));
-        schemas.contains(&pg_sys::get_rel_namespace(table))
-            && pg_sys::getExtensionOfObject(pg_sys::RelationRelationId, table).is_valid()
+    let is_ours = |table| {
+        [c"orochi", c"orochi_internal"].map(lookup::schema).contains(&Some(lookup::relation_schema(table)))
+            && catalog::is_extension_member(Catalog::Relation.object(table))
     };
-    let is_fenced =
-        |table: pg_sys::Oid| table.to_u32() >= pg_sys::FirstNormalObjectId && !(is_client && is_ours(table));
-    // SAFETY: a range table is a list of range table entries.
-    let mut tables =
-        unsafe { pointers::<pg_sys::RangeTblEntry>((*plan).rtable).into_iter().map(|entry| (*entry).relid) };
+    let is_fenced = |table: Oid| catalog::is_user_defined(table) && !(is_client && is_ours(table));
+    // SAFETY: a plan that is about to be executed is well-formed, and is only read here.
+    let mut tables = unsafe { Ref::of(plan.cast_mut()) }.entries().map(|entry| entry.relid);
     if !process::is_parallel_worker() && tables.any(is_fenced) {
         error_fields::keep(|| check().or_raise());
     }

@@ -13,7 +13,7 @@ pub use orochi_raft::peers;
 use super::map::{self, NodeId};
 use crate::pg::error::OrochiError;
 use crate::pg::server::shmem::{self, Area};
-use crate::pg::server::{self, process, replication};
+use crate::pg::server::{self, backend, process, replication};
 use peers::Peers;
 use pgrx::PgSqlErrorCode;
 use std::cell::Cell;
@@ -166,7 +166,7 @@ pub fn treat_as_client() {
 }
 
 fn is_client() -> bool {
-    IS_TREATED_AS_CLIENT.get() || replication::is_client_backend()
+    IS_TREATED_AS_CLIENT.get() || backend::is_client_backend()
 }
 
 /// Lets the current transaction through.

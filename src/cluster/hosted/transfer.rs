@@ -7,7 +7,7 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::{self, identity};
 use std::rc::Rc;
 
-/// Rows are sent in batches of so many, and of about so many bytes. A larger row is sent alone.
+/// The limits of a batch, in rows and approximate bytes. A larger row is sent alone.
 const BATCH_ROWS: usize = 1000;
 const BATCH_BYTES: usize = 16 << 20;
 

@@ -19,15 +19,15 @@ use super::map::{self, ClusterMap, NodeId, Version};
 use super::settings::Scope;
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::memory::exhaustion;
-use crate::pg::pg_sys::{self, SubXactEvent, XactEvent};
-use crate::pg::server::{self, shmem};
+use crate::pg::server::{self, backend, shmem};
+use crate::pg::transaction::callbacks::{self, Event, SubEvent};
+use crate::pg::transaction::ids::SubXid;
 use advisory::fencing::{self, Grantor};
 use advisory::{Lock, held, lock_node};
 use notifications::{Channels, forwarder, listeners, outbox, subscribers};
 use pgrx::pg_guard;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::ffi::c_void;
 use std::rc::Rc;
 use std::sync::Once;
 
@@ -88,7 +88,7 @@ pub fn supervise(map: &ClusterMap) {
 }
 
 /// Called on cluster members before other nodes learn of a transaction event. Unguarded: it owns nothing.
-pub fn before_event(event: XactEvent::Type) {
+pub fn before_event(event: Event) {
     #[pg_guard]
     extern "C-unwind" fn before_end(is_prepare: bool) {
         // A session that has lost its locks must not commit.
@@ -99,16 +99,15 @@ pub fn before_event(event: XactEvent::Type) {
     extern "C-unwind" fn before_delivery() {
         outbox::await_participants();
     }
-    let is_commit = event == XactEvent::XACT_EVENT_PRE_COMMIT;
+    let is_commit = event == Event::PreCommit;
     if is_commit {
         redirect::guard::install();
         // A listener reads the queue in a transaction without a statement, and flushes its messages after that.
-        // SAFETY: only the main thread sets the pointer.
-        if listeners::has_listened() && unsafe { pg_sys::debug_query_string }.is_null() {
+        if listeners::has_listened() && !backend::has_client_statement() {
             before_delivery();
         }
     }
-    if is_commit || event == XactEvent::XACT_EVENT_PRE_PREPARE {
+    if is_commit || event == Event::PrePrepare {
         sequences::synchronize();
         if redirect::guard::has_seen_nextval() {
             sequences::check_parked_copies();
@@ -116,13 +115,13 @@ pub fn before_event(event: XactEvent::Type) {
         if held::is_used() || outbox::is_pending() {
             before_end(!is_commit);
         }
-    } else if event == XactEvent::XACT_EVENT_ABORT {
+    } else if event == Event::Abort {
         sequences::abandon();
     }
 }
 
 /// The same afterwards: before the commit, all participants have prepared, and after it they have committed.
-pub fn after_event(event: XactEvent::Type) {
+pub fn after_event(event: Event) {
     #[pg_guard]
     extern "C-unwind" fn after_prepare() {
         // A participant may have committed in one phase, so a cancellation comes too late.
@@ -137,11 +136,9 @@ pub fn after_event(event: XactEvent::Type) {
         side::rest();
     }
     match event {
-        XactEvent::XACT_EVENT_PRE_COMMIT if outbox::is_pending() => after_prepare(),
-        XactEvent::XACT_EVENT_COMMIT | XactEvent::XACT_EVENT_ABORT | XactEvent::XACT_EVENT_PREPARE
-            if held::is_used() || side::is_used() || outbox::is_pending() =>
-        {
-            end_transaction(event == XactEvent::XACT_EVENT_COMMIT)
+        Event::PreCommit if outbox::is_pending() => after_prepare(),
+        Event::Commit | Event::Abort | Event::Prepare if held::is_used() || side::is_used() || outbox::is_pending() => {
+            end_transaction(event == Event::Commit)
         }
         _ => {}
     }
@@ -150,26 +147,19 @@ pub fn after_event(event: XactEvent::Type) {
 /// Registers the callback on first use, so that other sessions do not pay for it.
 fn watch_subtransactions() {
     static REGISTER: Once = Once::new();
-    // SAFETY: the callback lives as long as the process.
-    REGISTER
-        .call_once(|| unsafe { pg_sys::RegisterSubXactCallback(Some(at_subtransaction_event), std::ptr::null_mut()) });
+    REGISTER.call_once(|| callbacks::register_sub(at_subtransaction_event));
 }
 
 #[pg_guard]
-unsafe extern "C-unwind" fn at_subtransaction_event(
-    event: SubXactEvent::Type,
-    _id: pg_sys::SubTransactionId,
-    _parent: pg_sys::SubTransactionId,
-    _argument: *mut c_void,
-) {
+extern "C-unwind" fn at_subtransaction_event(event: SubEvent, _id: SubXid, _parent: SubXid) {
     let level = server::transaction_level();
     match event {
         _ if exhaustion::is_exiting() => {}
-        SubXactEvent::SUBXACT_EVENT_COMMIT_SUB => {
+        SubEvent::Commit => {
             held::merge_level(level);
             outbox::end_subtransaction(level, true);
         }
-        SubXactEvent::SUBXACT_EVENT_ABORT_SUB => {
+        SubEvent::Abort => {
             side::recover();
             sequences::abandon();
             held::end_level(level);

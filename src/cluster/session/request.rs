@@ -2,10 +2,10 @@
 
 use crate::cluster::connection::{Reply, participant};
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys;
+use crate::pg::server::backend;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::ffi::{CStr, CString};
+use std::ffi::CString;
 
 pub fn encode(request: &impl Serialize) -> [Option<CString>; 1] {
     [serde_json::to_vec(request).ok().and_then(|json| CString::new(json).ok())]
@@ -23,9 +23,8 @@ pub fn receive<T: DeserializeOwned>(reply: &Reply) -> Result<T, OrochiError> {
 
 /// Decodes a request whose privileges the coordinator has checked. Its `statement` must be the top-level one, because other internal statements run user code.
 pub fn accept<T: DeserializeOwned>(statement: &str, request: &str) -> Result<T, OrochiError> {
-    // SAFETY: only the main thread sets the pointer, to null or to the client's terminated statement.
-    let current = unsafe { pg_sys::debug_query_string.as_ref().map(|_| CStr::from_ptr(pg_sys::debug_query_string)) };
-    if !participant::is_internal() || current.is_none_or(|text| text.to_bytes() != statement.as_bytes()) {
+    let is_top_level = backend::with_client_statement(|text| text.to_bytes() == statement.as_bytes()) == Some(true);
+    if !participant::is_internal() || !is_top_level {
         return Err(OrochiError::Forbidden { what: "this function is reserved for requests between nodes".into() });
     }
     serde_json::from_str(request).map_err(super::invalid_message)

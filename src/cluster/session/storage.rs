@@ -5,7 +5,7 @@ use crate::cluster::connection::{node_query, participant, relay};
 use crate::cluster::map::NodeId;
 use crate::cluster::settings::Scope;
 use crate::cluster::statistics;
-use crate::pg::catalog::{self, Function, relations, unsharded};
+use crate::pg::catalog::{self, Catalog, Function, RelKind, lookup, relations, unsharded};
 use crate::pg::error::{OrRaise, error_fields};
 use crate::pg::fmgr::call;
 use crate::pg::fmgr::frame::Frame;
@@ -31,15 +31,14 @@ struct Remote {
 
 fn locate(relation: Oid) -> Option<Remote> {
     let by_name = |node| Remote { node, name: relations::sql_name(relation), expression: BY_NAME.into() };
-    match catalog::relation_kind(relation) {
-        pg_sys::RELKIND_TOASTVALUE => {
-            let mut owners = catalog::dependencies((pg_sys::RelationRelationId, relation)).into_iter();
-            let table = locate(owners.find(|(class, _)| *class == pg_sys::RelationRelationId)?.1)?;
+    match RelKind::of(relation) {
+        RelKind::TOAST => {
+            let mut owners = catalog::dependencies(Catalog::Relation.object(relation)).into_iter();
+            let table = locate(owners.find(|(class, _)| Catalog::Relation.is(*class))?.1)?;
             Some(Remote { expression: format!("(SELECT reltoastrelid FROM pg_class WHERE oid = {BY_NAME})"), ..table })
         }
-        pg_sys::RELKIND_INDEX => {
-            // SAFETY: a catalog lookup that tolerates a dropped index.
-            let table = locate(unsafe { pg_sys::IndexGetRelation(relation, true) })?;
+        RelKind::INDEX => {
+            let table = locate(lookup::index_table(relation)?)?;
             let expression =
                 format!("(SELECT min(indexrelid) FROM pg_index WHERE indisvalid AND indrelid = {})", table.expression);
             Some(if table.expression == BY_NAME { by_name(table.node) } else { Remote { expression, ..table } })
@@ -52,10 +51,9 @@ fn locate(relation: Oid) -> Option<Remote> {
 }
 
 #[pg_extern(sql = false)]
-fn redirected_storage(fcinfo: pg_sys::FunctionCallInfo) -> pgrx::Internal {
+fn redirected_storage(frame: Frame) -> pgrx::Internal {
     pgrx::Internal::from(error_fields::keep(|| {
-        // SAFETY: the frame of this call, which came through the function manager.
-        let (frame, definition) = unsafe { (Frame::new(fcinfo), Function::get((*(*fcinfo).flinfo).fn_oid)) };
+        let definition = Function::get(frame.function());
         let builtin = Builtin::authorize_namesake(Family::Storage, &definition).or_raise();
         let arguments = (0..builtin.arguments.len()).map(|number| frame.value(number)).collect::<Option<Vec<_>>>()?;
         // `run_on_nodes` asks about one node's files.
@@ -74,7 +72,7 @@ fn redirected_storage(fcinfo: pg_sys::FunctionCallInfo) -> pgrx::Internal {
             };
         };
         // SAFETY: the argument has its declared type.
-        let second = arguments.get(1).map(|value| unsafe { text_io::output(builtin.arguments[1], *value) });
+        let second = arguments.get(1).map(|value| unsafe { text_io::output(builtin.arguments[1].oid(), *value) });
         let statement =
             format!("SELECT {}({expression}{})", builtin.name(), if second.is_some() { ", $2" } else { "" });
         let parameters = Vec::from_iter([name.as_str()].into_iter().chain(second.as_deref()));

@@ -8,8 +8,9 @@ use super::{gate, take};
 use crate::cluster::connection;
 use crate::cluster::map::{self, Node};
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys;
+use crate::pg::statement::query_desc::StartingQuery;
 use crate::pg::transaction::query_snapshot::{KeptSnapshot, renew_transaction_snapshot};
+use crate::pg::transaction::state;
 use pgrx::PgSqlErrorCode;
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
@@ -40,23 +41,17 @@ pub fn forget() {
 }
 
 /// Gives a starting query the transaction's snapshot.
-///
-/// # Safety
-/// `query` must be valid.
-pub unsafe fn query(query: *mut pg_sys::QueryDesc, is_first: bool) -> Result<(), OrochiError> {
+pub fn query(query: StartingQuery, is_first: bool) -> Result<(), OrochiError> {
     // An unreadable map must not affect local tables.
     let Some(map) = map::current().ok().flatten().filter(|_| FIXED.get() != Fixed::All) else { return Ok(()) };
-    // SAFETY: the caller's promise.
-    let reads = unsafe { super::reads(query)? };
+    let reads = super::reads(query)?;
     let reads_others = !reads.nodes.is_empty();
-    // SAFETY: state of this process.
-    let is_needed = reads_others || (is_first && unsafe { pg_sys::IsTransactionBlock() });
+    let is_needed = reads_others || (is_first && state::is_block());
     if !is_needed {
         let before = gate::marks();
         if is_first && !gate::is_marked() {
             renew_transaction_snapshot();
-            // SAFETY: the caller's promise.
-            unsafe { KeptSnapshot::of_transaction().give_to(query) };
+            query.set_snapshot(KeptSnapshot::of_transaction());
             FIXED.set(Fixed::Here(before));
         }
         return Ok(());
@@ -96,8 +91,7 @@ pub unsafe fn query(query: *mut pg_sys::QueryDesc, is_first: bool) -> Result<(),
     };
     take(&links, 0, here, |()| ())?;
     if is_first {
-        // SAFETY: the caller's promise.
-        unsafe { KeptSnapshot::of_transaction().give_to(query) };
+        query.set_snapshot(KeptSnapshot::of_transaction());
     }
     FIXED.set(Fixed::All);
     connection::refuse_new(true);

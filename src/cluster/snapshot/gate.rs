@@ -5,15 +5,18 @@
 //! acquisitions shows whether it was taken while the reader took its snapshot.
 
 use crate::cluster::fence;
+use crate::pg::LockMode;
 use crate::pg::compat::locks;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::Oid;
 use crate::pg::server::shmem::Area;
 use crate::pg::server::{database, process};
-use crate::pg::{LockMode, pg_sys};
+use crate::pg::storage::locks::Lock;
 use crate::workers;
 use pgrx::PgSqlErrorCode;
 use std::cell::Cell;
-use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64};
 use std::time::{Duration, Instant};
 
 /// How long a commit yields to readers, and how recently these must have arrived.
@@ -45,20 +48,9 @@ thread_local! {
     static IS_READER: Cell<bool> = const { Cell::new(false) };
 }
 
-fn tag(database: pg_sys::Oid) -> pg_sys::LOCKTAG {
-    pg_sys::LOCKTAG {
-        locktag_field1: database.to_u32(),
-        locktag_field4: CLASS,
-        locktag_type: pg_sys::LockTagType::LOCKTAG_ADVISORY as u8,
-        locktag_lockmethodid: pg_sys::USER_LOCKMETHOD as u8,
-        ..Default::default()
-    }
-}
-
 /// Marks this node's part of a distributed transaction until it ends. Must precede the commit decision.
 pub fn mark() {
-    // SAFETY: within a transaction; nobody holds a mode of this lock that conflicts.
-    unsafe { pg_sys::LockAcquire(&tag(database::current()), LockMode::RowExclusive.raw(), false, false) };
+    Lock::advisory(CLASS).acquire(LockMode::RowExclusive);
     // The counter advances after the lock is taken, and before the transaction becomes visible anywhere.
     if let Some(gate) = AREA.get() {
         gate.marks.fetch_add(1, SeqCst);
@@ -76,8 +68,8 @@ pub fn is_marked() -> bool {
 }
 
 /// The marked transactions.
-pub fn holders(database: pg_sys::Oid) -> Vec<locks::Holder> {
-    locks::writers(&tag(database))
+pub fn holders(database: Oid) -> Vec<locks::Holder> {
+    Lock::advisory(CLASS).in_database(database).writers()
 }
 
 /// When a wait for in-doubt transactions that begins now fails with [`in_doubt`].

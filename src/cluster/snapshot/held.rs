@@ -3,14 +3,13 @@
 use super::gate;
 use crate::cluster::connection::relay::visibility::{SNAPSHOT_IN_USE, issuer};
 use crate::cluster::part;
-use crate::pg::compat::pointers;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::tracked_local;
-use crate::pg::pg_sys::{QueryDesc, RangeTblEntry};
+use crate::pg::node::{c_string, field};
+use crate::pg::statement::query_desc::StartingQuery;
 use crate::pg::transaction::query_snapshot::{self, KeptSnapshot};
 use pgrx::prelude::*;
 use std::cell::RefCell;
-use std::ffi::CStr;
 
 /// The snapshots of the transaction.
 #[derive(Default)]
@@ -86,36 +85,23 @@ fn use_snapshot(number: i64) -> bool {
 }
 
 /// Gives a query that is about to start the snapshot in use, if it asks for that. Returns whether it does.
-///
-/// # Safety
-/// `query` must be valid.
-pub unsafe fn give(query: *mut QueryDesc) -> Result<bool, OrochiError> {
-    // SAFETY: the query has not started, so its snapshot can be replaced.
-    unsafe {
-        if !is_requested(query) {
-            return Ok(false);
-        }
-        let found = HELD
-            .with_borrow(|held| held.snapshots.iter().find(|(number, _)| *number == SNAPSHOT_IN_USE.get()).copied());
-        let (_, snapshot) =
-            found.ok_or_else(|| OrochiError::Internal("the query's snapshot is no longer held".into()))?;
-        if !query_snapshot::is_replaceable(query) {
-            return Err(OrochiError::Internal("a query has no snapshot".into()));
-        }
-        snapshot.give_to(query);
-        Ok(true)
+pub fn give(query: StartingQuery) -> Result<bool, OrochiError> {
+    if !is_requested(query) {
+        return Ok(false);
     }
+    let found =
+        HELD.with_borrow(|held| held.snapshots.iter().find(|(number, _)| *number == SNAPSHOT_IN_USE.get()).copied());
+    let (_, snapshot) = found.ok_or_else(|| OrochiError::Internal("the query's snapshot is no longer held".into()))?;
+    if !query.has_replaceable_snapshot() {
+        return Err(OrochiError::Internal("a query has no snapshot".into()));
+    }
+    query.set_snapshot(snapshot);
+    Ok(true)
 }
 
 /// Whether a query's aliases ask for a held snapshot. Raises nothing.
-///
-/// # Safety
-/// `query` must be valid.
-unsafe fn is_requested(query: *mut QueryDesc) -> bool {
-    // SAFETY: a range table is a list of entries, whose names are terminated.
-    unsafe {
-        pointers::<RangeTblEntry>((*(*query).plannedstmt).rtable).into_iter().any(|entry| {
-            !(*entry).eref.is_null() && part::is_by_snapshot(CStr::from_ptr((*(*entry).eref).aliasname).to_bytes())
-        })
-    }
+fn is_requested(query: StartingQuery) -> bool {
+    let mut names =
+        query.plan().entries().filter_map(|entry| field!(entry.eref).and_then(|alias| c_string!(alias.aliasname)));
+    names.any(|name| part::is_by_snapshot(name.to_bytes()))
 }

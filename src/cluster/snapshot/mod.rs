@@ -25,15 +25,18 @@ use super::connection::{self, Link};
 use super::map::NodeId;
 use super::part;
 use crate::cluster::settings;
-use crate::pg::error::error_fields;
-use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::executor::ExecFlags;
 use crate::pg::memory::{exhaustion, tracked_local};
+use crate::pg::node::{Command, Ref};
+use crate::pg::statement::query_desc::StartingQuery;
+use crate::pg::transaction::callbacks::{self, Event};
 use crate::pg::transaction::query_snapshot::{self, KeptSnapshot};
+use crate::pg::transaction::state;
 use crate::pg::{pg_sys, server};
 use pgrx::{PgSqlErrorCode, pg_guard};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
-use std::ffi::c_void;
 use std::rc::{Rc, Weak};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
@@ -54,10 +57,9 @@ pub enum Isolation {
 
 /// The current transaction's isolation level.
 pub fn isolation() -> Isolation {
-    // SAFETY: a variable of this process.
-    match unsafe { pg_sys::XactIsoLevel } as u32 {
-        pg_sys::XACT_SERIALIZABLE => Isolation::Serializable,
-        pg_sys::XACT_REPEATABLE_READ => Isolation::Transaction,
+    match state::isolation() {
+        state::Isolation::Serializable => Isolation::Serializable,
+        state::Isolation::RepeatableRead => Isolation::Transaction,
         _ => Isolation::Statement,
     }
 }
@@ -93,24 +95,22 @@ pub fn register(reader: Reader) {
     query_snapshot::register();
     crate::pg::server::shmem::register(&gate::AREA);
     crate::pg::server::shmem::register(&orphans::AREA);
-    // SAFETY: the callback lives as long as the process.
-    unsafe { pg_sys::RegisterXactCallback(Some(at_transaction_event), std::ptr::null_mut()) };
+    callbacks::register(at_transaction_event);
 }
 
 /// Not guarded: it owns nothing, what it calls is, and most transactions have nothing to forget.
-unsafe extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type, _argument: *mut c_void) {
+extern "C-unwind" fn at_transaction_event(event: Event) {
     if !super::map::is_absent() || HAS_READ.is_used() && HAS_READ.get() || held::is_any() || gate::is_reader() {
         end_transaction(event);
     }
 }
 
 #[pg_guard]
-extern "C-unwind" fn end_transaction(event: pg_sys::XactEvent::Type) {
-    use pg_sys::XactEvent::*;
+extern "C-unwind" fn end_transaction(event: Event) {
     match event {
         _ if exhaustion::is_exiting() => gate::leave(),
-        XACT_EVENT_PRE_COMMIT | XACT_EVENT_PRE_PREPARE => held::forget(false),
-        XACT_EVENT_COMMIT | XACT_EVENT_PREPARE | XACT_EVENT_ABORT => {
+        Event::PreCommit | Event::PrePrepare => held::forget(false),
+        Event::Commit | Event::Prepare | Event::Abort => {
             held::forget(true);
             gate::leave();
             STARTING.take();
@@ -140,7 +140,7 @@ pub fn note_import() {
 /// Whether [`before_start`] has to be called for a query. Raises nothing.
 pub fn may_concern(flags: i32) -> bool {
     let is_first = || isolation() == Isolation::Transaction && !HAS_READ.get();
-    flags as u32 & pg_sys::EXEC_FLAG_EXPLAIN_ONLY == 0
+    !ExecFlags(flags).is_explain_only()
         && (PLANNED.is_used() && PLANNED.get()
             || PLANNED_PART.is_used() && PLANNED_PART.get()
             || held::is_any()
@@ -159,7 +159,7 @@ pub struct Start {
 /// Gives a query that is about to start its snapshots. What it returns is for [`after_start`].
 ///
 /// # Safety
-/// `query` must be valid.
+/// `query` must be the argument of the ExecutorStart hook, and not have started.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn before_start(query: *mut pg_sys::QueryDesc) -> Start {
     let enclosing = STARTING.with_borrow(Vec::len);
@@ -167,17 +167,18 @@ pub unsafe extern "C-unwind" fn before_start(query: *mut pg_sys::QueryDesc) -> S
     if crate::pg::logical::is_replication_connection() {
         note_import();
     }
-    // SAFETY: the caller's promise.
-    error_fields::keep(|| unsafe {
+    // SAFETY: the ExecutorStart hook passes its descriptor before it starts the query.
+    let query = unsafe { StartingQuery::of(query) };
+    error_fields::keep(|| {
         if PLANNED_PART.get() {
-            part::check_plan((*query).plannedstmt).or_raise();
+            part::check_plan(query.plan()).or_raise();
         }
         let has_held_snapshot = held::give(query).or_raise();
         if !has_held_snapshot && orphans::may_exist() {
             orphans::await_for(query, !HAS_READ.get()).or_raise();
         }
         let point = find_point(query).or_raise();
-        STARTING.with_borrow_mut(|starting| starting.push(((*query).snapshot, point)));
+        STARTING.with_borrow_mut(|starting| starting.push((query.snapshot, point)));
         Start { enclosing, has_held_snapshot }
     })
 }
@@ -190,7 +191,7 @@ pub unsafe fn after_start(query: *mut pg_sys::QueryDesc, start: Start) {
     // SAFETY: ExecutorStart has created the state, and registered the snapshot if there is one.
     unsafe {
         // FOR UPDATE skips rows that the transaction has changed since its snapshot only if both have the same command ID.
-        if (*query).operation == pg_sys::CmdType::CMD_SELECT && start.has_held_snapshot {
+        if Command::of((*query).operation) == Command::Select && start.has_held_snapshot {
             (*(*query).estate).es_output_cid = (*(*query).snapshot).curcid;
         }
     }
@@ -226,7 +227,7 @@ pub type Reader = unsafe fn(*mut pg_sys::QueryDesc) -> Result<Reads, OrochiError
 static READER: OnceLock<Reader> = OnceLock::new();
 
 /// Adds what the writes of a finished plan need to its reads.
-pub type Writer = unsafe fn(*const pg_sys::PlannedStmt, &mut Reads) -> Result<(), OrochiError>;
+pub type Writer = fn(Ref<pg_sys::PlannedStmt>, &mut Reads) -> Result<(), OrochiError>;
 
 static WRITER: OnceLock<Writer> = OnceLock::new();
 
@@ -235,65 +236,56 @@ pub fn register_writer(writer: Writer) {
     let _ = WRITER.set(writer);
 }
 
-/// # Safety
-/// As for [`Reader`].
-unsafe fn reads(query: *mut pg_sys::QueryDesc) -> Result<Reads, OrochiError> {
-    // SAFETY: the caller's promise.
-    let mut reads = READER.get().map_or_else(|| Ok(Reads::default()), |reads| unsafe { reads(query) })?;
-    // SAFETY: a query that is about to start has a finished plan.
-    WRITER.get().map_or(Ok(()), |extend| unsafe { extend((*query).plannedstmt, &mut reads) })?;
+fn reads(query: StartingQuery) -> Result<Reads, OrochiError> {
+    // SAFETY: the descriptor of a starting query is live, and its tables are locked.
+    let mut reads = READER.get().map_or_else(|| Ok(Reads::default()), |reads| unsafe { reads(query.raw()) })?;
+    WRITER.get().map_or(Ok(()), |extend| extend(query.plan(), &mut reads))?;
     Ok(reads)
 }
 
 /// The distributed snapshot of the starting query that has this local one. `None` if each node may take its own.
 pub fn point(snapshot: pg_sys::Snapshot) -> Option<Rc<Point>> {
-    let matches = |(other, _): &&(pg_sys::Snapshot, _)| *other == snapshot;
-    STARTING.with_borrow(|starting| starting.iter().rev().find(matches).and_then(|(_, point)| point.clone()))
+    STARTING.with_borrow(|starting| starting.iter().rfind(|(other, _)| *other == snapshot)?.1.clone())
 }
 
-/// # Safety
-/// `query` must be valid.
-unsafe fn find_point(query: *mut pg_sys::QueryDesc) -> Result<Option<Rc<Point>>, OrochiError> {
-    // SAFETY: the caller's promise; variables of this process.
-    unsafe {
-        let is_first = !HAS_READ.replace(true);
-        if pg_sys::ParallelWorkerNumber >= 0 || server::in_recovery() {
-            return Ok(None);
-        }
-        if let Some(inherited) = inherited(query) {
-            return Ok(Some(inherited));
-        }
-        if !query_snapshot::is_replaceable(query) {
-            return Ok(None);
-        }
-        let is_consistent = settings::consistent_reads();
-        if is_consistent && isolation() == Isolation::Transaction {
-            fixed::query(query, is_first)?;
-        }
-        let reads = if PLANNED.get() { self::reads(query)? } else { Reads::default() };
-        if !reads.needs_one_moment() {
-            return Ok(None);
-        }
-        let nodes: BTreeSet<NodeId> = reads.nodes.iter().map(|(node, _)| *node).collect();
-        let links = nodes.iter().map(|node| connection::to(*node)).collect::<Result<Vec<_>, _>>()?;
-        let number = connection::relay::visibility::unique_number();
-        let is_synchronized = is_consistent && isolation() == Isolation::Statement;
-        let number = if is_synchronized { number } else { -number };
-        if is_synchronized {
-            let snapshot = take(&links, number, || Ok(KeptSnapshot::take()), KeptSnapshot::release)?;
-            snapshot.give_to(query);
-            snapshot.release();
-        } else {
-            // A cursor may read a node later, and must not see what the transaction has written by then.
-            let take = take_statement(number);
-            links.iter().try_for_each(|link| link.start_reading(&take))?;
-            links.iter().try_for_each(|link| link.end().map(drop))?;
-        }
-        let point = Rc::new(Point { number, here: (*query).snapshot, nodes: RefCell::new(nodes) });
-        POINTS.with_borrow_mut(|points| points.push(Rc::downgrade(&point)));
-        links.iter().for_each(|link| link.point.set(number));
-        Ok(Some(point))
+fn find_point(query: StartingQuery) -> Result<Option<Rc<Point>>, OrochiError> {
+    let is_first = !HAS_READ.replace(true);
+    if server::process::is_parallel_worker() || server::in_recovery() {
+        return Ok(None);
     }
+    if let Some(inherited) = inherited(query) {
+        return Ok(Some(inherited));
+    }
+    if !query.has_replaceable_snapshot() {
+        return Ok(None);
+    }
+    let is_consistent = settings::consistent_reads();
+    if is_consistent && isolation() == Isolation::Transaction {
+        fixed::query(query, is_first)?;
+    }
+    let reads = if PLANNED.get() { self::reads(query)? } else { Reads::default() };
+    if !reads.needs_one_moment() {
+        return Ok(None);
+    }
+    let nodes: BTreeSet<NodeId> = reads.nodes.iter().map(|(node, _)| *node).collect();
+    let links = nodes.iter().map(|node| connection::to(*node)).collect::<Result<Vec<_>, _>>()?;
+    let number = connection::relay::visibility::unique_number();
+    let is_synchronized = is_consistent && isolation() == Isolation::Statement;
+    let number = if is_synchronized { number } else { -number };
+    if is_synchronized {
+        let snapshot = take(&links, number, || Ok(KeptSnapshot::take()), KeptSnapshot::release)?;
+        query.set_snapshot(snapshot);
+        snapshot.release();
+    } else {
+        // A cursor may read a node later, and must not see what the transaction has written by then.
+        let take = take_statement(number);
+        links.iter().try_for_each(|link| link.start_reading(&take))?;
+        links.iter().try_for_each(|link| link.end().map(drop))?;
+    }
+    let point = Rc::new(Point { number, here: query.snapshot, nodes: RefCell::new(nodes) });
+    POINTS.with_borrow_mut(|points| points.push(Rc::downgrade(&point)));
+    links.iter().for_each(|link| link.point.set(number));
+    Ok(Some(point))
 }
 
 /// The statement with which a node takes a snapshot, and releases the unused ones.
@@ -307,16 +299,11 @@ fn take_statement(number: i64) -> String {
 }
 
 /// A query in a non-volatile function shares the snapshot of its caller, and so its distributed snapshot.
-///
-/// # Safety
-/// `query` must be valid.
-unsafe fn inherited(query: *mut pg_sys::QueryDesc) -> Option<Rc<Point>> {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let matches = |point: &Rc<Point>| point.here == (*query).snapshot;
-        let find = || POINTS.with_borrow(|points| points.iter().filter_map(Weak::upgrade).find(matches));
-        query_snapshot::is_shared(query).then(find).flatten()
-    }
+fn inherited(query: StartingQuery) -> Option<Rc<Point>> {
+    let find = || {
+        POINTS.with_borrow(|points| points.iter().filter_map(Weak::upgrade).find(|point| point.here == query.snapshot))
+    };
+    query.has_shared_snapshot().then(find).flatten()
 }
 
 /// Takes a consistent snapshot on all nodes. `here` takes the local one, and `forget` releases it before a retry.

@@ -6,15 +6,19 @@
 use super::{Isolation, gate};
 use crate::cluster::connection::participant;
 use crate::cluster::map;
-use crate::pg::compat::{locks, pointers};
+use crate::pg::catalog::RelKind;
+use crate::pg::compat::locks;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::{self, Oid, TransactionId};
+use crate::pg::pg_sys::{Oid, TransactionId};
 use crate::pg::server::shmem::Area;
-use crate::pg::server::{self, database, process};
+use crate::pg::server::{self, backend, database, process};
+use crate::pg::statement::query_desc::StartingQuery;
+use crate::pg::transaction::ids::Xid;
 use crate::pg::transaction::query_snapshot::{self, KeptSnapshot};
 use crate::workers;
 use pgrx::PgSqlErrorCode;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize};
 use std::time::{Duration, Instant};
 
 /// Only queries on several nodes wait for further orphans.
@@ -46,7 +50,7 @@ pub(super) static AREA: Area<Orphans> = Area::new(c"orochi orphans");
 
 fn entries() -> impl Iterator<Item = (&'static AtomicU32, TransactionId)> {
     let slots = AREA.get().into_iter().flat_map(|all| &all.xids[..all.used.load(SeqCst)]);
-    slots.map(|slot| (slot, slot.load(SeqCst).into())).filter(|(_, xid)| *xid != pg_sys::InvalidTransactionId)
+    slots.map(|slot| (slot, slot.load(SeqCst).into())).filter(|(_, xid)| Xid::from(*xid).is_valid())
 }
 
 /// Raises nothing.
@@ -98,10 +102,7 @@ pub fn pending(database: Oid) -> Vec<TransactionId> {
 }
 
 /// Waits for the orphans that have written a query's tables, and renews its snapshot.
-///
-/// # Safety
-/// `query` must be about to start.
-pub(super) unsafe fn await_for(query: *mut pg_sys::QueryDesc, is_first: bool) -> Result<(), OrochiError> {
+pub(super) fn await_for(query: StartingQuery, is_first: bool) -> Result<(), OrochiError> {
     let isolation = super::isolation();
     if process::is_parallel_worker()
         || !participant::wants_consistent_reads()
@@ -111,66 +112,53 @@ pub(super) unsafe fn await_for(query: *mut pg_sys::QueryDesc, is_first: bool) ->
         return Ok(());
     }
     scan(database::current());
-    // SAFETY: the query has a plan, and a snapshot that is replaced only if it is the active one and no other query's.
-    unsafe {
-        // EXECUTE starts a hidden portal, which shares its snapshot only with that statement.
-        let is_execute = pg_sys::ActivePortal
-            .as_ref()
-            .is_some_and(|portal| !portal.visible && portal.status == pg_sys::PortalStatus::PORTAL_DEFINED);
-        if !query_snapshot::is_replaceable(query) || query_snapshot::is_shared(query) && !is_execute {
-            return Ok(());
+    // EXECUTE starts a hidden portal, which shares its snapshot only with that statement.
+    let is_execute = backend::active_portal().is_some_and(|portal| portal.is_starting_hidden);
+    if !query.has_replaceable_snapshot() || query.has_shared_snapshot() && !is_execute {
+        return Ok(());
+    }
+    let unseen: Vec<_> = entries()
+        .map(|(_, xid)| xid)
+        .filter(|xid| query.snap().is_some_and(|snapshot| snapshot.is_concurrent((*xid).into())))
+        .collect();
+    if unseen.is_empty() {
+        return Ok(());
+    }
+    await_writers(&unseen, &local_tables(query)?)?;
+    if !unseen.iter().any(|xid| Xid::from(*xid).has_committed()) {
+        return Ok(());
+    }
+    match isolation {
+        Isolation::Statement => {
+            let snapshot = KeptSnapshot::take();
+            query.set_snapshot(snapshot);
+            snapshot.release();
         }
-        let unseen: Vec<_> =
-            entries().map(|(_, xid)| xid).filter(|xid| pg_sys::XidInMVCCSnapshot(*xid, (*query).snapshot)).collect();
-        if unseen.is_empty() {
-            return Ok(());
+        Isolation::Transaction => {
+            query_snapshot::renew_transaction_snapshot();
+            query.set_snapshot(KeptSnapshot::of_transaction());
         }
-        await_writers(&unseen, &local_tables(query)?)?;
-        if !unseen.iter().any(|xid| !pg_sys::TransactionIdIsInProgress(*xid) && pg_sys::TransactionIdDidCommit(*xid)) {
-            return Ok(());
-        }
-        match isolation {
-            Isolation::Statement => {
-                let snapshot = KeptSnapshot::take();
-                snapshot.give_to(query);
-                snapshot.release();
-            }
-            Isolation::Transaction => {
-                query_snapshot::renew_transaction_snapshot();
-                KeptSnapshot::of_transaction().give_to(query);
-            }
-            Isolation::Serializable => {
-                return Err(OrochiError::NotDone {
-                    what: "could not serialize access due to the recovery of a distributed transaction".into(),
-                    sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
-                    detail: "It was committed on this node after the snapshot was taken.".into(),
-                    hint: Some("Retry the transaction."),
-                });
-            }
+        Isolation::Serializable => {
+            return Err(OrochiError::NotDone {
+                what: "could not serialize access due to the recovery of a distributed transaction".into(),
+                sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
+                detail: "It was committed on this node after the snapshot was taken.".into(),
+                hint: Some("Retry the transaction."),
+            });
         }
     }
     Ok(())
 }
 
 /// The user tables of this node that a query reads. A plan that chooses its shard at run time names only the parent.
-///
-/// # Safety
-/// `query` must be about to start.
-unsafe fn local_tables(query: *mut pg_sys::QueryDesc) -> Result<Vec<Oid>, OrochiError> {
-    // SAFETY: the plan's range table is a list of entries, and its tables are locked.
-    unsafe {
-        let entries = pointers::<pg_sys::RangeTblEntry>((*(*query).plannedstmt).rtable);
-        let of_kind = |kind: u8| -> Vec<Oid> {
-            let tables = entries.iter().filter(|entry| (***entry).relkind as u8 == kind).map(|entry| (**entry).relid);
-            tables.filter(|table| table.to_u32() >= pg_sys::FirstNormalObjectId).collect()
-        };
-        let leaves = of_kind(pg_sys::RELKIND_RELATION);
-        if !leaves.is_empty() {
-            return Ok(leaves);
-        }
-        let reads = super::reads(query)?;
-        Ok(if reads.here { of_kind(pg_sys::RELKIND_PARTITIONED_TABLE) } else { leaves })
-    }
+fn local_tables(query: StartingQuery) -> Result<Vec<Oid>, OrochiError> {
+    let of_kind = |kind| {
+        Vec::from_iter(
+            query.user_relations().filter(|entry| RelKind::new(entry.relkind) == kind).map(|entry| entry.relid),
+        )
+    };
+    let leaves = of_kind(RelKind::TABLE);
+    Ok(if leaves.is_empty() && super::reads(query)?.here { of_kind(RelKind::PARTITIONED_TABLE) } else { leaves })
 }
 
 fn await_writers(orphans: &[TransactionId], tables: &[Oid]) -> Result<(), OrochiError> {

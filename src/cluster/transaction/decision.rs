@@ -2,19 +2,18 @@
 
 use crate::cluster::connection::node_query;
 use crate::cluster::map::{ClusterMap, NodeId};
+use crate::pg::catalog::lookup;
 use crate::pg::error::OrochiError;
+use crate::pg::server::backend;
+use crate::pg::statement::standalone::insert_directly;
 use crate::pg::transaction::commit_guard;
-use crate::pg::{LockMode, OidExt, OpenRel, pg_sys, server};
+use crate::pg::{LockMode, OpenRel};
 use pgrx::prelude::*;
 
 /// Opens the table for writing, which a restore point blocks.
 fn open() -> Option<OpenRel> {
-    // SAFETY: catalog lookups by terminated names, within a transaction.
-    let table = unsafe {
-        let schema = pg_sys::get_namespace_oid(c"orochi_internal".as_ptr(), true);
-        pg_sys::get_relname_relid(c"distributed_transaction".as_ptr(), schema)
-    };
-    table.is_valid().then(|| OpenRel::table(table, LockMode::RowExclusive))
+    lookup::relation(c"orochi_internal", c"distributed_transaction")
+        .map(|table| OpenRel::table(table, LockMode::RowExclusive))
 }
 
 /// Waits while a restore point is being created.
@@ -24,25 +23,15 @@ pub fn await_restore_point() {
 
 /// Records that the current transaction is committed, which counts once it is. Other nodes rely on that, so its commit is synchronous.
 pub fn write(name: &str, participants: impl Iterator<Item = NodeId>) -> Result<(), OrochiError> {
-    // SAFETY: the descriptor is valid while the table is open.
-    let table = open().filter(|table| unsafe { (*table.rel().desc()).natts } == 4);
+    let table = open().filter(|table| table.rel().descriptor().len() == 4);
     let table = table
         .ok_or_else(|| OrochiError::Internal("table orochi_internal.distributed_transaction does not exist".into()))?;
     let participants: Vec<i32> = participants.map(NodeId::cast_signed).collect();
-    // Without the executor, which takes twice as long as the row.
-    // SAFETY: the values are those of the table's columns, and its only index is a plain one.
-    server::with_snapshot(|| unsafe {
-        let row = [
-            name.into_datum(),
-            true.into_datum(),
-            participants.into_datum(),
-            pg_sys::GetCurrentTimestamp().into_datum(),
-        ];
-        let (mut values, mut nulls) =
-            (row.map(|value| value.unwrap_or(pg_sys::Datum::null())), row.map(|value| value.is_none()));
-        let tuple = pg_sys::heap_form_tuple(table.rel().desc(), values.as_mut_ptr(), nulls.as_mut_ptr());
-        pg_sys::CatalogTupleInsert(table.rel().raw(), tuple);
-    });
+    let row =
+        [name.into_datum(), true.into_datum(), participants.into_datum(), backend::clock_timestamp().into_datum()];
+    // The executor would take twice as long as the insertion itself.
+    // SAFETY: the values have the types of the table's four columns, and its only index is a plain one.
+    unsafe { insert_directly(table.rel(), row) };
     commit_guard::force_synchronous();
     Ok(())
 }

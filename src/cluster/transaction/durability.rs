@@ -9,10 +9,11 @@ use crate::cluster::map;
 use crate::cluster::snapshot::orphans;
 use crate::pg::OidExt;
 use crate::pg::compat::locks;
-use crate::pg::error::error_fields;
-use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::pg_sys::{self, TransactionId, XactEvent};
+use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::pg_sys::TransactionId;
 use crate::pg::server::{self, database, process};
+use crate::pg::transaction::callbacks::Event;
+use crate::pg::transaction::ids::Xid;
 use crate::pg::transaction::{commit_guard, sequence_wal};
 use std::cell::Cell;
 
@@ -35,7 +36,7 @@ unsafe extern "C-unwind" {
 }
 
 fn current_xid() -> Option<TransactionId> {
-    Some(GetTopTransactionIdIfAny()).filter(|xid| *xid != pg_sys::InvalidTransactionId)
+    Some(GetTopTransactionIdIfAny()).filter(|xid| Xid::from(*xid).is_valid())
 }
 
 pub fn step() -> Option<Step> {
@@ -58,28 +59,28 @@ pub fn guard() {
 }
 
 /// Before other nodes are told anything about the event. Unguarded: it owns nothing.
-pub fn before_event(event: XactEvent::Type) {
-    if event == XactEvent::XACT_EVENT_PRE_COMMIT {
+pub fn before_event(event: Event) {
+    if event == Event::PreCommit {
         // A transaction with an id flushes all earlier WAL with its own commit record.
         if current_xid().is_none()
             && (connection::may_have_written() || commit_guard::is_synchronous() && locks::may_hold_row_exclusive())
         {
             flush_sequences();
         }
-    } else if event != XactEvent::XACT_EVENT_PRE_PREPARE {
+    } else if event != Event::PrePrepare {
         commit_guard::end();
     }
 }
 
 /// After other nodes have been told. Raises nothing.
-pub fn after_event(event: XactEvent::Type) {
+pub fn after_event(event: Event) {
     match event {
-        XactEvent::XACT_EVENT_PRE_COMMIT if current_xid().is_some() => guard(),
-        XactEvent::XACT_EVENT_PRE_COMMIT => {}
-        XactEvent::XACT_EVENT_PRE_PREPARE => guard(),
+        Event::PreCommit if current_xid().is_some() => guard(),
+        Event::PreCommit => {}
+        Event::PrePrepare => guard(),
         _ => match (event, STEP.take().filter(|_| participant::is_active())) {
-            (XactEvent::XACT_EVENT_PREPARE, Some(Step::Prepare)) => track(current_xid()),
-            (XactEvent::XACT_EVENT_COMMIT, Some(Step::Finish)) => track(None),
+            (Event::Prepare, Some(Step::Prepare)) => track(current_xid()),
+            (Event::Commit, Some(Step::Finish)) => track(None),
             _ => {}
         },
     }

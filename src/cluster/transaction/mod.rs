@@ -31,14 +31,16 @@ use super::connection::{self, Link, serializable};
 use super::{map, session, snapshot, waits};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::client::libpq::TransactionState;
-use crate::pg::error::error_fields;
-use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::memory::exhaustion;
+use crate::pg::transaction::callbacks::{self, Event};
+use crate::pg::transaction::ids::Xid;
+use crate::pg::transaction::state;
 use crate::pg::{pg_sys, server};
 use durability::Step;
 use pgrx::PgSqlErrorCode;
 use std::cell::RefCell;
-use std::ffi::{CStr, c_void};
+use std::ffi::CStr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -63,8 +65,7 @@ thread_local! {
 /// Once, in `_PG_init`, before the callbacks that write at the end of a transaction: the last one registered runs
 /// first.
 pub fn register() {
-    // SAFETY: the callback lives as long as the process.
-    unsafe { pg_sys::RegisterXactCallback(Some(at_transaction_event), std::ptr::null_mut()) };
+    callbacks::register(at_transaction_event);
     if server::preloading() {
         server::set_default(c"max_prepared_transactions", server::max_connections());
     }
@@ -78,7 +79,7 @@ pub fn register() {
 }
 
 /// Not guarded: it owns nothing, and what it calls is.
-unsafe extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type, _argument: *mut c_void) {
+extern "C-unwind" fn at_transaction_event(event: Event) {
     // Participants roll back when their connections close, and recovery resolves those that have prepared.
     if exhaustion::is_exiting() {
         return;
@@ -95,8 +96,7 @@ unsafe extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type,
         session::after_event(event);
         durability::after_event(event);
     }
-    use pg_sys::XactEvent::{XACT_EVENT_ABORT, XACT_EVENT_COMMIT, XACT_EVENT_PREPARE};
-    if [XACT_EVENT_COMMIT, XACT_EVENT_ABORT, XACT_EVENT_PREPARE].contains(&event) {
+    if event.is_end() {
         super::unseen::forget();
         serializable::set_uses_local_rows(false);
         connection::budget::at_end_of_transaction();
@@ -104,16 +104,15 @@ unsafe extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type,
 }
 
 #[pgrx::pg_guard]
-extern "C-unwind" fn end_transaction(event: pg_sys::XactEvent::Type) {
-    use pg_sys::XactEvent::*;
+extern "C-unwind" fn end_transaction(event: Event) {
     error_fields::keep(|| match event {
-        XACT_EVENT_PRE_COMMIT => prepare_to_commit(connection::in_transaction()).or_raise(),
-        XACT_EVENT_PRE_PREPARE if durability::step() == Some(Step::Prepare) => {
+        Event::PreCommit => prepare_to_commit(connection::in_transaction()).or_raise(),
+        Event::PrePrepare if durability::step() == Some(Step::Prepare) => {
             end_reading(connection::in_transaction()).or_raise()
         }
-        XACT_EVENT_PRE_PREPARE => end_for_user_prepare(connection::in_transaction()).or_raise(),
-        XACT_EVENT_COMMIT => commit_prepared(),
-        XACT_EVENT_ABORT => roll_back(),
+        Event::PrePrepare => end_for_user_prepare(connection::in_transaction()).or_raise(),
+        Event::Commit => commit_prepared(),
+        Event::Abort => roll_back(),
         _ => {}
     });
 }
@@ -126,11 +125,7 @@ fn prepare_to_commit(mut links: Links) -> Result<(), OrochiError> {
         link.require_open()?;
     }
     connection::notices::deliver();
-    // SAFETY: variables of this process.
-    let (writes_here, is_serializable) = unsafe {
-        let id = pg_sys::GetTopTransactionIdIfAny();
-        (id != pg_sys::InvalidTransactionId, pg_sys::XactIsoLevel as u32 == pg_sys::XACT_SERIALIZABLE)
-    };
+    let (writes_here, is_serializable) = (Xid::top_if_assigned().is_some(), state::is_serializable());
     if !is_serializable {
         let (others, readers): (Links, Links) = links.into_iter().partition(|link| link.may_have_written.get());
         readers.iter().for_each(|link| link.end_reading());
@@ -176,9 +171,8 @@ pub unsafe extern "C-unwind" fn before_prepare(statement: *mut pg_sys::Transacti
     if !server::in_transaction() || matches!(map::of_server(), Ok(None)) {
         return;
     }
-    // SAFETY: all three statements have a name.
-    let (kind, name, is_in_block) =
-        unsafe { ((*statement).kind, CStr::from_ptr((*statement).gid), pg_sys::IsTransactionBlock()) };
+    // SAFETY: `statement` is the utility hook's parse tree, and all three kinds have a terminated `gid`.
+    let (kind, name) = unsafe { ((*statement).kind, CStr::from_ptr((*statement).gid)) };
     let is_ours = name.to_str().is_ok_and(|name| name::coordinator(name).is_some());
     if kind == pg_sys::TransactionStmtKind::TRANS_STMT_PREPARE {
         if is_ours {
@@ -186,7 +180,7 @@ pub unsafe extern "C-unwind" fn before_prepare(statement: *mut pg_sys::Transacti
             durability::orphan_at_exit();
             snapshot::mark();
         }
-    } else if !is_in_block {
+    } else if !state::is_block() {
         durability::set_step(is_ours.then_some(Step::Finish));
         durability::guard();
     }

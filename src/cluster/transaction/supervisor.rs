@@ -6,14 +6,15 @@ use super::recovery;
 use crate::cluster::connection::participant::registry;
 use crate::cluster::snapshot::orphans;
 use crate::cluster::{map, session, statistics};
-use crate::pg::pg_sys;
+use crate::pg::pg_sys::{Datum, Oid};
 use crate::pg::server::shmem::Area;
 use crate::pg::server::worker::{self, WorkMemory, WorkerSpec};
 use crate::pg::server::{self, database, process};
 use crate::workers;
 use pgrx::pg_guard;
 use std::ffi::CString;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 use std::time::Duration;
 
 /// How long the worker keeps trying after a new orphan or epoch. Then it leaves the rest to the maintenance worker.
@@ -68,10 +69,10 @@ pub fn is_running() -> bool {
 // SAFETY: the name is unique to this library.
 #[pg_guard]
 #[unsafe(no_mangle)]
-pub extern "C-unwind" fn orochi_recovery_main(argument: pg_sys::Datum) {
+pub extern "C-unwind" fn orochi_recovery_main(argument: Datum) {
     let Some(shared) = AREA.get().filter(|shared| !shared.is_running.swap(true, SeqCst)) else { return };
     process::at_exit_once(|| AREA.get().into_iter().for_each(|shared| shared.is_running.store(false, SeqCst)));
-    let database = pg_sys::Oid::from(argument.value() as u32);
+    let database = Oid::from(argument.value() as u32);
     worker::begin(Some(database));
     let memory = WorkMemory::new();
     while workers::now() < shared.active_until.load(SeqCst) {

@@ -8,21 +8,19 @@ use crate::cluster::codec::Encoder;
 use crate::cluster::map::NodeId;
 use crate::cluster::part;
 use crate::cluster::row_location::numbered_shard;
-use crate::pg::catalog::{relations, unsharded};
+use crate::pg::catalog::{BuiltinType, relations, unsharded};
 use crate::pg::error::OrochiError;
-use crate::pg::node::{NodeRef, build, null_test};
+use crate::pg::node::system_column::SystemColumn;
+use crate::pg::node::{NodeRef, build, construct};
 use crate::pg::partition::HashKey;
-use crate::pg::{Rel, pg_sys, server};
+use crate::pg::{Rel, server};
 use std::ffi::CString;
 
 /// `tableoid`, `ctid` and the distribution column, if there is one. That tells the node.
 pub fn columns(table: Rel, relation: i32) -> Vec<NodeRef> {
     let key = HashKey::of(table).and_then(|key| (key.column() as usize).checked_sub(1));
-    let mut columns = vec![
-        tree::system_column(relation, pg_sys::TableOidAttributeNumber, pg_sys::OIDOID),
-        tree::system_column(relation, pg_sys::SelfItemPointerAttributeNumber, pg_sys::TIDOID),
-    ];
-    columns.extend(key.map(|position| tree::column(relation, &tree::table_columns(table)[position]).node()));
+    let mut columns = vec![SystemColumn::TableOid.var(relation), SystemColumn::Ctid.var(relation)];
+    columns.extend(key.map(|position| construct::column(relation, &tree::table_columns(table)[position]).node()));
     columns
 }
 
@@ -32,10 +30,10 @@ pub fn conditions(
     relation: i32,
     dispatcher: Dispatcher,
 ) -> Result<Vec<NodeRef>, OrochiError> {
-    let Some(oid) = tree::datum(values[0]).map(|oid| oid.value() as u32) else { return Ok(vec![tree::boolean(false)]) };
+    let Some(oid) = values[0].datum().map(|oid| oid.value() as u32) else { return Ok(vec![construct::boolean(false)]) };
     dispatcher.scope.use_new_snapshots();
     let (target, outside) = (dispatcher.target, Dispatcher { scope: &Scope::default(), ..dispatcher });
-    let node = target.node_of(values.get(2).copied().and_then(tree::datum));
+    let node = target.node_of(values.get(2).copied().and_then(NodeRef::datum));
     let shard = match numbered_shard(oid) {
         Some(shard) => shard.oid.to_string(),
         None if unsharded::is(target.table.oid()) => relations::sql_name(oid.into()),
@@ -56,7 +54,7 @@ pub fn conditions(
         }
     }
     let matches = |(column, value): (NodeRef, NodeRef)| match value.is_null_constant() {
-        true => null_test(column, pg_sys::NullTestType::IS_NULL),
+        true => construct::is_null(column),
         false => tree::equality(column, value),
     };
     Ok(columns(target.table, relation).into_iter().zip(values).map(matches).collect())
@@ -65,7 +63,7 @@ pub fn conditions(
 /// A constant as a parameter.
 pub fn text(constant: NodeRef) -> Option<CString> {
     // SAFETY: the encoder is for the constant's type.
-    Some(unsafe { Encoder::new(constant.result_type()).encode(tree::datum(constant)?) }.to_owned())
+    Some(unsafe { Encoder::new(constant.result_type()).encode(constant.datum()?) }.to_owned())
 }
 
 /// Follows the update chain from a shard's name or OID and a ctid. Returns `tableoid` and `ctid`.
@@ -75,7 +73,7 @@ pub fn latest_version(
     parameters: &[Option<CString>],
 ) -> Result<[NodeRef; 2], OrochiError> {
     let sql = "SELECT shard::oid, currtid2(shard::text, $2::text::tid) FROM regclassin(textout($1::text)) shard";
-    let types = [pg_sys::OIDOID, pg_sys::TIDOID].map(build::null);
+    let types = [BuiltinType::Oid.oid(), BuiltinType::Tid.oid()].map(build::null);
     let found = RowStore::new(types);
     // The function needs a privilege on the shard itself, and runs no user code.
     server::as_superuser(|| dispatcher.read(&[Task { parameters, ..Task::new(node, sql, Some(&found)) }]))?;

@@ -3,37 +3,37 @@
 use super::dispatch::Dispatcher;
 use super::errors::unsupported;
 use super::row_store::Row;
-use super::tree::{self, set};
-use super::{cursor_location, fragment, target};
+use super::{cursor_location, fragment, target, tree};
 use crate::cluster::row_location::LOCATION_PREFIX;
-use crate::pg::catalog::unsharded;
-use crate::pg::compat::pointers;
-use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::node::{NodeRef, Ref, children, items};
-
 use crate::pg::Rel;
-use crate::pg::memory::ContextOwned;
-use crate::pg::pg_sys::{self, CurrentOfExpr, NodeTag, ParamListInfo, PlanState, Query, TargetEntry, TupleTableSlot};
+use crate::pg::catalog::unsharded;
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::executor::{ExecNode, Executor, Slot};
+use crate::pg::node::system_column::SystemColumn;
+use crate::pg::node::{Command, NodeRef, Ref, View, c_string, children, construct, items, nodes, set};
+use crate::pg::pg_sys::{self, PlanState, Query, TargetEntry, TupleTableSlot};
+use crate::pg::statement::cursor::{self, CursorState};
 use pgrx::{PgSqlErrorCode, pg_guard};
 use std::cell::RefCell;
-use std::ffi::{CStr, CString};
+use std::ffi::CStr;
+use std::ptr::null_mut;
 
-/// What the names of these columns begin with.
+/// The prefix of the hidden columns' names.
 const PREFIX: &str = "orochi_key_";
 
 /// The top of a plan that has such columns.
 struct Watched {
     top: *mut PlanState,
-    /// What PostgreSQL would call for its next row.
+    /// The node's original `ExecProcNodeReal`.
     next: pg_sys::ExecProcNodeMtd,
-    last: *mut TupleTableSlot,
+    last: Option<Slot>,
 }
 
 thread_local! {
     static WATCHED: RefCell<Vec<Watched>> = RefCell::default();
 }
 
-/// Goes with the memory of the plan.
+/// Unregisters a plan when its memory is freed.
 struct Watching(*mut PlanState);
 
 impl Drop for Watching {
@@ -45,7 +45,8 @@ impl Drop for Watching {
 /// The columns that identify a row, as those of the relation with this number, and their names in a cursor.
 fn key_columns(table: Rel, relation: i32, by_location: bool) -> Vec<(NodeRef, String)> {
     let all = tree::table_columns(table);
-    let key = table.primary_key().into_iter().map(|number| tree::column(relation, &all[number as usize - 1]).node());
+    let key =
+        table.primary_key().into_iter().map(|number| construct::column(relation, &all[number as usize - 1]).node());
     let (prefix, columns) = if by_location {
         (LOCATION_PREFIX, cursor_location::columns(table, relation))
     } else {
@@ -70,7 +71,7 @@ fn is_simply_updatable(query: Ref<Query>) -> bool {
 pub unsafe extern "C-unwind" fn add_keys(query: *mut Query) {
     // SAFETY: the planner's argument is a well-formed tree that may be edited.
     let query = unsafe { Ref::of(query) };
-    if query.commandType != pg_sys::CmdType::CMD_SELECT {
+    if query.command() != Command::Select {
         return;
     }
     let is_locking = !query.rowMarks.is_null();
@@ -78,7 +79,7 @@ pub unsafe extern "C-unwind" fn add_keys(query: *mut Query) {
     let allows_locations = tree::columns(query.node()).iter().all(|column| {
         column.varattno >= 0
             || query.entry(column.varno).is_some_and(|entry| unsharded::is(entry.relid))
-                && (!is_locking || i32::from(column.varattno) == pg_sys::SelfItemPointerAttributeNumber)
+                && (!is_locking || column.varattno == SystemColumn::Ctid.number())
     });
     let locked = items!(query.rowMarks, RowMarkClause).map(|mark| mark.rti.cast_signed());
     for relation in locked.chain((!is_locking && is_simply_updatable(query)).then_some(1)) {
@@ -104,142 +105,102 @@ pub unsafe extern "C-unwind" fn add_keys(query: *mut Query) {
     }
 }
 
-/// The places of a plan's hidden columns whose names meet a condition.
-///
-/// # Safety
-/// `top` must have begun.
-unsafe fn hidden(top: *mut PlanState, is_wanted: impl Fn(&[u8]) -> bool) -> Vec<usize> {
-    // SAFETY: the caller's promise; a name is terminated.
-    unsafe {
-        let is_it = |entry: &TargetEntry| {
-            entry.resjunk && !entry.resname.is_null() && is_wanted(CStr::from_ptr(entry.resname).to_bytes())
-        };
-        let all = pointers::<TargetEntry>((*(*top).plan).targetlist).into_iter().enumerate();
-        all.filter(|(_, entry)| is_it(&**entry)).map(|(place, _)| place).collect()
-    }
+/// The positions of a plan's hidden columns whose names pass a test.
+fn hidden(top: ExecNode, is_wanted: impl Fn(&[u8]) -> bool) -> Vec<usize> {
+    let plan = top.plan();
+    let matches = |entry: Ref<TargetEntry>| {
+        entry.resjunk && c_string!(entry.resname).is_some_and(|name| is_wanted(name.to_bytes()))
+    };
+    nodes!(plan.targetlist)
+        .items()
+        .enumerate()
+        .filter(|(_, entry)| matches(*entry))
+        .map(|(position, _)| position)
+        .collect()
 }
 
-/// Sees to it that the last row of such a cursor is known: the portal keeps none, and gets it without hidden columns.
+/// Tracks the current row of such a cursor. The portal receives rows without hidden columns, and stores none.
 ///
 /// # Safety
 /// `query` must have just started.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn watch(query: *mut pg_sys::QueryDesc) {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let top = (*query).planstate;
-        if hidden(top, |name| name.starts_with(PREFIX.as_bytes())).is_empty() {
-            return;
-        }
-        ContextOwned::bind_to((*(*query).estate).es_query_cxt, Watching(top));
-        let next = (*top).ExecProcNodeReal.replace(next_row);
-        WATCHED.with_borrow_mut(|all| all.push(Watched { top, next, last: std::ptr::null_mut() }));
+    // SAFETY: a started query has its top node, which lives until the query ends.
+    let top = unsafe { ExecNode::of((*query).planstate) };
+    if hidden(top, |name| name.starts_with(PREFIX.as_bytes())).is_empty() {
+        return;
     }
+    top.executor().context().own(Watching(top.raw()));
+    // SAFETY: the node is not running, and `next_row` forwards to the function that it replaces.
+    let next = unsafe { (*top.raw()).ExecProcNodeReal.replace(next_row) };
+    WATCHED.with_borrow_mut(|all| all.push(Watched { top: top.raw(), next, last: None }));
 }
 
-fn with_watched<R>(top: *mut PlanState, look: impl FnOnce(&mut Watched) -> R) -> Option<R> {
-    WATCHED.with_borrow_mut(|all| all.iter_mut().find(|watched| watched.top == top).map(look))
+fn with_watched<R>(top: *mut PlanState, access: impl FnOnce(&mut Watched) -> R) -> Option<R> {
+    WATCHED.with_borrow_mut(|all| all.iter_mut().find(|watched| watched.top == top).map(access))
 }
 
 /// Not guarded: it owns nothing.
 unsafe extern "C-unwind" fn next_row(top: *mut PlanState) -> *mut TupleTableSlot {
     let next = with_watched(top, |watched| watched.next).flatten();
-    // SAFETY: the node's own function.
-    let slot = next.map_or(std::ptr::null_mut(), |next| unsafe { next(top) });
+    // SAFETY: `next` is the function that `watch` took from this node. It returns null or one of the plan's slots.
+    let slot = next.and_then(|next| unsafe { Slot::new(next(top)) });
     with_watched(top, |watched| watched.last = slot);
-    slot
+    slot.map_or(null_mut(), Slot::raw)
 }
 
 /// The statement, or a copy that names the row of its cursor by the key.
-///
-/// # Safety
-/// `statement` must be analysed and write to the table; `parameters` must be those of its execution, or null.
-pub unsafe fn with_key(
-    statement: *mut Query,
-    dispatcher: Dispatcher,
-    parameters: ParamListInfo,
-) -> Result<*mut Query, OrochiError> {
-    // SAFETY: the caller's promise; the tag says which type a node has, and types of keys have an equality. Values are copied.
-    unsafe {
-        let condition = (*(*statement).jointree).quals;
-        if condition.is_null() || (*condition).type_ != NodeTag::T_CurrentOfExpr {
-            return Ok(statement);
-        }
-        let cursor = name(condition.cast(), parameters)?;
-        let (top, row) = current(&cursor)?;
-        let (table, relation) = (dispatcher.target.table, (*statement).resultRelation);
-        let find = |by_location| {
-            let values = key_columns(table, relation, by_location).into_iter().map(|(column, name)| {
-                let [place] = hidden(top, |other| other == name.as_bytes())[..] else { return None };
-                Some((column, Row::new(row)?.constant(place, tree::base_null(column))))
-            });
-            values.collect::<Option<Vec<_>>>().filter(|values| !values.is_empty())
-        };
-        let all = if let Some(key) = find(false) {
-            key.into_iter().map(|(column, value)| tree::equality(column, value)).collect()
-        } else if let Some(location) = find(true) {
-            cursor_location::conditions(location.into_iter().map(|(_, value)| value).collect(), relation, dispatcher)?
-        } else {
-            let hint = "Name the table once in the cursor's FROM clause, and add FOR UPDATE.";
-            return Err(unsupported(
-                "use WHERE CURRENT OF on distributed",
-                table.oid(),
-                format!("Cursor {cursor:?} does not identify a row."),
-                hint,
-            ));
-        };
-        let statement = pg_sys::copyObjectImpl(statement.cast()).cast::<Query>();
-        set!(tree::join_tree(Ref::of(statement)), quals = tree::all_of(all));
-        Ok(statement)
-    }
+pub fn with_key(statement: Ref<Query>, dispatcher: Dispatcher, executor: Executor) -> Result<Ref<Query>, OrochiError> {
+    let Some(View::CurrentOfExpr(condition)) = statement.where_clause().map(NodeRef::view) else {
+        return Ok(statement);
+    };
+    let cursor = cursor::name(condition, executor).ok_or_else(|| {
+        no_row(
+            PgSqlErrorCode::ERRCODE_UNDEFINED_OBJECT,
+            format!("no value found for parameter {}", condition.cursor_param),
+        )
+    })?;
+    let (top, row) = current(&cursor)?;
+    let (table, relation) = (dispatcher.target.table, statement.resultRelation);
+    let find = |by_location| {
+        let values = key_columns(table, relation, by_location).into_iter().map(|(column, name)| {
+            let [position] = hidden(top, |other| other == name.as_bytes())[..] else { return None };
+            Some((column, row?.constant(position, tree::base_null(column))))
+        });
+        values.collect::<Option<Vec<_>>>().filter(|values| !values.is_empty())
+    };
+    let all = if let Some(key) = find(false) {
+        key.into_iter().map(|(column, value)| tree::equality(column, value)).collect()
+    } else if let Some(location) = find(true) {
+        cursor_location::conditions(location.into_iter().map(|(_, value)| value).collect(), relation, dispatcher)?
+    } else {
+        let hint = "Name the table once in the cursor's FROM clause, and add FOR UPDATE.";
+        return Err(unsupported(
+            "use WHERE CURRENT OF on distributed",
+            table.oid(),
+            format!("Cursor {cursor:?} does not identify a row."),
+            hint,
+        ));
+    };
+    let statement = statement.copy();
+    set!(tree::join_tree(statement), quals = construct::all_of(all));
+    Ok(statement)
 }
 
-/// The name of the cursor, which a variable of PL/pgSQL may have.
-///
-/// # Safety
-/// As for [`with_key`].
-unsafe fn name(condition: *mut CurrentOfExpr, parameters: ParamListInfo) -> Result<CString, OrochiError> {
-    // SAFETY: the caller's promise; such a parameter is a refcursor, which is stored as a text.
-    unsafe {
-        if !(*condition).cursor_name.is_null() {
-            return Ok(CStr::from_ptr((*condition).cursor_name).to_owned());
+/// The plan of a cursor and its current row, which is unknown if the cursor has no hidden keys.
+fn current(name: &CStr) -> Result<(ExecNode, Option<Row>), OrochiError> {
+    let invalid_state = PgSqlErrorCode::ERRCODE_INVALID_CURSOR_STATE;
+    let (sqlstate, reason) = match cursor::state(name) {
+        CursorState::OnRow(top) => {
+            let last = with_watched(top.raw(), |watched| watched.last).flatten();
+            return Ok((top, last.and_then(Slot::non_empty).map(Row)));
         }
-        let (number, mut room) = ((*condition).cursor_param, pg_sys::ParamExternData::default());
-        let value = match parameters.as_ref().filter(|all| (1..=all.numParams).contains(&number)) {
-            None => std::ptr::null(),
-            Some(all) => match all.paramFetch {
-                Some(fetch) => pg_sys::ffi::pg_guard_ffi_boundary(|| fetch(parameters, number, false, &mut room)),
-                None => all.params.as_ptr().add(number as usize - 1),
-            },
-        };
-        let value = value.as_ref().filter(|value| !value.isnull && value.ptype == pg_sys::REFCURSOROID);
-        let value = value.ok_or_else(|| {
-            no_row(PgSqlErrorCode::ERRCODE_UNDEFINED_OBJECT, format!("no value found for parameter {number}"))
-        })?;
-        Ok(CStr::from_ptr(pg_sys::text_to_cstring(value.value.cast_mut_ptr())).to_owned())
-    }
-}
-
-/// The plan of a cursor and the row that it stands on, which is null if the cursor has no hidden keys.
-fn current(cursor: &CStr) -> Result<(*mut PlanState, *mut TupleTableSlot), OrochiError> {
-    let fail = |sqlstate, why: &str| Err(no_row(sqlstate, format!("cursor \"{}\" {why}", cursor.to_string_lossy())));
-    // SAFETY: a portal and its query stay while this statement runs.
-    unsafe {
-        let Some(portal) = pg_sys::GetPortalByName(cursor.as_ptr()).as_ref() else {
-            return fail(PgSqlErrorCode::ERRCODE_INVALID_CURSOR_NAME, "does not exist");
-        };
-        let state = PgSqlErrorCode::ERRCODE_INVALID_CURSOR_STATE;
-        if portal.strategy != pg_sys::PortalStrategy::PORTAL_ONE_SELECT {
-            return fail(state, "is not a SELECT query");
-        }
-        let Some(query) = portal.queryDesc.as_ref().filter(|query| !query.estate.is_null()) else {
-            return fail(state, "is held from a previous transaction");
-        };
-        if portal.atStart || portal.atEnd {
-            return fail(state, "is not positioned on a row");
-        }
-        Ok((query.planstate, with_watched(query.planstate, |watched| watched.last).unwrap_or(std::ptr::null_mut())))
-    }
+        CursorState::Missing => (PgSqlErrorCode::ERRCODE_INVALID_CURSOR_NAME, "does not exist"),
+        CursorState::NotSelect => (invalid_state, "is not a SELECT query"),
+        CursorState::Held => (invalid_state, "is held from a previous transaction"),
+        CursorState::NotOnRow => (invalid_state, "is not positioned on a row"),
+    };
+    Err(no_row(sqlstate, format!("cursor \"{}\" {reason}", name.to_string_lossy())))
 }
 
 fn no_row(sqlstate: PgSqlErrorCode, what: String) -> OrochiError {

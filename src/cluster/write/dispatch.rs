@@ -96,10 +96,8 @@ impl Dispatcher<'_> {
             let replies = remote.iter().map(|task| send(task, check_as)).collect::<Result<Vec<_>, _>>()?;
             let mut count = 0;
             for task in local {
-                let (fragment, rows) =
-                    (Deparsed { text: task.sql, check_as }, task.rows.map_or(std::ptr::null_mut(), RowStore::raw));
-                // SAFETY: the store outlives the task, and has the fragment's columns.
-                let run = || unsafe { statement::execute_deparsed(fragment, task.is_prepared, task.parameters, rows) };
+                let (fragment, rows) = (Deparsed { text: task.sql, check_as }, task.rows.map(RowStore::store));
+                let run = || statement::execute_deparsed(fragment, task.is_prepared, task.parameters, rows);
                 count += self.scope.join_locally(task.sql, defers_triggers, run)?;
             }
             for (task, reply) in remote.iter().zip(replies) {

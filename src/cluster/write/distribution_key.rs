@@ -4,17 +4,17 @@ use super::target::Target;
 use super::tree;
 use crate::cluster::map::NodeId;
 use crate::cluster::shard_pruning::{DistributionKey, Shards};
-use crate::pg::catalog;
+use crate::pg::catalog::{self, BuiltinType, types};
 use crate::pg::ffi::externs::datum_image_eq;
 use crate::pg::node::{NodeRef, Ref, children};
 use crate::pg::partition::HashKey;
-use crate::pg::pg_sys::{self, Const, NodeTag, OpExpr, Query, TargetEntry, Var};
+use crate::pg::pg_sys::{Datum, Oid, Query, TargetEntry};
 
 /// The nodes with rows that can meet the WHERE clause of a statement whose constants are folded.
 pub fn nodes(statement: Ref<Query>, target: &Target) -> Vec<NodeId> {
     let shards = DistributionKey::of(target.table.oid()).and_then(|key| {
         let filter =
-            key.filter(statement.resultRelation, &tree::quals(statement), |value| value.tag() == NodeTag::T_Const)?;
+            key.filter(statement.resultRelation, &tree::quals(statement), |value| value.as_const().is_some())?;
         Some(key.constant_shards(filter, target.placements.len()))
     });
     target.nodes_of(&shards.unwrap_or(Shards::All))
@@ -22,7 +22,7 @@ pub fn nodes(statement: Ref<Query>, target: &Target) -> Vec<NodeId> {
 
 /// Whether an expression is the distribution column of the statement's target.
 pub fn is_column(node: NodeRef, statement: Ref<Query>, key: &HashKey) -> bool {
-    let column = node.without_relabeling().cast::<Var>();
+    let column = node.without_relabeling().as_var();
     column.is_some_and(|column| {
         (column.varno, column.varattno, column.varlevelsup) == (statement.resultRelation, key.column(), 0)
     })
@@ -30,7 +30,7 @@ pub fn is_column(node: NodeRef, statement: Ref<Query>, key: &HashKey) -> bool {
 
 /// The other operand of `key = value`.
 pub fn compared_with(condition: NodeRef, statement: Ref<Query>, key: &HashKey) -> Option<NodeRef> {
-    let call = condition.cast::<OpExpr>().filter(|_| condition.tag() == NodeTag::T_OpExpr)?;
+    let call = condition.as_op()?;
     let [left, right] = children!(call.args)[..] else { return None };
     let (column, value) =
         [(left, right), (right, left)].into_iter().find(|(side, _)| is_column(*side, statement, key))?;
@@ -55,7 +55,7 @@ pub fn is_unchanged(statement: Ref<Query>, key: &HashKey) -> bool {
 
 /// Whether two constants have the same representation, or are equal integers.
 pub fn is_same_constant(left: NodeRef, right: NodeRef) -> bool {
-    let (Some(one), Some(other)) = (left.cast::<Const>(), right.cast::<Const>()) else { return false };
+    let (Some(one), Some(other)) = (left.as_const(), right.as_const()) else { return false };
     if one.constisnull || other.constisnull {
         return one.constisnull && other.constisnull;
     }
@@ -64,27 +64,24 @@ pub fn is_same_constant(left: NodeRef, right: NodeRef) -> bool {
         .is_some_and(|value| unsafe { datum_image_eq(value, other.constvalue, other.constbyval, other.constlen) })
 }
 
-const INTEGERS: [pg_sys::Oid; 3] = [pg_sys::INT2OID, pg_sys::INT4OID, pg_sys::INT8OID];
-
 /// Whether [`converted`] handles these types.
-pub fn is_convertible(from: pg_sys::Oid, to: pg_sys::Oid) -> bool {
+pub fn is_convertible(from: Oid, to: Oid) -> bool {
     let (from, to) = (catalog::base_type(from), catalog::base_type(to));
-    // SAFETY: a system cache lookup.
-    INTEGERS.contains(&from) && INTEGERS.contains(&to) || unsafe { pg_sys::IsBinaryCoercible(from, to) }
+    BuiltinType::is_integer(from) && BuiltinType::is_integer(to) || types::is_binary_coercible(from, to)
 }
 
 /// A constant as a value of another type; `None` if it is null or that type has no such value.
-pub fn converted(constant: NodeRef, to: pg_sys::Oid) -> Option<pg_sys::Datum> {
-    let value = tree::datum(constant).filter(|_| is_convertible(constant.result_type(), to))?;
-    let number = match catalog::base_type(constant.result_type()) {
-        pg_sys::INT2OID => i64::from(value.value() as i16),
-        pg_sys::INT4OID => i64::from(value.value() as i32),
-        pg_sys::INT8OID => value.value() as i64,
+pub fn converted(constant: NodeRef, to: Oid) -> Option<Datum> {
+    let value = constant.datum().filter(|_| is_convertible(constant.result_type(), to))?;
+    let number = match BuiltinType::of(catalog::base_type(constant.result_type())) {
+        Some(BuiltinType::Int2) => i64::from(value.value() as i16),
+        Some(BuiltinType::Int4) => i64::from(value.value() as i32),
+        Some(BuiltinType::Int8) => value.value() as i64,
         _ => return Some(value),
     };
-    match catalog::base_type(to) {
-        pg_sys::INT2OID => i16::try_from(number).ok().map(Into::into),
-        pg_sys::INT4OID => i32::try_from(number).ok().map(Into::into),
+    match BuiltinType::of(catalog::base_type(to)) {
+        Some(BuiltinType::Int2) => i16::try_from(number).ok().map(Into::into),
+        Some(BuiltinType::Int4) => i32::try_from(number).ok().map(Into::into),
         _ => Some(number.into()),
     }
 }

@@ -1,14 +1,12 @@
 //! The SQL of fragments: statements whose aliases restrict them to the shards of the node that executes them.
 
-use super::tree::{self, set};
-use super::{pushdown, target};
+use super::{pushdown, target, tree};
 use crate::cluster::definition::Distribution;
 use crate::cluster::{deparse, part};
-use crate::pg::catalog::{self, unsharded};
+use crate::pg::catalog::{self, BuiltinType, RelKind, TypeKind, unsharded};
 use crate::pg::error::OrochiError;
-use crate::pg::executor::values::attributes;
-use crate::pg::node::{Ref, children, field};
-use crate::pg::pg_sys::{self, Query, RTEKind, RangeTblEntry};
+use crate::pg::node::{Command, Ref, children, field, set};
+use crate::pg::pg_sys::{Query, RangeTblEntry};
 use crate::pg::statement::supplied_columns;
 use crate::pg::{Rel, compat};
 use std::hash::{BuildHasher, RandomState};
@@ -16,7 +14,7 @@ use std::hash::{BuildHasher, RandomState};
 /// The fragment for a statement, under this version of the cluster map.
 pub fn sql(statement: Ref<Query>, version: u64) -> String {
     let text = without_comment(statement, version);
-    if statement.commandType != pg_sys::CmdType::CMD_MERGE {
+    if statement.command() != Command::Merge {
         return text;
     }
     text + &supplied_columns::comment(target::open(tree::target(statement).relid).rel(), &supplied(statement))
@@ -41,9 +39,7 @@ pub fn without_comment(statement: Ref<Query>, version: u64) -> String {
         set!(entry, alias = alias);
     }
     // An inlined CTE or view has no alias, which PostgreSQL 15 requires.
-    for entry in
-        tree::all_entries(statement).filter(|entry| entry.rtekind == RTEKind::RTE_SUBQUERY && entry.alias.is_null())
-    {
+    for entry in tree::all_entries(statement).filter(|entry| entry.is_subquery() && entry.alias.is_null()) {
         field!(entry.eref).into_iter().for_each(|names| set!(entry, alias = names));
     }
     // SAFETY: a copy of a rewritten statement, whose tables the running statement has locked.
@@ -51,8 +47,8 @@ pub fn without_comment(statement: Ref<Query>, version: u64) -> String {
 }
 
 pub fn is_distributed(entry: Ref<RangeTblEntry>) -> bool {
-    entry.rtekind == RTEKind::RTE_RELATION
-        && (entry.relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE || unsharded::rows_of(&entry).is_some())
+    entry.is_relation()
+        && (RelKind::new(entry.relkind) == RelKind::PARTITIONED_TABLE || unsharded::rows_of(&entry).is_some())
         && matches!(Distribution::of(entry.relid), Some(Distribution::Hash { .. }))
 }
 
@@ -87,12 +83,11 @@ pub fn insert_sql(
 /// Whether inserted rows are JSON objects, with the text of each value under its column's number. In the table's row type, the domain of a
 /// generated column would check the null that is sent for it.
 pub fn takes_json(table: Rel) -> bool {
-    // SAFETY: the descriptor of an open table.
-    let has_generated = unsafe { attributes(table.desc()) }.iter().any(|column| column.attgenerated != 0);
+    let has_generated = table.descriptor().attributes().iter().any(|column| column.attgenerated != 0);
     has_generated
         && tree::table_columns(table)
             .iter()
-            .any(|column| column.attgenerated != 0 && catalog::type_kind(column.atttypid) == pg_sys::TYPTYPE_DOMAIN)
+            .any(|column| column.attgenerated != 0 && TypeKind::of(column.atttypid) == TypeKind::Domain)
 }
 
 fn json_rows(table: Rel, columns: &[i16]) -> String {
@@ -100,7 +95,8 @@ fn json_rows(table: Rel, columns: &[i16]) -> String {
     for number in columns {
         let kind = catalog::base_type(all[*number as usize - 1].atttypid);
         // A field of a JSON type would keep the string's quotes.
-        let field = if [pg_sys::JSONOID, pg_sys::JSONBOID].contains(&kind) { pg_sys::TEXTOID } else { kind };
+        let field =
+            if BuiltinType::Json.is(kind) || BuiltinType::Jsonb.is(kind) { BuiltinType::Text.oid() } else { kind };
         values.push(format!("\"{number}\"::{}", catalog::type_name(kind)));
         fields += &format!(", \"{number}\" {}", catalog::type_name(field));
     }

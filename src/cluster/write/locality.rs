@@ -6,8 +6,9 @@ use super::tree;
 use crate::cluster::colocation::Analysis;
 use crate::cluster::definition::Distribution;
 use crate::cluster::shard_pruning::DistributionKey;
-use crate::pg::node::{NodeRef, Planner, Ref, field};
-use crate::pg::pg_sys::{self, Oid, Query, RTEKind, RangeTblEntry};
+use crate::pg::catalog::RelKind;
+use crate::pg::node::{EntryKind, NodeRef, Planner, Ref, field, set};
+use crate::pg::pg_sys::{Oid, Query, RangeTblEntry};
 
 /// A relation that only the coordinator can read.
 #[derive(Clone, Copy)]
@@ -26,9 +27,7 @@ pub fn non_local(statement: Ref<Query>) -> Vec<NonLocal> {
         return found;
     };
     let is_candidate = |&NonLocal { query, entry, .. }: &NonLocal| {
-        entry.rtekind == RTEKind::RTE_RELATION
-            && group_of(entry.relid).as_ref() == Some(&group)
-            && is_local(query, entry, true)
+        entry.is_relation() && group_of(entry.relid).as_ref() == Some(&group) && is_local(query, entry, true)
     };
     if key.is_single_shard() {
         // All rows of the group are on one node, so no join condition is needed.
@@ -58,37 +57,33 @@ fn group_of(table: Oid) -> Option<String> {
 
 /// Finds the relations that are not local, unless they are co-located.
 fn collect(node: NodeRef, found: &mut Vec<NonLocal>) {
-    let Some(query) = node.cast::<Query>() else { return node.for_each_child(|child| collect(child, found)) };
+    let Some(query) = node.as_query() else { return node.for_each_child(|child| collect(child, found)) };
     // Nodes apply policies themselves, and do not see what is inside a relation that the coordinator reads.
-    let rest = tree::shallow_copy(query);
+    let rest = query.shallow_copy();
     let remaining = tree::entries(query).map(|(index, entry)| {
         let is_local = index == query.resultRelation || is_local(query, entry, false);
         found.extend((!is_local).then_some(NonLocal { query, index, entry }));
-        if is_local && entry.rtekind != RTEKind::RTE_RELATION { entry } else { tree::blank_entry() }
+        if is_local && !entry.is_relation() { entry } else { tree::blank_entry() }
     });
-    tree::set!(rest, rtable = Vec::from_iter(remaining));
+    set!(rest, rtable = Vec::from_iter(remaining));
     rest.node().for_each_child(|child| collect(child, found));
 }
 
 fn is_local(query: Ref<Query>, entry: Ref<RangeTblEntry>, is_colocated: bool) -> bool {
-    match entry.rtekind {
+    match entry.kind() {
         // An expanded view, which stays for its privilege check, and `excluded`.
-        RTEKind::RTE_RELATION
-            if [pg_sys::RELKIND_VIEW, pg_sys::RELKIND_COMPOSITE_TYPE].contains(&(entry.relkind as u8)) =>
-        {
-            true
-        }
-        RTEKind::RTE_RELATION => {
+        EntryKind::Relation if [RelKind::VIEW, RelKind::COMPOSITE_TYPE].contains(&RelKind::new(entry.relkind)) => true,
+        EntryKind::Relation => {
             // Which rows a LIMIT or a sample picks may differ between the copies of a reference table.
             let is_repeatable = entry.tablesample.is_null() && (!query.has_limit() || query.is_correlated());
             (is_colocated || is_repeatable && Distribution::of(entry.relid) == Some(Distribution::Reference))
                 && super::views::other_owner(query, entry).is_none()
         }
-        RTEKind::RTE_SUBQUERY => {
+        EntryKind::Subquery => {
             let is_self_contained = field!(entry.subquery).is_some_and(|subquery| !subquery.is_correlated());
             !(is_self_contained && query.setOperations.is_null())
         }
-        RTEKind::RTE_NAMEDTUPLESTORE => false,
+        EntryKind::NamedTuplestore => false,
         _ => true,
     }
 }

@@ -34,6 +34,7 @@ pub use participant::scope::{is_joining, join_statement};
 pub use plan::{may_concern, place, take};
 pub use target::is_alone;
 
+use crate::pg::node::{Command, Ref};
 use crate::pg::pg_sys::QueryDesc;
 
 /// Registers the plan nodes. Once, in `_PG_init`.
@@ -49,11 +50,11 @@ pub fn register() {
 /// `query` must have started, and not have run.
 #[pgrx::pg_guard]
 pub unsafe extern "C-unwind" fn leave_out(query: *mut QueryDesc) {
-    // SAFETY: the result relation belongs to the started query, which has modified no row yet.
-    unsafe {
-        let is_in_remote_scope = participant::scope::after_start(query);
-        if let Some(table) = triggers::disable_in_fragment(query, is_in_remote_scope) {
-            reference::capture::attach_to_fragment(table, (*query).estate);
-        }
+    // SAFETY: the ExecutorStart hook passes its descriptor, which outlives this call.
+    let query = unsafe { Ref::of(query) };
+    let Some(top) = query.root_node() else { return };
+    let is_in_remote_scope = participant::scope::after_start(query);
+    if let Some(relation) = triggers::disable_in_fragment(top, Command::of(query.operation), is_in_remote_scope) {
+        reference::capture::attach_to_fragment(relation, top.executor());
     }
 }

@@ -1,14 +1,13 @@
 //! Which classes of expressions nodes evaluate for the rows that they modify.
 
 use super::locality::NonLocal;
-use super::tree::{self, Nil, set};
-use super::volatile;
+use super::{tree, volatile};
 use crate::cluster::connection::relay;
 use crate::cluster::deparse::operators;
 use crate::cluster::shippable::{self, Shippability};
-use crate::pg::catalog::{self, Function};
-use crate::pg::node::{NodeRef, Ref, children};
-use crate::pg::pg_sys::{NodeTag, Query, Var};
+use crate::pg::catalog::{self, BuiltinType, Function, TypeKind};
+use crate::pg::node::{Nil, NodeRef, Ref, View, children, items, set};
+use crate::pg::pg_sys::Query;
 
 /// Describes the first part of a tree that is more restricted than `limit`.
 pub fn obstacle(tree: NodeRef, limit: Shippability) -> Option<String> {
@@ -17,7 +16,7 @@ pub fn obstacle(tree: NodeRef, limit: Shippability) -> Option<String> {
     // From cluster version 2 on, fragments run with the client's styles.
     let has_same_styles = shippable::has_default_output_styles() || relay::is_available();
     tree.contains(&mut |node| {
-        let class = if node.cast::<Var>().is_some() { Shippability::Portable } else { shippable::of_node(node) };
+        let class = if node.as_var().is_some() { Shippability::Portable } else { shippable::of_node(node) };
         let formats = || {
             class == Shippability::NodeDependent
                 || class == Shippability::Formatting && shippable::uses_output_styles(node)
@@ -49,20 +48,19 @@ pub fn shipped_part(statement: Ref<Query>, broadcast: &[NonLocal]) -> Ref<Query>
 pub fn is_static(statement: Ref<Query>) -> bool {
     let shipped = shipped_part(statement, &[]).node();
     statement.withCheckOptions.is_null()
-        && !shipped.contains(&mut |node| matches!(node.tag(), NodeTag::T_Param | NodeTag::T_SubLink))
+        && !shipped.contains(&mut |node| matches!(node.view(), View::Param(_) | View::SubLink(_)))
         && obstacle(shipped, Shippability::Portable).is_none()
         && !returns_pseudo_type(statement)
 }
 
 /// Anonymous records and `void` cannot be read from text.
 pub fn returns_pseudo_type(statement: Ref<Query>) -> bool {
-    let mut returned =
-        children!(statement.returningList).into_iter().filter_map(NodeRef::cast::<pgrx::pg_sys::TargetEntry>);
+    let mut returned = items!(statement.returningList, TargetEntry);
     returned.any(|entry| is_pseudo_type(entry.value()))
 }
 
 pub fn is_pseudo_type(value: NodeRef) -> bool {
-    catalog::type_kind(value.result_type()) == pgrx::pg_sys::TYPTYPE_PSEUDO
+    TypeKind::of(value.result_type()) == TypeKind::Pseudo
 }
 
 /// Whether a tree calls a user function that may run queries.
@@ -78,10 +76,10 @@ pub fn returns_joined_records(statement: Ref<Query>) -> bool {
 }
 
 pub fn is_record(value: NodeRef) -> bool {
-    [pgrx::pg_sys::RECORDOID, pgrx::pg_sys::RECORDARRAYOID].contains(&value.result_type())
+    [BuiltinType::Record.oid(), BuiltinType::RecordArray.oid()].contains(&value.result_type())
 }
 
 /// A value as it passes through a node and back. Only this backend can interpret an anonymous record, so that travels as its bytes.
 pub fn in_transit(value: NodeRef) -> NodeRef {
-    if is_record(value) { tree::relabeled(value, pgrx::pg_sys::BYTEAOID) } else { value }
+    if is_record(value) { tree::relabeled(value, BuiltinType::Bytea.oid()) } else { value }
 }

@@ -4,12 +4,14 @@
 //! may cascade to, by queueing them again, which cancels the earlier events.
 
 use super::target::{self, UserTriggers};
-use super::triggers::{self, Triggers};
-use crate::pg::executor::trigger_depth;
-use crate::pg::memory::{ContextOwned, tracked_local};
-use crate::pg::node::{Ref, items};
-use crate::pg::pg_sys::{self, CmdType, Oid, QueryDesc};
+use super::triggers::Triggers;
+use crate::pg::executor::{Executor, trigger_depth};
+use crate::pg::memory::{Context, tracked_local};
+use crate::pg::node::{Command, Ref, items};
+use crate::pg::pg_sys::{Oid, QueryDesc};
 use crate::pg::statement;
+use crate::pg::statement::standalone::with_executor;
+use crate::pg::transaction::ids::SubXid;
 use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::ffi::CString;
@@ -28,7 +30,7 @@ struct Queued {
     action: Action,
     /// That of the statement's local actions.
     trigger_depth: u32,
-    subtransaction: pg_sys::SubTransactionId,
+    subtransaction: SubXid,
 }
 
 tracked_local! {
@@ -36,7 +38,7 @@ tracked_local! {
 }
 
 /// Forgets the actions of a failed statement, when the memory of its subtransaction is freed.
-struct Forget(pg_sys::SubTransactionId);
+struct Forget(SubXid);
 
 impl Drop for Forget {
     fn drop(&mut self) {
@@ -49,20 +51,14 @@ impl Action {
     pub fn begin(self, table: Oid) {
         self.with_triggers(table, Triggers::before);
         self.with_triggers(table, Triggers::after);
-        // SAFETY: within a transaction.
-        let subtransaction = unsafe { pg_sys::GetCurrentSubTransactionId() };
-        // SAFETY: the context of the current subtransaction.
-        unsafe { ContextOwned::bind_to(pg_sys::CurTransactionContext, Forget(subtransaction)) };
+        let subtransaction = SubXid::current();
+        Context::subtransaction().own(Forget(subtransaction));
         remember(Queued { table, action: self, trigger_depth: trigger_depth::current(), subtransaction });
     }
 
     fn with_triggers(&self, table: Oid, body: fn(&Triggers)) {
-        let (open, command) =
-            (target::open(table), if self.deletes { CmdType::CMD_DELETE } else { CmdType::CMD_UPDATE });
-        triggers::with_executor_state(|estate| {
-            // SAFETY: the table is open for as long as the state lives. Queued events refer to neither.
-            body(&unsafe { Triggers::without_plan(estate, open.rel(), command, &self.column_triggers) });
-        });
+        let (open, command) = (target::open(table), if self.deletes { Command::Delete } else { Command::Update });
+        with_executor(|executor| body(&Triggers::without_plan(executor, open.rel(), command, &self.column_triggers)));
     }
 }
 
@@ -80,11 +76,10 @@ pub fn are_queued() -> bool {
 /// `query` must have finished, and not have ended.
 #[pgrx::pg_guard]
 pub unsafe extern "C-unwind" fn after_finish(query: *mut QueryDesc) {
-    // SAFETY: both live until the query ends.
-    let (plan, estate) = unsafe { (Ref::of((*query).plannedstmt), Ref::of((*query).estate)) };
-    let has_fired = estate.es_top_eflags & pg_sys::EXEC_FLAG_SKIP_TRIGGERS as i32 == 0;
-    let is_action =
-        !has_fired && plan.commandType != CmdType::CMD_SELECT && !statement::is_deparsed(plan.stmt_location);
+    // SAFETY: the query has not ended, so its descriptor still has its plan and its executor state.
+    let (plan, executor) = unsafe { (Ref::of((*query).plannedstmt), Executor::of((*query).estate)) };
+    let has_fired = !executor.flags().skips_triggers();
+    let is_action = !has_fired && plan.command() != Command::Select && !statement::is_deparsed(plan.stmt_location);
     if !has_fired && !is_action {
         return;
     }

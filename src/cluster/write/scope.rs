@@ -6,13 +6,15 @@
 
 use super::participant::control::Request;
 use super::participant::scope::{self as local, Join};
+use crate::cluster::connection;
+use crate::cluster::connection::relay;
 use crate::cluster::connection::relay::visibility::{self, OpenScope};
-use crate::cluster::connection::{self, relay};
 use crate::cluster::map::{self, NodeId};
 use crate::cluster::unseen;
 use crate::pg::error::OrochiError;
-use crate::pg::node::Ref;
-use crate::pg::pg_sys::{CommandId, EState, Snapshot};
+use crate::pg::executor::Executor;
+use crate::pg::transaction::ids::Cid;
+use crate::pg::transaction::snapshot::Snap;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::ffi::CString;
@@ -20,7 +22,7 @@ use std::rc::{Rc, Weak};
 
 #[derive(Default)]
 pub struct Scope {
-    command_id: CommandId,
+    command_id: Cid,
     is_open: Cell<bool>,
     /// How nested queries refer to it.
     name: OnceCell<OpenScope>,
@@ -29,36 +31,35 @@ pub struct Scope {
     /// ClusterWrite nodes that have not finished.
     writers: Cell<usize>,
     /// The statement's, if several writers share one snapshot on each node.
-    snapshot: Cell<Option<Snapshot>>,
+    snapshot: Cell<Option<Snap>>,
     /// Nodes run triggers or functions that may use further nodes.
     pub runs_user_code: Cell<bool>,
 }
 
 thread_local! {
     /// The scopes of running statements with writable CTEs.
-    static SHARED: RefCell<Vec<(*mut EState, Weak<Scope>)>> = const { RefCell::new(Vec::new()) };
+    static SHARED: RefCell<Vec<(Executor, Weak<Scope>)>> = const { RefCell::new(Vec::new()) };
 }
 
 impl Scope {
-    pub fn new(command_id: CommandId) -> Rc<Self> {
+    pub fn new(command_id: Cid) -> Rc<Self> {
         Rc::new(Self { command_id, writers: Cell::new(1), ..Self::default() })
     }
 
     /// Adds a writer to the scope of an executor state.
-    pub fn shared(state: Ref<EState>, command_id: CommandId) -> Rc<Self> {
-        let estate = state.raw();
+    pub fn shared(executor: Executor, command_id: Cid) -> Rc<Self> {
         SHARED.with_borrow_mut(|scopes| {
             scopes.retain(|(_, scope)| scope.strong_count() > 0);
             if let Some(scope) =
-                scopes.iter().find(|(other, _)| *other == estate).and_then(|(_, scope)| scope.upgrade())
+                scopes.iter().find(|(other, _)| *other == executor).and_then(|(_, scope)| scope.upgrade())
             {
                 scope.writers.set(scope.writers.get() + 1);
                 scope.open();
-                scope.snapshot.set(Some(state.es_snapshot));
+                scope.snapshot.set(Some(executor.snapshot()));
                 return scope;
             }
             let scope = Self::new(command_id);
-            scopes.push((estate, Rc::downgrade(&scope)));
+            scopes.push((executor, Rc::downgrade(&scope)));
             scope
         })
     }
@@ -83,7 +84,7 @@ impl Scope {
         if self.is_open.get() {
             let new: Vec<_> =
                 nodes.iter().copied().filter(|node| self.participants.borrow_mut().insert(*node)).collect();
-            let name = || self.name.get_or_init(|| OpenScope::new(visibility::unique_number(), self.command_id)).0;
+            let name = || self.name.get_or_init(|| OpenScope::new(visibility::unique_number(), self.command_id.0)).0;
             if relay::is_available() { Request::BeginNamed(name()) } else { Request::Begin }.send(&new)?;
         }
         Ok(self.is_open.get())

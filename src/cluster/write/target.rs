@@ -6,7 +6,8 @@ use crate::cluster::shard_pruning::Shards;
 use crate::pg::catalog::unsharded;
 use crate::pg::error::OrochiError;
 use crate::pg::partition::{self, HashKey};
-use crate::pg::pg_sys::{self, Datum, Oid, Trigger};
+use crate::pg::pg_sys::{Datum, Oid};
+use crate::pg::statement::triggers::Trigger;
 use crate::pg::{LockMode, OpenRel, Rel};
 use std::rc::Rc;
 
@@ -81,26 +82,9 @@ impl Target {
     }
 }
 
-/// All triggers of a table, including those of constraints.
-pub fn triggers(table: Rel) -> Vec<Trigger> {
-    // SAFETY: the table is open, and its descriptor has this many triggers.
-    unsafe {
-        (*table.raw())
-            .trigdesc
-            .as_ref()
-            .map_or_else(Vec::new, |all| std::slice::from_raw_parts(all.triggers, all.numtriggers as usize).to_vec())
-    }
-}
-
-/// Whether a trigger implements a foreign key on the referenced table.
-pub fn is_referenced_side(trigger: &Trigger) -> bool {
-    // SAFETY: compares an OID with constants.
-    unsafe { pg_sys::RI_FKey_trigger_type(trigger.tgfoid) == pg_sys::RI_TRIGGER_PK as i32 }
-}
-
 /// Whether the table itself has user triggers.
 pub fn has_own_triggers(table: Rel) -> bool {
-    triggers(table).iter().any(|trigger| !trigger.tgisinternal)
+    Trigger::all_of(table).iter().any(|trigger| !trigger.tgisinternal)
 }
 
 /// Whether modifying a table may fire user triggers.
@@ -119,24 +103,14 @@ pub struct UserTriggers {
 
 impl UserTriggers {
     pub fn of(table: Rel) -> Self {
-        const CHECKS: [u32; 4] = [
-            pg_sys::F_RI_FKEY_NOACTION_DEL,
-            pg_sys::F_RI_FKEY_NOACTION_UPD,
-            pg_sys::F_RI_FKEY_RESTRICT_DEL,
-            pg_sys::F_RI_FKEY_RESTRICT_UPD,
-        ];
         let (mut found, mut reached, mut visited) = (Self::default(), Vec::new(), 0);
         let mut next = with_those_of_partitions(table);
         while let Some(triggers) = next {
             for trigger in triggers {
                 if !trigger.tgisinternal {
                     found.any = true;
-                    found.per_cascaded_statement |=
-                        visited > 0 && trigger.tgtype & pg_sys::TRIGGER_TYPE_ROW as i16 == 0;
-                } else if is_referenced_side(&trigger)
-                    && !CHECKS.contains(&trigger.tgfoid.to_u32())
-                    && !reached.contains(&trigger.tgconstrrelid)
-                {
+                    found.per_cascaded_statement |= visited > 0 && !trigger.is_per_row();
+                } else if trigger.is_referential_action() && !reached.contains(&trigger.tgconstrrelid) {
                     reached.push(trigger.tgconstrrelid);
                 }
             }
@@ -150,7 +124,7 @@ impl UserTriggers {
 
 /// The range or list partitions of a distributed table may have triggers of their own. `None` if one of them is locked.
 fn with_those_of_partitions(table: Rel) -> Option<Vec<Trigger>> {
-    let mut found = triggers(table);
+    let mut found = Trigger::all_of(table);
     if table.is_partitioned() {
         // These write only to a shard that is co-located with the row.
         found.retain(|trigger| trigger.tgisinternal || !crate::pg::commands::row_trigger::is_invalidation(trigger));
@@ -173,13 +147,6 @@ pub fn user_partitions(table: Rel) -> impl Iterator<Item = Option<OpenRel>> {
         .into_iter()
         .flatten()
         .map(|member| OpenRel::try_table(member, LockMode::AccessShare))
-}
-
-/// Whether row security applies to the current user.
-pub fn hides_rows(table: Oid) -> bool {
-    const RLS_ENABLED: i32 = 2;
-    // SAFETY: a catalog lookup.
-    unsafe { pg_sys::check_enable_rls(table, pg_sys::InvalidOid, true) == RLS_ENABLED }
 }
 
 /// Opens a table that the running statement has locked.

@@ -1,11 +1,15 @@
 //! Writes through views. Fragments name the base table, so they have to spell out what the view adds.
 
-use super::tree::{self, Nil, set};
+use super::tree;
+use crate::pg::catalog::{BuiltinType, RelKind};
+use crate::pg::fmgr::function;
 use crate::pg::node::build::orochi_function_name;
-use crate::pg::node::plan_tree;
-use crate::pg::node::{NodeRef, Ref, case_when, child, children, field, items, list_of};
+use crate::pg::node::{
+    Command, Nil, NodeList, NodeRef, Ref, c_string, case_when, child, children, construct, field, items, make, set,
+};
 use crate::pg::pg_sys::{self, Oid, Query, RangeTblEntry, WithCheckOption};
 use crate::pg::{OidExt, compat, server};
+use std::ffi::CStr;
 
 pgrx::extension_sql!(
     r#"
@@ -30,8 +34,7 @@ const CONFLICT: pg_sys::WCOKind::Type = pg_sys::WCOKind::WCO_RLS_MERGE_DELETE_CH
 
 /// Whether the target was reached through a view, whose entry stays in the range table.
 pub fn is_through_view(statement: Ref<Query>) -> bool {
-    tree::entries(statement)
-        .any(|(_, entry)| entry.rtekind == pg_sys::RTEKind::RTE_RELATION && entry.relkind as u8 == pg_sys::RELKIND_VIEW)
+    tree::entries(statement).any(|(_, entry)| entry.is_relation() && RelKind::new(entry.relkind) == RelKind::VIEW)
 }
 
 /// The view owner whose privileges and policies apply to an entry.
@@ -54,13 +57,13 @@ pub fn is_view_check(option: &Ref<WithCheckOption>) -> bool {
 pub fn inline_checks(statement: Ref<Query>) {
     for option in items!(statement.withCheckOptions, WithCheckOption).rev() {
         if let Some(conflict) = field!(statement.onConflict).filter(|_| option.kind == CONFLICT) {
-            let rest = child!(conflict.onConflictWhere).unwrap_or_else(|| tree::boolean(true));
+            let rest = child!(conflict.onConflictWhere).unwrap_or_else(|| construct::boolean(true));
             set!(conflict, onConflictWhere = Some(only_if(check(option), rest)));
             continue;
         }
         let mut returned: Vec<_> = items!(statement.returningList, TargetEntry).collect();
         if returned.is_empty() {
-            returned = tree::target_list([tree::boolean(true)]);
+            returned = tree::target_list([construct::boolean(true)]);
         }
         returned[0] = tree::with_value(returned[0], only_if(check(option), returned[0].value()));
         set!(statement, returningList = returned);
@@ -74,13 +77,13 @@ pub fn restore_checks(fragment: Ref<Query>) {
         match as_check_option(node, fragment.resultRelation) {
             Some(option) => {
                 set!(fragment, withCheckOptions = [children!(fragment.withCheckOptions), vec![option]].concat());
-                tree::boolean(true)
+                construct::boolean(true)
             }
-            None if node.tag() == pg_sys::NodeTag::T_SubLink => node,
+            None if node.as_sublink().is_some() => node,
             None => node.map_children(&mut |child| restore(child, fragment)),
         }
     }
-    if fragment.commandType != pg_sys::CmdType::CMD_DELETE
+    if fragment.command() != Command::Delete
         && let Some(first) = items!(fragment.returningList, TargetEntry).next()
     {
         set!(first, expr = restore(first.value(), fragment));
@@ -89,45 +92,40 @@ pub fn restore_checks(fragment: Ref<Query>) {
 
 /// The inverse of [`check`]. Users can write such a call too, so its form is verified.
 fn as_check_option(node: NodeRef, target: i32) -> Option<NodeRef> {
-    let call = node
-        .cast::<pg_sys::FuncExpr>()
-        .filter(|call| orochi_function_name(call.funcid).as_deref() == Some("check_view"))?;
+    let call = node.as_func().filter(|call| orochi_function_name(call.funcid).as_deref() == Some("check_view"))?;
     let [condition, name, is_conflict] = children!(call.args)[..] else { return None };
-    let name = tree::datum(name).filter(|_| name.result_type() == pg_sys::NAMEOID)?;
+    let name = name.datum().filter(|_| BuiltinType::Name.is(name.result_type()))?;
     if is_conflict.constant_value() != Some(false)
         || tree::columns(condition).iter().any(|column| column.varno != target)
     {
         return None;
     }
     let condition = tree::map_columns(condition, &mut |column| column.node().as_column(target, column.varattno));
-    // SAFETY: the tag is set, the condition comes from a handle, and a value of type name is terminated.
-    Some(unsafe {
-        NodeRef::alloc(WithCheckOption {
-            type_: pg_sys::NodeTag::T_WithCheckOption,
-            kind: pg_sys::WCOKind::WCO_VIEW_CHECK,
-            relname: pg_sys::pstrdup(name.cast_mut_ptr()),
-            qual: condition.raw(),
-            ..Default::default()
-        })
-    })
+    // SAFETY: the constant's type was checked to be `name`, whose values are terminated.
+    let name = unsafe { CStr::from_ptr(name.cast_mut_ptr()) };
+    Some(make!(WithCheckOption, kind = pg_sys::WCOKind::WCO_VIEW_CHECK, relname = name, qual = condition).node())
 }
 
 /// A call that returns true if a row passes a check, and raises an error otherwise.
 fn check(option: Ref<WithCheckOption>) -> NodeRef {
-    let (length, collation) = (size_of::<pg_sys::NameData>() as i32, pg_sys::C_COLLATION_OID);
-    let types = [pg_sys::BOOLOID, pg_sys::NAMEOID, pg_sys::BOOLOID];
-    let condition = child!(option.qual).unwrap_or_else(|| tree::boolean(true));
-    // SAFETY: the option has a terminated name, and the arguments have the types by which the function is looked up.
-    unsafe {
-        let function = compat::list(["orochi_internal", "check_view"].map(plan_tree::string));
-        let function = pg_sys::LookupFuncName(function, 3, types.as_ptr(), false);
-        let name = Ref::alloc(pg_sys::NameData::default()).raw();
-        pg_sys::namestrcpy(name, option.relname);
-        let name = Ref::of(pg_sys::makeConst(pg_sys::NAMEOID, -1, collation, length, name.into(), false, false));
-        let arguments = list_of([condition, name.node(), tree::boolean(option.kind == CONFLICT)]);
-        let form = pg_sys::CoercionForm::COERCE_EXPLICIT_CALL;
-        Ref::of(pg_sys::makeFuncExpr(function, pg_sys::BOOLOID, arguments, pg_sys::InvalidOid, collation, form)).node()
-    }
+    let (boolean, name, collation) = (BuiltinType::Bool.oid(), BuiltinType::Name.oid(), pg_sys::C_COLLATION_OID);
+    let condition = child!(option.qual).unwrap_or_else(|| construct::boolean(true));
+    let qualified = NodeList::of([c"orochi_internal", c"check_view"].map(construct::string));
+    // SAFETY: the list holds String nodes, and the array has the three announced types.
+    let check_view = unsafe { pg_sys::LookupFuncName(qualified.raw(), 3, [boolean, name, boolean].as_ptr(), false) };
+    let view = function::input(name, c_string!(option.relname).unwrap_or_default());
+    // SAFETY: the input function of `name` has allocated the value in the node's memory context.
+    let view = unsafe { construct::datum_constant(name, -1, collation, Some(view)) };
+    let arguments = [condition, view, construct::boolean(option.kind == CONFLICT)];
+    make!(
+        FuncExpr,
+        funcid = check_view,
+        funcresulttype = boolean,
+        inputcollid = collation,
+        args = arguments,
+        location = -1
+    )
+    .node()
 }
 
 /// Moves the conditions of `security_barrier` views into the WHERE clause of an UPDATE or DELETE, ahead of all that could leak a row.
@@ -135,34 +133,15 @@ pub fn inline_barriers(statement: Ref<Query>) {
     let target = tree::target(statement);
     let mut policies = children!(target.securityQuals);
     // The rewriter puts policies first, followed by the views from the innermost one.
-    let barriers = policies.split_off(count_policy_quals(statement).min(policies.len()));
+    let barriers = policies.split_off(statement.target_policy_quals().len().min(policies.len()));
     let mut conditions = tree::quals(statement);
     for barrier in barriers.into_iter().rev() {
-        // SAFETY: only reads the tree and the catalog.
-        let (leaky, safe) =
-            conditions.into_iter().partition(|condition| unsafe { pg_sys::contain_leaked_vars(condition.raw()) });
+        let (leaky, safe): (Vec<_>, _) = conditions.into_iter().partition(|condition| condition.leaks_columns());
         conditions = safe;
-        conditions.push(tree::all_of(leaky).map_or(barrier, |leaky| only_if(barrier, leaky)));
+        conditions.push(construct::all_of(leaky).map_or(barrier, |leaky| only_if(barrier, leaky)));
     }
-    set!(tree::join_tree(statement), quals = tree::all_of(conditions));
+    set!(tree::join_tree(statement), quals = construct::all_of(conditions));
     set!(target, securityQuals = policies);
-}
-
-fn count_policy_quals(statement: Ref<Query>) -> usize {
-    let (mut quals, mut checks, target) = (std::ptr::null_mut(), std::ptr::null_mut(), tree::target(statement).raw());
-    // SAFETY: the entry is the statement's locked target. The function changes neither, and returns new lists.
-    unsafe {
-        pg_sys::get_row_security_policies(
-            statement.raw(),
-            target,
-            statement.resultRelation,
-            &mut quals,
-            &mut checks,
-            &mut false,
-            &mut false,
-        );
-        NodeRef::members(quals).len()
-    }
 }
 
 /// `CASE WHEN condition THEN value END`

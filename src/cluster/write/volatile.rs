@@ -8,12 +8,13 @@
 use super::errors::unsupported;
 use super::{target, tree};
 use crate::pg::Rel;
-use crate::pg::catalog::{self, Aggregate, Function, expressions};
+use crate::pg::catalog::{self, Aggregate, Catalog, Function, TypeKind, Volatility, expressions};
 use crate::pg::error::OrochiError;
 use crate::pg::memory::stack;
-use crate::pg::node::{NodeRef, Ref, children, field};
-use crate::pg::pg_sys::{self, NodeTag, Oid};
+use crate::pg::node::{Command, NodeRef, Ref, View, children, dml};
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::function_language;
+use crate::pg::statement::triggers::Trigger;
 
 /// The built-in volatile functions that run a query which they are given.
 const QUERYING_BUILTINS: [u32; 6] = [
@@ -34,8 +35,8 @@ pub fn observes_changes(tree: NodeRef) -> bool {
 
 /// The same for one node, without its children.
 pub fn node_observes_changes(node: NodeRef) -> bool {
-    let is_checked = matches!(node.tag(), NodeTag::T_CoerceToDomain | NodeTag::T_CoerceViaIO);
-    let call = node.cast::<pg_sys::FuncExpr>();
+    let is_checked = matches!(node.view(), View::CoerceToDomain(_) | View::CoerceViaIO(_));
+    let call = node.as_func();
     let omits_arguments = call.filter(|call| {
         !catalog::is_builtin(call.funcid) && children!(call.args).len() < Function::get(call.funcid).arguments.len()
     });
@@ -57,10 +58,10 @@ fn function_observes_changes(function: Oid) -> bool {
     }
     let is_bundled = || {
         function_language::is_compiled(function)
-            && catalog::extension_of((pg_sys::ProcedureRelationId, function))
+            && catalog::extension_of(Catalog::Function.object(function))
                 .is_some_and(|name| BUNDLED_EXTENSIONS.contains(&&*name))
     };
-    catalog::volatility(function) == pg_sys::PROVOLATILE_VOLATILE && !is_bundled()
+    Volatility::of(function) == Volatility::Volatile && !is_bundled()
 }
 
 /// For the constraints of the domains within a type.
@@ -70,14 +71,14 @@ fn type_observes_changes(kind: Oid) -> bool {
         return false;
     }
     stack::check_depth();
-    match catalog::type_kind(kind) {
-        pg_sys::TYPTYPE_DOMAIN => {
+    match TypeKind::of(kind) {
+        TypeKind::Domain => {
             expressions::domain_checks(kind).into_iter().any(observes_changes)
                 || type_observes_changes(catalog::base_type(kind))
         }
-        pg_sys::TYPTYPE_COMPOSITE => catalog::field_types(kind).into_iter().any(type_observes_changes),
-        pg_sys::TYPTYPE_RANGE => type_observes_changes(catalog::range_subtype(kind)),
-        pg_sys::TYPTYPE_MULTIRANGE => type_observes_changes(catalog::multirange_range(kind)),
+        TypeKind::Composite => catalog::field_types(kind).into_iter().any(type_observes_changes),
+        TypeKind::Range => type_observes_changes(catalog::range_subtype(kind)),
+        TypeKind::Multirange => type_observes_changes(catalog::multirange_range(kind)),
         _ => type_observes_changes(catalog::element_type(kind)),
     }
 }
@@ -91,9 +92,7 @@ pub fn domains_observe_changes(table: Rel) -> bool {
 pub fn defaults_observe_changes(table: Rel, given: &[i16]) -> bool {
     let omitted =
         tree::table_columns(table).into_iter().filter(|column| !column.attisdropped && !given.contains(&column.attnum));
-    // SAFETY: the table is open and has these columns.
-    let mut defaults = omitted
-        .filter_map(|column| unsafe { NodeRef::new(pg_sys::build_column_default(table.raw(), column.attnum.into())) });
+    let mut defaults = omitted.filter_map(|column| dml::column_default(table, column.attnum));
     defaults.any(observes_changes)
 }
 
@@ -103,38 +102,29 @@ pub fn checks_observe_changes(table: Rel) -> bool {
         || target::user_partitions(table).any(|partition| partition.is_none_or(|it| checks_observe_changes(it.rel())))
 }
 
-pub const ALL_EVENTS: u32 = pg_sys::TRIGGER_TYPE_INSERT | pg_sys::TRIGGER_TYPE_UPDATE | pg_sys::TRIGGER_TYPE_DELETE;
+pub const ALL_EVENTS: &[Command] = &[Command::Insert, Command::Update, Command::Delete];
 
 /// The trigger events of an INSERT.
-pub fn insert_events(statement: Ref<pg_sys::Query>) -> u32 {
-    let updates = field!(statement.onConflict)
-        .is_some_and(|conflict| conflict.action == pg_sys::OnConflictAction::ONCONFLICT_UPDATE);
-    pg_sys::TRIGGER_TYPE_INSERT | if updates { pg_sys::TRIGGER_TYPE_UPDATE } else { 0 }
+pub fn insert_events(statement: Ref<pg_sys::Query>) -> &'static [Command] {
+    if statement.conflict_update().is_some() { &[Command::Insert, Command::Update] } else { &[Command::Insert] }
 }
 
 /// For what runs while a row is stored: CHECK constraints, and the BEFORE ROW triggers and WHEN conditions for any of these events.
-pub fn storing_observes_changes(table: Rel, events: u32) -> bool {
-    let code = |trigger: &pg_sys::Trigger| {
-        let has = |flags: u32| trigger.tgtype & flags as i16 != 0;
-        // SAFETY: a condition is a serialized expression in the descriptor of the open table.
-        let condition = || unsafe { NodeRef::new(pg_sys::stringToNode(trigger.tgqual)) };
-        let is_active =
-            has(pg_sys::TRIGGER_TYPE_ROW) && has(events) && trigger.tgenabled as u8 != pg_sys::TRIGGER_DISABLED;
-        let condition = (is_active && !trigger.tgqual.is_null()).then(condition).flatten();
-        (condition, (is_active && has(pg_sys::TRIGGER_TYPE_BEFORE)).then_some(trigger.tgfoid))
-    };
-    // The conditions are parsed first, because a catalog lookup can rebuild the descriptor.
-    let (conditions, functions): (Vec<_>, Vec<_>) = target::triggers(table).iter().map(code).unzip();
-    functions.into_iter().flatten().any(function_observes_changes)
-        || conditions.into_iter().flatten().chain(expressions::table_checks(table)).any(observes_changes)
+pub fn storing_observes_changes(table: Rel, events: &[Command]) -> bool {
+    let triggers = Trigger::per_row_of(table, events);
+    triggers.iter().any(|(trigger, _)| trigger.is_before() && function_observes_changes(trigger.tgfoid))
+        || triggers
+            .iter()
+            .filter_map(|(_, condition)| *condition)
+            .chain(expressions::table_checks(table))
+            .any(observes_changes)
         || target::user_partitions(table)
             .any(|partition| partition.is_none_or(|it| storing_observes_changes(it.rel(), events)))
 }
 
 /// Whether a tree calls a STABLE user function, which must not see the rows that its statement has written.
 pub fn calls_stable_function(tree: NodeRef) -> bool {
-    let is_stable =
-        |function| !catalog::is_builtin(function) && catalog::volatility(function) == pg_sys::PROVOLATILE_STABLE;
+    let is_stable = |function| !catalog::is_builtin(function) && Volatility::of(function) == Volatility::Stable;
     tree.contains(&mut |node| node.functions().into_iter().any(is_stable))
 }
 

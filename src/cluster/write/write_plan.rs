@@ -1,12 +1,12 @@
 //! What the planner hands to the executor of a ClusterWrite node.
 
+use super::tree;
 use crate::cluster::definition::Distribution;
 use crate::cluster::deparse::template::DELIMITER;
-use crate::pg::compat::{int_list, list, list_of_ints, pointers};
 use crate::pg::error::OrochiError;
-use crate::pg::node::plan_tree;
-use crate::pg::node::{NodeRef, Ref, list_of};
-use crate::pg::pg_sys::{List, Node, Query};
+use crate::pg::node::{NodeList, NodeRef, Ref};
+use crate::pg::pg_sys::Query;
+use Strategy::*;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Strategy {
@@ -27,7 +27,7 @@ pub struct WritePlan {
     pub distribution: Distribution,
     /// The target's index in the range table of the whole plan.
     pub relation: i32,
-    /// A volatile function may look at each row as soon as it is written.
+    /// A volatile function may read each row as soon as it is written.
     pub is_unbatched: bool,
     /// Policies run queries on the nodes.
     pub has_querying_policies: bool,
@@ -49,55 +49,47 @@ pub fn cte_name(position: usize) -> String {
 
 impl WritePlan {
     /// The plan as nodes in the current memory context.
-    pub fn encode(&self) -> *mut List {
+    pub fn encode(&self) -> NodeList {
         let flags = [self.is_unbatched, self.has_querying_policies, self.reads_late].map(i32::from);
-        let numbers = list_of_ints(
+        let numbers = NodeList::of_ints(
             [self.strategy as i32, self.relation]
                 .into_iter()
                 .chain(flags)
                 .chain(self.omitted.iter().copied().map(i32::from)),
         );
-        let template = self.template.iter().flat_map(|template| template.split(DELIMITER)).map(plan_tree::string);
-        let [expressions, ctes] = [&self.expressions, &self.ctes].map(|nodes| list_of(nodes.iter().copied()).cast());
-        let distribution = plan_tree::string(&self.distribution.to_string());
-        // SAFETY: every member is a node or an empty list.
-        unsafe {
-            list([self.statement.raw().cast(), numbers.cast(), distribution, list(template).cast(), expressions, ctes])
-        }
+        let template = self.template.iter().flat_map(|template| template.split(DELIMITER)).map(tree::string);
+        let [expressions, ctes] = [&self.expressions, &self.ctes].map(|nodes| NodeList::of(nodes.iter().copied()));
+        let subject = NodeList::of([self.statement.node(), tree::string(&self.distribution.to_string())]);
+        NodeList::of_lists([subject, numbers, NodeList::of(template), expressions, ctes])
     }
 
-    /// # Safety
-    /// `encoded` must be a result of [`Self::encode`] or a copy of one, and outlive the result.
-    pub unsafe fn decode(encoded: *mut List) -> Result<Self, OrochiError> {
-        use Strategy::*;
+    /// The inverse of [`Self::encode`]. The result points into `encoded`.
+    pub fn decode(encoded: NodeList) -> Result<Self, OrochiError> {
         let invalid = || OrochiError::Internal("invalid ClusterWrite plan".into());
-        // SAFETY: the members have the types that `encode` gave them.
-        unsafe {
-            let [statement, numbers, distribution, template, expressions, ctes] = pointers::<Node>(encoded)[..] else {
-                return Err(invalid());
-            };
-            let numbers = int_list(numbers.cast());
-            let [strategy, relation, is_unbatched, has_querying_policies, reads_late, ref omitted @ ..] = numbers[..]
-            else {
-                return Err(invalid());
-            };
-            let pieces = pointers::<Node>(template.cast()).into_iter().map(|piece| plan_tree::text(piece));
-            Ok(Self {
-                strategy: [Insert, Router, Modify, Replicate]
-                    .into_iter()
-                    .find(|known| *known as i32 == strategy)
-                    .ok_or_else(invalid)?,
-                statement: Ref::of(statement.cast()),
-                distribution: Distribution::parse(&plan_tree::text(distribution))?,
-                relation,
-                is_unbatched: is_unbatched != 0,
-                has_querying_policies: has_querying_policies != 0,
-                reads_late: reads_late != 0,
-                template: (!template.is_null()).then(|| Vec::from_iter(pieces).join(DELIMITER)),
-                expressions: NodeRef::members(expressions.cast()),
-                ctes: NodeRef::members(ctes.cast()),
-                omitted: omitted.iter().map(|column| *column as i16).collect(),
-            })
-        }
+        let [subject, numbers, template, expressions, ctes] = Vec::from_iter(encoded.lists())[..] else {
+            return Err(invalid());
+        };
+        let ([statement, distribution], numbers) = (subject.pair().ok_or_else(invalid)?, numbers.ints());
+        let [strategy, relation, is_unbatched, has_querying_policies, reads_late, ref omitted @ ..] = numbers[..]
+        else {
+            return Err(invalid());
+        };
+        let text = |node: NodeRef| node.string_value().unwrap_or_default().to_string_lossy();
+        Ok(Self {
+            strategy: [Insert, Router, Modify, Replicate]
+                .into_iter()
+                .find(|known| *known as i32 == strategy)
+                .ok_or_else(invalid)?,
+            statement: statement.as_query().ok_or_else(invalid)?,
+            distribution: Distribution::parse(&text(distribution))?,
+            relation,
+            is_unbatched: is_unbatched != 0,
+            has_querying_policies: has_querying_policies != 0,
+            reads_late: reads_late != 0,
+            template: (!template.is_empty()).then(|| Vec::from_iter(template.iter().map(text)).join(DELIMITER)),
+            expressions: expressions.to_vec(),
+            ctes: ctes.to_vec(),
+            omitted: omitted.iter().map(|column| *column as i16).collect(),
+        })
     }
 }

@@ -3,6 +3,7 @@
 pub mod build;
 pub mod construct;
 pub mod costs;
+pub mod dml;
 mod edit;
 mod expression;
 mod inspect;
@@ -17,6 +18,7 @@ pub mod plan_tree;
 mod planner;
 mod plans;
 mod query;
+pub mod system_column;
 mod tags;
 mod typed;
 mod view;

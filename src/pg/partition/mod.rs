@@ -3,6 +3,7 @@
 pub mod attach;
 pub mod ddl;
 pub mod frozen_partitions;
+pub mod key_hasher;
 mod owner_guard;
 pub mod partition_index;
 pub mod repartition;

@@ -1,8 +1,7 @@
 //! The state of this backend: its kind, the client's statement and the active portal.
 
-use std::ffi::CStr;
-
 use crate::pg::pg_sys;
+use std::ffi::CStr;
 
 /// The number of this parallel worker, counted from 0; `None` in any other process.
 #[inline]
@@ -68,12 +67,6 @@ pub fn without_log_context(body: impl FnOnce()) {
         body();
         (pg_sys::debug_query_string, pg_sys::error_context_stack) = saved;
     });
-}
-
-/// Raises an error if `command` runs in a transaction block, or is called from a function.
-pub fn require_top_level(is_top_level: bool, command: &CStr) {
-    // SAFETY: the name is terminated, and is only used in the error message.
-    unsafe { pg_sys::PreventInTransactionBlock(is_top_level, command.as_ptr()) }
 }
 
 /// Properties of the portal that is starting or running.

@@ -1,8 +1,7 @@
 //! The current values of PostgreSQL's own settings.
 
-use std::time::Duration;
-
 use crate::pg::pg_sys;
+use std::time::Duration;
 
 macro_rules! setting {
     ($variable:ident) => {{
@@ -11,20 +10,8 @@ macro_rules! setting {
     }};
 }
 
-#[inline]
-pub fn work_mem_kb() -> i32 {
-    setting!(work_mem)
-}
-
 pub fn maintenance_work_mem_kb() -> i32 {
     setting!(maintenance_work_mem)
-}
-
-/// `work_mem` times `hash_mem_multiplier`, in bytes.
-#[inline]
-pub fn hash_memory_limit() -> usize {
-    // SAFETY: the function only multiplies two settings.
-    unsafe { pg_sys::get_hash_memory_limit() }
 }
 
 pub fn max_parallel_maintenance_workers() -> usize {

@@ -30,7 +30,7 @@ unsafe extern "C-unwind" {
     static mut autovacuum_naptime: c_int;
     /// Makes a handler known for a timeout reason (utils/timeout.h).
     fn RegisterTimeout(id: c_int, handler: Option<unsafe extern "C-unwind" fn()>) -> c_int;
-    /// Fires a timeout at a time and then every so many milliseconds (utils/timeout.h).
+    /// Schedules a periodic timeout (utils/timeout.h).
     fn enable_timeout_every(id: c_int, first: pg_sys::TimestampTz, delay_ms: c_int);
 }
 

@@ -1,17 +1,26 @@
-//! Deparsed statements, and their local execution with parameters of type text.
+//! Executes statements and their parts. This file runs deparsed statements locally, with parameters of type text.
 //!
 //! - [`analysis`]: name resolution. [`privileges`]: privileges and row security. [`prepared`]: the plan cache.
 //! - [`supplied_columns`]: what constraint violations may show. [`text_query`]: execution with text results.
 //! - [`rules`]: keeps rules from being applied twice.
+//! - [`triggers`], [`trigger_call`], [`transition_tables`], [`result_relation`]: triggers.
+//! - [`query_desc`]: a starting query. [`subquery`], [`standalone`]: execution outside a plan. [`cursor`]: WHERE CURRENT OF.
 
 pub mod analysis;
+pub mod cursor;
 pub mod hidden;
 pub mod prepared;
 mod privileges;
+pub mod query_desc;
+pub mod result_relation;
 pub mod rules;
+pub mod standalone;
+pub mod subquery;
 pub mod supplied_columns;
 pub mod text_query;
+pub mod transition_tables;
 pub mod trigger_call;
+pub mod triggers;
 
 pub use privileges::{CheckAs, is_deparsed, waive_checked_privileges};
 
@@ -19,6 +28,7 @@ use super::compat;
 use super::error::OrochiError;
 use super::ffi::externs::guarded;
 use super::memory::ScratchContext;
+use crate::pg::executor::Tuplestore;
 use crate::pg::pg_sys::{self, CachedPlanSource, DestReceiver, Tuplestorestate};
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -74,14 +84,11 @@ impl Drop for Running {
 /// Executes a statement, and returns how many rows it has written or read. Rows that it returns are added to `rows`, if there is any.
 ///
 /// SPI is not used, because it adds the text to the CONTEXT of errors and notices. Its literals can be values that the user may not read.
-///
-/// # Safety
-/// `rows` must be null or a valid store, made in the current memory context or one above.
-pub unsafe fn execute_deparsed(
+pub fn execute_deparsed(
     statement: Deparsed,
     cache_plan: bool,
     parameters: &[Option<CString>],
-    rows: *mut Tuplestorestate,
+    rows: Option<Tuplestore>,
 ) -> Result<u64, OrochiError> {
     let key = cache_plan.then(|| (statement.text.to_owned(), statement.check_as, parameters.len()));
     let cached = key.as_ref().and_then(|key| PLANS.with_borrow(|plans| plans.get(key).copied()));
@@ -99,15 +106,12 @@ pub unsafe fn execute_deparsed(
             PLANS.with_borrow_mut(|plans| plans.insert(key, source));
         }
         let _running = Running::begin();
-        Ok(run(source, texts(parameters), rows))
+        Ok(run(source, texts(parameters), rows.map_or(null_mut(), Tuplestore::raw)))
     }
 }
 
 /// Empties a full plan cache.
-///
-/// # Safety
-/// Within a transaction.
-unsafe fn evict_plans() {
+fn evict_plans() {
     if RUNNING.get() == 0 && PLANS.with_borrow(HashMap::len) >= MAX_PLANS {
         for plan in PLANS.take().into_values() {
             // SAFETY: the plan was saved and has just left the cache, and no plan is running.
@@ -123,7 +127,7 @@ fn to_c(statement: &str) -> Result<CString, OrochiError> {
 /// Executes a statement as a command of its own, with a snapshot taken after its locks.
 ///
 /// # Safety
-/// As for [`execute_deparsed`]. `source` must be a complete query or DML statement that takes these parameters.
+/// `rows` must be null or a live store. `source` must be a complete query or DML statement that takes these parameters.
 unsafe fn run(source: *mut CachedPlanSource, parameters: pg_sys::ParamListInfo, rows: *mut Tuplestorestate) -> u64 {
     // SAFETY: the executor's usual sequence. After an ERROR the resource owner releases a saved plan, and the transaction the snapshot.
     unsafe {
@@ -163,10 +167,7 @@ unsafe fn run(source: *mut CachedPlanSource, parameters: pg_sys::ParamListInfo, 
 }
 
 /// Parameters of type text.
-///
-/// # Safety
-/// Within a transaction.
-unsafe fn texts(parameters: &[Option<CString>]) -> pg_sys::ParamListInfo {
+fn texts(parameters: &[Option<CString>]) -> pg_sys::ParamListInfo {
     if parameters.is_empty() {
         return std::ptr::null_mut();
     }

@@ -4,7 +4,6 @@
 //! COPY names more than the client did, so it ends with a comment that lists the client's. Nodes of version 0.3.0 ignore it.
 
 use crate::pg::Rel;
-use crate::pg::executor::values::attributes;
 use std::ffi::CStr;
 
 const START: &str = " /* orochi_supplied ";
@@ -31,10 +30,5 @@ pub fn parse(table: Rel, statement: &CStr) -> Option<Vec<i16>> {
 }
 
 fn columns(table: Rel) -> Vec<i16> {
-    // SAFETY: the table is open, and the numbers are copied.
-    unsafe { attributes(table.desc()) }
-        .iter()
-        .filter(|column| !column.attisdropped)
-        .map(|column| column.attnum)
-        .collect()
+    table.descriptor().live_attributes().map(|column| column.attnum).collect()
 }

@@ -5,6 +5,7 @@ pub mod commit_guard;
 pub mod horizon;
 pub mod ids;
 pub mod query_snapshot;
+pub mod resource_owner;
 pub mod sequence_wal;
 pub mod snapshot;
 pub mod snapshot_guards;

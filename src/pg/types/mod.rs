@@ -6,6 +6,7 @@ pub mod exact_text;
 pub mod jsonb;
 pub mod range;
 pub mod regclass;
+pub mod text_functions;
 pub mod text_io;
 pub mod time_zone;
 pub mod varlena;

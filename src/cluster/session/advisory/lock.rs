@@ -1,8 +1,7 @@
 //! A user's advisory lock, and its entry in this server's lock table.
 
 use crate::pg::LockMode;
-use crate::pg::pg_sys::{self, LOCKMODE, LOCKTAG};
-use crate::pg::server::database;
+use crate::pg::storage::locks;
 use serde::{Deserialize, Serialize};
 
 /// The first keys of the two-key locks that Orochi itself takes through SQL: the DDL lock with its relatives, and the write locks of reference tables.
@@ -38,41 +37,36 @@ impl Lock {
     }
 
     /// As in utils/adt/lockfuncs.c.
-    fn tag(self) -> LOCKTAG {
-        let (locktag_field2, locktag_field3, locktag_field4) = match self.key {
-            Key::Single(key) => ((key >> 32) as u32, key as u32, 1),
-            Key::Pair(first, second) => (first as u32, second as u32, 2),
-        };
-        LOCKTAG {
-            locktag_field1: database::current().to_u32(),
-            locktag_field2,
-            locktag_field3,
-            locktag_field4,
-            locktag_type: pg_sys::LockTagType::LOCKTAG_ADVISORY as u8,
-            locktag_lockmethodid: pg_sys::USER_LOCKMETHOD as u8,
+    fn tag(self) -> locks::Lock {
+        match self.key {
+            Key::Single(key) => locks::Lock::advisory(1).with_keys((key >> 32) as u32, key as u32),
+            Key::Pair(first, second) => locks::Lock::advisory(2).with_keys(first as u32, second as u32),
         }
     }
 
-    fn mode(self) -> LOCKMODE {
-        (if self.is_shared { LockMode::Share } else { LockMode::Exclusive }) as LOCKMODE
+    fn mode(self) -> LockMode {
+        if self.is_shared { LockMode::Share } else { LockMode::Exclusive }
     }
 
     /// False if it is unavailable and `waits` is false.
     pub fn acquire_here(self, duration: Duration, waits: bool) -> bool {
-        // SAFETY: the tag is complete, and the mode is one of the two that advisory locks use.
-        let result = unsafe { pg_sys::LockAcquire(&self.tag(), self.mode(), duration == Duration::Session, !waits) };
-        result != pg_sys::LockAcquireResult::LOCKACQUIRE_NOT_AVAIL
+        let (lock, mode) = (self.tag(), self.mode());
+        match (duration, waits) {
+            (Duration::Session, true) => lock.acquire_for_session(mode),
+            (Duration::Transaction, true) => lock.acquire(mode),
+            (Duration::Session, false) => return lock.try_acquire_for_session(mode),
+            (Duration::Transaction, false) => return lock.try_acquire(mode),
+        }
+        true
     }
 
     /// False, with PostgreSQL's WARNING, if it is not held.
     pub fn release_here(self, duration: Duration) -> bool {
-        // SAFETY: the tag is complete, and the mode is one of the two that advisory locks use.
-        unsafe { pg_sys::LockRelease(&self.tag(), self.mode(), duration == Duration::Session) }
+        self.tag().try_release(self.mode(), duration == Duration::Session)
     }
 }
 
 /// Releases all session-level locks in this server's lock table.
 pub fn release_all_here() {
-    // SAFETY: the lock method exists, and this is all that `pg_advisory_unlock_all` does.
-    unsafe { pg_sys::LockReleaseSession(pg_sys::USER_LOCKMETHOD as _) };
+    locks::release_session_advisory_locks();
 }

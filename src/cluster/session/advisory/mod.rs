@@ -18,9 +18,8 @@ use crate::cluster::connection::{callback, participant};
 use crate::cluster::map::ClusterMap;
 use crate::cluster::settings;
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
-use crate::pg::pg_sys;
 use crate::pg::server::process;
-use crate::pg::transaction::subtransaction;
+use crate::pg::transaction::{state, subtransaction};
 use lock::{Duration, Key};
 use pgrx::prelude::*;
 use serde::{Deserialize, Serialize};
@@ -73,8 +72,7 @@ fn execute(call: Call) -> Result<bool, OrochiError> {
 pub fn execute_relayed(Relayed(call, milliseconds): Relayed) -> Result<u8, OrochiError> {
     super::watch_subtransactions();
     let run = || timeout::with(milliseconds, || u8::from(execute(call).or_raise()));
-    // SAFETY: reads the state of this process.
-    let may_catch = milliseconds > 0 && !unsafe { pg_sys::IsInParallelMode() };
+    let may_catch = milliseconds > 0 && !state::in_parallel_mode();
     Ok(match may_catch {
         true => subtransaction::catch(PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE, run).unwrap_or(TIMED_OUT),
         false => run(),

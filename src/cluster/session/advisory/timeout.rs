@@ -1,15 +1,14 @@
 //! `lock_timeout` for a wait that has several steps, in several processes.
 
 use crate::pg::error::OrochiError;
-use crate::pg::{pg_sys, server};
+use crate::pg::server::{self, core_settings};
 use pgrx::PgSqlErrorCode;
 use std::ffi::CString;
 use std::time::Instant;
 
 /// The setting in milliseconds; 0 is no limit.
 pub fn current() -> u32 {
-    // SAFETY: only the main thread changes settings.
-    unsafe { pg_sys::LockTimeout }.unsigned_abs()
+    core_settings::lock_timeout().as_millis() as u32
 }
 
 /// What is left of it for a wait that began earlier.

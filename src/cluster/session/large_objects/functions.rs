@@ -4,15 +4,14 @@ use super::{cluster, locate, other_holders};
 use crate::cluster::map::{ClusterMap, NodeId};
 use crate::cluster::session::redirect::builtins::{Builtin, Family};
 use crate::cluster::{connection, unseen};
-use crate::pg::catalog::Function;
 use crate::pg::catalog::large_object::{self, PAGES, Visibility};
+use crate::pg::catalog::{BuiltinType, Function};
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
-use crate::pg::fmgr::call;
 use crate::pg::fmgr::frame::Frame;
+use crate::pg::fmgr::{call, function};
 use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::server;
 use pgrx::prelude::*;
-use std::ffi::CStr;
 use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
 
@@ -39,10 +38,9 @@ struct Call {
 }
 
 #[pg_extern(sql = false)]
-fn redirected_large_object(fcinfo: pg_sys::FunctionCallInfo) -> pgrx::Internal {
+fn redirected_large_object(frame: Frame) -> pgrx::Internal {
     let result = error_fields::keep(|| {
-        // SAFETY: the frame is this call's, and names its function.
-        let (frame, definition) = unsafe { (Frame::new(fcinfo), Function::get((*(*fcinfo).flinfo).fn_oid)) };
+        let definition = Function::get(frame.function());
         let builtin = Builtin::authorize_namesake(Family::LargeObject, &definition).or_raise();
         // The replacements are strict.
         let arguments = (0..definition.arguments.len()).filter_map(|number| frame.value(number)).collect();
@@ -61,7 +59,7 @@ fn redirected_large_object(fcinfo: pg_sys::FunctionCallInfo) -> pgrx::Internal {
 
 impl Call {
     fn run_here(&self) -> Datum {
-        // SAFETY: by the type's invariant.
+        // SAFETY: `authorize_namesake` has matched the argument types with the built-in's, which takes at most three.
         unsafe { call::function(self.builtin.oid.into(), &self.arguments) }.unwrap_or(Datum::null())
     }
 
@@ -75,7 +73,7 @@ impl Call {
     /// The first argument is an object or a descriptor.
     fn route(mut self, map: &ClusterMap) -> Result<Datum, OrochiError> {
         let first = self.arguments[0].value() as u32;
-        let node = if self.builtin.arguments[0] == pg_sys::OIDOID {
+        let node = if self.builtin.arguments[0] == BuiltinType::Oid {
             locate(map, first.into(), if self.writes() { Visibility::Latest } else { Visibility::Snapshot })?
         } else if let Some(node) = map.others().find(|node| node.id == first >> DESCRIPTOR_BITS) {
             self.arguments[0] = (first % (1 << DESCRIPTOR_BITS)).into();
@@ -104,12 +102,10 @@ impl Call {
         }
         let types = self.builtin.arguments;
         // SAFETY: each argument has its type, and the text is copied before it is freed.
-        let text = |(kind, value): (&Oid, &Datum)| unsafe {
-            let mut output = Oid::INVALID;
-            pg_sys::getTypeOutputInfo(*kind, &mut output, &mut false);
-            let text = pg_sys::OidOutputFunctionCall(output, *value);
-            let copy = CStr::from_ptr(text).to_owned();
-            pg_sys::pfree(text.cast());
+        let text = |(kind, value): (&BuiltinType, &Datum)| unsafe {
+            let text = function::output(kind.oid(), *value);
+            let copy = text.to_owned();
+            pg_sys::pfree(text.as_ptr().cast_mut().cast());
             Some(copy)
         };
         let parameters: Vec<_> = types.iter().zip(&self.arguments).map(text).collect();
@@ -124,12 +120,7 @@ impl Call {
         let mut result = None;
         while let Some(answer) = reply.next()? {
             if let Some(text) = (answer.rows() > 0).then(|| answer.value(0, 0)).flatten() {
-                let (mut input, mut parameter) = (Oid::INVALID, Oid::INVALID);
-                // SAFETY: the text is terminated, and input functions only read it.
-                result = Some(unsafe {
-                    pg_sys::getTypeInputInfo(self.definition.result, &mut input, &mut parameter);
-                    pg_sys::OidInputFunctionCall(input, text.as_ptr().cast_mut(), parameter, -1)
-                });
+                result = Some(function::input(self.definition.result, text));
             }
         }
         result.ok_or_else(|| OrochiError::Internal(format!("{} returned nothing on node {node}", self.builtin.name())))

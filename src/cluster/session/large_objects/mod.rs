@@ -12,7 +12,8 @@ use crate::cluster::session::request;
 use crate::cluster::{connection, settings};
 use crate::pg::catalog::large_object::{self, Visibility};
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
+use crate::pg::transaction::state;
 use pgrx::prelude::*;
 use std::rc::Rc;
 
@@ -55,8 +56,7 @@ fn locate(map: &ClusterMap, object: Oid, visibility: Visibility) -> Result<NodeI
 #[pg_extern(sql = false)]
 fn has_large_object(object: Oid, is_reading: bool, is_creating: bool) -> bool {
     // At READ COMMITTED, the read that follows gets a newer snapshot than this statement's.
-    // SAFETY: only the main thread changes settings.
-    let keeps_snapshot = unsafe { pg_sys::XactIsoLevel } >= pg_sys::XACT_REPEATABLE_READ as i32;
+    let keeps_snapshot = state::uses_transaction_snapshot();
     let visibility = match (is_reading && keeps_snapshot, is_creating) {
         (true, _) => Visibility::Snapshot,
         (_, true) => Visibility::Uncommitted,

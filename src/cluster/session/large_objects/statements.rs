@@ -3,6 +3,7 @@
 use super::{cluster, locate};
 use crate::pg::catalog::large_object::Visibility;
 use crate::pg::error::{OrRaise, OrochiError, done, error_fields};
+use crate::pg::node::parse_tree::Utility;
 use crate::pg::node::{NodeRef, child, children, object_names};
 use crate::pg::pg_sys::{self, ObjectType};
 use crate::pg::server;
@@ -10,13 +11,12 @@ use crate::pg::statement::own_text;
 use pgrx::Spi;
 
 fn objects(statement: NodeRef) -> Vec<NodeRef> {
-    if let Some(grant) = statement.cast::<pg_sys::GrantStmt>() {
-        return children!(grant.objects);
+    match statement.utility() {
+        Utility::Grant(grant) => children!(grant.objects),
+        Utility::AlterOwner(alter) => Vec::from_iter(child!(alter.object)),
+        Utility::Comment(comment) => Vec::from_iter(child!(comment.object)),
+        _ => Vec::new(),
     }
-    let altered = statement.cast::<pg_sys::AlterOwnerStmt>().and_then(|alter| child!(alter.object));
-    Vec::from_iter(
-        altered.or_else(|| statement.cast::<pg_sys::CommentStmt>().and_then(|comment| child!(comment.object))),
-    )
 }
 
 /// Whether [`forward`] has to see a statement. Raises nothing.

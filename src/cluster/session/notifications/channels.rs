@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Leaves room for a counter in the same word.
+/// The remaining bits of the word hold a counter.
 pub const BUCKETS: usize = 48;
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]

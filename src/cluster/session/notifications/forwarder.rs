@@ -9,7 +9,7 @@ use crate::cluster::map::{self, ClusterMap, NodeId, Version};
 use crate::cluster::session;
 use crate::cluster::settings::Scope;
 use crate::pg::error::{OrRaise, OrochiError, done};
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::server::shmem::Area;
 use crate::pg::server::worker::{self, WorkMemory, WorkerSpec};
 use crate::pg::server::{self, database, process};
@@ -19,7 +19,8 @@ use pgrx::{Spi, pg_guard};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ffi::CString;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64};
 use std::time::{Duration, Instant};
 
 /// Bounds the memory of one round to about 64 MB of payloads.
@@ -103,7 +104,7 @@ fn start(shared: &Forwarder, database: impl FnOnce() -> Oid) {
 // SAFETY: the name is unique to this library.
 #[pg_guard]
 #[unsafe(no_mangle)]
-pub extern "C-unwind" fn orochi_notifier_main(argument: pg_sys::Datum) {
+pub extern "C-unwind" fn orochi_notifier_main(argument: Datum) {
     let claim = |shared: &&Forwarder| shared.pid.compare_exchange(0, server::my_pid(), SeqCst, SeqCst).is_ok();
     let Some(shared) = AREA.get().filter(claim) else { return };
     process::at_exit_once(|| {

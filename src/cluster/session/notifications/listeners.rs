@@ -9,15 +9,15 @@ use crate::cluster::session::{self, Request};
 use crate::cluster::settings::Scope;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::{exhaustion, tracked_local};
-use crate::pg::pg_sys::{self, XactEvent};
 use crate::pg::server::shmem::Area;
 use crate::pg::server::{self, process};
+use crate::pg::transaction::callbacks::{self, Event};
 use pgrx::{PgSqlErrorCode, pg_guard};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::ffi::c_void;
 use std::sync::Once;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicU32, AtomicU64};
 
 /// In a bucket's count: all other nodes have been told since it was last zero.
 const ANNOUNCED: u32 = 1 << 31;
@@ -85,8 +85,7 @@ pub fn channels() -> Channels {
 pub fn listen(channel: String) -> Result<(), OrochiError> {
     static REGISTER: Once = Once::new();
     REGISTER.call_once(|| {
-        // SAFETY: the callback lives as long as the process.
-        unsafe { pg_sys::RegisterXactCallback(Some(at_transaction_event), std::ptr::null_mut()) };
+        callbacks::register(at_transaction_event);
         process::at_exit_once(|| SESSION.with_borrow_mut(|session| session.set_counted(Channels::default())));
     });
     let bucket = Channels::bucket(&channel);
@@ -144,8 +143,8 @@ pub fn request_announcement() {
 }
 
 #[pg_guard]
-unsafe extern "C-unwind" fn at_transaction_event(event: XactEvent::Type, _argument: *mut c_void) {
-    if exhaustion::is_exiting() || ![XactEvent::XACT_EVENT_COMMIT, XactEvent::XACT_EVENT_ABORT].contains(&event) {
+extern "C-unwind" fn at_transaction_event(event: Event) {
+    if exhaustion::is_exiting() || ![Event::Commit, Event::Abort].contains(&event) {
         return;
     }
     SESSION.with_borrow_mut(|session| {
@@ -154,7 +153,7 @@ unsafe extern "C-unwind" fn at_transaction_event(event: XactEvent::Type, _argume
         }
         for change in std::mem::take(&mut session.uncommitted) {
             match change {
-                _ if event == XactEvent::XACT_EVENT_ABORT => {}
+                _ if event == Event::Abort => {}
                 Change::Listen(channel) => drop(session.channels.insert(channel)),
                 Change::Unlisten(Some(channel)) => drop(session.channels.remove(&channel)),
                 Change::Unlisten(None) => session.channels.clear(),

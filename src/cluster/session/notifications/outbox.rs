@@ -3,14 +3,16 @@
 use super::channels::Channels;
 use super::subscribers::{self, Subscription};
 use super::{Notification, forwarder};
-use crate::cluster::connection;
 use crate::cluster::map::NodeId;
-use crate::cluster::session;
 use crate::cluster::settings::Scope;
+use crate::cluster::{connection, session};
+use crate::pg::catalog::lookup;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::tracked_local;
+use crate::pg::server::{self, backend};
+use crate::pg::statement::standalone::insert_directly;
 use crate::pg::storage::locks::Lock;
-use crate::pg::{LockMode, OidExt, OpenRel, pg_sys, server};
+use crate::pg::{LockMode, OpenRel};
 use pgrx::IntoDatum;
 use std::cell::RefCell;
 use std::collections::HashSet;
@@ -94,32 +96,20 @@ pub fn write() -> Result<(), OrochiError> {
 
 /// Bypasses the executor, because NOTIFY needs no privileges and is allowed in read-only transactions.
 fn insert(node: NodeId, notifications: &str) -> Result<(), OrochiError> {
-    // SAFETY: catalog lookups by terminated names, within a transaction.
-    let table = unsafe {
-        let schema = pg_sys::get_namespace_oid(c"orochi_internal".as_ptr(), true);
-        pg_sys::get_relname_relid(c"notification_outbox".as_ptr(), schema)
-    };
-    let table = table.is_valid().then(|| OpenRel::table(table, LockMode::RowExclusive));
-    // SAFETY: the descriptor is valid while the table is open.
-    let table =
-        table.filter(|table| unsafe { (*table.rel().desc()).natts } == 4).ok_or_else(|| OrochiError::NoSuchObject {
-            what: "table orochi_internal.notification_outbox does not exist".into(),
-            hint: "Run ALTER EXTENSION orochi UPDATE.",
-        })?;
-    // SAFETY: the values are those of the table's columns, and its only index is a plain one.
-    server::with_snapshot(|| unsafe {
-        let row = [
-            node.cast_signed().into_datum(),
-            forwarder::next_id().into_datum(),
-            pg_sys::GetCurrentTimestamp().into_datum(),
-            notifications.into_datum(),
-        ];
-        let (mut values, mut nulls) =
-            (row.map(|value| value.unwrap_or(pg_sys::Datum::null())), row.map(|value| value.is_none()));
-        let tuple = pg_sys::heap_form_tuple(table.rel().desc(), values.as_mut_ptr(), nulls.as_mut_ptr());
-        pg_sys::CatalogTupleInsert(table.rel().raw(), tuple);
-        pg_sys::heap_freetuple(tuple);
-    });
+    let table = lookup::relation(c"orochi_internal", c"notification_outbox")
+        .map(|table| OpenRel::table(table, LockMode::RowExclusive));
+    let table = table.filter(|table| table.rel().descriptor().len() == 4).ok_or_else(|| OrochiError::NoSuchObject {
+        what: "table orochi_internal.notification_outbox does not exist".into(),
+        hint: "Run ALTER EXTENSION orochi UPDATE.",
+    })?;
+    let row = [
+        node.cast_signed().into_datum(),
+        forwarder::next_id().into_datum(),
+        backend::clock_timestamp().into_datum(),
+        notifications.into_datum(),
+    ];
+    // SAFETY: the values have the types of the outbox's four columns, and its only index is a plain one.
+    unsafe { insert_directly(table.rel(), row) };
     Ok(())
 }
 

@@ -1,9 +1,10 @@
 //! The built-in functions that are redirected, and their replacements in `orochi_internal`.
 
 use crate::pg::OidExt;
+use crate::pg::catalog::BuiltinType::{self, Bool, Bytea, Int4, Int8, Regclass, Text};
 use crate::pg::catalog::Function;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::{self, BYTEAOID, INT4OID, INT8OID, OIDOID, Oid, TEXTOID};
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::authentication;
 use std::ffi::CStr;
 
@@ -37,16 +38,16 @@ pub struct Builtin {
     pub signature: &'static CStr,
     pub family: Family,
     replacement: &'static CStr,
-    pub arguments: &'static [Oid],
+    pub arguments: &'static [BuiltinType],
 }
 
 const fn setval(oid: u32, signature: &'static CStr) -> Builtin {
-    let arguments = &[pg_sys::REGCLASSOID, pg_sys::INT8OID, pg_sys::BOOLOID];
+    let arguments = &[Regclass, Int8, Bool];
     Builtin { oid, signature, family: Family::Setval, replacement: c"redirected_setval", arguments }
 }
 
 const fn sequence(oid: u32, signature: &'static CStr) -> Builtin {
-    let arguments = &[pg_sys::REGCLASSOID];
+    let arguments = &[Regclass];
     Builtin { oid, signature, family: Family::Sequence, replacement: c"redirected_sequence", arguments }
 }
 
@@ -54,24 +55,34 @@ const fn advisory(
     oid: u32,
     signature: &'static CStr,
     replacement: &'static CStr,
-    arguments: &'static [Oid],
+    arguments: &'static [BuiltinType],
 ) -> Builtin {
     Builtin { oid, signature, family: Family::Advisory, replacement, arguments }
 }
 
-const fn large_object(oid: u32, signature: &'static CStr, name: &'static CStr, arguments: &'static [Oid]) -> Builtin {
+const fn large_object(
+    oid: u32,
+    signature: &'static CStr,
+    name: &'static CStr,
+    arguments: &'static [BuiltinType],
+) -> Builtin {
     Builtin { oid, signature, family: Family::LargeObject, replacement: name, arguments }
 }
 
-const fn storage(oid: u32, signature: &'static CStr, name: &'static CStr, arguments: &'static [Oid]) -> Builtin {
+const fn storage(
+    oid: u32,
+    signature: &'static CStr,
+    name: &'static CStr,
+    arguments: &'static [BuiltinType],
+) -> Builtin {
     Builtin { oid, signature, family: Family::Storage, replacement: name, arguments }
 }
 
-const RELATION: &[Oid] = &[pg_sys::REGCLASSOID];
+const RELATION: &[BuiltinType] = &[Regclass];
 const VOID: &CStr = c"redirected_advisory_void";
 const BOOL: &CStr = c"redirected_advisory_bool";
-const SINGLE: &[Oid] = &[pg_sys::INT8OID];
-const PAIR: &[Oid] = &[pg_sys::INT4OID; 2];
+const SINGLE: &[BuiltinType] = &[Int8];
+const PAIR: &[BuiltinType] = &[Int4; 2];
 
 /// Since PostgreSQL 18. Earlier versions do not use the OID.
 pub const F_PG_GET_SEQUENCE_DATA: u32 = 6427;
@@ -91,7 +102,7 @@ pub const BUILTINS: &[Builtin] = &[
         signature: c"pg_notify(text,text)",
         family: Family::Notify,
         replacement: c"redirected_notify",
-        arguments: &[pg_sys::TEXTOID; 2],
+        arguments: &[Text; 2],
     },
     advisory(pg_sys::F_PG_ADVISORY_LOCK_INT8, c"pg_advisory_lock(bigint)", VOID, SINGLE),
     advisory(pg_sys::F_PG_ADVISORY_LOCK_INT4_INT4, c"pg_advisory_lock(integer,integer)", VOID, PAIR),
@@ -114,34 +125,34 @@ pub const BUILTINS: &[Builtin] = &[
     advisory(pg_sys::F_PG_ADVISORY_UNLOCK_SHARED_INT8, c"pg_advisory_unlock_shared(bigint)", BOOL, SINGLE),
     advisory(pg_sys::F_PG_ADVISORY_UNLOCK_SHARED_INT4_INT4, c"pg_advisory_unlock_shared(integer,integer)", BOOL, PAIR),
     advisory(pg_sys::F_PG_ADVISORY_UNLOCK_ALL, c"pg_advisory_unlock_all()", VOID, &[]),
-    large_object(pg_sys::F_LO_CLOSE, c"lo_close(integer)", c"lo_close", &[INT4OID]),
-    large_object(pg_sys::F_LO_CREAT, c"lo_creat(integer)", c"lo_creat", &[INT4OID]),
-    large_object(pg_sys::F_LO_CREATE, c"lo_create(oid)", c"lo_create", &[OIDOID]),
-    large_object(pg_sys::F_LO_EXPORT, c"lo_export(oid,text)", c"lo_export", &[OIDOID, TEXTOID]),
-    large_object(pg_sys::F_LO_FROM_BYTEA, c"lo_from_bytea(oid,bytea)", c"lo_from_bytea", &[OIDOID, BYTEAOID]),
-    large_object(pg_sys::F_LO_GET_OID.to_u32(), c"lo_get(oid)", c"lo_get", &[OIDOID]),
-    large_object(pg_sys::F_LO_GET_OID_INT8_INT4, c"lo_get(oid,bigint,integer)", c"lo_get", &[OIDOID, INT8OID, INT4OID]),
-    large_object(pg_sys::F_LO_IMPORT_TEXT, c"lo_import(text)", c"lo_import", &[TEXTOID]),
-    large_object(pg_sys::F_LO_IMPORT_TEXT_OID.to_u32(), c"lo_import(text,oid)", c"lo_import", &[TEXTOID, OIDOID]),
-    large_object(pg_sys::F_LO_LSEEK, c"lo_lseek(integer,integer,integer)", c"lo_lseek", &[INT4OID, INT4OID, INT4OID]),
-    large_object(pg_sys::F_LO_LSEEK64, c"lo_lseek64(integer,bigint,integer)", c"lo_lseek64", &[INT4OID, INT8OID, INT4OID]),
-    large_object(pg_sys::F_LO_OPEN, c"lo_open(oid,integer)", c"lo_open", &[OIDOID, INT4OID]),
-    large_object(pg_sys::F_LO_PUT, c"lo_put(oid,bigint,bytea)", c"lo_put", &[OIDOID, INT8OID, BYTEAOID]),
-    large_object(pg_sys::F_LO_TELL, c"lo_tell(integer)", c"lo_tell", &[INT4OID]),
-    large_object(pg_sys::F_LO_TELL64, c"lo_tell64(integer)", c"lo_tell64", &[INT4OID]),
-    large_object(pg_sys::F_LO_TRUNCATE, c"lo_truncate(integer,integer)", c"lo_truncate", &[INT4OID, INT4OID]),
-    large_object(pg_sys::F_LO_TRUNCATE64, c"lo_truncate64(integer,bigint)", c"lo_truncate64", &[INT4OID, INT8OID]),
-    large_object(pg_sys::F_LO_UNLINK, c"lo_unlink(oid)", c"lo_unlink", &[OIDOID]),
-    large_object(pg_sys::F_LOREAD, c"loread(integer,integer)", c"loread", &[INT4OID, INT4OID]),
-    large_object(pg_sys::F_LOWRITE, c"lowrite(integer,bytea)", c"lowrite", &[INT4OID, BYTEAOID]),
+    large_object(pg_sys::F_LO_CLOSE, c"lo_close(integer)", c"lo_close", &[Int4]),
+    large_object(pg_sys::F_LO_CREAT, c"lo_creat(integer)", c"lo_creat", &[Int4]),
+    large_object(pg_sys::F_LO_CREATE, c"lo_create(oid)", c"lo_create", &[BuiltinType::Oid]),
+    large_object(pg_sys::F_LO_EXPORT, c"lo_export(oid,text)", c"lo_export", &[BuiltinType::Oid, Text]),
+    large_object(pg_sys::F_LO_FROM_BYTEA, c"lo_from_bytea(oid,bytea)", c"lo_from_bytea", &[BuiltinType::Oid, Bytea]),
+    large_object(pg_sys::F_LO_GET_OID.to_u32(), c"lo_get(oid)", c"lo_get", &[BuiltinType::Oid]),
+    large_object(pg_sys::F_LO_GET_OID_INT8_INT4, c"lo_get(oid,bigint,integer)", c"lo_get", &[BuiltinType::Oid, Int8, Int4]),
+    large_object(pg_sys::F_LO_IMPORT_TEXT, c"lo_import(text)", c"lo_import", &[Text]),
+    large_object(pg_sys::F_LO_IMPORT_TEXT_OID.to_u32(), c"lo_import(text,oid)", c"lo_import", &[Text, BuiltinType::Oid]),
+    large_object(pg_sys::F_LO_LSEEK, c"lo_lseek(integer,integer,integer)", c"lo_lseek", &[Int4, Int4, Int4]),
+    large_object(pg_sys::F_LO_LSEEK64, c"lo_lseek64(integer,bigint,integer)", c"lo_lseek64", &[Int4, Int8, Int4]),
+    large_object(pg_sys::F_LO_OPEN, c"lo_open(oid,integer)", c"lo_open", &[BuiltinType::Oid, Int4]),
+    large_object(pg_sys::F_LO_PUT, c"lo_put(oid,bigint,bytea)", c"lo_put", &[BuiltinType::Oid, Int8, Bytea]),
+    large_object(pg_sys::F_LO_TELL, c"lo_tell(integer)", c"lo_tell", &[Int4]),
+    large_object(pg_sys::F_LO_TELL64, c"lo_tell64(integer)", c"lo_tell64", &[Int4]),
+    large_object(pg_sys::F_LO_TRUNCATE, c"lo_truncate(integer,integer)", c"lo_truncate", &[Int4, Int4]),
+    large_object(pg_sys::F_LO_TRUNCATE64, c"lo_truncate64(integer,bigint)", c"lo_truncate64", &[Int4, Int8]),
+    large_object(pg_sys::F_LO_UNLINK, c"lo_unlink(oid)", c"lo_unlink", &[BuiltinType::Oid]),
+    large_object(pg_sys::F_LOREAD, c"loread(integer,integer)", c"loread", &[Int4, Int4]),
+    large_object(pg_sys::F_LOWRITE, c"lowrite(integer,bytea)", c"lowrite", &[Int4, Bytea]),
     storage(pg_sys::F_PG_RELATION_SIZE_REGCLASS, c"pg_relation_size(regclass)", c"pg_relation_size", RELATION),
-    storage(pg_sys::F_PG_RELATION_SIZE_REGCLASS_TEXT, c"pg_relation_size(regclass,text)", c"pg_relation_size", &[pg_sys::REGCLASSOID, TEXTOID]),
+    storage(pg_sys::F_PG_RELATION_SIZE_REGCLASS_TEXT, c"pg_relation_size(regclass,text)", c"pg_relation_size", &[Regclass, Text]),
     storage(pg_sys::F_PG_TABLE_SIZE, c"pg_table_size(regclass)", c"pg_table_size", RELATION),
     storage(pg_sys::F_PG_INDEXES_SIZE, c"pg_indexes_size(regclass)", c"pg_indexes_size", RELATION),
     storage(pg_sys::F_PG_TOTAL_RELATION_SIZE, c"pg_total_relation_size(regclass)", c"pg_total_relation_size", RELATION),
     storage(pg_sys::F_BRIN_SUMMARIZE_NEW_VALUES, c"brin_summarize_new_values(regclass)", c"brin_summarize_new_values", RELATION),
-    storage(pg_sys::F_BRIN_SUMMARIZE_RANGE, c"brin_summarize_range(regclass,bigint)", c"brin_summarize_range", &[pg_sys::REGCLASSOID, INT8OID]),
-    storage(pg_sys::F_BRIN_DESUMMARIZE_RANGE, c"brin_desummarize_range(regclass,bigint)", c"brin_desummarize_range", &[pg_sys::REGCLASSOID, INT8OID]),
+    storage(pg_sys::F_BRIN_SUMMARIZE_RANGE, c"brin_summarize_range(regclass,bigint)", c"brin_summarize_range", &[Regclass, Int8]),
+    storage(pg_sys::F_BRIN_DESUMMARIZE_RANGE, c"brin_desummarize_range(regclass,bigint)", c"brin_desummarize_range", &[Regclass, Int8]),
     storage(pg_sys::F_GIN_CLEAN_PENDING_LIST, c"gin_clean_pending_list(regclass)", c"gin_clean_pending_list", RELATION),
 ];
 
@@ -163,8 +174,9 @@ impl Builtin {
 
     /// The same for a replacement with the name and arguments of the original.
     pub fn authorize_namesake(family: Family, replacement: &Function) -> Result<&'static Self, OrochiError> {
-        let original =
-            BUILTINS.iter().find(|it| it.name() == replacement.name && it.arguments == replacement.arguments);
+        let original = BUILTINS
+            .iter()
+            .find(|it| it.name() == replacement.name && it.argument_oids().eq(replacement.arguments.iter().copied()));
         Self::authorize(family, original.map_or(c"", |it| it.signature))
     }
 
@@ -189,13 +201,17 @@ impl Builtin {
 
     /// `None` until ALTER EXTENSION has created it.
     pub fn replacement(&self) -> Option<Oid> {
-        let signature = self.family.takes_signature().then_some(pg_sys::CSTRINGOID);
-        internal_function(self.replacement, &[signature.as_slice(), self.arguments].concat())
+        let signature = self.family.takes_signature().then_some(BuiltinType::Cstring.oid());
+        internal_function(self.replacement, &Vec::from_iter(signature.into_iter().chain(self.argument_oids())))
     }
 
     /// A function of `orochi_internal` that takes the same arguments.
     pub fn counterpart(&self, name: &CStr) -> Option<Oid> {
-        internal_function(name, self.arguments)
+        internal_function(name, &Vec::from_iter(self.argument_oids()))
+    }
+
+    fn argument_oids(&self) -> impl Iterator<Item = Oid> {
+        self.arguments.iter().map(|kind| kind.oid())
     }
 }
 

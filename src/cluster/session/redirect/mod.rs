@@ -11,8 +11,10 @@ pub mod guard;
 use crate::cluster::connection::participant;
 use crate::cluster::map::{self, Version};
 use crate::cluster::session::{large_objects, sequences};
-use crate::pg::node::{NodeRef, Ref, build};
-use crate::pg::pg_sys::{self, FuncExpr, NodeTag, Oid, Query};
+use crate::pg::catalog::BuiltinType;
+use crate::pg::node::parse_tree::Utility;
+use crate::pg::node::{EntryKind, NodeList, NodeRef, Ref, View, child, construct, field, make, set};
+use crate::pg::pg_sys::{self, FuncExpr, Oid, Query};
 use crate::pg::server::function_language;
 use builtins::{BUILTINS, Builtin, Family};
 use pgrx::pg_guard;
@@ -38,44 +40,36 @@ pub unsafe extern "C-unwind" fn apply(query: *mut Query, text: *const c_char) {
     if !is_member() {
         return;
     }
-    // SAFETY: an analyzed query is well-formed, the cast follows the tag, and a source text is terminated.
-    let (tree, text) = unsafe {
-        let tree = match NodeRef::new((*query).utilityStmt) {
-            Some(call) if call.tag() == NodeTag::T_CallStmt => NodeRef::new((*call.raw::<pg_sys::CallStmt>()).funcexpr)
-                .inspect(|call| _ = sequences::rewrite::visit(*call)),
-            _ => NodeRef::new(query),
-        };
-        (tree, if text.is_null() { c"" } else { CStr::from_ptr(text) })
+    // SAFETY: an analyzed query is well-formed, and its source text is terminated unless it is null.
+    let (query, text) = unsafe { (Ref::of(query), if text.is_null() { c"" } else { CStr::from_ptr(text) }) };
+    let tree = match child!(query.utilityStmt).map(NodeRef::utility) {
+        Some(Utility::Call(call)) => child!(call.funcexpr).inspect(|call| _ = sequences::rewrite::visit(*call)),
+        _ => Some(query.node()),
     };
-    // SAFETY: the query is modifiable.
-    unsafe { large_objects::catalog_queries::redirect_function_lookup(Ref::of(query), text) };
+    large_objects::catalog_queries::redirect_function_lookup(query, text);
     tree.map(|tree| visit(tree, text));
 }
 
 fn visit(node: NodeRef, text: &CStr) -> bool {
-    if matches!(node.tag(), NodeTag::T_Var | NodeTag::T_Const | NodeTag::T_Param) {
+    if matches!(node.view(), View::Var(_) | View::Const(_) | View::Param(_)) {
         return false;
     }
-    if let Some(builtin) = node.cast::<FuncExpr>().and_then(|call| Builtin::find(call.funcid))
+    if let Some(call) = node.as_func()
+        && let Some(builtin) = Builtin::find(call.funcid)
         && !builtin.family.is_replaced_late()
         && let Some((function, takes_signature)) = target(builtin, text)
     {
-        // SAFETY: the node is a FuncExpr of a modifiable tree.
-        unsafe { replace_call(node.raw(), builtin, function, takes_signature) };
+        replace_call(call, builtin, function, takes_signature);
     }
     node.any_child(&mut |child| visit(child, text))
 }
 
-/// # Safety
-/// `call` must be a modifiable call of `builtin`, and `function` one of its replacements.
-pub(super) unsafe fn replace_call(call: *mut FuncExpr, builtin: &Builtin, function: Oid, takes_signature: bool) {
+/// Turns a call of `builtin` into one of its replacement `function`, in place.
+pub(super) fn replace_call(call: Ref<FuncExpr>, builtin: &Builtin, function: Oid, takes_signature: bool) {
     let signature = takes_signature.then(|| cstring_constant(builtin.signature));
-    let is_called = (builtin.oid == pg_sys::F_SETVAL_REGCLASS_INT8).then(|| build::constant(pg_sys::BOOLOID, true));
-    // SAFETY: a replacement has the same result type, and takes these arguments.
-    unsafe {
-        let arguments = signature.into_iter().chain(Ref::of(call).positional_arguments()).chain(is_called);
-        ((*call).funcid, (*call).args) = (function, crate::pg::node::list_of(arguments));
-    }
+    let is_called = (builtin.oid == pg_sys::F_SETVAL_REGCLASS_INT8).then(|| construct::boolean(true));
+    let arguments = NodeList::of(signature.into_iter().chain(call.positional_arguments()).chain(is_called));
+    set!(call, funcid = function, args = arguments);
 }
 
 /// Reads a function instead of a relation. The original entry moves to the end, where it is still locked and checked for privileges.
@@ -84,25 +78,18 @@ pub(super) unsafe fn replace_call(call: *mut FuncExpr, builtin: &Builtin, functi
 /// The query must be modifiable, and `call` must return the relation's `columns` columns, which are the only ones that the query uses.
 pub(super) unsafe fn replace_scan(query: Ref<Query>, index: i32, call: NodeRef, columns: i32) {
     let Some(entry) = query.entry(index) else { return };
-    // SAFETY: both new nodes have their tags, and their children come from handles.
-    unsafe {
-        let function = NodeRef::alloc(pg_sys::RangeTblFunction {
-            type_: NodeTag::T_RangeTblFunction,
-            funcexpr: call.raw(),
-            funccolcount: columns,
-            ..Default::default()
-        });
-        (*query.raw()).rtable = pg_sys::lappend(query.rtable, entry.copy().raw().cast());
-        *entry.raw() = pg_sys::RangeTblEntry {
-            type_: NodeTag::T_RangeTblEntry,
-            rtekind: pg_sys::RTEKind::RTE_FUNCTION,
-            functions: crate::pg::node::list_of([function]),
-            alias: entry.alias,
-            eref: entry.eref,
-            inFromCl: entry.inFromCl,
-            ..Default::default()
-        };
-    }
+    let function = make!(RangeTblFunction, funcexpr = call, funccolcount = columns);
+    let scan = make!(
+        RangeTblEntry,
+        rtekind = EntryKind::Function,
+        functions = [function],
+        alias = field!(entry.alias),
+        eref = field!(entry.eref),
+        inFromCl = entry.inFromCl
+    );
+    query.add_entry(entry.copy());
+    // SAFETY: both entries come from handles, and the new one has the columns that the query uses.
+    unsafe { *entry.raw() = *scan };
 }
 
 /// The function to call instead, and whether it takes the signature. The alternatives are those of extension version 0.3.0.
@@ -122,11 +109,8 @@ fn target(builtin: &Builtin, text: &CStr) -> Option<(Oid, bool)> {
 }
 
 fn cstring_constant(text: &'static CStr) -> NodeRef {
-    let node = build::null(pg_sys::CSTRINGOID);
-    // SAFETY: the node is a new Const, and a `cstring` datum points to a terminated string, which PostgreSQL does not modify.
-    let constant = unsafe { &mut *node.raw::<pg_sys::Const>() };
-    (constant.constvalue, constant.constisnull) = (text.as_ptr().into(), false);
-    node
+    // SAFETY: a `cstring` datum points to a terminated string. This one is static, and PostgreSQL does not modify constants.
+    unsafe { construct::datum_constant(BuiltinType::Cstring.oid(), -1, Oid::INVALID, Some(text.as_ptr().into())) }
 }
 
 /// Whether inlining a function could hide a call from [`apply`]. Its body is then planned as a query of its own.

@@ -7,7 +7,7 @@ use crate::pg::Rel;
 use crate::pg::copy::{self, Statement};
 use crate::pg::error::error_fields;
 use crate::pg::node::{NodeRef, children};
-use crate::pg::pg_sys::{self, Const, FuncExpr, NextValueExpr, Oid};
+use crate::pg::pg_sys::{self, NextValueExpr, Oid};
 use pgrx::pg_guard;
 
 /// Once, in `_PG_init`.
@@ -19,10 +19,10 @@ pub fn register() {
 
 /// Whether an expression draws from a sequence that passes a test, or that is only known at run time.
 fn draws(expression: NodeRef, test: fn(Oid) -> bool) -> bool {
-    expression.contains(&mut |node| match node.cast::<FuncExpr>() {
+    expression.contains(&mut |node| match node.as_func() {
         Some(call) if call.funcid == pg_sys::F_NEXTVAL.into() => children!(call.args)
             .iter()
-            .any(|sequence| sequence.cast::<Const>().is_none_or(|it| test((it.constvalue.value() as u32).into()))),
+            .any(|sequence| sequence.as_const().is_none_or(|it| test((it.constvalue.value() as u32).into()))),
         _ => node.cast::<NextValueExpr>().is_some_and(|identity| test(identity.seqid)),
     })
 }

@@ -1,14 +1,14 @@
 //! Operations on the counter of a single-counter sequence, from any node. The caller checks privileges.
 
 use super::prefetch;
-use crate::cluster::connection;
 use crate::cluster::map::{self, NodeId};
-use crate::cluster::sequence_home;
 use crate::cluster::session::request;
+use crate::cluster::{connection, sequence_home};
 use crate::pg::access::sequence::{self, Name, State};
 use crate::pg::catalog::relations;
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
+use crate::pg::transaction::state;
 use crate::pg::{LockMode, OpenRel, server};
 use pgrx::prelude::*;
 use serde::{Deserialize, Serialize};
@@ -91,8 +91,7 @@ fn execute(sequence: Oid, operation: Operation) -> Result<(Vec<i64>, State), Oro
             Some(node) => {
                 let name = Name::of(sequence).ok_or(OrochiError::NoSuchRelation { oid: sequence })?;
                 let argument = request::encode(&(name, operation));
-                // SAFETY: reads the state of the current transaction.
-                let is_in_block = unsafe { pg_sys::IsTransactionBlock() };
+                let is_in_block = state::is_block();
                 // The lock on the counter then makes ALTER SEQUENCE wait for this transaction.
                 let link = if is_in_block { connection::to(node)? } else { connection::to_autocommit(node)? };
                 request::receive(&link.query_reading(REQUEST, &argument)?)?

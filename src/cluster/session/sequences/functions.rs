@@ -4,6 +4,7 @@ use super::{counter, prefetch};
 use crate::cluster::sequence_values;
 use crate::cluster::session::redirect::builtins::{Builtin, F_PG_GET_SEQUENCE_DATA, Family};
 use crate::pg::access::sequence::{self, Name};
+use crate::pg::catalog::BuiltinType;
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::fmgr::call;
 use crate::pg::fmgr::frame::Frame;
@@ -26,7 +27,7 @@ fn require_any(oid: Oid, privileges: u32) -> Result<(), OrochiError> {
 
 /// Calls a built-in function that takes a sequence or nothing.
 fn call_builtin(function: u32, oid: Oid) -> Option<Datum> {
-    // SAFETY: all callers pass such a function.
+    // SAFETY: every caller in this file names a function that takes one `regclass`, or ignores its arguments.
     unsafe { call::function(function.into(), &[oid.into()]) }
 }
 
@@ -97,7 +98,7 @@ fn redirected_lastval(_builtin: &CStr) -> Option<i64> {
 }
 
 #[pg_extern(sql = false)]
-fn redirected_sequence_data(builtin: &CStr, counter: Oid, fcinfo: pg_sys::FunctionCallInfo) -> Internal {
+fn redirected_sequence_data(builtin: &CStr, counter: Oid, frame: Frame) -> Internal {
     Internal::from(error_fields::keep(|| {
         Builtin::authorize_for(c"redirected_sequence_data", 1, builtin).or_raise();
         if !reads_remotely(counter, ACL_SELECT) {
@@ -105,32 +106,27 @@ fn redirected_sequence_data(builtin: &CStr, counter: Oid, fcinfo: pg_sys::Functi
         }
         let state = remote_state(counter)?;
         // SAFETY: the frame is this call's, and the values have the types of its OUT parameters.
-        Some(unsafe { call::result_row(fcinfo, [state.last_value.into(), state.is_called.into()]) })
+        Some(unsafe { call::result_row(frame.raw(), [state.last_value.into(), state.is_called.into()]) })
     }))
 }
 
 /// The sequence in a call that [`super::rewrite`] has built.
-///
-/// # Safety
-/// `fcinfo` must be the current call's frame.
-unsafe fn planned_sequence(fcinfo: pg_sys::FunctionCallInfo) -> Oid {
-    // SAFETY: the frame outlives this function.
-    let frame = unsafe { Frame::new(fcinfo) };
-    let sequence = frame.relation(0).filter(|_| frame.given(0).r#type == pg_sys::REGCLASSOID);
+fn planned_sequence(frame: Frame) -> Oid {
+    let sequence = frame.relation(0).filter(|_| BuiltinType::Regclass.is(frame.given(0).r#type));
     sequence.ok_or_else(|| OrochiError::Forbidden { what: "this function is reserved for plans".into() }).or_raise()
 }
 
 #[pg_extern(sql = false)]
-fn next_identity(fcinfo: pg_sys::FunctionCallInfo) -> i64 {
-    // SAFETY: the frame is this call's.
-    error_fields::keep(|| nextval(unsafe { planned_sequence(fcinfo) }, false).or_raise())
+fn next_identity(frame: Frame) -> i64 {
+    error_fields::keep(|| nextval(planned_sequence(frame), false).or_raise())
 }
 
 #[pg_extern(sql = false)]
-fn scan_sequence(fcinfo: pg_sys::FunctionCallInfo) -> Internal {
+fn scan_sequence(frame: Frame) -> Internal {
     // SAFETY: the frame is this call's, and the values have the types of its OUT parameters.
     error_fields::keep(|| unsafe {
-        let state = counter::read(planned_sequence(fcinfo)).or_raise();
-        Some(call::result_row(fcinfo, [state.last_value.into(), state.log_count.into(), state.is_called.into()])).into()
+        let state = counter::read(planned_sequence(frame)).or_raise();
+        Some(call::result_row(frame.raw(), [state.last_value.into(), state.log_count.into(), state.is_called.into()]))
+            .into()
     })
 }

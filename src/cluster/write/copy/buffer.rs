@@ -4,12 +4,13 @@ use crate::cluster::codec::Encoder;
 use crate::cluster::connection::{self, CopyIn, Link, copy_value};
 use crate::cluster::map::NodeId;
 use crate::cluster::part;
-use crate::cluster::write::target::{self, Target};
+use crate::cluster::write::target::Target;
+use crate::pg::catalog::BuiltinType;
 use crate::pg::error::OrochiError;
-use crate::pg::executor::values::attributes;
-use crate::pg::memory::new_context;
-use crate::pg::pg_sys::{self, Datum};
+use crate::pg::memory::Context;
+use crate::pg::pg_sys::{Datum, Oid};
 use crate::pg::statement::supplied_columns;
+use crate::pg::statement::triggers::Trigger;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -59,7 +60,7 @@ pub struct CopyBuffer {
     statement: String,
     outputs: Vec<Output>,
     buffers: BTreeMap<NodeId, NodeBuffer>,
-    scratch: pg_sys::MemoryContext,
+    scratch: Context,
     rows: u64,
     max_bytes: usize,
     max_rows: usize,
@@ -69,22 +70,19 @@ impl CopyBuffer {
     /// Unbatched rows are sent at once. A query that needs the connection ends the COPY, and so sees them.
     pub fn new(target: &Target, supplied: &[i16], is_unbatched: bool, freezes: bool) -> Self {
         let table = target.table;
-        // SAFETY: the table is open, within a transaction.
-        let outputs: Vec<_> = unsafe {
-            let columns = attributes(table.desc()).iter();
-            let columns = columns.filter(|column| !column.attisdropped && column.attgenerated == 0);
-            columns.map(|column| Output(usize::from(column.attnum.unsigned_abs()), Text::of(column.atttypid))).collect()
-        };
+        let stored = table.descriptor().live_attributes().filter(|column| column.attgenerated == 0);
+        let outputs = Vec::from_iter(
+            stored.map(|column| Output(usize::from(column.attnum.unsigned_abs()), Text::of(column.atttypid))),
+        );
         let columns: Vec<_> = outputs.iter().map(|Output(number, _)| table.sql_column(*number as i16)).collect();
         let (name, columns, option) = (table.sql_name(), columns.join(", "), part::COPY_OPTION);
-        // SAFETY: within a transaction.
-        let scratch = unsafe { new_context(pg_sys::CurrentMemoryContext, c"Orochi buffers") };
+        let scratch = Context::current().child(c"Orochi buffers");
         let comment = supplied_columns::comment(table, supplied);
         let freeze = if freezes { ", FREEZE" } else { "" };
         let statement =
             format!("COPY {name} ({columns}) FROM STDIN ({option} {}{freeze}){comment}", target.map.version);
         // A foreign key to the same table can only be checked after the last row.
-        let refers_to_itself = target::triggers(table).iter().any(|trigger| trigger.tgconstrrelid == table.oid());
+        let refers_to_itself = Trigger::all_of(table).iter().any(|trigger| trigger.tgconstrrelid == table.oid());
         let (max_bytes, max_rows) =
             (if is_unbatched { 0 } else { MAX_BYTES }, if refers_to_itself { usize::MAX } else { MAX_ROWS });
         Self { max_bytes, max_rows, statement, outputs, buffers: BTreeMap::new(), scratch, rows: 0 }
@@ -134,10 +132,10 @@ impl CopyBuffer {
 }
 
 impl Text {
-    fn of(kind: pg_sys::Oid) -> Self {
-        match kind {
-            pg_sys::INT4OID => Self::Integer,
-            pg_sys::INT8OID => Self::BigInteger,
+    fn of(kind: Oid) -> Self {
+        match BuiltinType::of(kind) {
+            Some(BuiltinType::Int4) => Self::Integer,
+            Some(BuiltinType::Int8) => Self::BigInteger,
             _ => Self::Other(Encoder::new(kind)),
         }
     }
@@ -145,7 +143,7 @@ impl Text {
     /// # Safety
     /// The value must be of the type, and nothing else be in `scratch`.
     #[inline]
-    unsafe fn write(&mut self, value: Option<Datum>, scratch: pg_sys::MemoryContext, data: &mut Vec<u8>) {
+    unsafe fn write(&mut self, value: Option<Datum>, scratch: Context, data: &mut Vec<u8>) {
         let mut digits = itoa::Buffer::new();
         match (self, value) {
             (_, None) => copy_value(data, None),
@@ -153,10 +151,8 @@ impl Text {
             (Self::BigInteger, Some(value)) => data.extend_from_slice(digits.format(value.value() as i64).as_bytes()),
             // SAFETY: the value has the encoder's type, and its text is copied before the reset.
             (Self::Other(encoder), Some(value)) => unsafe {
-                let before = pg_sys::MemoryContextSwitchTo(scratch);
-                copy_value(data, Some(encoder.encode(value).to_bytes()));
-                pg_sys::MemoryContextSwitchTo(before);
-                pg_sys::MemoryContextReset(scratch);
+                scratch.run(|| copy_value(data, Some(encoder.encode(value).to_bytes())));
+                scratch.reset();
             },
         }
     }

@@ -16,15 +16,19 @@ use crate::cluster::connection::relay;
 use crate::cluster::definition::Distribution;
 use crate::cluster::session::sequences::copy::draws_remotely;
 use crate::cluster::{map, part, unseen};
-use crate::pg::catalog::unsharded;
+use crate::pg::catalog::{RelKind, unsharded};
 use crate::pg::copy::{CopyInput, Load, Router, Statement};
 use crate::pg::error::OrochiError;
-use crate::pg::executor::values::attributes;
-use crate::pg::node::NodeRef;
-use crate::pg::pg_sys::{self, CopyStmt, List, PlannedStmt};
+use crate::pg::executor::{CompiledExpr, SlotKind};
+use crate::pg::node::{Command, Nil, NodeList, NodeRef, Ref, child, dml, parse_tree, set};
+use crate::pg::pg_sys::{CopyStmt, PlannedStmt};
+use crate::pg::statement::standalone::with_executor;
 use crate::pg::statement::supplied_columns;
+use crate::pg::statement::triggers::TriggerLevel;
+use crate::pg::transaction::ids::Cid;
 use crate::pg::{Rel, check_for_interrupts, server};
 use buffer::{CopyBuffer, CopyError};
+use std::ptr::null_mut;
 
 /// Executes COPY FROM for a table that involves other nodes, and returns the number of rows. `None` if it is left to
 /// PostgreSQL. `router` routes the local rows to their partitions.
@@ -42,8 +46,7 @@ pub fn fill(statement: &Statement, router: fn(&Load) -> Box<dyn Router>) -> Resu
     let open = target::open(oid);
     let table = open.rel();
     let distribution = if is_part { Distribution::of(oid) } else { target::distribution(oid)? };
-    let Some(distribution) = distribution.filter(|_| crate::pg::catalog::relation_kind(oid) != pg_sys::RELKIND_MATVIEW)
-    else {
+    let Some(distribution) = distribution.filter(|_| RelKind::of(oid) != RelKind::MATVIEW) else {
         return Ok(None);
     };
     let (plain, freezes) = statement.without_freeze();
@@ -56,14 +59,14 @@ pub fn fill(statement: &Statement, router: fn(&Load) -> Box<dyn Router>) -> Resu
     let supplied =
         if is_part { supplied_columns::parse(table, statement.text()).unwrap_or_default() } else { columns.clone() };
     let parse = statement.parse_state(table, &supplied);
-    let condition = parse.condition(statement);
+    // SAFETY: the result is null or a list of expressions in the statement's memory.
+    let condition = unsafe { NodeList::new(parse.condition(statement)) };
     // PostgreSQL reports these errors.
-    if !statement.may_read() || !is_part && !parse.is_permitted() || target::hides_rows(table.oid()) {
+    if !statement.may_read() || !is_part && !parse.is_permitted() || dml::has_row_security(table.oid()) {
         return Ok(None);
     }
 
-    // SAFETY: the condition is one on the table.
-    if unsafe { uses_generated(condition, table) } {
+    if uses_generated(condition, table) {
         let detail = "The WHERE clause uses a generated column.";
         return Err(unsupported("copy into", table.oid(), detail, "Use the column's expression."));
     }
@@ -72,10 +75,9 @@ pub fn fill(statement: &Statement, router: fn(&Load) -> Box<dyn Router>) -> Resu
     validate::transition_tables(table)?;
     capture::flush_enclosing()?;
     let target = Target::new(table, &distribution)?;
-    // SAFETY: the table and the parse state live until the end.
+    // SAFETY: `open` and `parse` are locals that outlive the input.
     let mut input = unsafe { CopyInput::begin(statement, table, &parse, columns.len()) };
-    // SAFETY: the condition is null or a list of expressions.
-    let filter = unsafe { NodeRef::new(condition) };
+    let filter = condition.node();
     // A domain alone does not keep PostgreSQL's COPY from buffering rows either.
     let checks_domains = volatile::domains_observe_changes(table)
         && (input.has_volatile_defaults()
@@ -98,7 +100,7 @@ pub fn fill(statement: &Statement, router: fn(&Load) -> Box<dyn Router>) -> Resu
     // User code may need the connections while rows are streaming.
     let runs_user_code = || checks_domains || target::has_triggers(table) || volatile::checks_observe_changes(table);
     let is_streamed = is_part
-        || condition.is_null()
+        || condition.is_empty()
             && statement.reads_rows()
             && !target.is_reference()
             && !runs_user_code()
@@ -109,7 +111,8 @@ pub fn fill(statement: &Statement, router: fn(&Load) -> Box<dyn Router>) -> Resu
         let detail = "FREEZE needs a single-shard table without triggers, and a COPY that skips no rows.";
         return Err(unsupported("copy into", oid, detail, "Omit FREEZE."));
     }
-    // SAFETY: as above.
+    // SAFETY: the input, the condition, the load and the buffer are all for `table`, which stays open, as `parse` stays
+    // valid.
     let rows = input.in_context(|input| unsafe {
         match is_streamed {
             true => {
@@ -144,7 +147,7 @@ unsafe fn stream(
     while load.read(input) {
         check_for_interrupts();
         match (!is_part).then(|| target.node_of(load.value(key))).filter(|node| *node != target.map.me) {
-            // SAFETY: the caller's promise.
+            // SAFETY: `load` has just read a row of the table for which the buffer was created.
             Some(node) => unsafe {
                 let sent = buffer.add(node, input.place().0, |column| load.value(column));
                 sent.unwrap_or_else(|fault| raise(input, fault));
@@ -172,43 +175,33 @@ fn raise(input: &mut CopyInput, fault: CopyError) -> ! {
     unreachable!("an error was raised")
 }
 
-/// Whether a condition looks at columns that are computed when the row is stored.
-///
-/// # Safety
-/// `condition` must be one on the table, as the first of a query.
-unsafe fn uses_generated(condition: *mut List, table: Rel) -> bool {
-    let mut used = std::ptr::null_mut();
-    // SAFETY: the caller's promise; the table is open.
-    unsafe {
-        pg_sys::pull_varattnos(condition.cast(), 1, &mut used);
-        let uses = |number: i32| pg_sys::bms_is_member(number - pg_sys::FirstLowInvalidHeapAttributeNumber, used);
-        let columns = attributes(table.desc());
-        columns.iter().any(|column| column.attgenerated != 0 && (uses(0) || uses(i32::from(column.attnum))))
-    }
+/// Whether a condition on the table, as the first range table entry, uses a generated column.
+fn uses_generated(condition: NodeList, table: Rel) -> bool {
+    let columns = table.descriptor().attributes();
+    let is_generated =
+        |number| columns.iter().any(|column| column.attgenerated != 0 && [0, column.attnum].contains(&number));
+    condition.node().is_some_and(|condition| condition.column_numbers(1).any(is_generated))
 }
 
 /// # Safety
 /// `input` and `condition` must be those of a COPY into the target.
 unsafe fn insert_in_batches(
     input: &mut CopyInput,
-    condition: *mut List,
+    condition: NodeList,
     target: &Target,
     supplied: &[i16],
     is_unbatched: bool,
 ) -> Result<u64, OrochiError> {
     let table = target.table;
-    // SAFETY: the slot is for rows of the table, whose values live as long as the memory of the row.
-    unsafe {
-        let estate = pg_sys::CreateExecutorState();
-        let context = pg_sys::MakePerTupleExprContext(estate);
-        let slot = pg_sys::MakeSingleTupleTableSlot(table.desc(), &raw const pg_sys::TTSOpsVirtual);
-        let condition = pg_sys::ExecInitQual(condition, std::ptr::null_mut());
+    with_executor(|executor| {
+        let (context, slot) = (executor.per_tuple_context(), executor.new_slot(table.descriptor(), SlotKind::Virtual));
+        let condition = CompiledExpr::standalone_qual(condition.iter());
         let text = fragment::insert_sql(table, tree::insert_into(table), supplied, &[], target.map.version)?;
-        pg_sys::AfterTriggerBeginQuery();
-        let triggers = Triggers::without_plan(estate, table, pg_sys::CmdType::CMD_INSERT, &[]);
-        let scope = Scope::new(pg_sys::GetCurrentCommandId(true));
+        let level = TriggerLevel::begin();
+        let triggers = Triggers::without_plan(executor, table, Command::Insert, &[]);
+        let scope = Scope::new(Cid::for_write());
         scope.runs_user_code.set(target::has_triggers(table) || volatile::checks_observe_changes(table));
-        let is_ordered = volatile::storing_observes_changes(table, pg_sys::TRIGGER_TYPE_INSERT);
+        let is_ordered = volatile::storing_observes_changes(table, &[Command::Insert]);
         let mut capture = None;
         if target.is_reference() && target::has_own_triggers(table) {
             // AFTER triggers have to wait until the rows are replicated.
@@ -225,35 +218,30 @@ unsafe fn insert_in_batches(
         triggers.before();
         loop {
             check_for_interrupts();
-            pg_sys::ExecClearTuple(slot);
-            pg_sys::MemoryContextReset((*context).ecxt_per_tuple_memory);
-            let old = pg_sys::MemoryContextSwitchTo((*context).ecxt_per_tuple_memory);
-            let found = input.next_values(context, slot);
-            pg_sys::MemoryContextSwitchTo(old);
-            if !found {
-                break;
-            }
-            if input.skips_row()? {
-                continue;
-            }
-            pg_sys::ExecStoreVirtualTuple(slot);
-            (*context).ecxt_scantuple = slot;
-            let mut null = false;
-            if condition.is_null() || pg_sys::ExecEvalExprSwitchContext(condition, context, &mut null).value() != 0 {
-                Row::new(slot).into_iter().try_for_each(|row| inserter.push(row))?;
+            slot.clear();
+            // SAFETY: the slot is cleared before the memory of its values is reset. The input fills it with a row of the table,
+            // which is what the condition and the inserter expect.
+            unsafe {
+                context.row_memory().reset();
+                if !context.row_memory().run(|| input.next_values(context.raw(), slot.raw())) {
+                    break;
+                }
+                if input.skips_row()? {
+                    continue;
+                }
+                context.set_scan_row(slot.mark_filled());
+                if condition.is_none_or(|condition| condition.is_true(context)) {
+                    inserter.push(Row(slot))?;
+                }
             }
         }
         let rows = inserter.finish()?;
         capture.into_iter().try_for_each(|capture| capture.flush())?;
         scope.leave()?;
         triggers.after();
-        pg_sys::AfterTriggerEndQuery(estate);
-        pg_sys::ExecDropSingleTupleTableSlot(slot);
-        pg_sys::ExecResetTupleTable((*estate).es_tupleTable, false);
-        pg_sys::ExecCloseResultRelations(estate);
-        pg_sys::FreeExecutorState(estate);
+        level.end(Some(executor));
         Ok(rows)
-    }
+    })
 }
 
 /// `COPY table TO` as `COPY (SELECT ... FROM table) TO`, if the table is distributed; null otherwise.
@@ -262,34 +250,29 @@ unsafe fn insert_in_batches(
 /// `statement` must have a COPY.
 #[pgrx::pg_guard]
 pub unsafe extern "C-unwind" fn as_query(statement: *mut PlannedStmt) -> *mut PlannedStmt {
-    let nothing = std::ptr::null_mut();
-    // SAFETY: the caller's promise.
-    unsafe {
-        let copy = (*statement).utilityStmt.cast::<CopyStmt>();
-        if (*copy).is_from || (*copy).relation.is_null() {
-            return nothing;
-        }
-        let copy = Statement::new(copy, std::ptr::null(), nothing.cast());
-        let Some(open) = copy.open_to_read() else { return nothing };
-        let table = open.rel();
-        // PostgreSQL refuses to copy from a partitioned table.
-        let is_left_to_postgres =
-            unsharded::is(table.oid()) && (table.is_partitioned() || crate::cluster::settings::dump_own_shards());
-        let needs_planner = |found| found != Distribution::Reference || crate::cluster::stream::is_initial_copy();
-        if is_left_to_postgres || !Distribution::of(table.oid()).is_some_and(needs_planner) {
-            return nothing;
-        }
-        let columns: Vec<_> = copy.columns(table).into_iter().map(|column| table.sql_column(column)).collect();
-        let only = if table.is_partitioned() { "" } else { "ONLY " };
-        let text = format!("SELECT {} FROM {only}{}", columns.join(", "), table.sql_name());
-        let text = std::ffi::CString::new(text).unwrap_or_default();
-        let parsed = crate::pg::compat::pointers::<pg_sys::RawStmt>(pg_sys::pg_parse_query(text.as_ptr()));
-        let Some(select) = parsed.first() else { return nothing };
-        let changed = pg_sys::copyObjectImpl(statement.cast()).cast::<PlannedStmt>();
-        let copy = (*changed).utilityStmt.cast::<CopyStmt>();
-        (*copy).relation = std::ptr::null_mut();
-        (*copy).attlist = std::ptr::null_mut();
-        (*copy).query = (**select).stmt;
-        changed
+    // SAFETY: the utility hook's statement is a well-formed tree, which is only read.
+    with_select(unsafe { Ref::of(statement) }).map_or(null_mut(), Ref::raw)
+}
+
+fn with_select(statement: Ref<PlannedStmt>) -> Option<Ref<PlannedStmt>> {
+    let copy =
+        child!(statement.utilityStmt)?.cast::<CopyStmt>().filter(|copy| !copy.is_from && !copy.relation.is_null())?;
+    // SAFETY: the node outlives this function. Neither the text nor the environment is needed to open the table and list columns.
+    let copy = unsafe { Statement::new(copy.raw(), std::ptr::null(), null_mut()) };
+    let open = copy.open_to_read()?;
+    let table = open.rel();
+    // PostgreSQL refuses to copy from a partitioned table.
+    let is_left_to_postgres =
+        unsharded::is(table.oid()) && (table.is_partitioned() || crate::cluster::settings::dump_own_shards());
+    let needs_planner = |found| found != Distribution::Reference || crate::cluster::stream::is_initial_copy();
+    if is_left_to_postgres || !Distribution::of(table.oid()).is_some_and(needs_planner) {
+        return None;
     }
+    let columns: Vec<_> = copy.columns(table).into_iter().map(|column| table.sql_column(column)).collect();
+    let only = if table.is_partitioned() { "" } else { "ONLY " };
+    let select =
+        parse_tree::single_statement(&format!("SELECT {} FROM {only}{}", columns.join(", "), table.sql_name()))?;
+    let changed = statement.copy();
+    set!(child!(changed.utilityStmt)?.cast::<CopyStmt>()?, relation = Nil, attlist = Nil, query = select);
+    Some(changed)
 }

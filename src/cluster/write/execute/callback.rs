@@ -13,14 +13,14 @@ use crate::cluster::shippable::{self, Shippability};
 use crate::cluster::write::dispatch::Dispatcher;
 use crate::cluster::write::locality::{self, NonLocal};
 use crate::cluster::write::row_store::RowStore;
-use crate::cluster::write::tree::{self, set};
-use crate::cluster::write::{fragment, pushdown, volatile};
-use crate::pg::catalog;
+use crate::cluster::write::{fragment, pushdown, tree, volatile};
+use crate::pg::catalog::{self, BuiltinType};
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::fmgr::call_site;
 use crate::pg::fmgr::frame::Frame;
 use crate::pg::memory::ScratchContext;
-use crate::pg::node::{NodeRef, Ref, build, child, field, items};
-use crate::pg::pg_sys::{self, FunctionCallInfo, INT4OID, NodeTag, Query, TargetEntry};
+use crate::pg::node::{NodeRef, Ref, build, child, construct, field, items, set};
+use crate::pg::pg_sys::{self, Query, TargetEntry};
 use crate::pg::statement::{self, CheckAs, Deparsed};
 use pgrx::{Internal, pg_extern};
 use std::cell::RefCell;
@@ -58,7 +58,7 @@ impl Clause {
             Self::Condition(conflict) => child!(conflict.onConflictWhere),
             Self::Check(option) => child!(option.qual),
         };
-        value.unwrap_or_else(|| tree::boolean(true))
+        value.unwrap_or_else(|| construct::boolean(true))
     }
 
     fn set(self, value: NodeRef) {
@@ -75,8 +75,7 @@ impl Clause {
     }
 
     fn is_multiple_assignment(self) -> bool {
-        let is_output = |parameter: Ref<pg_sys::Param>| parameter.paramkind == pg_sys::ParamKind::PARAM_MULTIEXPR;
-        self.is_junk() || self.value().contains(&mut |node| node.cast().is_some_and(is_output))
+        self.is_junk() || self.value().contains(&mut |node| node.as_param().is_some_and(Ref::is_multi_assignment))
     }
 }
 
@@ -114,9 +113,7 @@ pub fn may_read(statement: Ref<Query>) -> bool {
     };
     // Folding may turn such a value into a constant without a literal.
     let mut has_no_literal = |node: NodeRef| {
-        !shippable::is_structure(node)
-            && node.tag() != NodeTag::T_Var
-            && !shippable::is_transferable(node.result_type())
+        !shippable::is_structure(node) && node.as_var().is_none() && !shippable::is_transferable(node.result_type())
     };
     let reading = Vec::from_iter(Clause::all(statement).into_iter().filter(reads));
     !reading.is_empty()
@@ -153,7 +150,7 @@ impl<'a> Callbacks<'a> {
         for group in unshippable(statement).into_iter().filter(|_| relay::is_available()) {
             dispatcher.scope.runs_user_code.set(true);
             // A variadic function needs an argument.
-            let mut inputs = vec![tree::boolean(true)];
+            let mut inputs = vec![construct::boolean(true)];
             let outputs = tree::target_list(group.iter().map(|clause| tree::over_inputs(clause.value(), &mut inputs)));
             for (position, clause) in group.into_iter().enumerate() {
                 if let Some(conflict) = field!(statement.onConflict).filter(|_| clause.is_junk()) {
@@ -166,8 +163,7 @@ impl<'a> Callbacks<'a> {
                     continue;
                 }
                 let kind = catalog::base_type(clause.value().result_type());
-                // SAFETY: returns a new constant.
-                let result = unsafe { Ref::of(pg_sys::makeNullConst(kind, -1, catalog::type_collation(kind))) }.node();
+                let result = construct::typed_null(kind, -1, catalog::type_collation(kind));
                 let address = [dispatcher.target.map.me as usize, REGISTERED.with_borrow(Vec::len), position];
                 all.calls.push((clause, call(address, result, if position == 0 { &inputs } else { &inputs[..1] })));
                 clause.set(result);
@@ -195,8 +191,9 @@ impl Drop for Callbacks<'_> {
 }
 
 fn call(address: [usize; 3], result: NodeRef, inputs: &[NodeRef]) -> NodeRef {
-    let types = [INT4OID, INT4OID, INT4OID, pg_sys::ANYELEMENTOID, pg_sys::ANYOID];
-    let arguments = [&address.map(|number| tree::integer(number as i32))[..], &[result], inputs].concat();
+    use BuiltinType::{Any, AnyElement, Int4};
+    let types = [Int4, Int4, Int4, AnyElement, Any].map(BuiltinType::oid);
+    let arguments = [&address.map(|number| construct::integer(number as i32))[..], &[result], inputs].concat();
     let call =
         build::call(build::function(c"orochi_internal", c"evaluate_on", &types), result.result_type(), &arguments);
     // SAFETY: edits the new tree. The parse state serves only for error positions, and may be null.
@@ -218,7 +215,7 @@ fn evaluate_here(number: i32, output: i32, texts: &[Text]) -> Result<Text, Oroch
         subqueries.with_own_snapshot(|| {
             subqueries.run(query, |result| {
                 let texts = query.outputs().enumerate().map(|(position, entry)| {
-                    // SAFETY: the value is the result of this expression.
+                    // SAFETY: column `position` is the result of this entry, so it has the encoder's type.
                     Some(
                         unsafe { Encoder::new(entry.value().result_type()).encode(result.value(position)?) }.to_owned(),
                     )
@@ -249,16 +246,13 @@ fn evaluate_remotely(node: NodeId, number: i32, output: i32, texts: &[Text]) -> 
 CREATE FUNCTION orochi_internal.evaluate_on(node integer, callback integer, output integer, result anyelement, VARIADIC "any") RETURNS anyelement
     LANGUAGE c AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn evaluate_on(info: FunctionCallInfo) -> Internal {
+fn evaluate_on(frame: Frame) -> Internal {
     error_fields::keep(|| {
-        // SAFETY: the frame of the current call, whose expression is null or part of the running plan.
-        let (frame, count, call) =
-            unsafe { (Frame::new(info), (*info).nargs as usize, NodeRef::new((*(*info).flinfo).fn_expr)) };
-        if !call.and_then(NodeRef::cast::<pg_sys::FuncExpr>).is_some_and(|call| statement::is_deparsed(call.location)) {
+        if !call_site::expression(frame).is_some_and(|call| statement::is_deparsed(call.location)) {
             OrochiError::Forbidden { what: "permission denied for function evaluate_on".into() }.raise();
         }
         let [node, number, output] = [0, 1, 2].map(|index| frame.value(index).map_or(-1, |value| value.value() as i32));
-        let texts = Vec::from_iter((RESULT_ARGUMENT + 1..count).map(|index| {
+        let texts = Vec::from_iter((RESULT_ARGUMENT + 1..frame.argument_count()).map(|index| {
             // SAFETY: the encoder is for the argument's actual type.
             Some(unsafe { Encoder::new(frame.given(index).r#type).encode(frame.value(index)?) }.to_owned())
         }));

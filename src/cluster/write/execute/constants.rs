@@ -5,13 +5,15 @@
 //! error when a row needs it.
 
 use super::subquery::Subqueries;
-use crate::cluster::shippable::{self, hoisting::Hoisting, hoisting::in_whole_query};
-use crate::cluster::write::tree::{self, Nil, set};
+use crate::cluster::shippable;
+use crate::cluster::shippable::hoisting::{Hoisting, in_whole_query};
+use crate::cluster::write::tree;
+use crate::pg::OidExt;
+use crate::pg::catalog::{TypeKind, types};
 use crate::pg::error::OrRaise;
-use crate::pg::node::{NodeRef, Ref, child, children, list_of};
-use crate::pg::pg_sys::{self, NodeTag, Param, ParamKind, Query, SubLink, SubLinkType};
+use crate::pg::node::{Nil, NodeRef, Ref, SubLinkKind, child, children, make, set};
+use crate::pg::pg_sys::{NodeTag, Query, SubLink};
 use crate::pg::transaction::subtransaction;
-use crate::pg::{OidExt, catalog};
 
 pub fn fold(statement: Ref<Query>, subqueries: &Subqueries) -> Ref<Query> {
     tree::as_query(Folder(Some(subqueries)).fold(statement.node(), Context::Always))
@@ -58,7 +60,7 @@ impl Folder<'_> {
                 Context::Conditional => {
                     !matches!(node.tag(), T_Param | T_SQLValueFunction) && node.any_child(&mut |_| true)
                 }
-                _ => context == Context::PerRow && tree::has(node, T_SubLink),
+                _ => context == Context::PerRow && node.has_sublinks(),
             };
             match if is_optional {
                 subtransaction::attempt(|| evaluate(node, subqueries)).ok()
@@ -94,15 +96,15 @@ fn is_foldable(node: NodeRef) -> bool {
     computes
         && !node.has_columns()
         && Hoisting(&in_whole_query).is_invariant(without_subqueries(node))
-        && (node.tag() == T_Param || catalog::type_kind(node.result_type()) != pg_sys::TYPTYPE_PSEUDO)
+        && (node.tag() == T_Param || TypeKind::of(node.result_type()) != TypeKind::Pseudo)
 }
 
 /// A copy with null in the place of each uncorrelated subquery that has a single value.
 fn without_subqueries(node: NodeRef) -> NodeRef {
-    use SubLinkType::{ARRAY_SUBLINK, EXISTS_SUBLINK, EXPR_SUBLINK};
-    match node.cast::<SubLink>() {
+    match node.as_sublink() {
         Some(link)
-            if [EXISTS_SUBLINK, EXPR_SUBLINK, ARRAY_SUBLINK].contains(&link.subLinkType) && is_uncorrelated(link) =>
+            if matches!(link.kind(), SubLinkKind::Exists | SubLinkKind::Scalar | SubLinkKind::Array)
+                && is_uncorrelated(link) =>
         {
             node.as_null()
         }
@@ -117,48 +119,31 @@ fn is_uncorrelated(link: Ref<SubLink>) -> bool {
 
 /// `x = ANY (SELECT ...)` as `x = ANY (ARRAY(SELECT ...))`, for an uncorrelated subquery of one column. The same goes for ALL.
 fn as_array_comparison(node: NodeRef) -> Option<NodeRef> {
-    let link = node
-        .cast::<SubLink>()
-        .filter(|link| [SubLinkType::ANY_SUBLINK, SubLinkType::ALL_SUBLINK].contains(&link.subLinkType))?;
-    let test = child!(link.testexpr)
-        .filter(|test| test.tag() == NodeTag::T_OpExpr && is_uncorrelated(link))?
-        .cast::<pg_sys::OpExpr>()?;
+    let link = node.as_sublink().filter(|link| [SubLinkKind::Any, SubLinkKind::All].contains(&link.kind()))?;
+    let test = child!(link.testexpr)?.as_op().filter(|_| is_uncorrelated(link))?;
     let [value, column] = children!(test.args)[..] else { return None };
-    let column =
-        column.without_relabeling().cast::<Param>().filter(|column| column.paramkind == ParamKind::PARAM_SUBLINK)?;
-    // SAFETY: a system cache lookup.
-    if unsafe { pg_sys::get_array_type(column.paramtype) }.is_invalid() || !shippable::is_transferable(column.paramtype)
-    {
+    let column = column.without_relabeling().as_param().filter(|column| column.is_sublink_output())?;
+    if types::array_of(column.paramtype).is_invalid() || !shippable::is_transferable(column.paramtype) {
         return None;
     }
-    let array = tree::shallow_copy(link);
-    set!(array, subLinkType = SubLinkType::ARRAY_SUBLINK, testexpr = None, operName = Nil);
-    let comparison = pg_sys::ScalarArrayOpExpr {
-        xpr: pg_sys::Expr { type_: NodeTag::T_ScalarArrayOpExpr },
-        opno: test.opno,
-        opfuncid: test.opfuncid,
-        useOr: link.subLinkType == SubLinkType::ANY_SUBLINK,
-        inputcollid: test.inputcollid,
-        args: list_of([value, array.node()]),
-        ..Default::default()
-    };
-    // SAFETY: the tag is set, and the children come from handles.
-    Some(unsafe { NodeRef::alloc(comparison) })
+    let array = link.shallow_copy();
+    set!(array, subLinkType = SubLinkKind::Array, testexpr = Nil, operName = Nil);
+    let comparison = make!(
+        ScalarArrayOpExpr,
+        opno = test.opno,
+        opfuncid = test.opfuncid,
+        useOr = link.kind() == SubLinkKind::Any,
+        inputcollid = test.inputcollid,
+        args = [value, array.node()]
+    );
+    Some(comparison.node())
 }
 
 /// The result is not a constant if PostgreSQL does not fold this kind of expression.
 fn evaluate(node: NodeRef, subqueries: &Subqueries) -> NodeRef {
-    if !tree::has(node, NodeTag::T_SubLink) {
-        let mut global = pg_sys::PlannerGlobal {
-            type_: NodeTag::T_PlannerGlobal,
-            boundParams: subqueries.parameters(),
-            ..Default::default()
-        };
-        let mut root =
-            pg_sys::PlannerInfo { type_: NodeTag::T_PlannerInfo, glob: &raw mut global, ..Default::default() };
-        // SAFETY: without columns, only the planner's parameters and its list of dependencies are used.
-        let value = unsafe { Ref::of(pg_sys::estimate_expression_value(&raw mut root, node.raw())) }.node();
-        if value.tag() != NodeTag::T_Param {
+    if !node.has_sublinks() {
+        let value = subqueries.fold(node);
+        if value.as_param().is_none() {
             return value;
         }
     }

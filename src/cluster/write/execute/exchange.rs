@@ -4,18 +4,17 @@ use super::broadcast::{self, Rows, Sent};
 use super::subquery::Subqueries;
 use crate::cluster::exchange::{self, Exchange, Partitioning, Routing};
 use crate::cluster::map::NodeId;
-use crate::cluster::write::distribution_key;
 use crate::cluster::write::locality::NonLocal;
 use crate::cluster::write::row_store::{Row, RowStore};
 use crate::cluster::write::target::Target;
-use crate::cluster::write::tree::{self, set};
+use crate::cluster::write::{distribution_key, tree};
 use crate::pg::catalog;
 use crate::pg::error::OrochiError;
-use crate::pg::node::{NodeRef, Ref, field};
+use crate::pg::node::{EntryKind, NodeList, NodeRef, Ref, make, nodes, set};
 use crate::pg::partition::HashKey;
-use crate::pg::pg_sys::{self, RTEKind, RangeTblEntry, RangeTblFunction, Var};
+use crate::pg::pg_sys::{RangeTblEntry, Var};
 
-/// Up to so many rows are sent as VALUES, which takes no further round trip.
+/// The most rows that are sent as VALUES, which takes no further round trip.
 const MAX_VALUES: usize = 1000;
 
 /// Where the rows of a relation are needed.
@@ -43,8 +42,7 @@ fn hashes_like(column: Ref<Var>, key: &HashKey) -> bool {
 /// The column by which a relation in FROM or USING can be repartitioned, because WHERE equates it with the distribution column.
 pub fn partition_column(relation: &NonLocal, key: &HashKey) -> Option<Ref<Var>> {
     tree::quals(relation.query).into_iter().find_map(|condition| {
-        let column =
-            distribution_key::compared_with(condition, relation.query, key)?.without_relabeling().cast::<Var>()?;
+        let column = distribution_key::compared_with(condition, relation.query, key)?.without_relabeling().as_var()?;
         (column.varno == relation.index && hashes_like(column, key)).then_some(column)
     })
 }
@@ -55,7 +53,7 @@ pub fn send(relation: &NonLocal, delivery: Delivery, subqueries: &Subqueries) ->
     let outputs = Vec::from_iter(query.outputs().map(Ref::value));
     let columns = Vec::from_iter(outputs.iter().copied().map(tree::base_null));
     // Only the columns in use travel, but at least one.
-    let mut used = Vec::from_iter((0..outputs.len()).filter(|index| outputs[*index].cast::<Var>().is_some()));
+    let mut used = Vec::from_iter((0..outputs.len()).filter(|index| outputs[*index].as_var().is_some()));
     used.extend(used.is_empty().then_some(0));
     let position = |index: usize| used.iter().position(|other| *other == index);
     let widen = |value: &dyn Fn(usize, NodeRef) -> NodeRef| {
@@ -72,8 +70,8 @@ pub fn send(relation: &NonLocal, delivery: Delivery, subqueries: &Subqueries) ->
         (Exchange::new(delivery.target.map.me, routing), RowStore::new(query.outputs().map(Ref::value)));
     let is_buffered = subqueries.execute(query, |top| {
         // A table without statistics is estimated at a few thousand rows.
-        if field!(top.plan).is_some_and(|plan| plan.plan_rows > 10.0 * MAX_VALUES as f64) {
-            return exchange.send_plan(top).map(|()| false);
+        if top.plan().plan_rows > 10.0 * MAX_VALUES as f64 {
+            return exchange.send_plan(*top).map(|()| false);
         }
         Row::all_of(top).for_each(|row| buffer.push(row));
         Ok(true)
@@ -83,13 +81,13 @@ pub fn send(relation: &NonLocal, delivery: Delivery, subqueries: &Subqueries) ->
         return Ok(Sent::Values(Rows { columns, values }));
     } else if is_buffered {
         // SAFETY: all rows of a store come in its one slot.
-        unsafe { exchange.send_rows(buffer.rows().map(Row::slot)) }?;
+        unsafe { exchange.send_rows(buffer.rows().map(|row| row.0)) }?;
     }
 
     let function = function_entry(exchange.id, &Vec::from_iter(used.iter().map(|index| columns[*index])));
     subqueries.keep_open(exchange);
     let outputs = tree::target_list(widen(&|at, null| null.as_column(1, at as i16 + 1)));
-    let entry = tree::new_entry(RTEKind::RTE_SUBQUERY, tree::alias("orochi_rows", columns.len()));
+    let entry = tree::new_entry(EntryKind::Subquery, tree::alias("orochi_rows", columns.len()));
     set!(entry, subquery = tree::select(outputs, Some(function), Vec::new()));
     Ok(Sent::Exchange(entry))
 }
@@ -97,23 +95,16 @@ pub fn send(relation: &NonLocal, delivery: Delivery, subqueries: &Subqueries) ->
 /// The entry that reads an exchange whose columns have the types of these expressions.
 fn function_entry(id: i64, columns: &[NodeRef]) -> Ref<RangeTblEntry> {
     let names = tree::alias("orochi_exchange", columns.len());
-    let mut function = RangeTblFunction {
-        type_: pg_sys::NodeTag::T_RangeTblFunction,
-        funcexpr: exchange::sql::consuming_call(id).raw(),
-        funccolcount: columns.len() as i32,
-        funccolnames: names.colnames,
-        ..Default::default()
-    };
-    // SAFETY: the node has its tag, and each list gets members of its own kind.
-    let function = unsafe {
-        for column in columns {
-            function.funccoltypes = pg_sys::lappend_oid(function.funccoltypes, column.result_type());
-            function.funccoltypmods = pg_sys::lappend_int(function.funccoltypmods, column.typmod());
-            function.funccolcollations = pg_sys::lappend_oid(function.funccolcollations, column.collation());
-        }
-        Ref::alloc(function)
-    };
-    let entry = tree::new_entry(RTEKind::RTE_FUNCTION, names);
+    let function = make!(
+        RangeTblFunction,
+        funcexpr = exchange::sql::consuming_call(id),
+        funccolcount = columns.len() as i32,
+        funccolnames = nodes!(names.colnames),
+        funccoltypes = NodeList::of_oids(columns.iter().map(|column| column.result_type())),
+        funccoltypmods = NodeList::of_ints(columns.iter().map(|column| column.typmod())),
+        funccolcollations = NodeList::of_oids(columns.iter().map(|column| column.collation()))
+    );
+    let entry = tree::new_entry(EntryKind::Function, names);
     set!(entry, functions = vec![function]);
     entry
 }

@@ -1,19 +1,18 @@
 //! What EXPLAIN shows for a ClusterWrite node. The row counts of joined relations may still move work to the coordinator.
 
 use super::{constants, modify};
-use crate::cluster::deparse::operators;
-use crate::cluster::deparse::template;
+use crate::cluster::deparse::{operators, template};
 use crate::cluster::part;
 use crate::cluster::write::write_plan::{Strategy, WritePlan};
 use crate::cluster::write::{fragment, locality, target, tree};
-use crate::pg::pg_sys::RTEKind;
+use crate::pg::node::{Command, EntryKind};
 use std::ffi::CStr;
 
 pub fn properties(plan: &WritePlan) -> Vec<(&'static CStr, String)> {
     match plan.strategy {
         Strategy::Insert => Vec::new(),
         Strategy::Replicate => vec![(c"Rows Are Found", "on the coordinator, and replicated to all nodes".into())],
-        Strategy::Router if plan.statement.commandType == pgrx::pg_sys::CmdType::CMD_INSERT => {
+        Strategy::Router if plan.statement.command() == Command::Insert => {
             let sql = plan.template.iter().map(|sql| template::render(sql, |number| part::alias(0, number)));
             sql.map(|sql| (c"Statement", sql)).collect()
         }
@@ -34,7 +33,7 @@ pub fn properties(plan: &WritePlan) -> Vec<(&'static CStr, String)> {
 }
 
 fn statement(plan: &WritePlan) -> Option<(&'static CStr, String)> {
-    let has_sql = tree::all_entries(plan.statement).all(|entry| entry.rtekind != RTEKind::RTE_NAMEDTUPLESTORE)
+    let has_sql = tree::all_entries(plan.statement).all(|entry| entry.kind() != EntryKind::NamedTuplestore)
         && operators::unshippable(plan.statement.node()).is_none();
     has_sql.then(|| {
         (c"Statement", fragment::without_comment(plan.statement, 0).split_whitespace().collect::<Vec<_>>().join(" "))

@@ -4,8 +4,8 @@ use crate::cluster::codec::Encoder;
 use crate::cluster::map::NodeId;
 use crate::cluster::write::row_store::Row;
 use crate::cluster::write::{fragment, tree};
-use crate::pg::memory::new_context;
-use crate::pg::{Rel, pg_sys};
+use crate::pg::Rel;
+use crate::pg::memory::Context;
 use std::collections::BTreeMap;
 use std::ffi::CString;
 
@@ -18,7 +18,7 @@ pub struct InsertBuffer {
     /// Without the closing brace.
     arrays: BTreeMap<NodeId, Vec<u8>>,
     order: Vec<NodeId>,
-    scratch: pg_sys::MemoryContext,
+    scratch: Context,
 }
 
 pub struct Batch {
@@ -33,8 +33,7 @@ impl InsertBuffer {
         let columns = columns
             .map(|(position, column)| (position, (column.attgenerated == 0).then(|| Encoder::new(column.atttypid))))
             .collect();
-        // SAFETY: the new context is deleted with the current one.
-        let scratch = unsafe { new_context(pg_sys::CurrentMemoryContext, c"Orochi insert buffer") };
+        let scratch = Context::current().child(c"Orochi insert buffer");
         Self { columns, is_json: fragment::takes_json(table), arrays: BTreeMap::new(), order: Vec::new(), scratch }
     }
 
@@ -46,12 +45,10 @@ impl InsertBuffer {
         array.push(if array.is_empty() { first } else { b',' });
         let texts = self.columns.iter_mut().map(|(position, encoder)| {
             // SAFETY: the encoder is for the column's type, and the text is copied before its memory is reset.
-            let text = encoder.as_mut().zip(row.value(*position)).map(|(encoder, value)| unsafe {
-                let previous = pg_sys::MemoryContextSwitchTo(self.scratch);
-                let text = encoder.encode(value);
-                pg_sys::MemoryContextSwitchTo(previous);
-                text
-            });
+            let text = encoder
+                .as_mut()
+                .zip(row.value(*position))
+                .map(|(encoder, value)| self.scratch.run(|| unsafe { encoder.encode(value) }));
             (*position + 1, text)
         });
         if self.is_json {
@@ -66,7 +63,7 @@ impl InsertBuffer {
             array.extend_from_slice(b")\"");
         }
         // SAFETY: the context is the buffer's own, and its texts have been copied.
-        unsafe { pg_sys::MemoryContextReset(self.scratch) };
+        unsafe { self.scratch.reset() };
         self.order.push(node);
     }
 

@@ -11,14 +11,13 @@ use crate::cluster::shippable::Shippability;
 use crate::cluster::write::locality::NonLocal;
 use crate::cluster::write::plan::serials;
 use crate::cluster::write::target::Target;
-use crate::cluster::write::tree::{self, Nil, set};
-use crate::cluster::write::{distribution_key, fragment, pushdown, views};
+use crate::cluster::write::{distribution_key, fragment, pushdown, tree, views};
 use crate::pg::Rel;
 use crate::pg::compat::{self, MergeMatch};
 use crate::pg::error::OrochiError;
-use crate::pg::node::{Ref, items};
+use crate::pg::node::{Command, Nil, Ref, items, set};
 use crate::pg::partition::HashKey;
-use crate::pg::pg_sys::{CmdType, Query, Var};
+use crate::pg::pg_sys::{Query, Var};
 use std::collections::BTreeMap;
 
 /// `None` for a join.
@@ -31,7 +30,7 @@ fn source(statement: Ref<Query>) -> Option<NonLocal> {
 /// The source column that equals the distribution column in matching rows.
 fn routing_column(statement: Ref<Query>, key: &HashKey) -> Option<Ref<Var>> {
     compat::merge_join_condition(statement)?.conjuncts().into_iter().find_map(|condition| {
-        let column = distribution_key::compared_with(condition, statement, key)?.without_relabeling().cast::<Var>()?;
+        let column = distribution_key::compared_with(condition, statement, key)?.without_relabeling().as_var()?;
         (column.varno != statement.resultRelation && distribution_key::is_convertible(column.vartype, key.value_type()))
             .then_some(column)
     })
@@ -47,11 +46,11 @@ pub fn pushdown_obstacle(statement: Ref<Query>, table: Rel, key: &HashKey, non_l
     let routing = routing_column(statement, key);
     for action in items!(statement.mergeActionList, MergeAction).filter(|_| key.column() != 0) {
         let value = distribution_key::assigned(items!(action.targetList, TargetEntry), key);
-        let column = value.and_then(|value| value.without_implicit_casts().cast::<Var>());
+        let column = value.and_then(|value| value.without_implicit_casts().as_var());
         let is_routed =
             column.zip(routing).is_some_and(|(one, other)| (one.varno, one.varattno) == (other.varno, other.varattno));
         if !is_routed
-            && value.map_or(action.commandType == CmdType::CMD_INSERT, |value| {
+            && value.map_or(action.command() == Command::Insert, |value| {
                 !distribution_key::is_column(value, statement, key)
             })
         {

@@ -14,22 +14,22 @@ mod returning;
 mod strategies;
 mod subquery;
 
-use super::row_store::{Row, RowStore};
+use super::row_store::RowStore;
 use super::scope::Scope;
 use super::write_plan::WritePlan;
 use crate::cluster::map;
 use crate::cluster::snapshot::{self, Point, Reads};
 use crate::execution::custom_node::{self, Methods};
-use crate::pg::compat::pointers;
-use crate::pg::error::error_fields;
-use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::executor::{CustomNode, ExecFlags, ExecNode, Explain};
 use crate::pg::memory::stack;
-use crate::pg::node::Ref;
-use crate::pg::pg_sys::{
-    self, CustomExecMethods, CustomScan, CustomScanState, EState, NodeTag, Plan, PlanState, PlannedStmt, TupleTableSlot,
-};
+use crate::pg::node::{Command, NodeList, NodeRef, Ref, nodes, set};
+use crate::pg::pg_sys::{self, CustomExecMethods, CustomScan, CustomScanState, EState, PlannedStmt, TupleTableSlot};
+use crate::pg::transaction::ids::Cid;
 use pgrx::pg_guard;
+use std::ffi::CString;
 use std::mem::ManuallyDrop;
+use std::ptr::null_mut;
 use std::rc::Rc;
 
 custom_node::named_node!(c"ClusterWrite", State);
@@ -48,7 +48,7 @@ pub struct State {
     plan: WritePlan,
     /// `None` once the write has started.
     scope: Option<Rc<Scope>>,
-    cte_scans: Vec<Ref<PlanState>>,
+    cte_scans: Vec<ExecNode>,
     /// Keeps the snapshots on other nodes for queries that are planned during execution.
     snapshots: Option<Rc<Point>>,
     /// Dropped in `end` only, because an abort has already closed its file.
@@ -56,30 +56,16 @@ pub struct State {
 }
 
 /// Makes a statement take its snapshots on other nodes before it writes, if it may read them afterwards.
-///
-/// # Safety
-/// `statement` must be a finished plan.
-pub unsafe fn extend_reads(statement: *const PlannedStmt, reads: &mut Reads) -> Result<(), OrochiError> {
-    // SAFETY: subplans are plans or null, and the methods identify the nodes that hold a write plan.
-    unsafe {
-        let statement = &*statement;
-        if statement.commandType == pg_sys::CmdType::CMD_SELECT && !statement.hasModifyingCTE {
-            return Ok(());
-        }
-        for top in pointers::<Plan>(statement.subplans).into_iter().chain([statement.planTree]) {
-            let scan = top.cast::<CustomScan>();
-            if top.is_null()
-                || (*top).type_ != NodeTag::T_CustomScan
-                || !std::ptr::eq((*scan).methods, &raw const SCAN_METHODS.0)
-            {
-                continue;
-            }
-            let plan = WritePlan::decode((*scan).custom_private)?;
-            reads.repeats |= reads.scans > 0 && (statement.hasModifyingCTE || plan.is_unbatched);
-            if plan.reads_late {
-                reads.nodes.extend(map::current()?.iter().flat_map(|map| map.others()).map(|node| (node.id, 0)));
-                reads.repeats = true;
-            }
+pub fn extend_reads(statement: Ref<PlannedStmt>, reads: &mut Reads) -> Result<(), OrochiError> {
+    if statement.command() == Command::Select && !statement.hasModifyingCTE {
+        return Ok(());
+    }
+    for scan in statement.roots().filter_map(|top| top.as_custom(&SCAN_METHODS.0)) {
+        let plan = WritePlan::decode(nodes!(scan.custom_private))?;
+        reads.repeats |= reads.scans > 0 && (statement.hasModifyingCTE || plan.is_unbatched);
+        if plan.reads_late {
+            reads.nodes.extend(map::current()?.iter().flat_map(|map| map.others()).map(|node| (node.id, 0)));
+            reads.repeats = true;
         }
     }
     Ok(())
@@ -89,54 +75,55 @@ pub unsafe fn extend_reads(statement: *const PlannedStmt, reads: &mut Reads) -> 
 unsafe extern "C-unwind" fn create(plan: *mut CustomScan) -> *mut pg_sys::Node {
     // SAFETY: the executor creates nodes in the query's memory context, and the plan outlives them.
     unsafe {
-        let plan = WritePlan::decode((*plan).custom_private).or_raise();
+        let plan = WritePlan::decode(NodeList::new((*plan).custom_private)).or_raise();
         let state = State { plan, scope: None, cte_scans: Vec::new(), snapshots: None, returned: None };
         custom_node::create(&raw const EXEC_METHODS.0, Some(state)).cast()
     }
 }
 
 #[pg_guard]
-unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut EState, flags: i32) {
-    // SAFETY: the executor's arguments. The CTEs that the node reads come earlier among the subplans, so they are initialised.
-    unsafe {
-        // EvalPlanQual initialises all subplans, but never runs those that write.
-        if !(*estate).es_epq_active.is_null() {
-            return;
-        }
-        (*node).ss.ps.lefttree = pg_sys::ExecInitNode((*(*node).ss.ps.plan).lefttree, estate, flags);
-        // Rows are returned in the slot of the store.
-        ((*node).ss.ps.resultopsset, (*node).ss.ps.resultopsfixed) = (true, false);
-        let (state, command_id) = (state(node), (*estate).es_output_cid);
-        state.cte_scans =
-            state.plan.ctes.iter().map(|scan| Ref::of(pg_sys::ExecInitNode(scan.raw(), estate, flags))).collect();
-        state.snapshots = snapshot::point((*estate).es_snapshot);
-        state.scope = Some(if (*(*estate).es_plannedstmt).hasModifyingCTE {
-            Scope::shared(Ref::of(estate), command_id)
-        } else {
-            Scope::new(command_id)
-        });
-        if !state.plan.statement.canSetTag {
-            // A writable CTE runs even if nobody reads it.
-            (*estate).es_auxmodifytables = pg_sys::lcons(node.cast(), (*estate).es_auxmodifytables);
-        }
+unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, _estate: *mut EState, flags: i32) {
+    // SAFETY: the executor is initializing this node, which `create` has given its state.
+    let (node, state) = unsafe { (CustomNode::of(node), state(node)) };
+    let (executor, flags) = (node.executor(), ExecFlags(flags));
+    // EvalPlanQual initializes all subplans, but never runs those that write.
+    if executor.is_rechecking() {
+        return;
+    }
+    if !node.base().plan().lefttree.is_null() {
+        node.init_outer(flags);
+    }
+    // Rows are returned in the slot of the store.
+    set!(*node, ss.ps.resultopsset = true, ss.ps.resultopsfixed = false);
+    // SAFETY: the scans read CTEs of this statement, which come earlier among its subplans and so are initialized.
+    let init_scan = |scan: &NodeRef| Some(unsafe { executor.init_node(scan.cast()?, flags) });
+    state.cte_scans = state.plan.ctes.iter().filter_map(init_scan).collect();
+    state.snapshots = snapshot::point(executor.es_snapshot);
+    let is_shared = executor.statement().is_some_and(|statement| statement.hasModifyingCTE);
+    let command_id = Cid(executor.es_output_cid);
+    state.scope = Some(if is_shared { Scope::shared(executor, command_id) } else { Scope::new(command_id) });
+    if !state.plan.statement.canSetTag {
+        // A writable CTE runs even if nobody reads it.
+        // SAFETY: ExecutorFinish only calls ExecProcNode on the members of this list, and the node lives until then.
+        unsafe { (*executor.raw()).es_auxmodifytables = pg_sys::lcons(node.raw().cast(), executor.es_auxmodifytables) };
     }
 }
 
 #[pg_guard]
 unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTableSlot {
-    // SAFETY: the node has begun, and cannot be re-entered because a writable CTE cannot be recursive.
-    error_fields::keep(|| unsafe {
-        let state = state(node);
+    error_fields::keep(|| {
+        // SAFETY: the node has begun, and cannot be re-entered because a writable CTE cannot be recursive.
+        let (node, state) = unsafe { (CustomNode::of(node), state(node)) };
         if let Some(scope) = state.scope.take() {
             stack::check_depth();
-            let previous = pg_sys::MemoryContextSwitchTo((*(*node).ss.ps.state).es_query_cxt);
-            let columns = (*(*node).ss.ss_ScanTupleSlot).tts_tupleDescriptor;
-            let returned = ((*columns).natts > 0).then(|| RowStore::with_descriptor(columns));
-            strategies::run(Ref::of(node.cast()), &state.plan, &state.cte_scans, &scope, returned.as_ref()).or_raise();
-            state.returned = returned.map(ManuallyDrop::new);
-            pg_sys::MemoryContextSwitchTo(previous);
+            node.executor().context().run(|| {
+                let columns = node.scan_slot().descriptor();
+                let returned = (columns.len() > 0).then(|| RowStore::with_descriptor(columns));
+                strategies::run(node.base(), &state.plan, &state.cte_scans, &scope, returned.as_ref()).or_raise();
+                state.returned = returned.map(ManuallyDrop::new);
+            });
         }
-        state.returned.as_ref().and_then(|returned| returned.rows().next()).map_or(std::ptr::null_mut(), Row::slot)
+        state.returned.as_ref().and_then(|returned| returned.rows().next()).map_or(null_mut(), |row| row.0.raw())
     })
 }
 
@@ -147,10 +134,10 @@ unsafe extern "C-unwind" fn rescan(_node: *mut CustomScanState) {
 
 #[pg_guard]
 unsafe extern "C-unwind" fn end(node: *mut CustomScanState) {
-    // SAFETY: ends what `begin` has initialised; ExecEndNode accepts null.
+    // SAFETY: `begin` initialized these children, and the executor ends a node only once, so nothing uses them or the
+    // state again.
     unsafe {
-        pg_sys::ExecEndNode((*node).ss.ps.lefttree);
-        state(node).cte_scans.iter().for_each(|scan| pg_sys::ExecEndNode(scan.raw()));
+        CustomNode::of(node).base().outer().iter().chain(&state(node).cte_scans).for_each(|child| child.end());
         drop(state(node).returned.take().map(ManuallyDrop::into_inner));
         custom_node::drop_state::<State>(node);
     }
@@ -162,14 +149,9 @@ unsafe extern "C-unwind" fn explain(
     _ancestors: *mut pg_sys::List,
     output: *mut pg_sys::ExplainState,
 ) {
-    // SAFETY: the node has begun, and both strings are terminated.
-    unsafe {
-        for (label, value) in explain::properties(&state(node).plan) {
-            pg_sys::ExplainPropertyText(
-                label.as_ptr(),
-                std::ffi::CString::new(value).unwrap_or_default().as_ptr(),
-                output,
-            );
-        }
+    // SAFETY: `output` is the running EXPLAIN. The node has its state, and is not executing.
+    let (output, state) = unsafe { (Explain::of(output), state(node)) };
+    for (label, value) in explain::properties(&state.plan) {
+        output.text(label, &CString::new(value).unwrap_or_default());
     }
 }

@@ -9,13 +9,12 @@ use crate::cluster::write::dispatch::Dispatcher;
 use crate::cluster::write::locality::{self, NonLocal};
 use crate::cluster::write::row_store::RowStore;
 use crate::cluster::write::target::Target;
-use crate::cluster::write::tree::{self, Nil, set};
-use crate::cluster::write::{distribution_key, fragment, pushdown};
+use crate::cluster::write::{distribution_key, fragment, pushdown, tree};
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
-use crate::pg::node::Ref;
+use crate::pg::node::{Command, Nil, Ref, set};
 use crate::pg::partition::HashKey;
-use crate::pg::pg_sys::{CmdType, Query};
+use crate::pg::pg_sys::Query;
 
 /// A relation with fewer estimated rows is always broadcast.
 const SMALL_RELATION_ROWS: f64 = 1000.0;
@@ -36,8 +35,8 @@ pub fn run(
         && !is_broadcast_costly(pushed, &non_local, subqueries)
     {
         broadcast::finish(pushed, dispatcher);
-        let fragments = match pushed.commandType {
-            CmdType::CMD_MERGE => merge::fragments(pushed, target, &non_local, subqueries)?,
+        let fragments = match pushed.command() {
+            Command::Merge => merge::fragments(pushed, target, &non_local, subqueries)?,
             _ => fragments(pushed, target, &non_local, subqueries)?,
         };
         if let Some(fragments) = fragments {
@@ -70,7 +69,7 @@ fn fragments(
 pub fn pushdown_obstacle(statement: Ref<Query>, table: Rel, non_local: &[NonLocal]) -> Option<String> {
     let key = HashKey::of(table)?;
     // JOIN USING and join aliases depend on the column names, which a broadcast does not keep.
-    let has_joins = tree::entries(statement).any(|(_, entry)| entry.rtekind == pgrx::pg_sys::RTEKind::RTE_JOIN);
+    let has_joins = tree::entries(statement).any(|(_, entry)| entry.is_join());
     if let Some(relation) =
         non_local.iter().find(|relation| has_joins || relation.query != statement || !broadcast::is_possible(relation))
     {
@@ -79,7 +78,7 @@ pub fn pushdown_obstacle(statement: Ref<Query>, table: Rel, non_local: &[NonLoca
     if pushdown::returns_joined_records(statement) {
         return Some("an anonymous record in RETURNING".into());
     }
-    if statement.commandType == CmdType::CMD_MERGE {
+    if statement.command() == Command::Merge {
         return merge::pushdown_obstacle(statement, table, &key, non_local);
     }
     if !distribution_key::is_unchanged(statement, &key) {
@@ -93,7 +92,7 @@ pub fn pushdown_obstacle(statement: Ref<Query>, table: Rel, non_local: &[NonLoca
 /// Whether a few target rows are joined with a large relation, whose matches the coordinator can look up instead.
 fn is_broadcast_costly(statement: Ref<Query>, non_local: &[NonLocal], subqueries: &Subqueries) -> bool {
     let rows: f64 = non_local.iter().map(|relation| subqueries.estimate_rows(broadcast::query(relation))).sum();
-    if rows < SMALL_RELATION_ROWS || statement.commandType == CmdType::CMD_MERGE {
+    if rows < SMALL_RELATION_ROWS || statement.command() == Command::Merge {
         return false;
     }
     let conditions = tree::restrictions(statement, statement.resultRelation);

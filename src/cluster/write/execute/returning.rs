@@ -5,12 +5,11 @@ use super::subquery::{Subqueries, store_entry};
 use crate::cluster::shippable::Shippability;
 use crate::cluster::write::dispatch::Dispatcher;
 use crate::cluster::write::row_store::RowStore;
-use crate::cluster::write::tree::{self, Nil, set};
-use crate::cluster::write::{locality, pushdown, volatile};
+use crate::cluster::write::{locality, pushdown, tree, volatile};
 use crate::pg::compat;
 use crate::pg::error::OrochiError;
-use crate::pg::node::{NodeRef, Ref, child, children, items};
-use crate::pg::pg_sys::{NodeTag, Query};
+use crate::pg::node::{Nil, NodeRef, Ref, child, children, construct, items, set};
+use crate::pg::pg_sys::Query;
 use std::cell::OnceCell;
 
 const NAME: &str = "orochi_returned";
@@ -37,7 +36,7 @@ pub fn with_projection(
     };
     let statement = tree::as_query(compat::expand_returning(statement));
     // RETURNING needs at least one column.
-    let mut inputs = vec![tree::boolean(true)];
+    let mut inputs = vec![construct::boolean(true)];
     let outputs = tree::target_list(
         items!(statement.returningList, TargetEntry)
             .map(|entry| restore_records(tree::over_inputs(entry.value(), &mut inputs))),
@@ -63,7 +62,7 @@ pub fn with_projection(
 
 /// An uncorrelated subquery in RETURNING runs once, after the first row has been written.
 fn sees_first_row(node: NodeRef) -> bool {
-    node.cast::<Query>().is_some_and(|query| !query.is_correlated() && volatile::observes_changes(node))
+    node.as_query().is_some_and(|query| !query.is_correlated() && volatile::observes_changes(node))
 }
 
 fn needs_coordinator(statement: Ref<Query>) -> bool {
@@ -72,8 +71,7 @@ fn needs_coordinator(statement: Ref<Query>) -> bool {
     pushdown::returns_pseudo_type(statement)
         || pushdown::returns_joined_records(statement)
         || pushdown::obstacle(list, Shippability::NodeDependent).is_some()
-        || tree::has(list, NodeTag::T_SubLink)
-            && locality::non_local(statement).iter().any(|relation| is_in_list(relation.query))
+        || list.has_sublinks() && locality::non_local(statement).iter().any(|relation| is_in_list(relation.query))
 }
 
 /// Makes an expression read its columns in the form of [`pushdown::in_transit`].

@@ -7,23 +7,26 @@ use crate::cluster::connection::relay;
 use crate::cluster::deparse::template;
 use crate::cluster::shard_pruning::{DistributionKey, KeyFilter, Shards};
 use crate::cluster::write::dispatch::{Dispatcher, Task};
+use crate::cluster::write::reference;
 use crate::cluster::write::reference::capture::{self, Capture};
 use crate::cluster::write::row_store::{Row, RowStore};
 use crate::cluster::write::scope::Scope;
 use crate::cluster::write::target::{self, Target};
 use crate::cluster::write::triggers::Triggers;
 use crate::cluster::write::write_plan::{Strategy, WritePlan, cte_name};
-use crate::cluster::write::{cursors, fragment, reference, transition, tree, views, volatile};
+use crate::cluster::write::{cursors, fragment, transition, tree, views, volatile};
 use crate::cluster::{parameters, part};
 use crate::pg::error::OrochiError;
-use crate::pg::node::{Ref, field};
-use crate::pg::pg_sys::{self, CmdType, ModifyTableState, PlanState, ScanState};
+use crate::pg::executor::{ExecNode, Slot};
+use crate::pg::node::{Command, field};
+use crate::pg::pg_sys;
+use crate::pg::statement::result_relation::ResultRelation;
 use std::rc::Rc;
 
 pub fn run(
-    node: Ref<PlanState>,
+    node: ExecNode,
     plan: &WritePlan,
-    cte_scans: &[Ref<PlanState>],
+    cte_scans: &[ExecNode],
     scope: &Rc<Scope>,
     returned: Option<&RowStore>,
 ) -> Result<(), OrochiError> {
@@ -32,7 +35,7 @@ pub fn run(
     let table = target::open(entry.relid);
     let target = Target::new(table.rel(), &plan.distribution)?;
     let fired = target::UserTriggers::of(target.table);
-    let only_inserts = plan.statement.commandType == CmdType::CMD_INSERT && plan.statement.onConflict.is_null();
+    let only_inserts = plan.statement.command() == Command::Insert && plan.statement.onConflict.is_null();
     if fired.per_cascaded_statement && !only_inserts && relay::is_available() {
         scope.open();
     }
@@ -43,8 +46,7 @@ pub fn run(
         replicate(node, plan, &target, scope, returned)?;
         return scope.leave();
     }
-    // SAFETY: the node is running, and the index is that of its result relation.
-    let triggers = unsafe { Triggers::of(node.state, plan.relation.cast_unsigned(), plan.statement.raw()) };
+    let triggers = Triggers::of(node.executor(), plan.relation.cast_unsigned(), plan.statement);
     triggers.before();
     let dispatcher = Dispatcher {
         target: &target,
@@ -66,39 +68,40 @@ pub fn run(
     };
     triggers.after();
     if plan.statement.canSetTag {
-        // SAFETY: a counter of the running executor.
-        unsafe { (*node.state).es_processed += count };
+        node.executor().add_processed(count);
     }
     scope.leave()
 }
 
-fn child_rows(node: Ref<PlanState>) -> impl Iterator<Item = Row> {
-    field!(node.lefttree).into_iter().flat_map(Row::all_of)
+fn child_rows(node: ExecNode) -> impl Iterator<Item = Row> {
+    node.outer().into_iter().flat_map(Row::all_of)
 }
 
 fn replicate(
-    node: Ref<PlanState>,
+    node: ExecNode,
     plan: &WritePlan,
     target: &Target,
     scope: &Rc<Scope>,
     returned: Option<&RowStore>,
 ) -> Result<(), OrochiError> {
-    if plan.statement.commandType != CmdType::CMD_INSERT || !plan.statement.onConflict.is_null() {
+    if plan.statement.command() != Command::Insert || !plan.statement.onConflict.is_null() {
         reference::lock(target)?;
     }
     // Only foreign key actions leave their triggers to an enclosing statement.
-    let is_cascade =
-        field!(node.state).is_some_and(|estate| estate.es_top_eflags & pg_sys::EXEC_FLAG_SKIP_TRIGGERS as i32 != 0);
+    let is_cascade = node.executor().flags().skips_triggers();
     let is_unbatched = plan.is_unbatched || volatile::storing_observes_changes(target.table, volatile::ALL_EVENTS);
     let capture = Capture::begin(target, scope, is_unbatched, is_cascade)?;
-    // SAFETY: the child is a ModifyTable whose first result relation is the table. It runs to its end below.
-    unsafe { capture.attach((*node.lefttree.cast::<ModifyTableState>()).resultRelInfo, node.state) };
+    let relation = node.outer().and_then(ResultRelation::first_of);
+    let relation =
+        relation.ok_or_else(|| OrochiError::Internal("a replicated write has no ModifyTable node".into()))?;
+    // SAFETY: the relation is the capture's table in this executor, and its ModifyTable runs to its end in the next statement.
+    unsafe { relation.observe_rows(node.executor(), &*capture) };
     child_rows(node).for_each(|row| returned.into_iter().for_each(|returned| returned.push(row)));
     capture.flush()
 }
 
 fn insert(
-    node: Ref<PlanState>,
+    node: ExecNode,
     plan: &WritePlan,
     sql: String,
     dispatcher: Dispatcher,
@@ -114,7 +117,7 @@ fn insert(
 }
 
 fn route(
-    node: Ref<PlanState>,
+    node: ExecNode,
     plan: &WritePlan,
     sql: &str,
     dispatcher: Dispatcher,
@@ -124,11 +127,8 @@ fn route(
     let filter = KeyFilter { value: plan.expressions[0], is_array: false };
     // SAFETY: the expressions are planned and refer to nothing but the statement's parameters. The first is the filter's value.
     let (shards, parameters) = unsafe {
-        let states: Vec<_> = plan
-            .expressions
-            .iter()
-            .map(|value| (pg_sys::ExecInitExpr(value.raw(), node.raw()), value.result_type()))
-            .collect();
+        let states: Vec<_> =
+            plan.expressions.iter().map(|value| (node.compile(*value).raw(), value.result_type())).collect();
         let value = parameters::evaluate(states[0].0, node.ps_ExprContext);
         let shards =
             DistributionKey::of(table.oid()).map_or(Shards::All, |key| key.shards(filter, value, placements.len()));
@@ -147,23 +147,19 @@ fn route(
 
 /// For statements whose fragments depend on the values of parameters, subqueries or CTEs.
 fn deparse_and_run(
-    node: Ref<PlanState>,
+    node: ExecNode,
     plan: &WritePlan,
-    cte_scans: &[Ref<PlanState>],
+    cte_scans: &[ExecNode],
     dispatcher: Dispatcher,
     returned: Option<&RowStore>,
 ) -> Result<u64, OrochiError> {
     let table = dispatcher.target.table;
     let ctes: Vec<_> = cte_scans.iter().map(|scan| materialize(*scan)).collect();
-    // SAFETY: the executor state outlives this call, and the parameters are those of the statement.
-    let (estate, statement) = unsafe {
-        let estate = Ref::of(node.state);
-        (estate, Ref::of(cursors::with_key(plan.statement.copy().raw(), dispatcher, estate.es_param_list_info)?))
-    };
+    let statement = cursors::with_key(plan.statement.copy(), dispatcher, node.executor())?;
     let subqueries = ctes
         .iter()
         .enumerate()
-        .fold(Subqueries::new(estate), |all, (position, rows)| all.with(&cte_name(position), rows));
+        .fold(Subqueries::new(node.executor()), |all, (position, rows)| all.with(&cte_name(position), rows));
     let count =
         returning::with_projection(statement, dispatcher, &subqueries, returned, |statement, dispatcher, returned| {
             if plan.strategy != Strategy::Insert {
@@ -182,12 +178,11 @@ fn deparse_and_run(
     subqueries.close_exchanges().map(|()| count)
 }
 
-fn materialize(scan: Ref<PlanState>) -> RowStore {
-    // SAFETY: a CTE scan without a target list, which leaves each row in its scan slot. The slot lives as long as the query.
-    unsafe {
-        let slot = (*scan.raw().cast::<ScanState>()).ss_ScanTupleSlot;
-        let rows = RowStore::with_descriptor((*slot).tts_tupleDescriptor);
-        Row::all_of(scan).filter_map(|_| Row::new(slot)).for_each(|row| rows.push(row));
-        rows
-    }
+fn materialize(scan: ExecNode) -> RowStore {
+    // The scan has no target list, and leaves each row in its scan slot.
+    let slot = scan.downcast::<pg_sys::CteScanState>().and_then(|scan| field!(scan.ss.ss_ScanTupleSlot));
+    let slot = slot.map_or_else(|| unreachable!("expected a CTE scan"), Slot::from);
+    let rows = RowStore::with_descriptor(slot.descriptor());
+    Row::all_of(scan).filter_map(|_| slot.non_empty()).for_each(|slot| rows.push(Row(slot)));
+    rows
 }

@@ -4,7 +4,8 @@
 use crate::cluster::definition::Distribution;
 use crate::cluster::write::errors::unsupported;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::{CmdType, Oid, TriggerDesc};
+use crate::pg::node::Command;
+use crate::pg::pg_sys::{Oid, TriggerDesc};
 use std::cell::Cell;
 
 thread_local! {
@@ -28,9 +29,9 @@ impl Drop for Firing {
 }
 
 /// A foreign key action has started.
-pub fn note_action(table: Oid, operation: CmdType::Type, triggers: &TriggerDesc) {
+pub fn note_action(table: Oid, operation: Command, triggers: &TriggerDesc) {
     let fires = match operation {
-        CmdType::CMD_DELETE => triggers.trig_delete_before_statement || triggers.trig_delete_after_statement,
+        Command::Delete => triggers.trig_delete_before_statement || triggers.trig_delete_after_statement,
         _ => triggers.trig_update_before_statement || triggers.trig_update_after_statement,
     };
     if fires && matches!(Distribution::of(table), Some(Distribution::Hash { shards: 2.., .. })) {

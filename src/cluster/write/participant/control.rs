@@ -10,17 +10,19 @@ use crate::cluster::connection::relay::visibility::ScopeId;
 use crate::cluster::connection::{self, Shape};
 use crate::cluster::map::NodeId;
 use crate::cluster::write::row_store::Row;
+use crate::cluster::write::tree;
 use crate::execution::custom_node::{self, Methods};
-use crate::pg::error::error_fields;
-use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::node::Ref;
+use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::executor::{ExecFlags, ExecNode, Executor};
+use crate::pg::node::{NodeList, Ref, c_string, field, items, set};
 use crate::pg::pg_sys::{
-    self, CustomExecMethods, CustomScan, CustomScanState, EState, NodeTag, PlannedStmt, Query, TupleTableSlot,
+    self, CustomExecMethods, CustomScan, CustomScanState, EState, PlannedStmt, Query, TupleTableSlot,
 };
 use crate::pg::statement::{self, CheckAs, Deparsed};
+use crate::pg::types::varlena;
 use pgrx::pg_guard;
 use serde::{Deserialize, Serialize};
-use std::ffi::{CStr, CString};
+use std::ffi::CString;
 
 const QUERY: &str = "SELECT $1::pg_catalog.text AS orochi_control";
 
@@ -85,10 +87,7 @@ impl Request {
 
 /// Every other query that nodes deparse for each other has a table. Raises nothing.
 pub fn is_request(query: Ref<Query>) -> bool {
-    let is_marker = |entry: Ref<pg_sys::TargetEntry>| {
-        // SAFETY: the name of an output column is null or terminated.
-        !entry.resname.is_null() && unsafe { CStr::from_ptr(entry.resname) } == c"orochi_control"
-    };
+    let is_marker = |entry: Ref<pg_sys::TargetEntry>| c_string!(entry.resname) == Some(c"orochi_control");
     query.rtable.is_null()
         && !query.hasSubLinks
         && query.cteList.is_null()
@@ -97,18 +96,16 @@ pub fn is_request(query: Ref<Query>) -> bool {
 }
 
 /// Puts the node on top of a request's plan.
-pub fn place(plan: &mut PlannedStmt) {
-    let mut node = CustomScan { methods: &raw const SCAN_METHODS.0, ..Default::default() };
-    // SAFETY: the plan has one output column, and the new node gets its tag.
-    unsafe {
-        let output = pg_sys::list_nth((*plan.planTree).targetlist, 0).cast();
-        node.scan.plan.targetlist = crate::pg::compat::list([custom_node::column(output, false)]);
-        (node.scan.plan.type_, node.scan.plan.lefttree) = (NodeTag::T_CustomScan, plan.planTree);
-        plan.planTree = Ref::alloc(node).raw().cast();
-    }
+pub fn place(plan: Ref<PlannedStmt>) {
+    let Some(top) = field!(plan.planTree) else { return };
+    let output =
+        items!(top.targetlist, TargetEntry).next().map(|entry| tree::retargeted(entry, entry.value().as_null()));
+    let node = Ref::custom_scan(&SCAN_METHODS.0, NodeList::of(output));
+    set!(node, scan.plan.lefttree = top);
+    set!(plan, planTree = node.as_plan());
 }
 
-custom_node::named_node!(c"ClusterControl", Ref<pg_sys::PlanState>);
+custom_node::named_node!(c"ClusterControl", ExecNode);
 
 static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
     CustomName: NAME.as_ptr(),
@@ -121,14 +118,17 @@ static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
 #[pg_guard]
 unsafe extern "C-unwind" fn create(_plan: *mut CustomScan) -> *mut pg_sys::Node {
     // SAFETY: the executor creates nodes in the query's memory context.
-    unsafe { custom_node::create::<Ref<pg_sys::PlanState>>(&raw const EXEC_METHODS.0, None).cast() }
+    unsafe { custom_node::create::<ExecNode>(&raw const EXEC_METHODS.0, None).cast() }
 }
 
 #[pg_guard]
 unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut EState, flags: i32) {
-    // SAFETY: `place` gave the plan a child, whose state is the node's state.
+    // SAFETY: the executor is initializing this node with `estate`, and `place` gave its plan a child.
     unsafe {
-        custom_node::set_state(node, Ref::of(pg_sys::ExecInitNode((*(*node).ss.ps.plan).lefttree, estate, flags)))
+        custom_node::set_state(
+            node,
+            Executor::of(estate).init_node(Ref::of((*(*node).ss.ps.plan).lefttree), ExecFlags(flags)),
+        )
     };
 }
 
@@ -136,12 +136,8 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut EStat
 unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTableSlot {
     error_fields::keep(|| {
         // SAFETY: the node has begun, and its child returns one column of type text.
-        let json = unsafe {
-            Row::all_of(*state(node))
-                .find_map(|row| row.value(0))
-                .map(|text| CStr::from_ptr(pg_sys::text_to_cstring(text.cast_mut_ptr())))
-        };
-        let request = serde_json::from_slice::<Request>(json.unwrap_or_default().to_bytes());
+        let json = unsafe { Row::all_of(*state(node)).find_map(|row| row.value(0)).map(|text| varlena::bytes(text)) };
+        let request = serde_json::from_slice::<Request>(json.unwrap_or_default());
         request
             .map_err(|error| OrochiError::Internal(format!("invalid request from the coordinator: {error}")))
             .and_then(Request::execute)
@@ -152,6 +148,6 @@ unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTab
 
 #[pg_guard]
 unsafe extern "C-unwind" fn end(node: *mut CustomScanState) {
-    // SAFETY: the child was initialised in `begin`.
-    unsafe { pg_sys::ExecEndNode(state(node).raw()) };
+    // SAFETY: `begin` initialized the child, and the executor ends a node only once.
+    unsafe { state(node).end() };
 }

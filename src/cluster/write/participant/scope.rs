@@ -6,34 +6,35 @@ use crate::cluster::map::NodeId;
 use crate::cluster::snapshot;
 use crate::pg::catalog::relations;
 use crate::pg::error::OrochiError;
-use crate::pg::memory::tracked_local;
-use crate::pg::memory::{ContextOwned, new_context};
-use crate::pg::node::{Ref, items};
-use crate::pg::pg_sys::{self, CommandId, MemoryContext, QueryDesc};
-use crate::pg::statement;
-use crate::pg::transaction::query_snapshot::{self, KeptSnapshot};
+use crate::pg::memory::{Context, tracked_local};
+use crate::pg::node::{Command, Ref};
+use crate::pg::pg_sys::{self, Oid, QueryDesc};
+use crate::pg::statement::query_desc::StartingQuery;
+use crate::pg::statement::triggers::TriggerLevel;
+use crate::pg::transaction::ids::Cid;
+use crate::pg::transaction::query_snapshot::KeptSnapshot;
+use crate::pg::transaction::resource_owner::{HeldSnapshot, ResourceOwner};
 use crate::pg::transaction::snapshot::Snap;
+use crate::pg::{server, statement};
 use std::cell::{Cell, RefCell};
 use std::ffi::CStr;
 
 /// How a fragment takes part in a scope.
 #[derive(Clone, Copy)]
 pub struct Join {
-    pub command_id: CommandId,
+    pub command_id: Cid,
     pub defers_triggers: bool,
     /// A registered snapshot to read with.
-    pub snapshot: Option<pg_sys::Snapshot>,
+    pub snapshot: Option<Snap>,
 }
 
-#[derive(Clone)]
 struct Open {
-    context: MemoryContext,
-    command_id: CommandId,
-    /// Registered with `owner` until the scope ends.
-    snapshot: pg_sys::Snapshot,
-    owner: pg_sys::ResourceOwner,
+    context: Context,
+    command_id: Cid,
+    snapshot: HeldSnapshot,
+    triggers: TriggerLevel,
     /// The targets of fragments that have transition tables.
-    captured: Vec<pg_sys::Oid>,
+    captured: Vec<Oid>,
 }
 
 enum Fragment {
@@ -51,7 +52,7 @@ tracked_local! {
 thread_local! {
     /// Innermost last. Each has a memory context, which is deleted when it ends or its subtransaction aborts.
     static SCOPES: RefCell<Vec<Open>> = const { RefCell::new(Vec::new()) };
-    static STARTING: Cell<Option<(*mut QueryDesc, CommandId, bool)>> = const { Cell::new(None) };
+    static STARTING: Cell<Option<(*mut QueryDesc, Cid, bool)>> = const { Cell::new(None) };
 }
 
 /// Forgets a fragment that has failed before it started.
@@ -64,7 +65,7 @@ impl Drop for Expectation {
     }
 }
 
-struct Registration(MemoryContext, Expectation);
+struct Registration(Context, Expectation);
 
 impl Drop for Registration {
     fn drop(&mut self) {
@@ -73,28 +74,23 @@ impl Drop for Registration {
 }
 
 pub fn begin(id: Option<ScopeId>) {
-    // SAFETY: a control query has no trigger level of its own. An abort removes this level along with the memory context.
-    let scope = unsafe {
-        let context = new_context(pg_sys::CurTransactionContext, c"Orochi statement scope");
-        ContextOwned::bind_to(context, Registration(context, Expectation));
-        pg_sys::AfterTriggerBeginQuery();
-        let command_id = pg_sys::GetCurrentCommandId(true);
-        ContextOwned::bind_to(context, id.map(|id| OpenScope::new(id, command_id)));
-        let owner = pg_sys::CurTransactionResourceOwner;
-        let snapshot = pg_sys::RegisterSnapshotOnOwner(pg_sys::GetActiveSnapshot(), owner);
-        Open { context, command_id, snapshot, owner, captured: Vec::new() }
-    };
-    SCOPES.with_borrow_mut(|scopes| scopes.push(scope));
+    let context = Context::subtransaction().child(c"Orochi statement scope");
+    context.own(Registration(context, Expectation));
+    // A control query has no trigger level of its own. An abort removes this one along with the memory context.
+    let (triggers, command_id) = (TriggerLevel::begin(), Cid::for_write());
+    context.own(id.map(|id| OpenScope::new(id, command_id.0)));
+    let active = Snap::active().unwrap_or_else(|| unreachable!("control query without a snapshot"));
+    let snapshot = ResourceOwner::subtransaction().hold(active);
+    SCOPES
+        .with_borrow_mut(|scopes| scopes.push(Open { context, command_id, snapshot, triggers, captured: Vec::new() }));
 }
 
-fn innermost() -> Result<Open, OrochiError> {
-    SCOPES
-        .with_borrow(|scopes| scopes.last().cloned())
-        .ok_or_else(|| OrochiError::Internal("no statement scope is open".into()))
+fn no_scope() -> OrochiError {
+    OrochiError::Internal("no statement scope is open".into())
 }
 
 /// A received fragment leaves the transition tables of its target to the innermost scope.
-pub fn note_capture(table: pg_sys::Oid) {
+pub fn note_capture(table: Oid) {
     SCOPES.with_borrow_mut(|scopes| {
         if let Some(scope) = scopes.last_mut().filter(|scope| !scope.captured.contains(&table)) {
             scope.captured.push(table);
@@ -104,22 +100,21 @@ pub fn note_capture(table: pg_sys::Oid) {
 
 /// `origin` is the node that fires the statement triggers.
 pub fn end(origin: Option<NodeId>) -> Result<(), OrochiError> {
-    let Open { context, snapshot, owner, captured, .. } = innermost()?;
+    let Open { context, snapshot, triggers, captured, .. } = SCOPES.with_borrow_mut(Vec::pop).ok_or_else(no_scope)?;
     let _firing = origin.is_none().then(super::cascade::Firing::begin);
-    // SAFETY: ends the level that `begin` added. Without an executor state, PostgreSQL creates one for the triggers.
-    unsafe {
-        pg_sys::MemoryContextDelete(context);
-        pg_sys::UnregisterSnapshotFromOwner(snapshot, owner);
-        match origin {
-            Some(origin) => super::statement_triggers::fire(origin, &captured),
-            None => pg_sys::AfterTriggerEndQuery(std::ptr::null_mut()),
-        }
+    // SAFETY: the context is never current, holds only the scope's guards, and has just left the list.
+    unsafe { context.delete() };
+    snapshot.release();
+    match origin {
+        Some(origin) => super::statement_triggers::fire(triggers, origin, &captured),
+        None => triggers.end(None),
     }
     Ok(())
 }
 
 pub fn expect_remote(defers_triggers: bool, shares_snapshot: bool) -> Result<(), OrochiError> {
-    let Open { command_id, snapshot, .. } = innermost()?;
+    let innermost = SCOPES.with_borrow(|scopes| scopes.last().map(|scope| (scope.command_id, scope.snapshot.snap())));
+    let (command_id, snapshot) = innermost.ok_or_else(no_scope)?;
     let join = Join { command_id, defers_triggers, snapshot: shares_snapshot.then_some(snapshot) };
     EXPECTED.set(Some((Fragment::Received(relay::depth()), join)));
     Ok(())
@@ -142,61 +137,52 @@ pub fn is_joining() -> bool {
 /// `query` must be about to start.
 #[pgrx::pg_guard]
 pub unsafe extern "C-unwind" fn join_statement(query: *mut QueryDesc, flags: i32) -> i32 {
-    // SAFETY: query texts are terminated. A fragment runs with its own copy of the snapshot.
-    unsafe {
-        let (text, received) = (CStr::from_ptr((*query).sourceText), pg_sys::debug_query_string);
-        if !statement::is_deparsed((*(*query).plannedstmt).stmt_location) {
-            return flags;
-        }
-        let is_received = !received.is_null() && CStr::from_ptr(received) == text;
-        let is_query = is_received && (*query).operation == pg_sys::CmdType::CMD_SELECT;
-        if let Some(command_id) = visibility::requested_command_id().filter(|_| is_query) {
-            (*(*query).snapshot).curcid = command_id;
-        }
-        let is_expected = |(fragment, _): &mut (Fragment, Join)| match fragment {
-            Fragment::Local(sql) => text.to_bytes().ends_with(sql.as_bytes()),
-            Fragment::Received(depth) => is_received && *depth == relay::depth(),
-        };
-        let Some((fragment, join)) = EXPECTED.with_borrow_mut(|expected| expected.take_if(is_expected)) else {
-            return flags;
-        };
-        join.snapshot.into_iter().for_each(|shared| share_snapshot(query, shared));
-        (*(*query).snapshot).curcid = join.command_id;
-        let starting = (query, join.command_id, matches!(fragment, Fragment::Received(_)));
-        STARTING.set(((*query).operation != pg_sys::CmdType::CMD_SELECT).then_some(starting));
-        if join.defers_triggers { flags | pg_sys::EXEC_FLAG_SKIP_TRIGGERS as i32 } else { flags }
+    // SAFETY: the ExecutorStart hook passes its descriptor before it starts the query.
+    let query = unsafe { StartingQuery::of(query) };
+    if !statement::is_deparsed(query.plan().stmt_location) {
+        return flags;
     }
+    // SAFETY: a deparsed statement is executed with its terminated text.
+    let text = unsafe { CStr::from_ptr(query.sourceText) };
+    let (is_received, is_select) = (server::is_client_statement(text), Command::of(query.operation) == Command::Select);
+    // A fragment runs with its own copy of the snapshot.
+    if let Some(command_id) = visibility::requested_command_id().filter(|_| is_received && is_select) {
+        query.read_as_of(Cid(command_id));
+    }
+    let is_expected = |(fragment, _): &mut (Fragment, Join)| match fragment {
+        Fragment::Local(sql) => text.to_bytes().ends_with(sql.as_bytes()),
+        Fragment::Received(depth) => is_received && *depth == relay::depth(),
+    };
+    let Some((fragment, join)) = EXPECTED.with_borrow_mut(|expected| expected.take_if(is_expected)) else {
+        return flags;
+    };
+    join.snapshot.into_iter().for_each(|shared| share_snapshot(query, shared));
+    query.read_as_of(join.command_id);
+    let starting = (query.raw(), join.command_id, matches!(fragment, Fragment::Received(_)));
+    STARTING.set((!is_select).then_some(starting));
+    if join.defers_triggers { flags | pg_sys::EXEC_FLAG_SKIP_TRIGGERS as i32 } else { flags }
 }
 
 /// A fragment keeps its own snapshot if that is tied to those of other nodes, or if a table would look empty to the older one.
-///
-/// # Safety
-/// `query` must be about to start, and `shared` must be registered.
-unsafe fn share_snapshot(query: *mut QueryDesc, shared: pg_sys::Snapshot) {
-    // SAFETY: the query has a plan whose tables are locked, and gets a copy of the snapshot.
-    unsafe {
-        let plan = Ref::of((*query).plannedstmt);
-        if snapshot::isolation() == snapshot::Isolation::Statement
-            && snapshot::point((*query).snapshot).is_none()
-            && query_snapshot::is_replaceable(query)
-            && !items!(plan.rtable, RangeTblEntry)
-                .any(|entry| relations::is_rewritten_since(entry.relid, Snap::new(shared)))
-        {
-            KeptSnapshot::borrowed(shared).give_to(query);
-        }
+fn share_snapshot(query: StartingQuery, shared: Snap) {
+    if snapshot::isolation() == snapshot::Isolation::Statement
+        && snapshot::point(query.snapshot).is_none()
+        && query.has_replaceable_snapshot()
+        && !query.plan().entries().any(|entry| relations::is_rewritten_since(entry.relid, shared))
+    {
+        // SAFETY: the scope or the user's statement has registered the snapshot, and the query gets a copy at once.
+        query.set_snapshot(unsafe { KeptSnapshot::borrowed(shared.raw()) });
     }
 }
 
 /// Makes a fragment that has joined write with the scope's command ID. Returns whether another node has sent it.
-///
-/// # Safety
-/// `query` must have started, and not have run.
-pub unsafe fn after_start(query: *mut QueryDesc) -> bool {
-    let Some((_, command_id, is_received)) = STARTING.get().filter(|(starting, ..)| *starting == query) else {
+pub fn after_start(query: Ref<QueryDesc>) -> bool {
+    let Some((_, command_id, is_received)) = STARTING.get().filter(|(starting, ..)| *starting == query.raw()) else {
         return false;
     };
     STARTING.take();
-    // SAFETY: a started query has an executor state.
-    unsafe { (*(*query).estate).es_output_cid = command_id };
+    if let Some(executor) = query.executor() {
+        executor.set_command_id(command_id.0);
+    }
     is_received
 }

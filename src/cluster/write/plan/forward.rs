@@ -8,18 +8,17 @@ use crate::cluster::definition::Distribution;
 use crate::cluster::deparse::template;
 use crate::cluster::shippable::hoisting::{Hoisting, in_whole_query};
 use crate::cluster::shippable::{self, Shippability};
-use crate::cluster::write::tree::{self, Nil, set};
 use crate::cluster::write::write_plan::{Strategy, WritePlan};
-use crate::cluster::write::{fragment, pushdown, views, volatile};
+use crate::cluster::write::{fragment, pushdown, tree, views, volatile};
 use crate::pg::Rel;
-use crate::pg::catalog::unsharded;
+use crate::pg::catalog::{RelKind, unsharded};
 use crate::pg::error::OrochiError;
-use crate::pg::node::{NodeRef, Ref, children, items};
-use crate::pg::pg_sys::{self, CmdType, NodeTag, Query, RTEKind};
+use crate::pg::node::{Command, EntryKind, Nil, NodeRef, Ref, View, children, construct, items, set};
+use crate::pg::pg_sys::{self, Query};
 
 /// Completes the plan of a statement without writable CTEs, and returns true, if the statement qualifies.
 pub fn plan(plan: &mut WritePlan, query: Ref<Query>, table: Rel) -> Result<bool, OrochiError> {
-    let is_insert = query.commandType == CmdType::CMD_INSERT;
+    let is_insert = query.command() == Command::Insert;
     if !unsharded::is(table.oid()) || views::is_through_view(query) || is_insert && !reads_tables(query) {
         return Ok(false);
     }
@@ -28,7 +27,7 @@ pub fn plan(plan: &mut WritePlan, query: Ref<Query>, table: Rel) -> Result<bool,
     if !is_insert {
         let original = query.copy();
         set!(statement, cteList = children!(original.cteList), hasRecursive = query.hasRecursive);
-    } else if tree::all_entries(statement).any(|entry| entry.rtekind == RTEKind::RTE_CTE) {
+    } else if tree::all_entries(statement).any(|entry| entry.is_cte()) {
         return Ok(false);
     }
     let mut ship = |query| shipped(query, &plan.distribution, &mut parameters);
@@ -42,7 +41,7 @@ pub fn plan(plan: &mut WritePlan, query: Ref<Query>, table: Rel) -> Result<bool,
         fragment::template(|version| Ok(fragment::sql(shipped, version)))?
     };
     (plan.strategy, plan.statement, plan.template) = (Strategy::Router, statement, Some(template));
-    plan.expressions = router::executable(tree::boolean(true), parameters);
+    plan.expressions = router::executable(construct::boolean(true), parameters);
     Ok(true)
 }
 
@@ -65,7 +64,7 @@ fn shipped(query: Ref<Query>, distribution: &Distribution, parameters: &mut Vec<
 
 /// The node checks the current user's privileges on them, so a cached plan must not depend on who owns a view.
 fn has_only_colocated_tables(level: Ref<Query>, distribution: &Distribution) -> bool {
-    let mut tables = items!(level.rtable, RangeTblEntry).filter(|entry| entry.rtekind == RTEKind::RTE_RELATION);
+    let mut tables = items!(level.rtable, RangeTblEntry).filter(|entry| entry.is_relation());
     tables.all(|entry| {
         views::owner(level, entry).is_none()
             && match Distribution::of(entry.relid) {
@@ -85,19 +84,19 @@ fn inserted_rows(insert: Ref<Query>, omitted: &[i16]) -> Option<(Vec<i16>, Ref<Q
         .map(|entry| (entry.resno, entry.value().without_implicit_casts()))
         .unzip();
     let assigns_part = |value: &NodeRef| {
-        value.tag() == NodeTag::T_FieldStore
+        matches!(value.view(), View::FieldStore(_))
             || value.cast::<pg_sys::SubscriptingRef>().is_some_and(|part| !part.refassgnexpr.is_null())
     };
     // The deparser prints nothing but the VALUES list of a query that has one.
-    if values.iter().any(assigns_part) || tree::entries(select).any(|(_, entry)| entry.rtekind == RTEKind::RTE_VALUES) {
+    if values.iter().any(assigns_part) || tree::entries(select).any(|(_, entry)| entry.kind() == EntryKind::Values) {
         return None;
     }
     for (index, entry) in tree::entries(select) {
-        if index == insert.resultRelation || entry.relkind as u8 == pg_sys::RELKIND_COMPOSITE_TYPE {
+        if index == insert.resultRelation || RelKind::new(entry.relkind) == RelKind::COMPOSITE_TYPE {
             tree::replace_entry(select, index, tree::blank_entry());
         }
     }
-    set!(select, commandType = CmdType::CMD_SELECT, resultRelation = 0, targetList = tree::target_list(values));
+    set!(select, commandType = Command::Select, resultRelation = 0, targetList = tree::target_list(values));
     set!(select, returningList = Nil, onConflict = Nil, withCheckOptions = Nil);
     Some((columns, select))
 }

@@ -14,17 +14,15 @@ pub mod validate;
 pub use placement::place;
 
 use super::execute::callback;
-use super::fragment;
 use super::participant::control;
-use super::tree::{self, Nil, set};
 use super::write_plan::{Strategy, WritePlan};
-use super::{locality, pushdown, target, views, volatile};
+use super::{fragment, locality, pushdown, target, tree, views, volatile};
 use crate::cluster::definition::Distribution;
 use crate::cluster::snapshot;
-use crate::pg::error::error_fields;
-use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::node::{NodeRef, Ref, child, children, field, items};
-use crate::pg::pg_sys::{self, CmdType, List, NodeTag, OnConflictAction, Query, RTEKind};
+use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::node::{Command, EntryKind, Nil, NodeList, NodeRef, Ref, child, children, items, set};
+use crate::pg::pg_sys::{List, Query};
+use crate::pg::server::backend;
 use crate::pg::{Rel, compat};
 use std::ffi::{CStr, c_char};
 use std::ptr::null_mut;
@@ -40,7 +38,7 @@ pub unsafe fn may_concern(query: *const Query) -> bool {
 }
 
 fn modifies(query: Ref<Query>) -> bool {
-    !matches!(query.commandType, CmdType::CMD_SELECT | CmdType::CMD_UTILITY)
+    !matches!(query.command(), Command::Select | Command::Utility)
 }
 
 /// Returns the argument for [`place`], or null if the statement involves no other node. That is an encoded [`WritePlan`] or null for the
@@ -50,22 +48,26 @@ fn modifies(query: Ref<Query>) -> bool {
 /// `query` and `text` must be the planner's arguments.
 #[pgrx::pg_guard]
 pub unsafe extern "C-unwind" fn take(query: *mut Query, text: *const c_char) -> *mut List {
-    // SAFETY: the planner gets a rewritten query that it may edit, and a terminated text or none. The lists hold nodes or null.
-    error_fields::keep(|| unsafe {
-        let query = Ref::of(query);
+    // SAFETY: the planner's argument is a well-formed, rewritten query that may be edited.
+    let query = unsafe { Ref::of(query) };
+    error_fields::keep(|| {
         if control::is_request(query) {
-            return compat::list([null_mut::<List>()]);
+            return NodeList::of_lists([NodeList::EMPTY]).raw();
         }
         // User triggers can run in the same security context, but hardly spell their operators as these queries do.
-        let is_cascade = pg_sys::InNoForceRLSOperation()
-            && query.commandType != CmdType::CMD_INSERT
+        // SAFETY: `text` is checked for null, and the planner's source text is terminated.
+        let is_cascade = backend::in_foreign_key_query()
+            && query.command() != Command::Insert
             && !text.is_null()
-            && CStr::from_ptr(text).to_string_lossy().contains(" OPERATOR(");
+            && unsafe { CStr::from_ptr(text) }.to_string_lossy().contains(" OPERATOR(");
         let inner = items!(query.cteList, CommonTableExpr).map(ctes::query_of).filter(|inner| modifies(*inner));
         let plans: Vec<_> =
             std::iter::once(query).chain(inner).map(|part| plan(part, query, is_cascade).or_raise()).collect();
         match plans.iter().any(Option::is_some) {
-            true => compat::list(plans.iter().map(|plan| plan.as_ref().map_or(null_mut(), WritePlan::encode))),
+            true => {
+                NodeList::of_lists(plans.iter().map(|plan| plan.as_ref().map_or(NodeList::EMPTY, WritePlan::encode)))
+                    .raw()
+            }
             false => null_mut(),
         }
     })
@@ -91,7 +93,7 @@ fn plan(query: Ref<Query>, top: Ref<Query>, is_cascade: bool) -> Result<Option<W
     validate::table(table)?;
     normalize::mark_excluded(query);
     normalize::ignore_only(top);
-    let inserts_rows = query.commandType == CmdType::CMD_INSERT && !inserts_one_row(top);
+    let inserts_rows = query.command() == Command::Insert && !inserts_one_row(top);
     // The planner adds the domain checks of omitted columns later.
     let is_unbatched = inserts_rows && volatile::domains_observe_changes(table)
         || !inserts_one_row(top) && volatile::observes_changes(top.node());
@@ -111,9 +113,9 @@ fn plan(query: Ref<Query>, top: Ref<Query>, is_cascade: bool) -> Result<Option<W
     if !top.hasModifyingCTE && forward::plan(&mut plan, query, table)? {
         validate::transition_tables(table)?;
         plan.has_querying_policies = has_querying_policies(query);
-        let whole = tree::shallow_copy(query);
+        let whole = query.shallow_copy();
         // The stub of an UPDATE computes no rows.
-        set!(query, commandType = CmdType::CMD_UPDATE, cteList = Nil, hasTargetSRFs = false);
+        set!(query, commandType = Command::Update, cteList = Nil, hasTargetSRFs = false);
         reduce_to_stub(query, whole);
         return Ok(Some(plan));
     }
@@ -139,7 +141,7 @@ fn plan_fragments(plan: &mut WritePlan, table: Rel, has_writable_ctes: bool) -> 
     validate::transition_tables(table)?;
     validate::statement(statement)?;
     normalize::for_fragments(statement, table);
-    if statement.commandType == CmdType::CMD_INSERT {
+    if statement.command() == Command::Insert {
         plan.strategy = Strategy::Insert;
         let template = || {
             fragment::template(|version| {
@@ -159,7 +161,7 @@ fn plan_fragments(plan: &mut WritePlan, table: Rel, has_writable_ctes: bool) -> 
 
 /// Whether a statement is an INSERT that computes everything before it writes its only row.
 fn inserts_one_row(top: Ref<Query>) -> bool {
-    top.commandType == CmdType::CMD_INSERT
+    top.command() == Command::Insert
         && tree::join_tree(top).fromlist.is_null()
         && !top.hasTargetSRFs
         && !top.hasModifyingCTE
@@ -167,8 +169,8 @@ fn inserts_one_row(top: Ref<Query>) -> bool {
 
 /// Whether every copy of a reference table can execute a statement itself, given the rows.
 fn is_deterministic_insert(statement: Ref<Query>, table: Rel) -> bool {
-    statement.commandType == CmdType::CMD_INSERT
-        && field!(statement.onConflict).is_none_or(|conflict| conflict.action == OnConflictAction::ONCONFLICT_NOTHING)
+    statement.command() == Command::Insert
+        && statement.conflict_update().is_none()
         && !target::has_own_triggers(table)
         && !table.has_policies()
         && !volatile::checks_observe_changes(table)
@@ -181,7 +183,7 @@ fn has_querying_policies(query: Ref<Query>) -> bool {
     let target = tree::target(query);
     let checks =
         items!(query.withCheckOptions, WithCheckOption).filter(|option| !views::is_view_check(option)).map(Ref::node);
-    let runs_query = |policy: NodeRef| tree::has(policy, NodeTag::T_SubLink) || pushdown::calls_user_code(policy);
+    let runs_query = |policy: NodeRef| policy.has_sublinks() || pushdown::calls_user_code(policy);
     query.hasRowSecurity && checks.chain(children!(target.securityQuals)).any(runs_query)
 }
 
@@ -190,8 +192,7 @@ fn reads_late(statement: Ref<Query>, has_writable_ctes: bool, is_unbatched: bool
     let reads_distributed = || {
         tree::all_entries(statement).any(|entry| entry != tree::target(statement) && fragment::is_distributed(entry))
     };
-    let returns_subquery =
-        child!(statement.returningList).is_some_and(|returned| tree::has(returned, NodeTag::T_SubLink));
+    let returns_subquery = child!(statement.returningList).is_some_and(|returned| returned.has_sublinks());
     (has_writable_ctes || is_unbatched) && reads_distributed()
         || has_writable_ctes && pushdown::calls_user_code(statement.node())
         || callback::may_read(statement)
@@ -207,14 +208,14 @@ fn reduce_to_stub(query: Ref<Query>, statement: Ref<Query>) {
     let returned =
         items!(query.returningList, TargetEntry).map(|entry| tree::with_value(entry, entry.value().as_null()));
     set!(query, returningList = Vec::from_iter(returned), withCheckOptions = Nil, onConflict = Nil);
-    if query.commandType == CmdType::CMD_INSERT {
+    if query.command() == Command::Insert {
         return;
     }
     compat::forget_merge(query);
-    set!(query, commandType = CmdType::CMD_INSERT, jointree = tree::from([], Vec::new()), targetList = Nil);
+    set!(query, commandType = Command::Insert, jointree = tree::from([], Vec::new()), targetList = Nil);
     for (index, entry) in tree::entries(query) {
         set!(entry, securityQuals = Nil);
-        if ![RTEKind::RTE_RELATION, RTEKind::RTE_SUBQUERY].contains(&entry.rtekind) {
+        if ![EntryKind::Relation, EntryKind::Subquery].contains(&entry.kind()) {
             tree::replace_entry(query, index, tree::blank_entry());
         }
     }

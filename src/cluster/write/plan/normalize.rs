@@ -1,16 +1,16 @@
 //! Turns a rewritten query into a statement that can be deparsed for other nodes.
 
 use crate::cluster::definition;
-use crate::cluster::write::tree::{self, Nil, set};
-use crate::cluster::write::{fragment, target, views};
-use crate::pg::node::{NodeRef, Ref, field, items};
+use crate::cluster::write::{fragment, target, tree, views};
+use crate::pg::catalog::RelKind;
+use crate::pg::node::{Command, Nil, NodeRef, Ref, View, construct, field, items, set};
 use crate::pg::partition::HashKey;
-use crate::pg::pg_sys::{self, CmdType, NodeTag, OnConflictAction, Query, RTEKind, TargetEntry};
+use crate::pg::pg_sys::{self, Query, TargetEntry};
 use crate::pg::{Rel, compat};
 
 /// A copy without WITH, the checks of policies, and the rows of an INSERT.
 pub fn detach(query: Ref<Query>) -> Ref<Query> {
-    let statement = tree::shallow_copy(query);
+    let statement = query.shallow_copy();
     let checks = items!(query.withCheckOptions, WithCheckOption).filter(views::is_view_check);
     set!(
         statement,
@@ -19,12 +19,11 @@ pub fn detach(query: Ref<Query>) -> Ref<Query> {
         hasRecursive = false,
         withCheckOptions = Vec::from_iter(checks)
     );
-    if query.commandType == CmdType::CMD_INSERT {
+    if query.command() == Command::Insert {
         // A view leaves its own `excluded` behind, and the deparser would rename the table's.
         let excluded = field!(query.onConflict).map(|conflict| conflict.exclRelIndex);
         for (index, entry) in tree::entries(query) {
-            if entry.rtekind != RTEKind::RTE_RELATION
-                || entry.relkind as u8 == pg_sys::RELKIND_COMPOSITE_TYPE && Some(index) != excluded
+            if !entry.is_relation() || RelKind::new(entry.relkind) == RelKind::COMPOSITE_TYPE && Some(index) != excluded
             {
                 tree::replace_entry(statement, index, tree::blank_entry());
             }
@@ -42,15 +41,14 @@ pub fn detach(query: Ref<Query>) -> Ref<Query> {
 /// In the action of a rule, `excluded` has lost the kind that tells it from its table.
 pub fn mark_excluded(query: Ref<Query>) {
     if let Some(excluded) = field!(query.onConflict).and_then(|conflict| query.entry(conflict.exclRelIndex)) {
-        // SAFETY: the planner may edit its query, and this is the parser's value.
-        unsafe { (*excluded.raw()).relkind = pg_sys::RELKIND_COMPOSITE_TYPE as _ };
+        set!(excluded, relkind = RelKind::COMPOSITE_TYPE.raw());
     }
 }
 
 /// Shards are not inheritance children to users, so ONLY does not exclude them.
 pub fn ignore_only(statement: Ref<Query>) {
     for level in statement.levels() {
-        let is_scanned = |index| level.commandType != CmdType::CMD_INSERT || index != level.resultRelation;
+        let is_scanned = |index| level.command() != Command::Insert || index != level.resultRelation;
         let only = tree::entries(level).filter(|(index, entry)| {
             !entry.inh
                 && is_scanned(*index)
@@ -62,35 +60,31 @@ pub fn ignore_only(statement: Ref<Query>) {
 }
 
 pub fn for_fragments(statement: Ref<Query>, table: Rel) {
-    if matches!(statement.commandType, CmdType::CMD_UPDATE | CmdType::CMD_DELETE) && views::is_through_view(statement) {
+    if matches!(statement.command(), Command::Update | Command::Delete) && views::is_through_view(statement) {
         views::inline_barriers(statement);
     }
-    if statement.commandType == CmdType::CMD_UPDATE {
+    if statement.command() == Command::Update {
         set!(statement, targetList = restore_defaults(items!(statement.targetList, TargetEntry), statement, table));
     }
-    if let Some(conflict) =
-        field!(statement.onConflict).filter(|conflict| conflict.action == OnConflictAction::ONCONFLICT_UPDATE)
-    {
+    if let Some(conflict) = statement.conflict_update() {
         let entries = items!(conflict.onConflictSet, TargetEntry);
         set!(conflict, onConflictSet = restore_defaults(entries, statement, table));
     }
-    for action in
-        items!(statement.mergeActionList, MergeAction).filter(|action| action.commandType == CmdType::CMD_UPDATE)
-    {
+    for action in items!(statement.mergeActionList, MergeAction).filter(|action| action.command() == Command::Update) {
         set!(action, targetList = restore_defaults(items!(action.targetList, TargetEntry), statement, table));
     }
 }
 
 /// The rewriter drops `SET generated = DEFAULT`, but an upsert into a partitioned table expects an assignment to remain.
 pub fn keep_an_assignment(fragment: Ref<Query>) {
-    if let Some(conflict) = field!(fragment.onConflict)
-        && conflict.action == OnConflictAction::ONCONFLICT_UPDATE
+    if let Some(conflict) = fragment.conflict_update()
         && conflict.onConflictSet.is_null()
     {
         let columns = tree::table_columns(target::open(tree::target(fragment).relid).rel());
         let stored = columns.iter().find(|column| !column.attisdropped && column.attgenerated as u8 != b'v');
-        let unchanged = stored
-            .map(|column| tree::column(fragment.resultRelation, column).node().as_target(column.attnum, "unchanged"));
+        let unchanged = stored.map(|column| {
+            construct::column(fragment.resultRelation, column).node().as_target(column.attnum, "unchanged")
+        });
         set!(conflict, onConflictSet = Vec::from_iter(unchanged));
     }
 }
@@ -103,7 +97,7 @@ fn restore_defaults(
     table: Rel,
 ) -> Vec<Ref<TargetEntry>> {
     let is_identity = |entry: Ref<TargetEntry>| {
-        entry.value().tag() == NodeTag::T_NextValueExpr
+        matches!(entry.value().view(), View::NextValueExpr(_))
             && HashKey::of(table).is_none_or(|key| key.column() != entry.resno)
     };
     let restore =
@@ -111,7 +105,7 @@ fn restore_defaults(
     let mut entries: Vec<_> = entries.map(restore).collect();
     for column in tree::table_columns(table) {
         if column.attgenerated != 0 && compat::is_assigned(statement, column.attnum) {
-            let default: NodeRef = tree::default_for(tree::column(1, &column).node());
+            let default: NodeRef = tree::default_for(construct::column(1, &column).node());
             entries.retain(|entry| entry.resno != column.attnum);
             entries.push(default.as_target(column.attnum, &table.column_name(column.attnum)));
         }

@@ -5,39 +5,38 @@ use crate::cluster::write::execute::SCAN_METHODS;
 use crate::cluster::write::participant::control;
 use crate::cluster::write::write_plan::{Strategy, WritePlan};
 use crate::execution::custom_node;
-use crate::pg::compat::{list, pointers};
+use crate::pg::compat::list;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::node::{NodeRef, Ref, items};
+use crate::pg::node::{NodeList, NodeRef, Ref, field, items, nodes, set};
 use crate::pg::pg_sys::{CustomScan, List, ModifyTable, NodeTag, Plan, PlannedStmt};
 
 /// # Safety
 /// `plan` must be that of a query for which [`super::take`] has returned `writes`.
 #[pgrx::pg_guard]
 pub unsafe extern "C-unwind" fn place(plan: *mut PlannedStmt, writes: *mut List) {
-    // SAFETY: the plan is not shared yet, and its subplans are plans or null. `writes` holds encoded plans or null.
-    unsafe {
-        let (plan, writes) = (&mut *plan, pointers::<List>(writes));
-        if writes.iter().all(|write| write.is_null()) {
-            return control::place(plan);
-        }
-        let top = Ref::of(plan.planTree);
-        // Data-modifying CTEs are planned in their order.
-        let subplans = pointers::<Plan>(plan.subplans).into_iter().enumerate();
-        let subplans: Vec<_> =
-            subplans.filter(|(_, plan)| !plan.is_null() && (**plan).type_ == NodeTag::T_ModifyTable).collect();
-        if subplans.len() + 1 != writes.len() || !writes[0].is_null() && top.type_ != NodeTag::T_ModifyTable {
-            unexpected_plan().raise();
-        }
-        for ((position, modify), write) in subplans.into_iter().zip(&writes[1..]).filter(|(_, write)| !write.is_null())
-        {
-            let node = cluster_write(Ref::of(modify.cast()), WritePlan::decode(*write).or_raise(), top).or_raise();
-            (*(*plan.subplans).elements.add(position)).ptr_value = node.raw().cast();
-        }
-        if !writes[0].is_null() {
-            let write = WritePlan::decode(writes[0]).or_raise();
-            plan.commandType = write.statement.commandType;
-            plan.planTree = cluster_write(Ref::of(plan.planTree.cast()), write, top).or_raise().raw().cast();
-        }
+    // SAFETY: the planner has just returned the plan, so it is not shared yet. `writes` holds encoded plans or null.
+    let (plan, writes) = unsafe { (Ref::of(plan), Vec::from_iter(NodeList::new(writes).lists())) };
+    if writes.iter().all(|write| write.is_empty()) {
+        return control::place(plan);
+    }
+    let top = field!(plan.planTree).ok_or_else(unexpected_plan).or_raise();
+    // Data-modifying CTEs are planned in their order.
+    let subplans = nodes!(plan.subplans);
+    let modifying =
+        Vec::from_iter((0..subplans.len()).filter_map(|position| Some((position, subplans.get(position)?.cast()?))));
+    if modifying.len() + 1 != writes.len() {
+        unexpected_plan().raise();
+    }
+    for ((position, modify), write) in modifying.into_iter().zip(&writes[1..]).filter(|(_, write)| !write.is_empty()) {
+        let node = cluster_write(modify, WritePlan::decode(*write).or_raise(), top).or_raise();
+        // SAFETY: `position` is that of a member of this list of plans.
+        unsafe { (*(*subplans.raw()).elements.add(position)).ptr_value = node.raw().cast() };
+    }
+    if !writes[0].is_empty() {
+        let modify = top.node().cast().ok_or_else(unexpected_plan).or_raise();
+        let write = WritePlan::decode(writes[0]).or_raise();
+        set!(plan, commandType = write.statement.command());
+        set!(plan, planTree = cluster_write(modify, write, top).or_raise().as_plan());
     }
 }
 
@@ -50,13 +49,12 @@ fn cluster_write(
     mut write: WritePlan,
     top: Ref<Plan>,
 ) -> Result<Ref<CustomScan>, OrochiError> {
-    // SAFETY: a ModifyTable starts with its Plan.
-    let own: Ref<Plan> = unsafe { Ref::of(modify.raw().cast()) };
+    let own: Ref<Plan> = modify.node().cast().ok_or_else(unexpected_plan)?;
     let scan = |cte: &NodeRef| ctes::scan(*cte, [own, top], modify.nominalRelation);
     write.ctes = write.ctes.iter().map(scan).collect::<Option<_>>().ok_or_else(unexpected_plan)?;
     write.relation = modify.nominalRelation.cast_signed();
     let mut node =
-        CustomScan { methods: &raw const SCAN_METHODS.0, custom_private: write.encode(), ..Default::default() };
+        CustomScan { methods: &raw const SCAN_METHODS.0, custom_private: write.encode().raw(), ..Default::default() };
     node.scan.plan = Plan { type_: NodeTag::T_CustomScan, plan_node_id: -1, ..*own };
     match write.strategy {
         Strategy::Insert => {}

@@ -5,17 +5,16 @@
 use crate::cluster::shard_pruning::{DistributionKey, KeyFilter};
 use crate::cluster::shippable::Shippability;
 use crate::cluster::shippable::hoisting::{Hoisting, in_whole_query};
-use crate::cluster::write::fragment;
-use crate::cluster::write::{distribution_key, pushdown, tree, volatile};
+use crate::cluster::write::{distribution_key, fragment, pushdown, tree, volatile};
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
-use crate::pg::node::{NodeRef, Ref, items};
+use crate::pg::node::{Command, NodeRef, Ref, items};
 use crate::pg::partition::HashKey;
-use crate::pg::pg_sys::{CmdType, NodeTag, Query};
+use crate::pg::pg_sys::Query;
 
 /// The template and its expressions, if the statement qualifies.
 pub fn plan(statement: Ref<Query>, table: Rel) -> Result<Option<(String, Vec<NodeRef>)>, OrochiError> {
-    let is_simple = statement.commandType != CmdType::CMD_MERGE && items!(statement.rtable, RangeTblEntry).count() == 1;
+    let is_simple = statement.command() != Command::Merge && items!(statement.rtable, RangeTblEntry).count() == 1;
     if !is_simple || !HashKey::of(table).is_some_and(|key| distribution_key::is_unchanged(statement, &key)) {
         return Ok(None);
     }
@@ -28,7 +27,7 @@ pub fn plan(statement: Ref<Query>, table: Rel) -> Result<Option<(String, Vec<Nod
         return Ok(None);
     };
     let shipped = pushdown::shipped_part(statement, &[]).node();
-    if hoisting.classify(shipped, &|node| node.tag() != NodeTag::T_SubLink) != Shippability::Portable
+    if hoisting.classify(shipped, &|node| node.as_sublink().is_none()) != Shippability::Portable
         || volatile::observes_changes(shipped)
         || pushdown::returns_pseudo_type(statement)
     {
@@ -42,7 +41,6 @@ pub fn plan(statement: Ref<Query>, table: Rel) -> Result<Option<(String, Vec<Nod
 
 /// The expressions of a router plan.
 pub fn executable(key: NodeRef, parameters: Vec<NodeRef>) -> Vec<NodeRef> {
-    // SAFETY: the planner gets a private copy of an expression without columns or subqueries.
-    let plan = |value: NodeRef| unsafe { Ref::of(pgrx::pg_sys::expression_planner(value.copy().raw())) }.node();
+    let plan = |value: NodeRef| value.copy().planned();
     std::iter::once(key).chain(parameters).map(plan).collect()
 }

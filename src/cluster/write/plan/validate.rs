@@ -3,15 +3,16 @@
 use crate::cluster::write::errors::unsupported;
 use crate::cluster::write::{fragment, transition, tree};
 use crate::pg::Rel;
-use crate::pg::catalog::unsharded;
+use crate::pg::catalog::{BuiltinType, unsharded};
 use crate::pg::error::OrochiError;
+use crate::pg::node::system_column::SystemColumn;
 use crate::pg::node::{Ref, child};
 use crate::pg::pg_sys::{self, Query};
+use crate::pg::statement::triggers::has_transition_tables;
+use crate::pg::types::encoding;
 
 pub fn table(table: Rel) -> Result<(), OrochiError> {
-    // SAFETY: reads a variable of this process.
-    let encoding = unsafe { pg_sys::GetDatabaseEncoding() };
-    if encoding != pg_sys::pg_enc::PG_UTF8 as i32 {
+    if !encoding::database_is_utf8() {
         return Err(unsupported(
             "modify",
             table.oid(),
@@ -24,7 +25,7 @@ pub fn table(table: Rel) -> Result<(), OrochiError> {
 }
 
 pub fn transition_tables(table: Rel) -> Result<(), OrochiError> {
-    if transition::has_any(table) && !transition::may_see_all(table.oid()) {
+    if has_transition_tables(table) && !transition::may_see_all(table.oid()) {
         let detail = "Its triggers have transition tables, whose rows are fetched with the user's privileges.";
         return Err(unsupported("modify", table.oid(), detail, "Grant SELECT on all its rows, or use row triggers."));
     }
@@ -44,17 +45,15 @@ pub fn statement(statement: Ref<Query>) -> Result<(), OrochiError> {
 /// RETURNING may have `xmin` and `xmax` of the target, which are those of the row's node. An unsharded table also has its `ctid`
 /// anywhere, and `tableoid::regclass` in RETURNING, which travels as a name.
 fn uses_system_columns(statement: Ref<Query>) -> bool {
-    let numbers = [pg_sys::MinTransactionIdAttributeNumber, pg_sys::MaxTransactionIdAttributeNumber];
+    let numbers = [SystemColumn::Xmin, SystemColumn::Xmax].map(SystemColumn::number);
     let mut allowed = child!(statement.returningList).map_or_else(Vec::new, tree::columns);
-    allowed.retain(|column| column.varno == statement.resultRelation && numbers.contains(&column.varattno.into()));
+    allowed.retain(|column| column.varno == statement.resultRelation && numbers.contains(&column.varattno));
     allowed.retain(|_| !uses_transaction_id(statement));
     if let Some(returned) = child!(statement.returningList).filter(|_| unsharded::is(tree::target(statement).relid)) {
         returned.walk(|node| {
-            if node.cast::<pg_sys::RelabelType>().is_some_and(|cast| cast.resulttype == pg_sys::REGCLASSOID) {
+            if node.cast::<pg_sys::RelabelType>().is_some_and(|cast| BuiltinType::Regclass.is(cast.resulttype)) {
                 allowed.extend(
-                    node.without_relabeling()
-                        .cast::<pg_sys::Var>()
-                        .filter(|column| column.varno == statement.resultRelation),
+                    node.without_relabeling().as_var().filter(|column| column.varno == statement.resultRelation),
                 );
             }
         });
@@ -66,7 +65,7 @@ fn uses_system_columns(statement: Ref<Query>) -> bool {
             let Some(entry) = level.entry(column.varno) else { return true };
             let is_joined = level == statement && column.varno != statement.resultRelation;
             if unsharded::is(entry.relid) && !is_joined {
-                return i32::from(column.varattno) != pg_sys::SelfItemPointerAttributeNumber;
+                return column.varattno != SystemColumn::Ctid.number();
             }
             level == statement || level.is_correlated() || fragment::is_distributed(entry)
         })

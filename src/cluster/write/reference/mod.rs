@@ -27,8 +27,7 @@ pub fn lock(target: &Target) -> Result<(), OrochiError> {
     for node in target.nodes() {
         if node == target.map.me {
             let lock = statement::Deparsed { text: &sql, check_as: statement::CheckAs::default() };
-            // SAFETY: no store is passed.
-            unsafe { statement::execute_deparsed(lock, true, &name, std::ptr::null_mut())? };
+            statement::execute_deparsed(lock, true, &name, None)?;
         } else {
             connection::to(node)?.execute(&sql, &name)?;
         }

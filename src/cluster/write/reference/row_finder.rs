@@ -4,8 +4,11 @@
 
 use super::row_format::{RowEncoder, TextRow, identity_index};
 use crate::cluster::write::row_store::Row;
+use crate::pg::access::tid::Tid;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::{self, ItemPointerData, Oid, TupleTableSlot};
+use crate::pg::pg_sys::Oid;
+use crate::pg::statement::standalone::{RowWriter, scan_table};
+use crate::pg::transaction::snapshot_guards::RegisteredSnapshot;
 use crate::pg::{Rel, check_for_interrupts};
 use pgrx::PgSqlErrorCode;
 use std::collections::HashMap;
@@ -19,7 +22,7 @@ pub struct RowFinder {
     table: Rel,
     index: Option<Oid>,
     /// Without an index: how many rows with these values the batch needs, and those that the last scan found. Equal rows are interchangeable.
-    candidates: HashMap<TextRow, (usize, Vec<ItemPointerData>)>,
+    candidates: HashMap<TextRow, (usize, Vec<Tid>)>,
 }
 
 impl RowFinder {
@@ -27,26 +30,21 @@ impl RowFinder {
         Self { table, index: identity_index(table), candidates: HashMap::new() }
     }
 
-    /// Stores the row in `found`. `wanted` is `text` decoded, and `remaining` are this and the further rows of the batch.
+    /// Positions the writer on a row. Its input is `text` decoded, and `remaining` are this and the further rows of the
+    /// batch.
     ///
     /// # Safety
-    /// Both slots must be for the table, and `found` of its access method.
+    /// The writer must be for the finder's table.
     pub unsafe fn find<'a>(
         &mut self,
-        wanted: *mut TupleTableSlot,
+        writer: &RowWriter,
         text: &TextRow,
         remaining: impl Iterator<Item = &'a TextRow> + Clone,
-        found: *mut TupleTableSlot,
     ) -> Result<(), OrochiError> {
-        let (table, mode) = (self.table.raw(), pg_sys::LockTupleMode::LockTupleNoKeyExclusive);
-        // SAFETY: the table is open, and the index and the TID are its own. The index lookup waits for running transactions.
-        let exists = unsafe {
-            match self.index {
-                Some(index) => pg_sys::RelationFindReplTupleByIndex(table, index, mode, wanted, found),
-                None => self.locate(text, remaining).is_some_and(|mut tid| {
-                    pg_sys::table_tuple_fetch_row_version(table, &mut tid, &raw mut pg_sys::SnapshotAnyData, found)
-                }),
-            }
+        let exists = match self.index {
+            // SAFETY: the identity index is the primary key of the writer's table, and a B-tree.
+            Some(index) => unsafe { writer.find_by_index(index) },
+            None => self.locate(text, remaining).is_some_and(|tid| writer.find_at(tid)),
         };
         exists.then_some(()).ok_or_else(|| OrochiError::NotDone {
             what: format!("copies of reference table \"{}\" differ", self.table.name()),
@@ -56,11 +54,7 @@ impl RowFinder {
         })
     }
 
-    fn locate<'a>(
-        &mut self,
-        text: &TextRow,
-        remaining: impl Iterator<Item = &'a TextRow> + Clone,
-    ) -> Option<ItemPointerData> {
+    fn locate<'a>(&mut self, text: &TextRow, remaining: impl Iterator<Item = &'a TextRow> + Clone) -> Option<Tid> {
         let (deadline, mut pause) = (Instant::now() + COMMIT_TIMEOUT, Duration::ZERO);
         loop {
             let tid = self.candidates.get_mut(text).and_then(|(_, tids)| tids.pop());
@@ -77,21 +71,12 @@ impl RowFinder {
 
     fn scan(&mut self) {
         let mut encoder = RowEncoder::whole(self.table);
-        // SAFETY: the table is open, the slot is for its rows, and the snapshot is registered until the scan has ended.
-        unsafe {
-            let snapshot = pg_sys::RegisterSnapshot(pg_sys::GetLatestSnapshot());
-            let slot = pg_sys::table_slot_create(self.table.raw(), std::ptr::null_mut());
-            let scan = pg_sys::table_beginscan(self.table.raw(), snapshot, 0, std::ptr::null_mut());
-            while pg_sys::table_scan_getnextslot(scan, pg_sys::ScanDirection::ForwardScanDirection, slot) {
-                check_for_interrupts();
-                let text = Row::new(slot).map(|row| encoder.encode(row)).unwrap_or_default();
-                if let Some((_, tids)) = self.candidates.get_mut(&text).filter(|(needed, tids)| tids.len() < *needed) {
-                    tids.push((*slot).tts_tid);
-                }
+        scan_table(self.table, &RegisteredSnapshot::latest(), |row, tid| {
+            // SAFETY: the encoder was created for the table that is scanned.
+            let text = unsafe { encoder.encode(Row(row)) };
+            if let Some((_, tids)) = self.candidates.get_mut(&text).filter(|(needed, tids)| tids.len() < *needed) {
+                tids.push(tid);
             }
-            pg_sys::ExecDropSingleTupleTableSlot(slot);
-            pg_sys::table_endscan(scan);
-            pg_sys::UnregisterSnapshot(snapshot);
-        }
+        });
     }
 }

@@ -1,25 +1,30 @@
 //! Captures transition table rows on a participant, by substituting an internal function for the trigger's.
 
-use super::{for_each_row, stores};
-use crate::cluster::write::target::hides_rows;
-use crate::cluster::write::triggers;
+use crate::pg::catalog::relations;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::row_queue::RowQueue;
-use crate::pg::memory::ContextOwned;
-use crate::pg::pg_sys::{self, Datum, FunctionCallInfo, Oid, ResultRelInfo, TupleTableSlot, Tuplestorestate};
+use crate::pg::executor::{OwnedSlot, Slot, SlotKind};
+use crate::pg::fmgr::function;
+use crate::pg::memory::Context;
+use crate::pg::node::dml;
+use crate::pg::pg_sys::{self, Datum, FunctionCallInfo, Oid};
+use crate::pg::statement::result_relation::ResultRelation;
+use crate::pg::statement::transition_tables::Transition;
+use crate::pg::statement::trigger_call::TriggerCall;
+use crate::pg::transaction::ids::SubXid;
+use crate::pg::transaction::resource_owner::ResourceOwner;
 use crate::pg::types::exact_text::ExactText;
-use crate::pg::{LockMode, OpenRel, server};
+use crate::pg::{LockMode, OpenRel};
 use pgrx::prelude::*;
 use std::cell::RefCell;
-use std::ffi::CStr;
 
 /// The rows of one statement: in `work_mem` for each transition table, and beyond that in a temporary file.
 pub struct CapturedRows {
     table: Oid,
-    /// Its memory goes with this one.
-    subtransaction: pg_sys::SubTransactionId,
-    /// With PostgreSQL's store that each is a copy of: several triggers may show the same.
-    copies: Vec<(u8, *mut Tuplestorestate, RowQueue)>,
+    /// Owns the memory and the files of the copies.
+    subtransaction: SubXid,
+    /// Each has the identity of its source, because several triggers may see the same transition table.
+    copies: Vec<(Transition, usize, RowQueue)>,
 }
 
 thread_local! {
@@ -27,7 +32,7 @@ thread_local! {
     static CAPTURED: RefCell<Vec<CapturedRows>> = RefCell::default();
 }
 
-/// Forgets what was not fetched, when the transaction ends.
+/// Discards the unfetched rows when the transaction ends.
 struct Forget;
 
 impl Drop for Forget {
@@ -36,42 +41,30 @@ impl Drop for Forget {
     }
 }
 
-/// Whether the user may read all rows of a table. Rows travel as answers to him, so he must.
+/// Whether the user may read all rows of a table. That is required, because they are fetched by a query of that user.
 pub fn may_see_all(table: Oid) -> bool {
-    // SAFETY: within a transaction.
-    unsafe {
-        let rights = pg_sys::pg_class_aclcheck(table, server::current_user(), pg_sys::ACL_SELECT as pg_sys::AclMode);
-        rights == pg_sys::AclResult::ACLCHECK_OK && !hides_rows(table)
-    }
+    relations::may_select(table) && !dml::has_row_security(table)
 }
 
-/// Has a statement keep its rows for the node that was asked, and run no trigger after it.
-///
-/// # Safety
-/// `table` must be that of a statement which has just started, and have triggers.
-pub unsafe fn keep(table: *mut ResultRelInfo) {
-    // SAFETY: the caller's promise; what a statement knows of triggers is its own copy, with a place for each one's function.
-    unsafe {
-        triggers::replace_functions(table, Some(copy_tables));
-        if CAPTURED.with_borrow(|kept| kept.capacity() == 0) {
-            ContextOwned::bind_to(pg_sys::TopTransactionContext, Forget);
-        }
-        let (table, subtransaction) = ((*(*table).ri_RelationDesc).rd_id, pg_sys::GetCurrentSubTransactionId());
-        put(CapturedRows { table, subtransaction, copies: Vec::new() });
+/// Makes a statement that has just started save its rows for the coordinator, instead of running its AFTER STATEMENT triggers.
+pub fn capture(relation: ResultRelation) {
+    relation.redirect_statement_triggers(copy_tables);
+    if CAPTURED.with_borrow(|captured| captured.capacity() == 0) {
+        Context::transaction().own(Forget);
     }
+    put(CapturedRows { table: relation.table().oid(), subtransaction: SubXid::current(), copies: Vec::new() });
 }
 
 fn put(rows: CapturedRows) {
-    CAPTURED.with_borrow_mut(|kept| kept.push(rows));
+    CAPTURED.with_borrow_mut(|captured| captured.push(rows));
 }
 
-/// The rows of the last statement of this subtransaction. What lies above them has been rolled back.
+/// The rows of this subtransaction's last statement. Entries of later subtransactions have been rolled back.
 pub fn take() -> Result<CapturedRows, OrochiError> {
-    // SAFETY: within a transaction.
-    let current = unsafe { pg_sys::GetCurrentSubTransactionId() };
-    let found = CAPTURED.with_borrow_mut(|kept| {
-        kept.retain(|rows| rows.subtransaction <= current);
-        kept.pop_if(|rows| rows.subtransaction == current)
+    let current = SubXid::current();
+    let found = CAPTURED.with_borrow_mut(|captured| {
+        captured.retain(|rows| rows.subtransaction <= current);
+        captured.pop_if(|rows| rows.subtransaction == current)
     });
     found.ok_or_else(|| OrochiError::NotDone {
         what: "no transition table rows are available".into(),
@@ -81,54 +74,51 @@ pub fn take() -> Result<CapturedRows, OrochiError> {
     })
 }
 
-/// Stands for the function of a trigger.
+/// Replaces the function of a statement trigger.
 #[pg_guard]
 unsafe extern "C-unwind" fn copy_tables(call: FunctionCallInfo) -> Datum {
-    // SAFETY: called as a trigger, whose stores have rows of its table. They are read by a pointer of our own; the copies belong to the subtransaction.
-    unsafe {
-        let trigger = &*(*call).context.cast::<pg_sys::TriggerData>();
-
-        let slot =
-            pg_sys::MakeSingleTupleTableSlot((*trigger.tg_relation).rd_att, &raw const pg_sys::TTSOpsMinimalTuple);
-        let mut kept = take().or_raise();
-        for (letter, store) in stores(trigger) {
-            if kept.copies.iter().any(|(_, known, _)| *known == store) {
-                continue;
-            }
-            let owner = std::ptr::replace(&raw mut pg_sys::CurrentResourceOwner, pg_sys::CurTransactionResourceOwner);
-            let mut copy = RowQueue::new(slot, pg_sys::CurTransactionContext);
-            pg_sys::CurrentResourceOwner = owner;
-            for_each_row(store, slot, || copy.push(slot));
-            kept.copies.push((letter, store, copy));
+    // SAFETY: `call` is the frame of this call.
+    let Some(call) = (unsafe { TriggerCall::new(call) }) else { return Datum::null() };
+    let template = OwnedSlot::new(call.table().descriptor(), SlotKind::Minimal);
+    let mut captured = take().or_raise();
+    for changed in call.transition_tables() {
+        if captured.copies.iter().any(|(_, copied, _)| *copied == changed.identity()) {
+            continue;
         }
-        put(kept);
-        pg_sys::ExecDropSingleTupleTableSlot(slot);
-        Datum::null()
+        // SAFETY: the template is a live slot. `take` returns the queue only within this subtransaction, whose memory it is in.
+        let create = || unsafe { RowQueue::new(template.raw(), Context::subtransaction().raw()) };
+        let mut copy = ResourceOwner::subtransaction().run(create);
+        // SAFETY: the rows and the template have the table's type.
+        changed.for_each(|row| unsafe { copy.push(row.raw()) });
+        captured.copies.push((changed.kind, changed.identity(), copy));
     }
+    put(captured);
+    Datum::null()
 }
 
 impl CapturedRows {
-    /// The next row and the letter of its table. It stays until the next call; all is freed behind the last.
-    pub fn next(&mut self) -> Option<(u8, *mut TupleTableSlot)> {
+    /// The next row, which is valid until the next call. Each copy is freed after its last row.
+    pub fn next(&mut self) -> Option<(Transition, Slot)> {
         loop {
-            let (letter, _, copy) = self.copies.last_mut()?;
+            let (kind, _, copy) = self.copies.last_mut()?;
             if let Some(slot) = copy.pop() {
-                return Some((*letter, slot));
+                // SAFETY: the queue's slot lives until a later call ends the queue.
+                return Some((*kind, unsafe { Slot::of(slot) }));
             }
             self.copies.pop()?.2.end();
         }
     }
 }
 
-/// The rows that the last part of a statement has changed, each behind the letter of its transition table.
+/// The rows that the last fragment has changed, each prefixed with the letter of its transition table.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.changed_rows() RETURNS SETOF text
     LANGUAGE c AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
 fn changed_rows() -> SetOfIterator<'static, String> {
-    let mut kept = take().or_raise();
-    let table = OpenRel::table(kept.table, LockMode::AccessShare);
-    if !may_see_all(kept.table) {
+    let mut captured = take().or_raise();
+    let table = OpenRel::table(captured.table, LockMode::AccessShare);
+    if !may_see_all(captured.table) {
         OrochiError::NotDone {
             what: format!("permission denied for table {}", table.rel().name()),
             sqlstate: PgSqlErrorCode::ERRCODE_INSUFFICIENT_PRIVILEGE,
@@ -138,13 +128,10 @@ fn changed_rows() -> SetOfIterator<'static, String> {
         .raise();
     }
     SetOfIterator::new(std::iter::from_fn(move || {
-        let (letter, slot) = kept.next()?;
+        let (kind, slot) = captured.next()?;
         let _exact = ExactText::begin();
-        // SAFETY: the slot has a row of the table's type; the text is terminated, and goes with the memory of the call.
-        let row = unsafe {
-            let output = Oid::from(pg_sys::F_RECORD_OUT);
-            CStr::from_ptr(pg_sys::OidOutputFunctionCall(output, pg_sys::ExecFetchSlotHeapTupleDatum(slot)))
-        };
-        Some(format!("{}{}", char::from(letter), row.to_string_lossy()))
+        // SAFETY: `record_out` accepts any composite value, and its text is copied before the call's memory is reset.
+        let row = unsafe { function::output_with(pg_sys::F_RECORD_OUT, slot.to_composite()) };
+        Some(format!("{}{}", super::letter(kind), row.to_string_lossy()))
     }))
 }

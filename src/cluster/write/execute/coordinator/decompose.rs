@@ -3,12 +3,11 @@
 use super::target_scan;
 use crate::cluster::write::errors::unsupported;
 use crate::cluster::write::target::Target;
-use crate::cluster::write::tree::{self, Nil, set};
-use crate::cluster::write::{pushdown, views};
+use crate::cluster::write::{pushdown, tree, views};
 use crate::pg::compat::{self, MergeMatch};
 use crate::pg::error::OrochiError;
-use crate::pg::node::{NodeRef, Ref, bigint, bool_expr, case_when, child, items, null_test};
-use crate::pg::pg_sys::{self, CmdType, JoinType, NodeTag, NullTestType, Query, TargetEntry};
+use crate::pg::node::{Command, JoinKind, Nil, NodeRef, Ref, View, bigint, case_when, child, construct, items, set};
+use crate::pg::pg_sys::{self, Query, TargetEntry};
 
 // The first columns of both the selection and the projection. The location is null for a row that MERGE inserts.
 pub const SHARD: usize = 0;
@@ -71,7 +70,7 @@ impl Builder {
                 let subquery = tree::over_inputs(entry.value(), &mut self.inputs);
                 condition.into_iter().for_each(|condition| run_only_if(subquery, condition));
                 self.junk.push(subquery);
-            } else if entry.value().tag() == NodeTag::T_SetToDefault {
+            } else if matches!(entry.value().view(), View::SetToDefault(_)) {
                 assignments.push(entry);
             } else {
                 new_key = new_key.or((entry.resno == self.key).then_some(self.values.len()));
@@ -84,9 +83,9 @@ impl Builder {
 
     fn merge_actions(&mut self, fragment: Ref<Query>) {
         for (action, number) in items!(fragment.mergeActionList, MergeAction).zip(0..) {
-            let is_chosen = |column| Some(tree::equality(column, tree::integer(number)));
+            let is_chosen = |column| Some(tree::equality(column, construct::integer(number)));
             let assignments = self.assignments(items!(action.targetList, TargetEntry), is_chosen(self.values[ACTION]));
-            if action.commandType == CmdType::CMD_INSERT && !assignments.is_empty() {
+            if action.command() == Command::Insert && !assignments.is_empty() {
                 set!(action, override_ = pg_sys::OverridingKind::OVERRIDING_SYSTEM_VALUE);
             }
             set!(action, targetList = assignments, qual = is_chosen(self.column(ACTION)));
@@ -110,7 +109,7 @@ impl Builder {
         set!(fragment, rtable = vec![tree::target(fragment), tree::blank_entry()], resultRelation = 1, rowMarks = Nil);
         set!(fragment, returningList = self.redirect(child!(fragment.returningList), index));
         set!(fragment, withCheckOptions = self.redirect(child!(fragment.withCheckOptions), index));
-        if statement.commandType == CmdType::CMD_MERGE {
+        if statement.command() == Command::Merge {
             self.merge_actions(fragment);
             set!(fragment, jointree = tree::from([ROWS], join), targetList = Nil);
             compat::move_quals_to_merge_join(fragment);
@@ -128,13 +127,13 @@ impl Builder {
 impl Decomposed {
     pub fn new(statement: Ref<Query>, target: &Target) -> Result<Self, OrochiError> {
         let (selection, index) = (statement.copy(), statement.resultRelation);
-        let is_merge = statement.commandType == CmdType::CMD_MERGE;
+        let is_merge = statement.command() == Command::Merge;
         let key = target.key.as_ref().map_or(1, |key| key.column());
         let mut builder = Builder { key, inputs: target_scan::location(index).to_vec(), ..Builder::default() };
-        builder.inputs.push(if is_merge { join_and_choose_action(selection) } else { tree::integer(0) });
+        builder.inputs.push(if is_merge { join_and_choose_action(selection) } else { construct::integer(0) });
         builder.inputs.push(match key {
             0 => tree::unused(),
-            _ => tree::column(index, &tree::table_columns(target.table)[key as usize - 1]).node(),
+            _ => construct::column(index, &tree::table_columns(target.table)[key as usize - 1]).node(),
         });
         builder.values = builder.inputs.iter().zip(1..).map(|(input, number)| input.as_column(1, number)).collect();
         let fragment = builder.fragment(statement);
@@ -150,7 +149,7 @@ impl Decomposed {
         }
         let outputs = inputs.into_iter().map(|input| if is_merge { above_merge_join(input, selection) } else { input });
         set!(selection, targetList = tree::target_list(outputs), returningList = Nil, withCheckOptions = Nil);
-        set!(selection, commandType = CmdType::CMD_SELECT, resultRelation = 0, canSetTag = true);
+        set!(selection, commandType = Command::Select, resultRelation = 0, canSetTag = true);
         compat::forget_merge(selection);
         let projection = tree::target_list(values.iter().copied().chain(junk));
         projection[values.len()..].iter().for_each(|entry| set!(*entry, resjunk = true));
@@ -164,7 +163,7 @@ impl Decomposed {
     }
 
     pub fn fragment_for(&self, rows: Vec<Vec<NodeRef>>) -> Ref<Query> {
-        let fragment = tree::shallow_copy(self.fragment);
+        let fragment = self.fragment.shallow_copy();
         tree::replace_entry(fragment, ROWS, tree::values_entry("orochi_rows", &self.columns, rows));
         fragment
     }
@@ -174,19 +173,19 @@ impl Decomposed {
 fn join_and_choose_action(merge: Ref<Query>) -> NodeRef {
     // SAFETY: a copy of a rewritten MERGE, as the planner would pass it.
     unsafe { compat::transform_MERGE_to_join(merge.raw()) };
-    let has_target = null_test(target_scan::location(merge.resultRelation)[TID], NullTestType::IS_NOT_NULL);
-    let is_true = |condition| case_when(condition, Some(tree::boolean(true)), tree::boolean(false));
-    let has_source = compat::merge_join_condition(merge).map_or_else(|| tree::boolean(true), is_true);
-    let not = |condition| bool_expr(pg_sys::BoolExprType::NOT_EXPR, [condition]);
+    let has_target = construct::is_not_null(target_scan::location(merge.resultRelation)[TID]);
+    let is_true = |condition| case_when(condition, Some(construct::boolean(true)), construct::boolean(false));
+    let has_source = compat::merge_join_condition(merge).map_or_else(|| construct::boolean(true), is_true);
+
     let actions: Vec<_> = items!(merge.mergeActionList, MergeAction).zip(0..).collect();
     actions.into_iter().rev().fold(tree::unused(), |otherwise, (action, number)| {
         let applies = match compat::merge_match(action) {
             MergeMatch::Matched => views::only_if(has_target, has_source),
-            MergeMatch::NotMatchedBySource => views::only_if(has_target, not(has_source)),
-            MergeMatch::NotMatchedByTarget => not(has_target),
+            MergeMatch::NotMatchedBySource => views::only_if(has_target, construct::not(has_source)),
+            MergeMatch::NotMatchedByTarget => construct::not(has_target),
         };
         let applies = child!(action.qual).map_or(applies, |condition| views::only_if(applies, condition));
-        case_when(applies, (action.commandType != CmdType::CMD_NOTHING).then(|| tree::integer(number)), otherwise)
+        case_when(applies, (action.command() != Command::Nothing).then(|| construct::integer(number)), otherwise)
     })
 }
 
@@ -195,8 +194,8 @@ fn above_merge_join(value: NodeRef, merge: Ref<Query>) -> NodeRef {
     let Some((index, join)) = tree::entries(merge).last() else { return value };
     let value = value.copy();
     for column in tree::columns(value) {
-        let nulling = if column.varno == merge.resultRelation { JoinType::JOIN_RIGHT } else { JoinType::JOIN_LEFT };
-        if [nulling, JoinType::JOIN_FULL].contains(&join.jointype) {
+        let nulling = if column.varno == merge.resultRelation { JoinKind::Right } else { JoinKind::Left };
+        if [nulling, JoinKind::Full].contains(&join.join_kind()) {
             // SAFETY: the column belongs to the copy, and the last entry is the join.
             unsafe { compat::add_nulling_join(column.raw(), index) };
         }
@@ -207,11 +206,9 @@ fn above_merge_join(value: NodeRef, merge: Ref<Query>) -> NodeRef {
 /// Each action of a MERGE numbers its multiple-column assignments from 1, but all are part of one projection.
 fn renumber_subqueries(value: NodeRef, earlier: i32) {
     value.walk(|node| {
-        if let Some(link) = node.cast::<pg_sys::SubLink>().filter(|link| link.subLinkId != 0) {
+        if let Some(link) = node.as_sublink().filter(|link| link.subLinkId != 0) {
             set!(link, subLinkId = link.subLinkId + earlier);
-        } else if let Some(output) =
-            node.cast::<pg_sys::Param>().filter(|it| it.paramkind == pg_sys::ParamKind::PARAM_MULTIEXPR)
-        {
+        } else if let Some(output) = node.as_param().filter(|it| it.is_multi_assignment()) {
             set!(output, paramid = output.paramid + (earlier << 16));
         }
     });
@@ -219,7 +216,7 @@ fn renumber_subqueries(value: NodeRef, earlier: i32) {
 
 /// A projection runs the correlated subquery of such an assignment for every row. LIMIT 0 keeps it from evaluating anything.
 fn run_only_if(subquery: NodeRef, condition: NodeRef) {
-    let query = subquery.cast::<pg_sys::SubLink>().and_then(|link| child!(link.subselect)).map(tree::as_query);
+    let query = subquery.as_sublink().and_then(|link| child!(link.subselect)).map(tree::as_query);
     let Some(query) = query.filter(|query| query.is_correlated()) else { return };
     let condition = condition.copy();
     tree::columns(condition).into_iter().for_each(|column| set!(column, varlevelsup = 1));

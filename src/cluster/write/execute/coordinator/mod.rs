@@ -22,8 +22,8 @@ use crate::cluster::write::row_store::{Row, RowStore};
 use crate::cluster::write::{distribution_key, fragment, tree, volatile};
 use crate::pg::error::OrochiError;
 use crate::pg::memory::ScratchContext;
-use crate::pg::node::Ref;
-use crate::pg::pg_sys::{CmdType, Query};
+use crate::pg::node::{Command, NodeRef, Ref};
+use crate::pg::pg_sys::Query;
 use decompose::{ACTION, Decomposed, NODE};
 use row_locks::RowLocations;
 use row_movement::RowMover;
@@ -48,12 +48,12 @@ pub fn run(
     let steps = Decomposed::new(statement, dispatcher.target)?;
     let _callbacks = broadcast::make_self_contained(steps.fragment, dispatcher, subqueries)?;
     // FOR UPDATE applies the policies for UPDATE.
-    let locks = statement.commandType == CmdType::CMD_UPDATE || tree::target(statement).securityQuals.is_null();
+    let locks = statement.command() == Command::Update || tree::target(statement).securityQuals.is_null();
     let (count, expected, locations) = if volatile::observes_changes(steps.selection.node()) {
         row_by_row::run(statement, &steps, dispatcher, subqueries, locks, returned)?
     } else {
         let (selected, locations) = select(statement, &steps, dispatcher, subqueries, locks)?;
-        let moves_rows = statement.commandType == CmdType::CMD_UPDATE && steps.new_keys.iter().any(Option::is_some);
+        let moves_rows = statement.command() == Command::Update && steps.new_keys.iter().any(Option::is_some);
         let is_observed = dispatcher.after_row.is_some()
             || steps.projection.iter().any(|entry| volatile::observes_changes(entry.node()))
             || moves_rows && (volatile::observes_changes(statement.node()) || volatile::checks_observe_changes(table));
@@ -79,16 +79,14 @@ fn select(
             (RowStore::new(steps.selection.outputs().map(Ref::value)), RowLocations::default());
         let keep = |row: Row| {
             // UPDATE and DELETE use one match for a row. For MERGE, the row's node reports the second one.
-            if row.value(ACTION).is_some() && (locations.add(row) || statement.commandType == CmdType::CMD_MERGE) {
+            if row.value(ACTION).is_some() && (locations.add(row) || statement.command() == Command::Merge) {
                 selected.push(row);
             }
             Ok(())
         };
         let (rows, query) = target_scan::fetch(statement, steps.selection, dispatcher, None)?;
         subqueries.with_new_snapshot(|| subqueries.with(target_scan::NAME, &rows).run(query, keep))?;
-        if !locks
-            || locations.lock(dispatcher, statement.commandType == CmdType::CMD_DELETE, attempt < ORDERED_ATTEMPTS)?
-        {
+        if !locks || locations.lock(dispatcher, statement.command() == Command::Delete, attempt < ORDERED_ATTEMPTS)? {
             return Ok((selected, locations));
         }
     }
@@ -157,7 +155,7 @@ fn write_batch(
         let new_key =
             row.value(ACTION).and_then(|action| steps.new_keys[action.value()]).map(|position| values[position]);
         let (batch, node) = match row.value(NODE).map(|node| node.value() as NodeId) {
-            None => (&mut staying, dispatcher.target.node_of(new_key.and_then(tree::datum))),
+            None => (&mut staying, dispatcher.target.node_of(new_key.and_then(NodeRef::datum))),
             Some(node)
                 if new_key.is_some_and(|new| !distribution_key::is_same_constant(values[decompose::OLD_KEY], new)) =>
             {

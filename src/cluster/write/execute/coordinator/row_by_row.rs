@@ -14,8 +14,8 @@ use crate::cluster::write::execute::subquery::Subqueries;
 use crate::cluster::write::row_store::{Row, RowStore};
 use crate::pg::error::OrochiError;
 use crate::pg::memory::ScratchContext;
-use crate::pg::node::Ref;
-use crate::pg::pg_sys::{CmdType, Query};
+use crate::pg::node::{Command, Ref};
+use crate::pg::pg_sys::Query;
 
 /// Returns the numbers of modified and of selected rows, and the locations of the latter.
 pub fn run(
@@ -37,17 +37,14 @@ pub fn run(
                 return Ok(());
             }
             // UPDATE and DELETE use one match for a row. For MERGE, the row's node reports the second one.
-            let is_done =
-                if matched.add(row) { written.contains(row) } else { statement.commandType != CmdType::CMD_MERGE };
+            let is_done = if matched.add(row) { written.contains(row) } else { statement.command() != Command::Merge };
             if is_done {
                 return Ok(());
             }
             let (_scratch, mut own) = (ScratchContext::enter(), RowLocations::default());
             let exists = own.add(row);
-            let (deletes, selected) = (
-                statement.commandType == CmdType::CMD_DELETE,
-                RowStore::new(steps.selection.outputs().map(Ref::value)),
-            );
+            let (deletes, selected) =
+                (statement.command() == Command::Delete, RowStore::new(steps.selection.outputs().map(Ref::value)));
             let mut select = |row| {
                 selected.push(row);
                 written.add(row);
@@ -56,7 +53,7 @@ pub fn run(
                 if !has_conflict {
                     select(row);
                 }
-            } else if !has_conflict && statement.commandType != CmdType::CMD_MERGE && relay::is_available() {
+            } else if !has_conflict && statement.command() != Command::Merge && relay::is_available() {
                 let Some(latest) = row_locks::lock_latest(row, dispatcher, deletes)? else {
                     has_conflict = dispatcher.target.table.is_partitioned();
                     return Ok(());

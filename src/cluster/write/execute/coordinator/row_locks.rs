@@ -3,13 +3,13 @@
 use super::decompose::{NODE, SHARD, TID};
 use crate::cluster::map::NodeId;
 use crate::cluster::part;
+use crate::cluster::write::cursor_location;
 use crate::cluster::write::dispatch::{Dispatcher, Task};
 use crate::cluster::write::row_store::Row;
 use crate::cluster::write::scope::Scope;
-use crate::cluster::write::{cursor_location, tree};
+use crate::pg::access::tid::Tid;
 use crate::pg::error::OrochiError;
 use crate::pg::node::NodeRef;
-use crate::pg::pg_sys::ItemPointerData;
 use std::collections::BTreeSet;
 use std::ffi::CString;
 
@@ -56,7 +56,7 @@ impl RowLocations {
 fn location(row: Row) -> Option<Location> {
     let [node, shard, tid] = [NODE, SHARD, TID].map(|position| row.value(position));
     // SAFETY: this column of the selection is the target's ctid.
-    let tid = pgrx::itemptr::item_pointer_get_both(unsafe { *tid?.cast_mut_ptr::<ItemPointerData>() });
+    let tid = unsafe { Tid::from_datum(tid?) }.parts();
     Some((node?.value() as NodeId, shard?.value() as u32, tid))
 }
 
@@ -88,9 +88,9 @@ pub fn lock_latest(row: Row, dispatcher: Dispatcher, deletes: bool) -> Result<Op
     let outside = Dispatcher { scope: &Scope::default(), ..dispatcher };
     loop {
         let latest = cursor_location::latest_version(outside, node, &version.map(cursor_location::text))?;
-        let Some(tid) = tree::datum(latest[TID]).filter(|_| !latest[TID].equals(version[TID])) else { return Ok(None) };
-        // SAFETY: the value of a constant of type tid.
-        let tid = pgrx::itemptr::item_pointer_get_both(unsafe { *tid.cast_mut_ptr::<ItemPointerData>() });
+        let Some(tid) = latest[TID].datum().filter(|_| !latest[TID].equals(version[TID])) else { return Ok(None) };
+        // SAFETY: `latest_version` returns a constant of type `tid` at this position.
+        let tid = unsafe { Tid::from_datum(tid) }.parts();
         if RowLocations([(node, shard, tid)].into()).lock(dispatcher, deletes, true)? {
             return Ok(Some((node, latest)));
         }

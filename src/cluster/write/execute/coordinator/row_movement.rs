@@ -8,11 +8,11 @@ use crate::cluster::write::dispatch::Dispatcher;
 use crate::cluster::write::errors::unsupported;
 use crate::cluster::write::execute::insert::Inserter;
 use crate::cluster::write::row_store::RowStore;
-use crate::cluster::write::tree::{self, Nil, set};
-use crate::cluster::write::{fragment, target, transition};
+use crate::cluster::write::{fragment, tree};
 use crate::pg::error::OrochiError;
-use crate::pg::node::{NodeRef, Ref, child, children};
-use crate::pg::pg_sys::{self, CmdType, NodeTag, Query};
+use crate::pg::node::{Command, Nil, NodeRef, Ref, View, child, children, construct, dml, set};
+use crate::pg::pg_sys::{self, Query};
+use crate::pg::statement::triggers::{Trigger, has_transition_tables};
 use crate::pg::{Rel, compat};
 
 pub struct RowMover<'a> {
@@ -47,7 +47,7 @@ impl<'a> RowMover<'a> {
             set!(
                 query,
                 returningList = tree::target_list(new_row(query, target.table)),
-                commandType = CmdType::CMD_DELETE,
+                commandType = Command::Delete,
                 targetList = Nil
             );
             (node, fragment::sql(query, target.map.version))
@@ -76,29 +76,28 @@ fn new_row(update: Ref<Query>, table: Rel) -> Vec<NodeRef> {
         |column: &pg_sys::FormData_pg_attribute| match update.outputs().find(|entry| entry.resno == column.attnum) {
             _ if column.attisdropped || column.attgenerated != 0 => tree::unused(),
             Some(entry) => entry.value(),
-            None => tree::column(1, column).node(),
+            None => construct::column(1, column).node(),
         };
     tree::table_columns(table).iter().map(value).collect()
 }
 
 fn obstacle(update: Ref<Query>, table: Rel) -> Option<&'static str> {
-    let mut triggers = target::triggers(table);
+    let mut triggers = Trigger::all_of(table);
     triggers.retain(|trigger| !crate::pg::commands::row_trigger::is_invalidation(trigger));
-    let is_row_trigger =
-        |trigger: &pg_sys::Trigger| !trigger.tgisinternal && trigger.tgtype & pg_sys::TRIGGER_TYPE_ROW as i16 != 0;
+    let is_row_trigger = |trigger: &Trigger| !trigger.tgisinternal && trigger.is_per_row();
     // SAFETY: reads a field of a handle's node.
     let is_lost = |column: Ref<pg_sys::Var>| column.varno != 1 || unsafe { compat::is_old_value(column.raw()) };
     let obstacles = [
-        (update.commandType == CmdType::CMD_MERGE, "MERGE cannot move rows between shards."),
+        (update.command() == Command::Merge, "MERGE cannot move rows between shards."),
         (
-            !tree::target(update).securityQuals.is_null() || target::hides_rows(table.oid()),
+            !tree::target(update).securityQuals.is_null() || dml::has_row_security(table.oid()),
             "Row security policies apply to the table.",
         ),
-        (transition::has_any(table), "The table has triggers with transition tables."),
+        (has_transition_tables(table), "The table has triggers with transition tables."),
         (triggers.iter().any(is_row_trigger), "The table has row triggers."),
-        (triggers.iter().any(target::is_referenced_side), "Foreign keys refer to the table."),
+        (triggers.iter().any(Trigger::is_referenced_side), "Foreign keys refer to the table."),
         (
-            new_row(update, table).iter().any(|value| value.tag() == NodeTag::T_SetToDefault),
+            new_row(update, table).iter().any(|value| matches!(value.view(), View::SetToDefault(_))),
             "The statement also resets an identity column.",
         ),
         (

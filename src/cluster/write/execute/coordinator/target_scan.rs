@@ -5,23 +5,25 @@ use crate::cluster::shippable::Shippability;
 use crate::cluster::write::dispatch::{Dispatcher, Task};
 use crate::cluster::write::execute::subquery::store_entry;
 use crate::cluster::write::row_store::RowStore;
-use crate::cluster::write::tree::{self, set};
-use crate::cluster::write::{distribution_key, fragment, pushdown};
+use crate::cluster::write::{distribution_key, fragment, pushdown, tree};
+use crate::pg::catalog::BuiltinType;
 use crate::pg::error::OrochiError;
-use crate::pg::node::{NodeRef, Ref, children, list_of};
-use crate::pg::pg_sys::{self, CmdType, FormData_pg_attribute, NodeTag, Oid, Query, Var};
+use crate::pg::node::system_column::SystemColumn;
+use crate::pg::node::{Command, NodeList, NodeRef, Ref, children, construct, make, set};
+use crate::pg::pg_sys::{self, FormData_pg_attribute, Oid, Query, Var};
 
 pub const NAME: &str = "orochi_target";
 
 /// Shard, TID and node. `cmin` stands for the node, since user statements cannot have it.
-const LOCATION: [(i32, Oid); 3] = [
-    (pg_sys::TableOidAttributeNumber, pg_sys::OIDOID),
-    (pg_sys::SelfItemPointerAttributeNumber, pg_sys::TIDOID),
-    (pg_sys::MinCommandIdAttributeNumber, pg_sys::INT4OID),
-];
+const LOCATION: [SystemColumn; 3] = [SystemColumn::TableOid, SystemColumn::Ctid, SystemColumn::Cmin];
 
 pub fn location(index: i32) -> [NodeRef; 3] {
-    LOCATION.map(|(number, kind)| tree::system_column(index, number, kind))
+    let [shard, tid, node] = LOCATION;
+    [
+        shard.var(index),
+        tid.var(index),
+        construct::var(index, node.number(), BuiltinType::Int4.oid(), -1, Oid::INVALID).node(),
+    ]
 }
 
 /// Returns the rows that `selection` may need, or `only` one, and a copy of it that reads them as [`NAME`].
@@ -37,12 +39,13 @@ pub fn fetch(
         let is_used = |column: &FormData_pg_attribute| {
             !column.attisdropped && (used.contains_key(&column.attnum) || used.contains_key(&0))
         };
-        let own =
-            columns.iter().map(|column| if is_used(column) { tree::column(1, column).node() } else { tree::unused() });
-        Vec::from_iter(own.chain(location(1).into_iter().take(2)).chain([tree::integer(node.cast_signed())]))
+        let own = columns
+            .iter()
+            .map(|column| if is_used(column) { construct::column(1, column).node() } else { tree::unused() });
+        Vec::from_iter(own.chain(location(1).into_iter().take(2)).chain([construct::integer(node.cast_signed())]))
     };
     // The security barriers of a MERGE are applied on the coordinator, and have to come first.
-    let is_filtered = statement.commandType != CmdType::CMD_MERGE || entry.securityQuals.is_null();
+    let is_filtered = statement.command() != Command::Merge || entry.securityQuals.is_null();
     let mut conditions = tree::restrictions(statement, index);
     conditions.retain(|condition| is_filtered && pushdown::obstacle(*condition, Shippability::Formatting).is_none());
     let wanted = only.into_iter().flat_map(|(_, values)| location(1).into_iter().zip(values));
@@ -55,7 +58,7 @@ pub fn fetch(
     let rows = RowStore::new(outputs(0));
     dispatcher.read(&Vec::from_iter(fragments.iter().map(|(node, sql)| Task::new(*node, sql, Some(&rows)))))?;
 
-    let (query, fetched) = (tree::shallow_copy(selection), store_entry(NAME, &rows));
+    let (query, fetched) = (selection.shallow_copy(), store_entry(NAME, &rows));
     set!(fetched, securityQuals = children!(entry.securityQuals));
     tree::replace_entry(query, index, fetched);
     let query = tree::map_columns(query.node(), &mut |column| {
@@ -65,32 +68,26 @@ pub fn fetch(
 }
 
 fn fetched_column(column: Ref<Var>, columns: &[FormData_pg_attribute]) -> NodeRef {
-    if let Some(position) = LOCATION.iter().position(|(number, _)| *number == i32::from(column.varattno)) {
+    if let Some(position) = LOCATION.iter().position(|system| system.number() == column.varattno) {
         return tree::renumbered(column, column.varno, (columns.len() + position + 1) as i16).node();
     }
     if column.varattno != 0 {
         return column.node();
     }
-    // SAFETY: the fields are copies of a well-formed column with other scalars, and the row gets its tag.
-    unsafe {
-        let fields = columns.iter().map(|field| match field.attisdropped {
-            true => tree::unused(),
-            false => NodeRef::alloc(Var {
-                varattno: field.attnum,
-                vartype: field.atttypid,
-                vartypmod: field.atttypmod,
-                varcollid: field.attcollation,
-                ..*column
-            }),
-        });
-        let (xpr, row_format) =
-            (pg_sys::Expr { type_: NodeTag::T_RowExpr }, pg_sys::CoercionForm::COERCE_IMPLICIT_CAST);
-        NodeRef::alloc(pg_sys::RowExpr {
-            xpr,
-            args: list_of(fields),
-            row_typeid: column.vartype,
-            row_format,
-            ..Default::default()
-        })
-    }
+    let fields = columns.iter().map(|field| {
+        if field.attisdropped {
+            return tree::unused();
+        }
+        let copy = column.shallow_copy();
+        set!(
+            copy,
+            varattno = field.attnum,
+            vartype = field.atttypid,
+            vartypmod = field.atttypmod,
+            varcollid = field.attcollation
+        );
+        copy.node()
+    });
+    let form = pg_sys::CoercionForm::COERCE_IMPLICIT_CAST;
+    make!(RowExpr, args = NodeList::of(fields), row_typeid = column.vartype, row_format = form).node()
 }

@@ -1,0 +1,46 @@
+//! A query that is about to start, which can still be given another snapshot.
+
+use crate::pg::executor::handle::handle;
+use crate::pg::node::{Ref, field, set};
+use crate::pg::pg_sys::{PlannedStmt, QueryDesc};
+use crate::pg::transaction::ids::Cid;
+use crate::pg::transaction::query_snapshot::{self, KeptSnapshot};
+use crate::pg::transaction::snapshot::Snap;
+
+handle! {
+    /// Invariant: the argument of the ExecutorStart hook, before PostgreSQL has started it. Its tables are locked.
+    StartingQuery(QueryDesc)
+}
+
+impl StartingQuery {
+    #[inline]
+    pub fn plan(self) -> Ref<PlannedStmt> {
+        field!(self.plannedstmt).unwrap_or_else(|| unreachable!("query without a plan"))
+    }
+
+    /// See [`query_snapshot::is_replaceable`].
+    pub fn has_replaceable_snapshot(self) -> bool {
+        // SAFETY: the descriptor is live, and its snapshot is read only if it is the active one.
+        unsafe { query_snapshot::is_replaceable(self.raw()) }
+    }
+
+    /// See [`query_snapshot::is_shared`].
+    pub fn has_shared_snapshot(self) -> bool {
+        // SAFETY: the descriptor is live, and has registered its snapshot.
+        !self.snapshot.is_null() && unsafe { query_snapshot::is_shared(self.raw()) }
+    }
+
+    /// Replaces its snapshot and the active one with a copy of `snapshot`.
+    pub fn set_snapshot(self, snapshot: KeptSnapshot) {
+        assert!(Snap::active().is_some());
+        // SAFETY: the query has not started, so no executor state refers to its snapshot.
+        unsafe { snapshot.give_to(self.raw()) }
+    }
+
+    /// Hides the changes of this command and of later ones from the query.
+    pub fn read_as_of(self, command: Cid) {
+        if let Some(snapshot) = field!(self.snapshot) {
+            set!(snapshot, curcid = command.0);
+        }
+    }
+}
