@@ -5,25 +5,28 @@
 //! acquisitions shows whether it was taken while the reader took its snapshot.
 
 use crate::cluster::fence;
+use crate::pg::LockMode;
 use crate::pg::compat::locks;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::Oid;
 use crate::pg::server::shmem::Area;
 use crate::pg::server::{database, process};
-use crate::pg::{LockMode, pg_sys};
+use crate::pg::storage::locks::Lock;
 use crate::workers;
 use pgrx::PgSqlErrorCode;
 use std::cell::Cell;
-use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64};
 use std::time::{Duration, Instant};
 
-/// Commits let readers go first for so long, in microseconds; and only for those who came as recently.
+/// How long a commit yields to readers, and how recently these must have arrived.
 const READER_PRIORITY_MICROS: i64 = 20_000;
 /// How long a query waits for in-doubt transactions beyond `orochi.failover_timeout`.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Between two looks.
+/// Between checks of the lock.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Tells the lock from those that users take with the functions for advisory locks, which have 1 or 2 here.
+/// Distinguishes the lock from users' advisory locks, whose class is 1 or 2.
 const CLASS: u16 = 79;
 
 /// The shared part.
@@ -36,8 +39,8 @@ pub struct Gate {
     marks: AtomicU64,
     /// How many sessions want to take snapshots.
     readers: AtomicU32,
-    /// When the last of them came, in microseconds of the workers' clock.
-    asked_at: AtomicI64,
+    /// When the latest reader arrived, in microseconds of the workers' clock.
+    requested_at: AtomicI64,
 }
 
 thread_local! {
@@ -45,21 +48,10 @@ thread_local! {
     static IS_READER: Cell<bool> = const { Cell::new(false) };
 }
 
-fn tag(database: pg_sys::Oid) -> pg_sys::LOCKTAG {
-    pg_sys::LOCKTAG {
-        locktag_field1: database.to_u32(),
-        locktag_field4: CLASS,
-        locktag_type: pg_sys::LockTagType::LOCKTAG_ADVISORY as u8,
-        locktag_lockmethodid: pg_sys::USER_LOCKMETHOD as u8,
-        ..Default::default()
-    }
-}
-
-/// Marks this node's part of a distributed transaction, until it has ended. Before anybody can decide that it is committed.
+/// Marks this node's part of a distributed transaction until it ends. Must precede the commit decision.
 pub fn mark() {
-    // SAFETY: within a transaction; nobody holds a mode of this lock that conflicts.
-    unsafe { pg_sys::LockAcquire(&tag(database::current()), LockMode::RowExclusive.raw(), false, false) };
-    // After the lock is there, and before anybody can see what it stands for.
+    Lock::advisory(CLASS).acquire(LockMode::RowExclusive);
+    // The counter advances after the lock is taken, and before the transaction becomes visible anywhere.
     if let Some(gate) = AREA.get() {
         gate.marks.fetch_add(1, SeqCst);
     }
@@ -76,8 +68,8 @@ pub fn is_marked() -> bool {
 }
 
 /// The marked transactions.
-pub fn holders(database: pg_sys::Oid) -> Vec<locks::Holder> {
-    locks::writers(&tag(database))
+pub fn holders(database: Oid) -> Vec<locks::Holder> {
+    Lock::advisory(CLASS).in_database(database).writers()
 }
 
 /// When a wait for in-doubt transactions that begins now fails with [`in_doubt`].
@@ -96,10 +88,10 @@ pub fn in_doubt() -> OrochiError {
     }
 }
 
-/// Waits until no transaction is marked here, and returns how many had been before that was so.
+/// Waits until no transaction is marked here. Returns the counter from before the successful check.
 pub fn wait_for_marks() -> Result<u64, OrochiError> {
     if let Some(gate) = AREA.get() {
-        gate.asked_at.store(workers::now(), SeqCst);
+        gate.requested_at.store(workers::now(), SeqCst);
         if !IS_READER.replace(true) {
             gate.readers.fetch_add(1, SeqCst);
         }
@@ -118,7 +110,7 @@ pub fn wait_for_marks() -> Result<u64, OrochiError> {
 }
 
 /// Whether this session is one of the readers.
-pub fn is_asking() -> bool {
+pub fn is_reader() -> bool {
     IS_READER.get()
 }
 
@@ -129,14 +121,14 @@ pub fn leave() {
     }
 }
 
-/// Called before a distributed transaction is marked anywhere: lets those go first who want to take snapshots. That saves them further attempts; it is not
-/// what makes them right.
+/// Yields to sessions that are taking snapshots, before a transaction is marked anywhere. This saves them retries, and
+/// is not needed for correctness.
 pub fn let_readers_go_first() {
     let Some(gate) = AREA.get() else { return };
     let deadline = workers::now() + READER_PRIORITY_MICROS;
     while gate.readers.load(SeqCst) > 0 {
         let now = workers::now();
-        if now > deadline || now - gate.asked_at.load(SeqCst) > READER_PRIORITY_MICROS {
+        if now > deadline || now - gate.requested_at.load(SeqCst) > READER_PRIORITY_MICROS {
             return;
         }
         process::wait(POLL_INTERVAL);

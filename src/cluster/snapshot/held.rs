@@ -3,21 +3,20 @@
 use super::gate;
 use crate::cluster::connection::relay::visibility::{SNAPSHOT_IN_USE, issuer};
 use crate::cluster::part;
-use crate::pg::compat::pointers;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::tracked_local;
-use crate::pg::pg_sys::{QueryDesc, RangeTblEntry};
+use crate::pg::node::{c_string, field};
+use crate::pg::statement::query_desc::StartingQuery;
 use crate::pg::transaction::query_snapshot::{self, KeptSnapshot};
 use pgrx::prelude::*;
 use std::cell::RefCell;
-use std::ffi::CStr;
 
 /// The snapshots of the transaction.
 #[derive(Default)]
 struct Held {
     /// By their numbers.
     snapshots: Vec<(i64, KeptSnapshot)>,
-    /// How many distributed transactions had been marked when the last one was taken.
+    /// The mark counter when the last snapshot was taken.
     marks: u64,
 }
 
@@ -39,8 +38,9 @@ pub fn forget(is_over: bool) {
     }
 }
 
-/// Takes a snapshot in which no distributed transaction is half committed on this node. The asking node knows it by its number, and still reads by the others that it names.
-/// One with a negative number is that of any statement, and only keeps a query from seeing what its transaction writes later.
+/// Takes a snapshot while no distributed transaction is partially committed on this node. The coordinator refers to it
+/// by `number`, and still uses the `others`. A negative number requests an ordinary statement snapshot, which only
+/// hides the transaction's later writes.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.take_snapshot(number bigint, others bigint[]) RETURNS void
     STRICT LANGUAGE c AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
@@ -67,7 +67,8 @@ fn take_snapshot(number: i64, others: pgrx::Array<i64>) {
     });
 }
 
-/// Has parts of tables be read by a snapshot that was taken. Returns whether no distributed transaction has begun to commit on this node since the last one was.
+/// Selects the held snapshot for the following fragments. Returns false if a distributed transaction has been marked
+/// since the last snapshot was taken.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.use_snapshot(number bigint) RETURNS boolean
     STRICT LANGUAGE c AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
@@ -75,45 +76,32 @@ CREATE FUNCTION orochi_internal.use_snapshot(number bigint) RETURNS boolean
 fn use_snapshot(number: i64) -> bool {
     HELD.with_borrow_mut(|held| {
         SNAPSHOT_IN_USE.set(number);
-        let is_whole = held.marks == gate::marks();
-        if is_whole {
+        let is_consistent = held.marks == gate::marks();
+        if is_consistent {
             gate::leave();
         }
-        is_whole
+        is_consistent
     })
 }
 
 /// Gives a query that is about to start the snapshot in use, if it asks for that. Returns whether it does.
-///
-/// # Safety
-/// `query` must be valid.
-pub unsafe fn give(query: *mut QueryDesc) -> Result<bool, OrochiError> {
-    // SAFETY: the query has not started, so its snapshot can be replaced.
-    unsafe {
-        if !is_requested(query) {
-            return Ok(false);
-        }
-        let found = HELD
-            .with_borrow(|held| held.snapshots.iter().find(|(number, _)| *number == SNAPSHOT_IN_USE.get()).copied());
-        let (_, snapshot) =
-            found.ok_or_else(|| OrochiError::Internal("the query's snapshot is no longer held".into()))?;
-        if !query_snapshot::is_replaceable(query) {
-            return Err(OrochiError::Internal("a query has no snapshot".into()));
-        }
-        snapshot.give_to(query);
-        Ok(true)
+pub fn give(query: StartingQuery) -> Result<bool, OrochiError> {
+    if !is_requested(query) {
+        return Ok(false);
     }
+    let found =
+        HELD.with_borrow(|held| held.snapshots.iter().find(|(number, _)| *number == SNAPSHOT_IN_USE.get()).copied());
+    let (_, snapshot) = found.ok_or_else(|| OrochiError::Internal("the query's snapshot is no longer held".into()))?;
+    if !query.has_replaceable_snapshot() {
+        return Err(OrochiError::Internal("a query has no snapshot".into()));
+    }
+    query.set_snapshot(snapshot);
+    Ok(true)
 }
 
 /// Whether a query's aliases ask for a held snapshot. Raises nothing.
-///
-/// # Safety
-/// `query` must be valid.
-unsafe fn is_requested(query: *mut QueryDesc) -> bool {
-    // SAFETY: a range table is a list of entries, whose names are terminated.
-    unsafe {
-        pointers::<RangeTblEntry>((*(*query).plannedstmt).rtable).into_iter().any(|entry| {
-            !(*entry).eref.is_null() && part::is_by_snapshot(CStr::from_ptr((*(*entry).eref).aliasname).to_bytes())
-        })
-    }
+fn is_requested(query: StartingQuery) -> bool {
+    let mut names =
+        query.plan().entries().filter_map(|entry| field!(entry.eref).and_then(|alias| c_string!(alias.aliasname)));
+    names.any(|name| part::is_by_snapshot(name.to_bytes()))
 }

@@ -31,14 +31,16 @@ use super::connection::{self, Link, serializable};
 use super::{map, session, snapshot, waits};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::client::libpq::TransactionState;
-use crate::pg::error::error_fields;
-use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::memory::exhaustion;
+use crate::pg::transaction::callbacks::{self, Event};
+use crate::pg::transaction::ids::Xid;
+use crate::pg::transaction::state;
 use crate::pg::{pg_sys, server};
 use durability::Step;
 use pgrx::PgSqlErrorCode;
 use std::cell::RefCell;
-use std::ffi::{CStr, c_void};
+use std::ffi::CStr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -50,7 +52,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 type Links = Vec<Rc<Link>>;
 
-/// What other nodes have prepared, or are about to.
+/// The participants that have prepared, or are about to.
 struct Prepared {
     name: String,
     links: Links,
@@ -60,11 +62,10 @@ thread_local! {
     static PREPARED: RefCell<Option<Prepared>> = const { RefCell::new(None) };
 }
 
-/// Registers the callbacks of this process. Once, in `_PG_init`, before those of whoever writes at the end of a transaction: the last to be registered is
-/// called first.
+/// Once, in `_PG_init`, before the callbacks that write at the end of a transaction: the last one registered runs
+/// first.
 pub fn register() {
-    // SAFETY: the callback lives as long as the process.
-    unsafe { pg_sys::RegisterXactCallback(Some(at_transaction_event), std::ptr::null_mut()) };
+    callbacks::register(at_transaction_event);
     if server::preloading() {
         server::set_default(c"max_prepared_transactions", server::max_connections());
     }
@@ -78,7 +79,7 @@ pub fn register() {
 }
 
 /// Not guarded: it owns nothing, and what it calls is.
-unsafe extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type, _argument: *mut c_void) {
+extern "C-unwind" fn at_transaction_event(event: Event) {
     // Participants roll back when their connections close, and recovery resolves those that have prepared.
     if exhaustion::is_exiting() {
         return;
@@ -95,8 +96,7 @@ unsafe extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type,
         session::after_event(event);
         durability::after_event(event);
     }
-    use pg_sys::XactEvent::{XACT_EVENT_ABORT, XACT_EVENT_COMMIT, XACT_EVENT_PREPARE};
-    if [XACT_EVENT_COMMIT, XACT_EVENT_ABORT, XACT_EVENT_PREPARE].contains(&event) {
+    if event.is_end() {
         super::unseen::forget();
         serializable::set_uses_local_rows(false);
         connection::budget::at_end_of_transaction();
@@ -104,32 +104,28 @@ unsafe extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type,
 }
 
 #[pgrx::pg_guard]
-extern "C-unwind" fn end_transaction(event: pg_sys::XactEvent::Type) {
-    use pg_sys::XactEvent::*;
+extern "C-unwind" fn end_transaction(event: Event) {
     error_fields::keep(|| match event {
-        XACT_EVENT_PRE_COMMIT => prepare_to_commit(connection::in_transaction()).or_raise(),
-        XACT_EVENT_PRE_PREPARE if durability::step() == Some(Step::Prepare) => {
+        Event::PreCommit => prepare_to_commit(connection::in_transaction()).or_raise(),
+        Event::PrePrepare if durability::step() == Some(Step::Prepare) => {
             end_reading(connection::in_transaction()).or_raise()
         }
-        XACT_EVENT_PRE_PREPARE => end_for_user_prepare(connection::in_transaction()).or_raise(),
-        XACT_EVENT_COMMIT => commit_prepared(),
-        XACT_EVENT_ABORT => roll_back(),
+        Event::PrePrepare => end_for_user_prepare(connection::in_transaction()).or_raise(),
+        Event::Commit => commit_prepared(),
+        Event::Abort => roll_back(),
         _ => {}
     });
 }
 
-/// Commits on other nodes if that is all there is to commit, else has them prepare. Everything that can fail has to fail here.
+/// Commits in one phase if only one node has written, and otherwise prepares the participants. Nothing may fail
+/// afterwards.
 fn prepare_to_commit(mut links: Links) -> Result<(), OrochiError> {
     links.retain(|link| !link.forget_unbegun());
     for link in &links {
         link.require_open()?;
     }
     connection::notices::deliver();
-    // SAFETY: variables of this process.
-    let (writes_here, is_serializable) = unsafe {
-        let id = pg_sys::GetTopTransactionIdIfAny();
-        (id != pg_sys::InvalidTransactionId, pg_sys::XactIsoLevel as u32 == pg_sys::XACT_SERIALIZABLE)
-    };
+    let (writes_here, is_serializable) = (Xid::top_if_assigned().is_some(), state::is_serializable());
     if !is_serializable {
         let (others, readers): (Links, Links) = links.into_iter().partition(|link| link.may_have_written.get());
         readers.iter().for_each(|link| link.end_reading());
@@ -175,9 +171,8 @@ pub unsafe extern "C-unwind" fn before_prepare(statement: *mut pg_sys::Transacti
     if !server::in_transaction() || matches!(map::of_server(), Ok(None)) {
         return;
     }
-    // SAFETY: all three statements have a name.
-    let (kind, name, is_in_block) =
-        unsafe { ((*statement).kind, CStr::from_ptr((*statement).gid), pg_sys::IsTransactionBlock()) };
+    // SAFETY: `statement` is the utility hook's parse tree, and all three kinds have a terminated `gid`.
+    let (kind, name) = unsafe { ((*statement).kind, CStr::from_ptr((*statement).gid)) };
     let is_ours = name.to_str().is_ok_and(|name| name::coordinator(name).is_some());
     if kind == pg_sys::TransactionStmtKind::TRANS_STMT_PREPARE {
         if is_ours {
@@ -185,7 +180,7 @@ pub unsafe extern "C-unwind" fn before_prepare(statement: *mut pg_sys::Transacti
             durability::orphan_at_exit();
             snapshot::mark();
         }
-    } else if !is_in_block {
+    } else if !state::is_block() {
         durability::set_step(is_ours.then_some(Step::Finish));
         durability::guard();
     }
@@ -205,7 +200,8 @@ fn end_for_user_prepare(mut links: Links) -> Result<(), OrochiError> {
     links.iter().try_for_each(|link| link.require_open().map(|()| link.end_reading()))
 }
 
-/// Ends what triggers of a node's part have begun on further nodes. They may have read only: the node that decides knows nothing of them.
+/// Ends the transactions that a participant's triggers have opened on further nodes. They must be read-only, because
+/// the coordinator does not know them.
 fn end_reading(mut links: Links) -> Result<(), OrochiError> {
     links.retain(|link| !link.forget_unbegun());
     links.iter().try_for_each(|link| link.require_open())?;
@@ -224,7 +220,7 @@ fn end_reading(mut links: Links) -> Result<(), OrochiError> {
     }
 }
 
-/// Which nodes have written, and which have only read. Constraints that have waited are checked now, for their triggers may write.
+/// Splits the links into writers and readers. Deferred constraints are checked first, because their triggers may write.
 fn writers(links: Links) -> Result<(Links, Links), OrochiError> {
     let script =
         "SET CONSTRAINTS ALL IMMEDIATE; SELECT 1 WHERE pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL";
@@ -240,17 +236,17 @@ fn writers(links: Links) -> Result<(Links, Links), OrochiError> {
 fn commit(links: &[Rc<Link>]) -> Result<(), OrochiError> {
     for link in links {
         link.require_current()?;
-        link.start_for_client("COMMIT").map_err(|error| unknown(link, error))?;
+        link.start_for_client("COMMIT").map_err(|error| unknown_outcome(link, error))?;
     }
     for link in links {
-        link.end_commit().map_err(|error| unknown(link, error))?;
+        link.end_commit().map_err(|error| unknown_outcome(link, error))?;
         link.has_ended();
     }
     Ok(())
 }
 
 /// A node that is lost while it commits may have done so.
-fn unknown(link: &Link, error: OrochiError) -> OrochiError {
+fn unknown_outcome(link: &Link, error: OrochiError) -> OrochiError {
     match error {
         OrochiError::NotDone { what, detail, .. } if !link.is_usable() => OrochiError::NotDone {
             what,
@@ -267,7 +263,7 @@ fn run_on_all(links: &[Rc<Link>], script: &str) -> Result<(), OrochiError> {
     links.iter().try_for_each(|link| link.end().map(drop))
 }
 
-/// The transaction has been committed, so nothing can be raised any more. What a node does not do in time it does later by itself.
+/// Phase two. The transaction has committed, so no error may be raised. Recovery finishes it on nodes that time out.
 fn commit_prepared() {
     let Some(prepared) = PREPARED.take() else { return };
     counters::add(Counter::DistributedTransactions, 1);
@@ -284,7 +280,8 @@ fn commit_prepared() {
     connection::forget_lost();
 }
 
-/// Nothing can be raised here, either. Sessions whose connection is closed roll back by themselves, and what they have prepared as soon as they have asked.
+/// No error may be raised during an abort. A disconnected participant rolls back by itself, and recovery resolves a
+/// prepared one.
 fn roll_back() {
     let prepared = PREPARED.take();
     waits::take_mark();
@@ -308,11 +305,11 @@ fn roll_back() {
 
 /// Executes a statement on each link that ends its transaction, and closes those on which that fails. They are returned, with whether the node has not answered.
 fn end_all(links: &[Rc<Link>], statement: impl Fn(&Link) -> String) -> Vec<(Rc<Link>, bool)> {
-    let patience = WaitLimit::Until(Instant::now() + END_TIMEOUT);
-    let sent: Vec<_> = links.iter().map(|link| link.start_script(&statement(link), patience).is_ok()).collect();
+    let limit = WaitLimit::Until(Instant::now() + END_TIMEOUT);
+    let sent: Vec<_> = links.iter().map(|link| link.start_script(&statement(link), limit).is_ok()).collect();
     let mut late = Vec::new();
     for (link, is_sent) in links.iter().zip(sent) {
-        let outcome = if is_sent { link.end_script(patience) } else { Err(WaitError::Lost) };
+        let outcome = if is_sent { link.end_script(limit) } else { Err(WaitError::Lost) };
         if !matches!(outcome, Ok(Ok(_))) {
             late.push((link.clone(), outcome.is_err() || !link.is_usable()));
             link.close();

@@ -2,6 +2,7 @@
 
 pub mod aggregate_state;
 pub mod call;
+pub mod call_site;
 pub mod frame;
 pub mod function;
 mod result_receiver;

@@ -3,6 +3,7 @@
 pub mod build;
 pub mod construct;
 pub mod costs;
+pub mod dml;
 mod edit;
 mod expression;
 mod inspect;
@@ -20,6 +21,7 @@ mod plans;
 mod query;
 mod rewriting;
 pub mod sql_text;
+pub mod system_column;
 mod tags;
 mod typed;
 mod view;

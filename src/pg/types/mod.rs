@@ -8,6 +8,7 @@ pub mod interval_syntax;
 pub mod jsonb;
 pub mod range;
 pub mod regclass;
+pub mod text_functions;
 pub mod text_io;
 pub mod time_zone;
 pub mod varlena;

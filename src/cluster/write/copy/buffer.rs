@@ -4,18 +4,19 @@ use crate::cluster::codec::Encoder;
 use crate::cluster::connection::{self, CopyIn, Link, copy_value};
 use crate::cluster::map::NodeId;
 use crate::cluster::part;
-use crate::cluster::write::target::{self, Target};
+use crate::cluster::write::target::Target;
+use crate::pg::catalog::BuiltinType;
 use crate::pg::error::OrochiError;
-use crate::pg::executor::values::attributes;
-use crate::pg::memory::new_context;
-use crate::pg::pg_sys::{self, Datum};
+use crate::pg::memory::Context;
+use crate::pg::pg_sys::{Datum, Oid};
 use crate::pg::statement::supplied_columns;
+use crate::pg::statement::triggers::Trigger;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// A buffer is sent when it has as many bytes. They fit into a socket's buffer, so that this node need not wait while the other one stores them.
+/// The size at which a buffer is sent. It fits into a socket buffer, so the coordinator need not wait for the node.
 const MAX_BYTES: usize = 32 << 10;
-/// A node's COPY ends after so many rows. Only then does it tell of an error, and until then the lines of its rows are kept.
+/// The rows of one remote COPY. Errors arrive only at its end, so line numbers are retained until then.
 const MAX_ROWS: usize = 1 << 20;
 
 /// A column that is sent, by its number, and how its values become text.
@@ -27,7 +28,7 @@ enum Text {
     Other(Encoder),
 }
 
-/// What waits for a node, and what the node is storing.
+/// The unsent rows for a node, and its running COPY.
 #[derive(Default)]
 struct NodeBuffer {
     data: Vec<u8>,
@@ -59,7 +60,7 @@ pub struct CopyBuffer {
     statement: String,
     outputs: Vec<Output>,
     buffers: BTreeMap<NodeId, NodeBuffer>,
-    scratch: pg_sys::MemoryContext,
+    scratch: Context,
     rows: u64,
     max_bytes: usize,
     max_rows: usize,
@@ -69,22 +70,19 @@ impl CopyBuffer {
     /// Unbatched rows are sent at once. A query that needs the connection ends the COPY, and so sees them.
     pub fn new(target: &Target, supplied: &[i16], is_unbatched: bool, freezes: bool) -> Self {
         let table = target.table;
-        // SAFETY: the table is open, within a transaction.
-        let outputs: Vec<_> = unsafe {
-            let columns = attributes(table.desc()).iter();
-            let columns = columns.filter(|column| !column.attisdropped && column.attgenerated == 0);
-            columns.map(|column| Output(usize::from(column.attnum.unsigned_abs()), Text::of(column.atttypid))).collect()
-        };
+        let stored = table.descriptor().live_attributes().filter(|column| column.attgenerated == 0);
+        let outputs = Vec::from_iter(
+            stored.map(|column| Output(usize::from(column.attnum.unsigned_abs()), Text::of(column.atttypid))),
+        );
         let columns: Vec<_> = outputs.iter().map(|Output(number, _)| table.sql_column(*number as i16)).collect();
         let (name, columns, option) = (table.sql_name(), columns.join(", "), part::COPY_OPTION);
-        // SAFETY: within a transaction.
-        let scratch = unsafe { new_context(pg_sys::CurrentMemoryContext, c"Orochi buffers") };
+        let scratch = Context::current().child(c"Orochi buffers");
         let comment = supplied_columns::comment(table, supplied);
         let freeze = if freezes { ", FREEZE" } else { "" };
         let statement =
             format!("COPY {name} ({columns}) FROM STDIN ({option} {}{freeze}){comment}", target.map.version);
         // A foreign key to the same table can only be checked after the last row.
-        let refers_to_itself = target::triggers(table).iter().any(|trigger| trigger.tgconstrrelid == table.oid());
+        let refers_to_itself = Trigger::all_of(table).iter().any(|trigger| trigger.tgconstrrelid == table.oid());
         let (max_bytes, max_rows) =
             (if is_unbatched { 0 } else { MAX_BYTES }, if refers_to_itself { usize::MAX } else { MAX_ROWS });
         Self { max_bytes, max_rows, statement, outputs, buffers: BTreeMap::new(), scratch, rows: 0 }
@@ -115,7 +113,7 @@ impl CopyBuffer {
         Ok(())
     }
 
-    /// Sends what waits, and does not wait until it is stored.
+    /// Sends the remaining rows without waiting for the nodes.
     pub fn send_rest(&mut self) -> Result<(), CopyError> {
         for (node, buffer) in &mut self.buffers {
             self.rows += buffer.send(*node, &self.statement, self.max_rows)?;
@@ -124,7 +122,7 @@ impl CopyBuffer {
         Ok(())
     }
 
-    /// Returns after that how many rows the other nodes have stored.
+    /// Waits for the nodes, and returns the number of rows that they have stored.
     pub fn finish(mut self) -> Result<u64, CopyError> {
         for buffer in self.buffers.values_mut() {
             self.rows += buffer.sent.take().map_or(Ok(0), RemoteCopy::stored)?;
@@ -134,10 +132,10 @@ impl CopyBuffer {
 }
 
 impl Text {
-    fn of(kind: pg_sys::Oid) -> Self {
-        match kind {
-            pg_sys::INT4OID => Self::Integer,
-            pg_sys::INT8OID => Self::BigInteger,
+    fn of(kind: Oid) -> Self {
+        match BuiltinType::of(kind) {
+            Some(BuiltinType::Int4) => Self::Integer,
+            Some(BuiltinType::Int8) => Self::BigInteger,
             _ => Self::Other(Encoder::new(kind)),
         }
     }
@@ -145,7 +143,7 @@ impl Text {
     /// # Safety
     /// The value must be of the type, and nothing else be in `scratch`.
     #[inline]
-    unsafe fn write(&mut self, value: Option<Datum>, scratch: pg_sys::MemoryContext, data: &mut Vec<u8>) {
+    unsafe fn write(&mut self, value: Option<Datum>, scratch: Context, data: &mut Vec<u8>) {
         let mut digits = itoa::Buffer::new();
         match (self, value) {
             (_, None) => copy_value(data, None),
@@ -153,17 +151,15 @@ impl Text {
             (Self::BigInteger, Some(value)) => data.extend_from_slice(digits.format(value.value() as i64).as_bytes()),
             // SAFETY: the value has the encoder's type, and its text is copied before the reset.
             (Self::Other(encoder), Some(value)) => unsafe {
-                let before = pg_sys::MemoryContextSwitchTo(scratch);
-                copy_value(data, Some(encoder.encode(value).to_bytes()));
-                pg_sys::MemoryContextSwitchTo(before);
-                pg_sys::MemoryContextReset(scratch);
+                scratch.run(|| copy_value(data, Some(encoder.encode(value).to_bytes())));
+                scratch.reset();
             },
         }
     }
 }
 
 impl NodeBuffer {
-    /// Hands the rows to the node's COPY, or to a new one. Returns how many rows the one before that has stored.
+    /// Sends the rows to the node's COPY, or starts a new one. Returns the row count of a COPY that has ended.
     fn send(&mut self, node: NodeId, statement: &str, max_rows: usize) -> Result<u64, CopyError> {
         if self.data.is_empty() {
             return Ok(0);
@@ -191,7 +187,7 @@ impl RemoteCopy {
     }
 }
 
-/// An error that names a line of a buffer as one of the line that this comes from.
+/// Translates the line number in a remote error to that of the client's input.
 fn located(error: OrochiError, lines: &[u64]) -> CopyError {
     let OrochiError::Reported(mut report) = error else { return error.into() };
     let (first, rest) = report.context.as_deref().map_or(("", ""), |text| text.split_once('\n').unwrap_or((text, "")));
@@ -204,8 +200,8 @@ fn located(error: OrochiError, lines: &[u64]) -> CopyError {
 
 /// The line that an error of COPY is about: `COPY table, line 7`, in any language.
 fn line_of(context: &str) -> Option<usize> {
-    let (_, place) = context.strip_prefix("COPY ")?.rsplit_once(", ")?;
-    place.split(|letter: char| !letter.is_ascii_digit()).find(|part| !part.is_empty())?.parse().ok()
+    let (_, location) = context.strip_prefix("COPY ")?.rsplit_once(", ")?;
+    location.split(|letter: char| !letter.is_ascii_digit()).find(|part| !part.is_empty())?.parse().ok()
 }
 
 #[cfg(test)]
