@@ -58,7 +58,12 @@ pub fn valid_elements<E: Element>(payload: &[u8]) -> Option<&[E]> {
 /// `value` must be a non-null datum of one of these types.
 pub unsafe fn element_bytes<'a>(value: Datum) -> &'a [u8] {
     // SAFETY: all three are varlena types.
-    unsafe { varlena::bytes(value) }.get(HEAD..).unwrap_or_default()
+    raw_elements(unsafe { varlena::bytes(value) })
+}
+
+/// The elements in the payload of a `vector`, `halfvec` or `bit`.
+pub fn raw_elements(payload: &[u8]) -> &[u8] {
+    payload.get(HEAD..).unwrap_or_default()
 }
 
 /// Returns a datum whose SQL type pgrx does not know.

@@ -81,13 +81,16 @@ def test_quals_do_not_see_rows_hidden_by_policies(db, kind):
 
 def test_distance_limit_ends_the_scan(db, kind):
     create(db, kind)
-    ok(db, FORCE_INDEX)
+    ok(db, f"{FORCE_INDEX}; SET {kind}.iterative_scan = strict_order")
     distance = f"(v <-> '{ok(db, 'SELECT v FROM items WHERE id = 1')[0][0]}')"
     query = f"SELECT id FROM items WHERE {{}} ORDER BY {distance} LIMIT 10"
     unlimited = blocks(db, query.format("true"))
     for condition in ("{} < 0.01", "0 >= {}", "1 - {} > 0.99::real", "{} * -1 > (SELECT -0.01)", "-{} > -0.01"):
         assert ok(db, query.format(condition.format(distance))) == [("1",)]
         assert blocks(db, query.format(condition.format(distance))) < 5 * unlimited, condition
+    # A complete scan also makes one pass over the index.
+    pages = int(ok(db, f"RESET {kind}.iterative_scan; SELECT pg_relation_size('near') / 8192")[0][0])
+    assert blocks(db, query.format(f"{distance} < 0.01")) < 5 * unlimited + 2 * pages
     for condition in ("{} > 1", "1 - {} < 0", "{} < tag", "{} < 'NaN'", "{} * 0 < 1", "{} < 0.01 OR tag = 3"):
         compare(db, distance, condition.format(distance))
 
@@ -97,7 +100,6 @@ def test_plan_choice(db, kind):
     query = f"SELECT * FROM items WHERE {{}} ORDER BY {DISTANCE} {{}}"
     for condition, limit in (("true", "LIMIT 10"), ("tag < 50", "LIMIT 10"), ("true", "LIMIT (SELECT 10)")):
         assert "using near" in plan(db, query.format(condition, limit))
-    # The index has no NULL vectors.
     for sql in (query.format("true", ""), query.format("true", "LIMIT 1000000"), "DECLARE c CURSOR FOR " + query.format("true", ""),
                 f"SELECT *, rank() OVER (ORDER BY {DISTANCE}) FROM items"):
         assert "using near" not in plan(db, sql)

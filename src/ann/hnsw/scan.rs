@@ -1,18 +1,18 @@
 //! The candidates of a scan: from the graph, and from a sequential pass over the nodes if a complete scan needs most of them.
 
-use super::insert::checked_key;
 use super::layout::Header;
 use super::options::Options;
 use super::pages::Pages;
-use crate::ann::indexed::vector_bytes;
-use crate::ann::search::{Candidate, Effort, Filter, Mode, Search, Work, settings};
-use crate::pg::pg_sys::Datum;
+use crate::ann::indexed::{check_dimensions, vector_bytes};
+use crate::ann::search::{Candidate, Effort, Filter, Mode, Scope, Search, Work, settings};
 use crate::pg::{Rel, check_for_interrupts};
 use orochi_vectors::hnsw::beam::{Beam, Target};
+use orochi_vectors::hnsw::codec::dimensions_of;
 use orochi_vectors::hnsw::graph::{Found, Graph, Id, NONE};
 use orochi_vectors::hnsw::node_set::NodeSet;
 use orochi_vectors::hnsw::query::Query;
 use std::collections::BinaryHeap;
+use std::ops::Range;
 
 /// Rounds grow with the number of candidates so far, up to this size.
 const MAX_WIDTH: usize = 1000;
@@ -20,6 +20,8 @@ const MAX_WIDTH: usize = 1000;
 const GRAPH_SHARE: usize = 3;
 /// Most sequential passes of a scan, even if that takes more than its memory limit.
 const MAX_PASSES: usize = 16;
+/// Pages that one round of a sweep reads.
+const SWEEP_PAGES: usize = 64;
 
 /// A long search visits most near nodes well before it expands them. After this many rounds a scan with an INCLUDE filter
 /// therefore also tests visited nodes, `PREVIEW_RATIO` for each one that it expands.
@@ -31,6 +33,8 @@ enum Stage {
     Graph(Box<Beam>),
     /// The rest of the last sequential pass, and whether it left nodes out.
     Sequential(std::vec::IntoIter<Found>, bool),
+    /// The pages that a [sweep](Scope::is_sweep) has yet to read.
+    Sweep(std::vec::IntoIter<Range<Id>>),
     Finished,
 }
 
@@ -47,10 +51,9 @@ pub struct Scan {
 }
 
 impl Search for Scan {
-    unsafe fn start(index: Rel, query: Option<Datum>) -> Self {
+    fn start(index: Rel, key: Option<&[u8]>) -> Self {
         let (pages, ef_search) = (Pages::open(index), settings::ef_search());
-        // SAFETY: the operators take two values of the indexed type, and the key is only used to prepare the query.
-        let key = query.map(|value| unsafe { checked_key(value, pages.dimensions) });
+        let key = key.inspect(|key| check_dimensions(pages.dimensions as usize, dimensions_of(key) as usize));
         let query = Query::new(pages.codec(), key, pages.layout.has_signatures());
         let meta = pages.meta();
         let beam = match meta.entry() {
@@ -65,7 +68,10 @@ impl Search for Scan {
         settings::hnsw_mode()
     }
 
-    fn advance(&mut self, filter: &mut Filter, out: &mut Vec<Candidate>) -> bool {
+    fn advance(&mut self, scope: Scope, filter: &mut Filter, out: &mut Vec<Candidate>) -> bool {
+        if scope.is_sweep {
+            return self.sweep(scope.radius, filter, out);
+        }
         let width = self.ef_search.max(self.total_width / 8).min(MAX_WIDTH);
         let mut payload = vec![0; self.pages.layout.payload.len()];
         let mut nodes = self.next_nodes(width);
@@ -81,7 +87,7 @@ impl Search for Scan {
         self.total_width += width;
         nodes.iter().for_each(|found| self.pages.prefetch_links(found.id()));
         for found in nodes {
-            self.take(found.id(), filter, &mut payload, out);
+            self.take(found.id(), scope.radius, filter, &mut payload, out);
         }
         !matches!(self.stage, Stage::Finished)
     }
@@ -144,8 +150,37 @@ impl Scan {
         Stage::Sequential(nearest.into_iter(), has_more)
     }
 
+    /// Appends the remaining rows of the next pages, in physical order. False after the last page.
+    fn sweep(&mut self, radius: f64, filter: &mut Filter, out: &mut Vec<Candidate>) -> bool {
+        let mut remaining = match std::mem::replace(&mut self.stage, Stage::Finished) {
+            Stage::Sweep(remaining) => remaining,
+            _ => Vec::from_iter(self.pages.node_pages()).into_iter(),
+        };
+        let (payload, mut payloads) = (&self.pages.layout.payload, Vec::new());
+        for ids in remaining.by_ref().take(SWEEP_PAGES) {
+            check_for_interrupts();
+            payloads.clear();
+            let rows = self.pages.read_page(ids, |id, node| {
+                let header = Some(Header::of(node)).filter(|header| header.has_row() && !self.taken.contains(id))?;
+                let start = payloads.len();
+                payloads.extend_from_slice(&node[payload.clone()]);
+                Some((id, header.tid(), start..payloads.len()))
+            });
+            // The filter runs without the buffer lock.
+            let rows = rows
+                .into_iter()
+                .filter_map(|(id, tid, payload)| filter.passes(&payloads[payload]).then_some((id, tid)));
+            let (ids, tids): (Vec<_>, Vec<_>) = rows.unzip();
+            let bounds = self.query.certain_bounds(&self.pages, &ids, radius);
+            out.extend(bounds.into_iter().zip(tids).map(|(bound, tid)| Candidate { bound, tid }));
+        }
+        let has_more = remaining.len() > 0;
+        self.stage = Stage::Sweep(remaining);
+        has_more
+    }
+
     /// Appends the rows of a node and its twins that pass the filter.
-    fn take(&mut self, mut id: Id, filter: &mut Filter, payload: &mut [u8], out: &mut Vec<Candidate>) {
+    fn take(&mut self, mut id: Id, radius: f64, filter: &mut Filter, payload: &mut [u8], out: &mut Vec<Candidate>) {
         while id != NONE && self.taken.insert(id) {
             check_for_interrupts();
             let header = self.pages.read_node(id, |node| {
@@ -153,7 +188,7 @@ impl Scan {
                 Header::of(node)
             });
             if header.has_row() && filter.passes(payload) {
-                out.push(Candidate { bound: self.query.lower_bound(&self.pages, id), tid: header.tid() });
+                out.push(Candidate { bound: self.query.lower_bound(&self.pages, id, radius), tid: header.tid() });
             }
             id = header.next_twin;
         }

@@ -3,10 +3,9 @@
 use super::layout::{self, NO_PAGE, TID_BYTES};
 use super::lists::Lists;
 use crate::ann::indexed::wanted;
-use crate::ann::search::{Candidate, Effort, Filter, Mode, Search, Work, settings};
-use crate::ann::stored::element_bytes;
+use crate::ann::search::{Candidate, Effort, Filter, Mode, Scope, Search, Work, settings};
+use crate::ann::stored::raw_elements;
 use crate::pg::index::index_pages::{prefetch, read};
-use crate::pg::pg_sys::Datum;
 use crate::pg::{Rel, check_for_interrupts};
 use orochi_vectors::ivfflat::centroids::assignment_space;
 use orochi_vectors::ivfflat::codec::Probe;
@@ -32,10 +31,9 @@ pub struct ListSearch {
 impl Search for ListSearch {
     const EXTRA_ROUNDS: usize = 8;
 
-    unsafe fn start(index: Rel, query: Option<Datum>) -> Self {
+    fn start(index: Rel, query: Option<&[u8]>) -> Self {
         let lists = Lists::open(index);
-        // SAFETY: the query has the type of the operator class.
-        let query = wanted(lists.space, query.map_or_else(Vec::new, |query| unsafe { element_bytes(query) }.to_vec()));
+        let query = wanted(lists.space, query.map_or_else(Vec::new, |query| raw_elements(query).to_vec()));
         let mut ranked = lists.ranked(lists.space, &query);
         let (round, is_complete) = (settings::probes(), Self::mode() == Mode::Complete);
         let mut later_round = if is_complete { (round / LATER_ROUND_DIVISOR).max(MIN_LATER_ROUND) } else { round };
@@ -51,7 +49,7 @@ impl Search for ListSearch {
         settings::ivfflat_mode()
     }
 
-    fn advance(&mut self, filter: &mut Filter, out: &mut Vec<Candidate>) -> bool {
+    fn advance(&mut self, _scope: Scope, filter: &mut Filter, out: &mut Vec<Candidate>) -> bool {
         let lists = &self.lists;
         for list in self.remaining.by_ref().take(self.round) {
             let (first, probe) =
@@ -63,6 +61,10 @@ impl Search for ListSearch {
         }
         self.round = self.later_round;
         self.remaining.len() > 0
+    }
+
+    fn is_capped(&self) -> bool {
+        settings::max_probes().max(settings::probes()) < self.lists.count() as usize
     }
 
     fn effort(index: Rel, tuples: f64) -> Effort {

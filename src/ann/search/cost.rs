@@ -51,7 +51,7 @@ pub unsafe extern "C-unwind" fn estimate<S: Search>(
 ) {
     // SAFETY: the planner passes the path that it is costing, and pointers to its own variables for the results.
     unsafe {
-        // The index omits NULL vectors, so a query for all rows only gets it when the exact plan is disabled.
+        // Sorting is faster, so a query for all rows only gets it when the exact plan is disabled.
         let ordered = OrderedPath::new(root, path).filter(|path| path.demand != Demand::All || path.is_forced);
         (*startup, *total) = match ordered {
             Some(path) => costs(&path, S::effort(path.index.rel(), path.index_tuples)),

@@ -12,10 +12,10 @@ pub mod settings;
 pub use crate::pg::index::include::{Filter, Include};
 pub use crate::pg::index::scan_node::{is_in_use, register_scans};
 pub use cost::{Effort, Work};
-pub use ranking::Candidate;
+pub use ranking::{Candidate, Scope};
 pub use settings::Mode;
 
-use crate::pg::pg_sys::{Datum, IndexAmRoutine};
+use crate::pg::pg_sys::IndexAmRoutine;
 use crate::pg::{Rel, index};
 use pgrx::{AllocatedByRust, PgBox};
 
@@ -24,15 +24,19 @@ pub trait Search: Sized {
     /// A complete scan that has enough rows goes on while each round finds a nearer one, for up to this many rounds.
     const EXTRA_ROUNDS: usize = 0;
 
-    /// # Safety
-    /// `query` must be a value of the indexed type, or `None` for NULL. The index must stay open while the search is used.
-    unsafe fn start(index: Rel, query: Option<Datum>) -> Self;
+    /// `query` is the detoasted payload of the query vector, or `None` for NULL.
+    fn start(index: Rel, query: Option<&[u8]>) -> Self;
 
     /// The access method's `iterative_scan` setting.
     fn mode() -> Mode;
 
     /// Appends the next round's candidates that pass `filter`; no row may appear twice. False if this was the last round.
-    fn advance(&mut self, filter: &mut Filter, out: &mut Vec<Candidate>) -> bool;
+    fn advance(&mut self, scope: Scope, filter: &mut Filter, out: &mut Vec<Candidate>) -> bool;
+
+    /// Whether a setting excludes part of the index even from a complete scan.
+    fn is_capped(&self) -> bool {
+        false
+    }
 
     /// The expected work with the current settings, for an index of `tuples` rows.
     fn effort(index: Rel, tuples: f64) -> Effort;

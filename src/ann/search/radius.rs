@@ -37,6 +37,11 @@ impl Radius {
         })
     }
 
+    /// Whether a distance of NaN passes. PostgreSQL treats NaN as greater than every number, so `1 - NaN > 0.8` is true.
+    pub fn admits_nan(&self) -> bool {
+        !self.is_below
+    }
+
     /// The greatest distance that can pass, with the current parameter values; `None` if there is no such limit.
     pub fn evaluate(&self) -> Option<f64> {
         let (factor, offset) = match &self.operand {

@@ -3,6 +3,9 @@
 //! The first batch is as large as the query's LIMIT, and no row is returned before its batch is full. A near row that
 //! turns up in a late round therefore still takes its proper place. One that turns up in a later batch is skipped, and a
 //! complete scan then asks to be restarted.
+//!
+//! Under a distance limit, a round without a candidate within it suggests that no row is left, but does not prove it. A complete
+//! scan that needs more rows then sweeps the rest of the index.
 
 use super::Mode;
 use crate::ann::indexed::Tid;
@@ -39,18 +42,26 @@ impl PartialEq for Candidate {
 
 impl Eq for Candidate {}
 
+/// Which candidates a round should produce.
+#[derive(Debug, Clone, Copy)]
+pub struct Scope {
+    /// Rows beyond this distance fail the scan's quals. A bound that exceeds it must be certain.
+    pub radius: f64,
+    /// All remaining rounds follow at once, so the order of candidates does not matter. Every bound must be certain.
+    pub is_sweep: bool,
+}
+
 /// The index and its table.
 pub trait Source {
     /// See [`super::Search::advance`].
-    fn advance(&mut self, out: &mut Vec<Candidate>) -> bool;
+    fn advance(&mut self, scope: Scope, out: &mut Vec<Candidate>) -> bool;
     /// The exact distance; `None` if the row is invisible or fails the scan's quals.
     fn distance(&mut self, tid: Tid) -> Option<f64>;
 }
 
 pub struct Ranking {
     mode: Mode,
-    /// Rows beyond this distance fail the scan's quals.
-    radius: f64,
+    scope: Scope,
     batch_size: usize,
     pending: BinaryHeap<Reverse<Candidate>>,
     /// The rest of the current batch, with exact distances.
@@ -59,6 +70,8 @@ pub struct Ranking {
     has_more_rounds: bool,
     /// Whether all rounds precede the first row.
     is_exhaustive: bool,
+    /// Whether the scan ends instead of sweeping.
+    may_stop_early: bool,
     /// See [`super::Search::EXTRA_ROUNDS`].
     extra_rounds: usize,
     returned: usize,
@@ -69,13 +82,14 @@ impl Ranking {
     pub fn new(mode: Mode, limit: Option<usize>, radius: f64) -> Self {
         Self {
             mode,
-            radius,
+            scope: Scope { radius, is_sweep: false },
             batch_size: limit.unwrap_or(if mode == Mode::Complete { usize::MAX } else { DEFAULT_BATCH }).max(1),
             pending: BinaryHeap::new(),
             batch: Vec::new().into_iter(),
             last_distance: f64::NEG_INFINITY,
             has_more_rounds: true,
             is_exhaustive: false,
+            may_stop_early: mode != Mode::Complete,
             extra_rounds: 0,
             returned: 0,
             skipped: 0,
@@ -83,8 +97,12 @@ impl Ranking {
     }
 
     /// Only affects a complete scan.
-    pub fn with_effort(self, is_exhaustive: bool, extra_rounds: usize) -> Self {
-        if self.mode == Mode::Complete { Self { is_exhaustive, extra_rounds, ..self } } else { self }
+    pub fn with_effort(self, is_exhaustive: bool, may_stop_early: bool, extra_rounds: usize) -> Self {
+        if self.mode != Mode::Complete {
+            return self;
+        }
+        let scope = Scope { is_sweep: is_exhaustive, ..self.scope };
+        Self { scope, is_exhaustive, may_stop_early, extra_rounds, ..self }
     }
 
     /// If a complete scan has skipped rows, a size of the first batch that includes them, with a margin.
@@ -93,9 +111,6 @@ impl Ranking {
     }
 
     pub fn next(&mut self, source: &mut impl Source) -> Option<Tid> {
-        while self.is_exhaustive && self.has_more_rounds {
-            self.next_round(source);
-        }
         if self.batch.as_slice().is_empty() {
             self.batch = self.next_batch(source).into_iter();
             self.batch_size = self.batch_size.saturating_mul(2);
@@ -118,7 +133,7 @@ impl Ranking {
                 if !self.has_more_rounds || (cutoff.is_some() && !has_improved) {
                     break;
                 }
-                self.next_round(source);
+                self.add_candidates(source);
                 has_improved = false;
                 continue;
             };
@@ -126,7 +141,7 @@ impl Ranking {
                 if !self.has_more_rounds || !has_improved || extra_rounds == 0 {
                     break;
                 }
-                self.next_round(source);
+                self.add_candidates(source);
                 (has_improved, extra_rounds) = (false, extra_rounds - 1);
                 continue;
             }
@@ -134,7 +149,9 @@ impl Ranking {
             let Some(distance) = source.distance(tid) else { continue };
             // PostgreSQL sorts every NaN last, and -0 with 0.
             let distance = if distance.is_nan() { f64::NAN.abs() } else { distance + 0.0 };
-            if self.mode != Mode::RelaxedOrder && distance.total_cmp(&self.last_distance).is_lt() {
+            // Nothing restarts an exhaustive scan. Its rows can be late only if the operator's arithmetic has overflowed.
+            if self.mode != Mode::RelaxedOrder && !self.is_exhaustive && distance.total_cmp(&self.last_distance).is_lt()
+            {
                 self.skipped += 1;
                 continue;
             }
@@ -148,18 +165,30 @@ impl Ranking {
         best.into_sorted_vec()
     }
 
+    /// Runs one round, or a whole sweep.
+    fn add_candidates(&mut self, source: &mut impl Source) {
+        let is_sweep = self.scope.is_sweep;
+        self.next_round(source);
+        while is_sweep && self.has_more_rounds {
+            self.next_round(source);
+        }
+    }
+
     fn next_round(&mut self, source: &mut impl Source) {
         let mut round = Vec::new();
-        self.has_more_rounds = source.advance(&mut round) && self.mode != Mode::Off;
+        self.has_more_rounds = source.advance(self.scope, &mut round) && self.mode != Mode::Off;
         let found = round.len();
         round.retain_mut(|candidate| {
             // An estimate that overflowed bounds nothing.
             if !candidate.bound.is_finite() {
                 candidate.bound = f64::NEG_INFINITY;
             }
-            candidate.bound <= self.radius
+            candidate.bound <= self.scope.radius
         });
-        self.has_more_rounds &= found == 0 || !round.is_empty() || self.batch_size == usize::MAX;
+        if found > 0 && round.is_empty() {
+            self.scope.is_sweep = true;
+            self.has_more_rounds &= !self.may_stop_early;
+        }
         self.pending.extend(round.into_iter().map(Reverse));
     }
 }
@@ -172,7 +201,7 @@ mod unit {
     struct Rounds(Vec<Vec<u32>>);
 
     impl Source for Rounds {
-        fn advance(&mut self, out: &mut Vec<Candidate>) -> bool {
+        fn advance(&mut self, _scope: Scope, out: &mut Vec<Candidate>) -> bool {
             let candidate = |block| Candidate { bound: f64::from(block) - 0.5, tid: Tid { block, offset: 1 } };
             out.extend(self.0.remove(0).into_iter().map(candidate));
             !self.0.is_empty()
@@ -202,14 +231,15 @@ mod unit {
     fn a_complete_scan_reports_or_avoids_skipped_rows() {
         for (is_exhaustive, count, needed) in [(false, 3, Some(6)), (true, 4, None)] {
             let mut source = Rounds(vec![vec![8, 4], vec![2, 30]]);
-            let mut ranking = Ranking::new(Mode::Complete, Some(1), f64::INFINITY).with_effort(is_exhaustive, 0);
+            let mut ranking = Ranking::new(Mode::Complete, Some(1), f64::INFINITY).with_effort(is_exhaustive, false, 0);
             assert_eq!(std::iter::from_fn(|| ranking.next(&mut source)).count(), count);
             assert_eq!(ranking.needed_batch(), needed);
         }
     }
 
     #[test]
-    fn a_round_outside_the_radius_ends_the_scan() {
-        assert_eq!(rows(Mode::Complete, Some(4), 10.0), [4, 8]);
+    fn only_a_complete_scan_continues_after_a_round_outside_the_radius() {
+        assert_eq!(rows(Mode::Complete, Some(4), 10.0), [2, 4, 8]);
+        assert_eq!(rows(Mode::StrictOrder, Some(4), 10.0), [4, 8]);
     }
 }

@@ -1,35 +1,151 @@
 //! The scan callbacks of both access methods.
+//!
+//! An index has no entry for a NULL vector, nor for a zero vector under cosine distance. Their rows sort last, so a complete scan
+//! reads them from the table if it is asked for more rows than the index has.
 
 use super::radius::Radius;
-use super::ranking::{Candidate, Ranking, Source};
-use super::{Filter, Search};
-use crate::ann::indexed::Tid;
+use super::ranking::{Candidate, Ranking, Scope, Source};
+use super::{Filter, Mode, Search};
+use crate::ann::indexed::{Tid, tid_of};
 use crate::pg::index::recheck::Recheck;
+use crate::pg::index::restart::Progress;
 use crate::pg::index::scan_node::ScanNode;
 use crate::pg::pg_sys::{Datum, IndexScanDesc, Relation, ScanDirection, ScanKey};
+use crate::pg::types::varlena;
 use crate::pg::{Rel, check_for_interrupts, index};
+use orochi_vectors::hnsw::codec::is_indexed;
+use orochi_vectors::space::Metric;
 
 /// The state of a scan from its first `amrescan` on.
 struct Scan<S> {
+    index: Rel,
     node: Option<ScanNode>,
     filter: Filter,
     radii: Vec<Radius>,
     recheck: Recheck,
     query: Option<Datum>,
     /// `None` until the first row is requested, when the LIMIT is known.
-    running: Option<(S, Ranking)>,
+    running: Option<Running<S>>,
 }
 
-impl<S: Search> Source for (&mut S, &mut Filter, &mut Recheck) {
-    fn advance(&mut self, out: &mut Vec<Candidate>) -> bool {
+/// The state for one query vector.
+struct Running<S> {
+    search: S,
+    ranking: Ranking,
+    /// Whether the distance limits let NULL and NaN pass.
+    admits_null: bool,
+    admits_nan: bool,
+    /// Rows beyond the distance limit, if the table may have to be searched for zero vectors. They need no detoasting then.
+    distant: Option<Vec<Tid>>,
+    /// The rows without an index entry, once the ranking has ended.
+    unindexed: Option<std::vec::IntoIter<Tid>>,
+}
+
+struct IndexSource<'a, S> {
+    search: &'a mut S,
+    filter: &'a mut Filter,
+    recheck: &'a mut Recheck,
+    distant: Option<&'a mut Vec<Tid>>,
+}
+
+impl<S: Search> Source for IndexSource<'_, S> {
+    fn advance(&mut self, scope: Scope, out: &mut Vec<Candidate>) -> bool {
         check_for_interrupts();
-        self.0.advance(self.1, out)
+        let has_more = self.search.advance(scope, self.filter, out);
+        if let Some(distant) = &mut self.distant {
+            distant.extend(out.iter().filter(|row| row.bound > scope.radius).map(|row| row.tid));
+        }
+        has_more
     }
 
     fn distance(&mut self, tid: Tid) -> Option<f64> {
         check_for_interrupts();
-        self.2.distance(tid.into())
+        self.recheck.distance(tid.into())
     }
+}
+
+impl<S: Search> Scan<S> {
+    /// `None` for a scan that nothing can restart, as in an EvalPlanQual recheck.
+    fn progress(&self) -> Option<&Progress> {
+        self.node.as_ref().map(ScanNode::progress)
+    }
+
+    fn start(&self) -> Running<S> {
+        // SAFETY: the query has the indexed type, a varlena, and the executor retains it until the next rescan.
+        let key = || self.query.map(|query| unsafe { varlena::bytes(query) });
+        let search = self.recheck.in_row_memory(|| S::start(self.index, key()));
+        let (mut radius, mut admits_nan) = (f64::INFINITY, true);
+        for (qual, limit) in self.radii.iter().filter_map(|qual| Some((qual, qual.evaluate()?))) {
+            radius = radius.min(limit);
+            admits_nan &= qual.admits_nan();
+        }
+        let admits_null = radius == f64::INFINITY;
+        let zero_test = if admits_nan && !admits_null { zero_test(self.index) } else { None };
+        // Every row's distance from a zero vector is NaN.
+        if zero_test.is_some_and(|is_zero| self.recheck.in_row_memory(|| key().is_some_and(is_zero))) {
+            radius = f64::INFINITY;
+        }
+        let progress = self.progress();
+        let limit = progress.map_or(Some(1), Progress::first_batch);
+        let ranking = Ranking::new(S::mode(), limit, radius).with_effort(
+            progress.is_none_or(Progress::needs_all_rows),
+            progress.is_some_and(Progress::may_stop_early),
+            S::EXTRA_ROUNDS,
+        );
+        Running { search, ranking, admits_null, admits_nan, distant: zero_test.map(|_| Vec::new()), unindexed: None }
+    }
+
+    fn next(&mut self) -> Option<Tid> {
+        if self.running.is_none() {
+            self.running = Some(self.start());
+        }
+        let Self { index, node, filter, recheck, running, .. } = self;
+        let running = running.as_mut()?;
+        if let Some(unindexed) = &mut running.unindexed {
+            return unindexed.next();
+        }
+        let Running { search, ranking, distant, .. } = running;
+        let tid = ranking.next(&mut IndexSource { search, filter, recheck, distant: distant.as_mut() });
+        let progress = node.as_ref().map(ScanNode::progress);
+        if let Some((progress, size)) = progress.zip(ranking.needed_batch()) {
+            progress.needed_batch.set(size);
+        }
+        if tid.is_some() || S::mode() != Mode::Complete {
+            return tid;
+        }
+        if let Some(progress) = progress.filter(|progress| progress.may_stop_early()) {
+            progress.has_stopped_early.set(true);
+            return None;
+        }
+        // A forced scan without LIMIT lists the contents of the index, as in pgvector.
+        if search.is_capped()
+            || (progress.is_some_and(|progress| progress.is_unlimited.get()) && index::is_seq_scan_disabled())
+        {
+            return None;
+        }
+        let rows = running.find_unindexed(*index, recheck);
+        running.unindexed.insert(rows.into_iter()).next()
+    }
+}
+
+impl<S> Running<S> {
+    /// The qualifying rows that have no index entry: zero vectors, whose distance is NaN, and then NULLs.
+    fn find_unindexed(&mut self, index: Rel, recheck: &mut Recheck) -> Vec<Tid> {
+        let is_zero = zero_test(index).filter(|_| self.admits_nan);
+        if is_zero.is_none() && !self.admits_null {
+            return Vec::new();
+        }
+        let mut distant = self.distant.take().unwrap_or_default();
+        distant.sort_unstable();
+        let rows = recheck.unindexed_rows(|tid| distant.binary_search(&tid_of(tid)).is_ok(), is_zero);
+        rows.into_iter().map(tid_of).collect()
+    }
+}
+
+/// A test for zero vectors, if the index omits them.
+fn zero_test(index: Rel) -> Option<impl Fn(&[u8]) -> bool + Copy> {
+    let class = index::support_code(index, 1);
+    (Metric::of(class) == Some(Metric::Cosine)).then_some(move |key: &[u8]| !is_indexed(class, key))
 }
 
 /// `ambeginscan`.
@@ -56,6 +172,7 @@ pub unsafe extern "C-unwind" fn rescan<S: Search>(
             let node = ScanNode::find(orders);
             let radii = |node: ScanNode| node.quals().into_iter().filter_map(|qual| Radius::of(node, qual)).collect();
             Scan {
+                index: Rel::new((*scan).indexRelation),
                 node,
                 filter: node.map(Filter::new).unwrap_or_default(),
                 radii: node.map(radii).unwrap_or_default(),
@@ -74,20 +191,7 @@ pub unsafe extern "C-unwind" fn rescan<S: Search>(
 pub unsafe extern "C-unwind" fn next<S: Search>(scan: IndexScanDesc, _direction: ScanDirection::Type) -> bool {
     // SAFETY: `begin` created the scan with this state type.
     let Some(state) = (unsafe { index::scan_state::<Option<Scan<S>>>(scan) }) else { return false };
-    let (search, ranking) = state.running.get_or_insert_with(|| {
-        let radius = state.radii.iter().filter_map(Radius::evaluate).fold(f64::INFINITY, f64::min);
-        // Nothing can restart an unregistered scan, as in an EvalPlanQual recheck.
-        let is_exhaustive = state.node.is_none_or(|node| node.progress().is_exhaustive.get());
-        let limit = state.node.map_or(Some(1), |node| Some(node.limit()?.max(node.progress().min_batch.get())));
-        // SAFETY: the scan keeps its index open, and the executor keeps the ORDER BY argument until the next rescan.
-        let search = state.recheck.in_row_memory(|| unsafe { S::start(Rel::new((*scan).indexRelation), state.query) });
-        (search, Ranking::new(S::mode(), limit, radius).with_effort(is_exhaustive, S::EXTRA_ROUNDS))
-    });
-    let tid = ranking.next(&mut (search, &mut state.filter, &mut state.recheck));
-    if let Some((node, size)) = state.node.zip(ranking.needed_batch()) {
-        node.progress().needed_batch.set(size);
-    }
-    let Some(tid) = tid else { return false };
+    let Some(tid) = state.next() else { return false };
     // SAFETY: this is `amgettuple`.
     unsafe { index::found(scan, tid.block, tid.offset) };
     true

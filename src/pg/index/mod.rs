@@ -181,3 +181,9 @@ pub fn work_memory() -> usize {
     // SAFETY: a setting of this process.
     unsafe { pg_sys::work_mem as usize * 1024 }
 }
+
+/// Whether `enable_seqscan` is off.
+pub fn is_seq_scan_disabled() -> bool {
+    // SAFETY: only the backend's main thread accesses settings.
+    !unsafe { pg_sys::enable_seqscan }
+}

@@ -3,6 +3,9 @@
 //! Such a scan has to go past the LIMIT, and may then find a row that is nearer than one it has already returned. It cannot return
 //! that row in order. So the input of the Limit node is buffered, and if a scan has skipped a row, that input is computed again with
 //! a first batch that is large enough. Where this could have side effects, the scan reads the whole index before its first row.
+//!
+//! The buffer also saves work on partitioned tables. Proving that a partition has no further row is expensive, and needless if
+//! the others fill the LIMIT. So scans below a Merge Append may stop early, and run again only if the result is short.
 
 use crate::pg::compat;
 use crate::pg::error::OrochiError;
@@ -12,7 +15,7 @@ use crate::pg::pg_sys::{self, LimitState, NodeTag, PlanState, TupleTableSlot};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::ManuallyDrop;
-use std::ptr::null_mut;
+use std::ptr::{NonNull, null_mut};
 use std::rc::Rc;
 
 /// A larger result is not buffered, and its scans are exhaustive.
@@ -28,12 +31,38 @@ thread_local! {
 /// What a scan and the buffer above it tell each other.
 #[derive(Default)]
 pub struct Progress {
-    /// Whether the scan must see all candidates before it returns a row.
-    pub is_exhaustive: Cell<bool>,
+    /// The Limit node that consumes the scan's rows. It belongs to the same query.
+    limit: Cell<Option<NonNull<LimitState>>>,
+    /// Whether no LIMIT applies even further up the plan.
+    pub is_unlimited: Cell<bool>,
+    is_exhaustive: Cell<bool>,
+    /// Whether the scan is below a Merge Append, and a buffer would notice that its rows are missing.
+    is_merged: Cell<bool>,
     /// The least size of its first batch.
-    pub min_batch: Cell<usize>,
+    min_batch: Cell<usize>,
     /// If it has skipped rows, a size that would have avoided that; else 0.
     pub needed_batch: Cell<usize>,
+    /// Whether it has ended while it [may stop early](Self::may_stop_early).
+    pub has_stopped_early: Cell<bool>,
+}
+
+impl Progress {
+    /// At least LIMIT plus OFFSET; `None` without a limit. Valid once the scan has been asked for a row.
+    pub fn first_batch(&self) -> Option<usize> {
+        // SAFETY: only the scan calls this, and the Limit node lives as long as the scan's query.
+        let limit = Some(unsafe { self.limit.get()?.as_ref() }).filter(|limit| !limit.noCount)?;
+        Some(usize::try_from(limit.count.saturating_add(limit.offset)).ok()?.max(self.min_batch.get()))
+    }
+
+    /// Whether the scan must see all candidates before it returns a row, because it will not be restarted.
+    pub fn needs_all_rows(&self) -> bool {
+        self.is_exhaustive.get() || self.first_batch().is_none()
+    }
+
+    /// Whether the scan may end without proof that it has no further row.
+    pub fn may_stop_early(&self) -> bool {
+        self.is_merged.get() && !self.needs_all_rows()
+    }
 }
 
 /// Removes a scan from the registry when its query's memory is freed.
@@ -63,7 +92,11 @@ pub(super) fn tracked(node: *mut PlanState) -> Option<Rc<Progress>> {
 /// What the nodes between a Limit and a scan do.
 #[derive(Default, Clone, Copy)]
 pub(super) struct Path {
+    /// The Limit may need more rows from the scan than it returns.
     pub discards: bool,
+    merges: bool,
+    /// A node may return rows after its input has ended.
+    hides_end: bool,
     joins: bool,
     locks: bool,
 }
@@ -82,19 +115,33 @@ impl Path {
             | T_MergeAppendState
             | T_ResultState
             | T_IncrementalSortState
-            | T_WindowAggState
             | T_SubqueryScanState
-            | T_MaterialState
             | T_GatherState
-            | T_GatherMergeState
-            | T_CustomScanState => !node.qual.is_null(),
+            | T_GatherMergeState => !node.qual.is_null(),
             _ => true,
         };
         Self {
             discards: self.discards || discards,
+            merges: self.merges || node.type_ == T_MergeAppendState,
+            hides_end: self.hides_end
+                || !matches!(
+                    node.type_,
+                    T_IndexScanState
+                        | T_MergeAppendState
+                        | T_NestLoopState
+                        | T_ResultState
+                        | T_SubqueryScanState
+                        | T_IncrementalSortState
+                        | T_LockRowsState
+                        | T_UniqueState
+                ),
             joins: self.joins || !node.righttree.is_null(),
             locks: self.locks || node.type_ == T_LockRowsState,
         }
+    }
+
+    fn is_merged(self) -> bool {
+        self.merges && !self.hides_end
     }
 }
 
@@ -126,13 +173,22 @@ pub(super) unsafe fn is_volatile(root: *mut PlanState, with_quals: bool) -> bool
     found
 }
 
-/// Buffers the input of a Limit node if rows of its scans may be discarded.
+/// Connects scans to their Limit node, and buffers its input if they may have to run again.
 ///
 /// # Safety
 /// The node's query must have just started, and `scans` must be those that stream rows to it.
 pub(super) unsafe fn protect(limit: *mut LimitState, scans: Vec<(Rc<Progress>, Path)>) {
-    let Some(&(_, path)) = scans.iter().find(|(_, path)| path.discards) else { return };
-    let scans = Vec::from_iter(scans.into_iter().map(|(scan, _)| scan));
+    scans.iter().for_each(|(scan, _)| scan.limit.set(NonNull::new(limit)));
+    let make_exhaustive = || scans.iter().for_each(|(scan, _)| scan.is_exhaustive.set(true));
+    // SAFETY: `ExecInitLimit` has set the option.
+    if unsafe { (*limit).limitOption } == pg_sys::LimitOption::LIMIT_OPTION_WITH_TIES {
+        // A peer of the last row can be anywhere in the index.
+        return make_exhaustive();
+    }
+    let paths = || scans.iter().map(|(_, path)| *path);
+    let Some(path) = paths().find(|path| path.discards).or_else(|| paths().find(|path| path.is_merged())) else {
+        return;
+    };
     // SAFETY: a Limit has an initialised input. A portal is active while its query starts, and has a name.
     unsafe {
         let (input, query_memory) = ((*limit).ps.lefttree, (*(*limit).ps.state).es_query_cxt);
@@ -141,13 +197,17 @@ pub(super) unsafe fn protect(limit: *mut LimitState, scans: Vec<(Rc<Progress>, P
             .is_some_and(|portal| portal.status == pg_sys::PortalStatus::PORTAL_DEFINED && *portal.name != 0);
         // WHERE CURRENT OF takes its row from the scan or the LockRows node, which must not run ahead.
         if (is_cursor && (path.locks || !path.joins)) || is_volatile(input, false) {
-            return scans.iter().for_each(|scan| scan.is_exhaustive.set(true));
+            if path.discards {
+                make_exhaustive();
+            }
+            return;
         }
+        scans.iter().for_each(|(scan, path)| scan.is_merged.set(path.is_merged()));
         let buffer = Buffer {
             limit,
             input,
             execute: (*input).ExecProcNode.replace(next_row),
-            scans,
+            scans: scans.into_iter().map(|(scan, _)| scan).collect(),
             locks: path.locks,
             memory: new_context(query_memory, c"Orochi nearest rows"),
             rows: VecDeque::new(),
@@ -202,19 +262,23 @@ impl Buffer {
 
     /// Runs the input until no scan skips a row. Batches grow geometrically, so this ends.
     fn fill(&mut self, wanted: usize) {
-        self.scans.iter().for_each(|scan| scan.min_batch.set(0));
+        for scan in &self.scans {
+            scan.min_batch.set(0);
+            scan.is_exhaustive.set(false);
+        }
         loop {
             self.clear();
             let fits = self.read(wanted);
             let scans = || self.scans.iter();
+            let needs_all_rows = !fits || (self.is_exhausted && scans().any(|scan| scan.has_stopped_early.get()));
             // Another run would leave rows locked that it does not return, so it only replaces a short result.
             let is_acceptable = scans().all(|scan| scan.needed_batch.get() == 0) || (self.locks && !self.is_exhausted);
-            if (fits && is_acceptable) || scans().all(|scan| scan.is_exhaustive.get()) {
+            if (is_acceptable && !needs_all_rows) || scans().all(|scan| scan.is_exhaustive.get()) {
                 return;
             }
             for scan in scans() {
                 scan.min_batch.set(scan.min_batch.get().max(scan.needed_batch.get()));
-                scan.is_exhaustive.set(!fits);
+                scan.is_exhaustive.set(needs_all_rows);
             }
             // SAFETY: the input is not running, and none of its rows has left the buffer.
             unsafe { pg_sys::ExecReScan(self.input) };
@@ -222,7 +286,10 @@ impl Buffer {
     }
 
     fn clear(&mut self) {
-        self.scans.iter().for_each(|scan| scan.needed_batch.set(0));
+        for scan in &self.scans {
+            scan.needed_batch.set(0);
+            scan.has_stopped_early.set(false);
+        }
         self.rows.clear();
         self.is_exhausted = false;
         // SAFETY: the slot that still points to a row does not own it, and is overwritten before it is read.

@@ -7,9 +7,7 @@ use super::restart::{self, Path, Progress};
 use crate::pg::memory::ContextOwned;
 use crate::pg::memory::tracked_local;
 use crate::pg::node::NodeRef;
-use crate::pg::pg_sys::{
-    self, ExprContext, ExprState, IndexScanState, LimitState, NodeTag, PlanState, ScanKey, TupleTableSlot,
-};
+use crate::pg::pg_sys::{self, ExprContext, ExprState, IndexScanState, NodeTag, PlanState, ScanKey, TupleTableSlot};
 use crate::pg::{Rel, compat};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -51,15 +49,23 @@ impl Drop for Registration {
 /// `ExecutorStart` must have completed for `query`.
 #[pgrx::pg_guard]
 pub unsafe extern "C-unwind" fn register_scans(query: *mut pg_sys::QueryDesc) {
+    let mut may_be_limited = false;
     // SAFETY: the walk passes initialised nodes, whose tags give their types.
     unsafe {
         compat::visit_plan_states((*query).planstate, |node| match (*node).type_ {
             NodeTag::T_LimitState => {
+                may_be_limited = true;
                 let mut scans = Vec::new();
-                register((*node).lefttree, node.cast(), Path::default(), &mut scans);
+                register((*node).lefttree, Path::default(), &mut scans);
                 restart::protect(node.cast(), scans);
             }
-            NodeTag::T_IndexScanState => register(node, null_mut(), Path::default(), &mut Vec::new()),
+            // A vectorized sort applies the LIMIT itself.
+            NodeTag::T_CustomScanState => may_be_limited = true,
+            NodeTag::T_IndexScanState => {
+                let mut scans = Vec::new();
+                register(node, Path::default(), &mut scans);
+                scans.iter().for_each(|(scan, _)| scan.is_unlimited.set(!may_be_limited));
+            }
             _ => {}
         });
     }
@@ -68,14 +74,14 @@ pub unsafe extern "C-unwind" fn register_scans(query: *mut pg_sys::QueryDesc) {
 /// Registers the scans whose rows are streamed through `node`, and appends them to `scans`.
 ///
 /// # Safety
-/// Both pointers must be null or initialised nodes of one query.
-unsafe fn register(node: *mut PlanState, limit: *mut LimitState, path: Path, scans: &mut Vec<(Rc<Progress>, Path)>) {
+/// `node` must be null or initialised.
+unsafe fn register(node: *mut PlanState, path: Path, scans: &mut Vec<(Rc<Progress>, Path)>) {
     crate::pg::memory::stack::check_depth();
     // SAFETY: the tag gives the node's type, and its arrays of children have the stated lengths.
     unsafe {
         let Some(state) = node.as_ref() else { return };
         let mut path = path.through(state);
-        let mut descend = |child| register(child, limit, path, scans);
+        let mut descend = |child| register(child, path, scans);
         let mut each =
             |nodes: *mut *mut PlanState, count: i32| (0..count as usize).for_each(|n| descend(*nodes.add(n)));
         match state.type_ {
@@ -85,13 +91,14 @@ unsafe fn register(node: *mut PlanState, limit: *mut LimitState, path: Path, sca
                 if is_ours && ScanNode::find(keys).is_none() {
                     ContextOwned::bind_to((*state.state).es_query_cxt, Registration(keys));
                     let progress = restart::track(node);
-                    let scan = ScanNode { state: node.cast(), limit, progress: Rc::as_ptr(&progress) };
+                    let scan = ScanNode { state: node.cast(), progress: Rc::as_ptr(&progress) };
                     NODES.with_borrow_mut(|nodes| nodes.insert(keys, scan));
                     path.discards = path.discards || scan.has_volatile_quals();
                     scans.push((progress, path));
                 }
             }
-            NodeTag::T_SortState | NodeTag::T_LimitState => {}
+            // A rescan of these may replay stored rows. Their scans are registered on their own.
+            NodeTag::T_SortState | NodeTag::T_MaterialState | NodeTag::T_SetOpState | NodeTag::T_LimitState => {}
             NodeTag::T_AggState
                 if (*node.cast::<pg_sys::AggState>()).aggstrategy != pg_sys::AggStrategy::AGG_SORTED => {}
             NodeTag::T_AppendState => {
@@ -104,8 +111,8 @@ unsafe fn register(node: *mut PlanState, limit: *mut LimitState, path: Path, sca
             }
             NodeTag::T_SubqueryScanState => descend((*node.cast::<pg_sys::SubqueryScanState>()).subplan),
             NodeTag::T_CustomScanState => {
-                let children = compat::pointers((*node.cast::<pg_sys::CustomScanState>()).custom_ps);
-                children.into_iter().chain([state.lefttree]).for_each(descend);
+                // Not `custom_ps`: a vectorized node may also replay its input.
+                descend(state.lefttree);
                 scans.extend(restart::tracked(node).map(|progress| (progress, path)));
             }
             _ => descend(state.lefttree),
@@ -118,13 +125,12 @@ pub(super) fn is_repeatable(expression: NodeRef) -> bool {
     !expression.is_volatile() && !expression.contains(&mut |node| node.tag() == NodeTag::T_SubPlan)
 }
 
-/// An Index Scan node, and the Limit node that consumes its rows, if any.
+/// An Index Scan node.
 ///
-/// Invariant: both belong to a running query that outlives this handle and everything created from it.
+/// Invariant: it belongs to a running query that outlives this handle and everything created from it.
 #[derive(Clone, Copy)]
 pub struct ScanNode {
     state: *mut IndexScanState,
-    limit: *mut LimitState,
     progress: *const Progress,
 }
 
@@ -145,13 +151,6 @@ impl ScanNode {
     pub(super) fn index(self) -> Rel {
         // SAFETY: a running node keeps its index open.
         unsafe { Rel::new((*self.state).iss_RelationDesc) }
-    }
-
-    /// LIMIT plus OFFSET. Valid once the node has been asked for a row.
-    pub fn limit(self) -> Option<usize> {
-        // SAFETY: null, or a node of the running query.
-        let limit = unsafe { self.limit.as_ref() }.filter(|limit| !limit.noCount)?;
-        usize::try_from(limit.count.saturating_add(limit.offset)).ok()
     }
 
     pub fn progress(&self) -> &Progress {

@@ -40,13 +40,36 @@ impl Query {
         }
     }
 
-    /// A lower bound of the SQL operator's result for a node's row.
-    pub fn lower_bound(&self, graph: &impl Graph, id: Id) -> f64 {
+    /// A lower bound of the SQL operator's result for a node's row. It is certain if it exceeds `radius`, and else very likely.
+    pub fn lower_bound(&self, graph: &impl Graph, id: Id, radius: f64) -> f64 {
         let (mut bound, mut is_wide) = (f64::NEG_INFINITY, false);
         graph.read_codes(&[id], |_, code| {
-            (bound, is_wide) = (self.coarse.lower_bound(code), graph.codec().is_wide(code))
+            (bound, is_wide) = (self.coarse.likely_bound(code), graph.codec().is_wide(code));
+            if bound > radius {
+                bound = self.coarse.lower_bound(code);
+            }
         });
-        is_wide.then(|| graph.exact(id)).flatten().map_or(bound, |exact| self.exact.lower_bound(&exact))
+        if is_wide { self.exact_bound(graph, id).unwrap_or(bound) } else { bound }
+    }
+
+    /// A certain lower bound for each node. Exact vectors are read only for nodes that may be within `radius`.
+    pub fn certain_bounds(&self, graph: &impl Graph, ids: &[Id], radius: f64) -> Vec<f64> {
+        let (mut bounds, mut wide) = (Vec::with_capacity(ids.len()), Vec::new());
+        graph.read_codes(ids, |id, code| {
+            let bound = self.coarse.lower_bound(code);
+            if bound <= radius && graph.codec().is_wide(code) {
+                wide.push((bounds.len(), id));
+            }
+            bounds.push(bound);
+        });
+        for (position, id) in wide {
+            bounds[position] = self.exact_bound(graph, id).unwrap_or(bounds[position]);
+        }
+        bounds
+    }
+
+    fn exact_bound(&self, graph: &impl Graph, id: Id) -> Option<f64> {
+        graph.exact(id).map(|exact| self.exact.lower_bound(&exact))
     }
 }
 
@@ -107,14 +130,23 @@ impl Prepared {
         }
     }
 
+    /// Tighter than [`Self::lower_bound`], but probabilistic.
+    fn likely_bound(&self, code: &[u8]) -> f64 {
+        match self {
+            Self::Quantized(Metric::Cosine, query) => cosine_bound(l2_bound(query, code)),
+            Self::Quantized(Metric::L2, query) => l2_bound(query, code),
+            _ => self.lower_bound(code),
+        }
+    }
+
     /// A lower bound of the SQL operator's result.
     fn lower_bound(&self, code: &[u8]) -> f64 {
         match self {
             Self::Exact(space, query) => space.lower_bound(query, code),
             Self::Quantized(Metric::InnerProduct, query) => query.negative_dot_bound(code),
             Self::Quantized(Metric::L1, query) => query.l1_bound(code),
-            Self::Quantized(Metric::Cosine, query) => cosine_bound(l2_bound(query, code)),
-            Self::Quantized(_, query) => l2_bound(query, code),
+            Self::Quantized(Metric::Cosine, query) => cosine_bound(query.l2_bound(code)),
+            Self::Quantized(_, query) => query.l2_bound(code),
             Self::Sparse(metric, query) => {
                 let (estimate, omitted) = (f64::from(self.distance(code)), f64::from(decode_sparse(code).1));
                 let estimate = estimate - ROUNDING * estimate.abs();

@@ -34,7 +34,9 @@ pub struct Merge {
     comparator: RowComparator,
     streams: Vec<Stream>,
     is_started: bool,
-    progress: Rc<Progress>,
+    is_batched: bool,
+    /// Only if the nodes may use a vector index.
+    progress: Option<Rc<Progress>>,
 }
 
 impl Merge {
@@ -45,13 +47,18 @@ impl Merge {
         order: &MergeOrder,
         map: Rc<ClusterMap>,
         scan: TupleDesc,
-        progress: Rc<Progress>,
+        progress: Option<Rc<Progress>>,
     ) -> Self {
         let mut query = fetcher.query.clone();
         let nodes = fetcher.nodes(&map);
-        // Without a held snapshot, two statements could see different rows.
-        let limit = (fetcher.holds_snapshot() && !progress.is_exhaustive.get())
-            .then(|| order.first_batch.max(progress.min_batch.get() as u64));
+        let limit = match &progress {
+            // Without a held snapshot, two statements could see different rows.
+            _ if !fetcher.holds_snapshot() => None,
+            // A later batch could have a row that sorts before those already returned.
+            Some(progress) if progress.needs_all_rows() => None,
+            Some(progress) => progress.first_batch().map(|rows| order.first_batch.max(rows as u64)),
+            None => Some(order.first_batch),
+        };
         // SAFETY: everything is allocated in the new context. Each value is copied with the layout of its parameter's type.
         unsafe {
             let memory = new_context(pg_sys::CurrentMemoryContext, c"Orochi merge");
@@ -69,7 +76,18 @@ impl Merge {
                 nodes.into_iter().map(|node| Stream::new(node, descriptor, &query, kilobytes, limit)).collect();
             let comparator = RowComparator::new(&keys);
             pg_sys::MemoryContextSwitchTo(before);
-            Self { memory, order: order.clone(), query, map, values, comparator, streams, is_started: false, progress }
+            Self {
+                memory,
+                order: order.clone(),
+                query,
+                map,
+                values,
+                comparator,
+                streams,
+                is_started: false,
+                is_batched: limit.is_some(),
+                progress,
+            }
         }
     }
 
@@ -120,11 +138,20 @@ impl Merge {
         streams.iter_mut().try_for_each(|stream| {
             stream.begin_batch();
             stream.advance(&mut self.comparator, &self.order)?;
-            if let Some(size) = stream.needed_batch().filter(|_| self.order.is_approximate) {
-                self.progress.needed_batch.set(self.progress.needed_batch.get().max(size));
+            if let Some((progress, size)) = self.progress.as_ref().zip(stream.needed_batch()) {
+                progress.needed_batch.set(progress.needed_batch.get().max(size));
             }
             Ok(())
         })
+    }
+
+    /// Whether a rescan must fetch the rows again, because some were skipped or could be.
+    pub fn needs_restart(&self) -> bool {
+        self.is_batched
+            && self
+                .progress
+                .as_ref()
+                .is_some_and(|progress| progress.needed_batch.get() > 0 || progress.needs_all_rows())
     }
 
     pub fn end(self) {

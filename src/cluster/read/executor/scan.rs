@@ -219,13 +219,7 @@ unsafe extern "C-unwind" fn next_remote_row(scan: *mut pg_sys::ScanState) -> *mu
                 let before = pg_sys::MemoryContextSwitchTo((*(*scan).ps.state).es_query_cxt);
                 let rows = rows.get_or_insert_with(|| RowBuffer::new((*slot).tts_tupleDescriptor, &fetcher.query));
                 if let (None, Some(order), Some(map)) = (&merge, &fetcher.query.order, map::current().or_raise()) {
-                    *merge = Some(Merge::new(
-                        fetcher,
-                        order,
-                        map,
-                        (*slot).tts_tupleDescriptor,
-                        progress.clone().unwrap_or_default(),
-                    ));
+                    *merge = Some(Merge::new(fetcher, order, map, (*slot).tts_tupleDescriptor, progress.clone()));
                 }
                 merge.iter_mut().try_for_each(|merge| merge.extend(fetcher, rows)).or_raise();
                 pg_sys::MemoryContextSwitchTo(before);
@@ -264,10 +258,7 @@ unsafe extern "C-unwind" fn rescan(node: *mut CustomScanState) {
         let has_new_input = state.inputs.note_changes(Ref::of(node.cast()));
         let is_stale = std::mem::take(&mut state.is_limit_raised)
             || has_new_input
-            || state
-                .progress
-                .as_ref()
-                .is_some_and(|progress| progress.needed_batch.get() > 0 || progress.is_exhaustive.get())
+            || state.merge.as_ref().is_some_and(Merge::needs_restart)
             || state.recheck.is_some()
             || query.expressions().iter().any(has_changed);
         if query.bulk.as_ref().is_some_and(|bulk| query.parameters[..bulk.parameters].iter().any(has_changed)) {

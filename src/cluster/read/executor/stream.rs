@@ -5,6 +5,7 @@
 //!
 //! Two executions may order equal keys differently, and a vector index may find other rows. So batches divide the keys, not the rows:
 //! a batch contributes the keys from the previous batch's last one up to, but excluding, its own last one. No row is returned twice.
+//! If a vector index finds a row below that range, the scan is [restarted](crate::pg::index::restart) with a larger first batch.
 
 use super::rows::RowBuffer;
 use crate::cluster::map::NodeId;
@@ -101,6 +102,8 @@ impl Stream {
                 format!(" LIMIT {limit} OFFSET {}", self.position)
             }
             Some(limit) => format!(" LIMIT {limit}"),
+            // Without a LIMIT, a forced scan of a vector index would omit NULL vectors.
+            None if order.is_approximate => format!(" LIMIT {}", i64::MAX),
             None => String::new(),
         }
     }
