@@ -1,4 +1,6 @@
 //! The centroids of a t-digest: merging and compression (Dunning and Ertl, Computing extremely accurate quantiles using t-digests, 2019).
+//!
+//! `tdigest` clusters new values. Its own merge does not preserve equal values and has a higher error: see docs/benchmarks.md.
 
 /// Stands for `weight` adjacent values.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -7,6 +9,14 @@ pub struct Centroid {
     pub weight: f64,
     /// All of its values equal the mean.
     pub is_exact: bool,
+}
+
+/// Clusters ascending, finite values for a digest of `size` centroids. Twice as many leave [`merge`] a choice of boundaries.
+pub fn cluster(sorted: Vec<f64>, size: usize) -> Vec<Centroid> {
+    let digest = tdigest::TDigest::new_with_size(2 * size).merge_sorted(sorted);
+    let convert =
+        |one: &tdigest::Centroid| Centroid { mean: one.mean(), weight: one.weight(), is_exact: one.weight() == 1.0 };
+    digest.centroids().iter().map(convert).collect()
 }
 
 /// Merges two ascending sequences into at most `size` centroids. Nothing is lost while there are no more distinct values than that.

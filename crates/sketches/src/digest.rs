@@ -74,7 +74,14 @@ impl Digest {
         let values = buffer.iter().map(|key| f64::from_bits(sortable(*key) as u64));
         if let Some(range) = values.clone().next().zip(values.clone().next_back()) {
             self.sum += values.clone().sum::<f64>();
-            self.absorb(values.map(|mean| Centroid { mean, weight: 1.0, is_exact: true }), buffer.len() as f64, range);
+            let (weight, size) = (buffer.len() as f64, self.size as usize);
+            // Clustering would blur a frequent value. A full buffer without one has too many distinct values to stay exact.
+            let has_frequent_value = || buffer.windows(BUFFER_FACTOR).any(|run| run.first() == run.last());
+            if buffer.len() >= size * BUFFER_FACTOR && !has_frequent_value() {
+                self.absorb(centroids::cluster(values.collect(), size).into_iter(), weight, range);
+            } else {
+                self.absorb(values.map(|mean| Centroid { mean, weight: 1.0, is_exact: true }), weight, range);
+            }
         }
         buffer.clear();
         self.buffer = buffer;
@@ -274,6 +281,14 @@ mod unit {
     }
 
     #[test]
+    fn few_distinct_values_stay_exact() {
+        let mut digest = of((0..20_000).map(|i| f64::from(i % DEFAULT_SIZE)));
+        for value in 0..DEFAULT_SIZE {
+            assert_eq!(digest.rank(value.into()), Some(f64::from(value) / f64::from(DEFAULT_SIZE)));
+        }
+    }
+
+    #[test]
     fn infinite_values_have_their_places() {
         let mut digest = of([f64::NEG_INFINITY, 1.0, 2.0, 3.0, f64::INFINITY, f64::NAN]);
         assert_eq!((digest.quantile(0.0), digest.quantile(0.8)), (Some(f64::NEG_INFINITY), Some(f64::INFINITY)));
@@ -285,7 +300,7 @@ mod unit {
 
     proptest! {
         #[test]
-        fn stored_digests_are_the_same(values in prop::collection::vec(any::<f64>(), 0..2_000), more in prop::collection::vec(-1e9..1e9, 0..500)) {
+        fn stored_digests_are_the_same(values in prop::collection::vec(any::<f64>(), 0..3_000), more in prop::collection::vec(-1e9..1e9, 0..500)) {
             let mut digest = of(values);
             let mut read = Digest::from_bytes(&digest.stored()).unwrap();
             prop_assert_eq!(read.stored(), digest.stored());

@@ -20,7 +20,7 @@ const HAS_VERSION_1: u8 = 1;
 /// Flag: a value has been added that version 1 hashed differently.
 const HAS_REVISED: u8 = 2;
 /// The paper's p'.
-const SPARSE_PRECISION: u8 = 25;
+pub(crate) const SPARSE_PRECISION: u8 = 25;
 const REGISTERS_PER_WORD: usize = 5;
 const MAX_VARINT_LEN: usize = 5;
 
@@ -137,10 +137,9 @@ impl Distinct {
 
     pub fn count(&mut self) -> Result<i64, Malformed> {
         self.choose_representation();
-        let zeros = self.registers.iter().filter(|rank| **rank == 0).count();
         let estimate = match self.registers.is_empty() {
             true => estimator::sparse(self.codes.len()),
-            false => estimator::dense(self.precision, &self.packed_registers().collect::<Vec<_>>(), zeros)?,
+            false => estimator::dense(self.precision, &self.registers)?,
         };
         Ok(estimate.round().max(0.0) as i64)
     }
@@ -272,7 +271,10 @@ mod unit {
         use hyperloglogplus::{HyperLogLog, HyperLogLogPlus};
         use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
         let hasher = BuildHasherDefault::<DefaultHasher>::new();
-        for (precision, count) in [(4, 3), (4, 500), (10, 2_000), (14, 5_000), (14, 7_000), (14, 60_000), (18, 9_000)] {
+        let dense = PRECISIONS.map(|precision| (precision, 3 << precision >> 1));
+        for (precision, count) in
+            dense.chain([(4, 3), (4, 500), (10, 2_000), (14, 5_000), (14, 7_000), (14, 60_000), (18, 9_000)])
+        {
             let mut theirs = HyperLogLogPlus::<u64, _>::new(precision, hasher.clone()).unwrap();
             let mut ours = Distinct::new(precision);
             for value in 0u64..count {

@@ -7,6 +7,8 @@ pub mod distinct;
 mod estimator;
 pub mod hash;
 
+pub use estimator::LibrarySketch;
+
 /// The state of an aggregate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SketchKind {
