@@ -1,11 +1,10 @@
 //! `sum` and `avg` of vectors.
 
-use super::stored::{check_same_dimensions, elements, value_of};
+use super::arguments::Value;
+use super::stored::{check_same_dimensions, value_of};
 use crate::pg::error::OrochiError;
-use crate::pg::fmgr::aggregate_state::{datum, get, keep};
-use crate::pg::fmgr::frame;
-use crate::pg::pg_sys::FunctionCallInfo;
-use crate::pg::types::varlena;
+use crate::pg::fmgr::frame::Frame;
+use crate::pg::fmgr::internal::State;
 use half::f16;
 use orochi_vectors::element::Element;
 use pgrx::datum::Internal;
@@ -26,31 +25,15 @@ impl Sums {
     }
 }
 
-/// The transition function: `(state, vector)`.
-///
-/// # Safety
-/// Must be called with the frame of such a function, for vectors with such elements.
-unsafe fn add<E: Element>(info: FunctionCallInfo) -> Internal {
-    // SAFETY: the state is NULL or what this function returned, and the vector is read only if it is not NULL.
-    unsafe {
-        let state = get::<Sums>(info, 0);
-        if frame::argument(info, 1).isnull {
-            return Internal::from(state.map(datum));
-        }
-        let elements = elements::<E>(varlena::argument(info, 1));
-        let state = state.unwrap_or_else(|| keep(info, Sums { count: 0, sums: vec![0.0; elements.len()] }));
-        state.add(1, elements.iter().map(|element| f64::from(element.get())));
-        Internal::from(Some(datum(state)))
-    }
+fn add<E: Element>(state: State<Sums>, vector: Option<Value>) -> Internal {
+    let Some(elements) = vector.map(Value::dense::<E>) else { return state.into() };
+    let create = || Sums { count: 0, sums: vec![0.0; elements.len()] };
+    state.update(create, |sums| sums.add(1, elements.iter().map(|element| f64::from(element.get()))))
 }
 
 /// The result: the sums, divided by the number of vectors if it is the average.
-///
-/// # Safety
-/// As for [`add`].
-unsafe fn result<E: Element>(info: FunctionCallInfo, average: bool) -> Internal {
-    // SAFETY: the first argument is the state that `add` returned.
-    let Some(state) = (unsafe { get::<Sums>(info, 0) }) else { return Internal::from(None) };
+fn result<E: Element>(mut state: State<Sums>, average: bool) -> Internal {
+    let Some(state) = state.get() else { return Internal::from(None) };
     let by = if average { state.count as f64 } else { 1.0 };
     let numbers: Vec<f32> = state.sums.iter().map(|sum| (sum / by) as f32).collect();
     if numbers.iter().any(|number| !E::of(*number).get().is_finite()) {
@@ -60,69 +43,50 @@ unsafe fn result<E: Element>(info: FunctionCallInfo, average: bool) -> Internal 
 }
 
 #[pg_extern(sql = false)]
-fn vector_accumulate(info: FunctionCallInfo) -> Internal {
-    // SAFETY: declared with these arguments, as all that follow.
-    unsafe { add::<f32>(info) }
+fn vector_accumulate(state: State<Sums>, vector: Option<Value<'_>>) -> Internal {
+    add::<f32>(state, vector)
 }
 
 #[pg_extern(sql = false)]
-fn halfvec_accumulate(info: FunctionCallInfo) -> Internal {
-    // SAFETY: as above.
-    unsafe { add::<f16>(info) }
+fn halfvec_accumulate(state: State<Sums>, vector: Option<Value<'_>>) -> Internal {
+    add::<f16>(state, vector)
 }
 
 #[pg_extern(sql = false)]
-fn vector_sum_result(info: FunctionCallInfo) -> Internal {
-    // SAFETY: as above.
-    unsafe { result::<f32>(info, false) }
+fn vector_sum_result(state: State<Sums>) -> Internal {
+    result::<f32>(state, false)
 }
 
 #[pg_extern(sql = false)]
-fn halfvec_sum_result(info: FunctionCallInfo) -> Internal {
-    // SAFETY: as above.
-    unsafe { result::<f16>(info, false) }
+fn halfvec_sum_result(state: State<Sums>) -> Internal {
+    result::<f16>(state, false)
 }
 
 #[pg_extern(sql = false)]
-fn vector_avg_result(info: FunctionCallInfo) -> Internal {
-    // SAFETY: as above.
-    unsafe { result::<f32>(info, true) }
+fn vector_avg_result(state: State<Sums>) -> Internal {
+    result::<f32>(state, true)
 }
 
 #[pg_extern(sql = false)]
-fn halfvec_avg_result(info: FunctionCallInfo) -> Internal {
-    // SAFETY: as above.
-    unsafe { result::<f16>(info, true) }
+fn halfvec_avg_result(state: State<Sums>) -> Internal {
+    result::<f16>(state, true)
 }
 
 #[pg_extern(sql = false)]
-fn vector_sums_merge(info: FunctionCallInfo) -> Internal {
-    // SAFETY: declared with two states of this kind.
-    unsafe {
-        let (state, other) = (get::<Sums>(info, 0), get::<Sums>(info, 1));
-        let Some(other) = other else { return Internal::from(state.map(datum)) };
-        Internal::from(Some(datum(match state {
-            Some(state) => {
-                state.add(other.count, other.sums.iter().copied());
-                state
-            }
-            None => keep(info, other.clone()),
-        })))
-    }
+fn vector_sums_merge(state: State<Sums>, mut other: State<Sums>) -> Internal {
+    state.combine(other.get(), |other| other.clone(), |sums, other| sums.add(other.count, other.sums.iter().copied()))
 }
 
 #[pg_extern(sql = false)]
-fn vector_sums_serialize(info: FunctionCallInfo) -> Option<Vec<u8>> {
-    // SAFETY: declared with a state of this kind.
-    let state = unsafe { get::<Sums>(info, 0) }?;
+fn vector_sums_serialize(mut state: State<Sums>) -> Option<Vec<u8>> {
+    let state = state.get()?;
     Some(state.count.to_le_bytes().into_iter().chain(state.sums.iter().flat_map(|sum| sum.to_le_bytes())).collect())
 }
 
 #[pg_extern(sql = false)]
-fn vector_sums_deserialize(bytes: &[u8], _state: Internal, info: FunctionCallInfo) -> Internal {
+fn vector_sums_deserialize(bytes: &[u8], _state: Internal, frame: Frame) -> Internal {
     let (words, _) = bytes.as_chunks::<8>();
     let Some((count, sums)) = words.split_first() else { return Internal::from(None) };
     let sums = sums.iter().map(|sum| f64::from_le_bytes(*sum)).collect();
-    // SAFETY: called for an aggregate.
-    Internal::from(Some(datum(unsafe { keep(info, Sums { count: u64::from_le_bytes(*count), sums }) })))
+    State::new(frame, Sums { count: u64::from_le_bytes(*count), sums }).into()
 }

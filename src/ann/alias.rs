@@ -3,12 +3,15 @@
 //! The alias has no members. The vector types belong to `orochi` and follow the alias from schema to schema, so a dump
 //! recreates them where its tables expect them. `place.sql` has the catalog operations.
 
-use crate::pg::compat::pointers;
+use crate::pg::catalog;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::select;
-use crate::pg::pg_sys::{self, Node, NodeTag, ObjectType};
+use crate::pg::node::parse_tree::Utility;
+use crate::pg::node::{NodeRef, c_string, child, items, nodes};
+use crate::pg::pg_sys::{Node, ObjectType, Oid};
 use crate::pg::server::{self, database};
+use crate::pg::transaction::state::is_read_only;
 use pgrx::datum::DatumWithOid;
 use pgrx::{Spi, pg_guard, spi};
 use std::ffi::CStr;
@@ -22,23 +25,17 @@ const ALIAS_VERSION: &str = "0.8.99";
 /// # Safety
 /// `node` must be a valid utility statement.
 pub unsafe fn may_concern(node: *const Node) -> bool {
-    // SAFETY: the tag proves each cast, and the grammar names an extension with a String node.
-    unsafe {
-        match (*node).type_ {
-            NodeTag::T_CreateExtensionStmt => {
-                CStr::from_ptr((*node.cast::<pg_sys::CreateExtensionStmt>()).extname) == NAME
-            }
-            NodeTag::T_AlterObjectSchemaStmt => {
-                let alter = &*node.cast::<pg_sys::AlterObjectSchemaStmt>();
-                alter.objectType == ObjectType::OBJECT_EXTENSION
-                    && CStr::from_ptr((*alter.object.cast::<pg_sys::String>()).sval) == NAME
-            }
-            NodeTag::T_DropStmt => matches!(
-                (*node.cast::<pg_sys::DropStmt>()).removeType,
-                ObjectType::OBJECT_EXTENSION | ObjectType::OBJECT_SCHEMA
-            ),
-            _ => false,
+    // SAFETY: the statement outlives the utility hook that calls this, and is only read.
+    match unsafe { NodeRef::new(node.cast_mut()) }.map(NodeRef::utility) {
+        Some(Utility::CreateExtension(create)) => c_string!(create.extname) == Some(NAME),
+        Some(Utility::AlterObjectSchema(alter)) => {
+            alter.objectType == ObjectType::OBJECT_EXTENSION
+                && child!(alter.object).and_then(NodeRef::string_value) == Some(NAME)
         }
+        Some(Utility::Drop(drop)) => {
+            matches!(drop.removeType, ObjectType::OBJECT_EXTENSION | ObjectType::OBJECT_SCHEMA)
+        }
+        _ => false,
     }
 }
 
@@ -49,48 +46,40 @@ pub unsafe fn may_concern(node: *const Node) -> bool {
 /// [`may_concern`] must have accepted `node`.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn intercept(node: *const Node) -> bool {
-    // SAFETY: the tag proves each cast. Options are DefElems, and DROP names schemas and extensions with String nodes.
-    let prepare = || unsafe {
-        match (*node).type_ {
-            _ if pg_sys::XactReadOnly => Ok(false),
-            NodeTag::T_CreateExtensionStmt => {
-                let create = &*node.cast::<pg_sys::CreateExtensionStmt>();
-                let options = pointers::<pg_sys::DefElem>(create.options);
-                let has_schema = options.iter().any(|option| CStr::from_ptr((**option).defname) == c"schema");
-                before_create(create.if_not_exists, has_schema)
-            }
-            NodeTag::T_DropStmt => {
-                let drop = &*node.cast::<pg_sys::DropStmt>();
-                let names = pointers::<pg_sys::String>(drop.objects);
-                let is_dropped = |schema| {
-                    names.iter().any(|name| match drop.removeType {
-                        ObjectType::OBJECT_SCHEMA => pg_sys::get_namespace_oid((**name).sval, true) == schema,
-                        _ => CStr::from_ptr((**name).sval) == NAME,
-                    })
-                };
-                // Left in a dropped schema, the types would take `orochi` and every columnar table with them.
-                if alias_schema()?.is_some_and(is_dropped) {
-                    change_catalog(
-                        "SELECT orochi_internal.move_vectors(orochi_internal.default_vector_schema())",
-                        &[],
-                    )?;
-                }
-                Ok(false)
-            }
-            _ => {
-                if alias_schema()?.is_some() {
-                    let target =
-                        pg_sys::get_namespace_oid((*node.cast::<pg_sys::AlterObjectSchemaStmt>()).newschema, false);
-                    change_catalog(
-                        "SELECT orochi_internal.move_vectors(nspname) FROM pg_namespace WHERE oid = $1",
-                        &[target.into()],
-                    )?;
-                }
-                Ok(false)
+    // SAFETY: the statement outlives the utility hook that calls this, and is only read.
+    let Some(statement) = (unsafe { NodeRef::new(node.cast_mut()) }) else { return false };
+    error_fields::keep(|| prepare(statement).map_err(|error| OrochiError::Internal(error.to_string())).or_raise())
+}
+
+fn prepare(statement: NodeRef) -> Result<bool, spi::Error> {
+    match statement.utility() {
+        _ if is_read_only() => {}
+        Utility::CreateExtension(create) => {
+            let has_schema = items!(create.options, DefElem).any(|option| c_string!(option.defname) == Some(c"schema"));
+            return before_create(create.if_not_exists, has_schema);
+        }
+        Utility::Drop(drop) => {
+            let is_dropped = |schema| {
+                nodes!(drop.objects).iter().filter_map(NodeRef::string_value).any(|name| match drop.removeType {
+                    ObjectType::OBJECT_SCHEMA => catalog::lookup::schema(name) == Some(schema),
+                    _ => name == NAME,
+                })
+            };
+            // Left in a dropped schema, the types would take `orochi` and every columnar table with them.
+            if alias_schema()?.is_some_and(is_dropped) {
+                change_catalog("SELECT orochi_internal.move_vectors(orochi_internal.default_vector_schema())", &[])?;
             }
         }
-    };
-    error_fields::keep(|| prepare().map_err(|error: spi::Error| OrochiError::Internal(error.to_string())).or_raise())
+        Utility::AlterObjectSchema(alter) if alias_schema()?.is_some() => {
+            let target = catalog::lookup::required_schema(c_string!(alter.newschema).unwrap_or_default());
+            change_catalog(
+                "SELECT orochi_internal.move_vectors(nspname) FROM pg_namespace WHERE oid = $1",
+                &[target.into()],
+            )?;
+        }
+        _ => {}
+    }
+    Ok(false)
 }
 
 fn before_create(if_not_exists: bool, has_schema: bool) -> Result<bool, spi::Error> {
@@ -127,7 +116,7 @@ fn is_in_current_schema() -> Result<bool, spi::Error> {
 }
 
 /// The schema of the alias, if this database has it.
-fn alias_schema() -> Result<Option<pg_sys::Oid>, spi::Error> {
+fn alias_schema() -> Result<Option<Oid>, spi::Error> {
     if !database::has_extension(NAME) {
         return Ok(None);
     }

@@ -1,9 +1,10 @@
 //! Typed arguments of the SQL functions on vectors, borrowed from the detoasted value for the duration of the call.
 
 use super::stored::{self, corrupted};
+use crate::pg::catalog::BuiltinType;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys;
 use crate::pg::pg_sys::Datum;
+use crate::pg::types::array::FlatArray;
 use crate::pg::types::varlena;
 use orochi_vectors::element::Element;
 use orochi_vectors::sparse::Sparse;
@@ -58,13 +59,13 @@ unsafe impl<'call> ArgAbi<'call> for NumberArray {
         }
         // SAFETY: the datum is not NULL, and the elements are read as the type that the array's header names.
         let numbers = unsafe {
-            let array = pg_sys::pg_detoast_datum(datum(arg).cast_mut_ptr()).cast::<pg_sys::ArrayType>();
-            let datum = Datum::from(array);
-            match ((*array).ndim, (*array).elemtype) {
-                (0 | 1, pg_sys::INT4OID) => convert::<i32>(FromDatum::from_datum(datum, false), f64::from),
-                (0 | 1, pg_sys::FLOAT4OID) => convert::<f32>(FromDatum::from_datum(datum, false), f64::from),
-                (0 | 1, pg_sys::FLOAT8OID) => convert::<f64>(FromDatum::from_datum(datum, false), f64::from),
-                (0 | 1, pg_sys::NUMERICOID) => convert::<AnyNumeric>(FromDatum::from_datum(datum, false), from_numeric),
+            let array = FlatArray::from_datum(datum(arg));
+            let datum = array.datum();
+            match BuiltinType::of(array.element_type()).filter(|_| array.dimensions().len() <= 1) {
+                Some(BuiltinType::Int4) => convert::<i32>(FromDatum::from_datum(datum, false), f64::from),
+                Some(BuiltinType::Float4) => convert::<f32>(FromDatum::from_datum(datum, false), f64::from),
+                Some(BuiltinType::Float8) => convert::<f64>(FromDatum::from_datum(datum, false), f64::from),
+                Some(BuiltinType::Numeric) => convert::<AnyNumeric>(FromDatum::from_datum(datum, false), from_numeric),
                 _ => OrochiError::InvalidData { what: "expected a one-dimensional array of numbers".into() }.raise(),
             }
         };

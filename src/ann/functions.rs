@@ -3,10 +3,9 @@
 use super::arguments::Value;
 use super::stored::{check_same_dimensions, checked, raise, returned, value, value_of};
 use crate::pg::error::OrochiError;
-use crate::pg::fmgr::frame;
-use crate::pg::pg_sys;
-use crate::pg::pg_sys::FunctionCallInfo;
-use crate::pg::types::{varlena, wire};
+use crate::pg::fmgr::internal::Message;
+use crate::pg::pg_sys::{self, Oid};
+use crate::pg::types::varlena;
 use orochi_vectors::bits;
 use orochi_vectors::distance::Op;
 use orochi_vectors::element::Element;
@@ -89,15 +88,6 @@ pub fn parse_typmod(name: &str, limit: usize, modifiers: &Array<&CStr>) -> i32 {
     dimensions
 }
 
-/// The message and the type modifier of a receive function.
-///
-/// # Safety
-/// `info` must be the frame of a STRICT function with the arguments `(internal, oid, integer)`.
-pub unsafe fn receive_arguments(info: FunctionCallInfo) -> (Vec<u8>, i32) {
-    // SAFETY: that signature has the message first and the type modifier third.
-    unsafe { (wire::rest_of_message(info), frame::argument(info, 2).value.value() as i32) }
-}
-
 /// Defines the comparison operators of a type from its btree support function.
 macro_rules! comparisons {
     ($cmp:ident; $($name:ident $operator:tt),*) => {$(
@@ -117,7 +107,7 @@ macro_rules! functions {
         $add:ident $subtract:ident $multiply:ident $concat:ident
         $lt:ident $le:ident $eq:ident $ne:ident $ge:ident $gt:ident $cmp:ident) => {
         #[pg_extern(sql = false)]
-        fn $input(text: &CStr, _type: pg_sys::Oid, typmod: i32) -> Internal {
+        fn $input(text: &CStr, _type: Oid, typmod: i32) -> Internal {
             value(&checked(text::parse::<$element>(&text.to_string_lossy())), typmod)
         }
 
@@ -127,11 +117,9 @@ macro_rules! functions {
         }
 
         #[pg_extern(sql = false)]
-        fn $receive(info: FunctionCallInfo) -> Internal {
-            // SAFETY: declared as the type's receive function.
-            let (message, typmod) = unsafe { receive_arguments(info) };
+        fn $receive(message: Message, _type: Oid, typmod: i32) -> Internal {
             let invalid = Fault::Binary { name: <$element>::TYPE };
-            let Some(([high, low, 0, 0], rest)) = message.split_first_chunk::<4>() else { raise(invalid) };
+            let Some(([high, low, 0, 0], rest)) = message.0.split_first_chunk::<4>() else { raise(invalid) };
             let (parts, rest) = rest.as_chunks::<{ size_of::<$element>() }>();
             if parts.len() != usize::from(u16::from_be_bytes([*high, *low])) || !rest.is_empty() {
                 raise(invalid);
@@ -262,7 +250,7 @@ mod unit {
     use super::*;
 
     #[test]
-    fn vectors_are_ordered_by_places_then_length() {
+    fn vectors_are_ordered_by_elements_then_length() {
         assert_eq!(compare(&[1.0f32, 2.0], &[1.0, 3.0]), Ordering::Less);
         assert_eq!(compare(&[1.0f32, 2.0], &[1.0]), Ordering::Greater);
         assert_eq!(compare(&[-0.0f32], &[0.0]), Ordering::Equal);

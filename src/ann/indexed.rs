@@ -1,9 +1,10 @@
-//! What `hnsw` and `ivfflat` share apart from scans: the indexed column, row identifiers and VACUUM callbacks.
+//! What `hnsw` and `ivfflat` share apart from scans: the indexed column and row identifiers.
 
 use crate::pg::Rel;
+use crate::pg::access::tid;
+use crate::pg::catalog::BuiltinType;
 use crate::pg::error::OrochiError;
-use crate::pg::index::{self, vacuum};
-use crate::pg::pg_sys::{self, IndexBulkDeleteCallback, IndexBulkDeleteResult, IndexVacuumInfo, ItemPointerData};
+use crate::pg::index;
 use orochi_vectors::space::Space;
 use pgrx::PgSqlErrorCode;
 
@@ -17,42 +18,20 @@ pub struct Tid {
     pub offset: u16,
 }
 
-impl From<Tid> for ItemPointerData {
+impl From<Tid> for tid::Tid {
     fn from(tid: Tid) -> Self {
-        let mut pointer = Self::default();
-        pgrx::itemptr::item_pointer_set_all(&mut pointer, tid.block, tid.offset);
-        pointer
+        Self::new(tid.block, tid.offset)
     }
 }
 
-pub fn tid_of(tid: ItemPointerData) -> Tid {
-    let (block, offset) = pgrx::itemptr::item_pointer_get_both(tid);
-    Tid { block, offset }
-}
-
-/// Whether VACUUM is removing a row.
-///
-/// # Safety
-/// The callback and its state must be those of `ambulkdelete`.
-pub unsafe fn is_gone(tid: Tid, callback: IndexBulkDeleteCallback, state: *mut std::ffi::c_void) -> bool {
-    // SAFETY: the callback gets its own state and only reads the TID. That of CREATE INDEX CONCURRENTLY can raise an error.
-    callback.is_some_and(|callback| unsafe { pg_sys::ffi::pg_guard_ffi_boundary(|| callback(&mut tid.into(), state)) })
-}
-
-/// `amvacuumcleanup`.
-#[pgrx::pg_guard]
-pub unsafe extern "C-unwind" fn cleanup(
-    info: *mut IndexVacuumInfo,
-    result: *mut IndexBulkDeleteResult,
-) -> *mut IndexBulkDeleteResult {
-    // SAFETY: these are the arguments of `amvacuumcleanup`.
-    unsafe { vacuum::finish(info, result) }
+pub fn tid_of(tid: tid::Tid) -> Tid {
+    Tid { block: tid.block(), offset: tid.offset() }
 }
 
 /// The code of the operator class, and the declared dimensions of the key.
 pub fn key_of(indexed: Rel) -> (u16, u32) {
     super::search::settings::declare();
-    if indexed.column_type(1) == pg_sys::VARBITOID {
+    if BuiltinType::Varbit.is(indexed.column_type(1)) {
         let what = format!("vector index \"{}\" does not support type bit varying", indexed.name());
         OrochiError::Unsupported { what, hint: Some("Index a cast to a fixed length, such as (code::bit(64)).") }
             .raise();
@@ -106,7 +85,7 @@ pub fn check_dimensions(expected: usize, found: usize) {
 }
 
 /// The elements of a query vector in their stored form. NULL, passed as no bytes, becomes the zero vector.
-pub fn wanted(space: Space, mut vector: Vec<u8>) -> Vec<u8> {
+pub fn stored_query(space: Space, mut vector: Vec<u8>) -> Vec<u8> {
     if vector.is_empty() {
         vector = vec![0; space.bytes()];
     }

@@ -4,23 +4,25 @@
 //! toasted take a path that raises nothing.
 
 use super::stored;
-use crate::pg::fmgr::frame;
-use crate::pg::pg_sys::{self, Datum, FunctionCallInfo};
+use crate::pg::fmgr::export::export_function;
+use crate::pg::fmgr::frame::{self, Frame};
+use crate::pg::pg_sys::Datum;
 use crate::pg::types::varlena;
 use half::f16;
 use orochi_vectors::distance::{Op, cosine_similarity, sum};
 use orochi_vectors::element::Element;
 
 /// # Safety
-/// `info` must be the frame of a STRICT function with two arguments of variable length.
+/// `call` must be that of a STRICT function with two arguments of variable length.
 #[inline]
-unsafe fn call<E: Element>(info: FunctionCallInfo, distance: fn(&[E], &[E]) -> f64) -> Datum {
+unsafe fn evaluate<E: Element>(call: Frame, distance: fn(&[E], &[E]) -> f64) -> Datum {
+    let info = call.raw();
     // SAFETY: both arguments are varlena values that outlive the call. Nothing outside the guard raises or needs dropping.
     let result = unsafe {
         let plain = |number| varlena::plain_bytes(frame::argument(info, number).value).and_then(stored::valid_elements);
         match (plain(0), plain(1)) {
             (Some(a), Some(b)) if a.len() == b.len() => distance(a, b),
-            _ => pg_sys::panic::pgrx_extern_c_guard(|| {
+            _ => pgrx::pgrx_extern_c_guard(|| {
                 let [a, b] = [0, 1].map(|number| stored::elements(varlena::argument(info, number)));
                 stored::check_same_dimensions(a.len(), b.len());
                 distance(a, b)
@@ -37,20 +39,10 @@ macro_rules! operator {
         operator!("halfvec_", $name, f16, $distance);
     };
     ($prefix:literal, $name:literal, $element:ty, $distance:expr) => {
-        const _: () = {
-            // SAFETY: the name is unique to this library.
-            #[unsafe(export_name = concat!($prefix, $name, "_wrapper"))]
-            unsafe extern "C-unwind" fn function(info: FunctionCallInfo) -> Datum {
-                // SAFETY: `vector.sql` declares the function STRICT, with two vectors.
-                unsafe { call::<$element>(info, $distance) }
-            }
-
-            // SAFETY: the name is unique to this library.
-            #[unsafe(export_name = concat!("pg_finfo_", $prefix, $name, "_wrapper"))]
-            extern "C" fn version() -> &'static pg_sys::Pg_finfo_record {
-                &pg_sys::Pg_finfo_record { api_version: 1 }
-            }
-        };
+        export_function!(concat!($prefix, $name, "_wrapper"), |call| {
+            // SAFETY: `vector.sql` declares the function STRICT, with two vectors.
+            unsafe { evaluate::<$element>(call, $distance) }
+        });
     };
 }
 

@@ -16,7 +16,7 @@ const LIMIT: i32 = 1000;
 
 thread_local! {
     /// The index being measured.
-    static MEASURED: Cell<Oid> = const { Cell::new(pg_sys::InvalidOid) };
+    static MEASURED: Cell<Oid> = const { Cell::new(Oid::INVALID) };
 }
 static PREVIOUS_HOOK: OnceLock<pg_sys::get_relation_info_hook_type> = OnceLock::new();
 

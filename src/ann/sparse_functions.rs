@@ -1,10 +1,10 @@
 //! The SQL functions of `sparsevec`, which `sparsevec.sql` declares.
 
 use super::arguments::Value;
-use super::functions::{comparisons, norm, normalized, parse_typmod, receive_arguments};
+use super::functions::{comparisons, norm, normalized, parse_typmod};
 use super::stored::{check_same_dimensions, checked, sparse_value};
-use crate::pg::pg_sys;
-use crate::pg::pg_sys::FunctionCallInfo;
+use crate::pg::fmgr::internal::Message;
+use crate::pg::pg_sys::Oid;
 use orochi_vectors::distance::Op;
 use orochi_vectors::sparse::Sparse;
 use orochi_vectors::sparse_io::{self, SparseBuf};
@@ -24,7 +24,7 @@ fn sum(op: Op, a: Value, b: Value) -> f64 {
 }
 
 #[pg_extern(sql = false)]
-fn sparsevec_in(text: &CStr, _type: pg_sys::Oid, typmod: i32) -> Internal {
+fn sparsevec_in(text: &CStr, _type: Oid, typmod: i32) -> Internal {
     sparse_value(checked(sparse_io::parse(&text.to_string_lossy())).view(), typmod)
 }
 
@@ -34,10 +34,8 @@ fn sparsevec_out(a: Value<'_>) -> CString {
 }
 
 #[pg_extern(sql = false)]
-fn sparsevec_recv(info: FunctionCallInfo) -> Internal {
-    // SAFETY: declared as the type's receive function.
-    let (message, typmod) = unsafe { receive_arguments(info) };
-    sparse_value(checked(sparse_io::receive(&message)).view(), typmod)
+fn sparsevec_recv(message: Message, _type: Oid, typmod: i32) -> Internal {
+    sparse_value(checked(sparse_io::receive(&message.0)).view(), typmod)
 }
 
 #[pg_extern(sql = false)]

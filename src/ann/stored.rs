@@ -52,15 +52,6 @@ pub fn valid_elements<E: Element>(payload: &[u8]) -> Option<&[E]> {
     bytemuck::try_cast_slice::<u8, E>(rest).ok().filter(|elements| elements.len() == dimensions)
 }
 
-/// The raw elements of a `vector`, `halfvec` or `bit`.
-///
-/// # Safety
-/// `value` must be a non-null datum of one of these types.
-pub unsafe fn element_bytes<'a>(value: Datum) -> &'a [u8] {
-    // SAFETY: all three are varlena types.
-    raw_elements(unsafe { varlena::bytes(value) })
-}
-
 /// The elements in the payload of a `vector`, `halfvec` or `bit`.
 pub fn raw_elements(payload: &[u8]) -> &[u8] {
     payload.get(HEAD..).unwrap_or_default()

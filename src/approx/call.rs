@@ -1,13 +1,14 @@
 //! Recognizes calls of the aggregates that build a sketch from values.
 
 use super::percentile_sql;
+use crate::pg::catalog::BuiltinType;
 use crate::pg::node::build::orochi_function_name;
 use crate::pg::node::{Ref, items};
-use crate::pg::pg_sys::{self, Aggref};
+use crate::pg::pg_sys::Aggref;
 use orochi_sketches::SketchKind;
 use orochi_sketches::{digest, distinct};
 
-/// What it returns.
+/// The result of the aggregate.
 pub enum Output {
     Sketch,
     Count,
@@ -40,7 +41,7 @@ impl SketchCall {
                 (SketchKind::HyperLogLog { precision }, Output::Sketch)
             }
             ("approx_median", None) => (digest, Output::Percentile(0.5)),
-            ("approx_percentile", Some(one)) if one.result_type() == pg_sys::FLOAT8OID => {
+            ("approx_percentile", Some(one)) if BuiltinType::Float8.is(one.result_type()) => {
                 (digest, Output::Percentile(fraction(one.constant_value())?))
             }
             ("approx_percentile", Some(array)) => {

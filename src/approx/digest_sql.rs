@@ -2,8 +2,7 @@
 
 use super::percentile_sql::fraction_of;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::pg_sys::FunctionCallInfo;
-use crate::pg::types::wire;
+use crate::pg::fmgr::internal::Message;
 use orochi_sketches::bytes::{Malformed, from_text, to_text};
 use orochi_sketches::digest::Digest;
 use pgrx::prelude::*;
@@ -42,11 +41,9 @@ fn tdigest_out(value: &[u8]) -> CString {
 CREATE FUNCTION orochi_internal.tdigest_recv(internal) RETURNS orochi.tdigest
     LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn tdigest_recv(info: FunctionCallInfo) -> Vec<u8> {
-    // SAFETY: declared with an argument of type internal, which only PostgreSQL passes, as a message.
-    let bytes = unsafe { wire::rest_of_message(info) };
-    read(&bytes);
-    bytes
+fn tdigest_recv(message: Message) -> Vec<u8> {
+    read(&message.0);
+    message.0
 }
 
 #[pg_extern(requires = ["tdigest_shell"], sql = r#"

@@ -2,12 +2,8 @@
 
 use super::hashing::Hasher;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::fmgr::aggregate_state::{datum, get, keep};
-use crate::pg::fmgr::frame;
-use crate::pg::pg_sys;
-use crate::pg::pg_sys::FunctionCallInfo;
-use crate::pg::pg_sys::panic::ErrorReport;
-use crate::pg::types::wire;
+use crate::pg::fmgr::internal::{Message, State};
+use crate::pg::server;
 use orochi_sketches::bytes::{Malformed, from_text, to_text};
 use orochi_sketches::distinct::{DEFAULT_PRECISION, Distinct, PRECISIONS};
 use pgrx::datum::Internal;
@@ -16,10 +12,16 @@ use std::ffi::{CStr, CString};
 use std::sync::atomic::{AtomicI64, Ordering};
 
 /// The state of an aggregate over plain values.
-struct Counting {
+struct DistinctState {
     distinct: Distinct,
     /// `None` in states that only merge.
     hasher: Option<Hasher>,
+}
+
+impl DistinctState {
+    fn new(distinct: Distinct) -> Self {
+        Self { distinct, hasher: None }
+    }
 }
 
 fn malformed(error: Malformed) -> OrochiError {
@@ -50,19 +52,17 @@ fn union(distinct: &mut Distinct, other: &Distinct) {
 /// Once for each statement.
 fn warn_of_double_counting() {
     static WARNED: AtomicI64 = AtomicI64::new(0);
-    // SAFETY: reads a variable of this process.
-    let statement = unsafe { pg_sys::GetCurrentStatementStartTimestamp() };
+    let statement = server::statement_start();
     if WARNED.swap(statement, Ordering::Relaxed) != statement {
-        ErrorReport::new(
-            PgSqlErrorCode::ERRCODE_WARNING,
-            "merged hyperloglog sketches may count a value twice",
-            "orochi",
-        )
-        .set_detail(
-            "One sketch was built before Orochi 0.3.0, and another contains values whose hash changed in that version.",
-        )
-        .set_hint("Rebuild the older sketches from their rows.")
-        .report(PgLogLevel::WARNING);
+        let detail =
+            "One sketch was built before Orochi 0.3.0, and another contains values whose hash changed in that version.";
+        OrochiError::NotDone {
+            what: "merged hyperloglog sketches may count a value twice".into(),
+            sqlstate: PgSqlErrorCode::ERRCODE_WARNING,
+            detail: detail.into(),
+            hint: Some("Rebuild the older sketches from their rows."),
+        }
+        .warn();
     }
 }
 
@@ -90,11 +90,9 @@ fn hyperloglog_out(value: &[u8]) -> CString {
 CREATE FUNCTION orochi_internal.hyperloglog_recv(internal) RETURNS orochi.hyperloglog
     LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn hyperloglog_recv(info: FunctionCallInfo) -> Vec<u8> {
-    // SAFETY: declared with an argument of type internal, which only PostgreSQL passes, as a message.
-    let bytes = unsafe { wire::rest_of_message(info) };
-    read(&bytes);
-    bytes
+fn hyperloglog_recv(message: Message) -> Vec<u8> {
+    read(&message.0);
+    message.0
 }
 
 #[pg_extern(requires = ["hyperloglog_shell"], sql = r#"
@@ -116,48 +114,37 @@ COMMENT ON TYPE orochi.hyperloglog IS 'mergeable sketch for approximate distinct
     requires = [hyperloglog_in, hyperloglog_out, hyperloglog_recv, hyperloglog_send]
 );
 
-/// Adds the argument at `position` to a state that is made with a precision if need be.
-///
-/// # Safety
-/// The call has a state as its first argument, and a value at `position`.
-unsafe fn add(info: FunctionCallInfo, position: usize, precision: impl FnOnce() -> u8) -> Internal {
-    // SAFETY: states come from here, and values are of the type that the call says.
-    unsafe {
-        let value = frame::argument(info, position);
-        let state = get::<Counting>(info, 0);
-        if value.isnull {
-            return Internal::from(state.map(datum));
-        }
-        let state =
-            state.unwrap_or_else(|| keep(info, Counting { distinct: Distinct::new(precision()), hasher: None }));
-        let hasher = state.hasher.get_or_insert_with(|| {
-            Hasher::new(pg_sys::get_fn_expr_argtype((*info).flinfo, position as i32), (*info).fncollation).or_raise()
-        });
-        state.distinct.add(&[hasher.hash(value.value).0]);
-        Internal::from(Some(datum(state)))
-    }
+/// Adds the argument at `position`. The first value creates the state.
+fn add(state: State<DistinctState>, position: usize, precision: impl FnOnce() -> u8) -> Internal {
+    let frame = state.frame();
+    let Some(value) = frame.value(position) else { return state.into() };
+    let create = || DistinctState::new(Distinct::new(precision()));
+    state.update(create, |state| {
+        let hasher = state
+            .hasher
+            .get_or_insert_with(|| Hasher::new(frame.argument_type(position), frame.collation()).or_raise());
+        // SAFETY: the hasher was created for the type of this argument, which is the same in every call.
+        state.distinct.add(&[unsafe { hasher.hash(value) }.0]);
+    })
 }
 
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.hyperloglog_add(state internal, value "any") RETURNS internal
     LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn hyperloglog_add(info: FunctionCallInfo) -> Internal {
-    // SAFETY: declared with these arguments.
-    unsafe { add(info, 1, || DEFAULT_PRECISION) }
+fn hyperloglog_add(state: State<DistinctState>) -> Internal {
+    add(state, 1, || DEFAULT_PRECISION)
 }
 
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.hyperloglog_add_precise(state internal, value "any", "precision" int) RETURNS internal
     LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn hyperloglog_add_precise(info: FunctionCallInfo) -> Internal {
+fn hyperloglog_add_precise(state: State<DistinctState>) -> Internal {
+    let given = state.frame().value(2);
     let precision = || {
-        // SAFETY: declared with a third argument, an integer.
-        let given = unsafe { frame::argument(info, 2) };
-        let precision = u8::try_from(given.value.value() as i32)
-            .ok()
-            .filter(|precision| !given.isnull && PRECISIONS.contains(precision));
+        let precision =
+            given.and_then(|given| u8::try_from(given.value() as i32).ok()).filter(|given| PRECISIONS.contains(given));
         precision.unwrap_or_else(|| {
             OrochiError::InvalidOption {
                 what: "hyperloglog precision is out of range".into(),
@@ -170,71 +157,46 @@ fn hyperloglog_add_precise(info: FunctionCallInfo) -> Internal {
             .raise()
         })
     };
-    // SAFETY: declared with these arguments.
-    unsafe { add(info, 1, precision) }
+    add(state, 1, precision)
 }
 
 /// For `hyperloglog(buckets, value)` of the alias extension `timescaledb_toolkit`. Rounds up to a power of two.
 #[pg_extern(sql = false)]
-fn hyperloglog_add_buckets(_state: Option<Internal>, buckets: Option<i32>, info: FunctionCallInfo) -> Internal {
+fn hyperloglog_add_buckets(state: State<DistinctState>, buckets: Option<i32>) -> Internal {
     let precision = || {
-        let (least, most) = (1 << *PRECISIONS.start(), 1 << *PRECISIONS.end());
-        let valid = buckets.filter(|count| (least..=most).contains(count)).ok_or_else(|| OrochiError::InvalidOption {
+        let (min, max) = (1 << *PRECISIONS.start(), 1 << *PRECISIONS.end());
+        let valid = buckets.filter(|count| (min..=max).contains(count)).ok_or_else(|| OrochiError::InvalidOption {
             what: "hyperloglog size is out of range".into(),
-            hint: format!("Use between {least} and {most} buckets."),
+            hint: format!("Use between {min} and {max} buckets."),
         });
         valid.or_raise().unsigned_abs().next_power_of_two().ilog2() as u8
     };
-    // SAFETY: the alias declares the value as the third argument.
-    unsafe { add(info, 2, precision) }
+    add(state, 2, precision)
 }
 
 #[pg_extern(requires = ["hyperloglog_type"], sql = r#"
 CREATE FUNCTION orochi_internal.hyperloglog_union(state internal, value orochi.hyperloglog) RETURNS internal
     LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn hyperloglog_union(_state: Option<Internal>, value: Option<&[u8]>, info: FunctionCallInfo) -> Internal {
-    // SAFETY: declared with a state of this kind.
-    unsafe {
-        let state = get::<Counting>(info, 0);
-        let Some(value) = value else { return Internal::from(state.map(datum)) };
-        let value = read(value);
-        Internal::from(Some(datum(match state {
-            Some(state) => {
-                union(&mut state.distinct, &value);
-                state
-            }
-            None => keep(info, Counting { distinct: value, hasher: None }),
-        })))
-    }
+fn hyperloglog_union(state: State<DistinctState>, value: Option<&[u8]>) -> Internal {
+    state.combine(value.map(read), DistinctState::new, |state, other| union(&mut state.distinct, &other))
 }
 
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.hyperloglog_merge(state internal, other internal) RETURNS internal
     LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn hyperloglog_merge(info: FunctionCallInfo) -> Internal {
-    // SAFETY: declared with two states of this kind.
-    unsafe {
-        let (state, other) = (get::<Counting>(info, 0), get::<Counting>(info, 1));
-        let Some(other) = other else { return Internal::from(state.map(datum)) };
-        Internal::from(Some(datum(match state {
-            Some(state) => {
-                union(&mut state.distinct, &other.distinct);
-                state
-            }
-            None => keep(info, Counting { distinct: other.distinct.clone(), hasher: None }),
-        })))
-    }
+fn hyperloglog_merge(state: State<DistinctState>, mut other: State<DistinctState>) -> Internal {
+    let other = other.get().map(|other| &other.distinct);
+    state.combine(other, |other| DistinctState::new(other.clone()), |state, other| union(&mut state.distinct, other))
 }
 
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.hyperloglog_serialize(state internal) RETURNS bytea
     LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn hyperloglog_serialize(info: FunctionCallInfo) -> Option<Vec<u8>> {
-    // SAFETY: declared with a state of this kind.
-    unsafe { get::<Counting>(info, 0) }.map(|state| state.distinct.stored())
+fn hyperloglog_serialize(state: State<DistinctState>) -> Option<Vec<u8>> {
+    state.map(|state| state.distinct.stored())
 }
 
 #[pg_extern(sql = r#"
@@ -243,25 +205,23 @@ CREATE FUNCTION orochi_internal.hyperloglog_deserialize(bytes bytea, state inter
 "#)]
 fn hyperloglog_deserialize(bytes: &[u8], _state: Internal) -> Internal {
     // Dropped with the current row's memory, after the combine function has copied it.
-    Internal::new(Counting { distinct: read(bytes), hasher: None })
+    Internal::new(DistinctState::new(read(bytes)))
 }
 
 #[pg_extern(requires = ["hyperloglog_type"], sql = r#"
 CREATE FUNCTION orochi_internal.hyperloglog_result(state internal) RETURNS orochi.hyperloglog
     LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn hyperloglog_result(info: FunctionCallInfo) -> Option<Vec<u8>> {
-    // SAFETY: declared with a state of this kind.
-    unsafe { get::<Counting>(info, 0) }.map(|state| state.distinct.stored())
+fn hyperloglog_result(state: State<DistinctState>) -> Option<Vec<u8>> {
+    state.map(|state| state.distinct.stored())
 }
 
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.hyperloglog_count(state internal) RETURNS bigint
     LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn hyperloglog_count(info: FunctionCallInfo) -> i64 {
-    // SAFETY: declared with a state of this kind.
-    unsafe { get::<Counting>(info, 0) }.map_or(0, |state| count(&mut state.distinct))
+fn hyperloglog_count(state: State<DistinctState>) -> i64 {
+    state.map(|state| count(&mut state.distinct)).unwrap_or(0)
 }
 
 #[pg_extern(requires = ["hyperloglog_type"], sql = r#"

@@ -5,12 +5,16 @@
 
 mod containers;
 
+use crate::pg::catalog::BuiltinType;
+use crate::pg::catalog::types::CachedFunction;
 use crate::pg::error::OrochiError;
+use crate::pg::fmgr::function::output_with;
+use crate::pg::node::Ref;
 use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::types::varlena;
 use crate::pg::{OidExt, catalog};
 use orochi_sketches::hash::{self, Hash};
-use std::ffi::{CStr, c_int};
+use std::ffi::c_int;
 
 unsafe extern "C" {
     /// Raises no error (common/hashfn.h).
@@ -48,8 +52,9 @@ pub enum Method {
 #[derive(Clone, Copy)]
 pub struct Hasher {
     pub method: Method,
-    /// Type cache entries are never freed.
-    entry: *mut pg_sys::TypeCacheEntry,
+    base_type: Oid,
+    /// The type's extended hash function, in the type cache.
+    function: Ref<pg_sys::FmgrInfo>,
     collation: Oid,
 }
 
@@ -57,26 +62,24 @@ impl Hasher {
     pub fn new(r#type: Oid, collation: Oid) -> Result<Self, OrochiError> {
         let base = catalog::base_type(r#type);
         let collation = if collation.is_invalid() { pg_sys::DEFAULT_COLLATION_OID } else { collation };
-        // SAFETY: returns an entry or raises an error.
-        let (entry, function) = unsafe {
-            let entry = pg_sys::lookup_type_cache(base, pg_sys::TYPECACHE_HASH_EXTENDED_PROC_FINFO as i32);
-            (entry, (*entry).hash_extended_proc_finfo.fn_oid.to_u32())
-        };
-        let method = match (base, function) {
-            (pg_sys::INT2OID, _) => Method::Integer(2),
-            (pg_sys::INT4OID | pg_sys::DATEOID, _) => Method::Integer(4),
-            (pg_sys::INT8OID | pg_sys::TIMESTAMPOID | pg_sys::TIMESTAMPTZOID, _) => Method::Integer(8),
-            (pg_sys::TIMEOID | pg_sys::PG_LSNOID | pg_sys::XID8OID, _) => Method::Integer(8),
-            (pg_sys::FLOAT8OID, _) => Method::Float8,
-            (pg_sys::TEXTOID | pg_sys::VARCHAROID, _) if catalog::is_deterministic(collation) => Method::Bytes,
-            (pg_sys::BYTEAOID | pg_sys::UUIDOID, _) => Method::Bytes,
-            (pg_sys::NUMERICOID, _) => Method::Numeric,
-            (pg_sys::INTERVALOID, _) => Method::Interval,
-            (pg_sys::TIMETZOID, _) => Method::TimeTz,
-            (pg_sys::JSONBOID, _) => Method::Jsonb,
+        let function = CachedFunction::ExtendedHash.of(base);
+        let method = match (BuiltinType::of(base), function.fn_oid.to_u32()) {
+            (Some(BuiltinType::Int2), _) => Method::Integer(2),
+            (Some(BuiltinType::Int4 | BuiltinType::Date), _) => Method::Integer(4),
+            (Some(BuiltinType::Int8 | BuiltinType::Timestamp | BuiltinType::TimestampTz), _) => Method::Integer(8),
+            (Some(BuiltinType::Time | BuiltinType::Lsn | BuiltinType::Xid8), _) => Method::Integer(8),
+            (Some(BuiltinType::Float8), _) => Method::Float8,
+            (Some(BuiltinType::Text | BuiltinType::Varchar), _) if catalog::is_deterministic(collation) => {
+                Method::Bytes
+            }
+            (Some(BuiltinType::Bytea | BuiltinType::Uuid), _) => Method::Bytes,
+            (Some(BuiltinType::Numeric), _) => Method::Numeric,
+            (Some(BuiltinType::Interval), _) => Method::Interval,
+            (Some(BuiltinType::TimeTz), _) => Method::TimeTz,
+            (Some(BuiltinType::Jsonb), _) => Method::Jsonb,
             (_, pg_sys::F_HASHENUMEXTENDED) => Method::EnumLabel,
             (_, pg_sys::F_HASH_ARRAY_EXTENDED) => Method::Array,
-            (pg_sys::RECORDOID, _) | (_, pg_sys::F_HASH_RECORD_EXTENDED) => Method::Record,
+            (Some(BuiltinType::Record), _) | (_, pg_sys::F_HASH_RECORD_EXTENDED) => Method::Record,
             (_, pg_sys::F_HASH_RANGE_EXTENDED) => Method::Range,
             (_, pg_sys::F_HASH_MULTIRANGE_EXTENDED) => Method::Multirange,
             (_, 0) => {
@@ -87,7 +90,7 @@ impl Hasher {
             }
             _ => Method::Catalog,
         };
-        Ok(Self { method, entry, collation })
+        Ok(Self { method, base_type: base, function, collation })
     }
 
     /// May allocate in the current memory context.
@@ -103,7 +106,7 @@ impl Hasher {
                 Method::Integer(4) => hash::integer((word as i32).into()),
                 Method::Integer(_) => hash::integer(word),
                 Method::Float8 => hash::float(word),
-                Method::Bytes if (*self.entry).typlen == 16 => bytes(&*value.cast_mut_ptr::<[u8; 16]>()),
+                Method::Bytes if BuiltinType::Uuid.is(self.base_type) => bytes(&*value.cast_mut_ptr::<[u8; 16]>()),
                 Method::Numeric => numeric(varlena::bytes(value)),
                 Method::Interval => {
                     let interval = value.cast_mut_ptr::<pg_sys::Interval>().read_unaligned();
@@ -112,8 +115,8 @@ impl Hasher {
                 }
                 Method::TimeTz => Hash::revised_bytes(&*value.cast_mut_ptr::<[u8; 12]>(), 0),
                 Method::EnumLabel => {
-                    let label = pg_sys::OidOutputFunctionCall(pg_sys::F_ENUM_OUT.into(), value);
-                    Hash::original(xxhash_rust::xxh3::xxh3_64(CStr::from_ptr(label).to_bytes()))
+                    let label = output_with(pg_sys::F_ENUM_OUT, value);
+                    Hash::original(xxhash_rust::xxh3::xxh3_64(label.to_bytes()))
                 }
                 Method::Bytes | Method::Catalog => self.original(value),
                 Method::Array | Method::Record | Method::Range | Method::Multirange | Method::Jsonb => {
@@ -127,10 +130,7 @@ impl Hasher {
     /// `value` must be of the hasher's type, which must not be `record`.
     unsafe fn original(&self, value: Datum) -> Hash {
         // SAFETY: `new` has loaded the function, which takes a value and a seed.
-        let hash = unsafe {
-            let function = &raw mut (*self.entry).hash_extended_proc_finfo;
-            pg_sys::FunctionCall2Coll(function, self.collation, value, Datum::from(0))
-        };
+        let hash = unsafe { pg_sys::FunctionCall2Coll(self.function.raw(), self.collation, value, Datum::from(0)) };
         Hash::original(hash.value() as u64)
     }
 }

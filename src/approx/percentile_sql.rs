@@ -1,15 +1,15 @@
-//! The aggregates that keep a digest: `approx_percentile`, `approx_median`, `tdigest_agg` and `rollup`.
+//! The aggregates whose state is a digest: `approx_percentile`, `approx_median`, `tdigest_agg` and `rollup`.
 
 use super::digest_sql::read;
 use crate::pg::error::OrochiError;
-use crate::pg::fmgr::aggregate_state::{datum, get, keep};
-use crate::pg::pg_sys::FunctionCallInfo;
+use crate::pg::fmgr::internal::State;
 use orochi_sketches::digest::{DEFAULT_SIZE, Digest, SIZES};
 use pgrx::datum::Internal;
 use pgrx::prelude::*;
 
 /// The state of an aggregate: the values, and which percentiles are asked for.
-struct Collecting {
+#[derive(Clone)]
+struct DigestState {
     digest: Digest,
     fractions: Vec<f64>,
 }
@@ -26,23 +26,14 @@ pub fn fraction_of(fraction: f64) -> f64 {
     fraction
 }
 
-/// Adds a value to the state, which is made with a digest and fractions if need be.
-///
-/// # Safety
-/// The first argument of the call is a state.
-unsafe fn add(info: FunctionCallInfo, value: Option<f64>, make: impl FnOnce() -> Collecting) -> Internal {
-    // SAFETY: every state of these aggregates is a `Collecting`.
-    unsafe {
-        let state = get::<Collecting>(info, 0);
-        let Some(value) = value else { return Internal::from(state.map(datum)) };
-        let state = state.unwrap_or_else(|| keep(info, make()));
-        state.digest.add(value);
-        Internal::from(Some(datum(state)))
-    }
+/// The first value creates the state.
+fn add(state: State<DigestState>, value: Option<f64>, create: impl FnOnce() -> DigestState) -> Internal {
+    let Some(value) = value else { return state.into() };
+    state.update(create, |state| state.digest.add(value))
 }
 
-fn collecting(fractions: Vec<f64>) -> Collecting {
-    Collecting { digest: Digest::new(DEFAULT_SIZE), fractions }
+fn default_state(fractions: Vec<f64>) -> DigestState {
+    DigestState { digest: Digest::new(DEFAULT_SIZE), fractions }
 }
 
 fn missing_fraction() -> ! {
@@ -54,50 +45,39 @@ fn missing_fraction() -> ! {
 CREATE FUNCTION orochi_internal.median_add(state internal, value float8) RETURNS internal
     LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn median_add(_state: Option<Internal>, value: Option<f64>, info: FunctionCallInfo) -> Internal {
-    // SAFETY: declared with a state of this kind.
-    unsafe { add(info, value, || collecting(vec![0.5])) }
+fn median_add(state: State<DigestState>, value: Option<f64>) -> Internal {
+    add(state, value, || default_state(vec![0.5]))
 }
 
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.percentile_add(state internal, value float8, fraction float8) RETURNS internal
     LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn percentile_add(
-    _state: Option<Internal>,
-    value: Option<f64>,
-    fraction: Option<f64>,
-    info: FunctionCallInfo,
-) -> Internal {
-    let made = || collecting(vec![fraction_of(fraction.unwrap_or_else(|| missing_fraction()))]);
-    // SAFETY: declared with a state of this kind.
-    unsafe { add(info, value, made) }
+fn percentile_add(state: State<DigestState>, value: Option<f64>, fraction: Option<f64>) -> Internal {
+    let create = || default_state(vec![fraction_of(fraction.unwrap_or_else(|| missing_fraction()))]);
+    add(state, value, create)
 }
 
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.percentiles_add(state internal, value float8, fractions float8[]) RETURNS internal
     LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn percentiles_add(
-    _state: Option<Internal>,
-    value: Option<f64>,
-    fractions: Option<Array<f64>>,
-    info: FunctionCallInfo,
-) -> Internal {
-    let made = || {
+fn percentiles_add(state: State<DigestState>, value: Option<f64>, fractions: Option<Array<f64>>) -> Internal {
+    let create = || {
         let given = fractions.unwrap_or_else(|| missing_fraction());
-        collecting(given.iter().map(|fraction| fraction_of(fraction.unwrap_or_else(|| missing_fraction()))).collect())
+        default_state(
+            given.iter().map(|fraction| fraction_of(fraction.unwrap_or_else(|| missing_fraction()))).collect(),
+        )
     };
-    // SAFETY: declared with a state of this kind.
-    unsafe { add(info, value, made) }
+    add(state, value, create)
 }
 
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.tdigest_add(state internal, value float8, size int) RETURNS internal
     LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn tdigest_add(_state: Option<Internal>, value: Option<f64>, size: Option<i32>, info: FunctionCallInfo) -> Internal {
-    let made = || {
+fn tdigest_add(state: State<DigestState>, value: Option<f64>, size: Option<i32>) -> Internal {
+    let create = || {
         let size =
             size.and_then(|size| u32::try_from(size).ok()).filter(|size| SIZES.contains(size)).unwrap_or_else(|| {
                 OrochiError::InvalidOption {
@@ -110,70 +90,44 @@ fn tdigest_add(_state: Option<Internal>, value: Option<f64>, size: Option<i32>, 
                 }
                 .raise()
             });
-        Collecting { digest: Digest::new(size), fractions: Vec::new() }
+        DigestState { digest: Digest::new(size), fractions: Vec::new() }
     };
-    // SAFETY: declared with a state of this kind.
-    unsafe { add(info, value, made) }
+    add(state, value, create)
 }
 
 /// For `tdigest(buckets, value)` of the alias extension `timescaledb_toolkit`.
 #[pg_extern(sql = false)]
-fn tdigest_add_buckets(
-    state: Option<Internal>,
-    size: Option<i32>,
-    value: Option<f64>,
-    info: FunctionCallInfo,
-) -> Internal {
-    tdigest_add(state, value, size, info)
+fn tdigest_add_buckets(state: State<DigestState>, size: Option<i32>, value: Option<f64>) -> Internal {
+    tdigest_add(state, value, size)
 }
 
 #[pg_extern(requires = ["tdigest_type"], sql = r#"
 CREATE FUNCTION orochi_internal.tdigest_union(state internal, value orochi.tdigest) RETURNS internal
     LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn tdigest_union(_state: Option<Internal>, value: Option<&[u8]>, info: FunctionCallInfo) -> Internal {
-    // SAFETY: declared with a state of this kind.
-    unsafe { union(info, value.map(|value| Collecting { digest: read(value), fractions: Vec::new() })) }
+fn tdigest_union(state: State<DigestState>, value: Option<&[u8]>) -> Internal {
+    union(state, value.map(|value| DigestState { digest: read(value), fractions: Vec::new() }))
 }
 
 /// Adds the values of another state, if there is one.
-///
-/// # Safety
-/// The first argument of the call is a state.
-unsafe fn union(info: FunctionCallInfo, other: Option<Collecting>) -> Internal {
-    // SAFETY: every state of these aggregates is a `Collecting`.
-    unsafe {
-        let state = get::<Collecting>(info, 0);
-        let Some(other) = other else { return Internal::from(state.map(datum)) };
-        Internal::from(Some(datum(match state {
-            Some(state) => {
-                state.digest.merge(other.digest);
-                state
-            }
-            None => keep(info, other),
-        })))
-    }
+fn union(state: State<DigestState>, other: Option<DigestState>) -> Internal {
+    state.combine(other, |other| other, |state, other| state.digest.merge(other.digest))
 }
 
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.tdigest_merge(state internal, other internal) RETURNS internal
     LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn tdigest_merge(info: FunctionCallInfo) -> Internal {
-    // SAFETY: declared with two states of this kind.
-    unsafe {
-        let other = get::<Collecting>(info, 1);
-        union(info, other.map(|other| Collecting { digest: other.digest.clone(), fractions: other.fractions.clone() }))
-    }
+fn tdigest_merge(state: State<DigestState>, other: State<DigestState>) -> Internal {
+    union(state, other.map(|other| other.clone()))
 }
 
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.tdigest_serialize(state internal) RETURNS bytea
     LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn tdigest_serialize(info: FunctionCallInfo) -> Option<Vec<u8>> {
-    // SAFETY: declared with a state of this kind.
-    let state = unsafe { get::<Collecting>(info, 0) }?;
+fn tdigest_serialize(mut state: State<DigestState>) -> Option<Vec<u8>> {
+    let state = state.get()?;
     Some([state_header(&state.fractions), state.digest.stored()].concat())
 }
 
@@ -194,25 +148,23 @@ fn tdigest_deserialize(bytes: &[u8], _state: Internal) -> Internal {
     let (fractions, digest) = parts.unwrap_or_default();
     let fractions = fractions.as_chunks::<8>().0.iter().map(|bytes| f64::from_le_bytes(*bytes)).collect();
     // Dropped with the current row's memory, after the combine function has copied it.
-    Internal::new(Collecting { digest: read(digest), fractions })
+    Internal::new(DigestState { digest: read(digest), fractions })
 }
 
 #[pg_extern(requires = ["tdigest_type"], sql = r#"
 CREATE FUNCTION orochi_internal.tdigest_result(state internal) RETURNS orochi.tdigest
     LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn tdigest_result(info: FunctionCallInfo) -> Option<Vec<u8>> {
-    // SAFETY: declared with a state of this kind.
-    unsafe { get::<Collecting>(info, 0) }.map(|state| state.digest.stored())
+fn tdigest_result(state: State<DigestState>) -> Option<Vec<u8>> {
+    state.map(|state| state.digest.stored())
 }
 
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.percentile_result(state internal) RETURNS float8
     LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn percentile_result(info: FunctionCallInfo) -> Option<f64> {
-    // SAFETY: declared with a state of this kind.
-    let state = unsafe { get::<Collecting>(info, 0) }?;
+fn percentile_result(mut state: State<DigestState>) -> Option<f64> {
+    let state = state.get()?;
     state.digest.quantile(*state.fractions.first()?)
 }
 
@@ -220,9 +172,8 @@ fn percentile_result(info: FunctionCallInfo) -> Option<f64> {
 CREATE FUNCTION orochi_internal.percentiles_result(state internal) RETURNS float8[]
     LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn percentiles_result(info: FunctionCallInfo) -> Option<Vec<Option<f64>>> {
-    // SAFETY: declared with a state of this kind.
-    let state = unsafe { get::<Collecting>(info, 0) }?;
+fn percentiles_result(mut state: State<DigestState>) -> Option<Vec<Option<f64>>> {
+    let state = state.get()?;
     Some(state.fractions.iter().map(|fraction| state.digest.quantile(*fraction)).collect())
 }
 

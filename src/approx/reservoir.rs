@@ -1,38 +1,27 @@
 //! A random sample of values of any type: the state of `reservoir_sample`.
 
-use crate::pg::OidExt;
-use crate::pg::error::OrochiError;
-use crate::pg::ffi::externs::guarded;
-use crate::pg::fmgr::aggregate_state::{datum, get, keep};
-use crate::pg::fmgr::frame;
-use crate::pg::pg_sys::{self, Datum, FunctionCallInfo, MemoryContext, Oid};
+use crate::pg::catalog::types::TypeLayout;
+use crate::pg::memory::Context;
+use crate::pg::pg_sys::{self, Datum, Oid};
+use crate::pg::types::array::FlatArray;
+use crate::pg::types::datum::DatumCopy;
 use std::collections::BinaryHeap;
-use std::ffi::c_int;
 
-guarded! {
-    /// Copies a value into the current memory context (utils/datum.h).
-    fn datumCopy(value: Datum, by_value: bool, len: c_int) -> Datum;
-}
-
-/// How a type's values are kept.
-#[derive(Clone, Copy)]
-struct Element {
-    oid: Oid,
-    len: i16,
-    by_value: bool,
-    align: std::ffi::c_char,
-}
-
-/// A value and its random number; those with the least numbers stay, so that samples of parts merge into one of the whole.
+/// The values with the lowest random priorities are retained, so that samples of parts merge into one of the whole.
 struct SampledValue {
-    number: u64,
-    value: Datum,
-    is_null: bool,
+    priority: u64,
+    value: Option<DatumCopy>,
+}
+
+impl SampledValue {
+    fn datum(&self) -> Option<Datum> {
+        self.value.as_ref().map(DatumCopy::datum)
+    }
 }
 
 impl PartialEq for SampledValue {
     fn eq(&self, other: &Self) -> bool {
-        self.number == other.number
+        self.priority == other.priority
     }
 }
 impl Eq for SampledValue {}
@@ -43,177 +32,97 @@ impl PartialOrd for SampledValue {
 }
 impl Ord for SampledValue {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        self.number.cmp(&other.number)
+        self.priority.cmp(&other.priority)
     }
 }
 
-/// The state of one group.
-struct Reservoir {
-    drawn: BinaryHeap<SampledValue>,
+/// The state of one group. Invariant: the values have the type `element`, and `memory` holds both them and the state.
+pub struct Reservoir {
+    values: BinaryHeap<SampledValue>,
     size: usize,
-    element: Element,
-    memory: MemoryContext,
+    element: Oid,
+    layout: TypeLayout,
+    memory: Context,
 }
 
 impl Reservoir {
-    fn new(size: usize, oid: Oid, memory: MemoryContext) -> Self {
-        let mut element = Element { oid, len: 0, by_value: false, align: 0 };
-        // SAFETY: within a transaction; a type that is not there is an error.
-        unsafe { pg_sys::get_typlenbyvalalign(oid, &mut element.len, &mut element.by_value, &mut element.align) };
-        Self { drawn: BinaryHeap::new(), size, element, memory }
+    pub fn new(size: usize, element: Oid, memory: Context) -> Self {
+        Self { values: BinaryHeap::new(), size, element, layout: TypeLayout::of(element), memory }
     }
 
-    /// Keeps a copy of a value, unless enough lesser numbers are there.
+    /// An empty reservoir of the same size and type.
+    pub fn empty_copy(&self, memory: Context) -> Self {
+        Self { values: BinaryHeap::new(), memory, ..*self }
+    }
+
+    /// # Safety
+    /// `value` must be of the reservoir's type.
+    pub unsafe fn add(&mut self, value: Option<Datum>) {
+        // SAFETY: the value has the element type, and only the backend's main thread uses the generator.
+        unsafe { self.offer(pg_sys::pg_prng_uint64(&raw mut pg_sys::pg_global_prng_state), value) }
+    }
+
+    /// Copies a value into the sample, unless that is full of lower priorities.
     ///
     /// # Safety
-    /// `value` must be of the reservoir's type, unless it is null.
-    unsafe fn offer(&mut self, number: u64, value: Datum, is_null: bool) {
-        if self.drawn.len() == self.size {
-            if self.drawn.peek().is_none_or(|greatest| number >= greatest.number) {
+    /// `value` must be of the reservoir's type.
+    unsafe fn offer(&mut self, priority: u64, value: Option<Datum>) {
+        if self.values.len() == self.size {
+            if self.values.peek().is_none_or(|greatest| priority >= greatest.priority) {
                 return;
             }
-            if let Some(gone) = self.drawn.pop()
-                && !gone.is_null
-                && !self.element.by_value
-            {
-                // SAFETY: a copy of ours.
-                unsafe { pg_sys::pfree(gone.value.cast_mut_ptr()) };
+            if let Some(evicted) = self.values.pop().and_then(|greatest| greatest.value) {
+                evicted.free();
             }
         }
-        let copy = match is_null {
-            true => Datum::null(),
-            // SAFETY: the caller's promise; the context is that of the groups, in which the state is.
-            false => unsafe {
-                let old = pg_sys::MemoryContextSwitchTo(self.memory);
-                let plain = if self.element.len == -1 {
-                    Datum::from(pg_sys::pg_detoast_datum(value.cast_mut_ptr()))
-                } else {
-                    value
-                };
-                let copy = if plain == value {
-                    datumCopy(value, self.element.by_value, self.element.len.into())
-                } else {
-                    plain
-                };
-                pg_sys::MemoryContextSwitchTo(old);
-                copy
-            },
-        };
-        self.drawn.push(SampledValue { number, value: copy, is_null });
+        // SAFETY: the layout is that of the value's type, and a reset of the context drops the reservoir.
+        let value = value.map(|value| unsafe { DatumCopy::new(value, self.layout, self.memory) });
+        self.values.push(SampledValue { priority, value });
     }
 
-    /// The sample as an array in the current memory context, with its numbers in the same order.
-    fn array(&self) -> (Datum, Vec<u64>) {
-        let mut sorted: Vec<&SampledValue> = self.drawn.iter().collect();
+    pub fn merge(&mut self, other: &Self) {
+        assert_eq!(self.element, other.element);
+        for sampled in &other.values {
+            // SAFETY: both reservoirs have the same element type.
+            unsafe { self.offer(sampled.priority, sampled.datum()) };
+        }
+    }
+
+    /// The sample as an array in the current memory context, and its priorities, by which it is sorted.
+    pub fn array(&self) -> (Datum, Vec<u64>) {
+        let mut sorted: Vec<&SampledValue> = self.values.iter().collect();
         sorted.sort_unstable();
-        let mut values: Vec<Datum> = sorted.iter().map(|drawn| drawn.value).collect();
-        let mut nulls: Vec<bool> = sorted.iter().map(|drawn| drawn.is_null).collect();
-        let Element { oid, len, by_value, align } = self.element;
-        // SAFETY: as many values and flags as the one dimension says, all of the element's type.
-        let array = unsafe {
-            let (mut dimension, mut bound) = (values.len() as c_int, 1);
-            pg_sys::construct_md_array(
-                values.as_mut_ptr(),
-                nulls.as_mut_ptr(),
-                1,
-                &mut dimension,
-                &mut bound,
-                oid,
-                len.into(),
-                by_value,
-                align,
-            )
-        };
-        (Datum::from(array), sorted.iter().map(|drawn| drawn.number).collect())
+        let (mut values, nulls): (Vec<_>, Vec<_>) =
+            sorted.iter().map(|one| (one.datum().unwrap_or(Datum::null()), one.value.is_none())).unzip();
+        // SAFETY: `offer` stores only values of the element type.
+        let array = unsafe { FlatArray::build(self.element, &mut values, Some(&nulls)) };
+        (array.datum(), sorted.iter().map(|sampled| sampled.priority).collect())
     }
-}
 
-/// The transition function: `(state, value, size)`.
-///
-/// # Safety
-/// Must be called with the frame of such a function, and a size that is allowed.
-pub unsafe fn add(info: FunctionCallInfo, size: usize) -> Datum {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let state = get::<Reservoir>(info, 0).unwrap_or_else(|| {
-            let r#type = pg_sys::get_fn_expr_argtype((*info).flinfo, 1);
-            if r#type.is_invalid() {
-                OrochiError::Internal("could not determine the argument type".into()).raise();
-            }
-            keep(info, Reservoir::new(size, r#type, frame::aggregate_memory(info)))
+    /// For another process of the server: size, length, priorities, then an array as PostgreSQL stores it.
+    pub fn serialize(&self) -> Vec<u8> {
+        let (array, priorities) = self.array();
+        let header = [self.size as u64, priorities.len() as u64];
+        let mut bytes: Vec<u8> = header.iter().chain(&priorities).flat_map(|word| word.to_le_bytes()).collect();
+        // SAFETY: a new array is one allocation of the length that its header states.
+        bytes.extend_from_slice(unsafe {
+            std::slice::from_raw_parts(array.cast_mut_ptr(), pgrx::varsize_any(array.cast_mut_ptr()))
         });
-        let value = frame::argument(info, 1);
-        state.offer(pg_sys::pg_prng_uint64(&raw mut pg_sys::pg_global_prng_state), value.value, value.isnull);
-        datum(state)
+        bytes
     }
-}
 
-/// Puts the states of two processes together: `(state, other)`.
-///
-/// # Safety
-/// Must be called with the frame of such a function.
-pub unsafe fn merge(info: FunctionCallInfo) -> Option<Datum> {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let (state, other) = (get::<Reservoir>(info, 0), get::<Reservoir>(info, 1));
-        let Some(other) = other else { return state.map(datum) };
-        let state = state.unwrap_or_else(|| {
-            keep(info, Reservoir::new(other.size, other.element.oid, frame::aggregate_memory(info)))
-        });
-        for drawn in &other.drawn {
-            state.offer(drawn.number, drawn.value, drawn.is_null);
+    /// # Safety
+    /// `bytes` must come from [`Self::serialize`].
+    pub unsafe fn deserialize(bytes: &[u8], memory: Context) -> Option<Self> {
+        let mut words = bytes.as_chunks().0.iter().map(|word| u64::from_le_bytes(*word));
+        let (size, len) = (words.next()? as usize, words.next()? as usize);
+        let aligned = Context::current().copy_slice(bytes.get(8 * (len + 2)..)?);
+        // SAFETY: the bytes after the priorities are a flat array, and the reservoir gets its element type.
+        unsafe {
+            let array = FlatArray::from_datum(aligned.into());
+            let mut reservoir = Self::new(size, array.element_type(), memory);
+            words.take(len).zip(array.elements()).for_each(|(priority, value)| reservoir.offer(priority, value));
+            Some(reservoir)
         }
-        Some(datum(state))
     }
-}
-
-/// The state as bytes for another process of the server: size, length, random numbers, then an array as PostgreSQL stores it.
-///
-/// # Safety
-/// As for [`merge`].
-pub unsafe fn serialize(info: FunctionCallInfo) -> Option<Vec<u8>> {
-    // SAFETY: the caller's promise; an array that has just been made is one piece of memory of the length that its header says.
-    unsafe {
-        let state = get::<Reservoir>(info, 0)?;
-        let (array, numbers) = state.array();
-        let header = [state.size as u64, numbers.len() as u64];
-        let mut bytes: Vec<u8> = header.iter().chain(&numbers).flat_map(|number| number.to_le_bytes()).collect();
-        let array = array.cast_mut_ptr::<pg_sys::varlena>();
-        bytes.extend_from_slice(std::slice::from_raw_parts(array.cast::<u8>(), pgrx::varsize_any(array)));
-        Some(bytes)
-    }
-}
-
-/// Reads what [`serialize`] wrote.
-///
-/// # Safety
-/// As for [`merge`]; `bytes` must come from there.
-pub unsafe fn deserialize(info: FunctionCallInfo, bytes: &[u8]) -> Option<Datum> {
-    let (words, _) = bytes.as_chunks::<8>();
-    let word = |at: usize| words.get(at).map(|word| u64::from_le_bytes(*word));
-    let (size, len) = (word(0)? as usize, word(1)? as usize);
-    let array = bytes.get(8 * (len + 2)..)?;
-    // SAFETY: the caller's promise; the copy is aligned as memory of PostgreSQL is, and outlives the loop.
-    unsafe {
-        let copy = pg_sys::palloc(array.len()).cast::<u8>();
-        std::ptr::copy_nonoverlapping(array.as_ptr(), copy, array.len());
-        let copy = copy.cast::<pg_sys::ArrayType>();
-        let state = keep(info, Reservoir::new(size, (*copy).elemtype, frame::aggregate_memory(info)));
-        let Element { oid, len: width, by_value, align } = state.element;
-        let (mut values, mut nulls, mut found) = (std::ptr::null_mut(), std::ptr::null_mut(), 0);
-        pg_sys::deconstruct_array(copy, oid, width.into(), by_value, align, &mut values, &mut nulls, &mut found);
-        for at in 0..len.min(found as usize) {
-            state.offer(word(at + 2)?, *values.add(at), *nulls.add(at));
-        }
-        Some(datum(state))
-    }
-}
-
-/// The sample as an array, in random order.
-///
-/// # Safety
-/// As for [`merge`].
-pub unsafe fn result(info: FunctionCallInfo) -> Option<Datum> {
-    // SAFETY: the caller's promise.
-    unsafe { get::<Reservoir>(info, 0) }.map(|state| state.array().0)
 }

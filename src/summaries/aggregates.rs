@@ -2,9 +2,10 @@
 
 use super::call::{Call, Returned, export};
 use crate::pg::error::OrochiError;
-use crate::pg::fmgr::frame;
+use crate::pg::fmgr::internal::aggregate_context;
+use crate::pg::memory::Context;
 use crate::pg::memory::context_buffer::ContextBuffer;
-use crate::pg::pg_sys::{self, Datum, MemoryContext};
+use crate::pg::pg_sys::Datum;
 use crate::pg::types::varlena;
 use orochi_summaries::Summary;
 use orochi_summaries::candlestick::Candlestick;
@@ -26,14 +27,11 @@ struct Group {
 impl Group {
     /// # Safety
     /// The context must outlive all uses of the result.
-    unsafe fn allocate(context: MemoryContext, state: State, records: &[u8]) -> Datum {
-        // SAFETY: the chunk has the size of a group, and is aligned for its 8-byte fields.
-        unsafe {
-            let group = pg_sys::MemoryContextAlloc(context, size_of::<Self>()).cast::<Self>();
-            group.write(Self { state, buffer: ContextBuffer::new(context) });
-            (*group).buffer.append(records);
-            group.into()
-        }
+    unsafe fn allocate(context: Context, state: State, records: &[u8]) -> Datum {
+        // SAFETY: the buffer is used only through the group, which is in the same context.
+        let mut buffer = unsafe { ContextBuffer::new(context.raw()) };
+        buffer.append(records);
+        context.alloc(Self { state, buffer }).into()
     }
 
     fn argument<'a>(call: &Call, number: usize) -> Option<&'a mut Self> {
@@ -58,7 +56,7 @@ fn buffer_full() -> OrochiError {
 fn add(call: &Call, state: &State, records: &[u8]) -> Returned {
     let Some(group) = Group::argument(call, 0) else {
         // SAFETY: the aggregate context lives as long as the group.
-        return Ok(Some(unsafe { Group::allocate(frame::aggregate_memory(call.raw()), *state, records) }));
+        return Ok(Some(unsafe { Group::allocate(aggregate_context(call.frame()), *state, records) }));
     };
     if group.buffer.bytes().len() + records.len() > MAX_BUFFER_BYTES {
         return Err(buffer_full().into());
@@ -140,13 +138,13 @@ fn summary_serialize(call: &Call) -> Returned {
 fn summary_deserialize(call: &Call) -> Returned {
     let (state, records) = State::deserialize(call.bytes(0).unwrap_or_default())?;
     // SAFETY: the per-row context lives until the combine function has copied the state.
-    Ok(Some(unsafe { Group::allocate(pg_sys::CurrentMemoryContext, state, records) }))
+    Ok(Some(unsafe { Group::allocate(Context::current(), state, records) }))
 }
 
 fn summary_result(call: &Call) -> Returned {
     let Some(group) = Group::argument(call, 0) else { return Ok(None) };
     // SAFETY: the current context outlives this call.
-    let mut result = unsafe { ContextBuffer::new(pg_sys::CurrentMemoryContext) };
+    let mut result = unsafe { ContextBuffer::new(Context::current().raw()) };
     group.state.finish(group.buffer.bytes(), &mut |piece| result.append(piece))?;
     Ok(Some(varlena::value(&[result.bytes()])))
 }

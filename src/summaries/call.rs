@@ -2,7 +2,8 @@
 
 use super::errors::CallError;
 use crate::pg::fmgr::frame::Frame;
-use crate::pg::pg_sys::{self, Datum, FunctionCallInfo};
+use crate::pg::pg_sys::Datum;
+use crate::pg::types::containers::{RangeBound, RangeParts};
 use crate::pg::types::varlena;
 use orochi_summaries::point::{Bounds, Point};
 use orochi_summaries::{Result, Summary};
@@ -13,48 +14,37 @@ pub type Returned = std::result::Result<Option<Datum>, CallError>;
 
 /// A running call of a function that this folder's SQL files declare. Each function reads its arguments as the types declared there,
 /// which only a superuser can change. The getters return `None` for a NULL or absent argument.
-pub struct Call(FunctionCallInfo);
+pub struct Call(Frame);
 
 /// Exports each `fn(&Call) -> Returned` as the C function `orochi_NAME`.
 macro_rules! export {
     ($($name:ident),*) => {$(
-        const _: () = {
-            use $crate::pg::pg_sys::{Datum, FunctionCallInfo, Pg_finfo_record};
-
-            #[unsafe(export_name = concat!("pg_finfo_orochi_", stringify!($name)))]
-            extern "C" fn convention() -> &'static Pg_finfo_record {
-                &Pg_finfo_record { api_version: 1 }
-            }
-
-            #[unsafe(export_name = concat!("orochi_", stringify!($name)))]
-            unsafe extern "C-unwind" fn entry(info: FunctionCallInfo) -> Datum {
-                // SAFETY: only the function manager calls this symbol.
-                unsafe { $crate::summaries::call::run(info, $name) }
-            }
-        };
+        $crate::pg::fmgr::export::export_function!(concat!("orochi_", stringify!($name)), |frame| {
+            // SAFETY: the function manager calls the exported symbol directly.
+            unsafe { $crate::summaries::call::run(frame, $name) }
+        });
     )*};
 }
 pub(super) use export;
 
 /// # Safety
 /// PostgreSQL must be the direct caller of the entry point that passes its frame.
-pub unsafe fn run(info: FunctionCallInfo, body: fn(&Call) -> Returned) -> Datum {
+pub unsafe fn run(frame: Frame, body: fn(&Call) -> Returned) -> Datum {
     // SAFETY: no Rust frame between PostgreSQL and the guard has anything to drop, and the callee sets the null flag.
     unsafe {
-        let result = pgrx::pgrx_extern_c_guard(|| body(&Call(info)).unwrap_or_else(|error| error.0.raise()));
-        (*info).isnull = result.is_none();
+        let result = pgrx::pgrx_extern_c_guard(|| body(&Call(frame)).unwrap_or_else(|error| error.0.raise()));
+        (*frame.raw()).isnull = result.is_none();
         result.unwrap_or(Datum::from(0))
     }
 }
 
 impl Call {
-    pub fn raw(&self) -> FunctionCallInfo {
+    pub fn frame(&self) -> Frame {
         self.0
     }
 
     pub fn datum(&self, number: usize) -> Option<Datum> {
-        // SAFETY: `run` lends the frame for the duration of the call.
-        unsafe { Frame::new(self.0) }.value(number)
+        self.0.value(number)
     }
 
     pub fn float(&self, number: usize) -> Option<f64> {
@@ -84,21 +74,15 @@ impl Call {
     }
 
     pub fn bounds(&self, number: usize) -> Option<Bounds> {
-        let (mut lower, mut upper, mut is_empty) =
-            (pg_sys::RangeBound::default(), pg_sys::RangeBound::default(), false);
-        // SAFETY: the argument is declared as tstzrange, whose bounds are passed by value.
-        unsafe {
-            let range = pg_sys::pg_detoast_datum(self.datum(number)?.cast_mut_ptr());
-            let entry = pg_sys::lookup_type_cache(pg_sys::TSTZRANGEOID, pg_sys::TYPECACHE_RANGE_INFO as i32);
-            pg_sys::range_deserialize(entry, range.cast(), &mut lower, &mut upper, &mut is_empty);
-        }
-        if is_empty {
+        // SAFETY: the argument is declared as tstzrange.
+        let Some([lower, upper]) = unsafe { RangeParts::of(self.datum(number)?) }.bounds else {
             return Some(Bounds { start: i64::MAX, end: i64::MIN });
-        }
-        let time = |bound: pg_sys::RangeBound| {
-            (!bound.infinite)
-                .then(|| (bound.val.value() as i64).saturating_add((bound.lower != bound.inclusive).into()))
         };
-        Some(Bounds { start: time(lower).unwrap_or(i64::MIN), end: time(upper).unwrap_or(i64::MAX) })
+        let time =
+            |bound: RangeBound, is_after: bool| Some((bound.value?.value() as i64).saturating_add(is_after.into()));
+        Some(Bounds {
+            start: time(lower, !lower.is_inclusive).unwrap_or(i64::MIN),
+            end: time(upper, upper.is_inclusive).unwrap_or(i64::MAX),
+        })
     }
 }

@@ -13,11 +13,12 @@ export!(summary_in, summary_recv, summary_out);
 
 /// Reads a value with the corresponding function of `bytea`. The called function is named `TYPE_in` or `TYPE_recv`.
 fn read(call: &Call, read_bytea: unsafe fn(FunctionCallInfo) -> Datum) -> Returned {
-    // SAFETY: both functions are strict and take the same argument, and the result is a bytea. Type input always has a `flinfo`.
-    let (value, bytes, function) = unsafe {
-        let value = read_bytea(call.raw());
-        (value, varlena::bytes(value), Function::get((*(*call.raw()).flinfo).fn_oid))
+    // SAFETY: both functions are strict and take the same argument, and the result is a bytea.
+    let (value, bytes) = unsafe {
+        let value = read_bytea(call.frame().raw());
+        (value, varlena::bytes(value))
     };
+    let function = Function::get(call.frame().function());
     let type_name = function.name.split('_').next().unwrap_or_default();
     match validate(type_name, bytes) {
         Ok(()) => Ok(Some(value)),

@@ -13,10 +13,10 @@ use crate::ann::indexed::{key_of, space_of};
 use crate::ann::search::Include;
 use crate::ann::stored::corrupted;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::index::build_scan::parallel::{Participant, worker_main};
-use crate::pg::index::build_scan::{self, Build, report_done, report_phase, report_total};
+use crate::pg::index::build_scan::parallel::{Participant, build_worker};
+use crate::pg::index::build_scan::{Build, report_done, report_phase, report_total};
 use crate::pg::index::index_pages::{append, log_all, write_initial};
-use crate::pg::pg_sys::{self, IndexBuildResult, IndexInfo, Relation};
+use crate::pg::pg_sys;
 use crate::pg::sort::maintenance_memory;
 use crate::pg::storage::temp_file::TempFile;
 use crate::pg::{Rel, check_for_interrupts};
@@ -26,50 +26,37 @@ use orochi_vectors::hnsw::memory::{Memory, Shape};
 use orochi_vectors::hnsw::node_set::NodeSet;
 use orochi_vectors::space::is_sparse;
 use pgrx::{PgLogLevel, PgSqlErrorCode};
-use std::ffi::{CStr, c_char};
+use std::ffi::CStr;
 
 /// A worker is not worth starting for fewer rows.
 const MIN_ROWS_PER_WORKER: usize = 500;
 
 /// Phases in `pg_stat_progress_create_index`, numbered from 1.
-const PHASES: [&CStr; 5] =
+pub const PHASES: [&CStr; 5] =
     [c"initializing", c"scanning table", c"loading tuples", c"writing graph", c"loading tuples on disk"];
 const SCANNING: u64 = 2;
 const LINKING: u64 = 3;
 const WRITING: u64 = 4;
 const INSERTING: u64 = 5;
 
-/// `ambuildphasename`.
-pub extern "C-unwind" fn phase_name(phase: i64) -> *mut c_char {
-    (1..)
-        .zip(PHASES)
-        .find(|(number, _)| *number == phase)
-        .map_or(std::ptr::null_mut(), |(_, name)| name.as_ptr().cast_mut())
-}
-
-/// `ambuild`.
-#[pgrx::pg_guard]
-pub unsafe extern "C-unwind" fn build(table: Relation, index: Relation, info: *mut IndexInfo) -> *mut IndexBuildResult {
-    // SAFETY: these are the arguments of `ambuild`, whose memory context outlives the file.
-    let (build, file) = unsafe { (Build::new(Rel::new(table), Rel::new(index), info), TempFile::create()) };
+pub fn build(build: &Build) -> (f64, u64) {
+    // SAFETY: the file is closed below, before the build's memory context and transaction end.
+    let file = unsafe { TempFile::create() };
     report_phase(SCANNING);
     // Invalid options fail before the scan.
     Options::for_build(build.index);
-    let (mut spool, sample) = Spool::fill(&build, file);
+    let (mut spool, sample) = Spool::fill(build, file);
     write_metapages(build.index, sample, append);
     let Spool { table_rows, rows, .. } = spool;
     report_total(rows as u64);
-    build_graph(&build, &Pages::open_for_build(build.index), &mut spool);
+    build_graph(build, &Pages::open_for_build(build.index), &mut spool);
     spool.close();
     log_all(build.index);
-    build_scan::result(table_rows, rows as u64)
+    (table_rows, rows as u64)
 }
 
-/// `ambuildempty`.
-#[pgrx::pg_guard]
-pub unsafe extern "C-unwind" fn build_empty(index: Relation) {
-    // SAFETY: the index is open for the duration of the call.
-    write_metapages(unsafe { Rel::new(index) }, Vec::new(), write_initial);
+pub fn build_empty(index: Rel) {
+    write_metapages(index, Vec::new(), write_initial);
 }
 
 /// Chooses the codec, and writes the pages of an empty index.
@@ -181,13 +168,7 @@ unsafe fn attach(memory: *mut [u8], pages: &Pages) -> Memory<'_> {
     }
 }
 
-/// Entry point of parallel workers.
-#[unsafe(no_mangle)]
-#[pgrx::pg_guard]
-pub unsafe extern "C-unwind" fn orochi_hnsw_build_worker(segment: *mut pg_sys::dsm_segment, toc: *mut pg_sys::shm_toc) {
-    // SAFETY: only `build_in_memory` names this function, in its call of `Build::run`.
-    unsafe { worker_main(segment, toc, link_rows) }
-}
+build_worker!(orochi_hnsw_build_worker, link_rows);
 
 fn link_rows(participant: &Participant) {
     let (pages, width) = (Pages::open_for_build(participant.index()), Options::of(participant.index()).ef_construction);

@@ -1,28 +1,42 @@
-//! The access method's handler function.
+//! The access method's handler function and entry points.
 
-use super::options::CHOICES;
-use super::{build, insert, scan, vacuum};
+use super::{build, insert, options, scan, vacuum};
 use crate::ann::search;
-use crate::pg::index::reloptions;
-use crate::pg::pg_sys::{Datum, bytea};
+use crate::pg::Rel;
+use crate::pg::access::tid::Tid;
+use crate::pg::index::access_method::{self, AccessMethod};
+use crate::pg::index::build_scan::{Build, Row};
+use crate::pg::index::reloptions::IntOption;
+use crate::pg::index::vacuum::Removed;
 use pgrx::datum::Internal;
 use pgrx::prelude::*;
+use std::ffi::CStr;
 
 #[pg_extern(sql = false)]
 fn hnsw_handler() -> Internal {
-    let mut routine = search::routine::<scan::Scan>();
-    routine.ambuild = Some(build::build);
-    routine.ambuildempty = Some(build::build_empty);
-    routine.ambuildphasename = Some(build::phase_name);
-    routine.aminsert = Some(insert::insert);
-    routine.ambulkdelete = Some(vacuum::bulk_delete);
-    routine.amoptions = Some(options);
-    Internal::from(Some(Datum::from(routine.into_pg())))
+    access_method::routine::<Hnsw>()
 }
 
-/// `amoptions`.
-#[pgrx::pg_guard]
-unsafe extern "C-unwind" fn options(given: Datum, validate: bool) -> *mut bytea {
-    // SAFETY: these are the arguments of `amoptions`.
-    unsafe { reloptions::parse(given, validate, &CHOICES) }
+struct Hnsw;
+
+impl AccessMethod for Hnsw {
+    type Scan = search::Scan<scan::Scan>;
+    const OPTIONS: &[IntOption] = &options::OPTIONS;
+    const BUILD_PHASES: &[&CStr] = &build::PHASES;
+
+    fn build(build: &Build) -> (f64, u64) {
+        build::build(build)
+    }
+
+    fn build_empty(index: Rel) {
+        build::build_empty(index);
+    }
+
+    fn insert(index: Rel, row: &Row) {
+        insert::insert(index, row);
+    }
+
+    fn bulk_delete(index: Rel, is_dead: impl Fn(Tid) -> bool) -> Removed {
+        vacuum::bulk_delete(index, |tid| is_dead(tid.into()))
+    }
 }

@@ -7,51 +7,24 @@ use super::pages::Pages;
 use crate::ann::indexed::{Tid, check_dimensions, tid_of};
 use crate::ann::search::Include;
 use crate::pg::Rel;
+use crate::pg::index::build_scan::Row;
 use crate::pg::index::index_pages::WriterLock;
-use crate::pg::memory::ScratchContext;
-use crate::pg::pg_sys::{Datum, IndexInfo, IndexUniqueCheck, ItemPointer, Relation};
-use crate::pg::types::varlena;
 use orochi_vectors::hnsw::codec::dimensions_of;
 use orochi_vectors::hnsw::graph::{Graph, NONE};
 use orochi_vectors::hnsw::linking::{self, NewNode};
 use orochi_vectors::hnsw::widening::Point;
-use std::slice::from_raw_parts;
 
-/// The detoasted payload of a value, which must have the dimensions of the index.
-///
-/// # Safety
-/// `value` must be of the indexed type. The result lives as long as it and the current memory context.
-pub unsafe fn checked_key<'a>(value: Datum, dimensions: u32) -> &'a [u8] {
-    // SAFETY: all indexable types have variable length.
-    let key = unsafe { varlena::bytes(value) };
+/// Raises an error unless a key has the dimensions of the index.
+pub fn checked_key(key: &[u8], dimensions: u32) -> &[u8] {
     check_dimensions(dimensions as usize, dimensions_of(key) as usize);
     key
 }
 
-/// `aminsert`.
-#[pgrx::pg_guard]
-pub unsafe extern "C-unwind" fn insert(
-    index: Relation,
-    values: *mut Datum,
-    nulls: *mut bool,
-    tid: ItemPointer,
-    _table: Relation,
-    _check: IndexUniqueCheck::Type,
-    _unchanged: bool,
-    _info: *mut IndexInfo,
-) -> bool {
-    // SAFETY: the executor passes an open index, and a value and a null flag for each of its columns.
-    unsafe {
-        if *nulls {
-            return false;
-        }
-        let _scratch = ScratchContext::enter();
-        let (pages, columns) = (Pages::open(Rel::new(index)), (*(*index).rd_att).natts as usize);
-        let mut payload = vec![0; pages.layout.payload.len()];
-        Include::of(pages.index).encode(from_raw_parts(values, columns), from_raw_parts(nulls, columns), &mut payload);
-        add_row(&pages, tid_of(*tid), &payload, checked_key(*values, pages.dimensions));
-    }
-    false
+pub fn insert(index: Rel, row: &Row) {
+    let pages = Pages::open(index);
+    let mut payload = vec![0; pages.layout.payload.len()];
+    Include::of(index).encode(row, &mut payload);
+    add_row(&pages, tid_of(row.tid), &payload, checked_key(row.key(), pages.dimensions));
 }
 
 pub fn add_row(pages: &Pages, tid: Tid, payload: &[u8], key: &[u8]) {

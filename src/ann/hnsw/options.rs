@@ -2,23 +2,23 @@
 
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
-use crate::pg::index::reloptions::{self, Choice};
+use crate::pg::index::reloptions::{self, IntOption};
 
-const M: Choice = Choice {
+const M: IntOption = IntOption {
     name: c"m",
     description: c"Maximum number of connections per node (doubled in layer 0)",
     default: 16,
-    least: 2,
-    most: 100,
+    min: 2,
+    max: 100,
 };
-const EF_CONSTRUCTION: Choice = Choice {
+const EF_CONSTRUCTION: IntOption = IntOption {
     name: c"ef_construction",
     description: c"Size of the candidate list during graph construction",
     default: 64,
-    least: 4,
-    most: 1000,
+    min: 4,
+    max: 1000,
 };
-pub const CHOICES: [Choice; 2] = [M, EF_CONSTRUCTION];
+pub const OPTIONS: [IntOption; 2] = [M, EF_CONSTRUCTION];
 
 pub struct Options {
     /// For the next build; an existing index has its own value in the metapage.
@@ -28,7 +28,7 @@ pub struct Options {
 
 impl Options {
     pub fn of(index: Rel) -> Self {
-        let [m, ef_construction] = reloptions::values(index, &CHOICES);
+        let [m, ef_construction] = reloptions::values(index, &OPTIONS);
         Self { m: m as usize, ef_construction: ef_construction as usize }
     }
 

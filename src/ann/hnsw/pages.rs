@@ -67,9 +67,9 @@ impl Pages {
     }
 
     #[inline]
-    pub fn read_node<R>(&self, id: Id, look: impl FnOnce(&[u8]) -> R) -> R {
+    pub fn read_node<R>(&self, id: Id, visit: impl FnOnce(&[u8]) -> R) -> R {
         let (block, at) = self.layout.node(id);
-        read(self.index, block, |page| look(&page[at..]))
+        read(self.index, block, |page| visit(&page[at..]))
     }
 
     pub fn header(&self, id: Id) -> Header {
@@ -97,9 +97,9 @@ impl Pages {
     }
 
     /// Maps the nodes of one of [`Self::node_pages`], under its lock.
-    pub fn read_page<T>(&self, ids: Range<Id>, mut look: impl FnMut(Id, &[u8]) -> Option<T>) -> Vec<T> {
+    pub fn read_page<T>(&self, ids: Range<Id>, mut visit: impl FnMut(Id, &[u8]) -> Option<T>) -> Vec<T> {
         read(self.index, self.layout.node(ids.start).0, |page| {
-            ids.zip(page.chunks_exact(self.layout.node_bytes)).filter_map(|(id, node)| look(id, node)).collect()
+            ids.zip(page.chunks_exact(self.layout.node_bytes)).filter_map(|(id, node)| visit(id, node)).collect()
         })
     }
 

@@ -5,7 +5,7 @@ use super::layout::Header;
 use super::options::Options;
 use super::pages::Pages;
 use crate::pg::index::index_pages::wait_for_writers;
-use crate::pg::index::vacuum::yield_cpu;
+use crate::pg::index::vacuum::delay_point;
 use orochi_vectors::hnsw::beam::{Target, descend};
 use orochi_vectors::hnsw::graph::{Entry, Found, Graph, Id, NONE};
 use orochi_vectors::hnsw::linking::{append_link, choose, link_back, nearest};
@@ -15,7 +15,7 @@ use orochi_vectors::hnsw::widening::Point;
 /// The headers of all nodes, read page by page.
 pub fn headers(pages: &Pages) -> impl Iterator<Item = (Id, Header)> {
     pages.node_pages().flat_map(|ids| {
-        yield_cpu();
+        delay_point();
         pages.read_page(ids, |id, node| Some((id, Header::of(node))))
     })
 }
@@ -32,7 +32,7 @@ pub fn repair(pages: &Pages, dead: &NodeSet) {
     }
     replace_dead_entry(pages, dead, entry);
     for ids in pages.node_pages() {
-        yield_cpu();
+        delay_point();
         let affected = pages.read_page(ids, |id, node| {
             let header = Header::of(node);
             let has_dead_link = pages.layout.links(node).iter().any(|link| dead.contains(*link));
@@ -103,7 +103,7 @@ fn walk(pages: &Pages, from: Id, dead: &NodeSet, reached: &mut NodeSet) {
     reached.insert(from);
     let mut open = vec![from];
     while let Some(id) = open.pop() {
-        yield_cpu();
+        delay_point();
         pages.read_node(id, |node| {
             let next = pages.layout.links(node).iter().copied();
             open.extend(next.filter(|next| !dead.contains(*next) && reached.insert(*next)));
@@ -125,7 +125,7 @@ fn search(pages: &Pages, id: Id, level: u8, accept: impl Fn(Id) -> bool) -> Vec<
 fn replace_dead_links(pages: &Pages, id: Id, level: u8, dead: &NodeSet) {
     let point = Point::of_node(pages, id);
     loop {
-        yield_cpu();
+        delay_point();
         let before = pages.links(id);
         let (lost, kept): (Vec<Id>, Vec<Id>) = before.iter().partition(|link| dead.contains(**link));
         let mut others: Vec<Id> = lost.iter().flat_map(|link| pages.links(*link)).collect();

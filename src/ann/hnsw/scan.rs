@@ -1,13 +1,13 @@
 //! The candidates of a scan: from the graph, and from a sequential pass over the nodes if a complete scan needs most of them.
 
+use super::insert::checked_key;
 use super::layout::Header;
 use super::options::Options;
 use super::pages::Pages;
-use crate::ann::indexed::{check_dimensions, vector_bytes};
+use crate::ann::indexed::vector_bytes;
 use crate::ann::search::{Candidate, Effort, Filter, Mode, Scope, Search, Work, settings};
 use crate::pg::{Rel, check_for_interrupts};
 use orochi_vectors::hnsw::beam::{Beam, Target};
-use orochi_vectors::hnsw::codec::dimensions_of;
 use orochi_vectors::hnsw::graph::{Found, Graph, Id, NONE};
 use orochi_vectors::hnsw::node_set::NodeSet;
 use orochi_vectors::hnsw::query::Query;
@@ -53,7 +53,7 @@ pub struct Scan {
 impl Search for Scan {
     fn start(index: Rel, key: Option<&[u8]>) -> Self {
         let (pages, ef_search) = (Pages::open(index), settings::ef_search());
-        let key = key.inspect(|key| check_dimensions(pages.dimensions as usize, dimensions_of(key) as usize));
+        let key = key.map(|key| checked_key(key, pages.dimensions));
         let query = Query::new(pages.codec(), key, pages.layout.has_signatures());
         let meta = pages.meta();
         let beam = match meta.entry() {

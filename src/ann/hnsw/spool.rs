@@ -30,11 +30,8 @@ impl Spool {
         let (mut sample, mut sample_bytes, mut rows) = (Vec::<Vec<u8>>::new(), 0, 0usize);
         let table_rows = build.scan(|row| {
             let (mut payload, tid) = (vec![0; include.bytes()], tid_of(row.tid));
-            // SAFETY: the scan passes a row of this index, whose key is not null.
-            let key = unsafe {
-                include.encode(row.values, row.nulls, &mut payload);
-                checked_key(row.values[0], dimensions)
-            };
+            include.encode(row, &mut payload);
+            let key = checked_key(row.key(), dimensions);
             if !is_indexed(class.into(), key) {
                 return;
             }

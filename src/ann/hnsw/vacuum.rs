@@ -10,35 +10,20 @@
 use super::layout::{Header, State};
 use super::pages::Pages;
 use super::repair::{headers, repair};
-use crate::ann::indexed::{Tid, is_gone};
+use crate::ann::indexed::Tid;
 use crate::pg::Rel;
 use crate::pg::index::index_pages::wait_for_writers;
 use crate::pg::index::vacuum::{self, Removed};
-use crate::pg::pg_sys::{IndexBulkDeleteCallback, IndexBulkDeleteResult, IndexVacuumInfo};
 use orochi_vectors::hnsw::graph::{Graph, Id, NONE};
 use orochi_vectors::hnsw::node_set::NodeSet;
 
-/// `ambulkdelete`.
-#[pgrx::pg_guard]
-pub unsafe extern "C-unwind" fn bulk_delete(
-    info: *mut IndexVacuumInfo,
-    result: *mut IndexBulkDeleteResult,
-    callback: IndexBulkDeleteCallback,
-    state: *mut std::ffi::c_void,
-) -> *mut IndexBulkDeleteResult {
-    // SAFETY: these are the arguments of `ambulkdelete`, whose index is open for the duration of the call.
-    unsafe {
-        let pages = Pages::open(Rel::new((*info).index));
-        vacuum::report(result, pages.index, remove(&pages, |tid| is_gone(tid, callback, state)))
-    }
-}
-
-fn remove(pages: &Pages, is_gone: impl Fn(Tid) -> bool) -> Removed {
+pub fn bulk_delete(index: Rel, is_dead: impl Fn(Tid) -> bool) -> Removed {
+    let pages = &Pages::open(index);
     let mut removed = Removed { rows: 0, live: 0 };
     let [mut vacant, mut dead, mut upper, mut has_twin, mut is_twin, mut fragments] =
         std::array::from_fn(|_| NodeSet::new());
     for (id, mut header) in headers(pages) {
-        if header.has_row() && is_gone(header.tid()) {
+        if header.has_row() && is_dead(header.tid()) {
             header = pages.edit_header(id, |header| header.with_state(State::Vacant));
             removed.rows += 1;
         }
@@ -55,10 +40,13 @@ fn remove(pages: &Pages, is_gone: impl Fn(Tid) -> bool) -> Removed {
             is_twin.insert(header.next_twin);
         }
     }
-    let mut kept = NodeSet::new();
-    has_twin.iter().filter(|id| !is_twin.contains(*id)).for_each(|head| prune_chain(pages, head, &mut kept, &mut dead));
+    let mut pruned = NodeSet::new();
+    has_twin
+        .iter()
+        .filter(|id| !is_twin.contains(*id))
+        .for_each(|head| prune_chain(pages, head, &mut pruned, &mut dead));
     for id in vacant.iter() {
-        vacuum::yield_cpu();
+        vacuum::delay_point();
         // Decided under the page lock, because an insertion may just be adding a twin.
         let retire = |header: Header| if header.next_twin == NONE { header.with_state(State::Dead) } else { header };
         if pages.edit_header(id, retire).state() == State::Dead {
@@ -73,29 +61,29 @@ fn remove(pages: &Pages, is_gone: impl Fn(Tid) -> bool) -> Removed {
     // An insertion that came across a dead node must not see its number reused.
     wait_for_writers(pages.index);
     for id in fragments.iter().rev() {
-        vacuum::yield_cpu();
+        vacuum::delay_point();
         if pages.header(id).as_fragment().is_some_and(|(owner, _)| dead.contains(owner)) {
             pages.free(id);
         }
     }
     for id in dead.iter().rev() {
-        vacuum::yield_cpu();
+        vacuum::delay_point();
         pages.free(id);
     }
     removed
 }
 
-/// Unlinks the twins behind `previous` that have no row. `kept` holds those from which on a chain is already pruned.
-fn prune_chain(pages: &Pages, mut previous: Id, kept: &mut NodeSet, dead: &mut NodeSet) {
+/// Unlinks the twins behind `previous` that have no row. `pruned` holds those from which on a chain is already pruned.
+fn prune_chain(pages: &Pages, mut previous: Id, pruned: &mut NodeSet, dead: &mut NodeSet) {
     loop {
-        vacuum::yield_cpu();
+        vacuum::delay_point();
         let id = pages.header(previous).next_twin;
-        if id == NONE || kept.contains(id) {
+        if id == NONE || pruned.contains(id) {
             return;
         }
         let successor = match pages.header(id).state() {
             State::Live => {
-                kept.insert(id);
+                pruned.insert(id);
                 previous = id;
                 continue;
             }
@@ -115,7 +103,7 @@ fn prune_chain(pages: &Pages, mut previous: Id, kept: &mut NodeSet, dead: &mut N
 /// Marks the nodes above dead ones as dead.
 fn retire_upper_nodes(pages: &Pages, upper: &NodeSet, dead: &mut NodeSet) {
     for id in upper.iter() {
-        vacuum::yield_cpu();
+        vacuum::delay_point();
         if pages.root((id, pages.header(id).level)).is_none_or(|lowest| dead.contains(lowest)) {
             pages.edit_header(id, |header| header.with_state(State::Dead));
             dead.insert(id);

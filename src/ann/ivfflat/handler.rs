@@ -1,54 +1,42 @@
-//! The callbacks of the access method.
+//! The access method's handler function and entry points.
 
-use super::lists::Lists;
-use super::scan::ListSearch;
-use super::{build, vacuum};
+use super::{build, insert, scan, vacuum};
 use crate::ann::search;
 use crate::pg::Rel;
-use crate::pg::index::build_scan::Row;
-use crate::pg::index::reloptions;
-use crate::pg::memory::ScratchContext;
-use crate::pg::pg_sys::{Datum, IndexInfo, IndexUniqueCheck, ItemPointer, Relation, bytea};
+use crate::pg::access::tid::Tid;
+use crate::pg::index::access_method::{self, AccessMethod};
+use crate::pg::index::build_scan::{Build, Row};
+use crate::pg::index::reloptions::IntOption;
+use crate::pg::index::vacuum::Removed;
 use pgrx::datum::Internal;
 use pgrx::prelude::*;
+use std::ffi::CStr;
 
 #[pg_extern(sql = false)]
 fn ivfflat_handler() -> Internal {
-    let mut routine = search::routine::<ListSearch>();
-    routine.ambuild = Some(build::build);
-    routine.ambuildempty = Some(build::build_empty);
-    routine.ambuildphasename = Some(build::phase_name);
-    routine.aminsert = Some(insert);
-    routine.ambulkdelete = Some(vacuum::bulk_delete);
-    routine.amoptions = Some(options);
-    Internal::from(Some(Datum::from(routine.into_pg())))
+    access_method::routine::<IvfFlat>()
 }
 
-/// `aminsert`.
-#[pgrx::pg_guard]
-unsafe extern "C-unwind" fn insert(
-    index: Relation,
-    values: *mut Datum,
-    nulls: *mut bool,
-    tid: ItemPointer,
-    _table: Relation,
-    _check: IndexUniqueCheck::Type,
-    _unchanged: bool,
-    _info: *mut IndexInfo,
-) -> bool {
-    // SAFETY: the executor passes an open index and one value per index column.
-    unsafe {
-        if let Some(row) = Row::new(index, tid, values, nulls) {
-            let _scratch = ScratchContext::enter();
-            super::insert::insert(&Lists::open(Rel::new(index)), &row);
-        }
+struct IvfFlat;
+
+impl AccessMethod for IvfFlat {
+    type Scan = search::Scan<scan::ListSearch>;
+    const OPTIONS: &[IntOption] = &build::OPTIONS;
+    const BUILD_PHASES: &[&CStr] = &build::PHASES;
+
+    fn build(build: &Build) -> (f64, u64) {
+        build::build(build)
     }
-    false
-}
 
-/// `amoptions`.
-#[pgrx::pg_guard]
-unsafe extern "C-unwind" fn options(given: Datum, validate: bool) -> *mut bytea {
-    // SAFETY: `given` is the option array that PostgreSQL passes to this callback.
-    unsafe { reloptions::parse(given, validate, &build::OPTIONS) }
+    fn build_empty(index: Rel) {
+        build::build_empty(index);
+    }
+
+    fn insert(index: Rel, row: &Row) {
+        insert::insert(index, row);
+    }
+
+    fn bulk_delete(index: Rel, is_dead: impl Fn(Tid) -> bool) -> Removed {
+        vacuum::bulk_delete(index, |tid| is_dead(tid.into()))
+    }
 }

@@ -2,6 +2,7 @@
 
 use super::layout::{self, NO_PAGE};
 use super::lists::{Head, Lists};
+use crate::pg::Rel;
 use crate::pg::index::build_scan::Row;
 use crate::pg::index::index_pages::{extend_by_one, patch, patch_pages};
 use lru::LruCache;
@@ -38,12 +39,9 @@ fn cached_centroids(lists: &Lists) -> Option<Rc<Centroids>> {
 }
 
 /// Adds a row to the list with the nearest centroid.
-///
-/// # Safety
-/// The row must have the index's columns.
-pub unsafe fn insert(lists: &Lists, row: &Row) {
-    // SAFETY: the row belongs to this index.
-    let Some(vector) = (unsafe { lists.vector_of(row) }) else { return };
+pub fn insert(index: Rel, row: &Row) {
+    let lists = &Lists::open(index);
+    let Some(vector) = lists.vector_of(row) else { return };
     let list = match cached_centroids(lists) {
         Some(centroids) => centroids.nearest(&vector),
         None => lists.ranked(assignment_space(lists.space), &vector)[0],
@@ -51,8 +49,7 @@ pub unsafe fn insert(lists: &Lists, row: &Row) {
     // INCLUDE values may need detoasting, which must not happen under a buffer lock.
     let (head, centroid) = lists.with_list(list, |head, centroid| (head, centroid.to_vec()));
     let mut entry = vec![0; lists.layout.entry_bytes()];
-    // SAFETY: the row belongs to this index.
-    unsafe { lists.encode(row, &vector, &centroid, &mut entry) };
+    lists.encode(row, &vector, &centroid, &mut entry);
     match add_to_existing_page(lists, head.insert, &entry) {
         Some(block) if block == head.insert => {}
         Some(block) => lists.set_insert_page(list, block, |current| current == head.insert),

@@ -3,7 +3,7 @@
 use super::layout::{self, Layout, NO_PAGE, TID_BYTES};
 use crate::ann::indexed::{refuse_pages, space_of, tid_of};
 use crate::ann::search::Include;
-use crate::ann::stored::element_bytes;
+use crate::ann::stored::raw_elements;
 use crate::pg::error::OrochiError;
 use crate::pg::index::build_scan::Row;
 use crate::pg::index::index_pages::{CONTENT, patch, read};
@@ -146,10 +146,10 @@ impl Lists {
         (1 + list / per_page, (list % per_page) as usize * self.directory_stride())
     }
 
-    /// Calls `look` with a list's head and centroid, under a buffer lock.
-    pub fn with_list<R>(&self, list: u32, look: impl FnOnce(Head, &[u8]) -> R) -> R {
+    /// Calls `visit` with a list's head and centroid, under a buffer lock.
+    pub fn with_list<R>(&self, list: u32, visit: impl FnOnce(Head, &[u8]) -> R) -> R {
         let (block, at) = self.locate(list);
-        read(self.index, block, |page| look(Head::load(page, at), &page[at + Head::BYTES..][..self.space.bytes()]))
+        read(self.index, block, |page| visit(Head::load(page, at), &page[at + Head::BYTES..][..self.space.bytes()]))
     }
 
     pub fn head(&self, list: u32) -> Head {
@@ -193,23 +193,15 @@ impl Lists {
     }
 
     /// The vector of a row; `None` for a zero vector under cosine distance, which is not indexed.
-    ///
-    /// # Safety
-    /// The row must have this index's columns.
-    pub unsafe fn vector_of(&self, row: &Row) -> Option<Vec<u8>> {
-        // SAFETY: the first column has the type of the operator class and is not null.
-        self.space.stored(unsafe { element_bytes(row.values[0]) })
+    pub fn vector_of(&self, row: &Row) -> Option<Vec<u8>> {
+        self.space.stored(raw_elements(row.key()))
     }
 
     /// Writes the entry of a row for the list with this centroid.
-    ///
-    /// # Safety
-    /// As for [`Self::vector_of`].
-    pub unsafe fn encode(&self, row: &Row, vector: &[u8], centroid: &[u8], entry: &mut [u8]) {
+    pub fn encode(&self, row: &Row, vector: &[u8], centroid: &[u8], entry: &mut [u8]) {
         let (key, encoded) = entry.split_at_mut(self.layout.key_bytes());
         layout::set_tid(key, tid_of(row.tid));
-        // SAFETY: `include` describes the columns of the same index.
-        unsafe { self.include.encode(row.values, row.nulls, &mut key[TID_BYTES..]) };
+        self.include.encode(row, &mut key[TID_BYTES..]);
         self.codec.encode(vector, centroid, encoded);
     }
 }

@@ -2,7 +2,7 @@
 
 use super::layout::{self, NO_PAGE, TID_BYTES};
 use super::lists::Lists;
-use crate::ann::indexed::wanted;
+use crate::ann::indexed::stored_query;
 use crate::ann::search::{Candidate, Effort, Filter, Mode, Scope, Search, Work, settings};
 use crate::ann::stored::raw_elements;
 use crate::pg::index::index_pages::{prefetch, read};
@@ -33,7 +33,7 @@ impl Search for ListSearch {
 
     fn start(index: Rel, query: Option<&[u8]>) -> Self {
         let lists = Lists::open(index);
-        let query = wanted(lists.space, query.map_or_else(Vec::new, |query| raw_elements(query).to_vec()));
+        let query = stored_query(lists.space, query.map_or_else(Vec::new, |query| raw_elements(query).to_vec()));
         let mut ranked = lists.ranked(lists.space, &query);
         let (round, is_complete) = (settings::probes(), Self::mode() == Mode::Complete);
         let mut later_round = if is_complete { (round / LATER_ROUND_DIVISOR).max(MIN_LATER_ROUND) } else { round };

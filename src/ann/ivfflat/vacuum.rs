@@ -2,30 +2,17 @@
 
 use super::layout::{self, NO_PAGE};
 use super::lists::Lists;
-use crate::ann::indexed::{Tid, is_gone};
+use crate::ann::indexed::Tid;
 use crate::pg::Rel;
 use crate::pg::index::index_pages::{change, read};
 use crate::pg::index::vacuum::{self, Removed};
-use crate::pg::pg_sys::{IndexBulkDeleteCallback, IndexBulkDeleteResult, IndexVacuumInfo};
-use std::ffi::c_void;
 
-/// `ambulkdelete`.
-#[pgrx::pg_guard]
-pub unsafe extern "C-unwind" fn bulk_delete(
-    info: *mut IndexVacuumInfo,
-    result: *mut IndexBulkDeleteResult,
-    callback: IndexBulkDeleteCallback,
-    state: *mut c_void,
-) -> *mut IndexBulkDeleteResult {
-    // SAFETY: VACUUM passes an open index, its previous result, and a callback with the matching state.
-    unsafe {
-        let lists = Lists::open(Rel::new((*info).index));
-        let mut removed = Removed { rows: 0, live: 0 };
-        for list in 0..lists.count() {
-            vacuum_list(&lists, list, |tid| is_gone(tid, callback, state), &mut removed);
-        }
-        vacuum::report(result, lists.index, removed)
+pub fn bulk_delete(index: Rel, is_dead: impl Fn(Tid) -> bool) -> Removed {
+    let (lists, mut removed) = (Lists::open(index), Removed { rows: 0, live: 0 });
+    for list in 0..lists.count() {
+        vacuum_list(&lists, list, &is_dead, &mut removed);
     }
+    removed
 }
 
 fn vacuum_list(lists: &Lists, list: u32, is_dead: impl Fn(Tid) -> bool, removed: &mut Removed) {
@@ -33,7 +20,7 @@ fn vacuum_list(lists: &Lists, list: u32, is_dead: impl Fn(Tid) -> bool, removed:
     let is_dead = |page: &[u8], slot| is_dead(layout::tid(layout.key(page, slot)));
     let (mut block, mut first_with_space) = (lists.head(list).first, None);
     while block != NO_PAGE {
-        vacuum::yield_cpu();
+        vacuum::delay_point();
         let (dead, len, next) = read(lists.index, block, |page| {
             let dead: Vec<usize> = layout.slots(page).filter(|slot| is_dead(page, *slot)).collect();
             (dead, layout.slots(page).len(), layout::next_page(page))

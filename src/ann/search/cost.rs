@@ -6,10 +6,8 @@
 use super::Search;
 use crate::ann::indexed::vector_bytes;
 use crate::pg::index::path::{Demand, OrderedPath};
-use crate::pg::pg_sys::{BLCKSZ, Cost, IndexPath, PlannerInfo, Selectivity};
+use crate::pg::pg_sys::BLCKSZ;
 
-/// The cost of a path that must not be chosen.
-const PROHIBITIVE: f64 = f64::MAX / 1e10;
 /// Cost of visiting an index page, relative to `random_page_cost`. Most are cached.
 const INDEX_PAGE: f64 = 0.1;
 /// Cost of fetching a candidate from the table, likewise; the planner spreads its own estimate over all rows.
@@ -37,31 +35,9 @@ pub struct Effort {
     pub per_row: Work,
 }
 
-/// `amcostestimate`.
-#[pgrx::pg_guard]
-pub unsafe extern "C-unwind" fn estimate<S: Search>(
-    root: *mut PlannerInfo,
-    path: *mut IndexPath,
-    _loops: f64,
-    startup: *mut Cost,
-    total: *mut Cost,
-    selectivity: *mut Selectivity,
-    correlation: *mut f64,
-    pages: *mut f64,
-) {
-    // SAFETY: the planner passes the path that it is costing, and pointers to its own variables for the results.
-    unsafe {
-        // Sorting is faster, so a query for all rows only gets it when the exact plan is disabled.
-        let ordered = OrderedPath::new(root, path).filter(|path| path.demand != Demand::All || path.is_forced);
-        (*startup, *total) = match ordered {
-            Some(path) => costs(&path, S::effort(path.index.rel(), path.index_tuples)),
-            None => {
-                crate::pg::compat::disable(&mut (*path).path);
-                (PROHIBITIVE, PROHIBITIVE)
-            }
-        };
-        (*selectivity, *correlation, *pages) = (1.0, 0.0, 0.0);
-    }
+/// Sorting is faster, so a query for all rows only gets the index when the exact plan is disabled.
+pub fn estimate<S: Search>(path: &OrderedPath) -> Option<(f64, f64)> {
+    (path.demand != Demand::All || path.is_forced).then(|| costs(path, S::effort(path.index.rel(), path.index_tuples)))
 }
 
 /// Startup and total cost.

@@ -13,11 +13,10 @@ pub use crate::pg::index::include::{Filter, Include};
 pub use crate::pg::index::scan_node::{is_in_use, register_scans};
 pub use cost::{Effort, Work};
 pub use ranking::{Candidate, Scope};
+pub use scan::Scan;
 pub use settings::Mode;
 
-use crate::pg::pg_sys::IndexAmRoutine;
-use crate::pg::{Rel, index};
-use pgrx::{AllocatedByRust, PgBox};
+use crate::pg::Rel;
 
 /// A resumable search of one index for one query vector.
 pub trait Search: Sized {
@@ -40,17 +39,4 @@ pub trait Search: Sized {
 
     /// The expected work with the current settings, for an index of `tuples` rows.
     fn effort(index: Rel, tuples: f64) -> Effort;
-}
-
-/// An access method routine with the scan and cost callbacks filled in.
-pub fn routine<S: Search>() -> PgBox<IndexAmRoutine, AllocatedByRust> {
-    let mut routine = index::ordering_routine();
-    routine.amcaninclude = true;
-    routine.amvacuumcleanup = Some(super::indexed::cleanup);
-    routine.amcostestimate = Some(cost::estimate::<S>);
-    routine.ambeginscan = Some(scan::begin::<S>);
-    routine.amrescan = Some(scan::rescan::<S>);
-    routine.amgettuple = Some(scan::next::<S>);
-    routine.amendscan = Some(scan::end::<S>);
-    routine
 }

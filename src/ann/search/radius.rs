@@ -2,7 +2,7 @@
 
 use crate::pg::index::scan_node::{Expression, ScanNode};
 use crate::pg::node::{NodeRef, children};
-use crate::pg::pg_sys::{self, OpExpr};
+use crate::pg::pg_sys;
 
 /// Relative allowance for the rounding of the qual's own arithmetic.
 const TOLERANCE: f64 = 1e-12;
@@ -58,7 +58,7 @@ impl Radius {
 
 /// The function and the arguments of an operator expression.
 fn call(expression: NodeRef) -> Option<(u32, Vec<NodeRef>)> {
-    let call = expression.cast::<OpExpr>().filter(|_| expression.tag() == pg_sys::NodeTag::T_OpExpr)?;
+    let call = expression.as_op()?;
     Some((call.opfuncid.to_u32(), children!(call.args)))
 }
 

@@ -1,4 +1,4 @@
-//! The scan callbacks of both access methods.
+//! The scan of both access methods.
 //!
 //! An index has no entry for a NULL vector, nor for a zero vector under cosine distance. Their rows sort last, so a complete scan
 //! reads them from the table if it is asked for more rows than the index has.
@@ -7,23 +7,24 @@ use super::radius::Radius;
 use super::ranking::{Candidate, Ranking, Scope, Source};
 use super::{Filter, Mode, Search};
 use crate::ann::indexed::{Tid, tid_of};
+use crate::pg::access::tid;
+use crate::pg::index::access_method::OrderedScan;
+use crate::pg::index::path::OrderedPath;
 use crate::pg::index::recheck::Recheck;
 use crate::pg::index::restart::Progress;
 use crate::pg::index::scan_node::ScanNode;
-use crate::pg::pg_sys::{Datum, IndexScanDesc, Relation, ScanDirection, ScanKey};
-use crate::pg::types::varlena;
+use crate::pg::node::costs;
 use crate::pg::{Rel, check_for_interrupts, index};
 use orochi_vectors::hnsw::codec::is_indexed;
 use orochi_vectors::space::Metric;
 
 /// The state of a scan from its first `amrescan` on.
-struct Scan<S> {
+pub struct Scan<S> {
     index: Rel,
     node: Option<ScanNode>,
     filter: Filter,
     radii: Vec<Radius>,
     recheck: Recheck,
-    query: Option<Datum>,
     /// `None` until the first row is requested, when the LIMIT is known.
     running: Option<Running<S>>,
 }
@@ -64,16 +65,39 @@ impl<S: Search> Source for IndexSource<'_, S> {
     }
 }
 
+impl<S: Search> OrderedScan for Scan<S> {
+    fn costs(path: &OrderedPath) -> Option<(f64, f64)> {
+        super::cost::estimate::<S>(path)
+    }
+
+    fn new(index: Rel, node: Option<ScanNode>, recheck: Recheck) -> Self {
+        let radii = |node: ScanNode| node.quals().into_iter().filter_map(|qual| Radius::of(node, qual)).collect();
+        let filter = node.map(Filter::new).unwrap_or_default();
+        Self { index, node, filter, radii: node.map(radii).unwrap_or_default(), recheck, running: None }
+    }
+
+    fn rescan(&mut self) {
+        self.filter.rescan();
+        self.running = None;
+    }
+
+    fn next(&mut self) -> Option<tid::Tid> {
+        self.next_tid().map(Into::into)
+    }
+
+    fn end(self) {
+        self.recheck.end();
+    }
+}
+
 impl<S: Search> Scan<S> {
     /// `None` for a scan that nothing can restart, as in an EvalPlanQual recheck.
     fn progress(&self) -> Option<&Progress> {
         self.node.as_ref().map(ScanNode::progress)
     }
 
-    fn start(&self) -> Running<S> {
-        // SAFETY: the query has the indexed type, a varlena, and the executor retains it until the next rescan.
-        let key = || self.query.map(|query| unsafe { varlena::bytes(query) });
-        let search = self.recheck.in_row_memory(|| S::start(self.index, key()));
+    fn start(&mut self) -> Running<S> {
+        let search = self.recheck.with_query(|query| S::start(self.index, query));
         let (mut radius, mut admits_nan) = (f64::INFINITY, true);
         for (qual, limit) in self.radii.iter().filter_map(|qual| Some((qual, qual.evaluate()?))) {
             radius = radius.min(limit);
@@ -82,7 +106,7 @@ impl<S: Search> Scan<S> {
         let admits_null = radius == f64::INFINITY;
         let zero_test = if admits_nan && !admits_null { zero_test(self.index) } else { None };
         // Every row's distance from a zero vector is NaN.
-        if zero_test.is_some_and(|is_zero| self.recheck.in_row_memory(|| key().is_some_and(is_zero))) {
+        if zero_test.is_some_and(|is_zero| self.recheck.with_query(|query| query.is_some_and(is_zero))) {
             radius = f64::INFINITY;
         }
         let progress = self.progress();
@@ -95,7 +119,7 @@ impl<S: Search> Scan<S> {
         Running { search, ranking, admits_null, admits_nan, distant: zero_test.map(|_| Vec::new()), unindexed: None }
     }
 
-    fn next(&mut self) -> Option<Tid> {
+    fn next_tid(&mut self) -> Option<Tid> {
         if self.running.is_none() {
             self.running = Some(self.start());
         }
@@ -119,7 +143,7 @@ impl<S: Search> Scan<S> {
         }
         // A forced scan without LIMIT lists the contents of the index, as in pgvector.
         if search.is_capped()
-            || (progress.is_some_and(|progress| progress.is_unlimited.get()) && index::is_seq_scan_disabled())
+            || (progress.is_some_and(|progress| progress.is_unlimited.get()) && !costs::enable_seqscan())
         {
             return None;
         }
@@ -146,62 +170,4 @@ impl<S> Running<S> {
 fn zero_test(index: Rel) -> Option<impl Fn(&[u8]) -> bool + Copy> {
     let class = index::support_code(index, 1);
     (Metric::of(class) == Some(Metric::Cosine)).then_some(move |key: &[u8]| !is_indexed(class, key))
-}
-
-/// `ambeginscan`.
-#[pgrx::pg_guard]
-pub unsafe extern "C-unwind" fn begin<S: Search>(index: Relation, keys: i32, orders: i32) -> IndexScanDesc {
-    // SAFETY: these are the arguments of `ambeginscan`.
-    unsafe { index::begin_scan(index, keys, orders, None::<Scan<S>>) }
-}
-
-/// `amrescan`.
-#[pgrx::pg_guard]
-pub unsafe extern "C-unwind" fn rescan<S: Search>(
-    scan: IndexScanDesc,
-    _keys: ScanKey,
-    _key_count: i32,
-    orders: ScanKey,
-    order_count: i32,
-) {
-    // SAFETY: `begin` created the scan with this state type. The first call directly follows it, in the query's memory
-    // context, and the executor node that passes `orders` outlives its scan.
-    unsafe {
-        let query = index::set_order(scan, orders, order_count);
-        let state = index::scan_state::<Option<Scan<S>>>(scan).get_or_insert_with(|| {
-            let node = ScanNode::find(orders);
-            let radii = |node: ScanNode| node.quals().into_iter().filter_map(|qual| Radius::of(node, qual)).collect();
-            Scan {
-                index: Rel::new((*scan).indexRelation),
-                node,
-                filter: node.map(Filter::new).unwrap_or_default(),
-                radii: node.map(radii).unwrap_or_default(),
-                recheck: Recheck::new(scan, node),
-                query,
-                running: None,
-            }
-        });
-        state.filter.rescan();
-        (state.query, state.running) = (query, None);
-    }
-}
-
-/// `amgettuple`.
-#[pgrx::pg_guard]
-pub unsafe extern "C-unwind" fn next<S: Search>(scan: IndexScanDesc, _direction: ScanDirection::Type) -> bool {
-    // SAFETY: `begin` created the scan with this state type.
-    let Some(state) = (unsafe { index::scan_state::<Option<Scan<S>>>(scan) }) else { return false };
-    let Some(tid) = state.next() else { return false };
-    // SAFETY: this is `amgettuple`.
-    unsafe { index::found(scan, tid.block, tid.offset) };
-    true
-}
-
-/// `amendscan`.
-#[pgrx::pg_guard]
-pub unsafe extern "C-unwind" fn end<S: Search>(scan: IndexScanDesc) {
-    // SAFETY: `begin` created the scan with this state type.
-    if let Some(state) = unsafe { index::scan_state::<Option<Scan<S>>>(scan) }.take() {
-        state.recheck.end();
-    }
 }

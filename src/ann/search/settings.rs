@@ -4,7 +4,9 @@
 //! into a session that has them.
 //! They are read by name: a parallel worker only has placeholders, and a preloaded pgvector may have declared them.
 
-use crate::pg::index::{self, foreign_setting};
+use crate::pg::index;
+use crate::pg::index::settings::{can_declare_settings, foreign_setting, is_declared, needs_setting};
+use crate::pg::memory::work_mem_bytes;
 use crate::pg::pg_sys::Node;
 use pgrx::{GucContext, GucFlags, GucRegistry, GucSetting, PostgresGucEnum};
 use std::ffi::CStr;
@@ -66,8 +68,8 @@ pub unsafe fn may_be_named(statement: *mut Node) -> bool {
         let prefix = name.to_bytes().split(|byte| *byte == b'.').next().unwrap_or_default();
         prefix.eq_ignore_ascii_case(b"hnsw") || prefix.eq_ignore_ascii_case(b"ivfflat")
     };
-    // SAFETY: both functions have the same requirement.
-    !IS_DECLARED.load(Ordering::Relaxed) && unsafe { index::needs_setting(statement, is_ours) }
+    // SAFETY: the statement is valid, and is only read.
+    !IS_DECLARED.load(Ordering::Relaxed) && unsafe { needs_setting(statement, is_ours) }
 }
 
 /// Called for a statement that [`may_be_named`] has accepted.
@@ -87,7 +89,7 @@ fn declare_if_ours() {
 #[inline]
 pub fn declare_on_first_value() {
     static IS_CHECKED: AtomicBool = AtomicBool::new(false);
-    if !IS_CHECKED.load(Ordering::Relaxed) && index::can_declare_settings() {
+    if !IS_CHECKED.load(Ordering::Relaxed) && can_declare_settings() {
         IS_CHECKED.store(true, Ordering::Relaxed);
         declare_if_ours();
     }
@@ -95,22 +97,22 @@ pub fn declare_on_first_value() {
 
 /// Declares the settings that this session does not have yet.
 pub fn declare() {
-    if IS_DECLARED.load(Ordering::Relaxed) || !index::can_declare_settings() {
+    if IS_DECLARED.load(Ordering::Relaxed) || !can_declare_settings() {
         return;
     }
     let flags = GucFlags::default();
     for Count { name, description, max, value } in [&EF_SEARCH, &MAX_SCAN_TUPLES, &PROBES, &MAX_PROBES] {
-        if !index::is_declared(name) {
+        if !is_declared(name) {
             GucRegistry::define_int_guc(name, description, c"", value, 1, *max, GucContext::Userset, flags);
         }
     }
     for (name, value) in [&HNSW_MODE, &IVFFLAT_MODE] {
-        if !index::is_declared(name) {
+        if !is_declared(name) {
             let description = c"How an index scan continues when its first search yields too few rows.";
             GucRegistry::define_enum_guc(name, description, c"", value, GucContext::Userset, flags);
         }
     }
-    if !index::is_declared(MEMORY.0) {
+    if !is_declared(MEMORY.0) {
         let description = c"Memory limit of an iterative hnsw scan, as a multiple of work_mem.";
         GucRegistry::define_float_guc(MEMORY.0, description, c"", &MEMORY.1, 1.0, 1000.0, GucContext::Userset, flags);
     }
@@ -145,7 +147,7 @@ pub fn max_scan_tuples() -> usize {
 
 /// Memory limit of an hnsw scan, in bytes.
 pub fn scan_memory() -> usize {
-    (index::work_memory() as f64 * read(MEMORY.0).unwrap_or(1.0f64).clamp(1.0, 1000.0)) as usize
+    (work_mem_bytes() as f64 * read(MEMORY.0).unwrap_or(1.0f64).clamp(1.0, 1000.0)) as usize
 }
 
 pub fn ivfflat_mode() -> Mode {

@@ -2,5 +2,7 @@
 
 pub mod aggregate_state;
 pub mod call;
+pub mod export;
 pub mod frame;
 pub mod function;
+pub mod internal;

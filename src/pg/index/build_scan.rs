@@ -3,24 +3,33 @@
 pub mod parallel;
 
 use crate::pg::Rel;
+use crate::pg::access::tid::Tid;
 use crate::pg::memory::ScratchContext;
-use crate::pg::pg_sys::{self, Datum, IndexBuildResult, IndexInfo, ItemPointerData, Relation};
+use crate::pg::pg_sys::{self, Datum, IndexInfo, Relation};
+use crate::pg::types::varlena;
 use std::ffi::c_void;
 use std::slice::from_raw_parts;
 
 /// A row to index, with one value per index column. The first value is not null.
 pub struct Row<'a> {
-    pub tid: ItemPointerData,
-    pub values: &'a [Datum],
-    pub nulls: &'a [bool],
+    pub tid: Tid,
+    pub(super) index: Rel,
+    pub(super) values: &'a [Datum],
+    pub(super) nulls: &'a [bool],
 }
 
 impl Row<'_> {
+    /// The payload of the key, detoasted into the row's memory context.
+    pub fn key(&self) -> &[u8] {
+        // SAFETY: the key of every operator class is a varlena, and `new` has excluded NULL.
+        unsafe { varlena::bytes(self.values[0]) }
+    }
+
     /// `None` if the key is null.
     ///
     /// # Safety
     /// The arguments must be those of `aminsert` or of a build callback, and the row must not outlive that call.
-    pub unsafe fn new(
+    pub(super) unsafe fn new(
         index: Relation,
         tid: pg_sys::ItemPointer,
         values: *const Datum,
@@ -30,7 +39,8 @@ impl Row<'_> {
         unsafe {
             let columns = (*(*index).rd_att).natts as usize;
             (!*nulls).then(|| Self {
-                tid: *tid,
+                tid: (*tid).into(),
+                index: Rel::new(index),
                 values: from_raw_parts(values, columns),
                 nulls: from_raw_parts(nulls, columns),
             })
@@ -49,7 +59,7 @@ pub struct Build {
 impl Build {
     /// # Safety
     /// The arguments must be those of `ambuild`, and the value must not outlive that call.
-    pub unsafe fn new(table: Rel, index: Rel, info: *mut IndexInfo) -> Self {
+    pub(super) unsafe fn new(table: Rel, index: Rel, info: *mut IndexInfo) -> Self {
         Self { table, index, info }
     }
 
@@ -106,15 +116,4 @@ pub fn report_done(tuples: u64) {
 fn report(column: u32, value: u64) {
     // SAFETY: writes a valid column of this backend's own progress entry.
     unsafe { pg_sys::pgstat_progress_update_param(column as i32, value as i64) };
-}
-
-/// What `ambuild` returns: how many rows the table has, and how many of them the index.
-pub fn result(rows: f64, entries: u64) -> *mut IndexBuildResult {
-    // SAFETY: core frees the result.
-    unsafe {
-        let result = pg_sys::palloc0(size_of::<IndexBuildResult>()).cast::<IndexBuildResult>();
-        (*result).heap_tuples = rows;
-        (*result).index_tuples = entries as f64;
-        result
-    }
 }

@@ -3,6 +3,7 @@
 //! Each column has a status byte followed by its value. A value that does not fit is omitted, and its row is filtered after
 //! the table fetch instead.
 
+use super::build_scan::Row;
 use super::scan_node::{Expression, ScanNode, is_repeatable};
 use crate::pg::Rel;
 use crate::pg::executor::values;
@@ -30,7 +31,10 @@ struct Column {
 }
 
 /// The payload format of an index with one key column.
-pub struct Include(Vec<Column>);
+pub struct Include {
+    index: Rel,
+    columns: Vec<Column>,
+}
 
 impl Include {
     pub fn of(index: Rel) -> Self {
@@ -47,21 +51,19 @@ impl Include {
             end += 1 + width;
             Column { number, offset, width, type_length: attribute.attlen, is_by_value: attribute.attbyval }
         });
-        Self(columns.collect())
+        Self { index, columns: columns.collect() }
     }
 
     /// Size of a payload, a multiple of 4.
     pub fn bytes(&self) -> usize {
-        self.0.last().map_or(0, |last| (last.offset + 1 + last.width).next_multiple_of(4))
+        self.columns.last().map_or(0, |last| (last.offset + 1 + last.width).next_multiple_of(4))
     }
 
     /// Writes a row's payload to the first [`Self::bytes`] bytes of `out`.
-    ///
-    /// # Safety
-    /// `datums` and `nulls` must describe a row of the index, starting with its key.
-    pub unsafe fn encode(&self, datums: &[Datum], nulls: &[bool], out: &mut [u8]) {
+    pub fn encode(&self, row: &Row, out: &mut [u8]) {
+        assert!(row.index.raw() == self.index.raw(), "the row belongs to another index");
         out[..self.bytes()].fill(0);
-        for (column, (&datum, &is_null)) in self.0.iter().zip(datums.iter().zip(nulls).skip(1)) {
+        for (column, (&datum, &is_null)) in self.columns.iter().zip(row.values.iter().zip(row.nulls).skip(1)) {
             if is_null {
                 out[column.offset] = NULL;
                 continue;
@@ -102,7 +104,7 @@ const MAX_CACHED_VERDICTS: usize = 1024;
 
 impl Filter {
     pub fn new(node: ScanNode) -> Self {
-        let Include(mut columns) = Include::of(node.index());
+        let mut columns = Include::of(node.index()).columns;
         if columns.is_empty() {
             return Self(None);
         }
@@ -188,16 +190,22 @@ impl ActiveFilter {
 
 /// Whether a qual can neither fail on a value nor reveal it. The index also holds rows that the query must not see.
 fn is_leakproof(qual: NodeRef) -> bool {
-    use pg_sys::*;
     // These are not marked LEAKPROOF, but raise no error for any stored value.
-    const COMPARISONS: [u32; 8] =
-        [F_NUMERIC_EQ, F_NUMERIC_NE, F_NUMERIC_LT, F_NUMERIC_LE, F_NUMERIC_GT, F_NUMERIC_GE, F_ENUM_EQ, F_ENUM_NE];
-    let operator = qual.cast::<OpExpr>().map(|call| (call.opfuncid, children!(call.args)));
-    let list = || qual.cast::<ScalarArrayOpExpr>().map(|call| (call.opfuncid, children!(call.args)));
+    const COMPARISONS: [u32; 8] = [
+        pg_sys::F_NUMERIC_EQ,
+        pg_sys::F_NUMERIC_NE,
+        pg_sys::F_NUMERIC_LT,
+        pg_sys::F_NUMERIC_LE,
+        pg_sys::F_NUMERIC_GT,
+        pg_sys::F_NUMERIC_GE,
+        pg_sys::F_ENUM_EQ,
+        pg_sys::F_ENUM_NE,
+    ];
+    let operator = qual.cast::<pg_sys::OpExpr>().map(|call| (call.opfuncid, children!(call.args)));
+    let list = || qual.cast::<pg_sys::ScalarArrayOpExpr>().map(|call| (call.opfuncid, children!(call.args)));
     let is_comparison = operator.or_else(list).is_some_and(|(function, arguments)| {
         COMPARISONS.contains(&function.to_u32())
-            && arguments.iter().all(|argument| argument.tag() == NodeTag::T_Var || !argument.has_columns())
+            && arguments.iter().all(|argument| argument.as_var().is_some() || !argument.has_columns())
     });
-    // SAFETY: only reads the tree and the catalog.
-    is_comparison || !unsafe { contain_leaked_vars(qual.raw()) }
+    is_comparison || !qual.leaks_columns()
 }

@@ -9,7 +9,7 @@ pub use recent::{peek, prefetch};
 use crate::pg::ffi::infallible;
 use crate::pg::{Rel, pg_sys};
 
-/// Bytes of a page behind its header.
+/// Bytes of a page after its header.
 pub const CONTENT: usize = pg_sys::BLCKSZ as usize - HEADER;
 const HEADER: usize = 24;
 
@@ -57,13 +57,13 @@ impl Drop for Locked {
     }
 }
 
-/// Calls `look` with a page's content, under a shared lock.
+/// Calls `visit` with a page's content, under a shared lock.
 #[inline]
-pub fn read<R>(index: Rel, block: u32, look: impl FnOnce(&[u8]) -> R) -> R {
-    look(Locked::new(index, block, pg_sys::BUFFER_LOCK_SHARE).content())
+pub fn read<R>(index: Rel, block: u32, visit: impl FnOnce(&[u8]) -> R) -> R {
+    visit(Locked::new(index, block, pg_sys::BUFFER_LOCK_SHARE).content())
 }
 
-/// Changes some pages, at most four, together: all of it is there after a crash, or nothing. They are locked in the order in which they are given.
+/// Changes up to four pages atomically, with one WAL record. They are locked in the given order.
 pub fn change<const N: usize, R>(index: Rel, blocks: [u32; N], edit: impl FnOnce([&mut [u8]; N]) -> R) -> R {
     const { assert!(N <= 4, "a generic WAL record has at most four pages") };
     let locked = blocks.map(|block| Locked::new(index, block, pg_sys::BUFFER_LOCK_EXCLUSIVE));
@@ -85,41 +85,41 @@ pub fn change<const N: usize, R>(index: Rel, blocks: [u32; N], edit: impl FnOnce
     }
 }
 
-/// Makes a page whose content is all in use: what PostgreSQL takes for a hole it does not keep.
+/// Initializes a page without free space, because WAL records omit the hole between `pd_lower` and `pd_upper`.
 ///
 /// # Safety
-/// `page` must be memory of a page.
+/// `page` must point to `BLCKSZ` writable bytes.
 unsafe fn init(page: pg_sys::Page) {
-    // SAFETY: the caller's promise.
+    // SAFETY: both writes stay within the page, which starts with its header.
     unsafe {
         pg_sys::PageInit(page, pg_sys::BLCKSZ as usize, 0);
         (*page.cast::<pg_sys::PageHeaderData>()).pd_lower = pg_sys::BLCKSZ as u16;
     }
 }
 
-/// Makes the file at least so many blocks long.
+/// Extends the index to at least this many blocks.
 pub fn extend(index: Rel, blocks: u32) {
     with_extension_lock(index, || (index.physical_blocks()..blocks).for_each(|_| _ = add_block(index)));
 }
 
-/// Makes the file one block longer, and returns its number.
+/// Extends the index by one block, and returns its number.
 pub fn extend_by_one(index: Rel) -> u32 {
     with_extension_lock(index, || add_block(index))
 }
 
-/// Does something while nobody else makes the file longer.
+/// Runs `act` under the relation extension lock.
 pub fn with_extension_lock<R>(index: Rel, act: impl FnOnce() -> R) -> R {
     let lock = pg_sys::ExclusiveLock as pg_sys::LOCKMODE;
-    // SAFETY: the index is open for writing. An error gives the lock back, as all of its transaction's.
+    // SAFETY: the index is open for writing. After an error, the abort releases the lock.
     unsafe { pg_sys::LockRelationForExtension(index.raw(), lock) };
     let result = act();
-    // SAFETY: locked above.
+    // SAFETY: this function holds the lock in that mode, and the index is still open.
     unsafe { pg_sys::UnlockRelationForExtension(index.raw(), lock) };
     result
 }
 
 fn add_block(index: Rel) -> u32 {
-    // SAFETY: the index is open for writing, and its callers hold the lock for that.
+    // SAFETY: the index is open for writing, and its callers hold the extension lock. The buffer is pinned while its number is read.
     unsafe {
         let buffer = pg_sys::ReadBuffer(index.raw(), pg_sys::InvalidBlockNumber);
         let block = pg_sys::BufferGetBlockNumber(buffer);
@@ -128,7 +128,7 @@ fn add_block(index: Rel) -> u32 {
     }
 }
 
-/// Appends pages to an index that nobody else sees, without WAL; [`log_all`] writes it in the end.
+/// Appends a page to an index that is being built, without WAL; [`log_all`] logs it at the end.
 pub fn append(index: Rel, contents: &[u8]) {
     // SAFETY: the new page is locked until it is filled.
     unsafe {
@@ -142,10 +142,10 @@ pub fn append(index: Rel, contents: &[u8]) {
     }
 }
 
-/// Writes a page of an index that nobody else sees anew, without WAL.
+/// Overwrites a page of an index that is being built, without WAL.
 pub fn write(index: Rel, block: u32, contents: &[u8]) {
     let locked = Locked::new(index, block, pg_sys::BUFFER_LOCK_EXCLUSIVE);
-    // SAFETY: the page is locked.
+    // SAFETY: the buffer is pinned and locked exclusively, and has `CONTENT` bytes after its header.
     unsafe {
         std::slice::from_raw_parts_mut(pg_sys::BufferGetPage(locked.0).cast::<u8>().add(HEADER), CONTENT)
             .copy_from_slice(contents);
@@ -153,7 +153,7 @@ pub fn write(index: Rel, block: u32, contents: &[u8]) {
     }
 }
 
-/// Writes all pages of a new index to the WAL, if it has one.
+/// Writes all pages of a new index to the WAL, unless it needs none.
 pub fn log_all(index: Rel) {
     // SAFETY: the index is open, and all of its pages are filled.
     unsafe {
@@ -163,9 +163,10 @@ pub fn log_all(index: Rel) {
     }
 }
 
-/// Appends a page to the fork from which an unlogged index is made anew after a crash.
+/// Appends a page to the init fork, from which an unlogged index is reset after a crash.
 pub fn write_initial(index: Rel, contents: &[u8]) {
-    // SAFETY: as for `append`; this fork's pages are always logged.
+    assert!(contents.len() <= CONTENT);
+    // SAFETY: the new page is pinned and locked until it is filled and logged, and the contents fit it.
     unsafe {
         let fork = pg_sys::ForkNumber::INIT_FORKNUM;
         let mode = pg_sys::ReadBufferMode::RBM_NORMAL;
@@ -175,7 +176,7 @@ pub fn write_initial(index: Rel, contents: &[u8]) {
         let page = pg_sys::BufferGetPage(buffer);
         init(page);
         std::slice::from_raw_parts_mut(page.cast::<u8>().add(HEADER), contents.len()).copy_from_slice(contents);
-        // Page and record change together, or the server starts anew.
+        // An error between the change and its WAL record must be a PANIC.
         pg_sys::CritSectionCount += 1;
         pg_sys::MarkBufferDirty(buffer);
         pg_sys::log_newpage_buffer(buffer, true);

@@ -2,10 +2,11 @@
 //! Also finds the rows that have no index entry.
 
 use super::scan_node::{Expression, ScanNode};
+use crate::pg::access::tid::Tid;
 use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
 use crate::pg::node::NodeRef;
-use crate::pg::pg_sys::{self, Datum, ExprContext, ExprState, IndexScanDesc, ItemPointerData, TupleTableSlot};
+use crate::pg::pg_sys::{self, Datum, ExprContext, ExprState, IndexScanDesc, TupleTableSlot};
 use crate::pg::types::varlena;
 use pgrx::PgMemoryContexts;
 use std::ptr::null_mut;
@@ -28,7 +29,7 @@ pub struct Recheck {
 impl Recheck {
     /// # Safety
     /// `scan` must come from `index_beginscan` in the current memory context, belong to `node`, and outlive the result.
-    pub unsafe fn new(scan: IndexScanDesc, node: Option<ScanNode>) -> Self {
+    pub(super) unsafe fn new(scan: IndexScanDesc, node: Option<ScanNode>) -> Self {
         // SAFETY: such a scan has an open table and index. The index expressions are a copy that is ready for execution.
         unsafe {
             if (*scan).numberOfOrderBys != 1 {
@@ -52,7 +53,7 @@ impl Recheck {
     }
 
     /// Runs `work` in a memory context that the next call resets.
-    pub fn in_row_memory<R>(&self, work: impl FnOnce() -> R) -> R {
+    fn in_row_memory<R>(&self, work: impl FnOnce() -> R) -> R {
         // SAFETY: the context is private, and lives until `end`.
         unsafe {
             let memory = (*self.context).ecxt_per_tuple_memory;
@@ -61,15 +62,25 @@ impl Recheck {
         }
     }
 
+    /// Passes the detoasted payload of the ORDER BY argument to `work`; `None` if it is NULL.
+    pub fn with_query<R>(&mut self, work: impl FnOnce(Option<&[u8]>) -> R) -> R {
+        // SAFETY: the argument has the indexed type, a varlena, and the executor retains it until the next rescan.
+        let query = || unsafe {
+            let order = &*(*self.scan).orderByData;
+            (order.sk_flags & pg_sys::SK_ISNULL as i32 == 0).then(|| varlena::bytes(order.sk_argument))
+        };
+        self.in_row_memory(|| work(query()))
+    }
+
     /// The result of the ORDER BY operator, with NaN for NULL; `None` if the row is invisible or fails a qual.
-    pub fn distance(&mut self, mut tid: ItemPointerData) -> Option<f64> {
+    pub fn distance(&mut self, mut tid: Tid) -> Option<f64> {
         // SAFETY: the scan's fetch state is idle during `amgettuple`, and an MVCC snapshot sees at most one version of a
         // row. The slot is read only after a successful fetch. Every distance operator returns float8.
         unsafe {
             let (scan, slot) = (&*self.scan, self.slot);
             if !pg_sys::table_index_fetch_tuple(
                 scan.xs_heapfetch,
-                &mut tid,
+                tid.as_ptr(),
                 scan.xs_snapshot,
                 slot,
                 &mut false,
@@ -114,9 +125,9 @@ impl Recheck {
     /// `has_entry` can rule out a row before its columns are read.
     pub fn unindexed_rows(
         &mut self,
-        has_entry: impl Fn(ItemPointerData) -> bool,
+        has_entry: impl Fn(Tid) -> bool,
         is_omitted: Option<impl Fn(&[u8]) -> bool>,
-    ) -> Vec<ItemPointerData> {
+    ) -> Vec<Tid> {
         let (mut omitted, mut nulls) = (Vec::new(), Vec::new());
         // SAFETY: the index scan holds the table and the snapshot. The slot is of the table's kind, and is read only while it
         // holds a row. Every indexable type is a varlena. After an error, the resource owner ends the table scan.
@@ -133,7 +144,7 @@ impl Recheck {
             while pg_sys::table_scan_getnextslot(scan, pg_sys::ScanDirection::ForwardScanDirection, slot) {
                 check_for_interrupts();
                 (*self.context).ecxt_scantuple = slot;
-                if has_entry((*slot).tts_tid)
+                if has_entry((*slot).tts_tid.into())
                     || !(predicate.is_null() || self.in_row_memory(|| pg_sys::ExecQual(predicate, self.context)))
                     || (is_omitted.is_none() && self.with_key(slot, |key| key.is_some()))
                     || !self.quals.iter().all(|qual| qual.holds(slot))
@@ -171,12 +182,12 @@ impl Recheck {
 ///
 /// # Safety
 /// `slot` must hold the current row of a sequential scan of `table`.
-unsafe fn root_tid(table: pg_sys::Relation, slot: *mut TupleTableSlot) -> ItemPointerData {
+unsafe fn root_tid(table: pg_sys::Relation, slot: *mut TupleTableSlot) -> Tid {
     // SAFETY: a heap's slot points to a tuple and pins its buffer. `roots` has an element for each line pointer that fits a page.
     unsafe {
         let mut tid = (*slot).tts_tid;
         if (*table).rd_tableam != pg_sys::GetHeapamTableAmRoutine() {
-            return tid;
+            return tid.into();
         }
         let row = &*slot.cast::<pg_sys::BufferHeapTupleTableSlot>();
         if u32::from((*(*row.base.tuple).t_data).t_infomask2) & pg_sys::HEAP_ONLY_TUPLE != 0 {
@@ -186,6 +197,6 @@ unsafe fn root_tid(table: pg_sys::Relation, slot: *mut TupleTableSlot) -> ItemPo
             pg_sys::LockBuffer(row.buffer, pg_sys::BUFFER_LOCK_UNLOCK as i32);
             tid.ip_posid = roots[usize::from(tid.ip_posid) - 1];
         }
-        tid
+        tid.into()
     }
 }

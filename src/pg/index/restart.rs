@@ -9,7 +9,9 @@
 
 use crate::pg::compat;
 use crate::pg::error::OrochiError;
-use crate::pg::memory::{ContextOwned, new_context};
+use crate::pg::executor::stored_row::StoredRow;
+use crate::pg::executor::{ExecNode, Slot};
+use crate::pg::memory::{Context, ContextOwned};
 use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::{self, LimitState, NodeTag, PlanState, TupleTableSlot};
 use std::cell::{Cell, RefCell};
@@ -75,14 +77,10 @@ impl Drop for Tracked {
 }
 
 /// Announces a scan that may skip rows. Its progress lives as long as the query.
-///
-/// # Safety
-/// `node` must belong to a query that is starting.
-pub unsafe fn track(node: *mut PlanState) -> Rc<Progress> {
+pub fn track(node: ExecNode) -> Rc<Progress> {
     super::scan_node::note_use();
-    // SAFETY: such a node points to its executor state.
-    unsafe { ContextOwned::bind_to((*(*node).state).es_query_cxt, Tracked(node)) };
-    SCANS.with_borrow_mut(|scans| scans.entry(node).or_default().clone())
+    node.executor().context().own(Tracked(node.raw()));
+    SCANS.with_borrow_mut(|scans| scans.entry(node.raw()).or_default().clone())
 }
 
 pub(super) fn tracked(node: *mut PlanState) -> Option<Rc<Progress>> {
@@ -209,7 +207,7 @@ pub(super) unsafe fn protect(limit: *mut LimitState, scans: Vec<(Rc<Progress>, P
             execute: (*input).ExecProcNode.replace(next_row),
             scans: scans.into_iter().map(|(scan, _)| scan).collect(),
             locks: path.locks,
-            memory: new_context(query_memory, c"Orochi nearest rows"),
+            memory: Context::of(query_memory).child(c"Orochi nearest rows"),
             rows: VecDeque::new(),
             slots: None,
             is_exhausted: false,
@@ -239,10 +237,10 @@ struct Buffer {
     scans: Vec<Rc<Progress>>,
     locks: bool,
     /// Holds the rows.
-    memory: pg_sys::MemoryContext,
-    rows: VecDeque<pg_sys::MinimalTuple>,
+    memory: Context,
+    rows: VecDeque<StoredRow>,
     /// One for reading a row, and one of the kind that the input returns, for which expressions above were compiled.
-    slots: Option<[*mut TupleTableSlot; 2]>,
+    slots: Option<[Slot; 2]>,
     is_exhausted: bool,
 }
 
@@ -254,10 +252,10 @@ impl Buffer {
             self.fill(if is_unlimited { 0 } else { count.saturating_add(offset) as usize });
         }
         let Some((row, [stored, result])) = self.rows.pop_front().zip(self.slots) else {
-            return self.fetch().unwrap_or(null_mut());
+            return self.fetch().map_or(null_mut(), Slot::raw);
         };
         // SAFETY: both slots have the row's descriptor, and the result gets its own copy.
-        unsafe { pg_sys::ExecCopySlot(result, pg_sys::ExecStoreMinimalTuple(row, stored, false)) }
+        unsafe { result.copy_from(row.load(stored)) }.raw()
     }
 
     /// Runs the input until no scan skips a row. Batches grow geometrically, so this ends.
@@ -293,7 +291,7 @@ impl Buffer {
         self.rows.clear();
         self.is_exhausted = false;
         // SAFETY: the slot that still points to a row does not own it, and is overwritten before it is read.
-        unsafe { pg_sys::MemoryContextReset(self.memory) };
+        unsafe { self.memory.reset() };
     }
 
     /// Buffers up to `wanted` rows; false if they do not fit.
@@ -303,34 +301,32 @@ impl Buffer {
             && bytes <= MAX_BUFFER_BYTES
             && let Some(slot) = self.fetch()
         {
-            // SAFETY: the slot holds a row. The executor releases the new slots with the others of the query.
-            unsafe {
-                let query = (*self.input).state;
-                let caller = pg_sys::MemoryContextSwitchTo((*query).es_query_cxt);
-                let create = |kind| pg_sys::ExecInitExtraTupleSlot(query, (*slot).tts_tupleDescriptor, kind);
-                self.slots.get_or_insert_with(|| [&raw const pg_sys::TTSOpsMinimalTuple, (*slot).tts_ops].map(create));
-                pg_sys::MemoryContextSwitchTo(self.memory);
-                let row = pg_sys::ExecCopySlotMinimalTuple(slot);
-                pg_sys::MemoryContextSwitchTo(caller);
-                bytes += (*row).t_len as usize;
-                self.rows.push_back(row);
-            }
+            // SAFETY: the input is running. The new slots are allocated in its query's memory, and released with that query.
+            let create = |kind| unsafe {
+                let query = ExecNode::of(self.input).executor();
+                query
+                    .context()
+                    .run(|| Slot::of(pg_sys::ExecInitExtraTupleSlot(query.raw(), slot.tts_tupleDescriptor, kind)))
+            };
+            self.slots.get_or_insert_with(|| [&raw const pg_sys::TTSOpsMinimalTuple, slot.tts_ops].map(create));
+            let row = StoredRow::copy(slot, self.memory);
+            bytes += row.bytes();
+            self.rows.push_back(row);
         }
         bytes <= MAX_BUFFER_BYTES
     }
 
-    fn fetch(&mut self) -> Option<*mut TupleTableSlot> {
+    fn fetch(&mut self) -> Option<Slot> {
         if self.is_exhausted {
             return None;
         }
         // SAFETY: the node runs with its own function, which it replaces during its first call.
         unsafe {
             (*self.input).ExecProcNode = self.execute;
-            let slot = pg_sys::ExecProcNode(self.input);
+            let slot = ExecNode::of(self.input).next_row();
             self.execute = (*self.input).ExecProcNode.replace(next_row);
-            self.is_exhausted =
-                slot.as_ref().is_none_or(|slot| u32::from(slot.tts_flags) & pg_sys::TTS_FLAG_EMPTY != 0);
-            (!self.is_exhausted).then_some(slot)
+            self.is_exhausted = slot.is_none();
+            slot
         }
     }
 }

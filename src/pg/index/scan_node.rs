@@ -4,6 +4,7 @@
 //! keys that they later pass to `amrescan`.
 
 use super::restart::{self, Path, Progress};
+use crate::pg::executor::ExecNode;
 use crate::pg::memory::ContextOwned;
 use crate::pg::memory::tracked_local;
 use crate::pg::node::NodeRef;
@@ -90,7 +91,7 @@ unsafe fn register(node: *mut PlanState, path: Path, scans: &mut Vec<(Rc<Progres
                 let is_ours = index.as_ref().is_some_and(|index| super::is_our_routine(&*index.rd_indam));
                 if is_ours && ScanNode::find(keys).is_none() {
                     ContextOwned::bind_to((*state.state).es_query_cxt, Registration(keys));
-                    let progress = restart::track(node);
+                    let progress = restart::track(ExecNode::of(node));
                     let scan = ScanNode { state: node.cast(), progress: Rc::as_ptr(&progress) };
                     NODES.with_borrow_mut(|nodes| nodes.insert(keys, scan));
                     path.discards = path.discards || scan.has_volatile_quals();
@@ -139,7 +140,7 @@ impl ScanNode {
     ///
     /// # Safety
     /// The result must not be used after that node has ended.
-    pub unsafe fn find(orders: ScanKey) -> Option<Self> {
+    pub(super) unsafe fn find(orders: ScanKey) -> Option<Self> {
         NODES.with_borrow(|nodes| nodes.get(&orders).copied())
     }
 
@@ -243,7 +244,7 @@ impl Expression {
     /// # Safety
     /// `row` must hold the columns that the condition refers to.
     pub(super) unsafe fn holds(&self, row: *mut TupleTableSlot) -> bool {
-        // SAFETY: `evaluate` has the same requirement.
+        // SAFETY: `row` holds every column that the condition reads.
         unsafe { self.evaluate(row) }.is_some_and(|result| result.value() != 0)
     }
 

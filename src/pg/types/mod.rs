@@ -1,6 +1,8 @@
 //! Data types and their representations.
 
 pub mod array;
+pub mod containers;
+pub mod datum;
 pub mod encoding;
 pub mod exact_text;
 pub mod jsonb;

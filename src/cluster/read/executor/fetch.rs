@@ -1,6 +1,6 @@
 //! One execution of a remote query, on all of its nodes at once.
 
-use super::local::{self, LocalQuery};
+use super::local::LocalQuery;
 use super::recheck::Source;
 use super::remote_explain;
 use super::remote_row::{self, RemoteRow};
@@ -10,10 +10,13 @@ use crate::cluster::map::{ClusterMap, NodeId};
 use crate::cluster::read::remote_query::{RemoteQuery, executor_parameters};
 use crate::cluster::shard_pruning::{Shards, shard_count};
 use crate::cluster::snapshot::{self, Isolation, Point};
-use crate::cluster::{connection, parameters, shippable, unseen};
+use crate::cluster::{connection, shippable, unseen};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::node::{NodeRef, Ref};
-use crate::pg::pg_sys::{self, Datum, ExprState, PlanState};
+use crate::pg::executor::substatement::execute_unplanned;
+use crate::pg::executor::{CompiledExpr, CustomNode, Executor};
+use crate::pg::node::NodeRef;
+use crate::pg::pg_sys::{Datum, Oid};
+use crate::pg::server;
 use crate::pg::statement::{CheckAs, Deparsed};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -24,12 +27,12 @@ const LIMIT_GROWTH: usize = 8;
 /// Invariant: the expressions were initialised for `node`, which lives as long as this.
 pub struct Fetcher {
     pub query: RemoteQuery,
-    node: Ref<PlanState>,
-    executor: Ref<pg_sys::EState>,
+    node: CustomNode,
+    executor: Executor,
     is_table_scan: bool,
-    parameters: Vec<*mut ExprState>,
-    key: Option<*mut ExprState>,
-    row_limit: Option<*mut ExprState>,
+    parameters: Vec<CompiledExpr>,
+    key: Option<CompiledExpr>,
+    row_limit: Option<CompiledExpr>,
     /// What the row limit is multiplied by.
     limit_factor: usize,
     /// The row limit, if a node has reached it in the last execution.
@@ -37,7 +40,7 @@ pub struct Fetcher {
     /// The snapshots that nodes hold for the query; none if each takes its own.
     point: Option<Rc<Point>>,
     /// The current user when the query started.
-    pub user: pg_sys::Oid,
+    pub user: Oid,
     /// Of each node's last execution under EXPLAIN ANALYZE.
     pub plans: Vec<(NodeId, String)>,
     /// The batches of a sorted scan so far, from all nodes, and the rows in them.
@@ -45,35 +48,31 @@ pub struct Fetcher {
 }
 
 impl Fetcher {
-    /// # Safety
-    /// `node` must be a DistributedScan that is being initialised.
-    pub unsafe fn new(node: *mut PlanState) -> Self {
-        // SAFETY: the node has its plan and its executor state, and the expressions are the plan's.
-        unsafe {
-            let (plan, executor) = (Ref::of((*node).plan.cast::<pg_sys::CustomScan>()), Ref::of((*node).state));
-            let query = RemoteQuery::of_plan(plan);
-            let prepare = |value: NodeRef| pg_sys::ExecInitExpr(value.raw(), node);
-            Self {
-                parameters: query.parameters.iter().copied().map(prepare).collect(),
-                key: query.key_filter.map(|filter| prepare(filter.value)),
-                row_limit: query.row_limit.map(prepare),
-                limit_factor: 1,
-                truncated_at: None,
-                point: Source::of(executor.raw()).map_or_else(|| snapshot::point(executor.es_snapshot), Source::point),
-                is_table_scan: plan.scan.scanrelid > 0,
-                node: Ref::of(node),
-                user: crate::pg::server::current_user(),
-                plans: Vec::new(),
-                batches: (0, 0),
-                executor,
-                query,
-            }
+    /// For a DistributedScan that is being initialized.
+    pub fn new(node: CustomNode) -> Self {
+        let (plan, executor) = (node.plan(), node.executor());
+        let query = RemoteQuery::of_plan(plan);
+        let prepare = |value: NodeRef| node.base().compile(value);
+        Self {
+            parameters: query.parameters.iter().copied().map(prepare).collect(),
+            key: query.key_filter.map(|filter| prepare(filter.value)),
+            row_limit: query.row_limit.map(prepare),
+            limit_factor: 1,
+            truncated_at: None,
+            point: Source::of(executor).map_or_else(|| snapshot::point(executor.es_snapshot), Source::point),
+            is_table_scan: plan.scan.scanrelid > 0,
+            node,
+            user: server::current_user(),
+            plans: Vec::new(),
+            batches: (0, 0),
+            executor,
+            query,
         }
     }
 
-    fn evaluate(&self, expression: *mut ExprState) -> Option<Datum> {
-        // SAFETY: only called with this fetcher's expressions.
-        unsafe { parameters::evaluate(expression, self.node.ps_ExprContext) }
+    fn evaluate(&self, expression: CompiledExpr) -> Option<Datum> {
+        // SAFETY: the fetcher's expressions read no row, only parameters, which the node's context supplies.
+        unsafe { expression.evaluate(self.node.eval_context()) }
     }
 
     fn shards(&self, map: &ClusterMap) -> Shards {
@@ -94,7 +93,7 @@ impl Fetcher {
     /// For EXPLAIN, which has no values of outer rows, and with GENERIC_PLAN no parameters.
     pub fn expected_nodes(&self, map: &ClusterMap) -> BTreeSet<NodeId> {
         let is_known = self.query.key_filter.is_some_and(|filter| match self.executor.es_param_list_info.is_null() {
-            true => !filter.value.contains(&mut |node| node.tag() == pg_sys::NodeTag::T_Param),
+            true => !filter.value.contains(&mut |node| node.as_param().is_some()),
             false => executor_parameters(filter.value).is_empty(),
         });
         if is_known { self.shards(map) } else { Shards::All }.nodes(map, &self.query.group)
@@ -108,8 +107,7 @@ impl Fetcher {
     /// `rows` must have been created for the same query.
     pub fn fetch(&mut self, map: &ClusterMap, rows: &mut RowBuffer) -> Result<(), OrochiError> {
         if let Some(fallback) = self.query.fallback.filter(|_| !shippable::has_default_output_styles()) {
-            // SAFETY: the fallback returns the columns of the remote query.
-            local::execute_unplanned(fallback, self.executor, &mut |row| unsafe { rows.add_local(row) }.or_raise());
+            execute_unplanned(fallback, self.executor, &mut |row| rows.add_local(row).or_raise());
             return Ok(());
         }
         let shards = self.shards(map);
@@ -274,15 +272,14 @@ impl Fetcher {
             value.map(|value| unsafe { Encoder::new(source.result_type()).encode(value).to_owned() })
         };
         let parameters: Vec<_> = values.iter().zip(&query.parameters).map(encode).collect();
-        // SAFETY: reads a variable of this process.
-        let is_top_level = || unsafe { pg_sys::GetCurrentTransactionNestLevel() } == 1;
+        let is_top_level = || server::transaction_level() == 1;
         let is_autocommit =
             is_plain && query.key_filter.is_some() && snapshot::isolation() == Isolation::Statement && is_top_level();
         let start = |node: &NodeId| {
             if self.is_table_scan {
                 unseen::require_seen(query.table, *node)?;
             } else if unseen::is_any() {
-                // SAFETY: the plan of a running query.
+                // SAFETY: the executor's statement lives as long as the running query.
                 unsafe { unseen::require_all_seen(self.executor.es_plannedstmt, *node)? };
             }
             let link = if is_autocommit { connection::to_autocommit(*node) } else { connection::to(*node) }?;

@@ -7,15 +7,15 @@ use crate::cluster::exchange::{self, Exchange, Partitioning, Routing};
 use crate::cluster::map::{self, ClusterMap};
 use crate::cluster::read::remote_query::{ColumnFormat, ExchangeInput, RemoteQuery};
 use crate::pg::error::OrochiError;
+use crate::pg::executor::{CustomNode, ExecNode, Explain};
 use crate::pg::memory::{ScratchContext, stack};
-use crate::pg::node::{Ref, field, items};
-use crate::pg::pg_sys::{self, PlanState, ScanState, Var};
+use crate::pg::node::items;
 
 /// Fewer rows are not worth the round trips that leave their encoding to other nodes.
 const MIN_REMOTE_ROWS: f64 = 1000.0;
 
 struct Input {
-    plan: Ref<PlanState>,
+    plan: ExecNode,
     needs_rescan: bool,
     rows_sent: u64,
 }
@@ -24,17 +24,14 @@ struct Input {
 pub struct Inputs(Vec<Input>);
 
 impl Inputs {
-    pub fn new(plans: impl Iterator<Item = Ref<PlanState>>) -> Self {
-        Self(plans.map(|plan| Input { plan, needs_rescan: false, rows_sent: 0 }).collect())
+    pub fn new(plans: Vec<ExecNode>) -> Self {
+        Self(plans.into_iter().map(|plan| Input { plan, needs_rescan: false, rows_sent: 0 }).collect())
     }
 
     /// Passes on changed parameters. Returns whether any input depends on them.
-    pub fn note_changes(&self, parent: Ref<PlanState>) -> bool {
-        for input in self.0.iter().filter(|_| !parent.chgParam.is_null()) {
-            // SAFETY: both nodes have begun.
-            unsafe { pg_sys::UpdateChangedParamSet(input.plan.raw(), parent.chgParam) };
-        }
-        self.0.iter().any(|input| !input.plan.chgParam.is_null())
+    pub fn note_changes(&self, parent: ExecNode) -> bool {
+        self.0.iter().for_each(|input| parent.propagate_parameters(input.plan));
+        self.0.iter().any(|input| input.plan.has_changed_parameters())
     }
 
     /// [`Fetcher::fetch`], with the inputs on the nodes for its duration. So they never outlive a cursor's FETCH or a savepoint.
@@ -51,15 +48,10 @@ impl Inputs {
             let placements = map.groups.get(&query.group).cloned().unwrap_or_default();
             let partitioning = description.key.map(|column| Partitioning { column, placements });
             let mut exchange = Exchange::new(map.me, Routing { consumers: consumers.clone(), partitioning });
-            if std::mem::replace(&mut input.needs_rescan, true) || !input.plan.chgParam.is_null() {
-                // SAFETY: the node has begun, and allocates in its query's memory context.
-                unsafe {
-                    let before = pg_sys::MemoryContextSwitchTo((*input.plan.state).es_query_cxt);
-                    pg_sys::ExecReScan(input.plan.raw());
-                    pg_sys::MemoryContextSwitchTo(before);
-                }
+            if std::mem::replace(&mut input.needs_rescan, true) || input.plan.has_changed_parameters() {
+                input.plan.executor().context().run(|| input.plan.rescan());
             }
-            exchange.send_plan(input.plan)?;
+            exchange.send_plan(*input.plan)?;
             input.rows_sent += exchange.rows_sent;
             query.template = description.bind(&query.template, exchange.id);
             exchanges.push(exchange);
@@ -72,7 +64,7 @@ impl Inputs {
     pub fn produce(
         &mut self,
         fetcher: &mut Fetcher,
-        scan: Ref<ScanState>,
+        scan: CustomNode,
         exchange: &mut Exchange,
     ) -> Result<bool, OrochiError> {
         let (Some(positions), Some(map)) = (output_positions(&fetcher.query, scan), map::current()?) else {
@@ -86,21 +78,17 @@ impl Inputs {
             is_cached: false,
             ..fetcher.query.clone()
         };
-        let (_scratch, instrument) = (ScratchContext::enter(), field!(scan.ps.instrument));
-        // SAFETY: the node is not running. The buffer is for its rows, and is ended before its memory context.
-        let mut nothing = unsafe {
-            instrument.into_iter().for_each(|instrument| pg_sys::InstrStartNode(instrument.raw()));
-            RowBuffer::new((*scan.ss_ScanTupleSlot).tts_tupleDescriptor, &query)
-        };
+        let _scratch = ScratchContext::enter();
+        scan.base().start_timer();
+        let mut nothing = RowBuffer::new(scan.scan_slot().descriptor(), &query);
         exchange.open(fetcher.nodes(&map))?;
         with_query(fetcher, query, |fetcher| self.fetch(fetcher, &map, &mut nothing))?;
         nothing.end();
-        // SAFETY: started above.
-        instrument.into_iter().for_each(|instrument| unsafe { pg_sys::InstrStopNode(instrument.raw(), 0.0) });
+        scan.base().stop_timer(|| 0);
         Ok(true)
     }
 
-    pub fn explain(&self, descriptions: &[ExchangeInput], out: Ref<pg_sys::ExplainState>) {
+    pub fn explain(&self, descriptions: &[ExchangeInput], out: Explain) {
         for ((input, description), number) in self.0.iter().zip(descriptions).zip(1..) {
             let method =
                 description.key.map_or("Broadcast".into(), |column| format!("Repartition by column {}", column + 1));
@@ -118,15 +106,15 @@ fn with_query<R>(fetcher: &mut Fetcher, query: RemoteQuery, run: impl FnOnce(&mu
 }
 
 /// The result column of the remote query for each output of its scan. `None` if the scan does more than return them.
-fn output_positions(query: &RemoteQuery, scan: Ref<ScanState>) -> Option<Vec<usize>> {
-    let plan = field!(scan.ps.plan)?;
+fn output_positions(query: &RemoteQuery, scan: CustomNode) -> Option<Vec<usize>> {
+    let plan = scan.base().plan();
     let is_plain = plan.qual.is_null()
         && plan.plan_rows >= MIN_REMOTE_ROWS
         && query.locking.is_none()
         && query.fallback.is_none()
         && query.columns.iter().all(|(_, format)| *format == ColumnFormat::Value);
     let positions = items!(plan.targetlist, TargetEntry).map(|output| {
-        let column = output.value().cast::<Var>()?;
+        let column = output.value().as_var()?;
         query.columns.iter().position(|(number, _)| *number == column.varattno)
     });
     positions

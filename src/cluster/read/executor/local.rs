@@ -1,17 +1,17 @@
 //! The coordinator runs the SQL that it has sent to the other nodes, at the same time as they do. So its shards get the same plan as theirs.
 
-use super::remote_explain;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::nested_query::{NestedQuery, Run};
+use crate::pg::executor::substatement::plan_text;
+use crate::pg::executor::{Executor, Slot};
 use crate::pg::memory::ScratchContext;
 use crate::pg::node::Ref;
-use crate::pg::pg_sys::{self, Datum, Oid, TupleTableSlot};
+use crate::pg::pg_sys::{Datum, Oid};
 use crate::pg::statement::{CheckAs, Deparsed};
 use lru::LruCache;
 use std::cell::RefCell;
 use std::mem::ManuallyDrop;
 use std::num::NonZeroUsize;
-use std::ptr::null_mut;
 use std::rc::Rc;
 
 /// Per session.
@@ -30,7 +30,7 @@ pub struct LocalQuery {
     pub reader: Oid,
     pub types: Vec<Oid>,
     /// Of the query around it.
-    pub executor: Ref<pg_sys::EState>,
+    pub executor: Executor,
 }
 
 impl LocalQuery {
@@ -42,15 +42,16 @@ impl LocalQuery {
         &self,
         values: &[Option<Datum>],
         is_cached: bool,
-        row: &mut dyn FnMut(*mut TupleTableSlot),
+        row: &mut dyn FnMut(Slot),
     ) -> Result<Option<String>, OrochiError> {
         let run =
             Run { values: Some(values), snapshot: self.executor.es_snapshot, instruments: self.executor.es_instrument };
         let _scratch = ScratchContext::enter();
         // SAFETY: an executor's snapshot is registered, and the closure gets a query that has not ended.
         Ok(unsafe {
-            self.prepare(is_cached)?
-                .run(&run, row, |done| (run.instruments != 0).then(|| remote_explain::plan_text(done, true)))
+            self.prepare(is_cached)?.run(&run, &mut |slot| row(Slot::of(slot)), |done| {
+                (run.instruments != 0).then(|| plan_text(Ref::of(done), true))
+            })
         })
     }
 
@@ -59,7 +60,7 @@ impl LocalQuery {
         let run = Run { values: None, snapshot: self.executor.es_snapshot, instruments: 0 };
         let _scratch = ScratchContext::enter();
         // SAFETY: an executor's snapshot is registered, and the closure gets a query that has not ended.
-        Ok(unsafe { self.prepare(false)?.run(&run, &mut |_| (), |query| remote_explain::plan_text(query, costs)) })
+        Ok(unsafe { self.prepare(false)?.run(&run, &mut |_| (), |query| plan_text(Ref::of(query), costs)) })
     }
 
     fn prepare(&self, is_cached: bool) -> Result<Rc<NestedQuery>, OrochiError> {
@@ -75,39 +76,5 @@ impl LocalQuery {
             PLANS.with_borrow_mut(|plans| plans.put(key, query.clone()));
         }
         Ok(query)
-    }
-}
-
-/// Plans and runs a rewritten query with the snapshot and parameters of the one around it.
-pub fn execute_unplanned(
-    query: Ref<pg_sys::Query>,
-    executor: Ref<pg_sys::EState>,
-    row: &mut dyn FnMut(*mut TupleTableSlot),
-) {
-    let _scratch = ScratchContext::enter();
-    let (text, parameters) = (executor.es_sourceText, executor.es_param_list_info);
-    // SAFETY: the outer plan holds locks on the query's tables, and the executor's steps are called in their order.
-    unsafe {
-        pg_sys::PushActiveSnapshot(executor.es_snapshot);
-        let plan = pg_sys::pg_plan_query(query.copy().raw(), text, 0, parameters);
-        let running = pg_sys::CreateQueryDesc(
-            plan,
-            text,
-            pg_sys::GetActiveSnapshot(),
-            null_mut(),
-            pg_sys::None_Receiver,
-            parameters,
-            null_mut(),
-            0,
-        );
-        pg_sys::ExecutorStart(running, 0);
-        let slots = std::iter::repeat_with(|| pg_sys::ExecProcNode((*running).planstate));
-        slots
-            .take_while(|slot| !slot.is_null() && u32::from((**slot).tts_flags) & pg_sys::TTS_FLAG_EMPTY == 0)
-            .for_each(row);
-        pg_sys::ExecutorFinish(running);
-        pg_sys::ExecutorEnd(running);
-        pg_sys::FreeQueryDesc(running);
-        pg_sys::PopActiveSnapshot();
     }
 }

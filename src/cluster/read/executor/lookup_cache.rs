@@ -7,9 +7,10 @@ use crate::cluster::map::ClusterMap;
 use crate::cluster::read::remote_query::LookupKey;
 use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
-use crate::pg::executor::values::fetch_columns;
-use crate::pg::memory::{ScratchContext, new_context};
-use crate::pg::pg_sys::{self, Datum, MinimalTuple, TupleTableSlot};
+use crate::pg::executor::Slot;
+use crate::pg::executor::stored_row::StoredRow;
+use crate::pg::memory::{Context, ScratchContext, hash_mem_bytes};
+use crate::pg::pg_sys::{self, Datum, Oid};
 use std::collections::HashMap;
 
 /// Bytes of the hash table for each row.
@@ -19,8 +20,8 @@ pub const ROW_OVERHEAD: usize = 80;
 pub struct LookupCache {
     lookups: u64,
     /// By the hash of their keys. The scan's filter rechecks the join conditions.
-    rows: Option<HashMap<u32, Vec<MinimalTuple>>>,
-    memory: Option<pg_sys::MemoryContext>,
+    rows: Option<HashMap<u32, Vec<StoredRow>>>,
+    memory: Option<Context>,
 }
 
 impl LookupCache {
@@ -37,7 +38,7 @@ impl LookupCache {
         fetcher: &Fetcher,
         map: &ClusterMap,
         buffer: &mut RowBuffer,
-        slot: *mut TupleTableSlot,
+        slot: Slot,
     ) -> Result<bool, OrochiError> {
         let Some(bulk) = &fetcher.query.bulk else { return Ok(false) };
         if self.lookups == bulk.after_lookups {
@@ -53,7 +54,7 @@ impl LookupCache {
         unsafe {
             let wanted = hash(&bulk.keys, |key| (key.parameter_hash, fetcher.parameter(key.parameter)));
             for row in wanted.and_then(|wanted| rows.get(&wanted)).into_iter().flatten() {
-                buffer.add_scan_row(pg_sys::ExecStoreMinimalTuple(*row, slot, false));
+                buffer.add_scan_row(row.load(slot));
             }
         }
         Ok(true)
@@ -63,33 +64,29 @@ impl LookupCache {
     ///
     /// # Safety
     /// As for [`Self::serve`].
-    unsafe fn fill(&mut self, keys: &[LookupKey], buffer: &mut RowBuffer, slot: *mut TupleTableSlot) {
+    unsafe fn fill(&mut self, keys: &[LookupKey], buffer: &mut RowBuffer, slot: Slot) {
         let (mut rows, mut size) = (HashMap::<_, Vec<_>>::new(), 0);
-        // SAFETY: the memory goes with the slot's. Key columns are fetched before they are read, and hashed by their own functions.
+        let (memory, limit) = (*self.memory.insert(slot.context().child(c"Orochi lookup cache")), hash_mem_bytes());
+        // SAFETY: the slot has the buffer's descriptor, and each key column is hashed by its own function. The context is reset only
+        // if the copies in it are discarded.
         unsafe {
-            let memory = *self.memory.insert(new_context((*slot).tts_mcxt, c"Orochi lookup cache"));
-            let limit = pg_sys::get_hash_memory_limit();
             while size <= limit {
                 check_for_interrupts();
-                buffer.next(slot, pg_sys::InvalidOid, true);
-                if u32::from((*slot).tts_flags) & pg_sys::TTS_FLAG_EMPTY != 0 {
+                buffer.next(slot, Oid::INVALID, true);
+                if slot.is_empty() {
                     self.rows = Some(rows);
                     return;
                 }
                 let _scratch = ScratchContext::enter();
-                let value = |index: usize| {
-                    fetch_columns(slot, index + 1);
-                    (!*(*slot).tts_isnull.add(index)).then(|| *(*slot).tts_values.add(index))
+                let Some(key) = hash(keys, |key| (key.column_hash, slot.value(key.column as usize - 1))) else {
+                    continue;
                 };
-                let Some(key) = hash(keys, |key| (key.column_hash, value(key.column as usize - 1))) else { continue };
-                let stored = pg_sys::ExecFetchSlotMinimalTuple(slot, &mut false);
-                let copy = pg_sys::MemoryContextAlloc(memory, (*stored).t_len as usize).cast::<u8>();
-                copy.copy_from_nonoverlapping(stored.cast(), (*stored).t_len as usize);
-                size += (*stored).t_len as usize + ROW_OVERHEAD;
-                rows.entry(key).or_default().push(copy.cast());
+                let copy = StoredRow::copy(slot, memory);
+                size += copy.bytes() + ROW_OVERHEAD;
+                rows.entry(key).or_default().push(copy);
             }
-            pg_sys::ExecClearTuple(slot);
-            pg_sys::MemoryContextReset(memory);
+            slot.clear();
+            memory.reset();
         }
     }
 
@@ -97,7 +94,7 @@ impl LookupCache {
     pub fn reset(&mut self) {
         if let Some(memory) = std::mem::take(self).memory {
             // SAFETY: the only pointers into it have just been dropped.
-            unsafe { pg_sys::MemoryContextDelete(memory) };
+            unsafe { memory.delete() };
         }
     }
 }
@@ -106,7 +103,7 @@ impl LookupCache {
 ///
 /// # Safety
 /// `operand` must return a hash function and a value of its type.
-unsafe fn hash(keys: &[LookupKey], operand: impl Fn(&LookupKey) -> (pg_sys::Oid, Option<Datum>)) -> Option<u32> {
+unsafe fn hash(keys: &[LookupKey], operand: impl Fn(&LookupKey) -> (Oid, Option<Datum>)) -> Option<u32> {
     keys.iter().try_fold(0u32, |sum, key| {
         let (function, value) = operand(key);
         // SAFETY: a hash function takes one value that is not null.

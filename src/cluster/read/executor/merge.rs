@@ -5,15 +5,17 @@ use super::rows::RowBuffer;
 use super::stream::Stream;
 use crate::cluster::map::{self, ClusterMap, NodeId};
 use crate::cluster::read::remote_query::{ColumnFormat, MergeOrder, RemoteQuery};
+use crate::pg::catalog::types::TypeLayout;
 use crate::pg::error::OrochiError;
-use crate::pg::ffi::unguarded;
+use crate::pg::executor::Descriptor;
 use crate::pg::index::restart::Progress;
-use crate::pg::memory::{ScratchContext, new_context};
+use crate::pg::memory::{Context, ScratchContext, work_mem_kilobytes};
 use crate::pg::node::NodeRef;
-use crate::pg::pg_sys::{self, Datum, TupleDesc};
+use crate::pg::pg_sys::Datum;
 use crate::pg::sort::SortKey;
 use crate::pg::sort::comparator::RowComparator;
-use crate::pg::{OidExt, compat, server};
+use crate::pg::types::datum;
+use crate::pg::{OidExt, server};
 use std::rc::Rc;
 
 /// Rows that are merged at a time, so that a buffer on disk does not alternate between reading and writing.
@@ -23,7 +25,7 @@ const MIN_KILOBYTES: i32 = 64;
 
 /// Invariant: the comparator, the streams and the values are allocated in `memory`, which lives until [`Merge::end`] or the query's end.
 pub struct Merge {
-    memory: pg_sys::MemoryContext,
+    memory: Context,
     order: MergeOrder,
     /// The remote query, with the sort keys among its columns.
     query: RemoteQuery,
@@ -46,7 +48,7 @@ impl Merge {
         fetcher: &Fetcher,
         order: &MergeOrder,
         map: Rc<ClusterMap>,
-        scan: TupleDesc,
+        scan: Descriptor,
         progress: Option<Rc<Progress>>,
     ) -> Self {
         let mut query = fetcher.query.clone();
@@ -59,23 +61,19 @@ impl Merge {
             Some(progress) => progress.first_batch().map(|rows| order.first_batch.max(rows as u64)),
             None => Some(order.first_batch),
         };
-        // SAFETY: everything is allocated in the new context. Each value is copied with the layout of its parameter's type.
-        unsafe {
-            let memory = new_context(pg_sys::CurrentMemoryContext, c"Orochi merge");
-            let before = pg_sys::MemoryContextSwitchTo(memory);
+        let memory = Context::current().child(c"Orochi merge");
+        memory.run(|| {
             let (descriptor, keys) = add_key_columns(scan, order, &mut query);
             let copy = |(index, source): (usize, &NodeRef)| {
-                let (mut length, mut by_value) = (0, false);
-                pg_sys::get_typlenbyval(source.result_type(), &mut length, &mut by_value);
-                let value = fetcher.parameter(index)?;
-                Some(pg_sys::ffi::pg_guard_ffi_boundary(|| unguarded::datumCopy(value, by_value, length.into())))
+                let (layout, value) = (TypeLayout::of(source.result_type()), fetcher.parameter(index)?);
+                // SAFETY: the value is that of `source`, whose type gives the layout.
+                Some(unsafe { datum::copy(value, layout) })
             };
             let values = query.parameters.iter().enumerate().filter(|_| !nodes.is_empty()).map(copy).collect();
-            let kilobytes = (pg_sys::work_mem / nodes.len().max(1) as i32).max(MIN_KILOBYTES);
+            let kilobytes = (work_mem_kilobytes() / nodes.len().max(1) as i32).max(MIN_KILOBYTES);
             let streams =
                 nodes.into_iter().map(|node| Stream::new(node, descriptor, &query, kilobytes, limit)).collect();
             let comparator = RowComparator::new(&keys);
-            pg_sys::MemoryContextSwitchTo(before);
             Self {
                 memory,
                 order: order.clone(),
@@ -88,7 +86,7 @@ impl Merge {
                 is_batched: limit.is_some(),
                 progress,
             }
-        }
+        })
     }
 
     /// Appends at least one row to the scan's buffer, unless none is left. The current memory context must be the query's.
@@ -102,7 +100,8 @@ impl Merge {
         for _ in 0..CHUNK {
             let heads = self.streams.iter_mut().filter_map(|stream| Some((stream.head()?, stream)));
             // SAFETY: a head is a row with the descriptor that the comparator was made for.
-            let first = heads.min_by(|(left, _), (right, _)| unsafe { self.comparator.compare(*left, *right) });
+            let first =
+                heads.min_by(|(left, _), (right, _)| unsafe { self.comparator.compare(left.raw(), right.raw()) });
             let Some((row, stream)) = first else { break };
             // SAFETY: a stream's descriptor begins with the scan's columns.
             unsafe { output.add_columns_of(row) }?;
@@ -156,31 +155,22 @@ impl Merge {
 
     pub fn end(self) {
         self.streams.into_iter().for_each(Stream::end);
-        // SAFETY: nothing else points into it.
-        unsafe { pg_sys::MemoryContextDelete(self.memory) };
+        // SAFETY: only this merge, which is consumed, points into the context.
+        unsafe { self.memory.delete() };
     }
 }
 
 /// The descriptor of the streams: that of the scan, followed by the keys that are not among its columns. Adds those to the query.
-///
-/// # Safety
-/// `scan` must be the descriptor of the query's scan.
-unsafe fn add_key_columns(scan: TupleDesc, order: &MergeOrder, query: &mut RemoteQuery) -> (TupleDesc, Vec<SortKey>) {
-    let added = order.keys.iter().map(|key| key.output + 1).max().unwrap_or(0).saturating_sub(query.columns.len());
-    // SAFETY: every attribute of the new descriptor is initialised, because the planner numbers the added outputs consecutively.
-    unsafe {
-        let mut last = compat::attributes(scan).len() as i16;
-        let descriptor = pg_sys::CreateTemplateTupleDesc(i32::from(last) + added as i32);
-        (1..=last).for_each(|number| pg_sys::TupleDescCopyEntry(descriptor, number, scan, number));
-        let keys = order.keys.iter().map(|key| {
-            if key.output == query.columns.len() {
-                last += 1;
-                pg_sys::TupleDescInitEntry(descriptor, last, c"sort_key".as_ptr(), key.kind, -1, 0);
-                query.columns.push((last, ColumnFormat::Value));
-            }
-            let attribute = query.columns[key.output].0;
-            SortKey { attribute, operator: key.operator, collation: key.collation, nulls_first: key.nulls_first }
-        });
-        (descriptor, keys.collect())
-    }
+fn add_key_columns(scan: Descriptor, order: &MergeOrder, query: &mut RemoteQuery) -> (Descriptor, Vec<SortKey>) {
+    let mut added = Vec::new();
+    let keys = Vec::from_iter(order.keys.iter().map(|key| {
+        // The planner numbers the added outputs consecutively.
+        if key.output == query.columns.len() {
+            added.push((c"sort_key", key.kind));
+            query.columns.push(((scan.len() + added.len()) as i16, ColumnFormat::Value));
+        }
+        let attribute = query.columns[key.output].0;
+        SortKey { attribute, operator: key.operator, collation: key.collation, nulls_first: key.nulls_first }
+    }));
+    (scan.extended(scan.len(), &added), keys)
 }

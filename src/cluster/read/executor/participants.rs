@@ -2,16 +2,16 @@
 
 use super::scan::SCAN_METHODS;
 use crate::cluster::map::{self, ClusterMap};
-use crate::cluster::parameters;
 use crate::cluster::read::remote_query::{RemoteQuery, executor_parameters};
 use crate::cluster::shard_pruning::{KeyFilter, Shards};
 use crate::cluster::snapshot::Reads;
 use crate::pg::catalog;
-use crate::pg::compat::pointers;
+use crate::pg::catalog::Volatility;
 use crate::pg::error::OrochiError;
-use crate::pg::node::Ref;
-use crate::pg::node::plan_tree::plans_below;
-use crate::pg::pg_sys::{self, CustomScan, NodeTag, QueryDesc};
+use crate::pg::executor::substatement::with_value;
+use crate::pg::node::{PlanView, Ref, field};
+use crate::pg::pg_sys::{NodeTag, QueryDesc};
+use crate::pg::server::backend::active_portal;
 
 /// # Safety
 /// `query` must be about to start, with its tables locked.
@@ -19,51 +19,44 @@ pub unsafe fn reads(query: *mut QueryDesc) -> Result<Reads, OrochiError> {
     use NodeTag::*;
     let mut reads = Reads::default();
     let Some(map) = map::current()? else { return Ok(reads) };
-    // SAFETY: subplans and children are plans or null, and the tag proves a CustomScan.
-    unsafe {
-        let statement = &*(*query).plannedstmt;
-        let mut pending = [vec![statement.planTree], pointers(statement.subplans)].concat();
-        while let Some(plan) = pending.pop() {
-            let custom = plan.cast::<CustomScan>();
-            match plan.as_ref().map(|plan| plan.type_) {
-                None => continue,
-                Some(T_CustomScan) if std::ptr::eq((*custom).methods, &raw const SCAN_METHODS.0) => {
-                    let remote = RemoteQuery::of_plan(Ref::of(custom));
-                    add_scan(&mut reads, &remote, Ref::of(query), &map);
-                    if remote.inputs.is_empty() {
-                        continue;
-                    }
-                }
-                Some(T_CustomScan) => reads.here |= (*custom).scan.scanrelid > 0,
-                Some(
-                    T_SeqScan | T_SampleScan | T_IndexScan | T_IndexOnlyScan | T_BitmapHeapScan | T_TidScan
-                    | T_TidRangeScan | T_ForeignScan,
-                ) => reads.here = true,
-                _ => {}
+    // SAFETY: the descriptor and its plan outlive the `ExecutorStart` hook that calls this.
+    let query = unsafe { Ref::of(query) };
+    let mut pending = Vec::from_iter(field!(query.plannedstmt).into_iter().flat_map(|statement| statement.roots()));
+    while let Some(plan) = pending.pop() {
+        if let Some(scan) = plan.as_custom(&SCAN_METHODS.0) {
+            let remote = RemoteQuery::of_plan(scan);
+            add_scan(&mut reads, &remote, query, &map);
+            if remote.inputs.is_empty() {
+                continue;
             }
-            pending.extend(plans_below(plan));
+        } else if let PlanView::CustomScan(custom) = plan.view() {
+            reads.here |= custom.scan.scanrelid > 0;
+        } else {
+            reads.here |= matches!(
+                plan.type_,
+                T_SeqScan
+                    | T_SampleScan
+                    | T_IndexScan
+                    | T_IndexOnlyScan
+                    | T_BitmapHeapScan
+                    | T_TidScan
+                    | T_TidRangeScan
+                    | T_ForeignScan
+            );
         }
-        // A cursor must not see what its transaction writes before the first FETCH.
-        let is_cursor = pg_sys::ActivePortal
-            .as_ref()
-            .is_some_and(|portal| portal.cursorOptions & pg_sys::CURSOR_OPT_FAST_PLAN as i32 != 0);
-        reads.repeats |= is_cursor && reads.scans > 0;
+        pending.extend(plan.children());
     }
+    // A cursor must not see what its transaction writes before the first FETCH.
+    reads.repeats |= active_portal().is_some_and(|portal| portal.is_cursor) && reads.scans > 0;
     Ok(reads)
 }
 
 fn add_scan(reads: &mut Reads, remote: &RemoteQuery, query: Ref<QueryDesc>, map: &ClusterMap) {
     // SAFETY: the filter needs only the statement's parameters, and its value is used before its memory is freed.
-    let shards = remote.key_filter.filter(is_known_at_start).map_or(Shards::All, |filter| unsafe {
-        let context = pg_sys::CreateStandaloneExprContext();
-        (*context).ecxt_param_list_info = query.params;
-        let shards = remote.shards(
-            parameters::evaluate(pg_sys::ExecInitExprWithParams(filter.value.raw(), query.params), context),
-            map,
-        );
-        pg_sys::FreeExprContext(context, true);
-        shards
-    });
+    let shards = remote
+        .key_filter
+        .filter(is_known_at_start)
+        .map_or(Shards::All, |filter| unsafe { with_value(filter.value, query, |value| remote.shards(value, map)) });
     let mut nodes = shards.nodes(map, &remote.group);
     reads.here |= nodes.remove(&map.me);
     if !nodes.is_empty() {
@@ -76,8 +69,7 @@ fn add_scan(reads: &mut Reads, remote: &RemoteQuery, query: Ref<QueryDesc>, map:
 
 /// A stable user function may read tables, for which there is no snapshot yet.
 fn is_known_at_start(filter: &KeyFilter) -> bool {
-    let needs_snapshot =
-        |function| !catalog::is_builtin(function) && catalog::volatility(function) != pg_sys::PROVOLATILE_IMMUTABLE;
+    let needs_snapshot = |function| !catalog::is_builtin(function) && Volatility::of(function) != Volatility::Immutable;
     executor_parameters(filter.value).is_empty()
         && !filter.value.contains(&mut |node| node.functions().into_iter().any(needs_snapshot))
 }

@@ -10,8 +10,9 @@ use super::row_locks;
 use crate::cluster::snapshot::Point;
 use crate::execution::custom_node::{self, Methods};
 use crate::pg::error::error_fields;
-use crate::pg::ffi::unguarded;
-use crate::pg::pg_sys::{self, CustomExecMethods, CustomScan, CustomScanState, LockRowsState, NodeTag, TupleTableSlot};
+use crate::pg::executor::{CustomNode, ExecFlags, ExecNode, Executor, Slot, pass_through};
+use crate::pg::node::field;
+use crate::pg::pg_sys::{self, CustomExecMethods, CustomScan, CustomScanState, LockRowsState, TupleTableSlot};
 use pgrx::pg_guard;
 use std::rc::Rc;
 
@@ -37,25 +38,22 @@ pub struct Source(*mut CustomScanState);
 
 impl Source {
     /// `None` unless the executor state is that of a recheck above a ClusterLock.
-    ///
-    /// # Safety
-    /// The result must not outlive `estate`.
-    pub unsafe fn of(estate: *mut pg_sys::EState) -> Option<Self> {
+    pub fn of(executor: Executor) -> Option<Self> {
+        let recheck = field!(executor.es_epq_active)?;
+        if Executor::from(field!(recheck.parentestate)?).is_rechecking() {
+            return None;
+        }
+        field!(recheck.plan)?.as_custom(&row_locks::SCAN_METHODS.0)?;
         // SAFETY: only a LockRows has a ClusterLock as its plan for rechecks, and the EPQState is a field of its state.
         unsafe {
-            let recheck = (*estate).es_epq_active;
-            let plan = recheck.as_ref().filter(|recheck| (*recheck.parentestate).es_epq_active.is_null())?.plan;
-            let is_ours = plan.as_ref()?.type_ == NodeTag::T_CustomScan
-                && std::ptr::eq((*plan.cast::<CustomScan>()).methods, &raw const row_locks::SCAN_METHODS.0);
-            is_ours.then(|| {
-                let parent = recheck.byte_sub(std::mem::offset_of!(LockRowsState, lr_epqstate)).cast::<LockRowsState>();
-                Self((*parent).ps.lefttree.cast())
-            })
+            let parent =
+                recheck.raw().byte_sub(std::mem::offset_of!(LockRowsState, lr_epqstate)).cast::<LockRowsState>();
+            Some(Self((*parent).ps.lefttree.cast()))
         }
     }
 
     fn state(&self) -> &row_locks::State {
-        // SAFETY: the type's invariant.
+        // SAFETY: `of` has checked that the node is a ClusterLock, which does not run during its recheck.
         unsafe { row_locks::state(self.0) }
     }
 
@@ -64,12 +62,12 @@ impl Source {
     }
 
     /// Whether the row has a part from the table with this range table index.
-    pub fn covers(self, relation: pg_sys::Index) -> bool {
+    pub fn covers(self, relation: u32) -> bool {
         self.state().marks.iter().any(|mark| mark.relation == relation)
     }
 
     /// That part, unless it is on this node or an outer join has set it to null.
-    pub fn remote_row(self, relation: pg_sys::Index) -> Option<RemoteRow> {
+    pub fn remote_row(self, relation: u32) -> Option<RemoteRow> {
         self.state().marks.iter().find(|mark| mark.relation == relation)?.row
     }
 }
@@ -81,13 +79,14 @@ unsafe extern "C-unwind" fn create(_plan: *mut CustomScan) -> *mut pg_sys::Node 
 }
 
 #[pg_guard]
-unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut pg_sys::EState, flags: i32) {
+unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, _estate: *mut pg_sys::EState, flags: i32) {
     // SAFETY: core has initialised the node from our plan, whose child is a LockRows.
     unsafe {
-        (*node).ss.ps.lefttree = pg_sys::ExecInitNode((*(*node).ss.ps.plan).lefttree, estate, flags);
+        let node = CustomNode::of(node);
+        let child = node.init_outer(ExecFlags(flags));
         // Rows come in the slots of the child or of the recheck.
-        ((*node).ss.ps.resultopsset, (*node).ss.ps.resultopsfixed) = (true, false);
-        custom_node::set_state(node, State { lock_rows: (*node).ss.ps.lefttree.cast() });
+        pass_through::declare_any_slot(node);
+        custom_node::set_state(node.raw(), State { lock_rows: child.raw().cast() });
     }
 }
 
@@ -95,23 +94,13 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut pg_sy
 unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTableSlot {
     // SAFETY: the node has begun, and its child is a LockRows above a ClusterLock.
     unsafe {
-        let child = (*node).ss.ps.lefttree;
-        let has_row =
-            |slot: *mut TupleTableSlot| !slot.is_null() && u32::from((*slot).tts_flags) & pg_sys::TTS_FLAG_EMPTY == 0;
-        loop {
-            if !(*child).chgParam.is_null() {
-                unguarded::ExecReScan(child);
-            }
-            let Some(next) = (*child).ExecProcNode else { return std::ptr::null_mut() };
-            let slot = next(child);
-            if !has_row(slot) {
-                return slot;
-            }
-            let slot = recheck(node, slot);
-            if has_row(slot) {
-                return slot;
+        let child = CustomNode::of(node).base().outer();
+        while let Some(row) = child.and_then(|child| pass_through::next_row(child)) {
+            if let Some(latest) = Slot::new(recheck(node, row.raw())).and_then(Slot::non_empty) {
+                return latest.raw();
             }
         }
+        std::ptr::null_mut()
     }
 }
 
@@ -146,7 +135,7 @@ unsafe extern "C-unwind" fn rescan(node: *mut CustomScanState) {
 unsafe extern "C-unwind" fn end(node: *mut CustomScanState) {
     // SAFETY: core ends a node once, after it has begun.
     unsafe {
-        pg_sys::ExecEndNode((*node).ss.ps.lefttree);
+        ExecNode::of((*node).ss.ps.lefttree).end();
         custom_node::drop_state::<State>(node);
     }
 }

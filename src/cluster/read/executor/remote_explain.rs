@@ -3,12 +3,14 @@
 use crate::cluster::connection::Link;
 use crate::cluster::map::NodeId;
 use crate::pg::error::OrochiError;
+use crate::pg::executor::Explain;
+use crate::pg::executor::substatement::plan_text;
 use crate::pg::memory::tracked_local;
 use crate::pg::node::Ref;
-use crate::pg::pg_sys::{self, ExplainState, InstrumentOption, QueryDesc};
+use crate::pg::pg_sys::{self, InstrumentOption, QueryDesc};
 use pgrx::prelude::*;
 use std::cell::{Cell, RefCell};
-use std::ffi::{CStr, CString};
+use std::ffi::CString;
 use std::ptr;
 
 tracked_local! {
@@ -37,30 +39,29 @@ pub fn fetch(link: &Link) -> Result<(NodeId, String), OrochiError> {
 }
 
 /// Writes a node's plan as an indented property.
-pub fn show(name: &str, plan: &str, out: Ref<ExplainState>) {
+pub fn show(name: &str, plan: &str, out: Explain) {
     let is_text = out.format == pg_sys::ExplainFormat::EXPLAIN_FORMAT_TEXT;
     let indent = " ".repeat(if is_text { 2 * out.indent.unsigned_abs() as usize + 4 } else { 0 });
     property(name, &plan.lines().map(|line| format!("\n{indent}{line}")).collect::<String>(), out);
 }
 
-pub fn property(name: &str, text: &str, out: Ref<ExplainState>) {
+pub fn property(name: &str, text: &str, out: Explain) {
     if let (Ok(name), Ok(text)) = (CString::new(name), CString::new(text)) {
-        // SAFETY: both strings are terminated, and are copied.
-        unsafe { pg_sys::ExplainPropertyText(name.as_ptr(), text.as_ptr(), out.raw()) };
+        out.text(&name, &text);
     }
 }
 
-/// Whether the query that starts has to be told to [`begin`]. Raises nothing.
+/// Whether [`begin`] must be called for the query that is starting. Raises nothing.
 pub fn is_wanted() -> bool {
     NEXT_OPTIONS.is_used() && NEXT_OPTIONS.get() != 0
 }
 
-/// Has a query that is about to start note how it is executed. Raises nothing.
+/// Enables instrumentation for a query that is about to start. Raises nothing.
 ///
 /// # Safety
 /// `query` must be valid.
 pub unsafe fn begin(query: *mut QueryDesc) {
-    // SAFETY: the executor reads the options only when it starts.
+    // SAFETY: `query` is the valid descriptor of the starting query, and the executor reads its options only when it starts.
     unsafe { (*query).instrument_options |= NEXT_OPTIONS.take() };
     INSTRUMENTED_QUERY.set(query);
 }
@@ -70,38 +71,18 @@ pub fn is_noting(query: *mut QueryDesc) -> bool {
     !query.is_null() && INSTRUMENTED_QUERY.is_used() && INSTRUMENTED_QUERY.get() == query
 }
 
-/// Keeps what a query has noted.
+/// Saves the instrumented plan for `last_explained`.
 ///
 /// # Safety
 /// `query` must be complete, and not have ended.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn end(query: *mut QueryDesc) {
     INSTRUMENTED_QUERY.set(ptr::null_mut());
-    // SAFETY: ExecutorEnd has not run yet.
-    LAST_PLAN.set(unsafe { plan_text(query, true) });
+    // SAFETY: the descriptor is freed only after `ExecutorEnd`, which has not run yet.
+    LAST_PLAN.set(plan_text(unsafe { Ref::of(query) }, true));
 }
 
-/// The plan of a query, with what it has noted.
-///
-/// # Safety
-/// `query` must have started, and not have ended.
-pub unsafe fn plan_text(query: *mut QueryDesc, costs: bool) -> String {
-    // SAFETY: the same calls as in auto_explain. The text ends with a line feed and is terminated.
-    unsafe {
-        let out = pg_sys::NewExplainState();
-        let has = |option: InstrumentOption::Type| (*query).instrument_options & option as i32 != 0;
-        ((*out).analyze, (*out).costs) = ((*query).instrument_options != 0, costs);
-        (*out).timing = has(InstrumentOption::INSTRUMENT_TIMER);
-        (*out).buffers = has(InstrumentOption::INSTRUMENT_BUFFERS);
-        (*out).wal = has(InstrumentOption::INSTRUMENT_WAL);
-        pg_sys::ExplainBeginOutput(out);
-        pg_sys::ExplainPrintPlan(out, query);
-        pg_sys::ExplainEndOutput(out);
-        CStr::from_ptr((*(*out).str_).data).to_string_lossy().into_owned()
-    }
-}
-
-/// Has the next query of this session note how it is executed.
+/// Instruments the next query of this session.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.explain_next(instruments int) RETURNS void
     LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
@@ -111,7 +92,7 @@ fn explain_next(instruments: i32) {
     NEXT_OPTIONS.set(instruments & InstrumentOption::INSTRUMENT_ALL as i32);
 }
 
-/// What it has noted, as EXPLAIN ANALYZE says it.
+/// The EXPLAIN ANALYZE output of that query.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.last_explained() RETURNS text
     LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';

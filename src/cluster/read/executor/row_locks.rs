@@ -7,13 +7,14 @@ use super::scan;
 use crate::cluster::read::remote_query::locking_clause;
 use crate::cluster::snapshot::{self, Point};
 use crate::execution::custom_node::{self, Methods};
-use crate::pg::compat::pointers;
+use crate::pg::access::tid;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::executor::{CustomNode, ExecFlags, ExecNode, Slot, pass_through};
 use crate::pg::ffi::unguarded;
-use crate::pg::node::Ref;
+use crate::pg::node::items;
 use crate::pg::pg_sys::{
-    self, AttrNumber, CustomExecMethods, CustomScan, CustomScanState, LockClauseStrength, PlanRowMark, TupleTableSlot,
+    self, AttrNumber, CustomExecMethods, CustomScan, CustomScanState, LockClauseStrength, TupleTableSlot,
 };
 use pgrx::pg_guard;
 use std::collections::HashSet;
@@ -46,7 +47,7 @@ pub struct State {
 /// A distributed table of the query.
 pub struct Mark {
     /// Its range table index.
-    pub relation: pg_sys::Index,
+    pub relation: u32,
     /// Its junk columns.
     table: AttrNumber,
     tid: AttrNumber,
@@ -63,62 +64,54 @@ unsafe extern "C-unwind" fn create(_plan: *mut CustomScan) -> *mut pg_sys::Node 
 }
 
 #[pg_guard]
-unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut pg_sys::EState, flags: i32) {
-    // SAFETY: core has initialised the node from our plan, which has a child and a private list of row marks.
-    unsafe {
-        let plan = (*node).ss.ps.plan.cast::<CustomScan>();
-        let child = (*plan).scan.plan.lefttree;
-        // A Sort must read its input again when the scan's limit is raised.
-        (*node).ss.ps.lefttree = pg_sys::ExecInitNode(child, estate, flags & !(pg_sys::EXEC_FLAG_REWIND as i32));
-        // Rows come in the slots of the child.
-        ((*node).ss.ps.resultopsset, (*node).ss.ps.resultopsfixed) = (true, false);
-        let find = |name: String| {
-            let name = CString::new(name).unwrap_or_default();
-            match pg_sys::ExecFindJunkAttributeInTlist((*child).targetlist, name.as_ptr()) {
-                0 => OrochiError::Internal(format!("a plan that locks rows lacks {}", name.to_string_lossy())).raise(),
-                found => found,
-            }
-        };
-        let marks =
-            pointers::<PlanRowMark>((*plan).custom_private).into_iter().map(|mark| Ref::of(mark)).map(|mark| Mark {
-                relation: mark.rti,
-                table: find(format!("tableoid{}", mark.rowmarkId)),
-                tid: find(format!("ctid{}", mark.rowmarkId)),
-                lock: (mark.strength != LockClauseStrength::LCS_NONE).then(|| Lock {
-                    clause: locking_clause(mark),
-                    skips_locked: mark.waitPolicy == pg_sys::LockWaitPolicy::LockWaitSkip,
-                    blocks_updates: mark.strength != LockClauseStrength::LCS_FORKEYSHARE,
-                }),
-                row: None,
-            });
-        let marks: Vec<_> = marks.collect();
-        let state = State {
-            limited_scan: marks.first().and_then(|mark| scan::find_limited((*node).ss.ps.lefttree, mark.relation)),
-            marks,
-            point: snapshot::point((*estate).es_snapshot),
-            current: std::ptr::null_mut(),
-            seen: HashSet::new(),
-        };
-        custom_node::set_state(node, state);
-    }
+unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, _estate: *mut pg_sys::EState, flags: i32) {
+    // SAFETY: `ExecInitCustomScan` has initialized the node before this callback.
+    let node = unsafe { CustomNode::of(node) };
+    // A Sort must read its input again when the scan's limit is raised.
+    let (plan, child) = (node.plan(), node.init_outer(ExecFlags(flags).without_rewind()));
+    pass_through::declare_any_slot(node);
+    let find = |name: String| {
+        let column = CString::new(name.as_str()).ok().and_then(|name| pass_through::junk_column(child, &name));
+        column.ok_or_else(|| OrochiError::Internal(format!("a plan that locks rows lacks {name}"))).or_raise()
+    };
+    let marks = items!(plan.custom_private, PlanRowMark).map(|mark| Mark {
+        relation: mark.rti,
+        table: find(format!("tableoid{}", mark.rowmarkId)),
+        tid: find(format!("ctid{}", mark.rowmarkId)),
+        lock: (mark.strength != LockClauseStrength::LCS_NONE).then(|| Lock {
+            clause: locking_clause(mark),
+            skips_locked: mark.waitPolicy == pg_sys::LockWaitPolicy::LockWaitSkip,
+            blocks_updates: mark.strength != LockClauseStrength::LCS_FORKEYSHARE,
+        }),
+        row: None,
+    });
+    let marks: Vec<_> = marks.collect();
+    let state = State {
+        // SAFETY: the child has just been initialized, so no node below it is running.
+        limited_scan: marks.first().and_then(|mark| unsafe { scan::find_limited(child, mark.relation) }),
+        marks,
+        point: snapshot::point(node.executor().es_snapshot),
+        current: std::ptr::null_mut(),
+        seen: HashSet::new(),
+    };
+    // SAFETY: `create` has allocated the node for this state type.
+    unsafe { custom_node::set_state(node.raw(), state) };
 }
 
 /// The next row whose locks were acquired. Not guarded: errors of the child pass through this frame, which owns nothing.
 unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTableSlot {
     // SAFETY: the node has begun, and the child lives as long as it does.
     unsafe {
-        let child = (*node).ss.ps.lefttree;
+        let child = ExecNode::of((*node).ss.ps.lefttree);
         loop {
-            if !(*child).chgParam.is_null() || must_fetch_more(node) {
-                unguarded::ExecReScan(child);
+            if !child.has_changed_parameters() && must_fetch_more(node) {
+                unguarded::ExecReScan(child.raw());
             }
-            let Some(next) = (*child).ExecProcNode else { return std::ptr::null_mut() };
-            let slot = next(child);
-            let is_end = slot.is_null() || u32::from((*slot).tts_flags) & pg_sys::TTS_FLAG_EMPTY != 0;
-            if is_end && must_fetch_more(node) {
-                unguarded::ExecReScan(child);
-            } else if is_end || !(*(*node).ss.ps.state).es_epq_active.is_null() || lock(node, slot) {
-                return slot;
+            match pass_through::next_row(child) {
+                None if must_fetch_more(node) => unguarded::ExecReScan(child.raw()),
+                None => return std::ptr::null_mut(),
+                Some(row) if child.executor().is_rechecking() || lock(node, row.raw()) => return row.raw(),
+                Some(_) => {}
             }
         }
     }
@@ -148,16 +141,10 @@ unsafe extern "C-unwind" fn lock(node: *mut CustomScanState, slot: *mut TupleTab
         let State { marks, point, current, limited_scan, seen } = state(node);
         *current = slot;
         marks.iter_mut().all(|mark| {
-            let junk = |column| {
-                let mut is_null = false;
-                Some(pg_sys::ExecGetJunkAttribute(slot, column, &mut is_null)).filter(|_| !is_null)
-            };
-            let id = junk(mark.table).zip(junk(mark.tid)).map(|(table, tid)| {
-                (
-                    table.value() as u32,
-                    pgrx::itemptr::item_pointer_get_both(*tid.cast_mut_ptr::<pg_sys::ItemPointerData>()),
-                )
-            });
+            let junk = |column: AttrNumber| Slot::of(slot).value(column as usize - 1);
+            let id = junk(mark.table)
+                .zip(junk(mark.tid))
+                .map(|(table, tid)| (table.value() as u32, tid::Tid::from_datum(tid).parts()));
             if limited_scan.is_some() && id.is_some_and(|id| !seen.insert(id)) {
                 return false;
             }
@@ -182,7 +169,7 @@ unsafe extern "C-unwind" fn rescan(node: *mut CustomScanState) {
 unsafe extern "C-unwind" fn end(node: *mut CustomScanState) {
     // SAFETY: core ends a node once, after it has begun.
     unsafe {
-        pg_sys::ExecEndNode((*node).ss.ps.lefttree);
+        ExecNode::of((*node).ss.ps.lefttree).end();
         custom_node::drop_state::<State>(node);
     }
 }

@@ -6,12 +6,16 @@ use crate::cluster::connection::Shape;
 use crate::cluster::map::NodeId;
 use crate::cluster::read::remote_query::{ColumnFormat, Locking, RemoteQuery};
 use crate::cluster::row_location::shard_number;
+use crate::pg::access::tid::Tid;
+use crate::pg::catalog;
+use crate::pg::catalog::BuiltinType;
 use crate::pg::client::libpq::Answer;
 use crate::pg::error::OrochiError;
-use crate::pg::executor::values;
-use crate::pg::memory::new_context;
-use crate::pg::pg_sys::{self, Datum, ItemPointerData, Oid, TupleDesc, TupleTableSlot, Tuplestorestate};
-use crate::pg::{catalog, compat};
+use crate::pg::executor::{Descriptor, Slot, Tuplestore};
+use crate::pg::fmgr::function;
+use crate::pg::memory::{Context, work_mem_kilobytes};
+use crate::pg::pg_sys::{self, Datum, Oid};
+use crate::pg::types::varlena;
 use pgrx::IntoDatum;
 use std::ffi::CStr;
 
@@ -26,55 +30,43 @@ struct Column {
 
 /// Invariant: the descriptor, the store and the memory context live until [`RowBuffer::end`] or the end of the query.
 pub struct RowBuffer {
-    store: *mut Tuplestorestate,
-    descriptor: TupleDesc,
-    row_memory: pg_sys::MemoryContext,
+    store: Tuplestore,
+    descriptor: Descriptor,
+    row_memory: Context,
     columns: Vec<Column>,
     values: Vec<Datum>,
     nulls: Vec<bool>,
     /// The table and its reader, if rows are yet to be locked or rechecked.
     locked_table: Option<(Oid, Oid)>,
     /// Then the shard number and the ctid of each row.
-    locations: Vec<(u32, ItemPointerData)>,
+    locations: Vec<(u32, Tid)>,
     stored: usize,
     /// The number of the current row, counted from 1.
     returned: usize,
 }
 
 impl RowBuffer {
-    /// # Safety
-    /// The current memory context must be the query's, and `descriptor` that of the scan's rows.
-    pub unsafe fn new(descriptor: TupleDesc, query: &RemoteQuery) -> Self {
-        // SAFETY: reads a setting, and the other constructor has the same requirements.
-        unsafe { Self::with_memory(descriptor, query, pg_sys::work_mem) }
+    /// Allocates in the current memory context. `descriptor` is that of the scan's rows.
+    pub fn new(descriptor: Descriptor, query: &RemoteQuery) -> Self {
+        Self::with_memory(descriptor, query, work_mem_kilobytes())
     }
 
-    /// # Safety
-    /// As for [`Self::new`].
-    pub unsafe fn with_memory(descriptor: TupleDesc, query: &RemoteQuery, kilobytes: i32) -> Self {
-        // SAFETY: the scan slot keeps its descriptor.
-        let attributes = unsafe { compat::attributes(descriptor) };
+    pub fn with_memory(descriptor: Descriptor, query: &RemoteQuery, kilobytes: i32) -> Self {
+        let attributes = descriptor.attributes();
         let columns = query.columns.iter().map(|&(number, format)| {
             let position = number as usize - 1;
             let attribute = &attributes[position];
-            let kind = if format == ColumnFormat::Value { attribute.atttypid } else { pg_sys::NUMERICOID };
+            let kind = if format == ColumnFormat::Value { attribute.atttypid } else { BuiltinType::Numeric.oid() };
             Column { position, format, kind, decoder: Decoder::new(kind, attribute.atttypmod) }
         });
         let columns = columns.collect();
         let (values, nulls) =
             attributes.iter().map(filler).map(|value| (value.unwrap_or(Datum::null()), value.is_none())).unzip();
         let locked_table = query.locking.is_some_and(Locking::needs_row_ids).then_some((query.table, query.reader));
-        // SAFETY: both are allocated in the query's memory context.
-        let (store, row_memory) = unsafe {
-            (
-                pg_sys::tuplestore_begin_heap(true, false, kilobytes),
-                new_context(pg_sys::CurrentMemoryContext, c"Orochi remote row"),
-            )
-        };
         Self {
-            store,
+            store: Tuplestore::with_limit(true, kilobytes),
             descriptor,
-            row_memory,
+            row_memory: Context::current().child(c"Orochi remote row"),
             columns,
             values,
             nulls,
@@ -96,46 +88,38 @@ impl RowBuffer {
 
     /// The types of the columns that nodes send.
     pub fn shape(&self) -> Shape {
-        // SAFETY: the type's invariant.
-        let attributes = unsafe { compat::attributes(self.descriptor) };
+        let attributes = self.descriptor.attributes();
         Shape::of(self.columns.iter().map(|column| &attributes[column.position]))
     }
 
-    /// # Safety
-    /// `slot` must hold a row of the remote query.
-    pub unsafe fn add_local(&mut self, slot: *mut TupleTableSlot) -> Result<(), OrochiError> {
-        // SAFETY: all values are fetched first, and each is converted unless it has the column's representation. A count is a bigint.
-        unsafe {
-            let attributes = compat::attributes((*slot).tts_tupleDescriptor);
-            values::fetch_columns(slot, attributes.len());
-            let value = |index: usize| (!*(*slot).tts_isnull.add(index)).then(|| *(*slot).tts_values.add(index));
-            let convert = |column: &mut Column, index: usize| match attributes[index].atttypid {
-                kind if kind == column.kind || catalog::base_type(kind) == catalog::base_type(column.kind) => {
-                    value(index)
-                }
-                kind => Some(column.decoder.decode(Encoder::new(kind).encode(value(index)?))),
-            };
-            self.add(convert, |index| value(index).map(|count| count.value() as i64))
-        }
+    /// Adds a row that the coordinator has computed with the remote query.
+    pub fn add_local(&mut self, slot: Slot) -> Result<(), OrochiError> {
+        let attributes = slot.descriptor().attributes();
+        slot.deform(attributes.len());
+        let convert = |column: &mut Column, index: usize| match attributes[index].atttypid {
+            kind if kind == column.kind || catalog::base_type(kind) == catalog::base_type(column.kind) => {
+                slot.value(index)
+            }
+            // SAFETY: the slot's descriptor states the value's type.
+            kind => Some(column.decoder.decode(unsafe { Encoder::new(kind).encode(slot.value(index)?) })),
+        };
+        // SAFETY: each value is converted unless it has the column's representation.
+        unsafe { self.add(convert, |index| slot.value(index).map(|count| count.value() as i64)) }
     }
 
     /// # Safety
     /// `slot` must hold a row with the scan's descriptor.
-    pub unsafe fn add_scan_row(&mut self, slot: *mut TupleTableSlot) {
+    pub unsafe fn add_scan_row(&mut self, slot: Slot) {
         self.stored += 1;
-        // SAFETY: the store copies the row.
-        unsafe { pg_sys::tuplestore_puttupleslot(self.store, slot) }
+        self.store.push(slot);
     }
 
     /// # Safety
     /// `slot` must hold a row whose descriptor begins with the scan's.
-    pub unsafe fn add_columns_of(&mut self, slot: *mut TupleTableSlot) -> Result<(), OrochiError> {
-        // SAFETY: the columns are fetched first, and have the same positions and types in both descriptors.
-        unsafe {
-            values::fetch_columns(slot, self.values.len());
-            let value = |index: usize| (!*(*slot).tts_isnull.add(index)).then(|| *(*slot).tts_values.add(index));
-            self.add(|column, _| value(column.position), |_| None)
-        }
+    pub unsafe fn add_columns_of(&mut self, slot: Slot) -> Result<(), OrochiError> {
+        slot.deform(self.values.len());
+        // SAFETY: the columns have the same positions and types in both descriptors.
+        unsafe { self.add(|column, _| slot.value(column.position), |_| None) }
     }
 
     pub fn add_remote(&mut self, answer: &Answer, node: NodeId) -> Result<(), OrochiError> {
@@ -147,11 +131,11 @@ impl RowBuffer {
             }
             let text = |index| answer.value(row, index).and_then(|text: &CStr| text.to_str().ok());
             if let Some(table) = self.locked_table {
-                let (shard, tid) = text(width)
+                let (shard, (block, offset)) = text(width)
                     .and_then(|shard| shard.parse().ok())
-                    .zip(text(width + 1).and_then(parse_tid))
+                    .zip(text(width + 1).and_then(remote_row::parse_tid))
                     .ok_or_else(unexpected)?;
-                self.locations.push((shard_number(node, shard, table)?, tid));
+                self.locations.push((shard_number(node, shard, table)?, Tid::new(block, offset)));
             }
             // SAFETY: each value comes from its column's decoder.
             unsafe {
@@ -175,15 +159,13 @@ impl RowBuffer {
     ) -> Result<(), OrochiError> {
         // SAFETY: a sum is a numeric, and the store copies the row before its memory is reset.
         unsafe {
-            let before = pg_sys::MemoryContextSwitchTo(self.row_memory);
+            let before = self.row_memory.switch_to();
             let mut end = 0;
             for column in &mut self.columns {
                 end += column.format.width();
                 let mut found = value(column, end - 1);
                 if let Some(sum) = found.filter(|_| column.format != ColumnFormat::Value) {
-                    let sum = pgrx::varlena_to_byte_slice(
-                        pg_sys::OidSendFunctionCall(pg_sys::F_NUMERIC_SEND.into(), sum).cast(),
-                    );
+                    let sum = varlena::bytes(function::call(pg_sys::F_NUMERIC_SEND, [sum]));
                     let state = count(end - 2).and_then(|count| numeric_state::state(column.format, count, sum));
                     found = state
                         .ok_or_else(|| OrochiError::Internal("a node has returned a malformed partial sum".into()))?
@@ -192,14 +174,9 @@ impl RowBuffer {
                 (self.values[column.position], self.nulls[column.position]) =
                     (found.unwrap_or(Datum::null()), found.is_none());
             }
-            pg_sys::tuplestore_putvalues(
-                self.store,
-                self.descriptor,
-                self.values.as_mut_ptr(),
-                self.nulls.as_mut_ptr(),
-            );
-            pg_sys::MemoryContextSwitchTo(before);
-            pg_sys::MemoryContextReset(self.row_memory);
+            self.store.push_values(self.descriptor, &self.values, &self.nulls);
+            before.switch_to();
+            self.row_memory.reset();
         }
         self.stored += 1;
         Ok(())
@@ -209,14 +186,13 @@ impl RowBuffer {
     ///
     /// # Safety
     /// `slot` must be the scan's, for minimal tuples.
-    pub unsafe fn next(&mut self, slot: *mut TupleTableSlot, table: Oid, is_forward: bool) {
+    pub unsafe fn next(&mut self, slot: Slot, table: Oid, is_forward: bool) {
         // SAFETY: the slot has the store's descriptor.
-        unsafe {
-            pg_sys::tuplestore_gettupleslot(self.store, is_forward, false, slot);
-            (*slot).tts_tableOid = table;
-            if let Some((shard, tid)) = self.locations.get(self.returned) {
-                ((*slot).tts_tableOid, (*slot).tts_tid) = (Oid::from(*shard), *tid);
-            }
+        unsafe { self.store.read(slot, is_forward, false) };
+        slot.set_table(table);
+        if let Some((shard, tid)) = self.locations.get(self.returned) {
+            slot.set_table(Oid::from(*shard));
+            slot.set_tid(tid.raw());
         }
         self.returned =
             if is_forward { (self.returned + 1).min(self.stored + 1) } else { self.returned.saturating_sub(1) };
@@ -226,49 +202,35 @@ impl RowBuffer {
     ///
     /// # Safety
     /// `slot` must have the buffer's descriptor, and be for minimal tuples.
-    pub unsafe fn copy_last(&mut self, slot: *mut TupleTableSlot) {
+    pub unsafe fn copy_last(&mut self, slot: Slot) {
+        self.store.skip(self.stored as i64 - 1);
         // SAFETY: the slot has the store's descriptor, and owns the copy.
-        unsafe {
-            pg_sys::tuplestore_skiptuples(self.store, self.stored as i64 - 1, true);
-            pg_sys::tuplestore_gettupleslot(self.store, true, true, slot);
-        }
+        unsafe { self.store.read(slot, true, true) };
         self.rewind();
     }
 
     pub fn rewind(&mut self) {
         self.returned = 0;
-        // SAFETY: the type's invariant.
-        unsafe { pg_sys::tuplestore_rescan(self.store) }
+        self.store.rewind();
     }
 
     /// The scan slot must have been cleared, here and in [`Self::end`].
     pub fn clear(&mut self) {
         (self.stored, self.returned, self.locations) = (0, 0, Vec::new());
-        // SAFETY: the type's invariant.
-        unsafe { pg_sys::tuplestore_clear(self.store) }
+        self.store.clear();
     }
 
     pub fn end(self) {
-        // SAFETY: the type's invariant, until now.
-        unsafe { pg_sys::tuplestore_end(self.store) }
+        // SAFETY: the buffer has the only handle of the store, and is consumed.
+        unsafe { self.store.end() }
     }
 }
 
 /// The value of a NOT NULL column that is not fetched. JIT-compiled code trusts the constraint when it looks for later columns.
 fn filler(column: &pg_sys::FormData_pg_attribute) -> Option<Datum> {
-    // SAFETY: allocates in the current memory context.
-    column.attnotnull.then(|| unsafe {
-        match column.attlen {
-            _ if column.attbyval => Datum::null(),
-            -1 => Datum::from(pg_sys::cstring_to_text(c"".as_ptr())),
-            length => Datum::from(pg_sys::palloc0(length.max(1) as usize)),
-        }
+    column.attnotnull.then(|| match column.attlen {
+        _ if column.attbyval => Datum::null(),
+        -1 => varlena::value(&[]),
+        length => Context::current().copy_slice(&vec![0u8; length.max(1) as usize]).into(),
     })
-}
-
-fn parse_tid(text: &str) -> Option<ItemPointerData> {
-    let (block, offset) = remote_row::parse_tid(text)?;
-    let mut tid = ItemPointerData::default();
-    pgrx::itemptr::item_pointer_set_all(&mut tid, block, offset);
-    Some(tid)
 }

@@ -1,5 +1,13 @@
 //! DistributedScan. It returns the rows of its child plan, which reads the coordinator's shards, and then fetches those of the other nodes.
 //! Without a child plan, all nodes run the remote query at once. A sorted scan fetches and merges their rows as it is read.
+//!
+//! ```text
+//! SELECT * FROM orders WHERE total > 100
+//!
+//! Custom Scan (DistributedScan) on orders
+//!   Nodes: 2, 3
+//!   ->  Append (the coordinator's shards)
+//! ```
 
 use super::fetch::Fetcher;
 use super::inputs::Inputs;
@@ -13,10 +21,10 @@ use crate::cluster::exchange::Exchange;
 use crate::cluster::map;
 use crate::cluster::read::remote_query::{Locking, executor_parameters};
 use crate::execution::custom_node::{self, Methods};
-use crate::pg::compat::{custom_scan, pointers};
+use crate::pg::compat::custom_scan;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::ffi::unguarded;
+use crate::pg::executor::{CustomNode, ExecFlags, ExecNode, Executor, Explain, Slot, SlotKind, pass_through};
 use crate::pg::index::restart::{self, Progress};
 use crate::pg::node::{Ref, field, relids};
 use crate::pg::pg_sys::{
@@ -39,7 +47,7 @@ static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
 
 pub struct State {
     fetcher: Fetcher,
-    child: Option<*mut PlanState>,
+    child: Option<ExecNode>,
     inputs: Inputs,
     has_local_rows: bool,
     is_child_done: bool,
@@ -54,7 +62,7 @@ pub struct State {
     /// Lets a Limit restart a sorted scan whose vector indexes have found a row too late.
     progress: Option<Rc<Progress>>,
     /// In a recheck: where the scan's only row is recorded, and under which range table index.
-    recheck: Option<(Source, pg_sys::Index)>,
+    recheck: Option<(Source, u32)>,
 }
 
 #[pg_guard]
@@ -62,62 +70,58 @@ unsafe extern "C-unwind" fn create(_plan: *mut CustomScan) -> *mut pg_sys::Node 
     // SAFETY: core creates nodes in the query's memory context.
     unsafe {
         let node = custom_node::create::<State>(&raw const EXEC_METHODS.0, None).cast::<CustomScanState>();
-        custom_scan::set_slot_ops(node, &raw const pg_sys::TTSOpsMinimalTuple);
+        custom_scan::set_slot_ops(node, SlotKind::Minimal.ops());
         node.cast()
     }
 }
 
 #[pg_guard]
 unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut pg_sys::EState, flags: i32) {
-    // SAFETY: core has initialised the node from a CustomScan, whose children are plans.
-    unsafe {
-        custom_scan::apply_slot_ops(node, estate, &raw const pg_sys::TTSOpsMinimalTuple);
-        let children = pointers::<pg_sys::Plan>((*(*node).ss.ps.plan.cast::<CustomScan>()).custom_plans);
-        let fetcher = Fetcher::new(node.cast());
-        let has_inputs = !fetcher.query.inputs.is_empty();
-        // Inputs are read once, forward.
-        let unneeded = pg_sys::EXEC_FLAG_BACKWARD | pg_sys::EXEC_FLAG_MARK | pg_sys::EXEC_FLAG_REWIND;
-        let child_flags = if has_inputs { flags & !(unneeded as i32) } else { flags };
-        let mut children =
-            Vec::from_iter(children.into_iter().map(|child| pg_sys::ExecInitNode(child, estate, child_flags)));
-        (*node).custom_ps = crate::pg::compat::list(children.clone());
-        let child = children.pop_if(|_| !has_inputs);
-        // Rows come in the child's slots or in our own.
-        ((*node).ss.ps.resultopsset, (*node).ss.ps.resultopsfixed) = (true, false);
-        if fetcher.query.order.is_some() {
-            open_tables(Ref::of((*node).ss.ps.plan.cast()), Ref::of(estate), flags);
-        }
-        let relation = (*(*node).ss.ps.plan.cast::<pg_sys::Scan>()).scanrelid;
-        let source = Source::of(estate).filter(|source| fetcher.query.recheck.is_some() && source.covers(relation));
-        let progress =
-            fetcher.query.order.as_ref().filter(|order| order.is_approximate).map(|_| restart::track(node.cast()));
-        custom_node::set_state(
-            node,
-            State {
-                fetcher,
-                child,
-                inputs: Inputs::new(children.into_iter().map(|child| Ref::of(child))),
-                has_local_rows: false,
-                is_child_done: false,
-                rows: None,
-                is_fetched: false,
-                is_limit_raised: false,
-                cache: LookupCache::default(),
-                merge: None,
-                progress,
-                recheck: source.map(|source| (source, relation)),
-            },
-        );
+    // SAFETY: `ExecInitCustomScan` has initialized the node for this executor state, and its scan slot is still unused.
+    let node = unsafe {
+        custom_scan::apply_slot_ops(node, estate, SlotKind::Minimal.ops());
+        CustomNode::of(node)
+    };
+    let (fetcher, flags) = (Fetcher::new(node), ExecFlags(flags));
+    let has_inputs = !fetcher.query.inputs.is_empty();
+    // Inputs are read once, forward.
+    let mut children = node.init_children(if has_inputs { flags.forward_only().without_rewind() } else { flags });
+    let child = children.pop_if(|_| !has_inputs);
+    // Rows come in the child's slots or in our own.
+    pass_through::declare_any_slot(node);
+    if fetcher.query.order.is_some() {
+        open_tables(node.plan(), node.executor(), flags);
     }
+    let relation = node.plan().scan.scanrelid;
+    let source =
+        Source::of(node.executor()).filter(|source| fetcher.query.recheck.is_some() && source.covers(relation));
+    let progress =
+        fetcher.query.order.as_ref().filter(|order| order.is_approximate).map(|_| restart::track(node.base()));
+    let state = State {
+        fetcher,
+        child,
+        inputs: Inputs::new(children),
+        has_local_rows: false,
+        is_child_done: false,
+        rows: None,
+        is_fetched: false,
+        is_limit_raised: false,
+        cache: LookupCache::default(),
+        merge: None,
+        progress,
+        recheck: source.map(|source| (source, relation)),
+    };
+    // SAFETY: `create` has allocated the node for this state type.
+    unsafe { custom_node::set_state(node.raw(), state) };
 }
 
 /// Opens the tables of a join, so that the session cannot alter or truncate them between two batches.
-fn open_tables(plan: Ref<CustomScan>, estate: Ref<pg_sys::EState>, flags: i32) {
+fn open_tables(plan: Ref<CustomScan>, estate: Executor, flags: ExecFlags) {
     for index in relids!(plan.custom_relids).iter() {
         let entry = field!(estate.es_range_table).and_then(|entries| entries.member(index)?.cast::<RangeTblEntry>());
-        if entry.is_some_and(|entry| entry.rtekind == pg_sys::RTEKind::RTE_RELATION) {
+        if entry.is_some_and(|entry| entry.is_relation()) {
             // SAFETY: a table of the plan, which is locked. The executor closes it.
-            unsafe { pg_sys::ExecOpenScanRelation(estate.raw(), index.cast_unsigned(), flags) };
+            unsafe { pg_sys::ExecOpenScanRelation(estate.raw(), index.cast_unsigned(), flags.0) };
         }
     }
 }
@@ -127,40 +131,36 @@ unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTab
     // SAFETY: the node has begun, and its child does not use its state.
     unsafe {
         let Some(state) = custom_node::known_state::<State>(node) else { return std::ptr::null_mut() };
-        let is_forward = (*(*node).ss.ps.state).es_direction >= 0;
-        let has_row =
-            |slot: *mut TupleTableSlot| !slot.is_null() && u32::from((*slot).tts_flags) & pg_sys::TTS_FLAG_EMPTY == 0;
+        let scan = CustomNode::of(node);
+        let is_forward = scan.executor().is_forward();
         if state.recheck.is_some_and(|(source, relation)| source.remote_row(relation).is_some()) {
             return custom_node::computed_row(node, next_remote_row);
         }
         if !is_forward && state.is_child_done {
             let slot = custom_node::computed_row(node, next_remote_row);
-            if has_row(slot) {
+            if Slot::new(slot).is_some_and(|slot| !slot.is_empty()) {
                 return slot;
             }
             state.is_child_done = false;
         }
         if let Some(child) = state.child.filter(|_| !state.is_child_done) {
-            if !(*child).chgParam.is_null() {
-                unguarded::ExecReScan(child);
-            }
-            let slot = (*child).ExecProcNode.map_or(std::ptr::null_mut(), |next| next(child));
-            if has_row(slot) || !is_forward {
+            let row = pass_through::next_row(child);
+            if row.is_some() || !is_forward {
                 state.has_local_rows = true;
-                return slot;
+                return row.map_or(std::ptr::null_mut(), Slot::raw);
             }
             state.is_child_done = true;
         }
         // EvalPlanQual rechecks one local row. Without a ClusterLock as its source, a join's partner from another node is not known.
         let is_locked = state.fetcher.query.locking.is_some_and(|locking| locking != Locking::Reference);
-        if state.recheck.is_some() || is_locked && !(*(*node).ss.ps.state).es_epq_active.is_null() {
+        if state.recheck.is_some() || is_locked && scan.executor().is_rechecking() {
             if state.recheck.is_none()
                 && state.fetcher.query.locking == Some(Locking::AfterJoin)
                 && !state.has_local_rows
             {
                 refuse_recheck();
             }
-            return pg_sys::ExecClearTuple((*node).ss.ss_ScanTupleSlot);
+            return scan.scan_slot().clear().raw();
         }
         custom_node::computed_row(node, next_remote_row)
     }
@@ -176,7 +176,7 @@ pub fn produce(node: Ref<PlanState>, exchange: &mut Exchange) -> Result<bool, Or
     // SAFETY: the methods prove a DistributedScan. Only its consumer runs it, so there is no other reference to its state.
     let (State { fetcher, inputs, .. }, scan) = unsafe {
         let Some(scan) = custom_node::with_methods(node.raw(), &raw const EXEC_METHODS.0) else { return Ok(false) };
-        (state(scan), Ref::of(scan.cast()))
+        (state(scan), CustomNode::of(scan))
     };
     inputs.produce(fetcher, scan, exchange)
 }
@@ -184,14 +184,13 @@ pub fn produce(node: Ref<PlanState>, exchange: &mut Exchange) -> Result<bool, Or
 /// The scan of a table at or below `node`, if the other nodes limit its rows.
 ///
 /// # Safety
-/// `node` must have begun, and no node below it may be running.
-pub unsafe fn find_limited(node: *mut PlanState, relation: pg_sys::Index) -> Option<*mut CustomScanState> {
-    // SAFETY: a child is null or has begun, and the methods prove a DistributedScan.
+/// No node at or below `node` may be running.
+pub unsafe fn find_limited(node: ExecNode, relation: u32) -> Option<*mut CustomScanState> {
+    // SAFETY: the methods prove a DistributedScan, whose state is not borrowed while it is idle.
     unsafe {
-        let mut chain =
-            std::iter::successors(Some(node), |node| Some((**node).lefttree).filter(|child| !child.is_null()));
-        let scan = chain.find_map(|node| custom_node::with_methods(node, &raw const EXEC_METHODS.0))?;
-        let is_table = (*(*scan).ss.ps.plan.cast::<pg_sys::Scan>()).scanrelid == relation;
+        let mut chain = std::iter::successors(Some(node), |node| node.outer());
+        let scan = chain.find_map(|node| custom_node::with_methods(node.raw(), &raw const EXEC_METHODS.0))?;
+        let is_table = CustomNode::of(scan).plan().scan.scanrelid == relation;
         (is_table && state(scan).fetcher.query.row_limit.is_some()).then_some(scan)
     }
 }
@@ -211,23 +210,23 @@ pub unsafe fn raise_limit(node: *mut CustomScanState, consumed: usize) -> bool {
 unsafe extern "C-unwind" fn next_remote_row(scan: *mut pg_sys::ScanState) -> *mut TupleTableSlot {
     // SAFETY: ExecScan passes the node that `execute` gave it. The buffer lives as long as the query, parameter values until the next row.
     error_fields::keep(|| unsafe {
-        let (State { fetcher, inputs, rows, is_fetched, cache, merge, progress, recheck, .. }, slot) =
-            (state(scan.cast()), (*scan).ss_ScanTupleSlot);
-        let is_forward = (*(*scan).ps.state).es_direction >= 0;
+        let node = CustomNode::of(scan.cast());
+        let State { fetcher, inputs, rows, is_fetched, cache, merge, progress, recheck, .. } = state(node.raw());
+        let (slot, is_forward) = (node.scan_slot(), node.executor().is_forward());
         if fetcher.query.order.is_some() {
             if is_forward && !rows.as_ref().is_some_and(RowBuffer::has_next) {
-                let before = pg_sys::MemoryContextSwitchTo((*(*scan).ps.state).es_query_cxt);
-                let rows = rows.get_or_insert_with(|| RowBuffer::new((*slot).tts_tupleDescriptor, &fetcher.query));
+                let before = node.executor().context().switch_to();
+                let rows = rows.get_or_insert_with(|| RowBuffer::new(slot.descriptor(), &fetcher.query));
                 if let (None, Some(order), Some(map)) = (&merge, &fetcher.query.order, map::current().or_raise()) {
-                    *merge = Some(Merge::new(fetcher, order, map, (*slot).tts_tupleDescriptor, progress.clone()));
+                    *merge = Some(Merge::new(fetcher, order, map, slot.descriptor(), progress.clone()));
                 }
                 merge.iter_mut().try_for_each(|merge| merge.extend(fetcher, rows)).or_raise();
-                pg_sys::MemoryContextSwitchTo(before);
+                before.switch_to();
             }
         } else if !*is_fetched {
-            let before = pg_sys::MemoryContextSwitchTo((*(*scan).ps.state).es_query_cxt);
-            let rows = rows.get_or_insert_with(|| RowBuffer::new((*slot).tts_tupleDescriptor, &fetcher.query));
-            pg_sys::MemoryContextSwitchTo((*(*scan).ps.ps_ExprContext).ecxt_per_tuple_memory);
+            let before = node.executor().context().switch_to();
+            let rows = rows.get_or_insert_with(|| RowBuffer::new(slot.descriptor(), &fetcher.query));
+            node.eval_context().row_memory().switch_to();
             match (map::current().or_raise(), recheck.and_then(|(source, relation)| source.remote_row(relation))) {
                 (Some(map), Some(row)) => fetcher.fetch_row(&map, row, rows).or_raise(),
                 (Some(map), None) if !cache.serve(fetcher, &map, rows, slot).or_raise() => {
@@ -235,47 +234,47 @@ unsafe extern "C-unwind" fn next_remote_row(scan: *mut pg_sys::ScanState) -> *mu
                 }
                 _ => {}
             }
-            pg_sys::MemoryContextSwitchTo(before);
+            before.switch_to();
             *is_fetched = true;
         }
         rows.iter_mut().for_each(|rows| rows.next(slot, fetcher.query.table, is_forward));
-        slot
+        slot.raw()
     })
 }
 
 #[pg_guard]
 unsafe extern "C-unwind" fn rescan(node: *mut CustomScanState) {
-    // SAFETY: the node has begun, and ExecScanReScan clears the scan slot before the buffer is.
-    unsafe {
-        pg_sys::ExecScanReScan(&raw mut (*node).ss);
-        let (state, changed) = (state(node), (*node).ss.ps.chgParam);
-        (state.is_child_done, state.has_local_rows) = (false, false);
-        let query = &state.fetcher.query;
-        let has_changed = |value: &_| {
-            !changed.is_null()
-                && executor_parameters(*value).into_iter().any(|number| pg_sys::bms_is_member(number, changed))
-        };
-        let has_new_input = state.inputs.note_changes(Ref::of(node.cast()));
-        let is_stale = std::mem::take(&mut state.is_limit_raised)
-            || has_new_input
-            || state.merge.as_ref().is_some_and(Merge::needs_restart)
-            || state.recheck.is_some()
-            || query.expressions().iter().any(has_changed);
-        if query.bulk.as_ref().is_some_and(|bulk| query.parameters[..bulk.parameters].iter().any(has_changed)) {
-            state.cache.reset();
-        }
-        state.is_fetched &= !is_stale;
-        state.merge.take_if(|_| is_stale).into_iter().for_each(Merge::end);
-        state.rows.iter_mut().for_each(if is_stale { RowBuffer::clear } else { RowBuffer::rewind });
-        state.child.into_iter().for_each(|child| custom_node::rescan_child(node, child));
+    // SAFETY: the node has begun and is not running, so nothing else borrows its state.
+    let (node, state) = unsafe { (CustomNode::of(node), state(node)) };
+    // Clears the scan slot, which may point into the buffer.
+    node.reset_scan();
+    let changed = relids!(node.ss.ps.chgParam);
+    (state.is_child_done, state.has_local_rows) = (false, false);
+    let query = &state.fetcher.query;
+    let has_changed = |value: &_| {
+        node.base().has_changed_parameters()
+            && executor_parameters(*value).into_iter().any(|number| changed.contains(number))
+    };
+    let has_new_input = state.inputs.note_changes(node.base());
+    let is_stale = std::mem::take(&mut state.is_limit_raised)
+        || has_new_input
+        || state.merge.as_ref().is_some_and(Merge::needs_restart)
+        || state.recheck.is_some()
+        || query.expressions().iter().any(has_changed);
+    if query.bulk.as_ref().is_some_and(|bulk| query.parameters[..bulk.parameters].iter().any(has_changed)) {
+        state.cache.reset();
     }
+    state.is_fetched &= !is_stale;
+    state.merge.take_if(|_| is_stale).into_iter().for_each(Merge::end);
+    state.rows.iter_mut().for_each(if is_stale { RowBuffer::clear } else { RowBuffer::rewind });
+    state.child.into_iter().for_each(|child| node.base().rescan_child(child));
 }
 
 #[pg_guard]
 unsafe extern "C-unwind" fn end(node: *mut CustomScanState) {
     // SAFETY: the node has begun, and its slot is cleared before the buffer is freed.
     unsafe {
-        pg_sys::ExecClearTuple((*node).ss.ss_ScanTupleSlot);
+        CustomNode::of(node).scan_slot().clear();
         custom_node::end::<State>(node, |state| {
             state.merge.take().into_iter().for_each(Merge::end);
             state.rows.take().into_iter().for_each(RowBuffer::end);
@@ -291,8 +290,8 @@ unsafe extern "C-unwind" fn explain(
 ) {
     const LOCAL_PLAN: &str = "Plan Here";
     let Some(map) = map::current().or_raise() else { return };
-    // SAFETY: the node has begun and is not running, and `out` is core's.
-    let (State { fetcher, inputs, cache, .. }, out) = unsafe { (state(node), Ref::of(out)) };
+    // SAFETY: the node has begun and is not running, and `out` is the state of the EXPLAIN that prints it.
+    let (State { fetcher, inputs, cache, .. }, out) = unsafe { (state(node), Explain::of(out)) };
     let mut nodes = fetcher.expected_nodes(&map);
     let runs_here = nodes.remove(&map.me) && fetcher.query.includes_coordinator;
     property("Nodes", &nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "), out);

@@ -12,14 +12,13 @@ use crate::cluster::map::NodeId;
 use crate::cluster::read::remote_query::{MergeOrder, RemoteQuery};
 use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::{self, TupleDesc, TupleTableSlot};
+use crate::pg::executor::{Descriptor, Slot, SlotKind};
+use crate::pg::pg_sys::Oid;
 use crate::pg::sort::comparator::RowComparator;
 use pgrx::PgSqlErrorCode;
 
-/// Each batch is so many times larger than the one before.
+/// Each batch is this many times larger than the one before.
 const GROWTH: u64 = 8;
-
-type Slot = *mut TupleTableSlot;
 
 /// Invariant: the slots have the descriptor of `rows` and live until the query ends. Comparators are those for that descriptor.
 pub struct Stream {
@@ -44,33 +43,15 @@ pub struct Stream {
     expected_early: u64,
 }
 
-fn is_filled(slot: Slot) -> bool {
-    // SAFETY: only called with a stream's slots.
-    u32::from(unsafe { (*slot).tts_flags }) & pg_sys::TTS_FLAG_EMPTY == 0
-}
-
 fn clear(slots: &[Slot]) {
-    for slot in slots {
-        // SAFETY: only called with a stream's slots.
-        unsafe { pg_sys::ExecClearTuple(*slot) };
-    }
+    slots.iter().for_each(|slot| _ = slot.clear());
 }
 
 impl Stream {
-    /// # Safety
-    /// As for [`RowBuffer::new`]. The descriptor must not be reference counted.
-    pub unsafe fn new(
-        node: NodeId,
-        descriptor: TupleDesc,
-        query: &RemoteQuery,
-        kilobytes: i32,
-        limit: Option<u64>,
-    ) -> Self {
-        // SAFETY: all are allocated in the current memory context, and pin nothing.
-        let (rows, [current, previous, lower, upper]) = unsafe {
-            let slot = |()| pg_sys::MakeSingleTupleTableSlot(descriptor, &raw const pg_sys::TTSOpsMinimalTuple);
-            (RowBuffer::with_memory(descriptor, query, kilobytes), [(); 4].map(slot))
-        };
+    /// Allocates in the current memory context. The slots are not released, so the descriptor must not be reference counted.
+    pub fn new(node: NodeId, descriptor: Descriptor, query: &RemoteQuery, kilobytes: i32, limit: Option<u64>) -> Self {
+        let rows = RowBuffer::with_memory(descriptor, query, kilobytes);
+        let [current, previous, lower, upper] = [(); 4].map(|()| Slot::standalone(descriptor, SlotKind::Minimal));
         Self {
             node,
             rows,
@@ -110,9 +91,9 @@ impl Stream {
 
     /// Empties `rows` for the next batch.
     pub fn discard_batch(&mut self, comparator: &mut RowComparator) {
-        // SAFETY: the type's invariant, and it is called only if both slots hold rows.
-        let mut has_advanced = || unsafe { comparator.compare(self.upper, self.lower) }.is_gt();
-        if is_filled(self.upper) && (!is_filled(self.lower) || has_advanced()) {
+        // SAFETY: the comparator is for the slots' descriptor, and it is called only if both slots hold rows.
+        let mut has_advanced = || unsafe { comparator.compare(self.upper.raw(), self.lower.raw()) }.is_gt();
+        if !self.upper.is_empty() && (self.lower.is_empty() || has_advanced()) {
             std::mem::swap(&mut self.lower, &mut self.upper);
         }
         clear(&[self.current, self.previous, self.upper]);
@@ -126,7 +107,7 @@ impl Stream {
         self.limit =
             self.limit.and_then(|limit| limit.checked_mul(GROWTH)).filter(|limit| i64::try_from(*limit).is_ok());
         if !self.is_last_batch {
-            // SAFETY: the type's invariant.
+            // SAFETY: `new` has created the slot for minimal tuples, with the buffer's descriptor.
             unsafe { self.rows.copy_last(self.upper) };
         }
     }
@@ -137,13 +118,15 @@ impl Stream {
         while !self.has_head {
             check_for_interrupts();
             std::mem::swap(&mut self.current, &mut self.previous);
-            // SAFETY: the type's invariant.
-            unsafe { self.rows.next(self.current, pg_sys::InvalidOid, true) };
-            if !is_filled(self.current) {
+            // SAFETY: `new` has created the slot for minimal tuples, with the buffer's descriptor.
+            unsafe { self.rows.next(self.current, Oid::INVALID, true) };
+            if self.current.is_empty() {
                 break;
             }
-            // SAFETY: the type's invariant, and both slots hold rows.
-            let mut precedes = |other| is_filled(other) && unsafe { comparator.compare(self.current, other) }.is_lt();
+            // SAFETY: the comparator is for the slots' descriptor, and both slots hold rows.
+            let mut precedes = |other: Slot| {
+                !other.is_empty() && unsafe { comparator.compare(self.current.raw(), other.raw()) }.is_lt()
+            };
             let is_early = precedes(self.lower);
             if !order.is_approximate && (precedes(self.previous) || is_early && order.is_repeatable) {
                 return Err(out_of_order(self.node));

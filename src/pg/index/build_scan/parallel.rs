@@ -71,7 +71,7 @@ impl Build {
         usize::try_from(unsafe { pg_sys::plan_create_index_workers(self.table.oid(), self.index.oid()) }).unwrap_or(0)
     }
 
-    /// Runs `work` here and the exported function `entry`, which calls [`worker_main`], in up to `workers` processes.
+    /// Runs `work` here and the exported function `entry`, which [`build_worker`] defines, in up to `workers` processes.
     ///
     /// `init` gets the zeroed shared memory before they start, and `finish` after they have ended. Returns the number of rows scanned.
     pub fn run<R>(
@@ -162,3 +162,17 @@ pub unsafe fn worker_main(
         });
     });
 }
+
+/// Exports the entry function `$name` of a build's workers, which run `$work`. Only [`Build::run`] may launch it.
+macro_rules! build_worker {
+    ($name:ident, $work:path) => {
+        #[unsafe(no_mangle)]
+        unsafe extern "C-unwind" fn $name(segment: *mut pgrx::pg_sys::dsm_segment, toc: *mut pgrx::pg_sys::shm_toc) {
+            // SAFETY: PostgreSQL calls this directly, with the segment that `Build::run` has filled.
+            unsafe {
+                pgrx::pgrx_extern_c_guard(|| $crate::pg::index::build_scan::parallel::worker_main(segment, toc, $work))
+            }
+        }
+    };
+}
+pub(crate) use build_worker;
