@@ -6,3 +6,5 @@ pub mod call_site;
 pub mod frame;
 pub mod function;
 mod result_receiver;
+pub mod export;
+pub mod internal;

@@ -3,16 +3,21 @@
 //! Such a scan has to go past the LIMIT, and may then find a row that is nearer than one it has already returned. It cannot return
 //! that row in order. So the input of the Limit node is buffered, and if a scan has skipped a row, that input is computed again with
 //! a first batch that is large enough. Where this could have side effects, the scan reads the whole index before its first row.
+//!
+//! The buffer also saves work on partitioned tables. Proving that a partition has no further row is expensive, and needless if
+//! the others fill the LIMIT. So scans below a Merge Append may stop early, and run again only if the result is short.
 
 use crate::pg::compat;
 use crate::pg::error::OrochiError;
-use crate::pg::memory::{ContextOwned, new_context};
+use crate::pg::executor::stored_row::StoredRow;
+use crate::pg::executor::{ExecNode, Slot};
+use crate::pg::memory::{Context, ContextOwned};
 use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::{self, LimitState, NodeTag, PlanState, TupleTableSlot};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::ManuallyDrop;
-use std::ptr::null_mut;
+use std::ptr::{NonNull, null_mut};
 use std::rc::Rc;
 
 /// A larger result is not buffered, and its scans are exhaustive.
@@ -28,12 +33,38 @@ thread_local! {
 /// What a scan and the buffer above it tell each other.
 #[derive(Default)]
 pub struct Progress {
-    /// Whether the scan must see all candidates before it returns a row.
-    pub is_exhaustive: Cell<bool>,
+    /// The Limit node that consumes the scan's rows. It belongs to the same query.
+    limit: Cell<Option<NonNull<LimitState>>>,
+    /// Whether no LIMIT applies even further up the plan.
+    pub is_unlimited: Cell<bool>,
+    is_exhaustive: Cell<bool>,
+    /// Whether the scan is below a Merge Append, and a buffer would notice that its rows are missing.
+    is_merged: Cell<bool>,
     /// The least size of its first batch.
-    pub min_batch: Cell<usize>,
+    min_batch: Cell<usize>,
     /// If it has skipped rows, a size that would have avoided that; else 0.
     pub needed_batch: Cell<usize>,
+    /// Whether it has ended while it [may stop early](Self::may_stop_early).
+    pub has_stopped_early: Cell<bool>,
+}
+
+impl Progress {
+    /// At least LIMIT plus OFFSET; `None` without a limit. Valid once the scan has been asked for a row.
+    pub fn first_batch(&self) -> Option<usize> {
+        // SAFETY: only the scan calls this, and the Limit node lives as long as the scan's query.
+        let limit = Some(unsafe { self.limit.get()?.as_ref() }).filter(|limit| !limit.noCount)?;
+        Some(usize::try_from(limit.count.saturating_add(limit.offset)).ok()?.max(self.min_batch.get()))
+    }
+
+    /// Whether the scan must see all candidates before it returns a row, because it will not be restarted.
+    pub fn needs_all_rows(&self) -> bool {
+        self.is_exhaustive.get() || self.first_batch().is_none()
+    }
+
+    /// Whether the scan may end without proof that it has no further row.
+    pub fn may_stop_early(&self) -> bool {
+        self.is_merged.get() && !self.needs_all_rows()
+    }
 }
 
 /// Removes a scan from the registry when its query's memory is freed.
@@ -46,14 +77,10 @@ impl Drop for Tracked {
 }
 
 /// Announces a scan that may skip rows. Its progress lives as long as the query.
-///
-/// # Safety
-/// `node` must belong to a query that is starting.
-pub unsafe fn track(node: *mut PlanState) -> Rc<Progress> {
+pub fn track(node: ExecNode) -> Rc<Progress> {
     super::scan_node::note_use();
-    // SAFETY: such a node points to its executor state.
-    unsafe { ContextOwned::bind_to((*(*node).state).es_query_cxt, Tracked(node)) };
-    SCANS.with_borrow_mut(|scans| scans.entry(node).or_default().clone())
+    node.executor().context().own(Tracked(node.raw()));
+    SCANS.with_borrow_mut(|scans| scans.entry(node.raw()).or_default().clone())
 }
 
 pub(super) fn tracked(node: *mut PlanState) -> Option<Rc<Progress>> {
@@ -63,7 +90,11 @@ pub(super) fn tracked(node: *mut PlanState) -> Option<Rc<Progress>> {
 /// What the nodes between a Limit and a scan do.
 #[derive(Default, Clone, Copy)]
 pub(super) struct Path {
+    /// The Limit may need more rows from the scan than it returns.
     pub discards: bool,
+    merges: bool,
+    /// A node may return rows after its input has ended.
+    hides_end: bool,
     joins: bool,
     locks: bool,
 }
@@ -82,19 +113,33 @@ impl Path {
             | T_MergeAppendState
             | T_ResultState
             | T_IncrementalSortState
-            | T_WindowAggState
             | T_SubqueryScanState
-            | T_MaterialState
             | T_GatherState
-            | T_GatherMergeState
-            | T_CustomScanState => !node.qual.is_null(),
+            | T_GatherMergeState => !node.qual.is_null(),
             _ => true,
         };
         Self {
             discards: self.discards || discards,
+            merges: self.merges || node.type_ == T_MergeAppendState,
+            hides_end: self.hides_end
+                || !matches!(
+                    node.type_,
+                    T_IndexScanState
+                        | T_MergeAppendState
+                        | T_NestLoopState
+                        | T_ResultState
+                        | T_SubqueryScanState
+                        | T_IncrementalSortState
+                        | T_LockRowsState
+                        | T_UniqueState
+                ),
             joins: self.joins || !node.righttree.is_null(),
             locks: self.locks || node.type_ == T_LockRowsState,
         }
+    }
+
+    fn is_merged(self) -> bool {
+        self.merges && !self.hides_end
     }
 }
 
@@ -126,13 +171,22 @@ pub(super) unsafe fn is_volatile(root: *mut PlanState, with_quals: bool) -> bool
     found
 }
 
-/// Buffers the input of a Limit node if rows of its scans may be discarded.
+/// Connects scans to their Limit node, and buffers its input if they may have to run again.
 ///
 /// # Safety
 /// The node's query must have just started, and `scans` must be those that stream rows to it.
 pub(super) unsafe fn protect(limit: *mut LimitState, scans: Vec<(Rc<Progress>, Path)>) {
-    let Some(&(_, path)) = scans.iter().find(|(_, path)| path.discards) else { return };
-    let scans = Vec::from_iter(scans.into_iter().map(|(scan, _)| scan));
+    scans.iter().for_each(|(scan, _)| scan.limit.set(NonNull::new(limit)));
+    let make_exhaustive = || scans.iter().for_each(|(scan, _)| scan.is_exhaustive.set(true));
+    // SAFETY: `ExecInitLimit` has set the option.
+    if unsafe { (*limit).limitOption } == pg_sys::LimitOption::LIMIT_OPTION_WITH_TIES {
+        // A peer of the last row can be anywhere in the index.
+        return make_exhaustive();
+    }
+    let paths = || scans.iter().map(|(_, path)| *path);
+    let Some(path) = paths().find(|path| path.discards).or_else(|| paths().find(|path| path.is_merged())) else {
+        return;
+    };
     // SAFETY: a Limit has an initialised input. A portal is active while its query starts, and has a name.
     unsafe {
         let (input, query_memory) = ((*limit).ps.lefttree, (*(*limit).ps.state).es_query_cxt);
@@ -141,15 +195,19 @@ pub(super) unsafe fn protect(limit: *mut LimitState, scans: Vec<(Rc<Progress>, P
             .is_some_and(|portal| portal.status == pg_sys::PortalStatus::PORTAL_DEFINED && *portal.name != 0);
         // WHERE CURRENT OF takes its row from the scan or the LockRows node, which must not run ahead.
         if (is_cursor && (path.locks || !path.joins)) || is_volatile(input, false) {
-            return scans.iter().for_each(|scan| scan.is_exhaustive.set(true));
+            if path.discards {
+                make_exhaustive();
+            }
+            return;
         }
+        scans.iter().for_each(|(scan, path)| scan.is_merged.set(path.is_merged()));
         let buffer = Buffer {
             limit,
             input,
             execute: (*input).ExecProcNode.replace(next_row),
-            scans,
+            scans: scans.into_iter().map(|(scan, _)| scan).collect(),
             locks: path.locks,
-            memory: new_context(query_memory, c"Orochi nearest rows"),
+            memory: Context::of(query_memory).child(c"Orochi nearest rows"),
             rows: VecDeque::new(),
             slots: None,
             is_exhausted: false,
@@ -179,10 +237,10 @@ struct Buffer {
     scans: Vec<Rc<Progress>>,
     locks: bool,
     /// Holds the rows.
-    memory: pg_sys::MemoryContext,
-    rows: VecDeque<pg_sys::MinimalTuple>,
+    memory: Context,
+    rows: VecDeque<StoredRow>,
     /// One for reading a row, and one of the kind that the input returns, for which expressions above were compiled.
-    slots: Option<[*mut TupleTableSlot; 2]>,
+    slots: Option<[Slot; 2]>,
     is_exhausted: bool,
 }
 
@@ -194,27 +252,31 @@ impl Buffer {
             self.fill(if is_unlimited { 0 } else { count.saturating_add(offset) as usize });
         }
         let Some((row, [stored, result])) = self.rows.pop_front().zip(self.slots) else {
-            return self.fetch().unwrap_or(null_mut());
+            return self.fetch().map_or(null_mut(), Slot::raw);
         };
         // SAFETY: both slots have the row's descriptor, and the result gets its own copy.
-        unsafe { pg_sys::ExecCopySlot(result, pg_sys::ExecStoreMinimalTuple(row, stored, false)) }
+        unsafe { result.copy_from(row.load(stored)) }.raw()
     }
 
     /// Runs the input until no scan skips a row. Batches grow geometrically, so this ends.
     fn fill(&mut self, wanted: usize) {
-        self.scans.iter().for_each(|scan| scan.min_batch.set(0));
+        for scan in &self.scans {
+            scan.min_batch.set(0);
+            scan.is_exhaustive.set(false);
+        }
         loop {
             self.clear();
             let fits = self.read(wanted);
             let scans = || self.scans.iter();
+            let needs_all_rows = !fits || (self.is_exhausted && scans().any(|scan| scan.has_stopped_early.get()));
             // Another run would leave rows locked that it does not return, so it only replaces a short result.
             let is_acceptable = scans().all(|scan| scan.needed_batch.get() == 0) || (self.locks && !self.is_exhausted);
-            if (fits && is_acceptable) || scans().all(|scan| scan.is_exhaustive.get()) {
+            if (is_acceptable && !needs_all_rows) || scans().all(|scan| scan.is_exhaustive.get()) {
                 return;
             }
             for scan in scans() {
                 scan.min_batch.set(scan.min_batch.get().max(scan.needed_batch.get()));
-                scan.is_exhaustive.set(!fits);
+                scan.is_exhaustive.set(needs_all_rows);
             }
             // SAFETY: the input is not running, and none of its rows has left the buffer.
             unsafe { pg_sys::ExecReScan(self.input) };
@@ -222,11 +284,14 @@ impl Buffer {
     }
 
     fn clear(&mut self) {
-        self.scans.iter().for_each(|scan| scan.needed_batch.set(0));
+        for scan in &self.scans {
+            scan.needed_batch.set(0);
+            scan.has_stopped_early.set(false);
+        }
         self.rows.clear();
         self.is_exhausted = false;
         // SAFETY: the slot that still points to a row does not own it, and is overwritten before it is read.
-        unsafe { pg_sys::MemoryContextReset(self.memory) };
+        unsafe { self.memory.reset() };
     }
 
     /// Buffers up to `wanted` rows; false if they do not fit.
@@ -236,34 +301,32 @@ impl Buffer {
             && bytes <= MAX_BUFFER_BYTES
             && let Some(slot) = self.fetch()
         {
-            // SAFETY: the slot holds a row. The executor releases the new slots with the others of the query.
-            unsafe {
-                let query = (*self.input).state;
-                let caller = pg_sys::MemoryContextSwitchTo((*query).es_query_cxt);
-                let create = |kind| pg_sys::ExecInitExtraTupleSlot(query, (*slot).tts_tupleDescriptor, kind);
-                self.slots.get_or_insert_with(|| [&raw const pg_sys::TTSOpsMinimalTuple, (*slot).tts_ops].map(create));
-                pg_sys::MemoryContextSwitchTo(self.memory);
-                let row = pg_sys::ExecCopySlotMinimalTuple(slot);
-                pg_sys::MemoryContextSwitchTo(caller);
-                bytes += (*row).t_len as usize;
-                self.rows.push_back(row);
-            }
+            // SAFETY: the input is running. The new slots are allocated in its query's memory, and released with that query.
+            let create = |kind| unsafe {
+                let query = ExecNode::of(self.input).executor();
+                query
+                    .context()
+                    .run(|| Slot::of(pg_sys::ExecInitExtraTupleSlot(query.raw(), slot.tts_tupleDescriptor, kind)))
+            };
+            self.slots.get_or_insert_with(|| [&raw const pg_sys::TTSOpsMinimalTuple, slot.tts_ops].map(create));
+            let row = StoredRow::copy(slot, self.memory);
+            bytes += row.bytes();
+            self.rows.push_back(row);
         }
         bytes <= MAX_BUFFER_BYTES
     }
 
-    fn fetch(&mut self) -> Option<*mut TupleTableSlot> {
+    fn fetch(&mut self) -> Option<Slot> {
         if self.is_exhausted {
             return None;
         }
         // SAFETY: the node runs with its own function, which it replaces during its first call.
         unsafe {
             (*self.input).ExecProcNode = self.execute;
-            let slot = pg_sys::ExecProcNode(self.input);
+            let slot = ExecNode::of(self.input).next_row();
             self.execute = (*self.input).ExecProcNode.replace(next_row);
-            self.is_exhausted =
-                slot.as_ref().is_none_or(|slot| u32::from(slot.tts_flags) & pg_sys::TTS_FLAG_EMPTY != 0);
-            (!self.is_exhausted).then_some(slot)
+            self.is_exhausted = slot.is_none();
+            slot
         }
     }
 }

@@ -2,6 +2,8 @@
 
 pub mod array;
 pub mod date_order;
+pub mod containers;
+pub mod datum;
 pub mod encoding;
 pub mod exact_text;
 pub mod interval_syntax;
