@@ -9,7 +9,6 @@ use crate::pg::memory::stack;
 use crate::pg::node::{NodeRef, View, child};
 use crate::pg::transaction::state;
 use crate::pg::{pg_sys, server};
-use pgrx::FromDatum;
 
 const MINUTE: i64 = 60_000_000;
 const HOUR: i64 = 60 * MINUTE;

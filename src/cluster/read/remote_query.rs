@@ -8,7 +8,6 @@ use crate::pg::catalog::BuiltinType;
 use crate::pg::error::OrochiError;
 use crate::pg::node::{NodeList, NodeRef, Ref, build, children, field};
 use crate::pg::pg_sys::{self, AttrNumber, CustomScan, Datum, List, Oid, PlanRowMark, Query, TargetEntry};
-use pgrx::IntoDatum;
 use serde::{Deserialize, Serialize};
 
 /// How a node sends a column.

@@ -1,7 +1,6 @@
 //! Puts the guard into plans.
 
 use super::node::SCAN_METHODS;
-use super::triggers;
 use crate::hypertable::definition::Definition;
 use crate::pg::catalog::RelKind;
 use crate::pg::node::{Command, NodeList, Ref, field, items, make, nodes, set};

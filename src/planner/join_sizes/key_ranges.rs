@@ -9,7 +9,6 @@ use crate::execution::columnar_scan::estimate::known_conditions;
 use crate::execution::columnar_scan::zone_filter::Condition;
 use crate::execution::ranks::{Ranks, ranks};
 use crate::pg::error::OrochiError;
-use crate::pg::executor::values;
 use crate::pg::node::{Planner, PlannerRel, Ref, child, construct, items, nodes, set};
 use crate::pg::pg_sys::Var;
 use crate::pg::{LockMode, OpenRel};

@@ -10,7 +10,6 @@ use crate::columnar::stripe::summaries;
 use crate::pg::catalog::statistic::{self, Scalars, Slot, Subject, Summary};
 use crate::pg::catalog::types;
 use crate::pg::error::OrRaise;
-use crate::pg::executor::values;
 use crate::pg::memory::ScratchContext;
 use crate::pg::node::Ref;
 use crate::pg::pg_sys::{self, Datum, Oid, PlannerInfo, RangeTblEntry, VariableStatData};

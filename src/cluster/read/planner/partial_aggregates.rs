@@ -22,7 +22,6 @@ use crate::pg::node::{
     set,
 };
 use crate::pg::pg_sys::{self, AggSplit, Aggref, Oid, Query, TargetEntry};
-use pgrx::FromDatum;
 
 const MARKER: &str = "partial aggregation";
 
