@@ -2,7 +2,8 @@
 
 use orochi_encoding::NumericParts;
 
-const POWERS: [u128; 39] = {
+/// The powers of ten that fit an `i128`.
+pub const POWERS: [u128; 39] = {
     let mut powers = [1; 39];
     let mut exponent = 1;
     while exponent < powers.len() {
@@ -11,7 +12,7 @@ const POWERS: [u128; 39] = {
     }
     powers
 };
-const MAX_SCALE: i32 = 38;
+pub const MAX_SCALE: i32 = 38;
 /// PostgreSQL's `NUMERIC_MIN_SIG_DIGITS`.
 pub const QUOTIENT_DIGITS: i32 = 16;
 
@@ -88,16 +89,20 @@ impl Wide {
         Self::signed(negative, magnitude, scale)
     }
 
-    /// A value that [`Self::pack`] accepts as a numeric in the short format, with a four-byte varlena header.
+    /// A value with a scale of up to [`MAX_SCALE`] as a numeric in the short format, with a four-byte varlena header.
     #[inline]
     pub fn render(self, image: &mut [u16; 16]) {
         let fraction = (self.scale + 3) / 4;
-        let mut rest = self.value.unsigned_abs() * POWERS[(4 * fraction - self.scale) as usize];
+        let (mut rest, padding, mut carry) =
+            (self.value.unsigned_abs(), POWERS[(4 * fraction - self.scale) as usize] as u64, 0);
         // Right-aligned in the first half, so that a copy of fixed length can left-align them.
         let (mut digits, mut first) = ([0u16; 24], 12);
-        while rest > 0 {
+        while rest > 0 || carry > 0 {
             let upper = if rest < POWERS[16] { 0 } else { quotient(rest, POWERS[16]) };
-            let part = (rest - upper * POWERS[16]) as u64;
+            // Padding each group of digits separately cannot overflow.
+            let padded = (rest - upper * POWERS[16]) as u64 * padding + carry;
+            let part = padded % POWERS[16] as u64;
+            carry = padded / POWERS[16] as u64;
             let (high, low) = ((part / 100_000_000) as u32, (part % 100_000_000) as u32);
             let group = [high / 10_000, high % 10_000, low / 10_000, low % 10_000].map(|digit| digit as u16);
             digits[first - 4..first].copy_from_slice(&group);
@@ -218,5 +223,31 @@ impl Wide {
         let (unit, is_negative) = (power(self.scale - scale)?, self.value < 0);
         let magnitude = quotient(self.value.unsigned_abs() + rounding.bias(is_negative, unit), unit);
         Some(Self::signed(is_negative, magnitude, scale)?.value)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_magnitude_renders_at_every_scale() {
+        let values = POWERS.iter().flat_map(|power| [*power as i128, 1 - *power as i128, i128::MAX / *power as i128]);
+        for (value, scale) in
+            values.chain([i128::MIN]).flat_map(|value| (0..=MAX_SCALE).map(move |scale| (value, scale)))
+        {
+            let mut image = [0; 16];
+            Wide { value, scale }.render(&mut image);
+            let bytes: Vec<u8> =
+                image.iter().flat_map(|word| word.to_le_bytes()).take(usize::from(image[0] >> 2)).collect();
+            let Some(NumericParts::Finite { negative, scale: shown, weight, digits }) = NumericParts::of(&bytes) else {
+                panic!("{value} at scale {scale}")
+            };
+            let text: String =
+                digits.as_chunks().0.iter().map(|digit| format!("{:04}", u16::from_le_bytes(*digit))).collect();
+            let len = (4 * (i32::from(weight) + 1) + scale) as usize;
+            let magnitude: u128 = format!("{text:0<len$.len$}").parse().unwrap();
+            assert_eq!((negative, magnitude, i32::from(shown)), (value < 0, value.unsigned_abs(), scale));
+        }
     }
 }

@@ -1,5 +1,6 @@
 //! Reads numerics that exceed 64 bits, such as quotients, as scaled 128-bit integers.
 
+use crate::batch::mixed_scales::POWERS;
 use crate::wide::Wide;
 use std::cmp::Ordering;
 
@@ -25,14 +26,6 @@ fn parse_digits(numeric: &[u8]) -> Option<(i128, u8)> {
 /// `value` times a power of ten, unless that overflows.
 #[inline(always)]
 pub fn shifted(value: i128, places: u8) -> Option<i128> {
-    const POWERS: [i64; 19] = {
-        let (mut powers, mut places) = ([1; 19], 1);
-        while places < powers.len() {
-            powers[places] = powers[places - 1] * 10;
-            places += 1;
-        }
-        powers
-    };
     match (i64::try_from(value), POWERS.get(usize::from(places))) {
         (Ok(value), Some(power)) => Some(i128::from(value).wrapping_mul((*power).into())),
         (_, Some(power)) => value.checked_mul((*power).into()),

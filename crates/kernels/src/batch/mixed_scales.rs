@@ -3,7 +3,7 @@
 use super::{Bytes, Decimals};
 use orochi_encoding::{Decimal, Selection};
 
-pub(super) const POWERS: [i64; 19] = {
+pub(crate) const POWERS: [i64; 19] = {
     let mut powers = [1; 19];
     let mut exponent = 1;
     while exponent < powers.len() {

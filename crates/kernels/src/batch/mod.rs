@@ -6,7 +6,7 @@ mod contents;
 mod decimals;
 mod floats;
 mod integers;
-mod mixed_scales;
+pub(crate) mod mixed_scales;
 mod take;
 mod vector;
 mod words;
