@@ -7,7 +7,7 @@ use std::rc::Rc;
 /// The bytes of the values in an output batch, unless it has a single row.
 pub const MAX_BYTES: usize = 4 << 20;
 
-/// Whether a column's buffer has room for a large value. Measuring other columns is not worth the time.
+/// Whether a column's buffer could hold a large value. Measuring other columns is not worth the time.
 pub fn may_be_wide(column: &Column) -> bool {
     column.bytes().is_some_and(|bytes| bytes.memory.as_slice().len() > 32 << 10)
 }

@@ -3,13 +3,15 @@
 use super::custom_node::{self, Methods};
 use super::expression::Input;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::pg_sys::{CustomExecMethods, CustomPathMethods, CustomScanState, Plan, PlanState, PlannedStmt};
+use crate::pg::executor::{CustomNode, ExecNode};
+use crate::pg::node::Ref;
+use crate::pg::pg_sys::{CustomExecMethods, CustomPathMethods, Plan, PlannedStmt};
 use orochi_encoding::Selection;
 use orochi_kernels::batch::Column;
 use std::rc::Rc;
 use std::sync::OnceLock;
 
-/// Rows that a node gives to the one above it.
+/// The rows that a node returns to its parent in one call.
 pub struct Batch {
     /// Which of the rows count.
     pub rows: Selection,
@@ -32,87 +34,141 @@ impl Input for Columns<'_> {
     }
 }
 
-/// Keys that rows are compared with, as far as that matters for where they may be left out.
+/// The properties of a runtime join filter that decide how far it can be pushed down.
 #[derive(Clone, Copy)]
 pub struct Keys {
-    /// They are the same whenever the node is read again, so that what is kept from one time to the next may lack rows without one.
-    pub lasting: bool,
+    /// The keys are the same in every rescan, so state that survives a rescan may be filtered by them.
+    pub is_stable: bool,
     /// They have passed an aggregation, so all rows of a key must be kept or dropped together.
     pub is_aggregated: bool,
 }
 
-type Next = unsafe fn(*mut CustomScanState, &dyn Fn(usize) -> bool) -> Result<Option<Batch>, OrochiError>;
-type Complete =
-    unsafe fn(*mut CustomScanState, &mut Batch, &Selection, &dyn Fn(usize) -> bool) -> Result<(), OrochiError>;
-type Lineage = unsafe fn(*mut CustomScanState, usize, Option<Keys>) -> Option<(*mut PlanState, usize)>;
+/// The state of a node that produces batches. Each method gets the node that owns it.
+pub trait Producer {
+    /// Whether the node's filter and target list can be evaluated on batches.
+    fn produces_batches(&self) -> bool {
+        true
+    }
 
-/// A kind of node that gives batches. All functions but the last are called with nodes of the kind that have begun.
+    /// The next batch that has rows. Columns that are not `wanted` may be placeholders. Must not be mixed with reading rows.
+    fn next_batch(&mut self, node: CustomNode, wanted: &dyn Fn(usize) -> bool) -> Result<Option<Batch>, OrochiError>;
+
+    /// Computes the columns of the last batch that are not yet present, for some of its rows.
+    fn complete(
+        &mut self,
+        _batch: &mut Batch,
+        _rows: &Selection,
+        _is_present: &dyn Fn(usize) -> bool,
+    ) -> Result<(), OrochiError> {
+        Ok(())
+    }
+
+    /// The child and its column behind a column of `custom_scan_tlist`, if a filter on it can be pushed down.
+    fn lineage(&self, _node: CustomNode, _column: usize, _keys: Option<Keys>) -> Option<(ExecNode, usize)> {
+        None
+    }
+}
+
+/// A type of node that produces batches.
 pub struct BatchNode {
-    /// Core's methods of the node, by which it is known.
+    /// Identifies its nodes.
     pub node: &'static Methods<CustomExecMethods>,
-    /// Core's methods of its paths, each of which is a [`BatchPath`](super::batch_path::BatchPath).
+    /// Identifies its paths.
     pub path: &'static Methods<CustomPathMethods>,
-    /// The node is worth asking for batches though the planner has not seen that it can give them.
+    /// [`state_of`] for the type of its state.
+    pub state: unsafe fn(CustomNode) -> &'static mut dyn Producer,
+    /// A join reads it in batches even if the planner has not seen that it produces them.
     pub always: bool,
     /// An output row is computed from several input rows.
     pub aggregates: bool,
-    /// Whether what a node puts out can be computed for batches.
-    pub gives: unsafe fn(*mut CustomScanState) -> bool,
-    /// The next batch that has rows, `None` at the end; with no more than the columns that are asked for if that saves something. The node's rows must not be
-    /// asked for in any other way.
-    pub next: Next,
-    /// Makes the columns that `next` has left out of the batch that came last, for some of its rows; the function says which are there.
-    pub complete: Complete,
-    /// The child and its column that a column of `custom_scan_tlist` is, if rows of the child may be left out that nobody above has a use for; with keys,
-    /// those without one of these. Not there for scans, which columns come from.
-    pub lineage: Option<Lineage>,
-    /// Why a node of PostgreSQL's stands in a finished plan where this one could, if it is of a kind that this one takes the place of.
-    pub instead: unsafe fn(*mut Plan, *mut PlannedStmt) -> Option<&'static str>,
+    /// Why a plan has one of PostgreSQL's nodes, if this type could replace it.
+    pub fallback_reason: fn(Ref<Plan>, Ref<PlannedStmt>) -> Option<&'static str>,
 }
 
-/// Room for more kinds than there are.
+/// # Safety
+/// The node must have a state of type `T`, which is not borrowed.
+pub unsafe fn state_of<T: Producer + 'static>(node: CustomNode) -> &'static mut dyn Producer {
+    // SAFETY: the type matches, and this is the only reference.
+    unsafe { custom_node::state::<T>(node.raw()) }
+}
+
 static KINDS: [OnceLock<&'static BatchNode>; 16] = [const { OnceLock::new() }; 16];
 
-/// Makes a kind of node known. Only in `_PG_init`.
+/// Only in `_PG_init`.
 pub fn register(kind: &'static BatchNode) {
-    if KINDS.iter().all(|place| place.set(kind).is_err()) {
+    if KINDS.iter().all(|entry| entry.set(kind).is_err()) {
         Err(OrochiError::Internal("too many batch node types registered".into())).or_raise()
     }
 }
 
-/// All kinds.
 fn kinds() -> impl Iterator<Item = &'static BatchNode> {
-    KINDS.iter().map_while(|place| place.get().copied())
+    KINDS.iter().map_while(|entry| entry.get().copied())
 }
 
-/// The node with its kind, if it has one and may be asked for more than rows.
-///
-/// # Safety
-/// `node` must have begun.
-pub unsafe fn kind_of_node(node: *mut PlanState) -> Option<(&'static BatchNode, *mut CustomScanState)> {
-    // SAFETY: the caller's promise.
-    kinds().find_map(|kind| unsafe { custom_node::with_methods(node, &raw const kind.node.0) }.map(|node| (kind, node)))
+/// A vectorized node as its ancestors see it. Invariant: `node` is of this kind, and none of its callbacks is running.
+#[derive(Clone, Copy)]
+pub struct VectorNode {
+    kind: &'static BatchNode,
+    node: CustomNode,
 }
 
-/// The same if it can be asked for batches.
-///
-/// # Safety
-/// `node` must have begun.
-pub unsafe fn batch_giver(node: *mut PlanState) -> Option<(&'static BatchNode, *mut CustomScanState)> {
-    // SAFETY: the caller's promise.
-    unsafe { kind_of_node(node).filter(|(kind, node)| (kind.gives)(*node)) }
+impl VectorNode {
+    pub fn of(descendant: ExecNode) -> Option<Self> {
+        kinds().find_map(|kind| Some(Self { kind, node: custom_node::downcast(descendant, &kind.node.0)? }))
+    }
+
+    /// The same, if the node can be read in batches.
+    pub fn producing(descendant: ExecNode) -> Option<Self> {
+        Self::of(descendant).filter(|node| node.state().produces_batches())
+    }
+
+    pub fn kind(self) -> &'static BatchNode {
+        self.kind
+    }
+
+    fn state(self) -> &'static mut dyn Producer {
+        // SAFETY: the node is of this kind and is not running. Each method drops the reference before it returns.
+        unsafe { (self.kind.state)(self.node) }
+    }
+
+    pub fn next(self, wanted: &dyn Fn(usize) -> bool) -> Result<Option<Batch>, OrochiError> {
+        instrumented(self.node.base(), || self.state().next_batch(self.node, wanted))
+    }
+
+    pub fn complete(
+        self,
+        batch: &mut Batch,
+        rows: &Selection,
+        is_present: &dyn Fn(usize) -> bool,
+    ) -> Result<(), OrochiError> {
+        self.state().complete(batch, rows, is_present)
+    }
+
+    pub fn lineage(self, column: usize, keys: Option<Keys>) -> Option<(ExecNode, usize)> {
+        self.state().lineage(self.node, column, keys)
+    }
 }
 
-/// Whether these are the methods of paths of a registered kind.
+/// Does for a batch what `ExecProcNode` does for a row: a pending rescan, and the accounting of EXPLAIN ANALYZE.
+pub fn instrumented(
+    node: ExecNode,
+    produce: impl FnOnce() -> Result<Option<Batch>, OrochiError>,
+) -> Result<Option<Batch>, OrochiError> {
+    if node.has_changed_parameters() {
+        node.rescan();
+    }
+    node.start_timer();
+    let batch = produce()?;
+    node.stop_timer(|| batch.as_ref().map_or(0, |batch| batch.rows.count()));
+    Ok(batch)
+}
+
+/// Whether these are the path methods of a registered type.
 pub fn is_path(methods: *const CustomPathMethods) -> bool {
     kinds().any(|kind| std::ptr::eq(methods, &raw const kind.path.0))
 }
 
-/// Why a node of PostgreSQL's stands where one of ours could; `None` if none could.
-///
-/// # Safety
-/// The arguments must be of one finished plan.
-pub unsafe fn why_instead(plan: *mut Plan, statement: *mut PlannedStmt) -> Option<&'static str> {
-    // SAFETY: the caller's promise.
-    kinds().find_map(|kind| unsafe { (kind.instead)(plan, statement) })
+/// Why a plan has one of PostgreSQL's nodes; `None` if no vectorized node could replace it.
+pub fn fallback_reason(plan: Ref<Plan>, statement: Ref<PlannedStmt>) -> Option<&'static str> {
+    kinds().find_map(|kind| (kind.fallback_reason)(plan, statement))
 }

@@ -12,14 +12,16 @@
 //! The first scan that a vectorized parent reads creates the spool. It also replaces the producer's `ExecProcNode`, so that scans
 //! below row-based parents fill PostgreSQL's tuplestore from the spool. If one of those starts first, all scans use the tuplestore.
 
-use super::batch_node::{Batch, batch_giver};
+use super::batch_node::{Batch, VectorNode};
 use super::batch_source::Source;
 use super::batch_store::BatchStore;
-use super::expression::Datums;
 use super::node_map::NodeMap;
+use super::slot_rows::SlotRows;
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
-use crate::pg::pg_sys::{self, CteScanState, Datum, NodeTag, PlanState, TupleTableSlot};
-use orochi_kernels::batch::{Column, Kind};
+use crate::pg::executor::{ExecNode, Slot, SlotKind};
+use crate::pg::node::PlanView;
+use crate::pg::pg_sys::{self, CteScanState, Datum, PlanState, TupleTableSlot};
+use orochi_kernels::batch::Kind;
 use pgrx::pg_guard;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -37,52 +39,34 @@ struct Spool {
     is_complete: bool,
     store: BatchStore,
     rows: RowCursor,
+    slot: Slot,
 }
 
 /// How far the tuplestore has been filled.
 #[derive(Default)]
 struct RowCursor {
-    slot: *mut TupleTableSlot,
     next_batch: usize,
     remaining: std::ops::Range<usize>,
-    columns: Vec<(Datums, Rc<Column>)>,
+    columns: SlotRows,
 }
 
-/// The producer of a scan, if the scan can read it through a spool.
-///
-/// # Safety
-/// `scan` must be initialized.
-pub unsafe fn producer(scan: *mut CteScanState) -> Option<*mut PlanState> {
-    // SAFETY: an initialized scan has an initialized producer, and a leader with a tuplestore.
-    unsafe {
-        let (producer, leader) = ((*scan).cteplanstate, &*(*scan).leader);
-        // Only a change of an external parameter would rescan the producer.
-        let can_start = || {
-            (*(*producer).plan).extParam.is_null()
-                && !leader.eof_cte
-                && pg_sys::tuplestore_tuple_count(leader.cte_table) == 0
-                && is_vectorized(producer)
-        };
-        (NodeMap::get(&SPOOLS, producer).is_some() || can_start()).then_some(producer)
-    }
+/// The producer of a CTE scan, if the scan can read it through a spool.
+pub fn producer(node: ExecNode) -> Option<ExecNode> {
+    let scan = node.downcast::<CteScanState>()?;
+    let producer = scan.producer();
+    // Only a change of an external parameter would rescan the producer.
+    let can_start = || producer.plan().extParam.is_null() && !scan.has_started() && is_vectorized(producer);
+    (NodeMap::get(&SPOOLS, producer.raw()).is_some() || can_start()).then_some(producer)
 }
 
 /// Whether a node passes on the output of a vectorized one. Other nodes may return TOAST pointers, or have side effects.
-///
-/// # Safety
-/// `node` must be initialized.
-unsafe fn is_vectorized(mut node: *mut PlanState) -> bool {
-    // SAFETY: each cast follows a check of the tag, and these nodes always have the child.
-    unsafe {
-        loop {
-            node = match (*node).type_ {
-                NodeTag::T_GatherState | NodeTag::T_GatherMergeState => (*node).lefttree,
-                NodeTag::T_SubqueryScanState => (*node.cast::<pg_sys::SubqueryScanState>()).subplan,
-                NodeTag::T_CteScanState => (*node.cast::<CteScanState>()).cteplanstate,
-                _ => return batch_giver(node).is_some(),
-            };
-        }
-    }
+fn is_vectorized(node: ExecNode) -> bool {
+    let input = |node: &ExecNode| match node.plan().view() {
+        PlanView::Gather(_) | PlanView::GatherMerge(_) => node.outer(),
+        PlanView::CteScan(_) => Some(node.downcast::<CteScanState>()?.producer()),
+        _ => node.subquery_input(),
+    };
+    std::iter::successors(Some(node), input).last().and_then(VectorNode::producing).is_some()
 }
 
 /// The position of one scan.
@@ -92,27 +76,26 @@ pub struct SpoolReader {
 }
 
 impl SpoolReader {
-    /// # Safety
-    /// `node` must have just been returned by [`producer`], and all of its columns must have the given kinds.
-    pub unsafe fn open(node: *mut PlanState, kinds: &[Option<Kind>]) -> Self {
-        // SAFETY: nothing has read the node yet, and from now on only the spool does. The slot and the callback belong to its query.
-        let create = || unsafe {
-            let query = (*node).state;
-            pg_sys::RegisterExprContextCallback(pg_sys::CreateExprContext(query), Some(close), node.into());
-            let caller = pg_sys::MemoryContextSwitchTo((*query).es_query_cxt);
-            let slot =
-                pg_sys::ExecInitExtraTupleSlot(query, (*node).ps_ResultTupleDesc, &raw const pg_sys::TTSOpsVirtual);
-            pg_sys::MemoryContextSwitchTo(caller);
+    /// `node` must come from [`producer`], and all of its columns must have a kind.
+    pub fn open(node: ExecNode, kinds: &[Option<Kind>]) -> Self {
+        let create = || {
+            let executor = node.executor();
+            // SAFETY: the context belongs to the query, and the callback uses its argument only as a key.
+            unsafe {
+                pg_sys::RegisterExprContextCallback(executor.new_eval_context().raw(), Some(close), node.raw().into())
+            };
             let spool = Spool {
+                slot: executor.new_slot(node.result_descriptor(), SlotKind::Virtual),
                 source: Source::of_child(node, kinds.to_vec()),
-                execute: (*node).ExecProcNode.replace(next_row),
+                // SAFETY: the node is not running, and `next_row` returns rows of its result type.
+                execute: unsafe { (*node.raw()).ExecProcNode.replace(next_row) },
                 is_complete: false,
                 store: BatchStore::new(kinds.iter().flatten().copied()),
-                rows: RowCursor { slot, ..RowCursor::default() },
+                rows: RowCursor::default(),
             };
             NodeMap::insert(&SPOOLS, node, spool)
         };
-        Self { spool: NodeMap::get(&SPOOLS, node).unwrap_or_else(create), next_batch: 0 }
+        Self { spool: NodeMap::get(&SPOOLS, node.raw()).unwrap_or_else(create), next_batch: 0 }
     }
 
     pub fn next(&mut self) -> Result<Option<Batch>, OrochiError> {
@@ -134,16 +117,15 @@ impl Spool {
 
     fn produce(&mut self) -> Result<(), OrochiError> {
         let node = self.source.node;
-        // SAFETY: the type's invariant is what `Source` requires, and the query's memory outlasts the store.
-        unsafe {
-            let caller = pg_sys::MemoryContextSwitchTo((*(*node).state).es_query_cxt);
-            (*node).ExecProcNode = self.execute;
+        // SAFETY: the producer gets back its own method while it runs, and the query's memory outlasts the store.
+        let stored = node.executor().context().run(|| unsafe {
+            (*node.raw()).ExecProcNode = self.execute;
             let stored =
                 self.source.next_coalesced().and_then(|batch| batch.map(|batch| self.store.push(&batch)).transpose());
-            self.execute = (*node).ExecProcNode.replace(next_row);
-            pg_sys::MemoryContextSwitchTo(caller);
-            self.is_complete = stored?.is_none();
-        }
+            self.execute = (*node.raw()).ExecProcNode.replace(next_row);
+            stored
+        });
+        self.is_complete = stored?.is_none();
         Ok(())
     }
 
@@ -152,21 +134,18 @@ impl Spool {
             if let Some(row) = self.rows.remaining.next() {
                 break row;
             }
-            let Some(Batch { rows, len, columns }) = self.batch(self.rows.next_batch)? else {
+            let Some(batch) = self.batch(self.rows.next_batch)? else {
                 return Ok(std::ptr::null_mut());
             };
-            self.rows.columns = columns.into_iter().map(|column| (Datums::new(&column, &rows, len), column)).collect();
-            (self.rows.remaining, self.rows.next_batch) = (0..len, self.rows.next_batch + 1);
+            self.rows = RowCursor {
+                next_batch: self.rows.next_batch + 1,
+                remaining: 0..batch.len,
+                columns: SlotRows::of_batch(batch),
+            };
         };
         // SAFETY: the virtual slot has the producer's columns. The CTE Scan copies it before the cursor moves again.
-        unsafe {
-            let slot = pg_sys::ExecClearTuple(self.rows.slot);
-            for (number, (values, column)) in self.rows.columns.iter().enumerate() {
-                *(*slot).tts_values.add(number) = values.get(row);
-                *(*slot).tts_isnull.add(number) = column.is_null(row);
-            }
-            Ok(pg_sys::ExecStoreVirtualTuple(slot))
-        }
+        unsafe { self.rows.columns.store(row, self.slot) };
+        Ok(self.slot.raw())
     }
 }
 

@@ -1,14 +1,13 @@
 //! Code shared by Orochi's custom scan nodes.
 
 use crate::pg::check_for_interrupts;
-use crate::pg::compat::pointers;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::executor::{CompiledExpr, CustomNode, ExecNode, Slot};
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::ContextOwned;
+use crate::pg::node::{Ref, field, make};
 use crate::pg::pg_sys::ffi::pg_guard_ffi_boundary;
-use crate::pg::pg_sys::{
-    self, CustomExecMethods, CustomScanState, ExecReScan, PlanState, ScanState, TupleTableSlot, UpdateChangedParamSet,
-};
+use crate::pg::pg_sys::{self, CustomExecMethods, CustomScanState, PlanState, ScanState, TargetEntry, TupleTableSlot};
 use pgrx::pg_guard;
 
 /// A constant for PostgreSQL.
@@ -16,25 +15,21 @@ pub struct Methods<T>(pub T);
 // SAFETY: names and function pointers, never written.
 unsafe impl<T> Sync for Methods<T> {}
 
-/// A column of a node's plan like that of another one: as the node gives it, or as it describes it.
+/// A target entry with the type and name of another: a reference to the scan tuple if `is_output`, and otherwise a placeholder.
 ///
 /// # Safety
-/// `entry` must be valid.
-pub unsafe fn column(entry: *mut pg_sys::TargetEntry, given: bool) -> *mut pg_sys::TargetEntry {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let value = (*entry).expr.cast::<pg_sys::Node>();
-        let kind = (pg_sys::exprType(value), pg_sys::exprTypmod(value), pg_sys::exprCollation(value));
-        let value = match given {
-            true => pg_sys::makeVar(pg_sys::INDEX_VAR as _, (*entry).resno, kind.0, kind.1, kind.2, 0).cast(),
-            false => pg_sys::makeNullConst(kind.0, kind.1, kind.2).cast(),
-        };
-        pg_sys::makeTargetEntry(value, (*entry).resno, (*entry).resname, (*entry).resjunk)
-    }
+/// `entry` must be well-formed.
+pub unsafe fn column(entry: *mut TargetEntry, is_output: bool) -> *mut TargetEntry {
+    // SAFETY: the entry is well-formed, and only read.
+    let entry = unsafe { Ref::of(entry) };
+    let value =
+        if is_output { entry.value().as_column(pg_sys::INDEX_VAR, entry.resno) } else { entry.value().as_null() };
+    make!(TargetEntry, expr = value, resno = entry.resno, resname = field!(entry.resname), resjunk = entry.resjunk)
+        .raw()
 }
 
-/// What nodes do not have: they name what they have, and take the rest from here.
-pub const NO_METHODS: pg_sys::CustomExecMethods = pg_sys::CustomExecMethods {
+/// The defaults for callbacks that a node does not implement.
+pub const NO_METHODS: CustomExecMethods = CustomExecMethods {
     CustomName: std::ptr::null(),
     BeginCustomScan: None,
     ExecCustomScan: None,
@@ -50,73 +45,51 @@ pub const NO_METHODS: pg_sys::CustomExecMethods = pg_sys::CustomExecMethods {
     ExplainCustomScan: None,
 };
 
-/// What all nodes have besides their callbacks: a name, how plans make them, and the way to their state. The module has `create` and its methods in
-/// `EXEC_METHODS`, and names what a node that gives batches has for others.
+/// Declares a node's name, scan methods, registration and state accessor. The module must define `create`. A node that produces batches
+/// also passes its `BatchNode`.
 macro_rules! named_node {
     ($name:literal, $state:ty $(, $batches:expr)?) => {
         /// Name of the node in plans.
         pub const NAME: &std::ffi::CStr = $name;
 
-        /// Makes the node of a plan.
+        /// Creates the executor node from its plan.
         pub static SCAN_METHODS: $crate::execution::custom_node::Methods<pgrx::pg_sys::CustomScanMethods> =
             $crate::execution::custom_node::Methods(pgrx::pg_sys::CustomScanMethods {
                 CustomName: NAME.as_ptr(),
                 CreateCustomScanState: Some(create),
             });
 
-        /// Makes the node known by name, for plans that come from another process, and to nodes that ask it for batches. Once, in `_PG_init`.
+        /// Registers the node for parallel workers and vectorized parents. Once, in `_PG_init`.
         pub fn register() {
             $($crate::execution::batch_node::register($batches);)?
             // SAFETY: called while the library is loaded; the methods are constant.
             unsafe { pgrx::pg_sys::RegisterCustomScanMethods(&raw const SCAN_METHODS.0) }
         }
 
-        /// Our part of a node.
+        /// The node's state.
         ///
         /// # Safety
         /// `node` must be of this kind and have its state, and no other reference to that may be in use.
+        #[allow(dead_code)]
         pub unsafe fn state<'a>(node: *mut pgrx::pg_sys::CustomScanState) -> &'a mut $state {
-            // SAFETY: the caller's promise.
+            // SAFETY: nodes of this kind have a state of this type, and it is not borrowed.
             unsafe { $crate::execution::custom_node::state(node) }
         }
     };
 }
 pub(crate) use named_node;
 
-/// The same for a node that computes its rows, one after the other by the module's `next`, and gets its state when it begins.
-macro_rules! computing_node {
-    ($name:literal, $state:ty $(, $batches:expr)?) => {
-        $crate::execution::custom_node::named_node!($name, $state $(, $batches)?);
-
-        #[pgrx::pg_guard]
-        unsafe extern "C-unwind" fn create(plan: *mut pgrx::pg_sys::CustomScan) -> *mut pgrx::pg_sys::Node {
-            // SAFETY: the executor passes a finished plan.
-            unsafe { $crate::pg::compat::windows::make_explainable(plan) };
-            // SAFETY: core makes nodes in the memory of the query.
-            unsafe { $crate::execution::custom_node::create::<$state>(&raw const EXEC_METHODS.0, None).cast() }
-        }
-
-        unsafe extern "C-unwind" fn execute(
-            node: *mut pgrx::pg_sys::CustomScanState,
-        ) -> *mut pgrx::pg_sys::TupleTableSlot {
-            // SAFETY: core's arguments.
-            unsafe { $crate::execution::custom_node::computed_row(node, next) }
-        }
-    };
-}
-pub(crate) use computing_node;
-
-/// Core's part of a node, then ours.
+/// A `CustomScanState` followed by its Rust state.
 #[repr(C)]
 pub struct Node<T> {
     base: CustomScanState,
     state: ContextOwned<T>,
 }
 
-/// Makes a node, whose state is there at once or set later.
+/// Allocates a node. Its state can also be set later.
 ///
 /// # Safety
-/// The current memory context must live as long as the node. Here and below `T` must be the same for all nodes with these methods.
+/// The current memory context must outlive the node, and all nodes with these methods must have the same `T`.
 pub unsafe fn create<T>(methods: *const CustomExecMethods, state: Option<T>) -> *mut Node<T> {
     // SAFETY: the node is zeroed, then its fields are set.
     unsafe {
@@ -132,10 +105,10 @@ pub unsafe fn create<T>(methods: *const CustomExecMethods, state: Option<T>) -> 
 /// The state of a node, if it has one; raises nothing.
 ///
 /// # Safety
-/// `node` must come from [`create`], and no other reference to its state may be in use.
+/// `node` must come from [`create`] with the same `T`, and its state must not be borrowed.
 #[inline]
 pub unsafe fn known_state<'a, T>(node: *mut CustomScanState) -> Option<&'a mut T> {
-    // SAFETY: the caller's promise.
+    // SAFETY: `create` allocated a `Node<T>`, whose state lives as long as the node and is not borrowed.
     unsafe { (*node.cast::<Node<T>>()).state.get() }
 }
 
@@ -144,7 +117,7 @@ pub unsafe fn known_state<'a, T>(node: *mut CustomScanState) -> Option<&'a mut T
 /// # Safety
 /// As for [`known_state`].
 pub unsafe fn state<'a, T>(node: *mut CustomScanState) -> &'a mut T {
-    // SAFETY: the caller's promise.
+    // SAFETY: `node` is a `Node<T>` whose state is not borrowed.
     let found = unsafe { known_state(node) };
     found
         .ok_or_else(|| OrochiError::Internal("custom scan state is not initialized or was already released".into()))
@@ -156,23 +129,21 @@ pub unsafe fn state<'a, T>(node: *mut CustomScanState) -> &'a mut T {
 /// # Safety
 /// As for [`known_state`].
 pub unsafe fn set_state<T>(node: *mut CustomScanState, state: T) {
-    // SAFETY: the caller's promise.
+    // SAFETY: `node` is a `Node<T>` whose state is not borrowed.
     unsafe { (*node.cast::<Node<T>>()).state.set(state) }
 }
 
-/// Ends a node and its children, after what its state leaves behind outside of memory was removed by `forget`.
+/// Lets the state release its external resources, ends the children, and drops the state.
 ///
 /// # Safety
-/// As for [`known_state`]; called by core, once.
-pub unsafe fn end<T>(node: *mut CustomScanState, forget: impl FnOnce(&mut T)) {
-    // SAFETY: the caller's promise.
+/// As for [`known_state`]. Only in the node's end callback.
+pub unsafe fn end<T>(node: *mut CustomScanState, close: impl FnOnce(&mut T)) {
+    // SAFETY: `node` is a `Node<T>` that is being ended, so nothing uses its state or its children afterwards.
     unsafe {
         if let Some(state) = known_state::<T>(node) {
-            forget(state);
+            close(state);
         }
-        for child in pointers::<PlanState>((*node).custom_ps) {
-            pg_sys::ExecEndNode(child);
-        }
+        CustomNode::of(node).children().into_iter().for_each(|child| child.end());
         drop_state::<T>(node);
     }
 }
@@ -182,124 +153,83 @@ pub unsafe fn end<T>(node: *mut CustomScanState, forget: impl FnOnce(&mut T)) {
 /// # Safety
 /// As for [`known_state`].
 pub unsafe fn drop_state<T>(node: *mut CustomScanState) {
-    // SAFETY: the caller's promise.
+    // SAFETY: `node` is a `Node<T>` whose state is not borrowed.
     drop(unsafe { (*node.cast::<Node<T>>()).state.take() });
 }
 
-/// The node, if it has these methods and may be asked for more than rows: not while rows are checked again that come from elsewhere (EvalPlanQual).
+/// [`downcast`] for raw pointers.
 ///
 /// # Safety
-/// `node` must have begun.
+/// `node` must be initialized.
 pub unsafe fn with_methods(node: *mut PlanState, methods: *const CustomExecMethods) -> Option<*mut CustomScanState> {
-    // SAFETY: the caller's promise; the node has the type that its tag says.
-    unsafe {
-        let ours = (*node).type_ == pg_sys::NodeTag::T_CustomScanState
-            && std::ptr::eq((*node.cast::<CustomScanState>()).methods, methods)
-            && (*(*node).state).es_epq_active.is_null();
-        ours.then_some(node.cast())
-    }
+    // SAFETY: an initialized node meets the handle's invariant.
+    downcast(unsafe { ExecNode::of(node) }, methods).map(CustomNode::raw)
+}
+
+/// The node, if it has these methods. `None` during an EvalPlanQual recheck, in which nodes only return rows.
+pub fn downcast(node: ExecNode, methods: *const CustomExecMethods) -> Option<CustomNode> {
+    node.as_custom().filter(|node| node.methods == methods && !node.executor().is_rechecking())
 }
 
 /// Puts the next row into the scan slot and returns it; an empty one at the end.
 pub type Next = unsafe extern "C-unwind" fn(*mut ScanState) -> *mut TupleTableSlot;
 
-/// The next row of a node that computes its rows: one of `next` that meets the node's conditions, projected. Not guarded: what the conditions and
-/// the target list raise passes over this frame, which owns nothing, as it was raised.
+/// The next row of `next` that passes the quals, projected. Unguarded and owns nothing, so that errors keep all their fields.
 ///
 /// # Safety
 /// `node` must have begun, and `next` be its own.
 pub unsafe fn computed_row(node: *mut CustomScanState, next: Next) -> *mut TupleTableSlot {
-    // SAFETY: the caller's promise.
+    // SAFETY: a node that has begun has an executor state, and `next` fills its scan slot.
     unsafe {
         match (*(*node).ss.ps.state).es_epq_active.is_null() {
             true => unguarded::ExecScan(&raw mut (*node).ss, Some(next), Some(recheck)),
-            false => computed_row_again(node, next),
+            false => rechecked_row(node, next),
         }
     }
 }
 
-/// Only called while rows are checked again.
-#[pg_guard]
-unsafe extern "C-unwind" fn recheck(_scan: *mut ScanState, _slot: *mut TupleTableSlot) -> bool {
+/// An EvalPlanQual row only has to pass the quals, which ExecScan checks.
+pub extern "C-unwind" fn recheck(_scan: *mut ScanState, _slot: *mut TupleTableSlot) -> bool {
     true
 }
 
-/// The same while a row of the query is checked again that has changed (EvalPlanQual). ExecScan would take what such a node gives for that row; but
-/// a subquery's node gives what it gives otherwise.
+/// [`computed_row`] during an EvalPlanQual recheck. ExecScan would substitute the rechecked row, but a subquery's node must return its usual rows.
 ///
 /// # Safety
 /// As for [`computed_row`].
 #[pg_guard]
-unsafe extern "C-unwind" fn computed_row_again(node: *mut CustomScanState, next: Next) -> *mut TupleTableSlot {
-    // SAFETY: the caller's promise; qual and projection are those of the node.
+unsafe extern "C-unwind" fn rechecked_row(node: *mut CustomScanState, next: Next) -> *mut TupleTableSlot {
+    // SAFETY: these are the steps of ExecScan. The qual and the projection are the node's own, and read the scan row that is set before.
     unsafe {
-        let scan = &raw mut (*node).ss;
-        let context = (*scan).ps.ps_ExprContext;
-        let projection = (*scan).ps.ps_ProjInfo;
+        let node = CustomNode::of(node).base();
+        let (context, projection) = (node.eval_context(), node.ps_ProjInfo);
         loop {
             check_for_interrupts();
-            pg_sys::MemoryContextReset((*context).ecxt_per_tuple_memory);
-            let slot = pg_guard_ffi_boundary(|| next(scan));
-            if u32::from((*slot).tts_flags) & pg_sys::TTS_FLAG_EMPTY != 0 {
-                return slot;
+            context.row_memory().reset();
+            let slot = Slot::of(pg_guard_ffi_boundary(|| next(node.raw().cast())));
+            if slot.is_empty() {
+                return slot.raw();
             }
-            (*context).ecxt_scantuple = slot;
-            let mut null = false;
-            let qual = (*scan).ps.qual;
-            if !qual.is_null() && pg_sys::ExecEvalExprSwitchContext(qual, context, &mut null).value() == 0 {
+            context.set_scan_row(slot);
+            if CompiledExpr::new(node.qual).is_some_and(|qual| !qual.is_true(context)) {
                 continue;
             }
             if projection.is_null() {
-                return slot;
+                return slot.raw();
             }
             let state = &raw mut (*projection).pi_state;
-            let result = (*state).resultslot;
-            pg_sys::ExecClearTuple(result);
+            let result = Slot::of((*state).resultslot).clear();
             crate::pg::compat::evaluate_projection(state, (*projection).pi_exprContext);
-            pg_sys::ExecStoreVirtualTuple(result);
-            return result;
+            return result.mark_filled().raw();
         }
     }
 }
 
-/// Starts a child over, now or, if its parameters have changed, when it is asked for rows.
+/// [`ExecNode::rescan_child`] for raw pointers.
 ///
 /// # Safety
-/// `child` must be one of the node's children.
+/// Both nodes must be initialized.
 pub unsafe fn rescan_child(node: *mut CustomScanState, child: *mut PlanState) {
-    // SAFETY: the caller's promise.
-    unsafe {
-        if !(*node).ss.ps.chgParam.is_null() {
-            UpdateChangedParamSet(child, (*node).ss.ps.chgParam);
-        }
-        if (*child).chgParam.is_null() {
-            ExecReScan(child);
-        }
-    }
-}
-
-/// Counts the time and the rows of a node that gives batches, for EXPLAIN ANALYZE; starts it over first if its parameters have changed.
-///
-/// # Safety
-/// `node` must have begun.
-pub unsafe fn instrumented<T>(
-    node: *mut PlanState,
-    search: impl FnOnce() -> Result<Option<T>, OrochiError>,
-    rows: impl FnOnce(&T) -> usize,
-) -> Result<Option<T>, OrochiError> {
-    // SAFETY: the caller's promise.
-    unsafe {
-        if !(*node).chgParam.is_null() {
-            ExecReScan(node);
-        }
-        let instrument = (*node).instrument;
-        if !instrument.is_null() {
-            pg_sys::InstrStartNode(instrument);
-        }
-        let found = search()?;
-        if !instrument.is_null() {
-            pg_sys::InstrStopNode(instrument, found.as_ref().map_or(0.0, |found| rows(found) as f64));
-        }
-        Ok(found)
-    }
+    // SAFETY: initialized nodes meet the handles' invariant.
+    unsafe { CustomNode::of(node).base().rescan_child(ExecNode::of(child)) }
 }

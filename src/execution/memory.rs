@@ -6,10 +6,12 @@
 use super::settings;
 use crate::monitor::metrics::MetricRow;
 use crate::pg::compat;
+use crate::pg::memory::hash_mem_bytes;
 use crate::pg::pg_sys::{self, GucSource};
 use crate::pg::server::shmem::Area;
 use crate::pg::server::{memory_limit, process};
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The default budget is this fraction of the memory that `shared_buffers` leaves.
 const DEFAULT_DIVISOR: usize = 4;
@@ -74,14 +76,9 @@ pub fn measure(rows: &mut Vec<MetricRow>) {
     ));
 }
 
-fn guaranteed() -> usize {
-    // SAFETY: only reads two settings.
-    unsafe { pg_sys::get_hash_memory_limit() }
-}
-
 /// The bytes that a node can expect in each process. For planning and for sizing buffers; nothing is reserved.
 pub fn expected_limit() -> usize {
-    guaranteed().saturating_add(Budget::available().map_or(0, Budget::bytes) / EXPECTED_DIVISOR)
+    hash_mem_bytes().saturating_add(Budget::available().map_or(0, Budget::bytes) / EXPECTED_DIVISOR)
 }
 
 /// The memory that one node may use in this process. Dropping it returns the memory to the budget.
@@ -105,7 +102,7 @@ impl Reservation {
 
     fn borrow(&mut self, bytes: usize, is_shared: bool) -> bool {
         let pool = usize::from(is_shared);
-        let needed = bytes.saturating_sub(*self.guaranteed.get_or_insert_with(guaranteed));
+        let needed = bytes.saturating_sub(*self.guaranteed.get_or_insert_with(hash_mem_bytes));
         if needed <= self.borrowed[pool] {
             return true;
         }

@@ -1,6 +1,7 @@
 //! Vectorized query execution over columnar tables.
 //!
 //! - [`custom_node`], [`batch_node`], [`batch_path`]: shared node code, the batch interface, and its planner paths.
+//! - [`callbacks`], [`custom_path`]: turn PostgreSQL's callbacks into safe methods. [`contexts`], [`slot_rows`]: memory and row output.
 //! - [`batch_source`], [`appended`]: batch input. [`explain_fallback`]: reasons for falling back to rows.
 //! - [`columnar_scan`], [`vector_join`], [`vector_aggregate`], [`vector_sort`], [`vector_top_n`], [`vector_window`]: the executor nodes.
 //! - [`expression`]: vectorized expressions. The other kernels and data structures are in [`orochi_kernels`].
@@ -14,10 +15,13 @@ mod batch_node;
 pub mod batch_path;
 mod batch_source;
 mod batch_store;
+mod callbacks;
 mod coalescing;
 pub mod columnar_scan;
+mod contexts;
 mod cte_spool;
 pub mod custom_node;
+mod custom_path;
 mod explain_fallback;
 mod expression;
 pub mod jit;
@@ -27,6 +31,7 @@ pub mod ranks;
 mod records;
 pub mod settings;
 mod shared_state;
+mod slot_rows;
 mod subquery_scan;
 mod toast_cost;
 pub mod vector_aggregate;

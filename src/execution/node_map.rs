@@ -1,6 +1,6 @@
 //! Attaches state to PostgreSQL's own executor nodes, which have no field for it.
 
-use crate::pg::memory::ContextOwned;
+use crate::pg::executor::ExecNode;
 use crate::pg::pg_sys::PlanState;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -27,13 +27,10 @@ impl<T> NodeMap<T> {
         map.with(|map| map.0.borrow().get(&node).cloned())
     }
 
-    /// # Safety
-    /// `node` must be initialized.
-    pub unsafe fn insert(map: &'static LocalKey<Self>, node: *mut PlanState, state: T) -> Rc<RefCell<T>> {
-        // SAFETY: an initialized node has an executor state with a memory context.
-        unsafe { ContextOwned::bind_to((*(*node).state).es_query_cxt, Registration(map, node)) };
+    pub fn insert(map: &'static LocalKey<Self>, node: ExecNode, state: T) -> Rc<RefCell<T>> {
+        node.executor().context().own(Registration(map, node.raw()));
         let state = Rc::new(RefCell::new(state));
-        map.with(|map| map.0.borrow_mut().insert(node, state.clone()));
+        map.with(|map| map.0.borrow_mut().insert(node.raw(), state.clone()));
         state
     }
 }

@@ -1,11 +1,12 @@
 //! Estimates the rank of a value in a column from its statistics.
 
-use crate::pg::catalog::statistic;
-use crate::pg::pg_sys::*;
+use crate::pg::catalog::{BuiltinType, statistic};
+use crate::pg::node::{Planner, Ref};
+use crate::pg::pg_sys::{Datum, Var};
 use orochi_encoding::first_integer;
 use std::ops::RangeInclusive;
 
-/// The spread of a column's integers.
+/// The distribution of an integer column.
 #[derive(Debug)]
 pub struct Ranks {
     /// Bounds that divide the values that are not common into parts of equal size, ascending.
@@ -14,7 +15,7 @@ pub struct Ranks {
     common: Vec<(i64, f64)>,
     /// Share of the values that are not common.
     rest: f64,
-    /// How far the values rise (1) or fall (-1) with the places of their rows.
+    /// The correlation of the values with the physical row order.
     pub correlation: f64,
 }
 
@@ -38,11 +39,11 @@ impl Ranks {
     /// Share of the values that are less than `value`.
     pub fn below(&self, value: i64) -> f64 {
         let common: f64 = self.common.iter().filter(|(found, _)| *found < value).map(|(_, share)| share).sum();
-        common + self.rest * self.place(value)
+        common + self.rest * self.histogram_fraction(value)
     }
 
-    /// Share of the bounds' values that are less than `value`: as if they were spread evenly between two bounds.
-    fn place(&self, value: i64) -> f64 {
+    /// The fraction of the histogram below `value`, by linear interpolation.
+    fn histogram_fraction(&self, value: i64) -> f64 {
         let parts = self.bounds.len().saturating_sub(1);
         let next = self.bounds.partition_point(|bound| *bound < value);
         let (Some(before), Some(after)) = (next.checked_sub(1).map(|at| self.bounds[at]), self.bounds.get(next)) else {
@@ -52,7 +53,7 @@ impl Ranks {
         ((next - 1) as f64 + within) / parts as f64
     }
 
-    /// Share of the values that lie in a range.
+    /// The fraction of the values within a range.
     pub fn within(&self, range: &RangeInclusive<i64>) -> f64 {
         self.below(range.end().saturating_add(1)) - self.below(*range.start())
     }
@@ -70,32 +71,23 @@ impl Ranks {
     }
 }
 
-/// How the values of a column are spread, if these are held as integers and something is known of them.
-///
-/// # Safety
-/// `column` must be one of the query that is being planned.
-pub unsafe fn ranks(root: *mut PlannerInfo, column: *mut Var) -> Option<Ranks> {
-    // SAFETY: the caller's promise. Integers and dates are passed by value.
-    unsafe {
-        let read: fn(Datum) -> i64 = match (*column).vartype {
-            INT2OID => |value| i64::from(value.value() as i16),
-            INT4OID | DATEOID => |value| i64::from(value.value() as i32),
-            INT8OID | TIMESTAMPOID | TIMESTAMPTZOID => |value| value.value() as i64,
-            _ => return None,
-        };
-        let spread = statistic::spread(root, column.cast())?;
-        let common = spread.common.iter().map(|(value, share)| (read(*value), *share)).collect();
-        Ranks::new(spread.histogram.iter().map(|value| read(*value)).collect(), common, spread.correlation)
-    }
+/// The distribution of an integer, date or timestamp column that has statistics.
+pub fn ranks(root: Planner, column: Ref<Var>) -> Option<Ranks> {
+    let read: fn(Datum) -> i64 = match BuiltinType::of(column.vartype)? {
+        BuiltinType::Int2 => |value| i64::from(value.value() as i16),
+        BuiltinType::Int4 | BuiltinType::Date => |value| i64::from(value.value() as i32),
+        BuiltinType::Int8 | BuiltinType::Timestamp | BuiltinType::TimestampTz => |value| value.value() as i64,
+        _ => return None,
+    };
+    // SAFETY: the column belongs to the query that `root` plans.
+    let spread = unsafe { statistic::spread(root.raw(), column.raw().cast()) }?;
+    let common = spread.common.iter().map(|(value, share)| (read(*value), *share)).collect();
+    Ranks::new(spread.histogram.iter().map(|value| read(*value)).collect(), common, spread.correlation)
 }
 
 /// From the least value that is known of a column to the greatest, if these are held as integers.
-///
-/// # Safety
-/// `column` must be one of the query that is being planned.
-pub unsafe fn span(root: *mut PlannerInfo, column: *mut Var) -> Option<RangeInclusive<i64>> {
-    // SAFETY: the caller's promise.
-    unsafe { ranks(root, column).map(|ranks| ranks.all()) }
+pub fn span(root: Planner, column: Ref<Var>) -> Option<RangeInclusive<i64>> {
+    ranks(root, column).map(|ranks| ranks.all())
 }
 
 #[cfg(test)]

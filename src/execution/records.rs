@@ -2,7 +2,7 @@
 
 use crate::pg::error::OrochiError;
 
-/// What was read is not what was written.
+/// The error for corrupt spilled data.
 pub fn broken() -> OrochiError {
     OrochiError::Internal("invalid data in temporary file".into())
 }

@@ -4,65 +4,46 @@
 //! inner side of a nested loop that estimate covers one iteration, which can lead to a columnar scan per row. This
 //! module decides earlier, from the number of table rows that pass the other quals.
 
-use crate::pg::compat::{list, pointers};
 use crate::pg::memory::stack;
-use crate::pg::pg_sys::*;
+use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, View, nodes, set};
+use crate::pg::pg_sys::{AlternativeSubPlan, SubPlan};
 
-/// Has the conditions of a relation hash their subqueries where that costs less.
-///
-/// # Safety
-/// `rel` must be a base relation of the query that `root` plans, whose paths are being made.
-pub unsafe fn choose_hashed(root: *mut PlannerInfo, rel: *mut RelOptInfo) {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let (mut found, mut others) = (Vec::new(), Vec::new());
-        for info in pointers::<RestrictInfo>((*rel).baserestrictinfo) {
-            let before = found.len();
-            collect((*info).clause.cast(), &mut found);
-            if found.len() == before {
-                others.push(info);
-            }
+/// Commits a relation's quals to their hashed subplans where those are cheaper.
+pub fn choose_hashed(root: Planner, rel: PlannerRel) {
+    let (mut choices, mut others) = (Vec::new(), Vec::new());
+    for info in rel.restrictions() {
+        let before = choices.len();
+        collect(info.condition(), &mut choices);
+        if choices.len() == before {
+            others.push(info.node());
         }
-        if found.is_empty() {
-            return;
+    }
+    if choices.is_empty() {
+        return;
+    }
+    let calls = (rel.tuples * root.selectivity(others)).max(1.0);
+    let cost = |plan: &Ref<SubPlan>| plan.startup_cost + calls * plan.per_call_cost;
+    let mut changed = false;
+    for choice in choices {
+        let plans = nodes!(choice.subplans);
+        let cheapest = plans.items().min_by(|a, b| cost(a).total_cmp(&cost(b)));
+        if let Some(plan) = cheapest.filter(|plan| plan.useHashTable && plans.len() > 1) {
+            set!(choice, subplans = [plan]);
+            changed = true;
         }
-        let kept = clauselist_selectivity(root, list(others), 0, JoinType::JOIN_INNER, std::ptr::null_mut());
-        let calls = ((*rel).tuples * kept).max(1.0);
-        let mut changed = false;
-        for alternatives in found {
-            let plans = pointers::<SubPlan>((*alternatives).subplans);
-            let cost = |plan: &*mut SubPlan| (**plan).startup_cost + calls * (**plan).per_call_cost;
-            let cheapest = plans.iter().copied().min_by(|a, b| cost(a).total_cmp(&cost(b)));
-            if let Some(plan) = cheapest.filter(|plan| (**plan).useHashTable && plans.len() > 1) {
-                (*alternatives).subplans = list([plan]);
-                changed = true;
-            }
-        }
-        if changed {
-            // What the conditions cost has been noted with them.
-            for info in pointers::<RestrictInfo>((*rel).baserestrictinfo) {
-                (*info).eval_cost.startup = -1.0;
-            }
-            cost_qual_eval(&mut (*rel).baserestrictcost, (*rel).baserestrictinfo, root);
-        }
+    }
+    if changed {
+        // Invalidates the cached costs.
+        rel.restrictions().into_iter().for_each(|info| set!(info, eval_cost.startup = -1.0));
+        set!(rel, baserestrictcost = root.list_cost(nodes!(rel.baserestrictinfo)));
     }
 }
 
-/// Collects the alternatives of a condition.
-///
-/// # Safety
-/// `node` must be an expression.
-unsafe fn collect(node: *mut Node, found: &mut Vec<*mut AlternativeSubPlan>) {
+fn collect(condition: NodeRef, choices: &mut Vec<Ref<AlternativeSubPlan>>) {
     stack::check_depth();
-    // SAFETY: the caller's promise; each node has the type that its tag says.
-    unsafe {
-        match (*node).type_ {
-            NodeTag::T_AlternativeSubPlan => found.push(node.cast()),
-            NodeTag::T_BoolExpr => {
-                let arguments = pointers::<Node>((*node.cast::<BoolExpr>()).args);
-                arguments.into_iter().for_each(|argument| collect(argument, found));
-            }
-            _ => {}
-        }
+    match condition.view() {
+        View::AlternativeSubPlan(choice) => choices.push(choice),
+        View::BoolExpr(boolean) => nodes!(boolean.args).iter().for_each(|operand| collect(operand, choices)),
+        _ => {}
     }
 }

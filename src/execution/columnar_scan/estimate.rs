@@ -5,13 +5,13 @@ use super::zone_filter::{Condition, all_can_have, all_can_pass, vectors_that_can
 use crate::columnar::store::Store;
 use crate::columnar::stripe::{self, OpenStripe, summaries};
 use crate::pg::Rel;
-use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::*;
+use crate::pg::executor::{Descriptor, EvalContext};
+use crate::pg::node::{NodeList, Planner, PlannerRel};
 use crate::pg::transaction::snapshot::Snap;
 use std::result::Result;
 
-/// Stripes that are looked at.
+/// The number of stripes to sample.
 const SAMPLE: usize = 64;
 
 /// Shares are between 0 and 1.
@@ -44,18 +44,18 @@ pub const EVERYTHING: Estimate = Estimate {
 };
 
 impl Estimate {
-    /// Share of `rows` that a scan looks at: those of vectors that are read, and those of the row store.
+    /// The fraction of `rows` that a scan reads: unpruned vectors and the row store.
     pub fn rows(&self, rows: f64) -> f64 {
         let in_stripes = self.stripe_share(rows);
         in_stripes * self.vectors + 1.0 - in_stripes
     }
 
-    /// Share of `rows` that lie in stripes.
+    /// The fraction of `rows` that is stored in stripes.
     pub fn stripe_share(&self, rows: f64) -> f64 {
         if rows > 0.0 { (self.stripe_rows / rows).min(1.0) } else { 1.0 }
     }
 
-    /// Vectors of one column that have some of as many rows, if these may lie anywhere.
+    /// The expected number of vectors per column that randomly fetched rows touch.
     pub fn touched(&self, fetched: f64) -> f64 {
         let count = self.vector_count.max(1.0);
         count * -(-fetched / count).exp_m1()
@@ -67,7 +67,7 @@ pub fn is_cold(table: Rel) -> bool {
     summaries::listed(table.oid()).is_some_and(|all| all.iter().any(|described| described.meta.far.is_some()))
 }
 
-/// Looks at the stripes of a table. `wanted` says which columns are read.
+/// Samples the stripes of a table. `wanted` marks the columns that are read.
 pub fn estimate(table: Rel, wanted: &[bool], conditions: &[Condition]) -> Result<Estimate, OrochiError> {
     let Some(store) = Store::open(table) else { return Ok(EVERYTHING) };
     let all = match summaries::listed(table.oid()) {
@@ -99,7 +99,7 @@ pub fn estimate(table: Rel, wanted: &[bool], conditions: &[Condition]) -> Result
     })
 }
 
-/// What some stripes have.
+/// Totals over the sampled stripes.
 #[derive(Default)]
 struct Sum {
     bytes: u64,
@@ -130,27 +130,24 @@ impl Sum {
     }
 }
 
-/// The conditions among a relation's clauses whose values are known while the query is planned.
-///
-/// # Safety
-/// `clauses` must be the relation's clauses without the planner's own nodes around them, and `desc` its row descriptor.
-pub unsafe fn known_conditions(
-    root: *mut PlannerInfo,
-    rel: *mut RelOptInfo,
-    clauses: *mut List,
-    desc: TupleDesc,
+/// The zone map conditions whose values are known at plan time. `clauses` are bare expressions.
+pub fn known_conditions(
+    root: Planner,
+    rel: PlannerRel,
+    clauses: NodeList,
+    desc: Descriptor,
 ) -> Result<Vec<Condition>, OrochiError> {
-    // SAFETY: the caller's promise. The clauses are copied, with what is known of their values put in.
+    let finder = Finder { relation: rel.index(), desc, parent: None };
+    let predicates: Vec<Predicate> =
+        clauses.iter().filter_map(|clause| finder.predicate(root.estimate(clause))).collect();
+    if predicates.is_empty() {
+        return Ok(Vec::new());
+    }
+    let context = EvalContext::standalone();
+    // SAFETY: without a parent, all operands are constants. Conditions own their keys, so the context can be freed.
     unsafe {
-        let finder = Finder { relation: (*rel).relid as i32, desc, parent: std::ptr::null_mut() };
-        let known = pointers::<Node>(clauses).into_iter().map(|clause| estimate_expression_value(root, clause));
-        let predicates: Vec<Predicate> = known.filter_map(|clause| finder.predicate(clause)).collect();
-        if predicates.is_empty() {
-            return Ok(Vec::new());
-        }
-        let context = CreateStandaloneExprContext();
         let conditions = predicates.iter().map(|predicate| predicate.condition(context)).collect();
-        FreeExprContext(context, true);
+        context.free();
         conditions
     }
 }

@@ -1,97 +1,104 @@
 //! Prepares PostgreSQL's nodes that fetch columnar rows by TID.
 
-use super::{chunk_prefetch, explain::show_s3_usage};
+use super::chunk_prefetch;
+use super::explain::show_s3_usage;
 use crate::columnar::store::slot;
 use crate::columnar::stripe::far::usage;
 use crate::columnar::{am, unique_keys};
+use crate::pg::executor::{ExecNode, Explain};
 use crate::pg::node::named_columns::mark_columns;
-use crate::pg::pg_sys::*;
+use crate::pg::node::{NodeList, PlanView, Ref, field, nodes};
+use crate::pg::pg_sys::{
+    self, BitmapHeapScanState, ExplainState, IndexOnlyScanState, IndexScanState, PlanState, Scan, ScanState,
+    TupleTableSlot,
+};
 use crate::pg::{Rel, compat};
 use std::rc::Rc;
 
-/// Tells the slot of an index or bitmap scan which columns the node looks at, so that no others are decoded, and keeps it from reading ahead blocks that
-/// there are not. Sets up prefetching below an Append.
+/// Tells the slot of an index or bitmap scan which columns to decode, and disables heap prefetching. Sets up prefetching below an Append.
 ///
-/// All that looks into such a slot are the node's own expressions: what goes up is projected, and rows that are locked or changed are
-/// fetched again into other slots.
+/// Only the node's own expressions read that slot: its output is projected, and rows that are locked or modified are fetched again.
 pub fn prepare(node: *mut PlanState) {
-    // SAFETY: called with nodes of an initialised plan, each of which has the type that its tag says.
+    // SAFETY: the executor hook passes the nodes of a plan that it has just initialized.
+    let node = unsafe { ExecNode::of(node) };
+    match (node.plan().view(), node.downcast::<IndexScanState>()) {
+        (PlanView::IndexScan(plan), Some(scan)) => {
+            // A B-tree never rechecks its conditions.
+            let is_exact = field!(scan.iss_RelationDesc)
+                .and_then(|index| field!(index.rd_rel))
+                .is_some_and(|class| class.relam == pg_sys::BTREE_AM_OID);
+            let conditions = if is_exact { NodeList::EMPTY } else { nodes!(plan.indexqualorig) };
+            let rechecks = [conditions, nodes!(plan.indexorderbyorig)];
+            // SAFETY: the index and the slot are the scan's own.
+            unsafe { prepare_scan(&scan.ss, scan.iss_RelationDesc, scan.ss.ss_ScanTupleSlot, Some(rechecks)) };
+        }
+        (PlanView::BitmapHeapScan(plan), _) => {
+            let Some(scan) = node.downcast::<BitmapHeapScanState>() else { return };
+            let rechecks = [nodes!(plan.bitmapqualorig), NodeList::EMPTY];
+            // SAFETY: the slot is the scan's own, and the scan has not started.
+            unsafe {
+                if prepare_scan(&scan.ss, std::ptr::null_mut(), scan.ss.ss_ScanTupleSlot, Some(rechecks)) {
+                    compat::stop_bitmap_prefetch(scan.raw());
+                }
+            }
+        }
+        (PlanView::IndexOnlyScan(_), _) => {
+            let Some(scan) = node.downcast::<IndexOnlyScanState>() else { return };
+            // SAFETY: the index and the slot are the scan's own. It fetches rows only to check their visibility.
+            unsafe { prepare_scan(&scan.ss, scan.ioss_RelationDesc, scan.ioss_TableSlot, None) };
+        }
+        _ => node.downcast().into_iter().for_each(chunk_prefetch::link),
+    }
+}
+
+/// False unless the table is columnar. Without `rechecks`, no column is decoded.
+///
+/// # Safety
+/// `scan` must be initialized, and fetch its table's rows into `slot`. `index` must be null or open.
+unsafe fn prepare_scan(
+    scan: &ScanState,
+    index: pg_sys::Relation,
+    slot: *mut TupleTableSlot,
+    rechecks: Option<[NodeList; 2]>,
+) -> bool {
+    if !am::is_columnar(scan.ss_currentRelation) {
+        return false;
+    }
+    // SAFETY: a scan has a Scan as its plan and keeps its table open. The slot of a columnar table is a columnar slot.
     unsafe {
-        let (scan, slot, looks_at) = match (*node).type_ {
-            NodeTag::T_IndexScanState => {
-                let IndexScanState { ss: scan, iss_RelationDesc: index, .. } = &*node.cast::<IndexScanState>();
-                let plan = &*scan.ps.plan.cast::<IndexScan>();
-                // A B-tree never has its conditions checked again.
-                let is_exact = index.as_ref().is_some_and(|index| (*index.rd_rel).relam == BTREE_AM_OID);
-                let conditions = if is_exact { std::ptr::null_mut() } else { plan.indexqualorig };
-                (scan, scan.ss_ScanTupleSlot, Some([conditions, plan.indexorderbyorig]))
-            }
-            // Whether its rows are visible is all that it wants to know.
-            NodeTag::T_IndexOnlyScanState => {
-                let scan = &*node.cast::<IndexOnlyScanState>();
-                (&scan.ss, scan.ioss_TableSlot, None)
-            }
-            NodeTag::T_BitmapHeapScanState => {
-                let scan = &(*node.cast::<BitmapHeapScanState>()).ss;
-                let plan = &*scan.ps.plan.cast::<BitmapHeapScan>();
-                (scan, scan.ss_ScanTupleSlot, Some([plan.bitmapqualorig, std::ptr::null_mut()]))
-            }
-            NodeTag::T_AppendState => return chunk_prefetch::link(&*node.cast()),
-            _ => return,
-        };
-        if !am::is_columnar(scan.ss_currentRelation) {
-            return;
-        }
+        let (table, plan) = (Rel::new(scan.ss_currentRelation), &*scan.ps.plan.cast::<Scan>());
         if !scan.ps.instrument.is_null() {
-            usage::watch((*scan.ss_currentRelation).rd_id);
+            usage::watch(table.oid());
         }
-        let index = match (*node).type_ {
-            NodeTag::T_IndexScanState => (*node.cast::<IndexScanState>()).iss_RelationDesc,
-            NodeTag::T_IndexOnlyScanState => (*node.cast::<IndexOnlyScanState>()).ioss_RelationDesc,
-            _ => {
-                compat::stop_bitmap_prefetch(node.cast());
-                std::ptr::null_mut()
-            }
-        };
-        // EXPLAIN opens none.
+        // EXPLAIN without ANALYZE opens no index.
         if !index.is_null() {
             unique_keys::adopt(Rel::new(index));
         }
-        let wanted = wanted(scan, looks_at);
+        let mut wanted: Rc<[bool]> = std::iter::repeat_n(false, table.descriptor().len()).collect();
+        if let Some([first, second]) = rechecks {
+            mark_columns(
+                [plan.plan.targetlist, plan.plan.qual, first.raw(), second.raw()],
+                plan.scanrelid,
+                Rc::make_mut(&mut wanted),
+            );
+        }
         if wanted.contains(&false) {
             slot::want(slot, wanted);
         }
     }
+    true
 }
 
 /// Shows in EXPLAIN ANALYZE what an index or bitmap scan has read from the object store.
 pub fn explain(node: &PlanState, out: &mut ExplainState) {
-    if out.analyze && matches!(node.type_, NodeTag::T_IndexScanState | NodeTag::T_BitmapHeapScanState) {
-        // SAFETY: the plans of both nodes are scans, whose `scanrelid` is within the range table.
-        let table = unsafe {
-            let position = (*node.plan.cast::<Scan>()).scanrelid as i32 - 1;
-            (*list_nth(out.rtable, position).cast::<RangeTblEntry>()).relid
-        };
-        if let Some(usage) = usage::take(table) {
-            show_s3_usage(&usage, out);
-        }
-    }
-}
-
-/// The columns that a node looks at: with its target list and filter and with some lists of expressions, or none without these.
-///
-/// # Safety
-/// `scan` must be the state of a scan, and the lists be expressions over its rows.
-unsafe fn wanted(scan: &ScanState, looks_at: Option<[*mut List; 2]>) -> Rc<[bool]> {
-    // SAFETY: the caller's promise; the descriptor is valid while the relation is open.
-    unsafe {
-        let columns = (*(*scan.ss_currentRelation).rd_att).natts;
-        let mut wanted: Rc<[bool]> = std::iter::repeat_n(false, columns as usize).collect();
-        if let Some([first, second]) = looks_at {
-            let plan = &*scan.ps.plan;
-            let relation = (*scan.ps.plan.cast::<Scan>()).scanrelid;
-            mark_columns([plan.targetlist, plan.qual, first, second], relation, Rc::make_mut(&mut wanted));
-        }
-        wanted
+    // SAFETY: the hook passes the node that `out` is printing.
+    let (plan, out) = unsafe { (Ref::of(node.plan), Explain::of(out)) };
+    let index = match plan.view() {
+        PlanView::IndexScan(plan) if out.analyze => plan.scan.scanrelid,
+        PlanView::BitmapHeapScan(plan) if out.analyze => plan.scan.scanrelid,
+        _ => return,
+    };
+    if let Some(usage) = field!(out.pstmt).and_then(|statement| usage::take(statement.entry(index as i32)?.relid)) {
+        show_s3_usage(&usage, out);
     }
 }

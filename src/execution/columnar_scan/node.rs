@@ -12,15 +12,23 @@ use super::zone_filter::{SharedFilter, ZoneFilter};
 use super::{explain, parallel, planning};
 use crate::columnar::read::scan;
 use crate::columnar::store::slot;
-use crate::execution::batch_node::BatchNode;
+use crate::execution::batch_node::{Batch, BatchNode, Producer, state_of};
+use crate::execution::callbacks::{self, Callbacks};
 use crate::execution::custom_node::{self, Methods};
-use crate::pg::compat::{custom_scan, pointers};
-use crate::pg::error::OrRaise;
+use crate::execution::expression::kind_of;
+use crate::pg::Rel;
+use crate::pg::compat::custom_scan;
 use crate::pg::error::error_fields::keep;
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::executor::{CustomNode, ExecNode, NodeExplain, Slot, SlotKind};
 use crate::pg::ffi::unguarded;
 use crate::pg::node::named_columns::wanted_columns;
-use crate::pg::pg_sys::*;
-use crate::pg::{Rel, pg_sys};
+use crate::pg::node::{Nil, field, nodes, set};
+use crate::pg::pg_sys::{
+    self, CustomExecMethods, CustomScan, CustomScanState, ScanOptions, ScanState, TableScanDesc, TupleTableSlot,
+};
+use orochi_encoding::Selection;
+use orochi_kernels::batch::Kind;
 use pgrx::pg_guard;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -32,51 +40,109 @@ static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
     CustomName: NAME.as_ptr(),
     BeginCustomScan: Some(begin),
     ExecCustomScan: Some(execute),
-    EndCustomScan: Some(end),
-    ReScanCustomScan: Some(rescan),
     EstimateDSMCustomScan: Some(parallel::estimate),
     InitializeDSMCustomScan: Some(parallel::initialize),
     ReInitializeDSMCustomScan: Some(parallel::reinitialize),
     InitializeWorkerCustomScan: Some(parallel::initialize_worker),
     ShutdownCustomScan: Some(parallel::shutdown),
-    ExplainCustomScan: Some(explain::explain),
-    ..custom_node::NO_METHODS
+    ..callbacks::methods::<State>()
 });
 
 static BATCH_NODE: BatchNode = BatchNode {
     node: &EXEC_METHODS,
-    path: &planning::PATH_METHODS,
+    path: &planning::PATH_TYPE.methods,
+    state: state_of::<State>,
     always: false,
     aggregates: false,
-    gives: |_| true,
-    next: batches::next,
-    complete: batches::complete,
-    lineage: None,
-    instead: |_, _| None,
+    fallback_reason: |_, _| None,
 };
 
-/// The node, if it is a columnar scan that can be asked for batches.
-///
-/// # Safety
-/// `node` must have begun.
-pub unsafe fn batch_giver(node: *mut PlanState) -> Option<*mut CustomScanState> {
-    // SAFETY: the caller's promise.
-    unsafe { custom_node::with_methods(node, &raw const EXEC_METHODS.0) }
+/// Invariant: a node of this type. Its scan slot is a columnar slot, and its scan descriptor is null or an open columnar scan.
+#[derive(Clone, Copy)]
+pub struct ColumnarScan(CustomNode);
+
+impl ColumnarScan {
+    /// `None` for other nodes, and during an EvalPlanQual recheck.
+    pub fn of(node: ExecNode) -> Option<Self> {
+        custom_node::downcast(node, &EXEC_METHODS.0).map(Self)
+    }
+
+    pub fn node(self) -> CustomNode {
+        self.0
+    }
+
+    pub fn table(self) -> Rel {
+        self.0.relation().unwrap_or_else(|| unreachable!("scan without a relation"))
+    }
+
+    /// The table's range table index.
+    pub fn index(self) -> i32 {
+        self.0.plan().scan.scanrelid as i32
+    }
+
+    /// Null until the first row is requested.
+    #[inline]
+    pub fn table_scan(self) -> TableScanDesc {
+        self.0.ss.ss_currentScanDesc
+    }
+
+    /// Whether it has begun a scan that other processes share.
+    pub fn is_parallel(self) -> bool {
+        let node = self.0;
+        field!(node.ss.ss_currentScanDesc).is_some_and(|scan| !scan.rs_parallel.is_null())
+    }
+
+    pub fn column_kinds(self) -> Vec<Option<Kind>> {
+        self.table()
+            .descriptor()
+            .attributes()
+            .iter()
+            .map(|column| (!column.attisdropped).then(|| kind_of(column.atttypid))?)
+            .collect()
+    }
+
+    pub fn finder(self) -> Finder {
+        Finder { relation: self.index(), desc: self.table().descriptor(), parent: Some(self.0.base()) }
+    }
+
+    /// # Safety
+    /// The state must not be borrowed, as it is while the scan runs.
+    pub unsafe fn state<'a>(self) -> &'a mut State {
+        // SAFETY: the node has this type, and this is the only reference.
+        unsafe { state(self.0.raw()) }
+    }
+
+    /// The position of each column in the result slot. `None` unless the node projects, and only distinct plain columns.
+    fn result_positions(self) -> Option<Box<[Option<u16>]>> {
+        let (node, plan) = (self.0.base(), self.0.base().plan());
+        if node.ps_ProjInfo.is_null() || !Slot::from(field!(node.ps_ResultTupleSlot)?).is(SlotKind::Virtual) {
+            return None;
+        }
+        let mut positions = vec![None; self.table().descriptor().len()];
+        for (position, value) in nodes!(plan.targetlist).values().enumerate() {
+            value.as_var().filter(|var| var.varno == self.index())?;
+            if positions.get_mut(super::lineage::column_of(value)?)?.replace(u16::try_from(position).ok()?).is_some() {
+                return None;
+            }
+        }
+        Some(positions.into())
+    }
 }
 
-/// What the node knows besides core's part.
+/// Executor state of ColumnarScan.
 pub struct State {
+    pub scan: ColumnarScan,
     /// Clauses that zone maps decide.
     pub predicates: Vec<Predicate>,
-    /// What the scan reads.
+    /// Shared with the access method's scan.
     pub filter: SharedFilter,
     /// The conditions have the values of this scan.
     current: bool,
     /// The workers' shared memory has gone, and the scan with it.
     pub finished: bool,
     /// Where the result has each column, if it consists of columns and [`Self::predicates`] are all clauses.
-    places: Option<Box<[Option<u16>]>>,
-    /// Once a node above has asked for batches.
+    positions: Option<Box<[Option<u16>]>>,
+    /// Compiled when the first batch is requested.
     pub batches: Option<Batches>,
     /// Keys of joins above, which batches are narrowed down by.
     pub runtime_filters: Vec<RuntimeFilter>,
@@ -90,251 +156,184 @@ pub struct State {
     pub workers: Option<crate::pg::parallel::worker_exit::Workers>,
 }
 
+impl State {
+    fn new(scan: ColumnarScan) -> Self {
+        let (plan, width) = (scan.0.base().plan(), scan.table().descriptor().natts);
+        // SAFETY: both are lists of the plan's expressions.
+        let columns = unsafe { wanted_columns([plan.targetlist, plan.qual], scan.index() as u32, width) };
+        let predicates = scan.finder().find(nodes!(plan.qual));
+        Self {
+            scan,
+            positions: if predicates.len() == nodes!(plan.qual).len() { scan.result_positions() } else { None },
+            predicates,
+            filter: SharedFilter(Rc::new(RefCell::new(ZoneFilter::new(columns.into())))),
+            current: false,
+            finished: false,
+            batches: None,
+            runtime_filters: Vec::new(),
+            filtered_out: 0,
+            sibling: None,
+            needs_prefilter: !scan.0.plan().custom_private.is_null(),
+            workers: None,
+        }
+    }
+
+    /// Begins the scan and evaluates its conditions, unless that has been done.
+    pub fn prepare(&mut self) {
+        if self.scan.table_scan().is_null() {
+            self.begin_serial_scan();
+        }
+        if !self.current {
+            self.evaluate();
+            self.current = true;
+            if let Some(sibling) = self.sibling.take() {
+                // SAFETY: an Append runs one child at a time, so the later scans are not running.
+                unsafe { sibling.prefetch_following() }.or_raise();
+            }
+        }
+    }
+
+    fn begin_serial_scan(&mut self) {
+        let flags = ScanOptions::SO_TYPE_SEQSCAN | ScanOptions::SO_ALLOW_STRAT | ScanOptions::SO_ALLOW_PAGEMODE;
+        let (node, executor) = (self.scan.0, self.scan.0.executor());
+        // SAFETY: the table is columnar. It, the snapshot and the memory last as long as the query.
+        executor.context().run(|| unsafe {
+            let desc = scan::begin(self.scan.table(), executor.es_snapshot, std::ptr::null_mut(), flags);
+            (*node.raw()).ss.ss_currentScanDesc = desc;
+            scan::set_filter(desc, Box::new(self.filter.clone()));
+        });
+    }
+
+    /// Evaluates the operands of the zone map conditions with the current parameters.
+    pub fn evaluate(&self) {
+        let context = self.scan.0.eval_context();
+        // SAFETY: the operands were compiled for this node, and read no columns.
+        let conditions = self.predicates.iter().map(|predicate| unsafe { predicate.condition(context) });
+        let conditions = context.row_memory().run(|| conditions.collect::<Result<_, _>>()).or_raise();
+        self.filter.0.borrow_mut().set_conditions(conditions);
+    }
+
+    /// Whether the scan is open and can return decoded rows without a guard.
+    #[inline]
+    fn is_ready(&self) -> bool {
+        self.current && !self.finished && self.scan.0.executor().is_forward() && !self.scan.table_scan().is_null()
+    }
+
+    /// The next row, if it is decoded and known to pass all quals. Calls nothing that can fail.
+    #[inline]
+    fn next_projected(&self) -> Option<*mut TupleTableSlot> {
+        let node = self.scan.0;
+        let positions = self.positions.as_deref().filter(|_| !node.executor().is_rechecking() && self.is_ready())?;
+        let result = node.ss.ps.ps_ResultTupleSlot;
+        // SAFETY: the scan is open, and `positions` was computed for this virtual result slot.
+        unsafe { scan::next_projected(self.scan.table_scan(), node.ss.ss_ScanTupleSlot, result, positions) }
+            .then_some(result)
+    }
+}
+
+impl Callbacks for State {
+    const NEXT: custom_node::Next = next;
+
+    fn next_row(&mut self, node: CustomNode) {
+        keep(|| {
+            if self.finished {
+                node.scan_slot().clear();
+                return;
+            }
+            if std::mem::take(&mut self.needs_prefilter) {
+                self.filter.0.borrow_mut().prefilter = Prefilter::new(self.scan, &self.predicates).or_raise();
+            }
+            self.prepare();
+            // SAFETY: `prepare` has opened the scan, and the scan slot is a columnar slot of its table.
+            unsafe { scan::next(self.scan.table_scan(), node.executor().is_forward(), node.scan_slot().raw()) };
+        });
+    }
+
+    fn rescan(&mut self, _: CustomNode) {
+        self.current = false;
+        self.batches.iter_mut().for_each(Batches::restart);
+        self.runtime_filters.iter_mut().for_each(RuntimeFilter::restart);
+        if self.finished {
+            self.close();
+            self.finished = false;
+        } else if !self.scan.table_scan().is_null() {
+            // SAFETY: a descriptor that is not null is an open columnar scan.
+            unsafe { scan::rescan(self.scan.table_scan()) };
+        }
+    }
+
+    fn close(&mut self) {
+        let (node, desc) = (self.scan.0, self.scan.table_scan());
+        if !desc.is_null() {
+            set!(*node, ss.ss_currentScanDesc = Nil);
+            node.scan_slot().clear();
+            // SAFETY: the scan is open, and neither the node nor its slot refers to it any more.
+            unsafe { scan::end(desc) };
+        }
+    }
+
+    fn explain(&self, node: CustomNode, out: NodeExplain) {
+        explain::explain(self, node, out);
+    }
+}
+
+impl Producer for State {
+    fn next_batch(&mut self, _: CustomNode, wanted: &dyn Fn(usize) -> bool) -> Result<Option<Batch>, OrochiError> {
+        batches::next(self, wanted)
+    }
+
+    fn complete(
+        &mut self,
+        batch: &mut Batch,
+        rows: &Selection,
+        is_present: &dyn Fn(usize) -> bool,
+    ) -> Result<(), OrochiError> {
+        batches::complete(self, batch, rows, is_present)
+    }
+}
+
 #[pg_guard]
 unsafe extern "C-unwind" fn create(_plan: *mut CustomScan) -> *mut pg_sys::Node {
-    let filter = SharedFilter(Rc::new(RefCell::new(ZoneFilter::new(Rc::new([])))));
-    let state = State {
-        predicates: Vec::new(),
-        filter,
-        current: false,
-        finished: false,
-        places: None,
-        batches: None,
-        runtime_filters: Vec::new(),
-        filtered_out: 0,
-        sibling: None,
-        needs_prefilter: false,
-        workers: None,
-    };
-    // SAFETY: core makes nodes in the memory of the query.
+    // SAFETY: the executor creates nodes in the query's memory context, and the slot methods are static.
     unsafe {
-        let node = custom_node::create(&raw const EXEC_METHODS.0, Some(state)).cast::<CustomScanState>();
-        custom_scan::set_slot_ops(node, slot::ops());
+        let node = custom_node::create::<State>(&raw const EXEC_METHODS.0, None);
+        custom_scan::set_slot_ops(node.cast(), slot::ops());
         node.cast()
     }
 }
 
 #[pg_guard]
-unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut EState, _flags: i32) {
-    // SAFETY: core's arguments; it has opened the relation.
+unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut pg_sys::EState, _flags: i32) {
+    // SAFETY: `node` comes from `create`, and the executor has opened its relation and initialized its slots.
     unsafe {
         custom_scan::apply_slot_ops(node, estate, slot::ops());
-        if (*(*(*node).ss.ss_currentRelation).rd_rel).relispartition {
+        let scan = ColumnarScan(CustomNode::of(node));
+        if (*(*scan.table().raw()).rd_rel).relispartition {
             // Makes `took_ops` true, so that ExecutorStart visits the Append above and sets up prefetching.
-            table_slot_callbacks((*node).ss.ss_currentRelation);
+            pg_sys::table_slot_callbacks(scan.table().raw());
         }
-        let plan = (*node).ss.ps.plan;
-        let relation = (*plan.cast::<Scan>()).scanrelid;
-        let desc = (*(*node).ss.ss_currentRelation).rd_att;
-        let columns = wanted_columns([(*plan).targetlist, (*plan).qual], relation, (*desc).natts);
-        let state = state(node);
-        state.filter = SharedFilter(Rc::new(RefCell::new(ZoneFilter::new(columns.into()))));
-        let finder = Finder { relation: relation as i32, desc, parent: &raw mut (*node).ss.ps };
-        state.predicates = finder.find((*plan).qual);
-        state.needs_prefilter = !(*plan.cast::<CustomScan>()).custom_private.is_null();
-        if state.predicates.len() == list_length((*plan).qual) as usize {
-            state.places = result_places(node, relation as i32, (*desc).natts);
-        }
+        custom_node::set_state(node, State::new(scan));
     }
 }
 
-/// Where the node's result has each column of the relation. `None` if it has anything but columns, has one twice, or is the row as it is.
-///
-/// # Safety
-/// `node` must have been begun by core.
-unsafe fn result_places(node: *mut CustomScanState, relation: i32, natts: i32) -> Option<Box<[Option<u16>]>> {
-    // SAFETY: the caller's promise; a target list has target entries.
-    unsafe {
-        let result = (*node).ss.ps.ps_ResultTupleSlot;
-        if (*node).ss.ps.ps_ProjInfo.is_null() || (*result).tts_ops != &raw const TTSOpsVirtual {
-            return None;
-        }
-        let mut places = vec![None; usize::try_from(natts).ok()?];
-        for (place, entry) in pointers::<TargetEntry>((*(*node).ss.ps.plan).targetlist).into_iter().enumerate() {
-            let var = (*entry).expr.cast::<Var>();
-            if (*var).xpr.type_ != NodeTag::T_Var || (*var).varno != relation || (*var).varlevelsup != 0 {
-                return None;
-            }
-            let slot = places.get_mut(usize::try_from((*var).varattno).ok()?.checked_sub(1)?)?;
-            if slot.replace(u16::try_from(place).ok()?).is_some() {
-                return None;
-            }
-        }
-        Some(places.into())
-    }
-}
-
-/// The next row, if it is at hand, projected, and known to meet all clauses. Not guarded, and calls nothing that can fail.
-///
-/// # Safety
-/// `node` must have begun.
-#[inline]
-unsafe fn projected(node: *mut CustomScanState) -> Option<*mut TupleTableSlot> {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let scan = &raw mut (*node).ss;
-        let estate = &*(*scan).ps.state;
-        let state = custom_node::known_state::<State>(node)?;
-        let places = state.places.as_deref()?;
-        let usual = estate.es_epq_active.is_null() && is_forward(estate);
-        if !usual || !state.current || state.finished || (*scan).ss_currentScanDesc.is_null() {
-            return None;
-        }
-        let result = (*scan).ps.ps_ResultTupleSlot;
-        scan::next_projected((*scan).ss_currentScanDesc, (*scan).ss_ScanTupleSlot, result, places).then_some(result)
-    }
-}
-
-fn is_forward(estate: &EState) -> bool {
-    estate.es_direction >= ScanDirection::NoMovementScanDirection
-}
-
-/// Not guarded: what clauses raise passes over this frame, which owns nothing, as it was raised.
+/// Unguarded and owns nothing, so that errors of the quals keep all their fields.
 unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTableSlot {
-    // SAFETY: core's arguments.
+    // SAFETY: only nodes of this type have this callback, and the state is released before ExecScan borrows it again.
     unsafe {
-        match projected(node) {
+        match custom_node::known_state::<State>(node).and_then(|state| state.next_projected()) {
             Some(slot) => slot,
-            None => unguarded::ExecScan(&raw mut (*node).ss, Some(next), Some(recheck)),
+            None => unguarded::ExecScan(node.cast(), Some(State::NEXT), Some(custom_node::recheck)),
         }
     }
 }
 
-/// The next row, not yet filtered by clauses. Not guarded, for most rows are at hand.
+/// The next row before the quals. Unguarded, because most rows are already decoded.
 unsafe extern "C-unwind" fn next(scan: *mut ScanState) -> *mut TupleTableSlot {
-    // SAFETY: called by ExecScan with the node that `execute` passed.
+    // SAFETY: ExecScan passes the node from `execute`, and `is_ready` means that its scan is open.
     unsafe {
         let slot = (*scan).ss_ScanTupleSlot;
-        let at_hand = custom_node::known_state::<State>(scan.cast())
-            .is_some_and(|state| state.current && !state.finished)
-            && is_forward(&*(*scan).ps.state)
-            && !(*scan).ss_currentScanDesc.is_null()
+        let is_stored = custom_node::known_state::<State>(scan.cast()).is_some_and(|state| state.is_ready())
             && scan::next_ready((*scan).ss_currentScanDesc, slot);
-        if at_hand { slot } else { search(scan) }
-    }
-}
-
-/// Reads on until a row is found.
-#[pg_guard]
-unsafe extern "C-unwind" fn search(scan: *mut ScanState) -> *mut TupleTableSlot {
-    // SAFETY: called by `next` with its own argument.
-    keep(|| unsafe {
-        let node = scan.cast::<CustomScanState>();
-        let slot = (*scan).ss_ScanTupleSlot;
-        let state = state(node);
-        if state.finished {
-            return ExecClearTuple(slot);
-        }
-        if std::mem::take(&mut state.needs_prefilter) {
-            state.filter.0.borrow_mut().prefilter = Prefilter::new(node, &state.predicates).or_raise();
-        }
-        prepare(node, state);
-        scan::next((*scan).ss_currentScanDesc, is_forward(&*(*scan).ps.state), slot);
-        slot
-    })
-}
-
-/// Begins the scan and evaluates its conditions, if that has not been done.
-///
-/// # Safety
-/// `node` must have begun, and `state` be its state.
-pub unsafe fn prepare(node: *mut CustomScanState, state: &mut State) {
-    // SAFETY: the caller's promise.
-    unsafe {
-        if (*node).ss.ss_currentScanDesc.is_null() {
-            begin_scan(node, state);
-        }
-        if !state.current {
-            evaluate(node, state);
-            state.current = true;
-            if let Some(sibling) = state.sibling.take() {
-                sibling.prefetch_following().or_raise();
-            }
-        }
-    }
-}
-
-/// A row that came from elsewhere (EvalPlanQual) has to meet no more than the clauses, which ExecScan checks.
-#[pg_guard]
-unsafe extern "C-unwind" fn recheck(_scan: *mut ScanState, _slot: *mut TupleTableSlot) -> bool {
-    true
-}
-
-/// Begins a scan that no worker shares.
-///
-/// # Safety
-/// `node` must have begun, and `state` be its state.
-unsafe fn begin_scan(node: *mut CustomScanState, state: &State) {
-    let flags = ScanOptions::SO_TYPE_SEQSCAN | ScanOptions::SO_ALLOW_STRAT | ScanOptions::SO_ALLOW_PAGEMODE;
-    // SAFETY: the caller's promise; the scan lives as long as the query.
-    unsafe {
-        let estate = (*node).ss.ps.state;
-        let old = MemoryContextSwitchTo((*estate).es_query_cxt);
-        let table = Rel::new((*node).ss.ss_currentRelation);
-        let desc = scan::begin(table, (*estate).es_snapshot, std::ptr::null_mut(), flags);
-        (*node).ss.ss_currentScanDesc = desc;
-        scan::set_filter(desc, Box::new(state.filter.clone()));
-        MemoryContextSwitchTo(old);
-    }
-}
-
-/// Gives the conditions the values that the clauses have now.
-///
-/// # Safety
-/// As for [`begin_scan`].
-pub unsafe fn evaluate(node: *mut CustomScanState, state: &mut State) {
-    // SAFETY: the caller's promise.
-    let conditions = unsafe {
-        let context = (*node).ss.ps.ps_ExprContext;
-        let old = MemoryContextSwitchTo((*context).ecxt_per_tuple_memory);
-        let conditions =
-            state.predicates.iter().map(|predicate| predicate.condition(context)).collect::<Result<_, _>>();
-        MemoryContextSwitchTo(old);
-        conditions.or_raise()
-    };
-    state.filter.0.borrow_mut().set_conditions(conditions);
-}
-
-#[pg_guard]
-unsafe extern "C-unwind" fn rescan(node: *mut CustomScanState) {
-    // SAFETY: core's arguments.
-    unsafe {
-        let state = state(node);
-        state.current = false;
-        if let Some(batches) = &mut state.batches {
-            batches.restart();
-        }
-        state.runtime_filters.iter_mut().for_each(RuntimeFilter::restart);
-        if state.finished {
-            end_scan(node);
-            state.finished = false;
-        } else if !(*node).ss.ss_currentScanDesc.is_null() {
-            scan::rescan((*node).ss.ss_currentScanDesc);
-        }
-        ExecScanReScan(&raw mut (*node).ss);
-    }
-}
-
-/// Ends the scan, if there is one.
-///
-/// # Safety
-/// `node` must have begun.
-pub unsafe fn end_scan(node: *mut CustomScanState) {
-    // SAFETY: the caller's promise. The slot may point into what the scan holds.
-    unsafe {
-        let desc = std::mem::replace(&mut (*node).ss.ss_currentScanDesc, std::ptr::null_mut());
-        if !desc.is_null() {
-            ExecClearTuple((*node).ss.ss_ScanTupleSlot);
-            scan::end(desc);
-        }
-    }
-}
-
-#[pg_guard]
-unsafe extern "C-unwind" fn end(node: *mut CustomScanState) {
-    // SAFETY: core's arguments.
-    unsafe {
-        end_scan(node);
-        custom_node::drop_state::<State>(node);
+        if is_stored { slot } else { callbacks::guarded_next::<State>(scan) }
     }
 }

@@ -3,31 +3,36 @@
 use super::node;
 use super::zone_filter::Counts;
 use crate::columnar::read::scan;
-use crate::execution::shared_state::Piece;
-use crate::pg::error::{OrRaise, OrochiError};
+use crate::execution::callbacks::Callbacks;
+use crate::execution::shared_state::Allocation;
+use crate::pg::error::OrRaise;
+use crate::pg::executor::CustomNode;
 use crate::pg::parallel::worker_exit::Workers;
-use crate::pg::pg_sys::*;
+use crate::pg::pg_sys::{self, CustomScanState, ParallelContext};
 use pgrx::pg_guard;
 use std::ffi::c_void;
 
-/// What comes first in shared memory.
+/// The start of the node's shared memory.
 #[derive(Default)]
 struct SharedHeader {
     counts: Counts,
-    /// What the leader knows of tombstones on stripes.
-    tombstones: Piece,
+    /// The stripe tombstones that the leader has already read.
+    tombstones: Allocation,
 }
 
-/// The access method's part comes after it, aligned as PostgreSQL's allocators align.
+/// The access method's part follows, maximally aligned.
 const SCAN_OFFSET: usize = size_of::<SharedHeader>().next_multiple_of(8);
 
 #[pg_guard]
-pub unsafe extern "C-unwind" fn estimate(node: *mut CustomScanState, _context: *mut ParallelContext) -> Size {
-    // SAFETY: core's arguments.
-    unsafe {
-        let snapshot = (*(*node).ss.ps.state).es_snapshot;
-        SCAN_OFFSET + table_parallelscan_estimate((*node).ss.ss_currentRelation, snapshot)
-    }
+pub unsafe extern "C-unwind" fn estimate(node: *mut CustomScanState, _context: *mut ParallelContext) -> usize {
+    // SAFETY: the node is initialized, so its table is open and its snapshot registered.
+    SCAN_OFFSET
+        + unsafe {
+            pg_sys::table_parallelscan_estimate(
+                (*node).ss.ss_currentRelation,
+                CustomNode::of(node).executor().es_snapshot,
+            )
+        }
 }
 
 #[pg_guard]
@@ -36,14 +41,19 @@ pub unsafe extern "C-unwind" fn initialize(
     context: *mut ParallelContext,
     shared: *mut c_void,
 ) {
-    // SAFETY: core's arguments; the memory is as large as `estimate` said.
+    // SAFETY: Gather passes an idle node of this type, and memory of the size that `estimate` returned. No worker has started.
     unsafe {
-        shared.cast::<SharedHeader>().write(SharedHeader::default());
-        let snapshot = (*(*node).ss.ps.state).es_snapshot;
-        table_parallelscan_initialize((*node).ss.ss_currentRelation, scan_part(shared), snapshot);
-        attach(node, shared);
-        tell_tombstones(node, shared).or_raise();
-        node::state(node).workers = Some(Workers::new(context));
+        let (state, executor, header) =
+            (node::state(node), CustomNode::of(node).executor(), shared.cast::<SharedHeader>());
+        header.write(SharedHeader::default());
+        pg_sys::table_parallelscan_initialize(state.scan.table().raw(), scan_part(shared), executor.es_snapshot);
+        attach(state, shared);
+        let (area, tombstones) = (executor.shared_area(), scan::tell_tombstones(state.scan.table_scan()));
+        // Without an area there are no workers.
+        if area.is_some() && !tombstones.is_empty() {
+            (*header).tombstones.put(tombstones.into_iter(), area).or_raise();
+        }
+        state.workers = Some(Workers::new(context));
     }
 }
 
@@ -53,91 +63,58 @@ pub unsafe extern "C-unwind" fn reinitialize(
     _context: *mut ParallelContext,
     shared: *mut c_void,
 ) {
-    // SAFETY: core's arguments; initialised before. What was read so far still counts.
+    // SAFETY: `initialize` has set up this memory, and no worker is running.
     unsafe { scan::reinitialize_shared(scan_part(shared)) }
 }
 
 #[pg_guard]
-pub unsafe extern "C-unwind" fn initialize_worker(node: *mut CustomScanState, _toc: *mut shm_toc, shared: *mut c_void) {
-    // SAFETY: core's arguments; the leader has initialised the memory.
+pub unsafe extern "C-unwind" fn initialize_worker(
+    node: *mut CustomScanState,
+    _toc: *mut pg_sys::shm_toc,
+    shared: *mut c_void,
+) {
+    // SAFETY: the worker passes an idle node of this type, and the leader wrote the memory before it launched workers.
     unsafe {
-        attach(node, shared);
-        learn_tombstones(node, shared).or_raise();
-    }
-}
-
-/// # Safety
-/// The node must have been attached to `shared`.
-unsafe fn tell_tombstones(node: *mut CustomScanState, shared: *mut c_void) -> std::result::Result<(), OrochiError> {
-    // SAFETY: the caller's promise.
-    let (area, told) =
-        unsafe { ((*(*node).ss.ps.state).es_query_dsa, scan::tell_tombstones((*node).ss.ss_currentScanDesc)) };
-    // Without an area there are no workers.
-    if area.is_null() || told.is_empty() {
-        return Ok(());
-    }
-    // SAFETY: as above.
-    unsafe { (*shared.cast::<SharedHeader>()).tombstones.put(told.into_iter(), area) }
-}
-
-/// # Safety
-/// As for [`tell_marks`].
-unsafe fn learn_tombstones(node: *mut CustomScanState, shared: *mut c_void) -> std::result::Result<(), OrochiError> {
-    // SAFETY: the caller's promise; the leader wrote the piece before it started workers.
-    unsafe {
-        if let Some((block, len)) =
-            (*shared.cast::<SharedHeader>()).tombstones.locate((*(*node).ss.ps.state).es_query_dsa)?
-        {
-            let told = block.read(0, len / size_of::<u64>()).unwrap_or_default();
-            scan::learn_tombstones((*node).ss.ss_currentScanDesc, told);
+        let (state, area) = (node::state(node), CustomNode::of(node).executor().shared_area());
+        attach(state, shared);
+        if let Some((block, len)) = (*shared.cast::<SharedHeader>()).tombstones.locate(area).or_raise() {
+            scan::learn_tombstones(state.scan.table_scan(), block.read(0, len / size_of::<u64>()).unwrap_or_default());
         }
     }
-    Ok(())
 }
 
-/// Called when no more rows are wanted, before the shared memory goes.
+/// Called before the shared memory is detached.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn shutdown(node: *mut CustomScanState) {
-    // SAFETY: core's arguments.
-    unsafe {
-        // Gather destroys the context after it has shut down its children.
-        if let Some(workers) = node::state(node).workers.take() {
-            workers.release_finished();
-        }
-        let desc = (*node).ss.ss_currentScanDesc;
-        if !desc.is_null() && !(*desc).rs_parallel.is_null() {
-            let state = node::state(node);
-            state.filter.0.borrow_mut().unshare();
-            state.finished = true;
-        }
+    // SAFETY: only nodes of this type have this callback, and they are not running.
+    let state = unsafe { node::state(node) };
+    if let Some(workers) = state.workers.take() {
+        // SAFETY: Gather destroys the parallel context only after it has shut down its children.
+        unsafe { workers.release_finished() };
+    }
+    if state.scan.is_parallel() {
+        state.filter.0.borrow_mut().unshare();
+        state.finished = true;
     }
 }
 
-/// # Safety
-/// `shared` must be the node's shared memory.
-unsafe fn scan_part(shared: *mut c_void) -> ParallelTableScanDesc {
-    // SAFETY: the caller's promise.
-    unsafe { shared.byte_add(SCAN_OFFSET).cast() }
+fn scan_part(shared: *mut c_void) -> pg_sys::ParallelTableScanDesc {
+    shared.wrapping_byte_add(SCAN_OFFSET).cast()
 }
 
 /// Begins this process's part of the scan.
 ///
 /// # Safety
 /// `shared` must be the node's shared memory, initialised.
-unsafe fn attach(node: *mut CustomScanState, shared: *mut c_void) {
-    // SAFETY: the caller's promise. The counts outlive their use: `shutdown` comes before the memory goes.
+unsafe fn attach(state: &mut node::State, shared: *mut c_void) {
+    state.close();
+    state.finished = false;
+    let (node, table) = (state.scan.node(), state.scan.table());
+    // SAFETY: the shared scan was initialized for this table. `shutdown` stops the use of the counts before the memory is detached.
     unsafe {
-        node::end_scan(node);
-        let old = MemoryContextSwitchTo((*(*node).ss.ps.state).es_query_cxt);
-        let desc = table_beginscan_parallel((*node).ss.ss_currentRelation, scan_part(shared));
-        MemoryContextSwitchTo(old);
-        (*node).ss.ss_currentScanDesc = desc;
-        let state = node::state(node);
-        state.finished = false;
-        match shared.cast::<SharedHeader>().as_ref() {
-            Some(common) => state.filter.0.borrow_mut().share(&common.counts),
-            None => OrochiError::Internal("parallel ColumnarScan has no shared memory".into()).raise(),
-        }
+        let desc = node.executor().context().run(|| pg_sys::table_beginscan_parallel(table.raw(), scan_part(shared)));
+        (*node.raw()).ss.ss_currentScanDesc = desc;
+        state.filter.0.borrow_mut().share(&(*shared.cast::<SharedHeader>()).counts);
         scan::set_filter(desc, Box::new(state.filter.clone()));
     }
 }

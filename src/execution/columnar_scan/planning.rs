@@ -4,40 +4,36 @@ use super::alternatives::choose_hashed;
 use super::estimate::{EVERYTHING, Estimate, estimate, is_cold, known_conditions};
 use super::{cold_cost, node};
 use crate::columnar::am;
-use crate::execution::batch_path::string_cost;
-use crate::execution::batch_path::{BatchPath, batch_cost, can_project, fitting_target, gives_batches};
-use crate::execution::custom_node::Methods;
+use crate::execution::batch_path::{
+    batch_cost, can_project, produces_batches, string_cost, unparameterized, vectorizable,
+};
+use crate::execution::custom_path::{PathType, Payload, PlanSource};
 use crate::execution::settings;
-use crate::pg::access::heap;
-use crate::pg::compat::pointers;
+use crate::pg::catalog::RelKind;
 use crate::pg::error::OrRaise;
-use crate::pg::node::Ref;
 use crate::pg::node::named_columns::wanted_columns;
-use crate::pg::pg_sys::*;
+use crate::pg::node::{NodeList, PathView, Planner, PlannerRel, Ref, View, costs, nodes, relids, scan_paths, set};
+use crate::pg::pg_sys::{
+    self, CustomPath, CustomScan, NodeTag, Path, PlannerInfo, RangeTblEntry, RelOptInfo, RestrictInfo,
+};
 use crate::pg::server::shmem;
 use crate::pg::{LockMode, OpenRel};
-use pgrx::pg_guard;
 use std::cell::Cell;
 
-/// Makes the plan of a path.
-pub static PATH_METHODS: Methods<CustomPathMethods> = Methods(CustomPathMethods {
-    CustomName: node::NAME.as_ptr(),
-    PlanCustomPath: Some(plan),
-    ReparameterizeCustomPathByChild: None,
-});
+pub(super) static PATH_TYPE: PathType<ScanPayload> = PathType::new(node::NAME, &node::SCAN_METHODS);
 
 /// Decoding a vector of one column, in units of `seq_page_cost`.
 const DECODING_COST: f64 = 0.5;
-/// Decoding a kilobyte of any column's vectors, likewise: they are unpacked, and numerics made of their integers.
+/// Decoding a kilobyte of vectors, in the same unit.
 const KILOBYTE_COST: f64 = 2.0;
 /// Finding a row by its TID and taking its values out of vectors that are decoded, in units of `cpu_tuple_cost`.
 const FETCH_COST: f64 = 15.0;
 /// Reaching a few rows by an index costs less than this.
 const CHEAP: f64 = 20.0;
 
-/// Pages of a heap that hold what one of ours does, for core's rule of how many workers a table deserves by its pages.
+/// Heap pages per columnar page, because PostgreSQL derives the number of workers from pages.
 const COMPRESSION: f64 = 5.0;
-/// Looking at a row of a batch, in units of `cpu_tuple_cost`.
+/// Processing one row of a batch, in units of `cpu_tuple_cost`.
 const BATCH_ROW_COST: f64 = 0.02;
 
 thread_local! {
@@ -50,310 +46,201 @@ pub fn note_scans(any: bool) -> bool {
     SCANS.replace(any)
 }
 
-/// Whether the query that is being planned has a columnar scan so far: only then its aggregations are looked at.
+/// Whether the query being planned has a columnar scan so far. Only then are vectorized nodes considered.
 pub fn has_scans() -> bool {
     SCANS.get()
 }
 
-/// Puts columnar scans in the place of sequential scans. Does nothing for relations that are not columnar tables.
+/// Replaces the sequential scans of a columnar table with ColumnarScan.
 ///
 /// # Safety
-/// Arguments as core passes them to `set_rel_pathlist_hook`.
-pub unsafe fn set_rel_pathlist(root: *mut PlannerInfo, rel: *mut RelOptInfo, index: Index, entry: *mut RangeTblEntry) {
-    // SAFETY: the caller's promise; the planner holds a lock on each relation that it plans for.
-    unsafe {
-        if !settings::enable_columnar_scan() || !shmem::is_preloaded() || !is_plain_scan(rel, entry) {
-            return;
-        }
-        let table = OpenRel::table((*entry).relid, LockMode::NoLock);
-        if !am::is_columnar(table.rel().raw()) {
-            return;
-        }
-        note_scans(true);
-        choose_hashed(root, rel);
-        let is_lookup = force_key_lookup(root, rel);
-        let clauses = extract_actual_clauses((*rel).baserestrictinfo, false);
-        let natts = (*table.rel().desc()).natts;
-        let wanted = wanted_columns([(*(*rel).reltarget).exprs, clauses], index, natts);
-        let found = if has_cheap_path(rel) && !is_cold(table.rel()) {
-            EVERYTHING
-        } else {
-            let conditions = known_conditions(root, rel, clauses, table.rel().desc()).or_raise();
-            estimate(table.rel(), &wanted, &conditions).or_raise()
-        };
-        list_free(clauses);
-        let count = wanted.iter().filter(|wanted| **wanted).count();
-        add_decoding((*rel).pathlist, rel, &found, count);
-        add_decoding((*rel).partial_pathlist, rel, &found, count);
-        if !is_lookup {
-            replace_paths(root, rel, &found);
-        }
-        name_columns(rel);
+/// The arguments must be those of `set_rel_pathlist_hook`.
+pub unsafe fn set_rel_pathlist(root: *mut PlannerInfo, rel: *mut RelOptInfo, index: u32, entry: *mut RangeTblEntry) {
+    // SAFETY: the hook's arguments live until planning ends.
+    let (root, rel, entry) = unsafe { (Ref::of(root), Ref::of(rel), Ref::of(entry)) };
+    if !settings::enable_columnar_scan() || !shmem::is_preloaded() || !is_plain_scan(rel, entry) {
+        return;
     }
+    let table = OpenRel::table(entry.relid, LockMode::NoLock);
+    if !am::is_columnar(table.rel().raw()) {
+        return;
+    }
+    note_scans(true);
+    choose_hashed(root, rel);
+    let is_lookup = force_key_lookup(root, rel);
+    let clauses = nodes!(rel.baserestrictinfo).actual_clauses();
+    let descriptor = table.rel().descriptor();
+    // SAFETY: both are lists of the relation's expressions.
+    let wanted = unsafe { wanted_columns([rel.target().exprs, clauses.raw()], index, descriptor.natts) };
+    let found = if has_cheap_path(rel) && !is_cold(table.rel()) {
+        EVERYTHING
+    } else {
+        let conditions = known_conditions(root, rel, clauses, descriptor).or_raise();
+        estimate(table.rel(), &wanted, &conditions).or_raise()
+    };
+
+    let count = wanted.iter().filter(|wanted| **wanted).count();
+    add_decoding(nodes!(rel.pathlist), rel, &found, count);
+    add_decoding(nodes!(rel.partial_pathlist), rel, &found, count);
+    if !is_lookup {
+        replace_paths(root, rel, &found);
+    }
+    prevent_physical_tlist(rel);
 }
 
 /// True if the relation is one that a sequential scan reads.
-///
-/// # Safety
-/// As for [`set_rel_pathlist`].
-unsafe fn is_plain_scan(rel: *mut RelOptInfo, entry: *mut RangeTblEntry) -> bool {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let table = (*entry).rtekind == RTEKind::RTE_RELATION
-            && matches!((*entry).relkind as u8, RELKIND_RELATION | RELKIND_MATVIEW)
-            && !(*entry).inh
-            && (*entry).tablesample.is_null();
-        // Only a TID scan finds the row that a cursor is on.
-        let by_cursor = |info: &*mut RestrictInfo| (*(**info).clause).type_ == NodeTag::T_CurrentOfExpr;
-        table && !is_dummy_rel(rel) && !pointers((*rel).baserestrictinfo).iter().any(by_cursor)
-    }
+fn is_plain_scan(rel: PlannerRel, entry: Ref<RangeTblEntry>) -> bool {
+    let is_table = entry.is_relation()
+        && matches!(RelKind::new(entry.relkind), RelKind::TABLE | RelKind::MATVIEW)
+        && !entry.inh
+        && entry.tablesample.is_null();
+    // Only a TID scan finds the row that a cursor is on.
+    let uses_cursor = |info: Ref<RestrictInfo>| matches!(info.condition().view(), View::CurrentOfExpr(_));
+    is_table && !rel.is_dummy() && !nodes!(rel.baserestrictinfo).items().any(uses_cursor)
 }
 
 /// Replaces the scan with index paths if a statement modifies or locks one row by a unique key. The planner would scan a small table, but without
 /// HOT a frequently updated one has many dead versions, which a lookup skips. At SERIALIZABLE a lookup visits them too.
-///
-/// # Safety
-/// `rel` must be a plain table of the query in `root`, with PostgreSQL's own paths.
-unsafe fn force_key_lookup(root: *mut PlannerInfo, rel: *mut RelOptInfo) -> bool {
-    // SAFETY: the planner owns both and calls the hook before it chooses among the paths. The caller adds a scan if this returns false.
-    unsafe {
-        let (nil, query) = (std::ptr::null_mut(), &*(*root).parse);
-        let has_path =
-            move |test: fn(&Path) -> bool| pointers::<Path>((*rel).pathlist).iter().any(|path| test(&**path));
-        let applies = (bms_is_member((*rel).relid as i32, (*root).all_result_relids) || !query.rowMarks.is_null())
-            && enable_indexscan
-            && !heap::is_serializable()
-            && has_path(|path| path.pathtype == NodeTag::T_SeqScan)
-            && relation_has_unique_index_for(root, rel, nil, nil, nil);
-        if applies {
-            (*rel).pathlist = without_seqscans((*rel).pathlist);
-            create_index_paths(root, rel);
-        }
-        applies && has_path(|path| path.param_info.is_null())
+fn force_key_lookup(root: Planner, rel: PlannerRel) -> bool {
+    let applies = (relids!(root.all_result_relids).contains(rel.index()) || !root.query().rowMarks.is_null())
+        && costs::enable_indexscan()
+        && !crate::pg::transaction::state::is_serializable()
+        && nodes!(rel.pathlist).items().any(is_seqscan)
+        && scan_paths::is_unique_lookup(root, rel);
+    if applies {
+        set!(rel, pathlist = scan_paths::without(nodes!(rel.pathlist), is_seqscan));
+        // SAFETY: `rel` is a plain table of this query, and no other path refers to its paths yet.
+        unsafe { pg_sys::create_index_paths(root.raw(), rel.raw()) };
     }
+    applies && unparameterized(nodes!(rel.pathlist)).next().is_some()
 }
 
-/// Whether there is a way to the rows that costs so little that a look at the stripes does not pay.
-///
-/// # Safety
-/// As for [`set_rel_pathlist`].
-unsafe fn has_cheap_path(rel: *mut RelOptInfo) -> bool {
-    // SAFETY: the caller's promise.
-    unsafe {
-        pointers::<Path>((*rel).pathlist)
-            .iter()
-            .any(|path| (**path).param_info.is_null() && (**path).total_cost < CHEAP)
-    }
+/// Whether a path is so cheap that reading stripe metadata would not pay off.
+fn has_cheap_path(rel: PlannerRel) -> bool {
+    unparameterized(nodes!(rel.pathlist)).any(|path| path.total_cost < CHEAP)
 }
 
-/// Keeps plans of index and bitmap scans from putting out all columns where that spares a projection of a heap's rows: each column
-/// that a plan names is decoded. Core does so unless a system column is asked for.
-///
-/// # Safety
-/// `rel` must be a base relation whose paths are being made.
-unsafe fn name_columns(rel: *mut RelOptInfo) {
-    // SAFETY: the caller's promise; there is an element for each column from the first system column on.
-    unsafe {
-        let ctid = SelfItemPointerAttributeNumber - i32::from((*rel).min_attr);
-        if !(*rel).attr_needed.is_null() && ctid >= 0 {
-            let needed = (*rel).attr_needed.add(ctid as usize);
-            *needed = bms_add_members(*needed, (*rel).relids);
+/// Prevents a physical target list, with which index and bitmap scans would decode every column. PostgreSQL uses one unless a system column is needed.
+fn prevent_physical_tlist(rel: PlannerRel) {
+    let ctid = pg_sys::SelfItemPointerAttributeNumber - i32::from(rel.min_attr);
+    if !rel.attr_needed.is_null() && ctid >= 0 {
+        // SAFETY: the array has a set for each attribute from `min_attr` on.
+        unsafe {
+            let needed = rel.attr_needed.add(ctid as usize);
+            *needed = pg_sys::bms_add_members(*needed, rel.relids);
         }
     }
 }
 
-/// Adds to the costs of index and bitmap scans the decoding of the vectors in which their rows lie, of wanted columns, and the fetching. Core takes each row
-/// to cost no more than its page.
-///
-/// # Safety
-/// `list` must be a list of the relation's paths.
-unsafe fn add_decoding(list: *mut List, rel: *mut RelOptInfo, estimate: &Estimate, columns: usize) {
-    // SAFETY: the caller's promise; each path has the type that its tag says.
-    unsafe {
-        for path in pointers::<Path>(list) {
-            let fetched = match (*path).type_ {
-                NodeTag::T_IndexPath if (*path).pathtype == NodeTag::T_IndexScan => {
-                    (*path.cast::<IndexPath>()).indexselectivity * (*rel).tuples
-                }
-                NodeTag::T_BitmapHeapPath => (*path).rows,
-                _ => continue,
-            };
-            let in_stripes = fetched.max(1.0) * estimate.stripe_share((*rel).tuples);
-            let kilobytes = estimate.vector_bytes * estimate.columns / 1024.0;
-            let vector = columns as f64 * DECODING_COST + kilobytes * KILOBYTE_COST;
-            (*path).total_cost += estimate.touched(in_stripes) * vector + in_stripes * FETCH_COST * cpu_tuple_cost;
-            (*path).total_cost += cold_cost::of_fetches(estimate, in_stripes);
+/// Adds the cost of decoding vectors and fetching rows to index and bitmap scans, for which PostgreSQL charges only pages.
+fn add_decoding(list: NodeList, rel: PlannerRel, estimate: &Estimate, columns: usize) {
+    for path in list.items::<Path>() {
+        let fetched = match path.view() {
+            PathView::IndexPath(index) if path.pathtype == NodeTag::T_IndexScan => index.indexselectivity * rel.tuples,
+            PathView::BitmapHeapPath(_) => path.rows,
+            _ => continue,
+        };
+        let in_stripes = fetched.max(1.0) * estimate.stripe_share(rel.tuples);
+        let kilobytes = estimate.vector_bytes * estimate.columns / 1024.0;
+        let vector = columns as f64 * DECODING_COST + kilobytes * KILOBYTE_COST;
+        let decoding = estimate.touched(in_stripes) * vector + in_stripes * FETCH_COST * costs::cpu_tuple_cost();
+        set!(path, total_cost = path.total_cost + decoding + cold_cost::of_fetches(estimate, in_stripes));
+    }
+}
+
+fn replace_paths(root: Planner, rel: PlannerRel, estimate: &Estimate) {
+    set!(rel, pathlist = scan_paths::without(nodes!(rel.pathlist), is_seqscan));
+    set!(rel, partial_pathlist = scan_paths::without(nodes!(rel.partial_pathlist), is_seqscan));
+    rel.add_path(path(root, rel, 0, estimate));
+    if !rel.lateral_relids.is_null() {
+        return;
+    }
+    // A disabled scan is only a last resort.
+    if costs::enable_seqscan() && nodes!(rel.pathlist).items::<CustomPath>().next().is_none() {
+        keep_batches(rel, path(root, rel, 0, estimate));
+    }
+    if settings::enable_parallel_query() && rel.consider_parallel {
+        let workers = rel.workers_for(f64::from(rel.pages) * COMPRESSION, max_workers());
+        if workers > 0 {
+            rel.add_partial_path(path(root, rel, workers, estimate));
         }
     }
 }
 
-/// # Safety
-/// As for [`set_rel_pathlist`]; the relation must be a columnar table.
-unsafe fn replace_paths(root: *mut PlannerInfo, rel: *mut RelOptInfo, estimate: &Estimate) {
-    // SAFETY: the caller's promise.
-    unsafe {
-        (*rel).pathlist = without_seqscans((*rel).pathlist);
-        (*rel).partial_pathlist = without_seqscans((*rel).partial_pathlist);
-        let outer = (*rel).lateral_relids;
-        add_path(rel, path(root, rel, outer, 0, estimate));
-        // A scan that is switched off is a last resort.
-        if enable_seqscan && outer.is_null() && !has_scan(rel) {
-            keep_batches(rel, path(root, rel, outer, 0, estimate));
-        }
-        if settings::enable_parallel_query() && (*rel).consider_parallel && outer.is_null() {
-            let pages = f64::from((*rel).pages) * COMPRESSION;
-            let workers = compute_parallel_worker(rel, pages, -1.0, most_workers());
-            if workers > 0 {
-                add_partial_path(rel, path(root, rel, outer, workers, estimate));
-            }
-        }
-    }
-}
-
-/// Workers that a scan may have. Batches keep a processor busy, and a worker takes some milliseconds to start: one more than there are processors costs, and gains
-/// nothing.
-fn most_workers() -> i32 {
-    // SAFETY: settings of the server.
-    let (most, leader) = unsafe { (max_parallel_workers_per_gather, parallel_leader_participation) };
+/// The worker limit of a scan. Batches are CPU-bound, so workers beyond the number of CPUs only add startup time.
+fn max_workers() -> i32 {
+    let (most, leader) = (costs::max_parallel_workers_per_gather(), costs::parallel_leader_participation());
     most.min(settings::parallel_workers()).min(crate::workers::settings::processors() - i32::from(leader))
 }
 
-/// Keeps Appends of batches to the workers that one scan may have: core gives them the more, the more partitions there are.
+/// Limits vectorized Appends to the workers of one scan. PostgreSQL raises their number with that of the partitions.
 ///
 /// # Safety
-/// `rel` must be a relation whose paths are there, but not yet those that use them.
+/// `rel` must be a relation of the query that `root` plans.
 pub unsafe fn limit_workers(root: *mut PlannerInfo, rel: *mut RelOptInfo) {
-    let most = most_workers();
-    // SAFETY: the caller's promise; each path has the type that its tag says.
-    unsafe {
-        let too_many = |path: &*mut Path| {
-            (**path).type_ == NodeTag::T_AppendPath && (**path).parallel_workers > most && gives_batches(*path)
-        };
-        for path in pointers::<Path>((*rel).partial_pathlist).into_iter().filter(too_many) {
-            (*rel).partial_pathlist = list_delete_ptr((*rel).partial_pathlist, path.cast());
-            if most < 1 {
-                continue;
-            }
-            let append = path.cast::<AppendPath>();
-            let whole = usize::try_from((*append).first_partial_path).unwrap_or(0);
-            let (mut lone, mut shared) = (std::ptr::null_mut(), std::ptr::null_mut());
-            for (number, part) in pointers::<Path>((*append).subpaths).into_iter().enumerate() {
-                let list = if number < whole { &mut lone } else { &mut shared };
-                *list = lappend(*list, part.cast());
-            }
-            let aware = (*path).parallel_aware;
-            let none = std::ptr::null_mut();
-            let fewer = create_append_path(root, rel, lone, shared, none, none.cast(), most, aware, -1.0);
-            // Core may have given the path another one than the relation's.
-            (*fewer).path.pathtarget = (*path).pathtarget;
-            add_partial_path(rel, fewer.cast());
+    // SAFETY: both live until planning ends.
+    let (root, rel) = unsafe { (Ref::of(root), Ref::of(rel)) };
+    let limit = max_workers();
+    let is_oversized = |path: Ref<Path>| {
+        matches!(path.view(), PathView::AppendPath(_)) && path.parallel_workers > limit && produces_batches(path)
+    };
+    // Adding a path can free others, so the list is searched again each time.
+    while let Some(path) = nodes!(rel.partial_pathlist).items().find(|path| is_oversized(*path)) {
+        set!(rel, partial_pathlist = scan_paths::without(nodes!(rel.partial_pathlist), |other| other == path));
+        if let (PathView::AppendPath(append), 1..) = (path.view(), limit) {
+            rel.add_partial_path(scan_paths::append_with_workers(root, rel, append, limit));
         }
     }
 }
 
-/// Whether our scan is among a relation's paths.
-///
-/// # Safety
-/// As for [`replace_paths`].
-unsafe fn has_scan(rel: *mut RelOptInfo) -> bool {
-    // SAFETY: the caller's promise.
-    unsafe { pointers::<Path>((*rel).pathlist).iter().any(|path| (**path).type_ == NodeTag::T_CustomPath) }
+/// Retains a path that is the cheapest in batches. `add_path` compares only the costs of rows, and would leave no input for vectorized parents.
+fn keep_batches(rel: PlannerRel, path: Ref<Path>) {
+    let (paths, cost) = (nodes!(rel.pathlist), batch_cost(path));
+    if unparameterized(paths).any(|other| other.total_cost <= cost) {
+        return;
+    }
+    // The list is ordered by total cost.
+    let position = paths.items::<Path>().position(|other| other.total_cost > path.total_cost).unwrap_or(paths.len());
+    set!(rel, pathlist = paths.insert(position, path));
 }
 
-/// Keeps a path whose batches cost less than any other path of the relation, although its rows cost more: core, which compares those,
-/// leaves such a path out, and then there is nothing for nodes that ask for batches.
-///
-/// # Safety
-/// As for [`replace_paths`]; `path` must be a batch path of the relation.
-unsafe fn keep_batches(rel: *mut RelOptInfo, path: *mut Path) {
-    // SAFETY: the caller's promise. The list is ordered by total cost.
-    unsafe {
-        let known = pointers::<Path>((*rel).pathlist);
-        let plain = |other: &&*mut Path| (***other).param_info.is_null();
-        let batches = batch_cost(path);
-        if known.iter().filter(plain).any(|other| (**other).total_cost <= batches) {
-            return;
-        }
-        let place = known.iter().position(|other| (**other).total_cost > (*path).total_cost).unwrap_or(known.len());
-        (*rel).pathlist = list_insert_nth((*rel).pathlist, place as i32, path.cast());
-    }
-}
-
-/// # Safety
-/// `list` must be a list of paths.
-unsafe fn without_seqscans(list: *mut List) -> *mut List {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let seqscans = pointers::<Path>(list).into_iter().filter(|path| (**path).pathtype == NodeTag::T_SeqScan);
-        seqscans.fold(list, |list, path| list_delete_ptr(list, path.cast()))
-    }
+fn is_seqscan(path: Ref<Path>) -> bool {
+    path.pathtype == NodeTag::T_SeqScan
 }
 
 /// The path of a columnar scan: that of a sequential scan, less the columns and vectors that are not read.
-///
-/// # Safety
-/// As for [`replace_paths`].
-unsafe fn path(
-    root: *mut PlannerInfo,
-    rel: *mut RelOptInfo,
-    outer: Relids,
-    workers: i32,
-    estimate: &Estimate,
-) -> *mut Path {
-    // SAFETY: the caller's promise; the path is zeroed, then its fields are set.
-    unsafe {
-        let model = create_seqscan_path(root, rel, outer, workers);
-        let mut page_cost = 0.0;
-        get_tablespace_page_costs((*rel).reltablespace, std::ptr::null_mut(), &mut page_cost);
-        let found = palloc0(size_of::<BatchPath>()).cast::<BatchPath>();
-        let path = &raw mut (*found).base;
-        (*path).path = *model;
-        (*path).path.type_ = NodeTag::T_CustomPath;
-        (*path).path.pathtype = NodeTag::T_CustomScan;
-        let reading = page_cost * f64::from((*rel).pages);
-        let computing = (*model).total_cost - (*model).startup_cost - reading;
-        // Most of what reading costs is decoding, which workers divide among themselves; core divides computing only.
-        let share = if (*rel).rows > 0.0 { ((*model).rows / (*rel).rows).min(1.0) } else { 1.0 };
-        let read = (*model).startup_cost
-            + reading * estimate.columns * estimate.vectors * share
-            + cold_cost::of_scan(estimate);
-        let rows = estimate.rows((*rel).tuples);
-        (*path).path.total_cost = read + computing.max(0.0) * rows;
-        let clauses = extract_actual_clauses((*rel).baserestrictinfo, false);
-        let work = 1.0 + f64::from(list_length(clauses));
-        (*found).batch_cost = read + rows * (*rel).tuples * share * work * BATCH_ROW_COST * cpu_tuple_cost;
-        let strings = rows * (*rel).tuples * share * string_cost(clauses);
-        (*found).batch_cost += strings;
-        (*path).path.total_cost += strings;
-        (*found).batches = can_project(clauses);
-        (*found).target = fitting_target(rel);
-        (*path).flags = CUSTOMPATH_SUPPORT_PROJECTION | CUSTOMPATH_SUPPORT_BACKWARD_SCAN;
-        (*path).methods = &raw const PATH_METHODS.0;
-        path.cast()
-    }
+fn path(root: Planner, rel: PlannerRel, workers: i32, estimate: &Estimate) -> Ref<Path> {
+    let model = scan_paths::sequential(root, rel, workers);
+    let reading = scan_paths::page_cost(rel) * f64::from(rel.pages);
+    let computing = model.total_cost - model.startup_cost - reading;
+    // Reading is mostly decoding, which the workers share. PostgreSQL divides only the CPU cost.
+    let share = if rel.rows > 0.0 { (model.rows / rel.rows).min(1.0) } else { 1.0 };
+    let read =
+        model.startup_cost + reading * estimate.columns * estimate.vectors * share + cold_cost::of_scan(estimate);
+    let (rows, clauses) = (estimate.rows(rel.tuples), nodes!(rel.baserestrictinfo).actual_clauses());
+    let (scanned, work) = (rows * rel.tuples * share, 1.0 + clauses.len() as f64);
+    let strings = scanned * string_cost(clauses);
+    let path = PATH_TYPE.create(rel, &[], ScanPayload);
+    path.imitate(model);
+    path.allow_backward_scan();
+    set!(
+        path,
+        base.path.total_cost = read + computing.max(0.0) * rows + strings,
+        batch_cost = read + scanned * work * BATCH_ROW_COST * costs::cpu_tuple_cost() + strings,
+        batches = can_project(clauses),
+        target = vectorizable(rel.target())
+    );
+    path.header()
 }
 
-#[pg_guard]
-unsafe extern "C-unwind" fn plan(
-    root: *mut PlannerInfo,
-    rel: *mut RelOptInfo,
-    path: *mut CustomPath,
-    targets: *mut List,
-    clauses: *mut List,
-    _plans: *mut List,
-) -> *mut Plan {
-    // SAFETY: core's arguments; the node is zeroed, then its fields are set.
-    unsafe {
-        let scan = palloc0(size_of::<CustomScan>()).cast::<CustomScan>();
-        (*scan).scan.plan.type_ = NodeTag::T_CustomScan;
-        (*scan).scan.plan.targetlist = targets;
-        (*scan).scan.plan.qual = extract_actual_clauses(clauses, false);
-        (*scan).scan.scanrelid = (*rel).relid;
-        (*scan).flags = (*path).flags;
-        if !clauses.is_null() && super::prefilter::is_suitable(Ref::of(root), Ref::of(rel)) {
-            (*scan).custom_private = crate::pg::compat::list_of_ints([1]);
+#[derive(Clone, Copy)]
+pub(super) struct ScanPayload;
+
+impl Payload for ScanPayload {
+    fn plan(self, scan: Ref<CustomScan>, PlanSource { root, rel, clauses, .. }: PlanSource) {
+        set!(scan, scan.plan.qual = clauses.actual_clauses(), scan.scanrelid = rel.relid);
+        if !clauses.is_empty() && super::prefilter::is_suitable(root, rel) {
+            set!(scan, custom_private = NodeList::of_ints([1]));
         }
-        (*scan).methods = &raw const node::SCAN_METHODS.0;
-        scan.cast()
     }
 }

@@ -1,15 +1,16 @@
 //! Vectorized filters for a scan that returns rows. They drop rows before the other columns are decoded; PostgreSQL checks the rest again.
 
+use super::node::ColumnarScan;
 use super::predicate::{Predicate, calls_user_functions};
 use crate::columnar::read::reader::RowReader;
 use crate::columnar::store::Store;
 use crate::execution::batch_path::can_project;
-use crate::execution::expression::{Compiler, Input, Program, Root, kind_of};
+use crate::execution::contexts::Contexts;
+use crate::execution::expression::{Compiler, Input, Program, Root};
 use crate::execution::settings;
 use crate::pg::error::OrochiError;
-use crate::pg::executor::values;
-use crate::pg::node::{NodeRef, Planner, PlannerRel, field, list_of};
-use crate::pg::pg_sys::{self, CustomScanState};
+use crate::pg::executor::{ExecNode, SlotKind};
+use crate::pg::node::{NodeList, NodeRef, Planner, PlannerRel, field, nodes};
 use orochi_encoding::Selection;
 use orochi_kernels::batch::{Column, Kind, column_of};
 use std::rc::Rc;
@@ -27,7 +28,7 @@ pub fn is_suitable(root: Planner, rel: PlannerRel) -> bool {
 
 /// Invariant: `node` is initialized and owns this value.
 pub struct Prefilter {
-    node: *mut CustomScanState,
+    node: ExecNode,
     program: Program,
     /// Each with its position among the zone map conditions.
     conditions: Vec<(Root, Option<usize>)>,
@@ -59,46 +60,27 @@ impl Input for VectorInput<'_> {
 
 impl Prefilter {
     /// Compiles the leading clauses that can be evaluated twice. `None` if zone map conditions cover them.
-    ///
-    /// # Safety
-    /// `node` must be an initialized ColumnarScan with these predicates, and outlive the result.
-    pub unsafe fn new(node: *mut CustomScanState, predicates: &[Predicate]) -> Result<Option<Self>, OrochiError> {
-        // SAFETY: the clauses are the node's own, and their state is allocated in the query's context.
-        unsafe {
-            let (parent, desc) = (&raw mut (*node).ss.ps, (*(*node).ss.ss_currentRelation).rd_att);
-            let scan = &*(*parent).plan.cast::<pg_sys::Scan>();
-            let is_repeatable = |clause: &NodeRef| {
-                can_project(list_of([*clause]))
-                    && !pg_sys::contain_subplans(clause.raw())
-                    && !calls_user_functions(clause.raw(), std::ptr::null_mut())
-            };
-            let clauses: Vec<NodeRef> =
-                NodeRef::members(scan.plan.qual).into_iter().take_while(is_repeatable).collect();
-            let position = |clause: &NodeRef| predicates.iter().position(|predicate| predicate.clause == clause.raw());
-            if clauses.iter().all(|clause| position(clause).is_some()) {
-                return Ok(None);
-            }
-            let caller = pg_sys::MemoryContextSwitchTo((*(*parent).state).es_query_cxt);
-            let kinds: Vec<_> = values::attributes(desc)
-                .iter()
-                .map(|column| (!column.attisdropped).then(|| kind_of(column.atttypid))?)
-                .collect();
-            let slot = pg_sys::ExecInitExtraTupleSlot(
-                (*parent).state,
-                pg_sys::CreateTupleDescCopy(desc),
-                &raw const pg_sys::TTSOpsVirtual,
-            );
-            let mut compiler = Compiler::new(scan.scanrelid as i32, kinds.clone(), parent, slot);
-            let conditions = clauses
-                .iter()
-                .map(|clause| Ok((compiler.add(clause.raw())?, position(clause))))
-                .collect::<Result<_, OrochiError>>();
-            pg_sys::MemoryContextSwitchTo(caller);
-            Ok(Some(Self { node, program: compiler.finish(), conditions: conditions?, kinds, paused: 0 }))
+    pub fn new(scan: ColumnarScan, predicates: &[Predicate]) -> Result<Option<Self>, OrochiError> {
+        let (node, plan) = (scan.node().base(), scan.node().base().plan());
+        let is_repeatable = |clause: &NodeRef| {
+            can_project(NodeList::of([*clause])) && !clause.has_subplans() && !calls_user_functions(*clause)
+        };
+        let clauses: Vec<NodeRef> = nodes!(plan.qual).iter().take_while(is_repeatable).collect();
+        let positions =
+            clauses.iter().map(|clause| predicates.iter().position(|predicate| predicate.clause.is(*clause)));
+        if positions.clone().all(|position| position.is_some()) {
+            return Ok(None);
         }
+        Contexts(node).in_query(|| {
+            let (kinds, slot) =
+                (scan.column_kinds(), node.executor().new_slot(scan.table().descriptor().copy(), SlotKind::Virtual));
+            let mut compiler = Compiler::new(scan.index(), kinds.clone(), node, slot);
+            let conditions = compiler.add_all(clauses.iter().copied())?.into_iter().zip(positions).collect();
+            Ok(Some(Self { node, program: compiler.finish(), conditions, kinds, paused: 0 }))
+        })
     }
 
-    /// Forgets the values of parameters.
+    /// Discards the values that depend on parameters.
     pub fn restart(&mut self) {
         self.program.restart();
     }
@@ -121,15 +103,12 @@ impl Prefilter {
                 self.program.filter(*condition, rows, &mut input)?;
             }
         }
-        self.program.forget_batch();
+        self.program.release_batch();
         if rows.count() * 4 > before * 3 {
             self.paused = SKIPPED_VECTORS + 1;
         }
-        // SAFETY: the node is running. ExecScan is fetching a row, so nothing refers to its per-tuple memory.
-        unsafe {
-            pg_sys::MemoryContextReset((*(*self.node).ss.ps.ps_ExprContext).ecxt_per_tuple_memory);
-            super::batches::count_filtered(self.node, before - rows.count());
-        }
+        Contexts(self.node).reset_batch();
+        self.node.count_filtered(before - rows.count());
         Ok(())
     }
 }

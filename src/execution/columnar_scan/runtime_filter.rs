@@ -6,10 +6,9 @@
 //! the key range are not read.
 
 use super::lineage;
-use super::node;
 use crate::execution::batch_node::Keys;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::PlanState;
+use crate::pg::executor::ExecNode;
 use orochi_encoding::Selection;
 use orochi_kernels::batch::{Column, MAX_ROWS};
 use orochi_kernels::join::SharedKeys;
@@ -19,7 +18,7 @@ use std::rc::Rc;
 pub struct RuntimeFilter {
     column: usize,
     keys: SharedKeys,
-    /// Rows that were looked at, and those that were left.
+    /// Recently tested rows, and those that passed.
     seen: usize,
     passed: usize,
     batches: usize,
@@ -61,36 +60,32 @@ impl RuntimeFilter {
         self.passed * 100 / self.seen.max(1)
     }
 
-    /// The scan starts over, perhaps with other keys.
+    /// Call on a rescan, which may have other keys.
     pub fn restart(&mut self) {
         (self.seen, self.passed) = (0, 0);
     }
 }
 
-/// Hands keys down to the scans that a column of a node's output comes from. `lasting` says that the keys will be the same whenever the node is read again.
-///
-/// # Safety
-/// `node` must have begun, and not have been asked for rows.
-pub unsafe fn hand_down(node: *mut PlanState, column: usize, keys: &SharedKeys, lasting: bool) {
-    // SAFETY: the caller's promise.
-    unsafe {
-        lineage::for_each_source(
-            node,
-            column,
-            Some(Keys { lasting, is_aggregated: false }),
-            &mut |scan, expression, route| {
-                let Some(column) = lineage::column_of(expression) else { return };
-                let state = node::state(scan);
-                state.filter.0.borrow_mut().compare_with(column, keys.clone());
-                state.runtime_filters.push(RuntimeFilter {
-                    column,
-                    keys: keys.clone(),
-                    seen: 0,
-                    passed: 0,
-                    batches: 0,
-                    is_required: route.is_some_and(|route| route.is_aggregated),
-                });
-            },
-        );
-    }
+/// Pushes a filter down to the scans behind an output column, before they are read. `is_stable` means that the keys are the same in every
+/// rescan.
+pub fn push_down(node: ExecNode, column: usize, keys: &SharedKeys, is_stable: bool) {
+    lineage::for_each_source(
+        node,
+        column,
+        Some(Keys { is_stable, is_aggregated: false }),
+        &mut |scan, expression, route| {
+            let Some(column) = lineage::column_of(expression) else { return };
+            // SAFETY: the scan is a descendant of the calling join, so it is not running.
+            let state = unsafe { scan.state() };
+            state.filter.0.borrow_mut().compare_with(column, keys.clone());
+            state.runtime_filters.push(RuntimeFilter {
+                column,
+                keys: keys.clone(),
+                seen: 0,
+                passed: 0,
+                batches: 0,
+                is_required: route.is_some_and(|route| route.is_aggregated),
+            });
+        },
+    );
 }

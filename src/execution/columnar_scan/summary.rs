@@ -7,16 +7,16 @@ use crate::pg::error::OrochiError;
 use crate::pg::transaction::snapshot::Snap;
 use orochi_encoding::{Order, Zone};
 
-/// What stripes hold by their metadata alone; the scan leaves these out.
+/// Totals from the metadata of stripes, which the scan then skips.
 pub struct Summary {
     snapshot: Snap,
     /// Rows.
     pub rows: u64,
-    /// What is asked for of columns.
+    /// The requested columns.
     pub columns: Vec<ColumnSummary>,
 }
 
-/// What is known of a column of integers, dates or times.
+/// The count and bounds of an integer, date or time column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ColumnSummary {
     /// Its number.

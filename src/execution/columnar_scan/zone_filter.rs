@@ -45,7 +45,7 @@ impl Condition {
         Ok(directory.entries().get(vector).is_none_or(|entry| self.entry_may_pass(entry)))
     }
 
-    /// Takes out of the vectors of a stripe, which are true, those of which no row passes.
+    /// Clears the flags of the vectors in which no row can pass.
     fn narrow_vectors(&self, store: &Store, stripe: &OpenStripe, vectors: &mut [bool]) -> Result<(), OrochiError> {
         if self.is_hopeless() {
             vectors.fill(false);
@@ -79,7 +79,7 @@ impl Condition {
         self.test == Test::Never && !self.or_null
     }
 
-    /// What a stripe says of the column, if the test can be compared with that.
+    /// The stripe's metadata for the column, if it is comparable with the test.
     fn comparable<'a>(&self, stripe: &'a OpenStripe) -> Option<&'a ColumnEntry> {
         // A column that was added after the stripe was written has one value for all of its rows.
         let column = stripe.footer().columns().get(self.column)?;
@@ -95,7 +95,7 @@ impl Condition {
         (self.or_null && nulls > 0) || self.test.can_pass(zone, rows, nulls)
     }
 
-    /// Takes out of `rows` those of the reader's vector that do not pass, as far as keys tell; false if nothing could be said of the column.
+    /// Removes the rows of the reader's vector whose keys fail the test; false if the column cannot be tested.
     fn narrow(&self, store: &Store, reader: &mut RowReader, rows: &mut Selection) -> Result<bool, OrochiError> {
         if !self.or_null {
             return reader.narrow(store, self.column, self.order, &self.test, rows);
@@ -163,7 +163,7 @@ pub fn all_can_have<'a>(
     Ok(true)
 }
 
-/// What a scan has read and skipped. In shared memory for a parallel scan.
+/// Counts of read and skipped data. In shared memory for a parallel scan.
 #[derive(Default)]
 #[repr(C)]
 pub struct Counts {
@@ -173,7 +173,7 @@ pub struct Counts {
     pub stripes_skipped: AtomicU64,
     /// Those of them that only Bloom filters ruled out.
     pub stripes_denied: AtomicU64,
-    /// Stripes whose metadata said all that was asked.
+    /// Stripes answered from their metadata.
     pub stripes_summarized: AtomicU64,
     /// Vectors read.
     pub vectors_read: AtomicU64,
@@ -203,7 +203,7 @@ impl Counts {
     }
 }
 
-/// Where a scan counts: in its own process, or together with others.
+/// Local or shared counts.
 enum Counter {
     Own,
     Shared(&'static Counts),
@@ -213,20 +213,20 @@ enum Counter {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Owner(pub usize);
 
-/// What a scan reads: columns, and conditions that rows must meet to matter.
+/// A scan's column projection and pushed-down conditions.
 pub struct ZoneFilter {
     columns: Rc<[bool]>,
-    /// What the scan's clauses say.
+    /// From the scan's quals.
     conditions: Vec<Condition>,
-    /// What nodes above have learnt since.
+    /// Added by ancestors at run time.
     bounds: Vec<(Owner, Vec<Condition>)>,
     /// Columns that joins above compare with their keys.
     keys: Vec<(usize, SharedKeys)>,
     /// Conditions that are left to whoever reads batches, where they cost less.
     left: Vec<bool>,
-    /// Conditions that all rows of the vector at hand meet which are left.
+    /// The conditions that all remaining rows of the current vector satisfy.
     decided: Vec<bool>,
-    /// What is asked of the metadata of stripes, so that these need not be read.
+    /// Set if stripes are summarized instead of read.
     summary: Option<Summary>,
     /// Vectors of the stripe that were wanted when it was opened and are yet to be read.
     ahead: VecDeque<usize>,
@@ -266,7 +266,7 @@ impl ZoneFilter {
         &self.conditions
     }
 
-    /// Sets the conditions, of which rows that matter meet all.
+    /// Sets the conditions, which are implicitly ANDed.
     pub fn set_conditions(&mut self, conditions: Vec<Condition>) {
         self.conditions = conditions;
         self.prefilter.iter_mut().for_each(Prefilter::restart);
@@ -289,15 +289,15 @@ impl ZoneFilter {
         })
     }
 
-    /// Whether all rows of the vector at hand that are left meet a condition.
+    /// Whether all remaining rows of the current vector satisfy a condition.
     pub fn is_decided(&self, condition: usize) -> bool {
         self.decided.get(condition) == Some(&true)
     }
 
-    /// Sets the bounds of a node above, which reads the scan in batches, in the place of those that it had set before.
+    /// Replaces the bounds of an ancestor that reads the scan in batches.
     ///
-    /// Rows that do not meet the bounds of all nodes matter to none of them, and are left out where that is cheap: some may come all the same, as do all of
-    /// the row store. Bounds hold from the next vector on, also after a rescan, until they are set anew or taken away by setting none.
+    /// Rows outside the bounds are skipped only where that is cheap, and never in the row store. Bounds apply from the next vector on, also
+    /// after a rescan, until they are replaced.
     pub fn set_bounds(&mut self, owner: Owner, conditions: Vec<Condition>) {
         self.bounds.retain(|(known, _)| *known != owner);
         if !conditions.is_empty() {
@@ -332,7 +332,7 @@ impl ZoneFilter {
         Ok(true)
     }
 
-    /// Sums stripes up from now on instead of reading them, where no condition says which rows count; what there was so far is given back.
+    /// Summarizes unfiltered stripes from now on instead of reading them. Returns the previous summary.
     pub fn summarize(&mut self, summary: Option<Summary>) -> Option<Summary> {
         std::mem::replace(&mut self.summary, summary)
     }
@@ -363,7 +363,7 @@ impl ZoneFilter {
         self.counts().s3.absorb(&self.usage);
     }
 
-    /// What was read and skipped so far.
+    /// The counts so far.
     pub fn counts(&self) -> &Counts {
         match self.counter {
             Counter::Own => &self.own,

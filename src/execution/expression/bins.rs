@@ -19,8 +19,8 @@ pub fn is_date_bin(function: Oid) -> bool {
     functions.contains(&function.to_u32())
 }
 
-/// The results for all rows, given the function's arguments. `None` where it is to be asked itself: for errors, for timestamps before the origin, which releases of
-/// PostgreSQL treat differently, and for infinite ones.
+/// `date_bin` for all rows. `None` leaves it to PostgreSQL: for errors, infinities, and timestamps before the origin, on which releases
+/// differ.
 pub fn date_bin(values: &[Rc<Column>]) -> Option<Vec<i64>> {
     let [stride, moment, origin] = values else { return None };
     let (stride, Operand::Each(moments), Operand::Same(origin)) =

@@ -8,11 +8,12 @@ use super::membership::Membership;
 use super::native::{CompareAs, Native};
 use super::row_by_row::RowByRow;
 use super::{Node, Op, Program, Root, kind_of, rewrite};
-use crate::pg::compat::pointers;
+use crate::pg::catalog::types;
 use crate::pg::error::OrochiError;
+use crate::pg::executor::{CustomNode, EvalContext, ExecNode, Slot};
 use crate::pg::memory::stack;
-use crate::pg::node::{NodeRef, Ref, child, children, items};
-use crate::pg::pg_sys::{self, BoolTestType, NodeTag};
+use crate::pg::node::{NodeRef, Ref, View, child, children, items};
+use crate::pg::pg_sys::{self, BoolTestType, NodeTag, OpExpr};
 use orochi_kernels::batch::{Comparison, Kind, MAX_ROWS};
 
 /// Adds expressions to a program.
@@ -22,39 +23,33 @@ pub struct Compiler {
     /// Inputs by number.
     inputs: Vec<Option<Kind>>,
     /// The node that evaluates.
-    parent: *mut pg_sys::PlanState,
+    parent: ExecNode,
     /// The slot whose columns are the inputs.
-    slot: *mut pg_sys::TupleTableSlot,
+    slot: Slot,
     pub(super) program: Program,
     /// The expression of each node of the program.
     expressions: Vec<NodeRef>,
 }
 
-/// Whether a condition compares two values without PostgreSQL's help.
-///
-/// # Safety
-/// `condition` must be an expression.
-pub unsafe fn is_native_comparison(condition: *mut pg_sys::Node) -> bool {
-    // SAFETY: the caller's promise; the node has the type that its tag says.
-    unsafe {
-        if (*condition).type_ != NodeTag::T_OpExpr {
-            return false;
-        }
-        let call = &*condition.cast::<pg_sys::OpExpr>();
-        let &[left, right] = pointers::<pg_sys::Node>(call.args).as_slice() else { return false };
-        Native::of_comparison(call.opno, pg_sys::exprType(left), pg_sys::exprType(right), call.inputcollid).is_some()
-    }
+/// Whether a condition is a comparison that has a native kernel.
+pub fn is_native_comparison(condition: NodeRef) -> bool {
+    let native = |call: Ref<OpExpr>| {
+        let [left, right] = call.operands()?;
+        Native::of_comparison(call.opno, left.result_type(), right.result_type(), call.inputcollid)
+    };
+    condition.as_op().and_then(native).is_some()
 }
 
 impl Compiler {
-    /// With an empty program.
-    pub fn new(
-        relation: i32,
-        inputs: Vec<Option<Kind>>,
-        parent: *mut pg_sys::PlanState,
-        slot: *mut pg_sys::TupleTableSlot,
-    ) -> Self {
+    /// The slot's leading columns are the inputs. The program is valid as long as the current memory context.
+    pub fn new(relation: i32, inputs: Vec<Option<Kind>>, parent: ExecNode, slot: Slot) -> Self {
+        assert!(inputs.len() <= slot.descriptor().len());
         Self { relation, inputs, parent, slot, program: Program::default(), expressions: Vec::new() }
+    }
+
+    /// For expressions over the leading columns of a node's `custom_scan_tlist`.
+    pub fn for_node(node: CustomNode, inputs: Vec<Option<Kind>>) -> Self {
+        Self::new(pg_sys::INDEX_VAR, inputs, node.base(), node.scan_slot())
     }
 
     /// The program.
@@ -62,17 +57,15 @@ impl Compiler {
         self.program
     }
 
-    /// Adds an expression.
-    ///
-    /// # Safety
-    /// `expression` must be one of the parent's plan, in its final form; the current memory context must live as long as the parent.
-    pub unsafe fn add(&mut self, expression: *mut pg_sys::Node) -> Result<Root, OrochiError> {
-        // SAFETY: the caller's promise.
-        unsafe {
-            // PostgreSQL checks here whether the user may call the functions.
-            pg_sys::ExecInitExpr(expression.cast(), self.parent);
-            self.compile(Ref::of(expression).node()).map(Root)
-        }
+    /// Adds an expression of the parent's plan.
+    pub fn add(&mut self, expression: NodeRef) -> Result<Root, OrochiError> {
+        // Checks the EXECUTE privileges.
+        self.parent.compile(expression);
+        self.compile(expression).map(Root)
+    }
+
+    pub fn add_all(&mut self, expressions: impl IntoIterator<Item = NodeRef>) -> Result<Vec<Root>, OrochiError> {
+        expressions.into_iter().map(|expression| self.add(expression)).collect()
     }
 
     pub(super) fn compile(&mut self, expression: NodeRef) -> Result<usize, OrochiError> {
@@ -84,7 +77,8 @@ impl Compiler {
         let Some(kind) = kind_of(type_oid) else {
             return Err(OrochiError::Internal(format!("an expression of type {type_oid} cannot be vectorized")));
         };
-        if let Some(argument) = expression.cast::<pg_sys::RelabelType>().and_then(|cast| child!(cast.arg))
+        if let View::RelabelType(cast) = expression.view()
+            && let Some(argument) = child!(cast.arg)
             && kind_of(argument.result_type()) == Some(kind)
         {
             return self.compile(argument);
@@ -93,8 +87,8 @@ impl Compiler {
             let expression = self.row_by_row(expression);
             Op::RowByRow(expression.inputs.clone(), Function::Interpreted(expression))
         });
-        let lasting = matches!(op, Op::Same(_));
-        self.program.nodes.push(Node { op, kind, known: None, lasting, max_rows: MAX_ROWS });
+        let is_stable = matches!(op, Op::Same(_));
+        self.program.nodes.push(Node { op, kind, known: None, is_stable, max_rows: MAX_ROWS });
         self.expressions.push(expression);
         Ok(self.program.nodes.len() - 1)
     }
@@ -105,32 +99,32 @@ impl Compiler {
 
     /// `None` if PostgreSQL has to evaluate the whole expression for every row.
     fn op(&mut self, expression: NodeRef, kind: Kind) -> Result<Option<Op>, OrochiError> {
-        if !expression.has_columns() && !has_subplans(expression) {
+        if !expression.has_columns() && !expression.has_subplans() {
             return Ok(Some(Op::Same(self.row_by_row(expression))));
         }
-        if let Some(var) = expression.cast::<pg_sys::Var>() {
+        if let Some(var) = expression.as_var() {
             return Ok(self.input(&var).map(Op::Input));
         }
         match self.conditional(expression, kind)? {
-            None if !has_subplans(expression) => self.call(expression, kind),
+            None if !expression.has_subplans() => self.call(expression, kind),
             op => Ok(op),
         }
     }
 
     /// Expressions that test or choose among their operands.
     fn conditional(&mut self, expression: NodeRef, kind: Kind) -> Result<Option<Op>, OrochiError> {
-        Ok(Some(if let Some(boolean) = expression.cast::<pg_sys::BoolExpr>() {
+        Ok(Some(if let Some(boolean) = expression.as_bool_expr() {
             let arguments = self.compile_all(children!(boolean.args))?;
-            match boolean.boolop {
-                pg_sys::BoolExprType::NOT_EXPR => Op::Not(arguments[0]),
-                pg_sys::BoolExprType::AND_EXPR => Op::Connect(Connective::And, arguments),
-                _ => Op::Connect(Connective::Or, arguments),
+            if boolean.is_not() {
+                Op::Not(arguments[0])
+            } else {
+                Op::Connect(if boolean.is_and() { Connective::And } else { Connective::Or }, arguments)
             }
-        } else if let Some(test) = expression.cast::<pg_sys::NullTest>()
+        } else if let View::NullTest(test) = expression.view()
             && let Some(argument) = child!(test.arg).filter(|argument| !test.argisrow && is_scalar(*argument))
         {
-            Op::Is(None, test.nulltesttype == pg_sys::NullTestType::IS_NULL, self.compile(argument)?)
-        } else if let Some(test) = expression.cast::<pg_sys::BooleanTest>()
+            Op::Is(None, test.tests_for_null(), self.compile(argument)?)
+        } else if let View::BooleanTest(test) = expression.view()
             && let Some(argument) = child!(test.arg)
         {
             let (value, wanted) = match test.booltesttype {
@@ -141,13 +135,13 @@ impl Compiler {
                 other => (None, other == BoolTestType::IS_UNKNOWN),
             };
             Op::Is(value, wanted, self.compile(argument)?)
-        } else if let Some(coalesce) = expression.cast::<pg_sys::CoalesceExpr>() {
+        } else if let View::CoalesceExpr(coalesce) = expression.view() {
             Op::Coalesce(self.compile_all(children!(coalesce.args))?)
-        } else if let Some(call) = expression.cast::<pg_sys::OpExpr>().filter(|_| expression.tag() != NodeTag::T_OpExpr)
+        } else if let View::DistinctExpr(call) | View::NullIfExpr(call) = expression.view()
             && let [left, right] = children!(call.args)[..]
             && is_scalar(left)
             && is_scalar(right)
-            && !has_subplans(expression)
+            && !expression.has_subplans()
         {
             let equality = rewrite::operation(call.opno, call.inputcollid, [left, right]);
             let nodes = [self.compile(left)?, self.compile(right)?, self.compile(equality)?];
@@ -157,7 +151,7 @@ impl Compiler {
         } else if let Some(test) = expression.cast() {
             return self.array_test(test, kind);
         } else if let Some(expanded) =
-            expression.cast().filter(|_| !has_subplans(expression)).and_then(rewrite::expand_rows)
+            expression.cast().filter(|_| !expression.has_subplans()).and_then(rewrite::expand_rows)
         {
             return self.conditional(expanded, kind);
         } else {
@@ -174,7 +168,7 @@ impl Compiler {
         let mut branches = Vec::new();
         for branch in items!(case.args, CaseWhen) {
             let condition = child!(branch.expr).and_then(|condition| match child!(case.arg) {
-                Some(argument) if has_subplans(argument) => None,
+                Some(argument) if argument.has_subplans() => None,
                 Some(argument) => rewrite::case_condition(condition, argument),
                 None => Some(condition),
             });
@@ -187,11 +181,8 @@ impl Compiler {
     /// IN, ANY and ALL.
     fn array_test(&mut self, test: Ref<pg_sys::ScalarArrayOpExpr>, kind: Kind) -> Result<Option<Op>, OrochiError> {
         let [value, array] = children!(test.args)[..] else { return Ok(None) };
-        // SAFETY: catalog lookups, inside the query's transaction.
-        let (element, comparison) = unsafe {
-            let element = pg_sys::get_base_element_type(array.result_type());
-            (element, Native::of_comparison(test.opno, value.result_type(), element, test.inputcollid))
-        };
+        let element = types::base_element(array.result_type());
+        let comparison = Native::of_comparison(test.opno, value.result_type(), element, test.inputcollid);
         let membership = if test.useOr { Comparison::Equal } else { Comparison::NotEqual };
         let way = match comparison {
             Some(Native::Compare(op, way @ (CompareAs::Words | CompareAs::Content | CompareAs::Padded)))
@@ -202,11 +193,11 @@ impl Compiler {
             _ => None,
         };
         match way {
-            Some(way) if !array.has_columns() && !has_subplans(array) => {
+            Some(way) if !array.has_columns() && !array.has_subplans() => {
                 let membership = Membership::new(self.row_by_row(array), element, way, !test.useOr);
                 Ok(Some(Op::Among(Box::new(membership), self.compile(value)?)))
             }
-            _ if has_subplans(test.node()) => Ok(None),
+            _ if test.node().has_subplans() => Ok(None),
             Some(_) => {
                 let element = Element::of_array(array.result_type(), test.inputcollid);
                 let kernel = element.and_then(|element| arrays::membership(element, !test.useOr));
@@ -216,28 +207,20 @@ impl Compiler {
         }
     }
 
-    pub(super) fn context(&self) -> *mut pg_sys::ExprContext {
-        // SAFETY: `add` requires a parent that has been initialized.
-        unsafe { (*self.parent).ps_ExprContext }
+    pub(super) fn context(&self) -> EvalContext {
+        self.parent.eval_context()
     }
 
     fn row_by_row(&self, expression: NodeRef) -> RowByRow {
         let mut inputs = Vec::new();
-        expression.walk(|node| inputs.extend(node.cast::<pg_sys::Var>().and_then(|var| self.input(&var))));
+        expression.walk(|node| inputs.extend(node.as_var().and_then(|var| self.input(&var))));
         inputs.sort_unstable();
         inputs.dedup();
-        // SAFETY: the expression is part of the parent's plan, or built from such parts.
-        let state = unsafe { pg_sys::ExecInitExpr(expression.raw(), self.parent) };
+        let state = self.parent.compile(expression);
         RowByRow { state, context: self.context(), slot: self.slot, inputs }
     }
 }
 
-fn has_subplans(expression: NodeRef) -> bool {
-    // SAFETY: only walks the tree.
-    unsafe { pg_sys::contain_subplans(expression.raw()) }
-}
-
 fn is_scalar(expression: NodeRef) -> bool {
-    // SAFETY: a catalog lookup, inside the query's transaction.
-    kind_of(expression.result_type()).is_some() && !unsafe { pg_sys::type_is_rowtype(expression.result_type()) }
+    kind_of(expression.result_type()).is_some() && !types::is_row(expression.result_type())
 }

@@ -10,8 +10,9 @@ use super::native::{Native, comparison_of};
 use super::result_cache::ResultCache;
 use super::row_by_row::RowByRow;
 use super::{Op, kind_of, logic, rewrite};
+use crate::pg::catalog::{self, BuiltinType, Volatility};
 use crate::pg::error::OrochiError;
-use crate::pg::node::{NodeRef, child, children};
+use crate::pg::node::{NodeRef, View, child, children};
 use crate::pg::pg_sys::{self, NodeTag, Oid};
 use orochi_kernels::batch::Kind;
 
@@ -19,11 +20,10 @@ type Compiled = Result<Option<Op>, OrochiError>;
 
 /// The function and arguments of a function call or an operator.
 pub fn as_call(expression: NodeRef) -> Option<(Oid, Vec<NodeRef>)> {
-    if let Some(call) = expression.cast::<pg_sys::FuncExpr>() {
+    if let Some(call) = expression.as_func() {
         return (!call.funcretset).then(|| (call.funcid, children!(call.args)));
     }
-    let call =
-        expression.cast::<pg_sys::OpExpr>().filter(|call| expression.tag() == NodeTag::T_OpExpr && !call.opretset)?;
+    let call = expression.as_op().filter(|call| !call.opretset)?;
     Some((*expression.functions().first()?, children!(call.args)))
 }
 
@@ -58,18 +58,14 @@ fn shortcuts(expression: NodeRef, function: Oid, arguments: &[NodeRef]) -> Short
     let (mut native, mut kernel) = (Native::of_function(function), numerics::of_function(number));
     let accepts_packed = kernel.is_some();
     if let (Some(operator), &[left, right], None) = (expression.cast::<pg_sys::OpExpr>(), &types[..], native) {
-        // SAFETY: expressions are compiled inside a transaction.
-        let comparison = unsafe {
-            native = Native::of_comparison(operator.opno, left, right, collation);
-            comparison_of(operator.opno, left)
-        };
-        kernel = kernel.or_else(|| match (left, right) {
-            (pg_sys::INTERVALOID, pg_sys::INTERVALOID) => intervals::compare(comparison?),
-            _ => timestamps::compare(comparison?, left, right),
+        native = Native::of_comparison(operator.opno, left, right, collation);
+        let comparison = comparison_of(operator.opno, left);
+        kernel = kernel.or_else(|| match left == right && BuiltinType::Interval.is(left) {
+            true => intervals::compare(comparison?),
+            false => timestamps::compare(comparison?, left, right),
         });
     }
-    // SAFETY: catalog lookups of a function in the plan.
-    let (is_strict, volatility) = unsafe { (pg_sys::func_strict(function), pg_sys::func_volatile(function)) };
+    let is_strict = catalog::is_strict(function);
     let is_by_value = |r#type| kind_of(r#type).is_some_and(|kind| kind.pointed_len().is_none());
     Shortcuts {
         is_strict,
@@ -79,8 +75,8 @@ fn shortcuts(expression: NodeRef, function: Oid, arguments: &[NodeRef]) -> Short
             .or_else(|| arrays::of_function(number, *types.first()?, collation)),
         accepts_packed,
         coarsening: kernels::coarsening::of_function(function, arguments.len()),
-        is_cheap: number < pg_sys::FirstGenbkiObjectId
-            && volatility as u8 == pg_sys::PROVOLATILE_IMMUTABLE
+        is_cheap: catalog::is_builtin(function)
+            && Volatility::of(function) == Volatility::Immutable
             && types.into_iter().chain([expression.result_type()]).all(is_by_value),
         costly_kernel: regex::of_function(number, collation).or_else(|| kernels::md5::of_function(number)),
     }
@@ -98,17 +94,17 @@ fn varying_operands(expression: NodeRef) -> Vec<NodeRef> {
 
 /// The operands of an expression other than a call, if PostgreSQL evaluates all of them for every row.
 fn eager_operands(expression: NodeRef) -> Option<(Vec<NodeRef>, Shortcuts)> {
-    if let Some(cast) = expression.cast::<pg_sys::CoerceViaIO>() {
+    if let View::CoerceViaIO(cast) = expression.view() {
         let source = child!(cast.arg)?;
         return Some((
             vec![source],
             strict(casts::between(super::datums::base_type(source.result_type()), cast.resulttype)),
         ));
     }
-    if let Some(extreme) = expression.cast::<pg_sys::MinMaxExpr>() {
+    if let View::MinMaxExpr(extreme) = expression.view() {
         return Some((children!(extreme.args), Shortcuts { kernel: logic::extreme(&extreme), ..Shortcuts::default() }));
     }
-    if let Some(reference) = expression.cast::<pg_sys::SubscriptingRef>() {
+    if let View::SubscriptingRef(reference) = expression.view() {
         let is_fetch = reference.reflowerindexpr.is_null() && reference.refassgnexpr.is_null();
         let container = child!(reference.refexpr).filter(|_| is_fetch)?;
         // The subscript of a null container is not evaluated, so it must not be able to fail.
@@ -142,13 +138,13 @@ impl Compiler {
             return self.call_node(Function::new(function, expression, arguments.len()), &arguments, kind, shortcuts);
         }
         if let Some((operands, shortcuts)) = eager_operands(expression)
-            && operands.iter().all(|operand| has_kind(operand) && operand.result_type() != pg_sys::RECORDOID)
+            && operands.iter().all(|operand| has_kind(operand) && !BuiltinType::Record.is(operand.result_type()))
         {
             return self.interpreted(expression, &operands, kind, shortcuts);
         }
         let (mut columns, mut are_inputs) = (Vec::new(), true);
         expression.walk(|node| {
-            if let Some(var) = node.cast::<pg_sys::Var>() {
+            if let Some(var) = node.as_var() {
                 are_inputs &= self.input(&var).is_some();
                 node.intern(&mut columns);
             }
@@ -174,7 +170,7 @@ impl Compiler {
     fn call_node(&mut self, function: Function, arguments: &[NodeRef], kind: Kind, shortcuts: Shortcuts) -> Compiled {
         let numbers = arguments.iter().map(|argument| self.compile(*argument)).collect::<Result<Vec<_>, _>>()?;
         let nodes = &self.program.nodes;
-        let cache = ResultCache::new((0..numbers.len()).filter(|index| !nodes[numbers[*index]].lasting).collect());
+        let cache = ResultCache::new((0..numbers.len()).filter(|index| !nodes[numbers[*index]].is_stable).collect());
         let argument_kinds = numbers.iter().map(|number| nodes[*number].kind).collect();
         Ok(Some(Op::Call(Box::new(Call { function, shortcuts, cache, argument_kinds, kind }), numbers)))
     }

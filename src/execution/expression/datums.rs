@@ -2,8 +2,11 @@
 
 use super::decimal_list::DecimalList;
 use crate::columnar::stripe::columns;
+use crate::pg::catalog::types::TypeLayout;
+use crate::pg::catalog::{self, BuiltinType};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
+use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::{self, Datum, Oid};
 use orochi_encoding::{AlignedBuf, Decimal, EncodingError, Physical, Selection};
 use orochi_kernels::batch::{Bytes, Column, Decimals, Kind, Memory, Values};
@@ -14,24 +17,25 @@ pub const VARLENA: Physical = Physical::Varlena { align: 4 };
 
 /// The type itself, unless it is a domain.
 pub fn base_type(type_oid: Oid) -> Oid {
-    // SAFETY: a catalog lookup, inside a transaction.
-    if type_oid.to_u32() < pg_sys::FirstGenbkiObjectId { type_oid } else { unsafe { pg_sys::getBaseType(type_oid) } }
+    if catalog::is_builtin(type_oid) { type_oid } else { catalog::base_type(type_oid) }
 }
 
 /// How values of a type are held in columns. `None` for pseudo-types and C strings, which no column of a table has.
 pub fn kind_of(type_oid: Oid) -> Option<Kind> {
-    let (mut len, mut by_value, mut align) = (0, false, 0);
-    // SAFETY: a catalog look-up, inside a transaction.
-    unsafe { pg_sys::get_typlenbyvalalign(type_oid, &mut len, &mut by_value, &mut align) };
-    Some(match (base_type(type_oid), len, by_value) {
-        (pg_sys::BOOLOID, ..) => Kind::Truth,
-        (pg_sys::FLOAT4OID, ..) => Kind::Float4,
-        (pg_sys::FLOAT8OID, ..) => Kind::Float8,
-        (pg_sys::NUMERICOID, ..) => Kind::Numeric,
+    let TypeLayout { len, by_value, align } = TypeLayout::of(type_oid);
+    Some(match (BuiltinType::of(base_type(type_oid)), len, by_value) {
+        (Some(BuiltinType::Bool), ..) => Kind::Truth,
+        (Some(BuiltinType::Float4), ..) => Kind::Float4,
+        (Some(BuiltinType::Float8), ..) => Kind::Float8,
+        (Some(BuiltinType::Numeric), ..) => Kind::Numeric,
         (_, 1 | 2 | 4 | 8, true) => Kind::Word(len as u8),
         (_, 1.. | -1, false) => Kind::Bytes(columns::stored_type(len, align, type_oid).physical),
         _ => return None,
     })
+}
+
+pub fn kinds_of(expressions: &[NodeRef]) -> Vec<Option<Kind>> {
+    expressions.iter().map(|expression| kind_of(expression.result_type())).collect()
 }
 
 /// Values of a column as PostgreSQL's functions take them. They point into the column or into this.
@@ -118,17 +122,16 @@ pub struct Gatherer {
 }
 
 impl Gatherer {
-    /// Without values.
     pub fn new(kind: Kind) -> Self {
         let nulls = Selection::none();
         let decimals = (kind == Kind::Numeric).then(DecimalList::default);
         Self { kind, rows: 0, nulls, truth: nulls, words: Vec::new(), bytes: Vec::new(), starts: Vec::new(), decimals }
     }
 
-    /// Adds the value of the next row, `None` for NULL or where nobody looks.
+    /// Appends a value. `None` is for NULL and for unselected rows.
     ///
     /// # Safety
-    /// `value` must be of the type whose kind was given.
+    /// `value` must have the gatherer's kind.
     pub unsafe fn push(&mut self, value: Option<Datum>) -> Result<(), OrochiError> {
         let row = self.rows;
         self.rows += 1;
@@ -152,15 +155,15 @@ impl Gatherer {
             Kind::Word(2) => self.words.push((word as i16).into()),
             Kind::Word(4) | Kind::Float4 => self.words.push((word as i32).into()),
             Kind::Word(_) | Kind::Float8 => self.words.push(word),
-            // SAFETY: the caller's promise.
+            // SAFETY: a value of this kind points to a numeric.
             Kind::Numeric => unsafe { self.push_bytes(value, Physical::Varlena { align: 4 })? },
-            // SAFETY: as above.
+            // SAFETY: a value of this kind points to data with this layout.
             Kind::Bytes(physical) => unsafe { self.push_bytes(value, physical)? },
         }
         Ok(())
     }
 
-    /// Adds no value for the next row, where nobody looks, of a kind that is held as bytes.
+    /// Appends a placeholder for an unselected row. Only for `Kind::Bytes`.
     pub fn push_null(&mut self) {
         self.nulls.insert(self.rows);
         self.rows += 1;
@@ -191,13 +194,13 @@ impl Gatherer {
     /// # Safety
     /// As for [`Self::push`].
     unsafe fn push_bytes(&mut self, value: Datum, physical: Physical) -> Result<(), OrochiError> {
-        // SAFETY: the caller's promise.
+        // SAFETY: the value has the layout `physical`. Only a detoasted copy is freed, after it was appended.
         unsafe {
             if let Physical::Fixed { len } = physical {
                 return self.append(values::pointed_bytes(value, len as i16));
             }
             // Compressed values and those stored elsewhere are fetched.
-            let stored = value.cast_mut_ptr::<pg_sys::varlena>();
+            let stored = value.cast_mut_ptr();
             let plain = if needs_detoasting(value) { pg_sys::pg_detoast_datum_packed(stored) } else { stored };
             let appended = self.append(values::pointed_bytes(Datum::from(plain), -1));
             if plain != stored {
@@ -207,7 +210,7 @@ impl Gatherer {
         }
     }
 
-    /// Adds the value of the next row, as it lies in the row's tuple.
+    /// Appends a value in its heap tuple format.
     #[inline]
     pub fn push_stored(&mut self, value: &[u8]) -> Result<(), OrochiError> {
         let word = match (self.kind, value) {
@@ -236,16 +239,16 @@ impl Gatherer {
         Ok(())
     }
 
-    /// PostgreSQL says in the second bit of a value's header that it is compressed.
+    /// For a varlena whose header marks it as compressed.
     #[cold]
     fn push_compressed(&mut self, value: &[u8]) -> Result<(), OrochiError> {
         let mut aligned = AlignedBuf::new();
         aligned.prepare(value.len()).map_err(|_: EncodingError| too_large())?.copy_from_slice(value);
-        // SAFETY: the value is whole and its copy aligned; what is made of it lives until the memory context is reset, and is copied.
+        // SAFETY: the copy is a whole, aligned varlena, and outlives the call.
         unsafe { self.push(Some(Datum::from(aligned.as_slice().as_ptr()))) }
     }
 
-    /// Adds the value of the next row, of a kind that is held as bytes, as it lies in memory.
+    /// Appends the bytes of a pass-by-reference value.
     pub fn push_image(&mut self, image: &[u8]) -> Result<(), OrochiError> {
         self.rows += 1;
         self.append(image)
@@ -253,7 +256,7 @@ impl Gatherer {
 
     fn append(&mut self, value: &[u8]) -> Result<(), OrochiError> {
         if let Some(decimals) = &mut self.decimals {
-            // Apart, for the result of both together would go through memory.
+            // Separate calls keep the result in registers.
             if let Some(decimal) = Decimal::parse_small(value) {
                 decimals.push(decimal);
                 return Ok(());
@@ -344,7 +347,7 @@ pub unsafe fn needs_detoasting(value: Datum) -> bool {
     header == 1 || header & 3 == 2
 }
 
-/// Appends a value at an offset that suits any type, and returns the offset. `None` if memory is short.
+/// Appends a maximally aligned value, and returns its offset. `None` if the allocation fails.
 #[inline]
 pub fn append_aligned(data: &mut Vec<u8>, value: &[u8]) -> Option<u32> {
     let start = data.len().next_multiple_of(8);

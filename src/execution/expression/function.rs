@@ -3,74 +3,59 @@
 use super::datums::{Datums, Gatherer, needs_detoasting};
 use super::row_by_row::RowByRow;
 use super::{MAX_RESULT_BYTES, Stop};
-use crate::pg::error::OrochiError;
+use crate::pg::executor::interrupts::check_unguarded;
 use crate::pg::ffi::unguarded;
-use crate::pg::memory::ScratchContext;
+use crate::pg::fmgr::call_frame::CallFrame;
+use crate::pg::memory::{Context, ScratchContext};
 use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::ffi::pg_guard_ffi_boundary;
-use crate::pg::pg_sys::{self, Datum, FmgrInfo, FunctionCallInfo, NullableDatum, Oid};
+use crate::pg::pg_sys::{self, Datum, NullableDatum, Oid};
 use orochi_encoding::Selection;
 use orochi_kernels::batch::{Column, Kind};
 use std::rc::Rc;
 
 pub enum Function {
-    Frame(FunctionCallInfo),
+    Frame(CallFrame),
     Interpreted(RowByRow),
 }
 
 impl Function {
     /// Looks up the function that `expression` calls. The frame is allocated in the current memory context.
     pub fn new(function: Oid, expression: NodeRef, arguments: usize) -> Self {
-        // SAFETY: both structures are zeroed, and the frame has space for the arguments.
-        unsafe {
-            let info = pg_sys::palloc0(size_of::<FmgrInfo>()).cast::<FmgrInfo>();
-            pg_sys::fmgr_info(function, info);
-            (*info).fn_expr = expression.raw();
-            let len = size_of::<pg_sys::FunctionCallInfoBaseData>() + arguments * size_of::<NullableDatum>();
-            let frame = pg_sys::palloc0(len).cast::<pg_sys::FunctionCallInfoBaseData>();
-            (*frame).flinfo = info;
-            (*frame).fncollation = expression.input_collation();
-            (*frame).nargs = arguments as i16;
-            Self::Frame(frame)
-        }
+        Self::Frame(CallFrame::new(function, expression, arguments, None))
     }
 
     /// The results for `rows`, and NULL for the others. The columns are those that the function was compiled for.
     pub fn call(&self, columns: &[Rc<Column>], kind: Kind, rows: &Selection, len: usize) -> Result<Column, Stop> {
         let arguments: Vec<_> =
             columns.iter().map(|column| (Datums::new(column, rows, len), column.null_rows())).collect();
-        let uninitialized = || OrochiError::Internal("a function or expression is not initialized".into());
+
         match *self {
             // SAFETY: the frame has a slot for each argument, and the function returns values of `kind`.
             Self::Frame(frame) => unsafe {
-                let function = (*(*frame).flinfo).fn_addr.ok_or_else(uninitialized)?;
-                let slots = (&raw mut (*frame).args).cast::<NullableDatum>();
+                let slots = frame.arguments().cast::<NullableDatum>();
                 collect(kind, rows, len, |row| {
                     for (index, (values, nulls)) in arguments.iter().enumerate() {
                         *slots.add(index) = NullableDatum { value: values.get(row), isnull: nulls.contains(row) };
                     }
-                    (*frame).isnull = false;
-                    let value = function(frame);
-                    (!(*frame).isnull).then_some(value)
+                    frame.invoke()
                 })
             },
             // SAFETY: state and context belong to a running node, and the slot has a column for each input.
             Self::Interpreted(RowByRow { state, context, slot, ref inputs }) => unsafe {
-                pg_sys::ExecClearTuple(slot);
-                pg_sys::ExecStoreVirtualTuple(slot);
-                let before = std::mem::replace(&mut (*context).ecxt_scantuple, slot);
+                slot.clear().mark_filled();
+                let before = std::mem::replace(&mut (*context.raw()).ecxt_scantuple, slot.raw());
                 let results = collect(kind, rows, len, |row| {
                     for (number, (values, nulls)) in inputs.iter().zip(&arguments) {
-                        *(*slot).tts_values.add(*number) = values.get(row);
-                        *(*slot).tts_isnull.add(*number) = nulls.contains(row);
+                        slot.set_datum(*number, values.get(row), nulls.contains(row));
                     }
                     let mut is_null = false;
                     // The first call replaces `evalfunc` with a faster one.
-                    let value = (*state).evalfunc?(state, context, &mut is_null);
+                    let value = state.evalfunc?(state.raw(), context.raw(), &mut is_null);
                     (!is_null).then_some(value)
                 });
-                (*context).ecxt_scantuple = before;
-                pg_sys::ExecClearTuple(slot);
+                (*context.raw()).ecxt_scantuple = before;
+                slot.clear();
                 results
             },
         }
@@ -93,12 +78,10 @@ unsafe fn collect(
     let _scratch = ScratchContext::enter();
     // SAFETY: the closure only borrows. The gatherer gets detoasted values, for which it does not call PostgreSQL.
     unsafe {
-        let (memory, is_varlena) = (pg_sys::CurrentMemoryContext, kind.pointed_len() == Some(-1));
+        let (memory, is_varlena) = (Context::current().raw(), kind.pointed_len() == Some(-1));
         pg_guard_ffi_boundary(|| {
             for row in rows.iter() {
-                if (&raw const pg_sys::InterruptPending).read_volatile() != 0 {
-                    unguarded::ProcessInterrupts();
-                }
+                check_unguarded();
                 match (call(row), words.get_mut(row)) {
                     (None, _) => nulls.insert(row),
                     (Some(value), Some(word)) => *word = value.value() as i64,

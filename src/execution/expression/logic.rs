@@ -141,8 +141,7 @@ pub fn extreme(expression: &pg_sys::MinMaxExpr) -> Option<Kernel> {
     let (r#type, kind) = (expression.minmaxtype, kind_of(expression.minmaxtype)?);
     let comparison =
         if expression.op == pg_sys::MinMaxOp::IS_GREATEST { Comparison::Greater } else { Comparison::Less };
-    // SAFETY: expressions are compiled inside a transaction.
-    let way = unsafe { CompareAs::of(comparison, r#type, r#type, expression.inputcollid)? };
+    let way = CompareAs::of(comparison, r#type, r#type, expression.inputcollid)?;
     kernel(move |arguments| {
         let (rows, len) = (arguments.rows, arguments.len);
         let mut best = arguments.columns.first().filter(|_| arguments.columns.len() > 1)?.clone();

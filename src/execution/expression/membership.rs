@@ -2,9 +2,11 @@
 
 use super::native::CompareAs;
 use super::row_by_row::RowByRow;
+use crate::pg::catalog::types::TypeLayout;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
+use crate::pg::types::array::FlatArray;
 use hashbrown::HashSet;
 use orochi_encoding::{Physical, Selection};
 use orochi_kernels::batch::{Column, Values, content};
@@ -35,7 +37,7 @@ impl Membership {
         Self { array, element_type, way, negated, members: None }
     }
 
-    /// Forgets the array, which may be another one in the next scan.
+    /// Discards the array, which can change in a rescan.
     pub fn restart(&mut self) {
         self.members = None;
     }
@@ -94,42 +96,18 @@ impl Membership {
 
     fn find(&mut self) -> Result<Members, OrochiError> {
         let mut members = Members { words: Vec::new(), texts: HashSet::new(), null: false, absent: false };
-        // SAFETY: the expression is an array of the element's type; both lists have `count` members.
-        unsafe {
-            let Some(array) = self.array.datum() else { return Ok(Members { absent: true, ..members }) };
-            let array = pg_sys::pg_detoast_datum(array.cast_mut_ptr()).cast::<pg_sys::ArrayType>();
-            let (mut elements, mut nulls, mut count) = (std::ptr::null_mut(), std::ptr::null_mut(), 0);
-            let (mut len, mut by_value, mut align) = (0, false, 0);
-            pg_sys::get_typlenbyvalalign(self.element_type, &mut len, &mut by_value, &mut align);
-            let element = self.element_type;
-            pg_sys::deconstruct_array(
-                array,
-                element,
-                len.into(),
-                by_value,
-                align,
-                &mut elements,
-                &mut nulls,
-                &mut count,
-            );
-            for index in 0..count as usize {
-                let value = *elements.add(index);
-                match () {
-                    () if *nulls.add(index) => members.null = true,
-                    () if by_value => members.words.push(value.value() as i64),
-                    () => {
-                        let physical = match len {
-                            -1 => Physical::Varlena { align: 1 },
-                            len => Physical::Fixed { len: len as u16 },
-                        };
-                        let plain = match len {
-                            -1 => pg_sys::Datum::from(pg_sys::pg_detoast_datum_packed(value.cast_mut_ptr())),
-                            _ => value,
-                        };
-                        members
-                            .texts
-                            .insert(self.way.bare(content(physical, values::pointed_bytes(plain, len))).to_vec());
-                    }
+        let Some(array) = self.array.datum() else { return Ok(Members { absent: true, ..members }) };
+        let TypeLayout { len, by_value, .. } = TypeLayout::of(self.element_type);
+        let physical = if len == -1 { Physical::Varlena { align: 1 } } else { Physical::Fixed { len: len as u16 } };
+        // SAFETY: the expression is the array operand of ANY or ALL.
+        for element in unsafe { FlatArray::from_datum(array) }.elements() {
+            match element {
+                None => members.null = true,
+                Some(value) if by_value => members.words.push(value.value() as i64),
+                Some(value) => {
+                    // SAFETY: the element points to a value of a type with this length.
+                    let image = unsafe { values::pointed_bytes(values::plain(value, len), len) };
+                    members.texts.insert(self.way.bare(content(physical, image)).to_vec());
                 }
             }
         }

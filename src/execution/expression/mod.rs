@@ -30,7 +30,7 @@ use crate::pg::memory::stack;
 pub use bins::{is_date_bin, length as interval_length};
 use call::Call;
 pub use compile::{Compiler, is_native_comparison};
-pub use datums::{Datums, Gatherer, kind_of, too_large};
+pub use datums::{Datums, Gatherer, kind_of, kinds_of, too_large};
 use function::Function;
 use kernels::numerics::{summands, unpacked};
 use logic::Connective;
@@ -66,15 +66,15 @@ impl Stop {
     }
 }
 
-/// What a program's input columns come from.
+/// The source of a program's input columns.
 pub trait Input {
-    /// Rows of the batch, among them such as nobody asks for.
+    /// The length of the batch, including unselected rows.
     fn len(&self) -> usize;
     /// An input column.
     fn column(&mut self, number: usize) -> Result<Rc<Column>, OrochiError>;
 }
 
-/// What a node computes from those it names.
+/// An operation on other nodes of the program.
 enum Op {
     Input(usize),
     /// The same for all rows of a scan.
@@ -102,7 +102,7 @@ struct Node {
     /// Its values in this batch, and for which rows.
     known: Option<(Selection, Rc<Column>)>,
     /// The values are the same in all batches of a scan.
-    lasting: bool,
+    is_stable: bool,
     /// How many rows it is evaluated for at once, as a root.
     max_rows: usize,
 }
@@ -118,17 +118,17 @@ pub struct Program {
 pub struct Root(usize);
 
 impl Program {
-    /// Forgets the values of a batch. Best before the next one is read, which then gets the memory.
-    pub fn forget_batch(&mut self) {
+    /// Releases the values of a batch. Call it before reading the next one, which can then reuse the memory.
+    pub fn release_batch(&mut self) {
         for node in &mut self.nodes {
             node.max_rows = (node.max_rows + node.max_rows / 8 + 1).min(MAX_ROWS);
-            if !node.lasting {
+            if !node.is_stable {
                 node.known = None;
             }
         }
     }
 
-    /// Forgets also what was the same for all batches.
+    /// Also discards the values that are constant within a scan.
     pub fn restart(&mut self) {
         for node in &mut self.nodes {
             node.known = None;
@@ -210,7 +210,7 @@ impl Program {
         }
     }
 
-    /// Takes out of `rows` those for which a condition is not true.
+    /// Removes the rows for which a condition is not true.
     pub fn filter(&mut self, root: Root, rows: &mut Selection, input: &mut dyn Input) -> Result<(), OrochiError> {
         if !rows.is_empty() {
             *rows = rows.and(&self.evaluate(root, rows, input)?.true_rows());

@@ -4,6 +4,8 @@ use super::datums::base_type;
 use crate::columnar::stripe::columns;
 use crate::pg::OidExt;
 use crate::pg::catalog::collation::{equal_by_bytes, sorted_by_bytes};
+use crate::pg::catalog::{BuiltinType, TypeKind, operators, types};
+use crate::pg::node::build::Strategy;
 use crate::pg::pg_sys::{self, Oid};
 use orochi_encoding::{Order, Selection};
 use orochi_kernels::batch::{
@@ -13,7 +15,7 @@ use orochi_kernels::batch::{
 };
 use std::rc::Rc;
 
-/// What a function does, as far as it is known here. All are strict.
+/// The kernel of a built-in function. All are strict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Native {
     Compare(Comparison, CompareAs),
@@ -29,7 +31,7 @@ pub enum Native {
     IntegerToNumeric,
 }
 
-/// What comparisons look at.
+/// The representation in which values are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CompareAs {
     Words,
@@ -47,7 +49,6 @@ pub enum CompareAs {
 }
 
 impl Native {
-    /// What is known of a function.
     pub fn of_function(function: Oid) -> Option<Native> {
         use IntegerOp::{Add, Divide, Modulo, Multiply, Subtract};
         let integer = |op, bytes| Some(Native::Integer(op, bytes));
@@ -94,16 +95,10 @@ impl Native {
         }
     }
 
-    /// What is known of an operator between two types under a collation.
-    ///
-    /// # Safety
-    /// Must be called inside a transaction.
-    pub unsafe fn of_comparison(operator: Oid, left: Oid, right: Oid, collation: Oid) -> Option<Native> {
-        // SAFETY: the caller's promise.
-        unsafe {
-            let comparison = comparison_of(operator, left)?;
-            Some(Native::Compare(comparison, CompareAs::of(comparison, left, right, collation)?))
-        }
+    /// The kernel of a comparison operator under a collation.
+    pub fn of_comparison(operator: Oid, left: Oid, right: Oid, collation: Oid) -> Option<Native> {
+        let comparison = comparison_of(operator, left)?;
+        Some(Native::Compare(comparison, CompareAs::of(comparison, left, right, collation)?))
     }
 
     /// The results; rows that are not among `rows`, which are those without a NULL, do not count. `None` if PostgreSQL has to do it, or has an error
@@ -125,7 +120,7 @@ impl Native {
             Native::Float4ToFloat8 => words(each(a.words()?, |word| double_word(float4(word).into()))),
             Native::IntegerToNumeric => {
                 let decimals = orochi_kernels::batch::Decimals::new(each(a.words()?, |word| word), 0);
-                // Not all integers can be made into numerics as decimals are.
+                // The smallest integer cannot be rendered as a decimal.
                 let fits = decimals.bounds().0 > i64::MIN;
                 fits.then_some(Column { values: Values::Decimals(decimals), nulls, same })
             }
@@ -133,15 +128,11 @@ impl Native {
     }
 }
 
-/// Whether a character is what does not continue another one, as in UTF-8, or a byte; `None` in other encodings.
-pub fn characters_are_known() -> Option<bool> {
-    // SAFETY: reads what the database is like.
-    let (encoding, most) = unsafe { (pg_sys::GetDatabaseEncoding(), pg_sys::pg_database_encoding_max_length()) };
-    match (encoding == pg_sys::pg_enc::PG_UTF8 as i32, most) {
-        (true, _) => Some(true),
-        (false, 1) => Some(false),
-        _ => None,
-    }
+/// True for UTF-8, false for a single-byte database encoding, and `None` for others.
+pub fn utf8_or_single_byte() -> Option<bool> {
+    let is_utf8 = crate::pg::types::encoding::database_is_utf8();
+    // SAFETY: reads a static table by the database's encoding.
+    (is_utf8 || unsafe { pg_sys::pg_database_encoding_max_length() } == 1).then_some(is_utf8)
 }
 
 fn each(values: Operand<'_>, f: impl Fn(i64) -> i64) -> Vec<i64> {
@@ -152,36 +143,30 @@ fn each(values: Operand<'_>, f: impl Fn(i64) -> i64) -> Vec<i64> {
 }
 
 impl CompareAs {
-    /// # Safety
-    /// Must be called inside a transaction.
-    pub unsafe fn of(comparison: Comparison, left: Oid, right: Oid, collation: Oid) -> Option<Self> {
+    pub fn of(comparison: Comparison, left: Oid, right: Oid, collation: Oid) -> Option<Self> {
         let (left, right) = (base_type(left), base_type(right));
         let equality = matches!(comparison, Comparison::Equal | Comparison::NotEqual);
-        let integer = |t| matches!(t, pg_sys::INT2OID | pg_sys::INT4OID | pg_sys::INT8OID);
-        let float = |t| matches!(t, pg_sys::FLOAT4OID | pg_sys::FLOAT8OID);
+        let (integer, float) = (BuiltinType::is_integer, BuiltinType::is_float);
         let way = match columns::order(left) {
             Order::Signed if left == right || (integer(left) && integer(right)) => CompareAs::Words,
-            Order::Signed if left == pg_sys::DATEOID && right == pg_sys::TIMESTAMPOID => {
+            Order::Signed if BuiltinType::Date.is(left) && BuiltinType::Timestamp.is(right) => {
                 CompareAs::Days { date_first: true }
             }
-            Order::Signed if left == pg_sys::TIMESTAMPOID && right == pg_sys::DATEOID => {
+            Order::Signed if BuiltinType::Timestamp.is(left) && BuiltinType::Date.is(right) => {
                 CompareAs::Days { date_first: false }
             }
             Order::Float4 | Order::Float8 if float(left) && float(right) => {
-                CompareAs::Floats(left == pg_sys::FLOAT4OID, right == pg_sys::FLOAT4OID)
+                CompareAs::Floats(BuiltinType::Float4.is(left), BuiltinType::Float4.is(right))
             }
             Order::Decimal if left == right => CompareAs::Numeric,
             order @ (Order::Bytes | Order::Padded) if left == right => {
-                // SAFETY: as above; catalog look-ups.
-                let by_bytes =
-                    unsafe { sorted_by_bytes(collation, left) || (equality && equal_by_bytes(collation, left)) };
+                let by_bytes = sorted_by_bytes(collation, left) || (equality && equal_by_bytes(collation, left));
                 if !by_bytes {
                     return None;
                 }
                 if order == Order::Bytes { CompareAs::Content } else { CompareAs::Padded }
             }
-            // SAFETY: a catalog lookup, inside a transaction.
-            _ if equality && left == right && unsafe { pg_sys::type_is_enum(left) } => CompareAs::Words,
+            _ if equality && left == right && TypeKind::of(left) == TypeKind::Enum => CompareAs::Words,
             _ => return None,
         };
         Some(way)
@@ -272,32 +257,17 @@ fn moment(timestamp: i64) -> i128 {
 }
 
 /// Which comparison an operator is in the default order of a type.
-///
-/// # Safety
-/// Must be called inside a transaction.
-pub unsafe fn comparison_of(operator: Oid, left: Oid) -> Option<Comparison> {
-    // SAFETY: the caller's promise; catalog look-ups.
-    unsafe {
-        let family = (*pg_sys::lookup_type_cache(left, pg_sys::TYPECACHE_BTREE_OPFAMILY as i32)).btree_opf;
-        if family.is_invalid() {
-            return None;
+pub fn comparison_of(operator: Oid, left: Oid) -> Option<Comparison> {
+    let family = types::btree_family(left).valid()?;
+    Some(match operators::btree_strategy(operator, family) {
+        Some(Strategy::Less) => Comparison::Less,
+        Some(Strategy::LessEqual) => Comparison::LessOrEqual,
+        Some(Strategy::Equal) => Comparison::Equal,
+        Some(Strategy::GreaterEqual) => Comparison::GreaterOrEqual,
+        Some(Strategy::Greater) => Comparison::Greater,
+        None if operators::btree_strategy(operators::negator(operator).valid()?, family)? == Strategy::Equal => {
+            Comparison::NotEqual
         }
-        let strategy_of = |operator| match pg_sys::op_in_opfamily(operator, family) {
-            false => None,
-            true => Some(pg_sys::get_op_opfamily_strategy(operator, family) as u32),
-        };
-        match strategy_of(operator) {
-            Some(pg_sys::BTLessStrategyNumber) => Some(Comparison::Less),
-            Some(pg_sys::BTLessEqualStrategyNumber) => Some(Comparison::LessOrEqual),
-            Some(pg_sys::BTEqualStrategyNumber) => Some(Comparison::Equal),
-            Some(pg_sys::BTGreaterEqualStrategyNumber) => Some(Comparison::GreaterOrEqual),
-            Some(pg_sys::BTGreaterStrategyNumber) => Some(Comparison::Greater),
-            Some(_) => None,
-            None => {
-                let negator = pg_sys::get_negator(operator);
-                let equal = negator.is_valid() && strategy_of(negator) == Some(pg_sys::BTEqualStrategyNumber);
-                equal.then_some(Comparison::NotEqual)
-            }
-        }
-    }
+        None => return None,
+    })
 }

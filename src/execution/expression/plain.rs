@@ -7,22 +7,22 @@ use orochi_encoding::{AlignedBuf, EncodingError, Selection};
 use orochi_kernels::batch::{Bytes, Column, Memory, Values};
 use std::rc::Rc;
 
-/// What a row has that nobody asks for: an empty value, with its header.
-const NOTHING: [u8; ALIGN] = [3, 0, 0, 0, 0, 0, 0, 0];
+/// The value of unselected rows: an empty varlena.
+const EMPTY_VALUE: [u8; ALIGN] = [3, 0, 0, 0, 0, 0, 0, 0];
 /// Alignment that is enough for any type.
 const ALIGN: usize = 8;
-/// Bits of the second word of a compressed value that say how long its content is.
+/// The bits of a compressed value's second word that hold its raw length.
 const LENGTH: u32 = (1 << 30) - 1;
 
 /// A column with its values as they are, for some rows; for others it is unspecified.
 pub fn plain(column: Column, rows: &Selection) -> Result<Column, OrochiError> {
     let Values::Bytes(bytes) = &column.values else { return Ok(column) };
-    // Entries of a dictionary are asked about without their rows.
+    // Kernels process dictionary entries regardless of their rows.
     let all = bytes.codes.is_some() || column.same;
     let rows = rows.and_not(&column.nulls);
     let wanted = || (0..bytes.starts.len()).filter(|entry| all || rows.contains(*entry));
     let mut starts = vec![0; bytes.starts.len()];
-    let mut end = NOTHING.len();
+    let mut end = EMPTY_VALUE.len();
     for entry in wanted() {
         if let Some(start) = starts.get_mut(entry) {
             *start = u32::try_from(end).map_err(|_| too_large())?;
@@ -33,11 +33,11 @@ pub fn plain(column: Column, rows: &Selection) -> Result<Column, OrochiError> {
     let mut memory = AlignedBuf::new();
     let out = memory.prepare(end).map_err(|_: EncodingError| too_large())?;
     if let Some(nothing) = out.first_chunk_mut() {
-        *nothing = NOTHING;
+        *nothing = EMPTY_VALUE;
     }
     for entry in wanted() {
-        let place = starts.get(entry).and_then(|start| out.get_mut(*start as usize..)).unwrap_or_default();
-        put(place, bytes.value(entry))?;
+        let target = starts.get(entry).and_then(|start| out.get_mut(*start as usize..)).unwrap_or_default();
+        put(target, bytes.value(entry))?;
     }
     let bytes = Bytes { memory: Rc::new(Memory::Own(memory)), starts: starts.into(), ..bytes.clone() };
     Ok(Column { values: Values::Bytes(bytes), ..column })
@@ -49,26 +49,26 @@ fn compressed_len(value: &[u8]) -> Option<usize> {
     rest.first_chunk().map(|word| (u32::from_le_bytes(*word) & LENGTH) as usize + 4)
 }
 
-/// Puts a value, or what it stands for, to the front of `place`.
-fn put(place: &mut [u8], value: &[u8]) -> Result<(), OrochiError> {
+/// Writes a value to the start of the buffer, decompressed if necessary.
+fn put(target: &mut [u8], value: &[u8]) -> Result<(), OrochiError> {
     let Some(len) = compressed_len(value) else {
-        return copy(place, value);
+        return copy(target, value);
     };
-    // SAFETY: the value is whole and lies as aligned as its type asks for; what is made of it has the length that its header states, and is ours.
+    // SAFETY: the value is a whole, aligned, compressed varlena, so the result is a palloc'd copy with the length in its header.
     unsafe {
         let plain = pg_sys::detoast_attr(value.as_ptr().cast_mut().cast());
         let found = std::slice::from_raw_parts(plain.cast::<u8>(), pgrx::varsize_any(plain));
-        let copied = if found.len() == len { copy(place, found) } else { Err(misstated()) };
+        let copied = if found.len() == len { copy(target, found) } else { Err(length_mismatch()) };
         pg_sys::pfree(plain.cast());
         copied
     }
 }
 
-fn copy(place: &mut [u8], value: &[u8]) -> Result<(), OrochiError> {
-    place.get_mut(..value.len()).ok_or_else(misstated)?.copy_from_slice(value);
+fn copy(target: &mut [u8], value: &[u8]) -> Result<(), OrochiError> {
+    target.get_mut(..value.len()).ok_or_else(length_mismatch)?.copy_from_slice(value);
     Ok(())
 }
 
-fn misstated() -> OrochiError {
+fn length_mismatch() -> OrochiError {
     OrochiError::Internal("decompressed length of a value does not match its header".into())
 }

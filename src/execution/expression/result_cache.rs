@@ -8,13 +8,14 @@ use super::call::Compute;
 use super::datums::{VARLENA, by_value, owned_bytes, too_large, with_image};
 use crate::execution::memory;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys;
+use crate::pg::types::zone_rules::ZoneRules;
 use hashbrown::HashMap;
 use orochi_encoding::{Physical, Selection};
 use orochi_kernels::aggregate::{Equality, Interner};
 use orochi_kernels::batch::{Bytes, Column, Decimals, Kind, MAX_ROWS, Values};
 use std::rc::Rc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 const MAX_ENTRIES: usize = 200_000;
 /// A longer argument or result pauses the cache.
@@ -42,7 +43,7 @@ pub struct ResultCache {
 }
 
 struct Table {
-    statement: (pg_sys::TimestampTz, *mut pg_sys::pg_tz),
+    statement: (i64, ZoneRules),
     /// Entry numbers, if the key is one word.
     word_keys: HashMap<i64, u32>,
     null_key: Option<u32>,
@@ -88,8 +89,7 @@ impl ResultCache {
             self.paused_batches = self.paused_batches.saturating_sub(1);
             return compute(rows);
         }
-        // SAFETY: reads two variables of this backend.
-        let statement = unsafe { (pg_sys::GetCurrentStatementStartTimestamp(), pg_sys::session_timezone) };
+        let statement = (crate::pg::server::statement_start(), ZoneRules::session());
         // Settings can change between the fetches of a cursor. An early return drops the table, whose new keys have no results yet.
         let mut table =
             self.table.take().filter(|table| table.statement == statement).unwrap_or_else(|| Table::new(statement));
@@ -122,7 +122,7 @@ impl ResultCache {
 }
 
 impl Table {
-    fn new(statement: (pg_sys::TimestampTz, *mut pg_sys::pg_tz)) -> Box<Self> {
+    fn new(statement: (i64, ZoneRules)) -> Box<Self> {
         Box::new(Self {
             statement,
             word_keys: HashMap::new(),
@@ -151,7 +151,7 @@ impl Table {
             || (growth > 0 && total > memory::expected_limit().clamp(MIN_BUDGET, MAX_BUDGET))
     }
 
-    /// Sets each row's entry, and returns the rows that added one. `None` if a key is too long or memory is short.
+    /// Sets each row's entry, and returns the rows that added one. `None` if a key is too long or an allocation fails.
     fn look_up(&mut self, keys: &[&Column], rows: &Selection, entries: &mut [u32]) -> Option<Selection> {
         let (mut missing, mut next) = (Selection::none(), self.results.len() as u32);
         let words = if let [key] = keys { key.words().map(|words| (words, key.null_rows())) } else { None };

@@ -1,22 +1,44 @@
 //! Custom scan callbacks of parallel-aware nodes.
 
 use super::{SharedHeader, SharedState, size};
+use crate::execution::callbacks::{self, Callbacks};
 use crate::execution::custom_node::state;
-use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::{CustomScanState, ParallelContext, Size, shm_toc};
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::executor::CustomNode;
+use crate::pg::pg_sys::{CustomExecMethods, CustomScanState, ParallelContext, shm_toc};
 use pgrx::pg_guard;
 use std::ffi::c_void;
 
-/// What such a node knows.
-pub trait Member {
-    /// What its processes share, if there are several.
+/// The state of a parallel-aware node.
+pub trait ParallelAware {
+    /// `None` in serial execution.
     fn shared(&mut self) -> &mut Option<SharedState>;
 
-    /// Forgets all rows, those in shared memory among them, so that the node can start over.
-    fn forget_rows(&mut self);
+    /// Discards all rows, including those in shared memory, for a rescan.
+    fn discard_rows(&mut self);
 
-    /// Forgets them, and will give no more until it starts over. Called before the shared memory goes.
+    /// Discards all rows and ends the output. Called before the shared memory is detached.
     fn finish(&mut self, shared: SharedState);
+
+    /// Frees the node's own shared allocations before a rescan.
+    ///
+    /// # Safety
+    /// No worker may be running, and the shared state must be reinitialized next.
+    unsafe fn free_shared(&mut self) -> Result<(), OrochiError> {
+        Ok(())
+    }
+}
+
+/// The callbacks of a parallel-aware node with a state of type `T`.
+pub const fn methods<T: ParallelAware + Callbacks>() -> CustomExecMethods {
+    CustomExecMethods {
+        EstimateDSMCustomScan: Some(estimate),
+        InitializeDSMCustomScan: Some(initialize::<T>),
+        ReInitializeDSMCustomScan: Some(reinitialize::<T>),
+        InitializeWorkerCustomScan: Some(initialize_worker::<T>),
+        ShutdownCustomScan: Some(shutdown::<T>),
+        ..callbacks::methods::<T>()
+    }
 }
 
 /// The workers that are planned, and the leader.
@@ -24,26 +46,26 @@ pub trait Member {
 /// # Safety
 /// `context` must be the plan's.
 unsafe fn processes(context: *mut ParallelContext) -> usize {
-    // SAFETY: the caller's promise.
+    // SAFETY: the context lives during the callback that received it.
     usize::try_from(unsafe { (*context).nworkers }).unwrap_or(0) + 1
 }
 
 #[pg_guard]
-pub unsafe extern "C-unwind" fn estimate(_node: *mut CustomScanState, context: *mut ParallelContext) -> Size {
-    // SAFETY: core's arguments.
+unsafe extern "C-unwind" fn estimate(_node: *mut CustomScanState, context: *mut ParallelContext) -> usize {
+    // SAFETY: Gather passes the parallel context that it is sizing.
     unsafe { size(processes(context)) }
 }
 
 #[pg_guard]
-pub unsafe extern "C-unwind" fn initialize<T: Member>(
+unsafe extern "C-unwind" fn initialize<T: ParallelAware>(
     node: *mut CustomScanState,
     context: *mut ParallelContext,
     memory: *mut c_void,
 ) {
-    // SAFETY: core's arguments; the memory is as large as `estimate` said, and stays until `shutdown`.
+    // SAFETY: only an idle node with a state of type `T` gets here. The memory has the size from `estimate`, and lasts until `shutdown`.
     unsafe {
         let state = state::<T>(node);
-        state.forget_rows();
+        state.discard_rows();
         // Without a segment there are no workers, and so no others.
         let segment = (*context).seg;
         let begin = || SharedState::create(memory.cast::<SharedHeader>(), processes(context), segment);
@@ -53,17 +75,18 @@ pub unsafe extern "C-unwind" fn initialize<T: Member>(
 
 /// Called by the leader when no worker runs.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn reinitialize<T: Member>(
+unsafe extern "C-unwind" fn reinitialize<T: ParallelAware>(
     node: *mut CustomScanState,
     context: *mut ParallelContext,
     _shared: *mut c_void,
 ) {
-    // SAFETY: core's arguments; what this process had of the rows is forgotten before their memory goes.
+    // SAFETY: the node has a state of type `T`, and all workers have ended. This process discards its rows before it reads again.
     unsafe {
         let state = state::<T>(node);
-        state.forget_rows();
+        state.free_shared().or_raise();
+        state.discard_rows();
         match *state.shared() {
-            Some(shared) => shared.restart((*(*node).ss.ps.state).es_query_dsa),
+            Some(shared) => shared.restart(CustomNode::of(node).executor().shared_area()),
             None if (*context).seg.is_null() => {}
             None => OrochiError::Internal("shared state of a parallel node was already released".into()).raise(),
         }
@@ -71,19 +94,19 @@ pub unsafe extern "C-unwind" fn reinitialize<T: Member>(
 }
 
 #[pg_guard]
-pub unsafe extern "C-unwind" fn initialize_worker<T: Member>(
+unsafe extern "C-unwind" fn initialize_worker<T: ParallelAware>(
     node: *mut CustomScanState,
     _toc: *mut shm_toc,
     memory: *mut c_void,
 ) {
-    // SAFETY: core's arguments; the leader has initialised the memory.
+    // SAFETY: the node has a state of type `T`, and the leader initialized the memory before it launched this worker.
     unsafe { *state::<T>(node).shared() = Some(SharedState::join(memory.cast())) }
 }
 
-/// Called when no more rows are wanted, before the shared memory goes.
+/// Called before the shared memory is detached.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn shutdown<T: Member>(node: *mut CustomScanState) {
-    // SAFETY: core's arguments.
+unsafe extern "C-unwind" fn shutdown<T: ParallelAware>(node: *mut CustomScanState) {
+    // SAFETY: only a node with a state of type `T` has this callback, and it is not running.
     unsafe {
         let state = state::<T>(node);
         if let Some(shared) = state.shared().take() {

@@ -3,26 +3,27 @@
 use super::state::State;
 use crate::execution::batch_node::Batch;
 use crate::execution::batch_path::can_project;
-use crate::execution::expression::{Compiler, Input, Program, Root, kind_of};
-use crate::pg::compat::pointers;
+use crate::execution::custom_path::scan_columns;
+use crate::execution::expression::{Compiler, Input, Program, Root, kind_of, kinds_of};
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::{self};
+use crate::pg::executor::CustomNode;
+use crate::pg::node::{NodeRef, nodes};
 use orochi_encoding::Selection;
 use orochi_kernels::batch::{Column, Kind};
 use std::ops::Range;
 use std::rc::Rc;
 
-/// How the node's output comes out of its groups.
+/// The compiled HAVING clause and target list.
 pub struct Output {
     program: Program,
     having: Vec<Root>,
     columns: Vec<Root>,
 
-    /// The groups that came last, and what was asked for of them.
+    /// The groups of the last batch.
     last: Groups,
 }
 
-/// Some groups, and those of their columns that were asked for.
+/// A range of groups, with the columns computed so far.
 #[derive(Default)]
 struct Groups {
     range: Range<usize>,
@@ -31,54 +32,38 @@ struct Groups {
 
 impl Output {
     /// Compiles the expressions of a node's plan; `None` if they cannot be evaluated for batches.
-    ///
-    /// # Safety
-    /// `node` must be in its begin callback.
-    pub unsafe fn new(node: *mut pg_sys::CustomScanState) -> Result<Option<Self>, OrochiError> {
-        // SAFETY: the caller's promise.
-        unsafe {
-            let plan = (*node).ss.ps.plan;
-            let entries = |list| pointers::<pg_sys::TargetEntry>(list).into_iter().map(|entry| (*entry).expr.cast());
-            let targets: Vec<*mut pg_sys::Node> = entries((*plan).targetlist).collect();
-            let usual = |expression: *mut pg_sys::Node| {
-                kind_of(pg_sys::exprType(expression)).is_some()
-                    && !pg_sys::contain_volatile_functions(expression)
-                    && !pg_sys::contain_subplans(expression)
-                    && !pg_sys::expression_returns_set(expression)
-            };
-            if !can_project((*plan).qual) || !targets.iter().all(|target| usual(*target)) {
-                return Ok(None);
-            }
-            let scan = plan.cast::<pg_sys::CustomScan>();
-            let kinds: Vec<Option<Kind>> =
-                entries((*scan).custom_scan_tlist).map(|entry| kind_of(pg_sys::exprType(entry))).collect();
-            let (parent, slot) = (&raw mut (*node).ss.ps, (*node).ss.ss_ScanTupleSlot);
-            let mut compiler = Compiler::new(pg_sys::INDEX_VAR, kinds, parent, slot);
-            let having = pointers((*plan).qual).into_iter().map(|clause| compiler.add(clause));
-            let having = having.collect::<Result<_, _>>()?;
-            let columns = targets.into_iter().map(|target| compiler.add(target)).collect::<Result<_, _>>()?;
-            Ok(Some(Self { program: compiler.finish(), having, columns, last: Groups::default() }))
+    pub fn new(node: CustomNode) -> Result<Option<Self>, OrochiError> {
+        let plan = node.base().plan();
+        let is_supported = |value: NodeRef| {
+            kind_of(value.result_type()).is_some()
+                && !value.is_volatile()
+                && !value.has_subplans()
+                && !value.returns_set()
+        };
+        if !can_project(nodes!(plan.qual)) || !nodes!(plan.targetlist).values().all(is_supported) {
+            return Ok(None);
         }
+        let mut compiler = Compiler::for_node(node, kinds_of(&scan_columns(node.plan())));
+        let having = compiler.add_all(nodes!(plan.qual).iter())?;
+        let columns = compiler.add_all(nodes!(plan.targetlist).values())?;
+        Ok(Some(Self { program: compiler.finish(), having, columns, last: Groups::default() }))
     }
 
-    /// Forgets what depends on parameters.
+    /// Discards the values that depend on parameters.
     pub fn restart(&mut self) {
         self.program.restart();
         self.last = Groups::default();
     }
 
-    /// The selected groups that meet the conditions, with no more than the columns that are asked for.
-    ///
-    /// # Safety
-    /// The node must be running; `state` is its state, but for this.
-    pub unsafe fn next(
+    /// The selected groups that pass HAVING, with only the wanted columns.
+    pub fn next(
         &mut self,
         state: &mut State,
         range: Range<usize>,
         mut rows: Selection,
         wanted: &dyn Fn(usize) -> bool,
     ) -> Result<Batch, OrochiError> {
-        self.program.forget_batch();
+        self.program.release_batch();
         self.last = Groups { range, columns: vec![None; state.kinds.len()] };
         let mut input = GroupInput { state, groups: &mut self.last, rows };
         for condition in &self.having {
@@ -86,30 +71,27 @@ impl Output {
             input.rows = rows;
         }
         let mut columns = Vec::with_capacity(self.columns.len());
-        let nothing = Rc::new(Column::null(Kind::Truth));
+        let placeholder = Rc::new(Column::null(Kind::Truth));
         for (number, root) in self.columns.iter().enumerate() {
             columns.push(match wanted(number) && !rows.is_empty() {
                 true => self.program.evaluate(*root, &rows, &mut input)?,
-                false => nothing.clone(),
+                false => placeholder.clone(),
             });
         }
         Ok(Batch { rows, len: self.last.range.len(), columns })
     }
 
-    /// Makes the columns that [`Self::next`] was not asked for, for some of the groups.
-    ///
-    /// # Safety
-    /// As for [`Self::next`].
-    pub unsafe fn complete(
+    /// Computes the deferred columns of the last batch, for some of its groups.
+    pub fn complete(
         &mut self,
         state: &mut State,
         batch: &mut Batch,
         rows: &Selection,
-        made: &dyn Fn(usize) -> bool,
+        is_present: &dyn Fn(usize) -> bool,
     ) -> Result<(), OrochiError> {
         let mut input = GroupInput { state, groups: &mut self.last, rows: *rows };
         for (number, (column, root)) in batch.columns.iter_mut().zip(&self.columns).enumerate() {
-            if !made(number) {
+            if !is_present(number) {
                 *column = self.program.evaluate(*root, rows, &mut input)?;
             }
         }
@@ -117,7 +99,7 @@ impl Output {
     }
 }
 
-/// Groups as inputs of expressions: the child's columns, of which the keys are there, and the aggregates behind them.
+/// Groups as the input of expressions: the child's columns, of which only the keys are set, followed by the aggregates.
 struct GroupInput<'a> {
     state: &'a mut State,
     groups: &'a mut Groups,
@@ -136,8 +118,8 @@ impl Input for GroupInput<'_> {
             return Ok(column.clone());
         }
         let column = Rc::new(self.state.column(number, self.groups.range.clone(), &self.rows)?);
-        if let Some(place) = self.groups.columns.get_mut(number) {
-            *place = Some(column.clone());
+        if let Some(cached) = self.groups.columns.get_mut(number) {
+            *cached = Some(column.clone());
         }
         Ok(column)
     }

@@ -1,12 +1,12 @@
 //! Stores blocks of partitioned rows in private or shared memory while the limit allows, and otherwise in one temporary file per process.
 
 use super::resources::Resources;
-use super::state::short;
+use super::state::out_of_memory;
 use crate::execution::records::broken;
 use crate::execution::shared_state::SharedState;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys;
+use crate::pg::parallel::area::participant_number;
 use crate::pg::storage::temp_file::TempFile;
 use orochi_kernels::aggregate::grow;
 use orochi_kernels::page_faults::prefault;
@@ -56,32 +56,27 @@ impl BlockStore {
     pub fn write(&mut self, block: &[u8], resources: &mut Resources) -> Result<Address, OrochiError> {
         let area = resources.contexts.area();
         let is_shared = self.shared.is_some();
-        if !self.uses_memory || is_shared && area.is_null() || !resources.try_store(block.len(), is_shared) {
+        if !self.uses_memory || is_shared && area.is_none() || !resources.try_store(block.len(), is_shared) {
             return Ok(self.write_to_file(block, resources));
         }
-        if self.shared.is_none() {
+        let Some(area) = area.filter(|_| is_shared) else {
             let mut copy = Vec::new();
-            copy.try_reserve_exact(block.len()).map_err(|error| short(error.into()))?;
+            copy.try_reserve_exact(block.len()).map_err(|error| out_of_memory(error.into()))?;
             prefault(copy.as_mut_ptr(), block.len());
             copy.extend_from_slice(block);
             self.blocks.push(copy);
             return Ok(Address { space: MEMORY, block: self.blocks.len() as u64 - 1 });
-        }
-        // SAFETY: the allocation has the block's size, and no other process knows it yet.
-        let pointer = unsafe {
-            let pointer = pg_sys::dsa_allocate_extended(area, block.len().max(1), pg_sys::DSA_ALLOC_HUGE as i32);
-            let memory = pg_sys::dsa_get_address(area, pointer).cast::<u8>();
-            prefault(memory, block.len());
-            memory.copy_from_nonoverlapping(block.as_ptr(), block.len());
-            pointer
         };
+        let (pointer, memory) = area.allocate(block.len());
+        prefault(memory, block.len());
+        // SAFETY: the allocation has the block's size, and no other process knows it yet.
+        unsafe { memory.copy_from_nonoverlapping(block.as_ptr(), block.len()) };
         resources.shared_blocks.push(pointer);
         Ok(Address { space: MEMORY, block: pointer })
     }
 
     fn write_to_file(&mut self, block: &[u8], resources: &mut Resources) -> Address {
-        // SAFETY: set once, when a worker starts.
-        let process = (unsafe { pg_sys::ParallelWorkerNumber } + 1) as u64;
+        let process = participant_number() as u64;
         resources.contexts.in_query(|| {
             // SAFETY: the query's memory context outlives the file.
             let create = || unsafe {
@@ -109,14 +104,11 @@ impl BlockStore {
         if !address.is_on_disk() {
             return match (&self.shared, resources.contexts.area()) {
                 (None, _) => Ok(&self.blocks[address.block as usize][offset..][..len]),
-                (_, area) if area.is_null() => Err(broken()),
+                (_, None) => Err(broken()),
                 // SAFETY: the block was completed before a barrier, and is freed only when no process runs the plan.
-                (_, area) => Ok(unsafe {
-                    std::slice::from_raw_parts(
-                        pg_sys::dsa_get_address(area, address.block).cast::<u8>().add(offset),
-                        len,
-                    )
-                }),
+                (_, Some(area)) => {
+                    Ok(unsafe { std::slice::from_raw_parts(area.address(address.block).add(offset), len) })
+                }
             };
         }
         let file = match self.files.entry(address.space) {
@@ -132,7 +124,7 @@ impl BlockStore {
                 )
             }
         };
-        grow(&mut self.buffer, len, 0).map_err(short)?;
+        grow(&mut self.buffer, len, 0).map_err(out_of_memory)?;
         let buffer = &mut self.buffer[..len];
         if file.read_from(address.block + offset as u64, buffer)? { Ok(buffer) } else { Err(broken()) }
     }

@@ -11,19 +11,21 @@ use super::key_types::{KeyType, key_type};
 use super::output::RowOutput;
 use super::partitions::Layout;
 use super::plan::Mode;
-use super::resources::{Contexts, Resources};
+use super::resources::Resources;
 use super::shape::Shape;
 use super::state::State;
 use super::table::Table;
-use crate::execution::expression::{Compiler, kind_of};
-use crate::pg::compat;
+use crate::execution::contexts::Contexts;
+use crate::execution::custom_path::scan_columns;
+use crate::execution::expression::{Compiler, kind_of, kinds_of};
 use crate::pg::error::OrochiError;
-use crate::pg::node::{NodeRef, Ref, children, items};
-use crate::pg::pg_sys::{self, Aggref, CustomScan, CustomScanState, PlanState};
+use crate::pg::executor::{CustomNode, ExecFlags, ExecNode};
+use crate::pg::node::{NodeRef, children, nodes};
+use crate::pg::{compat, pg_sys};
 use orochi_kernels::aggregate::{Equality, Function};
 use orochi_kernels::batch::Kind;
 
-/// How many processes take part in a parallel plan, more or less.
+/// The assumed number of processes in a parallel plan.
 const PROCESSES: usize = 4;
 
 fn invalid() -> OrochiError {
@@ -48,8 +50,7 @@ impl Builder<'_> {
         approximate: Option<Approximate>,
         is_summand: bool,
     ) -> Result<(usize, Kind), OrochiError> {
-        // SAFETY: the expression is from the plan's `custom_exprs`.
-        let root = unsafe { self.compiler.add(node.raw()) }?;
+        let root = self.compiler.add(node)?;
         let kind =
             if approximate.is_some() { Kind::Word(8) } else { kind_of(node.result_type()).ok_or_else(invalid)? };
         let is_same = |known: &Expression| (known.root, known.filter) == (root, filter) && known.approximate.is_none();
@@ -103,11 +104,11 @@ impl Builder<'_> {
         &mut self,
         calls: &[NodeRef],
         expressions: &[NodeRef],
-        node: Ref<PlanState>,
+        node: ExecNode,
     ) -> Result<Aggregates, OrochiError> {
         let (shape, mut aggregates) = (self.shape, Aggregates::default());
         for (number, (call, &[start, filter])) in calls.iter().zip(&shape.calls).enumerate() {
-            let call = call.cast::<Aggref>().ok_or_else(invalid)?;
+            let call = call.as_aggref().ok_or_else(invalid)?;
             // SAFETY: queries run inside a transaction.
             unsafe { compat::check_execute(call.aggfnoid, pg_sys::ObjectType::OBJECT_AGGREGATE) };
             let method = Method::of(call, shape.first_elements.contains(&number));
@@ -145,25 +146,19 @@ impl Builder<'_> {
     }
 }
 
-/// # Safety
-/// `node` must be in its begin callback, and `scan` must be its plan.
-pub unsafe fn compile(node: *mut CustomScanState, scan: *mut CustomScan) -> Result<State, OrochiError> {
-    // SAFETY: the node and its plan outlive the state.
-    let (parent, scan, shape) = unsafe {
-        (Ref::of(node.cast::<PlanState>()), Ref::of(scan), Shape::decode((*scan).custom_private).ok_or_else(invalid)?)
-    };
-    let entries: Vec<NodeRef> = items!(scan.custom_scan_tlist, TargetEntry).map(Ref::value).collect();
-    let kinds: Vec<Option<Kind>> = entries.iter().map(|entry| kind_of(entry.result_type())).collect();
+pub fn compile(node: CustomNode, flags: ExecFlags) -> Result<State, OrochiError> {
+    let (parent, scan) = (node.base(), node.plan());
+    let [child] = node.init_children(flags)[..] else { return Err(invalid()) };
+    let shape = Shape::decode(nodes!(scan.custom_private)).ok_or_else(invalid)?;
+    let entries = scan_columns(scan);
+    let kinds = kinds_of(&entries);
     let mut keys: Vec<KeyType> =
         shape.keys.iter().map(|key| key_type(entries[*key])).collect::<Option<_>>().ok_or_else(invalid)?;
     if !shape.sets.is_empty() {
         keys.push((NUMBER, Equality::Whole));
     }
     let processes = if shape.mode == Mode::Partial || scan.scan.plan.parallel_aware { PROCESSES } else { 1 };
-    // SAFETY: the scan slot starts with the child's columns.
-    let compiler = unsafe {
-        Compiler::new(pg_sys::INDEX_VAR, kinds[..shape.columns].to_vec(), parent.raw(), (*node).ss.ss_ScanTupleSlot)
-    };
+    let compiler = Compiler::for_node(node, kinds[..shape.columns].to_vec());
     let mut builder =
         Builder { shape: &shape, keys, processes, compiler, expressions: Vec::new(), distincts: Vec::new() };
     let aggregates = builder.aggregates(&entries[shape.columns..], &children!(scan.custom_exprs), parent)?;
@@ -171,6 +166,7 @@ pub unsafe fn compile(node: *mut CustomScanState, scan: *mut CustomScan) -> Resu
     let layout = Layout { keys, inputs: expressions.iter().map(|input| (input.kind, input.filter)).collect() };
     let states = shape.calls.iter().filter(|_| shape.mode == Mode::Final).map(|[state, _]| *state);
     Ok(State {
+        child,
         mode: shape.mode,
         batches: shape.batches,
         kinds,
@@ -178,17 +174,16 @@ pub unsafe fn compile(node: *mut CustomScanState, scan: *mut CustomScan) -> Resu
         states: states.collect::<Option<_>>().ok_or_else(invalid)?,
         keys: shape.keys,
         sets: shape.sets,
-        questions: shape.questions,
+        grouping_calls: shape.grouping_calls,
         inputs: Inputs { program: compiler.finish(), expressions },
         table: Table::new(0, layout, aggregates, shape.is_partitioned, processes),
         resources: Resources::new(Contexts(parent), distincts.len() + 1, shape.partition_bits),
         distincts,
         filled: false,
         next: 0,
-        given: Vec::new(),
+        exchanged: Vec::new(),
         exchange: None,
-        // SAFETY: the node is in its begin callback.
-        output: unsafe { Output::new(node) }?.map(Box::new),
+        output: Output::new(node)?.map(Box::new),
         row_output: RowOutput::default(),
     })
 }

@@ -5,42 +5,26 @@
 //! although only the grouped subexpression is needed. Using those as keys would split groups.
 
 use super::grouping_sets::as_below;
-use crate::pg::compat::{list, pointers};
 use crate::pg::ffi::externs::check_functional_grouping;
-use crate::pg::pg_sys::*;
+use crate::pg::node::{NodeList, NodeRef, Planner, nodes};
 
-/// Whether all of `others` depend on what the query is grouped by.
-///
-/// # Safety
-/// They must be expressions of the query that `root` plans, as the child of the aggregation knows them.
-pub unsafe fn all_depend(root: *mut PlannerInfo, others: &[*mut Node]) -> bool {
-    // SAFETY: the caller's promise; the planner may have taken clauses out of its own list because the columns depend on the others.
-    unsafe {
-        let named = get_sortgrouplist_exprs((*(*root).parse).groupClause, (*root).processed_tlist);
-        let groups: Vec<*mut Node> = pointers::<Node>(named).into_iter().map(|group| as_below(root, group)).collect();
-        let columns = list(groups.iter().copied().filter(|group| (**group).type_ == NodeTag::T_Var));
-        others
-            .iter()
-            .all(|other| groups.iter().any(|group| equal(group.cast(), other.cast())) || depends(root, columns, *other))
-    }
+/// Whether all of `others` are functionally dependent on the grouping keys. They are named as in the aggregation's input.
+pub fn all_depend(root: Planner, others: &[NodeRef]) -> bool {
+    // The planner's own list lacks the clauses that depend on other keys.
+    let query = root.query();
+    let groups: Vec<NodeRef> = nodes!(root.processed_tlist)
+        .values_for(nodes!(query.groupClause))
+        .iter()
+        .map(|group| as_below(root, group))
+        .collect();
+    let columns = NodeList::of(groups.iter().filter_map(|group| group.as_var()));
+    others.iter().all(|other| groups.iter().any(|group| group.equals(*other)) || depends(root, columns, *other))
 }
 
 /// Whether an expression is a column of a table whose primary key is among `columns`.
-///
-/// # Safety
-/// As for [`all_depend`], and `columns` must be a list of columns.
-unsafe fn depends(root: *mut PlannerInfo, columns: *mut List, expression: *mut Node) -> bool {
-    // SAFETY: the caller's promise; the range table is a list of entries, which count from 1.
-    unsafe {
-        let column = expression.cast::<Var>();
-        if (*expression).type_ != NodeTag::T_Var || (*column).varlevelsup != 0 {
-            return false;
-        }
-        let place = usize::try_from((*column).varno).ok().and_then(|number| number.checked_sub(1));
-        let entries = pointers::<RangeTblEntry>((*(*root).parse).rtable);
-        let Some(entry) = place.and_then(|place| entries.get(place).copied()) else { return false };
-        let mut constraints = std::ptr::null_mut();
-        (*entry).rtekind == RTEKind::RTE_RELATION
-            && check_functional_grouping((*entry).relid, (*column).varno as Index, 0, columns, &mut constraints)
-    }
+fn depends(root: Planner, columns: NodeList, expression: NodeRef) -> bool {
+    let Some(column) = expression.as_var().filter(|column| column.varlevelsup == 0) else { return false };
+    let Some(table) = root.query().entry(column.varno).and_then(|entry| entry.relation()) else { return false };
+    // SAFETY: it reads the catalog and a list of nodes, and appends the constraint to a temporary list.
+    unsafe { check_functional_grouping(table, column.varno as u32, 0, columns.raw(), &mut std::ptr::null_mut()) }
 }

@@ -2,11 +2,12 @@
 
 use super::aggregates::{Fold, OrderedSet};
 use super::approximate::Approximate;
-use super::key_types::{is_key_equality, key_type, type_entry};
+use super::key_types::{is_key_equality, key_type};
 use crate::columnar::stripe::columns;
 use crate::execution::expression::kind_of;
 use crate::pg::catalog::aggregate_support::AggregateSupport;
-use crate::pg::catalog::{self, collation::sorted_by_bytes};
+use crate::pg::catalog::collation::sorted_by_bytes;
+use crate::pg::catalog::{self, BuiltinType, types};
 use crate::pg::node::build::orochi_function_name;
 use crate::pg::node::{NodeRef, Ref, child, children, items};
 use crate::pg::pg_sys::{self, Aggref, Oid};
@@ -85,7 +86,7 @@ pub fn check_aggregates(expression: NodeRef) -> Result<(), &'static str> {
     let mut result = Ok(());
     expression.walk(|node| {
         // EXPLAIN cannot print such a constructor once its call has become a column of the scan slot.
-        if compat::is_json_constructor(node.tag()) && node.any_child(&mut |child| child.cast::<Aggref>().is_some()) {
+        if compat::is_json_constructor(node.tag()) && node.any_child(&mut |child| child.as_aggref().is_some()) {
             result = Err("JSON_ARRAYAGG or JSON_OBJECTAGG");
         }
         result = result.and(node.cast().map_or(Ok(()), check_call));
@@ -94,8 +95,7 @@ pub fn check_aggregates(expression: NodeRef) -> Result<(), &'static str> {
 }
 
 fn check_call(call: Ref<Aggref>) -> Result<(), &'static str> {
-    // SAFETY: only reads the tree.
-    if call.node().is_volatile() || unsafe { pg_sys::contain_subplans(call.raw().cast()) } {
+    if call.node().is_volatile() || call.node().has_subplans() {
         return Err("a volatile function or a subquery in an aggregate");
     }
     if call.agglevelsup != 0 {
@@ -136,9 +136,9 @@ fn native(call: Ref<Aggref>, arguments: &[NodeRef]) -> Option<Method> {
     if is_builtin && let Some(order) = extreme_order(key, call.inputcollid) {
         return Some(Method::Kernel(Function::Extreme { greatest, order }));
     }
-    let entry = type_entry(key, pg_sys::TYPECACHE_LT_OPR | pg_sys::TYPECACHE_GT_OPR);
+    let (less, greater) = types::ordering_operators(key);
     let has_collation = call.inputcollid.is_valid() || catalog::type_collation(key).is_invalid();
-    let operator = if greatest { entry.gt_opr } else { entry.lt_opr };
+    let operator = if greatest { greater } else { less };
     (has_collation && operator.is_valid()).then_some(Method::FirstBy(operator))
 }
 
@@ -194,9 +194,8 @@ fn simple(function: Oid) -> Option<Function> {
 
 /// How the kernel of `min` and `max` compares the values of a type, if it does.
 fn extreme_order(type_oid: Oid, collation: Oid) -> Option<Order> {
-    // SAFETY: queries are planned and run inside a transaction.
     let is_bytewise =
-        || columns::order(type_oid) == orochi_encoding::Order::Bytes && unsafe { sorted_by_bytes(collation, type_oid) };
+        || columns::order(type_oid) == orochi_encoding::Order::Bytes && sorted_by_bytes(collation, type_oid);
     Some(match kind_of(type_oid)? {
         Kind::Word(_) if columns::order(type_oid) == orochi_encoding::Order::Signed => Order::Words,
         Kind::Float4 => Order::Float4,
@@ -204,11 +203,7 @@ fn extreme_order(type_oid: Oid, collation: Oid) -> Option<Order> {
         Kind::Numeric => Order::Numeric,
         Kind::Bytes(Physical::Varlena { .. }) if is_bytewise() => Order::Memory,
         Kind::Bytes(Physical::Fixed { .. }) if is_bytewise() => Order::Fixed,
-        Kind::Bytes(Physical::Varlena { .. })
-            if type_entry(type_oid, pg_sys::TYPECACHE_CMP_PROC).cmp_proc.is_valid() =>
-        {
-            Order::Server
-        }
+        Kind::Bytes(Physical::Varlena { .. }) if types::comparison_function(type_oid).is_valid() => Order::Server,
         _ => return None,
     })
 }
@@ -219,8 +214,10 @@ pub fn counted_fields(call: Ref<Aggref>, arguments: &[NodeRef]) -> Option<Vec<No
     const MAX_FIELDS: usize = 4;
     let is_count =
         call.aggfnoid.to_u32() == pg_sys::F_COUNT_ANY && !call.aggdistinct.is_null() && call.aggorder.is_null();
-    let row =
-        arguments.first()?.cast::<pg_sys::RowExpr>().filter(|row| is_count && row.row_typeid == pg_sys::RECORDOID)?;
+    let row = arguments
+        .first()?
+        .cast::<pg_sys::RowExpr>()
+        .filter(|row| is_count && BuiltinType::Record.is(row.row_typeid))?;
     let fields = children!(row.args);
     ((2..=MAX_FIELDS).contains(&fields.len()) && fields.iter().all(|field| key_type(*field).is_some()))
         .then_some(fields)

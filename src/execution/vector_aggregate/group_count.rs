@@ -3,83 +3,59 @@
 
 use crate::execution::expression::{interval_length, is_date_bin};
 use crate::execution::ranks::span;
-use crate::pg::compat::{list, pointers};
-use crate::pg::node::NodeRef;
-use crate::pg::pg_sys::*;
-use std::ffi::CStr;
+use crate::pg::node::{NodeRef, Planner, nodes};
+use crate::pg::pg_sys::{self, NodeTag};
 
 /// Queries group by expressions to form buckets and categories. These are assumed to number the square root of the rows, or this many.
 const MIN_DERIVED_GROUPS: f64 = 200.0;
 const SECOND: f64 = 1e6;
 const DAY: f64 = 86_400.0 * SECOND;
 
-/// How many groups so many rows have by some expressions.
-///
-/// # Safety
-/// The expressions must be of the query that `root` plans, and there must be one at least.
-pub unsafe fn group_count(root: *mut PlannerInfo, groups: &[*mut Node], rows: f64) -> f64 {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let core = |groups: &[*mut Node]| {
-            let groups = list(groups.iter().copied());
-            estimate_num_groups(root, groups, rows, std::ptr::null_mut(), std::ptr::null_mut())
-        };
-        let (mut known, mut derived, mut others) = (1.0, Vec::new(), Vec::new());
-        for group in groups {
-            match rounded_values(root, *group) {
-                Some(values) => known *= values,
-                None if NodeRef::new(*group).is_some_and(is_derived) => derived.push(*group),
-                None => others.push(*group),
-            }
+/// The estimated number of groups in `rows` input rows.
+pub fn group_count(root: Planner, groups: &[NodeRef], rows: f64) -> f64 {
+    let estimate = |groups: &[NodeRef]| root.group_count(groups, rows);
+    let (mut known, mut derived, mut others) = (1.0, Vec::new(), Vec::new());
+    for group in groups {
+        match rounded_values(root, *group) {
+            Some(values) => known *= values,
+            None if is_derived(*group) => derived.push(*group),
+            None => others.push(*group),
         }
-        let expected = core(groups);
-        if others.len() == groups.len() {
-            return expected;
-        }
-        if !derived.is_empty() {
-            known *= core(&derived).min(rows.sqrt().max(MIN_DERIVED_GROUPS));
-        }
-        let others = if others.is_empty() { 1.0 } else { core(&others) };
-        (known * others).clamp(1.0, expected.max(1.0))
     }
+    let expected = estimate(groups);
+    if others.len() == groups.len() {
+        return expected;
+    }
+    if !derived.is_empty() {
+        known *= estimate(&derived).min(rows.sqrt().max(MIN_DERIVED_GROUPS));
+    }
+    let others = if others.is_empty() { 1.0 } else { estimate(&others) };
+    (known * others).clamp(1.0, expected.max(1.0))
 }
 
-/// How many values a timestamp has that date_trunc or date_bin rounds, if the expression is one.
-///
-/// # Safety
-/// As for [`group_count`].
-unsafe fn rounded_values(root: *mut PlannerInfo, group: *mut Node) -> Option<f64> {
-    // SAFETY: the caller's promise; each node has the type that its tag says.
-    unsafe {
-        if (*group).type_ != NodeTag::T_FuncExpr {
-            return None;
-        }
-        let call = &*group.cast::<FuncExpr>();
-        let rounds = [F_DATE_TRUNC_TEXT_TIMESTAMP, F_DATE_TRUNC_TEXT_TIMESTAMPTZ, F_DATE_TRUNC_TEXT_TIMESTAMPTZ_TEXT];
-        let bins = is_date_bin(call.funcid);
-        if !bins && !rounds.contains(&call.funcid.to_u32()) {
-            return None;
-        }
-        let arguments = pointers::<Node>(call.args);
-        let (unit, moment) = (*arguments.first()?, *arguments.get(1)?);
-        if (*unit).type_ != NodeTag::T_Const || (*moment).type_ != NodeTag::T_Var {
-            return None;
-        }
-        let unit = &*unit.cast::<Const>();
-        if unit.constisnull {
-            return None;
-        }
-        let length = if bins {
-            interval_length(&*unit.constvalue.cast_mut_ptr::<[u8; size_of::<Interval>()]>()).map(|length| length as f64)
-        } else {
-            let name = text_to_cstring(unit.constvalue.cast_mut_ptr());
-            let length = length_of(CStr::from_ptr(name).to_bytes());
-            pfree(name.cast());
-            length
-        };
-        let span = span(root, moment.cast())?;
-        Some(((*span.end() as f64 - *span.start() as f64) / length?).floor() + 1.0)
+/// The number of distinct values of a `date_trunc` or `date_bin` call.
+fn rounded_values(root: Planner, group: NodeRef) -> Option<f64> {
+    let call = group.as_func()?;
+    let rounds = [
+        pg_sys::F_DATE_TRUNC_TEXT_TIMESTAMP,
+        pg_sys::F_DATE_TRUNC_TEXT_TIMESTAMPTZ,
+        pg_sys::F_DATE_TRUNC_TEXT_TIMESTAMPTZ_TEXT,
+    ];
+    let bins = is_date_bin(call.funcid);
+    if !bins && !rounds.contains(&call.funcid.to_u32()) {
+        return None;
     }
+    let (unit, moment) = (nodes!(call.args).get(0)?.datum()?, nodes!(call.args).get(1)?.as_var()?);
+    // SAFETY: the first argument of date_bin is an interval, and that of date_trunc is text.
+    let length = unsafe {
+        if bins {
+            interval_length(&*unit.cast_mut_ptr::<[u8; 16]>()).map(|length| length as f64)
+        } else {
+            length_of(crate::pg::types::varlena::bytes(unit))
+        }
+    };
+    let span = span(root, moment)?;
+    Some(((*span.end() as f64 - *span.start() as f64) / length?).floor() + 1.0)
 }
 
 /// Microseconds of a unit, about.

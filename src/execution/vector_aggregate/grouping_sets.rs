@@ -6,16 +6,13 @@
 use super::partitions::Layout;
 use super::plan::Grouping;
 use super::state::State;
-use crate::pg::node::NodeRef;
-use std::rc::Rc;
-
-use crate::pg::compat::{self, int_list, pointers};
-use crate::pg::pg_sys::{self, List, Node, NodeTag, PlannerInfo, SortGroupClause};
+use crate::pg::compat;
+use crate::pg::node::{NodeList, NodeRef, Planner, nodes};
+use crate::pg::pg_sys::SortGroupClause;
 use orochi_encoding::Selection;
 use orochi_kernels::aggregate::KeyValue;
 use orochi_kernels::batch::{Column, Kind, Values};
-use pgrx::pg_guard;
-use std::ffi::c_void;
+use std::rc::Rc;
 
 /// How the number of a set is held.
 pub const NUMBER: Kind = Kind::Word(8);
@@ -23,121 +20,90 @@ pub const NUMBER: Kind = Kind::Word(8);
 /// A reason for fallback: setrefs.c leaves constants in a custom scan's target list, so such a key would never be NULL.
 pub const CONSTANT_KEY: &str = "a constant in grouping sets";
 
-/// The sets of a query, and what its calls of GROUPING ask, by the numbers of keys.
+/// A query's grouping sets and the arguments of its GROUPING calls, as key indexes.
 #[derive(Debug, Default)]
 pub struct Sets {
     pub sets: Vec<Vec<usize>>,
-    pub questions: Vec<Vec<usize>>,
+    pub grouping_calls: Vec<Vec<usize>>,
 }
 
 impl Sets {
     /// Those of a query whose aggregation is known; nothing if it has none.
-    ///
-    /// # Safety
-    /// `grouping` must be that of the query's groups over a child with these columns; `groups` are the query's grouping expressions.
-    pub unsafe fn find(
-        root: *mut PlannerInfo,
+    pub fn find(
+        root: Planner,
         grouping: &Grouping,
-        child: &[*mut Node],
-        groups: &[*mut Node],
+        child: &[NodeRef],
+        groups: &[NodeRef],
     ) -> Result<Self, &'static str> {
-        // SAFETY: the caller's promise; there is a clause for each grouping expression.
-        unsafe {
-            let sets = (*(*root).parse).groupingSets;
-            if sets.is_null() {
-                return if grouping.questions.is_empty() {
-                    Ok(Self::default())
-                } else {
-                    Err("GROUPING without grouping sets")
-                };
-            }
-            let clauses = pointers::<SortGroupClause>(compat::group_clauses(root));
-            let mut references: Vec<(u32, usize)> = Vec::new();
-            for (clause, group) in clauses.iter().zip(groups) {
-                if (**group).type_ == NodeTag::T_Const {
-                    return Err(CONSTANT_KEY);
-                }
-                let key = grouping.keys.iter().position(|key| pg_sys::equal(child[*key].cast(), group.cast()));
-                let key = key.ok_or("a grouping expression that the input does not provide")?;
-                if references.iter().any(|known| known.1 == key) {
-                    return Err("grouping sets with duplicate expressions");
-                }
-                references.push(((**clause).tleSortGroupRef, key));
-            }
-            if references.len() != grouping.keys.len() || references.is_empty() {
-                return Err("grouping sets combined with other grouping expressions");
-            }
-            let keys = |list: *mut List| {
-                let key =
-                    |reference: i32| references.iter().find(|known| known.0 == reference as u32).map(|known| known.1);
-                int_list(list).into_iter().map(key).collect::<Option<Vec<usize>>>()
+        let query = root.query();
+        let sets = nodes!(query.groupingSets);
+        if sets.is_empty() {
+            return if grouping.grouping_calls.is_empty() {
+                Ok(Self::default())
+            } else {
+                Err("GROUPING without grouping sets")
             };
-            let unknown = "a grouping set of unknown expressions";
-            let sets = pointers::<List>(sets).into_iter().map(keys).collect::<Option<_>>().ok_or(unknown)?;
-            let questions = grouping.questions.iter().map(|question| keys((**question).refs));
-            Ok(Self { sets, questions: questions.collect::<Option<_>>().ok_or(unknown)? })
         }
+        let clauses = root.group_clauses().items::<SortGroupClause>();
+        let mut references: Vec<(u32, usize)> = Vec::new();
+        for (clause, group) in clauses.zip(groups.iter().copied()) {
+            if group.as_const().is_some() {
+                return Err(CONSTANT_KEY);
+            }
+            let key = grouping.keys.iter().position(|key| child[*key].equals(group));
+            let key = key.ok_or("a grouping expression that the input does not provide")?;
+            if references.iter().any(|known| known.1 == key) {
+                return Err("grouping sets with duplicate expressions");
+            }
+            references.push((clause.tleSortGroupRef, key));
+        }
+        if references.len() != grouping.keys.len() || references.is_empty() {
+            return Err("grouping sets combined with other grouping expressions");
+        }
+        let keys = |list: NodeList| {
+            let key = |reference: i32| references.iter().find(|known| known.0 == reference as u32).map(|known| known.1);
+            list.ints().into_iter().map(key).collect::<Option<Vec<usize>>>()
+        };
+        let unknown = "a grouping set of unknown expressions";
+        let sets = sets.lists().map(keys).collect::<Option<_>>().ok_or(unknown)?;
+        let grouping_calls = grouping.grouping_calls.iter().map(|&grouping_call| keys(nodes!(grouping_call.refs)));
+        Ok(Self { sets, grouping_calls: grouping_calls.collect::<Option<_>>().ok_or(unknown)? })
     }
 }
 
-/// An expression above an aggregation as the child of that one knows it. From 18 on columns are marked where grouping sets may make them NULL.
-///
-/// # Safety
-/// `expression` must be one of the query that `root` plans.
-pub unsafe fn as_below(root: *mut PlannerInfo, expression: *mut Node) -> *mut Node {
-    // SAFETY: the caller's promise.
-    unsafe { compat::without_group_marks(root, expression) }
+/// An expression above an aggregation as its input names it. PostgreSQL 18 marks the columns that grouping sets can make NULL.
+pub fn as_below(root: Planner, expression: NodeRef) -> NodeRef {
+    // SAFETY: it reads two well-formed nodes, and returns the expression or a copy.
+    unsafe { NodeRef::new(compat::without_group_marks(root.raw(), expression.raw())) }.unwrap_or(expression)
 }
 
 /// The child's columns, and calls of GROUPING, as expressions above name them.
-///
-/// # Safety
-/// As for [`as_below`], of all expressions.
-pub unsafe fn names_above(root: *mut PlannerInfo, columns: &[*mut Node], above: &[*mut Node]) -> Vec<*mut Node> {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let mut search = Names { root, columns, found: columns.to_vec() };
-        if compat::marks_groups(root) {
-            for expression in above {
-                name(*expression, (&raw mut search).cast());
-            }
-        }
-        search.found
+pub fn names_above(root: Planner, columns: &[NodeRef], above: &[NodeRef]) -> Vec<NodeRef> {
+    let mut names = columns.to_vec();
+    // SAFETY: only reads the planner's query.
+    if unsafe { compat::marks_groups(root.raw()) } {
+        above.iter().for_each(|expression| find_names(root, *expression, columns, &mut names));
     }
+    names
 }
 
-/// Looks for the names of columns.
-struct Names<'a> {
-    root: *mut PlannerInfo,
-    columns: &'a [*mut Node],
-    found: Vec<*mut Node>,
-}
-
-#[pg_guard]
-unsafe extern "C-unwind" fn name(node: *mut Node, context: *mut c_void) -> bool {
-    // SAFETY: called by `names_above` with its search, and by PostgreSQL's walker with the same.
-    unsafe {
-        let Some(search) = context.cast::<Names<'_>>().as_mut().filter(|_| !node.is_null()) else { return false };
-        if (*node).type_ == NodeTag::T_Aggref {
-            return false;
-        }
-        let below = as_below(search.root, node);
-        match search.columns.iter().position(|column| pg_sys::equal(column.cast(), below.cast())) {
-            Some(place) => {
-                search.found[place] = node;
-                false
-            }
-            None => pg_sys::expression_tree_walker(node, Some(name), context),
-        }
+fn find_names(root: Planner, node: NodeRef, columns: &[NodeRef], names: &mut [NodeRef]) {
+    if node.as_aggref().is_some() {
+        return;
+    }
+    let below = as_below(root, node);
+    match columns.iter().position(|column| column.equals(below)) {
+        Some(index) => names[index] = node,
+        None => node.for_each_child(|child| find_names(root, child, columns, names)),
     }
 }
 
 impl State {
-    /// What a call of GROUPING gives for a group: a bit for each expression, 1 if its set leaves it out.
-    pub fn answer(&self, group: usize, question: &[usize]) -> i64 {
+    /// The result of GROUPING for a group: one bit per argument, set if the group's set omits it.
+    pub fn grouping_mask(&self, group: usize, grouping_call: &[usize]) -> i64 {
         let KeyValue::Word(number) = self.table.groups.key(group, self.keys.len()) else { return 0 };
         let Some(set) = self.sets.get(number as usize) else { return 0 };
-        question.iter().fold(0, |bits, key| bits << 1 | i64::from(!set.contains(key)))
+        grouping_call.iter().fold(0, |bits, key| bits << 1 | i64::from(!set.contains(key)))
     }
 }
 

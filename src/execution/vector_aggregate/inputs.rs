@@ -52,7 +52,7 @@ impl Inputs {
                 None => column,
             });
         }
-        self.program.forget_batch();
+        self.program.release_batch();
         Ok(())
     }
 }

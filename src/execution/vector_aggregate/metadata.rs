@@ -4,68 +4,64 @@ use super::aggregates::Aggregates;
 use super::shape::Shape;
 use super::state::{State, aggregate_error};
 use crate::execution::columnar_scan::lineage::ScanColumn;
-use crate::execution::columnar_scan::node;
+use crate::execution::columnar_scan::node::ColumnarScan;
 use crate::execution::columnar_scan::summary::{ColumnSummary, Summary};
 use crate::execution::columnar_scan::zone_filter::SharedFilter;
-use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::{self, CustomScanState, PlanState, Var};
-use crate::pg::transaction::snapshot::Snap;
+use crate::pg::executor::CustomNode;
+use crate::pg::node::nodes;
+use crate::pg::pg_sys;
 use orochi_encoding::{Order, Selection};
 use orochi_kernels::aggregate::{self, Function, Members, Reader};
 use orochi_kernels::batch::{Column, Values};
 
-/// What was asked of the stripes: for each aggregate the column, if it has one.
+/// A pending summary, with the column of each aggregate that has one.
 pub struct MetadataRequest {
     filter: SharedFilter,
     columns: Vec<Option<usize>>,
 }
 
-/// Asks the scan below to sum stripes up instead of reading them, if that says all that the aggregates need.
-///
-/// # Safety
-/// `node` must have begun, with this child, of which nothing has been read, and `state` be its state.
-pub unsafe fn ask(node: *mut CustomScanState, child: *mut PlanState, state: &State) -> Option<MetadataRequest> {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let scan = node::batch_giver(child)?;
-        if !node::state(scan).runtime_filters.is_empty()
-            || !state.keys.is_empty()
-            || !(*(*child).plan).qual.is_null()
-            || state.table.aggregates.len() == 0
-            || !state.table.aggregates.are_plain_kernels()
-        {
-            return None;
-        }
-        let own = (*node).ss.ps.plan.cast::<pg_sys::CustomScan>();
-        let expressions = pointers::<pg_sys::Node>((*own).custom_exprs);
-        let Shape { calls, .. } = Shape::decode((*own).custom_private)?;
-        let mut columns = Vec::new();
-        for (call, [argument, _]) in state.table.aggregates.kernels.iter().zip(calls) {
-            let bounds = matches!(call.function(), Function::Extreme { order: aggregate::Order::Words, .. });
-            columns.push(match (call.function(), argument) {
-                (Function::Rows, None) => None,
-                (function, Some(argument)) if bounds || function == Function::Count => {
-                    let var = expressions.get(argument)?.cast::<Var>();
-                    if (*var).xpr.type_ != pg_sys::NodeTag::T_Var || (*var).varno != pg_sys::INDEX_VAR {
-                        return None;
-                    }
-                    let origin = ScanColumn::of(child, usize::try_from((*var).varattno).ok()?.checked_sub(1)?)?;
-                    Some(origin).filter(|origin| origin.order == Order::Signed).map(|origin| Some(origin.column))?
-                }
-                _ => return None,
-            });
-        }
-        let filter = node::state(scan).filter.clone();
-        let known = columns.iter().flatten().map(|column| ColumnSummary::new(*column)).collect();
-        let snapshot = Snap::new((*(*node).ss.ps.state).es_snapshot);
-        filter.0.borrow_mut().summarize(Some(Summary::new(snapshot, known)));
-        Some(MetadataRequest { filter, columns })
+/// Makes the scan below summarize stripes instead of reading them, if that suffices for all aggregates.
+pub fn request(node: CustomNode, state: &State) -> Option<MetadataRequest> {
+    let child = state.child;
+    let (filter, has_runtime_filters) = {
+        // SAFETY: the scan is this node's child, and is not running.
+        let scan = unsafe { ColumnarScan::of(child)?.state() };
+        (scan.filter.clone(), !scan.runtime_filters.is_empty())
+    };
+    if has_runtime_filters
+        || !state.keys.is_empty()
+        || !child.plan().qual.is_null()
+        || state.table.aggregates.len() == 0
+        || !state.table.aggregates.are_plain_kernels()
+    {
+        return None;
     }
+    let plan = node.plan();
+    let Shape { calls, .. } = Shape::decode(nodes!(plan.custom_private))?;
+    let mut columns = Vec::new();
+    for (call, [argument, _]) in state.table.aggregates.kernels.iter().zip(calls) {
+        let bounds = matches!(call.function(), Function::Extreme { order: aggregate::Order::Words, .. });
+        columns.push(match (call.function(), argument) {
+            (Function::Rows, None) => None,
+            (function, Some(argument)) if bounds || function == Function::Count => {
+                let var =
+                    nodes!(plan.custom_exprs).get(argument)?.as_var().filter(|var| var.varno == pg_sys::INDEX_VAR)?;
+                let origin = ScanColumn::of(child, usize::try_from(var.varattno).ok()?.checked_sub(1)?)?;
+                Some(origin).filter(|origin| origin.order == Order::Signed).map(|origin| Some(origin.column))?
+            }
+            _ => return None,
+        });
+    }
+
+    let known = columns.iter().flatten().map(|column| ColumnSummary::new(*column)).collect();
+    let snapshot = node.executor().snapshot();
+    filter.0.borrow_mut().summarize(Some(Summary::new(snapshot, known)));
+    Some(MetadataRequest { filter, columns })
 }
 
 impl MetadataRequest {
-    /// Adds what the stripes say, after the others have been read.
+    /// Adds the summary, after the remaining rows have been read.
     pub fn add_to(self, state: &mut State) -> Result<(), OrochiError> {
         let Some(summary) = self.filter.0.borrow_mut().summarize(None) else { return Ok(()) };
         let mut known = summary.columns.iter();

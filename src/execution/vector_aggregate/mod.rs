@@ -44,5 +44,5 @@ mod table;
 mod variance;
 
 pub use dependence::all_depend;
-pub use key_types::equality_of;
+pub use key_types::key_type;
 pub use node::register;

@@ -7,12 +7,12 @@
 
 use super::partitions::Partitions;
 use super::resources::Resources;
-use super::state::{State, short};
+use super::state::{State, out_of_memory};
 use super::table::Table;
 use crate::execution::records::broken;
-use crate::execution::shared_state::{Member, SharedState};
+use crate::execution::shared_state::{ParallelAware, SharedState};
+use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
-use crate::pg::{check_for_interrupts, pg_sys};
 use orochi_encoding::Selection;
 use orochi_kernels::aggregate::{KeyValue, Reader, grow, put};
 use orochi_kernels::batch::{Kind, MAX_ROWS};
@@ -45,20 +45,30 @@ impl Phases {
     /// Ends a phase.
     fn advance(&mut self) {
         if self.is_current() {
-            self.shared.meet();
+            self.shared.synchronize();
         } else {
             self.missed -= 1;
         }
     }
 }
 
-impl Member for State {
+impl ParallelAware for State {
     fn shared(&mut self) -> &mut Option<SharedState> {
         &mut self.resources.shared
     }
 
-    fn forget_rows(&mut self) {
+    fn discard_rows(&mut self) {
         self.clear();
+    }
+
+    unsafe fn free_shared(&mut self) -> Result<(), OrochiError> {
+        let (Some(shared), area) = (self.resources.shared, self.resources.contexts.area()) else { return Ok(()) };
+        for pointer in shared.messages(BLOCKS, area)?.into_iter().flat_map(|messages| messages.0.as_chunks().0) {
+            // SAFETY: each block is listed once, by the process that allocated it, and no worker is running.
+            area.into_iter().for_each(|area| unsafe { area.free(u64::from_ne_bytes(*pointer)) });
+        }
+        shared.common().rows.store(0, Ordering::Relaxed);
+        Ok(())
     }
 
     fn finish(&mut self, shared: SharedState) {
@@ -93,11 +103,11 @@ impl State {
             self.evict_shared_groups(&mut phases)?;
         }
         if phases.is_current() {
-            shared.say(GROUPS, &directory(&mut self.table, &mut self.resources)?, area)?;
-            shared.say(BLOCKS, bytemuck::cast_slice(&self.resources.shared_blocks), area)?;
+            shared.publish(GROUPS, &directory(&mut self.table, &mut self.resources)?, area)?;
+            shared.publish(BLOCKS, bytemuck::cast_slice(&self.resources.shared_blocks), area)?;
         }
         phases.advance();
-        let directories: Vec<&[u8]> = shared.said(GROUPS, area)?.into_iter().map(|said| said.0).collect();
+        let directories: Vec<&[u8]> = shared.messages(GROUPS, area)?.into_iter().map(|messages| messages.0).collect();
         self.exchange = Some(Partitions::shared(self.table.number, &directories, &mut self.resources));
         Ok(())
     }
@@ -111,13 +121,14 @@ impl State {
                 distinct.table.evict_all(resources)?;
                 put(&mut directories, Some(&directory(&mut distinct.table, resources)?));
             }
-            shared.say(DISTINCT_PAIRS, &directories, area)?;
+            shared.publish(DISTINCT_PAIRS, &directories, area)?;
         }
         phases.advance();
         if !phases.is_current() {
             return Ok(());
         }
-        let mut readers: Vec<_> = shared.said(DISTINCT_PAIRS, area)?.into_iter().map(|said| Reader(said.0)).collect();
+        let mut readers: Vec<_> =
+            shared.messages(DISTINCT_PAIRS, area)?.into_iter().map(|messages| Reader(messages.0)).collect();
         // The partitions of all tables are numbered consecutively.
         let (mut claimed, mut first) = (shared.next_part(DISTINCT_PAIRS), 0);
         for distinct in &mut self.distincts {
@@ -143,16 +154,16 @@ impl State {
         }
         let bits = (shared.common().rows.load(Ordering::Relaxed) as usize * MARKS_PER_GROUP).next_power_of_two();
         let (mut marks, mut positions) = (Vec::new(), Vec::new());
-        grow(&mut marks, bits / 8, 0u8).and(grow(&mut positions, self.table.len(), 0u32)).map_err(short)?;
+        grow(&mut marks, bits / 8, 0u8).and(grow(&mut positions, self.table.len(), 0u32)).map_err(out_of_memory)?;
         for groups in self.table.batches() {
             check_for_interrupts();
             groups.clone().for_each(|group| positions[group] = (self.position_of(group) & (bits - 1)) as u32);
             positions[groups].iter().for_each(|position| marks[*position as usize / 8] |= 1 << (position % 8));
         }
-        shared.say(MARKS, &marks, area)?;
+        shared.publish(MARKS, &marks, area)?;
         phases.advance();
         marks.fill(0);
-        for (other, _) in shared.said(MARKS, area)?.into_iter().filter(|(_, is_own)| !is_own) {
+        for (other, _) in shared.messages(MARKS, area)?.into_iter().filter(|(_, is_own)| !is_own) {
             marks.iter_mut().zip(other).for_each(|(all, other)| *all |= other);
         }
         for (groups, positions) in self.table.batches().zip(positions.chunks(MAX_ROWS)) {
@@ -162,7 +173,7 @@ impl State {
             if !rows.is_empty() {
                 self.table.evict(groups, &rows, &mut self.resources)?;
             }
-            self.given.push(rows);
+            self.exchanged.push(rows);
         }
         Ok(())
     }
@@ -184,19 +195,5 @@ impl State {
             return Ok(false);
         };
         self.table.load(partitions, &fragments, &mut self.resources).map(|()| true)
-    }
-
-    /// Frees the blocks that all processes have written to shared memory.
-    ///
-    /// # Safety
-    /// No worker may be running, and the shared state must be reinitialized next.
-    pub unsafe fn free_shared_blocks(&mut self) -> Result<(), OrochiError> {
-        let (Some(shared), area) = (self.resources.shared, self.resources.contexts.area()) else { return Ok(()) };
-        for pointer in shared.said(BLOCKS, area)?.into_iter().flat_map(|said| said.0.as_chunks().0) {
-            // SAFETY: each block is listed once, by the process that allocated it.
-            unsafe { pg_sys::dsa_free(area, u64::from_ne_bytes(*pointer)) };
-        }
-        shared.common().rows.store(0, Ordering::Relaxed);
-        Ok(())
     }
 }

@@ -5,7 +5,7 @@
 use super::block_store::{Address, BlockStore};
 use super::key_types::KeyType;
 use super::resources::Resources;
-use super::state::short;
+use super::state::out_of_memory;
 use crate::execution::records::broken;
 use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
@@ -138,10 +138,10 @@ impl Partitioner {
             key.add_hashes(column, &rows.and_not(&nulls), &mut hashes);
             nulls.iter().for_each(|row| hashes[row] = hashes[row].rotate_left(17));
         }
-        self.hashes.try_reserve(MAX_ROWS).map_err(|error| short(error.into()))?;
+        self.hashes.try_reserve(MAX_ROWS).map_err(|error| out_of_memory(error.into()))?;
         append_selected(&mut self.hashes, &hashes.map(|hash| hash as u32 | 1 << 31), rows);
         for ((buffer, column), (_, filter)) in self.buffers.iter_mut().zip(columns).zip(layout.columns(content)) {
-            buffer.append(column, rows, &super::aggregates::filtered(columns, rows, filter)).map_err(short)?;
+            buffer.append(column, rows, &super::aggregates::filtered(columns, rows, filter)).map_err(out_of_memory)?;
         }
         let bytes: usize = self.buffers.iter().map(ValueBuffer::size).sum();
         if self.hashes.len() >= FRAGMENT_ROWS << self.bits || bytes >= self.buffer_bytes {
@@ -161,8 +161,8 @@ impl Partitioner {
                 self.buffers
                     .iter()
                     .try_for_each(|buffer| encode_column(buffer, rows, &mut self.block))
-                    .map_err(short)?;
-                self.fragments.try_reserve(1).map_err(|error| short(error.into()))?;
+                    .map_err(out_of_memory)?;
+                self.fragments.try_reserve(1).map_err(|error| out_of_memory(error.into()))?;
                 self.fragments.push(Fragment {
                     address: Address::default(),
                     offset,
@@ -189,7 +189,7 @@ impl Partitioner {
     /// The buffered rows in partition order, and where each partition ends.
     fn sort_by_partition(&self) -> Result<(Vec<u32>, [u32; 256]), OrochiError> {
         let (mut order, mut ends, mask) = (Vec::new(), [0u32; 256], ((1 << self.bits) - 1) as u8);
-        grow(&mut order, self.hashes.len(), 0).map_err(short)?;
+        grow(&mut order, self.hashes.len(), 0).map_err(out_of_memory)?;
         self.hashes.iter().for_each(|hash| ends[usize::from(*hash as u8 & mask)] += 1);
         ends.iter_mut().fold(0, |start, count| start + std::mem::replace(count, start));
         for (row, hash) in self.hashes.iter().enumerate() {
@@ -255,7 +255,7 @@ impl Partitions {
     ) -> Result<Vec<Rc<Column>>, OrochiError> {
         let mut from = Reader(self.store.read(fragment.address, fragment.offset, fragment.len, resources)?);
         let decode = |(kind, _)| {
-            decode_column(&mut from, kind, fragment.rows.into()).ok_or_else(broken)?.map(Rc::new).map_err(short)
+            decode_column(&mut from, kind, fragment.rows.into()).ok_or_else(broken)?.map(Rc::new).map_err(out_of_memory)
         };
         layout.columns(fragment.content).map(decode).collect()
     }

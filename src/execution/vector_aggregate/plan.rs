@@ -5,22 +5,20 @@
 //! references to the child's output; `custom_private` holds a [`Shape`](super::shape::Shape).
 
 use super::functions::check_aggregates;
-use super::key_types::equality_of;
-use crate::pg::node::NodeRef;
-use crate::pg::pg_sys::{self, Aggref, GroupingFunc, Node, NodeTag};
-use pgrx::pg_guard;
-use std::ffi::c_void;
+use super::key_type;
+use crate::pg::node::{NodeRef, Ref, Tagged, View};
+use crate::pg::pg_sys::{Aggref, GroupingFunc};
 
 /// setrefs.c finds the columns of a custom node by `equal()`, which would give two calls of `random()` one value.
 pub const VOLATILE_KEY: &str = "a volatile grouping expression";
 
-/// What a node takes and gives.
+/// The node's stage of the aggregation.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     /// Rows become results.
     #[default]
     Whole,
-    /// Rows become states, which another node of this kind puts together.
+    /// Rows become partial states, which a final node combines.
     Partial,
     /// States become results.
     Final,
@@ -30,115 +28,78 @@ pub enum Mode {
 pub struct Grouping {
     /// Columns of the child that are keys, in order.
     pub keys: Vec<usize>,
-    /// The different aggregates.
-    pub calls: Vec<*mut Aggref>,
-    /// The different calls of GROUPING.
-    pub questions: Vec<*mut GroupingFunc>,
+    /// The distinct aggregate calls.
+    pub calls: Vec<Ref<Aggref>>,
+    /// The distinct GROUPING calls.
+    pub grouping_calls: Vec<Ref<GroupingFunc>>,
 }
 
-/// Looks for what the expressions need besides the keys.
+/// Collects the keys and calls that expressions need.
 struct Search<'a> {
-    child: &'a [*mut Node],
+    child: &'a [NodeRef],
     keys: Vec<usize>,
-    calls: Vec<*mut Aggref>,
-    questions: Vec<*mut GroupingFunc>,
-    missing: bool,
+    calls: Vec<Ref<Aggref>>,
+    grouping_calls: Vec<Ref<GroupingFunc>>,
 }
 
 impl Grouping {
-    /// How `output` and `having` come out of the child's columns, grouped by `groups`. An error says what keeps it from being vectorised.
-    ///
-    /// # Safety
-    /// Lists of expressions of the query that is being planned; here and below each node has the type that its tag says.
-    pub unsafe fn find(
-        child: &[*mut Node],
-        groups: &[*mut Node],
-        output: &[*mut Node],
-    ) -> Result<Grouping, &'static str> {
-        // SAFETY: the caller's promise.
-        unsafe {
-            let mut search =
-                Search { child, keys: Vec::new(), calls: Vec::new(), questions: Vec::new(), missing: false };
-            for group in groups {
-                let place = search.place(*group).ok_or("a grouping expression that the input does not provide")?;
-                search.add_key(place);
-            }
-            for expression in output {
-                visit(*expression, (&raw mut search).cast());
-            }
-            if search.missing {
-                return Err("an expression that the input does not provide");
-            }
-            for key in &search.keys {
-                let expression = child[*key];
-                if pg_sys::contain_volatile_functions(expression) {
-                    return Err(VOLATILE_KEY);
-                }
-                equality_of(expression).ok_or("a grouping expression of a type or collation that is not vectorized")?;
-            }
-            if search.keys.len() > 60 {
-                return Err("more than 60 grouping expressions");
-            }
-            output.iter().filter_map(|node| NodeRef::new(*node)).try_for_each(check_aggregates)?;
-            Ok(Grouping { keys: search.keys, calls: search.calls, questions: search.questions })
+    /// Derives `output` from the child's columns, grouped by `groups`. An error is the reason why it cannot be vectorized.
+    pub fn find(child: &[NodeRef], groups: &[NodeRef], output: &[NodeRef]) -> Result<Grouping, &'static str> {
+        let mut search = Search { child, keys: Vec::new(), calls: Vec::new(), grouping_calls: Vec::new() };
+        for group in groups {
+            let column = search.index_of(*group).ok_or("a grouping expression that the input does not provide")?;
+            search.add_key(column);
         }
+        if output.iter().any(|expression| search.lacks_input(*expression)) {
+            return Err("an expression that the input does not provide");
+        }
+        for key in &search.keys {
+            let expression = child[*key];
+            if expression.is_volatile() {
+                return Err(VOLATILE_KEY);
+            }
+            key_type(expression).ok_or("a grouping expression of a type or collation that is not vectorized")?;
+        }
+        if search.keys.len() > 60 {
+            return Err("more than 60 grouping expressions");
+        }
+        output.iter().copied().try_for_each(check_aggregates)?;
+        Ok(Grouping { keys: search.keys, calls: search.calls, grouping_calls: search.grouping_calls })
     }
 }
 
 impl Search<'_> {
     /// The child's column that an expression is.
-    unsafe fn place(&self, expression: *mut Node) -> Option<usize> {
-        // SAFETY: both are expressions.
-        self.child.iter().position(|known| unsafe { pg_sys::equal(known.cast(), expression.cast()) })
+    fn index_of(&self, expression: NodeRef) -> Option<usize> {
+        self.child.iter().position(|known| known.equals(expression))
     }
 
-    fn add_key(&mut self, place: usize) {
-        if !self.keys.contains(&place) {
-            self.keys.push(place);
+    /// Collects an expression's aggregates, and makes the input columns outside them keys. Those that are not grouped by are functionally
+    /// dependent, so they create no further groups. True if the input lacks a column.
+    fn lacks_input(&mut self, node: NodeRef) -> bool {
+        fn add_distinct<T: Tagged>(calls: &mut Vec<Ref<T>>, call: Ref<T>) {
+            if !calls.iter().any(|other| other.node().equals(call.node())) {
+                calls.push(call);
+            }
         }
+        match (node.view(), self.index_of(node)) {
+            (View::Aggref(call), _) => add_distinct(&mut self.calls, call),
+            (View::GroupingFunc(call), _) => add_distinct(&mut self.grouping_calls, call),
+            (_, Some(column)) => self.add_key(column),
+            (View::Var(_) | View::PlaceHolderVar(_), None) => return true,
+            _ => return node.any_operand(&mut |operand| self.lacks_input(operand)),
+        }
+        false
     }
-}
 
-/// Walks an expression down to aggregates and to what the child computes, which becomes a key: what is not grouped by, but may stand beside
-/// aggregates, depends on what is, so that it makes no further groups.
-#[pg_guard]
-unsafe extern "C-unwind" fn visit(node: *mut Node, context: *mut c_void) -> bool {
-    // SAFETY: called by `find` with its search, and by PostgreSQL's walker with the same.
-    unsafe {
-        let Some(search) = context.cast::<Search<'_>>().as_mut().filter(|_| !node.is_null()) else { return false };
-        if (*node).type_ == NodeTag::T_Aggref {
-            let call = node.cast::<Aggref>();
-            if !search.calls.iter().any(|known| pg_sys::equal(known.cast(), node.cast())) {
-                search.calls.push(call);
-            }
-            return false;
+    fn add_key(&mut self, column: usize) {
+        if !self.keys.contains(&column) {
+            self.keys.push(column);
         }
-        if (*node).type_ == NodeTag::T_GroupingFunc {
-            let question = node.cast::<GroupingFunc>();
-            if !search.questions.iter().any(|known| pg_sys::equal(known.cast(), node.cast())) {
-                search.questions.push(question);
-            }
-            return false;
-        }
-        if let Some(place) = search.place(node) {
-            search.add_key(place);
-            return false;
-        }
-        if matches!((*node).type_, NodeTag::T_Var | NodeTag::T_PlaceHolderVar) {
-            search.missing = true;
-            return true;
-        }
-        pg_sys::expression_tree_walker(node, Some(visit), context)
     }
 }
 
 /// The column of a child that has the states of an aggregate.
-///
-/// # Safety
-/// As for [`Grouping::find`].
-pub unsafe fn state_column(child: &[*mut Node], call: *mut Aggref) -> Option<usize> {
-    // SAFETY: the caller's promise.
-    child.iter().position(|known| unsafe {
-        (**known).type_ == NodeTag::T_Aggref && (*known.cast::<Aggref>()).aggno == (*call).aggno
-    })
+pub fn state_column(child: &[NodeRef], call: Ref<Aggref>) -> Option<usize> {
+    child.iter().position(|known| known.as_aggref().is_some_and(|known| known.aggno == call.aggno))
 }

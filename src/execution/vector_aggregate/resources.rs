@@ -1,52 +1,11 @@
 //! The memory and the statistics that the tables of one node share.
 
+use crate::execution::contexts::Contexts;
 use crate::execution::memory::{self, Reservation};
 use crate::execution::shared_state::SharedState;
-use crate::pg::check_for_interrupts;
-use crate::pg::node::{Ref, field};
-use crate::pg::pg_sys::{self, MemoryContext, PlanState};
 
 /// Spilling a smaller table would free less than its buffers take.
 const MIN_SPILLED_BYTES: usize = 48 << 10;
-
-/// The memory contexts of a running node.
-#[derive(Clone, Copy)]
-pub struct Contexts(pub Ref<PlanState>);
-
-impl Contexts {
-    /// Runs one batch's work in the per-tuple context, which is emptied first.
-    pub fn in_batch<T>(self, work: impl FnOnce() -> T) -> T {
-        check_for_interrupts();
-        // SAFETY: every scan node has an expression context. Columns own their values, so none points into it.
-        let memory = unsafe {
-            let memory = (*self.0.ps_ExprContext).ecxt_per_tuple_memory;
-            pg_sys::MemoryContextReset(memory);
-            memory
-        };
-        within(memory, work)
-    }
-
-    pub fn in_query<T>(self, work: impl FnOnce() -> T) -> T {
-        // SAFETY: every node has an executor state.
-        within(unsafe { (*self.0.state).es_query_cxt }, work)
-    }
-
-    /// Null unless a parallel plan is running.
-    pub fn area(self) -> *mut pg_sys::dsa_area {
-        let node = self.0;
-        field!(node.state).map_or(std::ptr::null_mut(), |state| state.es_query_dsa)
-    }
-}
-
-fn within<T>(memory: MemoryContext, work: impl FnOnce() -> T) -> T {
-    // SAFETY: both contexts outlive the call, and error recovery restores the current one.
-    unsafe {
-        let old = pg_sys::MemoryContextSwitchTo(memory);
-        let result = work();
-        pg_sys::MemoryContextSwitchTo(old);
-        result
-    }
-}
 
 pub struct Resources {
     pub contexts: Contexts,
@@ -59,7 +18,7 @@ pub struct Resources {
     /// The bytes of partitions that this process has written to memory.
     stored: usize,
     /// Their allocations in shared memory.
-    pub shared_blocks: Vec<pg_sys::dsa_pointer>,
+    pub shared_blocks: Vec<u64>,
     /// For EXPLAIN.
     pub peak: usize,
     pub spilled_partitions: u64,

@@ -1,14 +1,13 @@
 //! Plan parameters encoded as integers in `custom_private`.
 
 use super::plan::Mode;
-use crate::pg::compat::{int_list, list_of_ints, pointers};
-use crate::pg::pg_sys::List;
+use crate::pg::node::NodeList;
 
 /// The numbers that describe an aggregation.
 #[derive(Debug, Default)]
 pub struct Shape {
     pub mode: Mode,
-    /// The child gives batches.
+    /// The child produces batches.
     pub batches: bool,
     /// How many columns the child has.
     pub columns: usize,
@@ -16,8 +15,8 @@ pub struct Shape {
     pub keys: Vec<usize>,
     /// Which of the keys each grouping set has; nothing if the query has no such sets.
     pub sets: Vec<Vec<usize>>,
-    /// Which of the keys each call of GROUPING asks about.
-    pub questions: Vec<Vec<usize>>,
+    /// The keys that are arguments of each GROUPING call.
+    pub grouping_calls: Vec<Vec<usize>>,
     /// Of each aggregate where its argument is in `custom_exprs`, or its state among the child's columns, and where its condition is.
     /// Further arguments follow the first, and the direct arguments follow those.
     pub calls: Vec<[Option<usize>; 2]>,
@@ -32,50 +31,36 @@ pub struct Shape {
 
 impl Shape {
     /// Writes it for `custom_private`, as lists of integers and lists of such.
-    ///
-    /// # Safety
-    /// The current memory context must be the plan's.
-    pub unsafe fn encode(&self) -> *mut List {
-        // SAFETY: the caller's promise.
-        unsafe {
-            let head = integers([
-                self.mode as usize,
-                usize::from(self.batches),
-                self.columns,
-                self.is_partitioned.into(),
-                self.partition_bits as usize,
-            ]);
-            // Zero is nothing.
-            let calls = integers(self.calls.iter().flatten().map(|place| place.map_or(0, |place| place + 1)));
-            let lists =
-                |lists: &[Vec<usize>]| crate::pg::compat::list(lists.iter().map(|list| integers(list.iter().copied())));
-            let keys = integers(self.keys.iter().copied());
-            crate::pg::compat::list([
-                head,
-                keys,
-                calls,
-                lists(&self.sets),
-                lists(&self.questions),
-                integers(self.first_elements.iter().copied()),
-                integers(self.bitmap_counts.iter().copied()),
-            ])
-        }
+    pub fn encode(&self) -> NodeList {
+        let head = integers([
+            self.mode as usize,
+            usize::from(self.batches),
+            self.columns,
+            self.is_partitioned.into(),
+            self.partition_bits as usize,
+        ]);
+        // Zero is nothing.
+        let calls = integers(self.calls.iter().flatten().map(|place| place.map_or(0, |place| place + 1)));
+        let lists = |lists: &[Vec<usize>]| NodeList::of_lists(lists.iter().map(|list| integers(list.iter().copied())));
+        let keys = integers(self.keys.iter().copied());
+        NodeList::of_lists([
+            head,
+            keys,
+            calls,
+            lists(&self.sets),
+            lists(&self.grouping_calls),
+            integers(self.first_elements.iter().copied()),
+            integers(self.bitmap_counts.iter().copied()),
+        ])
     }
 
     /// Reads what [`Self::encode`] wrote.
-    ///
-    /// # Safety
-    /// `list` must come from [`Self::encode`], or be a copy.
-    pub unsafe fn decode(list: *mut List) -> Option<Self> {
-        let numbers = |list: *mut List| -> Vec<usize> {
-            // SAFETY: the caller's promise.
-            unsafe { int_list(list) }.into_iter().map(|number| number as usize).collect()
-        };
-        // SAFETY: as above.
-        let lists = |list: *mut List| unsafe { pointers::<List>(list) }.into_iter().map(numbers).collect();
-        // SAFETY: as above.
-        let &[head, keys, calls, sets, questions, first_elements, bitmap_counts] =
-            unsafe { pointers::<List>(list) }.as_slice()
+    pub fn decode(list: NodeList) -> Option<Self> {
+        let numbers =
+            |list: NodeList| -> Vec<usize> { list.ints().into_iter().map(|number| number as usize).collect() };
+        let lists = |list: NodeList| list.lists().map(numbers).collect();
+        let &[head, keys, calls, sets, grouping_calls, first_elements, bitmap_counts] =
+            Vec::from_iter(list.lists()).as_slice()
         else {
             return None;
         };
@@ -89,7 +74,7 @@ impl Shape {
             columns,
             keys: numbers(keys),
             sets: lists(sets),
-            questions: lists(questions),
+            grouping_calls: lists(grouping_calls),
             calls: calls.collect(),
             first_elements: numbers(first_elements),
             bitmap_counts: numbers(bitmap_counts),
@@ -99,6 +84,6 @@ impl Shape {
     }
 }
 
-fn integers(numbers: impl IntoIterator<Item = usize>) -> *mut List {
-    list_of_ints(numbers.into_iter().map(|number| number as i32))
+fn integers(numbers: impl IntoIterator<Item = usize>) -> NodeList {
+    NodeList::of_ints(numbers.into_iter().map(|number| number as i32))
 }

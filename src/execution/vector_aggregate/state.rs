@@ -11,6 +11,7 @@ use super::resources::Resources;
 use super::table::Table;
 use crate::execution::batch_node::Batch;
 use crate::pg::error::OrochiError;
+use crate::pg::executor::ExecNode;
 use orochi_encoding::Selection;
 use orochi_kernels::aggregate::{AggregateError, OutOfMemory};
 use orochi_kernels::batch::{Column, Kind, MAX_ROWS, Values};
@@ -18,6 +19,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 pub struct State {
+    pub child: ExecNode,
     pub mode: Mode,
     /// The child produces batches.
     pub batches: bool,
@@ -30,8 +32,8 @@ pub struct State {
     pub states: Vec<usize>,
     /// The keys of each grouping set, if the query has any.
     pub sets: Vec<Vec<usize>>,
-    /// The keys that each call of GROUPING asks about.
-    pub questions: Vec<Vec<usize>>,
+    /// The keys that are arguments of each GROUPING call.
+    pub grouping_calls: Vec<Vec<usize>>,
     pub inputs: Inputs,
     pub table: Table,
     pub distincts: Vec<Distinct>,
@@ -41,7 +43,7 @@ pub struct State {
     /// The next group to emit.
     pub next: usize,
     /// By batch, the groups in memory that were passed to the exchange.
-    pub given: Vec<Selection>,
+    pub exchanged: Vec<Selection>,
     /// The partitions that the processes of a parallel plan claim.
     pub exchange: Option<Partitions>,
     /// `None` if the output cannot be computed in batches.
@@ -50,14 +52,14 @@ pub struct State {
 }
 
 impl State {
-    /// Forgets all rows, and removes the temporary files.
+    /// Discards all rows, and removes the temporary files.
     pub fn clear(&mut self) {
         self.table.clear();
         self.distincts.iter_mut().for_each(|distinct| distinct.table.clear());
         self.exchange.take().into_iter().for_each(|partitions| partitions.store.close());
         self.resources.release();
         self.row_output.discard();
-        (self.filled, self.next, self.given) = (false, 0, Vec::new());
+        (self.filled, self.next, self.exchanged) = (false, 0, Vec::new());
     }
 
     /// Creates the groups without keys, which exist even for empty input.
@@ -132,7 +134,7 @@ impl State {
         loop {
             let groups = self.next..self.table.len().min(self.next + MAX_ROWS);
             if groups.is_empty() {
-                (self.next, self.given) = (0, Vec::new());
+                (self.next, self.exchanged) = (0, Vec::new());
                 if !self.table.next_partition(&mut self.resources)? && !self.claim_partition()? {
                     self.clear();
                     self.filled = true;
@@ -142,7 +144,7 @@ impl State {
             }
             self.next = groups.end;
             let rows = Selection::first(groups.len())
-                .and_not(self.given.get(groups.start / MAX_ROWS).unwrap_or(&Selection::none()));
+                .and_not(self.exchanged.get(groups.start / MAX_ROWS).unwrap_or(&Selection::none()));
             if !rows.is_empty() {
                 return Ok(Some((groups, rows)));
             }
@@ -158,9 +160,10 @@ impl State {
         let kind = self.kinds.get(number).copied().flatten().ok_or_else(missing)?;
         let Some(call) = number.checked_sub(self.child_columns) else { return Ok(Column::null(kind)) };
         match call.checked_sub(self.table.aggregates.len()) {
-            Some(question) => {
-                let answers = groups.map(|group| self.answer(group, &self.questions[question])).collect();
-                Ok(Column { values: Values::Words(answers), nulls: Selection::none(), same: false })
+            Some(grouping_call) => {
+                let masks =
+                    groups.map(|group| self.grouping_mask(group, &self.grouping_calls[grouping_call])).collect();
+                Ok(Column { values: Values::Words(masks), nulls: Selection::none(), same: false })
             }
             None if self.mode == Mode::Partial => self.table.aggregates.states(call..call + 1, groups, rows),
             None => self.table.aggregates.results(call, kind, groups, rows),
@@ -168,15 +171,14 @@ impl State {
     }
 }
 
-/// Memory is short.
-pub fn short(_: OutOfMemory) -> OrochiError {
+pub fn out_of_memory(_: OutOfMemory) -> OrochiError {
     OrochiError::OutOfMemory { detail: "Failed while allocating the groups of VectorAggregate.".into() }
 }
 
-/// What PostgreSQL's aggregates raise.
+/// The error that PostgreSQL's aggregate would raise.
 pub fn aggregate_error(aggregate_error: AggregateError) -> OrochiError {
     match aggregate_error {
-        AggregateError::OutOfMemory => short(OutOfMemory),
+        AggregateError::OutOfMemory => out_of_memory(OutOfMemory),
         AggregateError::Overflow => OrochiError::FloatOverflow,
     }
 }

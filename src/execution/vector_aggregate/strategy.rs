@@ -4,7 +4,7 @@ use super::aggregates::BITMAP_SHIFT;
 use super::functions::{Holistic, Method, arguments, counted_fields};
 use crate::execution::memory;
 use crate::execution::ranks::span;
-use crate::pg::node::{NodeRef, Ref, child, children, field, items};
+use crate::pg::node::{NodeRef, Planner, Ref, child, children, field, items};
 use crate::pg::pg_sys::{self, Aggref, PlannerInfo};
 use orochi_kernels::aggregate::{Function, Order};
 
@@ -31,13 +31,9 @@ pub struct Strategy {
 }
 
 impl Strategy {
-    /// # Safety
-    /// The calls must belong to the query that `root` plans.
-    pub unsafe fn new(root: *mut PlannerInfo, calls: &[*mut Aggref]) -> Self {
+    pub fn new(root: Planner, calls: &[Ref<Aggref>]) -> Self {
         let mut strategy = Self::default();
-        for (number, call) in calls.iter().enumerate() {
-            // SAFETY: both live as long as the planning.
-            let (root, call) = unsafe { (Ref::of(root), Ref::of(*call)) };
+        for (number, &call) in calls.iter().enumerate() {
             let having = field!(root.parse).and_then(|query| child!(query.havingQual));
             let only_first = call.aggfnoid.to_u32() == pg_sys::F_ARRAY_AGG_ANYNONARRAY
                 && !child!(root.processed_tlist).into_iter().chain(having).any(|node| uses_whole_array(node, call));
@@ -89,14 +85,14 @@ pub fn partition_bits(rows: f64) -> u32 {
 
 /// Whether an expression uses a call's result other than as `(call)[1]`.
 fn uses_whole_array(node: NodeRef, call: Ref<Aggref>) -> bool {
-    if let Some(other) = node.cast::<Aggref>() {
+    if let Some(other) = node.as_aggref() {
         return other.aggno == call.aggno;
     }
     let is_first_element = node.cast::<pg_sys::SubscriptingRef>().is_some_and(|subscript| {
         subscript.reflowerindexpr.is_null()
             && subscript.refassgnexpr.is_null()
             && matches!(children!(subscript.refupperindexpr)[..], [index] if index.constant_value() == Some(1i32))
-            && child!(subscript.refexpr).is_some_and(|array| array.tag() == pg_sys::NodeTag::T_Aggref)
+            && child!(subscript.refexpr).is_some_and(|array| array.as_aggref().is_some())
     });
     !is_first_element && node.any_child(&mut |child| uses_whole_array(child, call))
 }
@@ -104,8 +100,7 @@ fn uses_whole_array(node: NodeRef, call: Ref<Aggref>) -> bool {
 /// Known for integer columns with statistics, also as the result of a CASE.
 fn bitmaps_per_group(root: Ref<PlannerInfo>, argument: NodeRef) -> Option<f64> {
     let branch = argument.cast::<pg_sys::CaseExpr>().and_then(|case| items!(case.args, CaseWhen).next());
-    let column = branch.and_then(|branch| child!(branch.result)).unwrap_or(argument).cast::<pg_sys::Var>()?;
-    // SAFETY: the column belongs to the query that is being planned.
-    let values = unsafe { span(root.raw(), column.raw()) }?;
+    let column = branch.and_then(|branch| child!(branch.result)).unwrap_or(argument).as_var()?;
+    let values = span(root, column)?;
     Some((values.end().abs_diff(*values.start()) >> BITMAP_SHIFT) as f64 + 1.0)
 }

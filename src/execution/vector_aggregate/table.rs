@@ -3,7 +3,7 @@
 use super::aggregates::{Aggregates, Assignment, gather, push};
 use super::partitions::{Content, Layout};
 use super::spill::Spill;
-use super::state::short;
+use super::state::out_of_memory;
 use crate::execution::expression::Gatherer;
 use crate::pg::error::OrochiError;
 use orochi_encoding::Selection;
@@ -78,7 +78,7 @@ impl Table {
         self.rows += rows.count();
         let keys: Vec<&Column> = columns[..self.layout.keys.len()].iter().map(|key| &**key).collect();
         if !keys.is_empty() {
-            self.groups.assign(&keys, rows, &mut self.members).map_err(short)?;
+            self.groups.assign(&keys, rows, &mut self.members).map_err(out_of_memory)?;
         }
         self.aggregates.grow(self.groups.len())?;
         let runs = if keys.is_empty() { &self.all_rows } else { self.groups.runs() };

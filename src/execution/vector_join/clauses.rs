@@ -3,9 +3,10 @@
 use super::ordinals::Conversion;
 use super::plan::Bound;
 use super::planning::is_key_equality;
+use crate::pg::catalog;
 use crate::pg::node::build::Strategy;
-use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, Relids, child, children, relids};
-use crate::pg::pg_sys::{self, BoolExprType, NodeTag, NullTestType, OpExpr};
+use crate::pg::node::{NodeRef, Planner, PlannerRel, child, children, relids};
+use crate::pg::pg_sys::{self, BoolExprType, NodeTag, OpExpr};
 use crate::planner::infallible::is_infallible;
 
 /// The inputs of a join that is being planned.
@@ -35,21 +36,19 @@ impl Inequality {
 }
 
 fn operands<const N: usize>(clause: NodeRef, operator: BoolExprType::Type) -> Option<[NodeRef; N]> {
-    let clause = clause.cast::<pg_sys::BoolExpr>().filter(|clause| clause.boolop == operator)?;
+    let clause = clause.as_bool_expr().filter(|clause| clause.boolop == operator)?;
     children!(clause.args).try_into().ok()
 }
 
 fn tests_null(clause: NodeRef, value: NodeRef) -> bool {
-    let test =
-        clause.cast::<pg_sys::NullTest>().filter(|test| test.nulltesttype == NullTestType::IS_NULL && !test.argisrow);
+    let test = clause.cast::<pg_sys::NullTest>().filter(|test| test.tests_for_null() && !test.argisrow);
     test.and_then(|test| child!(test.arg))
         .is_some_and(|tested| tested.without_relabeling().equals(value.without_relabeling()))
 }
 
 impl Sides {
     fn belongs(self, expression: NodeRef, side: PlannerRel) -> bool {
-        // SAFETY: the expression belongs to the query that `root` plans.
-        let used = Relids(unsafe { Ref::new(pg_sys::pull_varnos(self.root.raw(), expression.raw())) });
+        let used = self.root.relids_of(expression);
         used.iter().next().is_some() && used.is_subset(relids!(side.relids))
     }
 
@@ -74,7 +73,7 @@ impl Sides {
     }
 
     fn comparison(self, clause: NodeRef) -> Option<Inequality> {
-        clause.cast::<OpExpr>().filter(|call| call.opno.to_u32() < pg_sys::FirstNormalObjectId)?;
+        clause.cast::<OpExpr>().filter(|call| !catalog::is_user_defined(call.opno))?;
         let (build, strategy, probe) =
             Strategy::of(clause, |operand| self.belongs(operand, self.build).then_some(operand))?;
         Conversion::of(probe.result_type(), build.result_type())?;

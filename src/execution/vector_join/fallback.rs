@@ -2,60 +2,32 @@
 
 use super::planning::is_key_equality;
 use crate::execution::explain_fallback::COSTS_MORE;
-use crate::pg::compat::pointers;
-use crate::pg::node::Ref;
-use crate::pg::pg_sys::*;
+use crate::pg::node::{Command, JoinKind, NodeList, NodeRef, PlanView, Ref, costs, nodes};
+use crate::pg::pg_sys::{self, Plan, PlannedStmt};
 
-/// Why it is there; `None` if it does something else.
-///
-/// # Safety
-/// The arguments must be of one finished plan; here and below each node has the type that its tag says.
-pub unsafe fn reason(above: *mut Plan, statement: *mut PlannedStmt) -> Option<&'static str> {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let is_join = matches!((*above).type_, NodeTag::T_NestLoop | NodeTag::T_MergeJoin | NodeTag::T_HashJoin);
-        is_join.then(|| of_join(above.cast(), statement))
+/// `None` unless the plan is a join.
+pub fn reason(plan: Ref<Plan>, statement: Ref<PlannedStmt>) -> Option<&'static str> {
+    let join = plan.node().cast::<pg_sys::Join>()?;
+    if !costs::enable_hashjoin() {
+        return Some("enable_hashjoin is off");
     }
-}
-
-/// # Safety
-/// As for [`reason`].
-unsafe fn of_join(above: *mut Join, statement: *mut PlannedStmt) -> &'static str {
-    // SAFETY: the caller's promise.
-    unsafe {
-        if !enable_hashjoin {
-            return "enable_hashjoin is off";
-        }
-        if !matches!((*statement).commandType, CmdType::CMD_SELECT | CmdType::CMD_INSERT)
-            || !(*statement).rowMarks.is_null()
-        {
-            return "the statement locks or modifies rows";
-        }
-        let mut conditions = pointers::<Node>((*above).joinqual);
-        match (*above).plan.type_ {
-            NodeTag::T_HashJoin => conditions.extend(pointers::<Node>((*above.cast::<HashJoin>()).hashclauses)),
-            NodeTag::T_MergeJoin => conditions.extend(pointers::<Node>((*above.cast::<MergeJoin>()).mergeclauses)),
-            // What is looked up by the other side's values was joined by them.
-            _ if !(*above.cast::<NestLoop>()).nestParams.is_null() => return COSTS_MORE,
-            _ => {}
-        }
-        let inner = (*above).jointype == JoinType::JOIN_INNER;
-        let unknown = |clause: &*mut Node| contain_volatile_functions(*clause) || (!inner && contain_subplans(*clause));
-        if conditions.iter().any(unknown) {
-            return "a volatile function or a subquery in a join condition";
-        }
-        if (*above).plan.type_ != NodeTag::T_NestLoop && !conditions.iter().any(|clause| is_key(*clause)) {
-            return "a join without a vectorizable equality condition";
-        }
-        COSTS_MORE
+    if !matches!(statement.command(), Command::Select | Command::Insert) || !statement.rowMarks.is_null() {
+        return Some("the statement locks or modifies rows");
     }
-}
-
-/// Whether a condition is an equality of both sides that a table can be searched by.
-///
-/// # Safety
-/// `clause` must be a condition of a join in a finished plan.
-unsafe fn is_key(clause: *mut Node) -> bool {
-    // SAFETY: the caller's promise.
-    unsafe { (*clause).type_ == NodeTag::T_OpExpr && is_key_equality(Ref::of(clause.cast())) }
+    let keys = match plan.view() {
+        PlanView::HashJoin(join) => Some(nodes!(join.hashclauses)),
+        PlanView::MergeJoin(join) => Some(nodes!(join.mergeclauses)),
+        // The conditions of a parameterized nested loop are in its inner side.
+        PlanView::NestLoop(join) if !join.nestParams.is_null() => return Some(COSTS_MORE),
+        _ => None,
+    };
+    let conditions = nodes!(join.joinqual).iter().chain(keys.unwrap_or(NodeList::EMPTY).iter());
+    let is_inner = JoinKind::of(join.jointype) == JoinKind::Inner;
+    if conditions.clone().any(|clause| clause.is_volatile() || (!is_inner && clause.has_subplans())) {
+        return Some("a volatile function or a subquery in a join condition");
+    }
+    if keys.is_some() && !conditions.filter_map(NodeRef::as_op).any(is_key_equality) {
+        return Some("a join without a vectorizable equality condition");
+    }
+    Some(COSTS_MORE)
 }

@@ -38,6 +38,5 @@ mod semi_keys;
 mod spill;
 mod state;
 
-pub(super) use build::Contexts;
 pub use node::register;
 pub(super) use plan::Columns;

@@ -1,10 +1,8 @@
 //! Maps the operands of range clauses to order-preserving integers.
 
 use crate::execution::expression::Datums;
-use crate::pg::pg_sys::{
-    self, DATEOID, FLOAT4OID, FLOAT8OID, INT2OID, INT4OID, INT8OID, NUMERICOID, Oid, TIMEOID, TIMESTAMPOID,
-    TIMESTAMPTZOID,
-};
+use crate::pg::catalog::BuiltinType;
+use crate::pg::pg_sys::{self, Oid};
 use orochi_encoding::{Decimal, Selection};
 use orochi_kernels::batch::{Column, MAX_ROWS, Values};
 
@@ -27,14 +25,23 @@ pub enum Conversion {
 impl Conversion {
     /// For a value of type `own` that is compared with one of type `other`.
     pub fn of(own: Oid, other: Oid) -> Option<Self> {
-        Some(match (own, other) {
-            (DATEOID, TIMESTAMPOID) => Self::DateToTimestamp,
-            (DATEOID, TIMESTAMPTZOID) => Self::DateToTimestamptz,
-            (TIMESTAMPOID, TIMESTAMPTZOID) => Self::TimestampToTimestamptz,
-            (INT2OID | INT4OID | INT8OID | DATEOID | TIMEOID | TIMESTAMPOID | TIMESTAMPTZOID, _) => Self::Identity,
-            (FLOAT4OID, _) => Self::Float4,
-            (FLOAT8OID, _) => Self::Float8,
-            (NUMERICOID, _) => Self::Numeric,
+        Some(match (BuiltinType::of(own)?, BuiltinType::of(other)) {
+            (BuiltinType::Date, Some(BuiltinType::Timestamp)) => Self::DateToTimestamp,
+            (BuiltinType::Date, Some(BuiltinType::TimestampTz)) => Self::DateToTimestamptz,
+            (BuiltinType::Timestamp, Some(BuiltinType::TimestampTz)) => Self::TimestampToTimestamptz,
+            (
+                BuiltinType::Int2
+                | BuiltinType::Int4
+                | BuiltinType::Int8
+                | BuiltinType::Date
+                | BuiltinType::Time
+                | BuiltinType::Timestamp
+                | BuiltinType::TimestampTz,
+                _,
+            ) => Self::Identity,
+            (BuiltinType::Float4, _) => Self::Float4,
+            (BuiltinType::Float8, _) => Self::Float8,
+            (BuiltinType::Numeric, _) => Self::Numeric,
             _ => return None,
         })
     }

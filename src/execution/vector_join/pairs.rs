@@ -40,12 +40,11 @@ pub struct Pairs {
     shape: Shape,
     kinds: Rc<[Option<Kind>]>,
     stored: Rc<Vec<Stored>>,
-    /// Those that were asked for.
+    /// The columns materialized so far.
     columns: Vec<Option<Rc<Column>>>,
 }
 
 impl Pairs {
-    /// So many pairs.
     pub fn new(len: usize, lefts: ProbeRows, rights: BuildRows, state: &super::state::State) -> Self {
         let (shape, kinds, stored) = (state.shape, state.kinds.clone(), state.columns.clone());
         Self { len, lefts, rights, columns: vec![None; kinds.len()], shape, kinds, stored }

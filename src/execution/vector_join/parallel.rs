@@ -4,9 +4,9 @@
 //! and each participant probes with its share of the probe side. The last to finish probing emits the build-side rows
 //! that the join type requires at the end.
 
-use super::build::Contexts;
-use super::state::{Phase, State, short};
-use crate::execution::shared_state::{Member, SharedState};
+use super::state::{Phase, State, out_of_memory};
+use crate::execution::contexts::Contexts;
+use crate::execution::shared_state::{ParallelAware, SharedState};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
@@ -15,11 +15,11 @@ use orochi_kernels::join::{AssemblyError, SharedBuild, describe};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
-/// How far the processes have come.
+/// The phases of the barrier.
 mod phase {
     /// The build side is being read.
     pub const READ: i32 = 0;
-    /// One process makes room for all rows.
+    /// One process allocates memory for all rows.
     pub const ALLOCATE: i32 = 1;
     /// Rows are being copied.
     pub const COPY: i32 = 2;
@@ -27,21 +27,21 @@ mod phase {
     pub const LINK: i32 = 3;
     /// The probe side is being read.
     pub const PROBE: i32 = 4;
-    /// In the place of [`ALLOCATE`], if the build side is in files: the probe side is being written to files, too.
+    /// Replaces [`ALLOCATE`] if the build side has spilled: the probe side is being partitioned too.
     pub const WRITE: i32 = ALLOCATE;
 }
 
-/// Parts of the work that the processes share: pieces of the table that are cleared.
+/// The task counter for clearing ranges of the table.
 const CLEARED: usize = 0;
-/// Likewise: the build side, if it is not a partial plan.
+/// The task counter for reading a build side that is not a partial plan.
 const WHOLE_INPUT: usize = 2;
 
-impl Member for State {
+impl ParallelAware for State {
     fn shared(&mut self) -> &mut Option<SharedState> {
         &mut self.shared
     }
 
-    fn forget_rows(&mut self) {
+    fn discard_rows(&mut self) {
         self.restart(true);
     }
 
@@ -55,28 +55,23 @@ impl Member for State {
 }
 
 impl State {
-    /// Reads this process's part of the build side, and makes a table of what all have read, or of files if they are too many.
-    ///
-    /// # Safety
-    /// The node must be running, in these contexts.
-    pub unsafe fn build_together(&mut self, shared: SharedState, contexts: Contexts) -> Result<(), OrochiError> {
+    /// Reads this process's share of the build side, and builds the shared table or partitions both sides.
+    pub fn build_shared(&mut self, shared: SharedState, contexts: Contexts) -> Result<(), OrochiError> {
         counters::add(Counter::VectorJoins, 1);
         let mut at = shared.attach();
         let mut elected = false;
         if at == phase::READ {
             if !self.shape.single_reader || shared.next_part(WHOLE_INPUT) == 0 {
-                // SAFETY: the node is running in these contexts.
-                unsafe { self.read_rows(contexts)? };
+                self.read_rows(contexts)?;
             }
             if !shared.is_spilled() {
-                shared.say(0, &describe(&self.table, &self.columns).map_err(short)?, contexts.area)?;
+                shared.publish(0, &describe(&self.table, &self.columns).map_err(out_of_memory)?, contexts.area())?;
             }
-            elected = shared.meet();
+            elected = shared.synchronize();
             at += 1;
         }
         if shared.is_spilled() {
-            // SAFETY: the caller's promise.
-            unsafe { self.write_together(shared, at == phase::WRITE, contexts)? };
+            self.partition_shared(shared, at == phase::WRITE, contexts)?;
             return Ok(());
         }
         if at > phase::PROBE {
@@ -87,19 +82,19 @@ impl State {
         let mut whole = self.arrange(shared, contexts)?;
         if at == phase::ALLOCATE {
             if elected {
-                shared.make_room(whole.len(), contexts.area)?;
+                shared.allocate_buffer(whole.len(), contexts.area())?;
             }
-            shared.meet();
+            shared.synchronize();
             at += 1;
         }
-        let block = shared.room(contexts.area)?;
+        let block = shared.buffer(contexts.area())?;
         if at == phase::COPY {
             let columns = std::mem::take(self.columns_mut()?);
             whole.copy(&mut self.table, columns, block).map_err(aggregate_error)?;
             while whole.clear(shared.next_part(CLEARED), block).map_err(aggregate_error)? {
                 check_for_interrupts();
             }
-            shared.meet();
+            shared.synchronize();
             at += 1;
         }
         whole.rank_keys(block).map_err(aggregate_error)?;
@@ -108,63 +103,51 @@ impl State {
                 check_for_interrupts();
             };
             if !whole.link(&self.table, block, pause).map_err(aggregate_error)? {
-                shared.common().noticed.store(true, Ordering::Relaxed);
+                shared.common().has_duplicates.store(true, Ordering::Relaxed);
             }
-            shared.meet();
+            shared.synchronize();
         }
-        let unique = !shared.common().noticed.load(Ordering::Relaxed);
+        let unique = !shared.common().has_duplicates.load(Ordering::Relaxed);
         let (table, columns, marks) = whole.open(unique, block).map_err(aggregate_error)?;
         (self.table, self.columns, self.marks) = (table, Rc::new(columns), marks);
         self.table.null_safe = self.shape.null_safe;
         shared.common().rows.store(self.table.len() as u64, Ordering::Relaxed);
-        shared.common().bytes.store(self.note_size() as u64, Ordering::Relaxed);
+        shared.common().bytes.store(self.record_size() as u64, Ordering::Relaxed);
         self.phase = self.first_phase();
-        // SAFETY: the caller's promise.
-        unsafe { self.hand_keys_down() }
+        self.push_down_filters()
     }
 
-    /// Writes what this process has of both sides to files, unless the others have done so already; parts of these are then joined by whoever comes first.
-    ///
-    /// # Safety
-    /// As for [`Self::build_together`].
-    unsafe fn write_together(
-        &mut self,
-        shared: SharedState,
-        write: bool,
-        contexts: Contexts,
-    ) -> Result<(), OrochiError> {
-        // SAFETY: the caller's promise.
-        unsafe {
-            if !self.spill.is_in_use() {
-                self.spill_with(shared, contexts)?;
-            }
-            match write {
-                true => {
-                    self.write_probe_side(contexts)?;
-                    shared.meet();
-                }
-                false => self.spill.publish()?,
-            }
-            self.next_part(contexts)
+    /// Partitions this process's share of both sides, unless that phase is over. Each partition is joined by the process that claims it.
+    fn partition_shared(&mut self, shared: SharedState, write: bool, contexts: Contexts) -> Result<(), OrochiError> {
+        if !self.spill.is_in_use() {
+            self.spill_with(shared, contexts)?;
         }
+        match write {
+            true => {
+                self.write_probe_side(contexts)?;
+                shared.synchronize();
+            }
+            false => self.spill.publish()?,
+        }
+        self.next_part(contexts)
     }
 
-    /// Where the rows of all are to lie.
+    /// Computes the layout of the shared table.
     fn arrange(&self, shared: SharedState, contexts: Contexts) -> Result<SharedBuild, OrochiError> {
         let kinds: Vec<Kind> = self.build.source.kinds.iter().map(|kind| kind.unwrap_or(Kind::Truth)).collect();
-        let shares = shared.said(0, contexts.area)?;
-        SharedBuild::arrange(&self.key_types, &kinds, self.shape.way.marks(), &shares).map_err(aggregate_error)
+        let shares = shared.messages(0, contexts.area())?;
+        SharedBuild::arrange(&self.key_types, &kinds, self.shape.join_kind.marks(), &shares).map_err(aggregate_error)
     }
 
-    /// Whether this process gives the rows that come out at the end: the last one that has done its part of the probe side.
-    pub fn gives_rest(&self) -> bool {
+    /// Whether this process emits the final build rows, as the last one to finish probing.
+    pub fn emits_final_rows(&self) -> bool {
         self.spill.is_in_use() || self.shared.is_none_or(SharedState::leave)
     }
 }
 
 fn aggregate_error(fault: AssemblyError) -> OrochiError {
     match fault {
-        AssemblyError::Memory => short(orochi_kernels::aggregate::OutOfMemory),
+        AssemblyError::Memory => out_of_memory(orochi_kernels::aggregate::OutOfMemory),
         AssemblyError::Broken => OrochiError::Internal("inconsistent shared build side in parallel VectorJoin".into()),
     }
 }

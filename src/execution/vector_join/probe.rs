@@ -1,10 +1,10 @@
 //! Probes the hash table.
 
-use super::build::Contexts;
 use super::pairs::{BuildRows, Pairs, ProbeRows};
 use super::plan::JoinKind;
 use super::state::{Joined, Phase, State};
 use crate::execution::batch_node::Batch;
+use crate::execution::contexts::Contexts;
 use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
 use orochi_encoding::Selection;
@@ -12,19 +12,19 @@ use orochi_kernels::batch::{Column, MAX_ROWS};
 use orochi_kernels::join::NONE;
 use std::rc::Rc;
 
-/// Rows come out where they lie if at least one of so many does; otherwise they are put together.
+/// Probe rows stay in their batch if at least one in this many matches. Otherwise they are compacted.
 const SPARSE: usize = 8;
 /// A nested loop tests a probe batch of at least this many rows against one build row at a time.
 const MIN_BROADCAST_ROWS: usize = 64;
 
-/// A batch of the probe side that is being looked for.
+/// The progress within one probe batch.
 pub struct Probing {
     batch: Rc<Batch>,
     /// The first match of each row.
     first: Box<[u32; MAX_ROWS]>,
     /// Rows that have one.
     found: Selection,
-    /// Rows that are in a pair which meets all conditions.
+    /// Rows with a match that passes the join quals.
     matched: Selection,
     /// Where the next pair begins: its row, and its match.
     next: Option<(usize, u32)>,
@@ -36,36 +36,26 @@ pub struct Probing {
 
 impl State {
     /// The next rows; `None` when there are no more.
-    ///
-    /// # Safety
-    /// The node must be running, in these contexts.
-    pub unsafe fn next_joined(&mut self, contexts: Contexts) -> Result<Option<Joined>, OrochiError> {
+    pub fn next_joined(&mut self, contexts: Contexts) -> Result<Option<Joined>, OrochiError> {
         loop {
             check_for_interrupts();
             match self.phase {
                 Phase::Build => {
                     if let Some(shared) = self.shared {
-                        // SAFETY: the caller's promise.
-                        unsafe { self.build_together(shared, contexts)? };
+                        self.build_shared(shared, contexts)?;
                         continue;
                     }
-                    // SAFETY: as above.
-                    unsafe {
-                        self.read_build(contexts)?;
-                        self.hand_keys_down()?;
-                    }
+                    self.read_build(contexts)?;
+                    self.push_down_filters()?;
                     self.phase = self.first_phase();
                     if self.spill.is_open() {
-                        // SAFETY: as above.
-                        unsafe { self.write_probe_side(contexts)? };
-                        // SAFETY: as above.
-                        unsafe { self.next_part(contexts)? };
+                        self.write_probe_side(contexts)?;
+                        self.next_part(contexts)?;
                     }
                 }
                 Phase::Probe => {
                     if let Some(mut probing) = self.probing.take() {
-                        // SAFETY: as above.
-                        if let Some(joined) = unsafe { contexts.in_batch(|| self.step(&mut probing))? } {
+                        if let Some(joined) = contexts.in_batch(|| self.step(&mut probing))? {
                             self.probing = Some(probing);
                             if joined.rows.is_empty() {
                                 continue;
@@ -75,32 +65,28 @@ impl State {
                         self.spill.record_matches(probing.matched);
                         continue;
                     }
-                    // SAFETY: as above.
-                    match unsafe { self.next_probe_batch()? } {
-                        // SAFETY: as above.
-                        Some(batch) => self.probing = Some(unsafe { contexts.in_batch(|| self.begin(batch))? }),
-                        None if self.shape.way.marks() && self.gives_rest() => self.phase = Phase::Rest(0),
-                        // SAFETY: as above.
-                        None => unsafe { self.next_part(contexts)? },
+                    match self.next_probe_batch()? {
+                        Some(batch) => self.probing = Some(contexts.in_batch(|| self.begin(batch))?),
+                        None if self.shape.join_kind.marks() && self.emits_final_rows() => self.phase = Phase::Rest(0),
+                        None => self.next_part(contexts)?,
                     }
                 }
                 Phase::Rest(from) => match self.rest(from) {
                     Some(joined) => return Ok(Some(joined)),
-                    // SAFETY: as above.
-                    None => unsafe { self.next_part(contexts)? },
+                    None => self.next_part(contexts)?,
                 },
                 Phase::Done => return Ok(None),
             }
         }
     }
 
-    /// Looks for the keys of a batch.
+    /// Looks up the keys of a batch.
     fn begin(&mut self, batch: Batch) -> Result<Probing, OrochiError> {
         let keys = self.probe.keys(&batch)?;
         let keys: Vec<&Column> = keys.iter().map(|key| &**key).collect();
         let mut first = Box::new([NONE; MAX_ROWS]);
         let matched = self.spill.earlier_matches();
-        let needs_one = matches!(self.shape.way, JoinKind::ProbeSemi | JoinKind::ProbeAnti);
+        let needs_one = matches!(self.shape.join_kind, JoinKind::ProbeSemi | JoinKind::ProbeAnti);
         let mut found =
             self.table.first(&keys, &if needs_one { batch.rows.and_not(&matched) } else { batch.rows }, &mut first);
         if !self.ranges.is_empty() && !found.is_empty() {
@@ -114,77 +100,81 @@ impl State {
 
     /// The next rows of a batch; `None` when there are no more.
     fn step(&mut self, probing: &mut Probing) -> Result<Option<Joined>, OrochiError> {
-        let way = self.shape.way;
+        let join_kind = self.shape.join_kind;
         if let Some(joined) = self.nested_loop(probing)? {
             return Ok(Some(joined));
         }
-        if !probing.paired && matches!(way, JoinKind::ProbeSemi | JoinKind::ProbeAnti) {
+        if !probing.paired && matches!(join_kind, JoinKind::ProbeSemi | JoinKind::ProbeAnti) {
             let (matched, rights) = self.matched(probing)?;
             probing.paired = true;
             probing.matched = probing.matched.or(&matched);
-            if way == JoinKind::ProbeSemi && !matched.is_empty() {
+            if join_kind == JoinKind::ProbeSemi && !matched.is_empty() {
                 // What stands above may take a key from either side.
                 let rights = BuildRows::Some(self.build_rows(&rights));
                 return Ok(Some(Joined { pairs: self.in_place(probing, rights), rows: matched }));
             }
         }
-        if !probing.paired && way.gives_pairs() && !self.spill.is_chunked() && self.is_single(probing) {
+        if !probing.paired && join_kind.emits_pairs() && !self.spill.is_chunked() && self.is_single(probing) {
             probing.paired = true;
             return self.single(probing);
         }
         while !probing.paired {
             check_for_interrupts();
             let pairs = self.some_pairs(probing)?;
-            if let Some(joined) = pairs.filter(|joined| way.gives_pairs() && !joined.rows.is_empty()) {
+            if let Some(joined) = pairs.filter(|joined| join_kind.emits_pairs() && !joined.rows.is_empty()) {
                 return Ok(Some(joined));
             }
         }
-        if !way.gives_lone_probe() || self.spill.has_more_chunks() {
+        if !join_kind.emits_unmatched_probe() || self.spill.has_more_chunks() {
             return Ok(None);
         }
         let rows = probing.batch.rows.and_not(&probing.matched);
         probing.matched = probing.batch.rows;
-        Ok(self.lone(probing, rows))
+        Ok(self.unmatched(probing, rows))
     }
 
     /// Pairs the batch with the next build row, whose columns act as constants.
     fn nested_loop(&mut self, probing: &mut Probing) -> Result<Option<Joined>, OrochiError> {
-        let way = self.shape.way;
+        let join_kind = self.shape.join_kind;
         probing.paired |= probing.broadcast.is_some();
         while let Some(build) =
             probing.broadcast.filter(|row| (*row as usize) < self.table.len() && !probing.found.is_empty())
         {
             check_for_interrupts();
             probing.broadcast = Some(build + 1);
-            if way.marks() && !way.gives_pairs() && self.marks.contains(build) {
+            if join_kind.marks() && !join_kind.emits_pairs() && self.marks.contains(build) {
                 continue;
             }
             let (mut rows, mut pairs) = (probing.found, self.in_place(probing, BuildRows::One(build)));
-            self.meet(&mut rows, &mut pairs)?;
+            self.apply_quals(&mut rows, &mut pairs)?;
             probing.matched = probing.matched.or(&rows);
-            if way.marks() && !rows.is_empty() {
+            if join_kind.marks() && !rows.is_empty() {
                 self.marks.set(build);
             }
-            if matches!(way, JoinKind::ProbeSemi | JoinKind::ProbeAnti) {
+            if matches!(join_kind, JoinKind::ProbeSemi | JoinKind::ProbeAnti) {
                 probing.found = probing.found.and_not(&rows);
             }
             // Returning without rows lets the caller free what the quals have allocated.
             return Ok(Some(Joined {
                 pairs,
-                rows: if way.gives_pairs() || way == JoinKind::ProbeSemi { rows } else { Selection::none() },
+                rows: if join_kind.emits_pairs() || join_kind == JoinKind::ProbeSemi {
+                    rows
+                } else {
+                    Selection::none()
+                },
             }));
         }
         Ok(None)
     }
 
-    /// Rows of the probe side as they lie, without the build side.
-    fn lone(&mut self, probing: &Probing, rows: Selection) -> Option<Joined> {
+    /// Probe rows with NULLs for the build side.
+    fn unmatched(&mut self, probing: &Probing, rows: Selection) -> Option<Joined> {
         (!rows.is_empty()).then(|| Joined { pairs: self.in_place(probing, BuildRows::None), rows })
     }
 
-    /// Whether no row has a second match, and the pairs may be given where the rows lie.
+    /// Whether no row has a second match, so that the probe batch can be reused for the output.
     fn is_single(&self, probing: &Probing) -> bool {
-        let dense = probing.found.count() * SPARSE >= probing.batch.len || self.shape.way.gives_lone_probe();
+        let dense = probing.found.count() * SPARSE >= probing.batch.len || self.shape.join_kind.emits_unmatched_probe();
         let last = |row| self.following(row, probing.first[row]) == NONE;
         dense && (self.table.is_unique() || probing.found.iter().all(last))
     }
@@ -195,12 +185,12 @@ impl State {
         let mut rights = self.build_rows(&probing.first[..len]);
         let mut rows = probing.found;
         let mut pairs = self.in_place(probing, BuildRows::Some(rights.clone()));
-        self.meet(&mut rows, &mut pairs)?;
-        if self.shape.way.marks() {
+        self.apply_quals(&mut rows, &mut pairs)?;
+        if self.shape.join_kind.marks() {
             rows.iter().for_each(|row| self.marks.set(rights[row]));
         }
         probing.matched = rows;
-        if self.shape.way.gives_lone_probe() {
+        if self.shape.join_kind.emits_unmatched_probe() {
             let failed = probing.found.and_not(&rows);
             if !failed.is_empty() {
                 failed.iter().for_each(|row| rights[row] = NONE);
@@ -212,26 +202,26 @@ impl State {
         Ok((!rows.is_empty()).then_some(Joined { pairs, rows }))
     }
 
-    /// The rows of a batch where they lie, with what they are paired with.
+    /// Pairs that reuse the probe batch without copying it.
     fn in_place(&mut self, probing: &Probing, rights: BuildRows) -> Pairs {
         self.pairs(probing.batch.len, ProbeRows::All(probing.batch.clone()), rights)
     }
 
     /// New pairs, of which nothing has been evaluated.
     fn pairs(&mut self, len: usize, lefts: ProbeRows, rights: BuildRows) -> Pairs {
-        self.program.forget_batch();
+        self.program.release_batch();
         Pairs::new(len, lefts, rights, self)
     }
 
-    /// Takes out the pairs that do not meet the conditions.
-    fn meet(&mut self, rows: &mut Selection, pairs: &mut Pairs) -> Result<(), OrochiError> {
+    /// Removes the pairs that fail the join quals.
+    fn apply_quals(&mut self, rows: &mut Selection, pairs: &mut Pairs) -> Result<(), OrochiError> {
         for condition in &self.residual {
             self.program.filter(*condition, rows, pairs)?;
         }
         Ok(())
     }
 
-    /// The rows of a batch that are in a pair, and the match of each. A row's matches are tried one after the other until one meets the conditions.
+    /// The rows that have a match which passes the join quals, and the first such match of each.
     fn matched(&mut self, probing: &Probing) -> Result<(Selection, Vec<u32>), OrochiError> {
         let mut current = probing.first.get(..probing.batch.len).unwrap_or_default().to_vec();
         if self.residual.is_empty() {
@@ -243,7 +233,7 @@ impl State {
             check_for_interrupts();
             let mut pairs = self.in_place(probing, BuildRows::Some(self.build_rows(&current)));
             let mut met = left;
-            self.meet(&mut met, &mut pairs)?;
+            self.apply_quals(&mut met, &mut pairs)?;
             matched = matched.or(&met);
             left = left.and_not(&met);
             for row in left.iter() {
@@ -254,9 +244,9 @@ impl State {
         Ok((matched, current))
     }
 
-    /// Up to a batch of the pairs that are left, put together; `None` if there were only such as need not be looked at.
+    /// Up to a batch of the remaining pairs, compacted; `None` if all could be skipped.
     fn some_pairs(&mut self, probing: &mut Probing) -> Result<Option<Joined>, OrochiError> {
-        let marking = self.shape.way.marks() && !self.shape.way.gives_pairs();
+        let marking = self.shape.join_kind.marks() && !self.shape.join_kind.emits_pairs();
         let (mut lefts, mut rights) = (Vec::with_capacity(MAX_ROWS), Vec::with_capacity(MAX_ROWS));
         let mut steps = 0;
         let mut next = probing.next;
@@ -288,19 +278,19 @@ impl State {
         let (sides, builds) = (lefts.clone(), rights.clone());
         let mut pairs = self.pairs(len, ProbeRows::Some(probing.batch.clone(), lefts), BuildRows::Some(rights));
         let mut rows = Selection::first(len);
-        self.meet(&mut rows, &mut pairs)?;
-        if self.shape.way.gives_lone_probe() {
+        self.apply_quals(&mut rows, &mut pairs)?;
+        if self.shape.join_kind.emits_unmatched_probe() {
             rows.iter().for_each(|pair| probing.matched.insert(sides[pair] as usize));
         }
-        if self.shape.way.marks() {
+        if self.shape.join_kind.marks() {
             rows.iter().for_each(|pair| self.marks.set(builds[pair]));
         }
         Ok(Some(Joined { pairs, rows }))
     }
 
-    /// Rows of the build side that come out at the end, from one on.
+    /// The next build rows that are emitted after probing.
     fn rest(&mut self, from: u32) -> Option<Joined> {
-        let wanted = self.shape.way == JoinKind::BuildSemi;
+        let wanted = self.shape.join_kind == JoinKind::BuildSemi;
         let end = self.table.len() as u32;
         let mut rows = Vec::with_capacity(MAX_ROWS);
         let mut at = from;

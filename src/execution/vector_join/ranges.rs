@@ -3,7 +3,7 @@
 use super::ordinals::{Conversion, NUMERIC_TOLERANCE};
 use super::pairs::{BuildRows, Pairs, ProbeRows};
 use super::plan::Bound;
-use super::state::{SideInput, State, short};
+use super::state::{SideInput, State, out_of_memory};
 use crate::execution::batch_node::Batch;
 use crate::execution::expression::Root;
 use crate::pg::check_for_interrupts;
@@ -36,14 +36,14 @@ impl Range {
 impl State {
     fn build_range_index(&mut self) -> Result<RangeIndex, OrochiError> {
         let total = self.table.len();
-        let mut index = RangeIndex::with_capacity(total).map_err(short)?;
+        let mut index = RangeIndex::with_capacity(total).map_err(out_of_memory)?;
         for from in (0..total).step_by(MAX_ROWS) {
             check_for_interrupts();
             let len = MAX_ROWS.min(total - from);
             let mut pairs =
                 Pairs::new(len, ProbeRows::None, BuildRows::Some((from as u32..(from + len) as u32).collect()), self);
             let (mut rows, mut starts, mut ends) = (Selection::first(len), [0; MAX_ROWS], [i64::MAX; MAX_ROWS]);
-            self.program.forget_batch();
+            self.program.release_batch();
             for range in &self.ranges {
                 if rows.is_empty() {
                     break;
@@ -75,7 +75,7 @@ impl State {
         index.begin(&self.table, first, &rows, &|| {
             check_for_interrupts();
         });
-        self.program.forget_batch();
+        self.program.release_batch();
         for range in &self.ranges {
             if rows.is_empty() {
                 break;

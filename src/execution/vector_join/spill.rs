@@ -2,22 +2,21 @@
 //! joined one partition at a time. Oversized partitions are repartitioned. One that hashing cannot split is loaded in chunks,
 //! each of which is joined with all of its probe rows.
 
-use super::build::Contexts;
 use super::partition_file::{self, PartitionWriter};
 use super::state::{Phase, State};
 use crate::execution::batch_bytes::{MAX_BYTES, prefix, wide_columns};
 use crate::execution::batch_node::Batch;
-
+use crate::execution::contexts::Contexts;
 use crate::execution::shared_state::SharedState;
 use crate::monitor::counters::{self, Counter};
+use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
 use crate::pg::storage::temp_file::TempFile;
-use crate::pg::{check_for_interrupts, pg_sys};
 use orochi_encoding::Selection;
 use orochi_kernels::batch::{Column, MAX_ROWS};
 use std::rc::Rc;
 
-/// So often rows are spread: beyond that they have the same keys, and are joined in chunks.
+/// The maximum depth of repartitioning. Beyond it, rows have equal keys and are joined in chunks.
 const MAX_LEVEL: u32 = 6;
 /// The hash bits that choose a partition at each level.
 const BITS: u32 = 4;
@@ -26,14 +25,14 @@ const FILES: usize = 1 << BITS;
 /// Parts of the work that the processes share: files that are joined.
 const JOINED: usize = 1;
 
-/// What the files of a side are called that all processes see.
+/// The name prefix of a side's shared files.
 fn kind(build: bool) -> &'static str {
     if build { "build" } else { "probe" }
 }
 
 /// Rows of both sides that can only match each other.
-struct Part {
-    /// How often they were spread.
+struct Partition {
+    /// The depth of partitioning.
     level: u32,
     build: Option<TempFile>,
     probe: Option<TempFile>,
@@ -61,14 +60,14 @@ struct Chunks {
 #[derive(Default)]
 pub struct Spill {
     /// Yet to be joined.
-    parts: Vec<Part>,
+    parts: Vec<Partition>,
     /// Files that are being written.
     build: Writers,
     probe: Writers,
     chunks: Option<Chunks>,
-    /// The probe side of the part at hand.
+    /// The probe side of the current partition.
     source: Option<TempFile>,
-    /// How often the rows at hand were spread.
+    /// The depth of the current partition.
     level: u32,
     /// Files of the build side written since the start of the scan.
     written: u64,
@@ -77,12 +76,12 @@ pub struct Spill {
     /// Bytes written in all, for EXPLAIN.
     pub bytes: u64,
 
-    /// Others that write to files and read them, too, as long as rows are spread for the first time.
+    /// Set if the first level of files is shared with other processes.
     shared: Option<SharedState>,
 }
 
 impl Spill {
-    /// Whether rows are written instead of being kept.
+    /// Whether rows go to files instead of the table.
     pub fn is_open(&self) -> bool {
         !self.build.is_empty()
     }
@@ -118,7 +117,7 @@ impl Spill {
     }
 
     /// Removes all files.
-    pub fn forget(&mut self) {
+    pub fn clear(&mut self) {
         let parts = self.parts.drain(..).flat_map(|part| [part.build, part.probe]);
         let open = take_files(&mut self.build).chain(take_files(&mut self.probe));
         parts
@@ -131,7 +130,7 @@ impl Spill {
         self.shared = None;
     }
 
-    /// Writes rows of a batch, each to the file that its hash says; those with NULLs among their keys to the first.
+    /// Partitions rows by hash. Rows with a NULL key go to the first file.
     ///
     /// # Safety
     /// The current memory context must live as long as the files.
@@ -185,7 +184,7 @@ impl Spill {
         self.flush()?;
         let level = if self.build.iter().flatten().count() > 1 { self.level + 1 } else { MAX_LEVEL };
         let pairs = take_files(&mut self.build).zip(take_files(&mut self.probe));
-        self.parts.extend(pairs.map(|(build, probe)| Part { level, build, probe }));
+        self.parts.extend(pairs.map(|(build, probe)| Partition { level, build, probe }));
         Ok(())
     }
 
@@ -212,28 +211,25 @@ impl Spill {
     ///
     /// # Safety
     /// The current memory context must live as long as the files.
-    unsafe fn next(&mut self) -> Option<Part> {
+    unsafe fn next(&mut self) -> Option<Partition> {
         if let Some(part) = self.parts.pop() {
             return Some(part);
         }
         let shared = self.shared?;
         let part = shared.next_part(JOINED);
-        // SAFETY: the caller's promise.
+        // SAFETY: the current memory context outlives the files.
         let files = |build| unsafe { shared.read(kind(build), part) };
-        (part < FILES).then(|| Part { level: 1, build: files(true), probe: files(false) })
+        (part < FILES).then(|| Partition { level: 1, build: files(true), probe: files(false) })
     }
 }
 
 impl State {
     /// Writes the build side to files if it takes more memory than it may.
-    ///
-    /// # Safety
-    /// The node must be running, in these contexts; here and below.
-    pub unsafe fn spill_build_if_large(&mut self, contexts: Contexts) -> Result<(), OrochiError> {
-        let used = self.note_size();
+    pub fn spill_build_if_large(&mut self, contexts: Contexts) -> Result<(), OrochiError> {
+        let used = self.record_size();
 
         if let Some(shared) = self.shared.filter(|_| self.spill.shared.is_none()) {
-            let before = std::mem::replace(&mut self.noted, used);
+            let before = std::mem::replace(&mut self.reported_bytes, used);
             let is_allowed = self.reservation.allows_shared(used);
             if !shared.fits_work_mem(before, used) && !is_allowed {
                 shared.spill();
@@ -241,81 +237,53 @@ impl State {
             if !shared.is_spilled() {
                 return Ok(());
             }
-            // SAFETY: the caller's promise.
-            return unsafe { self.spill_with(shared, contexts) };
+            return self.spill_with(shared, contexts);
         }
         if self.reservation.allows(used) || self.spill.level >= MAX_LEVEL {
             return Ok(());
         }
         self.spill.open();
-        // SAFETY: the caller's promise.
-        unsafe { self.write_table(contexts) }
+        self.write_table(contexts)
     }
 
-    /// Goes on with files that others see.
-    ///
-    /// # Safety
-    /// As for [`Self::spill_build_if_large`].
-    pub unsafe fn spill_with(&mut self, shared: SharedState, contexts: Contexts) -> Result<(), OrochiError> {
+    /// Switches to shared files.
+    pub fn spill_with(&mut self, shared: SharedState, contexts: Contexts) -> Result<(), OrochiError> {
         self.spill.open_for(shared);
-        // SAFETY: the caller's promise.
-        unsafe { self.write_table(contexts)? };
-        shared.fits_work_mem(std::mem::take(&mut self.noted), 0);
+        self.write_table(contexts)?;
+        shared.fits_work_mem(std::mem::take(&mut self.reported_bytes), 0);
         Ok(())
     }
 
-    /// Writes the rows of the table to the files that are open, and forgets them.
-    ///
-    /// # Safety
-    /// As for [`Self::spill_build_if_large`].
-    unsafe fn write_table(&mut self, contexts: Contexts) -> Result<(), OrochiError> {
+    /// Moves the table's rows to the open files.
+    fn write_table(&mut self, contexts: Contexts) -> Result<(), OrochiError> {
         let rows = self.table.len() as u32;
         self.seal_columns()?;
         let columns = self.columns.clone();
-        self.forget_build();
+        self.clear_build();
         for start in (0..rows).step_by(MAX_ROWS) {
             check_for_interrupts();
             let chunk: Vec<u32> = (start..rows.min(start + MAX_ROWS as u32)).collect();
             let columns = columns.iter().map(|stored| Rc::new(stored.take(&chunk))).collect();
             let batch = Batch { rows: Selection::first(chunk.len()), len: chunk.len(), columns };
-            // SAFETY: the caller's promise.
-            unsafe {
-                let keys = contexts.in_batch(|| self.build.keys(&batch))?;
-                self.write_build(&batch, &keys, contexts)?;
-            }
+            let keys = contexts.in_batch(|| self.build.keys(&batch))?;
+            self.write_build(&batch, &keys, contexts)?;
         }
         Ok(())
     }
 
     /// Writes rows of the build side.
-    ///
-    /// # Safety
-    /// As for [`Self::spill_build_if_large`].
-    pub unsafe fn write_build(
-        &mut self,
-        batch: &Batch,
-        keys: &[Rc<Column>],
-        contexts: Contexts,
-    ) -> Result<(), OrochiError> {
-        let keep_nulls = self.shape.way.gives_lone_build();
-        // SAFETY: the caller's promise.
-        unsafe { self.write(batch, keys, keep_nulls, true, contexts) }
+    pub fn write_build(&mut self, batch: &Batch, keys: &[Rc<Column>], contexts: Contexts) -> Result<(), OrochiError> {
+        let keep_nulls = self.shape.join_kind.emits_unmatched_build();
+        self.write(batch, keys, keep_nulls, true, contexts)
     }
 
-    /// # Safety
-    /// As for [`Self::spill_build_if_large`].
-    unsafe fn write_probe(&mut self, batch: &Batch, contexts: Contexts) -> Result<(), OrochiError> {
-        // SAFETY: the caller's promise.
-        unsafe {
-            let keys = contexts.in_batch(|| self.probe.keys(batch))?;
-            let keep_nulls = self.shape.way.gives_lone_probe();
-            self.write(batch, &keys, keep_nulls, false, contexts)
-        }
+    fn write_probe(&mut self, batch: &Batch, contexts: Contexts) -> Result<(), OrochiError> {
+        let keys = contexts.in_batch(|| self.probe.keys(batch))?;
+        let keep_nulls = self.shape.join_kind.emits_unmatched_probe();
+        self.write(batch, &keys, keep_nulls, false, contexts)
     }
 
-    /// # Safety
-    /// As for [`Self::spill_build_if_large`].
-    unsafe fn write(
+    fn write(
         &mut self,
         batch: &Batch,
         keys: &[Rc<Column>],
@@ -331,27 +299,16 @@ impl State {
             let rows = prefix(&wide, &rest, MAX_BYTES);
             rest = rest.and_not(&rows);
             // SAFETY: the query's context outlives the files.
-            unsafe {
-                let old = pg_sys::MemoryContextSwitchTo(contexts.query);
-                let result = self.spill.write(batch, &rows, &hashes, build);
-                pg_sys::MemoryContextSwitchTo(old);
-                result?;
-            }
+            contexts.in_query(|| unsafe { self.spill.write(batch, &rows, &hashes, build) })?;
         }
         Ok(())
     }
 
     /// Writes the probe side's rows, since the build side's are in files.
-    ///
-    /// # Safety
-    /// As for [`Self::spill_build_if_large`].
-    pub unsafe fn write_probe_side(&mut self, contexts: Contexts) -> Result<(), OrochiError> {
-        // SAFETY: the caller's promise.
-        unsafe {
-            while let Some(batch) = self.probe.source.next()? {
-                check_for_interrupts();
-                self.write_probe(&batch, contexts)?;
-            }
+    pub fn write_probe_side(&mut self, contexts: Contexts) -> Result<(), OrochiError> {
+        while let Some(batch) = self.probe.source.next()? {
+            check_for_interrupts();
+            self.write_probe(&batch, contexts)?;
         }
         match self.spill.shared {
             Some(_) => self.spill.publish(),
@@ -359,15 +316,11 @@ impl State {
         }
     }
 
-    /// The next rows of the probe side, or of the part at hand.
-    ///
-    /// # Safety
-    /// As for [`Self::spill_build_if_large`].
-    pub unsafe fn next_probe_batch(&mut self) -> Result<Option<Batch>, OrochiError> {
-        self.program.forget_batch();
+    /// The next batch of the probe side, or of the current partition.
+    pub fn next_probe_batch(&mut self) -> Result<Option<Batch>, OrochiError> {
+        self.program.release_batch();
         if !self.spill.is_in_use() {
-            // SAFETY: the caller's promise.
-            return unsafe { self.probe.source.next_coalesced() };
+            return self.probe.source.next_coalesced();
         }
         let Some(mut file) = self.spill.source.take() else { return Ok(None) };
         let batch = partition_file::read(&mut file, &self.probe.source.kinds)?;
@@ -375,45 +328,38 @@ impl State {
         Ok(batch)
     }
 
-    /// Goes on to the next part, whose build side is put into the table; without one all rows have come out.
-    ///
-    /// # Safety
-    /// As for [`Self::spill_build_if_large`].
-    pub unsafe fn next_part(&mut self, contexts: Contexts) -> Result<(), OrochiError> {
-        let way = self.shape.way;
+    /// Loads the build side of the next partition, or ends the join.
+    pub fn next_part(&mut self, contexts: Contexts) -> Result<(), OrochiError> {
+        let join_kind = self.shape.join_kind;
         if let Some(Chunks { rest: Some(file), matched, .. }) = self.spill.chunks.take() {
-            // SAFETY: the node is running in these contexts.
-            return unsafe { self.load_chunk(file, matched, contexts) };
+            return self.load_chunk(file, matched, contexts);
         }
-        // SAFETY: the caller's promise.
-        while let Some(Part { level, build, probe }) = unsafe { self.next_files(contexts) } {
+        while let Some(Partition { level, build, probe }) = self.next_files(contexts) {
             if let Some(last) = self.spill.source.take() {
                 last.close();
             }
-            let wanted = (build.is_some() || way.gives_lone_probe()) && (probe.is_some() || way.gives_lone_build());
+            let wanted = (build.is_some() || join_kind.emits_unmatched_probe())
+                && (probe.is_some() || join_kind.emits_unmatched_build());
             if !wanted {
                 build.into_iter().chain(probe).for_each(TempFile::close);
                 continue;
             }
-            self.forget_build();
+            self.clear_build();
             self.spill.level = level;
-            // SAFETY: the caller's promise.
-            unsafe {
-                if let Some(mut file) = build {
-                    if level >= MAX_LEVEL {
-                        file.rewind()?;
-                        self.spill.source = probe;
-                        return self.load_chunk(file, Vec::new(), contexts);
-                    }
-                    self.for_each_batch(file, true, contexts)?;
+            if let Some(mut file) = build {
+                if level >= MAX_LEVEL {
+                    file.rewind()?;
+                    self.spill.source = probe;
+                    return self.load_chunk(file, Vec::new(), contexts);
                 }
-                if self.spill.is_open() {
-                    if let Some(file) = probe {
-                        self.for_each_batch(file, false, contexts)?;
-                    }
-                    self.spill.close()?;
-                    continue;
+                self.for_each_batch(file, true, contexts)?;
+            }
+            if self.spill.is_open() {
+                if let Some(file) = probe {
+                    self.for_each_batch(file, false, contexts)?;
                 }
+                self.spill.close()?;
+                continue;
             }
             self.finish_build()?;
             self.spill.source = probe;
@@ -427,37 +373,26 @@ impl State {
         Ok(())
     }
 
-    /// # Safety
-    /// As for [`Self::spill_build_if_large`].
-    unsafe fn next_files(&mut self, contexts: Contexts) -> Option<Part> {
-        // SAFETY: the caller's promise.
-        unsafe {
-            let old = pg_sys::MemoryContextSwitchTo(contexts.query);
-            let part = self.spill.next();
-            pg_sys::MemoryContextSwitchTo(old);
-            part
-        }
+    fn next_files(&mut self, contexts: Contexts) -> Option<Partition> {
+        // SAFETY: the query's context outlives the files.
+        contexts.in_query(|| unsafe { self.spill.next() })
     }
 
     /// Loads as many build rows as fit, and restarts the partition's probe rows.
-    ///
-    /// # Safety
-    /// As for [`Self::spill_build_if_large`].
-    unsafe fn load_chunk(
+    fn load_chunk(
         &mut self,
         mut file: TempFile,
         matched: Vec<Selection>,
         contexts: Contexts,
     ) -> Result<(), OrochiError> {
-        self.forget_build();
+        self.clear_build();
         let rest = loop {
             check_for_interrupts();
             let Some(batch) = partition_file::read(&mut file, &self.build.source.kinds)? else {
                 file.close();
                 break None;
             };
-            // SAFETY: the node is running in these contexts.
-            unsafe { self.take_build(&batch, contexts)? };
+            self.take_build(&batch, contexts)?;
             if !self.reservation.allows(self.build_memory()) {
                 break Some(file);
             }
@@ -469,25 +404,14 @@ impl State {
     }
 
     /// Takes the rows of a file, and removes it.
-    ///
-    /// # Safety
-    /// As for [`Self::spill_build_if_large`].
-    unsafe fn for_each_batch(
-        &mut self,
-        mut file: TempFile,
-        build: bool,
-        contexts: Contexts,
-    ) -> Result<(), OrochiError> {
+    fn for_each_batch(&mut self, mut file: TempFile, build: bool, contexts: Contexts) -> Result<(), OrochiError> {
         let kinds = if build { self.build.source.kinds.clone() } else { self.probe.source.kinds.clone() };
         file.rewind()?;
         while let Some(batch) = partition_file::read(&mut file, &kinds)? {
             check_for_interrupts();
-            // SAFETY: the caller's promise.
-            unsafe {
-                match build {
-                    true => self.take_build(&batch, contexts)?,
-                    false => self.write_probe(&batch, contexts)?,
-                }
+            match build {
+                true => self.take_build(&batch, contexts)?,
+                false => self.write_probe(&batch, contexts)?,
             }
         }
         file.close();

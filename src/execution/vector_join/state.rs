@@ -13,14 +13,14 @@ use crate::execution::expression::{Input, Program, Root};
 use crate::execution::memory::Reservation;
 use crate::execution::shared_state::SharedState;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::Bitmapset;
+use crate::pg::node::Relids;
 use orochi_encoding::Selection;
 use orochi_kernels::aggregate::{Equality, Key, OutOfMemory};
 use orochi_kernels::batch::{Column, Kind, MAX_ROWS, Values};
 use orochi_kernels::join::{Marks, RangeIndex, Stored, Table};
 use std::rc::Rc;
 
-/// How the keys of a side come out of its rows.
+/// One input, with its key expressions.
 pub struct Side {
     pub program: Program,
     pub keys: Vec<Root>,
@@ -33,40 +33,38 @@ pub struct Side {
     pub source: Source,
 }
 
-/// How far the node has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
     /// The build side has to be read.
     Build,
     /// The probe side is being read.
     Probe,
-    /// Rows of the build side come out, the next of which is this.
+    /// Build rows are being emitted, from this one on.
     Rest(u32),
-    /// All rows have come out.
+    /// All rows have been emitted.
     Done,
 }
 
-/// What the node knows besides core's part.
 pub struct State {
     pub shape: Shape,
     /// Kinds of all columns.
     pub kinds: Rc<[Option<Kind>]>,
     pub key_types: Vec<(Kind, Equality)>,
     /// Parameters that the keys of the build side depend on.
-    pub key_params: *mut Bitmapset,
-    /// What scans below the probe side are told of the keys.
+    pub key_params: Relids,
+    /// The runtime filters for the probe side's scans.
     pub key_filters: KeyFilters,
     pub key_columns: KeyColumns,
     pub build: Side,
     pub probe: Side,
     /// Expressions over pairs.
     pub program: Program,
-    /// What pairs have to meet.
+    /// The join quals other than the keys.
     pub residual: Vec<Root>,
-    /// What rows have to meet that come out.
-    pub others: Vec<Root>,
+    /// The filter on the join's output.
+    pub filters: Vec<Root>,
     pub output: Vec<Root>,
-    /// Columns that rows need which come out one by one.
+    /// The columns that the filter and the target list use.
     pub wanted: Vec<usize>,
     pub phase: Phase,
     pub table: Table,
@@ -78,20 +76,20 @@ pub struct State {
     pub overflow: Option<Joined>,
     /// The rows of the table.
     pub columns: Rc<Vec<Stored>>,
-    /// Those that were met.
+    /// Their match flags.
     pub marks: Marks,
-    /// The batch of the probe side at hand.
+    /// The current probe batch.
     pub probing: Option<Probing>,
-    /// What is given row by row.
+    /// The batch that is being returned row by row.
     pub rows: Option<super::output::Rows>,
     pub spill: Spill,
-    /// The table is built together with others, if the plan runs in parallel.
-    pub together: bool,
+    /// The plan is parallel-aware, so all processes build one table.
+    pub is_shared: bool,
     /// These others.
     pub shared: Option<SharedState>,
-    /// Bytes that this process has said it holds.
-    pub noted: usize,
-    /// Rows that did not meet [`Self::others`], for EXPLAIN.
+    /// The bytes that this process has added to the shared total.
+    pub reported_bytes: usize,
+    /// Rows removed by [`Self::filters`], for EXPLAIN.
     pub removed: usize,
     /// Most bytes that the build side had.
     pub peak: usize,
@@ -107,8 +105,8 @@ pub struct Joined {
 
 impl State {
     /// An empty table.
-    pub fn forget_build(&mut self) {
-        self.key_filters.forget();
+    pub fn clear_build(&mut self) {
+        self.key_filters.clear();
         self.table = Table::new(&self.key_types);
         self.table.null_safe = self.shape.null_safe;
         self.range_index = None;
@@ -123,33 +121,33 @@ impl State {
         Rc::get_mut(&mut self.columns).ok_or_else(in_use)
     }
 
-    /// Says that all rows have been added to the columns.
+    /// Call after the last row has been added.
     pub fn seal_columns(&mut self) -> Result<(), OrochiError> {
-        self.columns_mut()?.iter_mut().try_for_each(Stored::seal).map_err(short)
+        self.columns_mut()?.iter_mut().try_for_each(Stored::seal).map_err(out_of_memory)
     }
 
-    /// Notes how large the build side is, for EXPLAIN; its bytes.
-    pub fn note_size(&mut self) -> usize {
+    /// Records the size of the build side for EXPLAIN, and returns its bytes.
+    pub fn record_size(&mut self) -> usize {
         let used = self.build_memory();
         self.peak = self.peak.max(used);
         self.table_rows = self.table_rows.max(self.table.len());
         used
     }
 
-    /// Forgets the rows of the probe side, and what is known of the build side if it has to be read again.
+    /// Resets the probe side, and the build side if it must be read again.
     pub fn restart(&mut self, build_again: bool) {
         self.probing = None;
         self.rows = None;
         self.overflow = None;
-        self.noted = 0;
+        self.reported_bytes = 0;
         self.program.restart();
         self.probe.program.restart();
         self.build.program.restart();
         // Files hold parts of both sides.
         let again = build_again || self.phase == Phase::Build || self.spill.is_in_use();
-        self.spill.forget();
+        self.spill.clear();
         if again {
-            self.forget_build();
+            self.clear_build();
             self.phase = Phase::Build;
         } else {
             self.marks = Marks::none(self.table.len());
@@ -157,9 +155,9 @@ impl State {
         }
     }
 
-    /// What comes after the build side was read.
+    /// The phase that follows the build.
     pub fn first_phase(&self) -> Phase {
-        match self.table.len() == 0 && !self.shape.way.gives_lone_probe() {
+        match self.table.len() == 0 && !self.shape.join_kind.emits_unmatched_probe() {
             true => Phase::Done,
             false => Phase::Probe,
         }
@@ -167,7 +165,7 @@ impl State {
 }
 
 impl Side {
-    /// The keys of a batch's rows. Where one is NULL those behind it are not computed.
+    /// Evaluates the keys of a batch. A row's later keys are skipped once one is NULL.
     pub fn keys(&mut self, batch: &Batch) -> Result<Vec<Rc<Column>>, OrochiError> {
         let mut input = SideInput { batch, first: self.first };
         let mut rows = batch.rows;
@@ -185,13 +183,12 @@ impl Side {
             let values = Values::Words(hashes[..batch.len].iter().map(|hash| *hash as i64).collect());
             *column = Rc::new(Column { values, nulls: column.null_rows(), same: false });
         }
-        self.program.forget_batch();
+        self.program.release_batch();
         Ok(found)
     }
 }
 
-/// Memory is short.
-pub fn short(_: OutOfMemory) -> OrochiError {
+pub fn out_of_memory(_: OutOfMemory) -> OrochiError {
     OrochiError::OutOfMemory { detail: "Failed while allocating the build side of VectorJoin.".into() }
 }
 

@@ -1,19 +1,17 @@
 //! Compares and ranks values with PostgreSQL's sort support.
 
 use crate::pg::check_for_interrupts;
-use crate::pg::memory::{ScratchContext, new_context};
-use crate::pg::pg_sys::{self, Datum, MemoryContext, Oid, SortSupportData, ffi::pg_guard_ffi_boundary};
+use crate::pg::executor::interrupts::check_unguarded;
+use crate::pg::memory::{Context, ScratchContext};
+use crate::pg::pg_sys::ffi::pg_guard_ffi_boundary;
+use crate::pg::pg_sys::{Datum, Oid, SortSupportData};
+use crate::pg::sort::comparator::prepare_support;
 use orochi_encoding::Decimal;
 use orochi_kernels::aggregate::OutOfMemory;
 use orochi_kernels::order::{Comparator, Value, try_collect};
 use std::cell::Cell;
 use std::cmp::Ordering;
 use std::iter::repeat_n;
-
-unsafe extern "C-unwind" {
-    /// Without pgrx's guard, for loops that run within one.
-    fn ProcessInterrupts();
-}
 
 /// With fewer presorted runs, merging them costs less than abbreviating the values.
 const ABBREVIATED_RUNS: usize = 8;
@@ -24,19 +22,12 @@ pub struct SortSupport {
     collation: Oid,
     support: *mut SortSupportData,
     /// Collects what comparisons leak.
-    scratch: MemoryContext,
+    scratch: Context,
     calls: Cell<u8>,
 }
 
 fn prepare(operator: Oid, collation: Oid, abbreviate: bool) -> *mut SortSupportData {
-    // SAFETY: the structure is zeroed and has the fields that sortsupport.h requires. An invalid operator raises an error.
-    unsafe {
-        let support = pg_sys::palloc0(size_of::<SortSupportData>()).cast::<SortSupportData>();
-        ((*support).ssup_cxt, (*support).ssup_collation, (*support).abbreviate) =
-            (pg_sys::CurrentMemoryContext, collation, abbreviate);
-        pg_sys::PrepareSortSupportFromOrderingOp(operator, support);
-        support
-    }
+    Context::current().alloc(prepare_support(operator, collation, abbreviate))
 }
 
 /// Calls a function with a datum that points to aligned memory.
@@ -67,8 +58,7 @@ impl SortSupport {
     /// # Safety
     /// The caller must uphold the type's invariant, for the current memory context.
     pub unsafe fn new(operator: Oid, collation: Oid) -> Self {
-        // SAFETY: a backend always has a current memory context.
-        let scratch = unsafe { new_context(pg_sys::CurrentMemoryContext, c"Orochi comparisons") };
+        let scratch = Context::current().child(c"Orochi comparisons");
         Self { operator, collation, support: prepare(operator, collation, false), scratch, calls: Cell::new(0) }
     }
 
@@ -84,34 +74,20 @@ impl SortSupport {
 unsafe fn compare(support: *mut SortSupportData, a: Datum, b: Datum) -> Ordering {
     // SAFETY: the caller's guard catches errors.
     unsafe {
-        serve_interrupts();
+        check_unguarded();
         (*support).comparator.map_or(0, |comparator| comparator(a, b, support)).cmp(&0)
-    }
-}
-
-/// # Safety
-/// The caller must be within a guard.
-#[inline]
-unsafe fn serve_interrupts() {
-    // SAFETY: signal handlers set the flag, and the caller's guard catches a cancellation.
-    unsafe {
-        if (&raw const pg_sys::InterruptPending).read_volatile() != 0 {
-            ProcessInterrupts();
-        }
     }
 }
 
 impl Comparator for SortSupport {
     fn compare(&self, a: Value<'_>, b: Value<'_>) -> Ordering {
-        // SAFETY: the type's invariant holds. Comparators keep their state in `ssup_cxt`, not in the scratch context.
+        // SAFETY: the values have the operator's type. Comparators keep their state in `ssup_cxt`, not in the scratch context.
         unsafe {
             if self.calls.replace(self.calls.get().wrapping_add(1)) == u8::MAX {
-                pg_sys::MemoryContextReset(self.scratch);
+                self.scratch.reset();
             }
-            let old = pg_sys::MemoryContextSwitchTo(self.scratch);
-            let order = with_datum(a, |a| with_datum(b, |b| pg_guard_ffi_boundary(|| compare(self.support, a, b))));
-            pg_sys::MemoryContextSwitchTo(old);
-            order
+            self.scratch
+                .run(|| with_datum(a, |a| with_datum(b, |b| pg_guard_ffi_boundary(|| compare(self.support, a, b)))))
         }
     }
 

@@ -9,7 +9,7 @@ use super::storage::{Budget, out_of_memory, truncated};
 use crate::execution::shared_state::SharedState;
 use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::dsa_area;
+use crate::pg::parallel::area::SharedArea;
 use orochi_kernels::aggregate::Reader;
 use std::cmp::Reverse;
 
@@ -51,13 +51,13 @@ impl Buckets {
     pub fn exchange(
         &mut self,
         shared: SharedState,
-        area: *mut dsa_area,
+        area: Option<SharedArea>,
         budget: &mut Budget,
     ) -> Result<(), OrochiError> {
         let sizes: Vec<u8> = self.buckets.iter().flat_map(|bucket| bucket.rows.to_le_bytes()).collect();
-        shared.say(MESSAGES, &sizes, area)?;
-        shared.meet();
-        let sizes = shared.said(MESSAGES, area)?;
+        shared.publish(MESSAGES, &sizes, area)?;
+        shared.synchronize();
+        let sizes = shared.messages(MESSAGES, area)?;
         let (owners, own) = (assign(&sizes), sizes.iter().position(|(_, is_own)| *is_own).ok_or_else(truncated)?);
         let foreign: Vec<usize> = (0..BUCKETS).filter(|bucket| owners[*bucket] != own).collect();
         let bytes: usize =
@@ -70,7 +70,7 @@ impl Buckets {
                 self.send(buckets, &mut |bytes| {
                     message.try_reserve(bytes.len()).map(|()| message.extend_from_slice(bytes)).map_err(out_of_memory)
                 })?;
-                shared.say(number, &message, area)?;
+                shared.publish(number, &message, area)?;
             }
         } else {
             shared.spill();
@@ -85,10 +85,10 @@ impl Buckets {
                 file.publish();
             }
         }
-        shared.meet();
+        shared.synchronize();
         shared.leave();
         for number in 0..MESSAGES {
-            for (message, _) in shared.said(number, area)?.into_iter().filter(|(_, is_own)| !is_own) {
+            for (message, _) in shared.messages(number, area)?.into_iter().filter(|(_, is_own)| !is_own) {
                 let mut reader = Reader(message);
                 while let Some((len, bucket)) = reader.array().map(split_header) {
                     let block = reader.bytes(len).ok_or_else(truncated)?;

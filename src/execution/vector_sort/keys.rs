@@ -5,8 +5,9 @@ use crate::columnar::stripe::columns;
 use crate::execution::expression::kind_of;
 use crate::pg::OidExt;
 use crate::pg::catalog::collation::{equal_by_bytes, sorted_by_bytes};
-use crate::pg::node::{NodeRef, Ref};
-use crate::pg::pg_sys::{self, Oid, PathTarget, SortGroupClause};
+use crate::pg::catalog::{self, TypeKind, types};
+use crate::pg::node::{NodeRef, Ref, nodes};
+use crate::pg::pg_sys::{Oid, PathTarget, SortGroupClause};
 use orochi_encoding::{Order, Physical};
 use orochi_kernels::aggregate::Equality;
 use orochi_kernels::batch::Kind;
@@ -28,17 +29,13 @@ pub fn kind(expression: NodeRef) -> Kind {
 
 /// The order of a type's values in batches. A domain has that of its base type, if it is held in the same way.
 pub fn native_order(type_oid: Oid) -> Order {
-    // SAFETY: a catalog lookup, which raises an error for an unknown type.
-    let base = unsafe { pg_sys::getBaseType(type_oid) };
+    let base = catalog::base_type(type_oid);
     if kind_of(base) == kind_of(type_oid) { columns::order(base) } else { Order::None }
 }
 
 /// The default less-than and greater-than operators of a type.
 pub fn default_operators(type_oid: Oid) -> [Oid; 2] {
-    // SAFETY: entries of the type cache are never freed.
-    let entry =
-        unsafe { &*pg_sys::lookup_type_cache(type_oid, (pg_sys::TYPECACHE_LT_OPR | pg_sys::TYPECACHE_GT_OPR) as i32) };
-    [entry.lt_opr, entry.gt_opr]
+    types::ordering_operators(type_oid).into()
 }
 
 /// How the values of an expression are hashed, if its default equality needs no comparator.
@@ -51,13 +48,9 @@ pub fn default_equality(value: NodeRef) -> Option<Equality> {
 impl KeyPlan {
     /// The keys of sort or group clauses, if the target has their columns.
     pub fn find(clauses: impl IntoIterator<Item = Ref<SortGroupClause>>, target: Ref<PathTarget>) -> Option<Vec<Self>> {
-        let references = match target.sortgrouprefs.is_null() {
-            true => &[],
-            // SAFETY: the array has one member per expression.
-            false => unsafe { std::slice::from_raw_parts(target.sortgrouprefs, target.expressions().len()) },
-        };
         let key = |clause: Ref<SortGroupClause>| {
-            let column = references.iter().position(|reference| *reference == clause.tleSortGroupRef)?;
+            let column =
+                (0..nodes!(target.exprs).len()).find(|column| target.reference(*column) == clause.tleSortGroupRef)?;
             clause.sortop.is_valid().then_some(Self {
                 column,
                 operator: clause.sortop,
@@ -72,14 +65,11 @@ impl KeyPlan {
         if !default_operators(type_oid).contains(&self.operator) {
             return (Method::Comparator, None);
         }
-        // SAFETY: catalog lookups within the query's transaction.
-        let (is_bytewise, is_deterministic, is_enum) = unsafe {
-            (
-                sorted_by_bytes(collation, type_oid),
-                equal_by_bytes(collation, type_oid),
-                pg_sys::type_is_enum(pg_sys::getBaseType(type_oid)),
-            )
-        };
+        let (is_bytewise, is_deterministic, is_enum) = (
+            sorted_by_bytes(collation, type_oid),
+            equal_by_bytes(collation, type_oid),
+            TypeKind::of(catalog::base_type(type_oid)) == TypeKind::Enum,
+        );
         let string = |method, equality| {
             (if is_bytewise { method } else { Method::Comparator }, is_deterministic.then_some(equality))
         };

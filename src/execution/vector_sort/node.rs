@@ -1,51 +1,35 @@
 //! Registration and initialization of VectorSort.
 
 use super::keys::KeyPlan;
-use super::operator::{self, State, next};
+use super::operator::{self, State};
+use super::path::OperatorPlan;
 use super::plan::SortPlan;
 use super::state::Sort;
-use crate::execution::batch_node::BatchNode;
-use crate::execution::custom_node::{self, Methods};
-use crate::pg::pg_sys::{CustomExecMethods, CustomPathMethods, CustomScanState, EState};
-use pgrx::pg_guard;
+use crate::execution::batch_node::{BatchNode, state_of};
+use crate::execution::custom_path::PathType;
+use crate::execution::{callbacks, shared_state};
+use crate::pg::error::OrochiError;
+use crate::pg::executor::{CustomNode, ExecFlags};
+use crate::pg::node::nodes;
 
-custom_node::computing_node!(c"VectorSort", State, &BATCH_NODE);
-
-static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
-    CustomName: NAME.as_ptr(),
-    BeginCustomScan: Some(begin),
-    ExecCustomScan: Some(execute),
-    ..operator::METHODS
-});
-
-pub static PATH_METHODS: Methods<CustomPathMethods> = Methods(CustomPathMethods {
-    CustomName: NAME.as_ptr(),
-    PlanCustomPath: Some(super::path::plan),
-    ReparameterizeCustomPathByChild: None,
-});
+callbacks::computing_node!(c"VectorSort", State, shared_state::methods, begin, &BATCH_NODE);
 
 static BATCH_NODE: BatchNode = BatchNode {
     node: &EXEC_METHODS,
-    path: &PATH_METHODS,
+    path: &PATH_TYPE.methods,
+    state: state_of::<State>,
     always: true,
     aggregates: false,
-    // SAFETY: called only with nodes of this kind that have begun.
-    gives: |node| unsafe { state(node) }.gives_batches(),
-    next: operator::next_batch,
-    complete: |_, _, _, _| Ok(()),
-    // Whether a row is returned can depend on other rows, so no filter is pushed down.
-    lineage: Some(|_, _, _| None),
-    instead: |_, _| None,
+    fallback_reason: |_, _| None,
 };
 
-#[pg_guard]
-unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, _estate: *mut EState, flags: i32) {
-    // SAFETY: core calls this in the query's memory context, with a plan that was made from this node's path.
-    unsafe {
-        operator::begin(node, flags, |setup| {
-            let plan = SortPlan::decode(setup.plan.custom_private);
-            let keys = KeyPlan::compile_all(&plan.keys, &setup.columns);
-            Ok(Box::new(Sort::new(plan, keys, setup.child)))
-        });
-    }
+pub static PATH_TYPE: PathType<OperatorPlan> = PathType::new(NAME, &SCAN_METHODS);
+
+fn begin(node: CustomNode, flags: ExecFlags) -> Result<State, OrochiError> {
+    State::new(node, flags, |operator::Setup { plan, columns, child, .. }| {
+        let plan = SortPlan::decode(nodes!(plan.custom_private));
+        // SAFETY: the keys sort the child's batches, and nodes begin in the query's memory context.
+        let keys = unsafe { KeyPlan::compile_all(&plan.keys, &columns) };
+        Ok(Box::new(Sort::new(plan, keys, child)))
+    })
 }

@@ -2,14 +2,12 @@
 
 use super::node;
 use super::plan::SortPlan;
-use crate::execution::batch_path::{BatchPath, batch_cost, can_project, gives_batches, have_kinds, string_cost};
+use crate::execution::batch_path::{batch_cost, can_project, have_kinds, output_of, produces_batches, string_cost};
+use crate::execution::custom_path::{BatchPath, PathType, Payload, PlanSource, child_columns, set_scan_columns};
 use crate::execution::toast_cost::toast_cost;
-use crate::pg::compat::{list, pointers};
-use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, children, field, items, list_of};
-use crate::pg::pg_sys::*;
+use crate::pg::node::{EntryKind, NodeList, NodeRef, Planner, PlannerRel, Ref, costs, field, nodes, set};
+use crate::pg::pg_sys::{CustomScan, Path};
 use orochi_kernels::order::Method;
-use pgrx::pg_guard;
-use std::ptr::null_mut;
 
 // Costs per row, in units of `cpu_operator_cost`.
 const SORT_COST: f64 = 2.0;
@@ -25,68 +23,50 @@ const HASHED_FACTOR: f64 = 0.7;
 /// The fixed cost of buckets. It also keeps small inputs in sort order, as PostgreSQL returns them.
 const BUCKETS_COST: f64 = 30_000.0;
 
-#[repr(C)]
-pub struct OperatorPath {
-    pub base: BatchPath,
+#[derive(Clone, Copy, Default)]
+pub struct OperatorPlan {
     /// Columns that the node adds to its child's.
-    pub computed: *mut List,
-    pub expressions: *mut List,
-    pub filters: *mut List,
-}
-
-pub fn operator_cost() -> Cost {
-    // SAFETY: a setting, which only this thread changes.
-    unsafe { cpu_operator_cost }
-}
-
-pub fn target(path: Ref<Path>) -> Ref<PathTarget> {
-    field!(path.pathtarget).unwrap_or_else(|| unreachable!("path without a target"))
-}
-
-pub fn is_vectorized(path: Ref<Path>) -> bool {
-    // SAFETY: the handle points to a well-formed path.
-    unsafe { gives_batches(path.raw()) }
+    pub computed: NodeList,
+    pub expressions: NodeList,
+    pub filters: NodeList,
 }
 
 /// The cost of reading a path in batches.
-pub fn input_cost(root: Planner, path: Ref<Path>) -> Cost {
-    if !is_vectorized(path) {
+pub fn input_cost(root: Planner, path: Ref<Path>) -> f64 {
+    if !produces_batches(path) {
         return path.total_cost
             + toast_cost(root, path)
-            + path.rows * target(path).expressions().len() as f64 * COLLECT_COLUMN_COST * operator_cost();
+            + path.rows * path.target().expressions().len() as f64 * COLLECT_COLUMN_COST * costs::cpu_operator_cost();
     }
-    // SAFETY: the handle points to a well-formed path.
-    unsafe { batch_cost(path.raw()) }
+    batch_cost(path)
 }
 
 /// The paths that an operator can read, cheapest first.
 pub fn inputs(root: Planner, mut paths: Vec<Ref<Path>>) -> Vec<Ref<Path>> {
     paths.retain(|path| {
         // setrefs.c finds columns by their expressions. Equal ones can differ if they are volatile or nulled by grouping sets.
-        let columns = target(*path).expressions();
+        let columns = path.target().expressions();
         let is_ambiguous = |(index, column): (usize, &NodeRef)| {
             column.is_volatile()
                 || !root.query().groupingSets.is_null()
-                    && (column.tag() == NodeTag::T_Const || columns[..index].iter().any(|other| other.equals(*column)))
+                    && (column.as_const().is_some() || columns[..index].iter().any(|other| other.equals(*column)))
         };
         // Heaps, index scans and remote scans keep PostgreSQL's nodes.
-        let is_table = field!(path.parent)
-            .is_some_and(|rel| rel.reloptkind == RelOptKind::RELOPT_BASEREL && rel.rtekind == RTEKind::RTE_RELATION);
-        // SAFETY: a target has a list of expressions.
-        let fits = unsafe { have_kinds(target(*path).exprs) };
+        let is_table = field!(path.parent).is_some_and(|rel| rel.is_base() && rel.entry_kind() == EntryKind::Relation);
+        let fits = have_kinds(output_of(*path));
         fits && path.param_info.is_null()
             && !columns.iter().enumerate().any(is_ambiguous)
-            && (!is_table || is_vectorized(*path))
+            && (!is_table || produces_batches(*path))
     });
     paths.sort_by(|a, b| input_cost(root, *a).total_cmp(&input_cost(root, *b)));
     paths
 }
 
-/// The paths of ORDER BY's input that need a sort. Core adds the others to the output itself, where `add_path` may free them.
+/// The paths of ORDER BY's input that need a sort. PostgreSQL adds the others to the output, where `add_path` may free them.
 pub fn unsorted(root: Planner, input: PlannerRel) -> Vec<Ref<Path>> {
     let needs_sort = |path: &Ref<Path>| {
-        // SAFETY: a freed path stays within the planner's memory, and no longer has this parent once it is overwritten.
-        path.parent == input.raw() && !unsafe { pathkeys_contained_in(root.sort_pathkeys, path.pathkeys) }
+        // A freed path stays within the planner's memory, and no longer has this parent once it is overwritten.
+        path.parent == input.raw() && !path.is_sorted_by(nodes!(root.sort_pathkeys))
     };
     input.paths().into_iter().filter(needs_sort).collect()
 }
@@ -99,51 +79,38 @@ pub fn processes(path: Ref<Path>) -> f64 {
 
 /// The plan and the input of a VectorSort path.
 pub fn as_sort(path: Ref<Path>) -> Option<(SortPlan, Ref<Path>)> {
-    let custom =
-        path.node().cast::<CustomPath>().filter(|custom| std::ptr::eq(custom.methods, &node::PATH_METHODS.0))?;
-    // SAFETY: `sort` made the path, with an encoded plan and one child.
-    unsafe { Some((SortPlan::decode(custom.custom_private), Ref::of(pointers(custom.custom_paths)[0]))) }
+    let custom = path.as_custom(&node::PATH_TYPE.methods.0)?;
+    Some((SortPlan::decode(nodes!(custom.custom_private)), custom.child(0)?))
 }
 
-impl OperatorPath {
-    /// A path with the rows, columns and order of its child. It lives in the planner's memory.
-    #[expect(clippy::mut_from_ref, reason = "the result is a new allocation")]
-    pub fn new(
-        methods: &'static CustomPathMethods,
+impl OperatorPlan {
+    /// A path with the rows, columns and order of its child. It costs `batches` below a vectorized parent, and `rows` more below others.
+    pub fn path(
+        self,
+        kind: &'static PathType<Self>,
         rel: PlannerRel,
         child: Ref<Path>,
-        private: *mut List,
-    ) -> &'static mut Self {
-        // SAFETY: zero is valid for all fields, and the list holds a path.
-        let (path, children) = unsafe { (&mut *palloc0(size_of::<Self>()).cast::<Self>(), list([child.raw()])) };
-        let custom = &mut path.base.base;
-        custom.path = Path {
-            type_: NodeTag::T_CustomPath,
-            pathtype: NodeTag::T_CustomScan,
-            parent: rel.raw(),
-            parallel_aware: false,
-            ..*child
-        };
-        custom.path.parallel_safe &= rel.consider_parallel || child.parallel_workers > 0;
-        (custom.methods, custom.flags) = (methods, CUSTOMPATH_SUPPORT_PROJECTION);
-        (custom.custom_paths, custom.custom_private) = (children, private);
+        private: NodeList,
+        [batches, rows]: [f64; 2],
+    ) -> Ref<BatchPath<Self>> {
+        let path = kind.create(rel, &[child], self);
+        path.imitate(child);
+        set!(path, base.custom_private = private, batch_cost = batches, batches = can_project(self.filters));
+        set!(
+            path.header(),
+            parallel_aware = false,
+            parallel_safe = child.parallel_safe && (rel.consider_parallel || child.parallel_workers > 0),
+            startup_cost = child.startup_cost.min(batches),
+            total_cost = batches + rows
+        );
         path
     }
+}
 
-    pub fn path(&mut self) -> &mut Path {
-        &mut self.base.base.path
-    }
-
-    /// Sets the total costs: `batches` for a vectorized parent, and `rows` more for others.
-    pub fn finish(&'static mut self, batches: Cost, rows: Cost) -> Ref<Path> {
-        self.base.batch_cost = batches;
-        self.path().startup_cost = self.path().startup_cost.min(batches);
-        self.path().total_cost = batches + rows;
-        // SAFETY: the filters are a list of expressions, and the path is complete.
-        unsafe {
-            self.base.batches = can_project(self.filters);
-            Ref::of(std::ptr::from_mut(self).cast())
-        }
+impl Payload for OperatorPlan {
+    fn plan(self, scan: Ref<CustomScan>, _: PlanSource) {
+        set_scan_columns(scan, child_columns(scan, 0).into_iter().chain(self.computed.iter()));
+        set!(scan, scan.plan.qual = self.filters, custom_exprs = self.expressions.copy());
     }
 }
 
@@ -153,10 +120,10 @@ pub fn sort(
     rel: PlannerRel,
     child: Ref<Path>,
     mut plan: SortPlan,
-    pathkeys: *mut List,
+    pathkeys: NodeList,
     exchanges: bool,
 ) -> Ref<Path> {
-    let columns = target(child).expressions();
+    let columns = child.target().expressions();
     let values: Vec<NodeRef> = plan.keys.iter().map(|key| columns[key.column]).collect();
     let methods: Vec<_> =
         plan.keys.iter().zip(&values).map(|(key, value)| key.method(*value, value.collation())).collect();
@@ -187,68 +154,38 @@ pub fn sort(
             (0..plan.hashed).filter(|index| methods[*index].1.is_some()).map(|index| values[index]).collect();
         per_row = (per_row + width * EXCHANGE_COLUMN_COST) * (processes / count_groups(&hashable)).max(1.0);
     }
-    let is_scan =
-        field!(child.parent).is_some_and(|rel| rel.reloptkind != RelOptKind::RELOPT_UPPER_REL) && is_vectorized(child);
-    // SAFETY: a target has a list of expressions.
-    let strings = if is_scan { child.rows * unsafe { string_cost(target(child).exprs) } } else { 0.0 };
-    let cost = input_cost(root, child) + strings + (work + sorted * per_row) * operator_cost();
+    let is_scan = field!(child.parent).is_some_and(|rel| !rel.is_upper()) && produces_batches(child);
+    let strings = if is_scan { child.rows * string_cost(output_of(child)) } else { 0.0 };
+    let cost = input_cost(root, child) + strings + (work + sorted * per_row) * costs::cpu_operator_cost();
     let rows = if plan.is_distinct { groups / processes } else { sorted - plan.offset as f64 };
     let rows = if plan.count > 0 { rows.min(plan.count as f64) } else { rows }.max(1.0).round();
-    let path = OperatorPath::new(&node::PATH_METHODS.0, rel, child, plan.encode());
-    path.base.base.flags |= CUSTOMPATH_SUPPORT_BACKWARD_SCAN;
-    *path.path() = Path { rows, pathkeys, startup_cost: cost, parallel_aware: exchanges, ..*path.path() };
-    path.finish(cost, rows * operator_cost())
+    let path = OperatorPlan::default().path(
+        &node::PATH_TYPE,
+        rel,
+        child,
+        plan.encode(),
+        [cost, rows * costs::cpu_operator_cost()],
+    );
+    path.allow_backward_scan();
+    set!(path.header(), rows = rows, pathkeys = pathkeys, startup_cost = cost, parallel_aware = exchanges);
+    path.header()
 }
 
 /// Gather Merge above a sorted partial path, or Gather above an unsorted one.
 pub fn gather(root: Planner, rel: PlannerRel, path: Ref<Path>) -> Ref<Path> {
-    let (root, rel, mut rows) = (root.raw(), rel.raw(), (path.rows * processes(path)).round());
-    // SAFETY: the handles belong to the query that is being planned.
-    unsafe {
-        Ref::of(match path.pathkeys.is_null() {
-            true => create_gather_path(root, rel, path.raw(), path.pathtarget, null_mut(), &mut rows).cast(),
-            false => {
-                create_gather_merge_path(root, rel, path.raw(), path.pathtarget, path.pathkeys, null_mut(), &mut rows)
-                    .cast()
-            }
-        })
+    let rows = (path.rows * processes(path)).round();
+    if path.pathkeys.is_null() {
+        root.gather(rel, path, path.target(), Some(rows))
+    } else {
+        root.gather_merge(rel, path, rows)
     }
 }
 
 /// Offers a new serial or partial path. The planner may free it, so nothing else may refer to it.
 pub fn offer(rel: PlannerRel, path: Ref<Path>) {
-    // SAFETY: the handles belong to the query that is being planned, and partial paths meet `add_partial_path`'s conditions.
-    unsafe {
-        if path.parallel_workers == 0 {
-            add_path(rel.raw(), path.raw());
-        } else if rel.consider_parallel && path.parallel_safe {
-            add_partial_path(rel.raw(), path.raw());
-        }
-    }
-}
-
-#[pg_guard]
-pub unsafe extern "C-unwind" fn plan(
-    _root: *mut PlannerInfo,
-    _rel: *mut RelOptInfo,
-    path: *mut CustomPath,
-    targets: *mut List,
-    _clauses: *mut List,
-    plans: *mut List,
-) -> *mut Plan {
-    // SAFETY: only an `OperatorPath` has this callback. Core has planned its one child, and the node is registered under the path's name.
-    unsafe {
-        let (own, child) = (Ref::of(path.cast::<OperatorPath>()), Ref::of(pointers::<Plan>(plans)[0]));
-        let columns = items!(child.targetlist, TargetEntry).map(|entry| entry.value()).chain(children!(own.computed));
-        let entries =
-            columns.zip(1..).map(|(column, number)| makeTargetEntry(column.copy().raw(), number, null_mut(), false));
-        let scan = &mut *palloc0(size_of::<CustomScan>()).cast::<CustomScan>();
-        (scan.scan.plan.type_, scan.scan.plan.targetlist, scan.scan.plan.qual) =
-            (NodeTag::T_CustomScan, targets, own.filters);
-        (scan.flags, scan.methods) = ((*path).flags, GetCustomScanMethods((*(*path).methods).CustomName, false));
-        (scan.custom_plans, scan.custom_private, scan.custom_scan_tlist) =
-            (plans, (*path).custom_private, list(entries));
-        scan.custom_exprs = list_of(children!(own.expressions).into_iter().map(NodeRef::copy));
-        std::ptr::from_mut(scan).cast()
+    if path.parallel_workers == 0 {
+        rel.add_path(path);
+    } else if rel.consider_parallel && path.parallel_safe {
+        rel.add_partial_path(path);
     }
 }

@@ -1,13 +1,13 @@
 //! The plan representation of VectorSort. `custom_scan_tlist` is the child's output, and `custom_private` a list of integers.
 
 use super::keys::KeyPlan;
-use crate::pg::compat::{int_list, list_of_ints};
-use crate::pg::pg_sys::{List, Oid};
+use crate::pg::node::NodeList;
+use crate::pg::pg_sys::Oid;
 
 #[derive(Clone, Default)]
 pub struct SortPlan {
     pub keys: Vec<KeyPlan>,
-    /// So many leading keys only bring equal values together, in no particular order.
+    /// The number of leading keys that only group equal values, in no particular order.
     pub hashed: usize,
     /// The leading keys that define the groups of `top` and `is_distinct`.
     pub group_keys: usize,
@@ -23,23 +23,20 @@ pub struct SortPlan {
 }
 
 /// Encodes keys and numbers of up to 32 bits.
-pub fn encode(keys: &[KeyPlan], numbers: &[usize]) -> *mut List {
+pub fn encode(keys: &[KeyPlan], numbers: &[usize]) -> NodeList {
     let fields = keys.iter().flat_map(|key| [key.column, key.operator.to_u32() as usize, key.nulls_first.into()]);
-    list_of_ints([keys.len()].into_iter().chain(fields).chain(numbers.iter().copied()).map(|number| number as i32))
+    NodeList::of_ints([keys.len()].into_iter().chain(fields).chain(numbers.iter().copied()).map(|number| number as i32))
 }
 
-/// # Safety
-/// `list` must come from [`encode`], or be a copy.
-pub unsafe fn decode(list: *mut List) -> (Vec<KeyPlan>, Vec<usize>) {
-    // SAFETY: `encode` makes a list of integers.
-    let numbers: Vec<usize> = unsafe { int_list(list) }.iter().map(|number| *number as u32 as usize).collect();
+pub fn decode(list: NodeList) -> (Vec<KeyPlan>, Vec<usize>) {
+    let numbers: Vec<usize> = list.ints().iter().map(|number| *number as u32 as usize).collect();
     let (keys, rest) = numbers[1..].split_at(3 * numbers[0]);
     let key = |key: &[usize]| KeyPlan { column: key[0], operator: Oid::from(key[1] as u32), nulls_first: key[2] == 1 };
     (keys.chunks(3).map(key).collect(), rest.to_vec())
 }
 
 impl SortPlan {
-    pub fn encode(&self) -> *mut List {
+    pub fn encode(&self) -> NodeList {
         encode(
             &self.keys,
             &[
@@ -54,11 +51,8 @@ impl SortPlan {
         )
     }
 
-    /// # Safety
-    /// `list` must come from [`Self::encode`], or be a copy.
-    pub unsafe fn decode(list: *mut List) -> Self {
-        // SAFETY: `Self::encode` calls `encode`.
-        let (keys, numbers) = unsafe { decode(list) };
+    pub fn decode(list: NodeList) -> Self {
+        let (keys, numbers) = decode(list);
         let [hashed, group_keys, top, dense, distinct, offset, count] = std::array::from_fn(|index| numbers[index]);
         Self { keys, hashed, group_keys, top, is_dense: dense == 1, is_distinct: distinct == 1, offset, count }
     }

@@ -1,13 +1,15 @@
 //! Offers VectorSort for ORDER BY, OFFSET and DISTINCT ON.
 
 use super::keys::KeyPlan;
-use super::path::{self, gather, inputs, is_vectorized, offer, target};
+use super::path::{self, gather, inputs, offer};
 use super::plan::SortPlan;
+use crate::execution::batch_path::produces_batches;
 use crate::execution::settings;
-use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, child, field, items};
-use crate::pg::pg_sys::{self, LimitOption, Oid, Path, UpperRelationKind};
-use std::ffi::CStr;
-use std::ptr::null_mut;
+use crate::pg::catalog;
+use crate::pg::node::{
+    NodeList, NodeRef, PathView, Planner, PlannerRel, Ref, child, costs, field, items, nodes, scan_paths, set,
+};
+use crate::pg::pg_sys::{self, Oid, Path, UpperRelationKind};
 
 /// ORDER BY of fewer rows gains nothing from batches.
 const MIN_ROWS: f64 = 1000.0;
@@ -17,9 +19,7 @@ const MIN_LIMIT: usize = 1024;
 /// Whether sorts and windows of this query level can be vectorized.
 pub fn is_enabled(root: Planner) -> bool {
     let query = root.query();
-    // SAFETY: a setting, which only this thread changes.
-    let may_sort = unsafe { pg_sys::enable_sort };
-    may_sort
+    costs::enable_sort()
         && settings::enable_vectorized_execution()
         && root.rowMarks.is_null()
         && !query.hasTargetSRFs
@@ -28,11 +28,7 @@ pub fn is_enabled(root: Planner) -> bool {
 
 /// The name of a function that is built into PostgreSQL.
 pub fn builtin_name(function: Oid) -> Option<String> {
-    if function.to_u32() >= pg_sys::FirstGenbkiObjectId {
-        return None;
-    }
-    // SAFETY: the catalog lookup returns null or a C string.
-    unsafe { pg_sys::get_func_name(function).as_ref().map(|name| CStr::from_ptr(name).to_string_lossy().into_owned()) }
+    catalog::is_builtin(function).then(|| catalog::names::display(catalog::names::function(function)))
 }
 
 /// OFFSET and LIMIT if they are constants of 31 bits, with 0 for none.
@@ -48,9 +44,10 @@ fn slice(root: Planner) -> Option<(usize, usize)> {
 }
 
 fn project(root: Planner, rel: PlannerRel, path: Ref<Path>) -> Ref<Path> {
-    let wanted = root.upper_targets[UpperRelationKind::UPPERREL_FINAL as usize];
-    // SAFETY: core has set the final target, which can be computed from the input of ORDER BY.
-    unsafe { Ref::of(pg_sys::create_projection_path(root.raw(), rel.raw(), path.raw(), wanted).cast()) }
+    let target = root
+        .upper_target(UpperRelationKind::UPPERREL_FINAL)
+        .unwrap_or_else(|| unreachable!("query without a final target"));
+    root.projection(rel, path, target)
 }
 
 fn with_final_target(root: Planner, rel: PlannerRel, path: Ref<Path>) -> Ref<Path> {
@@ -67,20 +64,20 @@ pub fn add_paths(root: Planner, input: PlannerRel, output: PlannerRel) {
     let Some((offset, count)) = slice(root).filter(|_| is_enabled(root) && !root.sort_pathkeys.is_null()) else {
         return;
     };
-    if count > 0 && offset + count < MIN_LIMIT && query.limitOption != LimitOption::LIMIT_OPTION_WITH_TIES {
+    if count > 0 && offset + count < MIN_LIMIT && !query.has_ties() {
         return;
     }
     for paths in [path::unsorted(root, input), input.partial_paths()] {
-        let Some(child) = inputs(root, paths).into_iter().find(|child| count == 0 || is_vectorized(*child)) else {
+        let Some(child) = inputs(root, paths).into_iter().find(|child| count == 0 || produces_batches(*child)) else {
             continue;
         };
         if query.hasDistinctOn && offset + count == 0 && parent_ignores_order(root) {
             offer(output, project(root, output, child));
         }
-        let Some(keys) = KeyPlan::find(items!(query.sortClause, SortGroupClause), target(child)) else { continue };
+        let Some(keys) = KeyPlan::find(items!(query.sortClause, SortGroupClause), child.target()) else { continue };
         if child.rows >= MIN_ROWS {
             let plan = SortPlan { keys, top: if count == 0 { 0 } else { offset + count }, ..SortPlan::default() };
-            let sorted = path::sort(root, output, child, plan, root.sort_pathkeys, false);
+            let sorted = path::sort(root, output, child, plan, nodes!(root.sort_pathkeys), false);
             let whole = if child.parallel_workers > 0 { gather(root, output, sorted) } else { sorted };
             offer(output, with_final_target(root, output, whole));
         }
@@ -95,7 +92,7 @@ fn parent_ignores_order(root: Planner) -> bool {
     };
     let query = parent.query();
     let mut needs_order = |node: NodeRef| {
-        node.cast::<pg_sys::Aggref>().is_some_and(|call| {
+        node.as_aggref().is_some_and(|call| {
             !matches!(
                 builtin_name(call.aggfnoid).as_deref(),
                 Some("count" | "sum" | "avg" | "min" | "max" | "bool_and" | "bool_or")
@@ -114,8 +111,8 @@ pub fn add_limit_paths(root: Planner, input: PlannerRel, output: PlannerRel) {
     let query = root.query();
     let Some((offset, count)) = slice(root).filter(|slice| *slice != (0, 0)) else { return };
     if !is_enabled(root)
-        || query.commandType != pg_sys::CmdType::CMD_SELECT
-        || query.limitOption == LimitOption::LIMIT_OPTION_WITH_TIES
+        || !query.is_select()
+        || query.has_ties()
         || child!(query.targetList).is_some_and(NodeRef::is_volatile)
     {
         return;
@@ -123,13 +120,12 @@ pub fn add_limit_paths(root: Planner, input: PlannerRel, output: PlannerRel) {
     for path in input.paths() {
         let sorted = path.node().cast::<pg_sys::ProjectionPath>().and_then(|path| field!(path.subpath)).unwrap_or(path);
         if let Some((plan, child)) = path::as_sort(sorted).filter(|(plan, _)| !plan.is_distinct) {
-            let sliced = path::sort(root, output, child, SortPlan { offset, count, ..plan }, sorted.pathkeys, false);
+            let sliced =
+                path::sort(root, output, child, SortPlan { offset, count, ..plan }, nodes!(sorted.pathkeys), false);
             // It does less work than a Limit above the same sort, which `add_path` could take to cost the same.
-            // SAFETY: only called for limit paths.
-            let limited = |limit: &Ref<Path>| unsafe { (*limit.raw().cast::<pg_sys::LimitPath>()).subpath };
             let is_replaced =
-                |other: &Ref<Path>| other.type_ == pg_sys::NodeTag::T_LimitPath && limited(other) == path.raw();
-            output.set_paths(output.paths().into_iter().filter(|other| !is_replaced(other)), output.partial_paths());
+                |other: Ref<Path>| matches!(other.view(), PathView::LimitPath(limit) if limit.subpath == path.raw());
+            set!(output, pathlist = scan_paths::without(nodes!(output.pathlist), is_replaced));
             offer(output, with_final_target(root, output, sliced));
         }
     }
@@ -145,15 +141,26 @@ pub fn add_distinct_paths(root: Planner, input: PlannerRel, output: PlannerRel) 
         (items!(query.distinctClause, SortGroupClause).collect(), items!(query.sortClause, SortGroupClause).collect());
     let group_keys = distinct.len();
     // The shorter list is a prefix of the longer one.
-    let (clauses, pathkeys) =
-        if order.len() >= group_keys { (order, root.sort_pathkeys) } else { (distinct, root.distinct_pathkeys) };
+    let (clauses, pathkeys) = if order.len() >= group_keys {
+        (order, nodes!(root.sort_pathkeys))
+    } else {
+        (distinct, nodes!(root.distinct_pathkeys))
+    };
     for paths in [input.paths(), input.partial_paths()] {
         let Some(child) = inputs(root, paths).first().copied() else { continue };
-        let Some(keys) = KeyPlan::find(clauses.iter().copied(), target(child)) else { continue };
+        let Some(keys) = KeyPlan::find(clauses.iter().copied(), child.target()) else { continue };
         let plan = SortPlan { keys, group_keys, top: 1, is_distinct: true, ..SortPlan::default() };
         let is_partial = child.parallel_workers > 0;
-        let hashed =
-            || path::sort(root, output, child, SortPlan { hashed: group_keys, ..plan.clone() }, null_mut(), is_partial);
+        let hashed = || {
+            path::sort(
+                root,
+                output,
+                child,
+                SortPlan { hashed: group_keys, ..plan.clone() },
+                NodeList::EMPTY,
+                is_partial,
+            )
+        };
         offer(output, hashed());
         offer(
             output,

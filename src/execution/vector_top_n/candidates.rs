@@ -1,6 +1,6 @@
 //! The current top-N candidates.
 
-use super::rows::forget;
+use super::rows::free_tuple;
 use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::MinimalTuple;
@@ -8,18 +8,18 @@ use orochi_encoding::{Selection, Test};
 use orochi_kernels::order::Comparators;
 use orochi_kernels::order::{Entry, FirstPerGroup, Key, KeyColumn, SortKey, TopNHeap};
 
-/// Comparisons after which interrupts are served.
-const STEP: usize = 4096;
+/// Comparisons between interrupt checks.
+const INTERRUPT_INTERVAL: usize = 4096;
 
 /// Where a row is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RowLocation {
-    /// In the batch at hand.
+    /// In the current batch.
     Batch(usize),
     /// Copied.
     Copied(MinimalTuple),
     /// Only its keys are known.
-    Known,
+    KeysOnly,
 }
 
 /// Rows with their keys.
@@ -27,12 +27,12 @@ pub enum RowLocation {
 pub enum Candidates {
     /// The first of all.
     First(TopNHeap<RowLocation>),
-    /// The first of each group, and the groups that have a row of the batch at hand.
+    /// The first row of each group, and the groups whose row is in the current batch.
     PerGroup(FirstPerGroup<RowLocation>, Vec<u32>),
 }
 
 impl Candidates {
-    /// The last row, if others have to come before it to get in.
+    /// The keys that a new row must precede, once the heap is full.
     pub fn last(&self) -> Option<&[Key]> {
         match self {
             Candidates::First(best) => best.last().map(|last| &*last.keys),
@@ -40,11 +40,8 @@ impl Candidates {
         }
     }
 
-    /// Looks at rows of a batch, and says which of them are among the first so far.
-    ///
-    /// # Safety
-    /// The query must be running.
-    pub unsafe fn add(
+    /// Adds rows of a batch, and returns those that became candidates.
+    pub fn add(
         &mut self,
         columns: &[KeyColumn<'_>],
         rows: &Selection,
@@ -79,7 +76,7 @@ impl Candidates {
                 }
             }
             Candidates::PerGroup(leaders, fresh) => {
-                (*fresh, left) = leaders.add(columns, rows, RowLocation::Batch, comparators).map_err(short)?;
+                (*fresh, left) = leaders.add(columns, rows, RowLocation::Batch, comparators).map_err(out_of_memory)?;
                 for group in fresh {
                     if let Some(Entry { row: RowLocation::Batch(row), .. }) = leaders.get_mut(*group) {
                         found.insert(*row);
@@ -87,16 +84,16 @@ impl Candidates {
                 }
             }
         }
-        for place in left {
-            if let RowLocation::Copied(tuple) = place {
-                // SAFETY: nobody else knows the row.
-                unsafe { forget(tuple) };
+        for position in left {
+            if let RowLocation::Copied(tuple) = position {
+                // SAFETY: the tuple was copied for the evicted entry, which held the only pointer to it.
+                unsafe { free_tuple(tuple) };
             }
         }
         Ok(found)
     }
 
-    /// Looks for rows of which only the keys are known.
+    /// Finds the rows of candidates for which only the keys were recorded.
     pub fn find(
         &mut self,
         columns: &[KeyColumn<'_>],
@@ -106,8 +103,8 @@ impl Candidates {
         let mut found = Selection::none();
         if let Candidates::PerGroup(leaders, fresh) = self {
             *fresh = leaders
-                .find(columns, rows, |place| *place == RowLocation::Known, RowLocation::Batch, comparators)
-                .map_err(short)?;
+                .find(columns, rows, |position| *position == RowLocation::KeysOnly, RowLocation::Batch, comparators)
+                .map_err(out_of_memory)?;
             for group in fresh {
                 if let Some(Entry { row: RowLocation::Batch(row), .. }) = leaders.get_mut(*group) {
                     found.insert(*row);
@@ -117,16 +114,16 @@ impl Candidates {
         Ok(found)
     }
 
-    /// Remembers of the rows of the batch at hand no more than their keys.
-    pub fn forget_rows(&mut self) {
+    /// Retains only the keys of the current batch's candidates.
+    pub fn discard_rows(&mut self) {
         if let Candidates::PerGroup(leaders, fresh) = self {
             for group in fresh.drain(..) {
-                leaders.get_mut(group).into_iter().for_each(|entry| entry.row = RowLocation::Known);
+                leaders.get_mut(group).into_iter().for_each(|entry| entry.row = RowLocation::KeysOnly);
             }
         }
     }
 
-    /// What a sort key has to pass in all rows, and whether NULL has to pass as well.
+    /// The range of a sort key over all candidates, and whether it includes NULL.
     pub fn span(&self, key: usize) -> (Test, bool) {
         match self {
             Candidates::First(_) => (Test::NotNull, true),
@@ -137,9 +134,9 @@ impl Candidates {
         }
     }
 
-    /// Learns where the rows of the batch at hand were copied to.
-    pub fn settle(&mut self, copies: &[MinimalTuple]) {
-        let settle = |entry: &mut Entry<RowLocation>| {
+    /// Points the current batch's candidates to their copies.
+    pub fn attach_copies(&mut self, copies: &[MinimalTuple]) {
+        let attach_copies = |entry: &mut Entry<RowLocation>| {
             if let RowLocation::Batch(row) = entry.row
                 && let Some(copy) = copies.get(row)
             {
@@ -147,10 +144,10 @@ impl Candidates {
             }
         };
         match self {
-            Candidates::First(best) => best.entries().iter_mut().for_each(settle),
+            Candidates::First(best) => best.entries().iter_mut().for_each(attach_copies),
             Candidates::PerGroup(leaders, fresh) => {
                 for group in fresh.drain(..) {
-                    leaders.get_mut(group).into_iter().for_each(settle);
+                    leaders.get_mut(group).into_iter().for_each(attach_copies);
                 }
             }
         }
@@ -178,7 +175,7 @@ impl Candidates {
         let mut compared = 0usize;
         let order = |a: &Entry<RowLocation>, b: &Entry<RowLocation>| {
             compared += 1;
-            if compared.is_multiple_of(STEP) {
+            if compared.is_multiple_of(INTERRUPT_INTERVAL) {
                 check_for_interrupts();
             }
             SortKey::order_rows(keys, &a.keys, &b.keys, comparators)
@@ -195,10 +192,10 @@ impl Candidates {
 fn tuple(entry: Entry<RowLocation>) -> Option<MinimalTuple> {
     match entry.row {
         RowLocation::Copied(tuple) => Some(tuple),
-        RowLocation::Batch(_) | RowLocation::Known => None,
+        RowLocation::Batch(_) | RowLocation::KeysOnly => None,
     }
 }
 
-fn short(_: orochi_kernels::aggregate::OutOfMemory) -> OrochiError {
+fn out_of_memory(_: orochi_kernels::aggregate::OutOfMemory) -> OrochiError {
     OrochiError::OutOfMemory { detail: "Failed while allocating the per-group rows of VectorTopN.".into() }
 }

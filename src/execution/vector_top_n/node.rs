@@ -2,87 +2,50 @@
 
 use super::compile::compile;
 use super::state::State;
-use crate::execution::custom_node::{self, Methods};
+use crate::execution::callbacks::{self, Callbacks};
+use crate::execution::contexts::Contexts;
 use crate::monitor::counters::{self, Counter};
-use crate::pg::compat::pointers;
-use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::pg_sys::*;
-use pgrx::pg_guard;
+use crate::pg::error::OrRaise;
+use crate::pg::error::error_fields::keep;
+use crate::pg::executor::{CustomNode, NodeExplain};
 
-custom_node::computing_node!(c"VectorTopN", State);
+callbacks::computing_node!(c"VectorTopN", State, callbacks::methods, compile);
 
-static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
-    CustomName: NAME.as_ptr(),
-    BeginCustomScan: Some(begin),
-    ExecCustomScan: Some(execute),
-    EndCustomScan: Some(end),
-    ReScanCustomScan: Some(rescan),
-    ExplainCustomScan: Some(super::explain::explain),
-    ..custom_node::NO_METHODS
-});
-
-#[pg_guard]
-unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut EState, flags: i32) {
-    // SAFETY: core's arguments.
-    unsafe {
-        let scan = (*node).ss.ps.plan.cast::<CustomScan>();
-        let Some(child) = pointers::<Plan>((*scan).custom_plans).first().copied() else {
-            OrochiError::Internal("VectorTopN has no child plan".into()).raise();
-        };
-        // The child is read once, forwards.
-        let flags = flags & !((EXEC_FLAG_REWIND | EXEC_FLAG_BACKWARD | EXEC_FLAG_MARK) as i32);
-        let child = ExecInitNode(child, estate, flags);
-        (*node).custom_ps = lappend(std::ptr::null_mut(), child.cast());
-        custom_node::set_state(node, compile(node, child).or_raise());
-    }
-}
-
-/// The next row.
-#[pg_guard]
-unsafe extern "C-unwind" fn next(scan: *mut ScanState) -> *mut TupleTableSlot {
-    // SAFETY: called by ExecScan with the node that `execute` passed.
-    crate::pg::error::error_fields::keep(|| unsafe {
-        let slot = (*scan).ss_ScanTupleSlot;
-        let state = state(scan.cast());
-        let estate = (*scan).ps.state;
-        let forward = (*estate).es_direction >= ScanDirection::NoMovementScanDirection;
-        if state.found.is_none() {
-            counters::add(Counter::VectorTopNs, 1);
-            // The child knows nothing of a cursor that goes backwards.
-            (*estate).es_direction = ScanDirection::ForwardScanDirection;
-            state.fill((*(*scan).ps.ps_ExprContext).ecxt_per_tuple_memory).or_raise();
-            if !forward {
-                (*estate).es_direction = ScanDirection::BackwardScanDirection;
+impl Callbacks for State {
+    fn next_row(&mut self, node: CustomNode) {
+        let (executor, slot) = (node.executor(), node.scan_slot());
+        let forward = executor.is_forward();
+        keep(|| {
+            if self.found.is_none() {
+                counters::add(Counter::VectorTopNs, 1);
+                // The child is always read forward.
+                executor.set_forward(true);
+                self.fill(Contexts(node.base())).or_raise();
+                executor.set_forward(forward);
             }
-        }
-        if !state.next_row(forward, slot).or_raise() {
-            ExecClearTuple(slot);
-        }
-        slot
-    })
-}
+            // SAFETY: the scan slot has the columns of `custom_scan_tlist`.
+            if !unsafe { self.store_next(forward, slot) }.or_raise() {
+                slot.clear();
+            }
+        });
+    }
 
-#[pg_guard]
-unsafe extern "C-unwind" fn rescan(node: *mut CustomScanState) {
-    // SAFETY: core's arguments.
-    unsafe {
-        let state = state(node);
-        let child = state.source.node;
-        // The rows are the same as before if nothing changed that they depend on.
-        let same = (*node).ss.ps.chgParam.is_null() && (*child).chgParam.is_null();
-        match &mut state.found {
-            Some(found) if same => found.rewind(),
+    fn rescan(&mut self, node: CustomNode) {
+        let (node, child) = (node.base(), self.source.node);
+        match &mut self.found {
+            Some(rows) if !node.has_changed_parameters() && !child.has_changed_parameters() => rows.rewind(),
             _ => {
-                state.clear();
-                custom_node::rescan_child(node, child);
+                self.clear();
+                node.rescan_child(child);
             }
         }
-        ExecScanReScan(&raw mut (*node).ss);
     }
-}
 
-#[pg_guard]
-unsafe extern "C-unwind" fn end(node: *mut CustomScanState) {
-    // SAFETY: core's arguments.
-    unsafe { custom_node::end::<State>(node, |state| state.forget_files()) }
+    fn close(&mut self) {
+        self.close_sorters();
+    }
+
+    fn explain(&self, node: CustomNode, out: NodeExplain) {
+        super::explain::explain(self, node, out);
+    }
 }

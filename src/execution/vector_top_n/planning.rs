@@ -2,275 +2,171 @@
 
 use super::node;
 use super::plan::{self, SortColumn, TopNSpec};
-use crate::execution::batch_path::string_cost;
-use crate::execution::batch_path::{batch_cost, batch_source};
-use crate::execution::custom_node::Methods;
+use crate::execution::batch_path::{batch_cost, batch_source, output_of, string_cost};
+use crate::execution::custom_path::{PathType, Payload, PlanSource, child_columns, set_scan_columns};
 use crate::execution::expression::kind_of;
-use crate::execution::memory;
-use crate::execution::settings;
-use crate::execution::vector_sort::keys::default_equality;
+use crate::execution::vector_sort::keys::{KeyPlan, default_equality, default_operators};
 use crate::execution::vector_sort::path::unsorted;
-use crate::pg::compat::{list, pointers};
-use crate::pg::error::OrochiError;
-use crate::pg::node::{NodeRef, Ref};
-use crate::pg::pg_sys::*;
+use crate::execution::{memory, settings};
+use crate::pg::node::{EntryKind, NodeList, NodeRef, Planner, PlannerRel, Ref, child, costs, nodes, set};
+use crate::pg::pg_sys::{self, CustomScan, Path, PlannerInfo, RelOptInfo};
 use orochi_kernels::batch::MAX_ROWS;
-use pgrx::pg_guard;
 
-static PATH_METHODS: Methods<CustomPathMethods> = Methods(CustomPathMethods {
-    CustomName: node::NAME.as_ptr(),
-    PlanCustomPath: Some(plan_path),
-    ReparameterizeCustomPathByChild: None,
-});
+pub(super) static PATH_TYPE: PathType<TopNPlan> = PathType::new(node::NAME, &node::SCAN_METHODS);
 
-/// Comparing a row of a batch with the last one that is kept, in units of `cpu_operator_cost`.
+/// Comparing a row with the last candidate, in units of `cpu_operator_cost`.
 const ROW_COST: f64 = 0.2;
-/// Replacing a group's first row, which can happen once per group and batch; likewise.
+/// Replacing a group's first row, at most once per group and batch, in the same unit.
 const REPLACE_COST: f64 = 6.0;
 
 /// Bytes that a row takes besides its values, about: tuple header, keys, allocator.
 const ROW_OVERHEAD: f64 = 128.0;
 
-/// Keys that tell groups apart.
+/// The maximum number of DISTINCT ON keys.
 const MAX_KEYS: usize = 60;
 
-/// Our path: core's part, then ours.
-#[repr(C)]
-struct TopPath {
-    base: CustomPath,
-    /// What the node gets to know.
-    private: *mut List,
+#[derive(Clone, Copy)]
+pub(super) struct TopNPlan;
+
+impl Payload for TopNPlan {
+    fn plan(self, scan: Ref<CustomScan>, _: PlanSource) {
+        set_scan_columns(scan, child_columns(scan, 0));
+    }
 }
 
-/// Adds a path that finds the first rows of batches, if the query asks for no more than some and types allow it.
+/// Adds paths for ORDER BY with a constant LIMIT.
 ///
 /// # Safety
-/// Arguments as core passes them to `create_upper_paths_hook` for `UPPERREL_ORDERED`.
+/// The arguments must be those of `create_upper_paths_hook` for `UPPERREL_ORDERED`.
 pub unsafe fn add_paths(root: *mut PlannerInfo, input: *mut RelOptInfo, output: *mut RelOptInfo) {
-    // SAFETY: the caller's promise.
-    unsafe {
-        // Where only constants are sorted by there is nothing to do. PostgreSQL then takes the input's paths for the output's own, too, and so may free one
-        // that a path of ours would still need.
-        if !settings::enable_vectorized_execution() || (*root).sort_pathkeys.is_null() {
-            return;
-        }
-        let Some(limit) = limit(root) else { return };
-        let target = (*root).upper_targets[UpperRelationKind::UPPERREL_ORDERED as usize];
-
-        let partial = batch_source((*input).partial_pathlist);
-        let serial = batch_source(list(unsorted(Ref::of(root), Ref::of(input)).into_iter().map(Ref::raw)));
-        for child in serial.into_iter().chain(partial) {
-            let mut rows = (*child).rows.min(f64::from(limit));
-            let Some(columns) = sort_columns((*(*root).parse).sortClause, child).filter(|_| fits(child, rows)) else {
-                continue;
-            };
-            let mut path = path(output, child, TopNSpec::First(limit), &columns, rows).cast::<Path>();
-            (*path).pathkeys = (*root).sort_pathkeys;
-            let first_key = columns.first().map(|column| pointers::<Node>((*(*child).pathtarget).exprs)[column.place]);
-            let is_number =
-                first_key.and_then(|key| kind_of(exprType(key))).is_some_and(|kind| kind.pointed_len().is_none());
-            if is_number
-                && (*input).rtekind == RTEKind::RTE_RELATION
-                && (*input).reloptkind == RelOptKind::RELOPT_BASEREL
-            {
-                // A serial scan skips most rows by zone maps or distance bounds, before any string is filtered.
-                if Some(child) == partial {
-                    continue;
-                }
-                let clauses = extract_actual_clauses((*input).baserestrictinfo, false);
-                let saved = (string_cost(clauses) * (*input).tuples).min(batch_cost(child) * 0.9);
-                (*path).startup_cost -= saved;
-                (*path).total_cost -= saved;
-            }
+    // SAFETY: the hook's arguments live until planning ends.
+    let (root, input, output) = unsafe { (Ref::of(root), Ref::of(input), Ref::of(output)) };
+    // If all sort keys are constant, PostgreSQL adds the input's paths to the output, where `add_path` could free our child.
+    if !settings::enable_vectorized_execution() || root.sort_pathkeys.is_null() {
+        return;
+    }
+    let Some(limit) = limit(root) else { return };
+    let (query, target) = (root.query(), root.upper_target(pg_sys::UpperRelationKind::UPPERREL_ORDERED));
+    let partial = batch_source(nodes!(input.partial_pathlist));
+    let serial = batch_source(NodeList::of(unsorted(root, input)));
+    for child in serial.into_iter().chain(partial) {
+        let rows = child.rows.min(f64::from(limit));
+        let Some(columns) = sort_columns(nodes!(query.sortClause), child).filter(|_| fits(child, rows)) else {
+            continue;
+        };
+        let mut path = path(output, child, TopNSpec::First(limit), &columns, rows);
+        set!(path, pathkeys = nodes!(root.sort_pathkeys));
+        let first_key = columns.first().and_then(|column| output_of(child).get(column.position));
+        let is_number =
+            first_key.and_then(|key| kind_of(key.result_type())).is_some_and(|kind| kind.pointed_len().is_none());
+        if is_number && input.entry_kind() == EntryKind::Relation && input.is_base() {
+            // A serial scan skips most rows by zone maps or distance bounds, before any string is filtered.
             if Some(child) == partial {
-                // The final target, which may be restricted to the leader, is computed above Gather Merge.
-                (*path).parallel_safe = true;
-                (*path).parallel_workers = (*child).parallel_workers;
-                path = create_gather_merge_path(
-                    root,
-                    output,
-                    path,
-                    (*path).pathtarget,
-                    (*path).pathkeys,
-                    std::ptr::null_mut(),
-                    &mut rows,
-                )
-                .cast();
+                continue;
             }
-            let same = target.is_null() || target == (*path).pathtarget;
-            add_path(output, if same { path } else { apply_projection_to_path(root, output, path, target) });
+            let saved = (string_cost(nodes!(input.baserestrictinfo).actual_clauses()) * input.tuples)
+                .min(batch_cost(child) * 0.9);
+            set!(path, startup_cost = path.startup_cost - saved, total_cost = path.total_cost - saved);
         }
+        if Some(child) == partial {
+            // The final target, which may be restricted to the leader, is computed above Gather Merge.
+            set!(path, parallel_safe = true, parallel_workers = child.parallel_workers);
+            path = root.gather_merge(output, path, rows);
+        }
+        let projection = target.filter(|target| *target != path.target());
+        output.add_path(projection.map_or(path, |target| root.apply_projection(output, path, target)));
     }
 }
 
 /// Adds a path that finds the first row of each group, for DISTINCT ON.
 ///
 /// # Safety
-/// Arguments as core passes them to `create_upper_paths_hook` for `UPPERREL_DISTINCT`.
+/// The arguments must be those of `create_upper_paths_hook` for `UPPERREL_DISTINCT`.
 pub unsafe fn add_distinct_paths(root: *mut PlannerInfo, input: *mut RelOptInfo, output: *mut RelOptInfo) {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let query = &*(*root).parse;
-        if !settings::enable_vectorized_execution() || !query.hasDistinctOn || query.hasTargetSRFs {
-            return;
-        }
-        let Some(child) = batch_source((*input).pathlist) else { return };
-        // What is DISTINCT comes first in ORDER BY, unless that says less.
-        let keys = list_length(query.distinctClause);
-        let (order, pathkeys) = match list_length(query.sortClause) >= keys {
-            true => (query.sortClause, (*root).sort_pathkeys),
-            false => (query.distinctClause, (*root).distinct_pathkeys),
-        };
-        let Some(columns) = sort_columns(order, child) else { return };
-        let expressions = pointers::<Node>((*(*child).pathtarget).exprs);
-        let groups: Vec<*mut Node> =
-            columns.iter().take(keys as usize).map(|column| expressions[column.place]).collect();
-        if groups.len() > MAX_KEYS
-            || groups.iter().any(|group| NodeRef::new(*group).and_then(default_equality).is_none())
-        {
-            return;
-        }
-        let rows = estimate_num_groups(root, list(groups), (*child).rows, std::ptr::null_mut(), std::ptr::null_mut());
-        if !fits(child, rows) {
-            return;
-        }
-        let path = path(output, child, TopNSpec::PerGroup(keys), &columns, rows).cast::<Path>();
-        let replacing = (*child).rows * (rows / MAX_ROWS as f64).min(1.0) * REPLACE_COST * cpu_operator_cost;
-        (*path).startup_cost += replacing;
-        (*path).total_cost += replacing;
-        (*path).pathkeys = pathkeys;
-        add_path(output, path);
+    // SAFETY: the hook's arguments live until planning ends.
+    let (root, input, output) = unsafe { (Ref::of(root), Ref::of(input), Ref::of(output)) };
+    let query = root.query();
+    if !settings::enable_vectorized_execution() || !query.hasDistinctOn || query.hasTargetSRFs {
+        return;
     }
+    let Some(child) = batch_source(nodes!(input.pathlist)) else { return };
+    // The shorter list is a prefix of the longer one.
+    let keys = nodes!(query.distinctClause).len();
+    let (order, pathkeys) = match nodes!(query.sortClause).len() >= keys {
+        true => (nodes!(query.sortClause), nodes!(root.sort_pathkeys)),
+        false => (nodes!(query.distinctClause), nodes!(root.distinct_pathkeys)),
+    };
+    let Some(columns) = sort_columns(order, child) else { return };
+    let groups: Vec<NodeRef> =
+        columns.iter().take(keys).filter_map(|column| output_of(child).get(column.position)).collect();
+    if groups.len() > MAX_KEYS || groups.iter().any(|group| default_equality(*group).is_none()) {
+        return;
+    }
+    let rows = root.group_count(&groups, child.rows);
+    if !fits(child, rows) {
+        return;
+    }
+    let path = path(output, child, TopNSpec::PerGroup(keys as i32), &columns, rows);
+    let replacing = child.rows * (rows / MAX_ROWS as f64).min(1.0) * REPLACE_COST * costs::cpu_operator_cost();
+    set!(
+        path,
+        startup_cost = path.startup_cost + replacing,
+        total_cost = path.total_cost + replacing,
+        pathkeys = pathkeys
+    );
+    output.add_path(path);
 }
 
-/// Whether so many rows of a child have room in memory, with some to spare.
-///
-/// # Safety
-/// `child` must be a path.
-unsafe fn fits(child: *mut Path, rows: f64) -> bool {
-    // SAFETY: the caller's promise.
-    unsafe { rows * (f64::from((*(*child).pathtarget).width) + ROW_OVERHEAD) < memory::expected_limit() as f64 / 2.0 }
+/// Whether this many rows of a child fit in memory, with a margin.
+fn fits(child: Ref<Path>, rows: f64) -> bool {
+    rows * (f64::from(child.target().width) + ROW_OVERHEAD) < memory::expected_limit() as f64 / 2.0
 }
 
-/// How many rows the query asks for, those that OFFSET leaves out included, if that is known and no other node asks for more.
-///
-/// # Safety
-/// As for [`add_paths`].
-unsafe fn limit(root: *mut PlannerInfo) -> Option<i32> {
-    // SAFETY: the caller's promise; each node has the type that its tag says.
-    unsafe {
-        let query = &*(*root).parse;
-        // Rows that have changed when they are locked may fall out, and the next ones come in their place.
-        if query.limitCount.is_null()
-            || query.limitOption != LimitOption::LIMIT_OPTION_COUNT
-            || !query.rowMarks.is_null()
-            || query.hasTargetSRFs
-        {
-            return None;
-        }
-        let number = |node: *mut Node| {
-            if node.is_null() {
-                return Some(0);
-            }
-            let known = &*node.cast::<Const>();
-            (known.xpr.type_ == NodeTag::T_Const && !known.constisnull).then_some(known.constvalue.value() as i64)
-        };
-        let (count, offset) = (number(query.limitCount)?, number(query.limitOffset)?);
-        let all = count.checked_add(offset).filter(|all| count > 0 && offset >= 0 && *all > 0)?;
-        i32::try_from(all).ok()
+/// LIMIT plus OFFSET, if both are constant and no node above can need more rows.
+fn limit(root: Planner) -> Option<i32> {
+    let query = root.query();
+    // Locking can skip rows that were changed concurrently, and then needs further ones.
+    if query.has_ties() || !query.rowMarks.is_null() || query.hasTargetSRFs {
+        return None;
     }
+    let number = |node: NodeRef| Some(node.datum()?.value() as i64);
+    let (count, offset) = (number(child!(query.limitCount)?)?, child!(query.limitOffset).map_or(Some(0), number)?);
+    i32::try_from(count.checked_add(offset).filter(|_| count > 0 && offset >= 0)?).ok()
 }
 
-/// The columns of a path that clauses of the query sort by, if their order is known here.
-///
-/// # Safety
-/// As for [`add_paths`].
-unsafe fn sort_columns(order: *mut List, child: *mut Path) -> Option<Vec<SortColumn>> {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let target = (*child).pathtarget;
-        // setrefs.c would map equal volatile expressions to the same column.
-        if (*target).sortgrouprefs.is_null() || contain_volatile_functions((*target).exprs.cast()) {
-            return None;
-        }
-        let expressions = pointers::<Node>((*target).exprs);
-        let references = std::slice::from_raw_parts((*target).sortgrouprefs, expressions.len());
-        let column = |clause: *mut SortGroupClause| {
-            let place = references.iter().position(|reference| *reference == (*clause).tleSortGroupRef)?;
-            let type_oid = exprType(expressions[place]);
-            let known = lookup_type_cache(type_oid, (TYPECACHE_LT_OPR | TYPECACHE_GT_OPR) as i32);
-            let descending = match (*clause).sortop {
-                operator if operator == (*known).lt_opr => false,
-                operator if operator == (*known).gt_opr => true,
-                _ => return None,
-            };
-            Some(SortColumn { place, descending, nulls_first: (*clause).nulls_first })
-        };
-        pointers::<SortGroupClause>(order).into_iter().map(column).collect()
+/// The columns of a path that the clauses sort by, if all use their type's default order.
+fn sort_columns(order: NodeList, child: Ref<Path>) -> Option<Vec<SortColumn>> {
+    // setrefs.c would map equal volatile expressions to the same column.
+    if output_of(child).node()?.is_volatile() {
+        return None;
     }
+    let column = |key: KeyPlan| {
+        let direction = default_operators(output_of(child).get(key.column)?.result_type())
+            .iter()
+            .position(|operator| *operator == key.operator)?;
+        Some(SortColumn { position: key.column, descending: direction == 1, nulls_first: key.nulls_first })
+    };
+    KeyPlan::find(order.items(), child.target())?.into_iter().map(column).collect()
 }
 
-/// # Safety
-/// As for [`add_paths`].
-unsafe fn path(
-    output: *mut RelOptInfo,
-    child: *mut Path,
-    wanted: TopNSpec,
-    columns: &[SortColumn],
-    rows: f64,
-) -> *mut TopPath {
-    // SAFETY: the caller's promise; the path is zeroed, then its fields are set.
-    unsafe {
-        let path = palloc0(size_of::<TopPath>()).cast::<TopPath>();
-        (*path).private = plan::encode(wanted, columns);
-        let base = &raw mut (*path).base;
-        (*base).path.type_ = NodeTag::T_CustomPath;
-        (*base).path.pathtype = NodeTag::T_CustomScan;
-        (*base).path.parent = output;
-        (*base).path.pathtarget = (*child).pathtarget;
-        (*base).path.parallel_safe = (*output).consider_parallel && (*child).parallel_safe;
-        (*base).path.rows = rows;
-        let kept = rows.max(2.0);
-        let walked = if matches!(wanted, TopNSpec::First(_)) { (kept / MAX_ROWS as f64 - 1.0).max(0.0) } else { 0.0 };
-        // Each batch that changes the heap walks all of it.
-        let looking = (*child).rows * (columns.len() as f64 + walked) * ROW_COST;
-        (*base).path.startup_cost = batch_cost(child) + (looking + kept * kept.log2() * 2.0) * cpu_operator_cost;
-        (*base).path.total_cost = (*base).path.startup_cost + (*base).path.rows * cpu_tuple_cost;
-        (*base).custom_paths = lappend(std::ptr::null_mut(), child.cast());
-        // PostgreSQL's sort, if it has to help, does not leave rows out on the way back.
-        let backwards = if matches!(wanted, TopNSpec::First(_)) { CUSTOMPATH_SUPPORT_BACKWARD_SCAN } else { 0 };
-        (*base).flags = CUSTOMPATH_SUPPORT_PROJECTION | backwards;
-        (*base).methods = &raw const PATH_METHODS.0;
-        path
+fn path(output: PlannerRel, child: Ref<Path>, spec: TopNSpec, columns: &[SortColumn], rows: f64) -> Ref<Path> {
+    let (candidates, is_limit) = (rows.max(2.0), matches!(spec, TopNSpec::First(_)));
+    // Each batch that changes the heap walks all of it.
+    let walked = if is_limit { (candidates / MAX_ROWS as f64 - 1.0).max(0.0) } else { 0.0 };
+    let comparing = child.rows * (columns.len() as f64 + walked) * ROW_COST;
+    let startup = batch_cost(child) + (comparing + candidates * candidates.log2() * 2.0) * costs::cpu_operator_cost();
+    let path = PATH_TYPE.create(output, &[child], TopNPlan);
+    set!(path, base.custom_private = plan::encode(spec, columns));
+    set!(
+        path.header(),
+        pathtarget = child.target(),
+        rows = rows,
+        startup_cost = startup,
+        total_cost = startup + rows * costs::cpu_tuple_cost()
+    );
+    // After a fallback to tuplesort, duplicates can only be skipped in a forward scan.
+    if is_limit {
+        path.allow_backward_scan();
     }
-}
-
-#[pg_guard]
-unsafe extern "C-unwind" fn plan_path(
-    _root: *mut PlannerInfo,
-    _rel: *mut RelOptInfo,
-    path: *mut CustomPath,
-    targets: *mut List,
-    _clauses: *mut List,
-    plans: *mut List,
-) -> *mut Plan {
-    // SAFETY: core's arguments; the node is zeroed, then its fields are set.
-    unsafe {
-        let Some(child) = pointers::<Plan>(plans).first().copied() else {
-            OrochiError::Internal("VectorTopN has no child plan".into()).raise();
-        };
-        let scan = palloc0(size_of::<CustomScan>()).cast::<CustomScan>();
-        (*scan).scan.plan.type_ = NodeTag::T_CustomScan;
-        (*scan).scan.plan.targetlist = targets;
-        (*scan).flags = (*path).flags;
-        (*scan).methods = &raw const node::SCAN_METHODS.0;
-        (*scan).custom_plans = plans;
-        for (number, entry) in pointers::<TargetEntry>((*child).targetlist).into_iter().enumerate() {
-            let copy = copyObjectImpl((*entry).expr.cast()).cast::<Expr>();
-            let entry = makeTargetEntry(copy, number as i16 + 1, std::ptr::null_mut(), false);
-            (*scan).custom_scan_tlist = lappend((*scan).custom_scan_tlist, entry.cast());
-        }
-        (*scan).custom_private = (*path.cast::<TopPath>()).private;
-        scan.cast()
-    }
+    path.header()
 }

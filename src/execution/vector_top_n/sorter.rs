@@ -1,82 +1,59 @@
 //! Falls back to PostgreSQL's tuplesort when the candidates exceed the memory limit.
 
-use crate::pg::pg_sys::{self, MemoryContext, MinimalTuple, TupleDesc, TupleTableSlot};
-use crate::pg::sort::{self, SortKey};
+use crate::pg::executor::{Descriptor, Slot, SlotKind};
+use crate::pg::memory::{Context, work_mem_kilobytes};
+use crate::pg::pg_sys::{self, MinimalTuple};
+use crate::pg::sort::SortKey;
+use crate::pg::sort::tuplesort::Tuplesort;
 
-/// Rows in PostgreSQL's sort, which writes what does not fit to temporary files.
+/// A scrollable sort of minimal tuples, which spills beyond `work_mem`.
 pub struct Sorter {
-    state: *mut pg_sys::Tuplesortstate,
-    slot: *mut TupleTableSlot,
+    sort: Tuplesort,
+    slot: Slot,
 }
 
 impl Sorter {
-    /// Without rows, which `work_mem` holds for.
-    ///
     /// # Safety
-    /// `memory` must live as long as the sorter, and `desc` as long as it; the keys must be of its columns.
-    pub unsafe fn new(memory: MemoryContext, desc: TupleDesc, keys: &[SortKey]) -> Self {
-        // SAFETY: the caller's promise.
-        unsafe {
-            let old = pg_sys::MemoryContextSwitchTo(memory);
-            let slot = pg_sys::MakeSingleTupleTableSlot(desc, &raw const pg_sys::TTSOpsMinimalTuple);
-            let state = sort::begin(desc, keys, pg_sys::work_mem, pg_sys::TUPLESORT_RANDOMACCESS);
-            pg_sys::MemoryContextSwitchTo(old);
-            Self { state, slot }
-        }
+    /// Each key must name a column, and an operator that sorts its type.
+    pub unsafe fn new(memory: Context, desc: Descriptor, keys: &[SortKey]) -> Self {
+        memory.run(|| Self {
+            slot: Slot::standalone(desc, SlotKind::Minimal),
+            // SAFETY: the keys match the descriptor.
+            sort: unsafe { Tuplesort::begin(desc, keys, work_mem_kilobytes(), true) },
+        })
     }
 
-    /// Adds a row.
-    ///
     /// # Safety
-    /// Here and below the query must be running, and the sort not have ended; the row must have the columns of the descriptor.
+    /// The tuple must have the sorter's row type.
     pub unsafe fn put(&mut self, tuple: MinimalTuple) {
-        // SAFETY: the caller's promise; the sort copies the row.
+        // SAFETY: the slot has the tuple's type, and borrows it only until it is cleared below.
+        unsafe { pg_sys::ExecStoreMinimalTuple(tuple, self.slot.raw(), false) };
+        self.sort.push(self.slot);
+        self.slot.clear();
+    }
+
+    /// Ends the input.
+    pub fn sort(&mut self) {
+        self.sort.sort();
+    }
+
+    pub fn rewind(&mut self) {
+        self.sort.rewind();
+    }
+
+    /// The next or previous row, which is valid until the next call.
+    pub fn next(&mut self, forward: bool) -> Option<MinimalTuple> {
+        // SAFETY: the slot is read only here, right after it was filled.
         unsafe {
-            pg_sys::ExecStoreMinimalTuple(tuple, self.slot, false);
-            pg_sys::tuplesort_puttupleslot(self.state, self.slot);
-            pg_sys::ExecClearTuple(self.slot);
+            self.sort
+                .read(self.slot, forward)
+                .then(|| pg_sys::ExecFetchSlotMinimalTuple(self.slot.raw(), std::ptr::null_mut()))
         }
     }
 
-    /// Sorts the rows; no more can be added.
-    ///
-    /// # Safety
-    /// As for [`Self::put`].
-    pub unsafe fn sort(&mut self) {
-        // SAFETY: the caller's promise.
-        unsafe { pg_sys::tuplesort_performsort(self.state) }
-    }
-
-    /// Goes back before the first row.
-    ///
-    /// # Safety
-    /// As for [`Self::put`]; the rows must be sorted.
-    pub unsafe fn rewind(&mut self) {
-        // SAFETY: the caller's promise.
-        unsafe { pg_sys::tuplesort_rescan(self.state) }
-    }
-
-    /// The next row, or the one before. It stays until the next call.
-    ///
-    /// # Safety
-    /// As for [`Self::rewind`].
-    pub unsafe fn next(&mut self, forward: bool) -> Option<MinimalTuple> {
-        // SAFETY: the caller's promise.
-        unsafe {
-            let found = pg_sys::tuplesort_gettupleslot(self.state, forward, false, self.slot, std::ptr::null_mut());
-            found.then(|| pg_sys::ExecFetchSlotMinimalTuple(self.slot, std::ptr::null_mut()))
-        }
-    }
-
-    /// Frees everything.
-    ///
-    /// # Safety
-    /// As for [`Self::put`].
-    pub unsafe fn end(self) {
-        // SAFETY: the caller's promise.
-        unsafe {
-            pg_sys::ExecDropSingleTupleTableSlot(self.slot);
-            pg_sys::tuplesort_end(self.state);
-        }
+    pub fn end(self) {
+        // SAFETY: the slot is standalone and private, and the sorter is consumed.
+        unsafe { self.slot.free() };
+        self.sort.end();
     }
 }

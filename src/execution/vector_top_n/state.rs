@@ -9,36 +9,34 @@ use crate::execution::batch_node::Batch;
 use crate::execution::batch_source::Source;
 use crate::execution::columnar_scan::lineage::{ScanColumn, SharedSearch};
 use crate::execution::columnar_scan::zone_filter::Owner;
+use crate::execution::contexts::Contexts;
 use crate::execution::memory::Reservation;
-use crate::pg;
 use crate::pg::error::OrochiError;
-use crate::pg::{check_for_interrupts, pg_sys};
+use crate::pg::{self, check_for_interrupts};
 use orochi_encoding::{Selection, Test};
 use orochi_kernels::aggregate::Equality;
 use orochi_kernels::batch::Kind;
-use orochi_kernels::order::Comparators;
-use orochi_kernels::order::KeyOrder;
-use orochi_kernels::order::{FirstPerGroup, Key, KeyColumn, SortKey, TopNHeap};
+use orochi_kernels::order::{Comparators, FirstPerGroup, Key, KeyColumn, KeyOrder, SortKey, TopNHeap};
 
-/// So many rows that are kept here take time to free when the query is cancelled, for each has values of its own.
+/// More candidates would delay a cancellation, because each is freed separately.
 const MAX_CANDIDATES: f64 = 100_000.0;
 
-/// Whether all rows of a child are better sorted by PostgreSQL, because many are wanted and few others would be left out.
-pub fn keeps_most(wanted: f64, rows: f64) -> bool {
+/// Whether tuplesort is faster, because the limit is large and excludes few rows.
+pub fn prefers_tuplesort(wanted: f64, rows: f64) -> bool {
     wanted > MAX_CANDIDATES && wanted * 4.0 > rows
 }
 
-/// What a node looks for.
+/// The rows that the node selects.
 #[derive(Debug, Clone)]
 pub enum Goal {
-    /// So many rows.
+    /// This many rows.
     First(usize),
-    /// A row of each group; these are told apart by the first keys.
+    /// The first row of each group of the leading keys.
     PerGroup(Vec<(Kind, Equality)>),
 }
 
 impl Goal {
-    /// Where rows are kept.
+    /// An empty set of candidates.
     pub fn start(&self) -> Candidates {
         match self {
             Goal::First(limit) => Candidates::First(TopNHeap::new(*limit)),
@@ -47,39 +45,37 @@ impl Goal {
     }
 }
 
-/// What is done with rows that are among the first.
+/// How candidates are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
     /// They are copied.
     Copy,
-    /// Their keys are noted: where each row may be followed by one that comes before it, few of them are worth a copy.
-    Note,
-    /// They are looked for by the keys that were noted, and copied.
+    /// Only their keys are recorded, because most will be replaced.
+    RecordKeys,
+    /// A second pass finds them by their keys, and copies them.
     Find,
 }
 
-/// What the node knows besides core's part.
 pub struct State {
     pub source: Source,
     /// The child's columns that rows are sorted by.
-    pub places: Vec<usize>,
+    pub key_columns: Vec<usize>,
     pub keys: Vec<SortKey>,
     pub comparators: Box<Comparators>,
     pub reservation: Reservation,
-    /// What is looked for.
     pub goal: Goal,
-    pub kept: Candidates,
+    pub candidates: Candidates,
     pub rows: Rows,
     pub phase: Phase,
-    /// Where the first key comes from that does not tell groups apart, if values lie there in its order, and by whom it is told what is not needed.
+    /// The scan column of the first non-grouping key if its zone maps have the same order, and this node as the owner of bounds on it.
     pub origin: Option<(ScanColumn, Owner)>,
     /// Set if the first key is a distance between embeddings, by which the scans skip rows.
     pub nearest: Option<SharedSearch>,
-    /// What is looked for now.
+    /// The current pass.
     pub pass: Pass,
     /// Whether PostgreSQL's sort gets all rows from the beginning.
     pub sorts_all: bool,
-    /// Where all rows go once those that are kept take too much memory, and by what they are sorted there.
+    /// Receives all rows once the candidates exceed the memory limit.
     pub sorter: Option<Sorter>,
     pub sort_keys: Vec<pg::sort::SortKey>,
     /// The rows in their order, once all have been seen.
@@ -87,202 +83,167 @@ pub struct State {
 }
 
 impl State {
-    /// Forgets all rows.
-    ///
-    /// # Safety
-    /// The query must be running.
-    pub unsafe fn clear(&mut self) {
-        self.kept = self.goal.start();
+    /// Discards all rows.
+    pub fn clear(&mut self) {
+        self.candidates = self.goal.start();
         self.source.restart();
         if let Some((origin, owner)) = &self.origin {
             origin.bound(*owner, None);
         }
-        // SAFETY: the caller's promise.
-        unsafe {
-            self.forget_files();
-            self.rows.clear();
-        }
+        self.close_sorters();
+        // SAFETY: the candidates and the sorted rows, which pointed to the tuples, are gone.
+        unsafe { self.rows.clear() };
     }
 
     /// Removes temporary files.
-    ///
-    /// # Safety
-    /// The query must be running.
-    pub unsafe fn forget_files(&mut self) {
+    pub fn close_sorters(&mut self) {
         let found = self.found.take().and_then(SortedRows::into_sorter);
         for sorter in self.sorter.take().into_iter().chain(found) {
-            // SAFETY: the caller's promise.
-            unsafe { sorter.end() };
+            sorter.end();
         }
     }
 
     /// Reads the child, in a context that is reset for each batch.
-    ///
-    /// # Safety
-    /// The node must be running.
-    pub unsafe fn fill(&mut self, memory: pg_sys::MemoryContext) -> Result<(), OrochiError> {
-        // SAFETY: the caller's promise.
-        unsafe {
-            if self.sorts_all {
-                self.hand_over();
-            }
-            self.phase = match &self.goal {
-                Goal::PerGroup(_)
-                    if !self.sorts_all && self.has_more_columns() && passes::can_repeat(self.source.node) =>
-                {
-                    Phase::Note
-                }
-                _ => Phase::Copy,
-            };
-            let passes = match (&self.goal, &self.origin, self.keys.first()) {
-                (Goal::First(limit), Some((origin, _)), Some(key)) if !self.sorts_all => {
-                    passes::passes(self.source.node, origin, key, *limit)?
-                }
-                _ => vec![Pass::ALL],
-            };
-            for (number, pass) in passes.into_iter().enumerate() {
-                // All other values come behind those that were looked for.
-                if number > 0 && self.kept.last().is_some() {
-                    break;
-                }
-                if number > 0 {
-                    self.repeat();
-                }
-                self.pass = pass;
-                self.bound();
-                self.read(memory)?;
-            }
-            if self.phase == Phase::Note {
-                self.phase = Phase::Find;
-                if let (Some((origin, owner)), Goal::PerGroup(groups)) = (&self.origin, &self.goal) {
-                    origin.bound(*owner, Some(self.kept.span(groups.len())));
-                }
-                self.repeat();
-                self.read(memory)?;
-            }
-            let kept = std::mem::replace(&mut self.kept, self.goal.start());
-            self.found = Some(match self.sorter.take() {
-                None => SortedRows::kept(kept.into_sorted(&self.keys, &self.comparators)?),
-                Some(sorter) => SortedRows::sorted(sorter),
-            });
-            Ok(())
+    pub fn fill(&mut self, contexts: Contexts) -> Result<(), OrochiError> {
+        if self.sorts_all {
+            self.switch_to_tuplesort();
         }
+        self.phase = match &self.goal {
+            Goal::PerGroup(_) if !self.sorts_all && self.has_more_columns() && passes::can_rescan(self.source.node) => {
+                Phase::RecordKeys
+            }
+            _ => Phase::Copy,
+        };
+        let passes = match (&self.goal, &self.origin, self.keys.first()) {
+            (Goal::First(limit), Some((origin, _)), Some(key)) if !self.sorts_all => {
+                passes::passes(self.source.node, origin, key, *limit)?
+            }
+            _ => vec![Pass::ALL],
+        };
+        for (number, pass) in passes.into_iter().enumerate() {
+            // The values of later passes sort after all candidates.
+            if number > 0 && self.candidates.last().is_some() {
+                break;
+            }
+            if number > 0 {
+                self.rescan_input();
+            }
+            self.pass = pass;
+            self.bound();
+            self.read(contexts)?;
+        }
+        if self.phase == Phase::RecordKeys {
+            self.phase = Phase::Find;
+            if let (Some((origin, owner)), Goal::PerGroup(groups)) = (&self.origin, &self.goal) {
+                origin.bound(*owner, Some(self.candidates.span(groups.len())));
+            }
+            self.rescan_input();
+            self.read(contexts)?;
+        }
+        let candidates = std::mem::replace(&mut self.candidates, self.goal.start());
+        self.found = Some(match self.sorter.take() {
+            None => SortedRows::in_memory(candidates.into_sorted(&self.keys, &self.comparators)?),
+            Some(sorter) => SortedRows::sorted(sorter),
+        });
+        Ok(())
     }
 
     /// Whether the child has columns that are no keys.
     fn has_more_columns(&self) -> bool {
-        (0..self.source.kinds.len()).any(|column| !self.places.contains(&column))
+        (0..self.source.kinds.len()).any(|column| !self.key_columns.contains(&column))
     }
 
     /// Starts the child over.
-    ///
-    /// # Safety
-    /// As for [`Self::fill`].
-    unsafe fn repeat(&mut self) {
-        // SAFETY: the caller's promise.
-        unsafe { pg_sys::ExecReScan(self.source.node) };
+    fn rescan_input(&mut self) {
+        self.source.node.rescan();
         self.source.restart();
     }
 
-    /// Reads the child until no row to come can be among the first.
-    ///
-    /// # Safety
-    /// As for [`Self::fill`].
-    unsafe fn read(&mut self, memory: pg_sys::MemoryContext) -> Result<(), OrochiError> {
+    /// Reads the child until no further row can qualify.
+    fn read(&mut self, contexts: Contexts) -> Result<(), OrochiError> {
         if let Some(search) = &self.nearest {
             search.borrow_mut().restart();
         }
-        let places = self.places.clone();
-        let is_key = |column: usize| places.contains(&column);
+        let key_columns = self.key_columns.clone();
+        let is_key = |column: usize| key_columns.contains(&column);
         // Keys after the leading exact ones mostly break ties, so they are computed only for the remaining candidates.
         let exact = self.keys.iter().take_while(|key| matches!(key.way, KeyOrder::Exact(_))).count();
-        let leading = if exact > 0 && matches!(self.goal, Goal::First(_)) { &places[..exact] } else { &places[..] };
-        // SAFETY: the caller's promise.
-        unsafe {
-            while let Some(mut batch) = self.source.next_of(&|column| leading.contains(&column))? {
-                check_for_interrupts();
-                if leading.len() < places.len() {
-                    if let Some(last) = self.kept.last() {
-                        let columns = self
-                            .keys
-                            .iter()
-                            .zip(leading)
-                            .map(|(key, place)| KeyColumn::new(*key, &batch.columns[*place], &batch.rows));
-                        batch.rows = KeyColumn::may_precede(&columns.collect::<Vec<_>>(), &batch.rows, last);
-                    }
-                    let rows = batch.rows;
-                    if rows.is_empty() {
-                        continue;
-                    }
-                    self.source.complete(&mut batch, &rows, &|column| leading.contains(&column) || !is_key(column))?;
+        let leading =
+            if exact > 0 && matches!(self.goal, Goal::First(_)) { &key_columns[..exact] } else { &key_columns[..] };
+        while let Some(mut batch) = self.source.next_of(&|column| leading.contains(&column))? {
+            check_for_interrupts();
+            if leading.len() < key_columns.len() {
+                if let Some(last) = self.candidates.last() {
+                    let columns = self
+                        .keys
+                        .iter()
+                        .zip(leading)
+                        .map(|(key, position)| KeyColumn::new(*key, &batch.columns[*position], &batch.rows));
+                    batch.rows = KeyColumn::may_precede(&columns.collect::<Vec<_>>(), &batch.rows, last);
                 }
-                pg_sys::MemoryContextReset(memory);
-                let old = pg_sys::MemoryContextSwitchTo(memory);
-                let added = self.add(&mut batch, &is_key);
-                pg_sys::MemoryContextSwitchTo(old);
-                if !added? {
-                    break;
+                let rows = batch.rows;
+                if rows.is_empty() {
+                    continue;
                 }
+                self.source.complete(&mut batch, &rows, &|column| leading.contains(&column) || !is_key(column))?;
             }
-            Ok(())
+            if !contexts.in_batch(|| self.add(&mut batch, &is_key))? {
+                break;
+            }
         }
+        Ok(())
     }
 
-    /// Adds the rows of a batch that are among the first; false if no row to come can be.
-    ///
-    /// # Safety
-    /// As for [`Self::fill`].
-    unsafe fn add(&mut self, batch: &mut Batch, is_key: &dyn Fn(usize) -> bool) -> Result<bool, OrochiError> {
-        // SAFETY: the caller's promise.
-        unsafe {
-            let rows = self.choose(batch)?;
-            if rows.is_empty() {
-                return Ok(true);
-            }
-            if let Some(sorter) = &mut self.sorter {
-                self.source.complete(batch, &rows, is_key)?;
+    /// Adds the candidates of a batch; false if no further row can qualify.
+    fn add(&mut self, batch: &mut Batch, is_key: &dyn Fn(usize) -> bool) -> Result<bool, OrochiError> {
+        let rows = self.choose(batch)?;
+        if rows.is_empty() {
+            return Ok(true);
+        }
+        if let Some(sorter) = &mut self.sorter {
+            self.source.complete(batch, &rows, is_key)?;
+            // SAFETY: the batch has the scan slot's columns. The sorter copies each tuple, and there are no candidates.
+            unsafe {
                 self.rows.keep(batch, &rows, |_, tuple| sorter.put(tuple));
                 self.rows.clear();
-                return Ok(true);
             }
-            if self.phase == Phase::Note {
-                self.kept.forget_rows();
-            } else {
-                self.source.complete(batch, &rows, is_key)?;
-                let mut copies = vec![std::ptr::null_mut(); batch.len];
-                self.rows.keep(batch, &rows, |row, tuple| copies[row] = tuple);
-                self.kept.settle(&copies);
-            }
-            if !self.reservation.allows(self.rows.memory() + self.kept.memory()) {
-                self.hand_over();
-            }
-            Ok(self.phase != Phase::Copy || self.bound())
+            return Ok(true);
         }
+        if self.phase == Phase::RecordKeys {
+            self.candidates.discard_rows();
+        } else {
+            self.source.complete(batch, &rows, is_key)?;
+            let mut copies = vec![std::ptr::null_mut(); batch.len];
+            // SAFETY: the batch has the scan slot's columns, all of them computed for these rows.
+            unsafe { self.rows.keep(batch, &rows, |row, tuple| copies[row] = tuple) };
+            self.candidates.attach_copies(&copies);
+        }
+        if !self.reservation.allows(self.rows.memory() + self.candidates.memory()) {
+            self.switch_to_tuplesort();
+        }
+        Ok(self.phase != Phase::Copy || self.bound())
     }
 
-    /// Gives all rows to PostgreSQL's sort, and those to come.
-    ///
-    /// # Safety
-    /// As for [`Self::fill`].
-    unsafe fn hand_over(&mut self) {
-        let kept = std::mem::replace(&mut self.kept, self.goal.start());
-        // SAFETY: the caller's promise.
+    /// Moves the candidates to a tuplesort, which also receives all further rows.
+    fn switch_to_tuplesort(&mut self) {
+        let candidates = std::mem::replace(&mut self.candidates, self.goal.start());
+        // SAFETY: the keys and tuples are those of the descriptor, and the sorter copies all candidates before they are freed.
         unsafe {
             let mut sorter = Sorter::new(self.rows.query, self.rows.desc, &self.sort_keys);
-            kept.into_tuples().for_each(|tuple| sorter.put(tuple));
+            candidates.into_tuples().for_each(|tuple| sorter.put(tuple));
             self.rows.clear();
             self.sorter = Some(sorter);
-            // Rows of which only the keys were known are to come again; those that come twice are of groups, each of which gives one.
-            if std::mem::replace(&mut self.phase, Phase::Copy) != Phase::Copy {
-                self.bound();
-                self.repeat();
-            }
+        }
+        // Candidates without a tuple must be read again. Duplicates do no harm, since each group returns one row.
+        if std::mem::replace(&mut self.phase, Phase::Copy) != Phase::Copy {
+            self.bound();
+            self.rescan_input();
         }
     }
 
-    /// Tells the scan below which rows cannot be among the first any more; false if none can.
+    /// Pushes the current bound down to the scan; false if no further row can qualify.
     fn bound(&self) -> bool {
-        let last = self.kept.last().and_then(<[Key]>::first);
+        let last = self.candidates.last().and_then(<[Key]>::first);
         let bound = self.keys.first().zip(last).and_then(|(key, last)| key.bound(last, self.keys.len() == 1));
         if let Some((origin, owner)) = &self.origin {
             let Pass { range, nulls } = self.pass;
@@ -293,19 +254,16 @@ impl State {
     }
 
     /// The rows of a batch that are among the first so far.
-    ///
-    /// # Safety
-    /// As for [`Self::fill`].
-    unsafe fn choose(&mut self, batch: &Batch) -> Result<Selection, OrochiError> {
-        let column = |(key, place): (&SortKey, &usize)| {
-            batch.columns.get(*place).map(|column| KeyColumn::new(*key, column, &batch.rows))
+    fn choose(&mut self, batch: &Batch) -> Result<Selection, OrochiError> {
+        let column = |(key, position): (&SortKey, &usize)| {
+            batch.columns.get(*position).map(|column| KeyColumn::new(*key, column, &batch.rows))
         };
-        let columns: Vec<KeyColumn<'_>> = self.keys.iter().zip(&self.places).filter_map(column).collect();
+        let columns: Vec<KeyColumn<'_>> = self.keys.iter().zip(&self.key_columns).filter_map(column).collect();
         let mut rows = batch.rows;
         if self.pass != Pass::ALL
             && let Some(key) = columns.first()
         {
-            // The scan leaves out what it can; rows of the row store come each time.
+            // The scan's pruning is inexact, and every pass returns the row store.
             for row in batch.rows.iter().filter(|row| !key.is_within(*row, self.pass.range, self.pass.nulls)) {
                 rows.remove(row);
             }
@@ -314,9 +272,8 @@ impl State {
             return Ok(rows);
         }
         if self.phase == Phase::Find {
-            return self.kept.find(&columns, &rows, &self.comparators);
+            return self.candidates.find(&columns, &rows, &self.comparators);
         }
-        // SAFETY: the caller's promise.
-        unsafe { self.kept.add(&columns, &rows, &self.comparators) }
+        self.candidates.add(&columns, &rows, &self.comparators)
     }
 }

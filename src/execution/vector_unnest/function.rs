@@ -3,10 +3,13 @@
 use super::elements::{ArrayCursor, JsonbCursor, Layout};
 use crate::execution::batch_bytes::{MAX_BYTES, may_be_wide};
 use crate::execution::expression::{Datums, Gatherer};
+use crate::pg::catalog::types::TypeLayout;
 use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
-use crate::pg::node::{Ref, children, list_of};
-use crate::pg::pg_sys::{self, ExprContext, FuncExpr, PlanState};
+use crate::pg::executor::Executor;
+use crate::pg::executor::set_call::SetCall;
+use crate::pg::node::Ref;
+use crate::pg::pg_sys::{self, FuncExpr};
 use orochi_encoding::{Physical, Selection};
 use orochi_kernels::batch::{Bytes, Column, Kind, MAX_ROWS, Values};
 use std::rc::Rc;
@@ -89,17 +92,11 @@ impl Calls {
     }
 }
 
-/// Invariant: the pointers belong to the executor state of the node that owns this value.
 pub struct SetFunction {
     native: Option<Native>,
     pub is_strict: bool,
     fields: Vec<(Field, Kind)>,
-    /// The call, with the columns of the context's scan tuple as arguments.
-    state: *mut pg_sys::SetExprState,
-    /// Its memory is reset for each result.
-    context: *mut ExprContext,
-    /// Its memory is reset for each input row.
-    row_context: *mut ExprContext,
+    call: SetCall,
 }
 
 /// Whether a function usually runs without the executor.
@@ -110,9 +107,7 @@ pub fn is_native(call: Ref<FuncExpr>) -> bool {
 fn native(call: Ref<FuncExpr>) -> Option<Native> {
     Some(match call.funcid.to_u32() {
         pg_sys::F_UNNEST_ANYARRAY => {
-            let (mut len, mut by_value, mut align) = (0, false, 0);
-            // SAFETY: the type exists, and the pointers are to locals.
-            unsafe { pg_sys::get_typlenbyvalalign(call.funcresulttype, &mut len, &mut by_value, &mut align) };
+            let TypeLayout { len, align, .. } = TypeLayout::of(call.funcresulttype);
             let physical =
                 if len == -1 { Physical::Varlena { align: 4 } } else { Physical::Fixed { len: len.try_into().ok()? } };
             Native::Array(Layout { physical, align: 1 << b"csid".iter().position(|code| *code == align as u8)? })
@@ -128,34 +123,15 @@ impl SetFunction {
     /// Also checks the EXECUTE privilege. A scalar function's first field must be [`SCALAR`].
     ///
     /// # Safety
-    /// `parent` must be in its begin callback and own the result. The kinds must be those of the fields.
-    pub unsafe fn new(call: Ref<FuncExpr>, fields: Vec<(Field, Kind)>, parent: *mut PlanState) -> Self {
-        let arguments = list_of(
-            children!(call.args).into_iter().zip(1..).map(|(value, number)| value.as_column(pg_sys::INDEX_VAR, number)),
-        );
-        // SAFETY: everything is allocated in the query's context. Without a parent, the arguments assume nothing about their slot.
-        unsafe {
-            let estate = (*parent).state;
-            let (context, row_context) = (pg_sys::CreateExprContext(estate), pg_sys::CreateExprContext(estate));
-            (*context).ecxt_scantuple = pg_sys::ExecInitExtraTupleSlot(
-                estate,
-                pg_sys::ExecTypeFromExprList(arguments),
-                &raw const pg_sys::TTSOpsVirtual,
-            );
-            pg_sys::ExecStoreAllNullTuple((*context).ecxt_scantuple);
-            let state = pg_sys::ExecInitFunctionResultSet(
-                Ref::alloc(FuncExpr { args: arguments, ..*call }).raw().cast(),
-                context,
-                std::ptr::null_mut(),
-            );
-            Self { native: native(call), is_strict: (*state).func.fn_strict, fields, state, context, row_context }
-        }
+    /// The fields and their kinds must be those of the call's result.
+    pub unsafe fn new(expression: Ref<FuncExpr>, fields: Vec<(Field, Kind)>, executor: Executor) -> Self {
+        let call = SetCall::new(expression, executor);
+        Self { native: native(expression), is_strict: call.is_strict(), fields, call }
     }
 
     /// Abandons the current call.
     pub fn restart(&mut self) {
-        // SAFETY: the context is valid by the type's invariant.
-        unsafe { pg_sys::ReScanExprContext(self.context) };
+        self.call.restart();
     }
 
     /// Starts a batch. If only a dictionary-encoded first argument varies, the function is called once per entry.
@@ -239,14 +215,13 @@ impl SetFunction {
             let len = calls.rows.before(MAX_ROWS).map_or(0, |last| last + 1);
             calls.datums = calls.arguments.iter().map(|column| Datums::new(column, &calls.rows, len)).collect();
         }
-        // SAFETY: the previous call has ended. The slot has a column for each argument, and `calls` keeps the values alive.
-        unsafe {
-            pg_sys::MemoryContextReset((*self.row_context).ecxt_per_tuple_memory);
-            let slot = &*(*self.context).ecxt_scantuple;
-            for (number, (column, datums)) in calls.arguments.iter().zip(&calls.datums).enumerate() {
-                (*slot.tts_values.add(number), *slot.tts_isnull.add(number)) = (datums.get(row), column.is_null(row));
-            }
-        }
+        let values = calls
+            .arguments
+            .iter()
+            .zip(&calls.datums)
+            .map(|(column, datums)| (!column.is_null(row)).then(|| datums.get(row)));
+        // SAFETY: the previous call has ended, and `calls` keeps the arguments alive.
+        unsafe { self.call.start(values) };
         Cursor::Executor
     }
 
@@ -266,46 +241,29 @@ impl SetFunction {
                 series.next().map_or(Ok(false), |value| out[0].push_stored(&value.to_le_bytes()).map(|()| true))
             }
             Cursor::Executor => {
-                let status = self.execute(out)?;
-                if status == pg_sys::ExprDoneCond::ExprSingleResult {
+                let Some(is_last) = self.execute(out)? else { return Ok(false) };
+                if is_last {
                     *cursor = Cursor::Series(std::ops::RangeInclusive::new(1, 0));
                 }
-                Ok(status != pg_sys::ExprDoneCond::ExprEndResult)
+                Ok(true)
             }
         }
     }
 
-    fn execute(&mut self, out: &mut [Gatherer]) -> Result<pg_sys::ExprDoneCond::Type, OrochiError> {
+    /// Appends the executor's next result, and says whether it is known to be the last. `None` at the end.
+    fn execute(&mut self, out: &mut [Gatherer]) -> Result<Option<bool>, OrochiError> {
         check_for_interrupts();
-        let (mut is_null, mut status) = (false, pg_sys::ExprDoneCond::ExprEndResult);
-        // SAFETY: the protocol is that of ProjectSet. Each result is copied before its memory is reset, into a column of its kind.
-        unsafe {
-            pg_sys::MemoryContextReset((*self.context).ecxt_per_tuple_memory);
-            let old = pg_sys::MemoryContextSwitchTo((*self.context).ecxt_per_tuple_memory);
-            let result = pg_sys::ExecMakeFunctionResultSet(
-                self.state,
-                self.context,
-                (*self.row_context).ecxt_per_tuple_memory,
-                &mut is_null,
-                &mut status,
-            );
-            let has_result = status != pg_sys::ExprDoneCond::ExprEndResult;
-            let pushed =
-                self.fields.iter().zip(out).filter(|((field, _), _)| has_result && *field != ORDINALITY).try_for_each(
-                    |((field, _), out)| {
-                        let (mut value, mut is_null) = (result, is_null);
-                        if *field != SCALAR && !is_null {
-                            value = pg_sys::GetAttributeByNum(
-                                pg_sys::pg_detoast_datum(result.cast_mut_ptr()).cast(),
-                                *field as i16,
-                                &mut is_null,
-                            );
-                        }
-                        out.push((!is_null).then_some(value))
-                    },
-                );
-            pg_sys::MemoryContextSwitchTo(old);
-            pushed.map(|()| status)
-        }
+        let mut columns =
+            self.fields.iter().map(|(field, _)| *field).zip(out).filter(|(field, _)| *field != ORDINALITY);
+        let step = self.call.next(|result| {
+            // SAFETY: only records have numbered fields, and each gatherer has the kind of its field.
+            columns.try_for_each(|(field, out)| unsafe {
+                let Some(record) = result.filter(|_| field != SCALAR) else { return out.push(result) };
+                let (record, mut is_null) = (pg_sys::pg_detoast_datum(record.cast_mut_ptr()), false);
+                let value = pg_sys::GetAttributeByNum(record.cast(), field as i16, &mut is_null);
+                out.push((!is_null).then_some(value))
+            })
+        });
+        step.map(|(pushed, is_last)| pushed.map(|()| is_last)).transpose()
     }
 }

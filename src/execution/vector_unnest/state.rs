@@ -5,18 +5,19 @@ use crate::execution::batch_bytes::{self, MAX_BYTES};
 use crate::execution::batch_node::Batch;
 use crate::execution::batch_path::can_project;
 use crate::execution::batch_source::Source;
-use crate::execution::expression::{Compiler, Datums, Input, Program, Root, kind_of};
-use crate::execution::vector_join::Contexts;
+use crate::execution::contexts::Contexts;
+use crate::execution::custom_path::{scan_columns, used_columns};
+use crate::execution::expression::{Compiler, Input, Program, Root, kinds_of};
+use crate::execution::slot_rows::SlotRows;
+use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
-use crate::pg::node::named_columns::wanted_columns;
-use crate::pg::node::{NodeRef, Ref, children, items, list_of};
-use crate::pg::pg_sys::{self, CustomScanState, PlanState, TupleTableSlot};
-use crate::pg::{check_for_interrupts, compat};
+use crate::pg::executor::{CustomNode, ExecFlags, Slot};
+use crate::pg::node::{NodeList, NodeRef, Ref, children, items, nodes};
 use orochi_encoding::Selection;
 use orochi_kernels::batch::{Column, Kind};
 use std::rc::Rc;
 
-/// Input rows beside results of the function.
+/// Input rows joined with the function's results.
 struct Expanded {
     input: Rc<Batch>,
     /// The input row of each result; `None` for the input rows themselves.
@@ -45,7 +46,6 @@ struct Current {
     unmatched: Selection,
 }
 
-/// Invariant: belongs to a node that is running in `contexts`.
 pub struct State {
     pub source: Source,
     pub is_left: bool,
@@ -65,61 +65,45 @@ pub struct State {
     overflow: Option<(Expanded, Selection)>,
     /// Rows that are yet to be returned one by one, and their wanted columns.
     slot_rows: Selection,
-    slot_columns: Vec<(Datums, Rc<Column>)>,
+    slot_columns: SlotRows,
 }
 
 impl State {
-    /// # Safety
-    /// `node` must be in its begin callback, with this child, and own the result.
-    pub unsafe fn new(node: *mut CustomScanState, child: *mut PlanState) -> Result<Self, OrochiError> {
+    pub fn new(node: CustomNode, flags: ExecFlags) -> Result<Self, OrochiError> {
         let invalid = || OrochiError::Internal("invalid VectorUnnest plan".into());
-        // SAFETY: the expressions are those of the node's finished plan, and the current context is the query's.
-        unsafe {
-            let (parent, scan) = (&raw mut (*node).ss.ps, Ref::of((*node).ss.ps.plan.cast::<pg_sys::CustomScan>()));
-            let (private, expressions) = (compat::int_list(scan.custom_private), children!(scan.custom_exprs));
-            let ([is_left, fields @ ..], [call, join_quals @ ..]) = (private.as_slice(), expressions.as_slice()) else {
-                return Err(invalid());
-            };
-            let call = call.cast::<pg_sys::FuncExpr>().ok_or_else(invalid)?;
-            let kinds: Vec<_> =
-                items!(scan.custom_scan_tlist, TargetEntry).map(|entry| kind_of(entry.value().result_type())).collect();
-            let (inputs, results) = kinds.split_at(kinds.len() - fields.len());
-            let results: Vec<Kind> = results.iter().copied().collect::<Option<_>>().ok_or_else(invalid)?;
-            let mut targets: Vec<_> = items!(scan.scan.plan.targetlist, TargetEntry).map(Ref::value).collect();
-            if !can_project(list_of(targets.clone())) {
-                targets.clear();
-            }
-            let mut compiler = Compiler::new(pg_sys::INDEX_VAR, kinds.clone(), parent, (*node).ss.ss_ScanTupleSlot);
-            let mut compile = |expressions: &[NodeRef]| {
-                expressions.iter().map(|expression| compiler.add(expression.raw())).collect::<Result<Vec<_>, _>>()
-            };
-            let named = wanted_columns(
-                [scan.scan.plan.targetlist, scan.scan.plan.qual],
-                pg_sys::INDEX_VAR as pg_sys::Index,
-                kinds.len() as i32,
-            );
-            Ok(Self {
-                source: Source::of_child(child, inputs.to_vec()),
-                is_left: *is_left != 0,
-                contexts: Contexts {
-                    query: (*(*parent).state).es_query_cxt,
-                    batch: (*(*parent).ps_ExprContext).ecxt_per_tuple_memory,
-                    area: std::ptr::null_mut(),
-                },
-                nulls: results.iter().map(|kind| Rc::new(Column::null(*kind))).collect(),
-                function: SetFunction::new(call, fields.iter().copied().zip(results).collect(), parent),
-                arguments: compile(&children!(call.args))?,
-                join_quals: compile(join_quals)?,
-                filters: compile(&children!(scan.scan.plan.qual))?,
-                output: compile(&targets)?,
-                program: compiler.finish(),
-                wanted: (0..named.len()).filter(|column| named[*column]).collect(),
-                current: None,
-                overflow: None,
-                slot_rows: Selection::none(),
-                slot_columns: Vec::new(),
-            })
+        let (scan, child) = (node.plan(), node.init_children(flags)[0]);
+        let (private, expressions) = (nodes!(scan.custom_private).ints(), children!(scan.custom_exprs));
+        let ([is_left, fields @ ..], [call, join_quals @ ..]) = (private.as_slice(), expressions.as_slice()) else {
+            return Err(invalid());
+        };
+        let call = call.as_func().ok_or_else(invalid)?;
+        let kinds = kinds_of(&scan_columns(scan));
+        let (inputs, results) = kinds.split_at(kinds.len() - fields.len());
+        let results: Vec<Kind> = results.iter().copied().collect::<Option<_>>().ok_or_else(invalid)?;
+        let mut targets: Vec<_> = items!(scan.scan.plan.targetlist, TargetEntry).map(Ref::value).collect();
+        if !can_project(NodeList::of(targets.clone())) {
+            targets.clear();
         }
+        let mut compiler = Compiler::for_node(node, kinds.clone());
+        let mut compile = |expressions: &[NodeRef]| compiler.add_all(expressions.iter().copied());
+        Ok(Self {
+            source: Source::of_child(child, inputs.to_vec()),
+            is_left: *is_left != 0,
+            contexts: Contexts(node.base()),
+            nulls: results.iter().map(|kind| Rc::new(Column::null(*kind))).collect(),
+            // SAFETY: the plan lists the call's fields in the order of the last columns of `custom_scan_tlist`.
+            function: unsafe { SetFunction::new(call, fields.iter().copied().zip(results).collect(), node.executor()) },
+            arguments: compile(&children!(call.args))?,
+            join_quals: compile(join_quals)?,
+            filters: compile(&children!(scan.scan.plan.qual))?,
+            output: compile(&targets)?,
+            program: compiler.finish(),
+            wanted: used_columns(scan),
+            current: None,
+            overflow: None,
+            slot_rows: Selection::none(),
+            slot_columns: SlotRows::default(),
+        })
     }
 
     pub fn restart(&mut self) {
@@ -137,24 +121,20 @@ impl State {
         input: &mut Expanded,
     ) -> Result<Vec<Rc<Column>>, OrochiError> {
         let [conditions, expressions] = roots(self).map(<[Root]>::to_vec);
-        // SAFETY: the node is running, and columns never point into the context of the batch.
-        let columns = unsafe {
-            self.contexts.in_batch(|| {
-                conditions.into_iter().try_for_each(|condition| self.program.filter(condition, rows, input))?;
-                expressions
-                    .into_iter()
-                    .filter(|_| !rows.is_empty())
-                    .map(|root| self.program.evaluate(root, rows, input))
-                    .collect()
-            })
-        };
-        self.program.forget_batch();
+        let columns = self.contexts.in_batch(|| {
+            conditions.into_iter().try_for_each(|condition| self.program.filter(condition, rows, input))?;
+            expressions
+                .into_iter()
+                .filter(|_| !rows.is_empty())
+                .map(|root| self.program.evaluate(root, rows, input))
+                .collect()
+        });
+        self.program.release_batch();
         columns
     }
 
     fn read(&mut self) -> Result<Option<Current>, OrochiError> {
-        // SAFETY: the child has begun, and only this source reads it.
-        let Some(input) = unsafe { self.source.next_coalesced()? }.map(Rc::new) else { return Ok(None) };
+        let Some(input) = self.source.next_coalesced()?.map(Rc::new) else { return Ok(None) };
         let mut rows = input.rows;
         let arguments =
             self.evaluate(|state| [&[], &state.arguments], &mut rows, &mut self.unexpanded(input.clone()))?;
@@ -202,7 +182,7 @@ impl State {
         }
     }
 
-    pub fn next_batch(&mut self) -> Result<Option<Batch>, OrochiError> {
+    pub fn next_output(&mut self) -> Result<Option<Batch>, OrochiError> {
         while let Some((mut expanded, all)) = self.next_joined()? {
             let input = expanded.input.clone();
             let wide = self
@@ -225,28 +205,22 @@ impl State {
     ///
     /// # Safety
     /// `slot` must be the node's scan slot.
-    pub unsafe fn next_row(&mut self, slot: *mut TupleTableSlot) -> Result<(), OrochiError> {
+    pub unsafe fn store_next(&mut self, slot: Slot) -> Result<(), OrochiError> {
         if self.slot_rows.is_empty()
             && let Some((mut expanded, rows)) = self.next_joined()?
         {
             self.slot_rows = rows;
-            self.slot_columns.clear();
-            for number in &self.wanted {
-                let column = expanded.column(*number)?;
-                self.slot_columns.push((Datums::new(&column, &rows, expanded.len()), column));
-            }
+            self.slot_columns = SlotRows::of_columns(self.wanted.iter().copied(), &rows, expanded.len(), |number| {
+                expanded.column(number)
+            })?;
         }
+        let Some(row) = self.slot_rows.at_or_after(0) else {
+            slot.clear();
+            return Ok(());
+        };
+        self.slot_rows.remove(row);
         // SAFETY: the slot has the wanted columns, and `slot_columns` keeps their values alive until the next call.
-        unsafe {
-            pg_sys::ExecClearTuple(slot);
-            let Some(row) = self.slot_rows.at_or_after(0) else { return Ok(()) };
-            self.slot_rows.remove(row);
-            for (number, (datums, column)) in self.wanted.iter().zip(&self.slot_columns) {
-                (*(*slot).tts_values.add(*number), *(*slot).tts_isnull.add(*number)) =
-                    (datums.get(row), column.is_null(row));
-            }
-            pg_sys::ExecStoreVirtualTuple(slot);
-        }
+        unsafe { self.slot_columns.store(row, slot) };
         Ok(())
     }
 }

@@ -4,32 +4,25 @@
 
 use super::node;
 use crate::execution::vector_sort::keys::KeyPlan;
-use crate::execution::vector_sort::path::{as_sort, target};
-use crate::pg::compat::pointers;
+use crate::execution::vector_sort::path::as_sort;
 use crate::pg::memory::stack;
-use crate::pg::node::{NodeRef, Ref, field};
-use crate::pg::pg_sys::{self, NodeTag, Path};
+use crate::pg::node::{NodeRef, PathView, Ref, field};
+use crate::pg::pg_sys::Path;
 
 pub struct Arrangement {
     /// Columns of the path's target.
     pub keys: Vec<KeyPlan>,
-    /// So many leading keys are grouped, but not sorted.
+    /// The number of leading keys that are grouped, but not sorted.
     pub hashed: usize,
 }
 
 /// The input of a path that keeps the order of rows, and keeps them in their process.
 fn ordered_input(path: Ref<Path>) -> Option<Ref<Path>> {
-    // SAFETY: each path has the type of its tag, and a VectorWindow path has one child.
-    unsafe {
-        Ref::new(match path.type_ {
-            NodeTag::T_ProjectionPath => (*path.raw().cast::<pg_sys::ProjectionPath>()).subpath,
-            NodeTag::T_SubqueryScanPath => (*path.raw().cast::<pg_sys::SubqueryScanPath>()).subpath,
-            NodeTag::T_WindowAggPath => (*path.raw().cast::<pg_sys::WindowAggPath>()).subpath,
-            _ => {
-                let custom = path.node().cast::<pg_sys::CustomPath>()?;
-                std::ptr::eq(custom.methods, &node::PATH_METHODS.0).then(|| pointers(custom.custom_paths)[0])?
-            }
-        })
+    match path.view() {
+        PathView::ProjectionPath(path) => field!(path.subpath),
+        PathView::SubqueryScanPath(path) => field!(path.subpath),
+        PathView::WindowAggPath(path) => field!(path.subpath),
+        _ => path.as_custom(&node::PATH_TYPE.methods.0)?.child(0),
     }
 }
 
@@ -41,9 +34,9 @@ impl Arrangement {
             Some((plan, input)) => (Self { keys: plan.keys, hashed: plan.hashed }, input),
             None => ordered_input(path).and_then(|input| Some((Self::of(input)?, input)))?,
         };
-        let (inputs, outputs, rel) = (target(input).expressions(), target(path).expressions(), field!(path.parent)?);
-        let is_column = |output: &NodeRef, column: usize| match path.type_ {
-            NodeTag::T_SubqueryScanPath => output.cast::<pg_sys::Var>().is_some_and(|var| {
+        let (inputs, outputs, rel) = (input.target().expressions(), path.target().expressions(), field!(path.parent)?);
+        let is_column = |output: &NodeRef, column: usize| match path.view() {
+            PathView::SubqueryScanPath(_) => output.as_var().is_some_and(|var| {
                 var.varno == rel.index()
                     && var.varattno as usize == column + 1
                     && var.varcollid == inputs[column].collation()

@@ -1,15 +1,15 @@
 //! `sum` and `avg` with a numeric result, over moving frames.
 
 use super::aggregate::{Accumulator, Argument};
-use super::numerics::{NumericColumn, POWERS, divide, parse, render};
-use crate::execution::vector_sort::comparator::with_datum;
+use super::numerics::{NumericColumn, divide, render};
+use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
-use crate::pg::executor::values::pointed_bytes;
 use crate::pg::memory::ScratchContext;
-use crate::pg::{check_for_interrupts, pg_sys};
+use crate::pg::types::numeric_value::Numeric;
 use orochi_encoding::{NumericParts, Selection};
 use orochi_kernels::batch::{Column, Decimals, Values};
 use orochi_kernels::order::Value;
+use orochi_kernels::wide::{MAX_SCALE, POWERS, Wide};
 
 #[derive(Default)]
 pub struct ExactSum {
@@ -37,17 +37,15 @@ impl Operation<'_> {
     fn apply(self, numeric: &[u8]) -> Vec<u8> {
         check_for_interrupts();
         let _scratch = ScratchContext::enter();
-        let (function, operand) = match self {
-            Self::Add(other) => (pg_sys::F_NUMERIC_ADD, Value::Bytes(other)),
-            Self::Subtract(other) => (pg_sys::F_NUMERIC_SUB, Value::Bytes(other)),
-            Self::Divide(other) => (pg_sys::F_NUMERIC_DIV, Value::Bytes(other)),
-            Self::Round(scale) => (pg_sys::F_ROUND_NUMERIC_INT4, Value::Word(scale as i64)),
+        // SAFETY: each image is a value of a numeric column, a rendered integer, or an earlier result.
+        let of = |image| unsafe { Numeric::from_image(image) };
+        let result = match self {
+            Self::Add(other) => of(numeric) + of(other),
+            Self::Subtract(other) => of(numeric) - of(other),
+            Self::Divide(other) => of(numeric) / of(other),
+            Self::Round(scale) => of(numeric).round(scale as i32),
         };
-        // SAFETY: each function takes a numeric and its operand's type, and returns a numeric, which is copied.
-        let call = |a, b| unsafe {
-            pointed_bytes(pg_sys::OidFunctionCall2Coll(function.into(), pg_sys::InvalidOid, a, b), -1).to_vec()
-        };
-        with_datum(Value::Bytes(numeric), |a| with_datum(operand, |b| call(a, b)))
+        result.image().to_vec()
     }
 }
 
@@ -80,10 +78,9 @@ impl ExactSum {
             Value::Word(word) => (Some(word.into()), 0),
             Value::Decimal(decimal) => (Some(decimal.value.into()), decimal.scale.into()),
             Value::Bytes(image) => match NumericParts::of(image) {
-                Some(NumericParts::Finite { negative, scale, weight, digits }) => (
-                    parse(digits, weight, scale).map(|value| if negative { -value } else { value }),
-                    usize::from(scale),
-                ),
+                Some(NumericParts::Finite { scale, .. }) => {
+                    (Wide::parse(image).map(|wide| wide.value), usize::from(scale))
+                }
                 Some(NumericParts::Infinite { negative }) => return self.specials[1 + usize::from(negative)] += sign,
                 _ => return self.specials[0] += sign,
             },
@@ -93,19 +90,19 @@ impl ExactSum {
         }
         self.scales[scale] += sign;
         let common = self.scale.max(scale);
-        let sum = integer.filter(|_| common < POWERS.len()).and_then(|integer| {
-            let term = integer.checked_mul(POWERS[common - scale] * i128::from(sign))?;
-            self.sum.checked_mul(POWERS[common - self.scale])?.checked_add(term)
+        let sum = integer.filter(|_| common <= MAX_SCALE as usize).and_then(|integer| {
+            let term = integer.checked_mul(POWERS[common - scale].cast_signed() * i128::from(sign))?;
+            self.sum.checked_mul(POWERS[common - self.scale].cast_signed())?.checked_add(term)
         });
         if let Some(sum) = sum {
             (self.sum, self.scale) = (sum, common);
             return;
         }
-        let mut buffer = [0; 32];
+        let mut buffer = [0; 16];
         let image =
             if let Value::Bytes(image) = value { image } else { render(integer.unwrap_or(0), scale, &mut buffer) };
         let operation = if sign > 0 { Operation::Add(image) } else { Operation::Subtract(image) };
-        self.overflow = Some(operation.apply(self.overflow.as_deref().unwrap_or(render(0, 0, &mut [0; 32]))));
+        self.overflow = Some(operation.apply(self.overflow.as_deref().unwrap_or(render(0, 0, &mut [0; 16]))));
     }
 
     /// The result by PostgreSQL's arithmetic.
@@ -118,12 +115,12 @@ impl ExactSum {
             [0, 0, _] => return special(0xf0),
             _ => return special(0xc0),
         }
-        let mut total = render(self.sum, self.scale, &mut [0; 32]).to_vec();
+        let mut total = render(self.sum, self.scale, &mut [0; 16]).to_vec();
         if let Some(overflow) = &self.overflow {
             total = Operation::Add(overflow).apply(&total);
         }
         total = Operation::Round(scale).apply(&total);
-        if self.is_average { Operation::Divide(render(count.into(), 0, &mut [0; 32])).apply(&total) } else { total }
+        if self.is_average { Operation::Divide(render(count.into(), 0, &mut [0; 16])).apply(&total) } else { total }
     }
 }
 
@@ -157,7 +154,7 @@ impl Accumulator for ExactSum {
         let mut result = None;
         if self.overflow.is_none() && self.specials.iter().all(|count| *count == 0) {
             if scale < self.scale {
-                (self.sum, self.scale) = (self.sum / POWERS[self.scale - scale], scale);
+                (self.sum, self.scale) = (self.sum / POWERS[self.scale - scale].cast_signed(), scale);
             }
             result = if self.is_average { divide(self.sum, scale, count) } else { Some((self.sum, scale)) };
         }

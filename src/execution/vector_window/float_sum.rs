@@ -36,9 +36,9 @@ struct Moments {
 
 #[cold]
 fn raise_overflow() {
-    let largest = pg_sys::Datum::from(double_word(f64::MAX));
+    let largest = double_word(f64::MAX).into();
     // SAFETY: the function takes two doubles by value.
-    unsafe { pg_sys::OidFunctionCall2Coll(pg_sys::F_FLOAT8PL.into(), pg_sys::InvalidOid, largest, largest) };
+    unsafe { crate::pg::fmgr::function::call(pg_sys::F_FLOAT8PL, [largest; 2]) };
 }
 
 impl Moments {

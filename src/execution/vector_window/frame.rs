@@ -5,7 +5,7 @@ use super::range::RangeEdge;
 use super::spool::{Chunk, Level, Spool};
 use crate::pg::error::OrochiError;
 use crate::pg::node::NodeRef;
-use crate::pg::pg_sys::*;
+use crate::pg::pg_sys;
 use std::result::Result;
 
 /// More rows than any input has.
@@ -25,20 +25,21 @@ impl Bound {
         let bound = |side: usize| {
             // Each flag of the end follows that of the start.
             let has = |flag: u32| options as u32 & (flag << side) != 0;
-            let is_preceding = has(FRAMEOPTION_START_OFFSET_PRECEDING | FRAMEOPTION_START_UNBOUNDED_PRECEDING);
+            let is_preceding =
+                has(pg_sys::FRAMEOPTION_START_OFFSET_PRECEDING | pg_sys::FRAMEOPTION_START_UNBOUNDED_PRECEDING);
             let sign = if is_preceding { -1 } else { 1 };
-            let unit = if options as u32 & FRAMEOPTION_ROWS != 0 { Self::Rows } else { Self::Groups };
-            if has(FRAMEOPTION_START_UNBOUNDED_PRECEDING | FRAMEOPTION_START_UNBOUNDED_FOLLOWING) {
+            let unit = if options as u32 & pg_sys::FRAMEOPTION_ROWS != 0 { Self::Rows } else { Self::Groups };
+            if has(pg_sys::FRAMEOPTION_START_UNBOUNDED_PRECEDING | pg_sys::FRAMEOPTION_START_UNBOUNDED_FOLLOWING) {
                 Some(Self::Rows(sign * UNBOUNDED))
-            } else if has(FRAMEOPTION_START_CURRENT_ROW) {
+            } else if has(pg_sys::FRAMEOPTION_START_CURRENT_ROW) {
                 Some(unit(0))
-            } else if options as u32 & FRAMEOPTION_RANGE != 0 {
-                (!offsets[side]?.cast::<Const>()?.constisnull).then_some(Self::Range { is_preceding })
+            } else if options as u32 & pg_sys::FRAMEOPTION_RANGE != 0 {
+                (!offsets[side]?.as_const()?.constisnull).then_some(Self::Range { is_preceding })
             } else {
                 integer(offsets[side]?).filter(|offset| *offset >= 0).map(|offset| unit(sign * offset.min(UNBOUNDED)))
             }
         };
-        if options as u32 & FRAMEOPTION_EXCLUSION != 0 {
+        if options as u32 & pg_sys::FRAMEOPTION_EXCLUSION != 0 {
             return Err("a window frame with EXCLUDE");
         }
         bound(0).zip(bound(1)).map(Into::into).ok_or("a window frame offset that is not a valid constant")

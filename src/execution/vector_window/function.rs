@@ -9,9 +9,10 @@ use crate::execution::batch_path::{can_project, have_kinds};
 use crate::execution::vector_sort::keys::default_operators;
 use crate::execution::vector_sort::planning::builtin_name;
 use crate::pg::OidExt;
+use crate::pg::catalog::BuiltinType;
 use crate::pg::error::OrochiError;
-use crate::pg::node::{NodeRef, Ref, child, children, list_of};
-use crate::pg::pg_sys::*;
+use crate::pg::node::{NodeList, NodeRef, Ref, child, children};
+use crate::pg::pg_sys::{NodeTag, Oid, WindowFunc};
 use orochi_kernels::batch::Column;
 use std::result::Result;
 
@@ -59,9 +60,9 @@ impl Function {
         let constant = |index: usize| arguments.get(index).map_or(Some(1), |node| integer(*node));
         let positive = |index| constant(index).filter(|value| *value > 0);
         let offset = || constant(1).filter(|offset| *offset != i64::from(i32::MIN));
-        let input = arguments.first().map_or(InvalidOid, |node| node.result_type());
+        let input = arguments.first().map_or(Oid::INVALID, |node| node.result_type());
         let variance = |is_sample, is_root| Self::Float(Statistic::Variance { is_sample, is_root });
-        Some(match (builtin_name(function)?.as_str(), input) {
+        Some(match (builtin_name(function)?.as_str(), BuiltinType::of(input)) {
             ("row_number", _) => Self::Rank(Rank::RowNumber),
             ("rank", _) => Self::Rank(Rank::Sparse),
             ("dense_rank", _) => Self::Rank(Rank::Dense),
@@ -73,22 +74,23 @@ impl Function {
             ("first_value" | "nth_value", _) => Self::Value(Target::Nth(positive(1)? - 1)),
             ("last_value", _) => Self::Value(Target::Last),
             ("count", _) => Self::Tally(Tally::Count),
-            ("sum", INT2OID | INT4OID) => Self::Tally(Tally::Sum),
+            ("sum", Some(BuiltinType::Int2 | BuiltinType::Int4)) => Self::Tally(Tally::Sum),
             ("bool_and" | "every", _) => Self::Tally(Tally::All),
             ("bool_or", _) => Self::Tally(Tally::Any),
-            (name @ ("sum" | "avg"), INT2OID | INT4OID | INT8OID | NUMERICOID) => {
-                Self::Exact { is_average: name == "avg" }
-            }
+            (
+                name @ ("sum" | "avg"),
+                Some(BuiltinType::Int2 | BuiltinType::Int4 | BuiltinType::Int8 | BuiltinType::Numeric),
+            ) => Self::Exact { is_average: name == "avg" },
             (name @ ("min" | "max"), _) if default_operators(input)[0].is_valid() => {
                 Self::Extreme { is_max: name == "max" }
             }
-            ("sum", FLOAT4OID) => Self::Float(Statistic::RealSum),
-            ("sum", FLOAT8OID) => Self::Float(Statistic::Sum),
-            ("avg", FLOAT4OID | FLOAT8OID) => Self::Float(Statistic::Average),
-            ("variance" | "var_samp", FLOAT4OID | FLOAT8OID) => variance(true, false),
-            ("var_pop", FLOAT4OID | FLOAT8OID) => variance(false, false),
-            ("stddev" | "stddev_samp", FLOAT4OID | FLOAT8OID) => variance(true, true),
-            ("stddev_pop", FLOAT4OID | FLOAT8OID) => variance(false, true),
+            ("sum", Some(BuiltinType::Float4)) => Self::Float(Statistic::RealSum),
+            ("sum", Some(BuiltinType::Float8)) => Self::Float(Statistic::Sum),
+            ("avg", Some(BuiltinType::Float4 | BuiltinType::Float8)) => Self::Float(Statistic::Average),
+            ("variance" | "var_samp", Some(BuiltinType::Float4 | BuiltinType::Float8)) => variance(true, false),
+            ("var_pop", Some(BuiltinType::Float4 | BuiltinType::Float8)) => variance(false, false),
+            ("stddev" | "stddev_samp", Some(BuiltinType::Float4 | BuiltinType::Float8)) => variance(true, true),
+            ("stddev_pop", Some(BuiltinType::Float4 | BuiltinType::Float8)) => variance(false, true),
             _ => return None,
         })
     }
@@ -96,9 +98,8 @@ impl Function {
     /// The function of a call, or why it is not vectorized.
     pub fn of_call(call: Ref<WindowFunc>) -> Result<Self, &'static str> {
         let arguments = children!(call.args);
-        let inputs = list_of(arguments.iter().copied().chain(child!(call.aggfilter)));
-        // SAFETY: both are lists of expressions.
-        if unsafe { !can_project(inputs) || !have_kinds(list_of([call.node()])) } || call.wintype == RECORDOID {
+        let inputs = NodeList::of(arguments.iter().copied().chain(child!(call.aggfilter)));
+        if !can_project(inputs) || !have_kinds(NodeList::of([call.node()])) || BuiltinType::Record.is(call.wintype) {
             return Err("a subquery, a volatile function or a whole row in a window function");
         }
         Self::new(call.winfnoid, &arguments).ok_or("a window function that is not vectorized")

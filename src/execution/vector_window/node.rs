@@ -1,44 +1,27 @@
 //! Registration and initialization of VectorWindow.
 
 use super::compile::compile;
-use crate::execution::batch_node::BatchNode;
-use crate::execution::custom_node::{self, Methods};
-use crate::execution::vector_sort::operator::{self, State, next};
-use crate::execution::vector_sort::path;
-use crate::pg::pg_sys::{CustomExecMethods, CustomPathMethods, CustomScanState, EState};
-use pgrx::pg_guard;
+use crate::execution::batch_node::{BatchNode, state_of};
+use crate::execution::custom_path::PathType;
+use crate::execution::vector_sort::operator::State;
+use crate::execution::vector_sort::path::OperatorPlan;
+use crate::execution::{callbacks, shared_state};
+use crate::pg::error::OrochiError;
+use crate::pg::executor::{CustomNode, ExecFlags};
 
-custom_node::computing_node!(c"VectorWindow", State, &BATCH_NODE);
-
-static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
-    CustomName: NAME.as_ptr(),
-    BeginCustomScan: Some(begin),
-    ExecCustomScan: Some(execute),
-    ..operator::METHODS
-});
-
-pub static PATH_METHODS: Methods<CustomPathMethods> = Methods(CustomPathMethods {
-    CustomName: NAME.as_ptr(),
-    PlanCustomPath: Some(path::plan),
-    ReparameterizeCustomPathByChild: None,
-});
+callbacks::computing_node!(c"VectorWindow", State, shared_state::methods, begin, &BATCH_NODE);
 
 static BATCH_NODE: BatchNode = BatchNode {
     node: &EXEC_METHODS,
-    path: &PATH_METHODS,
+    path: &PATH_TYPE.methods,
+    state: state_of::<State>,
     always: true,
     aggregates: false,
-    // SAFETY: called only with nodes of this kind that have begun.
-    gives: |node| unsafe { state(node) }.gives_batches(),
-    next: operator::next_batch,
-    complete: |_, _, _, _| Ok(()),
-    // Results depend on other rows, so no filter is pushed down.
-    lineage: Some(|_, _, _| None),
-    instead: super::planning::fallback_reason,
+    fallback_reason: super::planning::fallback_reason,
 };
 
-#[pg_guard]
-unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, _estate: *mut EState, flags: i32) {
-    // SAFETY: core calls this in the query's memory context, with a plan that was made from this node's path.
-    unsafe { operator::begin(node, flags, |setup| Ok(Box::new(compile(node, setup)?))) }
+pub static PATH_TYPE: PathType<OperatorPlan> = PathType::new(NAME, &SCAN_METHODS);
+
+fn begin(node: CustomNode, flags: ExecFlags) -> Result<State, OrochiError> {
+    State::new(node, flags, |setup| Ok(Box::new(compile(node, setup)?)))
 }

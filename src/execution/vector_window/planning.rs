@@ -11,32 +11,34 @@ use super::{compile, node};
 use crate::execution::batch_path::have_kinds;
 use crate::execution::explain_fallback::COSTS_MORE;
 use crate::execution::vector_sort::keys::KeyPlan;
-use crate::execution::vector_sort::path::{
-    self, OperatorPath, gather, input_cost, inputs, offer, operator_cost, target,
-};
+use crate::execution::vector_sort::path::{self, OperatorPlan, gather, input_cost, inputs, offer};
 use crate::execution::vector_sort::plan::SortPlan;
 use crate::execution::vector_sort::planning::is_enabled;
 use crate::pg::compat::windows::run_conditions;
 use crate::pg::node::build::Strategy;
-use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, child, children, field, items, list_of};
-use crate::pg::pg_sys::{self, List, NodeTag, Path, SortGroupClause, WindowAggPath, WindowClause, WindowFunc};
-use std::ptr::null_mut;
+use crate::pg::node::{
+    NodeList, NodeRef, PathView, PlanView, Planner, PlannerRel, Ref, child, children, costs, field, items, nodes, set,
+};
+use crate::pg::pg_sys::{
+    Path, PathTarget, Plan, PlannedStmt, SortGroupClause, WindowAggPath, WindowClause, WindowFunc,
+};
 
 /// Per row and function, in units of `cpu_operator_cost`.
 const FUNCTION_COST: f64 = 0.9;
-/// Returning a row to PostgreSQL, likewise.
+/// Returning a row to PostgreSQL, in the same unit.
 const ROW_COST: f64 = 2.0;
 
 struct Window {
     /// A copy of PostgreSQL's path, which `add_path` may free.
     original: WindowAggPath,
+    target: Ref<PathTarget>,
     /// WindowAgg's own cost per row.
     row_cost: f64,
     clause: Ref<WindowClause>,
     /// PARTITION BY, then ORDER BY.
     keys: Vec<Ref<SortGroupClause>>,
     partitioned: usize,
-    pathkeys: *mut List,
+    pathkeys: NodeList,
     calls: Vec<Ref<WindowFunc>>,
     /// `None` if the window is left to WindowAgg.
     functions: Option<Vec<Function>>,
@@ -47,35 +49,32 @@ struct Window {
 fn windows(root: Planner, mut path: Ref<Path>) -> Option<(Vec<Window>, bool)> {
     let (mut found, mut sorts, rel) = (Vec::new(), false, path.parent);
     while path.parent == rel {
-        if matches!(path.type_, NodeTag::T_SortPath | NodeTag::T_IncrementalSortPath) {
-            sorts |= path.type_ == NodeTag::T_SortPath;
-            // SAFETY: an incremental sort path begins with a sort path.
-            path = unsafe { Ref::new((*path.raw().cast::<pg_sys::SortPath>()).subpath)? };
-            continue;
-        }
-        // SAFETY: the tag identifies the structure.
-        let window =
-            (path.type_ == NodeTag::T_WindowAggPath).then(|| unsafe { Ref::of(path.raw().cast::<WindowAggPath>()) })?;
+        let window = match path.view() {
+            PathView::SortPath(sort) => {
+                (path, sorts) = (field!(sort.subpath)?, true);
+                continue;
+            }
+            PathView::IncrementalSortPath(sort) => {
+                path = field!(sort.spath.subpath)?;
+                continue;
+            }
+            PathView::WindowAggPath(window) => window,
+            _ => return None,
+        };
         let (clause, input) = (field!(window.winclause)?, field!(window.subpath)?);
         let keys: Vec<_> = items!(clause.partitionClause, SortGroupClause)
             .chain(items!(clause.orderClause, SortGroupClause))
             .collect();
-        let mut calls = calls(target(path).expressions());
+        let mut calls = calls(path.target().expressions());
         calls.retain(|call| call.winref == clause.winref);
         let frame = Bound::of_frame(clause.frameOptions, [child!(clause.startOffset), child!(clause.endOffset)]);
         found.push(Window {
             original: *window,
+            target: path.target(),
             row_cost: (path.total_cost - input.total_cost) / path.rows.max(1.0),
             clause,
             partitioned: children!(clause.partitionClause).len(),
-            // SAFETY: core has made pathkeys of the same clauses and target list.
-            pathkeys: unsafe {
-                pg_sys::make_pathkeys_for_sortclauses(
-                    root.raw(),
-                    list_of(keys.iter().map(|key| key.node())),
-                    root.processed_tlist,
-                )
-            },
+            pathkeys: root.pathkeys(NodeList::of(keys.iter().copied()), nodes!(root.processed_tlist)),
             keys,
             functions: frame.and_then(|_| calls.iter().copied().map(Function::of_call).collect()).ok(),
             calls,
@@ -87,16 +86,15 @@ fn windows(root: Planner, mut path: Ref<Path>) -> Option<(Vec<Window>, bool)> {
     Some((found, sorts))
 }
 
-/// Core restricts window functions to the leader, because processes could order peers differently. That does not matter
-/// if each partition is computed once.
+/// PostgreSQL restricts window functions to the leader, because processes could order peers differently. That does not matter if each
+/// partition is computed once.
 fn is_parallel_safe(root: Planner, expressions: impl Iterator<Item = NodeRef>) -> bool {
     fn as_plain_calls(node: NodeRef) -> NodeRef {
         let Some(call) = node.cast::<WindowFunc>() else { return node.map_children(&mut as_plain_calls) };
         let arguments: Vec<NodeRef> = children!(call.args).into_iter().chain(child!(call.aggfilter)).collect();
         crate::pg::node::build::call(call.winfnoid, call.wintype, &arguments)
     }
-    // SAFETY: a list of expressions of this query.
-    unsafe { pg_sys::is_parallel_safe(root.raw(), list_of(expressions.map(as_plain_calls)).cast()) }
+    root.is_parallel_safe(NodeList::of(expressions.map(as_plain_calls)).node())
 }
 
 /// For `UPPERREL_WINDOW`.
@@ -113,8 +111,7 @@ pub fn add_paths(root: Planner, input: PlannerRel, output: PlannerRel) {
     let conditions: Vec<NodeRef> = windows.iter().flat_map(|window| window.conditions.clone()).collect();
     let all: Vec<NodeRef> = windows.iter().flat_map(|window| &window.calls).map(|call| call.node()).collect();
     let is_computed = |call: &Ref<WindowFunc>| all.iter().any(|known| known.equals(call.node()));
-    // SAFETY: a list of expressions.
-    let fit_batches = unsafe { have_kinds(list_of(all.iter().copied())) };
+    let fit_batches = have_kinds(NodeList::of(all.iter().copied()));
     if stops_early
         || !fit_batches
         || all.iter().any(|call| call.is_volatile())
@@ -126,7 +123,7 @@ pub fn add_paths(root: Planner, input: PlannerRel, output: PlannerRel) {
         .iter()
         .flat_map(|&Window { clause, .. }| [child!(clause.startOffset), child!(clause.endOffset)])
         .flatten();
-    let expressions = target(output.paths()[0]).expressions().into_iter().chain(conditions.clone()).chain(offsets);
+    let expressions = output.paths()[0].target().expressions().into_iter().chain(conditions.clone()).chain(offsets);
     let is_parallel = input.consider_parallel && is_parallel_safe(root, expressions);
     let builder = Builder { root, rel: output, windows, conditions };
     for child in inputs(root, input.paths()) {
@@ -137,8 +134,8 @@ pub fn add_paths(root: Planner, input: PlannerRel, output: PlannerRel) {
     }
     for child in inputs(root, if is_parallel { input.partial_paths() } else { Vec::new() }) {
         if let Some((partial, gathered)) = builder.build(child, true).zip(builder.build(child, true)) {
-            // SAFETY: the relation is being planned. Its serial paths stay marked as unsafe.
-            unsafe { (*output.raw()).consider_parallel = true };
+            // The serial paths stay marked as parallel unsafe.
+            set!(output, consider_parallel = true);
             offer(output, partial);
             offer(output, gather(root, output, gathered));
         }
@@ -158,9 +155,8 @@ impl Builder<'_> {
     fn build(&self, input: Ref<Path>, hashes: bool) -> Option<Ref<Path>> {
         let (mut path, is_partial, mut limit) = (input, input.parallel_workers > 0, 0);
         for (index, window) in self.windows.iter().enumerate() {
-            let keys = KeyPlan::find(window.keys.iter().copied(), target(path))?;
-            // SAFETY: both are lists of canonical pathkeys.
-            let is_sorted = !is_partial && unsafe { pg_sys::pathkeys_contained_in(window.pathkeys, path.pathkeys) };
+            let keys = KeyPlan::find(window.keys.iter().copied(), path.target())?;
+            let is_sorted = !is_partial && path.is_sorted_by(window.pathkeys);
             if !is_sorted && !Arrangement::of(path).is_some_and(|known| known.satisfies(&keys, window.partitioned)) {
                 let rest = &self.windows[index..];
                 let hashed = if hashes { hashed_keys(rest, &keys, path) } else { 0 };
@@ -173,7 +169,7 @@ impl Builder<'_> {
                     is_dense,
                     ..SortPlan::default()
                 };
-                let pathkeys = if hashed == 0 { window.pathkeys } else { null_mut() };
+                let pathkeys = if hashed == 0 { window.pathkeys } else { NodeList::EMPTY };
                 (path, limit) = (path::sort(self.root, self.rel, path, plan, pathkeys, is_partial), top);
             }
             // `rn = 1` also stays in the outer query, whose estimate of it applies to all rows.
@@ -204,12 +200,15 @@ impl Builder<'_> {
             };
         }
         let (private, expressions) = compile::encode(window.clause, keys, &window.calls);
-        let path = OperatorPath::new(&node::PATH_METHODS.0, self.rel, input, private);
-        (path.computed, path.expressions) = (list_of(window.calls.iter().map(|call| call.node())), expressions);
-        path.filters = list_of(self.conditions.iter().copied().filter(|_| original.topwindow));
-        *path.path() = Path { pathtarget, parallel_safe, rows, ..*path.path() };
-        let unit = input.rows * operator_cost();
-        path.finish(input_cost(self.root, input) + unit * window.calls.len() as f64 * FUNCTION_COST, unit * ROW_COST)
+        let computed = NodeList::of(window.calls.iter().copied());
+        let filters = NodeList::of(self.conditions.iter().copied().filter(|_| original.topwindow));
+        let unit = input.rows * costs::cpu_operator_cost();
+        let cost = [input_cost(self.root, input) + unit * window.calls.len() as f64 * FUNCTION_COST, unit * ROW_COST];
+        let path = OperatorPlan { computed, expressions, filters }
+            .path(&node::PATH_TYPE, self.rel, input, private, cost)
+            .header();
+        set!(path, pathtarget = window.target, parallel_safe = parallel_safe, rows = rows);
+        path
     }
 }
 
@@ -218,7 +217,7 @@ fn hashed_keys(windows: &[Window], keys: &[KeyPlan], input: Ref<Path>) -> usize 
     let served = |hashed: &usize| {
         let arrangement = Arrangement { keys: keys.to_vec(), hashed: *hashed };
         let is_served = |window: &&Window| {
-            KeyPlan::find(window.keys.iter().copied(), target(input))
+            KeyPlan::find(window.keys.iter().copied(), input.target())
                 .is_some_and(|keys| arrangement.satisfies(&keys, window.partitioned))
         };
         windows.iter().take_while(is_served).count()
@@ -253,12 +252,8 @@ fn rank_limit(windows: &[Window]) -> Option<(usize, bool)> {
 }
 
 /// Why a WindowAgg is in the plan.
-///
-/// # Safety
-/// `plan` must be a node of a finished plan.
-pub unsafe fn fallback_reason(plan: *mut pg_sys::Plan, _: *mut pg_sys::PlannedStmt) -> Option<&'static str> {
-    // SAFETY: the tag identifies the structure.
-    let window = unsafe { ((*plan).type_ == NodeTag::T_WindowAgg).then(|| Ref::of(plan.cast::<pg_sys::WindowAgg>()))? };
+pub fn fallback_reason(plan: Ref<Plan>, _: Ref<PlannedStmt>) -> Option<&'static str> {
+    let PlanView::WindowAgg(window) = plan.view() else { return None };
     let frame = Bound::of_frame(window.frameOptions, [child!(window.startOffset), child!(window.endOffset)]);
     let function = calls(children!(window.plan.targetlist)).into_iter().find_map(|call| Function::of_call(call).err());
     Some(function.or(frame.err()).unwrap_or(COSTS_MORE))

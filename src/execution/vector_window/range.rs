@@ -3,9 +3,13 @@
 use super::function::integer;
 use super::spool::{Chunk, Level, Spool};
 use crate::execution::vector_sort::comparator::with_datum;
+use crate::pg::catalog;
 use crate::pg::error::OrochiError;
+use crate::pg::fmgr::function::Callable;
+use crate::pg::memory::Context;
 use crate::pg::node::Ref;
-use crate::pg::pg_sys::{self, Const, FmgrInfo, Oid};
+use crate::pg::pg_sys::{self, Const, Oid};
+use crate::pg::types::zone_rules::ZoneRules;
 use orochi_kernels::batch::{Column, bounds};
 use orochi_kernels::order::{OrderKey, Value, dense_words};
 
@@ -19,9 +23,9 @@ pub struct RangeEdge {
     is_end: bool,
     is_preceding: bool,
     offset: Ref<Const>,
-    in_range: Box<FmgrInfo>,
+    in_range: Box<Callable>,
     collation: Oid,
-    scratch: pg_sys::MemoryContext,
+    scratch: Context,
     /// The unit of the keys and the offset, if integer arithmetic can replace `in_range`.
     linear: Option<(i64, i64)>,
     /// The chunk of the bound, with its result of [`Self::ticks`].
@@ -33,16 +37,12 @@ fn linear(function: Oid, offset: Ref<Const>) -> Option<(i64, i64)> {
         pg_sys::F_IN_RANGE_DATE_DATE_INTERVAL_BOOL_BOOL => DAY,
         pg_sys::F_IN_RANGE_TIMESTAMP_TIMESTAMP_INTERVAL_BOOL_BOOL
         | pg_sys::F_IN_RANGE_TIMESTAMPTZ_TIMESTAMPTZ_INTERVAL_BOOL_BOOL => 1,
-        ..pg_sys::FirstGenbkiObjectId => return Some((1, integer(offset.node())?)),
+        _ if catalog::is_builtin(function) => return Some((1, integer(offset.node())?)),
         _ => return None,
     };
-    // SAFETY: these functions take an interval, and the constant is not null. A session always has a time zone.
-    let (interval, is_fixed_zone) = unsafe {
-        (
-            *offset.constvalue.cast_mut_ptr::<pg_sys::Interval>(),
-            pg_sys::pg_get_timezone_offset(pg_sys::session_timezone, &mut 0),
-        )
-    };
+    // SAFETY: these functions take an interval, and the constant is not null.
+    let interval = unsafe { *offset.constvalue.cast_mut_ptr::<pg_sys::Interval>() };
+    let is_fixed_zone = ZoneRules::session().fixed_offset().is_some();
     let has_equal_days =
         is_fixed_zone || function.to_u32() != pg_sys::F_IN_RANGE_TIMESTAMPTZ_TIMESTAMPTZ_INTERVAL_BOOL_BOOL;
     let length = i64::from(interval.day).checked_mul(DAY)?.checked_add(interval.time)?;
@@ -60,12 +60,8 @@ impl RangeEdge {
         function: Oid,
         collation: Oid,
     ) -> Self {
-        let mut in_range = Box::<FmgrInfo>::default();
-        // SAFETY: both allocate in the current memory context, which lives long enough.
-        let scratch = unsafe {
-            pg_sys::fmgr_info(function, &mut *in_range);
-            crate::pg::memory::new_context(pg_sys::CurrentMemoryContext, c"Orochi window frame")
-        };
+        let (in_range, scratch) =
+            (Box::new(Callable::lookup(function)), Context::current().child(c"Orochi window frame"));
         let linear = linear(function, offset).filter(|(_, offset)| (0..MAX_OFFSET).contains(offset));
         Self { key, is_end, is_preceding, offset, in_range, collation, scratch, linear, cursor: None }
     }
@@ -96,23 +92,12 @@ impl RangeEdge {
         let (subtracts, less) = (self.is_preceding != self.key.descending, self.is_end != self.key.descending);
         // SAFETY: the arguments have the types that `new` requires, and nothing in the scratch context outlives the call.
         let is_within = unsafe {
-            let old = pg_sys::MemoryContextSwitchTo(self.scratch);
-            let result = with_datum(value, |value| {
-                with_datum(base, |base| {
-                    pg_sys::FunctionCall5Coll(
-                        &mut *self.in_range,
-                        self.collation,
-                        value,
-                        base,
-                        self.offset.constvalue,
-                        subtracts.into(),
-                        less.into(),
-                    )
-                })
-            });
-            pg_sys::MemoryContextSwitchTo(old);
-            if !(*self.scratch).isReset {
-                pg_sys::MemoryContextReset(self.scratch);
+            let mut call = |value, base| {
+                self.in_range.call(self.collation, [value, base, self.offset.constvalue, subtracts.into(), less.into()])
+            };
+            let result = self.scratch.run(|| with_datum(value, |value| with_datum(base, |base| call(value, base))));
+            if !self.scratch.isReset {
+                self.scratch.reset();
             }
             result.value() != 0
         };

@@ -1,19 +1,19 @@
 //! The input batches that window functions can still reach. They are read on demand, and spill above the memory limit.
 
 use crate::execution::batch_node::Columns;
+use crate::execution::contexts::Contexts;
 use crate::execution::expression::{Program, Root};
 use crate::execution::vector_sort::operator::Child;
 use crate::execution::vector_sort::storage::{BlockStore, Budget, Extent, compact};
 use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::{self, MemoryContext};
 use orochi_encoding::Selection;
 use orochi_kernels::batch::Column;
 use orochi_kernels::order::{Boundaries, OrderKey};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-/// So many chunks stay in memory at any limit, so that short frames never spill.
+/// This many chunks stay in memory at any limit, so that short frames never spill.
 const RESIDENT_CHUNKS: usize = 3;
 
 #[derive(Clone, Copy)]
@@ -54,7 +54,7 @@ pub struct Spool {
     child: Child,
     detectors: [Boundaries; 2],
     program: Program,
-    scratch: MemoryContext,
+    contexts: Contexts,
     entries: VecDeque<Entry>,
     /// The position after the last row read.
     end: i64,
@@ -66,15 +66,13 @@ pub struct Spool {
 }
 
 impl Spool {
-    /// # Safety
-    /// `scratch` must be the per-tuple memory of the program's node, which must outlive the spool.
-    pub unsafe fn new(child: Child, keys: [&[OrderKey]; 2], program: Program, scratch: MemoryContext) -> Self {
+    pub fn new(child: Child, keys: [&[OrderKey]; 2], program: Program, contexts: Contexts) -> Self {
         let (entries, store, budget) = Default::default();
         Self {
             child,
             detectors: keys.map(Boundaries::new),
             program,
-            scratch,
+            contexts,
             entries,
             end: 0,
             bytes: 0,
@@ -180,15 +178,8 @@ impl Spool {
     }
 
     pub fn evaluate(&mut self, expression: Root, chunk: &Chunk, rows: &Selection) -> Result<Rc<Column>, OrochiError> {
-        self.program.forget_batch();
-        // SAFETY: the context outlives the spool. Columns own their values, so it can be reset.
-        unsafe {
-            pg_sys::MemoryContextReset(self.scratch);
-            let old = pg_sys::MemoryContextSwitchTo(self.scratch);
-            let column = self.program.evaluate(expression, rows, &mut Columns(&chunk.columns, chunk.len));
-            pg_sys::MemoryContextSwitchTo(old);
-            column
-        }
+        self.program.release_batch();
+        self.contexts.in_batch(|| self.program.evaluate(expression, rows, &mut Columns(&chunk.columns, chunk.len)))
     }
 }
 

@@ -3,6 +3,7 @@
 pub mod aggregate_support;
 mod builtin;
 pub mod collation;
+pub mod column_widths;
 pub mod columns;
 pub mod constraints;
 pub mod equality;

@@ -62,10 +62,25 @@ impl NodeExplain {
 
     /// The SQL text of an expression of the node's plan.
     pub fn deparse(self, expression: NodeRef, is_qualified: bool) -> CString {
+        self.print(expression, is_qualified, false)
+    }
+
+    /// The same with its implicit casts.
+    pub fn deparse_with_casts(self, expression: NodeRef, is_qualified: bool) -> CString {
+        self.print(expression, is_qualified, true)
+    }
+
+    /// From the parent upward. These are plans, or the `SubPlan`s between them.
+    pub fn ancestors(self) -> Vec<NodeRef> {
+        // SAFETY: EXPLAIN's list holds nodes of the plan that it prints.
+        unsafe { NodeRef::members(self.ancestors) }
+    }
+
+    fn print(self, expression: NodeRef, is_qualified: bool, shows_casts: bool) -> CString {
         // SAFETY: the context is that of the node's plan, and a column that it lacks raises an error. The result is terminated.
         unsafe {
             let context = pg_sys::set_deparse_context_plan(self.out.deparse_cxt, self.node.plan, self.ancestors);
-            CStr::from_ptr(pg_sys::deparse_expression(expression.raw(), context, is_qualified, false)).to_owned()
+            CStr::from_ptr(pg_sys::deparse_expression(expression.raw(), context, is_qualified, shows_casts)).to_owned()
         }
     }
 }

@@ -18,7 +18,7 @@ impl IndexEval {
     /// # Safety
     /// `info` must describe an index of the table that `slot` is for; both must outlive the evaluator.
     pub unsafe fn new(info: *mut pg_sys::IndexInfo, slot: *mut pg_sys::TupleTableSlot) -> Self {
-        // SAFETY: the caller's promise.
+        // SAFETY: `info` describes an index of the slot's table, so its predicate can read that slot.
         unsafe {
             let estate = pg_sys::CreateExecutorState();
             let context = pg_sys::MakePerTupleExprContext(estate);
@@ -37,7 +37,7 @@ impl IndexEval {
 
     /// Forms the index keys of the row in the slot; false if the predicate leaves it out.
     pub fn form(&mut self) -> bool {
-        // SAFETY: `new` was promised that everything is valid; per-tuple memory is reset before each row.
+        // SAFETY: the state lives until `end`, and the previous row's keys are dead when its memory is reset.
         unsafe {
             pg_sys::MemoryContextReset((*self.context).ecxt_per_tuple_memory);
             if !self.predicate.is_null() && !self.qualifies() {
@@ -50,7 +50,7 @@ impl IndexEval {
     }
 
     fn qualifies(&self) -> bool {
-        // SAFETY: as in `form`; a qual without a function would be null.
+        // SAFETY: `form` has checked that there is a predicate, and the context's scan row is set.
         unsafe {
             let old = pg_sys::MemoryContextSwitchTo((*self.context).ecxt_per_tuple_memory);
             let mut null = false;
@@ -67,7 +67,7 @@ impl IndexEval {
 
     /// Frees everything. Not done on drop: after an ERROR the memory context does it.
     pub fn end(self) {
-        // SAFETY: made in `new`, ended once. Expressions prepared for this state must not be used afterwards.
+        // SAFETY: created in `new` and consumed here. The index info loses its pointers into the state first.
         unsafe {
             (*self.info).ii_ExpressionsState = std::ptr::null_mut();
             (*self.info).ii_PredicateState = std::ptr::null_mut();

@@ -1,5 +1,7 @@
 //! The executor and SPI: slots, expressions and nested queries.
 
+pub mod aggregate_context;
+mod append;
 mod descriptor;
 mod evaluation;
 mod exec_node;
@@ -7,6 +9,7 @@ mod explain;
 pub(super) mod handle;
 pub mod index_expressions;
 pub mod inherited;
+pub mod interrupts;
 pub mod nested_query;
 pub mod output_styles;
 pub mod owned_values;
@@ -14,6 +17,7 @@ mod query;
 pub mod row_feed;
 pub mod row_queue;
 pub mod select;
+pub mod set_call;
 mod slot;
 mod state;
 pub mod trigger_depth;

@@ -17,7 +17,7 @@ pub struct Run<'a> {
     /// Values of the parameters; without them the statement is only started, for its plan to be shown.
     pub values: Option<&'a [Option<Datum>]>,
     pub snapshot: pg_sys::Snapshot,
-    /// What is noted for EXPLAIN ANALYZE, as PostgreSQL counts that.
+    /// The `INSTRUMENT_*` flags for EXPLAIN ANALYZE.
     pub instruments: i32,
 }
 
@@ -30,7 +30,7 @@ impl NestedQuery {
         Ok(Self(source))
     }
 
-    /// Hands each row to `row`, and then the query to `done`, before it ends.
+    /// Passes each row to `row`, and then the query to `done` before it ends.
     ///
     /// # Safety
     /// The snapshot must be registered, and values be of the parameters' types.
@@ -40,7 +40,8 @@ impl NestedQuery {
         row: &mut dyn FnMut(*mut TupleTableSlot),
         done: impl FnOnce(*mut QueryDesc) -> R,
     ) -> R {
-        // SAFETY: the caller's promise. After an ERROR the resource owner gives back the plan, and the transaction the snapshot.
+        // SAFETY: the snapshot is registered, the values match the parameters, and the receiver outlives the query. After an error, the
+        // abort releases the plan and the snapshot.
         unsafe {
             let parameters = run.values.map_or(null_mut(), |values| self.parameters(values));
             let owner = pg_sys::CurrentResourceOwner;
@@ -79,7 +80,7 @@ impl NestedQuery {
         if values.is_empty() {
             return null_mut();
         }
-        // SAFETY: the list has room for as many values as the source has types.
+        // SAFETY: the list has an entry for each value, and the source has a type for each.
         unsafe {
             let list = pg_sys::makeParamList(values.len() as c_int);
             for (number, value) in values.iter().enumerate() {
@@ -102,7 +103,7 @@ impl Drop for NestedQuery {
     }
 }
 
-/// Core's part, then who gets the rows.
+/// A `DestReceiver` that passes rows to a closure.
 #[repr(C)]
 pub struct Receiver<'a> {
     base: DestReceiver,

@@ -4,13 +4,13 @@ use super::values::{alignment, attributes, pointed_bytes};
 use crate::pg::pg_sys;
 use crate::pg::pg_sys::Datum;
 
-/// A piece up to this size is kept for the next row.
+/// A buffer up to this size is reused for the next row.
 const MAX_REUSED_BYTES: usize = 8192;
 
 /// Memory of a slot's own for the values that it points to. All zeros is one without memory.
 #[repr(C)]
 pub struct OwnedValues {
-    piece: *mut u8,
+    buffer: *mut u8,
     capacity: usize,
     in_use: bool,
 }
@@ -28,7 +28,7 @@ impl OwnedValues {
     /// # Safety
     /// `slot` must be valid and have all its values, which must not be here yet.
     pub unsafe fn take(&mut self, slot: *mut pg_sys::TupleTableSlot) -> bool {
-        // SAFETY: the caller's promise; the slot has as many values as its descriptor has attributes.
+        // SAFETY: the slot is fully deformed, and `needed` has computed the buffer's size with the same alignment.
         unsafe {
             let attributes = attributes((*slot).tts_tupleDescriptor);
             let values = std::slice::from_raw_parts_mut((*slot).tts_values, attributes.len());
@@ -37,7 +37,7 @@ impl OwnedValues {
             if len > self.capacity {
                 self.free();
                 let flags = pg_sys::MCXT_ALLOC_HUGE as i32;
-                self.piece = pg_sys::MemoryContextAllocExtended((*slot).tts_mcxt, len, flags).cast();
+                self.buffer = pg_sys::MemoryContextAllocExtended((*slot).tts_mcxt, len, flags).cast();
                 self.capacity = len;
             }
             let mut end = 0;
@@ -45,9 +45,9 @@ impl OwnedValues {
                 if !attribute.attbyval && !null {
                     let bytes = pointed_bytes(*value, attribute.attlen);
                     let start = start(end, attribute);
-                    std::ptr::copy_nonoverlapping(bytes.as_ptr(), self.piece.add(start), bytes.len());
+                    std::ptr::copy_nonoverlapping(bytes.as_ptr(), self.buffer.add(start), bytes.len());
                     end = start + bytes.len();
-                    *value = Datum::from(self.piece.add(start));
+                    *value = Datum::from(self.buffer.add(start));
                 }
             }
             self.in_use = true;
@@ -63,21 +63,21 @@ impl OwnedValues {
     pub unsafe fn release(&mut self) {
         self.in_use = false;
         if self.capacity > MAX_REUSED_BYTES {
-            // SAFETY: the caller's promise.
+            // SAFETY: the slot's context is alive, and its values were just released.
             unsafe { self.free() };
         }
     }
 
-    /// Gives the memory back.
+    /// Frees the buffer.
     ///
     /// # Safety
     /// As for [`OwnedValues::release`]; the slot's values must not be used any more.
     pub unsafe fn free(&mut self) {
-        if !self.piece.is_null() {
+        if !self.buffer.is_null() {
             // SAFETY: allocated by `take`, in the slot's context.
-            unsafe { pg_sys::pfree(self.piece.cast()) };
+            unsafe { pg_sys::pfree(self.buffer.cast()) };
         }
-        *self = Self { piece: std::ptr::null_mut(), capacity: 0, in_use: false };
+        *self = Self { buffer: std::ptr::null_mut(), capacity: 0, in_use: false };
     }
 }
 
@@ -89,7 +89,7 @@ unsafe fn needed(attributes: &[pg_sys::FormData_pg_attribute], values: &[Datum],
     let mut len = 0;
     for ((attribute, value), null) in attributes.iter().zip(values).zip(nulls) {
         if !attribute.attbyval && !null {
-            // SAFETY: the caller's promise.
+            // SAFETY: a pass-by-reference value that is not NULL points to data of its attribute's length.
             unsafe {
                 if attribute.attlen == -1 && pgrx::varatt_is_1b_e(value.cast_mut_ptr()) {
                     return None;
@@ -101,7 +101,7 @@ unsafe fn needed(attributes: &[pg_sys::FormData_pg_attribute], values: &[Datum],
     Some(len)
 }
 
-/// Where a value of the attribute starts behind `len` bytes.
+/// The aligned offset of a value that follows `len` bytes.
 #[inline]
 fn start(len: usize, attribute: &pg_sys::FormData_pg_attribute) -> usize {
     let mask = usize::from(alignment(attribute.attalign)) - 1;

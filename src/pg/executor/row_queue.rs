@@ -2,7 +2,7 @@
 
 use crate::pg::pg_sys::{self, TupleTableSlot};
 
-/// First in, first out. It goes with the memory context in which it was made, and its file with the transaction, unless it is ended.
+/// First in, first out. Unless it is ended, it is freed with its memory context, and its file with the transaction.
 pub struct RowQueue {
     store: *mut pg_sys::Tuplestorestate,
     slot: *mut TupleTableSlot,
@@ -15,7 +15,7 @@ impl RowQueue {
     /// # Safety
     /// `like` must be valid, and `memory` live as long as the queue.
     pub unsafe fn new(like: *mut TupleTableSlot, memory: pg_sys::MemoryContext) -> Self {
-        // SAFETY: the caller's promise.
+        // SAFETY: `like` has a descriptor, which is copied, and `memory` outlives everything allocated here.
         unsafe {
             let before = pg_sys::MemoryContextSwitchTo(memory);
             let desc = pg_sys::CreateTupleDescCopy((*like).tts_tupleDescriptor);
@@ -37,7 +37,7 @@ impl RowQueue {
     /// # Safety
     /// `row` must hold a row of the queue's kind.
     pub unsafe fn push(&mut self, row: *mut TupleTableSlot) {
-        // SAFETY: the caller's promise; nobody looks at the row that was taken last any more.
+        // SAFETY: `row` holds a row of the queue's type, and the last popped row is valid only until this call.
         unsafe {
             if self.len == 0 {
                 self.clear();
@@ -50,7 +50,7 @@ impl RowQueue {
     /// Takes the first row, which stays until the next call.
     pub fn pop(&mut self) -> Option<*mut TupleTableSlot> {
         self.len = self.len.checked_sub(1)?;
-        // SAFETY: made in `new`; what is read from a file is allocated in the slot's context, and freed by the slot.
+        // SAFETY: the store and the slot live until `end`. A row from a file is allocated in the slot's context, and freed by the slot.
         unsafe {
             let before = pg_sys::MemoryContextSwitchTo((*self.slot).tts_mcxt);
             let is_there = pg_sys::tuplestore_gettupleslot(self.store, true, false, self.slot);
@@ -59,10 +59,10 @@ impl RowQueue {
         }
     }
 
-    /// Forgets all rows.
+    /// Removes all rows.
     pub fn clear(&mut self) {
         self.len = 0;
-        // SAFETY: made in `new`.
+        // SAFETY: the store and the slot live until `end`, and the slot releases its row first.
         unsafe {
             pg_sys::ExecClearTuple(self.slot);
             pg_sys::tuplestore_clear(self.store);
@@ -71,7 +71,7 @@ impl RowQueue {
 
     /// Frees it.
     pub fn end(self) {
-        // SAFETY: made in `new`, and not used again.
+        // SAFETY: both were created in `new`, and the queue is consumed.
         unsafe {
             pg_sys::ExecDropSingleTupleTableSlot(self.slot);
             pg_sys::tuplestore_end(self.store);

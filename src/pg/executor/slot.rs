@@ -171,6 +171,13 @@ impl Slot {
         }
     }
 
+    /// Sets every NULL flag, without changing whether the slot is empty.
+    #[inline]
+    pub fn set_all_null(self) {
+        // SAFETY: the array has a flag for each column.
+        unsafe { std::slice::from_raw_parts_mut(self.tts_isnull, self.descriptor().len()) }.fill(true);
+    }
+
     pub fn store_nulls(self) -> Self {
         // SAFETY: NULL is a value of every type.
         unsafe { pg_sys::ExecStoreAllNullTuple(self.raw()) };

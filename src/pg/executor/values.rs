@@ -13,7 +13,7 @@ impl PallocTuple {
     /// # Safety
     /// `slot` must be a non-empty slot whose row type is that of `table`.
     pub unsafe fn from_slot(table: Rel, slot: *mut pg_sys::TupleTableSlot) -> Self {
-        // SAFETY: the caller's promise; the flag tells whether the tuple is ours.
+        // SAFETY: the slot holds a row of the table. Only tuples that were allocated for this call are freed.
         unsafe {
             let mut ours = false;
             let mut tuple = pg_sys::ExecFetchSlotHeapTuple(slot, false, &mut ours);
@@ -46,7 +46,7 @@ impl PallocTuple {
 impl Drop for PallocTuple {
     fn drop(&mut self) {
         if self.1 && !crate::pg::unwinding() {
-            // SAFETY: the tuple was made for us and is freed once.
+            // SAFETY: the flag says that this value owns the tuple.
             unsafe { pg_sys::heap_freetuple(self.0) }
         }
     }
@@ -54,19 +54,19 @@ impl Drop for PallocTuple {
 
 /// The tuple with all columns of its table, whose descriptor is `desc`: itself, or a new one in the current memory context.
 ///
-/// A row that is older than a column does not have it, and what it has there is known where the row comes from and nowhere else.
+/// A row that predates a column lacks it, and only its own table knows the column's missing value.
 ///
 /// # Safety
 /// Both must be valid.
 pub unsafe fn completed(tuple: pg_sys::HeapTuple, desc: pg_sys::TupleDesc) -> pg_sys::HeapTuple {
-    // SAFETY: the caller's promise.
+    // SAFETY: the tuple has a header, and `desc` is its table's descriptor.
     unsafe {
         let header = (*tuple).t_data;
         if i32::from((*header).t_infomask2 & pg_sys::HEAP_NATTS_MASK as u16) >= (*desc).natts {
             return tuple;
         }
         let whole = pg_sys::heap_expand_tuple(tuple, desc);
-        // PostgreSQL makes the header that of a composite value, which knows of no transactions.
+        // `heap_expand_tuple` writes the header of a composite value, which has no transaction fields.
         (*(*whole).t_data).t_choice = (*header).t_choice;
         (*(*whole).t_data).t_ctid = (*header).t_ctid;
         whole
@@ -76,9 +76,9 @@ pub unsafe fn completed(tuple: pg_sys::HeapTuple, desc: pg_sys::TupleDesc) -> pg
 /// The same of a tuple that is the caller's, and is freed if there is a new one.
 ///
 /// # Safety
-/// As for [`completed`]; the tuple must be palloc'd in one piece.
+/// As for [`completed`]; the tuple must be a single palloc'd chunk.
 pub unsafe fn complete(tuple: pg_sys::HeapTuple, desc: pg_sys::TupleDesc) -> pg_sys::HeapTuple {
-    // SAFETY: the caller's promise.
+    // SAFETY: the tuple matches `desc` and is one chunk, which is freed only after it was copied.
     unsafe {
         let whole = completed(tuple, desc);
         if whole != tuple {
@@ -135,17 +135,17 @@ pub fn tuple_from_image(
 /// # Safety
 /// `desc` must be valid for as long as the slice is used.
 pub unsafe fn attributes<'a>(desc: pg_sys::TupleDesc) -> &'a [pg_sys::FormData_pg_attribute] {
-    // SAFETY: the caller's promise.
+    // SAFETY: `desc` outlives the slice.
     unsafe { crate::pg::compat::attributes(desc) }
 }
 
-/// Makes sure that a slot has its first `count` values.
+/// Deforms the first `count` columns of a slot.
 ///
 /// # Safety
 /// `slot` must be a non-empty slot with as many columns.
 #[inline]
 pub unsafe fn fetch_columns(slot: *mut pg_sys::TupleTableSlot, count: usize) {
-    // SAFETY: the caller's promise.
+    // SAFETY: the slot holds a row with at least `count` columns.
     unsafe {
         if ((*slot).tts_nvalid as usize) < count {
             pg_sys::slot_getsomeattrs_int(slot, count as i32);
@@ -171,12 +171,12 @@ pub fn missing_value(desc: pg_sys::TupleDesc, attribute: usize) -> Option<pg_sys
     (!null).then_some(datum)
 }
 
-/// The value itself, in the current memory context, if the datum says that it is stored elsewhere.
+/// Fetches an out-of-line value into the current memory context.
 ///
 /// # Safety
 /// `datum` must be a value of the given length kind (`attlen`).
 pub unsafe fn fetched(datum: pg_sys::Datum, attlen: i16) -> pg_sys::Datum {
-    // SAFETY: the caller's promise.
+    // SAFETY: the datum is dereferenced only if `attlen` says that it is a varlena.
     unsafe {
         if attlen == -1 && pgrx::varatt_is_1b_e(datum.cast_mut_ptr()) {
             return pg_sys::Datum::from(pg_sys::detoast_external_attr(datum.cast_mut_ptr()));
@@ -190,7 +190,7 @@ pub unsafe fn fetched(datum: pg_sys::Datum, attlen: i16) -> pg_sys::Datum {
 /// # Safety
 /// As for [`fetched`].
 pub unsafe fn plain(datum: pg_sys::Datum, attlen: i16) -> pg_sys::Datum {
-    // SAFETY: the caller's promise.
+    // SAFETY: the datum is dereferenced only if `attlen` says that it is a varlena.
     unsafe {
         let stored = datum.cast_mut_ptr();
         if attlen == -1 && (pgrx::varatt_is_1b_e(stored) || pgrx::varatt_is_4b_c(stored)) {
@@ -207,7 +207,7 @@ pub unsafe fn plain(datum: pg_sys::Datum, attlen: i16) -> pg_sys::Datum {
 pub unsafe fn size(datum: pg_sys::Datum, attribute: &pg_sys::FormData_pg_attribute) -> usize {
     match attribute.attlen {
         len @ 1.. => len as usize,
-        // SAFETY: the caller's promise.
+        // SAFETY: a value of variable length is passed by reference.
         len => unsafe { pointed_bytes(datum, len).len() },
     }
 }
@@ -219,7 +219,7 @@ pub unsafe fn size(datum: pg_sys::Datum, attribute: &pg_sys::FormData_pg_attribu
 #[inline]
 pub unsafe fn pointed_bytes<'a>(datum: pg_sys::Datum, attlen: i16) -> &'a [u8] {
     let ptr = datum.cast_mut_ptr::<u8>();
-    // SAFETY: the caller's promise.
+    // SAFETY: the datum points to a varlena, a C string or `attlen` bytes, as `attlen` says.
     unsafe {
         let len = match attlen {
             -1 => pgrx::varsize_any(ptr.cast()),

@@ -2,5 +2,6 @@
 
 pub mod aggregate_state;
 pub mod call;
+pub mod call_frame;
 pub mod frame;
 pub mod function;

@@ -55,7 +55,7 @@ impl<T> ContextOwned<T> {
         Self(raw)
     }
 
-    /// Binds the place for a value to the current memory context.
+    /// Binds an empty cell to the current memory context.
     pub fn bind_nothing() -> Self {
         Self::bind_option(None)
     }
@@ -70,7 +70,7 @@ impl<T> ContextOwned<T> {
     /// # Safety
     /// `context` must be a memory context.
     pub unsafe fn bind_to(context: pg_sys::MemoryContext, value: T) -> Self {
-        // SAFETY: the caller's promise; the current context is put back.
+        // SAFETY: `context` is live, and the previous one is restored.
         unsafe {
             let before = pg_sys::MemoryContextSwitchTo(context);
             let bound = Self::bind(value);
@@ -84,7 +84,7 @@ impl<T> ContextOwned<T> {
     /// # Safety
     /// As for [`Self::get`].
     pub unsafe fn set(self, value: T) {
-        // SAFETY: the caller's promise.
+        // SAFETY: the cell lives until its context is reset, and is not borrowed.
         unsafe { (*self.0).value = Some(value) }
     }
 
@@ -94,7 +94,7 @@ impl<T> ContextOwned<T> {
     /// The context must not have been reset, and no other reference to the value may be in use.
     #[inline]
     pub unsafe fn get<'a>(self) -> Option<&'a mut T> {
-        // SAFETY: the caller's promise.
+        // SAFETY: the cell lives until its context is reset, and this is the only reference.
         unsafe { (*self.0).value.as_mut() }
     }
 
@@ -103,21 +103,21 @@ impl<T> ContextOwned<T> {
     /// # Safety
     /// As for [`Self::get`].
     pub unsafe fn take(self) -> Option<T> {
-        // SAFETY: the caller's promise.
+        // SAFETY: the cell lives until its context is reset, and is not borrowed.
         unsafe { (*self.0).value.take() }
     }
 }
 
-/// A memory context of its own for a piece of work that leaves things behind.
+/// A temporary memory context for code that leaks allocations.
 pub struct ScratchContext {
     own: pg_sys::MemoryContext,
     before: pg_sys::MemoryContext,
 }
 
 impl ScratchContext {
-    /// Makes one, a child of the current context, and works in it until it is dropped.
+    /// Creates a child of the current context, and switches to it until it is dropped.
     pub fn enter() -> Self {
-        // SAFETY: the current context is one; the new one goes with it if an ERROR comes in between.
+        // SAFETY: the current context is live. After an error, the child is deleted with it.
         unsafe {
             let own = new_context(pg_sys::CurrentMemoryContext, c"Orochi scratch");
             Self { own, before: pg_sys::MemoryContextSwitchTo(own) }
@@ -128,7 +128,7 @@ impl ScratchContext {
 impl Drop for ScratchContext {
     fn drop(&mut self) {
         if !unwinding() {
-            // SAFETY: both contexts are as they were; nothing in the own one is used any more.
+            // SAFETY: the parent outlives this guard, and the child is no longer current when it is deleted.
             unsafe {
                 pg_sys::MemoryContextSwitchTo(self.before);
                 pg_sys::MemoryContextDelete(self.own);
@@ -142,7 +142,7 @@ impl Drop for ScratchContext {
 /// # Safety
 /// `parent` must be a memory context.
 pub unsafe fn new_context(parent: pg_sys::MemoryContext, name: &'static std::ffi::CStr) -> pg_sys::MemoryContext {
-    // SAFETY: the caller's promise; the name is a constant.
+    // SAFETY: `parent` is live, and the name is static as PostgreSQL requires.
     unsafe {
         pg_sys::AllocSetContextCreateInternal(
             parent,

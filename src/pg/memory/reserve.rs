@@ -18,15 +18,15 @@ use std::ffi::c_void;
 use std::ptr::null_mut;
 use std::sync::atomic::{AtomicBool, AtomicPtr, Ordering::Relaxed};
 
-/// Bytes. For a memory context that is full PostgreSQL asks for eight mebibytes, then for half of that, down to one; here two contexts find what they
-/// need. Nothing is written there, so that only address space is taken.
+/// In bytes. A full memory context requests 8 MB, and halves that down to 1 MB on failure, so this serves two contexts. It is never
+/// written, and takes only address space.
 const SIZE: usize = 15 << 18;
 const LAYOUT: Layout = Layout::new::<[u8; SIZE]>();
-/// Who asks for more bytes than this copes with a refusal.
+/// Larger allocations are expected to handle failure.
 const SMALL: usize = 64 << 10;
 
 static RESERVE: AtomicPtr<u8> = AtomicPtr::new(null_mut());
-/// The allocator has used the reserve, and nobody has been told.
+/// The allocator has used the reserve, and that has not been reported.
 static USED: AtomicBool = AtomicBool::new(false);
 
 struct Callback(UnsafeCell<pg_sys::ErrorContextCallback>);
@@ -46,15 +46,15 @@ unsafe extern "C-unwind" fn on_report(_: *mut c_void) {
     make_room();
 }
 
-/// Within a report: gives up the reserve if it is about memory that was refused.
+/// Releases the reserve if the current report is an out-of-memory error.
 pub fn make_room() {
     // SAFETY: within a report there is error data.
-    if unsafe { geterrcode() } == PgSqlErrorCode::ERRCODE_OUT_OF_MEMORY as i32 && !give_up() {
+    if unsafe { geterrcode() } == PgSqlErrorCode::ERRCODE_OUT_OF_MEMORY as i32 && !release() {
         exhaustion::exit_unless_reportable();
     }
 }
 
-/// Sees to it that there is a reserve. Called whenever a statement starts, by hooks also: it raises nothing.
+/// Ensures that there is a reserve. Called at the start of each statement, also by unguarded hooks, so it raises no error.
 pub fn hold() {
     exhaustion::forget_refusal();
     if RESERVE.load(Relaxed).is_null() {
@@ -83,23 +83,23 @@ pub fn hold() {
 #[inline]
 pub unsafe fn require() {
     if RESERVE.load(Relaxed).is_null() {
-        // SAFETY: the caller's promise.
+        // SAFETY: frees the chunk that it has just allocated.
         unsafe { pfree(palloc(SIZE)) };
         hold();
     }
 }
 
 /// Frees the reserve; false if that has been done.
-fn give_up() -> bool {
+fn release() -> bool {
     let reserve = RESERVE.swap(null_mut(), Relaxed);
     if !reserve.is_null() {
-        // SAFETY: allocated by `hold` with this layout, and nobody else's since the swap.
+        // SAFETY: allocated by `hold` with this layout, and the swap has transferred ownership.
         unsafe { System.dealloc(reserve, LAYOUT) };
     }
     !reserve.is_null()
 }
 
-/// An error if the allocator has used the reserve: there may be no memory for what comes next.
+/// Fails if the allocator has used the reserve, because the next allocation might not succeed.
 #[inline]
 pub fn check() -> Result<(), OrochiError> {
     if USED.load(Relaxed) { Err(refused()) } else { Ok(()) }
@@ -111,38 +111,38 @@ fn refused() -> OrochiError {
     OrochiError::OutOfMemory { detail: "The operating system refused a memory allocation.".into() }
 }
 
-/// The system's allocator, which gives up the reserve before it refuses a few bytes.
+/// The system allocator, which releases the reserve before it fails a small allocation.
 pub struct Allocator;
 
 // SAFETY: all is done by the system's allocator; a request that was refused is repeated as it was.
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: the caller's promise.
-        advise_huge_pages(asked(layout.size(), || unsafe { System.alloc(layout) }), layout.size())
+        // SAFETY: `GlobalAlloc` guarantees a layout of nonzero size.
+        advise_huge_pages(with_retry(layout.size(), || unsafe { System.alloc(layout) }), layout.size())
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: the caller's promise.
-        asked(layout.size(), || unsafe { System.alloc_zeroed(layout) })
+        // SAFETY: `GlobalAlloc` guarantees a layout of nonzero size.
+        with_retry(layout.size(), || unsafe { System.alloc_zeroed(layout) })
     }
 
     #[inline]
     unsafe fn realloc(&self, memory: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // SAFETY: the caller's promise; what is refused leaves the memory as it is.
-        advise_huge_pages(asked(size, || unsafe { System.realloc(memory, layout, size) }), size)
+        // SAFETY: `memory` came from `System` with this layout, and a failed attempt leaves it valid for the retry.
+        advise_huge_pages(with_retry(size, || unsafe { System.realloc(memory, layout, size) }), size)
     }
 
     #[inline]
     unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
-        // SAFETY: the caller's promise.
+        // SAFETY: `memory` came from `System` with this layout.
         unsafe { System.dealloc(memory, layout) }
     }
 }
 
 #[inline]
-fn asked(size: usize, ask: impl Fn() -> *mut u8) -> *mut u8 {
+fn with_retry(size: usize, ask: impl Fn() -> *mut u8) -> *mut u8 {
     let memory = ask();
     if memory.is_null() { asked_again(size, ask) } else { memory }
 }
@@ -150,7 +150,7 @@ fn asked(size: usize, ask: impl Fn() -> *mut u8) -> *mut u8 {
 #[cold]
 fn asked_again(size: usize, ask: impl Fn() -> *mut u8) -> *mut u8 {
     exhaustion::note_refusal();
-    if size > SMALL || !give_up() {
+    if size > SMALL || !release() {
         return null_mut();
     }
     USED.store(true, Relaxed);

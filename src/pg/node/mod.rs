@@ -17,6 +17,7 @@ pub mod plan_tree;
 mod planner;
 mod plans;
 mod query;
+pub mod scan_paths;
 mod tags;
 mod typed;
 mod view;

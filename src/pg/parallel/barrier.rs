@@ -21,48 +21,48 @@ pub struct Barrier {
 }
 
 guarded! {
-    /// Makes a barrier.
+    /// Initializes a barrier.
     fn BarrierInit(barrier: *mut Barrier, participants: c_int);
-    /// Takes part, and returns the phase.
+    /// Attaches, and returns the phase.
     fn BarrierAttach(barrier: *mut Barrier) -> c_int;
     /// Waits for the others; true for one of them.
     fn BarrierArriveAndWait(barrier: *mut Barrier, wait_event_info: u32) -> bool;
-    /// Goes without waiting; true for the last one.
+    /// Detaches without waiting; true for the last participant.
     fn BarrierArriveAndDetach(barrier: *mut Barrier) -> bool;
 }
 
 impl Barrier {
-    /// Makes a barrier in which nobody takes part.
+    /// Initializes a barrier without participants.
     ///
     /// # Safety
-    /// `place` must be shared memory with room for it, in which nobody waits.
+    /// The pointer must be to shared memory for a barrier, at which no process waits.
     pub unsafe fn create(place: *mut Self) {
-        // SAFETY: the caller's promise.
+        // SAFETY: the memory is large enough, and no other process uses it.
         unsafe { BarrierInit(place, 0) }
     }
 
     /// # Safety
-    /// `barrier` must be one; here and below.
+    /// `barrier` must be initialized.
     pub unsafe fn attach(barrier: *mut Self) -> i32 {
-        // SAFETY: the caller's promise.
+        // SAFETY: the barrier is initialized, and has its own spinlock.
         unsafe { BarrierAttach(barrier) }
     }
 
-    /// Waits until all that take part have come this far, and serves interrupts meanwhile; true for one of them.
+    /// Waits for all participants, and processes interrupts meanwhile; true for one of them.
     ///
     /// # Safety
-    /// As for [`Self::attach`], by which this process must take part.
+    /// This process must be attached to the barrier.
     pub unsafe fn wait(barrier: *mut Self) -> bool {
-        // SAFETY: the caller's promise.
+        // SAFETY: this process is a participant of an initialized barrier.
         unsafe { BarrierArriveAndWait(barrier, pg_sys::PG_WAIT_EXTENSION) }
     }
 
-    /// Takes part no longer; true for the last one, after whom nobody comes in this phase.
+    /// Detaches; true for the last participant, which also ends the phase.
     ///
     /// # Safety
     /// As for [`Self::wait`].
     pub unsafe fn leave(barrier: *mut Self) -> bool {
-        // SAFETY: the caller's promise.
+        // SAFETY: this process is a participant of an initialized barrier.
         unsafe { BarrierArriveAndDetach(barrier) }
     }
 }

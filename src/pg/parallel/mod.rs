@@ -1,5 +1,6 @@
 //! Parallel workers of a command: PostgreSQL's parallel contexts, with shared memory and message queues.
 
+pub mod area;
 pub mod barrier;
 pub mod worker_exit;
 
@@ -14,7 +15,7 @@ const MAX_SLEEP: Duration = Duration::from_secs(1);
 
 /// Whether this session may start parallel workers here and now.
 pub fn is_possible() -> bool {
-    // SAFETY: plain tests of this process's state.
+    // SAFETY: reads variables that only the main thread changes.
     unsafe {
         pg_sys::IsUnderPostmaster
             && most_workers() > 0
@@ -26,11 +27,11 @@ pub fn is_possible() -> bool {
 
 /// Parallel workers that the whole server may run.
 pub fn most_workers() -> usize {
-    // SAFETY: a setting.
+    // SAFETY: only the main thread changes settings.
     usize::try_from(unsafe { pg_sys::max_parallel_workers }).unwrap_or(0)
 }
 
-/// Sleeps until somebody sets this process's latch, and serves interrupts: errors of workers are raised.
+/// Waits for the latch and processes interrupts, which raises the errors of workers.
 pub fn wait() {
     process::wait(MAX_SLEEP);
 }
@@ -39,8 +40,8 @@ pub fn wait() {
 pub struct Workers(*mut pg_sys::ParallelContext);
 
 impl Workers {
-    /// Enters parallel mode, and prepares workers that are to run a function of this library, with pieces of shared memory of the
-    /// given sizes. The transaction gets its id, if it has none: in parallel mode it could not, and so could not write.
+    /// Enters parallel mode, and prepares workers for a function of this library, with shared memory chunks of the given sizes. It assigns
+    /// a transaction id first, which is impossible in parallel mode.
     pub fn prepare(function: &'static CStr, count: usize, sizes: &[usize]) -> Self {
         // SAFETY: within a transaction that is not in parallel mode; the context and its memory live until it is destroyed.
         unsafe {
@@ -63,21 +64,21 @@ impl Workers {
         }
     }
 
-    /// Where piece `key` of the shared memory is. It is zeroed, and is there until the workers are finished.
+    /// The address of shared chunk `key`. It starts zeroed, and is valid until `finish`.
     pub fn memory(&self, key: u64) -> *mut u8 {
-        // SAFETY: `prepare` made the pieces.
+        // SAFETY: the table of contents lives until `finish`, and an unknown key raises an error.
         unsafe { pg_sys::shm_toc_lookup((*self.0).toc, key, false).cast() }
     }
 
     /// How many workers there may be: none if shared memory could not be had.
     pub fn planned(&self) -> usize {
-        // SAFETY: the context is valid.
+        // SAFETY: the context lives until `finish`.
         usize::try_from(unsafe { (*self.0).nworkers }).unwrap_or(0)
     }
 
-    /// Starts the workers, as far as the server has room for them, and returns how many.
+    /// Starts as many of the workers as there are free slots, and returns their number.
     pub fn launch(&mut self) -> usize {
-        // SAFETY: the context is valid.
+        // SAFETY: `prepare` has initialized the context's shared memory, and it lives until `finish`.
         unsafe {
             pg_sys::LaunchParallelWorkers(self.0);
             usize::try_from((*self.0).nworkers_launched).unwrap_or(0)
@@ -87,9 +88,9 @@ impl Workers {
     /// A queue to a worker, in `size` bytes of shared memory.
     ///
     /// # Safety
-    /// The memory must be a part of one of the pieces that nothing else uses.
+    /// The memory must be an unused part of one of the shared chunks.
     pub unsafe fn sender(&self, memory: *mut u8, size: usize) -> Sender {
-        // SAFETY: the caller's promise.
+        // SAFETY: the memory is an unused part of this context's segment, and a new queue has no sender.
         unsafe {
             let queue = pg_sys::shm_mq_create(memory.cast(), size);
             pg_sys::shm_mq_set_sender(queue, pg_sys::MyProc);
@@ -102,7 +103,7 @@ impl Workers {
     /// # Safety
     /// As for [`Self::sender`].
     pub unsafe fn receiver(&self, memory: *mut u8, size: usize) -> Receiver {
-        // SAFETY: the caller's promise.
+        // SAFETY: the memory is an unused part of this context's segment, and a new queue has no receiver.
         unsafe {
             let queue = pg_sys::shm_mq_create(memory.cast(), size);
             pg_sys::shm_mq_set_receiver(queue, pg_sys::MyProc);
@@ -110,10 +111,11 @@ impl Workers {
         }
     }
 
-    /// Makes it known to two queues which launched worker is at their other ends, so that its death is noticed even if it never came.
+    /// Associates two queues with a launched worker, so that they notice its exit even if it never attached.
     pub fn bind(&self, worker: usize, sender: &Sender, receiver: &Receiver) {
-        // SAFETY: the worker was launched.
+        // SAFETY: the array has an entry for each launched worker, and both queues are attached.
         unsafe {
+            assert!(worker < (*self.0).nworkers_launched as usize);
             let handle = (*(*self.0).worker.add(worker)).bgwhandle;
             pg_sys::shm_mq_set_handle(sender.0, handle);
             pg_sys::shm_mq_set_handle(receiver.0, handle);
@@ -136,20 +138,19 @@ impl Workers {
         }
     }
 
-    /// Raises the error of a worker that has gone too early, if it left one or did not come at all. Others may be at work, so it does not
-    /// wait for the end.
+    /// Raises the error of a worker that exited early or failed to start. It does not wait for the others, which may still be running.
     pub fn raise_errors(&self) {
         check_for_interrupts();
-        // SAFETY: the context is valid.
+        // SAFETY: the context lives until `finish`.
         unsafe { pg_sys::WaitForParallelWorkersToAttach(self.0) };
-        // A worker announces its error before it goes, so this is for the time that a signal takes.
+        // A worker sends its error before it exits, so this only waits for the signal's delivery.
         for _ in 0..10 {
             process::wait(Duration::from_millis(100));
         }
     }
 }
 
-/// What a worker was started with.
+/// The shared memory that a worker was started with.
 pub struct Inherited {
     segment: *mut pg_sys::dsm_segment,
     toc: *mut pg_sys::shm_toc,
@@ -164,22 +165,22 @@ impl Inherited {
 
     /// Which of the workers this is, from 0 on.
     pub fn number(&self) -> usize {
-        // SAFETY: a variable of this process.
+        // SAFETY: set once, when the worker starts.
         usize::try_from(unsafe { pg_sys::ParallelWorkerNumber }).unwrap_or(0)
     }
 
-    /// Where piece `key` of the shared memory is.
+    /// The address of shared chunk `key`.
     pub fn memory(&self, key: u64) -> *mut u8 {
-        // SAFETY: the table of contents is valid.
+        // SAFETY: the segment stays mapped while the worker runs, and an unknown key raises an error.
         unsafe { pg_sys::shm_toc_lookup(self.toc, key, false).cast() }
     }
 
     /// The near end of the queue that the leader sends to.
     ///
     /// # Safety
-    /// The leader must have made the queue at this place by [`Workers::sender`].
+    /// The leader must have created a queue at this address with [`Workers::sender`].
     pub unsafe fn receiver(&self, memory: *mut u8) -> Receiver {
-        // SAFETY: the caller's promise.
+        // SAFETY: the leader has created the queue in this segment, and left its receiver unset.
         unsafe {
             pg_sys::shm_mq_set_receiver(memory.cast(), pg_sys::MyProc);
             Receiver(pg_sys::shm_mq_attach(memory.cast(), self.segment, std::ptr::null_mut()))
@@ -191,7 +192,7 @@ impl Inherited {
     /// # Safety
     /// As for [`Self::receiver`], by [`Workers::receiver`].
     pub unsafe fn sender(&self, memory: *mut u8) -> Sender {
-        // SAFETY: the caller's promise.
+        // SAFETY: the leader has created the queue in this segment, and left its sender unset.
         unsafe {
             pg_sys::shm_mq_set_sender(memory.cast(), pg_sys::MyProc);
             Sender(pg_sys::shm_mq_attach(memory.cast(), self.segment, std::ptr::null_mut()))
@@ -199,12 +200,12 @@ impl Inherited {
     }
 }
 
-/// What became of a message.
+/// The result of sending a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sent {
     /// It is on its way.
     Yes,
-    /// There is no room; the same message is to be sent again.
+    /// The queue is full. The same message must be sent again.
     NotYet,
     /// Nobody receives any more.
     Gone,
@@ -216,7 +217,7 @@ pub struct Sender(*mut pg_sys::shm_mq_handle);
 impl Sender {
     /// Sends a message, or a part of it, without waiting.
     pub fn try_send(&mut self, message: &[u8]) -> Sent {
-        // SAFETY: the queue is attached; the message is as long as it says.
+        // SAFETY: the queue is attached, and the pointer and length come from one slice.
         let result = unsafe { pg_sys::shm_mq_send(self.0, message.len(), message.as_ptr().cast(), true, true) };
         match result {
             SHM_MQ_SUCCESS => Sent::Yes,
@@ -225,15 +226,15 @@ impl Sender {
         }
     }
 
-    /// Sends a message that consists of two parts, and waits until there is room; false if nobody receives any more.
+    /// Sends a message in two parts, and blocks while the queue is full; false if the receiver has detached.
     pub fn send(&mut self, head: &[u8], body: &[u8]) -> bool {
         let part = |bytes: &[u8]| pg_sys::shm_mq_iovec { data: bytes.as_ptr().cast(), len: bytes.len() };
         let mut parts = [part(head), part(body)];
-        // SAFETY: the queue is attached; the parts are as long as they say.
+        // SAFETY: the queue is attached, and each part describes a live slice.
         unsafe { pg_sys::shm_mq_sendv(self.0, parts.as_mut_ptr(), 2, false, true) == SHM_MQ_SUCCESS }
     }
 
-    /// Wakes up the process at the other end, if it has come.
+    /// Wakes the receiver, if it has attached.
     pub fn wake(&self) {
         // SAFETY: the queue is attached; processes at its ends are those of the same command.
         unsafe {
@@ -245,13 +246,13 @@ impl Sender {
     }
 }
 
-/// What a queue has.
+/// The result of receiving a message.
 pub enum Received<'a> {
     /// A message, which is there until the next one is received.
     Message(&'a [u8]),
     /// Nothing at the moment.
     Nothing,
-    /// Nothing any more: nobody sends.
+    /// The sender has detached.
     Gone,
 }
 
@@ -279,7 +280,7 @@ impl Receiver {
         self.receive_with(true)
     }
 
-    /// Waits for a message; `None` if nobody sends any more.
+    /// Waits for a message; `None` if the sender has detached.
     pub fn receive(&mut self) -> Option<&[u8]> {
         match self.receive_with(false) {
             Received::Message(message) => Some(message),

@@ -11,18 +11,10 @@ pub struct RowComparator(Vec<SortSupportData>);
 
 impl RowComparator {
     pub fn new(keys: &[SortKey]) -> Self {
-        let prepare = |key: &SortKey| {
-            let mut support = SortSupportData {
-                // SAFETY: reads a variable of this process.
-                ssup_cxt: unsafe { pg_sys::CurrentMemoryContext },
-                ssup_collation: key.collation,
-                ssup_nulls_first: key.nulls_first,
-                ssup_attno: key.attribute,
-                ..Default::default()
-            };
-            // SAFETY: the other fields are zeroed, as the function requires. It raises an error for an operator that does not sort.
-            unsafe { pg_sys::PrepareSortSupportFromOrderingOp(key.operator, &mut support) };
-            support
+        let prepare = |key: &SortKey| SortSupportData {
+            ssup_nulls_first: key.nulls_first,
+            ssup_attno: key.attribute,
+            ..prepare_support(key.operator, key.collation, false)
         };
         Self(keys.iter().map(prepare).collect())
     }
@@ -50,4 +42,13 @@ impl RowComparator {
         }
         Ordering::Equal
     }
+}
+
+/// Sets up the comparator of an ordering operator. Its state is allocated in the current memory context.
+pub fn prepare_support(operator: pg_sys::Oid, collation: pg_sys::Oid, abbreviate: bool) -> SortSupportData {
+    let ssup_cxt = crate::pg::memory::Context::current().raw();
+    let mut support = SortSupportData { ssup_cxt, ssup_collation: collation, abbreviate, ..Default::default() };
+    // SAFETY: the other fields are zeroed, as the function requires. It raises an error for an operator that does not sort.
+    unsafe { pg_sys::PrepareSortSupportFromOrderingOp(operator, &mut support) };
+    support
 }

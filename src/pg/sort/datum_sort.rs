@@ -1,5 +1,7 @@
 //! Sorting values of one type by PostgreSQL's own comparison.
 
+use super::comparator::prepare_support;
+use crate::pg::executor::interrupts::check_unguarded;
 use crate::pg::pg_sys::submodules::ffi::pg_guard_ffi_boundary;
 use crate::pg::pg_sys::{self, Datum};
 use crate::pg::server::process::yield_cpu;
@@ -12,32 +14,17 @@ unsafe extern "C-unwind" {
     fn ssup_datum_unsigned_cmp(a: Datum, b: Datum, support: pg_sys::SortSupport) -> c_int;
     fn ssup_datum_signed_cmp(a: Datum, b: Datum, support: pg_sys::SortSupport) -> c_int;
     fn ssup_datum_int32_cmp(a: Datum, b: Datum, support: pg_sys::SortSupport) -> c_int;
-    fn ProcessInterrupts();
 }
 
-/// Comparisons of keys after which interrupts are served.
+/// Comparisons between interrupt checks.
 const STEP: usize = 4096;
 
-/// Serves interrupts where an ERROR may leave by a jump.
-///
-/// # Safety
-/// Neither the caller nor who calls it, up to the next guard, may own anything.
-unsafe fn serve_interrupts() {
-    // SAFETY: the caller's promise.
-    unsafe {
-        if pg_sys::InterruptPending != 0 {
-            ProcessInterrupts();
-        }
-    }
-}
-
-/// A value with its place in the order in which it came.
+/// A value with its position in the input.
 #[derive(Debug, Clone, Copy)]
 #[repr(C)]
 pub struct IndexedDatum {
     /// The value.
     pub datum: Datum,
-    /// Its place.
     pub place: u32,
     /// Values with a lesser key are less.
     key: u64,
@@ -49,20 +36,14 @@ impl IndexedDatum {
     }
 }
 
-/// Sorts values; equal ones stay in the order of their places. Says of each whether it equals the one before.
+/// A stable sort. Sets each flag of `equal` if the value equals its predecessor.
 ///
 /// # Safety
 /// `operator` must be the less-than or greater-than operator of a btree order of the values' type, and the values must be valid.
 pub unsafe fn sort(values: &mut [IndexedDatum], operator: pg_sys::Oid, collation: pg_sys::Oid, equal: &mut [bool]) {
-    // SAFETY: the caller's promise. The comparison runs in C's frames and in those of `compare`, which own nothing.
+    // SAFETY: the values have the operator's type. Errors of the comparator jump only over C frames and `compare`, which own nothing.
     unsafe {
-        let mut support = pg_sys::SortSupportData {
-            ssup_cxt: pg_sys::CurrentMemoryContext,
-            ssup_collation: collation,
-            abbreviate: true,
-            ..Default::default()
-        };
-        pg_sys::PrepareSortSupportFromOrderingOp(operator, &mut support);
+        let mut support = prepare_support(operator, collation, true);
         // Most comparisons are of keys: a call of the type's own costs many times as much.
         let decisive = find_keys(values, &mut support);
         let mut compared = 0usize;
@@ -87,14 +68,14 @@ pub unsafe fn sort(values: &mut [IndexedDatum], operator: pg_sys::Oid, collation
         }
         pg_guard_ffi_boundary(|| {
             for ([before, value], equal) in values.array_windows().zip(equal.iter_mut().skip(1)) {
-                serve_interrupts();
+                check_unguarded();
                 *equal = before.key == value.key && (decisive || compare_datums(before, value, &mut support) == 0);
             }
         });
     }
 }
 
-/// Gives values the keys that PostgreSQL itself sorts by, if there are such. Returns whether values with the same key are equal.
+/// Computes the abbreviated or integer keys, if the type has any. Returns whether equal keys imply equal values.
 ///
 /// # Safety
 /// The values must be valid and of the type that the support is for.
@@ -112,10 +93,10 @@ unsafe fn find_keys(values: &mut [IndexedDatum], support: &mut pg_sys::SortSuppo
     }
     let mut find = || {
         for value in values.iter_mut() {
-            // SAFETY: nothing here owns anything.
-            unsafe { serve_interrupts() };
+            // SAFETY: the closure runs within the guard below, and only borrows.
+            unsafe { check_unguarded() };
             let word = match converter {
-                // SAFETY: the caller's promise.
+                // SAFETY: the datum has the type that the support was prepared for.
                 Some(convert) => unsafe { convert(value.datum, &mut *support) },
                 None => value.datum,
             };
@@ -123,7 +104,7 @@ unsafe fn find_keys(values: &mut [IndexedDatum], support: &mut pg_sys::SortSuppo
             value.key = (if unsigned { word } else { word ^ 1 << 63 }) ^ reverse;
         }
     };
-    // SAFETY: what raises an error owns nothing.
+    // SAFETY: the closure only borrows, so an error may jump over it.
     unsafe { pg_guard_ffi_boundary(&mut find) };
     converter.is_none()
 }
@@ -131,7 +112,7 @@ unsafe fn find_keys(values: &mut [IndexedDatum], support: &mut pg_sys::SortSuppo
 /// # Safety
 /// The values must be valid and of the type that the support is for.
 unsafe fn compare_datums(a: &IndexedDatum, b: &IndexedDatum, support: pg_sys::SortSupport) -> i32 {
-    // SAFETY: the caller's promise.
+    // SAFETY: both datums have the type that the support was prepared for.
     unsafe {
         let order = (*support).comparator.map_or(0, |comparator| comparator(a.datum, b.datum, support));
         if (*support).ssup_reverse { -order.signum() } else { order }
@@ -141,7 +122,7 @@ unsafe fn compare_datums(a: &IndexedDatum, b: &IndexedDatum, support: pg_sys::So
 unsafe extern "C-unwind" fn compare(a: *const c_void, b: *const c_void, support: *mut c_void) -> i32 {
     // SAFETY: `sort` passes its values and its support.
     unsafe {
-        serve_interrupts();
+        check_unguarded();
         let (a, b) = (&*a.cast::<IndexedDatum>(), &*b.cast::<IndexedDatum>());
         match compare_datums(a, b, support.cast()) {
             0 => a.place.cmp(&b.place) as i32,

@@ -8,17 +8,17 @@ use crate::pg::executor::values::{attributes, fetch_columns, fetched, plain, poi
 use crate::pg::pg_sys::{self, Datum};
 use crate::pg::server::process::yield_cpu;
 
-/// Rows that are looked at, or compared, in one go.
+/// Rows or comparisons between interrupt checks.
 const STEP: usize = 4096;
-/// Words of a piece of memory for values that datums point to.
-const PIECE: usize = 8192;
+/// The size in words of a block of pass-by-reference values.
+const BLOCK_WORDS: usize = 8192;
 
-/// Rows of a table, each with a number that it keeps.
+/// Rows of a table, each with its row number.
 pub struct MemorySorter {
     keys: Vec<SortKey>,
     columns: Vec<Kind>,
     numbers: Vec<u64>,
-    /// The columns of one row behind those of the other.
+    /// In row-major order.
     values: Vec<Datum>,
     nulls: Vec<bool>,
     pointed: DatumArena,
@@ -33,7 +33,7 @@ impl MemorySorter {
             value if value.attbyval => Kind::InPlace,
             pointed => Kind::Pointed(pointed.attlen),
         });
-        let pointed = DatumArena { pieces: Vec::new(), words: 0 };
+        let pointed = DatumArena { blocks: Vec::new(), words: 0 };
         Self { keys, columns: columns.collect(), numbers: Vec::new(), values: Vec::new(), nulls: Vec::new(), pointed }
     }
 
@@ -45,7 +45,7 @@ impl MemorySorter {
         reserve(&mut self.numbers, 1)?;
         reserve(&mut self.values, self.columns.len())?;
         reserve(&mut self.nulls, self.columns.len())?;
-        // SAFETY: the caller's promise; the slot has as many values as there are columns.
+        // SAFETY: the slot holds a row of the table, and is deformed before its arrays are read.
         unsafe {
             fetch_columns(slot, self.columns.len());
             for (column, kind) in self.columns.iter().enumerate() {
@@ -79,53 +79,53 @@ impl MemorySorter {
         self.numbers.len() * row + self.pointed.words * size_of::<u64>()
     }
 
-    /// The places of the rows, as they came, in their order. Equal ones stay as they came.
+    /// The input positions of the rows in stable sort order.
     pub fn order(&self) -> Result<Vec<u32>> {
-        // Pairs of a rank and a place.
-        let mut order: Vec<(u64, u32)> = collect((0..self.rows()).map(|place| (0, place)))?;
+        // Pairs of a rank and an input position.
+        let mut order: Vec<(u64, u32)> = collect((0..self.rows()).map(|position| (0, position)))?;
         let mut count = 1u64;
         for key in &self.keys {
-            let (ranks, different) = self.ranks(key)?;
-            if count.checked_mul(different).is_none() {
-                count = close_ranks(&mut order);
+            let (ranks, distinct) = self.ranks(key)?;
+            if count.checked_mul(distinct).is_none() {
+                count = densify_ranks(&mut order);
             }
-            for (rank, place) in &mut order {
-                *rank = *rank * different + u64::from(ranks[*place as usize]);
+            for (rank, position) in &mut order {
+                *rank = *rank * distinct + u64::from(ranks[*position as usize]);
             }
-            count *= different;
+            count *= distinct;
         }
         sort(&mut order);
-        collect(order.into_iter().map(|(_, place)| place))
+        collect(order.into_iter().map(|(_, position)| position))
     }
 
-    /// Number, values and NULL flags of the row that came at a place.
-    pub fn row(&self, place: u32) -> (u64, (&[Datum], &[bool])) {
-        let place = place as usize;
-        let columns = place * self.columns.len()..(place + 1) * self.columns.len();
-        (self.numbers[place], (&self.values[columns.clone()], &self.nulls[columns]))
+    /// The row number, values and NULL flags at an input position.
+    pub fn row(&self, position: u32) -> (u64, (&[Datum], &[bool])) {
+        let position = position as usize;
+        let columns = position * self.columns.len()..(position + 1) * self.columns.len();
+        (self.numbers[position], (&self.values[columns.clone()], &self.nulls[columns]))
     }
 
     /// The rank of each row by one column, and a number that is greater than all ranks.
     fn ranks(&self, key: &SortKey) -> Result<(Vec<u32>, u64)> {
         let column = key.attribute as usize - 1;
         // SAFETY: the operator is one that sorts the column's type; the values are of the column, and `pointed` keeps what they point to.
-        let mut different = unsafe { DistinctValues::new(self.columns[column], key.operator, key.collation) };
+        let mut distinct = unsafe { DistinctValues::new(self.columns[column], key.operator, key.collation) };
         let mut codes: Vec<u32> = with_capacity(self.numbers.len())?;
         for (row, cell) in (column..self.values.len()).step_by(self.columns.len()).enumerate() {
             if row.is_multiple_of(STEP) {
                 yield_cpu();
             }
             // NULL is none of the values.
-            codes.push(if self.nulls[cell] { u32::MAX } else { different.code(self.values[cell])? });
+            codes.push(if self.nulls[cell] { u32::MAX } else { distinct.code(self.values[cell])? });
         }
-        let (ranks, greatest) = different.ranks()?;
+        let (ranks, greatest) = distinct.ranks()?;
         let (shift, of_null) = if key.nulls_first { (1, 0) } else { (0, greatest + 1) };
         codes.iter_mut().for_each(|code| *code = ranks.get(*code as usize).map_or(of_null, |rank| rank + shift));
         Ok((codes, u64::from(greatest) + 2))
     }
 }
 
-/// Sorts pairs of a rank and a place.
+/// Sorts pairs of a rank and an input position.
 fn sort(order: &mut [(u64, u32)]) {
     let mut compared = 0usize;
     order.sort_unstable_by(|one, other| {
@@ -137,8 +137,8 @@ fn sort(order: &mut [(u64, u32)]) {
     });
 }
 
-/// Gives equal ranks of sorted rows the number of different ones before them; returns how many there are.
-fn close_ranks(order: &mut [(u64, u32)]) -> u64 {
+/// Sorts the rows and makes their ranks dense. Returns the number of distinct ranks.
+fn densify_ranks(order: &mut [(u64, u32)]) -> u64 {
     sort(order);
     let (mut count, mut last) = (0, None);
     for (rank, _) in order {
@@ -152,17 +152,17 @@ fn close_ranks(order: &mut [(u64, u32)]) -> u64 {
 
 /// Copies of values that datums point to.
 struct DatumArena {
-    pieces: Vec<Vec<u64>>,
+    blocks: Vec<Vec<u64>>,
     words: usize,
 }
 
 impl DatumArena {
-    /// Copies what `whole` makes of a value.
+    /// Detoasts a value with `whole`, and copies it.
     ///
     /// # Safety
     /// `value` must be one of a type of this length.
     unsafe fn copy(&mut self, value: Datum, length: i16, whole: unsafe fn(Datum, i16) -> Datum) -> Result<Datum> {
-        // SAFETY: the caller's promise. What was fetched is a copy in memory of PostgreSQL's.
+        // SAFETY: the value has this length. A result that differs from it is a palloc'd copy.
         unsafe {
             let whole = whole(value, length);
             let copied = self.copy_bytes(pointed_bytes(whole, length));
@@ -175,21 +175,21 @@ impl DatumArena {
 
     fn copy_bytes(&mut self, bytes: &[u8]) -> Result<Datum> {
         let words = bytes.len().div_ceil(size_of::<u64>());
-        // A piece never grows, for it would move.
-        if self.pieces.last().is_none_or(|piece| piece.capacity() - piece.len() < words) {
-            reserve(&mut self.pieces, 1)?;
-            self.pieces.push(with_capacity(words.max(PIECE))?);
-            self.words += words.max(PIECE);
+        // A block never grows, because that would move its values.
+        if self.blocks.last().is_none_or(|block| block.capacity() - block.len() < words) {
+            reserve(&mut self.blocks, 1)?;
+            self.blocks.push(with_capacity(words.max(BLOCK_WORDS))?);
+            self.words += words.max(BLOCK_WORDS);
         }
-        let Some(piece) = self.pieces.last_mut() else { return Ok(Datum::null()) };
-        let start = piece.len();
+        let Some(block) = self.blocks.last_mut() else { return Ok(Datum::null()) };
+        let start = block.len();
         let (whole, rest) = bytes.as_chunks::<8>();
-        piece.extend(whole.iter().map(|word| u64::from_ne_bytes(*word)));
+        block.extend(whole.iter().map(|word| u64::from_ne_bytes(*word)));
         if !rest.is_empty() {
             let mut last = [0; 8];
             last[..rest.len()].copy_from_slice(rest);
-            piece.push(u64::from_ne_bytes(last));
+            block.push(u64::from_ne_bytes(last));
         }
-        Ok(Datum::from(piece[start..].as_ptr()))
+        Ok(Datum::from(block[start..].as_ptr()))
     }
 }

@@ -4,6 +4,7 @@ pub mod comparator;
 pub mod datum_sort;
 pub mod memory_sort;
 pub mod ranks;
+pub mod tuplesort;
 
 use super::executor::values;
 use super::executor::values::fetch_columns;
@@ -26,7 +27,7 @@ pub struct SortKey {
 
 /// Bytes that maintenance may take: the setting maintenance_work_mem.
 pub fn maintenance_memory() -> usize {
-    // SAFETY: a setting of this process.
+    // SAFETY: only the main thread changes settings.
     unsafe { pg_sys::maintenance_work_mem.max(0) as usize * 1024 }
 }
 
@@ -44,7 +45,7 @@ pub unsafe fn begin(
     let mut operators: Vec<pg_sys::Oid> = keys.iter().map(|key| key.operator).collect();
     let mut collations: Vec<pg_sys::Oid> = keys.iter().map(|key| key.collation).collect();
     let mut nulls_first: Vec<bool> = keys.iter().map(|key| key.nulls_first).collect();
-    // SAFETY: the caller's promise; the keys are copied.
+    // SAFETY: the four arrays have an entry for each key and are copied, and `desc` outlives the sort.
     unsafe {
         pg_sys::tuplesort_begin_heap(
             desc,
@@ -63,11 +64,11 @@ pub unsafe fn begin(
 /// Rows of a table on their way through a sort.
 pub struct RowSorter {
     state: *mut pg_sys::Tuplesortstate,
-    /// Holds everything; a child of the transaction's context, so that it goes with the transaction if nobody ends the sort.
+    /// A child of the transaction's context, so that an abort frees the sort.
     context: pg_sys::MemoryContext,
     /// Holds fetched copies of one row's values.
     row_context: pg_sys::MemoryContext,
-    /// A row with its number behind the columns.
+    /// The table's columns, followed by the row number.
     input: *mut pg_sys::TupleTableSlot,
     output: *mut pg_sys::TupleTableSlot,
     columns: usize,
@@ -75,7 +76,7 @@ pub struct RowSorter {
 }
 
 impl RowSorter {
-    /// The same, where rows that are equal come in the order of their numbers.
+    /// Like [`Self::new`], but breaks ties by row number.
     pub fn stable(table: Rel, keys: &[SortKey], memory: usize) -> Self {
         // SAFETY: the descriptor is valid while the table is open.
         let columns = unsafe { values::attributes(table.desc()).len() };
@@ -111,7 +112,7 @@ impl RowSorter {
     /// # Safety
     /// `slot` must be a non-empty slot of the table's row type.
     pub unsafe fn put(&mut self, number: u64, slot: *mut pg_sys::TupleTableSlot) {
-        // SAFETY: the caller's promise; the input slot has one column more than the table.
+        // SAFETY: the slot holds a row of the table, and the input slot has one more column.
         unsafe {
             fetch_columns(slot, self.columns);
             let old = pg_sys::MemoryContextSwitchTo(self.row_context);
@@ -141,12 +142,12 @@ impl RowSorter {
         self.rows
     }
 
-    /// Sorts, and hands out each row with its number in a slot whose first columns are those of the table.
+    /// Sorts, and calls `each` with every row number and a slot that starts with the table's columns.
     pub fn finish<E>(
         self,
         mut each: impl FnMut(u64, *mut pg_sys::TupleTableSlot) -> std::result::Result<(), E>,
     ) -> std::result::Result<(), E> {
-        // SAFETY: the sort is complete, and its output slot has the number behind the columns.
+        // SAFETY: the sort is open, and the last column of its rows is the row number.
         unsafe {
             pg_sys::tuplesort_performsort(self.state);
             while pg_sys::tuplesort_gettupleslot(self.state, true, false, self.output, std::ptr::null_mut()) {
@@ -164,18 +165,18 @@ impl RowSorter {
 impl Drop for RowSorter {
     fn drop(&mut self) {
         if !unwinding() {
-            // SAFETY: made in `new`; after an ERROR it goes with the transaction's context.
+            // SAFETY: created in `new`, and deleted only here.
             unsafe { pg_sys::MemoryContextDelete(self.context) }
         }
     }
 }
 
-/// A copy of a row descriptor with a bigint behind its columns.
+/// A copy of a descriptor with an additional bigint column.
 ///
 /// # Safety
 /// `desc` must be valid and have `columns` columns.
 unsafe fn with_number(desc: pg_sys::TupleDesc, columns: usize) -> pg_sys::TupleDesc {
-    // SAFETY: the caller's promise.
+    // SAFETY: `desc` has `columns` entries, and every entry of the template is initialized.
     unsafe {
         let copy = pg_sys::CreateTemplateTupleDesc(columns as i32 + 1);
         for column in 1..=columns as i16 {

@@ -6,7 +6,7 @@ use crate::pg::pg_sys::{Datum, Oid};
 use hashbrown::HashTable;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Memory is short.
+/// An allocation has failed.
 #[derive(Debug)]
 pub struct OutOfMemory;
 
@@ -23,7 +23,7 @@ pub enum Kind {
     Dropped,
 }
 
-/// Values with different bytes, in the order in which they were met.
+/// Bytewise distinct values, in the order of their first occurrence.
 pub struct DistinctValues {
     kind: Kind,
     operator: Oid,
@@ -40,7 +40,7 @@ impl DistinctValues {
         Self { kind, operator, collation, found: Vec::new(), table: HashTable::new() }
     }
 
-    /// Its number among the different ones, from 0.
+    /// The index of a value among the distinct ones.
     pub fn code(&mut self, value: Datum) -> Result<u32> {
         let Self { kind, found, table, .. } = self;
         let hash = |value: Datum| match bytes(*kind, &value) {
@@ -69,7 +69,7 @@ impl DistinctValues {
         let mut sorted =
             collect(self.found.iter().enumerate().map(|(place, datum)| IndexedDatum::new(*datum, place as u32)))?;
         let mut equal = collect(self.found.iter().map(|_| false))?;
-        // SAFETY: as promised to `new`.
+        // SAFETY: `new` requires that all values are alive and have the operator's type.
         unsafe { datum_sort::sort(&mut sorted, self.operator, self.collation, &mut equal) };
         let mut ranks = collect(self.found.iter().map(|_| 0))?;
         let mut rank = 0;
@@ -84,7 +84,7 @@ impl DistinctValues {
 /// The bytes that a datum of a column points to.
 fn bytes(kind: Kind, value: &Datum) -> Option<&[u8]> {
     match kind {
-        // SAFETY: as promised to `DistinctValues::new`.
+        // SAFETY: `DistinctValues::new` requires live values of the column, whose type has this length.
         Kind::Pointed(length) => Some(unsafe { pointed_bytes(*value, length) }),
         Kind::InPlace | Kind::Dropped => None,
     }

@@ -50,7 +50,11 @@ pub unsafe fn left_by_join(root: *mut PlannerInfo, column: *mut Var) -> f64 {
     // SAFETY: the caller's promise.
     let share = || unsafe {
         let (key, other) = largest_partner(root, base(root, column)?)?;
-        let (own, keys, others) = (ranks(root, column)?, ranks(root, key)?, ranks(root, other)?);
+        let (own, keys, others) = (
+            ranks(crate::pg::node::Ref::of(root), crate::pg::node::Ref::of(column))?,
+            ranks(crate::pg::node::Ref::of(root), crate::pg::node::Ref::of(key))?,
+            ranks(crate::pg::node::Ref::of(root), crate::pg::node::Ref::of(other))?,
+        );
         ((own.correlation * keys.correlation).abs() >= MIN_CORRELATION).then(|| keys.within(&others.all()))
     };
     share().unwrap_or(1.0)
@@ -128,12 +132,22 @@ unsafe fn correct_one(
         let entry = *(*root).simple_rte_array.add((*rel).relid as usize);
         let table = OpenRel::table((*entry).relid, LockMode::NoLock);
         let clauses = extract_actual_clauses((*rel).baserestrictinfo, false);
-        let conditions = known_conditions(root, rel, clauses, table.rel().desc())?;
+        let conditions = known_conditions(
+            crate::pg::node::Ref::of(root),
+            crate::pg::node::Ref::of(rel),
+            crate::pg::node::NodeList::new(clauses),
+            table.rel().descriptor(),
+        )?;
         let wanted = wanted(&conditions);
         if wanted.is_empty() {
             return Ok(());
         }
-        let (Some(keys), Some(others)) = (ranks(root, key), ranks(root, other)) else { return Ok(()) };
+        let (Some(keys), Some(others)) = (
+            ranks(crate::pg::node::Ref::of(root), crate::pg::node::Ref::of(key)),
+            ranks(crate::pg::node::Ref::of(root), crate::pg::node::Ref::of(other)),
+        ) else {
+            return Ok(());
+        };
         let mut more = 1.0f64;
         for (column, ranges) in &wanted {
             let Some(form) = values::attributes(table.rel().desc()).get(*column) else { continue };
@@ -142,7 +156,9 @@ unsafe fn correct_one(
             } else {
                 let (kind, modifier, collation) = (form.atttypid, form.atttypmod, form.attcollation);
                 let column = makeVar((*key).varno as _, form.attnum, kind, modifier, collation, 0);
-                let Some(own) = ranks(root, column) else { continue };
+                let Some(own) = ranks(crate::pg::node::Ref::of(root), crate::pg::node::Ref::of(column)) else {
+                    continue;
+                };
                 more_together(ranges, &own, &keys, &others)
             };
             more = more.max(factor);

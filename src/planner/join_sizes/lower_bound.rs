@@ -26,8 +26,7 @@ pub unsafe extern "C-unwind" fn apply(
     let [join, outer, inner] = [join, outer, inner].map(|rel| unsafe { Ref::of(rel) });
     let smaller = outer.rows.min(inner.rows);
     let bound = if kind == JoinType::JOIN_ANTI { outer.rows * MIN_UNMATCHED } else { smaller.sqrt() }.round();
-    // SAFETY: `pathlist` is a list of paths.
-    let is_vectorized = || unsafe { batch_source(outer.pathlist) }.is_some();
+    let is_vectorized = || batch_source(crate::pg::node::nodes!(outer.pathlist)).is_some();
     if smaller < LARGE_INPUT || join.rows < 1.0 || join.rows >= bound || !is_vectorized() {
         return;
     }

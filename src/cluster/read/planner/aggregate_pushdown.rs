@@ -47,10 +47,7 @@ pub fn add_path(root: Planner, input: PlannerRel, output: PlannerRel) {
     {
         return;
     }
-    let costs = input.local.paths().into_iter().chain(input.local.partial_paths()).map(|path| {
-        // SAFETY: the path is in the relation's path lists, and `batch_cost` only reads it.
-        unsafe { batch_cost(path.raw()) }
-    });
+    let costs = input.local.paths().into_iter().chain(input.local.partial_paths()).map(|path| batch_cost(path));
     let fraction = if input.is_empty_locally() { 1.0 } else { input.local_fraction() };
     let cost = costs.min_by(f64::total_cmp).unwrap_or(0.0) + estimate::operator_cost(input.rel.rows * fraction);
     let aggregation = Aggregation { root, input, output, keys, having: children!(query.havingQual), cost, fraction };
@@ -69,8 +66,7 @@ impl Aggregation {
                 .any(|(clause, key)| column.is(key) && column.key.is_equality(clause.eqop, key.collation()))
         })?;
         let (all, returned) = (self.ingredients(&self.having)?, self.ingredients(&[])?);
-        // SAFETY: the columns belong to this query's aggregation.
-        if !unsafe { all_depend(root.raw(), &all.columns.iter().map(|column| column.raw()).collect::<Vec<_>>()) } {
+        if !all_depend(root, &all.columns) {
             return None;
         }
         let keys = [self.keys.clone(), all.columns].concat();

@@ -10,13 +10,14 @@ use crate::columnar::settings;
 use crate::columnar::store::Store;
 use crate::columnar::stripe::codes::{Codes, Quantized};
 use crate::execution::appended;
-use crate::execution::columnar_scan::{lineage, node};
+use crate::execution::columnar_scan::lineage;
+use crate::execution::columnar_scan::node::ColumnarScan;
 use crate::execution::expression::{Compiler, Gatherer, Program, Root};
-use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
+use crate::pg::executor::ExecNode;
 use crate::pg::memory::stack;
-use crate::pg::node::NodeRef;
-use crate::pg::pg_sys::{self, FuncExpr, OpExpr, PlanState, TargetEntry};
+use crate::pg::node::{NodeRef, nodes};
+use crate::pg::pg_sys::{self, OpExpr};
 use orochi_encoding::{AlignedBuf, Selection};
 use orochi_kernels::batch::{Column, Kind};
 use orochi_vectors::exact::{Bounds, DistanceFunction};
@@ -46,23 +47,15 @@ pub type SharedSearch = Rc<RefCell<NearestSearch>>;
 impl NearestSearch {
     /// Tells the scans that produce `child`'s rows that only the `limit` smallest values of an output column, and their ties, are needed.
     /// `None` if that column is not a distance in any of them.
-    ///
-    /// # Safety
-    /// `child` must have begun and will be read in batches. The current memory context must be the query's.
-    pub unsafe fn push_down(
-        child: *mut PlanState,
-        output: usize,
-        limit: usize,
-    ) -> Result<Option<SharedSearch>, OrochiError> {
+    pub fn push_down(child: ExecNode, output: usize, limit: usize) -> Result<Option<SharedSearch>, OrochiError> {
         let search = Rc::new(RefCell::new(Self { limit, ..Self::default() }));
         if limit <= MAX_LIMIT {
-            // SAFETY: `attach` has the same requirements.
-            unsafe { attach(child, output, &search)? };
+            attach(child, output, &search)?;
         }
         Ok((Rc::strong_count(&search) > 1).then_some(search))
     }
 
-    /// Must be called whenever the scans start over.
+    /// Must be called on every rescan.
     pub fn restart(&mut self) {
         self.distances.clear();
         self.code_bytes = 0;
@@ -78,25 +71,20 @@ impl NearestSearch {
     }
 }
 
-/// # Safety
-/// As for [`NearestSearch::push_down`].
-unsafe fn attach(child: *mut PlanState, output: usize, search: &SharedSearch) -> Result<(), OrochiError> {
+fn attach(child: ExecNode, output: usize, search: &SharedSearch) -> Result<(), OrochiError> {
     stack::check_depth();
-    // SAFETY: an Append that has begun has `as_nplans` children, with its own output columns. A target list consists of target entries.
-    unsafe {
-        if let Some(append) = appended::append(child) {
-            return (0..(*append).as_nplans as usize)
-                .try_for_each(|n| attach(*(*append).appendplans.add(n), output, search));
-        }
-        if let Some(scan) = node::batch_giver(child)
-            && let Some(entry) = pointers::<TargetEntry>((*(*child).plan).targetlist).get(output)
-            && let Some(call) = NodeRef::new((**entry).expr).and_then(DistanceCall::of)
-        {
-            let state = node::state(scan);
-            state.batches = Some(Batches::new(scan, state, Some((call, search.clone())))?);
-        }
-        Ok(())
+    if let Some(append) = appended::append(child) {
+        return append.members().try_for_each(|member| attach(member, output, search));
     }
+    let plan = child.plan();
+    if let Some(scan) = ColumnarScan::of(child)
+        && let Some(call) = nodes!(plan.targetlist).values().nth(output).and_then(DistanceCall::of)
+    {
+        // SAFETY: an ancestor is being initialized, so the scan is not running.
+        let state = unsafe { scan.state() };
+        state.batches = Some(Batches::new(state, Some((call, search.clone())))?);
+    }
+    Ok(())
 }
 
 /// The distance between a column and a value that is the same for all rows.
@@ -109,24 +97,22 @@ pub(super) struct DistanceCall {
 
 impl DistanceCall {
     fn of(expression: NodeRef) -> Option<Self> {
-        let operator = expression.get::<OpExpr>().map(|call| (call.opfuncid, call.args));
+        let operator = expression.cast::<OpExpr>().map(|call| (call.opfuncid, nodes!(call.args)));
         let (function, arguments) =
-            operator.or_else(|| expression.get::<FuncExpr>().map(|call| (call.funcid, call.args)))?;
-        // SAFETY: the arguments are expressions of the plan. `fmgr_symbol` sets both pointers to C strings if it sets the first.
-        unsafe {
-            let [left, right] = NodeRef::members(arguments)[..] else { return None };
-            let (column, query) = [(left, right), (right, left)].into_iter().find_map(|(column, query)| {
-                let is_constant = !query.has_columns() && !pg_sys::contain_subplans(query.raw());
-                is_constant.then_some((lineage::column_of(column.without_relabeling().raw())?, query))
-            })?;
-            let (mut library, mut symbol) = (std::ptr::null_mut(), std::ptr::null_mut());
+            operator.or_else(|| expression.as_func().map(|call| (call.funcid, nodes!(call.args))))?;
+        let [left, right] = arguments.pair()?;
+        let (column, query) = [(left, right), (right, left)].into_iter().find_map(|(column, query)| {
+            let is_constant = !query.has_columns() && !query.has_subplans();
+            is_constant.then_some((lineage::column_of(column.without_relabeling())?, query))
+        })?;
+        let (mut library, mut symbol) = (std::ptr::null_mut(), std::ptr::null_mut());
+        // SAFETY: `fmgr_symbol` sets both pointers to C strings if it sets the first.
+        let symbol = unsafe {
             pg_sys::fmgr_symbol(function, &mut library, &mut symbol);
-            if library.is_null() || !CStr::from_ptr(library).to_bytes().ends_with(b"orochi") {
-                return None;
-            }
-            let function = DistanceFunction::of_symbol(CStr::from_ptr(symbol).to_str().ok()?)?;
-            Some(Self { expression, function, column, query })
-        }
+            (!library.is_null() && CStr::from_ptr(library).to_bytes().ends_with(b"orochi"))
+                .then(|| CStr::from_ptr(symbol))?
+        };
+        Some(Self { expression, function: DistanceFunction::of_symbol(symbol.to_str().ok()?)?, column, query })
     }
 }
 
@@ -140,11 +126,8 @@ pub(super) struct Pruner {
 }
 
 impl Pruner {
-    /// # Safety
-    /// The call must be from the plan of the compiler's node.
-    pub unsafe fn new(call: DistanceCall, search: SharedSearch, compiler: &mut Compiler) -> Result<Self, OrochiError> {
-        // SAFETY: both expressions are part of that plan.
-        let (query, distance) = unsafe { (compiler.add(call.query.raw())?, compiler.add(call.expression.raw())?) };
+    pub fn new(call: DistanceCall, search: SharedSearch, compiler: &mut Compiler) -> Result<Self, OrochiError> {
+        let (query, distance) = (compiler.add(call.query)?, compiler.add(call.expression)?);
         Ok(Self { search, function: call.function, column: call.column, query, distance })
     }
 

@@ -1,6 +1,7 @@
 //! Length, subscripts, membership and containment of one-dimensional arrays without NULLs.
 
 use super::{Kernel, kernel};
+use crate::pg::catalog::BuiltinType;
 use crate::pg::catalog::collation::equal_by_bytes;
 use crate::pg::pg_sys::{self, Oid};
 use orochi_kernels::batch::same_bytes;
@@ -22,8 +23,7 @@ impl Element {
             pg_sys::INT4ARRAYOID | pg_sys::DATEARRAYOID => Some(Self::Integer(4)),
             pg_sys::INT8ARRAYOID | pg_sys::TIMESTAMPARRAYOID | pg_sys::TIMESTAMPTZARRAYOID => Some(Self::Integer(8)),
             pg_sys::TEXTARRAYOID | pg_sys::VARCHARARRAYOID => {
-                // SAFETY: expressions are compiled inside a transaction.
-                unsafe { equal_by_bytes(collation, pg_sys::TEXTOID) }.then_some(Self::Text)
+                equal_by_bytes(collation, BuiltinType::Text.oid()).then_some(Self::Text)
             }
             _ => None,
         }

@@ -6,38 +6,39 @@ use super::intervals::days_in_month;
 use super::numerics::Numerics;
 use super::{Arguments, Kernel, kernel};
 use crate::calendar::first_of_month;
-use crate::pg::pg_sys::{
-    FLOAT8OID, INT2OID, INT4OID, INT8OID, NUMERICOID, Oid, TEXTOID, TIMESTAMPOID, TIMESTAMPTZOID, VARCHAROID,
-};
+use crate::pg::catalog::BuiltinType;
+use crate::pg::pg_sys::Oid;
 use orochi_encoding::Selection;
 use orochi_kernels::batch::{Bytes, Operand, Values, bounds, double_word};
 use orochi_kernels::wide::Wide;
 
 pub fn between(source: Oid, target: Oid) -> Option<Kernel> {
-    match (source, target) {
-        (INT2OID | INT4OID | INT8OID, TEXTOID | VARCHAROID) => kernel(from_integers),
-        (TEXTOID | VARCHAROID, TIMESTAMPOID | TIMESTAMPTZOID) => {
+    match (BuiltinType::of(source)?, BuiltinType::of(target)?) {
+        (BuiltinType::Int2 | BuiltinType::Int4 | BuiltinType::Int8, BuiltinType::Text | BuiltinType::Varchar) => {
+            kernel(from_integers)
+        }
+        (BuiltinType::Text | BuiltinType::Varchar, BuiltinType::Timestamp | BuiltinType::TimestampTz) => {
             with_clock(ZoneSource::Session, move |arguments, clock| {
                 let texts = arguments.strings(0)?;
                 arguments.map_words(|row| match parse_timestamp(texts.get(row))? {
-                    (local, _) if target == TIMESTAMPOID => Some(local),
+                    (local, _) if BuiltinType::Timestamp.is(target) => Some(local),
                     (local, Some(offset)) => Some(local - offset),
                     (local, None) => clock.utc(local),
                 })
             })
         }
-        (NUMERICOID, TEXTOID | VARCHAROID) => kernel(|arguments| {
+        (BuiltinType::Numeric, BuiltinType::Text | BuiltinType::Varchar) => kernel(|arguments| {
             let values = Numerics::of(arguments, 0)?;
             arguments.map_strings(|row, output| write_numeric(values.get(row)?, output))
         }),
-        (TEXTOID | VARCHAROID, INT2OID) => to_integer(i16::MAX.into()),
-        (TEXTOID | VARCHAROID, INT4OID) => to_integer(i32::MAX.into()),
-        (TEXTOID | VARCHAROID, INT8OID) => to_integer(i64::MAX.into()),
-        (TEXTOID | VARCHAROID, NUMERICOID) => kernel(|arguments| {
+        (BuiltinType::Text | BuiltinType::Varchar, BuiltinType::Int2) => to_integer(i16::MAX.into()),
+        (BuiltinType::Text | BuiltinType::Varchar, BuiltinType::Int4) => to_integer(i32::MAX.into()),
+        (BuiltinType::Text | BuiltinType::Varchar, BuiltinType::Int8) => to_integer(i64::MAX.into()),
+        (BuiltinType::Text | BuiltinType::Varchar, BuiltinType::Numeric) => kernel(|arguments| {
             let texts = arguments.strings(0)?;
             arguments.map_numerics(|row| Wide::from_text(texts.get(row)))
         }),
-        (TEXTOID | VARCHAROID, FLOAT8OID) => kernel(|arguments| {
+        (BuiltinType::Text | BuiltinType::Varchar, BuiltinType::Float8) => kernel(|arguments| {
             let texts = arguments.strings(0)?;
             arguments.map_words(|row| {
                 let text = texts.get(row);

@@ -1,9 +1,9 @@
 //! Conversion between UTC and local time, with a cache of the zone's transitions. Times are microseconds since 2000.
 
 use super::{Arguments, Kernel, kernel};
-use crate::pg::pg_sys::{self, pg_tz};
 use crate::pg::types::POSTGRES_EPOCH_SECONDS;
 use crate::pg::types::time_zone::Zone;
+use crate::pg::types::zone_rules::ZoneRules;
 use orochi_kernels::batch::Values;
 use std::ffi::CString;
 use std::ops::Range;
@@ -47,8 +47,7 @@ pub struct Transition {
 }
 
 pub struct Clock {
-    /// Valid unless `fixed` is set. PostgreSQL never frees a zone.
-    zone: *mut pg_tz,
+    zone: Option<ZoneRules>,
     fixed: Option<i64>,
     /// A period, and the first two transitions after its start.
     slots: Vec<(i64, [Transition; 2])>,
@@ -66,12 +65,11 @@ pub fn with_clock(
 }
 
 /// A clock with the session's zone and the name that it was resolved for.
-struct LatestClock(Option<(*mut pg_tz, Vec<u8>, Option<Clock>)>);
+struct LatestClock(Option<(ZoneRules, Vec<u8>, Option<Clock>)>);
 
 impl LatestClock {
     fn get(&mut self, source: ZoneSource, arguments: &Arguments<'_>) -> Option<&mut Clock> {
-        // SAFETY: only this thread changes the setting.
-        let session = unsafe { pg_sys::session_timezone };
+        let session = ZoneRules::session();
         let name = if let ZoneSource::Argument(index) = source { arguments.constant(index)? } else { b"-" };
         self.0.take_if(|latest| latest.0 != session || latest.1 != name);
         let resolve = || match source {
@@ -84,17 +82,15 @@ impl LatestClock {
 }
 
 impl Clock {
-    const UTC: Self = Self { zone: std::ptr::null_mut(), fixed: Some(0), slots: Vec::new(), day_results: Vec::new() };
+    const UTC: Self = Self { zone: None, fixed: Some(0), slots: Vec::new(), day_results: Vec::new() };
 
-    fn new(zone: *mut pg_tz) -> Option<Self> {
-        let mut offset = 0;
-        // SAFETY: the zone is null or comes from PostgreSQL's zone cache. Zones with leap seconds are not acceptable.
-        let is_fixed = unsafe {
-            (!zone.is_null() && pg_sys::pg_tz_acceptable(zone))
-                .then(|| pg_sys::pg_get_timezone_offset(zone, &mut offset))?
-        };
-        let slots = vec![(i64::MIN, Default::default()); if is_fixed { 0 } else { SLOTS }];
-        Some(Self { zone, fixed: is_fixed.then_some(offset * SECOND), slots, day_results: Vec::new() })
+    fn new(zone: ZoneRules) -> Option<Self> {
+        if zone.has_leap_seconds() {
+            return None;
+        }
+        let fixed = zone.fixed_offset().map(|offset| offset * SECOND);
+        let slots = vec![(i64::MIN, Default::default()); if fixed.is_some() { 0 } else { SLOTS }];
+        Some(Self { zone: Some(zone), fixed, slots, day_results: Vec::new() })
     }
 
     fn named(name: &[u8]) -> Option<Self> {
@@ -103,8 +99,7 @@ impl Clock {
             return (Zone::new("UTC").offset(0) == 0).then_some(Self::UTC);
         }
         let name = CString::new(name).ok().filter(|_| name.contains(&b'/'))?;
-        // SAFETY: the name is a C string. An unknown one yields null.
-        Self::new(unsafe { pg_sys::pg_tzset(name.as_ptr()) })
+        Self::new(ZoneRules::named(&name)?)
     }
 
     /// The first transition after a moment.
@@ -129,17 +124,16 @@ impl Clock {
 
     fn look_up(&self, moment: i64) -> Option<Transition> {
         let seconds = moment.div_euclid(SECOND) + POSTGRES_EPOCH_SECONDS;
-        let (mut before, mut at, mut after) = (0, 0, 0);
-        // SAFETY: only clocks without a fixed offset get here, and their zone is valid.
-        let found = unsafe {
-            pg_sys::pg_next_dst_boundary(&seconds, &mut before, &mut 0, &mut at, &mut after, &mut 0, self.zone)
-        };
-        let (before, after) = (before * SECOND, after * SECOND);
-        match found {
+        let (before, next) = self.zone?.next_transition(seconds)?;
+        let before = before * SECOND;
+        match next {
             // Valid only for this period: at the last entry of its table, PostgreSQL reports no transition even if the rules repeat.
-            0 => Some(Transition { at: ((moment >> PERIOD_BITS) + 1) << PERIOD_BITS, before, after: before }),
-            1 => Some(Transition { at: (at - POSTGRES_EPOCH_SECONDS).saturating_mul(SECOND), before, after }),
-            _ => None,
+            None => Some(Transition { at: ((moment >> PERIOD_BITS) + 1) << PERIOD_BITS, before, after: before }),
+            Some((at, after)) => Some(Transition {
+                at: (at - POSTGRES_EPOCH_SECONDS).saturating_mul(SECOND),
+                before,
+                after: after * SECOND,
+            }),
         }
     }
 

@@ -91,13 +91,12 @@ fn matches_tokens(tokens: &[Token], text: &[u8], is_utf8: bool) -> bool {
 pub enum Pattern {
     /// Without per cent signs.
     Whole(Vec<u8>),
-    /// What comes first, what comes last, and what comes between, in order.
+    /// A prefix, a suffix, and the substrings between them.
     Parts { start: Vec<u8>, end: Vec<u8>, middle: Vec<Finder<'static>> },
 }
 
 impl Pattern {
-    /// Reads a pattern; `None` if it has an underscore, or a backslash at the end. The characters of texts and
-    /// patterns must be such that none begins within another, as in UTF-8.
+    /// `None` if the pattern has an underscore or a trailing backslash. The encoding must be self-synchronizing, like UTF-8.
     pub fn parse(pattern: &[u8]) -> Option<Self> {
         let mut parts = vec![Vec::new()];
         let mut bytes = pattern.iter();

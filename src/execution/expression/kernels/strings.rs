@@ -2,7 +2,8 @@
 
 use super::substring::character_count;
 use super::{Arguments, Kernel, kernel};
-use crate::execution::expression::native::characters_are_known;
+use crate::execution::expression::native::utf8_or_single_byte;
+use crate::pg::catalog::BuiltinType;
 use crate::pg::catalog::collation::equal_by_bytes;
 use crate::pg::pg_sys::{self, Oid};
 use memchr::memmem::Finder;
@@ -10,8 +11,7 @@ use orochi_kernels::batch::{Values, same_bytes};
 
 /// If a search for bytes finds the same substrings as PostgreSQL under this collation: whether the encoding is UTF-8.
 pub fn bytewise_search(collation: Oid) -> Option<bool> {
-    // SAFETY: expressions are compiled inside a transaction.
-    characters_are_known().filter(|_| unsafe { equal_by_bytes(collation, pg_sys::TEXTOID) })
+    utf8_or_single_byte().filter(|_| equal_by_bytes(collation, BuiltinType::Text.oid()))
 }
 
 pub fn of_function(function: u32, collation: Oid) -> Option<Kernel> {

@@ -1,7 +1,7 @@
 //! String functions that count characters, in UTF-8 and single-byte encodings.
 
 use super::{Arguments, Kernel, kernel};
-use crate::execution::expression::native::characters_are_known;
+use crate::execution::expression::native::utf8_or_single_byte;
 use crate::pg::pg_sys;
 use orochi_kernels::batch::{Values, unpadded};
 
@@ -27,7 +27,7 @@ pub fn of_function(function: u32) -> Option<Kernel> {
         pg_sys::F_RPAD_TEXT_INT4_TEXT => |arguments, is_utf8| pad(arguments, is_utf8, false),
         _ => return None,
     };
-    let is_utf8 = characters_are_known()?;
+    let is_utf8 = utf8_or_single_byte()?;
     kernel(move |arguments| compute(arguments, is_utf8))
 }
 
@@ -94,12 +94,12 @@ fn span(first: i64, count: Option<i64>) -> Option<(usize, usize)> {
     Some((place(first), place(end)))
 }
 
-/// Where a character of UTF-8 begins; the end if there are not so many.
+/// The byte offset of a UTF-8 character, or the end of a shorter string.
 fn place(text: &[u8], number: usize) -> usize {
     if number >= text.len() {
         return text.len();
     }
-    // Most texts are of characters that take a byte.
+    // Most strings are ASCII.
     if text.get(..number).is_some_and(<[u8]>::is_ascii) {
         return number;
     }

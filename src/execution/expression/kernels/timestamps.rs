@@ -6,7 +6,8 @@ use super::math::checked;
 use super::{Arguments, Kernel, kernel};
 use crate::calendar::{date, first_of_month};
 use crate::execution::expression::bins;
-use crate::pg::pg_sys::{self, DATEOID, Oid, TIMESTAMPOID, TIMESTAMPTZOID};
+use crate::pg::catalog::BuiltinType;
+use crate::pg::pg_sys::{self, Oid};
 use crate::pg::types::POSTGRES_EPOCH_SECONDS;
 use orochi_kernels::batch::{Comparison, Operand, Values, bounds, double, multiples_below};
 
@@ -63,9 +64,13 @@ pub fn of_function(function: u32) -> Option<Kernel> {
 
 /// Compares a `timestamptz` with a date or timestamp.
 pub fn compare(comparison: Comparison, left: Oid, right: Oid) -> Option<Kernel> {
-    let (comparison, local, is_date) = match (left, right) {
-        (DATEOID | TIMESTAMPOID, TIMESTAMPTZOID) => (comparison, 0, left == DATEOID),
-        (TIMESTAMPTZOID, DATEOID | TIMESTAMPOID) => (comparison.reversed(), 1, right == DATEOID),
+    let (comparison, local, is_date) = match (BuiltinType::of(left)?, BuiltinType::of(right)?) {
+        (BuiltinType::Date | BuiltinType::Timestamp, BuiltinType::TimestampTz) => {
+            (comparison, 0, BuiltinType::Date.is(left))
+        }
+        (BuiltinType::TimestampTz, BuiltinType::Date | BuiltinType::Timestamp) => {
+            (comparison.reversed(), 1, BuiltinType::Date.is(right))
+        }
         _ => return None,
     };
     with_clock(ZoneSource::Session, move |arguments, clock| {

@@ -4,7 +4,7 @@ use super::values::push;
 use super::{Accumulator, Aggregates, Call, Duplicates, Evaluator};
 use crate::execution::expression::Gatherer;
 use crate::execution::records::broken;
-use crate::execution::vector_aggregate::state::{aggregate_error, short};
+use crate::execution::vector_aggregate::state::{aggregate_error, out_of_memory};
 use crate::pg::error::OrochiError;
 use orochi_encoding::Selection;
 use orochi_kernels::aggregate::{Members, Reader, Value, grow};
@@ -30,7 +30,7 @@ impl Accumulator for Bitmaps {
     }
 
     fn grow(&mut self, groups: usize) -> Result<(), OrochiError> {
-        grow(&mut self.0, groups, [0; WORDS]).map_err(short)
+        grow(&mut self.0, groups, [0; WORDS]).map_err(out_of_memory)
     }
 
     fn add(&mut self, arguments: &[&Column], rows: &Selection, members: Members<'_>) -> Result<(), OrochiError> {

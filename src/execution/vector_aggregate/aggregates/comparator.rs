@@ -2,14 +2,17 @@
 
 use super::values::{NumericImage, datum};
 use crate::columnar::stripe::columns;
-use crate::execution::vector_aggregate::key_types::type_entry;
-use crate::execution::vector_aggregate::state::short;
-use crate::pg::catalog::{self, collation::sorted_by_bytes};
+use crate::execution::vector_aggregate::state::out_of_memory;
+use crate::pg::catalog::collation::sorted_by_bytes;
+use crate::pg::catalog::types::{self, TypeLayout};
+use crate::pg::catalog::{self, BuiltinType};
 use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
 use crate::pg::node::{Ref, items};
-use crate::pg::pg_sys::{self, Aggref, Datum, Oid, SortSupportData, ffi::pg_guard_ffi_boundary};
+use crate::pg::pg_sys::ffi::pg_guard_ffi_boundary;
+use crate::pg::pg_sys::{self, Aggref, Datum, Oid, SortSupportData};
 use crate::pg::sort::SortKey;
+use crate::pg::sort::comparator::prepare_support;
 use orochi_encoding::{Order, varlena_content};
 use orochi_kernels::aggregate::{Value, compare_scaled, grow, interval_span};
 use orochi_kernels::batch::{double, float4};
@@ -71,24 +74,17 @@ pub fn float_key(value: f64) -> i64 {
 impl Comparator {
     pub fn new(key: SortKey, type_oid: Oid) -> Self {
         let base = catalog::base_type(type_oid);
-        let entry = type_entry(base, pg_sys::TYPECACHE_LT_OPR | pg_sys::TYPECACHE_GT_OPR);
+        let (less, greater) = types::ordering_operators(base);
         let class = match columns::order(base) {
-            _ if ![entry.lt_opr, entry.gt_opr].contains(&key.operator) => Class::Other,
+            _ if ![less, greater].contains(&key.operator) => Class::Other,
             Order::Signed | Order::Bool | Order::Decimal => Class::Integer,
             Order::Float4 => Class::Float4,
             Order::Float8 => Class::Float8,
-            // SAFETY: queries run inside a transaction.
-            Order::Bytes if entry.typlen == -1 && unsafe { sorted_by_bytes(key.collation, base) } => Class::Content,
-            _ if base == pg_sys::INTERVALOID => Class::Interval,
+            Order::Bytes if TypeLayout::of(base).len == -1 && sorted_by_bytes(key.collation, base) => Class::Content,
+            _ if BuiltinType::Interval.is(base) => Class::Interval,
             _ => Class::Other,
         };
-        let mut support =
-            Box::new(SortSupportData { ssup_collation: key.collation, abbreviate: true, ..Default::default() });
-        // SAFETY: the other fields are zero, as the function requires.
-        unsafe {
-            support.ssup_cxt = pg_sys::CurrentMemoryContext;
-            pg_sys::PrepareSortSupportFromOrderingOp(key.operator, &mut *support);
-        }
+        let support = Box::new(prepare_support(key.operator, key.collation, true));
         let flip = -i64::from(support.ssup_reverse);
         Self {
             argument: key.attribute as usize - 1,
@@ -162,7 +158,9 @@ impl Comparator {
     /// The dense ranks of non-null values.
     pub fn ranks(&mut self, values: &[Value<'_>]) -> Result<Vec<i64>, OrochiError> {
         let (mut sorted, mut ranks) = (Vec::new(), Vec::new());
-        grow(&mut sorted, values.len(), (Datum::null(), 0)).and(grow(&mut ranks, values.len(), 0)).map_err(short)?;
+        grow(&mut sorted, values.len(), (Datum::null(), 0))
+            .and(grow(&mut ranks, values.len(), 0))
+            .map_err(out_of_memory)?;
         let abbreviation = self.support.abbrev_converter.zip(self.support.comparator);
         for (index, (entry, value)) in sorted.iter_mut().zip(values).enumerate() {
             check_for_interrupts();

@@ -16,8 +16,9 @@ use crate::execution::vector_aggregate::functions::{self, Holistic, Method};
 use crate::execution::vector_aggregate::key_types::KeyType;
 use crate::execution::vector_aggregate::plan::Mode;
 use crate::execution::vector_aggregate::server::Server;
+use crate::pg::executor::ExecNode;
 use crate::pg::node::{NodeRef, Ref};
-use crate::pg::pg_sys::{Aggref, NodeTag, PlanState};
+use crate::pg::pg_sys::Aggref;
 use crate::pg::sort::SortKey;
 use orochi_kernels::aggregate::{Aggregate, Function, Order};
 use orochi_kernels::batch::Kind;
@@ -35,15 +36,14 @@ pub struct CallPlan<'a> {
 
 impl Aggregates {
     /// Adds a call. Must run in the query's memory context.
-    pub fn compile(&mut self, plan: CallPlan<'_>, mode: Mode, is_partitioned: bool, node: Ref<PlanState>) {
+    pub fn compile(&mut self, plan: CallPlan<'_>, mode: Mode, is_partitioned: bool, node: ExecNode) {
         let CallPlan { call, method, arguments, filter, direct, distinct } = plan;
         let expressions = functions::arguments(call);
         let first_type = expressions.first().map(|first| first.result_type());
         let sorted = |key: &SortKey| expressions[key.attribute as usize - 1];
         let comparators = |keys: Vec<SortKey>| -> Vec<Comparator> {
             // The delimiter of `string_agg(DISTINCT x, ',')` is a sort key too.
-            let needed =
-                keys.iter().enumerate().filter(|(index, key)| *index == 0 || sorted(key).tag() != NodeTag::T_Const);
+            let needed = keys.iter().enumerate().filter(|(index, key)| *index == 0 || sorted(key).as_const().is_none());
             needed.map(|(_, key)| Comparator::new(*key, sorted(key).result_type())).collect()
         };
         // The functions of ordered-set aggregates sort by themselves.
@@ -65,8 +65,7 @@ impl Aggregates {
                     first_type.filter(|_| matches!(function, Function::Extreme { order: Order::Server, .. }));
                 self.server
                     .comparisons
-                    // SAFETY: the query's memory context outlives the node.
-                    .push(compared.and_then(|compared| unsafe { Server::comparison(compared, call.inputcollid) }));
+                    .push(compared.and_then(|compared| Server::comparison(compared, call.inputcollid)));
                 self.kernels.push(Aggregate::new(function, first_type.and_then(kind_of), self.kernels.len()));
                 Evaluator::Kernel(self.kernels.len() - 1, Approximate::of(call))
             }

@@ -5,7 +5,7 @@ use super::comparator::Comparator;
 use super::values::{ArrayBuilder, push};
 use crate::execution::expression::Gatherer;
 use crate::execution::records::broken;
-use crate::execution::vector_aggregate::state::short;
+use crate::execution::vector_aggregate::state::out_of_memory;
 use crate::pg::error::OrochiError;
 use orochi_encoding::{Decimal, Selection};
 use orochi_kernels::aggregate::{Members, OutOfMemory, Reader, Value, grow};
@@ -112,7 +112,7 @@ impl Accumulator for FirstRows {
     fn grow(&mut self, groups: usize) -> Result<(), OrochiError> {
         grow(&mut self.cells, groups * self.width, Cell::Empty)
             .and(grow(&mut self.bounds, groups, i64::MAX))
-            .map_err(short)
+            .map_err(out_of_memory)
     }
 
     fn add(&mut self, arguments: &[&Column], rows: &Selection, members: Members<'_>) -> Result<(), OrochiError> {
@@ -134,7 +134,8 @@ impl Accumulator for FirstRows {
             prefetch_element(&self.cells, cell + self.width);
         }
         for row in candidates.iter() {
-            self.consider(members.of(row) as usize, |argument| Value::of(arguments[argument], row)).map_err(short)?;
+            self.consider(members.of(row) as usize, |argument| Value::of(arguments[argument], row))
+                .map_err(out_of_memory)?;
         }
         Ok(())
     }
@@ -157,9 +158,9 @@ impl Accumulator for FirstRows {
         let mut other = std::mem::take(&mut self.other);
         other.resize(self.width, Cell::Empty);
         for cell in &mut other {
-            cell.set(Value::load(from).ok_or_else(broken)?, &mut self.allocated).map_err(short)?;
+            cell.set(Value::load(from).ok_or_else(broken)?, &mut self.allocated).map_err(out_of_memory)?;
         }
-        self.consider(group, |argument| other[argument].get()).map_err(short)?;
+        self.consider(group, |argument| other[argument].get()).map_err(out_of_memory)?;
         self.other = other;
         Ok(())
     }

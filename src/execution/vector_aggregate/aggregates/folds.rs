@@ -4,9 +4,10 @@ use super::Accumulator;
 use super::values::push;
 use crate::execution::expression::Gatherer;
 use crate::execution::records::broken;
-use crate::execution::vector_aggregate::state::short;
+use crate::execution::vector_aggregate::state::out_of_memory;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::{self, Datum, Oid};
+use crate::pg::pg_sys::{self, Oid};
+use crate::pg::types::interval_value::IntervalValue;
 use orochi_encoding::Selection;
 use orochi_kernels::aggregate::regression::{self, Statistic};
 use orochi_kernels::aggregate::{Members, Reader, Value, grow};
@@ -93,20 +94,8 @@ impl Folds {
             let days = (*date as i32).checked_add(other[1] as i32)?;
             Some([time.checked_add(other[0])?, (months(*date)? + months(other[1])?) << 32 | i64::from(days as u32)])
         };
-        // SAFETY: both operands are intervals.
-        [*time, *date] = sum().unwrap_or_else(|| unsafe {
-            interval_operator(pg_sys::F_INTERVAL_PL, [*time, *date], other.as_ptr().into())
-        });
+        [*time, *date] = sum().unwrap_or_else(|| (IntervalValue([*time, *date]) + IntervalValue(other)).0);
         *inputs += count;
-    }
-}
-
-/// # Safety
-/// The function must take an interval and `right`, and return an interval.
-unsafe fn interval_operator(function: u32, left: [i64; 2], right: Datum) -> [i64; 2] {
-    // SAFETY: two words have the size and alignment of an interval.
-    unsafe {
-        *pg_sys::OidFunctionCall2Coll(function.into(), pg_sys::InvalidOid, left.as_ptr().into(), right).cast_mut_ptr()
     }
 }
 
@@ -120,7 +109,7 @@ impl Accumulator for Folds {
     }
 
     fn grow(&mut self, groups: usize) -> Result<(), OrochiError> {
-        grow(&mut self.words, groups * self.fold.width(), 0).map_err(short)
+        grow(&mut self.words, groups * self.fold.width(), 0).map_err(out_of_memory)
     }
 
     fn add(&mut self, arguments: &[&Column], rows: &Selection, members: Members<'_>) -> Result<(), OrochiError> {
@@ -178,10 +167,7 @@ impl Accumulator for Folds {
             Fold::BitOr | Fold::BitXor => Some(state[1]),
             Fold::IntervalSum => return out.push_image(bytemuck::cast_slice(&state[1..])),
             Fold::IntervalAverage => {
-                // SAFETY: the divisor is a double.
-                let average = unsafe {
-                    interval_operator(pg_sys::F_INTERVAL_DIV, [state[1], state[2]], double_word(state[0] as f64).into())
-                };
+                let IntervalValue(average) = IntervalValue([state[1], state[2]]) / state[0] as f64;
                 return out.push_image(bytemuck::bytes_of(&average));
             }
         };

@@ -7,14 +7,16 @@ use super::transition::{State, Transition};
 use super::values::{NumericImage, datum};
 use crate::execution::expression::Gatherer;
 use crate::execution::records::broken;
-use crate::execution::vector_aggregate::state::short;
+use crate::execution::vector_aggregate::state::out_of_memory;
 use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
-use crate::pg::executor::values::fetch_columns;
-use crate::pg::memory::ScratchContext;
-use crate::pg::node::Ref;
-use crate::pg::pg_sys::{self, Aggref, Datum, TupleTableSlot, Tuplesortstate};
-use crate::pg::sort::{self, SortKey, comparator::RowComparator};
+use crate::pg::executor::{Descriptor, Slot, SlotKind};
+use crate::pg::memory::{Context, ScratchContext, work_mem_kilobytes};
+use crate::pg::node::{Ref, nodes};
+use crate::pg::pg_sys::Aggref;
+use crate::pg::sort::SortKey;
+use crate::pg::sort::comparator::RowComparator;
+use crate::pg::sort::tuplesort::Tuplesort;
 use orochi_encoding::Selection;
 use orochi_kernels::aggregate::{Members, Reader, Value, grow};
 use orochi_kernels::batch::Column;
@@ -31,78 +33,70 @@ struct Sorts {
     keys: Vec<SortKey>,
     /// For DISTINCT.
     comparator: Option<RowComparator>,
-    input: *mut TupleTableSlot,
-    output: *mut TupleTableSlot,
-    previous: *mut TupleTableSlot,
-    memory: pg_sys::MemoryContext,
-    by_group: BTreeMap<usize, *mut Tuplesortstate>,
+    input: Slot,
+    output: Slot,
+    previous: Slot,
+    memory: Context,
+    by_group: BTreeMap<usize, Tuplesort>,
 }
 
 impl Sorts {
     fn add(&mut self, arguments: &[&Column], rows: &Selection, members: Members<'_>) {
         let mut images = vec![NumericImage::default(); arguments.len()];
-        // SAFETY: the slot has a column for each argument, and the sort copies the row.
-        unsafe {
-            let old = pg_sys::MemoryContextSwitchTo(self.memory);
+        self.memory.run(|| {
             for row in rows.iter() {
-                pg_sys::ExecClearTuple(self.input);
-                for (index, (argument, image)) in arguments.iter().zip(&mut images).enumerate() {
-                    let value = datum(Value::of(argument, row), image);
-                    *(*self.input).tts_values.add(index) = value.unwrap_or(Datum::null());
-                    *(*self.input).tts_isnull.add(index) = value.is_none();
+                let values =
+                    arguments.iter().zip(&mut images).map(|(argument, image)| datum(Value::of(argument, row), image));
+                // SAFETY: the slot has a column for each argument, the keys are those of the call, and the sort copies the row.
+                unsafe {
+                    let begin = || Tuplesort::begin(self.input.descriptor(), &self.keys, work_mem_kilobytes(), false);
+                    self.by_group.entry(members.of(row) as usize).or_insert_with(begin).push(self.input.store(values));
                 }
-                let begin = || sort::begin((*self.input).tts_tupleDescriptor, &self.keys, pg_sys::work_mem, 0);
-                let sort = *self.by_group.entry(members.of(row) as usize).or_insert_with(begin);
-                pg_sys::tuplesort_puttupleslot(sort, pg_sys::ExecStoreVirtualTuple(self.input));
             }
-            pg_sys::MemoryContextSwitchTo(old);
-        }
+        });
     }
 
     /// Passes the sorted rows of a group to the transition function.
     fn drain(&mut self, group: usize, transition: &mut Transition, states: &mut [State]) {
-        let Some(sort) = self.by_group.remove(&group) else { return };
-        // SAFETY: a fetched row is valid until the next one, and `previous` holds a copy.
-        unsafe {
-            pg_sys::tuplesort_performsort(sort);
-            let (row, mut is_first) = (self.output, true);
-            while pg_sys::tuplesort_gettupleslot(sort, true, false, row, std::ptr::null_mut()) {
-                check_for_interrupts();
-                if let Some(comparator) = &mut self.comparator {
-                    let _memory = ScratchContext::enter();
-                    if !std::mem::take(&mut is_first) && comparator.compare(self.previous, row).is_eq() {
+        let Some(mut sort) = self.by_group.remove(&group) else { return };
+        sort.sort();
+        let (row, mut is_first) = (self.output, true);
+        // SAFETY: each row is consumed before the next is read.
+        while unsafe { sort.read(row, true) } {
+            check_for_interrupts();
+            if let Some(comparator) = &mut self.comparator {
+                let _memory = ScratchContext::enter();
+                // SAFETY: both slots have the sort's row type, and `previous` holds a row after the first iteration.
+                unsafe {
+                    if !std::mem::take(&mut is_first) && comparator.compare(self.previous.raw(), row.raw()).is_eq() {
                         continue;
                     }
-                    pg_sys::ExecCopySlot(self.previous, row);
+                    self.previous.copy_from(row);
                 }
-                fetch_columns(row, (*(*row).tts_tupleDescriptor).natts as usize);
-                transition.advance(states, [(0, group)].into_iter(), |argument, _| {
-                    match *(*row).tts_isnull.add(argument) {
-                        true => Value::Null,
-                        // A word passes any datum through.
-                        false => Value::Word((*(*row).tts_values.add(argument)).value() as i64),
-                    }
-                });
             }
-            pg_sys::tuplesort_end(sort);
+            row.deform(row.descriptor().len());
+            // A word passes any datum through.
+            let value =
+                |argument, _| row.value(argument).map_or(Value::Null, |value| Value::Word(value.value() as i64));
+            transition.advance(states, [(0, group)].into_iter(), value);
         }
+        sort.end();
     }
 }
 
 impl Generic {
     /// Must run in the query's memory context.
     pub fn new(call: Ref<Aggref>, transition: Transition, keys: Vec<SortKey>) -> Self {
-        // SAFETY: the arguments of an Aggref are a target list. The descriptor is not reference-counted.
-        let sorts = (!keys.is_empty()).then(|| unsafe {
-            let descriptor = pg_sys::ExecTypeFromTL(call.args);
-            let stored = || pg_sys::MakeSingleTupleTableSlot(descriptor, &raw const pg_sys::TTSOpsMinimalTuple);
+        let sorts = (!keys.is_empty()).then(|| {
+            let descriptor = Descriptor::of_targets(nodes!(call.args).items());
+            let stored = || Slot::standalone(descriptor, SlotKind::Minimal);
             Sorts {
                 comparator: (!call.aggdistinct.is_null()).then(|| RowComparator::new(&keys)),
                 keys,
-                input: pg_sys::MakeSingleTupleTableSlot(descriptor, &raw const pg_sys::TTSOpsVirtual),
+                input: Slot::standalone(descriptor, SlotKind::Virtual),
                 output: stored(),
                 previous: stored(),
-                memory: pg_sys::CurrentMemoryContext,
+                memory: Context::current(),
                 by_group: BTreeMap::new(),
             }
         });
@@ -115,8 +109,7 @@ impl Accumulator for Generic {
         self.states = Vec::new();
         self.transition.free_states();
         while let Some((_, sort)) = self.sorts.as_mut().and_then(|sorts| sorts.by_group.pop_first()) {
-            // SAFETY: the map holds only open sorts.
-            unsafe { pg_sys::tuplesort_end(sort) };
+            sort.end();
         }
     }
 
@@ -126,7 +119,7 @@ impl Accumulator for Generic {
 
     fn grow(&mut self, groups: usize) -> Result<(), OrochiError> {
         let known = self.states.len();
-        grow(&mut self.states, groups, State::Unset).map_err(short)?;
+        grow(&mut self.states, groups, State::Unset).map_err(out_of_memory)?;
         self.states[known..].fill_with(|| self.transition.initial_state());
         Ok(())
     }

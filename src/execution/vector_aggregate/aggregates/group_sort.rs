@@ -2,7 +2,7 @@
 
 use super::collection::Collection;
 use super::comparator::{Class, Comparator};
-use crate::execution::vector_aggregate::state::short;
+use crate::execution::vector_aggregate::state::out_of_memory;
 use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
 use orochi_kernels::aggregate::{Equality, Interner, Value, ValueBuffer, grow, interval_span};
@@ -32,7 +32,7 @@ impl Keys {
             return Ok(Self::None);
         }
         let mut keys = Vec::new();
-        grow(&mut keys, column.len(), 0).map_err(short)?;
+        grow(&mut keys, column.len(), 0).map_err(out_of_memory)?;
 
         let distinct = if let Some((entries, codes)) = column.dictionary() {
             keys.copy_from_slice(codes);
@@ -55,8 +55,8 @@ impl Keys {
                     Value::Word(word) => bytemuck::bytes_of(word),
                     Value::Bytes(image) => image,
                 };
-                *key = interner.number(image).map_err(short)?.into();
-                grow(&mut distinct, interner.len(), value).map_err(short)?;
+                *key = interner.number(image).map_err(out_of_memory)?.into();
+                grow(&mut distinct, interner.len(), value).map_err(out_of_memory)?;
             }
             distinct
         };
@@ -96,7 +96,7 @@ impl GroupSort {
         }
         let mut entries = std::mem::take(&mut self.entries);
         entries.clear();
-        entries.try_reserve(rows.len()).map_err(|error| short(error.into()))?;
+        entries.try_reserve(rows.len()).map_err(|error| out_of_memory(error.into()))?;
         entries.extend(rows.map(|row| (0, row as u32)));
         let is_exact = self.set_prefixes(collection, &mut entries);
         match positions.filter(|_| is_exact) {

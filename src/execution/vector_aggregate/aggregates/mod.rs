@@ -24,7 +24,7 @@ use super::approximate::Approximate;
 use super::functions::Holistic;
 use super::key_types::KeyType;
 use super::server::Server;
-use super::state::{aggregate_error, short};
+use super::state::{aggregate_error, out_of_memory};
 use crate::execution::expression::Gatherer;
 use crate::execution::records::broken;
 use crate::pg::check_for_interrupts;
@@ -165,7 +165,7 @@ impl Aggregates {
         if std::mem::replace(&mut self.groups, groups) == groups {
             return Ok(());
         }
-        self.kernels.iter_mut().try_for_each(|kernel| kernel.grow(groups)).map_err(short)?;
+        self.kernels.iter_mut().try_for_each(|kernel| kernel.grow(groups)).map_err(out_of_memory)?;
         self.calls
             .iter_mut()
             .filter_map(|call| call.accumulator(self.is_streaming))
@@ -179,7 +179,7 @@ impl Aggregates {
         assignment: Assignment<'_>,
     ) -> Result<(), OrochiError> {
         for collection in self.collections.iter_mut().filter(|_| !self.is_streaming) {
-            collection.add(columns, rows, assignment.members).map_err(short)?;
+            collection.add(columns, rows, assignment.members).map_err(out_of_memory)?;
         }
         // Float sums over long runs are interleaved.
         let (mut floats, mut arguments) = (Vec::new(), Vec::new());
@@ -314,7 +314,7 @@ impl Aggregates {
             }
             (Evaluator::Holistic(holistic), Some(generic)) => {
                 let (collection, mut image) = (&mut self.collections[holistic.collection], Vec::new());
-                collection.cluster(self.groups).map_err(short)?;
+                collection.cluster(self.groups).map_err(out_of_memory)?;
                 gather(kind, groups, rows, |group, out| {
                     holistic.push(collection, group, &mut generic.transition, &mut image, out)
                 })
@@ -349,7 +349,7 @@ fn first_occurrences(
     let groups = Values::Words((0..MAX_ROWS).map(|row| members.of(row).into()).collect());
     let groups = Column { values: groups, nulls: Selection::none(), same: false };
     let (rows, mut next, mut pairs) = (rows.and_not(&argument.null_rows()), seen.len() as u32, [0; MAX_ROWS]);
-    seen.assign(&[&groups, argument], &rows, &mut pairs).map_err(short)?;
+    seen.assign(&[&groups, argument], &rows, &mut pairs).map_err(out_of_memory)?;
     // Pairs are numbered in the order of their first rows.
     Ok(rows.filter(|row| {
         let is_new = pairs[row] == next;

@@ -7,8 +7,11 @@ use super::values::{ArrayBuilder, push};
 use crate::execution::expression::Gatherer;
 use crate::execution::vector_aggregate::functions::arguments;
 use crate::pg::error::OrochiError;
+use crate::pg::memory::Context;
 use crate::pg::node::{Ref, children};
 use crate::pg::pg_sys::{self, Aggref};
+use crate::pg::types::array::FlatArray;
+use crate::pg::types::interval_value::IntervalValue;
 use orochi_kernels::aggregate::Value;
 use orochi_kernels::batch::{double, double_word};
 use std::ops::Range;
@@ -39,8 +42,7 @@ impl OrderedSet {
             // The result has the dimensions and bounds of the argument.
             // SAFETY: the constant is a non-null array, whose header is followed by its lengths and then its lower bounds.
             unsafe {
-                let array = pg_sys::pg_detoast_datum(direct.cast::<pg_sys::Const>()?.constvalue.cast_mut_ptr())
-                    .cast::<pg_sys::ArrayType>();
+                let array = FlatArray::from_datum(direct.datum()?).raw();
                 ((*array).ndim == 1 && *array.add(1).cast::<i32>().add(1) == 1).then_some(())?;
             }
         }
@@ -126,13 +128,12 @@ fn interpolate<'a>(lower: Value<'a>, upper: Value<'a>, weight: f64) -> Value<'a>
         (Value::Word(lower), Value::Word(upper)) => {
             Value::Word(double_word(double(lower) + weight * (double(upper) - double(lower))))
         }
-        // SAFETY: the only by-reference type that `percentile_cont` takes is interval, which these functions return.
-        (Value::Bytes(lower), Value::Bytes(upper)) => unsafe {
-            let call = |function: u32, a, b| pg_sys::OidFunctionCall2Coll(function.into(), pg_sys::InvalidOid, a, b);
-            let distance = call(pg_sys::F_INTERVAL_MI, upper.as_ptr().into(), lower.as_ptr().into());
-            let part = call(pg_sys::F_INTERVAL_MUL, distance, weight.to_bits().into());
-            Value::Bytes(&*call(pg_sys::F_INTERVAL_PL, part, lower.as_ptr().into()).cast_mut_ptr::<[u8; 16]>())
-        },
+        (Value::Bytes(lower), Value::Bytes(upper)) => {
+            let [lower, upper] = [lower, upper].map(|bytes| IntervalValue(bytemuck::pod_read_unaligned(bytes)));
+            let result = Context::current().alloc(((upper - lower) * weight + lower).0);
+            // SAFETY: the 16 bytes are initialized, and are copied to the output before the context is reset.
+            Value::Bytes(unsafe { &*result.cast::<[u8; 16]>() })
+        }
         _ => Value::Null,
     }
 }

@@ -1,9 +1,10 @@
 //! Converts single values to datums, result columns and arrays.
 
 use crate::execution::expression::{Gatherer, too_large};
+use crate::pg::catalog::types::TypeLayout;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values::alignment;
-use crate::pg::pg_sys::{self, Datum, Oid};
+use crate::pg::pg_sys::{Datum, Oid};
 use orochi_encoding::{Decimal, varlena_content};
 use orochi_kernels::aggregate::Value;
 
@@ -53,9 +54,7 @@ pub struct ArrayBuilder {
 
 impl ArrayBuilder {
     pub fn new(element: Oid) -> Self {
-        let (mut len, mut align) = (0, 0);
-        // SAFETY: a system cache lookup.
-        unsafe { pg_sys::get_typlenbyvalalign(element, &mut len, &mut false, &mut align) };
+        let TypeLayout { len, align, .. } = TypeLayout::of(element);
         Self { element, len, alignment: alignment(align).into() }
     }
 

@@ -8,22 +8,24 @@ mod explain;
 mod output;
 
 pub use child::Child;
-pub use explain::{Explain, explain};
-pub use output::{next, next_batch};
+pub use explain::{Explain, order_suffix};
 
 use super::keys::kind;
 use super::storage::{BlockStore, Budget, Extent, compact};
-use crate::execution::batch_node::Batch;
-use crate::execution::custom_node;
+use crate::execution::batch_node::{Batch, Producer};
+use crate::execution::callbacks::Callbacks;
+use crate::execution::contexts::Contexts;
+use crate::execution::custom_path::scan_columns;
 use crate::execution::expression::Compiler;
-use crate::execution::shared_state::{self, Member, SharedState};
-use crate::pg::compat::{list, pointers};
+use crate::execution::shared_state::{ParallelAware, SharedState};
+use crate::execution::{custom_node, explain_fallback};
+use crate::pg::error::error_fields::keep;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::node::{NodeRef, Ref, items};
-use crate::pg::pg_sys::{self, CustomExecMethods, CustomScan, CustomScanState};
+use crate::pg::executor::{CustomNode, ExecFlags, NodeExplain};
+use crate::pg::node::{NodeRef, Ref, nodes};
+use crate::pg::pg_sys::CustomScan;
 use orochi_kernels::batch::Kind;
 use output::{Projection, RowCursor};
-use pgrx::pg_guard;
 
 pub trait Operator {
     /// The next batch that has rows. Runs in the query's memory context, and is not called after the end.
@@ -32,19 +34,6 @@ pub trait Operator {
     fn reset(&mut self);
     fn explain(&self, out: &Explain);
 }
-
-/// A node adds its name and the callbacks that begin and execute it.
-pub const METHODS: CustomExecMethods = CustomExecMethods {
-    EndCustomScan: Some(end),
-    ReScanCustomScan: Some(rescan),
-    EstimateDSMCustomScan: Some(shared_state::estimate),
-    InitializeDSMCustomScan: Some(shared_state::initialize::<State>),
-    ReInitializeDSMCustomScan: Some(shared_state::reinitialize::<State>),
-    InitializeWorkerCustomScan: Some(shared_state::initialize_worker::<State>),
-    ShutdownCustomScan: Some(shared_state::shutdown::<State>),
-    ExplainCustomScan: Some(explain),
-    ..custom_node::NO_METHODS
-};
 
 /// The batches returned so far, for backward scans and for rescans with unchanged parameters.
 #[derive(Default)]
@@ -56,7 +45,7 @@ struct History {
 
 pub struct State {
     operator: Box<dyn Operator>,
-    estate: *mut pg_sys::EState,
+    contexts: Contexts,
     kinds: Vec<Kind>,
     shared: Option<SharedState>,
     projection: Option<Projection>,
@@ -68,8 +57,29 @@ pub struct State {
 }
 
 impl State {
-    pub fn gives_batches(&self) -> bool {
-        self.projection.is_some()
+    /// Initializes the node's child, and builds the operator above it.
+    pub fn new(
+        node: CustomNode,
+        flags: ExecFlags,
+        build: impl FnOnce(Setup) -> Result<Box<dyn Operator>, OrochiError>,
+    ) -> Result<Self, OrochiError> {
+        let (plan, child) = (node.plan(), node.init_children(flags.forward_only().without_rewind())[0]);
+        let (columns, child_plan) = (scan_columns(plan), child.plan());
+        let kinds: Vec<Kind> = columns.iter().copied().map(kind).collect();
+        let compiler = || Compiler::for_node(node, kinds.iter().copied().map(Some).collect());
+        let child = Child::new(child, &kinds[..nodes!(child_plan.targetlist).len()]);
+        let rereads = flags.needs_rewind() || flags.needs_backward() || flags.needs_mark();
+        Ok(Self {
+            operator: build(Setup { plan, columns, child, compiler: compiler() })?,
+            projection: Projection::new(plan.as_plan(), compiler())?,
+            contexts: Contexts(node.base()),
+            kinds,
+            shared: None,
+            cursor: RowCursor::default(),
+            history: (rereads && !plan.scan.plan.parallel_aware).then(History::default),
+            position: 0,
+            has_ended: false,
+        })
     }
 
     /// Moves to the next or the previous batch.
@@ -84,13 +94,7 @@ impl State {
         if self.has_ended || !forward {
             return Ok(None);
         }
-        // SAFETY: the executor state and its memory context outlive the node.
-        unsafe {
-            let old = pg_sys::MemoryContextSwitchTo((*self.estate).es_query_cxt);
-            let batch = self.compute();
-            pg_sys::MemoryContextSwitchTo(old);
-            batch
-        }
+        self.contexts.in_query(|| self.compute())
     }
 
     fn compute(&mut self) -> Result<Option<Batch>, OrochiError> {
@@ -114,12 +118,12 @@ impl State {
     }
 }
 
-impl Member for State {
+impl ParallelAware for State {
     fn shared(&mut self) -> &mut Option<SharedState> {
         &mut self.shared
     }
 
-    fn forget_rows(&mut self) {
+    fn discard_rows(&mut self) {
         self.rewind();
         self.operator.reset();
         self.history.iter_mut().for_each(|history| std::mem::take(history).store.clear());
@@ -127,7 +131,7 @@ impl Member for State {
     }
 
     fn finish(&mut self, _: SharedState) {
-        self.forget_rows();
+        self.discard_rows();
         self.has_ended = true;
     }
 }
@@ -142,64 +146,40 @@ pub struct Setup {
     pub compiler: Compiler,
 }
 
-/// Initializes the child and the node's state.
-///
-/// # Safety
-/// `node` must be in its begin callback, and its plan must come from [`super::path::plan`].
-pub unsafe fn begin(
-    node: *mut CustomScanState,
-    flags: i32,
-    build: impl FnOnce(Setup) -> Result<Box<dyn Operator>, OrochiError>,
-) {
-    // SAFETY: core has initialized the node's slots and contexts, and the plan has one child.
-    unsafe {
-        let (plan, estate) = (Ref::of((*node).ss.ps.plan.cast::<CustomScan>()), (*node).ss.ps.state);
-        let rereads = (pg_sys::EXEC_FLAG_REWIND | pg_sys::EXEC_FLAG_BACKWARD | pg_sys::EXEC_FLAG_MARK) as i32;
-        let child = pg_sys::ExecInitNode(pointers(plan.custom_plans)[0], estate, flags & !rereads);
-        (*node).custom_ps = list([child]);
-        let columns: Vec<NodeRef> = items!(plan.custom_scan_tlist, TargetEntry).map(|entry| entry.value()).collect();
-        let kinds: Vec<Kind> = columns.iter().copied().map(kind).collect();
-        let compiler = || {
-            Compiler::new(
-                pg_sys::INDEX_VAR,
-                kinds.iter().copied().map(Some).collect(),
-                node.cast(),
-                (*node).ss.ss_ScanTupleSlot,
-            )
-        };
-        let child = Child::new(child, &kinds[..pg_sys::list_length((*(*child).plan).targetlist) as usize]);
-        let state = State {
-            operator: build(Setup { plan, columns, child, compiler: compiler() }).or_raise(),
-            projection: Projection::new(plan, compiler()).or_raise(),
-            estate,
-            kinds,
-            shared: None,
-            cursor: RowCursor::default(),
-            history: (flags & rereads != 0 && !plan.scan.plan.parallel_aware).then(History::default),
-            position: 0,
-            has_ended: false,
-        };
-        custom_node::set_state(node, state);
-    }
-}
+impl Callbacks for State {
+    const NEXT: custom_node::Next = output::next;
 
-#[pg_guard]
-unsafe extern "C-unwind" fn rescan(node: *mut CustomScanState) {
-    // SAFETY: core calls this for a node that `begin` has given its state and one child.
-    unsafe {
-        let (state, child) = (custom_node::state::<State>(node), pointers::<pg_sys::PlanState>((*node).custom_ps)[0]);
-        if state.history.is_some() && (*node).ss.ps.chgParam.is_null() && (*child).chgParam.is_null() {
-            state.rewind();
+    fn next_row(&mut self, node: CustomNode) {
+        keep(|| self.store_next(node).or_raise());
+    }
+
+    fn rescan(&mut self, node: CustomNode) {
+        let child = node.children()[0];
+        if self.history.is_some() && !node.base().has_changed_parameters() && !child.has_changed_parameters() {
+            self.rewind();
         } else {
-            state.forget_rows();
-            custom_node::rescan_child(node, child);
+            self.discard_rows();
+            node.base().rescan_child(child);
         }
-        pg_sys::ExecScanReScan(&raw mut (*node).ss);
+    }
+
+    fn close(&mut self) {
+        self.discard_rows();
+    }
+
+    fn explain(&self, node: CustomNode, out: NodeExplain) {
+        self.operator.explain(&Explain::new(node, out));
+        explain_fallback::explain(node, out, false);
     }
 }
 
-#[pg_guard]
-unsafe extern "C-unwind" fn end(node: *mut CustomScanState) {
-    // SAFETY: core calls this once, for a node whose state has this type.
-    unsafe { custom_node::end::<State>(node, State::forget_rows) }
+/// An operator's results can depend on other rows, so no filter is pushed down through it.
+impl Producer for State {
+    fn produces_batches(&self) -> bool {
+        self.projection.is_some()
+    }
+
+    fn next_batch(&mut self, _: CustomNode, _: &dyn Fn(usize) -> bool) -> Result<Option<Batch>, OrochiError> {
+        self.next_filtered(true, true)
+    }
 }

@@ -2,15 +2,14 @@
 
 use super::State;
 use crate::execution::batch_node::{Batch, Columns};
-use crate::execution::batch_path::can_project;
-use crate::execution::custom_node;
-use crate::execution::expression::{Compiler, Datums, Program, Root};
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
-use crate::pg::node::{NodeRef, Ref, children, items, list_of};
-use crate::pg::pg_sys::{self, CustomScan, CustomScanState, ScanState, TupleTableSlot};
-use orochi_kernels::batch::Column;
-use pgrx::pg_guard;
-use std::rc::Rc;
+use crate::execution::batch_path::can_project_plan;
+use crate::execution::expression::{Compiler, Program, Root};
+use crate::execution::slot_rows::SlotRows;
+use crate::execution::{callbacks, custom_node};
+use crate::pg::error::OrochiError;
+use crate::pg::executor::CustomNode;
+use crate::pg::node::{Ref, nodes};
+use crate::pg::pg_sys::{Plan, ScanState, TupleTableSlot};
 
 pub struct Projection {
     program: Program,
@@ -22,21 +21,13 @@ pub struct Projection {
 
 impl Projection {
     /// `None` if the plan's expressions must be evaluated row by row.
-    ///
-    /// # Safety
-    /// The compiler must belong to the plan's node, which must be in its begin callback.
-    pub unsafe fn new(plan: Ref<CustomScan>, mut compiler: Compiler) -> Result<Option<Self>, OrochiError> {
-        let targets: Vec<NodeRef> = items!(plan.scan.plan.targetlist, TargetEntry).map(|entry| entry.value()).collect();
-        // SAFETY: the expressions are those of the finished plan.
-        unsafe {
-            if !can_project(plan.scan.plan.qual) || !can_project(list_of(targets.iter().copied())) {
-                return Ok(None);
-            }
-            let mut add =
-                |list: Vec<NodeRef>| list.iter().map(|node| compiler.add(node.raw())).collect::<Result<Vec<_>, _>>();
-            let (filters, targets) = (add(children!(plan.scan.plan.qual))?, add(targets)?);
-            Ok(Some(Self { program: compiler.finish(), filters, targets, overflow: None }))
+    pub fn new(plan: Ref<Plan>, mut compiler: Compiler) -> Result<Option<Self>, OrochiError> {
+        if !can_project_plan(plan) {
+            return Ok(None);
         }
+        let (filters, targets) =
+            (compiler.add_all(nodes!(plan.qual).iter())?, compiler.add_all(nodes!(plan.targetlist).values())?);
+        Ok(Some(Self { program: compiler.finish(), filters, targets, overflow: None }))
     }
 
     pub fn restart(&mut self) {
@@ -45,7 +36,7 @@ impl Projection {
     }
 
     fn filter(&mut self, batch: &mut Batch) -> Result<(), OrochiError> {
-        self.program.forget_batch();
+        self.program.release_batch();
         let mut input = Columns(&batch.columns, batch.len);
         self.filters.iter().try_for_each(|filter| self.program.filter(*filter, &mut batch.rows, &mut input))
     }
@@ -59,104 +50,80 @@ impl Projection {
     }
 }
 
-/// The next batch with rows that pass the filter. Rows are projected by `ExecScan` instead, only when they are fetched.
-///
-/// # Safety
-/// `node` must have begun, with a [`State`] that is not borrowed.
-unsafe fn filtered(node: *mut CustomScanState, forward: bool, projects: bool) -> Result<Option<Batch>, OrochiError> {
-    // SAFETY: a node that has begun has an expression context. Columns own their values, so its memory can be reset.
-    unsafe {
-        let (state, memory) =
-            (custom_node::state::<State>(node), (*(*node).ss.ps.ps_ExprContext).ecxt_per_tuple_memory);
+impl State {
+    /// The next batch with rows that pass the filter. Rows are projected by `ExecScan` instead, only when they are fetched.
+    pub(super) fn next_filtered(&mut self, forward: bool, projects: bool) -> Result<Option<Batch>, OrochiError> {
         loop {
-            let overflow = state.projection.as_mut().and_then(|projection| projection.overflow.take());
-            let Some(mut batch) = (if overflow.is_some() { overflow } else { state.step(forward)? }) else {
+            let overflow = self.projection.as_mut().and_then(|projection| projection.overflow.take());
+            let Some(mut batch) = (if overflow.is_some() { overflow } else { self.step(forward)? }) else {
                 return Ok(None);
             };
-            let Some(projection) = &mut state.projection else { return Ok(Some(batch)) };
-            let mut removed = batch.rows.count();
-            pg_sys::MemoryContextReset(memory);
-            let old = pg_sys::MemoryContextSwitchTo(memory);
-            let result = projection.filter(&mut batch).and_then(|()| {
-                removed -= batch.rows.count();
+            let Some(projection) = &mut self.projection else { return Ok(Some(batch)) };
+            self.contexts.in_batch(|| {
+                let before = batch.rows.count();
+                projection.filter(&mut batch)?;
+                self.contexts.0.count_filtered(before - batch.rows.count());
                 if projects && !batch.rows.is_empty() { projection.project(&mut batch) } else { Ok(()) }
-            });
-            pg_sys::MemoryContextSwitchTo(old);
-            result?;
-            if let Some(instrument) = (*node).ss.ps.instrument.as_mut() {
-                instrument.nfiltered1 += removed as f64;
-            }
+            })?;
             if !batch.rows.is_empty() {
                 return Ok(Some(batch));
             }
         }
     }
-}
 
-/// # Safety
-/// `node` must have begun, with a [`State`] that gives batches.
-pub unsafe fn next_batch(node: *mut CustomScanState, _: &dyn Fn(usize) -> bool) -> Result<Option<Batch>, OrochiError> {
-    // SAFETY: the parent is the only caller, so the state is not borrowed.
-    unsafe { custom_node::instrumented(node.cast(), || filtered(node, true, true), |batch| batch.rows.count()) }
+    /// Stores the next row in the scan direction, or leaves the slot empty.
+    pub(super) fn store_next(&mut self, node: CustomNode) -> Result<(), OrochiError> {
+        let forward = node.executor().is_forward();
+        let row = loop {
+            if let Some(row) = self.cursor.advance(forward) {
+                break row;
+            }
+            self.cursor = RowCursor::default();
+            node.scan_slot().clear();
+            let Some(batch) = self.next_filtered(forward, false)? else { return Ok(()) };
+            // Just outside the batch, so that the next step enters it.
+            let index = if forward { usize::MAX } else { batch.rows.count() };
+            self.cursor = RowCursor { rows: batch.rows.iter().collect(), columns: SlotRows::of_batch(batch), index };
+        };
+        // SAFETY: the scan slot is virtual and has the batch's columns, and the cursor lasts until the next call.
+        unsafe { self.cursor.columns.store(row, node.scan_slot()) };
+        Ok(())
+    }
 }
 
 /// The batch whose rows are being returned.
 #[derive(Default)]
 pub struct RowCursor {
-    columns: Vec<(Datums, Rc<Column>)>,
+    columns: SlotRows,
     rows: Vec<usize>,
     index: usize,
 }
 
-#[pg_guard]
-unsafe extern "C-unwind" fn load_rows(node: *mut CustomScanState, forward: bool) {
-    // SAFETY: `next` passes its node, and holds no reference to the state.
-    error_fields::keep(|| unsafe {
-        custom_node::state::<State>(node).cursor = RowCursor::default();
-        let batch = filtered(node, forward, false).or_raise();
-        pg_sys::ExecClearTuple((*node).ss.ss_ScanTupleSlot);
-        if let Some(Batch { rows, len, columns }) = batch {
-            let columns = columns.into_iter().map(|column| (Datums::new(&column, &rows, len), column)).collect();
-            let index = if forward { 0 } else { rows.count() - 1 };
-            custom_node::state::<State>(node).cursor = RowCursor { columns, rows: rows.iter().collect(), index };
-        }
-    });
+impl RowCursor {
+    /// Does not move at the end of the batch.
+    #[inline]
+    fn advance(&mut self, forward: bool) -> Option<usize> {
+        let index = self.index.wrapping_add_signed(if forward { 1 } else { -1 });
+        self.rows.get(index).copied().inspect(|_| self.index = index)
+    }
 }
 
-#[pg_guard]
-unsafe extern "C-unwind" fn clear_slot(slot: *mut TupleTableSlot) {
-    // SAFETY: `next` passes its scan slot.
-    unsafe { pg_sys::ExecClearTuple(slot) };
-}
-
-/// The next row. It needs no guard, because it owns nothing and only its guarded callees can fail.
+/// The next row. Within a batch nothing can fail, so only the slow path has a guard.
 ///
 /// # Safety
-/// `scan` must have begun, with a [`State`].
+/// `scan` must have begun, with a [`State`] that is not borrowed.
 pub unsafe extern "C-unwind" fn next(scan: *mut ScanState) -> *mut TupleTableSlot {
     // SAFETY: the scan slot is virtual and has the batch's columns. Its datums point into the cursor, which lasts until the next call.
     unsafe {
-        let (node, slot) = (scan.cast::<CustomScanState>(), (*scan).ss_ScanTupleSlot);
-        let forward = (*(*scan).ps.state).es_direction >= pg_sys::ScanDirection::NoMovementScanDirection;
-        let has_row = custom_node::known_state::<State>(node).is_some_and(|State { cursor, .. }| {
-            cursor.index = cursor.index.wrapping_add_signed(if forward { 1 } else { -1 });
-            cursor.index < cursor.rows.len()
-        });
-        if !has_row {
-            load_rows(node, forward);
-        } else if u32::from((*slot).tts_flags) & pg_sys::TTS_FLAG_SHOULDFREE != 0 {
-            clear_slot(slot);
-        }
-        if let Some(State { cursor, .. }) = custom_node::known_state::<State>(node)
-            && let Some(row) = cursor.rows.get(cursor.index)
+        let node = CustomNode::of(scan.cast());
+        let slot = node.scan_slot();
+        if !slot.owns_row()
+            && let Some(State { cursor, .. }) = custom_node::known_state::<State>(node.raw())
+            && let Some(row) = cursor.advance(node.executor().is_forward())
         {
-            for (number, (values, column)) in cursor.columns.iter().enumerate() {
-                *(*slot).tts_values.add(number) = values.get(*row);
-                *(*slot).tts_isnull.add(number) = column.is_null(*row);
-            }
-            (*slot).tts_flags &= !(pg_sys::TTS_FLAG_EMPTY as u16);
-            (*slot).tts_nvalid = cursor.columns.len() as i16;
+            cursor.columns.store(row, slot);
+            return slot.raw();
         }
-        slot
+        callbacks::guarded_next::<State>(scan)
     }
 }

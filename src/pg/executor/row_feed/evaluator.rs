@@ -31,7 +31,7 @@ pub struct Evaluator {
 
 impl Evaluator {
     pub fn new(variables: usize) -> Self {
-        // SAFETY: the list has room for `variables` parameters. Reading one that has no type yet is an error.
+        // SAFETY: the list has `variables` entries. Reading one that has no type yet is an error.
         let (context, is_utf8) = unsafe {
             let (context, list) = (pg_sys::CreateStandaloneExprContext(), pg_sys::makeParamList(variables as i32));
             (*list).params.as_mut_ptr().write_bytes(0, variables);
