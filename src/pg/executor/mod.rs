@@ -10,6 +10,7 @@ pub(super) mod handle;
 pub mod index_expressions;
 pub mod inherited;
 pub mod interrupts;
+mod modify_targets;
 pub mod nested_query;
 pub mod output_styles;
 pub mod owned_values;
@@ -19,9 +20,11 @@ pub mod row_queue;
 pub mod select;
 pub mod set_call;
 mod slot;
+pub mod staged_statement;
 mod state;
 pub mod trigger_depth;
 mod tuplestore;
+pub mod unary_expression;
 pub mod values;
 
 #[allow(unused_imports)]

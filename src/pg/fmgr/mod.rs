@@ -5,3 +5,4 @@ pub mod call;
 pub mod call_frame;
 pub mod frame;
 pub mod function;
+mod result_receiver;
