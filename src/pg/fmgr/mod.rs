@@ -3,6 +3,7 @@
 pub mod aggregate_state;
 pub mod call;
 pub mod call_site;
+pub mod call_frame;
 pub mod frame;
 pub mod function;
 mod result_receiver;

@@ -20,6 +20,7 @@ mod planner;
 mod plans;
 mod query;
 mod rewriting;
+pub mod scan_paths;
 pub mod sql_text;
 pub mod system_column;
 mod tags;

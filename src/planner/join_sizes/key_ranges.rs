@@ -35,7 +35,7 @@ pub fn correct(root: Planner, rel: PlannerRel) -> Result<(), OrochiError> {
 pub fn fraction_after_join(root: Planner, column: Ref<Var>) -> f64 {
     let fraction = || {
         let (key, other) = largest_partner(root, base(root, column)?)?;
-        let (own, keys, others) = (ranks_of(root, column)?, ranks_of(root, key)?, ranks_of(root, other)?);
+        let (own, keys, others) = (ranks(root, column)?, ranks(root, key)?, ranks(root, other)?);
         ((own.correlation * keys.correlation).abs() >= MIN_CORRELATION).then(|| keys.within(&others.all()))
     };
     fraction().unwrap_or(1.0)
@@ -59,12 +59,6 @@ fn largest_partner(root: Planner, rel: PlannerRel) -> Option<(Ref<Var>, Ref<Var>
     found.map(|(_, key, other)| (key, other))
 }
 
-/// The distribution of an integer column.
-fn ranks_of(root: Planner, column: Ref<Var>) -> Option<Ranks> {
-    // SAFETY: both are handles, and PostgreSQL raises an error for a column of a table that the query lacks.
-    unsafe { ranks(root.raw(), column.raw()) }
-}
-
 /// A column's table, if it is a plain one without children.
 fn base(root: Planner, var: Ref<Var>) -> Option<PlannerRel> {
     let (rel, entry) = (root.rel_at(var.varno)?, root.entry_at(var.varno)?);
@@ -75,20 +69,19 @@ fn base(root: Planner, var: Ref<Var>) -> Option<PlannerRel> {
 fn correct_one(root: Planner, rel: PlannerRel, key: Ref<Var>, other: Ref<Var>) -> Result<(), OrochiError> {
     let table = OpenRel::table(root.entry(rel).relid, LockMode::NoLock);
     let clauses = nodes!(rel.baserestrictinfo).actual_clauses();
-    // SAFETY: the clauses are those of `rel`, and the descriptor is that of its open table.
-    let conditions = unsafe { known_conditions(root.raw(), rel.raw(), clauses.raw(), table.rel().desc()) }?;
+    let conditions = known_conditions(root, rel, clauses, table.rel().descriptor())?;
     let allowed_ranges = allowed_ranges(&conditions);
     if allowed_ranges.is_empty() {
         return Ok(());
     }
-    let (Some(keys), Some(others)) = (ranks_of(root, key), ranks_of(root, other)) else { return Ok(()) };
+    let (Some(keys), Some(others)) = (ranks(root, key), ranks(root, other)) else { return Ok(()) };
     let mut correction = 1.0f64;
     for (column, ranges) in &allowed_ranges {
         let Some(form) = table.rel().descriptor().attributes().get(*column) else { continue };
         let factor = if form.attnum == key.varattno {
             key_range_factor(ranges, &keys, &others)
         } else {
-            let Some(own) = ranks_of(root, construct::column(key.varno, form)) else { continue };
+            let Some(own) = ranks(root, construct::column(key.varno, form)) else { continue };
             correlated_range_factor(ranges, &own, &keys, &others)
         };
         correction = correction.max(factor);

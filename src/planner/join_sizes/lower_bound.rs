@@ -4,7 +4,7 @@
 //! in columnar tables are expensive, so that error costs far more than a needless hash join would.
 
 use crate::execution::batch_path::batch_source;
-use crate::pg::node::{JoinKind, Ref, set};
+use crate::pg::node::{JoinKind, Ref, nodes, set};
 use crate::pg::pg_sys::{JoinType, RelOptInfo};
 
 const LARGE_INPUT: f64 = 1000.0;
@@ -26,8 +26,7 @@ pub unsafe extern "C-unwind" fn apply(
     let [join, outer, inner] = [join, outer, inner].map(|rel| unsafe { Ref::of(rel) });
     let smaller = outer.rows.min(inner.rows);
     let bound = if JoinKind::of(kind) == JoinKind::Anti { outer.rows * MIN_UNMATCHED } else { smaller.sqrt() }.round();
-    // SAFETY: `pathlist` is a list of paths.
-    let is_vectorized = || unsafe { batch_source(outer.pathlist) }.is_some();
+    let is_vectorized = || batch_source(nodes!(outer.pathlist)).is_some();
     if smaller < LARGE_INPUT || join.rows < 1.0 || join.rows >= bound || !is_vectorized() {
         return;
     }
