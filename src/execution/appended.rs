@@ -21,11 +21,15 @@ pub fn next(
     append: Ref<AppendState>,
     current: &mut Option<Box<Source>>,
     kinds: &[Option<Kind>],
+    toasted: &[bool],
 ) -> Result<Option<Batch>, OrochiError> {
     instrumented(append.exec_node(), || {
         loop {
             if current.is_none() {
                 *current = append.choose_next().map(|child| Box::new(Source::of_child(child, kinds.to_vec())));
+                if let Some(source) = current.as_mut().filter(|_| toasted.contains(&true)) {
+                    source.allow_toasted(|column| toasted[column]);
+                }
             }
             let Some(source) = current else { return Ok(None) };
             match source.next()? {

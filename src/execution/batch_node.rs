@@ -63,6 +63,9 @@ pub trait Producer {
         Ok(())
     }
 
+    /// Allows some output columns to stay TOASTed. Has no effect after the first batch.
+    fn allow_toasted(&mut self, _node: CustomNode, _columns: &[bool]) {}
+
     /// The child and its column behind a column of `custom_scan_tlist`, if a filter on it can be pushed down.
     fn lineage(&self, _node: CustomNode, _column: usize, _keys: Option<Keys>) -> Option<(ExecNode, usize)> {
         None
@@ -142,6 +145,10 @@ impl VectorNode {
         is_present: &dyn Fn(usize) -> bool,
     ) -> Result<(), OrochiError> {
         self.state().complete(batch, rows, is_present)
+    }
+
+    pub fn allow_toasted(self, columns: &[bool]) {
+        self.state().allow_toasted(self.node, columns);
     }
 
     pub fn lineage(self, column: usize, keys: Option<Keys>) -> Option<(ExecNode, usize)> {

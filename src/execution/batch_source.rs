@@ -3,14 +3,16 @@
 use super::batch_node::{Batch, VectorNode};
 use super::batch_path::can_project_plan;
 use super::coalescing::Coalescer;
+use super::columnar_scan::node::SCAN_METHODS;
 use super::cte_spool::SpoolReader;
 use super::expression::Gatherer;
 use super::{appended, subquery_scan};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::{ExecNode, Slot};
 use crate::pg::memory::{reserve, stack};
-use crate::pg::node::PlanView;
-use orochi_encoding::Selection;
+use crate::pg::node::{PlanView, Ref};
+use crate::pg::pg_sys::Plan;
+use orochi_encoding::{Physical, Selection};
 use orochi_kernels::batch::{Column, Kind, MAX_ROWS};
 use orochi_kernels::page_faults;
 use std::rc::Rc;
@@ -32,6 +34,8 @@ pub struct Source {
     coalescer: Coalescer,
     /// Replaces `node` if that is the shared producer of a CTE.
     spool: Option<SpoolReader>,
+    /// The columns that may stay TOASTed; empty if there are none.
+    toasted: Vec<bool>,
 }
 
 impl Source {
@@ -46,6 +50,7 @@ impl Source {
             part: None,
             coalescer: Coalescer::default(),
             spool: None,
+            toasted: Vec::new(),
         }
     }
 
@@ -58,6 +63,20 @@ impl Source {
     /// For one pass over a materialized CTE.
     pub fn of_cte(producer: ExecNode, kinds: Vec<Option<Kind>>) -> Self {
         Self { spool: Some(SpoolReader::open(producer, &kinds)), ..Self::new(producer, kinds, false) }
+    }
+
+    /// Allows columns to hold TOAST pointers and compressed values, and returns those that can. Call before the first batch.
+    ///
+    /// The result depends only on the plan, so all processes of a parallel query agree on it.
+    pub fn allow_toasted(&mut self, is_allowed: impl Fn(usize) -> bool) -> &[bool] {
+        let is_possible = reads_rows(self.node.plan());
+        let is_varlena = |column: usize| matches!(self.kinds[column], Some(Kind::Bytes(Physical::Varlena { .. })));
+        self.toasted =
+            (0..self.kinds.len()).map(|column| is_possible && is_varlena(column) && is_allowed(column)).collect();
+        if let Some(node) = VectorNode::producing(self.node).filter(|_| self.batches) {
+            node.allow_toasted(&self.toasted);
+        }
+        &self.toasted
     }
 
     /// Like [`Self::next`], but merges sparse batches. The two must not be mixed within a scan.
@@ -100,7 +119,7 @@ impl Source {
             return self.next_of_rows();
         }
         if let Some(append) = appended::append(self.node) {
-            let batch = appended::next(append, &mut self.part, &self.kinds)?;
+            let batch = appended::next(append, &mut self.part, &self.kinds, &self.toasted)?;
             self.ended = batch.is_none();
             Ok(batch)
         } else if let Some(scan) = subquery_scan::Passthrough::of(self.node) {
@@ -128,6 +147,9 @@ impl Source {
     /// Collects a batch from a node that returns rows.
     fn next_of_rows(&mut self) -> Result<Option<Batch>, OrochiError> {
         let mut rows = Rows::new(self.kinds.iter().copied());
+        for (gatherer, is_allowed) in rows.gatherers.iter_mut().zip(&self.toasted) {
+            gatherer.iter_mut().for_each(|gatherer| gatherer.keeps_toasted = *is_allowed);
+        }
         while rows.has_capacity() {
             let Some(slot) = self.node.next_row() else {
                 self.ended = true;
@@ -144,6 +166,13 @@ impl Source {
         let columns = columns.into_iter().map(|column| column.unwrap_or_else(nothing)).collect();
         Ok(Some(Batch { rows: Selection::first(len), len, columns }))
     }
+}
+
+/// Whether a plan has a leaf other than ColumnarScan, whose batches are never TOASTed.
+fn reads_rows(plan: Ref<Plan>) -> bool {
+    stack::check_depth();
+    let children = plan.children();
+    plan.as_custom(&SCAN_METHODS.0).is_none() && (children.is_empty() || children.into_iter().any(reads_rows))
 }
 
 /// Rows on their way into columns.

@@ -7,7 +7,7 @@ use crate::pg::OpenRel;
 use crate::pg::catalog::column_widths;
 use crate::pg::catalog::types::TypeLayout;
 use crate::pg::memory::stack;
-use crate::pg::node::{NodeRef, Planner, Ref, costs, field, items, nodes};
+use crate::pg::node::{NodeList, NodeRef, Planner, Ref, costs, field, items, nodes};
 use crate::pg::pg_sys::{Oid, Path};
 
 /// The width that statistics record for an out-of-line value.
@@ -15,13 +15,45 @@ const POINTER_BYTES: i32 = 18;
 /// A column whose sampled values are all shorter is assumed to be stored inline.
 const LONG_VALUE_BYTES: usize = 256;
 
-/// What it costs to fetch the TOASTed values in the output of a path; zero if it produces batches.
+/// What it costs to fetch all TOASTed values in the output of a path.
 pub fn toast_cost(root: Planner, path: Ref<Path>) -> f64 {
+    if produces_batches(path) && !path.rel().is_join() { 0.0 } else { cost(root, path, |_| path.rows) }
+}
+
+/// The same for an input of VectorJoin, which fetches the columns of `conditions` for all rows, and others only for its output.
+pub fn join_toast_cost(root: Planner, path: Ref<Path>, conditions: [NodeList; 3], output_rows: f64) -> f64 {
     if produces_batches(path) {
         return 0.0;
     }
-    let pages = output_of(path).iter().filter_map(|column| pages_per_row(root, column));
-    pages.fold(0.0, f64::max) * path.rows * costs::random_page_cost()
+    cost(root, path, |column| {
+        if conditions.into_iter().flat_map(NodeList::iter).any(|condition| uses(condition, column)) {
+            path.rows
+        } else if is_only_returned(root, column) {
+            0.0
+        } else {
+            output_rows.min(path.rows)
+        }
+    })
+}
+
+fn cost(root: Planner, path: Ref<Path>, fetched_rows: impl Fn(NodeRef) -> f64) -> f64 {
+    let pages = output_of(path).iter().filter_map(|column| Some(pages_per_row(root, column)? * fetched_rows(column)));
+    pages.fold(0.0, f64::max) * costs::random_page_cost()
+}
+
+fn uses(expression: NodeRef, column: NodeRef) -> bool {
+    let identity = |node: NodeRef| node.without_relabeling().as_var().map(|var| (var.varno, var.varattno));
+    expression.contains(&mut |node| identity(node) == identity(column))
+}
+
+/// Whether the statement returns a column without computing, grouping or sorting anything by it.
+fn is_only_returned(root: Planner, column: NodeRef) -> bool {
+    let mut targets =
+        items!(root.processed_tlist, TargetEntry).filter(|target| uses(target.value(), column)).peekable();
+    root.query_level == 1
+        && root.query().groupClause.is_null()
+        && targets.peek().is_some()
+        && targets.all(|target| target.ressortgroupref == 0 && target.value().as_var().is_some())
 }
 
 fn pages_per_row(root: Planner, expression: NodeRef) -> Option<f64> {
@@ -41,10 +73,13 @@ fn pages_per_row(root: Planner, expression: NodeRef) -> Option<f64> {
     if let Some(subquery) = field!(rel.subroot) {
         return pages_per_row(subquery, nodes!(subquery.processed_tlist).values().nth(index)?);
     }
-    if !entry.is_relation() || !may_be_external(entry.relid, column.varattno) {
+    if !entry.is_relation() {
         return None;
     }
     let table = OpenRel::locked(entry.relid).filter(|table| !crate::columnar::am::is_columnar(table.rel().raw()))?;
+    if !may_be_external(entry.relid, column.varattno) {
+        return None;
+    }
     Some(f64::from(column_widths::toast_pages(table.rel())?) / rel.tuples.max(1.0))
 }
 

@@ -8,7 +8,7 @@ use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
 use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::{self, Datum, Oid};
-use orochi_encoding::{AlignedBuf, Decimal, EncodingError, Physical, Selection};
+use orochi_encoding::{AlignedBuf, Decimal, EncodingError, Physical, Selection, value_at};
 use orochi_kernels::batch::{Bytes, Column, Decimals, Kind, Memory, Values};
 use std::rc::Rc;
 
@@ -119,13 +119,25 @@ pub struct Gatherer {
     starts: Vec<u32>,
     /// Numerics, for as long as all are small.
     decimals: Option<DecimalList>,
+    /// Compressed values and pointers into TOAST tables are copied as they are.
+    pub keeps_toasted: bool,
 }
 
 impl Gatherer {
     pub fn new(kind: Kind) -> Self {
         let nulls = Selection::none();
         let decimals = (kind == Kind::Numeric).then(DecimalList::default);
-        Self { kind, rows: 0, nulls, truth: nulls, words: Vec::new(), bytes: Vec::new(), starts: Vec::new(), decimals }
+        Self {
+            kind,
+            rows: 0,
+            nulls,
+            truth: nulls,
+            words: Vec::new(),
+            bytes: Vec::new(),
+            starts: Vec::new(),
+            decimals,
+            keeps_toasted: false,
+        }
     }
 
     /// Appends a value. `None` is for NULL and for unselected rows.
@@ -199,7 +211,11 @@ impl Gatherer {
             if let Physical::Fixed { len } = physical {
                 return self.append(values::pointed_bytes(value, len as i16));
             }
-            // Compressed values and those stored elsewhere are fetched.
+            if self.keeps_toasted
+                && let Some(image) = value_at(physical, values::pointed_bytes(value, -1))
+            {
+                return self.append(image);
+            }
             let stored = value.cast_mut_ptr();
             let plain = if needs_detoasting(value) { pg_sys::pg_detoast_datum_packed(stored) } else { stored };
             let appended = self.append(values::pointed_bytes(Datum::from(plain), -1));

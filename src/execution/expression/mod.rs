@@ -24,6 +24,7 @@ mod plain;
 mod result_cache;
 mod rewrite;
 mod row_by_row;
+mod toast;
 
 use crate::pg::error::OrochiError;
 use crate::pg::memory::stack;
@@ -77,6 +78,8 @@ pub trait Input {
 /// An operation on other nodes of the program.
 enum Op {
     Input(usize),
+    /// An input that may be TOASTed.
+    Detoast(usize),
     /// The same for all rows of a scan.
     Same(RowByRow),
     Call(Box<Call>, Vec<usize>),
@@ -255,6 +258,7 @@ impl Program {
         let kind = self.nodes[index].kind;
         Ok(match op {
             Op::Input(number) => input.column(*number)?,
+            Op::Detoast(number) => toast::detoast(input.column(*number)?, rows, input.len())?,
             Op::Same(expression) => Rc::new(expression.same(kind)?),
             Op::Call(call, arguments) => {
                 let value = if call.shortcuts.accepts_packed { Self::packed_value } else { Self::value };
@@ -273,7 +277,10 @@ impl Program {
             Op::IsDistinct(nodes) => self.is_distinct(*nodes, rows, input)?,
             Op::NullIf(nodes) => self.null_if(*nodes, kind, rows, input)?,
             Op::Is(value, wanted, argument) => {
-                let column = self.value(*argument, rows, input)?;
+                let column = match self.nodes[*argument].op {
+                    Op::Detoast(number) => input.column(number)?,
+                    _ => self.value(*argument, rows, input)?,
+                };
                 let matching = match value {
                     None => column.null_rows(),
                     Some(true) => column.true_rows(),

@@ -110,6 +110,7 @@ pub fn compile(node: CustomNode, flags: ExecFlags) -> Result<State, OrochiError>
         filters,
         output,
         wanted: used_columns(scan),
+        has_planned_detoasting: false,
         phase: Phase::Build,
         columns: Rc::default(),
         marks: Marks::default(),

@@ -37,6 +37,7 @@ mod ranges;
 mod semi_keys;
 mod spill;
 mod state;
+mod toast;
 
 pub use node::register;
 pub(super) use plan::Columns;

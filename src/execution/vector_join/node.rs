@@ -3,6 +3,7 @@
 use super::compile::compile;
 use super::plan::JoinKind;
 use super::state::State;
+use super::toast::Parent;
 use super::{fallback, planning};
 use crate::execution::batch_node::{Batch, BatchNode, Keys, Producer, state_of};
 use crate::execution::callbacks::{self, Callbacks};
@@ -27,6 +28,9 @@ static BATCH_NODE: BatchNode = BatchNode {
 
 impl Callbacks for State {
     fn next_row(&mut self, node: CustomNode) {
+        if !self.has_planned_detoasting {
+            keep(|| self.plan_detoasting(node, Parent::Rows));
+        }
         // SAFETY: the scan slot is virtual, and has the columns of `custom_scan_tlist`.
         keep(|| unsafe { self.store_next(node.scan_slot(), Contexts(node.base())) }.or_raise());
     }
@@ -56,9 +60,14 @@ impl Callbacks for State {
 
 impl Producer for State {
     fn next_batch(&mut self, node: CustomNode, _: &dyn Fn(usize) -> bool) -> Result<Option<Batch>, OrochiError> {
+        self.plan_detoasting(node, Parent::Batches(&[]));
         let batch = self.next_output(Contexts(node.base()));
         node.base().count_filtered(std::mem::take(&mut self.removed));
         batch
+    }
+
+    fn allow_toasted(&mut self, node: CustomNode, columns: &[bool]) {
+        self.plan_detoasting(node, Parent::Batches(columns));
     }
 
     fn lineage(&self, _: CustomNode, column: usize, keys: Option<Keys>) -> Option<(ExecNode, usize)> {

@@ -9,7 +9,7 @@ use crate::execution::batch_path::{
 };
 use crate::execution::custom_path::{PathType, Payload, PlanSource, child_columns, set_scan_columns};
 use crate::execution::expression::{is_native_comparison, kind_of};
-use crate::execution::toast_cost::toast_cost;
+use crate::execution::toast_cost::join_toast_cost;
 use crate::execution::vector_aggregate::key_type;
 use crate::execution::{memory, settings};
 use crate::pg::OidExt;
@@ -384,7 +384,8 @@ impl Join {
         let values = nodes!(target.exprs).len() as f64;
         let pairs = rows * (values * VALUE_COST * costs::cpu_operator_cost() + residual.per_tuple * VALUE_COST);
         let search = clauses.range_rows.map_or(0.0, |rows| rows.log2() * SEARCH_STEP_COST * costs::cpu_operator_cost());
-        let fetching = |path| toast_cost(self.root, path);
+        let fetching =
+            |path| join_toast_cost(self.root, path, [clauses.probe_keys, clauses.build_keys, clauses.residual], rows);
         let mut startup = batch_cost(build) + fetching(build) + table + 2.0 * built * search + residual.startup;
         if !is_shared && probe.parallel_workers > 0 {
             startup *= REPEAT_FACTOR;

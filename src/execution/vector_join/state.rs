@@ -66,6 +66,7 @@ pub struct State {
     pub output: Vec<Root>,
     /// The columns that the filter and the target list use.
     pub wanted: Vec<usize>,
+    pub has_planned_detoasting: bool,
     pub phase: Phase,
     pub table: Table,
     pub ranges: Vec<Range>,

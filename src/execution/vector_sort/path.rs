@@ -38,7 +38,7 @@ pub fn input_cost(root: Planner, path: Ref<Path>) -> f64 {
             + toast_cost(root, path)
             + path.rows * path.target().expressions().len() as f64 * COLLECT_COLUMN_COST * costs::cpu_operator_cost();
     }
-    batch_cost(path)
+    batch_cost(path) + toast_cost(root, path)
 }
 
 /// The paths that an operator can read, cheapest first.

@@ -65,9 +65,11 @@ pub fn compile(node: CustomNode, flags: ExecFlags) -> Result<State, OrochiError>
         }
         _ => None,
     };
+    let mut source = Source::new(child, kinds, true);
+    source.allow_toasted(|number| columns.iter().all(|key| key.position != number));
     Ok(State {
         nearest,
-        source: Source::new(child, kinds, true),
+        source,
         key_columns: columns.iter().map(|column| column.position).collect(),
         keys,
         comparators: comparators.into(),
