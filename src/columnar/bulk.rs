@@ -12,56 +12,58 @@ use super::store::{Store, metapage, tombstones};
 use super::stripe::tombstone_cache;
 use super::write::route::{self, Route};
 use super::write::write_buffer;
+use crate::columnar::store::slot::{ColumnarSlot, TableSlot};
 use crate::monitor::counters::{self, Counter};
-use crate::pg::access::in_place;
+use crate::pg::Rel;
 use crate::pg::access::relation::FileId;
+use crate::pg::access::tid::Tid;
+use crate::pg::access::{heap, in_place};
 use crate::pg::error::OrRaise;
-use crate::pg::ffi::infallible;
 use crate::pg::memory::tracked_local;
+use crate::pg::transaction::ids::{Cid, SubXid};
 use crate::pg::transaction::snapshot::DirtySnapshot;
-use crate::pg::{Rel, pg_sys};
 use hashbrown::HashMap;
 use std::cell::{Cell, RefCell};
 
-/// Spans of which a statement remembers what it knows, some 200 bytes each.
+/// Maximum number of cached spans per statement, about 200 bytes each.
 const MAX_SPANS: usize = 1 << 14;
-/// Tables, or partitions, of which it does.
+/// Maximum number of tables or partitions with cached state.
 const MAX_TABLES: usize = 16;
-/// New versions that a bulk tombstone has room for at least.
+/// Minimum capacity of a bulk tombstone for new versions.
 const MIN_SUCCESSORS: usize = 8;
 
-/// Entries of [`DELETED`], some 40 bytes each; beyond that all are forgotten.
+/// Entries of [`DELETED`], about 40 bytes each. It is cleared at this size.
 const MAX_DELETED_WORDS: usize = 200_000;
 
-/// What a statement knows of a table. All of it can be found out again.
+/// A statement's cached state for one table. It can be rebuilt at any time.
 struct Statement {
     file: FileId,
-    cid: pg_sys::CommandId,
-    subtransaction: pg_sys::SubTransactionId,
+    cid: Cid,
+    subtransaction: SubXid,
     finder: Finder,
     reader: Option<RowReader>,
     keys: Vec<usize>,
     spans: HashMap<Span, SpanState>,
-    /// The span of the row before.
+    /// The span of the previous row.
     last: Option<Span>,
 }
 
-/// What it knows of a span.
+/// A statement's cached state for one span.
 struct SpanState {
-    /// When it last had the span's lock.
+    /// Its latest acquisition of the span lock.
     turn: Turn,
     /// Rows that had a lock tuple or a tombstone then.
     held: SpanRows,
-    /// Its bulk tombstone that takes further rows.
+    /// The bulk tombstone that receives further rows.
     open: Option<Open>,
     /// How many rows it has updated.
     updated: usize,
 }
 
 struct Open {
-    at: pg_sys::ItemPointerData,
+    at: Tid,
     successors: usize,
-    room: usize,
+    capacity: usize,
 }
 
 tracked_local! {
@@ -70,13 +72,13 @@ tracked_local! {
 }
 
 thread_local! {
-    /// The row that has been updated last.
+    /// The most recently updated row.
     static UPDATED: Cell<Option<(FileId, RowNumber)>> = const { Cell::new(None) };
     /// Rows that this transaction has deleted in bulk, as bitmaps of 64 row numbers.
     static DELETED: RefCell<hashbrown::HashMap<(FileId, u64), u64>> = RefCell::default();
 }
 
-/// Whether there is anything to forget.
+/// Whether any statement has cached state.
 #[inline]
 pub fn is_active() -> bool {
     STATEMENTS.is_used() && STATEMENTS.with_borrow(|statements| !statements.is_empty())
@@ -87,20 +89,21 @@ pub fn has_deleted() -> bool {
     DELETED.with_borrow(|deleted| !deleted.is_empty())
 }
 
-/// A command is over, and with it the snapshot that has kept its stripes.
-pub fn forget_command(cid: pg_sys::CommandId) {
+/// Call when a command ends, because its snapshot protected the cached stripes.
+pub fn forget_command(cid: impl Into<Cid>) {
+    let cid = cid.into();
     UPDATED.set(None);
     STATEMENTS.with_borrow_mut(|statements| statements.retain(|statement| statement.cid != cid));
 }
 
-/// The transaction is over, or a part of it has been rolled back.
+/// Call when the transaction ends or a subtransaction aborts.
 pub fn forget() {
     DELETED.take();
     UPDATED.set(None);
     STATEMENTS.with_borrow_mut(Vec::clear);
 }
 
-/// Takes the last statement that fits out of the list: it may call functions of users, which change other rows.
+/// Removes the latest matching statement from the list while it is used, because user functions may change other rows meanwhile.
 fn take(fits: impl Fn(&Statement) -> bool) -> Option<Box<Statement>> {
     STATEMENTS.with_borrow_mut(|all| all.iter().rposition(|statement| fits(statement)).map(|at| all.remove(at)))
 }
@@ -115,18 +118,13 @@ fn put_back(statement: Box<Statement>) {
 }
 
 #[inline]
-fn with_statement<T>(
-    table: Rel,
-    cid: pg_sys::CommandId,
-    work: impl FnOnce(&mut Statement, &Store) -> Option<T>,
-) -> Option<T> {
+fn with_statement<T>(table: Rel, cid: Cid, work: impl FnOnce(&mut Statement, &Store) -> Option<T>) -> Option<T> {
     let file = table.file();
-    // SAFETY: rows are changed inside a transaction.
-    let subtransaction = unsafe { infallible::GetCurrentSubTransactionId() };
+    let subtransaction = SubXid::current();
     let known = take(|known| known.file == file && known.cid == cid && known.subtransaction == subtransaction);
     let store = if known.is_some() { Store::open_again(table)? } else { Store::open_for_write(table) };
     let mut statement = known.unwrap_or_else(|| {
-        let (finder, keys, spans) = (Finder::default(), by_number::key_columns(table), HashMap::new());
+        let (finder, keys, spans) = (Finder::default(), heap::key_columns(table), HashMap::new());
         Box::new(Statement { file, cid, subtransaction, finder, reader: None, keys, spans, last: None })
     });
     let done = work(&mut statement, &store);
@@ -134,8 +132,8 @@ fn with_statement<T>(
     done
 }
 
-/// Deletes a row; false if that is still to be done.
-pub fn delete(table: Rel, row: RowNumber, cid: pg_sys::CommandId) -> bool {
+/// Deletes a row; false if the caller must use the single-row path.
+pub fn delete(table: Rel, row: RowNumber, cid: Cid) -> bool {
     let delete = |statement: &mut Statement, store: &Store| {
         statement.finder.find(store, row).or_raise()?;
         statement.end(store, row, None)
@@ -152,35 +150,26 @@ pub fn delete(table: Rel, row: RowNumber, cid: pg_sys::CommandId) -> bool {
     is_deleted
 }
 
-/// Replaces a row by the one in `new`, which goes into a stripe; `None` if that is still to be done.
-///
-/// # Safety
-/// `new` must be a non-empty slot of the table's row type.
-pub unsafe fn update(
-    table: Rel,
-    old: RowNumber,
-    new: *mut pg_sys::TupleTableSlot,
-    cid: pg_sys::CommandId,
-) -> Option<Successor> {
+/// Replaces a row with one that goes into a stripe; `None` if the caller must use the single-row path.
+pub fn update(table: Rel, old: RowNumber, new: TableSlot, cid: Cid) -> Option<Successor> {
     let Route::Buffer(stripes) = route::route(table, cid, 1) else { return None };
     let successor = with_statement(table, cid, |statement, store| {
         let (stripe, at) = statement.finder.find(store, old).or_raise()?;
         let keeps_key = statement.keys.iter().all(|column| {
             let value = by_number::reader_of(stripe, &mut statement.reader).value(store, at, *column).or_raise();
-            // SAFETY: the caller's promise.
+            // SAFETY: `value` comes from the same column of the old row, and its reader has not moved.
             unsafe { by_number::has_value(table, new, *column, value) }
         });
         statement.end(store, old, Some(Replacement { keeps_key, stripes }))?
     })?;
-    // SAFETY: the caller's promise.
-    if unsafe { write_buffer::push(table, &[new], cid, stripes) }.closed {
+    if write_buffer::push(table, &[new], cid, stripes).closed {
         route::count_stripe(table);
     }
     UPDATED.set(Some((table.file(), old)));
     Some(successor)
 }
 
-/// Whether this transaction is known to have replaced or deleted a row. The unique check of its next version meets it.
+/// Whether this transaction is known to have updated or deleted a row. The unique check of the next version visits it.
 #[inline]
 pub fn has_ended(table: Rel, row: RowNumber) -> bool {
     UPDATED.get().is_some_and(|(file, updated)| updated == row && file == table.file())
@@ -188,24 +177,21 @@ pub fn has_ended(table: Rel, row: RowNumber) -> bool {
             .with_borrow(|all| all.get(&(table.file(), row.0 / 64)).is_some_and(|bits| bits >> (row.0 % 64) & 1 == 1))
 }
 
-/// Fetches a version, whoever sees it, of a table of which many rows are being changed; false if that is still to be done.
-///
-/// # Safety
-/// `slot` must be one of ours, of the table's row type.
-pub unsafe fn fetch(table: Rel, row: RowNumber, slot: *mut pg_sys::TupleTableSlot) -> bool {
+/// Fetches a version, regardless of visibility, during a bulk change of its table; false if the caller must look it up.
+pub fn fetch(table: Rel, row: RowNumber, slot: ColumnarSlot) -> bool {
     let Some(mut statement) = take(|statement| statement.file == table.file()) else { return false };
     let Statement { finder, reader, .. } = &mut *statement;
     let is_fetched = Store::open_again(table).is_some_and(|store| {
         let Some((stripe, at)) = finder.find(&store, row).or_raise() else { return false };
         let found = || Some(Found::Stripe(stripe.clone(), at));
-        // SAFETY: the caller's promise; the reader is this table's.
+        // SAFETY: `found` returns no tuple.
         unsafe { by_number::fetch_with(&store, row, slot, reader, by_number::Rows::Many, found) }
     });
     put_back(statement);
     is_fetched
 }
 
-/// What is to take the place of a row.
+/// The new version of a row.
 #[derive(Clone, Copy)]
 struct Replacement {
     keeps_key: bool,
@@ -214,7 +200,7 @@ struct Replacement {
 }
 
 impl Statement {
-    /// Puts a stripe row into a bulk tombstone unless somebody holds it, with the number that its replacement is going to get.
+    /// Adds an unlocked stripe row to a bulk tombstone, with the row number that its new version will get.
     #[inline]
     fn end(&mut self, store: &Store, row: RowNumber, new: Option<Replacement>) -> Option<Option<Successor>> {
         let (table, span, cid) = (store.table(), Span::of(row), self.cid);
@@ -242,7 +228,7 @@ impl Statement {
         let state = self.spans.entry(span).or_insert_with(unknown);
         let lock = SpanLock::whole(store, span);
         if !lock.turn.follows(state.turn) {
-            // ON CONFLICT locks each row first, and would have the whole span read for each.
+            // ON CONFLICT locks each row first, and would otherwise read the whole span for each.
             if held(store, row, row).contains(row) {
                 return None;
             }
@@ -253,24 +239,24 @@ impl Statement {
             return None;
         }
         let Some(successor) = new.map_or(Some(None), reserved) else {
-            // Numbers are reserved for a row that is free, but not under the lock.
+            // Row numbers are reserved only for an unlocked row, and never under the span lock.
             drop(lock);
             write_buffer::reserve(table, cid, new?.stripes);
             let ended = self.end(store, row, new);
             if ended.is_none() {
-                write_buffer::give_up(table, cid);
+                write_buffer::cancel_reservation(table, cid);
             }
             return ended;
         };
-        if !state.has_room(successor) {
-            let room = (expected + expected / 4).max(state.updated).clamp(MIN_SUCCESSORS, MAX_SUCCESSORS);
-            state.open = Some(Open::insert(store, row, cid, if new.is_some() { room } else { 0 }));
+        if !state.has_capacity(successor) {
+            let capacity = (expected + expected / 4).max(state.updated).clamp(MIN_SUCCESSORS, MAX_SUCCESSORS);
+            state.open = Some(Open::insert(store, row, cid, if new.is_some() { capacity } else { 0 }));
         }
         state.add(store, row, successor, cid, || true).then_some(successor)
     }
 }
 
-/// Which of the rows `from..=to` of a span have a lock tuple or a tombstone, of transactions in progress too.
+/// The rows in `from..=to` that have a lock tuple or a tombstone, including uncommitted ones.
 fn held(store: &Store, from: RowNumber, to: RowNumber) -> SpanRows {
     let (mut rows, mut dirty) = (SpanRows::none(Span::of(from)), DirtySnapshot::new());
     let mut holders = store.scan_holders(from, to, dirty.snap());
@@ -278,7 +264,7 @@ fn held(store: &Store, from: RowNumber, to: RowNumber) -> SpanRows {
         match stored.item {
             _ if !stored.visible() => {}
             Item::LockTuple(row) | Item::Tombstone(row) => rows.insert(row),
-            // Nobody adds to it while the span is locked.
+            // It cannot grow while the span is locked.
             Item::BulkTombstone(first) => rows.add(&tombstones::bulk_rows(store, first, stored.pinned.payload())),
             _ => {}
         }
@@ -287,37 +273,37 @@ fn held(store: &Store, from: RowNumber, to: RowNumber) -> SpanRows {
 }
 
 impl Open {
-    /// A bulk tombstone that is going to get a row, with room for so many new versions.
-    fn insert(store: &Store, row: RowNumber, cid: pg_sys::CommandId, room: usize) -> Self {
-        let at = store.insert(Item::BulkTombstone(row).key(), &bulk_tombstone::empty(room), cid, 0);
+    /// Inserts an empty bulk tombstone for `capacity` new versions.
+    fn insert(store: &Store, row: RowNumber, cid: Cid, capacity: usize) -> Self {
+        let at = store.insert(Item::BulkTombstone(row).key(), &bulk_tombstone::empty(capacity), cid);
         tombstone_cache::count(store.relation().file(), row);
         counters::add(Counter::BulkTombstones, 1);
-        Self { at, successors: 0, room }
+        Self { at, successors: 0, capacity }
     }
 }
 
 impl SpanState {
-    fn has_room(&self, new: Option<Successor>) -> bool {
-        self.open.as_ref().is_some_and(|open| new.is_none() || open.successors < open.room)
+    fn has_capacity(&self, new: Option<Successor>) -> bool {
+        self.open.as_ref().is_some_and(|open| new.is_none() || open.successors < open.capacity)
     }
 
-    /// Adds a row to the bulk tombstone; false if there is no room, or it `may` not.
+    /// Adds a row to the bulk tombstone; false if that is full or `is_allowed` fails.
     #[inline]
     fn add(
         &mut self,
         store: &Store,
         row: RowNumber,
         new: Option<Successor>,
-        cid: pg_sys::CommandId,
-        may: impl FnOnce() -> bool,
+        cid: Cid,
+        is_allowed: impl FnOnce() -> bool,
     ) -> bool {
-        let has_room = self.has_room(new);
-        let Some(open) = self.open.as_mut().filter(|_| has_room) else { return false };
+        let has_capacity = self.has_capacity(new);
+        let Some(open) = self.open.as_mut().filter(|_| has_capacity) else { return false };
         let (place, bit) = bulk_tombstone::mark(row);
         let (at, entry) = new.map(|new| bulk_tombstone::entry(open.successors, row, new)).unwrap_or_default();
         let pieces = [(place, &bit[..]), (at, &entry)];
         let updated = usize::from(new.is_some());
-        if !in_place::set_bits(store.relation(), open.at, &pieces[..=updated], may).or_raise() {
+        if !in_place::set_bits(store.relation(), open.at, &pieces[..=updated], is_allowed).or_raise() {
             return false;
         }
         open.successors += updated;

@@ -5,25 +5,22 @@ use super::read::reader::RowReader;
 use super::read::{by_number, lookup};
 use super::store::Store;
 use super::store::key::RowNumber;
-use super::store::slot::OwnSlot;
+use super::store::slot::OwnedColumnarSlot;
 use super::stripe;
+use crate::columnar::store::slot::TableSlot;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::logical::image::{Columns, Image};
 use crate::pg::logical::publication::wants_change;
 use crate::pg::logical::record::{Action, log_change};
-use crate::pg::pg_sys::TupleTableSlot;
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::{Rel, check_for_interrupts};
 use orochi_encoding::StripeMeta;
 
-/// # Safety
-/// Each slot must hold a row of the table.
 #[inline]
-pub unsafe fn inserted(table: Rel, slots: &[*mut TupleTableSlot]) {
+pub fn inserted(table: Rel, slots: &[TableSlot]) {
     if wants_change(table) {
         for slot in slots {
-            // SAFETY: both functions have the same contract.
-            let new = unsafe { Image::of_slot(table, *slot, &Columns::All) };
+            let new = image(table, *slot, &Columns::All);
             log_change(table, Action::Insert, None, Some(&new)).or_raise();
         }
     }
@@ -35,29 +32,25 @@ pub fn loaded(table: Rel, stripes: &[StripeMeta]) -> Result<(), OrochiError> {
         return Ok(());
     }
     let store = Store::open_for_write(table);
-    let slot = OwnSlot::new(&store);
+    // SAFETY: the slot gets only rows of this table, and each is read before its reader moves on.
+    let slot = unsafe { OwnedColumnarSlot::new(&store) };
     stripes.iter().try_for_each(|meta| {
         let stripe = stripe::open(&store, *meta)?;
         let mut reader = RowReader::for_scan(stripe.clone(), None);
         stripe.each_row(&store, |_, at| {
             check_for_interrupts();
-            // SAFETY: the slot has the table's row type, and the reader fills all columns.
-            unsafe { reader.fill(&store, at, slot.raw()).map(|()| inserted(table, &[slot.raw()])) }
+            reader.fill(&store, at, slot.handle()).map(|()| inserted(table, &[*slot]))
         })
     })
 }
 
 /// As on a heap, the old key is logged only if it has changed. `keeps_keys` says that no unique key has.
-///
-/// # Safety
-/// `new` must hold a row of the table.
 #[inline]
-pub unsafe fn updated(table: Rel, old: RowNumber, new: *mut TupleTableSlot, keeps_keys: bool) {
+pub fn updated(table: Rel, old: RowNumber, new: TableSlot, keeps_keys: bool) {
     if !wants_change(table) {
         return;
     }
-    // SAFETY: both functions have the same contract.
-    let new = |columns: &Columns| unsafe { Image::of_slot(table, new, columns) };
+    let new = |columns: &Columns| image(table, new, columns);
     let old = Columns::identity(table).and_then(|identity| match identity {
         Columns::All => Some(old_image(table, old, &identity)),
         Columns::Key(_) if keeps_keys => None,
@@ -77,12 +70,15 @@ pub fn deleted(table: Rel, row: RowNumber) {
 /// A row that this transaction has just deleted or replaced.
 fn old_image(table: Rel, row: RowNumber, identity: &Columns) -> Image {
     let store = Store::open_for_write(table);
-    let slot = OwnSlot::new(&store);
-    // SAFETY: the slot is a columnar one of the table's row type, and is read only after a successful fetch.
-    unsafe {
-        if !bulk::fetch(table, row, slot.raw()) && !by_number::fetch(&store, row, Snap::any(), slot.raw()) {
-            lookup::vanished(&store, row).raise();
-        }
-        Image::of_slot(table, slot.raw(), identity)
+    // SAFETY: the slot gets only rows of this table, and each is read before its reader moves on.
+    let slot = unsafe { OwnedColumnarSlot::new(&store) };
+    if !bulk::fetch(table, row, slot.handle()) && !by_number::fetch(&store, row, Snap::any(), slot.handle()) {
+        lookup::vanished(&store, row).raise();
     }
+    image(table, *slot, identity)
+}
+
+fn image(table: Rel, slot: TableSlot, columns: &Columns) -> Image {
+    // SAFETY: a `TableSlot` holds a row of its table.
+    unsafe { Image::of_slot(table, slot.raw(), columns) }
 }

@@ -7,50 +7,50 @@ use super::store::key::{Item, RowNumber};
 use super::store::{Store, activity, numbers, row, slot, tid};
 use super::write::pressure;
 use super::{bulk, unique_keys};
+use crate::columnar::store::slot::TableSlot;
 use crate::pg::access::heap::{self, LockTupleMode, LockWaitPolicy, TM_FailureData, TM_Result};
-use crate::pg::executor::values::PallocTuple;
+use crate::pg::access::table_stats;
+use crate::pg::access::tid::Tid;
+use crate::pg::transaction::ids::{Cid, Xid};
 use crate::pg::transaction::snapshot::Snap;
-use crate::pg::{Rel, check_for_interrupts, pg_sys};
+use crate::pg::{Rel, check_for_interrupts};
 use pgrx::prelude::*;
 use std::rc::Rc;
 
-/// After an operation on `handle` found it deleted: true if only the mover was at it, so that the row lives on elsewhere.
+/// After an operation found `handle` deleted: true if the mover deleted it, so that the row still exists elsewhere.
 pub fn moved(store: &Store, row: RowNumber, handle: Handle) -> bool {
     check_for_interrupts();
     match handle {
         Handle::Row { .. } => lookup::in_stripe_now(store, row),
-        Handle::LockTuple(at) => !Holders::of(store, row).is_ended_with(at),
+        Handle::LockTuple(at) => !Holders::of(store, row).is_deleted_with(at),
     }
 }
 
-/// Makes what the heap said about storage tuples speak of rows of the table.
+/// Converts the storage TID in a heap failure to the TID of a table row.
 pub fn translate(store: &Store, row: RowNumber, failure: &mut TM_FailureData) {
-    if heap::moved_partitions(&failure.ctid) {
+    let next = Tid::from(failure.ctid);
+    // TM_Invisible leaves the TID invalid.
+    if next == Tid::MOVED_PARTITIONS || !next.is_valid() {
         return;
     }
-    // TM_Invisible tells nothing about the row.
-    if !heap::is_valid(&failure.ctid) {
-        return;
-    }
-    let successor = store.fetch(failure.ctid, Snap::any()).map(|stored| stored.item);
-    failure.ctid = match successor {
-        Some(Item::Row { row: next, .. }) => tid::to_tid(next),
-        _ => tid::to_tid(row),
+    failure.ctid = match store.fetch(next, Snap::any()).map(|stored| stored.item) {
+        Some(Item::Row { row: next, .. }) => tid::to_tid(next).raw(),
+        _ => tid::to_tid(row).raw(),
     };
 }
 
 fn gone(row: RowNumber) -> (TM_Result::Type, TM_FailureData) {
-    (TM_Result::TM_Deleted, TM_FailureData { ctid: tid::to_tid(row), ..Default::default() })
+    (TM_Result::TM_Deleted, TM_FailureData { ctid: tid::to_tid(row).raw(), ..Default::default() })
 }
 
-/// The handle of a row, or why there is none. Waits for whoever deletes the row as the policy says.
+/// The handle of a row, or why there is none. Waits for a concurrent deleter according to the policy.
 fn obtain(
     store: &Store,
     row: RowNumber,
-    cid: pg_sys::CommandId,
+    cid: Cid,
     policy: Option<LockWaitPolicy::Type>,
 ) -> Result<Handle, (TM_Result::Type, TM_FailureData)> {
-    let mut resolved = row_state::presume(store, row);
+    let mut resolved = row_state::resolve_optimistically(store, row);
     loop {
         if let Some(taken) = take(store, row, resolved, cid, policy) {
             return taken;
@@ -59,12 +59,12 @@ fn obtain(
     }
 }
 
-/// What comes of how a row stands; nothing if that has to be found out again.
+/// Acts on a row's state; `None` if it must be resolved again.
 pub fn take(
     store: &Store,
     row: RowNumber,
     resolved: Resolved,
-    cid: pg_sys::CommandId,
+    cid: Cid,
     policy: Option<LockWaitPolicy::Type>,
 ) -> Option<Result<Handle, (TM_Result::Type, TM_FailureData)>> {
     check_for_interrupts();
@@ -72,15 +72,17 @@ pub fn take(
         Resolved::Handle(handle) => Some(Ok(handle)),
         Resolved::Free => row_state::make_lock_tuple(store, row).map(Ok),
         Resolved::Gone => Some(Err(gone(row))),
-        Resolved::Ended(ending) => {
-            let ctid = tid::to_tid(ending.successor.map_or(row, |next| next.row));
-            let failure = TM_FailureData { ctid, xmax: ending.xid, ..Default::default() };
-            let result = match (ending.by, policy) {
-                (Deleter::Us(cmax), _) => return Some(Err(gone_by_us(TM_FailureData { cmax, ..failure }, cid))),
-                (Deleter::Committed, _) if ending.successor.is_some() => TM_Result::TM_Updated,
+        Resolved::Ended(deletion) => {
+            let ctid = tid::to_tid(deletion.successor.map_or(row, |next| next.row)).raw();
+            let failure = TM_FailureData { ctid, xmax: deletion.xid.raw(), ..Default::default() };
+            let result = match (deletion.by, policy) {
+                (Deleter::Us(Cid(cmax)), _) => {
+                    return Some(Err(self_modified(TM_FailureData { cmax, ..failure }, cid)));
+                }
+                (Deleter::Committed, _) if deletion.successor.is_some() => TM_Result::TM_Updated,
                 (Deleter::Committed, _) => TM_Result::TM_Deleted,
                 (Deleter::Other, None) => TM_Result::TM_BeingModified,
-                (Deleter::Other, Some(policy)) if wait_by_policy(store, ending.xid, tid::to_tid(row), policy) => {
+                (Deleter::Other, Some(policy)) if wait_by_policy(store, deletion.xid, tid::to_tid(row), policy) => {
                     return None;
                 }
                 (Deleter::Other, Some(_)) => TM_Result::TM_WouldBlock,
@@ -91,8 +93,8 @@ pub fn take(
 }
 
 /// The outcome for a row that our own transaction has marked as deleted.
-fn gone_by_us(failure: TM_FailureData, cid: pg_sys::CommandId) -> (TM_Result::Type, TM_FailureData) {
-    if failure.cmax < cid {
+fn self_modified(failure: TM_FailureData, cid: Cid) -> (TM_Result::Type, TM_FailureData) {
+    if Cid(failure.cmax) < cid {
         ereport!(
             ERROR,
             PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
@@ -103,44 +105,39 @@ fn gone_by_us(failure: TM_FailureData, cid: pg_sys::CommandId) -> (TM_Result::Ty
 }
 
 /// True if a referential-integrity snapshot does not see a stripe row, which then counts as updated.
-fn fails_crosscheck(store: &Store, row: RowNumber, handle: Handle, crosscheck: pg_sys::Snapshot) -> bool {
-    if crosscheck.is_null() || matches!(handle, Handle::Row { .. }) {
-        return false;
-    }
-    !sees_in_stripe(store, row, crosscheck)
+fn fails_crosscheck(store: &Store, row: RowNumber, handle: Handle, crosscheck: Option<Snap>) -> bool {
+    matches!(handle, Handle::LockTuple(_)) && is_hidden_from(store, row, crosscheck)
 }
 
-fn sees_in_stripe(store: &Store, row: RowNumber, crosscheck: pg_sys::Snapshot) -> bool {
-    // SAFETY: the executor keeps the crosscheck snapshot alive during the call.
-    lookup::find(store, row, unsafe { Snap::new(crosscheck) }).is_some()
+fn is_hidden_from(store: &Store, row: RowNumber, crosscheck: Option<Snap>) -> bool {
+    crosscheck.is_some_and(|snapshot| lookup::find(store, row, snapshot).is_none())
 }
 
 /// Arguments that DELETE and UPDATE share.
 #[derive(Clone, Copy)]
 pub struct Change {
-    /// Command id.
-    pub cid: pg_sys::CommandId,
-    /// Referential-integrity snapshot, or null.
-    pub crosscheck: pg_sys::Snapshot,
+    pub cid: Cid,
+    /// The snapshot of a foreign key check.
+    pub crosscheck: Option<Snap>,
     /// Whether to wait for other transactions.
     pub wait: bool,
 }
 
 impl Change {
-    /// Whether to wait; nothing if the caller wants to know instead.
+    /// `None` if the caller wants `TM_BeingModified` instead of waiting.
     fn policy(&self) -> Option<LockWaitPolicy::Type> {
         self.wait.then_some(LockWaitPolicy::LockWaitBlock)
     }
 
-    fn crosscheck_for(&self, handle: Handle) -> pg_sys::Snapshot {
+    fn crosscheck_for(&self, handle: Handle) -> Option<Snap> {
         match handle {
             Handle::Row { .. } => self.crosscheck,
-            Handle::LockTuple(_) => std::ptr::null_mut(),
+            Handle::LockTuple(_) => None,
         }
     }
 }
 
-/// The storage relation, which the statement's index scan mostly has open.
+/// The storage relation, which the statement's index scan usually has open.
 fn open(table: Rel) -> Rc<Store> {
     last_found::store(table).unwrap_or_else(|| Rc::new(Store::open_for_write(table)))
 }
@@ -153,7 +150,7 @@ pub fn delete(
     changing_partition: bool,
 ) -> (TM_Result::Type, TM_FailureData) {
     activity::note_change();
-    if change.crosscheck.is_null() && !changing_partition && bulk::delete(table, row, change.cid) {
+    if change.crosscheck.is_none() && !changing_partition && bulk::delete(table, row, change.cid) {
         deleted(table, row);
         return (TM_Result::TM_Ok, TM_FailureData::default());
     }
@@ -191,26 +188,29 @@ pub fn delete(
     }
 }
 
-/// What a deletion begins with.
+/// The first step of a deletion.
 enum Claim {
-    /// This has to be deleted.
+    /// This tuple must be deleted.
     Handle(Handle),
-    /// The row is deleted.
+    /// The row has got its tombstone.
     Marked,
-    /// It cannot be.
+    /// The row cannot be deleted.
     Refused((TM_Result::Type, TM_FailureData)),
 }
 
-/// Takes a row for deletion. A stripe row that nobody holds gets its tombstone at once; only a tuple that is deleted can say that the row went to another
-/// partition, so then it gets a lock tuple.
+/// Claims a row for deletion. An unlocked stripe row gets its tombstone at once. A move to another partition needs a
+/// lock tuple, because only a deleted tuple can record it.
 fn claim(store: &Store, row: RowNumber, change: Change, changing_partition: bool) -> Claim {
     let policy = change.policy();
-    let mut resolved =
-        if change.crosscheck.is_null() { row_state::presume(store, row) } else { row_state::resolve(store, row) };
+    let mut resolved = if change.crosscheck.is_none() {
+        row_state::resolve_optimistically(store, row)
+    } else {
+        row_state::resolve(store, row)
+    };
     loop {
         match resolved {
             Resolved::Free if !changing_partition => {
-                if !change.crosscheck.is_null() && !sees_in_stripe(store, row, change.crosscheck) {
+                if is_hidden_from(store, row, change.crosscheck) {
                     return Claim::Refused((TM_Result::TM_Updated, gone(row).1));
                 }
                 if row_state::delete_if_free(store, row, change.cid) {
@@ -227,16 +227,15 @@ fn claim(store: &Store, row: RowNumber, change: Change, changing_partition: bool
     }
 }
 
-/// Notes that a row was deleted.
+/// Checks for serialization conflicts, and counts and logs a deletion.
 fn deleted(table: Rel, row: RowNumber) {
     heap::check_serializable_write(table, Some(tid::to_tid(row)));
-    // SAFETY: the table is open.
-    unsafe { pg_sys::pgstat_count_heap_delete(table.raw()) };
+    table_stats::count_delete(table);
     change_log::deleted(table, row);
 }
 
 /// Finishes the deletion of the version behind `handle`.
-fn retire(store: &Store, row: RowNumber, handle: Handle, cid: pg_sys::CommandId) {
+fn retire(store: &Store, row: RowNumber, handle: Handle, cid: Cid) {
     match handle {
         Handle::Row { parts: ..=1, .. } => {}
         Handle::Row { .. } => row::delete_rest(store, row, cid),
@@ -246,26 +245,20 @@ fn retire(store: &Store, row: RowNumber, handle: Handle, cid: pg_sys::CommandId)
     }
 }
 
-/// What an UPDATE did.
+/// The outcome of an UPDATE.
 pub struct Updated {
-    /// Outcome.
     pub result: TM_Result::Type,
-    /// Who was in the way.
+    /// The conflicting transaction.
     pub failure: TM_FailureData,
     /// Row lock that the update took.
     pub lock_mode: LockTupleMode::Type,
 }
 
 /// Replaces a row by the one in `new`, whose TID it sets.
-///
-/// # Safety
-/// `new` must be a non-empty slot of the table's row type.
-pub unsafe fn update(table: Rel, old: RowNumber, new: *mut pg_sys::TupleTableSlot, change: Change) -> Updated {
-    // SAFETY: the caller's promise.
-    let in_bulk = || unsafe { bulk::update(table, old, new, change.cid) };
-    if let Some(next) = change.crosscheck.is_null().then(in_bulk).flatten() {
-        // SAFETY: as above.
-        unsafe { updated(table, old, (next.row, new), pg_sys::InvalidTransactionId, change.cid, next.keeps_key) };
+pub fn update(table: Rel, old: RowNumber, new: TableSlot, change: Change) -> Updated {
+    let in_bulk = || bulk::update(table, old, new, change.cid);
+    if let Some(next) = change.crosscheck.is_none().then(in_bulk).flatten() {
+        updated(table, old, (next.row, new), Xid::INVALID, change.cid, next.keeps_key);
         unique_keys::note_update(table, old, next.row, next.keeps_key);
         let lock_mode =
             if next.keeps_key { LockTupleMode::LockTupleNoKeyExclusive } else { LockTupleMode::LockTupleExclusive };
@@ -273,8 +266,7 @@ pub unsafe fn update(table: Rel, old: RowNumber, new: *mut pg_sys::TupleTableSlo
     }
     pressure::admit(table, change.cid);
     let store = open(table);
-    // SAFETY: the caller's promise.
-    let (tuple, key_intact) = unsafe { (PallocTuple::from_slot(table, new), by_number::key_intact(&store, old, new)) };
+    let (tuple, key_intact) = (new.to_tuple(table), by_number::key_intact(&store, old, new));
     let image = tuple.image();
     let payload = row::first_part(image);
     let number = numbers::next(table);
@@ -289,7 +281,7 @@ pub unsafe fn update(table: Rel, old: RowNumber, new: *mut pg_sys::TupleTableSlo
             let failure = gone(old).1;
             return Updated { result: TM_Result::TM_Updated, failure, lock_mode: LockTupleMode::LockTupleExclusive };
         }
-        let (result, mut failure, lock_mode, xmax) = store.update(
+        let heap::Update { result, mut failure, lock_mode, xmax, .. } = store.update(
             handle.at(),
             Item::Row { row: number, part: 0 }.key(),
             &payload,
@@ -304,8 +296,7 @@ pub unsafe fn update(table: Rel, old: RowNumber, new: *mut pg_sys::TupleTableSlo
         if result == TM_Result::TM_Ok {
             row::insert_rest(&store, number, image, change.cid);
             retire(&store, old, handle, change.cid);
-            // SAFETY: the caller's promise.
-            unsafe { updated(table, old, (number, new), xmax, change.cid, key_intact) };
+            updated(table, old, (number, new), xmax, change.cid, key_intact);
             unique_keys::adopt_all(table);
             unique_keys::note_update(table, old, number, key_intact);
         } else {
@@ -315,49 +306,30 @@ pub unsafe fn update(table: Rel, old: RowNumber, new: *mut pg_sys::TupleTableSlo
     }
 }
 
-/// Notes that a row was replaced, and tells the slot of the new version where that is.
-///
-/// # Safety
-/// The slot must be valid.
-unsafe fn updated(
-    table: Rel,
-    old: RowNumber,
-    (number, new): (RowNumber, *mut pg_sys::TupleTableSlot),
-    xmax: pg_sys::TransactionId,
-    cid: pg_sys::CommandId,
-    keeps_keys: bool,
-) {
+/// Checks for serialization conflicts, sets the new version's TID, and counts and logs the update.
+fn updated(table: Rel, old: RowNumber, (number, new): (RowNumber, TableSlot), xmax: Xid, cid: Cid, keeps_keys: bool) {
     heap::check_serializable_write(table, Some(tid::to_tid(old)));
-    // SAFETY: the caller's promise; the table is open.
-    unsafe {
-        (*new).tts_tid = tid::to_tid(number);
-        (*new).tts_tableOid = table.oid();
-        slot::set_system(new, slot::System { xmin: pg_sys::GetCurrentTransactionId(), xmax, cid });
-        crate::pg::compat::count_update(table.raw());
-        change_log::updated(table, old, new, keeps_keys);
-    }
+    new.set_row(number);
+    new.set_table(table.oid());
+    new.set_system(slot::SystemColumns { xmin: Xid::current(), xmax, cid });
+    table_stats::count_update(table);
+    change_log::updated(table, old, new, keeps_keys);
 }
 
-/// Waits for `holder` as the policy says; false if the row is to be skipped.
-pub fn wait_by_policy(
-    store: &Store,
-    holder: pg_sys::TransactionId,
-    at: pg_sys::ItemPointerData,
-    policy: LockWaitPolicy::Type,
-) -> bool {
+/// Waits for `holder` according to the policy; false if the row must be skipped.
+pub fn wait_by_policy(store: &Store, holder: Xid, at: Tid, policy: LockWaitPolicy::Type) -> bool {
     if policy == LockWaitPolicy::LockWaitBlock {
         heap::wait_for(store.relation(), holder, at);
         return true;
     }
-    // SAFETY: called with no buffer locked.
-    if unsafe { crate::pg::compat::conditional_wait(holder) } {
+    if heap::has_ended(holder) {
         return true;
     }
     refuse_to_wait(store, policy);
     false
 }
 
-/// Raises an error if a row that is locked is not to be skipped.
+/// Raises the error of NOWAIT.
 pub fn refuse_to_wait(store: &Store, policy: LockWaitPolicy::Type) {
     if policy == LockWaitPolicy::LockWaitError {
         ereport!(

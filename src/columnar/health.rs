@@ -1,16 +1,17 @@
-//! What columnar tables have to report to `orochi.health()`.
+//! Checks of columnar tables for `orochi.health()`.
 
 use super::write::pressure;
 use super::{holders, server_checks, storage};
 use crate::columnar::settings;
 use crate::monitor::health::{HealthRow, Status, query};
+use crate::pg::access::table_stats::ColumnWidths;
+use crate::pg::pg_sys::Oid;
 use crate::pg::transaction::subtransaction;
-use crate::pg::{LockMode, OpenRel, pg_sys, server};
+use crate::pg::{LockMode, OpenRel, server};
 
 /// Adds the rows of this subsystem. Registered in `_PG_init`.
 pub fn check(rows: &mut Vec<HealthRow>) {
-    let tables =
-        query::<pg_sys::Oid>(&format!("{TABLES} {}", if server::in_recovery() { PERMANENT } else { IS_ACCESSIBLE }));
+    let tables = query::<Oid>(&format!("{TABLES} {}", if server::in_recovery() { PERMANENT } else { IS_ACCESSIBLE }));
     rows.push(HealthRow::new(
         "columnar tables",
         Status::Ok,
@@ -39,15 +40,14 @@ const TABLES: &str = "SELECT c.oid, c.oid::pg_catalog.regclass::text FROM pg_cat
     JOIN pg_catalog.pg_am a ON a.oid = c.relam WHERE a.amname = 'columnar' AND c.relkind IN ('r', 'm')";
 /// Not the temporary tables of other sessions.
 const IS_ACCESSIBLE: &str = "AND (c.relpersistence <> 't' OR pg_catalog.pg_table_is_visible(c.oid))";
-/// What a standby has the files of.
+/// A standby has only the files of permanent tables.
 const PERMANENT: &str = "AND c.relpersistence = 'p'";
 
-/// A row if too many rows of a table wait for the mover.
-fn backlog(oid: pg_sys::Oid, name: &str) -> Option<HealthRow> {
-    // A table that somebody has locked exclusively is not waited for.
+/// A warning if the row store backlog is too large.
+fn backlog(oid: Oid, name: &str) -> Option<HealthRow> {
+    // Skips a table that is locked exclusively.
     let table = OpenRel::try_table(oid, LockMode::AccessShare)?;
-    // SAFETY: no widths are asked for.
-    let waiting = unsafe { storage::estimate(table.rel(), std::ptr::null_mut()) }.row_store;
+    let waiting = storage::estimate(table.rel(), ColumnWidths::default()).row_store;
     let limit = settings::backlog_limit_rows();
     let limited = limit > 0 && pressure::waiting(oid) > limit;
     if !limited && waiting <= settings::backlog_warn_rows() as f64 {

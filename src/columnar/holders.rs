@@ -2,13 +2,11 @@
 
 use crate::monitor::health::{HealthRow, Status, findings};
 use crate::pg::server;
-use crate::workers::settings;
-use crate::workers::xid_history;
+use crate::workers::{settings, xid_history};
 
-/// A slot or a standby is behind by some transactions at any time.
+/// The normal lag of a slot or standby, in transactions.
 const LAG: u64 = 100;
 
-/// Adds a row for each.
 pub fn check(rows: &mut Vec<HealthRow>) {
     let age = settings::old_snapshot_warn();
     let limit = format!("pg_catalog.clock_timestamp() - interval '{} ms'", age.as_millis());
@@ -34,8 +32,8 @@ pub fn check(rows: &mut Vec<HealthRow>) {
     }
 }
 
-/// Transactions with a snapshot, and those that have written: others' snapshots reach back to them, in every database. VACUUM holds nothing, and the
-/// processes of a parallel query hold what their leader does. Those who may not see others' sessions see their own.
+/// Transactions with a snapshot, and those with an id, which hold back the horizon of every database. Excludes VACUUM
+/// and parallel workers. Unprivileged users see only their own sessions.
 const SESSIONS: &str = "SELECT pg_catalog.format('process %s', pid),
     pg_catalog.format('The transaction has been open for %s%s. It prevents the removal of dead rows%s.', pg_catalog.date_trunc('second', pg_catalog.clock_timestamp() - xact_start),
         CASE WHEN state LIKE 'idle%' THEN ', and the session is idle' ELSE '' END,
@@ -56,12 +54,12 @@ const ELSEWHERE: &str = "SELECT pg_catalog.format('process %s', pid),
     WHERE xact_start < $LIMIT AND leader_pid IS NULL AND backend_type <> 'walsender' AND backend_xid IS NULL AND backend_xmin IS NOT NULL
         AND datname <> pg_catalog.current_database() AND pid NOT IN (SELECT v.pid FROM pg_catalog.pg_stat_progress_vacuum v)
     ORDER BY xact_start";
-/// They stay until somebody ends them, whatever becomes of their session and of the server.
+/// Prepared transactions survive their session and a restart.
 const PREPARED: &str = "SELECT pg_catalog.format('prepared transaction \"%s\"', gid),
     pg_catalog.format('The transaction was prepared %s ago. It prevents the removal of dead rows in all databases.', pg_catalog.date_trunc('second', pg_catalog.clock_timestamp() - prepared)),
     pg_catalog.format('In database \"%s\", run COMMIT PREPARED %L or ROLLBACK PREPARED.', database, gid)
     FROM pg_catalog.pg_prepared_xacts WHERE prepared < $LIMIT ORDER BY prepared";
-/// A setting of PostgreSQL 15. Whoever has set it knows.
+/// A setting of PostgreSQL 15. It is deliberate, so it is no warning.
 const DEFERRED: &str = "SELECT 'setting vacuum_defer_cleanup_age', pg_catalog.format('Dead rows are retained for %s transactions.', setting),
     'Set it to 0 unless standbys need it; hot_standby_feedback retains only the rows that they need.'
     FROM pg_catalog.pg_settings WHERE name = 'vacuum_defer_cleanup_age' AND setting <> '0'";

@@ -6,26 +6,27 @@
 use super::am;
 use super::write::options::{Options, PROVIDER};
 use super::write::ordering::{self, ROLES};
-use crate::pg::catalog::label;
+use crate::pg::catalog::{Catalog, label};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
+use crate::pg::pg_sys::Oid;
 use crate::pg::types::regclass::RegClass;
 use crate::pg::{LockMode, OpenRel, pg_sys, server};
 use pgrx::prelude::*;
 use std::ffi::CStr;
 use std::sync::OnceLock;
 
-/// What is done around a change of a table's options, which other servers may have to follow.
+/// Callbacks that propagate a change of options to other nodes.
 pub struct Sharing {
     /// Before the table is locked.
-    pub before: fn(pg_sys::Oid),
-    /// When it has its new labels of the provider.
-    pub after: fn(pg_sys::Oid, &CStr),
+    pub before: fn(Oid),
+    /// After the provider's labels have been updated.
+    pub after: fn(Oid, &CStr),
 }
 
 static SHARING: OnceLock<Sharing> = OnceLock::new();
 
-/// Says what that is. Once, in `_PG_init`.
+/// Registers the callbacks. Once, in `_PG_init`.
 pub fn share(sharing: Sharing) {
     SHARING.get_or_init(|| sharing);
 }
@@ -38,10 +39,10 @@ pub fn register() {
 /// Accepts a label only on a columnar table, and only with options that exist.
 fn check_label(object: &pg_sys::ObjectAddress, text: Option<&str>) {
     let Some(text) = text else { return };
-    if object.classId != pg_sys::RelationRelationId {
+    if object.classId != Catalog::Relation.oid() {
         OrochiError::WrongObject { what: "columnar options can only be set on a table or a column".into() }.raise();
     }
-    // pg_dump may write the options of a hypertable before what makes it one.
+    // pg_dump may restore a hypertable's options before its hypertable label.
     let open = OpenRel::table(object.objectId, LockMode::AccessShare);
     let table = if open.rel().is_partitioned() { open } else { columnar(object.objectId) };
     match object.objectSubId {
@@ -50,8 +51,8 @@ fn check_label(object: &pg_sys::ObjectAddress, text: Option<&str>) {
     }
 }
 
-/// Forgets the options of a table that is no columnar one any more.
-pub fn forget(table: pg_sys::Oid) {
+/// Removes the options of a table that is no longer columnar.
+pub fn forget(table: Oid) {
     if label::get(table, 0, PROVIDER).is_some() {
         label::set(table, 0, PROVIDER, None);
     }
@@ -59,7 +60,7 @@ pub fn forget(table: pg_sys::Oid) {
 }
 
 /// Gives a chunk that is columnar, or about to become so, the options of its hypertable.
-pub fn inherit(parent: pg_sys::Oid, chunk: pg_sys::Oid) {
+pub fn inherit(parent: Oid, chunk: Oid) {
     let chunk = OpenRel::table(chunk, LockMode::NoLock);
     if let Some(text) = label::get(parent, 0, PROVIDER) {
         label::set(chunk.rel().oid(), 0, PROVIDER, Some(&text));
@@ -69,14 +70,13 @@ pub fn inherit(parent: pg_sys::Oid, chunk: pg_sys::Oid) {
         let columns = ordering::list(parent.rel(), role);
         if !columns.is_empty() {
             ordering::set_list(chunk.rel(), role, &columns);
-            // SAFETY: within a command that writes. Each step is to see what the one before has done.
-            unsafe { pg_sys::CommandCounterIncrement() };
+            server::next_command();
         }
     }
 }
 
 /// Opens a columnar table or a hypertable, whose options are those of new columnar chunks; raises an error if the relation is neither.
-fn columnar(oid: pg_sys::Oid) -> OpenRel {
+fn columnar(oid: Oid) -> OpenRel {
     let table = OpenRel::table(oid, LockMode::AccessShare);
     let is_hypertable = || table.rel().is_partitioned() && label::get(oid, 0, label::HYPERTABLE).is_some();
     if !am::is_columnar(table.rel().raw()) && !is_hypertable() {
@@ -85,8 +85,8 @@ fn columnar(oid: pg_sys::Oid) -> OpenRel {
     table
 }
 
-/// Sets options of a columnar table, for stripes that are written from now on. An argument that is NULL leaves the option as it is; `reset`
-/// first forgets them all. `segment_by`, `order_by` and `bloom_filter` list columns; an empty list forgets the option.
+/// Sets options for a columnar table's future stripes. NULL leaves an option unchanged, and `reset` first clears them
+/// all. `segment_by`, `order_by` and `bloom_filter` list columns; an empty list clears the option.
 #[pg_extern(volatile, parallel_unsafe)]
 fn columnar_set_options(
     table_name: RegClass,
@@ -116,16 +116,14 @@ fn columnar_set_options(
     }
     let text = options.to_string();
     label::set(table_name.0, 0, PROVIDER, (!text.is_empty()).then_some(text.as_str()));
-    // SAFETY: runs in a function that is not read-only. Each step is to see what the one before has done.
-    let step = || unsafe { pg_sys::CommandCounterIncrement() };
     if reset {
         ordering::forget(table.rel());
-        step();
+        server::next_command();
     }
     for (role, columns) in ROLES.into_iter().zip([segment_by, order_by, bloom_filter]) {
         if let Some(columns) = columns {
             ordering::set_list(table.rel(), role, columns);
-            step();
+            server::next_command();
         }
     }
     SHARING.get().inspect(|sharing| (sharing.after)(table_name.0, PROVIDER));

@@ -6,23 +6,25 @@
 
 use super::am;
 use super::store::{activity, metapage};
+use crate::pg::catalog::Catalog;
 use crate::pg::compat::int_list;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::shmem::Area;
-use crate::pg::transaction::horizon::{precedes, tell_standbys};
+use crate::pg::transaction::horizon::log_recovery_conflict;
+use crate::pg::transaction::ids::{Xid, current_full_xid};
 use crate::pg::transaction::snapshot::{Kind, Snap};
-use crate::pg::{LockMode, OidExt, OpenRel, Rel};
+use crate::pg::{LockMode, OidExt, OpenRel, Rel, server};
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Tables share places, by their hashes: at worst an old snapshot gets an error for another table's sake.
+/// Tables are hashed to slots. A collision can only cause a spurious error for an old snapshot.
 const SLOTS: usize = 4096;
 
-/// Transactions that have made heaps of columnar tables.
+/// Transactions that converted columnar tables to heaps.
 pub static AREA: Area<Rewrites> = Area::new(c"orochi rewrites");
 
-/// The full ids of the newest transactions that have made heaps of tables.
+/// The full ids of the latest such transactions.
 pub struct Rewrites {
     newest: AtomicU64,
     of_tables: [AtomicU64; SLOTS],
@@ -36,23 +38,21 @@ impl Default for Rewrites {
 
 impl Rewrites {
     fn of(&self, table: Oid) -> &AtomicU64 {
-        // SAFETY: a variable of this process.
-        let database = unsafe { pg_sys::MyDatabaseId };
+        let database = server::database::current();
         let key = u64::from(database.to_u32()) << 32 | u64::from(table.to_u32());
         // Fibonacci hashing.
         &self.of_tables[(key.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 52) as usize % SLOTS]
     }
 }
 
-/// Notes that this transaction has stored the rows of a table anew, if it has.
-pub fn note(table: Oid) {
+/// Records that this transaction has rewritten a table, if it has.
+pub fn record(table: Oid) {
     let open = OpenRel::table(table, LockMode::AccessShare);
     let table = open.rel();
     if table.is_partitioned() || !table.is_new_in_transaction() {
         return;
     }
-    // SAFETY: within a transaction that writes.
-    let xid = unsafe { pg_sys::GetCurrentFullTransactionId().value };
+    let xid = current_full_xid();
     if am::is_columnar(table.raw()) {
         metapage::set_rewrite_xid(table, xid);
     } else if let Some(rewrites) = AREA.get() {
@@ -64,26 +64,25 @@ pub fn note(table: Oid) {
 }
 
 thread_local! {
-    /// Whether this transaction has made a heap of a table.
+    /// Whether this transaction has converted a table to a heap.
     static HAS_MADE_HEAPS: Cell<bool> = const { Cell::new(false) };
 }
 
-/// The transaction is about to commit. Standbys are told now, and not before, for queries that begin there in between would not see it, either.
-pub fn tell() {
+/// Logs a recovery conflict just before commit. An earlier record would miss standby queries that start in between.
+pub fn log_conflicts() {
     if HAS_MADE_HEAPS.get() {
         // Any table stands for the database.
-        let table = OpenRel::table(pg_sys::RelationRelationId, LockMode::AccessShare);
-        // SAFETY: within a transaction that has an id.
-        tell_standbys(table.rel(), unsafe { pg_sys::GetTopTransactionId() });
+        let table = OpenRel::table(Catalog::Relation.oid(), LockMode::AccessShare);
+        log_recovery_conflict(table.rel(), Xid::top());
     }
 }
 
-/// The transaction is over.
+/// Call when the transaction ends.
 pub fn forget() {
     HAS_MADE_HEAPS.set(false);
 }
 
-/// Whether a snapshot may be older than any of these rewrites. Asked for every query, and raises nothing.
+/// Whether a snapshot may predate any of these rewrites. Called for every query, and raises nothing.
 ///
 /// # Safety
 /// `snapshot` must be null or valid.
@@ -92,27 +91,28 @@ pub unsafe fn may_concern(snapshot: pg_sys::Snapshot) -> bool {
     if newest == 0 || snapshot.is_null() {
         return false;
     }
-    // SAFETY: the caller's promise.
+    // SAFETY: the snapshot is not null, and the handle is used only in this call.
     let snapshot = unsafe { Snap::new(snapshot) };
-    snapshot.is_plain() && !precedes(pg_sys::TransactionId::from(newest as u32), snapshot.oldest())
+    snapshot.is_plain() && !Xid::from(newest as u32).precedes(snapshot.oldest().into())
 }
 
 /// Raises an error if the snapshot is older than the rewrite of a table.
 fn check(table: Rel, snapshot: Snap) {
     let xid = AREA.get().map_or(0, |rewrites| rewrites.of(table.oid()).load(Ordering::Relaxed));
-    // What is columnar says so itself.
+    // A columnar table checks its own metapage.
     if snapshot.kind() == Kind::Mvcc && snapshot.misses(xid) && !am::is_columnar(table.raw()) {
         OrochiError::RewrittenSince { relation: table.name() }.raise();
     }
 }
 
-/// Raises an error if a query is about to read a table with a snapshot that is older than its rewrite. Partitions that it has found it need not read do not count.
+/// Raises an error if a query's snapshot predates the rewrite of a table that it reads. Pruned partitions are ignored.
 ///
 /// # Safety
 /// `query` must have been started, and not run.
 #[pgrx::pg_guard]
 pub unsafe extern "C-unwind" fn check_query(query: *mut pg_sys::QueryDesc) {
-    // SAFETY: the caller's promise; the query has an entry for each table that it knows, which is null for those that it has not opened.
+    // SAFETY: a started query has a plan, a state and a snapshot. `es_relations` has one entry per range table entry,
+    // which is null or open.
     unsafe {
         let (plan, estate) = (&*(*query).plannedstmt, &*(*query).estate);
         let only_written = match plan.commandType {
@@ -133,12 +133,11 @@ pub unsafe extern "C-unwind" fn check_query(query: *mut pg_sys::QueryDesc) {
 /// # Safety
 /// `statement` must be valid.
 pub unsafe fn may_concern_copy(statement: *const pg_sys::CopyStmt) -> bool {
-    // SAFETY: the caller's promise; the active snapshot is valid.
+    // SAFETY: the parse tree outlives this call, and so does the active snapshot.
     unsafe {
         !(*statement).is_from
             && !(*statement).relation.is_null()
-            && pg_sys::ActiveSnapshotSet()
-            && may_concern(pg_sys::GetActiveSnapshot())
+            && Snap::active().is_some_and(|snapshot| may_concern(snapshot.raw()))
     }
 }
 
@@ -148,7 +147,7 @@ pub unsafe fn may_concern_copy(statement: *const pg_sys::CopyStmt) -> bool {
 /// `statement` must be valid.
 #[pgrx::pg_guard]
 pub unsafe extern "C-unwind" fn check_copy(statement: *mut pg_sys::CopyStmt) {
-    // SAFETY: the caller's promise; a snapshot is active while a utility statement that needs one is executed.
+    // SAFETY: `may_concern_copy` has checked that the statement names a relation, and that a snapshot is active.
     unsafe {
         let lock = LockMode::AccessShare.raw();
         let missing_ok = pg_sys::RVROption::RVR_MISSING_OK;

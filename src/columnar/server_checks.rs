@@ -3,7 +3,6 @@
 use crate::monitor::health::{HealthRow, Status, report};
 use crate::pg::server;
 
-/// Adds a row for each.
 pub fn check(rows: &mut Vec<HealthRow>) {
     rows.extend([SETTINGS, LOCKS].into_iter().flat_map(|query| report("settings", Status::Warn, query)));
     if !server::in_recovery() {
@@ -11,7 +10,7 @@ pub fn check(rows: &mut Vec<HealthRow>) {
     }
 }
 
-/// Settings with which rows pile up.
+/// Settings that let dead or unmoved rows accumulate.
 const SETTINGS: &str = "SELECT 'setting ' || s.name, w.what, pg_catalog.format('Run: ALTER SYSTEM SET %s = on; SELECT pg_reload_conf();', s.name)
     FROM (VALUES ('track_counts', 'track_counts is off, so the mover and autovacuum cannot tell which tables have changed.'),
         ('autovacuum', 'autovacuum is off, so dead rows accumulate until a manual VACUUM.'),

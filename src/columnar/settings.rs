@@ -288,7 +288,7 @@ pub fn backlog_limit_rows() -> u64 {
 
 #[cfg(any(test, feature = "pg_test"))]
 #[pgrx::pg_schema]
-#[allow(clippy::expect_used, reason = "a test may stop at the first surprise")]
+#[allow(clippy::expect_used, reason = "tests may panic")]
 mod tests {
     use super::*;
     use pgrx::prelude::*;

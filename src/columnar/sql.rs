@@ -1,7 +1,8 @@
 //! SQL surface of columnar tables.
 
 use super::am;
-use crate::pg::pg_sys;
+use crate::pg::fmgr::frame::Frame;
+use crate::pg::pg_sys::Datum;
 use pgrx::prelude::*;
 
 /// Handler of the table access method `columnar`.
@@ -12,6 +13,6 @@ COMMENT ON FUNCTION orochi.columnar_handler(internal) IS 'columnar table access 
 CREATE ACCESS METHOD columnar TYPE TABLE HANDLER orochi.columnar_handler;
 COMMENT ON ACCESS METHOD columnar IS 'columnar table access method with heap semantics';
 ")]
-fn columnar_handler(_fcinfo: pg_sys::FunctionCallInfo) -> pgrx::datum::Internal {
-    pgrx::datum::Internal::from(Some(pg_sys::Datum::from(am::routine())))
+fn columnar_handler(_frame: Frame) -> pgrx::datum::Internal {
+    pgrx::datum::Internal::from(Some(Datum::from(am::routine())))
 }

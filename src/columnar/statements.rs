@@ -1,21 +1,13 @@
 //! Utility statements that need special handling for columnar tables.
 
 use super::{am, options, rewrites, storage};
-use crate::pg::catalog::label;
-use crate::pg::pg_sys::*;
-use crate::pg::{LockMode, OidExt, compat};
+use crate::pg::catalog::{RelKind, label};
+use crate::pg::node::{Ref, field, items, parse_tree};
+use crate::pg::pg_sys::{self, Oid};
+use crate::pg::{LockMode, OpenRel, server};
 
 fn is_columnar_table(oid: Oid) -> bool {
-    // SAFETY: opened and closed here; relations of other kinds have no table access method.
-    unsafe {
-        let relation = try_relation_open(oid, LockMode::AccessShare.raw());
-        if relation.is_null() {
-            return false;
-        }
-        let columnar = am::is_columnar(relation);
-        relation_close(relation, LockMode::NoLock.raw());
-        columnar
-    }
+    am::is_columnar(OpenRel::part(oid, LockMode::AccessShare).rel().raw())
 }
 
 /// A heap table without wide columns has no TOAST relation, and an empty one becomes a columnar table without a storage relation. A
@@ -23,32 +15,21 @@ fn is_columnar_table(oid: Oid) -> bool {
 ///
 /// # Safety
 /// `statement` must be an ALTER TABLE statement that has been executed.
-pub unsafe fn after_alter_table(statement: *mut AlterTableStmt) {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let commands = compat::pointers::<AlterTableCmd>((*statement).cmds);
-        if !commands.iter().any(|c| (**c).subtype == AlterTableType::AT_SetAccessMethod) {
-            return;
-        }
-        let oid = RangeVarGetRelidExtended(
-            (*statement).relation,
-            LockMode::NoLock.raw(),
-            RVROption::RVR_MISSING_OK,
-            None,
-            std::ptr::null_mut(),
-        );
-        if oid.is_invalid() {
-            return;
-        }
-        CommandCounterIncrement();
-        if is_columnar_table(oid) {
-            storage::ensure_storage(oid);
-        } else if get_rel_relkind(oid) as u8 != RELKIND_PARTITIONED_TABLE
-            || label::get(oid, 0, label::HYPERTABLE).is_none()
-        {
-            // The options of a hypertable are those of its future columnar chunks.
-            options::forget(oid);
-        }
-        rewrites::note(oid);
+pub unsafe fn after_alter_table(statement: *mut pg_sys::AlterTableStmt) {
+    // SAFETY: the parse tree outlives the statement's execution.
+    let statement = unsafe { Ref::of(statement) };
+    if !items!(statement.cmds, AlterTableCmd)
+        .any(|command| command.subtype == pg_sys::AlterTableType::AT_SetAccessMethod)
+    {
+        return;
     }
+    let Some(oid) = parse_tree::relation(field!(statement.relation)) else { return };
+    server::next_command();
+    if is_columnar_table(oid) {
+        storage::ensure_storage(oid);
+    } else if RelKind::of(oid) != RelKind::PARTITIONED_TABLE || label::get(oid, 0, label::HYPERTABLE).is_none() {
+        // The options of a hypertable are those of its future columnar chunks.
+        options::forget(oid);
+    }
+    rewrites::record(oid);
 }

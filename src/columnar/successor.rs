@@ -1,28 +1,30 @@
 //! Loads a columnar table with the existing rows of another table.
 
 use super::read::cursor::{All, Cursor, Sequential};
-use super::store::{Store, metapage, slot};
+use super::store::slot::OwnedColumnarSlot;
+use super::store::{Store, metapage};
 use super::write::{insert, write_buffer};
+use crate::columnar::store::slot::TableSlot;
 use crate::pg::error::OrRaise;
+use crate::pg::executor::{Slot, SlotKind};
+use crate::pg::pg_sys::Datum;
+use crate::pg::transaction::ids::{Cid, current_full_xid};
 use crate::pg::transaction::snapshot::Snap;
-use crate::pg::{OpenRel, Rel, check_for_interrupts, pg_sys};
+use crate::pg::{OpenRel, Rel, check_for_interrupts};
 
-/// Calls `take` with the columns of each living row of a table that is locked against everybody else, until it returns false.
-pub fn for_each_row(table: Rel, mut take: impl FnMut(&[pg_sys::Datum], &[bool]) -> bool) {
+/// Calls `take` with each live row of an exclusively locked table, until it returns false.
+pub fn for_each_row(table: Rel, mut take: impl FnMut(&[Datum], &[bool]) -> bool) {
     write_buffer::settle(table);
     let Some(store) = Store::open(table) else { return };
-    let slot = slot::OwnSlot::new(&store);
+    // SAFETY: the slot gets only rows of this table, and each is read before its reader moves on.
+    let slot = unsafe { OwnedColumnarSlot::new(&store) };
     let mut cursor = Cursor::new(&store, Snap::latest(), All, metapage::next_block(table)).or_raise();
-    // SAFETY: the slot is one of ours, of the table's row type, whose arrays have a member for each column.
-    unsafe {
-        while cursor.next(&store, &mut Sequential, true, slot.raw()).or_raise() {
-            check_for_interrupts();
-            pg_sys::slot_getallattrs(slot.raw());
-            let columns = (*(*slot.raw()).tts_tupleDescriptor).natts as usize;
-            let values = std::slice::from_raw_parts((*slot.raw()).tts_values, columns);
-            if !take(values, std::slice::from_raw_parts((*slot.raw()).tts_isnull, columns)) {
-                break;
-            }
+    while cursor.next(&store, &mut Sequential, true, slot.handle()).or_raise() {
+        check_for_interrupts();
+        // SAFETY: the slot does not change until `take` has returned.
+        let (values, nulls) = unsafe { slot.slot().arrays(slot.slot().descriptor().len()) };
+        if !take(values, nulls) {
+            break;
         }
     }
 }
@@ -30,42 +32,34 @@ pub fn for_each_row(table: Rel, mut take: impl FnMut(&[pg_sys::Datum], &[bool]) 
 /// A table that is being filled. Snapshots from before this transaction get an error from it instead of no rows.
 pub struct Successor {
     table: OpenRel,
-    slot: *mut pg_sys::TupleTableSlot,
-    cid: pg_sys::CommandId,
+    slot: Slot,
+    cid: Cid,
 }
 
 impl Successor {
-    /// `table` must be columnar, made by this transaction, and have no rows that others need.
+    /// `table` must be a columnar table that this transaction has created, without rows that others need.
     pub fn begin(table: OpenRel) -> Self {
-        // SAFETY: within a transaction; the descriptor is valid while the table is open.
-        unsafe {
-            metapage::set_rewrite_xid(table.rel(), pg_sys::GetCurrentFullTransactionId().value);
-            let slot = pg_sys::MakeSingleTupleTableSlot(table.rel().desc(), &raw const pg_sys::TTSOpsVirtual);
-            Self { slot, cid: pg_sys::GetCurrentCommandId(true), table }
-        }
+        metapage::set_rewrite_xid(table.rel(), current_full_xid());
+        let slot = Slot::standalone(table.rel().descriptor(), SlotKind::Virtual);
+        Self { slot, cid: Cid::for_write(), table }
     }
 
     /// Stores a row.
     ///
     /// # Safety
     /// There must be a valid value for each column.
-    pub unsafe fn store(&mut self, columns: impl Iterator<Item = (pg_sys::Datum, bool)>) {
-        // SAFETY: the caller's promise.
+    pub unsafe fn store(&mut self, columns: impl Iterator<Item = (Datum, bool)>) {
+        // SAFETY: the slot has the table's row type, and gets one valid value per column before it is read.
         unsafe {
-            pg_sys::ExecClearTuple(self.slot);
-            for (number, (value, is_null)) in columns.enumerate() {
-                *(*self.slot).tts_values.add(number) = value;
-                *(*self.slot).tts_isnull.add(number) = is_null;
-            }
-            pg_sys::ExecStoreVirtualTuple(self.slot);
-            insert::insert(self.table.rel(), &[self.slot], self.cid);
+            self.slot.store(columns.map(|(value, is_null)| (!is_null).then_some(value)));
+            insert::insert(self.table.rel(), &[TableSlot::of(self.slot.raw())], self.cid);
         }
     }
 
-    /// Writes what is left, and closes the table. Its indexes have none of the rows.
+    /// Flushes the remaining rows, and closes the table. The rows have no index entries.
     pub fn end(self) {
         write_buffer::settle(self.table.rel());
-        // SAFETY: made above.
-        unsafe { pg_sys::ExecDropSingleTupleTableSlot(self.slot) };
+        // SAFETY: `begin` created the standalone slot, and this consumes its only handle.
+        unsafe { self.slot.free() };
     }
 }

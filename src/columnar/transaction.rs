@@ -4,53 +4,50 @@ use super::read::{last_found, superseded};
 use super::store::activity;
 use super::write::{pressure, route, write_buffer};
 use super::{bulk, reindex, rewrites};
+use crate::pg::compat;
 use crate::pg::memory::exhaustion;
-use crate::pg::{compat, pg_sys};
+use crate::pg::transaction::callbacks::{self, Event, SubEvent};
+use crate::pg::transaction::ids::SubXid;
 use crate::workers;
 
 /// Registers the callbacks of this process.
 pub fn register() {
-    // SAFETY: the callbacks live as long as the process.
-    unsafe {
-        pg_sys::RegisterXactCallback(Some(at_transaction_event), std::ptr::null_mut());
-        pg_sys::RegisterSubXactCallback(Some(at_subtransaction_event), std::ptr::null_mut());
-    }
+    callbacks::register(at_transaction_event);
+    callbacks::register_sub(at_subtransaction_event);
 }
 
-/// Not guarded: it owns nothing, and what it calls is.
-unsafe extern "C-unwind" fn at_transaction_event(event: pg_sys::XactEvent::Type, argument: *mut std::ffi::c_void) {
+/// It needs no guard, because it owns nothing and its fallible callees are guarded.
+extern "C-unwind" fn at_transaction_event(event: Event) {
     if exhaustion::is_exiting() {
         return;
     }
-    if event == pg_sys::XactEvent::XACT_EVENT_ABORT {
+    if event == Event::Abort {
         compat::restore_prefetch();
         last_found::forget();
         reindex::end();
-    } else if reindex::is_under_way() && event == pg_sys::XactEvent::XACT_EVENT_PRE_COMMIT {
+    } else if reindex::is_under_way() && event == Event::PreCommit {
         reindex::before_commit();
     }
     if activity::is_touched() {
-        // SAFETY: core's arguments.
-        unsafe { end_transaction(event, argument) };
+        end_transaction(event);
     }
 }
 
 #[pgrx::pg_guard]
-unsafe extern "C-unwind" fn end_transaction(event: pg_sys::XactEvent::Type, _argument: *mut std::ffi::c_void) {
-    use pg_sys::XactEvent::*;
+extern "C-unwind" fn end_transaction(event: Event) {
     match event {
-        XACT_EVENT_PRE_COMMIT | XACT_EVENT_PRE_PREPARE => {
+        Event::PreCommit | Event::PrePrepare => {
             write_buffer::flush_current();
-            rewrites::tell();
+            rewrites::log_conflicts();
         }
-        XACT_EVENT_COMMIT | XACT_EVENT_ABORT | XACT_EVENT_PREPARE => {
+        Event::Commit | Event::Abort | Event::Prepare => {
             write_buffer::discard_all();
             bulk::forget();
             superseded::forget_own();
             route::forget_progress();
             pressure::forget_statement();
             rewrites::forget();
-            if activity::forget() && event == XACT_EVENT_COMMIT {
+            if activity::forget() && event == Event::Commit {
                 workers::ask();
             }
         }
@@ -58,37 +55,25 @@ unsafe extern "C-unwind" fn end_transaction(event: pg_sys::XactEvent::Type, _arg
     }
 }
 
-/// Not guarded: it owns nothing, and what it calls is.
-unsafe extern "C-unwind" fn at_subtransaction_event(
-    event: pg_sys::SubXactEvent::Type,
-    id: pg_sys::SubTransactionId,
-    parent: pg_sys::SubTransactionId,
-    argument: *mut std::ffi::c_void,
-) {
+/// It needs no guard, because it owns nothing and its fallible callees are guarded.
+extern "C-unwind" fn at_subtransaction_event(event: SubEvent, id: SubXid, parent: SubXid) {
     if exhaustion::is_exiting() {
         return;
     }
-    if event == pg_sys::SubXactEvent::SUBXACT_EVENT_ABORT_SUB {
+    if event == SubEvent::Abort {
         last_found::forget();
     }
     if !write_buffer::is_empty() || bulk::is_active() || bulk::has_deleted() {
-        // SAFETY: core's arguments.
-        unsafe { end_subtransaction(event, id, parent, argument) };
+        end_subtransaction(event, id, parent);
     }
 }
 
 #[pgrx::pg_guard]
-unsafe extern "C-unwind" fn end_subtransaction(
-    event: pg_sys::SubXactEvent::Type,
-    id: pg_sys::SubTransactionId,
-    parent: pg_sys::SubTransactionId,
-    _argument: *mut std::ffi::c_void,
-) {
-    use pg_sys::SubXactEvent::*;
+extern "C-unwind" fn end_subtransaction(event: SubEvent, id: SubXid, parent: SubXid) {
     match event {
-        SUBXACT_EVENT_PRE_COMMIT_SUB => write_buffer::flush_current(),
-        SUBXACT_EVENT_COMMIT_SUB => write_buffer::subtransaction_committed(id, parent),
-        SUBXACT_EVENT_ABORT_SUB => {
+        SubEvent::PreCommit => write_buffer::flush_current(),
+        SubEvent::Commit => write_buffer::subtransaction_committed(id, parent),
+        SubEvent::Abort => {
             bulk::forget();
             write_buffer::subtransaction_aborted(id);
         }

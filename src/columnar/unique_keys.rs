@@ -5,19 +5,22 @@
 //! resources, so index errors keep their fields.
 
 use super::am;
-use super::read::fetch::{self, Walk};
+use super::read::fetch::{ColumnarFetch, Walk};
 use super::store::key::RowNumber;
 use super::store::tid;
 use crate::pg::access::heap;
+use crate::pg::catalog::BuiltinType;
 use crate::pg::ffi::unguarded;
-use crate::pg::pg_sys::{self, IndexScanDesc, IndexUniqueCheck, ScanDirection};
+use crate::pg::pg_sys::{self, Datum, IndexScanDesc, IndexUniqueCheck, Oid, ScanDirection};
+use crate::pg::transaction::ids::Xid;
 use crate::pg::transaction::snapshot::{Kind, Snap};
+use crate::pg::transaction::state::{self, Isolation};
 use crate::pg::{LockMode, OpenRel, Rel};
 use std::cell::Cell;
 
 thread_local! {
-    /// The version that has been made last, if its keys are known to be free.
-    static CHECKED_VERSION: Cell<Option<(pg_sys::Oid, RowNumber)>> = const { Cell::new(None) };
+    /// The latest new version, if its keys are known not to conflict.
+    static CHECKED_VERSION: Cell<Option<(Oid, RowNumber)>> = const { Cell::new(None) };
 }
 
 /// Replaces the functions of an open index of a columnar table, if it is one that foreign keys could refer to.
@@ -39,28 +42,28 @@ pub fn adopt_all(table: Rel) {
     }
 }
 
-/// Notes that a version has replaced another one, before it gets its entries.
+/// Records an update before the new version is indexed.
 ///
-/// Whoever wants one of its keys waits for us at the entry of the old version. If it finds that dead it goes on to higher row numbers, so only there the new
-/// entry may come without the lock that a check takes.
+/// A conflicting insertion waits for this transaction at the old version's entry. If that is dead, it continues with
+/// higher row numbers, so only such an entry may skip the unique check and its lock.
 #[inline]
 pub fn note_update(table: Rel, old: RowNumber, new: RowNumber, keeps_key: bool) {
     CHECKED_VERSION.set((keeps_key && new > old).then(|| (table.oid(), new)));
 }
 
-/// Whether no two living rows have the same key, at any time.
+/// Whether uniqueness holds at all times.
 ///
 /// # Safety
 /// `index` must be an index.
 unsafe fn is_enforced(index: &pg_sys::RelationData) -> bool {
-    // SAFETY: the caller's promise.
+    // SAFETY: the relcache entry of an index has its pg_index row.
     let form = unsafe { &*index.rd_index };
     form.indisunique && form.indimmediate && form.indisvalid
 }
 
 unsafe extern "C-unwind" fn insert_entry(
     index: pg_sys::Relation,
-    values: *mut pg_sys::Datum,
+    values: *mut Datum,
     nulls: *mut bool,
     row: pg_sys::ItemPointer,
     table: pg_sys::Relation,
@@ -68,13 +71,14 @@ unsafe extern "C-unwind" fn insert_entry(
     is_unchanged: bool,
     info: *mut pg_sys::IndexInfo,
 ) -> bool {
-    // SAFETY: core's arguments. Only its executor says that a key is unchanged, of an UPDATE, and that has the index described.
+    // SAFETY: `aminsert` gets open relations and a TID, which are passed on. Only the executor's UPDATE sets
+    // `is_unchanged`, and it supplies `info`.
     unsafe {
         let is_free = is_unchanged
             && check == IndexUniqueCheck::UNIQUE_CHECK_YES
             && CHECKED_VERSION
                 .get()
-                .is_some_and(|heir| Some(heir) == tid::from_tid(*row).map(|row| ((*table).rd_id, row)))
+                .is_some_and(|heir| Some(heir) == tid::from_tid((*row).into()).map(|row| ((*table).rd_id, row)))
             && am::is_columnar(table)
             && is_enforced(&*index)
             && (*info).ii_Expressions.is_null()
@@ -84,15 +88,15 @@ unsafe extern "C-unwind" fn insert_entry(
     }
 }
 
-/// Who looks for one key begins with the newest version, and ends with the one that it sees.
+/// A lookup of one key starts at the newest version, and stops at the visible one.
 unsafe extern "C-unwind" fn next_entry(scan: IndexScanDesc, direction: ScanDirection::Type) -> bool {
-    // SAFETY: core's arguments; the fetch of a columnar table is ours, and nothing else uses it during this call.
+    // SAFETY: `scan` is a running B-tree scan. On a columnar table its fetch is a `ColumnarFetch`, which the B-tree does not touch.
     unsafe {
         if !am::is_columnar((*scan).heapRelation) {
             return unguarded::btgettuple(scan, direction);
         }
-        let progress = &mut *fetch::progress((*scan).xs_heapfetch);
-        // A cursor that turns around meets the row again, but the index has stayed on it.
+        let progress = &mut ColumnarFetch::from_raw((*scan).xs_heapfetch).progress;
+        // A cursor that reverses must return the row again, but the index has not moved past it.
         if progress.ended.take().is_some_and(|ended| ended != direction) {
             unguarded::btrescan(scan, std::ptr::null_mut(), 0, std::ptr::null_mut(), 0);
         }
@@ -108,10 +112,10 @@ unsafe extern "C-unwind" fn next_entry(scan: IndexScanDesc, direction: ScanDirec
 }
 
 /// # Safety
-/// `scan` must be a scan of a B-tree that has its conditions.
+/// `scan` must be a B-tree scan whose keys are set.
 #[pgrx::pg_guard]
 unsafe extern "C-unwind" fn walk(scan: IndexScanDesc) -> Walk {
-    // SAFETY: the caller's promise; a scan keeps its snapshot.
+    // SAFETY: a running scan has its keys and keeps its snapshot.
     unsafe {
         match Snap::new((*scan).xs_snapshot).kind() {
             // ON CONFLICT stops by itself.
@@ -122,22 +126,21 @@ unsafe extern "C-unwind" fn walk(scan: IndexScanDesc) -> Walk {
     }
 }
 
-/// Whether each column of the key is compared for equality with a value, and that is all.
+/// Whether the scan has exactly one equality for each key column.
 ///
 /// # Safety
-/// `scan` must be a scan of a B-tree that has its conditions.
+/// `scan` must be a B-tree scan whose keys are set.
 unsafe fn is_for_one_key(scan: IndexScanDesc) -> bool {
-    /// The others are the index's own.
+    /// The higher bits are private to the index.
     const FLAGS_OF_CONDITIONS: i32 = 0xffff;
-    // SAFETY: the caller's promise; the index has a type for each column of its key.
+    // SAFETY: the index is open, and has an input type for each key column. Scan keys are read only if there is one per column.
     unsafe {
         let index = &*(*scan).indexRelation;
         let columns = (*index.rd_index).indnkeyatts;
         let is_equality = |column: i16| {
             let (key, own_type) = (&*(*scan).keyData.offset(column.into()), *index.rd_opcintype.offset(column.into()));
-            // Two local times can be equal to one moment.
-            let is_exact = [pg_sys::InvalidOid, own_type].contains(&key.sk_subtype)
-                || [pg_sys::INT2OID, pg_sys::INT4OID, pg_sys::INT8OID].contains(&own_type);
+            // Two local times can equal the same `timestamptz`.
+            let is_exact = [Oid::INVALID, own_type].contains(&key.sk_subtype) || BuiltinType::is_integer(own_type);
             key.sk_attno == column + 1
                 && u32::from(key.sk_strategy) == pg_sys::BTEqualStrategyNumber
                 && key.sk_flags & FLAGS_OF_CONDITIONS == 0
@@ -150,21 +153,21 @@ unsafe fn is_for_one_key(scan: IndexScanDesc) -> bool {
     }
 }
 
-/// A snapshot can see a key twice if it is older than the index, or than a deletion after which its own transaction has used the key again. Serializable
-/// transactions have to meet the versions that they do not see.
+/// A snapshot can see a key twice if it predates the index, or a deletion after which its own transaction reused the
+/// key. Serializable transactions must also visit invisible versions.
 ///
 /// # Safety
 /// `scan` must be valid, with an MVCC snapshot.
 unsafe fn sees_one_at_most(scan: IndexScanDesc) -> bool {
-    // SAFETY: the caller's promise; an open index has its pg_index row.
+    // SAFETY: a running scan keeps its snapshot and its index open, and an open index has its pg_index tuple.
     unsafe {
-        let builder = heap::xmin(&*(*(*(*scan).indexRelation).rd_indextuple).t_data);
-        let is_fresh = match pg_sys::XactIsoLevel.cast_unsigned() {
-            pg_sys::XACT_SERIALIZABLE => false,
-            pg_sys::XACT_REPEATABLE_READ => pg_sys::GetTopTransactionIdIfAny() == pg_sys::InvalidTransactionId,
+        let builder = Xid::from(heap::xmin(&*(*(*(*scan).indexRelation).rd_indextuple).t_data));
+        let is_fresh = match state::isolation() {
+            Isolation::Serializable => false,
+            Isolation::RepeatableRead => Xid::top_if_assigned().is_none(),
             _ => true,
         };
         let snapshot = Snap::new((*scan).xs_snapshot);
-        is_fresh && snapshot.is_plain() && !heap::is_current(builder) && !snapshot.does_not_see(builder)
+        is_fresh && snapshot.is_plain() && !builder.is_current() && !snapshot.is_concurrent(builder)
     }
 }

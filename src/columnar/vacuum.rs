@@ -2,56 +2,53 @@
 //! builds stripes.
 
 use super::read::finder::Finder;
-use super::read::lookup::{self, Expected};
+use super::read::lookup::{self, PendingRows};
 use super::read::snapshot_stripes::PageRows;
 use super::store::bulk_tombstone::rows_of_word;
 use super::store::key::{Item, KeyRange, RowNumber, block_start};
 use super::store::row_set::RowSet;
 use super::store::{Store, metapage, tid, tombstones};
 use super::stripe::blob::ReadError;
-use crate::pg::access::heap;
+use crate::pg::access::index_cleanup::{DeletionRequest, VacuumOptions};
+use crate::pg::access::table_stats::VacuumReport;
+use crate::pg::access::tuple::VacuumState;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::transaction::horizon::{self, Horizon, newer};
+use crate::pg::transaction::horizon::{self, Horizon};
+use crate::pg::transaction::ids::Xid;
 use crate::pg::transaction::snapshot::{LatestMvcc, Snap};
-use crate::pg::{LockMode, OpenRel, Rel, check_for_interrupts, compat, pg_sys};
+use crate::pg::{LockMode, OpenRel, Rel, check_for_interrupts};
 use orochi_encoding::Selection;
 
-/// How often VACUUM of a table tells standbys of single transactions.
-const TELL_SINGLY: u32 = 16;
-/// An index that hopes for dead rows is content with what it hears until so many in a row turn out to live.
-const GIVE_UP_AFTER: u32 = 8;
-/// It hears of none unless one in so many entries of its page has a key twice. With less the page would be full again soon, and each look takes as long as
-/// several splits.
-const WORTH_HOPING: usize = 3;
-
-/// The transaction before `xid`, or an older one.
-fn before(xid: pg_sys::TransactionId) -> pg_sys::TransactionId {
-    let previous = pg_sys::TransactionId::from(u32::from(xid).wrapping_sub(1));
-    if pg_sys::TransactionIdIsNormal(previous) { previous } else { pg_sys::TransactionId::from(u32::MAX) }
-}
+/// The number of exact recovery conflicts that VACUUM logs before it logs one for the whole horizon.
+const MAX_EXACT_CONFLICTS: u32 = 16;
+/// Bottom-up deletion stops after this many consecutive live rows.
+const MAX_MISSES: u32 = 8;
+/// Bottom-up deletion requires one in this many entries to be a duplicate. Otherwise the page would soon fill again,
+/// and an attempt costs as much as several splits.
+const PROMISING_DIVISOR: usize = 3;
 
 /// Decides for each index entry whether its row is dead to all.
 struct DeadEntryFilter {
     store: Store,
     horizon: Horizon,
-    /// Newest transaction of which the standbys know that what it removed is going.
-    told: pg_sys::TransactionId,
-    /// How often they have been told.
-    times_told: u32,
-    /// Rows that may have come to be in stripes since VACUUM began.
-    expected: Expected,
-    /// The rows that there were in stripes then, but for those in delete bitmaps. An index has them in an order of its own, so this is asked about one
-    /// here and one there: of a table with a billion rows it takes 125 MB.
-    held: RowSet,
-    /// Tombstones that there were on such rows.
+    /// The newest conflict horizon that has been logged for standbys.
+    logged_xid: Xid,
+    /// The number of logged conflicts.
+    conflicts_logged: u32,
+    /// Rows that may have appeared in stripes since VACUUM began.
+    expected: PendingRows,
+    /// The rows in stripes at that time, except those in delete bitmaps. Indexes probe it in random order. It takes 125
+    /// MB per billion rows.
+    in_stripes: RowSet,
+    /// The rows that had tombstones.
     marked: RowSet,
 }
 
 impl DeadEntryFilter {
     fn new(table: Rel, horizon: Horizon) -> Result<Option<Self>, OrochiError> {
         let Some(store) = Store::open(table) else { return Ok(None) };
-        let expected = Expected::read(&store);
-        let (mut held, mut marked) = (RowSet::default(), RowSet::default());
+        let expected = PendingRows::read(&store);
+        let (mut in_stripes, mut marked) = (RowSet::default(), RowSet::default());
         let short = |error| ReadError::from(error).at(&table.name(), "row numbers");
         for described in super::stripe::list(&store, Snap::latest())? {
             let stripe = super::stripe::open_described(&store, described)?;
@@ -60,7 +57,7 @@ impl DeadEntryFilter {
                 let (rows, deleted) = (stripe.read_rows(&store, vector)?, stripe.deleted_of(&store, vector as u32)?);
                 let there = Selection::first(rows.len()).and_not(&deleted);
                 for row in there.iter().filter_map(|index| rows.get(index)) {
-                    held.insert(RowNumber(row)).map_err(short)?;
+                    in_stripes.insert(RowNumber(row)).map_err(short)?;
                 }
             }
         }
@@ -71,35 +68,35 @@ impl DeadEntryFilter {
             }
         });
         noted.map_err(short)?;
-        let told = pg_sys::InvalidTransactionId;
-        Ok(Some(Self { store, horizon, told, times_told: 0, expected, held, marked }))
+        let logged_xid = Xid::INVALID;
+        Ok(Some(Self { store, horizon, logged_xid, conflicts_logged: 0, expected, in_stripes, marked }))
     }
 
     fn is_dead(&mut self, row: RowNumber) -> bool {
-        if self.held.contains(row) && !self.marked.contains(row) {
+        if self.in_stripes.contains(row) && !self.marked.contains(row) {
             return false;
         }
-        // The lock that VACUUM holds keeps the mover away, so no other row can come to be in a stripe.
-        let covered = || self.expected.has(row) || self.held.contains(row);
+        // VACUUM's lock excludes the mover, so no other row can enter a stripe.
+        let covered = || self.expected.has(row) || self.in_stripes.contains(row);
         let Some(removed_by) = lookup::dead_to_all(&self.store, row, self.horizon, covered) else {
             return false;
         };
-        self.tell_standbys(removed_by);
+        self.log_recovery_conflict(removed_by);
         true
     }
 
     /// The index logs the removal of entries after asking about them, so this comes first in the WAL.
-    fn tell_standbys(&mut self, removed_by: pg_sys::TransactionId) {
-        if !pg_sys::TransactionIdIsNormal(removed_by) || newer(self.told, removed_by) == self.told {
+    fn log_recovery_conflict(&mut self, removed_by: Xid) {
+        if !removed_by.is_normal() || self.logged_xid.newer(removed_by) == self.logged_xid {
             return;
         }
-        // After a few times all that can follow is told at once.
-        self.times_told += 1;
-        self.told = match self.horizon {
-            Horizon::Oldest(oldest) if self.times_told > TELL_SINGLY => before(oldest),
+        // After a few conflicts, one record covers all that can follow.
+        self.conflicts_logged += 1;
+        self.logged_xid = match self.horizon {
+            Horizon::Oldest(oldest) if self.conflicts_logged > MAX_EXACT_CONFLICTS => oldest.previous(),
             _ => removed_by,
         };
-        horizon::tell_standbys(self.store.relation(), self.told);
+        horizon::log_recovery_conflict(self.store.relation(), self.logged_xid);
     }
 }
 
@@ -108,21 +105,21 @@ fn last_row(table: Rel) -> RowNumber {
     RowNumber(block_start(metapage::next_block(table)).0.saturating_sub(1))
 }
 
-/// Rows of a table.
+/// The row counts of a table.
 #[derive(Default)]
 struct Rows {
-    living: u64,
-    /// Dead ones that somebody may still see.
+    live: u64,
+    /// Dead rows that some snapshot may still see.
     kept: u64,
 }
 
 impl Rows {
-    /// `held` has the rows that are in stripes, if that is known.
-    fn count(store: &Store, horizon: Horizon, held: Option<&RowSet>) -> Result<Self, OrochiError> {
+    /// `in_stripes` is known only if indexes are vacuumed.
+    fn count(store: &Store, horizon: Horizon, in_stripes: Option<&RowSet>) -> Result<Self, OrochiError> {
         let last = last_row(store.table());
         let (mut rows, mut dead, mut finder) = (Self::default(), 0, Finder::default());
         for described in super::stripe::list(store, Snap::latest())? {
-            rows.living += u64::from(described.meta.row_count - described.meta.deleted_count);
+            rows.live += u64::from(described.meta.row_count - described.meta.deleted_count);
         }
         tombstones::each(store, RowNumber(0), last, Snap::latest(), |seen, word| {
             // A bulk tombstone stays whole until the last of its rows has left its stripe.
@@ -130,31 +127,30 @@ impl Rows {
             let is_there = |row: &RowNumber| is_single || finder.find(store, *row).or_raise().is_some();
             let count = rows_of_word(word).filter(is_there).count() as u64;
             dead += count;
-            rows.kept += if horizon.passed(heap::xmin(seen.tuple.header())) { 0 } else { count };
+            rows.kept += if horizon.passed(seen.tuple.xmin()) { 0 } else { count };
         });
-        rows.living = rows.living.saturating_sub(dead);
+        rows.live = rows.live.saturating_sub(dead);
         let now = LatestMvcc::take();
         store.for_each_visible(KeyRange::rows(RowNumber(0), last), now.snap(), |seen| {
-            rows.living += u64::from(matches!(seen.item, Item::Row { part: 0, .. }));
+            rows.live += u64::from(matches!(seen.item, Item::Row { part: 0, .. }));
         });
-        // SAFETY: a plain read of shared memory.
-        if !matches!(horizon, Horizon::Oldest(oldest) if oldest == unsafe { pg_sys::ReadNextTransactionId() }) {
-            rows.kept += kept_in_row_store(store, horizon, last, held);
+        if !matches!(horizon, Horizon::Oldest(oldest) if oldest == Xid::next_unassigned()) {
+            rows.kept += kept_in_row_store(store, horizon, last, in_stripes);
         }
         Ok(rows)
     }
 }
 
-/// Dead rows of the row store that somebody may still see. Those that have been moved live, so of a table without indexes only those count that have been updated.
-fn kept_in_row_store(store: &Store, horizon: Horizon, last: RowNumber, held: Option<&RowSet>) -> u64 {
+/// Counts the recently dead rows of the row store. Moved rows are live, so without `in_stripes` only updated rows count.
+fn kept_in_row_store(store: &Store, horizon: Horizon, last: RowNumber, in_stripes: Option<&RowSet>) -> u64 {
     let mut kept = 0;
     let mut items = store.scan(KeyRange::rows(RowNumber(0), last), Snap::any());
     while let Some(mut stored) = items.next_any() {
         check_for_interrupts();
         if let Item::Row { row, part: 0 } = stored.item
             && stored.pinned.view().has_deleter()
-            && stored.pinned.vacuum_state(horizon) == pg_sys::HTSV_Result::HEAPTUPLE_RECENTLY_DEAD
-            && (stored.pinned.never_moved() || held.is_some_and(|held| !held.contains(row)))
+            && stored.pinned.vacuum_state(horizon) == VacuumState::RecentlyDead
+            && (stored.pinned.never_moved() || in_stripes.is_some_and(|in_stripes| !in_stripes.contains(row)))
         {
             kept += 1;
         }
@@ -162,142 +158,78 @@ fn kept_in_row_store(store: &Store, horizon: Horizon, last: RowNumber, held: Opt
     kept
 }
 
-#[pgrx::pg_guard]
-unsafe extern "C-unwind" fn is_dead(item: pg_sys::ItemPointer, state: *mut std::ffi::c_void) -> bool {
-    // SAFETY: the index access method passes a valid TID and the state given to index_bulk_delete.
-    unsafe {
-        let judge = &mut *state.cast::<DeadEntryFilter>();
-        tid::from_tid(*item).is_none_or(|row| judge.is_dead(row))
-    }
-}
-
 /// Vacuums a table.
-///
-/// # Safety
-/// Arguments as core passes them to `relation_vacuum`.
-pub unsafe fn vacuum(table: Rel, params: *mut pg_sys::VacuumParams, strategy: pg_sys::BufferAccessStrategy) {
+pub fn vacuum(table: Rel, options: &VacuumOptions) {
     let started = crate::workers::now();
-    // SAFETY: the relation is open.
-    let oldest = unsafe { pg_sys::GetOldestNonRemovableTransactionId(table.raw()) };
-    // SAFETY: `params` is core's.
-    let clean = unsafe { (*params).index_cleanup != pg_sys::VacOptValue::VACOPTVALUE_DISABLED };
+    let oldest = horizon::oldest_xid(table);
+    let clean = options.cleans_indexes;
     let horizon = Horizon::Oldest(oldest);
     // An index whose concurrent build has failed may have no first block.
     let opened = table.index_oids().into_iter().map(|oid| OpenRel::index(oid, LockMode::RowExclusive));
     let indexes: Vec<_> = opened.filter(|index| index.rel().is_ready_index()).collect();
-    // SAFETY: as above.
-    if clean && indexes.len() > 1 && table.is_temporary() && unsafe { (*params).nworkers } > 0 {
+    if clean && indexes.len() > 1 && table.is_temporary() && options.requests_workers {
         pgrx::warning!(
             "disabling parallel option of vacuum on \"{}\" --- cannot vacuum temporary tables in parallel",
             table.name()
         );
     }
-    let judge = if clean && !indexes.is_empty() { DeadEntryFilter::new(table, horizon).or_raise() } else { None };
-    let held = judge.as_ref().map(|judge| &judge.held);
-    let counted = Store::open(table).map(|store| Rows::count(&store, horizon, held).or_raise());
-    let Rows { living, kept } = counted.unwrap_or_default();
-    if let Some(mut judge) = judge {
+    let dead_entries =
+        if clean && !indexes.is_empty() { DeadEntryFilter::new(table, horizon).or_raise() } else { None };
+    let in_stripes = dead_entries.as_ref().map(|dead_entries| &dead_entries.in_stripes);
+    let counted = Store::open(table).map(|store| Rows::count(&store, horizon, in_stripes).or_raise());
+    let Rows { live, kept } = counted.unwrap_or_default();
+    if let Some(mut dead_entries) = dead_entries {
         for index in &indexes {
-            // SAFETY: the index and its table are open and the judge outlives the call.
-            unsafe { vacuum_index(table, index.rel(), living as f64, strategy, &mut judge) };
+            let is_dead = |entry| tid::from_tid(entry).is_none_or(|row| dead_entries.is_dead(row));
+            options.vacuum_index(table, index.rel(), live as f64, is_dead);
         }
     }
-    // SAFETY: the relation is open and this transaction may write pg_class; the main fork holds no transaction ids, so the
-    // horizon may be as new as the oldest one that anybody needs.
-    unsafe {
-        let pages = metapage::next_block(table);
-        compat::update_relstats(table.raw(), pages, living as f64, !indexes.is_empty(), oldest);
-        compat::report_vacuum(table.raw(), living as i64, kept as i64, started);
-    }
+    let (pages, has_indexes) = (metapage::next_block(table), !indexes.is_empty());
+    // The main fork holds no transaction ids, so relfrozenxid can advance to the horizon.
+    VacuumReport { pages, live_rows: live, recently_dead_rows: kept, has_indexes, frozen_xid: oldest, started }
+        .record(table);
 }
 
-/// # Safety
-/// The table and the index must be open.
-unsafe fn vacuum_index(
-    table: Rel,
-    index: Rel,
-    tuples: f64,
-    strategy: pg_sys::BufferAccessStrategy,
-    judge: &mut DeadEntryFilter,
-) {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let mut info = compat::index_vacuum_info(table.raw(), index.raw(), tuples, strategy);
-        let state = std::ptr::from_mut(judge).cast();
-        let stats = pg_sys::index_bulk_delete(&mut info, std::ptr::null_mut(), Some(is_dead), state);
-        let stats = pg_sys::index_vacuum_cleanup(&mut info, stats);
-        if !stats.is_null() {
-            if !(*stats).estimated_count {
-                compat::update_relstats(
-                    index.raw(),
-                    (*stats).num_pages,
-                    (*stats).num_index_tuples,
-                    false,
-                    pg_sys::InvalidTransactionId,
-                );
-            }
-            pg_sys::pfree(stats.cast());
+/// Marks the requested entries whose rows are dead to all, and returns the conflict horizon for standbys.
+pub fn index_delete_tuples(table: Rel, mut request: DeletionRequest<'_>) -> Xid {
+    let Some(store) = Store::open(table) else {
+        request.found_nothing();
+        return Xid::INVALID;
+    };
+    let (is_bottom_up, total, space_target) = (request.is_bottom_up(), request.len(), request.space_target());
+    let horizon = Horizon::recent(table);
+    let mut removed_by = Xid::INVALID;
+    let (mut found, mut misses, mut freed) = (false, 0, 0);
+    let mut entries: Vec<_> = request
+        .entries()
+        .filter_map(|(entry, status)| Some((tid::from_tid(entry)?, status)))
+        .filter(|(_, status)| !is_bottom_up || status.promising)
+        .collect();
+    if is_bottom_up && entries.len() * PROMISING_DIVISOR < total {
+        request.found_nothing();
+        return Xid::INVALID;
+    }
+    // Superseded versions have lower row numbers, so live ones are rarely examined.
+    entries.sort_unstable_by_key(|(row, _)| *row);
+    let mut rows = PageRows::new(&store, entries.len());
+    for (row, status) in entries {
+        let covered = || rows.is_covered(&store, row).or_raise();
+        if let Some(xid) = lookup::dead_to_all(&store, row, horizon, covered) {
+            status.knowndeletable = true;
+            removed_by = removed_by.newer(xid);
+            (found, misses, freed) = (true, 0, freed + i32::from(status.freespace));
+        } else if status.knowndeletable {
+            // An entry that is already marked as dead is deleted, even though the horizon has since moved back.
+            removed_by = Xid::next_unassigned().previous();
+        } else {
+            misses += 1;
+        }
+        if is_bottom_up && misses >= if freed >= space_target { 1 } else { MAX_MISSES } {
+            break;
         }
     }
-}
-
-/// Tells an index which of the entries it would like to drop are of rows that are dead to all; returns the newest
-/// transaction that a standby's snapshots must not be older than.
-///
-/// # Safety
-/// `request` as core passes it to `index_delete_tuples`.
-pub unsafe fn index_delete_tuples(table: Rel, request: *mut pg_sys::TM_IndexDeleteOp) -> pg_sys::TransactionId {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let Some(store) = Store::open(table) else { return none_deletable(request) };
-        let hoping = (*request).bottomup;
-        let horizon = Horizon::recent(table);
-        let mut removed_by = pg_sys::InvalidTransactionId;
-        let (mut found, mut in_vain, mut freed) = (false, 0, 0);
-        let entries = std::slice::from_raw_parts((*request).deltids, (*request).ndeltids as usize).iter();
-        let mut entries: Vec<_> = entries
-            .filter_map(|entry| Some((tid::from_tid(entry.tid)?, (*request).status.add(entry.id as usize))))
-            .filter(|(_, status)| !hoping || (**status).promising)
-            .collect();
-        if hoping && entries.len() * WORTH_HOPING < (*request).ndeltids as usize {
-            return none_deletable(request);
-        }
-        // Versions that were replaced have the lower numbers, so the living ones are seldom looked at.
-        entries.sort_unstable_by_key(|(row, _)| *row);
-        let mut rows = PageRows::new(&store, entries.len());
-        for (row, status) in entries {
-            let status = &mut *status;
-            let covered = || rows.is_covered(&store, row).or_raise();
-            if let Some(xid) = lookup::dead_to_all(&store, row, horizon, covered) {
-                status.knowndeletable = true;
-                removed_by = newer(removed_by, xid);
-                (found, in_vain, freed) = (true, 0, freed + i32::from(status.freespace));
-            } else if status.knowndeletable {
-                // What the index takes for dead already goes, though the horizon that said so has gone back since.
-                removed_by = before(pg_sys::ReadNextTransactionId());
-            } else {
-                in_vain += 1;
-            }
-            if hoping && in_vain >= if freed >= (*request).bottomupfreespace { 1 } else { GIVE_UP_AFTER } {
-                break;
-            }
-        }
-        // An index that only hopes to find something to delete wants an empty list if there is nothing.
-        if !found && hoping {
-            (*request).ndeltids = 0;
-        }
-        removed_by
+    if !found {
+        request.found_nothing();
     }
-}
-
-/// # Safety
-/// `request` must be valid.
-unsafe fn none_deletable(request: *mut pg_sys::TM_IndexDeleteOp) -> pg_sys::TransactionId {
-    // SAFETY: the caller's promise.
-    unsafe {
-        if (*request).bottomup {
-            (*request).ndeltids = 0;
-        }
-    }
-    pg_sys::InvalidTransactionId
+    removed_by
 }

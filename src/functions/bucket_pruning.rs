@@ -8,10 +8,11 @@ use super::grid::Grid;
 use crate::hypertable::interval::Unit;
 use crate::hypertable::key::Kind;
 use crate::hypertable::now;
+use crate::pg::catalog::BuiltinType;
 use crate::pg::memory::stack;
 use crate::pg::node::build::{Strategy, call, constant, orochi_function_name};
-use crate::pg::node::{NodeRef, Planner, Ref, bigint, case_when, child, children, list_of};
-use crate::pg::pg_sys::{self, FromExpr, FuncExpr, JoinExpr, Node, NodeTag, Query, Var};
+use crate::pg::node::{NodeList, NodeRef, Planner, Ref, bigint, case_when, child, children, set};
+use crate::pg::pg_sys::{self, FromExpr, FuncExpr, JoinExpr, NodeTag, Query, Var};
 use crate::pg::types::time_zone::Zone;
 use pgrx::datum::Interval;
 
@@ -22,7 +23,7 @@ const DAY: i64 = 86_400_000_000;
 const ZONE_MARGIN: i64 = 2 * DAY;
 
 /// # Safety
-/// Arguments as core passes them to `get_relation_info_hook`.
+/// Arguments as PostgreSQL passes them to `get_relation_info_hook`.
 #[pgrx::pg_guard]
 pub unsafe extern "C-unwind" fn add_predicates(root: *mut pg_sys::PlannerInfo, rel: *mut pg_sys::RelOptInfo) {
     // SAFETY: the hook's arguments are valid until planning ends.
@@ -34,17 +35,19 @@ fn visit(query: Ref<Query>, index: i32, node: NodeRef) {
     stack::check_depth();
     if let Some(from) = node.cast::<FromExpr>() {
         children!(from.fromlist).into_iter().for_each(|item| visit(query, index, item));
-        // SAFETY: the planner may modify its query, and the field gets another list of conditions.
-        unsafe { (*from.raw()).quals = extended(query, index, children!(from.quals)).unwrap_or(from.quals) };
+        if let Some(conditions) = extended(query, index, children!(from.quals)) {
+            set!(from, quals = conditions);
+        }
     } else if let Some(join) = node.cast::<JoinExpr>() {
         child!(join.larg).into_iter().chain(child!(join.rarg)).for_each(|side| visit(query, index, side));
-        // SAFETY: as for WHERE above.
-        unsafe { (*join.raw()).quals = extended(query, index, children!(join.quals)).unwrap_or(join.quals) };
+        if let Some(conditions) = extended(query, index, children!(join.quals)) {
+            set!(join, quals = conditions);
+        }
     }
 }
 
 /// The conditions with those that they imply for a table, if there are any.
-fn extended(query: Ref<Query>, index: i32, mut conditions: Vec<NodeRef>) -> Option<*mut Node> {
+fn extended(query: Ref<Query>, index: i32, mut conditions: Vec<NodeRef>) -> Option<NodeRef> {
     let count = conditions.len();
     for position in 0..count {
         let found = Strategy::of(conditions[position], |operand| BucketCall::of(query, index, operand));
@@ -61,7 +64,7 @@ fn extended(query: Ref<Query>, index: i32, mut conditions: Vec<NodeRef>) -> Opti
             implied.intern(&mut conditions);
         }
     }
-    (conditions.len() > count).then(|| list_of(conditions).cast())
+    (conditions.len() > count).then(|| NodeList::of(conditions).node())?
 }
 
 /// An inlined `time_bucket`, or a `date_bin`, of a hypertable's time column with otherwise constant arguments.
@@ -73,7 +76,7 @@ struct BucketCall {
 
 /// The value of a finite constant.
 fn tick_of(node: NodeRef) -> Option<i64> {
-    let constant = node.cast::<pg_sys::Const>().filter(|constant| !constant.constisnull)?;
+    let constant = node.as_const().filter(|constant| !constant.constisnull)?;
     let kind = Kind::of(constant.consttype)?;
     // SAFETY: the kind is that of the constant's type.
     Some(unsafe { kind.tick(constant.constvalue) }).filter(|tick| kind.limits().has(*tick))
@@ -146,13 +149,14 @@ impl BucketCall {
         let margin =
             if self.grid.zone.is_some() || bound.result_type() != self.column.result_type() { ZONE_MARGIN } else { 0 };
         let microseconds = || length.checked_mul(if self.kind == Kind::Date { DAY } else { 1 })?.checked_add(margin);
-        let interval = |length| Some((length, constant(pg_sys::INTERVALOID, Interval::new(0, 0, length).ok()?)));
-        let days = |days: i32| (days.into(), constant(pg_sys::INT4OID, days));
+        let interval =
+            |length| Some((length, constant(BuiltinType::Interval.oid(), Interval::new(0, 0, length).ok()?)));
+        let days = |days: i32| (days.into(), constant(BuiltinType::Int4.oid(), days));
         let (bound, plus, (ticks, addend), infinity) = match Kind::of(bound.result_type())? {
             Kind::TimestampTz => (bound, pg_sys::F_TIMESTAMPTZ_PL_INTERVAL, interval(microseconds()?)?, i64::MAX),
             Kind::Timestamp => (bound, pg_sys::F_TIMESTAMP_PL_INTERVAL, interval(microseconds()?)?, i64::MAX),
             Kind::Date => (bound, pg_sys::F_DATE_PLI, days((microseconds()? / DAY + 1) as i32), i32::MAX.into()),
-            _ => (bound.cast_to(pg_sys::INT8OID)?, pg_sys::F_INT8PL, (length, bigint(length)), i64::MAX),
+            _ => (bound.cast_to(BuiltinType::Int8.oid())?, pg_sys::F_INT8PL, (length, bigint(length)), i64::MAX),
         };
         let r#type = bound.result_type();
         let fits = Strategy::Less.apply(bound, constant(r#type, Kind::of(r#type)?.limits().last - ticks));

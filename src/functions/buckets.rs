@@ -8,13 +8,13 @@ const DAY: i128 = 86_400_000_000;
 /// Monday, 3 January 2000, in days from PostgreSQL's epoch.
 const MONDAY: i64 = 2;
 
-/// What buckets there are. Ticks are microseconds or days from 1 January 2000.
+/// A bucketing scheme. Ticks are microseconds or days from 1 January 2000.
 pub struct Buckets {
     unit: Unit,
     width: Interval,
-    /// With which a bucket begins.
+    /// The start of one bucket.
     origin: i64,
-    /// How much later than `width` and `origin` say each begins.
+    /// Added to the start of every bucket.
     later: i64,
 }
 
@@ -22,7 +22,7 @@ fn invalid(what: &str, hint: &str) -> OrochiError {
     OrochiError::InvalidOption { what: what.into(), hint: hint.into() }
 }
 
-/// The ticks of an interval's days and shorter units; `None` if they are no whole number or too many.
+/// An interval's days and smaller units in ticks; `None` for a fraction or on overflow.
 fn ticks(unit: Unit, interval: &SqlInterval) -> Option<i64> {
     let microseconds = i128::from(interval.days()) * DAY + i128::from(interval.micros());
     let tick = if unit == Unit::Day { DAY } else { 1 };
@@ -30,7 +30,7 @@ fn ticks(unit: Unit, interval: &SqlInterval) -> Option<i64> {
 }
 
 impl Buckets {
-    /// Without an origin weeks begin on Monday, and months with those of the year 2000.
+    /// Without an origin, weeks start on Monday and months count from January 2000.
     pub fn new(
         unit: Unit,
         width: &SqlInterval,
@@ -70,7 +70,7 @@ impl Buckets {
         if width > 0 { Ok(buckets) } else { Err(invalid("invalid bucket_width", "The bucket width must be positive.")) }
     }
 
-    /// No bucket has more ticks.
+    /// An upper bound of a bucket's length in ticks.
     pub fn max_length(&self) -> i64 {
         match self.width {
             Interval::Ticks(length) => length,
@@ -80,7 +80,7 @@ impl Buckets {
         }
     }
 
-    /// Ticks of each bucket, unless they are of months.
+    /// The length in ticks; `None` for months.
     pub fn length(&self) -> Option<i64> {
         match self.width {
             Interval::Ticks(length) => Some(length),
@@ -88,7 +88,7 @@ impl Buckets {
         }
     }
 
-    /// The first tick of the bucket that one belongs to.
+    /// The start of the bucket that contains a tick.
     pub fn first(&self, tick: i64) -> Option<i64> {
         match self.width {
             Interval::Ticks(length) => {
@@ -110,8 +110,7 @@ impl Buckets {
         }
     }
 
-    /// The tick of a month that is as far into it as the origin is into its own. Shorter months have their last day in the place of one that they lack, as when months are
-    /// added to a timestamp.
+    /// The origin's day and time in another month. The day is clamped, as when months are added to a timestamp.
     fn begin_in(&self, month: i64) -> Option<i64> {
         let begin = |month| Interval::begin_of_month(self.unit, month);
         let (day, _) = self.unit.days()?;

@@ -4,13 +4,13 @@
 //! repeated period (an hour) occur twice, and longer ones (a day) continue. Every bucket thus starts at or before the
 //! instants that it contains, and after the previous bucket.
 
-/// Around a moment clocks change at most once within it, and by less: some zones have left out a day, or had one twice. In microseconds.
+/// In microseconds: a window with at most one transition, and longer than any. Some zones have skipped or repeated a whole day.
 const TRANSITION_WINDOW: i64 = 26 * 3_600_000_000;
-/// No clocks go forward and back again within it.
+/// No zone reverts a transition within this time.
 const MIN_ROUND_TRIP: i64 = 8 * 24 * 3_600_000_000;
 const SECOND: i64 = 1_000_000;
 
-/// A change of the clocks, with how far they are ahead of UTC before and from then on.
+/// A transition, with the UTC offsets before and after it.
 struct Change {
     at: i64,
     before: i64,
@@ -18,13 +18,13 @@ struct Change {
 }
 
 impl Change {
-    /// For how long they show again what they have shown.
+    /// The length of the repeated period.
     fn back(&self) -> i64 {
         self.before - self.after
     }
 }
 
-/// The change between two moments, if there is one. Clocks change at whole seconds.
+/// The transition between two instants, if there is one. Transitions occur at whole seconds.
 fn change(offset: &impl Fn(i64) -> i64, from: i64, to: i64) -> Option<Change> {
     let before = offset(from);
     if offset(to) == before {
@@ -39,8 +39,8 @@ fn change(offset: &impl Fn(i64) -> i64, from: i64, to: i64) -> Option<Change> {
     Some(Change { at, before, after: offset(at) })
 }
 
-/// The moment at which the bucket of another one begins. `length` is that of buckets, or more than any change of the clocks if they have no fixed one; `first` says with
-/// which time, as clocks show it, the bucket of another such time begins; `offset` how far they are ahead of UTC.
+/// The start of the bucket that contains an instant. `length` is the bucket length, or exceeds any transition if that
+/// varies. `first` floors a local time, and `offset` returns the UTC offset at an instant.
 pub fn begin(
     mut moment: i64,
     length: i64,
@@ -50,13 +50,13 @@ pub fn begin(
     let (first, begin) = loop {
         let ahead = offset(moment);
         let first = first(moment.checked_add(ahead)?)?;
-        // If the clocks have not changed since.
+        // Correct if there has been no transition since.
         let begin = first.checked_sub(ahead)?;
         if moment.saturating_sub(begin) < MIN_ROUND_TRIP && offset(begin.saturating_sub(TRANSITION_WINDOW)) == ahead {
             return Some(begin);
         }
         match change(&offset, moment.saturating_sub(TRANSITION_WINDOW), moment) {
-            // A time that was shown before, of a bucket that had begun by then.
+            // A repeated local time, in a bucket that started before the transition.
             Some(change) if moment - change.at < change.back() && (length > change.back() || begin < change.at) => {
                 moment = change.at - 1;
             }
@@ -71,7 +71,7 @@ pub fn begin(
     Some(match once < change.at {
         true if length <= change.back() && again >= change.at => again,
         true => once,
-        // The clocks show it only after the change, or have gone past it.
+        // The local start occurs only after the transition, or was skipped by it.
         false => again.max(change.at),
     })
 }
@@ -85,7 +85,7 @@ mod unit {
     const HOUR: i64 = 60 * MINUTE;
     const DAY: i64 = 24 * HOUR;
 
-    /// Clocks that change once, at 0, by so much.
+    /// A zone with one transition, at 0.
     fn clocks(by: i64) -> impl Fn(i64) -> i64 {
         move |moment| if moment < 0 { -5 * HOUR } else { -5 * HOUR + by }
     }

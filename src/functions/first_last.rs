@@ -1,7 +1,7 @@
 //! The aggregates `first` and `last`: the value of the row with the earliest, or the latest, time.
 
 use super::first_last_state;
-use crate::pg::pg_sys::FunctionCallInfo;
+use crate::pg::fmgr::frame::Frame;
 use pgrx::datum::Internal;
 use pgrx::prelude::*;
 use std::cmp::Ordering;
@@ -12,63 +12,63 @@ use std::cmp::Ordering;
 CREATE FUNCTION orochi_internal.first_add(state internal, value anyelement, "time" "any") RETURNS internal
     LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn first_add(info: FunctionCallInfo) -> Internal {
-    // SAFETY: declared with these arguments.
-    Internal::from(Some(unsafe { first_last_state::add(info, Ordering::Less) }))
+fn first_add(frame: Frame) -> Internal {
+    // SAFETY: the declaration has these three arguments, and the aggregate passes only its own state.
+    Internal::from(Some(unsafe { first_last_state::add(frame, Ordering::Less) }))
 }
 
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.last_add(state internal, value anyelement, "time" "any") RETURNS internal
     LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn last_add(info: FunctionCallInfo) -> Internal {
-    // SAFETY: as above.
-    Internal::from(Some(unsafe { first_last_state::add(info, Ordering::Greater) }))
+fn last_add(frame: Frame) -> Internal {
+    // SAFETY: the declaration has these three arguments, and the aggregate passes only its own state.
+    Internal::from(Some(unsafe { first_last_state::add(frame, Ordering::Greater) }))
 }
 
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.first_merge(state internal, other internal) RETURNS internal
     LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn first_merge(info: FunctionCallInfo) -> Internal {
-    // SAFETY: as above.
-    Internal::from(unsafe { first_last_state::merge(info, Ordering::Less) })
+fn first_merge(frame: Frame) -> Internal {
+    // SAFETY: the declaration has two `internal` arguments, in which the aggregate passes its own states.
+    Internal::from(unsafe { first_last_state::merge(frame, Ordering::Less) })
 }
 
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.last_merge(state internal, other internal) RETURNS internal
     LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn last_merge(info: FunctionCallInfo) -> Internal {
-    // SAFETY: as above.
-    Internal::from(unsafe { first_last_state::merge(info, Ordering::Greater) })
+fn last_merge(frame: Frame) -> Internal {
+    // SAFETY: the declaration has two `internal` arguments, in which the aggregate passes its own states.
+    Internal::from(unsafe { first_last_state::merge(frame, Ordering::Greater) })
 }
 
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.first_last_send(state internal) RETURNS bytea
     LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn first_last_send(info: FunctionCallInfo) -> Vec<u8> {
-    // SAFETY: as above.
-    unsafe { first_last_state::serialize(info) }
+fn first_last_send(frame: Frame) -> Vec<u8> {
+    // SAFETY: the only argument is the aggregate's own state.
+    unsafe { first_last_state::serialize(frame) }
 }
 
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.first_last_receive(bytes bytea, state internal) RETURNS internal
     LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn first_last_receive(bytes: &[u8], _state: Internal, info: FunctionCallInfo) -> Internal {
-    // SAFETY: as above; the bytes come from the function before, for nobody else can call this one.
-    Internal::from(unsafe { first_last_state::deserialize(info, bytes) })
+fn first_last_receive(bytes: &[u8], _state: Internal, frame: Frame) -> Internal {
+    // SAFETY: the bytes come from `first_last_send`, because SQL cannot call a function with an `internal` argument.
+    Internal::from(unsafe { first_last_state::deserialize(frame, bytes) })
 }
 
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.first_last_result(state internal, value anyelement, "time" "any") RETURNS anyelement
     LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn first_last_result(info: FunctionCallInfo) -> Internal {
-    // SAFETY: as above.
-    Internal::from(unsafe { first_last_state::result(info) })
+fn first_last_result(frame: Frame) -> Internal {
+    // SAFETY: the first argument is the aggregate's own state.
+    Internal::from(unsafe { first_last_state::result(frame) })
 }
 
 extension_sql!(

@@ -2,14 +2,14 @@
 
 use super::histogram_state;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::pg_sys::FunctionCallInfo;
+use crate::pg::fmgr::frame::Frame;
 use pgrx::datum::Internal;
 use pgrx::prelude::*;
 
-/// Ranges that a histogram has at most.
+/// Maximum number of buckets.
 const MAX_BUCKETS: i32 = 100_000;
 
-/// The place of a value among counts: the first is for values below all ranges, the last for those at or above their end.
+/// The index of a value's count. The first is for values below `min`, and the last for those at or above `max`.
 fn place(value: f64, min: f64, max: f64, buckets: i32) -> Result<usize, OrochiError> {
     if !(min.is_finite() && max.is_finite() && min < max && (1..=MAX_BUCKETS).contains(&buckets)) {
         return Err(OrochiError::InvalidOption {
@@ -19,7 +19,7 @@ fn place(value: f64, min: f64, max: f64, buckets: i32) -> Result<usize, OrochiEr
             ),
         });
     }
-    // As PostgreSQL's width_bucket has it, so that both agree on values at the edge of a range. Halves are as far apart as a float can say.
+    // Matches `width_bucket` at bucket boundaries. Halving avoids an overflow of the difference.
     let part = match max - min {
         length if length.is_finite() => (value - min) / length,
         _ => (value / 2.0 - min / 2.0) / (max / 2.0 - min / 2.0),
@@ -50,14 +50,14 @@ fn histogram_add(
     min: Option<f64>,
     max: Option<f64>,
     nbuckets: Option<i32>,
-    info: FunctionCallInfo,
+    frame: Frame,
 ) -> Internal {
     let (Some(value), Some(min), Some(max), Some(buckets)) = (value, min, max, nbuckets) else {
         return state.unwrap_or_else(|| Internal::from(None));
     };
     let place = place(value, min, max, buckets).or_raise();
     let add = |counts: &mut [i32]| {
-        // A state that others made can be of any length.
+        // A user-supplied state can have any length.
         let known = counts.len() == buckets as usize + 2;
         let count = counts.get_mut(place).filter(|_| known).and_then(|count| Some((count.checked_add(1)?, count)));
         match count {
@@ -65,18 +65,18 @@ fn histogram_add(
             None => changed().raise(),
         }
     };
-    // SAFETY: declared with this state.
-    Internal::from(Some(unsafe { histogram_state::update(info, buckets as usize + 2, add) }))
+    // SAFETY: the first argument is declared as `int[]`.
+    Internal::from(Some(unsafe { histogram_state::update(frame, buckets as usize + 2, add) }))
 }
 
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.histogram_merge(state int[], other int[]) RETURNS int[]
     LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn histogram_merge(state: Option<Internal>, info: FunctionCallInfo) -> Internal {
-    // SAFETY: declared with these arguments.
+fn histogram_merge(state: Option<Internal>, frame: Frame) -> Internal {
+    // SAFETY: both arguments are declared as `int[]`.
     unsafe {
-        let Some(other) = histogram_state::argument(info, 1) else {
+        let Some(other) = histogram_state::argument(frame, 1) else {
             return state.unwrap_or_else(|| Internal::from(None));
         };
         let add = |counts: &mut [i32]| {
@@ -85,7 +85,7 @@ fn histogram_merge(state: Option<Internal>, info: FunctionCallInfo) -> Internal 
             }
             counts.iter_mut().zip(&other).for_each(|(count, more)| *count = count.saturating_add(*more));
         };
-        Internal::from(Some(histogram_state::update(info, other.len(), add)))
+        Internal::from(Some(histogram_state::update(frame, other.len(), add)))
     }
 }
 

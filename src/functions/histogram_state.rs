@@ -3,24 +3,27 @@
 //! Users can pass arbitrary arrays to the support functions, directly or through their own aggregates, so every array
 //! is validated.
 
+use crate::pg::catalog::BuiltinType;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame;
-use crate::pg::pg_sys::{self, Datum, FunctionCallInfo};
+use crate::pg::fmgr::frame::Frame;
+use crate::pg::pg_sys::Datum;
+use crate::pg::types::array::FlatArray;
 use pgrx::IntoDatum;
 use pgrx::array::RawArray;
 use std::ptr::NonNull;
 
-/// The counts in an array: it has one dimension, and no NULL, which would take no room among them.
+/// The elements of a one-dimensional integer array without NULLs.
 ///
 /// # Safety
-/// The datum must be an array that is not NULL, and nobody else may use it meanwhile.
+/// The datum must be an array that is not accessed elsewhere while the slice is used.
 unsafe fn counts<'a>(datum: Datum) -> Result<(Datum, &'a mut [i32]), OrochiError> {
-    // SAFETY: the caller's promise; the length is that of the only dimension, and each element has four bytes.
+    // SAFETY: the datum is an array, whose elements are read only after its type, dimensions and lack of NULLs have been checked.
     unsafe {
-        let array = NonNull::new(pg_sys::pg_detoast_datum(datum.cast_mut_ptr()).cast::<pg_sys::ArrayType>());
+        let array = NonNull::new(FlatArray::from_datum(datum).raw());
         let known = array.filter(|array| {
             let array = array.as_ref();
-            array.ndim == 1 && array.dataoffset == 0 && array.elemtype == pg_sys::INT4OID
+            array.ndim == 1 && array.dataoffset == 0 && array.elemtype == BuiltinType::Int4.oid()
         });
         let Some(array) = known else {
             let hint = "The state must be a one-dimensional integer array without nulls.".into();
@@ -34,15 +37,13 @@ unsafe fn counts<'a>(datum: Datum) -> Result<(Datum, &'a mut [i32]), OrochiError
 ///
 /// # Safety
 /// Must be called with the frame of a function whose first argument is an `int[]`.
-pub unsafe fn update(info: FunctionCallInfo, len: usize, change: impl FnOnce(&mut [i32])) -> Datum {
-    // SAFETY: the caller's promise. Core keeps the state in the memory of the groups, and lets transition functions change it there.
+pub unsafe fn update(frame: Frame, len: usize, change: impl FnOnce(&mut [i32])) -> Datum {
+    // SAFETY: the first argument is an `int[]`. `aggregate_context` has checked that this is an aggregate call, which
+    // may modify its state in place.
     unsafe {
-        let (memory, state) = (frame::aggregate_memory(info), frame::argument(info, 0));
+        let (memory, state) = (frame.aggregate_context(), frame::argument(frame.raw(), 0));
         let datum = if state.isnull {
-            let old = pg_sys::MemoryContextSwitchTo(memory);
-            let made = vec![0i32; len].into_datum();
-            pg_sys::MemoryContextSwitchTo(old);
-            made.unwrap_or(Datum::null())
+            memory.run(|| vec![0i32; len].into_datum()).unwrap_or(Datum::null())
         } else {
             state.value
         };
@@ -56,10 +57,10 @@ pub unsafe fn update(info: FunctionCallInfo, len: usize, change: impl FnOnce(&mu
 ///
 /// # Safety
 /// The argument must be an `int[]`.
-pub unsafe fn argument(info: FunctionCallInfo, number: usize) -> Option<Vec<i32>> {
-    // SAFETY: the caller's promise.
+pub unsafe fn argument(frame: Frame, number: usize) -> Option<Vec<i32>> {
+    // SAFETY: the argument exists and is an `int[]`, whose elements are copied at once.
     unsafe {
-        let argument = frame::argument(info, number);
+        let argument = frame::argument(frame.raw(), number);
         (!argument.isnull).then(|| counts(argument.value).or_raise().1.to_vec())
     }
 }

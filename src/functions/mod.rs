@@ -22,7 +22,8 @@ COMMENT ON SCHEMA orochi_internal IS 'internal tables and support functions of O
     bootstrap
 );
 
-// Core asks the owner of an aggregate for rights on its parts, and the processes of jobs are superusers. docs/reference/public-functions.md lists what is left.
+// PostgreSQL checks the privileges on support functions for the aggregate's owner, and job workers are superusers.
+// docs/reference/public-functions.md lists what stays public.
 pgrx::extension_sql!(
     r#"
 DO $$

@@ -2,7 +2,7 @@
 
 use crate::cluster::definition::Distribution;
 use crate::cluster::hosted::{self, rows};
-use crate::pg::catalog::{self, relations, unsharded};
+use crate::pg::catalog::{RelKind, relations, unsharded};
 use crate::pg::error::OrRaise;
 use crate::pg::server;
 use crate::pg::types::regclass::RegClass;
@@ -20,8 +20,7 @@ CREATE FUNCTION orochi_internal.remote_sizes(relation regclass, in_bytes boolean
 fn remote_sizes(relation: RegClass, in_bytes: bool) -> SetOfIterator<'static, String> {
     let mut sizes = Vec::new();
     // The caller adds this node's figures, which already are the owner's. Only for the rows of a plain table does it prefer the result.
-    let is_known =
-        unsharded::is(relation.0) && (in_bytes || catalog::relation_kind(relation.0) != pg_sys::RELKIND_RELATION);
+    let is_known = unsharded::is(relation.0) && (in_bytes || RelKind::of(relation.0) != RelKind::TABLE);
     if let Some(map) = hosted::coordinated()
         && let Some(Distribution::Hash { group, .. }) = Distribution::of(relation.0)
         && !is_known

@@ -38,7 +38,7 @@ fn time_bucket_months(bucket_width: SqlInterval, ts: Timestamp, origin: Timestam
     months(bucket_width, ts, origin, None)
 }
 
-/// The same, where each bucket begins so much later.
+/// The variant with an offset.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi_internal.time_bucket_months(bucket_width interval, ts timestamp, origin timestamp, "offset" interval) RETURNS timestamp
     LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
@@ -52,7 +52,7 @@ fn time_bucket_months_later(
     months(bucket_width, ts, origin, Some(&offset))
 }
 
-/// The beginning of the bucket of a time by the clocks of a time zone.
+/// The start of a bucket in the local time of a zone.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi.time_bucket(bucket_width interval, ts timestamptz, timezone text, origin timestamptz DEFAULT NULL, "offset" interval DEFAULT NULL)
     RETURNS timestamptz LANGUAGE c IMMUTABLE PARALLEL SAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
@@ -115,19 +115,19 @@ fn time_bucket_bigint(bucket_width: i64, ts: i64, offset: default!(i64, "0")) ->
     multiple(bucket_width, ts, offset)
 }
 
-/// The same of an `integer`.
+/// The variant for `integer`.
 #[pg_extern(immutable, parallel_safe, strict, name = "time_bucket")]
 fn time_bucket_integer(bucket_width: i32, ts: i32, offset: default!(i32, "0")) -> i32 {
     i32::try_from(multiple(bucket_width.into(), ts.into(), offset.into())).unwrap_or_else(|_| too_small())
 }
 
-/// The same of a `smallint`.
+/// The variant for `smallint`.
 #[pg_extern(immutable, parallel_safe, strict, name = "time_bucket")]
 fn time_bucket_smallint(bucket_width: i16, ts: i16, offset: default!(i16, "0")) -> i16 {
     i16::try_from(multiple(bucket_width.into(), ts.into(), offset.into())).unwrap_or_else(|_| too_small())
 }
 
-// None is STRICT: the planner would not put their bodies in their place. Without an origin weeks begin on Monday, and months with that of the year 2000.
+// STRICT would prevent inlining. Without an origin, weeks start on Monday and months count from January 2000.
 extension_sql!(
     r#"
 CREATE FUNCTION orochi.time_bucket(bucket_width interval, ts timestamp, origin timestamp) RETURNS timestamp

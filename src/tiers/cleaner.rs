@@ -7,14 +7,13 @@
 
 use super::retention::{self, EXPIRED};
 use super::{holders, publisher};
-use crate::columnar::am;
 use crate::columnar::store::Store;
-use crate::columnar::stripe;
+use crate::columnar::{am, stripe};
 use crate::objects::ask::Objects;
 use crate::objects::{blob, fault::Fault, fault::FaultExt, settings as objects};
-use crate::pg::error::done;
-use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::error::{OrRaise, OrochiError, done};
+use crate::pg::pg_sys::Oid;
+use crate::pg::storage::locks;
 use crate::pg::transaction::horizon;
 use crate::pg::{LockMode, OpenRel, server};
 use crate::workers::detached;
@@ -25,7 +24,7 @@ use std::time::{Duration, Instant};
 const JOB: &str = "objects";
 /// After deleting for this long, the cleaner yields to other databases.
 const TIME_SLICE: Duration = Duration::from_secs(10);
-/// A request may take a minute, and one is made at a time.
+/// Requests are sequential, and each may take a minute.
 const STALL_LIMIT: Duration = Duration::from_secs(300);
 /// Objects that are deleted in one transaction.
 const BATCH: i64 = 100;
@@ -38,7 +37,7 @@ pub fn register() {
     detached::register(JOB, clean);
 }
 
-/// The maintenance worker's part, which makes no request.
+/// Called by the maintenance worker, so it must not contact the object store.
 fn schedule(_context: &JobContext) -> Result<JobReport, JobError> {
     if objects::are_complete() && server::transaction(has_work) {
         detached::request(JOB);
@@ -65,14 +64,14 @@ fn clean(context: &JobContext) -> JobReport {
         if context.should_stop() {
             return report;
         }
-        context.attempt("looking for unused objects", || look(&group));
+        context.attempt("looking for unused objects", || queue_unused(&group));
         context.progress();
     }
     // This database's list releases no group until the others have published theirs.
     if server::transaction(has_expired_objects) {
         publisher::publish_others(context, |_| true);
     }
-    // Others have to know what is needed here before anything is deleted.
+    // Publish this database's list before deleting anything.
     if !publisher::publish_own(context) {
         return report;
     }
@@ -95,7 +94,7 @@ struct Group {
     id: i64,
     chunk: Oid,
     live: Option<Vec<i64>>,
-    /// A copy of the database has the same groups. Only who has stored objects deletes them.
+    /// Copies of a database inherit its groups, but only the database that stored the objects deletes them.
     is_own: bool,
 }
 
@@ -116,15 +115,13 @@ fn groups() -> Vec<Group> {
     }))
 }
 
-/// Notes the objects of a group that no stripe needs. Where somebody moves the chunk, or changes it altogether, that is left to the next look.
-fn look(group: &Group) {
-    let lock = LockMode::ShareUpdateExclusive.raw();
-    // SAFETY: within a transaction, which gives the lock back.
-    if !unsafe { pg_sys::ConditionalLockRelationOid(group.chunk, lock) } {
+/// Queues a group's unreferenced objects for deletion. A chunk that is being moved or rewritten is left for the next run.
+fn queue_unused(group: &Group) {
+    if !locks::try_lock_relation(group.chunk, LockMode::ShareUpdateExclusive) {
         return;
     }
     let table = OpenRel::if_exists(group.chunk);
-    if table.is_none() && has_changed_hands(group) {
+    if table.is_none() && has_changed_owner(group) {
         return;
     }
     let live = table.as_ref().map_or_else(Vec::new, |table| in_use(table, group.id as u64));
@@ -140,13 +137,13 @@ fn look(group: &Group) {
     };
     let unused = unused.map_err(|fault| fault.at("could not list objects".into())).or_raise();
     if let Some(table) = &table {
-        // Queries there that are older than all here end before the objects go.
+        // Cancel standby queries that may still need the objects.
         horizon::tell_standbys_of_all(table.rel());
     }
     let note =
         "INSERT INTO orochi_internal.unused_object (key, unused_lsn) SELECT k, pg_catalog.pg_current_wal_insert_lsn()
         FROM pg_catalog.unnest($1) k ON CONFLICT DO NOTHING";
-    // Nothing may come later but what was on its way when the move failed.
+    // After a failed move, only uploads that were in flight can still arrive.
     let forget =
         "DELETE FROM orochi_internal.object_group WHERE group_id = $1 AND unused_at < now() - interval '5 minutes'
         AND NOT EXISTS (SELECT FROM orochi_internal.unused_object u WHERE pg_catalog.starts_with(u.key, $2))";
@@ -162,16 +159,16 @@ fn look(group: &Group) {
     }
 }
 
-/// Whether a shard move has taken the group away, or brought it back, since it was listed.
-fn has_changed_hands(group: &Group) -> bool {
+/// Whether a shard move has changed the group's ownership since it was listed.
+fn has_changed_owner(group: &Group) -> bool {
     let query = "SELECT NOT EXISTS (SELECT FROM orochi_internal.object_group WHERE group_id = $1 AND chunk = $2 AND (database <> 0 OR NOT $3) FOR UPDATE SKIP LOCKED)";
     done(Spi::get_one_with_args(query, &[group.id.into(), group.chunk.into(), group.is_own.into()])) == Some(true)
 }
 
-/// The stripes of a group that somebody may read, or read again after a crash.
+/// The stripes of a group that are still readable, or could be after a crash.
 fn in_use(table: &OpenRel, group: u64) -> Vec<i64> {
     let store = am::is_columnar(table.rel().raw()).then(|| Store::open(table.rel())).flatten();
-    let found = store.map(|store| stripe::far_in_use(&store).or_raise()).unwrap_or_default();
+    let found = store.map(|store| stripe::cold_blobs_in_use(&store).or_raise()).unwrap_or_default();
     let mut numbers: Vec<_> = found.iter().filter(|far| far.group == group).map(|far| i64::from(far.number)).collect();
     numbers.sort_unstable();
     numbers.dedup();

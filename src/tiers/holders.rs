@@ -8,13 +8,11 @@
 use super::publisher;
 use super::retention::{self, EXPIRED};
 use crate::objects::ask::Objects;
-use crate::objects::blob;
 use crate::objects::fault::{Fault, FaultExt};
-use crate::objects::settings;
-use crate::pg::error::OrRaise;
-use crate::pg::error::done;
+use crate::objects::{blob, settings};
+use crate::pg::error::{OrRaise, done};
 use crate::pg::executor::select;
-use crate::pg::pg_sys;
+use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, random};
 use crate::workers::EXTENSION;
 use pgrx::prelude::*;
@@ -24,15 +22,15 @@ use std::fs;
 use std::time::{Duration, SystemTime};
 
 const PREFIX: &str = "orochi/holders/";
-/// Lists are written anew at least so often.
-const RENEWED: Duration = Duration::from_secs(24 * 3600);
-/// One that was not written anew for so long belongs to a database that is gone.
-const FORGOTTEN: Duration = Duration::from_secs(30 * 24 * 3600);
+/// Maximum interval between rewrites of a list.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+/// A list this old is assumed to belong to a dropped database.
+const ABANDONED_AFTER: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// The list of a database, as it is in the bucket.
+/// A database's list, as stored in the bucket.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct List {
-    /// By this its writer knows it again.
+    /// Lets the writer recognize its own list.
     token: u64,
     /// Seconds since 1970.
     written: u64,
@@ -48,7 +46,7 @@ impl List {
     }
 
     fn is_abandoned(&self) -> bool {
-        self.age() >= FORGOTTEN.saturating_add(Duration::from_secs(self.keep))
+        self.age() >= ABANDONED_AFTER.saturating_add(Duration::from_secs(self.keep))
     }
 }
 
@@ -61,7 +59,7 @@ fn key(holder: i64) -> String {
 }
 
 /// The table that identifies this database's list; `None` without the extension, or with a version that has no tiers.
-pub fn table() -> Option<pg_sys::Oid> {
+pub fn table() -> Option<Oid> {
     let query = "SELECT pg_catalog.to_regclass('orochi_internal.object_holder')::pg_catalog.oid";
     server::database::has_extension(EXTENSION).then(|| done(select::one(query, &[]))).flatten()
 }
@@ -70,14 +68,14 @@ pub fn table() -> Option<pg_sys::Oid> {
 pub struct Renewal(String, List);
 
 impl Renewal {
-    /// Writes it. Within a transaction that comes after the one of [`renewal`].
+    /// Uploads the list. The transaction that called [`renewal`] must have committed.
     pub fn write(self) {
         let bytes = serde_json::to_vec(&self.1).unwrap_or_default();
         Objects::default().put(&self.0, &bytes).map_err(fail).or_raise();
     }
 }
 
-/// What the database has to say anew about the groups that it needs; None if the bucket knows. What it is going to write is noted here first.
+/// The list to publish, or `None` if the bucket is up to date. Records the pending write locally first.
 pub fn renewal() -> Option<Renewal> {
     let needed = format!(
         "SELECT COALESCE(pg_catalog.array_agg(g.group_id ORDER BY g.group_id), '{{}}') FROM orochi_internal.object_group g
@@ -110,11 +108,11 @@ pub fn renewal() -> Option<Renewal> {
         groups.sort_unstable();
         groups.dedup();
     }
-    if list.as_ref().is_some_and(|list| list.groups == groups && list.keep == keep && list.age() < RENEWED) {
+    if list.as_ref().is_some_and(|list| list.groups == groups && list.keep == keep && list.age() < RENEWAL_INTERVAL) {
         return None;
     }
     let token = random::number();
-    // The server may end before or after the list is written.
+    // The server may crash before or after the upload.
     let tokens: Vec<i64> = list.map(|list| list.token as i64).into_iter().chain([token as i64]).collect();
     let note = "WITH old AS (DELETE FROM orochi_internal.object_holder) INSERT INTO orochi_internal.object_holder VALUES ($1, $2, $3)";
     // Losing the token in a crash would orphan the list, which then holds its groups until it is abandoned.
@@ -123,7 +121,7 @@ pub fn renewal() -> Option<Renewal> {
     Some(Renewal(key(holder), List { token, written: now(), groups, keep }))
 }
 
-/// The groups that other databases need, as their objects' keys name them.
+/// The groups that other databases hold, named as in object keys.
 pub fn held_by_others() -> Vec<String> {
     let own = done(Spi::get_one::<i64>("SELECT (SELECT holder FROM orochi_internal.object_holder)")).map(key);
     let (mut held, mut after) = (HashSet::new(), None::<String>);
@@ -143,7 +141,7 @@ pub fn held_by_others() -> Vec<String> {
     held.into_iter().map(|group| blob::group_name(group as u64)).collect()
 }
 
-/// Reads a list. None if it is not there.
+/// Returns `None` if the list does not exist.
 fn read(key: &str) -> Result<Option<List>, Fault> {
     let get = || Objects::default().get(key, None);
     match get() {
@@ -161,7 +159,7 @@ fn fail(fault: Fault) -> crate::pg::error::OrochiError {
     fault.at("could not access the holder lists in the object store".into())
 }
 
-/// Where the database is. Its files have other numbers and times in a copy, and the same for as long as they are there.
+/// Identifies this physical copy of the database: inode numbers and file times are stable, but differ in a clone.
 fn place() -> String {
     use std::os::unix::fs::MetadataExt;
     let about = fs::metadata("PG_VERSION").ok();

@@ -20,8 +20,8 @@ mod verify;
 use crate::execution::fetches;
 use crate::pg::compat::custom_scan;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::{self, Oid};
-use crate::pg::{LockMode, OpenRel, partition, server};
+use crate::pg::pg_sys::Oid;
+use crate::pg::{LockMode, OpenRel, catalog, partition, server};
 
 /// Registers the job that deletes objects, the health check, and the S3 counters of index scans in EXPLAIN. Once, in `_PG_init`.
 pub fn init() {
@@ -60,7 +60,7 @@ impl Tier {
     }
 }
 
-/// The tables of a user's that have the rows of a table, without foreign ones. None stays locked.
+/// The leaf tables of a user's table, excluding foreign tables. Keeps no locks.
 fn tables_of(table: Oid) -> Vec<Oid> {
     server::require_owner_of(table);
     let open = OpenRel::owned(table, LockMode::AccessShare);
@@ -75,9 +75,9 @@ fn tables_of(table: Oid) -> Vec<Oid> {
     tables
 }
 
-/// Runs `body` with the rights to read and write the tables of tiers.
-fn as_keeper<R>(body: impl FnOnce() -> R) -> R {
-    server::as_user(Oid::from(pg_sys::BOOTSTRAP_SUPERUSERID), body)
+/// Runs `body` with privileges on the tier catalog tables.
+fn as_catalog_owner<R>(body: impl FnOnce() -> R) -> R {
+    server::as_user(catalog::roles::BOOTSTRAP_SUPERUSER, body)
 }
 
 pgrx::extension_sql_file!("schema.sql", name = "tiers", requires = ["jobs"]);

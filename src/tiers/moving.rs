@@ -2,40 +2,38 @@
 
 use super::publisher::Publication;
 use super::status::Placement;
-use super::{Tier, as_keeper, tables_of};
+use super::{Tier, as_catalog_owner, tables_of};
 use crate::audit::{self, Effect};
 use crate::cluster::moves::capture;
 use crate::columnar::am;
 use crate::columnar::mover::offload::{self, Transferred};
 use crate::objects;
 use crate::objects::fault::{Fault, FaultExt};
-use crate::pg::error::done;
-use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::error::{OrRaise, OrochiError, done};
+use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::server::background_task::{self, BackgroundTask};
-use crate::pg::server::shmem;
-use crate::pg::server::{self, random};
+use crate::pg::server::{self, random, shmem};
 use crate::pg::types::regclass::RegClass;
 use crate::pg::{LockMode, OpenRel};
 use pgrx::prelude::*;
 use serde_json::json;
 
-/// Notes a group of objects in a transaction of its own, so that they are found and deleted if the move fails. Then publishes the
-/// holder list, so that a copy of the server cannot delete them.
+/// Records an object group in a separate transaction, so that it is cleaned up if the move fails. Then publishes the
+/// holder list, so that a clone of the server cannot delete the objects.
 const GROUP_RECORDER: BackgroundTask =
     BackgroundTask { kind: c"orochi tier noter", function: c"orochi_note_objects_main" };
 
-/// Entry function of that process.
+/// The entry point of [`GROUP_RECORDER`].
 // SAFETY: the name is unique to this library.
 #[pg_guard]
 #[unsafe(no_mangle)]
-pub extern "C-unwind" fn orochi_note_objects_main(_argument: pg_sys::Datum) {
+pub extern "C-unwind" fn orochi_note_objects_main(_argument: Datum) {
     let mut publication: Option<Publication> = None;
     background_task::serve(|[chunk, group], _| {
         if let Some(publication) = &mut publication {
             return publication.step();
         }
-        // What is stored next is not in the database, so the note has to be on disk before.
+        // The record must be durable before any object is uploaded.
         // SAFETY: a setting of this process.
         unsafe { pg_sys::synchronous_commit = pg_sys::SyncCommitLevel::SYNCHRONOUS_COMMIT_LOCAL_FLUSH as i32 };
         let statement = "INSERT INTO orochi_internal.object_group (group_id, database, chunk)
@@ -56,7 +54,7 @@ fn move_chunk_to_tier(chunk: RegClass, tier: &str) -> RegClass {
     let tier = Tier::parse(tier).or_raise();
     audit::transactional("move_chunk_to_tier", |operation| {
         operation.relation(chunk.0).details(json!({"tier": tier.name()}));
-        // What is frozen is read if it has to be: somebody has asked for it.
+        // An explicit move may read frozen data.
         server::with_setting(c"orochi.read_frozen", Some(c"on"), || {
             operation.effect =
                 tables_of(chunk.0).into_iter().map(|table| move_table(table, tier)).max().unwrap_or_default();
@@ -68,8 +66,8 @@ fn move_chunk_to_tier(chunk: RegClass, tier: &str) -> RegClass {
 fn move_table(table: Oid, tier: Tier) -> Effect {
     capture::forbid_while_moving(table).or_raise();
     let before = Placement::of(table);
-    let is_far = matches!(tier, Tier::Cold | Tier::Frozen);
-    if is_far {
+    let is_cold = matches!(tier, Tier::Cold | Tier::Frozen);
+    if is_cold {
         check(table);
     }
     let moved = match tier {
@@ -77,23 +75,23 @@ fn move_table(table: Oid, tier: Tier) -> Effect {
             call("decompress_chunk", table);
             Transferred::default()
         }
-        Tier::Warm if before.far_stripes > 0 => offload::back(open(table).rel()).or_raise(),
+        Tier::Warm if before.cold_stripes > 0 => offload::from_object_store(open(table).rel()).or_raise(),
         Tier::Warm => {
             call("compress_chunk", table);
             Transferred::default()
         }
         Tier::Cold | Tier::Frozen => {
-            // Rows that wait are put into stripes first. A table that is no chunk is taken as it is, if it is columnar.
+            // Flush delta rows into stripes first. A columnar table that is not a chunk is used as it is.
             if before.tier == Tier::Hot || is_chunk(table) {
                 call("compress_chunk", table);
             }
             let open = open(table);
-            let group = note(table);
-            offload::away(open.rel(), group, tier == Tier::Frozen).or_raise()
+            let group = create_group(table);
+            offload::to_object_store(open.rel(), group, tier == Tier::Frozen).or_raise()
         }
     };
-    // A chunk without rows has nothing that could lie elsewhere.
-    let reached = if is_far && moved.stripes == 0 && before.far_stripes == 0 { Tier::Warm } else { tier };
+    // An empty chunk has nothing to offload.
+    let reached = if is_cold && moved.stripes == 0 && before.cold_stripes == 0 { Tier::Warm } else { tier };
     if before.tier != reached || moved.stripes > 0 {
         record(table, before.tier, reached, moved);
         return Effect::AtCommit;
@@ -101,7 +99,7 @@ fn move_table(table: Oid, tier: Tier) -> Effect {
     Effect::None
 }
 
-/// Looks before anything is done whether a table can be cold.
+/// Checks up front that a table can be moved to the cold tier.
 fn check(table: Oid) {
     let open = OpenRel::table(table, LockMode::AccessShare);
     let name = open.rel().name();
@@ -117,7 +115,7 @@ fn check(table: Oid) {
     reachable.map_err(|fault| fault.at(format!("could not move table \"{name}\" to another tier"))).or_raise();
 }
 
-/// Opens a columnar table, and keeps the mover, VACUUM and others who move it away.
+/// Opens a columnar table with a lock that excludes the mover, VACUUM and other tier moves.
 fn open(table: Oid) -> OpenRel {
     let open = OpenRel::owned(table, LockMode::ShareUpdateExclusive);
     if !am::is_columnar(open.rel().raw()) {
@@ -128,10 +126,10 @@ fn open(table: Oid) -> OpenRel {
 
 fn is_chunk(table: Oid) -> bool {
     let query = "SELECT EXISTS (SELECT FROM pg_catalog.pg_partition_ancestors($1) a JOIN orochi.hypertables h ON h.hypertable = a.relid)";
-    done(as_keeper(|| Spi::get_one_with_args(query, &[table.into()]))) == Some(true)
+    done(as_catalog_owner(|| Spi::get_one_with_args(query, &[table.into()]))) == Some(true)
 }
 
-/// Calls a function of Orochi that changes a chunk, as the user.
+/// Calls an Orochi chunk function as the current user.
 fn call(function: &str, table: Oid) {
     done(Spi::run_with_args(
         &format!("SELECT orochi.{function}($1::pg_catalog.oid::pg_catalog.regclass)"),
@@ -139,8 +137,8 @@ fn call(function: &str, table: Oid) {
     ));
 }
 
-/// A new group of objects, which is noted.
-fn note(table: Oid) -> u64 {
+/// Creates and records a new object group.
+fn create_group(table: Oid) -> u64 {
     let group = random::number();
     if let Err(failure) = GROUP_RECORDER.run([i64::from(table.to_u32()), group as i64]) {
         failure.raise_as("could not record a move to the object store".into());
@@ -162,7 +160,7 @@ fn record(table: Oid, from: Tier, to: Tier, moved: Transferred) {
         (moved.stripes as i32).into(),
         (moved.bytes as i64).into(),
     ];
-    done(as_keeper(|| Spi::run_with_args(statement, &arguments)));
+    done(as_catalog_owner(|| Spi::run_with_args(statement, &arguments)));
 }
 
 extension_sql!(

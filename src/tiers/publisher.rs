@@ -4,7 +4,7 @@
 //! moment ago. So the worker of another database on the server publishes the list for it.
 
 use super::holders::{self, Renewal};
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::server::background_task::{self, BackgroundTask};
 use crate::pg::server::database::{self, Database};
 use crate::pg::server::shmem::Area;
@@ -85,7 +85,7 @@ impl Publication {
 // SAFETY: the name is unique to this library.
 #[pg_guard]
 #[unsafe(no_mangle)]
-pub extern "C-unwind" fn orochi_publish_holder_main(_argument: pg_sys::Datum) {
+pub extern "C-unwind" fn orochi_publish_holder_main(_argument: Datum) {
     let mut publication = Publication::default();
     background_task::serve(|_, _| publication.step());
 }

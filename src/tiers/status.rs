@@ -1,10 +1,9 @@
 //! `tier_status`: the storage tier of each chunk.
 
-use super::{Tier, as_keeper, tables_of};
+use super::{Tier, as_catalog_owner, tables_of};
 use crate::columnar::store::Store;
 use crate::columnar::{am, stripe};
-use crate::pg::error::OrRaise;
-use crate::pg::error::done;
+use crate::pg::error::{OrRaise, done};
 use crate::pg::executor::select;
 use crate::pg::pg_sys::Oid;
 use crate::pg::transaction::snapshot::LatestMvcc;
@@ -16,15 +15,15 @@ use pgrx::prelude::*;
 pub struct Placement {
     pub tier: Tier,
     pub stripes: u32,
-    pub far_stripes: u32,
-    pub far_bytes: u64,
+    pub cold_stripes: u32,
+    pub cold_bytes: u64,
 }
 
 impl Placement {
-    /// Looks at what is committed, and at what this transaction has done.
+    /// Counts committed stripes and those of this transaction.
     pub fn of(table: Oid) -> Self {
         let open = OpenRel::table(table, LockMode::AccessShare);
-        let mut placement = Self { tier: Tier::Hot, stripes: 0, far_stripes: 0, far_bytes: 0 };
+        let mut placement = Self { tier: Tier::Hot, stripes: 0, cold_stripes: 0, cold_bytes: 0 };
         if am::is_columnar(open.rel().raw()) {
             placement.tier = Tier::Warm;
             let store = Store::open(open.rel());
@@ -32,8 +31,8 @@ impl Placement {
             for described in stripes.unwrap_or_default() {
                 placement.stripes += 1;
                 if let Some(far) = described.meta.far {
-                    placement.far_stripes += 1;
-                    placement.far_bytes += far.len;
+                    placement.cold_stripes += 1;
+                    placement.cold_bytes += far.len;
                     placement.tier = if far.frozen { Tier::Frozen } else { Tier::Cold };
                 }
             }
@@ -68,10 +67,10 @@ fn tier_status(
             RegClass(table),
             placement.tier.name(),
             placement.stripes as i32,
-            placement.far_stripes as i32,
-            placement.far_bytes as i64,
+            placement.cold_stripes as i32,
+            placement.cold_bytes as i64,
             done(size),
-            done(as_keeper(|| select::one(moved, &[table.into()]))),
+            done(as_catalog_owner(|| select::one(moved, &[table.into()]))),
         )
     };
     TableIterator::new(tables_of(table_name.0).into_iter().map(row).collect::<Vec<_>>())

@@ -8,10 +8,10 @@ use crate::columnar::stripe::{self, Described, far};
 use crate::objects::ask::Objects;
 use crate::objects::blob::{self, Block, PART};
 use crate::objects::{fault::Fault, fault::FaultExt, settings};
-use crate::pg::error::done;
-use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::error::{OrRaise, OrochiError, done};
 use crate::pg::executor::select;
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::Oid;
+use crate::pg::storage::locks;
 use crate::pg::transaction::snapshot::LatestMvcc;
 use crate::pg::types::regclass::RegClass;
 use crate::pg::{LockMode, OpenRel, server};
@@ -52,8 +52,7 @@ fn owned_tables() -> Vec<Oid> {
 }
 
 fn verify_table(table: Oid, checksums: bool) -> Result<Vec<Checked>, OrochiError> {
-    // SAFETY: SQL functions run in a transaction, whose end releases the lock after an error.
-    unsafe { pg_sys::LockRelationOid(table, LockMode::AccessShare.raw()) };
+    locks::lock_relation(table, LockMode::AccessShare);
     let mut objects = Vec::new();
     let Some(open) = OpenRel::if_exists(table) else { return Ok(objects) };
     if let Some(store) = am::is_columnar(open.rel().raw()).then(|| Store::open(open.rel())).flatten() {

@@ -4,7 +4,6 @@
 use crate::hypertable::key::Kind;
 use crate::pg::error::{done, error_fields};
 use crate::pg::fmgr::frame::Frame;
-use crate::pg::pg_sys;
 use pgrx::datum::Internal;
 use pgrx::prelude::*;
 
@@ -15,23 +14,19 @@ const DROP_ARGUMENTS: [&str; 6] =
     ["relation", "older_than", "newer_than", "verbose", "created_before", "created_after"];
 
 #[pg_extern(sql = false)]
-fn timescale_create_hypertable(info: pg_sys::FunctionCallInfo) -> Internal {
-    // SAFETY: the frame of this call.
-    let call = unsafe { Frame::new(info) };
-    let arguments: [_; CREATE_ARGUMENTS] = std::array::from_fn(|number| call.spi_argument(number));
+fn timescale_create_hypertable(frame: Frame) -> Internal {
+    let arguments: [_; CREATE_ARGUMENTS] = std::array::from_fn(|number| frame.spi_argument(number));
     let row = error_fields::keep(|| done(Spi::get_one_with_args::<PgHeapTuple<AllocatedByRust>>(CREATE, &arguments)));
     Internal::from(row.and_then(PgHeapTuple::into_composite_datum))
 }
 
 /// Passes on all arguments but untyped nulls, because `orochi.drop_chunks` rejects a limit that was computed as null.
 #[pg_extern(sql = false)]
-fn timescale_drop_chunks(info: pg_sys::FunctionCallInfo) -> SetOfIterator<'static, String> {
-    // SAFETY: the frame of this call.
-    let call = unsafe { Frame::new(info) };
+fn timescale_drop_chunks(frame: Frame) -> SetOfIterator<'static, String> {
     let numbers = 0..DROP_ARGUMENTS.len();
-    let arguments: Vec<_> = numbers.clone().map(|number| call.spi_argument(number)).collect();
+    let arguments: Vec<_> = numbers.clone().map(|number| frame.spi_argument(number)).collect();
     let passed: Vec<_> = numbers
-        .filter(|number| call.value(*number).is_some() || call.given(*number).is_null_of_a_type())
+        .filter(|number| frame.value(*number).is_some() || frame.given(*number).is_null_of_a_type())
         .map(|number| format!("{} => ${}", DROP_ARGUMENTS[number], number + 1))
         .collect();
     let query = format!("SELECT ARRAY(SELECT orochi.drop_chunks({}))", passed.join(", "));

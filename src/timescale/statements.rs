@@ -1,12 +1,11 @@
 //! Utility statements in TimescaleDB's dialect. Table options are passed to functions of the alias, which propagate their own effects in a cluster.
 
 use crate::partitioning::parts::statements::Next;
-use crate::pg::OidExt;
-use crate::pg::catalog::{self, timescale_alias};
+use crate::pg::catalog::{self, RelKind, timescale_alias};
 use crate::pg::error::{OrochiError, done, error_fields};
 use crate::pg::executor::select;
-use crate::pg::node::parse_tree::{relation, string};
-use crate::pg::node::{NodeRef, Ref, field, items, list_of};
+use crate::pg::node::parse_tree::{relation, relation_to_create, string};
+use crate::pg::node::{NodeRef, Ref, field, items, set};
 use crate::pg::pg_sys::{self, AlterTableType, DefElem, NodeTag, Oid, PlannedStmt};
 use crate::pg::server::{self, database};
 use crate::workers::EXTENSION;
@@ -71,16 +70,13 @@ fn create_table(statement: Ref<pg_sys::CreateStmt>, execute: impl Fn(NodeRef)) -
         return None;
     }
     let name = field!(statement.relation)?;
-    // SAFETY: catalog lookups by a well-formed name.
-    let find = || unsafe { pg_sys::get_relname_relid(name.relname, pg_sys::RangeVarGetCreationNamespace(name.raw())) };
-    let is_new = find().is_invalid();
-    let others = list_of(others.into_iter().map(|option| option.node()));
-    // SAFETY: the copy keeps the tag and the children of a well-formed statement.
-    execute(unsafe { NodeRef::alloc(pg_sys::CreateStmt { options: others, ..*statement }) });
+    let is_new = relation_to_create(name).is_none();
+    let plain = statement.shallow_copy();
+    set!(plain, options = others);
+    execute(plain.node());
     if is_new {
-        // SAFETY: within a statement that writes.
-        unsafe { pg_sys::CommandCounterIncrement() };
-        apply("create_with_options", find(), &options, false);
+        server::next_command();
+        apply("create_with_options", relation_to_create(name).unwrap_or_default(), &options, false);
     }
     Some(())
 }
@@ -97,7 +93,7 @@ fn alter_table(statement: Ref<pg_sys::AlterTableStmt>) -> Option<()> {
     }
     // Continuous aggregates are views, and have their own options.
     let table = relation(field!(statement.relation)).filter(|table| {
-        statement.objtype == pg_sys::ObjectType::OBJECT_TABLE && catalog::relation_kind(*table) != pg_sys::RELKIND_VIEW
+        statement.objtype == pg_sys::ObjectType::OBJECT_TABLE && RelKind::of(*table) != RelKind::VIEW
     })?;
     server::forbid_if_read_only(c"ALTER TABLE");
     if commands.iter().any(|(_, options)| options.is_empty() || !options.iter().all(has_prefix)) {

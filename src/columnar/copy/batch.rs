@@ -9,18 +9,18 @@ const NULL: u32 = u32::MAX;
 /// Bytes of a line's header: its length without header, number, number of fields, length of its text.
 const HEADER: usize = 4 + 8 + 4 + 4;
 
-/// Memory for a batch could not be had, or a line is longer than any message may be.
+/// An allocation failed, or a line exceeds the maximum message size.
 #[derive(Debug, PartialEq, Eq)]
 pub struct TooLarge(pub usize);
 
-/// Collects lines. Its first byte says what kind of message it is.
+/// Collects lines into a message, whose first byte is its type.
 pub struct Batch {
     bytes: Vec<u8>,
     rows: u32,
 }
 
 impl Batch {
-    /// An empty batch in a message of some kind, in memory that is used again.
+    /// An empty batch in a reused buffer.
     pub fn new(kind: u8, mut memory: Vec<u8>) -> Self {
         memory.clear();
         if memory.capacity() > 4 * FULL {
@@ -66,7 +66,6 @@ impl Batch {
         Ok(())
     }
 
-    /// Lines so far.
     pub fn rows(&self) -> u32 {
         self.rows
     }
@@ -76,7 +75,6 @@ impl Batch {
         self.bytes.len() >= FULL
     }
 
-    /// The message.
     pub fn into_message(self) -> Vec<u8> {
         self.bytes
     }
@@ -84,7 +82,6 @@ impl Batch {
 
 /// A line of a batch.
 pub struct Row<'a> {
-    /// Its number.
     pub line: u64,
     /// Its text, if it may be shown.
     pub text: Option<&'a CStr>,
@@ -120,7 +117,7 @@ impl<'a> Iterator for Fields<'a> {
 
 impl ExactSizeIterator for Fields<'_> {}
 
-/// The lines of a message without its first byte. A line that is cut off ends them; who counts notices.
+/// The lines of a message without its type byte. A truncated line ends them, which the leader's row count detects.
 pub fn rows(mut message: &[u8]) -> impl Iterator<Item = Row<'_>> {
     std::iter::from_fn(move || {
         let len = u32::from_le_bytes(*take(&mut message)?) as usize;

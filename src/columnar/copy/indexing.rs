@@ -4,29 +4,28 @@
 //! stored stripes once all are written. Only indexes that cannot reject a row take this path.
 
 use crate::columnar::read::reader::RowReader;
-use crate::columnar::store::slot::OwnSlot;
-use crate::columnar::store::{Store, tid};
+use crate::columnar::store::Store;
+use crate::columnar::store::slot::OwnedColumnarSlot;
 use crate::columnar::stripe;
 use crate::pg::Rel;
 use crate::pg::copy::RowTarget;
 use crate::pg::error::OrochiError;
 use orochi_encoding::StripeMeta;
 
-/// Makes the entries of all rows of some stripes that this command has written.
+/// Indexes all rows of stripes that this command has written.
 pub fn index(table: Rel, target: &mut RowTarget, stripes: &[StripeMeta]) -> Result<(), OrochiError> {
     let Some(store) = Store::open(table) else { return Ok(()) };
-    let (slot, wanted) = (OwnSlot::new(&store), target.indexed_columns());
+    // SAFETY: the slot gets only rows of this table, and each is read before its reader moves on.
+    let (slot, wanted) = (unsafe { OwnedColumnarSlot::new(&store) }, target.indexed_columns());
     for meta in stripes {
         let stripe = stripe::open(&store, *meta)?;
         let mut reader = RowReader::for_scan(stripe.clone(), Some(wanted.clone()));
         stripe.each_row(&store, |row, at| {
             target.tidy();
-            // SAFETY: the slot is for rows of the table and gets the columns that indexes look at.
-            unsafe {
-                reader.fill(&store, at, slot.raw())?;
-                (*slot.raw()).tts_tid = tid::to_tid(row);
-                target.index(slot.raw());
-            }
+            reader.fill(&store, at, slot.handle())?;
+            slot.set_row(row);
+            // SAFETY: the slot holds the TID and the indexed columns of a row of the table.
+            unsafe { target.index(slot.raw()) };
             Ok(())
         })?;
     }

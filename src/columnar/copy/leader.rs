@@ -16,37 +16,38 @@ use crate::pg::access::heap;
 use crate::pg::copy::{self, CopyInput, Deferred, Link, Task};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::parallel::{self, Received, Sent, Workers};
-use crate::pg::{Rel, check_for_interrupts, pg_sys};
+use crate::pg::pg_sys::AttrNumber;
+use crate::pg::transaction::ids::Cid;
+use crate::pg::{Rel, check_for_interrupts};
 use orochi_encoding::StripeMeta;
 use orochi_formats::datums;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-/// Memory for the stripe of a worker, below which there are rather fewer workers: small stripes are slow to read.
+/// Minimum stripe memory per worker. With less, fewer workers start, because small stripes are slow to read.
 const MIN_WORKER_MEMORY: usize = 8 << 20;
 
-/// For how long lines of a slow input are collected: meanwhile nobody hears of what workers find wrong.
+/// Limits how long a slow input delays a batch, and with it the workers' errors.
 const MAX_BATCH_DELAY: Duration = Duration::from_millis(100);
 
-/// What workers have loaded.
+/// The result of a parallel load.
 pub struct Loaded {
-    /// Number of rows.
     pub rows: u64,
-    /// Where they are.
+    /// The stripes that hold the rows.
     pub stripes: Vec<StripeMeta>,
 }
 
-/// Loads the rest of the input by workers; `None`, and nothing has been read, if no worker could be had. `before` rows have been loaded
-/// so far. The transaction must have its id. Indexes get no entries.
+/// Loads the rest of the input with workers, without index entries. Returns `None` before reading anything if no worker
+/// is available. `before` rows have been loaded so far. The transaction must have an id.
 pub fn load(
     table: Rel,
-    columns: &[pg_sys::AttrNumber],
+    columns: &[AttrNumber],
     input: &mut CopyInput,
     constrained: bool,
     before: u64,
-    cid: pg_sys::CommandId,
+    cid: Cid,
 ) -> Option<Loaded> {
-    // Opened before parallel mode, in which no storage relation could be made.
+    // A missing storage relation cannot be created in parallel mode.
     let store = Store::open_for_write(table);
     let memory = settings::write_buffer_bytes();
     let wanted = settings::copy_workers().min(parallel::most_workers()).min(memory / MIN_WORKER_MEMORY).max(1);
@@ -65,7 +66,7 @@ pub fn load(
     let blocks = reservation::whole_stripe(Options::of(table).stripe_row_limit());
     let mut leader = Leader {
         output: Output::new(store, cid),
-        hands: links.into_iter().map(WorkerState::new).collect(),
+        worker_states: links.into_iter().map(WorkerState::new).collect(),
         workers,
         writing: None,
         turn: 0,
@@ -85,11 +86,11 @@ pub fn load(
 /// A worker as the leader sees it.
 struct WorkerState {
     link: Link,
-    /// Messages that are not sent yet, the first of them perhaps in part.
+    /// Unsent messages. The first may be partly sent.
     outbox: VecDeque<Vec<u8>>,
-    /// It has been told, or is about to be told, that there are no more rows.
+    /// The end marker has been queued.
     ended: bool,
-    /// It has said that nothing follows.
+    /// It has sent its last message.
     done: bool,
 }
 
@@ -99,7 +100,7 @@ impl WorkerState {
     }
 }
 
-/// Rows that a worker gets one after the other.
+/// Consecutive rows for one worker.
 #[derive(Clone, Copy, Default)]
 struct Run {
     rows: u32,
@@ -108,38 +109,37 @@ struct Run {
 
 struct Leader {
     workers: Workers,
-    hands: Vec<WorkerState>,
+    worker_states: Vec<WorkerState>,
     output: Output,
-    /// Whose stripe is being written.
+    /// The worker whose stripe is being written.
     writing: Option<usize>,
-    /// Whose turn it is to get rows, and how many it has got.
+    /// The worker that receives the current run.
     turn: usize,
     run: Run,
-    /// How many it gets: those of a stripe, for rows that follow each other make a smaller one than rows between which others are missing.
-    /// As many may wait in memory for each worker.
+    /// A run is as long as a stripe, because consecutive rows compress better. One run per worker may be queued in memory.
     longest: Run,
     /// Memory for the next batch; `None` at the end of the input.
     rest: Option<Vec<u8>>,
-    /// Rows that have been dealt out.
+    /// Rows that have been dispatched.
     sent: u64,
-    /// Virtual blocks of an interval.
+    /// Virtual blocks per reservation.
     blocks: u32,
     constrained: bool,
-    /// The first line that a worker has found wrong, and the worker.
+    /// The earliest invalid line that a worker has reported, and that worker.
     failed: Option<(u64, usize)>,
-    /// What is wrong with the line after all that were dealt out.
+    /// The leader's own error, in a line after all dispatched ones.
     own_error: Option<Deferred>,
 }
 
 impl Leader {
     fn run(&mut self, input: &mut CopyInput, before: u64) {
-        while !self.hands.iter().all(|hand| hand.done) {
+        while !self.worker_states.iter().all(|worker_state| worker_state.done) {
             check_for_interrupts();
             let mut idle = true;
-            idle &= !self.hand_out_numbers();
+            idle &= !self.allocate_numbers();
             idle &= !self.collect();
             idle &= !self.send();
-            idle &= !self.deal(input);
+            idle &= !self.dispatch(input);
             if idle {
                 parallel::wait();
             } else {
@@ -154,13 +154,13 @@ impl Leader {
         }
     }
 
-    /// Gives row numbers to those who wait for them; true if there were any.
-    fn hand_out_numbers(&mut self) -> bool {
+    /// Allocates row numbers for waiting workers; true if there were any.
+    fn allocate_numbers(&mut self) -> bool {
         let mut any = false;
-        for hand in self.hands.iter().filter(|hand| hand.link.numbers.are_wanted()) {
+        for worker_state in self.worker_states.iter().filter(|worker_state| worker_state.link.numbers.are_wanted()) {
             let (first, last) = self.output.reserve(self.blocks);
-            hand.link.numbers.give(first, last);
-            hand.link.sender.wake();
+            worker_state.link.numbers.give(first, last);
+            worker_state.link.sender.wake();
             any = true;
         }
         any
@@ -169,11 +169,11 @@ impl Leader {
     /// Receives a message from each worker, or from the one whose stripe is being written; true if there was one.
     fn collect(&mut self) -> bool {
         let mut any = false;
-        for index in 0..self.hands.len() {
-            if self.hands[index].done || self.writing.is_some_and(|writing| writing != index) {
+        for index in 0..self.worker_states.len() {
+            if self.worker_states[index].done || self.writing.is_some_and(|writing| writing != index) {
                 continue;
             }
-            let event = match self.hands[index].link.receiver.try_receive() {
+            let event = match self.worker_states[index].link.receiver.try_receive() {
                 Received::Nothing => continue,
                 Received::Gone => self.raise_lost(),
                 Received::Message(message) => self.output.take(message),
@@ -182,23 +182,23 @@ impl Leader {
             match event.or_raise() {
                 Event::Bytes => self.writing = Some(index),
                 Event::Stripe => self.writing = None,
-                Event::Done => self.hands[index].done = true,
+                Event::Done => self.worker_states[index].done = true,
                 Event::Failed(line) => self.fail(index, line),
             }
         }
         any
     }
 
-    /// Sends what is in the outboxes as far as it can be sent; true if that was a message at least.
+    /// Flushes the outboxes without blocking; true if a message was sent.
     fn send(&mut self) -> bool {
         let mut any = false;
-        for index in 0..self.hands.len() {
-            let hand = &mut self.hands[index];
-            while let Some(message) = hand.outbox.front() {
-                match hand.link.sender.try_send(message) {
+        for index in 0..self.worker_states.len() {
+            let worker_state = &mut self.worker_states[index];
+            while let Some(message) = worker_state.outbox.front() {
+                match worker_state.link.sender.try_send(message) {
                     Sent::NotYet => break,
                     Sent::Yes => {
-                        let memory = hand.outbox.pop_front();
+                        let memory = worker_state.outbox.pop_front();
                         if let (Some(rest), Some(memory)) = (&mut self.rest, memory)
                             && rest.capacity() == 0
                         {
@@ -213,14 +213,14 @@ impl Leader {
         any
     }
 
-    /// Reads lines for the worker whose turn it is; true if there is one. At the end of the input says so to all.
-    fn deal(&mut self, input: &mut CopyInput) -> bool {
+    /// Reads a batch for the current worker, or queues the end markers; true if it made progress.
+    fn dispatch(&mut self, input: &mut CopyInput) -> bool {
         let Some(memory) = &mut self.rest else { return self.end_all() };
         if self.run.rows >= self.longest.rows || self.run.bytes >= self.longest.bytes {
-            let count = self.hands.len();
+            let count = self.worker_states.len();
             let mut others = (1..=count).map(|step| (self.turn + step) % count);
-            // Who has something left to be sent has enough to do.
-            let Some(next) = others.find(|index| self.hands[*index].outbox.is_empty()) else { return false };
+            // A worker with unsent messages is busy.
+            let Some(next) = others.find(|index| self.worker_states[*index].outbox.is_empty()) else { return false };
             (self.turn, self.run) = (next, Run::default());
         }
         let (mut memory, most) = (std::mem::take(memory), self.longest.rows - self.run.rows);
@@ -239,65 +239,65 @@ impl Leader {
             Ok(false) => self.rest = None,
             Err(error) => {
                 self.own_error = Some(error);
-                self.give_up();
+                self.abort_load();
             }
         }
         self.sent += u64::from(rows);
         self.run.rows += rows;
         if rows > 0 {
             self.run.bytes += message.len();
-            self.hands[self.turn].outbox.push_back(message);
+            self.worker_states[self.turn].outbox.push_back(message);
         }
         true
     }
 
-    /// Says to all that there are no more rows; true if they did not know.
+    /// Queues the missing end markers; true if there were any.
     fn end_all(&mut self) -> bool {
         let mut any = false;
-        for hand in self.hands.iter_mut().filter(|hand| !hand.ended) {
-            hand.outbox.push_back(vec![message::END]);
-            hand.ended = true;
+        for worker_state in self.worker_states.iter_mut().filter(|worker_state| !worker_state.ended) {
+            worker_state.outbox.push_back(vec![message::END]);
+            worker_state.ended = true;
             any = true;
         }
         any
     }
 
-    /// A worker has found a line wrong. Later lines do not matter any more, so no more are read.
+    /// Records a worker's invalid line, and stops reading.
     fn fail(&mut self, index: usize, line: u64) {
         self.failed = Some(self.failed.map_or((line, index), |first| first.min((line, index))));
-        self.hands[index].ended = true;
-        self.hands[index].done = true;
-        self.give_up();
+        self.worker_states[index].ended = true;
+        self.worker_states[index].done = true;
+        self.abort_load();
     }
 
-    /// Something is wrong, but what has been dealt out must be looked at, for an earlier line may be wrong as well.
-    fn give_up(&mut self) {
+    /// Stops reading and writing. Dispatched lines are still checked, because an earlier one may be invalid too.
+    fn abort_load(&mut self) {
         self.rest = None;
         self.output.discards = true;
     }
 
     /// Lets a worker raise the error that it has found.
     fn raise_error_of(&mut self, index: usize) -> ! {
-        let hand = &mut self.hands[index];
-        // What is sent in part has to be sent as a whole.
-        for message in hand.outbox.pop_front().into_iter().chain([vec![message::RAISE]]) {
-            while hand.link.sender.try_send(&message) == Sent::NotYet {
+        let worker_state = &mut self.worker_states[index];
+        // A partly sent message must be completed first.
+        for message in worker_state.outbox.pop_front().into_iter().chain([vec![message::RAISE]]) {
+            while worker_state.link.sender.try_send(&message) == Sent::NotYet {
                 parallel::wait();
             }
         }
-        while !matches!(hand.link.receiver.try_receive(), Received::Gone) {
+        while !matches!(worker_state.link.receiver.try_receive(), Received::Gone) {
             parallel::wait();
         }
         self.raise_lost()
     }
 
-    /// A worker has gone although it had not said that it is done.
+    /// Reports a worker that exited before its last message.
     fn raise_lost(&self) -> ! {
         self.workers.raise_errors();
         OrochiError::Internal("parallel COPY worker exited unexpectedly".into()).raise()
     }
 
-    /// Ends the workers and what only they needed.
+    /// Stops the workers and releases their reservations.
     fn finish(self, table: Rel) -> Loaded {
         self.workers.finish();
         let rows = self.output.rows;
@@ -313,7 +313,7 @@ impl Leader {
     }
 }
 
-/// Puts up to `most` lines into a batch until it is full or as old as a batch may get; false at the end of the input.
+/// Adds up to `most` lines to a batch, until it is full or [`MAX_BATCH_DELAY`] has passed; false at the end of the input.
 fn fill(batch: &mut Batch, input: &mut CopyInput, constrained: bool, most: u32) -> bool {
     let columns = input.columns();
     let start = Instant::now();

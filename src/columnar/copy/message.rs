@@ -8,9 +8,9 @@
 
 use orochi_encoding::StripeSummary;
 
-/// To a worker: lines, as [`super::batch`] has them.
+/// To a worker: lines in the format of [`super::batch`].
 pub const ROWS: u8 = 1;
-/// To a worker: that was all.
+/// To a worker: end of input.
 pub const END: u8 = 2;
 /// To the leader: bytes of a stripe.
 pub const BYTES: u8 = 3;
@@ -18,7 +18,7 @@ pub const BYTES: u8 = 3;
 pub const STRIPE: u8 = 4;
 /// To the leader: nothing follows.
 pub const DONE: u8 = 5;
-/// To the leader: the number of a line that is wrong; nothing follows.
+/// To the leader: the number of an invalid line; nothing follows.
 pub const FAILED: u8 = 6;
 /// To a worker that has failed: its error is the one to be reported.
 pub const RAISE: u8 = 7;
@@ -41,7 +41,7 @@ pub fn encode(summary: &StripeSummary) -> Vec<u8> {
     bytes
 }
 
-/// Reads what [`encode`] made; `None` if it has another length.
+/// The inverse of [`encode`]; `None` for a wrong length.
 pub fn decode(bytes: &[u8]) -> Option<StripeSummary> {
     let bytes: &[u8; SUMMARY] = bytes.try_into().ok()?;
     let wide = |index: usize| Some(u64::from_le_bytes(*bytes.get(6 + index * 8..)?.first_chunk()?));

@@ -14,13 +14,16 @@ use super::am;
 use super::change_log;
 use super::write::{insert, ordering, route, write_buffer};
 use crate::columnar::settings;
+use crate::columnar::store::slot::TableSlot;
 use crate::pg::copy::{self, CopyInput, RowTarget, Statement};
 use crate::pg::error::OrRaise;
+use crate::pg::pg_sys::AttrNumber;
 use crate::pg::server::shmem;
-use crate::pg::{Rel, check_for_interrupts, parallel, pg_sys};
+use crate::pg::transaction::ids::Cid;
+use crate::pg::{Rel, check_for_interrupts, parallel};
 
-/// Executes a COPY that fills a columnar table if workers may help with it, and returns the number of rows. `None` if it is left to
-/// PostgreSQL: so are all errors about rights, tables and options.
+/// Executes a COPY into a columnar table that can use workers, and returns the number of rows. `None` leaves it to
+/// PostgreSQL, which also reports all errors about privileges, tables and options.
 pub fn execute(statement: &Statement) -> Option<u64> {
     if !shmem::is_preloaded() || !parallel::is_possible() || !statement.may_read() {
         return None;
@@ -40,23 +43,23 @@ pub fn execute(statement: &Statement) -> Option<u64> {
     parse.is_permitted().then(|| fill(statement, table, &columns, &parse))
 }
 
-/// Whether a setting asks for workers.
+/// Whether parallel COPY is enabled.
 pub fn is_wanted() -> bool {
     settings::copy_workers() > 0
 }
 
-fn fill(statement: &Statement, table: Rel, columns: &[pg_sys::AttrNumber], parse: &copy::ParseState) -> u64 {
-    // SAFETY: the table and the parse state live until the end.
+fn fill(statement: &Statement, table: Rel, columns: &[AttrNumber], parse: &copy::ParseState) -> u64 {
+    // SAFETY: the table and the parse state outlive this function, which ends both values.
     let (mut input, mut target) =
         unsafe { (CopyInput::begin(statement, table, parse, columns.len()), RowTarget::new(table, parse)) };
-    let cid = statement.command();
+    let cid = Cid(statement.command());
     let mut rows = 0;
     let mut may_share = input.has_lines() || input.batches().is_some();
     loop {
         check_for_interrupts();
         if may_share && route::stripes_filled(table, cid) >= write_buffer::FIRST_STRIPES {
             may_share = false;
-            // Workers see nothing that is in this process's memory, and in parallel mode nothing could be flushed.
+            // Workers cannot see write buffers, which cannot be flushed in parallel mode.
             write_buffer::settle_all();
             if let Some(loaded) = leader::load(table, columns, &mut input, target.is_constrained(), rows, cid) {
                 rows += loaded.rows;
@@ -70,10 +73,11 @@ fn fill(statement: &Statement, table: Rel, columns: &[pg_sys::AttrNumber], parse
         if !input.next_row(&mut target) {
             break;
         }
-        // SAFETY: the slot holds a row of the table, and learns its place.
+        // SAFETY: `next_row` has stored a row of the table in the slot, and the insertion sets its TID.
         unsafe {
-            insert::insert(table, &[target.slot()], cid);
-            change_log::inserted(table, &[target.slot()]);
+            let slot = TableSlot::of(target.slot());
+            insert::insert(table, &[slot], cid);
+            change_log::inserted(table, &[slot]);
             target.index(target.slot());
         }
         rows += 1;

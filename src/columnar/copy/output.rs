@@ -7,11 +7,12 @@ use crate::columnar::stripe;
 use crate::columnar::stripe::blob::BlobWriter;
 use crate::columnar::write::reservation::{self, Interval};
 use crate::pg::access::heap;
+use crate::pg::access::tid::Tid;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys;
+use crate::pg::transaction::ids::Cid;
 use orochi_encoding::{StripeMeta, StripeSummary};
 
-/// What a message of a worker was about.
+/// The type of a worker's message.
 pub enum Event {
     Bytes,
     Stripe,
@@ -19,25 +20,24 @@ pub enum Event {
     Failed(u64),
 }
 
-/// Where stripes go.
+/// Writes the workers' stripes.
 pub struct Output {
     store: Store,
-    cid: pg_sys::CommandId,
+    cid: Cid,
     /// The bytes of the stripe that is being written.
     blob: Option<BlobWriter>,
     /// Complete stripes.
     stripes: Vec<StripeMeta>,
-    /// Rows of them.
+    /// Their total row count.
     pub rows: u64,
-    /// Places of the reservations, which are to be deleted.
-    reservations: Vec<pg_sys::ItemPointerData>,
+    /// The reservations to delete at the end.
+    reservations: Vec<Tid>,
     /// The command is going to fail, so nothing is written any more.
     pub discards: bool,
 }
 
 impl Output {
-    /// Nothing written so far.
-    pub fn new(store: Store, cid: pg_sys::CommandId) -> Self {
+    pub fn new(store: Store, cid: Cid) -> Self {
         Self { store, cid, blob: None, stripes: Vec::new(), rows: 0, reservations: Vec::new(), discards: false }
     }
 
@@ -51,7 +51,7 @@ impl Output {
         (first, last)
     }
 
-    /// Does what a message of a worker says.
+    /// Handles a worker's message.
     pub fn take(&mut self, message: &[u8]) -> Result<Event, OrochiError> {
         let unknown = || OrochiError::Internal("invalid message from parallel COPY worker".into());
         match message.split_first() {
@@ -80,8 +80,8 @@ impl Output {
     /// Deletes the reservations and returns the stripes. Not in parallel mode, in which nothing can be deleted.
     pub fn release(self) -> Vec<StripeMeta> {
         for reservation in self.reservations {
-            // They were made by this command, so only a later one may.
-            heap::delete(self.store.relation(), reservation, self.cid + 1, std::ptr::null_mut(), true, false);
+            // This command inserted them, so only a later one can delete them.
+            heap::delete(self.store.relation(), reservation, self.cid.next(), None, true, false);
         }
         self.stripes
     }

@@ -1,12 +1,12 @@
 //! A parallel COPY worker: parses fields into rows and encodes them as stripes.
 
 use super::{batch, message};
+use crate::columnar::store::slot::TableSlot;
 use crate::columnar::write::options::Options;
 use crate::columnar::write::stripe_builder::StripeBuilder;
 use crate::columnar::write::write_buffer::writer_error;
 use crate::pg::copy::{self, Converter, Link, Numbers, Place, RowTarget, Task};
-use crate::pg::error::OrochiError;
-use crate::pg::error::error_fields;
+use crate::pg::error::{OrochiError, error_fields};
 use crate::pg::parallel::{self, Receiver, Sender};
 use crate::pg::{LockMode, OpenRel, Rel, check_for_interrupts, pg_sys};
 use orochi_encoding::{Finished, Limits};
@@ -16,7 +16,7 @@ use pgrx::pg_guard;
 /// Name under which PostgreSQL finds [`orochi_copy_worker`].
 pub const FUNCTION: &std::ffi::CStr = c"orochi_copy_worker";
 
-/// What a parallel worker of a COPY does.
+/// The entry point of a parallel COPY worker.
 ///
 /// # Safety
 /// PostgreSQL calls it in a worker that `copy::prepare` has prepared.
@@ -25,7 +25,7 @@ pub const FUNCTION: &std::ffi::CStr = c"orochi_copy_worker";
 #[unsafe(no_mangle)]
 pub unsafe extern "C-unwind" fn orochi_copy_worker(segment: *mut pg_sys::dsm_segment, toc: *mut pg_sys::shm_toc) {
     error_fields::keep(|| {
-        // SAFETY: core's arguments.
+        // SAFETY: PostgreSQL has attached the segment and table of contents that `copy::prepare` filled.
         let (task, link) = unsafe { copy::join(segment, toc) };
         work(&task, link);
     });
@@ -34,7 +34,7 @@ pub unsafe extern "C-unwind" fn orochi_copy_worker(segment: *mut pg_sys::dsm_seg
 fn work(task: &Task, link: Link) {
     let open = OpenRel::table(task.table, LockMode::AccessShare);
     let table = open.rel();
-    // SAFETY: the table is open until the end, and the memory context stays.
+    // SAFETY: the table and the current memory context outlive both values.
     let (converter, target) =
         unsafe { (Converter::new(table, &task.columns), RowTarget::for_worker(table, &task.columns)) };
     let mut place = Place::new(table.c_name());
@@ -54,8 +54,7 @@ fn work(task: &Task, link: Link) {
     worker.target.end();
 }
 
-/// Waits until the session knows that no line before is wrong; lines after it do not matter any more. Where another one is, the session
-/// ends this process.
+/// Waits until the leader confirms that no earlier line is invalid. Otherwise the leader terminates this process.
 fn wait_for_verdict(rows: &mut Receiver) {
     while rows.receive().is_some_and(|message| message.first() != Some(&message::RAISE)) {}
 }
@@ -64,7 +63,7 @@ fn lost() -> ! {
     OrochiError::Internal("parallel COPY worker lost its connection to the leader".into()).raise()
 }
 
-/// A stripe in the making, with the numbers that its rows may have.
+/// A stripe under construction, with its reserved row numbers.
 struct PendingStripe {
     builder: StripeBuilder,
     next: u64,
@@ -81,7 +80,7 @@ struct Worker {
 }
 
 impl Worker {
-    /// Does all that it is sent.
+    /// Processes messages until the end marker.
     fn run(&mut self, rows: &mut Receiver, place: &mut Place, results: &mut Results) {
         loop {
             let Some(message) = rows.receive() else { lost() };
@@ -109,7 +108,7 @@ impl Worker {
             self.converter.convert(row.fields, place, &mut self.target);
             self.push(results);
         }
-        // The message's memory is used again.
+        // The message buffer is reused.
         place.forget_text();
     }
 
@@ -123,9 +122,8 @@ impl Worker {
         }
     }
 
-    /// Begins a stripe.
     fn begin(&self, results: &mut Results) -> PendingStripe {
-        let (next, last) = results.ask();
+        let (next, last) = results.request_numbers();
         let builder = StripeBuilder::new(self.table, &self.options, self.limits)
             .unwrap_or_else(|error| writer_error(self.table, &error).raise());
         PendingStripe { builder, next, last }
@@ -137,8 +135,8 @@ impl Worker {
             Some(building) => building,
             None => self.building.insert(self.begin(results)),
         };
-        // SAFETY: the slot holds a row of the table.
-        let pushed = unsafe { building.builder.push(building.next, self.target.slot()) };
+        // SAFETY: the converter has just stored a row of the table in the slot.
+        let pushed = building.builder.push(building.next, unsafe { TableSlot::of(self.target.slot()) });
         pushed.unwrap_or_else(|error| writer_error(self.table, &error).raise());
         building.next += 1;
         let is_complete =
@@ -159,7 +157,7 @@ impl Worker {
     }
 }
 
-/// The way to the leader.
+/// The channel to the leader.
 struct Results {
     sender: Sender,
     numbers: Numbers,
@@ -173,7 +171,7 @@ impl Results {
     }
 
     /// Asks the leader for row numbers and waits for them.
-    fn ask(&mut self) -> (u64, u64) {
+    fn request_numbers(&mut self) -> (u64, u64) {
         self.numbers.ask();
         self.sender.wake();
         loop {

@@ -6,7 +6,7 @@ use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
 use orochi_encoding::{MAX_VECTOR_ROWS, Selection};
 
-/// What cannot be read, or contradicts itself.
+/// Unreadable or inconsistent data.
 pub struct Finding {
     pub stripe: u32,
     pub column: Option<String>,

@@ -6,7 +6,7 @@ use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
 use orochi_encoding::{MAX_VECTOR_ROWS, MAX_VECTORS_WITHOUT, Selection, Sketch};
 
-/// About how many there are: by the stripe's statistics, or by the values themselves where there are few. `None` if it is not known.
+/// An estimate from the stripe's statistics, or from the values of a small stripe. `None` if neither applies.
 pub fn count(store: &Store, stripe: &OpenStripe, column: usize) -> Result<Option<i64>, OrochiError> {
     let (footer, mut sketch) = (stripe.footer(), Sketch::default());
     let Some(entry) = footer.columns().get(column) else { return Ok(None) };

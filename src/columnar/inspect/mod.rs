@@ -10,11 +10,12 @@ use super::store::Store;
 use super::stripe::{self, Described};
 use super::write::write_buffer;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::pg_sys::Oid;
 use crate::pg::transaction::snapshot::LatestMvcc;
-use crate::pg::{LockMode, OpenRel, check_for_interrupts, pg_sys};
+use crate::pg::{LockMode, OpenRel, check_for_interrupts};
 
 /// Opens a columnar table that the user owns.
-fn open_owned(table_name: pg_sys::Oid) -> OpenRel {
+fn open_owned(table_name: Oid) -> OpenRel {
     let table = OpenRel::owned(table_name, LockMode::AccessShare);
     if !am::is_columnar(table.rel().raw()) {
         OrochiError::WrongObject { what: format!("\"{}\" is not a columnar table", table.rel().name()) }.raise();
@@ -23,8 +24,8 @@ fn open_owned(table_name: pg_sys::Oid) -> OpenRel {
     table
 }
 
-/// Runs `each` on every stripe of a table that its owner may look at.
-fn for_each_stripe(table_name: pg_sys::Oid, mut each: impl FnMut(&Store, Described)) {
+/// Runs `each` on every stripe of a table that the user owns.
+fn for_each_stripe(table_name: Oid, mut each: impl FnMut(&Store, Described)) {
     let table = open_owned(table_name);
     let Some(store) = Store::open(table.rel()) else { return };
     let snapshot = LatestMvcc::take();

@@ -2,19 +2,21 @@
 
 use crate::columnar::read::reader::RowReader;
 use crate::columnar::store::key::{KeyRange, RowNumber};
-use crate::columnar::store::slot::OwnSlot;
+use crate::columnar::store::slot::OwnedColumnarSlot;
 use crate::columnar::store::tombstones::TombstoneSet;
 use crate::columnar::store::{Store, metapage, row};
 use crate::columnar::stripe::{self, Described};
+use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
+use crate::pg::executor::Slot;
 use crate::pg::transaction::snapshot::{LatestMvcc, Snap};
-use crate::pg::{check_for_interrupts, pg_sys};
 use orochi_encoding::Position;
 
-/// Hands out each row that the latest snapshot sees; what cannot be read becomes NULL, and a warning.
-pub fn salvage(store: &Store, mut each: impl FnMut(*mut pg_sys::TupleTableSlot)) -> Result<(), OrochiError> {
+/// Passes `each` every row visible to the latest snapshot. Unreadable values become NULL, with a warning.
+pub fn salvage(store: &Store, mut each: impl FnMut(Slot)) -> Result<(), OrochiError> {
     let snapshot = LatestMvcc::take();
-    let slot = OwnSlot::new(store);
+    // SAFETY: the slot gets only rows of this table, and each is read before its reader moves on.
+    let slot = unsafe { OwnedColumnarSlot::new(store) };
     for described in stripe::list(store, snapshot.snap())? {
         check_for_interrupts();
         salvage_stripe(store, described, snapshot.snap(), &slot, &mut each);
@@ -23,9 +25,8 @@ pub fn salvage(store: &Store, mut each: impl FnMut(*mut pg_sys::TupleTableSlot))
     for (row, at) in row::list(store, KeyRange::blocks(0, end), snapshot.snap()) {
         check_for_interrupts();
         let Some(stored) = store.fetch(at, snapshot.snap()) else { continue };
-        // SAFETY: the slot is one of ours, of the table's row type.
-        match unsafe { row::put(store, row, stored.pinned.view(), slot.raw()) } {
-            Ok(()) => each(slot.raw()),
+        match row::put(store, row, stored.pinned.view(), slot.handle()) {
+            Ok(()) => each(slot.slot()),
             Err(error) => pgrx::warning!("{error}; skipping the row"),
         }
     }
@@ -36,8 +37,8 @@ fn salvage_stripe(
     store: &Store,
     described: Described,
     snapshot: Snap,
-    slot: &OwnSlot,
-    each: &mut impl FnMut(*mut pg_sys::TupleTableSlot),
+    slot: &OwnedColumnarSlot,
+    each: &mut impl FnMut(Slot),
 ) {
     let meta = described.meta;
     let open = match stripe::open_described(store, described) {
@@ -59,12 +60,11 @@ fn salvage_stripe(
             if dead.contains(RowNumber(number)) || open.is_deleted(store, at).unwrap_or(false) {
                 continue;
             }
-            // SAFETY: the slot is one of ours, of the table's row type.
-            if let Err(error) = unsafe { reader.fill(store, at, slot.raw()) } {
+            if let Err(error) = reader.fill(store, at, slot.handle()) {
                 pgrx::warning!("{error}; skipping the row");
                 continue;
             }
-            each(slot.raw());
+            each(slot.slot());
         }
         for error in reader.take_damage() {
             pgrx::warning!("{error}; returning NULL for this column in vector {vector}");

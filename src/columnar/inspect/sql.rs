@@ -5,12 +5,14 @@ use super::{distinct, for_each_stripe, open_owned, salvage};
 use crate::columnar::store::Store;
 use crate::columnar::stripe;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::fmgr::frame::Frame;
+use crate::pg::pg_sys::Datum;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{OidExt, pg_sys};
+use crate::pg::{OidExt, catalog};
 use orochi_encoding::ColumnDirectory;
 use pgrx::prelude::*;
 
-/// How many bytes one byte stands for; none where nothing is stored.
+/// The compression ratio; `None` if nothing is stored.
 fn ratio(plain: u64, stored: u64) -> Option<f64> {
     (stored > 0).then(|| plain as f64 / stored as f64)
 }
@@ -99,7 +101,7 @@ fn columnar_stats(
     TableIterator::new(rows)
 }
 
-/// How many vectors have which property, most first: `integers 140, dictionary 7`. Vectors without bytes are left out.
+/// Counts the non-empty vectors by a property, most frequent first: `integers 140, dictionary 7`.
 fn tally(directory: &ColumnDirectory, name: impl Fn(&orochi_encoding::VectorEntry) -> &'static str) -> String {
     let mut counts: Vec<(usize, &'static str)> = Vec::new();
     for entry in directory.entries().iter().filter(|entry| entry.stored_len > 0) {
@@ -113,7 +115,7 @@ fn tally(directory: &ColumnDirectory, name: impl Fn(&orochi_encoding::VectorEntr
     counts.iter().map(|(count, name)| format!("{name} {count}")).collect::<Vec<_>>().join(", ")
 }
 
-/// Reads all stripes of a columnar table and returns what is wrong with them; nothing if they are sound.
+/// Verifies all stripes of a columnar table, and returns one row per problem.
 #[pg_extern(volatile, parallel_restricted)]
 #[allow(clippy::type_complexity, reason = "pgrx reads the columns from the type")]
 fn columnar_check(
@@ -130,33 +132,28 @@ fn columnar_check(
     TableIterator::new(findings.into_iter().map(row).collect::<Vec<_>>())
 }
 
-/// Returns the rows of a columnar table as far as they can be read. The argument is NULL of the table's row type. Values that cannot be read
-/// are NULL; what is lost is said in warnings. The indexes are not asked, and constraints do not hold for what it returns.
+/// Returns the readable rows of a columnar table, given a NULL of its row type. Unreadable values become NULL, with a
+/// warning. Indexes are not used, and the result may violate constraints.
 #[pg_extern(sql = "
 CREATE FUNCTION orochi.columnar_salvage(row_type anyelement) RETURNS SETOF anyelement
     LANGUAGE c VOLATILE PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'columnar_salvage_wrapper';
 COMMENT ON FUNCTION orochi.columnar_salvage(anyelement) IS
     'returns the readable rows of a corrupted columnar table: SELECT * FROM orochi.columnar_salvage(NULL::my_table)';
 ")]
-fn columnar_salvage(fcinfo: pg_sys::FunctionCallInfo) -> pgrx::datum::Internal {
-    // SAFETY: core's argument; `InitMaterializedSRF` checks that the caller takes a set and makes its tuplestore.
-    unsafe {
-        let row_type = pg_sys::get_fn_expr_argtype((*fcinfo).flinfo, 0);
-        let table_name = pg_sys::typeidTypeRelid(row_type);
-        if table_name.is_invalid() {
-            OrochiError::WrongObject {
-                what: "argument of columnar_salvage must have the row type of a columnar table".into(),
-            }
-            .raise();
+fn columnar_salvage(frame: Frame) -> pgrx::datum::Internal {
+    let table_name = catalog::type_relation(frame.argument_type(0));
+    if table_name.is_invalid() {
+        OrochiError::WrongObject {
+            what: "argument of columnar_salvage must have the row type of a columnar table".into(),
         }
-        let table = open_owned(table_name);
-        pg_sys::InitMaterializedSRF(fcinfo, 0);
-        let result = (*(*fcinfo).resultinfo.cast::<pg_sys::ReturnSetInfo>()).setResult;
-        if let Some(store) = Store::open(table.rel()) {
-            salvage::salvage(&store, |slot| pg_sys::tuplestore_puttupleslot(result, slot)).or_raise();
-        }
+        .raise();
     }
-    pgrx::datum::Internal::from(Some(pg_sys::Datum::from(0usize)))
+    let table = open_owned(table_name);
+    let result = frame.materialized_result();
+    if let Some(store) = Store::open(table.rel()) {
+        salvage::salvage(&store, |slot| result.push(slot)).or_raise();
+    }
+    pgrx::datum::Internal::from(Some(Datum::null()))
 }
 
 extension_sql!(

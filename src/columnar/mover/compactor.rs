@@ -6,7 +6,7 @@ use super::fill::{fill, parts};
 use crate::columnar::store::Store;
 use crate::columnar::{am, stripe};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::pg_sys::{Datum, Oid};
 use crate::pg::server::background_task::{self, BackgroundTask};
 use crate::pg::server::worker::Failure;
 use crate::pg::server::{self, process};
@@ -18,19 +18,18 @@ use pgrx::{Spi, pg_guard};
 
 const COMPACTOR: BackgroundTask = BackgroundTask { kind: c"orochi chunk compactor", function: c"orochi_compact_main" };
 
-/// Processes that move rows into stripes at the same time, besides the session: as many as index builds may use, where other sessions leave them processors.
+/// The number of workers: up to `max_parallel_maintenance_workers`, limited by idle CPUs.
 fn helpers() -> usize {
-    // SAFETY: a setting of this process.
-    let most = unsafe { pg_sys::max_parallel_maintenance_workers } as usize;
+    let most = server::core_settings::max_parallel_maintenance_workers();
     let free = (settings::processors() as usize).saturating_sub(process::sessions_at_work());
     most.min(free).max(1)
 }
 
-/// Entry function of these processes. The second argument is 0, or else the number of parts of the table with which they only fill stripes.
+/// The workers' entry point. The second task argument is 0 for a compaction, or the number of parts from which to build stripes.
 // SAFETY: the name is unique to this library.
 #[pg_guard]
 #[unsafe(no_mangle)]
-pub extern "C-unwind" fn orochi_compact_main(_argument: pg_sys::Datum) {
+pub extern "C-unwind" fn orochi_compact_main(_argument: Datum) {
     let mut goal = None;
     process::let_others_go_first();
     background_task::serve(|[table, parts], turns| {
@@ -44,12 +43,12 @@ pub extern "C-unwind" fn orochi_compact_main(_argument: pg_sys::Datum) {
     });
 }
 
-/// Gives a columnar table full and sorted stripes. Other processes must see the table as this one does. Returns whether its stripes have changed.
+/// Compacts a table into full, sorted stripes in workers, which must see it as this session does. Returns whether its stripes changed.
 pub fn compact_elsewhere(table: Oid) -> Result<bool, Failure> {
-    // Keeps the mover from the stripes that are being filled. The processes are in this session's lock group, so they need not wait.
+    // Excludes the mover. The workers are in this session's lock group, so they do not wait.
     let open = || OpenRel::table(table, LockMode::ShareUpdateExclusive);
     let before = stripe_ids(open().rel());
-    fill_elsewhere(open().rel())?;
+    fill_in_workers(open().rel())?;
     COMPACTOR.run([table.to_u32().into(), 0])?;
     Ok(before.is_none() || stripe_ids(open().rel()) != before)
 }
@@ -63,8 +62,8 @@ fn stripe_ids(table: Rel) -> Option<Vec<u32>> {
     subtransaction::look(read).ok()
 }
 
-/// Has several processes fill stripes at the same time, if there are processors for them and rows for several stripes. What is left, which may be all, is for whoever compacts the table next.
-fn fill_elsewhere(table: Rel) -> Result<(), Failure> {
+/// Builds stripes in parallel, given enough CPUs and rows. Any remaining rows are left to the compaction that follows.
+fn fill_in_workers(table: Rel) -> Result<(), Failure> {
     let parts = parts(table);
     match helpers().min(parts as usize) {
         ..=1 => Ok(()),
@@ -72,19 +71,19 @@ fn fill_elsewhere(table: Rel) -> Result<(), Failure> {
     }
 }
 
-/// The same before a session compacts a table itself, unless other processes would not see the table or not write its stripes as this session does.
-pub fn help(table: Rel) -> Result<(), Failure> {
+/// Runs [`fill_in_workers`] before a compaction in this session, unless workers could not see the table or would use other settings.
+pub fn prefill(table: Rel) -> Result<(), Failure> {
     let private = table.is_temporary()
         || table.is_new_in_transaction()
         || table.is_locked_by_me(LockMode::AccessExclusive)
         || has_own_settings();
-    if private { Ok(()) } else { fill_elsewhere(table) }
+    if private { Ok(()) } else { fill_in_workers(table) }
 }
 
 /// Whether this session has settings of its own for new stripes.
 fn has_own_settings() -> bool {
-    let question = "SELECT EXISTS (SELECT FROM pg_settings WHERE source IN ('user', 'database user', 'client', 'session') AND name IN
+    let query = "SELECT EXISTS (SELECT FROM pg_settings WHERE source IN ('user', 'database user', 'client', 'session') AND name IN
         ('orochi.compression', 'orochi.compression_level', 'orochi.stripe_row_limit'))";
-    let found = server::with_system_names(|| Spi::get_one::<bool>(question));
+    let found = server::with_system_names(|| Spi::get_one::<bool>(query));
     found.map_err(|error| OrochiError::Internal(format!("could not read settings: {error}"))).or_raise().unwrap_or(true)
 }

@@ -1,6 +1,6 @@
 //! Moving rows of the row store into a small stripe.
 
-use super::batch::{self, Batch, TakenOut};
+use super::batch::{self, Batch, MovedRows};
 use super::rewrite::{all_missing, command, describe, fresh_snapshot};
 use super::{Effort, transfer};
 use crate::columnar::settings;
@@ -11,14 +11,14 @@ use crate::pg::error::OrochiError;
 use crate::pg::transaction::snapshot::Snap;
 use std::time::{Duration, Instant};
 
-/// What a step has done.
+/// The result of a step.
 #[derive(Default)]
 pub struct Drained {
-    /// What has been moved.
-    pub out: TakenOut,
+    /// The moved rows.
+    pub out: MovedRows,
     /// For how long the first of them has been locked.
     pub locked_for: Duration,
-    /// Where to go on; `None` at the end of the table.
+    /// Where to continue; `None` at the end of the table.
     pub next_block: Option<u32>,
     /// The first block of rows that were left because they are too few for a stripe.
     pub too_few: Option<u32>,
@@ -37,7 +37,7 @@ pub fn drain(
         return Ok(Drained::default());
     }
     let thorough = effort == Effort::Thorough;
-    // Keeps VACUUM from handing the places that are noted to other tuples.
+    // Prevents VACUUM from reusing the collected TIDs.
     let snapshot = fresh_snapshot();
     let most = if thorough { usize::MAX } else { limit };
     let batch = batch::collect(store, from, end, most, snapshot.snap())?;
@@ -56,7 +56,7 @@ pub fn drain(
     Ok(Drained { next_block: written.next_block.or(next_block), ..written })
 }
 
-/// Writes the stripe and takes its rows out of the row store. Goes on with those for which time was too short.
+/// Writes the stripe and deletes its rows from the row store. The next step continues with those that exceeded the time limit.
 fn write(store: &Store, batch: Batch, snapshot: Snap) -> Result<Drained, OrochiError> {
     let cid = command();
     let (meta, rows) = batch.write(store, cid)?;
@@ -65,14 +65,14 @@ fn write(store: &Store, batch: Batch, snapshot: Snap) -> Result<Drained, OrochiE
     let started = Instant::now();
     let (out, done) = batch::move_rows(store, &rows, &mut missing, snapshot, cid)?;
     if out.rows == 0 {
-        // A stripe without rows would only be merged away, and a step from where this one has ended do the same again.
+        // An empty stripe would only be merged away, and the next step would write another.
         blob::delete(store, meta.blob, command());
         return Ok(Drained { out, locked_for: started.elapsed(), ..Default::default() });
     }
     describe(store, meta, &missing, cid)?;
     counters::add(Counter::StripesWritten, 1);
     counters::add(Counter::RowsMoved, out.rows as u64);
-    // The batch was too large for how busy the machine is: the rest of it stays for the next one.
+    // Rows that exceeded the time limit are left for the next batch.
     let late = rows.get(done).map(|taken| taken.row.block());
     Ok(Drained { out, locked_for: started.elapsed(), next_block: late, too_few: None })
 }

@@ -1,7 +1,7 @@
 //! Builds stripes in parallel from disjoint sets of rows. The processes form a lock group, so the table lock excludes
 //! only other sessions.
 
-use super::{Effort, go_on, open, progress, set_progress};
+use super::{Effort, open, progress, resume, set_progress};
 use crate::columnar::store::metapage;
 use crate::columnar::write::options::Options;
 use crate::columnar::write::reservation;
@@ -12,16 +12,16 @@ fn part_length(table: Rel) -> u32 {
     (reservation::whole_stripe(Options::of(table).stripe_row_limit() + 1) - 1).max(1)
 }
 
-/// Into how many parts the rows that a table has now are divided, each about as large as a stripe.
+/// The number of stripe-sized parts in a table.
 pub fn parts(table: Rel) -> u32 {
     metapage::next_block(table).div_ceil(part_length(table))
 }
 
-/// Does one step with the rows of some parts; false if there is nothing left to be done. `next_part` gives the number of a part that nobody else gets.
+/// Runs one step; false if no work remains. `next_part` claims a part for this process.
 pub fn fill(table: Rel, parts: u32, next_part: impl FnOnce() -> i64) -> bool {
     let Some(store) = open(table) else { return false };
     let mut now = progress(table);
-    if go_on(&store, now) {
+    if resume(&store, now) {
         return true;
     }
     let block = match now.block {

@@ -1,7 +1,7 @@
 //! Folds a stripe's tombstones into its delete bitmap.
 
 use super::old_tombstones::OldTombstones;
-use super::rewrite::{command, describe_anew};
+use super::rewrite::{command, replace_descriptor};
 use crate::columnar::store::Store;
 use crate::columnar::store::tombstones::TombstoneSet;
 use crate::columnar::stripe::{self, Described};
@@ -12,15 +12,15 @@ use crate::pg::server::process::yield_cpu_at;
 use crate::pg::transaction::snapshot::LatestMvcc;
 use orochi_encoding::DeleteBitmap;
 
-/// Describes a stripe anew with a delete bitmap that has the rows of all tombstones that every snapshot sees, and removes these; false if there are none.
-/// Who reads tombstones reads them before stripes, and so finds the row deleted by one or the other.
+/// Moves the tombstones that all snapshots see into the stripe's delete bitmap; false if there are none. Readers read
+/// tombstones before descriptors, so they find the deletion in one or the other.
 pub fn fold(store: &Store, described: &Described, snapshot: &LatestMvcc) -> Result<bool, OrochiError> {
     let mut passed = OldTombstones::default();
     let rows = passed.load(store, described, snapshot);
     fold_loaded(store, described, passed, &rows)
 }
 
-/// The same with the tombstones at hand, and the rows that they are on.
+/// Like [`fold`], for tombstones and their rows that are already loaded.
 pub fn fold_loaded(
     store: &Store,
     described: &Described,
@@ -38,14 +38,14 @@ pub fn fold_loaded(
         yield_cpu_at(step);
         let Some(at) = old.find(store, row)? else { continue };
         bitmap.insert(old.footer().ordinal(at).map_err(fail)?).map_err(fail)?;
-        passed.leave_out(row);
+        passed.mark_dropped(row);
         folded += 1;
     }
     if folded == 0 {
         return Ok(false);
     }
     let cid = command();
-    describe_anew(store, described, &bitmap, cid)?;
+    replace_descriptor(store, described, &bitmap, cid)?;
     counters::add(Counter::MarksFolded, folded);
     passed.remove_spent(store, cid)?;
     Ok(true)

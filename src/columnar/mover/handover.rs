@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 const TID_BATCH: usize = 100_000;
 
-/// What a table stores of a cold stripe.
+/// The local part of a cold stripe.
 #[derive(Serialize, Deserialize)]
 pub struct ColdStripe {
     description: Vec<u8>,
@@ -70,7 +70,7 @@ pub fn other_rows(
 ) -> Result<(), OrochiError> {
     let mut tids = Vec::new();
     let mut add = |row| {
-        tids.push(tid::to_tid(row));
+        tids.push(tid::to_tid(row).raw());
         if tids.len() < TID_BATCH { Ok(()) } else { each(&std::mem::take(&mut tids)) }
     };
     for described in stripe::list(store, snapshot)?.into_iter().filter(|described| described.meta.far.is_none()) {

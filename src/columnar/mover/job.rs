@@ -1,11 +1,11 @@
 //! The mover as a job of the maintenance worker.
 
-use super::{Effort, next_look, step};
-use crate::columnar::am;
-use crate::columnar::settings;
+use super::{Effort, next_check, step};
 use crate::columnar::write::pressure;
+use crate::columnar::{am, settings};
 use crate::monitor::counters::{self, Counter};
-use crate::pg::{LockMode, OpenRel, pg_sys, server};
+use crate::pg::pg_sys::Oid;
+use crate::pg::{LockMode, OpenRel, server};
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
 use crate::workers::needs;
 use pgrx::prelude::*;
@@ -17,47 +17,46 @@ use std::time::{Duration, Instant};
 const STALL_LIMIT: Duration = Duration::from_secs(300);
 /// Steps on one table before the others get their turn.
 const STEPS: usize = 64;
-/// After so long other jobs of the worker get their turn, and the mover goes on with the table behind the last one.
+/// After this long the mover yields to other jobs. It resumes with the next table.
 const TIME_SLICE: Duration = Duration::from_secs(1);
-/// A table is looked at this often even if nothing seems to have changed: an old snapshot may have ended, or statistics
-/// may be off.
+/// An apparently unchanged table is rechecked this often, because an old snapshot may have ended or statistics may be disabled.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Why a table is left alone for a while.
+/// Why a table is skipped for a while.
 struct Backoff {
-    /// Changes that the table had seen when there was nothing to do; `None` if a step failed.
+    /// The table's change count when no work remained; `None` if a step failed.
     changes: Option<i64>,
     until: Instant,
-    /// Something is known to be left to do then.
+    /// Work is known to be due by then.
     has_more: bool,
 }
 
 thread_local! {
-    static BACKOFFS: RefCell<HashMap<pg_sys::Oid, Backoff>> = RefCell::new(HashMap::new());
-    /// The table that was looked at last.
-    static LAST: Cell<pg_sys::Oid> = const { Cell::new(pg_sys::InvalidOid) };
+    static BACKOFFS: RefCell<HashMap<Oid, Backoff>> = RefCell::new(HashMap::new());
+    /// The most recently processed table.
+    static LAST: Cell<Oid> = const { Cell::new(Oid::INVALID) };
 }
 
-/// What a step on a table has come to.
+/// The result of a step.
 enum Outcome {
     /// There may be more to do.
     More,
     /// Nothing is left to do, before the given time if there is one.
     Done(Option<Instant>),
-    /// Somebody else maintains the table, waits for it, or has dropped it.
+    /// The table is locked, has lock waiters, or was dropped.
     Busy,
 }
 
 /// Registers the job. Once, in `_PG_init`.
 pub fn register() {
     jobs::register(JobSpec { name: "mover", interval: settings::mover_naptime, stall_limit: STALL_LIMIT, run });
-    needs::register(next_need);
+    needs::register(next_due);
 }
 
-/// Time until the mover has to look at a table that it has left alone with something to do.
-fn next_need() -> Option<Duration> {
-    BACKOFFS.with_borrow(|rests| {
-        let waiting = rests.values().filter(|rest| rest.has_more && settings::mover_enabled());
+/// The time until postponed work is due.
+fn next_due() -> Option<Duration> {
+    BACKOFFS.with_borrow(|is_backing_off| {
+        let waiting = is_backing_off.values().filter(|rest| rest.has_more && settings::mover_enabled());
         waiting.map(|rest| rest.until.saturating_duration_since(Instant::now())).min()
     })
 }
@@ -73,17 +72,18 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
     let seen = tables.partition_point(|table| table.oid.to_u32() <= LAST.get().to_u32());
     tables.rotate_left(seen);
     pressure::keep_only(&tables.iter().map(|table| table.oid).collect::<Vec<_>>());
-    BACKOFFS.with_borrow_mut(|rests| rests.retain(|oid, _| tables.iter().any(|table| table.oid == *oid)));
+    BACKOFFS
+        .with_borrow_mut(|is_backing_off| is_backing_off.retain(|oid, _| tables.iter().any(|table| table.oid == *oid)));
     for table in &tables {
-        if rests(table) {
+        if is_backing_off(table) {
             continue;
         }
         let (steps, rest) = move_rows(context, table);
         report.work_done += steps as u64;
         report.more |= steps == STEPS;
-        BACKOFFS.with_borrow_mut(|rests| match rest {
-            Some(rest) => rests.insert(table.oid, rest),
-            None => rests.remove(&table.oid),
+        BACKOFFS.with_borrow_mut(|is_backing_off| match rest {
+            Some(rest) => is_backing_off.insert(table.oid, rest),
+            None => is_backing_off.remove(&table.oid),
         });
         LAST.set(table.oid);
         if context.should_stop() || started.elapsed() >= TIME_SLICE {
@@ -94,17 +94,17 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
     Ok(report)
 }
 
-fn rests(table: &Table) -> bool {
-    // Sessions report what they have changed now and then; rows that wait are counted at once.
+fn is_backing_off(table: &Table) -> bool {
+    // Change statistics lag, but the backlog is counted at once.
     let unchanged =
         |changes| changes == table.changes && pressure::waiting(table.oid) < settings::row_store_rows() as u64;
-    BACKOFFS.with_borrow(|rests| {
-        let rest = rests.get(&table.oid);
+    BACKOFFS.with_borrow(|is_backing_off| {
+        let rest = is_backing_off.get(&table.oid);
         rest.is_some_and(|rest| rest.changes.is_none_or(unchanged) && Instant::now() < rest.until)
     })
 }
 
-/// Works on one table; returns the number of steps, and why the table is to be left alone afterwards if it is.
+/// Works on one table. Returns the number of steps, and the backoff if one is needed.
 fn move_rows(context: &JobContext, table: &Table) -> (usize, Option<Backoff>) {
     let rest = |changes: Option<i64>, until: Option<Instant>| {
         let latest = Instant::now() + RECHECK_INTERVAL;
@@ -129,10 +129,9 @@ fn move_rows(context: &JobContext, table: &Table) -> (usize, Option<Backoff>) {
     (STEPS, None)
 }
 
-/// A columnar table.
 struct Table {
-    oid: pg_sys::Oid,
-    /// Rows that were ever changed in it, and how often VACUUM was there: it may have emptied pages, and left an index larger than it needs to be.
+    oid: Oid,
+    /// The cumulative count of changed rows and VACUUM runs. VACUUM may leave empty pages and a bloated index.
     changes: i64,
     name: String,
 }
@@ -148,7 +147,7 @@ fn tables() -> Result<Vec<Table>, pgrx::spi::Error> {
         let mut tables = Vec::new();
         for row in client.select(query, None, &[])? {
             if let (Some(oid), Some(changes), Some(name)) =
-                (row.get::<pg_sys::Oid>(1)?, row.get::<i64>(2)?, row.get::<String>(3)?)
+                (row.get::<Oid>(1)?, row.get::<i64>(2)?, row.get::<String>(3)?)
             {
                 tables.push(Table { oid, changes, name });
             }
@@ -157,15 +156,15 @@ fn tables() -> Result<Vec<Table>, pgrx::spi::Error> {
     })
 }
 
-/// One step on a table, unless somebody else maintains it or waits for it.
-fn one_step(oid: pg_sys::Oid) -> Outcome {
-    // Losing the commit in a crash loses the stripe and brings back the rows it took, so there is nothing to wait for. Other jobs of the process do have to wait.
+/// One step on a table, unless its lock is unavailable.
+fn one_step(oid: Oid) -> Outcome {
+    // A commit lost in a crash only returns its rows to the row store, so it can be asynchronous. That is not true of other jobs.
     server::set_for_transaction(c"synchronous_commit", c"off");
     // The lock is only tried, so the mover never queues.
     let Some(table) = OpenRel::try_table(oid, LockMode::ShareUpdateExclusive) else { return Outcome::Busy };
     if am::is_columnar(table.rel().raw()) && step(table.rel(), Effort::Economic, None) {
         Outcome::More
     } else {
-        Outcome::Done(next_look(table.rel()))
+        Outcome::Done(next_check(table.rel()))
     }
 }

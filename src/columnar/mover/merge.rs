@@ -18,17 +18,17 @@ use orochi_encoding::StripeMeta;
 use std::ops::Range;
 use std::time::Duration;
 
-/// In the background this many small stripes are merged at least, unless they fill a stripe.
+/// Minimum number of stripes in a background merge, unless they fill a stripe.
 const MIN_STRIPES: usize = 8;
 
-/// Bytes, once decoded, of the stripes that are merged into one.
+/// Maximum decoded size of a merged stripe.
 const MERGED_BYTES: u64 = 64 << 20;
 
-/// A stripe that has more bytes than this, once decoded, is written anew only together with at least an [`AMPLIFICATION`]th of them: otherwise each
-/// handful of new rows would cost the bytes of the largest stripe that is still small, and each handful leaves as much to be vacuumed.
+/// A stripe with a larger decoded size is merged only with at least 1/[`AMPLIFICATION`] as much new data. Otherwise
+/// every few new rows would rewrite it, and leave as much for VACUUM.
 const DOMINANT_BYTES: u64 = 256 << 10;
 
-/// How often a row is written anew at most while the stripe that it is in grows by as much as it has.
+/// Bounds write amplification: how often a row is rewritten while its stripe doubles.
 const AMPLIFICATION: u64 = 8;
 
 /// Merges small stripes once; true if there were enough.
@@ -39,9 +39,14 @@ pub fn merge_small(store: &Store, goal: Option<u32>, effort: Effort) -> Result<b
     run.map_or(Ok(false), |run| rewrite(store, &all[run], &snapshot).map(|()| true))
 }
 
-/// Writes a stripe anew that has lost many rows, or its delete bitmap if there are tombstones enough for that, of those that start at row number `from` or behind it. Returns where to go on; `None` if there
-/// is no such stripe.
-pub fn renew_worn(store: &Store, from: u64, goal: Option<u32>, effort: Effort) -> Result<Option<u64>, OrochiError> {
+/// Rewrites the first bloated stripe from row number `from` on, or folds its tombstones if it has many. Returns where
+/// to continue; `None` if no stripe qualifies.
+pub fn rewrite_bloated(
+    store: &Store,
+    from: u64,
+    goal: Option<u32>,
+    effort: Effort,
+) -> Result<Option<u64>, OrochiError> {
     let snapshot = fresh_snapshot();
     let all = stripes(store, &snapshot, goal)?;
     let start = all.partition_point(|described| described.meta.first_row < from);
@@ -49,37 +54,37 @@ pub fn renew_worn(store: &Store, from: u64, goal: Option<u32>, effort: Effort) -
         check_for_interrupts();
         let mut passed = OldTombstones::default();
         let tombstones = passed.load(store, described, &snapshot);
-        let marked = marked_rows(store, described, &tombstones)?;
-        let worn = marked + described.meta.deleted_count > described.meta.row_count / worn_part(effort)
+        let marked = tombstoned_rows(store, described, &tombstones)?;
+        let bloated = marked + described.meta.deleted_count > described.meta.row_count / bloat_divisor(effort)
             // A cold stripe is never downloaded for this, but one without rows can be dropped unread.
             && (described.meta.far.is_none() || marked + described.meta.deleted_count >= described.meta.row_count);
-        if worn {
+        if bloated {
             rewrite(store, &all[i..=i], &snapshot)?;
         }
-        if worn || (marked >= many_tombstones(effort) && fold_loaded(store, described, passed, &tombstones)?) {
+        if bloated || (marked >= many_tombstones(effort) && fold_loaded(store, described, passed, &tombstones)?) {
             return Ok(Some(described.meta.first_row + 1));
         }
     }
     Ok(None)
 }
 
-/// How long it is not worth looking for worn stripes again: two seconds for each full million of rows. A look reads all tombstones, and the more stripes they are
-/// spread over, the longer each takes to get enough of them.
-pub fn time_to_wear(store: &Store) -> Result<Duration, OrochiError> {
+/// The pause between checks for bloated stripes: two seconds per million rows. A check reads all tombstones, and in a
+/// larger table each stripe accumulates them more slowly.
+pub fn time_until_bloated(store: &Store) -> Result<Duration, OrochiError> {
     let rows: u64 = stripes(store, &fresh_snapshot(), None)?.iter().map(|it| u64::from(it.meta.row_count)).sum();
     Ok(Duration::from_secs((rows / 1_000_000 * 2).min(12)))
 }
 
-/// A stripe that has lost more than one row of so many is written anew. All its bytes are then left to be vacuumed.
-fn worn_part(effort: Effort) -> u32 {
+/// A stripe is rewritten when more than one in this many rows is deleted.
+fn bloat_divisor(effort: Effort) -> u32 {
     match effort {
         Effort::Thorough => 20,
         Effort::Economic => 5,
     }
 }
 
-/// So many tombstones on a stripe that is not worn go into its delete bitmap: each takes a tuple, which keeps its page from being used for pieces of
-/// streams, and an entry of the storage relation's index.
+/// The number of tombstones at which a stripe is folded. Each takes an index entry, and a tuple that keeps its page
+/// from holding a blob piece.
 fn many_tombstones(effort: Effort) -> u32 {
     match effort {
         Effort::Thorough => 8,
@@ -87,8 +92,8 @@ fn many_tombstones(effort: Effort) -> u32 {
     }
 }
 
-/// How many rows of a stripe are marked as deleted for every snapshot. Tombstones in the stripe's interval may be of other stripes.
-fn marked_rows(store: &Store, described: &Described, tombstones: &TombstoneSet) -> Result<u32, OrochiError> {
+/// Counts a stripe's rows in a tombstone set, which may include rows of overlapping stripes.
+fn tombstoned_rows(store: &Store, described: &Described, tombstones: &TombstoneSet) -> Result<u32, OrochiError> {
     if tombstones.is_empty() {
         return Ok(0);
     }
@@ -101,7 +106,7 @@ fn marked_rows(store: &Store, described: &Described, tombstones: &TombstoneSet) 
     Ok(found)
 }
 
-/// A run of neighbouring small stripes that are worth merging.
+/// A run of adjacent small stripes that are worth merging.
 fn small_run(all: &[Described], effort: Effort, limit: u32) -> Option<Range<usize>> {
     let mut start = 0;
     while start < all.len() {
@@ -134,7 +139,7 @@ fn small_run(all: &[Described], effort: Effort, limit: u32) -> Option<Range<usiz
     None
 }
 
-/// The longest part of a run in which no stripe is so large that the others are not worth writing it anew.
+/// The longest part of a run without a stripe that is too large to rewrite for the others.
 fn without_dominant(all: &[Described], mut run: Range<usize>) -> Range<usize> {
     while let Some(largest) = run.clone().max_by_key(|i| all[*i].meta.plain_bytes) {
         let bytes = all[largest].meta.plain_bytes;
@@ -148,22 +153,21 @@ fn without_dominant(all: &[Described], mut run: Range<usize>) -> Range<usize> {
     run
 }
 
-/// Rows of some stripes, and their bytes once decoded.
+/// The row count and decoded size of some stripes.
 fn extent(stripes: &[Described]) -> (u32, u64) {
     stripes
         .iter()
         .fold((0, 0), |(rows, bytes), Described { meta, .. }| (rows + meta.row_count, bytes + meta.plain_bytes))
 }
 
-/// Writes the rows of some stripes anew as one.
+/// Merges some stripes into one.
 fn rewrite(store: &Store, group: &[Described], snapshot: &LatestMvcc) -> Result<(), OrochiError> {
     into_one(store, group, snapshot)?;
     counters::add(Counter::Merges, 1);
     Ok(())
 }
 
-/// Whether a stripe has as many rows as it is to have, or bytes: wide rows fill a stripe by these, all of which are in memory while stripes are
-/// merged.
+/// Whether a stripe has reached half its row or size limit. The size matters for wide rows, because a merge holds them all in memory.
 pub fn is_full(meta: &StripeMeta, limit: u32) -> bool {
     meta.row_count > limit / 2 || meta.plain_bytes > MERGED_BYTES / 2
 }

@@ -34,7 +34,7 @@ use crate::pg::Rel;
 use crate::pg::access::relation::FileId;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::transaction::snapshot::LatestMvcc;
-use batch::TakenOut;
+use batch::MovedRows;
 use orochi_encoding::Limits;
 use pack::Packing;
 use recluster::Clustered;
@@ -49,21 +49,19 @@ pub use job::register;
 /// How thorough a step is.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Effort {
-    /// In the background: what is worth it.
+    /// In the background: only work that pays off.
     Economic,
     /// On demand: everything.
     Thorough,
 }
 
-/// Blocks before the end of the row numbers, as it was when a pass began, that the next one looks at again: sessions take blocks for
-/// themselves and use them up one after the other.
+/// Blocks before the previous pass's end that the next pass rescans, because sessions reserve blocks and fill them gradually.
 const OVERLAP: u32 = 64;
 
-/// In a large table, gaps in the file, unused lock tuples and rows that were left behind are looked for so much less often than worn stripes: these looks go through all that
-/// waits for VACUUM.
+/// Checks for free pages, unused lock tuples and skipped rows are this much rarer than those for bloat, because they also scan dead tuples.
 const RARE_CHECK_FACTOR: u32 = 4;
 
-/// Where this process is with a table.
+/// This process's progress on a table.
 #[derive(Clone, Copy)]
 struct Progress {
     /// Virtual block where the next batch starts; `None` between passes.
@@ -72,31 +70,31 @@ struct Progress {
     batch: usize,
     /// Whether a pass has moved rows since stripes were last merged.
     merge_due: bool,
-    /// Rows that were known to wait when the pass over the table began, less those moved since.
+    /// The backlog when the pass began, minus the rows moved since.
     expected: u64,
     /// The pass began at the first block.
     whole: bool,
-    /// Where rows wait that came after the pass had begun, or that were left because they are few.
+    /// The first block with rows that arrived during the pass, or were too few for a stripe.
     tail: u32,
-    /// Where the next pass begins unless it is to be a whole one: entries of rows that were moved lie before the new ones until VACUUM comes.
+    /// Where the next partial pass begins. It skips the index entries of moved rows, which remain until VACUUM.
     start: u32,
-    /// First row number from which on stripes have not been looked at for deleted rows.
-    worn_from: u64,
+    /// The row number at which the check for bloated stripes resumes.
+    bloated_from: u64,
     whole_passes: Throttle,
-    worn: Throttle,
+    bloated: Throttle,
     clustered: Clustered,
     clustering: Throttle,
     sweeps: Throttle,
     packing: Option<Packing>,
     packs: Throttle,
-    /// When the first of the looks is due that the last step has left out.
+    /// When the first check that the last step postponed is due.
     left_out: Option<Instant>,
-    /// A compaction looks at rows and stripes that begin before this virtual block.
+    /// A compaction covers rows and stripes that begin before this virtual block.
     goal: Option<u32>,
-    /// The compaction has looked at the whole row store.
+    /// The compaction has scanned the whole row store.
     passed: bool,
-    /// The compaction has looked at all stripes for deleted rows.
-    worn_done: bool,
+    /// The compaction has checked all stripes for bloat.
+    bloated_done: bool,
 }
 
 impl Progress {
@@ -109,9 +107,9 @@ impl Progress {
             whole: true,
             tail: 0,
             start: 0,
-            worn_from: 0,
+            bloated_from: 0,
             whole_passes: Throttle::default(),
-            worn: Throttle::default(),
+            bloated: Throttle::default(),
             clustered: Clustered::default(),
             clustering: Throttle::default(),
             sweeps: Throttle::default(),
@@ -120,31 +118,31 @@ impl Progress {
             left_out: None,
             goal: None,
             passed: false,
-            worn_done: false,
+            bloated_done: false,
         }
     }
 
     /// Moves a batch of rows that begins at a block, or begins to fill a stripe with them.
     fn drain(&mut self, store: &Store, block: u32, effort: Effort) {
         let (goal, batch) = (self.goal, self.batch);
-        let drained = self.whole_passes.spend(|| drain::drain(store, block, goal, batch, effort).or_raise());
+        let drained = self.whole_passes.measure_step(|| drain::drain(store, block, goal, batch, effort).or_raise());
         self.batch = next_batch(batch, drained.locked_for, drained.out.rows);
         self.block = drained.next_block;
         self.tail = self.tail.min(drained.too_few.unwrap_or(u32::MAX));
-        self.took_out(store.table(), drained.out);
+        self.record_moved(store.table(), drained.out);
     }
 
-    /// Notes what has been taken out of the row store.
-    fn took_out(&mut self, table: Rel, out: TakenOut) {
+    /// Accounts for moved rows.
+    fn record_moved(&mut self, table: Rel, out: MovedRows) {
         self.merge_due |= out.rows > 0;
         self.expected = self.expected.saturating_sub(out.rows as u64);
-        pressure::take_off(table, out.rows as u64);
+        pressure::subtract(table, out.rows as u64);
         if self.goal.is_some() {
             self.tail = self.tail.min(out.left.unwrap_or(u32::MAX));
         }
     }
 
-    /// Whether it is time to look at something, and a note if it is not.
+    /// Whether a check is due. If not, records when it will be.
     fn is_due(&mut self, pace: Throttle, effort: Effort) -> bool {
         let due = effort == Effort::Thorough || pace.due();
         if !due {
@@ -168,46 +166,45 @@ fn set_progress(table: Rel, progress: Progress) {
     });
 }
 
-/// Begins a compaction, which looks at everything that there is; returns its goal.
+/// Begins a compaction of the whole table, and returns its goal.
 pub fn begin(table: Rel) -> u32 {
     set_progress(table, Progress::new());
     transfer::forget(table.file());
     metapage::next_block(table)
 }
 
-/// Does one step of a compaction whose goal is noted in `goal`; true if there may be more to do.
+/// Runs one step of a compaction, whose goal is stored in `goal`; true if work may remain.
 pub fn compact(table: Rel, goal: &mut Option<u32>) -> bool {
     let goal = *goal.get_or_insert_with(|| begin(table));
     step(table, Effort::Thorough, Some(goal))
 }
 
-/// When there is to be a look at what the last step has left out, if it did leave out anything.
-fn next_look(table: Rel) -> Option<Instant> {
+/// When postponed work is due, if there is any.
+fn next_check(table: Rel) -> Option<Instant> {
     let now = progress(table);
     let rows = (!now.whole).then(|| now.whole_passes.until().unwrap_or_else(Instant::now));
     rows.into_iter().chain(now.left_out).min()
 }
 
-/// Does one step, up to a goal if there is one; true if there may be more to do. The transaction has to end soon after, for rows may be
-/// locked.
+/// Runs one step, up to a goal if there is one; true if work may remain. The transaction must end soon, because rows may be locked.
 pub fn step(table: Rel, effort: Effort, goal: Option<u32>) -> bool {
     let Some(store) = open(table) else { return false };
     let mut now = progress(table);
-    if go_on(&store, now) {
+    if resume(&store, now) {
         return true;
     }
     now.goal = goal;
     now.left_out = None;
-    // Once per pass, even if passes never come to an end of what there is to move: small stripes would pile up. Not everything is merged that can
-    // be, for more comes with the next pass.
+    // Merge even if the row store never drains, or small stripes would accumulate. Not exhaustively, because the next pass adds more.
     let merge_due = std::mem::take(&mut now.merge_due);
     // A merge that fails does not keep rows from being moved next time.
     set_progress(table, now);
-    let done = (merge_due && (merge_small(&store, &now, Effort::Economic) || renew_worn(&store, &mut now, effort)))
+    let done = (merge_due
+        && (merge_small(&store, &now, Effort::Economic) || rewrite_bloated(&store, &mut now, effort)))
         || move_batch(&store, &mut now, effort);
     set_progress(table, now);
     drop(store);
-    done || shrink_index::slim(table)
+    done || shrink_index::rebuild_if_bloated(table)
 }
 
 /// Opens a table that has rows for a step.
@@ -217,11 +214,11 @@ fn open(table: Rel) -> Option<Store> {
     Some(Store::open_for_write(table))
 }
 
-/// Goes on with the transfer of rows into a stripe that has been written; false if there is none.
-fn go_on(store: &Store, mut now: Progress) -> bool {
-    let out = transfer::go_on(store).or_raise();
+/// Continues a transfer of rows into a written stripe; false if there is none.
+fn resume(store: &Store, mut now: Progress) -> bool {
+    let out = transfer::resume(store).or_raise();
     if let Some(out) = out {
-        now.took_out(store.table(), out);
+        now.record_moved(store.table(), out);
         set_progress(store.table(), now);
     }
     out.is_some()
@@ -241,16 +238,16 @@ fn move_batch(store: &Store, now: &mut Progress, effort: Effort) -> bool {
     now.start = now.tail;
     now.passed = now.goal.is_some();
     if now.whole {
-        // What the pass has not met was rolled back or deleted, or is left where it is.
-        pressure::take_off(table, std::mem::take(&mut now.expected));
-        now.whole_passes.rest(RARE_CHECK_FACTOR * merge::time_to_wear(store).or_raise());
+        // Rows that the pass did not find were rolled back, deleted or skipped.
+        pressure::subtract(table, std::mem::take(&mut now.expected));
+        now.whole_passes.pause(RARE_CHECK_FACTOR * merge::time_until_bloated(store).or_raise());
     }
     now.merge_due
         || merge_small(store, now, effort)
-        || renew_worn(store, now, effort)
+        || rewrite_bloated(store, now, effort)
         || recluster(store, now, effort)
         || pack(store, now, effort)
-        // At last, for the lock tuples that it removes are locked until the transaction ends.
+        // Last, because the removed lock tuples stay locked until the transaction ends.
         || sweep(store, now, effort)
 }
 
@@ -271,19 +268,19 @@ fn merge_small(store: &Store, now: &Progress, effort: Effort) -> bool {
     merge::merge_small(store, now.goal, effort).or_raise()
 }
 
-/// Writes a stripe anew that has lost many rows; true if there was one.
-fn renew_worn(store: &Store, now: &mut Progress, effort: Effort) -> bool {
-    let done = now.goal.is_some() && now.worn_done;
-    if done || !now.is_due(now.worn, effort) {
+/// Rewrites or folds one bloated stripe; true if there was one.
+fn rewrite_bloated(store: &Store, now: &mut Progress, effort: Effort) -> bool {
+    let done = now.goal.is_some() && now.bloated_done;
+    if done || !now.is_due(now.bloated, effort) {
         return false;
     }
-    let from = if effort == Effort::Economic || now.goal.is_some() { now.worn_from } else { 0 };
-    let next = now.worn.spend(|| merge::renew_worn(store, from, now.goal, effort).or_raise());
-    now.worn_from = next.unwrap_or(0);
+    let from = if effort == Effort::Economic || now.goal.is_some() { now.bloated_from } else { 0 };
+    let next = now.bloated.measure_step(|| merge::rewrite_bloated(store, from, now.goal, effort).or_raise());
+    now.bloated_from = next.unwrap_or(0);
     if next.is_none() {
-        now.worn.rest(merge::time_to_wear(store).or_raise());
-        // Writers may delete faster than stripes are written anew.
-        now.worn_done = now.goal.is_some();
+        now.bloated.pause(merge::time_until_bloated(store).or_raise());
+        // Writers may delete faster than stripes are rewritten.
+        now.bloated_done = now.goal.is_some();
     }
     next.is_some()
 }
@@ -294,12 +291,12 @@ fn recluster(store: &Store, now: &mut Progress, effort: Effort) -> bool {
         return false;
     }
     let Progress { clustering, clustered, goal, .. } = now;
-    let more = clustering.spend(|| recluster::recluster(store, clustered, *goal, effort).or_raise());
+    let more = clustering.measure_step(|| recluster::recluster(store, clustered, *goal, effort).or_raise());
     if more {
-        // Sorting is no look.
+        // Only checking counts toward the pause, not sorting.
         now.clustering.forget();
     } else {
-        now.clustering.rest(Duration::ZERO);
+        now.clustering.pause(Duration::ZERO);
     }
     more
 }
@@ -309,9 +306,9 @@ fn sweep(store: &Store, now: &mut Progress, effort: Effort) -> bool {
     if !now.is_due(now.sweeps, effort) {
         return false;
     }
-    let more = now.sweeps.spend(|| sweep::sweep(store, effort).or_raise());
+    let more = now.sweeps.measure_step(|| sweep::sweep(store, effort).or_raise());
     if !more {
-        now.sweeps.rest(RARE_CHECK_FACTOR * merge::time_to_wear(store).or_raise());
+        now.sweeps.pause(RARE_CHECK_FACTOR * merge::time_until_bloated(store).or_raise());
     }
     more
 }
@@ -322,9 +319,9 @@ fn pack(store: &Store, now: &mut Progress, effort: Effort) -> bool {
         return false;
     }
     let Progress { packs, packing, .. } = now;
-    let more = packs.spend(|| pack::pack(store, packing, effort).or_raise());
+    let more = packs.measure_step(|| pack::pack(store, packing, effort).or_raise());
     if !more {
-        now.packs.rest(RARE_CHECK_FACTOR * merge::time_to_wear(store).or_raise());
+        now.packs.pause(RARE_CHECK_FACTOR * merge::time_until_bloated(store).or_raise());
     }
     more
 }
@@ -348,7 +345,7 @@ fn builder(table: Rel) -> Result<StripeBuilder, OrochiError> {
         .map_err(|error| write_buffer::writer_error(table, &error))
 }
 
-/// The stripes that a snapshot sees, as far as the goal reaches.
+/// The visible stripes that begin before the goal.
 fn stripes(store: &Store, snapshot: &LatestMvcc, goal: Option<u32>) -> Result<Vec<Described>, OrochiError> {
     let mut all = stripe::list(store, snapshot.snap())?;
     if let Some(goal) = goal {

@@ -19,16 +19,16 @@ use orochi_encoding::{AlignedBuf, BlobRef, ByteSource, ColdRef, StripeMeta, chec
 /// Bytes that are copied at a time.
 const COPY_BYTES: u64 = 1 << 20;
 
-/// What has been moved.
+/// The amount of data moved.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Transferred {
     pub stripes: u32,
     pub bytes: u64,
 }
 
-/// Stores the vectors of a table's stripes in the bucket, as objects of a group that nobody else has. Frozen ones are not to be read by accident; that is
-/// changed of those which are there already. The caller holds the lock that the mover needs.
-pub fn away(table: Rel, group: u64, frozen: bool) -> Result<Transferred, OrochiError> {
+/// Uploads the vectors of a table's stripes as a new object group, and updates the frozen flag of stripes that are
+/// already cold. The caller holds the mover's lock.
+pub fn to_object_store(table: Rel, group: u64, frozen: bool) -> Result<Transferred, OrochiError> {
     write_buffer::settle(table);
     let (store, mut transferred) = (Store::open_for_write(table), Transferred::default());
     for (described, number) in stripes(&store, &fresh_snapshot(), None)?.iter().zip(0..) {
@@ -45,7 +45,7 @@ pub fn away(table: Rel, group: u64, frozen: bool) -> Result<Transferred, OrochiE
         let len = open.footer().directories_offset();
         if len > 0 {
             let target = ColdRef { group, number, len, frozen };
-            store_far(&store, &open, &target)?;
+            upload_vectors(&store, &open, &target)?;
             let rest = copy(&store, &open, len, BlobWriter::begin(&store, command()))?;
             replace(&store, described, rest, Some(target))?;
             transferred.stripes += 1;
@@ -55,8 +55,8 @@ pub fn away(table: Rel, group: u64, frozen: bool) -> Result<Transferred, OrochiE
     Ok(transferred)
 }
 
-/// Brings the vectors of a table's stripes back from the bucket.
-pub fn back(table: Rel) -> Result<Transferred, OrochiError> {
+/// Downloads the vectors of a table's cold stripes.
+pub fn from_object_store(table: Rel) -> Result<Transferred, OrochiError> {
     write_buffer::settle(table);
     let (store, mut transferred) = (Store::open_for_write(table), Transferred::default());
     for described in &stripes(&store, &fresh_snapshot(), None)? {
@@ -100,8 +100,8 @@ fn fail(store: &Store, fault: &Fault) -> OrochiError {
     fault.at(format!("could not move table \"{}\" to another tier", store.table().name()))
 }
 
-/// Stores the first bytes of a stripe, and reads back what has arrived.
-fn store_far(store: &Store, open: &OpenStripe, target: &ColdRef) -> Result<(), OrochiError> {
+/// Uploads a stripe's vectors, and verifies them by reading them back.
+fn upload_vectors(store: &Store, open: &OpenStripe, target: &ColdRef) -> Result<(), OrochiError> {
     let mut bytes = AlignedBuf::new();
     for (range, part) in parts(0..target.len).zip(0..) {
         read(store, open, range.start, range.end - range.start, &mut bytes)?;
@@ -116,7 +116,7 @@ fn store_far(store: &Store, open: &OpenStripe, target: &ColdRef) -> Result<(), O
     Ok(())
 }
 
-/// Copies a stripe's bytes from `offset` on behind what has been written.
+/// Appends a stripe's bytes from `offset` on, and finishes the blob.
 fn copy(store: &Store, open: &OpenStripe, offset: u64, mut writer: BlobWriter) -> Result<BlobRef, OrochiError> {
     let (mut offset, end, mut bytes) = (offset, open.meta.len(), AlignedBuf::new());
     while offset < end {
@@ -133,7 +133,7 @@ fn read(store: &Store, open: &OpenStripe, offset: u64, len: u64, into: &mut Alig
     open.source(store).read(offset, len as usize, into).map_err(|error| error.at(&store.table().name(), &place()))
 }
 
-/// Describes a stripe anew whose bytes lie elsewhere now.
+/// Replaces the descriptor of a relocated stripe.
 fn replace(store: &Store, old: &Described, blob: BlobRef, far: Option<ColdRef>) -> Result<(), OrochiError> {
     let cid = command();
     let meta = StripeMeta { stripe_id: metapage::reserve_stripe(store.table()), blob, far, ..old.meta };

@@ -6,24 +6,24 @@ use crate::columnar::store::bulk_tombstone::SpanRows;
 use crate::columnar::store::key::{Item, RowNumber, Span};
 use crate::columnar::store::tombstones::{self, TombstoneSet};
 use crate::columnar::stripe::{self, Described};
-use crate::pg::access::heap;
+use crate::pg::access::tid::Tid;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::{self, ItemPointerData};
 use crate::pg::server::process::yield_cpu_at;
 use crate::pg::transaction::horizon::Horizon;
+use crate::pg::transaction::ids::Cid;
 use crate::pg::transaction::snapshot::{LatestMvcc, Snap};
 use hashbrown::HashMap;
 
-/// A bulk tombstone, its rows, and those of them that are leaving.
-type Bulk = (ItemPointerData, SpanRows, SpanRows);
+/// A bulk tombstone, its rows, and those that are being dropped.
+type Bulk = (Tid, SpanRows, SpanRows);
 
-/// Those of some stripes.
+/// The tombstones of some stripes that all snapshots see.
 #[derive(Default)]
 pub struct OldTombstones {
-    single: HashMap<RowNumber, ItemPointerData>,
+    single: HashMap<RowNumber, Tid>,
     bulk: HashMap<Span, Vec<Bulk>>,
-    /// The single ones whose rows are leaving.
-    spent: Vec<ItemPointerData>,
+    /// Single tombstones whose rows are being dropped.
+    spent: Vec<Tid>,
 }
 
 impl OldTombstones {
@@ -32,7 +32,7 @@ impl OldTombstones {
         let (horizon, mut words) = (Horizon::oldest(store.table()), Vec::new());
         let (first, last) = (RowNumber(described.meta.first_row), RowNumber(described.meta.last_row));
         tombstones::each(store, first, last, snapshot.snap(), |seen, word| {
-            if !horizon.passed(heap::xmin(seen.tuple.header())) {
+            if !horizon.passed(seen.tuple.xmin()) {
                 return;
             }
             words.push(word);
@@ -51,8 +51,8 @@ impl OldTombstones {
         words.into()
     }
 
-    /// Notes that a row with one of these tombstones leaves its stripe.
-    pub fn leave_out(&mut self, row: RowNumber) {
+    /// Records that a deleted row is dropped from its stripe.
+    pub fn mark_dropped(&mut self, row: RowNumber) {
         self.spent.extend(self.single.remove(&row));
         let mut bulk = self.bulk.get_mut(&Span::of(row)).into_iter().flatten();
         if let Some((.., leaving)) = bulk.find(|(_, rows, _)| rows.contains(row)) {
@@ -60,12 +60,12 @@ impl OldTombstones {
         }
     }
 
-    /// Deletes the tombstones whose last rows have left.
-    pub fn remove_spent(self, store: &Store, cid: pg_sys::CommandId) -> Result<(), OrochiError> {
+    /// Deletes the tombstones that no longer cover any stripe row.
+    pub fn remove_spent(self, store: &Store, cid: Cid) -> Result<(), OrochiError> {
         for (at, rows, leaving) in self.bulk.into_values().flatten() {
-            let mut staying = rows.rows().filter(|row| !leaving.contains(*row));
+            let mut remaining = rows.rows().filter(|row| !leaving.contains(*row));
             let is_needed = |row| stripe::find_row(store, row, Snap::latest()).transpose();
-            if leaving.words().next().is_some() && staying.find_map(is_needed).transpose()?.is_none() {
+            if leaving.words().next().is_some() && remaining.find_map(is_needed).transpose()?.is_none() {
                 remove(store, at, cid)?;
             }
         }

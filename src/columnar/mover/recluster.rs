@@ -9,14 +9,13 @@ use super::{Effort, merge, stripes};
 use crate::columnar::read::reader::RowReader;
 use crate::columnar::store::Store;
 use crate::columnar::store::key::{RowNumber, WIDE_SPAN};
-use crate::columnar::store::slot::OwnSlot;
+use crate::columnar::store::slot::{OwnedColumnarSlot, TableSlot};
 use crate::columnar::stripe::{self, Described};
 use crate::columnar::write::options::Options;
 use crate::columnar::write::stripe_builder::StripeBuilder;
 use crate::columnar::write::{ordering, write_buffer};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
-use crate::pg::executor::values;
 use crate::pg::sort::{RowSorter, SortKey, maintenance_memory};
 use crate::pg::transaction::snapshot::LatestMvcc;
 use crate::pg::{Rel, check_for_interrupts};
@@ -24,15 +23,15 @@ use orochi_encoding::{EncodingError, Limits, Position};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
 
-/// Bytes, once decoded, of the stripes that are sorted together at most, so that one step of the mover ends in time.
+/// Maximum decoded size of a group of stripes, which bounds the duration of a step.
 const GROUP_BYTES: u64 = 1 << 30;
 
-/// What a table asks for, and how far that has been done.
+/// The progress of reclustering.
 #[derive(Clone, Copy, Default)]
 pub struct Clustered {
-    /// The order and the number of stripes for which the rest holds.
+    /// A hash of the sort keys and options to which the progress applies.
     policy: u64,
-    /// Stripes that begin below this row number need no second look.
+    /// Stripes that begin below this row number have been processed.
     below: u64,
 }
 
@@ -59,7 +58,7 @@ pub fn recluster(store: &Store, done: &mut Clustered, goal: Option<u32>, effort:
         }
     }
     if effort == Effort::Thorough {
-        // What is called for the next time is to look at everything again.
+        // The next compaction starts over.
         *done = Clustered::default();
     }
     Ok(false)
@@ -74,10 +73,10 @@ fn hash(keys: &[SortKey], options: &Options) -> u64 {
     hasher.finish()
 }
 
-/// The next stripes to be sorted together, of those that begin at row number `from` or behind it: neighbours whose row numbers no other
-/// stripe's lie among, as many full ones as the table asks for, or as one interval of row numbers or one step may hold. On demand fewer will do.
+/// The next group to sort, from row number `from` on: adjacent stripes that overlap no other. It has
+/// `recluster_stripes` full stripes, or fewer at the span or size limit and in a manual compaction.
 fn next_group(all: &[Described], from: u64, options: &Options, effort: Effort) -> Option<Range<usize>> {
-    let mut alone = find_alone(all);
+    let mut alone = find_disjoint(all);
     alone.iter_mut().zip(all).for_each(|(alone, described)| *alone &= described.meta.far.is_none());
     let wanted = options.recluster_stripes();
     let mut start = all.partition_point(|described| described.meta.first_row < from);
@@ -102,8 +101,8 @@ fn next_group(all: &[Described], from: u64, options: &Options, effort: Effort) -
     None
 }
 
-/// For each stripe whether its interval of row numbers has nothing in common with that of any other.
-fn find_alone(all: &[Described]) -> Vec<bool> {
+/// For each stripe, whether its row number range overlaps no other.
+fn find_disjoint(all: &[Described]) -> Vec<bool> {
     let mut last = None;
     let mut alone = vec![true; all.len()];
     for (index, described) in all.iter().enumerate() {
@@ -116,10 +115,11 @@ fn find_alone(all: &[Described]) -> Vec<bool> {
     alone
 }
 
-/// Whether the keys of at least half of the stripes lie among those of others, by the first and the last row of each.
+/// Whether the key ranges of at least half the stripes overlap others, judging by their first and last rows.
 fn overlap(store: &Store, stripes: &[Described], keys: &[SortKey]) -> Result<bool, OrochiError> {
     let table = store.table();
-    let slot = OwnSlot::new(store);
+    // SAFETY: the slot gets only rows of this table, and each is read before its reader moves on.
+    let slot = unsafe { OwnedColumnarSlot::new(store) };
     // A stripe's first row has an even number, and its last one the next.
     let mut ends = RowSorter::stable(table, keys, maintenance_memory());
     for (stripe, number) in stripes.iter().zip((0..).step_by(2)) {
@@ -128,9 +128,9 @@ fn overlap(store: &Store, stripes: &[Described], keys: &[SortKey]) -> Result<boo
         let mut reader = RowReader::for_scan(opened, Some(key_columns(table, keys).into()));
         for (at, number) in [(Some(Position { vector: 0, index: 0 }), number), (last, number + 1)] {
             let Some(at) = at else { continue };
-            // SAFETY: the slot is one of ours, of the table's row type, and the reader keeps its values.
+            // SAFETY: the sorter copies a row of the table while its reader is alive.
             unsafe {
-                reader.fill(store, at, slot.raw())?;
+                reader.fill(store, at, slot.handle())?;
                 ends.put(number, slot.raw());
             }
         }
@@ -145,12 +145,11 @@ fn overlap(store: &Store, stripes: &[Described], keys: &[SortKey]) -> Result<boo
 }
 
 fn key_columns(table: Rel, keys: &[SortKey]) -> Vec<bool> {
-    // SAFETY: the descriptor is valid while the table is open.
-    let columns = unsafe { values::attributes(table.desc()).len() };
+    let columns = table.descriptor().attributes().len();
     (1..=columns as i16).map(|column| keys.iter().any(|key| key.attribute == column)).collect()
 }
 
-/// Writes the rows of some stripes anew, sorted, in stripes of about the same size.
+/// Rewrites some stripes as sorted stripes of about equal size.
 fn sort_together(
     store: &Store,
     stripes: &[Described],
@@ -163,7 +162,7 @@ fn sort_together(
     let mut sorter = RowSorter::new(table, keys, maintenance_memory());
     let dropped = for_each_row(store, stripes, snapshot, true, |row, slot| {
         // SAFETY: the slot holds a row of the table.
-        unsafe { sorter.put(row, slot) };
+        unsafe { sorter.put(row, slot.raw()) };
         Ok(())
     })?;
     let count = sorter.rows().div_ceil(options.stripe_row_limit()).max(1);
@@ -179,8 +178,8 @@ fn sort_together(
                 Some(builder) => builder,
                 None => StripeBuilder::in_order(table, options, Limits::default())?,
             };
-            // SAFETY: the sort hands out rows of the table, with one more column behind.
-            unsafe { builder.push(number, slot)? };
+            // SAFETY: the sorter returns rows of the table with one extra trailing column, which the builder ignores.
+            builder.push(number, unsafe { TableSlot::of(slot) })?;
             if builder.should_flush(rows) {
                 return write(builder);
             }

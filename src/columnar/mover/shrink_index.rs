@@ -3,25 +3,26 @@
 
 use crate::monitor::counters::{self, Counter};
 use crate::pg::commands::reindex;
+use crate::pg::pg_sys::Oid;
 use crate::pg::{LockMode, OpenRel, Rel, pg_sys};
 
-/// Entries that a page has in a new index: 20 bytes each, nine tenths full.
+/// Entries per page of a new index: 20 bytes each, at a fill factor of 90.
 const ENTRIES: f64 = 366.0;
-/// Pages that an index may have more than twice what it needs.
+/// Pages tolerated beyond twice the necessary size.
 const SLACK_PAGES: f64 = 64.0;
-/// Pages of the storage relation at most, which is read while nobody can write to it. Where many of them are empty, VACUUM cuts them off first; a larger table needs a
-/// REINDEX CONCURRENTLY.
+/// The largest storage relation to reindex, which blocks writes. VACUUM truncates empty pages first; a larger table
+/// needs REINDEX CONCURRENTLY.
 const MAX_STORAGE_PAGES: pg_sys::BlockNumber = 1 << 16;
 
-/// Builds the index anew if VACUUM has found it mostly empty and nobody uses it; true if so.
-pub fn slim(table: Rel) -> bool {
-    let done = worth_it(table).is_some_and(|index| reindex::rebuild_unless_used(table.storage_relation(), index));
+/// Rebuilds the index if VACUUM found it mostly empty and it is not in use; true if so.
+pub fn rebuild_if_bloated(table: Rel) -> bool {
+    let done = is_worthwhile(table).is_some_and(|index| reindex::rebuild_unless_used(table.storage_relation(), index));
     counters::add(Counter::IndexesSlimmed, done.into());
     done
 }
 
-/// The storage relation's index, if it has many more pages than entries for them.
-fn worth_it(table: Rel) -> Option<pg_sys::Oid> {
+/// The storage index, if it is bloated.
+fn is_worthwhile(table: Rel) -> Option<Oid> {
     let lock = LockMode::AccessShare;
     let storage = OpenRel::try_table(table.storage_relation(), lock)?;
     let [oid] = storage.rel().index_oids()[..] else { return None };
@@ -30,7 +31,7 @@ fn worth_it(table: Rel) -> Option<pg_sys::Oid> {
     let index = OpenRel::index(oid, lock);
     let (measured, blocks) = (index.rel().measured_rows(), index.rel().physical_blocks());
     index.unlock(lock);
-    // An index that has grown since VACUUM measured it has more entries than it says.
+    // The entry count is stale if the index has grown since VACUUM.
     let (pages, entries) = measured?;
     (short && pages == blocks && f64::from(blocks) > 2.0 * entries / ENTRIES + SLACK_PAGES).then_some(oid)
 }

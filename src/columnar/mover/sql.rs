@@ -8,20 +8,19 @@ use crate::pg::types::regclass::RegClass;
 use crate::pg::{LockMode, OpenRel};
 use pgrx::prelude::*;
 
-/// Begins a compaction of a columnar table: other processes fill stripes if there are processors for them, and the steps that follow in this session look at everything anew. Returns their goal, the virtual
-/// block behind the rows that there are.
+/// Begins a compaction, and builds stripes in parallel if CPUs are idle. Returns the goal for the following steps: the
+/// virtual block after the existing rows.
 #[pg_extern(volatile, parallel_unsafe)]
 fn columnar_compact_goal(table_name: RegClass) -> i64 {
     let table = open(table_name, c"orochi.columnar_compact_goal()");
-    if let Err(failure) = compactor::help(table.rel()) {
+    if let Err(failure) = compactor::prefill(table.rel()) {
         failure.raise_as(format!("could not compact table \"{}\"", table.rel().name()));
     }
     begin(table.rel()).into()
 }
 
-/// Does one step of moving rows of a columnar table into stripes; true if there may be more to do. With a goal it looks no further than that
-/// virtual block, so that steps come to an end while others go on writing. The table's rows stay locked until the transaction ends, so it should
-/// end soon.
+/// Runs one compaction step; true if work may remain. A goal limits it to earlier virtual blocks, so that it ends
+/// during concurrent writes. Moved rows stay locked until the transaction ends.
 #[pg_extern(volatile, parallel_unsafe)]
 fn columnar_compact_step(table_name: RegClass, goal: default!(Option<i64>, "NULL")) -> bool {
     let table = open(table_name, c"orochi.columnar_compact_step()");

@@ -7,17 +7,16 @@ use crate::columnar::store::{Store, activity, metapage};
 use crate::columnar::stripe;
 use crate::pg::access::heap;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys;
 use crate::pg::transaction::snapshot::Snap;
 
-/// Lock tuples removed in one transaction at most.
+/// Maximum number of lock tuples removed per transaction.
 const BATCH: usize = 4096;
-/// In the background fewer lock tuples than this are left alone: rows that are locked often would only need them again.
-const WORTH_IT: usize = 1024;
+/// The background job ignores fewer lock tuples, because frequently locked rows would need them again.
+const MIN_REMOVABLE: usize = 1024;
 
 /// Removes unused lock tuples; true if there may be more.
 pub fn sweep(store: &Store, effort: Effort) -> Result<bool, OrochiError> {
-    // Keeps VACUUM from handing the places that are noted to other tuples.
+    // Prevents VACUUM from reusing the collected TIDs.
     let snapshot = fresh_snapshot();
     let mut unused = Vec::new();
     let numbers_end = block_start(metapage::next_block(store.table()));
@@ -26,15 +25,15 @@ pub fn sweep(store: &Store, effort: Effort) -> Result<bool, OrochiError> {
         && let Some(stored) = items.next_visible()
     {
         if let Item::LockTuple(_) = stored.item
-            && u32::from(stored.pinned.header().t_infomask) & pg_sys::HEAP_XMAX_INVALID != 0
+            && !stored.pinned.view().has_deleter()
         {
             unused.push(stored.pinned.tid());
         }
     }
     drop(items);
     let stale = stripe::stale_reservations(store, snapshot.snap())?;
-    let wanted = if effort == Effort::Thorough { 1 } else { WORTH_IT };
-    // The snapshot of such a build would see both the lock tuple that goes and the row's next one, which is frozen.
+    let wanted = if effort == Effort::Thorough { 1 } else { MIN_REMOVABLE };
+    // A concurrent index build would see both the deleted lock tuple and the row's next one, which is frozen.
     if unused.len() < wanted || !store.exclude_concurrent_build() {
         unused.clear();
     }
@@ -44,7 +43,7 @@ pub fn sweep(store: &Store, effort: Effort) -> Result<bool, OrochiError> {
     let cid = command();
     activity::publish_move()?;
     for at in unused.iter().chain(&stale) {
-        heap::delete(store.relation(), *at, cid, std::ptr::null_mut(), false, false);
+        heap::delete(store.relation(), *at, cid, None, false, false);
     }
     Ok(unused.len() == BATCH)
 }

@@ -2,14 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-/// So much longer than a look takes nobody looks again: looking costs a twentieth of a processor at the most.
+/// The pause relative to a check's duration, which limits checks to 5% of a CPU.
 const PAUSE_FACTOR: u32 = 19;
-/// What takes less needs no rest.
+/// A shorter check needs no pause.
 const SHORT: Duration = Duration::from_millis(50);
-/// The longest rest.
+/// The longest pause.
 const LONGEST: Duration = Duration::from_secs(60);
 
-/// Looks at one thing, in several parts.
+/// Paces one check, which may take several steps.
 #[derive(Clone, Copy, Default)]
 pub struct Throttle {
     spent: Duration,
@@ -17,37 +17,37 @@ pub struct Throttle {
 }
 
 impl Throttle {
-    /// Whether it is time to look, or to go on.
+    /// Whether the check may start or continue.
     pub fn due(&self) -> bool {
         self.until.is_none_or(|until| Instant::now() >= until)
     }
 
-    /// When it is, unless it is already.
+    /// The end of the pause, if there is one.
     pub fn until(&self) -> Option<Instant> {
         self.until
     }
 
-    /// Does a part of a look.
-    pub fn spend<T>(&mut self, work: impl FnOnce() -> T) -> T {
+    /// Runs and times one step of the check.
+    pub fn measure_step<T>(&mut self, work: impl FnOnce() -> T) -> T {
         let started = Instant::now();
         let result = work();
         self.spent += started.elapsed();
         result
     }
 
-    /// What was done since the last rest was not part of a look.
+    /// Discards the time spent since the last pause.
     pub fn forget(&mut self) {
         self.spent = Duration::ZERO;
     }
 
-    /// All has been looked at, and the next look would find nothing before the `least` time has passed.
-    pub fn rest(&mut self, least: Duration) {
-        let rest = rest_after(std::mem::take(&mut self.spent)).max(least);
-        self.until = (!rest.is_zero()).then(|| Instant::now() + rest);
+    /// Ends the check, and pauses for at least `least`.
+    pub fn pause(&mut self, least: Duration) {
+        let pause = pause_after(std::mem::take(&mut self.spent)).max(least);
+        self.until = (!pause.is_zero()).then(|| Instant::now() + pause);
     }
 }
 
-fn rest_after(spent: Duration) -> Duration {
+fn pause_after(spent: Duration) -> Duration {
     if spent < SHORT { Duration::ZERO } else { (spent * PAUSE_FACTOR).min(LONGEST) }
 }
 
@@ -56,21 +56,21 @@ mod unit {
     use super::*;
 
     #[test]
-    fn rests_are_in_proportion_and_bounded() {
-        assert_eq!(rest_after(Duration::from_millis(49)), Duration::ZERO);
-        assert_eq!(rest_after(Duration::from_millis(100)), Duration::from_millis(1900));
-        assert_eq!(rest_after(Duration::from_secs(1000)), LONGEST);
+    fn pauses_are_proportional_and_bounded() {
+        assert_eq!(pause_after(Duration::from_millis(49)), Duration::ZERO);
+        assert_eq!(pause_after(Duration::from_millis(100)), Duration::from_millis(1900));
+        assert_eq!(pause_after(Duration::from_secs(1000)), LONGEST);
     }
 
     #[test]
-    fn short_looks_are_always_due() {
+    fn short_checks_are_always_due() {
         let mut pace = Throttle::default();
         assert!(pace.due());
-        assert_eq!(pace.spend(|| 7), 7);
-        pace.rest(Duration::ZERO);
+        assert_eq!(pace.measure_step(|| 7), 7);
+        pace.pause(Duration::ZERO);
         assert!(pace.due());
         pace.spent = Duration::from_secs(1);
-        pace.rest(Duration::ZERO);
+        pace.pause(Duration::ZERO);
         assert!(!pace.due() && pace.spent.is_zero());
     }
 }

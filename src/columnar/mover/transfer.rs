@@ -5,8 +5,8 @@
 //! or were updated or deleted concurrently, are skipped. An interrupted transfer leaves a stripe with many deleted
 //! rows, which is rewritten like any other.
 
-use super::batch::{self, Batch, BatchRow, TakenOut};
-use super::rewrite::{all_missing, command, describe, describe_anew, fresh_snapshot};
+use super::batch::{self, Batch, BatchRow, MovedRows};
+use super::rewrite::{all_missing, command, describe, fresh_snapshot, replace_descriptor};
 use crate::columnar::settings;
 use crate::columnar::store::Store;
 use crate::columnar::stripe::{self, Described};
@@ -22,17 +22,17 @@ thread_local! {
     static TRANSFERS: RefCell<HashMap<FileId, Transfer>> = RefCell::new(HashMap::new());
 }
 
-/// A stripe whose rows are still in the row store, or some of them.
+/// A stripe with rows that are still in the row store.
 struct Transfer {
     stripe: Described,
     /// Rows that the stripe does not have.
     missing: DeleteBitmap,
     rows: Vec<BatchRow>,
-    /// How many of them have been dealt with.
+    /// The number of processed rows.
     done: usize,
 }
 
-/// Writes the stripe of a batch without any row. [`go_on`] moves them.
+/// Writes a batch's stripe with all rows marked as deleted. [`resume`] moves them.
 pub fn begin(store: &Store, batch: Batch) -> Result<(), OrochiError> {
     let cid = command();
     let (meta, rows) = batch.write(store, cid)?;
@@ -44,21 +44,21 @@ pub fn begin(store: &Store, batch: Batch) -> Result<(), OrochiError> {
     Ok(())
 }
 
-/// Forgets the transfer of a table; its rows stay where they are.
+/// Abandons a table's transfer; its rows stay where they are.
 pub fn forget(file: FileId) {
     TRANSFERS.with_borrow_mut(|transfers| transfers.remove(&file));
 }
 
-/// Moves some of the rows of the stripe that was begun last. `None` if there is nothing to go on with.
-pub fn go_on(store: &Store) -> Result<Option<TakenOut>, OrochiError> {
+/// Moves more rows into the current stripe; `None` if no transfer is in progress.
+pub fn resume(store: &Store) -> Result<Option<MovedRows>, OrochiError> {
     let file = store.table().file();
-    // After an ERROR nothing is known of what has been moved.
+    // Removed meanwhile, because an error leaves its state unknown.
     let Some(mut transfer) = TRANSFERS.with_borrow_mut(|transfers| transfers.remove(&file)) else { return Ok(None) };
     let snapshot = fresh_snapshot();
-    // Another process may have written the stripe anew.
+    // Another process may have rewritten the stripe.
     if !stripe::is_unchanged(store, &transfer.stripe, snapshot.snap())? {
         let left = transfer.rows.get(transfer.done).map(|taken| taken.row.block());
-        return Ok(Some(TakenOut { rows: 0, left }));
+        return Ok(Some(MovedRows { rows: 0, left }));
     }
     let out = transfer.move_some(store, snapshot.snap())?;
     if transfer.done < transfer.rows.len() {
@@ -68,14 +68,14 @@ pub fn go_on(store: &Store) -> Result<Option<TakenOut>, OrochiError> {
 }
 
 impl Transfer {
-    /// Moves as many rows as one transaction may, for as long as they may be locked.
-    fn move_some(&mut self, store: &Store, snapshot: Snap) -> Result<TakenOut, OrochiError> {
+    /// Moves one transaction's worth of rows, within the batch size and lock time target.
+    fn move_some(&mut self, store: &Store, snapshot: Snap) -> Result<MovedRows, OrochiError> {
         let cid = command();
         let end = self.rows.len().min(self.done + settings::mover_batch_rows());
         let (out, done) = batch::move_rows(store, &self.rows[self.done..end], &mut self.missing, snapshot, cid)?;
         self.done += done;
         if out.rows > 0 {
-            self.stripe = describe_anew(store, &self.stripe, &self.missing, cid)?;
+            self.stripe = replace_descriptor(store, &self.stripe, &self.missing, cid)?;
             counters::add(Counter::RowsMoved, out.rows as u64);
         }
         Ok(out)

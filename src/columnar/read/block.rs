@@ -3,29 +3,29 @@
 use super::cold_sample::ColdSample;
 use super::reader::RowReader;
 use crate::columnar::store::key::{KeyRange, ROWS_PER_BLOCK, RowNumber, block_start};
+use crate::columnar::store::slot::ColumnarSlot;
 use crate::columnar::store::tombstones::TombstoneSet;
-use crate::columnar::store::{Store, row, slot, tid};
+use crate::columnar::store::{Store, row};
 use crate::columnar::stripe::{self, OpenStripe};
+use crate::pg::access::tid::Tid;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys;
 use crate::pg::transaction::snapshot::Snap;
 use orochi_encoding::Position;
 use std::rc::Rc;
 
-enum Place {
-    Row(pg_sys::ItemPointerData),
+enum RowLocation {
+    Row(Tid),
     Stripe(usize, Position),
 }
 
 /// Rows of a block that a snapshot sees, by ascending number.
 #[derive(Default)]
 pub struct BlockRows {
-    rows: Vec<(RowNumber, Place)>,
+    rows: Vec<(RowNumber, RowLocation)>,
     readers: Vec<RowReader>,
 }
 
 impl BlockRows {
-    /// Forgets the rows.
     pub fn clear(&mut self) {
         self.rows.clear();
     }
@@ -33,12 +33,12 @@ impl BlockRows {
     /// Finds the rows of a block.
     pub fn load(&mut self, store: &Store, block: u32, snapshot: Snap) -> Result<(), OrochiError> {
         self.rows.clear();
-        // Blocks mostly come in ascending order, so only the stripes of the last few are worth keeping.
+        // Blocks usually ascend, so only the last few stripes are cached.
         if self.readers.len() > 4 {
             self.readers.clear();
         }
         let rows = row::list(store, KeyRange::blocks(block, block), snapshot);
-        self.rows.extend(rows.into_iter().map(|(row, at)| (row, Place::Row(at))));
+        self.rows.extend(rows.into_iter().map(|(row, at)| (row, RowLocation::Row(at))));
         let metadata = snapshot.for_metadata();
         let (first, last) = (block_start(block), RowNumber(block_start(block + 1).0 - 1));
         let mut found = Vec::new();
@@ -46,7 +46,7 @@ impl BlockRows {
             let mut items = store.scan(range, metadata);
             while let Some(stored) = items.next_visible() {
                 let meta = stripe::parse_meta(store, &stored)?;
-                let xmin = crate::pg::access::heap::raw_xmin(stored.pinned.header());
+                let xmin = stored.pinned.view().raw_xmin();
                 if !meta.open && meta.last_row >= first.0 {
                     found.push(stripe::Described { meta, xmin, tid: stored.pinned.tid() });
                 }
@@ -59,7 +59,7 @@ impl BlockRows {
                 self.add_stripe(store, stripe, block, &dead)?;
             }
             self.rows.sort_by_key(|(row, _)| *row);
-            // A row that the mover is just moving may show in both places to a snapshot that is not MVCC.
+            // A non-MVCC snapshot may see a row twice while it is being moved.
             self.rows.dedup_by_key(|(row, _)| *row);
         }
         Ok(())
@@ -76,7 +76,7 @@ impl BlockRows {
         let reader = self.reader_of(&stripe);
         for (row, at) in stripe.rows_between(store, start, end)? {
             if !dead.contains(row) && !stripe.is_deleted(store, at)? {
-                self.rows.push((row, Place::Stripe(reader, at)));
+                self.rows.push((row, RowLocation::Stripe(reader, at)));
             }
         }
         Ok(())
@@ -87,7 +87,7 @@ impl BlockRows {
         if let Some(index) = self.readers.iter().position(same) {
             return index;
         }
-        // The rows of a block are all over a sorted stripe.
+        // A block's rows are scattered in a sorted stripe.
         let near = stripe.footer().is_increasing();
         self.readers.push(if near {
             RowReader::for_scan(stripe.clone(), None)
@@ -106,13 +106,12 @@ impl BlockRows {
     pub fn retain_sample(&mut self, sample: &ColdSample) -> usize {
         let before = self.rows.len();
         self.rows.retain(|(row, place)| match place {
-            Place::Row(_) => sample.includes(*row, None),
-            Place::Stripe(reader, at) => sample.includes(*row, Some((self.readers[*reader].stripe(), at.vector))),
+            RowLocation::Row(_) => sample.includes(*row, None),
+            RowLocation::Stripe(reader, at) => sample.includes(*row, Some((self.readers[*reader].stripe(), at.vector))),
         });
         before - self.rows.len()
     }
 
-    /// Number of rows.
     pub fn len(&self) -> usize {
         self.rows.len()
     }
@@ -127,40 +126,34 @@ impl BlockRows {
         self.rows.get(index).map(|(row, _)| *row)
     }
 
-    /// Whether row `index` is there for certain, before it is fetched.
+    /// Whether fetching row `index` is certain to succeed.
     pub fn is_certain(&self, index: usize) -> bool {
-        matches!(self.rows.get(index), Some((_, Place::Stripe(..))))
+        matches!(self.rows.get(index), Some((_, RowLocation::Stripe(..))))
     }
 
     /// Puts row `index` into a slot; false if it is gone.
-    ///
-    /// # Safety
-    /// `slot` must be one of ours, of the table's row type.
-    pub unsafe fn fetch(
+    pub fn fetch(
         &mut self,
         store: &Store,
         index: usize,
         snapshot: Snap,
-        slot: *mut pg_sys::TupleTableSlot,
+        slot: ColumnarSlot,
     ) -> Result<bool, OrochiError> {
         let Some((row, place)) = self.rows.get(index) else { return Ok(false) };
-        // SAFETY: the caller's promise; tuples are made in the slot's own context.
-        unsafe {
-            match place {
-                Place::Row(at) => {
-                    let Some(stored) = store.fetch(*at, snapshot).filter(|s| s.visible()) else { return Ok(false) };
-                    row::put(store, *row, stored.pinned.view(), slot)?;
-                }
-                Place::Stripe(reader, at) => {
-                    let reader = &mut self.readers[*reader];
-                    reader.want(slot::wanted(slot));
-                    reader.fill(store, *at, slot)?;
-                    (*slot).tts_tid = tid::to_tid(*row);
-                    slot::set_system(slot, reader.system());
-                }
+        match place {
+            RowLocation::Row(at) => {
+                let Some(stored) = store.fetch(*at, snapshot).filter(|s| s.visible()) else { return Ok(false) };
+                row::put(store, *row, stored.pinned.view(), slot)?;
             }
-            (*slot).tts_tableOid = store.table().oid();
+            RowLocation::Stripe(reader, at) => {
+                let reader = &mut self.readers[*reader];
+                reader.want(slot.wanted());
+                reader.fill(store, *at, slot)?;
+                slot.set_row(*row);
+                slot.set_system(reader.system());
+            }
         }
+        slot.set_table(store.table().oid());
         Ok(true)
     }
 }

@@ -7,38 +7,42 @@ mod slices;
 use super::reader::RowReader;
 use crate::columnar::store::bulk_tombstone::rows_of_word;
 use crate::columnar::store::key::{Item, KeyRange, ROWS_PER_BLOCK, RowNumber};
+use crate::columnar::store::slot::ColumnarSlot;
 use crate::columnar::store::tombstones::{self, TombstoneSet};
-use crate::columnar::store::{Store, metapage, row, slot, tid};
+use crate::columnar::store::{Store, metapage, row};
 use crate::columnar::stripe::far::{self, lookahead::Lookahead};
 use crate::columnar::stripe::read_ahead::ReadAhead;
 use crate::columnar::stripe::{self, OpenStripe, tombstone_cache};
 use crate::monitor::counters::{self, Counter};
+use crate::pg::access::tid::Tid;
+use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
+use crate::pg::executor::Slot;
+use crate::pg::transaction::ids::Xid;
 use crate::pg::transaction::snapshot::{DirtySnapshot, Kind, Snap};
-use crate::pg::{check_for_interrupts, pg_sys};
 use orochi_encoding::{Position, RowBlock, Selection};
 use std::rc::Rc;
 
 use gap::Gap;
-use parts::PlacesCursor;
+use parts::TidCursor;
 pub use parts::{Part, RowSink};
 use slices::Slice;
 
-/// Virtual blocks of the row store that one unit of a scan covers, at least.
+/// Minimum number of virtual blocks in a row store unit.
 const UNIT_BLOCKS: u32 = 64;
-/// Units of the row store at most, so that a large table without a row store is not probed too often.
+/// Maximum number of row store units, which limits the probes of an empty row store.
 const ROW_UNITS: u32 = 256;
 
-/// What a scan is divided into; parallel workers take units in turn.
+/// A unit of work in a scan. Parallel workers claim them in turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
     /// A stripe of the plan.
     Stripe(usize),
-    /// The row store's rows of this interval, ends included.
+    /// An inclusive range of the row store.
     Rows(RowNumber, RowNumber),
 }
 
-/// The division of one scan: every process that scans with the same snapshot makes the same one.
+/// The units of a scan. All processes with the same snapshot compute the same plan.
 ///
 /// Units come in the order of their first row numbers, so that rows come as they were inserted, or as CLUSTER ordered them, until
 /// updates and moves mix them.
@@ -58,12 +62,11 @@ impl Plan {
         Ok(Self { units: divide(&firsts, next_block), stripes, slices: Vec::new() })
     }
 
-    /// Number of units.
     pub fn units(&self) -> u64 {
         self.units.len() as u64
     }
 
-    /// Description of a stripe of the plan.
+    /// Descriptor of a stripe of the plan.
     pub fn describe(&self, index: usize) -> stripe::Described {
         self.stripes[index]
     }
@@ -74,7 +77,7 @@ impl Plan {
     }
 }
 
-/// Cuts the row store where stripes begin, and into pieces that parallel workers can share.
+/// Splits the row store at stripe boundaries, and into pieces for parallel workers.
 fn divide(stripe_firsts: &[u64], next_block: u32) -> Vec<Unit> {
     let piece = u64::from(UNIT_BLOCKS.max(next_block.div_ceil(ROW_UNITS))) * ROWS_PER_BLOCK;
     let end = u64::from(next_block) * ROWS_PER_BLOCK;
@@ -97,7 +100,7 @@ fn divide(stripe_firsts: &[u64], next_block: u32) -> Vec<Unit> {
 
 /// Decides what a scan reads of a stripe. The default reads everything.
 pub trait Filter {
-    /// False if no row of the stripe can matter.
+    /// False if no row of the stripe can match.
     fn wants_stripe(&mut self, _store: &Store, _stripe: &OpenStripe) -> Result<bool, OrochiError> {
         Ok(true)
     }
@@ -117,15 +120,15 @@ pub trait Filter {
         Ok((0..stripe.footer().vector_count() as u32).collect())
     }
 
-    /// Learns that a vector was read, or how many were not.
+    /// Counts read and skipped vectors.
     fn note_vectors(&mut self, _read: u64, _skipped: u64) {}
 
-    /// False if no row of the vector can matter.
+    /// False if no row of the vector can match.
     fn wants_vector(&mut self, _store: &Store, _stripe: &OpenStripe, _vector: usize) -> Result<bool, OrochiError> {
         Ok(true)
     }
 
-    /// Takes rows of the reader's vector out that cannot matter; true if all those matter that are left.
+    /// Deselects rows of the reader's vector that cannot match; true if all remaining rows match.
     fn narrow(&mut self, _store: &Store, _reader: &mut RowReader, _rows: &mut Selection) -> Result<bool, OrochiError> {
         Ok(true)
     }
@@ -197,24 +200,24 @@ pub fn prefetch_stripe(
 enum Open {
     Stripe(Box<StripeCursor>),
     Rows(RowsCursor),
-    /// Of a scan in parts.
-    Places(PlacesCursor),
+    /// A row store range in a vectorized scan.
+    Places(TidCursor),
 }
 
-/// Where a scan is.
+/// The position of a scan.
 pub struct Cursor<F: Filter> {
     snapshot: Snap,
     plan: Plan,
     filter: F,
     open: Option<Open>,
-    /// Who is just writing the stripe that is open, if a dirty snapshot shows it.
-    writer: pg_sys::TransactionId,
+    /// For a dirty snapshot, the in-progress inserter of the open stripe.
+    writer: Xid,
     unit: i64,
     gap: Gap,
     lookahead: Lookahead,
 }
 
-/// Gives out units.
+/// Assigns units to a process.
 pub trait Units {
     /// The unit to read after `current` (-1 before the first).
     fn following(&mut self, current: i64, forward: bool) -> i64;
@@ -237,7 +240,7 @@ impl<F: Filter> Cursor<F> {
             plan,
             filter,
             open: None,
-            writer: pg_sys::InvalidTransactionId,
+            writer: Xid::INVALID,
             unit: -1,
             gap: Gap::default(),
             lookahead: Lookahead::default(),
@@ -257,76 +260,56 @@ impl<F: Filter> Cursor<F> {
         self.lookahead = Lookahead::default();
     }
 
-    /// Puts the next row into the slot if it is one of the vector being read; otherwise false, and [`Self::next`] has to be called. Goes
-    /// forward only, and calls nothing that can fail.
-    ///
-    /// # Safety
-    /// As for [`Self::next`], which must have filled the slot last.
+    /// The fast path of a forward [`Self::next`], which must have filled the slot last. False at the end of the decoded
+    /// vector. Raises nothing.
     #[inline]
-    pub unsafe fn next_ready(&mut self, slot: *mut pg_sys::TupleTableSlot) -> bool {
+    pub fn next_ready(&mut self, slot: ColumnarSlot) -> bool {
         let Some(Open::Stripe(cursor)) = &mut self.open else { return false };
         let Some((index, number)) = cursor.step() else { return false };
-        // SAFETY: the caller's promise.
-        unsafe {
-            cursor.reader.fill_loaded(index, slot);
-            (*slot).tts_tid = tid::to_tid(number);
-            slot::set_system(slot, cursor.reader.system());
-        }
+        cursor.reader.fill_loaded(index, slot);
+        slot.set_row(number);
+        slot.set_system(cursor.reader.system());
         true
     }
 
-    /// Puts columns of the next row into `result` if it is one of the vector being read and needs no further look at its filter's
-    /// conditions; otherwise as [`Self::next_ready`]. Of the row's own slot only the TID changes.
+    /// Like [`Self::next_ready`], but projects a row that needs no recheck straight into `result`. Only the TID of `slot` changes.
     ///
     /// # Safety
-    /// As for [`Self::next_ready`] as to `slot`, and for [`RowReader::project`] as to `result` and `places`.
+    /// `result` and `targets` must meet the requirements of [`RowReader::project`].
     #[inline]
-    pub unsafe fn next_projected(
-        &mut self,
-        slot: *mut pg_sys::TupleTableSlot,
-        result: *mut pg_sys::TupleTableSlot,
-        places: &[Option<u16>],
-    ) -> bool {
+    pub unsafe fn next_projected(&mut self, slot: ColumnarSlot, result: Slot, targets: &[Option<u16>]) -> bool {
         let Some(Open::Stripe(cursor)) = &mut self.open else { return false };
         let Some((index, number)) = cursor.decided.then(|| cursor.step()).flatten() else { return false };
-        // SAFETY: the caller's promise.
-        unsafe {
-            cursor.reader.project(index, result, places);
-            (*slot).tts_tid = tid::to_tid(number);
-        }
+        // SAFETY: `targets` covers the columns of `result`, and `step` only returns rows of a decoded vector.
+        unsafe { cursor.reader.project(index, result, targets) };
+        slot.set_row(number);
         true
     }
 
     /// Puts the next row into the slot; false after the last one.
-    ///
-    /// # Safety
-    /// `slot` must be one of ours, of the table's row type.
-    pub unsafe fn next(
+    pub fn next(
         &mut self,
         store: &Store,
         units: &mut impl Units,
         forward: bool,
-        slot: *mut pg_sys::TupleTableSlot,
+        slot: ColumnarSlot,
     ) -> Result<bool, OrochiError> {
         if self.open.is_none() && self.unit == -1 && !forward {
             self.unit = self.plan.units() as i64;
         }
         loop {
             let found = match &mut self.open {
-                // SAFETY: the caller's promise.
-                Some(Open::Stripe(cursor)) => unsafe {
+                Some(Open::Stripe(cursor)) => {
                     if self.snapshot.kind() == Kind::Dirty {
-                        self.snapshot.report_dirty(self.writer, pg_sys::InvalidTransactionId);
+                        self.snapshot.report_dirty(self.writer, Xid::INVALID);
                     }
                     cursor.next(store, &mut self.filter, forward, slot)?
-                },
-                // SAFETY: as above.
-                Some(Open::Rows(cursor)) => unsafe { cursor.next(store, self.snapshot, forward, slot)? },
+                }
+                Some(Open::Rows(cursor)) => cursor.next(store, self.snapshot, forward, slot)?,
                 Some(Open::Places(_)) | None => false,
             };
             if found {
-                // SAFETY: as above.
-                unsafe { (*slot).tts_tableOid = store.table().oid() };
+                slot.set_table(store.table().oid());
                 return Ok(true);
             }
             check_for_interrupts();
@@ -365,7 +348,7 @@ impl<F: Filter> Cursor<F> {
         if self.snapshot.kind() == Kind::Dirty {
             let mut dirty = DirtySnapshot::new();
             let _ = store.fetch(described.tid, dirty.snap());
-            self.writer = dirty.inserter().unwrap_or(pg_sys::InvalidTransactionId);
+            self.writer = dirty.inserter().unwrap_or(Xid::INVALID);
         }
         let stripe = stripe::open_described(store, described)?;
         let slice = self.plan.slices.get(self.unit as usize).copied().unwrap_or(Slice::WHOLE);
@@ -394,18 +377,18 @@ struct StripeCursor {
     dead: Rc<TombstoneSet>,
     /// Rows of the vector.
     len: usize,
-    /// Their numbers, once somebody needs them.
+    /// Their row numbers, loaded on demand.
     numbers: Option<Rc<RowBlock>>,
     /// Those of them that are read.
     selected: Selection,
-    /// Whether each of these is known to matter.
+    /// Whether all of them are known to match.
     decided: bool,
     /// The vectors that are read.
     vectors: Vec<u32>,
-    /// Which of these is being read; -1 and their number are the ends.
+    /// The index of the current vector; -1 or the length at the ends.
     at: i64,
     read_ahead: ReadAhead,
-    /// Row read last; one before the first and one behind the last at the ends.
+    /// The current row; -1 or the length at the ends.
     index: i64,
 }
 
@@ -436,7 +419,7 @@ impl StripeCursor {
         Ok(Self { reader, dead, len: 0, numbers, selected, decided: false, vectors, at, read_ahead, index: 0 })
     }
 
-    /// Turns to the next row of the vector, if its columns are decoded, and says which one that is and its number.
+    /// Advances within a decoded vector, and returns the row's index and number.
     #[inline]
     fn step(&mut self) -> Option<(usize, RowNumber)> {
         let numbers = self.numbers.as_ref().filter(|_| self.reader.is_loaded())?;
@@ -446,14 +429,12 @@ impl StripeCursor {
         Some((index, RowNumber(number)))
     }
 
-    /// # Safety
-    /// As for [`Cursor::next`].
-    unsafe fn next(
+    fn next(
         &mut self,
         store: &Store,
         filter: &mut impl Filter,
         forward: bool,
-        slot: *mut pg_sys::TupleTableSlot,
+        slot: ColumnarSlot,
     ) -> Result<bool, OrochiError> {
         loop {
             let next = match forward {
@@ -465,12 +446,9 @@ impl StripeCursor {
             {
                 self.index = index as i64;
                 let at = Position { vector: self.vector(), index: index as u16 };
-                // SAFETY: the caller's promise.
-                unsafe {
-                    self.reader.fill(store, at, slot)?;
-                    (*slot).tts_tid = tid::to_tid(RowNumber(number));
-                    slot::set_system(slot, self.reader.system());
-                }
+                self.reader.fill(store, at, slot)?;
+                slot.set_row(RowNumber(number));
+                slot.set_system(self.reader.system());
                 return Ok(true);
             }
             if !self.next_vector(store, filter, forward)? {
@@ -484,7 +462,7 @@ impl StripeCursor {
         usize::try_from(self.at).ok().and_then(|at| self.vectors.get(at).copied()).unwrap_or(u32::MAX)
     }
 
-    /// The numbers of the vector's rows. Operators that work on batches do without.
+    /// The vector's row numbers, which vectorized operators do not need.
     fn numbers(&mut self, store: &Store) -> Result<Rc<RowBlock>, OrochiError> {
         if let Some(numbers) = &self.numbers {
             return Ok(numbers.clone());
@@ -516,7 +494,7 @@ impl StripeCursor {
         Ok(true)
     }
 
-    /// Takes out the rows of the vector that are marked.
+    /// Deselects rows with tombstones.
     fn remove_dead(&mut self, store: &Store, stripe: &OpenStripe) -> Result<(), OrochiError> {
         let all = self.dead.clone();
         let dead = all.around(stripe.row_bounds(store, self.vector())?);
@@ -536,7 +514,7 @@ impl StripeCursor {
         Ok(())
     }
 
-    /// Finds the rows of the vector that are there and matter.
+    /// Selects the vector's live rows that pass the filter.
     fn select(&mut self, store: &Store, filter: &mut impl Filter, stripe: &OpenStripe) -> Result<(), OrochiError> {
         let vector = self.vector();
         self.selected = Selection::first(self.len).and_not(&stripe.deleted_of(store, vector)?);
@@ -550,10 +528,10 @@ impl StripeCursor {
     }
 }
 
-/// Reads a range of the row store. The row numbers and places are read in one go, when the first row is asked for, the rows one by one.
+/// Reads a range of the row store: all TIDs at the first row, then the rows one by one.
 struct RowsCursor {
     range: KeyRange,
-    rows: Option<Vec<(RowNumber, pg_sys::ItemPointerData)>>,
+    rows: Option<Vec<(RowNumber, Tid)>>,
     index: i64,
 }
 
@@ -562,8 +540,8 @@ impl RowsCursor {
         Self { range: KeyRange::rows(first, last), rows: None, index: 0 }
     }
 
-    /// Turns to the next row, and says where it is.
-    fn step(&mut self, store: &Store, snapshot: Snap, forward: bool) -> Option<(RowNumber, pg_sys::ItemPointerData)> {
+    /// Advances, and returns the row's number and storage TID.
+    fn step(&mut self, store: &Store, snapshot: Snap, forward: bool) -> Option<(RowNumber, Tid)> {
         let rows = match &self.rows {
             Some(rows) => rows,
             None => {
@@ -576,23 +554,14 @@ impl RowsCursor {
         rows.get(usize::try_from(self.index).ok()?).copied()
     }
 
-    /// # Safety
-    /// As for [`Cursor::next`].
-    unsafe fn next(
-        &mut self,
-        store: &Store,
-        snapshot: Snap,
-        forward: bool,
-        slot: *mut pg_sys::TupleTableSlot,
-    ) -> Result<bool, OrochiError> {
+    fn next(&mut self, store: &Store, snapshot: Snap, forward: bool, slot: ColumnarSlot) -> Result<bool, OrochiError> {
         loop {
             let Some((row, at)) = self.step(store, snapshot, forward) else { return Ok(false) };
             let Some(stored) = store.fetch(at, snapshot) else { continue };
             if !stored.visible() || stored.item != (Item::Row { row, part: 0 }) {
                 continue;
             }
-            // SAFETY: the caller's promise.
-            unsafe { row::put(store, row, stored.pinned.view(), slot)? };
+            row::put(store, row, stored.pinned.view(), slot)?;
             return Ok(true);
         }
     }
@@ -600,7 +569,7 @@ impl RowsCursor {
 
 /// Raises an error if the table was rewritten by a transaction that the snapshot does not see.
 pub fn check_rewrite(store: &Store, snapshot: Snap) {
-    let rewriter = metapage::lasting(store.table()).rewrite_xid;
+    let rewriter = metapage::stable_fields(store.table()).rewrite_xid;
     if snapshot.kind() == Kind::Mvcc && snapshot.misses(rewriter) {
         OrochiError::RewrittenSince { relation: store.table().name() }.raise();
     }

@@ -9,15 +9,15 @@ use orochi_encoding::Position;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 
-/// Stripes that are kept.
+/// Maximum number of cached stripes.
 const MAX_CACHED_STRIPES: usize = 64;
 
-/// Keeps the stripes in which it has found rows. They may have been written anew since: a snapshot that is older than the finder has to keep their bytes.
+/// Caches the stripes in which it found rows. They may have been rewritten since, so an older snapshot must protect their blobs.
 #[derive(Default)]
 pub struct Finder {
-    /// That of the last row comes first.
+    /// Most recently used first.
     stripes: Vec<Rc<OpenStripe>>,
-    /// The vector of the last row, if that has all rows of an interval in their order.
+    /// The vector of the last row, if its row numbers are consecutive.
     run: Option<(RangeInclusive<u64>, u32)>,
 }
 
@@ -46,7 +46,7 @@ impl Finder {
         Ok(found)
     }
 
-    /// Makes the stripe that has a row the first.
+    /// Moves a row's stripe to the front.
     fn put_first(&mut self, store: &Store, row: RowNumber) -> Result<Option<Position>, OrochiError> {
         for number in 0..self.stripes.len() {
             let stripe = &self.stripes[number];

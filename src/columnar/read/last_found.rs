@@ -15,7 +15,7 @@ use std::rc::{Rc, Weak};
 
 struct Last {
     file: FileId,
-    /// The scan's.
+    /// The scan's storage relation.
     store: Weak<Store>,
     row: RowNumber,
     stripe: Rc<OpenStripe>,
@@ -26,9 +26,9 @@ thread_local! {
     static LAST: RefCell<Option<Last>> = const { RefCell::new(None) };
 }
 
-/// Notes what the snapshot of a statement sees.
+/// Caches a row that the statement's snapshot sees.
 #[inline]
-pub fn note(store: &Rc<Store>, row: RowNumber, found: &Found) {
+pub fn record(store: &Rc<Store>, row: RowNumber, found: &Found) {
     if let Found::Stripe(stripe, at) = found {
         LAST.set(Some(Last {
             file: store.table().file(),
@@ -40,7 +40,7 @@ pub fn note(store: &Rc<Store>, row: RowNumber, found: &Found) {
     }
 }
 
-/// Where a row is, if it is that one.
+/// The location of a row, if it is the cached one.
 #[inline]
 pub fn get(table: Rel, row: RowNumber) -> Option<Found> {
     LAST.with_borrow(|last| {
@@ -49,14 +49,14 @@ pub fn get(table: Rel, row: RowNumber) -> Option<Found> {
     })
 }
 
-/// The storage relation of a table as that scan has it open for writing, if it is one of that table.
+/// The scan's storage relation, if it belongs to this table and is open for writing.
 #[inline]
 pub fn store(table: Rel) -> Option<Rc<Store>> {
     let store = LAST.with_borrow(|last| last.as_ref().filter(|last| last.file == table.file())?.store.upgrade());
     store.filter(|store| store.is_for_write() && store.table().raw() == table.raw())
 }
 
-/// A scan ends, starts over, or has lost its relations by an ERROR.
+/// Call when a scan ends, restarts or fails.
 #[inline]
 pub fn forget() {
     LAST.set(None);

@@ -1,15 +1,17 @@
 //! Finding a row by its number under any kind of snapshot (docs/internals/storage.md, "Visibility").
 
-use super::snapshot_stripes::{Listed, SnapshotStripes};
+use super::snapshot_stripes::{ListLookup, SnapshotStripes};
 use super::superseded;
 use crate::columnar::store::key::{Item, KeyRange, RowNumber, block_start};
 use crate::columnar::store::{Store, Stored, activity, metapage, row, tombstones};
 use crate::columnar::stripe::{self, OpenStripe};
 use crate::columnar::write::write_buffer;
 use crate::pg::access::relation::NumberingLock;
+use crate::pg::access::tuple::VacuumState;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys;
-use crate::pg::transaction::horizon::{Horizon, newer};
+use crate::pg::transaction::horizon::Horizon;
+use crate::pg::transaction::ids::Xid;
 use crate::pg::transaction::snapshot::{DirtySnapshot, Kind, Snap};
 use orochi_encoding::{Position, StripeMeta};
 use std::ops::RangeInclusive;
@@ -21,11 +23,11 @@ pub enum Found {
     Row(pg_sys::HeapTuple),
     /// In a stripe.
     Stripe(Rc<OpenStripe>, Position),
-    /// In the memory of a transaction in progress, which the dirty snapshot names.
+    /// In the write buffer of an in-progress transaction, which the dirty snapshot reports.
     Reserved,
 }
 
-/// What the row store and the tombstones say about one row number.
+/// The row store entry and tombstones of one row number.
 struct RowEntries {
     row: Option<Stored>,
     /// A row that the snapshot does not see, and that is in no stripe.
@@ -34,14 +36,14 @@ struct RowEntries {
     /// although the mover has moved it since, and its own transaction may then have deleted it from the stripe.
     dead: bool,
     /// In-progress deleter of the stripe row, for dirty snapshots.
-    deleter: Option<pg_sys::TransactionId>,
+    deleter: Option<Xid>,
 }
 
-/// Finds the row version `row` if `snapshot` sees it. A dirty snapshot learns who is at it.
+/// Finds a visible row version. A dirty snapshot receives its in-progress inserter and deleter.
 pub fn find(store: &Store, row: RowNumber, snapshot: Snap) -> Option<Found> {
     let kind = snapshot.kind();
     write_buffer::settle_row(store.table(), row);
-    let known = look_at(store, row, snapshot, kind);
+    let known = read_entries(store, row, snapshot, kind);
     if known.dead && kind != Kind::Any {
         return None;
     }
@@ -53,7 +55,7 @@ pub fn find(store: &Store, row: RowNumber, snapshot: Snap) -> Option<Found> {
     }
     if known.gone {
         if kind == Kind::Dirty {
-            snapshot.report_dirty(pg_sys::InvalidTransactionId, pg_sys::InvalidTransactionId);
+            snapshot.report_dirty(Xid::INVALID, Xid::INVALID);
         }
         return None;
     }
@@ -65,23 +67,23 @@ pub fn find(store: &Store, row: RowNumber, snapshot: Snap) -> Option<Found> {
         }
     };
     if let Some(deleter) = known.deleter {
-        snapshot.report_dirty(pg_sys::InvalidTransactionId, deleter);
+        snapshot.report_dirty(Xid::INVALID, deleter);
     }
     Some(found)
 }
 
-/// As [`find`], for a scan that looks up many rows and has settled this one.
+/// Like [`find`], for a scan that looks up many rows and has already flushed this one.
 pub fn find_among(store: &Store, row: RowNumber, snapshot: Snap, stripes: &mut SnapshotStripes) -> Option<Found> {
     match stripes.find(store, row, snapshot).or_raise() {
-        Listed::Unknown => find(store, row, snapshot),
+        ListLookup::Unknown => find(store, row, snapshot),
         // A snapshot that sees the row in a stripe does not see it in the row store.
-        Listed::At(stripe, at) => Some(Found::Stripe(stripe, at)),
-        Listed::Dead => None,
-        Listed::Nowhere => find_in_row_store(store, row, snapshot),
+        ListLookup::At(stripe, at) => Some(Found::Stripe(stripe, at)),
+        ListLookup::Dead => None,
+        ListLookup::Nowhere => find_in_row_store(store, row, snapshot),
     }
 }
 
-/// Finds a row of which the row store has a tuple, perhaps a dead one: then the row may have been moved, and some of its parts be gone.
+/// Finds a row that has a tuple in the row store. If that is dead, the row may have been moved and its fragments vacuumed.
 fn find_anywhere(store: &Store, row: RowNumber, first: &Stored) -> Option<Found> {
     let alive = || store.fetch(first.pinned.tid(), Snap::latest()).is_some_and(|stored| stored.visible());
     if first.pinned.is_ours() || alive() {
@@ -94,13 +96,13 @@ fn find_anywhere(store: &Store, row: RowNumber, first: &Stored) -> Option<Found>
 }
 
 fn find_in_row_store(store: &Store, row: RowNumber, snapshot: Snap) -> Option<Found> {
-    let known = look_at(store, row, snapshot, Kind::Mvcc);
+    let known = read_entries(store, row, snapshot, Kind::Mvcc);
     let first = known.row.filter(|_| !known.dead)?;
     Some(Found::Row(row::tuple(store, row, first.pinned.view()).or_raise()))
 }
 
-/// True if the mover has not moved a row, so that no stripe has to be looked at. A loop that updates one row leaves a version
-/// behind each time, and meets them all through the indexes until its transaction ends.
+/// True if the row cannot have been moved, which saves the stripe lookup. A loop that updates one row revisits all its
+/// versions through the indexes until the transaction ends.
 fn stays_in_row_store(store: &Store, row: RowNumber, stored: &Stored) -> bool {
     let ours = stored.pinned.is_ours() && !activity::has_moved();
     if ours {
@@ -109,13 +111,13 @@ fn stays_in_row_store(store: &Store, row: RowNumber, stored: &Stored) -> bool {
     ours || stored.pinned.never_moved()
 }
 
-fn look_at(store: &Store, row: RowNumber, snapshot: Snap, kind: Kind) -> RowEntries {
+fn read_entries(store: &Store, row: RowNumber, snapshot: Snap, kind: Kind) -> RowEntries {
     let mut known = RowEntries { row: None, gone: false, dead: false, deleter: None };
     let mut items = store.scan_row(row, snapshot);
     while let Some(stored) = items.next_any() {
         match stored.item {
             Item::Row { part: 0, .. } if stored.visible() || kind == Kind::Any => {
-                // A dirty snapshot's fields now describe this tuple, so nothing else may be looked at with it.
+                // A dirty snapshot's fields now describe this tuple, so it must not be used for another.
                 let may_be_dead = kind == Kind::Mvcc && stored.pinned.view().has_deleter();
                 known.row = Some(stored);
                 if !may_be_dead {
@@ -125,7 +127,7 @@ fn look_at(store: &Store, row: RowNumber, snapshot: Snap, kind: Kind) -> RowEntr
             Item::Row { row, part: 0 } => {
                 known.gone |= stays_in_row_store(store, row, &stored);
                 if known.gone {
-                    superseded::note(store, row, &stored);
+                    superseded::record(store, row, &stored);
                     return known;
                 }
             }
@@ -153,25 +155,24 @@ fn look_at(store: &Store, row: RowNumber, snapshot: Snap, kind: Kind) -> RowEntr
 
 /// Finds a stripe row for a dirty snapshot, reporting an in-progress stripe or reservation that covers it.
 ///
-/// Transactions end meanwhile. One that was in progress when the committed state was read may have ended before its reservation is
-/// looked at, so the committed state is read again before a row counts as missing.
+/// A transaction may commit between the read of committed stripes and that of its reservation. Committed stripes are
+/// therefore read again before a row counts as missing.
 fn find_dirty(store: &Store, row: RowNumber, snapshot: Snap) -> Option<Found> {
     let committed = || {
-        snapshot.report_dirty(pg_sys::InvalidTransactionId, pg_sys::InvalidTransactionId);
+        snapshot.report_dirty(Xid::INVALID, Xid::INVALID);
         let found = stripe::find_row(store, row, Snap::latest()).or_raise();
         found.map(|(stripe, at)| Found::Stripe(stripe, at))
     };
     let in_progress = || {
         let (found, inserter) = find_in_progress(store, row)?;
-        snapshot.report_dirty(inserter.unwrap_or(pg_sys::InvalidTransactionId), pg_sys::InvalidTransactionId);
+        snapshot.report_dirty(inserter.unwrap_or(Xid::INVALID), Xid::INVALID);
         Some(found)
     };
     committed().or_else(in_progress).or_else(committed)
 }
 
-/// Finds a row that a transaction in progress holds in memory or has written into a stripe, with that transaction; or one in a stripe
-/// that has been committed since.
-fn find_in_progress(store: &Store, row: RowNumber) -> Option<(Found, Option<pg_sys::TransactionId>)> {
+/// Finds a row in the write buffer or stripe of an in-progress transaction, which it also returns, or in a newly committed stripe.
+fn find_in_progress(store: &Store, row: RowNumber) -> Option<(Found, Option<Xid>)> {
     for (meta, inserter) in dirty_stripes(store, row) {
         if meta.open {
             if inserter.is_some() {
@@ -188,22 +189,22 @@ fn find_in_progress(store: &Store, row: RowNumber) -> Option<(Found, Option<pg_s
 }
 
 /// Stripes and reservations whose interval has the row, committed or in progress, each with its inserter if that is in progress.
-fn dirty_stripes(store: &Store, row: RowNumber) -> Vec<(StripeMeta, Option<pg_sys::TransactionId>)> {
+fn dirty_stripes(store: &Store, row: RowNumber) -> Vec<(StripeMeta, Option<Xid>)> {
     let mut found = all_dirty_stripes(store, KeyRange::stripes_covering(row.block()));
     found.retain(|(meta, _)| meta.contains(row.0));
     found
 }
 
-/// Rows that may come to be in stripes after a moment, without having been in the row store or in a stripe then.
-pub struct Expected {
+/// Rows that may appear in stripes after some moment, although they were neither in the row store nor in a stripe then.
+pub struct PendingRows {
     /// Rows from here on were numbered later.
     end: RowNumber,
     /// Intervals of transactions that were in progress.
     in_progress: Vec<RangeInclusive<u64>>,
 }
 
-impl Expected {
-    /// As of now. Who lists the stripes afterwards has among them what is not in progress any more.
+impl PendingRows {
+    /// A later listing of the stripes includes those of all transactions that are no longer in progress.
     pub fn read(store: &Store) -> Self {
         let next_block = {
             let _numbering = NumberingLock::take(store.table());
@@ -212,7 +213,7 @@ impl Expected {
         Self::before(store, next_block)
     }
 
-    /// The same for rows that had their index entries before, and so their reservations.
+    /// Without the lock, for rows that already have index entries, and therefore reservations.
     pub fn of_indexed(store: &Store) -> Self {
         Self::before(store, metapage::next_block(store.table()))
     }
@@ -233,12 +234,8 @@ fn intervals_in_progress(store: &Store, next_block: u32) -> Vec<RangeInclusive<u
     dirty.filter(|(_, inserter)| inserter.is_some()).map(|(meta, _)| meta.first_row..=meta.last_row).collect()
 }
 
-/// Stripes and reservations of some ranges of keys, committed or in progress. They are looked at one after the other, not as of one
-/// moment.
-fn all_dirty_stripes(
-    store: &Store,
-    ranges: impl IntoIterator<Item = KeyRange>,
-) -> Vec<(StripeMeta, Option<pg_sys::TransactionId>)> {
+/// Committed and in-progress stripes and reservations in some key ranges. The result is not a consistent snapshot.
+fn all_dirty_stripes(store: &Store, ranges: impl IntoIterator<Item = KeyRange>) -> Vec<(StripeMeta, Option<Xid>)> {
     let mut dirty = DirtySnapshot::new();
     let mut found = Vec::new();
     for range in ranges {
@@ -256,7 +253,7 @@ fn all_dirty_stripes(
 pub fn sees(store: &Store, row: RowNumber, snapshot: Snap) -> bool {
     match find(store, row, snapshot) {
         Some(Found::Row(tuple)) => {
-            // SAFETY: `find` made it for us.
+            // SAFETY: `find` allocated the tuple as one chunk, and nothing else refers to it.
             unsafe { pg_sys::pfree(tuple.cast()) };
             true
         }
@@ -276,48 +273,42 @@ pub fn dead_to_all_among(
     row: RowNumber,
     horizon: Horizon,
     stripes: &mut SnapshotStripes,
-) -> Option<pg_sys::TransactionId> {
+) -> Option<Xid> {
     dead_to_all(store, row, horizon, || match stripes.may_have(store, row).or_raise() {
         Some(may_have) => may_have,
         None => is_covered(store, row),
     })
 }
 
-/// Whether nobody, on whatever snapshot, can see the row version any more, so that its index entries may go. `covered` says whether some stripe or reservation
-/// has a row of which nothing else is known.
+/// Whether no snapshot can see the row version, so that its index entries can be removed. `covered` tells whether a
+/// stripe or reservation has the row, and is called only if nothing else decides.
 ///
-/// Returns the newest transaction that a standby's snapshot must not be older than, or `None` if the row lives. It is invalid if
-/// whatever said that the row is dead is gone itself: core has then told the standbys when it removed that.
-pub fn dead_to_all(
-    store: &Store,
-    row: RowNumber,
-    horizon: Horizon,
-    covered: impl FnOnce() -> bool,
-) -> Option<pg_sys::TransactionId> {
-    use pg_sys::HTSV_Result::HEAPTUPLE_DEAD;
+/// Returns the conflict horizon for standbys, or `None` for a live row. It is invalid if the evidence of the deletion
+/// has been vacuumed, which already resolved the conflict.
+pub fn dead_to_all(store: &Store, row: RowNumber, horizon: Horizon, covered: impl FnOnce() -> bool) -> Option<Xid> {
     if write_buffer::covers(store.table(), row) || store.is_in_progress(row) {
         return None;
     }
-    let mut removed_by = pg_sys::InvalidTransactionId;
+    let mut removed_by = Xid::INVALID;
     let (mut has_tombstone, mut never_moved) = (false, false);
     let mut items = store.scan_row(row, Snap::any());
     while let Some(mut stored) = items.next_any() {
         match stored.item {
             Item::Row { part: 0, .. } => {
-                if stored.pinned.vacuum_state(horizon) != HEAPTUPLE_DEAD {
+                if stored.pinned.vacuum_state(horizon) != VacuumState::Dead {
                     return None;
                 }
-                removed_by = newer(removed_by, crate::pg::access::heap::update_xid(stored.pinned.header()));
+                removed_by = removed_by.newer(stored.pinned.view().update_xid());
                 never_moved |= stored.pinned.never_moved();
             }
             _ if tombstones::is_on(store, &stored, row) => {
-                // Who does not see a tombstone may see the row. A tombstone of a transaction in progress has not passed, and one of an aborted
-                // transaction only makes standbys careful.
+                // A snapshot that does not see the tombstone may see the row. An in-progress tombstone is above the
+                // horizon, and an aborted one only makes the conflict horizon conservative.
                 let xmin = stored.pinned.xmin();
                 if !horizon.passed(xmin) {
                     return None;
                 }
-                removed_by = newer(removed_by, xmin);
+                removed_by = removed_by.newer(xmin);
                 has_tombstone |= store.fetch(stored.pinned.tid(), Snap::latest()).is_some_and(|s| s.visible());
             }
             _ => {}
@@ -342,7 +333,7 @@ fn covered_by_new_stripe(store: &Store, row: RowNumber) -> bool {
     find_in_progress(store, row).is_some() || covered_by_committed_stripe(store, row)
 }
 
-/// The error for a row that must be there and is not.
+/// The error for a row that must exist.
 pub fn vanished(store: &Store, row: RowNumber) -> OrochiError {
     OrochiError::Internal(format!(
         "could not find row ({},{}) in columnar table \"{}\"",

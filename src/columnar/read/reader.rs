@@ -5,20 +5,22 @@ mod current_vectors;
 mod single;
 
 use crate::columnar::store::Store;
-use crate::columnar::store::slot::{self, System};
+use crate::columnar::store::slot::{self, ColumnarSlot, SystemColumns};
 use crate::columnar::stripe::column_scan::ColumnScan;
 use crate::columnar::stripe::{CachePolicy, OpenStripe, columns, far};
 use crate::pg::error::OrochiError;
-use crate::pg::executor::values;
+use crate::pg::executor::{Descriptor, Slot};
 use crate::pg::pg_sys;
+use crate::pg::pg_sys::Datum;
+use crate::pg::transaction::ids::{Cid, Xid};
 use access::{Access, spare};
 use current_vectors::CurrentVectors;
 use orochi_encoding::{MAX_VECTOR_ROWS, Order, Position, Selection, Test, Vector};
 use std::rc::Rc;
 
-/// So many rows are worth looking at all of a vector.
+/// From this many selected rows on, all datums of a vector are computed at once.
 const WHOLE_VECTOR_ROWS: usize = 128;
-/// Who has looked up so many rows of a vector is taken to want many.
+/// After this many lookups in one vector, more are expected.
 const WHOLE_VECTOR_LOOKUPS: usize = 32;
 
 /// Reads rows of one stripe, vector by vector, and holds on to the vectors that the slot points into.
@@ -26,15 +28,15 @@ pub struct RowReader {
     stripe: Rc<OpenStripe>,
     /// Columns that each row fills, and how.
     columns: Vec<(usize, Access)>,
-    /// The other columns, which nobody asks for: NULL in all rows.
+    /// The columns that the query does not read: NULL in all rows.
     unwanted: Vec<usize>,
-    /// Vectors whose memory the next ones get.
+    /// Spare vectors, whose memory is reused.
     recycled: CurrentVectors,
-    /// The slot in which these are NULL already.
-    prepared: *mut pg_sys::TupleTableSlot,
+    /// The slot in which the unwanted columns are already NULL.
+    prepared: Option<Slot>,
     /// The vector that is read.
     vector: Option<u32>,
-    /// The rows of it that will be asked for.
+    /// The rows that will be requested.
     selected: Selection,
     /// Whether its wanted columns are decoded.
     loaded: bool,
@@ -50,7 +52,7 @@ pub struct RowReader {
     pub is_prefetched: bool,
     /// Values of a single row.
     copies: Vec<Vec<u64>>,
-    /// What could not be read, if that is to be taken for NULL.
+    /// Collects read errors, if unreadable values become NULL.
     damage: Option<Vec<OrochiError>>,
 }
 
@@ -60,14 +62,14 @@ impl RowReader {
         Self { keep: CachePolicy::InSession, ..Self::for_scan(stripe, None) }
     }
 
-    /// A reader for a scan, of the wanted columns (all if `None`), past the cache.
+    /// A reader of the wanted columns (all if `None`) that bypasses the cache.
     pub fn for_scan(stripe: Rc<OpenStripe>, wanted: Option<Rc<[bool]>>) -> Self {
         Self {
             stripe,
             columns: Vec::new(),
             unwanted: Vec::new(),
             recycled: CurrentVectors::default(),
-            prepared: std::ptr::null_mut(),
+            prepared: None,
             vector: None,
             selected: Selection::first(0),
             loaded: false,
@@ -84,7 +86,7 @@ impl RowReader {
 
     /// Reads only the wanted columns (all if `None`) from now on, into slots that others may have filled in the meantime.
     pub fn want(&mut self, wanted: Option<Rc<[bool]>>) {
-        self.prepared = std::ptr::null_mut();
+        self.prepared = None;
         let same = match (&self.wanted, &wanted) {
             (None, None) => true,
             (Some(old), Some(new)) => Rc::ptr_eq(old, new),
@@ -96,18 +98,17 @@ impl RowReader {
         }
     }
 
-    /// Takes columns of a vector that cannot be read for NULL from now on, and remembers them.
+    /// Returns NULL for unreadable columns from now on, and collects the errors.
     pub fn leniently(mut self) -> Self {
         self.damage = Some(Vec::new());
         self
     }
 
-    /// What could not be read since this was asked last.
+    /// The errors since the previous call.
     pub fn take_damage(&mut self) -> Vec<OrochiError> {
         self.damage.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
-    /// The stripe.
     pub fn stripe(&self) -> &Rc<OpenStripe> {
         &self.stripe
     }
@@ -118,8 +119,8 @@ impl RowReader {
     }
 
     /// Transaction fields of the stripe's rows.
-    pub fn system(&self) -> System {
-        System { xmin: self.stripe.xmin, xmax: pg_sys::InvalidTransactionId, cid: 0 }
+    pub fn system(&self) -> SystemColumns {
+        SystemColumns { xmin: self.stripe.xmin, xmax: Xid::INVALID, cid: Cid::FIRST }
     }
 
     fn wants(&self, column: usize) -> bool {
@@ -128,13 +129,12 @@ impl RowReader {
 
     /// Columns that are decoded and that the stripe has.
     pub fn wanted_columns(&self, store: &Store) -> Vec<usize> {
-        // SAFETY: the descriptor is valid while the table is open.
-        let attributes = unsafe { values::attributes(store.table().desc()) };
+        let attributes = store.table().descriptor().attributes();
         let exists = |column: &usize| attributes.get(*column).is_some_and(|attribute| !attribute.attisdropped);
         (0..usize::from(self.stripe.meta.column_count)).filter(|column| self.wants(*column)).filter(exists).collect()
     }
 
-    /// Turns to a vector, all rows of which may be asked for.
+    /// Moves to a vector, and selects all its rows.
     pub fn open_vector(&mut self, vector: u32) {
         if self.vector != Some(vector) {
             self.vector = Some(vector);
@@ -144,13 +144,12 @@ impl RowReader {
         }
     }
 
-    /// A column of the vector as it was decoded: numerics are still to be made of their integers. `None` if the stripe does not have the column.
+    /// A decoded column of the vector, with numerics still as integers. `None` if the stripe lacks the column.
     pub fn column(&mut self, store: &Store, column: usize) -> Result<Option<Rc<Vector>>, OrochiError> {
         let Some(vector) = self.vector.filter(|_| column < usize::from(self.stripe.meta.column_count)) else {
             return Ok(None);
         };
-        // SAFETY: the descriptor is valid while the table is open.
-        if let Some(attribute) = unsafe { values::attributes(store.table().desc()) }.get(column) {
+        if let Some(attribute) = store.table().descriptor().attributes().get(column) {
             self.check_type(store, column, attribute)?;
         }
         self.decoded(store, column, vector).map(Some)
@@ -172,14 +171,13 @@ impl RowReader {
         Ok(found)
     }
 
-    /// Restricts the rows of the vector that will be asked for.
+    /// Restricts the rows that will be requested.
     pub fn select(&mut self, rows: Selection) {
         self.selected = rows;
         self.loaded = false;
     }
 
-    /// Takes out of `rows` those of the vector whose value of a column cannot pass a test. `order` is that of the test's keys. False if nothing
-    /// could be said of the column.
+    /// Deselects the rows whose value fails a test. `order` is that of the test's keys. False if the column cannot be tested.
     pub fn narrow(
         &mut self,
         store: &Store,
@@ -191,7 +189,7 @@ impl RowReader {
         let (Some(vector), Some(entry)) = (self.vector, self.stripe.footer().columns().get(column)) else {
             return Ok(false);
         };
-        // A type change that left the table as it was may have changed the order.
+        // A type change without a rewrite may have changed the order.
         if test.needs_order() && entry.column_type.order != order {
             return Ok(false);
         }
@@ -203,14 +201,10 @@ impl RowReader {
     }
 
     /// Decodes the wanted columns of the vector.
-    ///
-    /// # Safety
-    /// `desc` must be valid.
-    unsafe fn load(&mut self, store: &Store, desc: pg_sys::TupleDesc, vector: u32) -> Result<(), OrochiError> {
+    fn load(&mut self, store: &Store, desc: Descriptor, vector: u32) -> Result<(), OrochiError> {
         (self.loaded, self.filled) = (false, 0);
-        self.prepared = std::ptr::null_mut();
-        // SAFETY: the caller's promise.
-        let attributes = unsafe { values::attributes(desc) };
+        self.prepared = None;
+        let attributes = desc.attributes();
         let stored = usize::from(self.stripe.meta.column_count);
         for (column, access) in self.columns.drain(..) {
             if let Some(vector) = spare(access) {
@@ -223,7 +217,7 @@ impl RowReader {
             columns.retain(|column| self.keep == CachePolicy::Bypass || !self.stripe.is_decoded(*column, vector));
             far::prefetch_columns(store, &self.stripe, &columns, vector as usize);
         }
-        // Who goes through the cache may want a single row.
+        // A reader that uses the cache may need only one row.
         let many = self.keep == CachePolicy::Bypass && self.selected.count() >= WHOLE_VECTOR_ROWS;
         for (column, attribute) in attributes.iter().enumerate() {
             let access = match () {
@@ -232,7 +226,7 @@ impl RowReader {
                     self.unwanted.push(column);
                     continue;
                 }
-                () if column >= stored => values::missing_value(desc, column).map_or(Access::Null, Access::Same),
+                () if column >= stored => desc.missing_value(column).map_or(Access::Null, Access::Same),
                 () => match (self.read(store, column, attribute, vector), &mut self.damage) {
                     (Ok(found), _) if attribute.attbyval => Access::Word(found),
                     (Ok(found), _) => Access::Pointer(found),
@@ -296,24 +290,12 @@ impl RowReader {
     }
 
     /// Fills a slot with the row at `at`. Values point into the reader until the next vector is loaded.
-    ///
-    /// # Safety
-    /// `slot` must be a slot of the table's row type.
-    pub unsafe fn fill(
-        &mut self,
-        store: &Store,
-        at: Position,
-        slot: *mut pg_sys::TupleTableSlot,
-    ) -> Result<(), OrochiError> {
-        // While ALTER TABLE rewrites a table its rows are read as they were, and only the slot knows how.
-        // SAFETY: the caller's promise.
-        let desc = unsafe { (*slot).tts_tupleDescriptor };
-        // SAFETY: the slot keeps its descriptor.
-        unsafe {
-            self.open_vector(at.vector);
-            if !self.loaded {
-                self.load(store, desc, at.vector)?;
-            }
+    pub fn fill(&mut self, store: &Store, at: Position, slot: ColumnarSlot) -> Result<(), OrochiError> {
+        // During a rewrite by ALTER TABLE, only the slot still has the old row type.
+        let desc = slot.slot().descriptor();
+        self.open_vector(at.vector);
+        if !self.loaded {
+            self.load(store, desc, at.vector)?;
         }
         self.filled += 1;
         if self.keep != CachePolicy::Bypass
@@ -324,17 +306,15 @@ impl RowReader {
                 *access = std::mem::replace(access, Access::Null).ready();
             }
         }
-        // SAFETY: the caller's promise.
-        unsafe { self.fill_loaded(at.index.into(), slot) };
+        self.fill_loaded(at.index.into(), slot);
         Ok(())
     }
 
     /// The value of a wanted column in the row at `at`, `None` for NULL. It points into the reader until the next vector is loaded.
-    pub fn value(&mut self, store: &Store, at: Position, column: usize) -> Result<Option<pg_sys::Datum>, OrochiError> {
+    pub fn value(&mut self, store: &Store, at: Position, column: usize) -> Result<Option<Datum>, OrochiError> {
         self.open_vector(at.vector);
         if !self.loaded {
-            // SAFETY: the descriptor is valid while the table is open.
-            unsafe { self.load(store, store.table().desc(), at.vector)? };
+            self.load(store, store.table().descriptor(), at.vector)?;
         }
         let found = self.columns.iter().find(|(number, _)| *number == column);
         Ok(found.and_then(|(_, access)| access.datum(at.index.into())))
@@ -347,50 +327,47 @@ impl RowReader {
     }
 
     /// Fills a slot with a row of the vector, whose wanted columns are decoded. Calls nothing that can fail.
-    ///
-    /// # Safety
-    /// As for [`Self::fill`].
     #[inline]
-    pub unsafe fn fill_loaded(&mut self, row: usize, slot: *mut pg_sys::TupleTableSlot) {
-        // SAFETY: the slot has room for as many values as its descriptor has attributes.
+    pub fn fill_loaded(&mut self, row: usize, slot: ColumnarSlot) {
+        let slot = slot.slot();
+        slot::begin_virtual(slot);
+        let (out, nulls) = (slot.tts_values, slot.tts_isnull);
+        // SAFETY: `load` has put each column of the table's row type into one of the two lists, and checked its stored type.
         unsafe {
-            slot::begin_virtual(slot);
-            let (out, nulls) = ((*slot).tts_values, (*slot).tts_isnull);
-            if self.prepared != slot {
+            if self.prepared != Some(slot) {
                 for column in &self.unwanted {
                     *nulls.add(*column) = true;
-                    *out.add(*column) = pg_sys::Datum::from(0usize);
+                    *out.add(*column) = Datum::null();
                 }
-                self.prepared = slot;
+                self.prepared = Some(slot);
             }
             for (column, access) in &self.columns {
                 let datum = access.datum(row);
                 *nulls.add(*column) = datum.is_none();
-                *out.add(*column) = datum.unwrap_or(pg_sys::Datum::from(0usize));
+                *out.add(*column) = datum.unwrap_or(Datum::null());
             }
-            slot::end_virtual(slot, (*(*slot).tts_tupleDescriptor).natts);
+            slot::end_virtual(slot);
         }
     }
 
-    /// Puts a row of the vector, whose wanted columns are decoded, into a result: `places` has for each column its place there, if it has
-    /// one. Calls nothing that can fail.
+    /// Projects a row of the decoded vector into a slot. `targets` maps table columns to result columns. Raises nothing.
     ///
     /// # Safety
-    /// `slot` must be a virtual slot with as many columns as there are places, all of them among the wanted ones.
+    /// `slot` must be virtual, and `targets` must map a wanted column of the same type to each of its columns, and to no other index.
     #[inline]
-    pub unsafe fn project(&self, row: usize, slot: *mut pg_sys::TupleTableSlot, places: &[Option<u16>]) {
-        // SAFETY: the caller's promise.
+    pub unsafe fn project(&self, row: usize, slot: Slot, targets: &[Option<u16>]) {
+        // SAFETY: every target is a column of the slot with the value's type, and every column is a target.
         unsafe {
             slot::begin_virtual(slot);
-            let (out, nulls) = ((*slot).tts_values, (*slot).tts_isnull);
+            let (out, nulls) = (slot.tts_values, slot.tts_isnull);
             for (column, access) in &self.columns {
-                if let Some(Some(place)) = places.get(*column) {
+                if let Some(Some(place)) = targets.get(*column) {
                     let datum = access.datum(row);
                     *nulls.add(usize::from(*place)) = datum.is_none();
-                    *out.add(usize::from(*place)) = datum.unwrap_or(pg_sys::Datum::from(0usize));
+                    *out.add(usize::from(*place)) = datum.unwrap_or(Datum::null());
                 }
             }
-            slot::end_virtual(slot, (*(*slot).tts_tupleDescriptor).natts);
+            slot::end_virtual(slot);
         }
     }
 }

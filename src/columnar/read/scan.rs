@@ -1,30 +1,31 @@
 //! Table scans: sequential, parallel, TID range, bitmap, sample and ANALYZE.
 
+mod blocks;
 mod parts;
+mod raw;
 
 use super::block::BlockRows;
 use super::cold_sample::ColdSample;
 use super::cursor::{self, All, Cursor, Filter, Sequential, Units};
-use crate::columnar::store::key::{MAX_BLOCKS, ROWS_PER_BLOCK, RowNumber, block_start};
-use crate::columnar::store::tombstones::TombstoneSet;
-use crate::columnar::store::{Store, metapage, slot, tid};
-use crate::columnar::stripe::{far, tombstone_cache};
+use crate::columnar::store::key::RowNumber;
+use crate::columnar::store::slot::ColumnarSlot;
+use crate::columnar::store::{Store, metapage};
+use crate::columnar::stripe::tombstone_cache;
 use crate::columnar::write::write_buffer;
-use crate::pg::access::heap;
+use crate::pg::access::{heap, table_stats};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::memory::ContextOwned;
-use crate::pg::transaction::horizon::Horizon;
+use crate::pg::executor::Slot;
+use crate::pg::memory::{Context, ContextOwned};
 use crate::pg::transaction::snapshot::{Kind, Snap};
-use crate::pg::{Rel, check_for_interrupts, pg_sys};
+use crate::pg::{Rel, pg_sys};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-pub use parts::{next_part, part_column, part_rows, with_part_reader};
+pub use raw::*;
 
-/// A scan: core's part, then ours.
+/// A table scan. It extends PostgreSQL's structure.
 #[repr(C)]
 pub struct ColumnarScan {
-    /// Core's part.
-    pub base: pg_sys::TableScanDescData,
+    base: pg_sys::TableScanDescData,
     state: ContextOwned<ScanState>,
 }
 
@@ -42,7 +43,7 @@ pub struct ScanState {
     range: Option<(RowNumber, RowNumber)>,
     sample_block: Option<u32>,
     blocks: u32,
-    /// Dead rows of the table for each of its blocks, once ANALYZE has asked.
+    /// Dead rows per block, computed on first use by ANALYZE.
     dead_share: Option<f64>,
     cold_sample: Option<ColdSample>,
 }
@@ -56,7 +57,7 @@ impl Drop for ScanState {
     }
 }
 
-/// What parallel workers share, behind core's part.
+/// The shared state of a parallel scan. It extends PostgreSQL's structure.
 #[repr(C)]
 pub struct SharedScan {
     base: pg_sys::ParallelTableScanDescData,
@@ -73,7 +74,7 @@ pub const SHARED_SIZE: usize = size_of::<SharedScan>();
 /// `shared` must point to [`SHARED_SIZE`] writable bytes.
 pub unsafe fn initialize_shared(table: Rel, shared: pg_sys::ParallelTableScanDesc) {
     write_buffer::settle(table);
-    // SAFETY: the caller's promise.
+    // SAFETY: `shared` has the size of a `SharedScan`, and no worker has attached yet.
     unsafe {
         let shared = shared.cast::<SharedScan>();
         crate::pg::compat::init_parallel_scan(table.raw(), &raw mut (*shared).base);
@@ -82,40 +83,34 @@ pub unsafe fn initialize_shared(table: Rel, shared: pg_sys::ParallelTableScanDes
     }
 }
 
-/// Starts the shared part over.
+/// Resets the shared state for a rescan.
 ///
 /// # Safety
-/// `shared` must have been initialised.
+/// `shared` must have been initialized.
 pub unsafe fn reinitialize_shared(shared: pg_sys::ParallelTableScanDesc) {
-    // SAFETY: the caller's promise.
+    // SAFETY: `initialize_shared` has written a `SharedScan`, whose counter is atomic.
     unsafe { (*shared.cast::<SharedScan>()).next_unit.store(0, Ordering::Relaxed) }
 }
 
-/// Takes units in turn with the other workers.
+/// Claims units in turn with the other workers. Invariant: the shared state of an open parallel scan.
 pub struct Shared(*const SharedScan);
 
 impl Shared {
-    /// # Safety
-    /// `shared` must have been initialised and stay mapped.
-    pub unsafe fn new(shared: pg_sys::ParallelTableScanDesc) -> Self {
-        Self(shared.cast())
-    }
-
     /// Where the row numbers end for all workers.
     pub fn next_block(&self) -> u32 {
-        // SAFETY: `new` was promised an initialised descriptor.
+        // SAFETY: the shared state stays mapped during the scan, and this field never changes.
         unsafe { (*self.0).next_block }
     }
 }
 
 impl Units for Shared {
     fn following(&mut self, _current: i64, _forward: bool) -> i64 {
-        // SAFETY: `new` was promised an initialised descriptor.
+        // SAFETY: the shared state stays mapped during the scan, and the counter is atomic.
         unsafe { (*self.0).next_unit.fetch_add(1, Ordering::Relaxed) as i64 }
     }
 }
 
-/// Alone without a shared part.
+/// Sequential without shared state.
 impl Units for Option<Shared> {
     fn following(&mut self, current: i64, forward: bool) -> i64 {
         match self {
@@ -125,40 +120,41 @@ impl Units for Option<Shared> {
     }
 }
 
-/// Begins a scan.
-///
-/// # Safety
-/// Arguments as core passes them to `scan_begin`.
-pub unsafe fn begin(
-    table: Rel,
-    snapshot: pg_sys::Snapshot,
-    parallel: pg_sys::ParallelTableScanDesc,
-    flags: u32,
-) -> pg_sys::TableScanDesc {
-    // SAFETY: the caller's promise; the descriptor is zeroed and its fields set before use.
-    unsafe {
-        let seen = if snapshot.is_null() { Snap::latest() } else { Snap::new(snapshot) };
-        write_buffer::settle_for(table, seen);
-        // A bitmap scan notes the rows that it is about to read, a TID scan each row when it fetches it.
+/// Sequential and parallel scans.
+impl ColumnarScan {
+    /// # Safety
+    /// `parallel` must be null or [initialized](initialize_shared). It, the snapshot and the table's lock must outlive the scan.
+    pub unsafe fn begin(
+        table: Rel,
+        snapshot: Option<Snap>,
+        parallel: pg_sys::ParallelTableScanDesc,
+        flags: u32,
+    ) -> pg_sys::TableScanDesc {
+        let base = pg_sys::TableScanDescData {
+            rs_rd: table.raw(),
+            rs_snapshot: snapshot.map_or(std::ptr::null_mut(), Snap::raw),
+            rs_flags: flags,
+            rs_parallel: parallel,
+            ..Default::default()
+        };
+        let snapshot = snapshot.unwrap_or_else(Snap::latest);
+        write_buffer::settle_for(table, snapshot);
+        // Bitmap and TID scans take predicate locks on single rows instead.
         if flags & (pg_sys::ScanOptions::SO_TYPE_BITMAPSCAN | pg_sys::ScanOptions::SO_TYPE_TIDSCAN) == 0 {
-            heap::note_serializable_read(table, seen);
+            heap::note_serializable_read(table, snapshot);
         }
         if flags & pg_sys::ScanOptions::SO_TYPE_SEQSCAN != 0 {
-            crate::pg::compat::count_scan(table.raw());
+            table_stats::count_scan(table);
         }
-        let scan = pg_sys::palloc0(size_of::<ColumnarScan>()).cast::<ColumnarScan>();
-        (*scan).base.rs_rd = table.raw();
-        (*scan).base.rs_snapshot = snapshot;
-        (*scan).base.rs_flags = flags;
-        (*scan).base.rs_parallel = parallel;
         let store = Store::open(table);
         if let Some(store) = &store {
-            cursor::check_rewrite(store, seen);
+            cursor::check_rewrite(store, snapshot);
         }
-        pg_sys::RelationIncrementReferenceCount(table.raw());
-        (&raw mut (*scan).state).write(ContextOwned::bind(ScanState {
+        // SAFETY: the table is open. `end` or the resource owner releases the reference.
+        unsafe { pg_sys::RelationIncrementReferenceCount(table.raw()) };
+        let state = ContextOwned::bind(ScanState {
             store,
-            snapshot: seen,
+            snapshot,
             cursor: None,
             filter: None,
             block: BlockRows::default(),
@@ -169,104 +165,95 @@ pub unsafe fn begin(
             blocks: metapage::next_block(table),
             dead_share: None,
             cold_sample: None,
-        }));
-        scan.cast()
+        });
+        Context::current().alloc(Self { base, state }).cast()
     }
-}
 
-/// Makes a sequential or parallel scan that has not returned anything yet read only what a filter wants.
-///
-/// # Safety
-/// As for [`state`].
-pub unsafe fn set_filter(scan: pg_sys::TableScanDesc, filter: Box<dyn Filter>) {
-    // SAFETY: the caller's promise.
-    unsafe { state(scan) }.filter = Some(filter);
-}
-
-/// What this session knows of the tombstones on the scan's stripes, for its workers; see [`tombstone_cache::tell`].
-///
-/// # Safety
-/// As for [`state`].
-pub unsafe fn tell_tombstones(scan: pg_sys::TableScanDesc) -> Vec<u64> {
-    // SAFETY: the caller's promise.
-    unsafe { state(scan) }.store.as_ref().map(tombstone_cache::tell).unwrap_or_default()
-}
-
-/// Takes over what the leader has told.
-///
-/// # Safety
-/// As for [`state`].
-pub unsafe fn learn_tombstones(scan: pg_sys::TableScanDesc, told: &[u64]) {
-    // SAFETY: the caller's promise.
-    if let Some(store) = &unsafe { state(scan) }.store {
-        tombstone_cache::learn(store, told);
+    /// # Safety
+    /// `desc` must come from [`Self::begin`]. The scan must not have ended, or be borrowed elsewhere.
+    #[inline]
+    pub unsafe fn from_raw<'a>(desc: pg_sys::TableScanDesc) -> &'a mut Self {
+        // SAFETY: `begin` allocated a `Self`, which starts with PostgreSQL's structure.
+        unsafe { &mut *desc.cast() }
     }
-}
 
-/// # Safety
-/// `scan` must come from [`begin`] and not have ended.
-unsafe fn state<'a>(scan: pg_sys::TableScanDesc) -> &'a mut ScanState {
-    // SAFETY: the caller's promise.
-    match unsafe { (*scan.cast::<ColumnarScan>()).state.get() } {
-        Some(state) => state,
-        None => OrochiError::Internal("columnar scan has already ended".into()).raise(),
-    }
-}
-
-/// Ends a scan.
-///
-/// # Safety
-/// `scan` must come from [`begin`].
-pub unsafe fn end(scan: pg_sys::TableScanDesc) {
-    // SAFETY: the caller's promise.
-    unsafe {
-        if let Some(mut state) = (*scan.cast::<ColumnarScan>()).state.take() {
-            drop(state.store.take());
-            pg_sys::RelationDecrementReferenceCount((*scan).rs_rd);
+    /// # Safety
+    /// As for [`Self::from_raw`]. The scan must not be used afterwards.
+    pub unsafe fn end(desc: pg_sys::TableScanDesc) {
+        // SAFETY: releases what `begin` acquired, once. With `SO_TEMP_SNAPSHOT`, the scan owns a registration of its snapshot.
+        unsafe {
+            let scan = Self::from_raw(desc);
+            if let Some(mut state) = scan.state.take() {
+                drop(state.store.take());
+                pg_sys::RelationDecrementReferenceCount(scan.base.rs_rd);
+            }
+            if scan.base.rs_flags & pg_sys::ScanOptions::SO_TEMP_SNAPSHOT != 0 {
+                pg_sys::UnregisterSnapshot(scan.base.rs_snapshot);
+            }
+            pg_sys::pfree(desc.cast());
         }
-        if (*scan).rs_flags & pg_sys::ScanOptions::SO_TEMP_SNAPSHOT != 0 {
-            pg_sys::UnregisterSnapshot((*scan).rs_snapshot);
+    }
+
+    #[inline]
+    fn table(&self) -> Rel {
+        // SAFETY: the scan holds a reference to its relation.
+        unsafe { Rel::new(self.base.rs_rd) }
+    }
+
+    /// The shared state of a parallel scan.
+    #[inline]
+    pub fn shared(&self) -> Option<Shared> {
+        (!self.base.rs_parallel.is_null()).then(|| Shared(self.base.rs_parallel.cast()))
+    }
+
+    #[inline]
+    fn try_state(&mut self) -> Option<&mut ScanState> {
+        // SAFETY: the state belongs to the context that holds the scan, and is only borrowed through it.
+        unsafe { self.state.get() }
+    }
+
+    #[inline]
+    fn state(&mut self) -> &mut ScanState {
+        self.try_state().unwrap_or_else(|| OrochiError::Internal("columnar scan has already ended".into()).raise())
+    }
+
+    /// Sets the filter of a sequential or parallel scan before its first row.
+    pub fn set_filter(&mut self, filter: Box<dyn Filter>) {
+        self.state().filter = Some(filter);
+    }
+
+    /// The session's cached tombstones for parallel workers; see [`tombstone_cache::serialize`].
+    pub fn tell_tombstones(&mut self) -> Vec<u64> {
+        self.state().store.as_ref().map(tombstone_cache::serialize).unwrap_or_default()
+    }
+
+    /// Caches the tombstones that the leader has serialized.
+    pub fn learn_tombstones(&mut self, words: &[u64]) {
+        if let Some(store) = &self.state().store {
+            tombstone_cache::restore(store, words);
         }
-        pg_sys::pfree(scan.cast());
     }
-}
 
-/// Starts a scan over.
-///
-/// # Safety
-/// As for [`state`].
-pub unsafe fn rescan(scan: pg_sys::TableScanDesc) {
-    // SAFETY: the caller's promise.
-    let state = unsafe { state(scan) };
-    if let Some(store) = state.store.as_ref().filter(|_| state.snapshot.kind() == Kind::Dirty) {
-        (state.cursor, state.blocks) = (None, metapage::next_block(store.table()));
+    /// Starts a scan over.
+    pub fn rescan(&mut self) {
+        let state = self.state();
+        if let Some(store) = state.store.as_ref().filter(|_| state.snapshot.kind() == Kind::Dirty) {
+            (state.cursor, state.blocks) = (None, metapage::next_block(store.table()));
+        }
+        if let Some(cursor) = &mut state.cursor {
+            cursor.rewind();
+        }
+        state.range = None;
+        state.sample_block = None;
+        // A bitmap scan would otherwise continue in the loaded block.
+        state.block.clear();
+        state.index = 0;
     }
-    if let Some(cursor) = &mut state.cursor {
-        cursor.rewind();
-    }
-    state.range = None;
-    state.sample_block = None;
-    // Nothing is left of the block: a bitmap scan goes on within it until it is used up.
-    state.block.clear();
-    state.index = 0;
-}
 
-/// A cursor with whatever filter the scan was given.
-pub type AnyCursor = Cursor<Box<dyn Filter>>;
-
-type Ready<'a> = (&'a Store, &'a mut AnyCursor, Option<Shared>);
-
-/// What a sequential or parallel scan reads with: its store, its cursor, which is made if need be, and whoever gives out units. `None` for a table
-/// without a store.
-///
-/// # Safety
-/// As for [`state`].
-unsafe fn ready<'a>(scan: pg_sys::TableScanDesc) -> Result<Option<Ready<'a>>, OrochiError> {
-    // SAFETY: the caller's promise; the shared part was initialised.
-    unsafe {
-        let parallel = (*scan).rs_parallel;
-        let units = (!parallel.is_null()).then(|| Shared::new(parallel));
-        let ScanState { store, snapshot, cursor, filter, blocks, .. } = state(scan);
+    /// The storage relation, the cursor, which is created on first use, and the parallel state. `None` without a storage relation.
+    fn ready(&mut self) -> Result<Option<Ready<'_>>, OrochiError> {
+        let units = self.shared();
+        let ScanState { store, snapshot, cursor, filter, blocks, .. } = self.state();
         let Some(store) = store else { return Ok(None) };
         let cursor = match cursor {
             Some(cursor) => cursor,
@@ -279,320 +266,55 @@ unsafe fn ready<'a>(scan: pg_sys::TableScanDesc) -> Result<Option<Ready<'a>>, Or
         };
         Ok(Some((store, cursor, units)))
     }
-}
 
-/// Next row of a sequential or parallel scan.
-///
-/// # Safety
-/// As for [`state`]; `slot` must be one of ours, of the table's row type.
-pub unsafe fn next(scan: pg_sys::TableScanDesc, forward: bool, slot: *mut pg_sys::TupleTableSlot) -> bool {
-    // SAFETY: the caller's promise.
-    unsafe {
+    /// Next row of a sequential or parallel scan.
+    pub fn next(&mut self, forward: bool, slot: ColumnarSlot) -> bool {
         let found = loop {
-            let is_dirty = state(scan).snapshot.kind() == Kind::Dirty;
-            let Some((store, cursor, mut units)) = ready(scan).or_raise() else { break false };
+            let is_dirty = self.state().snapshot.kind() == Kind::Dirty;
+            let Some((store, cursor, mut units)) = self.ready().or_raise() else { break false };
             let found = cursor.next(store, &mut units, forward, slot).or_raise();
             // A subscriber looks for one row with a dirty snapshot, and the mover may have put that into a stripe meanwhile.
             if found || !is_dirty || !cursor.is_outdated(store).or_raise() {
                 break found;
             }
-            rescan(scan);
+            self.rescan();
         };
         if found {
-            crate::pg::compat::count_scan_rows((*scan).rs_rd, 1);
+            table_stats::count_returned(self.table(), 1);
         } else {
-            pg_sys::ExecClearTuple(slot);
+            slot.slot().clear();
         }
         found
     }
-}
 
-/// Next row of a sequential or parallel scan if it is at hand; otherwise false, and [`next`] has to be called. Goes forward only, and calls
-/// nothing that can fail.
-///
-/// # Safety
-/// As for [`next`], which must have filled the slot last.
-#[inline]
-pub unsafe fn next_ready(scan: pg_sys::TableScanDesc, slot: *mut pg_sys::TupleTableSlot) -> bool {
-    // SAFETY: the caller's promise.
-    unsafe { counted(scan, |cursor| cursor.next_ready(slot)) }
-}
+    /// The fast path of a forward [`Self::next`], which must have filled the slot last. False if that is needed. Raises nothing.
+    #[inline]
+    pub fn next_ready(&mut self, slot: ColumnarSlot) -> bool {
+        self.counted(|cursor| cursor.next_ready(slot))
+    }
 
-/// The same for columns of a row that needs no further look at the filter's conditions: see [`Cursor::next_projected`].
-///
-/// # Safety
-/// As for [`next_ready`], and as [`Cursor::next_projected`] says of the result.
-#[inline]
-pub unsafe fn next_projected(
-    scan: pg_sys::TableScanDesc,
-    slot: *mut pg_sys::TupleTableSlot,
-    result: *mut pg_sys::TupleTableSlot,
-    places: &[Option<u16>],
-) -> bool {
-    // SAFETY: the caller's promise.
-    unsafe { counted(scan, |cursor| cursor.next_projected(slot, result, places)) }
-}
+    /// See [`Cursor::next_projected`].
+    ///
+    /// # Safety
+    /// `result` and `targets` must meet the requirements of that function.
+    #[inline]
+    pub unsafe fn next_projected(&mut self, slot: ColumnarSlot, result: Slot, targets: &[Option<u16>]) -> bool {
+        // SAFETY: `result` is a virtual slot, and `targets` maps a decoded column to each of its columns.
+        self.counted(|cursor| unsafe { cursor.next_projected(slot, result, targets) })
+    }
 
-/// Takes a row from the cursor of a scan, if it has one, and counts it.
-///
-/// # Safety
-/// As for [`state`].
-#[inline]
-unsafe fn counted(scan: pg_sys::TableScanDesc, take: impl FnOnce(&mut AnyCursor) -> bool) -> bool {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let cursor = (*scan.cast::<ColumnarScan>()).state.get().and_then(|state| state.cursor.as_mut());
-        let found = cursor.is_some_and(take);
+    /// Takes a row from the cursor, if there is one, and counts it.
+    #[inline]
+    fn counted(&mut self, take: impl FnOnce(&mut AnyCursor) -> bool) -> bool {
+        let found = self.try_state().and_then(|state| state.cursor.as_mut()).is_some_and(take);
         if found {
-            crate::pg::compat::count_scan_rows((*scan).rs_rd, 1);
+            table_stats::count_returned(self.table(), 1);
         }
         found
     }
 }
 
-/// Limits a TID range scan.
-///
-/// # Safety
-/// As for [`state`]; both TIDs must be valid pointers.
-pub unsafe fn set_range(scan: pg_sys::TableScanDesc, low: pg_sys::ItemPointer, high: pg_sys::ItemPointer) {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let state = state(scan);
-        let (from, to) = (pgrx::itemptr::item_pointer_get_both(*low), pgrx::itemptr::item_pointer_get_both(*high));
-        state.range = Some((lower_bound(from), upper_bound(to)));
-        state.sample_block = None;
-    }
-}
+/// A cursor with whatever filter the scan was given.
+pub type AnyCursor = Cursor<Box<dyn Filter>>;
 
-fn lower_bound((block, offset): (u32, u16)) -> RowNumber {
-    let start = block_start(block.min(MAX_BLOCKS)).0;
-    RowNumber(start + u64::from(offset.saturating_sub(1)).min(ROWS_PER_BLOCK))
-}
-
-/// The first row number beyond the range.
-fn upper_bound((block, offset): (u32, u16)) -> RowNumber {
-    let start = block_start(block.min(MAX_BLOCKS)).0;
-    RowNumber(start + u64::from(offset).min(ROWS_PER_BLOCK))
-}
-
-/// Next row of a TID range scan.
-///
-/// # Safety
-/// As for [`next`].
-pub unsafe fn next_in_range(scan: pg_sys::TableScanDesc, forward: bool, slot: *mut pg_sys::TupleTableSlot) -> bool {
-    // SAFETY: the caller's promise.
-    let state = unsafe { state(scan) };
-    let (Some(store), Some((low, high))) = (&state.store, state.range) else { return false };
-    let high = high.min(block_start(state.blocks));
-    loop {
-        let block = match state.sample_block {
-            Some(block) => block,
-            None if low >= high => return false,
-            None => {
-                let block = if forward { low.block() } else { RowNumber(high.0 - 1).block() };
-                state.block.load(store, block, state.snapshot).or_raise();
-                state.current = if forward { -1 } else { state.block.len() as i64 };
-                state.sample_block = Some(block);
-                block
-            }
-        };
-        let current = if forward { state.current + 1 } else { state.current - 1 };
-        if let Ok(index) = usize::try_from(current)
-            && let Some(row) = state.block.number(index)
-        {
-            state.current = current;
-            let fits = low <= row && row < high;
-            // SAFETY: the caller's promise.
-            if fits && unsafe { state.block.fetch(store, index, state.snapshot, slot) }.or_raise() {
-                return true;
-            }
-            continue;
-        }
-        let next = if forward { Some(block + 1) } else { block.checked_sub(1) };
-        let last = RowNumber(high.0 - 1).block();
-        let Some(next) = next.filter(|b| (low.block()..=last).contains(b)) else {
-            // Beyond the last row, so that the other direction finds it.
-            state.current = current.clamp(-1, state.block.len() as i64);
-            return false;
-        };
-        check_for_interrupts();
-        state.block.load(store, next, state.snapshot).or_raise();
-        state.current = if forward { -1 } else { state.block.len() as i64 };
-        state.sample_block = Some(next);
-    }
-}
-
-/// Loads a block, or only the listed offsets of it, for a bitmap, sample or ANALYZE; false if it has no rows.
-///
-/// # Safety
-/// As for [`state`].
-pub unsafe fn load_block(scan: pg_sys::TableScanDesc, block: u32, only: Option<&[u16]>) -> bool {
-    // SAFETY: the caller's promise.
-    let state = unsafe { state(scan) };
-    let Some(store) = &state.store else { return false };
-    if block >= MAX_BLOCKS {
-        return false;
-    }
-    // SAFETY: the caller's promise.
-    if unsafe { (*scan).rs_flags } & pg_sys::ScanOptions::SO_TYPE_BITMAPSCAN != 0 {
-        note_bitmap_read(store.table(), block, only, state.snapshot);
-    }
-    state.block.load(store, block, state.snapshot).or_raise();
-    if let Some(offsets) = only {
-        state.block.retain(offsets);
-    }
-    state.index = 0;
-    state.sample_block = Some(block);
-    state.block.len() > 0
-}
-
-/// Notes what a serializable transaction is about to read of a block: the rows, or the whole table if they are not known.
-fn note_bitmap_read(table: Rel, block: u32, only: Option<&[u16]>, snapshot: Snap) {
-    let Some(offsets) = only else { return heap::note_serializable_read(table, snapshot) };
-    if heap::is_serializable() {
-        for row in offsets.iter().filter_map(|offset| RowNumber::from_block_offset(block, *offset)) {
-            heap::note_serializable_row_read(table, tid::to_tid(row), snapshot);
-        }
-    }
-}
-
-/// Next row of the loaded block, whatever its offset.
-///
-/// # Safety
-/// As for [`next`].
-pub unsafe fn next_in_block(scan: pg_sys::TableScanDesc, slot: *mut pg_sys::TupleTableSlot) -> bool {
-    // SAFETY: the caller's promise.
-    let state = unsafe { state(scan) };
-    let Some(store) = &state.store else { return false };
-    while state.index < state.block.len() {
-        state.index += 1;
-        // SAFETY: the caller's promise.
-        if unsafe { state.block.fetch(store, state.index - 1, state.snapshot, slot) }.or_raise() {
-            return true;
-        }
-    }
-    false
-}
-
-/// The same for ANALYZE, which may copy the slot, and do nothing else with it.
-///
-/// # Safety
-/// As for [`next`].
-pub unsafe fn next_to_sample(scan: pg_sys::TableScanDesc, slot: *mut pg_sys::TupleTableSlot) -> bool {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let state = state(scan);
-        if !state.block.is_certain(state.index) {
-            return next_in_block(scan, slot);
-        }
-        state.index += 1;
-        slot::put_off(slot, scan, state.index - 1, fill);
-    }
-    true
-}
-
-/// Removes the rows that ANALYZE only counts from a newly loaded block, and returns their number.
-///
-/// # Safety
-/// As for [`state`].
-pub unsafe fn skip_unsampled(scan: pg_sys::TableScanDesc) -> usize {
-    // SAFETY: the scan is open, and no other reference to its state is live.
-    let state = unsafe { state(scan) };
-    let Some(store) = state.store.as_ref().filter(|_| state.index == 0) else { return 0 };
-    let sample = state.cold_sample.get_or_insert_with(|| ColdSample::new(store, state.snapshot).or_raise());
-    if sample.is_everything() { 0 } else { state.block.retain_sample(sample) }
-}
-
-/// How many dead rows VACUUM has still to remove the entries of, for the loaded block.
-///
-/// Storage does not tell: stripes are written anew without their dead rows, whose index entries stay. So what was counted is spread over all blocks. Nothing
-/// is left of the counts after a crash, and then the block's tombstones are counted that are younger than the last VACUUM.
-///
-/// # Safety
-/// As for [`state`].
-pub unsafe fn dead_rows(scan: pg_sys::TableScanDesc) -> f64 {
-    // SAFETY: the caller's promise.
-    let state = unsafe { state(scan) };
-    let (Some(store), Some(block)) = (&state.store, state.sample_block) else { return 0.0 };
-    let table = store.table();
-    let share = *state.dead_share.get_or_insert_with(|| {
-        // SAFETY: the table is open.
-        unsafe { crate::pg::compat::dead_rows(table.raw()) as f64 / f64::from(state.blocks.max(1)) }
-    });
-    if share > 0.0 {
-        return share;
-    }
-    let (first, end) = (block_start(block), block_start(block + 1));
-    TombstoneSet::passed(store, first, RowNumber(end.0 - 1), Horizon::Oldest(table.vacuumed_before())).1 as f64
-}
-
-/// Puts a row of the loaded block into a slot that was to get it later.
-///
-/// # Safety
-/// As for [`next`].
-pub unsafe fn fill(scan: pg_sys::TableScanDesc, place: usize, slot: *mut pg_sys::TupleTableSlot) {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let state = state(scan);
-        if let Some(store) = &state.store {
-            far::sampling(|| state.block.fetch(store, place, state.snapshot, slot)).or_raise();
-        }
-    }
-}
-
-/// The row at an offset of the loaded block.
-///
-/// # Safety
-/// As for [`next`].
-pub unsafe fn at_offset(scan: pg_sys::TableScanDesc, offset: u16, slot: *mut pg_sys::TupleTableSlot) -> bool {
-    // SAFETY: the caller's promise.
-    let state = unsafe { state(scan) };
-    let (Some(store), Some(block)) = (&state.store, state.sample_block) else { return false };
-    let Some(row) = RowNumber::from_block_offset(block, offset) else { return false };
-    let index = state.block.at_or_after(row);
-    // SAFETY: the caller's promise.
-    state.block.number(index) == Some(row)
-        && unsafe { state.block.fetch(store, index, state.snapshot, slot) }.or_raise()
-}
-
-/// Number of virtual blocks of the table when the scan began.
-///
-/// # Safety
-/// As for [`state`].
-pub unsafe fn blocks(scan: pg_sys::TableScanDesc) -> u32 {
-    // SAFETY: the caller's promise.
-    unsafe { state(scan) }.blocks
-}
-
-/// The loaded block.
-///
-/// # Safety
-/// As for [`state`].
-pub unsafe fn loaded_block(scan: pg_sys::TableScanDesc) -> Option<u32> {
-    // SAFETY: the caller's promise.
-    unsafe { state(scan) }.sample_block
-}
-
-/// Greatest offset that a row of the loaded block has, 0 if it has no rows.
-///
-/// # Safety
-/// As for [`state`].
-pub unsafe fn max_offset(scan: pg_sys::TableScanDesc) -> u16 {
-    // SAFETY: the caller's promise.
-    let state = unsafe { state(scan) };
-    state.block.len().checked_sub(1).and_then(|last| state.block.number(last)).map_or(0, RowNumber::offset)
-}
-
-/// True if a TID could be that of a row.
-///
-/// # Safety
-/// As for [`state`].
-pub unsafe fn tid_valid(scan: pg_sys::TableScanDesc, row_tid: pg_sys::ItemPointerData) -> bool {
-    // SAFETY: the caller's promise.
-    let state = unsafe { state(scan) };
-    tid::from_tid(row_tid).is_some_and(|row| row.block() < state.blocks.max(metapage_blocks(state)))
-}
-
-fn metapage_blocks(state: &ScanState) -> u32 {
-    state.store.as_ref().map_or(0, |store| metapage::next_block(store.table()))
-}
+type Ready<'a> = (&'a Store, &'a mut AnyCursor, Option<Shared>);

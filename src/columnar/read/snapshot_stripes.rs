@@ -3,53 +3,54 @@
 //! A single lookup searches the storage index for nearby descriptors, and also visits replaced ones that old snapshots
 //! retain. The set of stripes visible to a snapshot never changes, so an index scan lists it once.
 
-use super::lookup::{self, Expected};
+use super::lookup::{self, PendingRows};
 use crate::columnar::store::key::{KeyRange, RowNumber};
 use crate::columnar::store::tombstones::{self, TombstoneSet};
 use crate::columnar::store::{Probe, Store, metapage};
 use crate::columnar::stripe::{self, Described, OpenStripe, tombstone_cache};
-use crate::pg::access::heap;
 use crate::pg::access::relation::FileId;
+use crate::pg::compat;
 use crate::pg::error::OrochiError;
+use crate::pg::transaction::ids::{Cid, Xid};
 use crate::pg::transaction::snapshot::{Kind, LatestMvcc, Snap, SnapIdentity};
-use crate::pg::{compat, pg_sys};
+use crate::pg::transaction::state;
 use orochi_encoding::Position;
 use std::cell::Cell;
 use std::ops::Range;
 use std::rc::Rc;
 
-/// Look-ups before a list can pay.
+/// Lookups before listing the stripes pays off.
 const MIN_LOOKUPS: u64 = 32;
-/// Virtual blocks, of which a full stripe takes some 500, for each look-up more: a list reads all descriptions of the table.
+/// Listing reads all descriptors, so it requires one more lookup for this many virtual blocks. A full stripe has about 500.
 const BLOCKS_PER_LOOKUP: u64 = 4096;
 
 /// Look-ups in one stripe before all its tombstones are read.
 const BEFORE_TOMBSTONES: u32 = 8;
-/// Words of tombstones that a list holds at most, of 16 bytes each.
+/// Maximum number of cached tombstone words, 16 bytes each.
 const MAX_TOMBSTONES: usize = 1 << 19;
 
 thread_local! {
-    static MADE: Cell<u64> = const { Cell::new(0) };
-    /// The command that has made the last tombstones, and how many there had been before those.
-    static LAST_COMMAND: Cell<(pg_sys::CommandId, u64)> = const { Cell::new((0, 0)) };
+    static INSERTED: Cell<u64> = const { Cell::new(0) };
+    /// The command that inserted the latest tombstones, and the count before it.
+    static LAST_COMMAND: Cell<(Cid, u64)> = const { Cell::new((Cid::FIRST, 0)) };
 }
 
-/// Says that this backend has marked a row.
+/// Counts a tombstone that this backend inserts.
 #[inline]
-pub fn note_tombstone(cid: pg_sys::CommandId) {
+pub fn note_tombstone(cid: Cid) {
     if LAST_COMMAND.get().0 != cid {
-        LAST_COMMAND.set((cid, MADE.get()));
+        LAST_COMMAND.set((cid, INSERTED.get()));
     }
-    MADE.set(MADE.get() + 1);
+    INSERTED.set(INSERTED.get() + 1);
 }
 
-/// Whether a snapshot sees none of the tombstones that this backend has made since it had made so many.
-fn sees_none_since(made: u64, snapshot: Snap) -> bool {
+/// Whether a snapshot sees none of this backend's tombstones after the first `inserted`.
+fn sees_none_since(inserted: u64, snapshot: Snap) -> bool {
     let (cid, before) = LAST_COMMAND.get();
-    made == MADE.get() || (made >= before && snapshot.misses_command(cid))
+    inserted == INSERTED.get() || (inserted >= before && snapshot.misses_command(cid))
 }
 
-/// What a list is of.
+/// The cache key of a list.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Version {
     file: FileId,
@@ -61,7 +62,7 @@ struct Version {
 struct VisibleStripe {
     described: Described,
     lookups: u32,
-    /// Its tombstones, with how many this backend had made when they were read.
+    /// Its tombstones, and this backend's tombstone count when they were read.
     dead: Option<(Rc<TombstoneSet>, u64)>,
 }
 
@@ -70,13 +71,13 @@ struct List {
     stripes: Vec<VisibleStripe>,
     /// The greatest last row of each stripe and those before it.
     reach: Vec<u64>,
-    /// Tombstones that are held.
+    /// Cached tombstone words.
     tombstones: usize,
 }
 
-/// Where rows were at a moment after the scan's snapshot was taken.
-struct Present {
-    expected: Expected,
+/// The stripes and reservations at some moment after the scan's snapshot.
+struct CurrentStripes {
+    expected: PendingRows,
     stripes: List,
 }
 
@@ -86,12 +87,12 @@ pub struct SnapshotStripes {
     lookups: u64,
     worth_it: Option<u64>,
     list: Option<(Version, List)>,
-    present: Option<Present>,
+    present: Option<CurrentStripes>,
 }
 
-/// What a list says about a row.
-pub enum Listed {
-    /// There is no list: the snapshot is not one of which it would hold, or the scan has looked up too few rows and no recent stripe has this one.
+/// The result of a lookup in the list.
+pub enum ListLookup {
+    /// There is no list: the snapshot does not allow one, or the scan is still short and no recent stripe has the row.
     Unknown,
     /// No stripe has the row, or its delete bitmap has it.
     Nowhere,
@@ -101,22 +102,22 @@ pub enum Listed {
     At(Rc<OpenStripe>, Position),
 }
 
-/// Whether what the snapshot sees stays as it is. A serializable transaction notes what it reads of a row and then looks who is at it: what
-/// was read before would hide somebody.
+/// Whether the snapshot's view is stable. A serializable transaction must check for writers after taking a row's
+/// predicate lock, so it cannot use a cache.
 fn may_list(snapshot: Snap) -> bool {
-    snapshot.kind() == Kind::Mvcc && !heap::is_serializable() && !compat::snapshots_expire()
+    snapshot.kind() == Kind::Mvcc && !state::is_serializable() && !compat::snapshots_expire()
 }
 
 impl SnapshotStripes {
     /// Finds the stripe that holds a row.
     ///
-    /// What it keeps is of this snapshot, which has to live until the next call.
-    pub fn find(&mut self, store: &Store, row: RowNumber, snapshot: Snap) -> Result<Listed, OrochiError> {
+    /// The cache belongs to this snapshot, which must stay registered until the next call.
+    pub fn find(&mut self, store: &Store, row: RowNumber, snapshot: Snap) -> Result<ListLookup, OrochiError> {
         if !may_list(snapshot) {
             self.list = None;
-            return Ok(Listed::Unknown);
+            return Ok(ListLookup::Unknown);
         }
-        if !self.pays(store) {
+        if !self.is_worthwhile(store) {
             return Self::find_in_recent(store, row, snapshot);
         }
         let version =
@@ -125,36 +126,35 @@ impl SnapshotStripes {
             self.list = Some((version, List::new(stripe::list(store, snapshot)?)));
             self.present = None;
         }
-        self.list.as_mut().map_or(Ok(Listed::Unknown), |(_, list)| list.find(store, row, snapshot))
+        self.list.as_mut().map_or(Ok(ListLookup::Unknown), |(_, list)| list.find(store, row, snapshot))
     }
 
-    /// Whether some stripe or reservation has a row, or may get it, of which the row store and the tombstones say nothing, or that it is dead to
-    /// all. `None` if there is no list for the row that was looked up last.
+    /// Whether a stripe or reservation has, or may get, a row that is absent or dead in the row store and has no
+    /// tombstone. `None` if the last lookup used no list.
     ///
-    /// The stripes are listed once, and the mover goes on meanwhile. It cannot bring a row that was in the row store into a stripe unnoticed:
-    /// its tuple there stays until the scan's snapshot is gone, and is not dead to all. Rows that it brings from one stripe into another were
-    /// in the list.
+    /// The stripes are listed once while the mover continues. A row that it moves stays in the row store, not dead to
+    /// all, until the scan's snapshot is released. Rows that it moves between stripes were in the list.
     pub fn may_have(&mut self, store: &Store, row: RowNumber) -> Result<Option<bool>, OrochiError> {
         if self.list.is_none() {
             return Ok(None);
         }
         let present = match &mut self.present {
             Some(present) => present,
-            none => none.insert(Present::read(store, Expected::read(store))?),
+            none => none.insert(CurrentStripes::read(store, PendingRows::read(store))?),
         };
         Ok(Some(present.may_have(store, row)?))
     }
 
-    /// Looks into the stripes that the session has used lately, which saves a look into the row store.
-    fn find_in_recent(store: &Store, row: RowNumber, snapshot: Snap) -> Result<Listed, OrochiError> {
-        let Some((stripe, at)) = stripe::search_recent(store, row, snapshot)? else { return Ok(Listed::Unknown) };
+    /// Searches the recently used stripes, which saves a row store lookup.
+    fn find_in_recent(store: &Store, row: RowNumber, snapshot: Snap) -> Result<ListLookup, OrochiError> {
+        let Some((stripe, at)) = stripe::search_recent(store, row, snapshot)? else { return Ok(ListLookup::Unknown) };
         let mut items = Probe::new(store, KeyRange::tombstones(row, row), snapshot);
         let is_dead =
             std::iter::from_fn(|| items.next_any()).any(|it| it.visible() && tombstones::is_on(store, &it, row));
-        Ok(if is_dead { Listed::Dead } else { Listed::At(stripe, at) })
+        Ok(if is_dead { ListLookup::Dead } else { ListLookup::At(stripe, at) })
     }
 
-    fn pays(&mut self, store: &Store) -> bool {
+    fn is_worthwhile(&mut self, store: &Store) -> bool {
         self.lookups += 1;
         self.lookups > MIN_LOOKUPS
             && self.lookups
@@ -164,30 +164,30 @@ impl SnapshotStripes {
     }
 }
 
-/// Says of the rows on a page of an index, which is locked, whether some stripe or reservation has them.
+/// Tests whether a stripe or reservation has the rows on a locked index page.
 pub struct PageRows {
-    is_worth_a_list: bool,
-    /// The snapshot keeps in the row store what the mover takes out after the stripes were listed.
-    listed: Option<(LatestMvcc, Present)>,
+    should_list: bool,
+    /// The snapshot retains the row store tuples of rows that are moved after the listing.
+    listed: Option<(LatestMvcc, CurrentStripes)>,
 }
 
 impl PageRows {
-    /// For so many rows at most. To find that no stripe has one takes a dozen scans of the storage relation's index, so a list soon pays.
+    /// For up to `rows` rows. A failed lookup takes a dozen index scans, so a list soon pays off.
     pub fn new(store: &Store, rows: usize) -> Self {
         let cost = 4 + u64::from(metapage::next_block(store.table())) / BLOCKS_PER_LOOKUP;
-        Self { is_worth_a_list: rows as u64 > cost, listed: None }
+        Self { should_list: rows as u64 > cost, listed: None }
     }
 
     pub fn is_covered(&mut self, store: &Store, row: RowNumber) -> Result<bool, OrochiError> {
-        if self.is_worth_a_list && self.listed.is_none() {
-            self.listed = Some((LatestMvcc::take(), Present::read(store, Expected::of_indexed(store))?));
+        if self.should_list && self.listed.is_none() {
+            self.listed = Some((LatestMvcc::take(), CurrentStripes::read(store, PendingRows::of_indexed(store))?));
         }
         self.listed.as_ref().map_or_else(|| Ok(lookup::is_covered(store, row)), |(_, now)| now.may_have(store, row))
     }
 }
 
 impl List {
-    /// Of stripes in the order of their first rows.
+    /// The stripes must be sorted by their first rows.
     fn new(stripes: Vec<Described>) -> Self {
         let mut furthest = 0;
         let reach = stripes
@@ -202,13 +202,13 @@ impl List {
         Self { stripes, reach, tombstones: 0 }
     }
 
-    /// Places of the stripes whose intervals may have a row.
+    /// The indexes of the stripes whose ranges may contain a row.
     fn around(&self, row: RowNumber) -> Range<usize> {
         let end = self.stripes.partition_point(|seen| seen.described.meta.first_row <= row.0);
         self.reach.partition_point(|reach| *reach < row.0).min(end)..end
     }
 
-    fn find(&mut self, store: &Store, row: RowNumber, snapshot: Snap) -> Result<Listed, OrochiError> {
+    fn find(&mut self, store: &Store, row: RowNumber, snapshot: Snap) -> Result<ListLookup, OrochiError> {
         let may_hold = self.tombstones < MAX_TOMBSTONES;
         let around = self.around(row);
         for seen in self.stripes[around].iter_mut().filter(|seen| seen.described.meta.contains(row.0)) {
@@ -217,15 +217,15 @@ impl List {
                 let read = if may_hold { seen.read_tombstones(store, snapshot) } else { 0 };
                 let dead = seen.is_marked(store, row, snapshot);
                 self.tombstones += read;
-                return Ok(if dead { Listed::Dead } else { Listed::At(stripe, at) });
+                return Ok(if dead { ListLookup::Dead } else { ListLookup::At(stripe, at) });
             }
         }
-        Ok(Listed::Nowhere)
+        Ok(ListLookup::Nowhere)
     }
 }
 
-impl Present {
-    fn read(store: &Store, expected: Expected) -> Result<Self, OrochiError> {
+impl CurrentStripes {
+    fn read(store: &Store, expected: PendingRows) -> Result<Self, OrochiError> {
         // A merge that commits meanwhile could hide the old stripes and the new one from all but an MVCC snapshot, which in turn does not
         // see what this command has written.
         let consistent = LatestMvcc::take();
@@ -259,15 +259,15 @@ impl VisibleStripe {
         }
         let dead = tombstone_cache::of_stripe(store, &self.described.meta, snapshot);
         let count = dead.words().len();
-        self.dead = Some((dead, MADE.get()));
+        self.dead = Some((dead, INSERTED.get()));
         count
     }
 
-    /// Whether the snapshot sees a tombstone of the row. What this backend has marked since all were read may count for the snapshot or not, so
-    /// the row's own tombstone is looked for then.
+    /// Whether the snapshot sees a tombstone of the row. The cached set is bypassed if this backend has since inserted
+    /// tombstones that may be visible.
     fn is_marked(&self, store: &Store, row: RowNumber, snapshot: Snap) -> bool {
         match &self.dead {
-            Some((dead, made)) if dead.contains(row) || sees_none_since(*made, snapshot) => dead.contains(row),
+            Some((dead, inserted)) if dead.contains(row) || sees_none_since(*inserted, snapshot) => dead.contains(row),
             _ => !TombstoneSet::load(store, row, row, snapshot).is_empty(),
         }
     }
@@ -283,7 +283,7 @@ mod unit {
         let intervals = [(0, 99), (50, 60), (100, 199), (150, 400), (160, 170), (450, 450)];
         let described = |(first, last)| Described {
             meta: StripeMeta::reservation(1, first, last),
-            xmin: pg_sys::FrozenTransactionId,
+            xmin: Xid::FROZEN,
             tid: Default::default(),
         };
         let list = List::new(intervals.into_iter().map(described).collect());

@@ -1,58 +1,56 @@
 //! Records the transaction's activity on columnar tables for end-of-transaction processing.
 
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys;
 use crate::pg::server::process;
+use crate::pg::transaction::ids::Xid;
 use crate::workers::mover_xids::{self, MoverXidGuard};
 use std::cell::{Cell, RefCell};
 
 thread_local! {
-    /// Whether the transaction has done anything that its end concerns. Most have not, and pay for this look only.
+    /// Whether the transaction needs cleanup at its end. Most do not, and pay only for this test.
     static TOUCHED: Cell<bool> = const { Cell::new(false) };
     /// Whether it has written, updated or deleted rows, so that there may be work for the mover.
     static CHANGED: Cell<bool> = const { Cell::new(false) };
-    /// The transaction in which this process moves rows, as others see it.
+    /// The published id of the transaction in which this process moves rows.
     static PUBLISHED: RefCell<Vec<MoverXidGuard>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Notes that the transaction changes rows of columnar tables.
+/// Records that the transaction changes rows of columnar tables.
 #[inline]
 pub fn note_change() {
     TOUCHED.set(true);
     CHANGED.set(true);
 }
 
-/// Makes the end of the transaction known to what is to be forgotten then.
+/// Requests cleanup at the end of the transaction.
 #[inline]
 pub fn touch() {
     TOUCHED.set(true);
 }
 
-/// Whether the end of the transaction concerns anybody.
+/// Whether the transaction needs cleanup at its end.
 #[inline]
 pub fn is_touched() -> bool {
     TOUCHED.get()
 }
 
-/// Publishes the transaction id under which rows are about to be locked, until the transaction ends: whoever must not wait
-/// for row locks can then tell the mover's.
+/// Publishes this transaction as a mover until it ends, so that NOWAIT and SKIP LOCKED can recognize its row locks.
 pub fn publish_move() -> Result<(), OrochiError> {
     if PUBLISHED.with_borrow(Vec::is_empty) {
         touch();
-        // SAFETY: the mover runs in a transaction.
-        let guard = mover_xids::publish(unsafe { pg_sys::GetCurrentTransactionId() })
-            .map_err(|error| OrochiError::Internal(error.to_string()))?;
+        let guard =
+            mover_xids::publish(Xid::current().raw()).map_err(|error| OrochiError::Internal(error.to_string()))?;
         PUBLISHED.with_borrow_mut(|published| published.push(guard));
     }
     Ok(())
 }
 
-/// True if the current transaction has moved rows. A parallel worker does not know what its leader has done, so there it is true while anybody's has.
+/// Whether this transaction has moved rows. A parallel worker cannot tell, and returns true while any mover is active.
 pub fn has_moved() -> bool {
     PUBLISHED.with_borrow(|published| !published.is_empty()) || (process::is_parallel_worker() && mover_xids::any())
 }
 
-/// The transaction is over; true if it has changed rows.
+/// Call when the transaction ends. True if it changed rows.
 pub fn forget() -> bool {
     PUBLISHED.with_borrow_mut(Vec::clear);
     TOUCHED.set(false);

@@ -3,14 +3,14 @@
 
 use super::key::{RowNumber, SPAN_ROWS, Span};
 
-/// Words of the bitmap. It begins at a multiple of 64 rows, so that its words are those of sets of rows.
+/// Words of the bitmap. It starts at a multiple of 64 rows, to align with tombstone sets.
 const WORDS: usize = SPAN_ROWS.div_ceil(64) as usize + 1;
 const BITMAP: usize = WORDS * 8;
 const ENTRY: usize = 8;
-/// New versions that one of them names at most: two such tuples fill a page.
+/// Maximum number of new versions per bulk tombstone: two such tuples fill a page.
 pub const MAX_SUCCESSORS: usize = 480;
 
-/// Bits of an entry that have the number of the new version. Above them is the old one's bit, counted from 1.
+/// The low bits of an entry hold the new row number. Above them is the old row's bit index, counted from 1.
 const NUMBER_BITS: u32 = 48;
 const KEEPS_KEY: u64 = 1 << 63;
 
@@ -18,7 +18,7 @@ const KEEPS_KEY: u64 = 1 << 63;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Successor {
     pub row: RowNumber,
-    /// The columns that foreign keys may refer to are as they were.
+    /// The columns that foreign keys may reference are unchanged.
     pub keeps_key: bool,
 }
 
@@ -34,7 +34,7 @@ impl SpanRows {
         Self { span, words: [0; WORDS] }
     }
 
-    /// Those of a bulk tombstone; `None` if it is too short to be one.
+    /// Parses a bulk tombstone; `None` if it is too short.
     pub fn parse(span: Span, payload: &[u8]) -> Option<Self> {
         let words = payload.first_chunk::<BITMAP>()?.as_chunks::<8>().0;
         Some(Self { span, words: std::array::from_fn(|word| u64::from_le_bytes(words[word])) })
@@ -57,7 +57,7 @@ impl SpanRows {
         self.words.iter_mut().zip(other.words).for_each(|(word, other)| *word |= other);
     }
 
-    /// For each 64 rows of which there are any: the first's number by 64, and their bits.
+    /// The non-zero words, each as its first row number divided by 64, and its bits.
     pub fn words(&self) -> impl Iterator<Item = (u64, u64)> + use<> {
         (self.span.first().0 / 64..).zip(self.words).filter(|(_, bits)| *bits != 0)
     }
@@ -78,18 +78,18 @@ fn bit(row: RowNumber) -> usize {
     (row.0 - Span::of(row).first().0 / 64 * 64) as usize
 }
 
-/// A bulk tombstone without rows that has room for so many new versions.
+/// An empty payload with capacity for this many new versions.
 pub fn empty(successors: usize) -> Vec<u8> {
     vec![0; BITMAP + successors * ENTRY]
 }
 
-/// What adds a row to a bulk tombstone: where it lies, and the bits that are to be set there.
+/// The payload offset and bits that add a row.
 #[inline]
 pub fn mark(row: RowNumber) -> (usize, [u8; 1]) {
     (bit(row) / 8, [1 << (row.0 % 8)])
 }
 
-/// The same for the new version of a row, after so many others.
+/// The payload offset and bytes that record a row's new version, after `before` others.
 #[inline]
 pub fn entry(before: usize, row: RowNumber, successor: Successor) -> (usize, [u8; ENTRY]) {
     let flag = if successor.keeps_key { KEEPS_KEY } else { 0 };

@@ -3,9 +3,9 @@
 use crate::pg::access::keyscan::SIGNED;
 pub use crate::pg::access::keyscan::{Key, KeyRange};
 
-/// Row numbers in one virtual block: the largest offset that core's bitmap code accepts.
+/// Row numbers in one virtual block: the largest offset that PostgreSQL's bitmap code accepts.
 pub const ROWS_PER_BLOCK: u64 = 291;
-/// Virtual blocks stay below this, so that `chunk_id` has room for the other spaces.
+/// The limit of virtual blocks, which leaves `chunk_id` values for the other key spaces.
 pub const MAX_BLOCKS: u32 = LOCK_BASE;
 /// A dense stripe spans at most this many virtual blocks.
 pub const DENSE_SPAN: u32 = 1 << 10;
@@ -19,7 +19,7 @@ const BLOCKS_PER_ID: u32 = 128;
 const IDS: u32 = (1 << 30) / BLOCKS_PER_ID;
 const LOCK_BASE: u32 = TOMBSTONE_BASE - IDS;
 const TOMBSTONE_BASE: u32 = (1 << 30) - IDS;
-/// Those of rows, lock tuples and tombstones are below.
+/// The ids of rows, lock tuples and tombstones are lower.
 const WIDE_BASE: u32 = SIGNED;
 const DENSE_BASE: u32 = 1 << 31;
 const SPARSE_BASE: u32 = 3 << 30;
@@ -27,7 +27,7 @@ const PART_BITS: u32 = 20;
 /// Parts of one row; 2^20 of 8,000 bytes are 8 GB, more than a row can have.
 pub const MAX_PARTS: u32 = 1 << PART_BITS;
 const OFFSET_BITS: u32 = 9;
-/// In the `chunk_seq` of a bulk tombstone, which so comes behind the tombstones of its `chunk_id`.
+/// Set in the `chunk_seq` of a bulk tombstone, which thus sorts after the single tombstones of its `chunk_id`.
 const BULK: i32 = 1 << 16;
 /// Row numbers of a [`Span`].
 pub const SPAN_ROWS: u64 = 4 * ROWS_PER_BLOCK;
@@ -37,7 +37,7 @@ pub const SPAN_ROWS: u64 = 4 * ROWS_PER_BLOCK;
 pub struct RowNumber(pub u64);
 
 impl RowNumber {
-    /// From a block and a one-based offset, or `None` where no row number lies.
+    /// From a block and a one-based offset; `None` if they are out of range.
     pub fn from_block_offset(block: u32, offset: u16) -> Option<Self> {
         (block < MAX_BLOCKS && (1..=ROWS_PER_BLOCK as u16).contains(&offset))
             .then(|| Self(u64::from(block) * ROWS_PER_BLOCK + u64::from(offset) - 1))
@@ -54,7 +54,7 @@ impl RowNumber {
     }
 }
 
-/// Neighbouring row numbers, to which a bulk tombstone keeps.
+/// The range of row numbers that one bulk tombstone can cover.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Span(pub u64);
 
@@ -79,25 +79,24 @@ pub fn block_start(block: u32) -> RowNumber {
     RowNumber(u64::from(block) * ROWS_PER_BLOCK)
 }
 
-/// What a storage tuple is, as its key tells.
+/// The kind of a storage tuple, decoded from its key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Item {
     /// Part of a row image.
     Row { row: RowNumber, part: u32 },
-    /// What locks and updates of a stripe row get hold of.
+    /// Carries the locks and the update chain of a stripe row.
     LockTuple(RowNumber),
-    /// Says that a stripe row is deleted.
+    /// Marks a stripe row as deleted.
     Tombstone(RowNumber),
-    /// Says so of this row, and of others of its span.
+    /// Marks this row and others of its span as deleted.
     BulkTombstone(RowNumber),
-    /// Stripe description.
+    /// Stripe descriptor.
     Stripe { first_block: u32, stripe: u32 },
     /// Piece of a byte stream.
     Blob { blob: u32, piece: u32 },
 }
 
 impl Item {
-    /// The key.
     pub fn key(self) -> Key {
         match self {
             Self::Row { row, part } => row_key(row, part),
@@ -116,7 +115,7 @@ impl Item {
         stripe_key(base, first_block, stripe)
     }
 
-    /// Reads a key, or `None` if nothing has such a key.
+    /// `None` for an invalid key.
     pub fn parse(key: Key) -> Option<Self> {
         if key.seq < 0 {
             return Some(Self::Blob { blob: u32::MAX - key.id, piece: key.seq.wrapping_sub(i32::MIN) as u32 });
@@ -196,7 +195,7 @@ impl KeyRange {
         [single, Self { from, to: bulk_key(Span::of(last).last()) }]
     }
 
-    /// Whether it is the second of these.
+    /// Whether it is the second range of [`Self::tombstones`].
     #[inline]
     pub fn is_of_bulk_tombstones(&self) -> bool {
         (TOMBSTONE_BASE..WIDE_BASE).contains(&self.from.id) && self.from.seq >= BULK
@@ -207,11 +206,10 @@ impl KeyRange {
         Self { from: Item::Blob { blob, piece: first }.key(), to: Item::Blob { blob, piece: last }.key() }
     }
 
-    /// All stripe tuples of a table whose blocks below `next_block` are handed out. (Blobs count down from the
-    /// top of the same space, so the ranges must end where the table does.)
+    /// All stripe descriptors below `next_block`. Blob ids count down from the top of the same space, so the ranges must end there.
     pub fn all_stripes(next_block: u32) -> [Self; 3] {
-        // Without any block handed out there is no stripe, and while TRUNCATE is at it there is no index to look into: it still
-        // is that of the old file. Ranges that end before they start are not looked for.
+        // Without blocks there are no stripes, and during TRUNCATE the index still belongs to the old file. An empty
+        // range is never searched.
         [DENSE_BASE, WIDE_BASE, SPARSE_BASE].map(|base| Self {
             from: Key { id: base, seq: if next_block == 0 { i32::MAX } else { 0 } },
             to: Key { id: base | next_block.min(MAX_BLOCKS - 1), seq: if next_block == 0 { 0 } else { i32::MAX } },
@@ -263,7 +261,7 @@ mod unit {
     }
 
     #[test]
-    fn neighbours_do_not_mix() {
+    fn adjacent_keys_do_not_overlap() {
         let range = KeyRange::row(RowNumber(5));
         assert!(KeyRange::row(RowNumber(4)).to < range.from);
         assert!(range.to < KeyRange::row(RowNumber(6)).from);

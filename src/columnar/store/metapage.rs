@@ -4,19 +4,21 @@
 //! non-transactional: numbers are never reused.
 
 use super::key::MAX_BLOCKS;
+use crate::pg::access::files;
+use crate::pg::access::locked_page::{ExclusivePage, SharedPage};
 use crate::pg::access::page::Page;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::{self, shmem::Area};
 use crate::pg::storage::recent_pages;
-use crate::pg::{LockMode, OidExt, OpenRel, Rel, check_for_interrupts, pg_sys};
+use crate::pg::transaction::ids::current_full_xid;
+use crate::pg::{LockMode, OidExt, OpenRel, Rel, check_for_interrupts};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 const MAGIC: u32 = 0x4f52_4f43;
 /// Version of the storage format of a new table.
 const FORMAT_VERSION: u16 = 2;
-/// That of a table that has had a bulk tombstone, of which older libraries would take no notice.
+/// The version of a table that has had a bulk tombstone, which older libraries would ignore.
 const WITH_BULK_TOMBSTONES: u16 = 3;
-const CONTENT: usize = 24;
 
 /// Content of the metapage after the page header.
 #[repr(C)]
@@ -25,7 +27,7 @@ pub struct Meta {
     magic: u32,
     version: u16,
     _pad: u16,
-    /// Next virtual block to hand out.
+    /// The next virtual block to allocate.
     pub next_block: u32,
     /// Next stripe id.
     pub next_stripe: u32,
@@ -36,20 +38,20 @@ pub struct Meta {
     pub rewrite_xid: u64,
 }
 
-/// What a metapage says that changes once in a file's life at most.
+/// The fields that change at most once per file.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub struct StableFields {
-    /// False if there is none, of transactions in progress either.
+    /// Includes uncommitted ones.
     pub has_bulk_tombstones: bool,
     /// See [`Meta::rewrite_xid`].
     pub rewrite_xid: u64,
 }
 
-/// How often that has changed, for all tables together. It is counted while the page is locked.
+/// Counts changes of the stable fields in all tables. It is incremented under the page lock.
 pub static CHANGES: Area<AtomicU64> = Area::new(c"orochi metapage changes");
 
 impl Meta {
-    fn lasting(&self) -> StableFields {
+    fn stable_fields(&self) -> StableFields {
         StableFields { has_bulk_tombstones: self.version >= WITH_BULK_TOMBSTONES, rewrite_xid: self.rewrite_xid }
     }
 
@@ -67,69 +69,10 @@ impl Meta {
     }
 }
 
-/// A pinned and locked buffer.
-struct Locked(pg_sys::Buffer);
-
-impl Locked {
-    fn new(page: Page, mode: u32) -> Self {
-        // SAFETY: the page is pinned.
-        unsafe { pg_sys::LockBuffer(page.buffer(), mode as i32) };
-        Self(page.into_buffer())
-    }
-
-    fn meta(&self) -> *mut Meta {
-        // SAFETY: the buffer is pinned and holds a page, which is larger than header and content.
-        unsafe { pg_sys::BufferGetPage(self.0).cast::<u8>().add(CONTENT).cast() }
-    }
-
-    /// Whether nobody has written the page yet.
-    fn is_new(&self) -> bool {
-        // SAFETY: as above.
-        unsafe { pg_sys::PageIsNew(pg_sys::BufferGetPage(self.0)) }
-    }
-}
-
-impl Drop for Locked {
-    fn drop(&mut self) {
-        if !crate::pg::unwinding() {
-            // SAFETY: pinned and locked by `new`.
-            unsafe { pg_sys::UnlockReleaseBuffer(self.0) }
-        }
-    }
-}
-
-/// Makes the file a block long unless another backend just did. The block stays empty: who changes the metapage next fills it, and may be somebody else.
-fn extend(table: Rel) {
-    // SAFETY: the relation is open for writing; the extension lock keeps others from making it longer.
-    unsafe {
-        let lock = LockMode::Exclusive.raw();
-        pg_sys::LockRelationForExtension(table.raw(), lock);
-        if table.physical_blocks() == 0 {
-            pg_sys::ReleaseBuffer(pg_sys::ReadBufferExtended(
-                table.raw(),
-                pg_sys::ForkNumber::MAIN_FORKNUM,
-                pg_sys::InvalidBlockNumber,
-                pg_sys::ReadBufferMode::RBM_NORMAL,
-                std::ptr::null_mut(),
-            ));
-        }
-        pg_sys::UnlockRelationForExtension(table.raw(), lock);
-    }
-}
-
-/// Applies a change to the page in one WAL record.
-///
-/// # Safety
-/// `change` must leave a valid page.
-unsafe fn write(table: Rel, locked: &Locked, change: impl FnOnce(*mut u8)) {
-    // SAFETY: the buffer is exclusively locked; the working copy becomes the page in GenericXLogFinish.
-    unsafe {
-        let state = pg_sys::GenericXLogStart(table.raw());
-        let page = pg_sys::GenericXLogRegisterBuffer(state, locked.0, pg_sys::GENERIC_XLOG_FULL_IMAGE as i32);
-        change(page.cast());
-        pg_sys::GenericXLogFinish(state);
-    }
-}
+// SAFETY: all fields are integers.
+unsafe impl bytemuck::Zeroable for Meta {}
+// SAFETY: `repr(C)`, with integer fields and explicit padding.
+unsafe impl bytemuck::Pod for Meta {}
 
 fn check(table: Rel, meta: &Meta) -> Result<(), OrochiError> {
     if meta.magic != MAGIC {
@@ -147,9 +90,7 @@ fn check(table: Rel, meta: &Meta) -> Result<(), OrochiError> {
 
 /// The metapage's content, unchecked; `None` if the page is not there or was never written.
 fn peek(table: Rel) -> Option<Meta> {
-    let locked = Locked::new(recent_pages::read_if_there(table, 0)?, pg_sys::BUFFER_LOCK_SHARE);
-    // SAFETY: the page is pinned and share-locked; its content is plain data.
-    (!locked.is_new()).then(|| unsafe { *locked.meta() })
+    SharedPage::lock(recent_pages::read_if_there(table, 0)?).content()
 }
 
 /// Reads the metapage; `None` if the table has none yet.
@@ -159,26 +100,26 @@ pub fn read(table: Rel) -> Option<Meta> {
     Some(meta)
 }
 
-/// What lasts of the metapage, which is kept with the relation until [`CHANGES`] counts on. A standby counts nothing, and keeps nothing.
+/// Cached in the relcache entry until [`CHANGES`] advances. A standby has no counter, and does not cache.
 #[inline]
-pub fn lasting(table: Rel) -> StableFields {
+pub fn stable_fields(table: Rel) -> StableFields {
     let changes = CHANGES.get().map(|changes| changes.load(Ordering::Acquire));
-    // SAFETY: nothing else is kept with a columnar table.
+    // SAFETY: only this function uses the `rd_amcache` of a columnar table, and always with this type.
     if let Some((_, known)) = unsafe { table.kept::<(u64, StableFields)>() }.filter(|(then, _)| Some(*then) == changes)
     {
         return known;
     }
     let changes = changes.filter(|_| !server::in_recovery());
-    let found = read(table).map(|meta| meta.lasting());
+    let found = read(table).map(|meta| meta.stable_fields());
     if let Some(known) = changes.zip(found) {
-        // SAFETY: as above.
+        // SAFETY: this is the type that is read above, and nothing else uses the cache.
         unsafe { table.keep::<(u64, StableFields)>(known) };
     }
     found.unwrap_or_default()
 }
 
-/// Looks once more for a metapage that was not there. Numbers come before the rows that have them, so a storage relation that holds
-/// anything says that the page was lost, unless another backend has made it just now.
+/// Rechecks a missing metapage. Row numbers are allocated before their rows, so with a non-empty storage relation the
+/// page is either lost or was just created.
 fn peek_again(table: Rel) -> Result<Option<Meta>, OrochiError> {
     let oid = table.storage_relation();
     if oid.is_invalid() {
@@ -194,61 +135,44 @@ fn peek_again(table: Rel) -> Result<Option<Meta>, OrochiError> {
     }
 }
 
-/// True if a page of a heap has ever had a tuple. Pages without one are what a transaction leaves behind that had made the file longer when
-/// the server crashed, and whose records had not reached the disk.
+/// Whether any page has ever had a tuple. A crash can leave empty pages whose WAL was not flushed.
 fn has_tuples(heap: Rel) -> bool {
     (0..heap.physical_blocks()).any(|block| {
         check_for_interrupts();
-        let locked = Locked::new(Page::read(heap, block), pg_sys::BUFFER_LOCK_SHARE);
-        // SAFETY: the page is pinned and share-locked while its header is read.
-        unsafe {
-            let header = pg_sys::BufferGetPage(locked.0).cast::<pg_sys::PageHeaderData>();
-            usize::from((*header).pd_lower) > std::mem::offset_of!(pg_sys::PageHeaderData, pd_linp)
-        }
+        SharedPage::lock(Page::read(heap, block)).has_line_pointers()
     })
 }
 
-/// Locks the metapage for a change. It may be new: the file is made long enough if need be, unless the storage relation says that numbers were given before.
-fn lock_for_change(table: Rel) -> Locked {
+/// Locks the metapage exclusively. It may be new: the file is extended unless the storage relation shows that the page was lost.
+fn lock_for_change(table: Rel) -> ExclusivePage {
     if let Some(page) = recent_pages::read_if_there(table, 0) {
-        let locked = Locked::new(page, pg_sys::BUFFER_LOCK_EXCLUSIVE);
+        let locked = ExclusivePage::lock(page);
         if !locked.is_new() {
             return locked;
         }
     }
     if read(table).is_none() {
-        extend(table);
+        files::ensure_first_block(table);
     }
-    Locked::new(recent_pages::read(table, 0), pg_sys::BUFFER_LOCK_EXCLUSIVE)
+    ExclusivePage::lock(recent_pages::read(table, 0))
 }
 
-/// Changes the metapage, making it if need be, and returns what `change` returns.
+/// Changes the metapage, creating it if necessary.
 pub fn update<T>(table: Rel, change: impl FnOnce(&mut Meta) -> Result<T, OrochiError>) -> T {
     let locked = lock_for_change(table);
     let fresh = locked.is_new();
-    // SAFETY: the page is pinned and exclusively locked; its content is plain data.
-    let mut meta = if fresh { Meta::new() } else { unsafe { *locked.meta() } };
-    let before = meta.lasting();
+    let mut meta = locked.content().unwrap_or_else(Meta::new);
+    let before = meta.stable_fields();
     if fresh && table.is_successor() {
-        // SAFETY: a rewrite runs in a transaction that writes.
-        meta.rewrite_xid = unsafe { pg_sys::GetCurrentFullTransactionId().value };
+        meta.rewrite_xid = current_full_xid();
     }
     let result = check(table, &meta).and_then(|()| change(&mut meta));
     match result {
         Ok(value) => {
-            if let Some(changes) = CHANGES.get().filter(|_| meta.lasting() != before) {
+            if let Some(changes) = CHANGES.get().filter(|_| meta.stable_fields() != before) {
                 changes.fetch_add(1, Ordering::AcqRel);
             }
-            // SAFETY: the page is initialised here or was before, and gets plain data.
-            unsafe {
-                write(table, &locked, |page| {
-                    if fresh {
-                        pg_sys::PageInit(page.cast(), pg_sys::BLCKSZ as usize, 0);
-                        (*page.cast::<pg_sys::PageHeaderData>()).pd_lower = (CONTENT + size_of::<Meta>()) as u16;
-                    }
-                    page.add(CONTENT).cast::<Meta>().write(meta);
-                });
-            }
+            locked.write(table, meta);
             value
         }
         Err(error) => {
@@ -258,9 +182,9 @@ pub fn update<T>(table: Rel, change: impl FnOnce(&mut Meta) -> Result<T, OrochiE
     }
 }
 
-/// Says that the table is about to get a bulk tombstone.
+/// Upgrades the format version before the first bulk tombstone.
 pub fn allow_bulk_tombstones(table: Rel) {
-    if read(table).is_none_or(|meta| !meta.lasting().has_bulk_tombstones) {
+    if read(table).is_none_or(|meta| !meta.stable_fields().has_bulk_tombstones) {
         update(table, |meta| {
             meta.version = WITH_BULK_TOMBSTONES;
             Ok(())
@@ -302,12 +226,12 @@ pub fn reserve_blob(table: Rel) -> u32 {
     })
 }
 
-/// Blocks handed out so far.
+/// The number of allocated virtual blocks.
 pub fn next_block(table: Rel) -> u32 {
     read(table).map_or(0, |meta| meta.next_block)
 }
 
-/// Notes that the file was made by a rewrite in transaction `xid`.
+/// Records that the file was made by a rewrite in transaction `xid`.
 pub fn set_rewrite_xid(table: Rel, xid: u64) {
     update(table, |meta| {
         meta.rewrite_xid = xid;

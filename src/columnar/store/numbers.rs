@@ -7,11 +7,11 @@ use crate::pg::access::relation::FileId;
 use hashbrown::HashMap;
 use std::cell::RefCell;
 
-/// Tables remembered at most; beyond that all are forgotten, which only costs numbers.
+/// The cache is cleared at this size, which only wastes row numbers.
 const MAX_CACHED_TABLES: usize = 1024;
 
 thread_local! {
-    /// What this backend has reserved for row stores and not used yet, per table.
+    /// This backend's unused row numbers for each table.
     static RESERVED: RefCell<HashMap<FileId, (u64, u64)>> = RefCell::new(HashMap::new());
 }
 

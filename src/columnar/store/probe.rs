@@ -3,15 +3,15 @@
 use super::key::KeyRange;
 use super::{Store, Stored, metapage};
 use crate::pg::access::keyscan::contains;
+use crate::pg::access::tid::Tid;
 use crate::pg::error::OrRaise;
-use crate::pg::pg_sys;
 use crate::pg::transaction::snapshot::Snap;
 
-/// Tuples of some short ranges of keys, visible or not. The index is asked for a range when the one before it has been read.
+/// The tuples of some short key ranges, visible or not. Each range is searched only after the previous one has been read.
 pub struct Probe<'a, const RANGES: usize> {
     store: &'a Store,
     ranges: std::array::IntoIter<KeyRange, RANGES>,
-    open: Option<(KeyRange, std::vec::IntoIter<pg_sys::ItemPointerData>)>,
+    open: Option<(KeyRange, std::vec::IntoIter<Tid>)>,
     snapshot: Snap,
 }
 
@@ -20,21 +20,21 @@ impl<'a, const RANGES: usize> Probe<'a, RANGES> {
         Self { store, ranges: ranges.into_iter(), open: None, snapshot }
     }
 
-    /// The next tuple that is there at all; [`Stored::visible`] tells whether the snapshot sees it.
+    /// The next tuple, whether [visible](Stored::visible) or not.
     pub fn next_any(&mut self) -> Option<Stored> {
         loop {
-            if let Some((range, places)) = &mut self.open {
-                // VACUUM may have given a place to another tuple by now.
-                let mut tuples = places.filter_map(|place| self.store.fetch(place, self.snapshot));
+            if let Some((range, tids)) = &mut self.open {
+                // VACUUM may have reused a TID.
+                let mut tuples = tids.filter_map(|tid| self.store.fetch(tid, self.snapshot));
                 if let Some(stored) = tuples.find(|stored| contains(range, stored.key)) {
                     return Some(stored);
                 }
             }
             let may_have = |range: &KeyRange| {
-                !range.is_of_bulk_tombstones() || metapage::lasting(self.store.table()).has_bulk_tombstones
+                !range.is_of_bulk_tombstones() || metapage::stable_fields(self.store.table()).has_bulk_tombstones
             };
             let range = self.ranges.find(may_have)?;
-            self.open = Some((range, self.store.places(range).or_raise().into_iter()));
+            self.open = Some((range, self.store.tids(range).or_raise().into_iter()));
         }
     }
 }

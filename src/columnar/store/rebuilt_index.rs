@@ -3,10 +3,11 @@
 //! A rebuild leaves out tuples that are dead on the primary, and its replay causes no recovery conflict. The standby cannot know the
 //! horizon of the build, whatever `hot_standby_feedback` says, so it looks for such tuples in the storage relation itself.
 
+use super::Store;
 use super::key::{Item, KeyRange};
-use super::{Store, tid};
 use crate::pg::access::page::Page;
 use crate::pg::access::relation::FileId;
+use crate::pg::access::tid::Tid;
 use crate::pg::check_for_interrupts;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::transaction::snapshot::{Snap, SnapIdentity};
@@ -40,13 +41,13 @@ fn is_indexed(store: &Store, snapshot: Snap, block: u32) -> bool {
     check_for_interrupts();
     let items = Page::read(store.relation(), block).items();
     (1..=items)
-        .filter_map(|offset| store.fetch(tid::place(block, offset), snapshot))
+        .filter_map(|offset| store.fetch(Tid::new(block, offset), snapshot))
         // Only deleted tuples can be missing, and readers ignore lock tuples.
         .filter(|stored| {
             stored.visible() && stored.pinned.view().has_deleter() && !matches!(stored.item, Item::LockTuple(_))
         })
         .all(|stored| {
-            let entries = store.places(KeyRange { from: stored.key, to: stored.key }).or_raise();
-            entries.iter().any(|entry| tid::same(entry, &stored.pinned.tid()))
+            let entries = store.tids(KeyRange { from: stored.key, to: stored.key }).or_raise();
+            entries.iter().any(|entry| *entry == stored.pinned.tid())
         })
 }

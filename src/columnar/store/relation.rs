@@ -2,20 +2,19 @@
 
 use super::key::{Item, Key, KeyRange, RowNumber};
 use super::probe::Probe;
-use super::{rebuilt_index, tid};
+use super::rebuilt_index;
 use crate::pg::access::keyscan::{KeyScan, contains};
-use crate::pg::access::leaves::{self, Leaves};
+use crate::pg::access::leaves::Leaves;
 use crate::pg::access::page::{self, Page};
+use crate::pg::access::tid::Tid;
 use crate::pg::access::tuple::{Pinned, TupleBuffer, View};
-use crate::pg::access::{heap, in_place, storage_index};
+use crate::pg::access::{files, heap, in_place, storage_index};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::executor::values;
-use crate::pg::ffi::externs;
 use crate::pg::ffi::infallible;
+use crate::pg::transaction::ids::Cid;
 use crate::pg::transaction::snapshot::Snap;
-use crate::pg::{LockMode, OidExt, OpenRel, Rel, pg_sys};
+use crate::pg::{LockMode, OidExt, OpenRel, Rel};
 use std::cell::{Cell, OnceCell, RefCell};
-use std::ffi::CStr;
 
 thread_local! {
     static TUPLE: RefCell<TupleBuffer> = RefCell::new(TupleBuffer::default());
@@ -29,36 +28,35 @@ pub struct Store {
     table: Rel,
     /// The row that was last found to be inserted or deleted by the current transaction.
     in_progress: Cell<Option<RowNumber>>,
-    /// Blocks that the storage relation is known to have. The lock on it keeps VACUUM from cutting any off.
+    /// A lower bound of the storage relation's length. The lock prevents truncation.
     blocks: Cell<u32>,
 }
 
 impl Store {
-    /// Notes that the current transaction has inserted or deleted a row.
+    /// Records that the current transaction has inserted or deleted a row.
     pub fn note_in_progress(&self, row: RowNumber) {
         self.in_progress.set(Some(row));
     }
 
-    /// True if the row is the one last noted. It is for questions that follow at once, within the same command.
+    /// Whether the row is the one last recorded. Valid only within the same command.
     pub fn is_in_progress(&self, row: RowNumber) -> bool {
         self.in_progress.get() == Some(row)
     }
 
     /// Name of a column of the table, for error messages.
     pub fn column_name(&self, column: usize) -> String {
-        // SAFETY: the descriptor is valid while the table is open; names end with a NUL byte.
-        unsafe {
-            values::attributes(self.table.desc()).get(column).map_or_else(
-                || format!("{}", column + 1),
-                |a| CStr::from_ptr(a.attname.data.as_ptr()).to_string_lossy().into_owned(),
-            )
+        let descriptor = self.table.descriptor();
+        if column < descriptor.len() {
+            descriptor.name(column).to_string_lossy().into_owned()
+        } else {
+            (column + 1).to_string()
         }
     }
 
     /// Opens the storage relation for reading; `None` if the table has none, and so no rows.
     pub fn open(table: Rel) -> Option<Self> {
-        // A statement that changes the table is going to need the stronger lock, and so takes one instead of two.
-        // SAFETY: the table is open.
+        // A statement that changes the table will need the stronger lock, so it takes only that one.
+        // SAFETY: the handle's relation is open, and the lookup in the local lock table raises nothing.
         let changes = unsafe { infallible::CheckRelationLockedByMe(table.raw(), LockMode::RowExclusive.raw(), false) };
         Self::open_with(table, if changes { LockMode::RowExclusive } else { LockMode::AccessShare })
     }
@@ -69,23 +67,13 @@ impl Store {
         if let Some(store) = Self::open_with(table, LockMode::RowExclusive) {
             return store;
         }
-        // SAFETY: only a rewrite meets a table without a storage relation, and it holds the exclusive lock that creation needs;
-        // otherwise the lock is taken here. The command counter makes the new pg_class row visible.
-        unsafe {
-            externs::NewHeapCreateToastTable(
-                table.oid(),
-                pg_sys::Datum::from(0usize),
-                LockMode::AccessExclusive.raw(),
-                pg_sys::InvalidOid,
-            );
-            pg_sys::CommandCounterIncrement();
-        }
+        files::create_toast_relation(table);
         Self::open_with(table, LockMode::RowExclusive).unwrap_or_else(|| {
             OrochiError::Internal(format!("columnar table \"{}\" has no storage relation", table.name())).raise()
         })
     }
 
-    /// Opens it once more when it has been opened for writing, and that is not rolled back. The index is opened when it is needed.
+    /// Reopens it without locking, if the lock from an earlier [`Self::open_for_write`] is still held. The index is opened on demand.
     #[inline]
     pub fn open_again(table: Rel) -> Option<Self> {
         Some(Self::of(table, OpenRel::again(table.storage_relation())?, LockMode::RowExclusive))
@@ -119,14 +107,13 @@ impl Store {
         indexes
     }
 
-    /// Lets go of the relations without closing them: after an ERROR the resource owner has done so.
+    /// Drops the handles after an error, when the resource owner has closed the relations.
     pub fn abandon(self) {
         let Self { indexes, storage, .. } = self;
         indexes.into_inner().into_iter().flatten().for_each(OpenRel::abandon);
         storage.abandon();
     }
 
-    /// The table.
     #[inline]
     pub fn table(&self) -> Rel {
         self.table
@@ -143,7 +130,7 @@ impl Store {
         self.lock == LockMode::RowExclusive
     }
 
-    /// Keeps others from building its index concurrently until the transaction ends; false if somebody may be doing so now.
+    /// Prevents a concurrent build of its index until the transaction ends; false if one may be running.
     pub fn exclude_concurrent_build(&self) -> bool {
         // A build that begins now waits for our lock.
         self.relation().index_oids().len() == 1
@@ -159,103 +146,63 @@ impl Store {
     }
 
     /// Inserts a tuple and its index entry.
-    pub fn insert(&self, key: Key, payload: &[u8], cid: pg_sys::CommandId, options: u32) -> pg_sys::ItemPointerData {
-        let tid = self.insert_tuple(key, payload, cid, options);
+    pub fn insert(&self, key: Key, payload: &[u8], cid: Cid) -> Tid {
+        let tid = self.insert_tuple(key, payload, cid, None);
         self.insert_index_entry(key, tid, false);
         tid
     }
 
-    fn insert_tuple(&self, key: Key, payload: &[u8], cid: pg_sys::CommandId, options: u32) -> pg_sys::ItemPointerData {
-        TUPLE.with_borrow_mut(|buffer| {
-            let tuple = buffer.form(key.id, key.seq, payload);
-            // SAFETY: `form` made a well-formed storage tuple.
-            unsafe { heap::insert(self.relation(), tuple, cid, options) }
-        })
+    fn insert_tuple(&self, key: Key, payload: &[u8], cid: Cid, token: Option<u32>) -> Tid {
+        TUPLE.with_borrow_mut(|buffer| heap::insert(self.relation(), buffer.form(key.id, key.seq, payload), cid, token))
     }
 
     /// Inserts the lock tuple of a stripe row, which outlives a rollback of the current transaction.
     ///
-    /// So has its index entry to. When an index is new in this transaction (REINDEX) its entries go with it, and so must the lock tuple; nobody
-    /// else can look for it meanwhile.
-    pub fn insert_lock_tuple(&self, row: RowNumber, had_one: bool) -> pg_sys::ItemPointerData {
+    /// Its index entry must survive too. If REINDEX created the index in this transaction, a rollback discards it, so
+    /// the lock tuple is not frozen. No other session can access it meanwhile.
+    pub fn insert_lock_tuple(&self, row: RowNumber, had_one: bool) -> Tid {
         let passing = self.indexes().iter().any(|index| index.rel().is_new_in_transaction());
         let key = Item::LockTuple(row).key();
-        let tid = self.insert_tuple(key, &[], 0, 0);
+        let tid = self.insert_tuple(key, &[], Cid::FIRST, None);
         self.insert_index_entry(key, tid, had_one);
-        // Not before, or a crash could leave it without its entry.
+        // Freezing it earlier could leave it without an index entry after a crash.
         if !passing {
             in_place::freeze(self.relation(), tid).or_raise();
         }
         tid
     }
 
-    /// Inserts a row tuple on probation (ON CONFLICT): it counts only once it is confirmed.
-    pub fn insert_speculative(
-        &self,
-        key: Key,
-        payload: &[u8],
-        cid: pg_sys::CommandId,
-        token: u32,
-    ) -> pg_sys::ItemPointerData {
-        TUPLE.with_borrow_mut(|buffer| {
-            let tuple = buffer.form(key.id, key.seq, payload);
-            // SAFETY: as in `insert`; the token goes where HeapTupleHeaderSetSpeculativeToken puts it.
-            let tid = unsafe {
-                pgrx::itemptr::item_pointer_set_all(&mut (*(*tuple).t_data).t_ctid, token, 0xfffe);
-                heap::insert(self.relation(), tuple, cid, pg_sys::HEAP_INSERT_SPECULATIVE)
-            };
-            self.insert_index_entry(key, tid, false);
-            tid
-        })
+    /// Inserts a row tuple speculatively, for ON CONFLICT.
+    pub fn insert_speculative(&self, key: Key, payload: &[u8], cid: Cid, token: u32) -> Tid {
+        let tid = self.insert_tuple(key, payload, cid, Some(token));
+        self.insert_index_entry(key, tid, false);
+        tid
     }
 
-    /// Updates the tuple at `tid` into one with the given key; inserts the index entry on success. Returns the xmax of the new
-    /// version as well: it inherits locks of its own transaction.
+    /// Replaces the tuple at `tid`, and indexes the new version.
     pub fn update(
         &self,
-        tid: pg_sys::ItemPointerData,
+        tid: Tid,
         key: Key,
         payload: &[u8],
-        cid: pg_sys::CommandId,
-        crosscheck: pg_sys::Snapshot,
+        cid: Cid,
+        crosscheck: Option<Snap>,
         wait: bool,
         key_intact: bool,
-    ) -> (heap::TM_Result::Type, heap::TM_FailureData, heap::LockTupleMode::Type, pg_sys::TransactionId) {
-        TUPLE.with_borrow_mut(|buffer| {
-            let tuple = buffer.form(key.id, key.seq, payload);
-            // SAFETY: `form` made a well-formed storage tuple.
-            let outcome = unsafe { heap::update(self.relation(), tid, tuple, cid, crosscheck, wait, key_intact) };
-            if outcome.0 == heap::TM_Result::TM_Ok {
-                // SAFETY: heap_update stored the new TID.
-                self.insert_index_entry(key, unsafe { (*tuple).t_self }, false);
-            }
-            // SAFETY: as above; a tuple that was not stored has an xmax of zero.
-            let xmax = unsafe { heap::raw_xmax(&*(*tuple).t_data) };
-            (outcome.0, outcome.1, outcome.2, xmax)
-        })
+    ) -> heap::Update {
+        let update = TUPLE.with_borrow_mut(|buffer| {
+            heap::update(self.relation(), tid, buffer.form(key.id, key.seq, payload), cid, crosscheck, wait, key_intact)
+        });
+        if update.result == heap::TM_Result::TM_Ok {
+            self.insert_index_entry(key, update.tid, false);
+        }
+        update
     }
 
-    /// An index that is told that it has `had_key` looks for dead entries before it splits a page. For other keys that finds a handful, and takes longer than a split.
-    fn insert_index_entry(&self, key: Key, mut tid: pg_sys::ItemPointerData, had_key: bool) {
-        let mut values = [pg_sys::Datum::from(key.id), pg_sys::Datum::from(key.seq)];
-        let mut nulls = [false; 2];
+    /// Keys are unique by construction, so uniqueness is not checked.
+    fn insert_index_entry(&self, key: Key, tid: Tid, had_key: bool) {
         for index in self.indexes() {
-            if leaves::insert(index.rel(), key, tid).or_raise() {
-                continue;
-            }
-            // SAFETY: the indexes are open for writing; keys are unique by construction, so nothing is checked.
-            unsafe {
-                pg_sys::index_insert(
-                    index.rel().raw(),
-                    values.as_mut_ptr(),
-                    nulls.as_mut_ptr(),
-                    &mut tid,
-                    self.relation().raw(),
-                    pg_sys::IndexUniqueCheck::UNIQUE_CHECK_NO,
-                    had_key,
-                    std::ptr::null_mut(),
-                );
-            }
+            storage_index::insert(self.relation(), index.rel(), key, tid, had_key);
         }
     }
 
@@ -264,36 +211,30 @@ impl Store {
         Items { scan: self.key_scan(&range), store: self, range, snapshot }
     }
 
-    /// Starts reading what says whether there is a row: its parts in the row store, then its tombstones. The order matters, for a row that is not
-    /// in the row store any more may have got its tombstone since.
+    /// Reads a row's fragments in the row store, then its tombstones. The order matters, because a row may be moved and
+    /// then deleted in between.
     pub fn scan_row(&self, row: RowNumber, snapshot: Snap) -> Probe<'_, 3> {
         let [single, bulk] = KeyRange::tombstones(row, row);
         Probe::new(self, [KeyRange::row(row), single, bulk], snapshot)
     }
 
-    /// Starts reading who holds the stripe rows `first..=last`: lock tuples, then tombstones. Who deletes a row deletes its lock tuple before there is a
-    /// tombstone.
+    /// Reads the lock tuples of the rows `first..=last`, then their tombstones. That is the order in which a deleter changes them.
     pub fn scan_holders(&self, first: RowNumber, last: RowNumber, snapshot: Snap) -> Probe<'_, 3> {
         let [single, bulk] = KeyRange::tombstones(first, last);
         Probe::new(self, [KeyRange::lock_tuples(first, last), single, bulk], snapshot)
     }
 
-    /// Calls `each` with all tuples of a range of keys that the snapshot sees, in the order of their keys. What they have in common is done once for
-    /// each page, where that is possible. True if no later snapshot can see others of the tuples that were met.
+    /// Calls `each` with the visible tuples of a key range in key order, a page at a time if possible. True if the
+    /// visibility of all visited tuples is final.
     pub fn for_each_visible(&self, range: KeyRange, snapshot: Snap, mut each: impl FnMut(VisibleTuple<'_>)) -> bool {
-        self.while_wanted(range, snapshot, |seen| {
+        self.visit_while(range, snapshot, |seen| {
             each(seen);
             true
         })
     }
 
-    /// The same until `each` answers false.
-    pub fn while_wanted(
-        &self,
-        range: KeyRange,
-        snapshot: Snap,
-        mut each: impl FnMut(VisibleTuple<'_>) -> bool,
-    ) -> bool {
+    /// Like [`Self::for_each_visible`], until `each` returns false.
+    pub fn visit_while(&self, range: KeyRange, snapshot: Snap, mut each: impl FnMut(VisibleTuple<'_>) -> bool) -> bool {
         let Some(mut pages) = page::Reader::new(self.relation(), snapshot) else {
             let mut items = self.scan(range, snapshot);
             while let Some(stored) = items.next_visible()
@@ -303,13 +244,13 @@ impl Store {
             return false;
         };
         let mut leaves = Leaves::new(self.indexes()[0].rel(), range);
-        let (mut places, mut more) = (Vec::new(), true);
+        let (mut tids, mut more) = (Vec::new(), true);
         let (mut all, mut gone) = (0, 0);
         while more {
-            places.clear();
-            more = leaves.next(&mut places).or_raise();
-            all += places.len();
-            let mut rest = places.as_slice();
+            tids.clear();
+            more = leaves.next(&mut tids).or_raise();
+            all += tids.len();
+            let mut rest = tids.as_slice();
             while let Some(run) = pages.open(rest) {
                 gone += run.gone();
                 let mut seen =
@@ -321,18 +262,18 @@ impl Store {
             }
         }
         if gone * 4 > all {
-            // Later scans pass over entries that lead to nothing once such a look has met them.
+            // An index scan marks dangling entries as dead, so that later scans skip them.
             let mut items = self.scan(range, snapshot);
             while items.next_any().is_some() {}
         }
         pages.all_certain()
     }
 
-    /// Where the index entries of a range of keys lead to, in the order of the keys.
-    pub fn places(&self, range: KeyRange) -> Result<Vec<pg_sys::ItemPointerData>, OrochiError> {
-        let (mut leaves, mut places) = (Leaves::new(self.indexes()[0].rel(), range), Vec::new());
-        while leaves.next(&mut places)? {}
-        Ok(places)
+    /// The TIDs of a key range, in key order.
+    pub fn tids(&self, range: KeyRange) -> Result<Vec<Tid>, OrochiError> {
+        let (mut leaves, mut tids) = (Leaves::new(self.indexes()[0].rel(), range), Vec::new());
+        while leaves.next(&mut tids)? {}
+        Ok(tids)
     }
 
     fn key_scan(&self, range: &KeyRange) -> KeyScan {
@@ -340,21 +281,19 @@ impl Store {
     }
 
     /// Fetches one tuple by its TID in the storage relation.
-    pub fn fetch(&self, tid: pg_sys::ItemPointerData, snapshot: Snap) -> Option<Stored> {
+    pub fn fetch(&self, tid: Tid, snapshot: Snap) -> Option<Stored> {
         Stored::new(Pinned::fetch(self.relation(), snapshot, tid)?)
     }
 
-    /// The same where its page is at hand.
-    pub fn fetch_on(&self, page: Page, tid: pg_sys::ItemPointerData, snapshot: Snap) -> Option<Stored> {
+    /// Like [`Self::fetch`], on a page that is already pinned.
+    pub fn fetch_on(&self, page: Page, tid: Tid, snapshot: Snap) -> Option<Stored> {
         Stored::new(Pinned::on_page(self.relation(), snapshot, page, tid)?)
     }
 }
 
-/// A storage tuple with its meaning.
+/// A pinned storage tuple with its decoded key.
 pub struct Stored {
-    /// What it is.
     pub item: Item,
-    /// Its key.
     pub key: Key,
     /// The tuple on its pinned page.
     pub pinned: Pinned,
@@ -374,19 +313,16 @@ impl Stored {
     }
 }
 
-/// A storage tuple that a snapshot sees, where it lies.
+/// A visible storage tuple on its page.
 pub struct VisibleTuple<'a> {
-    /// What it is.
     pub item: Item,
-    /// Its place.
-    pub tid: pg_sys::ItemPointerData,
-    /// The tuple.
+    pub tid: Tid,
     pub tuple: View<'a>,
 }
 
 impl<'a> VisibleTuple<'a> {
     /// `None` if the tuple's key is not in the range.
-    fn new(range: &KeyRange, tid: pg_sys::ItemPointerData, tuple: View<'a>) -> Option<Self> {
+    fn new(range: &KeyRange, tid: Tid, tuple: View<'a>) -> Option<Self> {
         let (id, seq) = tuple.key()?;
         let key = Key { id, seq };
         contains(range, key).then(|| Some(Self { item: Item::parse(key)?, tid, tuple }))?
@@ -402,34 +338,34 @@ pub struct Items<'a> {
 }
 
 impl Items<'_> {
-    /// The next tuple that is there at all; [`Stored::visible`] tells whether the snapshot sees it.
+    /// The next tuple, whether [visible](Stored::visible) or not.
     ///
-    /// Index entries that lead to nothing, or to a dead stripe, are passed over by later scans: every move leaves some behind, and who
-    /// looks for a row has to get past those of its neighbourhood. Not before the move is on disk, for a crash would bring the stripe back, but not its entry. Entries of dead rows and tombstones stay until VACUUM takes them, for
-    /// they tell who removed a row.
+    /// Dangling entries and those of dead stripes are marked as dead, because every move leaves some that lookups would
+    /// have to skip. That waits until the move is flushed, or a crash would restore the stripe without its entry.
+    /// Entries of dead rows and tombstones stay until VACUUM, because they identify the deleter.
     #[inline]
     pub fn next_any(&mut self) -> Option<Stored> {
         loop {
             let tid = self.scan.next()?;
             let Some(pinned) = Pinned::fetch(self.store.relation(), self.snapshot, tid) else {
-                self.forget_last(tid);
+                self.kill_last_entry(tid);
                 continue;
             };
             let Some(mut stored) = Stored::new(pinned).filter(|stored| contains(&self.range, stored.key)) else {
                 continue;
             };
             if matches!(stored.item, Item::Stripe { .. }) && stored.pinned.is_surely_dead(self.store.relation()) {
-                self.forget_last(tid);
+                self.kill_last_entry(tid);
                 continue;
             }
             return Some(stored);
         }
     }
 
-    /// Has later scans pass over the entry that was met last, which leads to `tid`, unless a crash could still bring back what was there.
-    fn forget_last(&mut self, tid: pg_sys::ItemPointerData) {
-        if Page::read(self.store.relation(), tid::block(&tid)).is_durable() {
-            self.scan.forget_last();
+    /// Marks the last entry, which points to `tid`, as dead unless a crash could restore its tuple.
+    fn kill_last_entry(&mut self, tid: Tid) {
+        if Page::read(self.store.relation(), tid.block()).is_durable() {
+            self.scan.kill_last_entry();
         }
     }
 
@@ -447,16 +383,16 @@ impl Items<'_> {
 
 #[cfg(any(test, feature = "pg_test"))]
 #[pgrx::pg_schema]
-#[allow(clippy::expect_used, reason = "a test may stop at the first surprise")]
+#[allow(clippy::expect_used, reason = "tests may panic")]
 mod tests {
     use super::*;
     use crate::columnar::store::key::block_start;
 
     use pgrx::prelude::*;
 
-    /// Leaves say what an index scan says, also of keys that are there several times, and of ranges that end within a leaf.
+    /// Reading leaves directly matches an index scan, also for duplicate keys and ranges that end within a leaf.
     #[pg_test]
-    fn places_are_those_of_an_index_scan() {
+    fn tids_match_an_index_scan() {
         Spi::run(
             "CREATE TABLE places (i int, t text) USING columnar; INSERT INTO places SELECT i, 'a' FROM generate_series(1, 60000) i;
              SET orochi.row_store_rows = 1000000;
@@ -477,23 +413,22 @@ mod tests {
             rows.into_iter().chain(tombstones).chain(KeyRange::all_stripes(500)).chain([KeyRange::pieces(1, 0, 9)])
         {
             let mut items = store.scan(range, Snap::any());
-            let expected: Vec<_> = std::iter::from_fn(|| items.next_any())
-                .map(|stored| pgrx::itemptr::item_pointer_get_both(stored.pinned.tid()))
-                .collect();
-            let found = store.places(range).expect("places");
-            let found: Vec<_> = found.into_iter().map(pgrx::itemptr::item_pointer_get_both).collect();
+            let expected: Vec<_> =
+                std::iter::from_fn(|| items.next_any()).map(|stored| stored.pinned.tid().parts()).collect();
+            let found = store.tids(range).expect("places");
+            let found: Vec<_> = found.into_iter().map(Tid::parts).collect();
             assert_eq!(found, expected, "{range:?}");
             met += found.len();
         }
         assert!(met > 30_000, "{met}");
-        // Leaves that were of use before, for rows that follow each other and for others.
+        // Cached leaves, with sequential and random access.
         let rows = (0..1500).chain((0..3000).map(|number| number * 7919 % 140_000)).map(RowNumber);
         let ranges = |row| [[KeyRange::row(row), KeyRange::lock_tuples(row, row)], KeyRange::tombstones(row, row)];
         for range in rows.flat_map(ranges).flatten() {
             let mut scan = store.key_scan(&range);
-            let expected = std::iter::from_fn(|| scan.next()).map(pgrx::itemptr::item_pointer_get_both);
-            let found = store.places(range).expect("places");
-            assert!(found.into_iter().map(pgrx::itemptr::item_pointer_get_both).eq(expected), "{range:?}");
+            let expected = std::iter::from_fn(|| scan.next()).map(Tid::parts);
+            let found = store.tids(range).expect("places");
+            assert!(found.into_iter().map(Tid::parts).eq(expected), "{range:?}");
         }
     }
 }

@@ -1,29 +1,31 @@
 //! Row store rows: tuple images split into fragments.
 
+use super::Store;
 use super::key::{Item, KeyRange, MAX_PARTS, RowNumber};
 use super::tombstones::TombstoneSet;
-use super::{Store, slot};
+use crate::columnar::store::slot::ColumnarSlot;
 use crate::pg::access::heap;
+use crate::pg::access::tid::Tid;
 use crate::pg::access::tuple::View;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values::{complete, tuple_from_image};
 use crate::pg::pg_sys;
+use crate::pg::transaction::ids::Cid;
 use crate::pg::transaction::snapshot::Snap;
 
 /// Longest part of a row image.
 const PART: usize = 8_000;
 
-/// What happens to the first part of a new row.
+/// How the first fragment of a new row is inserted.
 pub enum First {
-    /// Inserted.
     Insert,
-    /// Inserted on probation, with this token.
+    /// Speculatively, with this token.
     Speculate(u32),
 }
 
-/// The first part of an image: a continuation flag byte and up to [`PART`] bytes.
+/// The first fragment of an image: a four-byte fragment count and up to [`PART`] bytes.
 ///
-/// The flag is the number of parts, so that a reader of the first part knows whether to look for more.
+/// The count tells a reader whether more fragments follow.
 pub fn first_part(image: &[u8]) -> Vec<u8> {
     let parts = image.len().div_ceil(PART).max(1) as u32;
     let head = &image[..image.len().min(PART)];
@@ -34,28 +36,22 @@ pub fn first_part(image: &[u8]) -> Vec<u8> {
 }
 
 /// Inserts the parts after the first.
-pub fn insert_rest(store: &Store, row: RowNumber, image: &[u8], cid: pg_sys::CommandId) {
+pub fn insert_rest(store: &Store, row: RowNumber, image: &[u8], cid: Cid) {
     for (i, part) in image.chunks(PART).enumerate().skip(1) {
         if i as u32 >= MAX_PARTS {
             OrochiError::Exhausted { relation: store.table().name(), what: "fragments per row" }.raise();
         }
-        store.insert(Item::Row { row, part: i as u32 }.key(), part, cid, 0);
+        store.insert(Item::Row { row, part: i as u32 }.key(), part, cid);
     }
 }
 
 /// Inserts a row; returns the TID of its first part in the storage relation.
-pub fn insert(
-    store: &Store,
-    row: RowNumber,
-    image: &[u8],
-    cid: pg_sys::CommandId,
-    first: First,
-) -> pg_sys::ItemPointerData {
+pub fn insert(store: &Store, row: RowNumber, image: &[u8], cid: Cid, first: First) -> Tid {
     insert_rest(store, row, image, cid);
     let key = Item::Row { row, part: 0 }.key();
     let payload = first_part(image);
     match first {
-        First::Insert => store.insert(key, &payload, cid, 0),
+        First::Insert => store.insert(key, &payload, cid),
         First::Speculate(token) => store.insert_speculative(key, &payload, cid, token),
     }
 }
@@ -66,21 +62,21 @@ pub fn part_count(first: View<'_>) -> u32 {
 }
 
 /// Deletes the parts after the first, after the first one was deleted or superseded by us.
-pub fn delete_rest(store: &Store, row: RowNumber, cid: pg_sys::CommandId) {
+pub fn delete_rest(store: &Store, row: RowNumber, cid: Cid) {
     let mut items = store.scan(KeyRange::row(row), Snap::latest());
     while let Some(stored) = items.next_visible() {
         if let Item::Row { part: 1.., .. } = stored.item {
-            heap::delete(store.relation(), stored.pinned.tid(), cid, std::ptr::null_mut(), true, false);
+            heap::delete(store.relation(), stored.pinned.tid(), cid, None, true, false);
         }
     }
 }
 
-/// Numbers and places of the row-store rows of a range that a snapshot sees, in ascending order.
+/// The numbers and storage TIDs of the visible rows in a range, in ascending order.
 ///
-/// A marked row is left out: an old snapshot sees a row here although the mover has moved it since, and its own transaction
-/// may then have deleted it from the stripe.
-pub fn list(store: &Store, range: KeyRange, snapshot: Snap) -> Vec<(RowNumber, pg_sys::ItemPointerData)> {
-    let mut rows: Vec<(RowNumber, pg_sys::ItemPointerData)> = Vec::new();
+/// Rows with tombstones are omitted: an old snapshot still sees a moved row here, and its own transaction may have
+/// deleted it from the stripe.
+pub fn list(store: &Store, range: KeyRange, snapshot: Snap) -> Vec<(RowNumber, Tid)> {
+    let mut rows: Vec<(RowNumber, Tid)> = Vec::new();
     let mut any_moved = false;
     store.for_each_visible(range, snapshot, |seen| {
         if let Item::Row { row, part: 0 } = seen.item {
@@ -95,7 +91,7 @@ pub fn list(store: &Store, range: KeyRange, snapshot: Snap) -> Vec<(RowNumber, p
     rows
 }
 
-/// What is said of a row that is not whole.
+/// The error for an incomplete row.
 pub fn corrupted(store: &Store, row: RowNumber) -> OrochiError {
     OrochiError::Corrupted {
         relation: store.table().name(),
@@ -109,8 +105,8 @@ pub fn tuple(store: &Store, row: RowNumber, first: View<'_>) -> Result<pg_sys::H
         tuple_from_image(image.len(), |into| into.copy_from_slice(image), first.header(), store.table())
     })?;
     let tuple = made.ok_or_else(|| corrupted(store, row))?;
-    // SAFETY: the tuple was just made.
-    unsafe { (*tuple).t_self = super::tid::to_tid(row) };
+    // SAFETY: `tuple_from_image` has just allocated the tuple, and nothing else refers to it.
+    unsafe { (*tuple).t_self = super::tid::to_tid(row).raw() };
     Ok(tuple)
 }
 
@@ -118,37 +114,27 @@ pub fn tuple(store: &Store, row: RowNumber, first: View<'_>) -> Result<pg_sys::H
 ///
 /// Columns added since the row was written are filled from the slot's descriptor: while a table is rewritten, the table's
 /// own has lost their values.
-///
-/// # Safety
-/// `slot` must be one of ours, of the table's row type.
-pub unsafe fn put(
-    store: &Store,
-    row: RowNumber,
-    first: View<'_>,
-    slot: *mut pg_sys::TupleTableSlot,
-) -> Result<(), OrochiError> {
-    // SAFETY: the caller's promise; the tuple is made in the slot's own context.
+pub fn put(store: &Store, row: RowNumber, first: View<'_>, slot: ColumnarSlot) -> Result<(), OrochiError> {
+    // SAFETY: the tuple is a row of the slot's table, and is allocated as one chunk in the slot's context.
     unsafe {
-        let old = pg_sys::MemoryContextSwitchTo((*slot).tts_mcxt);
-        let whole = tuple(store, row, first).map(|short| complete(short, (*slot).tts_tupleDescriptor));
-        pg_sys::MemoryContextSwitchTo(old);
-        slot::store_tuple(slot, whole?);
+        let form = || tuple(store, row, first).map(|short| complete(short, slot.slot().tts_tupleDescriptor));
+        slot.store_tuple(slot.slot().context().run(form)?);
     }
     Ok(())
 }
 
-/// Hands the image of a row on, whose first part this is.
+/// Calls `read` with a row's image, given its first fragment.
 #[inline]
 pub fn with_image<T>(
     store: &Store,
     row: RowNumber,
     first: View<'_>,
-    use_it: impl FnOnce(&[u8]) -> T,
+    read: impl FnOnce(&[u8]) -> T,
 ) -> Result<T, OrochiError> {
     let payload = first.payload().get(4..).ok_or_else(|| corrupted(store, row))?;
     Ok(match part_count(first) {
-        ..=1 => use_it(payload),
-        parts => use_it(&collect(store, row, payload, parts)?),
+        ..=1 => read(payload),
+        parts => read(&collect(store, row, payload, parts)?),
     })
 }
 
@@ -161,7 +147,7 @@ fn collect(store: &Store, row: RowNumber, head: &[u8], parts: u32) -> Result<Vec
     })?;
     image.extend_from_slice(head);
     let mut next = 1;
-    // Parts have no versions of their own: whatever has the key belongs to the row.
+    // Fragments are not versioned, so any tuple with the key belongs to the row.
     let mut items = store.scan(KeyRange::row(row), Snap::any());
     while let Some(stored) = items.next_any() {
         if let Item::Row { part, .. } = stored.item

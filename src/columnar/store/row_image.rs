@@ -12,7 +12,7 @@ pub enum Field<'a> {
     Null,
     /// The row is older than the column.
     Missing,
-    /// The value as it lies in memory, with its header.
+    /// The in-memory representation, with its header.
     Value(&'a [u8]),
 }
 
@@ -20,7 +20,7 @@ pub enum Field<'a> {
 struct Column {
     number: usize,
     physical: Physical,
-    /// Of which its place is a multiple, if it has a fixed length.
+    /// The alignment of a fixed-length value.
     align: usize,
     wanted: bool,
     /// Where the value before it ends, if that is the same in all rows without NULLs.
@@ -31,12 +31,12 @@ struct Column {
 pub struct Layout {
     /// Up to the last one that is wanted.
     columns: Vec<Column>,
-    /// Those of them that have to be looked at in rows without NULLs.
+    /// Those that must be visited in rows without NULLs.
     steps: Vec<Column>,
 }
 
 impl Layout {
-    /// Of rows with these attributes; a column without an entry in `wanted` is not wanted.
+    /// A column without an entry in `wanted` is skipped.
     pub fn new(attributes: &[pg_sys::FormData_pg_attribute], wanted: impl Iterator<Item = bool>) -> Self {
         let mut end = Some(0);
         let mut columns: Vec<Column> = Vec::with_capacity(attributes.len());
@@ -55,8 +55,8 @@ impl Layout {
             };
         }
         columns.truncate(columns.iter().rposition(|column| column.wanted).map_or(0, |last| last + 1));
-        let leads_on = |number: usize| columns.get(number + 1).is_some_and(|next| next.from.is_none());
-        let steps = columns.iter().filter(|column| column.wanted || leads_on(column.number)).copied().collect();
+        let locates_next = |number: usize| columns.get(number + 1).is_some_and(|next| next.from.is_none());
+        let steps = columns.iter().filter(|column| column.wanted || locates_next(column.number)).copied().collect();
         Self { columns, steps }
     }
 
@@ -98,12 +98,12 @@ impl Layout {
 const NULLS: usize = values::MIN_IMAGE;
 
 impl Column {
-    /// Where the value lies, if the one before it ends at `end`.
+    /// The byte range of the value, if the previous one ends at `end`.
     #[inline]
     fn value(&self, data: &[u8], end: usize) -> Option<Range<usize>> {
         match self.physical {
             Physical::Fixed { len } => {
-                // Alignments are powers of two, and a division takes its time.
+                // Alignments are powers of two, so a mask avoids the division.
                 let start = (end + self.align - 1) & !(self.align - 1);
                 Some(start..start + usize::from(len))
             }

@@ -6,7 +6,7 @@ use orochi_encoding::{DeleteBitmap, EncodingError};
 /// Numbers that share a bitmap.
 const CHUNK: u64 = 1 << 16;
 
-/// A bit for each number near others that are in the set.
+/// A sparse bitmap of row numbers.
 #[derive(Default)]
 pub struct RowSet(Vec<Option<DeleteBitmap>>);
 

@@ -2,18 +2,17 @@
 
 use super::Store;
 use super::key::{RowNumber, Span};
-use crate::pg::Rel;
-use crate::pg::access::heap;
 use crate::pg::server::lwlock::{LwLock, LwLockGuard};
 use crate::pg::server::shmem::Area;
+use crate::pg::{Rel, server};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Spans that follow each other have counts of their own, so many of them.
+/// The number of counters. Consecutive spans use different ones.
 const COUNTS: usize = 1 << 14;
 
 /// How often spans have been locked.
 pub static AREA: Area<SpanCounts> = Area::new(c"orochi span locks");
-/// Shared by those who are at single rows, so that neighbours do not wait for each other.
+/// Taken in shared mode for single rows, so that adjacent rows do not block each other.
 pub static SPANS: LwLock<128> = LwLock::new(c"orochi_span");
 /// Taken after that of the span.
 pub static ROWS: LwLock<128> = LwLock::new(c"orochi_row");
@@ -27,14 +26,14 @@ impl Default for SpanCounts {
     }
 }
 
-/// Held for a few page accesses. Nobody finds a deadlock on it, so meanwhile no relation may be opened and no transaction waited for.
+/// Held for a few page accesses. It has no deadlock detection, so the holder must not open a relation or wait for a transaction.
 pub struct SpanLock {
     _row: Option<LwLockGuard>,
     _span: LwLockGuard,
     pub turn: Turn,
 }
 
-/// The how manyth lock one was, of its span and some others.
+/// The sequence number of a lock acquisition, among the spans that share a counter.
 #[derive(Clone, Copy, Default)]
 pub struct Turn(Option<(&'static AtomicU64, u64)>);
 
@@ -57,14 +56,14 @@ impl SpanLock {
     }
 }
 
-/// Waits for who has locked a single row of the table with this storage relation.
+/// Waits for the holder of a single row's lock, given the table's storage relation.
 pub fn wait_for_row(storage: Rel, row: RowNumber) {
     drop(ROWS.exclusive_of(storage.file().scattered() + row.0 as usize));
 }
 
-/// Takes the locks that writing needs. Returns where the table's spans and rows begin among those of all tables.
+/// Takes the heavyweight locks that writing needs. Returns the table's offset into the lock arrays.
 fn prepare(store: &Store) -> usize {
-    heap::assign_xid();
+    server::begin_writing();
     store.indexes();
     store.relation().file().scattered()
 }
@@ -75,14 +74,15 @@ impl Turn {
         Self(count.map(|count| (count, count.fetch_add(1, Ordering::AcqRel) + 1)))
     }
 
-    /// Whether nobody has taken the lock since. Who asks while he has the page of his bulk tombstone locked may add to that without the span's lock: whoever
-    /// takes it later counts first, and locks the page before he looks.
+    /// Whether the lock has not been acquired since. If so, a caller that has locked the page of its bulk tombstone may
+    /// extend it without the span lock, because a later holder increments the counter before it locks and reads that
+    /// page.
     #[inline]
     pub fn is_last(self) -> bool {
         self.0.is_some_and(|(count, turn)| count.load(Ordering::Acquire) == turn)
     }
 
-    /// Whether nobody had the lock between an earlier turn and this one.
+    /// Whether there was no acquisition between an earlier one and this one.
     pub fn follows(self, earlier: Self) -> bool {
         self.0.zip(earlier.0).is_some_and(|((_, turn), (_, earlier))| turn == earlier + 1)
     }

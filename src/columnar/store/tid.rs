@@ -1,33 +1,16 @@
 //! Row numbers as TIDs.
 
 use super::key::RowNumber;
-pub use crate::pg::access::page::block;
-use crate::pg::pg_sys;
+use crate::pg::access::tid::Tid;
 
 /// The TID of a row number.
 #[inline]
-pub fn to_tid(row: RowNumber) -> pg_sys::ItemPointerData {
-    let mut tid = pg_sys::ItemPointerData::default();
-    pgrx::itemptr::item_pointer_set_all(&mut tid, row.block(), row.offset());
-    tid
+pub fn to_tid(row: RowNumber) -> Tid {
+    Tid::new(row.block(), row.offset())
 }
 
-/// The row number of a TID; `None` where no row can be.
+/// The row number of a TID; `None` if it is out of range.
 #[inline]
-pub fn from_tid(tid: pg_sys::ItemPointerData) -> Option<RowNumber> {
-    let (block, offset) = pgrx::itemptr::item_pointer_get_both(tid);
-    RowNumber::from_block_offset(block, offset)
-}
-
-/// True if both are the same TID.
-#[inline]
-pub fn same(a: &pg_sys::ItemPointerData, b: &pg_sys::ItemPointerData) -> bool {
-    pgrx::itemptr::item_pointer_get_both(*a) == pgrx::itemptr::item_pointer_get_both(*b)
-}
-
-/// A TID of the storage relation.
-pub fn place(block: u32, offset: u16) -> pg_sys::ItemPointerData {
-    let mut tid = pg_sys::ItemPointerData::default();
-    pgrx::itemptr::item_pointer_set_all(&mut tid, block, offset);
-    tid
+pub fn from_tid(tid: Tid) -> Option<RowNumber> {
+    RowNumber::from_block_offset(tid.block(), tid.offset())
 }

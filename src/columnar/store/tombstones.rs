@@ -4,21 +4,20 @@ use super::bulk_tombstone::{SpanRows, rows_of_word};
 use super::key::{Item, KeyRange, RowNumber, Span};
 use super::relation::VisibleTuple;
 use super::{Store, Stored};
-use crate::pg::access::heap;
 use crate::pg::error::OrochiError;
 use crate::pg::transaction::horizon::Horizon;
 use crate::pg::transaction::snapshot::Snap;
 use orochi_encoding::{Selection, StripeMeta};
 use std::ops::RangeInclusive;
 
-/// Of 64 rows that follow each other: the first's number by 64, and a bit for each.
+/// A bitmap of 64 consecutive rows: the first row number divided by 64, and the bits.
 pub type Word = (u64, u64);
 
-/// Rows that tombstones are on.
+/// A set of rows with tombstones.
 #[derive(Default)]
 pub struct TombstoneSet(Vec<Word>);
 
-/// Of words in any order.
+/// The words may be in any order.
 impl From<Vec<Word>> for TombstoneSet {
     fn from(mut words: Vec<Word>) -> Self {
         words.sort_by_key(|(word, _)| *word);
@@ -38,7 +37,7 @@ pub fn bulk_rows(store: &Store, first: RowNumber, payload: &[u8]) -> SpanRows {
     })
 }
 
-/// Whether a tuple is a tombstone on a row, whoever sees it.
+/// Whether a tuple is a tombstone of the row, regardless of visibility.
 pub fn is_on(store: &Store, stored: &Stored, row: RowNumber) -> bool {
     match stored.item {
         Item::Tombstone(on) => on == row,
@@ -49,7 +48,7 @@ pub fn is_on(store: &Store, stored: &Stored, row: RowNumber) -> bool {
     }
 }
 
-/// Hands out what each tombstone that the snapshot sees says of the rows `first..=last`. True if no transaction in progress has a part in what there is.
+/// Passes `take` each visible tombstone's words within the rows `first..=last`. True if no in-progress transaction affects the result.
 pub fn each(
     store: &Store,
     first: RowNumber,
@@ -71,7 +70,7 @@ pub fn each(
     settled
 }
 
-/// What a word has of the rows `first..=last`, if anything.
+/// Restricts a word to the rows `first..=last`; `None` if none remain.
 fn clipped((word, mut bits): Word, first: u64, last: u64) -> Option<Word> {
     if word == first / 64 {
         bits &= u64::MAX << (first % 64);
@@ -88,7 +87,7 @@ impl TombstoneSet {
         Self::read(store, first, last, snapshot).0
     }
 
-    /// The same, and whether no transaction in progress has a part in what there is.
+    /// Like [`Self::load`], and also returns whether the result is independent of in-progress transactions.
     pub fn read(store: &Store, first: RowNumber, last: RowNumber, snapshot: Snap) -> (Self, bool) {
         let mut words = Vec::new();
         let settled = each(store, first, last, snapshot, |_, word| words.push(word));
@@ -100,17 +99,17 @@ impl TombstoneSet {
         Self::load(store, RowNumber(meta.first_row), RowNumber(meta.last_row), snapshot)
     }
 
-    /// Those of the rows `first..=last` whose tombstones a horizon has passed, and how many have others.
+    /// The rows in `first..=last` that were deleted before a horizon, and the number deleted later.
     pub fn passed(store: &Store, first: RowNumber, last: RowNumber, horizon: Horizon) -> (Self, u64) {
         let (mut words, mut others) = (Vec::new(), 0);
-        each(store, first, last, Snap::latest(), |seen, word| match horizon.passed(heap::xmin(seen.tuple.header())) {
+        each(store, first, last, Snap::latest(), |seen, word| match horizon.passed(seen.tuple.xmin()) {
             true => words.push(word),
             false => others += u64::from(word.1.count_ones()),
         });
         (words.into(), others)
     }
 
-    /// All of it, ascending.
+    /// In ascending order.
     pub fn words(&self) -> &[Word] {
         &self.0
     }
@@ -125,7 +124,7 @@ impl TombstoneSet {
         self.0.is_empty()
     }
 
-    /// The words that have the marked rows of an interval, and some rows around it.
+    /// The words that overlap a range of rows.
     pub fn around(&self, rows: RangeInclusive<u64>) -> &[Word] {
         let start = self.0.partition_point(|(word, _)| *word < rows.start() / 64);
         let end = self.0.partition_point(|(word, _)| *word <= rows.end() / 64);
@@ -139,13 +138,13 @@ impl TombstoneSet {
     }
 }
 
-/// Whether ascending words have a row.
+/// Whether sorted words contain a row.
 #[inline]
 pub fn has(words: &[Word], row: u64) -> bool {
     words.binary_search_by_key(&(row / 64), |(word, _)| *word).is_ok_and(|at| words[at].1 >> (row % 64) & 1 == 1)
 }
 
-/// Which rows of a vector some words have, if the vector's are numbered from `first` on.
+/// Converts words to a selection of a vector whose rows are numbered from `first`.
 pub fn selection(words: &[Word], first: u64) -> Selection {
     let mut selected = *Selection::none().words();
     for (word, bits) in words {

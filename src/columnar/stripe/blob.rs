@@ -7,43 +7,41 @@ use crate::objects::fault::{Fault, FaultExt};
 use crate::pg::access::heap;
 use crate::pg::access::tuple::MAX_PAYLOAD;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys;
 use crate::pg::server::process::yield_cpu;
+use crate::pg::transaction::ids::Cid;
 use crate::pg::transaction::snapshot::Snap;
 use orochi_encoding::{AlignedBuf, BlobRef, ByteSource, ColdRef, EncodingError};
 
 /// Bytes of one piece.
 pub const PIECE: usize = MAX_PAYLOAD;
 
-/// Pieces that a byte stream has.
+/// The number of pieces in a blob.
 pub fn pages(blob: BlobRef) -> u64 {
     blob.len.div_ceil(PIECE as u64)
 }
 
-/// Writes a byte stream given in parts and returns where it is.
-pub fn write(store: &Store, parts: &[Vec<u8>], cid: pg_sys::CommandId) -> BlobRef {
+/// Writes the concatenated parts as a blob.
+pub fn write(store: &Store, parts: &[Vec<u8>], cid: Cid) -> BlobRef {
     let mut writer = BlobWriter::begin(store, cid);
     parts.iter().for_each(|part| writer.append(store, part));
     writer.finish(store)
 }
 
-/// A byte stream that is being written. It holds less than a piece.
+/// A blob that is being written. It buffers less than one piece.
 pub struct BlobWriter {
     id: u32,
-    cid: pg_sys::CommandId,
+    cid: Cid,
     piece: u32,
     len: u64,
     pending: Vec<u8>,
 }
 
 impl BlobWriter {
-    /// Begins a stream.
-    pub fn begin(store: &Store, cid: pg_sys::CommandId) -> Self {
+    pub fn begin(store: &Store, cid: Cid) -> Self {
         let id = metapage::reserve_blob(store.table());
         Self { id, cid, piece: 0, len: 0, pending: Vec::with_capacity(PIECE) }
     }
 
-    /// Goes on with it.
     pub fn append(&mut self, store: &Store, bytes: &[u8]) {
         self.len += bytes.len() as u64;
         let mut rest = bytes;
@@ -57,7 +55,7 @@ impl BlobWriter {
         }
     }
 
-    /// Ends it, and says where it is.
+    /// Writes the last piece.
     pub fn finish(mut self, store: &Store) -> BlobRef {
         if !self.pending.is_empty() {
             self.write_piece(store);
@@ -67,14 +65,14 @@ impl BlobWriter {
 
     fn write_piece(&mut self, store: &Store) {
         yield_cpu();
-        store.insert(Item::Blob { blob: self.id, piece: self.piece }.key(), &self.pending, self.cid, 0);
+        store.insert(Item::Blob { blob: self.id, piece: self.piece }.key(), &self.pending, self.cid);
         self.pending.clear();
         self.piece += 1;
     }
 }
 
 /// Deletes a byte stream.
-pub fn delete(store: &Store, blob: BlobRef, cid: pg_sys::CommandId) {
+pub fn delete(store: &Store, blob: BlobRef, cid: Cid) {
     if blob.len == 0 {
         return;
     }
@@ -83,20 +81,20 @@ pub fn delete(store: &Store, blob: BlobRef, cid: pg_sys::CommandId) {
     let mut items = store.scan(KeyRange::pieces(blob.id, 0, last), Snap::latest());
     while let Some(stored) = items.next_visible() {
         yield_cpu();
-        heap::delete(store.relation(), stored.pinned.tid(), cid, std::ptr::null_mut(), true, false);
+        heap::delete(store.relation(), stored.pinned.tid(), cid, None, true, false);
     }
 }
 
-/// What reading a stored stream can end in.
+/// An error while reading a blob.
 #[derive(Debug)]
 pub enum ReadError {
-    /// The bytes are wrong.
+    /// The data is corrupted.
     Encoding(EncodingError),
-    /// The bytes are not there.
+    /// A piece does not exist.
     Missing { piece: u32 },
-    /// The object store does not give them.
-    Far(Fault),
-    /// They are frozen, and nobody has asked for such.
+    /// The object store request failed.
+    Cold(Fault),
+    /// The stripe is frozen, and `orochi.read_frozen` is off.
     Frozen,
 }
 
@@ -107,42 +105,39 @@ impl From<EncodingError> for ReadError {
 }
 
 impl ReadError {
-    /// The error for the user, who is told the table and the `place` in it.
-    pub fn at(self, table: &str, place: &str) -> OrochiError {
+    /// The user-facing error, which names the table and the location in it.
+    pub fn at(self, table: &str, location: &str) -> OrochiError {
         match self {
             Self::Encoding(EncodingError::OutOfMemory { bytes }) => OrochiError::OutOfMemory {
-                detail: format!("Failed to allocate {bytes} bytes for {place} of columnar table \"{table}\"."),
+                detail: format!("Failed to allocate {bytes} bytes for {location} of columnar table \"{table}\"."),
             },
             Self::Encoding(EncodingError::UnsupportedVersion { version, known, .. }) => {
                 OrochiError::UnknownFormat { relation: table.to_owned(), found: version, known }
             }
             Self::Encoding(error) => {
-                OrochiError::Corrupted { relation: table.to_owned(), what: format!("{place}: {error}") }
+                OrochiError::Corrupted { relation: table.to_owned(), what: format!("{location}: {error}") }
             }
             Self::Missing { piece } => OrochiError::Corrupted {
                 relation: table.to_owned(),
-                what: format!("{place}: blob piece {piece} is missing"),
+                what: format!("{location}: blob piece {piece} is missing"),
             },
-            Self::Far(fault) => fault.at(format!("could not read {place} of cold table \"{table}\"")),
+            Self::Cold(fault) => fault.at(format!("could not read {location} of cold table \"{table}\"")),
             Self::Frozen => OrochiError::Frozen { relation: table.to_owned() },
         }
     }
 }
 
-/// Reads ranges of a stored stream.
+/// Reads ranges of a blob.
 pub struct BlobSource<'a> {
-    /// Where it is stored.
     pub store: &'a Store,
-    /// Which one.
     pub blob: BlobRef,
-    /// Where its pieces are.
     pub pieces: &'a Pieces,
-    /// What comes before it in the stripe, and is not in the table.
+    /// The prefix of the stripe that is in the object store.
     pub far: Option<ColdRef>,
 }
 
 impl BlobSource<'_> {
-    /// The blocks where a range probably lies, as far as something is known of the stream's pieces.
+    /// The probable blocks of a range, if there are hints for its pieces.
     pub fn blocks(&self, offset: u64, len: usize) -> impl Iterator<Item = u32> {
         let piece = |offset: u64| (offset / PIECE as u64) as u32;
         let end = if len == 0 { piece(offset) } else { piece(offset.saturating_add(len as u64 - 1)).saturating_add(1) };
@@ -158,7 +153,7 @@ struct Reading<'a> {
 }
 
 impl Reading<'_> {
-    /// Takes what a piece has of the range.
+    /// Copies the part of the range that a piece holds.
     fn take(&mut self, piece: u32, bytes: &[u8]) -> Result<(), ReadError> {
         let start = u64::from(piece) * PIECE as u64;
         let from = self.offset.saturating_sub(start) as usize;
@@ -205,11 +200,11 @@ impl ByteSource for BlobSource<'_> {
         if next > last {
             return Ok(());
         }
-        // Pieces need no visibility test: whoever sees the stripe's description may read its bytes.
+        // Pieces need no visibility test, because a visible descriptor protects its blob.
         let mut items = self.store.scan(KeyRange::pieces(self.blob.id, next, last), Snap::any());
         while let Some(stored) = items.next_any() {
             let Item::Blob { piece, .. } = stored.item else { continue };
-            // A piece that was packed is there twice for a while.
+            // A packed piece exists twice until VACUUM.
             if piece < next {
                 continue;
             }

@@ -12,16 +12,15 @@ use orochi_encoding::{ColumnDirectory, DeleteBitmap, Footer, Permutation, RowBlo
 use std::cell::RefCell;
 use std::rc::Rc;
 
-/// What an entry is of a blob.
+/// The part of a blob that an entry caches.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Part {
-    /// The footer.
     Footer,
     /// Directory of a column.
     Directory(u32),
     /// Row numbers of a vector.
     Rows(u32),
-    /// Where the rows are, of a stripe that is sorted by its values.
+    /// The row positions of a sorted stripe.
     Permutation,
     /// A vector of a column.
     Vector(u32, u32),
@@ -29,46 +28,35 @@ pub enum Part {
     Scanned(u32),
     /// Quantized embeddings of a vector of a column.
     Codes(u32, u32),
-    /// The delete bitmap that the blob is.
+    /// The whole blob, as a delete bitmap.
     Deleted,
-    /// What is known of the tombstones on the stripe's rows.
+    /// The tombstones of the stripe's rows.
     Tombstones,
-    /// What planning knows of a column of the whole table; the blob is the generation of its stripes.
+    /// Planner statistics of a table column. The blob id is the generation of the table's stripes.
     Summary(Subject),
-    /// Average bytes of the values of each column, likewise.
+    /// Average column widths, also by generation.
     Widths,
 }
 
-/// A footer, and where its stripe's bytes are.
+/// A footer, with location hints for its stripe's pieces.
 pub struct Located {
     pub footer: Footer,
     pub pieces: Pieces,
 }
 
-/// The entry itself.
 #[derive(Clone)]
 pub enum Entry {
-    /// See [`Part::Footer`].
     Footer(Rc<Located>),
-    /// See [`Part::Directory`].
     Directory(Rc<ColumnDirectory>),
-    /// See [`Part::Rows`].
     Rows(Rc<RowBlock>),
-    /// See [`Part::Permutation`].
     Permutation(Rc<Permutation>),
-    /// See [`Part::Vector`].
     Vector(Rc<Vector>),
-    /// See [`Part::Scanned`].
     Scanned,
-    /// See [`Part::Codes`].
     Codes(Codes),
-    /// See [`Part::Deleted`].
     Deleted(Rc<DeleteBitmap>),
-    /// See [`Part::Tombstones`].
     Tombstones(CachedTombstones),
-    /// See [`Part::Summary`]. `None` if nothing can be said.
+    /// `None` if there are no statistics.
     Summary(Option<Rc<Summary>>),
-    /// See [`Part::Widths`].
     Widths(Rc<[i32]>),
 }
 
@@ -110,7 +98,7 @@ pub fn get(file: FileId, blob: u32, part: Part) -> Option<Entry> {
     CACHE.with_borrow_mut(|cache| cache.entries.get(&(file, blob, part)).cloned())
 }
 
-/// What is known of the tombstones on a table's stripes, with the blobs of these.
+/// The cached tombstones of a table's stripes, by blob id.
 pub fn tombstones(file: FileId) -> Vec<(u32, CachedTombstones)> {
     CACHE.with_borrow(|cache| {
         let stripes = cache.with_tombstones.iter().filter(|(of, _)| *of == file);
@@ -122,7 +110,7 @@ pub fn tombstones(file: FileId) -> Vec<(u32, CachedTombstones)> {
     })
 }
 
-/// Keeps an entry; the least recently used ones go when `orochi.cache_size_mb` is exceeded.
+/// Caches an entry, and evicts the least recently used ones beyond `orochi.cache_size_mb`.
 pub fn put(file: FileId, blob: u32, part: Part, entry: Entry) {
     let limit = settings::cache_size_bytes();
     let weight = entry.weight();

@@ -89,7 +89,7 @@ impl OpenStripe {
         at: Location,
         into: &mut AlignedBuf,
     ) -> Result<(), OrochiError> {
-        let fail = |error| self.place_column(store, column, error);
+        let fail = |error| self.column_error(store, column, error);
         self.source(store).read(at.offset, at.len, into).map_err(fail)?;
         match checksum(into.as_slice()) == at.checksum {
             true => Ok(()),

@@ -6,8 +6,8 @@ use super::{CachePolicy, OpenStripe, shared_cache};
 use crate::columnar::settings;
 use crate::columnar::store::Store;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys;
 use crate::pg::server::process::is_parallel_worker;
+use crate::pg::server::statement_start;
 use orochi_encoding::{Encoding, Method, Physical, Vector, image};
 use std::cell::Cell;
 use std::rc::Rc;
@@ -18,9 +18,9 @@ const PREFETCH_BYTES: usize = 8 << 10;
 
 thread_local! {
     /// The start time of the latest statement, and the bytes of cached vectors that it has used.
-    static USED: Cell<(pg_sys::TimestampTz, usize)> = const { Cell::new((0, 0)) };
+    static USED: Cell<(i64, usize)> = const { Cell::new((0, 0)) };
     /// The same for the shared cache.
-    static USED_SHARED: Cell<(pg_sys::TimestampTz, usize)> = const { Cell::new((0, 0)) };
+    static USED_SHARED: Cell<(i64, usize)> = const { Cell::new((0, 0)) };
 }
 
 /// Decompressing strings costs more than most operators do, so a session caches the string vectors that it scans repeatedly.
@@ -105,14 +105,9 @@ fn charge(bytes: usize) -> bool {
 }
 
 /// Returns the statement's new total.
-fn add_usage(usage: &'static std::thread::LocalKey<Cell<(pg_sys::TimestampTz, usize)>>, bytes: usize) -> usize {
+fn add_usage(usage: &'static std::thread::LocalKey<Cell<(i64, usize)>>, bytes: usize) -> usize {
     let (statement, (latest, used)) = (statement_start(), usage.get());
     let used = bytes.saturating_add(if latest == statement { used } else { 0 });
     usage.set((statement, used));
     used
-}
-
-fn statement_start() -> pg_sys::TimestampTz {
-    // SAFETY: returns a variable of this process, which parallel workers inherit.
-    unsafe { pg_sys::GetCurrentStatementStartTimestamp() }
 }

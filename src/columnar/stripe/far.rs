@@ -16,7 +16,7 @@ use crate::objects::blob::{BlobId, Block, Downloads};
 use crate::objects::cache::{ENTRY_OVERHEAD, ranges::RangeCache};
 use crate::objects::fault::Fault;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys;
+use crate::pg::server;
 use orochi_encoding::{AlignedBuf, ColdRef, VectorEntry};
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -33,7 +33,7 @@ const MAX_PREFETCH_BLOCKS: usize = 32_768;
 
 struct Session {
     buffer: RangeCache<Vec<u8>>,
-    statement: pg_sys::TimestampTz,
+    statement: i64,
     /// The statement's buffer misses in each column.
     misses: HashMap<(BlobId, usize), u32>,
 }
@@ -46,8 +46,7 @@ thread_local! {
 
 impl Session {
     fn misses(&mut self, blob: BlobId, column: usize) -> &mut u32 {
-        // SAFETY: reads a variable of this process.
-        let statement = unsafe { pg_sys::GetCurrentStatementStartTimestamp() };
+        let statement = server::statement_start();
         if std::mem::replace(&mut self.statement, statement) != statement || self.misses.len() >= MAX_TRACKED_COLUMNS {
             self.misses.clear();
         }
@@ -135,9 +134,9 @@ pub fn read(
     };
     let (start, bytes, downloads) = ask::read(blob, wanted, window)
         .inspect_err(|fault| failures::record(store.table().oid(), blob, failures::Access::Block(wanted), fault))
-        .map_err(ReadError::Far)?;
+        .map_err(ReadError::Cold)?;
     usage::record(store, stripe, 1, downloads);
-    copy(start, &bytes).ok_or(ReadError::Far(Fault::NoWorker))?;
+    copy(start, &bytes).ok_or(ReadError::Cold(Fault::NoWorker))?;
     SESSION.with_borrow_mut(|session| {
         *session.misses(blob, column) += 1;
         let len = bytes.len() as u64;

@@ -16,13 +16,14 @@ pub mod tombstone_cache;
 mod window;
 
 use super::store::key::{Item, KeyRange, RowNumber};
-use super::store::{Store, Stored, metapage, tid};
+use super::store::{Store, Stored, metapage};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::access::relation::FileId;
+use crate::pg::access::tid::Tid;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::pg_sys;
 use crate::pg::server::process::yield_cpu_at;
 use crate::pg::storage::recent_pages;
+use crate::pg::transaction::ids::{Cid, Xid};
 use crate::pg::transaction::snapshot::{Kind, LatestMvcc, Snap};
 use blob::{BlobSource, ReadError};
 use cache::{Entry, Located, Part};
@@ -42,75 +43,69 @@ use window::Window;
 /// No vector is longer than this when decompressed.
 const MAX_RAW: usize = MAX_VECTOR_BYTES;
 
-/// Bytes of buffers that a session keeps between vectors.
+/// Maximum size of the buffers that a session reuses between vectors.
 const KEPT_SCRATCH: usize = 4 << 20;
 
 thread_local! {
-    /// What reading a vector takes besides the vector.
+    /// Buffers for reading a vector.
     static SCRATCH: RefCell<(AlignedBuf, Decoder)> = RefCell::new(Default::default());
     static CHANGES: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Says that this backend has written the description of a stripe, or rolled some back: its own snapshots may see others now.
+/// Call when this backend inserts or rolls back descriptors, which changes what its own snapshots see.
 pub fn note_change() {
     CHANGES.set(CHANGES.get() + 1);
 }
 
-/// How often it has said so.
+/// The number of such changes.
 pub fn changes() -> u64 {
     CHANGES.get()
 }
 
-/// Where a vector is kept that has been decoded.
+/// Where a decoded vector is cached.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum CachePolicy {
     /// Scans of whole stripes would only flush the caches.
     Bypass,
     InSession,
-    /// There, and in the cache of all sessions.
+    /// In the session's cache and the shared cache.
     Shared,
 }
 
 /// A stripe that can be read.
 pub struct OpenStripe {
-    /// Its description.
     pub meta: StripeMeta,
     /// Transaction that wrote it.
-    pub xmin: pg_sys::TransactionId,
+    pub xmin: Xid,
     file: FileId,
     footer: Rc<Located>,
     deleted: Option<Rc<DeleteBitmap>>,
-    /// Directories of columns that were asked for: a scan asks once for each vector.
+    /// Column directories that have been loaded. A scan needs them for every vector.
     directories: RefCell<BTreeMap<usize, Rc<ColumnDirectory>>>,
     usage: OnceCell<Rc<Usage>>,
 }
 
-/// Reads the description that a stripe tuple carries.
+/// Reads the descriptor that a stripe tuple carries.
 pub fn parse_meta(store: &Store, stored: &Stored) -> Result<StripeMeta, OrochiError> {
     StripeMeta::parse(stored.pinned.payload())
         .map_err(|error| ReadError::from(error).at(&store.table().name(), "a stripe descriptor"))
 }
 
-/// A description with the transaction that wrote it and its place.
+/// A descriptor with its inserting transaction and TID.
 #[derive(Clone, Copy)]
 pub struct Described {
-    /// The description.
     pub meta: StripeMeta,
     /// Transaction that wrote it.
-    pub xmin: pg_sys::TransactionId,
+    pub xmin: Xid,
     /// TID in the storage relation.
-    pub tid: pg_sys::ItemPointerData,
+    pub tid: Tid,
 }
 
 fn describe(store: &Store, stored: &Stored) -> Result<Described, OrochiError> {
-    Ok(Described {
-        meta: parse_meta(store, stored)?,
-        xmin: crate::pg::access::heap::raw_xmin(stored.pinned.header()),
-        tid: stored.pinned.tid(),
-    })
+    Ok(Described { meta: parse_meta(store, stored)?, xmin: stored.pinned.view().raw_xmin(), tid: stored.pinned.tid() })
 }
 
-/// Descriptions of the stripes that a snapshot sees, in the order of their rows; reservations are left out.
+/// Descriptors of the stripes that a snapshot sees, in the order of their rows; reservations are left out.
 pub fn list(store: &Store, snapshot: Snap) -> Result<Vec<Described>, OrochiError> {
     let mut all = Vec::new();
     for range in KeyRange::all_stripes(metapage::next_block(store.table())) {
@@ -126,8 +121,8 @@ pub fn list(store: &Store, snapshot: Snap) -> Result<Vec<Described>, OrochiError
     Ok(all)
 }
 
-/// Places of the reservations that a snapshot sees. Their transactions are over, so they mean nothing any more.
-pub fn stale_reservations(store: &Store, snapshot: Snap) -> Result<Vec<pg_sys::ItemPointerData>, OrochiError> {
+/// The TIDs of visible reservations. Their transactions have ended, so they are obsolete.
+pub fn stale_reservations(store: &Store, snapshot: Snap) -> Result<Vec<Tid>, OrochiError> {
     let mut stale = Vec::new();
     for range in KeyRange::all_stripes(metapage::next_block(store.table())) {
         let mut items = store.scan(range, snapshot);
@@ -140,11 +135,11 @@ pub fn stale_reservations(store: &Store, snapshot: Snap) -> Result<Vec<pg_sys::I
     Ok(stale)
 }
 
-/// What the stripes need of the object store that some snapshot may still see, or a crash bring back.
-pub fn far_in_use(store: &Store) -> Result<Vec<ColdRef>, OrochiError> {
+/// The objects of all stripes that some snapshot may still see, or that a crash could restore.
+pub fn cold_blobs_in_use(store: &Store) -> Result<Vec<ColdRef>, OrochiError> {
     let mut found = Vec::new();
     for range in KeyRange::all_stripes(metapage::next_block(store.table())) {
-        // A description is known to be dead only after somebody has looked at who deleted it, and nobody else may come.
+        // This snapshot sets the hint bits without which a descriptor never counts as dead.
         let mut items = store.scan(range, Snap::latest());
         while let Some(stored) = items.next_any() {
             found.extend(parse_meta(store, &stored)?.far);
@@ -153,19 +148,19 @@ pub fn far_in_use(store: &Store) -> Result<Vec<ColdRef>, OrochiError> {
     Ok(found)
 }
 
-/// Opens a stripe by its description alone.
+/// Opens a stripe by its descriptor alone.
 pub fn open(store: &Store, meta: StripeMeta) -> Result<Rc<OpenStripe>, OrochiError> {
-    open_described(store, Described { meta, xmin: pg_sys::FrozenTransactionId, tid: Default::default() })
+    open_described(store, Described { meta, xmin: Xid::FROZEN, tid: Default::default() })
 }
 
 /// Opens a stripe.
 pub fn open_described(store: &Store, described: Described) -> Result<Rc<OpenStripe>, OrochiError> {
     let file = store.relation().file();
     let Described { meta, xmin, .. } = described;
-    let place = |error: ReadError| error.at(&store.table().name(), &format!("stripe {}", meta.stripe_id));
-    let footer = footer(store, file, &meta).map_err(place)?;
+    let stripe_error = |error: ReadError| error.at(&store.table().name(), &format!("stripe {}", meta.stripe_id));
+    let footer = footer(store, file, &meta).map_err(stripe_error)?;
     let deleted =
-        meta.deleted.map(|blob| delete_bitmap(store, file, blob, meta.row_count)).transpose().map_err(place)?;
+        meta.deleted.map(|blob| delete_bitmap(store, file, blob, meta.row_count)).transpose().map_err(stripe_error)?;
     Ok(Rc::new(OpenStripe {
         meta,
         xmin,
@@ -206,7 +201,7 @@ fn delete_bitmap(store: &Store, file: FileId, blob: BlobRef, rows: u32) -> Resul
 
 /// Finds the stripe that holds a row, among those that the snapshot sees. Rows in a delete bitmap are not found.
 ///
-/// The latest state is read twice: a merge that commits during one pass over the descriptions could hide both the old stripe and the
+/// The latest state is read twice: a merge that commits during one pass over the descriptors could hide both the old stripe and the
 /// new one from a snapshot that is not MVCC, so a consistent snapshot comes first, and then what only our own command has written.
 pub fn find_row(
     store: &Store,
@@ -237,7 +232,7 @@ fn search(store: &Store, row: RowNumber, snapshot: Snap) -> Result<Option<(Rc<Op
             }
             let stripe = open_described(store, described)?;
             if let Some(at) = stripe.find(store, row)? {
-                recent::note(described, &stripe);
+                recent::record(described, &stripe);
                 return Ok(Some((stripe, at)));
             }
         }
@@ -245,9 +240,9 @@ fn search(store: &Store, row: RowNumber, snapshot: Snap) -> Result<Option<(Rc<Op
     Ok(None)
 }
 
-/// Whether a snapshot sees the same description in the same place. That may hold another tuple by now, or be gone: VACUUM cuts off empty pages.
+/// Whether a snapshot sees the same descriptor at the same TID. VACUUM may have reused the TID or truncated its page.
 pub fn is_unchanged(store: &Store, described: &Described, snapshot: Snap) -> Result<bool, OrochiError> {
-    let page = recent_pages::read_if_there(store.relation(), tid::block(&described.tid));
+    let page = recent_pages::read_if_there(store.relation(), described.tid.block());
     let seen = page.and_then(|page| store.fetch_on(page, described.tid, snapshot)).filter(Stored::visible);
     match seen.filter(|stored| matches!(stored.item, Item::Stripe { .. })) {
         Some(stored) => Ok(parse_meta(store, &stored)? == described.meta),
@@ -255,7 +250,7 @@ pub fn is_unchanged(store: &Store, described: &Described, snapshot: Snap) -> Res
     }
 }
 
-/// Looks into the stripes that were of use lately, as far as the snapshot sees them. No snapshot sees a row in two stripes.
+/// Searches the recently used stripes that are visible. No snapshot sees a row in two stripes.
 pub fn search_recent(
     store: &Store,
     row: RowNumber,
@@ -277,7 +272,6 @@ pub fn search_recent(
 }
 
 impl OpenStripe {
-    /// The footer.
     #[inline]
     pub fn footer(&self) -> &Footer {
         &self.footer.footer
@@ -298,22 +292,22 @@ impl OpenStripe {
         BlobSource { store, blob: self.meta.blob, pieces: &self.footer.pieces, far: self.meta.far }
     }
 
-    fn place(&self, store: &Store, error: ReadError) -> OrochiError {
+    fn stripe_error(&self, store: &Store, error: ReadError) -> OrochiError {
         error.at(&store.table().name(), &format!("stripe {}", self.meta.stripe_id))
     }
 
-    fn place_column(&self, store: &Store, column: usize, error: ReadError) -> OrochiError {
+    fn column_error(&self, store: &Store, column: usize, error: ReadError) -> OrochiError {
         let name = store.column_name(column);
         error.at(&store.table().name(), &format!("stripe {}, column \"{name}\"", self.meta.stripe_id))
     }
 
     /// Position of a row that the stripe holds and that is not in its delete bitmap.
     pub fn find(&self, store: &Store, row: RowNumber) -> Result<Option<Position>, OrochiError> {
-        let Some(at) = self.place_of(store, row)? else { return Ok(None) };
+        let Some(at) = self.position_of(store, row)? else { return Ok(None) };
         Ok((!self.is_deleted(store, at)?).then_some(at))
     }
 
-    /// The same for who may want no other row of its vector, whose numbers sessions then share.
+    /// Like [`Self::find`], for a point lookup. It uses the shared cache for row numbers.
     fn find_single(&self, store: &Store, row: RowNumber) -> Result<Option<Position>, OrochiError> {
         let is_listed = |vector: &usize| self.footer().row_block_range(*vector).is_some();
         let vector = self.footer().is_increasing().then(|| self.footer().vector_with(row.0)).flatten();
@@ -330,7 +324,7 @@ impl OpenStripe {
         Ok((!self.is_deleted(store, at)?).then_some(at))
     }
 
-    fn place_of(&self, store: &Store, row: RowNumber) -> Result<Option<Position>, OrochiError> {
+    fn position_of(&self, store: &Store, row: RowNumber) -> Result<Option<Position>, OrochiError> {
         if self.footer().is_increasing() {
             let Some(vector) = self.footer().vector_with(row.0) else { return Ok(None) };
             let index = self.rows(store, vector)?.find(row.0);
@@ -340,7 +334,7 @@ impl OpenStripe {
         Ok(self.permutation(store)?.find(offset).and_then(|ordinal| self.footer().position(ordinal)))
     }
 
-    /// Rows whose numbers are at least `start` and below `end`, with their places.
+    /// The rows in `start..end`, with their positions.
     pub fn rows_between(&self, store: &Store, start: u64, end: u64) -> Result<Vec<(RowNumber, Position)>, OrochiError> {
         let mut found = Vec::new();
         if !self.footer().is_increasing() {
@@ -364,22 +358,22 @@ impl OpenStripe {
         Ok(found)
     }
 
-    /// Where the rows are, if they are not in the order of their numbers.
+    /// The row positions of a stripe that is not in row number order.
     fn permutation(&self, store: &Store) -> Result<Rc<Permutation>, OrochiError> {
         if let Some(Entry::Permutation(found)) = cache::get(self.file, self.meta.blob.id, Part::Permutation) {
             return Ok(found);
         }
-        // Not kept one by one as well: the cache would have room for fewer stripes.
+        // Caching the blocks too would leave space for fewer stripes.
         let blocks = (0..self.footer().vector_count()).map(|vector| self.read_rows(store, vector));
         let blocks = blocks.collect::<Result<Vec<_>, _>>()?;
         let built = Permutation::build(self.meta.first_row, self.meta.last_row, &blocks)
-            .map_err(|error| self.place(store, error.into()))?;
+            .map_err(|error| self.stripe_error(store, error.into()))?;
         let built = Rc::new(built);
         cache::put(self.file, self.meta.blob.id, Part::Permutation, Entry::Permutation(built.clone()));
         Ok(built)
     }
 
-    /// Hands out number and place of each row, deleted ones too, in the order in which they lie.
+    /// Passes `each` the number and position of every row, including deleted ones, in storage order.
     pub fn each_row(
         &self,
         store: &Store,
@@ -399,7 +393,7 @@ impl OpenStripe {
 
     /// Row numbers of a vector.
     pub fn rows(&self, store: &Store, vector: usize) -> Result<Rc<RowBlock>, OrochiError> {
-        // The footer, which is at hand, has those that are consecutive.
+        // Consecutive row numbers come from the footer.
         if self.footer().row_block_range(vector).is_none() {
             return self.read_rows(store, vector).map(Rc::new);
         }
@@ -411,22 +405,22 @@ impl OpenStripe {
         Ok(rows)
     }
 
-    /// The same, neither sought in the cache nor kept there.
+    /// Like [`Self::rows`], without the cache.
     pub fn read_rows(&self, store: &Store, vector: usize) -> Result<RowBlock, OrochiError> {
         let mut source = self.source(store);
         read_row_block(&mut source, self.footer(), vector, &mut AlignedBuf::new())
-            .map_err(|error| self.place(store, error))
+            .map_err(|error| self.stripe_error(store, error))
     }
 
     /// How many rows a vector has.
     pub fn rows_of(&self, store: &Store, vector: u32) -> Result<usize, OrochiError> {
-        let range = self.footer().ordinals(vector as usize).map_err(|error| self.place(store, error.into()))?;
+        let range = self.footer().ordinals(vector as usize).map_err(|error| self.stripe_error(store, error.into()))?;
         Ok(range.len())
     }
 
     /// The least and the greatest row number of a vector.
     pub fn row_bounds(&self, store: &Store, vector: u32) -> Result<RangeInclusive<u64>, OrochiError> {
-        self.footer().bounds(vector as usize).map_err(|error| self.place(store, error.into()))
+        self.footer().bounds(vector as usize).map_err(|error| self.stripe_error(store, error.into()))
     }
 
     /// True if it has a delete bitmap.
@@ -442,14 +436,14 @@ impl OpenStripe {
     /// True if the delete bitmap has the row.
     pub fn is_deleted(&self, store: &Store, at: Position) -> Result<bool, OrochiError> {
         let Some(deleted) = &self.deleted else { return Ok(false) };
-        let ordinal = self.footer().ordinal(at).map_err(|error| self.place(store, error.into()))?;
+        let ordinal = self.footer().ordinal(at).map_err(|error| self.stripe_error(store, error.into()))?;
         Ok(deleted.contains(ordinal))
     }
 
     /// Rows of a vector that the delete bitmap has.
     pub fn deleted_of(&self, store: &Store, vector: u32) -> Result<Selection, OrochiError> {
         let Some(deleted) = &self.deleted else { return Ok(Selection::none()) };
-        let range = self.footer().ordinals(vector as usize).map_err(|error| self.place(store, error.into()))?;
+        let range = self.footer().ordinals(vector as usize).map_err(|error| self.stripe_error(store, error.into()))?;
         Ok(deleted.selection(range))
     }
 
@@ -470,7 +464,7 @@ impl OpenStripe {
         }
         let mut source = self.source(store);
         let directory = read_directory(&mut source, self.footer(), column, &mut AlignedBuf::new())
-            .map_err(|error| self.place_column(store, column, error))?;
+            .map_err(|error| self.column_error(store, column, error))?;
         let directory = Rc::new(directory);
         cache::put(self.file, self.meta.blob.id, part, Entry::Directory(directory.clone()));
         Ok(directory)
@@ -479,13 +473,13 @@ impl OpenStripe {
     /// False if the column's Bloom filter says that the stripe has no value with the hash.
     pub fn may_have(&self, store: &Store, column: usize, hash: u64) -> Result<bool, OrochiError> {
         may_have(&mut self.source(store), self.footer(), column, hash, &mut AlignedBuf::new())
-            .map_err(|error| self.place_column(store, column, error))
+            .map_err(|error| self.column_error(store, column, error))
     }
 
     /// Reads all of a column's Bloom filter.
     pub fn check_filter(&self, store: &Store, column: usize) -> Result<(), OrochiError> {
         check_filter(&mut self.source(store), self.footer(), column, &mut AlignedBuf::new())
-            .map_err(|error| self.place_column(store, column, error))
+            .map_err(|error| self.column_error(store, column, error))
     }
 
     /// Statistics of a column, if the stripe has any.
@@ -493,10 +487,10 @@ impl OpenStripe {
         let mut source = self.source(store);
         let (bytes, decoder) = (&mut AlignedBuf::new(), &mut Decoder::default());
         read_statistics(&mut source, self.footer(), column, bytes, decoder)
-            .map_err(|error| self.place_column(store, column, error))
+            .map_err(|error| self.column_error(store, column, error))
     }
 
-    /// A vector of a column, whose values [`Self::finish`] makes ready. Scans pass on the memory of a vector that they are done with.
+    /// Decodes a vector, which [`Self::finish`] must complete. Scans pass a used vector, whose memory is recycled.
     pub fn vector(
         &self,
         store: &Store,
@@ -512,12 +506,12 @@ impl OpenStripe {
             return Ok(found);
         }
         let directory = self.directory(store, column)?;
-        let fail = |error| self.place_column(store, column, error);
+        let fail = |error| self.column_error(store, column, error);
         let entry = directory.entry(vector).map_err(|e| fail(e.into()))?;
         let column_type = &self.footer().column(column).map_err(|e| fail(e.into()))?.column_type;
         let mut source = self.source(store);
-        let mut place = recycled.unwrap_or_default();
-        let memory = Rc::get_mut(&mut place).map(std::mem::take).unwrap_or_default();
+        let mut allocation = recycled.unwrap_or_default();
+        let memory = Rc::get_mut(&mut allocation).map(std::mem::take).unwrap_or_default();
         let found = SCRATCH.with_borrow_mut(|(bytes, decoder)| {
             let found = match (self.meta.far, window) {
                 (None, Some(window)) if Window::suits(entry) => {
@@ -541,17 +535,17 @@ impl OpenStripe {
         if keep == CachePolicy::Shared {
             shared_cache::put(self, column, vector as u32, &found);
         }
-        match Rc::get_mut(&mut place) {
+        match Rc::get_mut(&mut allocation) {
             Some(memory) => *memory = found,
-            None => place = Rc::new(found),
+            None => allocation = Rc::new(found),
         }
         if is_kept {
-            cache::put(self.file, self.meta.blob.id, part, Entry::Vector(place.clone()));
+            cache::put(self.file, self.meta.blob.id, part, Entry::Vector(allocation.clone()));
         }
-        Ok(place)
+        Ok(allocation)
     }
 
-    /// Makes the values of some rows of a vector ready to be used.
+    /// Materializes the values of some rows of a vector.
     pub fn finish(
         &self,
         store: &Store,
@@ -559,36 +553,36 @@ impl OpenStripe {
         mut vector: Rc<Vector>,
         rows: &Selection,
     ) -> Result<Rc<Vector>, OrochiError> {
-        // What others hold too is from the cache, and all of it is ready.
+        // A shared vector comes from the cache, and is complete.
         if let Some(own) = Rc::get_mut(&mut vector) {
-            own.finish(rows).map_err(|error| self.place_column(store, column, error.into()))?;
+            own.finish(rows).map_err(|error| self.column_error(store, column, error.into()))?;
         }
         Ok(vector)
     }
 }
 
-/// Virtual blocks that the interval of a description spans.
+/// Virtual blocks that the interval of a descriptor spans.
 fn span(meta: &StripeMeta) -> (u32, u32) {
     let first = RowNumber(meta.first_row).block();
     (first, RowNumber(meta.last_row).block() - first + 1)
 }
 
-/// Inserts a description; `cid` decides which of our own snapshots see it.
-pub fn insert_meta(store: &Store, meta: &StripeMeta, cid: pg_sys::CommandId) -> pg_sys::ItemPointerData {
+/// Inserts a descriptor; `cid` decides which of our own snapshots see it.
+pub fn insert_meta(store: &Store, meta: &StripeMeta, cid: Cid) -> Tid {
     let bytes = meta.encode().map_err(|error| OrochiError::Internal(error.to_string())).or_raise();
     let (first, blocks) = span(meta);
     note_change();
-    store.insert(Item::stripe_key(first, blocks, meta.stripe_id), &bytes, cid, 0)
+    store.insert(Item::stripe_key(first, blocks, meta.stripe_id), &bytes, cid)
 }
 
-/// Writes a finished stripe under a number of its own: its bytes, then its description.
-pub fn write(store: &Store, finished: &Finished, cid: pg_sys::CommandId) -> StripeMeta {
+/// Writes a finished stripe's blob, then its descriptor with a new stripe id.
+pub fn write(store: &Store, finished: &Finished, cid: Cid) -> StripeMeta {
     let blob = blob::write(store, &finished.pieces, cid);
     complete(store, blob, &finished.summary, cid)
 }
 
-/// Makes a stripe of bytes that have been written.
-pub fn complete(store: &Store, blob: BlobRef, summary: &StripeSummary, cid: pg_sys::CommandId) -> StripeMeta {
+/// Inserts the descriptor of a written blob.
+pub fn complete(store: &Store, blob: BlobRef, summary: &StripeSummary, cid: Cid) -> StripeMeta {
     let meta = StripeMeta::finished(metapage::reserve_stripe(store.table()), blob.id, summary);
     insert_meta(store, &meta, cid);
     counters::add(Counter::StripesWritten, 1);

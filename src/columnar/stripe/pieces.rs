@@ -2,90 +2,89 @@
 
 use super::blob;
 use crate::columnar::store::key::{Item, KeyRange};
-use crate::columnar::store::{Store, Stored, tid};
-use crate::pg::pg_sys;
+use crate::columnar::store::{Store, Stored};
+use crate::pg::access::tid::Tid;
 use crate::pg::transaction::snapshot::Snap;
 use orochi_encoding::BlobRef;
-use pgrx::itemptr::item_pointer_get_both;
 use std::cell::{Cell, RefCell};
 
-/// Streams of more pieces are looked up in the index instead.
+/// Larger blobs are always looked up in the index.
 const MAX_CACHED_PIECES: u64 = 1 << 16;
-/// After so many pieces that were not where they had been the index is asked for all of them again.
+/// The hints are reloaded from the index after this many misses.
 const MAX_MISSES: u32 = 32;
 
-/// Where the pieces of a stream lie, as far as that is known: they are written one after the other, each on a page of its own. In a new table these pages
-/// follow each other; later some of them are ones that VACUUM has found empty. A hint: whoever goes by it looks whether the piece is there.
+/// Location hints for a blob's pieces, which readers verify. Each piece fills a page. The pages are consecutive in a
+/// new table, but not once free space is reused.
 #[derive(Debug)]
 pub struct Pieces {
     blob: BlobRef,
-    /// The block that the first piece has if they follow each other, and their place in it.
+    /// The first piece's block and offset, assuming consecutive pages.
     first: Cell<Option<(i64, u16)>>,
-    /// The place of each, if they do not.
-    places: RefCell<Vec<pg_sys::ItemPointerData>>,
-    /// Pieces that were not where they should have been.
+    /// The TID of each piece, otherwise.
+    tids: RefCell<Vec<Tid>>,
+    /// The number of wrong hints.
     missed: Cell<u32>,
 }
 
 impl Pieces {
-    /// Those of a stream, of which nothing is known yet.
+    /// Starts without hints.
     pub fn new(blob: BlobRef) -> Self {
-        Self { blob, first: Cell::default(), places: RefCell::default(), missed: Cell::default() }
+        Self { blob, first: Cell::default(), tids: RefCell::default(), missed: Cell::default() }
     }
 
     /// Bytes that the hint takes at most.
     pub fn memory(&self) -> usize {
-        blob::pages(self.blob).min(MAX_CACHED_PIECES) as usize * size_of::<pg_sys::ItemPointerData>()
+        blob::pages(self.blob).min(MAX_CACHED_PIECES) as usize * size_of::<Tid>()
     }
 
     /// The block where a piece probably is.
     pub fn block(&self, piece: u32) -> Option<u32> {
-        self.place(piece).map(|place| tid::block(&place))
+        self.tid(piece).map(|tid| tid.block())
     }
 
-    fn place(&self, piece: u32) -> Option<pg_sys::ItemPointerData> {
-        let known = self.places.borrow().get(piece as usize).copied();
+    fn tid(&self, piece: u32) -> Option<Tid> {
+        let known = self.tids.borrow().get(piece as usize).copied();
         known.or_else(|| {
             let (first, offset) = self.first.get()?;
-            Some(tid::place(u32::try_from(first + i64::from(piece)).ok()?, offset))
+            Some(Tid::new(u32::try_from(first + i64::from(piece)).ok()?, offset))
         })
     }
 
-    /// Notes where a piece is.
-    pub fn note(&self, piece: u32, place: pg_sys::ItemPointerData) {
-        let (block, offset) = item_pointer_get_both(place);
+    /// Records where a piece is.
+    pub fn note(&self, piece: u32, tid: Tid) {
+        let (block, offset) = tid.parts();
         self.first.set(Some((i64::from(block) - i64::from(piece), offset)));
     }
 
-    /// The piece, if something is known, and that is right.
+    /// The piece, if there is a correct hint.
     pub fn fetch(&self, store: &Store, piece: u32) -> Option<Stored> {
         self.first.get()?;
-        self.look(store, piece).or_else(|| {
+        self.fetch_cached(store, piece).or_else(|| {
             let missed = self.missed.replace(self.missed.get().wrapping_add(1));
             if !missed.is_multiple_of(MAX_MISSES) {
                 return None;
             }
             self.locate(store);
-            self.look(store, piece)
+            self.fetch_cached(store, piece)
         })
     }
 
-    fn look(&self, store: &Store, piece: u32) -> Option<Stored> {
-        let place = self.place(piece).filter(|place| store.has_block(tid::block(place)))?;
-        let stored = store.fetch(place, Snap::any())?;
+    fn fetch_cached(&self, store: &Store, piece: u32) -> Option<Stored> {
+        let tid = self.tid(piece).filter(|tid| store.has_block(tid.block()))?;
+        let stored = store.fetch(tid, Snap::any())?;
         (stored.item == Item::Blob { blob: self.blob.id, piece }).then_some(stored)
     }
 
-    /// Asks the index for the places of all pieces. While some are there twice, which those are for a while that were packed, it cannot tell.
+    /// Loads all TIDs from the index. That is ambiguous, and clears them, while packed pieces exist twice.
     fn locate(&self, store: &Store) {
         let count = blob::pages(self.blob);
         let Some(last) = count.checked_sub(1).filter(|_| count <= MAX_CACHED_PIECES) else { return };
-        // Who reads the piece without knowing its place meets the same error, if it is one.
-        let mut places = store.places(KeyRange::pieces(self.blob.id, 0, last as u32)).unwrap_or_default();
-        if places.len() as u64 != count {
-            places.clear();
+        // The fallback to an index scan reports any error.
+        let mut tids = store.tids(KeyRange::pieces(self.blob.id, 0, last as u32)).unwrap_or_default();
+        if tids.len() as u64 != count {
+            tids.clear();
         }
-        places.shrink_to_fit();
-        self.places.replace(places);
+        tids.shrink_to_fit();
+        self.tids.replace(tids);
     }
 }

@@ -5,17 +5,17 @@ use crate::columnar::store::Store;
 use crate::pg::error::OrochiError;
 use crate::pg::storage::read_ahead as blocks;
 
-/// Vectors that are asked for at first, for a scan may stop soon.
+/// The first prefetch is small, because the scan may stop early.
 const FIRST_WINDOW: usize = 4;
-/// Vectors that are asked for at once when the scan has gone on.
+/// Maximum number of vectors per prefetch.
 const LAST_WINDOW: usize = 64;
 /// Size of the first prefetch of a cold stripe. Each further one is four times as large, up to the budget.
 const FIRST_COLD_BYTES: u64 = 256 << 10;
 
-/// What a scan of one stripe has asked for.
+/// The prefetch state for one stripe.
 #[derive(Default)]
 pub struct ReadAhead {
-    /// Vectors up to here have been asked for.
+    /// Vectors before this index have been prefetched.
     until: usize,
     window: usize,
     off: bool,
@@ -25,7 +25,7 @@ pub struct ReadAhead {
 }
 
 impl ReadAhead {
-    /// For a scan that begins: nothing is asked for if the server does not want it.
+    /// Local prefetching follows the server's settings.
     pub fn new(store: &Store) -> Self {
         Self {
             cold_start: 0,
@@ -36,7 +36,7 @@ impl ReadAhead {
         }
     }
 
-    /// Called with each of the `vectors` in turn, at `index`; asks for those that follow when all that were asked for are used up.
+    /// Call with each `index` of `vectors` in turn. Prefetches the next window when the previous one is exhausted.
     pub fn reach(
         &mut self,
         store: &Store,

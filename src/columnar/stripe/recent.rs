@@ -4,17 +4,17 @@
 use super::cache::Located;
 use super::{Described, OpenStripe};
 use crate::pg::access::relation::FileId;
-use crate::pg::pg_sys;
+use crate::pg::access::tid::Tid;
 use orochi_encoding::DeleteBitmap;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::rc::{Rc, Weak};
 
-/// Stripes that are remembered.
+/// Maximum number of cached stripes.
 const LIMIT: usize = 128;
 
-/// A stripe, with what the session's cache had of it.
+/// A stripe, with weak references into the session's cache.
 #[derive(Clone)]
 pub struct Recent {
     pub described: Described,
@@ -22,7 +22,7 @@ pub struct Recent {
     deleted: Option<Weak<DeleteBitmap>>,
 }
 
-/// What is searched stands apart from the rest, so that it takes few lines of the processor's cache.
+/// The payload is boxed, so that a search touches few CPU cache lines.
 type Entry = (FileId, RangeInclusive<u64>, Box<Recent>);
 
 thread_local! {
@@ -30,7 +30,7 @@ thread_local! {
 }
 
 impl Recent {
-    /// Opens it without a look into the cache, unless that has let go of it.
+    /// Opens it without a cache lookup; `None` if it has been evicted.
     pub fn open(&self, file: FileId) -> Option<Rc<OpenStripe>> {
         let Described { meta, xmin, .. } = self.described;
         let (footer, deleted) = (self.footer.upgrade()?, self.deleted.as_ref().map(Weak::upgrade));
@@ -47,7 +47,7 @@ impl Recent {
     }
 }
 
-/// A remembered stripe whose interval has the row, other than those already tried. The newer ones come first.
+/// The next untried stripe whose range contains the row, newest first.
 pub fn candidate(file: FileId, row: u64, tried: usize) -> Option<Recent> {
     RECENT.with_borrow(|recent| {
         let with_row = |entry: &&Entry| entry.1.contains(&row) && entry.0 == file;
@@ -55,8 +55,8 @@ pub fn candidate(file: FileId, row: u64, tried: usize) -> Option<Recent> {
     })
 }
 
-/// Remembers a stripe in place of the oldest.
-pub fn note(described: Described, stripe: &OpenStripe) {
+/// Adds a stripe, and evicts the oldest.
+pub fn record(described: Described, stripe: &OpenStripe) {
     let (footer, deleted) = (Rc::downgrade(&stripe.footer), stripe.deleted.as_ref().map(Rc::downgrade));
     let rows = described.meta.first_row..=described.meta.last_row;
     RECENT.with_borrow_mut(|recent| {
@@ -67,9 +67,7 @@ pub fn note(described: Described, stripe: &OpenStripe) {
     });
 }
 
-/// Forgets a stripe that a snapshot did not see any more, or the cache does not have.
-pub fn forget(file: FileId, tid: pg_sys::ItemPointerData) {
-    RECENT.with_borrow_mut(|recent| {
-        recent.retain(|(of, _, it)| *of != file || !crate::columnar::store::tid::same(&it.described.tid, &tid))
-    });
+/// Removes a stripe that is no longer visible or cached.
+pub fn forget(file: FileId, tid: Tid) {
+    RECENT.with_borrow_mut(|recent| recent.retain(|(of, _, it)| *of != file || it.described.tid != tid));
 }

@@ -7,10 +7,10 @@ pub type Key = [u64; 4];
 
 const HEAD: usize = size_of::<Key>() / 8 + 1;
 const BUCKET: usize = 4;
-/// Words for each place in a bucket; the smallest entries take about as many.
+/// Words per bucket slot, about the size of the smallest entries.
 const WORDS_PER_PLACE: usize = 128;
 
-/// Where the entries begin. The first bucket is the count's.
+/// Where the entries begin. The first bucket holds the counter.
 fn arena_start(words: usize) -> usize {
     (words / WORDS_PER_PLACE / BUCKET + 2) * BUCKET
 }
@@ -20,16 +20,16 @@ fn bucket(words: usize, hash: usize) -> std::ops::Range<usize> {
     first..first + BUCKET
 }
 
-/// Bytes of an entry at most: a few larger ones would drive out all others.
+/// The maximum entry size. A few larger entries would evict all others.
 pub fn max_len(words: usize) -> usize {
     (words * 8 / 4).min(1 << 20)
 }
 
-/// Makes a ring without entries.
+/// Initializes an empty ring.
 pub fn clear(ring: &mut [u64]) {
     let start = arena_start(ring.len());
     ring[..start].fill(0);
-    // What the buckets say has been overwritten.
+    // The zeroed buckets now refer to overwritten positions.
     ring[0] = ring.len() as u64;
 }
 

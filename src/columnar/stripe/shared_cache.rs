@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 pub static AREA: SharedWords = SharedWords::new(c"orochi shared cache", settings::shared_cache_bytes, ring::clear);
 
-/// In a key, the column that row numbers stand for.
+/// The column number in the keys of row numbers.
 const ROW_NUMBERS: u32 = u32::MAX;
 
 /// Added to the vector number in the keys of scans, whose entries have another layout.
@@ -21,12 +21,12 @@ const FOR_SCANS: u32 = 1 << 31;
 /// In a key, the vector number of the time at which a column was first scanned.
 const FIRST_SCAN: u32 = u32::MAX;
 
-/// A key, its part, and its hash there.
-type Place = (Key, usize, usize);
+/// A key, its partition, and its hash within that.
+type CacheAddress = (Key, usize, usize);
 
-/// What is frozen is not to be read by accident, from here either.
+/// `None` for a frozen stripe, which must not be readable through the cache.
 #[inline]
-fn place(stripe: &OpenStripe, checksum: u64, column: u32, vector: u32) -> Option<Place> {
+fn address(stripe: &OpenStripe, checksum: u64, column: u32, vector: u32) -> Option<CacheAddress> {
     let pair = |high: u32, low: u32| u64::from(high) << 32 | u64::from(low);
     let file = pair(stripe.file.database, stripe.file.number);
     let key = [checksum, file, stripe.meta.blob.id.into(), pair(column, vector)];
@@ -35,22 +35,22 @@ fn place(stripe: &OpenStripe, checksum: u64, column: u32, vector: u32) -> Option
 }
 
 #[inline]
-fn place_of_values(stripe: &OpenStripe, column: usize, vector: u32) -> Option<Place> {
-    place(stripe, stripe.footer().columns().get(column)?.directory_checksum, column as u32, vector)
+fn values_address(stripe: &OpenStripe, column: usize, vector: u32) -> Option<CacheAddress> {
+    address(stripe, stripe.footer().columns().get(column)?.directory_checksum, column as u32, vector)
 }
 
-fn place_of_rows(stripe: &OpenStripe, vector: usize) -> Option<Place> {
-    place(stripe, stripe.footer().row_block_checksum(vector)?, ROW_NUMBERS, vector as u32)
+fn rows_address(stripe: &OpenStripe, vector: usize) -> Option<CacheAddress> {
+    address(stripe, stripe.footer().row_block_checksum(vector)?, ROW_NUMBERS, vector as u32)
 }
 
-/// Keeps so many bytes unless they are too many.
-fn keep(place: Option<Place>, len: usize, fill: impl FnOnce(&mut [u8])) {
-    if let Some((key, part, hash)) = place.filter(|_| len <= ring::max_len(AREA.part_len())) {
+/// Caches `len` bytes, unless they exceed the maximum entry size.
+fn keep(address: Option<CacheAddress>, len: usize, fill: impl FnOnce(&mut [u8])) {
+    if let Some((key, part, hash)) = address.filter(|_| len <= ring::max_len(AREA.part_len())) {
         AREA.write(part, |words| ring::put(words, hash, &key, len, fill));
     }
 }
 
-/// Hands a value to `take`, nothing for NULL, if its vector is here.
+/// Passes a value to `take`, or `None` for NULL, if its vector is cached.
 #[inline]
 pub fn value<T>(
     stripe: &OpenStripe,
@@ -58,19 +58,19 @@ pub fn value<T>(
     at: Position,
     take: impl FnOnce(Option<&[u8]>) -> Option<T>,
 ) -> Option<T> {
-    let (key, part, hash) = place_of_values(stripe, column, at.vector)?;
+    let (key, part, hash) = values_address(stripe, column, at.vector)?;
     let physical = stripe.footer().columns().get(column)?.column_type.physical;
     AREA.read(part, |words| take(flat::get(ring::get(words, hash, &key)?, physical, at.index.into())?))
 }
 
-/// Keeps a vector all of whose values are ready.
+/// Caches a finished vector.
 pub(super) fn put(stripe: &OpenStripe, column: usize, number: u32, vector: &Vector) {
-    keep(place_of_values(stripe, column, number), flat::len(vector), |bytes| flat::write(vector, bytes));
+    keep(values_address(stripe, column, number), flat::len(vector), |bytes| flat::write(vector, bytes));
 }
 
-/// Which row of a vector has a number, `Some(None)` if none has, if its increasing numbers are here.
+/// The index of a row number in an ascending vector. `Some(None)` if it is absent, and `None` on a cache miss.
 pub(super) fn find_row(stripe: &OpenStripe, vector: usize, number: u64) -> Option<Option<u16>> {
-    let (key, part, hash) = place_of_rows(stripe, vector)?;
+    let (key, part, hash) = rows_address(stripe, vector)?;
     let (least, greatest) = stripe.footer().bounds(vector).ok()?.into_inner();
     let offset = u32::try_from(number.checked_sub(least)?).ok()?;
     AREA.read(part, |words| {
@@ -82,35 +82,35 @@ pub(super) fn find_row(stripe: &OpenStripe, vector: usize, number: u64) -> Optio
     })
 }
 
-/// Keeps them, each as what it adds to the least.
+/// Caches row numbers as offsets from the smallest.
 pub(super) fn put_rows(stripe: &OpenStripe, vector: usize, rows: &RowBlock) {
     let Ok(bounds) = stripe.footer().bounds(vector) else { return };
-    keep(place_of_rows(stripe, vector), rows.len() * size_of::<u32>(), |bytes| {
-        for (place, number) in bytes.as_chunks_mut().0.iter_mut().zip(rows.iter()) {
-            *place = ((number - bounds.start()) as u32).to_ne_bytes();
+    keep(rows_address(stripe, vector), rows.len() * size_of::<u32>(), |bytes| {
+        for (address, number) in bytes.as_chunks_mut().0.iter_mut().zip(rows.iter()) {
+            *address = ((number - bounds.start()) as u32).to_ne_bytes();
         }
     });
 }
 
 /// Records a statement's scan of a column, and returns whether another statement has scanned it recently.
 pub(super) fn mark_scanned(stripe: &OpenStripe, column: usize, statement: i64) -> bool {
-    let (place, time) = (place_of_values(stripe, column, FIRST_SCAN), statement.to_ne_bytes());
+    let (address, time) = (values_address(stripe, column, FIRST_SCAN), statement.to_ne_bytes());
     let found =
-        place.and_then(|(key, part, hash)| AREA.read(part, |words| Some(ring::get(words, hash, &key)? != time)));
+        address.and_then(|(key, part, hash)| AREA.read(part, |words| Some(ring::get(words, hash, &key)? != time)));
     if found.is_none() {
-        keep(place, time.len(), |bytes| bytes.copy_from_slice(&time));
+        keep(address, time.len(), |bytes| bytes.copy_from_slice(&time));
     }
     found == Some(true)
 }
 
 /// Overwrites `into` with what [`put_scanned`] has cached, if that is still here.
 pub(super) fn get_scanned(stripe: &OpenStripe, column: usize, number: u32, into: &mut Vector) -> Option<()> {
-    let (key, part, hash) = place_of_values(stripe, column, number | FOR_SCANS)?;
+    let (key, part, hash) = values_address(stripe, column, number | FOR_SCANS)?;
     let physical = stripe.footer().columns().get(column)?.column_type.physical;
     AREA.read(part, |words| image::read(ring::get(words, hash, &key)?, physical, into))
 }
 
 /// Caches a whole vector of strings, with its dictionary.
 pub(super) fn put_scanned(stripe: &OpenStripe, column: usize, number: u32, vector: &Vector) {
-    keep(place_of_values(stripe, column, number | FOR_SCANS), image::len(vector), |bytes| image::write(vector, bytes));
+    keep(values_address(stripe, column, number | FOR_SCANS), image::len(vector), |bytes| image::write(vector, bytes));
 }

@@ -14,25 +14,24 @@ use std::cell::RefCell;
 use std::collections::HashMap;
 use std::rc::Rc;
 
-/// Tables that are remembered.
+/// Maximum number of cached tables.
 const LIMIT: usize = 4096;
-/// Summaries hold until a share of the rows is new or gone: one in as many.
+/// Summaries stay valid until one in this many rows has been added or removed.
 const CHANGED: u64 = 10;
 
-/// The stripes of a table as they were when summaries began to be made of them.
+/// The state of a table's stripes to which cached summaries apply.
 #[derive(Debug, Clone, Copy)]
 struct Generation {
     file: FileId,
-    /// Its number, which no other generation of the session has.
+    /// Unique within the session.
     number: u32,
-    /// The greatest number of a stream that its stripes are stored in. A stripe whose rows come to it in steps is described anew each time, and then has
-    /// another number of its own.
+    /// The highest blob id. Stripe ids would not do, because each step of a transfer assigns a new one.
     last_blob: u32,
     rows: u64,
 }
 
 #[derive(Default)]
-struct Known {
+struct TableSummaries {
     tables: Option<LruCache<Oid, Generation>>,
     next: u32,
     /// The stripes of tables in the query that is being planned.
@@ -40,31 +39,31 @@ struct Known {
 }
 
 tracked_local! {
-    static KNOWN: RefCell<Known> = RefCell::new(Known::default());
+    static SUMMARIES: RefCell<TableSummaries> = RefCell::new(TableSummaries::default());
 }
 
 /// The stripes that a table had when the planner asked for its size, if it is still planning.
 pub fn listed(table: Oid) -> Option<Rc<[Described]>> {
-    KNOWN.with_borrow(|known| known.lists.get(&table).cloned())
+    SUMMARIES.with_borrow(|known| known.lists.get(&table).cloned())
 }
 
-/// A query has been planned. Raises nothing.
+/// Call after planning a query. Raises nothing.
 #[inline]
 pub fn forget_lists() {
-    if !KNOWN.is_used() {
+    if !SUMMARIES.is_used() {
         return;
     }
-    KNOWN.with_borrow_mut(|known| {
+    SUMMARIES.with_borrow_mut(|known| {
         if !known.lists.is_empty() {
             known.lists = HashMap::new();
         }
     });
 }
 
-/// Notes the stripes that a table has now.
-pub fn note(table: Oid, file: FileId, stripes: &Rc<[Described]>) {
-    KNOWN.with_borrow_mut(|known| {
-        let Known { tables, next, lists } = known;
+/// Records the stripes that a table has now.
+pub fn record(table: Oid, file: FileId, stripes: &Rc<[Described]>) {
+    SUMMARIES.with_borrow_mut(|known| {
+        let TableSummaries { tables, next, lists } = known;
         lists.insert(table, stripes.clone());
         let tables = tables.get_or_insert_with(LruCache::unbounded);
         if stripes.is_empty() {
@@ -85,7 +84,7 @@ pub fn note(table: Oid, file: FileId, stripes: &Rc<[Described]>) {
 }
 
 impl Generation {
-    /// Whether most rows are in stripes that there were, and most that there were still are.
+    /// Whether few rows have been added or removed since.
     fn holds(&self, file: FileId, stripes: &[Described]) -> bool {
         let (mut old, mut new) = (0u64, 0u64);
         for stripe in stripes {
@@ -101,14 +100,15 @@ impl Generation {
 /// Whether a relation had stripes when it was last planned for.
 #[inline]
 pub fn is_noted(table: Oid) -> bool {
-    KNOWN.is_used() && KNOWN.with_borrow(|known| known.tables.as_ref().is_some_and(|tables| tables.contains(&table)))
+    SUMMARIES.is_used()
+        && SUMMARIES.with_borrow(|known| known.tables.as_ref().is_some_and(|tables| tables.contains(&table)))
 }
 
 fn generation(table: Oid) -> Option<Generation> {
-    KNOWN.with_borrow_mut(|known| known.tables.as_mut()?.get(&table).copied())
+    SUMMARIES.with_borrow_mut(|known| known.tables.as_mut()?.get(&table).copied())
 }
 
-/// Average bytes of the values of each column, as found out before, and otherwise as `make` finds out now; 0 if nothing is known.
+/// The cached average width of each column, or 0 if it is unknown. `make` computes them on a miss.
 pub fn widths(table: Oid, make: impl FnOnce() -> Vec<i32>) -> Option<Rc<[i32]>> {
     let Generation { file, number, .. } = generation(table)?;
     if let Some(Entry::Widths(found)) = cache::get(file, number, Part::Widths) {
@@ -119,7 +119,7 @@ pub fn widths(table: Oid, make: impl FnOnce() -> Vec<i32>) -> Option<Rc<[i32]>> 
     Some(made)
 }
 
-/// What was found out about a column, and otherwise what `make` finds out now. `None` if the table has no stripes, or nothing can be said.
+/// The cached summary of a column, which `make` computes on a miss. `None` without stripes or statistics.
 pub fn summary(subject: Subject, make: impl FnOnce() -> Option<Summary>) -> Option<Rc<Summary>> {
     let Generation { file, number, .. } = generation(subject.relation)?;
     let part = Part::Summary(subject);

@@ -8,26 +8,26 @@ use super::cache::{self, Entry, Part};
 use crate::columnar::store::Store;
 use crate::columnar::store::key::{ROWS_PER_BLOCK, RowNumber};
 use crate::columnar::store::tombstones::TombstoneSet;
-use crate::pg::access::heap;
 use crate::pg::access::relation::FileId;
-use crate::pg::pg_sys::TransactionId;
 use crate::pg::server::shmem::Area;
+use crate::pg::transaction::ids::Xid;
 use crate::pg::transaction::snapshot::Snap;
+use crate::pg::transaction::state;
 use crate::pg::{compat, server};
 use orochi_encoding::StripeMeta;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 const COUNTS: usize = 4096;
-/// Row numbers that share a count, of some tables of the server also with others.
+/// Row numbers per counter. Tables may share counters.
 const ROWS_PER_COUNTER: u64 = 1024 * ROWS_PER_BLOCK;
-/// Of a stripe with more neighbourhoods nothing is remembered.
-const MAX_NEIGHBOURHOODS: u64 = 16;
+/// A stripe that spans more counters is not cached.
+const MAX_NEIGHBORHOODS: u64 = 16;
 
 /// How many rows of stripes have been marked as deleted.
 pub static AREA: Area<TombstoneCounts> = Area::new(c"orochi mark counts");
 
-/// How many tombstones have been made, in shared memory.
+/// Counters of inserted tombstones, in shared memory.
 pub struct TombstoneCounts([AtomicU64; COUNTS]);
 
 impl Default for TombstoneCounts {
@@ -37,19 +37,19 @@ impl Default for TombstoneCounts {
 }
 
 impl TombstoneCounts {
-    fn of(&self, file: FileId, neighbourhood: u64) -> &AtomicU64 {
-        &self.0[(file.scattered() + neighbourhood as usize) % COUNTS]
+    fn of(&self, file: FileId, neighborhood: u64) -> &AtomicU64 {
+        &self.0[(file.scattered() + neighborhood as usize) % COUNTS]
     }
 
-    /// Of all rows of a stripe. It never grows less, and grows with each of its parts.
+    /// The sum of a stripe's counters, which changes whenever one of them does.
     fn sum(&self, file: FileId, meta: &StripeMeta) -> Option<u64> {
-        let neighbourhoods = meta.first_row / ROWS_PER_COUNTER..=meta.last_row / ROWS_PER_COUNTER;
-        let few = neighbourhoods.end() - neighbourhoods.start() < MAX_NEIGHBOURHOODS;
-        few.then(|| neighbourhoods.map(|number| self.of(file, number).load(Ordering::Acquire)).sum())
+        let neighborhoods = meta.first_row / ROWS_PER_COUNTER..=meta.last_row / ROWS_PER_COUNTER;
+        let few = neighborhoods.end() - neighborhoods.start() < MAX_NEIGHBORHOODS;
+        few.then(|| neighborhoods.map(|number| self.of(file, number).load(Ordering::Acquire)).sum())
     }
 }
 
-/// Counts a tombstone that has been made. Its transaction must not have committed yet.
+/// Counts an inserted tombstone. Its transaction must not have committed yet.
 pub fn count(file: FileId, row: RowNumber) {
     if let Some(counts) = AREA.get() {
         counts.of(file, row.0 / ROWS_PER_COUNTER).fetch_add(1, Ordering::Release);
@@ -62,7 +62,7 @@ pub struct CachedTombstones {
     dead: Rc<TombstoneSet>,
     count: u64,
     /// All transactions before this one had ended.
-    since: TransactionId,
+    since: Xid,
 }
 
 impl CachedTombstones {
@@ -72,27 +72,27 @@ impl CachedTombstones {
     }
 }
 
-/// Numbers that the workers of one command are told, at most.
-const MAX_TOLD: usize = 1 << 20;
+/// Maximum number of words passed to parallel workers.
+const MAX_SERIALIZED: usize = 1 << 20;
 
-/// What this session knows of a table's tombstones, for the workers of its command, which would have to read them again: of each stripe its blob, its
-/// count, since when that holds, how many numbers its set has, and these.
-pub fn tell(store: &Store) -> Vec<u64> {
+/// Serializes a table's cached tombstones, so that parallel workers need not read them. Each stripe has its blob id,
+/// count, `since`, length and words.
+pub fn serialize(store: &Store) -> Vec<u64> {
     let mut words = Vec::new();
     for (blob, known) in cache::tombstones(store.relation().file()) {
         let len = 2 * known.dead.words().len();
-        let fits = words.len() + len <= MAX_TOLD;
-        // They may as well read what there is no memory for.
+        let fits = words.len() + len <= MAX_SERIALIZED;
+        // Workers read whatever is omitted.
         if fits && words.try_reserve(len + 4).is_ok() {
-            words.extend([u64::from(blob), known.count, u64::from(known.since.into_inner()), len as u64]);
+            words.extend([u64::from(blob), known.count, u64::from(known.since.to_u32()), len as u64]);
             words.extend(known.dead.words().iter().flat_map(|(word, bits)| [*word, *bits]));
         }
     }
     words
 }
 
-/// Remembers what the leader of this worker's command knows.
-pub fn learn(store: &Store, mut words: &[u64]) {
+/// Caches what the leader has serialized.
+pub fn restore(store: &Store, mut words: &[u64]) {
     while let [blob, count, since, len, rest @ ..] = words
         && let Some((rows, rest)) = rest.split_at_checked(*len as usize)
     {
@@ -109,7 +109,7 @@ pub fn learn(store: &Store, mut words: &[u64]) {
 /// The tombstones of a stripe that the snapshot sees.
 pub fn of_stripe(store: &Store, meta: &StripeMeta, snapshot: Snap) -> Rc<TombstoneSet> {
     let may_remember =
-        snapshot.is_plain() && !heap::is_serializable() && !compat::snapshots_expire() && !server::in_recovery();
+        snapshot.is_plain() && !state::is_serializable() && !compat::snapshots_expire() && !server::in_recovery();
     let file = store.relation().file();
     // The count has to be read before the tombstones are.
     let count = AREA.get().filter(|_| may_remember).and_then(|counts| counts.sum(file, meta));
@@ -128,7 +128,7 @@ pub fn of_stripe(store: &Store, meta: &StripeMeta, snapshot: Snap) -> Rc<Tombsto
             file,
             blob,
             part,
-            Entry::Tombstones(CachedTombstones { dead: dead.clone(), count, since: snapshot.oldest() }),
+            Entry::Tombstones(CachedTombstones { dead: dead.clone(), count, since: snapshot.oldest().into() }),
         );
     }
     dead

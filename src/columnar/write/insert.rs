@@ -4,94 +4,68 @@ use super::route::{Route, count_stripe, route};
 use super::{pressure, write_buffer};
 use crate::columnar::store::key::{Item, KeyRange, RowNumber};
 use crate::columnar::store::row::{self, First};
-use crate::columnar::store::slot::{self, System};
-use crate::columnar::store::{Store, numbers, tid};
+use crate::columnar::store::slot::{SystemColumns, TableSlot};
+use crate::columnar::store::{Store, numbers};
 use crate::monitor::counters::{self, Counter};
+use crate::pg::Rel;
 use crate::pg::access::{heap, speculative};
-use crate::pg::executor::values::PallocTuple;
+use crate::pg::transaction::ids::{Cid, Xid};
 use crate::pg::transaction::snapshot::Snap;
-use crate::pg::{Rel, pg_sys};
 
 /// Inserts the rows in some slots and sets the slots' TIDs.
-///
-/// # Safety
-/// The slots must be non-empty slots of the table's row type.
-pub unsafe fn insert(table: Rel, slots: &[*mut pg_sys::TupleTableSlot], cid: pg_sys::CommandId) {
+pub fn insert(table: Rel, slots: &[TableSlot], cid: Cid) {
     let mut rest = slots;
     while !rest.is_empty() {
-        // SAFETY: the caller's promise.
-        let taken = unsafe {
-            match route(table, cid, rest.len()) {
-                Route::RowStore(count) => {
-                    for slot in rest.iter().take(count) {
-                        let row = into_row_store(table, *slot, cid, First::Insert);
-                        finish(table, &[*slot], row, cid);
-                    }
-                    count
+        let taken = match route(table, cid, rest.len()) {
+            Route::RowStore(count) => {
+                for slot in rest.iter().take(count) {
+                    let row = into_row_store(table, *slot, cid, First::Insert);
+                    finish(table, &[*slot], row, cid);
                 }
-                Route::Buffer(stripes) => {
-                    let pushed = write_buffer::push(table, rest, cid, stripes);
-                    if pushed.closed {
-                        count_stripe(table);
-                    }
-                    finish(table, rest.get(..pushed.count).unwrap_or_default(), pushed.first, cid);
-                    pushed.count
+                count
+            }
+            Route::Buffer(stripes) => {
+                let pushed = write_buffer::push(table, rest, cid, stripes);
+                if pushed.closed {
+                    count_stripe(table);
                 }
+                finish(table, rest.get(..pushed.count).unwrap_or_default(), pushed.first, cid);
+                pushed.count
             }
         };
         rest = rest.get(taken..).unwrap_or_default();
     }
 }
 
-/// Inserts a row on probation (ON CONFLICT).
-///
-/// # Safety
-/// As for [`insert`].
-pub unsafe fn insert_speculative(table: Rel, slot: *mut pg_sys::TupleTableSlot, cid: pg_sys::CommandId, token: u32) {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let row = into_row_store(table, slot, cid, First::Speculate(token));
-        finish(table, &[slot], row, cid);
-    }
+/// Inserts a row speculatively, for ON CONFLICT.
+pub fn insert_speculative(table: Rel, slot: TableSlot, cid: Cid, token: u32) {
+    let row = into_row_store(table, slot, cid, First::Speculate(token));
+    finish(table, &[slot], row, cid);
 }
 
-/// # Safety
-/// As for [`insert`].
-unsafe fn into_row_store(
-    table: Rel,
-    slot: *mut pg_sys::TupleTableSlot,
-    cid: pg_sys::CommandId,
-    first: First,
-) -> RowNumber {
+fn into_row_store(table: Rel, slot: TableSlot, cid: Cid, first: First) -> RowNumber {
     pressure::admit(table, cid);
     let store = Store::open_for_write(table);
     let number = numbers::next(table);
-    // SAFETY: the caller's promise.
-    let tuple = unsafe { PallocTuple::from_slot(table, slot) };
+    let tuple = slot.to_tuple(table);
     row::insert(&store, number, tuple.image(), cid, first);
     counters::add(Counter::RowsInsertedRowStore, 1);
     number
 }
 
-/// Tells the slots where their rows are, whose numbers begin with `first`, and others that there are rows.
-///
-/// # Safety
-/// As for [`insert`].
-unsafe fn finish(table: Rel, slots: &[*mut pg_sys::TupleTableSlot], first: RowNumber, cid: pg_sys::CommandId) {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let xmin = pg_sys::GetCurrentTransactionId();
-        for (slot, row) in slots.iter().zip(first.0..) {
-            (**slot).tts_tid = tid::to_tid(RowNumber(row));
-            (**slot).tts_tableOid = table.oid();
-            slot::set_system(*slot, System { xmin, xmax: pg_sys::InvalidTransactionId, cid });
-        }
-        pg_sys::pgstat_count_heap_insert(table.raw(), slots.len() as i64);
-        heap::check_serializable_write(table, None);
+/// Sets the slots' TIDs from `first` on, counts the rows, and checks for serialization conflicts.
+fn finish(table: Rel, slots: &[TableSlot], first: RowNumber, cid: Cid) {
+    let xmin = Xid::current();
+    for (slot, row) in slots.iter().zip(first.0..) {
+        slot.set_row(RowNumber(row));
+        slot.set_table(table.oid());
+        slot.set_system(SystemColumns { xmin, xmax: Xid::INVALID, cid });
     }
+    table.count_inserted(slots.len() as u64);
+    heap::check_serializable_write(table, None);
 }
 
-/// Confirms or withdraws a row inserted on probation.
+/// Confirms or aborts a speculative insertion.
 pub fn complete_speculative(table: Rel, row: RowNumber, succeeded: bool) {
     let store = Store::open_for_write(table);
     let mut items = store.scan(KeyRange::row(row), Snap::any());
@@ -104,12 +78,11 @@ pub fn complete_speculative(table: Rel, row: RowNumber, succeeded: bool) {
         }
     }
     drop(items);
-    for mut at in tids {
+    for at in tids {
         if succeeded {
             speculative::confirm(store.relation(), at);
         } else {
-            // SAFETY: the tuples are ours and were inserted on probation (parts after the first are withdrawn with it).
-            unsafe { pg_sys::heap_abort_speculative(store.relation().raw(), &mut at) };
+            speculative::abort(store.relation(), at);
         }
     }
 }

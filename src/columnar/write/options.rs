@@ -10,7 +10,7 @@ use std::fmt;
 /// Name of the label provider.
 pub const PROVIDER: &std::ffi::CStr = c"orochi";
 
-/// What a table asks for; what it does not say the settings decide.
+/// A table's options. Settings supply the defaults.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Options {
     compression: Option<Method>,
@@ -63,7 +63,6 @@ impl Options {
         Ok(options)
     }
 
-    /// Sets one of them.
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), OrochiError> {
         match name {
             "compression" => {
@@ -90,7 +89,7 @@ impl Options {
 
     /// Options of a table.
     pub fn of(table: Rel) -> Self {
-        label::get(table.lasting_oid(), 0, PROVIDER).map_or_else(Self::default, |text| Self::parse(&text).or_raise())
+        label::get(table.stable_oid(), 0, PROVIDER).map_or_else(Self::default, |text| Self::parse(&text).or_raise())
     }
 
     /// Compression of new stripes.

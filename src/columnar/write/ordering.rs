@@ -7,20 +7,19 @@ use crate::columnar::stripe::columns;
 use crate::columnar::write::options::PROVIDER;
 use crate::pg::catalog::label;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::executor::values;
 use crate::pg::sort::SortKey;
-use crate::pg::{LockMode, OidExt, OpenRel, Rel, compat, pg_sys};
+use crate::pg::{LockMode, OidExt, OpenRel, Rel, catalog, compat, pg_sys};
 use orochi_encoding::has_equality_hash;
 use std::ffi::CStr;
 use std::fmt;
 
-/// Columns of a list at most.
+/// Maximum number of columns per option.
 const MAX_KEYS: usize = 16;
 
-/// What a column is for.
+/// The option that lists a column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
-    /// Rows with equal values lie together.
+    /// Rows with equal values are stored together.
     Segment,
     /// Rows of a segment are sorted by it.
     Order,
@@ -28,7 +27,6 @@ pub enum Role {
     Filter,
 }
 
-/// All roles.
 pub const ROLES: [Role; 3] = [Role::Segment, Role::Order, Role::Filter];
 
 impl Role {
@@ -113,11 +111,11 @@ fn parse_list(role: Role, text: &str) -> Result<Vec<Named>, OrochiError> {
     Ok(keys)
 }
 
-/// What the label of a column says.
+/// One item of a column's label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Labelled {
     role: Role,
-    place: usize,
+    position: usize,
     direction: Direction,
 }
 
@@ -126,26 +124,26 @@ impl Labelled {
         let (option, rest) = text.split_once('=')?;
         let role = ROLES.into_iter().find(|role| role.option() == option.trim())?;
         let rest = rest.trim();
-        let (place, direction) = rest.split_once(' ').unwrap_or((rest, ""));
-        let place = place.parse().ok().filter(|place| (1..=MAX_KEYS).contains(place))?;
-        Some(Self { role, place, direction: Direction::parse(direction)? })
+        let (position, direction) = rest.split_once(' ').unwrap_or((rest, ""));
+        let position = position.parse().ok().filter(|position| (1..=MAX_KEYS).contains(position))?;
+        Some(Self { role, position, direction: Direction::parse(direction)? })
     }
 }
 
 impl fmt::Display for Labelled {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}={}{}", self.role.option(), self.place, self.direction)
+        write!(f, "{}={}{}", self.role.option(), self.position, self.direction)
     }
 }
 
-/// What a label says of a column's roles, at most one of each kind; `None` if it says anything else.
+/// Parses a column's label; `None` if it is invalid or repeats a role.
 fn parse_label(text: &str) -> Option<Vec<Labelled>> {
     let all: Vec<Labelled> = text.split(',').map(Labelled::parse).collect::<Option<_>>()?;
     let repeated = all.iter().enumerate().any(|(index, one)| all[..index].iter().any(|other| other.role == one.role));
     (!repeated).then_some(all)
 }
 
-/// Gives a column the label that says what its roles are; none without any.
+/// Stores a column's roles in its label, or removes the label.
 fn set_label(table: Rel, attribute: i16, labels: &[Labelled]) {
     let text = labels.iter().map(Labelled::to_string).collect::<Vec<_>>().join(", ");
     label::set(table.oid(), attribute.into(), PROVIDER, (!text.is_empty()).then_some(text.as_str()));
@@ -160,31 +158,30 @@ struct Key {
 /// The roles of a table's columns by kind, segments first.
 fn keys(table: Rel) -> Vec<Key> {
     let mut keys = Vec::new();
-    for attribute in attributes(table).iter().filter(|attribute| !attribute.attisdropped) {
-        let text = label::get(table.lasting_oid(), attribute.attnum.into(), PROVIDER);
+    for attribute in table.descriptor().attributes().iter().filter(|attribute| !attribute.attisdropped) {
+        let text = label::get(table.stable_oid(), attribute.attnum.into(), PROVIDER);
         let labels = text.as_deref().and_then(parse_label).unwrap_or_default();
         keys.extend(labels.into_iter().map(|label| Key { attribute: attribute.attnum, label }));
     }
-    keys.sort_by_key(|key| (key.label.role, key.label.place, key.attribute));
+    keys.sort_by_key(|key| (key.label.role, key.label.position, key.attribute));
     keys
 }
 
-/// For each column of a table whether its stripes are to have a Bloom filter of it: the option names it, or an index has it.
+/// For each column, whether it gets Bloom filters: it is listed in the option, or indexed.
 pub fn filtered(table: Rel) -> Vec<bool> {
-    let indexed = compat::indexed_columns(OpenRel::table(table.lasting_oid(), LockMode::NoLock).rel());
+    let indexed = compat::indexed_columns(OpenRel::table(table.stable_oid(), LockMode::NoLock).rel());
     let named = keys(table);
     let is_named = |number| named.iter().any(|key| key.label.role == Role::Filter && key.attribute == number);
-    attributes(table).iter().map(|a| is_named(a.attnum) || indexed.contains(&a.attnum)).collect()
+    table.descriptor().attributes().iter().map(|a| is_named(a.attnum) || indexed.contains(&a.attnum)).collect()
 }
 
-/// The same key in the order of the values' bytes: where equal values are to lie together any order will do, and this one takes the shortest time.
+/// Grouping equal values works in any order, and the collation "C" is the fastest.
 fn in_byte_order(key: SortKey) -> SortKey {
-    // SAFETY: a catalog look-up.
-    let may = key.collation.is_valid() && unsafe { pg_sys::get_collation_isdeterministic(key.collation) };
-    if may { SortKey { collation: pg_sys::C_COLLATION_OID, ..key } } else { key }
+    let is_deterministic = key.collation.is_valid() && catalog::is_deterministic(key.collation);
+    if is_deterministic { SortKey { collation: pg_sys::C_COLLATION_OID, ..key } } else { key }
 }
 
-/// What the rows of a table's stripes are sorted by.
+/// The sort keys of a table's stripes.
 pub fn sort_keys(table: Rel) -> Vec<SortKey> {
     keys(table)
         .iter()
@@ -210,15 +207,15 @@ pub fn list(table: Rel, role: Role) -> String {
 pub fn set_list(table: Rel, role: Role, text: &str) {
     let named = parse_list(role, text).or_raise();
     let mut wanted = Vec::new();
-    for (key, place) in named.iter().zip(1..) {
-        let found = attributes(table).iter().find(|a| !a.attisdropped && name(a) == key.column);
+    for (key, position) in named.iter().zip(1..) {
+        let found = table.descriptor().attributes().iter().find(|a| !a.attisdropped && name(a) == key.column);
         let attribute = found.ok_or_else(|| OrochiError::InvalidOption {
             what: format!("column \"{}\" of table \"{}\" does not exist", key.column, table.name()),
             hint: "Use columns of the table in segment_by, order_by and bloom_filter.".into(),
         });
         let attribute = attribute.or_raise();
         require_type(table, attribute, role);
-        wanted.push((attribute.attnum, Labelled { role, place, direction: key.direction }));
+        wanted.push((attribute.attnum, Labelled { role, position, direction: key.direction }));
     }
     let mut old = keys(table);
     let others = |old: &[Key], attribute| -> Vec<Labelled> {
@@ -236,7 +233,7 @@ pub fn set_list(table: Rel, role: Role, text: &str) {
     }
 }
 
-/// Raises an error unless a label may be that of a column.
+/// Raises an error unless the label is valid for the column.
 pub fn check_label(table: Rel, attribute_number: i32, text: &str) {
     let Some(labels) = parse_label(text) else {
         OrochiError::InvalidOption {
@@ -250,7 +247,7 @@ pub fn check_label(table: Rel, attribute_number: i32, text: &str) {
     }
 }
 
-/// Takes all roles from a table's columns.
+/// Removes all roles from a table's columns.
 pub fn forget(table: Rel) {
     let mut labelled: Vec<i16> = keys(table).iter().map(|key| key.attribute).collect();
     labelled.sort_unstable();
@@ -258,26 +255,19 @@ pub fn forget(table: Rel) {
     labelled.into_iter().for_each(|attribute| set_label(table, attribute, &[]));
 }
 
-fn attributes<'a>(table: Rel) -> &'a [pg_sys::FormData_pg_attribute] {
-    // SAFETY: the descriptor is valid while the table is open, which is longer than anybody here looks at it.
-    unsafe { values::attributes(table.desc()) }
-}
-
 fn attribute<'a>(table: Rel, number: i16) -> Option<&'a pg_sys::FormData_pg_attribute> {
-    attributes(table).get(usize::try_from(number).ok()?.checked_sub(1)?)
+    table.descriptor().attributes().get(usize::try_from(number).ok()?.checked_sub(1)?)
 }
 
 fn name(attribute: &pg_sys::FormData_pg_attribute) -> String {
-    // SAFETY: names end with a NUL byte.
+    // SAFETY: `attname` is a `name`, which is NUL-terminated.
     unsafe { CStr::from_ptr(attribute.attname.data.as_ptr()) }.to_string_lossy().into_owned()
 }
 
 /// How to sort by a column; `None` if its type has no order.
 fn sort_key(attribute: &pg_sys::FormData_pg_attribute, direction: Direction) -> Option<SortKey> {
-    let flags = pg_sys::TYPECACHE_LT_OPR | pg_sys::TYPECACHE_GT_OPR;
-    // SAFETY: a catalog look-up; entries of the type cache live as long as the process.
-    let operators = unsafe { &*pg_sys::lookup_type_cache(attribute.atttypid, flags as i32) };
-    let operator = if direction.descending { operators.gt_opr } else { operators.lt_opr };
+    let (less, greater) = catalog::types::ordering_operators(attribute.atttypid);
+    let operator = if direction.descending { greater } else { less };
     operator.is_valid().then_some(SortKey {
         attribute: attribute.attnum,
         operator,

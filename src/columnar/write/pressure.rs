@@ -9,21 +9,23 @@ use crate::columnar::settings;
 use crate::columnar::store::activity;
 use crate::monitor::counters::{self, Counter};
 use crate::monitor::metrics::MetricRow;
+use crate::pg::pg_sys::Oid;
 use crate::pg::server::process;
 use crate::pg::server::shmem::Area;
-use crate::pg::{Rel, pg_sys};
+use crate::pg::transaction::ids::Cid;
+use crate::pg::{Rel, server};
 use crate::workers::registry;
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Tables that are counted at the same time; writers to further ones are never delayed.
+/// Maximum number of tracked tables. Writes to others are never delayed.
 const TABLES: usize = 1024;
-/// Entries that a table can have, from its hash on.
+/// The probe length of the hash table.
 const PROBES: usize = 16;
-/// A statement is delayed by this at the most, which it is when twice as many rows wait as the limit allows.
+/// The maximum delay per statement, reached at twice the limit.
 const LONGEST_DELAY: Duration = Duration::from_millis(100);
-/// Rows that a session counts by itself before it adds them to the shared count.
+/// Rows that a session counts locally before it updates the shared count.
 const SHARE: u64 = 64;
 
 /// Rows waiting in one row store.
@@ -47,19 +49,19 @@ impl Default for Backlogs {
 }
 
 impl Backlogs {
-    fn places(table: u64) -> impl Iterator<Item = usize> {
+    fn probe_sequence(table: u64) -> impl Iterator<Item = usize> {
         // Fibonacci hashing.
         let hash = (table.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32) as usize;
         (0..PROBES).map(move |step| (hash + step) % TABLES)
     }
 
     fn find(&self, table: u64) -> Option<&Entry> {
-        Self::places(table).map(|at| &self.0[at]).find(|entry| entry.table.load(Ordering::Relaxed) == table)
+        Self::probe_sequence(table).map(|at| &self.0[at]).find(|entry| entry.table.load(Ordering::Relaxed) == table)
     }
 
     fn find_or_claim(&self, table: u64) -> Option<&Entry> {
         self.find(table).or_else(|| {
-            Self::places(table).map(|at| &self.0[at]).find(|entry| {
+            Self::probe_sequence(table).map(|at| &self.0[at]).find(|entry| {
                 entry.table.compare_exchange(0, table, Ordering::Relaxed, Ordering::Relaxed).is_ok_and(|_| {
                     entry.rows.store(0, Ordering::Relaxed);
                     true
@@ -72,10 +74,10 @@ impl Backlogs {
         self.find_or_claim(table).map_or(0, |entry| entry.rows.fetch_add(rows, Ordering::Relaxed) + rows)
     }
 
-    fn take_off(&self, table: u64, rows: u64) {
+    fn subtract(&self, table: u64, rows: u64) {
         if let Some(entry) = self.find(table) {
             let less = |now: u64| Some(now.saturating_sub(rows));
-            // The closure never declines.
+            // The closure never returns `None`.
             let _ = entry.rows.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
         }
     }
@@ -108,24 +110,23 @@ thread_local! {
     /// Table and rows that this session has not yet shared.
     static PENDING: Cell<(u64, u64)> = const { Cell::new((0, 0)) };
     /// The command of this transaction that has been admitted.
-    static ADMITTED: Cell<Option<pg_sys::CommandId>> = const { Cell::new(None) };
+    static ADMITTED: Cell<Option<Cid>> = const { Cell::new(None) };
 }
 
 fn database() -> u32 {
-    // SAFETY: a plain variable of the process.
-    unsafe { pg_sys::MyDatabaseId }.to_u32()
+    server::database::current().to_u32()
 }
 
-fn key(table: pg_sys::Oid) -> u64 {
+fn key(table: Oid) -> u64 {
     u64::from(database()) << 32 | u64::from(table.to_u32())
 }
 
-/// Counts a row that a statement is about to write to the table's row store, and delays the statement if too many wait.
+/// Counts a row for the row store, and delays the statement if the backlog is too large.
 ///
 /// A statement is delayed once, before its first row: the mover can take none of its rows before it ends.
-pub fn admit(table: Rel, cid: pg_sys::CommandId) {
+pub fn admit(table: Rel, cid: Cid) {
     let Some(shared) = AREA.get() else { return };
-    // The mover leaves temporary tables alone.
+    // The mover ignores temporary tables.
     if table.is_temporary() {
         return;
     }
@@ -153,7 +154,7 @@ fn share_pending() {
     }
 }
 
-/// The transaction is over.
+/// Call when the transaction ends.
 pub fn forget_statement() {
     share_pending();
     ADMITTED.set(None);
@@ -169,7 +170,7 @@ fn delay(waiting: u64) {
     process::wait(pause);
 }
 
-/// The delay grows from nothing at the limit to the longest one at twice the limit. A limit of 0 means none.
+/// The delay grows linearly from zero at the limit to the maximum at twice the limit. A limit of 0 disables it.
 fn delay_for(waiting: u64, limit: u64) -> Duration {
     if limit == 0 || waiting <= limit {
         return Duration::ZERO;
@@ -178,25 +179,25 @@ fn delay_for(waiting: u64, limit: u64) -> Duration {
     Duration::from_millis((LONGEST_DELAY.as_millis() as f64 * share).ceil() as u64)
 }
 
-/// Waiting is for nothing where no mover runs.
+/// A delay is useless without a mover.
 fn has_mover() -> bool {
     registry::get().is_some_and(|registry| registry.has_worker(database()))
 }
 
-/// Rows that wait in the table's row store, as far as is known.
-pub fn waiting(table: pg_sys::Oid) -> u64 {
+/// The estimated backlog of a table.
+pub fn waiting(table: Oid) -> u64 {
     AREA.get().map_or(0, |shared| shared.waiting(key(table)))
 }
 
-/// Rows have left the table's row store, or were not in it.
-pub fn take_off(table: Rel, rows: u64) {
+/// Subtracts rows that were moved or not found.
+pub fn subtract(table: Rel, rows: u64) {
     if let Some(shared) = AREA.get() {
-        shared.take_off(key(table.oid()), rows);
+        shared.subtract(key(table.oid()), rows);
     }
 }
 
 /// Forgets the tables of this database that are not in `tables`.
-pub fn keep_only(tables: &[pg_sys::Oid]) {
+pub fn keep_only(tables: &[Oid]) {
     if let Some(shared) = AREA.get() {
         shared.prune(database(), |oid| tables.iter().any(|table| table.to_u32() == oid));
     }
@@ -222,12 +223,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counts_mend_themselves() {
+    fn counts_correct_themselves() {
         let backlogs = Box::new(Backlogs::default());
         assert_eq!(backlogs.waiting(7), 0);
         assert_eq!((backlogs.add(7, 10), backlogs.add(7, 5), backlogs.add(8, 1)), (10, 15, 1));
-        backlogs.take_off(7, 12);
-        backlogs.take_off(8, 12);
+        backlogs.subtract(7, 12);
+        backlogs.subtract(8, 12);
         assert_eq!((backlogs.waiting(7), backlogs.waiting(8)), (3, 0));
     }
 

@@ -4,30 +4,29 @@ use super::write_buffer::FIRST_STRIPES;
 use crate::columnar::settings;
 use crate::columnar::store::activity;
 use crate::pg::access::relation::FileId;
-use crate::pg::ffi::infallible;
-use crate::pg::{LockMode, OpenRel, Rel, pg_sys};
+use crate::pg::transaction::ids::{Cid, SubXid};
+use crate::pg::{LockMode, OpenRel, Rel};
 use hashbrown::HashMap;
 use std::cell::RefCell;
 
 /// What one statement has written to one table.
 #[derive(Clone, Copy)]
 struct Progress {
-    cid: pg_sys::CommandId,
-    subtransaction: pg_sys::SubTransactionId,
+    cid: Cid,
+    subtransaction: SubXid,
     rows: usize,
     deleted: usize,
     stripes: usize,
     /// Unknown until a row is about to go through a buffer.
     may_buffer: Option<bool>,
-    /// How often somebody had to read what the statement had just written.
+    /// How often a read forced the statement's buffer to be flushed.
     interrupted: usize,
 }
 
-/// A statement whose rows are read while it runs goes on in the row store after this many interruptions, lest each read
-/// leave a tiny stripe.
+/// After this many forced flushes a statement uses the row store, so that each read does not leave a tiny stripe.
 const MAX_INTERRUPTIONS: usize = 4;
 
-/// So many rows of a statement get tombstones of their own, which are smaller than bulk tombstones with one row each.
+/// A statement's first deletions get single tombstones, which are smaller than bulk tombstones with one row each.
 const SINGLE_DELETIONS: usize = 100;
 
 thread_local! {
@@ -41,20 +40,20 @@ pub fn forget_progress() {
 
 /// Where the next rows of a statement go.
 pub enum Route {
-    /// As many of them go to the row store.
+    /// This many rows go to the row store.
     RowStore(usize),
-    /// They go through a buffer; so many stripes were written so far.
+    /// They go to a write buffer. The statement has filled this many stripes so far.
     Buffer(usize),
 }
 
-/// Decides about the next rows of a statement, of which there are `count`.
-pub fn route(table: Rel, cid: pg_sys::CommandId, count: usize) -> Route {
+/// Routes a statement's next `count` rows.
+pub fn route(table: Rel, cid: Cid, count: usize) -> Route {
     with_progress(table, cid, |progress| {
-        let room = settings::row_store_rows().saturating_sub(progress.rows).min(count);
+        let available = settings::row_store_rows().saturating_sub(progress.rows).min(count);
         progress.rows += count;
-        if room > 0 {
-            progress.rows -= count - room;
-            return Route::RowStore(room);
+        if available > 0 {
+            progress.rows -= count - available;
+            return Route::RowStore(available);
         }
         match *progress.may_buffer.get_or_insert_with(|| may_buffer(table)) {
             true => Route::Buffer(progress.stripes),
@@ -64,7 +63,7 @@ pub fn route(table: Rel, cid: pg_sys::CommandId, count: usize) -> Route {
 }
 
 /// Counts a row that a statement is about to delete; true if there have been enough for bulk tombstones.
-pub fn deletes_many(table: Rel, cid: pg_sys::CommandId) -> bool {
+pub fn deletes_many(table: Rel, cid: Cid) -> bool {
     with_progress(table, cid, |progress| {
         progress.deleted += 1;
         progress.deleted > SINGLE_DELETIONS.min(settings::row_store_rows())
@@ -72,12 +71,11 @@ pub fn deletes_many(table: Rel, cid: pg_sys::CommandId) -> bool {
 }
 
 #[inline]
-fn with_progress<T>(table: Rel, cid: pg_sys::CommandId, work: impl FnOnce(&mut Progress) -> T) -> T {
+fn with_progress<T>(table: Rel, cid: Cid, work: impl FnOnce(&mut Progress) -> T) -> T {
     activity::note_change();
-    // SAFETY: rows are written inside a transaction.
-    let subtransaction = unsafe { infallible::GetCurrentSubTransactionId() };
+    let subtransaction = SubXid::current();
     PROGRESS.with_borrow_mut(|map| {
-        // Of a table that is rewritten every row comes at once, and nobody reads them meanwhile.
+        // A table rewrite loads all rows at once without concurrent reads, so it starts with full stripes.
         let (rows, stripes) = if table.is_successor() { (settings::row_store_rows(), FIRST_STRIPES) } else { (0, 0) };
         let fresh = || Progress { cid, subtransaction, rows, deleted: 0, stripes, may_buffer: None, interrupted: 0 };
         let progress = map.entry(table.file()).or_insert_with(fresh);
@@ -88,7 +86,7 @@ fn with_progress<T>(table: Rel, cid: pg_sys::CommandId, work: impl FnOnce(&mut P
     })
 }
 
-/// Notes that a table was read while a statement was filling it.
+/// Records that a table was read while a statement was filling it.
 pub fn note_interruption(table: Rel) {
     PROGRESS.with_borrow_mut(|map| {
         if let Some(progress) = map.get_mut(&table.file()) {
@@ -101,9 +99,8 @@ pub fn note_interruption(table: Rel) {
 }
 
 /// How many stripes a command of the current subtransaction has filled in a table, if it did nothing else since.
-pub fn stripes_filled(table: Rel, cid: pg_sys::CommandId) -> usize {
-    // SAFETY: an INSERT runs inside a transaction.
-    let subtransaction = unsafe { infallible::GetCurrentSubTransactionId() };
+pub fn stripes_filled(table: Rel, cid: Cid) -> usize {
+    let subtransaction = SubXid::current();
     PROGRESS.with_borrow(|map| {
         let progress = map.get(&table.file()).filter(|p| p.cid == cid && p.subtransaction == subtransaction);
         progress.map_or(0, |progress| progress.stripes)
@@ -119,8 +116,8 @@ pub fn count_stripe(table: Rel) {
     });
 }
 
-/// A table whose triggers may read it before every row keeps to the row store, and so does one with an index that needs the
-/// values of rows that others are inserting: an exclusion constraint compares them, BRIN summarises them.
+/// Rows stay in the row store if BEFORE ROW triggers may read the table, or an index needs the values of concurrent
+/// insertions: an exclusion constraint or BRIN.
 fn may_buffer(table: Rel) -> bool {
     !table.has_before_row_triggers() && !needs_values_at_once(table)
 }

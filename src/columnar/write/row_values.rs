@@ -1,13 +1,14 @@
 //! Converts a slot's datums to values for the stripe writer.
 
-use crate::pg::executor::values;
+use crate::pg::executor::{Descriptor, values};
 use crate::pg::pg_sys;
+use crate::pg::pg_sys::Datum;
 use orochi_encoding::{ColumnType, MAX_SHORT_CONTENT, Physical, Value};
 
 /// Values and NULL flags of a row, dropped columns included.
-pub type Row<'a> = (&'a [pg_sys::Datum], &'a [bool]);
+pub type Row<'a> = (&'a [Datum], &'a [bool]);
 
-/// Hands out the values of one row at a time.
+/// Converts the values of one row at a time.
 pub struct RowValues {
     columns: Vec<Column>,
     /// Copies of values that were stored out of line, or compressed.
@@ -23,12 +24,8 @@ struct Column {
 
 impl RowValues {
     /// For rows of a descriptor whose columns have the given stored types.
-    ///
-    /// # Safety
-    /// `desc` must be valid.
-    pub unsafe fn new(desc: pg_sys::TupleDesc, types: &[ColumnType]) -> Self {
-        // SAFETY: the caller's promise.
-        let attributes = unsafe { values::attributes(desc) };
+    pub fn new(descriptor: Descriptor, types: &[ColumnType]) -> Self {
+        let attributes = descriptor.attributes();
         let columns = attributes.iter().zip(types).map(|(attribute, column_type)| Column {
             physical: column_type.physical,
             by_value: attribute.attbyval,
@@ -37,27 +34,16 @@ impl RowValues {
         Self { columns: columns.collect(), fetched: Vec::new() }
     }
 
-    /// All values and NULL flags of a slot.
-    ///
-    /// # Safety
-    /// `slot` must be non-empty and of the row type that this was made for, and stay as it is while they are used.
+    /// Includes dropped columns.
     #[inline]
-    pub unsafe fn of_slot<'a>(&self, slot: *mut pg_sys::TupleTableSlot) -> Row<'a> {
-        let count = self.columns.len();
-        // SAFETY: the caller's promise; the slot has as many values as there are columns.
-        unsafe {
-            values::fetch_columns(slot, count);
-            (
-                std::slice::from_raw_parts((*slot).tts_values, count),
-                std::slice::from_raw_parts((*slot).tts_isnull, count),
-            )
-        }
+    pub fn column_count(&self) -> usize {
+        self.columns.len()
     }
 
-    /// Value of a column of a row. What was stored out of line or compressed is valid until [`RowValues::release`].
+    /// The value of a column. A detoasted value is valid until [`RowValues::release`].
     ///
     /// # Safety
-    /// The row must be of the type that this was made for, and what it points to stay as it is while the value is used.
+    /// The row must match the descriptor, and its data must not change while the value is used.
     #[inline(always)]
     pub unsafe fn get<'a>(&mut self, (values, nulls): Row<'_>, index: usize) -> Value<'a> {
         let (Some(column), Some(datum), Some(false)) =
@@ -65,7 +51,7 @@ impl RowValues {
         else {
             return Value::Null;
         };
-        // SAFETY: the caller's promise.
+        // SAFETY: the datum is not null, and `column` has the length and passing convention of its type.
         unsafe {
             match column.physical {
                 Physical::Fixed { .. } if column.by_value => Value::Word(datum.value() as u64),
@@ -87,9 +73,9 @@ impl RowValues {
     /// `ptr` must be a valid varlena, wherever it is stored, and stay so while the value is used.
     #[inline(always)]
     unsafe fn varlena<'a>(&mut self, mut ptr: *mut pg_sys::varlena, may_shorten: bool) -> Value<'a> {
-        // SAFETY: the caller's promise; a fetched copy is freed in `release`.
+        // SAFETY: `ptr` is a varlena, whose header gives its length. A detoasted copy lives until `release`.
         unsafe {
-            // A stripe compresses by itself, and what it says of its values has to be of their own bytes.
+            // Stripes have their own compression, and their statistics need the plain bytes.
             if pgrx::varatt_is_1b_e(ptr) || pgrx::varatt_is_4b_c(ptr) {
                 ptr = pg_sys::detoast_attr(ptr);
                 self.fetched.push(ptr);

@@ -2,12 +2,13 @@
 
 use super::ordering;
 use super::row_values::{Row, RowValues};
+use crate::columnar::store::slot::TableSlot;
 use crate::columnar::stripe::columns;
 use crate::columnar::write::options::Options;
+use crate::pg::Rel;
 use crate::pg::server::process::{yield_cpu, yield_cpu_at};
 use crate::pg::sort::memory_sort::MemorySorter;
 use crate::pg::sort::ranks::OutOfMemory;
-use crate::pg::{Rel, pg_sys};
 use orochi_encoding::{EncodingError, Finished, Limits, Result, StripeWriter};
 
 /// Collects rows of a table into a stripe.
@@ -26,36 +27,31 @@ impl StripeBuilder {
         Ok(Self { sorter, ..Self::in_order(table, options, limits)? })
     }
 
-    /// The same for rows that come in the order in which they are to lie.
+    /// A builder that stores rows in input order.
     pub fn in_order(table: Rel, options: &Options, limits: Limits) -> Result<Self> {
-        // SAFETY: the descriptor is valid while the table is open.
-        let types = unsafe { columns::column_types(table.desc()) };
+        let types = columns::column_types(table.descriptor());
         let writer = StripeWriter::new(&types, options.compression(), limits)?
             .with_filters(&ordering::filtered(table))
             .with_pauses(yield_cpu);
-        // SAFETY: as above.
-        let values = unsafe { RowValues::new(table.desc(), &types) };
+        let values = RowValues::new(table.descriptor(), &types);
         Ok(Self { writer, values, sorter: None, limits })
     }
 
     /// Appends a row.
-    ///
-    /// # Safety
-    /// `slot` must hold a row of the table.
-    pub unsafe fn push(&mut self, number: u64, slot: *mut pg_sys::TupleTableSlot) -> Result<()> {
-        // SAFETY: the caller's promise.
+    pub fn push(&mut self, number: u64, slot: TableSlot) -> Result<()> {
+        // SAFETY: a `TableSlot` holds a row of the table, and its values are copied before the slot can change.
         unsafe {
             match &mut self.sorter {
-                Some(sorter) => sorter.put(number, slot).map_err(|OutOfMemory| out_of_memory(sorter)),
+                Some(sorter) => sorter.put(number, slot.raw()).map_err(|OutOfMemory| out_of_memory(sorter)),
                 None => {
-                    let row = self.values.of_slot(slot);
+                    let row = slot.slot().arrays(self.values.column_count());
                     write(&mut self.writer, &mut self.values, number, row)
                 }
             }
         }
     }
 
-    /// Whether rows are sorted, so that the order in which they come does not matter.
+    /// Whether the builder sorts, so that the input order is irrelevant.
     pub fn sorts(&self) -> bool {
         self.sorter.is_some()
     }
@@ -98,12 +94,12 @@ fn out_of_memory(sorter: &MemorySorter) -> EncodingError {
 /// A complete stripe.
 pub struct Built {
     pub finished: Finished,
-    /// For each row of the stripe which of the rows it was that came; empty if that is the order in which they came.
+    /// The input index of each row of the stripe; empty if rows were not sorted.
     order: Vec<u32>,
 }
 
 impl Built {
-    /// The place in the stripe of each of the `count` rows, as they came.
+    /// The position in the stripe of each of the `count` input rows.
     pub fn ordinals(&self, count: usize) -> Vec<u32> {
         let mut ordinals: Vec<u32> = (0..count as u32).collect();
         for (came, place) in self.order.iter().zip(0..) {
@@ -116,7 +112,7 @@ impl Built {
 /// # Safety
 /// The values and NULL flags must be those of a row of the table.
 unsafe fn write(writer: &mut StripeWriter, values: &mut RowValues, number: u64, row: Row<'_>) -> Result<()> {
-    // SAFETY: the caller's promise; the writer is done with a row's values before they are released.
+    // SAFETY: `values` was created for the row's table, and the writer copies each value before it is released.
     let pushed = writer.push_row(number, |column| unsafe { values.get(row, column) });
     values.release();
     pushed

@@ -8,25 +8,28 @@ use super::options::Options;
 use super::reservation::{self, Interval};
 use super::route;
 use super::stripe_builder::StripeBuilder;
-use crate::columnar::settings;
 use crate::columnar::store::key::RowNumber;
+use crate::columnar::store::slot::TableSlot;
 use crate::columnar::store::{Store, activity};
-use crate::columnar::stripe;
+use crate::columnar::{settings, stripe};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::access::heap;
 use crate::pg::access::relation::FileId;
+use crate::pg::access::tid::Tid;
 use crate::pg::error::OrochiError;
-use crate::pg::ffi::infallible;
 use crate::pg::memory::tracked_local;
+use crate::pg::pg_sys::Oid;
+use crate::pg::transaction::ids::{Cid, SubXid};
 use crate::pg::transaction::snapshot::Snap;
-use crate::pg::{LockMode, OpenRel, Rel, pg_sys};
+use crate::pg::transaction::state;
+use crate::pg::{LockMode, OpenRel, Rel};
 use orochi_encoding::{EncodingError, Finished, Limits};
 use std::cell::RefCell;
 use std::rc::Rc;
 
 /// Virtual blocks of the first reservations of a statement; later ones hold a whole stripe.
 const FIRST_RESERVATIONS: [u32; 2] = [16, 64];
-/// Rows between two looks at the memory budget.
+/// Rows between two checks of the memory budget.
 const BUDGET_EVERY: usize = 64;
 
 enum Content {
@@ -34,32 +37,27 @@ enum Content {
     /// Complete; `written_in` is the subtransaction under which it was written, if it was.
     Finished {
         stripe: Rc<Finished>,
-        written_in: Option<pg_sys::SubTransactionId>,
+        written_in: Option<SubXid>,
     },
     /// It could not be completed, so its transaction must not commit.
     Failed,
 }
 
 struct Buffer {
-    table: pg_sys::Oid,
+    table: Oid,
     file: FileId,
-    owner: pg_sys::SubTransactionId,
-    cid: pg_sys::CommandId,
+    owner: SubXid,
+    cid: Cid,
     next: u64,
     last: u64,
     first: u64,
-    reservation: pg_sys::ItemPointerData,
+    reservation: Tid,
     row_limit: u32,
     content: Content,
 }
 
 tracked_local! {
     static BUFFERS: RefCell<Vec<Buffer>> = const { RefCell::new(Vec::new()) };
-}
-
-fn current_subtransaction() -> pg_sys::SubTransactionId {
-    // SAFETY: callers run inside a transaction.
-    unsafe { infallible::GetCurrentSubTransactionId() }
 }
 
 /// Turns an error of the writer into one for the user.
@@ -77,50 +75,40 @@ pub fn writer_error(table: Rel, error: &EncodingError) -> OrochiError {
     }
 }
 
-/// Appends rows until their stripe is complete, some at a time. `stripes_before` says how many stripes the statement has written to the
-/// table.
-///
-/// # Safety
-/// `slots` must be non-empty slots of the table's row type, and one at least.
-pub unsafe fn push(
-    table: Rel,
-    slots: &[*mut pg_sys::TupleTableSlot],
-    cid: pg_sys::CommandId,
-    stripes_before: usize,
-) -> Pushed {
+/// Appends some of the rows, at least one. `stripes_before` is the number of stripes that the statement has written to the table.
+pub fn push(table: Rel, slots: &[TableSlot], cid: Cid, stripes_before: usize) -> Pushed {
     let position = filling(table, cid, stripes_before);
-    // SAFETY: the caller's promise.
-    let (pushed, rows) = unsafe { append(table, position, slots) };
+    let (pushed, rows) = append(table, position, slots);
     if pushed.closed {
         flush_at(position, table);
     } else if rows as usize % BUDGET_EVERY < pushed.count {
-        keep_budget();
+        enforce_budget();
     }
     pushed
 }
 
-/// Reserves numbers for rows that are pushed so. One has to be pushed before anything else is done, or they have to be [given up](give_up).
-pub fn reserve(table: Rel, cid: pg_sys::CommandId, stripes_before: usize) {
+/// Reserves row numbers ahead of [`push`]. The next call must be that or [`cancel_reservation`].
+pub fn reserve(table: Rel, cid: Cid, stripes_before: usize) {
     filling(table, cid, stripes_before);
 }
 
-/// Drops a buffer that has got no row. The mover removes its reservation.
-pub fn give_up(table: Rel, cid: pg_sys::CommandId) {
+/// Drops an empty buffer. The mover removes its reservation.
+pub fn cancel_reservation(table: Rel, cid: Cid) {
     BUFFERS.with_borrow_mut(|buffers| buffers.retain(|b| b.file != table.file() || b.cid != cid || b.next > b.first));
 }
 
 /// The number that a command's next row gets, if numbers are reserved for it.
-pub fn reserved_number(table: Rel, cid: pg_sys::CommandId) -> Option<RowNumber> {
+pub fn reserved_number(table: Rel, cid: Cid) -> Option<RowNumber> {
     position(table, cid).map(|position| BUFFERS.with_borrow(|buffers| RowNumber(buffers[position].next)))
 }
 
 /// The position of the buffer that takes a command's rows.
-fn filling(table: Rel, cid: pg_sys::CommandId, stripes_before: usize) -> usize {
-    position(table, cid).unwrap_or_else(|| begin(table, cid, current_subtransaction(), stripes_before))
+fn filling(table: Rel, cid: Cid, stripes_before: usize) -> usize {
+    position(table, cid).unwrap_or_else(|| begin(table, cid, SubXid::current(), stripes_before))
 }
 
-fn position(table: Rel, cid: pg_sys::CommandId) -> Option<usize> {
-    let (owner, file) = (current_subtransaction(), table.file());
+fn position(table: Rel, cid: Cid) -> Option<usize> {
+    let (owner, file) = (SubXid::current(), table.file());
     BUFFERS.with_borrow(|buffers| {
         buffers.iter().position(|b| {
             b.file == file && b.owner == owner && b.cid == cid && matches!(b.content, Content::Filling(_))
@@ -128,7 +116,7 @@ fn position(table: Rel, cid: pg_sys::CommandId) -> Option<usize> {
     })
 }
 
-/// What became of appended rows.
+/// The result of [`push`].
 pub struct Pushed {
     /// The number of the first; the others follow.
     pub first: RowNumber,
@@ -138,11 +126,11 @@ pub struct Pushed {
     pub closed: bool,
 }
 
-/// Stripes of a statement for which less than a whole one's numbers are reserved.
+/// The number of a statement's initial, smaller stripes.
 pub const FIRST_STRIPES: usize = FIRST_RESERVATIONS.len();
 
 /// Reserves an interval and starts a buffer for it; returns its position.
-fn begin(table: Rel, cid: pg_sys::CommandId, owner: pg_sys::SubTransactionId, stripes_before: usize) -> usize {
+fn begin(table: Rel, cid: Cid, owner: SubXid, stripes_before: usize) -> usize {
     activity::touch();
     let store = Store::open_for_write(table);
     let options = Options::of(table);
@@ -168,18 +156,14 @@ fn begin(table: Rel, cid: pg_sys::CommandId, owner: pg_sys::SubTransactionId, st
     })
 }
 
-/// Appends rows up to the next look at the budget; also says how many the stripe has.
-///
-/// # Safety
-/// As for [`push`].
-unsafe fn append(table: Rel, position: usize, slots: &[*mut pg_sys::TupleTableSlot]) -> (Pushed, u32) {
+/// Appends rows up to the next budget check. Also returns the stripe's row count.
+fn append(table: Rel, position: usize, slots: &[TableSlot]) -> (Pushed, u32) {
     let outcome = BUFFERS.with_borrow_mut(|buffers| {
         let buffer = &mut buffers[position];
         let mut pushed = Pushed { first: RowNumber(buffer.next), count: 0, closed: true };
         let Content::Filling(builder) = &mut buffer.content else { return Ok((pushed, 0)) };
         for slot in slots.iter().take(BUDGET_EVERY) {
-            // SAFETY: the caller's promise.
-            if let Err(error) = unsafe { builder.push(buffer.next, *slot) } {
+            if let Err(error) = builder.push(buffer.next, *slot) {
                 buffer.content = Content::Failed;
                 return Err(error);
             }
@@ -196,9 +180,9 @@ unsafe fn append(table: Rel, position: usize, slots: &[*mut pg_sys::TupleTableSl
 }
 
 /// Writes the largest buffers of this subtransaction while all buffers together exceed the budget.
-fn keep_budget() {
+fn enforce_budget() {
     let limit = settings::write_buffer_bytes();
-    let owner = current_subtransaction();
+    let owner = SubXid::current();
     loop {
         let largest = BUFFERS.with_borrow(|buffers| {
             let memory = |b: &Buffer| match &b.content {
@@ -217,23 +201,22 @@ fn keep_budget() {
     }
 }
 
-fn flush_opening(position: usize, table: pg_sys::Oid) {
+fn flush_opening(position: usize, table: Oid) {
     let open = OpenRel::table(table, LockMode::RowExclusive);
     flush_at(position, open.rel());
 }
 
-/// Writes a buffer's stripe under the current subtransaction; a buffer of this subtransaction is then done with.
+/// Writes a buffer's stripe under the current subtransaction, and drops the buffer if that owns it.
 fn flush_at(position: usize, table: Rel) {
     let Some((finished, cid, reservation)) = finish(position, table) else { return };
     let store = Store::open_for_write(table);
     stripe::write(&store, &finished, cid);
-    // The reservation was made by this command, so only a later one may delete it. During a parallel operation nothing may
-    // be deleted at all; once committed a reservation means nothing, and the mover removes it.
-    // SAFETY: a plain test of this process's state.
-    if unsafe { !pg_sys::IsInParallelMode() } {
-        heap::delete(store.relation(), reservation, cid + 1, std::ptr::null_mut(), true, false);
+    // This command inserted the reservation, so only a later one can delete it. Parallel mode forbids deletion; a
+    // committed reservation is obsolete, and the mover removes it.
+    if !state::in_parallel_mode() {
+        heap::delete(store.relation(), reservation, cid.next(), None, true, false);
     }
-    let current = current_subtransaction();
+    let current = SubXid::current();
     BUFFERS.with_borrow_mut(|buffers| {
         if buffers[position].owner == current {
             counters::add(Counter::RowsInsertedStripe, u64::from(finished.summary.row_count));
@@ -244,7 +227,7 @@ fn flush_at(position: usize, table: Rel) {
     });
 }
 
-type ToWrite = (Rc<Finished>, pg_sys::CommandId, pg_sys::ItemPointerData);
+type ToWrite = (Rc<Finished>, Cid, Tid);
 
 /// Completes a buffer's stripe; `None` if it is already written. A sort may call functions that read tables, so the buffers are not held
 /// meanwhile.
@@ -275,19 +258,19 @@ pub fn is_empty() -> bool {
     !BUFFERS.is_used() || BUFFERS.with_borrow(Vec::is_empty)
 }
 
-fn find(condition: impl Fn(&Buffer) -> bool) -> Option<(usize, pg_sys::Oid)> {
+fn find(condition: impl Fn(&Buffer) -> bool) -> Option<(usize, Oid)> {
     BUFFERS.with_borrow(|buffers| {
         let unwritten = |b: &Buffer| !matches!(b.content, Content::Finished { written_in: Some(_), .. });
         buffers.iter().position(|b| unwritten(b) && condition(b)).map(|i| (i, buffers[i].table))
     })
 }
 
-/// Makes all rows of a table readable.
+/// Flushes all buffers of a table.
 pub fn settle(table: Rel) {
     settle_for(table, Snap::latest());
 }
 
-/// Makes the rows of a table readable that a snapshot may see.
+/// Flushes the buffers of a table that a snapshot may see.
 pub fn settle_for(table: Rel, snapshot: Snap) {
     if is_empty() {
         return;
@@ -299,14 +282,14 @@ pub fn settle_for(table: Rel, snapshot: Snap) {
     }
 }
 
-/// Makes a row readable.
+/// Flushes the table's buffers if one holds the row.
 pub fn settle_row(table: Rel, row: RowNumber) {
     if covers(table, row) {
         settle(table);
     }
 }
 
-/// True if the row is in memory.
+/// Whether the row is buffered.
 #[inline]
 pub fn covers(table: Rel, row: RowNumber) -> bool {
     if is_empty() {
@@ -316,7 +299,7 @@ pub fn covers(table: Rel, row: RowNumber) -> bool {
     BUFFERS.with_borrow(|buffers| buffers.iter().any(|b| b.file == file && (b.first..b.next).contains(&row.0)))
 }
 
-/// True if the row is in memory, and of a command that the snapshot does not see.
+/// Whether the row is buffered by a command that the snapshot does not see.
 #[inline]
 pub fn hides(table: Rel, row: RowNumber, snapshot: Snap) -> bool {
     let hides = |b: &Buffer| (b.first..b.next).contains(&row.0) && snapshot.misses_command(b.cid);
@@ -324,8 +307,9 @@ pub fn hides(table: Rel, row: RowNumber, snapshot: Snap) -> bool {
 }
 
 /// Writes what a command of the current subtransaction has inserted.
-pub fn flush_command(cid: pg_sys::CommandId) {
-    let owner = current_subtransaction();
+pub fn flush_command(cid: impl Into<Cid>) {
+    let cid = cid.into();
+    let owner = SubXid::current();
     flush(|b| b.owner == owner && b.cid == cid);
 }
 
@@ -334,11 +318,11 @@ pub fn flush_current() {
     if is_empty() {
         return;
     }
-    let owner = current_subtransaction();
+    let owner = SubXid::current();
     flush(|b| b.owner == owner);
 }
 
-/// Writes the buffers that meet a condition, and is done with them.
+/// Flushes and drops the matching buffers.
 fn flush(condition: impl Fn(&Buffer) -> bool) {
     while let Some((position, table)) = find(&condition) {
         flush_opening(position, table);
@@ -346,15 +330,15 @@ fn flush(condition: impl Fn(&Buffer) -> bool) {
     BUFFERS.with_borrow_mut(|buffers| buffers.retain(|b| !condition(b)));
 }
 
-/// Writes everything, as far as a parallel query has to see it.
+/// Flushes all buffers, so that parallel workers see their rows.
 pub fn settle_all() {
     while let Some((position, table)) = find(|_| true) {
         flush_opening(position, table);
     }
 }
 
-/// A subtransaction ends well: what was written under it now belongs to its parent.
-pub fn subtransaction_committed(id: pg_sys::SubTransactionId, parent: pg_sys::SubTransactionId) {
+/// Transfers the stripes that a committed subtransaction wrote to its parent.
+pub fn subtransaction_committed(id: SubXid, parent: SubXid) {
     BUFFERS.with_borrow_mut(|buffers| {
         for buffer in buffers.iter_mut() {
             if let Content::Finished { written_in: written_in @ Some(_), .. } = &mut buffer.content
@@ -367,8 +351,8 @@ pub fn subtransaction_committed(id: pg_sys::SubTransactionId, parent: pg_sys::Su
     });
 }
 
-/// A subtransaction is rolled back: its buffers are dropped, and what was written under it is unwritten.
-pub fn subtransaction_aborted(id: pg_sys::SubTransactionId) {
+/// Drops an aborted subtransaction's buffers, and marks the stripes that it wrote for others as unwritten.
+pub fn subtransaction_aborted(id: SubXid) {
     stripe::note_change();
     BUFFERS.with_borrow_mut(|buffers| {
         buffers.retain(|b| b.owner != id);
@@ -388,7 +372,7 @@ pub fn discard(table: Rel) {
     BUFFERS.with_borrow_mut(|buffers| buffers.retain(|b| b.file != file));
 }
 
-/// The transaction is over: whatever is left is dropped.
+/// Drops all buffers when the transaction ends.
 pub fn discard_all() {
     BUFFERS.with_borrow_mut(|buffers| buffers.clear());
 }

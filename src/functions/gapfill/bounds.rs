@@ -3,13 +3,13 @@
 use super::marker::{BucketCall, unaliased};
 use crate::hypertable::interval::Unit;
 use crate::hypertable::key::Kind;
+use crate::pg::catalog::BuiltinType;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::Frame;
 use crate::pg::memory::stack;
 use crate::pg::node::build::{self, Strategy};
-use crate::pg::node::{NodeRef, Ref, child, children};
-use crate::pg::pg_sys;
-use crate::pg::pg_sys::{FromExpr, FunctionCallInfo, JoinExpr, JoinType, MinMaxOp, Query};
+use crate::pg::node::{JoinKind, NodeRef, Ref, child, children};
+use crate::pg::pg_sys::{FromExpr, JoinExpr, MinMaxOp, Oid, Query};
 use pgrx::prelude::*;
 
 /// Expressions for the first and the last time of the range.
@@ -68,12 +68,10 @@ fn filters(node: NodeRef) -> Vec<NodeRef> {
     stack::check_depth();
     let (own, inputs) = match (node.cast::<FromExpr>(), node.cast::<JoinExpr>()) {
         (Some(from), _) => (child!(from.quals), children!(from.fromlist)),
-        (_, Some(join)) => match join.jointype {
-            JoinType::JOIN_INNER => {
-                (child!(join.quals), child!(join.larg).into_iter().chain(child!(join.rarg)).collect())
-            }
-            JoinType::JOIN_LEFT => (None, Vec::from_iter(child!(join.larg))),
-            JoinType::JOIN_RIGHT => (None, Vec::from_iter(child!(join.rarg))),
+        (_, Some(join)) => match join.kind() {
+            JoinKind::Inner => (child!(join.quals), child!(join.larg).into_iter().chain(child!(join.rarg)).collect()),
+            JoinKind::Left => (None, Vec::from_iter(child!(join.larg))),
+            JoinKind::Right => (None, Vec::from_iter(child!(join.rarg))),
             _ => return Vec::new(),
         },
         _ => return Vec::new(),
@@ -82,21 +80,21 @@ fn filters(node: NodeRef) -> Vec<NodeRef> {
 }
 
 /// A call of [`gapfill_bound`], if the value is of a related type.
-fn inclusive(r#type: pg_sys::Oid, strategy: Strategy, value: NodeRef) -> Option<NodeRef> {
+fn inclusive(r#type: Oid, strategy: Strategy, value: NodeRef) -> Option<NodeRef> {
     let common = match (Kind::of(r#type)?.unit(), Kind::of(value.result_type())?.unit()) {
-        (Unit::Number, _) => pg_sys::INT8OID,
-        (Unit::Day, Unit::Microsecond) => pg_sys::TIMESTAMPOID,
+        (Unit::Number, _) => BuiltinType::Int8.oid(),
+        (Unit::Day, Unit::Microsecond) => BuiltinType::Timestamp.oid(),
         _ => r#type,
     };
     let function = build::function(
         c"orochi_internal",
         c"gapfill_bound",
-        &[pg_sys::ANYELEMENTOID, pg_sys::INT4OID, pg_sys::ANYOID],
+        &[BuiltinType::AnyElement.oid(), BuiltinType::Int4.oid(), BuiltinType::Any.oid()],
     );
     Some(build::call(
         function,
         r#type,
-        &[build::null(r#type), build::constant(pg_sys::INT4OID, strategy as i32), value.cast_to(common)?],
+        &[build::null(r#type), build::constant(BuiltinType::Int4.oid(), strategy as i32), value.cast_to(common)?],
     ))
 }
 
@@ -116,9 +114,7 @@ pub fn time_argument(frame: Frame, number: usize) -> (Kind, Option<i64>) {
 
 /// The value of the sample's type that is closest to the bound and meets `value <strategy> bound`. Null for an infinite bound.
 #[pg_extern(sql = false)]
-fn gapfill_bound(info: FunctionCallInfo) -> Option<i64> {
-    // SAFETY: this call's own frame.
-    let frame = unsafe { Frame::new(info) };
+fn gapfill_bound(frame: Frame) -> Option<i64> {
     let ((kind, _), (bound_kind, bound)) = (time_argument(frame, 0), time_argument(frame, 2));
     let bound = i128::from(bound.filter(|bound| bound_kind.limits().has(*bound))?);
     let scale = if (kind, bound_kind) == (Kind::Date, Kind::Timestamp) { 86_400_000_000 } else { 1 };

@@ -4,9 +4,9 @@
 use super::marker;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::stack;
-use crate::pg::node::{NodeRef, Planner, Ref, field, list_of};
-use crate::pg::pg_sys::{FuncExpr, NodeTag, Oid, Query, SysCacheIdentifier};
-use crate::pg::{pg_sys, server};
+use crate::pg::node::{EntryKind, NodeList, NodeRef, Planner, Ref, field, make, set};
+use crate::pg::pg_sys::{Datum, FuncExpr, NodeTag, Oid, Query, SysCacheIdentifier};
+use crate::pg::{catalog, pg_sys, server};
 use pgrx::datum::Internal;
 use pgrx::prelude::*;
 use std::cell::RefCell;
@@ -30,7 +30,7 @@ pub fn is_unexamined(function: Oid) -> bool {
     !EXAMINED.with_borrow(|examined| examined.contains(&key))
 }
 
-extern "C-unwind" fn invalidate(_: pg_sys::Datum, _: i32, _: u32) {
+extern "C-unwind" fn invalidate(_: Datum, _: i32, _: u32) {
     // The variable is gone while the process exits.
     let _ = EXAMINED.try_with(RefCell::take);
 }
@@ -41,7 +41,7 @@ pub fn examine_functions(query: Ref<Query>) {
     REGISTER.call_once(|| {
         for cache in [SysCacheIdentifier::PROCOID, SysCacheIdentifier::RULERELNAME] {
             // SAFETY: the callback raises nothing and lives as long as the process.
-            unsafe { pg_sys::CacheRegisterSyscacheCallback(cache as i32, Some(invalidate), pg_sys::Datum::null()) };
+            unsafe { pg_sys::CacheRegisterSyscacheCallback(cache as i32, Some(invalidate), Datum::null()) };
         }
     });
     stack::check_depth();
@@ -64,26 +64,18 @@ pub fn examine_functions(query: Ref<Query>) {
 /// The set-returning function of a FROM item, unless it is built in.
 pub fn called(source: Ref<pg_sys::RangeTblFunction>) -> Option<Ref<FuncExpr>> {
     let call = field!(source.funcexpr)?.node().cast::<FuncExpr>()?;
-    (call.funcretset && call.funcid.to_u32() >= pg_sys::FirstNormalObjectId).then_some(call)
+    (call.funcretset && catalog::is_user_defined(call.funcid)).then_some(call)
 }
 
 /// The query that the planner would substitute for a call of this function with the simplest arguments.
 fn inlined(source: Ref<pg_sys::RangeTblFunction>, call: Ref<FuncExpr>) -> Option<Ref<Query>> {
-    let args = list_of(call.positional_arguments().into_iter().map(NodeRef::as_null));
-    // SAFETY: shallow copies of well-formed nodes. Inlining reads only these fields of the entry, and `glob` of the planner's state.
-    unsafe {
-        let source = Ref::alloc(pg_sys::RangeTblFunction {
-            funcexpr: NodeRef::alloc(FuncExpr { args, ..*call }).raw(),
-            ..*source
-        });
-        let mut entry = pg_sys::RangeTblEntry {
-            type_: NodeTag::T_RangeTblEntry,
-            rtekind: pg_sys::RTEKind::RTE_FUNCTION,
-            functions: list_of([source.node()]),
-            ..Default::default()
-        };
-        Ref::new(pg_sys::inline_set_returning_function(Planner::for_folding(None).raw(), &mut entry))
-    }
+    let arguments = NodeList::of(call.positional_arguments().into_iter().map(NodeRef::as_null));
+    let (source, call) = (source.shallow_copy(), call.shallow_copy());
+    set!(call, args = arguments);
+    set!(source, funcexpr = call.node());
+    let entry = make!(RangeTblEntry, rtekind = EntryKind::Function, functions = [source]);
+    // SAFETY: inlining reads only these fields of the entry, and `glob` of the planner's state.
+    unsafe { Ref::new(pg_sys::inline_set_returning_function(Planner::for_folding(None).raw(), entry.raw())) }
 }
 
 /// The planner support function of `time_bucket_gapfill`. A query that has escaped the rewrite fails rather than omit rows.
@@ -103,5 +95,5 @@ fn gapfill_support(request: Internal) -> Internal {
         }
         .raise();
     }
-    Internal::from(Some(pg_sys::Datum::null()))
+    Internal::from(Some(Datum::null()))
 }

@@ -3,9 +3,10 @@
 use super::bounds::time_argument;
 use crate::hypertable::interval::Unit;
 use crate::hypertable::key::Kind;
+use crate::pg::catalog::BuiltinType;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::Frame;
-use crate::pg::pg_sys::{Datum, FunctionCallInfo, Oid};
+use crate::pg::pg_sys::{Datum, Oid};
 use crate::pg::{catalog, compat, pg_sys};
 use pgrx::datum::Internal;
 use pgrx::prelude::*;
@@ -63,11 +64,11 @@ fn weighted_float([a, b]: [f64; 2], weights: [i128; 2]) -> f64 {
 fn between(at: i64, (from, a): Point, (to, b): Point, r#type: Oid) -> Result<Datum, OrochiError> {
     let weights =
         if from == to { [1, 0] } else { [i128::from(to) - i128::from(at), i128::from(at) - i128::from(from)] };
-    match (r#type, Kind::of(r#type)) {
-        (pg_sys::FLOAT8OID, _) => {
+    match (BuiltinType::of(r#type), Kind::of(r#type)) {
+        (Some(BuiltinType::Float8), _) => {
             Ok(weighted_float([a, b].map(|value| f64::from_bits(value.value() as u64)), weights).to_bits().into())
         }
-        (pg_sys::FLOAT4OID, _) => {
+        (Some(BuiltinType::Float4), _) => {
             let mean = weighted_float([a, b].map(|value| f32::from_bits(value.value() as u32).into()), weights);
             Ok((mean as f32).to_bits().cast_signed().into())
         }
@@ -104,7 +105,6 @@ fn interpolated(frame: Frame) -> Option<Datum> {
 }
 
 #[pg_extern(sql = false)]
-fn gapfill_interpolate(info: FunctionCallInfo) -> Internal {
-    // SAFETY: this call's own frame.
-    Internal::from(interpolated(unsafe { Frame::new(info) }))
+fn gapfill_interpolate(frame: Frame) -> Internal {
+    Internal::from(interpolated(frame))
 }

@@ -1,8 +1,11 @@
 //! Builds the nested queries of the rewrite.
 
 use crate::pg::compat;
-use crate::pg::node::{NodeRef, Ref, build, field, items, list_of};
-use crate::pg::pg_sys::{self, FromExpr, List, NodeTag, Query, RTEKind, RangeTblEntry, SortGroupClause, TargetEntry};
+use crate::pg::node::construct::{self, table_ref};
+use crate::pg::node::{
+    Command, EntryKind, JoinKind, NodeList, NodeRef, Ref, children, field, items, list_of, make, set,
+};
+use crate::pg::pg_sys::{self, List, NodeTag, Query, RangeTblEntry, SortGroupClause};
 use std::ffi::CStr;
 use std::ptr::null_mut;
 
@@ -24,21 +27,11 @@ pub struct Layer {
 pub fn select() -> Query {
     Query {
         type_: NodeTag::T_Query,
-        commandType: pg_sys::CmdType::CMD_SELECT,
+        commandType: Command::Select.raw(),
         canSetTag: true,
-        jointree: from(None),
+        jointree: construct::from([], []).raw(),
         ..Default::default()
     }
-}
-
-fn from(item: Option<NodeRef>) -> *mut FromExpr {
-    // SAFETY: only stores the list in a new node.
-    unsafe { pg_sys::makeFromExpr(list_of(item), null_mut()) }
-}
-
-fn reference(rtindex: i32) -> NodeRef {
-    // SAFETY: the tag is set, and the node has no children.
-    unsafe { NodeRef::alloc(pg_sys::RangeTblRef { type_: NodeTag::T_RangeTblRef, rtindex }) }
 }
 
 fn subquery_entry(query: Ref<Query>, name: &CStr) -> Ref<RangeTblEntry> {
@@ -53,15 +46,13 @@ fn subquery_entry(query: Ref<Query>, name: &CStr) -> Ref<RangeTblEntry> {
 pub fn nested(node: NodeRef, levels: u32) -> NodeRef {
     fn visit(node: NodeRef, depth: u32, levels: u32) {
         let entries = node.cast::<Query>().into_iter().flat_map(|query| items!(query.rtable, RangeTblEntry));
-        for entry in entries.filter(|entry| entry.rtekind == RTEKind::RTE_CTE && entry.ctelevelsup == depth) {
-            // SAFETY: the entry belongs to the copy.
-            unsafe { (*entry.raw()).ctelevelsup += levels };
+        for entry in entries.filter(|entry| entry.is_cte() && entry.ctelevelsup == depth) {
+            set!(entry, ctelevelsup = depth + levels);
         }
         node.for_each_child(|child| visit(child, depth + u32::from(child.tag() == NodeTag::T_Query), levels));
     }
     let copy = node.copy();
-    // SAFETY: modifies the copy, which shares no nodes.
-    unsafe { pg_sys::IncrementVarSublevelsUp(copy.raw(), levels as i32, 1) };
+    copy.shift_levels(levels as i32, 1);
     visit(copy, 0, levels);
     copy
 }
@@ -95,8 +86,8 @@ impl Layer {
         let target = |(position, value): (usize, &NodeRef)| {
             let target = value.as_target(position as i16 + 1, &format!("column{}", position + 1));
             let ressortgroupref = if self.referenced.contains(&position) { position as u32 + 1 } else { 0 };
-            // SAFETY: a shallow copy of a well-formed node.
-            unsafe { NodeRef::alloc(TargetEntry { ressortgroupref, ..*target }) }
+            set!(target, ressortgroupref = ressortgroupref);
+            target.node()
         };
         self.columns.iter().enumerate().map(target).collect()
     }
@@ -111,33 +102,37 @@ impl Layer {
         let input = subquery_entry(query, name);
         let reader = Query { hasSubLinks: query.hasSubLinks, ..select() };
         if !self.is_outer_joined {
-            return Query { rtable: list_of([input.node()]), jointree: from(Some(reference(INPUT))), ..reader };
+            return Query {
+                rtable: list_of([input.node()]),
+                jointree: construct::from([table_ref(INPUT)], []).raw(),
+                ..reader
+            };
         }
-        let (jointype, names) =
-            (pg_sys::JoinType::JOIN_LEFT, field!(input.eref).map_or(null_mut(), |names| names.copy().colnames));
-        // SAFETY: the nodes of `(SELECT) LEFT JOIN input ON true`, with their tags set and children from handles.
-        unsafe {
-            let entry = NodeRef::alloc(RangeTblEntry {
-                type_: NodeTag::T_RangeTblEntry,
-                rtekind: RTEKind::RTE_JOIN,
-                jointype,
-                joinaliasvars: list_of(query.outputs().map(|output| output.value().as_column(INPUT, output.resno))),
-                joinrightcols: compat::list_of_ints(1..=self.columns.len() as i32),
-                eref: pg_sys::makeAlias(c"unnamed_join".as_ptr(), names),
-                inFromCl: true,
-                ..Default::default()
-            });
-            let join = NodeRef::alloc(pg_sys::JoinExpr {
-                type_: NodeTag::T_JoinExpr,
-                jointype,
-                larg: reference(ONE_ROW).raw(),
-                rarg: reference(INPUT).raw(),
-                quals: build::constant(pg_sys::BOOLOID, true).raw(),
-                rtindex: JOIN,
-                ..Default::default()
-            });
-            let one_row = subquery_entry(Ref::alloc(select()), c"one_row");
-            Query { rtable: list_of([input.node(), one_row.node(), entry]), jointree: from(Some(join)), ..reader }
+        // (SELECT) LEFT JOIN input ON true
+        let names = field!(input.eref).map(Ref::copy).map_or_else(Vec::new, |names| children!(names.colnames));
+        let entry = make!(
+            RangeTblEntry,
+            rtekind = EntryKind::Join,
+            jointype = JoinKind::Left,
+            joinaliasvars = NodeList::of(query.outputs().map(|output| output.value().as_column(INPUT, output.resno))),
+            joinrightcols = NodeList::of_ints(1..=self.columns.len() as i32),
+            eref = construct::alias(c"unnamed_join", names),
+            inFromCl = true
+        )
+        .node();
+        let join = make!(
+            JoinExpr,
+            jointype = JoinKind::Left,
+            larg = table_ref(ONE_ROW),
+            rarg = table_ref(INPUT),
+            quals = construct::boolean(true),
+            rtindex = JOIN
+        );
+        let one_row = subquery_entry(construct::select(construct::from([], [])), c"one_row");
+        Query {
+            rtable: list_of([input.node(), one_row.node(), entry]),
+            jointree: construct::from([join.node()], []).raw(),
+            ..reader
         }
     }
 }

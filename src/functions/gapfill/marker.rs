@@ -1,10 +1,10 @@
 //! Recognizes calls of the marker functions.
 
+use crate::pg::catalog::BuiltinType;
 use crate::pg::fmgr::frame::Frame;
 use crate::pg::node::build::{self, orochi_function_name};
 use crate::pg::node::{NodeRef, Ref, items};
-use crate::pg::pg_sys;
-use crate::pg::pg_sys::{FuncExpr, FunctionCallInfo, Query, Var};
+use crate::pg::pg_sys::{FuncExpr, Query, Var};
 use pgrx::datum::Internal;
 use pgrx::prelude::*;
 
@@ -67,7 +67,7 @@ impl BucketCall {
     pub fn time_bucket(self, value: NodeRef) -> NodeRef {
         let r#type = self.time.result_type();
         let arguments: &[NodeRef] = match self.zone {
-            Some(zone) => &[self.width, value, zone, build::null(r#type), build::null(pg_sys::INTERVALOID)],
+            Some(zone) => &[self.width, value, zone, build::null(r#type), build::null(BuiltinType::Interval.oid())],
             None if self.width.result_type() == r#type => &[self.width, value, build::constant(r#type, 0)],
             None => &[self.width, value],
         };
@@ -84,7 +84,6 @@ pub fn with_plain_buckets(node: NodeRef) -> NodeRef {
 
 /// `locf` and `interpolate` in a query that fills no gaps.
 #[pg_extern(sql = false)]
-fn gapfill_identity(info: FunctionCallInfo) -> Internal {
-    // SAFETY: this call's own frame.
-    Internal::from(unsafe { Frame::new(info) }.value(0))
+fn gapfill_identity(frame: Frame) -> Internal {
+    Internal::from(frame.value(0))
 }

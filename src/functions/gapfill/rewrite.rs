@@ -3,12 +3,12 @@
 use super::bounds;
 use super::layer::{Layer, nested};
 use super::marker::{self, BucketCall, Marker};
+use crate::pg::catalog::BuiltinType;
 use crate::pg::error::OrochiError;
 use crate::pg::node::build::{self, Strategy};
-use crate::pg::node::{NodeRef, Ref, bigint, bool_expr, case_when, child, children, items, list_of, null_test};
-use crate::pg::pg_sys::BoolExprType::{AND_EXPR, NOT_EXPR, OR_EXPR};
-use crate::pg::pg_sys::NullTestType::{IS_NOT_NULL, IS_NULL};
-use crate::pg::pg_sys::{self, ANYELEMENTOID, ANYOID, BOOLOID, List, NodeTag, Oid, Query, SortGroupClause};
+use crate::pg::node::construct::{and, boolean, is_not_null, is_null, not, or};
+use crate::pg::node::{NodeList, NodeRef, Ref, bigint, case_when, child, children, items, list_of, make, set};
+use crate::pg::pg_sys::{self, List, NodeTag, Oid, Query, SortGroupClause};
 use crate::pg::{OidExt, compat};
 use std::ptr::null_mut;
 
@@ -43,10 +43,9 @@ fn separate_volatile_keys(query: Ref<Query>) {
     };
     for (column, clause) in (1_i16..).zip(items!(query.groupClause, SortGroupClause)) {
         if keys.member(column.into()).is_some_and(NodeRef::is_volatile)
-            && let Some(key) = query.target_of(clause).and_then(|target| target.value().cast::<pg_sys::Var>())
+            && let Some(key) = query.target_of(clause).and_then(|target| target.value().as_var())
         {
-            // SAFETY: the planner may modify its query, and this column holds the key's own expression.
-            unsafe { (*key.raw()).varattno = column };
+            set!(key, varattno = column);
         }
     }
 }
@@ -129,10 +128,15 @@ impl Rewrite {
             return buckets;
         }
         let [previous, own, next] = self.adjacent_buckets().map(|bucket| self.neighbors.column(bucket));
-        let exists = self.neighbors.column(self.aggregated.column(build::constant(BOOLOID, true)));
-        let ([first, last], has_zone) = (self.range, build::constant(BOOLOID, self.call.zone.is_some()));
-        let zone = self.call.zone.unwrap_or_else(|| build::null(pg_sys::TEXTOID));
-        let types = [&[ANYOID, BOOLOID, pg_sys::TEXTOID][..], &[ANYELEMENTOID; 5], &[BOOLOID]].concat();
+        let exists = self.neighbors.column(self.aggregated.column(boolean(true)));
+        let ([first, last], has_zone) = (self.range, boolean(self.call.zone.is_some()));
+        let zone = self.call.zone.unwrap_or_else(|| build::null(BuiltinType::Text.oid()));
+        let types = [
+            &[BuiltinType::Any.oid(), BuiltinType::Bool.oid(), BuiltinType::Text.oid()][..],
+            &[BuiltinType::AnyElement.oid(); 5],
+            &[BuiltinType::Bool.oid()],
+        ]
+        .concat();
         let function = build::function(c"orochi_internal", c"gapfill_series", &types);
         let series = build::call(
             function,
@@ -151,8 +155,8 @@ impl Rewrite {
     /// Copies an expression of the original select list, passing keys, aggregates, `locf` and `interpolate` through `replace`.
     /// `depth` counts the subqueries entered.
     fn translate(&mut self, node: NodeRef, depth: u32, replace: fn(&mut Self, NodeRef) -> NodeRef) -> NodeRef {
-        let level = (node.cast::<pg_sys::Var>().map(|column| column.varlevelsup))
-            .or(node.cast::<pg_sys::Aggref>().map(|call| call.agglevelsup))
+        let level = (node.as_var().map(|column| column.varlevelsup))
+            .or(node.as_aggref().map(|call| call.agglevelsup))
             .or(node.cast::<pg_sys::GroupingFunc>().map(|call| call.agglevelsup));
         if level == Some(depth) {
             return shifted(replace(self, shifted(node, -(depth as i32))), depth as i32);
@@ -172,7 +176,7 @@ impl Rewrite {
     fn output(&mut self, node: NodeRef) -> NodeRef {
         self.translate(node, 0, |this, node| {
             let [bucket, source] = this.buckets();
-            let arguments = node.cast::<pg_sys::FuncExpr>().map(Ref::positional_arguments).unwrap_or_default();
+            let arguments = node.as_func().map(Ref::positional_arguments).unwrap_or_default();
             if Marker::of(node).is_some() && arguments.iter().any(|argument| has_windows_or_sets(*argument)) {
                 unsupported(
                     "cannot use a window or set-returning function inside locf or interpolate",
@@ -187,8 +191,7 @@ impl Rewrite {
                 _ => {
                     let value = this.aggregated.column(node);
                     let value = this.lift(value);
-                    let is_original =
-                        bool_expr(OR_EXPR, [Strategy::Equal.apply(bucket, source), null_test(bucket, IS_NULL)]);
+                    let is_original = or([Strategy::Equal.apply(bucket, source), is_null(bucket)]);
                     if node.tag() == NodeTag::T_Aggref { only_if(is_original, value) } else { value }
                 }
             }
@@ -209,42 +212,49 @@ impl Rewrite {
     /// In `neighbors`: whether a series starts with a gap, which ends at this row.
     fn ends_leading_gap(&mut self) -> NodeRef {
         let [previous, own, _] = self.adjacent_buckets();
-        let is_late = bool_expr(OR_EXPR, [null_test(own, IS_NULL), Strategy::Greater.apply(own, self.range[0])]);
-        bool_expr(AND_EXPR, [null_test(previous, IS_NULL), is_late])
+        let is_late = or([is_null(own), Strategy::Greater.apply(own, self.range[0])]);
+        and([is_null(previous), is_late])
     }
 
     fn locf(&mut self, value: NodeRef, prev: NodeRef, skips_nulls: NodeRef) -> NodeRef {
         let ([_, own, _], [bucket, source]) = (self.adjacent_buckets(), self.buckets());
         let mut carried = self.aggregated.column(value);
         let may_skip_nulls = skips_nulls.constant_value() != Some(false);
-        let skips_nulls = build::coalesce([self.argument(skips_nulls), build::constant(BOOLOID, false)]);
+        let skips_nulls = build::coalesce([self.argument(skips_nulls), boolean(false)]);
         if may_skip_nulls {
-            let counts = bool_expr(OR_EXPR, [null_test(carried, IS_NOT_NULL), bool_expr(NOT_EXPR, [skips_nulls])]);
-            let last =
-                window(build::function(c"orochi", c"last", &[ANYELEMENTOID, ANYOID]), &[carried, own], Some(counts));
-            carried = case_when(null_test(own, IS_NULL), Some(carried), last);
+            let counts = or([is_not_null(carried), not(skips_nulls)]);
+            let last = window(
+                build::function(c"orochi", c"last", &[BuiltinType::AnyElement.oid(), BuiltinType::Any.oid()]),
+                &[carried, own],
+                Some(counts),
+            );
+            carried = case_when(is_null(own), Some(carried), last);
         }
-        let has_no_source = bool_expr(AND_EXPR, [null_test(source, IS_NULL), null_test(bucket, IS_NOT_NULL)]);
-        let is_leading = bool_expr(OR_EXPR, [Strategy::Less.apply(bucket, source), has_no_source]);
+        let has_no_source = and([is_null(source), is_not_null(bucket)]);
+        let is_leading = or([Strategy::Less.apply(bucket, source), has_no_source]);
         if prev.is_null_constant() {
             return case_when(is_leading, None, self.lift(carried));
         }
         // Within the range, `prev` also replaces a null that counts as missing or that comes from before the range.
         let first_bucket = self.call.time_bucket(self.range[0]);
-        let is_replaceable = bool_expr(OR_EXPR, [skips_nulls, Strategy::Less.apply(own, first_bucket)]);
-        let is_missing = bool_expr(AND_EXPR, [null_test(carried, IS_NULL), is_replaceable]);
-        let is_needed = bool_expr(OR_EXPR, [self.ends_leading_gap(), is_missing]);
-        let is_replaced =
-            bool_expr(AND_EXPR, [self.lift(is_missing), Strategy::GreaterEqual.apply(bucket, first_bucket)]);
-        case_when(bool_expr(OR_EXPR, [is_leading, is_replaced]), Some(self.lookup(is_needed, prev)), self.lift(carried))
+        let is_replaceable = or([skips_nulls, Strategy::Less.apply(own, first_bucket)]);
+        let is_missing = and([is_null(carried), is_replaceable]);
+        let is_needed = or([self.ends_leading_gap(), is_missing]);
+        let is_replaced = and([self.lift(is_missing), Strategy::GreaterEqual.apply(bucket, first_bucket)]);
+        case_when(or([is_leading, is_replaced]), Some(self.lookup(is_needed, prev)), self.lift(carried))
     }
 
     fn interpolate(&mut self, value: NodeRef, prev: NodeRef, next: NodeRef) -> NodeRef {
         let ([.., next_bucket], [bucket, source]) = (self.adjacent_buckets(), self.buckets());
         let (value, needs_prev) = (self.aggregated.column(value), self.ends_leading_gap());
-        let (prev, next) = (self.lookup(needs_prev, prev), self.lookup(null_test(next_bucket, IS_NULL), next));
+        let (prev, next) = (self.lookup(needs_prev, prev), self.lookup(is_null(next_bucket), next));
         let [next_bucket, next_value, value] = [next_bucket, lead(value), value].map(|column| self.lift(column));
-        let types = [&[ANYELEMENTOID; 3][..], &[pg_sys::ANYCOMPATIBLEOID; 2], &[pg_sys::RECORDOID; 2]].concat();
+        let types = [
+            &[BuiltinType::AnyElement.oid(); 3][..],
+            &[BuiltinType::AnyCompatible.oid(); 2],
+            &[BuiltinType::Record.oid(); 2],
+        ]
+        .concat();
         let function = build::function(c"orochi_internal", c"gapfill_interpolate", &types);
         build::call(function, value.result_type(), &[bucket, source, next_bucket, value, next_value, prev, next])
     }
@@ -259,16 +269,14 @@ impl Rewrite {
             ..Default::default()
         };
         let mut clause = |(operators, value): Key| self.neighbors.clause(self.aggregated.column(value), operators);
-        let window = pg_sys::WindowClause {
-            type_: NodeTag::T_WindowClause,
-            partitionClause: list_of(self.series.iter().copied().map(&mut clause)),
-            orderClause: list_of([clause((ascending, self.bucket.1))]),
-            frameOptions: pg_sys::FRAMEOPTION_DEFAULTS as i32,
-            winref: WINDOW,
-            ..Default::default()
-        };
-        // SAFETY: the tag is set, and the children come from handles.
-        unsafe { NodeRef::alloc(window) }
+        make!(
+            WindowClause,
+            partitionClause = NodeList::of(self.series.iter().copied().map(&mut clause)),
+            orderClause = [clause((ascending, self.bucket.1))],
+            frameOptions = pg_sys::FRAMEOPTION_DEFAULTS as i32,
+            winref = WINDOW
+        )
+        .node()
     }
 
     fn aggregation(&mut self, query: Ref<Query>) -> Result<Ref<Query>, OrochiError> {
@@ -336,14 +344,12 @@ impl Rewrite {
 /// A copy for use so many subqueries deeper.
 fn shifted(node: NodeRef, levels: i32) -> NodeRef {
     let copy = node.copy();
-    // SAFETY: modifies the copy.
-    unsafe { pg_sys::IncrementVarSublevelsUp(copy.raw(), levels, 0) };
+    copy.shift_levels(levels, 0);
     copy
 }
 
 fn has_windows_or_sets(node: NodeRef) -> bool {
-    // SAFETY: both only read the tree.
-    unsafe { pg_sys::contain_windowfuncs(node.raw()) || pg_sys::expression_returns_set(node.raw()) }
+    node.has_window_functions() || node.returns_set()
 }
 
 fn only_if(condition: NodeRef, value: NodeRef) -> NodeRef {
@@ -355,20 +361,18 @@ fn lead(value: NodeRef) -> NodeRef {
 }
 
 /// A window function, or with a filter an aggregate, that returns the type of its first argument.
-fn window(winfnoid: Oid, arguments: &[NodeRef], filter: Option<NodeRef>) -> NodeRef {
-    let call = pg_sys::WindowFunc {
-        xpr: pg_sys::Expr { type_: NodeTag::T_WindowFunc },
-        winfnoid,
-        wintype: arguments[0].result_type(),
-        wincollid: arguments[0].collation(),
-        inputcollid: arguments[0].collation(),
-        args: list_of(arguments.iter().copied()),
-        aggfilter: filter.map_or(null_mut(), NodeRef::raw),
-        winagg: filter.is_some(),
-        winref: WINDOW,
-        location: -1,
-        ..Default::default()
-    };
-    // SAFETY: the tag is set, and the children come from handles.
-    unsafe { NodeRef::alloc(call) }
+fn window(function: Oid, arguments: &[NodeRef], filter: Option<NodeRef>) -> NodeRef {
+    make!(
+        WindowFunc,
+        winfnoid = function,
+        wintype = arguments[0].result_type(),
+        wincollid = arguments[0].collation(),
+        inputcollid = arguments[0].collation(),
+        args = NodeList::of(arguments.iter().copied()),
+        aggfilter = filter,
+        winagg = filter.is_some(),
+        winref = WINDOW,
+        location = -1
+    )
+    .node()
 }

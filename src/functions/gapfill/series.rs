@@ -4,10 +4,9 @@ use super::bounds::{out_of_range, time_argument};
 use crate::functions::buckets::Buckets;
 use crate::functions::grid::Grid;
 use crate::hypertable::interval::Unit;
+use crate::pg::catalog::BuiltinType;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::Frame;
-use crate::pg::pg_sys;
-use crate::pg::pg_sys::FunctionCallInfo;
 use crate::pg::types::time_zone::Zone;
 use pgrx::prelude::*;
 use std::iter::successors;
@@ -26,7 +25,7 @@ fn grid(frame: Frame, unit: Unit) -> Grid {
     let buckets = if unit == Unit::Number {
         Buckets::of_integers(required(time_argument(frame, 0).1, "bucket_width"), 0)
     } else {
-        let width = width.value.filter(|_| width.r#type == pg_sys::INTERVALOID);
+        let width = width.value.filter(|_| width.r#type == BuiltinType::Interval.oid());
         // SAFETY: the type has been checked.
         let width = width.and_then(|width| unsafe { Interval::from_datum(width, false) });
         Buckets::new(unit, &required(width, "bucket_width"), None, None)
@@ -41,9 +40,7 @@ fn grid(frame: Frame, unit: Unit) -> Grid {
 /// The buckets that one aggregated row stands for: its own, the missing ones up to the next row, and those before the first row of a series.
 /// A row with a null bucket comes last in its series.
 #[pg_extern(sql = false)]
-fn gapfill_series(info: FunctionCallInfo) -> SetOfIterator<'static, Option<i64>> {
-    // SAFETY: this call's own frame, which the iterator does not keep.
-    let frame = unsafe { Frame::new(info) };
+fn gapfill_series(frame: Frame) -> SetOfIterator<'static, Option<i64>> {
     let [(kind, start), (_, last), (_, previous), (_, own), (_, next)] =
         [3, 4, 5, 6, 7].map(|number| time_argument(frame, number));
     let finite = |tick: &i64| kind.limits().has(*tick);

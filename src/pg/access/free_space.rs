@@ -3,16 +3,15 @@
 use super::page::Page;
 use crate::pg::{Rel, compat, pg_sys};
 
-/// How long a tuple a page of a heap has room for, in bytes, at least `wanted` or unknown; what is dead to all is taken off the page if that may make
-/// room. `block` must be one of the relation's.
-pub fn room(heap: Rel, block: pg_sys::BlockNumber, wanted: usize) -> usize {
+/// The free bytes on an existing heap page. It is pruned first if that may free `wanted` bytes; a smaller result may be inexact.
+pub fn on_page(heap: Rel, block: pg_sys::BlockNumber, wanted: usize) -> usize {
     // SAFETY: the relation is open.
     let recorded = unsafe { pg_sys::GetRecordedFreeSpace(heap.raw(), block) };
     if recorded < wanted && is_all_visible(heap, block) {
         return recorded;
     }
     let page = Page::read(heap, block);
-    // SAFETY: the page is pinned, and locked while it is looked at.
+    // SAFETY: the page is pinned and unlocked for pruning, and share-locked while it is read.
     unsafe {
         if recorded < wanted {
             pg_sys::heap_page_prune_opt(heap.raw(), page.buffer());
@@ -37,8 +36,8 @@ fn is_all_visible(heap: Rel, block: pg_sys::BlockNumber) -> bool {
     }
 }
 
-/// Makes a page the first on which this process will look for room.
+/// Makes a page this backend's target for insertions.
 pub fn prefer(heap: Rel, block: pg_sys::BlockNumber) {
-    // SAFETY: the relation is open; a page that turns out to have no room is passed over.
+    // SAFETY: the relation is open, and an insertion skips a target without free space.
     unsafe { (*compat::smgr(heap.raw())).smgr_targblock = block };
 }

@@ -1,47 +1,55 @@
 //! Heap operations on storage tuples, with what PostgreSQL reports about them.
 
-use crate::pg::ffi::infallible;
+use super::tuple::StorageTuple;
+use crate::pg::access::tid::Tid;
+use crate::pg::transaction::ids::{Cid, Xid};
 use crate::pg::transaction::snapshot::{Kind, Snap};
 use crate::pg::{Rel, compat, pg_sys};
 
+pub use crate::pg::transaction::state::is_serializable;
 pub use pg_sys::{LockTupleMode, LockWaitPolicy, TM_FailureData, TM_Result};
 
-/// Inserts a tuple; its `t_self` then has the TID. Never logged for logical decoding.
-///
-/// # Safety
-/// `tuple` must be a well-formed storage tuple.
-pub unsafe fn insert(
-    storage: Rel,
-    tuple: pg_sys::HeapTuple,
-    cid: pg_sys::CommandId,
-    options: u32,
-) -> pg_sys::ItemPointerData {
-    let options = (options | pg_sys::HEAP_INSERT_NO_LOGICAL) as i32;
-    // SAFETY: the relation is open for writing and the tuple well formed.
+/// Inserts a tuple, which logical decoding skips. With a token, the insertion is speculative.
+pub fn insert(storage: Rel, tuple: StorageTuple<'_>, cid: Cid, token: Option<u32>) -> Tid {
+    const SPEC_TOKEN_OFFSET: u16 = 0xfffe;
+    let (tuple, mut options) = (tuple.raw(), pg_sys::HEAP_INSERT_NO_LOGICAL);
+    // SAFETY: the relation is open, and the tuple is well-formed and borrowed exclusively. The token is stored as by `HeapTupleHeaderSetSpeculativeToken`.
     unsafe {
-        pg_sys::heap_insert(storage.raw(), tuple, cid, options, std::ptr::null_mut());
-        (*tuple).t_self
+        if let Some(token) = token {
+            (*(*tuple).t_data).t_ctid = Tid::new(token, SPEC_TOKEN_OFFSET).raw();
+            options |= pg_sys::HEAP_INSERT_SPECULATIVE;
+        }
+        pg_sys::heap_insert(storage.raw(), tuple, cid.0, options as i32, std::ptr::null_mut());
+        (*tuple).t_self.into()
     }
 }
 
 /// `heap_delete`.
 pub fn delete(
     storage: Rel,
-    mut tid: pg_sys::ItemPointerData,
-    cid: pg_sys::CommandId,
-    crosscheck: pg_sys::Snapshot,
+    mut tid: Tid,
+    cid: Cid,
+    crosscheck: Option<Snap>,
     wait: bool,
     changing_partition: bool,
 ) -> (TM_Result::Type, TM_FailureData) {
     let mut failure = TM_FailureData::default();
     // SAFETY: the relation is open for writing and the TID names one of its tuples.
     let result = unsafe {
-        pg_sys::heap_delete(storage.raw(), &mut tid, cid, crosscheck, wait, &mut failure, changing_partition)
+        pg_sys::heap_delete(
+            storage.raw(),
+            tid.as_ptr(),
+            cid.0,
+            raw_snapshot(crosscheck),
+            wait,
+            &mut failure,
+            changing_partition,
+        )
     };
     (result, failure)
 }
 
-/// Takes the storage relation's notion of key columns away while it lives.
+/// Hides the storage relation's key columns until it is dropped.
 ///
 /// heap_update compares the key columns of the relation it updates, and those of a storage relation always change, because a
 /// new version has a new row number. What must decide whether FOR KEY SHARE lockers have to be waited for is whether the
@@ -80,38 +88,56 @@ impl Drop for WithoutKeyColumns {
     }
 }
 
-/// `heap_update` of the tuple at `tid` into `new`. With `key_intact` it takes the lock that spares FOR KEY SHARE lockers.
-///
-/// # Safety
-/// `new` must be a well-formed storage tuple.
-pub unsafe fn update(
+/// The outcome of [`update`].
+pub struct Update {
+    pub result: TM_Result::Type,
+    pub failure: TM_FailureData,
+    pub lock_mode: LockTupleMode::Type,
+    /// The new version, after a success.
+    pub tid: Tid,
+    /// The new version inherits the locks of its own transaction.
+    pub xmax: Xid,
+}
+
+/// `heap_update`. With `key_intact`, its lock does not conflict with FOR KEY SHARE.
+pub fn update(
     storage: Rel,
-    mut tid: pg_sys::ItemPointerData,
-    new: pg_sys::HeapTuple,
-    cid: pg_sys::CommandId,
-    crosscheck: pg_sys::Snapshot,
+    mut tid: Tid,
+    new: StorageTuple<'_>,
+    cid: Cid,
+    crosscheck: Option<Snap>,
     wait: bool,
     key_intact: bool,
-) -> (TM_Result::Type, TM_FailureData, LockTupleMode::Type) {
-    let mut failure = TM_FailureData::default();
-    let mut mode = LockTupleMode::LockTupleExclusive;
+) -> Update {
+    let (mut failure, mut lock_mode) = (TM_FailureData::default(), LockTupleMode::LockTupleExclusive);
+    let (new, crosscheck) = (new.raw(), raw_snapshot(crosscheck));
     let _guard = key_intact.then(|| WithoutKeyColumns::new(storage));
-    // SAFETY: the relation is open for writing, the TID names one of its tuples, the new tuple is well formed.
-    let result =
-        unsafe { compat::heap_update(storage.raw(), &mut tid, new, cid, crosscheck, wait, &mut failure, &mut mode) };
-    (result, failure, mode)
+    // SAFETY: the relation is open, and `new` is well-formed and borrowed exclusively. Its header is zeroed unless it was stored.
+    unsafe {
+        let result = compat::heap_update(
+            storage.raw(),
+            tid.as_ptr(),
+            new,
+            cid.0,
+            crosscheck,
+            wait,
+            &mut failure,
+            &mut lock_mode,
+        );
+        Update { result, failure, lock_mode, tid: (*new).t_self.into(), xmax: raw_xmax(&*(*new).t_data) }
+    }
 }
 
 /// `heap_lock_tuple`; the tuple is not kept.
 pub fn lock(
     storage: Rel,
-    tid: pg_sys::ItemPointerData,
-    cid: pg_sys::CommandId,
+    tid: Tid,
+    cid: Cid,
     mode: LockTupleMode::Type,
     policy: LockWaitPolicy::Type,
     follow_updates: bool,
 ) -> (TM_Result::Type, TM_FailureData) {
-    let mut tuple = pg_sys::HeapTupleData { t_self: tid, ..Default::default() };
+    let mut tuple = pg_sys::HeapTupleData { t_self: tid.raw(), ..Default::default() };
     let mut buffer = pg_sys::InvalidBuffer as pg_sys::Buffer;
     let mut failure = TM_FailureData::default();
     // SAFETY: the relation is open; heap_lock_tuple returns with the buffer pinned.
@@ -119,7 +145,7 @@ pub fn lock(
         let result = pg_sys::heap_lock_tuple(
             storage.raw(),
             &mut tuple,
-            cid,
+            cid.0,
             mode,
             policy,
             follow_updates,
@@ -137,38 +163,33 @@ pub fn xmin(header: &pg_sys::HeapTupleHeaderData) -> pg_sys::TransactionId {
     if u32::from(header.t_infomask) & pg_sys::HEAP_XMIN_FROZEN == pg_sys::HEAP_XMIN_FROZEN {
         return pg_sys::FrozenTransactionId;
     }
-    raw_xmin(header)
+    raw_xmin(header).raw()
 }
 
 /// Inserting transaction as written, frozen or not.
-pub fn raw_xmin(header: &pg_sys::HeapTupleHeaderData) -> pg_sys::TransactionId {
+pub fn raw_xmin(header: &pg_sys::HeapTupleHeaderData) -> Xid {
     // SAFETY: on-page tuples use the t_heap arm of the union.
-    unsafe { header.t_choice.t_heap.t_xmin }
+    unsafe { header.t_choice.t_heap.t_xmin }.into()
 }
 
 /// Deleting, updating or locking transaction as written; meaningless if the header says that there is none.
-pub fn raw_xmax(header: &pg_sys::HeapTupleHeaderData) -> pg_sys::TransactionId {
+pub fn raw_xmax(header: &pg_sys::HeapTupleHeaderData) -> Xid {
     // SAFETY: tuples that are or were on a page use the t_heap arm of the union.
-    unsafe { header.t_choice.t_heap.t_xmax }
+    unsafe { header.t_choice.t_heap.t_xmax }.into()
 }
 
 /// Updating or deleting transaction, `InvalidTransactionId` if the tuple is at most locked.
-pub fn update_xid(header: &pg_sys::HeapTupleHeaderData) -> pg_sys::TransactionId {
+pub fn update_xid(header: &pg_sys::HeapTupleHeaderData) -> Xid {
     let mask = u32::from(header.t_infomask);
     if mask & pg_sys::HEAP_XMAX_INVALID != 0 || xmax_is_lock_only(mask) {
-        return pg_sys::InvalidTransactionId;
+        return Xid::INVALID;
     }
     if mask & pg_sys::HEAP_XMAX_IS_MULTI != 0 {
         // SAFETY: the header is a valid on-page header with a multixact that has an update member.
-        return unsafe { pg_sys::HeapTupleGetUpdateXid(compat::header_ptr(header)) };
+        return unsafe { pg_sys::HeapTupleGetUpdateXid(compat::header_ptr(header)) }.into();
     }
     // SAFETY: on-page tuples use the t_heap arm of the union.
-    unsafe { header.t_choice.t_heap.t_xmax }
-}
-
-/// Whether who has updated the tuple has left its key alone.
-pub fn keeps_key(header: &pg_sys::HeapTupleHeaderData) -> bool {
-    u32::from(header.t_infomask2) & pg_sys::HEAP_KEYS_UPDATED == 0
+    unsafe { header.t_choice.t_heap.t_xmax }.into()
 }
 
 fn xmax_is_lock_only(mask: u32) -> bool {
@@ -177,39 +198,15 @@ fn xmax_is_lock_only(mask: u32) -> bool {
             == pg_sys::HEAP_XMAX_EXCL_LOCK
 }
 
-/// True if the TID names a tuple at all.
-pub fn is_valid(tid: &pg_sys::ItemPointerData) -> bool {
-    pgrx::itemptr::item_pointer_get_both(*tid).1 != 0
-}
-
-/// True if the TID says that the row went to another partition.
-pub fn moved_partitions(tid: &pg_sys::ItemPointerData) -> bool {
-    let (block, offset) = pgrx::itemptr::item_pointer_get_both(*tid);
-    block == pg_sys::InvalidBlockNumber && offset == 0xfffd
-}
-
-/// Whether a transaction is this one, or a subtransaction of it that is not rolled back.
-#[inline]
-pub fn is_current(xid: pg_sys::TransactionId) -> bool {
-    // SAFETY: a pure test.
-    unsafe { infallible::TransactionIdIsCurrentTransactionId(xid) }
-}
-
-/// Whether a transaction that a tuple names has committed, for all snapshots that are taken from now on.
-pub fn has_committed(xid: pg_sys::TransactionId) -> bool {
-    // SAFETY: tests of shared memory and of the commit log, which has all transactions that tuples name.
-    unsafe { !pg_sys::TransactionIdIsInProgress(xid) && pg_sys::TransactionIdDidCommit(xid) }
-}
-
 /// Waits for a transaction that holds the tuple.
-pub fn wait_for(storage: Rel, xid: pg_sys::TransactionId, mut tid: pg_sys::ItemPointerData) {
+pub fn wait_for(storage: Rel, xid: Xid, mut tid: Tid) {
     // SAFETY: the relation is open; called with no buffer locked.
-    unsafe { pg_sys::XactLockTableWait(xid, storage.raw(), &mut tid, pg_sys::XLTW_Oper::XLTW_FetchUpdated) }
+    unsafe { pg_sys::XactLockTableWait(xid.raw(), storage.raw(), tid.as_ptr(), pg_sys::XLTW_Oper::XLTW_FetchUpdated) }
 }
 
-/// Checks a write that was just done for conflicts with serializable readers: of the row that it replaced or removed,
-/// if there was one, or else of the whole table. Readers note a read before they read, so none is missed.
-pub fn check_serializable_write(table: Rel, replaced: Option<pg_sys::ItemPointerData>) {
+/// Checks a completed write for conflicts with serializable readers of the replaced row, or else of the table. Readers
+/// take predicate locks before they read, so none is missed.
+pub fn check_serializable_write(table: Rel, replaced: Option<Tid>) {
     if !is_serializable() {
         return;
     }
@@ -217,8 +214,8 @@ pub fn check_serializable_write(table: Rel, replaced: Option<pg_sys::ItemPointer
     unsafe {
         match replaced {
             Some(mut tid) => {
-                let (block, _) = pgrx::itemptr::item_pointer_get_both(tid);
-                crate::pg::ffi::externs::CheckForSerializableConflictIn(table.raw(), &mut tid, block);
+                let block = tid.block();
+                crate::pg::ffi::externs::CheckForSerializableConflictIn(table.raw(), tid.as_ptr(), block);
             }
             None => crate::pg::ffi::externs::CheckForSerializableConflictIn(
                 table.raw(),
@@ -229,21 +226,14 @@ pub fn check_serializable_write(table: Rel, replaced: Option<pg_sys::ItemPointer
     }
 }
 
-/// True in a serializable transaction.
-#[inline]
-pub fn is_serializable() -> bool {
-    // SAFETY: a plain read of this process's state.
-    unsafe { pg_sys::XactIsoLevel == pg_sys::XACT_SERIALIZABLE as i32 }
-}
-
-/// Notes that a serializable transaction is about to read one row of the table.
-pub fn note_serializable_row_read(table: Rel, mut tid: pg_sys::ItemPointerData, snapshot: Snap) {
+/// Takes a predicate lock on a row in a serializable transaction.
+pub fn note_serializable_row_read(table: Rel, mut tid: Tid, snapshot: Snap) {
     // SAFETY: the relation is open and the snapshot valid.
     unsafe {
         if is_serializable() && snapshot.kind() == Kind::Mvcc {
             crate::pg::ffi::externs::PredicateLockTID(
                 table.raw(),
-                &mut tid,
+                tid.as_ptr(),
                 snapshot.raw(),
                 pg_sys::InvalidTransactionId,
             );
@@ -251,7 +241,7 @@ pub fn note_serializable_row_read(table: Rel, mut tid: pg_sys::ItemPointerData, 
     }
 }
 
-/// Notes that a serializable transaction reads the table.
+/// Takes a predicate lock on the table in a serializable transaction.
 pub fn note_serializable_read(table: Rel, snapshot: Snap) {
     // SAFETY: the relation is open and the snapshot valid.
     unsafe {
@@ -261,8 +251,31 @@ pub fn note_serializable_read(table: Rel, snapshot: Snap) {
     }
 }
 
-/// Gives the current (sub)transaction its id, unless it has one.
-pub fn assign_xid() {
-    // SAFETY: rows are changed inside a transaction.
-    unsafe { pg_sys::GetCurrentTransactionId() };
+#[inline]
+fn raw_snapshot(snapshot: Option<Snap>) -> pg_sys::Snapshot {
+    snapshot.map_or(std::ptr::null_mut(), Snap::raw)
+}
+
+/// Whether a transaction has ended, without waiting for it.
+pub fn has_ended(xid: Xid) -> bool {
+    // SAFETY: only tries to lock the transaction id, and releases the lock at once.
+    unsafe { compat::conditional_wait(xid.raw()) }
+}
+
+/// The columns that foreign keys may reference, counted from 0.
+pub fn key_columns(table: Rel) -> Vec<usize> {
+    // SAFETY: the table is open, and the bitmap is a copy that only this function uses.
+    unsafe {
+        let keys = pg_sys::RelationGetIndexAttrBitmap(table.raw(), pg_sys::IndexAttrBitmapKind::INDEX_ATTR_BITMAP_KEY);
+        let members = std::iter::successors(Some(-1), |member| Some(pg_sys::bms_next_member(keys, *member))).skip(1);
+        let numbers = members.take_while(|member| *member >= 0).map(|m| m + pg_sys::FirstLowInvalidHeapAttributeNumber);
+        let columns = numbers.filter_map(|number| usize::try_from(number - 1).ok()).collect();
+        pg_sys::bms_free(keys);
+        columns
+    }
+}
+
+/// [`Xid::is_current`] for a raw transaction ID.
+pub fn is_current(xid: pg_sys::TransactionId) -> bool {
+    Xid::from(xid).is_current()
 }

@@ -5,7 +5,8 @@
 
 use crate::pg::ffi::externs::guarded;
 use crate::pg::partition::stand_in;
-use crate::pg::transaction::horizon::{newer, precedes};
+use crate::pg::transaction::horizon::precedes;
+use crate::pg::transaction::ids::Xid;
 use crate::pg::{OpenRel, Rel, check_for_interrupts, compat, pg_sys};
 
 /// `RewriteState` (access/rewriteheap.h).
@@ -15,7 +16,7 @@ pub struct RewriteState {
 }
 
 guarded! {
-    /// Begins to fill a heap that nobody else uses (access/rewriteheap.h).
+    /// Begins to fill an exclusively locked heap (access/rewriteheap.h).
     fn begin_heap_rewrite(
         old: pg_sys::Relation,
         new: pg_sys::Relation,
@@ -23,13 +24,13 @@ guarded! {
         freeze: pg_sys::TransactionId,
         cutoff: pg_sys::MultiXactId,
     ) -> *mut RewriteState;
-    /// Writes what is left (access/rewriteheap.h).
+    /// Writes the remaining pages (access/rewriteheap.h).
     fn end_heap_rewrite(state: *mut RewriteState);
-    /// Stores a row with the transactions of another one (access/rewriteheap.h).
+    /// Stores a tuple with the visibility information of another (access/rewriteheap.h).
     fn rewrite_heap_tuple(state: *mut RewriteState, old: pg_sys::HeapTuple, new: pg_sys::HeapTuple);
 }
 
-/// Transactions before these are of interest to nobody.
+/// The cutoffs for removal and freezing.
 #[derive(Clone, Copy)]
 pub struct Limits {
     oldest: pg_sys::TransactionId,
@@ -37,23 +38,23 @@ pub struct Limits {
     multi: pg_sys::MultiXactId,
 }
 
-/// A row that somebody may still see.
+/// A row that some snapshot may still see.
 pub struct Row<'a> {
     tuple: pg_sys::HeapTuple,
     pub values: &'a [pg_sys::Datum],
     pub nulls: &'a [bool],
-    /// False if it is deleted for everybody who comes now.
+    /// False if new snapshots see it as deleted.
     pub is_alive: bool,
 }
 
-/// The rows of a heap that is locked against everybody else.
+/// The rows of an exclusively locked heap.
 pub struct Source {
     table: OpenRel,
     limits: Limits,
 }
 
 impl Source {
-    /// Keeps VACUUM, which takes TOAST tables by themselves, from values that only older snapshots need.
+    /// Also locks the TOAST table, which VACUUM processes separately, to retain values for older snapshots.
     pub fn new(table: OpenRel) -> Self {
         // SAFETY: the table is open and locked, and within a transaction.
         let limits = unsafe {
@@ -67,7 +68,7 @@ impl Source {
             let oldest = pg_sys::GetOldestNonRemovableTransactionId(table.rel().raw());
             let multi = pg_sys::GetOldestMultiXactId();
             let multi = if precedes(multi, form.relminmxid) { form.relminmxid } else { multi };
-            Limits { oldest, freeze: newer(oldest, form.relfrozenxid), multi }
+            Limits { oldest, freeze: Xid::from(oldest).newer(form.relfrozenxid.into()).raw(), multi }
         };
         Self { table, limits }
     }
@@ -76,7 +77,7 @@ impl Source {
         self.table.rel()
     }
 
-    /// Calls `take` with each row that anybody can see, until it returns false.
+    /// Calls `take` with each row that is not dead to all, until it returns false.
     pub fn for_each(&self, mut take: impl FnMut(&Row) -> bool) {
         use pg_sys::HTSV_Result as State;
         let table = self.table.rel();
@@ -101,7 +102,7 @@ impl Source {
                     continue;
                 }
                 pg_sys::heap_deform_tuple(tuple, table.desc(), values.as_mut_ptr(), nulls.as_mut_ptr());
-                // Nobody else is writing, so what is in progress this transaction has done.
+                // Under the exclusive lock, in-progress changes are this transaction's.
                 let is_alive = matches!(state, State::HEAPTUPLE_LIVE | State::HEAPTUPLE_INSERT_IN_PROGRESS);
                 if !take(&Row { tuple, values: &values, nulls: &nulls, is_alive }) {
                     break;
@@ -112,7 +113,7 @@ impl Source {
     }
 }
 
-/// A heap that is being filled. It must be new, and locked against everybody else.
+/// A heap that is being filled. It must be new and locked exclusively.
 pub struct Target {
     state: *mut RewriteState,
     table: OpenRel,
@@ -120,10 +121,10 @@ pub struct Target {
 }
 
 impl Target {
-    /// Begins, or goes on after [`Self::end`].
+    /// Begins, or resumes after [`Self::end`].
     pub fn begin(source: &Source, table: OpenRel) -> Self {
         let Limits { oldest, freeze, multi } = source.limits;
-        // SAFETY: both are open and locked. The table was made a moment ago, with limits that are too new for the rows that come.
+        // SAFETY: both tables are open and locked. The new table's cutoffs are lowered before it gets older rows.
         unsafe {
             let form = &*(*table.rel().raw()).rd_rel;
             if (form.relfrozenxid, form.relminmxid) != (freeze, multi) {
@@ -151,9 +152,9 @@ impl Target {
         self.rows += u64::from(row.is_alive);
     }
 
-    /// Writes what is left, and closes the table. Its indexes have none of the rows.
+    /// Writes the remaining pages, and closes the table. The rows have no index entries.
     pub fn end(self) {
-        // SAFETY: begun above.
+        // SAFETY: `begin` created the state, and this consumes its only pointer.
         unsafe { end_heap_rewrite(self.state) };
         self.table.rel().count_inserted(self.rows);
     }

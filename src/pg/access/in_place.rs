@@ -5,39 +5,40 @@
 
 use super::page::Page;
 use super::tuple::OVERHEAD;
+use crate::pg::access::tid::Tid;
 use crate::pg::error::OrochiError;
 use crate::pg::ffi::infallible;
 use crate::pg::{Rel, pg_sys};
 
-/// Bytes of the record's data at most: each piece has its place on the page and its length, two bytes each, and its bytes (generic_xlog.c).
+/// Maximum size of the record's data. Each piece has a two-byte page offset, a two-byte length, and its bytes (generic_xlog.c).
 const MAX_RECORD_BYTES: usize = 32;
 
-/// Adds bits to the payload of a storage tuple: each piece says where in it they begin. Readers who lock the page see all pieces or none. False if
-/// it `may` not, which is asked while the page is locked.
+/// Sets bits at offsets in a storage tuple's payload, atomically for readers that lock the page. False if `is_allowed`,
+/// which runs under that lock, fails.
 pub fn set_bits(
     storage: Rel,
-    place: pg_sys::ItemPointerData,
+    tid: Tid,
     pieces: &[(usize, &[u8])],
-    may: impl FnOnce() -> bool,
+    is_allowed: impl FnOnce() -> bool,
 ) -> Result<bool, OrochiError> {
-    set_from(storage, place, OVERHEAD, pieces, may)
+    set_from(storage, tid, OVERHEAD, pieces, is_allowed)
 }
 
 /// Freezes a tuple, so that it outlives a rollback.
-pub fn freeze(storage: Rel, place: pg_sys::ItemPointerData) -> Result<(), OrochiError> {
+pub fn freeze(storage: Rel, tid: Tid) -> Result<(), OrochiError> {
     let flags = std::mem::offset_of!(pg_sys::HeapTupleHeaderData, t_infomask);
-    set_from(storage, place, flags, &[(0, &(pg_sys::HEAP_XMIN_FROZEN as u16).to_ne_bytes())], || true).map(drop)
+    set_from(storage, tid, flags, &[(0, &(pg_sys::HEAP_XMIN_FROZEN as u16).to_ne_bytes())], || true).map(drop)
 }
 
-/// As [`set_bits`], with places that count from the byte `first` of the tuple.
+/// Like [`set_bits`], with offsets from byte `first` of the tuple.
 fn set_from(
     storage: Rel,
-    place: pg_sys::ItemPointerData,
+    tid: Tid,
     first: usize,
     pieces: &[(usize, &[u8])],
-    may: impl FnOnce() -> bool,
+    is_allowed: impl FnOnce() -> bool,
 ) -> Result<bool, OrochiError> {
-    let (block, offset) = pgrx::itemptr::item_pointer_get_both(place);
+    let (block, offset) = tid.parts();
     let page = Page::read(storage, block);
     let fits = |len: usize| {
         pieces.iter().all(|(at, bits)| first + at + bits.len() <= len)
@@ -47,20 +48,23 @@ fn set_from(
     unsafe {
         infallible::LockBuffer(page.buffer(), pg_sys::BUFFER_LOCK_EXCLUSIVE as i32);
         let tuple = page.item(offset).filter(|(_, len, flags)| *flags == pg_sys::LP_NORMAL && fits(*len));
-        let may = may();
-        if let Some((start, ..)) = tuple.filter(|_| may) {
+        let is_allowed = is_allowed();
+        if let Some((start, ..)) = tuple.filter(|_| is_allowed) {
             write(storage, &page, start + first, pieces);
         }
         infallible::LockBuffer(page.buffer(), pg_sys::BUFFER_LOCK_UNLOCK as i32);
-        tuple.map(|_| may).ok_or_else(|| OrochiError::Internal("could not find the tuple to update in place".into()))
+        tuple
+            .map(|_| is_allowed)
+            .ok_or_else(|| OrochiError::Internal("could not find the tuple to update in place".into()))
     }
 }
 
 /// # Safety
-/// The page must be locked exclusively, and have the pieces behind `start`.
+/// The page must be locked exclusively, and contain the pieces at their offsets from `start`.
 unsafe fn write(storage: Rel, page: &Page, start: usize, pieces: &[(usize, &[u8])]) {
     let (mut record, mut len, needs_wal) = ([0u8; MAX_RECORD_BYTES], 0, storage.needs_wal());
-    // SAFETY: the caller's promise; the record outlives XLogInsert, and an ERROR in between is a PANIC, as for every change of a page.
+    // SAFETY: the pieces are within the exclusively locked page, and the record outlives `XLogInsert`. The critical
+    // section makes any error a PANIC.
     unsafe {
         let base = pg_sys::BufferGetPage(page.buffer()).cast::<u8>();
         pg_sys::CritSectionCount += 1;

@@ -1,5 +1,6 @@
 //! Range scans over a storage relation's index. They return TIDs; the caller judges visibility.
 
+use crate::pg::access::tid::Tid;
 use crate::pg::{Rel, compat, pg_sys};
 
 /// First `chunk_id` under which there may be negative `chunk_seq`.
@@ -17,9 +18,7 @@ pub struct Key {
 /// An inclusive range of keys.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyRange {
-    /// First key.
     pub from: Key,
-    /// Last key.
     pub to: Key,
 }
 
@@ -31,7 +30,7 @@ pub struct KeyScan {
 
 fn scan_key(attribute: i16, strategy: u32, procedure: u32, argument: pg_sys::Datum) -> pg_sys::ScanKeyData {
     let mut key = pg_sys::ScanKeyData::default();
-    // SAFETY: plain initialisation with a built-in comparison procedure.
+    // SAFETY: plain initialization with a built-in comparison procedure.
     unsafe { pg_sys::ScanKeyInit(&mut key, attribute, strategy as u16, pg_sys::Oid::from(procedure), argument) };
     key
 }
@@ -49,8 +48,8 @@ fn keys_for(range: &KeyRange) -> Vec<pg_sys::ScanKeyData> {
         ];
     }
     let mut keys = vec![scan_key(1, ge, F_OIDGE, id(range.from.id)), scan_key(1, le, F_OIDLE, id(range.to.id))];
-    // Ranges over several ids are of rows, tombstones or stripes: non-negative sequence numbers. Pieces of byte streams, which have others, do not reach down to
-    // the ids of rows and tombstones, and whoever reads these looks at what each item is.
+    // Ranges over several ids cover rows, tombstones or stripes, whose sequence numbers are non-negative. Blob pieces
+    // have negative ones, but never the ids of rows and tombstones.
     if range.to.id >= SIGNED {
         keys.push(scan_key(2, ge, F_INT4GE, seq(0)));
     }
@@ -61,8 +60,8 @@ impl KeyScan {
     /// Starts a scan in key order.
     pub fn begin(storage: Rel, index: Rel, range: &KeyRange) -> Self {
         let mut keys = keys_for(range).into_boxed_slice();
-        // SAFETY: both relations are open; SnapshotAny keeps the leaf page pinned between tuples, so that a TID
-        // cannot be recycled before it is looked at.
+        // SAFETY: both relations are open, and the keys outlive the scan. SnapshotAny keeps the leaf pinned, so a TID
+        // cannot be recycled before it is fetched.
         unsafe {
             let scan = compat::index_beginscan(
                 storage.raw(),
@@ -77,18 +76,17 @@ impl KeyScan {
 
     /// TID of the next entry.
     #[inline]
-    pub fn next(&mut self) -> Option<pg_sys::ItemPointerData> {
+    pub fn next(&mut self) -> Option<Tid> {
         // SAFETY: the scan is open; the returned pointer is into the scan descriptor.
         unsafe {
             let tid = pg_sys::index_getnext_tid(self.scan, pg_sys::ScanDirection::ForwardScanDirection);
-            if tid.is_null() { None } else { Some(*tid) }
+            if tid.is_null() { None } else { Some((*tid).into()) }
         }
     }
 
-    /// Says that nobody needs the entry that was returned last: scans pass over it from now on. Only for entries whose tuple is dead
-    /// to all, or gone. On a standby it does nothing.
-    pub fn forget_last(&mut self) {
-        // SAFETY: the scan is open; the flag is looked at by the next call of `next`.
+    /// Marks the last entry as dead, so that scans skip it. Its tuple must be dead to all, or removed. Does nothing on a standby.
+    pub fn kill_last_entry(&mut self) {
+        // SAFETY: the scan stays open until drop, and the next `index_getnext_tid` reads the flag.
         unsafe { (*self.scan).kill_prior_tuple = !(*self.scan).xactStartedInRecovery }
     }
 }
@@ -96,7 +94,7 @@ impl KeyScan {
 impl Drop for KeyScan {
     fn drop(&mut self) {
         if !crate::pg::unwinding() {
-            // SAFETY: begun in `begin`.
+            // SAFETY: `begin` opened the scan, and only this guard ends it.
             unsafe { pg_sys::index_endscan(self.scan) }
         }
     }

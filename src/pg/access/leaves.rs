@@ -11,15 +11,16 @@ pub use insert::insert;
 use super::keyscan::{Key, KeyRange};
 use super::page::Page;
 use super::relation::FileId;
+use crate::pg::access::tid::Tid;
 use crate::pg::error::OrochiError;
 use crate::pg::ffi::infallible;
-use crate::pg::pg_sys::{self, BlockNumber, ItemPointerData};
+use crate::pg::pg_sys::{self, BlockNumber};
 use crate::pg::storage::recent_pages;
 use crate::pg::{Rel, check_for_interrupts};
 use orochi_encoding::search;
 use std::cell::RefCell;
 
-/// What a B-tree says of itself in its first block, behind the page header.
+/// The start of `BTMetaPageData`.
 #[repr(C)]
 #[derive(Clone, Copy)]
 struct Meta {
@@ -28,7 +29,7 @@ struct Meta {
     root: BlockNumber,
 }
 
-/// The end of each other page.
+/// `BTPageOpaqueData`, at the end of a page.
 #[repr(C)]
 #[derive(Clone, Copy)]
 struct Opaque {
@@ -43,7 +44,7 @@ struct Opaque {
 #[repr(C)]
 #[derive(Clone, Copy)]
 struct Entry {
-    tid: ItemPointerData,
+    tid: Tid,
     info: u16,
     id: u32,
     seq: i32,
@@ -55,19 +56,19 @@ const VERSION: u32 = 4;
 const LEAF: u16 = 1;
 /// BTP_DELETED and BTP_HALF_DEAD
 const DELETED_OR_HALF_DEAD: u16 = 1 << 2 | 1 << 4;
-/// INDEX_ALT_TID_MASK: the TID says something else than where a tuple is.
+/// INDEX_ALT_TID_MASK: the TID field does not hold a heap TID.
 const ALTERNATIVE: u16 = 0x2000;
-/// BT_IS_POSTING: it says where a list of TIDs begins, and how many there are.
+/// BT_IS_POSTING: it holds the offset and length of a posting list.
 const LIST: u16 = 0x2000;
-/// BT_OFFSET_MASK: a number, of these or of columns.
+/// BT_OFFSET_MASK: the number of posting list entries or of key columns.
 const NUMBER: u16 = 0x0fff;
 /// TIDs on a page, at most (MaxTIDsPerBTreePage).
-const MAX_TIDS_PER_PAGE: usize = pg_sys::BLCKSZ as usize / size_of::<ItemPointerData>();
+const MAX_TIDS_PER_PAGE: usize = pg_sys::BLCKSZ as usize / size_of::<Tid>();
 
-/// What separates two pages: columns that it lacks are before all values.
+/// A pivot key. Truncated columns are minus infinity.
 type Separator = (i64, i64);
 
-/// Ranges that begin above the first, and not above the second, begin on a leaf.
+/// The keys whose search ends on a leaf: above the first, up to and including the second.
 #[derive(Clone, Copy)]
 struct Bounds(Separator, Separator);
 
@@ -88,7 +89,7 @@ struct Recent {
 }
 
 thread_local! {
-    /// Leaves at which ranges have begun lately, the last one first. A change of a row asks for the same few several times.
+    /// The leaves of recent searches, latest first. A row change searches the same few several times.
     static RECENT: RefCell<[Option<Recent>; 8]> = const { RefCell::new([None; 8]) };
 }
 
@@ -106,7 +107,7 @@ impl Locked {
         Self(page)
     }
 
-    /// Locks it in a mode, unless that is the shared one. It may be changed in between.
+    /// Relocks a share-locked page in another mode. It may change in between.
     fn raise(self, mode: u32) -> Self {
         if mode != pg_sys::BUFFER_LOCK_SHARE {
             // SAFETY: the page is pinned and locked.
@@ -118,7 +119,7 @@ impl Locked {
         self
     }
 
-    /// What a leaf says of itself, whatever its block was used for before.
+    /// A leaf's bounds from its own contents, which is correct even if its block has been recycled.
     fn bounds(&self) -> Option<Bounds> {
         let opaque = self.opaque().filter(|opaque| opaque.flags & (LEAF | DELETED_OR_HALF_DEAD) == LEAF)?;
         let (first, high) = if opaque.next == 0 { (1, (i64::MAX, i64::MAX)) } else { (2, self.separator(1)?) };
@@ -126,10 +127,10 @@ impl Locked {
         Some(Bounds(low, high))
     }
 
-    /// What lies at a place of the page, which must be within it.
+    /// Reads a value at an offset; `None` beyond the page.
     fn at<T: Copy>(&self, place: usize) -> Option<T> {
         let fits = place.checked_add(size_of::<T>()).is_some_and(|end| end <= pg_sys::BLCKSZ as usize);
-        // SAFETY: the page is pinned and has so many bytes; `T` is made of numbers.
+        // SAFETY: the page is pinned, the range has been checked, and every `T` in this module consists of integers.
         fits.then(|| unsafe {
             pg_sys::BufferGetPage(self.0.buffer()).cast::<u8>().add(place).cast::<T>().read_unaligned()
         })
@@ -139,7 +140,7 @@ impl Locked {
         self.at(pg_sys::BLCKSZ as usize - size_of::<Opaque>())
     }
 
-    /// Where an entry begins, whose number counts from 1, and whether somebody has found that it leads to nothing.
+    /// The offset of an entry, counted from 1, and whether it is marked as dead.
     fn place(&self, number: u16) -> Option<(usize, bool)> {
         let (start, _, flags) = self.0.item(number)?;
         Some((start, flags == pg_sys::LP_DEAD))
@@ -153,7 +154,7 @@ impl Locked {
         self.entry(number).map(|entry| Key { id: entry.id, seq: entry.seq })
     }
 
-    /// An entry that separates pages.
+    /// Reads a pivot tuple.
     fn separator(&self, number: u16) -> Option<Separator> {
         let start = self.place(number)?.0;
         let (info, columns): (u16, u16) = (self.at(start + 6)?, self.at(start + 4)?);
@@ -162,19 +163,20 @@ impl Locked {
         Some((id, if columns < 2 { i64::MIN } else { self.at::<i32>(start + 12)?.into() }))
     }
 
-    /// The block that an entry of an inner page leads down to.
+    /// The downlink of an entry on an internal page.
     fn child(&self, number: u16) -> Option<BlockNumber> {
-        let tid = self.at::<ItemPointerData>(self.place(number)?.0)?;
-        Some(pgrx::itemptr::item_pointer_get_both(tid).0)
+        let tid = self.at::<Tid>(self.place(number)?.0)?;
+        Some(tid.block())
     }
 
-    /// The first of the entries `from..end` of which something is not true; it must be true of all before.
+    /// The partition point of the entries `from..end`.
     fn first_not(&self, from: u16, end: u16, guess: Option<u16>, holds: impl Fn(u16) -> Option<bool>) -> Option<u16> {
         let found = search::first_not(from.into()..end.into(), guess.map(usize::from), |number| holds(number as u16));
         found.map(|number| number as u16)
     }
 
-    /// The first of the entries `from..end` that is not before a key, on the leaf that [`Leaves::first`] has just given. It is mostly next to the last one.
+    /// The lower bound of a key among the entries `from..end` of the leaf that [`Leaves::first`] just returned. The
+    /// search starts at the previous result.
     fn seek(&self, from: u16, end: u16, key: Key) -> Option<u16> {
         RECENT.with_borrow_mut(|[last, ..]| {
             let guess = last.and_then(|last| last.start);
@@ -184,24 +186,24 @@ impl Locked {
         })
     }
 
-    /// Adds the TIDs of an entry that is not in the way of later ones.
-    fn add(&self, number: u16, with_dead: bool, any_seq: bool, places: &mut Vec<ItemPointerData>) -> Option<()> {
+    /// Appends the TIDs of an entry, unless it is dead or an unwanted blob piece.
+    fn add(&self, number: u16, with_dead: bool, any_seq: bool, tids: &mut Vec<Tid>) -> Option<()> {
         let (start, is_dead) = self.place(number)?;
         let entry = self.at::<Entry>(start)?;
         if (is_dead && !with_dead) || (entry.seq < 0 && !any_seq) {
             return Some(());
         }
         if entry.info & ALTERNATIVE == 0 {
-            places.push(entry.tid);
+            tids.push(entry.tid);
             return Some(());
         }
-        let (list, count) = pgrx::itemptr::item_pointer_get_both(entry.tid);
+        let (list, count) = entry.tid.parts();
         if count & LIST == 0 {
             return None;
         }
         let first = start.checked_add(list as usize)?;
         for number in 0..usize::from(count & NUMBER) {
-            places.push(self.at(first + number * size_of::<ItemPointerData>())?);
+            tids.push(self.at(first + number * size_of::<Tid>())?);
         }
         Some(())
     }
@@ -210,7 +212,7 @@ impl Locked {
 impl Drop for Locked {
     fn drop(&mut self) {
         if !crate::pg::unwinding() {
-            // SAFETY: locked by `new`.
+            // SAFETY: this guard holds the lock, and its `Page` the pin.
             unsafe { infallible::LockBuffer(self.0.buffer(), pg_sys::BUFFER_LOCK_UNLOCK as i32) };
         }
     }
@@ -221,7 +223,7 @@ pub struct Leaves {
     index: Rel,
     range: KeyRange,
     next: Next,
-    /// Entries that a primary server has found to lead to nothing may lead to something on its standby.
+    /// A standby must ignore the primary's dead marks.
     with_dead: bool,
 }
 
@@ -234,11 +236,11 @@ enum Next {
 }
 
 impl Leaves {
-    /// A snapshot must be in use, as it keeps pages from being used for something else while this is under way.
+    /// The caller must hold a snapshot, which prevents the recycling of pages during the scan.
     pub fn new(index: Rel, range: KeyRange) -> Self {
-        // SAFETY: a flag of the transaction.
+        // SAFETY: reads a flag of the current transaction state, which always exists.
         let with_dead = unsafe { infallible::TransactionStartedDuringRecovery() };
-        // While TRUNCATE rebuilds indexes there is none to look into, and the range ends before it starts.
+        // While TRUNCATE rebuilds indexes, the range is empty and the index must not be read.
         let next = if range.from <= range.to { Next::First } else { Next::None };
         Self { index, range, next, with_dead }
     }
@@ -275,7 +277,7 @@ impl Leaves {
         }))
     }
 
-    /// The same from the root.
+    /// Descends from the root.
     fn search(&self, from: Separator) -> Result<Option<(BlockNumber, Locked)>, OrochiError> {
         let header = size_of::<pg_sys::PageHeaderData>();
         let meta = Locked::new(recent_pages::read(self.index, 0)).at::<Meta>(header);
@@ -295,14 +297,14 @@ impl Leaves {
         }
     }
 
-    /// Adds the places that the entries of the next leaf lead to, in the order of their keys; false if there are no more. What is there may be another tuple by
-    /// the time it is looked at, but none that an ordinary snapshot taken before sees.
-    pub fn next(&mut self, places: &mut Vec<ItemPointerData>) -> Result<bool, OrochiError> {
+    /// Appends the next leaf's TIDs in key order; false after the last leaf. A TID may be reused before it is fetched,
+    /// but not for a tuple that an earlier MVCC snapshot sees.
+    pub fn next(&mut self, tids: &mut Vec<Tid>) -> Result<bool, OrochiError> {
         check_for_interrupts();
-        // Most looks at a single row find one place or none.
-        let room = if places.is_empty() { 0 } else { MAX_TIDS_PER_PAGE };
-        places.try_reserve(room).map_err(|_| OrochiError::OutOfMemory {
-            detail: format!("Failed to allocate memory for {} tuple identifiers.", places.len() + MAX_TIDS_PER_PAGE),
+        // Most point lookups find at most one TID.
+        let additional = if tids.is_empty() { 0 } else { MAX_TIDS_PER_PAGE };
+        tids.try_reserve(additional).map_err(|_| OrochiError::OutOfMemory {
+            detail: format!("Failed to allocate memory for {} tuple identifiers.", tids.len() + MAX_TIDS_PER_PAGE),
         })?;
         let is_first = self.next == Next::First;
         let leaf = match std::mem::replace(&mut self.next, Next::None) {
@@ -312,34 +314,34 @@ impl Leaves {
         };
         let Some((block, leaf)) = leaf else { return Ok(false) };
         self.next =
-            self.read(&leaf, is_first, places).ok_or_else(|| self.damaged(block))?.map_or(Next::None, Next::Block);
+            self.read(&leaf, is_first, tids).ok_or_else(|| self.damaged(block))?.map_or(Next::None, Next::Block);
         Ok(self.next != Next::None)
     }
 
-    /// Reads a leaf, and says which one is next. `None` if it is damaged.
-    fn read(&self, page: &Locked, is_first: bool, places: &mut Vec<ItemPointerData>) -> Option<Option<BlockNumber>> {
+    /// Reads a leaf, and returns the next one. `None` if it is corrupted.
+    fn read(&self, page: &Locked, is_first: bool, tids: &mut Vec<Tid>) -> Option<Option<BlockNumber>> {
         let KeyRange { from, to } = self.range;
         let opaque = page.opaque()?;
         let next = (opaque.next != 0).then_some(opaque.next);
         if opaque.flags & DELETED_OR_HALF_DEAD != 0 {
             return Some(next);
         }
-        // All but the last page of a level begin with what separates them from the next.
+        // All but the rightmost page of a level start with a high key.
         let (first, end) = (if next.is_some() { 2 } else { 1 }, page.0.items() + 1);
         let start = match is_first {
             true => page.seek(first, end, from)?,
             false => page.first_not(first, end, Some(first), |number| Some(page.key(number)? < from))?,
         };
         let is_within = |number| Some(page.key(number)? <= to);
-        // Most looks at a single row find nothing, and most others the rest of the leaf.
+        // Most point lookups find nothing, and most range scans need the rest of the leaf.
         let stop = page.first_not(start, end, Some(if is_first { start } else { end }), is_within)?;
-        // Within one id all numbers count, else only those of rows, tombstones and stripes: byte streams have others.
+        // A range over several ids excludes the negative sequence numbers of blob pieces.
         let any_seq = from.id == to.id;
         for number in start..stop {
-            page.add(number, self.with_dead, any_seq, places)?;
+            page.add(number, self.with_dead, any_seq, tids)?;
         }
-        let goes_on = stop == end && next.is_some() && page.separator(1)? <= widened(to);
-        Some(next.filter(|_| goes_on))
+        let continues = stop == end && next.is_some() && page.separator(1)? <= widened(to);
+        Some(next.filter(|_| continues))
     }
 }
 
@@ -347,8 +349,8 @@ fn widened(key: Key) -> Separator {
     (key.id.into(), key.seq.into())
 }
 
-/// The page to look at after this one on the way to the leaf where `from` would be: one further right if this one was split meanwhile, or below it. `Some(None)` at the
-/// leaf, `None` if the page is damaged.
+/// The next page in the descent to `from`: the right sibling after a concurrent split, or a child. `Some(None)` at the
+/// leaf, `None` if the page is corrupted.
 fn descend(page: &Locked, from: Separator) -> Option<Option<BlockNumber>> {
     let opaque = page.opaque()?;
     let is_last = opaque.next == 0;
@@ -358,7 +360,7 @@ fn descend(page: &Locked, from: Separator) -> Option<Option<BlockNumber>> {
     if opaque.level == 0 {
         return Some(None);
     }
-    // The first child has no lower end.
+    // The first downlink is minus infinity.
     let (first, end) = (if is_last { 1 } else { 2 }, page.0.items() + 1);
     let after = page.first_not(first + 1, end, None, |number| Some(page.separator(number)? < from))?;
     page.child(after - 1).map(Some)

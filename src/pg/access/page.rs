@@ -1,9 +1,11 @@
 //! Heap pages and the visibility of their tuples.
 
 use super::tuple::View;
+use crate::pg::access::tid::Tid;
 use crate::pg::ffi::infallible;
 use crate::pg::server::process::yield_cpu;
 use crate::pg::transaction::snapshot::Snap;
+use crate::pg::transaction::state;
 use crate::pg::{Rel, pg_sys};
 
 /// A pinned page.
@@ -13,14 +15,14 @@ impl Page {
     /// Pins a page of the relation.
     pub fn read(relation: Rel, block: pg_sys::BlockNumber) -> Self {
         let (main, normal) = (pg_sys::ForkNumber::MAIN_FORKNUM, pg_sys::ReadBufferMode::RBM_NORMAL);
-        // SAFETY: the relation is open; a block that is not there is an error.
+        // SAFETY: the relation is open, and a nonexistent block raises an error.
         Self(unsafe { pg_sys::ReadBufferExtended(relation.raw(), main, block, normal, std::ptr::null_mut()) })
     }
 
     /// Takes over a pin.
     ///
     /// # Safety
-    /// The buffer must be pinned, and nobody else is to release that pin.
+    /// The caller must own a pin on the buffer, and must not release it.
     pub(in crate::pg) unsafe fn pinned(buffer: pg_sys::Buffer) -> Self {
         Self(buffer)
     }
@@ -30,7 +32,6 @@ impl Page {
         std::mem::ManuallyDrop::new(self).0
     }
 
-    /// The buffer that it is in.
     pub fn buffer(&self) -> pg_sys::Buffer {
         self.0
     }
@@ -39,7 +40,7 @@ impl Page {
 impl Drop for Page {
     fn drop(&mut self) {
         if !crate::pg::unwinding() {
-            // SAFETY: the pin is this one's own.
+            // SAFETY: this guard owns the pin.
             unsafe { infallible::ReleaseBuffer(self.0) };
         }
     }
@@ -48,30 +49,29 @@ impl Drop for Page {
 /// Where line pointers begin on a page.
 const LINE_POINTERS: usize = std::mem::offset_of!(pg_sys::PageHeaderData, pd_linp);
 
-/// Reads tuples of a heap of which many that follow one another are on the same page: that is pinned and locked once for all of them.
+/// Reads heap tuples by TID, with one pin and lock for consecutive TIDs on a page.
 ///
-/// It notes no reads for serializable transactions.
+/// It takes no predicate locks.
 pub struct Reader {
     heap: Rel,
     snapshot: Snap,
     open: Option<(Page, pg_sys::BlockNumber)>,
-    /// The page after that one. What is read of it next is on its way into the processor's cache.
+    /// The next page, which is being prefetched into the CPU cache.
     ahead: Option<(Page, pg_sys::BlockNumber)>,
     all_certain: bool,
 }
 
-/// Places on the same page.
+/// TIDs on one page.
 #[derive(Debug, Clone, Copy)]
 pub struct Run<'a> {
-    places: &'a [pg_sys::ItemPointerData],
+    tids: &'a [Tid],
     gone: u64,
     seen: u64,
 }
 
 impl<'a> Run<'a> {
-    /// How many there are.
     pub fn len(&self) -> usize {
-        self.places.len()
+        self.tids.len()
     }
 
     /// How many of them hold no tuple.
@@ -79,24 +79,24 @@ impl<'a> Run<'a> {
         self.gone.count_ones() as usize
     }
 
-    /// Those whose tuple the snapshot sees, and how many come before each.
-    pub fn seen(&self) -> impl Iterator<Item = (usize, pg_sys::ItemPointerData)> + use<'a> {
+    /// The visible ones, with their indexes.
+    pub fn seen(&self) -> impl Iterator<Item = (usize, Tid)> + use<'a> {
         let seen = self.seen;
-        self.places.iter().copied().enumerate().filter(move |(number, _)| seen >> number & 1 == 1)
+        self.tids.iter().copied().enumerate().filter(move |(number, _)| seen >> number & 1 == 1)
     }
 }
 
 impl Reader {
-    /// `None` if the snapshot is none of those that see the same for as long as they live, or if reads have to be noted.
+    /// `None` for a non-MVCC snapshot or a serializable transaction.
     pub fn new(heap: Rel, snapshot: Snap) -> Option<Self> {
-        let plain = snapshot.is_plain() && !super::heap::is_serializable();
+        let plain = snapshot.is_plain() && !state::is_serializable();
         plain.then_some(Self { heap, snapshot, open: None, ahead: None, all_certain: true })
     }
 
-    /// Pins the page of the first place and looks at those that follow on the same page; `None` without a place. The others say which page is the next.
-    pub fn open<'a>(&mut self, places: &'a [pg_sys::ItemPointerData]) -> Option<Run<'a>> {
-        let block = block(places.first()?);
-        let (here, rest) = places.split_at(on_one_page(places));
+    /// Pins the first TID's page, checks the visibility of the run on it, and prefetches the next page. `None` without TIDs.
+    pub fn open<'a>(&mut self, tids: &'a [Tid]) -> Option<Run<'a>> {
+        let block = tids.first()?.block();
+        let (here, rest) = tids.split_at(on_one_page(tids));
         if self.open.as_ref().is_none_or(|(_, open)| *open != block) {
             yield_cpu();
             self.open = None;
@@ -106,7 +106,7 @@ impl Reader {
                 (page, block)
             }));
         }
-        if let Some(next) = rest.first().map(self::block).filter(|next| *next != block) {
+        if let Some(next) = rest.first().map(|next| next.block()).filter(|next| *next != block) {
             let page = Page::read(self.heap, next);
             page.fetch_line_pointers();
             self.ahead = Some((page, next));
@@ -119,18 +119,18 @@ impl Reader {
         Some(run)
     }
 
-    /// Whether later snapshots see the same of all the tuples that were looked at, unless somebody deletes some.
+    /// Whether later snapshots agree on all tuples so far, apart from future deletions.
     pub fn all_certain(&self) -> bool {
         self.all_certain
     }
 
-    fn look<'a>(&self, page: &Page, places: &'a [pg_sys::ItemPointerData]) -> (Run<'a>, bool) {
-        let (mut run, mut all_certain) = (Run { places, gone: 0, seen: 0 }, true);
+    fn look<'a>(&self, page: &Page, tids: &'a [Tid]) -> (Run<'a>, bool) {
+        let (mut run, mut all_certain) = (Run { tids, gone: 0, seen: 0 }, true);
         // SAFETY: the page is pinned, and locked while transactions are looked up and hints written.
         unsafe {
             infallible::LockBuffer(page.0, pg_sys::BUFFER_LOCK_SHARE as i32);
-            for (number, place) in places.iter().enumerate() {
-                let Some((header, len)) = page.tuple(pgrx::itemptr::item_pointer_get_both(*place).1) else {
+            for (number, place) in tids.iter().enumerate() {
+                let Some((header, len)) = page.tuple(place.offset()) else {
                     run.gone |= 1 << number;
                     continue;
                 };
@@ -148,28 +148,27 @@ impl Reader {
 
     /// A tuple that [`Self::open`] has seen on the page that it opened last.
     #[inline]
-    pub fn tuple(&self, place: pg_sys::ItemPointerData) -> Option<View<'_>> {
+    pub fn tuple(&self, place: Tid) -> Option<View<'_>> {
         let (page, _) = self.open.as_ref()?;
-        let (header, len) = page.tuple(pgrx::itemptr::item_pointer_get_both(place).1)?;
+        let (header, len) = page.tuple(place.offset())?;
         // SAFETY: the tuple was there when the page was locked, and the pin keeps it where it is.
         Some(unsafe { View::new(header, len) })
     }
 }
 
 impl Page {
-    /// Whether the WAL is on disk as far as the page depends on it. A transaction that commits asynchronously is over before that, and a crash brings back what
-    /// it has deleted.
+    /// Whether the WAL is flushed up to the page's LSN. Until then, a crash can undo an asynchronously committed deletion.
     pub fn is_durable(&self) -> bool {
         // SAFETY: the page is pinned.
         unsafe { !pg_sys::XLogNeedsFlush(pg_sys::BufferGetLSNAtomic(self.0)) }
     }
 
-    /// Says where the WAL record of its last change ends.
+    /// `PageSetLSN`.
     ///
     /// # Safety
     /// The page must be locked exclusively.
     pub(super) unsafe fn set_lsn(&self, end: pg_sys::XLogRecPtr) {
-        // SAFETY: the page is pinned, and the caller's promise.
+        // SAFETY: the page is pinned, and the exclusive lock excludes other readers of its header.
         let lsn = unsafe { &mut (*pg_sys::BufferGetPage(self.0).cast::<pg_sys::PageHeaderData>()).pd_lsn };
         (lsn.xlogid, lsn.xrecoff) = ((end >> 32) as u32, end as u32);
     }
@@ -181,13 +180,13 @@ impl Page {
         u32::from(flags) & pg_sys::PD_ALL_VISIBLE != 0
     }
 
-    /// Has the processor bring tuples near: they lie apart from each other, and it does not guess where the next one is.
-    fn fetch_tuples(&self, places: &[pg_sys::ItemPointerData]) {
-        let offsets = places.iter().map(|place| pgrx::itemptr::item_pointer_get_both(*place).1);
+    /// Prefetches tuples into the CPU cache. The hardware cannot predict their addresses.
+    fn fetch_tuples(&self, tids: &[Tid]) {
+        let offsets = tids.iter().map(|place| place.offset());
         offsets.filter_map(|offset| self.tuple(offset)).for_each(|(header, len)| fetch(header.cast(), len));
     }
 
-    /// The same for all line pointers, before a search jumps about among them.
+    /// Prefetches all line pointers before a binary search.
     #[inline]
     pub fn fetch_all_line_pointers(&self) {
         let len = LINE_POINTERS + usize::from(self.items()) * size_of::<pg_sys::ItemIdData>();
@@ -199,7 +198,7 @@ impl Page {
         fetch(unsafe { pg_sys::BufferGetPage(self.0) }.cast_const().cast(), LINE_POINTERS_AHEAD);
     }
 
-    /// Where a tuple lies, and its length; `None` if the place holds none.
+    /// The address and length of a tuple; `None` unless the line pointer is normal.
     #[inline]
     pub fn tuple(&self, offset: u16) -> Option<(*const pg_sys::HeapTupleHeaderData, usize)> {
         let (start, len, _) = self.item(offset).filter(|(_, _, flags)| *flags == pg_sys::LP_NORMAL)?;
@@ -207,11 +206,11 @@ impl Page {
         Some((unsafe { self.start().add(start).cast() }, len))
     }
 
-    /// Where what a line pointer leads to begins, how long it is, and the pointer's flags; they count from 1.
+    /// The offset, length and flags of a line pointer, counted from 1.
     #[inline]
     pub fn item(&self, number: u16) -> Option<(usize, usize, u32)> {
         let place = usize::from(number).checked_sub(1).filter(|_| number <= self.items())?;
-        // SAFETY: the page is pinned, and has that many.
+        // SAFETY: the page is pinned, and `number` has been checked against its line pointer count.
         let item = unsafe { self.start().add(LINE_POINTERS).cast::<pg_sys::ItemIdData>().add(place).read() };
         Some((item.lp_off() as usize, item.lp_len() as usize, item.lp_flags()))
     }
@@ -232,23 +231,18 @@ impl Page {
     }
 }
 
-/// Block that a place names.
-pub fn block(place: &pg_sys::ItemPointerData) -> pg_sys::BlockNumber {
-    pgrx::itemptr::item_pointer_get_both(*place).0
-}
-
-/// How many places, 64 at most, are on the page of the first.
-pub fn on_one_page<'a>(places: impl IntoIterator<Item = &'a pg_sys::ItemPointerData>) -> usize {
+/// The number of leading TIDs on the same page, at most 64.
+pub fn on_one_page<'a>(tids: impl IntoIterator<Item = &'a Tid>) -> usize {
     let mut first = None;
-    places.into_iter().take(64).map(block).take_while(|block| *first.get_or_insert(*block) == *block).count()
+    tids.into_iter().take(64).map(|tid| tid.block()).take_while(|block| *first.get_or_insert(*block) == *block).count()
 }
 
-/// Bytes of a tuple that are fetched before it is looked at, at most.
+/// Maximum number of prefetched bytes per tuple.
 const AHEAD: usize = 128;
-/// Bytes of a page that are fetched before its line pointers are looked at: as many as tuples of middling length have.
+/// Prefetched bytes at the start of a page: the line pointers of medium-sized tuples.
 const LINE_POINTERS_AHEAD: usize = 192;
 
-/// Has the processor bring memory near that will be read soon.
+/// Prefetches memory into the CPU cache.
 #[inline]
 fn fetch(start: *const u8, len: usize) {
     #[cfg(target_arch = "x86_64")]
@@ -264,17 +258,21 @@ fn fetch(start: *const u8, len: usize) {
 /// Asks PostgreSQL whether a snapshot sees a tuple.
 ///
 /// # Safety
-/// The tuple must be at the place, on the page in `buffer`, which is pinned and locked.
+/// The tuple must have this TID, on the pinned and locked page in `buffer`.
 unsafe fn sees(
     heap: Rel,
     snapshot: Snap,
     buffer: pg_sys::Buffer,
-    place: pg_sys::ItemPointerData,
+    place: Tid,
     header: *const pg_sys::HeapTupleHeaderData,
     len: usize,
 ) -> bool {
-    let mut tuple =
-        pg_sys::HeapTupleData { t_len: len as u32, t_self: place, t_tableOid: heap.oid(), t_data: header.cast_mut() };
-    // SAFETY: the caller's promise.
+    let mut tuple = pg_sys::HeapTupleData {
+        t_len: len as u32,
+        t_self: place.raw(),
+        t_tableOid: heap.oid(),
+        t_data: header.cast_mut(),
+    };
+    // SAFETY: the tuple is on the buffer's page, whose lock allows setting hint bits.
     unsafe { pg_sys::HeapTupleSatisfiesVisibility(&mut tuple, snapshot.raw(), buffer) }
 }

@@ -1,11 +1,13 @@
 //! Relations: a copyable handle and an owning guard.
 
+use crate::pg::access::tid::Tid;
 use crate::pg::error::OrochiError;
 use crate::pg::ffi::infallible;
+use crate::pg::transaction::ids::Xid;
 use crate::pg::{LockMode, compat, pg_sys, server};
 use std::ffi::{CStr, CString};
 
-/// A relation that somebody keeps open. Copying it does not open it again.
+/// A borrowed relation. Invariant: it stays open while the handle or a copy is used.
 #[derive(Clone, Copy)]
 pub struct Rel(pg_sys::Relation);
 
@@ -25,7 +27,7 @@ impl Rel {
 
     #[inline]
     fn data(self) -> &'static pg_sys::RelationData {
-        // SAFETY: `new` was promised an open relation; the reference is never kept across a call.
+        // SAFETY: the relation is open by the type's invariant, and the reference is never held across a call.
         unsafe { &*self.0 }
     }
 
@@ -41,13 +43,13 @@ impl Rel {
         self.data().rd_id
     }
 
-    /// Whether it takes the rows of a table that is being rewritten, which then takes its file.
+    /// Whether it is the transient table of a rewrite.
     pub fn is_successor(self) -> bool {
         self.form().relrewrite != pg_sys::InvalidOid
     }
 
-    /// OID of the table that stays: the one that is being rewritten, if this is its successor.
-    pub fn lasting_oid(self) -> pg_sys::Oid {
+    /// The OID of the rewritten table for a transient table, and otherwise its own.
+    pub fn stable_oid(self) -> pg_sys::Oid {
         if self.is_successor() { self.form().relrewrite } else { self.oid() }
     }
 
@@ -69,9 +71,9 @@ impl Rel {
         (form.reltuples >= 0.0).then_some((form.relpages.max(0) as u32, f64::from(form.reltuples)))
     }
 
-    /// Whoever deleted rows before this transaction has had VACUUM come after it.
-    pub fn vacuumed_before(self) -> pg_sys::TransactionId {
-        self.form().relfrozenxid
+    /// `relfrozenxid`: VACUUM has processed all rows that older transactions deleted.
+    pub fn frozen_xid(self) -> Xid {
+        self.form().relfrozenxid.into()
     }
 
     /// True if other tables inherit from it, or did.
@@ -79,7 +81,7 @@ impl Rel {
         self.form().relhassubclass
     }
 
-    /// How its changes are kept (`relpersistence`).
+    /// `relpersistence`.
     pub fn persistence(self) -> std::ffi::c_char {
         self.form().relpersistence
     }
@@ -94,8 +96,8 @@ impl Rel {
         self.persistence() as u8 == pg_sys::RELPERSISTENCE_PERMANENT
     }
 
-    /// True if changes of its pages have to be logged. With `wal_level = minimal` those of a file that this transaction has made must not be: replay of one would
-    /// take back the later ones, which are not.
+    /// `RelationNeedsWAL`. With `wal_level = minimal`, a file created in this transaction must not be logged, or replay
+    /// would undo later unlogged changes.
     pub fn needs_wal(self) -> bool {
         // SAFETY: a setting that never changes.
         let is_minimal = unsafe { pg_sys::wal_level } == pg_sys::WalLevel::WAL_LEVEL_MINIMAL as i32;
@@ -107,7 +109,7 @@ impl Rel {
         self.form().relreplident as u8 == pg_sys::REPLICA_IDENTITY_DEFAULT
     }
 
-    /// True of a table that is partitioned.
+    /// Whether it is a partitioned table.
     pub fn is_partitioned(self) -> bool {
         self.form().relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE
     }
@@ -117,7 +119,7 @@ impl Rel {
         !self.is_partitioned() && self.physical_blocks() > 0
     }
 
-    /// True of a table whose rows are elsewhere.
+    /// Whether it is a foreign table.
     pub fn is_foreign(self) -> bool {
         self.form().relkind as u8 == pg_sys::RELKIND_FOREIGN_TABLE
     }
@@ -139,20 +141,20 @@ impl Rel {
 
     /// Name of a column.
     pub fn column_name(self, column: pg_sys::AttrNumber) -> String {
-        // SAFETY: within a transaction; raises an ERROR if there is no such column.
+        // SAFETY: an open relation implies a transaction. The lookup returns a terminated name or raises an error.
         unsafe { CStr::from_ptr(pg_sys::get_attname(self.oid(), column, false)) }.to_string_lossy().into_owned()
     }
 
     /// Name of a column, quoted where SQL needs it.
     pub fn sql_column(self, column: pg_sys::AttrNumber) -> String {
-        // SAFETY: within a transaction; raises an ERROR if there is no such column.
+        // SAFETY: an open relation implies a transaction. Both functions return a terminated name or raise an error.
         unsafe {
             let name = pg_sys::get_attname(self.oid(), column, false);
             CStr::from_ptr(pg_sys::quote_identifier(name)).to_string_lossy().into_owned()
         }
     }
 
-    /// Whether the table may have policies for its rows.
+    /// Whether row-level security is enabled.
     pub fn has_policies(self) -> bool {
         self.form().relrowsecurity
     }
@@ -170,8 +172,7 @@ impl Rel {
         }
     }
 
-    /// What CREATE TABLE has to say for a table to be stored where, and as, a partitioned one says for its partitions, but for another access method if one is
-    /// given; with a space before it.
+    /// The USING and TABLESPACE clauses for a new partition, with a leading space. `method` overrides the access method.
     pub fn storage_clauses(self, method: Option<&str>) -> String {
         // SAFETY: within a transaction; names are terminated, or null if the object is gone.
         unsafe {
@@ -207,12 +208,12 @@ impl Rel {
         usize::try_from(number - 1).ok().and_then(|index| attributes.get(index))
     }
 
-    /// Type of a column, `InvalidOid` if there is none of the number.
+    /// The type of a column; invalid if it does not exist.
     pub fn column_type(self, number: pg_sys::AttrNumber) -> pg_sys::Oid {
         self.column(number).map_or(pg_sys::InvalidOid, |column| column.atttypid)
     }
 
-    /// The number of a column; raises an error if there is none of the name.
+    /// The number of a column; raises an error if it does not exist.
     pub fn column_number(self, name: &str) -> pg_sys::AttrNumber {
         let text = CString::new(name).unwrap_or_default();
         // SAFETY: the name is terminated; an unknown one has the number 0.
@@ -229,18 +230,18 @@ impl Rel {
         self.column(number).map_or(pg_sys::InvalidOid, |column| column.attcollation)
     }
 
-    /// Whether a column has to have a value.
+    /// Whether a column is NOT NULL.
     pub fn column_is_required(self, number: pg_sys::AttrNumber) -> bool {
         self.column(number).is_some_and(|column| column.attnotnull)
     }
 
-    /// Has all sessions look at the relation's catalog entries anew, and plan again what uses it, once this transaction has committed.
+    /// Invalidates its relcache entry and dependent plans in all sessions, at commit.
     pub fn invalidate(self) {
         // SAFETY: the relation is open.
         unsafe { pg_sys::CacheInvalidateRelcache(self.0) }
     }
 
-    /// OID of the storage relation (core's TOAST relation), or `InvalidOid`.
+    /// OID of the storage relation (PostgreSQL's TOAST relation), or `InvalidOid`.
     #[inline]
     pub fn storage_relation(self) -> pg_sys::Oid {
         self.form().reltoastrelid
@@ -281,14 +282,13 @@ impl Rel {
         unsafe { pg_sys::smgrnblocks(compat::smgr(self.0), pg_sys::ForkNumber::MAIN_FORKNUM) }
     }
 
-    /// True if the relation, or its file, is new in the current transaction and goes if it is rolled back.
+    /// Whether the current transaction created the relation or its file.
     pub fn is_new_in_transaction(self) -> bool {
         // SAFETY: the relation is open.
         unsafe { compat::is_new_in_transaction(self.0) }
     }
 
-    /// True of an index that needs the values of rows at the time of their entries: an exclusion constraint compares them, BRIN summarises
-    /// them.
+    /// Whether an index reads table rows during insertions: an exclusion constraint compares them, and BRIN summarizes them.
     pub fn is_index_that_reads_rows(self) -> bool {
         let index = self.data().rd_index;
         // SAFETY: an open index has its pg_index row, and only indexes have one.
@@ -296,29 +296,29 @@ impl Rel {
         excludes || self.form().relam == pg_sys::BRIN_AM_OID
     }
 
-    /// Whether rows get entries in the index: not yet in one that is being built concurrently, nor ever in one whose build has failed.
+    /// `indisready`: false early in a concurrent build, and after a failure there.
     pub fn is_ready_index(self) -> bool {
         let index = self.data().rd_index;
         // SAFETY: an open index has its pg_index row, and only indexes have one.
         !index.is_null() && unsafe { (*index).indisready }
     }
 
-    /// What the access method has kept with the relation in this session. It goes when the relation's catalog entries or its file change.
+    /// The value in `rd_amcache`, which a relcache invalidation clears.
     ///
     /// # Safety
-    /// The access method must be ours, and always keep the same type.
+    /// The access method must be Orochi's, and always cache the same type.
     #[inline]
     pub unsafe fn kept<T: Copy>(self) -> Option<T> {
-        // SAFETY: null, or what `keep` has put there.
+        // SAFETY: the pointer is null, or refers to a `T` that this access method has cached.
         unsafe { self.data().rd_amcache.cast::<T>().as_ref().copied() }
     }
 
-    /// Keeps a value so.
+    /// Stores a value in `rd_amcache`.
     ///
     /// # Safety
     /// As for [`Self::kept`].
     pub unsafe fn keep<T: Copy>(self, value: T) {
-        // SAFETY: the relation is open; PostgreSQL frees a single piece of that context.
+        // SAFETY: the relation is open, and an existing chunk holds a `T`. PostgreSQL frees it with a single `pfree`.
         unsafe {
             if (*self.0).rd_amcache.is_null() {
                 (*self.0).rd_amcache = pg_sys::MemoryContextAlloc(pg_sys::CacheMemoryContext, size_of::<T>());
@@ -329,7 +329,7 @@ impl Rel {
 
     /// OIDs of the relation's indexes.
     pub fn index_oids(self) -> Vec<pg_sys::Oid> {
-        // SAFETY: the relation's own list is right while it is said to be; RelationGetIndexList returns a fresh one that is ours to free.
+        // SAFETY: the cached list is valid while `rd_indexvalid` is set. `RelationGetIndexList` returns a copy that the caller owns.
         unsafe {
             if self.data().rd_indexvalid {
                 return compat::oid_list(self.data().rd_indexlist);
@@ -344,14 +344,14 @@ impl Rel {
 
 /// Name of an object with its schema, quoted where SQL needs it.
 pub fn qualified_name(schema: pg_sys::Oid, name: &CStr) -> String {
-    // SAFETY: within a transaction; the result is a terminated string.
+    // SAFETY: `name` is terminated, the schema's name is null or terminated, and so is the result.
     unsafe {
         let schema = pg_sys::get_namespace_name(schema);
         CStr::from_ptr(pg_sys::quote_qualified_identifier(schema, name.as_ptr())).to_string_lossy().into_owned()
     }
 }
 
-/// Which file a relation's storage is.
+/// Identifies a relation's file.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct FileId {
     /// Database, 0 for shared relations.
@@ -361,7 +361,7 @@ pub struct FileId {
 }
 
 impl FileId {
-    /// A number of 16 bits that is the same in all processes, and seldom near that of another file.
+    /// A 16-bit hash that is the same in all processes.
     #[inline]
     pub fn scattered(self) -> usize {
         ((self.number ^ self.database.rotate_left(16)).wrapping_mul(0x9e37_79b9) >> 16) as usize
@@ -372,7 +372,7 @@ impl FileId {
 pub struct OpenRel(Rel);
 
 impl OpenRel {
-    /// Opens a table; raises an error if the OID is that of none.
+    /// Opens a table; raises an error if it does not exist.
     pub fn table(oid: pg_sys::Oid, lock: LockMode) -> Self {
         // SAFETY: inside a transaction; a relation that is not null is open.
         unsafe {
@@ -384,14 +384,14 @@ impl OpenRel {
         }
     }
 
-    /// Opens a relation that belongs to a table which is open, and so is there.
+    /// Opens a relation that is known to exist, such as the TOAST relation of an open table.
     pub fn part(oid: pg_sys::Oid, lock: LockMode) -> Self {
         // SAFETY: relation_open raises an ERROR rather than returning an invalid relation.
         Self(unsafe { Rel::new(pg_sys::relation_open(oid, lock.raw())) })
     }
 
-    /// Opens a table for something that only its owner may do. He is asked for before the lock, for who waits for one holds up all others who come later;
-    /// and once more after it, for the table may have another owner by then.
+    /// Opens a table that the user must own. Ownership is checked before locking, because a waiter blocks later
+    /// requests, and again afterwards, because it may have changed.
     pub fn owned(oid: pg_sys::Oid, lock: LockMode) -> Self {
         server::require_owner_of(oid);
         let open = Self::table(oid, lock);
@@ -408,7 +408,7 @@ impl OpenRel {
         }
     }
 
-    /// Opens a relation that this transaction has opened before and still has locked, without a look at locks and catalogs.
+    /// Reopens a relation that this transaction still has locked, without lock or catalog lookups.
     #[inline]
     pub fn again(oid: pg_sys::Oid) -> Option<Self> {
         // SAFETY: inside a transaction; the relation stays while the lock is held.
@@ -445,19 +445,18 @@ impl OpenRel {
         Self(unsafe { Rel::new(pg_sys::index_open(oid, lock.raw())) })
     }
 
-    /// Lets go of the relation without closing it: the resource owner has done so.
+    /// Drops the handle after the resource owner has closed the relation.
     pub fn abandon(self) {
         std::mem::forget(self);
     }
 
-    /// Closes the relation, and gives back the lock with which it was opened.
+    /// Closes the relation, and releases the lock with which it was opened.
     pub fn unlock(self, lock: LockMode) {
         // SAFETY: opened in the constructor, and not closed again.
         unsafe { pg_sys::relation_close(self.0.raw(), lock.raw()) };
         self.abandon();
     }
 
-    /// The handle.
     #[inline]
     pub fn rel(&self) -> Rel {
         self.0
@@ -473,14 +472,14 @@ impl Drop for OpenRel {
     }
 }
 
-/// Held while something about a table is done that one session at a time can do, by a lock that stands in nobody else's way.
+/// Serializes an operation on a table, with an object lock that does not conflict with table locks.
 pub struct TableMutex(pg_sys::Oid);
 
 impl TableMutex {
-    /// Waits for the turn, and takes in what others have changed before.
+    /// Waits for the lock, and accepts invalidations.
     pub fn take(table: Rel) -> Self {
         let oid = table.oid();
-        // SAFETY: within a transaction; after an ERROR the lock goes with it.
+        // SAFETY: takes only plain values. After an error, transaction abort releases the lock.
         unsafe {
             pg_sys::LockDatabaseObject(pg_sys::RelationRelationId, oid, 0, pg_sys::ExclusiveLock as pg_sys::LOCKMODE);
         }
@@ -491,7 +490,7 @@ impl TableMutex {
 impl Drop for TableMutex {
     fn drop(&mut self) {
         if !crate::pg::unwinding() {
-            // SAFETY: taken in `take`.
+            // SAFETY: releases the lock that `take` acquired with the same tag.
             unsafe {
                 pg_sys::UnlockDatabaseObject(
                     pg_sys::RelationRelationId,
@@ -504,18 +503,17 @@ impl Drop for TableMutex {
     }
 }
 
-/// Held while row numbers are reserved for a stripe and until others can see for what. Whoever holds it knows that each number below the
-/// table's next one belongs to a reservation or a stripe that it will find, or to the row store.
-pub struct NumberingLock(Rel, pg_sys::ItemPointerData);
+/// Held from allocating a stripe's row numbers until its reservation is inserted. For the holder, every allocated
+/// number belongs to the row store, or to a reservation or stripe that it can find.
+pub struct NumberingLock(Rel, Tid);
 
 impl NumberingLock {
-    /// Waits for the lock, which nobody holds for longer than it takes to insert a tuple.
+    /// Waits for the lock, which is only held for one insertion.
     pub fn take(table: Rel) -> Self {
-        // No row has this TID, so nobody takes the lock for another purpose.
-        let mut tid = pg_sys::ItemPointerData::default();
-        pgrx::itemptr::item_pointer_set_all(&mut tid, pg_sys::InvalidBlockNumber - 1, 1);
+        // No row has this TID, so the lock has no other use.
+        let mut tid = Tid::new(pg_sys::InvalidBlockNumber - 1, 1);
         // SAFETY: the table is open; after an ERROR the lock goes with the transaction.
-        unsafe { pg_sys::LockTuple(table.raw(), &mut tid, pg_sys::ExclusiveLock as pg_sys::LOCKMODE) };
+        unsafe { pg_sys::LockTuple(table.raw(), tid.as_ptr(), pg_sys::ExclusiveLock as pg_sys::LOCKMODE) };
         Self(table, tid)
     }
 }
@@ -523,8 +521,8 @@ impl NumberingLock {
 impl Drop for NumberingLock {
     fn drop(&mut self) {
         if !crate::pg::unwinding() {
-            // SAFETY: taken in `take`; the table is open.
-            unsafe { pg_sys::UnlockTuple(self.0.raw(), &mut self.1, pg_sys::ExclusiveLock as pg_sys::LOCKMODE) };
+            // SAFETY: the table is still open, and `take` acquired the lock with the same TID.
+            unsafe { pg_sys::UnlockTuple(self.0.raw(), self.1.as_ptr(), pg_sys::ExclusiveLock as pg_sys::LOCKMODE) };
         }
     }
 }

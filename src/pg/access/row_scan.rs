@@ -76,11 +76,11 @@ pub unsafe fn catalog_rows<T>(
     keys: &[(i16, u32, Datum)],
     read: impl Fn(pg_sys::HeapTuple) -> T,
 ) -> Vec<T> {
-    // SAFETY: both functions require the same of the keys.
+    // SAFETY: each key is an index column with its equality function and a value of its type, as this function requires too.
     unsafe { catalog_rows_at(None, catalog, index, keys, read) }
 }
 
-/// The same by another snapshot than the catalog's.
+/// Like [`catalog_rows`], optionally with another snapshot.
 ///
 /// # Safety
 /// As for [`catalog_rows`].

@@ -1,37 +1,41 @@
 //! Sampling methods (TABLESAMPLE).
 
-use crate::pg::pg_sys;
 use crate::pg::pg_sys::submodules::ffi::pg_guard_ffi_boundary;
+use crate::pg::pg_sys::{self, SampleScanState};
 
-/// The block to sample after `current`; methods that do not choose blocks get all of them in order.
-///
-/// # Safety
-/// `sample` must be a running sample.
-pub unsafe fn next_block(sample: *mut pg_sys::SampleScanState, blocks: u32, current: Option<u32>) -> Option<u32> {
-    if blocks == 0 {
-        return None;
+/// Invariant: a running sample scan, whose sampling method is initialized.
+#[derive(Clone, Copy)]
+pub struct Sampler(*mut SampleScanState);
+
+impl Sampler {
+    /// # Safety
+    /// The state must meet the type's invariant while the handle is used.
+    pub unsafe fn new(state: *mut SampleScanState) -> Self {
+        Self(state)
     }
-    // SAFETY: the caller's promise.
-    let chosen = unsafe { (*(*sample).tsmroutine).NextSampleBlock };
-    match chosen {
-        Some(choose) => {
-            // SAFETY: the caller's promise.
-            let block = unsafe { pg_guard_ffi_boundary(|| choose(sample, blocks)) };
-            (block != pg_sys::InvalidBlockNumber).then_some(block)
+
+    /// The block to sample after `current`. A method that does not choose blocks gets all of them in order.
+    pub fn next_block(self, blocks: u32, current: Option<u32>) -> Option<u32> {
+        if blocks == 0 {
+            return None;
         }
-        None => Some(current.map_or(0, |block| block + 1)).filter(|block| *block < blocks),
+        // SAFETY: a running scan has its method's routine, whose functions take that scan.
+        let chosen = unsafe {
+            (*(*self.0).tsmroutine).NextSampleBlock.map(|choose| pg_guard_ffi_boundary(|| choose(self.0, blocks)))
+        };
+        match chosen {
+            Some(block) => (block != pg_sys::InvalidBlockNumber).then_some(block),
+            None => Some(current.map_or(0, |block| block + 1)).filter(|block| *block < blocks),
+        }
     }
-}
 
-/// The next offset to sample in a block whose greatest offset is `highest`.
-///
-/// # Safety
-/// `sample` must be a running sample.
-pub unsafe fn next_tuple(sample: *mut pg_sys::SampleScanState, block: u32, highest: u16) -> Option<u16> {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let choose = (*(*sample).tsmroutine).NextSampleTuple?;
-        let offset = pg_guard_ffi_boundary(|| choose(sample, block, highest));
-        (offset != pg_sys::InvalidOffsetNumber).then_some(offset)
+    /// The next offset to sample in a block whose greatest offset is `highest`.
+    pub fn next_tuple(self, block: u32, highest: u16) -> Option<u16> {
+        // SAFETY: a running scan has its method's routine, whose functions take that scan.
+        unsafe {
+            let choose = (*(*self.0).tsmroutine).NextSampleTuple?;
+            let offset = pg_guard_ffi_boundary(|| choose(self.0, block, highest));
+            (offset != pg_sys::InvalidOffsetNumber).then_some(offset)
+        }
     }
 }

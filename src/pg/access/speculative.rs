@@ -5,11 +5,12 @@
 //! decoded.
 
 use super::page::Page;
+use crate::pg::access::tid::Tid;
 use crate::pg::{Rel, pg_sys};
 
-/// Makes a tuple count that this transaction has inserted on probation.
-pub fn confirm(table: Rel, place: pg_sys::ItemPointerData) {
-    let (block, offset) = pgrx::itemptr::item_pointer_get_both(place);
+/// Confirms a tuple that this transaction has inserted speculatively.
+pub fn confirm(table: Rel, place: Tid) {
+    let (block, offset) = place.parts();
     let page = Page::read(table, block);
     // SAFETY: the page is pinned, and locked exclusively until the change is complete; the working copy has the page's layout, and becomes the page in
     // GenericXLogFinish.
@@ -20,10 +21,16 @@ pub fn confirm(table: Rel, place: pg_sys::ItemPointerData) {
             let state = pg_sys::GenericXLogStart(table.raw());
             let copy = pg_sys::GenericXLogRegisterBuffer(state, page.buffer(), 0).cast::<u8>();
             let at = header.cast::<u8>().offset_from(base) as usize;
-            // Where the token was, a tuple points to itself.
-            (*copy.add(at).cast::<pg_sys::HeapTupleHeaderData>()).t_ctid = place;
+            // Replace the token with the tuple's own TID.
+            (*copy.add(at).cast::<pg_sys::HeapTupleHeaderData>()).t_ctid = place.raw();
             pg_sys::GenericXLogFinish(state);
         }
         pg_sys::LockBuffer(page.buffer(), pg_sys::BUFFER_LOCK_UNLOCK as i32);
     }
+}
+
+/// Removes a tuple of a failed speculative insertion. In a TOAST relation, any tuple that this transaction inserted qualifies.
+pub fn abort(table: Rel, mut tid: Tid) {
+    // SAFETY: the relation is open, and PostgreSQL raises an error for another transaction's tuple.
+    unsafe { pg_sys::heap_abort_speculative(table.raw(), tid.as_ptr()) }
 }

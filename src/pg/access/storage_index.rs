@@ -2,19 +2,24 @@
 //! (docs/internals/storage.md, "The storage index").
 
 use super::heap;
+use super::keyscan::Key;
+use super::leaves;
+use crate::pg::access::tid::Tid;
+use crate::pg::error::OrRaise;
 use crate::pg::ffi::infallible;
-use crate::pg::pg_sys::{self, Oid, SysCacheIdentifier};
+use crate::pg::pg_sys::{self, Datum, Oid, SysCacheIdentifier};
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::{LockMode, OpenRel, Rel};
 
-/// What pg_index says of an index.
+/// The flags of an index in pg_index.
 #[derive(Clone, Copy)]
 struct State {
     oid: Oid,
     is_valid: bool,
 }
 
-/// Opens the indexes that get entries, the valid one first. The lock on the storage relation keeps that so: a concurrent build waits for it before each step.
+/// Opens the ready indexes, the valid one first. The set is stable, because a concurrent build waits for the lock on
+/// the storage relation before each phase.
 pub fn open(storage: Rel, lock: LockMode) -> Vec<OpenRel> {
     if let [only] = storage.index_oids()[..] {
         let index = OpenRel::index(only, lock);
@@ -30,12 +35,13 @@ pub fn open(storage: Rel, lock: LockMode) -> Vec<OpenRel> {
 
 /// The indexes that are ready for entries, as of one moment.
 ///
-/// The relation cache cannot be asked: it takes these for indexes of the system, whose states it does not read again while they are open.
+/// The relcache may be stale: it treats TOAST indexes as system indexes, whose flags it does not reload while they are open.
 fn ready(storage: Rel) -> Vec<State> {
     let lock = LockMode::AccessShare;
     let catalog = OpenRel::part(pg_sys::IndexRelationId, lock);
     let mut key = pg_sys::ScanKeyData::default();
-    // SAFETY: the key is that of the catalog's index, and rows are read while the scan has them; their columns up to the flags have fixed places.
+    // SAFETY: the key matches the catalog's index, and rows are read before the scan advances. The columns up to the
+    // flags have fixed offsets.
     let states = unsafe {
         let (column, equals) = (pg_sys::Anum_pg_index_indrelid as i16, pg_sys::BTEqualStrategyNumber as u16);
         pg_sys::ScanKeyInit(&mut key, column, equals, pg_sys::F_OIDEQ.into(), storage.oid().into());
@@ -53,10 +59,10 @@ fn ready(storage: Rel) -> Vec<State> {
     states
 }
 
-/// Opens an index and brings the cache up to date, which VACUUM and REINDEX go by.
+/// Opens an index and refreshes its cached flags, which VACUUM and REINDEX read.
 fn open_as(state: State, lock: LockMode) -> OpenRel {
     let index = OpenRel::index(state.oid, lock);
-    // SAFETY: an open index has a copy of its pg_index row that is this process's own; PostgreSQL writes these fields so for other indexes.
+    // SAFETY: an open index has a backend-local copy of its pg_index row, which PostgreSQL updates in the same way for other indexes.
     unsafe {
         let form = (*index.rel().raw()).rd_index;
         ((*form).indisready, (*form).indisvalid) = (true, state.is_valid);
@@ -72,7 +78,7 @@ pub fn older_standby_snapshot(index: Rel) -> Option<Snap> {
         let on_standby = infallible::TransactionStartedDuringRecovery() && pg_sys::ActiveSnapshotSet();
         on_standby.then(|| Snap::new(pg_sys::GetActiveSnapshot()))?
     };
-    snapshot.does_not_see(written_by(index.oid())?).then_some(snapshot)
+    snapshot.is_concurrent(written_by(index.oid())?.into()).then_some(snapshot)
 }
 
 /// The transaction that has written a relation's row of pg_class.
@@ -84,4 +90,26 @@ fn written_by(oid: Oid) -> Option<pg_sys::TransactionId> {
         pg_sys::ReleaseSysCache(row.as_ptr());
         Some(xid)
     }
+}
+
+/// Adds an entry. With `had_key`, the B-tree tries bottom-up deletion before it splits a page; for new keys that costs more than the split.
+pub fn insert(storage: Rel, index: Rel, key: Key, mut tid: Tid, had_key: bool) {
+    if leaves::insert(index, key, tid).or_raise() {
+        return;
+    }
+    let (mut values, mut nulls) = ([Datum::from(key.id), Datum::from(key.seq)], [false; 2]);
+    let (values, nulls, check) = (values.as_mut_ptr(), nulls.as_mut_ptr(), pg_sys::IndexUniqueCheck::UNIQUE_CHECK_NO);
+    // SAFETY: both relations are open. The index of a TOAST relation is a B-tree of an OID and an integer, which needs no `IndexInfo`.
+    unsafe {
+        pg_sys::index_insert(
+            index.raw(),
+            values,
+            nulls,
+            tid.as_ptr(),
+            storage.raw(),
+            check,
+            had_key,
+            std::ptr::null_mut(),
+        )
+    };
 }

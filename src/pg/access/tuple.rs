@@ -2,9 +2,12 @@
 
 use super::heap;
 use super::page::Page;
+use crate::pg::access::tid::Tid;
 use crate::pg::ffi::infallible;
 use crate::pg::transaction::horizon::Horizon;
+use crate::pg::transaction::ids::{Cid, Xid};
 use crate::pg::transaction::snapshot::Snap;
+use crate::pg::transaction::state;
 use crate::pg::{Rel, compat, pg_sys};
 use std::marker::PhantomData;
 
@@ -24,8 +27,8 @@ pub struct TupleBuffer {
 }
 
 impl TupleBuffer {
-    /// Forms a tuple of the key and the payload, which is at most [`MAX_PAYLOAD`] long. The pointer is valid until the next call.
-    pub fn form(&mut self, chunk_id: u32, chunk_seq: i32, payload: &[u8]) -> pg_sys::HeapTuple {
+    /// Forms a tuple of the key and the payload, which is at most [`MAX_PAYLOAD`] long.
+    pub fn form(&mut self, chunk_id: u32, chunk_seq: i32, payload: &[u8]) -> StorageTuple<'_> {
         debug_assert!(payload.len() <= MAX_PAYLOAD);
         let len = OVERHEAD + payload.len();
         self.words.clear();
@@ -43,12 +46,32 @@ impl TupleBuffer {
             std::ptr::copy_nonoverlapping(payload.as_ptr(), base.add(OVERHEAD), payload.len());
         }
         self.data = pg_sys::HeapTupleData { t_len: len as u32, t_data: base.cast(), ..Default::default() };
-        pgrx::itemptr::item_pointer_set_all(&mut self.data.t_self, pg_sys::InvalidBlockNumber, 0);
-        &raw mut self.data
+        self.data.t_self = Tid::INVALID.raw();
+        StorageTuple(&mut self.data)
     }
 }
 
-/// A storage tuple on a page that somebody keeps pinned meanwhile.
+/// A well-formed storage tuple in a [`TupleBuffer`].
+pub struct StorageTuple<'a>(&'a mut pg_sys::HeapTupleData);
+
+impl StorageTuple<'_> {
+    pub(super) fn raw(self) -> pg_sys::HeapTuple {
+        self.0
+    }
+}
+
+/// The result of `HeapTupleSatisfiesVacuum`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum VacuumState {
+    Dead,
+    Live,
+    /// Deleted, but some snapshot may still see it.
+    RecentlyDead,
+    InsertInProgress,
+    DeleteInProgress,
+}
+
+/// A storage tuple on a page that stays pinned while the view is used.
 #[derive(Clone, Copy)]
 pub struct View<'a> {
     header: *const pg_sys::HeapTupleHeaderData,
@@ -67,7 +90,7 @@ impl<'a> View<'a> {
     /// The tuple's header.
     #[inline]
     pub fn header(self) -> &'a pg_sys::HeapTupleHeaderData {
-        // SAFETY: `new` was promised a tuple that stays where it is.
+        // SAFETY: `new` requires a tuple on a pinned page, which cannot be defragmented.
         unsafe { &*self.header }
     }
 
@@ -84,20 +107,48 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The payload.
     #[inline]
     pub fn payload(self) -> &'a [u8] {
-        let room = self.len.saturating_sub(OVERHEAD);
-        // SAFETY: `key` was checked by whoever asks for the payload; the length is clamped to the tuple's own.
+        let available = self.len.saturating_sub(OVERHEAD);
+        // SAFETY: callers have checked with `key` that the tuple has the fixed columns, and the length is clamped to the tuple's.
         unsafe {
             let base = self.header.cast::<u8>();
             let header = base.add(HEADER + 8).cast::<u32>().read();
             let claimed = ((header >> 2) as usize).saturating_sub(4);
-            std::slice::from_raw_parts(base.add(OVERHEAD), claimed.min(room))
+            std::slice::from_raw_parts(base.add(OVERHEAD), claimed.min(available))
         }
     }
 
-    /// False if certainly nobody has deleted, updated or locked the tuple.
+    /// The inserting transaction, or [`Xid::FROZEN`].
+    #[inline]
+    pub fn xmin(self) -> Xid {
+        heap::xmin(self.header()).into()
+    }
+
+    /// The inserting transaction, even if the tuple is frozen.
+    #[inline]
+    pub fn raw_xmin(self) -> Xid {
+        heap::raw_xmin(self.header())
+    }
+
+    /// The updating or deleting transaction; invalid if the tuple is at most locked.
+    #[inline]
+    pub fn update_xid(self) -> Xid {
+        heap::update_xid(self.header())
+    }
+
+    /// `t_ctid`: the tuple's own TID unless it was updated.
+    #[inline]
+    pub fn next_version(self) -> Tid {
+        self.header().t_ctid.into()
+    }
+
+    /// Whether the update of this tuple left the key unchanged.
+    pub fn keeps_key(self) -> bool {
+        u32::from(self.header().t_infomask2) & pg_sys::HEAP_KEYS_UPDATED == 0
+    }
+
+    /// False if the hint bits show that the tuple is not deleted, updated or locked.
     #[inline]
     pub fn has_deleter(self) -> bool {
         u32::from(self.header().t_infomask) & pg_sys::HEAP_XMAX_INVALID == 0
@@ -116,8 +167,8 @@ pub struct Pinned {
 
 impl Pinned {
     /// Fetches the tuple at `tid` under `snapshot`, visible or not; `None` if the line pointer holds none.
-    pub fn fetch(storage: Rel, snapshot: Snap, tid: pg_sys::ItemPointerData) -> Option<Self> {
-        let mut tuple = pg_sys::HeapTupleData { t_self: tid, ..Default::default() };
+    pub fn fetch(storage: Rel, snapshot: Snap, tid: Tid) -> Option<Self> {
+        let mut tuple = pg_sys::HeapTupleData { t_self: tid.raw(), ..Default::default() };
         let mut buffer = pg_sys::InvalidBuffer as pg_sys::Buffer;
         // SAFETY: the relation is open, the snapshot valid; with keep_buf the buffer stays pinned whenever it is set.
         let visible = unsafe { pg_sys::heap_fetch(storage.raw(), snapshot.raw(), &mut tuple, &mut buffer, true) };
@@ -127,27 +178,27 @@ impl Pinned {
         Some(Self { tuple, buffer, visible })
     }
 
-    /// The same where its page is at hand. That is not looked for again if the tuple's header says all, and reads need not be noted.
-    pub fn on_page(storage: Rel, snapshot: Snap, page: Page, tid: pg_sys::ItemPointerData) -> Option<Self> {
-        if snapshot.is_plain() && !heap::is_serializable() && !compat::snapshots_expire() {
+    /// Like [`Self::fetch`], on a pinned page. It saves the buffer lookup if hint bits decide and no predicate lock is needed.
+    pub fn on_page(storage: Rel, snapshot: Snap, page: Page, tid: Tid) -> Option<Self> {
+        if snapshot.is_plain() && !state::is_serializable() && !compat::snapshots_expire() {
             // SAFETY: the page is pinned, and locked while the header is read.
             let known = unsafe {
                 infallible::LockBuffer(page.buffer(), pg_sys::BUFFER_LOCK_SHARE as i32);
-                let tuple = page.tuple(tid.ip_posid);
+                let tuple = page.tuple(tid.offset());
                 let known = tuple.and_then(|(header, len)| Some((header, len, snapshot.certainly_sees(&*header)?)));
                 infallible::LockBuffer(page.buffer(), pg_sys::BUFFER_LOCK_UNLOCK as i32);
                 known
             };
             if let Some((header, len, visible)) = known {
                 let (t_len, t_data) = (len as u32, header.cast_mut());
-                let tuple = pg_sys::HeapTupleData { t_len, t_self: tid, t_tableOid: storage.oid(), t_data };
+                let tuple = pg_sys::HeapTupleData { t_len, t_self: tid.raw(), t_tableOid: storage.oid(), t_data };
                 return Some(Self { tuple, buffer: page.into_buffer(), visible });
             }
         }
         Self::fetch(storage, snapshot, tid)
     }
 
-    /// The tuple as it lies on the page.
+    /// The tuple on its page.
     #[inline]
     pub fn view(&self) -> View<'_> {
         // SAFETY: the page is pinned, so the tuple stays where it is.
@@ -166,13 +217,12 @@ impl Pinned {
         self.view().key()
     }
 
-    /// The payload.
     #[inline]
     pub fn payload(&self) -> &[u8] {
         self.view().payload()
     }
 
-    /// Looks at the payload of a tuple to which a transaction in progress may be adding.
+    /// Reads the payload under the page lock, because an in-progress transaction may be updating it in place.
     pub fn locked<T>(&self, look: impl FnOnce(&[u8]) -> T) -> T {
         // SAFETY: the buffer is pinned; after an ERROR PostgreSQL releases the lock.
         unsafe {
@@ -185,39 +235,37 @@ impl Pinned {
 
     /// TID in the storage relation.
     #[inline]
-    pub fn tid(&self) -> pg_sys::ItemPointerData {
-        self.tuple.t_self
+    pub fn tid(&self) -> Tid {
+        self.tuple.t_self.into()
     }
 
     /// Transaction that inserted the tuple (frozen reads as `FrozenTransactionId`).
-    pub fn xmin(&self) -> pg_sys::TransactionId {
-        super::heap::xmin(self.header())
+    pub fn xmin(&self) -> Xid {
+        self.view().xmin()
     }
 
-    /// Of a dead tuple: true if its insertion was rolled back, or if it was updated rather than deleted.
+    /// For a dead tuple: true if its insertion aborted, or if it was updated rather than deleted.
     pub fn never_moved(&self) -> bool {
         let header = self.header();
         let rolled_back = u32::from(header.t_infomask) & pg_sys::HEAP_XMIN_FROZEN == pg_sys::HEAP_XMIN_INVALID;
-        let at = |tid| pgrx::itemptr::item_pointer_get_both(tid);
-        rolled_back || at(header.t_ctid) != at(self.tid())
+        rolled_back || self.view().next_version() != self.tid()
     }
 
     /// The command that has inserted the tuple, if that was this transaction.
-    pub fn own_command(&self) -> Option<pg_sys::CommandId> {
-        // SAFETY: asked only for a tuple of our own transaction.
+    pub fn own_command(&self) -> Option<Cid> {
+        // SAFETY: the page is pinned, and cmin is read only for a tuple of the current transaction.
         let command = || unsafe { pg_sys::HeapTupleHeaderGetCmin(compat::header_ptr(self.header())) };
-        heap::is_current(self.xmin()).then(command)
+        self.xmin().is_current().then(command).map(Cid)
     }
 
-    /// Who has replaced the tuple by another one, or tried to; with the command, if that was this transaction.
-    pub fn updater(&self) -> Option<(pg_sys::TransactionId, Option<pg_sys::CommandId>)> {
-        let at = pgrx::itemptr::item_pointer_get_both;
-        // SAFETY: others change the header only while they have the page locked; the command is asked for only of our own transaction.
+    /// The updating transaction, even if it aborted, and the command if it is the current one.
+    pub fn updater(&self) -> Option<(Xid, Option<Cid>)> {
+        // SAFETY: the page lock keeps the header stable, and cmax is read only for the current transaction.
         self.locked(|_| unsafe {
             let (header, xid) = (self.header(), heap::update_xid(self.header()));
             let command = || pg_sys::HeapTupleHeaderGetCmax(compat::header_ptr(header));
-            let is_updated = xid != pg_sys::InvalidTransactionId && at(header.t_ctid) != at(self.tid());
-            is_updated.then(|| (xid, heap::is_current(xid).then(command)))
+            let is_updated = xid.is_valid() && self.view().next_version() != self.tid();
+            is_updated.then(|| (xid, xid.is_current().then(command).map(Cid)))
         })
     }
 
@@ -225,20 +273,22 @@ impl Pinned {
     pub fn is_ours(&self) -> bool {
         let header = self.header();
         let xids = [self.xmin(), heap::update_xid(header)];
-        xids.into_iter().any(heap::is_current)
+        xids.into_iter().any(Xid::is_current)
     }
 
-    /// True if the tuple is certainly dead to every snapshot of this server; false if that would take a closer look.
+    /// Whether hint bits prove that the tuple is dead to every snapshot of this server.
     pub fn is_surely_dead(&mut self, storage: Rel) -> bool {
         let alive = pg_sys::HEAP_XMIN_COMMITTED | pg_sys::HEAP_XMAX_INVALID;
-        // SAFETY: the buffer is pinned and the relation open; only hint bits are looked at.
+        // SAFETY: the buffer is pinned and the relation is open. Reading hint bits needs no lock.
         u32::from(self.header().t_infomask) & alive != alive
             && unsafe { pg_sys::HeapTupleIsSurelyDead(&mut self.tuple, pg_sys::GlobalVisTestFor(storage.raw())) }
     }
 
     /// State of the tuple for VACUUM.
-    pub fn vacuum_state(&mut self, horizon: Horizon) -> pg_sys::HTSV_Result::Type {
-        use pg_sys::HTSV_Result::{HEAPTUPLE_DEAD, HEAPTUPLE_RECENTLY_DEAD};
+    pub fn vacuum_state(&mut self, horizon: Horizon) -> VacuumState {
+        use pg_sys::HTSV_Result::{
+            HEAPTUPLE_DEAD, HEAPTUPLE_INSERT_IN_PROGRESS, HEAPTUPLE_LIVE, HEAPTUPLE_RECENTLY_DEAD,
+        };
         let mut dead_after = pg_sys::InvalidTransactionId;
         // SAFETY: the buffer is pinned; HeapTupleSatisfiesVacuumHorizon wants it share-locked.
         let state = unsafe {
@@ -247,7 +297,14 @@ impl Pinned {
             infallible::LockBuffer(self.buffer, pg_sys::BUFFER_LOCK_UNLOCK as i32);
             state
         };
-        if state == HEAPTUPLE_RECENTLY_DEAD && horizon.passed(dead_after) { HEAPTUPLE_DEAD } else { state }
+        match state {
+            HEAPTUPLE_DEAD => VacuumState::Dead,
+            HEAPTUPLE_LIVE => VacuumState::Live,
+            HEAPTUPLE_RECENTLY_DEAD if horizon.passed(dead_after.into()) => VacuumState::Dead,
+            HEAPTUPLE_RECENTLY_DEAD => VacuumState::RecentlyDead,
+            HEAPTUPLE_INSERT_IN_PROGRESS => VacuumState::InsertInProgress,
+            _ => VacuumState::DeleteInProgress,
+        }
     }
 }
 

@@ -4,28 +4,28 @@ use super::frame;
 use crate::pg::pg_sys::{Datum, FunctionCallInfo};
 use pgrx::PgMemoryContexts;
 
-/// The state that a function of an aggregate was passed as an argument, if there is one.
+/// The transition state passed to an aggregate's support function, unless it is NULL.
 ///
 /// # Safety
-/// The call has such an argument, of type `internal`, whose values are made by [`keep`] with the same type.
+/// The argument must exist, have type `internal`, and come from [`keep`] with the same `T`.
 pub unsafe fn get<'a, T>(info: FunctionCallInfo, number: usize) -> Option<&'a mut T> {
-    // SAFETY: the caller's promise. Core hands a state to one function at a time.
+    // SAFETY: a non-null datum points to a `T` in the aggregate context. PostgreSQL passes a state to one function at a time.
     unsafe {
         let argument = frame::argument(info, number);
         if argument.isnull { None } else { argument.value.cast_mut_ptr::<T>().as_mut() }
     }
 }
 
-/// Gives a state to the memory of the groups, which drops it in the end.
+/// Moves a state into the aggregate context, which drops it on reset.
 ///
 /// # Safety
 /// `info` must be the frame of a call.
 pub unsafe fn keep<'a, T>(info: FunctionCallInfo, state: T) -> &'a mut T {
-    // SAFETY: the caller's promise; the value stays where it is until the context is reset.
+    // SAFETY: `info` is the running call's frame, and the value does not move until the context is reset.
     unsafe { &mut *PgMemoryContexts::For(frame::aggregate_memory(info)).leak_and_drop_on_delete(state) }
 }
 
-/// What a function of an aggregate returns for a state.
+/// A state as the result of a support function.
 pub fn datum<T>(state: &mut T) -> Datum {
     Datum::from(std::ptr::from_mut(state))
 }

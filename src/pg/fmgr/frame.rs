@@ -1,6 +1,8 @@
 //! Access to `FunctionCallInfo` beyond what pgrx's argument types expose.
 
 use crate::pg::error::OrochiError;
+use crate::pg::executor::Tuplestore;
+use crate::pg::memory::Context;
 use crate::pg::pg_sys::{self, FunctionCallInfo, MemoryContext, NullableDatum};
 use pgrx::callconv::{Arg, ArgAbi};
 use pgrx::datum::DatumWithOid;
@@ -9,19 +11,19 @@ use pgrx::pgrx_sql_entity_graph::metadata::{
     ArgumentError, ReturnsError, ReturnsRef, SqlMappingRef, SqlTranslatable, TypeOrigin,
 };
 
-/// An argument that may not be NULL, of a function that is not STRICT because others of its arguments may. NULL is an error that names it.
+/// A required argument of a function that cannot be STRICT. NULL raises an error that names the argument.
 #[derive(Debug, Clone, Copy)]
 pub struct NotNull<T>(pub T);
 
-// SAFETY: an argument of this type is one of the type inside.
+// SAFETY: the wrapper has the same SQL type and representation as `T`.
 unsafe impl<'fcx, T: ArgAbi<'fcx>> ArgAbi<'fcx> for NotNull<T> {
     unsafe fn unbox_arg_unchecked(arg: Arg<'_, 'fcx>) -> Self {
-        // SAFETY: the caller's promise.
+        // SAFETY: the function's SQL signature gives the argument the type of `T`.
         Self(unsafe { given(arg) })
     }
 }
 
-// SAFETY: as above.
+// SAFETY: the argument has the type of `T`, and `given` rejects NULL.
 unsafe impl<T: SqlTranslatable> SqlTranslatable for NotNull<T> {
     const TYPE_IDENT: &'static str = T::TYPE_IDENT;
     const TYPE_ORIGIN: TypeOrigin = T::TYPE_ORIGIN;
@@ -32,14 +34,14 @@ unsafe impl<T: SqlTranslatable> SqlTranslatable for NotNull<T> {
 /// The value of an argument; raises an error that names it if it is NULL.
 ///
 /// # Safety
-/// The argument must be of the type.
+/// The argument must have the SQL type of `T`.
 pub unsafe fn given<'fcx, T: ArgAbi<'fcx>>(arg: Arg<'_, 'fcx>) -> T {
     if !arg.is_null() {
-        // SAFETY: the caller's promise, and not null.
+        // SAFETY: the argument has the type of `T` and was just checked for NULL.
         return unsafe { T::unbox_arg_unchecked(arg) };
     }
     let number = arg.index();
-    // SAFETY: the frame that the argument belongs to, which pgrx hands out for any argument; whatever calls a function says which.
+    // SAFETY: pgrx exposes the argument's own frame, and calls from SQL always set `flinfo`.
     let function = unsafe { (*(*FunctionCallInfo::unbox_arg_unchecked(arg)).flinfo).fn_oid };
     let name = PgProc::new(function).and_then(|function| function.proargnames().get(number).cloned().flatten());
     OrochiError::NullArgument { argument: name.unwrap_or_else(|| format!("${}", number + 1)) }.raise()
@@ -48,30 +50,31 @@ pub unsafe fn given<'fcx, T: ArgAbi<'fcx>>(arg: Arg<'_, 'fcx>) -> T {
 /// An argument, counted from 0.
 ///
 /// # Safety
-/// `info` must be the frame of a call with so many arguments.
+/// `info` must be a call frame that has this argument.
 pub unsafe fn argument(info: FunctionCallInfo, number: usize) -> NullableDatum {
-    // SAFETY: the caller's promise.
+    // SAFETY: the index is within the frame's flexible array.
     unsafe { *(&raw const (*info).args).cast::<NullableDatum>().add(number) }
 }
 
-/// The memory that lives as long as the groups of the aggregate whose function this is; raises an error if it was called otherwise.
+/// The aggregate context. Raises an error if the function was not called as part of an aggregate.
 ///
 /// # Safety
 /// `info` must be the frame of a call.
 pub unsafe fn aggregate_memory(info: FunctionCallInfo) -> MemoryContext {
     let mut memory = std::ptr::null_mut();
-    // SAFETY: the caller's promise.
+    // SAFETY: `AggCheckCallContext` accepts any call frame.
     if unsafe { pg_sys::AggCheckCallContext(info, &mut memory) } == 0 {
         OrochiError::WrongObject { what: "aggregate support function called in non-aggregate context".into() }.raise();
     }
     memory
 }
 
-/// A call whose arguments are looked at one by one: a function may get fewer than it knows, where a database has the definition of an older version.
+/// A call frame with bounds-checked arguments. A function receives fewer than it expects if the database still has an
+/// older version's definition.
 #[derive(Clone, Copy)]
 pub struct Frame(FunctionCallInfo);
 
-/// An argument of a type that the caller has chosen.
+/// A polymorphic argument with its actual type.
 #[derive(Clone, Copy)]
 pub struct Given {
     pub r#type: pg_sys::Oid,
@@ -131,6 +134,22 @@ impl Frame {
         unsafe { (*self.0).flinfo.as_ref() }.map_or(pg_sys::InvalidOid, |info| info.fn_oid)
     }
 
+    /// Makes a set-returning function return the rows of a new tuplestore. Raises an error unless the caller accepts a set.
+    pub fn materialized_result(self) -> Tuplestore {
+        // SAFETY: the call checks that `resultinfo` is a `ReturnSetInfo`, and creates its tuplestore in the query's context.
+        unsafe {
+            pg_sys::InitMaterializedSRF(self.0, 0);
+            Tuplestore::of((*(*self.0).resultinfo.cast::<pg_sys::ReturnSetInfo>()).setResult)
+        }
+    }
+
+    /// The memory context of an aggregate's states. Raises an error in any other call.
+    #[inline]
+    pub fn aggregate_context(self) -> Context {
+        // SAFETY: the frame is valid while its call runs, and the aggregate's context outlives the call.
+        unsafe { Context::of(aggregate_memory(self.0)) }
+    }
+
     /// False in a procedure that may commit.
     pub fn is_atomic(self) -> bool {
         // SAFETY: the frame's context is null or a node, whose tag is checked before the cast.
@@ -141,7 +160,7 @@ impl Frame {
     }
 
     /// # Safety
-    /// `info` must be the frame of a call that lasts as long as the value is used.
+    /// `info` must be a call frame that outlives the handle.
     pub unsafe fn new(info: FunctionCallInfo) -> Self {
         Self(info)
     }
@@ -149,7 +168,7 @@ impl Frame {
     /// An argument, counted from 0; `None` if it is NULL or was not passed.
     #[inline]
     pub fn value(self, number: usize) -> Option<pg_sys::Datum> {
-        // SAFETY: `new` was promised the frame of a call, which says how many arguments there are.
+        // SAFETY: the frame outlives the handle, and the index is checked against `nargs`.
         let found = unsafe { (number < (*self.0).nargs as usize).then(|| argument(self.0, number)) };
         found.filter(|argument| !argument.isnull).map(|argument| argument.value)
     }
@@ -159,14 +178,14 @@ impl Frame {
         self.value(number).map(|value| pg_sys::Oid::from(value.value() as u32))
     }
 
-    /// An argument of type `boolean`, or what it is where nothing was passed.
+    /// A `boolean` argument, or the default if it is NULL or missing.
     pub fn flag(self, number: usize, default: bool) -> bool {
         self.value(number).map_or(default, |value| value.value() as u8 != 0)
     }
 
     /// An argument of any type.
     pub fn given(self, number: usize) -> Given {
-        // SAFETY: as above; the type is `InvalidOid` where nothing is known.
+        // SAFETY: the frame outlives the handle. An unknown argument yields `InvalidOid`.
         let r#type = unsafe { pg_sys::get_fn_expr_argtype((*self.0).flinfo, number as i32) };
         Given { r#type, value: self.value(number) }
     }
@@ -182,21 +201,21 @@ impl Frame {
 }
 
 impl Given {
-    /// Whether a value was computed that turned out to be NULL, other than the word NULL or nothing at all.
+    /// Whether this is a typed NULL, as opposed to a NULL literal or a missing argument.
     pub fn is_null_of_a_type(self) -> bool {
         self.value.is_none() && ![pg_sys::InvalidOid, pg_sys::UNKNOWNOID].contains(&self.r#type)
     }
 
-    /// The text of a literal without a type, or of a text.
+    /// The contents of an untyped literal or a `text` value.
     pub fn text(self) -> Option<String> {
         use pgrx::FromDatum;
         match (self.r#type, self.value?) {
             (pg_sys::UNKNOWNOID, value) => {
-                // SAFETY: such a literal is a terminated string.
+                // SAFETY: an `unknown` datum is a C string.
                 let text = unsafe { std::ffi::CStr::from_ptr(value.cast_mut_ptr()) };
                 Some(text.to_string_lossy().into_owned())
             }
-            // SAFETY: the value is what its type says.
+            // SAFETY: the type was just checked, and the value is not NULL.
             (pg_sys::TEXTOID | pg_sys::VARCHAROID, value) => unsafe { String::from_datum(value, false) },
             _ => None,
         }

@@ -2,6 +2,7 @@
 
 use crate::pg::ffi::infallible;
 use crate::pg::pg_sys::{self, TransactionId};
+use crate::pg::server;
 
 /// A 32-bit transaction id. It wraps around, so it has [`Self::precedes`] instead of `Ord`. The default is invalid.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -30,6 +31,18 @@ impl Xid {
     pub fn top_if_assigned() -> Option<Self> {
         // SAFETY: reads a variable of this process.
         Self(unsafe { pg_sys::GetTopTransactionIdIfAny() }).valid()
+    }
+
+    /// The id that the next transaction will get.
+    pub fn next_unassigned() -> Self {
+        Self::from(server::next_transaction_id() as u32)
+    }
+
+    /// The normal id before this one.
+    pub fn previous(self) -> Self {
+        Some(Self::from(self.to_u32().wrapping_sub(1)))
+            .filter(|xid| xid.is_normal())
+            .unwrap_or(Self(TransactionId::MAX))
     }
 
     #[inline]
@@ -135,7 +148,20 @@ pub fn top_full_xid_if_assigned() -> Option<u64> {
 #[repr(transparent)]
 pub struct Cid(pub pg_sys::CommandId);
 
+impl From<pg_sys::CommandId> for Cid {
+    #[inline]
+    fn from(number: pg_sys::CommandId) -> Self {
+        Self(number)
+    }
+}
+
 impl Cid {
+    pub const FIRST: Self = Self(0);
+
+    pub fn next(self) -> Self {
+        Self(self.0 + 1)
+    }
+
     /// The current command, for reading.
     #[inline]
     pub fn current() -> Self {

@@ -1,23 +1,25 @@
 //! Snapshots that are saved for later use.
 
+use super::callbacks::{self, SubEvent};
+use crate::pg::transaction::ids::SubXid;
 use std::cell::RefCell;
 use std::ptr::null_mut;
 
 use crate::pg::pg_sys::{self, QueryDesc, SnapshotData};
 use crate::pg::server;
 
-/// A snapshot that lasts until the transaction ends, or it is [let go](Self::release).
+/// A snapshot that stays registered until it is [released](Self::release) or the transaction ends.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct KeptSnapshot(pg_sys::Snapshot);
 
 thread_local! {
-    /// What snapshots are taken into before they are copied. The server allocates its arrays once and keeps them.
+    /// The target of `GetSnapshotData`. It is static because PostgreSQL never frees its arrays.
     static SCRATCH: RefCell<SnapshotData> = RefCell::default();
     /// The top of the active snapshot stack when each subtransaction began, from nesting level 2. Ended ones stay until overwritten.
     static INHERITED: RefCell<Vec<StackTop>> = const { RefCell::new(Vec::new()) };
 }
 
-/// The active snapshot, and how often it is on the stack.
+/// The active snapshot and its `active_count`.
 type StackTop = Option<(pg_sys::Snapshot, u32)>;
 
 fn stack_top() -> StackTop {
@@ -27,24 +29,18 @@ fn stack_top() -> StackTop {
     }
 }
 
-/// Once, in `_PG_init`.
+/// Call once, from `_PG_init`.
 pub fn register() {
     #[pgrx::pg_guard]
-    extern "C-unwind" fn on_event(
-        event: pg_sys::SubXactEvent::Type,
-        _own: pg_sys::SubTransactionId,
-        _parent: pg_sys::SubTransactionId,
-        _argument: *mut std::ffi::c_void,
-    ) {
-        if event == pg_sys::SubXactEvent::SUBXACT_EVENT_START_SUB {
+    extern "C-unwind" fn on_event(event: SubEvent, _id: SubXid, _parent: SubXid) {
+        if event == SubEvent::Start {
             INHERITED.with_borrow_mut(|inherited| {
                 inherited.resize(server::transaction_level() as usize - 2, None);
                 inherited.push(stack_top());
             });
         }
     }
-    // SAFETY: the callback lives as long as the process.
-    unsafe { pg_sys::RegisterSubXactCallback(Some(on_event), null_mut()) };
+    callbacks::register_sub(on_event);
 }
 
 /// Replaces the active snapshot at the nesting level that pushed it. A STABLE function runs its queries on its caller's entry, which
@@ -67,7 +63,7 @@ unsafe fn replace_active(snapshot: pg_sys::Snapshot) {
 }
 
 impl KeptSnapshot {
-    /// Takes one of this moment.
+    /// Takes a new snapshot.
     pub fn take() -> Self {
         SCRATCH.with_borrow_mut(|scratch| {
             // SAFETY: callers run inside a transaction; registering copies the snapshot.
@@ -79,9 +75,9 @@ impl KeptSnapshot {
         })
     }
 
-    /// What a statement would see that began now, whatever the isolation level is.
+    /// The snapshot that a statement starting now would use, at any isolation level.
     pub fn of_statement() -> Self {
-        // SAFETY: within a transaction; the copy stays as long as it is registered.
+        // SAFETY: a transaction is running, and the copy is valid while it is registered.
         unsafe {
             // Parallel mode allows no new snapshot.
             let is_parallel = pg_sys::IsInParallelMode();
@@ -97,9 +93,9 @@ impl KeptSnapshot {
         }
     }
 
-    /// That of a transaction that has one for all its statements. It is not to be released.
+    /// The transaction snapshot under REPEATABLE READ or SERIALIZABLE. Must not be released.
     pub fn of_transaction() -> Self {
-        // SAFETY: within a transaction, which keeps it.
+        // SAFETY: the running transaction keeps its snapshot registered.
         Self(unsafe { pg_sys::GetTransactionSnapshot() })
     }
 
@@ -109,13 +105,13 @@ impl KeptSnapshot {
         Self(snapshot)
     }
 
-    /// To be called before the transaction commits, or prepares.
+    /// Call before the transaction commits or prepares.
     pub fn release(self) {
         // SAFETY: registered in `take`, with that owner.
         unsafe { pg_sys::UnregisterSnapshotFromOwner(self.0, pg_sys::TopTransactionResourceOwner) }
     }
 
-    /// Has a query that is about to start see what this snapshot does: not what its own transaction has done since.
+    /// Makes a query that is about to start use this snapshot, including its command ID.
     ///
     /// # Safety
     /// `query` must be valid, and not have started.
@@ -132,13 +128,13 @@ impl KeptSnapshot {
     }
 }
 
-/// Whether a query that is about to start can be [given](KeptSnapshot::give_to) another snapshot: whoever runs it has made its own the active one. A function that
-/// is not volatile may leave there what the query that calls it has.
+/// Whether a query's snapshot can be [replaced](KeptSnapshot::give_to), which requires it to be the active one. A
+/// non-volatile function may leave its caller's snapshot active instead.
 ///
 /// # Safety
 /// `query` must be valid.
 pub unsafe fn is_replaceable(query: *mut QueryDesc) -> bool {
-    // SAFETY: the caller's promise; the portal that runs, if any, is valid.
+    // SAFETY: the query is valid, and `ActivePortal` is null or a running portal.
     unsafe {
         let snapshot = (*query).snapshot;
         let is_portals = || pg_sys::ActivePortal.as_ref().is_some_and(|portal| portal.portalSnapshot == snapshot);
@@ -148,40 +144,40 @@ pub unsafe fn is_replaceable(query: *mut QueryDesc) -> bool {
     }
 }
 
-/// Whether others have the snapshot of a query that is about to start: it is that of the query whose function runs this one.
+/// Whether a query that is about to start shares the snapshot of a calling query.
 ///
 /// # Safety
 /// `query` must be valid.
 pub unsafe fn is_shared(query: *mut QueryDesc) -> bool {
-    // SAFETY: the caller's promise; whoever made the query has registered its snapshot once.
+    // SAFETY: `CreateQueryDesc` has registered the snapshot once, which keeps it valid.
     unsafe { (*(*query).snapshot).regd_count > 1 }
 }
 
-/// Has the snapshot of a transaction that has one for all its statements be of this moment. None of them may have read anything yet.
+/// Advances the transaction snapshot to the present. No statement may have read with it yet.
 pub fn renew_transaction_snapshot() {
     SCRATCH.with_borrow_mut(|scratch| {
-        // SAFETY: the transaction's own snapshot, which lives as long as it does, and so do the copies of the arrays. Its xmin stays, by which PostgreSQL
-        // has sorted it: it says only that older transactions have ended.
+        // SAFETY: the snapshot and the copied arrays live as long as the transaction. Its xmin, the key of PostgreSQL's
+        // heap of registered snapshots, is unchanged; an older xmin is only conservative.
         unsafe {
             let new = &*pg_sys::GetSnapshotData(scratch);
             let kept = &mut *pg_sys::GetTransactionSnapshot();
             kept.xmax = new.xmax;
-            (kept.xip, kept.xcnt) = (lasting(new.xip, new.xcnt as usize), new.xcnt);
-            (kept.subxip, kept.subxcnt) = (lasting(new.subxip, new.subxcnt.max(0) as usize), new.subxcnt);
+            (kept.xip, kept.xcnt) = (copy_to_transaction(new.xip, new.xcnt as usize), new.xcnt);
+            (kept.subxip, kept.subxcnt) = (copy_to_transaction(new.subxip, new.subxcnt.max(0) as usize), new.subxcnt);
             kept.suboverflowed = new.suboverflowed;
         }
     });
 }
 
-/// A copy of an array that lasts as long as the transaction.
+/// Copies an array into the transaction's memory context.
 ///
 /// # Safety
-/// The array must have so many elements.
-unsafe fn lasting(array: *mut pg_sys::TransactionId, length: usize) -> *mut pg_sys::TransactionId {
+/// The array must have the given length.
+unsafe fn copy_to_transaction(array: *mut pg_sys::TransactionId, length: usize) -> *mut pg_sys::TransactionId {
     if length == 0 {
         return null_mut();
     }
-    // SAFETY: the caller's promise; the memory is as long as the array.
+    // SAFETY: the source has that many elements, and the new allocation has the same size.
     unsafe {
         let size = length * size_of::<pg_sys::TransactionId>();
         let copy = pg_sys::MemoryContextAlloc(pg_sys::TopTransactionContext, size).cast::<pg_sys::TransactionId>();

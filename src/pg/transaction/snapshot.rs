@@ -2,9 +2,10 @@
 
 use super::horizon::precedes;
 use crate::pg::pg_sys;
+use crate::pg::transaction::ids::{Cid, Xid};
 use std::cell::RefCell;
 
-/// What a snapshot asks for.
+/// A snapshot's visibility rule.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Kind {
     /// An ordinary MVCC snapshot.
@@ -13,13 +14,13 @@ pub enum Kind {
     Latest,
     /// Like `Latest`, and in-progress changes of others, which are reported in the snapshot.
     Dirty,
-    /// Any version there is.
+    /// Every version.
     Any,
     /// Any version that is not dead to everyone.
     NonVacuumable,
 }
 
-/// A snapshot that somebody else keeps alive.
+/// A borrowed snapshot.
 #[derive(Clone, Copy)]
 pub struct Snap(pg_sys::Snapshot);
 
@@ -31,7 +32,16 @@ impl Snap {
         Self(snapshot)
     }
 
-    /// That of the running statement, for use during it.
+    /// `None` for a null pointer.
+    ///
+    /// # Safety
+    /// Any other snapshot must stay valid while the handle is used.
+    #[inline]
+    pub unsafe fn nullable(snapshot: pg_sys::Snapshot) -> Option<Self> {
+        (!snapshot.is_null()).then_some(Self(snapshot))
+    }
+
+    /// The running statement's snapshot. Do not keep it beyond the statement.
     pub fn active() -> Option<Self> {
         // SAFETY: the stack of active snapshots is not empty.
         unsafe { pg_sys::ActiveSnapshotSet().then(|| Self(pg_sys::GetActiveSnapshot())) }
@@ -49,17 +59,15 @@ impl Snap {
         Self(&raw mut pg_sys::SnapshotSelfData)
     }
 
-    /// The raw pointer, for PostgreSQL's functions.
     #[inline]
     pub fn raw(self) -> pg_sys::Snapshot {
         self.0
     }
 
-    /// The kind.
     #[inline]
     pub fn kind(self) -> Kind {
         use pg_sys::SnapshotType::*;
-        // SAFETY: `new` was promised a valid snapshot.
+        // SAFETY: the snapshot outlives the handle.
         match unsafe { (*self.0).snapshot_type } {
             SNAPSHOT_MVCC | SNAPSHOT_HISTORIC_MVCC => Kind::Mvcc,
             SNAPSHOT_SELF => Kind::Latest,
@@ -72,31 +80,29 @@ impl Snap {
     /// True for the snapshots of statements and transactions.
     #[inline]
     pub fn is_plain(self) -> bool {
-        // SAFETY: `new` was promised a valid snapshot.
+        // SAFETY: the snapshot outlives the handle.
         unsafe { (*self.0).snapshot_type == pg_sys::SnapshotType::SNAPSHOT_MVCC }
     }
 
-    /// All transactions before this one had ended when the snapshot, which [is plain](Self::is_plain), was taken.
+    /// The xmin of a [plain](Self::is_plain) snapshot.
     #[inline]
     pub fn oldest(self) -> pg_sys::TransactionId {
-        // SAFETY: `new` was promised a valid snapshot.
+        // SAFETY: the snapshot outlives the handle.
         unsafe { (*self.0).xmin }
     }
 
-    /// Whether it is plain, and does not see what a command of this transaction does.
+    /// Whether the snapshot is plain and predates a command of this transaction.
     #[inline]
-    pub fn misses_command(self, cid: pg_sys::CommandId) -> bool {
-        // SAFETY: `new` was promised a valid snapshot.
-        self.is_plain() && cid >= unsafe { (*self.0).curcid }
+    pub fn misses_command(self, cid: Cid) -> bool {
+        self.is_plain() && cid >= self.command()
     }
 
     /// Whether transactions before `xid` were in progress when the snapshot, which [is plain](Self::is_plain), was taken.
-    pub fn is_older_than(self, xid: pg_sys::TransactionId) -> bool {
-        precedes(self.oldest(), xid)
+    pub fn is_older_than(self, xid: Xid) -> bool {
+        Xid::from(self.oldest()).precedes(xid)
     }
 
-    /// Whether a snapshot that [is plain](Self::is_plain) sees the tuple, if that can be told without looking up transactions: whoever inserted it has
-    /// committed, and so has whoever deleted it, if anybody did, and both are older than every transaction that was in progress when the snapshot was taken.
+    /// The tuple's visibility to a [plain](Self::is_plain) snapshot, if hint bits and the snapshot's xmin are enough to decide it.
     #[inline]
     pub fn certainly_sees(self, header: &pg_sys::HeapTupleHeaderData) -> Option<bool> {
         const DELETED: u32 = pg_sys::HEAP_XMAX_COMMITTED;
@@ -108,7 +114,7 @@ impl Snap {
             _ if mask & pg_sys::HEAP_XMIN_FROZEN == pg_sys::HEAP_XMIN_INVALID => Some(false),
             _ if !inserted => None,
             pg_sys::HEAP_XMAX_INVALID => Some(true),
-            DELETED if is_older(crate::pg::access::heap::raw_xmax(header)) => Some(false),
+            DELETED if is_older(crate::pg::access::heap::raw_xmax(header).raw()) => Some(false),
             _ => None,
         }
     }
@@ -120,24 +126,24 @@ impl Snap {
     }
 
     /// Tells a dirty snapshot's owner which in-progress transactions the row depends on.
-    pub fn report_dirty(self, inserter: pg_sys::TransactionId, deleter: pg_sys::TransactionId) {
+    pub fn report_dirty(self, inserter: Xid, deleter: Xid) {
         debug_assert!(self.kind() == Kind::Dirty);
         // SAFETY: the snapshot is valid; a dirty snapshot's xmin and xmax are its output fields.
         unsafe {
-            (*self.0).xmin = inserter;
-            (*self.0).xmax = deleter;
+            (*self.0).xmin = inserter.raw();
+            (*self.0).xmax = deleter.raw();
             (*self.0).speculativeToken = 0;
         }
     }
 
     /// The identity of an MVCC snapshot.
     pub fn identity(self) -> SnapIdentity {
-        // SAFETY: `new` was promised a valid snapshot.
+        // SAFETY: the snapshot outlives the handle.
         let data = unsafe { &*self.0 };
         SnapIdentity { limits: [data.xmin, data.xmax], in_progress: (data.xcnt, data.subxcnt), command: data.curcid }
     }
 
-    /// Whether the MVCC snapshot does not see what another transaction did, given its full id; 0 is none.
+    /// Whether another transaction, given by its full ID, is invisible to this MVCC snapshot. 0 means no transaction.
     pub fn misses(self, full_xid: u64) -> bool {
         let xid = pg_sys::TransactionId::from(full_xid as u32);
         // SAFETY: pure tests. The full id guards against a counter that has wrapped around.
@@ -146,18 +152,12 @@ impl Snap {
                 let next = pg_sys::ReadNextFullTransactionId().value;
                 next - full_xid < (1 << 31) && !pg_sys::TransactionIdIsCurrentTransactionId(xid)
             };
-        recent && self.does_not_see(xid)
-    }
-
-    /// True if the MVCC snapshot does not see the transaction as finished.
-    pub fn does_not_see(self, xid: pg_sys::TransactionId) -> bool {
-        // SAFETY: the snapshot is a valid MVCC snapshot.
-        unsafe { pg_sys::XidInMVCCSnapshot(xid, self.0) }
+        recent && self.is_concurrent(xid.into())
     }
 }
 
-/// What tells one MVCC snapshot of a backend from another: those with the same limits and the same number of transactions in progress
-/// between them see the same, for of these transactions none comes back.
+/// Identifies an MVCC snapshot within a backend. Equal bounds and an equal number of running transactions imply equal
+/// visibility, because that set can only shrink.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct SnapIdentity {
     limits: [pg_sys::TransactionId; 2],
@@ -165,11 +165,10 @@ pub struct SnapIdentity {
     command: pg_sys::CommandId,
 }
 
-/// A dirty snapshot of our own, to look at one tuple.
+/// An owned dirty snapshot, for checking one tuple.
 pub struct DirtySnapshot(Box<pg_sys::SnapshotData>);
 
 impl DirtySnapshot {
-    /// A fresh one.
     pub fn new() -> Self {
         Self(Box::new(pg_sys::SnapshotData {
             snapshot_type: pg_sys::SnapshotType::SNAPSHOT_DIRTY,
@@ -177,37 +176,31 @@ impl DirtySnapshot {
         }))
     }
 
-    /// Handle for PostgreSQL's functions.
     pub fn snap(&mut self) -> Snap {
         Snap(&raw mut *self.0)
     }
 
-    /// In-progress inserter of the tuple last looked at, if any.
-    pub fn inserter(&self) -> Option<pg_sys::TransactionId> {
-        valid(self.0.xmin)
+    /// The in-progress inserter of the last tuple checked.
+    pub fn inserter(&self) -> Option<Xid> {
+        Xid::from(self.0.xmin).valid()
     }
 
-    /// In-progress deleter of the tuple last looked at, if any.
-    pub fn deleter(&self) -> Option<pg_sys::TransactionId> {
-        valid(self.0.xmax)
+    /// The in-progress deleter of the last tuple checked.
+    pub fn deleter(&self) -> Option<Xid> {
+        Xid::from(self.0.xmax).valid()
     }
-}
-
-fn valid(xid: pg_sys::TransactionId) -> Option<pg_sys::TransactionId> {
-    (xid != pg_sys::InvalidTransactionId).then_some(xid)
 }
 
 /// A registered MVCC snapshot of the latest committed state, unregistered on drop.
 pub struct LatestMvcc(pg_sys::Snapshot);
 
 thread_local! {
-    /// What [`LatestMvcc::take`] fills and then copies. The server allocates its arrays once and keeps them.
+    /// The target of `GetSnapshotData`. It is static because PostgreSQL never frees its arrays.
     static SCRATCH: RefCell<pg_sys::SnapshotData> = RefCell::default();
 }
 
 impl LatestMvcc {
-    /// Takes and registers it. `GetLatestSnapshot` would refuse to in a parallel worker, and would replace the snapshot that
-    /// core took before.
+    /// Avoids `GetLatestSnapshot`, which fails in parallel mode and overwrites the snapshot that it returned earlier.
     pub fn take() -> Self {
         SCRATCH.with_borrow_mut(|scratch| {
             // SAFETY: callers run inside a transaction; registering copies the snapshot.
@@ -219,7 +212,6 @@ impl LatestMvcc {
         })
     }
 
-    /// Handle.
     pub fn snap(&self) -> Snap {
         Snap(self.0)
     }

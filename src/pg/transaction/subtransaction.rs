@@ -7,48 +7,47 @@ use pgrx::prelude::*;
 use std::ffi::c_int;
 use std::panic::AssertUnwindSafe;
 
-/// Runs `body` in a subtransaction, which an ERROR rolls back. A request to cancel the statement or to end the session is
-/// passed on.
+/// Runs `body` in a subtransaction that is rolled back on ERROR. Cancellation and termination are rethrown.
 pub fn attempt<R>(body: impl FnOnce() -> R) -> Result<R, Failure> {
     run(body, true, is_no_interrupt)
 }
 
-/// The same for one SQLSTATE. Other errors are passed on.
+/// Like [`attempt`], but catches only one SQLSTATE.
 pub fn catch<R>(sqlstate: PgSqlErrorCode, body: impl FnOnce() -> R) -> Option<R> {
     run(body, true, |found| found == sqlstate).ok()
 }
 
-/// The same for several SQLSTATEs.
+/// Like [`catch`], for several SQLSTATEs.
 pub fn catch_any<R>(sqlstates: &[PgSqlErrorCode], body: impl FnOnce() -> R) -> Result<R, Failure> {
     run(body, true, |found| sqlstates.contains(&found))
 }
 
-/// How long somebody who only looks waits for a lock.
+/// The `lock_timeout` of a probe.
 const PROBE_LOCK_TIMEOUT_MS: c_int = 20;
 
-/// Runs `body`, which only looks at something, in a subtransaction that is rolled back in any case: so it gives back its locks. Where it would
-/// have to wait for a lock the failure is [`is_locked`].
+/// Runs a read-only `body` in a subtransaction that is always rolled back, to release its locks. A lock wait fails with
+/// an error that [`is_locked`] recognizes.
 pub fn look<R>(body: impl FnOnce() -> R) -> Result<R, Failure> {
-    // SAFETY: a setting of this process, which is put back below.
+    // SAFETY: only the main thread uses the setting, which is restored below.
     let before = unsafe {
         let before = pg_sys::LockTimeout;
         pg_sys::LockTimeout = PROBE_LOCK_TIMEOUT_MS;
         before
     };
     let restore = move || {
-        // SAFETY: see above.
+        // SAFETY: only the main thread uses the setting.
         unsafe { pg_sys::LockTimeout = before }
     };
     PgTryBuilder::new(AssertUnwindSafe(|| run(body, false, is_no_interrupt))).finally(restore).execute()
 }
 
-/// True if somebody else has what was looked at locked.
+/// Whether a probe failed on a lock.
 pub fn is_locked(failure: &Failure) -> bool {
     failure.sqlstate == PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE
 }
 
 fn run<R>(body: impl FnOnce() -> R, keep: bool, catches: impl Fn(PgSqlErrorCode) -> bool) -> Result<R, Failure> {
-    // SAFETY: inside a transaction; what the subtransaction changes of the process is put back below.
+    // SAFETY: a transaction is running. The memory context and resource owner are restored below.
     let (memory, owner) = unsafe {
         let before = (pg_sys::CurrentMemoryContext, pg_sys::CurrentResourceOwner);
         pg_sys::BeginInternalSubTransaction(std::ptr::null());
@@ -73,7 +72,7 @@ fn run<R>(body: impl FnOnce() -> R, keep: bool, catches: impl Fn(PgSqlErrorCode)
         pg_sys::MemoryContextSwitchTo(memory);
         pg_sys::CurrentResourceOwner = owner;
     }
-    // What is passed on may be caught further up, where this subtransaction must have ended.
+    // A rethrown error may be caught by a caller, so this subtransaction must end first.
     result.map_err(|caught| {
         let failure = Failure::from(&*caught);
         if catches(failure.sqlstate) { failure } else { caught.rethrow() }

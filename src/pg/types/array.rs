@@ -1,5 +1,6 @@
 //! Arrays of any element type.
 
+use crate::pg::catalog::types::TypeLayout;
 use crate::pg::pg_sys::{self, ArrayType, Datum, Oid};
 use std::ffi::c_char;
 use std::ptr::null_mut;
@@ -79,8 +80,6 @@ impl FlatArray {
 }
 
 fn layout(element: Oid) -> (i32, bool, c_char) {
-    let (mut len, mut by_value, mut align) = (0, false, 0);
-    // SAFETY: a system cache lookup that writes to locals.
-    unsafe { pg_sys::get_typlenbyvalalign(element, &mut len, &mut by_value, &mut align) };
+    let TypeLayout { len, by_value, align } = TypeLayout::of(element);
     (len.into(), by_value, align)
 }

@@ -4,13 +4,13 @@ use std::ffi::c_int;
 
 use crate::pg::pg_sys;
 
-/// Settings of the session that say how values are written, which are put back on drop.
+/// Overrides the session's output format settings until dropped.
 pub struct ExactText([c_int; 3]);
 
 impl ExactText {
-    /// From now on values are written so that no setting of the reader matters.
+    /// Selects formats that parse correctly under any settings.
     pub fn begin() -> Self {
-        // SAFETY: variables of this process, of which only output functions take notice.
+        // SAFETY: only the main thread uses these settings, and only output functions read them.
         unsafe {
             let before = [pg_sys::DateStyle, pg_sys::IntervalStyle, pg_sys::extra_float_digits];
             pg_sys::DateStyle = pg_sys::USE_ISO_DATES as c_int;
@@ -23,24 +23,24 @@ impl ExactText {
 
 impl Drop for ExactText {
     fn drop(&mut self) {
-        // SAFETY: as above.
+        // SAFETY: only the main thread uses these settings.
         unsafe { [pg_sys::DateStyle, pg_sys::IntervalStyle, pg_sys::extra_float_digits] = self.0 };
     }
 }
 
-/// While it lives, NULL in the text of an array is read as it was written, whatever `array_nulls` says.
+/// Turns `array_nulls` on until dropped.
 pub struct ExactArrays(bool);
 
 impl ExactArrays {
     pub fn begin() -> Self {
-        // SAFETY: a variable of this process, of which only the input of arrays takes notice.
+        // SAFETY: only the main thread uses the setting, and only array input reads it.
         Self(unsafe { (&raw mut pg_sys::Array_nulls).replace(true) })
     }
 }
 
 impl Drop for ExactArrays {
     fn drop(&mut self) {
-        // SAFETY: as above.
+        // SAFETY: only the main thread uses the setting.
         unsafe { pg_sys::Array_nulls = self.0 };
     }
 }

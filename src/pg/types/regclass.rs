@@ -5,24 +5,24 @@ use crate::pg::pg_sys;
 use pgrx::callconv::{Arg, ArgAbi, BoxRet, FcInfo};
 use pgrx::datum::{Datum, IntoDatum};
 
-/// OID of the relation, which anybody can make up. As an argument it is not NULL: `Option<RegClass>` may be.
+/// A relation OID from the user, which may not exist. Use `Option<RegClass>` for a nullable argument.
 #[derive(Debug, Clone, Copy)]
 pub struct RegClass(pub pg_sys::Oid);
 
 pgrx::impl_sql_translatable!(RegClass, "regclass");
 
-// SAFETY: a regclass is an oid by another name.
+// SAFETY: `regclass` is binary compatible with `oid`.
 unsafe impl<'fcx> ArgAbi<'fcx> for RegClass {
     unsafe fn unbox_arg_unchecked(arg: Arg<'_, 'fcx>) -> Self {
-        // SAFETY: the caller's promise.
+        // SAFETY: the SQL signature declares a `regclass`, which is represented as an OID.
         Self(unsafe { frame::given(arg) })
     }
 }
 
-// SAFETY: as above.
+// SAFETY: a `regclass` argument is represented as an OID.
 unsafe impl BoxRet for RegClass {
     unsafe fn box_into<'fcx>(self, fcinfo: &mut FcInfo<'fcx>) -> Datum<'fcx> {
-        // SAFETY: the caller's promise.
+        // SAFETY: a `regclass` datum is an OID, passed by value.
         unsafe { self.0.box_into(fcinfo) }
     }
 }

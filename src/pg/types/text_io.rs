@@ -1,27 +1,19 @@
 //! Converts single values to and from text.
 
+use crate::pg::fmgr::function;
 use crate::pg::pg_sys::{self, Datum, Oid};
 use pgrx::datum::DatumWithOid;
-use std::ffi::{CStr, CString};
+use std::ffi::CString;
 
 /// # Safety
 /// The value must have this type.
 pub unsafe fn output(kind: Oid, value: Datum) -> String {
-    let mut function = Oid::INVALID;
-    // SAFETY: the type's own output function returns a terminated string.
-    unsafe {
-        pg_sys::getTypeOutputInfo(kind, &mut function, &mut false);
-        CStr::from_ptr(pg_sys::OidOutputFunctionCall(function, value)).to_string_lossy().into_owned()
-    }
+    // SAFETY: `value` has this type, and the text is copied before its memory context can be reset.
+    unsafe { function::output(kind, value) }.to_string_lossy().into_owned()
 }
 
 pub fn input(kind: Oid, text: &str) -> Datum {
-    let (mut function, mut parameter, text) = (Oid::INVALID, Oid::INVALID, CString::new(text).unwrap_or_default());
-    // SAFETY: an input function accepts or rejects any terminated string.
-    unsafe {
-        pg_sys::getTypeInputInfo(kind, &mut function, &mut parameter);
-        pg_sys::OidInputFunctionCall(function, text.as_ptr().cast_mut(), parameter, -1)
-    }
+    function::input(kind, &CString::new(text).unwrap_or_default())
 }
 
 /// An array of a type whose delimiter is a comma, as an argument for SPI.

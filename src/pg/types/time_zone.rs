@@ -4,10 +4,10 @@ use pgrx::IntoDatum;
 
 use crate::pg::pg_sys::{self, Datum, Oid};
 
-/// Moments between these are timestamps in every zone.
+/// Instants in this range are valid timestamps in every zone.
 const KNOWN: std::ops::RangeInclusive<i64> = -211_810_000_000_000_000..=9_223_371_000_000_000_000;
 
-/// A time zone that a user has named.
+/// A time zone given by name.
 pub struct Zone(Datum);
 
 impl Zone {
@@ -16,7 +16,7 @@ impl Zone {
         Self(name.into_datum().unwrap_or(Datum::null()))
     }
 
-    /// By how many microseconds its clocks are ahead of UTC; an unknown zone is an error. Beyond what can be shown in every zone they stay as they are.
+    /// The UTC offset in microseconds, east positive. It is constant beyond [`KNOWN`]. Raises an error for an unknown zone.
     pub fn offset(&self, moment: i64) -> i64 {
         let moment = moment.clamp(*KNOWN.start(), *KNOWN.end());
         let function = Oid::from(pg_sys::F_TIMEZONE_TEXT_TIMESTAMPTZ);

@@ -3,24 +3,25 @@
 use crate::pg::fmgr::frame;
 use crate::pg::pg_sys::{self, Datum, FunctionCallInfo};
 
-/// Length of the header that all values have which are neither short nor compressed.
+/// The header size of an uncompressed value with a long header.
 const HEADER: usize = 4;
 
-/// The bytes behind the header of an argument, at an address that divides by four; decompressed and fetched if need be.
+/// The detoasted payload of an argument, aligned to four bytes.
 ///
 /// # Safety
-/// `info` must be the frame of a call whose argument is of a type of variable length, and not null.
+/// `info` must be a call frame in which this argument is a non-null varlena.
 pub unsafe fn argument<'a>(info: FunctionCallInfo, number: usize) -> &'a [u8] {
-    // SAFETY: the caller's promise.
+    // SAFETY: the argument exists and is a non-null varlena.
     unsafe { bytes(frame::argument(info, number).value) }
 }
 
-/// The same of a value.
+/// The detoasted payload of a value, aligned to four bytes.
 ///
 /// # Safety
-/// `value` must be one of variable length.
+/// `value` must be a varlena.
 pub unsafe fn bytes<'a>(value: Datum) -> &'a [u8] {
-    // SAFETY: the caller's promise. What comes back has the long header, whose length counts itself, and lives as long as the value or the current memory.
+    // SAFETY: a detoasted varlena has a long header, whose length includes itself. It lives as long as the value or the
+    // current memory context.
     unsafe {
         let value = value.cast_mut_ptr::<pg_sys::varlena>();
         let value = if pgrx::varatt_is_4b_u(value) { value } else { pg_sys::pg_detoast_datum(value) };
@@ -42,10 +43,10 @@ pub unsafe fn plain_bytes<'a>(value: Datum) -> Option<&'a [u8]> {
     }
 }
 
-/// A value that consists of some pieces, in the current memory context.
+/// Concatenates byte slices into a varlena in the current memory context.
 pub fn value(pieces: &[&[u8]]) -> Datum {
     let len = HEADER + pieces.iter().map(|piece| piece.len()).sum::<usize>();
-    // SAFETY: the memory has the length that the header says, and each piece goes behind the one before.
+    // SAFETY: the allocation covers the header and the sum of the pieces, which are copied consecutively.
     unsafe {
         let value = pg_sys::palloc(len).cast::<u8>();
         pgrx::set_varsize_4b(value.cast(), len as i32);

@@ -3,12 +3,12 @@
 use crate::pg::fmgr::frame;
 use crate::pg::pg_sys::{self, FunctionCallInfo};
 
-/// All that is left of the message that a receive function was passed as its first argument; it counts as read.
+/// Consumes the rest of a receive function's message.
 ///
 /// # Safety
-/// `info` must be the frame of a call of such a function.
+/// `info` must be the frame of a receive function.
 pub unsafe fn rest_of_message(info: FunctionCallInfo) -> Vec<u8> {
-    // SAFETY: the caller's promise; a message's bytes up to its length are initialised, and the cursor lies within them.
+    // SAFETY: the first argument is a `StringInfo`, whose cursor lies within its initialized bytes.
     unsafe {
         let message = frame::argument(info, 0).value.cast_mut_ptr::<pg_sys::StringInfoData>();
         let (start, end) = ((*message).cursor, (*message).len);

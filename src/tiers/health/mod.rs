@@ -106,7 +106,7 @@ fn read(bucket: &Objects, blob: BlobId, access: Access) -> Result<(), Fault> {
 fn finding(table: &str, blob: BlobId, cause: &str) -> HealthRow {
     let (mut detail, mut hint) = (format!("The table's cold stripes cannot be read. {cause}"), String::new());
     for (name, change) in
-        super::as_keeper(|| health::query::<String>(&format!("{CHANGED_SETTINGS} {}", blob.group as i64)))
+        super::as_catalog_owner(|| health::query::<String>(&format!("{CHANGED_SETTINGS} {}", blob.group as i64)))
     {
         let change = if server::user_is_monitor() { change } else { format!("{name} has changed") };
         detail += &format!(" Since they were stored, {change}.");

@@ -13,7 +13,7 @@ use crate::objects::fault::Fault;
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::random;
 use crate::pg::transaction::snapshot::LatestMvcc;
-use crate::tiers::as_keeper;
+use crate::tiers::as_catalog_owner;
 use orochi_objects::Object;
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -27,7 +27,7 @@ const GROUPS: &str = "SELECT g.chunk, g.group_id FROM orochi_internal.object_gro
 
 /// Records and clears failures. Returns a sentence on the coverage; `None` without cold chunks.
 pub fn run() -> Option<String> {
-    let mut groups = as_keeper(|| health::rows(GROUPS, |row| Ok(row.get::<Oid>(1)?.zip(row.get::<i64>(2)?))));
+    let mut groups = as_catalog_owner(|| health::rows(GROUPS, |row| Ok(row.get::<Oid>(1)?.zip(row.get::<i64>(2)?))));
     let first = (random::number() as usize).checked_rem(groups.len())?;
     groups.rotate_left(first);
     // The snapshot is older than the listing, so the objects of its stripes were uploaded before that.

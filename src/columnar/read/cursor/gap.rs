@@ -5,15 +5,14 @@ use crate::columnar::store::key::{Item, KeyRange, RowNumber};
 use crate::pg::transaction::snapshot::{Kind, Snap};
 use std::ops::Range;
 
-/// Row numbers of which the row store has none that the scan's snapshot could see.
+/// A range in which the row store has no row visible to the scan.
 ///
-/// A scan looks at the row store piece by piece, and each look takes a descent of the index. Where the mover has kept up with the writers one look
-/// says that there is nothing to the end of the table.
+/// Each row store unit costs an index descent. If the mover has kept up, one descent proves that the rest of the table is empty.
 #[derive(Default)]
 pub struct Gap(Range<u64>);
 
 impl Gap {
-    /// Whether the rows `first..=last` are in such a gap. What comes after the look is of transactions, or commands, that the snapshot does not see.
+    /// Whether the rows `first..=last` are in such a gap. Rows inserted after the probe are invisible to the snapshot.
     pub fn has(&mut self, store: &Store, snapshot: Snap, first: RowNumber, last: RowNumber) -> bool {
         if snapshot.kind() != Kind::Mvcc {
             return false;

@@ -8,32 +8,33 @@ use crate::columnar::store::tombstones::TombstoneSet;
 use crate::columnar::store::{Store, Stored, row};
 use crate::pg::access::keyscan::contains;
 use crate::pg::access::page;
+use crate::pg::access::tid::Tid;
 use crate::pg::access::tuple::View;
+use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
 use crate::pg::transaction::snapshot::Snap;
-use crate::pg::{check_for_interrupts, pg_sys};
 use orochi_encoding::Selection;
 
-/// What a scan has come to.
+/// The current part of a vectorized scan.
 #[derive(Debug, Clone, Copy)]
 pub enum Part {
     /// A vector of a stripe.
     Vector {
-        /// The rows that are there and matter as far as the filter can say.
+        /// The live rows that pass the filter.
         rows: Selection,
-        /// Rows of the vector, the others included.
+        /// The length of the whole vector.
         len: usize,
-        /// Whether all of `rows` meet the filter's conditions, so that these need no further look.
+        /// Whether all of `rows` are known to match, so that they need no recheck.
         decided: bool,
     },
     /// Rows of the row store, to be taken with [`Cursor::part_rows`].
     Rows,
-    /// There is nothing more.
+    /// The end of the scan.
     End,
 }
 
 impl<F: Filter> Cursor<F> {
-    /// Goes on to the next part. Not to be mixed with [`Cursor::next`].
+    /// Advances to the next part. Must not be mixed with [`Cursor::next`].
     pub fn next_part(&mut self, store: &Store, units: &mut impl Units) -> Result<Part, OrochiError> {
         loop {
             match &mut self.open {
@@ -48,11 +49,11 @@ impl<F: Filter> Cursor<F> {
                     }
                 }
                 Some(Open::Rows(cursor)) => {
-                    let places = store.places(cursor.range)?;
-                    self.open = Some(Open::Places(PlacesCursor { range: cursor.range, places, next: 0 }));
+                    let tids = store.tids(cursor.range)?;
+                    self.open = Some(Open::Places(TidCursor { range: cursor.range, tids, next: 0 }));
                     continue;
                 }
-                Some(Open::Places(cursor)) if cursor.next < cursor.places.len() => return Ok(Part::Rows),
+                Some(Open::Places(cursor)) if cursor.next < cursor.tids.len() => return Ok(Part::Rows),
                 _ => {}
             }
             check_for_interrupts();
@@ -70,8 +71,7 @@ impl<F: Filter> Cursor<F> {
         }
     }
 
-    /// Gives rows that the scan has come to to `sink`, until that has enough or there are no more. Returns those, counted from the first given, that do
-    /// not count.
+    /// Passes row store rows to `sink` until it is full or the range ends. Returns the indexes of those that turned out to be deleted.
     pub fn part_rows(
         &mut self,
         store: &Store,
@@ -79,78 +79,78 @@ impl<F: Filter> Cursor<F> {
         sink: &mut impl RowSink,
     ) -> Result<Vec<usize>, OrochiError> {
         match &mut self.open {
-            Some(Open::Places(cursor)) => cursor.give(store, self.snapshot, layout, sink),
+            Some(Open::Places(cursor)) => cursor.feed(store, self.snapshot, layout, sink),
             _ => Ok(Vec::new()),
         }
     }
 }
 
-/// What takes rows of the row store column by column.
+/// Receives row store rows column by column.
 pub trait RowSink {
     /// Takes a wanted column of the next row.
     fn take(&mut self, column: usize, field: Field<'_>);
 
-    /// The row is complete; false if that is enough.
+    /// Ends a row; false if the sink is full.
     fn end_row(&mut self) -> Result<bool, OrochiError>;
 }
 
 /// Reads a range of the row store page by page.
-pub(super) struct PlacesCursor {
+pub(super) struct TidCursor {
     range: KeyRange,
-    places: Vec<pg_sys::ItemPointerData>,
-    /// The first that was not looked at.
+    tids: Vec<Tid>,
+    /// The index of the next TID.
     next: usize,
 }
 
-impl PlacesCursor {
-    fn give(
+impl TidCursor {
+    fn feed(
         &mut self,
         store: &Store,
         snapshot: Snap,
         layout: &Layout,
         sink: &mut impl RowSink,
     ) -> Result<Vec<usize>, OrochiError> {
-        let mut giver = RowFeeder { store, range: self.range, layout, sink, rows: Vec::new(), any_moved: false };
+        let mut feeder = RowFeeder { store, range: self.range, layout, sink, rows: Vec::new(), any_moved: false };
         let mut pages = page::Reader::new(store.relation(), snapshot);
-        let mut goes_on = true;
-        while goes_on && let Some(rest @ [place, ..]) = self.places.get(self.next..) {
+        let mut continues = true;
+        while continues && let Some(rest @ [tid, ..]) = self.tids.get(self.next..) {
             let Some(pages) = &mut pages else {
                 self.next += 1;
-                if let Some(stored) = store.fetch(*place, snapshot).filter(Stored::visible) {
-                    goes_on = giver.give(stored.pinned.view())?;
+                if let Some(stored) = store.fetch(*tid, snapshot).filter(Stored::visible) {
+                    continues = feeder.feed(stored.pinned.view())?;
                 }
                 continue;
             };
             let Some(run) = pages.open(rest) else { break };
             let mut passed = run.len();
-            for (number, place) in run.seen() {
-                let Some(tuple) = pages.tuple(place) else { continue };
-                if !giver.give(tuple)? {
-                    (passed, goes_on) = (number + 1, false);
+            for (number, tid) in run.seen() {
+                let Some(tuple) = pages.tuple(tid) else { continue };
+                if !feeder.feed(tuple)? {
+                    (passed, continues) = (number + 1, false);
                     break;
                 }
             }
             self.next += passed;
         }
-        Ok(giver.dead(snapshot))
+        Ok(feeder.dead(snapshot))
     }
 }
 
-/// Rows on their way into a sink.
+/// Feeds rows to a sink.
 struct RowFeeder<'a, S: RowSink> {
     store: &'a Store,
     range: KeyRange,
     layout: &'a Layout,
     sink: &'a mut S,
     rows: Vec<RowNumber>,
-    /// Somebody may have deleted one of them.
+    /// Whether one of them may have been moved or deleted.
     any_moved: bool,
 }
 
 impl<S: RowSink> RowFeeder<'_, S> {
-    /// Gives the row whose first part this is, if it is one; false if the sink has enough.
+    /// Feeds a row, given its first fragment, and skips other tuples. False if the sink is full.
     #[inline]
-    fn give(&mut self, first: View<'_>) -> Result<bool, OrochiError> {
+    fn feed(&mut self, first: View<'_>) -> Result<bool, OrochiError> {
         let key = first.key().map(|(id, seq)| Key { id, seq }).filter(|key| contains(&self.range, *key));
         let Some(Item::Row { row, part: 0 }) = key.and_then(Item::parse) else { return Ok(true) };
         self.rows.push(row);
@@ -160,7 +160,7 @@ impl<S: RowSink> RowFeeder<'_, S> {
         self.sink.end_row()
     }
 
-    /// Which of them do not count, as [`row::list`] explains.
+    /// The indexes of the rows with tombstones; see [`row::list`].
     fn dead(&self, snapshot: Snap) -> Vec<usize> {
         let (Some(first), Some(last)) = (self.rows.first(), self.rows.last()) else { return Vec::new() };
         if !self.any_moved {

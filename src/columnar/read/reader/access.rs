@@ -29,7 +29,7 @@ impl Access {
         }
     }
 
-    /// Finds the datums of all rows at once where that is possible, which pays if many are asked for.
+    /// Precomputes the datums of all rows if possible, which pays off if many are read.
     pub fn ready(self) -> Self {
         let (vector, find): (_, fn(&Vector, &mut Vec<Datum>)) = match &self {
             Access::Word(vector) => (vector, words),
@@ -44,7 +44,7 @@ impl Access {
     }
 }
 
-/// Values of fixed length as words, extended by their sign.
+/// Sign-extended values of fixed length.
 fn words(vector: &Vector, out: &mut Vec<Datum>) {
     let Some((bytes, stride)) = vector.fixed() else { return };
     match stride {
@@ -55,7 +55,7 @@ fn words(vector: &Vector, out: &mut Vec<Datum>) {
     out.truncate(vector.len());
 }
 
-/// Places of values of variable length.
+/// Pointers to values of variable length.
 fn pointers(vector: &Vector, out: &mut Vec<Datum>) {
     let (data, base) = (vector.data().len(), vector.data().as_ptr());
     let datum = |start: u32| Datum::from(base.wrapping_add(start as usize));

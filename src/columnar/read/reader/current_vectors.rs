@@ -8,17 +8,15 @@ use std::rc::Rc;
 pub struct CurrentVectors(Vec<Option<Rc<Vector>>>);
 
 impl CurrentVectors {
-    /// The vector of a column.
     pub fn get(&self, column: usize) -> Option<&Rc<Vector>> {
         self.0.get(column)?.as_ref()
     }
 
-    /// Takes the vector of a column out.
     pub fn take(&mut self, column: usize) -> Option<Rc<Vector>> {
         self.0.get_mut(column)?.take()
     }
 
-    /// Holds the vector of a column, in the place of another one.
+    /// Stores or replaces the vector of a column.
     pub fn put(&mut self, column: usize, vector: Rc<Vector>) {
         if self.0.len() <= column {
             self.0.resize(column + 1, None);
@@ -28,14 +26,14 @@ impl CurrentVectors {
         }
     }
 
-    /// The same if nobody else holds the vector, so that others can be decoded into its memory.
+    /// Stores a vector only if it is not shared, so that its memory can be reused.
     pub fn put_unused(&mut self, column: usize, vector: Rc<Vector>) {
         if Rc::strong_count(&vector) == 1 {
             self.put(column, vector);
         }
     }
 
-    /// Moves all vectors that nobody else holds, and forgets the others.
+    /// Moves the unshared vectors, and drops the others.
     pub fn move_unused(&mut self, to: &mut CurrentVectors) {
         for (column, vector) in self.0.iter_mut().enumerate() {
             if let Some(vector) = vector.take() {

@@ -1,62 +1,48 @@
 //! Single-row reads from the shared cache.
 
 use super::RowReader;
+use crate::columnar::store::slot::ColumnarSlot;
 use crate::columnar::store::{Store, slot};
 use crate::columnar::stripe::{CachePolicy, shared_cache};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
-use crate::pg::executor::values;
 use crate::pg::pg_sys::{self, Datum};
 use orochi_encoding::Position;
 
 impl RowReader {
-    /// As [`Self::fill`], for who may want no other row of the vector. Values point into the reader until the next row.
-    ///
-    /// # Safety
-    /// `slot` must be a slot of the table's row type.
-    pub unsafe fn fill_single(
-        &mut self,
-        store: &Store,
-        at: Position,
-        slot: *mut pg_sys::TupleTableSlot,
-    ) -> Result<(), OrochiError> {
+    /// Like [`Self::fill`], for a point lookup. Values point into the reader until the next row.
+    pub fn fill_single(&mut self, store: &Store, at: Position, slot: ColumnarSlot) -> Result<(), OrochiError> {
         if !(self.loaded && self.vector == Some(at.vector)) {
-            // SAFETY: the caller's promise.
-            if unsafe { self.fill_shared(at, slot) }.is_some() {
+            if self.fill_shared(at, slot).is_some() {
                 counters::add(Counter::SharedCacheHits, 1);
                 return Ok(());
             }
             counters::add(Counter::SharedCacheMisses, (shared_cache::AREA.part_len() > 0).into());
         }
         let keep = std::mem::replace(&mut self.keep, CachePolicy::Shared);
-        // SAFETY: the caller's promise.
-        let filled = unsafe { self.fill(store, at, slot) };
+        let filled = self.fill(store, at, slot);
         self.keep = keep;
         filled
     }
 
-    /// `None` if a wanted column is not in the cache; the slot has to be filled anew then.
-    ///
-    /// # Safety
-    /// As for [`Self::fill_single`].
-    unsafe fn fill_shared(&mut self, at: Position, slot: *mut pg_sys::TupleTableSlot) -> Option<()> {
-        // SAFETY: the slot keeps its descriptor, and has room for as many values as that has attributes.
-        unsafe {
-            slot::begin_virtual(slot);
-            self.prepared = std::ptr::null_mut();
-            self.copies.clear();
-            let desc = (*slot).tts_tupleDescriptor;
-            for (column, attribute) in values::attributes(desc).iter().enumerate() {
-                let datum = match () {
-                    () if attribute.attisdropped || !self.wants(column) => None,
-                    () if column >= usize::from(self.stripe.meta.column_count) => values::missing_value(desc, column),
-                    () => self.shared_value(at, column, attribute)?,
-                };
-                *(*slot).tts_isnull.add(column) = datum.is_none();
-                *(*slot).tts_values.add(column) = datum.unwrap_or(Datum::from(0usize));
-            }
-            slot::end_virtual(slot, (*desc).natts);
+    /// `None` if a wanted column is not cached. The slot must then be filled again.
+    fn fill_shared(&mut self, at: Position, slot: ColumnarSlot) -> Option<()> {
+        let slot = slot.slot();
+        slot::begin_virtual(slot);
+        self.prepared = None;
+        self.copies.clear();
+        let desc = slot.descriptor();
+        for (column, attribute) in desc.attributes().iter().enumerate() {
+            let datum = match () {
+                () if attribute.attisdropped || !self.wants(column) => None,
+                () if column >= usize::from(self.stripe.meta.column_count) => desc.missing_value(column),
+                () => self.shared_value(at, column, attribute)?,
+            };
+            // SAFETY: the column is one of the slot's, and `shared_value` has checked the stored type.
+            unsafe { slot.set(column, datum) };
         }
+        // SAFETY: the loop has set every column since `begin_virtual`.
+        unsafe { slot::end_virtual(slot) };
         Some(())
     }
 
@@ -83,7 +69,7 @@ impl RowReader {
     }
 }
 
-/// PostgreSQL expects short words to be extended by their sign.
+/// PostgreSQL expects short integers to be sign-extended.
 fn word(bytes: &[u8]) -> Option<Datum> {
     let value = match bytes.len() {
         1 => i64::from(i8::from_le_bytes(*bytes.first_chunk()?)),

@@ -1,76 +1,51 @@
-//! Scans in parts: see [`Part`].
+//! Scan methods for vectorized operators: see [`Part`].
 
-use super::{AnyCursor, ColumnarScan, ready};
+use super::{AnyCursor, ColumnarScan};
 use crate::columnar::read::cursor::{Part, RowSink};
 use crate::columnar::read::reader::RowReader;
 use crate::columnar::store::Store;
 use crate::columnar::store::row_image::Layout;
+use crate::pg::access::table_stats;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys;
 use orochi_encoding::Vector;
 use std::rc::Rc;
 
-/// Goes on to the next part of a sequential or parallel scan, of which no row was taken one by one.
-///
-/// # Safety
-/// `scan` must come from [`super::begin`] and not have ended.
-pub unsafe fn next_part(scan: pg_sys::TableScanDesc) -> Result<Part, OrochiError> {
-    // SAFETY: the caller's promise.
-    unsafe {
-        let Some((store, cursor, mut units)) = ready(scan)? else { return Ok(Part::End) };
+impl ColumnarScan {
+    /// Advances to the next part. Must not be mixed with [`Self::next`].
+    pub fn next_part(&mut self) -> Result<Part, OrochiError> {
+        let Some((store, cursor, mut units)) = self.ready()? else { return Ok(Part::End) };
         let part = cursor.next_part(store, &mut units)?;
         if let Part::Vector { rows, .. } = &part {
-            crate::pg::compat::count_scan_rows((*scan).rs_rd, rows.count() as i64);
+            table_stats::count_returned(self.table(), rows.count() as i64);
         }
         Ok(part)
     }
-}
 
-/// A column of the vector that the scan has come to.
-///
-/// # Safety
-/// As for [`next_part`].
-pub unsafe fn part_column(scan: pg_sys::TableScanDesc, column: usize) -> Result<Option<Rc<Vector>>, OrochiError> {
-    // SAFETY: the scan is open.
-    unsafe { with_part_reader(scan, |store, reader| reader.column(store, column)) }
-}
+    /// A column of the current vector.
+    pub fn part_column(&mut self, column: usize) -> Result<Option<Rc<Vector>>, OrochiError> {
+        self.with_part_reader(|store, reader| reader.column(store, column))
+    }
 
-/// Calls `read` with the reader of the scan's current vector.
-///
-/// # Safety
-/// As for [`next_part`].
-pub unsafe fn with_part_reader<T>(
-    scan: pg_sys::TableScanDesc,
-    read: impl FnOnce(&Store, &mut RowReader) -> Result<T, OrochiError>,
-) -> Result<T, OrochiError> {
-    // SAFETY: the scan is open.
-    unsafe { with_cursor(scan, |store, cursor| read(store, cursor.part_reader()?)) }
-}
+    /// Calls `read` with the reader of the scan's current vector.
+    pub fn with_part_reader<T>(
+        &mut self,
+        read: impl FnOnce(&Store, &mut RowReader) -> Result<T, OrochiError>,
+    ) -> Result<T, OrochiError> {
+        self.with_cursor(|store, cursor| read(store, cursor.part_reader()?))
+    }
 
-/// Gives rows that the scan has come to to `sink`, until that has enough or there are no more. Returns those, counted from the first given, that do not
-/// count.
-///
-/// # Safety
-/// As for [`next_part`].
-pub unsafe fn part_rows(
-    scan: pg_sys::TableScanDesc,
-    layout: &Layout,
-    sink: &mut impl RowSink,
-) -> Result<Vec<usize>, OrochiError> {
-    // SAFETY: the caller's promise.
-    unsafe { with_cursor(scan, |store, cursor| cursor.part_rows(store, layout, sink)) }
-}
+    /// Passes row store rows to `sink` until it is full or the range ends. Returns the indexes of those that turned out to be deleted.
+    pub fn part_rows(&mut self, layout: &Layout, sink: &mut impl RowSink) -> Result<Vec<usize>, OrochiError> {
+        self.with_cursor(|store, cursor| cursor.part_rows(store, layout, sink))
+    }
 
-/// # Safety
-/// As for [`next_part`].
-unsafe fn with_cursor<T>(
-    scan: pg_sys::TableScanDesc,
-    use_it: impl FnOnce(&Store, &mut AnyCursor) -> Result<T, OrochiError>,
-) -> Result<T, OrochiError> {
-    // SAFETY: the caller's promise.
-    let state = unsafe { (*scan.cast::<ColumnarScan>()).state.get() };
-    match state.map(|state| (&state.store, &mut state.cursor)) {
-        Some((Some(store), Some(cursor))) => use_it(store, cursor),
-        _ => Err(OrochiError::Internal("columnar scan is not initialized".into())),
+    fn with_cursor<T>(
+        &mut self,
+        visit: impl FnOnce(&Store, &mut AnyCursor) -> Result<T, OrochiError>,
+    ) -> Result<T, OrochiError> {
+        match self.try_state().map(|state| (&state.store, &mut state.cursor)) {
+            Some((Some(store), Some(cursor))) => visit(store, cursor),
+            _ => Err(OrochiError::Internal("columnar scan is not initialized".into())),
+        }
     }
 }

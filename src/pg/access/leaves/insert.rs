@@ -4,21 +4,22 @@
 
 use super::{DELETED_OR_HALF_DEAD, Entry, LEAF, Leaves, Locked, widened};
 use crate::pg::Rel;
-use crate::pg::access::heap;
 use crate::pg::access::keyscan::{Key, KeyRange};
+use crate::pg::access::tid::Tid;
 use crate::pg::error::OrochiError;
 use crate::pg::ffi::infallible;
-use crate::pg::pg_sys::{self, ItemPointerData};
+use crate::pg::pg_sys;
+use crate::pg::transaction::state;
 
 /// BTP_INCOMPLETE_SPLIT
 const SPLITTING: u16 = 1 << 7;
 /// XLOG_BTREE_INSERT_LEAF
 const RECORD: u8 = 0;
 
-/// Adds an entry to the index of a storage relation, which is open for writing; false if that is still to be done.
-pub fn insert(index: Rel, key: Key, tid: ItemPointerData) -> Result<bool, OrochiError> {
-    // The B-tree looks for conflicts of serializable transactions.
-    if heap::is_serializable() {
+/// Adds an entry to a storage index that is open for writing; false if the caller must use `index_insert`.
+pub fn insert(index: Rel, key: Key, tid: Tid) -> Result<bool, OrochiError> {
+    // Only nbtree checks for serialization conflicts.
+    if state::is_serializable() {
         return Ok(false);
     }
     let leaves = Leaves::new(index, KeyRange { from: key, to: key });
@@ -28,23 +29,23 @@ pub fn insert(index: Rel, key: Key, tid: ItemPointerData) -> Result<bool, Orochi
     Ok(free_place(&leaf, key).is_some_and(|number| unsafe { add(index, &leaf, number, entry) }))
 }
 
-/// The number that the entry of a new key gets on the leaf that was found for it, unless that has been split since, or is full.
+/// The offset number for a new key on its leaf, unless that has been split or is full.
 fn free_place(leaf: &Locked, key: Key) -> Option<u16> {
     let opaque = leaf.opaque().filter(|opaque| opaque.flags & (LEAF | DELETED_OR_HALF_DEAD | SPLITTING) == LEAF)?;
     let [lower, upper]: [u16; 2] = leaf.at(std::mem::offset_of!(pg_sys::PageHeaderData, pd_lower))?;
-    let room = usize::from(upper.checked_sub(lower)?);
+    let available = usize::from(upper.checked_sub(lower)?);
     let belongs = opaque.next == 0 || widened(key) < leaf.separator(1)?;
     let (first, end) = (if opaque.next == 0 { 1 } else { 2 }, leaf.0.items() + 1);
     let number = leaf.seek(first, end, key)?;
     let is_new = number == end || leaf.key(number)? > key;
-    (belongs && is_new && room >= size_of::<Entry>() + size_of::<pg_sys::ItemIdData>()).then_some(number)
+    (belongs && is_new && available >= size_of::<Entry>() + size_of::<pg_sys::ItemIdData>()).then_some(number)
 }
 
 /// # Safety
 /// The leaf must be one of the index and locked exclusively, and the entry belong at the number.
 unsafe fn add(index: Rel, leaf: &Locked, mut number: u16, mut entry: Entry) -> bool {
     let (buffer, len, needs_wal) = (leaf.0.buffer(), size_of::<Entry>(), index.needs_wal());
-    // SAFETY: the caller's promise; number and entry outlive XLogInsert, and an ERROR in between is a PANIC, as for every change of a page.
+    // SAFETY: the leaf is locked exclusively, and `number` and `entry` outlive `XLogInsert`. The critical section makes any error a PANIC.
     unsafe {
         pg_sys::CritSectionCount += 1;
         let page = pg_sys::BufferGetPage(buffer);
