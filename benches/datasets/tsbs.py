@@ -59,7 +59,7 @@ def load(server, schema, method, rows, chunks=0):
     if method == "columnar":
         server.query(f"SELECT orochi.columnar_set_options('{schema}.cpu', segment_by => 'host', order_by => 'time')")
     server.query(f"COPY {schema}.cpu FROM '{file(rows)}' (FORMAT csv)")
-    if chunks:
+    if chunks and method == "columnar":
         server.query(f"SELECT orochi.compress_chunk(c) FROM orochi.show_chunks('{schema}.cpu') c")
     elif method == "columnar":
         server.query(f"CALL orochi.columnar_compact('{schema}.cpu')")

@@ -4,7 +4,8 @@
     make bench-chunks SIZE=full
 
 Rows shaped like those of the Time Series Benchmark Suite, 5 million; at the small size 200,000. The columnar table has segment_by host and
-order_by time and is compacted, and both it and the heap have an index on (host, time desc). With `--chunks` it is a hypertable whose chunks have so many hours. Sides, turns and comparisons are those of
+order_by time and is compacted, and both it and the heap have an index on (host, time desc). With `--chunks` it is a hypertable whose chunks have so many hours, and with `--heap-chunks` so is the heap.
+Sides, turns and comparisons are those of
 bench_tpch.py. Exits with 1 if a result differs or, at full size, above a bar: selective queries beside the heap, the others beside DuckDB.
 """
 
@@ -22,11 +23,11 @@ WHOLE_BAR, CHUNKS_BAR = 2.0, 1.1
 
 def main():
     """Entry point."""
-    options = race.arguments(__doc__, rows=settings.size(200_000, 5_000_000), chunks=0, no_heap=False)
+    options = race.arguments(__doc__, rows=settings.size(200_000, 5_000_000), chunks=0, heap_chunks=False, no_heap=False)
     with scratch.server_and_directory("series", race.config(options)) as (server, directory):
         for schema in race.methods(options):
             server.query(f"CREATE SCHEMA {schema}")
-            tsbs.load(server, schema, schema, options.rows, options.chunks if schema == "columnar" else 0)
+            tsbs.load(server, schema, schema, options.rows, options.chunks if schema == "columnar" or options.heap_chunks else 0)
         sides = race.postgres_sides(server, options) + racers.ducks(directory / "tsbs.duckdb", tsbs.for_duckdb(options.rows))
         contest = race.Race("chunks" if options.chunks else "series", queries(options.rows), sides, options)
         contest.run()

@@ -586,9 +586,7 @@ unsafe extern "C-unwind" fn relation_estimate_size(
 ) {
     // SAFETY: `relation` is open, `attr_widths` is null or the planner's cache for it, and the others are outputs.
     unsafe {
-        let estimate = storage::estimate(rel(relation), ColumnWidths::new(attr_widths));
-        *pages = estimate.pages;
-        *tuples = estimate.tuples;
+        (*pages, *tuples) = storage::planner_size(rel(relation), ColumnWidths::new(attr_widths));
         *all_visible = 0.0;
     }
 }

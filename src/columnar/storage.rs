@@ -3,6 +3,7 @@
 use super::read::cursor::{All, Cursor, Sequential};
 use super::store::slot::OwnedColumnarSlot;
 use super::store::{Store, metapage};
+use super::stripe::summaries::Version;
 use super::stripe::{self, Described, summaries};
 use super::write::{insert, write_buffer};
 use crate::columnar::store::slot::TableSlot;
@@ -36,6 +37,25 @@ pub struct Estimate {
     pub tuples: f64,
     /// How many of them are in the row store.
     pub row_store: f64,
+}
+
+/// The pages and rows of [`estimate`]. An analyzed table that has not changed, such as an old chunk, needs no search for its stripes.
+pub fn planner_size(table: Rel, widths: ColumnWidths) -> (u32, f64) {
+    let meta = metapage::read(table);
+    let measured = table.measured_rows().zip(meta).filter(|((blocks, _), meta)| *blocks == meta.next_block);
+    let version = measured.map(|(_, meta)| Version {
+        file: table.file(),
+        next_stripe: meta.next_stripe,
+        next_block: meta.next_block,
+    });
+    if let Some((((_, tuples), _), version)) = measured.zip(version)
+        && let Some(pages) = summaries::unchanged_pages(table.oid(), version)
+    {
+        return (pages, tuples.round());
+    }
+    let Estimate { pages, tuples, .. } = estimate(table, widths);
+    summaries::record_pages(table.oid(), version, pages);
+    (pages, tuples)
 }
 
 /// Estimates pages and rows from the stripes' descriptors and the size of the rest.

@@ -99,7 +99,10 @@ pub fn vectorizable(target: Ref<PathTarget>) -> Option<Ref<PathTarget>> {
 
 /// Whether expressions can be evaluated on batches.
 pub fn can_project(expressions: NodeList) -> bool {
-    let Some(all) = expressions.node() else { return true };
+    let is_column = |expression: NodeRef| expression.as_var().is_some_and(|var| var.varattno > 0);
+    let Some(all) = expressions.node().filter(|_| !expressions.iter().all(is_column)) else {
+        return have_kinds(expressions);
+    };
     let flags = pg_sys::PVC_RECURSE_AGGREGATES | pg_sys::PVC_RECURSE_PLACEHOLDERS | pg_sys::PVC_RECURSE_WINDOWFUNCS;
     !all.is_volatile()
         && !depends_on_subplans(all)

@@ -80,6 +80,9 @@ fn with_constants(query: Ref<Query>, quals: NodeRef) -> NodeRef {
 pub fn implied_bound(query: Ref<Query>, condition: NodeRef) -> Option<NodeRef> {
     let operation = condition.as_op()?;
     let [left, right] = operation.operands()?;
+    if left.as_const().is_some() || right.as_const().is_some() {
+        return None;
+    }
     let is_first = is_time_column(query, left);
     if !is_first && !is_time_column(query, right) {
         return None;

@@ -18,6 +18,23 @@ use std::rc::Rc;
 const LIMIT: usize = 4096;
 /// Summaries stay valid until one in this many rows has been added or removed.
 const CHANGED: u64 = 10;
+/// Plans that reuse a table's size. A [`Version`] changes before its transaction commits, so it cannot be trusted forever.
+const MAX_REUSES: u8 = 16;
+
+/// Changes when rows are inserted or a stripe is written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Version {
+    pub file: FileId,
+    pub next_block: u32,
+    pub next_stripe: u32,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct CachedSize {
+    version: Version,
+    pages: u32,
+    reuses_left: u8,
+}
 
 /// The state of a table's stripes to which cached summaries apply.
 #[derive(Debug, Clone, Copy)]
@@ -28,6 +45,7 @@ struct Generation {
     /// The highest blob id. Stripe ids would not do, because each step of a transfer assigns a new one.
     last_blob: u32,
     rows: u64,
+    size: Option<CachedSize>,
 }
 
 #[derive(Default)]
@@ -76,11 +94,36 @@ pub fn record(table: Oid, file: FileId, stripes: &Rc<[Described]>) {
         *next = next.wrapping_add(1);
         let last_blob = stripes.iter().map(|stripe| stripe.meta.blob.id).max().unwrap_or(0);
         let rows = stripes.iter().map(|stripe| u64::from(stripe.meta.row_count)).sum();
-        tables.put(table, Generation { file, number: *next, last_blob, rows });
+        tables.put(table, Generation { file, number: *next, last_blob, rows, size: None });
         while tables.len() > LIMIT {
             tables.pop_lru();
         }
     });
+}
+
+/// Call after [`record`]. The size of a cold table is not cached, because its plans always need the list of stripes.
+pub fn record_pages(table: Oid, version: Option<Version>, pages: u32) {
+    let size =
+        version.filter(|_| !is_cold(table)).map(|version| CachedSize { version, pages, reuses_left: MAX_REUSES });
+    SUMMARIES.with_borrow_mut(|known| {
+        if let Some(generation) = known.tables.as_mut().and_then(|tables| tables.get_mut(&table)) {
+            generation.size = size;
+        }
+    });
+}
+
+/// The recorded pages, if the table still has that version.
+pub fn unchanged_pages(table: Oid, version: Version) -> Option<u32> {
+    SUMMARIES.with_borrow_mut(|known| {
+        let size = known.tables.as_mut()?.get_mut(&table)?.size.as_mut().filter(|size| size.version == version)?;
+        size.reuses_left = size.reuses_left.checked_sub(1)?;
+        Some(size.pages)
+    })
+}
+
+/// Whether a table that is being planned has cold stripes.
+pub fn is_cold(table: Oid) -> bool {
+    listed(table).is_some_and(|all| all.iter().any(|stripe| stripe.meta.far.is_some()))
 }
 
 impl Generation {

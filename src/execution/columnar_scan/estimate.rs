@@ -62,11 +62,6 @@ impl Estimate {
     }
 }
 
-/// Whether a table that is being planned has cold stripes.
-pub fn is_cold(table: Rel) -> bool {
-    summaries::listed(table.oid()).is_some_and(|all| all.iter().any(|described| described.meta.far.is_some()))
-}
-
 /// Samples the stripes of a table. `wanted` marks the columns that are read.
 pub fn estimate(table: Rel, wanted: &[bool], conditions: &[Condition]) -> Result<Estimate, OrochiError> {
     let Some(store) = Store::open(table) else { return Ok(EVERYTHING) };

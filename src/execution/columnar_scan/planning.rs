@@ -1,9 +1,10 @@
 //! Paths that scan columnar tables.
 
 use super::alternatives::choose_hashed;
-use super::estimate::{EVERYTHING, Estimate, estimate, is_cold, known_conditions};
+use super::estimate::{EVERYTHING, Estimate, estimate, known_conditions};
 use super::{cold_cost, node};
 use crate::columnar::am;
+use crate::columnar::stripe::summaries;
 use crate::execution::batch_path::{
     batch_cost, can_project, produces_batches, string_cost, unparameterized, vectorizable,
 };
@@ -30,6 +31,8 @@ const KILOBYTE_COST: f64 = 2.0;
 const FETCH_COST: f64 = 15.0;
 /// Reaching a few rows by an index costs less than this.
 const CHEAP: f64 = 20.0;
+/// An ordered index scan that reaches its LIMIT within this many rows needs no comparison with a scan.
+const FEW_ROWS: f64 = 16.0;
 
 /// Heap pages per columnar page, because PostgreSQL derives the number of workers from pages.
 const COMPRESSION: f64 = 5.0;
@@ -72,7 +75,7 @@ pub unsafe fn set_rel_pathlist(root: *mut PlannerInfo, rel: *mut RelOptInfo, ind
     let descriptor = table.rel().descriptor();
     // SAFETY: both are lists of the relation's expressions.
     let wanted = unsafe { wanted_columns([rel.target().exprs, clauses.raw()], index, descriptor.natts) };
-    let found = if has_cheap_path(rel) && !is_cold(table.rel()) {
+    let found = if (has_cheap_path(rel) || has_short_ordered_path(root, rel)) && !summaries::is_cold(entry.relid) {
         EVERYTHING
     } else {
         let conditions = known_conditions(root, rel, clauses, descriptor).or_raise();
@@ -118,6 +121,20 @@ fn force_key_lookup(root: Planner, rel: PlannerRel) -> bool {
 /// Whether a path is so cheap that reading stripe metadata would not pay off.
 fn has_cheap_path(rel: PlannerRel) -> bool {
     unparameterized(nodes!(rel.pathlist)).any(|path| path.total_cost < CHEAP)
+}
+
+/// Whether an index returns the query's order, and fetches few rows before its LIMIT, as in a search for the latest row.
+fn has_short_ordered_path(root: Planner, rel: PlannerRel) -> bool {
+    let is_short = |path: Ref<Path>| {
+        matches!(path.view(), PathView::IndexPath(index)
+            if index.indexorderbys.is_null() && index.indexselectivity * rel.tuples * root.limit_tuples <= FEW_ROWS * path.rows)
+    };
+    let order = nodes!(root.query_pathkeys);
+    root.limit_tuples > 0.0
+        && !order.is_empty()
+        && relids!(root.all_baserels).only().is_some()
+        && costs::enable_indexscan()
+        && unparameterized(nodes!(rel.pathlist)).any(|path| is_short(path) && path.is_sorted_by(order))
 }
 
 /// Prevents a physical target list, with which index and bitmap scans would decode every column. PostgreSQL uses one unless a system column is needed.

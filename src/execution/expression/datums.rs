@@ -22,15 +22,23 @@ pub fn base_type(type_oid: Oid) -> Oid {
 
 /// How values of a type are held in columns. `None` for pseudo-types and C strings, which no column of a table has.
 pub fn kind_of(type_oid: Oid) -> Option<Kind> {
-    let TypeLayout { len, by_value, align } = TypeLayout::of(type_oid);
-    Some(match (BuiltinType::of(base_type(type_oid)), len, by_value) {
-        (Some(BuiltinType::Bool), ..) => Kind::Truth,
-        (Some(BuiltinType::Float4), ..) => Kind::Float4,
-        (Some(BuiltinType::Float8), ..) => Kind::Float8,
-        (Some(BuiltinType::Numeric), ..) => Kind::Numeric,
-        (_, 1 | 2 | 4 | 8, true) => Kind::Word(len as u8),
-        (_, 1.. | -1, false) => Kind::Bytes(columns::stored_type(len, align, type_oid).physical),
-        _ => return None,
+    let base = base_type(type_oid);
+    Some(match BuiltinType::of(base) {
+        Some(BuiltinType::Bool) => Kind::Truth,
+        Some(BuiltinType::Float4) => Kind::Float4,
+        Some(BuiltinType::Float8) => Kind::Float8,
+        Some(BuiltinType::Numeric) => Kind::Numeric,
+        // The planner asks for each column of each path, so the most common types avoid the catalog.
+        Some(BuiltinType::Int4 | BuiltinType::Date) => Kind::Word(4),
+        Some(BuiltinType::Int8 | BuiltinType::Timestamp | BuiltinType::TimestampTz) => Kind::Word(8),
+        Some(BuiltinType::Text) => Kind::Bytes(VARLENA),
+        _ => match TypeLayout::of(base) {
+            TypeLayout { len: len @ (1 | 2 | 4 | 8), by_value: true, .. } => Kind::Word(len as u8),
+            TypeLayout { len: len @ (1.. | -1), by_value: false, align } => {
+                Kind::Bytes(columns::stored_type(len, align, type_oid).physical)
+            }
+            _ => return None,
+        },
     })
 }
 
