@@ -8,6 +8,7 @@ use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
 use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::{self, Datum, Oid};
+use crate::pg::types::varlena::needs_detoasting;
 use orochi_encoding::{AlignedBuf, Decimal, EncodingError, Physical, Selection, value_at};
 use orochi_kernels::batch::{Bytes, Column, Decimals, Kind, Memory, Values};
 use std::rc::Rc;
@@ -358,17 +359,6 @@ pub fn align_scales(found: &[Option<Decimal>], scale: u8) -> Option<Decimals> {
 
 pub fn too_large() -> OrochiError {
     OrochiError::OutOfMemory { detail: "Failed while allocating the values of a batch.".into() }
-}
-
-/// Whether a varlena is compressed or stored elsewhere.
-///
-/// # Safety
-/// `value` must point to a varlena.
-#[inline]
-pub unsafe fn needs_detoasting(value: Datum) -> bool {
-    // SAFETY: every varlena has at least one header byte.
-    let header = unsafe { *value.cast_mut_ptr::<u8>() };
-    header == 1 || header & 3 == 2
 }
 
 /// Appends a maximally aligned value, and returns its offset. `None` if the allocation fails.

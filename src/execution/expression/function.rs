@@ -1,6 +1,6 @@
 //! Calls PostgreSQL for each row of a batch: a function through its frame, or an expression through the interpreter.
 
-use super::datums::{Datums, Gatherer, needs_detoasting};
+use super::datums::{Datums, Gatherer};
 use super::row_by_row::RowByRow;
 use super::{MAX_RESULT_BYTES, Stop};
 use crate::pg::executor::interrupts::check_unguarded;
@@ -10,6 +10,7 @@ use crate::pg::memory::{Context, ScratchContext};
 use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::ffi::pg_guard_ffi_boundary;
 use crate::pg::pg_sys::{self, Datum, NullableDatum, Oid};
+use crate::pg::types::varlena::needs_detoasting;
 use orochi_encoding::Selection;
 use orochi_kernels::batch::{Column, Kind};
 use std::rc::Rc;

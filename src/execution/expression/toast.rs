@@ -2,10 +2,11 @@
 //!
 //! Kernels work on raw bytes, so such a column is detoasted when an expression reads it, and only for the rows that reach the expression.
 
-use super::datums::{Gatherer, needs_detoasting};
+use super::datums::Gatherer;
 use super::{MAX_RESULT_BYTES, Node, Op, Program, Root, Stop};
 use crate::pg::check_for_interrupts;
 use crate::pg::pg_sys::{self, Datum};
+use crate::pg::types::varlena::needs_detoasting;
 use orochi_encoding::Selection;
 use orochi_kernels::batch::{Bytes, Column, Kind, MAX_ROWS, Values};
 use std::rc::Rc;

@@ -1,11 +1,13 @@
 //! Ensures that a chunk exists for each row that a statement writes to a hypertable.
 
 use crate::hypertable::definition::{Definition, TimeColumn};
+use crate::hypertable::key::Kind;
 use crate::hypertable::span::{Coverage, Span};
 use crate::hypertable::{chunk, chunk_requests};
 use crate::pg::error::OrochiError;
 use crate::pg::partition::Routing;
 use crate::pg::pg_sys::Datum;
+use crate::pg::types::varlena::needs_detoasting;
 
 /// A statement creates this many chunks one at a time before it starts to read ahead.
 const READ_AHEAD_THRESHOLD: i64 = 2;
@@ -41,7 +43,11 @@ impl Gate {
     #[inline]
     pub unsafe fn is_in_last_chunk(&self, value: Datum) -> bool {
         // SAFETY: `value` is a non-null value of the time column, whose type `column.kind` describes.
-        self.last_chunk.has(unsafe { self.column.kind.tick(value) })
+        unsafe {
+            // Detoasting can raise an error, so such a value takes the guarded path.
+            !(self.column.kind == Kind::Cuid && needs_detoasting(value))
+                && self.last_chunk.has(self.column.kind.tick(value))
+        }
     }
 
     /// Whether the time column is NOT NULL.

@@ -58,3 +58,14 @@ pub fn value(pieces: &[&[u8]]) -> Datum {
         Datum::from(value)
     }
 }
+
+/// Whether a varlena is compressed or stored elsewhere.
+///
+/// # Safety
+/// `value` must point to a varlena.
+#[inline]
+pub unsafe fn needs_detoasting(value: Datum) -> bool {
+    // SAFETY: every varlena has at least one header byte.
+    let header = unsafe { *value.cast_mut_ptr::<u8>() };
+    header == 1 || header & 3 == 2
+}
