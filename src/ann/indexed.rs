@@ -68,7 +68,7 @@ pub fn vector_bytes(indexed: Rel) -> usize {
 
 /// Raises the error for an index whose metapage is not recognised.
 pub fn refuse_pages(index: Rel) -> ! {
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: format!("cannot read index \"{}\"", index.name()),
         sqlstate: PgSqlErrorCode::ERRCODE_DATA_EXCEPTION,
         detail: "The index is corrupted, or was written by a later version of Orochi.".into(),

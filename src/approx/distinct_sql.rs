@@ -56,7 +56,7 @@ fn warn_of_double_counting() {
     if WARNED.swap(statement, Ordering::Relaxed) != statement {
         let detail =
             "One sketch was built before Orochi 0.3.0, and another contains values whose hash changed in that version.";
-        OrochiError::NotDone {
+        OrochiError::OperationFailed {
             what: "merged hyperloglog sketches may count a value twice".into(),
             sqlstate: PgSqlErrorCode::ERRCODE_WARNING,
             detail: detail.into(),

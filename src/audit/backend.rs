@@ -34,7 +34,7 @@ impl Xid {
 
 /// Whether the current user has the privileges of a role, which need not exist.
 pub fn has_privileges_of(role: &str) -> bool {
-    lookup::role(&CString::new(role).unwrap_or_default()).is_some_and(server::has_rights_of)
+    lookup::role(&CString::new(role).unwrap_or_default()).is_some_and(server::has_privileges_of)
 }
 
 /// Logs without STATEMENT and CONTEXT, which may contain passwords. Raises nothing, so it works while a transaction ends.

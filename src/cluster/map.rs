@@ -47,7 +47,7 @@ pub fn check_nodes(map: &ClusterMap, routed: u64) -> Result<(), OrochiError> {
 }
 
 fn stale(map: &ClusterMap, routed: u64) -> OrochiError {
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: "could not execute the statement due to a concurrent change of the cluster map".into(),
         sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
         detail: format!(

@@ -34,7 +34,7 @@ pub fn placeholder(number: i32, value: NodeRef) -> NodeRef {
 ///
 /// # Safety
 /// The expressions must belong to the plan node of this context.
-pub unsafe fn written(expressions: &[(*mut ExprState, Oid)], context: *mut ExprContext) -> Vec<Option<CString>> {
+pub unsafe fn encode_all(expressions: &[(*mut ExprState, Oid)], context: *mut ExprContext) -> Vec<Option<CString>> {
     // SAFETY: each value has the type of its expression, and its text is copied at once.
     let text = |(value, kind): &(*mut ExprState, Oid)| unsafe {
         Some(Encoder::new(*kind).encode(evaluate(*value, context)?).to_owned())

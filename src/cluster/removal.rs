@@ -39,7 +39,7 @@ pub fn is_former_database() -> bool {
 }
 
 pub fn error() -> OrochiError {
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: "this server was removed from its cluster".into(),
         sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
         detail: "Its distributed and reference tables are no longer updated, and changes would not reach the cluster."

@@ -54,7 +54,7 @@ pub fn check_decoding(table: Oid) -> Result<(), OrochiError> {
     if !server::in_recovery() || !IS_PUBLISHED.with(|known| known.get(table, compute)) || cluster().is_none() {
         return Ok(());
     }
-    Err(OrochiError::NotDone {
+    Err(OrochiError::OperationFailed {
         what: format!(
             "cannot decode the changes of table {} on a standby",
             sql_name(definition::table_of_shard(table).unwrap_or(table))

@@ -115,8 +115,8 @@ pub fn take_mark() -> bool {
 /// Raises the deadlock error if this session was cancelled as a victim.
 pub fn check() {
     if server::is_interrupted() && take_mark() {
-        server::forget_cancel();
-        OrochiError::NotDone {
+        server::clear_cancel();
+        OrochiError::OperationFailed {
             what: "deadlock detected".into(),
             sqlstate: PgSqlErrorCode::ERRCODE_T_R_DEADLOCK_DETECTED,
             detail: "The wait cycle spans multiple nodes.".into(),

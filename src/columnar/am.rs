@@ -7,11 +7,11 @@
 use super::change_log;
 use super::dml::{self, Change};
 use super::index_build::{self, Extent};
-use super::read::scan::{self, ColumnarScan};
+use super::read::scan::{self, TableScan};
 use super::read::{by_number, fetch::ColumnarFetch, last_found, lookup};
 use super::row_lock::{self, LockRequest};
 use super::store::{Store, slot, tid};
-use super::stripe::far;
+use super::stripe::cold;
 use super::write::{insert, write_buffer};
 use super::{bulk, storage, vacuum};
 use crate::columnar::store::slot::{ColumnarSlot, TableSlot};
@@ -132,13 +132,13 @@ unsafe extern "C-unwind" fn scan_begin(
         OrochiError::Internal("scan keys are not supported on columnar tables".into()).raise();
     }
     // SAFETY: the caller keeps its lock, the snapshot and the initialized parallel state until it ends the scan.
-    unsafe { ColumnarScan::begin(rel(relation), Snap::nullable(snapshot), parallel, flags) }
+    unsafe { TableScan::begin(rel(relation), Snap::nullable(snapshot), parallel, flags) }
 }
 
 #[pg_guard]
 unsafe extern "C-unwind" fn scan_end(desc: TableScanDesc) {
     // SAFETY: `desc` is an open scan from `scan_begin`, which the caller does not use again.
-    unsafe { ColumnarScan::end(desc) }
+    unsafe { TableScan::end(desc) }
 }
 
 #[pg_guard]
@@ -151,7 +151,7 @@ unsafe extern "C-unwind" fn scan_rescan(
     _allow_pagemode: bool,
 ) {
     // SAFETY: `desc` is an open scan from `scan_begin`.
-    unsafe { ColumnarScan::from_raw(desc) }.rescan()
+    unsafe { TableScan::from_raw(desc) }.rescan()
 }
 
 #[pg_guard]
@@ -161,7 +161,7 @@ unsafe extern "C-unwind" fn scan_getnextslot(
     slot: *mut TupleTableSlot,
 ) -> bool {
     // SAFETY: `desc` is an open scan from `scan_begin`, and `slot` is a slot of its table.
-    unsafe { ColumnarScan::from_raw(desc).next(direction >= 0, ColumnarSlot::of(slot)) }
+    unsafe { TableScan::from_raw(desc).next(direction >= 0, ColumnarSlot::of(slot)) }
 }
 
 #[pg_guard]
@@ -171,7 +171,7 @@ unsafe extern "C-unwind" fn scan_set_tidrange(
     high: pg_sys::ItemPointer,
 ) {
     // SAFETY: `desc` is an open scan from `scan_begin`, and both bounds are always given.
-    unsafe { ColumnarScan::from_raw(desc).set_range((*low).into(), (*high).into()) }
+    unsafe { TableScan::from_raw(desc).set_range((*low).into(), (*high).into()) }
 }
 
 #[pg_guard]
@@ -181,7 +181,7 @@ unsafe extern "C-unwind" fn scan_getnextslot_tidrange(
     slot: *mut TupleTableSlot,
 ) -> bool {
     // SAFETY: `desc` is an open scan from `scan_begin`, and `slot` is a slot of its table.
-    let (scan, slot) = unsafe { (ColumnarScan::from_raw(desc), ColumnarSlot::of(slot)) };
+    let (scan, slot) = unsafe { (TableScan::from_raw(desc), ColumnarSlot::of(slot)) };
     let found = scan.next_in_range(direction >= 0, slot);
     if !found {
         slot.slot().clear();
@@ -281,7 +281,7 @@ unsafe extern "C-unwind" fn tuple_fetch_row_version(
 #[pg_guard]
 unsafe extern "C-unwind" fn tuple_tid_valid(desc: TableScanDesc, item: pg_sys::ItemPointer) -> bool {
     // SAFETY: `desc` is an open scan from `scan_begin`, and `item` points to the TID to test.
-    unsafe { ColumnarScan::from_raw(desc).tid_valid((*item).into()) }
+    unsafe { TableScan::from_raw(desc).tid_valid((*item).into()) }
 }
 
 #[pg_guard]
@@ -437,7 +437,7 @@ unsafe extern "C-unwind" fn finish_bulk_insert(relation: Relation, options: i32)
     // flushes its stripes. Other callers are about to use the table's file.
     if options != 0 {
         // SAFETY: the loading command still has `relation` open.
-        write_buffer::settle(unsafe { rel(relation) });
+        write_buffer::flush_table(unsafe { rel(relation) });
     }
 }
 
@@ -452,7 +452,7 @@ unsafe extern "C-unwind" fn relation_copy_data(relation: Relation, locator: *con
     // SAFETY: SET TABLESPACE has `relation` open and locked exclusively, and stores `locator` in its catalog row.
     unsafe {
         let table = rel(relation);
-        write_buffer::settle(table);
+        write_buffer::flush_table(table);
         files::relocate(table, &*locator);
     }
 }
@@ -498,9 +498,9 @@ unsafe extern "C-unwind" fn scan_analyze_next_tuple(
 ) -> bool {
     // SAFETY: `desc` is an open scan from `scan_begin`, and `slot` is a slot of its table. ANALYZE owns both counters, and at most copies the slot before its next call.
     unsafe {
-        let (scan, slot) = (ColumnarScan::from_raw(desc), ColumnarSlot::of(slot));
+        let (scan, slot) = (TableScan::from_raw(desc), ColumnarSlot::of(slot));
         *live += scan.skip_unsampled() as f64;
-        let found = far::sampling(|| scan.next_to_sample(slot));
+        let found = cold::sampling(|| scan.next_to_sample(slot));
         if found {
             *live += 1.0;
         } else {
@@ -535,9 +535,9 @@ unsafe extern "C-unwind" fn index_build_range_scan(
         if desc.is_null() {
             return index_build::build(target, callback, Extent::Whole);
         }
-        let extent = Extent::Scanned(ColumnarScan::from_raw(desc).shared(), Snap::new((*desc).rs_snapshot));
+        let extent = Extent::Scanned(TableScan::from_raw(desc).shared(), Snap::new((*desc).rs_snapshot));
         let alive = index_build::build(target, callback, extent);
-        ColumnarScan::end(desc);
+        TableScan::end(desc);
         alive
     })
 }
@@ -594,7 +594,7 @@ unsafe extern "C-unwind" fn relation_estimate_size(
 #[pg_guard]
 unsafe extern "C-unwind" fn scan_sample_next_block(desc: TableScanDesc, sample: *mut pg_sys::SampleScanState) -> bool {
     // SAFETY: `sample` is the running node that began the scan `desc`.
-    let (scan, sampler) = unsafe { (ColumnarScan::from_raw(desc), Sampler::new(sample)) };
+    let (scan, sampler) = unsafe { (TableScan::from_raw(desc), Sampler::new(sample)) };
     let Some(block) = sampler.next_block(scan.blocks(), scan.loaded_block()) else { return false };
     scan.load_block(block, None);
     true
@@ -607,7 +607,7 @@ unsafe extern "C-unwind" fn scan_sample_next_tuple(
     slot: *mut TupleTableSlot,
 ) -> bool {
     // SAFETY: `sample` is the running node that began the scan `desc`, and `slot` is its scan slot.
-    let (scan, sampler, slot) = unsafe { (ColumnarScan::from_raw(desc), Sampler::new(sample), ColumnarSlot::of(slot)) };
+    let (scan, sampler, slot) = unsafe { (TableScan::from_raw(desc), Sampler::new(sample), ColumnarSlot::of(slot)) };
     let Some(block) = scan.loaded_block() else { return false };
     let highest = scan.max_offset();
     while let Some(offset) = sampler.next_tuple(block, highest) {
@@ -666,11 +666,11 @@ impl Versioned for Callbacks {
         only: Option<&[pg_sys::OffsetNumber]>,
     ) -> bool {
         // SAFETY: `desc` is an open scan from `scan_begin`.
-        unsafe { ColumnarScan::from_raw(desc) }.load_block(block, only)
+        unsafe { TableScan::from_raw(desc) }.load_block(block, only)
     }
 
     unsafe fn next_in_block(desc: TableScanDesc, slot: *mut TupleTableSlot) -> bool {
         // SAFETY: `desc` is an open scan from `scan_begin`, and `slot` is a slot of its table.
-        unsafe { ColumnarScan::from_raw(desc).next_in_block(ColumnarSlot::of(slot)) }
+        unsafe { TableScan::from_raw(desc).next_in_block(ColumnarSlot::of(slot)) }
     }
 }

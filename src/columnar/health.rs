@@ -18,7 +18,7 @@ pub fn check(rows: &mut Vec<HealthRow>) {
         format!("Columnar tables in this database: {}.", tables.len()),
     ));
     for (oid, name) in tables {
-        match subtransaction::look(|| backlog(oid, &name)) {
+        match subtransaction::probe(|| backlog(oid, &name)) {
             Ok(row) => rows.extend(row),
             Err(failure) if subtransaction::is_locked(&failure) => {}
             Err(failure) => rows.push(

@@ -48,7 +48,7 @@ pub enum Extent {
 
 /// Builds an index; returns the number of live rows.
 pub fn build(target: IndexTarget, callback: BuildCallback, extent: Extent) -> f64 {
-    write_buffer::settle(target.table());
+    write_buffer::flush_table(target.table());
     let Some(store) = Store::open(target.table()) else { return 0.0 };
     // TRUNCATE has emptied the storage relation, but not yet its index.
     if store.relation().physical_blocks() == 0 {
@@ -152,7 +152,7 @@ fn everything(
 fn stripe_rows(
     store: &Store,
     sink: &mut Sink,
-    described: stripe::Described,
+    described: stripe::StripeDescriptor,
     horizon: Option<Horizon>,
 ) -> Result<(), OrochiError> {
     let stripe = stripe::open_described(store, described)?;
@@ -215,7 +215,7 @@ fn blocks(store: &Store, sink: &mut Sink, first: u32, count: u32) -> Result<(), 
 /// Inserts the entries that a concurrently built index misses: second table scan of CREATE INDEX CONCURRENTLY.
 pub fn validate(target: IndexTarget, snapshot: Snap, mut validation: Validation<'_>) {
     let table = target.table();
-    write_buffer::settle(table);
+    write_buffer::flush_table(table);
     let Some(store) = Store::open(table) else { return };
     let (slot, mut entries) = open_entries(&store, target);
     let mut indexed = IndexedTids { head: None, done: false };

@@ -30,7 +30,7 @@ mod vacuum;
 pub mod write;
 
 pub use options::{Sharing, inherit as inherit_options, share as share_options};
-pub use store::slot::took_ops;
+pub use store::slot::were_ops_requested;
 
 use crate::pg::server::shmem;
 use stripe::tombstone_cache;

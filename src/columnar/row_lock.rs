@@ -34,7 +34,7 @@ type Outcome = (TM_Result::Type, TM_FailureData);
 
 /// Locks a row version, or its last successor; returns the number of the version that was locked.
 pub fn lock(table: Rel, wanted: RowNumber, request: LockRequest) -> (TM_Result::Type, TM_FailureData, RowNumber) {
-    write_buffer::settle_row(table, wanted);
+    write_buffer::flush_for_row(table, wanted);
     let store = Store::open_for_write(table);
     let mut walk = ChainLocker { store: &store, request, row: wanted, found: wanted, traversed: false };
     loop {

@@ -4,7 +4,7 @@ use super::read::cursor::{All, Cursor, Sequential};
 use super::store::slot::OwnedColumnarSlot;
 use super::store::{Store, metapage};
 use super::stripe::summaries::Version;
-use super::stripe::{self, Described, summaries};
+use super::stripe::{self, StripeDescriptor, summaries};
 use super::write::{insert, write_buffer};
 use crate::columnar::store::slot::TableSlot;
 use crate::pg::access::table_stats::ColumnWidths;
@@ -63,7 +63,7 @@ pub fn estimate(table: Rel, widths: ColumnWidths) -> Estimate {
     let Some(store) = Store::open(table) else { return Estimate { pages: 1, tuples: 0.0, row_store: 0.0 } };
     let never_measured = table.measured_rows().is_none();
     let pages = store.relation().physical_blocks();
-    let stripes: Rc<[Described]> = stripe::list(&store, Snap::latest()).or_raise().into();
+    let stripes: Rc<[StripeDescriptor]> = stripe::list(&store, Snap::latest()).or_raise().into();
     // The width estimate below reads this list.
     summaries::record(table.oid(), store.relation().file(), &stripes);
     let width = widths.row_width(table);
@@ -104,7 +104,7 @@ pub fn truncate(table: Rel) {
 /// # Safety
 /// Both tables must have the same row type, and `index` must belong to `old`.
 pub unsafe fn rewrite(old: Rel, new: Rel, index: Option<Rel>) -> f64 {
-    write_buffer::settle(old);
+    write_buffer::flush_table(old);
     let (cid, xid) = (Cid::for_write(), current_full_xid());
     metapage::set_rewrite_xid(new, xid);
     let Some(store) = Store::open(old) else { return 0.0 };
@@ -126,7 +126,7 @@ pub unsafe fn rewrite(old: Rel, new: Rel, index: Option<Rel>) -> f64 {
             take();
         }
     }
-    write_buffer::settle(new);
+    write_buffer::flush_table(new);
     rows
 }
 

@@ -14,7 +14,7 @@ use crate::pg::{OpenRel, Rel, check_for_interrupts};
 
 /// Calls `take` with each live row of an exclusively locked table, until it returns false.
 pub fn for_each_row(table: Rel, mut take: impl FnMut(&[Datum], &[bool]) -> bool) {
-    write_buffer::settle(table);
+    write_buffer::flush_table(table);
     let Some(store) = Store::open(table) else { return };
     // SAFETY: the slot gets only rows of this table, and each is read before its reader moves on.
     let slot = unsafe { OwnedColumnarSlot::new(&store) };
@@ -58,7 +58,7 @@ impl Successor {
 
     /// Flushes the remaining rows, and closes the table. The rows have no index entries.
     pub fn end(self) {
-        write_buffer::settle(self.table.rel());
+        write_buffer::flush_table(self.table.rel());
         // SAFETY: `begin` created the standalone slot, and this consumes its only handle.
         unsafe { self.slot.free() };
     }

@@ -1,6 +1,6 @@
 //! Random access to an S3 object.
 
-use crate::objects::ask::Objects;
+use crate::objects::client::Objects;
 use crate::objects::fault::Fault;
 use crate::pg::check_for_interrupts;
 use orochi_formats::blob::Blob;

@@ -1,6 +1,6 @@
 //! The data files under an S3 prefix.
 
-use crate::objects::ask::Objects;
+use crate::objects::client::Objects;
 use crate::objects::fault::Fault;
 use orochi_formats::dataset::{LOG_DIRECTORIES, ManagedTable, Selection};
 use orochi_objects::Object;

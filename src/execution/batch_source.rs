@@ -6,7 +6,7 @@ use super::coalescing::Coalescer;
 use super::columnar_scan::node::SCAN_METHODS;
 use super::cte_spool::SpoolReader;
 use super::expression::Gatherer;
-use super::{appended, subquery_scan};
+use super::{append_input, subquery_scan};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::{ExecNode, Slot};
 use crate::pg::memory::{reserve, stack};
@@ -118,8 +118,8 @@ impl Source {
         if !self.batches && !matches!(self.node.plan().view(), PlanView::CteScan(_)) {
             return self.next_of_rows();
         }
-        if let Some(append) = appended::append(self.node) {
-            let batch = appended::next(append, &mut self.part, &self.kinds, &self.toasted)?;
+        if let Some(append) = append_input::append(self.node) {
+            let batch = append_input::next(append, &mut self.part, &self.kinds, &self.toasted)?;
             self.ended = batch.is_none();
             Ok(batch)
         } else if let Some(scan) = subquery_scan::Passthrough::of(self.node) {
@@ -171,8 +171,8 @@ impl Source {
 /// Whether a plan has a leaf other than ColumnarScan, whose batches are never TOASTed.
 fn reads_rows(plan: Ref<Plan>) -> bool {
     stack::check_depth();
-    let children = plan.children();
-    plan.as_custom(&SCAN_METHODS.0).is_none() && (children.is_empty() || children.into_iter().any(reads_rows))
+    let mut children = plan.children().peekable();
+    plan.as_custom(&SCAN_METHODS.0).is_none() && (children.peek().is_none() || children.any(reads_rows))
 }
 
 /// Rows on their way into columns.

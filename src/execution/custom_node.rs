@@ -107,7 +107,7 @@ pub unsafe fn create<T>(methods: *const CustomExecMethods, state: Option<T>) -> 
 /// # Safety
 /// `node` must come from [`create`] with the same `T`, and its state must not be borrowed.
 #[inline]
-pub unsafe fn known_state<'a, T>(node: *mut CustomScanState) -> Option<&'a mut T> {
+pub unsafe fn try_state<'a, T>(node: *mut CustomScanState) -> Option<&'a mut T> {
     // SAFETY: `create` allocated a `Node<T>`, whose state lives as long as the node and is not borrowed.
     unsafe { (*node.cast::<Node<T>>()).state.get() }
 }
@@ -115,10 +115,10 @@ pub unsafe fn known_state<'a, T>(node: *mut CustomScanState) -> Option<&'a mut T
 /// The state of a node.
 ///
 /// # Safety
-/// As for [`known_state`].
+/// As for [`try_state`].
 pub unsafe fn state<'a, T>(node: *mut CustomScanState) -> &'a mut T {
     // SAFETY: `node` is a `Node<T>` whose state is not borrowed.
-    let found = unsafe { known_state(node) };
+    let found = unsafe { try_state(node) };
     found
         .ok_or_else(|| OrochiError::Internal("custom scan state is not initialized or was already released".into()))
         .or_raise()
@@ -127,7 +127,7 @@ pub unsafe fn state<'a, T>(node: *mut CustomScanState) -> &'a mut T {
 /// Gives a node its state.
 ///
 /// # Safety
-/// As for [`known_state`].
+/// As for [`try_state`].
 pub unsafe fn set_state<T>(node: *mut CustomScanState, state: T) {
     // SAFETY: `node` is a `Node<T>` whose state is not borrowed.
     unsafe { (*node.cast::<Node<T>>()).state.set(state) }
@@ -136,11 +136,11 @@ pub unsafe fn set_state<T>(node: *mut CustomScanState, state: T) {
 /// Lets the state release its external resources, ends the children, and drops the state.
 ///
 /// # Safety
-/// As for [`known_state`]. Only in the node's end callback.
+/// As for [`try_state`]. Only in the node's end callback.
 pub unsafe fn end<T>(node: *mut CustomScanState, close: impl FnOnce(&mut T)) {
     // SAFETY: `node` is a `Node<T>` that is being ended, so nothing uses its state or its children afterwards.
     unsafe {
-        if let Some(state) = known_state::<T>(node) {
+        if let Some(state) = try_state::<T>(node) {
             close(state);
         }
         CustomNode::of(node).children().into_iter().for_each(|child| child.end());
@@ -151,7 +151,7 @@ pub unsafe fn end<T>(node: *mut CustomScanState, close: impl FnOnce(&mut T)) {
 /// Drops the state of a node.
 ///
 /// # Safety
-/// As for [`known_state`].
+/// As for [`try_state`].
 pub unsafe fn drop_state<T>(node: *mut CustomScanState) {
     // SAFETY: `node` is a `Node<T>` whose state is not borrowed.
     drop(unsafe { (*node.cast::<Node<T>>()).state.take() });

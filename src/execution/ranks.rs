@@ -80,7 +80,7 @@ pub fn ranks(root: Planner, column: Ref<Var>) -> Option<Ranks> {
         _ => return None,
     };
     // SAFETY: the column belongs to the query that `root` plans.
-    let spread = unsafe { statistic::spread(root.raw(), column.raw().cast()) }?;
+    let spread = unsafe { statistic::distribution(root.raw(), column.raw().cast()) }?;
     let common = spread.common.iter().map(|(value, share)| (read(*value), *share)).collect();
     Ranks::new(spread.histogram.iter().map(|value| read(*value)).collect(), common, spread.correlation)
 }

@@ -58,8 +58,7 @@ fn extended(query: Ref<Query>, index: i32, mut conditions: Vec<NodeRef>) -> Opti
         }
         let lower = (strategy >= Strategy::Equal).then(|| bucket.lower_bound(strategy, bound));
         let upper = (strategy <= Strategy::Equal).then(|| bucket.upper_bound(strategy, bound)).flatten();
-        // SAFETY: the condition has been built from expressions of this query.
-        let constant = lower.and_then(|lower| unsafe { NodeRef::new(now::companion(query.raw(), lower.raw())?) });
+        let constant = lower.and_then(|lower| now::implied_bound(query, lower));
         for implied in [lower, upper, constant].into_iter().flatten() {
             implied.intern(&mut conditions);
         }
@@ -105,8 +104,7 @@ impl BucketCall {
         let is_bucket = DATE_BIN.contains(&function.funcid.to_u32())
             || ["time_bucket", "time_bucket_months", "time_bucket_date"]
                 .contains(&&*orochi_function_name(function.funcid)?);
-        // SAFETY: the column belongs to this query.
-        let is_time = || unsafe { now::is_time(query.raw(), column.raw()) };
+        let is_time = || now::is_time_column(query, column);
         if !is_bucket || column.result_type() != operand.result_type() || !is_time() {
             return None;
         }

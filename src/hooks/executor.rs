@@ -77,7 +77,7 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
             columnar::rewrites::check_query(query);
         }
         // The start of a scan would be too late: PostgreSQL 17 decides on prefetching before it begins a bitmap scan.
-        if columnar::took_ops() {
+        if columnar::were_ops_requested() {
             reserve::require();
             prepare_fetches(query);
         }
@@ -85,13 +85,13 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
             reserve::require();
             crate::ann::search::register_scans(query);
         }
-        if (*query).operation != CmdType::CMD_SELECT && !write::is_alone() {
+        if (*query).operation != CmdType::CMD_SELECT && !write::is_standalone() {
             reserve::require();
-            write::leave_out(query);
+            write::adapt_fragment(query);
         }
         if (*query).operation == CmdType::CMD_SELECT
             && !(*(*query).estate).es_junkFilter.is_null()
-            && !write::is_alone()
+            && !write::is_standalone()
         {
             reserve::require();
             write::cursors::watch(query);
@@ -115,7 +115,7 @@ unsafe extern "C-unwind" fn before_start(query: *mut QueryDesc) {
     // Workers cannot see rows that are still in this process's memory.
     // SAFETY: a query that is about to start has a plan.
     if unsafe { (*(*query).plannedstmt).parallelModeNeeded } {
-        write_buffer::settle_all();
+        write_buffer::flush_all();
     }
 }
 
@@ -147,7 +147,7 @@ pub unsafe extern "C-unwind" fn executor_finish(query: *mut QueryDesc) {
             write::remote_actions::after_finish(query);
         }
         cluster::session::sequences::synchronize();
-        if analyzed::is_noting(query) {
+        if analyzed::is_instrumented(query) {
             reserve::require();
             analyzed::end(query);
         }

@@ -42,7 +42,7 @@ pub unsafe extern "C-unwind" fn set_rel_pathlist(
                 reserve::require();
                 limit_workers(root, rel);
             }
-            planner::joined_subqueries::correct_groups(root, rel, entry);
+            planner::decorrelation::correct_groups(root, rel, entry);
             let is_partitioned = RelKind::new((*entry).relkind) == RelKind::PARTITIONED_TABLE
                 && (*entry).rtekind == RTEKind::RTE_RELATION;
             if (is_partitioned || (*entry).rtekind == RTEKind::RTE_SUBQUERY) && !cluster::map::is_absent() {

@@ -40,13 +40,13 @@ pub unsafe extern "C-unwind" fn plan(
             reserve::hold();
             cluster::placement::cutover::before_planning(query);
         }
-        if options & CURSOR_OPT_FAST_PLAN as i32 != 0 && !write::is_alone() {
+        if options & CURSOR_OPT_FAST_PLAN as i32 != 0 && !write::is_standalone() {
             reserve::hold();
             reserve::require();
             write::cursors::add_keys(query);
         }
         let writes = write::may_concern(query);
-        if !writes && (write::is_alone() || !write::one_shard::may_concern(query)) {
+        if !writes && (write::is_standalone() || !write::one_shard::may_concern(query)) {
             return plan_here(query, text, options, parameters);
         }
         reserve::hold();
@@ -75,7 +75,7 @@ unsafe fn plan_here(
     parameters: ParamListInfo,
 ) -> *mut PlannedStmt {
     use execution::planning::note_scans;
-    use planner::joined_subqueries::{may_have, plan_as};
+    use planner::decorrelation::{may_have, plan_as};
     // SAFETY: `query` is modifiable, and is copied for alternative forms before planning consumes it. This frame owns nothing.
     unsafe {
         let next = plan_form;
@@ -144,7 +144,7 @@ unsafe extern "C-unwind" fn plan_form(
             set_operations::rewrite(grouped);
             let other = next(grouped, text, options, parameters);
             // The cost of the ALL forms is far overestimated, so it decides only where the original may have been pushed down.
-            if cluster::map::is_absent() || planner::joined_subqueries::is_cheaper(other, plan) {
+            if cluster::map::is_absent() || planner::decorrelation::is_cheaper(other, plan) {
                 plan = other;
             }
         }
@@ -165,7 +165,7 @@ unsafe fn finish_plan(plan: *mut PlannedStmt) {
     unsafe {
         if one_partition::may_concern(plan) {
             reserve::require();
-            one_partition::count_one(plan);
+            one_partition::charge_one_partition(plan);
         }
         if guard::concerns(plan) {
             reserve::require();

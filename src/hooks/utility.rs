@@ -282,7 +282,7 @@ impl Call {
                 NodeTag::T_CopyStmt => self.copy(statement),
                 NodeTag::T_ConstraintsSetStmt => {
                     guard::names::translated(run);
-                    if !write::is_alone() {
+                    if !write::is_standalone() {
                         self.require_reserve();
                         cluster::connection::constraints::after(node.raw());
                     }
@@ -308,11 +308,11 @@ impl Call {
                 NodeTag::T_TruncateStmt => {
                     let restarts = node.cast::<pg_sys::TruncateStmt>().is_some_and(|truncate| truncate.restart_seqs);
                     self.run_keeping_parts(statement);
-                    if restarts && !write::is_alone() {
+                    if restarts && !write::is_standalone() {
                         parking::after_restart_identity();
                     }
                 }
-                NodeTag::T_AlterSeqStmt if !write::is_alone() => {
+                NodeTag::T_AlterSeqStmt if !write::is_standalone() => {
                     self.run_keeping_parts(parking::before_alter(statement));
                     parking::after_alter(statement);
                 }
@@ -326,7 +326,7 @@ impl Call {
                     self.run_keeping_parts(statement);
                     compat::restore_prefetch();
                 }
-                NodeTag::T_CreateSeqStmt if self.is_subcommand() && !write::is_alone() => {
+                NodeTag::T_CreateSeqStmt if self.is_subcommand() && !write::is_standalone() => {
                     self.run_keeping_parts(statement);
                     alter_table::after_create_sequence(statement);
                 }
@@ -431,7 +431,7 @@ unsafe fn execute_copy(
     // SAFETY: the utility hook has checked that its statement is a COPY.
     unsafe {
         let statement = Statement::new(statement, text, environment);
-        if !write::is_alone() {
+        if !write::is_standalone() {
             reserve::require();
             if let Ok(rows) = u64::try_from(copy_to_nodes(statement)) {
                 if !write_buffer::is_empty() {
@@ -460,7 +460,7 @@ unsafe fn execute_copy(
 unsafe fn copy_with_sequences(statement: Statement, completion: *mut QueryCompletion) -> bool {
     // An auditing library must see the statement.
     let is_audited = PREVIOUS.get().is_some_and(|it| it.process_utility.is_some() && it.checks_permissions);
-    if write::is_alone() || owner_code::is_confined() || is_audited {
+    if write::is_standalone() || owner_code::is_confined() || is_audited {
         return false;
     }
     let Ok(rows) = u64::try_from(cluster::session::sequences::copy::execute(statement)) else { return false };

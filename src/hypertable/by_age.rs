@@ -9,10 +9,10 @@ use super::span::Span;
 use super::{created, time_argument};
 use crate::audit::{self, Effect};
 use crate::cluster::connection::participant;
-use crate::cluster::tables::{here, others};
+use crate::cluster::tables::{call_propagation, here};
 use crate::pg::catalog::{RelKind, label, relations};
 use crate::pg::error::{OrRaise, OrochiError, done};
-use crate::pg::fmgr::frame::{Frame, Given};
+use crate::pg::fmgr::frame::{Frame, TypedArgument};
 use crate::pg::pg_sys::Oid;
 use crate::pg::types::regclass::RegClass;
 use crate::pg::{LockMode, OpenRel, Rel, partition, server};
@@ -71,7 +71,7 @@ impl ChunkFilter {
     fn on_other_nodes(&self, hypertable: Oid, function: &str) -> Vec<String> {
         let ticks = [self.older_than, self.newer_than, self.created_before, self.created_after];
         let query = format!("SELECT orochi_internal.{function}($1, $2, $3, $4, $5)");
-        others::ask(hypertable, &query, &ticks.map(|tick| tick.map(|tick| tick.to_string())))
+        call_propagation::ask(hypertable, &query, &ticks.map(|tick| tick.map(|tick| tick.to_string())))
     }
 
     /// The times of the chosen chunks on all nodes, in the ticks of aggregates' buckets.
@@ -173,7 +173,7 @@ fn with_hypertable<R>(hypertable: Oid, body: impl FnOnce(Rel, TimeColumn) -> R) 
 struct Arguments {
     hypertable: Oid,
     /// Each with its name.
-    limits: [(&'static str, Given); 4],
+    limits: [(&'static str, TypedArgument); 4],
 }
 
 impl Arguments {
@@ -241,7 +241,7 @@ fn drop_chunks(call: Frame) -> SetOfIterator<'static, String> {
     server::forbid_if_read_only(c"orochi.drop_chunks()");
     let Some(arguments) = Arguments::of(call) else { return SetOfIterator::new(Vec::new()) };
     let names = audited_drop(arguments.hypertable, || {
-        others::take_turn(arguments.hypertable);
+        call_propagation::lock_ddl(arguments.hypertable);
         arguments.require_limits().or_raise();
         let mut filter = arguments.filter().or_raise();
         if !filter.prepare_aggregates(arguments.hypertable) || !filter.prepare_mirror(arguments.hypertable) {

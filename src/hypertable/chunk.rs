@@ -48,8 +48,8 @@ fn failure_message(table: Rel) -> String {
 /// wait for this transaction.
 fn is_changed_in_transaction(table: Rel) -> bool {
     table.is_locked_by_me(LockMode::ShareUpdateExclusive)
-        || privileges::changed_by_me(table.oid())
-        || table.index_oids().into_iter().any(privileges::changed_by_me)
+        || privileges::is_updated_in_transaction(table.oid())
+        || table.index_oids().into_iter().any(privileges::is_updated_in_transaction)
 }
 
 /// Ensures that these ticks have chunks, for a statement that has the table open. Waits for concurrent creation.

@@ -83,7 +83,7 @@ fn compress(table: Oid, hypertable: Oid, if_not_compressed: bool) -> Effect {
         compat::rewrite(table);
         return Effect::AtCommit;
     }
-    match mover::compact_elsewhere(table) {
+    match mover::compact_in_worker(table) {
         Ok(true) => Effect::Immediate,
         Ok(false) => Effect::None,
         Err(failure) => failure.raise_as(format!("could not compress chunk \"{name}\"")),

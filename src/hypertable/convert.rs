@@ -6,8 +6,8 @@ use super::interval::Interval;
 use super::key::Kind;
 use crate::cluster::definition::Distribution;
 use crate::cluster::tables::ddl::storage;
-use crate::cluster::tables::{here, others};
-use crate::partitioning::convert::{Before, drop_default_parameter, one, partition_table};
+use crate::cluster::tables::{call_propagation, here};
+use crate::partitioning::convert::{OriginalTable, drop_default_parameter, one, partition_table};
 use crate::partitioning::moving::{self, Parts};
 use crate::partitioning::obstacles::{self, ConversionTarget};
 use crate::pg::error::{OrRaise, OrochiError};
@@ -57,9 +57,13 @@ pub fn convert(table: Oid, request: &Conversion) -> Result<(), spi::Error> {
     };
     if in_shards {
         time.set(OpenRel::table(table, LockMode::NoLock).rel());
-        define(others::has_columnar_shards(table));
+        define(call_propagation::has_columnar_shards(table));
         convert_shards(table, request.migrate)?;
-        others::ask(table, "SELECT orochi_internal.partition_shards($1, $2)", &[Some(request.migrate.to_string())]);
+        call_propagation::ask(
+            table,
+            "SELECT orochi_internal.partition_shards($1, $2)",
+            &[Some(request.migrate.to_string())],
+        );
     } else {
         let before = partition_table(table, Strategy::Range, request.column, FUNCTION)?;
         define(before.is_columnar);
@@ -114,7 +118,7 @@ pub fn convert_shards(table: Oid, migrate: bool) -> Result<(), spi::Error> {
 }
 
 /// Puts the rows that a hypertable or one of its shards had into chunks.
-fn move_rows(before: Before, hypertable: Oid, parent: Oid, column: TimeColumn) {
+fn move_rows(before: OriginalTable, hypertable: Oid, parent: Oid, column: TimeColumn) {
     let Some(rows) = before.rows else { return };
     let owner = OpenRel::table(hypertable, LockMode::NoLock).rel().owner();
     moving::move_rows(rows.open(), owner, &Chunks { hypertable, parent, column, detached: RefCell::default() });
@@ -159,19 +163,19 @@ impl Parts for Chunks {
         let missing = || OrochiError::Internal("could not find newly created chunk".into());
         let (span, table) = spans.find(|(span, _)| span.has(tick)).ok_or_else(missing).or_raise();
         drop(open);
-        partition::put_apart(self.parent, table);
+        partition::hide_partition(self.parent, table);
         self.detached.borrow_mut().push(table);
         (table, span.first, span.last)
     }
 
     fn settle(&self) {
-        partition::put_back(self.parent, &self.detached.take());
+        partition::restore_partitions(self.parent, &self.detached.take());
     }
 
     fn refuse(&self, is_alive: bool) -> ! {
         let name = OpenRel::table(self.hypertable, LockMode::NoLock).rel().sql_name();
         if !is_alive {
-            OrochiError::NotDone {
+            OrochiError::OperationFailed {
                 what: format!("cannot make table {name} a hypertable yet"),
                 sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_IN_USE,
                 detail:
@@ -200,7 +204,7 @@ fn names(table: Oid, column: AttrNumber) -> (String, String) {
 /// The definition of a hypertable that its owner is about to change. The lock is kept.
 pub fn open_hypertable(table: Oid, lock: LockMode) -> (OpenRel, Definition) {
     let table = super::continuous::storage_or_self(table);
-    others::take_turn(table);
+    call_propagation::lock_ddl(table);
     let open = OpenRel::owned(table, lock);
     let definition = Definition::required(open.rel());
     (open, definition)

@@ -63,7 +63,7 @@ fn store_with_next(gate: &mut Gate, load: &mut Load, input: &mut CopyInput, queu
     let mut lines = Vec::new();
     let has_more = loop {
         check_for_interrupts();
-        load.put_off(queue);
+        load.enqueue(queue);
         lines.push(input.place().0);
         // SAFETY: the value is read from the gate's time column of the current row.
         if !unsafe { gate.read_ahead(load.value(gate.column()), lines.len()) } {
@@ -76,7 +76,7 @@ fn store_with_next(gate: &mut Gate, load: &mut Load, input: &mut CopyInput, queu
     input.at_line(lines[0], |_| gate.create_pending());
     for line in lines {
         check_for_interrupts();
-        load.take_up(queue);
+        load.dequeue(queue);
         input.at_line(line, |input| gate.store(load, input));
     }
     has_more

@@ -11,10 +11,10 @@ use super::created;
 use super::interval::Interval;
 use super::key::Kind;
 use super::span::{Coverage, Span};
-use crate::cluster::tables::others;
+use crate::cluster::tables::call_propagation;
 use crate::pg::catalog::{Catalog, label};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::partition::{self, Found, HashKey};
+use crate::pg::partition::{self, EnclosingRange, HashKey};
 use crate::pg::pg_sys::{self, AttrNumber, Datum};
 use crate::pg::{LockMode, OpenRel, Rel};
 use std::fmt;
@@ -83,7 +83,12 @@ impl TimeColumn {
 
     /// The chunk or gap that contains a tick; `find` searches the partition bounds. Shards get their chunks together, so a gap in
     /// one is a gap in the table.
-    pub fn coverage_by(self, table: Rel, tick: i64, find: impl Fn(Rel, &dyn Fn(Datum) -> bool) -> Found) -> Coverage {
+    pub fn coverage_by(
+        self,
+        table: Rel,
+        tick: i64,
+        find: impl Fn(Rel, &dyn Fn(Datum) -> bool) -> EnclosingRange,
+    ) -> Coverage {
         let (mut span, mut has_chunks) = (Span::ALL, true);
         self.for_each_parent(table, LockMode::AccessShare, |parent| {
             let found = find(parent, &|value| self.bound(value) > tick);
@@ -142,7 +147,7 @@ impl Options {
     pub fn set(&self, table: Rel) {
         label::set(table.oid(), 0, PROVIDER, Some(&self.to_string()));
         table.invalidate();
-        others::share_labels(table.oid(), PROVIDER);
+        call_propagation::share_labels(table.oid(), PROVIDER);
     }
 }
 

@@ -4,7 +4,7 @@
 
 use super::definition::TimeColumn;
 use super::key::Kind;
-use crate::cluster::tables::others;
+use crate::cluster::tables::call_propagation;
 use crate::pg::Rel;
 use crate::pg::catalog::label;
 use crate::pg::pg_sys::Oid;
@@ -28,7 +28,7 @@ impl Horizon {
     pub(super) fn advance(table: Rel, column: TimeColumn, tick: i64) {
         if Self::of(table).is_none_or(|horizon| horizon.tick < tick) {
             label::set(table.oid(), column.number.into(), label::MIRROR, Some(&tick.to_string()));
-            others::share_labels(table.oid(), label::MIRROR);
+            call_propagation::share_labels(table.oid(), label::MIRROR);
         }
     }
 

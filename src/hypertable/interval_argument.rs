@@ -4,7 +4,7 @@ use super::interval::{Interval, Unit};
 use super::key::Kind;
 use crate::pg::catalog::BuiltinType;
 use crate::pg::error::OrochiError;
-use crate::pg::fmgr::frame::Given;
+use crate::pg::fmgr::frame::TypedArgument;
 use pgrx::datum::Interval as SqlInterval;
 use pgrx::{FromDatum, Spi};
 
@@ -37,7 +37,7 @@ impl From<SqlInterval> for Length {
 
 impl Length {
     /// Parses an argument for a kind of time column; `None` for NULL.
-    pub fn of(given: Given, kind: Kind) -> Result<Option<Self>, OrochiError> {
+    pub fn of(given: TypedArgument, kind: Kind) -> Result<Option<Self>, OrochiError> {
         let Some(value) = given.value else { return Ok(None) };
         let is_number = kind.unit() == Unit::Number;
         let found = match (given.text(), BuiltinType::of(given.r#type)) {

@@ -105,8 +105,13 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
             match subtransaction::attempt(|| chunk::create_in_worker(table.rel(), definition.column, &[tick])) {
                 Err(failure) if !subtransaction::is_locked(&failure) => {
                     let detail = failure.detail.unwrap_or_default();
-                    OrochiError::NotDone { what: failure.message, sqlstate: failure.sqlstate, detail, hint: None }
-                        .raise()
+                    OrochiError::OperationFailed {
+                        what: failure.message,
+                        sqlstate: failure.sqlstate,
+                        detail,
+                        hint: None,
+                    }
+                    .raise()
                 }
                 created => created.unwrap_or(false),
             }
@@ -127,7 +132,7 @@ fn check(rows: &mut Vec<HealthRow>) {
             let table = OpenRel::try_table(oid, LockMode::AccessShare)?;
             Definition::of(table.rel()).and_then(|definition| due(table.rel(), &definition, WARNING_DIVISOR))
         };
-        if let Ok(Some(_)) = subtransaction::look(look) {
+        if let Ok(Some(_)) = subtransaction::probe(look) {
             let detail = "The current chunk ends soon and the next chunk does not exist yet. The first insert into its range will wait for chunk creation.";
             let hint = "Check in orochi.workers() that the maintenance worker is running. If no worker slot is free, increase max_worker_processes.";
             rows.push(HealthRow::new("next chunk", Status::Warn, detail).object(name).hint(hint));

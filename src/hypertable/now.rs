@@ -122,21 +122,3 @@ pub fn is_time_column(query: Ref<Query>, node: NodeRef) -> bool {
         _ => false,
     }
 }
-
-/// [`implied_bound`] for pointers.
-///
-/// # Safety
-/// `condition` must be an expression of the rewritten `query`.
-pub unsafe fn companion(query: *mut Query, condition: *mut Node) -> Option<*mut Node> {
-    // SAFETY: a rewritten query and its expressions are well-formed.
-    unsafe { implied_bound(Ref::of(query), NodeRef::new(condition)?) }.map(NodeRef::raw)
-}
-
-/// [`is_time_column`] for pointers.
-///
-/// # Safety
-/// `node` must be an expression of the rewritten `query`.
-pub unsafe fn is_time(query: *const Query, node: *mut Node) -> bool {
-    // SAFETY: a rewritten query and its expressions are well-formed.
-    unsafe { is_time_column(Ref::of(query.cast_mut()), Ref::of(node).node()) }
-}

@@ -5,7 +5,7 @@ use super::definition::{Definition, Options};
 use super::interval::Unit;
 use super::interval_argument::{self, HOUR, Length};
 use super::key::Kind;
-use crate::cluster::tables::others;
+use crate::cluster::tables::call_propagation;
 use crate::hypertable::settings;
 use crate::pg::catalog::BuiltinType;
 use crate::pg::error::{OrRaise, OrochiError, done};
@@ -85,7 +85,7 @@ fn create(call: Frame, kind_of: KindOf) -> bool {
         }
         .raise();
     }
-    others::take_turn(table);
+    call_propagation::lock_ddl(table);
     let open = OpenRel::owned(table, LockMode::AccessExclusive);
     if Definition::of(open.rel()).is_some() {
         if !call.flag(position::IF_NOT_EXISTS, false) {

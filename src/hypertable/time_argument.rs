@@ -5,13 +5,13 @@ use super::key::Kind;
 use crate::pg::catalog::BuiltinType;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::select;
-use crate::pg::fmgr::frame::Given;
+use crate::pg::fmgr::frame::TypedArgument;
 use crate::pg::types::interval_syntax;
 use pgrx::datum::DatumWithOid;
 use std::ffi::CString;
 
 /// The tick of a time argument; `None` for NULL.
-pub fn tick(name: &str, given: Given, kind: Kind) -> Result<Option<i64>, OrochiError> {
+pub fn tick(name: &str, given: TypedArgument, kind: Kind) -> Result<Option<i64>, OrochiError> {
     let Some(value) = given.value else { return Ok(None) };
     // A UUID has the time of a timestamptz, and numbers are compared whatever their size.
     let (through, r#type) = match kind {

@@ -2,7 +2,7 @@
 
 use super::as_catalog_owner;
 use crate::cluster::definition::Distribution;
-use crate::cluster::tables::{self, others};
+use crate::cluster::tables::{self, call_propagation};
 use crate::cluster::{hosted, map, settings};
 use crate::partitioning::parts::{self, Conversion};
 use crate::pg::catalog::relations;
@@ -50,7 +50,7 @@ impl Copies {
     /// The copies that have to follow a change of this job. Takes the DDL lock, so call it before the job is locked.
     pub fn to_change(job: i32) -> Option<Self> {
         let copies = (settings::ddl_propagation() && !tables::is_here()).then(|| Self::find(job))??;
-        others::take_turn(copies.table);
+        call_propagation::lock_ddl(copies.table);
         Some(copies)
     }
 
@@ -58,7 +58,7 @@ impl Copies {
         let parameters: Vec<_> = [Some(self.procedure.clone())].into_iter().chain(parameters).collect();
         // The other nodes must not pass the change on.
         let statement = format!("SELECT orochi_internal.run_here({call}, 'pg_catalog') {COPY}");
-        others::ask(self.table, &statement, &parameters);
+        call_propagation::ask(self.table, &statement, &parameters);
     }
 
     /// `arguments` are those of `alter_job`, which this node has already applied.
@@ -82,7 +82,7 @@ pub fn share_id(job: i32) {
     let Some(Copies { table, procedure, .. }) = hosted::cluster().and_then(|_| Copies::find(job)) else { return };
     let statement = "UPDATE orochi_internal.job j SET job_id = $3 WHERE hypertable = to_regclass($1) AND proc = $2
         AND NOT EXISTS (SELECT FROM orochi_internal.job WHERE job_id = $3) AND NOT EXISTS (SELECT FROM orochi_internal.job_run WHERE job_id = j.job_id)";
-    as_catalog_owner(|| others::ask(table, statement, &[Some(procedure), Some(job.to_string())]));
+    as_catalog_owner(|| call_propagation::ask(table, statement, &[Some(procedure), Some(job.to_string())]));
 }
 
 /// Distributing a hypertable copies its policies, and those of its continuous aggregates.
@@ -112,11 +112,12 @@ pub fn require_agreement(job: i32) -> Result<(), OrochiError> {
     let query =
         format!("SELECT coalesce((SELECT (config - 'hypertable')::text {COPY} AND scheduled), 'no scheduled policy')");
     let name = relations::sql_name(table);
-    let theirs =
-        server::with_setting(c"lock_timeout", Some(c"5s"), || others::ask(table, &query, &[Some(procedure.clone())]));
+    let theirs = server::with_setting(c"lock_timeout", Some(c"5s"), || {
+        call_propagation::ask(table, &query, &[Some(procedure.clone())])
+    });
     let own = done(select::one::<String>(&query, &[name.as_str().into(), procedure.into()])).unwrap_or_default();
     theirs.into_iter().find(|config| *config != own).map_or(Ok(()), |other| {
-        Err(OrochiError::NotDone {
+        Err(OrochiError::OperationFailed {
             what: format!("retention of hypertable {name} is suspended, because its policy differs between nodes"),
             sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
             detail: format!(

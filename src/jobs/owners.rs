@@ -12,7 +12,7 @@ pub const OWNERSHIP: Ownership = Ownership { forbid_drop, transfer };
 fn forbid_drop(roles: Vec<Oid>) {
     let query = "SELECT string_agg(format('owner of job %s (%s)', job_id, proc), E'\\n' ORDER BY job_id) FROM orochi.jobs WHERE owner = ANY ($1)";
     if let Some(jobs) = done(as_catalog_owner(|| Spi::get_one_with_args::<String>(query, &[roles.into()]))) {
-        OrochiError::NotDone {
+        OrochiError::OperationFailed {
             what: "role cannot be dropped because some jobs depend on it".into(),
             sqlstate: PgSqlErrorCode::ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST,
             detail: jobs,

@@ -55,7 +55,7 @@ pub fn statement(node: NodeId, job: i32) -> (Oid, String) {
         .raise()
     };
     let owner = identity::role_oid(Some(&owner));
-    if !server::has_rights_of(owner) {
+    if !server::has_privileges_of(owner) {
         OrochiError::Forbidden { what: format!("must be owner of job {job}") }.raise();
     }
     (owner, statement)

@@ -48,7 +48,7 @@ fn require_owner(job: i32) -> Oid {
         }
         .raise()
     };
-    if !server::has_rights_of(owner) {
+    if !server::has_privileges_of(owner) {
         OrochiError::Forbidden { what: format!("must be owner of job {job}") }.raise();
     }
     owner

@@ -61,7 +61,7 @@ fn lock_idle_job(job: i32) {
     let lock = || {
         done(Spi::run_with_args("SELECT FROM orochi_internal.job WHERE job_id = $1 FOR UPDATE", &[job.into()]));
         if done(select::one(IS_RUNNING, &[job.into()])) == Some(true) {
-            OrochiError::NotDone {
+            OrochiError::OperationFailed {
                 what: format!("cannot move job {job} while it is running"),
                 sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_IN_USE,
                 detail: format!("The run did not end within {} seconds.", RUN_TIMEOUT.as_secs()),

@@ -89,7 +89,7 @@ impl Mirror {
             let what = format!("mirror \"{name}\" does not exist");
             OrochiError::NoSuchObject { what, hint: "orochi.mirrors lists all mirrors." }.raise()
         };
-        if !server::has_rights_of(mirror.owner) {
+        if !server::has_privileges_of(mirror.owner) {
             OrochiError::Forbidden { what: format!("must be owner of mirror \"{name}\"") }.raise();
         }
         mirror

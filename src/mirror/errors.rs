@@ -13,11 +13,16 @@ const SCHEMA_CHANGED: &str = "the source's schema has changed";
 
 pub fn not_ready(what: impl Into<String>, detail: impl Into<String>, hint: &'static str) -> OrochiError {
     let sqlstate = PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE;
-    OrochiError::NotDone { what: what.into(), sqlstate, detail: detail.into(), hint: Some(hint) }
+    OrochiError::OperationFailed { what: what.into(), sqlstate, detail: detail.into(), hint: Some(hint) }
 }
 
 pub fn differs(what: String, detail: String) -> OrochiError {
-    OrochiError::NotDone { what, sqlstate: PgSqlErrorCode::ERRCODE_DATA_EXCEPTION, detail, hint: Some(RESYNC_HINT) }
+    OrochiError::OperationFailed {
+        what,
+        sqlstate: PgSqlErrorCode::ERRCODE_DATA_EXCEPTION,
+        detail,
+        hint: Some(RESYNC_HINT),
+    }
 }
 
 pub fn diverged(table: &str, detail: impl Into<String>) -> OrochiError {
@@ -26,7 +31,7 @@ pub fn diverged(table: &str, detail: impl Into<String>) -> OrochiError {
 
 /// Abandons the uncommitted work. The next session begins with a synchronization.
 pub fn schema_changed() -> OrochiError {
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: SCHEMA_CHANGED.into(),
         sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
         detail: "The mirror continues with a new snapshot.".into(),
@@ -35,7 +40,7 @@ pub fn schema_changed() -> OrochiError {
 }
 
 pub fn protocol(detail: impl Into<String>) -> OrochiError {
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: "unexpected message from the mirror's source".into(),
         sqlstate: PgSqlErrorCode::ERRCODE_PROTOCOL_VIOLATION,
         detail: detail.into(),

@@ -4,7 +4,7 @@
 
 use super::{catalog, errors, settings};
 use crate::cluster::connection::participant;
-use crate::cluster::tables::{dump, is_here, others};
+use crate::cluster::tables::{call_propagation, dump, is_here};
 use crate::hypertable::horizon::Horizon;
 use crate::partitioning::parts::{self, Attachment, Conversion, FollowUp};
 use crate::pg::catalog::invalidation::Listener;
@@ -61,7 +61,7 @@ fn around_conversion(kind: Conversion, table: Oid, convert: &mut dyn FnMut()) {
     if protection(table).is_none() {
         return convert();
     } else if kind == Conversion::ToLocal
-        && let Some(node) = others::ask(table, hosts, &[]).pop()
+        && let Some(node) = call_propagation::ask(table, hosts, &[]).pop()
     {
         let what = format!("cannot change the distribution of table {}", relations::sql_name(table));
         errors::not_ready(what, format!("Its mirror runs on node {node}."), "Call the function on that node.").raise();
@@ -82,7 +82,7 @@ pub(super) fn set(table: Oid, text: Option<&str>) {
     if get(table).as_deref() == text {
         return;
     }
-    others::take_turn(table);
+    call_propagation::lock_ddl(table);
     let open = OpenRel::owned(table, LockMode::AccessShare);
     label::set(table, 0, label::MIRROR, text);
     if text != Some(READY) {
@@ -90,7 +90,7 @@ pub(super) fn set(table: Oid, text: Option<&str>) {
     }
     invalidate(table);
     server::next_command();
-    others::share_labels(table, label::MIRROR);
+    call_propagation::share_labels(table, label::MIRROR);
 }
 
 fn invalidate(table: Oid) {
@@ -173,7 +173,7 @@ fn check_read(Protection { table, is_ready }: Protection, snapshot: Option<Snap>
     } else if snapshot
         .is_some_and(|snapshot| snapshot.is_plain() && !label::is_visible(table, label::MIRROR, READY, snapshot))
     {
-        OrochiError::NotDone {
+        OrochiError::OperationFailed {
             what: what(),
             sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
             detail: "The copy was completed after this snapshot was taken.".into(),

@@ -4,7 +4,7 @@ use super::catalog::{Mirror, Table, TableState};
 use super::schema::{Definition, Version, tables, types};
 use super::target::Target;
 use super::{errors, guard, local};
-use crate::cluster::tables::others;
+use crate::cluster::tables::call_propagation;
 use crate::pg::pg_sys::Oid;
 use crate::pg::server;
 use crate::pg::transaction::subtransaction;
@@ -76,7 +76,7 @@ pub fn adopt(mirror: &Mirror, table: &mut Table, definition: &Definition) -> Vec
     let provide = || guard::unprotected(|| provide_target(mirror, definition));
     let provided = match problems.is_empty() {
         true => subtransaction::attempt(provide),
-        false => subtransaction::look(|| server::with_setting(c"lock_timeout", None, provide)),
+        false => subtransaction::probe(|| server::with_setting(c"lock_timeout", None, provide)),
     };
     match provided {
         Ok(target) if problems.is_empty() => {
@@ -104,7 +104,7 @@ fn provide_target(mirror: &Mirror, definition: &Definition) -> Oid {
         server::with_setting(c"orochi.default_table_type", table_type.as_deref(), || tables::create(&name, definition));
     }
     let target = name.local_relation().unwrap_or_default();
-    others::take_turn(target);
+    call_propagation::lock_ddl(target);
     let obstacle = "SELECT CASE WHEN relkind NOT IN ('r', 'p') OR relispartition THEN 'It is a partition, or not a table.'
         WHEN relpersistence <> 'p' THEN 'It is unlogged, so a crash would empty it.'
         WHEN oid IN (SELECT srrelid FROM pg_subscription_rel) THEN 'A subscription writes to it.'

@@ -20,7 +20,7 @@ fn owned_by(roles: Option<Vec<Oid>>) -> Vec<String> {
 
 fn forbid(what: &str, roles: Option<Vec<Oid>>) {
     if let Some(name) = owned_by(roles).first() {
-        OrochiError::NotDone {
+        OrochiError::OperationFailed {
             what: format!("cannot drop {what} because mirror \"{name}\" depends on it"),
             sqlstate: PgSqlErrorCode::ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST,
             detail: "The mirror's replication slot would be left on its source.".into(),

@@ -243,7 +243,7 @@ fn drop_mirror(name: NotNull<&str>, force: NotNull<bool>) {
                     format!("could not drop mirror \"{}\"", name.0),
                     Some("If the source is gone, pass force => true."),
                 );
-                OrochiError::NotDone { what, sqlstate: failure.sqlstate, detail, hint }.raise();
+                OrochiError::OperationFailed { what, sqlstate: failure.sqlstate, detail, hint }.raise();
             }
             warn_of_leftovers(&mirror, detail);
         }

@@ -74,7 +74,7 @@ impl Target {
         fence::check().or_raise();
         let execute = |statement: &Statement| {
             let distribute = || cluster::write::copy::fill(statement, hypertable::copy::router).or_raise();
-            let rows = (!cluster::write::is_alone()).then(distribute).flatten();
+            let rows = (!cluster::write::is_standalone()).then(distribute).flatten();
             let rows = rows
                 .or_else(|| hypertable::copy::execute(statement))
                 .or_else(|| columnar::copy::is_wanted().then(|| columnar::copy::execute(statement)).flatten())

@@ -41,7 +41,7 @@ pub fn start(mirror: i32, owner: Oid) -> bool {
 pub extern "C-unwind" fn orochi_mirror_main(argument: Datum) {
     let packed = argument.value() as u64;
     let Ok(id) = BackgroundWorker::get_extra().parse() else { return };
-    process::leave_threads_at_exit();
+    crate::pg::server::threads::skip_destructors_at_exit();
     worker::begin_as(Oid::from((packed >> 32) as u32), Oid::from(packed as u32));
     let _protection = ExitOnExhaustion::enter(None);
     worker::in_transaction(|| {

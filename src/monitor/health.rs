@@ -150,7 +150,7 @@ pub fn try_rows<R>(
         Spi::connect(|client| client.select(text, None, &[])?.filter_map(|row| read(&row).transpose()).collect())
     };
     let without_jit = || server::with_setting(c"jit", Some(c"off"), select);
-    subtransaction::look(|| server::with_system_names(without_jit)).map(Result::unwrap_or_default)
+    subtransaction::probe(|| server::with_system_names(without_jit)).map(Result::unwrap_or_default)
 }
 
 /// What to do when the library is not preloaded.

@@ -11,7 +11,7 @@ pub trait FaultExt {
 
 impl FaultExt for Fault {
     fn at(&self, what: String) -> OrochiError {
-        OrochiError::NotDone { what, sqlstate: sqlstate(self), detail: self.detail(), hint: Some(self.hint()) }
+        OrochiError::OperationFailed { what, sqlstate: sqlstate(self), detail: self.detail(), hint: Some(self.hint()) }
     }
 }
 

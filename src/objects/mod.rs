@@ -3,9 +3,9 @@
 //! Backends run no async runtime. They ask a worker of Orochi, through a socket in the data directory, and wait interruptibly.
 //!
 //! - [`settings`]: the configuration. [`fault`]: errors. [`state`]: the rows of `orochi.health()`.
-//! - [`ask`]: the interface for backends. [`wait_policy`]: who may wait. [`worker`]: the process that runs the client, [`orochi_objects`].
+//! - [`client`]: the interface for backends. [`wait_policy`]: who may wait. [`worker`]: the process that runs the client, [`orochi_objects`].
 
-pub mod ask;
+pub mod client;
 pub mod fault;
 mod setting_enums;
 pub mod settings;

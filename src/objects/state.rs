@@ -1,7 +1,7 @@
 //! The object store in `orochi.health()`.
 
 use super::fault::Fault;
-use super::{ask, settings};
+use super::{client, settings};
 use crate::monitor::health::{HealthRow, Status};
 use crate::pg::catalog::roles;
 use crate::pg::executor::select;
@@ -25,7 +25,7 @@ pub fn check(rows: &mut Vec<HealthRow>) {
         let detail = format!("The object store cannot be used, because {setting} is not set.");
         rows.push(HealthRow::new(CHECK, Status::Warn, detail).hint("Set it and reload the configuration."));
     } else if settings::are_complete() {
-        let outcome = ask::self_test();
+        let outcome = client::self_test();
         WAS_UNREACHABLE.set(matches!(&outcome, Err(fault) | Ok((Err((_, fault)), _)) if fault.is_transient()));
         rows.push(match outcome {
             Ok((Ok(()), None)) => {

@@ -1,6 +1,6 @@
 //! Streams an object of unknown size. It appears completely or not at all.
 
-use super::ask::{Dedicated, Objects};
+use super::client::{Dedicated, Objects};
 use super::fault::Fault;
 use orochi_objects::message::{Answer, Part, Request, Upload};
 

@@ -13,7 +13,7 @@ pub fn new(sqlstate: PgSqlErrorCode, what: String, cause: impl ToString, hint: O
     let [what, mut detail] = [what, format!("{}.", cause.to_string().trim_end_matches('.'))]
         .map(|text| encoding::message(text.as_bytes()).to_string_lossy().into_owned());
     detail.get_mut(..1).into_iter().for_each(str::make_ascii_uppercase);
-    OrochiError::NotDone { what, sqlstate, detail, hint }
+    OrochiError::OperationFailed { what, sqlstate, detail, hint }
 }
 
 fn sqlstate(error: &io::Error, of_format: PgSqlErrorCode) -> PgSqlErrorCode {

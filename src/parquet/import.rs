@@ -39,7 +39,7 @@ pub fn import(statement: &Statement) -> Result<u64, OrochiError> {
 }
 
 fn load_on_cluster(statement: &Statement) -> Option<u64> {
-    if write::is_alone() { None } else { write::copy::fill(statement, hypertable::copy::router).or_raise() }
+    if write::is_standalone() { None } else { write::copy::fill(statement, hypertable::copy::router).or_raise() }
 }
 
 fn load_datums(statement: &Statement, table: Rel, files: Files) -> u64 {

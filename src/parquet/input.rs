@@ -4,7 +4,7 @@ use super::errors;
 use super::location::Location;
 use crate::datasets::object::Version;
 use crate::datasets::{local, s3};
-use crate::objects::ask::Objects;
+use crate::objects::client::Objects;
 use crate::objects::fault::FaultExt;
 use crate::pg::check_for_interrupts;
 use crate::pg::copy::client;

@@ -27,7 +27,7 @@ pub struct ImportOptions {
 
 impl ImportOptions {
     pub fn of(statement: &Statement) -> Result<Self, OrochiError> {
-        let given = Given::new(statement, "FROM", &[IMPORT, NATIVE].concat())?;
+        let given = RawOptions::new(statement, "FROM", &[IMPORT, NATIVE].concat())?;
         let by_position = given.choice("match_by", &["name", "position"])? == Some("position");
         let extra = given.choice("extra_fields", &["error", "ignore"])?;
         let allows_extra = extra.map_or(statement.has_column_list() && !by_position, |choice| choice == "ignore");
@@ -48,7 +48,7 @@ pub struct ExportOptions {
 impl ExportOptions {
     pub fn of(statement: &Statement) -> Result<Self, OrochiError> {
         const LEVEL: &str = "compression_level";
-        let given = Given::new(statement, "TO", &EXPORT)?;
+        let given = RawOptions::new(statement, "TO", &EXPORT)?;
         let codec = match given
             .choice("compression", &["snappy", "zstd", "gzip", "lz4", "lz4_raw", "uncompressed", "none"])?
         {
@@ -68,9 +68,9 @@ impl ExportOptions {
     }
 }
 
-struct Given(Vec<(String, String)>);
+struct RawOptions(Vec<(String, String)>);
 
-impl Given {
+impl RawOptions {
     fn new(statement: &Statement, direction: &str, known: &[&str]) -> Result<Self, OrochiError> {
         let options = statement.options();
         for (index, (name, _)) in options.iter().enumerate() {

@@ -12,7 +12,7 @@ use pgrx::{Spi, spi};
 use std::ffi::CStr;
 
 /// The state of a table before its conversion.
-pub struct Before {
+pub struct OriginalTable {
     /// Its rows, unless it never had any.
     pub rows: Option<StandIn>,
     pub is_columnar: bool,
@@ -25,17 +25,17 @@ pub fn partition_table(
     strategy: Strategy,
     column: AttrNumber,
     function: &CStr,
-) -> Result<Before, spi::Error> {
+) -> Result<OriginalTable, spi::Error> {
     let open = OpenRel::table(table, LockMode::NoLock);
     let is_columnar = am::is_columnar(open.rel().raw());
-    write_buffer::settle(open.rel());
+    write_buffer::flush_table(open.rel());
     // Deleted rows may be visible to older snapshots.
     let has_file = open.rel().physical_blocks() > 0;
     drop(open);
     let rows = has_file.then(|| StandIn::take_rows(table, function));
     repartition::partition_by(table, strategy, column, function);
     foreign_keys(table)?.into_iter().for_each(inherit_foreign_key);
-    Ok(Before { rows, is_columnar })
+    Ok(OriginalTable { rows, is_columnar })
 }
 
 /// Resets a storage parameter that has its default value. Some programs always set it, and a partitioned table cannot have any.

@@ -116,7 +116,7 @@ fn check_wide_publications(table: Oid, aim: &ConversionTarget) -> Result<(), spi
         return Ok(());
     };
     if let Some(slot) = one(SLOT, &[])? {
-        OrochiError::NotDone {
+        OrochiError::OperationFailed {
             what: format!("cannot make table {} {}", sql_name(table), aim.table),
             sqlstate: pgrx::PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
             detail: format!("Publication \"{name}\" would publish its changes under partition names, which the consumer of slot \"{slot}\" may not know."),

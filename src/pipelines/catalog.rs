@@ -169,7 +169,8 @@ pub fn advance(pipeline: i64, before: &Checkpoints, progress: &[Progress]) {
 /// Aborts a batch that conflicts with a concurrent change.
 pub fn superseded(what: String) -> ! {
     let sqlstate = PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE;
-    OrochiError::NotDone { what, sqlstate, detail: "The current batch was rolled back.".into(), hint: None }.raise()
+    OrochiError::OperationFailed { what, sqlstate, detail: "The current batch was rolled back.".into(), hint: None }
+        .raise()
 }
 
 /// Stores the end positions that lag is measured against.

@@ -17,7 +17,7 @@ pub const OWNERSHIP: Ownership = Ownership { forbid_drop, transfer };
 fn forbid_drop(roles: Vec<Oid>) {
     let query = "SELECT string_agg(format('owner of pipeline %s (%s)', pipeline_id, name), E'\\n' ORDER BY pipeline_id) FROM orochi.pipelines WHERE owner = ANY ($1)";
     if let Some(pipelines) = done(as_superuser(|| Spi::get_one_with_args::<String>(query, &[roles.into()]))) {
-        OrochiError::NotDone {
+        OrochiError::OperationFailed {
             what: "role cannot be dropped because some pipelines depend on it".into(),
             sqlstate: PgSqlErrorCode::ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST,
             detail: pipelines,

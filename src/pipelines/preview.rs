@@ -60,7 +60,7 @@ fn preview_pipeline(
         return TableIterator::new(lines);
     }
     let what = || format!("could not preview pipeline {pipeline_id}");
-    let fail = |sqlstate, detail| OrochiError::NotDone { what: what(), sqlstate, detail, hint: None };
+    let fail = |sqlstate, detail| OrochiError::OperationFailed { what: what(), sqlstate, detail, hint: None };
     let unready = |detail| fail(PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, detail);
     let definition = sql::find(pipeline_id).definition;
     let missing = definition.options.missing(definition.source, definition.format);
@@ -75,7 +75,7 @@ fn preview_pipeline(
         }
         let preview = Preview { mapping, checkpoints, limit, lines: Vec::new(), bytes: 0 };
         // The subtransaction is always rolled back, with whatever expressions have written.
-        let lines = subtransaction::look(|| server::with_setting(c"lock_timeout", None, || preview.run(&definition)));
+        let lines = subtransaction::probe(|| server::with_setting(c"lock_timeout", None, || preview.run(&definition)));
         lines.unwrap_or_else(|failure| failure.raise_as(what())).unwrap_or_else(|trouble| unready(trouble.what).raise())
     }))
 }

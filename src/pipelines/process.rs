@@ -40,7 +40,7 @@ pub extern "C-unwind" fn orochi_pipeline_main(argument: Datum) {
     let packed = argument.value() as u64;
     let (database, owner) = (Oid::from((packed >> 32) as u32), Oid::from(packed as u32));
     let Ok(pipeline) = BackgroundWorker::get_extra().parse::<i64>() else { return };
-    server::process::leave_threads_at_exit();
+    crate::pg::server::threads::skip_destructors_at_exit();
     retain_batch_memory();
     worker::begin_as(database, owner);
     let backoff = Backoff::inherit(database, pipeline);

@@ -166,7 +166,7 @@ fn read(id: i64, locking: &str) -> Pipeline {
         }
         .raise()
     };
-    if !server::has_rights_of(pipeline.definition.owner) {
+    if !server::has_privileges_of(pipeline.definition.owner) {
         OrochiError::Forbidden { what: format!("must be owner of pipeline {id}") }.raise();
     }
     pipeline
@@ -194,7 +194,7 @@ impl Pipeline {
         let started = Instant::now();
         while self.process.is_some_and(is_worker) {
             if started.elapsed() > WORKER_EXIT_TIMEOUT {
-                OrochiError::NotDone {
+                OrochiError::OperationFailed {
                     what: format!("could not stop the worker of pipeline {}", self.id),
                     sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_IN_USE,
                     detail: format!("The worker did not exit within {} seconds.", WORKER_EXIT_TIMEOUT.as_secs()),
@@ -242,7 +242,7 @@ fn change(action: &str, pipeline: i64, state: &str, from: &[&str]) {
             return known;
         }
         if !from.contains(&known.state.as_str()) {
-            OrochiError::NotDone {
+            OrochiError::OperationFailed {
                 what: format!("pipeline {pipeline} is not {}", from.join(" or ")),
                 sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
                 detail: format!("The pipeline's state is \"{}\".", known.state),

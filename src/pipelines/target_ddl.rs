@@ -1,7 +1,7 @@
 //! Changes of a pipeline's target table. Clearing `pid` fences the worker: its batch cannot commit, and it exits.
 
 use super::{catalog, owners};
-use crate::cluster::tables::others;
+use crate::cluster::tables::call_propagation;
 use crate::partitioning::parts::{Conversion, FollowUp, Stage};
 use crate::pg::catalog::{relation_exists, relations};
 use crate::pg::error::OrochiError;
@@ -35,9 +35,13 @@ pub fn around_conversion(kind: Conversion, table: Oid, make_local: &mut dyn FnMu
         return make_local();
     }
     let name = relations::sql_name(table);
-    let remote = others::ask(table, "SELECT name FROM orochi.pipelines WHERE target = pg_catalog.to_regclass($1)", &[]);
+    let remote = call_propagation::ask(
+        table,
+        "SELECT name FROM orochi.pipelines WHERE target = pg_catalog.to_regclass($1)",
+        &[],
+    );
     if let Some(pipeline) = remote.first() {
-        OrochiError::NotDone {
+        OrochiError::OperationFailed {
             what: format!("cannot change the distribution of table {name}"),
             sqlstate: PgSqlErrorCode::ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST,
             detail: format!("Pipeline \"{pipeline}\" on another node loads the table, and would be dropped."),

@@ -1,6 +1,6 @@
 //! Plans equivalent forms of a statement and keeps the cheapest. Each stage rewrites the best form of the stage before it.
 
-use super::joined_subqueries::{self, Form, Planner, is_cheaper};
+use super::decorrelation::{self, Form, Planner, is_cheaper};
 use super::{cte_inlining, settings};
 use crate::columnar::am;
 use crate::execution;
@@ -32,7 +32,7 @@ fn only_reads(levels: &[Ref<Query>]) -> bool {
 pub unsafe extern "C-unwind" fn copy_if_any(query: *mut Query) -> *mut Query {
     // SAFETY: the rewriter returns well-formed trees, which live until planning ends.
     let statement = unsafe { Ref::of(query) };
-    let has_aggregates = settings::enable_joined_subqueries() && joined_subqueries::has_any(statement);
+    let has_aggregates = settings::enable_joined_subqueries() && decorrelation::has_any(statement);
     let levels = statement.levels();
     let entries = || levels.iter().flat_map(|&level| level.entries());
     let has_others = levels.iter().any(|level| level.hasSubLinks || level.hasTargetSRFs || !level.cteList.is_null())
@@ -58,7 +58,7 @@ impl Search {
     fn consider(&mut self, query: Ref<Query>, form: Option<Form>) {
         // SAFETY: the planner consumes a copy, with the arguments of the hook.
         unsafe {
-            let plan = joined_subqueries::plan(
+            let plan = decorrelation::plan(
                 self.planner,
                 query.copy().raw(),
                 form.as_ref(),
@@ -100,17 +100,17 @@ pub unsafe extern "C-unwind" fn cheapest(
     let is_analytical = execution::planning::has_scans() && only_reads(&search.query.levels());
     if settings::enable_joined_subqueries() {
         let original = search.query;
-        if joined_subqueries::has_any(original) {
+        if decorrelation::has_any(original) {
             for form in [Form::Lateral, Form::Grouped, Form::Restricted] {
-                if let Some(other) = joined_subqueries::alternative(original, form) {
+                if let Some(other) = decorrelation::alternative(original, form) {
                     search.consider(other, Some(form));
                 }
             }
         }
-        for rewrite in joined_subqueries::REWRITES {
+        for rewrite in decorrelation::REWRITES {
             if is_analytical
                 && search.is_worthwhile()
-                && let Some(other) = joined_subqueries::rewritten(search.query, rewrite)
+                && let Some(other) = decorrelation::rewritten(search.query, rewrite)
             {
                 search.consider(other, search.form);
             }

@@ -4,10 +4,10 @@
 pub mod alternatives;
 mod column_pruning;
 mod cte_inlining;
+pub mod decorrelation;
 pub mod dependent_keys;
 pub mod infallible;
 pub mod join_sizes;
-pub mod joined_subqueries;
 mod nesting;
 pub mod one_partition;
 pub mod set_operations;

@@ -18,7 +18,7 @@ fn find_append(plan: Ref<PlannedStmt>) -> Option<Ref<Append>> {
     outer_chain(plan).find_map(|node| node.node().cast())
 }
 
-/// Whether a plan needs [`count_one`]. Called for every plan, and raises nothing.
+/// Whether a plan needs [`charge_one_partition`]. Called for every plan, and raises nothing.
 ///
 /// # Safety
 /// `plan` must be a finished plan.
@@ -33,7 +33,7 @@ pub unsafe fn may_concern(plan: *mut PlannedStmt) -> bool {
 /// # Safety
 /// `plan` must be a finished plan whose tables are locked.
 #[pgrx::pg_guard]
-pub unsafe extern "C-unwind" fn count_one(plan: *mut PlannedStmt) {
+pub unsafe extern "C-unwind" fn charge_one_partition(plan: *mut PlannedStmt) {
     // SAFETY: a finished plan is well-formed, and the handle does not outlive the call.
     let plan = unsafe { Ref::of(plan) };
     let Some(append) = find_append(plan) else { return };

@@ -50,7 +50,7 @@ fn follow(statement: NodeRef, work: &mut FollowUp) {
 fn check(publication: &Publication, listed: &[Option<Oid>]) -> Result<(), OrochiError> {
     let name = &publication.name;
     if let Some(table) = internal_tables(publication).find(|table| listed.contains(&Some(*table))) {
-        return Err(OrochiError::NotDone {
+        return Err(OrochiError::OperationFailed {
             what: format!("cannot add table {} to publication \"{name}\"", sql_name(table)),
             sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
             detail: "Internal tables of Orochi and of continuous aggregates are never published.".into(),

@@ -44,7 +44,7 @@ fn open(relation: Oid) -> Option<OpenRel> {
 fn measure(mut row: Value) -> Option<Value> {
     check_for_interrupts();
     let oid = Oid::from(row["chunk"].as_u64()? as u32);
-    write_buffer::settle(open(oid)?.rel());
+    write_buffer::flush_table(open(oid)?.rel());
     let chunk = Chunk::measure(oid)?;
     let indexes = disk_usage::indexes(oid)?;
     let stored = chunk.local_bytes.saturating_sub(indexes.unsigned_abs()) + chunk.object_bytes;
@@ -61,7 +61,7 @@ fn measure(mut row: Value) -> Option<Value> {
 fn remote_chunks(map: &ClusterMap, group: &str, table: &str) -> Result<Vec<Value>, OrochiError> {
     let nodes: BTreeSet<_> = map.groups.get(group).into_iter().flatten().filter(|node| **node != map.me).collect();
     if !nodes.is_empty() && map.cluster_version < Version::V2 {
-        return Err(OrochiError::NotDone {
+        return Err(OrochiError::OperationFailed {
             what: format!("cannot measure distributed table {table} during a rolling upgrade"),
             sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
             detail: format!("The cluster version is {}, but {} is required.", map.cluster_version, Version::V2),

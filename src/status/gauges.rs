@@ -86,7 +86,7 @@ pub fn measure(metrics: &mut Vec<MetricRow>) {
     }
     let database = database::name(database::current());
     for (source, report, gauges) in SOURCES {
-        let rows = subtransaction::look(report);
+        let rows = subtransaction::probe(report);
         let up = MetricRow::new("source_up", rows.is_ok().into(), "1 if this group of gauges could be read.");
         metrics.push(up.label("database", database.clone()).label("source", *source));
         metrics.extend(rows.iter().flatten().flat_map(|row| gauges.iter().filter_map(|gauge| gauge.sample(row))));

@@ -30,7 +30,7 @@ pub fn query(sql: &str) -> Vec<Value> {
 /// Without the extension, anyone could own a schema named `orochi`.
 pub fn require_extension() {
     if !database::has_extension(EXTENSION) {
-        OrochiError::NotDone {
+        OrochiError::OperationFailed {
             what: "extension \"orochi\" is not installed in this database".into(),
             sqlstate: PgSqlErrorCode::ERRCODE_UNDEFINED_OBJECT,
             detail: "orochi.http_databases selects the databases to monitor.".into(),

@@ -49,7 +49,7 @@ impl Chunk {
                 chunk.compressed_bytes += meta.len();
                 chunk.uncompressed_bytes += meta.plain_bytes;
                 chunk.stripe_rows += u64::from(meta.row_count);
-                if let Some(object) = meta.far {
+                if let Some(object) = meta.cold {
                     chunk.object_bytes += object.len;
                     chunk.tier = if object.frozen { 3 } else { 2 };
                 }
@@ -67,7 +67,7 @@ pub fn by_tier() -> Vec<Value> {
         // A subtransaction for each, so that thousands of chunks do not fill the lock table.
         let chunks = leaves.map(|oid| {
             check_for_interrupts();
-            subtransaction::look(|| Chunk::measure(Oid::from(oid as u32))).ok().flatten()
+            subtransaction::probe(|| Chunk::measure(Oid::from(oid as u32))).ok().flatten()
         });
         let Some(chunks) = chunks.collect::<Option<Vec<_>>>() else {
             rows.push(json!({"table": table["name"], "tier": "unavailable"}));

@@ -41,7 +41,7 @@ impl Group {
 }
 
 fn buffer_full() -> OrochiError {
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: "too many rows in one group of a time-series aggregate".into(),
         sqlstate: PgSqlErrorCode::ERRCODE_PROGRAM_LIMIT_EXCEEDED,
         detail: format!(

@@ -63,5 +63,5 @@ pub fn describe(error: Error) -> OrochiError {
                  Days and months are added in the session's time zone: for UTC days, use '24 hours'.",
         ),
     };
-    OrochiError::NotDone { what, sqlstate, detail, hint: Some(hint) }
+    OrochiError::OperationFailed { what, sqlstate, detail, hint: Some(hint) }
 }

@@ -9,7 +9,7 @@ use super::retention::{self, EXPIRED};
 use super::{holders, publisher};
 use crate::columnar::store::Store;
 use crate::columnar::{am, stripe};
-use crate::objects::ask::Objects;
+use crate::objects::client::Objects;
 use crate::objects::{blob, fault::Fault, fault::FaultExt, settings as objects};
 use crate::pg::error::{OrRaise, OrochiError, done};
 use crate::pg::pg_sys::Oid;
@@ -53,7 +53,7 @@ fn has_work() -> bool {
 fn clean(context: &JobContext) -> JobReport {
     let mut report = JobReport::default();
     // health() says why the object store cannot be reached.
-    if !server::transaction(has_work) || crate::objects::ask::probe().is_err() {
+    if !server::transaction(has_work) || crate::objects::client::probe().is_err() {
         return report;
     }
     publisher::publish_others(context, |other| !other.connectable);
@@ -138,7 +138,7 @@ fn queue_unused(group: &Group) {
     let unused = unused.map_err(|fault| fault.at("could not list objects".into())).or_raise();
     if let Some(table) = &table {
         // Cancel standby queries that may still need the objects.
-        horizon::tell_standbys_of_all(table.rel());
+        horizon::log_recovery_conflict_at_horizon(table.rel());
     }
     let note =
         "INSERT INTO orochi_internal.unused_object (key, unused_lsn) SELECT k, pg_catalog.pg_current_wal_insert_lsn()
@@ -169,7 +169,8 @@ fn has_changed_owner(group: &Group) -> bool {
 fn in_use(table: &OpenRel, group: u64) -> Vec<i64> {
     let store = am::is_columnar(table.rel().raw()).then(|| Store::open(table.rel())).flatten();
     let found = store.map(|store| stripe::cold_blobs_in_use(&store).or_raise()).unwrap_or_default();
-    let mut numbers: Vec<_> = found.iter().filter(|far| far.group == group).map(|far| i64::from(far.number)).collect();
+    let mut numbers: Vec<_> =
+        found.iter().filter(|cold| cold.group == group).map(|cold| i64::from(cold.number)).collect();
     numbers.sort_unstable();
     numbers.dedup();
     numbers

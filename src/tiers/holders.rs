@@ -7,7 +7,7 @@
 
 use super::publisher;
 use super::retention::{self, EXPIRED};
-use crate::objects::ask::Objects;
+use crate::objects::client::Objects;
 use crate::objects::fault::{Fault, FaultExt};
 use crate::objects::{blob, settings};
 use crate::pg::error::{OrRaise, done};

@@ -111,7 +111,7 @@ fn check(table: Oid) {
         .raise();
     }
     open.unlock(LockMode::AccessShare);
-    let reachable = if objects::settings::are_complete() { objects::ask::probe() } else { Err(Fault::NotSet) };
+    let reachable = if objects::settings::are_complete() { objects::client::probe() } else { Err(Fault::NotSet) };
     reachable.map_err(|fault| fault.at(format!("could not move table \"{name}\" to another tier"))).or_raise();
 }
 

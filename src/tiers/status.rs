@@ -30,10 +30,10 @@ impl Placement {
             let stripes = store.map(|store| stripe::list(&store, LatestMvcc::take().snap()).or_raise());
             for described in stripes.unwrap_or_default() {
                 placement.stripes += 1;
-                if let Some(far) = described.meta.far {
+                if let Some(cold) = described.meta.cold {
                     placement.cold_stripes += 1;
-                    placement.cold_bytes += far.len;
-                    placement.tier = if far.frozen { Tier::Frozen } else { Tier::Cold };
+                    placement.cold_bytes += cold.len;
+                    placement.tier = if cold.frozen { Tier::Frozen } else { Tier::Cold };
                 }
             }
         }

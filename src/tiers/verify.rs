@@ -3,10 +3,10 @@
 use super::tables_of;
 use crate::columnar::am;
 use crate::columnar::store::Store;
-use crate::columnar::stripe::far::failures::{self, Access};
-use crate::columnar::stripe::{self, Described, far};
-use crate::objects::ask::Objects;
+use crate::columnar::stripe::cold::failures::{self, Access};
+use crate::columnar::stripe::{self, StripeDescriptor, cold};
 use crate::objects::blob::{self, Block, PART};
+use crate::objects::client::Objects;
 use crate::objects::{fault::Fault, fault::FaultExt, settings};
 use crate::pg::error::{OrRaise, OrochiError, done};
 use crate::pg::executor::select;
@@ -69,14 +69,14 @@ fn verify_table(table: Oid, checksums: bool) -> Result<Vec<Checked>, OrochiError
     Ok(objects)
 }
 
-fn verify_stripe(store: &Store, described: Described, checksums: bool) -> Result<Vec<Checked>, OrochiError> {
-    let Some(source) = described.meta.far else { return Ok(Vec::new()) };
+fn verify_stripe(store: &Store, described: StripeDescriptor, checksums: bool) -> Result<Vec<Checked>, OrochiError> {
+    let Some(source) = described.meta.cold else { return Ok(Vec::new()) };
     let fail = |fault: Fault| fault.at(format!("could not verify the objects of table \"{}\"", store.table().name()));
     let mut blocks = if checksums { blocks(store, described)? } else { Vec::new() }.into_iter().peekable();
     // The downloaded bytes from offset `start` on, because a block can span objects.
     let (mut objects, mut pending, mut start) = (Vec::new(), Vec::new(), 0);
     for range in blob::parts(0..source.len) {
-        let (key, bytes) = (far::key(&source, range.start / PART), range.end - range.start);
+        let (key, bytes) = (cold::key(&source, range.start / PART), range.end - range.start);
         let status = inspect(&key, bytes, checksums.then_some(&mut pending)).map_err(fail)?;
         objects.push(Checked { key, bytes, status });
         if status != OK {
@@ -85,8 +85,8 @@ fn verify_stripe(store: &Store, described: Described, checksums: bool) -> Result
         while let Some(block) = blocks.next_if(|block| block.range().end <= range.end) {
             if block.offset >= start && !block.is_intact(start, &pending) {
                 let fault =
-                    Fault::ChecksumMismatch { key: settings::prefix() + &far::key(&source, block.offset / PART) };
-                failures::record(store.table().oid(), far::blob_id(&source), Access::Block(block), &fault);
+                    Fault::ChecksumMismatch { key: settings::prefix() + &cold::key(&source, block.offset / PART) };
+                failures::record(store.table().oid(), cold::blob_id(&source), Access::Block(block), &fault);
                 objects.iter_mut().skip((block.offset / PART) as usize).for_each(|object| object.status = CORRUPTED);
             }
         }
@@ -119,10 +119,10 @@ fn inspect(key: &str, bytes: u64, content: Option<&mut Vec<u8>>) -> Result<&'sta
 }
 
 /// All vectors of a stripe, which follow each other without gaps.
-fn blocks(store: &Store, described: Described) -> Result<Vec<Block>, OrochiError> {
+fn blocks(store: &Store, described: StripeDescriptor) -> Result<Vec<Block>, OrochiError> {
     let (open, mut blocks) = (stripe::open_described(store, described)?, Vec::new());
     for column in 0..open.footer().columns().len() {
-        blocks.extend(open.directory(store, column)?.entries().iter().map(far::block));
+        blocks.extend(open.directory(store, column)?.entries().iter().map(cold::block));
     }
     Ok(blocks)
 }

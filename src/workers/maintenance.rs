@@ -45,7 +45,7 @@ pub fn run(argument: u64) {
     worker::begin(Some(pg_sys::Oid::from(slot.database())));
     process::start_heartbeat();
     // A writer that waits for the mover's processor may be the one that flushes the WAL for all.
-    server::process::let_others_go_first();
+    server::process::enable_yielding();
     Maintenance::new(registry, slot, index).serve();
 }
 

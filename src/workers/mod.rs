@@ -68,7 +68,7 @@ pub fn ask() {
     if registry.ask(server::database::current().to_u32()) {
         registry.wake_launcher();
         // Where all workers rest, nobody else watches the launcher.
-        watcher::look(registry, now(), |view| view.slot == registry::LAUNCHER);
+        watcher::poll(registry, now(), |view| view.slot == registry::LAUNCHER);
     }
 }
 

@@ -66,7 +66,7 @@ impl Due {
 }
 
 /// Maintenance workers that may run at the same time: half of the server's worker processes, the launcher included.
-pub fn most_workers(processes: usize) -> usize {
+pub fn max_workers(processes: usize) -> usize {
     (processes / 2).saturating_sub(1).max(1)
 }
 
@@ -131,7 +131,7 @@ impl Planner {
         let free = situation.processes.saturating_sub(situation.others + 1 + live);
         // The only worker may have the last process: it ends as soon as it has looked.
         let spare = if live == 0 && free <= RESERVED_WORKERS { 0 } else { RESERVED_WORKERS };
-        let room = free.saturating_sub(spare).min(most_workers(situation.processes).saturating_sub(live));
+        let room = free.saturating_sub(spare).min(max_workers(situation.processes).saturating_sub(live));
         let room = if live == 0 && spare == 0 { room.min(1) } else { room };
         let starts = room.min(STARTING_LIMIT.saturating_sub(starting)).min(due.len());
         actions.extend(due[..starts].iter().map(|due| Action::Start { database: due.database, slot: due.slot }));
@@ -352,7 +352,7 @@ mod tests {
     fn the_number_that_is_named_suffices() {
         for (workers, others) in [(1, 0), (1, 9), (5, 1), (60, 40)] {
             let processes = processes_for(workers, others);
-            assert!(most_workers(processes) >= workers && processes - others - 1 - workers >= RESERVED_WORKERS);
+            assert!(max_workers(processes) >= workers && processes - others - 1 - workers >= RESERVED_WORKERS);
         }
     }
 

@@ -49,19 +49,19 @@ pub fn init() {
         GucFlags::UNIT_MS,
     );
     // Cached here, so that sessions need not ask the operating system.
-    found_processors();
+    detected_cpus();
 }
 
-/// `orochi.processors`, or the detected CPU count if it is 0.
-pub fn processors() -> i32 {
+/// `orochi.cpus`, or the detected CPU count if it is 0.
+pub fn cpus() -> i32 {
     match PROCESSORS.get() {
-        0 => found_processors(),
+        0 => detected_cpus(),
         count => count,
     }
 }
 
 /// Number of CPUs available to this process.
-fn found_processors() -> i32 {
+fn detected_cpus() -> i32 {
     static FOUND: OnceLock<i32> = OnceLock::new();
     *FOUND.get_or_init(|| available_parallelism().map_or(1, |count| count.get().try_into().unwrap_or(i32::MAX)))
 }

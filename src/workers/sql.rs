@@ -98,7 +98,7 @@ fn start_workers() -> bool {
         .report(PgLogLevel::WARNING);
         return false;
     };
-    watcher::look(registry, clock::now(), |_| true);
+    watcher::poll(registry, clock::now(), |_| true);
     let current = database::current().to_u32();
     register_xact_callback(PgXactCallbackEvent::Commit, move || {
         registry.ask_for_look(current);

@@ -24,13 +24,13 @@ impl Watcher {
         let pause = clock::between(self.last_round, now);
         self.last_round = now;
         if pause <= settings::worker_heartbeat_timeout().max(3 * PERIOD) {
-            look(registry, now, mine);
+            poll(registry, now, mine);
         }
     }
 }
 
 /// Tells the silent ones among the workers that `mine` selects to end, and gives up lost starts.
-pub fn look(registry: &Registry, now: i64, mine: impl Fn(&View) -> bool) {
+pub fn poll(registry: &Registry, now: i64, mine: impl Fn(&View) -> bool) {
     let timeout = settings::worker_heartbeat_timeout();
     let views = registry.views().into_iter().chain(services::views(registry)).chain([registry.detached_view()]);
     for view in &views.filter(|view| mine(view)).collect::<Vec<_>>() {

@@ -80,7 +80,7 @@ fn create_lists(build: &Build, memory: usize) -> usize {
     let (rows, name) = (sample.population, build.index.name());
     let megabytes = |samples: usize| (samples.min(rows) * per_sample + wanted.min(rows) * per_list).div_ceil(1 << 20);
     if wanted.min(rows) > max_lists {
-        OrochiError::NotDone {
+        OrochiError::OperationFailed {
             what: format!("maintenance_work_mem is too small to build index \"{name}\""),
             sqlstate: ERRCODE_PROGRAM_LIMIT_EXCEEDED,
             detail: format!("{wanted} lists need at least {} MB.", megabytes(wanted)),

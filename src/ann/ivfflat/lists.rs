@@ -86,7 +86,7 @@ impl Lists {
         };
         let lists = Self::with_meta(index, meta);
         if lists.lists_per_page() == 0 || lists.layout.capacity == 0 {
-            OrochiError::NotDone {
+            OrochiError::OperationFailed {
                 what: format!("entries of ivfflat index \"{}\" do not fit on a page", index.name()),
                 sqlstate: ERRCODE_PROGRAM_LIMIT_EXCEEDED,
                 detail: format!("A vector of {} dimensions takes {} bytes.", space.dimensions, space.bytes()),

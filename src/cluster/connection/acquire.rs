@@ -52,7 +52,7 @@ pub fn to_autocommit(id: NodeId) -> Result<Rc<Link>, OrochiError> {
         LINKS.with_borrow_mut(|links| links.remove(&id));
     }
     if server::in_recovery() {
-        return Err(OrochiError::NotDone {
+        return Err(OrochiError::OperationFailed {
             what: format!("cannot use node {id} during recovery"),
             sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
             detail: "A standby does not coordinate distributed statements, because its own shards may lag.".into(),
@@ -82,7 +82,7 @@ fn check_new(id: NodeId) -> Result<(), OrochiError> {
     if !REFUSES_NEW.get() {
         return Ok(());
     }
-    Err(OrochiError::NotDone {
+    Err(OrochiError::OperationFailed {
         what: format!("could not extend the transaction snapshot to node {id}"),
         sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
         detail: "The node was unreachable when the transaction began.".into(),

@@ -263,7 +263,7 @@ impl QueueEntry {
             let left = wait_limit.checked_sub(began.elapsed()).map_or(interval, |left| left + FIRST_POLL_INTERVAL);
             process::wait(interval.min(left));
             if !wait_limit.is_zero() && began.elapsed() > wait_limit {
-                return Err(OrochiError::NotDone {
+                return Err(OrochiError::OperationFailed {
                     what: "canceling statement due to lock timeout".into(),
                     sqlstate: PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE,
                     detail: "The statement was waiting for a connection to another node.".into(),
@@ -271,7 +271,7 @@ impl QueueEntry {
                 });
             }
             if self.slot.is_canceled.load(Relaxed) || is_limited && began.elapsed() > URGENT_TIMEOUT {
-                return Err(OrochiError::NotDone {
+                return Err(OrochiError::OperationFailed {
                     what: "no connection to another node is available".into(),
                     sqlstate: PgSqlErrorCode::ERRCODE_TOO_MANY_CONNECTIONS,
                     detail: "All connections are held by sessions that may be waiting for this transaction.".into(),

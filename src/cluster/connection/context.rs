@@ -50,7 +50,7 @@ fn is_forwarded(name: &str) -> bool {
 
 /// Whether this is a background worker that acts for no user.
 pub(super) fn is_system_worker(identity: Identity) -> bool {
-    identity.session_user == BOOTSTRAP_SUPERUSER && !replication::is_client_backend()
+    identity.session_user == BOOTSTRAP_SUPERUSER && !crate::pg::server::backend::is_client_backend()
 }
 
 /// What a [`Session`] is built from, in a form that is cheap to read and compare.

@@ -3,7 +3,7 @@
 use super::link::{Link, Request, SessionEvents, WaitError};
 use super::protocol::{Message, Origin};
 use super::wait::{self, WaitLimit};
-use crate::pg::client::libpq::{Answer, Progress, Status, TransactionState};
+use crate::pg::client::libpq::{Progress, QueryResult, Status, TransactionState};
 use crate::pg::error::OrochiError;
 use crate::pg::server;
 use std::ffi::CString;
@@ -55,7 +55,7 @@ impl Link {
     }
 
     /// Waits for a script, and returns its last rows or its first error.
-    pub fn end_script(&self, wait_limit: WaitLimit) -> Result<Result<Option<Answer>, OrochiError>, WaitError> {
+    pub fn end_script(&self, wait_limit: WaitLimit) -> Result<Result<Option<QueryResult>, OrochiError>, WaitError> {
         let mut outcome = Ok(None);
         self.read_script(&mut outcome, wait_limit)?;
         Ok(outcome)
@@ -64,7 +64,7 @@ impl Link {
     /// Can be called again after a timeout.
     fn read_script(
         &self,
-        outcome: &mut Result<Option<Answer>, OrochiError>,
+        outcome: &mut Result<Option<QueryResult>, OrochiError>,
         wait_limit: WaitLimit,
     ) -> Result<(), WaitError> {
         loop {
@@ -112,7 +112,7 @@ impl Link {
     }
 
     /// Waits for the end of what was started, and returns its last rows.
-    pub fn end(&self) -> Result<Option<Answer>, OrochiError> {
+    pub fn end(&self) -> Result<Option<QueryResult>, OrochiError> {
         if self.route.is_some() {
             return Ok(self.next()?.filter(|answer| answer.status() == Status::Rows));
         }
@@ -203,7 +203,7 @@ impl Link {
         }
         if outcome.is_ok() {
             // It came too late.
-            server::forget_cancel();
+            server::clear_cancel();
         }
         // The outcome is final: an interrupt while a notice is reported must not turn it into a failure.
         server::holding_interrupts(Self::deliver_notices);
@@ -211,7 +211,7 @@ impl Link {
     }
 
     /// Executes statements, and returns the last rows.
-    pub fn run(&self, statements: &str) -> Result<Option<Answer>, OrochiError> {
+    pub fn run(&self, statements: &str) -> Result<Option<QueryResult>, OrochiError> {
         self.start(statements)?;
         self.end()
     }

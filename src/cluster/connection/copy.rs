@@ -39,7 +39,7 @@ impl Link {
     }
 
     /// Whether it has not been ended.
-    pub fn takes_rows_of(&self, copy: &CopyIn) -> bool {
+    pub fn is_copying_for(&self, copy: &CopyIn) -> bool {
         self.is_copying.get() && self.is_running(&copy.0)
     }
 
@@ -63,7 +63,7 @@ impl Link {
 
     /// Waits for the end of a COPY, and returns how many rows it has stored.
     pub fn copied(&self, copy: CopyIn) -> Result<u64, OrochiError> {
-        if self.takes_rows_of(&copy) {
+        if self.is_copying_for(&copy) {
             self.end_copy()?;
         }
         let mut rows = 0;

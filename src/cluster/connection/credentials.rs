@@ -79,7 +79,7 @@ pub fn cluster_superuser() -> Option<String> {
 }
 
 fn unreadable(error: io::Error) -> OrochiError {
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: "could not read the cluster secret".into(),
         sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
         detail: format!("{error}."),

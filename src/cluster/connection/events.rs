@@ -79,7 +79,7 @@ fn roll_back(links: &[Rc<Link>], level: i32) {
     let wait_limit = WaitLimit::Until(deadline);
     let name = savepoint(level);
     let script = format!("ROLLBACK TO SAVEPOINT {name}; RELEASE SAVEPOINT {name}");
-    let is_sent = |link: &Rc<Link>| link.calm(deadline) && link.start_script(&script, wait_limit).is_ok();
+    let is_sent = |link: &Rc<Link>| link.cancel_and_drain(deadline) && link.start_script(&script, wait_limit).is_ok();
     let sent: Vec<_> = links.iter().map(is_sent).collect();
     for (link, is_sent) in links.iter().zip(sent) {
         let is_done = is_sent && matches!(link.end_script(wait_limit), Ok(Ok(_)));

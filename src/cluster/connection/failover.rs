@@ -43,7 +43,7 @@ pub fn without_waiting<R>(body: impl FnOnce() -> R) -> R {
 pub fn is_unavailable(error: &OrochiError) -> bool {
     matches!(
         error,
-        OrochiError::NotDone {
+        OrochiError::OperationFailed {
             sqlstate: ERRCODE_CONNECTION_FAILURE | ERRCODE_SQLSERVER_REJECTED_ESTABLISHMENT_OF_SQLCONNECTION,
             ..
         }

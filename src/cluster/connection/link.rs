@@ -8,7 +8,7 @@ use super::protocol::{Caller, Message, Origin, Session};
 use super::statement::Statement;
 use crate::cluster::map::{Node, NodeId};
 use crate::cluster::waits;
-use crate::pg::client::libpq::{Answer, Connection, NoticeHandler};
+use crate::pg::client::libpq::{Connection, NoticeHandler, QueryResult};
 use crate::pg::error::OrochiError;
 use crate::pg::server::process::ExternalFile;
 use pgrx::PgSqlErrorCode;
@@ -139,7 +139,7 @@ impl Link {
         start: impl FnOnce() -> Result<Connection, OrochiError>,
     ) -> Result<Self, OrochiError> {
         let Some(socket) = ExternalFile::reserve() else {
-            return Err(OrochiError::NotDone {
+            return Err(OrochiError::OperationFailed {
                 what: format!("could not connect to node {}", node.id),
                 sqlstate: PgSqlErrorCode::ERRCODE_INSUFFICIENT_RESOURCES,
                 detail: "This session has too many open files.".into(),
@@ -213,7 +213,7 @@ impl Link {
             WaitError::Superseded => "Another server has taken over the node.".into(),
         };
         self.connection.close();
-        OrochiError::NotDone {
+        OrochiError::OperationFailed {
             what: format!("could not reach node {id} at {host}:{port}"),
             sqlstate: PgSqlErrorCode::ERRCODE_CONNECTION_FAILURE,
             detail,
@@ -222,7 +222,7 @@ impl Link {
     }
 
     /// The error that a node has answered with.
-    pub(super) fn failed(&self, answer: &Answer) -> OrochiError {
+    pub(super) fn failed(&self, answer: &QueryResult) -> OrochiError {
         self.forget_remote_state();
         let mut report = answer.report();
         // Class 57P: the other session has been ended, not this one.

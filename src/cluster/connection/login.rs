@@ -83,7 +83,7 @@ pub(super) fn timeout(is_interruptible: bool) -> WaitLimit {
 /// The server that has answered cannot act as the node.
 fn rejected(Node { id, host, port, .. }: &Node, error: OrochiError) -> OrochiError {
     let OrochiError::Reported(report) = error else { return error };
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: format!("could not connect to node {id} at {host}:{port}"),
         sqlstate: PgSqlErrorCode::ERRCODE_SQLSERVER_REJECTED_ESTABLISHMENT_OF_SQLCONNECTION,
         detail: report.detail.unwrap_or(report.message),

@@ -55,7 +55,7 @@ pub use acquire::{refuse_new, to, to_autocommit};
 pub use copy::{CopyIn, copy_row, copy_value};
 pub use link::Link;
 pub use plans::Shape;
-pub(super) use pool::{calm_readers, finish_later, forget_lost, in_transaction, is_unused, may_have_written};
+pub(super) use pool::{cancel_readers, finish_later, forget_lost, in_transaction, is_unused, may_have_written};
 pub use pool::{close_idle, discard, has_written};
 pub use reply::Reply;
 

@@ -7,7 +7,7 @@ use super::conversation::{Envelope, Step};
 use super::protocol::{CALLBACK_SQLSTATE, NOTIFICATION_SQLSTATE, Notification, RELAY_SQLSTATE, SETTINGS_SQLSTATE};
 use super::{callback, pool, remote_settings};
 use crate::cluster::sequence_values;
-use crate::pg::client::libpq::{Answer, NoticeHandler};
+use crate::pg::client::libpq::{NoticeHandler, QueryResult};
 use crate::pg::error::report::Report;
 use crate::pg::server;
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -24,7 +24,7 @@ pub static ALL: NoticeHandler = |notice| receive(notice, true);
 /// For statements such as propagated DDL, whose notices the coordinator raises itself.
 pub static NOTIFICATIONS: NoticeHandler = |notice| receive(notice, false);
 
-fn receive(notice: &Answer, forwards_notices: bool) {
+fn receive(notice: &QueryResult, forwards_notices: bool) {
     let level = match notice.error_field(b'V').as_deref() {
         Some("WARNING") => PgLogLevel::WARNING,
         Some("NOTICE") => PgLogLevel::NOTICE,
@@ -58,7 +58,7 @@ fn receive(notice: &Answer, forwards_notices: bool) {
 }
 
 /// Whether a notice of a propagated statement comes from its work on that node's rows: VERBOSE output, or RAISE in a user's function.
-fn concerns_rows(notice: &Answer, level: PgLogLevel, report: &Report) -> bool {
+fn concerns_rows(notice: &QueryResult, level: PgLogLevel, report: &Report) -> bool {
     match notice.error_field(b'F').as_deref() {
         Some("pl_exec.c") => report
             .context

@@ -9,7 +9,7 @@ use super::reply::Reply;
 use super::statement::Statement;
 use super::wait::{self, WaitLimit};
 use crate::monitor::counters::{self, Counter};
-use crate::pg::client::libpq::{Answer, Status, TransactionState};
+use crate::pg::client::libpq::{QueryResult, Status, TransactionState};
 use crate::pg::error::OrochiError;
 use crate::pg::server::timestamps::Timestamps;
 use std::ffi::CString;
@@ -18,7 +18,7 @@ use std::time::Instant;
 
 /// What a running statement does next.
 enum Event {
-    Answer(Answer),
+    QueryResult(QueryResult),
     /// It has sent a step of a nested statement.
     Call,
     End,
@@ -45,7 +45,7 @@ impl Link {
     }
 
     /// The next rows of the statement that was sent, or the message of its end; `None` after that.
-    pub fn next(&self) -> Result<Option<Answer>, OrochiError> {
+    pub fn next(&self) -> Result<Option<QueryResult>, OrochiError> {
         let sent = self.sent.borrow().clone();
         sent.map_or(Ok(None), |sent| self.read(&sent))
     }
@@ -169,8 +169,8 @@ impl Link {
         let is_wanted = Rc::strong_count(&statement) > 2;
         loop {
             match self.receive(&statement)? {
-                Event::Answer(answer) if is_wanted => statement.buffer(answer)?,
-                Event::Answer(_) => {}
+                Event::QueryResult(answer) if is_wanted => statement.buffer(answer)?,
+                Event::QueryResult(_) => {}
                 Event::Call => return Ok(true),
                 Event::End => return Ok(false),
             }
@@ -178,7 +178,7 @@ impl Link {
     }
 
     /// A statement's next result, from its buffer or the connection.
-    pub(super) fn read(&self, statement: &Rc<Statement>) -> Result<Option<Answer>, OrochiError> {
+    pub(super) fn read(&self, statement: &Rc<Statement>) -> Result<Option<QueryResult>, OrochiError> {
         loop {
             self.conversation.borrow().check()?;
             match statement.buffered() {
@@ -186,7 +186,7 @@ impl Link {
                 buffered => return Ok(buffered),
             }
             match self.receive(statement)? {
-                Event::Answer(answer) => return Ok(Some(answer)),
+                Event::QueryResult(answer) => return Ok(Some(answer)),
                 Event::Call => self.serve_nested_call()?,
                 Event::End => return Ok(None),
             }
@@ -210,12 +210,12 @@ impl Link {
         loop {
             match self.result()? {
                 Event::Call => return Ok(Event::Call),
-                Event::Answer(answer) if answer.status() == Status::Failed => {
+                Event::QueryResult(answer) if answer.status() == Status::Failed => {
                     let error = self.failed(&answer);
                     if !self.connection.is_usable() {
                         return Err(error);
                     }
-                    while self.connection.is_usable() && matches!(self.result()?, Event::Answer(_)) {}
+                    while self.connection.is_usable() && matches!(self.result()?, Event::QueryResult(_)) {}
                     self.end_running();
                     Self::deliver_notices();
                     return Err(error);
@@ -232,9 +232,9 @@ impl Link {
                     }
                     return Ok(Event::End);
                 }
-                Event::Answer(answer) => {
+                Event::QueryResult(answer) => {
                     if statement.position(&answer) == 0 {
-                        return Ok(Event::Answer(answer));
+                        return Ok(Event::QueryResult(answer));
                     }
                 }
             }
@@ -250,13 +250,13 @@ impl Link {
             match self.connection.result() {
                 // One of several statements that were sent at once has ended; the next may have many rows.
                 None if self.connection.is_in_pipeline() && self.connection.is_usable() => {
-                    self.connection.give_rows_singly();
+                    self.connection.set_single_row_mode();
                 }
                 Some(answer) if answer.status() == Status::Synced => {
                     self.connection.end_pipeline();
                     return Ok(Event::End);
                 }
-                answer => return Ok(answer.map_or(Event::End, Event::Answer)),
+                answer => return Ok(answer.map_or(Event::End, Event::QueryResult)),
             }
         }
     }
@@ -277,7 +277,7 @@ impl Link {
     }
 
     /// Cancels and drains the running statement, so that the transaction can end. False if the connection is unusable.
-    pub fn calm(&self, deadline: Instant) -> bool {
+    pub fn cancel_and_drain(&self, deadline: Instant) -> bool {
         self.sent.take();
         self.running.take();
         self.replay.take();

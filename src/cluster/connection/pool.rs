@@ -53,12 +53,12 @@ pub fn may_have_written() -> bool {
 }
 
 /// Cancels abandoned queries that run outside a remote transaction.
-pub fn calm_readers(deadline: Instant) {
+pub fn cancel_readers(deadline: Instant) {
     let is_reader = |link: &&Rc<Link>| link.level.get() == 0 && link.is_busy();
     let readers: Vec<_> = LINKS.with_borrow(|links| links.values().filter(is_reader).cloned().collect());
     for link in readers {
         link.forget_unsent();
-        link.calm(deadline);
+        link.cancel_and_drain(deadline);
     }
 }
 

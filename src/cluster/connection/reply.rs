@@ -2,7 +2,7 @@
 
 use super::link::Link;
 use super::statement::Statement;
-use crate::pg::client::libpq::Answer;
+use crate::pg::client::libpq::QueryResult;
 use crate::pg::error::OrochiError;
 use std::rc::Rc;
 
@@ -23,7 +23,7 @@ impl Reply {
     }
 
     /// The next rows, or the message of the end; `None` after that.
-    pub fn next(&self) -> Result<Option<Answer>, OrochiError> {
+    pub fn next(&self) -> Result<Option<QueryResult>, OrochiError> {
         self.link.read(&self.statement)
     }
 }

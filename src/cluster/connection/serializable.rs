@@ -97,7 +97,7 @@ pub fn certify(links: &[Rc<Link>], here: Option<NodeId>) -> Result<(), OrochiErr
 /// Certifies a participant's part. What it has read on further nodes was in transactions of their own, which the coordinator cannot order.
 pub fn certify_for_coordinator() -> Result<(), OrochiError> {
     let Some(link) = pool::in_transaction().into_iter().next() else { return certify_here() };
-    Err(OrochiError::NotDone {
+    Err(OrochiError::OperationFailed {
         what: "cannot commit a SERIALIZABLE transaction in which a remote trigger or policy used a further node".into(),
         sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
         detail: format!("It used node {} with a snapshot of its own.", link.node().id),
@@ -118,7 +118,7 @@ fn certify_here() -> Result<(), OrochiError> {
     let age = (with_epoch(bounds.xmax.into()), Reverse(bounds.xcnt));
     if misses_write || age < (last.xmax.load(SeqCst), Reverse(last.running.load(SeqCst))) {
         let me = map::current()?.map_or(0, |map| map.me);
-        return Err(OrochiError::NotDone {
+        return Err(OrochiError::OperationFailed {
             what: "could not serialize access due to a concurrent multi-node transaction".into(),
             sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
             detail: format!("It wrote or saw changes on node {me} that this transaction does not see."),

@@ -124,7 +124,7 @@ pub(super) fn handle(request: Value) -> Result<(), OrochiError> {
 /// Ends the session at its next check for interrupts, which user code cannot catch.
 pub fn terminate_session(detail: String) {
     process::terminate(server::my_pid());
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: "session has lost its advisory locks".into(),
         sqlstate: PgSqlErrorCode::ERRCODE_CONNECTION_FAILURE,
         detail,
@@ -171,7 +171,7 @@ impl SideLink {
 
     fn recover(&self) {
         if self.is_busy.get() {
-            self.link.calm(Instant::now() + CLEANUP_TIMEOUT);
+            self.link.cancel_and_drain(Instant::now() + CLEANUP_TIMEOUT);
             self.end();
         }
     }

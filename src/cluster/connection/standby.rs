@@ -20,7 +20,7 @@ pub fn await_flush(lsn: Lsn, deadline: Option<Instant>) -> Result<(), OrochiErro
     let lsn = lsn.min(replication::position());
     while instance::standby_flush_lsn() < lsn && replication::commits_wait() {
         if deadline.is_some_and(|deadline| deadline < Instant::now()) {
-            return Err(OrochiError::NotDone {
+            return Err(OrochiError::OperationFailed {
                 what: "the synchronous standby has not confirmed this node's WAL".into(),
                 sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
                 detail: "A failover could still change the outcome of its transactions.".into(),

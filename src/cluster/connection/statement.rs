@@ -1,7 +1,7 @@
 //! The progress of a remote statement, and its results that were buffered because another statement needed the connection.
 
-use crate::pg::client::libpq::{Answer, Status};
-use crate::pg::client::row_buffer::{KeptRows, TextResult};
+use crate::pg::client::libpq::{QueryResult, Status};
+use crate::pg::client::row_buffer::{BufferedRows, TextResult};
 use crate::pg::error::OrochiError;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -19,8 +19,8 @@ pub struct Statement {
     /// Which of the statements that were sent at once the next result belongs to; its own is 0. Those before begin the transaction.
     position: Cell<i32>,
     /// Results that were read to free the link.
-    buffered: RefCell<VecDeque<Answer>>,
-    filling: RefCell<KeptRows>,
+    buffered: RefCell<VecDeque<QueryResult>>,
+    filling: RefCell<BufferedRows>,
     size: Cell<usize>,
 }
 
@@ -35,7 +35,7 @@ impl Statement {
     }
 
     /// Which statement a result belongs to.
-    pub(super) fn position(&self, answer: &Answer) -> i32 {
+    pub(super) fn position(&self, answer: &QueryResult) -> i32 {
         let position = self.position.get();
         self.position.set(position + i32::from(answer.status() == Status::Done));
         position
@@ -49,12 +49,12 @@ impl Statement {
         self.has_ended.set(true);
     }
 
-    pub(super) fn buffered(&self) -> Option<Answer> {
+    pub(super) fn buffered(&self) -> Option<QueryResult> {
         let buffered = self.buffered.borrow_mut().pop_front();
-        buffered.or_else(|| Some(self.filling.take()).filter(|rows| rows.rows() > 0).map(Answer::from))
+        buffered.or_else(|| Some(self.filling.take()).filter(|rows| rows.rows() > 0).map(QueryResult::from))
     }
 
-    pub(super) fn buffer(&self, answer: Answer) -> Result<(), OrochiError> {
+    pub(super) fn buffer(&self, answer: QueryResult) -> Result<(), OrochiError> {
         if answer.status() != Status::Rows || answer.columns() == 0 {
             self.close_chunk();
             self.buffered.borrow_mut().push_back(answer);
@@ -62,7 +62,7 @@ impl Statement {
         }
         let mut filling = self.filling.borrow_mut();
         if filling.columns() != answer.columns() {
-            *filling = KeptRows::new(answer.columns());
+            *filling = BufferedRows::new(answer.columns());
         }
         let before = filling.size();
         for row in 0..answer.rows() {

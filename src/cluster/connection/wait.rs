@@ -120,7 +120,7 @@ pub fn connect(link: &Link, wait_limit: WaitLimit) -> Result<(), WaitError> {
             Progress::Read => wait_limit.wait(link, libc::POLLIN)?,
             Progress::Write => wait_limit.wait(link, libc::POLLOUT)?,
         }
-        wanted = link.connection.go_on_connecting();
+        wanted = link.connection.poll_connect();
     }
 }
 

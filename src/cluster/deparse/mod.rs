@@ -18,16 +18,7 @@ use crate::pg::node::{Command, EntryKind, NodeRef, Ref, field, items, nodes, set
 use crate::pg::pg_sys::{self, Query};
 use crate::pg::{compat, server};
 
-/// The SQL of a statement. [`operators::unshippable`] must have found nothing in it.
-///
-/// # Safety
-/// `query` must be a rewritten, unplanned statement whose tables are locked.
-pub unsafe fn statement(query: *mut Query) -> String {
-    // SAFETY: a rewritten statement is well-formed, and only copies of it are changed.
-    query_text(unsafe { Ref::of(query) })
-}
-
-/// Like [`statement`], for a handle.
+/// The SQL of a rewritten, unplanned statement whose tables are locked. [`operators::unshippable`] must have found nothing in it.
 pub fn query_text(query: Ref<Query>) -> String {
     let original = normalize(compat::expand_returning(query));
     if query.querySource != pg_sys::QuerySource::QSRC_ORIGINAL {

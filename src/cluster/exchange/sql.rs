@@ -116,7 +116,7 @@ pub(super) fn is_authorized(call: Ref<pg_sys::FuncExpr>) -> bool {
 #[inline]
 fn authorize(frame: Frame) {
     if !call_site::expression(frame).is_some_and(is_authorized) {
-        OrochiError::NotDone {
+        OrochiError::OperationFailed {
             what: "permission denied for the rows of an exchange".into(),
             sqlstate: PgSqlErrorCode::ERRCODE_INSUFFICIENT_PRIVILEGE,
             detail: "The function is reserved for the statements that nodes send to each other.".into(),

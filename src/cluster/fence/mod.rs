@@ -204,7 +204,7 @@ fn error(mode: Mode) -> OrochiError {
         Mode::Detached => PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
         _ => PgSqlErrorCode::ERRCODE_CANNOT_CONNECT_NOW,
     };
-    OrochiError::NotDone { what: MESSAGE.into(), sqlstate, detail: detail.into(), hint: Some(hint) }
+    OrochiError::OperationFailed { what: MESSAGE.into(), sqlstate, detail: detail.into(), hint: Some(hint) }
 }
 
 /// Whether an unreachable node may come back by failover. Reads a file.

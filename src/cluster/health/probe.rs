@@ -69,7 +69,7 @@ impl Probe {
     fn advance(&mut self) {
         let Ok((connection, _)) = &self.connection else { return };
         self.progress = match &mut self.result {
-            None => connection.go_on_connecting(),
+            None => connection.poll_connect(),
             Some(result) => exchange(connection, result),
         };
         if self.progress == Progress::Failed {

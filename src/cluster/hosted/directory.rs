@@ -71,7 +71,7 @@ impl Directory {
         let hosts = Some(self.hosts(id)).filter(is_certain).unwrap_or_else(|| self.search(id));
         if hosts.is_ambiguous() {
             let nodes = Vec::from_iter(hosts.found.iter().map(|host| host.node.to_string())).join(", ");
-            OrochiError::NotDone {
+            OrochiError::OperationFailed {
                 what: format!("{} ID {id} is ambiguous", self.noun),
                 sqlstate: PgSqlErrorCode::ERRCODE_AMBIGUOUS_PARAMETER,
                 detail: format!("Nodes {nodes} have different {}s with this ID.", self.noun),

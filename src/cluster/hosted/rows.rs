@@ -3,7 +3,7 @@
 use crate::cluster::connection::{self, Reply, failover};
 use crate::cluster::map::NodeId;
 use crate::cluster::settings;
-use crate::pg::client::libpq::Answer;
+use crate::pg::client::libpq::QueryResult;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::panic::ErrorReport;
 use crate::pg::server;
@@ -13,7 +13,7 @@ use std::ffi::CString;
 /// The first column of a remote result. An error after the first row is raised.
 pub struct Rows {
     reply: Reply,
-    answer: Option<Answer>,
+    answer: Option<QueryResult>,
     position: usize,
 }
 
@@ -44,7 +44,10 @@ pub fn read(node: NodeId, query: &str, parameters: &[&str]) -> Result<Rows, Oroc
 /// At REPEATABLE READ, a node that was unreachable at the first query is a serialization failure.
 pub fn is_unreachable(error: &OrochiError) -> bool {
     failover::is_unavailable(error)
-        || matches!(error, OrochiError::NotDone { sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE, .. })
+        || matches!(
+            error,
+            OrochiError::OperationFailed { sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE, .. }
+        )
 }
 
 fn other_nodes() -> Vec<NodeId> {

@@ -142,7 +142,7 @@ fn read(path: &Path) -> Result<Option<Rc<ClusterMap>>, OrochiError> {
     let (found, text) = opened.map_err(|error| unreadable(&error))?;
     let Content { inode, has_marker, map } = serde_json::from_str(&text).map_err(|error| unreadable(&error))?;
     if inode.is_some_and(|inode| inode != found.ino()) || has_marker && !Path::new(MARKER).exists() {
-        return Err(OrochiError::NotDone {
+        return Err(OrochiError::OperationFailed {
             what: format!("this server is a copy of node {}", map.me),
             sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
             detail: "A restored, copied, upgraded or replaced server does not take part in the cluster, nor does an unregistered standby.".into(),
@@ -183,7 +183,7 @@ mod unit {
         assert_eq!(map.others().map(|node| node.id).collect::<Vec<_>>(), [1]);
         let copy = path.with_extension("copy");
         fs::write(&copy, to_bytes(&map, 1).unwrap()).unwrap();
-        assert!(matches!(read(&copy), Err(OrochiError::NotDone { .. })));
+        assert!(matches!(read(&copy), Err(OrochiError::OperationFailed { .. })));
         fs::remove_file(copy).unwrap();
         fs::remove_file(path).unwrap();
     }

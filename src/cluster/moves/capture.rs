@@ -73,7 +73,7 @@ pub fn forbid_while_moving(chunk: Oid) -> Result<(), OrochiError> {
     if !is_moving(chunk) {
         return Ok(());
     }
-    Err(OrochiError::NotDone {
+    Err(OrochiError::OperationFailed {
         what: format!("could not change the storage of {}", catalog::name(chunk)),
         sqlstate: PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE,
         detail: "Its shard is being moved to another node.".into(),

@@ -1,7 +1,9 @@
 //! Cold and frozen chunks. Their objects stay where they are, and the cutover makes the target responsible for deleting them.
 
 use super::catalog;
-use crate::objects::{ask::Objects, fault::Fault, fault::FaultExt, settings};
+use crate::objects::client::Objects;
+use crate::objects::fault::{Fault, FaultExt};
+use crate::objects::settings;
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
 use crate::pg::pg_sys::Oid;

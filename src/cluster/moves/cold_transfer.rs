@@ -7,7 +7,7 @@ use crate::cluster::map::NodeId;
 use crate::columnar::am;
 use crate::columnar::mover::handover;
 use crate::columnar::store::Store;
-use crate::columnar::stripe::{self, far};
+use crate::columnar::stripe::{self, cold};
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::ItemPointerData;
@@ -23,11 +23,11 @@ pub fn send(
 ) -> Result<bool, OrochiError> {
     let store = am::is_columnar(table.raw()).then(|| Store::open(table)).flatten();
     let mut stripes = store.as_ref().map_or(Ok(Vec::new()), |store| stripe::list(store, snapshot))?;
-    stripes.retain(|described| described.meta.far.is_some());
-    let (Some(store), Some(first)) = (store, stripes.first().and_then(|first| first.meta.far)) else {
+    stripes.retain(|described| described.meta.cold.is_some());
+    let (Some(store), Some(first)) = (store, stripes.first().and_then(|first| first.meta.cold)) else {
         return send_rows(None).map(|()| false);
     };
-    let offer = Request::CanImport { relation, layout: layout(table.oid()), object: far::key(&first, 0) };
+    let offer = Request::CanImport { relation, layout: layout(table.oid()), object: cold::key(&first, 0) };
     if !offer.ask::<bool>(target)? {
         send_rows(None)?;
         return Request::Upload { relation, is_frozen: first.frozen }.run(target).map(|()| false);

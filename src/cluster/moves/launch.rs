@@ -22,7 +22,7 @@ pub fn start() -> Result<(), OrochiError> {
     if progress::mover().is_some() || spec.start_now() {
         return Ok(());
     }
-    Err(OrochiError::NotDone {
+    Err(OrochiError::OperationFailed {
         what: "could not start the shard mover".into(),
         sqlstate: PgSqlErrorCode::ERRCODE_CONFIGURATION_LIMIT_EXCEEDED,
         detail: "All background worker slots are in use.".into(),

@@ -43,7 +43,7 @@ pub fn drain(group: &str, within: Duration) -> Result<(), OrochiError> {
     let (deadline, tables) = (Instant::now() + within, catalog::tables(group));
     while tables.iter().any(|table| Lock::relation(*table).is_held_by_others()) {
         if Instant::now() > deadline {
-            return Err(OrochiError::NotDone {
+            return Err(OrochiError::OperationFailed {
                 what: format!("could not lock co-location group \"{group}\" for a shard move"),
                 sqlstate: PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE,
                 detail: "Transactions were still using it. The move will retry.".into(),

@@ -59,7 +59,7 @@ fn now() -> i64 {
 
 /// An error after which the move starts over.
 fn restart(detail: &str) -> OrochiError {
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: "shard move interrupted".into(),
         sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
         detail: detail.into(),

@@ -30,7 +30,9 @@ pub fn hand_over(running: &Move) -> Result<(), OrochiError> {
 /// The same before anything is copied. A stopped consumer fails the move, which would otherwise block DDL for hours.
 pub fn check(running: &Move) -> Result<(), OrochiError> {
     hand_over(running).map_err(|mut error| {
-        if let OrochiError::NotDone { sqlstate: code @ PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE, .. } = &mut error {
+        if let OrochiError::OperationFailed { sqlstate: code @ PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE, .. } =
+            &mut error
+        {
             *code = PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE;
         }
         error

@@ -53,7 +53,7 @@ fn existing_node(map: &ClusterMap, node: i32) -> NodeId {
 
 fn require_no_moves(map: &ClusterMap) {
     if !map.moves.queue.is_empty() {
-        OrochiError::NotDone {
+        OrochiError::OperationFailed {
             what: "cannot plan shard moves while others are in progress".into(),
             sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_IN_USE,
             detail: format!("Unfinished moves: {}.", map.moves.queue.len()),
@@ -90,7 +90,7 @@ fn await_batch(batch: u64) -> Result<(), OrochiError> {
         };
         let what =
             format!("could not move shard {} of group \"{}\" to node {}", ended.shard, ended.group, ended.target);
-        return Err(OrochiError::NotDone {
+        return Err(OrochiError::OperationFailed {
             what,
             sqlstate,
             detail,
@@ -98,7 +98,7 @@ fn await_batch(batch: u64) -> Result<(), OrochiError> {
         });
     }
     // Only cancelling a long queue displaces the history this quickly.
-    is_known.then_some(()).ok_or_else(|| OrochiError::NotDone {
+    is_known.then_some(()).ok_or_else(|| OrochiError::OperationFailed {
         what: "shard moves were cancelled".into(),
         sqlstate: cancelled,
         detail: "They are no longer in the history.".into(),

@@ -41,7 +41,7 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
         context.attempt("supervising shard moves", || {
             let Ok(map) = map::current() else { return };
             // This worker also resolves prepared transactions, so it must not wait for their locks.
-            match subtransaction::look(|| supervise(&map.unwrap_or_default()).or_raise()) {
+            match subtransaction::probe(|| supervise(&map.unwrap_or_default()).or_raise()) {
                 Err(failure) if !subtransaction::is_locked(&failure) => {
                     failure.raise_as("could not supervise shard moves".into())
                 }

@@ -20,7 +20,7 @@ pub fn open_target(name: &str) -> Result<(u32, String), OrochiError> {
 }
 
 fn misplaced(name: &str) -> OrochiError {
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: format!("cannot move table {name}"),
         sqlstate: pgrx::PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
         detail: "Its rows are not where the cluster map has them.".into(),

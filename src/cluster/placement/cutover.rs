@@ -146,7 +146,7 @@ pub fn settled_map(group: &str) -> Result<Option<Rc<ClusterMap>>, OrochiError> {
 }
 
 fn not_switched(group: &str, detail: &str) -> OrochiError {
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: format!("could not use co-location group \"{group}\" during a shard move"),
         sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
         detail: detail.into(),

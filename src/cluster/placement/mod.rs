@@ -21,7 +21,7 @@ use crate::pg::executor::ExecFlags;
 use crate::pg::node::{Command, Ref, field, nodes};
 use crate::pg::pg_sys::{self, Oid, QueryDesc, RangeTblEntry};
 use crate::pg::server::{self, process};
-use crate::pg::transaction::query_snapshot::{self, KeptSnapshot};
+use crate::pg::transaction::query_snapshot::{self, RetainedSnapshot};
 use crate::pg::transaction::state;
 use crate::pg::{LockMode, OpenRel};
 use cache::Table;
@@ -108,8 +108,8 @@ pub unsafe fn renew_snapshot(query: *mut QueryDesc) -> bool {
             && !state::in_parallel_mode()
             && query_snapshot::is_replaceable(query);
         if is_renewable {
-            let (command, newer) = ((*(*query).snapshot).curcid, KeptSnapshot::take());
-            newer.give_to(query);
+            let (command, newer) = ((*(*query).snapshot).curcid, RetainedSnapshot::take());
+            newer.apply_to(query);
             newer.release();
             (*(*query).snapshot).curcid = command;
         }
@@ -133,7 +133,7 @@ fn check_shards(table: &Table, version: Option<u64>) -> Result<(), OrochiError> 
     if map.is_some() && server::in_recovery() {
         return Err(retry(table, detail));
     }
-    Err(OrochiError::NotDone {
+    Err(OrochiError::OperationFailed {
         what: format!("distributed table \"{}\" is incomplete on this server", name(table)),
         sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
         detail,
@@ -165,7 +165,7 @@ fn name(table: &Table) -> String {
 }
 
 fn retry(table: &Table, detail: String) -> OrochiError {
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: format!(
             "could not serialize access to table \"{}\" due to a concurrent change of its placement",
             name(table)

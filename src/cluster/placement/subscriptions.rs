@@ -45,7 +45,7 @@ extern "C-unwind" fn check_writes() {
     REMOTE_TABLES.set(Some((count, tables)));
     let Some(table) = written else { return };
     error_fields::keep(|| {
-        OrochiError::NotDone {
+        OrochiError::OperationFailed {
             what: format!("cannot replicate into table {} on this node", relations::sql_name(table)),
             sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
             detail: "It has rows on other nodes.".into(),

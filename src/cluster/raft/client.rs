@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 fn not_done(what: &str, detail: String) -> OrochiError {
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: what.into(),
         sqlstate: PgSqlErrorCode::ERRCODE_CONNECTION_FAILURE,
         detail,
@@ -97,7 +97,7 @@ pub fn propose(command: Command, within: Duration) -> Result<Outcome, OrochiErro
     let milliseconds = within.as_millis() as u64;
     match ask(Request::Propose { command, within: milliseconds }, within + Duration::from_secs(1))? {
         Reply::Applied { outcome, .. } => Ok(outcome),
-        Reply::NotFinalized { required } => Err(OrochiError::NotDone {
+        Reply::NotFinalized { required } => Err(OrochiError::OperationFailed {
             what: "could not change the cluster before its upgrade is finalized".into(),
             sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
             detail: format!("The change requires cluster version {required}."),

@@ -93,7 +93,7 @@ pub fn refuse(
     detail: impl Into<String>,
     hint: Option<&'static str>,
 ) -> OrochiError {
-    OrochiError::NotDone { what, sqlstate, detail: detail.into(), hint }
+    OrochiError::OperationFailed { what, sqlstate, detail: detail.into(), hint }
 }
 
 fn interrupt() {

@@ -82,7 +82,7 @@ fn raft_step_down() -> Option<i32> {
     audit::immediate("raft_step_down", |_| {
         membership::require_superuser().or_raise();
         if map().nodes.len() == 1 {
-            OrochiError::NotDone {
+            OrochiError::OperationFailed {
                 what: "cannot transfer Raft leadership to another node".into(),
                 sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
                 detail: "This is a standalone server.".into(),

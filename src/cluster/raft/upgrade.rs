@@ -103,7 +103,7 @@ fn check_member(peer: &Peer) -> Result<(), OrochiError> {
         not_ready(WHAT, detail, "Start and upgrade that server, or remove it from the cluster.")
     };
     let found: Description = protocol::call(&address, &own.user, &Request::Describe).map_err(|error| match error {
-        OrochiError::NotDone { detail, .. } => unknown(&detail),
+        OrochiError::OperationFailed { detail, .. } => unknown(&detail),
         error => error,
     })?;
     if found.member.is_none_or(|(cluster, status)| cluster != own.cluster || status.member != peer.member) {

@@ -48,7 +48,7 @@ pub extern "C-unwind" fn orochi_cluster_main(argument: pg_sys::Datum) {
     let Some(seat) = services::enter(argument.value() as u64) else { return };
     worker::begin(None);
     services::start_heartbeat();
-    threads::end_without_waiting();
+    threads::skip_destructors_at_exit();
     let (directory, memory) = (Directory::default(), WorkMemory::new());
     let mut result = libpq::load().map_err(|error| io::Error::other(error.to_string()));
     while result.is_ok() && directory.is_in_use() {

@@ -9,7 +9,7 @@ use crate::cluster::connection;
 use crate::cluster::map::{self, Node};
 use crate::pg::error::OrochiError;
 use crate::pg::statement::query_desc::StartingQuery;
-use crate::pg::transaction::query_snapshot::{KeptSnapshot, renew_transaction_snapshot};
+use crate::pg::transaction::query_snapshot::{RetainedSnapshot, renew_transaction_snapshot};
 use crate::pg::transaction::state;
 use pgrx::PgSqlErrorCode;
 use std::cell::{Cell, RefCell};
@@ -51,7 +51,7 @@ pub fn query(query: StartingQuery, is_first: bool) -> Result<(), OrochiError> {
         let before = gate::marks();
         if is_first && !gate::is_marked() {
             renew_transaction_snapshot();
-            query.set_snapshot(KeptSnapshot::of_transaction());
+            query.set_snapshot(RetainedSnapshot::of_transaction());
             FIXED.set(Fixed::Here(before));
         }
         return Ok(());
@@ -69,7 +69,7 @@ pub fn query(query: StartingQuery, is_first: bool) -> Result<(), OrochiError> {
         match connection::to(node.id) {
             Ok(link) => links.push(link),
             // A query that needs the node reports the error.
-            Err(OrochiError::NotDone { .. }) => UNREACHABLE.with_borrow_mut(|unreachable| {
+            Err(OrochiError::OperationFailed { .. }) => UNREACHABLE.with_borrow_mut(|unreachable| {
                 unreachable.retain(|(unreachable, _)| unreachable.id != node.id);
                 unreachable.push((node.clone(), Instant::now()));
             }),
@@ -91,7 +91,7 @@ pub fn query(query: StartingQuery, is_first: bool) -> Result<(), OrochiError> {
     };
     take(&links, 0, here, |()| ())?;
     if is_first {
-        query.set_snapshot(KeptSnapshot::of_transaction());
+        query.set_snapshot(RetainedSnapshot::of_transaction());
     }
     FIXED.set(Fixed::All);
     connection::refuse_new(true);
@@ -99,7 +99,7 @@ pub fn query(query: StartingQuery, is_first: bool) -> Result<(), OrochiError> {
 }
 
 fn serialization_failure(detail: String) -> OrochiError {
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: "could not extend the transaction snapshot to all nodes".into(),
         sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
         detail,

@@ -78,7 +78,7 @@ pub fn deadline() -> Instant {
 }
 
 pub fn in_doubt() -> OrochiError {
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: "could not take a consistent snapshot due to an in-doubt distributed transaction".into(),
         sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
         detail: "The transaction is in doubt because a node or its synchronous standby is unreachable.".into(),
@@ -123,7 +123,7 @@ pub fn leave() {
 
 /// Yields to sessions that are taking snapshots, before a transaction is marked anywhere. This saves them retries, and
 /// is not needed for correctness.
-pub fn let_readers_go_first() {
+pub fn yield_to_readers() {
     let Some(gate) = AREA.get() else { return };
     let deadline = workers::now() + READER_PRIORITY_MICROS;
     while gate.readers.load(SeqCst) > 0 {

@@ -7,7 +7,7 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::tracked_local;
 use crate::pg::node::{c_string, field};
 use crate::pg::statement::query_desc::StartingQuery;
-use crate::pg::transaction::query_snapshot::{self, KeptSnapshot};
+use crate::pg::transaction::query_snapshot::{self, RetainedSnapshot};
 use pgrx::prelude::*;
 use std::cell::RefCell;
 
@@ -15,7 +15,7 @@ use std::cell::RefCell;
 #[derive(Default)]
 struct Held {
     /// By their numbers.
-    snapshots: Vec<(i64, KeptSnapshot)>,
+    snapshots: Vec<(i64, RetainedSnapshot)>,
     /// The mark counter when the last snapshot was taken.
     marks: u64,
 }
@@ -59,7 +59,7 @@ fn take_snapshot(number: i64, others: pgrx::Array<i64>) {
             .collect::<Vec<_>>()
     });
     unused.into_iter().for_each(|(_, snapshot)| snapshot.release());
-    let snapshot = if is_plain { KeptSnapshot::of_statement() } else { KeptSnapshot::take() };
+    let snapshot = if is_plain { RetainedSnapshot::of_statement() } else { RetainedSnapshot::take() };
     HELD.with_borrow_mut(|held| {
         held.snapshots.push((number, snapshot));
         held.marks = marks;
@@ -85,7 +85,7 @@ fn use_snapshot(number: i64) -> bool {
 }
 
 /// Gives a query that is about to start the snapshot in use, if it asks for that. Returns whether it does.
-pub fn give(query: StartingQuery) -> Result<bool, OrochiError> {
+pub fn apply(query: StartingQuery) -> Result<bool, OrochiError> {
     if !is_requested(query) {
         return Ok(false);
     }

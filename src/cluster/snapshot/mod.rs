@@ -19,7 +19,7 @@ mod gate;
 mod held;
 pub mod orphans;
 
-pub use gate::{let_readers_go_first, mark};
+pub use gate::{mark, yield_to_readers};
 
 use super::connection::{self, Link};
 use super::map::NodeId;
@@ -31,7 +31,7 @@ use crate::pg::memory::{exhaustion, tracked_local};
 use crate::pg::node::{Command, Ref};
 use crate::pg::statement::query_desc::StartingQuery;
 use crate::pg::transaction::callbacks::{self, Event};
-use crate::pg::transaction::query_snapshot::{self, KeptSnapshot};
+use crate::pg::transaction::query_snapshot::{self, RetainedSnapshot};
 use crate::pg::transaction::state;
 use crate::pg::{pg_sys, server};
 use pgrx::{PgSqlErrorCode, pg_guard};
@@ -65,7 +65,7 @@ pub fn isolation() -> Isolation {
 }
 
 /// A distributed snapshot: one snapshot on each node that a query reads.
-pub struct Point {
+pub struct DistributedSnapshot {
     number: i64,
     /// The local snapshot.
     here: pg_sys::Snapshot,
@@ -84,9 +84,9 @@ tracked_local! {
 
 thread_local! {
     /// Queries that are being started, by their snapshots.
-    static STARTING: RefCell<Vec<(pg_sys::Snapshot, Option<Rc<Point>>)>> = const { RefCell::new(Vec::new()) };
+    static STARTING: RefCell<Vec<(pg_sys::Snapshot, Option<Rc<DistributedSnapshot>>)>> = const { RefCell::new(Vec::new()) };
     /// The distributed snapshots of running queries.
-    static POINTS: RefCell<Vec<Weak<Point>>> = const { RefCell::new(Vec::new()) };
+    static POINTS: RefCell<Vec<Weak<DistributedSnapshot>>> = const { RefCell::new(Vec::new()) };
 }
 
 /// Once, in `_PG_init`.
@@ -173,7 +173,7 @@ pub unsafe extern "C-unwind" fn before_start(query: *mut pg_sys::QueryDesc) -> S
         if PLANNED_PART.get() {
             part::check_plan(query.plan()).or_raise();
         }
-        let has_held_snapshot = held::give(query).or_raise();
+        let has_held_snapshot = held::apply(query).or_raise();
         if !has_held_snapshot && orphans::may_exist() {
             orphans::await_for(query, !HAS_READ.get()).or_raise();
         }
@@ -213,7 +213,7 @@ pub struct Reads {
 
 impl Reads {
     /// Whether one snapshot is not enough.
-    pub fn needs_one_moment(&self) -> bool {
+    pub fn needs_distributed_snapshot(&self) -> bool {
         self.repeats || self.scans > 1 || self.nodes.len() + usize::from(self.here) > 1
     }
 }
@@ -244,11 +244,11 @@ fn reads(query: StartingQuery) -> Result<Reads, OrochiError> {
 }
 
 /// The distributed snapshot of the starting query that has this local one. `None` if each node may take its own.
-pub fn point(snapshot: pg_sys::Snapshot) -> Option<Rc<Point>> {
+pub fn point(snapshot: pg_sys::Snapshot) -> Option<Rc<DistributedSnapshot>> {
     STARTING.with_borrow(|starting| starting.iter().rfind(|(other, _)| *other == snapshot)?.1.clone())
 }
 
-fn find_point(query: StartingQuery) -> Result<Option<Rc<Point>>, OrochiError> {
+fn find_point(query: StartingQuery) -> Result<Option<Rc<DistributedSnapshot>>, OrochiError> {
     let is_first = !HAS_READ.replace(true);
     if server::process::is_parallel_worker() || server::in_recovery() {
         return Ok(None);
@@ -264,7 +264,7 @@ fn find_point(query: StartingQuery) -> Result<Option<Rc<Point>>, OrochiError> {
         fixed::query(query, is_first)?;
     }
     let reads = if PLANNED.get() { self::reads(query)? } else { Reads::default() };
-    if !reads.needs_one_moment() {
+    if !reads.needs_distributed_snapshot() {
         return Ok(None);
     }
     let nodes: BTreeSet<NodeId> = reads.nodes.iter().map(|(node, _)| *node).collect();
@@ -273,7 +273,7 @@ fn find_point(query: StartingQuery) -> Result<Option<Rc<Point>>, OrochiError> {
     let is_synchronized = is_consistent && isolation() == Isolation::Statement;
     let number = if is_synchronized { number } else { -number };
     if is_synchronized {
-        let snapshot = take(&links, number, || Ok(KeptSnapshot::take()), KeptSnapshot::release)?;
+        let snapshot = take(&links, number, || Ok(RetainedSnapshot::take()), RetainedSnapshot::release)?;
         query.set_snapshot(snapshot);
         snapshot.release();
     } else {
@@ -282,7 +282,7 @@ fn find_point(query: StartingQuery) -> Result<Option<Rc<Point>>, OrochiError> {
         links.iter().try_for_each(|link| link.start_reading(&take))?;
         links.iter().try_for_each(|link| link.end().map(drop))?;
     }
-    let point = Rc::new(Point { number, here: query.snapshot, nodes: RefCell::new(nodes) });
+    let point = Rc::new(DistributedSnapshot { number, here: query.snapshot, nodes: RefCell::new(nodes) });
     POINTS.with_borrow_mut(|points| points.push(Rc::downgrade(&point)));
     links.iter().for_each(|link| link.point.set(number));
     Ok(Some(point))
@@ -299,7 +299,7 @@ fn take_statement(number: i64) -> String {
 }
 
 /// A query in a non-volatile function shares the snapshot of its caller, and so its distributed snapshot.
-fn inherited(query: StartingQuery) -> Option<Rc<Point>> {
+fn inherited(query: StartingQuery) -> Option<Rc<DistributedSnapshot>> {
     let find = || {
         POINTS.with_borrow(|points| points.iter().filter_map(Weak::upgrade).find(|point| point.here == query.snapshot))
     };
@@ -333,7 +333,7 @@ fn take<T>(
         }
         forget(snapshot);
         if Instant::now() > deadline {
-            return Err(OrochiError::NotDone {
+            return Err(OrochiError::OperationFailed {
                 what: "timed out taking a consistent snapshot across nodes".into(),
                 sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
                 detail: "Distributed transactions committed during every attempt.".into(),
@@ -343,7 +343,7 @@ fn take<T>(
     }
 }
 
-impl Point {
+impl DistributedSnapshot {
     /// Makes the following fragments on a node read with this snapshot.
     pub fn use_on(&self, link: &Link) -> Result<(), OrochiError> {
         // A stable function shares the snapshot of its caller, but may read more nodes.

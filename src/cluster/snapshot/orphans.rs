@@ -14,7 +14,7 @@ use crate::pg::server::shmem::Area;
 use crate::pg::server::{self, backend, database, process};
 use crate::pg::statement::query_desc::StartingQuery;
 use crate::pg::transaction::ids::Xid;
-use crate::pg::transaction::query_snapshot::{self, KeptSnapshot};
+use crate::pg::transaction::query_snapshot::{self, RetainedSnapshot};
 use crate::workers;
 use pgrx::PgSqlErrorCode;
 use std::sync::atomic::Ordering::SeqCst;
@@ -130,16 +130,16 @@ pub(super) fn await_for(query: StartingQuery, is_first: bool) -> Result<(), Oroc
     }
     match isolation {
         Isolation::Statement => {
-            let snapshot = KeptSnapshot::take();
+            let snapshot = RetainedSnapshot::take();
             query.set_snapshot(snapshot);
             snapshot.release();
         }
         Isolation::Transaction => {
             query_snapshot::renew_transaction_snapshot();
-            query.set_snapshot(KeptSnapshot::of_transaction());
+            query.set_snapshot(RetainedSnapshot::of_transaction());
         }
         Isolation::Serializable => {
-            return Err(OrochiError::NotDone {
+            return Err(OrochiError::OperationFailed {
                 what: "could not serialize access due to the recovery of a distributed transaction".into(),
                 sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
                 detail: "It was committed on this node after the snapshot was taken.".into(),

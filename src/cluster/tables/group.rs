@@ -96,7 +96,7 @@ impl<'a> GroupRequest<'a> {
         let mismatch = |sqlstate, detail, hint| {
             let own = super::ddl::maintenance::name_of(table).unwrap_or_default();
             let what = format!("cannot co-locate table {own} with {name}");
-            Err(OrochiError::NotDone { what, sqlstate, detail, hint: Some(hint) })
+            Err(OrochiError::OperationFailed { what, sqlstate, detail, hint: Some(hint) })
         };
         let hint = "Omit colocate_with, or choose another table.";
         if family.is_none() != (key.column() == 0) {

@@ -2,11 +2,12 @@
 //!
 //! - [`key`]: the distribution column. [`group`]: co-location groups. [`value`]: the shard of a value.
 //! - [`conversion`]: from local to distributed and back, with [`relocation`] of the rows. [`partitions`], [`unsharded`]: other layouts.
-//! - [`ddl`]: utility statements, which [`ddl_propagation`] runs on all nodes. [`others`]: the same for function calls.
+//! - [`ddl`]: utility statements, which [`ddl_propagation`] runs on all nodes. [`call_propagation`]: the same for function calls.
 //! - [`recreate`]: deparses objects. [`schema_sync`]: copies them to a joining node.
 //! - [`sequences`], [`replication`], [`dump`], [`shard_hiding`]: make the nodes look like one server to these features.
 //! - [`sql`], [`status`], [`health`]: SQL functions and the health check.
 
+pub mod call_propagation;
 pub mod conversion;
 pub mod ddl;
 mod ddl_propagation;
@@ -14,7 +15,6 @@ pub mod dump;
 mod group;
 mod health;
 mod key;
-pub mod others;
 pub mod partitions;
 pub mod recreate;
 pub mod relocation;
@@ -35,7 +35,10 @@ pub use schema_sync::write_pause;
 /// Registers the health check, and what happens to tables when servers come and go. Once, in `_PG_init`.
 pub fn register() {
     schema_sync::register();
-    crate::columnar::share_options(crate::columnar::Sharing { before: others::take_turn, after: others::share_labels });
+    crate::columnar::share_options(crate::columnar::Sharing {
+        before: call_propagation::lock_ddl,
+        after: call_propagation::share_labels,
+    });
     crate::monitor::health::register(health::check);
     conversion::new_tables::register();
     replication::register();

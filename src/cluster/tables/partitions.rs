@@ -121,7 +121,7 @@ fn prepare_attach(parent: Oid, table: Oid, nodes: Option<&AllNodes>) -> Result<(
         }));
     }
     if hypertable::is(table) || !fits(table) || key::name(table) != column {
-        return Err(OrochiError::NotDone {
+        return Err(OrochiError::OperationFailed {
             what: format!("cannot attach table {name} to a distributed table"),
             sqlstate: pgrx::PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
             detail: "A partition needs the distribution column and co-location group of its parent, and cannot be a hypertable.".into(),

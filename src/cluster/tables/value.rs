@@ -3,7 +3,7 @@
 use crate::cluster::definition::Distribution;
 use crate::pg::catalog::BuiltinType;
 use crate::pg::error::OrochiError;
-use crate::pg::fmgr::frame::{Frame, Given};
+use crate::pg::fmgr::frame::{Frame, TypedArgument};
 use crate::pg::fmgr::function;
 use crate::pg::partition::{self, HashKey};
 use crate::pg::pg_sys::{Datum, Oid};
@@ -12,7 +12,7 @@ use pgrx::prelude::*;
 use std::ffi::{CStr, CString};
 
 /// The text of a value, which is not null.
-fn to_text(given: Given, value: Datum) -> CString {
+fn to_text(given: TypedArgument, value: Datum) -> CString {
     if BuiltinType::Unknown.is(given.r#type) {
         // SAFETY: a value of type `unknown` is a C string.
         return unsafe { CStr::from_ptr(value.cast_mut_ptr()) }.to_owned();
@@ -22,7 +22,7 @@ fn to_text(given: Given, value: Datum) -> CString {
 }
 
 /// Converts a value to another type through its text.
-fn convert(given: Given, to: Oid) -> Option<Datum> {
+fn convert(given: TypedArgument, to: Oid) -> Option<Datum> {
     let value = given.value?;
     if given.r#type == to {
         return Some(value);

@@ -155,7 +155,7 @@ fn prepare_to_commit(mut links: Links) -> Result<(), OrochiError> {
         return commit(&writers);
     }
     let name = name::new(map.me, writers.len());
-    snapshot::let_readers_go_first();
+    snapshot::yield_to_readers();
     snapshot::mark();
     decision::write(&name, writers.iter().map(|link| link.node().id))?;
     PREPARED.replace(Some(Prepared { name: name.clone(), links: writers.clone() }));
@@ -190,7 +190,7 @@ pub unsafe extern "C-unwind" fn before_prepare(statement: *mut pg_sys::Transacti
 fn end_for_user_prepare(mut links: Links) -> Result<(), OrochiError> {
     links.retain(|link| !link.forget_unbegun());
     if let Some(link) = links.iter().find(|link| link.may_have_written.get() || serializable::is_active()) {
-        return Err(OrochiError::NotDone {
+        return Err(OrochiError::OperationFailed {
             what: "cannot PREPARE a transaction that uses distributed tables".into(),
             sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
             detail: format!("It may hold changes or locks on node {}.", link.node().id),
@@ -248,7 +248,7 @@ fn commit(links: &[Rc<Link>]) -> Result<(), OrochiError> {
 /// A node that is lost while it commits may have done so.
 fn unknown_outcome(link: &Link, error: OrochiError) -> OrochiError {
     match error {
-        OrochiError::NotDone { what, detail, .. } if !link.is_usable() => OrochiError::NotDone {
+        OrochiError::OperationFailed { what, detail, .. } if !link.is_usable() => OrochiError::OperationFailed {
             what,
             sqlstate: PgSqlErrorCode::ERRCODE_TRANSACTION_RESOLUTION_UNKNOWN,
             detail: format!("The transaction may have been committed there. {detail}"),
@@ -289,9 +289,9 @@ fn roll_back() {
     links.retain(|link| !link.forget_unbegun());
     links.iter().for_each(|link| link.forget_unsent());
     let deadline = Instant::now() + END_TIMEOUT;
-    connection::calm_readers(deadline);
+    connection::cancel_readers(deadline);
     for link in &links {
-        link.calm(deadline);
+        link.cancel_and_drain(deadline);
     }
     end_all(&links, |link| match &prepared {
         Some(prepared) if link.transaction() == TransactionState::Idle => {

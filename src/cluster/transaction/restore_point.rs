@@ -114,7 +114,7 @@ fn reserve(name: &str) -> Result<(), OrochiError> {
     if is_new && !node_query::run_here(RESERVE, &[name])?.is_empty() {
         return Ok(());
     }
-    Err(OrochiError::NotDone {
+    Err(OrochiError::OperationFailed {
         what: format!("restore point name \"{name}\" has been used before"),
         sqlstate: PgSqlErrorCode::ERRCODE_DUPLICATE_OBJECT,
         detail: "Recovery would stop at the earlier point, even if that was dropped or not completed.".into(),
@@ -134,7 +134,7 @@ fn write_points(map: &ClusterMap, name: &str) -> Vec<String> {
     };
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        match subtransaction::look(|| server::with_setting(c"lock_timeout", Some(LOCK_TIMEOUT), write)) {
+        match subtransaction::probe(|| server::with_setting(c"lock_timeout", Some(LOCK_TIMEOUT), write)) {
             Ok(positions) => return positions,
             Err(failure) if subtransaction::is_locked(&failure) && Instant::now() < deadline => {
                 process::wait(RETRY_INTERVAL)

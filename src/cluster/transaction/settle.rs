@@ -39,7 +39,7 @@ pub fn require_settled(coordinator: NodeId) -> Result<(), OrochiError> {
         if is_reachable(&map, node)?
             && let Some(name) = prepared_on(&map, node, coordinator)?.first()
         {
-            return Err(OrochiError::NotDone {
+            return Err(OrochiError::OperationFailed {
                 what: format!("could not remove node {coordinator}"),
                 sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_IN_USE,
                 detail: format!(
@@ -84,7 +84,7 @@ fn settle(lost: NodeId, gid: Option<&str>, outcome: Option<&str>) -> Result<Vec<
     let map = map::current()?
         .ok_or_else(|| OrochiError::WrongObject { what: "this server is not part of a cluster".into() })?;
     if map.node(lost).is_some() && is_reachable(&map, lost)? {
-        return Err(OrochiError::NotDone {
+        return Err(OrochiError::OperationFailed {
             what: format!("cannot settle the transactions of node {lost}"),
             sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
             detail: "The node is reachable, so recovery learns their outcome from it.".into(),

@@ -204,7 +204,7 @@ fn current(name: &CStr) -> Result<(ExecNode, Option<Row>), OrochiError> {
 }
 
 fn no_row(sqlstate: PgSqlErrorCode, what: String) -> OrochiError {
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what,
         sqlstate,
         detail: "WHERE CURRENT OF requires a cursor that is positioned on a row.".into(),

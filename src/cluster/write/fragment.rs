@@ -42,8 +42,7 @@ pub fn without_comment(statement: Ref<Query>, version: u64) -> String {
     for entry in tree::all_entries(statement).filter(|entry| entry.is_subquery() && entry.alias.is_null()) {
         field!(entry.eref).into_iter().for_each(|names| set!(entry, alias = names));
     }
-    // SAFETY: a copy of a rewritten statement, whose tables the running statement has locked.
-    unsafe { deparse::statement(statement.raw()) }
+    deparse::query_text(statement)
 }
 
 pub fn is_distributed(entry: Ref<RangeTblEntry>) -> bool {

@@ -32,7 +32,7 @@ mod write_plan;
 
 pub use participant::scope::{is_joining, join_statement};
 pub use plan::{may_concern, place, take};
-pub use target::is_alone;
+pub use target::is_standalone;
 
 use crate::pg::node::{Command, Ref};
 use crate::pg::pg_sys::QueryDesc;
@@ -49,7 +49,7 @@ pub fn register() {
 /// # Safety
 /// `query` must have started, and not have run.
 #[pgrx::pg_guard]
-pub unsafe extern "C-unwind" fn leave_out(query: *mut QueryDesc) {
+pub unsafe extern "C-unwind" fn adapt_fragment(query: *mut QueryDesc) {
     // SAFETY: the ExecutorStart hook passes its descriptor, which outlives this call.
     let query = unsafe { Ref::of(query) };
     let Some(top) = query.root_node() else { return };

@@ -3,7 +3,7 @@
 use super::tree;
 use crate::cluster::codec::Decoder;
 use crate::cluster::connection::Shape;
-use crate::pg::client::libpq::Answer;
+use crate::pg::client::libpq::QueryResult;
 use crate::pg::executor::{Descriptor, ExecNode, Slot, SlotKind, Tuplestore};
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::ScratchContext;
@@ -123,7 +123,7 @@ impl RowStore {
     }
 
     /// Adds rows that another node has sent.
-    pub fn decode(&self, answer: &Answer) {
+    pub fn decode(&self, answer: &QueryResult) {
         let mut decoders = self.decoders.borrow_mut();
         if decoders.is_empty() {
             let new = self.columns().iter().map(|column| Decoder::new(column.atttypid, column.atttypmod));

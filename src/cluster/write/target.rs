@@ -23,14 +23,14 @@ pub struct Target {
 
 /// Whether this server belongs to no cluster. Raises nothing: an unreadable map is reported by whoever needs it.
 #[inline]
-pub fn is_alone() -> bool {
+pub fn is_standalone() -> bool {
     map::is_absent() || matches!(map::current(), Ok(None))
 }
 
 /// A table's distribution, if it involves other nodes.
 pub fn distribution(table: Oid) -> Result<Option<Distribution>, OrochiError> {
     // An unreadable map must not affect local tables.
-    let is_local = is_alone() || unsharded::rows(table) == Some(unsharded::Rows::Here);
+    let is_local = is_standalone() || unsharded::rows(table) == Some(unsharded::Rows::Here);
     let Some(found) = (!is_local).then(|| Distribution::of(table)).flatten() else { return Ok(None) };
     Ok(map::current()?.filter(|map| map.nodes.len() > 1).map(|_| found))
 }

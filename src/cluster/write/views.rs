@@ -40,7 +40,7 @@ pub fn is_through_view(statement: Ref<Query>) -> bool {
 /// The view owner whose privileges and policies apply to an entry.
 pub fn owner(query: Ref<Query>, entry: Ref<RangeTblEntry>) -> Option<Oid> {
     // SAFETY: reads two handles, and checks the entry's index into the query's permissions.
-    unsafe { compat::rights_of(query.raw(), entry.raw()) }.valid()
+    unsafe { compat::check_as_user(query.raw(), entry.raw()) }.valid()
 }
 
 /// The same, unless that is the current user.

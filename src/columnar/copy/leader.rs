@@ -50,7 +50,7 @@ pub fn load(
     // A missing storage relation cannot be created in parallel mode.
     let store = Store::open_for_write(table);
     let memory = settings::write_buffer_bytes();
-    let wanted = settings::copy_workers().min(parallel::most_workers()).min(memory / MIN_WORKER_MEMORY).max(1);
+    let wanted = settings::copy_workers().min(parallel::max_workers()).min(memory / MIN_WORKER_MEMORY).max(1);
     let stripe_bytes = memory / wanted;
     let task = Task { table: table.oid(), columns: columns.to_vec(), stripe_bytes };
     let (mut workers, mut links) = copy::prepare(worker::FUNCTION, wanted, &task);
@@ -175,7 +175,7 @@ impl Leader {
             }
             let event = match self.worker_states[index].link.receiver.try_receive() {
                 Received::Nothing => continue,
-                Received::Gone => self.raise_lost(),
+                Received::Detached => self.raise_lost(),
                 Received::Message(message) => self.output.take(message),
             };
             any = true;
@@ -196,7 +196,7 @@ impl Leader {
             let worker_state = &mut self.worker_states[index];
             while let Some(message) = worker_state.outbox.front() {
                 match worker_state.link.sender.try_send(message) {
-                    Sent::NotYet => break,
+                    Sent::WouldBlock => break,
                     Sent::Yes => {
                         let memory = worker_state.outbox.pop_front();
                         if let (Some(rest), Some(memory)) = (&mut self.rest, memory)
@@ -206,7 +206,7 @@ impl Leader {
                         }
                         any = true;
                     }
-                    Sent::Gone => self.raise_lost(),
+                    Sent::Detached => self.raise_lost(),
                 }
             }
         }
@@ -281,11 +281,11 @@ impl Leader {
         let worker_state = &mut self.worker_states[index];
         // A partly sent message must be completed first.
         for message in worker_state.outbox.pop_front().into_iter().chain([vec![message::RAISE]]) {
-            while worker_state.link.sender.try_send(&message) == Sent::NotYet {
+            while worker_state.link.sender.try_send(&message) == Sent::WouldBlock {
                 parallel::wait();
             }
         }
-        while !matches!(worker_state.link.receiver.try_receive(), Received::Gone) {
+        while !matches!(worker_state.link.receiver.try_receive(), Received::Detached) {
             parallel::wait();
         }
         self.raise_lost()

@@ -60,7 +60,7 @@ fn fill(statement: &Statement, table: Rel, columns: &[AttrNumber], parse: &copy:
         if may_share && route::stripes_filled(table, cid) >= write_buffer::FIRST_STRIPES {
             may_share = false;
             // Workers cannot see write buffers, which cannot be flushed in parallel mode.
-            write_buffer::settle_all();
+            write_buffer::flush_all();
             if let Some(loaded) = leader::load(table, columns, &mut input, target.is_constrained(), rows, cid) {
                 rows += loaded.rows;
                 change_log::loaded(table, &loaded.stripes).or_raise();

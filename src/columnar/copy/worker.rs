@@ -5,7 +5,7 @@ use crate::columnar::store::slot::TableSlot;
 use crate::columnar::write::options::Options;
 use crate::columnar::write::stripe_builder::StripeBuilder;
 use crate::columnar::write::write_buffer::writer_error;
-use crate::pg::copy::{self, Converter, Link, Numbers, Place, RowTarget, Task};
+use crate::pg::copy::{self, Converter, InputPosition, Link, Numbers, RowTarget, Task};
 use crate::pg::error::{OrochiError, error_fields};
 use crate::pg::parallel::{self, Receiver, Sender};
 use crate::pg::{LockMode, OpenRel, Rel, check_for_interrupts, pg_sys};
@@ -37,7 +37,7 @@ fn work(task: &Task, link: Link) {
     // SAFETY: the table and the current memory context outlive both values.
     let (converter, target) =
         unsafe { (Converter::new(table, &task.columns), RowTarget::for_worker(table, &task.columns)) };
-    let mut place = Place::new(table.c_name());
+    let mut place = InputPosition::new(table.c_name());
     place.enter();
     let options = Options::of(table);
     let limits = Limits { stripe_bytes: task.stripe_bytes, ..Limits::default() };
@@ -81,7 +81,7 @@ struct Worker {
 
 impl Worker {
     /// Processes messages until the end marker.
-    fn run(&mut self, rows: &mut Receiver, place: &mut Place, results: &mut Results) {
+    fn run(&mut self, rows: &mut Receiver, place: &mut InputPosition, results: &mut Results) {
         loop {
             let Some(message) = rows.receive() else { lost() };
             match message.split_first() {
@@ -101,7 +101,7 @@ impl Worker {
     }
 
     /// Puts the lines of a message into stripes.
-    fn take(&mut self, lines: &[u8], place: &mut Place, results: &mut Results) {
+    fn take(&mut self, lines: &[u8], place: &mut InputPosition, results: &mut Results) {
         for row in batch::rows(lines) {
             check_for_interrupts();
             place.set(row.line, row.text);
@@ -112,7 +112,7 @@ impl Worker {
         place.forget_text();
     }
 
-    fn take_datums(&mut self, batch: &datums::Batch, place: &mut Place, results: &mut Results) {
+    fn take_datums(&mut self, batch: &datums::Batch, place: &mut InputPosition, results: &mut Results) {
         place.begin_batch(batch);
         for row in 0..batch.rows {
             check_for_interrupts();

@@ -1,7 +1,7 @@
 //! Verifies a whole stripe and reports corruption.
 
 use crate::columnar::store::Store;
-use crate::columnar::stripe::{self, CachePolicy, Described, OpenStripe};
+use crate::columnar::stripe::{self, CachePolicy, OpenStripe, StripeDescriptor};
 use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
 use orochi_encoding::{MAX_VECTOR_ROWS, Selection};
@@ -15,7 +15,7 @@ pub struct Finding {
 }
 
 /// Reads every part of a stripe.
-pub fn check(store: &Store, described: Described, findings: &mut Vec<Finding>) {
+pub fn check(store: &Store, described: StripeDescriptor, findings: &mut Vec<Finding>) {
     let stripe = described.meta.stripe_id;
     let mut found = |column: Option<usize>, vector: Option<usize>, error: OrochiError| {
         findings.push(Finding {

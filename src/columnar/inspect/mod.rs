@@ -7,7 +7,7 @@ mod sql;
 
 use super::am;
 use super::store::Store;
-use super::stripe::{self, Described};
+use super::stripe::{self, StripeDescriptor};
 use super::write::write_buffer;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
@@ -20,12 +20,12 @@ fn open_owned(table_name: Oid) -> OpenRel {
     if !am::is_columnar(table.rel().raw()) {
         OrochiError::WrongObject { what: format!("\"{}\" is not a columnar table", table.rel().name()) }.raise();
     }
-    write_buffer::settle(table.rel());
+    write_buffer::flush_table(table.rel());
     table
 }
 
 /// Runs `each` on every stripe of a table that the user owns.
-fn for_each_stripe(table_name: Oid, mut each: impl FnMut(&Store, Described)) {
+fn for_each_stripe(table_name: Oid, mut each: impl FnMut(&Store, StripeDescriptor)) {
     let table = open_owned(table_name);
     let Some(store) = Store::open(table.rel()) else { return };
     let snapshot = LatestMvcc::take();

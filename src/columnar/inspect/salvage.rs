@@ -5,7 +5,7 @@ use crate::columnar::store::key::{KeyRange, RowNumber};
 use crate::columnar::store::slot::OwnedColumnarSlot;
 use crate::columnar::store::tombstones::TombstoneSet;
 use crate::columnar::store::{Store, metapage, row};
-use crate::columnar::stripe::{self, Described};
+use crate::columnar::stripe::{self, StripeDescriptor};
 use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::Slot;
@@ -35,7 +35,7 @@ pub fn salvage(store: &Store, mut each: impl FnMut(Slot)) -> Result<(), OrochiEr
 
 fn salvage_stripe(
     store: &Store,
-    described: Described,
+    described: StripeDescriptor,
     snapshot: Snap,
     slot: &OwnedColumnarSlot,
     each: &mut impl FnMut(Slot),

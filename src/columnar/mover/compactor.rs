@@ -21,7 +21,7 @@ const COMPACTOR: BackgroundTask = BackgroundTask { kind: c"orochi chunk compacto
 /// The number of workers: up to `max_parallel_maintenance_workers`, limited by idle CPUs.
 fn helpers() -> usize {
     let most = server::core_settings::max_parallel_maintenance_workers();
-    let free = (settings::processors() as usize).saturating_sub(process::sessions_at_work());
+    let free = (settings::cpus() as usize).saturating_sub(process::active_sessions());
     most.min(free).max(1)
 }
 
@@ -31,7 +31,7 @@ fn helpers() -> usize {
 #[unsafe(no_mangle)]
 pub extern "C-unwind" fn orochi_compact_main(_argument: Datum) {
     let mut goal = None;
-    process::let_others_go_first();
+    process::enable_yielding();
     background_task::serve(|[table, parts], turns| {
         let open = OpenRel::table(Oid::from(table as u32), LockMode::ShareUpdateExclusive);
         let table = open.rel();
@@ -44,7 +44,7 @@ pub extern "C-unwind" fn orochi_compact_main(_argument: Datum) {
 }
 
 /// Compacts a table into full, sorted stripes in workers, which must see it as this session does. Returns whether its stripes changed.
-pub fn compact_elsewhere(table: Oid) -> Result<bool, Failure> {
+pub fn compact_in_worker(table: Oid) -> Result<bool, Failure> {
     // Excludes the mover. The workers are in this session's lock group, so they do not wait.
     let open = || OpenRel::table(table, LockMode::ShareUpdateExclusive);
     let before = stripe_ids(open().rel());
@@ -59,7 +59,7 @@ fn stripe_ids(table: Rel) -> Option<Vec<u32>> {
         let stripes = Store::open(table).map(|store| stripe::list(&store, LatestMvcc::take().snap()).or_raise());
         stripes.iter().flatten().map(|described| described.meta.stripe_id).collect()
     };
-    subtransaction::look(read).ok()
+    subtransaction::probe(read).ok()
 }
 
 /// Builds stripes in parallel, given enough CPUs and rows. Any remaining rows are left to the compaction that follows.

@@ -4,7 +4,7 @@ use super::old_tombstones::OldTombstones;
 use super::rewrite::{command, replace_descriptor};
 use crate::columnar::store::Store;
 use crate::columnar::store::tombstones::TombstoneSet;
-use crate::columnar::stripe::{self, Described};
+use crate::columnar::stripe::{self, StripeDescriptor};
 use crate::columnar::write::write_buffer;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::OrochiError;
@@ -14,7 +14,7 @@ use orochi_encoding::DeleteBitmap;
 
 /// Moves the tombstones that all snapshots see into the stripe's delete bitmap; false if there are none. Readers read
 /// tombstones before descriptors, so they find the deletion in one or the other.
-pub fn fold(store: &Store, described: &Described, snapshot: &LatestMvcc) -> Result<bool, OrochiError> {
+pub fn fold(store: &Store, described: &StripeDescriptor, snapshot: &LatestMvcc) -> Result<bool, OrochiError> {
     let mut passed = OldTombstones::default();
     let rows = passed.load(store, described, snapshot);
     fold_loaded(store, described, passed, &rows)
@@ -23,7 +23,7 @@ pub fn fold(store: &Store, described: &Described, snapshot: &LatestMvcc) -> Resu
 /// Like [`fold`], for tombstones and their rows that are already loaded.
 pub fn fold_loaded(
     store: &Store,
-    described: &Described,
+    described: &StripeDescriptor,
     mut passed: OldTombstones,
     rows: &TombstoneSet,
 ) -> Result<bool, OrochiError> {

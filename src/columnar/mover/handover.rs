@@ -4,7 +4,7 @@ use super::rewrite::{command, describe};
 use crate::columnar::store::key::{Item, KeyRange, RowNumber};
 use crate::columnar::store::tombstones::TombstoneSet;
 use crate::columnar::store::{Store, metapage, tid};
-use crate::columnar::stripe::{self, Described, blob};
+use crate::columnar::stripe::{self, StripeDescriptor, blob};
 use crate::columnar::write::write_buffer::writer_error;
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
@@ -25,7 +25,7 @@ pub struct ColdStripe {
 }
 
 /// Describes a cold stripe, without the rows that are deleted in a snapshot.
-pub fn export(store: &Store, described: &Described, snapshot: Snap) -> Result<ColdStripe, OrochiError> {
+pub fn export(store: &Store, described: &StripeDescriptor, snapshot: Snap) -> Result<ColdStripe, OrochiError> {
     let fail = |error| writer_error(store.table(), &error);
     let (meta, open) = (described.meta, stripe::open_described(store, *described)?);
     let mut deleted = open.deleted().cloned().map_or_else(|| DeleteBitmap::new(meta.row_count), Ok).map_err(fail)?;
@@ -73,7 +73,7 @@ pub fn other_rows(
         tids.push(tid::to_tid(row).raw());
         if tids.len() < TID_BATCH { Ok(()) } else { each(&std::mem::take(&mut tids)) }
     };
-    for described in stripe::list(store, snapshot)?.into_iter().filter(|described| described.meta.far.is_none()) {
+    for described in stripe::list(store, snapshot)?.into_iter().filter(|described| described.meta.cold.is_none()) {
         let open = stripe::open_described(store, described)?;
         open.each_row(store, |row, at| if open.is_deleted(store, at)? { Ok(()) } else { add(row) })?;
     }

@@ -7,7 +7,7 @@ use super::{Effort, stripes};
 use crate::columnar::store::Store;
 use crate::columnar::store::key::{RowNumber, SPARSE_SPAN};
 use crate::columnar::store::tombstones::TombstoneSet;
-use crate::columnar::stripe::{self, Described};
+use crate::columnar::stripe::{self, StripeDescriptor};
 use crate::columnar::write::options::Options;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::check_for_interrupts;
@@ -57,7 +57,7 @@ pub fn rewrite_bloated(
         let marked = tombstoned_rows(store, described, &tombstones)?;
         let bloated = marked + described.meta.deleted_count > described.meta.row_count / bloat_divisor(effort)
             // A cold stripe is never downloaded for this, but one without rows can be dropped unread.
-            && (described.meta.far.is_none() || marked + described.meta.deleted_count >= described.meta.row_count);
+            && (described.meta.cold.is_none() || marked + described.meta.deleted_count >= described.meta.row_count);
         if bloated {
             rewrite(store, &all[i..=i], &snapshot)?;
         }
@@ -93,7 +93,7 @@ fn many_tombstones(effort: Effort) -> u32 {
 }
 
 /// Counts a stripe's rows in a tombstone set, which may include rows of overlapping stripes.
-fn tombstoned_rows(store: &Store, described: &Described, tombstones: &TombstoneSet) -> Result<u32, OrochiError> {
+fn tombstoned_rows(store: &Store, described: &StripeDescriptor, tombstones: &TombstoneSet) -> Result<u32, OrochiError> {
     if tombstones.is_empty() {
         return Ok(0);
     }
@@ -107,7 +107,7 @@ fn tombstoned_rows(store: &Store, described: &Described, tombstones: &TombstoneS
 }
 
 /// A run of adjacent small stripes that are worth merging.
-fn small_run(all: &[Described], effort: Effort, limit: u32) -> Option<Range<usize>> {
+fn small_run(all: &[StripeDescriptor], effort: Effort, limit: u32) -> Option<Range<usize>> {
     let mut start = 0;
     while start < all.len() {
         let (mut end, mut rows, mut bytes) = (start, 0, 0);
@@ -116,7 +116,7 @@ fn small_run(all: &[Described], effort: Effort, limit: u32) -> Option<Range<usiz
             let meta = &all[end].meta;
             let span = RowNumber(meta.last_row).block() - first;
             let too_many = rows + meta.row_count > limit || bytes + meta.plain_bytes > MERGED_BYTES;
-            if is_full(meta, limit) || meta.far.is_some() || too_many || span >= SPARSE_SPAN {
+            if is_full(meta, limit) || meta.cold.is_some() || too_many || span >= SPARSE_SPAN {
                 break;
             }
             rows += meta.row_count;
@@ -140,7 +140,7 @@ fn small_run(all: &[Described], effort: Effort, limit: u32) -> Option<Range<usiz
 }
 
 /// The longest part of a run without a stripe that is too large to rewrite for the others.
-fn without_dominant(all: &[Described], mut run: Range<usize>) -> Range<usize> {
+fn without_dominant(all: &[StripeDescriptor], mut run: Range<usize>) -> Range<usize> {
     while let Some(largest) = run.clone().max_by_key(|i| all[*i].meta.plain_bytes) {
         let bytes = all[largest].meta.plain_bytes;
         let others = extent(&all[run.clone()]).1 - bytes;
@@ -154,14 +154,14 @@ fn without_dominant(all: &[Described], mut run: Range<usize>) -> Range<usize> {
 }
 
 /// The row count and decoded size of some stripes.
-fn extent(stripes: &[Described]) -> (u32, u64) {
+fn extent(stripes: &[StripeDescriptor]) -> (u32, u64) {
     stripes
         .iter()
-        .fold((0, 0), |(rows, bytes), Described { meta, .. }| (rows + meta.row_count, bytes + meta.plain_bytes))
+        .fold((0, 0), |(rows, bytes), StripeDescriptor { meta, .. }| (rows + meta.row_count, bytes + meta.plain_bytes))
 }
 
 /// Merges some stripes into one.
-fn rewrite(store: &Store, group: &[Described], snapshot: &LatestMvcc) -> Result<(), OrochiError> {
+fn rewrite(store: &Store, group: &[StripeDescriptor], snapshot: &LatestMvcc) -> Result<(), OrochiError> {
     into_one(store, group, snapshot)?;
     counters::add(Counter::Merges, 1);
     Ok(())

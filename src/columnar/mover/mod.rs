@@ -24,7 +24,7 @@ mod transfer;
 
 use super::store::key::RowNumber;
 use super::store::{Store, metapage};
-use super::stripe::{self, Described};
+use super::stripe::{self, StripeDescriptor};
 use super::write::options::Options;
 use super::write::stripe_builder::StripeBuilder;
 use super::write::{pressure, write_buffer};
@@ -43,7 +43,7 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 use throttle::Throttle;
 
-pub use compactor::compact_elsewhere;
+pub use compactor::compact_in_worker;
 pub use job::register;
 
 /// How thorough a step is.
@@ -346,7 +346,7 @@ fn builder(table: Rel) -> Result<StripeBuilder, OrochiError> {
 }
 
 /// The visible stripes that begin before the goal.
-fn stripes(store: &Store, snapshot: &LatestMvcc, goal: Option<u32>) -> Result<Vec<Described>, OrochiError> {
+fn stripes(store: &Store, snapshot: &LatestMvcc, goal: Option<u32>) -> Result<Vec<StripeDescriptor>, OrochiError> {
     let mut all = stripe::list(store, snapshot.snap())?;
     if let Some(goal) = goal {
         all.truncate(all.partition_point(|described| RowNumber(described.meta.first_row).block() < goal));

@@ -7,10 +7,10 @@ use super::rewrite::{command, fresh_snapshot, remove};
 use super::stripes;
 use crate::columnar::store::{Store, metapage};
 use crate::columnar::stripe::blob::{self, BlobWriter};
-use crate::columnar::stripe::{self, Described, OpenStripe, far};
+use crate::columnar::stripe::{self, OpenStripe, StripeDescriptor, cold};
 use crate::columnar::write::write_buffer;
-use crate::objects::ask::Objects;
 use crate::objects::blob::{PART, parts};
+use crate::objects::client::Objects;
 use crate::objects::fault::{Fault, FaultExt};
 use crate::pg::error::OrochiError;
 use crate::pg::{Rel, check_for_interrupts};
@@ -29,12 +29,12 @@ pub struct Transferred {
 /// Uploads the vectors of a table's stripes as a new object group, and updates the frozen flag of stripes that are
 /// already cold. The caller holds the mover's lock.
 pub fn to_object_store(table: Rel, group: u64, frozen: bool) -> Result<Transferred, OrochiError> {
-    write_buffer::settle(table);
+    write_buffer::flush_table(table);
     let (store, mut transferred) = (Store::open_for_write(table), Transferred::default());
     for (described, number) in stripes(&store, &fresh_snapshot(), None)?.iter().zip(0..) {
         check_for_interrupts();
         let meta = described.meta;
-        if let Some(known) = meta.far {
+        if let Some(known) = meta.cold {
             if known.frozen != frozen {
                 replace(&store, described, meta.blob, Some(ColdRef { frozen, ..known }))?;
                 transferred.stripes += 1;
@@ -57,23 +57,24 @@ pub fn to_object_store(table: Rel, group: u64, frozen: bool) -> Result<Transferr
 
 /// Downloads the vectors of a table's cold stripes.
 pub fn from_object_store(table: Rel) -> Result<Transferred, OrochiError> {
-    write_buffer::settle(table);
+    write_buffer::flush_table(table);
     let (store, mut transferred) = (Store::open_for_write(table), Transferred::default());
     for described in &stripes(&store, &fresh_snapshot(), None)? {
-        let Some(source) = described.meta.far else { continue };
+        let Some(source) = described.meta.cold else { continue };
         let open = stripe::open_described(&store, *described)?;
         let mut writer = BlobWriter::begin(&store, command());
         for (range, part) in parts(0..source.len).zip(0..) {
-            let bytes = Objects::default().get(&far::key(&source, part), None).map_err(|fault| fail(&store, &fault))?;
+            let bytes =
+                Objects::default().get(&cold::key(&source, part), None).map_err(|fault| fail(&store, &fault))?;
             if bytes.len() as u64 != range.end - range.start {
                 let fault =
-                    Fault::Other { why: format!("object \"{}\" has an unexpected size", far::key(&source, part)) };
+                    Fault::Other { why: format!("object \"{}\" has an unexpected size", cold::key(&source, part)) };
                 return Err(fail(&store, &fault));
             }
             writer.append(&store, &bytes);
         }
         let whole = copy(&store, &open, source.len, writer)?;
-        verify(&store, StripeMeta { blob: whole, far: None, ..described.meta }, &source)?;
+        verify(&store, StripeMeta { blob: whole, cold: None, ..described.meta }, &source)?;
         replace(&store, described, whole, None)?;
         transferred.stripes += 1;
         transferred.bytes += source.len;
@@ -89,7 +90,7 @@ fn verify(store: &Store, copy: StripeMeta, source: &ColdRef) -> Result<(), Oroch
             check_for_interrupts();
             read(store, &open, entry.offset, entry.stored_len.into(), &mut bytes)?;
             if checksum(bytes.as_slice()) != entry.checksum {
-                return Err(fail(store, &Fault::ChecksumMismatch { key: far::key(source, entry.offset / PART) }));
+                return Err(fail(store, &Fault::ChecksumMismatch { key: cold::key(source, entry.offset / PART) }));
             }
         }
     }
@@ -105,7 +106,7 @@ fn upload_vectors(store: &Store, open: &OpenStripe, target: &ColdRef) -> Result<
     let mut bytes = AlignedBuf::new();
     for (range, part) in parts(0..target.len).zip(0..) {
         read(store, open, range.start, range.end - range.start, &mut bytes)?;
-        let key = far::key(target, part);
+        let key = cold::key(target, part);
         let sent = Objects::default().put(&key, bytes.as_slice()).and_then(|()| Objects::default().get(&key, None));
         let sent = sent.map_err(|fault| fail(store, &fault))?;
         if sent != bytes.as_slice() {
@@ -134,9 +135,9 @@ fn read(store: &Store, open: &OpenStripe, offset: u64, len: u64, into: &mut Alig
 }
 
 /// Replaces the descriptor of a relocated stripe.
-fn replace(store: &Store, old: &Described, blob: BlobRef, far: Option<ColdRef>) -> Result<(), OrochiError> {
+fn replace(store: &Store, old: &StripeDescriptor, blob: BlobRef, cold: Option<ColdRef>) -> Result<(), OrochiError> {
     let cid = command();
-    let meta = StripeMeta { stripe_id: metapage::reserve_stripe(store.table()), blob, far, ..old.meta };
+    let meta = StripeMeta { stripe_id: metapage::reserve_stripe(store.table()), blob, cold, ..old.meta };
     stripe::insert_meta(store, &meta, cid);
     remove(store, old.tid, cid)?;
     if old.meta.blob != blob {

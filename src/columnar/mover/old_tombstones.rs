@@ -5,7 +5,7 @@ use crate::columnar::store::Store;
 use crate::columnar::store::bulk_tombstone::SpanRows;
 use crate::columnar::store::key::{Item, RowNumber, Span};
 use crate::columnar::store::tombstones::{self, TombstoneSet};
-use crate::columnar::stripe::{self, Described};
+use crate::columnar::stripe::{self, StripeDescriptor};
 use crate::pg::access::tid::Tid;
 use crate::pg::error::OrochiError;
 use crate::pg::server::process::yield_cpu_at;
@@ -28,7 +28,7 @@ pub struct OldTombstones {
 
 impl OldTombstones {
     /// Adds the tombstones within a stripe's interval, and returns their rows there, which may be those of other stripes.
-    pub fn load(&mut self, store: &Store, described: &Described, snapshot: &LatestMvcc) -> TombstoneSet {
+    pub fn load(&mut self, store: &Store, described: &StripeDescriptor, snapshot: &LatestMvcc) -> TombstoneSet {
         let (horizon, mut words) = (Horizon::oldest(store.table()), Vec::new());
         let (first, last) = (RowNumber(described.meta.first_row), RowNumber(described.meta.last_row));
         tombstones::each(store, first, last, snapshot.snap(), |seen, word| {

@@ -9,7 +9,7 @@ use super::fold::fold;
 use super::rewrite::{command, fresh_snapshot, remove};
 use crate::columnar::store::key::{Item, RowNumber};
 use crate::columnar::store::{Store, Stored, activity, tombstones};
-use crate::columnar::stripe::{self, Described, blob};
+use crate::columnar::stripe::{self, StripeDescriptor, blob};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::access::free_space;
 use crate::pg::access::page::Page;
@@ -97,7 +97,7 @@ fn move_pages(store: &Store, now: &mut Packing, snapshot: &LatestMvcc) -> Result
 fn move_page(
     store: &Store,
     now: &mut Packing,
-    untouched: &mut Vec<Described>,
+    untouched: &mut Vec<StripeDescriptor>,
     snapshot: &LatestMvcc,
 ) -> Result<bool, OrochiError> {
     // Skip tuples that this transaction has inserted or deleted.
@@ -145,7 +145,7 @@ fn move_page(
 fn fold_stripe_of(
     store: &Store,
     row: RowNumber,
-    untouched: &mut Vec<Described>,
+    untouched: &mut Vec<StripeDescriptor>,
     snapshot: &LatestMvcc,
 ) -> Result<(), OrochiError> {
     for place in 0..untouched.len() {

@@ -10,7 +10,7 @@ use crate::columnar::read::reader::RowReader;
 use crate::columnar::store::Store;
 use crate::columnar::store::key::{RowNumber, WIDE_SPAN};
 use crate::columnar::store::slot::{OwnedColumnarSlot, TableSlot};
-use crate::columnar::stripe::{self, Described};
+use crate::columnar::stripe::{self, StripeDescriptor};
 use crate::columnar::write::options::Options;
 use crate::columnar::write::stripe_builder::StripeBuilder;
 use crate::columnar::write::{ordering, write_buffer};
@@ -75,9 +75,9 @@ fn hash(keys: &[SortKey], options: &Options) -> u64 {
 
 /// The next group to sort, from row number `from` on: adjacent stripes that overlap no other. It has
 /// `recluster_stripes` full stripes, or fewer at the span or size limit and in a manual compaction.
-fn next_group(all: &[Described], from: u64, options: &Options, effort: Effort) -> Option<Range<usize>> {
+fn next_group(all: &[StripeDescriptor], from: u64, options: &Options, effort: Effort) -> Option<Range<usize>> {
     let mut alone = find_disjoint(all);
-    alone.iter_mut().zip(all).for_each(|(alone, described)| *alone &= described.meta.far.is_none());
+    alone.iter_mut().zip(all).for_each(|(alone, described)| *alone &= described.meta.cold.is_none());
     let wanted = options.recluster_stripes();
     let mut start = all.partition_point(|described| described.meta.first_row < from);
     while start < all.len() {
@@ -102,7 +102,7 @@ fn next_group(all: &[Described], from: u64, options: &Options, effort: Effort) -
 }
 
 /// For each stripe, whether its row number range overlaps no other.
-fn find_disjoint(all: &[Described]) -> Vec<bool> {
+fn find_disjoint(all: &[StripeDescriptor]) -> Vec<bool> {
     let mut last = None;
     let mut alone = vec![true; all.len()];
     for (index, described) in all.iter().enumerate() {
@@ -116,7 +116,7 @@ fn find_disjoint(all: &[Described]) -> Vec<bool> {
 }
 
 /// Whether the key ranges of at least half the stripes overlap others, judging by their first and last rows.
-fn overlap(store: &Store, stripes: &[Described], keys: &[SortKey]) -> Result<bool, OrochiError> {
+fn overlap(store: &Store, stripes: &[StripeDescriptor], keys: &[SortKey]) -> Result<bool, OrochiError> {
     let table = store.table();
     // SAFETY: the slot gets only rows of this table, and each is read before its reader moves on.
     let slot = unsafe { OwnedColumnarSlot::new(store) };
@@ -152,7 +152,7 @@ fn key_columns(table: Rel, keys: &[SortKey]) -> Vec<bool> {
 /// Rewrites some stripes as sorted stripes of about equal size.
 fn sort_together(
     store: &Store,
-    stripes: &[Described],
+    stripes: &[StripeDescriptor],
     snapshot: &LatestMvcc,
     keys: &[SortKey],
     options: &Options,

@@ -6,7 +6,7 @@ use crate::columnar::read::reader::RowReader;
 use crate::columnar::store::key::RowNumber;
 use crate::columnar::store::slot::{OwnedColumnarSlot, TableSlot};
 use crate::columnar::store::{Store, metapage};
-use crate::columnar::stripe::{self, Described, OpenStripe, blob};
+use crate::columnar::stripe::{self, OpenStripe, StripeDescriptor, blob};
 use crate::columnar::write::write_buffer;
 use crate::pg::access::heap::{self, TM_Result};
 use crate::pg::access::tid::Tid;
@@ -34,7 +34,7 @@ pub fn command() -> Cid {
 }
 
 /// Rewrites some stripes as one.
-pub fn into_one(store: &Store, group: &[Described], snapshot: &LatestMvcc) -> Result<(), OrochiError> {
+pub fn into_one(store: &Store, group: &[StripeDescriptor], snapshot: &LatestMvcc) -> Result<(), OrochiError> {
     let fail = |error| write_buffer::writer_error(store.table(), &error);
     let mut builder = builder(store.table())?;
     let any_order = builder.sorts();
@@ -48,7 +48,7 @@ pub fn into_one(store: &Store, group: &[Described], snapshot: &LatestMvcc) -> Re
 /// Passes `each` the live rows of some stripes, by row number unless `any_order`. Returns the tombstones, with the dropped rows recorded.
 pub fn for_each_row(
     store: &Store,
-    group: &[Described],
+    group: &[StripeDescriptor],
     snapshot: &LatestMvcc,
     any_order: bool,
     mut each: impl FnMut(u64, TableSlot) -> Result<(), OrochiError>,
@@ -106,23 +106,23 @@ pub fn describe(
     mut meta: StripeMeta,
     missing: &DeleteBitmap,
     cid: Cid,
-) -> Result<Described, OrochiError> {
+) -> Result<StripeDescriptor, OrochiError> {
     (meta.deleted, meta.deleted_count) = (None, missing.count());
     if missing.count() > 0 {
         let encoded = missing.encode().map_err(|error| write_buffer::writer_error(store.table(), &error))?;
         meta.deleted = Some(blob::write(store, &[encoded], cid));
     }
     let tid = stripe::insert_meta(store, &meta, cid);
-    Ok(Described { meta, xmin: Xid::INVALID, tid })
+    Ok(StripeDescriptor { meta, xmin: Xid::INVALID, tid })
 }
 
 /// Replaces a descriptor with one that has a new stripe id and delete bitmap.
 pub fn replace_descriptor(
     store: &Store,
-    old: &Described,
+    old: &StripeDescriptor,
     missing: &DeleteBitmap,
     cid: Cid,
-) -> Result<Described, OrochiError> {
+) -> Result<StripeDescriptor, OrochiError> {
     let meta = StripeMeta { stripe_id: metapage::reserve_stripe(store.table()), ..old.meta };
     let new = describe(store, meta, missing, cid)?;
     remove(store, old.tid, cid)?;
@@ -133,7 +133,7 @@ pub fn replace_descriptor(
 }
 
 /// Deletes rewritten stripes and their obsolete tombstones.
-pub fn remove_old(store: &Store, group: &[Described], tombstones: OldTombstones) -> Result<(), OrochiError> {
+pub fn remove_old(store: &Store, group: &[StripeDescriptor], tombstones: OldTombstones) -> Result<(), OrochiError> {
     let cid = command();
     for described in group {
         remove(store, described.tid, cid)?;

@@ -9,7 +9,7 @@ use super::batch::{self, Batch, BatchRow, MovedRows};
 use super::rewrite::{all_missing, command, describe, fresh_snapshot, replace_descriptor};
 use crate::columnar::settings;
 use crate::columnar::store::Store;
-use crate::columnar::stripe::{self, Described};
+use crate::columnar::stripe::{self, StripeDescriptor};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::access::relation::FileId;
 use crate::pg::error::OrochiError;
@@ -24,7 +24,7 @@ thread_local! {
 
 /// A stripe with rows that are still in the row store.
 struct Transfer {
-    stripe: Described,
+    stripe: StripeDescriptor,
     /// Rows that the stripe does not have.
     missing: DeleteBitmap,
     rows: Vec<BatchRow>,

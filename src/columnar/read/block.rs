@@ -48,7 +48,7 @@ impl BlockRows {
                 let meta = stripe::parse_meta(store, &stored)?;
                 let xmin = stored.pinned.view().raw_xmin();
                 if !meta.open && meta.last_row >= first.0 {
-                    found.push(stripe::Described { meta, xmin, tid: stored.pinned.tid() });
+                    found.push(stripe::StripeDescriptor { meta, xmin, tid: stored.pinned.tid() });
                 }
             }
         }

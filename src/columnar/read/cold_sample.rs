@@ -26,7 +26,7 @@ pub struct ColdSample {
 impl ColdSample {
     pub fn new(store: &Store, snapshot: Snap) -> Result<Self, OrochiError> {
         let (mut offsets, mut vectors, mut rows) = (BTreeMap::new(), 0, 0);
-        for cold in stripe::list(store, snapshot)?.iter().filter(|described| described.meta.far.is_some()) {
+        for cold in stripe::list(store, snapshot)?.iter().filter(|described| described.meta.cold.is_some()) {
             offsets.insert(cold.meta.blob.id, vectors);
             vectors += u64::from(cold.meta.row_count).div_ceil(MAX_VECTOR_ROWS as u64);
             rows += u64::from(cold.meta.row_count.saturating_sub(cold.meta.deleted_count));

@@ -10,7 +10,7 @@ use crate::columnar::store::key::{Item, KeyRange, ROWS_PER_BLOCK, RowNumber};
 use crate::columnar::store::slot::ColumnarSlot;
 use crate::columnar::store::tombstones::{self, TombstoneSet};
 use crate::columnar::store::{Store, metapage, row};
-use crate::columnar::stripe::far::{self, lookahead::Lookahead};
+use crate::columnar::stripe::cold::{self, lookahead::Lookahead};
 use crate::columnar::stripe::read_ahead::ReadAhead;
 use crate::columnar::stripe::{self, OpenStripe, tombstone_cache};
 use crate::monitor::counters::{self, Counter};
@@ -47,7 +47,7 @@ pub enum Unit {
 /// Units come in the order of their first row numbers, so that rows come as they were inserted, or as CLUSTER ordered them, until
 /// updates and moves mix them.
 pub struct Plan {
-    stripes: Vec<stripe::Described>,
+    stripes: Vec<stripe::StripeDescriptor>,
     units: Vec<Unit>,
     /// The slice that each unit covers. Empty if stripes are not split.
     slices: Vec<Slice>,
@@ -67,7 +67,7 @@ impl Plan {
     }
 
     /// Descriptor of a stripe of the plan.
-    pub fn describe(&self, index: usize) -> stripe::Described {
+    pub fn describe(&self, index: usize) -> stripe::StripeDescriptor {
         self.stripes[index]
     }
 
@@ -180,11 +180,11 @@ impl Filter for Box<dyn Filter> {
 /// Prefetches about `budget` bytes at most of what a scan will read of a stripe, if that is cold. Returns the bytes.
 pub fn prefetch_stripe(
     store: &Store,
-    described: stripe::Described,
+    described: stripe::StripeDescriptor,
     filter: &impl Filter,
     budget: u64,
 ) -> Result<u64, OrochiError> {
-    if described.meta.far.is_none() {
+    if described.meta.cold.is_none() {
         return Ok(0);
     }
     let stripe = stripe::open_described(store, described)?;
@@ -193,7 +193,7 @@ pub fn prefetch_stripe(
         return Ok(0);
     }
     let columns = RowReader::for_scan(stripe.clone(), filter.columns()).wanted_columns(store);
-    far::prefetch(store, &stripe, &columns, &vectors, budget).map(|(_, bytes)| bytes)
+    cold::prefetch(store, &stripe, &columns, &vectors, budget).map(|(_, bytes)| bytes)
 }
 
 /// The unit that is being read.
@@ -249,7 +249,7 @@ impl<F: Filter> Cursor<F> {
 
     /// Whether the snapshot sees other stripes by now, as a dirty one may.
     pub fn is_outdated(&self, store: &Store) -> Result<bool, OrochiError> {
-        let id = |described: &stripe::Described| described.meta.stripe_id;
+        let id = |described: &stripe::StripeDescriptor| described.meta.stripe_id;
         Ok(!stripe::list(store, self.snapshot)?.iter().map(id).eq(self.plan.stripes.iter().map(id)))
     }
 
@@ -363,7 +363,7 @@ impl<F: Filter> Cursor<F> {
         if !is_wanted {
             return Ok(None);
         }
-        if forward && described.meta.far.is_some() {
+        if forward && described.meta.cold.is_some() {
             let prefetch = |next, budget| prefetch_stripe(store, self.plan.describe(next), &self.filter, budget);
             self.lookahead.advance(index..self.plan.stripes.len(), prefetch)?;
         }

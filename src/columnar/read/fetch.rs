@@ -162,7 +162,7 @@ impl ColumnarFetch {
             self.state = Some(self.memory.own(FetchState::default()));
         }
         let Some(state) = self.state() else { return false };
-        write_buffer::settle_row(table, row);
+        write_buffer::flush_for_row(table, row);
         if state.store.is_none() {
             state.store = Store::open(table).map(Rc::new);
         }

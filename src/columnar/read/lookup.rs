@@ -42,7 +42,7 @@ struct RowEntries {
 /// Finds a visible row version. A dirty snapshot receives its in-progress inserter and deleter.
 pub fn find(store: &Store, row: RowNumber, snapshot: Snap) -> Option<Found> {
     let kind = snapshot.kind();
-    write_buffer::settle_row(store.table(), row);
+    write_buffer::flush_for_row(store.table(), row);
     let known = read_entries(store, row, snapshot, kind);
     if known.dead && kind != Kind::Any {
         return None;
@@ -263,7 +263,7 @@ pub fn sees(store: &Store, row: RowNumber, snapshot: Snap) -> bool {
 
 /// True if the latest committed state, or our own transaction, has the row in a stripe, deleted or not.
 pub fn in_stripe_now(store: &Store, row: RowNumber) -> bool {
-    write_buffer::settle_row(store.table(), row);
+    write_buffer::flush_for_row(store.table(), row);
     stripe::find_row(store, row, Snap::latest()).or_raise().is_some()
 }
 

@@ -7,7 +7,7 @@ mod single;
 use crate::columnar::store::Store;
 use crate::columnar::store::slot::{self, ColumnarSlot, SystemColumns};
 use crate::columnar::stripe::column_scan::ColumnScan;
-use crate::columnar::stripe::{CachePolicy, OpenStripe, columns, far};
+use crate::columnar::stripe::{CachePolicy, OpenStripe, cold, columns};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::{Descriptor, Slot};
 use crate::pg::pg_sys;
@@ -161,7 +161,7 @@ impl RowReader {
             return Ok(found.clone());
         }
         let recycled = self.recycled.take(column);
-        let found = if self.keep == CachePolicy::Bypass && self.stripe.meta.far.is_none() {
+        let found = if self.keep == CachePolicy::Bypass && self.stripe.meta.cold.is_none() {
             self.scans.resize_with(self.scans.len().max(column + 1), ColumnScan::default);
             self.scans[column].vector(store, &self.stripe, column, vector, recycled)?
         } else {
@@ -212,10 +212,10 @@ impl RowReader {
             }
         }
         self.unwanted.clear();
-        if self.stripe.meta.far.is_some() && !self.is_prefetched {
+        if self.stripe.meta.cold.is_some() && !self.is_prefetched {
             let mut columns = self.wanted_columns(store);
             columns.retain(|column| self.keep == CachePolicy::Bypass || !self.stripe.is_decoded(*column, vector));
-            far::prefetch_columns(store, &self.stripe, &columns, vector as usize);
+            cold::prefetch_columns(store, &self.stripe, &columns, vector as usize);
         }
         // A reader that uses the cache may need only one row.
         let many = self.keep == CachePolicy::Bypass && self.selected.count() >= WHOLE_VECTOR_ROWS;

@@ -2,7 +2,6 @@
 
 mod blocks;
 mod parts;
-mod raw;
 
 use super::block::BlockRows;
 use super::cold_sample::ColdSample;
@@ -20,11 +19,9 @@ use crate::pg::transaction::snapshot::{Kind, Snap};
 use crate::pg::{Rel, pg_sys};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-pub use raw::*;
-
 /// A table scan. It extends PostgreSQL's structure.
 #[repr(C)]
-pub struct ColumnarScan {
+pub struct TableScan {
     base: pg_sys::TableScanDescData,
     state: ContextOwned<ScanState>,
 }
@@ -73,7 +70,7 @@ pub const SHARED_SIZE: usize = size_of::<SharedScan>();
 /// # Safety
 /// `shared` must point to [`SHARED_SIZE`] writable bytes.
 pub unsafe fn initialize_shared(table: Rel, shared: pg_sys::ParallelTableScanDesc) {
-    write_buffer::settle(table);
+    write_buffer::flush_table(table);
     // SAFETY: `shared` has the size of a `SharedScan`, and no worker has attached yet.
     unsafe {
         let shared = shared.cast::<SharedScan>();
@@ -121,7 +118,7 @@ impl Units for Option<Shared> {
 }
 
 /// Sequential and parallel scans.
-impl ColumnarScan {
+impl TableScan {
     /// # Safety
     /// `parallel` must be null or [initialized](initialize_shared). It, the snapshot and the table's lock must outlive the scan.
     pub unsafe fn begin(
@@ -138,7 +135,7 @@ impl ColumnarScan {
             ..Default::default()
         };
         let snapshot = snapshot.unwrap_or_else(Snap::latest);
-        write_buffer::settle_for(table, snapshot);
+        write_buffer::flush_for_snapshot(table, snapshot);
         // Bitmap and TID scans take predicate locks on single rows instead.
         if flags & (pg_sys::ScanOptions::SO_TYPE_BITMAPSCAN | pg_sys::ScanOptions::SO_TYPE_TIDSCAN) == 0 {
             heap::note_serializable_read(table, snapshot);
@@ -223,12 +220,12 @@ impl ColumnarScan {
     }
 
     /// The session's cached tombstones for parallel workers; see [`tombstone_cache::serialize`].
-    pub fn tell_tombstones(&mut self) -> Vec<u64> {
+    pub fn serialize_tombstones(&mut self) -> Vec<u64> {
         self.state().store.as_ref().map(tombstone_cache::serialize).unwrap_or_default()
     }
 
     /// Caches the tombstones that the leader has serialized.
-    pub fn learn_tombstones(&mut self, words: &[u64]) {
+    pub fn restore_tombstones(&mut self, words: &[u64]) {
         if let Some(store) = &self.state().store {
             tombstone_cache::restore(store, words);
         }

@@ -7,7 +7,7 @@ use super::lookup::{self, PendingRows};
 use crate::columnar::store::key::{KeyRange, RowNumber};
 use crate::columnar::store::tombstones::{self, TombstoneSet};
 use crate::columnar::store::{Probe, Store, metapage};
-use crate::columnar::stripe::{self, Described, OpenStripe, tombstone_cache};
+use crate::columnar::stripe::{self, OpenStripe, StripeDescriptor, tombstone_cache};
 use crate::pg::access::relation::FileId;
 use crate::pg::compat;
 use crate::pg::error::OrochiError;
@@ -60,7 +60,7 @@ struct Version {
 
 /// A stripe of a list.
 struct VisibleStripe {
-    described: Described,
+    described: StripeDescriptor,
     lookups: u32,
     /// Its tombstones, and this backend's tombstone count when they were read.
     dead: Option<(Rc<TombstoneSet>, u64)>,
@@ -188,7 +188,7 @@ impl PageRows {
 
 impl List {
     /// The stripes must be sorted by their first rows.
-    fn new(stripes: Vec<Described>) -> Self {
+    fn new(stripes: Vec<StripeDescriptor>) -> Self {
         let mut furthest = 0;
         let reach = stripes
             .iter()
@@ -281,7 +281,7 @@ mod unit {
     #[test]
     fn finds_all_stripes_around_a_row() {
         let intervals = [(0, 99), (50, 60), (100, 199), (150, 400), (160, 170), (450, 450)];
-        let described = |(first, last)| Described {
+        let described = |(first, last)| StripeDescriptor {
             meta: StripeMeta::reservation(1, first, last),
             xmin: Xid::FROZEN,
             tid: Default::default(),

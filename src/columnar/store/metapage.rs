@@ -90,7 +90,7 @@ fn check(table: Rel, meta: &Meta) -> Result<(), OrochiError> {
 
 /// The metapage's content, unchecked; `None` if the page is not there or was never written.
 fn peek(table: Rel) -> Option<Meta> {
-    SharedPage::lock(recent_pages::read_if_there(table, 0)?).content()
+    SharedPage::lock(recent_pages::read_if_exists(table, 0)?).content()
 }
 
 /// Reads the metapage; `None` if the table has none yet.
@@ -105,7 +105,8 @@ pub fn read(table: Rel) -> Option<Meta> {
 pub fn stable_fields(table: Rel) -> StableFields {
     let changes = CHANGES.get().map(|changes| changes.load(Ordering::Acquire));
     // SAFETY: only this function uses the `rd_amcache` of a columnar table, and always with this type.
-    if let Some((_, known)) = unsafe { table.kept::<(u64, StableFields)>() }.filter(|(then, _)| Some(*then) == changes)
+    if let Some((_, known)) =
+        unsafe { table.am_cache::<(u64, StableFields)>() }.filter(|(then, _)| Some(*then) == changes)
     {
         return known;
     }
@@ -113,7 +114,7 @@ pub fn stable_fields(table: Rel) -> StableFields {
     let found = read(table).map(|meta| meta.stable_fields());
     if let Some(known) = changes.zip(found) {
         // SAFETY: this is the type that is read above, and nothing else uses the cache.
-        unsafe { table.keep::<(u64, StableFields)>(known) };
+        unsafe { table.set_am_cache::<(u64, StableFields)>(known) };
     }
     found.unwrap_or_default()
 }
@@ -145,7 +146,7 @@ fn has_tuples(heap: Rel) -> bool {
 
 /// Locks the metapage exclusively. It may be new: the file is extended unless the storage relation shows that the page was lost.
 fn lock_for_change(table: Rel) -> ExclusivePage {
-    if let Some(page) = recent_pages::read_if_there(table, 0) {
+    if let Some(page) = recent_pages::read_if_exists(table, 0) {
         let locked = ExclusivePage::lock(page);
         if !locked.is_new() {
             return locked;

@@ -2,7 +2,7 @@
 
 mod methods;
 
-pub use methods::{ops, request_ops, took_ops};
+pub use methods::{ops, request_ops, were_ops_requested};
 
 use super::key::RowNumber;
 use super::{Store, tid};

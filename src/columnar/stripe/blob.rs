@@ -133,7 +133,7 @@ pub struct BlobSource<'a> {
     pub blob: BlobRef,
     pub pieces: &'a Pieces,
     /// The prefix of the stripe that is in the object store.
-    pub far: Option<ColdRef>,
+    pub cold: Option<ColdRef>,
 }
 
 impl BlobSource<'_> {
@@ -170,10 +170,10 @@ impl ByteSource for BlobSource<'_> {
     type Error = ReadError;
 
     fn read(&mut self, offset: u64, len: usize, into: &mut AlignedBuf) -> Result<(), ReadError> {
-        let offset = match self.far {
-            // Only vectors are in the bucket, and `far::read` reads those.
-            Some(far) if offset < far.len => return Err(ReadError::Missing { piece: 0 }),
-            Some(far) => offset - far.len,
+        let offset = match self.cold {
+            // Only vectors are in the bucket, and `cold::read` reads those.
+            Some(cold) if offset < cold.len => return Err(ReadError::Missing { piece: 0 }),
+            Some(cold) => offset - cold.len,
             None => offset,
         };
         let end = offset.checked_add(len as u64).filter(|end| *end <= self.blob.len);

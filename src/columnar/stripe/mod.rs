@@ -3,9 +3,9 @@
 pub mod blob;
 mod cache;
 pub mod codes;
+pub mod cold;
 pub mod column_scan;
 pub mod columns;
-pub mod far;
 mod pieces;
 pub mod read_ahead;
 mod recent;
@@ -27,7 +27,7 @@ use crate::pg::transaction::ids::{Cid, Xid};
 use crate::pg::transaction::snapshot::{Kind, LatestMvcc, Snap};
 use blob::{BlobSource, ReadError};
 use cache::{Entry, Located, Part};
-use far::usage::Usage;
+use cold::usage::Usage;
 use orochi_encoding::{
     AlignedBuf, BlobRef, ByteSource, ColdRef, ColumnDirectory, ColumnStatistics, Decoder, DeleteBitmap, Finished,
     Footer, MAX_VECTOR_BYTES, MAX_VECTOR_ROWS, Permutation, Position, RowBlock, Selection, StripeMeta, StripeSummary,
@@ -93,7 +93,7 @@ pub fn parse_meta(store: &Store, stored: &Stored) -> Result<StripeMeta, OrochiEr
 
 /// A descriptor with its inserting transaction and TID.
 #[derive(Clone, Copy)]
-pub struct Described {
+pub struct StripeDescriptor {
     pub meta: StripeMeta,
     /// Transaction that wrote it.
     pub xmin: Xid,
@@ -101,12 +101,16 @@ pub struct Described {
     pub tid: Tid,
 }
 
-fn describe(store: &Store, stored: &Stored) -> Result<Described, OrochiError> {
-    Ok(Described { meta: parse_meta(store, stored)?, xmin: stored.pinned.view().raw_xmin(), tid: stored.pinned.tid() })
+fn describe(store: &Store, stored: &Stored) -> Result<StripeDescriptor, OrochiError> {
+    Ok(StripeDescriptor {
+        meta: parse_meta(store, stored)?,
+        xmin: stored.pinned.view().raw_xmin(),
+        tid: stored.pinned.tid(),
+    })
 }
 
 /// Descriptors of the stripes that a snapshot sees, in the order of their rows; reservations are left out.
-pub fn list(store: &Store, snapshot: Snap) -> Result<Vec<Described>, OrochiError> {
+pub fn list(store: &Store, snapshot: Snap) -> Result<Vec<StripeDescriptor>, OrochiError> {
     let mut all = Vec::new();
     for range in KeyRange::all_stripes(metapage::next_block(store.table())) {
         let mut items = store.scan(range, snapshot);
@@ -142,7 +146,7 @@ pub fn cold_blobs_in_use(store: &Store) -> Result<Vec<ColdRef>, OrochiError> {
         // This snapshot sets the hint bits without which a descriptor never counts as dead.
         let mut items = store.scan(range, Snap::latest());
         while let Some(stored) = items.next_any() {
-            found.extend(parse_meta(store, &stored)?.far);
+            found.extend(parse_meta(store, &stored)?.cold);
         }
     }
     Ok(found)
@@ -150,13 +154,13 @@ pub fn cold_blobs_in_use(store: &Store) -> Result<Vec<ColdRef>, OrochiError> {
 
 /// Opens a stripe by its descriptor alone.
 pub fn open(store: &Store, meta: StripeMeta) -> Result<Rc<OpenStripe>, OrochiError> {
-    open_described(store, Described { meta, xmin: Xid::FROZEN, tid: Default::default() })
+    open_described(store, StripeDescriptor { meta, xmin: Xid::FROZEN, tid: Default::default() })
 }
 
 /// Opens a stripe.
-pub fn open_described(store: &Store, described: Described) -> Result<Rc<OpenStripe>, OrochiError> {
+pub fn open_described(store: &Store, described: StripeDescriptor) -> Result<Rc<OpenStripe>, OrochiError> {
     let file = store.relation().file();
-    let Described { meta, xmin, .. } = described;
+    let StripeDescriptor { meta, xmin, .. } = described;
     let stripe_error = |error: ReadError| error.at(&store.table().name(), &format!("stripe {}", meta.stripe_id));
     let footer = footer(store, file, &meta).map_err(stripe_error)?;
     let deleted =
@@ -178,7 +182,7 @@ fn footer(store: &Store, file: FileId, meta: &StripeMeta) -> Result<Rc<Located>,
         return Ok(found);
     }
     let pieces = Pieces::new(meta.blob);
-    let mut source = BlobSource { store, blob: meta.blob, pieces: &pieces, far: meta.far };
+    let mut source = BlobSource { store, blob: meta.blob, pieces: &pieces, cold: meta.cold };
     let footer = read_footer(&mut source, meta.footer_offset, meta.footer_len as usize, &mut AlignedBuf::new())?;
     meta.check_footer(&footer)?;
     let found = Rc::new(Located { footer, pieces });
@@ -193,7 +197,7 @@ fn delete_bitmap(store: &Store, file: FileId, blob: BlobRef, rows: u32) -> Resul
         return Ok(deleted);
     }
     let mut bytes = AlignedBuf::new();
-    BlobSource { store, blob, pieces: &Pieces::new(blob), far: None }.read(0, blob.len as usize, &mut bytes)?;
+    BlobSource { store, blob, pieces: &Pieces::new(blob), cold: None }.read(0, blob.len as usize, &mut bytes)?;
     let deleted = Rc::new(DeleteBitmap::parse(bytes.as_slice(), rows)?);
     cache::put(file, blob.id, Part::Deleted, Entry::Deleted(deleted.clone()));
     Ok(deleted)
@@ -241,8 +245,8 @@ fn search(store: &Store, row: RowNumber, snapshot: Snap) -> Result<Option<(Rc<Op
 }
 
 /// Whether a snapshot sees the same descriptor at the same TID. VACUUM may have reused the TID or truncated its page.
-pub fn is_unchanged(store: &Store, described: &Described, snapshot: Snap) -> Result<bool, OrochiError> {
-    let page = recent_pages::read_if_there(store.relation(), described.tid.block());
+pub fn is_unchanged(store: &Store, described: &StripeDescriptor, snapshot: Snap) -> Result<bool, OrochiError> {
+    let page = recent_pages::read_if_exists(store.relation(), described.tid.block());
     let seen = page.and_then(|page| store.fetch_on(page, described.tid, snapshot)).filter(Stored::visible);
     match seen.filter(|stored| matches!(stored.item, Item::Stripe { .. })) {
         Some(stored) => Ok(parse_meta(store, &stored)? == described.meta),
@@ -289,7 +293,7 @@ impl OpenStripe {
 
     /// Its local bytes.
     pub fn source<'a>(&'a self, store: &'a Store) -> BlobSource<'a> {
-        BlobSource { store, blob: self.meta.blob, pieces: &self.footer.pieces, far: self.meta.far }
+        BlobSource { store, blob: self.meta.blob, pieces: &self.footer.pieces, cold: self.meta.cold }
     }
 
     fn stripe_error(&self, store: &Store, error: ReadError) -> OrochiError {
@@ -513,14 +517,14 @@ impl OpenStripe {
         let mut allocation = recycled.unwrap_or_default();
         let memory = Rc::get_mut(&mut allocation).map(std::mem::take).unwrap_or_default();
         let found = SCRATCH.with_borrow_mut(|(bytes, decoder)| {
-            let found = match (self.meta.far, window) {
+            let found = match (self.meta.cold, window) {
                 (None, Some(window)) if Window::suits(entry) => {
                     window.read(&mut source, entry, &directory.entries()[vector + 1..]).and_then(|stored| {
                         Ok(decoder.decode(&column_type.widened(entry.encoding), entry, stored, MAX_RAW, memory)?)
                     })
                 }
                 (None, _) => read_vector(&mut source, column_type, entry, MAX_RAW, bytes, decoder, memory),
-                (Some(_), _) => far::read(store, self, column, directory.entries(), vector, bytes)
+                (Some(_), _) => cold::read(store, self, column, directory.entries(), vector, bytes)
                     .and_then(|()| Ok(decoder.decode(column_type, entry, bytes.as_slice(), MAX_RAW, memory)?)),
             };
             if bytes.capacity() + decoder.memory() > KEPT_SCRATCH {

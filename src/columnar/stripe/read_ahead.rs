@@ -1,6 +1,6 @@
 //! Prefetches the vectors that a scan will read.
 
-use super::{OpenStripe, far};
+use super::{OpenStripe, cold};
 use crate::columnar::store::Store;
 use crate::pg::error::OrochiError;
 use crate::pg::storage::read_ahead as blocks;
@@ -45,7 +45,7 @@ impl ReadAhead {
         vectors: &[u32],
         index: usize,
     ) -> Result<(), OrochiError> {
-        if stripe.meta.far.is_some() {
+        if stripe.meta.cold.is_some() {
             return self.reach_cold(store, stripe, columns, vectors, index);
         }
         if self.off || index < self.until {
@@ -82,8 +82,8 @@ impl ReadAhead {
         if start >= vectors.len() || (index <= self.cold_start && index < self.until) {
             return Ok(());
         }
-        let budget = self.cold_bytes.min(far::lookahead::budget() / 2);
-        let (count, _) = far::prefetch(store, stripe, &columns(), &vectors[start..], budget)?;
+        let budget = self.cold_bytes.min(cold::lookahead::budget() / 2);
+        let (count, _) = cold::prefetch(store, stripe, &columns(), &vectors[start..], budget)?;
         (self.cold_start, self.until, self.cold_bytes) = (start, start + count, budget * 4);
         Ok(())
     }

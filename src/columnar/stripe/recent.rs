@@ -2,7 +2,7 @@
 //! descriptor must still be visible to the snapshot.
 
 use super::cache::Located;
-use super::{Described, OpenStripe};
+use super::{OpenStripe, StripeDescriptor};
 use crate::pg::access::relation::FileId;
 use crate::pg::access::tid::Tid;
 use orochi_encoding::DeleteBitmap;
@@ -17,7 +17,7 @@ const LIMIT: usize = 128;
 /// A stripe, with weak references into the session's cache.
 #[derive(Clone)]
 pub struct Recent {
-    pub described: Described,
+    pub described: StripeDescriptor,
     footer: Weak<Located>,
     deleted: Option<Weak<DeleteBitmap>>,
 }
@@ -32,7 +32,7 @@ thread_local! {
 impl Recent {
     /// Opens it without a cache lookup; `None` if it has been evicted.
     pub fn open(&self, file: FileId) -> Option<Rc<OpenStripe>> {
-        let Described { meta, xmin, .. } = self.described;
+        let StripeDescriptor { meta, xmin, .. } = self.described;
         let (footer, deleted) = (self.footer.upgrade()?, self.deleted.as_ref().map(Weak::upgrade));
         let deleted = deleted.map_or(Some(None), |deleted| deleted.map(Some))?;
         Some(Rc::new(OpenStripe {
@@ -56,7 +56,7 @@ pub fn candidate(file: FileId, row: u64, tried: usize) -> Option<Recent> {
 }
 
 /// Adds a stripe, and evicts the oldest.
-pub fn record(described: Described, stripe: &OpenStripe) {
+pub fn record(described: StripeDescriptor, stripe: &OpenStripe) {
     let (footer, deleted) = (Rc::downgrade(&stripe.footer), stripe.deleted.as_ref().map(Rc::downgrade));
     let rows = described.meta.first_row..=described.meta.last_row;
     RECENT.with_borrow_mut(|recent| {

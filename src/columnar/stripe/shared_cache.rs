@@ -31,7 +31,7 @@ fn address(stripe: &OpenStripe, checksum: u64, column: u32, vector: u32) -> Opti
     let file = pair(stripe.file.database, stripe.file.number);
     let key = [checksum, file, stripe.meta.blob.id.into(), pair(column, vector)];
     let hash = xxh3_64(bytemuck::bytes_of(&key)) as usize;
-    stripe.meta.far.is_none_or(|far| !far.frozen).then_some((key, hash % PARTS, hash / PARTS))
+    stripe.meta.cold.is_none_or(|cold| !cold.frozen).then_some((key, hash % PARTS, hash / PARTS))
 }
 
 #[inline]

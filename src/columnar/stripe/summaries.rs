@@ -3,7 +3,7 @@
 //! Planning lists the stripes anyway, and that list validates the entry. A relation without an entry is not a columnar
 //! table with stripes, so lookups for other relations are nearly free.
 
-use super::Described;
+use super::StripeDescriptor;
 use super::cache::{self, Entry, Part};
 use crate::pg::access::relation::FileId;
 use crate::pg::catalog::statistic::{Subject, Summary};
@@ -53,7 +53,7 @@ struct TableSummaries {
     tables: Option<LruCache<Oid, Generation>>,
     next: u32,
     /// The stripes of tables in the query that is being planned.
-    lists: HashMap<Oid, Rc<[Described]>>,
+    lists: HashMap<Oid, Rc<[StripeDescriptor]>>,
 }
 
 tracked_local! {
@@ -61,7 +61,7 @@ tracked_local! {
 }
 
 /// The stripes that a table had when the planner asked for its size, if it is still planning.
-pub fn listed(table: Oid) -> Option<Rc<[Described]>> {
+pub fn listed(table: Oid) -> Option<Rc<[StripeDescriptor]>> {
     SUMMARIES.with_borrow(|known| known.lists.get(&table).cloned())
 }
 
@@ -79,7 +79,7 @@ pub fn forget_lists() {
 }
 
 /// Records the stripes that a table has now.
-pub fn record(table: Oid, file: FileId, stripes: &Rc<[Described]>) {
+pub fn record(table: Oid, file: FileId, stripes: &Rc<[StripeDescriptor]>) {
     SUMMARIES.with_borrow_mut(|known| {
         let TableSummaries { tables, next, lists } = known;
         lists.insert(table, stripes.clone());
@@ -123,12 +123,12 @@ pub fn unchanged_pages(table: Oid, version: Version) -> Option<u32> {
 
 /// Whether a table that is being planned has cold stripes.
 pub fn is_cold(table: Oid) -> bool {
-    listed(table).is_some_and(|all| all.iter().any(|stripe| stripe.meta.far.is_some()))
+    listed(table).is_some_and(|all| all.iter().any(|stripe| stripe.meta.cold.is_some()))
 }
 
 impl Generation {
     /// Whether few rows have been added or removed since.
-    fn holds(&self, file: FileId, stripes: &[Described]) -> bool {
+    fn holds(&self, file: FileId, stripes: &[StripeDescriptor]) -> bool {
         let (mut old, mut new) = (0u64, 0u64);
         for stripe in stripes {
             let sum = if stripe.meta.blob.id > self.last_blob { &mut new } else { &mut old };

@@ -266,12 +266,12 @@ fn find(condition: impl Fn(&Buffer) -> bool) -> Option<(usize, Oid)> {
 }
 
 /// Flushes all buffers of a table.
-pub fn settle(table: Rel) {
-    settle_for(table, Snap::latest());
+pub fn flush_table(table: Rel) {
+    flush_for_snapshot(table, Snap::latest());
 }
 
 /// Flushes the buffers of a table that a snapshot may see.
-pub fn settle_for(table: Rel, snapshot: Snap) {
+pub fn flush_for_snapshot(table: Rel, snapshot: Snap) {
     if is_empty() {
         return;
     }
@@ -283,9 +283,9 @@ pub fn settle_for(table: Rel, snapshot: Snap) {
 }
 
 /// Flushes the table's buffers if one holds the row.
-pub fn settle_row(table: Rel, row: RowNumber) {
+pub fn flush_for_row(table: Rel, row: RowNumber) {
     if covers(table, row) {
-        settle(table);
+        flush_table(table);
     }
 }
 
@@ -331,7 +331,7 @@ fn flush(condition: impl Fn(&Buffer) -> bool) {
 }
 
 /// Flushes all buffers, so that parallel workers see their rows.
-pub fn settle_all() {
+pub fn flush_all() {
     while let Some((position, table)) = find(|_| true) {
         flush_opening(position, table);
     }

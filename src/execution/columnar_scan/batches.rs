@@ -5,6 +5,7 @@ pub mod nearest;
 use super::node::State;
 use crate::columnar::read::cursor::{Part, RowSink};
 use crate::columnar::read::scan;
+use crate::columnar::read::scan::TableScan;
 use crate::columnar::store::row_image::{Field, Layout};
 use crate::execution::batch_node::Batch;
 use crate::execution::batch_source::Rows;
@@ -111,7 +112,7 @@ impl Input for TableInput<'_> {
             return Err(OrochiError::Internal(format!("column {} cannot be vectorized", number + 1)));
         };
         // SAFETY: the scan is open, and at a vector: batches from the row store have all their columns.
-        let column = match unsafe { scan::part_column(self.scan, number)? } {
+        let column = match unsafe { TableScan::from_raw(self.scan).part_column(number)? } {
             Some(vector) => {
                 let compressed = vector.has_compressed();
                 let column = column_of(vector, kind).ok_or_else(|| {
@@ -187,7 +188,7 @@ pub fn next(state: &mut State, wanted: &dyn Fn(usize) -> bool) -> Result<Option<
         batches.program.release_batch();
         Contexts(node).reset_batch();
         // SAFETY: `prepare` has opened the columnar scan.
-        let part = unsafe { scan::next_part(desc)? };
+        let part = unsafe { TableScan::from_raw(desc).next_part()? };
         let columns = vec![None; batches.kinds.len()];
         let rows = Selection::none();
         let mut input = TableInput { scan: desc, desc: table, kinds: &kinds, columns, len: 0, rows };
@@ -259,7 +260,7 @@ fn gather(wanted: &[bool], input: &mut TableInput<'_>) -> Result<Selection, Oroc
     let layout = Layout::new(input.desc.attributes(), read().map(|kind| kind.is_some()));
     let mut rows = StoredRows { rows: Rows::new(read()), desc: input.desc, failed: None };
     // SAFETY: the input's scan is open, and the layout is that of its table.
-    let dead = unsafe { scan::part_rows(input.scan, &layout, &mut rows)? };
+    let dead = unsafe { TableScan::from_raw(input.scan).part_rows(&layout, &mut rows)? };
     input.len = rows.rows.len;
     input.columns = rows.rows.finish()?;
     let mut counted = Selection::first(input.len);

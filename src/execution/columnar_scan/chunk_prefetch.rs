@@ -4,7 +4,7 @@ use super::node::{self, ColumnarScan};
 use crate::columnar::read::cursor;
 use crate::columnar::store::Store;
 use crate::columnar::stripe;
-use crate::columnar::stripe::far::lookahead::Lookahead;
+use crate::columnar::stripe::cold::lookahead::Lookahead;
 use crate::objects::settings;
 use crate::pg::OidExt;
 use crate::pg::error::OrochiError;

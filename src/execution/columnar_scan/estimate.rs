@@ -82,7 +82,7 @@ pub fn estimate(table: Rel, wanted: &[bool], conditions: &[Condition]) -> Result
     let stripe_rows: f64 = all.iter().map(|described| f64::from(described.meta.row_count)).sum();
     let vector_count = sum.vectors as f64 * stripe_rows / sum.rows.max(1) as f64;
     let least = 1.0 / vector_count.max(1.0);
-    let cold = all.iter().filter(|described| described.meta.far.is_some());
+    let cold = all.iter().filter(|described| described.meta.cold.is_some());
     Ok(Estimate {
         cold_stripes: cold.clone().count() as f64,
         cold_share: cold.map(|described| f64::from(described.meta.row_count)).sum::<f64>() / stripe_rows,

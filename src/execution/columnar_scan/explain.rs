@@ -1,7 +1,7 @@
 //! EXPLAIN output of ColumnarScan.
 
 use super::node;
-use crate::columnar::stripe::far::usage::Usage;
+use crate::columnar::stripe::cold::usage::Usage;
 use crate::execution::explain_fallback;
 use crate::pg::executor::{CustomNode, Explain, NodeExplain};
 use crate::pg::node::construct;

@@ -3,7 +3,7 @@
 use super::chunk_prefetch;
 use super::explain::show_s3_usage;
 use crate::columnar::store::slot;
-use crate::columnar::stripe::far::usage;
+use crate::columnar::stripe::cold::usage;
 use crate::columnar::{am, unique_keys};
 use crate::pg::executor::{ExecNode, Explain};
 use crate::pg::node::named_columns::mark_columns;

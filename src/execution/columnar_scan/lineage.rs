@@ -3,7 +3,7 @@
 pub use super::batches::nearest::{NearestSearch, SharedSearch};
 use super::node::ColumnarScan;
 use super::zone_filter::{Condition, Owner, SharedFilter};
-use crate::execution::appended;
+use crate::execution::append_input;
 use crate::execution::batch_node::{Keys, VectorNode};
 use crate::execution::subquery_scan::Passthrough;
 use crate::pg::executor::ExecNode;
@@ -20,7 +20,7 @@ pub fn for_each_source(
     visit: &mut dyn FnMut(ColumnarScan, NodeRef, Option<Keys>),
 ) {
     stack::check_depth();
-    if let Some(append) = appended::append(node) {
+    if let Some(append) = append_input::append(node) {
         return append.members().for_each(|member| for_each_source(member, output, keys, visit));
     }
     if let Some(scan) = Passthrough::of(node) {

@@ -11,7 +11,9 @@ use super::runtime_filter::RuntimeFilter;
 use super::zone_filter::{SharedFilter, ZoneFilter};
 use super::{explain, parallel, planning};
 use crate::columnar::read::scan;
+use crate::columnar::read::scan::TableScan;
 use crate::columnar::store::slot;
+use crate::columnar::store::slot::ColumnarSlot;
 use crate::execution::batch_node::{Batch, BatchNode, Producer, state_of};
 use crate::execution::callbacks::{self, Callbacks};
 use crate::execution::custom_node::{self, Methods};
@@ -27,6 +29,7 @@ use crate::pg::node::{Nil, field, nodes, set};
 use crate::pg::pg_sys::{
     self, CustomExecMethods, CustomScan, CustomScanState, ScanOptions, ScanState, TableScanDesc, TupleTableSlot,
 };
+use crate::pg::transaction::snapshot::Snap;
 use orochi_encoding::Selection;
 use orochi_kernels::batch::Kind;
 use pgrx::pg_guard;
@@ -198,9 +201,10 @@ impl State {
         let (node, executor) = (self.scan.0, self.scan.0.executor());
         // SAFETY: the table is columnar. It, the snapshot and the memory last as long as the query.
         executor.context().run(|| unsafe {
-            let desc = scan::begin(self.scan.table(), executor.es_snapshot, std::ptr::null_mut(), flags);
+            let desc =
+                TableScan::begin(self.scan.table(), Snap::nullable(executor.es_snapshot), std::ptr::null_mut(), flags);
             (*node.raw()).ss.ss_currentScanDesc = desc;
-            scan::set_filter(desc, Box::new(self.filter.clone()));
+            TableScan::from_raw(desc).set_filter(Box::new(self.filter.clone()));
         });
     }
 
@@ -226,8 +230,14 @@ impl State {
         let positions = self.positions.as_deref().filter(|_| !node.executor().is_rechecking() && self.is_ready())?;
         let result = node.ss.ps.ps_ResultTupleSlot;
         // SAFETY: the scan is open, and `positions` was computed for this virtual result slot.
-        unsafe { scan::next_projected(self.scan.table_scan(), node.ss.ss_ScanTupleSlot, result, positions) }
-            .then_some(result)
+        unsafe {
+            TableScan::from_raw(self.scan.table_scan()).next_projected(
+                ColumnarSlot::of(node.ss.ss_ScanTupleSlot),
+                Slot::of(result),
+                positions,
+            )
+        }
+        .then_some(result)
     }
 }
 
@@ -245,7 +255,10 @@ impl Callbacks for State {
             }
             self.prepare();
             // SAFETY: `prepare` has opened the scan, and the scan slot is a columnar slot of its table.
-            unsafe { scan::next(self.scan.table_scan(), node.executor().is_forward(), node.scan_slot().raw()) };
+            unsafe {
+                TableScan::from_raw(self.scan.table_scan())
+                    .next(node.executor().is_forward(), ColumnarSlot::of(node.scan_slot().raw()))
+            };
         });
     }
 
@@ -258,7 +271,7 @@ impl Callbacks for State {
             self.finished = false;
         } else if !self.scan.table_scan().is_null() {
             // SAFETY: a descriptor that is not null is an open columnar scan.
-            unsafe { scan::rescan(self.scan.table_scan()) };
+            unsafe { TableScan::from_raw(self.scan.table_scan()).rescan() };
         }
     }
 
@@ -268,7 +281,7 @@ impl Callbacks for State {
             set!(*node, ss.ss_currentScanDesc = Nil);
             node.scan_slot().clear();
             // SAFETY: the scan is open, and neither the node nor its slot refers to it any more.
-            unsafe { scan::end(desc) };
+            unsafe { TableScan::end(desc) };
         }
     }
 
@@ -309,7 +322,7 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut pg_sy
         custom_scan::apply_slot_ops(node, estate, slot::ops());
         let scan = ColumnarScan(CustomNode::of(node));
         if (*(*scan.table().raw()).rd_rel).relispartition {
-            // Makes `took_ops` true, so that ExecutorStart visits the Append above and sets up prefetching.
+            // Makes `were_ops_requested` true, so that ExecutorStart visits the Append above and sets up prefetching.
             pg_sys::table_slot_callbacks(scan.table().raw());
         }
         custom_node::set_state(node, State::new(scan));
@@ -320,7 +333,7 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut pg_sy
 unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTableSlot {
     // SAFETY: only nodes of this type have this callback, and the state is released before ExecScan borrows it again.
     unsafe {
-        match custom_node::known_state::<State>(node).and_then(|state| state.next_projected()) {
+        match custom_node::try_state::<State>(node).and_then(|state| state.next_projected()) {
             Some(slot) => slot,
             None => unguarded::ExecScan(node.cast(), Some(State::NEXT), Some(custom_node::recheck)),
         }
@@ -332,8 +345,8 @@ unsafe extern "C-unwind" fn next(scan: *mut ScanState) -> *mut TupleTableSlot {
     // SAFETY: ExecScan passes the node from `execute`, and `is_ready` means that its scan is open.
     unsafe {
         let slot = (*scan).ss_ScanTupleSlot;
-        let is_stored = custom_node::known_state::<State>(scan.cast()).is_some_and(|state| state.is_ready())
-            && scan::next_ready((*scan).ss_currentScanDesc, slot);
+        let is_stored = custom_node::try_state::<State>(scan.cast()).is_some_and(|state| state.is_ready())
+            && TableScan::from_raw((*scan).ss_currentScanDesc).next_ready(ColumnarSlot::of(slot));
         if is_stored { slot } else { callbacks::guarded_next::<State>(scan) }
     }
 }

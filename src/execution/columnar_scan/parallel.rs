@@ -3,6 +3,7 @@
 use super::node;
 use super::zone_filter::Counts;
 use crate::columnar::read::scan;
+use crate::columnar::read::scan::TableScan;
 use crate::execution::callbacks::Callbacks;
 use crate::execution::shared_state::Allocation;
 use crate::pg::error::OrRaise;
@@ -48,7 +49,8 @@ pub unsafe extern "C-unwind" fn initialize(
         header.write(SharedHeader::default());
         pg_sys::table_parallelscan_initialize(state.scan.table().raw(), scan_part(shared), executor.es_snapshot);
         attach(state, shared);
-        let (area, tombstones) = (executor.shared_area(), scan::tell_tombstones(state.scan.table_scan()));
+        let (area, tombstones) =
+            (executor.shared_area(), TableScan::from_raw(state.scan.table_scan()).serialize_tombstones());
         // Without an area there are no workers.
         if area.is_some() && !tombstones.is_empty() {
             (*header).tombstones.put(tombstones.into_iter(), area).or_raise();
@@ -78,7 +80,8 @@ pub unsafe extern "C-unwind" fn initialize_worker(
         let (state, area) = (node::state(node), CustomNode::of(node).executor().shared_area());
         attach(state, shared);
         if let Some((block, len)) = (*shared.cast::<SharedHeader>()).tombstones.locate(area).or_raise() {
-            scan::learn_tombstones(state.scan.table_scan(), block.read(0, len / size_of::<u64>()).unwrap_or_default());
+            TableScan::from_raw(state.scan.table_scan())
+                .restore_tombstones(block.read(0, len / size_of::<u64>()).unwrap_or_default());
         }
     }
 }
@@ -115,6 +118,6 @@ unsafe fn attach(state: &mut node::State, shared: *mut c_void) {
         let desc = node.executor().context().run(|| pg_sys::table_beginscan_parallel(table.raw(), scan_part(shared)));
         (*node.raw()).ss.ss_currentScanDesc = desc;
         state.filter.0.borrow_mut().share(&(*shared.cast::<SharedHeader>()).counts);
-        scan::set_filter(desc, Box::new(state.filter.clone()));
+        TableScan::from_raw(desc).set_filter(Box::new(state.filter.clone()));
     }
 }

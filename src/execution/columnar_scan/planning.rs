@@ -187,7 +187,7 @@ fn replace_paths(root: Planner, rel: PlannerRel, estimate: &Estimate) {
 /// The worker limit of a scan. Batches are CPU-bound, so workers beyond the number of CPUs only add startup time.
 fn max_workers() -> i32 {
     let (most, leader) = (costs::max_parallel_workers_per_gather(), costs::parallel_leader_participation());
-    most.min(settings::parallel_workers()).min(crate::workers::settings::processors() - i32::from(leader))
+    most.min(settings::parallel_workers()).min(crate::workers::settings::cpus() - i32::from(leader))
 }
 
 /// Limits vectorized Appends to the workers of one scan. PostgreSQL raises their number with that of the partitions.

@@ -5,7 +5,7 @@ use super::summary::Summary;
 use crate::columnar::read::cursor::Filter;
 use crate::columnar::read::reader::RowReader;
 use crate::columnar::store::Store;
-use crate::columnar::stripe::{OpenStripe, far::usage::Usage};
+use crate::columnar::stripe::{OpenStripe, cold::usage::Usage};
 use crate::pg::error::OrochiError;
 use orochi_encoding::{ColumnEntry, Order, Physical, Selection, Test, VectorEntry, Zone, order_keys};
 use orochi_kernels::join::{KeyFilter, SharedKeys};

@@ -28,7 +28,7 @@ unsafe fn looked_up(name: &str, record: Datum, types: [Oid; 2]) -> Option<Point>
         let found: Vec<_> = fields.iter().map(|field| catalog::base_type(field.atttypid)).collect();
         if found != types {
             let names = |types: &[Oid]| types.iter().map(|one| catalog::type_name(*one)).collect::<Vec<_>>().join(", ");
-            OrochiError::NotDone {
+            OrochiError::OperationFailed {
                 what: format!("argument \"{name}\" of interpolate must be a record of a time and a value"),
                 sqlstate: PgSqlErrorCode::ERRCODE_DATATYPE_MISMATCH,
                 detail: format!("Expected ({}), but got ({}).", names(&types), names(&found)),

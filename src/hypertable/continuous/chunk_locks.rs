@@ -93,7 +93,7 @@ pub fn check(aggregate: &Aggregate, plan: Ref<PlannedStmt>, snapshot: Snap) -> R
     }
     let mut tables = plan.entries().map(|entry| entry.relid);
     let Some(chunk) = tables.find(|table| relations::is_rewritten_since(*table, snapshot)) else { return Ok(()) };
-    Err(OrochiError::NotDone {
+    Err(OrochiError::OperationFailed {
         what: format!("could not read continuous aggregate {}", aggregate.name()),
         sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
         detail: format!("{} was truncated or rewritten after the statement's snapshot.", sql_name(chunk)),

@@ -7,7 +7,7 @@ use crate::hypertable::span::Span;
 use crate::pg::catalog::relations::sql_name;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::staged_statement::StagedStatement;
-use crate::pg::fmgr::frame::Given;
+use crate::pg::fmgr::frame::TypedArgument;
 use crate::pg::memory::ScratchContext;
 use crate::pg::node::build::Strategy;
 use crate::pg::node::{Ref, child, construct, field, set};
@@ -72,7 +72,7 @@ fn restrict(aggregate: &Aggregate, statement: Ref<Query>, span: Span) -> Option<
 pub fn execute(
     aggregate: &Aggregate,
     statement: &str,
-    parameters: &[Given],
+    parameters: &[TypedArgument],
     span: Span,
     receiver: Option<Ref<pg_sys::DestReceiver>>,
 ) -> u64 {

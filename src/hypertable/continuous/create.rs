@@ -5,7 +5,7 @@ use super::options::Options;
 use super::shape::{self, Shape};
 use super::{distribute, fetch, refresh, run, state, table_ddl, triggers, validate};
 use crate::cluster::definition::Distribution;
-use crate::cluster::tables::others;
+use crate::cluster::tables::call_propagation;
 use crate::hypertable::definition::{self, Definition};
 use crate::hypertable::interval::Interval;
 use crate::hypertable::span::Span;
@@ -95,7 +95,7 @@ impl NewAggregate<'_> {
     /// Returns the view.
     pub fn create(&self) -> Oid {
         let shape = validate::check(self.query).or_raise();
-        others::take_turn(shape.hypertable);
+        call_propagation::lock_ddl(shape.hypertable);
         let (definition, names) =
             (self.part_name(c"query"), self.column_names.iter().map(quote_identifier).collect::<Vec<_>>());
         let names = if names.is_empty() { String::new() } else { format!("({})", names.join(", ")) };

@@ -33,7 +33,7 @@ pub fn store<R>(aggregate: &Aggregate, write: impl Fn() -> R, any_row: impl Fn(&
 fn drop_if_too_small(aggregate: &Aggregate, index: Oid, any_row: impl Fn(&str) -> bool) {
     let column: String = fetch("SELECT pg_get_indexdef($1, 1, false)", &[index.into()]).unwrap_or_default();
     if any_row(&format!("greatest(pg_column_size({column}), octet_length({column}::text)) > {MAX_KEY_BYTES}")) {
-        OrochiError::NotDone {
+        OrochiError::OperationFailed {
             what: format!("dropping index {} of continuous aggregate {}", sql_name(index), aggregate.name()),
             sqlstate: ERRCODE_PROGRAM_LIMIT_EXCEEDED,
             detail: format!("A value of grouping column {column} is too long for a B-tree index."),

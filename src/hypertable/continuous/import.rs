@@ -62,7 +62,7 @@ impl Import<'_> {
     fn error(&self, sqlstate: PgSqlErrorCode, detail: String, hint: &'static str) -> OrochiError {
         let what =
             format!("cannot import {} into continuous aggregate {}", sql_name(self.source), self.aggregate.name());
-        OrochiError::NotDone { what, sqlstate, detail, hint: Some(hint) }
+        OrochiError::OperationFailed { what, sqlstate, detail, hint: Some(hint) }
     }
 
     fn bucket(&self) -> String {

@@ -77,5 +77,5 @@ fn fetch<T: FromDatum + IntoDatum>(statement: &str, arguments: &[DatumWithOid]) 
 
 fn unsupported(what: impl Into<String>, detail: impl Into<String>, hint: &'static str) -> OrochiError {
     let sqlstate = PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED;
-    OrochiError::NotDone { what: what.into(), sqlstate, detail: detail.into(), hint: Some(hint) }
+    OrochiError::OperationFailed { what: what.into(), sqlstate, detail: detail.into(), hint: Some(hint) }
 }

@@ -8,7 +8,7 @@ use super::chunk_locks;
 use crate::hypertable::key::Kind;
 use crate::hypertable::span::Span;
 use crate::pg::catalog::{self, operators, types};
-use crate::pg::fmgr::frame::{Frame, Given};
+use crate::pg::fmgr::frame::{Frame, TypedArgument};
 use crate::pg::node::build::Strategy;
 use crate::pg::node::{self, NodeRef, Planner, Ref, View, child, children, field, items, nodes, set};
 use crate::pg::pg_sys::{self, AttrNumber, FuncExpr, Oid};
@@ -23,7 +23,7 @@ const OPERATORS: [&str; 6] = ["<", "<=", "=", ">=", ">", "= ANY"];
 pub struct Filter {
     pub column: AttrNumber,
     pub operator: &'static str,
-    pub value: Given,
+    pub value: TypedArgument,
 }
 
 impl Filter {
@@ -41,7 +41,7 @@ impl Filter {
         let constant = |index: usize| root.estimate(arguments[index]).as_const();
         let (column, operator, value) =
             (constant(0)?.constvalue.value(), constant(1)?.constvalue.value(), constant(2)?);
-        let value = Given { value: (!value.constisnull).then_some(value.constvalue), r#type: value.consttype };
+        let value = TypedArgument { value: (!value.constisnull).then_some(value.constvalue), r#type: value.consttype };
         Some(Self { column: column as AttrNumber, operator: OPERATORS.get(operator)?, value })
     }
 

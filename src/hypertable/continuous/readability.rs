@@ -65,7 +65,7 @@ fn check(rows: &mut Vec<HealthRow>) {
     if !FAILURES.list().is_empty() && (settings::covers_cluster() || map::is_absent()) {
         // One probe at a time. If it does not finish, the recorded failures stand.
         let lock = Lock::object(Catalog::Function.oid(), aggregate::scan_function());
-        drop(subtransaction::look(|| {
+        drop(subtransaction::probe(|| {
             lock.try_acquire(LockMode::ShareUpdateExclusive).then(|| PROBE.offer_to(1, [0, 0]))
         }));
     }
@@ -73,7 +73,7 @@ fn check(rows: &mut Vec<HealthRow>) {
         let Some(aggregate) = computed(failure.relation) else { continue };
         let name = aggregate.name();
         if obstacles.iter().all(|row| row.object.as_ref() != Some(&name)) {
-            let error = if server::has_rights_of(aggregate.owner) {
+            let error = if server::has_privileges_of(aggregate.owner) {
                 format!(" Error: {}", failure.message())
             } else {
                 String::new()
@@ -109,7 +109,7 @@ pub extern "C-unwind" fn orochi_probe_aggregates_main(_argument: Datum) {
         for failure in FAILURES.list() {
             // If this one takes all the time, the next probe begins with the others.
             FAILURES.record(failure.relation, (), &failure.message());
-            if subtransaction::look(|| computed(failure.relation).map(|aggregate| compute_stale(&aggregate))).is_ok() {
+            if subtransaction::probe(|| computed(failure.relation).map(|aggregate| compute_stale(&aggregate))).is_ok() {
                 FAILURES.clear(failure.relation);
             }
         }

@@ -270,7 +270,7 @@ fn wait_for_writers(view: RegClass, threshold: i64) {
     let (aggregate, deadline) = (Aggregate::owned(view.0, LockMode::AccessShare), Instant::now() + THRESHOLD_TIMEOUT);
     while state::tick(&aggregate, "threshold") < threshold {
         if Instant::now() > deadline {
-            OrochiError::NotDone {
+            OrochiError::OperationFailed {
                 what: format!("could not refresh continuous aggregate {}", aggregate.name()),
                 sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
                 detail: "A node has not committed the new invalidation threshold.".into(),

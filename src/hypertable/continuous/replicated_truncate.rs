@@ -40,6 +40,6 @@ extern "C-unwind" fn invalidate_truncated_chunks() {
     server::with_snapshot(|| {
         let hypertables: BTreeSet<_> = Aggregate::all().iter().map(|found| found.shape().hypertable.to_u32()).collect();
         let chunks = hypertables.into_iter().flat_map(|table| partition::leaves(table.into()));
-        chunks.filter(|chunk| privileges::changed_by_me(*chunk)).for_each(table_ddl::invalidate_relation);
+        chunks.filter(|chunk| privileges::is_updated_in_transaction(*chunk)).for_each(table_ddl::invalidate_relation);
     });
 }

@@ -58,7 +58,7 @@ impl Dependents {
     /// Reports the expired chunks that [`Self::cutoff`] keeps.
     pub fn warn_of_kept(&self, older_than: i64, count: usize) {
         let Some(widest) = self.sealed().min_by_key(|aggregate| cutoff(aggregate, older_than)) else { return };
-        OrochiError::NotDone {
+        OrochiError::OperationFailed {
             what: format!("keeping {count} of the expired chunks of {}", sql_name(self.table)),
             sqlstate: PgSqlErrorCode::ERRCODE_WARNING,
             detail: format!("Continuous aggregate {} needs them for a bucket that has not expired.", widest.name()),
@@ -149,7 +149,7 @@ fn has_history(aggregate: &Aggregate, buckets: Span) -> bool {
 }
 
 fn warn_of_ignored(aggregate: &Aggregate) {
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: format!("dropping changes that continuous aggregate {} does not reflect", aggregate.name()),
         sqlstate: PgSqlErrorCode::ERRCODE_WARNING,
         detail: "The rows were changed after their buckets had been sealed.".into(),

@@ -66,7 +66,7 @@ fn scan(
     let needed = stale.within(Filter::buckets(aggregate, filters));
     // Retention has committed since the snapshot, and DROP TABLE is not MVCC-safe.
     if !needed.intersection(&state::ranges(aggregate, "sealed")).is_empty() {
-        return Err(OrochiError::NotDone {
+        return Err(OrochiError::OperationFailed {
             what: format!("could not read continuous aggregate {}", aggregate.name()),
             sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
             detail: "Chunks that this snapshot needs have been dropped.".into(),

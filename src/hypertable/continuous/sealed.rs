@@ -50,7 +50,7 @@ pub fn source_times(aggregate: &Aggregate, buckets: Span) -> Span {
 fn refusal(aggregate: &Aggregate, tick: i64) -> OrochiError {
     let (shape, limits) = (aggregate.shape(), aggregate.shape().buckets.kind.limits());
     let bucket = shape.affected_by(Span { first: tick, last: tick }).first.clamp(limits.first, limits.last);
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: format!("cannot change rows of {} in a sealed bucket", sql_name(shape.hypertable)),
         // Loaders treat class 23 as a bad row, and do not retry it.
         sqlstate: PgSqlErrorCode::ERRCODE_INTEGRITY_CONSTRAINT_VIOLATION,

@@ -6,7 +6,7 @@ use super::options::{self, Options};
 use super::parse_tree::{dropped, qualified_relation, range_var, relation, string};
 use super::refresh::{self, Refresh};
 use super::{invoker, privileges, retention, run, state, table_ddl, unsupported};
-use crate::cluster::tables::{is_here, others};
+use crate::cluster::tables::{call_propagation, is_here};
 use crate::hypertable::span::Span;
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::catalog::{self, lookup};
@@ -43,7 +43,7 @@ fn named(name: Option<Ref<RangeVar>>) -> Option<Rc<Aggregate>> {
 pub(super) fn lock_for_ddl(view: Oid) -> Rc<Aggregate> {
     server::forbid_if_read_only(c"ALTER MATERIALIZED VIEW");
     server::require_owner_of(view);
-    others::take_turn(aggregate::storage_or_self(view));
+    call_propagation::lock_ddl(aggregate::storage_or_self(view));
     Aggregate::owned(view, LockMode::AccessExclusive)
 }
 

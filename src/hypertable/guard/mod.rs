@@ -5,9 +5,9 @@ pub mod gate;
 mod merge;
 pub mod names;
 mod node;
+mod null_time;
 mod plan;
 mod triggers;
-mod untimed;
 
 pub use node::{begun, bind, register};
 pub use plan::{add, concerns};

@@ -2,7 +2,7 @@
 
 use super::gate::Gate;
 use super::merge::Actions;
-use super::{triggers, untimed};
+use super::{null_time, triggers};
 use crate::execution::custom_node::{self, Methods};
 use crate::pg::compat::{int_list, visit_plan_states};
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
@@ -156,10 +156,10 @@ unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTab
     // SAFETY: the executor calls this for a guard that has begun. The planner chose `position` as the time column of the child's
     // rows, and the queue returns copies of those.
     unsafe {
-        let queued = custom_node::known_state::<State>(node).and_then(|state| state.queue.as_ref());
+        let queued = custom_node::try_state::<State>(node).and_then(|state| state.queue.as_ref());
         let is_queued = queued.is_some_and(|rows| rows.len() > 0);
         let mut slot = if is_queued { dequeue(node) } else { next_of_child(node) };
-        let Some(&mut State { position: position @ 1.., may_read_ahead, .. }) = custom_node::known_state::<State>(node)
+        let Some(&mut State { position: position @ 1.., may_read_ahead, .. }) = custom_node::try_state::<State>(node)
         else {
             return slot;
         };
@@ -194,13 +194,13 @@ unsafe fn next_of_child(node: *mut CustomScanState) -> *mut TupleTableSlot {
         if !(*child).chgParam.is_null() {
             unguarded::ExecReScan(child);
         }
-        let is_exhausted = custom_node::known_state::<State>(node).is_some_and(|state| state.is_exhausted);
+        let is_exhausted = custom_node::try_state::<State>(node).is_some_and(|state| state.is_exhausted);
         let Some(next) = (*child).ExecProcNode.filter(|_| !is_exhausted) else { return std::ptr::null_mut() };
         let slot = next(child);
         if Slot::new(slot).is_some_and(|slot| !slot.is_empty()) {
             return slot;
         }
-        if let Some(state) = custom_node::known_state::<State>(node) {
+        if let Some(state) = custom_node::try_state::<State>(node) {
             state.is_exhausted = state.may_read_ahead;
         }
         std::ptr::null_mut()
@@ -235,7 +235,7 @@ unsafe fn should_read_ahead(node: *mut CustomScanState, value: Datum) -> bool {
     }
     // SAFETY: `create` gave this guard its state, and `value` comes from the time column.
     unsafe {
-        let gate = custom_node::known_state::<State>(node).and_then(|state| state.gate.as_ref());
+        let gate = custom_node::try_state::<State>(node).and_then(|state| state.gate.as_ref());
         gate.is_some_and(|gate| gate.missing > 0 && !gate.is_in_last_chunk(value)) && guarded(node, value)
     }
 }
@@ -282,7 +282,7 @@ unsafe extern "C-unwind" fn dequeue(node: *mut CustomScanState) -> *mut TupleTab
 /// `node` must be a guard that knows its statement.
 pub unsafe fn actions<'a>(node: *mut CustomScanState) -> Option<&'a mut Actions> {
     // SAFETY: `create` gave this guard its state, and the guard is not running while its parent projects a row.
-    unsafe { custom_node::known_state::<State>(node) }.and_then(|state| state.actions.as_mut())
+    unsafe { custom_node::try_state::<State>(node) }.and_then(|state| state.actions.as_mut())
 }
 
 /// Ensures that a time has a chunk. The caller must own nothing.
@@ -293,7 +293,7 @@ pub unsafe fn actions<'a>(node: *mut CustomScanState) -> Option<&'a mut Actions>
 pub unsafe fn check_time(node: *mut CustomScanState, value: Datum) {
     // SAFETY: `create` gave this guard its state, and `value` has the type of its gate's time column.
     unsafe {
-        if let Some(State { gate: Some(gate), .. }) = custom_node::known_state::<State>(node)
+        if let Some(State { gate: Some(gate), .. }) = custom_node::try_state::<State>(node)
             && !gate.is_in_last_chunk(value)
         {
             ensure_chunk(node, value);
@@ -317,7 +317,7 @@ pub unsafe extern "C-unwind" fn refuse(
         if let State { gate: Some(gate), has_triggers: false, .. } = state(node)
             && gate.needs_time()
         {
-            error_fields::keep(|| untimed::refuse(Ref::of(gate.routing.statement()), table, Slot::of(row)));
+            error_fields::keep(|| null_time::refuse(Ref::of(gate.routing.statement()), table, Slot::of(row)));
         }
     }
 }

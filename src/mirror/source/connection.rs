@@ -3,7 +3,7 @@
 use super::SHARED_SETTINGS;
 use super::endpoint::{self, Endpoint};
 use crate::mirror::errors;
-use crate::pg::client::libpq::{Answer, Connection, CopyData, NoticeHandler, Progress, Status};
+use crate::pg::client::libpq::{Connection, CopyData, NoticeHandler, Progress, QueryResult, Status};
 use crate::pg::client::socket;
 use crate::pg::error::report::Report;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -54,7 +54,7 @@ impl Source {
     }
 
     fn log_in(&self, timeout: Duration) -> Result<(), OrochiError> {
-        let failed = |detail| OrochiError::NotDone {
+        let failed = |detail| OrochiError::OperationFailed {
             what: "could not connect to the mirror's source".into(),
             sqlstate: PgSqlErrorCode::ERRCODE_SQLCLIENT_UNABLE_TO_ESTABLISH_SQLCONNECTION,
             detail,
@@ -70,7 +70,7 @@ impl Source {
             }
             process::wait_for_socket(socket, writes, POLL_INTERVAL);
             if socket::await_ready(socket, writes, Duration::ZERO) {
-                progress = self.connection.go_on_connecting();
+                progress = self.connection.poll_connect();
             }
         }
         Ok(())
@@ -129,9 +129,9 @@ impl Source {
         }
     }
 
-    fn finish(&self, is_sent: bool) -> Option<Answer> {
+    fn finish(&self, is_sent: bool) -> Option<QueryResult> {
         self.drive(|| if is_sent { self.connection.flush() } else { Progress::Failed });
-        let mut last: Option<Answer> = None;
+        let mut last: Option<QueryResult> = None;
         loop {
             self.drive(|| if self.connection.has_result() { Progress::Done } else { self.connection.receive() });
             match self.connection.result() {
@@ -159,7 +159,7 @@ impl Source {
 }
 
 /// The source's error, or else a lost connection. Any thread may call it.
-pub(super) fn failure(connection: &Connection, answer: Option<Answer>) -> Report {
+pub(super) fn failure(connection: &Connection, answer: Option<QueryResult>) -> Report {
     match answer.map(|answer| answer.report()).filter(|report| !report.sqlstate.is_empty()) {
         Some(report) => Report { message: format!("error on the mirror's source: {}", report.message), ..report },
         None => Report {

@@ -71,7 +71,7 @@ pub fn require_privilege(role: Oid) {
     let is_granted =
         || local::holds("has_function_privilege($1, 'orochi.create_mirror'::regproc, 'EXECUTE')", &[role.into()]);
     if !server::as_superuser(is_granted) || !server::can_log_in(role) {
-        OrochiError::NotDone {
+        OrochiError::OperationFailed {
             what: format!("role \"{}\" cannot run mirrors", identity::role_name(role).unwrap_or_default()),
             sqlstate: PgSqlErrorCode::ERRCODE_INSUFFICIENT_PRIVILEGE,
             detail: "The owner of a mirror needs LOGIN, and EXECUTE on function orochi.create_mirror.".into(),
@@ -82,7 +82,7 @@ pub fn require_privilege(role: Oid) {
 }
 
 pub(super) fn password_required() -> OrochiError {
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: "password is required".into(),
         sqlstate: PgSqlErrorCode::ERRCODE_S_R_E_PROHIBITED_SQL_STATEMENT_ATTEMPTED,
         detail: "Unless its owner is a superuser, a mirror must log in with a password from its connection string."

@@ -26,7 +26,7 @@ pub fn check(found: &mut Vec<HealthRow>) {
     });
     for ((index, object), hint) in candidates {
         // A build may have finished since the query's snapshot.
-        if matches!(subtransaction::look(|| lookup::is_valid_index(index)), Ok(false)) {
+        if matches!(subtransaction::probe(|| lookup::is_valid_index(index)), Ok(false)) {
             let detail = "The index is invalid and is not being built. Queries cannot rely on it, and it may not enforce uniqueness.";
             found.push(HealthRow::new(CHECK, Status::Warn, detail).object(object).hint(hint));
         }

@@ -67,7 +67,7 @@ impl Sequence {
     }
 
     fn finding(self) -> Option<HealthRow> {
-        let next = subtransaction::look(|| self.next_value()).ok()??;
+        let next = subtransaction::probe(|| self.next_value()).ok()??;
         let Self { name, increment, origin, limit, limited_by, hint, .. } = self;
         // Any role sees the row, so it has no exact position.
         let (status, state) = if (next - limit) * increment.signum() > 0 {

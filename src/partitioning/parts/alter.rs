@@ -59,7 +59,7 @@ fn lock_table(statement: Ref<AlterTableStmt>) -> Option<(Oid, LockMode)> {
 
 fn check(table: Oid, command: Ref<AlterTableCmd>) {
     if let Rule::Refused { form, hint } = rule(command.subtype) {
-        OrochiError::NotDone {
+        OrochiError::OperationFailed {
             what: format!("{form} is not supported for table {}", sql_name(table)),
             sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
             detail: "The change cannot be applied to all present and future chunks or shards.".into(),

@@ -56,7 +56,7 @@ pub fn protect(named: &[Oid], execute: impl FnOnce()) {
         relations::class(part.table).is_some() && !part.lineage.iter().any(|oid| named.contains(oid))
     };
     if let Some(part) = dropped.into_iter().find(is_lost) {
-        OrochiError::NotDone {
+        OrochiError::OperationFailed {
             what: format!("cannot drop {} because table {} requires it", part.name, sql_name(part.table)),
             sqlstate: PgSqlErrorCode::ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST,
             detail: "The drop cascades to a chunk or shard, but not to its table, which would lose rows.".into(),

@@ -133,7 +133,7 @@ impl Target {
                 });
                 pg_sys::CommandCounterIncrement();
             }
-            compat::pass_for_old(table.rel().raw());
+            compat::mark_as_preexisting(table.rel().raw());
             let state = begin_heap_rewrite(source.table().raw(), table.rel().raw(), oldest, freeze, multi);
             Self { state, table, rows: 0 }
         }

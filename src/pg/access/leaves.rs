@@ -264,7 +264,7 @@ impl Leaves {
         });
         let with_bounds = |(block, leaf): (BlockNumber, Locked)| (block, leaf.bounds(), leaf);
         let again = known.and_then(|Recent { block, .. }| {
-            Some((block, Locked::in_mode(recent_pages::again(self.index, block)?, mode)))
+            Some((block, Locked::in_mode(recent_pages::pin_cached(self.index, block)?, mode)))
         });
         let found = match again.map(with_bounds).filter(|(_, bounds, _)| bounds.is_some_and(|it| it.have(from))) {
             None => self.search(from)?.map(|(block, leaf)| with_bounds((block, leaf.raise(mode)))),

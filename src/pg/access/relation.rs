@@ -308,7 +308,7 @@ impl Rel {
     /// # Safety
     /// The access method must be Orochi's, and always cache the same type.
     #[inline]
-    pub unsafe fn kept<T: Copy>(self) -> Option<T> {
+    pub unsafe fn am_cache<T: Copy>(self) -> Option<T> {
         // SAFETY: the pointer is null, or refers to a `T` that this access method has cached.
         unsafe { self.data().rd_amcache.cast::<T>().as_ref().copied() }
     }
@@ -316,8 +316,8 @@ impl Rel {
     /// Stores a value in `rd_amcache`.
     ///
     /// # Safety
-    /// As for [`Self::kept`].
-    pub unsafe fn keep<T: Copy>(self, value: T) {
+    /// As for [`Self::am_cache`].
+    pub unsafe fn set_am_cache<T: Copy>(self, value: T) {
         // SAFETY: the relation is open, and an existing chunk holds a `T`. PostgreSQL frees it with a single `pfree`.
         unsafe {
             if (*self.0).rd_amcache.is_null() {

@@ -137,7 +137,7 @@ impl Type {
             (found, pg_sys::coerce_to_target_type(state, node, found, self.oid, self.typmod, context, form, -1))
         };
         if cast.is_null() {
-            OrochiError::NotDone {
+            OrochiError::OperationFailed {
                 what: format!("expected type {}", self.sql_name()),
                 sqlstate: pgrx::PgSqlErrorCode::ERRCODE_DATATYPE_MISMATCH,
                 detail: format!("The expression is of type {}.", Self::of(found).sql_name()),

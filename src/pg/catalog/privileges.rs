@@ -157,7 +157,7 @@ unsafe fn lock(catalog: pg_sys::Relation, relation: Oid) -> HeapTuple {
 }
 
 /// Whether this transaction has updated a relation's pg_class row, which blocks other updates of it.
-pub fn changed_by_me(relation: Oid) -> bool {
+pub fn is_updated_in_transaction(relation: Oid) -> bool {
     // SAFETY: the row is a checked copy with its header, and is freed after its last use.
     unsafe {
         let row = row(relation);

@@ -244,7 +244,7 @@ pub struct ValueDistribution {
 ///
 /// # Safety
 /// `column` must be an expression of the query that is being planned.
-pub unsafe fn spread(root: *mut pg_sys::PlannerInfo, column: *mut pg_sys::Node) -> Option<ValueDistribution> {
+pub unsafe fn distribution(root: *mut pg_sys::PlannerInfo, column: *mut pg_sys::Node) -> Option<ValueDistribution> {
     // SAFETY: `column` belongs to `root`, and `examine` passes a pinned row of pg_statistic.
     unsafe {
         examine(root, column, |tuple| {
@@ -282,7 +282,7 @@ unsafe fn correlation_of(tuple: pg_sys::HeapTuple) -> f64 {
 ///
 /// # Safety
 /// `expression` must be one of the query that is being planned.
-pub unsafe fn different_values(root: *mut pg_sys::PlannerInfo, expression: *mut pg_sys::Node) -> (f64, bool) {
+pub unsafe fn distinct_values(root: *mut pg_sys::PlannerInfo, expression: *mut pg_sys::Node) -> (f64, bool) {
     // SAFETY: `expression` belongs to `root`, and `variable` is released after its last use.
     unsafe {
         let mut variable = pg_sys::VariableStatData::default();

@@ -3,7 +3,7 @@
 //! Loading `libpqwalreceiver` on first use brings in the server's own libpq. So Orochi does not link against libpq, and
 //! a standalone server does not load it.
 
-use super::row_buffer::{KeptRows, TextResult};
+use super::row_buffer::{BufferedRows, TextResult};
 use crate::pg::error::OrochiError;
 use crate::pg::error::report::Report;
 use crate::pg::pg_sys;
@@ -173,12 +173,12 @@ pub enum TransactionState {
 }
 
 /// Receives a notice while libpq reads from the server. It must not raise errors or use the connection.
-pub type NoticeHandler = fn(&Answer);
+pub type NoticeHandler = fn(&QueryResult);
 
 unsafe extern "C" fn receive_notice(handler: Opaque, raw: Opaque) {
     let Some(library) = FUNCTIONS.get() else { return };
     // libpq frees the result.
-    let notice = ManuallyDrop::new(Answer(Source::Library(Raw { raw, library })));
+    let notice = ManuallyDrop::new(QueryResult(Source::Library(Raw { raw, library })));
     // SAFETY: `on_notice` registered a static handler as the argument.
     unsafe { (*handler.cast::<NoticeHandler>())(&notice) };
 }
@@ -243,7 +243,7 @@ impl Connection {
     }
 
     /// Advances the connection attempt.
-    pub fn go_on_connecting(&self) -> Progress {
+    pub fn poll_connect(&self) -> Progress {
         // SAFETY: `raw` is a live connection, or null, for which polling fails.
         match unsafe { (self.library.PQconnectPoll)(self.raw.get()) } {
             1 => Progress::Read,
@@ -357,7 +357,7 @@ impl Connection {
     }
 
     /// Selects single-row mode for the current statement.
-    pub fn give_rows_singly(&self) -> bool {
+    pub fn set_single_row_mode(&self) -> bool {
         // SAFETY: `raw` is live or null. libpq rejects the call unless a query has just been sent.
         unsafe { (self.library.PQsetSingleRowMode)(self.raw.get()) == 1 }
     }
@@ -390,10 +390,10 @@ impl Connection {
     }
 
     /// The next result, which has to be complete; `None` after the last.
-    pub fn result(&self) -> Option<Answer> {
+    pub fn result(&self) -> Option<QueryResult> {
         // SAFETY: `raw` is a live connection, or null, which has no result. `Raw` becomes the result's only owner.
         let raw = unsafe { (self.library.PQgetResult)(self.raw.get()) };
-        (!raw.is_null()).then_some(Answer(Source::Library(Raw { raw, library: self.library })))
+        (!raw.is_null()).then_some(QueryResult(Source::Library(Raw { raw, library: self.library })))
     }
 
     /// Sends bytes of a COPY: `Write` if there is no room for them yet.
@@ -493,11 +493,11 @@ pub enum Status {
 }
 
 /// A result or a part of it.
-pub struct Answer(Source);
+pub struct QueryResult(Source);
 
 enum Source {
     Library(Raw),
-    Kept(KeptRows),
+    Kept(BufferedRows),
     Whole(Box<TextResult>),
 }
 
@@ -510,19 +510,19 @@ struct Raw {
 // SAFETY: a `PGresult` does not refer to its connection, and `Raw` is its only owner.
 unsafe impl Send for Raw {}
 
-impl From<KeptRows> for Answer {
-    fn from(rows: KeptRows) -> Self {
+impl From<BufferedRows> for QueryResult {
+    fn from(rows: BufferedRows) -> Self {
         Self(Source::Kept(rows))
     }
 }
 
-impl From<TextResult> for Answer {
+impl From<TextResult> for QueryResult {
     fn from(result: TextResult) -> Self {
         Self(Source::Whole(Box::new(result)))
     }
 }
 
-impl Answer {
+impl QueryResult {
     pub fn status(&self) -> Status {
         let Source::Library(Raw { raw, library }) = &self.0 else {
             return if self.rows() == 0 { Status::Done } else { Status::Rows };

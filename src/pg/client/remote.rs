@@ -50,7 +50,7 @@ impl Remote {
     }
 
     fn log_in(self, until: Instant) -> Result<Self, Failure> {
-        self.wait(Progress::Write, until, || self.connection.go_on_connecting())?;
+        self.wait(Progress::Write, until, || self.connection.poll_connect())?;
         Ok(self)
     }
 

@@ -9,7 +9,7 @@ const MAX_RESULT_BYTES: usize = 256 << 20;
 
 /// Values in text format, row after row.
 #[derive(Default, Serialize, Deserialize)]
-pub struct KeptRows {
+pub struct BufferedRows {
     columns: usize,
     /// Each value with a zero byte behind it.
     bytes: Vec<u8>,
@@ -17,7 +17,7 @@ pub struct KeptRows {
     starts: Vec<Option<usize>>,
 }
 
-impl KeptRows {
+impl BufferedRows {
     pub fn new(columns: usize) -> Self {
         Self { columns, ..Self::default() }
     }
@@ -54,7 +54,7 @@ impl KeptRows {
 /// The whole result of a statement.
 #[derive(Default, Serialize, Deserialize)]
 pub struct TextResult {
-    values: KeptRows,
+    values: BufferedRows,
     rows: usize,
     pub columns: usize,
     pub affected: u64,
@@ -83,12 +83,12 @@ impl TextResult {
 
 #[cfg(test)]
 mod unit {
-    use super::KeptRows;
+    use super::BufferedRows;
 
     #[test]
     fn values_are_what_they_were() {
         let given = [[Some(c"a"), None], [Some(c""), Some(c"b\tc")], [None, None]];
-        let mut kept = KeptRows::new(2);
+        let mut kept = BufferedRows::new(2);
         given.iter().flatten().for_each(|value| kept.push(*value));
         assert_eq!((kept.rows(), kept.columns()), (3, 2));
         for (number, row) in given.iter().enumerate() {

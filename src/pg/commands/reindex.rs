@@ -26,7 +26,7 @@ pub fn rebuild_unless_used(table: Oid, index: Oid) -> bool {
     // SAFETY: the table has SHARE and the index ACCESS EXCLUSIVE, as for REINDEX, and this session has closed the index.
     unsafe { compat::reindex(oid, persistence) };
     // Rows that are dead on this server have no entries in the new index.
-    horizon::tell_standbys_of_all(table.rel());
+    horizon::log_recovery_conflict_at_horizon(table.rel());
     true
 }
 

@@ -128,7 +128,7 @@ pub unsafe fn hand_over_file(from: pg_sys::Relation, to: pg_sys::Relation) {
 ///
 /// # Safety
 /// The relation must be open, and locked exclusively.
-pub unsafe fn pass_for_old(relation: pg_sys::Relation) {
+pub unsafe fn mark_as_preexisting(relation: pg_sys::Relation) {
     // SAFETY: `relation` is open, and `files` points to fields of its cache entry, which is local to this backend.
     unsafe {
         let made = std::mem::replace(&mut (*relation).rd_createSubid, NO_SUBTRANSACTION);

@@ -119,7 +119,7 @@ pub unsafe fn waive_permissions(plan: *mut pg_sys::PlannedStmt, entry: *mut pg_s
 ///
 /// # Safety
 /// `entry` must be a table of the analysed query.
-pub unsafe fn rights_of(query: *const pg_sys::Query, entry: *const pg_sys::RangeTblEntry) -> pg_sys::Oid {
+pub unsafe fn check_as_user(query: *const pg_sys::Query, entry: *const pg_sys::RangeTblEntry) -> pg_sys::Oid {
     // SAFETY: `entry` belongs to the valid `query`. `rteperminfos` holds `RTEPermissionInfo` nodes, and the index is checked.
     unsafe {
         #[cfg(feature = "pg15")]

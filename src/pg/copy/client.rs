@@ -104,5 +104,5 @@ pub fn receive(columns: usize, each: &mut dyn FnMut(&[u8])) -> Result<(), Orochi
             None => break (ERRCODE_CONNECTION_FAILURE, "The client has closed the connection.".into()),
         }
     };
-    Err(OrochiError::NotDone { what: "COPY from stdin failed".into(), sqlstate, detail, hint: None })
+    Err(OrochiError::OperationFailed { what: "COPY from stdin failed".into(), sqlstate, detail, hint: None })
 }

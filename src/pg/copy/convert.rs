@@ -1,6 +1,6 @@
 //! Converts COPY's text fields and batches of datums to tuples.
 
-use super::place::Place;
+use super::position::InputPosition;
 use super::safety::column_name;
 use super::target::RowTarget;
 use crate::pg::catalog;
@@ -42,7 +42,7 @@ struct Column {
 impl Column {
     /// Calls the input function with UTF-8, or with NULL for the constraints of a domain.
     #[inline(never)]
-    fn parse(&mut self, value: Value, place: &mut Place) -> Option<pg_sys::Datum> {
+    fn parse(&mut self, value: Value, place: &mut InputPosition) -> Option<pg_sys::Datum> {
         place.column = self.name;
         let text = match value {
             Value::Invalid(why) => raise(c"%s", &crate::pg::types::encoding::message(why)),
@@ -102,7 +102,7 @@ impl Converter {
     pub fn convert<'a>(
         &mut self,
         fields: impl ExactSizeIterator<Item = Option<&'a [u8]>>,
-        place: &mut Place,
+        place: &mut InputPosition,
         target: &mut RowTarget,
     ) {
         if fields.len() > self.columns.len() {
@@ -117,7 +117,13 @@ impl Converter {
     /// # Safety
     /// The batch must come from a [`BatchSource`](super::BatchSource) for these columns.
     #[inline]
-    pub unsafe fn convert_datums(&mut self, batch: &Batch, row: usize, place: &mut Place, target: &mut RowTarget) {
+    pub unsafe fn convert_datums(
+        &mut self,
+        batch: &Batch,
+        row: usize,
+        place: &mut InputPosition,
+        target: &mut RowTarget,
+    ) {
         // SAFETY: the slot is the table's, and all its values are set.
         unsafe {
             target.next_row(|slot| {
@@ -136,7 +142,7 @@ impl Converter {
         &mut self,
         batch: &Batch,
         row: usize,
-        place: &mut Place,
+        place: &mut InputPosition,
         slot: *mut pg_sys::TupleTableSlot,
     ) -> usize {
         use std::slice::from_raw_parts_mut;
@@ -177,7 +183,7 @@ impl Converter {
     unsafe fn fill<'a>(
         &mut self,
         mut fields: impl ExactSizeIterator<Item = Option<&'a [u8]>>,
-        place: &mut Place,
+        place: &mut InputPosition,
         slot: *mut pg_sys::TupleTableSlot,
     ) -> bool {
         let (columns, attributes) = (&mut self.columns, self.attributes);

@@ -1,6 +1,6 @@
 //! COPY input. PostgreSQL opens it, handles the client protocol, converts encodings, and splits lines and fields.
 
-use super::place::Clipped;
+use super::position::Clipped;
 use super::row_source::RowSource;
 use super::statement::{ParseState, Statement};
 use super::target::RowTarget;
@@ -123,9 +123,9 @@ impl CopyInput {
 
     /// Whether the row last read is a wrong one that ON_ERROR leaves out. It is counted then.
     pub fn skips_row(&mut self) -> Result<bool, OrochiError> {
-        let Some((skipped, most)) = self.known_state().and_then(CopyState::skip) else { return Ok(false) };
+        let Some((skipped, most)) = self.try_state().and_then(CopyState::skip) else { return Ok(false) };
         if skipped > most {
-            return Err(OrochiError::NotDone {
+            return Err(OrochiError::OperationFailed {
                 what: format!("skipped more than REJECT_LIMIT ({most}) rows due to data type incompatibility"),
                 sqlstate: pgrx::PgSqlErrorCode::ERRCODE_INVALID_TEXT_REPRESENTATION,
                 detail: "No row has been stored.".into(),
@@ -137,7 +137,7 @@ impl CopyInput {
 
     /// Says how many those were, as COPY does.
     pub fn report_skipped(&mut self) {
-        match self.known_state().map_or(0, |state| state.skipped_to_report()) {
+        match self.try_state().map_or(0, |state| state.skipped_to_report()) {
             0 => {}
             1 => pgrx::notice!("1 row was skipped due to data type incompatibility"),
             rows => pgrx::notice!("{rows} rows were skipped due to data type incompatibility"),
@@ -159,7 +159,7 @@ impl CopyInput {
     }
 
     /// The state, if its layout is known.
-    fn known_state(&mut self) -> Option<&mut CopyState> {
+    fn try_state(&mut self) -> Option<&mut CopyState> {
         // SAFETY: `known` is set only for a non-null state with the layout of `CopyState`, which lives until `end`.
         self.known.then(|| unsafe { &mut *self.state.cast::<CopyState>() })
     }
@@ -169,7 +169,7 @@ impl CopyInput {
         if let Some(feed) = self.feed {
             return feed.has_volatile_defaults();
         }
-        self.known_state().is_none_or(|state| state.volatile_defexprs)
+        self.try_state().is_none_or(|state| state.volatile_defexprs)
     }
 
     /// Number and bytes of the line last read.
@@ -177,7 +177,7 @@ impl CopyInput {
         if let Some(feed) = self.feed {
             return feed.position();
         }
-        self.known_state().map_or((0, 0), |state| (state.cur_lineno, usize::try_from(state.line_buf.len).unwrap_or(0)))
+        self.try_state().map_or((0, 0), |state| (state.cur_lineno, usize::try_from(state.line_buf.len).unwrap_or(0)))
     }
 
     /// Runs `body`, whose errors are those of the lines that it names, and not of the one last read.
@@ -188,13 +188,13 @@ impl CopyInput {
             feed.blame(before);
             return;
         }
-        let before = self.known_state().map(|state| (state.cur_lineno, std::mem::take(&mut state.line_buf_valid)));
+        let before = self.try_state().map(|state| (state.cur_lineno, std::mem::take(&mut state.line_buf_valid)));
         body(&mut |line| {
-            if let Some(state) = self.known_state() {
+            if let Some(state) = self.try_state() {
                 state.cur_lineno = line;
             }
         });
-        if let (Some(state), Some(before)) = (self.known_state(), before) {
+        if let (Some(state), Some(before)) = (self.try_state(), before) {
             (state.cur_lineno, state.line_buf_valid) = before;
         }
     }
@@ -208,10 +208,10 @@ impl CopyInput {
             return;
         }
         let before = self
-            .known_state()
+            .try_state()
             .map(|state| (std::mem::replace(&mut state.cur_lineno, line), std::mem::take(&mut state.line_buf_valid)));
         body(self);
-        if let (Some(state), Some(before)) = (self.known_state(), before) {
+        if let (Some(state), Some(before)) = (self.try_state(), before) {
             (state.cur_lineno, state.line_buf_valid) = before;
         }
     }

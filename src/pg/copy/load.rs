@@ -123,13 +123,13 @@ impl Load {
     }
 
     /// Has the row that was read last wait in such a queue.
-    pub fn put_off(&self, queue: &mut RowQueue) {
+    pub fn enqueue(&self, queue: &mut RowQueue) {
         // SAFETY: the slot holds a row of the table.
         unsafe { queue.push(self.slot) }
     }
 
     /// Takes its first row as if that was read now.
-    pub fn take_up(&mut self, queue: &mut RowQueue) {
+    pub fn dequeue(&mut self, queue: &mut RowQueue) {
         let Some(row) = queue.pop() else { return };
         // SAFETY: both slots are of the table's row type.
         unsafe {

@@ -57,7 +57,7 @@ impl<'a> Program<'a> {
     fn failure(&self, why: impl ToString) -> OrochiError {
         // A cancel request also signals the command.
         check_for_interrupts();
-        OrochiError::NotDone {
+        OrochiError::OperationFailed {
             what: format!("program \"{}\" failed", self.command.to_string_lossy()),
             sqlstate: pgrx::PgSqlErrorCode::ERRCODE_EXTERNAL_ROUTINE_EXCEPTION,
             detail: why.to_string(),

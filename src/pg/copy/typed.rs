@@ -1,7 +1,7 @@
 //! Batches of datums as the input of a COPY.
 
 use super::row_source::{RowSource, prepare_default};
-use super::{Converter, Place, Statement};
+use super::{Converter, InputPosition, Statement};
 use crate::pg::catalog::columns::{self, Type};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::row_feed::Blame;
@@ -61,7 +61,7 @@ struct State {
     next_row: usize,
     row_bytes: usize,
     converter: Converter,
-    place: Box<Place>,
+    place: Box<InputPosition>,
     /// By attribute index.
     defaults: Vec<(usize, *mut pg_sys::ExprState)>,
     /// Null if all rows are wanted.
@@ -88,7 +88,7 @@ impl TypedRows {
                 omitted.filter_map(|it| Some((it.number as usize - 1, prepare_default(it.default?, &mut is_volatile))));
             (defaults.collect(), Converter::new(table, &listed), pg_sys::CurrentMemoryContext)
         };
-        let (batch, filter, mut place) = (Batch::default(), std::ptr::null_mut(), Place::new(table.c_name()));
+        let (batch, filter, mut place) = (Batch::default(), std::ptr::null_mut(), InputPosition::new(table.c_name()));
         place.enter();
         let state =
             State { batch, source, next_row: 0, row_bytes: 0, converter, place, defaults, filter, is_volatile, memory };

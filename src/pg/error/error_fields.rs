@@ -111,7 +111,7 @@ fn current() -> Option<Fields> {
     if unsafe { pg_sys::CritSectionCount } > 0 {
         return None;
     }
-    crate::pg::memory::reserve::make_room();
+    crate::pg::memory::reserve::release_on_oom();
     // SAFETY: within a report there is error data; the copy is made outside of the context for errors, as it has to be.
     unsafe {
         let old = pg_sys::MemoryContextSwitchTo(pg_sys::TopMemoryContext);

@@ -67,7 +67,7 @@ pub enum OrochiError {
     DuplicateObject { what: String },
     /// An operation has failed, with an explicit SQLSTATE and DETAIL.
     #[error("{what}")]
-    NotDone { what: String, sqlstate: PgSqlErrorCode, detail: String, hint: Option<&'static str> },
+    OperationFailed { what: String, sqlstate: PgSqlErrorCode, detail: String, hint: Option<&'static str> },
     /// An error of another node, with all its fields.
     #[error("{}", .0.message)]
     Reported(Box<super::error::report::Report>),
@@ -112,7 +112,7 @@ impl OrochiError {
             Self::Forbidden { .. } => ERRCODE_INSUFFICIENT_PRIVILEGE,
             Self::NoSuchColumn { .. } => ERRCODE_UNDEFINED_COLUMN,
             Self::DuplicateObject { .. } => ERRCODE_DUPLICATE_OBJECT,
-            Self::NotDone { sqlstate, .. } => *sqlstate,
+            Self::OperationFailed { sqlstate, .. } => *sqlstate,
             Self::Reported(report) => PgSqlErrorCode::from(report.code()),
             Self::OutOfMemory { .. } => ERRCODE_OUT_OF_MEMORY,
             Self::FloatOverflow => ERRCODE_NUMERIC_VALUE_OUT_OF_RANGE,
@@ -126,7 +126,7 @@ impl OrochiError {
 
     fn detail(&self) -> Option<String> {
         match self {
-            Self::OutOfMemory { detail } | Self::NotDone { detail, .. } => Some(detail.clone()),
+            Self::OutOfMemory { detail } | Self::OperationFailed { detail, .. } => Some(detail.clone()),
             Self::InvalidText { detail, .. } => Some((*detail).to_owned()),
             Self::RewrittenSince { .. } => Some(
                 "VACUUM FULL, CLUSTER, ALTER TABLE or compression rewrote the table after the snapshot was taken."
@@ -151,7 +151,7 @@ impl OrochiError {
             Self::NotPreloaded => {
                 Some("Add orochi to shared_preload_libraries in postgresql.conf and restart the server.".into())
             }
-            Self::Unsupported { hint, .. } | Self::NotDone { hint, .. } => hint.map(str::to_owned),
+            Self::Unsupported { hint, .. } | Self::OperationFailed { hint, .. } => hint.map(str::to_owned),
             Self::InvalidOption { hint, .. } => Some(hint.clone()),
             Self::NoSuchObject { hint, .. } => Some((*hint).to_owned()),
             _ => None,

@@ -30,7 +30,6 @@ mod tuplestore;
 pub mod unary_expression;
 pub mod values;
 
-#[allow(unused_imports)]
 pub use {
     descriptor::Descriptor,
     evaluation::{CompiledExpr, EvalContext},

@@ -1,7 +1,7 @@
 //! Runs a statement in separate stages, so that the caller can edit its query and inspect its plan.
 
 use crate::pg::compat;
-use crate::pg::fmgr::frame::Given;
+use crate::pg::fmgr::frame::TypedArgument;
 use crate::pg::node::{NodeList, Ref, sql_text};
 use crate::pg::pg_sys::{self, DestReceiver, Oid, PlannedStmt, Query};
 use crate::pg::transaction::snapshot_guards::ActiveSnapshot;
@@ -18,11 +18,11 @@ pub struct StagedStatement<'a> {
 impl<'a> StagedStatement<'a> {
     /// # Safety
     /// Each value must have its stated type. The values and the current memory context must outlive the statement.
-    pub unsafe fn new(text: &'a CStr, parameters: &[Given]) -> Self {
+    pub unsafe fn new(text: &'a CStr, parameters: &[TypedArgument]) -> Self {
         // SAFETY: the list is allocated with an element for each parameter.
         let values = unsafe {
             let values = pg_sys::makeParamList(parameters.len() as i32);
-            for (index, Given { value, r#type: ptype }) in parameters.iter().copied().enumerate() {
+            for (index, TypedArgument { value, r#type: ptype }) in parameters.iter().copied().enumerate() {
                 let (isnull, value, pflags) =
                     (value.is_none(), value.unwrap_or(0.into()), pg_sys::PARAM_FLAG_CONST as u16);
                 (*values).params.as_mut_ptr().add(index).write(pg_sys::ParamExternData {

@@ -76,7 +76,7 @@ pub struct Frame(FunctionCallInfo);
 
 /// A polymorphic argument with its actual type.
 #[derive(Clone, Copy)]
-pub struct Given {
+pub struct TypedArgument {
     pub r#type: pg_sys::Oid,
     /// `None` if it is NULL.
     pub value: Option<pg_sys::Datum>,
@@ -184,10 +184,10 @@ impl Frame {
     }
 
     /// An argument of any type.
-    pub fn given(self, number: usize) -> Given {
+    pub fn given(self, number: usize) -> TypedArgument {
         // SAFETY: the frame outlives the handle. An unknown argument yields `InvalidOid`.
         let r#type = unsafe { pg_sys::get_fn_expr_argtype((*self.0).flinfo, number as i32) };
-        Given { r#type, value: self.value(number) }
+        TypedArgument { r#type, value: self.value(number) }
     }
 
     /// An argument of any type, as a parameter of a query within the call. An untyped literal becomes text.
@@ -200,7 +200,7 @@ impl Frame {
     }
 }
 
-impl Given {
+impl TypedArgument {
     /// Whether this is a typed NULL, as opposed to a NULL literal or a missing argument.
     pub fn is_null_of_a_type(self) -> bool {
         self.value.is_none() && ![pg_sys::InvalidOid, pg_sys::UNKNOWNOID].contains(&self.r#type)

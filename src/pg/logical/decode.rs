@@ -128,7 +128,7 @@ unsafe extern "C-unwind" fn decode_own(context: *mut LogicalDecodingContext, wal
 }
 
 fn unknown_format(lsn: XLogRecPtr) -> OrochiError {
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: format!("could not decode the WAL record at {:X}/{:X}", lsn >> 32, lsn as u32),
         sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
         detail: "It is a change record of Orochi in an unknown format.".into(),

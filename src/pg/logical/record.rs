@@ -43,7 +43,7 @@ pub(super) enum Record<'a> {
 pub fn log_change(table: Rel, action: Action, old: Option<&Image>, new: Option<&Image>) -> Result<(), OrochiError> {
     let [old, new] = [old, new].map(|image| image.map_or(&[][..], Image::bytes));
     if old.len() + new.len() > MAX_BYTES {
-        return Err(OrochiError::NotDone {
+        return Err(OrochiError::OperationFailed {
             what: format!("cannot publish a change of table {}", table.sql_name()),
             sqlstate: PgSqlErrorCode::ERRCODE_PROGRAM_LIMIT_EXCEEDED,
             detail: format!("Its old and new row have {} bytes, and the limit is {MAX_BYTES}.", old.len() + new.len()),

@@ -195,7 +195,7 @@ fn can_exit() -> bool {
 fn exit() -> ! {
     IS_EXITING.store(true, SeqCst);
     prepare_exit();
-    process::leave_threads_at_exit();
+    crate::pg::server::threads::skip_destructors_at_exit();
     // SAFETY: this is `ereport` on the main thread, outside a critical section. FATAL neither returns nor unwinds, and
     // its report uses the memory that ErrorContext retains.
     unsafe {

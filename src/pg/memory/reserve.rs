@@ -43,11 +43,11 @@ static CALLBACK: Callback = Callback(UnsafeCell::new(pg_sys::ErrorContextCallbac
 unsafe extern "C-unwind" fn on_report(_: *mut c_void) {
     exhaustion::forget_refusal();
     exhaustion::explain_termination();
-    make_room();
+    release_on_oom();
 }
 
 /// Releases the reserve if the current report is an out-of-memory error.
-pub fn make_room() {
+pub fn release_on_oom() {
     // SAFETY: within a report there is error data.
     if unsafe { geterrcode() } == PgSqlErrorCode::ERRCODE_OUT_OF_MEMORY as i32 && !release() {
         exhaustion::exit_unless_reportable();

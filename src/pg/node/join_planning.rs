@@ -57,7 +57,7 @@ impl Planner {
     /// The number of distinct values of an expression, and whether it is more than a default.
     pub fn distinct_estimate(self, expression: NodeRef) -> (f64, bool) {
         // SAFETY: reads statistics, and raises an error for a table that the query does not have.
-        unsafe { statistic::different_values(self.raw(), expression.raw()) }
+        unsafe { statistic::distinct_values(self.raw(), expression.raw()) }
     }
 
     /// Whether the user's privileges allow passing a column's statistics to functions that are not leakproof.

@@ -18,7 +18,7 @@ pub fn is_possible() -> bool {
     // SAFETY: reads variables that only the main thread changes.
     unsafe {
         pg_sys::IsUnderPostmaster
-            && most_workers() > 0
+            && max_workers() > 0
             && !pg_sys::XactReadOnly
             && !pg_sys::IsInParallelMode()
             && pg_sys::ActiveSnapshotSet()
@@ -26,7 +26,7 @@ pub fn is_possible() -> bool {
 }
 
 /// Parallel workers that the whole server may run.
-pub fn most_workers() -> usize {
+pub fn max_workers() -> usize {
     // SAFETY: only the main thread changes settings.
     usize::try_from(unsafe { pg_sys::max_parallel_workers }).unwrap_or(0)
 }
@@ -206,9 +206,9 @@ pub enum Sent {
     /// It is on its way.
     Yes,
     /// The queue is full. The same message must be sent again.
-    NotYet,
+    WouldBlock,
     /// Nobody receives any more.
-    Gone,
+    Detached,
 }
 
 /// The sending end of a queue.
@@ -221,8 +221,8 @@ impl Sender {
         let result = unsafe { pg_sys::shm_mq_send(self.0, message.len(), message.as_ptr().cast(), true, true) };
         match result {
             SHM_MQ_SUCCESS => Sent::Yes,
-            SHM_MQ_WOULD_BLOCK => Sent::NotYet,
-            _ => Sent::Gone,
+            SHM_MQ_WOULD_BLOCK => Sent::WouldBlock,
+            _ => Sent::Detached,
         }
     }
 
@@ -253,7 +253,7 @@ pub enum Received<'a> {
     /// Nothing at the moment.
     Nothing,
     /// The sender has detached.
-    Gone,
+    Detached,
 }
 
 /// The receiving end of a queue.
@@ -270,7 +270,7 @@ impl Receiver {
                 }
                 SHM_MQ_SUCCESS => Received::Message(&[]),
                 SHM_MQ_WOULD_BLOCK => Received::Nothing,
-                _ => Received::Gone,
+                _ => Received::Detached,
             }
         }
     }

@@ -143,8 +143,8 @@ pub fn attached_to(relation: pg_sys::Oid) -> Option<pg_sys::Oid> {
     }
 }
 
-/// Hides a partition from its table, which this transaction has created. [`put_back`] must follow in the same transaction.
-pub fn put_apart(table: pg_sys::Oid, partition: pg_sys::Oid) {
+/// Hides a partition from its table, which this transaction has created. [`restore_partitions`] must follow in the same transaction.
+pub fn hide_partition(table: pg_sys::Oid, partition: pg_sys::Oid) {
     // SAFETY: deletes a row of pg_inherits by OID, for tables that only this transaction can see. The name is optional.
     unsafe {
         DeleteInheritsTuple(partition, table, false, std::ptr::null());
@@ -152,8 +152,8 @@ pub fn put_apart(table: pg_sys::Oid, partition: pg_sys::Oid) {
     }
 }
 
-/// Undoes [`put_apart`].
-pub fn put_back(table: pg_sys::Oid, partitions: &[pg_sys::Oid]) {
+/// Undoes [`hide_partition`].
+pub fn restore_partitions(table: pg_sys::Oid, partitions: &[pg_sys::Oid]) {
     // SAFETY: inserts rows of pg_inherits by OID, for tables that only this transaction can see.
     unsafe {
         partitions.iter().for_each(|partition| StoreSingleInheritance(*partition, table, 1));
@@ -320,7 +320,7 @@ impl HashKey<'_> {
 }
 
 /// The partition or gap that contains a value. The upper bound is exclusive, and `None` is unbounded.
-pub struct Found {
+pub struct EnclosingRange {
     /// Whether rows with these values have a partition.
     pub has_partition: bool,
     pub first: Option<pg_sys::Datum>,
@@ -378,19 +378,19 @@ pub fn ranges(table: Rel) -> Vec<Range> {
 }
 
 /// Finds the range that contains a value. `is_after` tests whether a bound is greater than the value.
-pub fn find(table: Rel, is_after: impl Fn(pg_sys::Datum) -> bool) -> Found {
+pub fn find(table: Rel, is_after: impl Fn(pg_sys::Datum) -> bool) -> EnclosingRange {
     // SAFETY: the table is open and partitioned by ranges of one column.
     unsafe { find_among(descriptor(table), is_after) }
 }
 
 /// # Safety
 /// `partitions` must describe those of a table that is partitioned by ranges of one column.
-unsafe fn find_among(partitions: pg_sys::PartitionDesc, is_after: impl Fn(pg_sys::Datum) -> bool) -> Found {
+unsafe fn find_among(partitions: pg_sys::PartitionDesc, is_after: impl Fn(pg_sys::Datum) -> bool) -> EnclosingRange {
     use PartitionRangeDatumKind::{PARTITION_RANGE_DATUM_MAXVALUE as MAX, PARTITION_RANGE_DATUM_MINVALUE as MIN};
     // SAFETY: the descriptor is for ranges of one column: it has `ndatums` sorted bounds, and `indexes` has one more entry.
     unsafe {
         let Some(bounds) = (*partitions).boundinfo.as_ref() else {
-            return Found { has_partition: false, first: None, next: None };
+            return EnclosingRange { has_partition: false, first: None, next: None };
         };
         let kind = |number: usize| **bounds.kind.add(number);
         let limits = usize::try_from(bounds.ndatums).unwrap_or(0);
@@ -405,7 +405,7 @@ unsafe fn find_among(partitions: pg_sys::PartitionDesc, is_after: impl Fn(pg_sys
             if after { high = middle } else { low = middle + 1 }
         }
         let limit = |number: usize| (kind(number) != MIN && kind(number) != MAX).then(|| **bounds.datums.add(number));
-        Found {
+        EnclosingRange {
             has_partition: bounds.default_index >= 0 || (low < limits && *bounds.indexes.add(low) >= 0),
             first: low.checked_sub(1).and_then(limit),
             next: (low < limits).then_some(low).and_then(limit),
@@ -479,7 +479,7 @@ impl Routing {
     }
 
     /// As [`find`], for this statement, which does not see partitions that came after its start. `table` is its own, or a partition of that.
-    pub fn find(&self, table: Rel, is_after: impl Fn(pg_sys::Datum) -> bool) -> Found {
+    pub fn find(&self, table: Rel, is_after: impl Fn(pg_sys::Datum) -> bool) -> EnclosingRange {
         // SAFETY: the executor state outlives `self`, and the table is open. The directory is created on first use, in the query's context.
         unsafe {
             let estate = self.estate();

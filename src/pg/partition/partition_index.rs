@@ -144,7 +144,7 @@ pub fn set_valid(index: Oid, is_valid: bool) -> Result<(), OrochiError> {
     let is_built = |own: Oid| own != pg_sys::InvalidOid && lookup::is_valid_index(own);
     let parts = if is_valid { partition::below(table.rel().oid()) } else { Vec::new() };
     if !parts.into_iter().all(|part| of_partition(part, index, LockMode::AccessShare).is_none_or(is_built)) {
-        return Err(OrochiError::NotDone {
+        return Err(OrochiError::OperationFailed {
             what: format!("partitioned index \"{}\" is incomplete", open.rel().name()),
             sqlstate: pgrx::PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
             detail: "At least one partition has no matching index.".into(),

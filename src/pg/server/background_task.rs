@@ -277,7 +277,7 @@ fn stalls(process: Process) -> bool {
         let mut pid = 0;
         // SAFETY: `start` allocated the handle in the current memory context, which is not reset during the wait.
         match unsafe { pg_sys::GetBackgroundWorkerPid(process, &mut pid) } {
-            BGWH_STARTED if !super::process::waits_for_something(pid) => {}
+            BGWH_STARTED if !super::process::has_wait_event(pid) => {}
             BGWH_STARTED | BGWH_NOT_YET_STARTED => last_wait = Instant::now(),
             _ => return false,
         }

@@ -135,7 +135,7 @@ pub fn port() -> u16 {
 
 /// True if the current user may read files on the server, as superusers may.
 pub fn may_read_files() -> bool {
-    has_rights_of(pg_sys::Oid::from(pg_sys::ROLE_PG_READ_SERVER_FILES))
+    has_privileges_of(pg_sys::Oid::from(pg_sys::ROLE_PG_READ_SERVER_FILES))
 }
 
 /// True if the current user is a superuser.
@@ -260,7 +260,7 @@ pub fn holding_interrupts(body: impl FnOnce()) {
 }
 
 /// Clears a pending cancellation.
-pub fn forget_cancel() {
+pub fn clear_cancel() {
     // SAFETY: the flag is a `sig_atomic_t`, which PostgreSQL's error recovery clears in the same way.
     unsafe { pg_sys::QueryCancelPending = 0 };
 }
@@ -284,7 +284,7 @@ pub fn user_name() -> String {
 }
 
 /// Whether the current user has the privileges of a role.
-pub fn has_rights_of(role: pg_sys::Oid) -> bool {
+pub fn has_privileges_of(role: pg_sys::Oid) -> bool {
     // SAFETY: system cache lookups, which accept any OID.
     unsafe { pg_sys::has_privs_of_role(pg_sys::GetUserId(), role) }
 }

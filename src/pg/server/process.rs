@@ -31,18 +31,6 @@ extern "C-unwind" fn run_exit_callbacks(_code: i32, _arg: pg_sys::Datum) {
     }
 }
 
-/// Makes this process exit without the destructors of C libraries, which would free memory that other threads still
-/// use. Call it before other exit callbacks are registered, so that they run first.
-pub fn leave_threads_at_exit() {
-    // SAFETY: `end_now` raises nothing.
-    unsafe { pg_sys::on_proc_exit(Some(end_now), pg_sys::Datum::from(0)) };
-}
-
-unsafe extern "C-unwind" fn end_now(code: c_int, _argument: pg_sys::Datum) {
-    // SAFETY: `_exit` takes no pointer and does not return. The other exit callbacks have run.
-    unsafe { libc::_exit(code) }
-}
-
 /// How long a yielding process runs between two yields.
 const TIME_SLICE: Duration = Duration::from_micros(700);
 
@@ -53,7 +41,7 @@ thread_local! {
 
 /// Makes [`yield_cpu`] yield after each time slice. Otherwise other processes wait up to 4 ms for a busy one: with lazy
 /// preemption (Linux 6.13 and later), it loses the CPU only at the next tick or system call.
-pub fn let_others_go_first() {
+pub fn enable_yielding() {
     request_short_slices();
     NEXT_YIELD.set(Some(Instant::now()));
 }
@@ -117,7 +105,7 @@ pub fn is_server_process(pid: i32) -> bool {
 }
 
 /// Whether a process reports a wait event, such as a lock or I/O.
-pub fn waits_for_something(pid: i32) -> bool {
+pub fn has_wait_event(pid: i32) -> bool {
     // SAFETY: PGPROC entries are never freed; the number may change while it is read.
     unsafe {
         pg_sys::BackendPidGetProc(pid)
@@ -209,7 +197,7 @@ pub fn background_worker_kind(pid: i32) -> Option<String> {
 const SECOND: i64 = 1_000_000;
 
 /// The number of other sessions that were active within the last second, by the transaction's statistics snapshot.
-pub fn sessions_at_work() -> usize {
+pub fn active_sessions() -> usize {
     // SAFETY: no arguments. The status array is copied into memory that lasts for the transaction.
     let (count, now) = unsafe { (pg_sys::pgstat_fetch_stat_numbackends(), pg_sys::GetCurrentTimestamp()) };
     let is_active = |index: &i32| {

@@ -9,11 +9,6 @@ use std::ptr::null_mut;
 
 pub type Lsn = u64;
 
-pub fn is_client_backend() -> bool {
-    // SAFETY: a variable of this process, set when it starts.
-    unsafe { pg_sys::MyBackendType == pg_sys::BackendType::B_BACKEND }
-}
-
 /// False in single-user mode.
 pub fn has_postmaster() -> bool {
     // SAFETY: a variable of this process, set when it starts.

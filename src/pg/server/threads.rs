@@ -6,7 +6,7 @@ use crate::pg::pg_sys;
 
 /// Makes this process exit right after it has detached from shared memory, so that the destructors of libraries do not
 /// race with its threads. Call it once, before the first thread starts.
-pub fn end_without_waiting() {
+pub fn skip_destructors_at_exit() {
     // SAFETY: the callback raises nothing.
     unsafe { pg_sys::on_proc_exit(Some(end), pg_sys::Datum::from(0)) };
 }

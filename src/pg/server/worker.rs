@@ -227,8 +227,13 @@ impl Failure {
     /// Raises it in a process that has waited for this one; `what` says what was to be done.
     pub fn raise_as(self, what: String) -> ! {
         let detail = self.detail.map_or(String::new(), |detail| format!(" {detail}"));
-        OrochiError::NotDone { what, sqlstate: self.sqlstate, detail: format!("{}{detail}", self.message), hint: None }
-            .raise()
+        OrochiError::OperationFailed {
+            what,
+            sqlstate: self.sqlstate,
+            detail: format!("{}{detail}", self.message),
+            hint: None,
+        }
+        .raise()
     }
 }
 

@@ -30,8 +30,8 @@ impl MemorySorter {
         // SAFETY: the descriptor is valid while the table is open.
         let columns = unsafe { attributes(table.desc()) }.iter().map(|attribute| match attribute {
             dropped if dropped.attisdropped => Kind::Dropped,
-            value if value.attbyval => Kind::InPlace,
-            pointed => Kind::Pointed(pointed.attlen),
+            value if value.attbyval => Kind::ByValue,
+            pointed => Kind::ByReference(pointed.attlen),
         });
         let pointed = DatumArena { blocks: Vec::new(), words: 0 };
         Self { keys, columns: columns.collect(), numbers: Vec::new(), values: Vec::new(), nulls: Vec::new(), pointed }
@@ -51,8 +51,8 @@ impl MemorySorter {
             for (column, kind) in self.columns.iter().enumerate() {
                 let value = match kind {
                     _ if *(*slot).tts_isnull.add(column) => None,
-                    Kind::InPlace => Some(*(*slot).tts_values.add(column)),
-                    Kind::Pointed(length) => {
+                    Kind::ByValue => Some(*(*slot).tts_values.add(column)),
+                    Kind::ByReference(length) => {
                         // A compressed value would be decompressed each time it is compared.
                         let is_key = self.keys.iter().any(|key| key.attribute as usize == column + 1);
                         let whole = if is_key { plain } else { fetched };

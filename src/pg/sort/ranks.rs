@@ -16,9 +16,9 @@ pub type Result<T> = std::result::Result<T, OutOfMemory>;
 #[derive(Clone, Copy)]
 pub enum Kind {
     /// In the datums.
-    InPlace,
+    ByValue,
     /// Where the datums point to; the type has this length (`attlen`).
-    Pointed(i16),
+    ByReference(i16),
     /// Nowhere: the column has been dropped.
     Dropped,
 }
@@ -85,8 +85,8 @@ impl DistinctValues {
 fn bytes(kind: Kind, value: &Datum) -> Option<&[u8]> {
     match kind {
         // SAFETY: `DistinctValues::new` requires live values of the column, whose type has this length.
-        Kind::Pointed(length) => Some(unsafe { pointed_bytes(*value, length) }),
-        Kind::InPlace | Kind::Dropped => None,
+        Kind::ByReference(length) => Some(unsafe { pointed_bytes(*value, length) }),
+        Kind::ByValue | Kind::Dropped => None,
     }
 }
 

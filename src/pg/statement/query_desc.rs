@@ -4,7 +4,7 @@ use crate::pg::executor::handle::handle;
 use crate::pg::node::{Ref, field, set};
 use crate::pg::pg_sys::{PlannedStmt, QueryDesc};
 use crate::pg::transaction::ids::Cid;
-use crate::pg::transaction::query_snapshot::{self, KeptSnapshot};
+use crate::pg::transaction::query_snapshot::{self, RetainedSnapshot};
 use crate::pg::transaction::snapshot::Snap;
 
 handle! {
@@ -31,10 +31,10 @@ impl StartingQuery {
     }
 
     /// Replaces its snapshot and the active one with a copy of `snapshot`.
-    pub fn set_snapshot(self, snapshot: KeptSnapshot) {
+    pub fn set_snapshot(self, snapshot: RetainedSnapshot) {
         assert!(Snap::active().is_some());
         // SAFETY: the query has not started, so no executor state refers to its snapshot.
-        unsafe { snapshot.give_to(self.raw()) }
+        unsafe { snapshot.apply_to(self.raw()) }
     }
 
     /// Hides the changes of this command and of later ones from the query.

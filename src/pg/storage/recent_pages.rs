@@ -20,7 +20,7 @@ fn slot(relation: Rel, block: BlockNumber) -> usize {
 /// Pins a page if it is still in its cached buffer. That proves that the block exists, because truncation drops buffers
 /// first.
 #[inline]
-pub fn again(relation: Rel, block: BlockNumber) -> Option<Page> {
+pub fn pin_cached(relation: Rel, block: BlockNumber) -> Option<Page> {
     let file = relation.file().number;
     let (cached_file, cached_block, buffer) = BUFFERS.with(|all| all[slot(relation, block)].get());
     // A temporary file may have the number of another one.
@@ -32,13 +32,14 @@ pub fn again(relation: Rel, block: BlockNumber) -> Option<Page> {
 /// Pins a page that exists.
 #[inline]
 pub fn read(relation: Rel, block: BlockNumber) -> Page {
-    again(relation, block).unwrap_or_else(|| read_and_cache(relation, block))
+    pin_cached(relation, block).unwrap_or_else(|| read_and_cache(relation, block))
 }
 
 /// Pins a page that may be beyond the relation's end.
 #[inline]
-pub fn read_if_there(relation: Rel, block: BlockNumber) -> Option<Page> {
-    again(relation, block).or_else(|| (block < relation.physical_blocks()).then(|| read_and_cache(relation, block)))
+pub fn read_if_exists(relation: Rel, block: BlockNumber) -> Option<Page> {
+    pin_cached(relation, block)
+        .or_else(|| (block < relation.physical_blocks()).then(|| read_and_cache(relation, block)))
 }
 
 fn read_and_cache(relation: Rel, block: BlockNumber) -> Page {

@@ -65,6 +65,6 @@ fn full_xid(xid: Xid) -> u64 {
 }
 
 /// Logs a recovery conflict at this server's current horizon.
-pub fn tell_standbys_of_all(relation: Rel) {
+pub fn log_recovery_conflict_at_horizon(relation: Rel) {
     log_recovery_conflict(relation, oldest_xid(relation).to_u32().wrapping_sub(1).into());
 }

@@ -10,7 +10,7 @@ use crate::pg::server;
 
 /// A snapshot that stays registered until it is [released](Self::release) or the transaction ends.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub struct KeptSnapshot(pg_sys::Snapshot);
+pub struct RetainedSnapshot(pg_sys::Snapshot);
 
 thread_local! {
     /// The target of `GetSnapshotData`. It is static because PostgreSQL never frees its arrays.
@@ -62,7 +62,7 @@ unsafe fn replace_active(snapshot: pg_sys::Snapshot) {
     });
 }
 
-impl KeptSnapshot {
+impl RetainedSnapshot {
     /// Takes a new snapshot.
     pub fn take() -> Self {
         SCRATCH.with_borrow_mut(|scratch| {
@@ -115,7 +115,7 @@ impl KeptSnapshot {
     ///
     /// # Safety
     /// `query` must be valid, and not have started.
-    pub unsafe fn give_to(self, query: *mut QueryDesc) {
+    pub unsafe fn apply_to(self, query: *mut QueryDesc) {
         // SAFETY: the snapshot of a query that is about to start is active and registered, and so is the copy that replaces it.
         unsafe {
             pg_sys::PushCopiedSnapshot(self.0);
@@ -128,7 +128,7 @@ impl KeptSnapshot {
     }
 }
 
-/// Whether a query's snapshot can be [replaced](KeptSnapshot::give_to), which requires it to be the active one. A
+/// Whether a query's snapshot can be [replaced](RetainedSnapshot::apply_to), which requires it to be the active one. A
 /// non-volatile function may leave its caller's snapshot active instead.
 ///
 /// # Safety

@@ -27,7 +27,7 @@ const PROBE_LOCK_TIMEOUT_MS: c_int = 20;
 
 /// Runs a read-only `body` in a subtransaction that is always rolled back, to release its locks. A lock wait fails with
 /// an error that [`is_locked`] recognizes.
-pub fn look<R>(body: impl FnOnce() -> R) -> Result<R, Failure> {
+pub fn probe<R>(body: impl FnOnce() -> R) -> Result<R, Failure> {
     // SAFETY: only the main thread uses the setting, which is restored below.
     let before = unsafe {
         let before = pg_sys::LockTimeout;

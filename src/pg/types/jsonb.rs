@@ -37,7 +37,7 @@ impl JsonbArgument {
     pub fn parse(&self, name: &str) -> Result<serde_json::Value, OrochiError> {
         // SAFETY: `jsonb_out` takes one jsonb value and returns a C string in the current memory context.
         let text = unsafe { pgrx::direct_function_call::<&CStr>(pg_sys::jsonb_out, &[Some(self.0)]) };
-        serde_json::from_slice(text.unwrap_or_default().to_bytes()).map_err(|error| OrochiError::NotDone {
+        serde_json::from_slice(text.unwrap_or_default().to_bytes()).map_err(|error| OrochiError::OperationFailed {
             what: format!("could not read argument \"{name}\""),
             sqlstate: PgSqlErrorCode::ERRCODE_PROGRAM_LIMIT_EXCEEDED,
             detail: format!("The JSON parser reported: {error}."),

@@ -237,7 +237,7 @@ fn checked<T>(subject: &str, hint: &'static str, parse: impl FnOnce() -> T) -> T
         let what = format!("invalid {subject}: {}", failure.message);
         let detail =
             failure.detail.unwrap_or_else(|| "Names are resolved with the search path of the pipeline's owner.".into());
-        OrochiError::NotDone { what, sqlstate: failure.sqlstate, detail, hint: Some(hint) }.raise()
+        OrochiError::OperationFailed { what, sqlstate: failure.sqlstate, detail, hint: Some(hint) }.raise()
     })
 }
 

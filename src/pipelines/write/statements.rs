@@ -36,7 +36,7 @@ pub fn copy(changes: &Changes, rows: Range<usize>) {
     }
     let router = hypertable::copy::router;
     let delegate = |statement: &Statement| {
-        !cluster::write::is_alone() && cluster::write::copy::fill(statement, router).or_raise().is_some()
+        !cluster::write::is_standalone() && cluster::write::copy::fill(statement, router).or_raise().is_some()
             || hypertable::copy::execute(statement).is_some()
     };
     server::with_snapshot(|| {

@@ -40,7 +40,7 @@ impl Target {
         let is_unique = "SELECT EXISTS (SELECT FROM pg_index, LATERAL (SELECT (indkey::int2[])[0:indnkeyatts - 1]) k (key)
             WHERE indrelid = $1 AND indisunique AND indimmediate AND indisvalid AND indpred IS NULL AND key @> $2 AND key <@ $2)";
         if numbers.is_empty() || names.is_some() && !holds(is_unique, &[table.oid().into(), numbers.into()]) {
-            OrochiError::NotDone {
+            OrochiError::OperationFailed {
                 what: format!("cannot upsert into table \"{}\"", table.name()),
                 sqlstate: PgSqlErrorCode::ERRCODE_INVALID_COLUMN_REFERENCE,
                 detail: match names {

@@ -11,7 +11,7 @@ use crate::pg::memory::stack;
 use crate::pg::node::{JoinKind, NodeRef, Ref, View, child, items, nodes};
 use crate::pg::pg_sys::{self, AttrNumber, Index, IndexOptInfo, Oid, PlannerInfo, RelOptInfo};
 use crate::pg::{OidExt, OpenRel};
-use crate::planner::joined_subqueries;
+use crate::planner::decorrelation;
 use pgrx::pg_guard;
 
 /// A condition that a column of one table equals a column of another.
@@ -43,7 +43,7 @@ pub unsafe extern "C-unwind" fn describe(root: *mut PlannerInfo, relation: Oid, 
     for index in keys {
         for other in partners(&equalities, rel.relid) {
             let Some(entry) = query.entry(other.cast_signed()) else { continue };
-            if !joined_subqueries::is_grouped(entry)
+            if !decorrelation::is_grouped(entry)
                 && let Some(columns) = matched(&equalities, (rel.relid, index.key_columns()), other)
                 && (is_own_columnar || entry.relation().is_some_and(is_columnar))
                 && !root.has_foreign_key(other, rel.relid)

@@ -2,7 +2,7 @@
 
 use super::growth::Distinct;
 use crate::columnar::store::Store;
-use crate::columnar::stripe::{self, CachePolicy, Described, OpenStripe, columns};
+use crate::columnar::stripe::{self, CachePolicy, OpenStripe, StripeDescriptor, columns};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
 use crate::pg::pg_sys::{self, Datum};
@@ -95,7 +95,7 @@ pub fn gather(table: Rel, column: usize) -> Result<Option<Gathered>, OrochiError
     let Some(attribute) = attributes.get(column) else { return Ok(None) };
     let all = stripe::list(&store, Snap::latest())?;
     let step = all.len().div_ceil(MAX_STRIPES).max(1);
-    let chosen: Vec<&Described> = all.iter().step_by(step).collect();
+    let chosen: Vec<&StripeDescriptor> = all.iter().step_by(step).collect();
     let mut gatherer = Gatherer {
         store: &store,
         column,
@@ -131,7 +131,7 @@ struct Gatherer<'a> {
 
 impl Gatherer<'_> {
     /// Adds a stripe and returns its sampled values with the number that they stand for.
-    fn stripe(&mut self, described: &Described) -> Option<(StripeSample, f64)> {
+    fn stripe(&mut self, described: &StripeDescriptor) -> Option<(StripeSample, f64)> {
         let open = self.readable(stripe::open_described(self.store, *described))?;
         let rows = f64::from(described.meta.row_count);
         let expected = columns::column_type(self.attribute);
@@ -155,7 +155,7 @@ impl Gatherer<'_> {
         let part = match self.readable(found)? {
             Some(found) => self.stored(found, values),
             // Planning is not worth a request to the object store.
-            None if described.meta.far.is_some() => {
+            None if described.meta.cold.is_some() => {
                 self.gathered.complete = false;
                 return None;
             }

@@ -123,7 +123,7 @@ fn distinct(gathered: &Gathered, sorted: &[Sampled]) -> Distinct {
 /// The dense rank and the index of each sampled value, in sort order. Fails if memory is short.
 fn order(sample: &[Weighted], subject: Subject, less_than: Oid) -> Result<Vec<(u32, u32)>> {
     let layout = types::TypeLayout::of(subject.type_oid);
-    let kind = if layout.by_value { Kind::InPlace } else { Kind::Pointed(layout.len) };
+    let kind = if layout.by_value { Kind::ByValue } else { Kind::ByReference(layout.len) };
     // SAFETY: the operator is that of the column's type, of which the values are; they point into vectors that are held.
     let mut distinct = unsafe { DistinctValues::new(kind, less_than, subject.collation) };
     let mut order = Vec::with_capacity(sample.len());

@@ -42,7 +42,7 @@ pub fn register() {
 #[pg_guard]
 #[unsafe(no_mangle)]
 pub extern "C-unwind" fn orochi_http_main(_argument: pg_sys::Datum) {
-    threads::end_without_waiting();
+    threads::skip_destructors_at_exit();
     worker::begin(None);
     worker::set(&[(c"lock_timeout", c"20ms")]);
     let (sender, calls) = sync_channel(MAX_QUEUED_CALLS);

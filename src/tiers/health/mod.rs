@@ -6,11 +6,11 @@ mod survey;
 
 use crate::columnar::am;
 use crate::columnar::store::Store;
-use crate::columnar::stripe::far::failures::{self, Access, FAILURES};
-use crate::columnar::stripe::{self, far};
+use crate::columnar::stripe::cold::failures::{self, Access, FAILURES};
+use crate::columnar::stripe::{self, cold};
 use crate::monitor::health::{self, HealthRow, Status};
-use crate::objects::ask::Objects;
 use crate::objects::blob::{self, BlobId, PART};
+use crate::objects::client::Objects;
 use crate::objects::{fault::Fault, settings, state};
 use crate::pg::catalog::{self, relations};
 use crate::pg::error::OrRaise;
@@ -61,7 +61,7 @@ fn check(rows: &mut Vec<HealthRow>) {
     for failure in FAILURES.list() {
         let (table, (blob, _)) = (failure.relation, failure.target);
         match cold_stripes(table, &snapshot) {
-            Some((name, stripes)) if stripes.iter().any(|stripe| far::blob_id(stripe) == blob) => {
+            Some((name, stripes)) if stripes.iter().any(|stripe| cold::blob_id(stripe) == blob) => {
                 rows.push(finding(&name, blob, &failure.message()));
             }
             None if relations::class(table).is_some() => {}
@@ -77,9 +77,9 @@ fn cold_stripes(table: Oid, snapshot: &LatestMvcc) -> Option<(String, Vec<ColdRe
         let open = OpenRel::try_table(table, LockMode::AccessShare)?;
         let store = am::is_columnar(open.rel().raw()).then(|| Store::open(open.rel())).flatten();
         let stripes = store.map(|store| stripe::list(&store, snapshot.snap()).or_raise()).unwrap_or_default();
-        Some((relations::sql_name(table), stripes.iter().filter_map(|described| described.meta.far).collect()))
+        Some((relations::sql_name(table), stripes.iter().filter_map(|described| described.meta.cold).collect()))
     };
-    subtransaction::look(list).ok()?
+    subtransaction::probe(list).ok()?
 }
 
 fn full_key(blob: BlobId, offset: u64) -> String {

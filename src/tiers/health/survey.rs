@@ -4,11 +4,11 @@
 //! so that repeated calls cover a database that exceeds the limits of one.
 
 use super::{cold_stripes, full_key, read};
-use crate::columnar::stripe::far;
-use crate::columnar::stripe::far::failures::{self, Access, FAILURES};
+use crate::columnar::stripe::cold;
+use crate::columnar::stripe::cold::failures::{self, Access, FAILURES};
 use crate::monitor::health;
-use crate::objects::ask::Objects;
 use crate::objects::blob::{self, BlobId, PART};
+use crate::objects::client::Objects;
 use crate::objects::fault::Fault;
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::random;
@@ -40,7 +40,7 @@ pub fn run() -> Option<String> {
         stripes.retain(|stripe| stripe.group == group as u64);
         stripes.sort_unstable_by_key(|stripe| stripe.number);
         let mut objects =
-            stripes.iter().flat_map(|stripe| blob::parts(0..stripe.len).map(|range| (far::blob_id(stripe), range)));
+            stripes.iter().flat_map(|stripe| blob::parts(0..stripe.len).map(|range| (cold::blob_id(stripe), range)));
         let outcome: Result<(), Fault> = objects.try_for_each(|(blob, range)| {
             listing
                 .check(blob, &range)

@@ -56,7 +56,7 @@ pub struct StripeMeta {
     /// Where its bytes are stored, but for those that are far.
     pub blob: BlobRef,
     /// The first of its bytes, if they are elsewhere.
-    pub far: Option<ColdRef>,
+    pub cold: Option<ColdRef>,
     /// Where the footer starts in the stripe, which it ends.
     pub footer_offset: u64,
     pub footer_len: u32,
@@ -78,7 +78,7 @@ impl StripeMeta {
             column_count: 0,
             plain_bytes: 0,
             blob: BlobRef::default(),
-            far: None,
+            cold: None,
             footer_offset: 0,
             footer_len: 0,
             deleted: None,
@@ -101,13 +101,13 @@ impl StripeMeta {
     }
 
     /// How many of its first bytes are not in the table.
-    pub fn far_len(&self) -> u64 {
-        self.far.map_or(0, |far| far.len)
+    pub fn cold_len(&self) -> u64 {
+        self.cold.map_or(0, |cold| cold.len)
     }
 
     /// All of its bytes, wherever they are.
     pub fn len(&self) -> u64 {
-        self.blob.len.saturating_add(self.far_len())
+        self.blob.len.saturating_add(self.cold_len())
     }
 
     /// Whether `row_number` lies in the stripe's interval.
@@ -121,8 +121,8 @@ impl StripeMeta {
         let flag = |is_set: bool, flag: u16| if is_set { flag } else { 0 };
         let flags = flag(self.open, FLAG_OPEN)
             | flag(self.deleted.is_some(), FLAG_DELETED)
-            | flag(self.far.is_some_and(|far| far.frozen), FLAG_FROZEN);
-        let version = if self.far.is_some() { COLD_VERSION } else { VERSION };
+            | flag(self.cold.is_some_and(|cold| cold.frozen), FLAG_FROZEN);
+        let version = if self.cold.is_some() { COLD_VERSION } else { VERSION };
         let mut out = with_capacity(STRIPE_META_MAX_LEN)?;
         out.extend_from_slice(&MAGIC.to_le_bytes());
         out.extend_from_slice(&version.to_le_bytes());
@@ -140,10 +140,10 @@ impl StripeMeta {
         out.extend_from_slice(&deleted.id.to_le_bytes());
         out.extend_from_slice(&deleted.len.to_le_bytes());
         out.extend_from_slice(&self.deleted_count.to_le_bytes());
-        if let Some(far) = self.far {
-            out.extend_from_slice(&far.group.to_le_bytes());
-            out.extend_from_slice(&far.number.to_le_bytes());
-            out.extend_from_slice(&far.len.to_le_bytes());
+        if let Some(cold) = self.cold {
+            out.extend_from_slice(&cold.group.to_le_bytes());
+            out.extend_from_slice(&cold.number.to_le_bytes());
+            out.extend_from_slice(&cold.len.to_le_bytes());
         }
         seal(&mut out, 0)?;
         Ok(out)
@@ -167,7 +167,7 @@ impl StripeMeta {
             column_count: cursor.u16()?,
             plain_bytes: cursor.u64()?,
             blob: BlobRef { id: cursor.u32()?, len: cursor.u64()? },
-            far: None,
+            cold: None,
             footer_offset: cursor.u64()?,
             footer_len: cursor.u32()?,
             deleted: Some(BlobRef { id: cursor.u32()?, len: cursor.u64()? }),
@@ -175,7 +175,7 @@ impl StripeMeta {
         };
         if is_far {
             let (group, number, len) = (cursor.u64()?, cursor.u32()?, cursor.u64()?);
-            meta.far = Some(ColdRef { group, number, len, frozen: flags & FLAG_FROZEN != 0 });
+            meta.cold = Some(ColdRef { group, number, len, frozen: flags & FLAG_FROZEN != 0 });
         }
         cursor.finish()?;
         if flags & FLAG_DELETED == 0 {
@@ -211,10 +211,10 @@ impl StripeMeta {
         if self.deleted_count > self.row_count || (self.deleted.is_none() && self.deleted_count > 0) {
             return Some("invalid deleted row count");
         }
-        if self.footer_offset.checked_add(self.footer_len.into()) != self.blob.len.checked_add(self.far_len()) {
+        if self.footer_offset.checked_add(self.footer_len.into()) != self.blob.len.checked_add(self.cold_len()) {
             return Some("footer does not end at the end of the blob");
         }
-        if self.far_len() > self.footer_offset {
+        if self.cold_len() > self.footer_offset {
             return Some("footer overlaps the range stored in S3");
         }
         None

@@ -57,8 +57,8 @@ fn columns() -> Vec<(ColumnType, Content)> {
         (long, |row| Some([1i64 << 60, -7, 1 << 33, i64::MIN][noise(row) as usize % 4].to_le_bytes().to_vec())),
         (long, |_| None),
         (ColumnType::fixed(4, Order::Signed), |row| {
-            let far = if row % 100 == 17 { i32::MAX } else { 0 };
-            (row % 9 != 4).then(|| ((noise(row) % 1000) as i32 ^ far).to_le_bytes().to_vec())
+            let cold = if row % 100 == 17 { i32::MAX } else { 0 };
+            (row % 9 != 4).then(|| ((noise(row) % 1000) as i32 ^ cold).to_le_bytes().to_vec())
         }),
         (ColumnType::fixed(4, Order::Unsigned), |row| Some((u32::MAX - row as u32 % 77).to_le_bytes().to_vec())),
         (ColumnType::fixed(2, Order::Signed), |row| Some((row as i16 / 50 * 321).to_le_bytes().to_vec())),

@@ -111,8 +111,8 @@ fn a_range_of_another_length_has_no_key() {
 fn any_meta() -> impl Strategy<Value = StripeMeta> {
     (any::<[u32; 4]>(), 0..u64::MAX / 2, 1..u32::MAX, 0..1u64 << 40, any::<bool>(), any::<u16>()).prop_map(
         |([stripe_id, blob, deleted, span], first_row, row_count, footer_offset, open, columns)| {
-            let far_len = if span % 2 == 0 { 0 } else { footer_offset / 2 };
-            let far = ColdRef { group: first_row, number: span, len: far_len, frozen: span % 3 == 0 };
+            let cold_len = if span % 2 == 0 { 0 } else { footer_offset / 2 };
+            let cold = ColdRef { group: first_row, number: span, len: cold_len, frozen: span % 3 == 0 };
             StripeMeta {
                 open,
                 stripe_id,
@@ -121,8 +121,8 @@ fn any_meta() -> impl Strategy<Value = StripeMeta> {
                 row_count,
                 column_count: columns,
                 plain_bytes: footer_offset * 3,
-                blob: BlobRef { id: blob, len: footer_offset + 1000 - far_len },
-                far: (far_len > 0).then_some(far),
+                blob: BlobRef { id: blob, len: footer_offset + 1000 - cold_len },
+                cold: (cold_len > 0).then_some(cold),
                 footer_offset,
                 footer_len: 1000,
                 deleted: (deleted % 3 > 0).then_some(BlobRef { id: deleted, len: 77 }),
@@ -165,9 +165,9 @@ fn metadata_that_contradicts_itself_is_refused() {
         StripeMeta { row_count: 11, ..valid },
         StripeMeta { row_count: 0, ..valid },
         StripeMeta { footer_len: 41, ..valid },
-        StripeMeta { far: Some(ColdRef { group: 1, number: 1, len: 1, frozen: false }), ..valid },
+        StripeMeta { cold: Some(ColdRef { group: 1, number: 1, len: 1, frozen: false }), ..valid },
         StripeMeta {
-            far: Some(ColdRef { group: 1, number: 1, len: 61, frozen: false }),
+            cold: Some(ColdRef { group: 1, number: 1, len: 61, frozen: false }),
             blob: BlobRef { id: 1, len: 39 },
             ..valid
         },

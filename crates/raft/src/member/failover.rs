@@ -118,7 +118,7 @@ impl<C: Channels> Member<C> {
         let (seen, set) = (lock(&self.exchange).observation.clone(), self.replica_set());
         let epoch = set.map(|set| set.stamp.epoch);
         let missing = self.silent_for(seen.settings.failover_timeout);
-        let defect = self.lasting_defect().or(seen.vitals.defect);
+        let defect = self.persistent_defect().or(seen.vitals.defect);
         let failover = lock(&self.failover);
         let has_resigned = failover.resigned_at.is_some() && seen.has_resigned;
         Replication {
@@ -202,7 +202,7 @@ impl<C: Channels> Member<C> {
             should_fail_back: self.machine.read(|state| state.should_fail_back(set))
                 && set.in_sync.is_some_and(keeps_slots)
                 && set.in_sync.is_some_and(has_no_drift),
-            is_defective: self.lasting_defect().is_some(),
+            is_defective: self.persistent_defect().is_some(),
             may_be_unreachable: self.is_unreachable_for(self.pace.beat / 2),
             target: failover.target.filter(|_| failover.controller.switch_until.is_some_and(|until| now < until)),
             disconnected: standbys.clone().filter(|standby| !self.answers(*standby)).collect(),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 impl<C: Channels> Member<C> {
     /// Why this server should give up its roles.
-    pub(super) fn lasting_defect(&self) -> Option<Defect> {
+    pub(super) fn persistent_defect(&self) -> Option<Defect> {
         let (defect, timeout) = {
             let seen = &lock(&self.exchange).observation;
             let stall = (seen.age > seen.settings.stall_timeout()).then_some(Defect::Stalled);
@@ -25,7 +25,7 @@ impl<C: Channels> Member<C> {
     /// Others could not send proposals to a defective leader. It stays if they cannot elect a better one.
     pub(super) fn should_not_lead(&self) -> bool {
         self.machine.read(|state| state.replicas.exist())
-            && self.lasting_defect().is_some()
+            && self.persistent_defect().is_some()
             && self.most_other_voters(|heard| {
                 heard.beat.as_ref().is_some_and(|beat| beat.replication.vitals.defect.is_none())
             })

@@ -55,7 +55,7 @@ pub fn nodes() -> Option<[NodeId; 2]> {
 }
 
 pub fn reserved(operation: &str) -> OrochiError {
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: format!("permission denied for {operation}"),
         sqlstate: PgSqlErrorCode::ERRCODE_INSUFFICIENT_PRIVILEGE,
         detail: "It is reserved for the statements that nodes send to each other.".into(),

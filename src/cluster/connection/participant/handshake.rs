@@ -15,7 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The coordinator reports the detail, with the address and a hint.
 fn reject(detail: impl Into<String>) -> Result<(), OrochiError> {
-    Err(OrochiError::NotDone {
+    Err(OrochiError::OperationFailed {
         what: "connection between nodes rejected".into(),
         sqlstate: PgSqlErrorCode::ERRCODE_SQLSERVER_REJECTED_ESTABLISHMENT_OF_SQLCONNECTION,
         detail: detail.into(),
@@ -73,7 +73,7 @@ pub fn recheck(ends: [Incarnation; 2]) -> Result<(), OrochiError> {
     else {
         return Ok(());
     };
-    Err(OrochiError::NotDone {
+    Err(OrochiError::OperationFailed {
         what: format!("node {node} has failed over"),
         sqlstate: PgSqlErrorCode::ERRCODE_CANNOT_CONNECT_NOW,
         detail: format!("The connection was opened in its epoch {epoch}."),

@@ -177,7 +177,7 @@ fn authenticate(proof: &str) -> Result<(), OrochiError> {
         (_, None) => "This database is not part of a cluster.",
         _ => "The challenge response does not match this node and its cluster secret.",
     };
-    Err(OrochiError::NotDone {
+    Err(OrochiError::OperationFailed {
         what: "cluster authentication failed".into(),
         sqlstate: PgSqlErrorCode::ERRCODE_INVALID_AUTHORIZATION_SPECIFICATION,
         detail: detail.into(),

@@ -60,7 +60,7 @@ struct Frame(Option<Origin>, Caller);
 impl Frame {
     fn enter(request: &Request) -> Result<Self, OrochiError> {
         if depth() == MAX_DEPTH {
-            return Err(OrochiError::NotDone {
+            return Err(OrochiError::OperationFailed {
                 what: "statements are nested too deeply across nodes".into(),
                 sqlstate: PgSqlErrorCode::ERRCODE_STATEMENT_TOO_COMPLEX,
                 detail: format!("The limit is {MAX_DEPTH} levels."),
@@ -114,7 +114,7 @@ pub fn read_only(request: &Request) -> Result<TextResult, OrochiError> {
 }
 
 pub fn concurrent_write(node: NodeId) -> OrochiError {
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: format!("cannot write to node {node} while it is in an unrelated exception block"),
         sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
         detail: "The query runs a function on several nodes at once, and a rollback there would undo the write.".into(),

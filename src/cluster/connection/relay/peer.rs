@@ -39,7 +39,7 @@ fn out_of_sequence() -> OrochiError {
 
 /// `WHEN OTHERS` does not catch it.
 fn unwind() -> OrochiError {
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: "canceling nested statement".into(),
         sqlstate: PgSqlErrorCode::ERRCODE_QUERY_CANCELED,
         detail: "Its subtransaction was rolled back on another node.".into(),

@@ -27,7 +27,7 @@ pub fn relayed_link(id: NodeId) -> Result<Option<Rc<Link>>, OrochiError> {
         _ => return Ok(None),
     };
     if backend::is_upstream() && pool::has_written() {
-        return Err(OrochiError::NotDone {
+        return Err(OrochiError::OperationFailed {
             what: format!("cannot use node {id} from a remote trigger or function in this transaction"),
             sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
             detail: "An earlier statement on this node wrote to other nodes through connections of its own.".into(),

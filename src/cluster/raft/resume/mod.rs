@@ -61,7 +61,7 @@ pub fn is_outdated() -> bool {
 }
 
 fn not_resumed(detail: impl Into<String>) -> OrochiError {
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: NOT_RESUMED.into(),
         sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
         detail: detail.into(),
@@ -134,7 +134,9 @@ impl Resumption {
                     self.address = address;
                     return Ok(());
                 }
-                Err(OrochiError::NotDone { detail, .. }) => failures.push(format!("{address}: {}", detail.trim())),
+                Err(OrochiError::OperationFailed { detail, .. }) => {
+                    failures.push(format!("{address}: {}", detail.trim()))
+                }
                 _ => failures.push(format!("{address}: reached a different server")),
             }
         }
@@ -266,7 +268,7 @@ fn resume(host: Option<&str>, port: Option<i32>) -> Result<String, OrochiError> 
     }
     fence::exempt_transaction();
     let own = Description::of_this_server()?;
-    let (node, record) = own.node().zip(own.record.clone()).ok_or_else(|| OrochiError::NotDone {
+    let (node, record) = own.node().zip(own.record.clone()).ok_or_else(|| OrochiError::OperationFailed {
         what: "this database has not been a node of a cluster".into(),
         sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
         detail: "Neither orochi_cluster nor the database records a node.".into(),

@@ -125,7 +125,7 @@ enum Response {
 }
 
 pub fn call<T: DeserializeOwned>(address: &Address, user: &str, request: &Request) -> Result<T, OrochiError> {
-    let failed = |detail: String| OrochiError::NotDone {
+    let failed = |detail: String| OrochiError::OperationFailed {
         what: format!("request to the server at {address} failed"),
         sqlstate: PgSqlErrorCode::ERRCODE_CONNECTION_FAILURE,
         detail,
@@ -169,7 +169,7 @@ pub fn handle(text: &str) -> Result<String, OrochiError> {
     fence::exempt_transaction();
     // These two write nothing here, so their errors can travel whole, as values.
     let refusable = |result: Result<Value, OrochiError>| match result {
-        Err(OrochiError::NotDone { what, detail, .. }) => {
+        Err(OrochiError::OperationFailed { what, detail, .. }) => {
             Ok(Response::Refused(if detail.is_empty() { what } else { detail }))
         }
         result => result.map(Response::Done),

@@ -9,7 +9,7 @@ use crate::cluster::codec::Encoder;
 use crate::cluster::map::{ClusterMap, NodeId};
 use crate::cluster::read::remote_query::{RemoteQuery, executor_parameters};
 use crate::cluster::shard_pruning::{Shards, shard_count};
-use crate::cluster::snapshot::{self, Isolation, Point};
+use crate::cluster::snapshot::{self, DistributedSnapshot, Isolation};
 use crate::cluster::{connection, shippable, unseen};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::substatement::execute_unplanned;
@@ -38,7 +38,7 @@ pub struct Fetcher {
     /// The row limit, if a node has reached it in the last execution.
     truncated_at: Option<usize>,
     /// The snapshots that nodes hold for the query; none if each takes its own.
-    point: Option<Rc<Point>>,
+    point: Option<Rc<DistributedSnapshot>>,
     /// The current user when the query started.
     pub user: Oid,
     /// Of each node's last execution under EXPLAIN ANALYZE.

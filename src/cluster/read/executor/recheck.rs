@@ -7,7 +7,7 @@
 
 use super::remote_row::RemoteRow;
 use super::row_locks;
-use crate::cluster::snapshot::Point;
+use crate::cluster::snapshot::DistributedSnapshot;
 use crate::execution::custom_node::{self, Methods};
 use crate::pg::error::error_fields;
 use crate::pg::executor::{CustomNode, ExecFlags, ExecNode, Executor, Slot, pass_through};
@@ -57,7 +57,7 @@ impl Source {
         unsafe { row_locks::state(self.0) }
     }
 
-    pub fn point(self) -> Option<Rc<Point>> {
+    pub fn point(self) -> Option<Rc<DistributedSnapshot>> {
         self.state().point.clone()
     }
 

@@ -67,7 +67,7 @@ pub unsafe fn begin(query: *mut QueryDesc) {
 }
 
 /// Whether [`end`] has to be called for a query that is complete. Raises nothing.
-pub fn is_noting(query: *mut QueryDesc) -> bool {
+pub fn is_instrumented(query: *mut QueryDesc) -> bool {
     !query.is_null() && INSTRUMENTED_QUERY.is_used() && INSTRUMENTED_QUERY.get() == query
 }
 

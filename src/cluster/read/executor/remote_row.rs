@@ -7,7 +7,7 @@ use crate::cluster::connection::{self, Link};
 use crate::cluster::map;
 use crate::cluster::part;
 use crate::cluster::row_location::{RemoteShard, numbered_shard};
-use crate::cluster::snapshot::{self, Isolation, Point};
+use crate::cluster::snapshot::{self, DistributedSnapshot, Isolation};
 use crate::pg::error::OrochiError;
 use crate::pg::statement::{CheckAs, Deparsed};
 use crate::pg::{LockMode, OpenRel, server};
@@ -57,7 +57,7 @@ impl RemoteRow {
     }
 
     /// Locks the latest version of the row, and returns it. `None` if the row is to be skipped, as LockRows would.
-    pub fn lock(self, lock: &Lock, point: Option<&Point>) -> Result<Option<Self>, OrochiError> {
+    pub fn lock(self, lock: &Lock, point: Option<&DistributedSnapshot>) -> Result<Option<Self>, OrochiError> {
         let link = connection::to(self.shard.node)?;
         link.may_have_written.set(true);
         point.map_or(Ok(()), |point| point.use_on(&link))?;
@@ -135,7 +135,7 @@ impl RemoteRow {
 }
 
 pub fn concurrent_update(detail: &str) -> OrochiError {
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: "could not lock a row due to a concurrent update".into(),
         sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
         detail: detail.into(),

@@ -5,7 +5,7 @@
 use super::remote_row::{Lock, RemoteRow, Tid};
 use super::scan;
 use crate::cluster::read::remote_query::locking_clause;
-use crate::cluster::snapshot::{self, Point};
+use crate::cluster::snapshot::{self, DistributedSnapshot};
 use crate::execution::custom_node::{self, Methods};
 use crate::pg::access::tid;
 use crate::pg::error::error_fields;
@@ -35,7 +35,7 @@ static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
 pub struct State {
     pub marks: Vec<Mark>,
     /// The snapshots that nodes hold for the query.
-    pub point: Option<Rc<Point>>,
+    pub point: Option<Rc<DistributedSnapshot>>,
     /// The slot of the row that was returned last.
     pub current: *mut TupleTableSlot,
     /// The scan below, if nodes apply the query's LIMIT to it.

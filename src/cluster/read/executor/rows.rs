@@ -9,7 +9,7 @@ use crate::cluster::row_location::shard_number;
 use crate::pg::access::tid::Tid;
 use crate::pg::catalog;
 use crate::pg::catalog::BuiltinType;
-use crate::pg::client::libpq::Answer;
+use crate::pg::client::libpq::QueryResult;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::{Descriptor, Slot, Tuplestore};
 use crate::pg::fmgr::function;
@@ -122,7 +122,7 @@ impl RowBuffer {
         unsafe { self.add(|column, _| slot.value(column.position), |_| None) }
     }
 
-    pub fn add_remote(&mut self, answer: &Answer, node: NodeId) -> Result<(), OrochiError> {
+    pub fn add_remote(&mut self, answer: &QueryResult, node: NodeId) -> Result<(), OrochiError> {
         let width = self.columns.iter().map(|column| column.format.width()).sum::<usize>();
         let unexpected = || OrochiError::Internal(format!("node {node} has returned unexpected columns"));
         for row in 0..answer.rows() {

@@ -130,7 +130,7 @@ fn open_tables(plan: Ref<CustomScan>, estate: Executor, flags: ExecFlags) {
 unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTableSlot {
     // SAFETY: the node has begun, and its child does not use its state.
     unsafe {
-        let Some(state) = custom_node::known_state::<State>(node) else { return std::ptr::null_mut() };
+        let Some(state) = custom_node::try_state::<State>(node) else { return std::ptr::null_mut() };
         let scan = CustomNode::of(node);
         let is_forward = scan.executor().is_forward();
         if state.recheck.is_some_and(|(source, relation)| source.remote_row(relation).is_some()) {

@@ -150,7 +150,7 @@ impl Stream {
 }
 
 fn out_of_order(node: NodeId) -> OrochiError {
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: format!("could not merge the sorted rows of node {node}"),
         sqlstate: PgSqlErrorCode::ERRCODE_DATA_CORRUPTED,
         detail: "The node returned them in an order that differs from the coordinator's.".into(),

@@ -152,7 +152,7 @@ fn common_placement(query: Ref<Query>) -> Option<(RemoteQuery, HashMap<Oid, Dist
     let mut common_reader = None;
     for (level, entry) in tables(query) {
         // SAFETY: the entry belongs to this level.
-        let owner = unsafe { compat::rights_of(level.raw(), entry.raw()) };
+        let owner = unsafe { compat::check_as_user(level.raw(), entry.raw()) };
         base.reader = if owner == server::current_user() { Oid::INVALID } else { owner };
         let is_locked =
             items!(level.rowMarks, RowMarkClause).any(|mark| level.entry(mark.rti.cast_signed()) == Some(entry));

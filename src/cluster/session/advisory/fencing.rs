@@ -45,7 +45,7 @@ impl Grantor {
     }
 
     pub fn changed(self) -> OrochiError {
-        OrochiError::NotDone {
+        OrochiError::OperationFailed {
             what: "could not acquire an advisory lock due to a concurrent change of the lock node".into(),
             sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
             detail: format!("The request was for node {} in epoch {}.", self.node, self.epoch),

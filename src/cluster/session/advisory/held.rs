@@ -131,7 +131,7 @@ pub fn check_prepare() -> Result<(), OrochiError> {
     if HELD.with_borrow(|held| !held.is_remote || held.transaction.is_empty()) {
         return Ok(());
     }
-    Err(OrochiError::NotDone {
+    Err(OrochiError::OperationFailed {
         what: "cannot PREPARE a transaction that holds cluster-wide advisory locks".into(),
         sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
         detail: "Another node holds them for this session.".into(),

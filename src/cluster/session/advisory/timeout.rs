@@ -29,7 +29,7 @@ pub fn with<R>(milliseconds: u32, body: impl FnOnce() -> R) -> R {
 }
 
 pub fn error() -> OrochiError {
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: "canceling statement due to lock timeout".into(),
         sqlstate: PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE,
         detail: "The statement was waiting for an advisory lock.".into(),

@@ -154,7 +154,7 @@ impl Call {
                 return Ok(object.into());
             };
             if let Some(oid) = requested {
-                return Err(OrochiError::NotDone {
+                return Err(OrochiError::OperationFailed {
                     what: format!("large object {oid} already exists"),
                     sqlstate: PgSqlErrorCode::ERRCODE_UNIQUE_VIOLATION,
                     detail: format!("It is stored on node {node}."),

@@ -44,7 +44,7 @@ fn locate(map: &ClusterMap, object: Oid, visibility: Visibility) -> Result<NodeI
     match other_holders(map, object, visibility)?[..] {
         [] => Ok(map.me),
         [node] => Ok(node),
-        [one, other, ..] => Err(OrochiError::NotDone {
+        [one, other, ..] => Err(OrochiError::OperationFailed {
             what: format!("large object {} is ambiguous", object.to_u32()),
             sqlstate: PgSqlErrorCode::ERRCODE_DUPLICATE_OBJECT,
             detail: format!("Nodes {one} and {other} each have an object with this OID."),

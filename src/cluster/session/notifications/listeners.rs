@@ -103,7 +103,7 @@ pub fn listen(channel: String) -> Result<(), OrochiError> {
             Err(error) if failover::is_unavailable(&error) => {
                 is_complete = false;
                 request_announcement();
-                OrochiError::NotDone {
+                OrochiError::OperationFailed {
                     what: error.to_string(),
                     sqlstate: PgSqlErrorCode::ERRCODE_WARNING,
                     detail: "Notifications that commit there may be missed until it is reachable again.".into(),

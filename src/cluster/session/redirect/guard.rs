@@ -79,7 +79,7 @@ extern "C-unwind" fn check(builtin: &Builtin) {
         ),
     };
     if concerns_others && builtin.replacement().is_some() {
-        let error = OrochiError::NotDone {
+        let error = OrochiError::OperationFailed {
             what: format!("cannot call {} in this context on a cluster", builtin.name()),
             sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
             detail: "Outside a query, as in a constraint or an argument of EXECUTE, it would affect only one node."

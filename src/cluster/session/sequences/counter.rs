@@ -104,7 +104,7 @@ fn execute(sequence: Oid, operation: Operation) -> Result<(Vec<i64>, State), Oro
             Reply::Missing => None,
         };
     }
-    Err(OrochiError::NotDone {
+    Err(OrochiError::OperationFailed {
         what: format!("could not find the counter of sequence {}", relations::sql_name(sequence)),
         sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
         detail: "The sequence is being changed, or its creation has not been committed.".into(),

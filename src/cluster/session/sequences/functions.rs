@@ -86,7 +86,7 @@ fn redirected_lastval(_builtin: &CStr) -> Option<i64> {
         match sequence_values::last_sequence() {
             None => bigint_builtin(pg_sys::F_LASTVAL, Oid::INVALID),
             Some(oid) if sequence::parameters(oid).is_some() => currval(oid).or_raise(),
-            Some(_) => OrochiError::NotDone {
+            Some(_) => OrochiError::OperationFailed {
                 what: "lastval is not yet defined in this session".into(),
                 sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
                 detail: "The sequence that was used last does not exist on this node.".into(),

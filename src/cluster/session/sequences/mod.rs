@@ -50,7 +50,7 @@ pub(super) extern "C-unwind" fn check_parked_copies() {
 
 /// The error for a use of a parked copy.
 pub fn not_redirected(sequence: Oid) -> OrochiError {
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: format!("cannot use sequence {} in this context on this node", relations::sql_name(sequence)),
         sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
         detail: format!("Its counter is on node {}.", sequence_home::node_of(sequence).unwrap_or_default()),

@@ -22,7 +22,7 @@ pub fn check(table: Oid) -> Result<(), OrochiError> {
             continue;
         };
         let (column, table) = (table.column_name(column.attnum), table.sql_name());
-        return Err(OrochiError::NotDone {
+        return Err(OrochiError::OperationFailed {
             what: format!("the type of column \"{column}\" of table {table} cannot be sent between nodes"),
             sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
             detail: detail.into(),

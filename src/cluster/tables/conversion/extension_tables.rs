@@ -56,7 +56,7 @@ fn replicate(link: &Rc<Link>, table: Oid, may_overwrite: bool) -> Result<(), Oro
     let is_incomplete = theirs.len() == MAX_ROWS;
     if !may_overwrite && (is_incomplete || theirs.iter().any(|row| own.binary_search(row).is_err())) {
         let problem = if is_incomplete { "too many rows to compare" } else { "rows that this node lacks" };
-        return Err(OrochiError::NotDone {
+        return Err(OrochiError::OperationFailed {
             what: format!("cannot replace the rows of table {name} on node {}", link.node().id),
             sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
             detail: format!("That node has {problem}."),
@@ -99,7 +99,7 @@ pub fn before_update(extension: &str, nodes: &AllNodes) -> Result<Vec<Oid>, Oroc
     for &table in &tables {
         let name = relations::sql_name(table);
         if Distribution::of(table) != Some(Distribution::Reference) {
-            return Err(OrochiError::NotDone {
+            return Err(OrochiError::OperationFailed {
                 what: format!("cannot update extension \"{extension}\" on all nodes"),
                 sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
                 detail: format!("Its table {name} is a distributed table."),

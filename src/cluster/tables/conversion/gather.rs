@@ -7,7 +7,7 @@ use crate::cluster::map::NodeId;
 use crate::cluster::tables::ddl::storage;
 use crate::cluster::tables::ddl_propagation::{AllNodes, ask};
 use crate::cluster::tables::unsharded::reshape;
-use crate::cluster::tables::{others, relocation};
+use crate::cluster::tables::{call_propagation, relocation};
 use crate::columnar::write::write_buffer;
 use crate::partitioning::convert::one;
 use crate::partitioning::obstacles::check_all;
@@ -95,7 +95,7 @@ impl Shards {
         }
         let refuse = |sqlstate, detail, hint| {
             let what = format!("cannot make table {name} a local table");
-            OrochiError::NotDone { what, sqlstate, detail, hint: Some(hint) }.raise()
+            OrochiError::OperationFailed { what, sqlstate, detail, hint: Some(hint) }.raise()
         };
         let mut numbers = Vec::from_iter(parts.iter().filter_map(|part| part.shard));
         numbers.sort_unstable();
@@ -110,15 +110,15 @@ impl Shards {
             let detail = format!("{} is a foreign table, a default partition or a subpartition.", part.name);
             refuse(PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED, detail, "Detach it first.");
         }
-        let parameters =
-            one(storage::PARAMETERS, &[name.into()])?.or_else(|| others::ask(table, storage::PARAMETERS, &[]).pop());
+        let parameters = one(storage::PARAMETERS, &[name.into()])?
+            .or_else(|| call_propagation::ask(table, storage::PARAMETERS, &[]).pop());
         Ok(Self { table, leaves: parts, parameters })
     }
 
     /// Copies the rows. The table must have lost its label here, and still exist on the other nodes.
     pub fn gather(&self) -> Result<(), spi::Error> {
         for leaf in partition::leaves(self.table) {
-            write_buffer::settle(OpenRel::table(leaf, LockMode::AccessExclusive).rel());
+            write_buffer::flush_table(OpenRel::table(leaf, LockMode::AccessExclusive).rel());
         }
         owner_code::confine_table(self.table, || {
             if hypertable::is(self.table) { self.fill_chunks() } else { self.fill_table() }

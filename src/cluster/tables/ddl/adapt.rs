@@ -34,7 +34,7 @@ pub fn sparing_own_tables(statement: &str, body: impl FnOnce()) {
     }
     let after = own();
     if let Some(lost) = before.iter().find(|table| !after.contains(table)) {
-        OrochiError::NotDone {
+        OrochiError::OperationFailed {
             what: "cannot cascade the drop to a local object of another node".into(),
             sqlstate: PgSqlErrorCode::ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST,
             detail: format!("That node has table {lost}."),

@@ -104,7 +104,7 @@ fn evaluate(default: NodeRef) -> Option<String> {
     unsafe {
         let state = Executor::of(pg_sys::CreateExecutorState());
         let prepared = (state.prepare(default).raw(), default.result_type());
-        let text = parameters::written(&[prepared], state.per_tuple_context().raw()).pop().flatten();
+        let text = parameters::encode_all(&[prepared], state.per_tuple_context().raw()).pop().flatten();
         pg_sys::FreeExecutorState(state.raw());
         text.map(|text| text.to_string_lossy().into_owned())
     }

@@ -60,7 +60,7 @@ fn refuse(name: Option<Ref<RangeVar>>, action: &str) -> Result<(), OrochiError> 
     const DETAIL: &str =
         "It is, or belongs to, a distributed or reference table, and the statement would affect only this node.";
     match (Kind::named(name), named::find(name)) {
-        (Some(Kind::Table | Kind::Shard), Some((_, name))) => Err(OrochiError::NotDone {
+        (Some(Kind::Table | Kind::Shard), Some((_, name))) => Err(OrochiError::OperationFailed {
             what: format!("cannot {action} \"{name}\""),
             sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
             detail: DETAIL.into(),

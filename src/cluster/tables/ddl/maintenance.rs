@@ -117,7 +117,9 @@ impl Maintenance {
         let (mut replies, mut reached) = (Vec::new(), Vec::from_iter(self.first.into_iter().chain([map.me])));
         for node in map.others().filter(|node| Some(node.id) != self.first) {
             match self.start(node.id, &text) {
-                Err(OrochiError::NotDone { what, .. }) if self.is_optional => pgrx::warning!("skipping a node: {what}"),
+                Err(OrochiError::OperationFailed { what, .. }) if self.is_optional => {
+                    pgrx::warning!("skipping a node: {what}")
+                }
                 reply => {
                     replies.push(reply?);
                     reached.push(node.id);

@@ -216,7 +216,7 @@ impl View {
             }
             return true;
         };
-        let refuse = |detail| OrochiError::NotDone {
+        let refuse = |detail| OrochiError::OperationFailed {
             what: format!("cannot replace view \"{name}\" on this node only"),
             sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
             detail,

@@ -57,7 +57,7 @@ impl SharedObject {
             // A node that lacks the session's role would seem to lack the object.
             connection::to(node)?.execute("SELECT", &[])?;
             if self.exists_on(node) {
-                return Err(OrochiError::NotDone {
+                return Err(OrochiError::OperationFailed {
                     what: format!("cannot change {} on this node only", self.description),
                     sqlstate: ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
                     detail: format!("It also exists on node {node}, and the statement failed on another node: {cause}"),

@@ -1,6 +1,6 @@
 //! Storage parameters of a table and of its TOAST table. A distributed table has them on its shards.
 
-use crate::cluster::tables::others;
+use crate::cluster::tables::call_propagation;
 use crate::partitioning::convert::one;
 use crate::pg::catalog::relations::sql_name;
 use crate::pg::pg_sys::Oid;
@@ -18,7 +18,7 @@ pub fn set_aside(table: Oid) -> Result<Option<String>, spi::Error> {
     let name = sql_name(table);
     let list = |column: &str| {
         let query = format!("SELECT {column} FROM ({PARAMETERS}) p (settings, names)");
-        one(&query, &[name.as_str().into()]).map(|own| own.or_else(|| others::ask(table, &query, &[]).pop()))
+        one(&query, &[name.as_str().into()]).map(|own| own.or_else(|| call_propagation::ask(table, &query, &[]).pop()))
     };
     let Some(settings) = list("settings")? else { return Ok(None) };
     Spi::run(&format!("ALTER TABLE {name} RESET ({})", list("names")?.unwrap_or_default()))?;

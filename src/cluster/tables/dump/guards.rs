@@ -35,7 +35,7 @@ thread_local! {
 
 pub fn unsupported(what: String, detail: &str, hint: &'static str) -> OrochiError {
     let sqlstate = PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED;
-    OrochiError::NotDone { what, sqlstate, detail: detail.into(), hint: Some(hint) }
+    OrochiError::OperationFailed { what, sqlstate, detail: detail.into(), hint: Some(hint) }
 }
 
 /// Called before SET TRANSACTION SNAPSHOT.

@@ -4,7 +4,7 @@ use crate::cluster::definition::{Distribution, PROVIDER};
 use crate::cluster::map;
 use crate::cluster::tables::ddl::maintenance::name_of;
 use crate::cluster::tables::ddl_propagation::{AllNodes, here, is_here};
-use crate::cluster::tables::{others, sequences};
+use crate::cluster::tables::{call_propagation, sequences};
 use crate::partitioning::convert::one;
 use crate::pg::LockMode;
 use crate::pg::catalog::unsharded::{self, Rows};
@@ -146,9 +146,9 @@ fn partition_by_time(table: Oid, labels: &[HypertableLabel]) -> Result<(), spi::
         here(|| Spi::run(&format!("SECURITY LABEL FOR {provider} ON {object} IS {label}")))?;
     }
     for provider in [Provider::Hypertable, Provider::Columnar] {
-        others::share_labels(table, provider.name());
+        call_propagation::share_labels(table, provider.name());
     }
     Spi::run_with_args(PARTITION, &[table.into()])?;
-    others::ask(table, PARTITION, &[]);
+    call_propagation::ask(table, PARTITION, &[]);
     Ok(())
 }

@@ -131,7 +131,7 @@ pub fn difference(nodes: &AllNodes, table: Oid) -> Result<Option<OrochiError>, O
         }
         let only = |these: &[String], those: &[String]| these.iter().find(|text| !those.contains(text)).cloned();
         let (here, there) = (only(&own, &theirs).unwrap_or_default(), only(&theirs, &own).unwrap_or_default());
-        return Ok(Some(OrochiError::NotDone {
+        return Ok(Some(OrochiError::OperationFailed {
             what: format!("definition of table {name} would differ on node {}", link.node().id),
             sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
             detail: format!("Local definition: {here}\nRemote definition: {there}"),

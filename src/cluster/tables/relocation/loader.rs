@@ -19,7 +19,7 @@ pub struct Loader {
 }
 
 fn mismatch(table: Rel) -> OrochiError {
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: format!("could not copy rows to table {}", table.sql_name()),
         sqlstate: PgSqlErrorCode::ERRCODE_DATATYPE_MISMATCH,
         detail: "Its columns differ from those of the source table.".into(),

@@ -45,7 +45,7 @@ pub fn list(slots: &[Slot]) -> String {
 }
 
 fn refusal(sqlstate: PgSqlErrorCode, detail: String, hint: &'static str) -> OrochiError {
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: "cannot move published rows to another node".into(),
         sqlstate,
         detail,

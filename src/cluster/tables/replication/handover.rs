@@ -106,7 +106,7 @@ impl Handover {
             ),
             _ => return Ok(()),
         };
-        Err(OrochiError::NotDone {
+        Err(OrochiError::OperationFailed {
             what: format!("cannot change the distribution of published table {}", sql_name(table)),
             sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
             detail: detail.into(),
@@ -155,7 +155,7 @@ pub fn before_node_removal(node: NodeId, are_writes_paused: bool) -> Result<(), 
 fn check_succession(map: &ClusterMap, node: NodeId, heir: NodeId, are_writes_paused: bool) -> Result<(), OrochiError> {
     // A node that removes itself cannot keep writes paused until the others know.
     if (node == map.me || !are_writes_paused) && !consumers::slots(map, node)?.is_empty() {
-        return Err(OrochiError::NotDone {
+        return Err(OrochiError::OperationFailed {
             what: format!("cannot remove node {node}, which publishes the reference tables"),
             sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_IN_USE,
             detail: format!("Their writers have to be paused until node {heir} has taken over."),

@@ -70,7 +70,7 @@ pub fn check(map: &ClusterMap, source: NodeId, target: NodeId, tables: &[Oid]) -
         let stale =
             Vec::from_iter(new.iter().filter(|(_, known)| known.as_ref().is_some_and(|known| !known.contains(name))));
         if let Some((slot, _)) = stale.first().filter(|_| new.len() - stale.len() < needed) {
-            return Err(OrochiError::NotDone {
+            return Err(OrochiError::OperationFailed {
                 what: format!("cannot move rows of published table {name} to another node"),
                 sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
                 detail: format!(

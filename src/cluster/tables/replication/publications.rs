@@ -90,7 +90,7 @@ fn run(node: NodeId, statements: &str) -> Result<(), OrochiError> {
 }
 
 fn conflict(name: &str, node: NodeId) -> OrochiError {
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: format!("could not propagate publication \"{name}\" to node {node}"),
         sqlstate: PgSqlErrorCode::ERRCODE_DUPLICATE_OBJECT,
         detail: "That node has a different publication of this name.".into(),
@@ -152,7 +152,7 @@ fn check(publication: &Publication, table: Oid) -> Result<(), OrochiError> {
     } else {
         return Ok(());
     };
-    Err(OrochiError::NotDone {
+    Err(OrochiError::OperationFailed {
         what: format!("publication \"{}\" cannot include distributed table {}", publication.name, sql_name(table)),
         sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
         detail: detail.into(),

@@ -59,7 +59,7 @@ fn refuse(is_affected: impl Fn([Oid; 2]) -> bool) -> Result<(), OrochiError> {
 }
 
 fn refusal(subscription: &str, table: Oid) -> OrochiError {
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: format!(
             "table {} cannot be in subscription \"{subscription}\" and have rows on other nodes",
             sql_name(table)

@@ -80,7 +80,7 @@ fn check(table: Oid) -> Result<(), OrochiError> {
 }
 
 fn refusal(table: Oid, reason: &str) -> OrochiError {
-    OrochiError::NotDone {
+    OrochiError::OperationFailed {
         what: format!("cannot truncate published table {}", sql_name(table)),
         sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
         detail: format!("Each node has to publish a DELETE for each of its rows, but {reason}."),

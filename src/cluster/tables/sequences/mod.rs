@@ -286,7 +286,7 @@ impl Sequence {
         }
         let [start, next] = [declared.start.into(), next].map(|from| declared.first_of_node(from, node, *stride));
         if i64::from(node) > *stride || !self.bounds.contains(&start) || !self.bounds.contains(&next) {
-            OrochiError::NotDone {
+            OrochiError::OperationFailed {
                 what: format!("sequence {name} has no values left for node {node}"),
                 sqlstate: PgSqlErrorCode::ERRCODE_PROGRAM_LIMIT_EXCEEDED,
                 detail: format!("A sequence of type {} is divided among node numbers 1 to {stride}.", self.type_name),

@@ -186,7 +186,7 @@ impl Sequence {
         if position.1 || groups_using(self.oid).is_none_or(|groups| !groups.is_empty()) {
             return position;
         }
-        OrochiError::NotDone {
+        OrochiError::OperationFailed {
             what: format!("the counter of sequence {} is lost", self.name),
             sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
             detail: "No column shows which values are in use.".into(),

@@ -90,7 +90,7 @@ pub(super) fn prepare(table: Oid) -> Result<(), spi::Error> {
 pub(super) fn distribute(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
     let elsewhere = RemoteTable::create(table, layout)?;
     if let Some(owner) = elsewhere.link(0) {
-        write_buffer::settle(OpenRel::table(table, LockMode::NoLock).rel());
+        write_buffer::flush_table(OpenRel::table(table, LockMode::NoLock).rel());
         if storage::lock_unused(table, FUNCTION).rel().has_blocks() {
             relocation::send_table(table, &relations::sql_name(table), std::slice::from_ref(owner)).or_raise();
             storage::clear(table, FUNCTION);

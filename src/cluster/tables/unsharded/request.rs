@@ -86,7 +86,7 @@ impl Request {
                     }
                     .raise();
                 }
-                write_buffer::settle(OpenRel::table(table, LockMode::NoLock).rel());
+                write_buffer::flush_table(OpenRel::table(table, LockMode::NoLock).rel());
                 storage::clear(table, c"ALTER TABLE");
                 Ok(())
             }

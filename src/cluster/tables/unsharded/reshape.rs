@@ -12,7 +12,7 @@ use crate::cluster::tables::ddl::storage as parameters;
 use crate::cluster::tables::ddl_propagation::AllNodes;
 use crate::cluster::tables::recreate::table_ddl;
 use crate::cluster::tables::replication::subscriptions;
-use crate::cluster::tables::{key, others, relocation};
+use crate::cluster::tables::{call_propagation, key, relocation};
 use crate::columnar::write::write_buffer;
 use crate::partitioning::convert::{oids, partition_table};
 use crate::partitioning::obstacles::{self, ConversionTarget, Obstacle};
@@ -115,7 +115,7 @@ pub fn absorb_shards(
 ) -> Result<(), spi::Error> {
     let mut rows = Vec::new();
     for shard in partition::leaves(table) {
-        write_buffer::settle(OpenRel::table(shard, LockMode::AccessExclusive).rel());
+        write_buffer::flush_table(OpenRel::table(shard, LockMode::AccessExclusive).rel());
         rows.push(StandIn::take_rows(shard, function));
     }
     drop_shards(table)?;
@@ -160,7 +160,7 @@ fn upgrade(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
     super::lock_everywhere(&tables, nodes);
     for table in tables.into_iter().rev() {
         let restore = if definition::has_own_shards(table) { parameters::set_aside(table)? } else { None };
-        Request::RemoveShard { is_columnar: others::has_columnar_shards(table) }.run_everywhere(table, nodes);
+        Request::RemoveShard { is_columnar: call_propagation::has_columnar_shards(table) }.run_everywhere(table, nodes);
         restore.as_deref().map_or(Ok(()), Spi::run)?;
         nodes.map_or(Ok(()), |nodes| table_ddl::compare(nodes, table)).or_raise();
     }

@@ -164,7 +164,7 @@ impl NodeBuffer {
         if self.data.is_empty() {
             return Ok(0);
         }
-        let is_over = |sent: &mut RemoteCopy| !sent.link.takes_rows_of(&sent.copy) || sent.lines.len() >= max_rows;
+        let is_over = |sent: &mut RemoteCopy| !sent.link.is_copying_for(&sent.copy) || sent.lines.len() >= max_rows;
         let rows = self.sent.take_if(is_over).map_or(Ok(0), RemoteCopy::stored)?;
         let sent = match &mut self.sent {
             Some(sent) => sent,

@@ -18,7 +18,7 @@ use super::row_store::RowStore;
 use super::scope::Scope;
 use super::write_plan::WritePlan;
 use crate::cluster::map;
-use crate::cluster::snapshot::{self, Point, Reads};
+use crate::cluster::snapshot::{self, DistributedSnapshot, Reads};
 use crate::execution::custom_node::{self, Methods};
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::executor::{CustomNode, ExecFlags, ExecNode, Explain};
@@ -50,7 +50,7 @@ pub struct State {
     scope: Option<Rc<Scope>>,
     cte_scans: Vec<ExecNode>,
     /// Keeps the snapshots on other nodes for queries that are planned during execution.
-    snapshots: Option<Rc<Point>>,
+    snapshots: Option<Rc<DistributedSnapshot>>,
     /// Dropped in `end` only, because an abort has already closed its file.
     returned: Option<ManuallyDrop<RowStore>>,
 }

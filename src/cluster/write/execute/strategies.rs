@@ -132,7 +132,7 @@ fn route(
         let value = parameters::evaluate(states[0].0, node.ps_ExprContext);
         let shards =
             DistributionKey::of(table.oid()).map_or(Shards::All, |key| key.shards(filter, value, placements.len()));
-        (shards, parameters::written(&states[1..], node.ps_ExprContext))
+        (shards, parameters::encode_all(&states[1..], node.ps_ExprContext))
     };
     // A shard has no column privileges, so a plan for it alone would omit readable columns from constraint violations.
     let alias = shards.single().filter(|_| transition::may_see_all(table.oid())).map_or_else(

@@ -12,7 +12,7 @@ use crate::pg::pg_sys::{self, Oid, QueryDesc};
 use crate::pg::statement::query_desc::StartingQuery;
 use crate::pg::statement::triggers::TriggerLevel;
 use crate::pg::transaction::ids::Cid;
-use crate::pg::transaction::query_snapshot::KeptSnapshot;
+use crate::pg::transaction::query_snapshot::RetainedSnapshot;
 use crate::pg::transaction::resource_owner::{HeldSnapshot, ResourceOwner};
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::{server, statement};
@@ -171,7 +171,7 @@ fn share_snapshot(query: StartingQuery, shared: Snap) {
         && !query.plan().entries().any(|entry| relations::is_rewritten_since(entry.relid, shared))
     {
         // SAFETY: the scope or the user's statement has registered the snapshot, and the query gets a copy at once.
-        query.set_snapshot(unsafe { KeptSnapshot::borrowed(shared.raw()) });
+        query.set_snapshot(unsafe { RetainedSnapshot::borrowed(shared.raw()) });
     }
 }
 

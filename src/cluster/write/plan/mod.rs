@@ -34,7 +34,7 @@ use std::ptr::null_mut;
 pub unsafe fn may_concern(query: *const Query) -> bool {
     // SAFETY: an analysed query is well-formed, and is only read.
     let query = unsafe { Ref::of(query.cast_mut()) };
-    (query.hasModifyingCTE || modifies(query) || control::is_request(query)) && !target::is_alone()
+    (query.hasModifyingCTE || modifies(query) || control::is_request(query)) && !target::is_standalone()
 }
 
 fn modifies(query: Ref<Query>) -> bool {

@@ -46,7 +46,7 @@ impl RowFinder {
             Some(index) => unsafe { writer.find_by_index(index) },
             None => self.locate(text, remaining).is_some_and(|tid| writer.find_at(tid)),
         };
-        exists.then_some(()).ok_or_else(|| OrochiError::NotDone {
+        exists.then_some(()).ok_or_else(|| OrochiError::OperationFailed {
             what: format!("copies of reference table \"{}\" differ", self.table.name()),
             sqlstate: PgSqlErrorCode::ERRCODE_DATA_CORRUPTED,
             detail: "A row that the coordinator has modified does not exist on this node.".into(),

@@ -66,7 +66,7 @@ pub fn take() -> Result<CapturedRows, OrochiError> {
         captured.retain(|rows| rows.subtransaction <= current);
         captured.pop_if(|rows| rows.subtransaction == current)
     });
-    found.ok_or_else(|| OrochiError::NotDone {
+    found.ok_or_else(|| OrochiError::OperationFailed {
         what: "no transition table rows are available".into(),
         sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
         detail: "The coordinator calls this function after a participant has executed its part of a statement.".into(),
@@ -119,7 +119,7 @@ fn changed_rows() -> SetOfIterator<'static, String> {
     let mut captured = take().or_raise();
     let table = OpenRel::table(captured.table, LockMode::AccessShare);
     if !may_see_all(captured.table) {
-        OrochiError::NotDone {
+        OrochiError::OperationFailed {
             what: format!("permission denied for table {}", table.rel().name()),
             sqlstate: PgSqlErrorCode::ERRCODE_INSUFFICIENT_PRIVILEGE,
             detail: "Its triggers have transition tables, whose rows are fetched with the user's privileges.".into(),

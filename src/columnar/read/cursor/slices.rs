@@ -37,7 +37,7 @@ impl<F: Filter> Cursor<F> {
         for unit in std::mem::take(&mut plan.units) {
             let count = match unit {
                 Unit::Stripe(index)
-                    if index + SPLIT_STRIPES >= plan.stripes.len() && plan.stripes[index].meta.far.is_none() =>
+                    if index + SPLIT_STRIPES >= plan.stripes.len() && plan.stripes[index].meta.cold.is_none() =>
                 {
                     (plan.stripes[index].meta.row_count / ROWS_PER_SLICE).max(1) as usize
                 }

@@ -1,12 +1,12 @@
 //! Scans by virtual block: TID range, bitmap, sample and ANALYZE.
 
-use super::{ColumnarScan, ScanState};
+use super::{ScanState, TableScan};
 use crate::columnar::read::cold_sample::ColdSample;
 use crate::columnar::store::key::{MAX_BLOCKS, ROWS_PER_BLOCK, RowNumber, block_start};
 use crate::columnar::store::slot::ColumnarSlot;
 use crate::columnar::store::tombstones::TombstoneSet;
 use crate::columnar::store::{metapage, tid};
-use crate::columnar::stripe::far;
+use crate::columnar::stripe::cold;
 use crate::pg::access::tid::Tid;
 use crate::pg::access::{heap, table_stats};
 use crate::pg::error::OrRaise;
@@ -15,7 +15,7 @@ use crate::pg::transaction::snapshot::Snap;
 use crate::pg::transaction::state;
 use crate::pg::{Rel, check_for_interrupts, pg_sys};
 
-impl ColumnarScan {
+impl TableScan {
     /// Limits a TID range scan.
     pub fn set_range(&mut self, low: Tid, high: Tid) {
         let state = self.state();
@@ -198,14 +198,14 @@ fn metapage_blocks(state: &ScanState) -> u32 {
     state.store.as_ref().map_or(0, |store| metapage::next_block(store.table()))
 }
 
-/// Reads a row that [`ColumnarScan::next_to_sample`] has deferred.
+/// Reads a row that [`TableScan::next_to_sample`] has deferred.
 ///
 /// # Safety
-/// As for [`ColumnarScan::from_raw`].
+/// As for [`TableScan::from_raw`].
 unsafe fn fill_deferred(desc: pg_sys::TableScanDesc, index: usize, slot: ColumnarSlot) {
     // SAFETY: ANALYZE copies the slot between two calls of its open scan.
-    let state = unsafe { ColumnarScan::from_raw(desc) }.state();
+    let state = unsafe { TableScan::from_raw(desc) }.state();
     if let Some(store) = &state.store {
-        far::sampling(|| state.block.fetch(store, index, state.snapshot, slot)).or_raise();
+        cold::sampling(|| state.block.fetch(store, index, state.snapshot, slot)).or_raise();
     }
 }

@@ -1,6 +1,6 @@
 //! Scan methods for vectorized operators: see [`Part`].
 
-use super::{AnyCursor, ColumnarScan};
+use super::{AnyCursor, TableScan};
 use crate::columnar::read::cursor::{Part, RowSink};
 use crate::columnar::read::reader::RowReader;
 use crate::columnar::store::Store;
@@ -10,7 +10,7 @@ use crate::pg::error::OrochiError;
 use orochi_encoding::Vector;
 use std::rc::Rc;
 
-impl ColumnarScan {
+impl TableScan {
     /// Advances to the next part. Must not be mixed with [`Self::next`].
     pub fn next_part(&mut self) -> Result<Part, OrochiError> {
         let Some((store, cursor, mut units)) = self.ready()? else { return Ok(Part::End) };

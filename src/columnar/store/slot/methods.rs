@@ -43,7 +43,7 @@ pub fn request_ops() -> *const TupleTableSlotOps {
 
 /// True once after PostgreSQL has requested the operations, as it does for every node that scans a columnar table.
 #[inline]
-pub fn took_ops() -> bool {
+pub fn were_ops_requested() -> bool {
     WAS_REQUESTED.is_used() && WAS_REQUESTED.take()
 }
 

@@ -6,10 +6,11 @@
 use super::{Batches, TableInput};
 use crate::columnar::read::reader::RowReader;
 use crate::columnar::read::scan;
+use crate::columnar::read::scan::TableScan;
 use crate::columnar::settings;
 use crate::columnar::store::Store;
 use crate::columnar::stripe::codes::{Codes, Quantized};
-use crate::execution::appended;
+use crate::execution::append_input;
 use crate::execution::columnar_scan::lineage;
 use crate::execution::columnar_scan::node::ColumnarScan;
 use crate::execution::expression::{Compiler, Gatherer, Program, Root};
@@ -73,7 +74,7 @@ impl NearestSearch {
 
 fn attach(child: ExecNode, output: usize, search: &SharedSearch) -> Result<(), OrochiError> {
     stack::check_depth();
-    if let Some(append) = appended::append(child) {
+    if let Some(append) = append_input::append(child) {
         return append.members().try_for_each(|member| attach(member, output, search));
     }
     let plan = child.plan();
@@ -157,7 +158,7 @@ impl Pruner {
             Ok(())
         };
         // SAFETY: the scan is open.
-        unsafe { scan::with_part_reader(scan, prune) }
+        unsafe { TableScan::from_raw(scan).with_part_reader(prune) }
     }
 
     /// The codes of the reader's vector, if they are cached or it is time to compute them.
@@ -169,7 +170,7 @@ impl Pruner {
     ) -> Result<Option<Rc<Quantized>>, OrochiError> {
         let stripe = reader.stripe().clone();
         // Cold stripes are read in large ranges, and frozen ones must raise their error.
-        let Some(vector) = reader.vector().filter(|_| stripe.meta.far.is_none()) else { return Ok(None) };
+        let Some(vector) = reader.vector().filter(|_| stripe.meta.cold.is_none()) else { return Ok(None) };
         let codes = match stripe.cached_codes(self.column, vector) {
             None => Codes::SearchedOnce,
             Some(Codes::SearchedOnce) if self.search.borrow().may_cache_more() => {

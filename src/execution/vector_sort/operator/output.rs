@@ -118,7 +118,7 @@ pub unsafe extern "C-unwind" fn next(scan: *mut ScanState) -> *mut TupleTableSlo
         let node = CustomNode::of(scan.cast());
         let slot = node.scan_slot();
         if !slot.owns_row()
-            && let Some(State { cursor, .. }) = custom_node::known_state::<State>(node.raw())
+            && let Some(State { cursor, .. }) = custom_node::try_state::<State>(node.raw())
             && let Some(row) = cursor.advance(node.executor().is_forward())
         {
             cursor.columns.store(row, slot);

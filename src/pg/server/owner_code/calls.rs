@@ -63,7 +63,7 @@ fn before_execution(function: Oid) {
     let caller = CurrentUser::get();
     scope.switch_to_owner();
     // A function's owner could grant itself the privilege.
-    if !PgProc::new(function).is_some_and(|found| server::has_rights_of(found.proowner())) {
+    if !PgProc::new(function).is_some_and(|found| server::has_privileges_of(found.proowner())) {
         // SAFETY: the hook runs within a transaction, whose abort restores the user.
         unsafe { compat::check_execute(function, pg_sys::ObjectType::OBJECT_FUNCTION) };
     }

@@ -66,7 +66,7 @@ fn newer_keys(event: &Event, policy: Policy) -> Vec<Vec<u8>> {
             bytes += key.len() + KEY_OVERHEAD;
         }
         if bytes > MAX_KEY_BYTES {
-            OrochiError::NotDone {
+            OrochiError::OperationFailed {
                 what: "the TRUNCATE event arrived too late to be applied".into(),
                 sqlstate: PgSqlErrorCode::ERRCODE_PROGRAM_LIMIT_EXCEEDED,
                 detail: format!(

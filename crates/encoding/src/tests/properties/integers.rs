@@ -76,8 +76,9 @@ fn every_bit_width(random: &Random) {
 
 /// Outliers above the frame, below it and on both sides, also where offsets wrap around.
 fn patched_frames(random: &Random) {
-    let (far, top) = (1 << 40, i64::MAX - 4095);
-    for (base, outliers) in [(0, [far, far]), (0, [-far, -far]), (-99, [i64::MIN, i64::MAX]), (top, [i64::MIN, 0])] {
+    let (cold, top) = (1 << 40, i64::MAX - 4095);
+    for (base, outliers) in [(0, [cold, cold]), (0, [-cold, -cold]), (-99, [i64::MIN, i64::MAX]), (top, [i64::MIN, 0])]
+    {
         for rows in random.row_counts() {
             let mut integers: Vec<_> = (0..rows).map(|_| base + random.bits(12) as i64).collect();
             integers[random.within(10..rows - 10)] = outliers[0];

@@ -49,7 +49,7 @@ impl Clipped {
 }
 
 /// The input position of the current row, for error reports.
-pub struct Place {
+pub struct InputPosition {
     callback: pg_sys::ErrorContextCallback,
     relation: CString,
     line: u64,
@@ -63,7 +63,7 @@ pub struct Place {
     pub(super) value: *const c_char,
 }
 
-impl Place {
+impl InputPosition {
     /// A place in what fills a relation. It is reported from [`Self::enter`] on.
     pub fn new(relation: CString) -> Box<Self> {
         let null = std::ptr::null();
@@ -127,7 +127,7 @@ impl Place {
 unsafe extern "C-unwind" fn on_report(argument: *mut c_void) {
     // SAFETY: the argument is the place, which lives while it is on the stack; its texts are terminated.
     unsafe {
-        let place = &*argument.cast::<Place>();
+        let place = &*argument.cast::<InputPosition>();
         let (relation, line) = (place.relation.as_ptr(), place.line as c_ulonglong);
         set_errcontext_domain(std::ptr::null());
         if line == 0 {

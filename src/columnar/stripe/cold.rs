@@ -11,9 +11,9 @@ use super::OpenStripe;
 use super::blob::ReadError;
 use crate::columnar::settings;
 use crate::columnar::store::Store;
-use crate::objects::ask;
 use crate::objects::blob::{BlobId, Block, Downloads};
 use crate::objects::cache::{ENTRY_OVERHEAD, ranges::RangeCache};
+use crate::objects::client;
 use crate::objects::fault::Fault;
 use crate::pg::error::OrochiError;
 use crate::pg::server;
@@ -91,13 +91,13 @@ pub fn sampling<R>(body: impl FnOnce() -> R) -> R {
     body()
 }
 
-pub fn blob_id(far: &ColdRef) -> BlobId {
-    BlobId { group: far.group, number: far.number }
+pub fn blob_id(cold: &ColdRef) -> BlobId {
+    BlobId { group: cold.group, number: cold.number }
 }
 
 /// The key of one of a stripe's objects.
-pub fn key(far: &ColdRef, part: u64) -> String {
-    blob_id(far).key(part)
+pub fn key(cold: &ColdRef, part: u64) -> String {
+    blob_id(cold).key(part)
 }
 
 pub fn block(entry: &VectorEntry) -> Block {
@@ -106,7 +106,7 @@ pub fn block(entry: &VectorEntry) -> Block {
 
 /// The blob of a cold stripe that this session may read.
 fn readable(stripe: &OpenStripe) -> Option<BlobId> {
-    stripe.meta.far.filter(|far| !far.frozen || settings::read_frozen() || SAMPLING.get()).as_ref().map(blob_id)
+    stripe.meta.cold.filter(|cold| !cold.frozen || settings::read_frozen() || SAMPLING.get()).as_ref().map(blob_id)
 }
 
 /// Reads the stored bytes of a cold vector. `entries` is the directory of its column.
@@ -132,7 +132,7 @@ pub fn read(
         usage::record(store, stripe, 1, Downloads::default());
         return Ok(());
     };
-    let (start, bytes, downloads) = ask::read(blob, wanted, window)
+    let (start, bytes, downloads) = client::read(blob, wanted, window)
         .inspect_err(|fault| failures::record(store.table().oid(), blob, failures::Access::Block(wanted), fault))
         .map_err(ReadError::Cold)?;
     usage::record(store, stripe, 1, downloads);
@@ -191,7 +191,7 @@ fn submit(store: &Store, stripe: &OpenStripe, blob: BlobId, mut blocks: Vec<Bloc
     }
     blocks.sort_unstable_by_key(|block| block.offset);
     // The reader gets the same error.
-    if let Ok(downloads) = ask::prefetch(blob, blocks) {
+    if let Ok(downloads) = client::prefetch(blob, blocks) {
         usage::record(store, stripe, 0, downloads);
     }
 }

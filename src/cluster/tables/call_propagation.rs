@@ -33,7 +33,7 @@ fn name(table: Oid) -> String {
 }
 
 /// Checks ownership and takes the DDL lock, which must precede table locks.
-pub fn take_turn(table: Oid) {
+pub fn lock_ddl(table: Oid) {
     server::require_owner_of(table);
     drop(nodes(table));
 }

@@ -55,7 +55,7 @@ impl Objects {
         Self { bucket: None, deadline: Some(deadline) }
     }
 
-    /// Reads an object, or a range of it that is not empty, at most [`super::client::MAX_TRANSFER_BYTES`].
+    /// Reads an object, or a range of it that is not empty, at most [`MAX_TRANSFER_BYTES`].
     pub fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Vec<u8>, Fault> {
         self.download(key, range, None)
     }
@@ -70,7 +70,7 @@ impl Objects {
             .map(|(_, bytes)| bytes)
     }
 
-    /// Stores an object of at most [`super::client::MAX_TRANSFER_BYTES`].
+    /// Stores an object of at most [`MAX_TRANSFER_BYTES`].
     pub fn put(&self, key: &str, bytes: &[u8]) -> Result<(), Fault> {
         ask(&Request::Put { bucket: self.bucket.clone(), key: key.to_owned() }, bytes, self.deadline).map(drop)
     }
