@@ -105,8 +105,8 @@ impl BlockStore {
             return match (&self.shared, resources.contexts.area()) {
                 (None, _) => Ok(&self.blocks[address.block as usize][offset..][..len]),
                 (_, None) => Err(broken()),
-                // SAFETY: the block was completed before a barrier, and is freed only when no process runs the plan.
                 (_, Some(area)) => {
+                    // SAFETY: the block was completed before a barrier, and is freed only when no process runs the plan.
                     Ok(unsafe { std::slice::from_raw_parts(area.address(address.block).add(offset), len) })
                 }
             };

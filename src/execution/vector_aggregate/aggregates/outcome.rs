@@ -20,8 +20,8 @@ pub fn datum(outcome: Outcome, kind: Kind, approximate: Option<&Approximate>) ->
         Outcome::Sketch(sketch) => approximate?.result(sketch.map(|sketch| *sketch))?,
         Outcome::VarianceSums(spread) => variance::numeric(&spread),
         Outcome::NumericLiteral(text) => Numeric::parse(&CString::new(text).unwrap_or_default()).datum(),
-        // SAFETY: the kernel has rendered the sum as a numeric.
         Outcome::Quotient(sum, count) => {
+            // SAFETY: the kernel has rendered the sum as a numeric.
             (unsafe { Numeric::from_image(&sum) } / Numeric::from_integer(count as i64)).datum()
         }
     })
