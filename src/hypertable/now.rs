@@ -13,7 +13,7 @@ use crate::pg::node::build::{self, Strategy};
 use crate::pg::node::{
     EntryKind, NodeRef, Ref, View, child, children, comparison, construct, field, items, nodes, set,
 };
-use crate::pg::pg_sys::{Node, Oid, Query};
+use crate::pg::pg_sys::{Oid, Query};
 use crate::pg::{LockMode, OpenRel};
 
 /// Whether a query reads a partitioned table. Called for every query, and raises nothing.

@@ -8,7 +8,6 @@ use crate::pg::executor::output_styles::Styles;
 use crate::pg::server::client_info::ClientInfo;
 use crate::pg::server::identity::{Identity, role_name};
 use crate::pg::server::owner_code;
-use crate::pg::server::replication;
 use crate::pg::server::session_settings;
 use crate::pg::server::timestamps::Timestamps;
 use crate::pg::types::date_order::DateOrder;

@@ -11,7 +11,7 @@ use crate::columnar::stripe::{self, OpenStripe, StripeDescriptor, tombstone_cach
 use crate::pg::access::relation::FileId;
 use crate::pg::compat;
 use crate::pg::error::OrochiError;
-use crate::pg::transaction::ids::{Cid, Xid};
+use crate::pg::transaction::ids::Cid;
 use crate::pg::transaction::snapshot::{Kind, LatestMvcc, Snap, SnapIdentity};
 use crate::pg::transaction::state;
 use orochi_encoding::Position;

@@ -105,9 +105,8 @@ pub fn read(table: Rel) -> Option<Meta> {
 pub fn stable_fields(table: Rel) -> StableFields {
     let changes = CHANGES.get().map(|changes| changes.load(Ordering::Acquire));
     // SAFETY: only this function uses the `rd_amcache` of a columnar table, and always with this type.
-    if let Some((_, known)) =
-        unsafe { table.am_cache::<(u64, StableFields)>() }.filter(|(then, _)| Some(*then) == changes)
-    {
+    let cached = unsafe { table.am_cache::<(u64, StableFields)>() };
+    if let Some((_, known)) = cached.filter(|(then, _)| Some(*then) == changes) {
         return known;
     }
     let changes = changes.filter(|_| !server::in_recovery());

@@ -4,7 +4,6 @@ pub mod nearest;
 
 use super::node::State;
 use crate::columnar::read::cursor::{Part, RowSink};
-use crate::columnar::read::scan;
 use crate::columnar::read::scan::TableScan;
 use crate::columnar::store::row_image::{Field, Layout};
 use crate::execution::batch_node::Batch;

@@ -10,7 +10,6 @@ use super::prefilter::Prefilter;
 use super::runtime_filter::RuntimeFilter;
 use super::zone_filter::{SharedFilter, ZoneFilter};
 use super::{explain, parallel, planning};
-use crate::columnar::read::scan;
 use crate::columnar::read::scan::TableScan;
 use crate::columnar::store::slot;
 use crate::columnar::store::slot::ColumnarSlot;

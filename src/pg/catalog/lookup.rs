@@ -15,21 +15,10 @@ pub fn role(name: &CStr) -> Option<Oid> {
     unsafe { pg_sys::get_role_oid(name.as_ptr(), true) }.valid()
 }
 
-pub fn extension(name: &CStr) -> Option<Oid> {
-    // SAFETY: the lookup only reads `name`, which is a C string.
-    unsafe { pg_sys::get_extension_oid(name.as_ptr(), true) }.valid()
-}
-
 /// Raises PostgreSQL's error if there is none.
 pub fn required_schema(name: &CStr) -> Oid {
     // SAFETY: the lookup only reads `name`, which is a C string.
     unsafe { pg_sys::get_namespace_oid(name.as_ptr(), false) }
-}
-
-/// Raises PostgreSQL's error if there is none.
-pub fn required_role(name: &CStr) -> Oid {
-    // SAFETY: the lookup only reads `name`, which is a C string.
-    unsafe { pg_sys::get_role_oid(name.as_ptr(), false) }
 }
 
 pub fn relation_in(schema: Oid, name: &CStr) -> Option<Oid> {
@@ -64,7 +53,6 @@ lookups! {
     relation_schema: get_rel_namespace -> Oid;
     /// Invalid if the relation has none.
     row_type: get_rel_type_id -> Oid;
-    function_schema: get_func_namespace -> Oid;
     is_partition: get_rel_relispartition -> bool;
     is_valid_index: get_index_isvalid -> bool;
     /// Whether it is this session's temporary schema.

@@ -5,7 +5,6 @@ use crate::pg::node::build::Strategy;
 use crate::pg::pg_sys::{self, Oid};
 
 lookups! {
-    function: get_opcode -> Oid;
     negator: get_negator -> Oid;
     commutator: get_commutator -> Oid;
 }

@@ -1,13 +1,8 @@
 //! Role attributes and membership.
 
-use super::lookups;
 use crate::pg::pg_sys::{self, Oid};
 
 pub const BOOTSTRAP_SUPERUSER: Oid = Oid::from_u32(pg_sys::BOOTSTRAP_SUPERUSERID);
-
-lookups! {
-    is_superuser: superuser_arg -> bool;
-}
 
 pub fn has_privileges_of(member: Oid, role: Oid) -> bool {
     // SAFETY: a catalog lookup that takes and returns plain values.

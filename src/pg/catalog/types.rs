@@ -59,10 +59,6 @@ pub fn hash_function(type_oid: Oid) -> Oid {
     entry(type_oid, pg_sys::TYPECACHE_HASH_PROC).hash_proc
 }
 
-pub fn extended_hash_function(type_oid: Oid) -> Oid {
-    entry(type_oid, pg_sys::TYPECACHE_HASH_EXTENDED_PROC).hash_extended_proc
-}
-
 /// A function whose call information the type cache holds.
 #[derive(Clone, Copy)]
 pub enum CachedFunction {

@@ -74,7 +74,6 @@ out_of_line! {
     fn contain_vars_of_level(node: *mut Node, levelsup: c_int) -> bool;
     fn contain_volatile_functions(clause: *mut Node) -> bool;
     fn copyObjectImpl(from: *const c_void) -> *mut c_void;
-    fn cost_qual_eval(cost: *mut QualCost, quals: *mut List, root: *mut PlannerInfo);
     fn create_empty_pathtarget() -> *mut PathTarget;
     fn CreateDestReceiver(dest: CommandDest::Type) -> *mut DestReceiver;
     fn CreateExecutorState() -> *mut EState;
@@ -217,9 +216,7 @@ out_of_line! {
     fn lappend_int(list: *mut List, datum: c_int) -> *mut List;
     fn lappend_oid(list: *mut List, datum: Oid) -> *mut List;
     fn list_concat(list1: *mut List, list2: *const List) -> *mut List;
-    fn list_delete_ptr(list: *mut List, datum: *mut c_void) -> *mut List;
     fn list_free(list: *mut List);
-    fn list_length(l: *const List) -> c_int;
     fn list_nth(list: *const List, n: c_int) -> *mut c_void;
     fn LockAcquire(locktag: *const LOCKTAG, lockmode: LOCKMODE, sessionLock: bool, dontWait: bool) -> LockAcquireResult::Type;
     fn LockBuffer(buffer: Buffer, mode: c_int);
@@ -239,7 +236,6 @@ out_of_line! {
         consttype: Oid, consttypmod: int32, constcollid: Oid, constlen: c_int, constvalue: Datum, constisnull: bool,
         constbyval: bool
     ) -> *mut Const;
-    fn makeFromExpr(fromlist: *mut List, quals: *mut Node) -> *mut FromExpr;
     fn makeNullConst(consttype: Oid, consttypmod: int32, constcollid: Oid) -> *mut Const;
     fn makeParamList(numParams: c_int) -> ParamListInfo;
     fn MakePerTupleExprContext(estate: *mut EState) -> *mut ExprContext;
@@ -261,7 +257,6 @@ out_of_line! {
     fn OidFunctionCall1Coll(functionId: Oid, collation: Oid, arg1: Datum) -> Datum;
     fn OidFunctionCall2Coll(functionId: Oid, collation: Oid, arg1: Datum, arg2: Datum) -> Datum;
     fn OidOutputFunctionCall(functionId: Oid, val: Datum) -> *mut c_char;
-    fn OidSendFunctionCall(functionId: Oid, val: Datum) -> *mut bytea;
     fn op_in_opfamily(opno: Oid, opfamily: Oid) -> bool;
     fn op_input_types(opno: Oid, lefttype: *mut Oid, righttype: *mut Oid);
     fn PageInit(page: Page, pageSize: Size, specialSize: Size);

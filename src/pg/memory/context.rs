@@ -3,7 +3,7 @@
 use super::ContextOwned;
 use crate::pg::executor::handle::handle;
 use crate::pg::node::Ref;
-use crate::pg::{pg_sys, unwinding};
+use crate::pg::pg_sys;
 use std::ffi::{CStr, c_char};
 
 handle! {
@@ -117,34 +117,6 @@ impl Context {
     pub unsafe fn delete(self) {
         // SAFETY: the context is live, and this is its last use.
         unsafe { pg_sys::MemoryContextDelete(self.raw()) }
-    }
-}
-
-/// A context that is deleted on drop, or with its parent after an error. It must be dropped before its parent is reset, so it cannot be
-/// part of a value that the parent owns.
-pub struct OwnedContext(Context);
-
-impl OwnedContext {
-    pub fn new(parent: Context, name: &'static CStr) -> Self {
-        Self(parent.child(name))
-    }
-}
-
-impl std::ops::Deref for OwnedContext {
-    type Target = Context;
-
-    #[inline]
-    fn deref(&self) -> &Context {
-        &self.0
-    }
-}
-
-impl Drop for OwnedContext {
-    fn drop(&mut self) {
-        if !unwinding() {
-            // SAFETY: created in `new`, and deleted only here.
-            unsafe { self.0.delete() }
-        }
     }
 }
 

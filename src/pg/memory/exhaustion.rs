@@ -11,7 +11,6 @@
 
 use crate::pg::ffi::unguarded::{errcode, errdetail, errfinish, errmsg, errstart, geterrcode};
 use crate::pg::pg_sys;
-use crate::pg::server::process;
 use pgrx::PgSqlErrorCode;
 use std::ffi::{c_int, c_void};
 use std::hint::black_box;

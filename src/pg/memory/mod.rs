@@ -9,7 +9,7 @@ pub mod reserve;
 pub mod stack;
 mod tracked_local;
 
-pub use context::{Context, OwnedContext, hash_mem_bytes, work_mem_bytes, work_mem_kilobytes};
+pub use context::{Context, hash_mem_bytes, work_mem_bytes, work_mem_kilobytes};
 pub use tracked_local::TrackedLocal;
 pub(crate) use tracked_local::tracked_local;
 

@@ -128,6 +128,7 @@ impl<T: Tagged + Copy> Ref<T> {
     /// A copy that shares its children with the original. `T` must be the node's own type, not one that it starts with.
     pub fn shallow_copy(self) -> Self {
         assert!(self.node().tag() == T::TAGS[0] || T::TAGS == pg_sys::OpExpr::TAGS);
+        // SAFETY: the tag proves that `T` is the whole node, and its children are those of a handle.
         unsafe { Self::alloc(*self) }
     }
 

@@ -15,7 +15,6 @@ pub mod object_names;
 pub mod parse_tree;
 pub mod paths;
 pub mod plan_links;
-pub mod plan_tree;
 mod planner;
 mod plans;
 mod query;

@@ -3,13 +3,6 @@
 use crate::pg::pg_sys;
 use std::ffi::CStr;
 
-/// The number of this parallel worker, counted from 0; `None` in any other process.
-#[inline]
-pub fn parallel_worker_number() -> Option<usize> {
-    // SAFETY: only the main thread writes the variable.
-    usize::try_from(unsafe { pg_sys::ParallelWorkerNumber }).ok()
-}
-
 /// Whether this is a regular backend with a client connection.
 pub fn is_client_backend() -> bool {
     // SAFETY: the variable is set once, when the process starts.

@@ -20,7 +20,6 @@ use crate::pg::compat::session::{F_SYSTEM_USER, system_user};
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::{inherited, output_styles};
-use crate::pg::node::plan_tree;
 use crate::pg::pg_sys::{self, Node, NodeTag, Oid};
 use crate::pg::server::identity::role_oid;
 use crate::pg::server::{self, authentication, locked_settings, setting_changes};
@@ -94,7 +93,9 @@ pub unsafe extern "C-unwind" fn receive(statement: *const pg_sys::VariableSetStm
     error_fields::keep(|| {
         // SAFETY: the prefix ends within a string literal, so the first argument is a string constant.
         let json =
-            unsafe { plan_tree::text((&raw mut (*pointers::<pg_sys::A_Const>((*statement).args)[0]).val).cast()) };
+            unsafe { std::ffi::CStr::from_ptr((*pointers::<pg_sys::A_Const>((*statement).args)[0]).val.sval.sval) }
+                .to_string_lossy()
+                .into_owned();
         let invalid = |error| OrochiError::InvalidOption {
             what: format!("invalid control message: {error}"),
             hint: "Install the same version of Orochi on all nodes.".into(),

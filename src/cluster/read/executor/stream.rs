@@ -123,8 +123,8 @@ impl Stream {
             if self.current.is_empty() {
                 break;
             }
-            // SAFETY: the comparator is for the slots' descriptor, and both slots hold rows.
             let mut precedes = |other: Slot| {
+                // SAFETY: the comparator is for the slots' descriptor, and both slots hold rows.
                 !other.is_empty() && unsafe { comparator.compare(self.current.raw(), other.raw()) }.is_lt()
             };
             let is_early = precedes(self.lower);

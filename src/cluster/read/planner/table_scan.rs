@@ -27,10 +27,12 @@ use std::rc::Rc;
 /// Above this, the coordinator's own rows are streamed from a child plan instead of being buffered while the other nodes search.
 const MAX_BUFFERED_ROWS: f64 = 100_000.0;
 
+type HiddenScheme = (Planner, PlannerRel, Option<Ref<pg_sys::PartitionSchemeData>>);
+
 thread_local! {
     static IS_IN_USE: Cell<bool> = const { Cell::new(false) };
     /// Partition schemes that are hidden from the planner, with their relations.
-    static HIDDEN: RefCell<Vec<(Planner, PlannerRel, Option<Ref<pg_sys::PartitionSchemeData>>)>> = const { RefCell::new(Vec::new()) };
+    static HIDDEN: RefCell<Vec<HiddenScheme>> = const { RefCell::new(Vec::new()) };
 }
 
 pub fn is_in_use() -> bool {

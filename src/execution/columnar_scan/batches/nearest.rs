@@ -5,7 +5,6 @@
 
 use super::{Batches, TableInput};
 use crate::columnar::read::reader::RowReader;
-use crate::columnar::read::scan;
 use crate::columnar::read::scan::TableScan;
 use crate::columnar::settings;
 use crate::columnar::store::Store;
