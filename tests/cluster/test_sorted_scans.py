@@ -103,25 +103,6 @@ def test_same_rows(pair, query):
     assert is_merged(pair[1], query) == (query in SORTED), plan(pair[1], query)
 
 
-@pytest.mark.parametrize("index", ["ivfflat (v) WITH (lists = 100)", "hnsw (v vector_l2_ops) WITH (m = 2, ef_construction = 4)"], ids=["ivfflat", "hnsw"])
-def test_vector_index_returns_the_rows_of_an_exact_sort(pair, index):
-    session, distance = pair[1], f"(v <-> '{[0.5] * 24}')"
-    ok(session, f"""BEGIN; CREATE TABLE points AS SELECT id, CASE WHEN id % 100 > 0 THEN {vector('id', 24)} END::vector(24) AS v FROM generate_series(1, 1500) id;
-        SELECT orochi.create_distributed_table('points', 'id', 3); CREATE INDEX ON points USING {index};
-        ANALYZE points; SET LOCAL enable_sort = off; SET LOCAL jit = off; SET LOCAL hnsw.ef_search = 2""")
-    ranked = "SELECT {0}, row_number() OVER (ORDER BY {0}) FROM points ORDER BY 1"
-    for query, uses_merge in {
-        "SELECT {0} FROM points ORDER BY 1": True, f"{ranked} OFFSET 5": True, f"{ranked} LIMIT (SELECT 1495)": True, f"{ranked} LIMIT (SELECT NULL::int)": True,
-        "SELECT {0} FROM points WHERE id % 50 + 0 * random() < 1 ORDER BY 1 LIMIT 30": True,
-        "SELECT {0} FROM points WHERE id % 50 = 0 ORDER BY 1 LIMIT 30": False, "SELECT {0} FROM points WHERE {0} < 3 ORDER BY 1 LIMIT 200": False,
-    }.items():
-        by_index, exact = query.format(distance), ok(session, query.format(f"{distance} + 0"))
-        assert exact and is_merged(session, by_index) == uses_merge, query
-        assert ok(session, by_index) == exact, query
-        assert ok(session, f"CLOSE ALL; DECLARE c CURSOR FOR {by_index}; FETCH ALL c") == exact, query
-
-
-@pytest.mark.slow
 def test_first_page_of_a_join_transfers_few_rows(pair):
     text = plan(pair[1], SORTED[0], "ANALYZE, COSTS OFF, TIMING OFF")
     assert max(int(rows) for rows in re.findall(r"(?:actual rows=|Rows Fetched: )(\d+)", text)) < 150, text
@@ -224,15 +205,18 @@ def test_vector_index_loses_no_row_to_a_local_filter(pair):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("index", ["ivfflat (v) WITH (lists = 100)", "hnsw (v vector_l2_ops) WITH (m = 2, ef_construction = 4)"], ids=["ivfflat", "hnsw"])
+@pytest.mark.parametrize("index", ["ivfflat (v) WITH (lists = 100)", "hnsw (v vector_l2_ops) WITH (m = 2, ef_construction = 4)"],
+                         ids=["ivfflat", "hnsw"])
 def test_vector_index_returns_the_rows_of_an_exact_sort(pair, index):
     session, distance = pair[1], f"(v <-> '{[0.5] * 24}')"
-    ok(session, f"""BEGIN; CREATE TABLE points AS SELECT id, CASE WHEN id % 100 > 0 THEN {vector('id', 24)} END::vector(24) AS v FROM generate_series(1, 1500) id;
+    ok(session, f"""BEGIN; CREATE TABLE points AS SELECT id, CASE WHEN id % 100 > 0 THEN {vector('id', 24)} END::vector(24) AS v
+            FROM generate_series(1, 1500) id;
         SELECT orochi.create_distributed_table('points', 'id', 3); CREATE INDEX ON points USING {index};
         ANALYZE points; SET LOCAL enable_sort = off; SET LOCAL jit = off; SET LOCAL hnsw.ef_search = 2""")
     ranked = "SELECT {0}, row_number() OVER (ORDER BY {0}) FROM points ORDER BY 1"
     for query, uses_merge in {
-        "SELECT {0} FROM points ORDER BY 1": True, f"{ranked} OFFSET 5": True, f"{ranked} LIMIT (SELECT 1495)": True, f"{ranked} LIMIT (SELECT NULL::int)": True,
+        "SELECT {0} FROM points ORDER BY 1": True, f"{ranked} OFFSET 5": True,
+        f"{ranked} LIMIT (SELECT 1495)": True, f"{ranked} LIMIT (SELECT NULL::int)": True,
         "SELECT {0} FROM points WHERE id % 50 + 0 * random() < 1 ORDER BY 1 LIMIT 30": True,
         "SELECT {0} FROM points WHERE id % 50 = 0 ORDER BY 1 LIMIT 30": False, "SELECT {0} FROM points WHERE {0} < 3 ORDER BY 1 LIMIT 200": False,
     }.items():

@@ -27,7 +27,8 @@ def connection(server, database):
 def create(db, kind, table="heap", key="v vector_cosine_ops", predicate="true"):
     """400 rows, some with a NULL or a zero vector. The update creates HOT chains in a heap. Returns query vectors."""
     ok(db, f"""CREATE TABLE items (id int NOT NULL, tag int, note int, v vector({DIMENSIONS})) {TABLES[table]};
-        INSERT INTO items SELECT id, id % 10, 0, CASE id % 37 WHEN 0 THEN NULL WHEN 9 THEN '{ZERO}' ELSE {vector('id', DIMENSIONS)} END FROM generate_series(1, 400) id""")
+        INSERT INTO items SELECT id, id % 10, 0, CASE id % 37 WHEN 0 THEN NULL WHEN 9 THEN '{ZERO}' ELSE {vector('id', DIMENSIONS)} END
+            FROM generate_series(1, 400) id""")
     ok(db, f"CREATE INDEX ON items USING {kind} ({key}) INCLUDE (tag) WITH ({OPTIONS[kind]}) WHERE {predicate}")
     ok(db, f"""UPDATE items SET note = 1 WHERE id % 3 = 0; DELETE FROM items WHERE id IN (74, 83); CREATE TABLE shares AS SELECT 7 AS tag;
         ANALYZE items, shares; {FORCE_INDEX}; SET hnsw.ef_search = 2""")
@@ -76,7 +77,7 @@ def test_nodes_that_read_past_the_limit(db, kind):
     key = f"binary_quantize(v)::bit({DIMENSIONS})"
     for value in create(db, kind, "columnar", f"({key}) bit_hamming_ops"):
         for query in ("SELECT {d}, id FROM items ORDER BY {order} FETCH FIRST 9 ROWS WITH TIES",
-                      "SELECT {d}, count(*) OVER (ORDER BY {order} ROWS BETWEEN CURRENT ROW AND UNBOUNDED FOLLOWING) FROM items ORDER BY {order} LIMIT 3",
+                      "SELECT {d}, count(*) OVER (ORDER BY {order} ROWS BETWEEN CURRENT ROW AND 999 FOLLOWING) FROM items ORDER BY {order} LIMIT 3",
                       "SELECT count(*) FROM (SELECT id FROM items WHERE v IS NOT NULL ORDER BY {order} OFFSET 0) s JOIN items USING (id) LIMIT 1"):
             check(db, query, f"{key} <~> binary_quantize('{value}'::vector)")
 
