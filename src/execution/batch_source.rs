@@ -3,7 +3,6 @@
 use super::batch_node::{Batch, VectorNode};
 use super::batch_path::can_project_plan;
 use super::coalescing::Coalescer;
-use super::columnar_scan::node::SCAN_METHODS;
 use super::cte_spool::SpoolReader;
 use super::expression::Gatherer;
 use super::{append_input, subquery_scan};
@@ -168,11 +167,14 @@ impl Source {
     }
 }
 
-/// Whether a plan has a leaf other than ColumnarScan, whose batches are never TOASTed.
+/// Whether a plan has a leaf of PostgreSQL. Columnar and remote scans return no TOAST pointers.
 fn reads_rows(plan: Ref<Plan>) -> bool {
     stack::check_depth();
     let mut children = plan.children().peekable();
-    plan.as_custom(&SCAN_METHODS.0).is_none() && (children.peek().is_none() || children.any(reads_rows))
+    match children.peek() {
+        Some(_) => children.any(reads_rows),
+        None => !matches!(plan.view(), PlanView::CustomScan(_)),
+    }
 }
 
 /// Rows on their way into columns.

@@ -33,6 +33,7 @@ pub mod settings;
 mod shared_state;
 mod slot_rows;
 mod subquery_scan;
+mod toast_columns;
 mod toast_cost;
 pub mod vector_aggregate;
 pub mod vector_join;

@@ -83,8 +83,10 @@ fn pages_per_row(root: Planner, expression: NodeRef) -> Option<f64> {
     Some(f64::from(column_widths::toast_pages(table.rel())?) / rel.tuples.max(1.0))
 }
 
-/// ANALYZE keeps no value above 1 kB, so a variable-length column with large values has either no samples or long ones.
+/// ANALYZE keeps no value above 1 kB. A column with such values has no samples, long ones, or only ones below its average width.
 fn may_be_external(table: Oid, column: i16) -> bool {
-    !(1..POINTER_BYTES).contains(&column_widths::average(table, column))
-        && column_widths::longest_sample(table, column).is_none_or(|bytes| bytes >= LONG_VALUE_BYTES)
+    let average = column_widths::average(table, column);
+    !(1..POINTER_BYTES).contains(&average)
+        && column_widths::longest_sample(table, column)
+            .is_none_or(|bytes| bytes >= LONG_VALUE_BYTES || bytes < average as usize)
 }

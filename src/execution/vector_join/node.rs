@@ -3,12 +3,12 @@
 use super::compile::compile;
 use super::plan::JoinKind;
 use super::state::State;
-use super::toast::Parent;
 use super::{fallback, planning};
 use crate::execution::batch_node::{Batch, BatchNode, Keys, Producer, state_of};
 use crate::execution::callbacks::{self, Callbacks};
 use crate::execution::contexts::Contexts;
 use crate::execution::shared_state;
+use crate::execution::toast_columns::Parent;
 use crate::pg::error::error_fields::keep;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::{CustomNode, ExecNode, NodeExplain};

@@ -4,17 +4,9 @@
 //! more rows than that side has: each value is then fetched once, and not for each batch that repeats it.
 
 use super::state::State;
+use crate::execution::toast_columns::{Parent, columns_of, read_columns};
 use crate::pg::executor::CustomNode;
-use crate::pg::node::{NodeRef, nodes};
-
-/// How the parent reads the join.
-#[derive(Clone, Copy)]
-pub enum Parent<'a> {
-    /// PostgreSQL evaluates the filter and the target list, and detoasts what they need.
-    Rows,
-    /// With the output columns that may stay TOASTed.
-    Batches(&'a [bool]),
-}
+use crate::pg::node::nodes;
 
 impl State {
     /// Does nothing after the first call.
@@ -23,14 +15,7 @@ impl State {
             return;
         }
         let (scan, plan) = (node.plan(), node.base().plan());
-        let is_allowed =
-            |output: usize| matches!(parent, Parent::Batches(allowed) if allowed.get(output) == Some(&true));
-        let computed = nodes!(plan.targetlist)
-            .values()
-            .enumerate()
-            .filter_map(|(output, target)| (!is_allowed(output) || target.as_var().is_none()).then_some(target));
-        let is_compared = self.columns_of(nodes!(scan.custom_exprs).iter());
-        let is_read = self.columns_of(computed.chain(nodes!(plan.qual).iter()));
+        let (is_compared, is_read) = (columns_of(node, nodes!(scan.custom_exprs).iter()), read_columns(node, parent));
         let mut toasted = Vec::with_capacity(self.kinds.len());
         for side in [&mut self.probe, &mut self.build] {
             let is_lazy = matches!(parent, Parent::Rows) || plan.plan_rows < side.source.node.plan().plan_rows;
@@ -42,22 +27,8 @@ impl State {
         }
         toasted.resize(self.kinds.len(), false);
         self.program.expect_toasted(&toasted);
-        for (_, root) in self.output.iter_mut().enumerate().filter(|(output, _)| is_allowed(*output)) {
+        for (_, root) in self.output.iter_mut().enumerate().filter(|(output, _)| parent.allows_toasted(*output)) {
             *root = self.program.without_detoasting(*root);
         }
-    }
-
-    fn columns_of(&self, expressions: impl Iterator<Item = NodeRef>) -> Vec<bool> {
-        let mut is_used = vec![false; self.kinds.len()];
-        for expression in expressions {
-            expression.walk(|node| {
-                if let Some(flag) =
-                    node.as_var().and_then(|var| is_used.get_mut(usize::try_from(var.varattno - 1).ok()?))
-                {
-                    *flag = true;
-                }
-            });
-        }
-        is_used
     }
 }

@@ -133,6 +133,10 @@ impl Operator for Sort {
         Ok(None)
     }
 
+    fn plan_detoasting(&mut self, is_read: &[bool]) {
+        self.child.allow_toasted(|column| !is_read[column] && self.keys.iter().all(|key| key.column != column));
+    }
+
     fn reset(&mut self) {
         self.buckets.take().into_iter().for_each(|mut buckets| buckets.store.clear());
         std::mem::replace(&mut self.sorter, Sorter::new(&self.child.kinds, &self.keys)).clear();

@@ -40,7 +40,6 @@ out_of_line! {
     fn BecomeLockGroupMember(leader: *mut PGPROC, pid: c_int) -> bool;
     fn BeginInternalSubTransaction(name: *const c_char);
     fn bms_add_member(a: *mut Bitmapset, x: c_int) -> *mut Bitmapset;
-    fn bms_copy(a: *const Bitmapset) -> *mut Bitmapset;
     fn bms_equal(a: *const Bitmapset, b: *const Bitmapset) -> bool;
     fn bms_free(a: *mut Bitmapset);
     fn bms_is_member(x: c_int, a: *const Bitmapset) -> bool;

@@ -35,6 +35,10 @@ impl Child {
         self.source.complete(batch, &rows, is_present)
     }
 
+    pub fn allow_toasted(&mut self, is_allowed: impl Fn(usize) -> bool) {
+        self.source.allow_toasted(is_allowed);
+    }
+
     pub fn restart(&mut self) {
         self.source.restart();
         self.has_ended = false;

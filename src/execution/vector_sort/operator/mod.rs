@@ -18,6 +18,7 @@ use crate::execution::contexts::Contexts;
 use crate::execution::custom_path::scan_columns;
 use crate::execution::expression::Compiler;
 use crate::execution::shared_state::{ParallelAware, SharedState};
+use crate::execution::toast_columns::{Parent, read_columns};
 use crate::execution::{custom_node, explain_fallback};
 use crate::pg::error::error_fields::keep;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -33,6 +34,8 @@ pub trait Operator {
     /// Frees memory and files. The next batch is the first again.
     fn reset(&mut self);
     fn explain(&self, out: &Explain);
+    /// Called before the first batch. Columns that nothing above the operator reads may stay TOASTed.
+    fn plan_detoasting(&mut self, _is_read: &[bool]) {}
 }
 
 /// The batches returned so far, for backward scans and for rescans with unchanged parameters.
@@ -54,6 +57,7 @@ pub struct State {
     /// The number of the current batch, from 1. It is 0 before the first, and one too high after the last.
     position: usize,
     has_ended: bool,
+    has_planned_detoasting: bool,
 }
 
 impl State {
@@ -79,7 +83,14 @@ impl State {
             history: (rereads && !plan.scan.plan.parallel_aware).then(History::default),
             position: 0,
             has_ended: false,
+            has_planned_detoasting: false,
         })
+    }
+
+    fn plan_detoasting(&mut self, node: CustomNode, parent: Parent) {
+        if !std::mem::replace(&mut self.has_planned_detoasting, true) {
+            self.operator.plan_detoasting(&read_columns(node, parent));
+        }
     }
 
     /// Moves to the next or the previous batch.
@@ -150,7 +161,10 @@ impl Callbacks for State {
     const NEXT: custom_node::Next = output::next;
 
     fn next_row(&mut self, node: CustomNode) {
-        keep(|| self.store_next(node).or_raise());
+        keep(|| {
+            self.plan_detoasting(node, Parent::Rows);
+            self.store_next(node).or_raise()
+        });
     }
 
     fn rescan(&mut self, node: CustomNode) {
@@ -179,7 +193,12 @@ impl Producer for State {
         self.projection.is_some()
     }
 
-    fn next_batch(&mut self, _: CustomNode, _: &dyn Fn(usize) -> bool) -> Result<Option<Batch>, OrochiError> {
+    fn allow_toasted(&mut self, node: CustomNode, columns: &[bool]) {
+        self.plan_detoasting(node, Parent::Batches(columns));
+    }
+
+    fn next_batch(&mut self, node: CustomNode, _: &dyn Fn(usize) -> bool) -> Result<Option<Batch>, OrochiError> {
+        self.plan_detoasting(node, Parent::Batches(&[]));
         self.next_filtered(true, true)
     }
 }
