@@ -283,7 +283,7 @@ mod unit {
         let intervals = [(0, 99), (50, 60), (100, 199), (150, 400), (160, 170), (450, 450)];
         let described = |(first, last)| StripeDescriptor {
             meta: StripeMeta::reservation(1, first, last),
-            xmin: Xid::FROZEN,
+            xmin: crate::pg::transaction::ids::Xid::FROZEN,
             tid: Default::default(),
         };
         let list = List::new(intervals.into_iter().map(described).collect());

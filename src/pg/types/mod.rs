@@ -1,8 +1,8 @@
 //! Data types and their representations.
 
 pub mod array;
-pub mod date_order;
 pub mod containers;
+pub mod date_order;
 pub mod datum;
 pub mod encoding;
 pub mod exact_text;
