@@ -89,3 +89,17 @@ def test_a_chunk_without_vectors_is_not_read_if_others_fill_the_limit(db, kind):
     before = blocks(db, query)
     ok(db, "INSERT INTO items SELECT 1000 FROM generate_series(1, 20000)")
     assert blocks(db, query) < before + 30
+
+
+@pytest.mark.parametrize("method", ["hnsw", "ivfflat"])
+@pytest.mark.parametrize("operator, opclass, radius", [("<=>", "cosine", 1.2), ("<->", "l2", 1e19), ("<#>", "ip", 1e-30)])
+def test_distances_that_overflow_or_underflow(session, method, operator, opclass, radius):
+    ok(session, f"""CREATE TABLE extremes USING heap AS SELECT g AS id, ARRAY[sin(g) * s, cos(g * 3) * s, sin(g * 7) * s]::vector(3) AS v
+            FROM generate_series(1, 700) g, LATERAL (SELECT (ARRAY[1e-35, 1e-23, 1e-20, 1, 1e19, 1e25, 1e38])[1 + g % 7]::float8 AS s) scale;
+        CREATE INDEX ON extremes USING {method} (v vector_{opclass}_ops); SET enable_seqscan = off; SET jit = off""")
+    for scale in (1, 1e-23, 1e20):
+        distance = f"(v {operator} '{[scale, -2 * scale, scale]}')"
+        for condition in ("true", f"{distance} < {radius}", f"{distance} < {radius} / 9", f"1 - {distance} > 0.7"):
+            query = f"SELECT id FROM extremes WHERE {condition} ORDER BY {distance} {{}} LIMIT 800"
+            assert "Index Scan" in str(ok(session, "EXPLAIN " + query.format("")))
+            assert sorted(ok(session, query.format(""))) == sorted(ok(session, query.format("+ 0"))), query

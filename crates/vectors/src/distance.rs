@@ -23,7 +23,7 @@ pub enum Op {
 }
 
 /// An element type that the kernels can load.
-pub trait Lane: bytemuck::Pod {}
+pub trait Lane: bytemuck::Pod + Into<f32> {}
 impl Lane for f32 {}
 impl Lane for f16 {}
 
@@ -32,6 +32,9 @@ const SQUARE: u8 = 1;
 const ABSOLUTE: u8 = 2;
 /// The inner product and both squared norms.
 const COSINE: u8 = 3;
+
+/// Outside this range of squared norms, underflow or overflow can distort a cosine in single precision.
+pub(crate) const SAFE_SQUARED_NORMS: std::ops::Range<f32> = 1e-25..1e35;
 
 type Sums<const N: usize> = unsafe fn(&[u8], &[u8]) -> [f32; N];
 
@@ -143,8 +146,23 @@ pub fn sum<E: Lane>(op: Op, a: &[E], b: &[E]) -> f32 {
 #[inline]
 pub fn cosine_similarity<E: Lane>(a: &[E], b: &[E]) -> f64 {
     // SAFETY: `dispatch` chooses a function that this CPU supports.
-    let [ab, aa, bb] = unsafe { dispatch::<E, COSINE, 3>()(cast_slice(a), cast_slice(b)) };
-    (f64::from(ab) / (f64::from(aa) * f64::from(bb)).sqrt()).clamp(-1.0, 1.0)
+    let sums = unsafe { dispatch::<E, COSINE, 3>()(cast_slice(a), cast_slice(b)) };
+    cosine(sums, a.iter().zip(b).map(|(a, b)| ((*a).into(), (*b).into())))
+}
+
+/// The cosine from the inner product and both squared norms. Distorted sums are recomputed from the elements in double precision,
+/// so that the result agrees with an index of normalized vectors. If all three overflow, it is NaN, as in pgvector.
+#[inline]
+pub(crate) fn cosine(sums: [f32; 3], elements: impl Iterator<Item = (f32, f32)>) -> f64 {
+    let is_safe = sums[1..].iter().all(|squared| SAFE_SQUARED_NORMS.contains(squared));
+    let [ab, aa, bb] = if is_safe || !sums.into_iter().any(f32::is_finite) {
+        sums.map(f64::from)
+    } else {
+        elements
+            .map(|(a, b)| (f64::from(a), f64::from(b)))
+            .fold([0.0; 3], |[ab, aa, bb], (a, b)| [ab + a * b, aa + a * a, bb + b * b])
+    };
+    (ab / (aa * bb).sqrt()).clamp(-1.0, 1.0)
 }
 
 /// Upper bound of a kernel's rounding error, relative to the sum of the absolute terms.

@@ -3,7 +3,7 @@
 //! Values are passed as their varlena payloads, at any alignment.
 
 use super::distance::quantizer::{self, Query, code_bytes};
-use super::distance::{Op, rounding_error, sum};
+use super::distance::{Op, SAFE_SQUARED_NORMS, rounding_error, sum};
 use super::space::Metric;
 use half::f16;
 use half::slice::HalfFloatSliceExt;
@@ -12,8 +12,6 @@ use half::slice::HalfFloatSliceExt;
 const HEAD: usize = 4;
 /// Shorter vectors are cheap enough to compare exactly.
 const MIN_DIMENSIONS: usize = 32;
-/// Outside this range of squared norms, underflow or overflow can distort a cosine distance.
-const SAFE_SQUARED_NORMS: std::ops::Range<f32> = 1e-25..1e35;
 
 /// A SQL distance function for which there are bounds.
 #[derive(Debug, Clone, Copy)]

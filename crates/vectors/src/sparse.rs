@@ -2,7 +2,7 @@
 //!
 //! The payload consists of 32-bit words: dimensions, number of non-zero elements, 0, the indices, the values.
 
-use super::distance::Op;
+use super::distance::{Op, cosine};
 use std::cmp::Ordering;
 
 /// A borrowed sparse vector.
@@ -66,9 +66,9 @@ impl<'a> Sparse<'a> {
 
     /// The result of `<=>`; NaN if either vector is zero.
     pub fn cosine_distance(self, other: Self) -> f64 {
-        let squares = |values: &[f32]| f64::from(values.iter().fold(0.0f32, |sum, value| sum + value * value));
-        let norms = (squares(self.values) * squares(other.values)).sqrt();
-        1.0 - (f64::from(self.sum(Op::Product, other)) / norms).clamp(-1.0, 1.0)
+        let squares = |values: &[f32]| values.iter().fold(0.0, |sum, value| sum + value * value);
+        let sums = [self.sum(Op::Product, other), squares(self.values), squares(other.values)];
+        1.0 - cosine(sums, self.union(other).map(|(_, a, b)| (a, b)))
     }
 
     /// The order of the equivalent dense vectors: by the first differing element, then by dimensions.

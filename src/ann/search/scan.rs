@@ -15,7 +15,7 @@ use crate::pg::index::restart::Progress;
 use crate::pg::index::scan_node::ScanNode;
 use crate::pg::node::costs;
 use crate::pg::{Rel, check_for_interrupts, index};
-use orochi_vectors::hnsw::codec::is_indexed;
+use orochi_vectors::hnsw::codec::{is_indexed, may_give_nan};
 use orochi_vectors::space::Metric;
 
 /// The state of a scan from its first `amrescan` on.
@@ -105,8 +105,9 @@ impl<S: Search> Scan<S> {
         }
         let admits_null = radius == f64::INFINITY;
         let zero_test = if admits_nan && !admits_null { zero_test(self.index) } else { None };
-        // Every row's distance from a zero vector is NaN.
-        if zero_test.is_some_and(|is_zero| self.recheck.with_query(|query| query.is_some_and(is_zero))) {
+        let index = self.index;
+        let gives_nan = |query: &[u8]| may_give_nan(index::support_code(index, 1), query);
+        if zero_test.is_some() && self.recheck.with_query(|query| query.is_some_and(gives_nan)) {
             radius = f64::INFINITY;
         }
         let progress = self.progress();

@@ -35,11 +35,20 @@ pub fn dimensions_of(key: &[u8]) -> u32 {
 
 /// False for a zero vector under cosine distance.
 pub fn is_indexed(class: i32, key: &[u8]) -> bool {
-    Metric::of(class) != Some(Metric::Cosine)
-        || match Space::of(class, dimensions_of(key) as u16) {
-            Some(space) => space.numbers(&key[KEY_HEADER..]).any(|element| element != 0.0),
-            None => Sparse::from_bytes(key).is_some_and(|vector| vector.values.iter().any(|value| *value != 0.0)),
-        }
+    Metric::of(class) != Some(Metric::Cosine) || any_element(class, key, |element| element != 0.0)
+}
+
+/// Whether a query's cosine distance from an indexed vector can be NaN, because its norm is zero or may overflow.
+pub fn may_give_nan(class: i32, key: &[u8]) -> bool {
+    const LARGE_ELEMENT: f32 = 1e16;
+    !is_indexed(class, key) || any_element(class, key, |element| element.abs() > LARGE_ELEMENT)
+}
+
+fn any_element(class: i32, key: &[u8], test: impl Fn(f32) -> bool) -> bool {
+    match Space::of(class, dimensions_of(key) as u16) {
+        Some(space) => space.numbers(&key[KEY_HEADER..]).any(test),
+        None => Sparse::from_bytes(key).is_some_and(|vector| vector.values.iter().copied().any(test)),
+    }
 }
 
 impl Codec {
