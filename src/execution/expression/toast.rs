@@ -50,8 +50,9 @@ pub(super) fn detoast(column: Rc<Column>, rows: &Selection, len: usize) -> Resul
         return Ok(Rc::new(if column.same { Column::null(kind) } else { nulls(kind, len)? }));
     }
     // SAFETY: a row that is not NULL has a whole, aligned varlena.
-    let size = |row| unsafe { pg_sys::toast_raw_datum_size(datum(bytes, bytes.entry(row))) };
-    if rows.count() > 1 && rows.iter().map(size).sum::<usize>() > MAX_RESULT_BYTES {
+    let raw_size = |entry| unsafe { pg_sys::toast_raw_datum_size(datum(bytes, entry)) };
+    let size = |entry| if is_toasted(entry) { raw_size(entry) } else { bytes.value(entry).len() };
+    if rows.count() > 1 && rows.iter().map(|row| size(bytes.entry(row))).sum::<usize>() > MAX_RESULT_BYTES {
         return Err(Stop::TooLarge);
     }
     let (mut gatherer, mut new_codes) = (Gatherer::new(kind), [0; MAX_ROWS]);
