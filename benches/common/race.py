@@ -76,14 +76,14 @@ def postgres_sides(server, options, database="postgres"):
 
 
 def ratio(ours, other):
-    """Quotient of times, where infinity is a time that nobody has waited for."""
-    return math.inf if math.isinf(ours) else 0.0 if math.isinf(other) else ours / other
+    """Quotient of times, where infinity is a timeout. Relative to a timeout it is NaN, which misses every limit."""
+    return math.inf if math.isinf(ours) else math.nan if math.isinf(other) else ours / other
 
 
 def geometric_mean(values):
     """Of positive numbers; None is left out."""
     values = [value for value in values if value is not None]
-    return math.exp(sum(math.log(max(value, 1e-9)) for value in values) / len(values)) if values else math.nan
+    return math.exp(sum(math.log(value) for value in values) / len(values)) if values else math.nan
 
 
 class Race:
@@ -135,9 +135,9 @@ class Race:
               else f"every result{' that came in time' if late else ''} is equal on every side")
 
     def against(self, query, side):
-        """Our best time by that of a side; None if there is no such side, or the query has failed there."""
+        """Our best time relative to a side's, or to the timeout if it timed out. None if there is no such side, or the query failed there."""
         other = self.best(query, side)
-        return None if other is None or (query.name, side) in self.failed else ratio(self.ours(query), other)
+        return None if other is None or (query.name, side) in self.failed else ratio(self.ours(query), min(other, self.options.timeout))
 
     def _cell(self, query, side):
         """What the table says of a query on a side."""
