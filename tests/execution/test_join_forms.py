@@ -109,7 +109,8 @@ def test_large_values(session):
     ok(session, """CREATE TABLE articles (id int, topic text, body text); ALTER TABLE articles ALTER body SET STORAGE external;
         INSERT INTO articles SELECT g, md5((g % 5)::text), repeat(md5(g::text), 1000) FROM generate_series(1, 600) g; ANALYZE articles""")
     latest = "SELECT k, {} FROM $t a JOIN articles b ON b.id = a.k % 600 ORDER BY k DESC LIMIT 5"
-    assert joins(session, latest.format("topic")) and not joins(session, latest.format("body"))
+    assert joins(session, latest.format("topic")) and joins(session, latest.format("body"))
+    check_same(session, latest.format("body"))
     sql = "SELECT count(*), max(md5(body || k)) FROM $t JOIN articles b ON b.id = k % 2 WHERE b.id < 3 AND $t.id < 2000"
     assert joins(session, sql)
     check_same(session, sql)
