@@ -15,6 +15,7 @@ import math
 import os
 import statistics
 import sys
+import time
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -36,6 +37,8 @@ DATASETS = {"real": (60_000, None, "2GB"), "wide": (20_000, 1536, "2GB"), "large
 PASSES, SLOW_PASS_SECONDS = 3, 1.0
 INSERT_BATCHES = 5
 BTREE_TURNS = 15
+#: The sides take turns at a search for this long, and the median counts, because the machine's speed drifts.
+SEARCH_SECONDS = settings.size(0, 90)
 
 
 @dataclass
@@ -113,8 +116,13 @@ class Benchmark:
 
     def search(self, kind: str) -> None:
         self.run("SET enable_seqscan = off")
-        for side in self.both:
-            self.curves[side.name, kind] = self.sweep(side, kind, 0.99)
+        deadline = time.monotonic() + SEARCH_SECONDS
+        turns: list[list[list[curves.Point]]] = []
+        while not turns or time.monotonic() < deadline:
+            turns.append([self.sweep(side, kind, 0.99) for side in self.both])
+        for side, own in zip(self.both, zip(*turns, strict=True), strict=True):
+            self.curves[side.name, kind] = [curves.Point(points[0].recall, statistics.median(point.rate for point in points))
+                                            for points in zip(*own, strict=True)]
         self.run("RESET ALL")
         limits = {("hnsw", 0.95): self.hnsw_limits, ("hnsw", 0.99): (3, 2), ("ivfflat", 0.95): (5, 3)}
         for recall in (0.95, 0.99):
