@@ -73,8 +73,7 @@ pub fn value<E: Element>(elements: &[E], typmod: i32) -> Internal {
 
 /// Like [`value`], from numbers that still have to be validated and rounded.
 pub fn value_of<E: Element>(numbers: impl Iterator<Item = f32>, typmod: i32) -> Internal {
-    let elements: Result<Vec<E>, Fault> = numbers.map(text::element).collect();
-    value(&checked(elements), typmod)
+    value(&Vec::<E>::from_iter(numbers.map(|number| checked(text::element(number)))), typmod)
 }
 
 /// Like [`value`], for `sparsevec`.

@@ -125,7 +125,7 @@ pub struct Layout {
     /// Codes on each of these; 0 if they continue across page boundaries.
     codes_per_page: usize,
     /// 0 if the index has no signatures.
-    signature_words: usize,
+    pub signature_words: usize,
     /// A group is a page of signatures and the pages of their nodes, or else a page of nodes and the pages of their codes.
     group_nodes: u32,
     group_blocks: u32,

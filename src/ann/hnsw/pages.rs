@@ -3,7 +3,7 @@
 use super::layout::{Header, LINK_COUNT, Layout, Meta, Node, PAGE, State, encode_links};
 use crate::ann::indexed::{Tid, refuse_pages};
 use crate::pg::error::OrochiError;
-use crate::pg::index::index_pages::{Patch, extend, patch_pages, peek, prefetch, read};
+use crate::pg::index::index_pages::{Patch, Peeker, extend, patch_pages, prefetch, read};
 use crate::pg::{Rel, check_for_interrupts};
 use bytemuck::bytes_of;
 use orochi_vectors::hnsw::codec::Codec;
@@ -11,6 +11,9 @@ use orochi_vectors::hnsw::graph::{Graph, Id, MAX_NODES, NONE, PREFETCH_BYTES};
 use orochi_vectors::space::{Metric, Space, is_sparse};
 use std::borrow::Cow;
 use std::ops::Range;
+
+/// Copying a longer code costs more than pinning and locking its page.
+const MAX_PEEKED_WORDS: usize = 104;
 
 /// An open index.
 pub struct Pages {
@@ -215,10 +218,40 @@ impl Graph for Pages {
     }
 
     #[inline]
+    fn peek_codes(&self, ids: &[Id], mut visit: impl FnMut(Id, &[u8])) {
+        // Without signatures, a search reads several nodes of a page under one lock.
+        let is_suitable = |code: &Range<usize>| self.layout.has_signatures() && code.len() < 8 * (MAX_PEEKED_WORDS - 1);
+        let Some(code) = self.layout.inline_code().filter(is_suitable) else { return self.read_codes(ids, visit) };
+        let (peeker, mut copy) = (Peeker::new(self.index), [0; MAX_PEEKED_WORDS]);
+        for ids in ids.chunks(8) {
+            let mut locations = [(0, 0); 8];
+            for (id, location) in ids.iter().zip(&mut locations) {
+                let (block, at) = self.layout.node(*id);
+                *location = (block, at + code.start);
+                prefetch(self.index, block, at + code.start..at + code.end);
+            }
+            for (id, (block, start)) in ids.iter().zip(locations) {
+                let bytes = start % 8..start % 8 + code.len();
+                peeker.copy(block, start / 8, &mut copy[..bytes.end.div_ceil(8)]);
+                visit(*id, &bytemuck::cast_slice(&copy)[bytes]);
+            }
+        }
+    }
+
+    #[inline]
     fn read_signatures(&self, ids: &[Id], out: &mut Vec<u64>) {
-        let places = || ids.iter().map(|id| self.layout.signature(*id));
-        places().for_each(|(block, words)| prefetch(self.index, block, 8 * words.start..8 * words.end));
-        places().for_each(|(block, words)| peek(self.index, block, words, out));
+        let (peeker, width, start) = (Peeker::new(self.index), self.layout.signature_words, out.len());
+        out.resize(start + ids.len() * width, 0);
+        // Between the two passes, the space for a signature holds its location.
+        for (number, id) in ids.iter().enumerate() {
+            let (block, words) = self.layout.signature(*id);
+            prefetch(self.index, block, 8 * words.start..8 * words.end);
+            out[start + number * width] = bytemuck::cast([block, words.start as u32]);
+        }
+        for signature in out[start..].chunks_mut(width) {
+            let [block, first]: [u32; 2] = bytemuck::cast(signature[0]);
+            peeker.copy(block, first as usize, signature);
+        }
     }
 
     fn exact(&self, id: Id) -> Option<Cow<'_, [u8]>> {

@@ -4,7 +4,7 @@ mod patch;
 mod recent;
 
 pub use patch::{Patch, patch, patch_pages};
-pub use recent::{peek, prefetch};
+pub use recent::{Peeker, prefetch};
 
 use crate::pg::ffi::infallible;
 use crate::pg::{Rel, pg_sys};

@@ -13,6 +13,7 @@ const LOOKAHEAD: f32 = 0.06;
 const MAX_GROWTH: usize = 4;
 /// Screened nodes that are read together, so that their cache misses overlap.
 const READ_BATCH: usize = 4;
+const INITIAL_CAPACITY: usize = 512;
 
 /// The vector whose neighbours a search looks for.
 pub trait Target {
@@ -65,14 +66,38 @@ impl Beam {
     pub fn for_query(graph: &impl Graph, target: &impl Target, entry: Entry, width: usize) -> Self {
         // The largest inner products can lie in regions that are far apart, so such a search starts from more nodes.
         let is_scattered = graph.codec().metric() == Metric::InnerProduct;
-        let mut beam =
-            descend(graph, target, entry, if is_scattered { MAX_GROWTH * width } else { width }).beam(graph, 0);
+        let mut beam = Self::new([]);
+        let descent = beam.descend(graph, target, entry, if is_scattered { MAX_GROWTH * width } else { width });
+        beam.restart(descent.entries(graph, 0));
         if is_scattered {
             let mut around: Vec<Id> = beam.fresh.iter().flat_map(|id| graph.links(*id)).collect();
             beam.seen.insert_all(&mut around);
             beam.fresh.append(&mut around);
         }
         Self { is_adaptive: true, ..beam }
+    }
+
+    /// Begins another search, reusing the buffers.
+    fn restart(&mut self, entries: impl Iterator<Item = Id>) {
+        self.seen.clear();
+        self.fresh.clear();
+        self.fresh.extend(entries.filter(|id| self.seen.insert(*id)));
+        self.screened.clear();
+        self.overflow.clear();
+        self.reserve.clear();
+        self.previewed.clear();
+        self.visited = 0;
+    }
+
+    fn descend(&mut self, graph: &impl Graph, target: &impl Target, entry: Entry, width: usize) -> Descent {
+        let mut descent = Descent { entry, layers: vec![Vec::new(); usize::from(entry.1) + 1] };
+        // A purely greedy descent often ends in the wrong one of several clusters.
+        let width = (width / 8).clamp(2, 32);
+        for level in (1..=entry.1).rev() {
+            self.restart(descent.entries(graph, level));
+            descent.layers[usize::from(level)] = self.next_round(graph, target, width);
+        }
+        descent
     }
 
     /// The next `width` of the nodes visited so far, nearest first.
@@ -219,6 +244,15 @@ struct Screened {
 }
 
 impl Screened {
+    /// Also allocates what a short search needs, which is cheaper than growing step by step.
+    fn clear(&mut self) {
+        self.near.clear();
+        self.near.reserve(INITIAL_CAPACITY);
+        self.far.clear();
+        self.far.reserve(INITIAL_CAPACITY);
+        self.slack = 0.0;
+    }
+
     #[inline]
     fn add(&mut self, graph: &impl Graph, screen: &Screen, ids: &[Id], horizon: f32) {
         self.signatures.clear();
@@ -259,13 +293,7 @@ impl Screened {
 
 /// Searches the upper layers on behalf of a search of the given width.
 pub fn descend(graph: &impl Graph, target: &impl Target, entry: Entry, width: usize) -> Descent {
-    let mut descent = Descent { entry, layers: vec![Vec::new(); usize::from(entry.1) + 1] };
-    for level in (1..=entry.1).rev() {
-        // A purely greedy descent often ends in the wrong one of several clusters.
-        let width = (width / 8).clamp(2, 32);
-        descent.layers[usize::from(level)] = descent.beam(graph, level).next_round(graph, target, width);
-    }
-    descent
+    Beam::new([]).descend(graph, target, entry, width)
 }
 
 /// The nearest nodes of each upper layer.
@@ -281,8 +309,12 @@ impl Descent {
 
     /// A search of a layer that starts where the descent entered it, and in layer 0 also at the root.
     pub fn beam(&self, graph: &impl Graph, level: u8) -> Beam {
+        Beam::new(self.entries(graph, level))
+    }
+
+    fn entries(&self, graph: &impl Graph, level: u8) -> impl Iterator<Item = Id> {
         let from_above = self.nearest(level + 1).iter().filter_map(|found| graph.below(found.id()));
         let start = if level == 0 { graph.root(self.entry) } else { (level == self.entry.1).then_some(self.entry.0) };
-        Beam::new(from_above.chain(start))
+        from_above.chain(start)
     }
 }

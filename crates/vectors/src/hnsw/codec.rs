@@ -179,11 +179,21 @@ fn rotate(block: &mut [f32]) {
         let sign = position.wrapping_mul(position).wrapping_mul(0x9e37_79b9) & 1 << 31;
         *element *= f32::from_bits(scale.to_bits() | sign);
     }
-    for step in (0..block.len().ilog2()).map(|power| 1 << power) {
-        for pair in block.chunks_exact_mut(2 * step) {
-            let (left, right) = pair.split_at_mut(step);
-            left.iter_mut().zip(right).for_each(|(a, b)| (*a, *b) = (*a + *b, *a - *b));
-        }
+    // With constant bounds, the three narrowest steps compile to shuffles.
+    for part in block.as_chunks_mut::<8>().0 {
+        butterflies(part, 1);
+        butterflies(part, 2);
+        butterflies(part, 4);
+    }
+    let first_power = if block.len() < 8 { 0 } else { 3 };
+    (first_power..block.len().ilog2()).for_each(|power| butterflies(block, 1 << power));
+}
+
+#[inline(always)]
+fn butterflies(block: &mut [f32], step: usize) {
+    for pair in block.chunks_exact_mut(2 * step) {
+        let (left, right) = pair.split_at_mut(step);
+        left.iter_mut().zip(right).for_each(|(a, b)| (*a, *b) = (*a + *b, *a - *b));
     }
 }
 

@@ -36,6 +36,11 @@ pub trait Graph {
     /// Announces that a node's links will probably be read soon.
     fn prefetch_links(&self, id: Id);
 
+    /// Like [`Self::read_codes`], but a concurrent write may tear a code. Only for steering a query.
+    fn peek_codes(&self, ids: &[Id], visit: impl FnMut(Id, &[u8])) {
+        self.read_codes(ids, visit);
+    }
+
     /// Appends the [signatures](super::signature) of nodes.
     fn read_signatures(&self, ids: &[Id], out: &mut Vec<u64>) {
         self.read_codes(ids, |_, code| out.extend(super::signature::encode(code)));

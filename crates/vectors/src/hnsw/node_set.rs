@@ -31,27 +31,41 @@ impl NodeSet {
         }
         let before = self.words[position];
         self.words[position] = before | bit;
-        // Appends without a branch, which would be unpredictable.
-        self.used.push(position as u32);
-        self.used.truncate(self.used.len() - usize::from(before != 0));
+        if before == 0 {
+            self.used.push(position as u32);
+        }
         before & bit == 0
     }
 
     /// Adds nodes, and removes from `ids` those that were already in the set.
     #[inline]
     pub fn insert_all(&mut self, ids: &mut Vec<Id>) {
-        let mut kept = 0;
-        for position in 0..ids.len() {
-            let id = ids[position];
-            ids[kept] = id;
-            kept += usize::from(self.insert(id));
+        let Some(last) = ids.iter().max().map(|id| *id as usize / 64) else { return };
+        if last >= self.words.len() {
+            self.words.resize(last + 1, 0);
         }
+        let (mut kept, mut count) = (0, self.used.len());
+        self.used.resize(count + ids.len(), 0);
+        let (words, used, list) = (self.words.as_mut_slice(), self.used.as_mut_slice(), ids.as_mut_slice());
+        // Both lists advance without a branch, which would be unpredictable.
+        for index in 0..list.len() {
+            let id = list[index];
+            let (before, bit) = (words[id as usize / 64], 1 << (id % 64));
+            (words[id as usize / 64], used[count], list[kept]) = (before | bit, id / 64, id);
+            count += usize::from(before == 0);
+            kept += usize::from(before & bit == 0);
+        }
+        self.used.truncate(count);
         ids.truncate(kept);
     }
 
     #[inline]
     pub fn contains(&self, id: Id) -> bool {
         self.words.get(id as usize / 64).is_some_and(|word| word >> (id % 64) & 1 == 1)
+    }
+
+    pub fn clear(&mut self) {
+        self.used.drain(..).for_each(|position| self.words[position as usize] = 0);
     }
 
     pub fn is_empty(&self) -> bool {
@@ -69,7 +83,7 @@ impl NodeSet {
 
 impl Drop for NodeSet {
     fn drop(&mut self) {
-        self.used.iter().for_each(|position| self.words[*position as usize] = 0);
+        self.clear();
         // The pool is gone while the process exits.
         let _ = POOL.try_with(|pool| {
             let mut pool = pool.borrow_mut();

@@ -77,7 +77,7 @@ impl Target for Query {
     #[inline]
     fn measure(&self, graph: &impl Graph, ids: &[Id], out: &mut Vec<Found>) {
         let (codec, mut imprecise) = (graph.codec(), Vec::new());
-        graph.read_codes(ids, |id, code| {
+        graph.peek_codes(ids, |id, code| {
             let estimate = self.coarse.distance(code);
             if codec.is_wide(code) && !codec.is_precise(estimate, code, code) {
                 imprecise.push(out.len());

@@ -45,39 +45,59 @@ pub fn pin(index: Rel, block: u32) -> Buffer {
     }
 }
 
-/// Appends 64-bit words of a page's content, without a pin or lock if the page is still in its last buffer.
+/// Reads an index without a pin or lock where a page is still in its last buffer.
 ///
 /// The words may then be torn by a concurrent write or, in theory, be another page's. They must only guide a heuristic.
-#[inline]
-pub fn peek(index: Rel, block: u32, words: Range<usize>, out: &mut Vec<u64>) {
-    const { assert!(size_of::<pg_sys::BufferTag>() == size_of::<[AtomicU32; 5]>()) };
-    if let Ok(buffer) = usize::try_from(slot(index, block).load(Relaxed) - 1)
-        && !index.is_temporary()
-    {
-        // SAFETY: a positive hint is the number of a shared buffer. Its header and page stay mapped, are aligned, and are
-        // only read atomically, as integers.
-        let (tag, state, content) = unsafe {
-            let header = pg_sys::BufferDescriptors.add(buffer).cast::<pg_sys::BufferDesc>();
-            let content = pg_sys::BufferBlocks.add(buffer * pg_sys::BLCKSZ as usize + HEADER);
-            (
-                &*(&raw const (*header).tag).cast::<[AtomicU32; 5]>(),
-                AtomicU32::from_ptr(&raw mut (*header).state.value),
-                &*content.cast::<[AtomicU64; CONTENT / 8]>(),
-            )
-        };
-        let expected = compat::buffer_tag(index, block);
-        let has_page = || tag.iter().zip(expected).all(|(word, expected)| word.load(Acquire) == expected);
-        let is_usable = |state: u32| state & pg_sys::BM_VALID != 0 && is_popular(state);
-        if has_page() && is_usable(state.load(Acquire)) {
-            out.extend(content[words.clone()].iter().map(|word| word.load(Relaxed)));
-            fence(Acquire);
-            if has_page() {
-                return;
-            }
-            out.truncate(out.len() - words.len());
-        }
+pub struct Peeker {
+    index: Rel,
+    /// The buffer tag without its block number; `None` for a temporary index.
+    file: Option<[u32; 4]>,
+}
+
+impl Peeker {
+    #[inline]
+    pub fn new(index: Rel) -> Self {
+        let [file @ .., _] = compat::buffer_tag(index, 0);
+        Self { index, file: (!index.is_temporary()).then_some(file) }
     }
-    super::read(index, block, |page| out.extend_from_slice(&bytemuck::cast_slice(page)[words]));
+
+    /// Fills `out` with the 64-bit words of a page's content from `first` on.
+    #[inline(always)]
+    pub fn copy(&self, block: u32, first: usize, out: &mut [u64]) {
+        const { assert!(size_of::<pg_sys::BufferTag>() == size_of::<[AtomicU32; 5]>()) };
+        if let Ok(buffer) = usize::try_from(slot(self.index, block).load(Relaxed) - 1)
+            && let Some(file) = &self.file
+        {
+            // SAFETY: a positive hint is the number of a shared buffer. Its header and page stay mapped, are aligned, and are
+            // only read atomically, as integers.
+            let (tag, state, content) = unsafe {
+                let header = pg_sys::BufferDescriptors.add(buffer).cast::<pg_sys::BufferDesc>();
+                let content = pg_sys::BufferBlocks.add(buffer * pg_sys::BLCKSZ as usize + HEADER);
+                (
+                    &*(&raw const (*header).tag).cast::<[AtomicU32; 5]>(),
+                    AtomicU32::from_ptr(&raw mut (*header).state.value),
+                    &*content.cast::<[AtomicU64; CONTENT / 8]>(),
+                )
+            };
+            let has_page = || {
+                (0..4).fold(tag[4].load(Acquire) ^ block, |bits, word| bits | tag[word].load(Acquire) ^ file[word]) == 0
+            };
+            let is_usable = |state: u32| state & pg_sys::BM_VALID != 0 && is_popular(state);
+            if has_page() && is_usable(state.load(Acquire)) {
+                content[first..][..out.len()].iter().zip(&mut *out).for_each(|(word, copy)| *copy = word.load(Relaxed));
+                fence(Acquire);
+                if has_page() {
+                    return;
+                }
+            }
+        }
+        self.copy_locked(block, first, out);
+    }
+
+    #[cold]
+    fn copy_locked(&self, block: u32, first: usize, out: &mut [u64]) {
+        super::read(self.index, block, |page| out.copy_from_slice(&bytemuck::cast_slice(page)[first..][..out.len()]));
+    }
 }
 
 #[inline]
@@ -105,7 +125,8 @@ pub fn prefetch(index: Rel, block: u32, bytes: Range<usize>) {
     // SAFETY: both variables are constant after server start.
     let (headers, pages) = unsafe { (pg_sys::BufferDescriptors, pg_sys::BufferBlocks) };
     prefetch_line(headers.wrapping_add(buffer).cast());
-    for line in (HEADER + bytes.start) / 64..(HEADER + bytes.end).div_ceil(64) {
-        prefetch_line(pages.wrapping_add(buffer * pg_sys::BLCKSZ as usize + line * 64).cast());
-    }
+    // Unlike the number of cache lines, the number of steps does not vary with the alignment, so the branch is predictable.
+    let content = pages.wrapping_add(buffer * pg_sys::BLCKSZ as usize + HEADER);
+    (0..bytes.len().div_ceil(64)).for_each(|step| prefetch_line(content.wrapping_add(bytes.start + 64 * step).cast()));
+    prefetch_line(content.wrapping_add(bytes.end).wrapping_sub(1).cast());
 }
