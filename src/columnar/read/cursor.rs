@@ -32,6 +32,9 @@ use slices::Slice;
 const UNIT_BLOCKS: u32 = 64;
 /// Maximum number of row store units, which limits the probes of an empty row store.
 const ROW_UNITS: u32 = 256;
+/// A scan caches decoded vectors like an index lookup if it reads at most this many, and one in `LOOKUP_SELECTIVITY` of a stripe.
+const LOOKUP_VECTORS: usize = 2;
+const LOOKUP_SELECTIVITY: usize = 16;
 
 /// A unit of work in a scan. Parallel workers claim them in turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,9 +126,14 @@ pub trait Filter {
     /// Counts read and skipped vectors.
     fn note_vectors(&mut self, _read: u64, _skipped: u64) {}
 
-    /// False if no row of the vector can match.
-    fn wants_vector(&mut self, _store: &Store, _stripe: &OpenStripe, _vector: usize) -> Result<bool, OrochiError> {
-        Ok(true)
+    /// Removes the vectors in which no row can match.
+    fn narrow_vectors(
+        &mut self,
+        _store: &Store,
+        _stripe: &OpenStripe,
+        _vectors: &mut Vec<u32>,
+    ) -> Result<(), OrochiError> {
+        Ok(())
     }
 
     /// Deselects rows of the reader's vector that cannot match; true if all remaining rows match.
@@ -156,8 +164,13 @@ impl Filter for Box<dyn Filter> {
         (**self).wants_stripe(store, stripe)
     }
 
-    fn wants_vector(&mut self, store: &Store, stripe: &OpenStripe, vector: usize) -> Result<bool, OrochiError> {
-        (**self).wants_vector(store, stripe, vector)
+    fn narrow_vectors(
+        &mut self,
+        store: &Store,
+        stripe: &OpenStripe,
+        vectors: &mut Vec<u32>,
+    ) -> Result<(), OrochiError> {
+        (**self).narrow_vectors(store, stripe, vectors)
     }
 
     fn predict(&self, store: &Store, stripe: &OpenStripe) -> Result<Vec<u32>, OrochiError> {
@@ -215,6 +228,8 @@ pub struct Cursor<F: Filter> {
     unit: i64,
     gap: Gap,
     lookahead: Lookahead,
+    /// In all stripes so far, including those of earlier passes.
+    vectors_selected: usize,
 }
 
 /// Assigns units to a process.
@@ -244,6 +259,7 @@ impl<F: Filter> Cursor<F> {
             unit: -1,
             gap: Gap::default(),
             lookahead: Lookahead::default(),
+            vectors_selected: 0,
         })
     }
 
@@ -367,7 +383,15 @@ impl<F: Filter> Cursor<F> {
             let prefetch = |next, budget| prefetch_stripe(store, self.plan.describe(next), &self.filter, budget);
             self.lookahead.advance(index..self.plan.stripes.len(), prefetch)?;
         }
-        Ok(Some(StripeCursor::new(store, stripe, slice, self.snapshot, &mut self.filter, forward)?))
+        let candidates = slice.of(stripe.footer().vector_count()).len();
+        let mut cursor = StripeCursor::new(store, stripe, slice, self.snapshot, &mut self.filter, forward)?;
+        self.vectors_selected += cursor.vectors.len();
+        let is_lookup =
+            self.vectors_selected <= LOOKUP_VECTORS && cursor.vectors.len() * LOOKUP_SELECTIVITY <= candidates;
+        if is_lookup && described.meta.cold.is_none() {
+            cursor.reader.use_cache();
+        }
+        Ok(Some(cursor))
     }
 }
 
@@ -404,12 +428,8 @@ impl StripeCursor {
         let dead = tombstone_cache::of_stripe(store, &stripe.meta, snapshot.for_metadata());
         let range = slice.of(stripe.footer().vector_count());
         let count = range.len();
-        let mut vectors = Vec::new();
-        for vector in range {
-            if filter.wants_vector(store, &stripe, vector)? {
-                vectors.push(vector as u32);
-            }
-        }
+        let mut vectors = Vec::from_iter(range.map(|vector| vector as u32));
+        filter.narrow_vectors(store, &stripe, &mut vectors)?;
         let skipped = (count - vectors.len()) as u64;
         filter.note_vectors(0, skipped);
         counters::add(Counter::VectorsSkipped, skipped);

@@ -98,6 +98,11 @@ impl RowReader {
         }
     }
 
+    /// Goes through the session's cache from now on.
+    pub fn use_cache(&mut self) {
+        self.keep = CachePolicy::InSession;
+    }
+
     /// Returns NULL for unreadable columns from now on, and collects the errors.
     pub fn leniently(mut self) -> Self {
         self.damage = Some(Vec::new());

@@ -1,6 +1,7 @@
 //! Batches of a columnar scan.
 
 pub mod nearest;
+pub mod runs;
 
 use super::node::State;
 use crate::columnar::read::cursor::{Part, RowSink};
@@ -17,7 +18,9 @@ use crate::pg::pg_sys::TableScanDesc;
 use nearest::{DistanceCall, Pruner, SharedSearch};
 use orochi_encoding::Selection;
 use orochi_kernels::batch::{Column, Kind, column_of};
+use runs::RunCollapser;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 
 /// The compiled filter and projection of a scan.
 pub struct Batches {
@@ -34,6 +37,8 @@ pub struct Batches {
     pruner: Option<Pruner>,
     /// Rows that passed the conditions but whose output did not fit into the last batch, with their input columns.
     overflow: Option<(Selection, Vec<Option<Rc<Column>>>)>,
+    /// The part at which the scan stands, if a batch of collapsed runs had to precede it.
+    deferred: Option<Part>,
 }
 
 impl Batches {
@@ -61,6 +66,7 @@ impl Batches {
             placeholder,
             pruner,
             overflow: None,
+            deferred: None,
         })
     }
 
@@ -68,6 +74,25 @@ impl Batches {
     pub fn restart(&mut self) {
         self.program.restart();
         self.overflow = None;
+        self.deferred = None;
+    }
+
+    /// Advances to the next part that the collapser does not absorb.
+    fn next_part(
+        &mut self,
+        scan: &mut TableScan,
+        mut collapser: Option<&mut RunCollapser>,
+    ) -> Result<Part, OrochiError> {
+        loop {
+            let part = self.deferred.take().map_or_else(|| scan.next_part(), Ok)?;
+            let (Some(collapser), Part::Vector { rows, len, decided: true }) = (&mut collapser, part) else {
+                return Ok(part);
+            };
+            let is_whole = rows.count() == len && self.conditions.iter().all(|(_, known)| known.is_some());
+            if !is_whole || !collapser.add(len, |column| scan.part_column(column))? {
+                return Ok(part);
+            }
+        }
     }
 
     /// The output for as many of the input's rows as fit into a batch.
@@ -186,8 +211,14 @@ pub fn next(state: &mut State, wanted: &dyn Fn(usize) -> bool) -> Result<Option<
     loop {
         batches.program.release_batch();
         Contexts(node).reset_batch();
+        let mut collapser = state.collapser.as_deref_mut().filter(|_| state.runtime_filters.is_empty());
         // SAFETY: `prepare` has opened the columnar scan.
-        let part = unsafe { TableScan::from_raw(desc).next_part()? };
+        let part = batches.next_part(unsafe { TableScan::from_raw(desc) }, collapser.as_deref_mut())?;
+        if let Some((batch, vectors)) = collapser.map_or(Ok(None), RunCollapser::flush)? {
+            batches.deferred = Some(part);
+            state.filter.0.borrow().counts().vectors_collapsed.fetch_add(vectors, Ordering::Relaxed);
+            return Ok(Some(batch));
+        }
         let columns = vec![None; batches.kinds.len()];
         let rows = Selection::none();
         let mut input = TableInput { scan: desc, desc: table, kinds: &kinds, columns, len: 0, rows };

@@ -30,6 +30,9 @@ pub fn explain(state: &node::State, node: CustomNode, out: NodeExplain) {
             show_count(c"Stripes Summarized", &counts.stripes_summarized);
         }
         show_count(c"Vectors Read", &counts.vectors_read);
+        if counts.vectors_collapsed.load(Ordering::Relaxed) > 0 {
+            show_count(c"Vectors Collapsed", &counts.vectors_collapsed);
+        }
         show_count(c"Vectors Skipped", &counts.vectors_skipped);
         show_count(c"Rows Skipped", &counts.rows_skipped);
         filter.flush_usage();

@@ -1,10 +1,13 @@
 //! Column lineage: traces a node's input column to its scan, so that filters can be pushed down.
 
 pub use super::batches::nearest::{NearestSearch, SharedSearch};
+pub use super::batches::runs::Role;
+use super::batches::runs::{Output, RunCollapser};
 use super::node::ColumnarScan;
 use super::zone_filter::{Condition, Owner, SharedFilter};
 use crate::execution::append_input;
 use crate::execution::batch_node::{Keys, VectorNode};
+use crate::execution::expression::kind_of;
 use crate::execution::subquery_scan::Passthrough;
 use crate::pg::executor::ExecNode;
 use crate::pg::memory::stack;
@@ -41,6 +44,22 @@ pub fn for_each_source(
         let keys = keys.map(|keys| Keys { is_aggregated: keys.is_aggregated || node.kind().aggregates, ..keys });
         for_each_source(child, column, keys, visit);
     }
+}
+
+/// Lets a scan, or the scans of an Append, [collapse runs](super::batches::runs) if they output plain columns with these roles.
+pub fn collapse_runs(node: ExecNode, roles: &[Role]) {
+    stack::check_depth();
+    if let Some(append) = append_input::append(node) {
+        return append.members().for_each(|member| collapse_runs(member, roles));
+    }
+    let (Some(scan), plan) = (ColumnarScan::of(node), node.plan()) else { return };
+    let outputs = nodes!(plan.targetlist).values().enumerate().map(|(number, value)| {
+        value.as_var().filter(|var| var.varno == scan.index())?;
+        Some(Output { column: column_of(value)?, kind: kind_of(value.result_type())?, role: *roles.get(number)? })
+    });
+    let collapser = outputs.collect::<Option<_>>().map(RunCollapser::new).map(Box::new);
+    // SAFETY: the scan is a descendant of the calling node, so it is not running.
+    unsafe { scan.state() }.collapser = collapser;
 }
 
 /// The index of the column, from 0, if the expression is a plain Var.

@@ -3,6 +3,7 @@
 //! It wraps the access method's scan with a filter, and returns rows to PostgreSQL's nodes or [batches](super::batches)
 //! to vectorized ones.
 
+use super::batches::runs::RunCollapser;
 use super::batches::{self, Batches};
 use super::chunk_prefetch::Sibling;
 use super::predicate::{Finder, Predicate};
@@ -146,6 +147,8 @@ pub struct State {
     positions: Option<Box<[Option<u16>]>>,
     /// Compiled when the first batch is requested.
     pub batches: Option<Batches>,
+    /// Set by a parent aggregation that ignores duplicates.
+    pub collapser: Option<Box<RunCollapser>>,
     /// Keys of joins above, which batches are narrowed down by.
     pub runtime_filters: Vec<RuntimeFilter>,
     /// Rows that these took out, for EXPLAIN.
@@ -172,6 +175,7 @@ impl State {
             current: false,
             finished: false,
             batches: None,
+            collapser: None,
             runtime_filters: Vec::new(),
             filtered_out: 0,
             sibling: None,

@@ -45,15 +45,14 @@ impl Condition {
         Ok(directory.entries().get(vector).is_none_or(|entry| self.entry_may_pass(entry)))
     }
 
-    /// Clears the flags of the vectors in which no row can pass.
-    fn narrow_vectors(&self, store: &Store, stripe: &OpenStripe, vectors: &mut [bool]) -> Result<(), OrochiError> {
+    /// Removes the vectors in which no row can pass.
+    fn narrow_vectors(&self, store: &Store, stripe: &OpenStripe, vectors: &mut Vec<u32>) -> Result<(), OrochiError> {
         if self.is_hopeless() {
-            vectors.fill(false);
-        } else if self.comparable(stripe).is_some() {
+            vectors.clear();
+        } else if !vectors.is_empty() && self.comparable(stripe).is_some() {
             let directory = stripe.directory(store, self.column)?;
-            for (wanted, entry) in vectors.iter_mut().zip(directory.entries()) {
-                *wanted = *wanted && self.entry_may_pass(entry);
-            }
+            let entries = directory.entries();
+            vectors.retain(|vector| entries.get(*vector as usize).is_none_or(|entry| self.entry_may_pass(entry)));
         }
         Ok(())
     }
@@ -144,9 +143,9 @@ pub fn vectors_that_can_pass(
     store: &Store,
     stripe: &OpenStripe,
 ) -> Result<usize, OrochiError> {
-    let mut vectors = vec![true; stripe.footer().vector_count()];
+    let mut vectors = Vec::from_iter(0..stripe.footer().vector_count() as u32);
     conditions.iter().try_for_each(|condition| condition.narrow_vectors(store, stripe, &mut vectors))?;
-    Ok(vectors.into_iter().filter(|wanted| *wanted).count())
+    Ok(vectors.len())
 }
 
 /// False if Bloom filters deny the stripe all values that would do for some condition.
@@ -177,6 +176,8 @@ pub struct Counts {
     pub stripes_summarized: AtomicU64,
     /// Vectors read.
     pub vectors_read: AtomicU64,
+    /// Those of them whose runs of equal keys were collapsed.
+    pub vectors_collapsed: AtomicU64,
     /// Vectors skipped, in stripes that were read.
     pub vectors_skipped: AtomicU64,
     /// Rows skipped, in vectors that were read.
@@ -193,6 +194,7 @@ impl Counts {
             (&self.stripes_denied, &other.stripes_denied),
             (&self.stripes_summarized, &other.stripes_summarized),
             (&self.vectors_read, &other.vectors_read),
+            (&self.vectors_collapsed, &other.vectors_collapsed),
             (&self.vectors_skipped, &other.vectors_skipped),
             (&self.rows_skipped, &other.rows_skipped),
         ];
@@ -311,8 +313,9 @@ impl ZoneFilter {
         self.keys.push((column, keys));
     }
 
-    /// False if no row of the stripe, or of one vector of it, can have the keys of all joins.
-    fn can_have_keys(&self, store: &Store, stripe: &OpenStripe, vector: Option<usize>) -> Result<bool, OrochiError> {
+    /// The current key ranges of joins, as conditions.
+    fn key_ranges(&self) -> Vec<Condition> {
+        let mut conditions = Vec::new();
         for (column, keys) in &self.keys {
             let Some(bounds) = keys.borrow().as_ref().map(KeyFilter::bounds) else { continue };
             let (order, key) = (Order::Signed, |word: i64| {
@@ -323,13 +326,26 @@ impl ZoneFilter {
                 Some((Some(low), Some(high))) => Test::Between(low, high),
                 Some(_) => continue,
             };
-            let condition =
-                Condition { column: *column, order, test, exact: false, or_null: false, hashes: Vec::new() };
-            if !condition.can_pass(store, stripe, vector)? {
-                return Ok(false);
-            }
+            conditions.push(Condition {
+                column: *column,
+                order,
+                test,
+                exact: false,
+                or_null: false,
+                hashes: Vec::new(),
+            });
         }
-        Ok(true)
+        conditions
+    }
+
+    /// False if the zone maps rule out the whole stripe.
+    fn can_pass(&self, store: &Store, stripe: &OpenStripe) -> Result<bool, OrochiError> {
+        all_can_pass(self.all().chain(&self.key_ranges()), store, stripe, None)
+    }
+
+    /// Removes the vectors that the zone maps rule out.
+    fn narrow_vectors(&self, store: &Store, stripe: &OpenStripe, vectors: &mut Vec<u32>) -> Result<(), OrochiError> {
+        self.all().chain(&self.key_ranges()).try_for_each(|condition| condition.narrow_vectors(store, stripe, vectors))
     }
 
     /// Summarizes unfiltered stripes from now on instead of reading them. Returns the previous summary.
@@ -382,8 +398,7 @@ impl Filter for SharedFilter {
         filter.ahead.clear();
         stripe.charge_to(&filter.usage);
         let counts = filter.counts();
-        let mut wanted =
-            all_can_pass(filter.all(), store, stripe, None)? && filter.can_have_keys(store, stripe, None)?;
+        let mut wanted = filter.can_pass(store, stripe)?;
         if wanted && !all_can_have(filter.all(), store, stripe)? {
             counts.stripes_denied.fetch_add(1, Ordering::Relaxed);
             wanted = false;
@@ -411,33 +426,29 @@ impl Filter for SharedFilter {
     fn wants_slice(&mut self, store: &Store, stripe: &OpenStripe) -> Result<bool, OrochiError> {
         let mut filter = self.0.borrow_mut();
         filter.ahead.clear();
-        Ok(all_can_pass(filter.all(), store, stripe, None)?
-            && filter.can_have_keys(store, stripe, None)?
-            && all_can_have(filter.all(), store, stripe)?)
+        Ok(filter.can_pass(store, stripe)? && all_can_have(filter.all(), store, stripe)?)
     }
 
-    fn wants_vector(&mut self, store: &Store, stripe: &OpenStripe, vector: usize) -> Result<bool, OrochiError> {
+    fn narrow_vectors(
+        &mut self,
+        store: &Store,
+        stripe: &OpenStripe,
+        vectors: &mut Vec<u32>,
+    ) -> Result<(), OrochiError> {
         let mut filter = self.0.borrow_mut();
-        let wanted = all_can_pass(filter.all(), store, stripe, Some(vector))?
-            && filter.can_have_keys(store, stripe, Some(vector))?;
-        if wanted {
-            filter.ahead.push_back(vector);
-        }
-        Ok(wanted)
+        filter.narrow_vectors(store, stripe, vectors)?;
+        filter.ahead.extend(vectors.iter().map(|vector| *vector as usize));
+        Ok(())
     }
 
     fn predict(&self, store: &Store, stripe: &OpenStripe) -> Result<Vec<u32>, OrochiError> {
         let filter = self.0.borrow();
         stripe.charge_to(&filter.usage);
-        let can_pass = |vector| -> Result<bool, OrochiError> {
-            Ok(all_can_pass(filter.all(), store, stripe, vector)? && filter.can_have_keys(store, stripe, vector)?)
-        };
         let may_be_summarized = filter.summary.is_some() && filter.all().next().is_none() && !stripe.has_deleted();
         let mut vectors = Vec::new();
-        if !may_be_summarized && can_pass(None)? && all_can_have(filter.all(), store, stripe)? {
-            for vector in 0..stripe.footer().vector_count() {
-                vectors.extend(can_pass(Some(vector))?.then_some(vector as u32));
-            }
+        if !may_be_summarized && filter.can_pass(store, stripe)? && all_can_have(filter.all(), store, stripe)? {
+            vectors.extend(0..stripe.footer().vector_count() as u32);
+            filter.narrow_vectors(store, stripe, &mut vectors)?;
         }
         Ok(vectors)
     }

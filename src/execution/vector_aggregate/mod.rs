@@ -35,6 +35,7 @@ mod partitions;
 mod plan;
 pub mod planning;
 mod resources;
+mod runs;
 mod server;
 mod shape;
 mod spill;

@@ -6,7 +6,7 @@ use super::output::RowOutput;
 use super::parallel::Phases;
 use super::plan::Mode;
 use super::state::State;
-use super::{fallback, metadata, planning};
+use super::{fallback, metadata, planning, runs};
 use crate::execution::batch_node::{Batch, BatchNode, Keys, Producer, state_of};
 use crate::execution::batch_source::Source;
 use crate::execution::callbacks::{self, Callbacks};
@@ -124,6 +124,7 @@ impl State {
             self.add_empty_groups()?;
             let mut source = Source::new(self.child, self.kinds[..self.child_columns].to_vec(), self.batches);
             let request = if self.mode == Mode::Final { None } else { metadata::request(node, self) };
+            runs::request(node, self);
             while let Some(batch) = source.next()? {
                 self.resources.contexts.in_batch(|| self.add(&batch))?;
             }

@@ -7,6 +7,7 @@ mod decimals;
 mod floats;
 mod integers;
 pub(crate) mod mixed_scales;
+pub mod runs;
 mod take;
 mod vector;
 mod words;
