@@ -37,7 +37,7 @@ DATASETS = {"real": (60_000, None, "2GB"), "wide": (20_000, 1536, "2GB"), "large
 PASSES, SLOW_PASS_SECONDS = 3, 1.0
 INSERT_BATCHES = 5
 BTREE_TURNS = 15
-#: The sides take turns at a search for this long, and the median counts, because the machine's speed drifts.
+#: The sides take turns at a search for this long, and their total times count, because the machine's speed drifts.
 SEARCH_SECONDS = settings.size(0, 90)
 
 
@@ -114,15 +114,24 @@ class Benchmark:
         self.report(f"{kind} build, seconds", [side.build(f"items_{kind}", self.index_sql(kind)) for side in self.both], (0.5, 0.8))
         self.report(f"{kind} size, MB", [side.scalar(f"SELECT pg_relation_size('items_{kind}')") / 2**20 for side in self.both], (0.5, 0.8))
 
+    def remeasure(self, kind: str) -> None:
+        """Replaces the rates of both curves. The sides alternate after each pass over the queries."""
+        setting, values = SWEEPS[kind]
+        rates: dict[tuple[engine.Engine, int], list[float]] = {
+            (side, step): [] for step in range(len(values)) for side in self.both if step < len(self.curves[side.name, kind])}
+        deadline = time.monotonic() + SEARCH_SECONDS
+        while time.monotonic() < deadline:
+            for (side, step), own in rates.items():
+                side.run(f"SET {setting} = {values[step]}")
+                own.append(side.search(nearest_sql(), self.dataset.held_out[:self.queries])[0])
+                curve = self.curves[side.name, kind]
+                curve[step] = curves.Point(curve[step].recall, statistics.harmonic_mean(own))
+
     def search(self, kind: str) -> None:
         self.run("SET enable_seqscan = off")
-        deadline = time.monotonic() + SEARCH_SECONDS
-        turns: list[list[list[curves.Point]]] = []
-        while not turns or time.monotonic() < deadline:
-            turns.append([self.sweep(side, kind, 0.99) for side in self.both])
-        for side, own in zip(self.both, zip(*turns, strict=True), strict=True):
-            self.curves[side.name, kind] = [curves.Point(points[0].recall, statistics.median(point.rate for point in points))
-                                            for points in zip(*own, strict=True)]
+        for side in self.both:
+            self.curves[side.name, kind] = self.sweep(side, kind, 0.99)
+        self.remeasure(kind)
         self.run("RESET ALL")
         limits = {("hnsw", 0.95): self.hnsw_limits, ("hnsw", 0.99): (3, 2), ("ivfflat", 0.95): (5, 3)}
         for recall in (0.95, 0.99):

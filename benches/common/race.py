@@ -3,6 +3,7 @@
 import argparse
 import json
 import math
+import statistics
 import sys
 import time
 from dataclasses import dataclass, replace
@@ -83,7 +84,7 @@ def ratio(ours, other):
 def geometric_mean(values):
     """Of positive numbers; None is left out."""
     values = [value for value in values if value is not None]
-    return math.exp(sum(math.log(value) for value in values) / len(values)) if values else math.nan
+    return statistics.geometric_mean(values) if values else math.nan
 
 
 class Race:
