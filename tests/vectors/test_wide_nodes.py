@@ -90,3 +90,14 @@ def test_signatures_when_pages_are_evicted(make_server):
         assert mean_recall(db, "<=>") >= 0.9
         ok(db, f"CREATE TEMP TABLE items AS TABLE items; {INDEX('vector_cosine')}")
         assert ok(db, query) == first
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("dimensions", [24, 40])
+@pytest.mark.parametrize("order", ["before", "after"])
+def test_largest_inner_products_in_separate_clusters(db, order, dimensions):
+    """One large feature separates five clusters. The queries ignore it, so each cluster has some of their results."""
+    features = f"ARRAY(SELECT abs(hashint4(id * 64 + d) / 2e8::float8) * 0.83 ^ d FROM generate_series(2, {dimensions}) d)"
+    value = f"CASE WHEN id > 20 THEN id % 5 * 1e4::float8 ELSE 0 END || {features}"
+    load(db, f"vector({dimensions})", value, 3000, "CREATE INDEX near ON items USING hnsw (v vector_ip_ops)", order)
+    assert mean_recall(db, "<#>", queries=20) >= 0.95

@@ -11,6 +11,7 @@ use std::collections::BinaryHeap;
 const LOOKAHEAD: f32 = 0.06;
 /// Its width grows by at most this factor.
 const MAX_GROWTH: usize = 4;
+const MAX_DESCENT_WIDTH: usize = 512;
 /// Screened nodes that are read together, so that their cache misses overlap.
 const READ_BATCH: usize = 4;
 const INITIAL_CAPACITY: usize = 512;
@@ -67,7 +68,14 @@ impl Beam {
         // The largest inner products can lie in regions that are far apart, so such a search starts from more nodes.
         let is_scattered = graph.codec().metric() == Metric::InnerProduct;
         let mut beam = Self::new([]);
-        let descent = beam.descend(graph, target, entry, if is_scattered { MAX_GROWTH * width } else { width });
+        let starts = descent_width(if is_scattered { MAX_GROWTH * width } else { width });
+        // Unless vectors are normalized, poor nodes can separate those regions, and only a wide descent crosses them.
+        let is_wide = is_scattered && graph.codec().may_vary_in_norm(&graph.codes(&[entry.0]));
+        let upper_width = if is_wide { (MAX_GROWTH * width).min(MAX_DESCENT_WIDTH) } else { starts };
+        let mut descent = beam.descend(graph, target, entry, upper_width);
+        if is_wide {
+            descent.layers.iter_mut().for_each(|nearest| nearest.truncate(starts));
+        }
         beam.restart(descent.entries(graph, 0));
         if is_scattered {
             let mut around: Vec<Id> = beam.fresh.iter().flat_map(|id| graph.links(*id)).collect();
@@ -91,8 +99,6 @@ impl Beam {
 
     fn descend(&mut self, graph: &impl Graph, target: &impl Target, entry: Entry, width: usize) -> Descent {
         let mut descent = Descent { entry, layers: vec![Vec::new(); usize::from(entry.1) + 1] };
-        // A purely greedy descent often ends in the wrong one of several clusters.
-        let width = (width / 8).clamp(2, 32);
         for level in (1..=entry.1).rev() {
             self.restart(descent.entries(graph, level));
             descent.layers[usize::from(level)] = self.next_round(graph, target, width);
@@ -293,7 +299,12 @@ impl Screened {
 
 /// Searches the upper layers on behalf of a search of the given width.
 pub fn descend(graph: &impl Graph, target: &impl Target, entry: Entry, width: usize) -> Descent {
-    Beam::new([]).descend(graph, target, entry, width)
+    Beam::new([]).descend(graph, target, entry, descent_width(width))
+}
+
+/// A purely greedy descent often ends in the wrong one of several clusters.
+fn descent_width(width: usize) -> usize {
+    (width / 8).clamp(2, 32)
 }
 
 /// The nearest nodes of each upper layer.

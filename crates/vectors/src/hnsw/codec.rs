@@ -97,6 +97,16 @@ impl Codec {
         }
     }
 
+    /// For inner products: whether a sample code suggests dense vectors that are not normalized.
+    pub fn may_vary_in_norm(&self, code: &[u8]) -> bool {
+        let norm_squared = match self {
+            Self::Exact(space) => -f64::from(space.part(code, code)),
+            Self::Quantized { .. } => quantizer::norm_squared(code),
+            Self::Sparse { .. } => return false,
+        };
+        !(0.98..1.02).contains(&norm_squared)
+    }
+
     /// Whether a key has more elements than a sparse code.
     pub fn truncates(&self, key: &[u8]) -> bool {
         let Self::Sparse { capacity, .. } = self else { return false };
