@@ -75,7 +75,8 @@ def test_partitions_of_both_kinds(session):
 
 
 def test_repeated_lookups_follow_changes(session):
-    for statement in ("SELECT", "DELETE FROM $t WHERE id = 5010", "UPDATE $t SET n = -n WHERE id = 5020", "ALTER TABLE $t ALTER x4 TYPE int8", "VACUUM FULL $t"):
+    for statement in ("SELECT", "DELETE FROM $t WHERE id = 5010", "UPDATE $t SET n = -n WHERE id = 5020", "ALTER TABLE $t ALTER x4 TYPE int8",
+                      "VACUUM FULL $t"):
         change(session, statement)
         for columns in ("*", "sum(n), sum(x2), min(host), max(x4)", "n, host"):
             for first in (5000, 5100):
