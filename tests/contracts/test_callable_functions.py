@@ -125,6 +125,12 @@ def calls(functions, most, seed):
             yield f"CALL {call}" if kind == "p" else f"SELECT {call}" + " FROM generate_series(1, 3)" * (kind == "a")
 
 
+def is_builtin_error(session, call, error):
+    """Whether a replacement for one of PostgreSQL's functions fails exactly as the original does."""
+    original = call.replace("SELECT orochi_internal.", "SELECT pg_catalog.", 1)
+    return original != call and perform(session, original).error == error
+
+
 @pytest.mark.slow
 def test_whatever_is_passed(db, stranger):
     """An unprivileged role calls every function with edge-case arguments, and gets no internal error."""
@@ -133,7 +139,7 @@ def test_whatever_is_passed(db, stranger):
     faults = []
     for call in calls(ok(db, FUNCTIONS), settings.size(40, 2000), settings.SEED):
         outcome = perform(stranger, call)
-        if outcome.error and outcome.error[0][:2] in ("XX", "58", "57"):
+        if outcome.error and outcome.error[0][:2] in ("XX", "58", "57") and not is_builtin_error(stranger, call, outcome.error):
             faults.append((call[:300], outcome))
     assert not faults, "\n".join(f"{call}: {outcome}" for call, outcome in faults[:20])
     assert ok(db, EVERYTHING) == before

@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from harness import machines, monitoring, pipelines, process, settings
+from harness import machines, mirrors, monitoring, pipelines, process, settings
 from harness.broker import Broker
 from harness.monitoring import ROOT
 from harness.server import Server
@@ -35,6 +35,20 @@ def check_pipeline_lag(server):
             wait_for(server, "pipeline_failing", [1], pipeline=source)
             wait_for(server, gauge, [lag], pipeline=source)
             ok(session, f"SELECT orochi.stop_pipeline({number})")
+
+
+@contextlib.contextmanager
+def running_mirror(installation, server):
+    source = mirrors.source_server(installation)
+    try:
+        pair = mirrors.Pair(source, "postgres", server, server.scalar("SELECT current_database()"))
+        pair.there("CREATE TABLE mirrored (id int PRIMARY KEY); INSERT INTO mirrored VALUES (1), (2)")
+        pair.create()
+        wait_for(server, "mirror_copied_rows", [2], mirror="m")
+        yield
+        pair.call("drop_mirror")
+    finally:
+        source.destroy()
 
 
 def check_names(server):
@@ -80,7 +94,8 @@ def test_cluster(installation, copies):
                               "tiers": "public.readings hot 2", "compression": "public.readings warm"}.items():
             assert text in sections[section]
         check_pipeline_lag(first)
-        check_names(first)
+        with running_mirror(installation, first):
+            check_names(first)
         check_replication_lag(first, standby, second)
 
         third.crash()
