@@ -411,7 +411,7 @@ END $$;
 
 -- Policies by the creation time of chunks.
 CREATE FUNCTION orochi_internal.age_option(action text, config jsonb) RETURNS text
-    LANGUAGE sql IMMUTABLE
+    LANGUAGE sql IMMUTABLE PARALLEL SAFE
     RETURN action || CASE WHEN config ? (action || '_created_before') AND NOT config ? (action || '_after') THEN '_created_before' ELSE '_after' END;
 
 CREATE OR REPLACE FUNCTION orochi_internal.age_problem(option text, age jsonb) RETURNS text

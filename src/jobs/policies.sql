@@ -53,7 +53,7 @@ END $$;
 
 -- The key of a config that has the age at which to `drop` or `compress` chunks: since the end of their range, or since their creation.
 CREATE FUNCTION orochi_internal.age_option(action text, config jsonb) RETURNS text
-    LANGUAGE sql IMMUTABLE
+    LANGUAGE sql IMMUTABLE PARALLEL SAFE
     RETURN action || CASE WHEN config ? (action || '_created_before') AND NOT config ? (action || '_after') THEN '_created_before' ELSE '_after' END;
 
 -- The hypertable that the config of a policy names, or has the OID of; NULL if it is gone.

@@ -80,6 +80,13 @@ def load(session, source=SOURCE, options="stripe_row_limit => 25000"):
     assert ok(session, "SELECT count(*) FROM pg_statistic WHERE starelid = 'c_t'::regclass") == [("0",)]
 
 
+@pytest.mark.parametrize("definition", ["STATISTICS s ON (a % 3000) FROM t", "INDEX ON t ((a % 3000))"], ids=["statistics", "index"])
+def test_expression_statistics_count_groups(session, definition):
+    ok(session, f"CREATE TABLE t USING columnar AS SELECT generate_series(1, 9000) a; CREATE {definition}; ANALYZE t")
+    top = plan(session, "SELECT a % 3000, count(*) FROM t GROUP BY 1")
+    assert (top["Custom Plan Provider"], top["Plan Rows"]) == ("VectorAggregate", 3000)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("limit", [1000, 25000, 1000000])
 def test_estimates(session, limit):

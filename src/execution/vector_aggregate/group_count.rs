@@ -1,8 +1,9 @@
 //! Estimates the number of groups. PostgreSQL assumes that a truncated timestamp has as many distinct values as the
-//! original, and likewise for any other expression.
+//! original, and likewise for any other expression without statistics of its own.
 
 use crate::execution::expression::{interval_length, is_date_bin};
 use crate::execution::ranks::span;
+use crate::pg::catalog::statistic;
 use crate::pg::node::{NodeRef, Planner, nodes};
 use crate::pg::pg_sys::{self, NodeTag};
 
@@ -16,10 +17,12 @@ pub fn group_count(root: Planner, groups: &[NodeRef], rows: f64) -> f64 {
     let estimate = |groups: &[NodeRef]| root.group_count(groups, rows);
     let (mut known, mut derived, mut others) = (1.0, Vec::new(), Vec::new());
     for group in groups {
-        match rounded_values(root, *group) {
-            Some(values) => known *= values,
-            None if is_derived(*group) => derived.push(*group),
-            None => others.push(*group),
+        if !is_derived(*group) || statistic::exist_for(root, *group) {
+            others.push(*group);
+        } else if let Some(values) = rounded_values(root, *group) {
+            known *= values;
+        } else {
+            derived.push(*group);
         }
     }
     let expected = estimate(groups);

@@ -1,6 +1,7 @@
 //! In-memory `pg_statistic` tuples, and the privilege checks for using them.
 
 use crate::pg::ffi::unguarded;
+use crate::pg::node::{NodeRef, Planner};
 use crate::pg::pg_sys;
 use crate::pg::pg_sys::{Datum, Oid};
 
@@ -292,6 +293,12 @@ pub unsafe fn distinct_values(root: *mut pg_sys::PlannerInfo, expression: *mut p
         release(&variable);
         (count.max(1.0), !is_default)
     }
+}
+
+/// Whether a column has statistics, or an expression has its own from CREATE STATISTICS or an index.
+pub fn exist_for(root: Planner, expression: NodeRef) -> bool {
+    // SAFETY: reads the trees of two handles, and raises an error for a column that the query does not have.
+    unsafe { examine(root.raw(), expression.raw(), |_| ()) }.is_some()
 }
 
 /// Passes a column's row of pg_statistic to `inspect`, if there is one.
