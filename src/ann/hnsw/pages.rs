@@ -12,7 +12,7 @@ use orochi_vectors::space::{Metric, Space, is_sparse};
 use std::borrow::Cow;
 use std::ops::Range;
 
-/// Copying a longer code costs more than pinning and locking its page.
+/// An estimate of the code length above which copying costs more than pinning and locking the page.
 const MAX_PEEKED_WORDS: usize = 104;
 
 /// An open index.

@@ -95,8 +95,8 @@ pub fn survives_deparsing(query: Ref<Query>) -> bool {
             && level.entries().all(|entry| {
                 !entry.security_barrier
                     && entry.kind() != EntryKind::NamedTuplestore
-// In the action of a rule. The deparser would omit the tables that it refers to.
-&& (entry.kind() != EntryKind::Values || !entry.lateral)
+                    // In the action of a rule. The deparser would omit the tables that it refers to.
+                    && (entry.kind() != EntryKind::Values || !entry.lateral)
                     && !(has_whole_rows && has_duplicate_names(entry))
             })
     })

@@ -23,8 +23,8 @@ pub fn is_supported(column: NodeRef) -> bool {
     shippable::is_transferable(kind)
         && !catalog::contains_oid_alias(kind)
         && !catalog::type_contains(kind, &catalog::TYPES_WITHOUT_INPUT)
-// It names roles, which may exist on one node only.
-&& !catalog::type_contains(kind, &[BuiltinType::AclItem.oid()])
+        // It names roles, which may exist on one node only.
+        && !catalog::type_contains(kind, &[BuiltinType::AclItem.oid()])
         && collation.is_invalid() == catalog::type_collation(kind).is_invalid()
         && shippable::is_on_all_nodes(Catalog::Collation.object(collation))
 }

@@ -72,11 +72,10 @@ impl Sibling {
     pub unsafe fn prefetch_following(&self) -> Result<(), OrochiError> {
         let Self(chunks, position) = self;
         let following = position + 1..chunks.scans.len();
-        // SAFETY: only this scan is running, and the others come later in the Append.
-        chunks
-            .lookahead
-            .borrow_mut()
-            .advance(following, |next, budget| prefetch(unsafe { chunks.scans[next].state() }, budget))
+        chunks.lookahead.borrow_mut().advance(following, |next, budget| {
+            // SAFETY: only this scan is running, and the others come later in the Append.
+            prefetch(unsafe { chunks.scans[next].state() }, budget)
+        })
     }
 }
 

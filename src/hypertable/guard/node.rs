@@ -129,9 +129,9 @@ pub unsafe extern "C-unwind" fn bind(query: *mut QueryDesc) {
 fn is_unobserved(statement: Ref<ModifyTableState>) -> bool {
     let plan = statement.exec_node().executor().statement();
     Command::of(statement.operation) == Command::Insert
-// A plan has an invalidation item for each user-defined function.
-&& plan.is_some_and(|plan| plan.invalItems.is_null() && !plan.hasModifyingCTE && !plan.hasReturning)
-&& !statement.root_target().open_table().has_before_row_triggers()
+        // A plan has an invalidation item for each user-defined function.
+        && plan.is_some_and(|plan| plan.invalItems.is_null() && !plan.hasModifyingCTE && !plan.hasReturning)
+        && !statement.root_target().open_table().has_before_row_triggers()
 }
 
 /// The guard that is bound to the statement. During an EvalPlanQual recheck, `node` is an unbound copy of it.

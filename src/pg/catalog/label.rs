@@ -75,9 +75,8 @@ pub fn before_statement(statement: Ref<pg_sys::SecLabelStmt>) {
             && named == *name
         {
             // SAFETY: the name and the function live as long as the process.
-            provider
-                .installed
-                .call_once(|| unsafe { pg_sys::register_label_provider(name.as_ptr(), Some(provider.hook)) });
+            let register = || unsafe { pg_sys::register_label_provider(name.as_ptr(), Some(provider.hook)) };
+            provider.installed.call_once(register);
         }
     }
 }

@@ -85,9 +85,10 @@ impl Planner {
     pub fn has_contradictory_quals(self, rel: PlannerRel) -> bool {
         let entry = self.entry(rel).raw();
         // A member of a UNION ALL does not keep the conditions that excluded it.
-        if let Some(link) = self.append_link(rel) && let Some(parent) = self.rel_at(link.parent_relid.cast_signed())
-// SAFETY: the parent, the entry and the link are those of the relation.
-&& !unsafe { externs::apply_child_basequals(self.raw(), parent.raw(), rel.raw(), entry, link.raw()) }
+        if let Some(link) = self.append_link(rel)
+            && let Some(parent) = self.rel_at(link.parent_relid.cast_signed())
+            // SAFETY: the parent, the entry and the link are those of the relation.
+            && !unsafe { externs::apply_child_basequals(self.raw(), parent.raw(), rel.raw(), entry, link.raw()) }
         {
             return true;
         }

@@ -52,11 +52,10 @@ pub unsafe fn reads(query: *mut QueryDesc) -> Result<Reads, OrochiError> {
 }
 
 fn add_scan(reads: &mut Reads, remote: &RemoteQuery, query: Ref<QueryDesc>, map: &ClusterMap) {
-    // SAFETY: the filter needs only the statement's parameters, and its value is used before its memory is freed.
-    let shards = remote
-        .key_filter
-        .filter(is_known_at_start)
-        .map_or(Shards::All, |filter| unsafe { with_value(filter.value, query, |value| remote.shards(value, map)) });
+    let shards = remote.key_filter.filter(is_known_at_start).map_or(Shards::All, |filter| {
+        // SAFETY: the filter needs only the statement's parameters, and its value is used before its memory is freed.
+        unsafe { with_value(filter.value, query, |value| remote.shards(value, map)) }
+    });
     let mut nodes = shards.nodes(map, &remote.group);
     reads.here |= nodes.remove(&map.me);
     if !nodes.is_empty() {

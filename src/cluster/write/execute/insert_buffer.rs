@@ -44,11 +44,10 @@ impl InsertBuffer {
         let first = if self.is_json { b'[' } else { b'{' };
         array.push(if array.is_empty() { first } else { b',' });
         let texts = self.columns.iter_mut().map(|(position, encoder)| {
-            // SAFETY: the encoder is for the column's type, and the text is copied before its memory is reset.
-            let text = encoder
-                .as_mut()
-                .zip(row.value(*position))
-                .map(|(encoder, value)| self.scratch.run(|| unsafe { encoder.encode(value) }));
+            let text = encoder.as_mut().zip(row.value(*position)).map(|(encoder, value)| {
+                // SAFETY: the encoder is for the column's type, and the text is copied before its memory is reset.
+                self.scratch.run(|| unsafe { encoder.encode(value) })
+            });
             (*position + 1, text)
         });
         if self.is_json {

@@ -55,10 +55,10 @@ pub unsafe extern "C-unwind" fn take(query: *mut Query, text: *const c_char) -> 
             return NodeList::of_lists([NodeList::EMPTY]).raw();
         }
         // User triggers can run in the same security context, but hardly spell their operators as these queries do.
-        // SAFETY: `text` is checked for null, and the planner's source text is terminated.
         let is_cascade = backend::in_foreign_key_query()
             && query.command() != Command::Insert
             && !text.is_null()
+            // SAFETY: `text` is checked for null, and the planner's source text is terminated.
             && unsafe { CStr::from_ptr(text) }.to_string_lossy().contains(" OPERATOR(");
         let inner = items!(query.cteList, CommonTableExpr).map(ctes::query_of).filter(|inner| modifies(*inner));
         let plans: Vec<_> =

@@ -10,7 +10,7 @@ use orochi_encoding::{Nulls, Selection, Vector};
 use orochi_kernels::batch::{Kind, MAX_ROWS, runs};
 use std::rc::Rc;
 
-/// A vector with more runs is aggregated faster as it is.
+/// An estimate of the number of runs above which a vector is aggregated faster as it is.
 const MAX_RUNS: usize = 32;
 /// Vectors that are not examined after an unsuitable one.
 const BACKOFF: usize = 64;
