@@ -1,7 +1,9 @@
 """Connections between the nodes of a cluster, and transactions that write on several."""
 
 import collections
+import os
 import random
+import signal
 import threading
 import time
 
@@ -177,6 +179,34 @@ def test_savepoints_follow(nodes, session):
     set_amount(session, 2, 5, 5)
     session.commit()
     assert [amounts(server) for server in nodes] == [{}, {1: 1, 5: 5}, {}]
+
+
+def test_cancel_before_the_statement_starts(nodes, session):
+    """A stalled participant gets the savepoint, the statement and any cancel request at once."""
+    set_amount(session, 2, 1, 1)
+    participant = int(on(session, 2, "SELECT pg_backend_pid()")[0][0])
+    run(session, "SAVEPOINT a; SET LOCAL statement_timeout = '200ms'")
+    os.kill(participant, signal.SIGSTOP)
+    threading.Timer(0.6, os.kill, (participant, signal.SIGCONT)).start()
+    with pytest.raises(errors.QueryCanceled):
+        on(session, 2, "INSERT INTO public.account SELECT 2, 2 FROM pg_sleep(60)")
+    run(session, "ROLLBACK TO a")
+    session.commit()
+    assert amounts(nodes[1]) == {1: 1}
+
+
+@pytest.mark.slow
+def test_cancel_spares_savepoints(nodes, session):
+    """Timeouts expire while the participant is creating the savepoints that precede the statement."""
+    set_amount(session, 2, 1, 1)
+    for milliseconds in range(2, 22):
+        run(session, "SAVEPOINT a;" * 300)
+        with pytest.raises(errors.QueryCanceled):
+            run(session, f"SET LOCAL statement_timeout = {milliseconds}; SELECT orochi.run_on_nodes('SELECT pg_sleep(60)', '{{2}}')")
+        run(session, "ROLLBACK TO a")
+        run(session, "RELEASE a;" * 300)
+    session.commit()
+    assert amounts(nodes[1]) == {1: 1}
 
 
 def test_a_transaction_is_whole(nodes, session):

@@ -31,6 +31,7 @@ impl Link {
         pending: Vec<String>,
         statements: &str,
     ) -> Result<(), WaitError> {
+        self.savepoints.expect(usize::from(control.is_some()), &pending);
         let script: Vec<_> = control.into_iter().chain(pending).chain([statements.to_owned()]).collect();
         let is_sent = CString::new(script.join(";")).is_ok_and(|text| self.connection.send_script(&text));
         if is_sent { Ok(()) } else { Err(WaitError::Lost) }
@@ -69,7 +70,7 @@ impl Link {
     ) -> Result<(), WaitError> {
         loop {
             self.wait_for(wait::receive, wait_limit)?;
-            match self.connection.result() {
+            match self.take_result() {
                 None => return Ok(()),
                 Some(answer) if answer.status() == Status::Failed && outcome.is_ok() => {
                     *outcome = Err(self.failed(&answer));

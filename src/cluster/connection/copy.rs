@@ -28,7 +28,7 @@ impl Link {
     fn await_copy_in(&self, statement: &str) -> Result<(), OrochiError> {
         while !self.is_copying.get() {
             self.await_answer()?;
-            match self.connection.result() {
+            match self.take_result() {
                 Some(answer) if answer.status() == Status::Done => {}
                 Some(answer) if answer.status() == Status::CopyIn => self.is_copying.set(true),
                 Some(answer) if answer.status() == Status::Failed => return Err(self.failed(&answer)),

@@ -2,13 +2,13 @@
 
 use super::context::{Context, SessionState};
 use super::conversation::{Body, Conversation};
-use super::nesting::Levels;
+use super::nesting::{Levels, UnconfirmedSavepoints};
 use super::plans::Plans;
 use super::protocol::{Caller, Message, Origin, Session};
 use super::statement::Statement;
 use crate::cluster::map::{Node, NodeId};
 use crate::cluster::waits;
-use crate::pg::client::libpq::{Connection, NoticeHandler, QueryResult};
+use crate::pg::client::libpq::{Connection, NoticeHandler, QueryResult, Status};
 use crate::pg::error::OrochiError;
 use crate::pg::server::process::ExternalFile;
 use pgrx::PgSqlErrorCode;
@@ -34,6 +34,7 @@ pub struct Link {
     /// The remote nesting level: 0 without a transaction, 1 in one, and more with savepoints.
     pub(super) level: Cell<i32>,
     pub(super) levels: RefCell<Levels>,
+    pub(super) savepoints: UnconfirmedSavepoints,
     /// The session as the participant knows it.
     pub(super) sent_session: RefCell<Option<Rc<SessionState>>>,
     /// The version of the session's sequence values that the participant has.
@@ -157,6 +158,7 @@ impl Link {
             replay: RefCell::default(),
             level: Cell::new(0),
             levels: RefCell::default(),
+            savepoints: UnconfirmedSavepoints::default(),
             sent_session: RefCell::default(),
             sent_sequences: Cell::new(0),
             point: Cell::new(0),
@@ -195,6 +197,11 @@ impl Link {
     /// The node at the other end.
     pub fn node(&self) -> Rc<Node> {
         self.node.borrow().clone()
+    }
+
+    /// The connection's next result, which must have arrived.
+    pub(super) fn take_result(&self) -> Option<QueryResult> {
+        self.connection.result().inspect(|answer| self.savepoints.note_result(answer.status() == Status::Failed))
     }
 
     /// After an error or a cancellation, it is unknown which control messages the participant has processed.

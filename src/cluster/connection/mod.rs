@@ -8,7 +8,7 @@
 //! | Requests of participants | [`relay`]: nested statements. [`notices`]. [`callback`]. [`remote_settings`]: SET |
 //! | Statements | [`node_query`]: internal ones. [`constraints`]: SET CONSTRAINTS. [`serializable`]: certification at commit |
 //! | The session's links | [`acquire`], [`pool`]. [`budget`]: the queue for connections. [`handover`]: passing them on. [`side`]: outside the transaction |
-//! | Operations on a link | [`login`], [`failover`], [`pipeline`], [`planned`], [`copy`], [`control`], [`reply`], [`wait`] |
+//! | Operations on a link | [`login`], [`failover`], [`pipeline`], [`planned`], [`copy`], [`control`], [`cancellation`], [`reply`], [`wait`] |
 //! | A [`link`] and its state | [`context`], [`nesting`], [`plans`], [`statement`], [`conversation`] |
 //! | Shared state | [`backend`]: this participant. [`shares`], [`capacity`], [`turn`]: connection limits |
 //! | Basics | [`protocol`]: messages. [`credentials`]: the cluster secret and role. [`standby`]: waits for replication |
@@ -17,6 +17,7 @@ mod acquire;
 mod backend;
 pub mod budget;
 pub mod callback;
+mod cancellation;
 mod capacity;
 pub mod constraints;
 mod context;

@@ -5,6 +5,7 @@ use crate::pg::memory::Context;
 use crate::pg::pg_sys;
 use crate::pg::transaction::state::{self, Isolation};
 use std::cell::{Cell, RefCell};
+use std::time::Instant;
 
 /// The participant's state at one nesting level.
 #[derive(Default, Clone, Copy)]
@@ -65,6 +66,33 @@ fn overrides_read_only_default() -> bool {
     }
     // SAFETY: the record of a built-in Boolean setting is static.
     SETTING.with(|setting| !state::is_read_only() && unsafe { (**setting).reset_val })
+}
+
+/// The savepoints that were sent ahead of a statement. Canceling one would abort the transaction around it.
+#[derive(Default)]
+pub struct UnconfirmedSavepoints {
+    /// The unread results up to that of the last SAVEPOINT.
+    results: Cell<usize>,
+    sent_at: Cell<Option<Instant>>,
+}
+
+impl UnconfirmedSavepoints {
+    /// Notes that `pending` is sent after some other statements. Returns how many of `pending` must not be canceled.
+    pub fn expect(&self, preceding: usize, pending: &[String]) -> usize {
+        let last = pending.iter().rposition(|statement| statement.starts_with("SAVEPOINT "));
+        self.results.set(last.map_or(0, |last| preceding + last + 1));
+        self.sent_at.set(last.map(|_| Instant::now()));
+        last.map_or(0, |last| last + 1)
+    }
+
+    pub fn note_result(&self, has_failed: bool) {
+        self.results.set(if has_failed { 0 } else { self.results.get().saturating_sub(1) });
+    }
+
+    /// `None` if all are confirmed.
+    pub fn sent_at(&self) -> Option<Instant> {
+        self.sent_at.get().filter(|_| self.results.get() > 0)
+    }
 }
 
 /// The name of the savepoint that begins a level.

@@ -7,14 +7,12 @@ use super::link::{Link, Request, SessionEvents, WaitError};
 use super::protocol::{Caller, Message, Origin};
 use super::reply::Reply;
 use super::statement::Statement;
-use super::wait::{self, WaitLimit};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::client::libpq::{QueryResult, Status, TransactionState};
 use crate::pg::error::OrochiError;
 use crate::pg::server::timestamps::Timestamps;
 use std::ffi::CString;
 use std::rc::Rc;
-use std::time::Instant;
 
 /// What a running statement does next.
 enum Event {
@@ -135,9 +133,13 @@ impl Link {
         }
         let connection = &self.connection;
         let parse = |message: String| CString::new(message).is_ok_and(|text| connection.prepare(c"", &text));
+        let execute = |text: &String| CString::new(text.as_str()).is_ok_and(|text| connection.send(&text, &[]));
+        let (savepoints, others) = pending.split_at(self.savepoints.expect(1, &pending));
         let is_sent = connection.begin_pipeline()
             && parse(context)
-            && pending.into_iter().all(|text| CString::new(text).is_ok_and(|text| connection.send(&text, &[])))
+            && savepoints.iter().all(execute)
+            && (savepoints.is_empty() || connection.request_flush())
+            && others.iter().all(execute)
             && control.is_none_or(parse)
             && send()
             && connection.sync();
@@ -247,7 +249,7 @@ impl Link {
             if self.await_answer_or_call()? {
                 return Ok(Event::Call);
             }
-            match self.connection.result() {
+            match self.take_result() {
                 // One of several statements that were sent at once has ended; the next may have many rows.
                 None if self.connection.is_in_pipeline() && self.connection.is_usable() => {
                     self.connection.set_single_row_mode();
@@ -274,45 +276,6 @@ impl Link {
     /// Whether a statement runs, or what is left of one is to be read.
     pub(super) fn is_busy(&self) -> bool {
         self.running.borrow().is_some()
-    }
-
-    /// Cancels and drains the running statement, so that the transaction can end. False if the connection is unusable.
-    pub fn cancel_and_drain(&self, deadline: Instant) -> bool {
-        self.sent.take();
-        self.running.take();
-        self.replay.take();
-        self.is_copying.set(false);
-        self.forwarded_for.take();
-        if self.connection.transaction() == TransactionState::Active || self.connection.is_in_pipeline() {
-            self.forget_remote_state();
-            let wait_limit = WaitLimit::Until(deadline);
-            let mut is_drained = wait::cancel(self, deadline);
-            while is_drained {
-                if wait::receive(self, wait_limit).is_err() {
-                    is_drained = false;
-                    break;
-                }
-                match self.connection.result().map(|answer| answer.status()) {
-                    None if self.connection.is_in_pipeline() && self.connection.is_usable() => {}
-                    None => break,
-                    Some(Status::Synced) => {
-                        self.connection.end_pipeline();
-                        break;
-                    }
-                    Some(Status::CopyIn) => {
-                        self.connection.end_copy(Some(c"cancelled"));
-                        is_drained = wait::flush(self, wait_limit).is_ok();
-                    }
-                    Some(Status::CopyOut) => is_drained = false,
-                    Some(_) => {}
-                }
-            }
-            if !is_drained {
-                self.connection.close();
-            }
-        }
-        self.conversation.borrow_mut().reset();
-        self.connection.is_usable()
     }
 }
 

@@ -56,6 +56,7 @@ functions! {
     PQsendPrepare: fn(Opaque, *const c_char, *const c_char, c_int, *const pg_sys::Oid) -> c_int;
     PQsendQueryPrepared: fn(Opaque, *const c_char, c_int, *const *const c_char, *const c_int, *const c_int, c_int) -> c_int;
     PQenterPipelineMode: fn(Opaque) -> c_int;
+    PQsendFlushRequest: fn(Opaque) -> c_int;
     PQpipelineSync: fn(Opaque) -> c_int;
     PQexitPipelineMode: fn(Opaque) -> c_int;
     PQpipelineStatus: fn(Opaque) -> c_int;
@@ -336,6 +337,12 @@ impl Connection {
     pub fn sync(&self) -> bool {
         // SAFETY: `raw` is live or null. libpq rejects a connection that is null or not in pipeline mode.
         unsafe { (self.library.PQpipelineSync)(self.raw.get()) == 1 }
+    }
+
+    /// Makes the server send the results so far before it continues with the pipeline.
+    pub fn request_flush(&self) -> bool {
+        // SAFETY: `raw` is live or null, and libpq rejects a null connection.
+        unsafe { (self.library.PQsendFlushRequest)(self.raw.get()) == 1 }
     }
 
     /// Leaves pipeline mode, after all results have been read.
