@@ -132,7 +132,8 @@ impl ChunkFilter {
         } else if self.all_spans(hypertable).is_empty() {
             return false;
         }
-        done(Spi::run(&format!("LOCK TABLE {}", relations::sql_name(hypertable))));
+        let lock = format!("LOCK TABLE {}", relations::sql_name(hypertable));
+        call_propagation::with_lock_retries(hypertable, || done(Spi::run(&lock)));
         let end = self.all_spans(hypertable).iter().map(|span| span.last.saturating_add(1)).max();
         end.map(|end| with_hypertable(hypertable, |table, column| Horizon::advance(table, column, end))).is_some()
     }
@@ -247,9 +248,11 @@ fn drop_chunks(call: Frame) -> SetOfIterator<'static, String> {
         if !filter.prepare_aggregates(arguments.hypertable) || !filter.prepare_mirror(arguments.hypertable) {
             return Vec::new();
         }
-        let mut names = filter.drop(arguments.hypertable);
-        names.extend(filter.on_other_nodes(arguments.hypertable, "drop_own_chunks"));
-        names
+        call_propagation::with_lock_retries(arguments.hypertable, || {
+            let mut names = filter.drop(arguments.hypertable);
+            names.extend(filter.on_other_nodes(arguments.hypertable, "drop_own_chunks"));
+            names
+        })
     });
     if call.flag(VERBOSE, false) {
         names.iter().for_each(|name| pgrx::info!("dropping chunk {name}"));

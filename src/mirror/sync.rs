@@ -10,19 +10,14 @@ use super::source::catalog::Selection;
 use super::source::{LastCommit, Snapshot, Source, slot};
 use super::target::Target;
 use super::{errors, guard, membership, settings};
-use crate::pg::server::{self, process, worker};
-use crate::pg::transaction::subtransaction;
-use pgrx::PgSqlErrorCode;
+use crate::pg::server::{self, worker};
+use crate::pg::transaction::lock_retry::yielding_to_readers;
 use std::ffi::CStr;
 use std::time::Duration;
 
 /// A long copy or verification takes new snapshots, so that complete tables keep up, and the source can vacuum and discard WAL.
 pub const MAX_SNAPSHOT_AGE: Duration = Duration::from_secs(60);
 
-/// Shorter than deadlock detection takes, so that the worker gives way before a reader fails.
-const BRIEF_LOCK_TIMEOUT: &CStr = c"250ms";
-const BRIEF_LOCK_ATTEMPTS: u32 = 12;
-const LOCK_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// While the source's DDL waits for the worker, the worker must not wait for a long local query.
 const PINNED_LOCK_TIMEOUT: &CStr = c"5s";
 
@@ -89,22 +84,6 @@ fn alter_targets(session: &Session, steps: &mut [Step]) {
     let all = session.tables.iter().filter_map(|table| table.target).collect();
     inheritance::unlink(all, &Vec::from_iter(steps.iter().map(|step| &step.table)), &altered);
     steps.iter_mut().for_each(Step::begin);
-}
-
-/// Runs DDL, whose locks on several tables and nodes can deadlock with readers. Only the last attempt insists on them.
-fn yielding_to_readers(mut ddl: impl FnMut()) {
-    let conflicts = [PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE, PgSqlErrorCode::ERRCODE_T_R_DEADLOCK_DETECTED];
-    for _ in 0..BRIEF_LOCK_ATTEMPTS {
-        if subtransaction::catch_any(&conflicts, || {
-            server::with_setting(c"lock_timeout", Some(BRIEF_LOCK_TIMEOUT), &mut ddl)
-        })
-        .is_ok()
-        {
-            return;
-        }
-        process::wait(LOCK_RETRY_DELAY);
-    }
-    ddl();
 }
 
 /// A restore may have omitted the labels.

@@ -1,6 +1,7 @@
 """A policy is one across the cluster, and jobs and pipelines move between nodes."""
 
 import json
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -40,6 +41,24 @@ def sessions(pair):
 
 def on_both(sessions, query):
     return [ok(session, query) for session in sessions]
+
+
+@pytest.mark.parametrize("has_aggregate", [False, pytest.param(True, marks=pytest.mark.slow)])
+def test_retention_yields_to_a_reader(pair, sessions, has_aggregate):
+    """The reader holds the table on node 2, and needs node 1 when drop_chunks has locked it there."""
+    first, second = sessions
+    if has_aggregate:
+        ok(first, "CREATE MATERIALIZED VIEW daily WITH (orochi.continuous) AS SELECT orochi.time_bucket('1 day', at), count(*) FROM readings GROUP BY 1")
+    ok(second, "BEGIN; SELECT FROM readings WHERE false")
+    with ThreadPoolExecutor(1) as pool:
+        dropped = pool.submit(ok, first, "SELECT count(*) FROM orochi.drop_chunks('readings', INTERVAL '30 days')")
+        try:
+            process.wait_until(lambda: pair.servers[1].query("SELECT 1 FROM pg_locks WHERE NOT granted"), TIMEOUT, "drop_chunks waits")
+            assert ok(second, "SELECT count(*) FROM readings") == [("20",)]
+        finally:
+            ok(second, "ROLLBACK")
+        assert dropped.result() == [("2",)]
+    assert ok(second, "SELECT count(*) FROM readings") == [("0",)]
 
 
 def test_policies_change_on_all_nodes(sessions):

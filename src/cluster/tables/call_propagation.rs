@@ -7,6 +7,7 @@ use crate::partitioning::convert::one;
 use crate::pg::error::OrRaise;
 use crate::pg::error::done;
 use crate::pg::pg_sys::Oid;
+use crate::pg::transaction::lock_retry;
 use crate::pg::types::regclass::RegClass;
 use crate::pg::{LockMode, OpenRel, server};
 use pgrx::prelude::*;
@@ -36,6 +37,11 @@ fn name(table: Oid) -> String {
 pub fn lock_ddl(table: Oid) {
     server::require_owner_of(table);
     drop(nodes(table));
+}
+
+/// Runs code that locks a table node by node. A reader may lock the nodes in another order, so it yields and is repeated.
+pub fn with_lock_retries<R>(table: Oid, mut body: impl FnMut() -> R) -> R {
+    if nodes(table).is_some() { lock_retry::yielding_to_readers(body) } else { body() }
 }
 
 /// Copies a provider's labels on a table to the other nodes.

@@ -4,6 +4,7 @@ use super::aggregate::Aggregate;
 use super::ranges::{Ranges, below};
 use super::state::{self, State};
 use super::{capture, refresh, run, sealed, triggers};
+use crate::cluster::tables::call_propagation;
 use crate::hypertable::span::Span;
 use crate::pg::catalog::Catalog;
 use crate::pg::catalog::relations::{self, sql_name};
@@ -100,7 +101,8 @@ impl Dependents {
         if self.stored.is_some() {
             self.readers.iter().for_each(|reader| sealed::exclude_late_writers(reader));
         }
-        run(&format!("LOCK TABLE {}", sql_name(self.table)), &[]);
+        let lock = format!("LOCK TABLE {}", sql_name(self.table));
+        call_propagation::with_lock_retries(self.table, || run(&lock, &[]));
     }
 
     /// Before chunks expire. A write to a joined table since [`Self::precompute`] counts as later than the sealing.

@@ -4,6 +4,7 @@ pub mod callbacks;
 pub mod commit_guard;
 pub mod horizon;
 pub mod ids;
+pub mod lock_retry;
 pub mod query_snapshot;
 pub mod resource_owner;
 pub mod sequence_wal;
