@@ -37,7 +37,8 @@ def leader(servers):
 def place(server, group):
     """Has the cluster place a group of shards, as a session does that distributes a table; whether that was confirmed."""
     command = {"CreateShards": {"group": group, "shards": 4}}
-    message = {"cluster": "", "from": 0, "to": 0, "request": {"Propose": {"command": command, "within": 5000}}}
+    # cluster_message itself times out after 5 s.
+    message = {"cluster": "", "from": 0, "to": 0, "request": {"Propose": {"command": command, "within": 4000}}}
     reply = server.scalar("SELECT convert_from(orochi_internal.cluster_message(convert_to(%s, 'UTF8')), 'UTF8')", (json.dumps(message),))
     return json.loads(reply).get("Applied", {}).get("outcome") == "Done"
 
