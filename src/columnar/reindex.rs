@@ -10,14 +10,18 @@ use crate::pg::access::leaves::Leaves;
 use crate::pg::access::tid::Tid;
 use crate::pg::catalog::Catalog;
 use crate::pg::error::OrRaise;
+use crate::pg::memory::tracked_local;
 use crate::pg::pg_sys::{self, Datum, IndexUniqueCheck, ItemPointer, Oid, Relation};
 use crate::pg::{OpenRel, Rel, catalog};
 use std::cell::{Cell, RefCell};
 use std::ffi::{c_int, c_void};
 
-thread_local! {
+tracked_local! {
     /// The previous hook, during a REINDEX.
     static PREVIOUS: Cell<Option<pg_sys::object_access_hook_type>> = const { Cell::new(None) };
+}
+
+thread_local! {
     /// Indexes that it has created, and that may not be valid yet.
     static NEW: RefCell<Vec<Oid>> = const { RefCell::new(Vec::new()) };
     /// The B-tree's own `aminsert`.
@@ -35,7 +39,7 @@ pub fn begin() {
 /// True between [`begin`] and [`end`].
 #[inline]
 pub fn is_under_way() -> bool {
-    PREVIOUS.get().is_some()
+    PREVIOUS.is_used() && PREVIOUS.get().is_some()
 }
 
 /// Restores the hook. Raises nothing.

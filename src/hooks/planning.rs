@@ -7,21 +7,39 @@ use crate::execution;
 use crate::functions::gapfill;
 use crate::hypertable::{self, guard};
 use crate::monitor::counters::{self, Counter};
+use crate::pg::catalog::RelKind;
 use crate::pg::ffi::unguarded;
 use crate::pg::logical::listing;
 use crate::pg::memory::reserve;
-use crate::pg::node::Ref;
+use crate::pg::node::{EntryKind, Ref};
 use crate::pg::pg_sys::{CURSOR_OPT_FAST_PLAN, CmdType, ParamListInfo, PlannedStmt, Query};
 use crate::pg::server::restored;
 use crate::planner::dependent_keys;
 use crate::planner::{self, one_partition};
 use crate::planner::{alternatives, set_operations};
 
-pub unsafe extern "C-unwind" fn plan(
+/// Whether a query outside a cluster has one level, no grouping, and only unpartitioned tables. Most rewrites cannot apply
+/// to it, so this one pass over the range table replaces their checks.
+#[inline]
+pub fn is_simple(query: Ref<Query>) -> bool {
+    cluster::map::is_absent()
+        && !query.hasSubLinks
+        && !query.hasTargetSRFs
+        && query.cteList.is_null()
+        && query.groupClause.is_null()
+        && query
+            .entries()
+            .all(|entry| entry.kind() == EntryKind::Relation && entry.relation_kind() != RelKind::PARTITIONED_TABLE)
+}
+
+/// # Safety
+/// The pointers must be those of a planner hook, and no caller may own anything.
+pub unsafe fn plan(
     query: *mut Query,
     text: *const std::ffi::c_char,
     options: i32,
     parameters: ParamListInfo,
+    is_simple: bool,
 ) -> *mut PlannedStmt {
     counters::add(Counter::QueriesPlanned, 1);
     // SAFETY: the planner passes a rewritten query that it may modify, with its text and parameters. This frame owns nothing.
@@ -31,7 +49,7 @@ pub unsafe extern "C-unwind" fn plan(
             reserve::require();
             hypertable::continuous::restore::before_insert(query);
         }
-        if gapfill::may_concern(query) {
+        if !is_simple && gapfill::may_concern(query) {
             reserve::hold();
             reserve::require();
             gapfill::rewrite(query);
@@ -47,13 +65,13 @@ pub unsafe extern "C-unwind" fn plan(
         }
         let writes = write::may_concern(query);
         if !writes && (write::is_standalone() || !write::one_shard::may_concern(query)) {
-            return plan_here(query, text, options, parameters);
+            return plan_here(query, text, options, parameters, is_simple);
         }
         reserve::hold();
         reserve::require();
         let statement = if writes { write::take(query, text) } else { std::ptr::null_mut() };
         let is_narrowed = write::one_shard::narrow(query);
-        let plan = plan_here(query, text, options, parameters);
+        let plan = plan_here(query, text, options, parameters, false);
         if is_narrowed {
             write::one_shard::finish(plan);
         }
@@ -73,14 +91,14 @@ unsafe fn plan_here(
     text: *const std::ffi::c_char,
     options: i32,
     parameters: ParamListInfo,
+    is_simple: bool,
 ) -> *mut PlannedStmt {
     use execution::planning::note_scans;
     use planner::decorrelation::{may_have, plan_as};
     // SAFETY: `query` is modifiable, and is copied for alternative forms before planning consumes it. This frame owns nothing.
     unsafe {
-        let next = plan_form;
         reserve::hold();
-        if listing::may_concern(query) {
+        if !is_simple && listing::may_concern(query) {
             reserve::require();
             listing::redirect(query);
         }
@@ -92,18 +110,18 @@ unsafe fn plan_here(
             cluster::read::prepare(query, text, options, parameters);
             cluster::session::sequences::rewrite::apply(query);
         }
-        if hypertable::now::may_concern(query) {
+        if !is_simple && hypertable::now::may_concern(query) {
             reserve::require();
             hypertable::now::add_constants(query);
         }
         plan_as(None);
         // Planning may evaluate functions whose queries are planned meanwhile.
         let outer_has_scans = note_scans(false);
-        let copy = if may_have(query) { alternatives::copy_if_any(query) } else { std::ptr::null_mut() };
-        let mut best = next(query, text, options, parameters);
+        let copy = if !is_simple && may_have(query) { alternatives::copy_if_any(query) } else { std::ptr::null_mut() };
+        let mut best = plan_form(query, text, options, parameters, is_simple);
         if !copy.is_null() {
             reserve::require();
-            best = alternatives::cheapest(next, copy, best, text, options, parameters);
+            best = alternatives::cheapest(plan_alternative, copy, best, text, options, parameters);
         }
         note_scans(outer_has_scans);
         finish_plan(best);
@@ -111,20 +129,34 @@ unsafe fn plan_here(
     }
 }
 
-/// Plans one form of a query. Whether it reads columnar tables or partitions is known only afterwards.
-///
 /// # Safety
 /// The arguments must be those of a planner hook, and no caller may own anything.
-unsafe extern "C-unwind" fn plan_form(
+unsafe extern "C-unwind" fn plan_alternative(
     query: *mut Query,
     text: *const std::ffi::c_char,
     options: i32,
     parameters: ParamListInfo,
 ) -> *mut PlannedStmt {
+    // SAFETY: `query` is a rewritten copy of the hook's query, with its text and parameters. This frame owns nothing.
+    unsafe { plan_form(query, text, options, parameters, false) }
+}
+
+/// Plans one form of a query. Whether it reads columnar tables or partitions is known only afterwards.
+///
+/// # Safety
+/// The arguments must be those of a planner hook, and no caller may own anything.
+#[inline(always)]
+unsafe fn plan_form(
+    query: *mut Query,
+    text: *const std::ffi::c_char,
+    options: i32,
+    parameters: ParamListInfo,
+    is_simple: bool,
+) -> *mut PlannedStmt {
     // SAFETY: each query tree is planned once, with the hook's other arguments. This frame owns nothing that an error could skip.
     unsafe {
         let next = PREVIOUS.get().and_then(|p| p.planner).unwrap_or(unguarded::standard_planner);
-        let is_nested = set_operations::may_concern(query);
+        let is_nested = !is_simple && set_operations::may_concern(query);
         if (is_nested || dependent_keys::may_concern(Ref::of(query)))
             && execution::settings::enable_vectorized_execution()
         {

@@ -68,7 +68,8 @@ pub unsafe extern "C-unwind" fn plan(
             reserve::hold();
             redirect::apply(query, text);
         }
-        let original = stale_plans::may_concern(query).then(|| {
+        let is_simple = planning::is_simple(Ref::of(query));
+        let original = (!is_simple && stale_plans::may_concern(query)).then(|| {
             reserve::hold();
             reserve::require();
             stale_plans::copy_query(query)
@@ -76,7 +77,7 @@ pub unsafe extern "C-unwind" fn plan(
         if participant::is_active() {
             timestamps::restore();
         }
-        let plan = planning::plan(query, text, options, parameters);
+        let plan = planning::plan(query, text, options, parameters, is_simple);
         if let Some(original) = original {
             stale_plans::keep_query(plan, original, options);
         }

@@ -19,7 +19,7 @@ use crate::pg::pg_sys::{
 };
 use crate::pg::server::shmem;
 use crate::pg::{LockMode, OpenRel};
-use std::cell::Cell;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 pub(super) static PATH_TYPE: PathType<ScanPayload> = PathType::new(node::NAME, &node::SCAN_METHODS);
 
@@ -39,19 +39,17 @@ const COMPRESSION: f64 = 5.0;
 /// Processing one row of a batch, in units of `cpu_tuple_cost`.
 const BATCH_ROW_COST: f64 = 0.02;
 
-thread_local! {
-    /// Whether the query that is being planned has a columnar scan so far.
-    static SCANS: Cell<bool> = const { Cell::new(false) };
-}
+/// Whether the query that is being planned has a columnar scan so far. A thread-local would be slower to read.
+static SCANS: AtomicBool = AtomicBool::new(false);
 
 /// Sets whether the query that is being planned has columnar scans; what that was.
 pub fn note_scans(any: bool) -> bool {
-    SCANS.replace(any)
+    SCANS.swap(any, Relaxed)
 }
 
 /// Whether the query being planned has a columnar scan so far. Only then are vectorized nodes considered.
 pub fn has_scans() -> bool {
-    SCANS.get()
+    SCANS.load(Relaxed)
 }
 
 /// Replaces the sequential scans of a columnar table with ColumnarScan.

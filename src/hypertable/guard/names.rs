@@ -24,6 +24,7 @@ static MODIFY: OnceLock<unsafe extern "C-unwind" fn(*mut PlanState) -> *mut Tupl
 ///
 /// # Safety
 /// `plan` must be valid.
+#[inline]
 pub unsafe fn concerns(plan: *const PlannedStmt) -> bool {
     // SAFETY: `plan` points to a finished plan, which is only read.
     unsafe { super::concerns(plan) || Command::of((*plan).commandType) != Command::Select && !map::is_absent() }

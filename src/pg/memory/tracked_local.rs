@@ -30,7 +30,8 @@ impl<T> Deref for TrackedLocal<T> {
     #[inline]
     fn deref(&self) -> &LocalKey<T> {
         self.is_used.store(true, Relaxed);
-        &self.key
+        // Otherwise the compiler moves the call of the dynamic linker before the test of `is_used`.
+        std::hint::black_box(&self.key)
     }
 }
 
