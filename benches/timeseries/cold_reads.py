@@ -18,8 +18,9 @@ ROWS, COLUMNS, CHUNKS, LATENCY = settings.size(100_000, 500_000), 20, 100, 0.02
 def measure(cold: ColdTier, statement: str) -> tuple[int, float]:
     """Bytes and seconds."""
     cold.restart()
-    # Waits for the worker to start.
+    # Waits for the worker to start. The health check reads from a random object, which must not count.
     cold.sql("SELECT orochi.health()")
+    cold.proxy.reset()
     cold.proxy.latency = LATENCY
     started = time.monotonic()
     cold.sql(statement)
