@@ -96,9 +96,6 @@ def test_single_shard_constraints(accounts):
 
 def test_single_shard_exclusion_constraints(pair):
     pair.create("CREATE TABLE t (a int4range, b int4range, EXCLUDE USING gist (a WITH &&)); INSERT INTO t VALUES ('[1,5)', '[1,5)')")
-    if pair.plain.server_version < 170000:
-        assert state(pair.nodes[0], f"SELECT orochi.{SINGLE.format('t')}") == "0A000"
-        return
     pair.create("SELECT", t=SINGLE)
     pair.run("ALTER TABLE t ADD EXCLUDE USING gist (b WITH &&)")
     for values in ("('[4,6)', NULL)", "(NULL, '[4,6)')"):
