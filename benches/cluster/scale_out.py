@@ -13,7 +13,8 @@ import functools
 import itertools
 import os
 import sys
-from collections.abc import Callable
+from collections import defaultdict
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -32,6 +33,8 @@ CONFIG = {
     "jit": "off", "autovacuum": "off", "max_parallel_workers_per_gather": "0", "max_connections": "100", "max_prepared_transactions": "100",
     "orochi.default_shard_count": settings.size(8, 32),
 }
+#: Runs the work of a number of clients through one node.
+Workload = Callable[[Server, int], None]
 
 
 def cpu_seconds(server: Server) -> float:
@@ -49,42 +52,56 @@ def cpu_seconds(server: Server) -> float:
                 return (own + children) / os.sysconf("SC_CLK_TCK")
 
 
-def busiest(servers: list[Server], work: Callable[[Server], object]) -> float:
-    """Runs `work` through every node at once, and returns the most CPU seconds that one of them used."""
+def run_on_all(servers: list[Server], work: Workload) -> list[float]:
+    """Runs `work` through every node at once, and returns the CPU seconds that each used."""
     before = [cpu_seconds(server) for server in servers]
     with ThreadPoolExecutor(len(servers)) as pool:
-        list(pool.map(work, servers))
-    return max(cpu_seconds(server) - start for server, start in zip(servers, before, strict=True))
+        list(pool.map(work, servers, itertools.repeat(CLIENTS // len(servers))))
+    return [cpu_seconds(server) - start for server, start in zip(servers, before, strict=True)]
 
 
-def pgbench(servers: list[Server], options: argparse.Namespace) -> dict[str, float]:
-    first = servers[0]
+def busiest(clusters: list[Cluster], work: Workload, rounds: int) -> dict[int, float]:
+    """The busiest node's total CPU seconds, by cluster size. The clusters take turns, because the machine's speed drifts."""
+    totals: defaultdict[Server, float] = defaultdict(float)
+    for cluster in clusters * rounds:
+        for server, seconds in zip(cluster.servers, run_on_all(cluster.servers, work), strict=True):
+            totals[server] += seconds
+    return {len(cluster.servers): max(totals[server] for server in cluster.servers) for cluster in clusters}
+
+
+def load(cluster: Cluster, options: argparse.Namespace) -> None:
+    first = cluster.servers[0]
     first.run("pgbench", "-i", "-q", "-s", options.pgbench_scale, first.dsn())
     for table in TABLES:
         first.query("SELECT orochi.create_distributed_table(%s, %s)", table)
     first.query("VACUUM ANALYZE")
-    arguments = ("-n", "-N", "-M", "prepared", "-c", CLIENTS // len(servers), "-t", options.transactions)
-    seconds = busiest(servers, lambda server: server.run("pgbench", *arguments, server.dsn()))
-    if int(first.scalar("SELECT count(*) FROM pgbench_history")) != CLIENTS * options.transactions:
-        sys.exit("pgbench transactions have failed")
-    return {"pgbench -N": seconds}
+    bench_cluster.load(cluster.servers, "tpch", options.tpch_scale)
 
 
-def tpch(servers: list[Server], options: argparse.Namespace) -> dict[str, float]:
-    bench_cluster.load(servers, "tpch", options.tpch_scale)
-    sessions = {server: server.connect(options={"search_path": "tpch"}) for server in servers}
+def pgbench(clusters: list[Cluster], options: argparse.Namespace) -> Iterator[tuple[str, dict[int, float]]]:
+    def run(server: Server, clients: int) -> None:
+        server.run("pgbench", "-n", "-N", "-M", "prepared", "-c", clients, "-t", options.transactions, server.dsn())
 
-    def run(sql: str, times: int, server: Server) -> None:
-        for _ in range(times):
+    seconds = busiest(clusters, run, options.rounds)
+    for cluster in clusters:
+        if int(cluster.servers[0].scalar("SELECT count(*) FROM pgbench_history")) != CLIENTS * options.transactions * options.rounds:
+            sys.exit("pgbench transactions have failed")
+    yield "pgbench -N", seconds
+
+
+def tpch(clusters: list[Cluster], options: argparse.Namespace) -> Iterator[tuple[str, dict[int, float]]]:
+    sessions = {server: server.connect(options={"search_path": "tpch"}) for cluster in clusters for server in cluster.servers}
+
+    def run(sql: str, server: Server, clients: int) -> None:
+        for _ in range(clients):
             ok(sessions[server], sql)
 
-    seconds = {}
     for query in queries(options.tpch_scale):
         if query.title in ("Q1", "Q3", "Q6"):
             # Opens the connections between nodes, and fills the caches.
-            busiest(servers, functools.partial(run, query.sql, 1))
-            seconds[f"TPC-H {query.title}"] = busiest(servers, functools.partial(run, query.sql, CLIENTS * options.queries // len(servers)))
-    return seconds
+            for session in sessions.values():
+                ok(session, query.sql)
+            yield f"TPC-H {query.title}", busiest(clusters, functools.partial(run, query.sql), options.queries * options.rounds)
 
 
 def main() -> None:
@@ -92,23 +109,26 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--max-nodes", type=int, choices=(4, 8), default=settings.size(4, 8))
     parser.add_argument("--pgbench-scale", type=int, default=settings.size(1, 10))
-    parser.add_argument("--transactions", type=int, default=settings.size(50, 10_000), help="per client")
+    parser.add_argument("--transactions", type=int, default=settings.size(50, 2_500), help="per client and round")
     parser.add_argument("--tpch-scale", type=float, default=settings.size(0.01, 1.0))
-    parser.add_argument("--queries", type=int, default=settings.size(1, 10), help="runs of each query per client")
+    parser.add_argument("--queries", type=int, default=settings.size(1, 2), help="runs of each query per client and round")
+    parser.add_argument("--rounds", type=int, default=settings.size(1, 3))
     options = parser.parse_args()
-    results = {}
-    for size in (size for size in (2, 4, 8) if size <= options.max_nodes):
-        cluster = Cluster(scratch.installation(), size=size, config=CONFIG)
-        try:
-            results[size] = pgbench(cluster.start().servers, options) | tpch(cluster.servers, options)
-        finally:
-            cluster.destroy()
-        print(f"{size} nodes, CPU seconds of the busiest:", ", ".join(f"{name} {seconds:.2f}" for name, seconds in results[size].items()), flush=True)
     missed = False
-    for name, (small, large) in itertools.product(results[2], itertools.pairwise(results)):
-        ratio = results[large][name] / max(results[small][name], 0.01)
-        missed |= ratio > BAR
-        print(f"{name}, {small} to {large} nodes: {ratio:.2f}, bar: at most {BAR}{'   MISSED' if ratio > BAR else ''}")
+    with contextlib.ExitStack() as stack:
+        clusters = []
+        for size in (size for size in (2, 4, 8) if size <= options.max_nodes):
+            cluster = Cluster(scratch.installation(), size=size, config=CONFIG)
+            stack.callback(cluster.destroy)
+            clusters.append(cluster.start())
+        with ThreadPoolExecutor(len(clusters)) as pool:
+            list(pool.map(load, clusters, itertools.repeat(options)))
+        for name, seconds in itertools.chain(pgbench(clusters, options), tpch(clusters, options)):
+            for small, large in itertools.pairwise(seconds):
+                ratio = seconds[large] / max(seconds[small], 0.01)
+                missed |= ratio > BAR
+                print(f"{name}, {small} to {large} nodes: {ratio:.2f} ({seconds[small]:.2f} to {seconds[large]:.2f} CPU seconds), "
+                      f"bar: at most {BAR}{'   MISSED' if ratio > BAR else ''}", flush=True)
     sys.exit(missed and settings.SIZE == "full")
 
 
