@@ -181,6 +181,18 @@ def test_truncate_of_one_of_several_tables(db, folder):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("between", [[], [event("c", 2, 2, body="bad")]], ids=["one attempt", "split batch"])
+def test_truncate_releases_letters_of_its_batch(db, folder, between):
+    """Of two changes that wait for their rows, only the one that is newer than the TRUNCATE still does."""
+    ok(db, f"{TABLE}; ALTER TABLE t ADD CHECK (body <> 'bad')")
+    feed = Feed(db, folder)
+    feed(event("u", 1, 1, body=UNAVAILABLE), event("u", 5, 3, body=UNAVAILABLE), *between, event("t", 3))
+    wait_for(db, LETTERS, [("23514",)] * len(between) + [("02000",)])
+    feed(event("c", 4, 3))
+    wait_for(db, "TABLE t", [("3", "5", "b")])
+
+
+@pytest.mark.slow
 def test_update_of_another_key(db, folder):
     ok(db, TABLE)
     assert not load(db, folder, "t", [event("c", 1, 1), event("u", 2, 2, body=UNAVAILABLE) | {"before": {"id": 1}}], envelope="debezium")

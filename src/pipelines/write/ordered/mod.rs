@@ -92,6 +92,7 @@ pub struct Report {
 pub fn apply(changes: &Changes, rows: Range<usize>, policy: Policy, execute: &dyn Fn(&Changes)) -> Report {
     let (mut report, mut streams) = (Report::default(), Entries::<StreamState>::new(policy.storage()));
     let (stream, is_truncate) = (streams.get(&[]), |row: &usize| changes.is_truncate(*row));
+    let mut last_truncate = None;
     for run in Vec::from_iter(rows).chunk_by(|a, b| !is_truncate(a) && !is_truncate(b)) {
         let first = &changes.events[run[0]];
         if !policy.is_replay {
@@ -99,8 +100,7 @@ pub fn apply(changes: &Changes, rows: Range<usize>, policy: Policy, execute: &dy
         }
         if first.op == Op::Truncate {
             match truncate::apply(changes.target, first, policy, stream) {
-                // Those that are older no longer need their rows.
-                Ok(()) => report.unblocked.extend(dead_letters::blocked(policy.pipeline)),
+                Ok(()) => last_truncate = Some(run[0]),
                 Err(error) => report.rejected.push((run[0], error)),
             }
             continue;
@@ -136,6 +136,11 @@ pub fn apply(changes: &Changes, rows: Range<usize>, policy: Policy, execute: &dy
         sequencer.flush();
         sequencer.key_changes.store();
         states.store();
+    }
+    if let Some(row) = last_truncate {
+        // Older dead letters no longer need their rows. Those of this batch are not stored yet.
+        report.unblocked.extend(dead_letters::blocked(policy.pipeline));
+        report.unblocked.extend(changes.events[..row].iter().map(|event| event.version.offset));
     }
     streams.store();
     report
