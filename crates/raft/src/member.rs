@@ -241,10 +241,7 @@ impl<C: Channels> Member<C> {
                 Reply::Retired
             }
             Request::StepDown => {
-                let metrics = self.metrics();
-                if metrics.state == ServerState::Leader {
-                    self.make_way(&metrics).await;
-                }
+                self.step_down().await;
                 Reply::Status(Box::new(self.status()))
             }
             Request::Initialize(address) => {

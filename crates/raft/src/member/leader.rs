@@ -24,6 +24,11 @@ fn has_log(metrics: &Metrics, member: MemberId) -> bool {
     reached.is_some_and(|entry| Some(entry.index) >= metrics.last_log_index)
 }
 
+/// Whether another voter could win an election.
+pub(super) fn has_successor(metrics: &Metrics) -> bool {
+    metrics.membership_config.membership().voter_ids().any(|voter| voter != metrics.id && has_log(metrics, voter))
+}
+
 impl<C: Channels> Member<C> {
     pub(super) async fn lead(self) {
         loop {
@@ -118,10 +123,20 @@ impl<C: Channels> Member<C> {
         goal.unwrap_or_else(|| voters.iter().copied().filter(|voter| !state.has_removed(*voter)).collect())
     }
 
-    /// Has another member lead: openraft hands nothing over, so this one falls silent until the others have elected one.
-    pub(super) async fn make_way(&self, metrics: &Metrics) {
-        let membership = metrics.membership_config.membership();
-        if membership.voter_ids().any(|voter| voter != self.identity.member && has_log(metrics, voter)) {
+    /// Transfers leadership on request. Entries that are being replicated get one election timeout to reach a successor.
+    pub(super) async fn step_down(&self) {
+        let is_leader = |metrics: &Metrics| metrics.state == ServerState::Leader;
+        let wait = self.raft.wait(Some(self.pace.election.1));
+        if let Ok(metrics) = wait.metrics(|metrics| !is_leader(metrics) || has_successor(metrics), "a successor").await
+            && is_leader(&metrics)
+        {
+            self.make_way(&metrics).await;
+        }
+    }
+
+    /// openraft has no leadership transfer, so the leader stops its heartbeats until another member is elected.
+    async fn make_way(&self, metrics: &Metrics) {
+        if has_successor(metrics) {
             let config = self.raft.runtime_config();
             config.heartbeat(false);
             config.elect(false);

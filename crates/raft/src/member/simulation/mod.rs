@@ -286,9 +286,19 @@ async fn settle(world: &Shared) {
     panic!("the members do not come to rest");
 }
 
+/// Starts the first server and adds two more.
+async fn start_cluster(world: &Shared) {
+    assert!(create(world, 1, 1, Some(("h".into(), 1))));
+    start(world, 1);
+    while propose(world, 1, &Command::CreateShards { group: "first".into(), shards: 1 }).await != Some(Outcome::Done) {
+        sleep(POLL_INTERVAL).await;
+    }
+    for port in 2..=3 {
+        assert!(add(world, 1, port).await);
+    }
+}
+
 async fn run(world: Shared) {
-    assert!(create(&world, 1, 1, Some(("h".into(), 1))));
-    start(&world, 1);
     let watched = world.clone();
     let watch = spawn_in(WORLD, async move {
         loop {
@@ -296,12 +306,7 @@ async fn run(world: Shared) {
             sleep(POLL_INTERVAL / 4).await;
         }
     });
-    while propose(&world, 1, &Command::CreateShards { group: "first".into(), shards: 1 }).await != Some(Outcome::Done) {
-        sleep(POLL_INTERVAL).await;
-    }
-    for port in 2..=3 {
-        assert!(add(&world, 1, port).await);
-    }
+    start_cluster(&world).await;
     let mut known = ClientView::default();
     for number in 0..60 {
         step(&world, &mut known, number).await;
@@ -350,4 +355,21 @@ fn members_agree_whatever_happens() {
         let world = Arc::new(Mutex::new(World::new(seed, SERVERS)));
         simulated::run(run(world));
     }
+}
+
+#[test]
+fn leader_steps_down_while_an_entry_is_replicated() {
+    let world = Arc::new(Mutex::new(World::new(1, SERVERS)));
+    simulated::run(async move {
+        start_cluster(&world).await;
+        settle(&world).await;
+        let leader = lock(&world).servers[&1].member.clone().unwrap();
+        let next = leader.metrics().last_log_index.map(|index| index + 1);
+        let command = Command::CreateShards { group: "second".into(), shards: 1 };
+        let _pending = leader.raft.client_write_ff(command).await.unwrap();
+        let metrics = leader.raft.wait(None).log_index_at_least(next, "the entry").await.unwrap();
+        assert!(metrics.state == ServerState::Leader && !leader::has_successor(&metrics));
+        leader.answer(Message::local(Request::StepDown)).await;
+        assert!(matches!(leader.metrics().current_leader, Some(2 | 3)));
+    });
 }
