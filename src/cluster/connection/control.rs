@@ -31,7 +31,7 @@ impl Link {
         pending: Vec<String>,
         statements: &str,
     ) -> Result<(), WaitError> {
-        self.savepoints.expect(usize::from(control.is_some()), &pending);
+        self.savepoints.note_sent(usize::from(control.is_some()), &pending);
         let script: Vec<_> = control.into_iter().chain(pending).chain([statements.to_owned()]).collect();
         let is_sent = CString::new(script.join(";")).is_ok_and(|text| self.connection.send_script(&text));
         if is_sent { Ok(()) } else { Err(WaitError::Lost) }

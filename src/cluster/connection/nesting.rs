@@ -78,7 +78,7 @@ pub struct UnconfirmedSavepoints {
 
 impl UnconfirmedSavepoints {
     /// Notes that `pending` is sent after some other statements. Returns how many of `pending` must not be canceled.
-    pub fn expect(&self, preceding: usize, pending: &[String]) -> usize {
+    pub fn note_sent(&self, preceding: usize, pending: &[String]) -> usize {
         let last = pending.iter().rposition(|statement| statement.starts_with("SAVEPOINT "));
         self.results.set(last.map_or(0, |last| preceding + last + 1));
         self.sent_at.set(last.map(|_| Instant::now()));

@@ -134,7 +134,7 @@ impl Link {
         let connection = &self.connection;
         let parse = |message: String| CString::new(message).is_ok_and(|text| connection.prepare(c"", &text));
         let execute = |text: &String| CString::new(text.as_str()).is_ok_and(|text| connection.send(&text, &[]));
-        let (savepoints, others) = pending.split_at(self.savepoints.expect(1, &pending));
+        let (savepoints, others) = pending.split_at(self.savepoints.note_sent(1, &pending));
         let is_sent = connection.begin_pipeline()
             && parse(context)
             && savepoints.iter().all(execute)
