@@ -213,7 +213,7 @@ def test_sorted_cursor_during_moves(cluster, db):
             move("mirror.other")
             rows += ok(reader, "FETCH 4000 c")
             moving = pool.submit(move, "mirror.t")
-            process.wait_until(lambda: cluster.query("SELECT 1 FROM pg_locks WHERE NOT granted"), 60, "the move waits")
+            process.wait_until(lambda: any(node.query("SELECT 1 FROM pg_locks WHERE NOT granted") for node in cluster.servers), 60, "the move waits")
             rows += ok(reader, "TABLE t LIMIT 1; FETCH ALL c")
         finally:
             ok(reader, "ROLLBACK")

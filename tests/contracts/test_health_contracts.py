@@ -61,8 +61,8 @@ def test_no_alarm_in_normal_states(make_server, copies):
             server.wait_for_replay(replica)
             replica.query("SELECT pg_promote()")
             time.sleep(5)
+            process.wait_until(lambda: min(watch.asked, other.asked) > 10, 60, "both servers have answered often enough")
     assert (watch.found, other.found) == ([], [])
-    assert watch.asked > 10 and other.asked > 10
 
 
 @pytest.fixture(name="many", scope="module")
