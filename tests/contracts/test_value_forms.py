@@ -259,7 +259,8 @@ UNASKED = (
 )
 
 
-def test_errors_of_rewritten_queries(server, database):
+@pytest.mark.parametrize("compacted", [False, True], ids=["delta", "stripes"])
+def test_errors_of_rewritten_queries(server, database, compacted):
     """A query is planned in other forms, too, and computed in another way; it raises what it raises of heaps, and nothing else."""
     session = server.connect(database)
     for schema, method in (("h", "heap"), ("c", "columnar")):
@@ -272,6 +273,9 @@ def test_errors_of_rewritten_queries(server, database):
             INSERT INTO {schema}.i SELECT * FROM {schema}.o;
             ANALYZE {schema}.o, {schema}.i""",
         )
+    if compacted:
+        for table in "c.o", "c.i":
+            ok(session, f"CALL orochi.columnar_compact('{table}')")
     for query in UNASKED:
         for explain in ("", "EXPLAIN "):
             heap, other = (perform(session, explain + query.replace("{}", schema)) for schema in "hc")

@@ -133,13 +133,16 @@ fn native(call: Ref<Aggref>, arguments: &[NodeRef]) -> Option<Method> {
         _ => return None,
     };
     let key = catalog::base_type(arguments.last()?.result_type());
+    // Without a collation any comparison is an error, even that of equal values, which the kernels may skip.
+    if call.inputcollid.is_invalid() && catalog::type_collation(key).is_valid() {
+        return None;
+    }
     if is_builtin && let Some(order) = extreme_order(key, call.inputcollid) {
         return Some(Method::Kernel(Function::Extreme { greatest, order }));
     }
     let (less, greater) = types::ordering_operators(key);
-    let has_collation = call.inputcollid.is_valid() || catalog::type_collation(key).is_invalid();
     let operator = if greatest { greater } else { less };
-    (has_collation && operator.is_valid()).then_some(Method::FirstBy(operator))
+    operator.is_valid().then_some(Method::FirstBy(operator))
 }
 
 fn simple(function: Oid) -> Option<Function> {
