@@ -259,13 +259,13 @@ def test_cancelling(nodes, session):
     """Ends the statement on the other node, and its locks are gone."""
     set_amount(session, 2, 1, 1)
     session.commit()
+    (participant,), = on(session, 2, "UPDATE public.account SET amount = 2 RETURNING pg_backend_pid()")
     run(session, "SET statement_timeout = '300ms'")
-    on(session, 2, "UPDATE public.account SET amount = 2")
     with pytest.raises(errors.QueryCanceled):
         on(session, 2, "SELECT pg_sleep(600)")
     session.rollback()
-    busy = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'orochi' AND state <> 'idle'"
-    assert nodes[1].scalar(busy) == "0"
+    busy = "SELECT count(*) FROM pg_stat_activity WHERE pid = %s AND state <> 'idle'"
+    assert nodes[1].scalar(busy, (int(participant),)) == "0"
     assert amounts(nodes[1]) == {1: 1}
 
 
