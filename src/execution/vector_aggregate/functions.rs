@@ -134,7 +134,7 @@ fn native(call: Ref<Aggref>, arguments: &[NodeRef]) -> Option<Method> {
     };
     let key = catalog::base_type(arguments.last()?.result_type());
     // Without a collation any comparison is an error, even that of equal values, which the kernels may skip.
-    if call.inputcollid.is_invalid() && catalog::type_collation(key).is_valid() {
+    if call.inputcollid.is_invalid() && types::is_collatable(key) {
         return None;
     }
     if is_builtin && let Some(order) = extreme_order(key, call.inputcollid) {
