@@ -7,6 +7,7 @@
 //! - [`part`]: aliases that restrict a table reference to the local shards.
 //! - [`shippable`]: which expressions can be pushed down. [`deparse`]: their SQL. [`shard_pruning`]: which nodes
 //!   receive it.
+//! - [`function_effects`]: the tables and settings that user functions may use.
 //! - [`parameters`], [`codec`]: serialization of values.
 //! - [`read`]: the distributed planner and executor. [`write`]: distributed DML.
 //! - [`colocation`]: proves that a node has the rows for a query. [`exchange`]: broadcasts and repartitions rows for joins.
@@ -33,6 +34,7 @@ pub mod definition;
 mod deparse;
 pub mod exchange;
 pub mod fence;
+mod function_effects;
 mod health;
 pub mod hosted;
 pub mod map;

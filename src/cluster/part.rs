@@ -29,9 +29,22 @@ pub fn alias(version: u64, number: usize) -> String {
     format!("{PREFIX}{version}_{number}")
 }
 
-/// The same for a table that is read with the snapshot that the node holds for the coordinator.
-pub fn alias_by_snapshot(version: u64, number: usize) -> String {
-    alias(version, number) + BY_SNAPSHOT
+/// How the tables of one statement are named.
+#[derive(Clone, Copy)]
+pub struct Aliases {
+    pub version: u64,
+    /// The statement runs with the snapshot that the node holds for the sender.
+    pub by_snapshot: bool,
+}
+
+impl Aliases {
+    pub fn plain(version: u64) -> Self {
+        Self { version, by_snapshot: false }
+    }
+
+    pub fn of(self, number: usize) -> String {
+        alias(self.version, number) + if self.by_snapshot { BY_SNAPSHOT } else { "" }
+    }
 }
 
 /// The alias for the only table of a single-shard statement.
@@ -45,7 +58,7 @@ pub fn shard(alias: &str) -> Option<(u32, u32)> {
     Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
 }
 
-/// Whether an alias is one of [`alias_by_snapshot`].
+/// Whether an alias requests a held snapshot.
 pub fn is_by_snapshot(alias: &[u8]) -> bool {
     alias.starts_with(PREFIX.as_bytes()) && alias.ends_with(BY_SNAPSHOT.as_bytes())
 }
@@ -74,6 +87,7 @@ mod unit {
 
     #[test]
     fn only_our_aliases_ask_for_a_part() {
+        let alias_by_snapshot = |version, number| Aliases { version, by_snapshot: true }.of(number);
         assert_eq!(version(&alias(12, 3)), Some(12));
         assert_eq!(version(&alias_by_snapshot(12, 3)), Some(12));
         assert!(is_by_snapshot(alias_by_snapshot(12, 3).as_bytes()) && !is_by_snapshot(alias(12, 3).as_bytes()));

@@ -77,7 +77,11 @@ pub unsafe extern "C-unwind" fn plan(
         if participant::is_active() {
             timestamps::restore();
         }
+        let calls = if map::is_absent() { std::ptr::null_mut() } else { snapshot::find_calls(query) };
         let plan = planning::plan(query, text, options, parameters, is_simple);
+        if !calls.is_null() {
+            snapshot::note_calls(plan, calls);
+        }
         if let Some(original) = original {
             stale_plans::keep_query(plan, original, options);
         }

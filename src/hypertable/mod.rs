@@ -7,7 +7,7 @@
 //! - [`horizon`]: what retention has dropped from the target of a mirror.
 //! - [`guard`], [`copy`]: on-demand chunk creation in DML and COPY.
 //! - [`next_chunk`]: chunk pre-creation. [`now`], [`earliest`]: plan-time pruning with `now()`.
-//! - [`stale_plans`]: replanning for chunks that are newer than a plan. [`plan_notes`]: what plans record for that.
+//! - [`stale_plans`]: replanning for chunks that are newer than a plan.
 //! - [`convert`]: converting a table to a hypertable, with `partitioning`.
 //! - [`continuous`]: continuous aggregates.
 //! - [`interval_argument`], [`sql`]: SQL functions.
@@ -31,7 +31,6 @@ mod interval_argument;
 pub mod key;
 mod next_chunk;
 pub mod now;
-mod plan_notes;
 pub mod settings;
 pub mod span;
 mod sql;

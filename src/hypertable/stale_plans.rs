@@ -6,12 +6,12 @@
 //! Each plan carries a checksum of the chunks that the planner saw, and a copy of its query. Both are nodes that PostgreSQL copies
 //! into the plan cache and otherwise ignores. The checksums are compared once the snapshot is final.
 
-use super::plan_notes::{Note, append, record, values};
 use crate::partitioning::parts;
 use crate::pg::catalog::RelKind;
 use crate::pg::error::error_fields;
 use crate::pg::executor::ExecFlags;
 use crate::pg::memory::{Context, stack};
+use crate::pg::node::plan_notes::{Note, append, record, values};
 use crate::pg::node::{EntryKind, Ref, construct, field, make, nodes, set};
 use crate::pg::pg_sys::{self, Oid, PlannedStmt, Query, QueryDesc};
 use crate::pg::{LockMode, OpenRel, partition, statement};

@@ -14,11 +14,17 @@ impl Version {
     pub const V1: Self = Self(1);
     /// Orochi 0.4.0.
     pub const V2: Self = Self(2);
-    pub const CURRENT: Self = Self::V2;
+    /// Orochi 0.5.0.
+    pub const V3: Self = Self(3);
+    pub const CURRENT: Self = Self::V3;
 
     /// The highest version whose SQL objects an installed extension has.
     pub fn of_extension(version: &str) -> Self {
-        if matches!(version, "0.1.0" | "0.2.0-dev" | "0.3.0") { Self::V1 } else { Self::V2 }
+        match version {
+            "0.1.0" | "0.2.0-dev" | "0.3.0" => Self::V1,
+            "0.4.0" => Self::V2,
+            _ => Self::V3,
+        }
     }
 
     /// Version 1 is never serialized.

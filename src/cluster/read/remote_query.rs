@@ -185,8 +185,7 @@ struct Layout {
 impl RemoteQuery {
     /// Nodes run it with the snapshot that they hold for the coordinator's query, or else with a new one.
     pub fn text(&self, version: u64, by_snapshot: bool) -> String {
-        let alias = if by_snapshot { part::alias_by_snapshot } else { part::alias };
-        template::render(&self.template, |number| alias(version, number))
+        template::render(&self.template, |number| part::Aliases { version, by_snapshot }.of(number))
     }
 
     /// For EXPLAIN, which numbers the exchanges.

@@ -180,6 +180,6 @@ impl Hoisting<'_> {
     }
 }
 
-fn is_stable_call(node: NodeRef) -> bool {
+pub(super) fn is_stable_call(node: NodeRef) -> bool {
     node.functions().into_iter().any(|function| Volatility::of(function) == Volatility::Stable)
 }

@@ -3,12 +3,13 @@
 //!
 //! - [`functions`] and [`types`] classify catalog objects. [`objects`] finds out whether they exist on all nodes.
 //! - [`extensions`] lists the stable functions of extensions that are portable.
-//! - [`hoisting`] finds the expressions that the coordinator evaluates once and sends as parameters.
+//! - [`hoisting`] finds the expressions that the coordinator evaluates once and sends as parameters. [`settings`] finds the exceptions.
 
 mod extensions;
 mod functions;
 pub mod hoisting;
 mod objects;
+pub mod settings;
 mod types;
 
 pub use catalog::contains_oid_alias;
@@ -117,7 +118,7 @@ pub fn of_node(node: NodeRef) -> Shippability {
     if node.as_var().is_none() && !named.into_iter().chain(operator).all(objects::is_on_all_nodes) {
         return CoordinatorOnly;
     }
-    node.functions().into_iter().map(of_function).fold(own, Ord::max)
+    settings::of_call(node).unwrap_or_else(|| node.functions().into_iter().map(of_function).fold(own, Ord::max))
 }
 
 /// The deparser prints `ORDER BY 2` as an expression, which the parser binds to the first equal output. That is another key if it is

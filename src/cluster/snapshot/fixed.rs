@@ -4,7 +4,8 @@
 //! multi-statement transaction takes snapshots on all nodes immediately. A single statement may reach other nodes
 //! later, from a function. That succeeds only if no distributed transaction has been marked on this node in between.
 
-use super::{gate, take};
+use super::distributed::synchronize;
+use super::{Reads, gate};
 use crate::cluster::connection;
 use crate::cluster::map::{self, Node};
 use crate::pg::error::OrochiError;
@@ -44,8 +45,8 @@ pub fn forget() {
 pub fn query(query: StartingQuery, is_first: bool) -> Result<(), OrochiError> {
     // An unreadable map must not affect local tables.
     let Some(map) = map::current().ok().flatten().filter(|_| FIXED.get() != Fixed::All) else { return Ok(()) };
-    let reads = super::reads(query)?;
-    let reads_others = !reads.nodes.is_empty();
+    let reads = Reads::of(query)?;
+    let reads_others = !reads.nodes.is_empty() || !reads.possible.is_empty();
     let is_needed = reads_others || (is_first && state::is_block());
     if !is_needed {
         let before = gate::marks();
@@ -89,7 +90,7 @@ pub fn query(query: StartingQuery, is_first: bool) -> Result<(), OrochiError> {
             )),
         }
     };
-    take(&links, 0, here, |()| ())?;
+    synchronize(&links, 0, here, |()| ())?;
     if is_first {
         query.set_snapshot(RetainedSnapshot::of_transaction());
     }

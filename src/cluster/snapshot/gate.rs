@@ -110,6 +110,20 @@ pub fn wait_for_marks() -> Result<u64, OrochiError> {
     }
 }
 
+/// Waits for the transactions that are marked now. Later ones cannot prolong it.
+pub fn wait_for_current_marks() -> Result<(), OrochiError> {
+    let (mut pending, deadline) = (holders(database::current()), deadline());
+    while !pending.is_empty() {
+        if Instant::now() > deadline {
+            return Err(in_doubt());
+        }
+        process::wait(POLL_INTERVAL);
+        let marked = holders(database::current());
+        pending.retain(|holder| marked.contains(holder));
+    }
+    Ok(())
+}
+
 /// Whether this session is one of the readers.
 pub fn is_reader() -> bool {
     IS_READER.is_used() && IS_READER.get()

@@ -1,4 +1,5 @@
-//! Consistent reads: a multi-node query sees a distributed transaction atomically.
+//! Statement snapshots: all reads and writes of a statement use one snapshot and command ID on each node, and see a distributed
+//! transaction atomically.
 //!
 //! Each node takes its own snapshot, so no transaction may be partially committed at that time. A transaction is marked
 //! on a node ([`gate`]) from before it prepares there until it has committed there. The coordinator asks all nodes to
@@ -12,37 +13,39 @@
 //!
 //! This holds across crashes, because marks are locks of prepared transactions and are recovered with them.
 //!
+//! - [`reads`]: which nodes take part. [`distributed`]: the coordinator's side. [`running`]: open statements.
 //! - [`held`]: the participant's side. [`fixed`]: transaction-level snapshots. [`orphans`]: single-node reads.
 
+mod distributed;
 mod fixed;
 mod gate;
 mod held;
 pub mod orphans;
+mod reads;
+mod running;
 
+pub use distributed::{DistributedSnapshot, is_consistent, is_shareable};
 pub use gate::{mark, yield_to_readers};
+pub use held::command_id_in_use;
+pub use reads::{Reads, find_calls, is_known_at_start, note_calls};
+pub use running::point;
 
-use super::connection::{self, Link};
-use super::map::NodeId;
+use super::connection::relay;
 use super::part;
 use crate::cluster::settings;
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::executor::ExecFlags;
 use crate::pg::memory::{exhaustion, tracked_local};
-use crate::pg::node::{Command, Ref};
+use crate::pg::node::Ref;
 use crate::pg::statement::query_desc::StartingQuery;
-use crate::pg::transaction::callbacks::{self, Event};
+use crate::pg::transaction::callbacks::{self, Event, SubEvent};
+use crate::pg::transaction::ids::SubXid;
 use crate::pg::transaction::query_snapshot::{self, RetainedSnapshot};
 use crate::pg::transaction::state;
 use crate::pg::{pg_sys, server};
-use pgrx::{PgSqlErrorCode, pg_guard};
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
-use std::rc::{Rc, Weak};
-use std::sync::OnceLock;
-use std::time::{Duration, Instant};
-
-/// How long a coordinator retries.
-const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
+use pgrx::pg_guard;
+use std::cell::Cell;
+use std::rc::Rc;
 
 /// The lifetime of a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -64,17 +67,8 @@ pub fn isolation() -> Isolation {
     }
 }
 
-/// A distributed snapshot: one snapshot on each node that a query reads.
-pub struct DistributedSnapshot {
-    number: i64,
-    /// The local snapshot.
-    here: pg_sys::Snapshot,
-    /// The other nodes that have taken theirs.
-    nodes: RefCell<BTreeSet<NodeId>>,
-}
-
 tracked_local! {
-    /// This process has planned a query that reads other nodes.
+    /// This process has planned a statement that may use other nodes.
     static PLANNED: Cell<bool> = const { Cell::new(false) };
     /// It has planned one for its part of a table.
     static PLANNED_PART: Cell<bool> = const { Cell::new(false) };
@@ -82,20 +76,26 @@ tracked_local! {
     static HAS_READ: Cell<bool> = const { Cell::new(false) };
 }
 
-thread_local! {
-    /// Queries that are being started, by their snapshots.
-    static STARTING: RefCell<Vec<(pg_sys::Snapshot, Option<Rc<DistributedSnapshot>>)>> = const { RefCell::new(Vec::new()) };
-    /// The distributed snapshots of running queries.
-    static POINTS: RefCell<Vec<Weak<DistributedSnapshot>>> = const { RefCell::new(Vec::new()) };
-}
-
 /// Once, in `_PG_init`.
-pub fn register(reader: Reader) {
-    let _ = READER.set(reader);
+pub fn register(reader: reads::Reader) {
+    let _ = reads::READER.set(reader);
     query_snapshot::register();
     crate::pg::server::shmem::register(&gate::AREA);
     crate::pg::server::shmem::register(&orphans::AREA);
     callbacks::register(at_transaction_event);
+    callbacks::register_sub(at_subtransaction_event);
+}
+
+/// Once, in `_PG_init`.
+pub fn register_writer(writer: reads::Writer) {
+    let _ = reads::WRITER.set(writer);
+}
+
+/// Not guarded: it raises nothing.
+extern "C-unwind" fn at_subtransaction_event(event: SubEvent, id: SubXid, _parent: SubXid) {
+    if event == SubEvent::Abort && !exhaustion::is_exiting() {
+        running::forget_from(id);
+    }
 }
 
 /// Not guarded: it owns nothing, what it calls is, and most transactions have nothing to forget.
@@ -113,8 +113,7 @@ extern "C-unwind" fn end_transaction(event: Event) {
         Event::Commit | Event::Prepare | Event::Abort => {
             held::forget(true);
             gate::leave();
-            STARTING.take();
-            POINTS.take();
+            running::forget_from(SubXid::default());
             HAS_READ.set(false);
             fixed::forget();
         }
@@ -122,7 +121,7 @@ extern "C-unwind" fn end_transaction(event: Event) {
     }
 }
 
-/// A query that reads other nodes is being planned.
+/// A statement that may use other nodes is being planned.
 pub fn note_plan() {
     PLANNED.set(true);
 }
@@ -152,7 +151,8 @@ pub fn may_concern(flags: i32) -> bool {
 #[derive(Clone, Copy)]
 #[repr(C)]
 pub struct Start {
-    enclosing: usize,
+    /// Its entry among the [`running`] statements, or 0.
+    entry: u64,
     has_held_snapshot: bool,
 }
 
@@ -162,7 +162,6 @@ pub struct Start {
 /// `query` must be the argument of the ExecutorStart hook, and not have started.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn before_start(query: *mut pg_sys::QueryDesc) -> Start {
-    let enclosing = STARTING.with_borrow(Vec::len);
     // CREATE_REPLICATION_SLOT may have set the snapshot.
     if crate::pg::logical::is_replication_connection() {
         note_import();
@@ -173,13 +172,14 @@ pub unsafe extern "C-unwind" fn before_start(query: *mut pg_sys::QueryDesc) -> S
         if PLANNED_PART.get() {
             part::check_plan(query.plan()).or_raise();
         }
-        let has_held_snapshot = held::apply(query).or_raise();
-        if !has_held_snapshot && orphans::may_exist() {
+        let held = held::apply(query).or_raise();
+        if held.is_none() && orphans::may_exist() {
             orphans::await_for(query, !HAS_READ.get()).or_raise();
         }
-        let point = find_point(query).or_raise();
-        STARTING.with_borrow_mut(|starting| starting.push((query.snapshot, point)));
-        Start { enclosing, has_held_snapshot }
+        let point = find_point(query, held).or_raise();
+        // SAFETY: a query with a distributed snapshot keeps its local one until after ExecutorEnd, which drops the registration.
+        let entry = point.map_or(0, |point| unsafe { running::add(query.snapshot, point) });
+        Start { entry, has_held_snapshot: held.is_some() }
     })
 }
 
@@ -187,174 +187,48 @@ pub unsafe extern "C-unwind" fn before_start(query: *mut pg_sys::QueryDesc) -> S
 ///
 /// # Safety
 /// `query` must have its executor state.
-pub unsafe fn after_start(query: *mut pg_sys::QueryDesc, start: Start) {
-    // SAFETY: ExecutorStart has created the state, and registered the snapshot if there is one.
-    unsafe {
-        // FOR UPDATE skips rows that the transaction has changed since its snapshot only if both have the same command ID.
-        if Command::of((*query).operation) == Command::Select && start.has_held_snapshot {
-            (*(*query).estate).es_output_cid = (*(*query).snapshot).curcid;
-        }
+#[pg_guard]
+pub unsafe extern "C-unwind" fn after_start(query: *mut pg_sys::QueryDesc, start: Start) {
+    // SAFETY: the ExecutorStart hook passes its descriptor, which outlives this call.
+    let query = unsafe { Ref::of(query) };
+    let Some((executor, snapshot)) = query.executor().zip(query.snap()) else { return };
+    // Writes and row locks recognize the rows that their own statement has changed by its command ID.
+    if start.has_held_snapshot {
+        executor.set_command_id(snapshot.command().0);
     }
-    STARTING.with_borrow_mut(|starting| starting.truncate(start.enclosing));
-}
-
-/// What a plan reads.
-#[derive(Default)]
-pub struct Reads {
-    /// The number of remote scans.
-    pub scans: usize,
-    /// The other nodes, each with the role that reads there; invalid for the current user.
-    pub nodes: BTreeSet<(NodeId, u32)>,
-    /// A remote scan may be repeated with other parameters.
-    pub repeats: bool,
-    /// Tables of this node are read, too.
-    pub here: bool,
-}
-
-impl Reads {
-    /// Whether one snapshot is not enough.
-    pub fn needs_distributed_snapshot(&self) -> bool {
-        self.repeats || self.scans > 1 || self.nodes.len() + usize::from(self.here) > 1
+    if start.entry != 0 {
+        executor.context().own(running::Registration(start.entry));
     }
 }
 
-/// Says what a query that is about to start will read.
-///
-/// # Safety
-/// The query must be valid, and its tables locked.
-pub type Reader = unsafe fn(*mut pg_sys::QueryDesc) -> Result<Reads, OrochiError>;
-
-static READER: OnceLock<Reader> = OnceLock::new();
-
-/// Adds what the writes of a finished plan need to its reads.
-pub type Writer = fn(Ref<pg_sys::PlannedStmt>, &mut Reads) -> Result<(), OrochiError>;
-
-static WRITER: OnceLock<Writer> = OnceLock::new();
-
-/// Once, in `_PG_init`.
-pub fn register_writer(writer: Writer) {
-    let _ = WRITER.set(writer);
-}
-
-fn reads(query: StartingQuery) -> Result<Reads, OrochiError> {
-    // SAFETY: the descriptor of a starting query is live, and its tables are locked.
-    let mut reads = READER.get().map_or_else(|| Ok(Reads::default()), |reads| unsafe { reads(query.raw()) })?;
-    WRITER.get().map_or(Ok(()), |extend| extend(query.plan(), &mut reads))?;
-    Ok(reads)
-}
-
-/// The distributed snapshot of the starting query that has this local one. `None` if each node may take its own.
-pub fn point(snapshot: pg_sys::Snapshot) -> Option<Rc<DistributedSnapshot>> {
-    STARTING.with_borrow(|starting| starting.iter().rfind(|(other, _)| *other == snapshot)?.1.clone())
-}
-
-fn find_point(query: StartingQuery) -> Result<Option<Rc<DistributedSnapshot>>, OrochiError> {
+/// `held` is the number of the snapshot that a fragment has been given.
+fn find_point(query: StartingQuery, held: Option<i64>) -> Result<Option<Rc<DistributedSnapshot>>, OrochiError> {
     let is_first = !HAS_READ.replace(true);
     if server::process::is_parallel_worker() || server::in_recovery() {
         return Ok(None);
     }
-    if let Some(inherited) = inherited(query) {
-        return Ok(Some(inherited));
+    let inherited = match held {
+        Some(number) => running::numbered(number).map(|(own, _)| own).or_else(|| {
+            (is_shareable() && relay::is_active()).then(|| Rc::new(DistributedSnapshot::inherited(number)))
+        }),
+        None => point(query.snapshot),
+    };
+    if inherited.is_some() || !query.has_replaceable_snapshot() {
+        return Ok(inherited);
     }
-    if !query.has_replaceable_snapshot() {
-        return Ok(None);
-    }
-    let is_consistent = settings::consistent_reads();
-    if is_consistent && isolation() == Isolation::Transaction {
+    if held.is_none() && settings::consistent_reads() && isolation() == Isolation::Transaction {
         fixed::query(query, is_first)?;
     }
-    let reads = if PLANNED.get() { self::reads(query)? } else { Reads::default() };
+    let reads = if PLANNED.get() { Reads::of(query)? } else { Reads::default() };
     if !reads.needs_distributed_snapshot() {
         return Ok(None);
     }
-    let nodes: BTreeSet<NodeId> = reads.nodes.iter().map(|(node, _)| *node).collect();
-    let links = nodes.iter().map(|node| connection::to(*node)).collect::<Result<Vec<_>, _>>()?;
-    let number = connection::relay::visibility::unique_number();
-    let is_synchronized = is_consistent && isolation() == Isolation::Statement;
-    let number = if is_synchronized { number } else { -number };
-    if is_synchronized {
-        let snapshot = take(&links, number, || Ok(RetainedSnapshot::take()), RetainedSnapshot::release)?;
-        query.set_snapshot(snapshot);
-        snapshot.release();
-    } else {
-        // A cursor may read a node later, and must not see what the transaction has written by then.
-        let take = take_statement(number);
-        links.iter().try_for_each(|link| link.start_reading(&take))?;
-        links.iter().try_for_each(|link| link.end().map(drop))?;
+    let (taken, local) = DistributedSnapshot::take(&reads, RetainedSnapshot::take, RetainedSnapshot::release)?;
+    // EXECUTE and functions take their snapshot before they wait for locks, and it cannot be renewed from here on.
+    let is_renewed = isolation() == Isolation::Statement && query.has_private_snapshot() && !state::in_parallel_mode();
+    match local.or_else(|| is_renewed.then(RetainedSnapshot::take)) {
+        Some(local) if held.is_none() => query.advance_snapshot(local),
+        unused => unused.into_iter().for_each(RetainedSnapshot::release),
     }
-    let point = Rc::new(DistributedSnapshot { number, here: query.snapshot, nodes: RefCell::new(nodes) });
-    POINTS.with_borrow_mut(|points| points.push(Rc::downgrade(&point)));
-    links.iter().for_each(|link| link.point.set(number));
-    Ok(Some(point))
-}
-
-/// The statement with which a node takes a snapshot, and releases the unused ones.
-fn take_statement(number: i64) -> String {
-    let others = POINTS.with_borrow_mut(|points| {
-        points.retain(|point| point.strong_count() > 0);
-        let numbers = points.iter().filter_map(Weak::upgrade).map(|point| point.number.to_string());
-        numbers.collect::<Vec<_>>().join(",")
-    });
-    format!("SELECT orochi_internal.take_snapshot({number}, '{{{others}}}')")
-}
-
-/// A query in a non-volatile function shares the snapshot of its caller, and so its distributed snapshot.
-fn inherited(query: StartingQuery) -> Option<Rc<DistributedSnapshot>> {
-    let find = || {
-        POINTS.with_borrow(|points| points.iter().filter_map(Weak::upgrade).find(|point| point.here == query.snapshot))
-    };
-    query.has_shared_snapshot().then(find).flatten()
-}
-
-/// Takes a consistent snapshot on all nodes. `here` takes the local one, and `forget` releases it before a retry.
-fn take<T>(
-    links: &[Rc<Link>],
-    number: i64,
-    here: impl Fn() -> Result<T, OrochiError>,
-    forget: impl Fn(T),
-) -> Result<T, OrochiError> {
-    let take = take_statement(number);
-    let check = format!("SELECT orochi_internal.use_snapshot({number})");
-    let deadline = Instant::now() + SNAPSHOT_TIMEOUT;
-    loop {
-        links.iter().try_for_each(|link| link.start_reading(&take))?;
-        let marks = gate::wait_for_marks()?;
-        let snapshot = here()?;
-        links.iter().try_for_each(|link| link.end().map(drop))?;
-        links.iter().try_for_each(|link| link.start_reading(&check))?;
-        let mut is_consistent = marks == gate::marks();
-        for link in links {
-            let answer = link.end()?;
-            is_consistent &= answer.is_some_and(|answer| answer.value(0, 0) == Some(c"t"));
-        }
-        if is_consistent {
-            gate::leave();
-            return Ok(snapshot);
-        }
-        forget(snapshot);
-        if Instant::now() > deadline {
-            return Err(OrochiError::OperationFailed {
-                what: "timed out taking a consistent snapshot across nodes".into(),
-                sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
-                detail: "Distributed transactions committed during every attempt.".into(),
-                hint: Some("Retry the query, or turn off orochi.consistent_reads."),
-            });
-        }
-    }
-}
-
-impl DistributedSnapshot {
-    /// Makes the following fragments on a node read with this snapshot.
-    pub fn use_on(&self, link: &Link) -> Result<(), OrochiError> {
-        // A stable function shares the snapshot of its caller, but may read more nodes.
-        if self.nodes.borrow_mut().insert(link.node().id) {
-            link.start_reading(&take_statement(self.number))?;
-            link.end()?;
-        }
-        if link.point.replace(self.number) != self.number {
-            link.start_reading(&format!("SELECT orochi_internal.use_snapshot({})", self.number))?;
-            link.end()?;
-        }
-        Ok(())
-    }
+    Ok(Some(Rc::new(taken)))
 }

@@ -11,7 +11,7 @@ use crate::pg::compat::locks;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{Oid, TransactionId};
 use crate::pg::server::shmem::Area;
-use crate::pg::server::{self, backend, database, process};
+use crate::pg::server::{self, database, process};
 use crate::pg::statement::query_desc::StartingQuery;
 use crate::pg::transaction::ids::Xid;
 use crate::pg::transaction::query_snapshot::{self, RetainedSnapshot};
@@ -112,9 +112,7 @@ pub(super) fn await_for(query: StartingQuery, is_first: bool) -> Result<(), Oroc
         return Ok(());
     }
     scan(database::current());
-    // EXECUTE starts a hidden portal, which shares its snapshot only with that statement.
-    let is_execute = backend::active_portal().is_some_and(|portal| portal.is_starting_hidden);
-    if !query.has_replaceable_snapshot() || query.has_shared_snapshot() && !is_execute {
+    if !query.has_replaceable_snapshot() || !query.has_private_snapshot() {
         return Ok(());
     }
     let unseen: Vec<_> = entries()
@@ -129,11 +127,7 @@ pub(super) fn await_for(query: StartingQuery, is_first: bool) -> Result<(), Oroc
         return Ok(());
     }
     match isolation {
-        Isolation::Statement => {
-            let snapshot = RetainedSnapshot::take();
-            query.set_snapshot(snapshot);
-            snapshot.release();
-        }
+        Isolation::Statement => query.advance_snapshot(RetainedSnapshot::take()),
         Isolation::Transaction => {
             query_snapshot::renew_transaction_snapshot();
             query.set_snapshot(RetainedSnapshot::of_transaction());
@@ -158,7 +152,7 @@ fn local_tables(query: StartingQuery) -> Result<Vec<Oid>, OrochiError> {
         )
     };
     let leaves = of_kind(RelKind::TABLE);
-    Ok(if leaves.is_empty() && super::reads(query)?.here { of_kind(RelKind::PARTITIONED_TABLE) } else { leaves })
+    Ok(if leaves.is_empty() && super::Reads::of(query)?.here { of_kind(RelKind::PARTITIONED_TABLE) } else { leaves })
 }
 
 fn await_writers(orphans: &[TransactionId], tables: &[Oid]) -> Result<(), OrochiError> {

@@ -31,8 +31,7 @@ pub fn conditions(
     dispatcher: Dispatcher,
 ) -> Result<Vec<NodeRef>, OrochiError> {
     let Some(oid) = values[0].datum().map(|oid| oid.value() as u32) else { return Ok(vec![construct::boolean(false)]) };
-    dispatcher.scope.use_new_snapshots();
-    let (target, outside) = (dispatcher.target, Dispatcher { scope: &Scope::default(), ..dispatcher });
+    let (target, outside) = (dispatcher.target, Dispatcher { scope: &Scope::default(), ..dispatcher.latest() });
     let node = target.node_of(values.get(2).copied().and_then(NodeRef::datum));
     let shard = match numbered_shard(oid) {
         Some(shard) => shard.oid.to_string(),
@@ -61,22 +60,33 @@ pub fn conditions(
 }
 
 /// A constant as a parameter.
-pub fn text(constant: NodeRef) -> Option<CString> {
+fn text(constant: NodeRef) -> Option<CString> {
     // SAFETY: the encoder is for the constant's type.
     Some(unsafe { Encoder::new(constant.result_type()).encode(constant.datum()?) }.to_owned())
 }
 
-/// Follows the update chain from a shard's name or OID and a ctid. Returns `tableoid` and `ctid`.
-pub fn latest_version(
+/// Follows the update chain from a shard's name or OID and a ctid.
+fn latest_version(
     dispatcher: Dispatcher,
     node: NodeId,
-    parameters: &[Option<CString>],
+    [shard, tid]: &[Option<CString>; 2],
 ) -> Result<[NodeRef; 2], OrochiError> {
-    let sql = "SELECT shard::oid, currtid2(shard::text, $2::text::tid) FROM regclassin(textout($1::text)) shard";
+    let tids = tid.as_ref().and_then(|tid| CString::new(format!("{{\"{}\"}}", tid.to_string_lossy())).ok());
+    let found = latest_versions(dispatcher, node, &[shard.clone(), tids])?.pop();
+    found.ok_or_else(|| OrochiError::Internal(format!("node {node} has returned no ctid")))
+}
+
+/// The same for an array of ctids. Returns `tableoid` and `ctid` for each, which are unchanged if the row was deleted.
+pub fn latest_versions(
+    dispatcher: Dispatcher,
+    node: NodeId,
+    parameters: &[Option<CString>; 2],
+) -> Result<Vec<[NodeRef; 2]>, OrochiError> {
+    let sql =
+        "SELECT shard::oid, currtid2(shard::text, unnest($2::text::tid[])) FROM regclassin(textout($1::text)) shard";
     let types = [BuiltinType::Oid.oid(), BuiltinType::Tid.oid()].map(build::null);
-    let found = RowStore::new(types);
+    let (found, outside) = (RowStore::new(types), Dispatcher { scope: &Scope::default(), ..dispatcher.latest() });
     // The function needs a privilege on the shard itself, and runs no user code.
-    server::as_superuser(|| dispatcher.read(&[Task { parameters, ..Task::new(node, sql, Some(&found)) }]))?;
-    let row = found.rows().next().ok_or_else(|| OrochiError::Internal(format!("node {node} has returned no ctid")))?;
-    Ok([0, 1].map(|position| row.constant(position, types[position])))
+    server::as_superuser(|| outside.read(&[Task { parameters, ..Task::new(node, sql, Some(&found)) }]))?;
+    Ok(found.rows().map(|row| [0, 1].map(|position| row.constant(position, types[position]))).collect())
 }

@@ -149,8 +149,13 @@ unsafe extern "C-unwind" fn next_row(top: *mut PlanState) -> *mut TupleTableSlot
     slot.map_or(null_mut(), Slot::raw)
 }
 
-/// The statement, or a copy that names the row of its cursor by the key.
-pub fn with_key(statement: Ref<Query>, dispatcher: Dispatcher, executor: Executor) -> Result<Ref<Query>, OrochiError> {
+/// The statement, or a copy that names the row of its cursor by the key. A row that is named by its location may be newer than the
+/// statement's snapshot, which `dispatcher` then stops using.
+pub fn with_key(
+    statement: Ref<Query>,
+    dispatcher: &mut Dispatcher,
+    executor: Executor,
+) -> Result<Ref<Query>, OrochiError> {
     let Some(View::CurrentOfExpr(condition)) = statement.where_clause().map(NodeRef::view) else {
         return Ok(statement);
     };
@@ -172,7 +177,8 @@ pub fn with_key(statement: Ref<Query>, dispatcher: Dispatcher, executor: Executo
     let all = if let Some(key) = find(false) {
         key.into_iter().map(|(column, value)| tree::equality(column, value)).collect()
     } else if let Some(location) = find(true) {
-        cursor_location::conditions(location.into_iter().map(|(_, value)| value).collect(), relation, dispatcher)?
+        *dispatcher = dispatcher.latest();
+        cursor_location::conditions(location.into_iter().map(|(_, value)| value).collect(), relation, *dispatcher)?
     } else {
         let hint = "Name the table once in the cursor's FROM clause, and add FOR UPDATE.";
         return Err(unsupported(

@@ -7,6 +7,8 @@ use super::target::Target;
 use super::{transition, volatile};
 use crate::cluster::connection::{self, Reply};
 use crate::cluster::map::NodeId;
+use crate::cluster::part::Aliases;
+use crate::cluster::snapshot::{self, DistributedSnapshot, Reads};
 use crate::cluster::unseen;
 use crate::pg::client::libpq::Status;
 use crate::pg::error::OrochiError;
@@ -41,9 +43,54 @@ pub struct Dispatcher<'a> {
     pub transition_tables: Option<transition::Tables>,
     /// Evaluates RETURNING on the coordinator. If it is set, each write must be of one row.
     pub after_row: Option<&'a dyn Fn() -> Result<(), OrochiError>>,
+    /// Without one, each fragment takes its own.
+    pub snapshot: Option<&'a DistributedSnapshot>,
 }
 
 impl Dispatcher<'_> {
+    /// Those that its fragments have to use.
+    pub fn aliases(&self) -> Aliases {
+        Aliases { version: self.target.map.version, by_snapshot: self.snapshot.is_some() }
+    }
+
+    /// For fragments that have to see row versions which were committed after the statement began.
+    pub fn latest(self) -> Self {
+        Self { snapshot: None, ..self }
+    }
+
+    /// Runs `body` with the statement's snapshot. If that has not needed one so far, it is taken on these nodes.
+    pub fn with_snapshot<R>(
+        self,
+        nodes: impl IntoIterator<Item = NodeId>,
+        body: impl FnOnce(Dispatcher) -> Result<R, OrochiError>,
+    ) -> Result<R, OrochiError> {
+        if self.snapshot.is_some() {
+            return body(self);
+        }
+        let mut reads = Reads { nodes: nodes.into_iter().collect(), ..Reads::default() };
+        reads.here = reads.nodes.remove(&self.target.map.me);
+        DistributedSnapshot::with_new(&reads, |snapshot| {
+            self.scope.snapshot.get_or_init(|| snapshot.clone());
+            body(Dispatcher { snapshot: Some(snapshot), ..self })
+        })
+    }
+
+    /// Runs a whole statement as one fragment on each of these nodes. `sql` deparses them.
+    pub fn push_down(
+        self,
+        nodes: &[NodeId],
+        sql: impl FnOnce(Aliases) -> Vec<String>,
+        rows: Option<&RowStore>,
+    ) -> Result<u64, OrochiError> {
+        let write = |dispatcher: Dispatcher| {
+            dispatcher.write_each(&Vec::from_iter(nodes.iter().copied().zip(sql(dispatcher.aliases()))), rows)
+        };
+        match nodes.len() > 1 && snapshot::is_consistent() {
+            true => self.with_snapshot(nodes.iter().copied(), write),
+            false => write(self),
+        }
+    }
+
     /// Runs SELECTs from the target, at most one per node, and returns the number of rows.
     pub fn read(&self, tasks: &[Task]) -> Result<u64, OrochiError> {
         self.run(tasks, CheckAs::all(self.owner.unwrap_or_default()))
@@ -93,10 +140,12 @@ impl Dispatcher<'_> {
         let defers_triggers = self.transition_tables.is_none() || self.scope.collects_transition_rows();
         self.scope.with_user_code(&nodes, || {
             self.scope.join_on(&nodes, defers_triggers)?;
-            let replies = remote.iter().map(|task| send(task, check_as)).collect::<Result<Vec<_>, _>>()?;
+            let replies =
+                remote.iter().map(|task| send(task, check_as, self.snapshot)).collect::<Result<Vec<_>, _>>()?;
             let mut count = 0;
             for task in local {
                 let (fragment, rows) = (Deparsed { text: task.sql, check_as }, task.rows.map(RowStore::store));
+                let _selected = self.snapshot.map(DistributedSnapshot::use_here);
                 let run = || statement::execute_deparsed(fragment, task.is_prepared, task.parameters, rows);
                 count += self.scope.join_locally(task.sql, defers_triggers, run)?;
             }
@@ -108,8 +157,9 @@ impl Dispatcher<'_> {
     }
 }
 
-fn send(task: &Task, check_as: CheckAs) -> Result<Reply, OrochiError> {
+fn send(task: &Task, check_as: CheckAs, snapshot: Option<&DistributedSnapshot>) -> Result<Reply, OrochiError> {
     let link = connection::to(task.node)?;
+    snapshot.map_or(Ok(()), |snapshot| snapshot.use_on(&link))?;
     link.may_have_written.set(true);
     let shape = task.is_prepared.then(|| task.rows.map(RowStore::shape).unwrap_or_default());
     link.query_deparsed(Deparsed { text: task.sql, check_as }, shape, task.parameters)

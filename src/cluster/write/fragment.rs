@@ -2,7 +2,8 @@
 
 use super::{pushdown, target, tree};
 use crate::cluster::definition::Distribution;
-use crate::cluster::{deparse, part};
+use crate::cluster::deparse;
+use crate::cluster::part::{self, Aliases};
 use crate::pg::catalog::{self, BuiltinType, RelKind, TypeKind, unsharded};
 use crate::pg::error::OrochiError;
 use crate::pg::node::{Command, Ref, children, field, set};
@@ -11,9 +12,9 @@ use crate::pg::statement::supplied_columns;
 use crate::pg::{Rel, compat};
 use std::hash::{BuildHasher, RandomState};
 
-/// The fragment for a statement, under this version of the cluster map.
-pub fn sql(statement: Ref<Query>, version: u64) -> String {
-    let text = without_comment(statement, version);
+/// The fragment for a statement.
+pub fn sql(statement: Ref<Query>, aliases: Aliases) -> String {
+    let text = without_comment(statement, aliases);
     if statement.command() != Command::Merge {
         return text;
     }
@@ -27,14 +28,14 @@ pub fn supplied(statement: Ref<Query>) -> Vec<i16> {
 }
 
 /// [`sql`] without the list of [`supplied_columns`].
-pub fn without_comment(statement: Ref<Query>, version: u64) -> String {
+pub fn without_comment(statement: Ref<Query>, aliases: Aliases) -> String {
     let statement = pushdown::shipped_part(statement, &[]);
     let target = statement.entry(statement.resultRelation);
     // The target of a view would also be printed in FROM.
     target.into_iter().for_each(|target| set!(target, inFromCl = false));
     let others = tree::all_entries(statement).filter(|entry| Some(*entry) != target && is_distributed(*entry));
     for (number, entry) in target.into_iter().chain(others).enumerate() {
-        let alias = tree::alias(&part::alias(version, number), 0);
+        let alias = tree::alias(&aliases.of(number), 0);
         set!(alias, colnames = field!(entry.alias).map_or_else(Vec::new, |old| children!(old.colnames)));
         set!(entry, alias = alias);
     }
@@ -62,7 +63,7 @@ pub fn insert_sql(
     statement: Ref<Query>,
     supplied: &[i16],
     omitted: &[i16],
-    version: u64,
+    aliases: Aliases,
 ) -> Result<String, OrochiError> {
     let columns =
         tree::table_columns(table).into_iter().filter(|column| !column.attisdropped && column.attgenerated == 0);
@@ -76,7 +77,7 @@ pub fn insert_sql(
             table.sql_name()
         ),
     };
-    insert_from(table, statement, (&columns, &rows), supplied, version)
+    insert_from(table, statement, (&columns, &rows), supplied, aliases)
 }
 
 /// Whether inserted rows are JSON objects, with the text of each value under its column's number. In the table's row type, the domain of a
@@ -112,9 +113,9 @@ pub fn insert_from(
     statement: Ref<Query>,
     (columns, rows): (&[i16], &str),
     supplied: &[i16],
-    version: u64,
+    aliases: Aliases,
 ) -> Result<String, OrochiError> {
-    let (start, whole) = (format!("INSERT INTO {} AS ", table.sql_name()), sql(statement, version));
+    let (start, whole) = (format!("INSERT INTO {} AS ", table.sql_name()), sql(statement, aliases));
     let parts = whole.trim_start().strip_prefix(&start).and_then(|rest| rest.split_once(" DEFAULT VALUES"));
     let (alias, clauses) = parts.ok_or_else(|| OrochiError::Internal(format!("unexpected form of INSERT: {whole}")))?;
     let columns = if columns.is_empty() { String::new() } else { format!(" ({})", column_list(table, columns)) };
@@ -125,7 +126,7 @@ pub fn insert_from(
 }
 
 /// The [`deparse::template`] of a fragment. `sql` gets a random version, so that no literal can be mistaken for the alias.
-pub fn template(sql: impl FnOnce(u64) -> Result<String, OrochiError>) -> Result<String, OrochiError> {
+pub fn template(sql: impl FnOnce(Aliases) -> Result<String, OrochiError>) -> Result<String, OrochiError> {
     let version = RandomState::new().hash_one(0);
-    Ok(deparse::template::from_sql(&sql(version)?, version))
+    Ok(deparse::template::from_sql(&sql(Aliases::plain(version))?, version))
 }

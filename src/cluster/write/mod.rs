@@ -40,7 +40,7 @@ use crate::pg::pg_sys::QueryDesc;
 /// Registers the plan nodes. Once, in `_PG_init`.
 pub fn register() {
     execute::register();
-    super::snapshot::register_writer(execute::extend_reads);
+    super::snapshot::register_writer(execute::reads::extend);
     participant::control::register();
 }
 

@@ -10,11 +10,11 @@ use crate::cluster::connection;
 use crate::cluster::connection::relay;
 use crate::cluster::connection::relay::visibility::{self, OpenScope};
 use crate::cluster::map::{self, NodeId};
+use crate::cluster::snapshot::{self, DistributedSnapshot};
 use crate::cluster::unseen;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::Executor;
 use crate::pg::transaction::ids::Cid;
-use crate::pg::transaction::snapshot::Snap;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::ffi::CString;
@@ -30,8 +30,8 @@ pub struct Scope {
     participants: RefCell<BTreeSet<NodeId>>,
     /// ClusterWrite nodes that have not finished.
     writers: Cell<usize>,
-    /// The statement's, if several writers share one snapshot on each node.
-    snapshot: Cell<Option<Snap>>,
+    /// The statement's snapshot, once it has one. It supplies the command ID on each node.
+    pub snapshot: OnceCell<Rc<DistributedSnapshot>>,
     /// Nodes run triggers or functions that may use further nodes.
     pub runs_user_code: Cell<bool>,
 }
@@ -55,7 +55,6 @@ impl Scope {
             {
                 scope.writers.set(scope.writers.get() + 1);
                 scope.open();
-                scope.snapshot.set(Some(executor.snapshot()));
                 return scope;
             }
             let scope = Self::new(command_id);
@@ -69,11 +68,6 @@ impl Scope {
         self.is_open.set(true);
     }
 
-    /// From now on, each fragment sees the transactions that earlier ones have waited for.
-    pub fn use_new_snapshots(&self) {
-        self.snapshot.take();
-    }
-
     /// Whether nodes report the rows of transition tables when the scope ends.
     pub fn collects_transition_rows(&self) -> bool {
         self.is_open.get() && relay::is_available()
@@ -85,7 +79,15 @@ impl Scope {
             let new: Vec<_> =
                 nodes.iter().copied().filter(|node| self.participants.borrow_mut().insert(*node)).collect();
             let name = || self.name.get_or_init(|| OpenScope::new(visibility::unique_number(), self.command_id.0)).0;
-            if relay::is_available() { Request::BeginNamed(name()) } else { Request::Begin }.send(&new)?;
+            let request = match self.snapshot.get().filter(|_| snapshot::is_shareable()) {
+                Some(snapshot) => {
+                    new.iter().try_for_each(|node| snapshot.use_on(&*connection::to(*node)?))?;
+                    Request::BeginAtSnapshot(name())
+                }
+                None if relay::is_available() => Request::BeginNamed(name()),
+                None => Request::Begin,
+            };
+            request.send(&new)?;
         }
         Ok(self.is_open.get())
     }
@@ -102,7 +104,7 @@ impl Scope {
     /// Makes the next fragment on each of these other nodes part of the scope.
     pub fn join_on(&self, nodes: &[NodeId], defers_triggers: bool) -> Result<(), OrochiError> {
         if self.begin_on(nodes)? {
-            Request::Join { defers_triggers, shares_snapshot: self.snapshot.get().is_some() }.send(nodes)
+            Request::Join { defers_triggers, shares_snapshot: false }.send(nodes)
         } else {
             Ok(())
         }
@@ -111,12 +113,10 @@ impl Scope {
     /// Runs a fragment on the coordinator, where triggers are queued with those of the user's statement.
     pub fn join_locally<R>(&self, sql: &str, defers_triggers: bool, run: impl FnOnce() -> R) -> R {
         let _running = self.name.get().map(OpenScope::enter_fragment);
-        let _expected = self.is_open.get().then(|| {
-            local::expect_local(
-                sql,
-                Join { command_id: self.command_id, defers_triggers, snapshot: self.snapshot.get() },
-            )
-        });
+        let _expected = self
+            .is_open
+            .get()
+            .then(|| local::expect_local(sql, Join { command_id: self.command_id, defers_triggers, snapshot: None }));
         run()
     }
 

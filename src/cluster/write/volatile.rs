@@ -1,12 +1,14 @@
 //! Finds code that may see the rows that its statement has written so far.
 //!
-//! Every VOLATILE function may, except the built-in and bundled ones that are known to run no query. Function bodies are not inspected.
+//! Every VOLATILE function may, except the built-in and bundled ones that are known to run no query.
 //!
 //! - If the coordinator evaluates it, each row is written before the next one is computed.
 //! - If the row's node evaluates it, nodes take turns, and its queries reach other nodes as nested statements.
 
 use super::errors::unsupported;
 use super::{target, tree};
+use crate::cluster::function_effects::{Effects, Settings};
+use crate::cluster::shippable::settings;
 use crate::pg::Rel;
 use crate::pg::catalog::{self, Aggregate, Catalog, Function, TypeKind, Volatility, expressions};
 use crate::pg::error::OrochiError;
@@ -16,8 +18,9 @@ use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::function_language;
 use crate::pg::statement::triggers::Trigger;
 
-/// The built-in volatile functions that run a query which they are given.
-const QUERYING_BUILTINS: [u32; 6] = [
+/// The built-in volatile functions that run a query which they are given, or whose effect the next row can see.
+const ORDERED_BUILTINS: [u32; 7] = [
+    pg_sys::F_SET_CONFIG,
     pg_sys::F_QUERY_TO_XML,
     pg_sys::F_QUERY_TO_XML_AND_XMLSCHEMA,
     pg_sys::F_CURSOR_TO_XML,
@@ -49,7 +52,7 @@ pub fn node_observes_changes(node: NodeRef) -> bool {
 
 fn function_observes_changes(function: Oid) -> bool {
     if catalog::is_builtin(function) {
-        return QUERYING_BUILTINS.contains(&function.to_u32());
+        return ORDERED_BUILTINS.contains(&function.to_u32());
     }
     // Every aggregate is declared immutable.
     if Function::get(function).is_aggregate {
@@ -122,10 +125,17 @@ pub fn storing_observes_changes(table: Rel, events: &[Command]) -> bool {
             .any(|partition| partition.is_none_or(|it| storing_observes_changes(it.rel(), events)))
 }
 
-/// Whether a tree calls a STABLE user function, which must not see the rows that its statement has written.
-pub fn calls_stable_function(tree: NodeRef) -> bool {
-    let is_stable = |function| !catalog::is_builtin(function) && Volatility::of(function) == Volatility::Stable;
-    tree.contains(&mut |node| node.functions().into_iter().any(is_stable))
+/// Whether a statement reads a setting that it changes itself, or through a BEFORE ROW trigger.
+pub fn rereads_settings(statement: Ref<pg_sys::Query>, table: Rel) -> bool {
+    let mut changed = settings::changed_by(statement.node());
+    add_changed_settings(table, &mut changed);
+    settings::depends_on(statement.node(), &changed)
+}
+
+fn add_changed_settings(table: Rel, changed: &mut Settings) {
+    let triggers = Trigger::all_of(table).into_iter().filter(|trigger| trigger.is_before() && trigger.is_per_row());
+    triggers.for_each(|trigger| changed.add(&Effects::of(trigger.tgfoid).changed_settings));
+    target::user_partitions(table).flatten().for_each(|partition| add_changed_settings(partition.rel(), changed));
 }
 
 /// A node checks domains again, without seeing the statement's rows on other nodes. If it rejects a value that the coordinator has

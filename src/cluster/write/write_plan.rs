@@ -31,8 +31,8 @@ pub struct WritePlan {
     pub is_unbatched: bool,
     /// Policies run queries on the nodes.
     pub has_querying_policies: bool,
-    /// Queries that are planned during execution may run after rows have been written.
-    pub reads_late: bool,
+    /// It reads a setting that it or a trigger may change from row to row.
+    pub rereads_settings: bool,
     /// The fragment, if it is the same in every execution.
     pub template: Option<String>,
     /// For [`Strategy::Router`]: the value of the distribution column, then the template's parameters.
@@ -50,7 +50,7 @@ pub fn cte_name(position: usize) -> String {
 impl WritePlan {
     /// The plan as nodes in the current memory context.
     pub fn encode(&self) -> NodeList {
-        let flags = [self.is_unbatched, self.has_querying_policies, self.reads_late].map(i32::from);
+        let flags = [self.is_unbatched, self.has_querying_policies, self.rereads_settings].map(i32::from);
         let numbers = NodeList::of_ints(
             [self.strategy as i32, self.relation]
                 .into_iter()
@@ -70,7 +70,7 @@ impl WritePlan {
             return Err(invalid());
         };
         let ([statement, distribution], numbers) = (subject.pair().ok_or_else(invalid)?, numbers.ints());
-        let [strategy, relation, is_unbatched, has_querying_policies, reads_late, ref omitted @ ..] = numbers[..]
+        let [strategy, relation, is_unbatched, has_querying_policies, rereads_settings, ref omitted @ ..] = numbers[..]
         else {
             return Err(invalid());
         };
@@ -85,7 +85,7 @@ impl WritePlan {
             relation,
             is_unbatched: is_unbatched != 0,
             has_querying_policies: has_querying_policies != 0,
-            reads_late: reads_late != 0,
+            rereads_settings: rereads_settings != 0,
             template: (!template.is_empty()).then(|| Vec::from_iter(template.iter().map(text)).join(DELIMITER)),
             expressions: expressions.to_vec(),
             ctes: ctes.to_vec(),

@@ -5,12 +5,30 @@ use crate::pg::Rel;
 use crate::pg::compat::pointers;
 use crate::pg::node::{NodeRef, Ref};
 use crate::pg::pg_sys::{self, Oid, SysCacheIdentifier};
+use crate::pg::types::varlena;
 
 /// The list of a function's default arguments.
 pub fn default_arguments(function: Oid) -> Option<NodeRef> {
+    function_tree(function, pg_sys::Anum_pg_proc_proargdefaults)
+}
+
+/// The statements of a function that is defined with RETURN or BEGIN ATOMIC.
+pub fn standard_body(function: Oid) -> Option<NodeRef> {
+    function_tree(function, pg_sys::Anum_pg_proc_prosqlbody)
+}
+
+/// The source text of a function, with replacement characters where it is not UTF-8.
+pub fn function_source(function: Oid) -> String {
     with_row(SysCacheIdentifier::PROCOID, function, |column| {
-        let text = Some(column(pg_sys::Anum_pg_proc_proargdefaults)).filter(|text| !text.is_null())?;
-        // SAFETY: the column holds a serialized list of expressions.
+        // SAFETY: the column is NOT NULL and of type text, and is copied while its row is pinned.
+        String::from_utf8_lossy(unsafe { varlena::bytes(column(pg_sys::Anum_pg_proc_prosrc)) }).into_owned()
+    })
+}
+
+fn function_tree(function: Oid, number: u32) -> Option<NodeRef> {
+    with_row(SysCacheIdentifier::PROCOID, function, |column| {
+        let text = Some(column(number)).filter(|text| !text.is_null())?;
+        // SAFETY: both callers name a column of type pg_node_tree.
         unsafe { NodeRef::new(pg_sys::stringToNode(pg_sys::text_to_cstring(text.cast_mut_ptr()))) }
     })
 }

@@ -37,6 +37,22 @@ impl Listener {
     }
 }
 
+/// Like [`Listener::count`], for changes of any relation or function.
+pub fn count_with_functions() -> u64 {
+    static RELATIONS: Listener = Listener::new(drop);
+    static REGISTERED: Once = Once::new();
+    thread_local! {
+        static FUNCTIONS: Cell<u64> = const { Cell::new(0) };
+    }
+    extern "C-unwind" fn count(_argument: pg_sys::Datum, _cache: i32, _hash: u32) {
+        FUNCTIONS.set(FUNCTIONS.get() + 1);
+    }
+    let cache = pg_sys::SysCacheIdentifier::PROCOID as i32;
+    // SAFETY: the callback raises nothing, and the library is never unloaded.
+    REGISTERED.call_once(|| unsafe { pg_sys::CacheRegisterSyscacheCallback(cache, Some(count), 0.into()) });
+    RELATIONS.count() + FUNCTIONS.get()
+}
+
 /// Applies the catalog changes that other sessions have committed.
 pub fn accept_messages() {
     // SAFETY: every lock acquisition does the same, so all code must tolerate it.

@@ -1,7 +1,8 @@
 //! Finds objects by name or through another object. Takes no locks and checks no privileges.
 
-use super::lookups;
+use super::{Catalog, lookups};
 use crate::pg::OidExt;
+use crate::pg::access::row_scan::catalog_rows;
 use crate::pg::pg_sys::{self, AttrNumber, Oid};
 use std::ffi::CStr;
 
@@ -28,6 +29,26 @@ pub fn relation_in(schema: Oid, name: &CStr) -> Option<Oid> {
 
 pub fn relation(schema_name: &CStr, name: &CStr) -> Option<Oid> {
     relation_in(schema(schema_name)?, name)
+}
+
+/// The relations with this name in any schema.
+pub fn relations_named(name: &CStr) -> Vec<Oid> {
+    // SAFETY: this index of `pg_class` starts with `relname`.
+    unsafe { named(Catalog::Relation, pg_sys::ClassNameNspIndexId, name) }
+}
+
+/// The functions with this name in any schema.
+pub fn functions_named(name: &CStr) -> Vec<Oid> {
+    // SAFETY: this index of `pg_proc` starts with `proname`.
+    unsafe { named(Catalog::Function, pg_sys::ProcedureNameArgsNspIndexId, name) }
+}
+
+/// # Safety
+/// The catalog's first columns must be the OID and the name, and the index must start with the name.
+unsafe fn named(catalog: Catalog, index: u32, name: &CStr) -> Vec<Oid> {
+    let keys = [(2, pg_sys::F_NAMEEQ, name.as_ptr().into())];
+    // SAFETY: names are compared as terminated strings, and each row starts with its OID.
+    unsafe { catalog_rows(catalog.oid(), index, &keys, |row| *pg_sys::heap_tuple_get_struct::<Oid>(row)) }
 }
 
 /// System columns have negative numbers.

@@ -15,6 +15,7 @@ pub mod object_names;
 pub mod parse_tree;
 pub mod paths;
 pub mod plan_links;
+pub mod plan_notes;
 mod planner;
 mod plans;
 mod query;

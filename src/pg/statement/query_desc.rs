@@ -3,6 +3,7 @@
 use crate::pg::executor::handle::handle;
 use crate::pg::node::{Ref, field, set};
 use crate::pg::pg_sys::{PlannedStmt, QueryDesc};
+use crate::pg::server::backend;
 use crate::pg::transaction::ids::Cid;
 use crate::pg::transaction::query_snapshot::{self, RetainedSnapshot};
 use crate::pg::transaction::snapshot::Snap;
@@ -28,6 +29,19 @@ impl StartingQuery {
     pub fn has_shared_snapshot(self) -> bool {
         // SAFETY: the descriptor is live, and has registered its snapshot.
         !self.snapshot.is_null() && unsafe { query_snapshot::is_shared(self.raw()) }
+    }
+
+    /// Whether no other query reads with its snapshot. EXECUTE starts a hidden portal, which shares it only with that statement.
+    pub fn has_private_snapshot(self) -> bool {
+        !self.has_shared_snapshot() || backend::active_portal().is_some_and(|portal| portal.is_starting_hidden)
+    }
+
+    /// Replaces its snapshot with a newer one, which is released. The command ID stays.
+    pub fn advance_snapshot(self, newer: RetainedSnapshot) {
+        let command = self.snap().map(Snap::command);
+        self.set_snapshot(newer);
+        newer.release();
+        command.into_iter().for_each(|command| self.read_as_of(command));
     }
 
     /// Replaces its snapshot and the active one with a copy of `snapshot`.

@@ -1,6 +1,7 @@
 //! Snapshots that are saved for later use.
 
 use super::callbacks::{self, SubEvent};
+use super::snapshot::Snap;
 use crate::pg::transaction::ids::SubXid;
 use std::cell::RefCell;
 use std::ptr::null_mut;
@@ -103,6 +104,11 @@ impl RetainedSnapshot {
     /// `snapshot` must stay registered while the result is used, which must not be released.
     pub unsafe fn borrowed(snapshot: pg_sys::Snapshot) -> Self {
         Self(snapshot)
+    }
+
+    pub fn snap(self) -> Snap {
+        // SAFETY: the snapshot is registered until it is released.
+        unsafe { Snap::new(self.0) }
     }
 
     /// Call before the transaction commits or prepares.

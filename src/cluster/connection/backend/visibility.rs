@@ -39,6 +39,11 @@ pub fn issuer(number: i64) -> u64 {
     number.unsigned_abs() >> COUNTER_BITS
 }
 
+/// Whether this backend has generated it.
+pub fn is_own(number: i64) -> bool {
+    issuer(number) == u64::from(super::nodes().map_or(0, |[_, me]| me))
+}
+
 /// A scope that is open in this backend, until it is dropped.
 pub struct OpenScope(pub ScopeId);
 
@@ -72,9 +77,8 @@ fn scope_of_active_snapshot() -> Option<ScopeId> {
         return None;
     }
     let active = Snap::active()?.command().0;
-    let me = u64::from(super::nodes().map_or(0, |[_, me]| me));
     let matches = |(id, command_id): &&(ScopeId, CommandId)| {
-        *command_id == active && (issuer(*id) != me || [REQUESTED.get(), EXECUTING.get()].contains(&Some(*id)))
+        *command_id == active && (!is_own(*id) || [REQUESTED.get(), EXECUTING.get()].contains(&Some(*id)))
     };
     SCOPES.with_borrow(|scopes| scopes.iter().find(matches).map(|(id, _)| *id))
 }

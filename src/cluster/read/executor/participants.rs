@@ -2,16 +2,13 @@
 
 use super::scan::SCAN_METHODS;
 use crate::cluster::map::{self, ClusterMap};
-use crate::cluster::read::remote_query::{RemoteQuery, executor_parameters};
-use crate::cluster::shard_pruning::{KeyFilter, Shards};
-use crate::cluster::snapshot::Reads;
-use crate::pg::catalog;
-use crate::pg::catalog::Volatility;
+use crate::cluster::read::remote_query::RemoteQuery;
+use crate::cluster::shard_pruning::Shards;
+use crate::cluster::snapshot::{Reads, is_known_at_start};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::substatement::with_value;
 use crate::pg::node::{PlanView, Ref, field};
 use crate::pg::pg_sys::{NodeTag, QueryDesc};
-use crate::pg::server::backend::active_portal;
 
 /// # Safety
 /// `query` must be about to start, with its tables locked.
@@ -46,13 +43,11 @@ pub unsafe fn reads(query: *mut QueryDesc) -> Result<Reads, OrochiError> {
         }
         pending.extend(plan.children());
     }
-    // A cursor must not see what its transaction writes before the first FETCH.
-    reads.repeats |= active_portal().is_some_and(|portal| portal.is_cursor) && reads.scans > 0;
     Ok(reads)
 }
 
 fn add_scan(reads: &mut Reads, remote: &RemoteQuery, query: Ref<QueryDesc>, map: &ClusterMap) {
-    let shards = remote.key_filter.filter(is_known_at_start).map_or(Shards::All, |filter| {
+    let shards = remote.key_filter.filter(|filter| is_known_at_start(filter.value)).map_or(Shards::All, |filter| {
         // SAFETY: the filter needs only the statement's parameters, and its value is used before its memory is freed.
         unsafe { with_value(filter.value, query, |value| remote.shards(value, map)) }
     });
@@ -62,13 +57,6 @@ fn add_scan(reads: &mut Reads, remote: &RemoteQuery, query: Ref<QueryDesc>, map:
         // An input may call functions that write before the query is sent.
         reads.scans += 1 + remote.inputs.len();
         reads.repeats |= !remote.executor_parameters().is_empty() || remote.order.is_some() || remote.recheck.is_some();
-        reads.nodes.extend(nodes.into_iter().map(|node| (node, remote.reader.to_u32())));
+        reads.nodes.extend(nodes);
     }
-}
-
-/// A stable user function may read tables, for which there is no snapshot yet.
-fn is_known_at_start(filter: &KeyFilter) -> bool {
-    let needs_snapshot = |function| !catalog::is_builtin(function) && Volatility::of(function) != Volatility::Immutable;
-    executor_parameters(filter.value).is_empty()
-        && !filter.value.contains(&mut |node| node.functions().into_iter().any(needs_snapshot))
 }

@@ -99,7 +99,7 @@ impl RemoteRow {
         let map = map::current()?.ok_or_else(|| OrochiError::Internal("a remote row has no cluster".into()))?;
         // Through the parent, whose policies apply.
         let table = OpenRel::table(self.shard.table, LockMode::NoLock).rel().sql_name();
-        let alias = if by_snapshot { part::alias_by_snapshot(map.version, 1) } else { part::alias(map.version, 1) };
+        let alias = part::Aliases { version: map.version, by_snapshot }.of(1);
         let is_own = if self.is_updated { IS_OWN_VERSION } else { "false" };
         let text = format!(
             "SELECT ctid, {is_own} FROM {table} AS {alias} WHERE tableoid = $1::oid AND ctid = $2::tid{}",

@@ -6,11 +6,12 @@
 use super::estimate;
 use super::relation::{Input, ShippedRel};
 use crate::cluster::deparse::expression::{Namespace, derived_table};
+use crate::cluster::function_effects::Settings;
 use crate::cluster::read::remote_query::executor_parameters;
 use crate::cluster::shard_pruning::{DistributionKey, KeyFilter};
 use crate::cluster::shippable::hoisting::{Hoisting, Origin};
-use crate::cluster::shippable::{self, Shippability};
-use crate::pg::node::{NodeRef, Planner, Ref, Relids};
+use crate::cluster::shippable::{self, Shippability, settings};
+use crate::pg::node::{NodeRef, Planner, Ref, Relids, child};
 use crate::pg::pg_sys::{ParamKind, RangeTblEntry};
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
@@ -85,6 +86,15 @@ impl Deparser {
 
     pub fn is_shippable(&self, expression: NodeRef) -> bool {
         Hoisting(&|leaf| self.origin(leaf)).classify(expression, &shippable::keeps_collation) == Shippability::Portable
+            && !self.reads_changed_setting(expression)
+    }
+
+    /// Whether the query changes a setting between rows, so that an expression cannot be evaluated in advance.
+    fn reads_changed_setting(&self, expression: NodeRef) -> bool {
+        let query = self.root.query();
+        let mut clauses = [child!(query.targetList), child!(query.jointree)].into_iter().flatten();
+        settings::depends_on(expression, &Settings::any())
+            && clauses.any(|clause| settings::depends_on(expression, &settings::changed_by(clause)))
     }
 
     /// `None` unless the expression is shippable.
@@ -147,7 +157,9 @@ impl Deparser {
 
     /// The condition that prunes the shards of a table.
     pub fn key_filter(&self, key: &DistributionKey, relation: i32, conditions: &[NodeRef]) -> Option<KeyFilter> {
-        key.filter(relation, conditions, |value| Hoisting(&|leaf| self.origin(leaf)).is_invariant(value))
+        key.filter(relation, conditions, |value| {
+            Hoisting(&|leaf| self.origin(leaf)).is_invariant(value) && !self.reads_changed_setting(value)
+        })
     }
 
     /// Whether the statement is sent again for each row of a join or an outer query.

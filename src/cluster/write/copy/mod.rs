@@ -196,7 +196,13 @@ unsafe fn insert_in_batches(
     with_executor(|executor| {
         let (context, slot) = (executor.per_tuple_context(), executor.new_slot(table.descriptor(), SlotKind::Virtual));
         let condition = CompiledExpr::standalone_qual(condition.iter());
-        let text = fragment::insert_sql(table, tree::insert_into(table), supplied, &[], target.map.version)?;
+        let text = fragment::insert_sql(
+            table,
+            tree::insert_into(table),
+            supplied,
+            &[],
+            part::Aliases::plain(target.map.version),
+        )?;
         let level = TriggerLevel::begin();
         let triggers = Triggers::without_plan(executor, table, Command::Insert, &[]);
         let scope = Scope::new(Cid::for_write());
@@ -211,7 +217,14 @@ unsafe fn insert_in_batches(
         }
         let mut inserter = Inserter::new(
             text,
-            Dispatcher { target, scope: &scope, owner: None, transition_tables: triggers.tables, after_row: None },
+            Dispatcher {
+                target,
+                scope: &scope,
+                owner: None,
+                transition_tables: triggers.tables,
+                after_row: None,
+                snapshot: None,
+            },
             None,
         );
         (inserter.is_unbatched, inserter.is_ordered) = (is_unbatched, is_ordered);

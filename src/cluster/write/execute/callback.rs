@@ -9,11 +9,11 @@ use crate::cluster::codec::{Decoder, Encoder};
 use crate::cluster::connection::{self, Shape, relay};
 use crate::cluster::exchange;
 use crate::cluster::map::{self, NodeId};
-use crate::cluster::shippable::{self, Shippability};
+use crate::cluster::shippable::Shippability;
 use crate::cluster::write::dispatch::Dispatcher;
 use crate::cluster::write::locality::{self, NonLocal};
 use crate::cluster::write::row_store::RowStore;
-use crate::cluster::write::{fragment, pushdown, tree, volatile};
+use crate::cluster::write::{pushdown, tree};
 use crate::pg::catalog::{self, BuiltinType};
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::fmgr::call_site;
@@ -102,23 +102,6 @@ fn unshippable(statement: Ref<Query>) -> Vec<Vec<Clause>> {
     let together =
         (!multiple.is_empty()).then(|| all.into_iter().filter(|clause| clause.is_multiple_assignment()).collect());
     single.into_iter().map(|clause| vec![clause]).chain(together).collect()
-}
-
-/// Whether callbacks may read other nodes, for which they need the statement's snapshots.
-pub fn may_read(statement: Ref<Query>) -> bool {
-    let reads = |clause: &Clause| {
-        let is_distributed = |query| tree::entries(query).any(|(_, entry)| fragment::is_distributed(entry));
-        volatile::calls_stable_function(clause.value())
-            || clause.value().contains(&mut |node| node.cast().is_some_and(is_distributed))
-    };
-    // Folding may turn such a value into a constant without a literal.
-    let mut has_no_literal = |node: NodeRef| {
-        !shippable::is_structure(node) && node.as_var().is_none() && !shippable::is_transferable(node.result_type())
-    };
-    let reading = Vec::from_iter(Clause::all(statement).into_iter().filter(reads));
-    !reading.is_empty()
-        && (reading.iter().any(|clause| clause.value().contains(&mut has_no_literal))
-            || unshippable(statement).iter().flatten().any(reads))
 }
 
 struct Callback {

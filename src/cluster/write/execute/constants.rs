@@ -5,8 +5,9 @@
 //! error when a row needs it.
 
 use super::subquery::Subqueries;
-use crate::cluster::shippable;
+use crate::cluster::function_effects::Settings;
 use crate::cluster::shippable::hoisting::{Hoisting, in_whole_query};
+use crate::cluster::shippable::{self, settings};
 use crate::cluster::write::tree;
 use crate::pg::OidExt;
 use crate::pg::catalog::{TypeKind, types};
@@ -54,7 +55,7 @@ impl Folder<'_> {
             }
             _ => context,
         };
-        if (context != Context::Failed || node.tag() == T_Param) && is_foldable(node) {
+        if (context != Context::Failed || node.tag() == T_Param) && is_foldable(node) && !self.is_reread(node) {
             let Some(subqueries) = self.0 else { return node.as_null() };
             let is_optional = match context {
                 Context::Conditional => {
@@ -73,6 +74,10 @@ impl Folder<'_> {
             }
         }
         node.map_children(&mut |child| self.fold(child, inner.max(context)))
+    }
+
+    fn is_reread(self, node: NodeRef) -> bool {
+        self.0.is_some_and(|subqueries| subqueries.rereads_settings) && settings::depends_on(node, &Settings::any())
     }
 
     /// Policies are not part of the fragments.

@@ -20,7 +20,8 @@ pub fn properties(plan: &WritePlan) -> Vec<(&'static CStr, String)> {
         Strategy::Modify => {
             let folded = constants::fold_to_placeholders(plan.statement);
             let (table, non_local) = (target::open(tree::target(folded).relid), locality::non_local(folded));
-            if let Some(reason) = modify::pushdown_obstacle(folded, table.rel(), &non_local) {
+            let reread = plan.rereads_settings.then(|| "a setting that the statement changes".into());
+            if let Some(reason) = reread.or_else(|| modify::pushdown_obstacle(folded, table.rel(), &non_local)) {
                 return vec![(c"Rows Are Found", format!("on the coordinator, because of {reason}"))];
             }
             let names: Vec<_> = non_local.iter().map(|relation| relation.entry.name()).collect();
@@ -36,6 +37,12 @@ fn statement(plan: &WritePlan) -> Option<(&'static CStr, String)> {
     let has_sql = tree::all_entries(plan.statement).all(|entry| entry.kind() != EntryKind::NamedTuplestore)
         && operators::unshippable(plan.statement.node()).is_none();
     has_sql.then(|| {
-        (c"Statement", fragment::without_comment(plan.statement, 0).split_whitespace().collect::<Vec<_>>().join(" "))
+        (
+            c"Statement",
+            fragment::without_comment(plan.statement, part::Aliases::plain(0))
+                .split_whitespace()
+                .collect::<Vec<_>>()
+                .join(" "),
+        )
     })
 }

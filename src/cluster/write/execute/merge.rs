@@ -8,9 +8,10 @@ use super::exchange::Delivery;
 use super::subquery::Subqueries;
 use crate::cluster::map::NodeId;
 use crate::cluster::shippable::Shippability;
+use crate::cluster::write::dispatch::Dispatcher;
 use crate::cluster::write::locality::NonLocal;
 use crate::cluster::write::plan::serials;
-use crate::cluster::write::target::Target;
+use crate::cluster::write::row_store::RowStore;
 use crate::cluster::write::{distribution_key, fragment, pushdown, tree, views};
 use crate::pg::Rel;
 use crate::pg::compat::{self, MergeMatch};
@@ -74,20 +75,22 @@ fn restore_serial_defaults(statement: Ref<Query>, table: Rel) {
     }
 }
 
-/// For a statement without a [`pushdown_obstacle`]. `None` if its source cannot be sent.
-pub fn fragments(
+/// Runs a statement without a [`pushdown_obstacle`]. `None` if its source cannot be sent.
+pub fn push_down(
     statement: Ref<Query>,
-    target: &Target,
+    dispatcher: Dispatcher,
     non_local: &[NonLocal],
     subqueries: &Subqueries,
-) -> Result<Option<Vec<(NodeId, String)>>, OrochiError> {
+    returned: Option<&RowStore>,
+) -> Result<Option<u64>, OrochiError> {
+    let target = dispatcher.target;
     let (source, key) = source(statement)
         .zip(target.key.as_ref())
         .ok_or_else(|| OrochiError::Internal("MERGE cannot be pushed down".into()))?;
     restore_serial_defaults(statement, target.table);
     let for_all_nodes = || {
-        let sql = fragment::sql(statement, target.map.version);
-        Ok(Some(target.nodes().into_iter().zip(std::iter::repeat(sql)).collect()))
+        let nodes = target.nodes();
+        dispatcher.push_down(&nodes, |aliases| vec![fragment::sql(statement, aliases); nodes.len()], returned).map(Some)
     };
     if non_local.is_empty() && fragment::is_distributed(source.entry) {
         return for_all_nodes();
@@ -113,9 +116,12 @@ pub fn fragments(
         let value = distribution_key::converted(row[routing.varattno as usize - 1], key.value_type());
         rows.entry(target.node_of(value)).or_default().push(row);
     }
-    let fragment = |(node, rows)| {
+    let fragment = |rows, aliases| {
         broadcast::substitute(&source, &columns, rows);
-        (node, fragment::sql(statement, target.map.version))
+        fragment::sql(statement, aliases)
     };
-    Ok(Some(rows.into_iter().map(fragment).collect()))
+    let nodes = Vec::from_iter(rows.keys().copied());
+    dispatcher
+        .push_down(&nodes, |aliases| rows.into_values().map(|rows| fragment(rows, aliases)).collect(), returned)
+        .map(Some)
 }

@@ -10,6 +10,7 @@ pub mod insert;
 mod insert_buffer;
 mod merge;
 mod modify;
+pub mod reads;
 mod returning;
 mod strategies;
 mod subquery;
@@ -17,14 +18,13 @@ mod subquery;
 use super::row_store::RowStore;
 use super::scope::Scope;
 use super::write_plan::WritePlan;
-use crate::cluster::map;
-use crate::cluster::snapshot::{self, DistributedSnapshot, Reads};
+use crate::cluster::snapshot;
 use crate::execution::custom_node::{self, Methods};
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::executor::{CustomNode, ExecFlags, ExecNode, Explain};
 use crate::pg::memory::stack;
-use crate::pg::node::{Command, NodeList, NodeRef, Ref, nodes, set};
-use crate::pg::pg_sys::{self, CustomExecMethods, CustomScan, CustomScanState, EState, PlannedStmt, TupleTableSlot};
+use crate::pg::node::{NodeList, NodeRef, set};
+use crate::pg::pg_sys::{self, CustomExecMethods, CustomScan, CustomScanState, EState, TupleTableSlot};
 use crate::pg::transaction::ids::Cid;
 use pgrx::pg_guard;
 use std::ffi::CString;
@@ -49,26 +49,8 @@ pub struct State {
     /// `None` once the write has started.
     scope: Option<Rc<Scope>>,
     cte_scans: Vec<ExecNode>,
-    /// Keeps the snapshots on other nodes for queries that are planned during execution.
-    snapshots: Option<Rc<DistributedSnapshot>>,
     /// Dropped in `end` only, because an abort has already closed its file.
     returned: Option<ManuallyDrop<RowStore>>,
-}
-
-/// Makes a statement take its snapshots on other nodes before it writes, if it may read them afterwards.
-pub fn extend_reads(statement: Ref<PlannedStmt>, reads: &mut Reads) -> Result<(), OrochiError> {
-    if statement.command() == Command::Select && !statement.hasModifyingCTE {
-        return Ok(());
-    }
-    for scan in statement.roots().filter_map(|top| top.as_custom(&SCAN_METHODS.0)) {
-        let plan = WritePlan::decode(nodes!(scan.custom_private))?;
-        reads.repeats |= reads.scans > 0 && (statement.hasModifyingCTE || plan.is_unbatched);
-        if plan.reads_late {
-            reads.nodes.extend(map::current()?.iter().flat_map(|map| map.others()).map(|node| (node.id, 0)));
-            reads.repeats = true;
-        }
-    }
-    Ok(())
 }
 
 #[pg_guard]
@@ -76,7 +58,7 @@ unsafe extern "C-unwind" fn create(plan: *mut CustomScan) -> *mut pg_sys::Node {
     // SAFETY: the executor creates nodes in the query's memory context, and the plan outlives them.
     unsafe {
         let plan = WritePlan::decode(NodeList::new((*plan).custom_private)).or_raise();
-        let state = State { plan, scope: None, cte_scans: Vec::new(), snapshots: None, returned: None };
+        let state = State { plan, scope: None, cte_scans: Vec::new(), returned: None };
         custom_node::create(&raw const EXEC_METHODS.0, Some(state)).cast()
     }
 }
@@ -98,10 +80,13 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, _estate: *mut ESta
     // SAFETY: the scans read CTEs of this statement, which come earlier among its subplans and so are initialized.
     let init_scan = |scan: &NodeRef| Some(unsafe { executor.init_node(scan.cast()?, flags) });
     state.cte_scans = state.plan.ctes.iter().filter_map(init_scan).collect();
-    state.snapshots = snapshot::point(executor.es_snapshot);
     let is_shared = executor.statement().is_some_and(|statement| statement.hasModifyingCTE);
     let command_id = Cid(executor.es_output_cid);
-    state.scope = Some(if is_shared { Scope::shared(executor, command_id) } else { Scope::new(command_id) });
+    let scope = if is_shared { Scope::shared(executor, command_id) } else { Scope::new(command_id) };
+    if let Some(snapshot) = snapshot::point(executor.es_snapshot) {
+        scope.snapshot.get_or_init(|| snapshot);
+    }
+    state.scope = Some(scope);
     if !state.plan.statement.canSetTag {
         // A writable CTE runs even if nobody reads it.
         // SAFETY: ExecutorFinish only calls ExecProcNode on the members of this list, and the node lives until then.

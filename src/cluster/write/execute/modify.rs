@@ -2,13 +2,11 @@
 
 use super::exchange::{self, Delivery};
 use super::subquery::Subqueries;
-use super::{broadcast, coordinator, merge};
-use crate::cluster::map::NodeId;
+use super::{broadcast, coordinator, merge, reads};
 use crate::cluster::shippable::Shippability;
 use crate::cluster::write::dispatch::Dispatcher;
 use crate::cluster::write::locality::{self, NonLocal};
 use crate::cluster::write::row_store::RowStore;
-use crate::cluster::write::target::Target;
 use crate::cluster::write::{distribution_key, fragment, pushdown, tree};
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
@@ -31,28 +29,30 @@ pub fn run(
     let (pushed, target) = (statement.copy(), dispatcher.target);
     let non_local = locality::non_local(pushed);
     if dispatcher.after_row.is_none()
+        && !subqueries.rereads_settings
         && pushdown_obstacle(pushed, target.table, &non_local).is_none()
         && !is_broadcast_costly(pushed, &non_local, subqueries)
     {
         broadcast::finish(pushed, dispatcher);
-        let fragments = match pushed.command() {
-            Command::Merge => merge::fragments(pushed, target, &non_local, subqueries)?,
-            _ => fragments(pushed, target, &non_local, subqueries)?,
-        };
-        if let Some(fragments) = fragments {
-            return dispatcher.write_each(&fragments, returned);
+        let push_down = if pushed.command() == Command::Merge { merge::push_down } else { push_down };
+        if let Some(count) = push_down(pushed, dispatcher, &non_local, subqueries, returned)? {
+            return Ok(count);
         }
     }
-    coordinator::run(statement, dispatcher, subqueries, returned)
+    let here = (reads::tables(statement.node()).len() > 1).then_some(target.map.me);
+    let nodes = distribution_key::nodes(statement, target).into_iter().chain(here);
+    dispatcher.with_snapshot(nodes, |dispatcher| coordinator::run(statement, dispatcher, subqueries, returned))
 }
 
-/// Those of an UPDATE or DELETE. `None` if a relation cannot be sent.
-fn fragments(
+/// Runs an UPDATE or DELETE on the nodes. `None` if a relation cannot be sent.
+fn push_down(
     statement: Ref<Query>,
-    target: &Target,
+    dispatcher: Dispatcher,
     non_local: &[NonLocal],
     subqueries: &Subqueries,
-) -> Result<Option<Vec<(NodeId, String)>>, OrochiError> {
+    returned: Option<&RowStore>,
+) -> Result<Option<u64>, OrochiError> {
+    let target = dispatcher.target;
     let nodes = distribution_key::nodes(statement, target);
     for relation in non_local {
         let key = target.key.as_ref().and_then(|key| exchange::partition_column(relation, key));
@@ -61,8 +61,7 @@ fn fragments(
         };
         sent.substitute(relation);
     }
-    let sql = fragment::sql(statement, target.map.version);
-    Ok(Some(nodes.into_iter().map(|node| (node, sql.clone())).collect()))
+    dispatcher.push_down(&nodes, |aliases| vec![fragment::sql(statement, aliases); nodes.len()], returned).map(Some)
 }
 
 /// Why the nodes cannot execute a statement, even with its non-local relations broadcast.

@@ -1,14 +1,14 @@
 //! RETURNING lists that other nodes cannot evaluate. The nodes return the columns, and the coordinator computes the list from them.
 
-use super::constants;
 use super::subquery::{Subqueries, store_entry};
+use super::{constants, modify};
 use crate::cluster::shippable::Shippability;
 use crate::cluster::write::dispatch::Dispatcher;
 use crate::cluster::write::row_store::RowStore;
 use crate::cluster::write::{locality, pushdown, tree, volatile};
 use crate::pg::compat;
 use crate::pg::error::OrochiError;
-use crate::pg::node::{Nil, NodeRef, Ref, child, children, construct, items, set};
+use crate::pg::node::{Command, Nil, NodeRef, Ref, child, children, construct, items, set};
 use crate::pg::pg_sys::Query;
 use std::cell::OnceCell;
 
@@ -31,7 +31,9 @@ pub fn with_projection(
     if folds_late {
         set!(statement, returningList = list);
     }
-    let Some(result) = returned.filter(|_| folds_late || needs_coordinator(statement)) else {
+    let Some(result) =
+        returned.filter(|_| folds_late || needs_coordinator(statement) || needs_snapshot(statement, dispatcher))
+    else {
         return write(statement, dispatcher, returned);
     };
     let statement = tree::as_query(compat::expand_returning(statement));
@@ -44,7 +46,7 @@ pub fn with_projection(
     set!(statement, returningList = tree::target_list(inputs.clone()));
     let rows = RowStore::new(inputs.into_iter().map(pushdown::in_transit));
     let projection = tree::select(outputs, Some(store_entry(NAME, &rows)), Vec::new());
-    if !volatile::observes_changes(projection.node()) {
+    if !subqueries.observes_changes(projection.node()) {
         let count = write(statement, dispatcher, Some(&rows))?;
         return subqueries.with(NAME, &rows).run_into(projection, result).map(|()| count);
     }
@@ -72,6 +74,15 @@ fn needs_coordinator(statement: Ref<Query>) -> bool {
         || pushdown::returns_joined_records(statement)
         || pushdown::obstacle(list, Shippability::NodeDependent).is_some()
         || list.has_sublinks() && locality::non_local(statement).iter().any(|relation| is_in_list(relation.query))
+}
+
+/// Whether the list reads tables, and its fragment may have a later snapshot, because the coordinator rechecks changed rows.
+fn needs_snapshot(statement: Ref<Query>, dispatcher: Dispatcher) -> bool {
+    let reads =
+        |list: NodeRef| (list.has_sublinks() || pushdown::calls_user_code(list)) && !volatile::observes_changes(list);
+    statement.command() != Command::Insert
+        && child!(statement.returningList).is_some_and(reads)
+        && modify::pushdown_obstacle(statement, dispatcher.target.table, &locality::non_local(statement)).is_some()
 }
 
 /// Makes an expression read its columns in the form of [`pushdown::in_transit`].

@@ -54,16 +54,13 @@ pub fn run(
         owner: views::owner(plan.statement, entry),
         transition_tables: triggers.tables,
         after_row: None,
+        snapshot: scope.snapshot.get().map(Rc::as_ref),
     };
     let count = match &plan.template {
         Some(sql) if plan.strategy == Strategy::Router => route(node, plan, sql, dispatcher, returned)?,
-        Some(sql) => insert(
-            node,
-            plan,
-            template::render(sql, |number| part::alias(target.map.version, number)),
-            dispatcher,
-            returned,
-        )?,
+        Some(sql) => {
+            insert(node, plan, template::render(sql, |number| dispatcher.aliases().of(number)), dispatcher, returned)?
+        }
         None => deparse_and_run(node, plan, cte_scans, dispatcher, returned)?,
     };
     triggers.after();
@@ -135,12 +132,11 @@ fn route(
         (shards, parameters::encode_all(&states[1..], node.ps_ExprContext))
     };
     // A shard has no column privileges, so a plan for it alone would omit readable columns from constraint violations.
-    let alias = shards.single().filter(|_| transition::may_see_all(table.oid())).map_or_else(
-        || part::alias(map.version, 0),
-        |shard| part::alias_of_shard(map.version, shard, placements.len()),
-    );
-    let sql =
-        template::render(sql, |number| if number == 0 { alias.clone() } else { part::alias(map.version, number) });
+    let alias = shards
+        .single()
+        .filter(|_| dispatcher.snapshot.is_none() && transition::may_see_all(table.oid()))
+        .map_or_else(|| dispatcher.aliases().of(0), |shard| part::alias_of_shard(map.version, shard, placements.len()));
+    let sql = template::render(sql, |number| if number == 0 { alias.clone() } else { dispatcher.aliases().of(number) });
     let task = |node| Task { node, sql: &sql, parameters: &parameters, rows, is_prepared: true };
     dispatcher.write(&Vec::from_iter(dispatcher.target.nodes_of(&shards).into_iter().map(task)))
 }
@@ -150,16 +146,18 @@ fn deparse_and_run(
     node: ExecNode,
     plan: &WritePlan,
     cte_scans: &[ExecNode],
-    dispatcher: Dispatcher,
+    mut dispatcher: Dispatcher,
     returned: Option<&RowStore>,
 ) -> Result<u64, OrochiError> {
     let table = dispatcher.target.table;
     let ctes: Vec<_> = cte_scans.iter().map(|scan| materialize(*scan)).collect();
-    let statement = cursors::with_key(plan.statement.copy(), dispatcher, node.executor())?;
+    let statement = cursors::with_key(plan.statement.copy(), &mut dispatcher, node.executor())?;
     let subqueries = ctes
         .iter()
         .enumerate()
-        .fold(Subqueries::new(node.executor()), |all, (position, rows)| all.with(&cte_name(position), rows));
+        .fold(Subqueries::new(node.executor(), plan.rereads_settings), |all, (position, rows)| {
+            all.with(&cte_name(position), rows)
+        });
     let count =
         returning::with_projection(statement, dispatcher, &subqueries, returned, |statement, dispatcher, returned| {
             if plan.strategy != Strategy::Insert {
@@ -171,7 +169,7 @@ fn deparse_and_run(
                 statement,
                 &fragment::supplied(statement),
                 &plan.omitted,
-                dispatcher.target.map.version,
+                dispatcher.aliases(),
             )?;
             insert(node, plan, sql, dispatcher, returned)
         })?;

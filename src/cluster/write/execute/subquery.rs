@@ -1,13 +1,14 @@
 //! SELECTs that the coordinator plans and runs during a write.
 
 use crate::cluster::exchange::Exchange;
+use crate::cluster::function_effects::Settings;
+use crate::cluster::shippable::settings;
 use crate::cluster::write::row_store::{Row, RowStore};
-use crate::cluster::write::tree;
+use crate::cluster::write::{tree, volatile};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::{ExecNode, Executor};
 use crate::pg::node::{EntryKind, NodeList, NodeRef, Ref, field, set};
 use crate::pg::pg_sys::{Query, RangeTblEntry};
-use crate::pg::server;
 use crate::pg::statement::subquery::{SubqueryPlan, fold_with_parameters};
 use crate::pg::transaction::snapshot_guards::ActiveSnapshot;
 use std::cell::RefCell;
@@ -21,11 +22,13 @@ pub struct Subqueries<'a> {
     stores: Vec<(CString, &'a RowStore)>,
     /// Those that the statement's fragments read.
     exchanges: Rc<RefCell<Vec<Exchange>>>,
+    /// See `WritePlan::rereads_settings`.
+    pub rereads_settings: bool,
 }
 
 impl<'a> Subqueries<'a> {
-    pub fn new(executor: Executor) -> Self {
-        Self { executor, stores: Vec::new(), exchanges: Rc::default() }
+    pub fn new(executor: Executor, rereads_settings: bool) -> Self {
+        Self { executor, stores: Vec::new(), exchanges: Rc::default(), rereads_settings }
     }
 
     pub fn with(&self, name: &str, rows: &'a RowStore) -> Self {
@@ -39,14 +42,9 @@ impl<'a> Subqueries<'a> {
         fold_with_parameters(self.executor, expression)
     }
 
-    /// Runs `body` with a snapshot that includes the transactions which the statement has waited for. A statement with writable CTEs keeps
-    /// its own, because a new one would show their changes.
-    pub fn with_new_snapshot<R>(&self, body: impl FnOnce() -> R) -> R {
-        if self.executor.statement().is_some_and(|plan| plan.hasModifyingCTE) {
-            body()
-        } else {
-            server::with_snapshot(body)
-        }
+    /// Whether the value of a tree may depend on the rows that the statement has written so far.
+    pub fn observes_changes(&self, tree: NodeRef) -> bool {
+        volatile::observes_changes(tree) || self.rereads_settings && settings::depends_on(tree, &Settings::any())
     }
 
     /// Runs `body` with the statement's snapshot, from within a fragment or a nested statement.

@@ -9,6 +9,7 @@ use super::statement_triggers::Report;
 use crate::cluster::connection::relay::visibility::ScopeId;
 use crate::cluster::connection::{self, Shape};
 use crate::cluster::map::NodeId;
+use crate::cluster::snapshot;
 use crate::cluster::write::row_store::Row;
 use crate::cluster::write::tree;
 use crate::execution::custom_node::{self, Methods};
@@ -19,6 +20,7 @@ use crate::pg::pg_sys::{
     self, CustomExecMethods, CustomScan, CustomScanState, EState, PlannedStmt, Query, TupleTableSlot,
 };
 use crate::pg::statement::{self, CheckAs, Deparsed};
+use crate::pg::transaction::ids::Cid;
 use crate::pg::types::varlena;
 use pgrx::pg_guard;
 use serde::{Deserialize, Serialize};
@@ -32,10 +34,12 @@ pub enum Request {
     Begin,
     /// The same for one that nested queries can name. Since cluster version 2.
     BeginNamed(ScopeId),
+    /// The same, with the command ID of the selected snapshot. Since cluster version 3.
+    BeginAtSnapshot(ScopeId),
     /// The next fragment belongs to the innermost scope.
     Join {
         defers_triggers: bool,
-        /// It reads with the snapshot at which the scope began.
+        /// It reads with the snapshot at which the scope began. Only coordinators of 0.4.0 set it.
         #[serde(default)]
         shares_snapshot: bool,
     },
@@ -73,8 +77,9 @@ impl Request {
     fn execute(self) -> Result<(), OrochiError> {
         crate::pg::server::forbid_if_read_only(c"a distributed write");
         match self {
-            Self::Begin => scope::begin(None),
-            Self::BeginNamed(id) => scope::begin(Some(id)),
+            Self::Begin => scope::begin(None, Cid::for_write()),
+            Self::BeginNamed(id) => scope::begin(Some(id), Cid::for_write()),
+            Self::BeginAtSnapshot(id) => scope::begin(Some(id), snapshot::command_id_in_use()?),
             Self::Join { defers_triggers, shares_snapshot } => scope::expect_remote(defers_triggers, shares_snapshot)?,
             Self::End => scope::end(None)?,
             Self::EndFor(origin) => scope::end(Some(origin))?,

@@ -24,7 +24,7 @@ use std::ffi::CStr;
 pub struct Join {
     pub command_id: Cid,
     pub defers_triggers: bool,
-    /// A registered snapshot to read with.
+    /// A registered snapshot to read with, for a coordinator of 0.4.0.
     pub snapshot: Option<Snap>,
 }
 
@@ -73,11 +73,11 @@ impl Drop for Registration {
     }
 }
 
-pub fn begin(id: Option<ScopeId>) {
+pub fn begin(id: Option<ScopeId>, command_id: Cid) {
     let context = Context::subtransaction().child(c"Orochi statement scope");
     context.own(Registration(context, Expectation));
     // A control query has no trigger level of its own. An abort removes this one along with the memory context.
-    let (triggers, command_id) = (TriggerLevel::begin(), Cid::for_write());
+    let triggers = TriggerLevel::begin();
     context.own(id.map(|id| OpenScope::new(id, command_id.0)));
     let active = Snap::active().unwrap_or_else(|| unreachable!("control query without a snapshot"));
     let snapshot = ResourceOwner::subtransaction().hold(active);

@@ -36,9 +36,9 @@ pub fn plan(plan: &mut WritePlan, query: Ref<Query>, table: Rel) -> Result<bool,
         let Some((columns, rows)) = inserted_rows(query, &plan.omitted) else { return Ok(false) };
         let Some(rows) = ship(rows).map(template::of_query) else { return Ok(false) };
         let supplied = fragment::supplied(statement);
-        fragment::template(|version| fragment::insert_from(table, shipped, (&columns, &rows), &supplied, version))?
+        fragment::template(|aliases| fragment::insert_from(table, shipped, (&columns, &rows), &supplied, aliases))?
     } else {
-        fragment::template(|version| Ok(fragment::sql(shipped, version)))?
+        fragment::template(|aliases| Ok(fragment::sql(shipped, aliases)))?
     };
     (plan.strategy, plan.statement, plan.template) = (Strategy::Router, statement, Some(template));
     plan.expressions = router::executable(construct::boolean(true), parameters);

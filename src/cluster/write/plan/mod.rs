@@ -13,14 +13,13 @@ pub mod validate;
 
 pub use placement::place;
 
-use super::execute::callback;
 use super::participant::control;
 use super::write_plan::{Strategy, WritePlan};
-use super::{fragment, locality, pushdown, target, tree, views, volatile};
+use super::{fragment, pushdown, target, tree, views, volatile};
 use crate::cluster::definition::Distribution;
 use crate::cluster::snapshot;
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
-use crate::pg::node::{Command, EntryKind, Nil, NodeList, NodeRef, Ref, child, children, items, set};
+use crate::pg::node::{Command, EntryKind, Nil, NodeList, NodeRef, Ref, children, items, set};
 use crate::pg::pg_sys::{List, Query};
 use crate::pg::server::backend;
 use crate::pg::{Rel, compat};
@@ -94,23 +93,28 @@ fn plan(query: Ref<Query>, top: Ref<Query>, is_cascade: bool) -> Result<Option<W
     normalize::mark_excluded(query);
     normalize::ignore_only(top);
     let inserts_rows = query.command() == Command::Insert && !inserts_one_row(top);
+    snapshot::note_plan();
+    let statement = normalize::detach(query);
+    // The CTEs of other commands are evaluated before any of their expressions.
+    let rereads_settings =
+        volatile::rereads_settings(if query.command() == Command::Insert { top } else { statement }, table);
     // The planner adds the domain checks of omitted columns later.
-    let is_unbatched = inserts_rows && volatile::domains_observe_changes(table)
+    let is_unbatched = inserts_rows && (rereads_settings || volatile::domains_observe_changes(table))
         || !inserts_one_row(top) && volatile::observes_changes(top.node());
     let mut plan = WritePlan {
         strategy: Strategy::Replicate,
-        statement: normalize::detach(query),
+        statement,
         distribution,
         relation: 0,
         is_unbatched,
         has_querying_policies: false,
-        reads_late: false,
+        rereads_settings,
         template: None,
         expressions: Vec::new(),
         ctes: Vec::new(),
         omitted: if query == top { serials::omitted(query, table) } else { Vec::new() },
     };
-    if !top.hasModifyingCTE && forward::plan(&mut plan, query, table)? {
+    if !top.hasModifyingCTE && !rereads_settings && forward::plan(&mut plan, query, table)? {
         validate::transition_tables(table)?;
         plan.has_querying_policies = has_querying_policies(query);
         let whole = query.shallow_copy();
@@ -120,23 +124,17 @@ fn plan(query: Ref<Query>, top: Ref<Query>, is_cascade: bool) -> Result<Option<W
         return Ok(Some(plan));
     }
     let is_replicated = plan.distribution == Distribution::Reference && !is_deterministic_insert(plan.statement, table);
-    let writes_early =
-        plan.is_unbatched || inserts_rows && volatile::storing_observes_changes(table, volatile::insert_events(query));
-    plan.reads_late = writes_early && volatile::calls_stable_function(top.node());
     if !is_replicated {
         plan.ctes = ctes::resolve(plan.statement, &[query, top]);
         plan.has_querying_policies = has_querying_policies(query);
-        plan_fragments(&mut plan, table, top.hasModifyingCTE)?;
+        plan_fragments(&mut plan, table)?;
         serials::clear(query, &plan.omitted);
         reduce_to_stub(query, plan.statement);
-    }
-    if plan.reads_late {
-        snapshot::note_plan();
     }
     Ok(Some(plan))
 }
 
-fn plan_fragments(plan: &mut WritePlan, table: Rel, has_writable_ctes: bool) -> Result<(), OrochiError> {
+fn plan_fragments(plan: &mut WritePlan, table: Rel) -> Result<(), OrochiError> {
     let statement = plan.statement;
     validate::transition_tables(table)?;
     validate::statement(statement)?;
@@ -144,18 +142,18 @@ fn plan_fragments(plan: &mut WritePlan, table: Rel, has_writable_ctes: bool) -> 
     if statement.command() == Command::Insert {
         plan.strategy = Strategy::Insert;
         let template = || {
-            fragment::template(|version| {
-                fragment::insert_sql(table, statement, &fragment::supplied(statement), &plan.omitted, version)
+            fragment::template(|aliases| {
+                fragment::insert_sql(table, statement, &fragment::supplied(statement), &plan.omitted, aliases)
             })
         };
         plan.template = pushdown::is_static(statement).then(template).transpose()?;
-    } else if let Some((template, expressions)) = router::plan(statement, table)? {
+    } else if !plan.rereads_settings
+        && let Some((template, expressions)) = router::plan(statement, table)?
+    {
         (plan.strategy, plan.template, plan.expressions) = (Strategy::Router, Some(template), expressions);
     } else {
         plan.strategy = Strategy::Modify;
     }
-    plan.reads_late |= plan.template.is_none() && reads_late(statement, has_writable_ctes, plan.is_unbatched);
-    plan.reads_late &= plan.strategy != Strategy::Router;
     Ok(())
 }
 
@@ -185,18 +183,6 @@ fn has_querying_policies(query: Ref<Query>) -> bool {
         items!(query.withCheckOptions, WithCheckOption).filter(|option| !views::is_view_check(option)).map(Ref::node);
     let runs_query = |policy: NodeRef| policy.has_sublinks() || pushdown::calls_user_code(policy);
     query.hasRowSecurity && checks.chain(children!(target.securityQuals)).any(runs_query)
-}
-
-/// See [`WritePlan::reads_late`]. The coordinator evaluates subqueries in RETURNING after the write if nodes cannot.
-fn reads_late(statement: Ref<Query>, has_writable_ctes: bool, is_unbatched: bool) -> bool {
-    let reads_distributed = || {
-        tree::all_entries(statement).any(|entry| entry != tree::target(statement) && fragment::is_distributed(entry))
-    };
-    let returns_subquery = child!(statement.returningList).is_some_and(|returned| returned.has_sublinks());
-    (has_writable_ctes || is_unbatched) && reads_distributed()
-        || has_writable_ctes && pushdown::calls_user_code(statement.node())
-        || callback::may_read(statement)
-        || returns_subquery && reads_distributed() && !locality::non_local(statement).is_empty()
 }
 
 /// Turns a query into a plain INSERT with the same privilege checks and result columns. Only an INSERT keeps its rows.

@@ -35,7 +35,7 @@ pub fn plan(statement: Ref<Query>, table: Rel) -> Result<Option<(String, Vec<Nod
     }
     let mut parameters = Vec::new();
     let shipped = tree::as_query(hoisting.replace(shipped, &mut parameters));
-    let template = fragment::template(|version| Ok(fragment::sql(shipped, version)))?;
+    let template = fragment::template(|aliases| Ok(fragment::sql(shipped, aliases)))?;
     Ok(Some((template, executable(value, parameters))))
 }
 

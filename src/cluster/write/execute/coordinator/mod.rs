@@ -1,13 +1,15 @@
 //! UPDATE, DELETE and MERGE that cannot be pushed down.
 //!
 //! 1. The coordinator fetches the target's rows ([`target_scan`]) and selects those to modify.
-//! 2. It locks them ([`row_locks`]). If one has changed, it selects again. The locks are kept, so this comes to an end.
+//! 2. It locks them ([`row_locks`]). If some have changed, it selects again with their latest versions. As in EvalPlanQual, all other
+//!    inputs stay those of the statement's snapshot ([`fixed_inputs`]).
 //! 3. It computes the new values, once per row, and sends them with each row's location.
 //!
 //! [`decompose`] derives the queries for these steps. Rows whose distribution column changes go through [`row_movement`].
 //! If conditions have VOLATILE functions, each row takes all steps before the next one is selected ([`row_by_row`]).
 
 mod decompose;
+mod fixed_inputs;
 mod row_by_row;
 mod row_locks;
 mod row_movement;
@@ -31,12 +33,10 @@ use std::collections::BTreeMap;
 
 const BATCH_ROWS: usize = 2000;
 const MAX_ATTEMPTS: usize = 40;
-/// The first attempts lock nothing after a changed row, which keeps the locking order.
-const ORDERED_ATTEMPTS: usize = 20;
 const SELECTED: &str = "orochi_selected";
 const CONFLICT: &str = "Rows were modified after the coordinator had selected them.";
 
-/// Returns the number of modified rows.
+/// The dispatcher must have a snapshot. Returns the number of modified rows.
 pub fn run(
     statement: Ref<Query>,
     dispatcher: Dispatcher,
@@ -44,19 +44,18 @@ pub fn run(
     returned: Option<&RowStore>,
 ) -> Result<u64, OrochiError> {
     let table = dispatcher.target.table;
-    dispatcher.scope.use_new_snapshots();
     let steps = Decomposed::new(statement, dispatcher.target)?;
     let _callbacks = broadcast::make_self_contained(steps.fragment, dispatcher, subqueries)?;
     // FOR UPDATE applies the policies for UPDATE.
     let locks = statement.command() == Command::Update || tree::target(statement).securityQuals.is_null();
-    let (count, expected, locations) = if volatile::observes_changes(steps.selection.node()) {
+    let (count, expected, locations) = if subqueries.observes_changes(steps.selection.node()) {
         row_by_row::run(statement, &steps, dispatcher, subqueries, locks, returned)?
     } else {
-        let (selected, locations) = select(statement, &steps, dispatcher, subqueries, locks)?;
+        let (selected, locations, dispatcher) = select(statement, &steps, dispatcher, subqueries, locks)?;
         let moves_rows = statement.command() == Command::Update && steps.new_keys.iter().any(Option::is_some);
         let is_observed = dispatcher.after_row.is_some()
-            || steps.projection.iter().any(|entry| volatile::observes_changes(entry.node()))
-            || moves_rows && (volatile::observes_changes(statement.node()) || volatile::checks_observe_changes(table));
+            || steps.projection.iter().any(|entry| subqueries.observes_changes(entry.node()))
+            || moves_rows && (subqueries.observes_changes(statement.node()) || volatile::checks_observe_changes(table));
         let write = if is_observed && selected.len() > 1 { write_singly } else { write_batches };
         (write(&selected, &steps, dispatcher, subqueries, returned)?, selected.len() as u64, locations)
     };
@@ -67,13 +66,17 @@ pub fn run(
     Ok(count)
 }
 
-fn select(
+/// Returns the selected rows, their locations, and a dispatcher whose fragments find them there.
+fn select<'a>(
     statement: Ref<Query>,
     steps: &Decomposed,
-    dispatcher: Dispatcher,
+    dispatcher: Dispatcher<'a>,
     subqueries: &Subqueries,
     locks: bool,
-) -> Result<(RowStore, RowLocations), OrochiError> {
+) -> Result<(RowStore, RowLocations, Dispatcher<'a>), OrochiError> {
+    let inputs = fixed_inputs::materialize(steps.selection, subqueries)?;
+    let subqueries = inputs.iter().fold(subqueries.clone(), |all, (name, rows)| all.with(name, rows));
+    let (mut rows, query) = target_scan::fetch(statement, steps.selection, dispatcher, None)?;
     for attempt in 0..MAX_ATTEMPTS {
         let (selected, mut locations) =
             (RowStore::new(steps.selection.outputs().map(Ref::value)), RowLocations::default());
@@ -84,11 +87,15 @@ fn select(
             }
             Ok(())
         };
-        let (rows, query) = target_scan::fetch(statement, steps.selection, dispatcher, None)?;
-        subqueries.with_new_snapshot(|| subqueries.with(target_scan::NAME, &rows).run(query, keep))?;
-        if !locks || locations.lock(dispatcher, statement.command() == Command::Delete, attempt < ORDERED_ATTEMPTS)? {
-            return Ok((selected, locations));
+        subqueries.with(target_scan::NAME, &rows).run(query, keep)?;
+        if !locks {
+            return Ok((selected, locations, dispatcher.latest()));
         }
+        let outdated = locations.lock(dispatcher, statement.command() == Command::Delete)?;
+        if outdated.is_empty() {
+            return Ok((selected, locations, if attempt == 0 { dispatcher } else { dispatcher.latest() }));
+        }
+        rows = target_scan::refresh(&rows, statement, steps.selection, dispatcher, &outdated)?;
     }
     Err(concurrent_update(dispatcher.target.table.oid(), CONFLICT))
 }
@@ -113,8 +120,7 @@ fn write_batches(
     }
     let (mover, values, mut count) =
         (RowMover::new(steps.fragment, dispatcher), RowStore::new(steps.columns.clone()), 0);
-    subqueries
-        .with_new_snapshot(|| subqueries.with(SELECTED, selected).run_into(projection(selected, steps), &values))?;
+    subqueries.with(SELECTED, selected).run_into(projection(selected, steps), &values)?;
     for _ in 0..values.len().div_ceil(BATCH_ROWS) {
         count += write_batch(&mut values.rows().take(BATCH_ROWS), steps, dispatcher, &mover, returned)?;
     }
@@ -166,8 +172,7 @@ fn write_batch(
         batch.entry(node).or_default().push(values);
     }
     mover.delete(moving.into_iter().map(|(node, rows)| (node, steps.fragment_for(rows))).collect())?;
-    let fragments = staying
-        .into_iter()
-        .map(|(node, rows)| (node, fragment::sql(steps.fragment_for(rows), dispatcher.target.map.version)));
+    let fragments =
+        staying.into_iter().map(|(node, rows)| (node, fragment::sql(steps.fragment_for(rows), dispatcher.aliases())));
     dispatcher.write_each(&Vec::from_iter(fragments), returned)
 }

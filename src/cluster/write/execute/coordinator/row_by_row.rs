@@ -1,13 +1,12 @@
 //! Statements whose conditions see the rows written so far, as in `DELETE FROM t WHERE row_count() > 3`.
 //!
 //! Each selected row is locked and written before the conditions are evaluated for the next one. If a row has changed, UPDATE and DELETE
-//! recheck its latest version, as EvalPlanQual does. If it may have moved to another partition, and in MERGE, the remaining
-//! rows are only locked, and the selection starts again without those that are written.
+//! recheck its latest version, as EvalPlanQual does. In MERGE, the remaining rows are only locked, and the selection starts
+//! again without those that are written.
 
 use super::decompose::{ACTION, Decomposed};
-use super::row_locks::{self, RowLocations};
+use super::row_locks::RowLocations;
 use super::{CONFLICT, MAX_ATTEMPTS, target_scan, write_singly};
-use crate::cluster::connection::relay;
 use crate::cluster::write::dispatch::Dispatcher;
 use crate::cluster::write::errors::concurrent_update;
 use crate::cluster::write::execute::subquery::Subqueries;
@@ -29,9 +28,9 @@ pub fn run(
     // Within the scope, a later attempt finds the written rows unchanged and at their old locations.
     dispatcher.scope.open();
     let (mut count, mut expected, mut written) = (0, 0, RowLocations::default());
-    for _ in 0..MAX_ATTEMPTS {
-        let (mut matched, mut has_conflict, mut has_inserted) = (RowLocations::default(), false, false);
-        let (rows, query) = target_scan::fetch(statement, steps.selection, dispatcher, None)?;
+    let (mut rows, query) = target_scan::fetch(statement, steps.selection, dispatcher, None)?;
+    for attempt in 0..MAX_ATTEMPTS {
+        let (mut matched, mut conflicts, mut has_inserted) = (RowLocations::default(), RowLocations::default(), false);
         subqueries.with(target_scan::NAME, &rows).run(query, |row| {
             if row.value(ACTION).is_none() {
                 return Ok(());
@@ -49,36 +48,33 @@ pub fn run(
                 selected.push(row);
                 written.add(row);
             };
-            if !locks || own.lock(dispatcher, deletes, true)? {
-                if !has_conflict {
-                    select(row);
-                }
-            } else if !has_conflict && statement.command() != Command::Merge && relay::is_available() {
-                let Some(latest) = row_locks::lock_latest(row, dispatcher, deletes)? else {
-                    has_conflict = dispatcher.target.table.is_partitioned();
-                    return Ok(());
-                };
-                let (rows, query) = target_scan::fetch(statement, steps.selection, dispatcher, Some(latest))?;
+            let outdated = if locks { own.lock(dispatcher, deletes)? } else { RowLocations::default() };
+            let writer = if locks && attempt == 0 && outdated.is_empty() { dispatcher } else { dispatcher.latest() };
+            if outdated.is_empty() && conflicts.is_empty() {
+                select(row);
+            } else if statement.command() == Command::Merge {
+                conflicts.append(outdated);
+            } else {
+                let (rows, query) = target_scan::fetch(statement, steps.selection, dispatcher, Some(&outdated))?;
                 subqueries
                     .with(target_scan::NAME, &rows)
                     .execute(query, |top| Row::all_of(top).take(1).for_each(select));
-            } else {
-                has_conflict = true;
             }
             if selected.len() > 0 {
                 has_inserted |= !exists;
                 expected += 1;
-                count += write_singly(&selected, steps, dispatcher, subqueries, returned)?;
+                count += write_singly(&selected, steps, writer, subqueries, returned)?;
             }
             Ok(())
         })?;
-        if !has_conflict {
+        if conflicts.is_empty() {
             return Ok((count, expected, written));
         }
         // Another attempt could not tell which rows MERGE has inserted.
         if has_inserted {
             break;
         }
+        rows = target_scan::refresh(&rows, statement, steps.selection, dispatcher, &conflicts)?;
     }
     Err(concurrent_update(dispatcher.target.table.oid(), CONFLICT))
 }

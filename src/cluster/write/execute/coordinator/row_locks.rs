@@ -1,19 +1,21 @@
-//! Locks selected rows on their nodes, and checks that they have not changed.
+//! Locks selected rows on their nodes, and finds those that have changed.
 
 use super::decompose::{NODE, SHARD, TID};
 use crate::cluster::map::NodeId;
-use crate::cluster::part;
 use crate::cluster::write::cursor_location;
 use crate::cluster::write::dispatch::{Dispatcher, Task};
-use crate::cluster::write::row_store::Row;
+use crate::cluster::write::row_store::{Row, RowStore};
 use crate::cluster::write::scope::Scope;
 use crate::pg::access::tid::Tid;
+use crate::pg::catalog::BuiltinType;
 use crate::pg::error::OrochiError;
-use crate::pg::node::NodeRef;
+use crate::pg::node::{NodeRef, build};
 use std::collections::BTreeSet;
 use std::ffi::CString;
 
 const BATCH_ROWS: usize = 10_000;
+/// Each changed row becomes a condition of a query.
+const RECHECK_BATCH_ROWS: usize = 500;
 
 /// Node, shard, block and offset. All statements lock in this order.
 type Location = (NodeId, u32, (u32, u16));
@@ -25,75 +27,90 @@ pub struct RowLocations(BTreeSet<Location>);
 impl RowLocations {
     /// Adds the location of a selected row. False if it is known already, or the row has none.
     pub fn add(&mut self, row: Row) -> bool {
-        location(row).is_some_and(|location| self.0.insert(location))
+        location(row, 0).is_some_and(|location| self.0.insert(location))
     }
 
     pub fn contains(&self, row: Row) -> bool {
-        location(row).is_some_and(|location| self.0.contains(&location))
+        self.contains_at(row, 0)
     }
 
-    /// False if a row has changed. Going on after that saves attempts, but later locks are then out of order and may deadlock.
-    pub fn lock(&self, dispatcher: Dispatcher, deletes: bool, stops_at_change: bool) -> Result<bool, OrochiError> {
-        let mut are_unchanged = true;
-        for batch in batches(&Vec::from_iter(self.0.iter().copied())) {
-            count(batch, dispatcher, if deletes { " FOR UPDATE" } else { " FOR NO KEY UPDATE" })?;
-            // Some releases of PostgreSQL return the new version of a row that they have waited for.
-            are_unchanged = are_unchanged && count(batch, dispatcher, "")? == batch.len() as u64;
-            if !are_unchanged && stops_at_change {
-                break;
-            }
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn append(&mut self, mut other: Self) {
+        self.0.append(&mut other.0);
+    }
+
+    /// Like [`Self::contains`], for a row whose location starts at this column.
+    pub fn contains_at(&self, row: Row, first: usize) -> bool {
+        location(row, first).is_some_and(|location| self.0.contains(&location))
+    }
+
+    /// Locks the latest version of each row, and returns the locations that are outdated.
+    pub fn lock(&self, dispatcher: Dispatcher, deletes: bool) -> Result<Self, OrochiError> {
+        let mut outdated = Self::default();
+        for batch in batches(&self.sorted()) {
+            // The node finds the version of the statement's snapshot, and follows its update chain. Whether it then returns
+            // the row depends on the release of PostgreSQL.
+            visible(batch, dispatcher, if deletes { " FOR UPDATE" } else { " FOR NO KEY UPDATE" })?;
+            let current = visible(batch, dispatcher.latest(), "")?;
+            outdated.0.extend(batch.iter().filter(|(.., tid)| !current.contains(tid)));
         }
-        Ok(are_unchanged)
+        Ok(outdated)
+    }
+
+    /// For each batch of locked rows, its node and the `tableoid` and `ctid` of their latest versions. The statement's snapshot keeps the
+    /// update chains from being pruned.
+    pub fn latest_versions(&self, dispatcher: Dispatcher) -> Result<Vec<Versions>, OrochiError> {
+        let follow = |batch: &[Location]| {
+            Ok((batch[0].0, cursor_location::latest_versions(dispatcher, batch[0].0, &parameters(batch))?))
+        };
+        batches(&self.sorted()).flat_map(|batch| batch.chunks(RECHECK_BATCH_ROWS)).map(follow).collect()
     }
 
     /// Counts outside the statement's scope, in order to see the statement's own changes.
     pub fn count_unmodified(&self, dispatcher: Dispatcher) -> Result<u64, OrochiError> {
-        let outside = Dispatcher { scope: &Scope::default(), ..dispatcher };
-        batches(&Vec::from_iter(self.0.iter().copied())).map(|batch| count(batch, outside, "")).sum()
+        let outside = Dispatcher { scope: &Scope::default(), ..dispatcher.latest() };
+        batches(&self.sorted()).map(|batch| Ok(visible(batch, outside, "")?.len() as u64)).sum()
+    }
+
+    fn sorted(&self) -> Vec<Location> {
+        self.0.iter().copied().collect()
     }
 }
 
-fn location(row: Row) -> Option<Location> {
-    let [node, shard, tid] = [NODE, SHARD, TID].map(|position| row.value(position));
-    // SAFETY: this column of the selection is the target's ctid.
-    let tid = unsafe { Tid::from_datum(tid?) }.parts();
-    Some((node?.value() as NodeId, shard?.value() as u32, tid))
+/// A node, and constants for `tableoid` and `ctid` of some rows in one shard.
+pub type Versions = (NodeId, Vec<[NodeRef; 2]>);
+
+fn location(row: Row, first: usize) -> Option<Location> {
+    let [node, shard] = [NODE, SHARD].map(|position| row.value(first + position));
+    Some((node?.value() as NodeId, shard?.value() as u32, tid(row, first + TID)?))
+}
+
+fn tid(row: Row, position: usize) -> Option<(u32, u16)> {
+    assert!(BuiltinType::Tid.is(row.0.descriptor().attributes()[position].atttypid));
+    // SAFETY: the column's type has been checked.
+    Some(unsafe { Tid::from_datum(row.value(position)?) }.parts())
 }
 
 fn batches(sorted: &[Location]) -> impl Iterator<Item = &[Location]> {
     sorted.chunk_by(|a, b| (a.0, a.1) == (b.0, b.1)).flat_map(|shard| shard.chunks(BATCH_ROWS))
 }
 
-/// The number of visible rows at some locations in one shard.
-fn count(batch: &[Location], dispatcher: Dispatcher, locking: &str) -> Result<u64, OrochiError> {
-    let (name, alias) = (dispatcher.target.table.sql_name(), part::alias(dispatcher.target.map.version, 0));
-    let sql = format!(
-        "SELECT FROM {name} AS {alias} WHERE tableoid = $1::text::oid AND ctid = ANY ($2::text::tid[]){locking}"
-    );
+/// The shard of a batch, and the array of its ctids.
+fn parameters(batch: &[Location]) -> [Option<CString>; 2] {
     let tids: Vec<_> = batch.iter().map(|(.., (block, offset))| format!("\"({block},{offset})\"")).collect();
-    let (node, shard, _) = batch[0];
-    let parameters = &[shard.to_string(), format!("{{{}}}", tids.join(","))].map(|text| CString::new(text).ok());
-    dispatcher.read(&[Task { parameters, ..Task::new(node, &sql, None) }])
+    [batch[0].1.to_string(), format!("{{{}}}", tids.join(","))].map(|text| CString::new(text).ok())
 }
 
-/// A node, and constants for `tableoid` and `ctid`.
-pub type Version = (NodeId, [NodeRef; 2]);
-
-/// Locks the latest version of a selected row that has changed. `None` if it has left its shard. An open scope must hold a snapshot on
-/// the node, which keeps the update chain from being pruned.
-pub fn lock_latest(row: Row, dispatcher: Dispatcher, deletes: bool) -> Result<Option<Version>, OrochiError> {
-    let Some((node, shard, _)) = location(row) else { return Ok(None) };
-    let columns = super::target_scan::location(1);
-    let mut version = [SHARD, TID].map(|position| row.constant(position, columns[position].as_null()));
-    let outside = Dispatcher { scope: &Scope::default(), ..dispatcher };
-    loop {
-        let latest = cursor_location::latest_version(outside, node, &version.map(cursor_location::text))?;
-        let Some(tid) = latest[TID].datum().filter(|_| !latest[TID].equals(version[TID])) else { return Ok(None) };
-        // SAFETY: `latest_version` returns a constant of type `tid` at this position.
-        let tid = unsafe { Tid::from_datum(tid) }.parts();
-        if RowLocations([(node, shard, tid)].into()).lock(dispatcher, deletes, true)? {
-            return Ok(Some((node, latest)));
-        }
-        version = latest;
-    }
+/// The ctids of the visible rows in a batch.
+fn visible(batch: &[Location], dispatcher: Dispatcher, locking: &str) -> Result<BTreeSet<(u32, u16)>, OrochiError> {
+    let (name, alias) = (dispatcher.target.table.sql_name(), dispatcher.aliases().of(0));
+    let sql = format!(
+        "SELECT ctid FROM {name} AS {alias} WHERE tableoid = $1::text::oid AND ctid = ANY ($2::text::tid[]){locking}"
+    );
+    let found = RowStore::new([build::null(BuiltinType::Tid.oid())]);
+    dispatcher.read(&[Task { parameters: &parameters(batch), ..Task::new(batch[0].0, &sql, Some(&found)) }])?;
+    Ok(found.rows().filter_map(|row| tid(row, 0)).collect())
 }

@@ -50,7 +50,7 @@ impl<'a> RowMover<'a> {
                 commandType = Command::Delete,
                 targetList = Nil
             );
-            (node, fragment::sql(query, target.map.version))
+            (node, fragment::sql(query, self.dispatcher.aliases()))
         };
         self.dispatcher.write_each(&Vec::from_iter(updates.into_iter().map(delete)), Some(&self.rows)).map(drop)
     }
@@ -63,7 +63,8 @@ impl<'a> RowMover<'a> {
         let (update, target) = (self.update, self.dispatcher.target);
         let insert = tree::insert_into(target.table);
         set!(insert, returningList = children!(update.returningList));
-        let sql = fragment::insert_sql(target.table, insert, &fragment::supplied(update), &[], target.map.version)?;
+        let sql =
+            fragment::insert_sql(target.table, insert, &fragment::supplied(update), &[], self.dispatcher.aliases())?;
         let mut inserter = Inserter::new(sql, self.dispatcher, returned);
         // SAFETY: `new_row` has a value for each column of the table.
         self.rows.rows().try_for_each(|row| unsafe { inserter.push(row) })?;

@@ -1,6 +1,7 @@
 //! Fetches the target's rows with their locations, as a relation that stands for the table in a query.
 
-use super::row_locks::Version;
+use super::row_locks::RowLocations;
+use crate::cluster::map::NodeId;
 use crate::cluster::shippable::Shippability;
 use crate::cluster::write::dispatch::{Dispatcher, Task};
 use crate::cluster::write::execute::subquery::store_entry;
@@ -26,12 +27,13 @@ pub fn location(index: i32) -> [NodeRef; 3] {
     ]
 }
 
-/// Returns the rows that `selection` may need, or `only` one, and a copy of it that reads them as [`NAME`].
+/// Returns the rows that `selection` may need, and a copy of it that reads them as [`NAME`]. With `outdated`, these are only the latest
+/// versions of those locked rows.
 pub fn fetch(
     statement: Ref<Query>,
     selection: Ref<Query>,
     dispatcher: Dispatcher,
-    only: Option<Version>,
+    outdated: Option<&RowLocations>,
 ) -> Result<(RowStore, Ref<Query>), OrochiError> {
     let (index, entry, target) = (statement.resultRelation, tree::target(statement), dispatcher.target);
     let (used, columns) = (tree::used_columns(selection, index), tree::table_columns(target.table));
@@ -48,15 +50,23 @@ pub fn fetch(
     let is_filtered = statement.command() != Command::Merge || entry.securityQuals.is_null();
     let mut conditions = tree::restrictions(statement, index);
     conditions.retain(|condition| is_filtered && pushdown::obstacle(*condition, Shippability::Formatting).is_none());
-    let wanted = only.into_iter().flat_map(|(_, values)| location(1).into_iter().zip(values));
-    conditions.extend(wanted.map(|(column, value)| tree::equality(column, value)));
-    let nodes = only.map_or_else(|| distribution_key::nodes(statement, target), |(node, _)| vec![node]);
-    let sql = |node| {
-        fragment::sql(tree::select_from(statement, entry, outputs(node), conditions.clone()), target.map.version)
-    };
-    let fragments: Vec<_> = nodes.into_iter().map(|node| (node, sql(node))).collect();
     let rows = RowStore::new(outputs(0));
-    dispatcher.read(&Vec::from_iter(fragments.iter().map(|(node, sql)| Task::new(*node, sql, Some(&rows)))))?;
+    let read = |dispatcher: Dispatcher, nodes: &[NodeId], wanted: &[NodeRef]| {
+        let query = |node| tree::select_from(statement, entry, outputs(node), [&conditions, wanted].concat());
+        let fragments =
+            Vec::from_iter(nodes.iter().map(|node| (*node, fragment::sql(query(*node), dispatcher.aliases()))));
+        dispatcher.read(&Vec::from_iter(fragments.iter().map(|(node, sql)| Task::new(*node, sql, Some(&rows)))))
+    };
+    if let Some(outdated) = outdated {
+        let [shard, tid, _] = location(1);
+        for (node, versions) in outdated.latest_versions(dispatcher)? {
+            let each = Vec::from_iter(versions.iter().map(|[_, latest]| tree::equality(tid, *latest)));
+ let any = if let [only] = each[..] { only } else { construct::or(each) };
+            read(dispatcher.latest(), &[node], &[tree::equality(shard, versions[0][0]), any])?;
+        }
+    } else {
+        read(dispatcher, &distribution_key::nodes(statement, target), &[])?;
+    }
 
     let (query, fetched) = (selection.shallow_copy(), store_entry(NAME, &rows));
     set!(fetched, securityQuals = children!(entry.securityQuals));
@@ -65,6 +75,21 @@ pub fn fetch(
         if column.varno == index { fetched_column(column, &columns) } else { column.node() }
     });
     Ok((rows, tree::as_query(query)))
+}
+
+/// The fetched rows, with the latest version in the place of each outdated one.
+pub fn refresh(
+    rows: &RowStore,
+    statement: Ref<Query>,
+    selection: Ref<Query>,
+    dispatcher: Dispatcher,
+    outdated: &RowLocations,
+) -> Result<RowStore, OrochiError> {
+    let (refreshed, _) = fetch(statement, selection, dispatcher, Some(outdated))?;
+    let first = rows.columns().len() - LOCATION.len();
+    rows.store().rewind();
+    rows.rows().filter(|row| !outdated.contains_at(*row, first)).for_each(|row| refreshed.push(row));
+    Ok(refreshed)
 }
 
 fn fetched_column(column: Ref<Var>, columns: &[FormData_pg_attribute]) -> NodeRef {

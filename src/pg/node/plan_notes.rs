@@ -6,6 +6,10 @@ use crate::pg::pg_sys::{PlanInvalItem, PlannedStmt};
 /// Values of `PlanInvalItem::cacheId` that no system cache has.
 #[derive(Clone, Copy)]
 pub enum Note {
+    /// A user function that the statement calls.
+    Call = -0x4F10,
+    /// One that a row security policy calls.
+    PolicyCall = -0x4F11,
     Table = -0x4F01,
     /// Of the chunks of the preceding table.
     Checksum = -0x4F02,
