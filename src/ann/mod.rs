@@ -13,7 +13,7 @@ mod indexed;
 mod ivfflat;
 mod operators;
 mod orders;
-mod recall;
+pub mod recall;
 pub mod search;
 mod sparse_functions;
 mod stored;

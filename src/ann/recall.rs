@@ -9,7 +9,6 @@ use crate::pg::types::regclass::RegClass;
 use crate::pg::{OidExt, pg_sys, server};
 use pgrx::prelude::*;
 use std::cell::Cell;
-use std::sync::OnceLock;
 
 /// Upper bound of `k` and of `samples`.
 const LIMIT: i32 = 1000;
@@ -18,7 +17,6 @@ thread_local! {
     /// The index being measured.
     static MEASURED: Cell<Oid> = const { Cell::new(Oid::INVALID) };
 }
-static PREVIOUS_HOOK: OnceLock<pg_sys::get_relation_info_hook_type> = OnceLock::new();
 
 /// While it lives, the planner sees only one index of that index's table.
 struct OnlyIndex {
@@ -27,10 +25,6 @@ struct OnlyIndex {
 
 impl OnlyIndex {
     fn new(index: Oid) -> Self {
-        // Installed on first use, so that other sessions do not pay for it.
-        // SAFETY: only the backend's main thread accesses the hook variable.
-        PREVIOUS_HOOK
-            .get_or_init(|| unsafe { (&raw mut pg_sys::get_relation_info_hook).replace(Some(get_relation_info)) });
         Self { outer: MEASURED.replace(index) }
     }
 }
@@ -41,25 +35,15 @@ impl Drop for OnlyIndex {
     }
 }
 
-unsafe extern "C-unwind" fn get_relation_info(
-    root: *mut pg_sys::PlannerInfo,
-    table: Oid,
-    is_parent: bool,
-    rel: *mut pg_sys::RelOptInfo,
-) {
-    // SAFETY: the planner's arguments are passed on unchanged, and this frame owns nothing that an ERROR could skip.
-    unsafe {
-        if let Some(Some(previous)) = PREVIOUS_HOOK.get() {
-            previous(root, table, is_parent, rel);
-        }
-        if MEASURED.get().is_valid() {
-            hide_other_indexes(rel);
-        }
-    }
+#[inline]
+pub fn is_measuring() -> bool {
+    MEASURED.get().is_valid()
 }
 
+/// # Safety
+/// `rel` must be the argument of `get_relation_info_hook`.
 #[pg_guard]
-unsafe extern "C-unwind" fn hide_other_indexes(rel: *mut pg_sys::RelOptInfo) {
+pub unsafe extern "C-unwind" fn hide_other_indexes(rel: *mut pg_sys::RelOptInfo) {
     // SAFETY: `indexlist` holds IndexOptInfos, and this hook exists to edit it.
     unsafe {
         let indexes = pointers::<pg_sys::IndexOptInfo>((*rel).indexlist);

@@ -8,20 +8,15 @@ use super::store::key::{Item, Key, KeyRange};
 use super::store::span_lock;
 use crate::pg::access::leaves::Leaves;
 use crate::pg::access::tid::Tid;
-use crate::pg::catalog::Catalog;
+use crate::pg::catalog::{Catalog, object_access::Listener};
 use crate::pg::error::OrRaise;
-use crate::pg::memory::tracked_local;
 use crate::pg::pg_sys::{self, Datum, IndexUniqueCheck, ItemPointer, Oid, Relation};
 use crate::pg::{OpenRel, Rel, catalog};
 use std::cell::{Cell, RefCell};
-use std::ffi::{c_int, c_void};
-
-tracked_local! {
-    /// The previous hook, during a REINDEX.
-    static PREVIOUS: Cell<Option<pg_sys::object_access_hook_type>> = const { Cell::new(None) };
-}
 
 thread_local! {
+    /// Set during a REINDEX.
+    static LISTENER: RefCell<Option<Listener>> = const { RefCell::new(None) };
     /// Indexes that it has created, and that may not be valid yet.
     static NEW: RefCell<Vec<Oid>> = const { RefCell::new(Vec::new()) };
     /// The B-tree's own `aminsert`.
@@ -30,41 +25,20 @@ thread_local! {
 
 /// Call before a REINDEX that may commit internally. [`end`] must follow, also on abort.
 pub fn begin() {
-    if !is_under_way() {
-        // SAFETY: only the main thread uses the hook, and `on_access` chains to its predecessor.
-        PREVIOUS.set(Some(unsafe { std::ptr::replace(&raw mut pg_sys::object_access_hook, Some(on_access)) }));
-    }
+    let creation = (pg_sys::ObjectAccessType::OAT_POST_CREATE, Catalog::Relation.oid());
+    LISTENER.set(Some(Listener::new(creation, |index| NEW.with_borrow_mut(|new| new.push(index)))));
 }
 
 /// True between [`begin`] and [`end`].
 #[inline]
 pub fn is_under_way() -> bool {
-    PREVIOUS.is_used() && PREVIOUS.get().is_some()
+    LISTENER.with_borrow(Option::is_some)
 }
 
-/// Restores the hook. Raises nothing.
+/// Raises nothing.
 pub fn end() {
-    if let Some(previous) = PREVIOUS.take() {
-        // SAFETY: only the main thread uses the hook, which gets back its previous value.
-        unsafe { pg_sys::object_access_hook = previous };
+    if LISTENER.take().is_some() {
         NEW.take();
-    }
-}
-
-/// Not guarded: it owns nothing, and raises nothing of its own.
-unsafe extern "C-unwind" fn on_access(
-    access: pg_sys::ObjectAccessType::Type,
-    class: Oid,
-    object: Oid,
-    part: c_int,
-    argument: *mut c_void,
-) {
-    if access == pg_sys::ObjectAccessType::OAT_POST_CREATE && class == Catalog::Relation.oid() && part == 0 {
-        NEW.with_borrow_mut(|new| new.push(object));
-    }
-    if let Some(Some(previous)) = PREVIOUS.get() {
-        // SAFETY: the previous hook receives the arguments of this hook call unchanged.
-        unsafe { previous(access, class, object, part, argument) };
     }
 }
 

@@ -7,10 +7,12 @@ use crate::columnar::{self, write::write_buffer};
 use crate::execution;
 use crate::hypertable::{continuous, guard, stale_plans};
 use crate::pg::compat;
+use crate::pg::executor::inherited;
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::reserve;
 use crate::pg::node::Ref;
-use crate::pg::pg_sys::{CmdType, EXEC_FLAG_EXPLAIN_ONLY, QueryDesc};
+use crate::pg::pg_sys::{CmdType, EXEC_FLAG_EXPLAIN_ONLY, QueryDesc, ScanDirection};
+use crate::pg::server::timestamps;
 use pgrx::pg_guard;
 
 pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32) {
@@ -127,7 +129,50 @@ unsafe extern "C-unwind" fn prepare_fetches(query: *mut QueryDesc) {
     unsafe { compat::visit_plan_states((*query).planstate, execution::fetches::prepare) };
 }
 
+pub unsafe extern "C-unwind" fn executor_run(
+    query: *mut QueryDesc,
+    direction: ScanDirection::Type,
+    count: u64,
+    #[cfg(not(feature = "pg18"))] once: bool,
+) {
+    let next = PREVIOUS.get().and_then(|p| p.executor_run).unwrap_or(unguarded::standard_ExecutorRun);
+    // SAFETY: ExecutorRun passes a started query, and `next` gets the arguments unchanged. This frame owns nothing.
+    unsafe {
+        #[cfg(feature = "pg18")]
+        run_stage(query, move || next(query, direction, count));
+        #[cfg(not(feature = "pg18"))]
+        run_stage(query, move || next(query, direction, count, once));
+    }
+}
+
 pub unsafe extern "C-unwind" fn executor_finish(query: *mut QueryDesc) {
+    // SAFETY: ExecutorFinish passes a started query, whose state lives until ExecutorEnd. This frame owns nothing.
+    unsafe {
+        run_stage(query, move || finish_query(query));
+        if query_counters::is_active() {
+            query_counters::count_shards(query);
+        }
+    }
+}
+
+/// # Safety
+/// `query` must have started, and `stage` must run or finish it.
+#[inline]
+unsafe fn run_stage(query: *mut QueryDesc, stage: impl Fn()) {
+    // SAFETY: both wrappers only need the query to live until `stage` returns, which is before ExecutorEnd.
+    unsafe {
+        if inherited::is_enabled() {
+            timestamps::restore();
+            query_counters::watch(query, &|| inherited::with_inherited(query, &stage));
+        } else if query_counters::is_active() {
+            query_counters::watch(query, &stage);
+        } else {
+            stage();
+        }
+    }
+}
+
+unsafe fn finish_query(query: *mut QueryDesc) {
     // SAFETY: ExecutorFinish passes a started query, whose plan and state live until ExecutorEnd. This frame owns nothing.
     unsafe {
         let finish = || {

@@ -1,9 +1,11 @@
-//! Every hook, chained to its predecessor.
+//! One dispatcher for each hook, chained to its predecessor. None is ever removed, which would also remove those installed after it.
 //!
 //! A hook is a plain function that owns nothing, and calls what comes next without a guard, for the reason that
 //! [`crate::pg::ffi::unguarded`] gives. What it does itself is in guarded functions.
 
+mod access;
 mod executor;
+mod log;
 mod paths;
 mod planning;
 mod query_counters;
@@ -11,17 +13,18 @@ mod session;
 mod utility;
 
 use crate::pg::pg_sys;
-use crate::pg::server::owner_code;
-use crate::pg::storage::prewarm;
 use std::sync::OnceLock;
 
 /// The previously installed hooks.
 struct Previous {
     post_parse_analyze: pg_sys::post_parse_analyze_hook_type,
+    emit_log: pg_sys::emit_log_hook_type,
+    object_access: pg_sys::object_access_hook_type,
     needs_fmgr: pg_sys::needs_fmgr_hook_type,
     fmgr: pg_sys::fmgr_hook_type,
     planner: pg_sys::planner_hook_type,
     executor_start: pg_sys::ExecutorStart_hook_type,
+    executor_run: pg_sys::ExecutorRun_hook_type,
     executor_finish: pg_sys::ExecutorFinish_hook_type,
     process_utility: pg_sys::ProcessUtility_hook_type,
     set_rel_pathlist: pg_sys::set_rel_pathlist_hook_type,
@@ -46,15 +49,17 @@ macro_rules! install {
 
 /// Installs the hooks. Once, in `_PG_init`.
 pub fn init() {
-    prewarm::init();
     // SAFETY: called while the library is loaded, before any query of this process runs.
     unsafe {
-        let _ = PREVIOUS.set(Previous {
+        PREVIOUS.get_or_init(|| Previous {
             post_parse_analyze: install!(post_parse_analyze_hook, session::post_parse_analyze),
-            needs_fmgr: install!(needs_fmgr_hook, session::needs_fmgr),
-            fmgr: install!(fmgr_hook, session::fmgr),
+            emit_log: install!(emit_log_hook, log::emit_log),
+            object_access: install!(object_access_hook, access::object_access),
+            needs_fmgr: install!(needs_fmgr_hook, access::needs_fmgr),
+            fmgr: install!(fmgr_hook, access::fmgr),
             planner: install!(planner_hook, session::plan),
             executor_start: install!(ExecutorStart_hook, session::executor_start),
+            executor_run: install!(ExecutorRun_hook, executor::executor_run),
             executor_finish: install!(ExecutorFinish_hook, executor::executor_finish),
             process_utility: install!(ProcessUtility_hook, session::process_utility),
             set_rel_pathlist: install!(set_rel_pathlist_hook, paths::set_rel_pathlist),
@@ -67,5 +72,4 @@ pub fn init() {
             checks_permissions: { pg_sys::ExecutorCheckPerms_hook }.is_some(),
         });
     }
-    owner_code::init();
 }

@@ -1,24 +1,21 @@
 //! Counts statements on distributed and reference tables, their failures, and the shards that they access.
-//!
-//! A backend installs these hooks with its first such statement, so other workloads do not pay for them.
 
 use crate::cluster::connection::participant;
 use crate::cluster::placement;
 use crate::monitor::counters::{self, Counter};
-use crate::pg::compat::{executor_run, pointers};
-use crate::pg::ffi::unguarded;
+use crate::pg::compat::pointers;
 use crate::pg::memory::reserve;
 use crate::pg::node::Ref;
-use crate::pg::pg_sys::{self, ExecutorFinish_hook_type, Oid, QueryDesc, ResultRelInfo};
+use crate::pg::pg_sys::{Oid, QueryDesc, ResultRelInfo};
 use crate::pg::server::{self, process};
 use crate::pg::transaction::callbacks::{self, Event, SubEvent};
 use crate::pg::transaction::ids::SubXid;
 use pgrx::pg_guard;
 use std::cell::Cell;
 use std::collections::BTreeSet;
-use std::sync::OnceLock;
+use std::sync::Once;
 
-static PREVIOUS_FINISH: OnceLock<ExecutorFinish_hook_type> = OnceLock::new();
+static FIRST_STATEMENT: Once = Once::new();
 
 thread_local! {
     /// The transaction nesting level of the outermost distributed statement, while the executor is working on it. An abort that finds
@@ -36,7 +33,10 @@ pub unsafe extern "C-unwind" fn start(query: *mut QueryDesc) -> bool {
     if !is_distributed(unsafe { Ref::of(query) }) {
         return false;
     }
-    PREVIOUS_FINISH.get_or_init(install);
+    FIRST_STATEMENT.call_once(|| {
+        callbacks::register(at_transaction_event);
+        callbacks::register_sub(at_subtransaction_event);
+    });
     let is_counted = is_outermost();
     if is_counted {
         counters::add(Counter::DistributedQueries, 1);
@@ -61,18 +61,16 @@ fn is_distributed(query: Ref<QueryDesc>) -> bool {
     server::in_transaction() && !process::is_parallel_worker() && placement::is_distributed(plan)
 }
 
-fn install() -> ExecutorFinish_hook_type {
-    executor_run::wrap(watch);
-    callbacks::register(at_transaction_event);
-    callbacks::register_sub(at_subtransaction_event);
-    // SAFETY: only the main thread uses the variable, and `finish` calls the previous hook.
-    unsafe { (&raw mut pg_sys::ExecutorFinish_hook).replace(Some(finish)) }
+/// Whether this backend has ever started a distributed statement.
+#[inline]
+pub fn is_active() -> bool {
+    FIRST_STATEMENT.is_completed()
 }
 
 /// Runs one stage of a started query.
-unsafe fn watch(query: *mut QueryDesc, stage: &dyn Fn()) {
+pub unsafe fn watch(query: *mut QueryDesc, stage: &dyn Fn()) {
     // SAFETY: the executor hooks pass a started query, which lives until ExecutorEnd.
-    let is_watched = is_outermost() && unsafe { enter(query) };
+    let is_watched = is_active() && is_outermost() && unsafe { enter(query) };
     stage();
     if is_watched {
         leave();
@@ -87,18 +85,9 @@ unsafe extern "C-unwind" fn enter(query: *mut QueryDesc) -> bool {
     EXECUTING_AT.get().is_some()
 }
 
-unsafe extern "C-unwind" fn finish(query: *mut QueryDesc) {
-    let next = PREVIOUS_FINISH.get().copied().flatten().unwrap_or(unguarded::standard_ExecutorFinish);
-    // SAFETY: ExecutorFinish passes a started query, whose state outlives `next`.
-    unsafe {
-        watch(query, &|| next(query));
-        count_shards(query);
-    }
-}
-
 /// The executor opens only the partitions that pruning has left, and those that it routes rows to.
 #[pg_guard]
-unsafe extern "C-unwind" fn count_shards(query: *mut QueryDesc) {
+pub unsafe extern "C-unwind" fn count_shards(query: *mut QueryDesc) {
     // SAFETY: `es_relations` has an element for each range table entry. Relations stay open until ExecutorEnd.
     unsafe {
         if !is_distributed(Ref::of(query)) {

@@ -4,16 +4,14 @@ use super::{PREVIOUS, executor, planning, utility};
 use crate::cluster::connection::participant::{self, guards, notify};
 use crate::cluster::connection::serializable;
 use crate::cluster::session::{large_objects, redirect, statements};
-use crate::cluster::tables::shard_hiding::trigger_names;
 use crate::cluster::{fence, map, removal, snapshot};
-use crate::functions::gapfill;
 use crate::hypertable::stale_plans;
 use crate::pg::commands::utility::UtilityPlan;
 use crate::pg::memory::reserve;
 use crate::pg::node::Ref;
 use crate::pg::pg_sys::{
-    CmdType, Datum, DestReceiver, FmgrHookEventType, FmgrInfo, JumbleState, NodeTag, Oid, ParamListInfo, ParseState,
-    PlannedStmt, ProcessUtilityContext, Query, QueryCompletion, QueryDesc, QueryEnvironment,
+    CmdType, DestReceiver, JumbleState, NodeTag, ParamListInfo, ParseState, PlannedStmt, ProcessUtilityContext, Query,
+    QueryCompletion, QueryDesc, QueryEnvironment,
 };
 use crate::pg::server::identity::CurrentUser;
 use crate::pg::server::setting_changes;
@@ -186,30 +184,5 @@ pub unsafe extern "C-unwind" fn process_utility(
                 next();
             }
         }
-    }
-}
-
-pub unsafe extern "C-unwind" fn needs_fmgr(function: Oid) -> bool {
-    if participant::is_active() {
-        participant::reuse::note_function(function);
-    }
-    analysis::is_active() && analysis::watches(function)
-        || !map::is_absent() && (redirect::prevents_inlining(function) || trigger_names::watches(function))
-        || gapfill::prevents_inlining(function)
-        // SAFETY: the previous hook takes a plain OID, and this frame owns nothing.
-        || PREVIOUS.get().and_then(|p| p.needs_fmgr).is_some_and(|next| unsafe { next(function) })
-}
-
-pub unsafe extern "C-unwind" fn fmgr(event: FmgrHookEventType::Type, function: *mut FmgrInfo, argument: *mut Datum) {
-    if analysis::is_active() {
-        analysis::on_call(event);
-    }
-    if let Some(next) = PREVIOUS.get().and_then(|p| p.fmgr) {
-        // SAFETY: both pointers belong to the function manager for this call, and the previous hook gets them unchanged.
-        unsafe { next(event, function, argument) };
-    }
-    if event == FmgrHookEventType::FHET_START && !map::is_absent() {
-        // SAFETY: the earlier hooks have run, so the call follows.
-        unsafe { trigger_names::divert(function) };
     }
 }

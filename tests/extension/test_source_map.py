@@ -123,3 +123,21 @@ def test_safety_comments_give_a_reason():
 def test_features_use_wrappers_instead_of_raw_bindings():
     uses = sum(file.read_text(encoding="utf-8").count("pg_sys::") for module, file in modules().items() if module[0] != "pg")
     assert uses < MAX_RAW_BINDING_USES, "use the wrappers in src/pg, or add one"
+
+
+def test_each_hook_is_assigned_in_one_place():
+    """Code that restores a hook also removes those that were installed meanwhile."""
+    assignment = re.compile(r"(?:install!\(|addr_of_mut!\(|&(?:raw )?mut )\s*(?:\w+::)*(\w+_hook)\b|(?<![.\w])(?<!let )(\w+_hook)\)?\s*=(?!=)")
+    files = {}
+    for file in SRC.rglob("*.rs"):
+        for borrowed, assigned in assignment.findall(file.read_text(encoding="utf-8")):
+            files.setdefault(borrowed or assigned, []).append(file.relative_to(SRC).as_posix())
+    assert "object_access_hook" in files
+    assert {hook: found for hook, found in files.items() if found != ["hooks/mod.rs"]} == {
+        "ClientAuthentication_hook": ["cluster/fence/enforce.rs"],
+        "explain_per_node_hook": ["pg/compat/custom_scan.rs"],
+        "shmem_request_hook": ["pg/server/shmem.rs"],
+        "shmem_startup_hook": ["pg/server/shmem.rs"],
+    }
+    table = (ROOT / "docs/architecture.md").read_text(encoding="utf-8").split("## Hooks")[1].split("\n## ")[0]
+    assert not [hook for hook in files if f"`{hook.removesuffix('_hook')}`" not in table]

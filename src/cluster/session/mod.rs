@@ -101,7 +101,7 @@ pub fn before_event(event: Event) {
     }
     let is_commit = event == Event::PreCommit;
     if is_commit {
-        redirect::guard::install();
+        redirect::guard::activate();
         // A listener reads the queue in a transaction without a statement, and flushes its messages after that.
         if listeners::has_listened() && !backend::has_client_statement() {
             before_delivery();

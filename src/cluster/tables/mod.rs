@@ -43,7 +43,6 @@ pub fn register() {
     conversion::new_tables::register();
     replication::register();
     sequences::register();
-    shard_hiding::error_names::register();
 }
 
 /// The `search_path` of statements that name every schema.

@@ -1,47 +1,48 @@
-//! Listeners on `object_access_hook`. A permanent hook adds work to every query, so only sessions of a cluster have one.
+//! Temporary listeners for the events of `object_access_hook`.
 
 use crate::pg::error::error_fields;
 use crate::pg::pg_sys::{self, ObjectAccessType, Oid};
-use std::cell::{Cell, RefCell};
-use std::ffi::{c_int, c_void};
+use std::cell::RefCell;
 use std::rc::Rc;
-use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 /// A kind of access, and the catalog of the objects.
 type Event = (ObjectAccessType::Type, Oid);
 type Callback = Rc<dyn Fn(Oid)>;
 
+pub const FUNCTION_EXECUTE: Event = (ObjectAccessType::OAT_FUNCTION_EXECUTE, pg_sys::ProcedureRelationId);
+
 thread_local! {
     static LISTENERS: RefCell<Vec<(Event, Callback)>> = const { RefCell::new(Vec::new()) };
-    static PREVIOUS: Cell<pg_sys::object_access_hook_type> = const { Cell::new(None) };
 }
+/// The length of `LISTENERS`.
+static COUNT: AtomicUsize = AtomicUsize::new(0);
 
-/// Receives the events of whole objects while it lives. Listeners must be dropped in reverse order of creation.
-pub struct Listener(());
+/// Receives the events of whole objects while it lives. It can be dropped at any time, also by its callback.
+pub struct Listener(Callback);
 
 impl Listener {
     pub fn new(event: Event, callback: impl Fn(Oid) + 'static) -> Self {
-        LISTENERS.with_borrow_mut(|listeners| {
-            if listeners.is_empty() {
-                // SAFETY: only the main thread uses the hook, and `on_access` chains to its predecessor.
-                PREVIOUS.set(unsafe { std::ptr::replace(&raw mut pg_sys::object_access_hook, Some(on_access)) });
-            }
-            listeners.push((event, Rc::new(callback)));
-        });
-        Self(())
+        Self::insert(COUNT.load(Relaxed), event, Rc::new(callback))
+    }
+
+    /// Ends elevated privileges when a function is about to run. It precedes the other listeners, which must see the real user.
+    pub fn dropping_privileges(callback: fn(Oid)) -> Self {
+        Self::insert(0, FUNCTION_EXECUTE, Rc::new(callback))
+    }
+
+    fn insert(position: usize, event: Event, callback: Callback) -> Self {
+        LISTENERS.with_borrow_mut(|listeners| listeners.insert(position, (event, callback.clone())));
+        COUNT.fetch_add(1, Relaxed);
+        Self(callback)
     }
 }
 
 impl Drop for Listener {
     fn drop(&mut self) {
+        COUNT.fetch_sub(1, Relaxed);
         // The list may already be destroyed at process exit.
-        let _ = LISTENERS.try_with(|listeners| {
-            listeners.borrow_mut().pop();
-            if listeners.borrow().is_empty() {
-                // SAFETY: only the main thread uses the hook, and nested users have restored it.
-                unsafe { pg_sys::object_access_hook = PREVIOUS.get() };
-            }
-        });
+        let _ = LISTENERS.try_with(|all| all.borrow_mut().retain(|(_, callback)| !Rc::ptr_eq(callback, &self.0)));
     }
 }
 
@@ -61,59 +62,15 @@ pub fn collect<T: 'static>(
     found.take()
 }
 
-unsafe extern "C-unwind" fn on_access(
-    access: ObjectAccessType::Type,
-    catalog: Oid,
-    object: Oid,
-    column: c_int,
-    argument: *mut c_void,
-) {
-    if let Some(previous) = PREVIOUS.get() {
-        // SAFETY: the arguments are passed on unchanged, and this frame owns nothing that an ERROR could leak.
-        unsafe { previous(access, catalog, object, column, argument) };
-    }
-    if column == 0 {
-        dispatch(access, catalog, object);
-    }
+#[inline]
+pub fn has_listeners() -> bool {
+    COUNT.load(Relaxed) > 0
 }
 
 #[pgrx::pg_guard]
-extern "C-unwind" fn dispatch(access: ObjectAccessType::Type, catalog: Oid, object: Oid) {
+pub extern "C-unwind" fn notify(access: ObjectAccessType::Type, catalog: Oid, object: Oid) {
     error_fields::keep(|| {
         let listeners = LISTENERS.with_borrow(Vec::clone).into_iter();
         listeners.filter(|(event, _)| *event == (access, catalog)).for_each(|(_, callback)| callback(object));
     });
-}
-
-/// The permanent hook's callback and predecessor.
-static CALL_WATCHER: OnceLock<(fn(Oid), pg_sys::object_access_hook_type)> = OnceLock::new();
-
-/// From now on, calls `callback` without a guard for each function that an expression is prepared to call. Call it when no [`Listener`] exists.
-pub fn watch_function_calls(callback: fn(Oid)) {
-    // SAFETY: only the main thread uses the hook, and `on_any_access` chains to its predecessor.
-    CALL_WATCHER.get_or_init(|| unsafe {
-        (callback, std::ptr::replace(&raw mut pg_sys::object_access_hook, Some(on_any_access)))
-    });
-}
-
-pub fn watches_function_calls() -> bool {
-    CALL_WATCHER.get().is_some()
-}
-
-#[inline(never)]
-unsafe extern "C-unwind" fn on_any_access(
-    access: ObjectAccessType::Type,
-    catalog: Oid,
-    object: Oid,
-    column: c_int,
-    argument: *mut c_void,
-) {
-    let Some((callback, previous)) = CALL_WATCHER.get() else { return };
-    if let Some(previous) = previous {
-        // SAFETY: the arguments are passed on unchanged, and this frame owns nothing that an ERROR could leak.
-        unsafe { previous(access, catalog, object, column, argument) };
-    }
-    if access == ObjectAccessType::OAT_FUNCTION_EXECUTE {
-        callback(object);
-    }
 }

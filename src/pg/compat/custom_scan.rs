@@ -72,9 +72,6 @@ pub fn on_explain_node(explain: fn(&pg_sys::PlanState, &mut pg_sys::ExplainState
         }
 
         // SAFETY: libraries are loaded by a single thread.
-        unsafe {
-            HOOKS.get_or_init(|| (pg_sys::explain_per_node_hook, explain));
-            pg_sys::explain_per_node_hook = Some(hook);
-        }
+        HOOKS.get_or_init(|| (unsafe { (&raw mut pg_sys::explain_per_node_hook).replace(Some(hook)) }, explain));
     }
 }

@@ -8,7 +8,6 @@ pub mod copy;
 pub mod custom_scan;
 mod dead_rows;
 pub mod decoding;
-pub mod executor_run;
 pub mod locks;
 mod nodes;
 mod pathkeys;

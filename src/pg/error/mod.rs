@@ -2,7 +2,6 @@
 
 pub mod capture;
 pub mod error_fields;
-pub mod log_hook;
 pub mod report;
 pub mod reraise;
 

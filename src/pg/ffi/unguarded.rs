@@ -90,6 +90,13 @@ unsafe extern "C-unwind" {
     pub fn geqo(root: *mut pg_sys::PlannerInfo, count: c_int, relations: *mut pg_sys::List) -> *mut pg_sys::RelOptInfo;
     /// Prepares a query for execution (executor/executor.h).
     pub fn standard_ExecutorStart(query: *mut pg_sys::QueryDesc, flags: c_int);
+    /// Runs a query (executor/executor.h).
+    pub fn standard_ExecutorRun(
+        query: *mut pg_sys::QueryDesc,
+        direction: pg_sys::ScanDirection::Type,
+        count: u64,
+        #[cfg(not(feature = "pg18"))] once: bool,
+    );
     /// Completes a query: fires AFTER triggers (executor/executor.h).
     pub fn standard_ExecutorFinish(query: *mut pg_sys::QueryDesc);
     /// Executes a utility statement (tcop/utility.h).

@@ -6,6 +6,7 @@
 //! to the owner first.
 
 use super::owner_guard::{self, OwnerGuard};
+use crate::pg::catalog::object_access::Listener;
 use crate::pg::error::OrochiError;
 use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::{self, Oid};
@@ -15,7 +16,7 @@ use std::ffi::{CStr, CString, c_int, c_void};
 use std::sync::Once;
 
 /// OID of pg_inherits.
-const INHERITS: u32 = 2611;
+const INHERITS: Oid = Oid::from_u32(2611);
 
 /// Suspends command collection for running event triggers, which may themselves write the row that needs a partition.
 struct HiddenCommands;
@@ -94,7 +95,6 @@ struct Attaching {
     guard: Option<OwnerGuard>,
     /// The parent's other references; `None` once they are restored.
     uses: Option<c_int>,
-    previous: pg_sys::object_access_hook_type,
 }
 
 impl Attaching {
@@ -107,14 +107,12 @@ impl Attaching {
         thread_local! {
             static REGISTERED: Once = const { Once::new() };
         }
-        // SAFETY: `parent` is open and `self` does not move. `end` restores the entry and the hook, on drop or at process exit.
+        // SAFETY: `parent` is open and `self` does not move. `end` restores the entry on drop or at process exit.
         unsafe {
             REGISTERED
                 .with(|once| once.call_once(|| pg_sys::before_shmem_exit(Some(end_at_exit), pg_sys::Datum::from(0))));
             self.uses = Some(std::mem::replace(&mut (*self.parent).rd_refcnt, 1) - 1);
             (*self.parent).rd_isnailed = true;
-            self.previous = pg_sys::object_access_hook;
-            pg_sys::object_access_hook = Some(on_access);
         }
         ATTACHING.set(self);
     }
@@ -122,11 +120,10 @@ impl Attaching {
     /// Undoes [`Self::begin`].
     fn end(&mut self) {
         let Some(uses) = self.uses.take() else { return };
-        // SAFETY: `attach` keeps the parent open, and only the main thread uses the hook.
+        // SAFETY: `attach` keeps the parent open.
         unsafe {
             (*self.parent).rd_refcnt += uses;
             (*self.parent).rd_isnailed = false;
-            pg_sys::object_access_hook = self.previous;
         }
         ATTACHING.set(std::ptr::null_mut());
     }
@@ -146,29 +143,12 @@ unsafe extern "C-unwind" fn end_at_exit(_code: c_int, _argument: pg_sys::Datum) 
     }
 }
 
-/// Detects that the table has become a partition, before its indexes, triggers and constraints are created. Not guarded: it owns
-/// nothing, and raises nothing of its own.
-unsafe extern "C-unwind" fn on_access(
-    access: pg_sys::ObjectAccessType::Type,
-    class: Oid,
-    object: Oid,
-    part: c_int,
-    argument: *mut c_void,
-) {
+/// Detects that the table has become a partition, before its indexes, triggers and constraints are created.
+fn on_attached(table: Oid) {
     // SAFETY: `ATTACHING` points to a local of `attach`, and is cleared before that is dropped.
-    unsafe {
-        let Some(attaching) = ATTACHING.get().as_mut() else { return };
-        let previous = attaching.previous;
-        let is_attached = access == pg_sys::ObjectAccessType::OAT_POST_ALTER
-            && class.to_u32() == INHERITS
-            && object == attaching.partition;
-        if is_attached {
-            attaching.end();
-            attaching.guard = Some(OwnerGuard::install(attaching.owner));
-        }
-        if let Some(previous) = previous {
-            previous(access, class, object, part, argument);
-        }
+    if let Some(attaching) = unsafe { ATTACHING.get().as_mut() }.filter(|attaching| attaching.partition == table) {
+        attaching.end();
+        attaching.guard = Some(OwnerGuard::install(attaching.owner));
     }
 }
 
@@ -180,8 +160,8 @@ pub fn attach(parent: Oid, partition: Oid, owner: Oid, statement: &str) {
     let text = CString::new(statement).unwrap_or_default();
     let _hidden = HiddenCommands::begin();
     let (mut user, mut context) = (pg_sys::InvalidOid, 0);
-    let mut attaching =
-        Attaching { parent: open.rel().raw(), partition, owner, guard: None, uses: None, previous: None };
+    let mut attaching = Attaching { parent: open.rel().raw(), partition, owner, guard: None, uses: None };
+    let _listener = Listener::new((pg_sys::ObjectAccessType::OAT_POST_ALTER, INHERITS), on_attached);
     // SAFETY: within a transaction; the parent is open and locked, and what the statement refers to outlives it.
     unsafe {
         pg_sys::GetUserIdAndSecContext(&mut user, &mut context);

@@ -4,7 +4,7 @@ pub mod attach;
 pub mod ddl;
 pub mod frozen_partitions;
 pub mod key_hasher;
-mod owner_guard;
+pub mod owner_guard;
 pub mod partition_index;
 pub mod repartition;
 pub mod stand_in;

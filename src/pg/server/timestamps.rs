@@ -3,25 +3,19 @@
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
 
-use crate::pg::pg_sys::{self, QueryDesc, ScanDirection, TimestampTz};
+use crate::pg::pg_sys::{self, TimestampTz};
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub struct Timestamps(TimestampTz, TimestampTz);
 
 thread_local! {
     static ADOPTED: Cell<Option<Timestamps>> = const { Cell::new(None) };
-    static PREVIOUS_HOOK: Cell<pg_sys::ExecutorRun_hook_type> = const { Cell::new(None) };
+
 }
 
-// Unguarded: the first raises nothing, and errors of the second must keep all their fields.
+// Unguarded: it raises nothing.
 unsafe extern "C-unwind" {
     fn SetParallelStartTimestamps(transaction: TimestampTz, statement: TimestampTz);
-    fn standard_ExecutorRun(
-        query: *mut QueryDesc,
-        direction: ScanDirection::Type,
-        count: u64,
-        #[cfg(not(feature = "pg18"))] once: bool,
-    );
 }
 
 impl Timestamps {
@@ -31,10 +25,7 @@ impl Timestamps {
     }
 
     pub fn adopt(self) {
-        if ADOPTED.replace(Some(self)).is_none() {
-            // SAFETY: installed once, between statements, and chained to its predecessor.
-            PREVIOUS_HOOK.set(unsafe { std::ptr::replace(&raw mut pg_sys::ExecutorRun_hook, Some(executor_run)) });
-        }
+        ADOPTED.set(Some(self));
         restore();
     }
 }
@@ -47,22 +38,5 @@ pub fn restore() {
         let number = std::ptr::replace(&raw mut pg_sys::ParallelWorkerNumber, 0);
         SetParallelStartTimestamps(transaction, statement);
         pg_sys::ParallelWorkerNumber = number;
-    }
-}
-
-unsafe extern "C-unwind" fn executor_run(
-    query: *mut QueryDesc,
-    direction: ScanDirection::Type,
-    count: u64,
-    #[cfg(not(feature = "pg18"))] once: bool,
-) {
-    restore();
-    let next = PREVIOUS_HOOK.get().unwrap_or(standard_ExecutorRun);
-    // SAFETY: the arguments are passed on unchanged, from a frame that owns nothing.
-    unsafe {
-        #[cfg(feature = "pg18")]
-        next(query, direction, count);
-        #[cfg(not(feature = "pg18"))]
-        next(query, direction, count, once);
     }
 }

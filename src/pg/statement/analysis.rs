@@ -9,6 +9,7 @@
 
 use super::privileges::{self, CheckAs};
 use super::rules;
+use crate::pg::catalog::object_access::Listener;
 use crate::pg::ffi::externs::guarded;
 use crate::pg::memory::tracked_local;
 use crate::pg::pg_sys::{self, FmgrHookEventType, GucAction, Oid, ParseState, Query};
@@ -43,8 +44,8 @@ tracked_local! {
 }
 
 thread_local! {
-    /// The user and the hook to restore, while names are resolved with USAGE on all schemas.
-    static ELEVATED: Cell<Option<(CurrentUser, pg_sys::object_access_hook_type)>> = const { Cell::new(None) };
+    /// The user to restore, while names are resolved with USAGE on all schemas.
+    static ELEVATED: Cell<Option<(CurrentUser, Listener)>> = const { Cell::new(None) };
 }
 
 /// The argument of [`parser_setup`].
@@ -79,9 +80,7 @@ pub(super) fn begin(text: *const c_char, check_as: CheckAs) {
     ACTIVE.with_borrow_mut(|active| active.push(analysis));
     if !server::is_superuser() {
         let user = CurrentUser::get();
-        // SAFETY: only the main thread uses the hook, and `on_access` chains to its predecessor.
-        let previous = unsafe { std::ptr::replace(&raw mut pg_sys::object_access_hook, Some(on_access)) };
-        ELEVATED.set(Some((user, previous)));
+        ELEVATED.set(Some((user, Listener::dropping_privileges(|_| drop_privilege()))));
         let context = user.context | pg_sys::SECURITY_LOCAL_USERID_CHANGE as c_int;
         CurrentUser { role: pg_sys::ROLE_PG_READ_ALL_DATA.into(), context }.set();
     }
@@ -115,42 +114,12 @@ pub extern "C-unwind" fn abort() {
     rules::resume();
     let level = server::transaction_level();
     ACTIVE.with_borrow_mut(|active| active.retain(|analysis| analysis.transaction_level < level));
-    remove_hook();
+    ELEVATED.take();
 }
 
 fn drop_privilege() {
-    if let Some(user) = remove_hook() {
+    if let Some((user, _)) = ELEVATED.take() {
         user.set();
-    }
-}
-
-fn remove_hook() -> Option<CurrentUser> {
-    let (user, previous) = ELEVATED.take()?;
-    // SAFETY: only the main thread uses the hook. After an error, an enclosing user of it may have restored its own predecessor.
-    unsafe {
-        if pg_sys::object_access_hook.is_some_and(|hook| hook as *const () == on_access as *const ()) {
-            pg_sys::object_access_hook = previous;
-        }
-    }
-    Some(user)
-}
-
-#[pg_guard]
-#[inline(never)]
-unsafe extern "C-unwind" fn on_access(
-    access: pg_sys::ObjectAccessType::Type,
-    class: Oid,
-    object: Oid,
-    column: c_int,
-    argument: *mut c_void,
-) {
-    let previous = ELEVATED.get().and_then(|(_, previous)| previous);
-    if access == pg_sys::ObjectAccessType::OAT_FUNCTION_EXECUTE {
-        drop_privilege();
-    }
-    if let Some(previous) = previous {
-        // SAFETY: the arguments are passed on unchanged, and the boundary catches the hook's errors.
-        unsafe { pg_sys::ffi::pg_guard_ffi_boundary(|| previous(access, class, object, column, argument)) };
     }
 }
 

@@ -12,7 +12,7 @@ mod limits;
 mod participant;
 mod protocol;
 mod rules;
-mod secrets;
+pub mod secrets;
 mod sql;
 mod values;
 
@@ -22,5 +22,4 @@ pub use values::managed_digests;
 /// Once, in `_PG_init`.
 pub fn register() {
     values::define_setting();
-    secrets::register();
 }

@@ -4,7 +4,6 @@
 //! statements of superusers, who can turn logging off anyway. Other roles must not evade the log by adding a comment.
 
 use crate::pg::error::OrochiError;
-use crate::pg::error::log_hook::LogHook;
 use crate::pg::memory::Context;
 use crate::pg::pg_sys::{self, ErrorData};
 use crate::pg::server::{authentication, replication, worker};
@@ -19,8 +18,6 @@ const MARKERS: [&CStr; 4] = [c"set_cluster_setting", c"cluster_setting_request",
 const WITHHELD: &CStr = c"<statement withheld: it may contain the value of a secret setting>";
 /// The postmaster's message at a reload, before translation.
 const CHANGED: &CStr = c"parameter \"%s\" changed to \"%s\"";
-
-static HOOK: LogHook = LogHook::new();
 
 /// Goes by the name, so that it also covers the settings of other extensions and of applications.
 pub fn is_secret(name: &str) -> bool {
@@ -42,12 +39,11 @@ pub fn hide_activity() {
     worker::report_activity(Some(WITHHELD));
 }
 
-pub fn register() {
-    HOOK.install(before_log);
-}
-
 /// Unguarded, and allocates nothing for other reports: it also sees those about a lack of memory.
-unsafe extern "C-unwind" fn before_log(report: *mut ErrorData) {
+///
+/// # Safety
+/// `report` must be the argument of `emit_log_hook`.
+pub unsafe fn before_log(report: *mut ErrorData) {
     // SAFETY: PostgreSQL passes the current report. Its strings and the statement are null or terminated.
     unsafe {
         let has_marker = |text: *const c_char| {
@@ -64,9 +60,6 @@ unsafe extern "C-unwind" fn before_log(report: *mut ErrorData) {
             || has_marker(internalquery)
         {
             withhold_statement(report, quotes_statement);
-        }
-        if let Some(previous) = HOOK.previous() {
-            previous(report);
         }
     }
 }

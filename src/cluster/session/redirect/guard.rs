@@ -7,12 +7,14 @@ use super::builtins::{Builtin, Family};
 use crate::cluster::connection::participant;
 use crate::cluster::{sequence_home, sequence_values, session};
 use crate::pg::OidExt;
-use crate::pg::catalog::object_access;
 use crate::pg::error::{OrochiError, error_fields};
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::database;
 use pgrx::{PgSqlErrorCode, pg_guard};
 use std::cell::Cell;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+static IS_ACTIVE: AtomicBool = AtomicBool::new(false);
 
 thread_local! {
     static HAS_SEEN_NEXTVAL: Cell<bool> = const { Cell::new(false) };
@@ -24,22 +26,27 @@ pub fn has_seen_nextval() -> bool {
 }
 
 /// Starts guarding if this database belongs to a cluster. Called before each commit, the first of which ends the login.
-pub fn install() {
+pub fn activate() {
     #[pg_guard]
-    extern "C-unwind" fn install_in_member() {
+    extern "C-unwind" fn activate_in_member() {
         if database::current().is_valid() && super::is_member() {
-            object_access::watch_function_calls(on_call);
+            IS_ACTIVE.store(true, Relaxed);
             // SAFETY: only marks plans as invalid. Those from before the server joined have the original calls.
             unsafe { pg_sys::ResetPlanCache() };
         }
     }
-    if !object_access::watches_function_calls() {
-        install_in_member();
+    if !is_active() {
+        activate_in_member();
     }
 }
 
-/// Unguarded: it owns nothing.
-fn on_call(function: Oid) {
+#[inline]
+pub fn is_active() -> bool {
+    IS_ACTIVE.load(Relaxed)
+}
+
+/// An expression is being prepared to call a function. Unguarded: it owns nothing.
+pub fn on_call(function: Oid) {
     participant::before_call(function);
     if let Some(builtin) = Builtin::find(function) {
         check(builtin);

@@ -5,7 +5,6 @@
 
 use crate::cluster::definition::table_of_shard;
 use crate::pg::catalog::{constraints, lookup, names};
-use crate::pg::error::log_hook::LogHook;
 use crate::pg::error::reraise;
 use crate::pg::node::{Ref, c_string, set};
 use crate::pg::pg_sys::{self, ErrorData};
@@ -13,14 +12,9 @@ use crate::pg::{partition, server};
 use pgrx::{PgLogLevel, PgSqlErrorCode, pg_guard};
 use std::ffi::CString;
 
-static HOOK: LogHook = LogHook::new();
-
-/// Installs the hook. Once, in `_PG_init`.
-pub fn register() {
-    HOOK.install(before_report);
-}
-
-unsafe extern "C-unwind" fn before_report(report: *mut ErrorData) {
+/// # Safety
+/// `report` must be the argument of `emit_log_hook`.
+pub unsafe fn before_report(report: *mut ErrorData) {
     // SAFETY: PostgreSQL passes the current report, with its memory context current. It reports an ERROR before it aborts
     // the transaction, and raises constraint violations where catalog access is allowed.
     unsafe {
@@ -29,9 +23,6 @@ unsafe extern "C-unwind" fn before_report(report: *mut ErrorData) {
             && !pg_sys::CurrentResourceOwner.is_null()
         {
             translate_guarded(report);
-        }
-        if let Some(previous) = HOOK.previous() {
-            previous(report);
         }
     }
 }

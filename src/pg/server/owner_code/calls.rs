@@ -2,7 +2,10 @@
 
 use super::{Scope, is_confined, preserving_session, restrict, with_scope};
 use crate::pg::access::row_scan::catalog_rows;
-use crate::pg::catalog::{self, object_access::Listener};
+use crate::pg::catalog::{
+    self,
+    object_access::{FUNCTION_EXECUTE, Listener},
+};
 use crate::pg::compat;
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::pg_sys::{self, Datum, FmgrHookEventType, FmgrInfo, Oid};
@@ -11,13 +14,10 @@ use pgrx::pg_catalog::pg_proc::PgProc;
 use pgrx::pg_guard;
 use std::cell::Cell;
 use std::ffi::CStr;
-use std::sync::OnceLock;
 
 const SQL_LANGUAGE: Oid = Oid::from_u32(14);
 const PG_RANGE: Oid = Oid::from_u32(3541);
 const RANGE_BY_TYPE: u32 = 3542;
-
-static PREVIOUS: OnceLock<(pg_sys::needs_fmgr_hook_type, pg_sys::fmgr_hook_type)> = OnceLock::new();
 
 thread_local! {
     /// The function that is about to be looked up for execution, rather than for inlining.
@@ -26,18 +26,8 @@ thread_local! {
     static DIVERTED: Cell<Option<(*mut FmgrInfo, pg_sys::PGFunction)>> = const { Cell::new(None) };
 }
 
-/// Installs the function manager hooks. Once, in `_PG_init`, after Orochi's others.
-pub fn init() {
-    // SAFETY: only the main thread uses the hooks, and both chain to their predecessors.
-    unsafe {
-        let _ = PREVIOUS.set((pg_sys::needs_fmgr_hook, pg_sys::fmgr_hook));
-        pg_sys::needs_fmgr_hook = Some(needs_hook);
-        pg_sys::fmgr_hook = Some(on_call);
-    }
-}
-
 pub(super) fn listen() -> Listener {
-    Listener::new((pg_sys::ObjectAccessType::OAT_FUNCTION_EXECUTE, pg_sys::ProcedureRelationId), before_execution)
+    Listener::new(FUNCTION_EXECUTE, before_execution)
 }
 
 /// Whether a function is interpreted, and belongs to neither PostgreSQL nor Orochi.
@@ -73,16 +63,10 @@ fn before_execution(function: Oid) {
     }
 }
 
-unsafe extern "C-unwind" fn needs_hook(function: Oid) -> bool {
-    is_confined() && intercepts(function)
-        // SAFETY: the argument is passed on unchanged, and this frame owns nothing.
-        || PREVIOUS.get().and_then(|hooks| hooks.0).is_some_and(|previous| unsafe { previous(function) })
-}
-
 /// True also prevents inlining. DDL needs that to find an expression immutable, but elsewhere the literals in a function's body
 /// could evaluate domain constraints unnoticed.
 #[pg_guard]
-extern "C-unwind" fn intercepts(function: Oid) -> bool {
+pub extern "C-unwind" fn intercepts(function: Oid) -> bool {
     let is_executing = EXECUTING.take() == function;
     let Some(scope) = Scope::unswitched().filter(|_| is_user_defined(function)) else { return false };
     let may_inline = !is_executing && (scope.in_statement || scope.owner == server::current_user());
@@ -115,12 +99,12 @@ pub(super) fn intercept_range_functions() {
 
 /// Diverts the call. Switching at the start and end events would not nest with a function's SET clauses, which PostgreSQL
 /// applies before the one and undoes before the other.
-unsafe extern "C-unwind" fn on_call(event: FmgrHookEventType::Type, function: *mut FmgrInfo, argument: *mut Datum) {
+///
+/// # Safety
+/// The arguments must be those of `fmgr_hook`, which calls this last.
+pub unsafe fn on_call(event: FmgrHookEventType::Type, function: *mut FmgrInfo) {
     // SAFETY: PostgreSQL calls through `function` right after the start event, or else reports an abort. This frame owns nothing.
     unsafe {
-        if let Some(previous) = PREVIOUS.get().and_then(|hooks| hooks.1) {
-            previous(event, function, argument);
-        }
         if event == FmgrHookEventType::FHET_START && is_confined() {
             DIVERTED.set(Some((function, (*function).fn_addr.replace(trampoline))));
         } else if event == FmgrHookEventType::FHET_ABORT {

@@ -12,7 +12,7 @@
 
 mod calls;
 
-pub use calls::init;
+pub use calls::{intercepts, on_call};
 
 use super::identity::CurrentUser;
 use crate::pg::catalog::object_access::Listener;
@@ -116,7 +116,6 @@ pub fn pending_owner() -> Option<Oid> {
 /// Applies the coordinator's [`pending_owner`] until the next call. Only between statements.
 pub fn adopt(owner: Option<Oid>) {
     if owner.is_some() || ADOPTED.is_used() {
-        drop(ADOPTED.take());
         ADOPTED.set(owner.map(|_| calls::listen()));
         SCOPE.set(owner.map(Scope::new));
     }

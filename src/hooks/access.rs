@@ -1,0 +1,67 @@
+//! Hooks on object access and function calls. Whatever ends elevated privileges runs first.
+
+use super::PREVIOUS;
+use crate::cluster::connection::participant;
+use crate::cluster::map;
+use crate::cluster::session::redirect;
+use crate::cluster::tables::shard_hiding::trigger_names;
+use crate::functions::gapfill;
+use crate::pg::catalog::object_access;
+use crate::pg::partition::owner_guard;
+use crate::pg::pg_sys::{Datum, FmgrHookEventType, FmgrInfo, ObjectAccessType, Oid};
+use crate::pg::server::owner_code;
+use crate::pg::statement::analysis;
+use crate::pg::storage::prewarm;
+use std::ffi::{c_int, c_void};
+
+pub unsafe extern "C-unwind" fn object_access(
+    access: ObjectAccessType::Type,
+    catalog: Oid,
+    object: Oid,
+    column: c_int,
+    argument: *mut c_void,
+) {
+    if object_access::has_listeners() && column == 0 {
+        object_access::notify(access, catalog, object);
+    }
+    if redirect::guard::is_active() && access == ObjectAccessType::OAT_FUNCTION_EXECUTE {
+        redirect::guard::on_call(object);
+    }
+    if let Some(next) = PREVIOUS.get().and_then(|p| p.object_access) {
+        // SAFETY: the arguments are passed on unchanged, and this frame owns nothing that an ERROR could leak.
+        unsafe { next(access, catalog, object, column, argument) };
+    }
+}
+
+pub unsafe extern "C-unwind" fn needs_fmgr(function: Oid) -> bool {
+    if owner_guard::is_active() {
+        owner_guard::on_lookup(function);
+    }
+    if participant::is_active() {
+        participant::reuse::note_function(function);
+    }
+    owner_code::is_confined() && owner_code::intercepts(function)
+        || analysis::is_active() && analysis::watches(function)
+        || !map::is_absent() && (redirect::prevents_inlining(function) || trigger_names::watches(function))
+        || gapfill::prevents_inlining(function)
+        || prewarm::watches(function)
+        // SAFETY: the previous hook takes a plain OID, and this frame owns nothing.
+        || PREVIOUS.get().and_then(|p| p.needs_fmgr).is_some_and(|next| unsafe { next(function) })
+}
+
+pub unsafe extern "C-unwind" fn fmgr(event: FmgrHookEventType::Type, function: *mut FmgrInfo, argument: *mut Datum) {
+    if analysis::is_active() {
+        analysis::on_call(event);
+    }
+    // SAFETY: both pointers belong to the function manager for this call, which is diverted only after the previous hook has run.
+    unsafe {
+        prewarm::on_call(event, (*function).fn_oid);
+        if let Some(next) = PREVIOUS.get().and_then(|p| p.fmgr) {
+            next(event, function, argument);
+        }
+        if event == FmgrHookEventType::FHET_START && !map::is_absent() {
+            trigger_names::divert(function);
+        }
+        owner_code::on_call(event, function);
+    }
+}

@@ -1,0 +1,17 @@
+//! The hook that edits reports before they are logged and sent.
+
+use super::PREVIOUS;
+use crate::cluster::raft::configuration::secrets;
+use crate::cluster::tables::shard_hiding::error_names;
+use crate::pg::pg_sys::ErrorData;
+
+pub unsafe extern "C-unwind" fn emit_log(report: *mut ErrorData) {
+    // SAFETY: PostgreSQL passes the current report, with its memory context current. This frame owns nothing.
+    unsafe {
+        secrets::before_log(report);
+        error_names::before_report(report);
+        if let Some(next) = PREVIOUS.get().and_then(|p| p.emit_log) {
+            next(report);
+        }
+    }
+}
