@@ -33,6 +33,7 @@ impl Link {
             coordinator: Incarnation::of(&map, map.me).ok_or_else(|| missing(map.me))?,
             participant: Incarnation { node: id, epoch: node.epoch },
             protocol: Range::accepted_at(map.cluster_version),
+            sends_defaults: true,
         };
         let link = match connect(&map, node, credentials::ROLE, &credentials::password()?, timeout(true))? {
             (link, Ok(())) => {

@@ -9,7 +9,7 @@
 //! | Statements | [`node_query`]: internal ones. [`constraints`]: SET CONSTRAINTS. [`serializable`]: certification at commit |
 //! | The session's links | [`acquire`], [`pool`]. [`budget`]: the queue for connections. [`handover`]: passing them on. [`side`]: outside the transaction |
 //! | Operations on a link | [`login`], [`failover`], [`pipeline`], [`planned`], [`copy`], [`control`], [`cancellation`], [`reply`], [`wait`] |
-//! | A [`link`] and its state | [`context`], [`nesting`], [`plans`], [`statement`], [`conversation`] |
+//! | A [`link`] and its state | [`context`], [`forwarded_settings`], [`nesting`], [`plans`], [`statement`], [`conversation`] |
 //! | Shared state | [`backend`]: this participant. [`shares`], [`capacity`], [`turn`]: connection limits |
 //! | Basics | [`protocol`]: messages. [`credentials`]: the cluster secret and role. [`standby`]: waits for replication |
 
@@ -28,6 +28,7 @@ pub mod credentials;
 mod dispatch;
 mod events;
 pub mod failover;
+mod forwarded_settings;
 mod handover;
 mod link;
 mod login;

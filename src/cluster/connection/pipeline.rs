@@ -302,7 +302,7 @@ impl Link {
     /// The control message for the next statement. It must be sent before anything else can fail.
     pub(super) fn describe(&self, context: &Context) -> String {
         let Context { origin, level, timestamps, state } = context.clone();
-        let session = (self.sent_session.borrow().as_ref() != Some(&state)).then(|| state.to_session());
+        let session = (self.sent_session.borrow().as_ref() != Some(&state)).then(|| Box::new(state.to_session()));
         self.relays.set(matches!(origin, Origin::Relaying(_)));
         self.sent_session.replace(Some(state));
         self.connection.on_notice(Self::notice_handler(origin));

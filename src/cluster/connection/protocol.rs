@@ -46,7 +46,7 @@ pub enum Message {
         Origin,
         i32,
         Timestamps,
-        Option<Session>,
+        Option<Box<Session>>,
         #[serde(default, skip_serializing_if = "Option::is_none")] Option<Box<Changes>>,
     ),
     /// Prepares a deparsed statement.
@@ -99,6 +99,9 @@ pub struct Handshake {
     pub participant: Incarnation,
     #[serde(default)]
     pub protocol: Range,
+    /// The coordinator sends [`Session::defaults`], which replace the participant's. Since 0.5.0.
+    #[serde(default)]
+    pub sends_defaults: bool,
 }
 
 /// Who wrote a statement, and for whom it runs.
@@ -123,6 +126,12 @@ pub struct Session {
     pub security_context: i32,
     pub search_path: String,
     pub settings: Vec<Setting>,
+    /// Further settings, only for statements on behalf of the client. Versions before 0.5.0 ignore them.
+    #[serde(default)]
+    pub client_settings: Vec<(String, String)>,
+    /// What the client's login got from ALTER DATABASE and ALTER ROLE. Versions before 0.5.0 ignore it.
+    #[serde(default)]
+    pub defaults: Vec<(String, String)>,
     /// The name of the coordinator's bootstrap superuser, if Orochi itself acts as that role. It stands for the participant's, which may have another name.
     #[serde(default)]
     pub system_role: Option<String>,

@@ -61,6 +61,9 @@ unsafe extern "C-unwind" fn check_login(port: *const Port) {
         // It can be defined only once, and a participant needs its client's.
         crate::pg::compat::session::system_user::set(None);
     }
+    if port.application_name() == sessions::PARTICIPANT_APPLICATION {
+        server::login_defaults::save_server_values();
+    }
     if !is_closed() {
         return;
     }

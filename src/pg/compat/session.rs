@@ -38,6 +38,24 @@ pub fn all_settings() -> Vec<*mut pg_sys::config_generic> {
     }
 }
 
+/// Gives a placeholder an invalid name, because PostgreSQL has no function that removes one.
+///
+/// # Safety
+/// `record` must be a placeholder with the default source, which parallel workers do not copy.
+pub unsafe fn hide_placeholder(record: *mut pg_sys::config_generic) {
+    // SAFETY: a placeholder owns its terminated name, which is not empty. The record is never freed, because no lookup finds it.
+    unsafe {
+        if cfg!(feature = "pg15") {
+            // The array stays sorted, because a space precedes all valid characters.
+            let name = [std::ffi::CStr::from_ptr((*record).name).to_bytes(), b" \0"].concat();
+            (*record).name = name.leak().as_ptr().cast();
+        } else {
+            // The hash table's key points to the same string, and its entry keeps the hash value.
+            *(*record).name.cast_mut().cast::<u8>() = b' ';
+        }
+    }
+}
+
 /// Since PostgreSQL 16. Version 15 does not use the OID.
 pub const F_SYSTEM_USER: u32 = 6311;
 

@@ -16,6 +16,7 @@ pub mod guc;
 pub mod identity;
 pub mod instance;
 pub mod locked_settings;
+pub mod login_defaults;
 pub mod lwlock;
 pub mod mailbox;
 pub mod memory_limit;

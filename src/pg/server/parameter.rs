@@ -1,6 +1,6 @@
 //! Any configuration parameter by name: its values, validation and ALTER SYSTEM. Needs no database connection.
 
-use crate::pg::compat::{pointers, workers::find_setting};
+use crate::pg::compat::{self, pointers, workers::find_setting};
 use crate::pg::pg_sys::{self, GucContext, GucSource, NodeTag, config_type};
 use std::ffi::{CStr, CString, c_char, c_int};
 use std::ptr::null_mut;
@@ -84,6 +84,10 @@ impl Parameter {
         Some(find_setting(&terminated(name))).filter(|record| !record.is_null()).map(Self)
     }
 
+    pub fn all() -> impl Iterator<Item = Self> {
+        compat::session::all_settings().into_iter().map(Self)
+    }
+
     fn record(self) -> pg_sys::config_generic {
         // SAFETY: the record is alive, and only this thread changes it.
         unsafe { *self.0 }
@@ -97,6 +101,42 @@ impl Parameter {
 
     pub fn needs_restart(self) -> bool {
         self.record().context == GucContext::PGC_POSTMASTER
+    }
+
+    /// Whether SET can change it, and it is not the role, the seed or a mode of the transaction.
+    pub fn is_session_setting(self) -> bool {
+        self.record().context >= GucContext::PGC_SUSET && self.record().flags & pg_sys::GUC_NO_RESET_ALL as c_int == 0
+    }
+
+    /// Whether every role can read and set it.
+    pub fn is_public(self) -> bool {
+        self.record().context == GucContext::PGC_USERSET
+            && self.record().flags & pg_sys::GUC_SUPERUSER_ONLY as c_int == 0
+    }
+
+    /// Whether RESET returns to a value of ALTER DATABASE or ALTER ROLE.
+    pub fn has_login_default(self) -> bool {
+        (GucSource::PGC_S_GLOBAL..=GucSource::PGC_S_DATABASE_USER).contains(&self.record().reset_source)
+    }
+
+    /// Returns to the built-in default, as a reload does for a line that was removed. The transaction must commit.
+    pub(super) fn clear_default(self) {
+        // SAFETY: the field only ranks later assignments. RESET copies it to `source`, and maintains the list that depends on that.
+        unsafe { (*self.0).reset_source = GucSource::PGC_S_DEFAULT };
+        super::session_settings::set(&terminated(&self.name()), None, true);
+        super::session_settings::set_default(&self.name(), None, GucSource::PGC_S_DEFAULT);
+    }
+
+    /// After [`Self::clear_default`], makes a custom setting unknown, so that `current_setting` finds NULL instead of an empty string.
+    pub(super) fn undefine_placeholder(self) {
+        let flag = pg_sys::GUC_CUSTOM_PLACEHOLDER as c_int;
+        if self.record().flags & flag != 0 {
+            // SAFETY: the record is a placeholder without a value, and stays a valid string setting without the flag.
+            unsafe {
+                (*self.0).flags &= !flag;
+                compat::session::hide_placeholder(self.0);
+            }
+        }
     }
 
     pub fn is_string(self) -> bool {
@@ -141,18 +181,30 @@ impl Parameter {
 
     /// The built-in default.
     pub fn boot_value(self) -> String {
+        self.default_value(true)
+    }
+
+    /// The value after RESET.
+    pub fn reset_value(self) -> String {
+        self.default_value(false)
+    }
+
+    fn default_value(self, is_built_in: bool) -> String {
+        macro_rules! value {
+            ($type:ident) => {{
+                let record = &*self.0.cast::<pg_sys::$type>();
+                if is_built_in { record.boot_val } else { record.reset_val }
+            }};
+        }
         // SAFETY: each cast follows the record's type, and an enum's default is one of its values.
         unsafe {
             match self.record().vartype {
-                config_type::PGC_BOOL if (*self.0.cast::<pg_sys::config_bool>()).boot_val => "on".into(),
+                config_type::PGC_BOOL if value!(config_bool) => "on".into(),
                 config_type::PGC_BOOL => "off".into(),
-                config_type::PGC_INT => (*self.0.cast::<pg_sys::config_int>()).boot_val.to_string(),
-                config_type::PGC_REAL => (*self.0.cast::<pg_sys::config_real>()).boot_val.to_string(),
-                config_type::PGC_STRING => owned((*self.0.cast::<pg_sys::config_string>()).boot_val),
-                _ => {
-                    let record = self.0.cast::<pg_sys::config_enum>();
-                    owned(pg_sys::config_enum_lookup_by_value(record, (*record).boot_val))
-                }
+                config_type::PGC_INT => value!(config_int).to_string(),
+                config_type::PGC_REAL => value!(config_real).to_string(),
+                config_type::PGC_STRING => owned(value!(config_string)),
+                _ => owned(pg_sys::config_enum_lookup_by_value(self.0.cast(), value!(config_enum))),
             }
         }
     }

@@ -1,7 +1,10 @@
 //! The session's settings, serialized as for parallel workers.
 
+use super::identity::CurrentUser;
+use crate::pg::catalog::roles::BOOTSTRAP_SUPERUSER;
 use crate::pg::compat;
-use std::ffi::CStr;
+use std::borrow::Cow;
+use std::ffi::{CStr, CString, c_int};
 
 use crate::pg::pg_sys;
 
@@ -15,37 +18,34 @@ pub fn state() -> Vec<u8> {
     }
 }
 
-/// Calls `visitor` with the name and value of each setting that comes from the role, the client or SET, and with whether a superuser has set it.
-pub fn visit(state: &[u8], visitor: impl FnMut(&str, &str, bool)) {
-    visit_from(pg_sys::GucSource::PGC_S_USER, state, visitor);
+/// A setting in a [`state`].
+pub struct Entry<'a> {
+    pub name: Cow<'a, str>,
+    pub value: Cow<'a, str>,
+    pub source: pg_sys::GucSource::Type,
+    /// A superuser or the server's configuration has set it.
+    pub is_privileged: bool,
 }
 
 /// The value of a setting in the current `state`. Unlike [`get`], it does not round a configured real number.
 pub fn exact_value(state: &[u8], name: &CStr) -> String {
-    let mut found = None;
-    visit_from(pg_sys::GucSource::PGC_S_DEFAULT, state, |other, value, _| {
-        if other.as_bytes() == name.to_bytes() {
-            found = Some(value.to_owned());
-        }
-    });
-    found.unwrap_or_else(|| get(name))
+    let found = entries(state).find(|entry| entry.name.as_bytes() == name.to_bytes());
+    found.map_or_else(|| get(name), |entry| entry.value.into_owned())
 }
 
-fn visit_from(lowest_source: pg_sys::GucSource::Type, state: &[u8], mut visitor: impl FnMut(&str, &str, bool)) {
+pub fn entries(state: &[u8]) -> impl Iterator<Item = Entry<'_>> {
     let mut rest = state;
-    let Some(length) = number(&mut rest) else { return };
-    rest = rest.get(..length as usize).unwrap_or_default();
-    while let (Some(name), Some(value), Some(file)) = (text(&mut rest), text(&mut rest), text(&mut rest)) {
+    rest = number(&mut rest).and_then(|length| rest.get(..length as usize)).unwrap_or_default();
+    std::iter::from_fn(move || {
+        let (name, value, file) = (text(&mut rest)?, text(&mut rest)?, text(&mut rest)?);
         // The line in the file, where it comes from, and two fields on who may change it.
         let skipped = if file.is_empty() { 0 } else { 4 };
         let field = |offset: usize| Some(u32::from_ne_bytes(*rest.get(skipped + offset..)?.first_chunk()?));
-        let (Some(source), Some(context)) = (field(0), field(4)) else { return };
+        let (source, context) = (field(0)?, field(4)?);
         rest = rest.get(skipped + 12..).unwrap_or_default();
-        if source >= lowest_source {
-            let is_privileged = [pg_sys::GucContext::PGC_SUSET, pg_sys::GucContext::PGC_SU_BACKEND].contains(&context);
-            visitor(&name.to_string_lossy(), &value.to_string_lossy(), is_privileged);
-        }
-    }
+        let is_privileged = ![pg_sys::GucContext::PGC_USERSET, pg_sys::GucContext::PGC_BACKEND].contains(&context);
+        Some(Entry { name: name.to_string_lossy(), value: value.to_string_lossy(), source, is_privileged })
+    })
 }
 
 fn number(rest: &mut &[u8]) -> Option<u64> {
@@ -84,6 +84,36 @@ pub fn set(name: &CStr, value: Option<&CStr>, is_privileged: bool) {
     let value = value.map_or(std::ptr::null(), CStr::as_ptr);
     // SAFETY: within a transaction; the strings are copied.
     unsafe { pg_sys::SetConfigOption(name.as_ptr(), value, context, pg_sys::GucSource::PGC_S_SESSION) };
+}
+
+/// A privileged [`set`] or [`set_scoped`] that returns false for an invalid name or value.
+pub fn set_if_valid(name: &CStr, value: &CStr, is_scoped: bool) -> bool {
+    let action = if is_scoped { pg_sys::GucAction::GUC_ACTION_SAVE } else { pg_sys::GucAction::GUC_ACTION_SET };
+    assign_if_valid(name, Some(value), pg_sys::GucSource::PGC_S_SESSION, action)
+}
+
+/// Sets the value of RESET and the current one, each unless it has a higher source.
+pub(super) fn set_default(name: &str, value: Option<&str>, source: pg_sys::GucSource::Type) {
+    let to_c = |text: &str| CString::new(text).unwrap_or_default();
+    assign_if_valid(&to_c(name), value.map(to_c).as_deref(), source, pg_sys::GucAction::GUC_ACTION_SET);
+}
+
+fn assign_if_valid(
+    name: &CStr,
+    value: Option<&CStr>,
+    source: pg_sys::GucSource::Type,
+    action: pg_sys::GucAction::Type,
+) -> bool {
+    // The value may name an object in a schema that the current role cannot use.
+    let user = CurrentUser::get();
+    CurrentUser { role: BOOTSTRAP_SUPERUSER, ..user }.set();
+    let (value, context) = (value.map_or(std::ptr::null(), CStr::as_ptr), pg_sys::GucContext::PGC_SUSET);
+    // SAFETY: within a transaction, whose abort restores the user; the strings are copied.
+    let outcome = unsafe {
+        pg_sys::set_config_option(name.as_ptr(), value, context, source, action, true, pg_sys::DEBUG1 as c_int, false)
+    };
+    user.set();
+    outcome != 0
 }
 
 /// Runs `body`, and then undoes its [`set_scoped`]. Its other changes remain if `keeps_changes`, as in a function with a SET clause.

@@ -11,11 +11,11 @@ use crate::pg::executor::output_styles::{self, Styles};
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::clients;
 use crate::pg::server::identity::{CurrentUser, Identity, role_oid};
-use crate::pg::server::owner_code;
 use crate::pg::server::session_settings;
-use std::cell::RefCell;
+use crate::pg::server::{login_defaults, owner_code};
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::ffi::CString;
+use std::ffi::{CStr, CString};
 
 #[derive(Default)]
 struct Desired {
@@ -27,10 +27,13 @@ struct Desired {
     styles: Option<Styles>,
     /// Every setting that the coordinator has ever sent.
     settings: BTreeMap<CString, Value>,
+    client_settings: BTreeMap<CString, CString>,
+    has_defaults: bool,
+    has_disabled_plan_types: bool,
 }
 
 struct Value {
-    /// `None` for this node's default.
+    /// `None` for the default.
     wanted: Option<CString>,
     is_privileged: bool,
     /// How PostgreSQL spelled the value after it was last set.
@@ -39,7 +42,13 @@ struct Value {
     was_applied: bool,
 }
 
+impl Value {
+    const RESET: Self = Self { wanted: None, is_privileged: true, canonical: None, was_applied: true };
+}
+
 thread_local! {
+    /// The defaults of this backend's own login give way to those of each client.
+    pub static ADOPTS_DEFAULTS: Cell<bool> = const { Cell::new(false) };
     static DESIRED: RefCell<Desired> = RefCell::default();
 }
 
@@ -62,14 +71,38 @@ pub fn apply(changed: Option<Session>, origin: Origin) -> Result<(), OrochiError
         if !session_settings::equals(c"search_path", path) {
             session_settings::set(c"search_path", Some(path), false);
         }
+        let is_for_client = origin == Origin::Client;
         for (name, value) in &mut desired.settings {
+            if is_for_client
+                && value.wanted.is_none()
+                && desired.client_settings.get(name).is_some_and(|wanted| has_value(name, wanted))
+            {
+                continue;
+            }
             if !value.canonical.as_ref().is_some_and(|canonical| session_settings::equals(name, canonical)) {
                 session_settings::set(name, value.wanted.as_deref(), value.is_privileged);
                 (value.canonical, value.was_applied) = (Some(to_c(session_settings::get(name))), true);
             }
         }
+        for (name, value) in
+            desired.client_settings.iter().filter(|(name, value)| is_for_client && !has_value(name, value))
+        {
+            if session_settings::set_if_valid(name, value, false) {
+                desired.settings.entry(name.clone()).or_insert(Value::RESET);
+            }
+        }
         Ok(())
     })
+}
+
+/// An undefined setting also equals the empty string.
+fn has_value(name: &CStr, value: &CStr) -> bool {
+    !value.is_empty() && session_settings::equals(name, value)
+}
+
+/// Whether the session has turned off a setting such as `enable_indexscan`, so that its plans are unfit for others.
+pub fn has_disabled_plan_types() -> bool {
+    DESIRED.with_borrow(|desired| desired.has_disabled_plan_types)
 }
 
 /// No statement can run until the next session has been described.
@@ -77,14 +110,14 @@ pub fn forget() {
     DESIRED.take();
 }
 
-/// User code has changed a setting. From the next statement on, it has the coordinator's value or this node's default.
+/// User code has changed a setting. From the next statement on, it has the coordinator's value or its default.
 pub fn track(name: &str) {
     if name == "role" {
         DESIRED.with_borrow_mut(|desired| desired.has_own_role = true);
     } else if !["search_path", "seed"].contains(&name) && !name.starts_with("transaction_") {
-        let default = Value { wanted: None, is_privileged: true, canonical: None, was_applied: true };
-        DESIRED
-            .with_borrow_mut(|desired| _ = desired.settings.entry(to_c(name.to_ascii_lowercase())).or_insert(default));
+        DESIRED.with_borrow_mut(|desired| {
+            _ = desired.settings.entry(to_c(name.to_ascii_lowercase())).or_insert(Value::RESET)
+        });
     }
 }
 
@@ -104,6 +137,16 @@ impl Desired {
             client.adopt();
         }
         self.search_path = to_c(session.search_path);
+        if !self.has_defaults {
+            login_defaults::adopt(&session.defaults);
+            self.has_defaults = true;
+        }
+        let disables = |(name, value): &(String, String)| {
+            name.starts_with("enable_") && ["off", "false"].contains(&value.as_str())
+        };
+        self.has_disabled_plan_types |= session.defaults.iter().chain(&session.client_settings).any(disables);
+        self.client_settings =
+            session.client_settings.into_iter().map(|(name, value)| (to_c(name), to_c(value))).collect();
         let mut previous = std::mem::take(&mut self.settings);
         for setting in session.settings {
             let (name, wanted) = (to_c(setting.name.to_ascii_lowercase()), Some(to_c(setting.value)));
@@ -115,7 +158,7 @@ impl Desired {
         for (name, old) in previous {
             if old.was_applied {
                 let canonical = old.canonical.filter(|_| old.wanted.is_none());
-                self.settings.insert(name, Value { wanted: None, is_privileged: true, canonical, was_applied: true });
+                self.settings.insert(name, Value { canonical, ..Value::RESET });
             }
         }
     }

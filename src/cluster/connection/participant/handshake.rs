@@ -24,7 +24,7 @@ fn reject(detail: impl Into<String>) -> Result<(), OrochiError> {
 }
 
 pub fn check(handshake: &Handshake) -> Result<(), OrochiError> {
-    let Handshake { cluster, map_version, coordinator, participant, protocol } = handshake;
+    let Handshake { cluster, map_version, coordinator, participant, protocol, .. } = handshake;
     if server::in_recovery() {
         return reject("The server at this address is in recovery.");
     }

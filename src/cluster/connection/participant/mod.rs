@@ -84,6 +84,13 @@ pub unsafe fn is_control_message(statement: *const Node, text: *const c_char, lo
     }
 }
 
+/// Whether this participant is processing a control message for which `test` holds. Raises nothing.
+pub fn is_receiving(test: fn(&CStr) -> bool) -> bool {
+    // SAFETY: the pointer is null or the terminated text of the current protocol message.
+    let text = unsafe { pg_sys::debug_query_string.as_ref().map(|_| CStr::from_ptr(pg_sys::debug_query_string)) };
+    text.filter(|_| is_active()).is_some_and(|text| text.to_bytes().starts_with(PREFIX.as_bytes()) && test(text))
+}
+
 /// Acts on a control message.
 ///
 /// # Safety
@@ -107,7 +114,10 @@ pub unsafe extern "C-unwind" fn receive(statement: *const pg_sys::VariableSetStm
 fn handle(message: Message) -> Result<(), OrochiError> {
     match message {
         Message::Identify(stated) => {
-            handshake::check(&stated).map(|()| ENDPOINTS.set(Some([stated.coordinator, stated.participant])))
+            handshake::check(&stated)?;
+            ENDPOINTS.set(Some([stated.coordinator, stated.participant]));
+            session::ADOPTS_DEFAULTS.set(stated.sends_defaults);
+            Ok(())
         }
         Message::Hello => {
             let challenge = credentials::random_token();
@@ -131,7 +141,7 @@ fn handle(message: Message) -> Result<(), OrochiError> {
             );
             timestamps.adopt();
             crate::cluster::sequence_values::adopt(sequences.map(|changes| *changes));
-            session::apply(changed, origin)
+            session::apply(changed.map(|session| *session), origin)
         }
         Message::Prepare { name, text, target_role, source_role, drop_others } => {
             if drop_others {
@@ -165,6 +175,9 @@ fn authenticate(proof: &str) -> Result<(), OrochiError> {
     let detail = match (PENDING_CHALLENGE.take(), map::current()?) {
         (Some(challenge), Some(map)) if credentials::proof(map.me, &challenge)? == proof => {
             if backend::set_origin(Origin::User).is_none() {
+                if session::ADOPTS_DEFAULTS.get() {
+                    server::login_defaults::discard(true);
+                }
                 locked_settings::lock();
                 inherited::install_hooks();
                 if let Some([coordinator, _]) = ENDPOINTS.get() {

@@ -10,7 +10,7 @@ use crate::pg::server::discard;
 
 use crate::pg::pg_sys::{NodeTag, Oid};
 use crate::pg::server::function_language::{self, Residue};
-use crate::pg::server::{authentication, protocol_restart, session_settings};
+use crate::pg::server::{authentication, login_defaults, protocol_restart, session_settings};
 use pgrx::pg_guard;
 use std::cell::Cell;
 use std::ffi::CString;
@@ -53,6 +53,7 @@ pub(super) fn await_next_session(nonce: &str, uses_tls: bool) {
         && pool::is_unused()
         && !side::is_used()
         && !discard::has_temporary_schema()
+        && (!session::ADOPTS_DEFAULTS.get() || login_defaults::can_discard())
         && ENDPOINTS.get().is_some_and(|ends| handshake::recheck(ends).is_ok());
     let (true, Some(cancel_packet), Ok(proof)) =
         (is_reusable, protocol_restart::cancel_packet(), credentials::resumption_proof(nonce))
@@ -60,7 +61,7 @@ pub(super) fn await_next_session(nonce: &str, uses_tls: bool) {
         protocol_restart::disconnect()
     };
     protocol_restart::accept(uses_tls, &proof);
-    let has_reset_plans = RESIDUE.get() == Residue::Plans;
+    let has_reset_plans = RESIDUE.get() == Residue::Plans || session::has_disabled_plan_types();
     reset(has_reset_plans);
     let resumed = Resumed {
         cancel_packet,
@@ -78,6 +79,10 @@ fn reset(resets_plans: bool) {
     sequence::discard();
     sequence_values::reset();
     discard::settings();
+    if session::ADOPTS_DEFAULTS.get() {
+        // Undefining a setting leaks its record, so the next session checks the placeholders instead.
+        login_defaults::discard(false);
+    }
     discard::advisory_locks();
     discard::random_seed();
     if resets_plans {

@@ -137,6 +137,11 @@ fn adopt_settings(session: &Session, is_internal: bool) {
     for setting in &session.settings {
         ensure(&text(&setting.name), &text(&setting.value), setting.is_privileged);
     }
+    for (name, value) in session.client_settings.iter().map(|(name, value)| (text(name), text(value))) {
+        if !is_internal && !session_settings::equals(&name, &value) {
+            session_settings::set_if_valid(&name, &value, true);
+        }
+    }
     ensure(c"search_path", &text(if is_internal { "pg_catalog, pg_temp" } else { &session.search_path }), false);
     PORTABLE_SETTINGS.iter().for_each(|(name, value)| ensure(name, value, false));
     if let Some(styles) = session.styles.filter(|_| !is_internal) {

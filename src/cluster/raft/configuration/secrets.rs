@@ -3,6 +3,7 @@
 //! PostgreSQL logs a statement before it is analyzed, so the log hook can go only by its text. It withholds only the
 //! statements of superusers, who can turn logging off anyway. Other roles must not evade the log by adding a comment.
 
+use crate::cluster::connection::participant;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::Context;
 use crate::pg::pg_sys::{self, ErrorData};
@@ -39,6 +40,14 @@ pub fn hide_activity() {
     worker::report_activity(Some(WITHHELD));
 }
 
+/// Whether a string in a control message's JSON may be the name of a secret custom setting.
+fn names_secret(message: &CStr) -> bool {
+    message
+        .to_bytes()
+        .split(|byte| matches!(byte, b'"' | b'\\'))
+        .any(|word| word.contains(&b'.') && str::from_utf8(word).is_ok_and(is_secret))
+}
+
 /// Unguarded, and allocates nothing for other reports: it also sees those about a lack of memory.
 ///
 /// # Safety
@@ -54,12 +63,14 @@ pub unsafe fn before_log(report: *mut ErrorData) {
         let quotes_statement = hide_stmt && (has_marker(message) || has_marker(detail));
         if !message_id.is_null() && CStr::from_ptr(message_id) == CHANGED {
             mask_new_value(report);
+        } else if participant::is_receiving(names_secret) {
+            withhold_statement(report, hide_stmt, true);
         } else if quotes_statement
             || has_marker(pg_sys::debug_query_string)
             || has_marker(context)
             || has_marker(internalquery)
         {
-            withhold_statement(report, quotes_statement);
+            withhold_statement(report, quotes_statement, false);
         }
     }
 }
@@ -90,8 +101,12 @@ unsafe extern "C-unwind" fn mask_new_value(report: *mut ErrorData) {
 }
 
 #[pg_guard]
-unsafe extern "C-unwind" fn withhold_statement(report: *mut ErrorData, quotes_statement: bool) {
-    if replication::setting(c"is_superuser") != "on" {
+unsafe extern "C-unwind" fn withhold_statement(
+    report: *mut ErrorData,
+    quotes_statement: bool,
+    is_control_message: bool,
+) {
+    if !is_control_message && replication::setting(c"is_superuser") != "on" {
         return;
     }
     // SAFETY: `before_log` passes the current report, in its memory context.
