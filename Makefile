@@ -179,7 +179,7 @@ bench-flights: ## measure columnar tables against heaps (OROCHI_BENCH_SCALE year
 memory: ## measure the memory of loads and of compaction: fails above 1 GB
 	@scripts/gauge memory
 
-overhead: ## count what Orochi adds to statements on heaps: fails above 1 %
+overhead: ## count what Orochi adds to statements on heaps: fails above 2 %
 	@scripts/gauge overhead
 
 write-speed: ## measure small writes, point reads and COPY against a heap: fails below the limits

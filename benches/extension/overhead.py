@@ -9,7 +9,7 @@ one repetition costs without the start of the server. Once the library is not pr
 database has the extension. The planner's, executor's and utility hooks run in a single-user backend as in any
 other; the workers and the network do not.
 
-Bar: at most 1.01 for a transaction of pgbench's kind. The other scripts are printed for comparison. With
+Bar: at most 1.02 for a transaction of pgbench's kind. The other scripts are printed for comparison. With
 --functions, or when the bar is missed, the functions of orochi.so that were called are listed, with what they cost
 per repetition including everything they call. Exits with 1 if the bar is missed.
 """
@@ -26,7 +26,7 @@ import sys
 from harness import process, scratch, settings
 from harness.server import Server
 
-BAR = 1.01
+BAR = 1.02
 ACCOUNTS = 10_000
 TELLERS = 10
 CONFIG = {

@@ -18,7 +18,6 @@ use crate::pg::{LockMode, OpenRel, partition, server};
 use pgrx::PgSqlErrorCode;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 pub const COPYING: &str = "copying";
 pub const READY: &str = "ready";
@@ -33,18 +32,7 @@ thread_local! {
     static CACHE: RefCell<BTreeMap<u32, Option<Protection>>> = const { RefCell::new(BTreeMap::new()) };
 }
 
-/// A direct-mapped subset of the relations that `CACHE` knows as unprotected, for the check of every query.
-static UNPROTECTED: [AtomicU32; 64] = [const { AtomicU32::new(0) }; _];
-
-fn unprotected_slot(relation: Oid) -> &'static AtomicU32 {
-    &UNPROTECTED[relation.to_u32() as usize % UNPROTECTED.len()]
-}
-
 static LISTENER: Listener = Listener::new(|relation| {
-    match relation {
-        Oid::INVALID => UNPROTECTED.iter().for_each(|slot| slot.store(0, Relaxed)),
-        _ => unprotected_slot(relation).store(0, Relaxed),
-    }
     // The cache may already be destroyed at process exit.
     _ = CACHE.try_with(|cache| match relation {
         Oid::INVALID => cache.borrow_mut().clear(),
@@ -137,18 +125,9 @@ fn applies(table: Oid) -> bool {
 
 /// Whether [`check_query`] is needed. Runs for every query, and raises nothing.
 pub fn may_concern(query: Ref<pg_sys::QueryDesc>) -> bool {
-    let mut relations = query.user_relations().map(|entry| entry.relid);
-    !relations.all(|relation| unprotected_slot(relation).load(Relaxed) == relation.to_u32() || fill_slot(relation))
-}
-
-/// False unless the relation is known to be unprotected.
-#[cold]
-fn fill_slot(relation: Oid) -> bool {
-    let is_unprotected = CACHE.with_borrow(|cache| matches!(cache.get(&relation.to_u32()), Some(None)));
-    if is_unprotected {
-        unprotected_slot(relation).store(relation.to_u32(), Relaxed);
-    }
-    is_unprotected
+    CACHE.with_borrow(|cache| {
+        query.user_relations().any(|entry| !matches!(cache.get(&entry.relid.to_u32()), Some(None)))
+    })
 }
 
 #[pgrx::pg_guard]

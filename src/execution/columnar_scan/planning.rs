@@ -19,7 +19,7 @@ use crate::pg::pg_sys::{
 };
 use crate::pg::server::shmem;
 use crate::pg::{LockMode, OpenRel};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::cell::Cell;
 
 pub(super) static PATH_TYPE: PathType<ScanPayload> = PathType::new(node::NAME, &node::SCAN_METHODS);
 
@@ -39,17 +39,19 @@ const COMPRESSION: f64 = 5.0;
 /// Processing one row of a batch, in units of `cpu_tuple_cost`.
 const BATCH_ROW_COST: f64 = 0.02;
 
-/// Whether the query that is being planned has a columnar scan so far. A thread-local would be slower to read.
-static SCANS: AtomicBool = AtomicBool::new(false);
+thread_local! {
+    /// Whether the query that is being planned has a columnar scan so far.
+    static SCANS: Cell<bool> = const { Cell::new(false) };
+}
 
 /// Sets whether the query that is being planned has columnar scans; what that was.
 pub fn note_scans(any: bool) -> bool {
-    SCANS.swap(any, Relaxed)
+    SCANS.replace(any)
 }
 
 /// Whether the query being planned has a columnar scan so far. Only then are vectorized nodes considered.
 pub fn has_scans() -> bool {
-    SCANS.load(Relaxed)
+    SCANS.get()
 }
 
 /// Replaces the sequential scans of a columnar table with ColumnarScan.
