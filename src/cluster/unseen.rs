@@ -10,7 +10,6 @@
 use super::map::{self, NodeId};
 use crate::pg::catalog::{lookup, names};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::memory::tracked_local;
 use crate::pg::node::Ref;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::qualified_name;
@@ -30,7 +29,7 @@ struct Writes {
     others: BTreeSet<(WriteNotice, Option<NodeId>)>,
 }
 
-tracked_local! {
+thread_local! {
     static WRITES: RefCell<Option<Writes>> = const { RefCell::new(None) };
 }
 
@@ -40,9 +39,7 @@ fn change<R>(change: impl FnOnce(&mut Writes) -> R) -> R {
 
 /// The transaction is over. Raises nothing.
 pub fn forget() {
-    if WRITES.is_used() {
-        WRITES.take();
-    }
+    WRITES.take();
 }
 
 /// Whether other sessions have reported writes. Raises nothing.

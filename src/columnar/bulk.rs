@@ -19,7 +19,6 @@ use crate::pg::access::relation::FileId;
 use crate::pg::access::tid::Tid;
 use crate::pg::access::{heap, in_place};
 use crate::pg::error::OrRaise;
-use crate::pg::memory::tracked_local;
 use crate::pg::transaction::ids::{Cid, SubXid};
 use crate::pg::transaction::snapshot::DirtySnapshot;
 use hashbrown::HashMap;
@@ -66,12 +65,9 @@ struct Open {
     capacity: usize,
 }
 
-tracked_local! {
+thread_local! {
     #[allow(clippy::vec_box, reason = "one is taken out and put back for each row")]
     static STATEMENTS: RefCell<Vec<Box<Statement>>> = const { RefCell::new(Vec::new()) };
-}
-
-thread_local! {
     /// The most recently updated row.
     static UPDATED: Cell<Option<(FileId, RowNumber)>> = const { Cell::new(None) };
     /// Rows that this transaction has deleted in bulk, as bitmaps of 64 row numbers.
@@ -81,7 +77,7 @@ thread_local! {
 /// Whether any statement has cached state.
 #[inline]
 pub fn is_active() -> bool {
-    STATEMENTS.is_used() && STATEMENTS.with_borrow(|statements| !statements.is_empty())
+    STATEMENTS.with_borrow(|statements| !statements.is_empty())
 }
 
 /// Whether a rollback has to call [`forget`] even between statements.

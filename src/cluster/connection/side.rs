@@ -10,7 +10,6 @@ use super::{failover, shares};
 use crate::cluster::map::{self, NodeId};
 use crate::pg::client::socket;
 use crate::pg::error::OrochiError;
-use crate::pg::memory::tracked_local;
 use crate::pg::server::shmem::Area;
 use crate::pg::server::{self, authentication, process};
 use pgrx::PgSqlErrorCode;
@@ -33,11 +32,8 @@ pub static AREA: Area<AtomicU32> = Area::new(c"orochi side links");
 /// Executes requests at the far end.
 pub static HANDLER: OnceLock<fn(Value) -> Result<bool, OrochiError>> = OnceLock::new();
 
-tracked_local! {
-    static LINKS: RefCell<BTreeMap<NodeId, Rc<SideLink>>> = const { RefCell::new(BTreeMap::new()) };
-}
-
 thread_local! {
+    static LINKS: RefCell<BTreeMap<NodeId, Rc<SideLink>>> = const { RefCell::new(BTreeMap::new()) };
     /// This session is counted in [`AREA`].
     static MAY_KEEP_IDLE: Cell<bool> = const { Cell::new(false) };
     static ARE_CALLBACKS_SUSPENDED: Cell<bool> = const { Cell::new(false) };
@@ -78,9 +74,9 @@ fn all() -> Vec<Rc<SideLink>> {
     LINKS.with_borrow(|links| links.values().cloned().collect())
 }
 
-/// Whether the session has ever had a side link. Raises nothing.
+/// Whether the session has a side link. Raises nothing.
 pub fn is_used() -> bool {
-    LINKS.is_used()
+    LINKS.with_borrow(|links| !links.is_empty())
 }
 
 /// Cancels the requests that an error has interrupted. Raises nothing.

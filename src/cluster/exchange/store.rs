@@ -8,7 +8,7 @@ use super::spool::{Destination, Spool};
 use crate::cluster::map::{self, NodeId};
 use crate::pg::catalog::statistic::Scalars;
 use crate::pg::error::OrochiError;
-use crate::pg::memory::{Context, tracked_local, work_mem_bytes};
+use crate::pg::memory::{Context, work_mem_bytes};
 use crate::pg::pg_sys::{Datum, Oid};
 use crate::pg::transaction::resource_owner::ResourceOwner;
 use std::cell::RefCell;
@@ -19,7 +19,7 @@ use std::rc::Rc;
 const MIN_BATCH: usize = 32 << 10;
 const MAX_BATCH: usize = 256 << 10;
 
-tracked_local! {
+thread_local! {
     static STORES: RefCell<Vec<(i64, Rc<RefCell<Store>>)>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -49,7 +49,7 @@ pub struct Store {
 
 /// Whether this backend takes part in an exchange. Raises nothing.
 pub fn is_any() -> bool {
-    STORES.is_used() && STORES.with_borrow(|stores| !stores.is_empty())
+    STORES.with_borrow(|stores| !stores.is_empty())
 }
 
 pub fn open(id: i64, routing: Routing) -> Result<(), OrochiError> {

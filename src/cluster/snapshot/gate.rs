@@ -8,7 +8,6 @@ use crate::cluster::fence;
 use crate::pg::LockMode;
 use crate::pg::compat::locks;
 use crate::pg::error::OrochiError;
-use crate::pg::memory::tracked_local;
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::shmem::Area;
 use crate::pg::server::{database, process};
@@ -44,7 +43,7 @@ pub struct Gate {
     requested_at: AtomicI64,
 }
 
-tracked_local! {
+thread_local! {
     /// This session is one of the readers.
     static IS_READER: Cell<bool> = const { Cell::new(false) };
 }
@@ -126,7 +125,7 @@ pub fn wait_for_current_marks() -> Result<(), OrochiError> {
 
 /// Whether this session is one of the readers.
 pub fn is_reader() -> bool {
-    IS_READER.is_used() && IS_READER.get()
+    IS_READER.get()
 }
 
 /// The session has its snapshots, or has given up.

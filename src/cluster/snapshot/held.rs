@@ -5,7 +5,6 @@ use crate::cluster::connection::relay::visibility::{SNAPSHOT_IN_USE, issuer};
 use crate::cluster::part;
 use crate::pg::catalog::relations;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::memory::tracked_local;
 use crate::pg::node::{c_string, field};
 use crate::pg::server::process;
 use crate::pg::statement::query_desc::StartingQuery;
@@ -32,13 +31,13 @@ struct HeldSnapshot {
     may_miss_ddl: bool,
 }
 
-tracked_local! {
+thread_local! {
     static HELD: RefCell<Held> = RefCell::default();
 }
 
 /// Whether there are any.
 pub fn is_any() -> bool {
-    HELD.is_used() && HELD.with_borrow(|held| !held.snapshots.is_empty())
+    HELD.with_borrow(|held| !held.snapshots.is_empty())
 }
 
 /// The transaction is about to commit, or is over.

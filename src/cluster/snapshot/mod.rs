@@ -35,7 +35,7 @@ use super::part;
 use crate::cluster::settings;
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::executor::ExecFlags;
-use crate::pg::memory::{exhaustion, tracked_local};
+use crate::pg::memory::exhaustion;
 use crate::pg::node::Ref;
 use crate::pg::statement::query_desc::StartingQuery;
 use crate::pg::transaction::callbacks::{self, Event, SubEvent};
@@ -67,7 +67,7 @@ pub fn isolation() -> Isolation {
     }
 }
 
-tracked_local! {
+thread_local! {
     /// This process has planned a statement that may use other nodes.
     static PLANNED: Cell<bool> = const { Cell::new(false) };
     /// It has planned one for its part of a table.
@@ -100,7 +100,7 @@ extern "C-unwind" fn at_subtransaction_event(event: SubEvent, id: SubXid, _paren
 
 /// Not guarded: it owns nothing, what it calls is, and most transactions have nothing to forget.
 extern "C-unwind" fn at_transaction_event(event: Event) {
-    if !super::map::is_absent() || HAS_READ.is_used() && HAS_READ.get() || held::is_any() || gate::is_reader() {
+    if !super::map::is_absent() || HAS_READ.get() || held::is_any() || gate::is_reader() {
         end_transaction(event);
     }
 }
@@ -140,11 +140,7 @@ pub fn note_import() {
 pub fn may_concern(flags: i32) -> bool {
     let is_first = || isolation() == Isolation::Transaction && !HAS_READ.get();
     !ExecFlags(flags).is_explain_only()
-        && (PLANNED.is_used() && PLANNED.get()
-            || PLANNED_PART.is_used() && PLANNED_PART.get()
-            || held::is_any()
-            || is_first()
-            || orphans::may_exist())
+        && (PLANNED.get() || PLANNED_PART.get() || held::is_any() || is_first() || orphans::may_exist())
 }
 
 /// What [`before_start`] has found out about a query.

@@ -6,7 +6,7 @@
 use super::target::{self, UserTriggers};
 use super::triggers::Triggers;
 use crate::pg::executor::{Executor, trigger_depth};
-use crate::pg::memory::{Context, tracked_local};
+use crate::pg::memory::Context;
 use crate::pg::node::{Command, Ref, items};
 use crate::pg::pg_sys::{Oid, QueryDesc};
 use crate::pg::statement;
@@ -33,7 +33,7 @@ struct Queued {
     subtransaction: SubXid,
 }
 
-tracked_local! {
+thread_local! {
     static QUEUED: RefCell<Vec<Queued>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -69,7 +69,7 @@ fn remember(queued: Queued) {
 /// Whether [`after_finish`] has to be called. Raises nothing.
 #[inline]
 pub fn are_queued() -> bool {
-    QUEUED.is_used() && QUEUED.with_borrow(|all| !all.is_empty())
+    QUEUED.with_borrow(|all| !all.is_empty())
 }
 
 /// # Safety

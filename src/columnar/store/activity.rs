@@ -1,18 +1,14 @@
 //! Records the transaction's activity on columnar tables for end-of-transaction processing.
 
 use crate::pg::error::OrochiError;
-use crate::pg::memory::tracked_local;
 use crate::pg::server::process;
 use crate::pg::transaction::ids::Xid;
 use crate::workers::mover_xids::{self, MoverXidGuard};
 use std::cell::{Cell, RefCell};
 
-tracked_local! {
+thread_local! {
     /// Whether the transaction needs cleanup at its end. Most do not, and pay only for this test.
     static TOUCHED: Cell<bool> = const { Cell::new(false) };
-}
-
-thread_local! {
     /// Whether it has written, updated or deleted rows, so that there may be work for the mover.
     static CHANGED: Cell<bool> = const { Cell::new(false) };
     /// The published id of the transaction in which this process moves rows.
@@ -35,7 +31,7 @@ pub fn touch() {
 /// Whether the transaction needs cleanup at its end.
 #[inline]
 pub fn is_touched() -> bool {
-    TOUCHED.is_used() && TOUCHED.get()
+    TOUCHED.get()
 }
 
 /// Publishes this transaction as a mover until it ends, so that NOWAIT and SKIP LOCKED can recognize its row locks.

@@ -7,7 +7,6 @@ use super::StripeDescriptor;
 use super::cache::{self, Entry, Part};
 use crate::pg::access::relation::FileId;
 use crate::pg::catalog::statistic::{Subject, Summary};
-use crate::pg::memory::tracked_local;
 use crate::pg::pg_sys::Oid;
 use lru::LruCache;
 use std::cell::RefCell;
@@ -56,7 +55,7 @@ struct TableSummaries {
     lists: HashMap<Oid, Rc<[StripeDescriptor]>>,
 }
 
-tracked_local! {
+thread_local! {
     static SUMMARIES: RefCell<TableSummaries> = RefCell::new(TableSummaries::default());
 }
 
@@ -68,9 +67,6 @@ pub fn listed(table: Oid) -> Option<Rc<[StripeDescriptor]>> {
 /// Call after planning a query. Raises nothing.
 #[inline]
 pub fn forget_lists() {
-    if !SUMMARIES.is_used() {
-        return;
-    }
     SUMMARIES.with_borrow_mut(|known| {
         if !known.lists.is_empty() {
             known.lists = HashMap::new();
@@ -143,8 +139,7 @@ impl Generation {
 /// Whether a relation had stripes when it was last planned for.
 #[inline]
 pub fn is_noted(table: Oid) -> bool {
-    SUMMARIES.is_used()
-        && SUMMARIES.with_borrow(|known| known.tables.as_ref().is_some_and(|tables| tables.contains(&table)))
+    SUMMARIES.with_borrow(|known| known.tables.as_ref().is_some_and(|tables| tables.contains(&table)))
 }
 
 fn generation(table: Oid) -> Option<Generation> {

@@ -17,7 +17,6 @@ use crate::pg::access::heap;
 use crate::pg::access::relation::FileId;
 use crate::pg::access::tid::Tid;
 use crate::pg::error::OrochiError;
-use crate::pg::memory::tracked_local;
 use crate::pg::pg_sys::Oid;
 use crate::pg::transaction::ids::{Cid, SubXid};
 use crate::pg::transaction::snapshot::Snap;
@@ -56,7 +55,7 @@ struct Buffer {
     content: Content,
 }
 
-tracked_local! {
+thread_local! {
     static BUFFERS: RefCell<Vec<Buffer>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -255,7 +254,7 @@ fn finish(position: usize, table: Rel) -> Option<ToWrite> {
 /// True if no buffer exists; the cheap test that hooks make.
 #[inline]
 pub fn is_empty() -> bool {
-    !BUFFERS.is_used() || BUFFERS.with_borrow(Vec::is_empty)
+    BUFFERS.with_borrow(Vec::is_empty)
 }
 
 fn find(condition: impl Fn(&Buffer) -> bool) -> Option<(usize, Oid)> {

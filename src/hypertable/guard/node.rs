@@ -9,7 +9,6 @@ use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::executor::row_queue::RowQueue;
 use crate::pg::executor::{CustomNode, ExecFlags, ExecNode, Explain, Slot};
 use crate::pg::ffi::unguarded;
-use crate::pg::memory::tracked_local;
 use crate::pg::node::{Command, Ref};
 use crate::pg::partition::Routing;
 use crate::pg::pg_sys::{
@@ -31,14 +30,14 @@ static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
     ..custom_node::NO_METHODS
 });
 
-tracked_local! {
+thread_local! {
     /// A guard has begun, and is not bound to its ModifyTable yet.
     static BEGUN: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Whether guards have begun since the last call, so that [`bind`] has to be called.
 pub fn begun() -> bool {
-    BEGUN.is_used() && BEGUN.replace(false)
+    BEGUN.replace(false)
 }
 
 /// The node's private state.

@@ -6,7 +6,6 @@
 use super::restart::{self, Path, Progress};
 use crate::pg::executor::ExecNode;
 use crate::pg::memory::ContextOwned;
-use crate::pg::memory::tracked_local;
 use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::{self, ExprContext, ExprState, IndexScanState, NodeTag, PlanState, ScanKey, TupleTableSlot};
 use crate::pg::{Rel, compat};
@@ -16,11 +15,8 @@ use std::mem::ManuallyDrop;
 use std::ptr::null_mut;
 use std::rc::Rc;
 
-tracked_local! {
-    static IS_IN_USE: Cell<bool> = const { Cell::new(false) };
-}
-
 thread_local! {
+    static IS_IN_USE: Cell<bool> = const { Cell::new(false) };
     /// Without a destructor, because memory contexts may be reset while the process exits.
     static NODES: RefCell<ManuallyDrop<BTreeMap<ScanKey, ScanNode>>> = const { RefCell::new(ManuallyDrop::new(BTreeMap::new())) };
 }
@@ -32,7 +28,7 @@ pub(super) fn note_use() {
 /// Whether this process has opened a vector index.
 #[inline]
 pub fn is_in_use() -> bool {
-    IS_IN_USE.is_used() && IS_IN_USE.get()
+    IS_IN_USE.get()
 }
 
 /// Removes a node from the registry when its query's memory is freed.

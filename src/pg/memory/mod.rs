@@ -7,11 +7,8 @@ pub mod exhaustion;
 mod libc_wrappers;
 pub mod reserve;
 pub mod stack;
-mod tracked_local;
 
 pub use context::{Context, hash_mem_bytes, work_mem_bytes, work_mem_kilobytes};
-pub use tracked_local::TrackedLocal;
-pub(crate) use tracked_local::tracked_local;
 
 use super::unwinding;
 use crate::pg::pg_sys;

@@ -11,7 +11,6 @@ use super::privileges::{self, CheckAs};
 use super::rules;
 use crate::pg::catalog::object_access::Listener;
 use crate::pg::ffi::externs::guarded;
-use crate::pg::memory::tracked_local;
 use crate::pg::pg_sys::{self, FmgrHookEventType, GucAction, Oid, ParseState, Query};
 use crate::pg::server::session_settings;
 use crate::pg::server::{self, function_language, identity::CurrentUser};
@@ -39,11 +38,8 @@ struct Analysis {
     calls: usize,
 }
 
-tracked_local! {
-    static ACTIVE: RefCell<Vec<Analysis>> = const { RefCell::new(Vec::new()) };
-}
-
 thread_local! {
+    static ACTIVE: RefCell<Vec<Analysis>> = const { RefCell::new(Vec::new()) };
     /// The user to restore, while names are resolved with USAGE on all schemas.
     static ELEVATED: Cell<Option<(CurrentUser, Listener)>> = const { Cell::new(None) };
 }
@@ -88,7 +84,7 @@ pub(super) fn begin(text: *const c_char, check_as: CheckAs) {
 
 /// Whether a deparsed statement is being analyzed or rewritten. Raises nothing.
 pub fn is_active() -> bool {
-    ACTIVE.is_used() && (ACTIVE.with_borrow(|active| !active.is_empty()) || rules::are_suspended())
+    ACTIVE.with_borrow(|active| !active.is_empty()) || rules::are_suspended()
 }
 
 /// Leaves the environment, unless `query` is a statement of user code that the analysis has called.

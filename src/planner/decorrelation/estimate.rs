@@ -2,28 +2,24 @@
 
 use super::Form;
 use super::rewrite::GROUPED;
-use crate::pg::memory::tracked_local;
 use crate::pg::node::{Planner, PlannerRel, Ref, Relids, c_string, field, items, relids, set};
 use crate::pg::pg_sys::{PlannerInfo, RangeTblEntry, RelOptInfo};
 use pgrx::pg_guard;
 use std::cell::Cell;
 
-tracked_local! {
+thread_local! {
     /// The form of the subqueries in the query that is being planned.
     static FORM: Cell<Option<Form>> = const { Cell::new(None) };
 }
 
 /// Declares the form of the next query to be planned.
 pub fn plan_as(form: Option<Form>) {
-    if form.is_some() || FORM.is_used() {
-        FORM.set(form);
-    }
+    FORM.set(form);
 }
 
 /// Whether an entry is a decorrelated subquery, whose row estimate [`correct_groups`] inflates.
 pub fn is_grouped(entry: Ref<RangeTblEntry>) -> bool {
-    FORM.is_used()
-        && matches!(FORM.get(), Some(Form::Grouped | Form::Restricted))
+    matches!(FORM.get(), Some(Form::Grouped | Form::Restricted))
         && entry.is_subquery()
         && field!(entry.alias).is_some_and(|alias| c_string!(alias.aliasname) == Some(GROUPED))
 }

@@ -11,16 +11,12 @@ pub mod visibility;
 use super::protocol::{Incarnation, Origin};
 use crate::cluster::map::{self, NodeId, Version};
 use crate::pg::error::OrochiError;
-use crate::pg::memory::tracked_local;
 use pgrx::PgSqlErrorCode;
 use std::cell::Cell;
 
-tracked_local! {
+thread_local! {
     /// The origin of the current statement; `None` unless this backend is a participant.
     static ORIGIN: Cell<Option<Origin>> = const { Cell::new(None) };
-}
-
-thread_local! {
     /// The coordinator and this node, as of the handshake.
     pub(super) static ENDPOINTS: Cell<Option<[Incarnation; 2]>> = const { Cell::new(None) };
     pub(super) static CONSISTENT_READS: Cell<Option<bool>> = const { Cell::new(None) };
@@ -46,7 +42,7 @@ pub fn wants_consistent_reads() -> bool {
 
 /// Whether this backend serves another node. User code runs here too, so this authorizes nothing.
 pub fn is_active() -> bool {
-    ORIGIN.is_used() && ORIGIN.get().is_some()
+    ORIGIN.get().is_some()
 }
 
 /// The coordinator and this node, in a participant.

@@ -5,7 +5,6 @@
 
 use crate::cluster::connection::protocol::Caller;
 use crate::pg::executor::trigger_depth;
-use crate::pg::memory::tracked_local;
 use crate::pg::pg_sys::CommandId;
 use crate::pg::transaction::snapshot::Snap;
 use std::cell::{Cell, RefCell};
@@ -15,11 +14,8 @@ pub use crate::cluster::connection::protocol::ScopeId;
 /// The bits of a [`unique_number`] that count.
 const COUNTER_BITS: u32 = 40;
 
-tracked_local! {
-    static REQUESTED: Cell<Option<ScopeId>> = const { Cell::new(None) };
-}
-
 thread_local! {
+    static REQUESTED: Cell<Option<ScopeId>> = const { Cell::new(None) };
     static LAST: Cell<i64> = const { Cell::new(0) };
     static SCOPES: RefCell<Vec<(ScopeId, CommandId)>> = const { RefCell::new(Vec::new()) };
     /// The own scope whose fragment this backend is executing.
@@ -97,7 +93,7 @@ impl Caller {
 /// The command ID at which the received statement reads, unless it is the current one. Raises nothing.
 #[inline]
 pub fn requested_command_id() -> Option<CommandId> {
-    let requested = REQUESTED.is_used().then(|| REQUESTED.get())??;
+    let requested = REQUESTED.get()?;
     SCOPES.with_borrow(|scopes| scopes.iter().find(|(id, _)| *id == requested).map(|(_, command_id)| *command_id))
 }
 

@@ -5,7 +5,6 @@ use crate::cluster::map::NodeId;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::Explain;
 use crate::pg::executor::substatement::plan_text;
-use crate::pg::memory::tracked_local;
 use crate::pg::node::Ref;
 use crate::pg::pg_sys::{self, InstrumentOption, QueryDesc};
 use pgrx::prelude::*;
@@ -13,14 +12,11 @@ use std::cell::{Cell, RefCell};
 use std::ffi::CString;
 use std::ptr;
 
-tracked_local! {
+thread_local! {
     /// The instrumentation options for the next query of this session.
     static NEXT_OPTIONS: Cell<i32> = const { Cell::new(0) };
     /// The instrumented query.
     static INSTRUMENTED_QUERY: Cell<*mut QueryDesc> = const { Cell::new(ptr::null_mut()) };
-}
-
-thread_local! {
     static LAST_PLAN: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
@@ -53,7 +49,7 @@ pub fn property(name: &str, text: &str, out: Explain) {
 
 /// Whether [`begin`] must be called for the query that is starting. Raises nothing.
 pub fn is_wanted() -> bool {
-    NEXT_OPTIONS.is_used() && NEXT_OPTIONS.get() != 0
+    NEXT_OPTIONS.get() != 0
 }
 
 /// Enables instrumentation for a query that is about to start. Raises nothing.
@@ -68,7 +64,7 @@ pub unsafe fn begin(query: *mut QueryDesc) {
 
 /// Whether [`end`] has to be called for a query that is complete. Raises nothing.
 pub fn is_instrumented(query: *mut QueryDesc) -> bool {
-    !query.is_null() && INSTRUMENTED_QUERY.is_used() && INSTRUMENTED_QUERY.get() == query
+    !query.is_null() && INSTRUMENTED_QUERY.get() == query
 }
 
 /// Saves the instrumented plan for `last_explained`.

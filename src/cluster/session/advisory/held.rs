@@ -10,7 +10,6 @@ use crate::cluster::connection::side;
 use crate::cluster::map::ClusterMap;
 use crate::cluster::session::{self, Request};
 use crate::pg::error::OrochiError;
-use crate::pg::memory::tracked_local;
 use crate::pg::server;
 use pgrx::PgSqlErrorCode;
 use std::cell::RefCell;
@@ -28,6 +27,7 @@ struct Held {
     /// Valid while there are locks.
     grantor: Grantor,
     is_remote: bool,
+    is_used: bool,
 }
 
 impl Held {
@@ -40,13 +40,13 @@ impl Held {
     }
 }
 
-tracked_local! {
+thread_local! {
     static HELD: RefCell<Held> = RefCell::default();
 }
 
 /// Whether the session has ever used an advisory lock on a cluster. Raises nothing.
 pub fn is_used() -> bool {
-    HELD.is_used()
+    HELD.with_borrow(|held| held.is_used)
 }
 
 pub fn acquire(map: &ClusterMap, lock: Lock, duration: Duration, waits: bool) -> Result<bool, OrochiError> {
@@ -59,7 +59,7 @@ pub fn acquire(map: &ClusterMap, lock: Lock, duration: Duration, waits: bool) ->
     }
     let is_remote = grantor.node != map.me;
     let is_new = HELD.with_borrow_mut(|held| {
-        (held.grantor, held.is_remote) = (grantor, is_remote);
+        (held.grantor, held.is_remote, held.is_used) = (grantor, is_remote, true);
         !held.contains(&lock)
     });
     let request = || {

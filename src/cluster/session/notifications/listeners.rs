@@ -8,7 +8,7 @@ use crate::cluster::map::{ClusterMap, NodeId};
 use crate::cluster::session::{self, Request};
 use crate::cluster::settings::Scope;
 use crate::pg::error::OrochiError;
-use crate::pg::memory::{exhaustion, tracked_local};
+use crate::pg::memory::exhaustion;
 use crate::pg::server::shmem::Area;
 use crate::pg::server::{self, process};
 use crate::pg::transaction::callbacks::{self, Event};
@@ -66,13 +66,15 @@ impl Session {
     }
 }
 
-tracked_local! {
+static FIRST_LISTEN: Once = Once::new();
+
+thread_local! {
     static SESSION: RefCell<Session> = RefCell::default();
 }
 
 /// Whether this session has ever run LISTEN. Raises nothing.
 pub fn has_listened() -> bool {
-    SESSION.is_used()
+    FIRST_LISTEN.is_completed()
 }
 
 /// The channels of all sessions of this server.
@@ -83,8 +85,7 @@ pub fn channels() -> Channels {
 
 /// After a LISTEN statement. Returns once the other nodes forward the channel.
 pub fn listen(channel: String) -> Result<(), OrochiError> {
-    static REGISTER: Once = Once::new();
-    REGISTER.call_once(|| {
+    FIRST_LISTEN.call_once(|| {
         callbacks::register(at_transaction_event);
         process::at_exit_once(|| SESSION.with_borrow_mut(|session| session.set_counted(Channels::default())));
     });

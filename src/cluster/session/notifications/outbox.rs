@@ -8,7 +8,6 @@ use crate::cluster::settings::Scope;
 use crate::cluster::{connection, session};
 use crate::pg::catalog::lookup;
 use crate::pg::error::OrochiError;
-use crate::pg::memory::tracked_local;
 use crate::pg::server::{self, backend};
 use crate::pg::statement::standalone::insert_directly;
 use crate::pg::storage::locks::Lock;
@@ -33,13 +32,13 @@ struct Pending {
     has_rows: bool,
 }
 
-tracked_local! {
+thread_local! {
     static PENDING: RefCell<Pending> = RefCell::default();
 }
 
 /// Whether the transaction has cluster-wide notifications. Raises nothing.
 pub fn is_pending() -> bool {
-    PENDING.is_used() && PENDING.with_borrow(|pending| !pending.list.is_empty())
+    PENDING.with_borrow(|pending| !pending.list.is_empty())
 }
 
 /// Call after PostgreSQL has accepted a notification.

@@ -6,7 +6,7 @@ use crate::cluster::map::NodeId;
 use crate::cluster::snapshot;
 use crate::pg::catalog::relations;
 use crate::pg::error::OrochiError;
-use crate::pg::memory::{Context, tracked_local};
+use crate::pg::memory::Context;
 use crate::pg::node::{Command, Ref};
 use crate::pg::pg_sys::{self, Oid, QueryDesc};
 use crate::pg::statement::query_desc::StartingQuery;
@@ -44,12 +44,9 @@ enum Fragment {
     Received(usize),
 }
 
-tracked_local! {
+thread_local! {
     /// The fragment that joins next. Planning it may run other queries first.
     static EXPECTED: RefCell<Option<(Fragment, Join)>> = const { RefCell::new(None) };
-}
-
-thread_local! {
     /// Innermost last. Each has a memory context, which is deleted when it ends or its subtransaction aborts.
     static SCOPES: RefCell<Vec<Open>> = const { RefCell::new(Vec::new()) };
     static STARTING: Cell<Option<(*mut QueryDesc, Cid, bool)>> = const { Cell::new(None) };
@@ -128,7 +125,7 @@ pub fn expect_local(sql: &str, join: Join) -> Expectation {
 /// Whether [`join_statement`] has to see the queries that start. Raises nothing.
 #[inline]
 pub fn is_joining() -> bool {
-    EXPECTED.is_used() && EXPECTED.with_borrow(Option::is_some) || visibility::requested_command_id().is_some()
+    EXPECTED.with_borrow(Option::is_some) || visibility::requested_command_id().is_some()
 }
 
 /// Adds a query to its scope if it is the expected fragment, and returns its executor flags.

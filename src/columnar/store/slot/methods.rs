@@ -3,7 +3,6 @@
 use super::{ColumnarSlot, SlotData};
 use crate::pg::compat;
 use crate::pg::executor::{Slot, SlotKind, values};
-use crate::pg::memory::tracked_local;
 use crate::pg::pg_sys::{self, Datum, TupleTableSlot, TupleTableSlotOps};
 use crate::pg::transaction::ids::Xid;
 use pgrx::pg_guard;
@@ -12,7 +11,7 @@ use std::sync::OnceLock;
 
 static OPS: OnceLock<TupleTableSlotOps> = OnceLock::new();
 
-tracked_local! {
+thread_local! {
     static WAS_REQUESTED: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -44,7 +43,7 @@ pub fn request_ops() -> *const TupleTableSlotOps {
 /// True once after PostgreSQL has requested the operations, as it does for every node that scans a columnar table.
 #[inline]
 pub fn were_ops_requested() -> bool {
-    WAS_REQUESTED.is_used() && WAS_REQUESTED.take()
+    WAS_REQUESTED.take()
 }
 
 fn heap_ops() -> &'static TupleTableSlotOps {

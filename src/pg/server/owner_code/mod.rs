@@ -18,7 +18,6 @@ use super::identity::CurrentUser;
 use crate::pg::catalog::object_access::Listener;
 use crate::pg::catalog::relations;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::memory::tracked_local;
 use crate::pg::pg_sys::{self, NodeTag, Oid};
 use std::cell::Cell;
 use std::ffi::c_int;
@@ -34,7 +33,7 @@ struct Scope {
     in_statement: bool,
 }
 
-tracked_local! {
+thread_local! {
     static SCOPE: Cell<Option<Scope>> = const { Cell::new(None) };
     static ADOPTED: Cell<Option<Listener>> = const { Cell::new(None) };
 }
@@ -45,7 +44,7 @@ impl Scope {
     }
 
     fn current() -> Option<Self> {
-        SCOPE.is_used().then(|| SCOPE.get())?
+        SCOPE.get()
     }
 
     /// The current scope, unless something like an index build has already switched to a table's owner.
@@ -115,10 +114,8 @@ pub fn pending_owner() -> Option<Oid> {
 
 /// Applies the coordinator's [`pending_owner`] until the next call. Only between statements.
 pub fn adopt(owner: Option<Oid>) {
-    if owner.is_some() || ADOPTED.is_used() {
-        ADOPTED.set(owner.map(|_| calls::listen()));
-        SCOPE.set(owner.map(Scope::new));
-    }
+    ADOPTED.set(owner.map(|_| calls::listen()));
+    SCOPE.set(owner.map(Scope::new));
 }
 
 /// Runs one statement of a confined operation that may evaluate the owner's expressions.
