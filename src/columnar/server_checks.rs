@@ -29,7 +29,7 @@ const LOCKS: &str = "WITH room AS (SELECT pg_catalog.current_setting('max_locks_
     SELECT 'setting max_locks_per_transaction',
         pg_catalog.format('Scanning all partitions of %s takes %s locks, and the lock table holds %s. Queries fail with \"out of shared memory\" when it is full.',
             inhparent::pg_catalog.regclass, locks, each * sessions),
-        pg_catalog.format('Set max_locks_per_transaction to %s or more and restart the server.', (2 * locks + sessions - 1) / sessions)
+        pg_catalog.format('Set max_locks_per_transaction to %s or more and restart the server. Do so on its standbys first.', (2 * locks + sessions - 1) / sessions)
     FROM room, largest WHERE 2 * locks > each * sessions";
 
 /// Slots that have lost WAL, inactive ones beyond `max_wal_size`, and physical ones without a standby (`inactive_since` is new in

@@ -5,6 +5,7 @@ mod memory;
 mod postgres;
 pub mod sequences;
 pub mod settings;
+pub mod standby_limit;
 
 use crate::pg::server::{self, shmem, worker::Failure};
 use crate::pg::transaction::subtransaction;

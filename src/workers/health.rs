@@ -144,7 +144,7 @@ fn check_slots(registry: &Registry, views: &[View], now: i64) -> HealthRow {
     let row = |status, detail: String| HealthRow::new("max_worker_processes", status, detail);
     let hint = |enough: usize| {
         format!(
-            "Raise max_worker_processes to {enough} or more, then restart the server. Run: ALTER SYSTEM SET max_worker_processes = {enough};"
+            "Raise max_worker_processes to {enough} or more, then restart the server. Do so on its standbys first. Run: ALTER SYSTEM SET max_worker_processes = {enough};"
         )
     };
     let live = views.iter().filter(|view| view.slot != LAUNCHER && view.state.is_live()).count();

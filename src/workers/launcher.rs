@@ -37,6 +37,7 @@ pub fn run() {
     let Some(registry) = registry::get() else { return };
     let Some(generation) = registry.prepare(LAUNCHER, 0) else { return };
     let Some(slot) = process::enter(registry, LAUNCHER, generation) else { return };
+    crate::monitor::health::standby_limit::announce();
     worker::begin(None);
     process::start_heartbeat();
     let memory = WorkMemory::new();

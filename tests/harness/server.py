@@ -86,7 +86,8 @@ class Server:
         if preload is None:
             preload = "orochi" if settings.COLUMNAR else ""
         self.config["shared_preload_libraries"] = preload
-        self.config.update(config or {})
+        # None leaves a setting unconfigured.
+        self.config = {key: value for key, value in (self.config | (config or {})).items() if value is not None}
         self.postmaster = None
         # Whether each new database gets a logical slot, which is read at the end.
         self.decodes = False

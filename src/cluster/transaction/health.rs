@@ -41,5 +41,7 @@ pub fn check(rows: &mut Vec<HealthRow>) {
 }
 
 fn raise_limit(value: i32) -> String {
-    format!("Raise the setting, then restart the server. Run: ALTER SYSTEM SET max_prepared_transactions = {value};")
+    format!(
+        "Raise the setting, then restart the server. Do so on its standbys first. Run: ALTER SYSTEM SET max_prepared_transactions = {value};"
+    )
 }

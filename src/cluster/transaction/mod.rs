@@ -67,6 +67,7 @@ thread_local! {
 pub fn register() {
     callbacks::register(at_transaction_event);
     if server::preloading() {
+        // `monitor::health::standby_limit` reports this.
         server::set_default(c"max_prepared_transactions", server::max_connections());
     }
     server::shmem::register(&serializable::AREA);

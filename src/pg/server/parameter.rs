@@ -153,6 +153,11 @@ impl Parameter {
         self.record().reset_source == GucSource::PGC_S_ARGV
     }
 
+    /// Whether the value was not configured, but computed at the server's start.
+    pub fn has_dynamic_default(self) -> bool {
+        self.record().reset_source == GucSource::PGC_S_DYNAMIC_DEFAULT
+    }
+
     /// Whether this session's value may differ from the server's.
     pub fn is_overridden(self) -> bool {
         let record = self.record();
