@@ -13,14 +13,28 @@ mod remote_sizes;
 mod sizes;
 mod time_bucket;
 
+use crate::pg::server;
+
 pgrx::extension_sql!(
     r#"
 CREATE SCHEMA orochi_internal;
 COMMENT ON SCHEMA orochi_internal IS 'internal tables and support functions of Orochi; not for direct use';
+CREATE FUNCTION orochi_internal.fix_script_settings() RETURNS void LANGUAGE c AS 'MODULE_PATHNAME', 'fix_script_settings_wrapper';
+SELECT orochi_internal.fix_script_settings();
+DROP FUNCTION orochi_internal.fix_script_settings();
 "#,
     name = "internal_schema",
     bootstrap
 );
+
+/// For a script that the utility hook has not seen coming: without preloading, or under another extension's CASCADE.
+/// The script is already parsed, so its backslashes must be in `E''` strings. Scripts declare this function only while they call it.
+#[pgrx::pg_extern(sql = false)]
+fn fix_script_settings() {
+    if server::in_extension_script() {
+        server::extension_script::fix_settings();
+    }
+}
 
 // PostgreSQL checks the privileges on support functions for the aggregate's owner, and job workers are superusers.
 // docs/reference/public-functions.md lists what stays public.

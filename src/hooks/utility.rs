@@ -30,7 +30,7 @@ use crate::pg::pg_sys::{
     self, CommandTag, DestReceiver, NodeTag, ParamListInfo, PlannedStmt, ProcessUtilityContext, QueryCompletion,
     QueryEnvironment,
 };
-use crate::pg::server::owner_code;
+use crate::pg::server::{extension_script, owner_code};
 use crate::pg::transaction::state;
 use crate::{ann, timescale, workers};
 use pgrx::pg_guard;
@@ -320,6 +320,12 @@ impl Call {
                     self.run_keeping_parts(statement);
                     self.require_reserve();
                     crate::partitioning::parts::triggers::after_create(statement);
+                }
+                NodeTag::T_CreateExtensionStmt | NodeTag::T_AlterExtensionStmt => {
+                    let is_ours = extension_script::is_run_by(node);
+                    wrap_if(is_ours, &|body| extension_script::with_settings(body), &|| {
+                        self.run_keeping_parts(statement)
+                    });
                 }
                 NodeTag::T_CreateSchemaStmt | NodeTag::T_CommentStmt if self.is_restored(node) => {}
                 NodeTag::T_VacuumStmt => {

@@ -269,7 +269,7 @@ CREATE VIEW orochi.chunks AS
     LEFT JOIN pg_catalog.pg_am m ON m.oid = c.relam
     LEFT JOIN pg_catalog.pg_seclabel l ON l.objoid = c.oid AND l.classoid = 'pg_catalog.pg_class'::regclass AND l.objsubid = 0
         AND l.provider = 'orochi_hypertable' AND l.label LIKE 'created_at=%'
-    CROSS JOIN LATERAL (SELECT regexp_match(pg_get_expr(c.relpartbound, c.oid), 'FROM \((.*)\) TO \((.*)\)') AS range) b;
+    CROSS JOIN LATERAL (SELECT regexp_match(pg_get_expr(c.relpartbound, c.oid), E'FROM \\((.*)\\) TO \\((.*)\\)') AS range) b;
 COMMENT ON VIEW orochi.chunks IS 'chunks of hypertables with their time ranges (start inclusive, end exclusive)';
 GRANT SELECT ON orochi.hypertables, orochi.chunks TO PUBLIC;
 "#,

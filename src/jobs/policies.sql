@@ -206,7 +206,7 @@ COMMENT ON PROCEDURE orochi.policy_retention(int, jsonb) IS 'drops the chunks of
 -- The age that a literal without a type means: a number, or else an interval.
 CREATE FUNCTION orochi_internal.literal_age(age text) RETURNS jsonb
     LANGUAGE sql STABLE
-    RETURN CASE WHEN age ~ '^\s*[-+]?\d+\s*$' THEN to_jsonb(age::bigint) ELSE to_jsonb(age::interval) END;
+    RETURN CASE WHEN age ~ E'^\\s*[-+]?\\d+\\s*$' THEN to_jsonb(age::bigint) ELSE to_jsonb(age::interval) END;
 
 -- TimescaleDB calls the first argument `relation`, version 0.1.0 called it `hypertable`.
 CREATE FUNCTION orochi.add_retention_policy(relation regclass DEFAULT NULL, drop_after interval DEFAULT NULL, if_not_exists boolean DEFAULT false,

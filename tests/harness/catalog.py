@@ -4,7 +4,7 @@ from .session import ok
 
 # Each query gives the name of an object and what it is. Names of types and functions have their schemas, for the search_path is empty.
 _MEMBERS = """SELECT classid::regclass::text, objid FROM pg_depend
-    WHERE refclassid = 'pg_extension'::regclass AND refobjid = (SELECT oid FROM pg_extension WHERE extname = 'orochi') AND deptype = 'e'"""
+    WHERE refclassid = 'pg_extension'::regclass AND refobjid = (SELECT oid FROM pg_extension WHERE extname = '{}') AND deptype = 'e'"""
 _QUERIES = {
     "function": """SELECT p.oid::regprocedure::text, concat_ws(' | ', pg_get_function_arguments(p.oid), pg_get_function_result(p.oid), p.prokind, l.lanname,
         p.provolatile, p.proparallel, p.proisstrict, p.prosecdef, p.proleakproof, p.proretset, p.procost, p.prorows, p.prosupport, p.proconfig,
@@ -15,7 +15,7 @@ _QUERIES = {
         a.aggfinalextra, a.aggfinalmodify, a.aggsortop, a.aggtranstype::regtype, a.aggtransspace, a.agginitval)
         FROM members JOIN pg_proc p ON objid = p.oid JOIN pg_aggregate a ON a.aggfnoid = p.oid WHERE classid = 'pg_proc'""",
     "relation": """SELECT c.oid::regclass::text, concat_ws(' | ', c.relkind, c.relacl, c.relowner::regrole, c.relrowsecurity, c.relforcerowsecurity,
-        c.reloptions, obj_description(c.oid, 'pg_class'), CASE c.relkind WHEN 'v' THEN pg_get_viewdef(c.oid) END)
+        c.relam, c.reltablespace, c.reloptions, obj_description(c.oid, 'pg_class'), CASE c.relkind WHEN 'v' THEN pg_get_viewdef(c.oid) END)
         FROM members JOIN pg_class c ON objid = c.oid WHERE classid = 'pg_class'""",
     "column": """SELECT c.oid::regclass || '.' || a.attname, concat_ws(' | ', format_type(a.atttypid, a.atttypmod), a.attnotnull, a.attidentity, a.attgenerated,
         a.attacl, pg_get_expr(d.adbin, d.adrelid), col_description(c.oid, a.attnum))
@@ -47,11 +47,11 @@ _QUERIES = {
 }
 
 
-def describe_extension(connection):
+def describe_extension(connection, extension="orochi"):
     """Everything that the extension has made, by kind and name."""
     ok(connection, "SET search_path = ''")
     found = {(kind, name): what for kind, query in _QUERIES.items()
-             for name, what in ok(connection, f"WITH members (classid, objid) AS ({_MEMBERS}) {query}")}
+             for name, what in ok(connection, f"WITH members (classid, objid) AS ({_MEMBERS.format(extension)}) {query}")}
     ok(connection, "RESET search_path")
     return found
 

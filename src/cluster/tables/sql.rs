@@ -77,7 +77,7 @@ COMMENT ON FUNCTION orochi.create_reference_table(regclass) IS 'converts a table
 COMMENT ON FUNCTION orochi.undistribute_table(regclass) IS 'converts a distributed or reference table to a local table on this node, keeping all rows';
 
 CREATE VIEW orochi.distributed_tables AS
-    SELECT c.oid::regclass AS table_name, a.attname AS distribution_column, substring(l.label FROM '^shards=(\d+)')::int AS shard_count,
+    SELECT c.oid::regclass AS table_name, a.attname AS distribution_column, substring(l.label FROM E'^shards=(\\d+)')::int AS shard_count,
         substring(l.label FROM ', group=(.*)') AS colocation_group, pg_catalog.pg_get_userbyid(c.relowner) AS owner
     FROM pg_catalog.pg_class c
     JOIN pg_catalog.pg_seclabel l ON l.objoid = c.oid AND l.classoid = 'pg_catalog.pg_class'::regclass AND l.objsubid = 0 AND l.provider = 'orochi_cluster'

@@ -104,7 +104,7 @@ extension_sql!(
 CREATE FUNCTION orochi_internal.local_shards(table_name regclass) RETURNS TABLE (shard int, part regclass, rows bigint, bytes bigint)
     LANGUAGE sql STABLE PARALLEL SAFE
 BEGIN ATOMIC
-    SELECT (regexp_match(pg_get_expr(c.relpartbound, c.oid), 'remainder (\d+)'))[1]::int, c.oid::regclass, orochi.approximate_row_count(c.oid::regclass),
+    SELECT (regexp_match(pg_get_expr(c.relpartbound, c.oid), E'remainder (\\d+)'))[1]::int, c.oid::regclass, orochi.approximate_row_count(c.oid::regclass),
         orochi.hypertable_size(c.oid::regclass)
     FROM pg_catalog.pg_inherits i JOIN pg_catalog.pg_class c ON c.oid = i.inhrelid WHERE i.inhparent = table_name;
 END;

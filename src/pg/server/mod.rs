@@ -11,6 +11,7 @@ pub mod database;
 pub mod descriptor_passing;
 pub mod discard;
 pub mod disk;
+pub mod extension_script;
 pub mod function_language;
 pub mod guc;
 pub mod identity;

@@ -60,7 +60,9 @@ impl Admission {
         (tables()?.hold)()?;
         let resumed = self.earlier_attempt(was_member)?;
         (tables()?.pause_writes)(resumed)?;
-        self.run_here(&format!("SET LOCAL client_min_messages = warning; CREATE TABLE IF NOT EXISTS {MARKER} ()"))?;
+        self.run_here(&format!(
+            "SET LOCAL client_min_messages = warning; CREATE TABLE IF NOT EXISTS {MARKER} () USING heap"
+        ))?;
         let add = || {
             let node = resumed.map_or_else(|| self.join(identity), Ok)?;
             wait_for_maps(Instant::now() + MEMBERSHIP_CHANGE_TIMEOUT, |map| map.node(node).is_some())?;
