@@ -66,6 +66,14 @@ in_build_tree() (
   "$@" 9>&-
 )
 
+# Runs clippy on all targets, for the server of the given pg_config.
+clippy_for() {
+  local major
+  PG_CONFIG=$1 scripts/setup build && major=$(pg_major "$1") || return
+  say "clippy for PostgreSQL $major"
+  in_build_tree cargo clippy --all-targets --no-default-features --features "pg$major pg_test" -- -D warnings
+}
+
 # Links a directory of the cache into .build, where tests find it without these scripts.
 link_into_build() {
   local target=$1 link=$build/$2

@@ -27,6 +27,16 @@ jobs:
       # Formatting, clippy, `cargo pgrx test` and the server tests, on PostgreSQL 15 and 18.
       - name: Lint and test
         run: .ci/run
+  other-majors:
+    runs-on: ubuntu-latest
+    timeout-minutes: 45
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v4
+      - name: Components
+        run: rustup component add clippy
+      - name: Compile for PostgreSQL 16 and 17
+        run: scripts/check-majors
   demo:
     runs-on: ubuntu-latest
     timeout-minutes: 30

@@ -20,11 +20,16 @@ jobs:
         with:
           # The rolling upgrade test builds the previous release.
           fetch-depth: 0
+      # The container's user does not own the checkout.
+      - name: Trust the checkout
+        run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - name: Components
+        run: rustup component add clippy
       - uses: actions/cache/restore@v4
         with:
           path: |
             /usr/local/cargo/registry
             /var/cache/orochi
           key: ${{ runner.os }}-cargo-
-      - name: All tests, with a new seed
+      - name: All tests with a new seed, and clippy for PostgreSQL 16 and 17
         run: make test-all OROCHI_TEST_18=${{ matrix.on_18 }}
