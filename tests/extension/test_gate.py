@@ -14,7 +14,7 @@ pytestmark = pytest.mark.once
 @pytest.fixture
 def run(tmp_path):
     """Runs the files of tmp_path, and returns pytest's status and output."""
-    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers = slow\n")
+    (tmp_path / "pytest.ini").write_text("[pytest]\nmarkers = slow\n  gate\n")
 
     def run_suite(*options):
         for claim in tmp_path.glob("*.claimed"):
@@ -36,6 +36,20 @@ def test_sizes(size): assert size == "small"
 """)
     assert "2 failed, 1 passed" in run()[1]
     assert "1 passed, 2 deselected" in run("--gate")[1]
+
+
+def test_slow_file_keeps_a_sample(run, tmp_path):
+    (tmp_path / "test_a.py").write_text("""import pytest
+pytestmark = pytest.mark.slow
+def test_long(): assert False
+@pytest.mark.gate
+def test_short(): pass
+@pytest.mark.gate
+@pytest.mark.slow(keep=3)
+@pytest.mark.parametrize("n", range(9))
+def test_cases(n): assert n in (0, 4, 8)
+""")
+    assert " 4 passed, 7 deselected" in run("--gate")[1]
 
 
 def test_budget_is_enforced(run, tmp_path):

@@ -25,10 +25,28 @@ def pytest_configure(config):
     config.pluginmanager.register(SharedRun(config))
 
 
-def is_slow(item):
-    """`slow(unless=PATTERN)` keeps the cases whose parameters match the regular expression in the gate."""
-    parameters = costs.name_of(item.nodeid).partition("[")[2][:-1]
-    return any("unless" not in marker.kwargs or not re.search(marker.kwargs["unless"], parameters) for marker in item.iter_markers("slow"))
+def _spread(cases, count):
+    """Includes the first and the last case, which differ in every parameter."""
+    return {cases[round(index * (len(cases) - 1) / max(count - 1, 1))] for index in range(count)}
+
+
+def slow_items(items):
+    """The tests that the gate leaves out. pytest.ini describes the markers."""
+    cases = defaultdict(list)
+    for name in dict.fromkeys(costs.name_of(item.nodeid) for item in items):
+        function, _, parameters = name.partition("[")
+        cases[function].append(parameters[:-1])
+
+    def is_slow(item):
+        function, _, parameters = costs.name_of(item.nodeid).partition("[")
+
+        def keeps(unless=None, keep=0):
+            return unless is not None and re.search(unless, parameters[:-1]) or parameters[:-1] in _spread(cases[function], keep)
+
+        markers = item.own_markers if item.get_closest_marker("gate") else item.iter_markers()
+        return not all(keeps(**marker.kwargs) for marker in markers if marker.name == "slow")
+
+    return set(filter(is_slow, items))
 
 
 class SharedRun:
@@ -53,8 +71,9 @@ class SharedRun:
     def pytest_collection_modifyitems(self, items):
         options = self.config.option
         if options.gate:
-            self.config.hook.pytest_deselected(items=[item for item in items if is_slow(item)])
-            items[:] = [item for item in items if not is_slow(item)]
+            slow = slow_items(items)
+            self.config.hook.pytest_deselected(items=list(slow))
+            items[:] = [item for item in items if item not in slow]
         totals = costs.per_file(costs.read(costs.recorded_path(options.suite)), [costs.name_of(item.nodeid) for item in items])
         self.expected = sum(totals.values())
         if options.gate and self.expected > costs.BUDGETS[options.suite]:
