@@ -96,6 +96,7 @@ def administrator(installation):
         assert not cluster.disasters()
 
 
+@pytest.mark.slow
 @pytest.mark.once
 def test_random_administration(administrator):
     for number in range(TABLES):

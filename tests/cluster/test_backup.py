@@ -147,6 +147,7 @@ def test_health_warns_about_old_points(cluster):
     assert not cluster.query(check)
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("blocker", ["ALTER TABLE purse ADD note text", "LOCK orochi_internal.distributed_transaction IN ROW EXCLUSIVE MODE",
                                      "LOCK orochi_internal.shard_cutover IN EXCLUSIVE MODE"])
 def test_point_waits_for_ddl_and_commits(cluster, blocker):
@@ -160,6 +161,7 @@ def test_point_waits_for_ddl_and_commits(cluster, blocker):
         cluster.query(create(blocker[:30]), node=2)
 
 
+@pytest.mark.slow
 def test_scheduled_points(cluster):
     scheduled = "SELECT name FROM orochi.restore_points WHERE name LIKE 'scheduled%'"
     shell(cluster.servers[0], blocks("Schedule")[1])

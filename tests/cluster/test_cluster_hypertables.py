@@ -161,6 +161,7 @@ def test_old_chunks(nodes):
     assert on_each(nodes, "SELECT count(*) FROM m") == [("0",)] * 3
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("columns, before, state", [
     ("device int PRIMARY KEY, at timestamptz", "SELECT orochi.create_distributed_table('m', 'device', 3)", errorcodes.FEATURE_NOT_SUPPORTED),
     ("device int, at timestamptz", "SELECT orochi.create_reference_table('m')", errorcodes.FEATURE_NOT_SUPPORTED),

@@ -78,7 +78,7 @@ def test_sessions_of_all_nodes_go_on(cluster, node):
             worker.result()
 
 
-@pytest.mark.slow(unless="^r$")
+@pytest.mark.slow
 @pytest.mark.parametrize("table", ["t", "one", "r"])
 def test_index_that_fails(cluster, node, table):
     """Wherever the duplicate lies, the index is valid nowhere, and DROP INDEX leaves nothing."""

@@ -83,6 +83,7 @@ def asked(session, query):
     return "\n".join(line for line in plan(session, query).splitlines() if "Remote Statement" in line)
 
 
+@pytest.mark.slow(keep=8)
 @pytest.mark.parametrize("query, part", QUERIES)
 def test_nodes_do_it(sessions, query, part):
     expected = ok(sessions[0], query)
@@ -92,6 +93,7 @@ def test_nodes_do_it(sessions, query, part):
         ok(session, f"EXPLAIN (ANALYZE) {query}")
 
 
+@pytest.mark.slow(keep=4)
 @pytest.mark.parametrize("items, end", [
     ("label, count(c.id)", "GROUP BY 1"), ("label, count(*)", "GROUP BY 1"), ("count(c.id), sum(r.id)", ""), ("count(coalesce(c.id, 0))", ""),
     ("count(c.id > 0 AND r.id < 0)", ""), ("bool_or(c.id IS NULL) FILTER (WHERE r.id = 1)", ""), ("label, count(c.id)", "GROUP BY 1, name"),
@@ -205,6 +207,7 @@ def test_error_while_others_work(sessions):
     assert not perform(session, "COMMIT").notices
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("setting", ["standard_conforming_strings = off", "array_nulls = off", "datestyle = 'SQL, DMY'", "intervalstyle = sql_standard"])
 def test_literals_mean_the_same_on_all_nodes(sessions, setting):
     """In definitions, writes and conditions, and in the rows that come back."""
@@ -232,6 +235,7 @@ def test_literals_mean_the_same_on_all_nodes(sessions, setting):
     assert found[0] == found[1] and found[0][3] == [("40",)]
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("work_mem, is_hashed", [("4MB", True), ("64kB", False)])
 @pytest.mark.parametrize("query", [
     "SELECT count(*), max(placed) FROM generate_series(1, 400) n LEFT JOIN orders ON id = nullif(n, 350) AND sum < n % 4 WHERE n + 0 = n",

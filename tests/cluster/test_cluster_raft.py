@@ -79,6 +79,7 @@ def test_a_server_alone(make_server):
     assert not [title for title in server.processes().values() if "orochi cluster" in title]
 
 
+@pytest.mark.slow
 def test_what_cannot_join(make_server):
     """Each refusal says why, and leaves both servers as they were."""
     first, other = make_server(name="first"), make_server(name="other")

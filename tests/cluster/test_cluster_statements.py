@@ -196,6 +196,7 @@ def test_functions_of_users(pair):
     assert pair.are_equal()
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("query", [
     "SELECT v, $1, id, avg(v), min($1) FROM t GROUP BY v, $1, id ORDER BY v, $1, id DESC", "SELECT $1, id, min(v) FROM t WHERE s > $1 GROUP BY $1, id",
     "SELECT i, g.* FROM generate_series(1, 9) i, LATERAL (SELECT i AS k, id, min(v) FROM t WHERE v < i AND s > $1 GROUP BY 1, 2) g"])
@@ -226,6 +227,7 @@ def test_set_constraints(pair):
     assert pair.are_equal("u") and len(ok(pair.plain, "TABLE u")) == 3
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("when", ["", "INITIALLY DEFERRED"])
 def test_foreign_keys_see_the_transaction(pair, when):
     """A row of a reference table can go once no node refers to it any more."""
@@ -239,6 +241,7 @@ def test_foreign_keys_see_the_transaction(pair, when):
     assert pair.are_equal() and pair.are_equal("u")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reset", ["SELECT setval(pg_get_serial_sequence('t', 'n'), coalesce(max(n), 1), max(n) IS NOT NULL) FROM t",
                                    "DO $$ BEGIN PERFORM setval('t_n_seq', 5200); END $$", "ALTER SEQUENCE t_n_seq RESTART WITH 5201"])
 def test_numbers_behind_rows_that_were_loaded(pair, reset):
@@ -252,6 +255,7 @@ def test_numbers_behind_rows_that_were_loaded(pair, reset):
     pair.both("CREATE TABLE seen (n serial); SELECT setval('seen_n_seq', 7), nextval('seen_n_seq')")
 
 
+@pytest.mark.slow
 @MAKINGS
 def test_storage(pair, making):
     """The access method and storage parameters of a table are those of all that has its rows."""
@@ -265,6 +269,7 @@ def test_storage(pair, making):
         assert all(ok(session, stored) == ok(pair.plain, stored) for session in pair.nodes) and pair.are_equal()
 
 
+@pytest.mark.slow
 @MAKINGS
 def test_views(pair, making):
     """WITH CHECK OPTION refuses rows that the view would not show, and no condition sees a row that security_barrier hides."""
@@ -321,6 +326,7 @@ def test_whether_a_row_was_inserted(pair):
         assert found == [("5", "f"), (str(300 + node), "t")]
 
 
+@pytest.mark.slow(keep=1)
 @MAKINGS
 def test_copy(cluster, pair, making):
     """From a program, for who may run one; and without the rows that cannot be read."""
@@ -337,7 +343,7 @@ def test_copy(cluster, pair, making):
     assert pair.are_equal()
 
 
-@pytest.mark.slow(unless="^0$")
+@pytest.mark.slow
 @pytest.mark.parametrize("default", ["0", "counted()"])
 def test_long_copy(cluster, default):
     """Nodes store rows while more are read: an error on either side, or a query in between, finds them at that."""

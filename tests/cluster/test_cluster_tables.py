@@ -116,6 +116,7 @@ REFUSED = [
 ]
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("columns, column, code", REFUSED)
 def test_refused(db, columns, column, code):
     """What a partitioned table cannot have, and keys whose hash is another one elsewhere, are errors that leave the table as it was."""
@@ -188,6 +189,7 @@ def test_dropped_at_once(db, create):
     assert ok(db, "SELECT 1") == [("1",)]
 
 
+@pytest.mark.slow
 def test_dump_and_restore(server, db, database):
     """A restored table is as distributed as the dumped one was."""
     ok(db, "CREATE TABLE t (k int PRIMARY KEY, v text) USING columnar; INSERT INTO t SELECT i, 'v' || i FROM generate_series(1, 1000) i")
@@ -336,6 +338,7 @@ NOT_YET = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("making", ["create_distributed_table('t', 'k', 4)", "create_distributed_table('t', 'k', 1)", "create_reference_table('t')"])
 def test_added_columns(cluster, node, making):
     """The rows that are there get one value of a default such as now(), as the session's settings have it; later rows get their own."""
@@ -402,6 +405,7 @@ def test_mixed_lists(cluster, node):
     cluster.query("DROP TABLE mine", node=3)
 
 
+@pytest.mark.slow
 def test_sequences(cluster, node):
     """Rows that are inserted through any node get numbers of their own."""
     ok(node, """CREATE TABLE t (id serial, big bigint GENERATED ALWAYS AS IDENTITY, k int, PRIMARY KEY (k, id));
@@ -417,6 +421,7 @@ def test_sequences(cluster, node):
     assert same(cluster, "SELECT to_regclass('t_id_seq')") == [(None,)]
 
 
+@pytest.mark.slow
 def test_ordinary_again(cluster, node):
     """A table that is not distributed any more is on the node that was asked, with its rows and all that belongs to it, and on no other."""
     ok(node, """CREATE TABLE t (gone int, id serial, k text, v int CHECK (v > 0), twice int GENERATED ALWAYS AS (v * 2) STORED,

@@ -363,7 +363,6 @@ def test_transactions(cluster):
     cluster.same("undone")
 
 
-@pytest.mark.slow
 def test_random_statements_do_what_one_server_does(cluster):
     """The same statements, each on another node, and on one server: rows, counts and errors are equal."""
     random = Random(settings.SEED)
@@ -402,7 +401,6 @@ def test_insert_from_distributed_tables(cluster):
     assert len(cluster.same("sums")) == 15000
 
 
-@pytest.mark.slow
 def test_functions_and_prepared_statements(cluster):
     """Parameters of every kind, and plans that are used again."""
     cluster.everywhere("CREATE TABLE called (id int PRIMARY KEY, v int, at date) PARTITION BY HASH (id)")

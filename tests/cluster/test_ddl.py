@@ -74,6 +74,7 @@ def pair(sessions):
     return sessions
 
 
+@pytest.mark.slow
 def test_shared_sequence(pair):
     pair.create("""CREATE SEQUENCE s START 100; GRANT USAGE ON s TO clerk; CREATE TABLE t (k int, id bigint DEFAULT nextval('s'));
         CREATE TABLE r (LIKE t INCLUDING ALL); INSERT INTO t SELECT generate_series(1, 20)""", t=DISTRIBUTED, r=REFERENCE)
@@ -99,6 +100,7 @@ def test_shared_sequence(pair):
     pair.same("SELECT to_regclass('ids'), count(*) FROM pg_attrdef WHERE adrelid IN ('t'::regclass, 'r'::regclass)")
 
 
+@pytest.mark.slow
 def test_sequences_added_later(pair):
     pair.create("CREATE TABLE t (k int, id serial, i int NOT NULL DEFAULT 0); INSERT INTO t SELECT generate_series(1, 30)", t=DISTRIBUTED)
     pair.run("ALTER TABLE t ALTER id TYPE bigint; ALTER SEQUENCE t_id_seq AS bigint", "ALTER TABLE t ADD a serial",
@@ -152,6 +154,7 @@ def test_storage_parameters(pair, kind):
     ok(pair.nodes[1], "DROP TABLE t")
 
 
+@pytest.mark.slow(keep=1)
 @each_kind
 def test_foreign_keys(pair, kind):
     pair.create("""CREATE TABLE p (k int PRIMARY KEY); INSERT INTO p SELECT generate_series(1, 20);
@@ -189,6 +192,7 @@ def test_only(pair):
     assert pair.same("TABLE t") == []
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("kind", [DISTRIBUTED, REFERENCE, "create_distributed_table('{}', NULL)"], ids=["distributed", "reference", "single-shard"])
 def test_truncate_triggers(pair, kind):
     """They fire once and in order, and see the rows of all nodes before and none after."""
@@ -225,6 +229,7 @@ def test_errors_name_the_table(pair):
         pair.same(f"SELECT * FROM caught($${statement}$$)")
 
 
+@pytest.mark.slow(keep=1)
 @each_kind
 def test_no_change_on_one_node_alone(pair, kind):
     pair.create("CREATE TABLE t (k int, v int); CREATE TABLE parent (LIKE t) PARTITION BY LIST (v); CREATE TABLE child (LIKE t)", t=kind)
@@ -279,6 +284,7 @@ def test_sequence_without_a_label(pair):
     assert ok(pair.nodes[2], "SELECT seqincrement FROM pg_sequence WHERE seqrelid = 't_id_seq'::regclass") == [("1024",)]
 
 
+@pytest.mark.slow
 def test_dump_of_a_single_server(server, database):
     session = server.connect(database, options={"search_path": "app"})
     ok(session, f"""CREATE SCHEMA app; CREATE TABLE p (k serial); CREATE TABLE t WITH (fillfactor = 60) AS SELECT generate_series(1, 20) AS k;

@@ -85,6 +85,7 @@ def statements_that_set(table, assignments):
     yield f"MERGE INTO {table} t USING (SELECT generate_series(30, 50) AS n) s ON t.id = s.n WHEN MATCHED THEN UPDATE SET {assignments}"
 
 
+@pytest.mark.slow(keep=4)
 @each_table
 @pytest.mark.parametrize("assignments", [
     "(high, low) = (SELECT t.id * 10, t.id * 3)",
@@ -124,6 +125,7 @@ def test_inserted_elements(sessions, table):
         WHEN NOT MATCHED THEN INSERT {columns} VALUES (1, 2, s.n, 3, 4)""")
 
 
+@pytest.mark.slow(keep=4)
 @each_table
 @pytest.mark.parametrize("condition", [
     "t.mail IS DISTINCT FROM t.confirmed",
@@ -148,6 +150,7 @@ def test_implicit_operators(sessions, table, condition):
         compare(sessions, table, statement)
 
 
+@pytest.mark.slow(keep=2)
 @each_table
 @pytest.mark.parametrize("condition", [
     "EXISTS (SELECT FROM (SELECT t.mail AS m) l JOIN (SELECT t.confirmed AS m) r USING (m))",
@@ -166,6 +169,7 @@ def test_operators_that_cannot_be_shipped(sessions, table, condition):
     compare(sessions, table, upsert)
 
 
+@pytest.mark.slow(keep=2)
 @each_table
 @pytest.mark.parametrize("view", ["all", "some", "nested"])
 def test_check_options(sessions, table, view):
@@ -194,6 +198,7 @@ def test_implicit_operators_in_definitions(sessions):
         assert ok(session, "TABLE before_joining") == [("f", "1")]
 
 
+@pytest.mark.slow(keep=2)
 @each_table
 @pytest.mark.parametrize("assignments", [
     "low = CASE t.low WHEN $1 THEN 100 ELSE 200 END",

@@ -168,6 +168,7 @@ LINKED = """CREATE TABLE r (id int PRIMARY KEY); CREATE TABLE p (k int PRIMARY K
 GUARDS = "SELECT count(*) FROM pg_trigger WHERE tgname ILIKE 'orochi%' AND tgrelid::regclass::text IN ('r', 'p', 'c')"
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("order", settings.size(["rpc", "cpr", "pcr"], ["".join(order) for order in itertools.permutations("rpc")]))
 def test_foreign_keys_in_any_order(pair, order):
     violations = ("DELETE FROM r", "INSERT INTO c VALUES (99)", "UPDATE p SET r = 2 WHERE k = 3", "UPDATE c SET k = 99 WHERE k = 2")
@@ -183,6 +184,7 @@ def test_foreign_keys_in_any_order(pair, order):
     pair.same(GUARDS)
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("node, way_out", [(0, "ALTER TABLE p DROP CONSTRAINT p_r_fkey; DROP TABLE c"), (1, "DROP TABLE p CASCADE")])
 def test_pending_foreign_keys(pair, node, way_out):
     pair.create(LINKED, p=DISTRIBUTED)
@@ -313,7 +315,7 @@ def test_older_snapshots(pair, kind):
     assert {outcome.error[0] if outcome.error else outcome.rows[0][0] for outcome in outcomes} <= {"40001", "100"}
 
 
-@pytest.mark.slow(unless="^single shard$")
+@pytest.mark.slow
 @sharded_or_not
 def test_dump_of_a_single_server(server, database, kind):
     server.query(f"{PARTITIONED}; SELECT orochi.{kind.format('p')}, orochi.{kind.format('t')}", database=database)
@@ -328,6 +330,7 @@ def test_dump_of_a_single_server(server, database, kind):
         server.query("DROP DATABASE restored WITH (FORCE)")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [DISTRIBUTED, REFERENCE], ids=["distributed", "reference"])
 def test_unlogged_table_and_generated_names(pair, kind):
     pair.create("""CREATE UNLOGGED TABLE t (k serial); INSERT INTO t SELECT generate_series(1, 20);
@@ -338,6 +341,7 @@ def test_unlogged_table_and_generated_names(pair, kind):
     assert not any(ok(node, "SELECT FROM pg_class WHERE relpersistence = 'u' AND relnamespace = 'app'::regnamespace") for node in pair.nodes)
 
 
+@pytest.mark.slow
 def test_drop_index_concurrently_does_not_block_queries(pair):
     pair.create("CREATE TABLE t AS SELECT generate_series(1, 20) AS k; CREATE INDEX i ON t (k)", t=DISTRIBUTED)
     first, second, third = pair.nodes
@@ -355,6 +359,7 @@ def test_drop_index_concurrently_does_not_block_queries(pair):
     assert [ok(node, "SELECT to_regclass('i')") for node in pair.nodes] == [[(None,)]] * 3
 
 
+@pytest.mark.slow
 def test_views_and_functions_follow_their_tables(pair):
     """The converting role owns only the tables. One partition has a foreign key of its own."""
     pair.create("""GRANT ALL ON SCHEMA app TO clerk; SET ROLE clerk; CREATE TABLE r (k int PRIMARY KEY); INSERT INTO r SELECT generate_series(1, 9);

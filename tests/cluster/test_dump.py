@@ -105,7 +105,6 @@ def test_runbook(source, installation, make_server, copies):
     node.query("DROP TABLE invoices")
 
 
-@pytest.mark.slow
 def test_nodes_write_the_same_dump(source):
     """Also for a role that only owns the schema."""
     dumps = [dump(server, "-n", '"My App"', "--inserts", "--quote-all-identifiers", user="app") for server in source.servers]
@@ -129,6 +128,7 @@ def test_one_snapshot_during_transfers(source):
     assert set(totals) == {tellers.TOTAL} and all(worker.done for worker in workers)
 
 
+@pytest.mark.slow
 def test_inconsistent_options_fail(source):
     node = source.servers[0]
     with node.connect(autocommit=False) as session, session.cursor() as cursor:
@@ -139,6 +139,7 @@ def test_inconsistent_options_fail(source):
     assert "Use pg_upgrade" in dump(node, "--binary-upgrade", "--schema-only").stderr
 
 
+@pytest.mark.slow
 def test_standby_and_copy_fail(source, copies):
     for is_standby in (True, False):
         copies.append(source.servers[1].backup("copy", replica=is_standby))
@@ -159,6 +160,7 @@ def test_local_tables_of_other_nodes(source):
         third.query("DROP TABLE notes")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("role", "label", "message"), [
     ("keeper", '{"kind": "reference"}', "must be owner"),
     ("postgres", '{"kind": "other"}', "invalid distribution"),

@@ -190,6 +190,7 @@ def test_participant_restarts_ahead_of_its_standby(bank):
     until(lambda: not first.query(kept), "the decision is deleted")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("before", "statement"), [("BEGIN", "COMMIT"), ("PREPARE TRANSACTION 'mine'", "COMMIT PREPARED 'mine'")])
 def test_other_databases(bank, before, statement):
     first = bank.node[1]
@@ -204,6 +205,7 @@ def test_other_databases(bank, before, statement):
     assert first.query("TABLE note", database="other")
 
 
+@pytest.mark.slow
 def test_background_workers(bank):
     first = bank.node[1]
     holder = first.connect()
@@ -270,6 +272,7 @@ def test_sequence_values_are_durable(bank):
     assert first.query("SELECT count(*), count(DISTINCT number) FROM entry") == [("4", "4")]
 
 
+@pytest.mark.slow
 def test_recovery_connects_as_the_cluster(bank):
     """The coordinator admits only the cluster's superuser, and the nodes' bootstrap superusers have different names."""
     first, second = bank.node[1], bank.node[2]

@@ -66,12 +66,14 @@ def test_column_privileges(db):
         assert found == expected, script
 
 
+@pytest.mark.slow(keep=1)
 def test_hidden_key(db):
     db.define("ALTER TABLE t DROP CONSTRAINT t_pkey; UPDATE t SET hidden = DEFAULT")
     for script, found, expected in violations(db, ["INSERT INTO t (id) VALUES ($)", "COPY t (id) FROM STDIN\n$\n", "UPDATE t SET id = 6 WHERE id = $"]):
         assert found == expected, script
 
 
+@pytest.mark.slow(keep=1)
 def test_hidden_foreign_key(db):
     db.define("ALTER TABLE t ADD FOREIGN KEY (id, n, hidden) REFERENCES t (id, at, hidden)")
     for script, found, expected in violations(db, ["INSERT INTO t (id, n) VALUES (1$, 2)", "UPDATE t SET n = 2 WHERE id = $"]):

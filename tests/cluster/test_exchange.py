@@ -176,7 +176,6 @@ def test_random_joins(pair):
     assert used >= 10
 
 
-@pytest.mark.slow
 def test_types(pair):
     values = ["id % 2 = 0", "-id::int2", "id * -1e15::int8", "id / 7::float4", "id / -7::float8", "date '1999-12-01' + id", "to_timestamp(id)",
               "id * interval '-1 mon 1 s'", "md5(code)::uuid", "code::char(6)", "code::name", "repeat(code, id * 9)", "int4send(id)", "''::text",
@@ -213,15 +212,14 @@ def test_nodes_partition_their_own_rows(pair):
     assert not exchanges(pair[1], LARGE)
 
 
-@pytest.mark.slow
 def test_cached_plans(pair):
     query = f"{SUMS} FROM facts f JOIN items i ON i.id = f.item WHERE f.kind <> $1 AND i.kind <> $2"
     compare(pair, f"SET plan_cache_mode = force_generic_plan; PREPARE q (int, int) AS {query}", "EXECUTE q (1, 2)", "EXECUTE q (NULL, 2)", "EXECUTE q (5, 6)")
     assert exchanges(pair[1], "EXECUTE q (1, 2)") == "R"
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("isolation", ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"])
-@pytest.mark.slow
 def test_spills_in_cursors_and_savepoints(pair, running_cluster, isolation):
     compare(pair, f"BEGIN ISOLATION LEVEL {isolation}; SET LOCAL work_mem = 64", "UPDATE facts SET item = 1 WHERE id < 99", LARGE,
             f"DECLARE c SCROLL CURSOR FOR {LARGE} ORDER BY 2, 1", "DELETE FROM facts WHERE id < 500", "DELETE FROM items WHERE id < 500",
@@ -235,7 +233,6 @@ def test_spills_in_cursors_and_savepoints(pair, running_cluster, isolation):
     assert [running_cluster.scalar("SELECT count(*) FROM pg_ls_tmpdir()", node=node) for node in (1, 2, 3)] == ["0"] * 3
 
 
-@pytest.mark.slow
 def test_input_with_its_own_exchanges_and_subtransactions(pair):
     compare(pair, f"""CREATE FUNCTION attempts() RETURNS SETOF bigint ROWS 3 LANGUAGE plpgsql AS $$ BEGIN
         FOR n IN 0..2 LOOP BEGIN
@@ -255,7 +252,6 @@ def test_cancellation(pair):
     compare(pair, LARGE)
 
 
-@pytest.mark.slow
 def test_privileges_and_policies(pair):
     compare(pair, "BEGIN", "GRANT SELECT, UPDATE ON items TO exchange_reader", "CREATE VIEW all_facts AS TABLE facts", "GRANT SELECT ON all_facts TO PUBLIC")
     for table in ("facts", "items"):
@@ -275,18 +271,16 @@ def test_functions_are_reserved(pair, call):
         assert perform(pair[1], statement).error[0] == "42501"
 
 
+@pytest.mark.slow(keep=5)
 @pytest.mark.parametrize("statement", WRITES)
-@pytest.mark.slow
 def test_same_writes(pair, statement):
     compare(pair, "BEGIN; SET LOCAL work_mem = 256", statement, *CHECKSUMS, "SELECT count(*) FROM events WHERE id IN (7, 14, 700)")
 
 
-@pytest.mark.slow
 def test_commit(pair):
     compare(pair, "SET work_mem = 64", WRITES[0], f"INSERT INTO codes SELECT 'new' || kind, count FROM ({LARGE}) s WHERE kind > 0", *CHECKSUMS)
 
 
-@pytest.mark.slow
 def test_update_rechecks_concurrently_changed_rows(pair, running_cluster):
     statement = "UPDATE items i SET kind = i.kind + f.kind FROM facts f WHERE i.id = f.id AND i.kind < 110"
     waits = "SELECT FROM pg_locks WHERE NOT granted AND locktype = 'transactionid'"

@@ -151,6 +151,7 @@ def test_alembic(databases):
         assert upgrade(node, version) == upgrade("plain", version)
 
 
+@pytest.mark.slow
 def test_reflection_omits_parts(server, database, monkeypatch):
     """Alembic would drop every table that it finds and the model lacks."""
     monkeypatch.syspath_prepend(PACKAGES)

@@ -75,6 +75,8 @@ def await_queue(cluster, is_empty=False):
     process.wait_until(lambda: any(cluster.servers[0].data.glob("base/pgsql_tmp/*.inbox")) != is_empty, 60, "the queue changes")
 
 
+@pytest.mark.gate
+@pytest.mark.slow(unless="^plain")
 def test_roles_share_a_participant_and_its_plans(cluster, connect):
     pairs, pids = [(connect(user), connect(user, "plain")) for user in ("postgres", "ann", "bob")], set()
     for pair in pairs:
@@ -87,6 +89,8 @@ def test_roles_share_a_participant_and_its_plans(cluster, connect):
     assert cluster.scalar(f"SELECT count(*) FROM pg_stat_ssl WHERE pid = {pid} AND ssl = current_setting('ssl')::bool", node=2) == "1"
 
 
+@pytest.mark.gate
+@pytest.mark.slow(unless="^plain")
 @pytest.mark.parametrize(("change", "observation", "is_reused"), [
     ("SET ROLE bob", "SELECT concat(session_user, current_user, current_setting('is_superuser'))", True),
     ("SELECT 1", "SET ROLE postgres; SELECT 1", True),
@@ -114,6 +118,8 @@ def test_no_state_is_inherited(cluster, connect, change, observation, is_reused)
     assert outcomes[0] == outcomes[1]
 
 
+@pytest.mark.gate
+@pytest.mark.slow(unless="^plain")
 def test_tenants_share_a_participant(cluster, connect):
     tenants, pids = {name: connect("ann") for name in ("one", "two", "")}, set()
     for name, session in tenants.items():

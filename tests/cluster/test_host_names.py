@@ -65,7 +65,7 @@ def test_updated_and_resumed_node(tls, start, copies):
     assert copy.query("SELECT host FROM orochi.nodes ORDER BY node") == [("LOCALHOST",), ("localhost",), ("LocalHost",)]
 
 
-@pytest.mark.slow(unless="add_node")
+@pytest.mark.slow
 @pytest.mark.parametrize("function", ["add_node", "add_witness"])
 def test_advertised_host(start, function):
     first, second = start({"orochi.advertise_host": "localhost,localhost"}), start()

@@ -38,6 +38,7 @@ def add(key):
     return f"UPDATE t SET v = v + 1 WHERE id = {key} RETURNING v"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", settings.size(["freeze"], ["freeze", "kill"]))
 def test_sessions_during_a_failover(servers, fault):
     first, second, standby = servers

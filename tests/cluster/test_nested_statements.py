@@ -64,7 +64,6 @@ def test_audit_trigger(db):
     check(db, FILL, "SELECT 1 / 0", error="22012")
 
 
-@pytest.mark.slow
 def test_statement_does_not_see_what_its_triggers_write(db):
     trigger(db, "INSERT INTO t VALUES (NEW.id + 100, (SELECT count(*) * 0 FROM t))", event="BEFORE UPDATE")
     check(db, FILL, "UPDATE t SET n = -n RETURNING *")
@@ -107,7 +106,6 @@ def test_trigger_depth(db, event):
     check(db, "INSERT INTO t VALUES (1, 0)", "SELECT pg_trigger_depth()", "INSERT INTO t VALUES (100, 0)")
 
 
-@pytest.mark.slow
 def test_foreign_key_actions(db):
     add_table(db, "parent", "(id int PRIMARY KEY)", "reference")
     db.define("ALTER TABLE t ADD FOREIGN KEY (n) REFERENCES parent ON DELETE CASCADE")
@@ -125,8 +123,8 @@ def test_nesting_is_bounded(db):
     check(db, "INSERT INTO t VALUES (1, 15)")
 
 
+@pytest.mark.slow(keep=1)
 @each_kind
-@pytest.mark.slow
 def test_deferred_triggers(db):
     trigger(db, "INSERT INTO log SELECT NEW.id + 100, count(*) FROM t", deferred=True)
     trigger(db, "UPDATE t SET n = n + 100 / (NEW.id - 199) WHERE id = NEW.id - 99", table="log", deferred=True)
@@ -164,7 +162,6 @@ def test_utility_statements(db):
               "INSERT INTO t SELECT generate_series(21, 26)", "SHOW DateStyle")
 
 
-@pytest.mark.slow
 def test_roles_and_settings(db):
     state = "concat_ws(' ', current_user, session_user, current_setting('app.who'), current_setting('search_path'))"
     trigger(db, "INSERT INTO log VALUES (NEW.id + 100)", options="SET app.who = 'trigger' SET search_path = mirror, public")
@@ -181,8 +178,8 @@ def test_roles_and_settings(db):
         check(db, f"INSERT INTO t VALUES ({key})", error="42501")
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("condition", ["id + 100 IN (SELECT id FROM log)", "listed(id)", "guarded(id)"])
-@pytest.mark.slow
 def test_policies_see_the_transaction(db, condition):
     """The nodes of a query evaluate their policies at the same time, and need each other."""
     body = "BEGIN RETURN (SELECT count(*) FROM log WHERE id - 100 = $1 AND 1 / (id - $1 - 100 + $2) > 0) > 0;"
@@ -216,7 +213,6 @@ def test_policy_in_a_parallel_plan(db):
     assert attempt(db.nodes[0], *script) == attempt(db.plain, *script)
 
 
-@pytest.mark.slow
 def test_stable_policy_does_not_see_its_statement(db):
     db.define(f"""CREATE FUNCTION total(int) RETURNS bigint STABLE SECURITY DEFINER LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT sum(n) FROM t); END';
         GRANT ALL ON t TO {ROLE}; ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY unchanged ON t USING (total(id) = 78)""")

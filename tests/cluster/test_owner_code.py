@@ -77,6 +77,7 @@ def observe(cluster, call, user="postgres", command="SELECT"):
     return {place for place, *_ in calls}
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize(("user", "domain"), [("postgres", "int"), ("postgres", "checked"), ("author", "int")])
 @pytest.mark.parametrize("kind", CONVERSIONS)
 def test_conversions(cluster, admin, kind, user, domain):
@@ -109,6 +110,7 @@ def test_views_and_referencing_tables(cluster, admin):
     assert observe(cluster, DISTRIBUTE) == {"built-in", "folded index"}
 
 
+@pytest.mark.slow
 def test_continuous_aggregates(cluster, admin):
     ok(admin, f"""{TABLE.format(t='t', domain='int')}; SET ROLE author; SELECT {HYPERTABLE}; CREATE MATERIALIZED VIEW daily WITH (timescaledb.continuous)
         AS SELECT time_bucket('1 day', at), k, max(spy('aggregate', k))::positive FROM t GROUP BY 1, 2 WITH NO DATA; RESET ROLE""")
@@ -134,6 +136,7 @@ def test_event_triggers_keep_the_callers_role(admin):
     assert ok(admin, f"SELECT {HYPERTABLE}; TABLE seen") == [("postgres",)]
 
 
+@pytest.mark.slow
 def test_add_node_moves_and_drain(installation):
     nodes = Cluster(installation, size=2)
     try:

@@ -142,7 +142,7 @@ def test_configuration_error_blocks_no_commit(start):
     assert primary.scalar("SELECT sync_state FROM pg_stat_replication") == "sync"
 
 
-@pytest.mark.slow(unless="^0$")
+@pytest.mark.slow
 @pytest.mark.parametrize("duplicates", [0, 18])
 def test_archive_has_no_gap(archive, start, duplicates):
     """The old primary never returns, and the standby has had reason to recycle the WAL."""

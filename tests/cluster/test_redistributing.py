@@ -34,6 +34,7 @@ def test_undistribute_linked_tables(pair, kind, order):
     same_on(pair, home, *VIOLATIONS, "DELETE FROM p WHERE k > 10", "TABLE c ORDER BY 1", GUARDS, "DROP TABLE r, p, c")
 
 
+@pytest.mark.gate
 def test_redistribute(pair):
     pair.create("""CREATE TABLE r (id int PRIMARY KEY); INSERT INTO r SELECT generate_series(0, 4); CREATE TABLE peer (k int);
         CREATE TABLE t (k serial, v int REFERENCES r); INSERT INTO t (v) SELECT i % 5 FROM generate_series(1, 40) i; CREATE VIEW w AS TABLE t""",

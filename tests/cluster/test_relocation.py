@@ -71,7 +71,7 @@ def state(nodes, node, table="t"):
         return rows(session, table), ok(session, f"SELECT k FROM {table} WHERE k + g = 9"), ok(session, ATTACHMENTS.format(t=table))
 
 
-@pytest.mark.slow(unless="^heap-curator$")
+@pytest.mark.slow
 @pytest.mark.parametrize(("method", "role"), [("heap", "curator"), ("columnar", "postgres")])
 def test_conversions(cluster, db, method, role):
     ok(db, f"{TABLE}; {ATTACH}".format(t="t", method=method))

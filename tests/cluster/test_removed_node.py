@@ -53,6 +53,7 @@ def assert_removed(server):
     assert status == "fail" and "add_node" in hint and "forget_cluster" in hint
 
 
+@pytest.mark.slow
 def test_removed_and_added_again(make_cluster):
     first, last = make_cluster(2)
     session = last.connect()

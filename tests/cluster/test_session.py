@@ -110,6 +110,7 @@ def compare(cluster, *statements, node=1, user="gateway", failures=0):
     assert len(failed) == failures, failed
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("node", NODES)
 def test_set_role_with_row_security(cluster, node):
     lookups = [f"EXECUTE by_key({key})" for key in range(1, 13)]

@@ -73,7 +73,6 @@ def test_statements(app):
     )
 
 
-@pytest.mark.slow
 def test_forwarded_writes(app):
     app.create("""CREATE TABLE t (id int PRIMARY KEY, code varchar(2), tags int[]); CREATE TABLE s (id int, name text);
         INSERT INTO s SELECT i, 'n' || i FROM generate_series(1, 12) i; INSERT INTO t VALUES (1), (2);
@@ -95,7 +94,6 @@ def test_forwarded_writes(app):
         assert "DistributedScan" not in str(ok(node, "EXPLAIN INSERT INTO t SELECT max(id) FROM s"))
 
 
-@pytest.mark.slow
 def test_rules_and_views(app):
     app.create("""CREATE TABLE t (k int PRIMARY KEY, v text); INSERT INTO t VALUES (1, 'a'), (2, 'b');
         CREATE VIEW ruled AS TABLE t; CREATE VIEW computed AS SELECT *, 7 AS seven FROM t;
@@ -110,7 +108,6 @@ def test_rules_and_views(app):
     )
 
 
-@pytest.mark.slow
 def test_serial_columns_are_drawn_in_order(app):
     app.create("CREATE TABLE t (id serial, other bigint CONSTRAINT present NOT NULL GENERATED ALWAYS AS IDENTITY, v bigint)")
     for statement in ("DEFAULT VALUES", "(v) VALUES (1), (2)", "(v) VALUES (currval('t_id_seq'))", "(v) SELECT max(id) FROM t"):
@@ -149,7 +146,6 @@ def test_query_planned_during_no_inherit(app):
         ok(writer, "ALTER TABLE child INHERIT parent")
 
 
-@pytest.mark.slow
 def test_migrations(app):
     app.create(SCHEMA)
     app.run(
@@ -169,7 +165,6 @@ def test_migrations(app):
         assert perform(node, "CREATE TEMPORARY TABLE own () INHERITS (base)").error[0] == "0A000"
 
 
-@pytest.mark.slow
 def test_with_other_kinds(app):
     app.create("""CREATE TABLE r (k int PRIMARY KEY); CREATE TABLE d AS SELECT generate_series(1, 9) AS k; INSERT INTO r TABLE d;
         CREATE TABLE p (k int, day int) PARTITION BY RANGE (day)""", r=REFERENCE, d=DISTRIBUTED, p=DISTRIBUTED)
@@ -182,7 +177,6 @@ def test_with_other_kinds(app):
     compare(app, "INSERT INTO t VALUES (9)", "INSERT INTO t VALUES (10)", check="TABLE t")
 
 
-@pytest.mark.slow
 def test_conversion_and_back(pair):
     pair.create(SCHEMA)
     ok(pair.nodes[0], "SELECT orochi.distribute_schema('app')")

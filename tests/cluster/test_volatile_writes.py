@@ -58,6 +58,7 @@ def test_evaluated_on_the_coordinator(db):
     check(db, "ALTER TABLE t ALTER n SET DEFAULT @@ 0", f"COPY t (id) FROM STDIN{LINES}")
 
 
+@pytest.mark.slow(keep=2)
 @each_kind
 def test_snapshots_do_not_see_the_rows(db):
     for value in ("initial(id)", "(SELECT sum(o.n) FROM t o WHERE o.id <> t.id)"):

@@ -38,6 +38,8 @@ def check(db, *script, error=None):
         assert found == expected, f"{script}\n{found.report}"
 
 
+@pytest.mark.gate
+@pytest.mark.slow(keep=1)
 def test_on_conflict_calls_back(db, kind):
     db.create('id int PRIMARY KEY, n int, note varchar(99) COLLATE "C", list int[]', kind)
     add_table(db, "types", "(id int, kind regtype)", KINDS["distributed"])
@@ -62,6 +64,7 @@ def test_on_conflict_calls_back(db, kind):
         assert attempt(node, UPSERT + "n = orochi_internal.evaluate_on(1, 0, 0, 0, t.n)").sqlstate == "42501"
 
 
+@pytest.mark.gate
 def test_merge_and_returning(db, kind):
     db.create("id int PRIMARY KEY, n int, note text", kind)
     db.define(f"{FILL}; CREATE VIEW v AS SELECT * FROM t WHERE n < 10 WITH CHECK OPTION")
@@ -81,6 +84,8 @@ def test_merge_and_returning(db, kind):
         check(db, merge.format(1, 1) + " RETURNING old, new")
 
 
+@pytest.mark.gate
+@pytest.mark.slow(keep=1)
 def test_generated_columns(db, kind):
     db.define("CREATE DOMAIN required AS int NOT NULL")
     db.create("id int, n required, twice required GENERATED ALWAYS AS (n * 2) STORED, j jsonb, a json[], c char(3), b bit(2)", kind)
@@ -129,6 +134,8 @@ def test_transition_tables_with_foreign_keys(db, kind):
     check(db, "COPY t (id, n, up) FROM STDIN\n1\t1\t2\n2\t1\t1\n3\t1\t1\n1\t2\t2\n", "TABLE log")
 
 
+@pytest.mark.gate
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("method", ["heap", "columnar"])
 def test_current_of(db, kind, method):
     add_table(db, "t", f"(id int, n int) USING {method}", kind)

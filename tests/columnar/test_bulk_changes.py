@@ -77,6 +77,7 @@ def test_who_waits(server, connect, first):
         assert ours == expected
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("last", ["DELETE FROM t WHERE id = 7", "UPDATE t SET id = 107 WHERE id = 7", "UPDATE t SET v = 9 WHERE id = 7"])
 @pytest.mark.parametrize("is_moved", [False, True])
 def test_key_share_goes_to_the_last_version(connect, last, is_moved):
@@ -263,6 +264,7 @@ def test_triggers_and_foreign_keys(connect):
     assert found[1] == found[0]
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("begin", ["DROP TABLE t; CREATE TABLE t (id int PRIMARY KEY, v int, s text) USING columnar", "TRUNCATE t"])
 def test_crash_with_minimal_wal(make_server, begin):
     """A file that its own transaction has made gets no WAL, so a record of one change would take back all that came later on its page."""

@@ -101,7 +101,7 @@ def test_mistakes(server, session, name, csv):
     usable(session)
 
 
-@pytest.mark.slow(unless="^text$")
+@pytest.mark.slow
 @pytest.mark.parametrize("csv", [False, True], ids=["text", "csv"])
 def test_first_mistake(session, csv):
     """Of many mistakes that are met by different processes the first one in the input is reported."""
@@ -209,6 +209,7 @@ def test_progress(server, session):
     assert len(seen) == 2
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("victim", ["session", "worker"])
 @pytest.mark.parametrize("how", ["pg_cancel_backend", "pg_terminate_backend"])
 def test_interrupted(server, database, session, victim, how):
@@ -302,6 +303,7 @@ def test_timeout(session):
     usable(session)
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("victim", ["session", "worker"])
 def test_crash(make_server, victim):
     """Signal 9 to the session or a worker: the server starts anew, and nothing of the load is there."""

@@ -114,6 +114,7 @@ def test_columns(server, session):
     whole(session)
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("rows", [0, 1, 100, 101, ALONE - 1, ALONE, ALONE + 1, ALONE + 2500])
 def test_small_inputs(server, session, rows):
     """As long as the session has not filled its first stripes it is alone."""
@@ -126,6 +127,7 @@ def test_small_inputs(server, session, rows):
         whole(session, rows)
 
 
+@pytest.mark.slow
 def test_setting(server, session):
     """The setting says how many workers there are, within what the server has; 0 turns them off."""
     narrow(session)
@@ -146,6 +148,7 @@ def test_setting(server, session):
     whole(session)
 
 
+@pytest.mark.slow
 def test_no_worker_to_be_had(make_server):
     """Where the server has no room for workers the session does all the work."""
     server = make_server(name="full", config={"max_worker_processes": 3})
@@ -159,6 +162,7 @@ def test_no_worker_to_be_had(make_server):
     session.close()
 
 
+@pytest.mark.slow
 def test_wide_rows(server, session):
     """Lines that are longer than a queue, and stripes that close by their bytes."""
     ok(session, "CREATE TABLE t (id int, s text) USING columnar; ALTER TABLE t ALTER s SET STORAGE EXTERNAL; SET orochi.write_buffer_mb = 16")
@@ -227,6 +231,7 @@ def test_other_libraries(installation, make_server, libraries, workers):
     session.close()
 
 
+@pytest.mark.slow
 def test_prepared(make_server):
     """A load that is prepared is there when it is committed."""
     server = make_server(name="prepared", config={"max_prepared_transactions": 5})
@@ -267,6 +272,7 @@ def test_completion(server, database):
     assert started(server) == before + 4
 
 
+@pytest.mark.slow
 def test_many_at_once(server, database, session):
     """Several sessions fill one table, while others are read and the mover is at work."""
     narrow(session)
@@ -301,6 +307,7 @@ def test_statistics(server, session):
     assert int(server.scalar("SELECT count(*) FROM pg_stat_progress_copy")) == 0
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("options", ["", "segment_by => 'n', order_by => 's DESC'"])
 def test_indexes(server, session, options):
     """Indexes that constrain nothing find every row that workers have loaded, as scans without them do."""
@@ -362,6 +369,7 @@ ELSEWHERE = {
 }
 
 
+@pytest.mark.slow(keep=3)
 @pytest.mark.parametrize("name", ELSEWHERE)
 def test_tables_without(server, session, name):
     """What workers must not do or cannot is left to PostgreSQL, with the same result."""
@@ -377,6 +385,7 @@ def test_tables_without(server, session, name):
     sound(session)
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("statement", ["COPY t FROM STDIN WHERE id > 0", "COPY t FROM STDIN (FORMAT csv, DELIMITER E'\\t', FORCE_NOT_NULL (s))",
                                        "COPY t FROM STDIN (FORMAT csv, DELIMITER E'\\t', FORCE_NULL (s))", "COPY heap FROM STDIN", "COPY temporary FROM STDIN",
                                        "COPY parent FROM STDIN", "COPY part FROM STDIN"])

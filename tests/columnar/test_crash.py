@@ -78,11 +78,13 @@ def _trim(primary):
 
 
 @pytest.mark.once
-def test_crash_rounds(primary, copies):
+@pytest.mark.slow(unless="short")
+@pytest.mark.parametrize("rounds", [2, ROUNDS], ids=["short", "long"])
+def test_crash_rounds(primary, copies, rounds):
     """Load, kill everything, recover, compare; with readers on a streaming replica throughout."""
     replica = primary.replica(config={"max_standby_streaming_delay": "5s"})
     copies.append(replica)
-    for number in range(ROUNDS):
+    for number in range(rounds):
         feedback = "on" if number % 2 == 0 else "off"
         replica.configure({"hot_standby_feedback": feedback})
         replica.reload()

@@ -188,13 +188,15 @@ def _types(server, database):
 
 
 @pytest.mark.once
-def test_random_statements(server, database):
+@pytest.mark.slow(unless="short")
+@pytest.mark.parametrize("statements", [STREAMS * CHECK_EVERY, STATEMENTS], ids=["short", "long"])
+def test_random_statements(server, database, statements):
     """Several streams at once, each on a pair of its own with up to 57 column types."""
     server.query(randomtypes.PREPARATION, database=database)
     types = _types(server, database)
     assert len(types) >= 40
     streams = [Stream(server, database, f"s{n}", f"{settings.SEED}/{n}", types) for n in range(STREAMS)]
-    threads = [threading.Thread(target=stream.run, args=(STATEMENTS // STREAMS,), daemon=True) for stream in streams]
+    threads = [threading.Thread(target=stream.run, args=(statements // STREAMS,), daemon=True) for stream in streams]
     for thread in threads:
         thread.start()
     for thread in threads:

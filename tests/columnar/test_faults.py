@@ -62,6 +62,7 @@ def outcomes(server, statements):
     return results
 
 
+@pytest.mark.slow
 def test_unknown_options(fresh):
     """Options that do not exist, and values out of bounds, are refused with the right SQLSTATE."""
     session = fresh.connect("f")
@@ -127,6 +128,7 @@ def _places(content):
     return [start + offset for start in starts for offset in settings.size([400, 8000], [200, 400, 2000, 4000, 6000, 8000])]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keep", [0, 1, 5])
 def test_truncated_file(fresh, keep):
     """A storage relation cut short is an error, and other tables go on working."""
@@ -142,6 +144,7 @@ def test_truncated_file(fresh, keep):
     assert fresh.scalar("SELECT count(*) FROM other", database="f") == "1"
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("lose", ["file", "page"])
 def test_lost_metapage(fresh, lose):
     """A table without its metapage is an error that names it: numbers that rows have are not given to others."""
@@ -275,6 +278,7 @@ def test_address_space_limit(make_server):
     session.close()
 
 
+@pytest.mark.slow
 def test_bad_settings_in_the_file(make_server):
     """A value out of bounds in postgresql.conf is named in the log, and the default holds."""
     server = make_server(name="bounds")

@@ -50,6 +50,7 @@ def test_snapshots(connect):
     assert ok(old, value) == [("0",)]
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("sql", [UPDATE, "SELECT v FROM t WHERE id = 7", "SELECT id FROM t WHERE id = 7::bigint",
                                  "INSERT INTO t VALUES (7) ON CONFLICT (id) DO UPDATE SET v = t.v + 1"])
 def test_versions_are_not_met(connect, sql):
@@ -63,6 +64,7 @@ def test_versions_are_not_met(connect, sql):
     assert blocks(other, sql) < 300
 
 
+@pytest.mark.slow
 def test_full_pages_of_the_index(connect):
     """They lose the entries of rows that have left their stripes, and none of rows that are on their way into one."""
     session, other = connect("columnar", **BY_INDEX), connect("columnar", **BY_INDEX)
@@ -102,6 +104,7 @@ def test_a_key_that_is_seen_twice(connect):
     assert len(found[1]) == 2
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("index, change", [
     ("(s)", "s = 's8'"), ("(v) WHERE s = 'x'", "s = 'x'"), ("((v + length(s))) WHERE id > 6", "s = 'abc'"), ("(id, v)", "v = 1"),
     ("(nullif(id, id), s) NULLS NOT DISTINCT", "s = 's8'")])

@@ -70,6 +70,7 @@ def test_savepoints(connection):
     check_whole(connection, kept)
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("end", ["COMMIT", "ROLLBACK"])
 @pytest.mark.parametrize("second", ["plain", "on conflict", "bulk on conflict"])
 def test_colliding_keys(server, database, connection, end, second):
@@ -222,6 +223,7 @@ def test_parallel_plans_see_own_rows(connection):
     check_whole(connection, ROWS - ROWS // 10)
 
 
+@pytest.mark.slow
 def test_loads_under_a_parallel_plan(connection):
     """While a parallel plan runs nothing can be deleted, so reservations stay; the stripes that took their place have keys of their own."""
     ok(connection, f"CREATE TABLE source USING heap AS SELECT i, md5(i::text) AS t FROM generate_series(1, {ROWS}) i")

@@ -55,6 +55,7 @@ def test_a_table_that_fails_does_not_stop_the_others(server):
     assert server.scalar("SELECT count(*) FROM orochi.workers() WHERE last_error LIKE '%table \"a\"%'", database="mover") == "1"
 
 
+@pytest.mark.slow
 def test_a_locked_table_is_moved_afterwards(server):
     """A table that was busy is not taken for one without work."""
     _leave_none(server)
@@ -231,6 +232,7 @@ def _after(cursor, statement):
     return [tuple(map(int, row)) for row in cursor.fetchall()]
 
 
+@pytest.mark.slow
 def test_options_go_with_the_access_method(server):
     """A table that becomes a heap keeps no options that pg_dump would write and a restore refuse."""
     server.psql("CREATE TABLE t (i int) USING columnar; SELECT orochi.columnar_set_options('t'::regclass, compression => 'zstd');"

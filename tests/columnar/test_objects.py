@@ -81,6 +81,7 @@ def test_sizes(session):
     assert int(ok(session, "SELECT pg_total_relation_size('t')")[0][0]) <= max(empty, 65536)
 
 
+@pytest.mark.slow
 def test_space_is_reused(session):
     """Deleting and loading again does not let the table grow without end."""
     ok(session, f"CREATE TABLE t (a int, b text) USING {AM}")
@@ -112,6 +113,7 @@ def test_toast_option_and_storage_parameters(session):
     assert ok(session, "SELECT count(*) FROM t") == [("2000",)]
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("end", ["ROLLBACK", "COMMIT", "ROLLBACK TO s; COMMIT"])
 def test_row_locks_after_reindex(server, database, session, end):
     """Rows that are locked, updated and deleted in the transaction that rebuilds the indexes, however that ends."""

@@ -110,6 +110,7 @@ def test_rewritten_stripes_are_sorted(cursor, statement):
     assert sum(before > after for before, after in itertools.pairwise(rows)) < int(cursor.fetchone()[0])
 
 
+@pytest.mark.slow
 def test_every_row_keeps_its_number(cursor):
     """Whoever looks a row up by its number, its key or a bitmap finds it, before and after the mover."""
     for _ in range(2):
@@ -188,6 +189,7 @@ def test_rolled_back_and_nested(cursor):
     equal(cursor)
 
 
+@pytest.mark.slow
 def test_options_are_checked(cursor):
     """Columns that do not exist, have no order or are named twice are refused; the label is what was said."""
     def refused(arguments):
@@ -208,6 +210,7 @@ def test_options_are_checked(cursor):
     assert cursor.fetchone()[0] == "stripe_row_limit=6000, order_by=(time, id DESC NULLS LAST)"
 
 
+@pytest.mark.slow
 def test_columns_come_and_go(cursor):
     """The order follows a column that is renamed and forgets one that is dropped."""
     cursor.execute("ALTER TABLE c_t RENAME COLUMN time TO moment")

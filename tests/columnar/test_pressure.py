@@ -80,6 +80,7 @@ def test_a_delay_can_be_cancelled(blocker, session):
     assert session.fetchone()[0] == "0"
 
 
+@pytest.mark.slow
 def test_rolled_back_rows_do_not_count_for_ever(server, session):
     """Rows that are not there do not delay anybody once the mover has looked."""
     session.execute("BEGIN")

@@ -91,6 +91,7 @@ def play(rng, sessions, kinds):
             ok(sessions["columnar"][3], history[-1])
 
 
+@pytest.mark.slow(unless="involved")
 @pytest.mark.parametrize("kinds", [(plain,), (plain, involved)], ids=["plain", "involved"])
 def test_sessions_take_turns(connect, kinds):
     for turn in range(settings.size(2, 100)):

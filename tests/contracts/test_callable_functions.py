@@ -173,6 +173,7 @@ STARTS = {
 }
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("start", STARTS, ids=lambda start: start[:20])
 def test_aggregates_of_others(db, start):
     """An aggregate that somebody makes of the parts of ours begins with a state of any form, and is passed arrays of any form."""
@@ -216,6 +217,7 @@ ORDINARY = {
 }
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("name", ORDINARY)
 def test_null(db, name):
     """NULL for an argument gives NULL or nothing, an empty histogram included, or an error that names the argument."""

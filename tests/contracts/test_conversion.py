@@ -130,6 +130,7 @@ def test_the_same_transaction(db):
     assert ok(db, "SELECT sum(length(text)) FROM n") == [("100000",)]
 
 
+@pytest.mark.slow
 def test_many_chunks_in_any_order(db):
     """More chunks than can be filled at the same time, with rows in no order and in that of time."""
     ok(db, "SET maintenance_work_mem = '1MB'")
@@ -165,6 +166,7 @@ REFUSED = [
 ]
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("definition", REFUSED, ids=range(len(REFUSED)))
 def test_refused(db, definition):
     """0A000 with a hint, and the table stays as it is."""
@@ -343,6 +345,7 @@ CALLS = [
 ]
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("call", CALLS)
 def test_calls(db, call):
     """Every one of them gives chunks of a day."""
@@ -355,6 +358,7 @@ def test_calls(db, call):
         assert ok(db, "SELECT chunk_time_interval FROM hypertables") == [("7 days",)]
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("kind, length, code", [
     ("timestamptz", "86400", "22023"), ("timestamptz", "604800000", "22023"), ("timestamp", "31536000", "22023"),
     ("uuid", "86400000", "22023"), ("date", "86400", "22023"),
@@ -371,6 +375,7 @@ def test_lengths(db, kind, length, code):
         assert (outcome.error and outcome.error[0]) == code, outcome
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("level", ["minimal", "replica"])
 def test_after_a_crash(make_server, level):
     """Rows are where they were moved, with and without WAL of files that a transaction makes."""

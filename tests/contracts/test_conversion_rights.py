@@ -25,6 +25,7 @@ def connection(server, database):
     session.close()
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("statement", CHANGES)
 def test_strangers_wait_for_no_lock(db, server, database, statement):
     """Who does not own a table is told so at once, whoever has locked it."""

@@ -84,6 +84,7 @@ def database_with_many_tables(shared_server):
     shared_server.query("DROP DATABASE many_tables WITH (FORCE)")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("function", ["health", "metrics", "workers"])
 def test_locks_are_given_back(server, many, function):
     """A transaction that has asked holds no locks on tables."""
@@ -95,6 +96,7 @@ def test_locks_are_given_back(server, many, function):
     connection.close()
 
 
+@pytest.mark.slow
 def test_locked_tables_are_not_waited_for(server, many):
     """Somebody who has tables locked exclusively keeps nobody from asking."""
     blocker = server.connect(many, autocommit=False)
@@ -107,6 +109,7 @@ def test_locked_tables_are_not_waited_for(server, many):
     connection.close()
 
 
+@pytest.mark.slow
 def test_tables_may_go_meanwhile(server, many):
     """Tables that are made and dropped while health() looks are no error and no alarm."""
     with Watch(server, many) as watch:
@@ -150,6 +153,7 @@ def _consume(server, count=200):
     server.psql("SELECT txid_current();\n" * count, "w")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("statements, database, status", [
     (["CREATE TEMP TABLE written (a int)"], "w", "warn"),
     (["SET TRANSACTION ISOLATION LEVEL REPEATABLE READ", "SELECT 1"], "w", "warn"),
@@ -173,6 +177,7 @@ def test_sessions(strict, statements, database, status):
     assert name not in _holders(strict)
 
 
+@pytest.mark.slow
 def test_active_query(strict):
     """A statement that runs for long is named like an idle transaction, and its end is what the hint says."""
     holder = strict.connect("w")
@@ -190,6 +195,7 @@ def _sleep(connection):
         cursor.execute("SELECT pg_sleep(60)")
 
 
+@pytest.mark.slow
 def test_prepared_transaction(strict):
     """It is named, and the statement of the hint ends it."""
     session = strict.connect("other")
@@ -227,6 +233,7 @@ def test_standby(strict, copies):
     assert not _holders(strict)
 
 
+@pytest.mark.slow
 def test_slot_that_keeps_wal(strict):
     """A slot without a consumer that keeps more WAL than checkpoints leave is named, and the hint drops it."""
     strict.query("SELECT pg_create_physical_replication_slot('unread', true)")
@@ -238,6 +245,7 @@ def test_slot_that_keeps_wal(strict):
     assert not strict.query(ask, (), database="w")
 
 
+@pytest.mark.slow
 def test_deferred_cleanup(make_server, installation):
     """PostgreSQL 15 can keep all rows for a number of transactions."""
     if installation.major > 15:
@@ -247,6 +255,7 @@ def test_deferred_cleanup(make_server, installation):
     assert "setting vacuum_defer_cleanup_age" in _holders(server)
 
 
+@pytest.mark.slow
 def test_roles_without_rights(strict):
     """They see their own sessions, and what is open to everybody."""
     strict.query("CREATE ROLE plain LOGIN")
@@ -262,6 +271,7 @@ def test_roles_without_rights(strict):
     other.close()
 
 
+@pytest.mark.slow
 def test_settings(make_server):
     """Settings with which rows pile up are named, and the hints mend them."""
     names = ["autovacuum", "orochi.mover_enabled", "track_counts"]

@@ -50,6 +50,7 @@ def wait(session, query, seconds=30):
     process.wait_until(lambda: ok(session, f"SELECT {query}") == [("t",)], seconds, query, 0.1)
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("zone", _ZONES)
 def test_starts(db, zone):
     """The next start is the least one later than a moment of those that PostgreSQL counts from the first, whatever clocks do."""
@@ -86,6 +87,7 @@ def test_starts_after_the_end_of_a_run(db):
     assert ok(db, "SELECT * FROM starts WHERE found <> moment + step OR found <= moment LIMIT 3") == []
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("call", [
     "add_job('note', '-1 day')", "add_job('note', '1 month 1 second')", "add_job('note', '1 month -1 day')", "add_job('note', '20000 years')",
     "add_job('note', '1 day', initial_start => '-infinity')", "alter_job({job}, schedule_interval => '0')", "alter_job({job}, max_runtime => '-1 second')",

@@ -93,6 +93,7 @@ def slot_of_a_plugin(server, database, session, request):
     ok(session, f"SELECT pg_drop_replication_slot('{name}')")
 
 
+@pytest.mark.slow(keep=6)
 @pytest.mark.parametrize("spill", [False, True])
 @pytest.mark.parametrize("work", WORK)
 def test_heaps_are_decoded_and_columnar_tables_are_not(session, slot, work, spill):
@@ -177,6 +178,7 @@ def leave(server, subscriber, database, subscription):
     process.wait_until(lambda: not server.query(active, (subscription,)), 60, "the subscription lets go of its slot")
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("identity", ["DEFAULT", "FULL"])
 def test_columnar_table_of_a_subscriber(server, database, session, identity):
     """Changes of a heap arrive in a columnar table of another database, whose rows are found by key or by all their columns."""
@@ -209,6 +211,7 @@ def test_columnar_table_of_a_subscriber(server, database, session, identity):
         leave(server, subscriber, target, f"s_{database}")
 
 
+@pytest.mark.slow
 def test_subscriber_beside_the_mover(server, database, session):
     """A row without a key is looked for by a scan, during which it may leave the row store."""
     target = f"{database}_subscriber"
@@ -233,6 +236,7 @@ def test_subscriber_beside_the_mover(server, database, session):
         leave(server, subscriber, target, f"s_{database}")
 
 
+@pytest.mark.slow
 def test_apply_waits_for_nobody_else(server, database, session):
     """A change finds its row by all columns, although another session has rows in the table that are not committed yet."""
     target = f"{database}_busy"

@@ -265,6 +265,7 @@ WRITES = [
 ]
 
 
+@pytest.mark.slow(keep=6)
 @pytest.mark.parametrize("filled", [False, True], ids=["first chunk", "later chunk"])
 @pytest.mark.parametrize("before", BEFORE)
 def test_after_other_statements(db, before, filled):
@@ -481,6 +482,7 @@ def test_end_in_the_midst(server, database, db):
     assert ok(db, "SELECT count(*) FROM m") == [("1",)]
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("way", ["INSERT", "COPY"])
 def test_a_history_gets_its_chunks_together(db, way):
     """Rows wait for that, also in a file; they are stored in their order, and an error names its own line."""

@@ -48,6 +48,7 @@ READS = ("SELECT count(*) FROM m", f"SELECT count(*) FROM {CHUNK}", "SELECT coun
          f"WITH w AS (SELECT * FROM {CHUNK}) SELECT count(*) FROM w", f"UPDATE {CHUNK} SET v = 0", "DELETE FROM m")
 
 
+@pytest.mark.slow(keep=3)
 @pytest.mark.parametrize("how", REWRITES)
 def test_old_snapshots_miss_no_row(db, other, how):
     """Who took a snapshot before a chunk was stored anew gets every row of it, or an error that says to try again."""
@@ -84,6 +85,7 @@ def test_old_snapshots_miss_no_row(db, other, how):
         ok(other, "COMMIT")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call", ["compress", "decompress"])
 def test_old_snapshots_of_a_standby(make_server, copies, call):
     """They, too, get every row or an error."""
@@ -144,6 +146,7 @@ def test_old_snapshots_and_other_chunks(db, other):
     ok(other, "ROLLBACK")
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("method", ["heap", "columnar"])
 def test_compression_in_the_transaction_that_made_the_chunk(db, other, method):
     """Migrations create, fill and compress in one transaction; also twice, and after other changes of the chunk."""
@@ -248,6 +251,7 @@ def test_lengths_that_make_no_sense(db):
         assert perform(db, f"SELECT orochi.set_chunk_time_interval('m', {length})").error[0] == "22023", length
 
 
+@pytest.mark.slow(keep=3)
 @pytest.mark.parametrize("call, found", [
     ("show_chunks('m')", 3),
     ("show_chunks(relation => 'm')", 3),

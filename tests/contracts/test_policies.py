@@ -43,6 +43,7 @@ def count(session, *tables):
     return [int(ok(session, f"SELECT count(*) FROM {table}")[0][0]) for table in tables]
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("change", [
     "ALTER TABLE m RENAME TO moved", "CREATE SCHEMA moved; ALTER TABLE m SET SCHEMA moved", "ALTER SCHEMA public RENAME TO moved; CREATE SCHEMA public",
 ])
@@ -142,6 +143,7 @@ _AGES = {"add_retention_policy('m', {})": ["INTERVAL '-7 days'", "INTERVAL '0'",
          "add_retention_policy('s', {})": ["-5", "0", "NULL::bigint"], "add_compression_policy('s', {})": ["-5", "NULL::bigint"]}
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("call, age", [(call, age) for call, ages in _AGES.items() for age in ages])
 def test_senseless_ages(db, call, age):
     """An age that lies in the future, or is none, is refused."""

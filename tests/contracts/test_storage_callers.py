@@ -119,6 +119,7 @@ TOOLS = {
 }
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("extension", TOOLS)
 def test_tools_that_read_pages(server, session, extension):
     """Tools for a heap's pages succeed, say that the table is none, or do not find its pages; nothing crashes, and the table stays as it was."""
@@ -157,6 +158,7 @@ INDEXES = {
 }
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("order", ["", "order_by => 'g'"])
 @pytest.mark.parametrize("method", INDEXES)
 def test_index_builds(session, method, order):

@@ -58,6 +58,7 @@ def test_clocks(db, zone):
                 assert follows(db, call, times) == [], (night, call)
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("zone", [zone for zone in NIGHTS if zone not in TWICE])
 def test_date_trunc(db, zone):
     """Units of the calendar are those of date_trunc, wherever the clocks show its result."""
@@ -84,6 +85,7 @@ AGES = """(SELECT timestamp '4400-02-01 BC' + i * i * interval '517 hours 13 min
     UNION ALL SELECT timestamp '2000-01-03' + i * interval '1 hour' FROM generate_series(-200, 200) i) ages (at)"""
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("width", WIDTHS)
 def test_ages(db, width):
     """Without a time zone: times long before the origin, and on the edge of a bucket."""
@@ -92,6 +94,7 @@ def test_ages(db, width):
         assert follows(db, call, AGES) == [], call
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("width", WIDTHS)
 def test_same_by_every_way(db, width):
     """A time with and without a zone, in the zone UTC, on a heap and in batches, and with a width that the planner does not know."""
@@ -107,6 +110,7 @@ def test_same_by_every_way(db, width):
             assert rows == found[0], (offset, way)
 
 
+@pytest.mark.slow
 def test_months_from_the_31st(db):
     """Months begin where the origin plus so many months lies: on the last day of shorter ones."""
     for months in (1, 2, 5, 12):
@@ -118,6 +122,7 @@ def test_months_from_the_31st(db):
         assert other == [], months
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("width", ["1 day", "3 days", "2 weeks", "24 hours", "1 month", "7 months", "100 years"])
 def test_dates(db, width):
     """Dates are in the buckets of their midnights, and those beyond all timestamps have buckets, too."""
@@ -129,6 +134,7 @@ def test_dates(db, width):
     assert ok(db, f"SELECT time_bucket('{width}', date '5874000-06-01') BETWEEN date '5873899-01-01' AND date '5874000-06-01'") == [("t",)]
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("call", [
     "time_bucket('1 day', date '2025-01-01', interval '1 hour')", "time_bucket('36 hours', date '2025-01-01')",
     "time_bucket('1 hour', date '2025-01-01', date '2024-01-01')", "time_bucket('0', date '2025-01-01')",
@@ -172,6 +178,7 @@ def test_calls_of_timescaledb(db):
         hypertable_size(hypertable => 'm') > 0 FROM m""") == [("1", "7", "{0,1,1,0}", "0", "t")]
 
 
+@pytest.mark.slow
 def test_histogram(db):
     """A value is in the range that width_bucket says, for all kinds of floats; NaN is above all."""
     values = "-Infinity,-1.7e308,-1e308,-1,-1e-320,0,5e-324,0.1,0.3,0.7,1,2.9999999999999996,3,1e308,1.7e308,Infinity"

@@ -81,6 +81,7 @@ def test_jobs_begin_in_time(server):
     assert all(-1 < float(seconds) < 15 for _, seconds in late), late
 
 
+@pytest.mark.slow
 def test_resting_workers_are_shown(server):
     """workers() says which databases need no process, and metrics() does not call them down."""
     process.wait_until(lambda: int(server.scalar("SELECT count(*) FROM orochi.workers() WHERE kind = 'maintenance'", database="d0")) == len(DATABASES),
@@ -91,6 +92,7 @@ def test_resting_workers_are_shown(server):
     assert int(server.scalar(_MAINTENANCE)) <= PROCESSES // 2
 
 
+@pytest.mark.slow
 def test_statements_that_need_a_resting_database_alone(server):
     """They go through, and the extension works in a database that has got it again."""
     server.query("CREATE DATABASE copied TEMPLATE d2")

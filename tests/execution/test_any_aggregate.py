@@ -175,6 +175,7 @@ def test_unreduced_input(db):
     check(db, "SELECT count(*), sum(c * k) FROM (SELECT k, count(DISTINCT t) AS c FROM {t} GROUP BY 1) g")
 
 
+@pytest.mark.gate
 def test_serial_semantics(db):
     """Spilling keeps the input order, and uses no combine function that PostgreSQL would not use."""
     check(db, "SELECT skewed, array_agg(id), string_agg(t, ','), from_ten(x), corr(f, x), covar_pop(special, f) FROM (SELECT * "
@@ -182,6 +183,7 @@ def test_serial_semantics(db):
     check(db, "SELECT from_ten(x), jsonb_object_agg(id, x) FROM {t}_all", MODES[:2])
 
 
+@pytest.mark.gate
 def test_rescans_and_cursors(db):
     """Direct arguments can be parameters, a Gather can restart, and a query can end early."""
     check(db, "SELECT p, (SELECT percentile_cont(p) WITHIN GROUP (ORDER BY f) + count(DISTINCT x) FROM {t}_all) FROM (VALUES (0.1), (NULL), (0.9)) p(p)")

@@ -147,7 +147,7 @@ def configure(session, values):
         assert perform(session, f"SET {name} = {value}").error is None
 
 
-@pytest.mark.slow(unless="^alone$")
+@pytest.mark.slow
 @pytest.mark.once
 @pytest.mark.parametrize("workers", ({}, PARALLEL), ids=("alone", "parallel"))
 def test_same_rows(session, workers):
@@ -182,6 +182,7 @@ def test_skips(session):
     assert plan(session, "SELECT count(*) FROM t WHERE day = timestamptz '2020-01-03'")["Stripes Skipped"] == 0
 
 
+@pytest.mark.slow
 def test_leaves_rows_out(session):
     """Rows of a vector that is read are left out where keys decide: PostgreSQL's filter sees those of the row store, and what keys only bound. Batches compare numbers
     themselves."""
@@ -195,6 +196,7 @@ def test_leaves_rows_out(session):
         assert node.get("Rows Removed by Filter", 0) <= rows, f"{condition}: {node}"
 
 
+@pytest.mark.slow
 def test_columns(session):
     """Only columns that the query names are read."""
     assert plan(session, "SELECT count(*) FROM t")["Columns"] == "0 of 22"
@@ -259,6 +261,7 @@ def test_update_after_wait(server, database, session):
     other.close()
 
 
+@pytest.mark.slow
 def test_parallel_bitmap_scans(session):
     """Leader and workers of a bitmap scan agree that nothing is to be read ahead, in a session's first statement and in the next."""
     configure(session, {**PARALLEL, "min_parallel_index_scan_size": 0, "enable_seqscan": "off", "enable_indexscan": "off",
@@ -293,6 +296,7 @@ def test_stripes_in_pages_that_were_free(make_server):
     assert perform(connection, "SELECT count(*), count(DISTINCT a) FROM s").rows == [("100000", "100000")]
 
 
+@pytest.mark.slow
 def test_an_empty_row_store_is_looked_at_once(make_server):
     """A scan divides the row store into many pieces, but does not ask the index for each where nothing is to come; what does come is found."""
     server = make_server(config={"orochi.mover_enabled": "off", "autovacuum": "off"})

@@ -39,6 +39,8 @@ def is_rewritten(session, sql):
     return metric(session, "joined_subqueries_total") > before
 
 
+@pytest.mark.gate
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("mode", [{}, PARALLEL], ids=["serial", "parallel"])
 def test_correlated(session, mode):
     create(session)
@@ -46,6 +48,7 @@ def test_correlated(session, mode):
     assert not [sql for sql in REWRITTEN if not is_rewritten(session, sql)]
 
 
+@pytest.mark.gate
 def test_membership_with_nulls(session):
     create(session)
     ok(session, "INSERT INTO v (id) VALUES (0); INSERT INTO h (id) VALUES (0); SET cpu_operator_cost = 0.2")
@@ -57,6 +60,7 @@ def test_membership_with_nulls(session):
             assert is_rewritten(session, sql), sql
 
 
+@pytest.mark.gate
 def test_other_keys_raise_no_errors(session):
     create(session)
     for subquery in (f"SELECT 1 / (k - 50) {MATCH} ORDER BY id LIMIT 1", f"SELECT sum(1 / (k - 50)) {MATCH}"):
@@ -66,6 +70,7 @@ def test_other_keys_raise_no_errors(session):
     assert not is_rewritten(session, f"SELECT l FROM $t_a a, LATERAL (SELECT s {MATCH} ORDER BY id LIMIT 1) l")
 
 
+@pytest.mark.gate
 def test_empty_groups_and_row_order(session):
     create(session)
     for sql in (f"SELECT * FROM $t_a a, LATERAL (SELECT regr_count(n, id) {MATCH}) l",

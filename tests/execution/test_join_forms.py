@@ -39,6 +39,8 @@ def check_join_types(session, condition, field):
                                 f"(SELECT FROM $t_{inner} {inner} WHERE {condition} AND a.pad <> b.pad)")
 
 
+@pytest.mark.gate
+@pytest.mark.slow(keep=1)
 @MODES
 def test_null_safe_keys(session, mode):
     create(session, mode)
@@ -47,6 +49,8 @@ def test_null_safe_keys(session, mode):
         check_join_types(session, condition, "Hash Cond")
 
 
+@pytest.mark.gate
+@pytest.mark.slow(keep=1)
 @MODES
 def test_ranges(session, mode):
     create(session, mode)

@@ -53,6 +53,7 @@ def test_batches_are_smaller_than_tuples(session):
     assert [node["Actual Rows"] for node in scans] == [6000] * 3
 
 
+@pytest.mark.gate
 def test_volatile_producer_runs_once(session):
     create(session, {})
     check_same(session, "WITH c AS (SELECT id, random() r FROM $t) SELECT count(*) FROM c a JOIN c b USING (id, r)")

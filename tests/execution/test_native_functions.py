@@ -45,6 +45,7 @@ def test_patterns_that_change(session):
         FROM (VALUES ('x(1.)'), (NULL), ('(?i)X2'), ('3$'), ('x(1.)')) patterns (p)""")
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("zone", ["UTC", "America/St_Johns", "Australia/Lord_Howe"])
 def test_extract(session, zone):
     configure(session, {"timezone": f"'{zone}'"})

@@ -82,6 +82,7 @@ def test_number_of_workers_of_partitions(session):
         assert ok(session, "SELECT count(*), sum(n) FROM parts") == [("81000", "242994")]
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("memory", ("64kB", "64MB"))
 def test_left_early_and_again(session, memory):
     """A query that does not read all groups ends; a Gather that starts over groups anew."""

@@ -61,6 +61,7 @@ def test_numerics_of_other_forms(session):
         assert ok(session, sql.format("w")) == ok(session, sql.format("g")), sql
 
 
+@pytest.mark.slow
 def test_without_workers(session):
     """Workers that do not come are not waited for."""
     configure(session, {"max_parallel_workers": 0})
@@ -70,6 +71,7 @@ def test_without_workers(session):
     check(session, f"{CHECK} FROM {{0}} a FULL JOIN {{0}} b ON a.k = b.id")
 
 
+@pytest.mark.slow
 def test_leader_apart(session):
     """The leader need not take part."""
     configure(session, {"parallel_leader_participation": "off"})
@@ -77,12 +79,14 @@ def test_leader_apart(session):
         check(session, f"{CHECK} FROM {{0}} a {kind} {{0}} b ON a.k = b.id")
 
 
+@pytest.mark.slow
 def test_several(session):
     """A table may be built of what another such join gives, on either side."""
     check(session, f"{CHECK} FROM {{0}} a JOIN (SELECT c.* FROM {{0}} c RIGHT JOIN {{0}} d ON c.id = d.k) b ON a.id = b.k")
     check(session, f"{CHECK} FROM ({{0}} a FULL JOIN {{0}} c ON a.id = c.k) LEFT JOIN {{0}} b ON a.k = b.id")
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("memory", ("64kB", "64MB"))
 def test_left_early(session, memory):
     """A query that does not read all pairs ends, also when workers have more to give than there is room for."""
@@ -95,6 +99,7 @@ def test_left_early(session, memory):
     check_no_files(session)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("memory", ("64kB", "64MB"))
 def test_rescans(session, memory):
     """A Gather that starts over builds the table anew."""

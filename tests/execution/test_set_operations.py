@@ -14,6 +14,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.skipif(not settings.COLUMNAR, reason
 OPERATIONS = ("UNION", "INTERSECT", "EXCEPT", "INTERSECT ALL", "EXCEPT ALL")
 
 
+@pytest.mark.gate
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("way", [{}, PARALLEL, SMALL], ids=["default", "parallel", "spilling"])
 def test_same_rows_as_a_heap(session, way):
     configure(session, way)

@@ -21,6 +21,7 @@ def test_equality_with_both_header_sizes(session):
         check_same(session, f"SELECT {value} = {constant}, {value} <> {constant}, count(*), sum(g) FROM $t GROUP BY 1, 2")
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("source", ["$t a", "$t a WHERE g % 3 > 0", "$t a WHERE g % 99 = 0", "$t b JOIN $t a ON a.g = (3000 - b.g) / 2 AND a.g < 1400"])
 def test_like_does_not_match_across_values(session, source):
     """The header of a string of 47 bytes is the letter a."""

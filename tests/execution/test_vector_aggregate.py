@@ -51,6 +51,7 @@ def test_explain(session):
     assert scan["Rows Removed by Filter"] + scan["Actual Rows"] == int(ok(session, "SELECT count(*) FROM v")[0][0])
 
 
+@pytest.mark.slow
 def test_spill_once(session):
     """Partitions stay in memory while they fit, and integers take only the bytes that their range needs."""
     ok(session, "CREATE TEMP TABLE many USING columnar AS SELECT i::int8 AS k FROM generate_series(1, 400000) i; ANALYZE many")
@@ -85,6 +86,7 @@ def test_temp_file_limit(session):
     check_no_files(session)
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("memory", ("'64kB'", "'64MB'"))
 def test_parallel(session, memory):
     """Workers aggregate on their own, and their states are put together."""

@@ -135,6 +135,7 @@ def test_every_way(session, memory, condition):
             assert ok(session, sql.format("v")) == ok(session, sql.format("h")), sql
 
 
+@pytest.mark.slow
 def test_same_key(session):
     """Rows with one and the same key cannot be spread: memory has to do."""
     configure(session, SMALL)
@@ -172,6 +173,7 @@ def test_cancel(server, session):
     check_cancel(server, session, ON_COLUMNAR, ok(session, ON_HEAP))
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("memory", ("64kB", "4MB"))
 def test_rescans(session, memory):
     """A join below a correlated subquery is made anew for each row; a build side that does not depend on it is kept."""

@@ -68,6 +68,7 @@ def test_little_is_read(session):
     assert metric(session, "vector_top_ns_total") == before + 4
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("sql", (LARGE, GROUPS))
 def test_memory(session, sql):
     """Rows that take more memory than they may are sorted by PostgreSQL, which writes them to files."""

@@ -29,6 +29,8 @@ def is_vectorized(session, sql):
     return any(node.get("Custom Plan Provider") == "VectorUnnest" for node in nodes(session, sql.replace("$t", "v")))
 
 
+@pytest.mark.gate
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("mode", [{}, PARALLEL], ids=["serial", "parallel"])
 def test_functions(session, mode):
     create(session)

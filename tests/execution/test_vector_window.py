@@ -87,6 +87,8 @@ def test_random(session, mode):
     check_no_files(session)
 
 
+@pytest.mark.gate
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("mode", MODES)
 def test_plans(session, mode):
     """Stacked windows share a sort, other functions use WindowAgg above it, and aggregates above stay parallel."""
@@ -129,6 +131,7 @@ def test_memory_is_bounded(session):
     check_timeouts(session, SESSIONS.format("v"), [SMALL, PARALLEL])
 
 
+@pytest.mark.gate
 def test_cursors_and_rescans(session):
     """Cursors move in both directions, and nested loops reread serial and parallel plans."""
     moves = ("3", "BACKWARD 9", "1030", "BACKWARD 20", "LAST", "2", "BACKWARD 2", "ABSOLUTE 2049", "PRIOR", "FIRST")

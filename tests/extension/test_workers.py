@@ -76,7 +76,7 @@ def test_killed(fresh, kind):
     _mover_works(fresh)
 
 
-@pytest.mark.slow(unless="^launcher$")
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["launcher", "maintenance"])
 def test_terminated(fresh, kind):
     """A terminated worker comes back without a restart of the server."""
@@ -151,6 +151,7 @@ def test_statements_that_need_a_database_alone(fresh):
     _all_running(fresh)
 
 
+@pytest.mark.slow
 def test_few_worker_processes(make_server):
     """When max_worker_processes is too small, health() says so, and everything else works."""
     server = make_server(config={"max_worker_processes": "1"}, name="few")

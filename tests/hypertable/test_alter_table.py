@@ -57,6 +57,7 @@ def test_every_subcommand_is_classified(installation):
     assert [member for member in members if member not in classified and not INTERNAL.fullmatch(member)] == []
 
 
+@pytest.mark.slow(unless="both")
 @pytest.mark.parametrize("conversion", [HYPERTABLE, DISTRIBUTED, f"{DISTRIBUTED}; {HYPERTABLE}"], ids=["chunks", "shards", "both"])
 def test_present_and_future_parts(db, conversion):
     ok(db, f"{conversion}; SELECT create_reference_table('r'); ALTER TABLE m ADD FOREIGN KEY (id) REFERENCES r")
@@ -68,6 +69,7 @@ def test_present_and_future_parts(db, conversion):
         assert perform(db, f"ALTER TABLE m {action}").error[0] == "0A000"
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("conversion", [f"{HYPERTABLE}; {DISTRIBUTED}", f"{DISTRIBUTED}; {HYPERTABLE}"], ids=["chunks first", "shards first"])
 def test_conversions_keep_settings(db, conversion):
     ok(db, f"ALTER TABLE m SET (fillfactor = 50), ALTER note SET STATISTICS 7; {conversion}; INSERT INTO m VALUES (1, 10)")
@@ -82,6 +84,7 @@ def test_only_and_manual_chunks(db):
     assert of_parts(db, "(relreplident, relpersistence)") == ["(f,p)"] * 4
 
 
+@pytest.mark.slow
 def test_tablespace(make_server):
     with closing(make_server(config={"allow_in_place_tablespaces": "on"}).connect(options={"search_path": "public,orochi"})) as db:
         ok(db, "CREATE TABLESPACE spare LOCATION ''")
@@ -124,6 +127,7 @@ def test_event_triggers_see_one_statement(db):
         assert (outcome.error, outcome.notices) == (None, ["NOTICE:  ALTER TABLE"])
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("materialized_only", [False, True])
 def test_security_invoker_is_refused(db, materialized_only):
     ok(db, f"{HYPERTABLE}; {AGGREGATE.format(materialized_only)}; ALTER VIEW tens SET (security_invoker = off, security_barrier)")

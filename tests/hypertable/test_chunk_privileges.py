@@ -19,6 +19,7 @@ def db(server, database):
     session.close()
 
 
+@pytest.mark.slow(keep=2)
 @PARTITION
 @pytest.mark.parametrize("prefix", ["", "LOCK TABLE m;"], ids=["in a worker", "in the session"])
 def test_definitions_of_another_role(db, partition, prefix):

@@ -103,7 +103,9 @@ def runs(session):
 
 
 @pytest.mark.once
-def test_crash_rounds(make_server):
+@pytest.mark.slow(unless="short")
+@pytest.mark.parametrize("rounds", [1, ROUNDS], ids=["short", "long"])
+def test_crash_rounds(make_server, rounds):
     """Writers, compression, retention and a job, all of which are killed and go on."""
     server = make_server(config={"max_worker_processes": "16", "checkpoint_timeout": "30s", "orochi.mover_naptime_ms": "100",
                                  "orochi.mover_batch_rows": "64"}, name="crash")
@@ -115,7 +117,7 @@ def test_crash_rounds(make_server):
     ok(session, "CREATE PROCEDURE note(int, jsonb) LANGUAGE sql AS 'INSERT INTO runs VALUES (clock_timestamp()); SELECT pg_sleep(0.3)'")
     job, = ok(session, "SELECT orochi.add_job('note', INTERVAL '1 second')")[0]
     clock, writers = Clock(), []
-    for number in range(ROUNDS):
+    for number in range(rounds):
         ok(session, f"SELECT orochi.set_chunk_access_method('m', {('NULL', chr(39) + 'columnar' + chr(39))[number % 2]})")
         session.close()
         seed = f"{settings.SEED}/{number}"

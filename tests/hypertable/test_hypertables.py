@@ -36,6 +36,7 @@ def chunks(session, table="m"):
         ORDER BY length(range_start), range_start""")
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("kind, interval, value, expected", [
     ("timestamptz", "INTERVAL '1 day'", "'2024-02-29 13:00+00'", ("2024-02-29 00:00:00+00", "2024-03-01 00:00:00+00")),
     ("timestamptz", "INTERVAL '1 month'", "'2024-02-29 13:00+00'", ("2024-02-01 00:00:00+00", "2024-03-01 00:00:00+00")),
@@ -77,6 +78,7 @@ def test_intervals_may_change(db):
     assert chunks(db) == [("0", "10"), ("10", "20"), ("20", "30"), ("30", "100"), ("-100", "0")]
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("statement, code", [
     ("SELECT orochi.create_hypertable('plain', 'nothing')", "42703"),
     ("SELECT orochi.create_hypertable('plain', 'name')", "0A000"),
@@ -312,6 +314,7 @@ TRIGGERS = {
 }
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("trigger", TRIGGERS)
 def test_copy_like_a_plain_table(db, trigger):
     """Rows in any order, triggers, constraints and what they say: COPY into a hypertable, some of whose chunks are columnar, beside a plain table."""
@@ -390,6 +393,7 @@ def test_columnar_chunks(db):
     assert ok(db, "SELECT access_method FROM orochi.chunks WHERE range_start = '1000'") == [("heap",)]
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("kind, interval, values, limit, older, newer", [
     ("timestamptz", "INTERVAL '1 day'", ("2024-01-01 12:00+00", "2024-01-02 12:00+00", "2024-01-03 12:00+00"), "TIMESTAMPTZ '2024-01-02 23:00+00'", 1, 1),
     ("timestamp", "INTERVAL '1 day'", ("2024-01-01 12:00", "2024-01-02 12:00", "2024-01-03 12:00"), "DATE '2024-01-03'", 2, 1),
@@ -503,6 +507,7 @@ def test_conditions_that_depend_on_now(db):
     assert ok(db, joined.format("m", "m")) == ok(db, joined.format("plain", "plain"))
 
 
+@pytest.mark.slow
 def test_the_next_chunk_comes_by_itself(db):
     """Before the present chunk ends, of a table that has one."""
     ok(db, "CREATE TABLE m (time timestamptz NOT NULL); CREATE TABLE idle (time timestamptz NOT NULL)")
@@ -516,6 +521,7 @@ def test_the_next_chunk_comes_by_itself(db):
     assert chunks(db, "idle") == []
 
 
+@pytest.mark.slow
 def test_chunks_are_partitions(make_server):
     """A table becomes a chunk and stops being one, and chunks lie in the tablespace that the hypertable names."""
     server = make_server(config={"allow_in_place_tablespaces": "on"}, name="partitions")

@@ -55,6 +55,7 @@ def test_failures(db):
     wait_for(db, "SELECT failures, next_start > now() + INTERVAL '11 minutes' FROM orochi.jobs", [("0", "t")])
 
 
+@pytest.mark.slow
 def test_lost_processes(db):
     """What takes too long is ended, and a run whose process is gone has failed."""
     ok(db, "CREATE PROCEDURE nap(job int, config jsonb) LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(1000); END'")
@@ -93,6 +94,7 @@ def test_rights(db):
         perform(db, "RESET ROLE; RESET search_path; SELECT orochi.delete_job(job_id) FROM orochi.jobs; DROP SCHEMA trap CASCADE; DROP ROLE worker; DROP ROLE stranger; DROP ROLE nobody")
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("call, code", [
     ("add_job('nothing', INTERVAL '1 hour')", "42704"), ("add_job('note', INTERVAL '0')", "22023"), ("add_job('note', INTERVAL '1 month 1 day')", "22023"),
     ("add_job('note', INTERVAL '1 day', timezone => 'Atlantis')", "22023"), ("delete_job(1)", "42704"), ("alter_job(1)", "42704"),
@@ -147,6 +149,7 @@ def test_compression_policy(db):
     assert perform(db, "SELECT orochi.remove_compression_policy('m')").error[0] == "42704"
 
 
+@pytest.mark.slow
 def test_policies_with_numbers(db):
     """Where times are numbers a function says what the present is."""
     ok(db, "CREATE TABLE m (step int NOT NULL); CREATE FUNCTION present() RETURNS int LANGUAGE sql STABLE AS 'SELECT max(step) FROM m'")

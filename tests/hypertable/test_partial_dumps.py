@@ -44,7 +44,7 @@ def replace_with_dump(server, db, options):
     return server.run("pg_restore", "-d", dsn, path, check=False).stderr
 
 
-@pytest.mark.slow(unless="^(table|schema)$")
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("case", CASES)
 def test_restores(server, db, case):
     options, expected = CASES[case]

@@ -69,6 +69,7 @@ def test_concurrent_chunk_creation(server, database, db, order):
     assert ok(db, f"DROP SCHEMA origin; {COUNT}") == [("13",)]
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("repair", [
     "DROP SCHEMA target CASCADE",
     "ALTER TABLE m SET SCHEMA origin; DROP SCHEMA target",
@@ -99,6 +100,7 @@ def test_ordinary_partitions_stay_independent(db):
     assert not ok(db, "ALTER TABLE p SET SCHEMA target; DROP SCHEMA origin CASCADE; TABLE p")
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("conversion", [DISTRIBUTED, "SELECT create_distributed_table('m', NULL)", f"{DISTRIBUTED}; {HYPERTABLE}"])
 def test_shards_follow_on_every_node(cluster, node, conversion):
     """The second table's parts collide with those of the first."""
@@ -110,6 +112,7 @@ def test_shards_follow_on_every_node(cluster, node, conversion):
         assert cluster.query("SELECT count(*) FROM target.a NATURAL JOIN target.b", node=number) == ALL
 
 
+@pytest.mark.slow
 def test_stray_shards_survive(cluster, node):
     ok(node, f"{TABLE}; {DISTRIBUTED}; {HYPERTABLE}")
     for server in cluster.servers:
@@ -118,6 +121,7 @@ def test_stray_shards_survive(cluster, node):
     assert ok(node, f"DROP SCHEMA target CASCADE; {COUNT}") == ALL
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("conversion", [HYPERTABLE, f"{DISTRIBUTED}; {HYPERTABLE}"])
 def test_aggregates_follow(node, conversion):
     ok(node, f"{TABLE}; {conversion}; ALTER TABLE m SET SCHEMA target")

@@ -22,6 +22,7 @@ STATEMENTS = [
 ]
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("conversion", [HYPERTABLE, f"orochi.create_distributed_table('t', 'id', 3), {HYPERTABLE}"], ids=["local", "distributed"])
 def test_open_transaction(cluster, server, database, conversion):
     with mirror(cluster, server.connect(database)) as db, closing(cluster.connect(1)) as writer, closing(server.connect(database)) as plain_writer:

@@ -41,6 +41,7 @@ def small_stack(installation):
         cluster.destroy()
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("shape", SHAPES)
 def test_nested_statements(small_stack, shape):
     for depth in (10, 100, 200, 400, 800, 1600, 100_000):

@@ -42,6 +42,7 @@ def test_preflight_reports_everything_and_changes_nothing(own):
     assert "is this database" in own.fails("55000", CREATE, (own.server.dsn(own.database),))
 
 
+@pytest.mark.gate
 def test_failed_creation_leaves_no_slot(pair):
     pair.there(TABLE)
     pair.here(f"BEGIN; {CREATE}; ROLLBACK", (pair.dsn,))
@@ -93,6 +94,7 @@ def test_privileges_and_passwords(own):
     own.here("DROP TABLE t; DROP ROLE onlooker")
 
 
+@pytest.mark.gate
 def test_targets_are_protected(pair):
     pair.there(TABLE)
     session = pair.server.connect(pair.database)

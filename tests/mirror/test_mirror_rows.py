@@ -85,7 +85,6 @@ VALUES = {
 }
 
 
-@pytest.mark.slow
 def test_every_type_with_other_settings(pair):
     pair.source.query(f"DROP DATABASE {pair.database}")
     pair.source.query(f"CREATE DATABASE {pair.database} TEMPLATE template0 ENCODING LATIN1 LOCALE 'C'")

@@ -170,6 +170,7 @@ def test_privileges(db, alice):
     assert events(alice, columns) == [("audit_alice", "postgres", None), denied]
 
 
+@pytest.mark.slow
 def test_retention(own):
     own.query(f"{drop(1)}; CREATE ROLE noisy LOGIN")
     with closing(own.connect(user="noisy")) as noisy, closing(own.connect()) as session:
@@ -186,6 +187,7 @@ def test_retention(own):
     process.wait_until(lambda: not own.query("TABLE orochi_internal.audit_event"), 60, "they are deleted")
 
 
+@pytest.mark.slow
 def test_unwritable_spool(own):
     (own.data / "orochi_audit").touch()
     with closing(own.connect()) as session:

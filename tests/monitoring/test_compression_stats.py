@@ -17,6 +17,7 @@ def number(session, expression):
     return float(ok(session, f"SELECT {expression}")[0][0])
 
 
+@pytest.mark.slow
 def test_local_tables(server, database):
     with closing(server.connect(database, options=PATH)) as db:
         ok(db, f"""CREATE TABLE h USING heap AS {ROWS}; CREATE INDEX ON h (at); CREATE TABLE c USING columnar AS TABLE h;

@@ -100,6 +100,7 @@ def test_distributed_queries(request, installation, fixture):
                 servers[1].query(f"BEGIN; PREPARE TRANSACTION 'orochi_1_{57:032x}'")
 
 
+@pytest.mark.slow
 def test_chunks_of_a_shard_count_once(alone):
     alone.psql("""CREATE TABLE t (id int, at int NOT NULL); SELECT orochi.create_distributed_table('t', 'id', 2);
         SELECT orochi.create_hypertable('t', 'at', 10)""")

@@ -45,6 +45,7 @@ def test_aggregate_without_privileges(admin, owner):
         assert ok(admin, READ) and not findings(admin, AGGREGATE)
 
 
+@pytest.mark.slow
 def test_aggregate_whose_query_fails(admin, owner):
     ok(admin, "INSERT INTO h VALUES ('2020-01-02', 0)")
     failed = perform(admin, READ)
@@ -88,6 +89,7 @@ def test_distributed_aggregate(cluster):
         ok(session, "DROP TABLE ratios CASCADE")
 
 
+@pytest.mark.slow
 def test_invalid_indexes(admin):
     ok(admin, "CREATE TABLE h (at date NOT NULL); SELECT orochi.create_hypertable('h', 'at'); INSERT INTO h VALUES ('2020-01-01'), ('2020-01-01')")
     ok(admin, "CREATE TABLE t AS TABLE h")
@@ -135,6 +137,7 @@ def test_distributed_indexes_and_sequences(cluster):
         ok(first, "DROP TABLE worn")
 
 
+@pytest.mark.slow
 def test_sequences(admin, server, database):
     ok(admin, """CREATE DOMAIN small AS smallint; CREATE SEQUENCE wide START 32000; CREATE SEQUENCE digits START 1000;
         CREATE SEQUENCE down INCREMENT -1 START -32000;
@@ -155,6 +158,7 @@ def test_sequences(admin, server, database):
     assert not findings(admin, "sequence")
 
 
+@pytest.mark.slow
 def test_memory_and_http_settings(make_server):
     http = Endpoint()
     port = f"port {http.port}"

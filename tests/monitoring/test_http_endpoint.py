@@ -65,6 +65,7 @@ def test_requests(node):
     assert http.get("/ready", Padding="x" * 40_000).status in (431, 0)
 
 
+@pytest.mark.slow
 def test_idle_connections(node):
     with contextlib.ExitStack() as stack:
         idle = [stack.enter_context(node.http.connect()) for _ in range(80)]
@@ -138,6 +139,7 @@ def test_several_databases(node):
     node.query('DROP DATABASE "<b>&"')
 
 
+@pytest.mark.slow
 def test_slow_collections(node):
     http = node.http
     node.query("""ALTER FUNCTION orochi.health RENAME TO old_health; ALTER FUNCTION orochi.raft_node_status RENAME TO old_status;
@@ -170,6 +172,7 @@ def test_port_in_use_and_no_worker_slot(make_server):
     assert http.metrics().of("database_up") == [0] and http.get("/primary").status == 200
 
 
+@pytest.mark.slow
 def test_standby_promotion_and_shutdown(node, copies):
     node.query("CREATE TABLE t USING columnar AS SELECT generate_series(1, 30000) a")
     http = Endpoint()

@@ -207,6 +207,7 @@ def test_rotated_password(operator):
             store(found, password)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("node, rules", [("node 2", "host all orochi_node all reject\n"), ("node 1", "")])
 def test_pg_hba(operator, node, rules):
     server = operator.servers[node]
@@ -218,6 +219,7 @@ def test_pg_hba(operator, node, rules):
     operator.target(found, "reload").reload()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name, pattern", [("pg_hba.conf", "pg_hba.conf on node 2: Line"), ("postgresql.conf", "file on node 2")])
 def test_invalid_configuration(operator, name, pattern):
     original = (operator.second.data / name).read_text()
@@ -248,12 +250,14 @@ def test_max_connections(operator):
         assert "Close idle sessions" in operator.expect("connections", "max_connections on node 2").hint
 
 
+@pytest.mark.slow
 def test_low_disk_space(operator):
     run(operator.second, "ALTER SYSTEM SET orochi.disk_free_warn_mb = '2000TB'" + RELOAD)
     found = operator.expect("disk space", "data directory on node 2")
     run(operator.target(found, "lower orochi.disk_free_warn_mb"), "ALTER SYSTEM RESET orochi.disk_free_warn_mb" + RELOAD)
 
 
+@pytest.mark.slow
 def test_failing_archive_command(operator):
     switch = "; SELECT pg_create_restore_point('p'); SELECT pg_switch_wal()"
     run(operator.second, "ALTER SYSTEM SET archive_command = 'false hunter2'" + RELOAD)
@@ -384,6 +388,7 @@ def test_failed_move(operator):
     operator.follow(found)
 
 
+@pytest.mark.slow
 def test_frozen_node(operator):
     with frozen(operator.second):
         assert operator.target(operator.expect("node login", "^node 2.*frozen"), "kill -CONT") is operator.second

@@ -35,6 +35,7 @@ def compare_with_inserts(session, folder, setup):
         perform(session, "DROP TABLE loaded, inserted")
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("setup", [
     "SELECT", "ALTER TABLE loaded SET ACCESS METHOD columnar", "SELECT orochi.create_hypertable('loaded', 'day')",
     "SELECT orochi.create_distributed_table('loaded', 'id', 3)", "ALTER TABLE loaded ENABLE ROW LEVEL SECURITY",
@@ -43,6 +44,7 @@ def test_local_targets(db, folder, setup):
     compare_with_inserts(db, folder, setup)
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.once
 @pytest.mark.parametrize("setup", ["create_distributed_table('loaded', 'id', 3)", "create_reference_table('loaded')"], ids=["distributed", "reference"])
 def test_cluster_targets(cluster, folder, setup):
@@ -51,6 +53,7 @@ def test_cluster_targets(cluster, folder, setup):
     session.close()
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("kind", ["date", "timestamp", "timestamptz"])
 def test_iso_times(db, folder, kind):
     """The shortcut for ISO 8601 agrees with the input function, on valid and invalid values."""

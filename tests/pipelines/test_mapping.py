@@ -78,6 +78,7 @@ def test_epochs(db, folder):
     assert [action for action, _ in preview(db, folder, [{"day": 20250131}, {"at": 1230101}, {"times": [1735680101]}])] == ["insert", "reject", "stop"]
 
 
+@pytest.mark.slow
 def test_missing_epoch_blocks_one_file(db, folder):
     ok(db, "CREATE TABLE t (id int, at timestamptz)")
     write(folder / "a.json", json_lines({"id": 1}, {"id": 2, "at": 1735680101}, {"id": 3}))
@@ -89,6 +90,7 @@ def test_missing_epoch_blocks_one_file(db, folder):
     wait_for(db, "SELECT array_agg(id ORDER BY id), max(at) = to_timestamp(1735680101) FROM t", [("{1,2,3,4}", "t")])
 
 
+@pytest.mark.slow
 def test_kafka_metadata(db, broker):
     ok(db, "CREATE TABLE t (k text, raw bytea, part int, off bigint, at timestamptz)")
     broker.create_topic("metadata", 2)

@@ -74,6 +74,7 @@ def test_large_block_stops_only_its_file(db, folder):
     assert worker(db) == pid
 
 
+@pytest.mark.slow
 def test_failed_allocation_in_a_library(db, folder):
     write(folder / "a", HEADER + block(1))
     pipeline = pipe(db, "t", form="avro", path=str(folder))
@@ -83,6 +84,7 @@ def test_failed_allocation_in_a_library(db, folder):
     check_exit_and_recovery(db, pipeline)
 
 
+@pytest.mark.slow
 def test_failed_allocation_on_a_kafka_thread(db, broker):
     broker.create_topic("large")
     broker.produce("large", [id_lines(1)])
@@ -93,6 +95,7 @@ def test_failed_allocation_on_a_kafka_thread(db, broker):
     check_exit_and_recovery(db, pipeline)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", ["file", "kafka"])
 def test_failed_allocation_in_a_preview(server, database, db, folder, broker, source):
     """The session ends, and its transaction is rolled back. The Kafka client lacks the memory to start its threads."""
@@ -109,6 +112,7 @@ def test_failed_allocation_in_a_preview(server, database, db, folder, broker, so
     assert "FATAL:  out of memory" in server.log_text()
 
 
+@pytest.mark.slow
 def test_failed_allocation_in_a_distributed_transaction(installation, copies, folder, monkeypatch):
     monkeypatch.setenv("RUST_BACKTRACE", "0")
     cluster = Cluster(installation, size=2)

@@ -125,6 +125,7 @@ def test_replaced_files(db, folder):
     wait_for(db, "SELECT count(*) FROM t", [("7",)])
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("form", ["json", "csv"])
 def test_rotated_files(db, folder, form):
     """A file that gets another name goes on where it was, also while the pipeline rests. A new one with the same content is new."""
@@ -257,6 +258,7 @@ def test_kafka(db, broker):
     assert int(ok(db, processed)[0][0]) - before == count + 1000
 
 
+@pytest.mark.slow
 def test_lost_messages(db, broker):
     """A pipeline may begin with what is new, and messages that the broker has deleted unread are not passed over in silence."""
     ok(db, "CREATE TABLE t (id int)")
@@ -276,6 +278,7 @@ def test_lost_messages(db, broker):
     wait_for(db, "SELECT array_agg(id ORDER BY id) FROM t", [("{10,15,16,17,18,19}",)])
 
 
+@pytest.mark.slow
 def test_recreated_topic(db, broker):
     """Its offsets mean other messages, also when it has come as far as the old one."""
     ok(db, "CREATE TABLE t (id int)")
@@ -312,6 +315,7 @@ def test_standby(make_server, copies, folder):
     wait_for(session, "SELECT id FROM t ORDER BY id", [("1",), ("2",)])
 
 
+@pytest.mark.slow
 def test_broker_away(db):
     """A broker that is away is waited for, and the pipeline can be stopped meanwhile."""
     ok(db, "CREATE TABLE t (id int)")
@@ -420,6 +424,7 @@ def test_kills(make_server, broker):
     server.disasters()
 
 
+@pytest.mark.slow
 def test_ended_processes(server, database, db, folder):
     """A process that somebody ends is missed by the health check, and started again."""
     ok(db, "CREATE TABLE t (id int)")

@@ -49,6 +49,7 @@ def test_last_line_option(db, folder):
     wait_for_ids(db, "t", 1, 2)
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("is_running", [True, False])
 @pytest.mark.parametrize("pattern", ["log", "log*"])
 def test_rotation(db, folder, pattern, is_running):

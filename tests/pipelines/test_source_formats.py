@@ -80,6 +80,7 @@ def test_typed_files_load_exactly(db, database, folder, writer, form, columns):
     assert ok(db, "TABLE t ORDER BY id") == [row for row in expected for _ in range(count * (1 + (int(row[0]) > 27)))]
 
 
+@pytest.mark.slow
 def test_parquet_batches_and_limits(db, folder):
     copy_samples(folder, "long.parquet")
     copy_samples(folder, "deep.parquet")

@@ -42,6 +42,7 @@ def rewrite_mark(db, pipeline, pattern, replacement):
     ok(db, f"SELECT orochi.start_pipeline({pipeline})")
 
 
+@pytest.mark.slow
 def test_topic_recreated_while_running(db, broker):
     broker.create_topic("recreated")
     send(broker, "recreated", 1, 2)
@@ -109,6 +110,7 @@ def test_transaction_markers(db, broker):
     wait_for_ids(db, "marked", 1, 3)
 
 
+@pytest.mark.slow
 def test_broker_errors(db, mock):
     send(mock, "t", 1)
     send(mock, "t", 2, partition=1)
@@ -133,6 +135,7 @@ def test_compressed_topic(db, mock):
     check_memory(db, pipeline, len(message))
 
 
+@pytest.mark.slow
 def test_small_record_batches(db, mock):
     """A backlog that arrives slowly raises the fetch size, which replaces the client without losing or repeating messages."""
     mock.produce("t", id_lines(*range(10_000)).splitlines(), **{"batch.num.messages": 200})

@@ -10,6 +10,7 @@ from harness.session import ok
 pytestmark = [pytest.mark.skipif(not settings.COLUMNAR, reason="about Orochi's workers"), pytest.mark.once]
 
 
+@pytest.mark.slow
 def test_many_files(db, folder):
     """Ten times the files take at most 12 times the CPU time. The small run only excludes quadratic growth."""
     few, seconds = settings.size(250, 2000), []
@@ -46,6 +47,7 @@ def test_oversized_message(db, folder, layout):
     check_memory(db, pipeline, 0)
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("shape", ["array", "rows", "text"])
 def test_large_message(db, folder, shape):
     size = settings.size(200_000, 18 << 20)

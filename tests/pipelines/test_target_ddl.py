@@ -36,6 +36,7 @@ def test_renamed_column(db, folder):
     wait_for(db, "TABLE t ORDER BY id", [("1", "5"), ("2", "7")], 120)
 
 
+@pytest.mark.slow
 def test_pipeline_on_another_node(cluster, server, database, folder):
     with mirror(cluster, server.connect(database)) as both:
         first, second = both.nodes

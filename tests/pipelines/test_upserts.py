@@ -40,6 +40,7 @@ def compare_with_model(session, folder, setup):
         perform(session, "DROP TABLE keyed")
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("setup", [
     "SELECT", "ALTER TABLE keyed SET ACCESS METHOD columnar", "SELECT orochi.create_hypertable('keyed', 'day')", "CREATE UNIQUE INDEX ON keyed (a)",
 ], ids=["heap", "columnar", "hypertable", "second key"])
@@ -47,6 +48,7 @@ def test_local_changes(db, folder, setup):
     compare_with_model(db, folder, setup)
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.once
 @pytest.mark.parametrize("setup", ["create_distributed_table('keyed', 'id', 3)", "create_reference_table('keyed')"], ids=["distributed", "reference"])
 def test_cluster_changes(cluster, folder, setup):

@@ -61,6 +61,7 @@ def test_joins(session, join):
     assert near(session, f"SELECT * FROM {JOINS[join]}") < limit
 
 
+@pytest.mark.slow(keep=1)
 def test_scans_keep_their_estimates(session):
     """More rows are expected of the join, not of the table."""
     plan = json.loads(ok(session, "EXPLAIN (FORMAT JSON) SELECT * FROM " + JOINS["one year"])[0][0])[0]["Plan"]
@@ -74,7 +75,7 @@ def test_scans_keep_their_estimates(session):
     raise AssertionError(plan)
 
 
-@pytest.mark.slow(unless="^columnar$")
+@pytest.mark.slow
 def test_common_table_expressions(session):
     """The values of a column put out by UNION ALL and groups are known."""
     cte = """WITH yearly AS MATERIALIZED (
@@ -86,6 +87,7 @@ def test_common_table_expressions(session):
     assert near(session, f"{cte} SELECT * FROM yearly a JOIN yearly b USING (customer, kind, year)") < 12
 
 
+@pytest.mark.slow
 def test_subqueries_are_hashed_where_many_rows_ask(session):
     """EXISTS below OR runs once for many rows; of a few rows core chooses."""
     ok(session, "SET orochi.enable_joined_subqueries = off")
@@ -110,6 +112,7 @@ def test_heaps_alone(server, database):
     connection.close()
 
 
+@pytest.mark.slow
 def test_no_loops_through_all_pairs(session):
     """A join that has an equality does not compare each row with each, though few are expected."""
     ok(session, "SET enable_indexscan = off; SET enable_bitmapscan = off")

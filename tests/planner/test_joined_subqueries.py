@@ -30,7 +30,6 @@ def joined(session, sql):
     return "SubPlan" not in str(ok(session, f"EXPLAIN {sql}"))
 
 
-@pytest.mark.slow
 def test_planned(session):
     """Subqueries that give the same for all keys at once, wherever they stand."""
     for sql in (MANY, "SELECT id, (SELECT count(*) FROM v WHERE o.k = v.k AND v.z > 3) FROM o", "SELECT * FROM o WHERE (SELECT max(t) FROM v WHERE v.k = o.k AND v.z = o.z) LIKE 't%'",
@@ -40,7 +39,6 @@ def test_planned(session):
         assert joined(session, sql), sql
 
 
-@pytest.mark.slow
 def test_not_planned(session):
     """Subqueries that could give something else, or nothing but an error; those that are cheaper as they are; and all if the setting says so."""
     subquery = "SELECT * FROM o WHERE n < ({})"

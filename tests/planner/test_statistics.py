@@ -168,6 +168,7 @@ def test_changes(session):
     ok(session, "DROP TABLE t")
 
 
+@pytest.mark.slow
 def test_any_type(session):
     """Types without an order, or without equality, of any length, and values that are long."""
     ok(session, "CREATE TYPE mood AS ENUM ('sad', 'glad')")

@@ -68,7 +68,6 @@ def test_same_changes_as_a_heap(db, identity):
         assert decoded[0] == decoded[1], write
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("workers", [0, 2])
 def test_copy(db, workers):
     started = "SELECT sum(value) FROM orochi.metrics() WHERE name = 'copy_workers_started_total'"
@@ -78,7 +77,6 @@ def test_copy(db, workers):
     assert sorted(changes(db)) == sorted(f"INSERT: id[integer]:{i} body[text]:'b{i}'" for i in range(12000))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("publish", ["CREATE PUBLICATION p FOR TABLE parent", "CREATE PUBLICATION p FOR ALL TABLES",
                                      "ALTER PUBLICATION q ADD TABLES IN SCHEMA public", "ALTER TABLE parent SET SCHEMA sent"])
 def test_publishing_reaches_a_running_statement(server, database, db, publish):
@@ -97,7 +95,6 @@ def test_publishing_reaches_a_running_statement(server, database, db, publish):
     assert changes(db) == [f"INSERT: id[integer]:{i}" for i in range(301, 501)]
 
 
-@pytest.mark.slow
 def test_unpublished_tables_log_nothing(server, db):
     ok(db, "CREATE TABLE c (id int PRIMARY KEY) USING columnar; CREATE PUBLICATION p FOR TABLE c")
     for setup, expected in (("SELECT", 3), ("DROP PUBLICATION p", 0)):
@@ -107,7 +104,6 @@ def test_unpublished_tables_log_nothing(server, db):
         assert wal.stdout.count('prefix "orochi"') == expected
 
 
-@pytest.mark.slow
 def test_messages_of_users_stay_messages(db):
     ok(db, r"SELECT pg_logical_emit_message(true, 'orochi', '1\000Iaaaabbbb\000\000\000\000'::bytea)")
     (message,) = ok(db, "SELECT encode(data, 'escape') FROM pg_logical_slot_get_binary_changes('changes', NULL, NULL) WHERE data LIKE 'message%'")

@@ -56,6 +56,7 @@ def test_conversions_and_maintenance(source, make_server, method, tables, identi
         subscriber.verify(source, "t")
 
 
+@pytest.mark.gate
 def test_streamed_and_prepared_transactions(source, make_server):
     db = source.connect()
     ok(db, f"CREATE TABLE t {COLUMNS} USING columnar; CREATE PUBLICATION p FOR TABLE t")
@@ -70,6 +71,7 @@ def test_streamed_and_prepared_transactions(source, make_server):
     subscriber.verify(source, "t")
 
 
+@pytest.mark.gate
 def test_row_filter_and_column_list(source, make_server):
     source.query(f"CREATE TABLE t {COLUMNS} USING columnar; {FILL.format(1, 500)}; CREATE PUBLICATION p FOR TABLE t (id, at, v) WHERE (at < 2)")
     subscriber = Subscriber(make_server, "t").follow(source)

@@ -21,6 +21,7 @@ def cold(installation):
         yield tier
 
 
+@pytest.mark.slow
 def test_deleted_object(cold):
     """No query has to fail first. Restoring the object clears the finding, and so does dropping the table."""
     cold.create_words("lost")
@@ -41,6 +42,7 @@ def test_deleted_object(cold):
     assert not findings(cold.session, CHECK)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "value"), [("s3_prefix", "elsewhere"), pytest.param("s3_bucket", "elsewhere", marks=pytest.mark.slow),
                                              pytest.param("s3_bucket", "", marks=pytest.mark.slow)])
 def test_changed_location(cold, name, value):
@@ -55,6 +57,7 @@ def test_changed_location(cold, name, value):
     await_findings(cold.session, CHECK)
 
 
+@pytest.mark.slow
 def test_failed_read(cold):
     """A listing cannot show damaged contents."""
     cold.proxy.rewrite = lambda line, body: bytes([body[0] ^ 1]) + body[1:] if is_chunk_request(line) else body

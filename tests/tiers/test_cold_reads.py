@@ -53,6 +53,7 @@ def test_lookup_reads_one_vector_of_each_column(cold):
         assert counts == [COLUMNS + 2, cold.proxy.bytes_requested(), 0]
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("cache_mb", [128, 1, 0])
 def test_scan_reads_one_column(shared, cache_mb):
     shared.restart(object_cache_mb=cache_mb)
@@ -60,6 +61,7 @@ def test_scan_reads_one_column(shared, cache_mb):
     assert shared.proxy.bytes_requested() < 1.1 * 8 * ROWS and len(shared.proxy.chunk_requests()) < ROWS / 1024 / 2
 
 
+@pytest.mark.slow
 def test_index_range_takes_few_requests(cold):
     cold.sql("SET enable_seqscan = off; SET enable_sort = off")
     assert cold.value("SELECT bit_xor(c1) FROM (SELECT c1 FROM wide ORDER BY i DESC) s") == cold.expected
@@ -73,6 +75,7 @@ def test_limit_and_zone_maps_restrict_prefetching(cold):
     assert explained(cold, f"{COLUMN} WHERE i BETWEEN 2100 AND 5000")[1] < 4 * 9000
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("query", ["SELECT sum(length(word)) FROM daily", "SELECT word FROM daily",
                                    "SET enable_partitionwise_aggregate = on; SELECT at, max(word) FROM daily GROUP BY at"])
 def test_prefetch_across_chunks(cold, query):
@@ -92,6 +95,7 @@ def test_prefetch_across_chunks(cold, query):
     assert overlapped and all(overlapped) and chunks() == CHUNKS
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("workers", [0, 2])
 def test_explain_matches_the_requests(cold, workers):
     cold.sql(f"SET max_parallel_workers_per_gather = {workers}; SET parallel_setup_cost = 0; SET min_parallel_table_scan_size = 0")
@@ -110,6 +114,7 @@ def test_costs_include_latency(cold):
     assert scan > 200 and lookup > 200 and count == 0
 
 
+@pytest.mark.slow
 def test_analyze_samples_vectors(cold):
     """Local rows keep their share of the sample."""
     cold.sql(f"BEGIN; INSERT INTO wide (i) SELECT 0 FROM generate_series(1, {ROWS // 10}); SET default_statistics_target = 30; ANALYZE wide")
@@ -145,6 +150,7 @@ def tiers(cold, table):
     return cold.value(f"SELECT string_agg(tier, ' ' ORDER BY chunk::text) FROM orochi.tier_status('{table}')")
 
 
+@pytest.mark.slow
 def test_compression_leaves_cold_stripes(cold):
     cold.create_chunks("late", 3, "hot")
     cold.sql("SELECT orochi.move_chunk_to_tier('late_20200101', 'cold'), orochi.move_chunk_to_tier('late_20200102', 'frozen')")
@@ -158,6 +164,7 @@ def test_compression_leaves_cold_stripes(cold):
     assert cold.value("SET orochi.read_frozen = on; SELECT sum(id) FROM late") == str(1500**2 - 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tier", ["hot", "warm"])
 def test_policy_by_last_access(cold, tier):
     """Of four old chunks, one is scanned, one is read by index and one is written."""

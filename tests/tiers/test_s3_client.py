@@ -71,12 +71,14 @@ def test_damage_is_not_cached(shared):
     assert shared.value(shared.intact) == "t"
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize(("method", "step"), [("PUT", "write"), ("GET", "read"), ("DELETE", "delete")])
 def test_health_proves_each_operation(cold, method, step):
     cold.proxy.intercept = lambda line: (403, "AccessDenied") if line.startswith(f"{method} /{BUCKET}/orochi/health/") else None
     cold.await_health("fail", f"Could not {step}")
 
 
+@pytest.mark.slow
 def test_read_only_keys_suffice_for_pipelines(cold):
     cold.proxy.intercept = lambda line: (403, "AccessDenied") if line.startswith("PUT ") else None
     cold.await_health("fail", "Could not write")
@@ -86,6 +88,7 @@ def test_read_only_keys_suffice_for_pipelines(cold):
     cold.server.query("DROP DATABASE ingest WITH (FORCE)")
 
 
+@pytest.mark.slow
 def test_prefix_and_upload_options(shared):
     shared.restart(s3_prefix="team/a", s3_storage_class="REDUCED_REDUNDANCY", s3_kms_key_id="tests", object_keep_minutes=0, object_cleanup_interval=200)
     assert shared.value(shared.create_words("prefixed")) == "t"
@@ -101,6 +104,7 @@ def test_prefix_and_upload_options(shared):
         assert shared.sqlstate(f"ALTER SYSTEM SET orochi.s3_{name} = '{value}'") == "22023"
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("checksum", ["crc32", "crc32c", "sha256", "none"])
 def test_upload_checksums(shared, checksum):
     shared.restart(s3_checksum=checksum)
@@ -117,6 +121,7 @@ int getaddrinfo(const char *host, const char *port, const struct addrinfo *hints
 }"""
 
 
+@pytest.mark.slow
 def test_virtual_host_addressing(shared, monkeypatch):
     """The server resolves every name to loopback, without DNS."""
     with tempfile.TemporaryDirectory() as directory, monkeypatch.context() as patch:
@@ -133,6 +138,7 @@ def test_virtual_host_addressing(shared, monkeypatch):
         assert request.headers["host"] == f"{BUCKET}.{host}" and request.line.startswith("GET /orochi/chunks/")
 
 
+@pytest.mark.slow
 def test_ca_file(shared):
     root = shared.server.root
     process.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", "key.pem", "-out", "ca.pem",

@@ -99,6 +99,7 @@ def token_in_use(cold):
     return cold.proxy.chunk_requests()[-1].headers.get("x-amz-security-token")
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize(("provider", "options", "calls"), [
     ("keys", {}, []),
     ("keys", {"role_arn": ROLE, "external_id": "outside"}, ["AssumeRole"]),
@@ -132,6 +133,7 @@ def test_session_token(cold):
     assert cold.value("SHOW orochi.s3_session_token") == "********" and token not in cold.server.log_text()
 
 
+@pytest.mark.slow
 def test_refresh(cold):
     """Keys are replaced when they are about to expire or are rejected, and outlive a failure of the provider."""
     mock = cold.mock

@@ -172,6 +172,7 @@ def test_parallel_workers(tiers):
     assert ok(tiers, query.format("cold")) == ok(tiers, query.format("warm"))
 
 
+@pytest.mark.slow
 def test_hot_and_frozen(tiers):
     """A frozen chunk is read when somebody asks for it; to the heap and back it keeps its rows."""
     move(tiers, "frozen")
@@ -336,6 +337,7 @@ def test_store_away(tiers, shared, store):
         compare(tiers, "store back")
 
 
+@pytest.mark.slow
 def test_killed_worker(tiers):
     """The worker that talks to the store is in workers(), and there is another one soon after it has ended."""
     compare(tiers, "before")
@@ -346,6 +348,7 @@ def test_killed_worker(tiers):
     process.wait_until(lambda: ok(tiers, find) not in ([], [(str(pid),)]), 10, "another worker is there", 0.1)
 
 
+@pytest.mark.slow
 def test_wrong_settings(make_server, store):
     """Values that cannot be right are refused, others are named by health() and by who needs them. The secret is nowhere to be seen."""
     server = make_server(config={**store.settings(), "log_min_messages": "debug1"}, name="wrong")
@@ -369,6 +372,7 @@ def test_wrong_settings(make_server, store):
     session.close()
 
 
+@pytest.mark.slow
 def test_encryption(tiers, shared, store):
     """New objects are encrypted as the setting says."""
     before = set(store.stored())

@@ -39,6 +39,7 @@ def scanned(db, query):
     return len({node["Relation Name"] for node in vectorized.nodes(db, query) if "Relation Name" in node} - {"hyper"})
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("kind", CASES)
 def test_same_rows(db, kind):
     value, interval, buckets, bounds = CASES[kind]

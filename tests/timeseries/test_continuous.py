@@ -88,6 +88,7 @@ def test_conditions_on_stale_buckets(db):
     assert ok(db, "SELECT * FROM fragile WHERE device = '1'") and ok(db, f"SELECT * FROM fragile WHERE b > {START}")
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("kind, chunk, value, bucket", [
     ("smallint", "500", "i * 3 - 400", "10::int2, at"),
     ("int", "500", "i * 3 - 400", "7, at, 3"),

@@ -26,6 +26,7 @@ def wait_for(session, query):
     process.wait_until(lambda: ok(session, query), 120, query, 0.05)
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("distribute", ["", DISTRIBUTE], ids=["local", "distributed"])
 def test_revoke_reaches_the_parts(cluster, server, database, distribute):
     readable = f"""SELECT relname FROM pg_class WHERE relnamespace = 'mirror'::regnamespace AND relname ~ 'hourly' AND relkind IN ('r', 'p', 'v')
@@ -45,6 +46,7 @@ def test_revoke_reaches_the_parts(cluster, server, database, distribute):
         ok(first, "DROP TABLE m CASCADE")
 
 
+@pytest.mark.slow
 def test_trigger_commands_on_a_chunk(db):
     create_all(db)
     (chunk,), = ok(db, "SELECT show_chunks('m') LIMIT 1")
@@ -53,6 +55,7 @@ def test_trigger_commands_on_a_chunk(db):
         check_write(db, f"ALTER TABLE {chunk} {command}; SET LOCAL session_replication_role = {role}; INSERT INTO m VALUES ({START}, 1, 7)")
 
 
+@pytest.mark.slow
 def test_replicated_truncate_of_chunks(make_server):
     server = make_server(config={"wal_level": "logical", "max_worker_processes": 24})
     for name in ("source", "target"):
@@ -69,6 +72,7 @@ def test_replicated_truncate_of_chunks(make_server):
             check(target, table)
 
 
+@pytest.mark.slow
 def test_policies_wait_for_a_restore(server, database, db):
     ok(db, "BEGIN; SELECT add_retention_policy('m', interval '1 day')")
     dumped, = ok(db, "SELECT orochi_internal.jobs_to_dump()")
@@ -81,6 +85,7 @@ def test_policies_wait_for_a_restore(server, database, db):
     assert not ok(db, "TABLE m")
 
 
+@pytest.mark.slow
 def test_retention_between_the_sections_of_a_restore(make_server):
     server = make_server()
     server.create_database("source")

@@ -83,6 +83,7 @@ def test_attaching_rows_to_sealed_buckets(local):
     ok(local, f"DELETE FROM late; {attach}")
 
 
+@pytest.mark.slow
 def test_empty_chunks_are_not_sealed(db):
     create_all(db)
     before = contents(db)
@@ -136,7 +137,7 @@ def test_import_waits_for_writers(server, database, local):
         assert perform_within(local, 500, "SELECT import_continuous_aggregate('hourly', NULL, NULL, 'saved')").error[0] == "57014"
 
 
-@pytest.mark.slow(unless="^local-copy$")
+@pytest.mark.slow
 @pytest.mark.parametrize("dump, restore", [([], []), (["--rows-per-insert=50"], ["-1"]), ([], ["-j2"])], ids=["copy", "insert", "parallel"])
 def test_data_only_restore(server, db, dump, restore):
     create_all(db)
@@ -168,6 +169,7 @@ def test_long_grouping_values(db):
     assert ok(db, "SELECT count(*) FROM pg_indexes WHERE tablename = '_a_data' AND indexdef ~ 'url|name'") == [("1",)]
 
 
+@pytest.mark.slow
 def test_kept_chunks_are_reported(local):
     create(local, "yearly", "SELECT time_bucket('1 year', at), count(*) FROM m GROUP BY 1")
     assert not ok(local, RETENTION)
@@ -181,6 +183,7 @@ def test_policies_ignore_the_default_isolation_level(database, local):
     assert ok(local, "SELECT sum(n), (SELECT count(*) FROM m) FROM hourly") == [("500", "0")], ok(local, "TABLE job_runs")
 
 
+@pytest.mark.slow
 def test_reads_wait_for_rewritten_chunks(server, database, local):
     create_all(local)
     (chunk,), = ok(local, "UPDATE m SET v = v + 1; SELECT show_chunks('m') LIMIT 1")

@@ -14,6 +14,7 @@ def connection(server, database):
     session.close()
 
 
+@pytest.mark.slow(keep=4)
 @pytest.mark.parametrize("call, expected", [
     ("INTERVAL '5 minutes', TIMESTAMPTZ '2024-03-31 03:07:09+02'", "2024-03-31 03:05:00+02"),
     ("INTERVAL '1 week', TIMESTAMP '2024-02-29 13:00'", "2024-02-26 00:00:00"),
@@ -35,6 +36,7 @@ def test_time_bucket(db, call, expected):
     assert ok(db, f"SELECT time_bucket({call})") == [(expected,)]
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("call, code", [
     ("INTERVAL '1 month 1 day', now()", "22023"), ("INTERVAL '-1 month', now()", "22023"), ("INTERVAL '0', now()", "22008"), ("0, 5", "22023"),
     ("10::smallint, (-32768)::smallint", "22023"),

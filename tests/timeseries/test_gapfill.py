@@ -68,6 +68,7 @@ def test_kinds_of_tables(db):
     check_table(db, "plain")
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("is_hypertable", [False, True])
 def test_distributed_tables(cluster, is_hypertable):
     db = cluster.connect(1, options=OPTIONS)

@@ -205,6 +205,7 @@ def check_continuous_aggregates(session):
     check(session, f"SELECT series, {ROLLUPS} FROM daily GROUP BY 1")
 
 
+@pytest.mark.slow
 def test_continuous_aggregates_and_dump(server, database, db):
     ok(db, "CREATE EXTENSION timescaledb_toolkit; SELECT create_hypertable('samples', 'at', interval '7 days', migrate_data => true)")
     check_continuous_aggregates(db)

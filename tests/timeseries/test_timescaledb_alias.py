@@ -86,6 +86,7 @@ def test_table_options(db):
     assert ok(db, f"SELECT hypertable_name, owner, compression_enabled FROM {INFO}.hypertables") == [("m", "app", "f")]
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("path", ["public", "public, orochi", "orochi, public"])
 def test_calls_are_unambiguous(db, path):
     ok(db, f"""BEGIN; SET search_path = app, {path}; CREATE FUNCTION tick() RETURNS int STABLE RETURN 1;

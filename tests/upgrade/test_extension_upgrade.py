@@ -27,6 +27,7 @@ def old_script(installation, request):
     script.unlink()
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("old_script", RELEASED, indirect=True)
 def test_catalog(server, database, old_script):
     """After the update the extension's objects are those of a new database."""
@@ -44,6 +45,7 @@ def test_catalog(server, database, old_script):
         server.query("DROP DATABASE old WITH (FORCE)")
 
 
+@pytest.mark.slow(unless="0.4.0")
 @pytest.mark.parametrize("old_script", WITH_CLUSTERS, indirect=True)
 def test_update_records_node_identity(make_server, old_script):
     """A cluster works before the update, and pg_upgrade may follow it at once."""
@@ -59,6 +61,7 @@ def test_update_records_node_identity(make_server, old_script):
     assert nodes[1].query("SELECT node, action, result FROM orochi.audit_log") == [("1", "add_node", "succeeded")]
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("old_script", WITH_CLUSTERS, indirect=True)
 def test_update_without_preloading(make_server, old_script):
     server = make_server(preload="")
@@ -81,6 +84,7 @@ BUILT = {
 }
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("old_script", RELEASED, indirect=True)
 def test_what_users_have_built(server, old_script):
     """Views, functions and rights on what an earlier version had are there after the update, work, and can be dumped."""

@@ -44,6 +44,8 @@ def check(db, query, distance):
         assert [row[0] for row in found] == [row[0] for row in exact] and set(found) == set(exact), query
 
 
+@pytest.mark.gate
+@pytest.mark.slow(keep=2)
 @KINDS
 @pytest.mark.parametrize("table", TABLES)
 def test_distance_limits(db, kind, table):

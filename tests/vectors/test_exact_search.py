@@ -36,6 +36,7 @@ def compare(db, sql):
     return sum(map(int, re.findall(r"Distance Bound: (\d+)", str(ok(db, f"EXPLAIN ANALYZE {sql}")))))
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("kind", ["vector", "halfvec"])
 def test_most_rows_are_skipped(db, kind):
     create(db, kind)
@@ -43,6 +44,7 @@ def test_most_rows_are_skipped(db, kind):
         assert compare(db, f"SELECT id, v, v {operator} '{QUERY}' FROM items ORDER BY 3, id DESC LIMIT 9 OFFSET 2") > ROWS / 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("element", ["x * 10 ^ (i % 69 - 30)", "1000 + x / 100", "round(x)", "i % 5"])
 def test_extreme_and_compressible_values(db, element):
     create(db, element=element)
@@ -82,6 +84,7 @@ def test_changes_after_codes_were_cached(db):
     compare(db, sql)
 
 
+@pytest.mark.slow
 def test_different_dimensions_are_an_error(db):
     create(db)
     ok(db, "INSERT INTO items SELECT -id, v || v FROM plain")

@@ -27,6 +27,7 @@ def create(db, value, rows):
     ok(db, f"CREATE TABLE items WITH (autovacuum_enabled = off) AS SELECT id, {value} AS v FROM generate_series(1, {rows}) id")
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("name", ["vector", "halfvec", "sparsevec", "bit"])
 def test_operator_classes(db, name):
     """Expression indexes over enough dimensions to be quantized; half of the rows arrive after the build."""
@@ -45,6 +46,7 @@ def test_operator_classes(db, name):
         assert mean_recall(db, OPERATORS[metric], key) == 1, metric
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("metric", list(OPERATORS)[:4])
 def test_sparse_vectors_longer_than_their_codes(db, metric):
     value = """(SELECT '{{' || string_agg(d * 100000 || ':' || hashint4(id * 5000 + d) / 2e9, ',') || '}}/1000000000'
@@ -55,6 +57,7 @@ def test_sparse_vectors_longer_than_their_codes(db, metric):
     assert mean_recall(db, OPERATORS[metric], queries=3) == 1
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("change", ["+ array_fill(10000, '{40}')::vector", "* array_fill(1e-15, '{40}')::vector", "* array_fill(1e17, '{40}')::vector"])
 def test_offset_and_scale_do_not_affect_recall(db, change):
     create(db, f"({vector('id', 40)} {change})::vector(40)", 200)
@@ -93,6 +96,7 @@ def test_parallel_build_beyond_maintenance_work_mem(db, option):
     assert mean_recall(db) >= 0.9
 
 
+@pytest.mark.slow
 def test_build_reports_progress_and_can_be_cancelled(server, database, db):
     create(db, vector("id", 16), 20_000)
     progress = f"SELECT phase, tuples_total FROM pg_stat_progress_create_index WHERE pid = {db.get_backend_pid()} AND tuples_done > 0"

@@ -83,6 +83,7 @@ def check(server):
     session.close()
 
 
+@pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("kind, options", [("hnsw", "m = 12, ef_construction = 40"), ("ivfflat", "lists = 10")], ids=["hnsw", "ivfflat"])
 def test_kill_during_writes_and_vacuum(make_server, copies, kind, options):
     server = make_server(config={"autovacuum": "off", "wal_keep_size": "1GB"}, name="vectors")

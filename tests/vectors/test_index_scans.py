@@ -42,6 +42,7 @@ def test_results_are_sorted_and_complete(db, kind):
     assert 0 < len(ok(db, f"SELECT id FROM items ORDER BY {DISTANCE}")) < ROWS / 2
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("method", ["heap", "columnar"])
 def test_include_filters(db, kind, method):
     ok(db, "CREATE TYPE mood AS ENUM ('sad', 'glad')")
@@ -55,6 +56,7 @@ def test_include_filters(db, kind, method):
         LATERAL (SELECT tag FROM items WHERE tag = t ORDER BY {DISTANCE} LIMIT 3) s""") == [("15",)]
 
 
+@pytest.mark.slow(keep=1)
 def test_include_saves_table_fetches(db, kind):
     create(db, kind, include="INCLUDE (tag)")
     ok(db, f"{FORCE_INDEX}; BEGIN")
@@ -107,12 +109,14 @@ def test_plan_choice(db, kind):
     assert "by_tag" in plan(db, query.format("tag = 7", "LIMIT 10"))
 
 
+@pytest.mark.slow(keep=1)
 def test_toasted_vectors_use_the_index(db, kind):
     create(db, kind, rows=300, dimensions=600)
     ok(db, "SET ivfflat.probes = 5")
     assert "using near" in plan(db, f"SELECT id FROM items ORDER BY v <-> '{[0] * 600}' LIMIT 5")
 
 
+@pytest.mark.slow(keep=1)
 def test_partitions_and_joins_stop_early(db, kind):
     ok(db, f"""CREATE TABLE items (id int, v vector(6)) PARTITION BY RANGE (id); CREATE TABLE empty PARTITION OF items FOR VALUES FROM (-9) TO (0);
         CREATE TABLE low PARTITION OF items FOR VALUES FROM (0) TO (700); CREATE TABLE high PARTITION OF items DEFAULT;

@@ -46,6 +46,7 @@ def pages(db):
     return int(ok(db, "SELECT pg_relation_size('items_v') / 8192")[0][0])
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("kind", ["vector", "halfvec"])
 @pytest.mark.parametrize("metric", OPERATORS)
 def test_reranking_is_exact(db, kind, metric):
@@ -61,6 +62,7 @@ def test_reranking_is_exact(db, kind, metric):
     assert_exact(db, OPERATORS[metric], limit=2 * ROWS, queries=1)
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("element", ["1000 + x / 100", "x * 10 ^ (i % 30 - 15)", "1 + i % 2"])
 @pytest.mark.parametrize("metric", OPERATORS)
 def test_data_that_quantizes_badly(db, element, metric):
@@ -118,6 +120,7 @@ def test_max_probes(db):
     assert counts[0] < counts[1] < counts[2] == 200
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method, concurrently", [("heap", ""), ("heap", "CONCURRENTLY"), ("columnar", "")])
 def test_parallel_build_with_little_memory(db, method, concurrently):
     """Each process flushes its buffer several times, and pages are full nevertheless."""

@@ -136,7 +136,7 @@ def test_pgvector_comes_later(host, db):
         assert ok(db, "SELECT (ROW(1)::vector).a") == [("1",)]
 
 
-@pytest.mark.slow(unless="^public$")
+@pytest.mark.slow
 @pytest.mark.parametrize("schema", ["public", "extensions"])
 def test_pgvector_was_first(host, db, schema):
     """Orochi's types stay in its own schema, until the alias replaces pgvector."""
@@ -150,6 +150,7 @@ def test_pgvector_was_first(host, db, schema):
         assert not differences(describe_extension(db), describe_extension(fresh))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("other", ["CREATE EXTENSION vector", "CREATE FUNCTION hamming_distance(bit, bit) RETURNS int RETURN -1"])
 def test_update_when_new_names_are_taken(host, db, other):
     script = host.installation.sharedir / "extension/orochi--0.2.0-dev.sql"

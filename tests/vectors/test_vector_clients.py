@@ -52,6 +52,7 @@ def test_psycopg2(server, database):
     assert first[0].to_list() == [1.5, 2] and 0 < first[1] < 0.1 and last == (None, None)
 
 
+@pytest.mark.slow
 def test_sqlalchemy(server, database):
     from pgvector.sqlalchemy import HALFVEC, VECTOR
     from sqlalchemy import Index, Integer, create_engine, func, select

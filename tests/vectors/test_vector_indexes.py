@@ -70,6 +70,7 @@ def connection(server, database):
     session.close()
 
 
+@pytest.mark.slow(keep=2)
 @CLASSES
 def test_built_and_written(db, kind, name, distance):
     """Half of the rows are there when the index is made; the others come, change and go later."""
@@ -85,6 +86,7 @@ def test_built_and_written(db, kind, name, distance):
     assert recall(db, DISTANCES[distance], name, queries=50) >= 0.9
 
 
+@pytest.mark.slow(keep=2)
 @METHOD
 @pytest.mark.parametrize("method", ["heap", "columnar"])
 def test_churn(db, kind, method):
@@ -128,6 +130,7 @@ def test_conditions(db, kind):
         assert len(ok(db, nearest)) < 12
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("dimensions", [1, 1024, 3000, 16000])
 def test_dimensions(db, dimensions):
     fill(db, dimensions=dimensions, rows=60)
@@ -157,6 +160,7 @@ def test_null_and_odd_values(db):
     assert perform(db, "SET hnsw.ef_search = 'many'").error[0] == "22023"
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("sql, state", [
     ("CREATE INDEX ON items USING hnsw (v)", "42704"), ("CREATE INDEX ON items USING hnsw (loose vector_l2_ops)", "22023"),
     ("CREATE INDEX ON items USING hnsw (v vector_l2_ops) WITH (m = 1)", "22023"),
@@ -168,6 +172,7 @@ def test_refused(db, sql, state):
     assert perform(db, sql).error[0] == state
 
 
+@pytest.mark.slow
 @METHOD
 def test_clusters(db, kind):
     """Vectors that lie in clusters of many sizes, as embeddings do, are found at usual settings."""
@@ -321,6 +326,7 @@ def test_crash_and_replica(make_server, copies, kind):
         session.close()
 
 
+@pytest.mark.slow
 @METHOD
 def test_crash_with_minimal_wal(make_server, kind):
     """Rows that come after the index in its own transaction get no WAL, so replay must not bring back the index as it was built."""

@@ -36,6 +36,7 @@ def test_measures_the_named_index(db):
     assert ok(db, "SHOW enable_sort") == [("on",)]
 
 
+@pytest.mark.slow
 def test_index_definitions(db):
     ok(db, """INSERT INTO t VALUES (0, NULL), (0, array_fill(0, '{16}'));
         CREATE TABLE c USING columnar AS TABLE t; CREATE TABLE empty (LIKE t);

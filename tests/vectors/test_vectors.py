@@ -55,6 +55,7 @@ def test_distances(db, name):
         assert found == pytest.approx(expected, rel=1e-4, abs=1e-4, nan_ok=True)
 
 
+@pytest.mark.slow(keep=2)
 @TYPES
 @pytest.mark.parametrize("method", ["heap", "columnar"])
 def test_nearest_rows(db, name, method):
@@ -92,6 +93,7 @@ def test_binary_form(db, name, tmp_path):
     assert ok(db, "TABLE got") == ok(db, "TABLE sent")
 
 
+@pytest.mark.slow(keep=3)
 @TYPES
 @pytest.mark.parametrize("expression, state", [
     ("''", "22P02"), ("'[1,a]'", "22P02"), ("'[1'", "22P02"), ("'[]'", "22000"), ("'[NaN]'", "22000"), ("'[inf]'", "22000"), ("'[1e99]'", "22003"),
