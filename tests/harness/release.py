@@ -1,6 +1,6 @@
 """Saves and restores a cluster and its bucket as a released version wrote them.
 
-With that version installed, `python3 -m harness.release VERSION` in tests/ runs files/cluster-VERSION.sql and writes files/cluster-VERSION.tar.xz.
+With that version installed, `python3 -m harness.release VERSION` in tests/ runs the SCRIPTS and writes files/cluster-VERSION.tar.xz.
 """
 
 import contextlib
@@ -17,6 +17,10 @@ from .objects import BUCKET, ObjectServer
 from .server import Server
 
 FILES = Path(__file__).parents[1] / "files"
+#: Each release adds samples of its new formats.
+SCRIPTS = ("cluster-0.3.0.sql", "cluster-0.4.0.sql")
+#: A database on node 2 without the extension. Node 1 mirrors its table `mirrored`.
+MIRROR_SOURCE = "source"
 #: The first is distributed; the second exists on node 1 only.
 DATABASES = ("postgres", "single")
 #: The Raft log stores the addresses. These are outside the blocks of ports.py.
@@ -58,22 +62,37 @@ def await_standby(server):
     process.wait_until(lambda: server.query("SELECT FROM orochi.replication_status() WHERE failover_safe"), 90, "node 1 can fail over", 0.1)
 
 
+def await_mirror(server):
+    server.query("CALL orochi.wait_for_mirror('m', '60 s')")
+
+
+def _create_mirror(target, source):
+    source.psql("CREATE TABLE mirrored (id int PRIMARY KEY, word text); INSERT INTO mirrored SELECT g, g FROM generate_series(1, 100) g", MIRROR_SOURCE)
+    target.query("SELECT orochi.create_mirror('m', %s, allow_unlimited_wal => true)", (source.dsn(MIRROR_SOURCE),))
+    await_mirror(target)
+    source.psql("DELETE FROM mirrored WHERE id > 90", MIRROR_SOURCE)
+    await_mirror(target)
+
+
 def save(version):
     with _cluster_and_store(scratch.installation()) as (cluster, store), tarfile.open(FILES / f"cluster-{version}.tar.xz", "w:xz", preset=9) as archive:
         first = cluster.start().servers[0]
         assert first.scalar("SELECT orochi.version()") == version
         first.create_database(DATABASES[1])
+        cluster.servers[1].create_database(MIRROR_SOURCE, extension=False)
         store.put("in/1.json", '{"id": 1}\n')
         for database in DATABASES:
-            first.psql((FILES / f"cluster-{version}.sql").read_text(), database)
+            for script in SCRIPTS:
+                first.psql((FILES / script).read_text(), database)
             process.wait_until(lambda database=database: first.query("TABLE ingested", database=database), 60, "the pipeline loads its message")
         process.wait_until(lambda: sum("/holders/" in key for key in store.stored()) == len(DATABASES), 180, "the holder lists are written", 1)
-        # Discarding the WAL keeps the archive small, and is only possible before there is a standby.
+        # Discarding the WAL keeps the archive small, and is only possible before there is a standby or a replication slot.
         for server in cluster.servers:
             server.stop()
             server.run("pg_resetwal", server.data)
             server.start()
         await_quorum(cluster)
+        _create_mirror(*cluster.servers)
         standby, witness = _append_replicas(cluster)
         witness.init().start().query("CREATE EXTENSION orochi")
         first.query("SELECT orochi.add_witness('127.0.0.1', %s)", (witness.port,))

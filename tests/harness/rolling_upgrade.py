@@ -18,6 +18,8 @@ from .machines import Machines
 from .server import Installation
 from .session import connect
 
+#: Those that scripts/build-previous knows, newest first.
+RELEASES = ("0.4.0", "0.3.0")
 TIMEOUT = 180
 TABLES = ("orders", "facts", "readings", "kinds")
 #: Each write stores a row for each key, and so reaches all nodes.
@@ -29,15 +31,17 @@ _SCHEMA = """
     CREATE TABLE kinds (LIKE orders INCLUDING ALL);
     SELECT orochi.create_distributed_table(name, 'key', 3) FROM unnest('{orders,facts,readings}'::regclass[]) name;
     SELECT orochi.create_hypertable('readings', 'at', interval '1 day');
+    CREATE TABLE pairs AS SELECT generate_series(1, 12) AS key, 0 AS changes;
+    SELECT orochi.create_distributed_table('pairs', 'key', 3);
     SELECT orochi.create_reference_table('kinds')"""
 #: Lost connections, unknown outcomes, serialization failures and shutdowns.
 _RETRYABLE = ("08", "40001", "57P")
 
 
-def previous_release(installation):
-    """A copy of the installation with the previous release, which is built unless it is cached."""
+def previous_release(installation, release):
+    """A copy of the installation with an earlier release, which is built unless it is cached."""
     script = Path(__file__).resolve().parents[2] / "scripts/build-previous"
-    return Installation(subprocess.check_output([script], env={**os.environ, "PG_CONFIG": str(installation.pg_config)}, text=True).strip())
+    return Installation(subprocess.check_output([script, release], env={**os.environ, "PG_CONFIG": str(installation.pg_config)}, text=True).strip())
 
 
 class _Writer(threading.Thread):
@@ -93,6 +97,8 @@ class _Upgrade:
         self.await_writes()
         self.pauses[name] = max(end - begin for writer, start in starts.items() for begin, end in itertools.pairwise(writer.commit_times[start:]))
         print(f"{self.pauses[name]:5.2f} s  {name}", flush=True)
+        for primary in self.machines.primaries:
+            process.wait_until(lambda primary=primary: _write_with_subquery(primary), TIMEOUT, "a statement with several parts succeeds")
 
     def follow_guide(self):
         primaries = list(self.machines.primaries)
@@ -136,6 +142,17 @@ class _OldMachines(Machines):
         return standby
 
 
+def _write_with_subquery(server):
+    """From cluster version 3 on it sends a statement snapshot, which older nodes would refuse."""
+    try:
+        assert server.query("UPDATE pairs SET changes = changes + 1 WHERE key NOT IN (SELECT key + 1 FROM pairs) RETURNING key") == [("1",)]
+    except psycopg2.Error as error:
+        if error.pgcode and not error.pgcode.startswith(_RETRYABLE):
+            raise
+        return False
+    return True
+
+
 def _update_extension(server):
     try:
         server.query("SET lock_timeout = '1s'; ALTER EXTENSION orochi UPDATE")
@@ -148,9 +165,9 @@ def _versions(machines):
     return {server.query("SELECT orochi.version(), extversion FROM pg_extension WHERE extname = 'orochi'")[0] for server in machines.servers}
 
 
-def upgrade_under_load(installation):
+def upgrade_under_load(installation, release=RELEASES[0]):
     """Upgrades three nodes with standbys, checks their rows, and returns the longest write pause in seconds."""
-    with _OldMachines(previous_release(installation), {"orochi.failback_delay": "-1"}, relayed=False) as machines:
+    with _OldMachines(previous_release(installation, release), {"orochi.failback_delay": "-1"}, relayed=False) as machines:
         machines.primaries[0].psql(_SCHEMA)
         machines.add_standbys()
         (old_library, old_extension), = _versions(machines)

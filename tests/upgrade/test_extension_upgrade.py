@@ -13,7 +13,7 @@ from harness.session import ok
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
 FILES = Path(__file__).parents[1] / "files"
-RELEASED = ["0.1.0", "0.2.0-dev", "0.3.0"]
+RELEASED = ["0.1.0", "0.2.0-dev", "0.3.0", "0.4.0"]
 WITH_CLUSTERS = RELEASED[1:]
 TABLES = ["wide", "wide_rows", "wide_sorted", "t", "m", "s"]
 

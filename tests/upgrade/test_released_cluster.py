@@ -16,6 +16,8 @@ TABLES = ("tombstones", "sharded", "replicated", "cold")
 #: SET SCHEMA of 0.3.0 has left their chunks and shards in the schema "old".
 MOVED = ("moved_hypertable", "moved_sharded", "moved_sharded_hypertable")
 TABLES_OF = {"0.2.0-dev": TABLES, "0.3.0": (*TABLES, "single_shard", "readings", *MOVED)}
+TABLES_OF["0.4.0"] = (*TABLES_OF["0.3.0"], "unsharded")
+CLUSTER_VERSION_OF = {"0.2.0-dev": "1", "0.3.0": "1", "0.4.0": "2"}
 DAILY = "SELECT date_trunc('day', at), count(*), sum(id), max(word) FROM expected GROUP BY 1 ORDER BY 1"
 DAILY_BY_ID = "SELECT date_trunc('day', at), id, word FROM expected ORDER BY 1, 2"
 AGGREGATES = {"daily": DAILY, "moved_daily": DAILY, "moved_sharded_daily": DAILY_BY_ID}
@@ -24,8 +26,10 @@ RELEASED_SQL = {
     "tests/files/orochi--0.1.0.sql": "63d76274097d851a1a2767778457ef3da08119afa8c52ddb0905916e45e7b9e5",
     "tests/files/orochi--0.2.0-dev.sql": "6002f8e093096d51b97f748d841a5abad83f5c0fb3e9d6635617ab06499c4201",
     "tests/files/orochi--0.3.0.sql": "b2bce1334dc8af03f33bbb260ba9cc20268f42b26c8aeb96cc5e44e16415ae55",
+    "tests/files/orochi--0.4.0.sql": "089ffbf406f29f433ab4a5eb0b3a94e38d0d38aedfe7e86ccc1f8a845a2ef04b",
     "sql/orochi--0.1.0--0.2.0-dev.sql": "a2d2546341e8239a578dfea763420f1555eb3507f0e3abf2ae06bac61563d8e7",
     "sql/orochi--0.2.0-dev--0.3.0.sql": "3e0b21a9caf2bbbae57c7c564233d28f3e98336b2c920ea38236438ee11c9b1e",
+    "sql/orochi--0.3.0--0.4.0.sql": "073970ce795fa96359ebc10055371128515718b9a8272976c70cfe981bf1b136",
 }
 
 
@@ -93,6 +97,33 @@ def use_data_since_0_3(session, turn):
     assert ok(session, "TABLE audited") and not ok(session, "TABLE audited EXCEPT SELECT event_id, action, object, result FROM orochi.audit_log")
 
 
+def use_data_since_0_4(session, turn):
+    assert ok(session, "INSERT INTO tickets DEFAULT VALUES RETURNING id") == [(str(turn),)]
+    assert ok(session, "REFRESH MATERIALIZED VIEW ticket_count; TABLE ticket_count") == [(str(turn),)]
+    assert ok(session, "SELECT DISTINCT reloptions FROM orochi.show_chunks('readings') chunk JOIN pg_class ON oid = chunk") == [("{fillfactor=70}",)]
+    summaries = "SELECT orochi.average(weight), orochi.delta(counter), orochi.stddev(stats) FROM {}_summaries"
+    assert ok(session, summaries.format("stored")) == ok(session, summaries.format("new"))
+    assert ok(session, "SELECT encode(lo_get(77), 'escape')") == [("large object",)]
+
+
+def use_mirror(target, source, turn):
+    """The mirror continues from its saved position."""
+    source.psql(f"UPDATE mirrored SET word = word || '+' WHERE id % {turn} = 0; ALTER TABLE mirrored ADD added_{turn} int", release.MIRROR_SOURCE)
+    source.psql(f"INSERT INTO mirrored VALUES (-{turn})", release.MIRROR_SOURCE)
+    release.await_mirror(target)
+    assert target.query("TABLE mirrored ORDER BY id") == source.query("TABLE mirrored ORDER BY id", database=release.MIRROR_SOURCE)
+
+
+def use_statement_with_parts(server):
+    """From cluster version 3 on, its parts share a snapshot. It has to work before that too."""
+    update = "UPDATE {0} SET word = word WHERE id NOT IN (SELECT id + 1 FROM {0}) RETURNING id"
+    assert sorted(server.query(update.format("sharded"))) == sorted(server.query(update.format("expected")))
+
+
+def finalize(session):
+    process.wait_until(lambda: not perform(session, "SELECT orochi.finalize_upgrade()").error, 60, "the upgrade is finalized", 0.2)
+
+
 def use_replicas(cluster):
     """The saved standby takes over, and the saved primary follows it."""
     primary, second, standby, witness = cluster.servers
@@ -106,6 +137,7 @@ def use_replicas(cluster):
     release.await_standby(primary.start())
 
 
+@pytest.mark.slow(keep=2)
 @pytest.mark.parametrize("released", TABLES_OF)
 def test_upgrade_in_place(postgres_15, copies, released):
     fresh = Cluster(postgres_15, size=2)
@@ -118,11 +150,18 @@ def test_upgrade_in_place(postgres_15, copies, released):
         for turn, version in ((2, released), (3, fresh.scalar(VERSION))):
             store.put(f"in/{turn}.json", f'{{"id": {turn}}}\n')
             assert cluster.scalar(VERSION, node=2) == version
+            use_statement_with_parts(cluster.servers[0])
+            if released >= "0.4.0":
+                use_mirror(*cluster.servers[:2], turn)
+            if version == released:
+                assert perform(sessions[0], "SELECT orochi.finalize_upgrade()").error[0] == "55000"
             for session in sessions:
                 assert ok(session, VERSION) == [(version,)]
                 use_stored_data(session, turn, TABLES_OF[released])
                 if released != "0.2.0-dev":
                     use_data_since_0_3(session, turn)
+                if released >= "0.4.0":
+                    use_data_since_0_4(session, turn)
                 ok(session, "ALTER EXTENSION orochi UPDATE")
             cluster.query("ALTER EXTENSION orochi UPDATE", node=2)
             assert cluster.query("TABLE sharded ORDER BY id", node=2) == cluster.query("TABLE expected ORDER BY id")
@@ -130,6 +169,10 @@ def test_upgrade_in_place(postgres_15, copies, released):
             assert not differences(*(describe_extension(each.servers[node].connect(database)) for each in (cluster, fresh)))
         if released != "0.2.0-dev":
             use_replicas(cluster)
+        assert cluster.scalar("SELECT orochi.cluster_version()", node=2) == CLUSTER_VERSION_OF[released]
+        finalize(cluster.connect(2))
+        assert cluster.scalar("SELECT orochi.cluster_version()", node=2) == fresh.scalar("SELECT orochi.cluster_version()") == "3"
+        use_statement_with_parts(cluster.servers[0 if released == "0.2.0-dev" else 2])
 
 
 @pytest.mark.slow
@@ -147,10 +190,11 @@ def test_hnsw_format_changes_with_the_cluster_version(postgres_15):
             ok(session, "ALTER EXTENSION orochi UPDATE")
         cluster.servers[3].query("ALTER EXTENSION orochi UPDATE")
         assert rebuilt_version() == [("2",)]
-        process.wait_until(lambda: not perform(first, "SELECT orochi.finalize_upgrade()").error, 60, "the upgrade is finalized", 0.2)
+        finalize(first)
         assert rebuilt_version() == [("3",)]
 
 
+@pytest.mark.slow
 def test_update_moves_parts_that_set_schema_left_behind(postgres_15):
     with release.restored(postgres_15, "0.3.0") as (cluster, _):
         first, second, single = cluster.connect(1), cluster.connect(2), cluster.servers[0].connect("single")
@@ -178,7 +222,7 @@ def test_single_shard_table_becomes_ordinary(postgres_15):
         cluster.servers[3].query("ALTER EXTENSION orochi UPDATE")
         upgrade = "SELECT orochi.upgrade_single_shard_table('single_shard')"
         assert perform(first, upgrade).error[0] == "0A000"
-        process.wait_until(lambda: not perform(first, "SELECT orochi.finalize_upgrade()").error, 60, "the upgrade is finalized", 0.2)
+        finalize(first)
         rows = ok(first, "TABLE expected ORDER BY id")
         for session in (first, single):
             ok(session, "CREATE VIEW above AS TABLE single_shard")
