@@ -43,8 +43,6 @@ def test_computed_columns(pair, kind, method):
     assert pair.same("DELETE FROM t WHERE k = 3")[0] == "23503"
 
 
-@pytest.mark.gate
-@pytest.mark.slow(keep=1)
 @each_kind
 def test_using_reads_the_transaction(pair, kind):
     pair.create(f"""{REFERENCED}; CREATE TABLE names (k int, name text); CREATE VIEW keys AS SELECT k FROM t;

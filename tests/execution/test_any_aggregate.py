@@ -183,7 +183,6 @@ def test_serial_semantics(db):
     check(db, "SELECT from_ten(x), jsonb_object_agg(id, x) FROM {t}_all", MODES[:2])
 
 
-@pytest.mark.gate
 def test_rescans_and_cursors(db):
     """Direct arguments can be parameters, a Gather can restart, and a query can end early."""
     check(db, "SELECT p, (SELECT percentile_cont(p) WITHIN GROUP (ORDER BY f) + count(DISTINCT x) FROM {t}_all) FROM (VALUES (0.1), (NULL), (0.9)) p(p)")

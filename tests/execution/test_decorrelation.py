@@ -60,7 +60,6 @@ def test_membership_with_nulls(session):
             assert is_rewritten(session, sql), sql
 
 
-@pytest.mark.gate
 def test_other_keys_raise_no_errors(session):
     create(session)
     for subquery in (f"SELECT 1 / (k - 50) {MATCH} ORDER BY id LIMIT 1", f"SELECT sum(1 / (k - 50)) {MATCH}"):
@@ -70,7 +69,6 @@ def test_other_keys_raise_no_errors(session):
     assert not is_rewritten(session, f"SELECT l FROM $t_a a, LATERAL (SELECT s {MATCH} ORDER BY id LIMIT 1) l")
 
 
-@pytest.mark.gate
 def test_empty_groups_and_row_order(session):
     create(session)
     for sql in (f"SELECT * FROM $t_a a, LATERAL (SELECT regr_count(n, id) {MATCH}) l",

@@ -49,8 +49,6 @@ def test_null_safe_keys(session, mode):
         check_join_types(session, condition, "Hash Cond")
 
 
-@pytest.mark.gate
-@pytest.mark.slow(keep=1)
 @MODES
 def test_ranges(session, mode):
     create(session, mode)

@@ -131,7 +131,6 @@ def test_memory_is_bounded(session):
     check_timeouts(session, SESSIONS.format("v"), [SMALL, PARALLEL])
 
 
-@pytest.mark.gate
 def test_cursors_and_rescans(session):
     """Cursors move in both directions, and nested loops reread serial and parallel plans."""
     moves = ("3", "BACKWARD 9", "1030", "BACKWARD 20", "LAST", "2", "BACKWARD 2", "ABSOLUTE 2049", "PRIOR", "FIRST")

@@ -35,6 +35,7 @@ def test_configured_value_is_kept_and_no_other_setting_changes(make_server):
     assert not server.query(STATUS) and NAME not in server.log_text()
 
 
+@pytest.mark.slow
 def test_cluster_needs_no_setting_and_no_restart(make_server):
     first, second = (make_server(name=name, config={NAME: None}) for name in ("node1", "node2"))
     for node in (first, second):

@@ -27,7 +27,6 @@ def follows(pair, steps):
         assert copies or pair.here("SELECT xmin FROM t WHERE id = 1") == before
 
 
-@pytest.mark.gate
 def test_columns_and_types(pair):
     pair.there(f"""CREATE TYPE mood AS ENUM ('a', 'c'); CREATE TYPE two AS (x int, y int);
         CREATE TABLE t (id int PRIMARY KEY, a int, b int, s varchar(9), m mood, p two, big text);

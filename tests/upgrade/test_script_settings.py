@@ -66,6 +66,7 @@ def test_every_update_script(host, expected):
     assert not differences(describe(host, "updated"), expected)
 
 
+@pytest.mark.slow
 def test_installation_with_aliases(host):
     extensions = ("orochi", *ALIASES)
     create = "; ".join(f"CREATE EXTENSION {name}" for name in extensions)
@@ -88,6 +89,7 @@ def test_installation_without_preloading(make_server, expected):
     assert not differences(describe(server, "unloaded"), expected)
 
 
+@pytest.mark.slow
 def test_update_repairs_earlier_installations(host, expected, copies):
     server = Server(host.installation, preload="")
     copies.append(server)
@@ -103,6 +105,7 @@ def test_update_repairs_earlier_installations(host, expected, copies):
     assert len(server.query("TABLE orochi.jobs")) == 1
 
 
+@pytest.mark.slow
 def test_parts_of_a_continuous_aggregate_are_local_heaps(server, database):
     server.psql("""CREATE TABLE m (at timestamptz NOT NULL); SELECT orochi.create_hypertable('m', 'at'); INSERT INTO m VALUES ('2025-01-01');
         SET default_table_access_method = columnar; SET orochi.default_table_type = single_shard;
