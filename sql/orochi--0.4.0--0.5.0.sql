@@ -1,10 +1,11 @@
 \echo Use "ALTER EXTENSION orochi UPDATE" to load this file. \quit
 
-CREATE FUNCTION orochi_internal.hold_snapshot(number bigint, others bigint[], waits boolean) RETURNS void
-    LANGUAGE c AS 'MODULE_PATHNAME', 'hold_snapshot_wrapper';
 CREATE FUNCTION orochi_internal.fix_script_settings() RETURNS void LANGUAGE c AS 'MODULE_PATHNAME', 'fix_script_settings_wrapper';
 SELECT orochi_internal.fix_script_settings();
 DROP FUNCTION orochi_internal.fix_script_settings();
+
+CREATE FUNCTION orochi_internal.hold_snapshot(number bigint, others bigint[], waits boolean) RETURNS void
+    LANGUAGE c AS 'MODULE_PATHNAME', 'hold_snapshot_wrapper';
 
 -- Earlier scripts used the session's default_table_access_method.
 DO $$

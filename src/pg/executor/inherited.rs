@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 static IS_ENABLED: AtomicBool = AtomicBool::new(false);
 
 /// From now on, the executor hooks call [`with_inherited`].
-pub fn install_hooks() {
+pub fn enable() {
     IS_ENABLED.store(true, Relaxed);
 }
 

@@ -60,7 +60,7 @@ impl Styles {
 /// For the deparsed statements that follow, and for [`with_adopted`]. An error ends it.
 pub fn adopt(styles: Option<Styles>) {
     if styles.is_some() {
-        super::inherited::install_hooks();
+        super::inherited::enable();
     }
     ADOPTED.set(styles);
 }

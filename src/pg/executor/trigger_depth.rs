@@ -24,7 +24,7 @@ pub fn current() -> u32 {
 /// Queries run at this depth or deeper from now on. Returns the previous minimum.
 pub fn set_minimum(depth: u32) -> u32 {
     if depth > 0 {
-        super::inherited::install_hooks();
+        super::inherited::enable();
     }
     MINIMUM.replace(depth)
 }

@@ -179,7 +179,7 @@ fn authenticate(proof: &str) -> Result<(), OrochiError> {
                     server::login_defaults::discard(true);
                 }
                 locked_settings::lock();
-                inherited::install_hooks();
+                inherited::enable();
                 if let Some([coordinator, _]) = ENDPOINTS.get() {
                     registry::enter(coordinator);
                 }
