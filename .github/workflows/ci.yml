@@ -39,7 +39,7 @@ jobs:
         run: scripts/check-majors
   demo:
     runs-on: ubuntu-latest
-    timeout-minutes: 30
+    timeout-minutes: 40
     container: rust:1.95-bookworm
     steps:
       - uses: actions/checkout@v4

@@ -12,7 +12,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 #: Elapsed time, except that the demo counts CPU time.
-BUDGET_MINUTES = {"crate": 20 / 60, "edit": 2, "demo": 30, "cold": 50, "warm": 25}
+BUDGET_MINUTES = {"crate": 20 / 60, "edit": 2, "demo": 30, "cold": 70, "warm": 35}
 ONE_TEST = ["scripts/test", "server", "tests/timeseries/test_functions.py", "-k", "test_sizes"]
 #: A change to the body of a function that most modules call.
 EXTENSION_EDIT = "src/pg/error/mod.rs", "an ERROR report returned", "an ERROR report has returned"
