@@ -16,7 +16,7 @@ use crate::pg::pg_sys::{CURSOR_OPT_FAST_PLAN, CmdType, ParamListInfo, PlannedStm
 use crate::pg::server::restored;
 use crate::planner::dependent_keys;
 use crate::planner::{self, one_partition};
-use crate::planner::{alternatives, set_operations};
+use crate::planner::{alternatives, cursor_needs, set_operations};
 
 /// Whether a query outside a cluster has one level, no grouping, and only unpartitioned tables. Most rewrites cannot apply
 /// to it, so this one pass over the range table replaces their checks.
@@ -176,7 +176,8 @@ unsafe fn plan_form(
             set_operations::rewrite(grouped);
             let other = next(grouped, text, options, parameters);
             // The cost of the ALL forms is far overestimated, so it decides only where the original may have been pushed down.
-            if cluster::map::is_absent() || planner::decorrelation::is_cheaper(other, plan) {
+            let is_better = cluster::map::is_absent() || planner::decorrelation::is_cheaper(other, plan);
+            if is_better && cursor_needs::are_met(other, plan, options) {
                 plan = other;
             }
         }

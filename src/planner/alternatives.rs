@@ -1,23 +1,16 @@
 //! Plans equivalent forms of a statement and keeps the cheapest. Each stage rewrites the best form of the stage before it.
 
 use super::decorrelation::{self, Form, Planner, is_cheaper};
-use super::{cte_inlining, settings};
-use crate::columnar::am;
+use super::row_order::may_be_columnar;
+use super::{cte_inlining, cursor_needs, settings};
 use crate::execution;
 use crate::monitor::counters::{self, Counter};
-use crate::pg::OpenRel;
 use crate::pg::node::{Command, Ref, field};
-use crate::pg::pg_sys::{ParamListInfo, PlannedStmt, Query, RangeTblEntry};
+use crate::pg::pg_sys::{ParamListInfo, PlannedStmt, Query};
 use pgrx::pg_guard;
 
 /// Planning again takes about this many cost units per range table entry, times a safety factor.
 const MIN_COST_PER_ENTRY: f64 = 400.0;
-
-fn may_be_columnar(entry: Ref<RangeTblEntry>) -> bool {
-    entry.is_relation()
-        && OpenRel::locked(entry.relid)
-            .is_some_and(|table| table.rel().is_partitioned() || am::is_columnar(table.rel().raw()))
-}
 
 /// Rows that are locked or updated can be rechecked one by one, with the plan's nodes.
 fn only_reads(levels: &[Ref<Query>]) -> bool {
@@ -52,6 +45,8 @@ struct Search {
     query: Ref<Query>,
     form: Option<Form>,
     plan: Ref<PlannedStmt>,
+    /// The plan of the statement as it was written.
+    original: Ref<PlannedStmt>,
 }
 
 impl Search {
@@ -66,7 +61,9 @@ impl Search {
                 self.options,
                 self.parameters,
             );
-            if let Some(plan) = Ref::new(plan).filter(|plan| is_cheaper(plan.raw(), self.plan.raw())) {
+            if let Some(plan) = Ref::new(plan).filter(|plan| is_cheaper(plan.raw(), self.plan.raw()))
+                && cursor_needs::are_met(plan.raw(), self.original.raw(), self.options)
+            {
                 (self.query, self.form, self.plan) = (query, form, plan);
             }
         }
@@ -95,7 +92,16 @@ pub unsafe extern "C-unwind" fn cheapest(
 ) -> *mut PlannedStmt {
     // SAFETY: both trees are well-formed, and only copies of the query are changed or planned.
     let mut search = unsafe {
-        Search { planner, text, options, parameters, query: Ref::of(query), form: None, plan: Ref::of(plan) }
+        Search {
+            planner,
+            text,
+            options,
+            parameters,
+            query: Ref::of(query),
+            form: None,
+            plan: Ref::of(plan),
+            original: Ref::of(plan),
+        }
     };
     let is_analytical = execution::planning::has_scans() && only_reads(&search.query.levels());
     if settings::enable_joined_subqueries() {

@@ -7,6 +7,7 @@
 use super::column_pruning;
 use super::infallible::{can_fail, is_infallible};
 use super::nesting::{Cte, Nesting, body, has_joins};
+use super::row_order::RowOrder;
 use crate::pg::catalog::{self, RelKind, Volatility, label, unsharded};
 use crate::pg::memory::stack;
 use crate::pg::node::{JoinKind, NodeRef, Ref, SubLinkKind, bigint, child, field, items, set};
@@ -38,7 +39,11 @@ pub fn alternatives(statement: Ref<Query>) -> Vec<Ref<Query>> {
     let pruned = statement.copy();
     let nesting = Nesting::of(pruned);
     let mut found = Vec::from_iter(column_pruning::prune(pruned, &nesting).then_some(pruned));
-    let all: Vec<_> = ctes(pruned).into_iter().filter(|cte| is_candidate(*cte, &nesting)).collect();
+    // Each copy would get a plan of its own, and with it another order.
+    let order = RowOrder::of(pruned);
+    let is_unordered = |cte: Cte| body(cte).is_some_and(|body| !order.keeps_output(body));
+    let all: Vec<_> =
+        ctes(pruned).into_iter().filter(|cte| is_candidate(*cte, &nesting) && is_unordered(*cte)).collect();
     let select = |test: fn(Ref<Query>) -> bool| -> Vec<Cte> {
         all.iter().copied().filter(|cte| !levels_of(*cte, &nesting).into_iter().any(test)).collect()
     };

@@ -4,12 +4,14 @@
 pub mod alternatives;
 mod column_pruning;
 mod cte_inlining;
+pub mod cursor_needs;
 pub mod decorrelation;
 pub mod dependent_keys;
 pub mod infallible;
 pub mod join_sizes;
 mod nesting;
 pub mod one_partition;
+pub mod row_order;
 pub mod set_operations;
 pub mod settings;
 pub mod statistics;

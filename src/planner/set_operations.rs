@@ -3,6 +3,7 @@
 //! `l EXCEPT r` becomes `SELECT x FROM (SELECT x, true a, NULL b FROM l UNION ALL SELECT x, NULL, true FROM r) GROUP BY x HAVING count(b) < 1`.
 //! The ALL forms repeat each group with `generate_series`.
 
+use super::row_order::RowOrder;
 use crate::pg::catalog::BuiltinType;
 use crate::pg::memory::stack;
 use crate::pg::node::build::{self, Strategy};
@@ -11,6 +12,7 @@ use crate::pg::node::{EntryKind, Nil, NodeList, NodeRef, Ref, bigint, child, ite
 use crate::pg::pg_sys::SetOperation::{SETOP_EXCEPT, SETOP_UNION};
 use crate::pg::pg_sys::{self, Oid, Query, SetOperationStmt};
 use pgrx::pg_guard;
+use std::cell::LazyCell;
 use std::ptr::null_mut;
 
 /// Cheaper plans are not worth planning again.
@@ -42,7 +44,7 @@ pub unsafe fn may_concern(query: *mut Query) -> bool {
 pub unsafe extern "C-unwind" fn copy_if_any(query: *mut Query) -> *mut Query {
     // SAFETY: the query lives until planning ends.
     let query = unsafe { Ref::of(query) };
-    if query.levels().into_iter().any(is_eligible) { query.copy().raw() } else { null_mut() }
+    if eligible_levels(query).is_empty() { null_mut() } else { query.copy().raw() }
 }
 
 /// Rewrites the set operations of all levels in place.
@@ -52,8 +54,8 @@ pub unsafe extern "C-unwind" fn copy_if_any(query: *mut Query) -> *mut Query {
 #[pg_guard]
 pub unsafe extern "C-unwind" fn rewrite(query: *mut Query) {
     // SAFETY: the copy lives until planning ends.
-    let levels = unsafe { Ref::of(query) }.levels();
-    for level in levels.into_iter().rev().filter(|level| is_eligible(*level)) {
+    let levels = eligible_levels(unsafe { Ref::of(query) });
+    for level in levels.into_iter().rev() {
         let Some(tree) = child!(level.setOperations) else { continue };
         let replacement = convert(level, tree, 0);
         if !level.has_limit() && !accepts_predicates(level, tree) {
@@ -78,6 +80,12 @@ fn parts(tree: NodeRef) -> Vec<NodeRef> {
     let mut found = Vec::new();
     tree.walk(|node| found.push(node));
     found
+}
+
+/// Outer ones first. The branches of a rewritten UNION ALL can run in any order.
+fn eligible_levels(statement: Ref<Query>) -> Vec<Ref<Query>> {
+    let order = LazyCell::new(|| RowOrder::of(statement));
+    statement.levels().into_iter().filter(|level| is_eligible(*level) && !order.keeps_input(*level)).collect()
 }
 
 fn is_eligible(query: Ref<Query>) -> bool {

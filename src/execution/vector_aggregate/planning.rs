@@ -19,6 +19,7 @@ use crate::pg::node::{
     relids, scan_paths, set,
 };
 use crate::pg::pg_sys::{self, CustomScan, NodeTag, Oid, Path, PathTarget, PlannerInfo, RelOptInfo, SortGroupClause};
+use crate::planner::row_order::paths as row_order;
 use std::result::Result;
 
 pub(super) static PATH_TYPE: PathType<AggregatePlan> = PathType::new(node::NAME, &node::SCAN_METHODS);
@@ -126,6 +127,11 @@ fn group_expressions(root: Planner) -> Vec<NodeRef> {
 impl Aggregation {
     /// Adds the paths that there are above those of a relation.
     fn add(&self, input: PlannerRel) {
+        let root = self.root;
+        let keys = if self.keys_only { nodes!(root.distinct_pathkeys) } else { nodes!(root.group_pathkeys) };
+        if row_order::observes_sorted_groups(root, input, keys) {
+            return;
+        }
         if let Some((child, cost)) = any_source(nodes!(input.pathlist))
             && let Ok(grouping) = self.grouping(child)
         {
@@ -140,6 +146,7 @@ impl Aggregation {
             self.output.add_path(path);
         }
         if self.output.consider_parallel
+            && !row_order::keeps_order_of(root, input)
             && let Some((child, cost)) = any_source(nodes!(input.partial_pathlist))
             && let Ok(grouping) = self.grouping(child)
         {

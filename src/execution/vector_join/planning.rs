@@ -21,6 +21,7 @@ use crate::pg::node::{
 };
 use crate::pg::pg_sys::{self, CustomScan, JoinPathExtraData, OpExpr, Path, PlannerInfo, RelOptInfo, RestrictInfo};
 use crate::planner::infallible::is_infallible;
+use crate::planner::row_order::paths as row_order;
 use orochi_kernels::aggregate::Equality;
 use orochi_kernels::batch::Kind;
 use pgrx::pg_guard;
@@ -205,6 +206,11 @@ impl Join {
     fn add(&self, probe: PlannerRel, build: PlannerRel, join_kind: JoinKind) {
         let Some(mut clauses) = self.clauses(probe, build) else { return };
         if join_kind == JoinKind::BuildSemi && !self.add_output_keys(&mut clauses, probe, build) {
+            return;
+        }
+        // PostgreSQL keeps the order of the larger side of a hash join, and can keep that of both sides of a nested loop.
+        let is_streamed = |side: PlannerRel| clauses.probe_keys.is_empty() || side.rows >= probe.rows.max(build.rows);
+        if [probe, build].into_iter().any(|side| is_streamed(side) && row_order::keeps_order_of(self.root, side)) {
             return;
         }
         let sides = Sides { root: self.root, probe, build };

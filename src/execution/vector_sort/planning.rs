@@ -10,6 +10,7 @@ use crate::pg::node::{
     NodeList, NodeRef, PathView, Planner, PlannerRel, Ref, child, costs, field, items, nodes, scan_paths, set,
 };
 use crate::pg::pg_sys::{self, Oid, Path, UpperRelationKind};
+use crate::planner::row_order::paths as row_order;
 
 /// ORDER BY of fewer rows gains nothing from batches.
 const MIN_ROWS: f64 = 1000.0;
@@ -24,6 +25,7 @@ pub fn is_enabled(root: Planner) -> bool {
         && root.rowMarks.is_null()
         && !query.hasTargetSRFs
         && query.setOperations.is_null()
+        && !row_order::observes_ties(root)
 }
 
 /// The name of a function that is built into PostgreSQL.
@@ -71,7 +73,7 @@ pub fn add_paths(root: Planner, input: PlannerRel, output: PlannerRel) {
         let Some(child) = inputs(root, paths).into_iter().find(|child| count == 0 || produces_batches(*child)) else {
             continue;
         };
-        if query.hasDistinctOn && offset + count == 0 && parent_ignores_order(root) {
+        if query.hasDistinctOn && offset + count == 0 && row_order::is_output_ignored(root) {
             offer(output, project(root, output, child));
         }
         let Some(keys) = KeyPlan::find(items!(query.sortClause, SortGroupClause), child.target()) else { continue };
@@ -82,28 +84,6 @@ pub fn add_paths(root: Planner, input: PlannerRel, output: PlannerRel) {
             offer(output, with_final_target(root, output, whole));
         }
     }
-}
-
-/// Whether this is a subquery in FROM whose rows only feed aggregates that do not depend on their order.
-fn parent_ignores_order(root: Planner) -> bool {
-    // Sublinks and CTEs are planned before their parent has relations.
-    let Some(parent) = field!(root.parent_root).filter(|parent| !parent.simple_rel_array.is_null()) else {
-        return false;
-    };
-    let query = parent.query();
-    let mut needs_order = |node: NodeRef| {
-        node.as_aggref().is_some_and(|call| {
-            !matches!(
-                builtin_name(call.aggfnoid).as_deref(),
-                Some("count" | "sum" | "avg" | "min" | "max" | "bool_and" | "bool_or")
-            )
-        })
-    };
-    query.hasAggs
-        && ![child!(query.targetList), child!(query.havingQual)]
-            .into_iter()
-            .flatten()
-            .any(|node| node.contains(&mut needs_order))
 }
 
 /// For `UPPERREL_FINAL`: a sort that applies OFFSET and LIMIT itself skips rows without reading them, and gives batches.

@@ -10,6 +10,7 @@ use crate::execution::vector_sort::path::unsorted;
 use crate::execution::{memory, settings};
 use crate::pg::node::{EntryKind, NodeList, NodeRef, Planner, PlannerRel, Ref, child, costs, nodes, set};
 use crate::pg::pg_sys::{self, CustomScan, Path, PlannerInfo, RelOptInfo};
+use crate::planner::row_order::paths as row_order;
 use orochi_kernels::batch::MAX_ROWS;
 
 pub(super) static PATH_TYPE: PathType<TopNPlan> = PathType::new(node::NAME, &node::SCAN_METHODS);
@@ -45,7 +46,7 @@ pub unsafe fn add_paths(root: *mut PlannerInfo, input: *mut RelOptInfo, output: 
     if !settings::enable_vectorized_execution() || root.sort_pathkeys.is_null() {
         return;
     }
-    let Some(limit) = limit(root) else { return };
+    let Some(limit) = limit(root).filter(|_| !row_order::observes_ties(root)) else { return };
     let (query, target) = (root.query(), root.upper_target(pg_sys::UpperRelationKind::UPPERREL_ORDERED));
     let partial = batch_source(nodes!(input.partial_pathlist));
     let serial = batch_source(NodeList::of(unsorted(root, input)));
@@ -86,7 +87,11 @@ pub unsafe fn add_distinct_paths(root: *mut PlannerInfo, input: *mut RelOptInfo,
     // SAFETY: the hook's arguments live until planning ends.
     let (root, input, output) = unsafe { (Ref::of(root), Ref::of(input), Ref::of(output)) };
     let query = root.query();
-    if !settings::enable_vectorized_execution() || !query.hasDistinctOn || query.hasTargetSRFs {
+    if !settings::enable_vectorized_execution()
+        || !query.hasDistinctOn
+        || query.hasTargetSRFs
+        || row_order::observes_ties(root)
+    {
         return;
     }
     let Some(child) = batch_source(nodes!(input.pathlist)) else { return };

@@ -22,6 +22,7 @@ use crate::pg::node::{
 use crate::pg::pg_sys::{
     Path, PathTarget, Plan, PlannedStmt, SortGroupClause, WindowAggPath, WindowClause, WindowFunc,
 };
+use crate::planner::row_order::paths as row_order;
 
 /// Per row and function, in units of `cpu_operator_cost`.
 const FUNCTION_COST: f64 = 0.9;
@@ -124,11 +125,13 @@ pub fn add_paths(root: Planner, input: PlannerRel, output: PlannerRel) {
         .flat_map(|&Window { clause, .. }| [child!(clause.startOffset), child!(clause.endOffset)])
         .flatten();
     let expressions = output.paths()[0].target().expressions().into_iter().chain(conditions.clone()).chain(offsets);
-    let is_parallel = input.consider_parallel && is_parallel_safe(root, expressions);
+    let may_hash = !row_order::observes_partition_order(root);
+    let is_parallel = may_hash && input.consider_parallel && is_parallel_safe(root, expressions);
     let builder = Builder { root, rel: output, windows, conditions };
     for child in inputs(root, input.paths()) {
         [false, true]
             .into_iter()
+            .filter(|hashes| may_hash || !hashes)
             .filter_map(|hashes| builder.build(child, hashes))
             .for_each(|path| offer(output, path));
     }

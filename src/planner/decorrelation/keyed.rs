@@ -14,9 +14,10 @@ use crate::pg::node::construct::{self, all_of, table_ref};
 use crate::pg::node::{
     JoinKind, Nil, NodeList, NodeRef, Ref, View, bigint, child, children, comparison, field, make, set,
 };
-use crate::pg::pg_sys::{self, Oid, Query, Var};
+use crate::pg::pg_sys::{self, Oid, Query, TargetEntry, Var};
 use crate::planner::cte_inlining::is_materialized;
 use crate::planner::infallible::is_infallible;
+use crate::planner::row_order::mark_unordered;
 use BuiltinType::*;
 
 /// A subquery whose outputs are followed by its keys, and then by a row number if it has `ranks`.
@@ -29,6 +30,11 @@ pub struct Keyed {
 }
 
 impl Keyed {
+    /// The keys and the row number, which restore the order within each key. `None` without a row number.
+    pub fn sort_columns(&self) -> Option<Vec<Ref<TargetEntry>>> {
+        self.ranks.map(|_| self.query.outputs().skip(self.outputs).collect())
+    }
+
     /// The conditions that join it as range table entry `index`.
     pub fn conditions(&self, index: i32) -> Vec<NodeRef> {
         let keys = self.correlations.iter().zip(self.outputs..).map(|(key, at)| key.join_clause(index, at));
@@ -145,6 +151,7 @@ impl Level<'_> {
         } else if ranks.is_some() {
             add_row_number(query, keys_and(Vec::new()), NodeList::of(order));
         }
+        mark_unordered(query);
         Some(Keyed { query, outputs, correlations, ranks })
     }
 

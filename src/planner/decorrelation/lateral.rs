@@ -1,14 +1,13 @@
 //! Decorrelates LATERAL subqueries that aggregate or have a LIMIT.
 
-use super::keyed::{is_total, limits};
-use super::level::{Level, add_output, columns_of_level};
+use super::keyed::{Keyed, is_total};
+use super::level::{Level, add_key, add_output, columns_of_level};
 use super::rewrite::column_name;
-use crate::pg::catalog::BuiltinType;
 use crate::pg::compat;
 use crate::pg::memory::stack;
 use crate::pg::node::construct::{all_of, from, select};
-use crate::pg::node::{JoinKind, NodeList, NodeRef, Ref, SubLinkKind, child, children, field, nodes, set};
-use crate::pg::pg_sys::{Query, RangeTblEntry};
+use crate::pg::node::{JoinKind, NodeList, NodeRef, Ref, child, children, field, items, nodes, set};
+use crate::pg::pg_sys::{Query, RangeTblEntry, Var};
 
 /// A LATERAL subquery in FROM.
 #[derive(Clone, Copy)]
@@ -65,12 +64,25 @@ fn rewrite_join(level: &mut Level<'_>, item: NodeRef) -> bool {
     true
 }
 
-/// Whether a node may build a value from rows in their order of arrival, as `array_agg` without ORDER BY does.
-fn collects_in_order(node: NodeRef) -> bool {
-    let is_number = |result| BuiltinType::is_float(result) || BuiltinType::Int8.is(result);
-    node.as_aggref().is_some_and(|call| {
-        call.aggorder.is_null() && !is_number(call.aggtype) && !crate::planner::infallible::is_exact(call)
-    }) || node.as_sublink().is_some_and(|link| link.kind() == SubLinkKind::Array)
+/// An output that is a plain column of an entry, if more sort keys would change only the order of the query's result.
+fn sortable_column(query: Ref<Query>, index: i32) -> Option<Ref<Var>> {
+    let is_plain = !(query.is_grouped() || query.hasWindowFuncs || query.hasTargetSRFs || query.has_limit())
+        && query.distinctClause.is_null();
+    let mut columns = query.outputs().filter_map(|output| output.value().as_var());
+    columns.find(|column| is_plain && column.varno == index && column.varlevelsup == 0)
+}
+
+/// Appends a subquery's keys and row number to ORDER BY. They are nulled by the same outer joins as its column `model`.
+fn restore_order(query: Ref<Query>, keyed: &Keyed, model: Ref<Var>) -> Option<()> {
+    for output in keyed.sort_columns()? {
+        let (column, value) = (model.copy(), output.value());
+        set!(column, varattno = output.resno, varnosyn = model.varno as u32, varattnosyn = output.resno);
+        set!(column, vartype = value.result_type(), vartypmod = value.typmod(), varcollid = value.collation());
+        let clause = add_key(query, column.node());
+        set!(items!(query.targetList, TargetEntry).next_back()?, resjunk = true);
+        set!(query, sortClause = nodes!(query.sortClause).append(clause?));
+    }
+    Some(())
 }
 
 /// Whether an item of FROM contains a range table entry.
@@ -93,7 +105,8 @@ impl Lateral {
 
     /// Joins the aggregates to `left`. The subquery only computes its outputs from them, and the planner pulls it up.
     fn join_totals(self, level: &mut Level<'_>, left: Vec<NodeRef>) -> Option<NodeRef> {
-        let (join, outputs) = level.join_totals(left, Some(self.query).filter(|query| is_total(*query))?, true)?;
+        let query = Some(self.query).filter(|query| is_total(*query) && level.can_join(*query))?;
+        let (join, outputs) = level.join_totals(left, query, true)?;
         let (entry, projection) = (self.entry, select(from([], [])));
         for output in outputs {
             output.shift_levels(1, 0);
@@ -107,10 +120,13 @@ impl Lateral {
     fn uncorrelate(self, level: &mut Level<'_>) -> Option<Vec<NodeRef>> {
         let Self { index, entry, query } = self;
         let applies = if query.is_grouped() { !query.groupClause.is_null() } else { query.has_limit() };
-        let is_ordered = !query.sortClause.is_null() && limits(query).is_none_or(|(_, count)| count > 1);
-        let statement = std::iter::successors(Some(level.query), |inner| level.nesting.ancestor(*inner, 1)).last()?;
+        let sorted_by = match level.order.observed_entries(level.query) {
+            [] => None,
+            [only] if *only == index => Some(sortable_column(level.query, index)?),
+            _ => return None,
+        };
         if !applies
-            || (is_ordered && statement.node().contains(&mut collects_in_order))
+            || !level.order.allows_regrouping(query)
             || columns_of_level(level.query.node(), -1)
                 .iter()
                 .any(|column| column.varno == index && column.varattno == 0)
@@ -118,6 +134,9 @@ impl Lateral {
             return None;
         }
         let (keyed, names) = (level.keyed(query.copy(), query.is_grouped(), false)?, field!(entry.eref)?);
+        if let Some(model) = sorted_by {
+            restore_order(level.query, &keyed, model)?;
+        }
         let added = keyed.query.outputs().skip(query.outputs().count());
         let columns = added.map(column_name).fold(nodes!(names.colnames), NodeList::append);
         set!(names, colnames = columns);

@@ -5,6 +5,7 @@ use crate::pg::node::{NodeList, NodeRef, Ref, children, construct, field, items,
 use crate::pg::pg_sys::{FromExpr, Query, TargetEntry, Var};
 use crate::pg::{OidExt, compat};
 use crate::planner::nesting::Nesting;
+use crate::planner::row_order::RowOrder;
 
 /// Invariant: nothing else uses the statement, so its nodes may be changed in place.
 pub struct Level<'a> {
@@ -13,6 +14,8 @@ pub struct Level<'a> {
     /// The length of the range table before the rewrite.
     pub(super) original_entries: usize,
     pub(super) nesting: &'a mut Nesting,
+    /// Of the statement before the rewrite.
+    pub(super) order: &'a RowOrder,
 }
 
 /// Returns whether it has changed the level.
@@ -29,6 +32,7 @@ pub fn rewritten(statement: Ref<Query>, rewrite: Rewrite) -> Option<Ref<Query>> 
     if levels.iter().any(|level| !level.groupingSets.is_null() || level.hasRecursive) {
         return None;
     }
+    let order = RowOrder::of(copy);
     for query in levels.into_iter().rev().filter(|query| query.is_select()) {
         if let Some(tree) = field!(query.jointree).filter(|tree| !tree.fromlist.is_null())
             && rewrite(&mut Level {
@@ -36,6 +40,7 @@ pub fn rewritten(statement: Ref<Query>, rewrite: Rewrite) -> Option<Ref<Query>> 
                 tree,
                 original_entries: children!(query.rtable).len(),
                 nesting: &mut nesting,
+                order: &order,
             })
         {
             nesting.refresh(query);
@@ -52,7 +57,7 @@ pub fn columns_of_level(node: NodeRef, up: i32) -> Vec<Ref<Var>> {
     found
 }
 
-/// The query must have no junk outputs.
+/// If the query has junk outputs, the new one must become junk too.
 pub fn add_output(query: Ref<Query>, value: NodeRef) -> Ref<TargetEntry> {
     let outputs = children!(query.targetList);
     let output = value.as_target(outputs.len() as i16 + 1, &format!("column{}", outputs.len() + 1));
@@ -82,6 +87,11 @@ pub fn add_source(query: Ref<Query>, subquery: Ref<Query>) -> i32 {
 }
 
 impl Level<'_> {
+    /// Whether a subquery of the statement can become a join without changing an observed order on either side.
+    pub(super) fn can_join(&self, subquery: Ref<Query>) -> bool {
+        !self.order.keeps_input(self.query) && self.order.allows_regrouping(subquery)
+    }
+
     /// The expressions of GROUP BY.
     pub(super) fn group_keys(&self) -> Vec<NodeRef> {
         let query = self.query;

@@ -10,6 +10,7 @@ use crate::pg::node::{
     nodes, set,
 };
 use crate::pg::pg_sys::{Aggref, FromExpr, JoinExpr, Query, TargetEntry};
+use crate::planner::row_order::RowOrder;
 use std::ffi::CStr;
 
 /// The alias of a grouped subquery.
@@ -31,13 +32,18 @@ pub fn has_any(statement: Ref<Query>) -> bool {
 pub fn alternative(statement: Ref<Query>, form: Form) -> Option<Ref<Query>> {
     let copy = statement.copy();
     let (skips_outputs, mut is_restricted) = (has_grouping_sets(&copy.levels()), false);
+    let (mut order, mut is_changed) = (RowOrder::of(copy), false);
     // Each level is rewritten before the walk enters it, so the subqueries that restrictions copy are rewritten too.
     copy.node().walk(|node| {
-        if let Some(query) = node.as_query() {
-            is_restricted |= join_all(query, &correlated_in(query, skips_outputs), form);
+        if let Some(query) = node.as_query().filter(|query| !order.keeps_input(*query)) {
+            let subqueries = correlated_in(query, skips_outputs);
+            is_changed |= !subqueries.is_empty();
+            if join_all(query, &subqueries, form) {
+                (order, is_restricted) = (RowOrder::of(copy), true);
+            }
         }
     });
-    (form != Form::Restricted || is_restricted).then_some(copy)
+    (is_changed && (form != Form::Restricted || is_restricted)).then_some(copy)
 }
 
 /// Grouping sets distinguish two references to a subquery's value, but not two to a joined column.

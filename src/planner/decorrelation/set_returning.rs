@@ -20,12 +20,13 @@ fn calls_in(expressions: &[NodeRef]) -> Vec<NodeRef> {
 
 pub fn rewrite(level: &mut Level<'_>) -> bool {
     let (query, tree) = (level.query, level.tree);
-    // PostgreSQL expands sets after sorting, which keeps the elements of a row in order.
-    let is_sorted_first = !query.sortClause.is_null() && !query.is_grouped() && query.distinctClause.is_null();
+    // PostgreSQL expands sets after joining and sorting, which keeps the elements of a row in order.
+    let lists_elements = !query.is_grouped() && query.distinctClause.is_null() && level.order.is_result_observed(query);
     if !query.hasTargetSRFs
         || query.hasWindowFuncs
         || query.hasDistinctOn
-        || is_sorted_first
+        || lists_elements
+        || level.order.keeps_input(query)
         || query.node().is_volatile()
     {
         return false;

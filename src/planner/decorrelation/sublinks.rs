@@ -90,7 +90,7 @@ fn join(
     null_as: Option<bool>,
     is_anti_join: bool,
 ) -> Option<(NodeRef, NodeRef)> {
-    let (tree, query) = (level.tree, link.query()?.copy());
+    let (tree, query) = (level.tree, link.query().filter(|query| level.can_join(*query))?.copy());
     let is_exists = link.kind() == SubLinkKind::Exists;
     match link.kind() {
         SubLinkKind::Any => return join_membership(level, link, query, null_as, is_anti_join),
