@@ -160,7 +160,7 @@ fn kept_in_row_store(store: &Store, horizon: Horizon, last: RowNumber, in_stripe
 
 /// Vacuums a table.
 pub fn vacuum(table: Rel, options: &VacuumOptions) {
-    let started = crate::workers::now();
+    let started = crate::pg::server::backend::clock_timestamp();
     let oldest = horizon::oldest_xid(table);
     let clean = options.cleans_indexes;
     let horizon = Horizon::Oldest(oldest);

@@ -59,6 +59,7 @@ struct Launcher {
     listed_at: Option<Instant>,
     refused_at: Option<Instant>,
     reported_at: Option<Instant>,
+    clock_correction: i64,
 }
 
 impl Launcher {
@@ -71,6 +72,7 @@ impl Launcher {
             listed_at: None,
             refused_at: None,
             reported_at: None,
+            clock_correction: clock::correction(),
         }
     }
 
@@ -81,6 +83,7 @@ impl Launcher {
             return services::for_recovery().into_iter().for_each(services::ensure);
         }
         services::round(self.registry);
+        self.follow_clock();
         let kicks = self.registry.take_kicks();
         self.planner.note(&kicks, clock::now());
         if !kicks.is_empty() || self.listed_at.is_none_or(|at| at.elapsed() >= LISTING_PERIOD) {
@@ -107,6 +110,15 @@ impl Launcher {
             }
         }
         detached::start_next(self.registry, &self.databases);
+    }
+
+    /// Wakes all databases after the wall clock was set, because their jobs are now due at other moments.
+    fn follow_clock(&mut self) {
+        let correction = clock::correction();
+        if (correction - self.clock_correction).abs() > clock::micros(2 * PERIOD) {
+            self.clock_correction = correction;
+            self.databases.iter().for_each(|database| _ = self.registry.ask(*database));
+        }
     }
 
     /// Says in the log that a database has waited for a process since some time.

@@ -48,6 +48,7 @@ pub const JOB_KIND: &str = "orochi job";
 
 /// Has the launcher started with the server, and reports on workers. Call once, in `_PG_init`.
 pub fn init() {
+    clock::init();
     // pg_upgrade's server must not be written to.
     if server::preloading() && !server::binary_upgrade() {
         launcher::register();

@@ -50,7 +50,7 @@ fn leave() {
 
 /// Starts the timer that gives signs of life.
 pub fn start_heartbeat() {
-    server::worker::start_heartbeat(PERIOD, beat);
+    server::timer::every(PERIOD, beat);
 }
 
 /// Runs in a signal handler.

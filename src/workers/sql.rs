@@ -12,7 +12,7 @@ use pgrx::prelude::*;
 
 /// A time of the registry, if there is one.
 fn time(micros: i64) -> Option<TimestampWithTimeZone> {
-    if micros == 0 { None } else { TimestampWithTimeZone::try_from(micros).ok() }
+    if micros == 0 { None } else { TimestampWithTimeZone::try_from(micros + clock::correction()).ok() }
 }
 
 /// Kind of a worker, as `workers()` and metrics call it.

@@ -36,6 +36,7 @@ pub mod shared_words;
 pub mod shmem;
 pub mod slots;
 pub mod threads;
+pub mod timer;
 pub mod timestamps;
 pub mod top_level;
 pub mod utility;

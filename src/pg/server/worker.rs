@@ -1,6 +1,7 @@
 //! What a background worker process needs: signals, a connection, a heartbeat timer, and recovery from errors.
 
-use crate::pg::compat::workers::{OWN_SETTINGS, USER_TIMEOUT, set_signal_handler};
+use super::timer;
+use crate::pg::compat::workers::{OWN_SETTINGS, set_signal_handler};
 use crate::pg::error::OrochiError;
 use crate::pg::memory::new_context;
 use crate::pg::pg_sys;
@@ -28,10 +29,6 @@ mod handlers {
 unsafe extern "C-unwind" {
     /// In seconds (postmaster/autovacuum.h).
     static mut autovacuum_naptime: c_int;
-    /// Makes a handler known for a timeout reason (utils/timeout.h).
-    fn RegisterTimeout(id: c_int, handler: Option<unsafe extern "C-unwind" fn()>) -> c_int;
-    /// Schedules a periodic timeout (utils/timeout.h).
-    fn enable_timeout_every(id: c_int, first: pg_sys::TimestampTz, delay_ms: c_int);
 }
 
 /// A background worker to be started, by its name in `pg_stat_activity` and its entry function.
@@ -141,28 +138,13 @@ pub fn report_activity(activity: Option<&CStr>) {
     }
 }
 
-/// Calls `beat` from a timer signal every `period`, whatever the process does otherwise.
-///
-/// `beat` runs in a signal handler: it may use atomics and the clock, nothing else.
-pub fn start_heartbeat(period: Duration, beat: unsafe extern "C-unwind" fn()) {
-    let period_ms = c_int::try_from(period.as_millis()).unwrap_or(c_int::MAX);
-    // SAFETY: `beat` is async-signal-safe, and PostgreSQL initializes timeouts before it calls a worker's entry
-    // function.
-    unsafe {
-        let first = pg_sys::GetCurrentTimestamp() + i64::from(period_ms) * 1_000;
-        pg_sys::ffi::pg_guard_ffi_boundary(|| {
-            enable_timeout_every(RegisterTimeout(USER_TIMEOUT, Some(beat)), first, period_ms);
-        });
-    }
-}
-
 /// Terminates this worker after `limit`. Unlike a statement timeout, user code cannot catch that.
 pub fn terminate_after(limit: Duration) {
     unsafe extern "C-unwind" fn terminate() {
         // SAFETY: `raise` is async-signal-safe.
         unsafe { libc::raise(libc::SIGTERM) };
     }
-    start_heartbeat(limit, terminate);
+    timer::every(limit, terminate);
 }
 
 /// Makes this worker the victim of its deadlocks.
@@ -174,7 +156,7 @@ pub fn yield_in_deadlocks() {
     let timeout = unsafe { pg_sys::DeadlockTimeout }.unsigned_abs();
     // Each check would log the wait again.
     set(&[(c"deadlock_timeout", c"1ms"), (c"log_lock_waits", c"off")]);
-    start_heartbeat(Duration::from_millis((timeout / 10).max(10).into()), handlers::CheckDeadLockAlert);
+    timer::every(Duration::from_millis((timeout / 10).max(10).into()), handlers::CheckDeadLockAlert);
 }
 
 pub fn autovacuum_interval() -> Duration {

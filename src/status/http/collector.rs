@@ -6,7 +6,7 @@ use crate::cluster::fence;
 use crate::monitor::metrics;
 use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::server::worker::{self, WorkerSpec};
-use crate::pg::server::{self, database, process};
+use crate::pg::server::{self, database, process, timer};
 use crate::status::{page, reports};
 use orochi_ipc::{Client, SizeLimits};
 use pgrx::prelude::*;
@@ -66,7 +66,7 @@ fn run(argument: u64) -> io::Result<()> {
     let timeout = settings::timeout() / 2;
     let mut send = |header: &[u8]| client.send(header, &[], &orochi_ipc::until(Instant::now() + timeout));
     send(&argument.to_be_bytes())?;
-    worker::start_heartbeat(kind.timeout(settings::timeout()), terminate);
+    timer::every(kind.timeout(settings::timeout()), terminate);
     worker::begin(Some(Oid::from(argument as u32)));
     worker::set(&[(c"max_parallel_workers_per_gather", c"0"), (c"lock_timeout", c"1s")]);
     fence::treat_as_client();
