@@ -29,9 +29,9 @@ const STALL_LIMIT: Duration = Duration::from_secs(120);
 /// Decisions that one run deletes.
 const BATCH: i64 = 1_000;
 
-/// The transactions that are older than `$1` seconds, or have one of the ids `$2`.
+/// The transactions that are older than `$1` seconds or than a clock correction, or have one of the ids `$2`.
 const PREPARED: &str = "SELECT gid FROM pg_prepared_xacts WHERE database = current_database()
-    AND (prepared < clock_timestamp() - $1::interval OR transaction::text = ANY (string_to_array($2, ','))) ORDER BY prepared";
+    AND (prepared NOT BETWEEN clock_timestamp() - $1::interval AND clock_timestamp() OR transaction::text = ANY (string_to_array($2, ','))) ORDER BY prepared";
 
 const STILL_PREPARED: &str = "SELECT gid FROM pg_prepared_xacts WHERE gid = ANY (string_to_array($1, ','))";
 
