@@ -49,3 +49,112 @@ END;
 CREATE OR REPLACE FUNCTION orochi_internal.literal_age(age text) RETURNS jsonb
     LANGUAGE sql STABLE
     RETURN CASE WHEN age ~ E'^\\s*[-+]?\\d+\\s*$' THEN to_jsonb(age::bigint) ELSE to_jsonb(age::interval) END;
+-- Schedules recover after a clock correction.
+CREATE FUNCTION orochi_internal.follow_clock() RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    moment timestamptz := clock_timestamp();
+    known record;
+    job orochi_internal.job;
+    step interval;
+    zone text;
+BEGIN
+    FOR known IN SELECT j AS job, l.seen FROM orochi_internal.job j, LATERAL (SELECT greatest(r.started_at, r.finished_at) AS seen
+            FROM orochi_internal.job_run r WHERE r.job_id = j.job_id ORDER BY r.started_at DESC LIMIT 1) l
+        WHERE l.seen > clock_timestamp() + interval '1 second' FOR UPDATE OF j SKIP LOCKED
+    LOOP
+        job := known.job;
+        step := make_interval(secs => extract(epoch FROM known.seen - moment));
+        UPDATE orochi_internal.job_run r SET started_at = CASE WHEN r.started_at > moment THEN r.started_at - step ELSE r.started_at END,
+            finished_at = CASE WHEN r.finished_at IS NOT NULL THEN
+                greatest(r.finished_at - step, r.started_at - CASE WHEN r.started_at > moment THEN step ELSE '0' END) END
+            WHERE r.job_id = job.job_id AND greatest(r.started_at, r.finished_at) > moment;
+        BEGIN
+            CONTINUE WHEN job.initial_start > known.seen OR job.next_start > orochi_internal.next_start(job, known.seen + interval '5 seconds');
+            -- After a smaller step, a fixed schedule would only repeat its last start.
+            IF step >= job.schedule_interval OR NOT job.fixed_schedule THEN
+                IF job.initial_start > moment THEN
+                    zone := CASE WHEN date_trunc('day', job.schedule_interval) = job.schedule_interval THEN job.timezone ELSE 'UTC' END;
+                    job.initial_start := (job.initial_start AT TIME ZONE zone - job.schedule_interval
+                        * ceil(extract(epoch FROM job.initial_start - moment) / extract(epoch FROM job.schedule_interval))) AT TIME ZONE zone;
+                END IF;
+                job.next_start := least(job.next_start, orochi_internal.next_start(job, moment));
+            END IF;
+            UPDATE orochi_internal.job j SET initial_start = job.initial_start,
+                next_start = least(job.next_start, CASE WHEN job.failures > 0 THEN moment + job.retry_period END) WHERE j.job_id = job.job_id;
+        EXCEPTION WHEN data_exception THEN
+            -- An unknown time zone must not keep all jobs from running.
+            NULL;
+        END;
+    END LOOP;
+END $$;
+REVOKE EXECUTE ON FUNCTION orochi_internal.follow_clock() FROM PUBLIC;
+
+CREATE OR REPLACE FUNCTION orochi_internal.end_lost_runs() RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    known record;
+BEGIN
+    FOR known IN SELECT r.*, j.max_runtime, EXISTS (SELECT FROM pg_stat_activity a
+            WHERE a.pid = r.pid AND a.backend_type = 'orochi job' AND a.datname = current_database())
+            AND NOT EXISTS (SELECT FROM orochi_internal.job_run n WHERE n.status = 'running' AND n.pid = r.pid AND n.run_id > r.run_id) AS alive
+        FROM orochi_internal.job_run r JOIN orochi_internal.job j USING (job_id) WHERE r.status IN ('starting', 'running') FOR UPDATE OF j SKIP LOCKED
+    LOOP
+        IF known.status = 'starting' AND known.started_at < clock_timestamp() - interval '1 minute' THEN
+            PERFORM orochi_internal.end_run(known.run_id, '57P03', 'job worker failed to start', 'See the server log for details.');
+        ELSIF NOT known.alive AND (known.status = 'running' OR pg_postmaster_start_time() BETWEEN known.started_at AND clock_timestamp()) THEN
+            PERFORM orochi_internal.end_run(known.run_id, '57P01', 'job worker exited before the job finished', NULL);
+        ELSIF known.status = 'running' AND known.max_runtime > interval '0' AND clock_timestamp() - known.started_at > known.max_runtime THEN
+            PERFORM pg_terminate_backend(known.pid);
+            PERFORM orochi_internal.end_run(known.run_id, '57014', format('job exceeded max_runtime (%s)', known.max_runtime), NULL);
+        END IF;
+    END LOOP;
+END $$;
+
+CREATE OR REPLACE FUNCTION orochi_internal.schedule(OUT run bigint, OUT owner oid) RETURNS record
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    due orochi_internal.job;
+    may_connect boolean;
+BEGIN
+    -- Policies go with their hypertable.
+    DELETE FROM orochi_internal.job j WHERE j.job_id IN (SELECT g.job_id FROM orochi_internal.job g
+        WHERE g.hypertable IS NOT NULL AND pg_table_is_visible(g.hypertable) IS NULL FOR UPDATE SKIP LOCKED);
+    PERFORM orochi_internal.follow_clock();
+    PERFORM orochi_internal.end_lost_runs();
+    LOOP
+        SELECT * INTO due FROM orochi_internal.next_job();
+        IF due.job_id IS NULL THEN
+            RETURN;
+        END IF;
+        INSERT INTO orochi_internal.job_run (job_id, status) VALUES (due.job_id, 'starting') RETURNING run_id INTO run;
+        owner := orochi_internal.job_owner(due);
+        may_connect := (SELECT r.rolcanlogin FROM pg_roles r WHERE r.oid = owner);
+        IF may_connect THEN
+            RETURN;
+        ELSIF due.hypertable IS NOT NULL THEN
+            owner := 0;
+            RETURN;
+        END IF;
+        PERFORM orochi_internal.end_run(run, '28000', CASE WHEN may_connect IS NULL THEN 'job owner does not exist'
+            ELSE format('job owner "%s" is not permitted to log in', pg_get_userbyid(owner)) END, NULL);
+        run := NULL;
+    END LOOP;
+END $$;
+
+CREATE OR REPLACE FUNCTION orochi_internal.pipeline_to_start(OUT pipeline bigint, OUT role oid) RETURNS record
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    LOOP
+        -- One whose process keeps ending is not started all the time. A longer delay means that the clock was set back.
+        UPDATE orochi_internal.pipeline p SET next_start = clock_timestamp() + interval '3 seconds'
+            WHERE p.pipeline_id = (SELECT s.pipeline_id FROM orochi_internal.pipeline s
+                WHERE s.state = 'running' AND s.missing = '{}' AND NOT orochi_internal.pipeline_lives(s.pid, s.started_at)
+                    AND (s.next_start <= clock_timestamp() OR s.next_start > clock_timestamp() + interval '3 seconds')
+                ORDER BY s.next_start, s.pipeline_id LIMIT 1 FOR UPDATE SKIP LOCKED)
+            RETURNING p.pipeline_id, p.owner::oid INTO pipeline, role;
+        EXIT WHEN pipeline IS NULL OR EXISTS (SELECT FROM pg_roles r WHERE r.oid = role AND r.rolcanlogin);
+        UPDATE orochi_internal.pipeline p SET trouble = format('pipeline owner "%s" is not permitted to log in', pg_get_userbyid(role)),
+            trouble_at = COALESCE(p.trouble_at, clock_timestamp()), waiting = false WHERE p.pipeline_id = pipeline;
+    END LOOP;
+END $$;

@@ -98,6 +98,7 @@ unsafe fn plan_here(
     // SAFETY: `query` is modifiable, and is copied for alternative forms before planning consumes it. This frame owns nothing.
     unsafe {
         reserve::hold();
+        let derived_bounds = hypertable::now::derived_bounds();
         if !is_simple && listing::may_concern(query) {
             reserve::require();
             listing::redirect(query);
@@ -124,6 +125,9 @@ unsafe fn plan_here(
             best = alternatives::cheapest(plan_alternative, copy, best, text, options, parameters);
         }
         note_scans(outer_has_scans);
+        if hypertable::now::derived_bounds() != derived_bounds {
+            hypertable::now::record_clock(best);
+        }
         finish_plan(best);
         best
     }

@@ -10,11 +10,11 @@ use crate::pg::node::{NodeRef, View, child};
 use crate::pg::transaction::state;
 use crate::pg::{pg_sys, server};
 
-const MINUTE: i64 = 60_000_000;
+pub const MINUTE: i64 = 60_000_000;
 const HOUR: i64 = 60 * MINUTE;
 pub const DAY: i64 = 24 * HOUR;
-/// How far the server's clock may be set back while a plan is cached.
-const MAX_CLOCK_STEP: i64 = HOUR;
+/// Bounds also hold this long before [`clock`], so that clock skew between coordinators causes no replanning.
+pub const MAX_CLOCK_STEP: i64 = HOUR;
 /// A zone's UTC offset has changed by up to a day where the date line moved, plus daylight saving time.
 const MAX_OFFSET_CHANGE: i64 = 2 * DAY;
 /// PostgreSQL accepts offsets of up to a week.
@@ -121,7 +121,12 @@ impl Shift {
     }
 }
 
-/// A permanent lower bound of an unplanned expression, for a column with or without a time zone. `None` unless the expression
+/// The time from which bounds are derived. On a participant, it is the coordinator's.
+pub fn clock() -> i64 {
+    state::start_time().min(server::statement_start())
+}
+
+/// A lower bound of an unplanned expression, for a column with or without a time zone. `None` unless the expression
 /// advances with the clock.
 pub fn earliest(node: NodeRef, with_zone: bool) -> Option<i64> {
     lower_bound(node)?.for_column(with_zone)
@@ -134,7 +139,7 @@ fn call(node: NodeRef) -> Option<(u32, Vec<NodeRef>)> {
 
 fn lower_bound(node: NodeRef) -> Option<LowerBound> {
     stack::check_depth();
-    let now = || LowerBound::now(state::start_time());
+    let now = || LowerBound::now(clock());
     if let View::SQLValueFunction(function) = node.view() {
         use pg_sys::SQLValueFunctionOp::*;
         return match function.op {
@@ -146,8 +151,7 @@ fn lower_bound(node: NodeRef) -> Option<LowerBound> {
     }
     let (function, arguments) = call(node)?;
     match (function, &arguments[..]) {
-        (pg_sys::F_NOW | pg_sys::F_TRANSACTION_TIMESTAMP, []) => Some(now()),
-        (pg_sys::F_STATEMENT_TIMESTAMP, []) => Some(LowerBound::now(server::statement_start())),
+        (pg_sys::F_NOW | pg_sys::F_TRANSACTION_TIMESTAMP | pg_sys::F_STATEMENT_TIMESTAMP, []) => Some(now()),
         // Rounding to a lower precision.
         (pg_sys::F_TIMESTAMPTZ_TIMESTAMPTZ_INT4 | pg_sys::F_TIMESTAMP_TIMESTAMP_INT4, [at, _]) => {
             lower_bound(*at)?.earlier(MINUTE)

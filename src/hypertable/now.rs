@@ -1,20 +1,44 @@
 //! Plan-time chunk pruning for predicates such as `time > now() - interval '1 day'`.
 //!
 //! The planner prunes only by constants and leaves the rest to executor startup, which takes seconds with thousands of
-//! chunks. Each such predicate therefore gets an implied one with a slightly earlier constant. Time only advances, so
-//! it stays valid in cached plans.
+//! chunks. Each such predicate therefore gets an implied one with a slightly earlier constant. That stays valid
+//! while time advances. A plan records when it was derived, and [`super::stale_plans`] replaces it if `now()` is much earlier.
 
 use super::definition::Definition;
-use super::earliest::{DAY, earliest};
+use super::earliest::{DAY, MAX_CLOCK_STEP, MINUTE, clock, earliest};
 use super::key::Kind;
 use crate::pg::catalog::{RelKind, operators, types};
 use crate::pg::memory::stack;
 use crate::pg::node::build::{self, Strategy};
+use crate::pg::node::plan_notes::{self, Note};
 use crate::pg::node::{
     EntryKind, NodeRef, Ref, View, child, children, comparison, construct, field, items, nodes, set,
 };
-use crate::pg::pg_sys::{Oid, Query};
+use crate::pg::pg_sys::{Oid, PlannedStmt, Query};
 use crate::pg::{LockMode, OpenRel};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+static DERIVED_BOUNDS: AtomicU64 = AtomicU64::new(0);
+
+/// How many bounds this process has derived. If it changes while a query is planned, the plan needs [`record_clock`].
+#[inline]
+pub fn derived_bounds() -> u64 {
+    DERIVED_BOUNDS.load(Relaxed)
+}
+
+/// # Safety
+/// `plan` must be new.
+#[pgrx::pg_guard]
+pub unsafe extern "C-unwind" fn record_clock(plan: *mut PlannedStmt) {
+    // SAFETY: the plan is well-formed, and nothing else refers to its lists.
+    plan_notes::append(unsafe { Ref::of(plan) }, Note::Clock, ((clock() / MINUTE) as i32).cast_unsigned());
+}
+
+/// Whether a plan's bounds could exclude rows at the current time. Half of the margin is left for rounding.
+pub fn is_from_the_future(plan: Ref<PlannedStmt>) -> bool {
+    plan_notes::values(plan, Note::Clock)
+        .any(|minute| clock() < i64::from(minute.cast_signed()) * MINUTE - MAX_CLOCK_STEP / 2)
+}
 
 /// Whether a query reads a partitioned table. Called for every query, and raises nothing.
 ///
@@ -100,6 +124,7 @@ pub fn implied_bound(query: Ref<Query>, condition: NodeRef) -> Option<NodeRef> {
         return None;
     }
     let earliest = earliest(bound, kind == Kind::TimestampTz)?;
+    DERIVED_BOUNDS.fetch_add(1, Relaxed);
     let tick = if kind == Kind::Date { earliest.div_euclid(DAY) } else { earliest };
     let operator = operators::btree_member(family, r#type, r#type, Strategy::GreaterEqual);
     kind.limits().has(tick).then(|| comparison(operator, Oid::INVALID, [column.copy(), build::constant(r#type, tick)]))

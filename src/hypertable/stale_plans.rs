@@ -1,4 +1,4 @@
-//! Replans a statement whose plan lacks a chunk.
+//! Replans a statement whose plan lacks a chunk, or has [bounds](super::now) from before the clock was set back.
 //!
 //! Chunks are attached under a lock that does not conflict with queries. A snapshot can therefore see rows in a chunk that is newer
 //! than the plan: PostgreSQL takes it after planning, and a transaction that already holds its locks reads no invalidations.
@@ -6,8 +6,9 @@
 //! Each plan carries a checksum of the chunks that the planner saw, and a copy of its query. Both are nodes that PostgreSQL copies
 //! into the plan cache and otherwise ignores. The checksums are compared once the snapshot is final.
 
+use super::now;
 use crate::partitioning::parts;
-use crate::pg::catalog::RelKind;
+use crate::pg::catalog::{RelKind, caches};
 use crate::pg::error::error_fields;
 use crate::pg::executor::ExecFlags;
 use crate::pg::memory::{Context, stack};
@@ -80,7 +81,7 @@ pub unsafe extern "C-unwind" fn record_chunks(root: *mut pg_sys::PlannerInfo, ta
 pub unsafe extern "C-unwind" fn keep_query(plan: *mut PlannedStmt, query: *mut Query, options: i32) {
     // SAFETY: both trees are well-formed, and nothing else refers to the new plan's lists.
     let (plan, query) = unsafe { (Ref::of(plan), Ref::new(query)) };
-    if values(plan, Note::Table).next().is_some() {
+    if values(plan, Note::Table).chain(values(plan, Note::Clock)).next().is_some() {
         let entry = make!(
             RangeTblEntry,
             rtekind = EntryKind::Result,
@@ -93,6 +94,11 @@ pub unsafe extern "C-unwind" fn keep_query(plan: *mut PlannedStmt, query: *mut Q
 }
 
 fn is_stale(plan: Ref<PlannedStmt>) -> bool {
+    if now::is_from_the_future(plan) {
+        // No invalidation removes the cached plan, so every execution would replan.
+        caches::invalidate_plans();
+        return true;
+    }
     // SAFETY: a statement is starting, where taking any lock would do the same.
     unsafe { pg_sys::AcceptInvalidationMessages() };
     let current = |table: u32| checksum(partition::own(OpenRel::table(table.into(), LockMode::AccessShare).rel()));

@@ -121,12 +121,13 @@ DECLARE
     known record;
 BEGIN
     FOR known IN SELECT r.*, j.max_runtime, EXISTS (SELECT FROM pg_stat_activity a
-            WHERE a.pid = r.pid AND a.backend_type = 'orochi job' AND a.backend_start <= r.started_at) AS alive
+            WHERE a.pid = r.pid AND a.backend_type = 'orochi job' AND a.datname = current_database())
+            AND NOT EXISTS (SELECT FROM orochi_internal.job_run n WHERE n.status = 'running' AND n.pid = r.pid AND n.run_id > r.run_id) AS alive
         FROM orochi_internal.job_run r JOIN orochi_internal.job j USING (job_id) WHERE r.status IN ('starting', 'running') FOR UPDATE OF j SKIP LOCKED
     LOOP
         IF known.status = 'starting' AND known.started_at < clock_timestamp() - interval '1 minute' THEN
             PERFORM orochi_internal.end_run(known.run_id, '57P03', 'job worker failed to start', 'See the server log for details.');
-        ELSIF known.started_at < pg_postmaster_start_time() OR (known.status = 'running' AND NOT known.alive) THEN
+        ELSIF NOT known.alive AND (known.status = 'running' OR pg_postmaster_start_time() BETWEEN known.started_at AND clock_timestamp()) THEN
             PERFORM orochi_internal.end_run(known.run_id, '57P01', 'job worker exited before the job finished', NULL);
         ELSIF known.status = 'running' AND known.max_runtime > interval '0' AND clock_timestamp() - known.started_at > known.max_runtime THEN
             PERFORM pg_terminate_backend(known.pid);
@@ -134,6 +135,47 @@ BEGIN
         END IF;
     END LOOP;
 END $$;
+
+-- Repairs the jobs whose last run is in the future, because the clock was set back. A start that a user has postponed stays.
+CREATE FUNCTION orochi_internal.follow_clock() RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    moment timestamptz := clock_timestamp();
+    known record;
+    job orochi_internal.job;
+    step interval;
+    zone text;
+BEGIN
+    FOR known IN SELECT j AS job, l.seen FROM orochi_internal.job j, LATERAL (SELECT greatest(r.started_at, r.finished_at) AS seen
+            FROM orochi_internal.job_run r WHERE r.job_id = j.job_id ORDER BY r.started_at DESC LIMIT 1) l
+        WHERE l.seen > clock_timestamp() + interval '1 second' FOR UPDATE OF j SKIP LOCKED
+    LOOP
+        job := known.job;
+        step := make_interval(secs => extract(epoch FROM known.seen - moment));
+        UPDATE orochi_internal.job_run r SET started_at = CASE WHEN r.started_at > moment THEN r.started_at - step ELSE r.started_at END,
+            finished_at = CASE WHEN r.finished_at IS NOT NULL THEN
+                greatest(r.finished_at - step, r.started_at - CASE WHEN r.started_at > moment THEN step ELSE '0' END) END
+            WHERE r.job_id = job.job_id AND greatest(r.started_at, r.finished_at) > moment;
+        BEGIN
+            CONTINUE WHEN job.initial_start > known.seen OR job.next_start > orochi_internal.next_start(job, known.seen + interval '5 seconds');
+            -- After a smaller step, a fixed schedule would only repeat its last start.
+            IF step >= job.schedule_interval OR NOT job.fixed_schedule THEN
+                IF job.initial_start > moment THEN
+                    zone := CASE WHEN date_trunc('day', job.schedule_interval) = job.schedule_interval THEN job.timezone ELSE 'UTC' END;
+                    job.initial_start := (job.initial_start AT TIME ZONE zone - job.schedule_interval
+                        * ceil(extract(epoch FROM job.initial_start - moment) / extract(epoch FROM job.schedule_interval))) AT TIME ZONE zone;
+                END IF;
+                job.next_start := least(job.next_start, orochi_internal.next_start(job, moment));
+            END IF;
+            UPDATE orochi_internal.job j SET initial_start = job.initial_start,
+                next_start = least(job.next_start, CASE WHEN job.failures > 0 THEN moment + job.retry_period END) WHERE j.job_id = job.job_id;
+        EXCEPTION WHEN data_exception THEN
+            -- An unknown time zone must not keep all jobs from running.
+            NULL;
+        END;
+    END LOOP;
+END $$;
+REVOKE EXECUTE ON FUNCTION orochi_internal.follow_clock() FROM PUBLIC;
 
 -- A session that has restored jobs of this role, and is still connected. It holds an advisory lock of a class that SQL cannot take.
 CREATE FUNCTION orochi_internal.restoring_session(owner oid) RETURNS int
@@ -169,6 +211,7 @@ BEGIN
     -- Policies go with their hypertable.
     DELETE FROM orochi_internal.job j WHERE j.job_id IN (SELECT g.job_id FROM orochi_internal.job g
         WHERE g.hypertable IS NOT NULL AND pg_table_is_visible(g.hypertable) IS NULL FOR UPDATE SKIP LOCKED);
+    PERFORM orochi_internal.follow_clock();
     PERFORM orochi_internal.end_lost_runs();
     LOOP
         SELECT * INTO due FROM orochi_internal.next_job();

@@ -231,7 +231,8 @@ impl Session {
 
     /// Stores the position of this transaction's rows. `age` is the time since the source was there.
     pub fn checkpoint(&mut self, position: Lsn, age: Option<Duration>, changes: u64) {
-        let assignments = "applied_lsn = $1::pg_lsn, current_as_of = greatest(current_as_of, clock_timestamp() - $2 * interval '1 s'),
+        let assignments = "applied_lsn = $1::pg_lsn,
+            current_as_of = greatest(CASE WHEN current_as_of > clock_timestamp() THEN NULL ELSE current_as_of END, clock_timestamp() - $2 * interval '1 s'),
             changes = changes + $3, source_system = $4, timeline = $5, owns_slot = true, last_commit = $7, source_started = $8,
             error = CASE WHEN $6 OR is_waiting THEN NULL ELSE error END";
         let mirror = &mut self.mirror;

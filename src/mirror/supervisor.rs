@@ -43,8 +43,9 @@ fn ids(condition: &str) -> Vec<i32> {
 }
 
 fn run(_: &JobContext) -> Result<JobReport, JobError> {
+    // A delay that is longer than those below means that the clock was set back.
     let is_due = format!(
-        "{NEEDS_WORKER} AND next_start <= clock_timestamp() AND NOT orochi_internal.mirror_has_worker(mirror_id)"
+        "{NEEDS_WORKER} AND next_start NOT BETWEEN clock_timestamp() AND clock_timestamp() + interval '10 s' AND NOT orochi_internal.mirror_has_worker(mirror_id)"
     );
     let due = server::transaction(|| if catalog::is_installed() { ids(&is_due) } else { Vec::new() });
     for id in &due {

@@ -136,10 +136,11 @@ CREATE FUNCTION orochi_internal.pipeline_to_start(OUT pipeline bigint, OUT role 
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     LOOP
-        -- One whose process keeps ending is not started all the time.
+        -- One whose process keeps ending is not started all the time. A longer delay means that the clock was set back.
         UPDATE orochi_internal.pipeline p SET next_start = clock_timestamp() + interval '3 seconds'
             WHERE p.pipeline_id = (SELECT s.pipeline_id FROM orochi_internal.pipeline s
-                WHERE s.state = 'running' AND s.missing = '{}' AND s.next_start <= clock_timestamp() AND NOT orochi_internal.pipeline_lives(s.pid, s.started_at)
+                WHERE s.state = 'running' AND s.missing = '{}' AND NOT orochi_internal.pipeline_lives(s.pid, s.started_at)
+                    AND (s.next_start <= clock_timestamp() OR s.next_start > clock_timestamp() + interval '3 seconds')
                 ORDER BY s.next_start, s.pipeline_id LIMIT 1 FOR UPDATE SKIP LOCKED)
             RETURNING p.pipeline_id, p.owner::oid INTO pipeline, role;
         EXIT WHEN pipeline IS NULL OR EXISTS (SELECT FROM pg_roles r WHERE r.oid = role AND r.rolcanlogin);

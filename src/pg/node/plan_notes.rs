@@ -16,6 +16,8 @@ pub enum Note {
     CursorOptions = -0x4F03,
     /// Five in a row: an aggregate's storage, and the halves of a span's ends.
     AggregateRead = -0x4F04,
+    /// The minute from which bounds for `now()` were derived.
+    Clock = -0x4F05,
 }
 
 /// Adds a note to the plan that is being built.
