@@ -10,6 +10,7 @@ use std::panic::AssertUnwindSafe;
 
 pub const RESYNC_HINT: &str = "Copy the table again with orochi.resync_mirror().";
 const SCHEMA_CHANGED: &str = "the source's schema has changed";
+const ABANDONED: &str = "the request to the mirror was abandoned";
 
 pub fn not_ready(what: impl Into<String>, detail: impl Into<String>, hint: &'static str) -> OrochiError {
     let sqlstate = PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE;
@@ -37,6 +38,24 @@ pub fn schema_changed() -> OrochiError {
         detail: "The mirror continues with a new snapshot.".into(),
         hint: None,
     }
+}
+
+/// Ends the session, which closes its connections to the source.
+pub fn abandoned() -> OrochiError {
+    OrochiError::OperationFailed {
+        what: ABANDONED.into(),
+        sqlstate: PgSqlErrorCode::ERRCODE_QUERY_CANCELED,
+        detail: "The mirror keeps running.".into(),
+        hint: None,
+    }
+}
+
+pub fn is_abandoned(error: &Report) -> bool {
+    error.message == ABANDONED
+}
+
+pub fn is_lock_conflict(error: &Report) -> bool {
+    ["55P03", "40P01"].contains(&error.sqlstate.as_str())
 }
 
 pub fn protocol(detail: impl Into<String>) -> OrochiError {

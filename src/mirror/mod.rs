@@ -5,9 +5,10 @@
 //! - [`sql`], [`preflight`], [`requests`] and [`transfer`] are the SQL functions; [`catalog`] and `schema.sql` hold the state.
 //! - [`worker`] runs one [`session`] after another, which [`apply`]s the changes of a [`source`] to each [`target`].
 //! - [`sync`] follows [`schema`] changes and copies tables. [`membership`] decides which tables are mirrored.
-//! - [`verify`] compares both sides, and [`cutover`] ends a mirror. [`guard`] protects its targets until then.
+//! - [`verify`] compares both sides, and [`cutover`] ends a mirror, while their [`caller`] waits. [`guard`] protects its targets until then.
 
 mod apply;
+mod caller;
 mod catalog;
 mod cutover;
 mod errors;

@@ -1,12 +1,13 @@
 //! Requests from a procedure to the worker. The caller polls, which renews a lease: a request does not outlive its caller for long.
 
 use super::catalog::{self, Mirror, State};
-use super::{errors, remote, supervisor};
+use super::{caller, errors, remote, supervisor};
 use crate::audit;
+use crate::cluster::connection::participant;
 use crate::pg::error::OrochiError;
 use crate::pg::error::report::Report;
 use crate::pg::fmgr::frame::NotNull;
-use crate::pg::server;
+use crate::pg::server::{self, backend, watchdog};
 use pgrx::datum::JsonB;
 use pgrx::pg_extern;
 use serde::Deserialize;
@@ -46,6 +47,26 @@ impl Request {
         catalog::execute(statement, &[self.request_id.into(), notices.to_vec().into()]);
     }
 
+    /// Runs `work`, which may lock the source, only while the caller waits. Otherwise the session ends.
+    pub fn serve(&self, work: impl FnOnce()) {
+        // The row lock waits for a withdrawal that is about to commit.
+        let exists = "SELECT FROM orochi_internal.mirror_request WHERE request_id = $1 FOR KEY SHARE";
+        let outcome = caller::while_present(self.request_id, || {
+            if server::transaction(|| catalog::execute(exists, &[self.request_id.into()])) > 0 {
+                caller::await_poll();
+                work();
+            }
+        });
+        let Err(error) = outcome else { return };
+        if error.sqlstate != "57014" {
+            error.raise();
+        }
+        // A caller that was only slow renews its lease.
+        let expire = "UPDATE orochi_internal.mirror_request SET expires_at = now() WHERE request_id = $1";
+        server::transaction(|| catalog::execute(expire, &[self.request_id.into()]));
+        errors::abandoned().raise();
+    }
+
     /// Runs `body`, and makes its error the answer. A transient one ends the session instead, and the next session tries again.
     pub fn attempt<R>(&self, body: impl FnOnce() -> R) -> Option<R> {
         let answer = |error: Box<Report>| {
@@ -60,6 +81,7 @@ impl Request {
 
     /// Fails unless somebody still waits for the answer, and keeps the request from being withdrawn.
     pub fn require_caller(&self) {
+        caller::await_poll();
         let lock = "SELECT FROM orochi_internal.mirror_request WHERE request_id = $1 AND expires_at > clock_timestamp() FOR UPDATE";
         if catalog::execute(lock, &[self.request_id.into()]) == 0 {
             errors::not_ready("the request has expired", "The mirror keeps running.", "Repeat the call.").raise();
@@ -106,6 +128,7 @@ fn submit_mirror_request(name: NotNull<&str>, kind: NotNull<&str>) -> i64 {
 #[pg_extern(sql = false)]
 fn poll_mirror_request(name: &str, id: i64, withdraws: bool) -> Option<Vec<String>> {
     server::forbid_if_read_only(c"a request to a mirror");
+    let withdraws = withdraws || !participant::is_active() && backend::has_lost_client();
     if let Some(answer) = remote::forward("orochi_internal.poll_mirror_request", name, [id.into(), withdraws.into()]) {
         return answer;
     }
@@ -114,6 +137,9 @@ fn poll_mirror_request(name: &str, id: i64, withdraws: bool) -> Option<Vec<Strin
         OrochiError::NoSuchObject { what: format!("mirror \"{name}\" has no request {id}"), hint: "Repeat the call." }
             .raise()
     };
+    if let Some(pid) = caller::serving_worker(&mirror, id) {
+        if withdraws { watchdog::cancel(pid) } else { watchdog::keep_alive(pid) }
+    }
     let is_cleaning_up = mirror.state == State::CutOver && mirror.owns_slot && mirror.error.is_none();
     if withdraws || request.notices.is_some() && !is_cleaning_up {
         server::begin_writing();

@@ -116,11 +116,11 @@ impl Session {
                     _ if self.mirror.state != State::Running => {}
                     Kind::Wait => server::transaction(|| request.complete(&[])),
                     Kind::Verify => {
-                        verify::serve(self, &request);
+                        request.serve(|| verify::serve(self, &request));
                         // Its snapshots may have found new tables.
                         self.complete_copies(needs_sync);
                     }
-                    Kind::Cutover | Kind::UnverifiedCutover => cutover::serve(self, &request),
+                    Kind::Cutover | Kind::UnverifiedCutover => request.serve(|| cutover::serve(self, &request)),
                 }
             }
         }

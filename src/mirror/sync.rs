@@ -7,19 +7,15 @@ use super::schema::tables::Migration;
 use super::schema::{Definition, inheritance, types};
 use super::session::{Session, report_activity};
 use super::source::catalog::Selection;
-use super::source::{LastCommit, Snapshot, Source, slot};
+use super::source::{LOCAL_LOCK_TIMEOUT, LastCommit, Snapshot, Source, slot};
 use super::target::Target;
 use super::{errors, guard, membership, settings};
 use crate::pg::server::{self, worker};
 use crate::pg::transaction::lock_retry::yielding_to_readers;
-use std::ffi::CStr;
 use std::time::Duration;
 
 /// A long copy or verification takes new snapshots, so that complete tables keep up, and the source can vacuum and discard WAL.
 pub const MAX_SNAPSHOT_AGE: Duration = Duration::from_secs(60);
-
-/// While the source's DDL waits for the worker, the worker must not wait for a long local query.
-const PINNED_LOCK_TIMEOUT: &CStr = c"5s";
 
 /// What happens to one table on the way to the snapshot.
 struct Step {
@@ -43,13 +39,19 @@ pub fn synchronize(session: &mut Session) -> Snapshot {
         |step: &&Step| step.table.state == TableState::Resyncing || step.old.version != step.table.definition.version;
     steps.iter().filter(|step| pins && may_be_copied(step)).for_each(|step| snapshot.pin(&step.table));
     let targets = Vec::from_iter(session.mirrored().filter_map(|table| table.target));
-    server::transaction(|| steps.iter().for_each(|step| types::follow(&step.old, &step.table.definition, &targets)));
+    let limit_lock_waits = || {
+        if pins {
+            server::set_for_transaction(c"lock_timeout", LOCAL_LOCK_TIMEOUT);
+        }
+    };
+    server::transaction(|| {
+        limit_lock_waits();
+        steps.iter().for_each(|step| types::follow(&step.old, &step.table.definition, &targets));
+    });
     let lanes = Vec::from_iter(steps.iter().filter_map(Step::lane));
     let applier = (!lanes.is_empty()).then(|| session.open_stream(lanes, Some(snapshot.position)));
     server::transaction(|| {
-        if pins {
-            server::set_for_transaction(c"lock_timeout", PINNED_LOCK_TIMEOUT);
-        }
+        limit_lock_waits();
         steps.iter_mut().filter(|step| step.damage == Damage::All).for_each(Step::clear);
         yielding_to_readers(|| alter_targets(session, &mut steps));
         if applier.is_none() {

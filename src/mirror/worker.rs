@@ -8,7 +8,7 @@ use crate::pg::LockMode;
 use crate::pg::error::report::Report;
 use crate::pg::memory::exhaustion::ExitOnExhaustion;
 use crate::pg::pg_sys::{Datum, Oid};
-use crate::pg::server::{self, process, session_settings, worker};
+use crate::pg::server::{self, process, session_settings, watchdog, worker};
 use pgrx::bgworkers::BackgroundWorker;
 use pgrx::datum::JsonB;
 use pgrx::{PgLogLevel, pg_guard};
@@ -52,6 +52,7 @@ pub extern "C-unwind" fn orochi_mirror_main(argument: Datum) {
         }
     });
     worker::yield_in_deadlocks();
+    watchdog::install();
     if server::transaction(|| claim(id)) {
         run(id);
     }
@@ -79,6 +80,9 @@ fn run(id: i32) {
         else {
             return;
         };
+        if errors::is_abandoned(&error) {
+            continue;
+        }
         let Some(mirror) = read() else { return };
         failures = if mirror.error.is_none() && mirror.applied_lsn != position && is_copied(&mirror) {
             1

@@ -9,6 +9,7 @@ use crate::mirror::source::catalog::Selection;
 use crate::mirror::target::Target;
 use crate::pg::catalog::relations;
 use crate::pg::transaction::subtransaction;
+use pgrx::PgSqlErrorCode::{ERRCODE_LOCK_NOT_AVAILABLE, ERRCODE_T_R_DEADLOCK_DETECTED};
 use pgrx::spi::quote_literal;
 use serde::Deserialize;
 use serde_json::json;
@@ -78,8 +79,12 @@ pub fn copy(session: &Session, source: &Source) -> Vec<String> {
     }
     statements.extend(types.values().flat_map(|name| missing(source, DOMAIN, name, name)));
     for statement in statements {
-        let failure = subtransaction::attempt(|| local::run(&statement)).err();
-        notices.extend(failure.map(|failure| format!("could not run {statement}: {}", failure.message)));
+        let Err(failure) = subtransaction::attempt(|| local::run(&statement)) else { continue };
+        // The next attempt can succeed, so the statement must not be skipped.
+        if [ERRCODE_LOCK_NOT_AVAILABLE, ERRCODE_T_R_DEADLOCK_DETECTED].contains(&failure.sqlstate) {
+            failure.raise_as(format!("could not run {statement}"));
+        }
+        notices.push(format!("could not run {statement}: {}", failure.message));
     }
     // Last, because a default can make a sequence span the nodes.
     for (sequence, copy) in &copies {

@@ -3,16 +3,39 @@
 mod defaults;
 
 use super::catalog::{State, TableState};
-use super::local::join;
+use super::local::{self, join};
 use super::requests::{Kind, Request};
 use super::session::{Session, report_activity};
-use super::source::Source;
+use super::source::{LOCAL_LOCK_TIMEOUT, Source};
+use super::target::Target;
 use super::{errors, membership, verify};
 use crate::pg::error::OrochiError;
-use crate::pg::server;
+use crate::pg::server::{self, worker};
 
 /// The request is answered by [`super::worker`], after it has cleaned up the source.
 pub fn serve(session: &mut Session, request: &Request) {
+    worker::set(&[(c"lock_timeout", LOCAL_LOCK_TIMEOUT)]);
+    let outcome = errors::attempt(|| with_locked_source(session, request));
+    worker::set(&[(c"lock_timeout", c"0")]);
+    if let Err(error) = outcome {
+        if errors::is_lock_conflict(&error) {
+            await_local_transactions(session);
+        }
+        error.raise();
+    }
+}
+
+/// Waits while the source is unlocked, so that the next attempt does not lock it in vain.
+fn await_local_transactions(session: &Session) {
+    for table in session.mirrored() {
+        server::transaction(|| {
+            report_activity(format!("waiting for local transactions that use {}", table.source));
+            Target::write(table, |target| local::run(&format!("LOCK TABLE {}", target.sql)));
+        });
+    }
+}
+
+fn with_locked_source(session: &mut Session, request: &Request) {
     let locker = Source::connect(&session.endpoint);
     if request.attempt(|| lock_tables(session, &locker)).is_none() {
         return;
@@ -26,8 +49,8 @@ pub fn serve(session: &mut Session, request: &Request) {
         server::transaction(|| {
             session.tables.iter().for_each(membership::release);
             notices.extend(defaults::copy(session, &locker));
-            require_no_writers(&locker);
             request.require_caller();
+            require_no_writers(&locker);
             request.complete(&notices);
             session.mirror.update("state = 'cut over'", &[]);
         });
@@ -50,7 +73,7 @@ fn lock_tables(session: &Session, locker: &Source) {
     }
     let locks = session.mirrored().map(|table| format!("LOCK TABLE {} IN SHARE MODE", table.definition.sql_source()));
     match errors::attempt(|| locker.run(&format!("BEGIN; {}", join(locks, "; ")))) {
-        Err(error) if ["55P03", "40P01"].contains(&error.sqlstate.as_str()) => writers_remain().raise(),
+        Err(error) if errors::is_lock_conflict(&error) => writers_remain().raise(),
         Err(error) => error.raise(),
         Ok(_) => {}
     }

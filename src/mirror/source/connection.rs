@@ -14,9 +14,11 @@ use std::ffi::CString;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Short waits for locks keep the source's own statements from queuing behind ours. Keepalives release our locks if this machine vanishes.
+/// Short waits for locks keep the source's own statements from queuing behind ours. Keepalives release our locks if this machine vanishes,
+/// and connection checks if the worker exits during a long statement.
 const SETTINGS: &str = "SET lock_timeout = '5s'; SET synchronous_commit = local; SET max_parallel_workers_per_gather = 0;
     SET tcp_keepalives_idle = 10; SET tcp_keepalives_interval = 5;
+    SELECT set_config(name, '1s', false) FROM pg_settings WHERE name = 'client_connection_check_interval' AND version() ~ 'linux';
     SELECT set_config(name, '0', false) FROM pg_settings WHERE name IN ('idle_in_transaction_session_timeout', 'idle_session_timeout', 'transaction_timeout')";
 static IGNORE_NOTICE: NoticeHandler = |_| {};
 
@@ -154,7 +156,21 @@ impl Source {
         if progress == Progress::Failed || self.connection.socket() < 0 {
             failure(&self.connection, None).raise();
         }
+        let _guard = CancelOnInterrupt(&self.connection);
         process::wait_for_socket(self.connection.socket(), progress == Progress::Write, POLL_INTERVAL);
+    }
+}
+
+/// Cancels the running statement if a wait is interrupted. A source without connection checks would finish it, and keep its locks until then.
+struct CancelOnInterrupt<'a>(&'a Connection);
+
+impl Drop for CancelOnInterrupt<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            // Sending blocks if the source is unreachable.
+            let request = self.0.cancel_request();
+            process::spawn_thread("mirror cancel", move || request.send()).ok();
+        }
     }
 }
 

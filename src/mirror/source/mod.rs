@@ -17,6 +17,9 @@ pub use stream::Stream;
 
 use std::ffi::CStr;
 
+/// The local `lock_timeout` while the worker holds locks on the source, whose users must not wait for a long local query.
+pub const LOCAL_LOCK_TIMEOUT: &CStr = c"5s";
+
 /// Both sides use these, so that a value has the same text on both, whatever their own settings are.
 pub const SHARED_SETTINGS: &[(&CStr, &CStr)] = &[
     (c"client_encoding", c"UTF8"),

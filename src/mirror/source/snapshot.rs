@@ -1,10 +1,11 @@
 //! A transaction on the source that sees exactly the commits before a known WAL position.
 
-use super::{Endpoint, Lsn, Source, catalog, slot};
+use super::{Endpoint, LOCAL_LOCK_TIMEOUT, Lsn, Source, catalog, slot};
 use crate::mirror::catalog::{Mirror, Table};
 use crate::mirror::errors;
 use crate::mirror::local::quote;
 use crate::pg::error::OrRaise;
+use crate::pg::server;
 use std::time::Instant;
 
 pub struct Snapshot {
@@ -43,7 +44,7 @@ impl Snapshot {
         if !catalog::is_unchanged(control, mirror, table) {
             errors::schema_changed().raise();
         }
-        let result = body(&self.reader);
+        let result = server::with_setting(c"lock_timeout", Some(LOCAL_LOCK_TIMEOUT), || body(&self.reader));
         self.unlock();
         result
     }

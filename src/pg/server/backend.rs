@@ -9,6 +9,15 @@ pub fn is_client_backend() -> bool {
     unsafe { pg_sys::MyBackendType == pg_sys::BackendType::B_BACKEND }
 }
 
+/// Whether the client has closed its connection. PostgreSQL by default notices that only when it sends or reads.
+pub fn has_lost_client() -> bool {
+    unsafe extern "C-unwind" {
+        fn pq_check_connection() -> bool;
+    }
+    // SAFETY: a backend with a port has the wait event set that the function polls, and the closure owns nothing.
+    unsafe { !pg_sys::MyProcPort.is_null() && !pg_sys::ffi::pg_guard_ffi_boundary(|| pq_check_connection()) }
+}
+
 pub fn is_wal_sender() -> bool {
     // SAFETY: the variable is set once, from the startup packet.
     unsafe { pg_sys::am_walsender }

@@ -40,6 +40,7 @@ pub mod timer;
 pub mod timestamps;
 pub mod top_level;
 pub mod utility;
+pub mod watchdog;
 pub mod worker;
 
 use super::error::OrochiError;
