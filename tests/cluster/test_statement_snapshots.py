@@ -16,7 +16,8 @@ TABLES = """
     CREATE TABLE messages (id int PRIMARY KEY, file int, version int DEFAULT 0) USING {method};
     CREATE TABLE entries (id int, amount int, batch int) USING {method};
     CREATE FUNCTION used() RETURNS int[] STABLE LANGUAGE sql AS 'SELECT array_agg(file) FROM messages';
-    CREATE FUNCTION file_count() RETURNS bigint STABLE LANGUAGE plpgsql AS $$DECLARE n bigint; BEGIN EXECUTE 'SELECT count(*) FROM fil' || 'es' INTO n; RETURN n; END$$;
+    CREATE FUNCTION file_count() RETURNS bigint STABLE LANGUAGE plpgsql AS $$DECLARE n bigint;
+        BEGIN EXECUTE 'SELECT count(*) FROM fil' || 'es' INTO n; RETURN n; END$$;
     CREATE FUNCTION version_of(int) RETURNS int STABLE LANGUAGE plpgsql AS $$BEGIN RETURN (SELECT version FROM files WHERE id = $1); END$$;
     CREATE FUNCTION same(int) RETURNS int STABLE LANGUAGE plpgsql AS 'BEGIN RETURN $1; END';
     CREATE FUNCTION opaque(int) RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN $1; END';

@@ -61,7 +61,7 @@ pub fn fetch(
         let [shard, tid, _] = location(1);
         for (node, versions) in outdated.latest_versions(dispatcher)? {
             let each = Vec::from_iter(versions.iter().map(|[_, latest]| tree::equality(tid, *latest)));
- let any = if let [only] = each[..] { only } else { construct::or(each) };
+            let any = if let [only] = each[..] { only } else { construct::or(each) };
             read(dispatcher.latest(), &[node], &[tree::equality(shard, versions[0][0]), any])?;
         }
     } else {
