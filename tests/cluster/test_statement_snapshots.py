@@ -8,6 +8,7 @@ from contextlib import closing, contextmanager
 import pytest
 
 from harness import process, settings
+from harness.server import Server
 from harness.session import ok, perform
 
 #: A file and its message are always written in one transaction, with the same version and opposite amounts.
@@ -191,6 +192,23 @@ def test_statement_does_not_see_its_own_writes(cluster, plain, distributed, isol
     for statement in OWN_WRITES:
         expected, found = (result(sessions[0], f"BEGIN ISOLATION LEVEL {isolation}; DEALLOCATE ALL; {statement}") for sessions in (plain, distributed))
         assert found == expected, statement
+
+
+@pytest.mark.slow
+def test_nested_statements_at_cluster_version_2(installation, copies):
+    copies.extend(Server(installation, name=name) for name in "abc")
+    for server in copies:
+        server.init().start().query("CREATE EXTENSION orochi; UPDATE pg_extension SET extversion = '0.4.0' WHERE extname = 'orochi'")
+    with closing(copies[0].connect()) as session:
+        for server in copies[1:]:
+            ok(session, "SELECT orochi.add_node('127.0.0.1', %s)", (server.port,))
+        ok(session, TABLES.format(method="heap"))
+        for table in ("files", "messages", "cleanups"):
+            ok(session, f"SELECT orochi.{SHARDED.format(table)}")
+        fill(session, 12)
+        assert ok(session, "SELECT orochi.cluster_version()") == [("2",)]
+        assert ok(session, STRATEGIES["trigger"]) == []
+        assert ok(session, "UPDATE files SET version = 7 RETURNING version_of(id % 12 + 1)") == [("0",)] * 12
 
 
 CHANGE = """UPDATE files SET amount = id % 3; UPDATE files SET hits = 5 WHERE id % 2 = 0; DELETE FROM files WHERE id % 5 = 0;

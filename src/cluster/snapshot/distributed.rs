@@ -146,7 +146,8 @@ fn use_statement(number: i64) -> String {
 /// The statement with which a node takes its snapshot independently of the others.
 fn hold_statement(number: i64) -> String {
     if !is_shareable() {
-        return format!("{}; {}", take_statement(number), use_statement(number));
+        // The second call lets commits proceed. A relayed link takes only one statement.
+        return format!("{}, orochi_internal.use_snapshot({number})", take_statement(number));
     }
     // Only its issuer knows which other snapshots are still in use.
     let others = if visibility::is_own(number) { in_use() } else { "NULL".into() };
