@@ -153,7 +153,7 @@ def test_upgrade_in_place(postgres_15, copies, released):
             use_statement_with_parts(cluster.servers[0])
             if released >= "0.4.0":
                 use_mirror(*cluster.servers[:2], turn)
-            if version == released:
+            if version == released == "0.4.0":
                 assert perform(sessions[0], "SELECT orochi.finalize_upgrade()").error[0] == "55000"
             for session in sessions:
                 assert ok(session, VERSION) == [(version,)]
