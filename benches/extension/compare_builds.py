@@ -32,7 +32,7 @@ def prepare(cluster: Cluster, options: argparse.Namespace) -> Workloads:
     server = cluster.servers[0]
     tpch.load(cluster.connect(), "tpch", "columnar", options.scale, "none")
     session = engine.Engine("", psycopg.connect(server.dsn(), autocommit=True, prepare_threshold=None), cpu_time=True)
-    session.run("SET search_path = tpch, orochi")
+    session.run("SET search_path = tpch, public")
     vectors = data.generated(options.vectors, 384)
     session.load("items", vectors.rows)
     session.run("CREATE INDEX ON items USING hnsw (embedding vector_cosine_ops)")
