@@ -10,6 +10,10 @@ _CONFIG = {"max_prepared_transactions": "60", "max_worker_processes": "12", "sha
 class ScramServer(Server):
     """Requires SCRAM. Clients log in with the password `<role>-password`; the server's password file has only the superuser's."""
 
+    def __init__(self, *arguments, **options):
+        super().__init__(*arguments, **options)
+        self.variables.append(f"PGPASSFILE={self.root / 'pgpass'}")
+
     def init(self):
         super().init()
         self.run("postgres", "--single", "-D", self.data, "-c", "shared_preload_libraries=", "postgres",
@@ -32,22 +36,30 @@ class ScramServer(Server):
     def dsn(self, database="postgres", user="postgres"):
         return f"{super().dsn(database, user)} password={user}-password"
 
-    def _spawn(self):
-        command = ["env", f"PGPASSFILE={self.root / 'pgpass'}", self.installation.bindir / "postgres", "-D", self.data, "-p", self.port]
-        with open(self.log_path, "ab") as log:
-            self.postmaster = process.spawn(command, self.root, log, self.address_space)
-
 
 class Cluster:
-    """Servers with the extension in one database each, which is distributed over them. `destroy` has to be called."""
+    """Servers with the extension in one database each, which is distributed over them. Call `destroy`, or use it as a context manager."""
 
-    def __init__(self, installation, size=3, config=None, database="postgres", scram=False):
+    def __init__(self, installation, size=3, config=None, database="postgres", scram=False, network=None):
         self.database = database
         kind = ScramServer if scram else Server
         self.servers = [kind(installation, name=f"node{number}", config={**_CONFIG, **(config or {})})
                         for number in range(1, size + 1)]
+        self.network = network
+        for server in self.servers if network else ():
+            server.network, server.site = network, network.next_site()
         #: By which ports nodes know servers, if not by their own.
         self.ports = {}
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, failure, *_):
+        problems = self.disasters()
+        for server in self.servers if failure or problems else ():
+            print(f"--- {server.name} at port {server.port}\n{server.log_tail()}")
+        self.destroy()
+        assert not problems, problems
 
     def start(self):
         """Starts the servers and makes them a cluster."""

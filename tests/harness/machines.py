@@ -1,21 +1,19 @@
 """Three machines on loopback, each with a node and its neighbour's standby. They require SCRAM.
 
-The servers of machine N have PGHOSTADDR=127.0.N.1, where relays to the other machines listen. Clients connect directly, so they reach an isolated machine too.
+Each machine is a site of a network (distance.py). Clients connect directly, so they reach an isolated machine too.
 """
 
 import functools
-import itertools
 import re
 import runpy
 import signal
-import subprocess
 import sys
 from contextlib import closing, contextmanager
 from pathlib import Path
 
 import psycopg2
 
-from . import process
+from . import distance, process
 from .cluster import ScramServer
 from .session import connect, ok
 
@@ -41,7 +39,7 @@ def control(server, command, *arguments, check=True):
     """Runs orochi_ctl on the server's data directory."""
     program = control_program(server)
     options = ["-D", server.data, "--bindir", server.installation.bindir, *arguments]
-    return process.run(["env", *getattr(server, "variables", ()), sys.executable, program, command, *options], server.root, check=check)
+    return process.run(["env", *server.variables, sys.executable, program, command, *options], server.root, check=check)
 
 
 def create_standby(primary, standby, *arguments):
@@ -70,17 +68,15 @@ def frozen(*servers):
 class _Server(ScramServer):
     def __init__(self, installation, config, node, machine, relayed):
         self.node, self.machine = node, machine
-        own = {"orochi.machine": f"m{machine}", "listen_addresses": f"127.0.0.1,127.0.{machine}.1"}
+        own = {"orochi.machine": f"m{machine}", "listen_addresses": f"127.0.0.1,{distance.address(machine)}"}
         super().__init__(installation, {**CONFIG, **config, **own}, name=f"node{node}-m{machine}")
         self.store_passwords("postgres")
-        self.variables = [f"PGPASSFILE={self.root / 'pgpass'}", f"PGHOSTADDR=127.0.{machine if relayed else 0}.1"]
+        # Machines manages the relays, which orochi_ctl uses too.
+        self.network = None
+        self.variables.append(f"PGHOSTADDR={distance.address(machine) if relayed else '127.0.0.1'}")
 
     def admit(self, roles):
         (self.data / "pg_hba.conf").write_text(f"host all,replication {roles} 127.0.0.0/8 scram-sha-256\n")
-
-    def _spawn(self):
-        with open(self.log_path, "ab") as log:
-            self.postmaster = process.spawn(["env", *self.variables, self.installation.bindir / "postgres", "-D", self.data, "-p", self.port], self.root, log)
 
     def revive(self):
         """What the systemd unit does."""
@@ -112,16 +108,12 @@ class Machines:
     def __init__(self, installation, config=None, relayed=True):
         self.primaries = [_Server(installation, config or {}, node, node, relayed) for node in (1, 2, 3)]
         self.servers = self.primaries + [_Server(installation, config or {}, node, node % 3 + 1, relayed) for node in (1, 2, 3)]
-        self.relays = {}
+        self.network = distance.Network()
 
     def __enter__(self):
         try:
-            for pair in itertools.permutations((1, 2, 3), 2):
-                routes = [f"127.0.{pair[0]}.1:{server.port}" for server in self.on(pair[1])]
-                # A stopped process gets SIGHUP if the tests' process group is orphaned.
-                self.relays[pair] = subprocess.Popen([sys.executable, "-I", _HERE / "relay.py", *routes], stdin=subprocess.PIPE, stdout=subprocess.PIPE,
-                                                     start_new_session=True)
-                assert self.relays[pair].stdout.readline()
+            for server in self.servers:
+                self.network.add(server.port, server.machine, [site for site in distance.SITES if site != server.machine])
             for server in self.primaries:
                 self.initialize(server).start().query("CREATE EXTENSION orochi")
             for server in self.primaries[1:]:
@@ -141,9 +133,7 @@ class Machines:
             print(f"--- {server.name} at port {server.port}\n{server.log_tail()}")
         for server in self.servers:
             server.destroy()
-        for relay in self.relays.values():
-            relay.kill()
-            relay.communicate()
+            self.network.remove(server.port)
         assert not problems, problems
 
     def initialize(self, primary):
@@ -197,10 +187,10 @@ class Machines:
         return frozen(*self.on(machine))
 
     def partition(self, machine):
-        return stopped([relay.pid for pair, relay in self.relays.items() if machine in pair])
+        return stopped(self.network.relay_pids(source=machine, target=machine))
 
     def outbound_partition(self, machine):
-        return stopped([relay.pid for (source, _), relay in self.relays.items() if source == machine])
+        return stopped(self.network.relay_pids(source=machine))
 
     def inbound_partition(self, machine):
-        return stopped([relay.pid for (_, target), relay in self.relays.items() if target == machine])
+        return stopped(self.network.relay_pids(target=machine))

@@ -109,6 +109,8 @@ class Proxy:
         self.server, self.fuse = server, fuse
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.port = self.listener.getsockname()[1]
+        if server.network:
+            server.network.add(self.port, server.site)
         threading.Thread(target=self._accept, daemon=True).start()
 
     def _accept(self):
@@ -133,6 +135,8 @@ class Proxy:
         with contextlib.suppress(OSError):
             self.listener.shutdown(socket.SHUT_RDWR)
         self.listener.close()
+        if self.server.network:
+            self.server.network.remove(self.port)
 
 
 def _read(source, length):

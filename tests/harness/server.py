@@ -11,7 +11,7 @@ from pathlib import Path
 
 import psycopg2
 
-from . import decoding, process, settings
+from . import decoding, distance, process, settings
 from .session import connect
 
 _BASE_CONFIG = {
@@ -82,7 +82,12 @@ class Server:
         self.data = self.root / "data"
         self.log_path = self.root / "postgres.log"
         self.port = process.free_port()
-        self.config = dict(_BASE_CONFIG)
+        # NAME=VALUE entries for the postmaster's environment.
+        self.variables = []
+        # If there is a network, connections to other servers go through it.
+        self.network = distance.DEFAULT_NETWORK
+        self.site = self.network and self.network.next_site()
+        self.config = _BASE_CONFIG | distance.slow_flushes(settings.FLUSH_DELAY_MS)
         if preload is None:
             preload = "orochi" if settings.COLUMNAR else ""
         self.config["shared_preload_libraries"] = preload
@@ -127,9 +132,13 @@ class Server:
         return self
 
     def _spawn(self):
+        variables = list(self.variables)
+        if self.network:
+            self.network.add(self.port, self.site)
+            variables.append(f"PGHOSTADDR={distance.address(self.site)}")
         with open(self.log_path, "ab") as log:
             self.postmaster = process.spawn(
-                [self.installation.bindir / "postgres", "-D", self.data, "-p", self.port],
+                ["env", *variables, self.installation.bindir / "postgres", "-D", self.data, "-p", self.port],
                 self.root, log, self.address_space)
 
     def wait_ready(self, timeout=120):
@@ -182,6 +191,8 @@ class Server:
             self.crash()
             self._remove_shared_memory()
         finally:
+            if self.network:
+                self.network.remove(self.port)
             shutil.rmtree(self.root, ignore_errors=True)
             _ALL.discard(self)
 

@@ -16,6 +16,10 @@ if SIZE not in ("ci", "full"):
 #: Seed of every random choice; printed by each test that uses it, so that a failure can be repeated.
 SEED = int(os.environ.get("OROCHI_SEED") or random.SystemRandom().randrange(1 << 31))
 
+#: Round-trip milliseconds of the longest link between servers, and milliseconds that each WAL flush is delayed. See distance.py.
+DISTANCE_MS = float(os.environ.get("OROCHI_DISTANCE") or 0)
+FLUSH_DELAY_MS = float(os.environ.get("OROCHI_FLUSH_DELAY") or 0)
+
 #: Seconds after which a test counts as hung.
 TIMEOUT = int(os.environ.get("OROCHI_TEST_TIMEOUT") or (600 if SIZE == "ci" else 4 * 3600))
 

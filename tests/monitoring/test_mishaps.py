@@ -435,7 +435,6 @@ def test_standby(operator, installation, request):
     standby = operator.servers["standby 4"] = ScramServer(installation, {"orochi.machine": machine}, name="standby")
     request.addfinalizer(standby.destroy)
     standby.store_passwords("postgres")
-    standby.variables = [f"PGPASSFILE={standby.root / 'pgpass'}"]
     (operator.second.data / "pg_hba.conf").write_text("host all,replication all 127.0.0.1/32 scram-sha-256\n")
     run(operator.second, "ALTER SYSTEM SET orochi.failover_timeout = '1min'" + RELOAD)
     create_standby(operator.second, standby).start()
