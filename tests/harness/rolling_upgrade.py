@@ -40,6 +40,8 @@ _RETRYABLE = ("08", "40001", "57P")
 
 def previous_release(installation, release):
     """A copy of the installation with an earlier release, which is built unless it is cached."""
+    if release == RELEASES[0] and (pg_config := os.environ.get("OROCHI_PREVIOUS_PG_CONFIG")):
+        return Installation(pg_config)
     script = Path(__file__).resolve().parents[2] / "scripts/build-previous"
     return Installation(subprocess.check_output([script, release], env={**os.environ, "PG_CONFIG": str(installation.pg_config)}, text=True).strip())
 
@@ -138,12 +140,12 @@ class _OldMachines(Machines):
         bindir = standby.installation.bindir
         process.run(["env", *standby.variables, sys.executable, bindir / "orochi_ctl", "create-standby", "-D", standby.data, "--bindir", bindir,
                      "--primary", f"host=127.0.0.1 port={primary.port} user=postgres", "--host", "127.0.0.1", "--port", standby.port,
-                     "--machine", standby.config["orochi.machine"], "--set", "listen_addresses=127.0.0.1"], standby.root)
+                     "--machine", standby.config["orochi.machine"], "--set", f"listen_addresses={standby.config['listen_addresses']}"], standby.root)
         return standby
 
 
 def _write_with_subquery(server):
-    """From cluster version 3 on it sends a statement snapshot, which older nodes would refuse."""
+    """Its parts share a snapshot. It has to work with and without commit timestamps, which start at cluster version 3."""
     try:
         assert server.query("UPDATE pairs SET changes = changes + 1 WHERE key NOT IN (SELECT key + 1 FROM pairs) RETURNING key") == [("1",)]
     except psycopg2.Error as error:
@@ -165,23 +167,34 @@ def _versions(machines):
     return {server.query("SELECT orochi.version(), extversion FROM pg_extension WHERE extname = 'orochi'")[0] for server in machines.servers}
 
 
-def upgrade_under_load(installation, release=RELEASES[0]):
-    """Upgrades three nodes with standbys, checks their rows, and returns the longest write pause in seconds."""
-    with _OldMachines(previous_release(installation, release), {"orochi.failback_delay": "-1"}, relayed=False) as machines:
+@contextlib.contextmanager
+def old_machines(installation, release=RELEASES[0], config=None, relayed=False):
+    """Three nodes with standbys that run an earlier release."""
+    with _OldMachines(previous_release(installation, release), {"orochi.failback_delay": "-1", **(config or {})}, relayed) as machines:
         machines.primaries[0].psql(_SCHEMA)
         machines.add_standbys()
-        (old_library, old_extension), = _versions(machines)
-        upgrade = _Upgrade(machines, installation)
-        try:
-            for writer in upgrade.writers:
-                writer.start()
-            upgrade.await_writes()
-            upgrade.follow_guide()
-        finally:
-            for writer in upgrade.writers:
-                writer.stopping.set()
-        process.wait_until(lambda: not any(writer.is_alive() for writer in upgrade.writers), TIMEOUT, "the clients end")
-        (library, extension), = _versions(machines)
-        assert library != old_library and extension != old_extension
-        upgrade.verify()
-        return max(upgrade.pauses.values())
+        yield machines
+
+
+def upgrade_machines(machines, installation):
+    """Upgrades `old_machines` under write load, checks their rows, and returns the longest write pause in seconds."""
+    (old_library, old_extension), = _versions(machines)
+    upgrade = _Upgrade(machines, installation)
+    try:
+        for writer in upgrade.writers:
+            writer.start()
+        upgrade.await_writes()
+        upgrade.follow_guide()
+    finally:
+        for writer in upgrade.writers:
+            writer.stopping.set()
+    process.wait_until(lambda: not any(writer.is_alive() for writer in upgrade.writers), TIMEOUT, "the clients end")
+    (library, extension), = _versions(machines)
+    assert library != old_library and extension != old_extension
+    upgrade.verify()
+    return max(upgrade.pauses.values())
+
+
+def upgrade_under_load(installation, release=RELEASES[0]):
+    with old_machines(installation, release) as machines:
+        return upgrade_machines(machines, installation)

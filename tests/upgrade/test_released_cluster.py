@@ -115,7 +115,7 @@ def use_mirror(target, source, turn):
 
 
 def use_statement_with_parts(server):
-    """From cluster version 3 on, its parts share a snapshot. It has to work before that too."""
+    """Its parts share a snapshot. It has to work with and without commit timestamps, which start at cluster version 3."""
     update = "UPDATE {0} SET word = word WHERE id NOT IN (SELECT id + 1 FROM {0}) RETURNING id"
     assert sorted(server.query(update.format("sharded"))) == sorted(server.query(update.format("expected")))
 
