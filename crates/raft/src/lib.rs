@@ -3,13 +3,14 @@
 //! - [`state`]: the replicated state and its commands. [`map`], [`peers`]: the parts of it that backends read.
 //! - [`server`]: runs a `member`, which answers each [`message`]. `voters`: one vote per machine.
 //! - [`failover`]: decisions about standbys and promotion. [`version`]: compatibility between releases.
-//! - [`drift`]: settings that would break a failover.
+//! - [`drift`]: settings that would break a failover. [`commit_order`]: commit timestamps.
 //! - `log`, `machine`, `network`, [`types`]: openraft's traits. [`runtime`]: tokio, or a simulation in tests.
 //!
 //! The entry points are neither generic nor async, so openraft and redb are instantiated only in this crate.
 
 #![forbid(unsafe_code)]
 
+pub mod commit_order;
 pub mod drift;
 pub mod failover;
 mod log;
