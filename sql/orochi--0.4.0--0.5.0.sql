@@ -4,8 +4,12 @@ CREATE FUNCTION orochi_internal.fix_script_settings() RETURNS void LANGUAGE c AS
 SELECT orochi_internal.fix_script_settings();
 DROP FUNCTION orochi_internal.fix_script_settings();
 
-CREATE FUNCTION orochi_internal.hold_snapshot(number bigint, others bigint[], waits boolean) RETURNS void
-    LANGUAGE c AS 'MODULE_PATHNAME', 'hold_snapshot_wrapper';
+CREATE FUNCTION orochi_internal.snapshot_request(request text) RETURNS text
+    STRICT LANGUAGE c AS 'MODULE_PATHNAME', 'snapshot_request_wrapper';
+
+CREATE FUNCTION orochi_internal.commit_timestamp(transaction xid) RETURNS text
+    STRICT LANGUAGE c AS 'MODULE_PATHNAME', 'commit_timestamp_wrapper';
+REVOKE EXECUTE ON FUNCTION orochi_internal.commit_timestamp(xid) FROM PUBLIC;
 
 -- Earlier scripts used the session's default_table_access_method.
 DO $$

@@ -28,6 +28,7 @@
 
 mod codec;
 mod colocation;
+pub mod commit_order;
 pub mod connection;
 pub mod deadlock;
 pub mod definition;
@@ -65,6 +66,7 @@ pub mod write;
 pub fn init() {
     crate::pg::server::shmem::register(&map::AREA);
     crate::pg::server::shmem::register(&statistics::worker::AREA);
+    commit_order::register();
     transaction::register();
     fence::register();
     removal::register();

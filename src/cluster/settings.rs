@@ -20,6 +20,7 @@ static DEFAULT_SHARD_COUNT: GucSetting<i32> = GucSetting::<i32>::new(32);
 /// 0 derives the limit from `max_connections`.
 static MAX_NODE_CONNECTIONS: GucSetting<i32> = GucSetting::<i32>::new(0);
 /// On, because correct results matter more than two round trips.
+static LAZY_SNAPSHOTS: GucSetting<bool> = GucSetting::<bool>::new(false);
 static CONSISTENT_READS: GucSetting<bool> = GucSetting::<bool>::new(true);
 static ENABLE_DDL_PROPAGATION: GucSetting<bool> = GucSetting::<bool>::new(true);
 static ENABLE_EXCHANGE: GucSetting<bool> = GucSetting::<bool>::new(true);
@@ -119,10 +120,19 @@ pub fn init() {
     boolean(
         text(
             c"orochi.consistent_reads",
-            c"Makes multi-node queries see distributed transactions atomically.",
+            c"Makes queries see the commits of all nodes atomically and in one order.",
             c"When off, each node takes an independent snapshot.",
         ),
         &CONSISTENT_READS,
+        GucContext::Userset,
+    );
+    boolean(
+        text(
+            c"orochi.lazy_snapshots",
+            c"Takes a transaction's snapshot only on the nodes of its first query.",
+            c"A REPEATABLE READ or SERIALIZABLE transaction that then uses another node may have to be retried.",
+        ),
+        &LAZY_SNAPSHOTS,
         GucContext::Userset,
     );
     boolean(
@@ -179,6 +189,11 @@ pub fn init() {
 /// `orochi.default_shard_count`.
 pub fn default_shard_count() -> i32 {
     DEFAULT_SHARD_COUNT.get()
+}
+
+/// `orochi.lazy_snapshots`.
+pub fn lazy_snapshots() -> bool {
+    LAZY_SNAPSHOTS.get()
 }
 
 /// `orochi.consistent_reads`.

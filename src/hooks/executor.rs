@@ -1,6 +1,7 @@
 //! Hooks around the executor.
 
 use super::{PREVIOUS, query_counters};
+use crate::cluster::connection::participant;
 use crate::cluster::read::analyzed;
 use crate::cluster::{self, write};
 use crate::columnar::{self, write::write_buffer};
@@ -163,7 +164,9 @@ unsafe fn run_stage(query: *mut QueryDesc, stage: impl Fn()) {
     unsafe {
         if inherited::is_enabled() {
             timestamps::restore();
+            participant::report_clock(&*query);
             query_counters::watch(query, &|| inherited::with_inherited(query, &stage));
+            participant::report_clock(&*query);
         } else if query_counters::is_active() {
             query_counters::watch(query, &stage);
         } else {

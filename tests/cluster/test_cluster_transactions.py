@@ -371,7 +371,7 @@ def test_sums_are_whole(nodes):
 
 
 def test_transactions_in_doubt(nodes, session):
-    """What one node has prepared, and nobody knows yet how it has ended, is waited for by queries on several nodes, and by no others."""
+    """A read by key waits until recovery has ended a prepared transaction on its shard."""
     run(session, """CREATE TABLE doubt (id int PRIMARY KEY, amount int); SELECT orochi.create_distributed_table('doubt', 'id', 3);
         INSERT INTO doubt SELECT n, 1 FROM generate_series(1, 9) n""")
     session.commit()
@@ -382,9 +382,8 @@ def test_transactions_in_doubt(nodes, session):
         assert perform(second, sql).error is None
     second.close()
     assert run(session, f"SELECT amount FROM doubt WHERE id = {key}") == [(1,)]
-    assert prepared(nodes)
-    assert run(session, "SELECT sum(amount) FROM doubt") == [(9,)]
     assert not prepared(nodes)
+    assert run(session, "SELECT sum(amount) FROM doubt") == [(9,)]
 
 
 class Mover(threading.Thread):

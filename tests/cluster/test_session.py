@@ -351,15 +351,17 @@ def test_serializable_prevents_write_skew(cluster, coordinators):
     ok(sessions[1], f"SELECT sum(v) FROM balance; UPDATE balance SET v = v - 1 WHERE k = {keys[0]}")
 
 
-def test_serializable_readers_agree_on_the_order_of_writes(cluster):
+@pytest.mark.parametrize(("consistent_reads", "seen", "outcomes"), [("on", [0, 1], [None, None]), ("off", [1, 1], [None, "40001"])], ids=["on", "off"])
+def test_serializable_readers_agree_on_the_order_of_writes(cluster, consistent_reads, seen, outcomes):
+    """With independent snapshots, each reader sees only one of the writes, and certification fails."""
     *readers, writer = serializable(cluster, 3, 3, 3)
-    keys = (key_on(cluster, 1), key_on(cluster, 2))
+    keys, before = (key_on(cluster, 1), key_on(cluster, 2)), {}
     for reader, key in zip(readers, keys, strict=True):
-        ok(reader, f"BEGIN READ ONLY; SELECT v FROM balance WHERE k = {key}")
+        (before[key],), = ok(reader, f"BEGIN READ ONLY; SET LOCAL orochi.consistent_reads = {consistent_reads}; SELECT v FROM balance WHERE k = {key}")
         ok(writer, f"UPDATE balance SET v = v + 1 WHERE k = {key}")
-    for reader, key in zip(readers, reversed(keys), strict=True):
-        ok(reader, f"SELECT v FROM balance WHERE k = {key}")
-    assert [sqlstate(reader, "COMMIT") for reader in readers] == [None, "40001"]
+    for reader, key, increase in zip(readers, reversed(keys), seen, strict=True):
+        assert ok(reader, f"SELECT v - {before[key]} FROM balance WHERE k = {key}") == [(str(increase),)]
+    assert [sqlstate(reader, "COMMIT") for reader in readers] == outcomes
 
 
 def test_serializable_on_one_node_is_not_certified(cluster):

@@ -38,6 +38,7 @@ pub fn to_autocommit(id: NodeId) -> Result<Rc<Link>, OrochiError> {
     }
     if let Some(link) = existing(id) {
         if link.level.get() > 0 {
+            link.is_unused.set(false);
             // What the transaction has done there is lost with the connection.
             link.follow(server::transaction_level())?;
             return Ok(link);

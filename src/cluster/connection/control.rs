@@ -240,6 +240,7 @@ impl Link {
         self.may_have_written.set(false);
         self.has_written_rows.set(false);
         self.may_have_deferred.set(false);
+        self.is_unused.set(false);
         self.conversation.borrow_mut().reset();
     }
 

@@ -1,5 +1,6 @@
 //! A connection to a node, whose remote transaction mirrors the session's.
 
+use super::clock::PeerClock;
 use super::context::{Context, SessionState};
 use super::conversation::{Body, Conversation};
 use super::nesting::{Levels, UnconfirmedSavepoints};
@@ -41,6 +42,9 @@ pub struct Link {
     pub(super) sent_sequences: Cell<u64>,
     /// The number of the session's snapshot under which the participant reads its shards.
     pub(in crate::cluster) point: Cell<i64>,
+    pub(super) clock: PeerClock,
+    /// The remote transaction has only taken its snapshot, so the commit does not depend on it.
+    pub(in crate::cluster) is_unused: Cell<bool>,
     /// Statements to be sent with the next one: they begin the transaction there, or follow the session's.
     pub(super) unsent: RefCell<Vec<String>>,
     /// The transaction there may have written something.
@@ -162,6 +166,8 @@ impl Link {
             sent_session: RefCell::default(),
             sent_sequences: Cell::new(0),
             point: Cell::new(0),
+            clock: PeerClock::default(),
+            is_unused: Cell::new(false),
             unsent: RefCell::default(),
             may_have_written: Cell::new(false),
             has_written_rows: Cell::new(false),
@@ -201,13 +207,20 @@ impl Link {
 
     /// The connection's next result, which must have arrived.
     pub(super) fn take_result(&self) -> Option<QueryResult> {
-        self.connection.result().inspect(|answer| self.savepoints.note_result(answer.status() == Status::Failed))
+        let result = self.connection.result();
+        // Some callers cannot raise an error, but all handle a lost connection.
+        if let Err(error) = self.clock.receive(&self.connection) {
+            error.warn();
+            self.connection.close();
+        }
+        result.inspect(|answer| self.savepoints.note_result(answer.status() == Status::Failed))
     }
 
     /// After an error or a cancellation, it is unknown which control messages the participant has processed.
     pub(super) fn forget_remote_state(&self) {
         self.sent_session.take();
         self.sent_sequences.take();
+        self.clock.forget();
         self.plans.forget();
     }
 

@@ -9,7 +9,7 @@
 //! | Statements | [`node_query`]: internal ones. [`constraints`]: SET CONSTRAINTS. [`serializable`]: certification at commit |
 //! | The session's links | [`acquire`], [`pool`]. [`budget`]: the queue for connections. [`handover`]: passing them on. [`side`]: outside the transaction |
 //! | Operations on a link | [`login`], [`failover`], [`pipeline`], [`planned`], [`copy`], [`control`], [`cancellation`], [`reply`], [`wait`] |
-//! | A [`link`] and its state | [`context`], [`forwarded_settings`], [`nesting`], [`plans`], [`statement`], [`conversation`] |
+//! | A [`link`] and its state | [`clock`], [`context`], [`forwarded_settings`], [`nesting`], [`plans`], [`statement`], [`conversation`] |
 //! | Shared state | [`backend`]: this participant. [`shares`], [`capacity`], [`turn`]: connection limits |
 //! | Basics | [`protocol`]: messages. [`credentials`]: the cluster secret and role. [`standby`]: waits for replication |
 
@@ -19,6 +19,7 @@ pub mod budget;
 pub mod callback;
 mod cancellation;
 mod capacity;
+pub mod clock;
 pub mod constraints;
 mod context;
 mod control;

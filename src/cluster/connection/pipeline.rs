@@ -247,7 +247,7 @@ impl Link {
     fn result(&self) -> Result<Event, OrochiError> {
         loop {
             if self.await_answer_or_call()? {
-                return Ok(Event::Call);
+                return self.clock.receive(&self.connection).map(|()| Event::Call);
             }
             match self.take_result() {
                 // One of several statements that were sent at once has ended; the next may have many rows.
@@ -307,6 +307,6 @@ impl Link {
         self.sent_session.replace(Some(state));
         self.connection.on_notice(Self::notice_handler(origin));
         let sequences = crate::cluster::sequence_values::changes_since(&self.sent_sequences);
-        Message::Context(origin, level, timestamps, session, sequences.map(Box::new)).to_sql()
+        self.clock.stamp(Message::Context(origin, level, timestamps, session, sequences.map(Box::new))).to_sql()
     }
 }

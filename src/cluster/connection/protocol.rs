@@ -4,6 +4,7 @@
 //! analysis, so in a pipeline a Parse message is enough. It counts only at the very start of the text that came over the connection: functions cannot send one, and
 //! the coordinator never puts user text there.
 
+use crate::cluster::commit_order::Timestamp;
 use crate::cluster::map::{ClusterMap, NodeId};
 use crate::cluster::sequence_values::Changes;
 use crate::pg::executor::output_styles::Styles;
@@ -30,11 +31,15 @@ pub const SETTINGS_SQLSTATE: &str = "00ORS";
 pub const RELAY_SQLSTATE: &str = "00OR9";
 /// The parameter in which a participant reports the result of a [`Message::Request`].
 pub const RESULT: &CStr = c"orochi.result";
+/// The same for its clock. Since 0.5.0.
+pub const CLOCK: &CStr = c"orochi.clock";
 /// The parameter in which a participant reports [`Resumed`].
 pub const RESUMED: &CStr = c"orochi.resumed";
 
 #[derive(Serialize, Deserialize)]
 pub enum Message {
+    /// Another message, with the sender's clock. Since 0.5.0.
+    At(Timestamp, Box<Message>),
     /// States who the two ends should be.
     Identify(Handshake),
     /// Asks for a challenge.

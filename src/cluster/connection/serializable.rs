@@ -12,6 +12,7 @@
 
 use super::link::Link;
 use super::pool;
+use crate::cluster::commit_order::{self, Timeline, Timestamp};
 use crate::cluster::map::{self, NodeId};
 use crate::pg::catalog::unsharded;
 use crate::pg::catalog::{RelKind, is_user_defined};
@@ -21,6 +22,8 @@ use crate::pg::server;
 use crate::pg::server::shmem::Area;
 use crate::pg::storage::locks::Lock;
 use crate::pg::transaction::ids::{self, Xid};
+use crate::pg::transaction::query_snapshot::RetainedSnapshot;
+use crate::pg::transaction::snapshot::Snap;
 use crate::pg::transaction::snapshot_guards::RegisteredSnapshot;
 use crate::pg::transaction::state;
 use crate::pg::{LockMode, pg_sys};
@@ -40,12 +43,24 @@ pub static AREA: Area<LastCertified> = Area::new(c"orochi serializable");
 pub struct LastCertified {
     /// Its full transaction id; 0 if it wrote nothing here.
     writer: AtomicU64,
-    /// Of its snapshot: the first id that had not completed, and how many earlier ones were running.
+    /// The era and tick of a timestamp after which it has seen no commit.
+    seen: [AtomicU64; 2],
+    /// The same for successors without a timestamp, as a snapshot: the first id that had not completed, and how many earlier ones were running.
     xmax: AtomicU64,
     running: AtomicU32,
 }
 
+/// What a snapshot as of a timestamp sees on this node.
+#[derive(Clone, Copy)]
+pub struct Seen {
+    pub timestamp: Timestamp,
+    /// No commit here lies between this and `timestamp`.
+    pub newest_commit: Timestamp,
+}
+
 thread_local! {
+    /// `None` if the transaction has an ordinary snapshot.
+    pub static SEEN: Cell<Option<Seen>> = const { Cell::new(None) };
     /// The transaction may have read rows that this node stores.
     static USES_LOCAL_ROWS: Cell<bool> = const { Cell::new(false) };
 }
@@ -109,14 +124,29 @@ fn certify_here() -> Result<(), OrochiError> {
     let last = AREA.get().ok_or(OrochiError::NotPreloaded)?;
     Lock::advisory(LOCK_CLASS).acquire(LockMode::Exclusive);
     let snapshot = RegisteredSnapshot::transaction();
-    // SAFETY: the snapshot is registered until this function returns.
-    let bounds = unsafe { Ref::of(snapshot.snap().raw()) };
     let writer = last.writer.load(SeqCst);
     let id = Xid::from(writer as u32);
     // An ID that the snapshot sees as running is still in the commit log.
-    let misses_write = writer >= with_epoch(bounds.xmin.into()) && snapshot.snap().is_concurrent(id) && id.did_commit();
-    let age = (with_epoch(bounds.xmax.into()), Reverse(bounds.xcnt));
-    if misses_write || age < (last.xmax.load(SeqCst), Reverse(last.running.load(SeqCst))) {
+    let misses_write =
+        writer >= with_epoch(snapshot.snap().oldest().into()) && snapshot.snap().is_concurrent(id) && id.did_commit();
+    let last_seen = Timestamp { era: last.seen[0].load(SeqCst), tick: last.seen[1].load(SeqCst) };
+    // The present is an upper bound in the other measure.
+    let (is_older, age, seen) = match SEEN.get() {
+        Some(seen) => {
+            let present = RetainedSnapshot::take();
+            let age = age_of(present.snap());
+            present.release();
+            // A server that has joined another cluster has a record from a later era.
+            (seen.timestamp < last_seen && last_seen <= commit_order::latest(), age, seen.newest_commit)
+        }
+        None => {
+            commit_order::latest();
+            let (age, last_age) =
+                (age_of(snapshot.snap()), (last.xmax.load(SeqCst), Reverse(last.running.load(SeqCst))));
+            (age < last_age, age, commit_order::read(Timeline::newest_commit))
+        }
+    };
+    if misses_write || is_older {
         let me = map::current()?.map_or(0, |map| map.me);
         return Err(OrochiError::OperationFailed {
             what: "could not serialize access due to a concurrent multi-node transaction".into(),
@@ -126,10 +156,19 @@ fn certify_here() -> Result<(), OrochiError> {
         });
     }
     let (xmax, Reverse(running)) = age;
+    last.seen[0].store(seen.era, SeqCst);
+    last.seen[1].store(seen.tick, SeqCst);
     last.xmax.store(xmax, SeqCst);
     last.running.store(running, SeqCst);
     last.writer.store(ids::top_full_xid_if_assigned().unwrap_or(0), SeqCst);
     Ok(())
+}
+
+/// Orders ordinary snapshots.
+fn age_of(snapshot: Snap) -> (u64, Reverse<u32>) {
+    // SAFETY: the snapshot outlives its handle.
+    let bounds = unsafe { Ref::of(snapshot.raw()) };
+    (with_epoch(bounds.xmax.into()), Reverse(bounds.xcnt))
 }
 
 /// The full form of a recent transaction id.

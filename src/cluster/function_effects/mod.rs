@@ -25,7 +25,9 @@ pub struct Effects {
     pub groups: BTreeSet<String>,
     /// The same for local and reference tables.
     pub reads_here: bool,
-    /// The same for dynamic SQL.
+    /// The tables of both kinds.
+    pub tables: Vec<Oid>,
+    /// It has dynamic SQL that runs with that snapshot.
     pub reads_any_table: bool,
     pub may_write: bool,
     /// The other user functions that it may call.
@@ -149,6 +151,7 @@ impl Search {
         if !catalog::is_user_defined(relation) || !self.relations.insert((relation, is_stable)) {
             return;
         }
+        self.found.tables.extend(is_stable.then_some(relation));
         match (Distribution::of(relation), relations::view_query(relation)) {
             (Some(Distribution::Hash { group, .. }), _) => self.found.groups.extend(is_stable.then_some(group)),
             (None, Some(query)) => self.tree(query.node(), is_stable),

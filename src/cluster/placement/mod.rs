@@ -22,7 +22,7 @@ use crate::pg::node::{Command, Ref, field, nodes};
 use crate::pg::pg_sys::{self, Oid, QueryDesc, RangeTblEntry};
 use crate::pg::server::{self, process};
 use crate::pg::statement::query_desc::StartingQuery;
-use crate::pg::transaction::query_snapshot::{self, RetainedSnapshot};
+use crate::pg::transaction::query_snapshot;
 use crate::pg::transaction::state;
 use crate::pg::{LockMode, OpenRel};
 use cache::Table;
@@ -109,7 +109,7 @@ pub unsafe fn renew_snapshot(query: *mut QueryDesc) -> bool {
             && !state::in_parallel_mode()
             && query_snapshot::is_replaceable(query);
         if is_renewable {
-            StartingQuery::of(query).advance_snapshot(RetainedSnapshot::take());
+            snapshot::renew(StartingQuery::of(query)).or_raise();
         }
         is_renewable
     }

@@ -230,7 +230,9 @@ impl Directory {
     pub fn remove(&self) -> io::Result<()> {
         // Without this file the others mean nothing.
         [IDENTITY, LOG].into_iter().try_for_each(|name| self.delete(name))?;
-        match map::change(|| fs::remove_dir_all(&self.0)) {
+        let removed = map::change(|| fs::remove_dir_all(&self.0));
+        crate::cluster::commit_order::stop();
+        match removed {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
             _ => Ok(()),
         }

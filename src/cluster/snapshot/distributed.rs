@@ -1,20 +1,20 @@
 //! The coordinator's side of a distributed snapshot: takes it, and selects it for each fragment.
 
+use super::poll::{self, Purpose, Request};
+use super::reader::{self, Taken};
+use super::tables::Tables;
 use super::{Isolation, Reads, gate, isolation, running};
 use crate::cluster::connection::relay::{self, visibility};
 use crate::cluster::connection::{self, Link, failover, participant};
 use crate::cluster::map::{self, NodeId, Version};
 use crate::cluster::settings;
 use crate::pg::error::OrochiError;
+use crate::pg::transaction::query_snapshot::RetainedSnapshot;
 use crate::pg::transaction::snapshot_guards::{ActiveSnapshot, RegisteredSnapshot};
 use pgrx::PgSqlErrorCode;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
-
-/// How long a coordinator retries.
-const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One snapshot and command ID on each node that a statement uses.
 #[derive(Default)]
@@ -27,12 +27,12 @@ pub struct DistributedSnapshot {
     unreachable: BTreeSet<NodeId>,
 }
 
-/// Whether all nodes can read with a snapshot that a third one has taken.
+/// Whether all nodes have commit timestamps, and can read with a snapshot that a third one has taken.
 pub fn is_shareable() -> bool {
     map::cluster_version() >= Version::V3
 }
 
-/// Whether a statement's snapshot has to include each distributed transaction entirely or not at all.
+/// Whether a statement's snapshot has to be the same prefix of the commit order on all nodes.
 pub fn is_consistent() -> bool {
     // A participant that is not relayed may be committing, and would wait for its own transaction.
     let is_wanted =
@@ -46,12 +46,8 @@ impl DistributedSnapshot {
         Self { number, ..Self::default() }
     }
 
-    /// Has the other nodes take their snapshots. If the local one must match them, `here` takes it, and `forget` releases it before a retry.
-    pub(super) fn take<T>(
-        reads: &Reads,
-        here: impl Fn() -> T,
-        forget: impl Fn(T),
-    ) -> Result<(Self, Option<T>), OrochiError> {
+    /// Has the other nodes take their snapshots. Also returns the local one, if it must match them. A snapshot must be active.
+    pub(super) fn take(reads: &Reads) -> Result<(Self, Option<RetainedSnapshot>), OrochiError> {
         let (mut links, mut unreachable) = (Vec::new(), BTreeSet::new());
         let takes_all = is_consistent() || reads.has_other_writers;
         for &node in reads.nodes.union(&reads.possible).filter(|node| takes_all || reads.nodes.contains(node)) {
@@ -61,11 +57,15 @@ impl DistributedSnapshot {
                 Err(error) => return Err(error),
             }
         }
-        // Before cluster version 3, only this way makes a single node wait for commits in progress.
-        let is_synchronized = is_consistent() && links.len() + usize::from(reads.here || !is_shareable()) > 1;
+        let is_synchronized = is_consistent() && !links.is_empty();
         let number = visibility::unique_number() * if is_synchronized { 1 } else { -1 };
-        let local = if is_synchronized {
-            Some(synchronize(&links, number, || Ok(here()), forget)?)
+        let local = if is_synchronized && is_shareable() {
+            let (tables, purpose) =
+                (Tables::of_statement(reads), Purpose::Statement { number, others: running::numbers() });
+            let (remote, local) = (tables.names(), if reads.here { tables } else { Tables::default() });
+            Some(reader::retry(|| poll::attempt(&links, |_| purpose.clone(), &remote, &local))?.retain())
+        } else if is_synchronized {
+            Some(gate::synchronize(&links, number, || Ok(RetainedSnapshot::take()), RetainedSnapshot::release)?)
         } else {
             let hold = hold_statement(number);
             links.iter().try_for_each(|link| link.start_reading(&hold))?;
@@ -82,9 +82,16 @@ impl DistributedSnapshot {
         reads: &Reads,
         body: impl FnOnce(&Rc<Self>) -> Result<R, OrochiError>,
     ) -> Result<R, OrochiError> {
-        let (taken, local) = Self::take(reads, RegisteredSnapshot::transaction, drop)?;
+        let (taken, local) = Self::take(reads)?;
+        let local = match local {
+            None if reads.here && is_consistent() => {
+                Some(reader::retry(|| Taken::here(&Tables::of_statement(reads)))?.retain())
+            }
+            local => local,
+        };
         // At REPEATABLE READ, registering would return the transaction's snapshot itself, whose command ID advances.
         let active = local.map_or_else(ActiveSnapshot::transaction, |local| ActiveSnapshot::push(local.snap()));
+        local.into_iter().for_each(RetainedSnapshot::release);
         let (taken, local) = (Rc::new(taken), RegisteredSnapshot::new(active.snap()));
         // SAFETY: `local` is dropped after the registration.
         let _registration = running::Registration(unsafe { running::add(local.snap().raw(), taken.clone()) });
@@ -105,7 +112,7 @@ impl DistributedSnapshot {
         if link.point.get() != self.number {
             let is_held = self.nodes.borrow().contains(&node);
             link.point.set(0);
-            link.start_reading(&if is_held { use_statement(self.number) } else { hold_statement(self.number) })?;
+            link.start_reading(&if is_held { gate::use_statement(self.number) } else { hold_statement(self.number) })?;
             link.end()?;
             link.point.set(self.number);
             self.nodes.borrow_mut().insert(node);
@@ -130,62 +137,13 @@ fn is_unreachable(error: &OrochiError) -> bool {
         )
 }
 
-/// The snapshots that a node has to keep for this backend, as an array literal.
-fn in_use() -> String {
-    format!("'{{{}}}'", Vec::from_iter(running::numbers().iter().map(i64::to_string)).join(","))
-}
-
-fn take_statement(number: i64) -> String {
-    format!("SELECT orochi_internal.take_snapshot({number}, {})", in_use())
-}
-
-fn use_statement(number: i64) -> String {
-    format!("SELECT orochi_internal.use_snapshot({number})")
-}
-
 /// The statement with which a node takes its snapshot independently of the others.
 fn hold_statement(number: i64) -> String {
     if !is_shareable() {
         // The second call lets commits proceed. A relayed link takes only one statement.
-        return format!("{}, orochi_internal.use_snapshot({number})", take_statement(number));
+        return format!("{}, orochi_internal.use_snapshot({number})", gate::take_statement(number));
     }
     // Only its issuer knows which other snapshots are still in use.
-    let others = if visibility::is_own(number) { in_use() } else { "NULL".into() };
-    format!("SELECT orochi_internal.hold_snapshot({number}, {others}, {})", is_consistent())
-}
-
-/// Takes a consistent snapshot on all nodes. `here` takes the local one, and `forget` releases it before a retry.
-pub(super) fn synchronize<T>(
-    links: &[Rc<Link>],
-    number: i64,
-    here: impl Fn() -> Result<T, OrochiError>,
-    forget: impl Fn(T),
-) -> Result<T, OrochiError> {
-    let (take, check) = (take_statement(number), use_statement(number));
-    let deadline = Instant::now() + SNAPSHOT_TIMEOUT;
-    loop {
-        links.iter().try_for_each(|link| link.start_reading(&take))?;
-        let marks = gate::wait_for_marks()?;
-        let snapshot = here()?;
-        links.iter().try_for_each(|link| link.end().map(drop))?;
-        links.iter().try_for_each(|link| link.start_reading(&check))?;
-        let mut is_consistent = marks == gate::marks();
-        for link in links {
-            let answer = link.end()?;
-            is_consistent &= answer.is_some_and(|answer| answer.value(0, 0) == Some(c"t"));
-        }
-        if is_consistent {
-            gate::leave();
-            return Ok(snapshot);
-        }
-        forget(snapshot);
-        if Instant::now() > deadline {
-            return Err(OrochiError::OperationFailed {
-                what: "timed out taking a consistent snapshot across nodes".into(),
-                sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
-                detail: "Distributed transactions committed during every attempt.".into(),
-                hint: Some("Retry the query, or turn off orochi.consistent_reads."),
-            });
-        }
-    }
+    let others = visibility::is_own(number).then(running::numbers);
+    Request::Hold { number, others, waits: is_consistent() }.to_sql()
 }

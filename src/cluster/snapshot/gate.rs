@@ -1,33 +1,31 @@
-//! Tracks distributed transactions that may be committed on some nodes but not yet on others.
+//! Snapshots before cluster version 3, which only a rolling upgrade needs. They see distributed transactions atomically, but not in order.
 //!
-//! A participant holds a lock, the *mark*, from before PREPARE until it has committed. Prepared transactions keep this
-//! lock across a crash. No one waits on the lock itself: a reader only checks whether it is held. A counter of
-//! acquisitions shows whether it was taken while the reader took its snapshot.
+//! A participant holds a lock, the *mark*, from before PREPARE until it has committed. Each node waits until no transaction is marked, and takes
+//! its snapshot. It then reports whether any was marked since, in which case the coordinator retries.
 
-use crate::cluster::fence;
+use super::reader::{deadline, in_doubt};
+use super::running;
+use crate::cluster::commit_order::MARK_CLASS;
+use crate::cluster::connection::Link;
 use crate::pg::LockMode;
-use crate::pg::compat::locks;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::Oid;
+use crate::pg::server::process;
 use crate::pg::server::shmem::Area;
-use crate::pg::server::{database, process};
 use crate::pg::storage::locks::Lock;
 use crate::workers;
 use pgrx::PgSqlErrorCode;
 use std::cell::Cell;
+use std::rc::Rc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64};
 use std::time::{Duration, Instant};
 
 /// How long a commit yields to readers, and how recently these must have arrived.
 const READER_PRIORITY_MICROS: i64 = 20_000;
-/// How long a query waits for in-doubt transactions beyond `orochi.failover_timeout`.
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a coordinator retries.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Between checks of the lock.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
-
-/// Distinguishes the lock from users' advisory locks, whose class is 1 or 2.
-const CLASS: u16 = 79;
 
 /// The shared part.
 pub static AREA: Area<Gate> = Area::new(c"orochi gate");
@@ -50,7 +48,7 @@ thread_local! {
 
 /// Marks this node's part of a distributed transaction until it ends. Must precede the commit decision.
 pub fn mark() {
-    Lock::advisory(CLASS).acquire(LockMode::RowExclusive);
+    Lock::advisory(MARK_CLASS).acquire(LockMode::RowExclusive);
     // The counter advances after the lock is taken, and before the transaction becomes visible anywhere.
     if let Some(gate) = AREA.get() {
         gate.marks.fetch_add(1, SeqCst);
@@ -64,28 +62,7 @@ pub fn marks() -> u64 {
 
 /// Whether any transaction is marked now.
 pub fn is_marked() -> bool {
-    !holders(database::current()).is_empty()
-}
-
-/// The marked transactions.
-pub fn holders(database: Oid) -> Vec<locks::Holder> {
-    Lock::advisory(CLASS).in_database(database).writers()
-}
-
-/// When a wait for in-doubt transactions that begins now fails with [`in_doubt`].
-pub fn deadline() -> Instant {
-    Instant::now() + fence::settings::failover_timeout() + RECOVERY_TIMEOUT
-}
-
-pub fn in_doubt() -> OrochiError {
-    OrochiError::OperationFailed {
-        what: "could not take a consistent snapshot due to an in-doubt distributed transaction".into(),
-        sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
-        detail: "The transaction is in doubt because a node or its synchronous standby is unreachable.".into(),
-        hint: Some(
-            "Find the node with orochi.health() and retry when it is reachable, or turn off orochi.consistent_reads.",
-        ),
-    }
+    !Lock::advisory(MARK_CLASS).writers().is_empty()
 }
 
 /// Waits until no transaction is marked here. Returns the counter from before the successful check.
@@ -107,20 +84,6 @@ pub fn wait_for_marks() -> Result<u64, OrochiError> {
         }
         process::wait(POLL_INTERVAL);
     }
-}
-
-/// Waits for the transactions that are marked now. Later ones cannot prolong it.
-pub fn wait_for_current_marks() -> Result<(), OrochiError> {
-    let (mut pending, deadline) = (holders(database::current()), deadline());
-    while !pending.is_empty() {
-        if Instant::now() > deadline {
-            return Err(in_doubt());
-        }
-        process::wait(POLL_INTERVAL);
-        let marked = holders(database::current());
-        pending.retain(|holder| marked.contains(holder));
-    }
-    Ok(())
 }
 
 /// Whether this session is one of the readers.
@@ -146,5 +109,50 @@ pub fn yield_to_readers() {
             return;
         }
         process::wait(POLL_INTERVAL);
+    }
+}
+
+pub fn take_statement(number: i64) -> String {
+    let in_use = Vec::from_iter(running::numbers().iter().map(i64::to_string)).join(",");
+    format!("SELECT orochi_internal.take_snapshot({number}, '{{{in_use}}}')")
+}
+
+pub fn use_statement(number: i64) -> String {
+    format!("SELECT orochi_internal.use_snapshot({number})")
+}
+
+/// Takes a consistent snapshot on all nodes. `here` takes the local one, and `forget` releases it before a retry.
+pub fn synchronize<T>(
+    links: &[Rc<Link>],
+    number: i64,
+    here: impl Fn() -> Result<T, OrochiError>,
+    forget: impl Fn(T),
+) -> Result<T, OrochiError> {
+    let (take, check) = (take_statement(number), use_statement(number));
+    let deadline = Instant::now() + SNAPSHOT_TIMEOUT;
+    loop {
+        links.iter().try_for_each(|link| link.start_reading(&take))?;
+        let before = wait_for_marks()?;
+        let snapshot = here()?;
+        links.iter().try_for_each(|link| link.end().map(drop))?;
+        links.iter().try_for_each(|link| link.start_reading(&check))?;
+        let mut is_consistent = before == marks();
+        for link in links {
+            let answer = link.end()?;
+            is_consistent &= answer.is_some_and(|answer| answer.value(0, 0) == Some(c"t"));
+        }
+        if is_consistent {
+            leave();
+            return Ok(snapshot);
+        }
+        forget(snapshot);
+        if Instant::now() > deadline {
+            return Err(OrochiError::OperationFailed {
+                what: "timed out taking a consistent snapshot across nodes".into(),
+                sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
+                detail: "Distributed transactions committed during every attempt.".into(),
+                hint: Some("Retry the query, or turn off orochi.consistent_reads."),
+            });
+        }
     }
 }

@@ -1,15 +1,21 @@
 //! The participant's side of a distributed snapshot: takes a snapshot and holds it for the coordinator's fragments.
 
-use super::{Isolation, gate, isolation, running};
+use super::poll::{Purpose, Request};
+use super::reader::{self, Reader, Taken};
+use super::tables::Tables;
+use super::{Isolation, fixed, gate, isolation, running};
+use crate::cluster::commit_order::{self, Timestamp};
+use crate::cluster::connection::participant;
 use crate::cluster::connection::relay::visibility::{SNAPSHOT_IN_USE, issuer};
+use crate::cluster::map::NodeId;
 use crate::cluster::part;
 use crate::pg::catalog::relations;
-use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::node::{c_string, field};
 use crate::pg::server::process;
 use crate::pg::statement::query_desc::StartingQuery;
 use crate::pg::transaction::ids::Cid;
-use crate::pg::transaction::query_snapshot::{self, RetainedSnapshot};
+use crate::pg::transaction::query_snapshot::RetainedSnapshot;
 use crate::pg::transaction::state;
 use pgrx::prelude::*;
 use std::cell::RefCell;
@@ -21,6 +27,14 @@ struct Held {
     snapshots: Vec<HeldSnapshot>,
     /// For each issuer, the mark counter when its last snapshot was taken.
     marks: BTreeMap<u64, u64>,
+    /// The one that awaits its timestamp, with a snapshot that keeps the row versions which it may need.
+    open: Option<(Open, RetainedSnapshot)>,
+}
+
+struct Open {
+    reader: Reader,
+    tables: Tables,
+    purpose: Purpose,
 }
 
 #[derive(Clone, Copy)]
@@ -42,14 +56,17 @@ pub fn is_any() -> bool {
 
 /// The transaction is about to commit, or is over.
 pub fn forget(is_over: bool) {
-    for HeldSnapshot { snapshot, .. } in HELD.take().snapshots {
-        if !is_over {
-            snapshot.release();
-        }
+    let Held { snapshots, open, .. } = HELD.take();
+    if !is_over {
+        snapshots
+            .iter()
+            .map(|held| held.snapshot)
+            .chain(open.map(|(_, holder)| holder))
+            .for_each(RetainedSnapshot::release);
     }
 }
 
-/// Takes a snapshot while no distributed transaction is partially committed on this node. The coordinator refers to it
+/// Before cluster version 3. Takes a snapshot while no distributed transaction is partially committed on this node. The coordinator refers to it
 /// by `number`, and still uses the `others`. A negative number requests an ordinary statement snapshot, which only
 /// hides the transaction's later writes.
 #[pg_extern(sql = r#"
@@ -62,39 +79,93 @@ fn take_snapshot(number: i64, others: pgrx::Array<i64>) {
         let marks = gate::wait_for_marks().or_raise();
         HELD.with_borrow_mut(|held| held.marks.insert(issuer(number), marks));
         if isolation() == Isolation::Transaction {
-            return query_snapshot::renew_transaction_snapshot();
+            return fixed::renew();
         }
     }
-    release_unused(number, &others);
+    release_unused(number, &Vec::from_iter(others.iter().flatten()));
     hold(number, if is_plain { RetainedSnapshot::of_statement } else { RetainedSnapshot::take }, !is_plain);
 }
 
-/// Selects a snapshot for the following fragments, and takes it first unless it is held. If `waits` is set, it includes the distributed
-/// transactions that are committing. Without `others`, none is released. Since cluster version 3.
+/// Executes a coordinator's [`Request`]. Since cluster version 3.
 #[pg_extern(sql = r#"
-CREATE FUNCTION orochi_internal.hold_snapshot(number bigint, others bigint[], waits boolean) RETURNS void
-    LANGUAGE c AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
+CREATE FUNCTION orochi_internal.snapshot_request(request text) RETURNS text
+    STRICT LANGUAGE c AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
-fn hold_snapshot(number: Option<i64>, others: Option<pgrx::Array<i64>>, waits: Option<bool>) {
-    let Some((number, waits)) = number.zip(waits) else { return };
-    others.iter().for_each(|others| release_unused(number, others));
-    if find(number).is_some() {
-        return SNAPSHOT_IN_USE.set(number);
-    }
-    if waits {
-        gate::wait_for_current_marks().or_raise();
-    }
-    hold(number, RetainedSnapshot::of_statement, waits);
+fn snapshot_request(request: &str) -> Option<String> {
+    error_fields::keep(|| {
+        participant::require_coordinator("function snapshot_request").or_raise();
+        Request::parse(request).and_then(execute).or_raise().map(|timestamp| timestamp.to_string())
+    })
 }
 
-fn release_unused(number: i64, others: &pgrx::Array<i64>) {
-    let others: Vec<i64> = others.iter().flatten().collect();
+fn execute(request: Request) -> Result<Option<Timestamp>, OrochiError> {
+    if !commit_order::is_active()? {
+        return Err(OrochiError::WrongObject { what: "this server is not part of a cluster".into() });
+    }
+    let earlier = HELD.with_borrow_mut(|held| held.open.take());
+    let (earlier, xmin_holder) = earlier.unzip();
+    let answer = match request {
+        Request::Open { purpose, tables, polled, highest } => open(purpose, tables.resolve(), &polled, highest),
+        Request::Take(timestamp) => earlier.map_or(Ok(None), |open| open.take(timestamp)),
+        Request::Hold { number, others, waits } => select(number, others, waits).map(|()| None),
+    };
+    xmin_holder.into_iter().for_each(RetainedSnapshot::release);
+    answer
+}
+
+fn open(
+    purpose: Purpose,
+    tables: Tables,
+    polled: &[NodeId],
+    highest: Option<Timestamp>,
+) -> Result<Option<Timestamp>, OrochiError> {
+    match &purpose {
+        Purpose::Statement { number, others } => release_unused(*number, others),
+        Purpose::Transaction(advance) => fixed::before_open(*advance),
+    }
+    let open = Open { reader: Reader::open(&tables, polled)?, tables, purpose };
+    let clock = open.reader.clock;
+    if let Some(highest) = highest {
+        return open.take(clock.max(highest));
+    }
+    let xmin_holder = open.reader.retain_base();
+    HELD.with_borrow_mut(|held| held.open = Some((open, xmin_holder)));
+    Ok(Some(clock))
+}
+
+impl Open {
+    fn take(self, timestamp: Timestamp) -> Result<Option<Timestamp>, OrochiError> {
+        let Some(taken) = self.reader.take(&self.tables, timestamp)? else { return Ok(None) };
+        match self.purpose {
+            Purpose::Statement { number, .. } => hold(number, || taken.retain(), true),
+            Purpose::Transaction(advance) if !fixed::adopt(&taken, advance)? => return Ok(None),
+            Purpose::Transaction(_) => {}
+        }
+        Ok(Some(timestamp))
+    }
+}
+
+fn select(number: i64, others: Option<Vec<i64>>, waits: bool) -> Result<(), OrochiError> {
+    others.iter().for_each(|others| release_unused(number, others));
+    if find(number).is_some() {
+        SNAPSHOT_IN_USE.set(number);
+    } else if waits {
+        let taken = reader::retry(|| Taken::here(&Tables::unknown()))?;
+        hold(number, || taken.retain(), true);
+    } else {
+        hold(number, RetainedSnapshot::of_statement, false);
+    }
+    Ok(())
+}
+
+fn release_unused(number: i64, others: &[i64]) {
     let is_unused = |old: &mut HeldSnapshot| issuer(old.number) == issuer(number) && !others.contains(&old.number);
     let unused: Vec<_> = HELD.with_borrow_mut(|held| held.snapshots.extract_if(.., is_unused).collect());
     unused.into_iter().for_each(|old| old.snapshot.release());
 }
 
-fn hold(number: i64, take: fn() -> RetainedSnapshot, has_waited: bool) {
+fn hold(number: i64, take: impl FnOnce() -> RetainedSnapshot, has_waited: bool) {
+    fixed::note_use();
     let may_miss_ddl = !has_waited && isolation() == Isolation::Statement && gate::is_marked();
     // Reserves the command ID for the statement's own writes. There are none in parallel mode.
     if !state::in_parallel_mode() {

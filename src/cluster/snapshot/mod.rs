@@ -1,38 +1,29 @@
-//! Statement snapshots: all reads and writes of a statement use one snapshot and command ID on each node, and see a distributed
-//! transaction atomically.
+//! Distributed snapshots: all reads and writes of a statement see the same prefix of the cluster's commit order, and use one command ID on
+//! each node. docs/internals/isolation.md has the protocol.
 //!
-//! Each node takes its own snapshot, so no transaction may be partially committed at that time. A transaction is marked
-//! on a node ([`gate`]) from before it prepares there until it has committed there. The coordinator asks all nodes to
-//!
-//! 1. wait until no transaction is marked, and take a snapshot;
-//! 2. report whether any was marked since that wait ended. If so, the coordinator retries.
-//!
-//! Proof: suppose a transaction is visible in the snapshot of node A but not in that of B. It committed on A, so it was
-//! decided, and earlier still marked on B, both before step 2. Since step 2 succeeded, it was marked on B before B's
-//! wait ended. That wait lasted until it committed on B, so B's snapshot sees it.
-//!
-//! This holds across crashes, because marks are locks of prepared transactions and are recovered with them.
-//!
-//! - [`reads`]: which nodes take part. [`distributed`]: the coordinator's side. [`running`]: open statements.
-//! - [`held`]: the participant's side. [`fixed`]: transaction-level snapshots. [`orphans`]: single-node reads.
+//! - [`reads`], [`tables`]: what a statement reads. [`reader`]: one node's steps. [`poll`]: the messages.
+//! - [`distributed`]: the coordinator's side. [`running`]: its open statements. [`held`]: the participant's side.
+//! - [`fixed`]: transaction-level snapshots. [`gate`]: the protocol during a rolling upgrade.
 
 mod distributed;
 mod fixed;
 mod gate;
 mod held;
-pub mod orphans;
+mod poll;
+mod reader;
 mod reads;
 mod running;
+mod tables;
 
 pub use distributed::{DistributedSnapshot, is_consistent, is_shareable};
+pub use fixed::{is_transaction_incomplete, note_import, renew as renew_transaction_snapshot};
 pub use gate::{mark, yield_to_readers};
 pub use held::command_id_in_use;
 pub use reads::{Reads, find_calls, is_known_at_start, note_calls};
 pub use running::point;
 
-use super::connection::relay;
-use super::part;
-use crate::cluster::settings;
+use super::connection::{participant, relay};
+use super::{commit_order, map, part};
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::executor::ExecFlags;
 use crate::pg::memory::exhaustion;
@@ -41,11 +32,15 @@ use crate::pg::statement::query_desc::StartingQuery;
 use crate::pg::transaction::callbacks::{self, Event, SubEvent};
 use crate::pg::transaction::ids::SubXid;
 use crate::pg::transaction::query_snapshot::{self, RetainedSnapshot};
+use crate::pg::transaction::snapshot::Snap;
 use crate::pg::transaction::state;
+use crate::pg::transaction::visible_set::VisibleSet;
 use crate::pg::{pg_sys, server};
 use pgrx::pg_guard;
+use reader::Taken;
 use std::cell::Cell;
 use std::rc::Rc;
+use tables::Tables;
 
 /// The lifetime of a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -54,7 +49,7 @@ pub enum Isolation {
     Statement,
     /// REPEATABLE READ.
     Transaction,
-    /// SERIALIZABLE: predicate locking depends on the snapshot, so it cannot be replaced.
+    /// The same, with conflict detection.
     Serializable,
 }
 
@@ -72,8 +67,6 @@ thread_local! {
     static PLANNED: Cell<bool> = const { Cell::new(false) };
     /// It has planned one for its part of a table.
     static PLANNED_PART: Cell<bool> = const { Cell::new(false) };
-    /// A query of this transaction has started.
-    static HAS_READ: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Once, in `_PG_init`.
@@ -81,7 +74,6 @@ pub fn register(reader: reads::Reader) {
     let _ = reads::READER.set(reader);
     query_snapshot::register();
     crate::pg::server::shmem::register(&gate::AREA);
-    crate::pg::server::shmem::register(&orphans::AREA);
     callbacks::register(at_transaction_event);
     callbacks::register_sub(at_subtransaction_event);
 }
@@ -100,7 +92,7 @@ extern "C-unwind" fn at_subtransaction_event(event: SubEvent, id: SubXid, _paren
 
 /// Not guarded: it owns nothing, what it calls is, and most transactions have nothing to forget.
 extern "C-unwind" fn at_transaction_event(event: Event) {
-    if !super::map::is_absent() || HAS_READ.get() || held::is_any() || gate::is_reader() {
+    if !map::is_absent() || fixed::is_used() || held::is_any() || gate::is_reader() {
         end_transaction(event);
     }
 }
@@ -114,7 +106,7 @@ extern "C-unwind" fn end_transaction(event: Event) {
             held::forget(true);
             gate::leave();
             running::forget_from(SubXid::default());
-            HAS_READ.set(false);
+            reader::forget();
             fixed::forget();
         }
         _ => {}
@@ -131,16 +123,10 @@ pub fn note_plan_of_part() {
     PLANNED_PART.set(true);
 }
 
-/// The transaction has imported its snapshot, which must not be renewed.
-pub fn note_import() {
-    HAS_READ.set(true);
-}
-
 /// Whether [`before_start`] has to be called for a query. Raises nothing.
+#[inline]
 pub fn may_concern(flags: i32) -> bool {
-    let is_first = || isolation() == Isolation::Transaction && !HAS_READ.get();
-    !ExecFlags(flags).is_explain_only()
-        && (PLANNED.get() || PLANNED_PART.get() || held::is_any() || is_first() || orphans::may_exist())
+    (!map::is_absent() || PLANNED_PART.get()) && !ExecFlags(flags).is_explain_only()
 }
 
 /// What [`before_start`] has found out about a query.
@@ -169,9 +155,6 @@ pub unsafe extern "C-unwind" fn before_start(query: *mut pg_sys::QueryDesc) -> S
             part::check_plan(query.plan()).or_raise();
         }
         let held = held::apply(query).or_raise();
-        if held.is_none() && orphans::may_exist() {
-            orphans::await_for(query, !HAS_READ.get()).or_raise();
-        }
         let point = find_point(query, held).or_raise();
         // SAFETY: a query with a distributed snapshot keeps its local one until after ExecutorEnd, which drops the registration.
         let entry = point.map_or(0, |point| unsafe { running::add(query.snapshot, point) });
@@ -199,8 +182,8 @@ pub unsafe extern "C-unwind" fn after_start(query: *mut pg_sys::QueryDesc, start
 
 /// `held` is the number of the snapshot that a fragment has been given.
 fn find_point(query: StartingQuery, held: Option<i64>) -> Result<Option<Rc<DistributedSnapshot>>, OrochiError> {
-    let is_first = !HAS_READ.replace(true);
     if server::process::is_parallel_worker() || server::in_recovery() {
+        fixed::note_use();
         return Ok(None);
     }
     let inherited = match held {
@@ -209,22 +192,79 @@ fn find_point(query: StartingQuery, held: Option<i64>) -> Result<Option<Rc<Distr
         }),
         None => point(query.snapshot),
     };
-    if inherited.is_some() || !query.has_replaceable_snapshot() {
+    let scanned = || Tables::scanned(query.plan());
+    if inherited.is_some() || !query.has_replaceable_snapshot() && !is_transaction_incomplete() {
+        query.snap().map_or(Ok(()), |snapshot| reader::extend(snapshot, scanned))?;
         return Ok(inherited);
     }
-    if held.is_none() && settings::consistent_reads() && isolation() == Isolation::Transaction {
-        fixed::query(query, is_first)?;
+    let is_ordered = held.is_none() && !state::in_parallel_mode() && commit_order::is_active()?;
+    let is_incomplete = is_ordered && is_transaction_incomplete();
+    let knows_reads = PLANNED.get() || is_incomplete;
+    let reads = if knows_reads { Reads::of(query)? } else { Reads::default() };
+    let local = || if reads.here || !knows_reads { scanned() } else { Tables::of_functions(query.plan()) };
+    if is_incomplete {
+        let is_nested = server::backend::active_portal()
+            .is_some_and(|portal| portal.text != query.sourceText || portal.is_from_function || portal.is_cursor);
+        if fixed::cover(&reads, local(), is_nested && !server::backend::in_foreign_key_query())? {
+            query.snap().into_iter().for_each(follow_transaction);
+        }
     }
-    let reads = if PLANNED.get() { Reads::of(query)? } else { Reads::default() };
-    if !reads.needs_distributed_snapshot() {
+    let is_distributed = reads.needs_distributed_snapshot() && query.has_replaceable_snapshot();
+    let (taken, synchronized) = is_distributed.then(|| DistributedSnapshot::take(&reads)).transpose()?.unzip();
+    let is_renewable = is_ordered && isolation() == Isolation::Statement && query.has_private_snapshot();
+    match (synchronized.flatten(), query.snap()) {
+        (Some(snapshot), _) if held.is_none() => query.advance_snapshot(snapshot),
+        (Some(unused), _) => unused.release(),
+        // EXECUTE and functions take their snapshot before they wait for locks, and it cannot be renewed from here on.
+        (None, _) if is_renewable && taken.is_some() => renew_for(query, &Tables::of_statement(&reads))?,
+        (None, Some(snapshot)) if is_renewable && snapshot.label() == 0 => {
+            replacement(snapshot, local)?.into_iter().for_each(|taken| query.advance_snapshot(taken.retain()));
+        }
+        (None, snapshot) => snapshot.map_or(Ok(()), |snapshot| reader::extend(snapshot, local))?,
+    }
+    Ok(taken.map(Rc::new))
+}
+
+/// Updates a copy of the transaction's snapshot, which the calling query may share.
+fn follow_transaction(copy: Snap) {
+    let snapshot = RetainedSnapshot::of_transaction().snap();
+    VisibleSet::of(snapshot).overwrite(copy);
+    copy.set_label(snapshot.label());
+}
+
+/// What a READ COMMITTED statement on this node alone has to use instead of its ordinary snapshot, if anything.
+///
+/// The label keeps later queries of a STABLE function or a rule, which get the same snapshot, from replacing it again.
+fn replacement(snapshot: Snap, tables: impl FnOnce() -> Tables) -> Result<Option<Taken>, OrochiError> {
+    if !participant::wants_consistent_reads() || commit_order::is_prefix(snapshot) {
+        snapshot.set_label(reader::COMPLETE);
         return Ok(None);
     }
-    let (taken, local) = DistributedSnapshot::take(&reads, RetainedSnapshot::take, RetainedSnapshot::release)?;
-    // EXECUTE and functions take their snapshot before they wait for locks, and it cannot be renewed from here on.
-    let is_renewed = isolation() == Isolation::Statement && query.has_private_snapshot() && !state::in_parallel_mode();
-    match local.or_else(|| is_renewed.then(RetainedSnapshot::take)) {
-        Some(local) if held.is_none() => query.advance_snapshot(local),
-        unused => unused.into_iter().for_each(RetainedSnapshot::release),
+    let tables = tables();
+    (!tables.is_empty()).then(|| reader::retry(|| Taken::here(&tables))).transpose()
+}
+
+/// Gives a READ COMMITTED query on this node alone a new snapshot.
+pub fn renew(query: StartingQuery) -> Result<(), OrochiError> {
+    renew_for(query, &Tables::scanned(query.plan()))
+}
+
+fn renew_for(query: StartingQuery, tables: &Tables) -> Result<(), OrochiError> {
+    query.advance_snapshot(match participant::wants_consistent_reads() && commit_order::is_active()? {
+        true => reader::retry(|| Taken::here(tables))?.retain(),
+        false => RetainedSnapshot::take(),
+    });
+    Ok(())
+}
+
+/// Prepares the active snapshot for a COPY TO that reads a locked table without a query.
+pub fn before_copy(table: pg_sys::Oid) {
+    let Some(snapshot) = Snap::active().filter(|_| commit_order::is_active().or_raise()) else { return };
+    let tables = || Tables::one(table);
+    if isolation() == Isolation::Statement && snapshot.label() == 0 {
+        replacement(snapshot, tables).or_raise().into_iter().for_each(|taken| taken.overwrite(snapshot));
+    } else if is_transaction_incomplete() && fixed::cover(&Reads::default(), tables(), false).or_raise() {
+        follow_transaction(snapshot);
     }
-    Ok(Some(Rc::new(taken)))
+    reader::extend(snapshot, tables).or_raise();
 }

@@ -28,6 +28,11 @@ pub struct Reads {
     pub here: bool,
     /// Other statements of the transaction may write while this one is open.
     pub has_other_writers: bool,
+    /// Functions or triggers may read further nodes. Complete only while the transaction's snapshot is not.
+    pub runs_user_code: bool,
+    pub plan: Option<Ref<PlannedStmt>>,
+    /// The distributed writes, whose tables the plan may not list.
+    pub writes: Vec<Ref<Query>>,
 }
 
 /// Says what the scans of a query that is about to start will read.
@@ -50,11 +55,15 @@ impl Reads {
         };
         // SAFETY: the descriptor of a starting query is live, and its tables are locked.
         let (mut reads, plan) = (unsafe { reader(query.raw()) }?, query.plan());
+        reads.plan = Some(plan);
         let calls = |note| plan_notes::values(plan, note).map(|function| Effects::of(function.into()));
         for effects in calls(Note::Call) {
             reads.add_function(&effects, &map);
             reads.has_other_writers |= effects.may_write;
         }
+        reads.runs_user_code = reads.has_other_writers
+            || calls(Note::PolicyCall)
+                .any(|effects| effects.may_write || effects.reads_any_table || !effects.groups.is_empty());
         let writes = plan.command() != Command::Select || plan.hasModifyingCTE;
         if writes {
             writer(query, &map, &mut reads)?;

@@ -1,7 +1,8 @@
 //! The coordinator's table of two-phase commit decisions.
 
+use crate::cluster::commit_order::Bounds;
 use crate::cluster::connection::node_query;
-use crate::cluster::map::{ClusterMap, NodeId};
+use crate::cluster::map::{ClusterMap, NodeId, Version};
 use crate::pg::catalog::lookup;
 use crate::pg::error::OrochiError;
 use crate::pg::server::backend;
@@ -40,6 +41,16 @@ pub fn write(name: &str, participants: impl Iterator<Item = NodeId>) -> Result<(
 pub fn read(map: &ClusterMap, node: NodeId, name: &str) -> Result<Option<bool>, OrochiError> {
     let query = "SELECT is_committed::text FROM orochi_internal.distributed_transaction WHERE name = $1";
     Ok(node_query::run(map, node, query, &[name])?.pop().map(|is_committed| is_committed == "true"))
+}
+
+/// The timestamp of a transaction that its coordinator has committed, unless the cluster is being upgraded.
+pub fn timestamp(map: &ClusterMap, coordinator: NodeId, name: &str) -> Result<Option<Bounds>, OrochiError> {
+    if map.cluster_version < Version::V3 {
+        return Ok(None);
+    }
+    let query =
+        "SELECT orochi_internal.commit_timestamp(xmin) FROM orochi_internal.distributed_transaction WHERE name = $1";
+    Ok(node_query::run(map, coordinator, query, &[name])?.pop().and_then(|text| Bounds::parse(&text)))
 }
 
 extension_sql!(

@@ -3,15 +3,13 @@
 //! On a cluster member no commit stops waiting for its standby, in any database. The steps of two-phase commit wait whatever `synchronous_commit` says.
 
 use super::decision;
-use crate::cluster::connection::participant::{self, registry};
 use crate::cluster::connection::{self, standby};
 use crate::cluster::map;
-use crate::cluster::snapshot::orphans;
 use crate::pg::OidExt;
 use crate::pg::compat::locks;
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::pg_sys::TransactionId;
-use crate::pg::server::{self, database, process};
+use crate::pg::server::{self, database};
 use crate::pg::transaction::callbacks::Event;
 use crate::pg::transaction::ids::Xid;
 use crate::pg::transaction::{commit_guard, sequence_wal};
@@ -26,8 +24,6 @@ pub enum Step {
 
 thread_local! {
     static STEP: Cell<Option<Step>> = const { Cell::new(None) };
-    /// The part that this participant has prepared and not finished.
-    static PREPARED: Cell<Option<TransactionId>> = const { Cell::new(None) };
 }
 
 // Unguarded: it reads a variable.
@@ -35,7 +31,7 @@ unsafe extern "C-unwind" {
     safe fn GetTopTransactionIdIfAny() -> TransactionId;
 }
 
-fn current_xid() -> Option<TransactionId> {
+pub fn current_xid() -> Option<TransactionId> {
     Some(GetTopTransactionIdIfAny()).filter(|xid| Xid::from(*xid).is_valid())
 }
 
@@ -78,22 +74,8 @@ pub fn after_event(event: Event) {
         Event::PreCommit if current_xid().is_some() => guard(),
         Event::PreCommit => {}
         Event::PrePrepare => guard(),
-        _ => match (event, STEP.take().filter(|_| participant::is_active())) {
-            (Event::Prepare, Some(Step::Prepare)) => track(current_xid()),
-            (Event::Commit, Some(Step::Finish)) => track(None),
-            _ => {}
-        },
+        _ => STEP.set(None),
     }
-}
-
-fn track(prepared: Option<TransactionId>) {
-    PREPARED.set(prepared);
-    registry::set_prepared(prepared);
-}
-
-/// Makes the part that this backend leaves prepared an orphan.
-pub fn orphan_at_exit() {
-    process::at_exit_once(|| PREPARED.take().into_iter().for_each(orphans::add));
 }
 
 /// Makes the transaction's sequence values durable, because they may be stored on another node, whose commit flushes nothing here.

@@ -10,7 +10,7 @@
 //! are not reused.
 //!
 //! - [`durability`]: commits and standbys. [`supervisor`]: recovery after a failover. [`settle`]: transactions of a
-//!   lost node.
+//!   lost node. [`stamps`]: commit timestamps.
 //! - [`restore_point`]: consistent physical backups. [`ddl_lock`]: one schema change at a time.
 
 pub mod ddl_lock;
@@ -21,6 +21,7 @@ mod name;
 mod recovery;
 mod restore_point;
 mod settle;
+mod stamps;
 mod supervisor;
 
 pub use settle::require_settled;
@@ -28,7 +29,7 @@ pub use supervisor::supervise;
 
 use super::connection::wait::{WaitError, WaitLimit};
 use super::connection::{self, Link, serializable};
-use super::{map, session, snapshot, waits};
+use super::{commit_order, map, session, snapshot, waits};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::client::libpq::TransactionState;
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
@@ -39,7 +40,7 @@ use crate::pg::transaction::state;
 use crate::pg::{pg_sys, server};
 use durability::Step;
 use pgrx::PgSqlErrorCode;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::ffi::CStr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -55,11 +56,19 @@ type Links = Vec<Rc<Link>>;
 /// The participants that have prepared, or are about to.
 struct Prepared {
     name: String,
+    /// The coordinator's own transaction.
+    xid: Xid,
     links: Links,
 }
 
 thread_local! {
     static PREPARED: RefCell<Option<Prepared>> = const { RefCell::new(None) };
+    static HAS_DEFERRABLE_CHECKS: Cell<bool> = const { Cell::new(false) };
+}
+
+/// The transaction writes a table with deferrable constraints.
+pub fn expect_deferred_checks() {
+    HAS_DEFERRABLE_CHECKS.set(true);
 }
 
 /// Once, in `_PG_init`, before the callbacks that write at the end of a transaction: the last one registered runs
@@ -89,12 +98,19 @@ extern "C-unwind" fn at_transaction_event(event: Event) {
     if may_be_member {
         session::before_event(event);
         durability::before_event(event);
+        if event.is_end() {
+            stamps::after_end(event);
+            HAS_DEFERRABLE_CHECKS.set(false);
+        }
     }
     if !connection::is_unused() {
         end_transaction(event);
     }
     if may_be_member {
         session::after_event(event);
+        if let Some(xid) = durability::current_xid().filter(|_| event.is_before_end()) {
+            stamps::before_end(event, xid.into());
+        }
         durability::after_event(event);
     }
     if event.is_end() {
@@ -118,10 +134,15 @@ extern "C-unwind" fn end_transaction(event: Event) {
     });
 }
 
+fn end_unused(links: &mut Links) {
+    links.retain(|link| !link.forget_unbegun());
+    links.extract_if(.., |link| link.is_unused.get()).for_each(|link| link.end_reading());
+}
+
 /// Commits in one phase if only one node has written, and otherwise prepares the participants. Nothing may fail
 /// afterwards.
 fn prepare_to_commit(mut links: Links) -> Result<(), OrochiError> {
-    links.retain(|link| !link.forget_unbegun());
+    end_unused(&mut links);
     for link in &links {
         link.require_open()?;
     }
@@ -141,8 +162,9 @@ fn prepare_to_commit(mut links: Links) -> Result<(), OrochiError> {
         return commit(&links);
     }
     let map = map::current()?.ok_or_else(|| OrochiError::Internal("the cluster map is missing".into()))?;
-    // Deferred triggers must have run before certification.
-    let is_known = |link: &Rc<Link>| link.has_written_rows.get() && !is_serializable;
+    // Deferred triggers must have run before certification. They may also wait for a session that waits for another node's prepared part.
+    let checks_first = is_serializable || HAS_DEFERRABLE_CHECKS.get() && links.len() > 1;
+    let is_known = |link: &Rc<Link>| link.has_written_rows.get() && !checks_first;
     let (mut writers, unsure): (Links, Links) = links.iter().cloned().partition(is_known);
     let (others, readers) = self::writers(unsure)?;
     writers.extend(others);
@@ -159,7 +181,7 @@ fn prepare_to_commit(mut links: Links) -> Result<(), OrochiError> {
     snapshot::yield_to_readers();
     snapshot::mark();
     decision::write(&name, writers.iter().map(|link| link.node().id))?;
-    PREPARED.replace(Some(Prepared { name: name.clone(), links: writers.clone() }));
+    PREPARED.replace(Some(Prepared { name: name.clone(), xid: Xid::top(), links: writers.clone() }));
     run_on_all(&writers, &format!("PREPARE TRANSACTION '{name}'"))
 }
 
@@ -174,22 +196,23 @@ pub unsafe extern "C-unwind" fn before_prepare(statement: *mut pg_sys::Transacti
     }
     // SAFETY: `statement` is the utility hook's parse tree, and all three kinds have a terminated `gid`.
     let (kind, name) = unsafe { ((*statement).kind, CStr::from_ptr((*statement).gid)) };
-    let is_ours = name.to_str().is_ok_and(|name| name::coordinator(name).is_some());
+    let coordinator = name.to_str().ok().and_then(name::coordinator);
     if kind == pg_sys::TransactionStmtKind::TRANS_STMT_PREPARE {
-        if is_ours {
+        if let Some(coordinator) = coordinator {
             durability::set_step(Some(Step::Prepare));
-            durability::orphan_at_exit();
+            stamps::before_prepare(name, coordinator);
             snapshot::mark();
         }
     } else if !state::is_block() {
-        durability::set_step(is_ours.then_some(Step::Finish));
+        stamps::before_finish(name, kind == pg_sys::TransactionStmtKind::TRANS_STMT_COMMIT_PREPARED).or_raise();
+        durability::set_step(coordinator.map(|_| Step::Finish));
         durability::guard();
     }
 }
 
 /// A client can prepare its transaction if other nodes hold nothing that must last until the commit.
 fn end_for_user_prepare(mut links: Links) -> Result<(), OrochiError> {
-    links.retain(|link| !link.forget_unbegun());
+    end_unused(&mut links);
     if let Some(link) = links.iter().find(|link| link.may_have_written.get() || serializable::is_active()) {
         return Err(OrochiError::OperationFailed {
             what: "cannot PREPARE a transaction that uses distributed tables".into(),
@@ -268,10 +291,10 @@ fn run_on_all(links: &[Rc<Link>], script: &str) -> Result<(), OrochiError> {
 fn commit_prepared() {
     let Some(prepared) = PREPARED.take() else { return };
     counters::add(Counter::DistributedTransactions, 1);
-    let statement = format!("COMMIT PREPARED '{}'", prepared.name);
-    let orphaned_at = Instant::now() + recovery::OVERDUE + SUPERVISION_DELAY;
+    let statement = stamps::commit_statement(&prepared.name, Some(commit_order::bounds_of(prepared.xid)));
+    let orphaned_at = Instant::now() + commit_order::OVERDUE + SUPERVISION_DELAY;
     let late = end_all(&prepared.links, |_| statement.clone());
-    // A participant may not have noticed the lost connection. The client is answered once reads there wait for the transaction.
+    // A participant may not have noticed the lost connection. The client is answered once the transaction is overdue there.
     while Instant::now() < orphaned_at && late.iter().any(|(link, is_lost)| *is_lost && !link.is_superseded()) {
         std::thread::sleep(POLL_INTERVAL);
     }

@@ -4,10 +4,10 @@
 //! participants have applied. An answer counts only once the synchronous standby of the answering node has the WAL behind it.
 
 use super::decision;
-use super::{name, supervisor};
+use super::{name, stamps, supervisor};
+use crate::cluster::commit_order::{self, Bounds, OVERDUE};
 use crate::cluster::connection::{self, credentials, failover, node_query, standby};
 use crate::cluster::map::{self, ClusterMap, NodeId};
-use crate::cluster::snapshot::orphans;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -20,8 +20,6 @@ use std::collections::BTreeMap;
 use std::ffi::CString;
 use std::time::Duration;
 
-/// Phase two normally follows within milliseconds. This is less than `END_TIMEOUT`, after which the client is answered without it.
-pub const OVERDUE: Duration = Duration::from_secs(2);
 /// Between runs. In-doubt transactions hold locks.
 const PERIOD: Duration = Duration::from_secs(1);
 /// A run takes milliseconds, but may wait some seconds for each node.
@@ -46,6 +44,11 @@ const ABORT_IF_UNDECIDED: &str =
     "INSERT INTO orochi_internal.distributed_transaction (name, is_committed, participants)
     VALUES ($1, false, '{}') ON CONFLICT (name) DO NOTHING RETURNING name";
 
+pub struct Outcome {
+    is_committed: bool,
+    timestamp: Option<Bounds>,
+}
+
 pub fn register() {
     jobs::register(JobSpec { name: "transactions", interval: || PERIOD, stall_limit: STALL_LIMIT, run });
     needs::register(next_need);
@@ -68,7 +71,7 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
     }
     context.attempt("setting up the cluster role", || credentials::ensure_role().or_raise());
     supervisor::supervise();
-    let attempt = |ask: &dyn Fn() -> Option<bool>| {
+    let attempt = |ask: &dyn Fn() -> Option<Outcome>| {
         context.progress();
         if context.should_stop() { None } else { context.attempt("resolving an in-doubt transaction", ask) }
     };
@@ -84,11 +87,10 @@ fn configure_transaction() {
 }
 
 /// Ends the in-doubt transactions of this node whose outcome is known, and returns their number. `attempt` runs its argument in a transaction, and returns `None` on an error.
-pub fn resolve_all(attempt: impl Fn(&dyn Fn() -> Option<bool>) -> Option<Option<bool>>) -> u64 {
+pub fn resolve_all(attempt: impl Fn(&dyn Fn() -> Option<Outcome>) -> Option<Option<Outcome>>) -> u64 {
     let Ok(Some(map)) = map::current() else { return 0 };
     let names = server::transaction(|| {
-        let orphans: Vec<_> =
-            orphans::pending(database::current()).into_iter().map(|xid| u32::from(xid).to_string()).collect();
+        let orphans: Vec<_> = commit_order::orphans().into_iter().map(|xid| xid.to_u32().to_string()).collect();
         node_query::run_here(PREPARED, &[&OVERDUE.as_secs().to_string(), &orphans.join(",")]).or_raise()
     });
     let (mut unreachable, mut ended) = (Vec::new(), 0);
@@ -99,10 +101,12 @@ pub fn resolve_all(attempt: impl Fn(&dyn Fn() -> Option<bool>) -> Option<Option<
             configure_transaction();
             // `settle_transactions()` leaves its decision here.
             let settled = decision::read(&map, map.me, &name).or_raise();
-            settled.or_else(|| may_ask.then(|| ask(&map, node, &name)).flatten())
+            settled
+                .map(|is_committed| Outcome { is_committed, timestamp: None })
+                .or_else(|| may_ask.then(|| ask(&map, node, &name)).flatten())
         };
         match failover::without_waiting(|| attempt(&find)) {
-            Some(Some(is_committed)) => ended += u64::from(end(&name, is_committed)),
+            Some(Some(outcome)) => ended += u64::from(end(&name, outcome)),
             Some(None) => {}
             None => unreachable.push(node),
         }
@@ -112,7 +116,7 @@ pub fn resolve_all(attempt: impl Fn(&dyn Fn() -> Option<bool>) -> Option<Option<
 }
 
 /// Whether the coordinator has committed a transaction; `None` while it is still running there.
-fn ask(map: &ClusterMap, node: NodeId, name: &str) -> Option<bool> {
+fn ask(map: &ClusterMap, node: NodeId, name: &str) -> Option<Outcome> {
     server::set_for_transaction(c"lock_timeout", c"20ms");
     match subtransaction::attempt(|| node_query::run(map, node, ABORT_IF_UNDECIDED, &[name]).or_raise()) {
         Ok(_) => {}
@@ -122,9 +126,10 @@ fn ask(map: &ClusterMap, node: NodeId, name: &str) -> Option<bool> {
         }
     }
     // A new statement sees what the previous one has waited for.
-    let decision = decision::read(map, node, name).or_raise();
+    let is_committed = decision::read(map, node, name).or_raise()?;
+    let timestamp = is_committed.then(|| decision::timestamp(map, node, name).or_raise()).flatten();
     standby_barrier(map, node).or_raise();
-    decision
+    Some(Outcome { is_committed, timestamp })
 }
 
 fn standby_barrier(map: &ClusterMap, node: NodeId) -> Result<(), OrochiError> {
@@ -132,9 +137,10 @@ fn standby_barrier(map: &ClusterMap, node: NodeId) -> Result<(), OrochiError> {
 }
 
 /// Finishes a prepared transaction; false if another process has done so.
-fn end(name: &str, is_committed: bool) -> bool {
-    let verb = if is_committed { "COMMIT" } else { "ROLLBACK" };
-    let statement = CString::new(format!("{verb} PREPARED '{name}'")).unwrap_or_default();
+fn end(name: &str, Outcome { is_committed, timestamp }: Outcome) -> bool {
+    let statement =
+        if is_committed { stamps::commit_statement(name, timestamp) } else { format!("ROLLBACK PREPARED '{name}'") };
+    let statement = CString::new(statement).unwrap_or_default();
     worker::attempt(|| top_level::execute(&statement)).is_ok()
 }
 

@@ -4,8 +4,7 @@
 
 use super::recovery;
 use crate::cluster::connection::participant::registry;
-use crate::cluster::snapshot::orphans;
-use crate::cluster::{map, session, statistics};
+use crate::cluster::{commit_order, map, session, statistics};
 use crate::pg::pg_sys::{Datum, Oid};
 use crate::pg::server::shmem::Area;
 use crate::pg::server::worker::{self, WorkMemory, WorkerSpec};
@@ -41,16 +40,22 @@ pub fn supervise() {
     registry::terminate_superseded();
     session::supervise(&map);
     statistics::worker::supervise(&map);
-    registry::take_overdue(recovery::OVERDUE).for_each(orphans::add);
-    if !orphans::may_exist() {
+    if server::in_recovery() {
+        return;
+    }
+    commit_order::orphan(commit_order::is_overdue);
+    if commit_order::is_started() && !commit_order::has_orphans() {
         return;
     }
     let name = CString::new(map.database.as_str()).unwrap_or_default();
     let (database, pending) = worker::in_transaction(|| {
         let database = database::find(&name).unwrap_or_default();
-        (database, orphans::pending(database))
+        // Statements report a failure.
+        let _ = commit_order::start(map.version, database);
+        (database, commit_order::orphans())
     });
-    let (now, events) = (workers::now(), orphans::generation() + map.nodes.iter().map(|node| node.epoch).sum::<u64>());
+    let (now, events) =
+        (workers::now(), commit_order::orphan_count() + map.nodes.iter().map(|node| node.epoch).sum::<u64>());
     if shared.events.swap(events, SeqCst) != events {
         shared.active_until.store(now + ACTIVE_TIME.as_micros() as i64, SeqCst);
     }
@@ -79,7 +84,7 @@ pub extern "C-unwind" fn orochi_recovery_main(argument: Datum) {
         // Unreachable nodes are expected here. The maintenance worker reports what persists.
         let is_done = memory.guarded(|| {
             recovery::resolve_all(|ask| worker::attempt(|| server::transaction(ask)).ok());
-            worker::in_transaction(|| orphans::pending(database).is_empty())
+            worker::in_transaction(|| commit_order::orphans().is_empty())
         });
         if matches!(is_done, Ok(true)) {
             return;

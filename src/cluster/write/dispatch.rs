@@ -68,6 +68,7 @@ impl Dispatcher<'_> {
             return body(self);
         }
         let mut reads = Reads { nodes: nodes.into_iter().collect(), ..Reads::default() };
+        reads.writes.extend(self.scope.statement.get());
         reads.here = reads.nodes.remove(&self.target.map.me);
         DistributedSnapshot::with_new(&reads, |snapshot| {
             self.scope.snapshot.get_or_init(|| snapshot.clone());

@@ -14,6 +14,8 @@ use crate::cluster::snapshot::{self, DistributedSnapshot};
 use crate::cluster::unseen;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::Executor;
+use crate::pg::node::Ref;
+use crate::pg::pg_sys::Query;
 use crate::pg::transaction::ids::Cid;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
@@ -32,6 +34,8 @@ pub struct Scope {
     writers: Cell<usize>,
     /// The statement's snapshot, once it has one. It supplies the command ID on each node.
     pub snapshot: OnceCell<Rc<DistributedSnapshot>>,
+    /// The write that is running, for whose tables a later snapshot is taken.
+    pub statement: Cell<Option<Ref<Query>>>,
     /// Nodes run triggers or functions that may use further nodes.
     pub runs_user_code: Cell<bool>,
 }

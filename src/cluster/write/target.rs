@@ -99,6 +99,8 @@ pub struct UserTriggers {
     /// Statement triggers of foreign key actions.
     pub per_cascaded_statement: bool,
     pub cascades_to: Vec<Oid>,
+    /// Includes the triggers of constraints.
+    pub any_deferrable: bool,
 }
 
 impl UserTriggers {
@@ -107,6 +109,7 @@ impl UserTriggers {
         let mut next = with_those_of_partitions(table);
         while let Some(triggers) = next {
             for trigger in triggers {
+                found.any_deferrable |= trigger.tgdeferrable;
                 if !trigger.tgisinternal {
                     found.any = true;
                     found.per_cascaded_statement |= visited > 0 && !trigger.is_per_row();
@@ -118,7 +121,7 @@ impl UserTriggers {
             next = with_those_of_partitions(OpenRel::table(*other, LockMode::AccessShare).rel());
             visited += 1;
         }
-        Self { any: true, per_cascaded_statement: true, cascades_to: reached }
+        Self { any: true, per_cascaded_statement: true, cascades_to: reached, any_deferrable: true }
     }
 }
 

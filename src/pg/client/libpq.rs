@@ -293,6 +293,16 @@ impl Connection {
         text(unsafe { (self.library.PQparameterStatus)(self.raw.get(), name.as_ptr()) })
     }
 
+    /// Updates a copy of a parameter's value, and returns whether it has changed.
+    pub fn refresh_parameter(&self, name: &CStr, copy: &mut Vec<u8>) -> bool {
+        // SAFETY: the connection is open or null. The value is null or terminated, and is used before any more input is read.
+        let value = unsafe {
+            let value = (self.library.PQparameterStatus)(self.raw.get(), name.as_ptr());
+            if value.is_null() { &[] } else { CStr::from_ptr(value).to_bytes() }
+        };
+        (copy != value).then(|| value.clone_into(copy)).is_some()
+    }
+
     pub fn on_notice(&self, handler: &'static NoticeHandler) {
         let argument = std::ptr::from_ref(handler).cast_mut().cast();
         // SAFETY: the connection is open or null, and the handler outlives it.

@@ -32,19 +32,22 @@ guarded! {
 struct Methods {
     reset: unsafe extern "C-unwind" fn(),
     flush: unsafe extern "C-unwind" fn() -> c_int,
+    flush_if_writable: unsafe extern "C-unwind" fn() -> c_int,
+    is_send_pending: unsafe extern "C-unwind" fn() -> bool,
+    put_message: unsafe extern "C-unwind" fn(c_char, *const c_char, usize) -> c_int,
 }
 
 unsafe extern "C" {
     static mut PqCommMethods: *const Methods;
 }
 
-fn put(kind: u8, body: &[u8]) {
-    let mut message = pg_sys::StringInfoData::default();
-    // SAFETY: the first call allocates the buffer, and the last one sends and frees it.
+/// Queues a protocol message, if there is a client. Allocates nothing and raises nothing.
+pub fn put(kind: u8, body: &[u8]) {
+    // SAFETY: a backend with a client has set the methods. A failure to send only sets the flag of a lost connection.
     unsafe {
-        pg_sys::pq_beginmessage(&mut message, kind as c_char);
-        pg_sys::pq_sendbytes(&mut message, body.as_ptr().cast(), body.len() as c_int);
-        pg_sys::pq_endmessage(&mut message);
+        if pg_sys::whereToSendOutput == pg_sys::CommandDest::DestRemote {
+            ((*PqCommMethods).put_message)(kind as c_char, body.as_ptr().cast(), body.len());
+        }
     }
 }
 

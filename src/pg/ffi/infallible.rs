@@ -12,6 +12,7 @@ unsafe extern "C-unwind" {
     pub fn MarkBufferDirty(buffer: Buffer);
     pub fn LWLockAcquire(lock: *mut pg_sys::LWLock, mode: pg_sys::LWLockMode::Type) -> bool;
     pub fn LWLockRelease(lock: *mut pg_sys::LWLock);
+    pub fn ConditionVariableBroadcast(variable: *mut pg_sys::ConditionVariable);
     pub fn relation_close(relation: Relation, lock: pg_sys::LOCKMODE);
     pub fn CheckRelationLockedByMe(relation: Relation, lock: pg_sys::LOCKMODE, or_stronger: bool) -> bool;
     pub fn GetCurrentSubTransactionId() -> pg_sys::SubTransactionId;

@@ -78,12 +78,22 @@ pub struct ActivePortal {
     pub is_cursor: bool,
     /// It is starting and `pg_cursors` does not list it, like that of EXECUTE.
     pub is_starting_hidden: bool,
+    pub is_unnamed: bool,
+    /// A function has opened it, as for a FOR loop.
+    pub is_from_function: bool,
+    /// The address of its text, which its own queries share, and those of functions do not.
+    pub text: *const std::ffi::c_char,
 }
 
 #[inline]
 pub fn active_portal() -> Option<ActivePortal> {
     // SAFETY: the pointer is null or a portal in use, which cannot be dropped. Its fields are copied at once.
     unsafe { pg_sys::ActivePortal.as_ref() }.map(|portal| ActivePortal {
+        // SAFETY: a portal has a terminated name.
+        is_unnamed: unsafe { *portal.name } == 0,
+        // SAFETY: as above. EXECUTE generates the same names, but hides its portal.
+        is_from_function: portal.visible && unsafe { *portal.name } as u8 == b'<',
+        text: portal.sourceText,
         is_cursor: portal.cursorOptions & pg_sys::CURSOR_OPT_FAST_PLAN as i32 != 0,
         is_starting_hidden: !portal.visible && portal.status == pg_sys::PortalStatus::PORTAL_DEFINED,
     })

@@ -5,6 +5,7 @@ pub mod backend;
 pub mod background_task;
 pub mod client_info;
 pub mod clients;
+pub mod condition;
 pub mod config_files;
 pub mod core_settings;
 pub mod database;

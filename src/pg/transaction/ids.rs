@@ -3,6 +3,7 @@
 use crate::pg::ffi::infallible;
 use crate::pg::pg_sys::{self, TransactionId};
 use crate::pg::server;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 /// A 32-bit transaction id. It wraps around, so it has [`Self::precedes`] instead of `Ord`. The default is invalid.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -36,6 +37,21 @@ impl Xid {
     /// The id that the next transaction will get.
     pub fn next_unassigned() -> Self {
         Self::from(server::next_transaction_id() as u32)
+    }
+
+    /// The highest id among the committed subtransactions of the current transaction.
+    pub fn last_child() -> Option<Self> {
+        let mut children = std::ptr::null_mut();
+        // SAFETY: the function returns the length of the ascending array that it points to, which is read at once.
+        unsafe {
+            let count = pg_sys::xactGetCommittedChildren(&raw mut children) as usize;
+            count.checked_sub(1).map(|last| Self(*children.add(last)))
+        }
+    }
+
+    /// The normal id after this one.
+    pub fn next(self) -> Self {
+        Self::from(self.to_u32().wrapping_add(1).max(Self::FROZEN.to_u32() + 1))
     }
 
     /// The normal id before this one.
@@ -187,5 +203,21 @@ impl SubXid {
     pub fn current() -> Self {
         // SAFETY: reads the current transaction state, which always exists.
         Self(unsafe { infallible::GetCurrentSubTransactionId() })
+    }
+}
+
+/// This process's index in PostgreSQL's array of all processes.
+pub fn process_number() -> usize {
+    // SAFETY: a process that runs transactions has an element of that array.
+    unsafe { pg_sys::MyProc.offset_from_unsigned((*pg_sys::ProcGlobal).allProcs) }
+}
+
+/// The transaction that snapshots see as running in the process with that index. Takes no lock, and raises nothing.
+pub fn running_in(process: usize) -> Xid {
+    // SAFETY: the array is in shared memory, and the index is checked. PostgreSQL too reads this aligned word without a lock.
+    unsafe {
+        assert!(process < (*pg_sys::ProcGlobal).allProcCount as usize);
+        let xid = &raw mut (*(*pg_sys::ProcGlobal).allProcs.add(process)).xid;
+        AtomicU32::from_ptr(xid.cast()).load(Ordering::SeqCst).into()
     }
 }

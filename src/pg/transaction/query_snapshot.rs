@@ -4,7 +4,6 @@ use super::callbacks::{self, SubEvent};
 use super::snapshot::Snap;
 use crate::pg::transaction::ids::SubXid;
 use std::cell::RefCell;
-use std::ptr::null_mut;
 
 use crate::pg::pg_sys::{self, QueryDesc, SnapshotData};
 use crate::pg::server;
@@ -63,17 +62,27 @@ unsafe fn replace_active(snapshot: pg_sys::Snapshot) {
     });
 }
 
+/// Calls `read` with a snapshot of the present, which it must not change. Only in a transaction.
+pub(super) fn with_current<R>(read: impl FnOnce(&mut SnapshotData) -> R) -> R {
+    SCRATCH.with_borrow_mut(|scratch| {
+        // SAFETY: the structure is zeroed, or has the arrays that an earlier call has allocated.
+        unsafe { pg_sys::GetSnapshotData(scratch) };
+        read(scratch)
+    })
+}
+
 impl RetainedSnapshot {
     /// Takes a new snapshot.
     pub fn take() -> Self {
-        SCRATCH.with_borrow_mut(|scratch| {
-            // SAFETY: callers run inside a transaction; registering copies the snapshot.
-            unsafe {
-                let snapshot = pg_sys::GetSnapshotData(scratch);
-                (*snapshot).curcid = pg_sys::GetCurrentCommandId(false);
-                Self(pg_sys::RegisterSnapshotOnOwner(snapshot, pg_sys::TopTransactionResourceOwner))
-            }
-        })
+        // SAFETY: PostgreSQL has just filled in the snapshot.
+        with_current(|current| unsafe { Self::register(current) })
+    }
+
+    /// # Safety
+    /// `snapshot` must be valid, and this backend must hold its xmin.
+    pub(super) unsafe fn register(snapshot: pg_sys::Snapshot) -> Self {
+        // SAFETY: a backend with an xmin is in a transaction, which has that owner.
+        Self(unsafe { pg_sys::RegisterSnapshotOnOwner(snapshot, pg_sys::TopTransactionResourceOwner) })
     }
 
     /// The snapshot that a statement starting now would use, at any isolation level.
@@ -157,37 +166,4 @@ pub unsafe fn is_replaceable(query: *mut QueryDesc) -> bool {
 pub unsafe fn is_shared(query: *mut QueryDesc) -> bool {
     // SAFETY: `CreateQueryDesc` has registered the snapshot once, which keeps it valid.
     unsafe { (*(*query).snapshot).regd_count > 1 }
-}
-
-/// Advances the transaction snapshot to the present. No statement may have read with it yet.
-pub fn renew_transaction_snapshot() {
-    SCRATCH.with_borrow_mut(|scratch| {
-        // SAFETY: the snapshot and the copied arrays live as long as the transaction. Its xmin, the key of PostgreSQL's
-        // heap of registered snapshots, is unchanged; an older xmin is only conservative.
-        unsafe {
-            let new = &*pg_sys::GetSnapshotData(scratch);
-            let kept = &mut *pg_sys::GetTransactionSnapshot();
-            kept.xmax = new.xmax;
-            (kept.xip, kept.xcnt) = (copy_to_transaction(new.xip, new.xcnt as usize), new.xcnt);
-            (kept.subxip, kept.subxcnt) = (copy_to_transaction(new.subxip, new.subxcnt.max(0) as usize), new.subxcnt);
-            kept.suboverflowed = new.suboverflowed;
-        }
-    });
-}
-
-/// Copies an array into the transaction's memory context.
-///
-/// # Safety
-/// The array must have the given length.
-unsafe fn copy_to_transaction(array: *mut pg_sys::TransactionId, length: usize) -> *mut pg_sys::TransactionId {
-    if length == 0 {
-        return null_mut();
-    }
-    // SAFETY: the source has that many elements, and the new allocation has the same size.
-    unsafe {
-        let size = length * size_of::<pg_sys::TransactionId>();
-        let copy = pg_sys::MemoryContextAlloc(pg_sys::TopTransactionContext, size).cast::<pg_sys::TransactionId>();
-        copy.copy_from_nonoverlapping(array, length);
-        copy
-    }
 }

@@ -4,6 +4,7 @@ use super::horizon::precedes;
 use crate::pg::pg_sys;
 use crate::pg::transaction::ids::{Cid, Xid};
 use std::cell::RefCell;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 /// A snapshot's visibility rule.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -140,7 +141,24 @@ impl Snap {
     pub fn identity(self) -> SnapIdentity {
         // SAFETY: the snapshot outlives the handle.
         let data = unsafe { &*self.0 };
-        SnapIdentity { limits: [data.xmin, data.xmax], in_progress: (data.xcnt, data.subxcnt), command: data.curcid }
+        // SAFETY: the array has `xcnt` elements.
+        let running = unsafe { super::visible_set::xids(data.xip, data.xcnt as usize) };
+        let running = BuildHasherDefault::<DefaultHasher>::default().hash_one(running);
+        SnapIdentity { limits: [data.xmin, data.xmax], in_progress: (running, data.subxcnt), command: data.curcid }
+    }
+
+    /// A number that the copies of an MVCC snapshot inherit; 0 in a new one. It is in a field that only dirty snapshots use.
+    pub fn label(self) -> u32 {
+        // SAFETY: the snapshot outlives the handle.
+        unsafe { (*self.0).speculativeToken }
+    }
+
+    /// Ignored for PostgreSQL's static snapshots, from which later ones would inherit it.
+    pub fn set_label(self, label: u32) {
+        // SAFETY: the snapshot outlives the handle, and belongs to this process.
+        if let Some(data) = unsafe { self.0.as_mut() }.filter(|data| data.copied) {
+            data.speculativeToken = label;
+        }
     }
 
     /// Whether another transaction, given by its full ID, is invisible to this MVCC snapshot. 0 means no transaction.
@@ -156,12 +174,13 @@ impl Snap {
     }
 }
 
-/// Identifies an MVCC snapshot within a backend. Equal bounds and an equal number of running transactions imply equal
-/// visibility, because that set can only shrink.
+/// Identifies an MVCC snapshot within a backend. On a standby, the running transactions are all in the second array, and
+/// its length suffices, because with equal bounds it can only shrink.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct SnapIdentity {
     limits: [pg_sys::TransactionId; 2],
-    in_progress: (u32, i32),
+    /// A hash of `xip`, and the length of `subxip`.
+    in_progress: (u64, i32),
     command: pg_sys::CommandId,
 }
 

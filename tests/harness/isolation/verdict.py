@@ -11,12 +11,14 @@ _EXAMPLES = 2
 
 def healthy(transaction):
     """Whether its error is allowed without faults. The workloads lock rows in a fixed order, so a deadlock never is."""
-    return during_moves(transaction) and not (transaction.level == REPEATABLE_READ and transaction.is_read_only)
+    is_conflict = transaction.error[0] == "40001" and transaction.level != READ_COMMITTED
+    return is_conflict and not (transaction.level == REPEATABLE_READ and transaction.is_read_only)
 
 
 def during_moves(transaction):
-    """A shard's new node cannot serve a transaction snapshot from before the move."""
-    return transaction.error[0] == "40001" and transaction.level != READ_COMMITTED
+    """A shard's new node cannot serve a snapshot from before the move. At READ COMMITTED, only a STABLE function can have one."""
+    code, text = transaction.error
+    return code == "40001" and (transaction.level != READ_COMMITTED or ("placement" in text and "_stable(" in text))
 
 
 def during_failures(transaction):

@@ -1,13 +1,10 @@
-//! The participants of this server in shared memory: whom each one serves, and what it has prepared.
+//! The participants of this server in shared memory, and whom each one serves.
 
 use crate::cluster::connection::protocol::Incarnation;
-use crate::pg::pg_sys::TransactionId;
 use crate::pg::server::shmem::Area;
 use crate::pg::server::{self, process};
-use crate::workers;
 use std::cell::Cell;
-use std::sync::atomic::{AtomicI32, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::SeqCst};
-use std::time::Duration;
+use std::sync::atomic::{AtomicI32, AtomicU32, AtomicU64, AtomicUsize, Ordering::SeqCst};
 
 /// Further participants outlive their coordinator until TCP notices.
 const SLOTS: usize = 8_192;
@@ -18,9 +15,6 @@ struct Slot {
     /// The coordinator; 0 while the slot is incomplete.
     node: AtomicU32,
     epoch: AtomicU64,
-    /// The transaction that awaits phase two, or 0, and since when by the workers' clock.
-    prepared: AtomicU32,
-    prepared_at: AtomicI64,
     /// The coordinator's answer to the last callback.
     answer: AtomicU64,
 }
@@ -67,16 +61,7 @@ pub fn enter(coordinator: Incarnation) {
 fn leave() {
     if let Some(slot) = OWN_SLOT.take() {
         slot.node.store(0, SeqCst);
-        slot.prepared.store(0, SeqCst);
         slot.pid.store(0, SeqCst);
-    }
-}
-
-/// Raises nothing.
-pub fn set_prepared(xid: Option<TransactionId>) {
-    if let Some(slot) = OWN_SLOT.get() {
-        slot.prepared_at.store(workers::now(), SeqCst);
-        slot.prepared.store(xid.map_or(0, u32::from), SeqCst);
     }
 }
 
@@ -90,16 +75,6 @@ pub fn set_answer(pid: i32, answer: u64) {
         slot.answer.store(answer, SeqCst);
         process::wake(pid);
     }
-}
-
-/// The transactions that have awaited phase two for longer than `age`. Each is returned once.
-pub fn take_overdue(age: Duration) -> impl Iterator<Item = TransactionId> {
-    let before = workers::now() - age.as_micros() as i64;
-    slots().filter_map(move |slot| {
-        let xid = slot.prepared.load(SeqCst);
-        let is_overdue = xid != 0 && slot.prepared_at.load(SeqCst) < before;
-        (is_overdue && slot.prepared.compare_exchange(xid, 0, SeqCst, SeqCst).is_ok()).then(|| xid.into())
-    })
 }
 
 /// Terminates the participants of coordinators that have failed over. A frozen one would keep their locks forever.

@@ -13,7 +13,7 @@ pub use super::backend::{is_active, notify, registry, wants_consistent_reads};
 
 use super::backend::{self, CONSISTENT_READS, ENDPOINTS, STATEMENT_LEVEL, reserved, session};
 use super::protocol::{CHALLENGE, Message, Origin, PREFIX, SPARE_SLOTS};
-use super::{capacity, credentials, relay, remote_settings, serializable, side, standby};
+use super::{capacity, clock, credentials, relay, remote_settings, serializable, side, standby};
 use crate::cluster::map;
 use crate::pg::compat::pointers;
 use crate::pg::compat::session::{F_SYSTEM_USER, system_user};
@@ -51,6 +51,14 @@ pub fn is_for_client() -> bool {
 /// Restricts an operation that changes only this node to coordinators and superusers.
 pub fn require_coordinator(operation: &str) -> Result<(), OrochiError> {
     if is_internal() || server::is_superuser() { Ok(()) } else { Err(reserved(operation)) }
+}
+
+/// Before and after a query runs, its coordinator gets a timestamp for what it may have seen. Raises nothing.
+pub fn report_clock(query: &pg_sys::QueryDesc) {
+    let is_top_level = |portal: server::backend::ActivePortal| portal.is_unnamed && portal.text == query.sourceText;
+    if is_active() && server::backend::active_portal().is_some_and(is_top_level) {
+        clock::report();
+    }
 }
 
 /// An expression is being prepared to call a function. Unguarded: it owns nothing.
@@ -127,6 +135,7 @@ fn handle(message: Message) -> Result<(), OrochiError> {
         }
         Message::Proof(proof) => authenticate(&proof),
         _ if !is_active() => Err(reserved("parameter \"orochi.coordinator\"")),
+        Message::At(timestamp, message) => clock::observe(timestamp).and_then(|()| handle(*message)),
         Message::Context(origin, level, timestamps, changed, sequences) => {
             ENDPOINTS.get().map_or(Ok(()), handshake::recheck)?;
             if let Some(session) = &changed {

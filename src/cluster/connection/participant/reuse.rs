@@ -76,6 +76,7 @@ pub(super) fn await_next_session(nonce: &str, uses_tls: bool) {
 fn reset(resets_plans: bool) {
     backend::set_origin(Origin::User);
     session::forget();
+    crate::cluster::connection::clock::forget_coordinator();
     sequence::discard();
     sequence_values::reset();
     discard::settings();

@@ -7,7 +7,7 @@ use crate::cluster::connection::backend::{self, registry};
 use crate::cluster::connection::conversation::{Envelope, Step};
 use crate::cluster::connection::link::Link;
 use crate::cluster::connection::protocol::{Message, RELAY_SQLSTATE};
-use crate::cluster::connection::{shares, side};
+use crate::cluster::connection::{clock, shares, side};
 use crate::pg::error::OrochiError;
 use crate::pg::error::report::Report;
 use crate::pg::server::{self, mailbox, process};
@@ -38,14 +38,17 @@ pub fn send_to_coordinator(token: Option<u32>, steps: Vec<Step>) {
     let sender = backend::nodes().map_or(0, |[_, me]| me);
     let message = encode(&Envelope { sender, token, steps });
     let report = Report { sqlstate: RELAY_SQLSTATE.into(), message, ..Report::default() };
-    server::holding_interrupts(|| report.emit(PgLogLevel::INFO));
+    server::holding_interrupts(|| {
+        clock::report();
+        report.emit(PgLogLevel::INFO);
+    });
 }
 
 pub fn send_to_participant(link: &Link, token: u32, steps: Vec<Step>) -> Result<(), OrochiError> {
     shares::take_side_share();
     let message = Message::Deliver { process: link.connection.process(), token, steps: encode(&steps) };
     drop(steps);
-    side::to(link.node().id)?.send(&message)
+    side::to(link.node().id)?.send(&link.clock.stamp(message))
 }
 
 /// At the far end of the side link.

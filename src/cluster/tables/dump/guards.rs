@@ -62,10 +62,11 @@ fn require_one_snapshot() -> Result<(), OrochiError> {
     let (detail, hint) = if has_exported || IMPORTED.get() == Some(state::start_time()) {
         ("An exported snapshot covers one node only.", "Run pg_dump without --jobs and --snapshot.")
     } else if snapshot::isolation() != Isolation::Transaction {
-        ("Only REPEATABLE READ has one snapshot for all nodes.", "Run pg_dump without --serializable-deferrable.")
+        ("A dump of several nodes needs REPEATABLE READ.", "Run pg_dump without --serializable-deferrable.")
     } else if !settings::consistent_reads() {
         ("orochi.consistent_reads is off.", "Set PGOPTIONS='-c orochi.consistent_reads=on'.")
     } else {
+        server::set_for_transaction(c"orochi.lazy_snapshots", c"off");
         return Ok(());
     };
     Err(unsupported("cannot dump all nodes from one snapshot".into(), detail, hint))

@@ -32,7 +32,7 @@ use crate::pg::partition::HashKey;
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::owner_code;
 use crate::pg::server::worker::Failure;
-use crate::pg::transaction::{query_snapshot, subtransaction};
+use crate::pg::transaction::subtransaction;
 use crate::pg::{LockMode, OpenRel, server};
 use pgrx::{Spi, spi};
 use std::collections::BTreeSet;
@@ -65,7 +65,7 @@ fn lock_ddl() -> Result<AllNodes, OrochiError> {
 fn refresh_snapshot() {
     server::begin_writing();
     if snapshot::isolation() != Isolation::Statement {
-        query_snapshot::renew_transaction_snapshot();
+        snapshot::renew_transaction_snapshot();
     }
 }
 

@@ -97,8 +97,12 @@ pub fn fill(statement: &Statement, router: fn(&Load) -> Box<dyn Router>) -> Resu
             "Omit ON_ERROR.",
         ));
     }
+    let fired = target::UserTriggers::of(table);
+    if fired.any_deferrable {
+        crate::cluster::transaction::expect_deferred_checks();
+    }
     // User code may need the connections while rows are streaming.
-    let runs_user_code = || checks_domains || target::has_triggers(table) || volatile::checks_observe_changes(table);
+    let runs_user_code = || checks_domains || fired.any || volatile::checks_observe_changes(table);
     let is_streamed = is_part
         || condition.is_empty()
             && statement.reads_rows()
@@ -279,6 +283,7 @@ fn with_select(statement: Ref<PlannedStmt>) -> Option<Ref<PlannedStmt>> {
         unsharded::is(table.oid()) && (table.is_partitioned() || crate::cluster::settings::dump_own_shards());
     let needs_planner = |found| found != Distribution::Reference || crate::cluster::stream::is_initial_copy();
     if is_left_to_postgres || !Distribution::of(table.oid()).is_some_and(needs_planner) {
+        crate::cluster::snapshot::before_copy(table.oid());
         return None;
     }
     let columns: Vec<_> = copy.columns(table).into_iter().map(|column| table.sql_column(column)).collect();

@@ -9,7 +9,7 @@ use crate::cluster::map::{ClusterMap, NodeId};
 use crate::cluster::shard_pruning::{DistributionKey, Shards, shard_count};
 use crate::cluster::shippable::hoisting::{Hoisting, in_whole_query};
 use crate::cluster::shippable::settings;
-use crate::cluster::snapshot::{self, Isolation, Reads};
+use crate::cluster::snapshot::{self, Reads};
 use crate::cluster::write::write_plan::{Strategy, WritePlan};
 use crate::cluster::write::{fragment, locality, target, tree};
 use crate::pg::catalog::RelKind;
@@ -34,17 +34,23 @@ pub fn extend(query: StartingQuery, map: &ClusterMap, reads: &mut Reads) -> Resu
         if !is_only_part || !is_self_contained(plan) {
             reads.repeats = true;
             reads.add_possible(nodes_of(plan, query, map), map);
-        } else if plan.strategy == Strategy::Modify && snapshot::isolation() == Isolation::Transaction {
+        } else if snapshot::is_transaction_incomplete() {
             // The transaction's snapshot cannot be extended once a statement runs.
-            let nodes = nodes_of(plan, query, map);
-            if nodes.len() > 1 {
-                reads.add_possible(nodes, map);
-            }
+            reads.add_possible(nodes_of(plan, query, map), map);
         }
+        reads.writes.push(plan.statement);
     }
     reads.repeats |= plans.len() > 1 && plans.iter().any(|plan| plan.has_querying_policies);
     let has_triggers = |plan: &WritePlan| target::has_triggers(target::open(tree::target(plan.statement).relid).rel());
     reads.has_other_writers |= reads.repeats && plans.iter().any(has_triggers);
+    if snapshot::is_transaction_incomplete() {
+        let statement = query.plan();
+        let targets = nodes!(statement.resultRelations).ints();
+        let mut targets =
+            statement.entries().zip(1..).filter(|(entry, index)| entry.is_relation() && targets.contains(index));
+        reads.runs_user_code |= plans.iter().any(|plan| plan.has_querying_policies || has_triggers(plan))
+            || targets.any(|(entry, _)| target::has_triggers(OpenRel::table(entry.relid, LockMode::AccessShare).rel()));
+    }
     Ok(())
 }
 

@@ -35,6 +35,10 @@ pub fn run(
     let table = target::open(entry.relid);
     let target = Target::new(table.rel(), &plan.distribution)?;
     let fired = target::UserTriggers::of(target.table);
+    if fired.any_deferrable {
+        crate::cluster::transaction::expect_deferred_checks();
+    }
+    scope.statement.set(Some(plan.statement));
     let only_inserts = plan.statement.command() == Command::Insert && plan.statement.onConflict.is_null();
     if fired.per_cascaded_statement && !only_inserts && relay::is_available() {
         scope.open();
