@@ -7,9 +7,12 @@ use crate::cluster::map::{self, Version};
 use crate::pg::compat;
 use crate::pg::pg_sys::GucSource;
 use crate::pg::server::login_defaults::{self, Defaults};
+use crate::pg::server::observed_setting::ObservedSetting;
 use crate::pg::server::parameter::Parameter;
 use crate::pg::server::session_settings;
+use std::cell::RefCell;
 use std::ffi::CStr;
+use std::rc::Rc;
 
 /// For all statements, wherever their value comes from. Both ends must agree on the text of `money`.
 const ALWAYS: [&CStr; 4] = [c"TimeZone", c"application_name", c"lc_monetary", c"synchronous_commit"];
@@ -109,19 +112,38 @@ pub fn defaults() -> Defaults {
 /// The current values, in a form that is cheap to read and compare.
 #[derive(PartialEq)]
 pub struct Values {
+    listed: Rc<Listed>,
+    serialized: Vec<u8>,
+}
+
+#[derive(PartialEq, Eq)]
+struct Listed {
     always: [String; ALWAYS.len()],
     semantic: [String; SEMANTIC.len()],
-    serialized: Vec<u8>,
+}
+
+impl Listed {
+    fn get() -> Rc<Self> {
+        thread_local! {
+            static CACHED: RefCell<Option<Cached>> = const { RefCell::new(None) };
+        }
+        type Cached = (Rc<Listed>, Vec<ObservedSetting>);
+        let read = || {
+            let values =
+                Self { always: ALWAYS.map(session_settings::get), semantic: SEMANTIC.map(session_settings::get) };
+            (Rc::new(values), ALWAYS.into_iter().chain(SEMANTIC).map(ObservedSetting::new).collect())
+        };
+        CACHED.with_borrow_mut(|cached| {
+            cached.take_if(|(_, observed)| !observed.iter().all(ObservedSetting::is_current));
+            cached.get_or_insert_with(read).0.clone()
+        })
+    }
 }
 
 impl Values {
     pub fn get() -> Self {
         let has_others = compat::may_have_own_setting(|name, source| statements(name, source).is_some());
-        Self {
-            always: ALWAYS.map(session_settings::get),
-            semantic: SEMANTIC.map(session_settings::get),
-            serialized: if has_others { session_settings::state() } else { Vec::new() },
-        }
+        Self { listed: Listed::get(), serialized: if has_others { session_settings::state() } else { Vec::new() } }
     }
 
     fn entries(&self, wanted: Statements) -> impl Iterator<Item = session_settings::Entry<'_>> {
@@ -130,7 +152,8 @@ impl Values {
     }
 
     pub fn for_all_statements(&self) -> impl Iterator<Item = Setting> {
-        let always = pairs(&ALWAYS, &self.always).map(|(name, value)| Setting { name, value, is_privileged: false });
+        let always =
+            pairs(&ALWAYS, &self.listed.always).map(|(name, value)| Setting { name, value, is_privileged: false });
         always.chain(self.entries(Statements::All).map(|entry| Setting {
             name: entry.name.into(),
             value: entry.value.into(),
@@ -146,7 +169,7 @@ impl Values {
                 .is_some_and(|found| found.is_session_setting() && (is_set || found.is_public()))
         });
         let others = others.map(|entry| (entry.name.to_ascii_lowercase(), entry.value.into()));
-        pairs(&SEMANTIC, &self.semantic).chain(others).collect()
+        pairs(&SEMANTIC, &self.listed.semantic).chain(others).collect()
     }
 }
 

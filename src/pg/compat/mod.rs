@@ -77,7 +77,9 @@ pub fn may_have_own_setting(is_wanted: impl Fn(&str, pg_sys::GucSource::Type) ->
                 && it.context >= pg_sys::GucContext::PGC_SUSET
                 && it.flags as u32 & pg_sys::GUC_NO_RESET_ALL == 0
         });
-        own.any(|setting| is_wanted(&std::ffi::CStr::from_ptr(setting.name).to_string_lossy(), setting.source))
+        own.any(|setting| {
+            std::ffi::CStr::from_ptr(setting.name).to_str().ok().is_none_or(|name| is_wanted(name, setting.source))
+        })
     };
     #[cfg(not(feature = "pg15"))]
     {

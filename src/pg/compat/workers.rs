@@ -63,8 +63,12 @@ pub fn find_setting(name: &CStr) -> *mut pg_sys::config_generic {
     #[cfg(feature = "pg15")]
     unsafe {
         let all = std::slice::from_raw_parts(pg_sys::get_guc_variables(), pg_sys::GetNumConfigOptions() as usize);
-        let found = all.iter().find(|it| CStr::from_ptr((***it).name).to_bytes().eq_ignore_ascii_case(name.to_bytes()));
-        found.copied().unwrap_or(std::ptr::null_mut())
+        // PostgreSQL keeps it sorted by lowercase name.
+        let folded = |name: *const std::ffi::c_char| {
+            CStr::from_ptr(name).to_bytes().iter().map(|byte| byte.to_ascii_lowercase() as std::ffi::c_char)
+        };
+        let found = all.binary_search_by(|record| folded((**record).name).cmp(folded(name.as_ptr())));
+        found.map_or(std::ptr::null_mut(), |index| all[index])
     }
     // SAFETY: a lookup by a terminated name.
     #[cfg(not(feature = "pg15"))]
