@@ -46,7 +46,7 @@ stop: ## stop the demo's server and remove its data
 	@scripts/server stop
 
 cluster: ## start three private servers that are one cluster (ARGS=--standbys adds failover; scripts/cluster stop ends them)
-	@scripts/install
+	@OROCHI_PROFILE=$${OROCHI_PROFILE:-demo} scripts/install
 	@scripts/cluster start $(ARGS)
 
 install: ## build the extension and install it into PG_CONFIG's server
