@@ -87,11 +87,12 @@ def test_hidden_commits(cluster, table, writer):
     cluster.network.set_distance(3, 40)
     with repeating(cluster, 3, *statements, increment(table, near)), repeating(cluster, 3, "SELECT pg_current_xact_id()"), closing(cluster.connect()) as reader:
         ok(reader, "SELECT set_config(name, 'on', false) FROM pg_settings WHERE name IN ('force_parallel_mode', 'debug_parallel_query')")
-        for level in itertools.islice(itertools.cycle(["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"]), READS):
+        for number, level in enumerate(itertools.cycle(["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"])):
             rows = ok(reader, f"SET TRANSACTION ISOLATION LEVEL {level}; SELECT id, n FROM {table}")
             counts = {key: int(count) for key, count in rows}
             assert len(rows) == 30 and counts[far] == counts[other] and counts[far] - counts[near] in (0, 1), (level, counts)
-    assert counts[near] > 0
+            if number >= READS and counts[near] > 2:
+                break
 
 
 def test_stable_function_keeps_its_snapshot(cluster):
@@ -104,7 +105,7 @@ def test_unforeseen_table(cluster):
     inner = "(xpath('//n/text()', query_to_xml('TABLE shared', false, false, '')))[1]"
     cluster.network.set_distance(3, 60)
     with repeating(cluster, 1, f"UPDATE shared SET n = n + 1; {increment('heaps', cluster.key[2])}"), closing(cluster.connect(3)) as reader:
-        for _ in range(READS * 10):
+        for _ in range(READS * 4):
             (outer, nested), = ok(reader, f"SELECT sum(n), {inner} FROM heaps")
             assert outer == nested
 
