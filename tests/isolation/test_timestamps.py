@@ -202,3 +202,16 @@ def test_crash_of_an_unused_node(cluster, level):
         third.start()
         assert ok(session, "SELECT sum(n) FROM heaps") == [("2",)]
     assert min(map(era, cluster.servers)) > before
+
+
+def test_snapshot_from_before_the_cluster(installation):
+    with Cluster(installation, size=2) as pair:
+        first, second = pair.servers
+        for server in pair.servers:
+            server.init().start().query("CREATE EXTENSION orochi")
+        first.query("CREATE TABLE notes (n int)")
+        with closing(first.connect()) as session:
+            ok(session, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+            first.query("INSERT INTO notes VALUES (1)")
+            first.query("SELECT orochi.add_node('127.0.0.1', %s)", (second.port,))
+            assert ok(session, "SELECT count(*) FROM notes") == [("0",)]

@@ -126,7 +126,8 @@ pub fn note_plan_of_part() {
 /// Whether [`before_start`] has to be called for a query. Raises nothing.
 #[inline]
 pub fn may_concern(flags: i32) -> bool {
-    (!map::is_absent() || PLANNED_PART.get()) && !ExecFlags(flags).is_explain_only()
+    let is_first = || state::uses_transaction_snapshot() && !fixed::is_used();
+    (!map::is_absent() || PLANNED_PART.get() || is_first()) && !ExecFlags(flags).is_explain_only()
 }
 
 /// What [`before_start`] has found out about a query.
@@ -198,6 +199,10 @@ fn find_point(query: StartingQuery, held: Option<i64>) -> Result<Option<Rc<Distr
         return Ok(inherited);
     }
     let is_ordered = held.is_none() && !state::in_parallel_mode() && commit_order::is_active()?;
+    // The server may join a cluster during the transaction.
+    if !is_ordered {
+        fixed::note_use();
+    }
     let is_incomplete = is_ordered && is_transaction_incomplete();
     let knows_reads = PLANNED.get() || is_incomplete;
     let reads = if knows_reads { Reads::of(query)? } else { Reads::default() };
