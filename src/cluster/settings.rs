@@ -19,8 +19,9 @@ pub const SHARD_COUNTS: std::ops::RangeInclusive<i32> = 1..=1024;
 static DEFAULT_SHARD_COUNT: GucSetting<i32> = GucSetting::<i32>::new(32);
 /// 0 derives the limit from `max_connections`.
 static MAX_NODE_CONNECTIONS: GucSetting<i32> = GucSetting::<i32>::new(0);
-/// On, because correct results matter more than two round trips.
+/// Off, because a reader at REPEATABLE READ must not fail.
 static LAZY_SNAPSHOTS: GucSetting<bool> = GucSetting::<bool>::new(false);
+/// On, because correct results matter more than two round trips.
 static CONSISTENT_READS: GucSetting<bool> = GucSetting::<bool>::new(true);
 static ENABLE_DDL_PROPAGATION: GucSetting<bool> = GucSetting::<bool>::new(true);
 static ENABLE_EXCHANGE: GucSetting<bool> = GucSetting::<bool>::new(true);

@@ -85,7 +85,7 @@ impl DistributedSnapshot {
         let (taken, local) = Self::take(reads)?;
         let local = match local {
             None if reads.here && is_consistent() => {
-                Some(reader::retry(|| Taken::here(&Tables::of_statement(reads)))?.retain())
+                Some(Taken::here(&Tables::of_statement(reads))?.retain())
             }
             local => local,
         };

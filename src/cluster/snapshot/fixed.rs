@@ -100,17 +100,10 @@ pub fn cover(reads: &Reads, mut local: Tables, is_nested: bool) -> Result<bool, 
     let needed: BTreeSet<_> = reads.nodes.union(&reads.possible).copied().filter(|_| coordinates()).collect();
     let reads_rows = !needed.is_empty() || !local.are_internal();
     let takes_all = coordinates()
-        && if is_first {
-            // Further statements may follow in a pipeline, and at REPEATABLE READ a reader must not fail.
-            let is_remote_read = reads.scans > 0 && isolation() == Isolation::Transaction;
-            !is_lazy && (state::is_block() || is_remote_read || is_nested && reads_rows)
-                || reads.runs_user_code
-                || reads_rows && if is_lazy { EXPECTS_MORE.take() } else { EXPECTS_MORE.get() }
-        } else {
-            OTHERS.with_borrow(|others| !needed.is_subset(others))
-                || reads.runs_user_code && FIXED.get() == Fixed::Partly
-        };
-    if !takes_all && (!is_first || !reads_rows && (!state::is_block() || participant::is_internal() || is_lazy)) {
+        && if is_first { starts_on_all_nodes(reads, reads_rows, is_nested) } else { needs_more_nodes(reads, &needed) };
+    // In a transaction block, PostgreSQL fixes the snapshot even for a query without tables.
+    let starts_now = is_first && (reads_rows || state::is_block() && !participant::is_internal() && !is_lazy);
+    if !takes_all && !starts_now {
         return Ok(false);
     }
     if FIXED.get() == Fixed::Imported {
@@ -136,6 +129,20 @@ pub fn cover(reads: &Reads, mut local: Tables, is_nested: bool) -> Result<bool, 
     OTHERS.set(needed);
     connection::refuse_new(takes_all);
     Ok(is_first)
+}
+
+/// Whether the first query has to include nodes that it does not read itself.
+fn starts_on_all_nodes(reads: &Reads, reads_rows: bool, is_nested: bool) -> bool {
+    if settings::lazy_snapshots() {
+        return reads.runs_user_code || reads_rows && EXPECTS_MORE.take();
+    }
+    // Further statements may follow in a pipeline, and at REPEATABLE READ a reader must not fail.
+    let is_remote_read = reads.scans > 0 && isolation() == Isolation::Transaction;
+    state::is_block() || is_remote_read || reads.runs_user_code || reads_rows && (is_nested || EXPECTS_MORE.get())
+}
+
+fn needs_more_nodes(reads: &Reads, needed: &BTreeSet<NodeId>) -> bool {
+    OTHERS.with_borrow(|others| !needed.is_subset(others)) || reads.runs_user_code && FIXED.get() == Fixed::Partly
 }
 
 fn connect_all(map: &ClusterMap, needed: &BTreeSet<NodeId>) -> Result<Vec<Rc<Link>>, OrochiError> {

@@ -1,7 +1,7 @@
 //! The participant's side of a distributed snapshot: takes a snapshot and holds it for the coordinator's fragments.
 
 use super::poll::{Purpose, Request};
-use super::reader::{self, Reader, Taken};
+use super::reader::{Reader, Taken};
 use super::tables::Tables;
 use super::{Isolation, fixed, gate, isolation, running};
 use crate::cluster::commit_order::{self, Timestamp};
@@ -150,7 +150,7 @@ fn select(number: i64, others: Option<Vec<i64>>, waits: bool) -> Result<(), Oroc
     if find(number).is_some() {
         SNAPSHOT_IN_USE.set(number);
     } else if waits {
-        let taken = reader::retry(|| Taken::here(&Tables::unknown()))?;
+        let taken = Taken::here(&Tables::unknown())?;
         hold(number, || taken.retain(), true);
     } else {
         hold(number, RetainedSnapshot::of_statement, false);

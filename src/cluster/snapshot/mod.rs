@@ -246,7 +246,7 @@ fn replacement(snapshot: Snap, tables: impl FnOnce() -> Tables) -> Result<Option
         return Ok(None);
     }
     let tables = tables();
-    (!tables.is_empty()).then(|| reader::retry(|| Taken::here(&tables))).transpose()
+    (!tables.is_empty()).then(|| Taken::here(&tables)).transpose()
 }
 
 /// Gives a READ COMMITTED query on this node alone a new snapshot.
@@ -256,7 +256,7 @@ pub fn renew(query: StartingQuery) -> Result<(), OrochiError> {
 
 fn renew_for(query: StartingQuery, tables: &Tables) -> Result<(), OrochiError> {
     query.advance_snapshot(match participant::wants_consistent_reads() && commit_order::is_active()? {
-        true => reader::retry(|| Taken::here(tables))?.retain(),
+        true => Taken::here(tables)?.retain(),
         false => RetainedSnapshot::take(),
     });
     Ok(())

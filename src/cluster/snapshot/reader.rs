@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The label of a snapshot that has skipped nothing. Higher ones identify an entry of `PARTIAL`.
 pub const COMPLETE: u32 = 1;
-/// How many entries are kept. An older snapshot can still read the tables for which it was taken.
+/// How many entries are kept. An older snapshot serves its running query, but no further one.
 const MAX_PARTIAL: usize = 256;
 
 thread_local! {
@@ -98,10 +98,12 @@ impl Reader {
 
 impl Taken {
     /// A snapshot of this node alone.
-    pub fn here(tables: &Tables) -> Result<Option<Self>, OrochiError> {
-        let reader = Reader::open(tables, &[])?;
-        let timestamp = reader.clock;
-        reader.take(tables, timestamp)
+    pub fn here(tables: &Tables) -> Result<Self, OrochiError> {
+        retry(|| {
+            let reader = Reader::open(tables, &[])?;
+            let timestamp = reader.clock;
+            reader.take(tables, timestamp)
+        })
     }
 
     pub fn retain(&self) -> RetainedSnapshot {
@@ -197,11 +199,15 @@ pub fn extend(snapshot: Snap, tables: impl FnOnce() -> Tables) -> Result<(), Oro
         }
         partial.visible.overwrite(snapshot);
         if state::uses_transaction_snapshot() && !state::in_parallel_mode() {
-            partial.visible.overwrite(RetainedSnapshot::of_transaction().snap());
+            // With another label, it has been replaced since this copy was made.
+            let original = RetainedSnapshot::of_transaction().snap();
+            if original.label() == partial.label {
+                partial.visible.overwrite(original);
+            }
         }
         Ok(())
     };
-    with_partial(snapshot.label(), catch_up).unwrap_or(Ok(()))
+    with_partial(snapshot.label(), catch_up).unwrap_or_else(|| tables.are_internal().then_some(()).ok_or_else(outdated))
 }
 
 /// Repeats an attempt to take a snapshot until it has a result.

@@ -141,7 +141,10 @@ fn end(name: &str, Outcome { is_committed, timestamp }: Outcome) -> bool {
     let statement =
         if is_committed { stamps::commit_statement(name, timestamp) } else { format!("ROLLBACK PREPARED '{name}'") };
     let statement = CString::new(statement).unwrap_or_default();
-    worker::attempt(|| top_level::execute(&statement)).is_ok()
+    stamps::IS_RECOVERING.set(true);
+    let is_finished = worker::attempt(|| top_level::execute(&statement)).is_ok();
+    stamps::IS_RECOVERING.set(false);
+    is_finished
 }
 
 /// Deletes the decisions that no participant needs: each had prepared before the decision, and has finished since.

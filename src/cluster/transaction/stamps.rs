@@ -32,6 +32,8 @@ thread_local! {
     /// The part that this backend has prepared last, and its name.
     static OWN_PART: Cell<Option<Xid>> = const { Cell::new(None) };
     static OWN_NAME: RefCell<CString> = RefCell::default();
+    /// Set while recovery finishes a prepared transaction.
+    pub static IS_RECOVERING: Cell<bool> = const { Cell::new(false) };
 }
 
 /// The timestamp is in a comment, because COMMIT PREPARED must be alone in its message. Versions before 0.5.0 ignore it.
@@ -42,7 +44,7 @@ pub fn commit_statement(name: &str, bounds: Option<Bounds>) -> String {
 /// A client must not set the clock.
 fn stated_bounds() -> Option<Bounds> {
     let parse = |text: &CStr| Bounds::parse(text.to_str().ok()?.rsplit_once("' -- ")?.1);
-    (participant::is_active() || !backend::is_client_backend()).then(|| backend::with_client_statement(parse))??
+    (participant::is_active() || IS_RECOVERING.get()).then(|| backend::with_client_statement(parse))??
 }
 
 /// Before the PREPARE TRANSACTION of a distributed transaction's part.
