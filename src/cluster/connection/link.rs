@@ -218,10 +218,14 @@ impl Link {
 
     /// After an error or a cancellation, it is unknown which control messages the participant has processed.
     pub(super) fn forget_remote_state(&self) {
+        self.forget_context();
+        self.plans.forget();
+    }
+
+    fn forget_context(&self) {
         self.sent_session.take();
         self.sent_sequences.take();
         self.clock.forget();
-        self.plans.forget();
     }
 
     /// The error that a connection is lost, or a node does not answer.
@@ -243,8 +247,9 @@ impl Link {
 
     /// The error that a node has answered with.
     pub(super) fn failed(&self, answer: &QueryResult) -> OrochiError {
-        self.forget_remote_state();
         let mut report = answer.report();
+        self.forget_context();
+        self.plans.note_error(&report.sqlstate);
         // Class 57P: the other session has been ended, not this one.
         if report.sqlstate.is_empty() || report.sqlstate.starts_with("57P") {
             return self.connection_error(WaitError::Lost);
