@@ -76,7 +76,8 @@ fn select<'a>(
 ) -> Result<(RowStore, RowLocations, Dispatcher<'a>), OrochiError> {
     let inputs = fixed_inputs::materialize(steps.selection, subqueries)?;
     let subqueries = inputs.iter().fold(subqueries.clone(), |all, (name, rows)| all.with(name, rows));
-    let (mut rows, query) = target_scan::fetch(statement, steps.selection, dispatcher, None)?;
+    let filtered = fixed_inputs::with_implied_filters(statement, steps.selection, &inputs);
+    let (mut rows, query) = target_scan::fetch(filtered, steps.selection, dispatcher, None)?;
     for attempt in 0..MAX_ATTEMPTS {
         let (selected, mut locations) =
             (RowStore::new(steps.selection.outputs().map(Ref::value)), RowLocations::default());
