@@ -12,7 +12,6 @@ use crate::pg::transaction::callbacks::{self, Event, SubEvent};
 use crate::pg::transaction::ids::SubXid;
 use pgrx::pg_guard;
 use std::cell::Cell;
-use std::collections::BTreeSet;
 use std::sync::Once;
 
 static FIRST_STATEMENT: Once = Once::new();
@@ -98,8 +97,10 @@ pub unsafe extern "C-unwind" fn count_shards(query: *mut QueryDesc) {
         let routed = pointers::<ResultRelInfo>(state.es_tuple_routing_result_relations);
         let opened = scanned.iter().copied().chain(routed.into_iter().map(|target| (*target).ri_RelationDesc));
         let partitions = opened.filter_map(|table| table.as_ref()).filter(|table| (*table.rd_rel).relispartition);
-        let shards =
-            BTreeSet::from_iter(partitions.filter_map(|table| placement::shard_of(table.rd_id)).map(Oid::to_u32));
+        let mut shards =
+            Vec::from_iter(partitions.filter_map(|table| placement::shard_of(table.rd_id)).map(Oid::to_u32));
+        shards.sort_unstable();
+        shards.dedup();
         counters::add(Counter::ShardsAccessed, shards.len() as u64);
     }
 }

@@ -86,6 +86,9 @@ impl NodeRef {
             false
         }
         let mut found = Vec::new();
+        if self.is_leaf() || matches!(self.tag(), NodeTag::T_List | NodeTag::T_TargetEntry) {
+            return found;
+        }
         // SAFETY: accepts any node, and `found` outlives the call.
         unsafe { pg_sys::check_functions_in_node(self.raw(), Some(add), (&raw mut found).cast()) };
         found

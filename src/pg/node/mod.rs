@@ -46,6 +46,7 @@ use std::ptr::NonNull;
 
 /// Invariant: points to a well-formed node, whose memory context outlives the handle and every handle derived from it.
 #[derive(Clone, Copy)]
+#[repr(transparent)]
 pub struct NodeRef(NonNull<Node>);
 
 impl NodeRef {
@@ -90,12 +91,21 @@ impl NodeRef {
         T::TAGS.contains(&self.tag()).then(|| unsafe { *self.raw::<T>() })
     }
 
+    /// Half of a typical query's nodes have neither children nor functions, and need no guarded call to find that out.
+    #[inline]
+    fn is_leaf(self) -> bool {
+        matches!(self.tag(), NodeTag::T_Var | NodeTag::T_Const | NodeTag::T_Param | NodeTag::T_RangeTblRef)
+    }
+
     /// Whether `test` holds for a direct child. Subqueries count as children.
     pub fn any_child(self, mut test: &mut dyn FnMut(Self) -> bool) -> bool {
         #[pgrx::pg_guard]
         unsafe extern "C-unwind" fn call(node: *mut Node, test: *mut c_void) -> bool {
             // SAFETY: the walker passes children of a well-formed node, and the context given below.
             unsafe { NodeRef::new(node).is_some_and(&mut **test.cast::<&mut dyn FnMut(NodeRef) -> bool>()) }
+        }
+        if self.is_leaf() {
+            return false;
         }
         super::memory::stack::check_depth();
         // SAFETY: the tag selects the walker, and `test` outlives the walk.
