@@ -11,6 +11,10 @@ CREATE FUNCTION orochi_internal.commit_timestamp(transaction xid) RETURNS text
     STRICT LANGUAGE c AS 'MODULE_PATHNAME', 'commit_timestamp_wrapper';
 REVOKE EXECUTE ON FUNCTION orochi_internal.commit_timestamp(xid) FROM PUBLIC;
 
+CREATE FUNCTION orochi.create_distributed_function(function_name regprocedure, distribution_arg_name text DEFAULT NULL, colocate_with regclass DEFAULT NULL)
+    RETURNS void LANGUAGE c AS 'MODULE_PATHNAME', 'create_distributed_function_wrapper';
+COMMENT ON FUNCTION orochi.create_distributed_function(regprocedure, text, regclass) IS 'runs the calls of a function or procedure on the node that has the shard of one argument';
+
 -- Earlier scripts used the session's default_table_access_method.
 DO $$
 DECLARE

@@ -107,7 +107,7 @@ impl Decoder {
     }
 
     /// `values` is empty, or has the expression of each field.
-    fn of_fields(descriptor: Descriptor, values: &[NodeRef]) -> Self {
+    pub fn of_fields(descriptor: Descriptor, values: &[NodeRef]) -> Self {
         let fields = Vec::from_iter(descriptor.attributes().iter().enumerate().map(|(index, field)| {
             let by_type = || Self::new(field.atttypid, field.atttypmod);
             (!field.attisdropped).then(|| values.get(index).copied().map_or_else(by_type, Self::for_expression))

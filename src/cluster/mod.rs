@@ -9,6 +9,7 @@
 //!   receive it.
 //! - [`function_effects`]: the tables and settings that user functions may use.
 //! - [`parameters`], [`codec`]: serialization of values.
+//! - [`router`]: statements and calls for one node.
 //! - [`read`]: the distributed planner and executor. [`write`]: distributed DML.
 //! - [`colocation`]: proves that a node has the rows for a query. [`exchange`]: broadcasts and repartitions rows for joins.
 //! - [`tables`]: table distribution and DDL propagation.
@@ -46,6 +47,7 @@ pub mod placement;
 pub mod raft;
 pub mod read;
 pub mod removal;
+pub mod router;
 mod row_location;
 pub mod sequence_home;
 mod sequence_values;
@@ -75,6 +77,7 @@ pub fn init() {
     definition::register();
     connection::register();
     session::register();
+    router::delegation::register();
     read::register();
     write::register();
     tables::register();

@@ -47,13 +47,8 @@ impl Aliases {
     }
 }
 
-/// The alias for the only table of a single-shard statement.
-pub fn alias_of_shard(version: u64, shard: u32, shards: usize) -> String {
-    format!("{}_{shard}_{shards}", alias(version, 0))
-}
-
-/// The shard that an alias names, and the shard count.
-pub fn shard(alias: &str) -> Option<(u32, u32)> {
+/// The shard that an alias names, and the shard count. Only coordinators before 0.5.0 send these.
+fn shard(alias: &str) -> Option<(u32, u32)> {
     let mut numbers = alias.strip_prefix(PREFIX)?.splitn(4, '_').skip(2).map(str::parse);
     Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
 }
@@ -91,7 +86,7 @@ mod unit {
         assert_eq!(version(&alias(12, 3)), Some(12));
         assert_eq!(version(&alias_by_snapshot(12, 3)), Some(12));
         assert!(is_by_snapshot(alias_by_snapshot(12, 3).as_bytes()) && !is_by_snapshot(alias(12, 3).as_bytes()));
-        assert_eq!((version(&alias_of_shard(12, 7, 32)), shard(&alias_of_shard(12, 7, 32))), (Some(12), Some((7, 32))));
+        assert_eq!(version("orochi_part_12_0_7_32"), Some(12));
         assert_eq!(shard(&alias(12, 3)), None);
         assert!(alias_by_snapshot(u64::MAX, 9999).len() < 64);
         for name in ["orders", "orochi_part_", "orochi_part_1", "orochi_part_a_1", "orochi_part_1_x", ""] {

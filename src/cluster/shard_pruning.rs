@@ -130,13 +130,6 @@ pub enum Shards {
 }
 
 impl Shards {
-    pub fn single(&self) -> Option<u32> {
-        match self {
-            Self::Only(shards) if shards.len() == 1 => shards.first().copied(),
-            _ => None,
-        }
-    }
-
     /// The nodes that hold them; all nodes for a group that the map does not know.
     pub fn nodes(&self, map: &ClusterMap, group: &str) -> BTreeSet<NodeId> {
         let Some(placements) = map.groups.get(group) else { return map.nodes.iter().map(|node| node.id).collect() };

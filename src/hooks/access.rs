@@ -3,6 +3,7 @@
 use super::PREVIOUS;
 use crate::cluster::connection::participant;
 use crate::cluster::map;
+use crate::cluster::router::delegation;
 use crate::cluster::session::redirect;
 use crate::cluster::tables::shard_hiding::trigger_names;
 use crate::functions::gapfill;
@@ -42,7 +43,7 @@ pub unsafe extern "C-unwind" fn needs_fmgr(function: Oid) -> bool {
     }
     owner_code::is_confined() && owner_code::intercepts(function)
         || analysis::is_active() && analysis::watches(function)
-        || !map::is_absent() && (redirect::prevents_inlining(function) || trigger_names::watches(function))
+        || !map::is_absent() && (redirect::prevents_inlining(function) || trigger_names::watches(function) || delegation::watches(function))
         || gapfill::prevents_inlining(function)
         || prewarm::watches(function)
         // SAFETY: the previous hook takes a plain OID, and this frame owns nothing.
@@ -61,6 +62,7 @@ pub unsafe extern "C-unwind" fn fmgr(event: FmgrHookEventType::Type, function: *
         }
         if event == FmgrHookEventType::FHET_START && !map::is_absent() {
             trigger_names::divert(function);
+            delegation::divert(function);
         }
         owner_code::on_call(event, function);
     }

@@ -44,11 +44,12 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
             reserve::require();
             cluster::snapshot::before_start(query)
         });
-        let mut new_plan = std::ptr::null_mut();
+        let (mut new_plan, mut routed_plan) = (std::ptr::null_mut(), std::ptr::null_mut());
         if may_be_distributed {
             cluster::placement::check_query(query);
             if !(*(*query).plannedstmt).invalItems.is_null() {
                 new_plan = stale_plans::replan(query, flags);
+                routed_plan = super::session::route(query);
             }
             // The new plan may be parallel.
             if !new_plan.is_null() && !write_buffer::is_empty() {
@@ -71,6 +72,9 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
         next(query, flags);
         if !new_plan.is_null() {
             stale_plans::free_with_query(query, new_plan);
+            if !routed_plan.is_null() {
+                stale_plans::free_with_query(query, routed_plan);
+            }
         }
         if let Some(before) = snapshots {
             cluster::snapshot::after_start(query, before);

@@ -1,6 +1,7 @@
 //! The hook around the planner.
 
 use super::PREVIOUS;
+use crate::cluster::router::Routing;
 use crate::cluster::{self, write};
 use crate::columnar::stripe::summaries;
 use crate::execution;
@@ -40,6 +41,7 @@ pub unsafe fn plan(
     options: i32,
     parameters: ParamListInfo,
     is_simple: bool,
+    routing: Routing,
 ) -> *mut PlannedStmt {
     counters::add(Counter::QueriesPlanned, 1);
     // SAFETY: the planner passes a rewritten query that it may modify, with its text and parameters. This frame owns nothing.
@@ -54,27 +56,18 @@ pub unsafe fn plan(
             reserve::require();
             gapfill::rewrite(query);
         }
-        if !cluster::map::is_absent() {
-            reserve::hold();
-            cluster::placement::cutover::before_planning(query);
-        }
         if options & CURSOR_OPT_FAST_PLAN as i32 != 0 && !write::is_standalone() {
             reserve::hold();
             reserve::require();
             write::cursors::add_keys(query);
         }
-        let writes = write::may_concern(query);
-        if !writes && (write::is_standalone() || !write::one_shard::may_concern(query)) {
-            return plan_here(query, text, options, parameters, is_simple);
+        if !write::may_concern(query) {
+            return plan_here(query, text, options, parameters, is_simple, routing);
         }
         reserve::hold();
         reserve::require();
-        let statement = if writes { write::take(query, text) } else { std::ptr::null_mut() };
-        let is_narrowed = write::one_shard::narrow(query);
-        let plan = plan_here(query, text, options, parameters, false);
-        if is_narrowed {
-            write::one_shard::finish(plan);
-        }
+        let statement = write::take(query, text, routing);
+        let plan = plan_here(query, text, options, parameters, false, routing);
         if !statement.is_null() {
             write::place(plan, statement);
         }
@@ -92,6 +85,7 @@ unsafe fn plan_here(
     options: i32,
     parameters: ParamListInfo,
     is_simple: bool,
+    routing: Routing,
 ) -> *mut PlannedStmt {
     use execution::planning::note_scans;
     use planner::decorrelation::{may_have, plan_as};
@@ -108,7 +102,7 @@ unsafe fn plan_here(
             cluster::tables::shard_hiding::introspection::hide_shards(query);
         }
         if !cluster::map::is_absent() {
-            cluster::read::prepare(query, text, options, parameters);
+            cluster::read::prepare(query, text, options, parameters, routing);
             cluster::session::sequences::rewrite::apply(query);
         }
         if !is_simple && hypertable::now::may_concern(query) {

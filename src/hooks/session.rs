@@ -3,15 +3,16 @@
 use super::{PREVIOUS, executor, planning, utility};
 use crate::cluster::connection::participant::{self, guards, notify};
 use crate::cluster::connection::serializable;
+use crate::cluster::router::{self, Routing};
 use crate::cluster::session::{large_objects, redirect, statements};
-use crate::cluster::{fence, map, removal, snapshot};
+use crate::cluster::{fence, map, placement, removal, snapshot};
 use crate::hypertable::stale_plans;
 use crate::pg::commands::utility::UtilityPlan;
 use crate::pg::memory::reserve;
 use crate::pg::node::Ref;
 use crate::pg::pg_sys::{
-    CmdType, DestReceiver, JumbleState, NodeTag, ParamListInfo, ParseState, PlannedStmt, ProcessUtilityContext, Query,
-    QueryCompletion, QueryDesc, QueryEnvironment,
+    CmdType, DestReceiver, JumbleState, MemoryContext, NodeTag, ParamListInfo, ParseState, PlannedStmt,
+    ProcessUtilityContext, Query, QueryCompletion, QueryDesc, QueryEnvironment,
 };
 use crate::pg::server::identity::CurrentUser;
 use crate::pg::server::setting_changes;
@@ -33,6 +34,11 @@ pub unsafe extern "C-unwind" fn post_parse_analyze(
             reserve::hold();
             reserve::require();
             return participant::receive((*query).utilityStmt.cast());
+        }
+        // The result of EXECUTE is described before the utility hook runs.
+        if participant::is_active() && !(*query).utilityStmt.is_null() {
+            reserve::hold();
+            guards::check_prepared_name((*query).utilityStmt);
         }
         if analysis::is_active() {
             analysis::end(text, query);
@@ -64,6 +70,31 @@ pub unsafe extern "C-unwind" fn plan(
         if !map::is_absent() {
             statement::rules::resume();
             reserve::hold();
+            placement::cutover::before_planning(query);
+            if participant::is_active() {
+                timestamps::restore();
+            }
+            return plan_routed(query, text, options, parameters, router::choose(query, text, options, parameters));
+        }
+        plan_routed(query, text, options, parameters, Routing::Distributed)
+    }
+}
+
+/// # Safety
+/// The arguments must be those of a planner hook, with the query's routing. No caller may own anything.
+pub unsafe extern "C-unwind" fn plan_routed(
+    query: *mut Query,
+    text: *const c_char,
+    options: i32,
+    parameters: ParamListInfo,
+    routing: Routing,
+) -> *mut PlannedStmt {
+    if let Routing::Deferred(placeholder) = routing {
+        return placeholder.raw();
+    }
+    // SAFETY: the query is rewritten and may be modified. This frame owns nothing.
+    unsafe {
+        if !map::is_absent() {
             redirect::apply(query, text);
         }
         let is_simple = planning::is_simple(Ref::of(query));
@@ -72,11 +103,15 @@ pub unsafe extern "C-unwind" fn plan(
             reserve::require();
             stale_plans::copy_query(query)
         });
-        if participant::is_active() {
-            timestamps::restore();
-        }
+        let binding = routing.is_local().then(|| {
+            reserve::require();
+            router::bind(Ref::of(query), routing)
+        });
         let calls = if map::is_absent() { std::ptr::null_mut() } else { snapshot::find_calls(query) };
-        let plan = planning::plan(query, text, options, parameters, is_simple);
+        let plan = planning::plan(query, text, options, parameters, is_simple, routing);
+        if let Some(depends_on_role) = binding {
+            router::finish(Ref::of(plan), depends_on_role);
+        }
         if !calls.is_null() {
             snapshot::note_calls(plan, calls);
         }
@@ -90,6 +125,7 @@ pub unsafe extern "C-unwind" fn plan(
 pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32) {
     // SAFETY: a query that is about to start has a plan.
     unsafe {
+        let routed_plan = route(query);
         if !map::is_absent() {
             reserve::hold();
             timestamps::restore();
@@ -105,6 +141,7 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
                 reserve::require();
                 guards::check_user_plan(plan);
                 removal::check_writes();
+                router::before_write(Ref::of(plan));
             }
             if serializable::is_active() {
                 reserve::require();
@@ -112,6 +149,27 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
             }
         }
         executor::executor_start(query, flags);
+        if !routed_plan.is_null() {
+            stale_plans::free_with_query(query, routed_plan);
+        }
+    }
+}
+
+/// Gives a deferred statement its plan. Returns the memory that has to be freed with the query, or null.
+///
+/// # Safety
+/// `query` must be about to start. No caller may own anything.
+#[inline]
+pub unsafe fn route(query: *mut QueryDesc) -> MemoryContext {
+    // SAFETY: a query that is about to start has a plan.
+    unsafe {
+        if !router::deferred::is_placeholder(Ref::of((*query).plannedstmt)) {
+            return std::ptr::null_mut();
+        }
+        reserve::hold();
+        reserve::require();
+        timestamps::restore();
+        router::deferred::resolve(query, plan_routed)
     }
 }
 
@@ -166,6 +224,10 @@ pub unsafe extern "C-unwind" fn process_utility(
         match node.tag() {
             NodeTag::T_ConstraintsSetStmt => {
                 setting_changes::record(&|| crate::pg::executor::output_styles::with_adopted(&next))
+            }
+            NodeTag::T_CallStmt if statement::is_deparsed((*statement).stmt_location) => {
+                setting_changes::record(&next);
+                crate::cluster::connection::clock::report();
             }
             NodeTag::T_CopyStmt => setting_changes::record(&next),
             NodeTag::T_VariableSetStmt => {

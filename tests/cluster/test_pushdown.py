@@ -121,7 +121,7 @@ def test_router_queries(sessions, query):
     for tenant in (1, 2, 3, 4, 2 ** 40, "NULL"):
         compare(sessions, f"EXECUTE p ({tenant})")
     assert ok(sessions[1], "EXPLAIN (COSTS OFF) EXECUTE p (3)")[0] == ("Custom Scan (DistributedScan)",)
-    assert sorted(len(nodes) for session in sessions[1:] for nodes in explained(session, "EXECUTE p (3)", "Nodes")) == [0, 1, 1]
+    assert sorted(len(nodes) for session in sessions[1:] for nodes in explained(session, "EXECUTE p (3)", "Nodes")) == [1, 1]
 
 
 def test_lists_and_settings_prune_shards(sessions):

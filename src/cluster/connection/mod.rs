@@ -59,7 +59,7 @@ pub use copy::{CopyIn, copy_row, copy_value};
 pub use link::Link;
 pub use plans::Shape;
 pub(super) use pool::{cancel_readers, finish_later, forget_lost, in_transaction, is_unused, may_have_written};
-pub use pool::{close_idle, discard, has_written};
+pub use pool::{close_idle, discard};
 pub use reply::Reply;
 
 use crate::pg::server;

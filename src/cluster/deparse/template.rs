@@ -1,7 +1,6 @@
 //! SQL whose part aliases are filled in when it is sent, because they carry the version of the cluster map.
 
-use crate::cluster::definition::Distribution;
-use crate::cluster::part;
+use crate::cluster::{part, placement};
 use crate::pg::catalog::BuiltinType;
 use crate::pg::node::{EntryKind, Ref, children, construct, field, items, set};
 use crate::pg::pg_sys::{Query, RangeTblEntry};
@@ -45,7 +44,7 @@ pub fn of_query(query: Ref<Query>) -> String {
     let mut count = 0;
     for entry in query.levels().into_iter().flat_map(|level| level.entries()) {
         let is_distributed =
-            entry.is_relation() && matches!(Distribution::of(entry.relid), Some(Distribution::Hash { .. }));
+            entry.is_relation() && placement::of(entry.relid).is_some_and(|table| table.group().is_some());
         let name = match entry.kind() {
             _ if is_distributed => {
                 count += 1;

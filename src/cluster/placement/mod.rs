@@ -10,7 +10,7 @@ mod cache;
 pub mod cutover;
 pub mod subscriptions;
 
-pub use cache::{shard_of, table_of_shard};
+pub use cache::{get as of, shard_of, table_of_shard};
 
 use super::definition::Distribution;
 use super::map::{self, ClusterMap};
@@ -18,7 +18,7 @@ use super::{part, snapshot};
 use crate::pg::catalog::{RelKind, unsharded};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::ExecFlags;
-use crate::pg::node::{Command, Ref, field, nodes};
+use crate::pg::node::{Command, Ref, c_string, field, nodes};
 use crate::pg::pg_sys::{self, Oid, QueryDesc, RangeTblEntry};
 use crate::pg::server::{self, process};
 use crate::pg::statement::query_desc::StartingQuery;
@@ -57,8 +57,8 @@ pub unsafe extern "C-unwind" fn check_query(query: *mut QueryDesc) {
     let (query, plan) = unsafe { (Ref::of(query), Ref::of((*query).plannedstmt)) };
     for (entry, index) in plan.entries().zip(1..) {
         let Some(table) = table_of(entry) else { continue };
-        let alias = field!(entry.alias).map(|alias| alias.name()).unwrap_or_default();
-        check_shards(&table, part::version(&alias)).or_raise();
+        let alias = field!(entry.alias).and_then(|alias| c_string!(alias.aliasname)?.to_str().ok()).unwrap_or_default();
+        check_shards(&table, part::version(alias)).or_raise();
         if query.snap().is_none_or(|snapshot| table.is_visible_to(snapshot)) || !matches!(map::current(), Ok(Some(_))) {
             continue;
         }

@@ -14,6 +14,7 @@ pub use planner::row_locks::add_lock_nodes;
 pub use planner::statistics::describe_key;
 
 use crate::cluster::map;
+use crate::cluster::router::Routing;
 use crate::cluster::row_location::has_row_locations;
 use crate::pg::catalog::unsharded;
 use crate::pg::node::{JoinKind, Ref};
@@ -40,18 +41,19 @@ pub unsafe extern "C-unwind" fn prepare(
     text: *const c_char,
     options: i32,
     parameters: pg_sys::ParamListInfo,
+    routing: Routing,
 ) {
     let Ok(Some(map)) = map::current() else { return };
     // SAFETY: the planner may modify the query; the text is null or terminated, and the parameters are optional.
     let (query, text, parameters) =
         unsafe { (Ref::of(query), (!text.is_null()).then(|| CStr::from_ptr(text)), Ref::new(parameters)) };
     planner::partial_aggregates::recognize(query);
-    if planner::table_scope::resolve(query, text, &map) && map.nodes.len() > 1 {
+    if planner::table_scope::resolve(query, text, &map) && map.nodes.len() > 1 && !routing.is_local() {
         // WHERE CURRENT OF needs a cursor's row marks. A query that the write path has assembled has no text, and cannot be deparsed.
         let is_cursor = options & pg_sys::CURSOR_OPT_FAST_PLAN as i32 != 0;
         let keeps_top_level =
             is_cursor && (!query.rowMarks.is_null() || has_row_locations(query)) || text.is_none_or(CStr::is_empty);
-        query_pushdown::apply(query, &map, parameters, keeps_top_level);
+        query_pushdown::apply(query, &map, parameters, keeps_top_level, routing.key());
     }
 }
 

@@ -194,11 +194,6 @@ impl RemoteQuery {
         template::render(&bound, |number| part::alias(version, number))
     }
 
-    /// The scan of a single table, restricted to one of its shards.
-    pub fn text_for_shard(&self, version: u64, shard: u32, shards: usize) -> String {
-        template::render(&self.template, |_| part::alias_of_shard(version, shard, shards))
-    }
-
     pub fn has_single_key(&self) -> bool {
         self.key_filter.is_some_and(|filter| !filter.is_array)
     }

@@ -37,10 +37,11 @@ pub struct Hoisting<'a>(pub &'a dyn Fn(NodeRef) -> Origin);
 impl Hoisting<'_> {
     /// Whether an expression has one value for a whole execution of the shipped statement.
     pub fn is_invariant(self, node: NodeRef) -> bool {
-        !is_structure(node)
-            && !matches!(node.view(), View::NamedArgExpr(_))
-            && !self.varies(node, false)
-            && !node.is_volatile()
+        node.as_const().is_some()
+            || !is_structure(node)
+                && !matches!(node.view(), View::NamedArgExpr(_))
+                && !self.varies(node, false)
+                && !node.is_volatile()
     }
 
     /// `is_bound` says that a CASE or array cast within the expression provides the value of a CaseTestExpr.

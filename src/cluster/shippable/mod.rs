@@ -4,10 +4,12 @@
 //! - [`functions`] and [`types`] classify catalog objects. [`objects`] finds out whether they exist on all nodes.
 //! - [`extensions`] lists the stable functions of extensions that are portable.
 //! - [`hoisting`] finds the expressions that the coordinator evaluates once and sends as parameters. [`settings`] finds the exceptions.
+//! - [`literals`] become parameters too, where that cannot change the plan.
 
 mod extensions;
 mod functions;
 pub mod hoisting;
+pub mod literals;
 mod objects;
 pub mod settings;
 mod types;

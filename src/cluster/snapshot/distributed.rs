@@ -84,9 +84,7 @@ impl DistributedSnapshot {
     ) -> Result<R, OrochiError> {
         let (taken, local) = Self::take(reads)?;
         let local = match local {
-            None if reads.here && is_consistent() => {
-                Some(Taken::here(&Tables::of_statement(reads))?.retain())
-            }
+            None if reads.here && is_consistent() => Some(Taken::here(&Tables::of_statement(reads))?.retain()),
             local => local,
         };
         // At REPEATABLE READ, registering would return the transaction's snapshot itself, whose command ID advances.

@@ -98,7 +98,12 @@ impl Reads {
 
 /// Whether an expression without columns can be evaluated before its statement has a snapshot. A stable user function may read tables.
 pub fn is_known_at_start(value: NodeRef) -> bool {
-    let needs_snapshot = |function| !catalog::is_builtin(function) && Volatility::of(function) != Volatility::Immutable;
+    let needs_snapshot = |function| {
+        !catalog::is_builtin(function) && Volatility::of(function) != Volatility::Immutable && {
+            let effects = Effects::of(function);
+            !effects.tables.is_empty() || effects.reads_any_table || effects.may_write
+        }
+    };
     !value.contains(&mut |node| {
         node.as_param().is_some_and(|parameter| parameter.paramkind != ParamKind::PARAM_EXTERN)
             || node.functions().into_iter().any(needs_snapshot)

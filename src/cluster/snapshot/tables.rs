@@ -67,6 +67,8 @@ impl Tables {
                 || items!(plan.appendRelations, AppendRelInfo).any(|child| child.parent_relid as i32 == index);
             match entry.relation_kind() {
                 RelKind::VIEW | RelKind::COMPOSITE_TYPE => {}
+                // It has been replaced with a shard.
+                RelKind::PARTITIONED_TABLE if !entry.inh && partition::is_by_hash(table) => {}
                 RelKind::PARTITIONED_TABLE if !is_expanded() => tables.trees.push(table),
                 // The writers of all shards lock it. Other parents stand for chunks that are newer than the plan.
                 RelKind::PARTITIONED_TABLE if partition::is_by_hash(table) => {}

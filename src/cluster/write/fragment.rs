@@ -1,9 +1,8 @@
 //! The SQL of fragments: statements whose aliases restrict them to the shards of the node that executes them.
 
 use super::{pushdown, target, tree};
-use crate::cluster::definition::Distribution;
-use crate::cluster::deparse;
 use crate::cluster::part::{self, Aliases};
+use crate::cluster::{deparse, placement};
 use crate::pg::catalog::{self, BuiltinType, RelKind, TypeKind, unsharded};
 use crate::pg::error::OrochiError;
 use crate::pg::node::{Command, Ref, children, field, set};
@@ -49,7 +48,7 @@ pub fn without_comment(statement: Ref<Query>, aliases: Aliases) -> String {
 pub fn is_distributed(entry: Ref<RangeTblEntry>) -> bool {
     entry.is_relation()
         && (RelKind::new(entry.relkind) == RelKind::PARTITIONED_TABLE || unsharded::rows_of(&entry).is_some())
-        && matches!(Distribution::of(entry.relid), Some(Distribution::Hash { .. }))
+        && placement::of(entry.relid).is_some_and(|table| table.group().is_some())
 }
 
 /// Whether an entry has the alias of a fragment.

@@ -7,7 +7,7 @@ use crate::cluster::colocation::Analysis;
 use crate::cluster::definition::Distribution;
 use crate::cluster::shard_pruning::DistributionKey;
 use crate::pg::catalog::RelKind;
-use crate::pg::node::{EntryKind, NodeRef, Planner, Ref, field, set};
+use crate::pg::node::{EntryKind, NodeRef, Ref, field, set};
 use crate::pg::pg_sys::{Oid, Query, RangeTblEntry};
 
 /// A relation that only the coordinator can read.
@@ -37,7 +37,7 @@ pub fn non_local(statement: Ref<Query>) -> Vec<NonLocal> {
     let candidates = Vec::from_iter(found.iter().copied().filter(is_candidate).map(|relation| relation.entry));
     let tables = candidates.iter().map(|entry| entry.relid).chain([target]);
     let keys = tables.filter_map(|table| Some((table, DistributionKey::of(table)?))).collect();
-    let analysis = Analysis::new(key, keys, Planner::for_folding(None));
+    let analysis = Analysis::new(key, keys);
     // Each table stays local if the proof succeeds without the coordinator supplying it.
     for candidate in candidates {
         let others = found.iter().map(|relation| relation.entry).filter(|entry| *entry != candidate);

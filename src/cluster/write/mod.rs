@@ -14,7 +14,6 @@ mod errors;
 mod execute;
 mod fragment;
 mod locality;
-pub mod one_shard;
 mod participant;
 mod plan;
 mod pushdown;

@@ -31,8 +31,8 @@ pub fn is_standalone() -> bool {
 pub fn distribution(table: Oid) -> Result<Option<Distribution>, OrochiError> {
     // An unreadable map must not affect local tables.
     let is_local = is_standalone() || unsharded::rows(table) == Some(unsharded::Rows::Here);
-    let Some(found) = (!is_local).then(|| Distribution::of(table)).flatten() else { return Ok(None) };
-    Ok(map::current()?.filter(|map| map.nodes.len() > 1).map(|_| found))
+    let Some(found) = (!is_local).then(|| crate::cluster::placement::of(table)).flatten() else { return Ok(None) };
+    Ok(map::current()?.filter(|map| map.nodes.len() > 1).map(|_| found.distribution.clone()))
 }
 
 impl Target {

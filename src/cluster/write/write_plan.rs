@@ -12,7 +12,7 @@ use Strategy::*;
 pub enum Strategy {
     /// The child plan computes rows, which are sent to their nodes.
     Insert,
-    /// UPDATE or DELETE for one value of the distribution column, or a whole statement on unsharded tables, as a prepared fragment.
+    /// A whole statement for one shard or for unsharded tables, as a prepared fragment.
     Router,
     /// Any other UPDATE, DELETE or MERGE of a distributed table. The values of its parameters and subqueries decide how it runs.
     Modify,

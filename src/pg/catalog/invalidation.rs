@@ -3,6 +3,7 @@
 use crate::pg::pg_sys::{self, Oid};
 use std::cell::{Cell, RefCell};
 use std::sync::Once;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 thread_local! {
     static LISTENERS: RefCell<Vec<fn(Oid)>> = const { RefCell::new(Vec::new()) };
@@ -51,6 +52,31 @@ pub fn count_with_functions() -> u64 {
     // SAFETY: the callback raises nothing, and the library is never unloaded.
     REGISTERED.call_once(|| unsafe { pg_sys::CacheRegisterSyscacheCallback(cache, Some(count), 0.into()) });
     RELATIONS.count() + FUNCTIONS.get()
+}
+
+/// A point in time, after which relations may have been invalidated.
+#[derive(Clone, Copy)]
+pub struct Generation(u64);
+
+/// The count at the last invalidation of a relation, by its OID modulo the length. A collision only reports a change too many.
+static LAST_CHANGE: [AtomicU64; 1021] = [const { AtomicU64::new(0) }; _];
+
+impl Generation {
+    pub fn now() -> Self {
+        static RELATIONS: Listener = Listener::new(|relation| match relation {
+            Oid::INVALID => LAST_CHANGE.iter().for_each(|slot| slot.store(COUNT.get(), Relaxed)),
+            _ => Generation::slot(relation).store(COUNT.get(), Relaxed),
+        });
+        Self(RELATIONS.count())
+    }
+
+    fn slot(relation: Oid) -> &'static AtomicU64 {
+        &LAST_CHANGE[relation.to_u32() as usize % LAST_CHANGE.len()]
+    }
+
+    pub fn has_changed(self, relation: Oid) -> bool {
+        Self::slot(relation).load(Relaxed) > self.0
+    }
 }
 
 /// Applies the catalog changes that other sessions have committed.

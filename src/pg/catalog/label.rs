@@ -15,6 +15,8 @@ const CATALOG: (u32, u32) = (3596, 3597);
 pub const HYPERTABLE: &CStr = c"orochi_hypertable";
 /// The provider whose labels hold a table's distribution.
 pub const DISTRIBUTED: &CStr = c"orochi_cluster";
+/// The provider whose labels say where a function's calls run.
+pub const FUNCTION: &CStr = c"orochi_function";
 /// The provider whose labels mark the targets of mirrors.
 pub const MIRROR: &CStr = c"orochi_mirror";
 
@@ -29,13 +31,14 @@ struct Provider {
     installed: Once,
 }
 
-static PROVIDERS: [Provider; 6] = [
+static PROVIDERS: [Provider; 7] = [
     provider(check_label::<0>),
     provider(check_label::<1>),
     provider(check_label::<2>),
     provider(check_label::<3>),
     provider(check_label::<4>),
     provider(check_label::<5>),
+    provider(check_label::<6>),
 ];
 
 const fn provider(

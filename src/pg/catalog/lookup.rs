@@ -37,6 +37,11 @@ pub fn relations_named(name: &CStr) -> Vec<Oid> {
     unsafe { named(Catalog::Relation, pg_sys::ClassNameNspIndexId, name) }
 }
 
+pub fn function_schema(function: Oid) -> Oid {
+    // SAFETY: a system cache lookup, which returns an invalid OID for an unknown function.
+    unsafe { pg_sys::get_func_namespace(function) }
+}
+
 /// The functions with this name in any schema.
 pub fn functions_named(name: &CStr) -> Vec<Oid> {
     // SAFETY: this index of `pg_proc` starts with `proname`.

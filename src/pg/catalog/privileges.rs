@@ -169,3 +169,13 @@ pub fn is_updated_in_transaction(relation: Oid) -> bool {
         pg_sys::TransactionIdIsCurrentTransactionId(writer)
     }
 }
+
+/// Whether privileges have been granted on single columns of a locked table.
+pub fn has_column_grants(table: crate::pg::Rel) -> bool {
+    let columns = pg_sys::SysCacheIdentifier::ATTNUM as c_int;
+    // SAFETY: the row is a copy from pg_attribute, or null for a dropped column.
+    table.descriptor().attributes().iter().any(|column| unsafe {
+        let row = pg_sys::SearchSysCacheCopyAttNum(table.oid(), column.attnum);
+        !row.is_null() && !acl(columns, row, pg_sys::Anum_pg_attribute_attacl).is_null()
+    })
+}

@@ -71,50 +71,6 @@ pub unsafe fn copy_permissions(from: *mut pg_sys::Query, entry: *mut pg_sys::Ran
     }
 }
 
-/// Before a table of a query is replaced by a partition with the same columns: the privileges that it needs stay with a copy that nothing refers to.
-///
-/// # Safety
-/// `entry` must be a table of the analysed query.
-pub unsafe fn leave_permissions(query: *mut pg_sys::Query, entry: *mut pg_sys::RangeTblEntry, partition: pg_sys::Oid) {
-    // SAFETY: `entry` is a table of the analyzed `query`, so from 16 on its `perminfoindex` is a position in `rteperminfos`.
-    unsafe {
-        let table = pg_sys::copyObjectImpl(entry.cast()).cast::<pg_sys::RangeTblEntry>();
-        (*table).inh = false;
-        (*query).rtable = pg_sys::lappend((*query).rtable, table.cast());
-        #[cfg(feature = "pg15")]
-        let _ = partition;
-        // Which columns are written is noted in the same place, and the executor asks for that.
-        #[cfg(not(feature = "pg15"))]
-        {
-            let known = pg_sys::list_nth((*query).rteperminfos, (*entry).perminfoindex as i32 - 1);
-            let own = pg_sys::copyObjectImpl(known).cast::<pg_sys::RTEPermissionInfo>();
-            ((*own).relid, (*own).inh) = (partition, false);
-            (*query).rteperminfos = pg_sys::lappend((*query).rteperminfos, own.cast());
-            (*entry).perminfoindex = (*(*query).rteperminfos).length as pg_sys::Index;
-        }
-    }
-}
-
-/// Disables the privilege check of a table in a plan.
-///
-/// # Safety
-/// `entry` must be a table of the plan for which privileges are noted.
-pub unsafe fn waive_permissions(plan: *mut pg_sys::PlannedStmt, entry: *mut pg_sys::RangeTblEntry) {
-    // SAFETY: `entry` has permission information, so its index is within `permInfos`. From 16 on the required privileges must not be empty, hence the superuser.
-    unsafe {
-        #[cfg(feature = "pg15")]
-        {
-            let _ = plan;
-            (*entry).requiredPerms = 0;
-        }
-        #[cfg(not(feature = "pg15"))]
-        {
-            let known = (*(*(*plan).permInfos).elements.add((*entry).perminfoindex as usize - 1)).ptr_value;
-            (*known.cast::<pg_sys::RTEPermissionInfo>()).checkAsUser = pg_sys::Oid::from(pg_sys::BOOTSTRAP_SUPERUSERID);
-        }
-    }
-}
-
 /// The role whose privileges are checked: the owner of the view that names the table. Invalid for the current user.
 ///
 /// # Safety
@@ -204,4 +160,12 @@ pub unsafe fn is_old_value(column: *const pg_sys::Var) -> bool {
     return unsafe { (*column).varreturningtype } == pg_sys::VarReturningType::VAR_RETURNING_OLD;
     #[cfg(not(feature = "pg18"))]
     return column.is_null();
+}
+
+/// Whether a column of RETURNING is qualified with OLD or NEW, which PostgreSQL 18 allows.
+pub fn is_old_or_new(_column: crate::pg::node::Ref<pg_sys::Var>) -> bool {
+    #[cfg(feature = "pg18")]
+    return _column.varreturningtype != pg_sys::VarReturningType::VAR_RETURNING_DEFAULT;
+    #[cfg(not(feature = "pg18"))]
+    false
 }

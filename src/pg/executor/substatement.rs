@@ -2,7 +2,7 @@
 
 use super::{CompiledExpr, EvalContext, ExecNode, Executor, Slot};
 use crate::pg::memory::ScratchContext;
-use crate::pg::node::{NodeRef, Ref};
+use crate::pg::node::{NodeRef, Ref, field};
 use crate::pg::pg_sys::{self, Datum, InstrumentOption, QueryDesc};
 use std::ffi::CStr;
 use std::ptr::null_mut;
@@ -40,6 +40,9 @@ pub fn execute_unplanned(query: Ref<pg_sys::Query>, executor: Executor, row: &mu
 /// # Safety
 /// The expression must refer to no column and to no parameter other than the external ones of `query`.
 pub unsafe fn with_value<R>(expression: NodeRef, query: Ref<QueryDesc>, read: impl FnOnce(Option<Datum>) -> R) -> R {
+    if let Some(value) = immediate_value(expression, query) {
+        return read(value);
+    }
     let context = EvalContext::standalone();
     // SAFETY: the context supplies the parameters, which is all that the expression reads. It is private, and freed last.
     unsafe {
@@ -49,6 +52,23 @@ pub unsafe fn with_value<R>(expression: NodeRef, query: Ref<QueryDesc>, read: im
         context.free();
         result
     }
+}
+
+/// That of a constant or a statement parameter, which need no expression state.
+fn immediate_value(expression: NodeRef, query: Ref<QueryDesc>) -> Option<Option<Datum>> {
+    let Some(wanted) = expression.as_param() else { return expression.as_const().map(|_| expression.datum()) };
+    let list = field!(query.params).filter(|list| (1..=list.numParams).contains(&wanted.paramid))?;
+    let mut workspace = pg_sys::ParamExternData::default();
+    // SAFETY: the number is within the list, which has either a fetch hook or an array. The closure owns nothing.
+    let found = unsafe {
+        match list.paramFetch {
+            Some(fetch) => {
+                *pg_sys::ffi::pg_guard_ffi_boundary(|| fetch(list.raw(), wanted.paramid, false, &raw mut workspace))
+            }
+            None => *(*list.raw()).params.as_ptr().add(wanted.paramid as usize - 1),
+        }
+    };
+    (found.ptype == wanted.paramtype).then_some((!found.isnull).then_some(found.value))
 }
 
 /// The EXPLAIN output of a started query, with its instrumentation if it has any.

@@ -1,7 +1,7 @@
 //! Access to `FunctionCallInfo` beyond what pgrx's argument types expose.
 
 use crate::pg::error::OrochiError;
-use crate::pg::executor::Tuplestore;
+use crate::pg::executor::{Descriptor, Tuplestore};
 use crate::pg::memory::Context;
 use crate::pg::pg_sys::{self, FunctionCallInfo, MemoryContext, NullableDatum};
 use pgrx::callconv::{Arg, ArgAbi};
@@ -140,6 +140,28 @@ impl Frame {
         unsafe {
             pg_sys::InitMaterializedSRF(self.0, 0);
             Tuplestore::of((*(*self.0).resultinfo.cast::<pg_sys::ReturnSetInfo>()).setResult)
+        }
+    }
+
+    /// The same for any result type, with the columns of the store.
+    pub fn materialized_set(self) -> (Tuplestore, Descriptor) {
+        let flags =
+            if self.result_columns().is_some() { pg_sys::MAT_SRF_BLESS } else { pg_sys::MAT_SRF_USE_EXPECTED_DESC };
+        // SAFETY: the call checks that `resultinfo` is a `ReturnSetInfo`, and fills both fields in the query's context.
+        unsafe {
+            pg_sys::InitMaterializedSRF(self.0, flags);
+            let result = &*(*self.0).resultinfo.cast::<pg_sys::ReturnSetInfo>();
+            (Tuplestore::of(result.setResult), Descriptor::of(result.setDesc))
+        }
+    }
+
+    /// The blessed descriptor of a composite result, or of the OUT arguments.
+    pub fn result_columns(self) -> Option<Descriptor> {
+        let mut columns = std::ptr::null_mut();
+        // SAFETY: the frame is valid while its call runs. The descriptor is null, or new in the current memory context.
+        unsafe {
+            pg_sys::get_call_result_type(self.0, std::ptr::null_mut(), &raw mut columns);
+            Descriptor::new(columns).map(Descriptor::bless)
         }
     }
 

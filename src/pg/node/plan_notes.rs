@@ -18,6 +18,10 @@ pub enum Note {
     AggregateRead = -0x4F04,
     /// The minute from which bounds for `now()` were derived.
     Clock = -0x4F05,
+    /// The first item of a plan that only stands for others. Its value is the cursor options.
+    Deferred = -0x4F06,
+    /// The plan writes to this node's shards without fragments.
+    LocalWrite = -0x4F07,
 }
 
 /// Adds a note to the plan that is being built.

@@ -22,7 +22,7 @@ pub mod transition_tables;
 pub mod trigger_call;
 pub mod triggers;
 
-pub use privileges::{CheckAs, is_deparsed, waive_checked_privileges};
+pub use privileges::{CheckAs, is_deparsed, replace_with_partition, waive_checked_privileges};
 
 use super::compat;
 use super::error::OrochiError;

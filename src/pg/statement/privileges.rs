@@ -5,8 +5,9 @@
 //! tables that a modifying statement only reads: their subqueries may be absent from the coordinator's plan.
 
 use super::supplied_columns;
-use crate::pg::compat::pointers;
-use crate::pg::node::{NodeRef, Ref};
+use crate::pg::catalog::RelKind;
+use crate::pg::compat::{self, pointers};
+use crate::pg::node::{NodeRef, Ref, set};
 use crate::pg::pg_sys::{self, AclMode, NodeTag, Oid, PlannedStmt, Query, RangeTblEntry};
 use crate::pg::{LockMode, OpenRel};
 use std::ffi::{CStr, c_int};
@@ -103,6 +104,19 @@ fn mark_tables(node: NodeRef, check_as: CheckAs, is_read: bool) -> bool {
         unsafe { (*call.raw()).location = DEPARSED };
     }
     node.any_child(&mut |child| mark_tables(child, check_as, is_read))
+}
+
+/// Replaces a table of a rewritten query with a locked leaf partition that has the same columns. Privileges are still checked on the
+/// table, which becomes the last entry, and [`waive_checked_privileges`] lifts the check of the partition.
+pub fn replace_with_partition(query: Ref<Query>, entry: Ref<RangeTblEntry>, partition: Oid) {
+    compat::keep_privilege_check(query, entry, query);
+    #[cfg(feature = "pg15")]
+    let permissions = entry;
+    // SAFETY: the lookup returns a node of the query, or raises an error if the entry has none.
+    #[cfg(not(feature = "pg15"))]
+    let permissions = unsafe { Ref::of(pg_sys::getRTEPermissionInfo(query.rteperminfos, entry.raw())) };
+    set!(permissions, relid = partition, inh = false, requiredPerms = permissions.requiredPerms | ALREADY_CHECKED);
+    set!(entry, relid = partition, relkind = RelKind::TABLE.raw(), inh = false);
 }
 
 /// Lets the marked tables pass the executor's check. Doing so before planning would expose their statistics to user functions.

@@ -8,7 +8,7 @@ use super::rows::RowBuffer;
 use crate::cluster::codec::Encoder;
 use crate::cluster::map::{ClusterMap, NodeId};
 use crate::cluster::read::remote_query::{RemoteQuery, executor_parameters};
-use crate::cluster::shard_pruning::{Shards, shard_count};
+use crate::cluster::shard_pruning::Shards;
 use crate::cluster::snapshot::{self, DistributedSnapshot, Isolation};
 use crate::cluster::{connection, shippable, unseen};
 use crate::pg::error::{OrRaise, OrochiError};
@@ -110,8 +110,7 @@ impl Fetcher {
             execute_unplanned(fallback, self.executor, &mut |row| rows.add_local(row).or_raise());
             return Ok(());
         }
-        let shards = self.shards(map);
-        let mut nodes = shards.nodes(map, &self.query.group);
+        let mut nodes = self.nodes(map);
         let runs_here = nodes.remove(&map.me) && self.query.includes_coordinator;
         if nodes.is_empty() && !runs_here {
             return Ok(());
@@ -121,7 +120,7 @@ impl Fetcher {
             template: format!("{} * {}", self.query.template, self.limit_factor),
             ..self.query.clone()
         });
-        let replies = self.send(raised.as_ref().unwrap_or(&self.query), map, &shards, nodes, &values, rows)?;
+        let replies = self.send(raised.as_ref().unwrap_or(&self.query), map, nodes, &values, rows)?;
         self.truncated_at = None;
         self.plans.clear();
         if runs_here {
@@ -179,7 +178,7 @@ impl Fetcher {
         let query = RemoteQuery { template, is_cached: false, ..self.query.clone() };
         // The query's snapshot does not see a later version. A new one does, unless that version has a successor.
         let held = self.point.take_if(|_| row.is_updated);
-        let replies = self.send(&query, map, &Shards::All, [row.shard.node].into(), &values, rows);
+        let replies = self.send(&query, map, [row.shard.node].into(), &values, rows);
         self.point = self.point.take().or(held);
         for (_, reply) in replies? {
             while let Some(answer) = reply.next()? {
@@ -203,7 +202,7 @@ impl Fetcher {
         let Some((_, first)) = buffers.first() else { return Ok(()) };
         let nodes: BTreeSet<_> = buffers.iter().map(|(node, _)| *node).collect();
         self.plans.retain(|(node, _)| !nodes.contains(node));
-        let replies = self.send(query, map, &Shards::All, nodes, values, first)?;
+        let replies = self.send(query, map, nodes, values, first)?;
         if let Some((_, rows)) = buffers.iter_mut().find(|(node, _)| *node == map.me) {
             // SAFETY: the coordinator runs the same query as the nodes, with the same values.
             let plan = unsafe {
@@ -233,7 +232,7 @@ impl Fetcher {
         let shards = if has_fixed_key { self.shards(map) } else { Shards::All };
         let values: Vec<_> = (0..bulk.parameters).map(|index| self.parameter(index)).collect();
         let mut count = 0;
-        for (link, reply) in self.send(&query, map, &shards, shards.nodes(map, &query.group), &values, rows)? {
+        for (link, reply) in self.send(&query, map, shards.nodes(map, &query.group), &values, rows)? {
             while let Some(answer) = reply.next()? {
                 count += answer.rows();
                 rows.add_remote(&answer, link.node().id)?;
@@ -246,12 +245,11 @@ impl Fetcher {
         self.evaluate(self.parameters[index])
     }
 
-    /// Starts a query for these shards on `nodes`, except the coordinator.
+    /// Starts a query on `nodes`, except the coordinator.
     fn send(
         &self,
         query: &RemoteQuery,
         map: &ClusterMap,
-        shards: &Shards,
         mut nodes: BTreeSet<NodeId>,
         values: &[Option<Datum>],
         rows: &RowBuffer,
@@ -262,11 +260,7 @@ impl Fetcher {
         }
         let instruments = self.executor.es_instrument;
         let is_plain = !query.may_write && self.point.is_none() && instruments == 0;
-        // A plan for one shard pays where the locks on all others would have to be prepared.
-        let text = match shards.single().filter(|_| is_plain && self.is_table_scan && connection::has_written()) {
-            Some(shard) => query.text_for_shard(map.version, shard, shard_count(map, &query.group)),
-            None => query.text(map.version, self.point.is_some()),
-        };
+        let text = query.text(map.version, self.point.is_some());
         let encode = |(value, source): (&Option<Datum>, &NodeRef)| {
             // SAFETY: each value is that of its expression, and its text is copied at once.
             value.map(|value| unsafe { Encoder::new(source.result_type()).encode(value).to_owned() })

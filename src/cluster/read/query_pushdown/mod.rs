@@ -19,6 +19,7 @@ use crate::cluster::map::ClusterMap;
 use crate::cluster::shard_pruning::{DistributionKey, KeyFilter, shard_count};
 use crate::cluster::shippable::hoisting::{Hoisting, in_whole_query};
 use crate::cluster::shippable::{self, Shippability};
+use crate::cluster::{placement, router};
 use crate::pg::catalog::{Catalog, RelKind, unsharded};
 use crate::pg::memory::stack;
 use crate::pg::node::{Command, Nil, NodeRef, Planner, Ref, SubLinkKind, field, items, set};
@@ -27,16 +28,17 @@ use crate::pg::{LockMode, OpenRel, compat, server};
 use std::collections::HashMap;
 use std::ffi::CString;
 
-/// Replaces the largest queries of a statement that gain from running on the nodes.
+/// Replaces the largest queries of a statement that gain from running on the nodes. `key` is the router's, for the whole statement.
 pub fn apply(
     statement: Ref<Query>,
     map: &ClusterMap,
     parameters: Option<Ref<pg_sys::ParamListInfoData>>,
     keeps_top_level: bool,
+    key: Option<NodeRef>,
 ) {
-    if !is_table_scan(statement) && !statement.hasModifyingCTE {
+    if (key.is_some() || !is_table_scan(statement)) && !statement.hasModifyingCTE {
         let kept = keeps_top_level.then_some(statement);
-        Pushdown { map, folding: Planner::for_folding(parameters), kept }.visit(statement.node(), true);
+        Pushdown { map, folding: Planner::for_folding(parameters), kept, key }.visit(statement.node(), true);
     }
 }
 
@@ -95,6 +97,7 @@ struct Pushdown<'a> {
     folding: Planner,
     /// Only its subqueries may be replaced.
     kept: Option<Ref<Query>>,
+    key: Option<NodeRef>,
 }
 
 impl Pushdown<'_> {
@@ -113,6 +116,16 @@ impl Pushdown<'_> {
         node.for_each_child(|child| self.visit(child, false));
     }
 
+    /// Drivers send equal values as different parameters.
+    fn only_value(&self, filters: &[KeyFilter]) -> Option<NodeRef> {
+        let known = |filter: &KeyFilter| match filter.value.without_relabeling() {
+            parameter if parameter.as_param().is_some() => self.folding.fold(parameter),
+            other => other,
+        };
+        let first = filters.first()?;
+        filters.iter().all(|other| !other.is_array && known(other).equals(known(first))).then_some(first.value)
+    }
+
     fn replace(&self, query: Ref<Query>, is_top: bool) -> Option<()> {
         let is_needed = needs_query_pushdown(query);
         if !is_top && (!is_needed || query.is_correlated()) {
@@ -120,8 +133,9 @@ impl Pushdown<'_> {
         }
         let (base, keys) = common_placement(query)?;
         let key = *keys.get(&base.table)?;
-        let analysis = Analysis::new(key, keys, self.folding);
-        if let Some(value) = key.constant_value().or_else(|| analysis.single_key_value(query)) {
+        let analysis = Analysis::new(key, keys);
+        let routed = self.key.filter(|_| is_top);
+        if let Some(value) = key.constant_value().or(routed).or_else(|| self.only_value(&analysis.key_values(query)?)) {
             let key_filter = KeyFilter { value, is_array: false };
             let is_local = || {
                 let constant = KeyFilter { value: self.folding.fold(value), ..key_filter };
@@ -129,7 +143,7 @@ impl Pushdown<'_> {
                 shards.nodes(self.map, &base.group).iter().all(|node| *node == self.map.me)
             };
             // PostgreSQL's own plan reads the local shard.
-            if (key.is_single_shard() || query.levels().len() == 1 && is_top) && is_local() {
+            if routed.is_none() && (key.is_single_shard() || query.levels().len() == 1 && is_top) && is_local() {
                 return None;
             }
             let base = RemoteQuery { key_filter: Some(key_filter), is_cached: true, is_router: true, ..base };
@@ -162,7 +176,7 @@ fn common_placement(query: Ref<Query>) -> Option<(RemoteQuery, HashMap<Oid, Dist
         if *common_reader.get_or_insert(base.reader) != base.reader || !can_sample {
             return None;
         }
-        match Distribution::of(entry.relid)? {
+        match placement::of(entry.relid)?.distribution.clone() {
             Distribution::Reference if !is_locked => {}
             Distribution::Hash { group, .. } if keys.is_empty() || group == base.group => {
                 (base.table, base.group) = (entry.relid, group);
@@ -193,14 +207,22 @@ fn ship(query: Ref<Query>, parts: split::Parts, mut remote: RemoteQuery, is_top:
     if class > accepted
         || !shipped.outputs().all(|output| shippable::is_transferable(output.value().result_type()))
         || !template::survives_deparsing(shipped)
-        || uses_system_columns(shipped) && !tables(shipped).all(|(_, entry)| unsharded::is(entry.relid))
+        || uses_system_columns(shipped) && !has_unique_row_ids(shipped, is_top && remote.is_router)
     {
         return None;
     }
-    remote.template = template::of_query(hoisting.replace(shipped.node(), &mut remote.parameters).cast()?);
+    let shipped = hoisting.replace(shipped.node(), &mut remote.parameters).cast()?;
+    shippable::literals::parameterize(shipped, &mut remote.parameters);
+    remote.template = template::of_query(shipped);
     remote.fallback = (class > Shippability::Portable).then(|| parts.remote.copy());
     placeholder::install(query, parts, &remote);
     Some(())
+}
+
+/// Whether each table is a single relation on the node.
+fn has_unique_row_ids(query: Ref<Query>, is_for_one_shard: bool) -> bool {
+    tables(query)
+        .all(|(_, entry)| unsharded::is(entry.relid) || is_for_one_shard && router::has_plain_shards(entry.relid))
 }
 
 fn uses_system_columns(query: Ref<Query>) -> bool {

@@ -2,6 +2,7 @@
 //!
 //! A statement or kind that is missing here, such as one of a new PostgreSQL version, is refused on a cluster.
 
+use crate::pg::catalog::label;
 use crate::pg::node::parse_tree::Utility;
 use crate::pg::node::{NodeRef, Ref, c_string, child, nodes, object_names};
 use crate::pg::pg_sys::{NodeTag, ObjectType};
@@ -122,6 +123,7 @@ pub fn may_concern(tag: NodeTag) -> bool {
 pub fn of(statement: NodeRef) -> Scope {
     let kind = match rule(statement.tag()) {
         Rule::Always(_) if changes_own_extension(statement) => return Scope::Node,
+        Rule::Always(_) if distributes_function(statement) => return Scope::Cluster,
         Rule::Always(scope) => return scope,
         Rule::Of(kind) => kind,
         Rule::OfNamedKind => match object_names::kind(statement) {
@@ -140,6 +142,10 @@ pub fn of(statement: NodeRef) -> Scope {
         }
         scope => scope,
     }
+}
+
+fn distributes_function(statement: NodeRef) -> bool {
+    matches!(statement.utility(), Utility::SecurityLabel(new) if c_string!(new.provider) == Some(label::FUNCTION))
 }
 
 /// A rolling upgrade updates Orochi node by node.

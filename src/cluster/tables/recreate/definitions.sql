@@ -86,6 +86,8 @@ UNION ALL SELECT 2, e.oid::bigint, 'extension ' || quote_ident(e.extname), forma
 UNION ALL SELECT o.step, o.number, o.name, concat(o.definition, '; ALTER ' || o.target || ' OWNER TO ' || o.owner::regrole,
         -- Other roles' code may run before the privileges are copied.
         CASE WHEN o.class = 'pg_proc'::regclass AND NOT has_function_privilege('public', o.number::oid, 'EXECUTE') THEN format('; REVOKE ALL ON %s FROM PUBLIC', o.target) END,
+        (SELECT format('; SECURITY LABEL FOR %I ON %s IS %L', l.provider, o.target, l.label) FROM pg_seclabel l
+            WHERE l.classoid = o.class AND l.objoid = o.number::oid AND l.provider = 'orochi_function'),
         (SELECT format('; COMMENT ON %s IS %L', o.target, d.description) FROM pg_description d WHERE d.classoid = o.class AND d.objoid = o.number::oid AND d.objsubid = 0)), o.owner
     FROM objects o WHERE o.definition IS NOT NULL
         AND NOT EXISTS (SELECT FROM pg_depend e WHERE e.classid = o.class AND e.objid = o.number::oid AND e.deptype IN ('e', 'i'))

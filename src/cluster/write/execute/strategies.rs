@@ -5,6 +5,7 @@ use super::subquery::Subqueries;
 use super::{broadcast, modify, returning};
 use crate::cluster::connection::relay;
 use crate::cluster::deparse::template;
+use crate::cluster::parameters;
 use crate::cluster::shard_pruning::{DistributionKey, KeyFilter, Shards};
 use crate::cluster::write::dispatch::{Dispatcher, Task};
 use crate::cluster::write::reference;
@@ -14,8 +15,7 @@ use crate::cluster::write::scope::Scope;
 use crate::cluster::write::target::{self, Target};
 use crate::cluster::write::triggers::Triggers;
 use crate::cluster::write::write_plan::{Strategy, WritePlan, cte_name};
-use crate::cluster::write::{cursors, fragment, transition, tree, views, volatile};
-use crate::cluster::{parameters, part};
+use crate::cluster::write::{cursors, fragment, tree, views, volatile};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::{ExecNode, Slot};
 use crate::pg::node::{Command, field};
@@ -124,7 +124,7 @@ fn route(
     dispatcher: Dispatcher,
     rows: Option<&RowStore>,
 ) -> Result<u64, OrochiError> {
-    let Target { table, map, placements, .. } = dispatcher.target;
+    let Target { table, placements, .. } = dispatcher.target;
     let filter = KeyFilter { value: plan.expressions[0], is_array: false };
     // SAFETY: the expressions are planned and refer to nothing but the statement's parameters. The first is the filter's value.
     let (shards, parameters) = unsafe {
@@ -135,12 +135,7 @@ fn route(
             DistributionKey::of(table.oid()).map_or(Shards::All, |key| key.shards(filter, value, placements.len()));
         (shards, parameters::encode_all(&states[1..], node.ps_ExprContext))
     };
-    // A shard has no column privileges, so a plan for it alone would omit readable columns from constraint violations.
-    let alias = shards
-        .single()
-        .filter(|_| dispatcher.snapshot.is_none() && transition::may_see_all(table.oid()))
-        .map_or_else(|| dispatcher.aliases().of(0), |shard| part::alias_of_shard(map.version, shard, placements.len()));
-    let sql = template::render(sql, |number| if number == 0 { alias.clone() } else { dispatcher.aliases().of(number) });
+    let sql = template::render(sql, |number| dispatcher.aliases().of(number));
     let task = |node| Task { node, sql: &sql, parameters: &parameters, rows, is_prepared: true };
     dispatcher.write(&Vec::from_iter(dispatcher.target.nodes_of(&shards).into_iter().map(task)))
 }

@@ -7,7 +7,6 @@ mod ctes;
 mod forward;
 mod normalize;
 mod placement;
-mod router;
 pub mod serials;
 pub mod validate;
 
@@ -17,6 +16,7 @@ use super::participant::control;
 use super::write_plan::{Strategy, WritePlan};
 use super::{fragment, pushdown, target, tree, views, volatile};
 use crate::cluster::definition::Distribution;
+use crate::cluster::router::Routing;
 use crate::cluster::snapshot;
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::node::{Command, EntryKind, Nil, NodeList, NodeRef, Ref, children, items, set};
@@ -46,7 +46,7 @@ fn modifies(query: Ref<Query>) -> bool {
 /// # Safety
 /// `query` and `text` must be the planner's arguments.
 #[pgrx::pg_guard]
-pub unsafe extern "C-unwind" fn take(query: *mut Query, text: *const c_char) -> *mut List {
+pub unsafe extern "C-unwind" fn take(query: *mut Query, text: *const c_char, routing: Routing) -> *mut List {
     // SAFETY: the planner's argument is a well-formed, rewritten query that may be edited.
     let query = unsafe { Ref::of(query) };
     error_fields::keep(|| {
@@ -61,7 +61,7 @@ pub unsafe extern "C-unwind" fn take(query: *mut Query, text: *const c_char) -> 
             && unsafe { CStr::from_ptr(text) }.to_string_lossy().contains(" OPERATOR(");
         let inner = items!(query.cteList, CommonTableExpr).map(ctes::query_of).filter(|inner| modifies(*inner));
         let plans: Vec<_> =
-            std::iter::once(query).chain(inner).map(|part| plan(part, query, is_cascade).or_raise()).collect();
+            std::iter::once(query).chain(inner).map(|part| plan(part, query, is_cascade, routing).or_raise()).collect();
         match plans.iter().any(Option::is_some) {
             true => {
                 NodeList::of_lists(plans.iter().map(|plan| plan.as_ref().map_or(NodeList::EMPTY, WritePlan::encode)))
@@ -73,12 +73,21 @@ pub unsafe extern "C-unwind" fn take(query: *mut Query, text: *const c_char) -> 
 }
 
 /// Plans `query`, which is `top` or one of its CTEs.
-fn plan(query: Ref<Query>, top: Ref<Query>, is_cascade: bool) -> Result<Option<WritePlan>, OrochiError> {
+fn plan(
+    query: Ref<Query>,
+    top: Ref<Query>,
+    is_cascade: bool,
+    routing: Routing,
+) -> Result<Option<WritePlan>, OrochiError> {
     if !modifies(query) {
         return Ok(None);
     }
     if fragment::is_part(tree::target(query)) {
         views::restore_checks(query);
+        normalize::keep_an_assignment(query);
+        return Ok(None);
+    }
+    if routing.is_local() {
         normalize::keep_an_assignment(query);
         return Ok(None);
     }
@@ -114,7 +123,7 @@ fn plan(query: Ref<Query>, top: Ref<Query>, is_cascade: bool) -> Result<Option<W
         ctes: Vec::new(),
         omitted: if query == top { serials::omitted(query, table) } else { Vec::new() },
     };
-    if !top.hasModifyingCTE && !rereads_settings && forward::plan(&mut plan, query, table)? {
+    if !top.hasModifyingCTE && !rereads_settings && forward::plan(&mut plan, query, table, routing.key())? {
         validate::transition_tables(table)?;
         plan.has_querying_policies = has_querying_policies(query);
         let whole = query.shallow_copy();
@@ -147,10 +156,6 @@ fn plan_fragments(plan: &mut WritePlan, table: Rel) -> Result<(), OrochiError> {
             })
         };
         plan.template = pushdown::is_static(statement).then(template).transpose()?;
-    } else if !plan.rereads_settings
-        && let Some((template, expressions)) = router::plan(statement, table)?
-    {
-        (plan.strategy, plan.template, plan.expressions) = (Strategy::Router, Some(template), expressions);
     } else {
         plan.strategy = Strategy::Modify;
     }

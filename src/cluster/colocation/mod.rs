@@ -1,18 +1,17 @@
 //! Proves that a node has every row that a query needs.
 //!
 //! A column is *local* if, in every row that can affect the result, its value hashes to a shard of the executing node. The proof starts from
-//! one value (a router query) or from the distribution column of one *driving* table, whose rows each node has its share of. Equalities
+//! values in the statement ([`routing`]) or from the distribution column of one *driving* table, whose rows each node has its share of. Equalities
 //! make further columns local. Every other distributed table must then be filtered by a local distribution column.
 //!
 //! The driving table of a write is its target.
 
-use crate::cluster::shard_pruning::DistributionKey;
-use crate::cluster::shippable::hoisting::{Hoisting, in_whole_query};
+mod routing;
+
+use crate::cluster::shard_pruning::{DistributionKey, KeyFilter};
 use crate::pg::compat;
 use crate::pg::memory::stack;
-use crate::pg::node::{
-    Command, EntryKind, JoinKind, NodeRef, Planner, Ref, SubLinkKind, View, child, children, field, items,
-};
+use crate::pg::node::{Command, EntryKind, JoinKind, NodeRef, Ref, SubLinkKind, child, children, field, items};
 use crate::pg::pg_sys::{self, FromExpr, JoinExpr, Oid, Query, RangeTblEntry, SetOperationStmt};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
@@ -81,44 +80,25 @@ pub struct Analysis {
     /// Any of `keys`, for its operator family.
     key: DistributionKey,
     keys: HashMap<Oid, DistributionKey>,
-    folding: Planner,
     /// Entries whose rows the coordinator supplies, so that nothing has to be proven for them.
     supplied: RefCell<Vec<Ref<RangeTblEntry>>>,
-    router_value: Cell<Option<NodeRef>>,
+    /// While [`routing`]: the values that are assumed to be local.
+    assumed: RefCell<Option<Vec<KeyFilter>>>,
     /// The recursive CTEs being visited, each with what is assumed of its own rows.
     recursion: RefCell<Vec<(Ref<Query>, Outputs)>>,
     steps: Cell<u32>,
 }
 
 impl Analysis {
-    pub fn new(key: DistributionKey, keys: HashMap<Oid, DistributionKey>, folding: Planner) -> Self {
+    pub fn new(key: DistributionKey, keys: HashMap<Oid, DistributionKey>) -> Self {
         Self {
             key,
             keys,
-            folding,
             supplied: RefCell::default(),
-            router_value: Cell::new(None),
+            assumed: RefCell::default(),
             recursion: RefCell::default(),
             steps: Cell::new(0),
         }
-    }
-
-    /// The value of the distribution column that a query is confined to.
-    pub fn single_key_value(&self, query: Ref<Query>) -> Option<NodeRef> {
-        let (mut candidates, hoisting) = (Vec::new(), Hoisting(&in_whole_query));
-        query.node().walk(|node| {
-            if node.cast::<pg_sys::OpExpr>().is_some() {
-                candidates
-                    .extend(self.key.equated(node).into_iter().flatten().filter(|side| hoisting.is_invariant(*side)));
-            }
-        });
-        let found = candidates.into_iter().find(|value| {
-            self.router_value.set(Some(*value));
-            self.subquery(query, &Facts::default(), &[], false).is_some()
-        });
-        self.router_value.set(None);
-        // The value is evaluated before the query, even if it stands in a branch that is never taken.
-        found.filter(|value| !hoisting.may_fail(*value) || !is_in_branch(query.node(), *value))
     }
 
     /// `None` unless the rows of FROM are partitioned among the nodes.
@@ -146,30 +126,30 @@ impl Analysis {
                 stored.and_then(|entry| self.keys.get(&entry.relid)).is_some_and(|key| key.column == *number)
             });
         }
+        let mut after = facts.clone();
+        // WHERE says nothing about the new values that RETURNING sees.
+        if statement.command() == Command::Update {
+            after.columns.retain(|column, _| column.1 != statement.resultRelation || *column == target);
+        }
         self.has_complete_clauses(statement, &facts)
+            && child!(statement.returningList).is_none_or(|returned| self.has_complete_subqueries(returned, &after))
     }
 
     fn is_supplied(&self, entry: Ref<RangeTblEntry>) -> bool {
         self.supplied.borrow().contains(&entry)
     }
 
-    fn is_router_value(&self, value: NodeRef) -> bool {
-        // Drivers send equal values as different parameters. Nothing else is folded, since it may be in a branch that is never taken.
-        let known = |value: NodeRef| match value.without_relabeling() {
-            parameter if parameter.as_param().is_some() => self.folding.fold(parameter),
-            other => other,
-        };
-        self.router_value.get().is_some_and(|router_value| known(router_value).equals(known(value)))
-    }
-
     /// `filtered` are the outputs of which the parent uses local values only.
     fn subquery(&self, query: Ref<Query>, outer: &Facts, filtered: &[i16], drives: bool) -> Option<Outputs> {
+        if !query.is_select() {
+            return self.is_routing().then(|| self.write(query, outer))?;
+        }
         let filtered = if query.has_limit() { &[] } else { filtered };
         let facts = self.rows(query, outer, filtered, drives)?;
         // Nodes might choose different rows among ties, unless only one of them uses each choice.
         let chooses_rows = query.has_limit() || query.hasWindowFuncs || query.hasDistinctOn;
         let is_partitioned = !query.has_limit() && self.keeps_partitioning(query, &facts);
-        if !is_partitioned && (drives || chooses_rows && self.router_value.get().is_none() && !query.is_correlated()) {
+        if !is_partitioned && (drives || chooses_rows && !self.is_routing() && !query.is_correlated()) {
             return None;
         }
         if let Some(operation) = child!(query.setOperations) {
@@ -206,6 +186,7 @@ impl Analysis {
             .flat_map(|entry| [entry.securityQuals.cast(), entry.subquery.cast()])
             .collect();
         skipped.extend([query.jointree.cast::<()>(), query.cteList.cast()]);
+        skipped.extend(self.is_routing().then_some(query.withCheckOptions.cast()));
         !query
             .node()
             .any_child(&mut |clause| !skipped.contains(&clause.raw()) && !self.has_complete_subqueries(clause, facts))
@@ -254,14 +235,13 @@ impl Analysis {
     }
 
     /// Visits the items of nested inner joins in any order that proves them all.
-    fn inner_joins(&self, tree: NodeRef, facts: Facts, drives: bool) -> Option<Facts> {
+    fn inner_joins(&self, tree: NodeRef, mut facts: Facts, drives: bool) -> Option<Facts> {
         let (mut items, mut conditions) = (Vec::new(), Vec::new());
         flatten(tree, &mut items, &mut conditions);
         let query = *facts.levels.last()?;
         let entries = items.iter().filter_map(|item| query.entry(item.as_table_ref()?.rtindex));
         let policies = entries.filter_map(|entry| child!(entry.securityQuals)).flat_map(NodeRef::conjuncts);
-        let equalities: Vec<_> =
-            conditions.iter().copied().chain(policies).filter_map(|condition| self.key.equated(condition)).collect();
+        let equalities = self.apply(&Vec::from_iter(conditions.iter().copied().chain(policies)), &mut facts);
         let prove = |mut pending: Vec<NodeRef>, mut facts: Facts| loop {
             self.propagate(&equalities, &mut facts);
             if pending.is_empty() {
@@ -285,10 +265,19 @@ impl Analysis {
         })
     }
 
+    /// Adds what follows from conditions that all hold, and returns their equalities.
+    fn apply(&self, conditions: &[NodeRef], facts: &mut Facts) -> Vec<[NodeRef; 2]> {
+        let equalities = Vec::from_iter(conditions.iter().filter_map(|condition| self.key.equated(*condition)));
+        self.propagate(&equalities, facts);
+        if self.is_routing() {
+            self.assume_filters(conditions, &equalities, facts);
+        }
+        equalities
+    }
+
     fn propagate(&self, equalities: &[[NodeRef; 2]], facts: &mut Facts) {
         let mut apply = |sides: &[NodeRef; 2]| {
-            sides.iter().any(|side| facts.locality(*side).is_some() || self.is_router_value(*side))
-                && sides.iter().any(|side| facts.restrict(*side))
+            sides.iter().any(|side| facts.locality(*side).is_some()) && sides.iter().any(|side| facts.restrict(*side))
         };
         while equalities.iter().any(&mut apply) {}
     }
@@ -346,10 +335,7 @@ impl Analysis {
         let [preserved, nullable] = sides;
         let mut result = self.inner_joins(preserved, facts.clone(), drives)?;
         let mut matched = result.clone();
-        self.propagate(
-            &conditions.iter().filter_map(|condition| self.key.equated(*condition)).collect::<Vec<_>>(),
-            &mut matched,
-        );
+        self.apply(&conditions, &mut matched);
         let matched = self.inner_joins(nullable, matched, false).filter(are_complete)?;
         for column in matched.columns.into_keys().filter(|(_, index, _)| includes(nullable, *index)) {
             result.columns.entry(column).or_insert(Locality::LocalOrNull);
@@ -415,13 +401,6 @@ impl Analysis {
             None => !node.any_child(&mut |child| !self.has_complete_subqueries(child, facts)),
         }
     }
-}
-
-fn is_in_branch(tree: NodeRef, value: NodeRef) -> bool {
-    tree.contains(&mut |node| {
-        matches!(node.view(), View::CaseExpr(_) | View::CoalesceExpr(_))
-            && node.any_child(&mut |branch| branch.contains(&mut |part| part.raw::<()>() == value.raw()))
-    })
 }
 
 /// Collects the items and the conditions of nested inner joins.
