@@ -15,9 +15,10 @@ CONFIG = {"orochi.enable_ddl_propagation": "off"}
 class Nodes:
     """Servers with the same database, and connections to it."""
 
-    def __init__(self, servers, database="postgres"):
+    def __init__(self, servers, database="postgres", cluster_version=1):
         self.servers, self.database = servers, database
         self.version = 0
+        self.cluster_version = cluster_version
         self.groups = {}
         self.publish()
         # A server that has not found a map does not look again.
@@ -32,7 +33,8 @@ class Nodes:
             if only is not None and number not in only:
                 continue
             nodes = [{"id": id, "host": "127.0.0.1", "port": other.port} for id, other in enumerate(self.servers, 1)]
-            found = {"version": self.version, "me": number, "database": self.database, "nodes": nodes, "groups": self.groups}
+            found = {"version": self.version, "me": number, "database": self.database, "nodes": nodes, "groups": self.groups,
+                     "cluster_version": self.cluster_version}
             folder = server.data / "orochi_cluster"
             folder.mkdir(exist_ok=True)
             process.give_away(folder)
