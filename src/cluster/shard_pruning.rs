@@ -1,6 +1,7 @@
 //! Shard pruning: which shards and nodes can have rows that meet a statement's conditions.
 
 use crate::cluster::map::{ClusterMap, NodeId};
+use crate::pg::catalog::memo::Memo;
 use crate::pg::catalog::{self, operators, types};
 use crate::pg::node::{NodeRef, children, construct};
 use crate::pg::partition::HashKey;
@@ -22,6 +23,8 @@ pub struct DistributionKey {
     pub family: Oid,
     pub hashed_type: Oid,
     collation: Oid,
+    /// For values of `hashed_type`.
+    hash_function: Oid,
 }
 
 /// `key = value`, or `key = ANY (value)`.
@@ -34,6 +37,13 @@ pub struct KeyFilter {
 impl DistributionKey {
     /// The table must be locked.
     pub fn of(table: Oid) -> Option<Self> {
+        thread_local! {
+            static KEYS: Memo<Option<DistributionKey>> = const { Memo::new() };
+        }
+        KEYS.with(|keys| keys.get(table, || Self::read(table)))
+    }
+
+    fn read(table: Oid) -> Option<Self> {
         let table = OpenRel::table(table, LockMode::NoLock);
         let key = HashKey::of(table.rel())?;
         Some(Self {
@@ -41,6 +51,12 @@ impl DistributionKey {
             family: key.family(),
             hashed_type: key.value_type(),
             collation: key.collation(),
+            hash_function: operators::support_function(
+                key.family(),
+                key.value_type(),
+                key.value_type(),
+                HASHEXTENDED_PROC,
+            ),
         })
     }
 
@@ -96,16 +112,24 @@ impl DistributionKey {
         unsafe { self.shards(filter, (!constant.constisnull).then_some(constant.constvalue), count) }
     }
 
-    /// The same for a value that has been computed.
+    fn hash_function(&self, filter: KeyFilter) -> Oid {
+        let kind = filter.value.result_type();
+        if kind == self.hashed_type && !filter.is_array {
+            return self.hash_function;
+        }
+        let kind = catalog::base_type(kind);
+        let kind = if filter.is_array { catalog::base_type(catalog::element_type(kind)) } else { kind };
+        let kind = if types::is_binary_coercible(kind, self.hashed_type) { self.hashed_type } else { kind };
+        operators::support_function(self.family, kind, kind, HASHEXTENDED_PROC)
+    }
+
+    /// The shards for a value that has been computed.
     ///
     /// # Safety
     /// `value` must be the result of the filter's expression, and the filter must be one for this key.
     pub unsafe fn shards(&self, filter: KeyFilter, value: Option<Datum>, count: usize) -> Shards {
         let Some(value) = value else { return Shards::Only(BTreeSet::new()) };
-        let kind = catalog::base_type(filter.value.result_type());
-        let kind = if filter.is_array { catalog::base_type(catalog::element_type(kind)) } else { kind };
-        let kind = if types::is_binary_coercible(kind, self.hashed_type) { self.hashed_type } else { kind };
-        let function = operators::support_function(self.family, kind, kind, HASHEXTENDED_PROC);
+        let function = self.hash_function(filter);
         if function.is_invalid() || count == 0 {
             return Shards::All;
         }

@@ -75,13 +75,9 @@ impl Plans {
         self.are_stale.set(!self.entries.take().is_empty() || self.are_stale.get());
     }
 
-    /// Whether the participant must drop its statements. If so, this clears the entries.
+    /// Whether the participant must drop its statements.
     pub fn drop_stale(&self) -> bool {
-        let are_stale = self.are_stale.take();
-        if are_stale {
-            self.entries.take();
-        }
-        are_stale
+        self.are_stale.take()
     }
 }
 

@@ -44,12 +44,14 @@ struct Costs {
 }
 
 impl Costs {
-    fn prefer_custom(self) -> bool {
+    fn prefer_custom(self, destination: Destination) -> bool {
+        // The other node chooses its own plans.
+        let minimum = if destination == Destination::Remote { 1.0 } else { MIN_CUSTOM_PLANS };
         // SAFETY: reads a setting of this process.
         match unsafe { pg_sys::plan_cache_mode }.cast_unsigned() {
             PlanCacheMode::PLAN_CACHE_MODE_FORCE_GENERIC_PLAN => false,
             PlanCacheMode::PLAN_CACHE_MODE_FORCE_CUSTOM_PLAN => true,
-            _ => self.custom_plans < MIN_CUSTOM_PLANS || self.generic >= self.custom_total / self.custom_plans,
+            _ => self.custom_plans < minimum || self.generic >= self.custom_total / self.custom_plans,
         }
     }
 
@@ -92,7 +94,7 @@ impl PlanCache {
             Destination::Unknown => 3,
         }];
         let parameters = parameters.filter(are_constant);
-        let wants_generic = || parameters.is_none() || !costs.get().prefer_custom();
+        let wants_generic = || parameters.is_none() || !costs.get().prefer_custom(destination);
         if wants_generic()
             && let Some(generic) = self.find(destination).or_else(|| self.add(destination, plan))
         {

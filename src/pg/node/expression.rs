@@ -86,8 +86,17 @@ impl NodeRef {
             false
         }
         let mut found = Vec::new();
-        if self.is_leaf() || matches!(self.tag(), NodeTag::T_List | NodeTag::T_TargetEntry) {
+        if self.is_leaf()
+            || matches!(
+                self.tag(),
+                NodeTag::T_List | NodeTag::T_TargetEntry | NodeTag::T_BoolExpr | NodeTag::T_FromExpr | NodeTag::T_Query
+            )
+        {
             return found;
+        }
+        let called = self.as_func().map(|call| call.funcid).or_else(|| Some(self.as_op()?.opfuncid));
+        if let Some(function) = called.filter(|function| *function != Oid::INVALID) {
+            return vec![function];
         }
         // SAFETY: accepts any node, and `found` outlives the call.
         unsafe { pg_sys::check_functions_in_node(self.raw(), Some(add), (&raw mut found).cast()) };

@@ -108,6 +108,23 @@ impl NodeRef {
             return false;
         }
         super::memory::stack::check_depth();
+        // The most common nodes are walked here, which saves two error guards for each child.
+        let members = match self.view() {
+            // SAFETY: the tag is that of a list of nodes.
+            View::List(list) if self.tag() == NodeTag::T_List => Some(unsafe { NodeList::new(list.raw()) }),
+            View::OpExpr(call) => Some(nodes!(call.args)),
+            View::FuncExpr(call) => Some(nodes!(call.args)),
+            View::BoolExpr(connective) => Some(nodes!(connective.args)),
+            View::TargetEntry(entry) => return child!(entry.expr).is_some_and(test),
+            View::RelabelType(cast) => return child!(cast.arg).is_some_and(test),
+            View::FromExpr(from) => {
+                return child!(from.fromlist).is_some_and(&mut *test) || child!(from.quals).is_some_and(test);
+            }
+            _ => None,
+        };
+        if let Some(members) = members {
+            return (0..members.len()).filter_map(|position| members.get(position)).any(test);
+        }
         // SAFETY: the tag selects the walker, and `test` outlives the walk.
         unsafe {
             match self.tag() {

@@ -203,12 +203,12 @@ pub fn hash_family(column_type: pg_sys::Oid) -> Option<pg_sys::Oid> {
 
 /// The partition hash of a value; `None` if its type cannot be hash-partitioned.
 pub fn hash_of(value_type: pg_sys::Oid, value: Option<pg_sys::Datum>) -> Option<u64> {
-    hash_family(value_type)?;
     let (mut is_null, mut value) = (value.is_none(), value.unwrap_or(pg_sys::Datum::null()));
     // SAFETY: within a transaction; an entry of the type cache lives as long as the process, and has the function that was asked for.
     unsafe {
         let flags = pg_sys::TYPECACHE_HASH_EXTENDED_PROC_FINFO as std::ffi::c_int;
         let entry = pg_sys::lookup_type_cache(pg_sys::getBaseType(value_type), flags);
+        ((*entry).hash_extended_proc != pg_sys::InvalidOid).then_some(())?;
         let (function, mut collation) =
             (&raw mut (*entry).hash_extended_proc_finfo, pg_sys::get_typcollation(value_type));
         Some(pg_sys::compute_partition_hash_value(1, function, &raw mut collation, &raw mut value, &raw mut is_null))
