@@ -168,9 +168,9 @@ unsafe fn run_stage(query: *mut QueryDesc, stage: impl Fn()) {
     unsafe {
         if inherited::is_enabled() {
             timestamps::restore();
-            participant::report_clock(&*query);
+            participant::note_progress(&*query);
             query_counters::watch(query, &|| inherited::with_inherited(query, &stage));
-            participant::report_clock(&*query);
+            participant::note_progress(&*query);
         } else if query_counters::is_active() {
             query_counters::watch(query, &stage);
         } else {

@@ -3,7 +3,7 @@
 use super::{PREVIOUS, executor, planning, utility};
 use crate::cluster::connection::participant::{self, guards, notify};
 use crate::cluster::connection::serializable;
-use crate::cluster::router::{self, Routing};
+use crate::cluster::router::{self, Routing, literal_plans};
 use crate::cluster::session::{large_objects, redirect, statements};
 use crate::cluster::{fence, map, placement, removal, snapshot};
 use crate::hypertable::stale_plans;
@@ -74,7 +74,13 @@ pub unsafe extern "C-unwind" fn plan(
             if participant::is_active() {
                 timestamps::restore();
             }
-            return plan_routed(query, text, options, parameters, router::choose(query, text, options, parameters));
+            let routing = router::choose(query, text, options, parameters);
+            if let Some(key) = routing.key().filter(|_| parameters.is_null() && !participant::is_active())
+                && let Some(plan) = literal_plans::plan(Ref::of(query), text, options, key, plan_routed).as_mut()
+            {
+                return plan;
+            }
+            return plan_routed(query, text, options, parameters, routing);
         }
         plan_routed(query, text, options, parameters, Routing::Distributed)
     }
@@ -131,6 +137,9 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
             timestamps::restore();
             crate::cluster::session::sequences::synchronize();
             let plan = (*query).plannedstmt;
+            if literal_plans::has_literals(Ref::of(plan)) {
+                literal_plans::bind(Ref::of(query), Ref::of(plan));
+            }
             if fence::is_closed() {
                 reserve::require();
                 fence::check_plan(plan, participant::is_active());
@@ -211,6 +220,9 @@ pub unsafe extern "C-unwind" fn process_utility(
             }
         }
         if !participant::is_active() {
+            if node.tag() == NodeTag::T_CallStmt {
+                router::delegation::note_call(context == ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL);
+            }
             if !statements::may_concern(node.tag()) {
                 return next();
             }
@@ -225,10 +237,7 @@ pub unsafe extern "C-unwind" fn process_utility(
             NodeTag::T_ConstraintsSetStmt => {
                 setting_changes::record(&|| crate::pg::executor::output_styles::with_adopted(&next))
             }
-            NodeTag::T_CallStmt if statement::is_deparsed((*statement).stmt_location) => {
-                setting_changes::record(&next);
-                crate::cluster::connection::clock::report();
-            }
+            NodeTag::T_CallStmt if statement::is_deparsed((*statement).stmt_location) => participant::run_call(&next),
             NodeTag::T_CopyStmt => setting_changes::record(&next),
             NodeTag::T_VariableSetStmt => {
                 setting_changes::expect();

@@ -4,6 +4,7 @@ from contextlib import closing
 
 import pytest
 
+from harness import process
 from harness.cluster import Cluster
 from harness.session import ok, perform
 
@@ -74,14 +75,37 @@ def test_where_calls_run(cluster, routed, tenants):
         assert ok(routed, f"ROLLBACK; BEGIN; {change}; {calls}") == ports[:1] * 3
 
 
+def test_procedures_that_commit(cluster, routed, tenants):
+    here, there = tenants[1][1], tenants[2][1]
+    ok(routed, """CREATE TABLE steps (k int, step text, port text DEFAULT current_setting('port'), at timestamptz DEFAULT now());
+        SELECT orochi.create_distributed_table('steps', 'k', 6, 'tags'); GRANT ALL ON steps TO router_user;
+        CREATE PROCEDURE batch(k int, other int, INOUT seen int) LANGUAGE plpgsql AS $$BEGIN
+            INSERT INTO steps VALUES (k, 'undone'), (other, 'undone'); NOTIFY steps, 'undone'; ROLLBACK;
+            INSERT INTO steps VALUES (k, current_user), (other, current_setting('app.step')); NOTIFY steps, 'kept';
+            PERFORM pg_advisory_xact_lock(k), set_config('app.done', 'yes', false); COMMIT;
+            INSERT INTO steps VALUES (other, 'last'); seen := (SELECT count(*) FROM steps) / seen; END$$;
+        SELECT orochi.create_distributed_function('batch'::regproc, 'k', 'steps')""")
+    ok(routed, "SET ROLE router_user; SET app.step = 'second'; LISTEN steps")
+    summary = "WITH d AS (DELETE FROM steps RETURNING *) SELECT string_agg(step, ' ' ORDER BY step), count(DISTINCT at), min(port) FROM d"
+    port = str(cluster.servers[1].port)
+    assert ok(routed, f"CALL batch({there}, {here}, 1)") == [("3",)]
+    assert ok(routed, summary) == [("last router_user second", "2", port)]
+    assert ok(routed, "SHOW app.done") == [("yes",)]
+    assert perform(routed, f"CALL batch({there}, {here}, 0)").error[0] == "22012"
+    assert ok(routed, summary) == [("router_user second", "1", port)]
+    process.wait_until(lambda: ok(routed, "SELECT 1") and len(routed.notifies) == 2, 30, "both notifications arrive")
+    assert {it.payload for it in routed.notifies} == {"kept"}
+    assert perform(routed, f"BEGIN; CALL batch({there}, {here}, 1)").error[0] == "2D000"
+
+
 @pytest.mark.parametrize(("definition", "arguments", "sqlstate"), [
-    ("PROCEDURE f(k int) AS 'BEGIN COMMIT; END'", "'k', 'wallets'", "0A000"),
+    ("PROCEDURE f(k int) AS 'BEGIN TRUNCATE wallets; END'", "'k', 'wallets'", "0A000"),
     ("PROCEDURE f(k int) AS 'BEGIN DELETE FROM plain.local_wallets; END'", "'k', 'wallets'", "0A000"),
     ("PROCEDURE f(k int, x anyelement) AS 'BEGIN END'", "'k', 'wallets'", "0A000"),
     ("PROCEDURE f(k text) AS 'BEGIN END'", "'k', 'wallets'", "22023"),
     ("PROCEDURE f(k int) AS 'BEGIN END'", "'$2', 'wallets'", "22023"),
     ("PROCEDURE f(k int) AS 'BEGIN END'", "'k', 'kinds'", "22023"),
-], ids=["commit", "local_table", "polymorphic", "key_type", "argument", "reference"])
+], ids=["ddl", "local_table", "polymorphic", "key_type", "argument", "reference"])
 def test_refusals(routed, definition, arguments, sqlstate):
     assert perform(routed, f"CREATE {definition} LANGUAGE plpgsql; SELECT orochi.create_distributed_function('f'::regproc, {arguments})").error[0] == sqlstate
 

@@ -125,6 +125,18 @@ def test_plans_are_kept_and_lock_one_shard(cluster, routed, tenants):
     assert ok(routed, f"EXECUTE q ({tenants[1][0]}); {locked}") == [("1",)]
 
 
+def test_unprepared_statements_share_a_plan(routed, plain, tenants):
+    statements = ["SELECT n + 1 FROM notes WHERE tenant = {} AND id = {}", "INSERT INTO notes VALUES ({}, {} * 2, 1.5) RETURNING *",
+                  "UPDATE notes SET n = 1000 / ({1} - 1) WHERE tenant = {0} AND id = {1}", "DELETE FROM notes WHERE tenant = {} AND id = {}"]
+    for setup in "", "SET LOCAL ROLE router_user":
+        for sql in (it.format(tenants[node][0], node) for it in statements for node in (2, 3, 1)):
+            assert effect(routed, sql, tenants[2][0], setup) == effect(plain, sql, tenants[2][0], setup), sql
+    ok(routed, "BEGIN")
+    for change in "SELECT", "ALTER SCHEMA routed RENAME TO renamed; SET search_path = renamed", "ALTER TABLE notes ALTER n TYPE bigint USING 0":
+        ok(routed, f"DROP VIEW totals; {change}" if "TYPE" in change else change)
+        assert ok(routed, statements[0].format(tenants[2][0], 1)) == [("1" if "TYPE" in change else str(tenants[2][0] + 1),)]
+
+
 def test_cached_plans_follow_changes(cluster, routed, tenants):
     tenant = tenants[1][0]
     function = "CREATE OR REPLACE FUNCTION routed.shift(int) RETURNS int STABLE LANGUAGE sql AS 'SELECT $1 + {}'"
@@ -140,6 +152,12 @@ def test_cached_plans_follow_changes(cluster, routed, tenants):
         assert ok(routed, execute) == [(str(tenant),)]
     cluster.query(function.format(tenants[2][0] - tenant))
     assert ok(routed, execute) == [(str(tenants[2][0]),)]
+
+
+def test_key_in_a_branch_that_is_not_taken(routed, plain):
+    query = "SELECT CASE WHEN $1 < 0 THEN (SELECT max(n) FROM notes WHERE tenant = 1 / ($1 - $1 + my_tenant() * 0)) END"
+    setup = f"SET plan_cache_mode = force_generic_plan; PREPARE q (int) AS {query}"
+    assert effect(routed, "EXECUTE q (1)", 1, setup) == effect(plain, "EXECUTE q (1)", 1, setup)
 
 
 def test_stable_functions_cannot_lock_rows(routed, tenants):

@@ -5,7 +5,7 @@
 
 use super::backend::{self, registry};
 use super::protocol::{CALLBACK_SQLSTATE, Callback, Message};
-use super::side;
+use super::{autocommit, side};
 use crate::cluster::map::NodeId;
 use crate::pg::error::report::Report;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -35,6 +35,7 @@ thread_local! {
 pub fn call(me: NodeId, request: &impl Serialize) -> Result<u8, OrochiError> {
     let unregistered = || OrochiError::LimitExceeded { what: "too many connections from other nodes".into() };
     registry::answer().ok_or_else(unregistered)?;
+    backend::NEEDS_COORDINATOR.set(true);
     let token = RandomState::new().hash_one(server::my_pid()) & !RESULT_BITS;
     let request = serde_json::to_value(request).unwrap_or_default();
     let callback = Callback { level: backend::statement_level(), node: me, process: server::my_pid(), token, request };
@@ -63,6 +64,7 @@ pub(super) fn serve() {
     while let (false, Some(callback), Some(handler)) =
         (side::are_callbacks_suspended(), RECEIVED.with_borrow(|received| received.first().cloned()), HANDLER.get())
     {
+        autocommit::abandon();
         let _suspended = side::suspend_callbacks();
         let Callback { node, process, token, request, .. } = callback;
         let answer = Message::Answer { process, answer: token | u64::from(handler(request).or_raise()) };

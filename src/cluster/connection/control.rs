@@ -1,8 +1,10 @@
 //! Transaction control statements on a connection to another node.
 
+use super::autocommit;
 use super::link::{Link, Request, SessionEvents, WaitError};
 use super::protocol::{Message, Origin};
 use super::wait::{self, WaitLimit};
+use crate::cluster::map::{self, Version};
 use crate::pg::client::libpq::{Progress, QueryResult, Status, TransactionState};
 use crate::pg::error::OrochiError;
 use crate::pg::server;
@@ -45,6 +47,17 @@ impl Link {
         self.end().map(drop)
     }
 
+    /// Sends requests for a statement scope ahead of the next statement, which must follow at once. False if the link cannot.
+    pub fn precede_with(&self, requests: &impl serde::Serialize) -> Result<bool, OrochiError> {
+        let is_direct = self.route.is_none() && map::cluster_version() >= Version::V3;
+        if is_direct {
+            self.drain()?;
+            let message = Message::Scope(serde_json::to_value(requests).unwrap_or_default());
+            self.unsent.borrow_mut().push(message.to_sql());
+        }
+        Ok(is_direct)
+    }
+
     /// Certifies the participant's part of a serializable transaction.
     pub fn certify(&self) -> Result<(), OrochiError> {
         self.control(&Message::Certify)
@@ -85,13 +98,7 @@ impl Link {
         }
     }
 
-    /// Sends one or more statements, and does not wait for the end.
-    pub fn start(&self, statements: &str) -> Result<(), OrochiError> {
-        self.may_have_written.set(true);
-        self.start_reading(statements)
-    }
-
-    /// The same for statements that write nothing.
+    /// Sends one or more statements that write nothing, and does not wait for the end.
     pub fn start_reading(&self, statements: &str) -> Result<(), OrochiError> {
         self.start_as(Origin::Internal, statements)
     }
@@ -135,7 +142,7 @@ impl Link {
     /// The same, but returns true as soon as the participant has sent a step of a nested statement.
     pub(super) fn await_answer_or_call(&self) -> Result<bool, OrochiError> {
         if !self.connection.has_result() {
-            self.wait_for(wait::receive_or_call, WaitLimit::Session(None))
+            self.wait_for(autocommit::receive_or_call, WaitLimit::Session(None))
                 .map_err(|stopped| self.connection_error(stopped))?;
         }
         Ok(self.conversation.borrow().has_input())
@@ -203,18 +210,13 @@ impl Link {
             self.close();
         }
         if outcome.is_ok() {
-            // It came too late.
+            self.committed_at.set(Some(Instant::now()));
+            // A cancellation came too late.
             server::clear_cancel();
         }
         // The outcome is final: an interrupt while a notice is reported must not turn it into a failure.
         server::holding_interrupts(Self::deliver_notices);
         outcome.map(drop)
-    }
-
-    /// Executes statements, and returns the last rows.
-    pub fn run(&self, statements: &str) -> Result<Option<QueryResult>, OrochiError> {
-        self.start(statements)?;
-        self.end()
     }
 
     /// Raises an error unless the transaction at the other end can be committed.

@@ -1,15 +1,14 @@
 //! Transaction callbacks. Savepoints of the session are savepoints on every node that it has used since.
 
 use super::link::Link;
-use super::nesting::savepoint;
 use super::wait::WaitLimit;
-use super::{backend, notices, pool, relay};
+use super::{backend, notices, pool, relay, remote_settings};
 use crate::pg::client::libpq::TransactionState;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::exhaustion;
-use crate::pg::server;
 use crate::pg::server::identity::CurrentUser;
+use crate::pg::server::{self, setting_changes, timestamps};
 use crate::pg::statement::analysis;
 use crate::pg::transaction::callbacks::{self, Event, SubEvent};
 use crate::pg::transaction::ids::SubXid;
@@ -26,8 +25,16 @@ pub(super) fn register() {
 
 /// Not guarded: it owns nothing.
 extern "C-unwind" fn at_transaction_event(event: Event) {
+    #[pgrx::pg_guard]
+    extern "C-unwind" fn report_settings() {
+        setting_changes::report_committed(remote_settings::report);
+    }
+    if event.is_end() && backend::owns_transactions() {
+        timestamps::forget();
+    }
     match event {
         _ if exhaustion::is_exiting() => {}
+        Event::PreCommit if backend::owns_transactions() => report_settings(),
         Event::Abort if analysis::is_active() => analysis::abort(),
         Event::Commit | Event::Prepare if backend::is_active() => {
             CurrentUser::clear_context();
@@ -61,7 +68,7 @@ extern "C-unwind" fn end_subtransaction(is_rolled_back: bool) {
     let links = pool::in_transaction().into_iter().filter(|link| link.level.get() >= level).collect::<Vec<_>>();
     match is_rolled_back {
         true => roll_back(&links, level),
-        false => error_fields::keep(|| release(&links, level).or_raise()),
+        false => error_fields::keep(|| release(&links).or_raise()),
     }
     for link in links {
         link.level.set(level - 1);
@@ -69,17 +76,23 @@ extern "C-unwind" fn end_subtransaction(is_rolled_back: bool) {
     }
 }
 
-fn release(links: &[Rc<Link>], level: i32) -> Result<(), OrochiError> {
-    links.iter().try_for_each(|link| link.run(&format!("RELEASE SAVEPOINT {}", savepoint(level))).map(drop))
+/// RELEASE needs no answer, so it travels with the next statement.
+fn release(links: &[Rc<Link>]) -> Result<(), OrochiError> {
+    links.iter().try_for_each(|link| link.drain())?;
+    for link in links {
+        link.unsent.borrow_mut().push(format!("RELEASE SAVEPOINT {}", link.levels.borrow().savepoint()));
+    }
+    Ok(())
 }
 
 /// Nothing may be raised here. A link that has not come back to the savepoint is closed, and the transaction cannot use that node again, nor commit.
 fn roll_back(links: &[Rc<Link>], level: i32) {
     let deadline = Instant::now() + UNDO_TIMEOUT;
     let wait_limit = WaitLimit::Until(deadline);
-    let name = savepoint(level);
-    let script = format!("ROLLBACK TO SAVEPOINT {name}; RELEASE SAVEPOINT {name}");
-    let is_sent = |link: &Rc<Link>| link.cancel_and_drain(deadline) && link.start_script(&script, wait_limit).is_ok();
+    let is_sent = |link: &Rc<Link>| {
+        let script = format!("ROLLBACK TO SAVEPOINT {0}; RELEASE SAVEPOINT {0}", link.levels.borrow().savepoint());
+        link.cancel_and_drain(deadline) && link.start_script(&script, wait_limit).is_ok()
+    };
     let sent: Vec<_> = links.iter().map(is_sent).collect();
     for (link, is_sent) in links.iter().zip(sent) {
         let is_done = is_sent && matches!(link.end_script(wait_limit), Ok(Ok(_)));

@@ -3,6 +3,7 @@
 //! Connecting is retried until a standby has taken over. A cached link may turn out to be dead only after a statement was sent on it, so the first statement of a
 //! remote transaction is kept until its first result, and sent again to the new primary. The first attempt cannot have committed anything.
 
+use super::autocommit;
 use super::backend::is_superseded;
 use super::context::Context;
 use super::link::{Link, Replay, Request, SessionEvents};
@@ -20,6 +21,8 @@ const PROMOTION_TIMEOUT: Duration = Duration::from_secs(7);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a link caches whether its node has a standby.
 const CACHE_TIME: Duration = Duration::from_secs(1);
+/// A node that has committed within this time is taken to be up.
+const RECENT: Duration = Duration::from_millis(250);
 /// The statement itself may be what crashes the server.
 const MAX_REPLAYS: u8 = 2;
 
@@ -83,10 +86,15 @@ impl Link {
         found.0
     }
 
+    /// Whether the next statement should be one that can be sent again, and so must not commit.
+    pub fn prefers_replay(&self, is_read: bool) -> bool {
+        (is_read || self.committed_at.get().is_none_or(|at| at.elapsed() > RECENT)) && self.has_standby()
+    }
+
     /// Keeps the statement that is about to be sent, if it begins a transaction block or only reads.
     pub(super) fn keep_for_replay(&self, context: &Context, is_read: bool, request: impl FnOnce() -> Request) {
         let pending = self.unsent.borrow();
-        let is_first = if self.level.get() > 0 { !pending.is_empty() } else { is_read };
+        let is_first = if self.level.get() > 0 { !pending.is_empty() } else { is_read && !autocommit::is_undecided() };
         let is_kept = is_first && self.transaction() == TransactionState::Idle && self.has_standby();
         self.replay.replace(is_kept.then(|| {
             let (context, pending) = (context.clone(), pending.clone());

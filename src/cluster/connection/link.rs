@@ -55,6 +55,10 @@ pub struct Link {
     pub(super) is_ending: Cell<bool>,
     /// The statement that runs is a COPY FROM whose data has not ended.
     pub(super) is_copying: Cell<bool>,
+    /// No result of the last pipeline has been read.
+    pub(super) is_just_sent: Cell<bool>,
+    /// When the node last committed a transaction in one phase.
+    pub(super) committed_at: Cell<Option<Instant>>,
     pub(super) plans: Plans,
     /// The running statement, until all its results have been read.
     pub(super) running: RefCell<Option<Rc<Statement>>>,
@@ -173,6 +177,8 @@ impl Link {
             has_written_rows: Cell::new(false),
             is_ending: Cell::new(false),
             is_copying: Cell::new(false),
+            is_just_sent: Cell::new(false),
+            committed_at: Cell::new(None),
             plans: Plans::default(),
             running: RefCell::default(),
             sent: RefCell::default(),
@@ -207,6 +213,7 @@ impl Link {
 
     /// The connection's next result, which must have arrived.
     pub(super) fn take_result(&self) -> Option<QueryResult> {
+        self.is_just_sent.set(false);
         let result = self.connection.result();
         // Some callers cannot raise an error, but all handle a lost connection.
         if let Err(error) = self.clock.receive(&self.connection) {

@@ -20,7 +20,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Values are written in portable formats, and a statement ends when its coordinator is gone.
 const OPTIONS: &CStr = c"-c datestyle=ISO -c intervalstyle=postgres -c extra_float_digits=3 -c standard_conforming_strings=on -c array_nulls=on \
     -c search_path=pg_catalog -c client_min_messages=notice -c orochi.consistent_reads=off -c client_connection_check_interval=1s \
-    -c tcp_keepalives_idle=5 -c tcp_keepalives_interval=3 -c tcp_keepalives_count=3 \
+    -c default_transaction_isolation=read\\ committed -c tcp_keepalives_idle=5 -c tcp_keepalives_interval=3 -c tcp_keepalives_count=3 \
     -c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=0 -c idle_session_timeout=0";
 
 impl Link {

@@ -8,12 +8,13 @@
 //! | Requests of participants | [`relay`]: nested statements. [`notices`]. [`callback`]. [`remote_settings`]: SET |
 //! | Statements | [`node_query`]: internal ones. [`constraints`]: SET CONSTRAINTS. [`serializable`]: certification at commit |
 //! | The session's links | [`acquire`], [`pool`]. [`budget`]: the queue for connections. [`handover`]: passing them on. [`side`]: outside the transaction |
-//! | Operations on a link | [`login`], [`failover`], [`pipeline`], [`planned`], [`copy`], [`control`], [`cancellation`], [`reply`], [`wait`] |
+//! | Operations on a link | [`login`], [`failover`], [`pipeline`], [`planned`], [`copy`], [`control`], [`cancellation`], [`autocommit`], [`reply`], [`wait`] |
 //! | A [`link`] and its state | [`clock`], [`context`], [`forwarded_settings`], [`nesting`], [`plans`], [`statement`], [`conversation`] |
 //! | Shared state | [`backend`]: this participant. [`shares`], [`capacity`], [`turn`]: connection limits |
 //! | Basics | [`protocol`]: messages. [`credentials`]: the cluster secret and role. [`standby`]: waits for replication |
 
 mod acquire;
+pub mod autocommit;
 mod backend;
 pub mod budget;
 pub mod callback;

@@ -7,29 +7,34 @@ use crate::pg::transaction::state::{self, Isolation};
 use std::cell::{Cell, RefCell};
 use std::time::Instant;
 
+pub const PLAIN_BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
+
 /// The participant's state at one nesting level.
 #[derive(Default, Clone, Copy)]
 struct Level {
     is_read_only: bool,
     /// The number of the last SET CONSTRAINTS.
     constraints: u64,
+    /// The number of its savepoint. It is not reused, so that a skipped RELEASE cannot make a rollback undo too much.
+    savepoint: u64,
 }
 
-/// The participant's transaction, then each of its savepoints.
+/// The participant's transaction, then each of its savepoints, and how many it has had.
 #[derive(Default)]
-pub struct Levels(Vec<Level>);
+pub struct Levels(Vec<Level>, u64);
 
 impl Levels {
     /// The statements that take the participant from level `from` to the session's state at level `to`. Level 0 is no transaction. They return no rows.
     pub fn follow(&mut self, from: i32, to: i32) -> Vec<String> {
         let mut script = Vec::new();
         if from == 0 {
-            self.0 = vec![Level::default()];
+            *self = Self(vec![Level::default()], 1);
             script.push(begin());
         }
-        for level in from.max(1) + 1..=to {
-            script.push(format!("SAVEPOINT {}", savepoint(level)));
-            self.0.extend(self.0.last().copied());
+        for _ in from.max(1)..to {
+            self.1 += 1;
+            self.0.push(Level { savepoint: self.1, ..self.0.last().copied().unwrap_or_default() });
+            script.push(format!("SAVEPOINT {}", self.savepoint()));
         }
         let Some(level) = self.0.last_mut() else { return script };
         follow_constraints(&mut level.constraints, &mut script);
@@ -38,6 +43,11 @@ impl Levels {
             level.is_read_only = true;
         }
         script
+    }
+
+    /// The name of the innermost savepoint.
+    pub fn savepoint(&self) -> String {
+        format!("orochi_{}", self.0.last().map_or(0, |level| level.savepoint))
     }
 
     /// A savepoint has ended. SET CONSTRAINTS survives a release; read-only mode does not.
@@ -93,11 +103,6 @@ impl UnconfirmedSavepoints {
     pub fn sent_at(&self) -> Option<Instant> {
         self.sent_at.get().filter(|_| self.results.get() > 0)
     }
-}
-
-/// The name of the savepoint that begins a level.
-pub fn savepoint(level: i32) -> String {
-    format!("orochi_{level}")
 }
 
 thread_local! {

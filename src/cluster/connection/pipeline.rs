@@ -1,12 +1,12 @@
 //! Sends statements on a link in pipeline mode, together with their context, and reads their results.
 
-use super::backend;
 use super::context::{self, Context, SessionState};
 use super::conversation::Body;
 use super::link::{Link, Request, SessionEvents, WaitError};
-use super::protocol::{Caller, Message, Origin};
+use super::protocol::{Caller, Message, Origin, PREFIX};
 use super::reply::Reply;
 use super::statement::Statement;
+use super::{autocommit, backend};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::client::libpq::{QueryResult, Status, TransactionState};
 use crate::pg::error::OrochiError;
@@ -139,10 +139,12 @@ impl Link {
             && parse(context)
             && savepoints.iter().all(execute)
             && (savepoints.is_empty() || connection.request_flush())
-            && others.iter().all(execute)
+            && others.iter().all(|text| if text.starts_with(PREFIX) { parse(text.clone()) } else { execute(text) })
             && control.is_none_or(parse)
             && send()
+            && (!autocommit::is_undecided() || self.level.get() == 0 || parse(Message::Finish.to_sql()))
             && connection.sync();
+        self.is_just_sent.set(true);
         if is_sent { Ok(()) } else { Err(WaitError::Lost) }
     }
 
@@ -151,7 +153,7 @@ impl Link {
         queued
             .map_err(|stopped| self.connection_error(stopped))
             .and_then(|()| self.flush())
-            .or_else(|error| self.replay_after(error))
+            .or_else(|error| self.replay_after(self.statement_error(error)))
     }
 
     /// Drains the running statement, and buffers its results if it still has a reader.
@@ -205,13 +207,16 @@ impl Link {
         if self.conversation.borrow().is_being_served() {
             return Err(OrochiError::Internal("cannot wait for a remote statement from within that statement".into()));
         }
-        self.first_result(|| self.receive_once(statement))
+        self.first_result(|| self.receive_once(statement)).map_err(|error| self.statement_error(error))
     }
 
     fn receive_once(&self, statement: &Statement) -> Result<Event, OrochiError> {
         loop {
             match self.result()? {
-                Event::Call => return Ok(Event::Call),
+                Event::Call => {
+                    autocommit::abandon();
+                    return Ok(Event::Call);
+                }
                 Event::QueryResult(answer) if answer.status() == Status::Failed => {
                     let error = self.failed(&answer);
                     if !self.connection.is_usable() {
@@ -224,6 +229,7 @@ impl Link {
                 }
                 Event::End => {
                     self.end_running();
+                    self.note_autocommit();
                     Self::deliver_notices();
                     if self.level.get() > 0 && self.connection.transaction() == TransactionState::Idle {
                         self.connection.close();
@@ -236,6 +242,7 @@ impl Link {
                 }
                 Event::QueryResult(answer) => {
                     if statement.position(&answer) == 0 {
+                        autocommit::count_rows(answer.rows());
                         return Ok(Event::QueryResult(answer));
                     }
                 }

@@ -33,6 +33,8 @@ pub const RELAY_SQLSTATE: &str = "00OR9";
 pub const RESULT: &CStr = c"orochi.result";
 /// The same for its clock. Since 0.5.0.
 pub const CLOCK: &CStr = c"orochi.clock";
+/// A participant does not commit a statement that returns more rows, because the coordinator may fail to store or deliver them.
+pub const MAX_AUTOCOMMIT_ROWS: u64 = 100;
 /// The parameter in which a participant reports [`Resumed`].
 pub const RESUMED: &CStr = c"orochi.resumed";
 
@@ -68,6 +70,10 @@ pub enum Message {
     Deliver { process: i32, token: u32, steps: String },
     /// Fires the deferred triggers, as a commit would. Since cluster version 2.
     FireDeferred,
+    /// Follows a statement that is a whole transaction. Keeps that open if it needs the coordinator. Since cluster version 3.
+    Finish,
+    /// Requests that make the next statement part of a statement scope. Since cluster version 3.
+    Scope(serde_json::Value),
     /// Resets the participant, which then waits for another session on the same socket. Since cluster version 2.
     Release { nonce: String, uses_tls: bool },
 }

@@ -19,7 +19,7 @@ impl Reply {
 
     /// The statement has written rows.
     pub fn note_written(&self) {
-        self.link.has_written_rows.set(true);
+        self.link.has_written_rows.set(self.link.level.get() > 0);
     }
 
     /// The next rows, or the message of the end; `None` after that.

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 pub use super::link::WaitError;
 
 /// A session that has waited this long may be part of a deadlock.
-const STALL: Duration = Duration::from_secs(1);
+pub(super) const STALL: Duration = Duration::from_secs(1);
 /// How often the node's epoch is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Most answers take less, also those that wait for a disk.
@@ -34,7 +34,7 @@ pub enum WaitLimit {
 
 impl WaitLimit {
     /// How long to sleep before the next check.
-    fn slice(self) -> Result<Duration, WaitError> {
+    pub(super) fn slice(self) -> Result<Duration, WaitError> {
         let (Self::Session(Some(deadline)) | Self::Until(deadline) | Self::UntilCallback(deadline)) = self else {
             return Ok(POLL_INTERVAL);
         };
@@ -152,6 +152,10 @@ fn receive_until(link: &Link, wait_limit: WaitLimit, is_done: impl Fn() -> bool)
     // libpq moves its whole buffer whenever it reads, which would be quadratic with many rows waiting.
     if link.connection.has_result() {
         return Ok(());
+    }
+    // Reading first would find nothing.
+    if link.is_just_sent.take() && !is_done() {
+        poll(link.connection.socket(), libc::POLLIN, SHORT_MS);
     }
     loop {
         match link.connection.receive() {

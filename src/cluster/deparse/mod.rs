@@ -25,16 +25,10 @@ pub fn query_text(query: Ref<Query>) -> String {
         original.walk(|node| node.cast().into_iter().for_each(join_old_first));
     }
     let copy = original.copy().as_query().unwrap_or_else(|| unreachable!("the copy of a query is not a query"));
-    copy.levels().into_iter().for_each(show_joined_entries);
-    copy.levels().into_iter().for_each(|level| name_actual_entries(level.node(), level, 0));
-    if copy.command() == Command::Update {
-        set!(copy, targetList = assignments::restore(nodes!(copy.targetList)));
-    }
-    if let Some(conflict) = field!(copy.onConflict) {
-        set!(conflict, onConflictSet = assignments::restore(nodes!(conflict.onConflictSet)));
-    }
-    for action in items!(copy.mergeActionList, MergeAction) {
-        set!(action, targetList = assignments::restore(nodes!(action.targetList)));
+    for level in copy.levels() {
+        show_joined_entries(level);
+        name_actual_entries(level.node(), level, 0);
+        restore_assignments(level);
     }
     server::with_portable_settings(|| {
         let text = copy.definition();
@@ -43,6 +37,18 @@ pub fn query_text(query: Ref<Query>) -> String {
         }
         text
     })
+}
+
+fn restore_assignments(query: Ref<Query>) {
+    if query.command() == Command::Update {
+        set!(query, targetList = assignments::restore(nodes!(query.targetList)));
+    }
+    if let Some(conflict) = field!(query.onConflict) {
+        set!(conflict, onConflictSet = assignments::restore(nodes!(conflict.onConflictSet)));
+    }
+    for action in items!(query.mergeActionList, MergeAction) {
+        set!(action, targetList = assignments::restore(nodes!(action.targetList)));
+    }
 }
 
 /// A copy of a tree whose text resolves to the same operators and functions on every node.

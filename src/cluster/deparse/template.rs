@@ -62,7 +62,7 @@ pub fn of_query(query: Ref<Query>) -> String {
 }
 
 /// Removes the deparser's indentation. It writes no comments, dollar quotes or backslash escapes.
-fn on_one_line(sql: &str) -> String {
+pub fn on_one_line(sql: &str) -> String {
     let (mut line, mut quote) = (String::with_capacity(sql.len()), None);
     for letter in sql.trim_start().chars() {
         match (quote, letter) {

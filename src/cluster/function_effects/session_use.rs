@@ -9,8 +9,8 @@ use crate::pg::pg_sys::Oid;
 use crate::pg::server::function_language;
 use std::ffi::CString;
 
-/// Transaction control, DDL, and state that only the client's backend has.
-const SESSION_WORDS: &str = "commit rollback create alter drop truncate grant revoke analyze refresh reindex listen unlisten prepare \
+/// DDL, and state that only the client's backend has.
+const SESSION_WORDS: &str = "create alter drop truncate grant revoke analyze refresh reindex listen unlisten prepare \
     deallocate discard refcursor pg_temp current_query pg_backend_pid pg_current_xact_id pg_current_xact_id_if_assigned txid_current \
     txid_current_if_assigned pg_current_snapshot txid_current_snapshot setseed";
 
@@ -23,6 +23,38 @@ pub fn find(function: Oid) -> Option<String> {
             None => in_source(&expressions::function_source(function)),
         }
     })
+}
+
+/// Describes a COMMIT or ROLLBACK in a function or its callees.
+pub fn transaction_control(function: Oid) -> Option<String> {
+    words(function).find(|word| ["commit", "rollback"].contains(&word.as_str())).map(|word| format!("\"{word}\""))
+}
+
+/// Whether a function has the same effect on any node, although its owner has not declared so: it runs only static SQL, and uses neither
+/// catalogs, OIDs nor sequences.
+pub fn is_independent_of_node(function: Oid) -> bool {
+    let is_readable = |function: Oid| {
+        function_language::is_sql_or_plpgsql(function) && expressions::standard_body(function).is_none()
+    };
+    let is_local = |word: String| {
+        ["pg_", "orochi", "inet_", "txid_", "to_reg", "query_to_"].iter().any(|prefix| word.starts_with(prefix))
+            || "execute information_schema oid tableoid regclass regtype regproc nextval random version"
+                .split(' ')
+                .any(|it| it == word)
+    };
+    let effects = Effects::of(function);
+    let mut callees =
+        effects.callees.iter().copied().filter(|it| catalog::Volatility::of(*it) != catalog::Volatility::Immutable);
+    is_readable(function)
+        && callees.all(is_readable)
+        && effects.read_settings.are_custom()
+        && !words(function).any(is_local)
+}
+
+fn words(function: Oid) -> impl Iterator<Item = String> {
+    let all = std::iter::once(function).chain(Effects::of(function).callees.clone());
+    all.filter(|it| !function_language::is_compiled(*it))
+        .flat_map(|it| source::scan(&expressions::function_source(it)).words)
 }
 
 fn in_word(word: &str) -> Option<String> {

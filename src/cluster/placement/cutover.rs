@@ -82,7 +82,10 @@ pub(super) fn pass_gate(mut tables: Vec<Oid>) -> Result<(), OrochiError> {
     tables.retain(|table| cache::get(*table).is_some_and(|table| table.group() == Some(&group)));
     tables.sort_by_key(|table| table.to_u32());
     tables.dedup();
-    if !tables.is_empty() && !participant::is_active() && gate().is_held_by_others() {
+    if !tables.is_empty()
+        && (!participant::is_active() || participant::owns_transactions())
+        && gate().is_held_by_others()
+    {
         let columns = || tables.iter().copied().map(column_types).collect::<Vec<_>>();
         let before = columns();
         let wait = || {

@@ -3,11 +3,13 @@
 //! - [`route`]: the key values that a statement is confined to, and their destination.
 //! - [`binding`]: restricts a statement to local shards, so that PostgreSQL plans and runs it as on one server.
 //! - [`deferred`]: postpones planning until the values are known. [`plan_cache`]: the plans of such a statement.
+//! - [`literal_plans`]: the plans that forward unprepared statements.
 //! - [`delegation`]: runs function calls on the node of an argument.
 
 mod binding;
 pub mod deferred;
 pub mod delegation;
+pub mod literal_plans;
 mod plan_cache;
 mod route;
 
@@ -70,7 +72,9 @@ pub unsafe extern "C-unwind" fn choose(
         let Some(route) = Route::of(query) else { return Routing::Distributed };
         if !route.is_bindable {
             // For other commands, a null key does not mean that there are no rows.
-            let is_filter = matches!(query.command(), Command::Update | Command::Delete) && route.values.len() == 1;
+            let is_filter = matches!(query.command(), Command::Update | Command::Delete)
+                && route.values.len() == 1
+                && !query.hasModifyingCTE;
             return route.routing(if is_filter { Destination::Remote } else { Destination::Unknown });
         }
         let fold =

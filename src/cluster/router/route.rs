@@ -6,7 +6,7 @@ use crate::cluster::function_effects::Effects;
 use crate::cluster::map::{self, Version};
 use crate::cluster::shard_pruning::{DistributionKey, KeyFilter, Shards};
 use crate::cluster::shippable::settings;
-use crate::cluster::{placement, snapshot};
+use crate::cluster::{part, placement, snapshot};
 use crate::pg::catalog::memo::Memo;
 use crate::pg::catalog::{RelKind, label, unsharded};
 use crate::pg::node::system_column::SystemColumn;
@@ -121,6 +121,10 @@ impl Route {
             if command == Command::Update && uses_new_rows && before_triggers(table.oid).next().is_some() {
                 return None;
             }
+        }
+        // The coordinator has routed these rows already.
+        if !scans && contents.tables.iter().all(|(.., entry)| part::version(&entry.name()).is_some()) {
+            return None;
         }
         let table = first?.oid;
         let key = *keys.get(&table)?;

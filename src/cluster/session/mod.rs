@@ -87,6 +87,11 @@ pub fn supervise(map: &ClusterMap) {
     forwarder::supervise(map);
 }
 
+/// Whether the commit has to check advisory locks or send notifications.
+pub fn depends_on_commit() -> bool {
+    held::is_any() || outbox::is_pending()
+}
+
 /// Called on cluster members before other nodes learn of a transaction event. Unguarded: it owns nothing.
 pub fn before_event(event: Event) {
     #[pg_guard]

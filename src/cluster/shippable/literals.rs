@@ -16,6 +16,13 @@ pub fn parameterize(query: Ref<Query>, values: &mut Vec<NodeRef>) {
     }
 }
 
+/// The same for an INSERT of one row.
+pub fn parameterize_row(insert: Ref<Query>, values: &mut Vec<NodeRef>) {
+    for entry in insert.outputs().filter(|_| nodes!(insert.rtable).len() == 1) {
+        set!(entry, expr = replace(entry.value(), values));
+    }
+}
+
 fn is_key_lookup(query: Ref<Query>) -> bool {
     let table = nodes!(query.rtable).only().and_then(|entry| entry.cast::<RangeTblEntry>()?.relation());
     let (Some(table), Some(condition)) = (table, query.where_clause()) else { return false };

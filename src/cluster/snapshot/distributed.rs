@@ -35,8 +35,10 @@ pub fn is_shareable() -> bool {
 /// Whether a statement's snapshot has to be the same prefix of the commit order on all nodes.
 pub fn is_consistent() -> bool {
     // A participant that is not relayed may be committing, and would wait for its own transaction.
-    let is_wanted =
-        settings::consistent_reads() || relay::is_upstream() && is_shareable() && participant::wants_consistent_reads();
+    let is_wanted = settings::consistent_reads()
+        || (relay::is_upstream() || participant::owns_transactions())
+            && is_shareable()
+            && participant::wants_consistent_reads();
     is_wanted && isolation() == Isolation::Statement
 }
 

@@ -171,6 +171,10 @@ pub unsafe extern "C-unwind" fn note_calls(plan: *mut PlannedStmt, calls: *mut L
         && !plan.hasModifyingCTE
         && plan.entries().all(|entry| entry.kind() != EntryKind::Function);
     let remaining = |function| if are_inlined { Effects::of(function).callees.clone() } else { vec![function] };
+    // Where a write evaluates a function depends on what that calls.
+    for function in plain.oids().into_iter().chain(in_from.oids()).filter(|_| !plan.resultRelations.is_null()) {
+        Effects::of(function).callees.iter().for_each(|callee| plan_notes::depend_on_function(plan, *callee));
+    }
     let direct = plain.oids().into_iter().chain(in_from.oids().into_iter().flat_map(remaining));
     direct.for_each(|function| plan_notes::append(plan, Note::Call, function.to_u32()));
     in_policies.oids().into_iter().for_each(|function| plan_notes::append(plan, Note::PolicyCall, function.to_u32()));

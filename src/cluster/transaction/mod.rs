@@ -122,6 +122,9 @@ extern "C-unwind" fn at_transaction_event(event: Event) {
 
 #[pgrx::pg_guard]
 extern "C-unwind" fn end_transaction(event: Event) {
+    if event.is_end() {
+        connection::autocommit::end_transaction(event != Event::Abort);
+    }
     error_fields::keep(|| match event {
         Event::PreCommit => prepare_to_commit(connection::in_transaction()).or_raise(),
         Event::PrePrepare if durability::step() == Some(Step::Prepare) => {
@@ -132,6 +135,43 @@ extern "C-unwind" fn end_transaction(event: Event) {
         Event::Abort => roll_back(),
         _ => {}
     });
+}
+
+/// Whether the transaction has done nothing that depends on its commit, so that one other node can decide that.
+fn has_no_effects() -> bool {
+    Xid::top_if_assigned().is_none()
+        && !connection::participant::is_active()
+        && map::cluster_version() >= map::Version::V3
+        && !session::depends_on_commit()
+}
+
+/// Has the next statement on a link commit in its own round trip, if possible. Nothing but the commit may follow that statement.
+pub fn end_with_next(link: &Link, is_read: bool) {
+    // The conversion of a result for the client can fail.
+    let is_unconverted =
+        || [c"UTF8", c"SQL_ASCII"].iter().any(|name| server::session_settings::equals(c"client_encoding", name));
+    if link.is_unbegun()
+        && has_no_effects()
+        && connection::in_transaction().len() == 1
+        && !link.prefers_replay(is_read)
+        && is_unconverted()
+    {
+        session::before_event(Event::PreCommit);
+        durability::flush_sequences();
+        link.commit_with_next();
+    }
+}
+
+/// A link whose next statement replaces this transaction with its own; `None` if those would differ from the session's.
+pub fn hand_over(node: map::NodeId) -> Result<Option<Rc<Link>>, OrochiError> {
+    let has_defaults = state::isolation() == state::Isolation::ReadCommitted && !state::is_read_only();
+    if !(has_defaults && has_no_effects() && connection::in_transaction().is_empty()) {
+        return Ok(None);
+    }
+    let link = connection::to_autocommit(node)?;
+    durability::flush_sequences();
+    link.leave_transactions_to_next();
+    Ok(Some(link))
 }
 
 fn end_unused(links: &mut Links) {
@@ -260,26 +300,13 @@ fn writers(links: Links) -> Result<(Links, Links), OrochiError> {
 fn commit(links: &[Rc<Link>]) -> Result<(), OrochiError> {
     for link in links {
         link.require_current()?;
-        link.start_for_client("COMMIT").map_err(|error| unknown_outcome(link, error))?;
+        link.start_for_client("COMMIT").map_err(|error| link.commit_error(error))?;
     }
     for link in links {
-        link.end_commit().map_err(|error| unknown_outcome(link, error))?;
+        link.end_commit().map_err(|error| link.commit_error(error))?;
         link.has_ended();
     }
     Ok(())
-}
-
-/// A node that is lost while it commits may have done so.
-fn unknown_outcome(link: &Link, error: OrochiError) -> OrochiError {
-    match error {
-        OrochiError::OperationFailed { what, detail, .. } if !link.is_usable() => OrochiError::OperationFailed {
-            what,
-            sqlstate: PgSqlErrorCode::ERRCODE_TRANSACTION_RESOLUTION_UNKNOWN,
-            detail: format!("The transaction may have been committed there. {detail}"),
-            hint: Some("Check whether its changes exist before you retry it."),
-        },
-        error => error,
-    }
 }
 
 fn run_on_all(links: &[Rc<Link>], script: &str) -> Result<(), OrochiError> {
@@ -317,6 +344,10 @@ fn roll_back() {
     for link in &links {
         link.cancel_and_drain(deadline);
     }
+    // A statement without BEGIN has ended its transaction.
+    links
+        .extract_if(.., |link| prepared.is_none() && link.transaction() == TransactionState::Idle)
+        .for_each(|link| link.has_ended());
     end_all(&links, |link| match &prepared {
         Some(prepared) if link.transaction() == TransactionState::Idle => {
             format!("ROLLBACK PREPARED '{}'", prepared.name)

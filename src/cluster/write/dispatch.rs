@@ -1,6 +1,7 @@
 //! Runs fragments on their nodes, all at the same time unless they call user code.
 
 use super::participant::cascade;
+use super::participant::control::Request;
 use super::row_store::RowStore;
 use super::scope::Scope;
 use super::target::Target;
@@ -9,7 +10,7 @@ use crate::cluster::connection::{self, Reply};
 use crate::cluster::map::NodeId;
 use crate::cluster::part::Aliases;
 use crate::cluster::snapshot::{self, DistributedSnapshot, Reads};
-use crate::cluster::unseen;
+use crate::cluster::{transaction, unseen};
 use crate::pg::client::libpq::Status;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::Oid;
@@ -140,9 +141,10 @@ impl Dispatcher<'_> {
         // Otherwise the AFTER triggers of each fragment collect its transition tables.
         let defers_triggers = self.transition_tables.is_none() || self.scope.collects_transition_rows();
         self.scope.with_user_code(&nodes, || {
-            self.scope.join_on(&nodes, defers_triggers)?;
-            let replies =
-                remote.iter().map(|task| send(task, check_as, self.snapshot)).collect::<Result<Vec<_>, _>>()?;
+            let mut requests = self.scope.join_requests(&nodes, defers_triggers)?.into_iter();
+            let is_last = self.scope.precedes_commit.take() && tasks.len() == 1 && !self.scope.is_open();
+            let send = |task: &&Task| self.send(task, check_as, &requests.next().unwrap_or_default(), is_last);
+            let replies = remote.iter().map(send).collect::<Result<Vec<_>, _>>()?;
             let mut count = 0;
             for task in local {
                 let (fragment, rows) = (Deparsed { text: task.sql, check_as }, task.rows.map(RowStore::store));
@@ -156,14 +158,20 @@ impl Dispatcher<'_> {
             Ok(count)
         })
     }
-}
 
-fn send(task: &Task, check_as: CheckAs, snapshot: Option<&DistributedSnapshot>) -> Result<Reply, OrochiError> {
-    let link = connection::to(task.node)?;
-    snapshot.map_or(Ok(()), |snapshot| snapshot.use_on(&link))?;
-    link.may_have_written.set(true);
-    let shape = task.is_prepared.then(|| task.rows.map(RowStore::shape).unwrap_or_default());
-    link.query_deparsed(Deparsed { text: task.sql, check_as }, shape, task.parameters)
+    fn send(&self, task: &Task, check_as: CheckAs, requests: &[Request], is_last: bool) -> Result<Reply, OrochiError> {
+        let link = connection::to(task.node)?;
+        self.snapshot.map_or(Ok(()), |snapshot| snapshot.use_on(&link))?;
+        link.may_have_written.set(true);
+        if !requests.is_empty() && !link.precede_with(&requests)? {
+            requests.iter().try_for_each(|request| request.send(&[task.node]))?;
+        }
+        if is_last {
+            transaction::end_with_next(&link, false);
+        }
+        let shape = task.is_prepared.then(|| task.rows.map(RowStore::shape).unwrap_or_default());
+        link.query_deparsed(Deparsed { text: task.sql, check_as }, shape, task.parameters)
+    }
 }
 
 fn receive(reply: &Reply, rows: Option<&RowStore>) -> Result<u64, OrochiError> {

@@ -64,9 +64,7 @@ pub fn insert_sql(
     omitted: &[i16],
     aliases: Aliases,
 ) -> Result<String, OrochiError> {
-    let columns =
-        tree::table_columns(table).into_iter().filter(|column| !column.attisdropped && column.attgenerated == 0);
-    let columns = Vec::from_iter(columns.map(|column| column.attnum).filter(|column| !omitted.contains(column)));
+    let columns = inserted_columns(table, omitted);
     // The parameter is text, because a prepared statement keeps its parameter types when the table is recreated.
     let rows = match takes_json(table) {
         true => json_rows(table, &columns),
@@ -77,6 +75,27 @@ pub fn insert_sql(
         ),
     };
     insert_from(table, statement, (&columns, &rows), supplied, aliases)
+}
+
+/// The same for one row, with a parameter for each of the [`inserted_columns`]. Their types must be built-in.
+pub fn insert_row_sql(
+    table: Rel,
+    statement: Ref<Query>,
+    supplied: &[i16],
+    omitted: &[i16],
+    aliases: Aliases,
+) -> Result<String, OrochiError> {
+    let columns = inserted_columns(table, omitted);
+    let value =
+        |(column, number): (&i16, u32)| format!("${number}::{}", catalog::type_name(table.column_type(*column)));
+    let values = Vec::from_iter(columns.iter().zip(1..).map(value)).join(", ");
+    let row = if columns.is_empty() { "SELECT".into() } else { format!("VALUES ({values})") };
+    insert_from(table, statement, (&columns, &row), supplied, aliases)
+}
+
+pub fn inserted_columns(table: Rel, omitted: &[i16]) -> Vec<i16> {
+    let stored = table.descriptor().live_attributes().filter(|column| column.attgenerated == 0);
+    stored.map(|column| column.attnum).filter(|column| !omitted.contains(column)).collect()
 }
 
 /// Whether inserted rows are JSON objects, with the text of each value under its column's number. In the table's row type, the domain of a
@@ -106,15 +125,17 @@ fn column_list(table: Rel, columns: &[i16]) -> String {
     Vec::from_iter(columns.iter().map(|column| table.sql_column(*column))).join(", ")
 }
 
-/// The same with a query that returns these columns of the rows.
-pub fn insert_from(
+/// An INSERT of these columns of a query's rows.
+fn insert_from(
     table: Rel,
     statement: Ref<Query>,
     (columns, rows): (&[i16], &str),
     supplied: &[i16],
     aliases: Aliases,
 ) -> Result<String, OrochiError> {
-    let (start, whole) = (format!("INSERT INTO {} AS ", table.sql_name()), sql(statement, aliases));
+    let start = format!("INSERT INTO {} AS ", table.sql_name());
+    let has_clauses = !statement.onConflict.is_null() || !statement.returningList.is_null();
+    let whole = if has_clauses { sql(statement, aliases) } else { format!("{start}{} DEFAULT VALUES", aliases.of(0)) };
     let parts = whole.trim_start().strip_prefix(&start).and_then(|rest| rest.split_once(" DEFAULT VALUES"));
     let (alias, clauses) = parts.ok_or_else(|| OrochiError::Internal(format!("unexpected form of INSERT: {whole}")))?;
     let columns = if columns.is_empty() { String::new() } else { format!(" ({})", column_list(table, columns)) };

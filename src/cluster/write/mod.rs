@@ -41,6 +41,7 @@ pub fn register() {
     execute::register();
     super::snapshot::register_writer(execute::reads::extend);
     participant::control::register();
+    super::connection::participant::SCOPE_HANDLER.get_or_init(|| participant::control::execute_all);
 }
 
 /// Adapts a statement that has just started if it is a fragment. Above all, leaves out its statement triggers.

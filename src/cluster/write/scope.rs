@@ -38,6 +38,8 @@ pub struct Scope {
     pub statement: Cell<Option<Ref<Query>>>,
     /// Nodes run triggers or functions that may use further nodes.
     pub runs_user_code: Cell<bool>,
+    /// Unless the scope is opened, the commit follows its next fragments.
+    pub precedes_commit: Cell<bool>,
 }
 
 thread_local! {
@@ -80,20 +82,29 @@ impl Scope {
     /// Whether the scope is open. If so, it has now begun on these nodes.
     pub fn begin_on(&self, nodes: &[NodeId]) -> Result<bool, OrochiError> {
         if self.is_open.get() {
-            let new: Vec<_> =
-                nodes.iter().copied().filter(|node| self.participants.borrow_mut().insert(*node)).collect();
-            let name = || self.name.get_or_init(|| OpenScope::new(visibility::unique_number(), self.command_id.0)).0;
-            let request = match self.snapshot.get().filter(|_| snapshot::is_shareable()) {
-                Some(snapshot) => {
-                    new.iter().try_for_each(|node| snapshot.use_on(&*connection::to(*node)?))?;
-                    Request::BeginAtSnapshot(name())
-                }
-                None if relay::is_available() => Request::BeginNamed(name()),
-                None => Request::Begin,
-            };
+            let (request, new) = self.beginning(nodes)?;
             request.send(&new)?;
         }
         Ok(self.is_open.get())
+    }
+
+    /// The request that begins the scope, and those of the nodes to which it must now be sent.
+    fn beginning(&self, nodes: &[NodeId]) -> Result<(Request, Vec<NodeId>), OrochiError> {
+        let new: Vec<_> = nodes.iter().copied().filter(|node| self.participants.borrow_mut().insert(*node)).collect();
+        let name = || self.name.get_or_init(|| OpenScope::new(visibility::unique_number(), self.command_id.0)).0;
+        let request = match self.snapshot.get().filter(|_| snapshot::is_shareable()) {
+            Some(snapshot) => {
+                new.iter().try_for_each(|node| snapshot.use_on(&*connection::to(*node)?))?;
+                Request::BeginAtSnapshot(name())
+            }
+            None if relay::is_available() => Request::BeginNamed(name()),
+            None => Request::Begin,
+        };
+        Ok((request, new))
+    }
+
+    pub fn is_open(&self) -> bool {
+        self.is_open.get()
     }
 
     /// To be called before a write to several nodes. Their AFTER triggers must see all of its rows, and its fragments none that triggers write.
@@ -105,13 +116,19 @@ impl Scope {
         Ok(())
     }
 
-    /// Makes the next fragment on each of these other nodes part of the scope.
-    pub fn join_on(&self, nodes: &[NodeId], defers_triggers: bool) -> Result<(), OrochiError> {
-        if self.begin_on(nodes)? {
-            Request::Join { defers_triggers, shares_snapshot: false }.send(nodes)
-        } else {
-            Ok(())
+    /// The requests that make the next fragment on each of these other nodes part of the scope.
+    pub fn join_requests(&self, nodes: &[NodeId], defers_triggers: bool) -> Result<Vec<Vec<Request>>, OrochiError> {
+        let of_node = |node: &NodeId| {
+            let (begin, new) = self.beginning(&[*node])?;
+            let join = Request::Join { defers_triggers, shares_snapshot: false };
+            Ok(if new.is_empty() { vec![join] } else { vec![begin, join] })
+        };
+        if !self.is_open() {
+            return Ok(Vec::new());
         }
+        // Nested queries can name the scope even if it has only local fragments.
+        self.beginning(&[])?;
+        nodes.iter().map(of_node).collect()
     }
 
     /// Runs a fragment on the coordinator, where triggers are queued with those of the user's statement.

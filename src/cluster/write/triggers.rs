@@ -71,6 +71,10 @@ pub fn disable_in_fragment(top: ExecNode, command: Command, is_in_remote_scope: 
         }
         return None;
     }
+    // The whole statement was forwarded, so its triggers fire here.
+    if executor.statement()?.hasModifyingCTE {
+        return None;
+    }
     // In this backend's own scope, the fragment fills the transition tables of the user's statement.
     let captures = has_transition_tables(table) && (is_in_remote_scope || !is_deferred);
     relation.disable_statement_triggers(captures);

@@ -4,7 +4,7 @@ use super::tree;
 use crate::cluster::definition::Distribution;
 use crate::cluster::deparse::template::DELIMITER;
 use crate::pg::error::OrochiError;
-use crate::pg::node::{NodeList, NodeRef, Ref};
+use crate::pg::node::{Command, NodeList, NodeRef, Ref};
 use crate::pg::pg_sys::Query;
 use Strategy::*;
 
@@ -12,6 +12,8 @@ use Strategy::*;
 pub enum Strategy {
     /// The child plan computes rows, which are sent to their nodes.
     Insert,
+    /// The same for one row, whose values are the parameters of its fragment.
+    InsertRow,
     /// A whole statement for one shard or for unsharded tables, as a prepared fragment.
     Router,
     /// Any other UPDATE, DELETE or MERGE of a distributed table. The values of its parameters and subqueries decide how it runs.
@@ -29,8 +31,8 @@ pub struct WritePlan {
     pub relation: i32,
     /// A volatile function may read each row as soon as it is written.
     pub is_unbatched: bool,
-    /// Policies run queries on the nodes.
-    pub has_querying_policies: bool,
+    /// Policies or functions run queries on the nodes.
+    pub runs_queries: bool,
     /// It reads a setting that it or a trigger may change from row to row.
     pub rereads_settings: bool,
     /// The fragment, if it is the same in every execution.
@@ -41,6 +43,8 @@ pub struct WritePlan {
     pub ctes: Vec<NodeRef>,
     /// The columns of an INSERT whose defaults the other node evaluates.
     pub omitted: Vec<i16>,
+    /// The command of a forwarded statement with writable CTEs. `statement` is then one of its writes, with the columns of the result.
+    pub outer_command: Option<Command>,
 }
 
 pub fn cte_name(position: usize) -> String {
@@ -48,11 +52,28 @@ pub fn cte_name(position: usize) -> String {
 }
 
 impl WritePlan {
+    pub fn new(strategy: Strategy, statement: Ref<Query>, distribution: Distribution) -> Self {
+        Self {
+            strategy,
+            statement,
+            distribution,
+            relation: 0,
+            is_unbatched: false,
+            runs_queries: false,
+            rereads_settings: false,
+            template: None,
+            expressions: Vec::new(),
+            ctes: Vec::new(),
+            omitted: Vec::new(),
+            outer_command: None,
+        }
+    }
+
     /// The plan as nodes in the current memory context.
     pub fn encode(&self) -> NodeList {
-        let flags = [self.is_unbatched, self.has_querying_policies, self.rereads_settings].map(i32::from);
+        let flags = [self.is_unbatched, self.runs_queries, self.rereads_settings].map(i32::from);
         let numbers = NodeList::of_ints(
-            [self.strategy as i32, self.relation]
+            [self.strategy as i32, self.relation, self.outer_command.map_or(-1, |command| command.raw().cast_signed())]
                 .into_iter()
                 .chain(flags)
                 .chain(self.omitted.iter().copied().map(i32::from)),
@@ -70,25 +91,27 @@ impl WritePlan {
             return Err(invalid());
         };
         let ([statement, distribution], numbers) = (subject.pair().ok_or_else(invalid)?, numbers.ints());
-        let [strategy, relation, is_unbatched, has_querying_policies, rereads_settings, ref omitted @ ..] = numbers[..]
+        let [strategy, relation, outer_command, is_unbatched, runs_queries, rereads_settings, ref omitted @ ..] =
+            numbers[..]
         else {
             return Err(invalid());
         };
-        let text = |node: NodeRef| node.string_value().unwrap_or_default().to_string_lossy();
+        let text = |node: NodeRef| node.string_value().and_then(|text| text.to_str().ok()).unwrap_or_default();
         Ok(Self {
-            strategy: [Insert, Router, Modify, Replicate]
+            strategy: [Insert, InsertRow, Router, Modify, Replicate]
                 .into_iter()
                 .find(|known| *known as i32 == strategy)
                 .ok_or_else(invalid)?,
             statement: statement.as_query().ok_or_else(invalid)?,
-            distribution: Distribution::parse(&text(distribution))?,
+            distribution: Distribution::parse(text(distribution))?,
             relation,
             is_unbatched: is_unbatched != 0,
-            has_querying_policies: has_querying_policies != 0,
+            runs_queries: runs_queries != 0,
             rereads_settings: rereads_settings != 0,
             template: (!template.is_empty()).then(|| Vec::from_iter(template.iter().map(text)).join(DELIMITER)),
             expressions: expressions.to_vec(),
             ctes: ctes.to_vec(),
+            outer_command: outer_command.try_into().ok().map(Command::of),
             omitted: omitted.iter().map(|column| *column as i16).collect(),
         })
     }

@@ -38,7 +38,7 @@ impl Listener {
     }
 }
 
-/// Like [`Listener::count`], for changes of any relation or function.
+/// Like [`Listener::count`], for changes of any relation, function or schema.
 pub fn count_with_functions() -> u64 {
     static RELATIONS: Listener = Listener::new(drop);
     static REGISTERED: Once = Once::new();
@@ -48,9 +48,10 @@ pub fn count_with_functions() -> u64 {
     extern "C-unwind" fn count(_argument: pg_sys::Datum, _cache: i32, _hash: u32) {
         FUNCTIONS.set(FUNCTIONS.get() + 1);
     }
-    let cache = pg_sys::SysCacheIdentifier::PROCOID as i32;
+    let caches = [pg_sys::SysCacheIdentifier::PROCOID, pg_sys::SysCacheIdentifier::NAMESPACEOID];
     // SAFETY: the callback raises nothing, and the library is never unloaded.
-    REGISTERED.call_once(|| unsafe { pg_sys::CacheRegisterSyscacheCallback(cache, Some(count), 0.into()) });
+    let register = |cache| unsafe { pg_sys::CacheRegisterSyscacheCallback(cache as i32, Some(count), 0.into()) };
+    REGISTERED.call_once(|| caches.into_iter().for_each(register));
     RELATIONS.count() + FUNCTIONS.get()
 }
 

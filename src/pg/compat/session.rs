@@ -130,3 +130,29 @@ pub mod system_user {
         }
     }
 }
+
+/// The type of the client's next message, if that has arrived. Only while a client backend executes a statement other than COPY.
+pub fn next_message_type() -> Option<u8> {
+    unsafe extern "C-unwind" {
+        #[cfg(any(feature = "pg15", feature = "pg16"))]
+        fn pq_buffer_has_data() -> bool;
+        #[cfg(any(feature = "pg17", feature = "pg18"))]
+        fn pq_buffer_remaining_data() -> isize;
+        fn pq_startmsgread();
+        fn pq_peekbyte() -> std::ffi::c_int;
+        fn pq_endmsgread();
+    }
+    // SAFETY: no message is being read during a statement. With a byte in the buffer, peeking neither blocks nor raises an error.
+    unsafe {
+        #[cfg(any(feature = "pg15", feature = "pg16"))]
+        let has_data = pq_buffer_has_data();
+        #[cfg(any(feature = "pg17", feature = "pg18"))]
+        let has_data = pq_buffer_remaining_data() > 0;
+        has_data.then(|| {
+            pq_startmsgread();
+            let kind = pq_peekbyte();
+            pq_endmsgread();
+            kind as u8
+        })
+    }
+}

@@ -134,6 +134,12 @@ impl Frame {
         unsafe { (*self.0).flinfo.as_ref() }.map_or(pg_sys::InvalidOid, |info| info.fn_oid)
     }
 
+    /// Whether this is the evaluation of an expression of the plan.
+    pub fn evaluates(self, call: crate::pg::node::NodeRef) -> bool {
+        // SAFETY: the frame is valid while its call runs, and so is its `flinfo` unless it is null.
+        unsafe { (*self.0).flinfo.as_ref() }.is_some_and(|info| info.fn_expr == call.raw())
+    }
+
     /// Makes a set-returning function return the rows of a new tuplestore. Raises an error unless the caller accepts a set.
     pub fn materialized_result(self) -> Tuplestore {
         // SAFETY: the call checks that `resultinfo` is a `ReturnSetInfo`, and creates its tuplestore in the query's context.

@@ -1,7 +1,7 @@
 //! Numbers that accompany a plan as invalidation items, which PostgreSQL copies into the plan cache and otherwise ignores.
 
 use crate::pg::node::{Planner, Ref, field, items, make, nodes, set};
-use crate::pg::pg_sys::{PlanInvalItem, PlannedStmt};
+use crate::pg::pg_sys::{self, Oid, PlanInvalItem, PlannedStmt};
 
 /// Values of `PlanInvalItem::cacheId` that no system cache has.
 #[derive(Clone, Copy)]
@@ -22,6 +22,8 @@ pub enum Note {
     Deferred = -0x4F06,
     /// The plan writes to this node's shards without fragments.
     LocalWrite = -0x4F07,
+    /// Its last range table entry carries the values of its parameters.
+    Literals = -0x4F08,
 }
 
 /// Adds a note to the plan that is being built.
@@ -34,6 +36,14 @@ pub fn record(root: Planner, note: Note, value: u32) {
 /// Adds a note to a finished plan.
 pub fn append(plan: Ref<PlannedStmt>, note: Note, value: u32) {
     set!(plan, invalItems = nodes!(plan.invalItems).append(item(note, value)));
+}
+
+/// Makes the plan cache discard a finished plan when a function changes.
+pub fn depend_on_function(plan: Ref<PlannedStmt>, function: Oid) {
+    let (cache, unused) = (pg_sys::SysCacheIdentifier::PROCOID as i32, 0.into());
+    // SAFETY: the cache has one key, which is an OID.
+    let hash = unsafe { pg_sys::GetSysCacheHashValue(cache, function.into(), unused, unused, unused) };
+    set!(plan, invalItems = nodes!(plan.invalItems).append(make!(PlanInvalItem, cacheId = cache, hashValue = hash)));
 }
 
 fn item(note: Note, value: u32) -> Ref<PlanInvalItem> {

@@ -55,6 +55,7 @@ tagged! {
     ForeignKeyOptInfo: T_ForeignKeyOptInfo,
     FromExpr: T_FromExpr,
     FuncExpr: T_FuncExpr,
+    FunctionScan: T_FunctionScan,
     Gather: T_Gather,
     GatherMerge: T_GatherMerge,
     GatherMergePath: T_GatherMergePath,

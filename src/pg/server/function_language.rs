@@ -14,6 +14,12 @@ pub fn is_compiled(function: Oid) -> bool {
     PgProc::new(function).is_some_and(|found| [INTERNAL_LANGUAGE, C_LANGUAGE].contains(&found.prolang()))
 }
 
+pub fn is_sql_or_plpgsql(function: Oid) -> bool {
+    // Other languages are installed after initdb.
+    !is_compiled(function)
+        && PgProc::new(function).is_some_and(|found| !crate::pg::catalog::is_user_defined(found.prolang()))
+}
+
 pub enum SqlBody {
     Source(String),
     /// A serialized query tree, from RETURN or BEGIN ATOMIC.

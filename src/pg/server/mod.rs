@@ -17,6 +17,7 @@ pub mod function_language;
 pub mod guc;
 pub mod identity;
 pub mod instance;
+pub mod last_statement;
 pub mod locked_settings;
 pub mod login_defaults;
 pub mod lwlock;
@@ -265,6 +266,12 @@ pub fn holding_interrupts(body: impl FnOnce()) {
     unsafe { pg_sys::InterruptHoldoffCount -= 1 };
 }
 
+/// HOLD_CANCEL_INTERRUPTS or RESUME_CANCEL_INTERRUPTS. An ERROR resumes them too.
+pub fn hold_cancels(are_held: bool) {
+    // SAFETY: only the main thread uses the counter. PostgreSQL raises it only while it reads a message, which calls no extension.
+    unsafe { pg_sys::QueryCancelHoldoffCount = are_held.into() };
+}
+
 /// Clears a pending cancellation.
 pub fn clear_cancel() {
     // SAFETY: the flag is a `sig_atomic_t`, which PostgreSQL's error recovery clears in the same way.
@@ -366,6 +373,9 @@ pub(super) fn set(name: &CStr, value: Option<&CStr>, action: pg_sys::GucAction::
 
 /// Runs `body` while values are written as text in forms that every server reads in the same way.
 pub fn with_portable_text<R>(body: impl FnOnce() -> R) -> R {
+    if crate::pg::executor::output_styles::Styles::current().is_none() {
+        return with_standard_literals(body);
+    }
     with_setting(c"datestyle", Some(c"ISO"), || {
         with_setting(c"intervalstyle", Some(c"postgres"), || {
             with_setting(c"extra_float_digits", Some(c"3"), || with_standard_literals(body))

@@ -51,14 +51,26 @@ pub fn record(body: &dyn Fn()) {
 
 #[pg_guard]
 extern "C-unwind" fn finish(level: c_int) {
-    let records = if IS_EXPECTED.get() { compat::session::all_settings() } else { Vec::new() };
-    // SAFETY: no library is loaded meanwhile.
-    let changes: Vec<_> = records.into_iter().flat_map(|record| unsafe { changes_of(record, level) }).collect();
+    let changes = changes_at(level);
     // SAFETY: `record` has opened the level.
     unsafe { pg_sys::AtEOXact_GUC(true, level) };
     if let Some(receiver) = RECEIVER.get().filter(|_| !changes.is_empty()) {
         receiver(changes);
     }
+}
+
+/// Reports the changes that outlast a transaction which is about to commit.
+pub fn report_committed(receiver: Receiver) {
+    let changes = Vec::from_iter(changes_at(1).into_iter().filter(|change| !change.is_local));
+    if !changes.is_empty() {
+        receiver(changes);
+    }
+}
+
+fn changes_at(level: c_int) -> Vec<Change> {
+    let records = if IS_EXPECTED.get() { compat::session::all_settings() } else { Vec::new() };
+    // SAFETY: no library is loaded meanwhile.
+    records.into_iter().flat_map(|record| unsafe { changes_of(record, level) }).collect()
 }
 
 /// # Safety

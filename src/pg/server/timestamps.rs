@@ -30,6 +30,11 @@ impl Timestamps {
     }
 }
 
+/// Later transactions have their own.
+pub fn forget() {
+    ADOPTED.take();
+}
+
 /// Applies the adopted timestamps again, because every protocol message resets the statement's. Raises nothing.
 pub fn restore() {
     let Some(Timestamps(transaction, statement)) = ADOPTED.get() else { return };

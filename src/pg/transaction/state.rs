@@ -85,3 +85,9 @@ pub fn has_exported_snapshots() -> bool {
     // SAFETY: reads a variable of this process.
     unsafe { pg_sys::XactHasExportedSnapshots() }
 }
+
+/// BEGIN: the implicit transaction of the extended protocol then outlasts the next Sync.
+pub fn begin_block() {
+    // SAFETY: the function checks the state of the transaction, and raises an error in an unsuitable one.
+    unsafe { pg_sys::BeginTransactionBlock() }
+}

@@ -22,6 +22,9 @@ thread_local! {
     pub(super) static CONSISTENT_READS: Cell<Option<bool>> = const { Cell::new(None) };
     /// The transaction nesting level of the coordinator's statement.
     pub(super) static STATEMENT_LEVEL: Cell<i32> = const { Cell::new(1) };
+    /// The transaction has effects in the coordinator's backend, which must therefore decide its commit.
+    pub(super) static NEEDS_COORDINATOR: Cell<bool> = const { Cell::new(false) };
+    pub(super) static OWNS_TRANSACTIONS: Cell<bool> = const { Cell::new(false) };
     pub(super) static IS_UPSTREAM: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -43,6 +46,11 @@ pub fn wants_consistent_reads() -> bool {
 /// Whether this backend serves another node. User code runs here too, so this authorizes nothing.
 pub fn is_active() -> bool {
     ORIGIN.get().is_some()
+}
+
+/// Whether this participant runs a procedure that commits. It then coordinates the procedure's transactions itself.
+pub fn owns_transactions() -> bool {
+    OWNS_TRANSACTIONS.get()
 }
 
 /// The coordinator and this node, in a participant.

@@ -36,7 +36,8 @@ thread_local! {
 /// Issues a notification in the client's session, whichever node that is on.
 pub fn issue(channel: &str, payload: &str) {
     let is_valid = (1..pg_sys::NAMEDATALEN as usize).contains(&channel.len()) && payload.len() < PAYLOAD_LIMIT;
-    if super::is_active() && is_valid {
+    if super::is_active() && !super::owns_transactions() && is_valid {
+        super::NEEDS_COORDINATOR.set(true);
         return forward(Notification {
             level: server::transaction_level(),
             channel: channel.into(),

@@ -9,7 +9,7 @@ pub mod guards;
 mod handshake;
 pub mod reuse;
 
-pub use super::backend::{is_active, notify, registry, wants_consistent_reads};
+pub use super::backend::{is_active, notify, owns_transactions, registry, wants_consistent_reads};
 
 use super::backend::{self, CONSISTENT_READS, ENDPOINTS, STATEMENT_LEVEL, reserved, session};
 use super::protocol::{CHALLENGE, Message, Origin, PREFIX, SPARE_SLOTS};
@@ -27,6 +27,10 @@ use crate::pg::statement::{CheckAs, Deparsed, hidden, prepared};
 use pgrx::{PgSqlErrorCode, pg_guard};
 use std::cell::Cell;
 use std::ffi::{CStr, CString, c_char};
+
+/// Executes the requests of a [`Message::Scope`].
+pub static SCOPE_HANDLER: std::sync::OnceLock<fn(serde_json::Value) -> Result<(), OrochiError>> =
+    std::sync::OnceLock::new();
 
 thread_local! {
     /// The challenge that awaits its answer. It is valid for one attempt.
@@ -53,10 +57,28 @@ pub fn require_coordinator(operation: &str) -> Result<(), OrochiError> {
     if is_internal() || server::is_superuser() { Ok(()) } else { Err(reserved(operation)) }
 }
 
-/// Before and after a query runs, its coordinator gets a timestamp for what it may have seen. Raises nothing.
-pub fn report_clock(query: &pg_sys::QueryDesc) {
+/// Runs a delegated CALL. Unguarded: it owns nothing.
+pub fn run_call(call: &dyn Fn()) {
+    if !relay::is_upstream() {
+        backend::OWNS_TRANSACTIONS.set(true);
+        // A recording cannot outlast its transaction.
+        setting_changes::send_to(None);
+    }
+    setting_changes::record(call);
+    clock::report();
+}
+
+/// Before and after a query runs. Its coordinator gets a timestamp for what it may have seen. Raises nothing.
+pub fn note_progress(query: &pg_sys::QueryDesc) {
     let is_top_level = |portal: server::backend::ActivePortal| portal.is_unnamed && portal.text == query.sourceText;
     if is_active() && server::backend::active_portal().is_some_and(is_top_level) {
+        // SAFETY: a query that runs has its plan and its executor state.
+        let (plan, rows) = unsafe { (&*query.plannedstmt, (*query.estate).es_processed) };
+        if rows > super::protocol::MAX_AUTOCOMMIT_ROWS
+            && (plan.commandType == pg_sys::CmdType::CMD_SELECT || plan.hasReturning)
+        {
+            backend::NEEDS_COORDINATOR.set(true);
+        }
         clock::report();
     }
 }
@@ -161,9 +183,18 @@ fn handle(message: Message) -> Result<(), OrochiError> {
             prepared::store(&CString::new(name).unwrap_or_default(), Deparsed { text: &text, check_as })
         }
         Message::Deliver { process, token, steps } => relay::deliver_here(process, token, &steps),
-        Message::FireDeferred => {
+        Message::FireDeferred | Message::Finish => {
             setting_changes::record(&|| output_styles::with_adopted(&relay::deferred::fire_here));
+            if matches!(message, Message::Finish) {
+                backend::IS_UPSTREAM.set(false);
+                if backend::NEEDS_COORDINATOR.get() {
+                    crate::pg::transaction::state::begin_block();
+                }
+            }
             Ok(())
+        }
+        Message::Scope(requests) => {
+            SCOPE_HANDLER.get().map_or(Ok(()), |handle| server::with_snapshot(|| handle(requests)))
         }
         Message::Release { nonce, uses_tls } => {
             reuse::await_next_session(&nonce, uses_tls);

@@ -20,7 +20,7 @@ pub(super) use peer::{Peer, end_subtransaction};
 pub(super) use route::relayed_link;
 pub(super) use wire::deliver_here;
 
-use super::backend::IS_UPSTREAM;
+use super::backend::{IS_UPSTREAM, NEEDS_COORDINATOR, OWNS_TRANSACTIONS};
 use super::conversation::Conversation;
 use super::protocol::Origin;
 
@@ -34,6 +34,8 @@ pub(super) fn begin_statement(origin: Origin) -> Origin {
     let (author, caller) =
         if let Origin::Relaying(caller) = origin { (Origin::Client, caller) } else { (origin, Default::default()) };
     IS_UPSTREAM.set(author != origin);
+    OWNS_TRANSACTIONS.set(false);
+    NEEDS_COORDINATOR.set(false);
     caller.adopt();
     Peer::Coordinator.with(Conversation::reset);
     author

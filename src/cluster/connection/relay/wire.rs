@@ -35,6 +35,7 @@ pub fn new_token() -> u32 {
 
 /// Serves no interrupts, so it can run while a subtransaction ends.
 pub fn send_to_coordinator(token: Option<u32>, steps: Vec<Step>) {
+    backend::NEEDS_COORDINATOR.set(true);
     let sender = backend::nodes().map_or(0, |[_, me]| me);
     let message = encode(&Envelope { sender, token, steps });
     let report = Report { sqlstate: RELAY_SQLSTATE.into(), message, ..Report::default() };

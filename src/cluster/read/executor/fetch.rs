@@ -254,6 +254,8 @@ impl Fetcher {
         values: &[Option<Datum>],
         rows: &RowBuffer,
     ) -> Result<Vec<(Rc<connection::Link>, connection::Reply)>, OrochiError> {
+        let is_only_step =
+            query.has_single_key() && query.order.is_none() && query.inputs.is_empty() && self.point.is_none();
         nodes.remove(&map.me);
         if nodes.is_empty() {
             return Ok(Vec::new());
@@ -283,6 +285,9 @@ impl Fetcher {
             }
             if query.may_write {
                 link.may_have_written.set(true);
+                if is_only_step && server::last_statement::ends_with(self.node.base()) {
+                    crate::cluster::transaction::end_with_next(&link, true);
+                }
             }
             let statement = Deparsed { text: &text, check_as: CheckAs::all(query.reader) };
             let reply = link.query_deparsed(

@@ -1,13 +1,14 @@
 //! Which nodes a plan reads.
 
 use super::scan::SCAN_METHODS;
+use crate::cluster::function_effects::user_functions;
 use crate::cluster::map::{self, ClusterMap};
 use crate::cluster::read::remote_query::RemoteQuery;
 use crate::cluster::shard_pruning::Shards;
 use crate::cluster::snapshot::{Reads, is_known_at_start};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::substatement::with_value;
-use crate::pg::node::{PlanView, Ref, field};
+use crate::pg::node::{NodeRef, PlanView, Ref, field};
 use crate::pg::pg_sys::{NodeTag, QueryDesc};
 
 /// # Safety
@@ -47,10 +48,16 @@ pub unsafe fn reads(query: *mut QueryDesc) -> Result<Reads, OrochiError> {
 }
 
 fn add_scan(reads: &mut Reads, remote: &RemoteQuery, query: Ref<QueryDesc>, map: &ClusterMap) {
-    let shards = remote.key_filter.filter(|filter| is_known_at_start(filter.value)).map_or(Shards::All, |filter| {
-        // SAFETY: the filter needs only the statement's parameters, and its value is used before its memory is freed.
-        unsafe { with_value(filter.value, query, |value| remote.shards(value, map)) }
-    });
+    // A subquery may never run, and so must raise no error.
+    let has_subqueries = field!(query.plannedstmt).is_some_and(|statement| !statement.subplans.is_null());
+    let may_fail = |value: NodeRef| has_subqueries && value.contains(&mut |node| user_functions(node).next().is_some());
+    let shards = remote.key_filter.filter(|filter| is_known_at_start(filter.value) && !may_fail(filter.value)).map_or(
+        Shards::All,
+        |filter| {
+            // SAFETY: the filter needs only the statement's parameters, and its value is used before its memory is freed.
+            unsafe { with_value(filter.value, query, |value| remote.shards(value, map)) }
+        },
+    );
     let mut nodes = shards.nodes(map, &remote.group);
     reads.here |= nodes.remove(&map.me);
     if !nodes.is_empty() {

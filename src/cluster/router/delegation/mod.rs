@@ -1,4 +1,4 @@
-//! Runs calls of distributed functions on the node of their distribution argument, within the caller's transaction.
+//! Runs calls of distributed functions on the node of their distribution argument.
 //!
 //! The function manager's hook diverts each call once its arguments are evaluated. Delegation never decides which rows a function can
 //! reach: its statements for other nodes are relayed. So whenever it might differ from a local call, the call stays here.
@@ -17,7 +17,7 @@ use crate::pg::error::{OrRaise, error_fields};
 use crate::pg::executor::trigger_depth;
 use crate::pg::fmgr::frame::Frame;
 use crate::pg::pg_sys::{self, Datum, FmgrInfo, FunctionCallInfo, NullableDatum, Oid};
-use crate::pg::server::{discard, owner_code};
+use crate::pg::server::{discard, last_statement, owner_code};
 use crate::pg::transaction::state;
 use crate::pg::{partition, server};
 use declaration::Declaration;
@@ -27,6 +27,20 @@ use std::cell::Cell;
 thread_local! {
     /// The real entry point of the call that is about to start.
     static ENTRY: Cell<pg_sys::PGFunction> = const { Cell::new(None) };
+    static IS_TOP_LEVEL_CALL: Cell<bool> = const { Cell::new(false) };
+}
+
+/// A CALL statement begins.
+pub fn note_call(is_top_level: bool) {
+    IS_TOP_LEVEL_CALL.set(is_top_level);
+}
+
+/// Whether the call is all that its transaction does.
+fn is_whole_transaction(frame: Frame) -> bool {
+    match frame.is_atomic() {
+        true => last_statement::only_function_call().is_some_and(|call| frame.evaluates(call)),
+        false => IS_TOP_LEVEL_CALL.get() && last_statement::is_call(),
+    }
 }
 
 /// Whether [`divert`] must see the calls of a function.
@@ -69,7 +83,7 @@ unsafe extern "C-unwind" fn delegate(info: FunctionCallInfo, result: &mut Nullab
     let found = error_fields::keep(|| {
         let declaration = Declaration::of(frame.function())?;
         let node = other_node(&declaration, frame).filter(|_| can_leave_backend())?;
-        Some(declaration.remote_call().as_ref().ok()?.execute(node, frame).or_raise())
+        declaration.remote_call().as_ref().ok()?.execute(node, frame, is_whole_transaction(frame)).or_raise()
     });
     *result = NullableDatum { value: found.flatten().unwrap_or(Datum::null()), isnull: found.flatten().is_none() };
     found.is_some()

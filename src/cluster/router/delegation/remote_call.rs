@@ -1,7 +1,7 @@
 //! The statement that calls a function on another node, and the decoding of its result.
 
 use crate::cluster::codec::{Decoder, Encoder};
-use crate::cluster::connection::{self, Reply, Shape, relay};
+use crate::cluster::connection::{self, Link, Reply, Shape, relay};
 use crate::cluster::function_effects::session_use;
 use crate::cluster::map::NodeId;
 use crate::cluster::{shippable, transaction};
@@ -14,12 +14,14 @@ use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::server::function_language;
 use crate::pg::statement::{CheckAs, Deparsed};
 use pgrx::pg_catalog::pg_proc::{PgProc, ProArgMode, ProKind};
+use std::rc::Rc;
 
 pub struct RemoteCall {
     text: String,
     arguments: Vec<Oid>,
     result: Oid,
     kind: Kind,
+    may_commit: bool,
 }
 
 #[derive(PartialEq)]
@@ -54,7 +56,9 @@ impl RemoteCall {
         if !shippable::is_on_all_nodes(Catalog::Function.object(function)) {
             return Err("It depends on an object that only this node has.".into());
         }
-        if let Some(obstacle) = session_use::find(function) {
+        let control = session_use::transaction_control(function);
+        let may_commit = control.is_some();
+        if let Some(obstacle) = session_use::find(function).or(control.filter(|_| kind != Kind::Procedure)) {
             return Err(format!("It or a function that it calls mentions {obstacle}."));
         }
         let mut numbers = 1..;
@@ -77,18 +81,21 @@ impl RemoteCall {
         );
         // A function that was dropped and created again needs another prepared statement.
         let text = format!("{command} {name}({}) -- {}", Vec::from_iter(values).join(", "), function.to_u32());
-        Ok(Self { text, arguments, result, kind })
+        Ok(Self { text, arguments, result, kind, may_commit })
     }
 
-    /// `frame` must be a call of this function.
-    pub fn execute(&self, node: NodeId, frame: Frame) -> Result<Option<Datum>, OrochiError> {
+    /// `frame` must be a call of this function. `None` if it has to run here.
+    pub fn execute(
+        &self,
+        node: NodeId,
+        frame: Frame,
+        is_whole_transaction: bool,
+    ) -> Result<Option<Option<Datum>>, OrochiError> {
         let parameters = Vec::from_iter(self.arguments.iter().enumerate().map(|(index, kind)| {
             // SAFETY: no argument is polymorphic, so each has its declared type. Its text is copied at once.
             frame.value(index).map(|value| unsafe { Encoder::new(*kind).encode(value).to_owned() })
         }));
-        let link = connection::to(node)?;
-        relay::deferred::expect_on(&link);
-        transaction::expect_deferred_checks();
+        let Some(link) = self.link(node, is_whole_transaction)? else { return Ok(None) };
         let statement = Deparsed { text: &self.text, check_as: CheckAs::default() };
         let reply = link.query_deparsed(statement, Some(Shape::default()), &parameters)?;
         if self.kind == Kind::SetReturning {
@@ -96,7 +103,7 @@ impl RemoteCall {
             let mut decoders = decoders(columns);
             // SAFETY: there is a decoder for each column of the store, which copies the values.
             read(&reply, &mut decoders, true, |values, nulls| unsafe { store.push_values(columns, values, nulls) })?;
-            return Ok(None);
+            return Ok(Some(None));
         }
         let (mut result, outputs) = (None, frame.result_columns().filter(|_| BuiltinType::Record.is(self.result)));
         if let Some(columns) = outputs.filter(|_| self.kind == Kind::Procedure) {
@@ -110,7 +117,20 @@ impl RemoteCall {
                 outputs.map_or_else(|| Decoder::new(self.result, -1), |columns| Decoder::of_fields(columns, &[]));
             read(&reply, &mut [Some(decoder)], false, |values, nulls| result = (!nulls[0]).then_some(values[0]))?;
         }
-        Ok(result)
+        Ok(Some(result))
+    }
+
+    fn link(&self, node: NodeId, is_whole_transaction: bool) -> Result<Option<Rc<Link>>, OrochiError> {
+        if self.may_commit {
+            return if is_whole_transaction { transaction::hand_over(node) } else { Ok(None) };
+        }
+        let link = connection::to(node)?;
+        relay::deferred::expect_on(&link);
+        transaction::expect_deferred_checks();
+        if is_whole_transaction {
+            transaction::end_with_next(&link, false);
+        }
+        Ok(Some(link))
     }
 }
 

@@ -44,6 +44,10 @@ thread_local! {
     static HELD: RefCell<Held> = RefCell::default();
 }
 
+pub fn is_any() -> bool {
+    HELD.with_borrow(|held| !held.is_empty())
+}
+
 /// Whether the session has ever used an advisory lock on a cluster. Raises nothing.
 pub fn is_used() -> bool {
     HELD.with_borrow(|held| held.is_used)

@@ -52,6 +52,11 @@ fn execute(call: Call) -> Result<bool, OrochiError> {
             what: "cannot use cluster-wide advisory locks in a parallel worker".into(),
             hint: Some("Declare the calling function PARALLEL RESTRICTED."),
         }),
+        (Some(map), Call::Lock { lock, duration: Duration::Transaction, waits })
+            if participant::owns_transactions() =>
+        {
+            held::acquire(&map, lock, Duration::Transaction, waits)
+        }
         (Some(map), _) if participant::is_active() => match callback::call(map.me, &Relayed(call, timeout::current()))?
         {
             TIMED_OUT => Err(timeout::error()),

@@ -212,6 +212,9 @@ unsafe fn insert_in_batches(
         let scope = Scope::new(Cid::for_write());
         scope.runs_user_code.set(target::has_triggers(table) || volatile::checks_observe_changes(table));
         let is_ordered = volatile::storing_observes_changes(table, &[Command::Insert]);
+        if super::transition::needs_scope(table) {
+            scope.open();
+        }
         let mut capture = None;
         if target.is_reference() && target::has_own_triggers(table) {
             // AFTER triggers have to wait until the rows are replicated.

@@ -10,11 +10,11 @@ use std::ffi::CStr;
 
 pub fn properties(plan: &WritePlan) -> Vec<(&'static CStr, String)> {
     match plan.strategy {
-        Strategy::Insert => Vec::new(),
+        Strategy::Insert | Strategy::InsertRow => Vec::new(),
         Strategy::Replicate => vec![(c"Rows Are Found", "on the coordinator, and replicated to all nodes".into())],
-        Strategy::Router if plan.statement.command() == Command::Insert => {
+        Strategy::Router if plan.statement.command() == Command::Insert || plan.outer_command.is_some() => {
             let sql = plan.template.iter().map(|sql| template::render(sql, |number| part::alias(0, number)));
-            sql.map(|sql| (c"Statement", sql)).collect()
+            sql.map(|sql| (c"Statement", template::on_one_line(&sql))).collect()
         }
         Strategy::Router => Vec::from_iter(statement(plan)),
         Strategy::Modify => {

@@ -6,7 +6,7 @@ use super::SCAN_METHODS;
 use crate::cluster::definition::Distribution;
 use crate::cluster::function_effects::Settings;
 use crate::cluster::map::{ClusterMap, NodeId};
-use crate::cluster::shard_pruning::{DistributionKey, Shards, shard_count};
+use crate::cluster::shard_pruning::{DistributionKey, KeyFilter, Shards, shard_count};
 use crate::cluster::shippable::hoisting::{Hoisting, in_whole_query};
 use crate::cluster::shippable::settings;
 use crate::cluster::snapshot::{self, Reads};
@@ -40,7 +40,7 @@ pub fn extend(query: StartingQuery, map: &ClusterMap, reads: &mut Reads) -> Resu
         }
         reads.writes.push(plan.statement);
     }
-    reads.repeats |= plans.len() > 1 && plans.iter().any(|plan| plan.has_querying_policies);
+    reads.repeats |= plans.len() > 1 && plans.iter().any(|plan| plan.runs_queries);
     let has_triggers = |plan: &WritePlan| target::has_triggers(target::open(tree::target(plan.statement).relid).rel());
     reads.has_other_writers |= reads.repeats && plans.iter().any(has_triggers);
     if snapshot::is_transaction_incomplete() {
@@ -48,7 +48,7 @@ pub fn extend(query: StartingQuery, map: &ClusterMap, reads: &mut Reads) -> Resu
         let targets = nodes!(statement.resultRelations).ints();
         let mut targets =
             statement.entries().zip(1..).filter(|(entry, index)| entry.is_relation() && targets.contains(index));
-        reads.runs_user_code |= plans.iter().any(|plan| plan.has_querying_policies || has_triggers(plan))
+        reads.runs_user_code |= plans.iter().any(|plan| plan.runs_queries || has_triggers(plan))
             || targets.any(|(entry, _)| target::has_triggers(OpenRel::table(entry.relid, LockMode::AccessShare).rel()));
     }
     Ok(())
@@ -57,7 +57,7 @@ pub fn extend(query: StartingQuery, map: &ClusterMap, reads: &mut Reads) -> Resu
 /// Whether its fragments read with a snapshot. Those of a reference table replay rows, and ON CONFLICT finds rows through an index.
 fn reads_rows(plan: &WritePlan) -> bool {
     match plan.strategy {
-        Strategy::Replicate => false,
+        Strategy::Replicate | Strategy::InsertRow => false,
         Strategy::Insert => plan.template.is_none() && tables(plan.statement.node()).len() > 1,
         Strategy::Router | Strategy::Modify => true,
     }
@@ -68,8 +68,8 @@ fn is_self_contained(plan: &WritePlan) -> bool {
     !triggers.iter().any(|trigger| trigger.is_before() && !trigger.is_per_row())
         && match plan.strategy {
             Strategy::Router => true,
-            Strategy::Modify => !plan.has_querying_policies && read_by_coordinator(plan.statement).is_empty(),
-            Strategy::Insert | Strategy::Replicate => false,
+            Strategy::Modify => !plan.runs_queries && read_by_coordinator(plan.statement).is_empty(),
+            Strategy::Insert | Strategy::InsertRow | Strategy::Replicate => false,
         }
 }
 
@@ -109,7 +109,7 @@ fn read_by_coordinator(statement: Ref<Query>) -> Vec<Table> {
 /// The nodes that a write may read, including the coordinator.
 fn nodes_of(plan: &WritePlan, query: StartingQuery, map: &ClusterMap) -> BTreeSet<NodeId> {
     let (_scratch, statement) = (ScratchContext::enter(), plan.statement);
-    let mut read = match plan.strategy == Strategy::Modify && !plan.has_querying_policies {
+    let mut read = match plan.strategy == Strategy::Modify && !plan.runs_queries {
         true => read_by_coordinator(statement),
         false => tables(statement.node()),
     };
@@ -129,7 +129,13 @@ fn nodes_of(plan: &WritePlan, query: StartingQuery, map: &ClusterMap) -> BTreeSe
                 && (level == statement || !hoisting.may_fail(value))
         };
         let shards = DistributionKey::of(entry.relid).and_then(|key| {
-            let filter = key.filter(index, &tree::quals(level), is_known)?;
+            let routed = plan
+                .expressions
+                .first()
+                .filter(|_| !plan.runs_queries)
+                .map(|&value| KeyFilter { value, is_array: false });
+            let filter =
+                routed.filter(|it| is_known(it.value)).or_else(|| key.filter(index, &tree::quals(level), is_known))?;
             let count = shard_count(map, &group);
             // SAFETY: the filter needs only the statement's parameters, and its value is used before its memory is freed.
             Some(unsafe { with_value(filter.value.copy().planned(), *query, |value| key.shards(filter, value, count)) })

@@ -3,6 +3,7 @@
 use super::insert::Inserter;
 use super::subquery::Subqueries;
 use super::{broadcast, modify, returning};
+use crate::cluster::codec::Encoder;
 use crate::cluster::connection::relay;
 use crate::cluster::deparse::template;
 use crate::cluster::parameters;
@@ -15,12 +16,14 @@ use crate::cluster::write::scope::Scope;
 use crate::cluster::write::target::{self, Target};
 use crate::cluster::write::triggers::Triggers;
 use crate::cluster::write::write_plan::{Strategy, WritePlan, cte_name};
-use crate::cluster::write::{cursors, fragment, tree, views, volatile};
+use crate::cluster::write::{cursors, fragment, transition, tree, views, volatile};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::{ExecNode, Slot};
 use crate::pg::node::{Command, field};
 use crate::pg::pg_sys;
+use crate::pg::server::last_statement;
 use crate::pg::statement::result_relation::ResultRelation;
+use crate::pg::statement::triggers::{Trigger, has_transition_tables};
 use std::rc::Rc;
 
 pub fn run(
@@ -35,28 +38,37 @@ pub fn run(
     let table = target::open(entry.relid);
     let target = Target::new(table.rel(), &plan.distribution)?;
     let fired = target::UserTriggers::of(target.table);
-    if fired.any_deferrable {
+    // A forwarded statement with several writes fires all its triggers on the other node.
+    let is_single = plan.outer_command.is_none();
+    if fired.any_deferrable || !is_single {
         crate::cluster::transaction::expect_deferred_checks();
     }
     scope.statement.set(Some(plan.statement));
     let only_inserts = plan.statement.command() == Command::Insert && plan.statement.onConflict.is_null();
-    if fired.per_cascaded_statement && !only_inserts && relay::is_available() {
+    let reports_triggers = fired.per_cascaded_statement && !only_inserts
+        || plan.strategy != Strategy::Replicate && transition::needs_scope(target.table);
+    if is_single && reports_triggers && relay::is_available() {
         scope.open();
     }
-    if plan.has_querying_policies || fired.any || volatile::checks_observe_changes(target.table) {
+    if !is_single || plan.runs_queries || fired.any || volatile::checks_observe_changes(target.table) {
         scope.runs_user_code.set(true);
     }
     if plan.strategy == Strategy::Replicate {
         replicate(node, plan, &target, scope, returned)?;
         return scope.leave();
     }
-    let triggers = Triggers::of(node.executor(), plan.relation.cast_unsigned(), plan.statement);
-    triggers.before();
+    let has_triggers = is_single
+        && (Trigger::all_of(target.table).iter().any(|it| !it.is_per_row()) || has_transition_tables(target.table));
+    let triggers = has_triggers.then(|| Triggers::of(node.executor(), plan.relation.cast_unsigned(), plan.statement));
+    triggers.iter().for_each(Triggers::before);
+    scope
+        .precedes_commit
+        .set(!has_triggers && plan.template.is_some() && !target.is_reference() && last_statement::ends_with(node));
     let dispatcher = Dispatcher {
         target: &target,
         scope,
         owner: views::owner(plan.statement, entry),
-        transition_tables: triggers.tables,
+        transition_tables: triggers.as_ref().and_then(|triggers| triggers.tables),
         after_row: None,
         snapshot: scope.snapshot.get().map(Rc::as_ref),
     };
@@ -67,8 +79,8 @@ pub fn run(
         }
         None => deparse_and_run(node, plan, cte_scans, dispatcher, returned)?,
     };
-    triggers.after();
-    if plan.statement.canSetTag {
+    triggers.iter().for_each(Triggers::after);
+    if plan.statement.canSetTag && plan.outer_command != Some(Command::Select) {
         node.executor().add_processed(count);
     }
     scope.leave()
@@ -108,6 +120,9 @@ fn insert(
     dispatcher: Dispatcher,
     returned: Option<&RowStore>,
 ) -> Result<u64, OrochiError> {
+    if plan.strategy == Strategy::InsertRow {
+        return child_rows(node).next().map_or(Ok(0), |row| insert_row(row, plan, &sql, dispatcher, returned));
+    }
     let mut inserter = Inserter::new(sql, dispatcher, returned);
     inserter.is_unbatched = plan.is_unbatched;
     inserter.is_ordered = dispatcher.scope.runs_user_code.get()
@@ -115,6 +130,24 @@ fn insert(
     // SAFETY: the subplan of an INSERT returns rows of the table.
     child_rows(node).try_for_each(|row| unsafe { inserter.push(row) })?;
     inserter.finish()
+}
+
+fn insert_row(
+    row: Row,
+    plan: &WritePlan,
+    sql: &str,
+    dispatcher: Dispatcher,
+    rows: Option<&RowStore>,
+) -> Result<u64, OrochiError> {
+    let (target, columns) = (dispatcher.target, row.0.descriptor().attributes());
+    let value = |column: i16| row.value((column as usize).checked_sub(1)?);
+    let encode = |column: i16| {
+        // SAFETY: the encoder is for the type that the slot has for the value, whose text is copied at once.
+        Some(unsafe { Encoder::new(columns[column as usize - 1].atttypid).encode(value(column)?) }.to_owned())
+    };
+    let parameters = Vec::from_iter(fragment::inserted_columns(target.table, &plan.omitted).into_iter().map(encode));
+    let node = target.node_of(target.key.as_ref().and_then(|key| value(key.column())));
+    dispatcher.write(&[Task { node, sql, parameters: &parameters, rows, is_prepared: true }])
 }
 
 fn route(

@@ -90,6 +90,15 @@ impl Request {
     }
 }
 
+/// Executes the requests that precede a fragment.
+pub fn execute_all(requests: serde_json::Value) -> Result<(), OrochiError> {
+    serde_json::from_value::<Vec<Request>>(requests).map_err(invalid)?.into_iter().try_for_each(Request::execute)
+}
+
+fn invalid(error: serde_json::Error) -> OrochiError {
+    OrochiError::Internal(format!("invalid request from the coordinator: {error}"))
+}
+
 /// Every other query that nodes deparse for each other has a table. Raises nothing.
 pub fn is_request(query: Ref<Query>) -> bool {
     let is_marker = |entry: Ref<pg_sys::TargetEntry>| c_string!(entry.resname) == Some(c"orochi_control");
@@ -143,10 +152,7 @@ unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTab
         // SAFETY: the node has begun, and its child returns one column of type text.
         let json = unsafe { Row::all_of(*state(node)).find_map(|row| row.value(0)).map(|text| varlena::bytes(text)) };
         let request = serde_json::from_slice::<Request>(json.unwrap_or_default());
-        request
-            .map_err(|error| OrochiError::Internal(format!("invalid request from the coordinator: {error}")))
-            .and_then(Request::execute)
-            .or_raise();
+        request.map_err(invalid).and_then(Request::execute).or_raise();
         std::ptr::null_mut()
     })
 }

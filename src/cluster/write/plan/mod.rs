@@ -22,7 +22,7 @@ use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::node::{Command, EntryKind, Nil, NodeList, NodeRef, Ref, children, items, set};
 use crate::pg::pg_sys::{List, Query};
 use crate::pg::server::backend;
-use crate::pg::{Rel, compat};
+use crate::pg::{Rel, catalog, compat};
 use std::ffi::{CStr, c_char};
 use std::ptr::null_mut;
 
@@ -60,8 +60,12 @@ pub unsafe extern "C-unwind" fn take(query: *mut Query, text: *const c_char, rou
             // SAFETY: `text` is checked for null, and the planner's source text is terminated.
             && unsafe { CStr::from_ptr(text) }.to_string_lossy().contains(" OPERATOR(");
         let inner = items!(query.cteList, CommonTableExpr).map(ctes::query_of).filter(|inner| modifies(*inner));
-        let plans: Vec<_> =
-            std::iter::once(query).chain(inner).map(|part| plan(part, query, is_cascade, routing).or_raise()).collect();
+        let parts = Vec::from_iter(std::iter::once(query).chain(inner));
+        let is_remote = !is_cascade && !routing.is_local();
+        let plans: Vec<_> = match is_remote.then(|| forward::plan(&parts, routing.key()).or_raise()).flatten() {
+            Some(whole) => vec![Some(whole)],
+            None => parts.iter().map(|part| plan(*part, query, is_cascade, routing).or_raise()).collect(),
+        };
         match plans.iter().any(Option::is_some) {
             true => {
                 NodeList::of_lists(plans.iter().map(|plan| plan.as_ref().map_or(NodeList::EMPTY, WritePlan::encode)))
@@ -110,52 +114,39 @@ fn plan(
     // The planner adds the domain checks of omitted columns later.
     let is_unbatched = inserts_rows && (rereads_settings || volatile::domains_observe_changes(table))
         || !inserts_one_row(top) && volatile::observes_changes(top.node());
+    let omitted = if query == top { serials::omitted(query, table) } else { Vec::new() };
     let mut plan = WritePlan {
-        strategy: Strategy::Replicate,
-        statement,
-        distribution,
-        relation: 0,
         is_unbatched,
-        has_querying_policies: false,
         rereads_settings,
-        template: None,
-        expressions: Vec::new(),
-        ctes: Vec::new(),
-        omitted: if query == top { serials::omitted(query, table) } else { Vec::new() },
+        omitted,
+        ..WritePlan::new(Strategy::Replicate, statement, distribution)
     };
-    if !top.hasModifyingCTE && !rereads_settings && forward::plan(&mut plan, query, table, routing.key())? {
-        validate::transition_tables(table)?;
-        plan.has_querying_policies = has_querying_policies(query);
-        let whole = query.shallow_copy();
-        // The stub of an UPDATE computes no rows.
-        set!(query, commandType = Command::Update, cteList = Nil, hasTargetSRFs = false);
-        reduce_to_stub(query, whole);
-        return Ok(Some(plan));
-    }
     let is_replicated = plan.distribution == Distribution::Reference && !is_deterministic_insert(plan.statement, table);
     if !is_replicated {
         plan.ctes = ctes::resolve(plan.statement, &[query, top]);
-        plan.has_querying_policies = has_querying_policies(query);
-        plan_fragments(&mut plan, table)?;
+        plan.runs_queries = has_querying_policies(query);
+        plan_fragments(&mut plan, table, inserts_one_row(top))?;
         serials::clear(query, &plan.omitted);
-        reduce_to_stub(query, plan.statement);
+        reduce_to_stub(query, &plan.statement.levels()[1..]);
     }
     Ok(Some(plan))
 }
 
-fn plan_fragments(plan: &mut WritePlan, table: Rel) -> Result<(), OrochiError> {
+fn plan_fragments(plan: &mut WritePlan, table: Rel, has_one_row: bool) -> Result<(), OrochiError> {
     let statement = plan.statement;
     validate::transition_tables(table)?;
     validate::statement(statement)?;
     normalize::for_fragments(statement, table);
     if statement.command() == Command::Insert {
-        plan.strategy = Strategy::Insert;
+        let is_static = pushdown::is_static(statement);
+        let has_builtin_types = table.descriptor().live_attributes().all(|column| catalog::is_builtin(column.atttypid));
+        let is_row = has_one_row && is_static && has_builtin_types && plan.distribution != Distribution::Reference;
+        plan.strategy = if is_row { Strategy::InsertRow } else { Strategy::Insert };
+        let sql = if is_row { fragment::insert_row_sql } else { fragment::insert_sql };
         let template = || {
-            fragment::template(|aliases| {
-                fragment::insert_sql(table, statement, &fragment::supplied(statement), &plan.omitted, aliases)
-            })
+            fragment::template(|aliases| sql(table, statement, &fragment::supplied(statement), &plan.omitted, aliases))
         };
-        plan.template = pushdown::is_static(statement).then(template).transpose()?;
+        plan.template = is_static.then(template).transpose()?;
     } else {
         plan.strategy = Strategy::Modify;
     }
@@ -191,9 +182,9 @@ fn has_querying_policies(query: Ref<Query>) -> bool {
 }
 
 /// Turns a query into a plain INSERT with the same privilege checks and result columns. Only an INSERT keeps its rows.
-fn reduce_to_stub(query: Ref<Query>, statement: Ref<Query>) {
+fn reduce_to_stub(query: Ref<Query>, other_levels: &[Ref<Query>]) {
     // Nodes check no privileges on the tables that a fragment names.
-    for level in statement.levels().into_iter().skip(1) {
+    for &level in other_levels {
         items!(level.rtable, RangeTblEntry).for_each(|entry| compat::keep_privilege_check(level, entry, query));
     }
     let returned =

@@ -7,7 +7,7 @@ use crate::cluster::write::write_plan::{Strategy, WritePlan};
 use crate::execution::custom_node;
 use crate::pg::compat::list;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::node::{NodeList, NodeRef, Ref, field, items, nodes, set};
+use crate::pg::node::{Command, NodeList, NodeRef, Ref, field, items, nodes, set};
 use crate::pg::pg_sys::{CustomScan, List, ModifyTable, NodeTag, Plan, PlannedStmt};
 
 /// # Safety
@@ -35,7 +35,13 @@ pub unsafe extern "C-unwind" fn place(plan: *mut PlannedStmt, writes: *mut List)
     if !writes[0].is_empty() {
         let modify = top.node().cast().ok_or_else(unexpected_plan).or_raise();
         let write = WritePlan::decode(writes[0]).or_raise();
-        set!(plan, commandType = write.statement.command());
+        let command = write.outer_command.unwrap_or(write.statement.command());
+        set!(
+            plan,
+            commandType = command,
+            hasModifyingCTE = plan.hasModifyingCTE || write.outer_command.is_some(),
+            hasReturning = plan.hasReturning && command != Command::Select
+        );
         set!(plan, planTree = cluster_write(modify, write, top).or_raise().as_plan());
     }
 }
@@ -57,7 +63,7 @@ fn cluster_write(
         CustomScan { methods: &raw const SCAN_METHODS.0, custom_private: write.encode().raw(), ..Default::default() };
     node.scan.plan = Plan { type_: NodeTag::T_CustomScan, plan_node_id: -1, ..*own };
     match write.strategy {
-        Strategy::Insert => {}
+        Strategy::Insert | Strategy::InsertRow => {}
         Strategy::Router | Strategy::Modify => node.scan.plan.lefttree = std::ptr::null_mut(),
         Strategy::Replicate => (node.scan.plan.lefttree, node.scan.plan.initPlan) = (own.raw(), std::ptr::null_mut()),
     }

@@ -1,5 +1,6 @@
 //! Refuses writes that would behave differently on a cluster.
 
+use crate::cluster::connection::relay;
 use crate::cluster::write::errors::unsupported;
 use crate::cluster::write::{fragment, transition, tree};
 use crate::pg::Rel;
@@ -8,7 +9,6 @@ use crate::pg::error::OrochiError;
 use crate::pg::node::system_column::SystemColumn;
 use crate::pg::node::{Ref, child};
 use crate::pg::pg_sys::{self, Query};
-use crate::pg::statement::triggers::has_transition_tables;
 use crate::pg::types::encoding;
 
 pub fn table(table: Rel) -> Result<(), OrochiError> {
@@ -25,7 +25,7 @@ pub fn table(table: Rel) -> Result<(), OrochiError> {
 }
 
 pub fn transition_tables(table: Rel) -> Result<(), OrochiError> {
-    if has_transition_tables(table) && !transition::may_see_all(table.oid()) {
+    if transition::needs_scope(table) && !relay::is_available() {
         let detail = "Its triggers have transition tables, whose rows are fetched with the user's privileges.";
         return Err(unsupported("modify", table.oid(), detail, "Grant SELECT on all its rows, or use row triggers."));
     }

@@ -5,7 +5,7 @@
 
 mod captured_rows;
 
-pub use captured_rows::{capture, may_see_all};
+pub use captured_rows::capture;
 
 use crate::cluster::codec::Decoder;
 use crate::cluster::connection;
@@ -13,9 +13,15 @@ use crate::cluster::map::NodeId;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::{OwnedSlot, SlotKind};
 use crate::pg::memory::ScratchContext;
-use crate::pg::pg_sys;
 use crate::pg::statement::transition_tables::{Transition, TransitionTables};
+use crate::pg::statement::triggers::has_transition_tables;
+use crate::pg::{Rel, pg_sys};
 use std::ffi::CStr;
+
+/// Whether the user could not fetch the rows, so that a statement scope has to deliver them.
+pub fn needs_scope(table: Rel) -> bool {
+    has_transition_tables(table) && !captured_rows::may_see_all(table.oid())
+}
 
 /// The prefix of a row's text between nodes, which names its transition table.
 pub fn letter(kind: Transition) -> char {
