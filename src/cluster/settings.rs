@@ -148,8 +148,8 @@ pub fn init() {
     boolean(
         text(
             c"orochi.enable_exchange",
-            c"Enables broadcast and repartition joins.",
-            c"When off, the coordinator joins relations that are not co-located.",
+            c"Enables broadcast joins, and repartitioning for joins and aggregates.",
+            c"When off, the coordinator joins relations that are not co-located, and combines groups that span nodes.",
         ),
         &ENABLE_EXCHANGE,
         GucContext::Userset,

@@ -164,7 +164,7 @@ impl RowDecoder {
     pub fn decode(&mut self, batch: &Batch, mut row: impl FnMut(&mut [Datum], &mut [bool])) -> Result<(), OrochiError> {
         if batch.word(4) != self.signature {
             return Err(OrochiError::OperationFailed {
-                what: "could not join the rows of another node".into(),
+                what: "could not read the rows of another node".into(),
                 sqlstate: pgrx::PgSqlErrorCode::ERRCODE_DATATYPE_MISMATCH,
                 detail: "Their column types differ between the nodes.".into(),
                 hint: Some("Check orochi.health() for schema drift."),

@@ -1,4 +1,4 @@
-//! Exchanges: broadcast or repartition the rows of a relation to the nodes that join them.
+//! Exchanges: broadcast or repartition the rows of a relation to the nodes that join or aggregate them.
 //!
 //! Producers encode rows into [`batch`]es by destination. The coordinator relays these without decoding them, and each consumer
 //! keeps its share in a [`store`], which its statement reads through a function. All steps run one after the other in the session's

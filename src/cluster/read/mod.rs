@@ -27,6 +27,7 @@ pub fn register() {
     crate::cluster::snapshot::register(executor::participants::reads);
     crate::cluster::exchange::register(executor::scan::produce);
     executor::scan::register();
+    executor::combine_distinct::register();
     executor::row_locks::register();
     executor::recheck::register();
 }
@@ -132,8 +133,11 @@ pub unsafe extern "C-unwind" fn add_upper_paths(
     let (root, input, output) = unsafe { (Ref::of(root), Ref::new(input), Ref::of(output)) };
     match (stage, input) {
         (pg_sys::UpperRelationKind::UPPERREL_GROUP_AGG, Some(input)) if output.is_upper() => {
-            planner::aggregate_pushdown::add_path(root, input, output);
+            planner::aggregate_pushdown::add_group_paths(root, input, output);
             planner::partial_aggregates::emit_states(root, input, output);
+        }
+        (pg_sys::UpperRelationKind::UPPERREL_DISTINCT, Some(input)) => {
+            planner::aggregate_pushdown::add_distinct_paths(root, input, output);
         }
         (pg_sys::UpperRelationKind::UPPERREL_FINAL, _) => planner::table_scan::restore_partition_pruning(root),
         _ => {}

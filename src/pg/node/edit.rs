@@ -25,7 +25,7 @@ macro_rules! field_values {
     ($($scalar:ty),*) => { field_values! { $($scalar => $scalar: std::convert::identity;)* } };
 }
 
-field_values!(bool, i8, u8, i16, i32, u32, i64, u64, usize, f64, Oid, pg_sys::QualCost);
+field_values!(bool, i8, u8, i16, i32, u32, i64, u64, usize, f64, Oid, pg_sys::NodeTag, pg_sys::QualCost);
 field_values! {
     NodeRef => *mut pg_sys::Expr: NodeRef::raw;
     NodeRef => *mut pg_sys::Node: NodeRef::raw;

@@ -3,8 +3,10 @@
 //! - [`scan`] is DistributedScan. It [`fetch`]es [`rows`] from other nodes and from [`local`] execution, with [`numeric_state`]s.
 //!   A [`lookup_cache`] replaces repeated fetches. A sorted scan [`merge`]s one [`stream`] per node. [`inputs`] are sent to the nodes first.
 //! - [`row_locks`] is ClusterLock, which locks each [`remote_row`]. [`recheck`] evaluates the query again for one that has changed.
+//! - [`combine_distinct`] passes on the DISTINCT aggregates that the coordinator has combined.
 //! - [`participants`] finds the nodes that need a snapshot. [`remote_explain`] collects their plans.
 
+pub mod combine_distinct;
 mod fetch;
 mod inputs;
 mod local;

@@ -24,6 +24,11 @@ const MIN_COPIES: f64 = 3.0;
 
 /// GROUP BY for all columns that are fetched of a relation, if that is correct and worthwhile.
 pub fn clause(root: Planner, rel: PlannerRel, columns: &[NodeRef]) -> Option<String> {
+    distinct_rows(root, rel, columns).map(|_| select::group_by(1..=columns.len()))
+}
+
+/// The estimated number of groups of that [`clause`].
+pub fn distinct_rows(root: Planner, rel: PlannerRel, columns: &[NodeRef]) -> Option<f64> {
     let is_exact = |column: &NodeRef| {
         let kind = catalog::base_type(column.result_type());
         (EXACT.contains(&kind) || TypeKind::of(kind) == TypeKind::Enum) && catalog::is_deterministic(column.collation())
@@ -31,7 +36,7 @@ pub fn clause(root: Planner, rel: PlannerRel, columns: &[NodeRef]) -> Option<Str
     let is_correct = !columns.is_empty() && ignores_duplicates(root, rel) && columns.iter().all(is_exact);
     // For several columns of one table, PostgreSQL never estimates more groups than a tenth of its rows.
     let groups = || columns.iter().map(|column| root.group_count(&[*column], rel.rows)).product::<f64>();
-    (is_correct && groups() * MIN_COPIES <= rel.rows).then(|| select::group_by(1..=columns.len()))
+    is_correct.then(groups).filter(|groups| groups * MIN_COPIES <= rel.rows)
 }
 
 fn ignores_duplicates(root: Planner, rel: PlannerRel) -> bool {

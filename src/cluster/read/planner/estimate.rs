@@ -29,6 +29,11 @@ pub fn exchange_cost(rows: f64, width: i32) -> Cost {
     3.0 * fan_out_cost() + 2.0 * tuple_cost(rows) * width_factor(width)
 }
 
+/// The same for all nodes at once, of which the busiest gets this share of the rows and reads them. The coordinator relays the batches.
+pub fn repartition_cost(rows: f64, share: f64, width: i32) -> Cost {
+    exchange_cost(rows * share, width) + tuple_cost(rows * share) + operator_cost(rows) * width_factor(width)
+}
+
 /// How much more it costs to send a row of so many bytes than an empty one.
 pub fn width_factor(width: i32) -> f64 {
     1.0 + f64::from(width) / 100.0

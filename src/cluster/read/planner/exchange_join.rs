@@ -22,7 +22,7 @@ type Sides = [Rc<ShippedRel>; 2];
 pub fn add_path(join: Join, rels: [PlannerRel; 2], shipped: &[Option<Rc<ShippedRel>>; 2]) {
     let Join { root, output, .. } = join;
     let is_sharded = |side: &Rc<ShippedRel>| !side.is_replicated();
-    if !shipped.iter().flatten().any(is_sharded) || !root.only_reads() || is_repeated(root) || !exchange::is_enabled() {
+    if !shipped.iter().flatten().any(is_sharded) || !is_allowed(root) {
         return;
     }
     // Saves planning time: such a join is better computed on the coordinator, and then sent as a whole if need be.
@@ -54,6 +54,11 @@ pub fn add_path(join: Join, rels: [PlannerRel; 2], shipped: &[Option<Rc<ShippedR
     join.offer(ScanPath::new(output, None).with_blocking_cost(total), found, true, None);
 }
 
+/// Whether a query level may use exchanges.
+pub fn is_allowed(root: Planner) -> bool {
+    root.only_reads() && !is_repeated(root) && exchange::is_enabled()
+}
+
 /// Whether a query level runs for each row of an outer query, or for each step of a recursion.
 fn is_repeated(root: Planner) -> bool {
     std::iter::successors(field!(root.parent_root), |level| field!(level.parent_root))
@@ -75,7 +80,7 @@ fn result_cost(root: Planner, join: &ShippedRel) -> Cost {
         root.limit_tuples > 0.0 && limit_pushdown::of_rows(root, join.rel, &mut Deparser::of(root, join)).is_some();
     let rows = join.rel.rows * (1.0 - join.local_fraction()).max(0.5);
     let rows = if is_limited { rows.min(root.limit_tuples * join.node_count()) } else { rows };
-    let width = join.inputs.iter().map(|input| input.rel.target().width).sum::<i32>().min(join.rel.target().width);
+    let width = join.inputs.iter().map(|input| input.path.target().width).sum::<i32>().min(join.rel.target().width);
     estimate::transfer_cost(rows) * estimate::width_factor(width)
 }
 
@@ -152,9 +157,10 @@ impl Movable {
         let (rel, path, nodes) = (self.rel, self.path, anchor.node_count());
         let rows_per_node = if key.is_some() { rel.rows / nodes } else { rel.rows };
         let input = Rc::new(Input {
-            rel,
+            tables: relids!(rel.relids),
+            index: relids!(rel.relids).iter().next().unwrap_or(0),
             path,
-            columns: self.columns.clone(),
+            columns: self.columns.iter().map(|column| column.node()).collect(),
             key: key.and_then(|key| self.position(&key)),
             cost: self.cost + estimate::exchange_cost(rows_per_node * nodes, rel.target().width),
         });

@@ -4,22 +4,34 @@
 use super::path::ScanPath;
 use super::predicate_pushdown::Deparser;
 use super::relation::{self, Annotation, Branch, Filter, KeyColumn, KeyGrouping, Sharding, ShippedRel, Source};
-use super::select;
+use super::{exchange_aggregate, select};
 use crate::cluster::definition::Distribution;
 use crate::pg::catalog::RelKind;
 use crate::pg::node::{NodeRef, Planner, PlannerRel, children, field, items, relids};
 use crate::pg::pg_sys;
+use crate::pg::pg_sys::UpperRelationKind::{UPPERREL_DISTINCT, UPPERREL_GROUP_AGG};
 use std::rc::Rc;
 
 /// One side of a join, if nodes can compute it.
 pub fn shipped(root: Planner, rel: PlannerRel) -> Option<Rc<ShippedRel>> {
     if rel.fdw_private.is_null() && rel.fdwroutine.is_null() && rel.is_base() {
         let found = relation::in_context_of(rel, || {
-            reference_table(root, rel).or_else(|| grouped_subquery(root, rel)).or_else(|| union_all(root, rel))
+            // The names of exchanges are unique only within a query level.
+            let subquery = || grouped_subquery(root, rel).filter(|subquery| subquery.inputs.is_empty());
+            reference_table(root, rel).or_else(subquery).or_else(|| union_all(root, rel))
         });
         found.map_or(Annotation::Unshippable, |found| Annotation::Shipped(Rc::new(found))).attach(rel);
     }
     ShippedRel::of(rel)
+}
+
+/// The input of an aggregation, if nodes can compute it.
+pub fn aggregated(root: Planner, rel: PlannerRel) -> Option<Rc<ShippedRel>> {
+    ShippedRel::of(rel).or_else(|| {
+        // Aggregates such as `array_agg` rely on the order of a sorted subquery.
+        field!(rel.subroot).filter(|level| rel.is_base() && level.query().sortClause.is_null())?;
+        grouped_subquery(root, rel).map(Rc::new)
+    })
 }
 
 /// Whether nodes can check all conditions of a base relation or a branch of UNION ALL.
@@ -46,15 +58,18 @@ fn grouped_subquery(root: Planner, rel: PlannerRel) -> Option<ShippedRel> {
     let grouping = sole_grouping(rel).filter(|_| !root.entry(rel).security_barrier && is_shippable(root, rel))?;
     let (input, outputs) = (grouping.input.clone(), grouping.outputs());
     select::of_groups(&grouping, &outputs, Vec::new())?;
-    let keys = (1..).zip(outputs).filter(|(_, output)| grouping.distribution_column.is(*output));
-    let keys =
-        keys.map(|(column, _)| KeyColumn { relation: rel.index(), column, ..grouping.distribution_column }).collect();
+    let as_key = |(column, output)| {
+        Some(KeyColumn { relation: rel.index(), column, ..grouping.distribution_column.filter(|key| key.is(output))? })
+    };
+    let keys = (1..).zip(outputs).filter_map(as_key).collect();
+    let inputs = input.inputs.iter().map(|input| exchange_aggregate::lift(rel, input).map(Rc::new));
     Some(ShippedRel {
         local: estimated(rel, rel.rows * input.local_fraction(), grouping.cost),
         sharding: Some(Sharding { keys, ..input.sharding.clone()? }),
         reader: input.reader,
         has_policies: input.has_policies,
         source: Source::Subquery(grouping),
+        inputs: inputs.collect::<Option<_>>()?,
         filters: rel.restrictions().into_iter().map(|restriction| Filter::Condition(restriction.condition())).collect(),
         ..ShippedRel::of_base_rel(root, rel)
     })
@@ -105,14 +120,15 @@ pub fn estimated(rel: PlannerRel, rows: f64, cost: pg_sys::Cost) -> PlannerRel {
     local
 }
 
-/// The aggregation of a planned subquery that does nothing else.
+/// The aggregation or DISTINCT of a planned subquery that does nothing else.
 fn sole_grouping(rel: PlannerRel) -> Option<Rc<KeyGrouping>> {
     let root = field!(rel.subroot)?;
     let query = root.query();
     let does_more = query.hasWindowFuncs
         || query.has_limit()
-        || [query.distinctClause, root.init_plans, rel.subplan_params].iter().any(|list| !list.is_null());
-    let groups = root.upper_rels_of(pg_sys::UpperRelationKind::UPPERREL_GROUP_AGG).only()?;
+        || [root.init_plans, rel.subplan_params].iter().any(|list| !list.is_null());
+    let stage = if query.distinctClause.is_null() { UPPERREL_GROUP_AGG } else { UPPERREL_DISTINCT };
+    let groups = root.upper_rels_of(stage).only()?;
     match Annotation::of(groups.cast()?)? {
         Annotation::Grouped(grouping) if !does_more => Some(grouping),
         _ => None,

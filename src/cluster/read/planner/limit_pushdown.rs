@@ -12,7 +12,7 @@ const SPARE_ROWS: i64 = 100;
 /// ORDER BY and LIMIT for a relation whose conditions are all shipped. For rows that are yet to be locked, also the number of rows in that LIMIT.
 pub fn of_rows(root: Planner, rel: PlannerRel, deparser: &mut Deparser) -> Option<(String, Option<NodeRef>)> {
     let is_top = (rel.is_base() || rel.is_join()) && root.is_covered_by(rel);
-    if !is_top || !rel.lateral_relids.is_null() || is_grouped(root) {
+    if !is_top || !rel.lateral_relids.is_null() || is_grouped(root) || !root.query().distinctClause.is_null() {
         return None;
     }
     let is_locked = root.row_mark(rel).is_some();
@@ -20,9 +20,10 @@ pub fn of_rows(root: Planner, rel: PlannerRel, deparser: &mut Deparser) -> Optio
     Some((clauses(root, count, deparser)?, is_locked.then_some(count)))
 }
 
-/// ORDER BY and LIMIT for groups that are complete on their nodes.
+/// ORDER BY and LIMIT for groups or distinct rows that are complete on their nodes.
 pub fn of_groups(root: Planner, deparser: &mut Deparser) -> Option<String> {
-    clauses(root, root.fold(needed_rows(root)?), deparser)
+    let precedes_distinct = is_grouped(root) && !root.query().distinctClause.is_null();
+    clauses(root, root.fold(needed_rows(root).filter(|_| !precedes_distinct)?), deparser)
 }
 
 /// Whether a query may be satisfied by the first rows that it finds, as with EXISTS and cursors.
@@ -40,7 +41,6 @@ fn needed_rows(root: Planner) -> Option<NodeRef> {
         && query.limitOption == pg_sys::LimitOption::LIMIT_OPTION_COUNT
         && !query.hasWindowFuncs
         && !query.hasTargetSRFs
-        && query.distinctClause.is_null()
         && query.setOperations.is_null();
     child!(query.limitCount).filter(|_| is_plain).map(|count| limit_with_offset(count, child!(query.limitOffset)))
 }

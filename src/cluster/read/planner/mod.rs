@@ -2,17 +2,19 @@
 //!
 //! Each layer uses only those below it:
 //!
-//! 1. [`table_scan`], [`union_all`], [`join_pushdown`] with [`exchange_join`], and [`aggregate_pushdown`] add paths.
+//! 1. [`table_scan`], [`union_all`], [`join_pushdown`] with [`exchange_join`], and [`aggregate_pushdown`] with [`exchange_aggregate`] add paths.
 //! 2. [`select`] writes the SQL of a [`relation`], which [`limit_pushdown`], [`deduplication`], [`bulk_fetch`], [`partial_aggregates`]
 //!    and [`sorted_scan`] with its [`sort_keys`] extend.
-//! 3. [`predicate_pushdown`] deparses expressions. [`path`] builds nodes, and [`estimate`] and [`statistics`] give their costs.
+//! 3. [`predicate_pushdown`] deparses expressions. [`path`] and [`combine_distinct`] build nodes, and [`estimate`] and [`statistics`] give their costs.
 //!
 //! [`table_scope`] runs before planning, and [`row_locks`] after it.
 
 pub mod aggregate_pushdown;
 mod bulk_fetch;
+mod combine_distinct;
 mod deduplication;
 pub mod estimate;
+mod exchange_aggregate;
 mod exchange_join;
 mod join_inputs;
 pub mod join_pushdown;

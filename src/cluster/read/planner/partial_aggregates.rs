@@ -15,6 +15,7 @@ use crate::approx::call::SketchCall;
 use crate::cluster::read::remote_query::ColumnFormat;
 use crate::cluster::shippable;
 use crate::pg::OidExt;
+use crate::pg::catalog::aggregate_support::AggregateSupport;
 use crate::pg::catalog::{self, Aggregate, BuiltinType, Function, TypeKind};
 use crate::pg::error::OrochiError;
 use crate::pg::node::{
@@ -37,7 +38,7 @@ pub(super) fn deparse(calls: &[Ref<Aggref>], deparser: &mut Deparser) -> Option<
     if !calls.iter().all(|call| has_portable_state(*call)) {
         return None;
     }
-    if calls.iter().all(|call| is_own_state(*call) || is_count_and_sum(*call) || SketchCall::of(*call).is_some()) {
+    if calls.iter().all(|call| has_sql_state(*call)) {
         return Some((calls.iter().map(|call| in_plain_sql(*call, deparser)).collect::<Option<_>>()?, String::new()));
     }
     let states = calls.iter().map(|call| {
@@ -66,6 +67,15 @@ fn has_portable_state(call: Ref<Aggref>) -> bool {
     !definition.arguments.iter().any(is_polymorphic)
         || (is_sketch || catalog::is_builtin(call.inputcollid))
             && items!(call.args, TargetEntry).all(|argument| is_stable(argument.value().result_type()))
+}
+
+fn has_sql_state(call: Ref<Aggref>) -> bool {
+    is_own_state(call) || is_count_and_sum(call) || SketchCall::of(call).is_some()
+}
+
+/// Whether a call can be split in a query that PostgreSQL would not split. With DISTINCT, each value must be on only one node.
+pub(super) fn is_combinable(call: Ref<Aggref>) -> bool {
+    call.aggorder.is_null() && has_sql_state(call) && AggregateSupport::get(call.aggfnoid).combine.is_some()
 }
 
 fn is_own_state(call: Ref<Aggref>) -> bool {
@@ -99,13 +109,15 @@ fn in_plain_sql(call: Ref<Aggref>, deparser: &mut Deparser) -> Option<(String, C
     if let Some(sketch) = SketchCall::of(call) {
         return Some((sketch.state_sql(&argument, &filter), ColumnFormat::Value));
     }
-    let (count, sum) = (format!("count({argument}){filter}"), format!("sum({argument}){filter}"));
+    let distinct = if call.aggdistinct.is_null() { "" } else { "DISTINCT " };
+    let (count, sum) = (format!("count({distinct}{argument}){filter}"), format!("sum({distinct}{argument}){filter}"));
     Some(match call.aggfnoid.to_u32() {
         pg_sys::F_AVG_INT2 | pg_sys::F_AVG_INT4 => (format!("ARRAY[{count}, COALESCE({sum}, 0)]"), ColumnFormat::Value),
         // The third element is a sum of squares, which avg does not use.
-        pg_sys::F_AVG_FLOAT4 | pg_sys::F_AVG_FLOAT8 => {
-            (format!("ARRAY[{count}, COALESCE(sum(({argument})::float8){filter}, 0), 0]"), ColumnFormat::Value)
-        }
+        pg_sys::F_AVG_FLOAT4 | pg_sys::F_AVG_FLOAT8 => (
+            format!("ARRAY[{count}, COALESCE(sum({distinct}({argument})::float8){filter}, 0), 0]"),
+            ColumnFormat::Value,
+        ),
         pg_sys::F_AVG_INT8 | pg_sys::F_SUM_INT8 => (format!("{count}, {sum}"), ColumnFormat::IntegerSum),
         _ => (format!("{count}, {sum}"), ColumnFormat::NumericSum),
     })

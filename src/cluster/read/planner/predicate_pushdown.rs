@@ -102,33 +102,32 @@ impl Deparser {
         if !self.is_shippable(expression) {
             return None;
         }
+        let mut is_complete = true;
+        let expression =
+            if self.inputs.is_empty() { expression } else { self.over_inputs(expression, &mut is_complete) };
         let mut parameters = std::mem::take(&mut self.parameters);
         let shipped = Hoisting(&|leaf| self.origin(leaf)).replace(expression, &mut parameters);
         self.parameters = parameters;
         shipped.walk(|node| self.columns.extend(node.as_var().map(|column| (column.varno, column.varattno))));
         let entries = self.relations.iter().filter_map(|index| Some((index, self.entry(index)?)));
-        let mut is_complete = true;
-        let shipped = if self.inputs.is_empty() { shipped } else { self.over_inputs(shipped, &mut is_complete) };
         is_complete.then(|| Namespace(entries.collect()).deparse(shipped))
     }
 
     fn input(&self, index: i32) -> Option<&Rc<Input>> {
-        self.inputs.iter().find(|input| input.tables().contains(index))
+        self.inputs.iter().find(|input| input.tables.contains(index))
     }
 
     fn entry(&self, index: i32) -> Option<Ref<RangeTblEntry>> {
         let Some(input) = self.input(index) else { return self.root.query().entry(index) };
-        (input.index() == index).then(|| derived_table(input.columns.iter().map(|column| column.node())))
+        (input.index == index).then(|| derived_table(input.columns.iter().copied()))
     }
 
     /// A copy that refers to the columns of inputs instead of those of their tables. Clears the flag if an input lacks one.
     fn over_inputs(&self, node: NodeRef, is_complete: &mut bool) -> NodeRef {
-        let Some((column, input)) = node.as_var().and_then(|column| Some((column, self.input(column.varno)?))) else {
-            return node.map_children(&mut |child| self.over_inputs(child, is_complete));
-        };
-        let position = input.columns.iter().position(|it| (it.varno, it.varattno) == (column.varno, column.varattno));
-        *is_complete &= position.is_some();
-        position.map_or(node, |position| node.as_column(input.index(), position as i16 + 1))
+        self.inputs.iter().find_map(|input| input.column_for(node)).unwrap_or_else(|| {
+            *is_complete &= node.as_var().is_none_or(|column| self.input(column.varno).is_none());
+            node.map_children(&mut |child| self.over_inputs(child, is_complete))
+        })
     }
 
     pub fn deparse_all(&mut self, expressions: &[NodeRef]) -> Option<Vec<String>> {

@@ -5,7 +5,7 @@ use crate::cluster::read::remote_query::ExchangeInput;
 use crate::cluster::shard_pruning::{DistributionKey, KeyFilter, Shards};
 use crate::pg::memory::{Context, ContextOwned, stack};
 use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, Relids, relids};
-use crate::pg::pg_sys::{Cost, Oid, Path, Var};
+use crate::pg::pg_sys::{Cost, Oid, Path};
 use crate::pg::{LockMode, OpenRel};
 use std::rc::Rc;
 
@@ -34,10 +34,13 @@ pub struct ShippedRel {
 
 /// A relation that the coordinator's plan computes, and sends to the nodes.
 pub struct Input {
-    pub rel: PlannerRel,
+    /// The tables whose place it takes; none if a subquery reads it.
+    pub tables: Relids,
+    /// The range table index that stands for all of them in SQL.
+    pub index: i32,
     pub path: Ref<Path>,
     /// The outputs of the path.
-    pub columns: Vec<Ref<Var>>,
+    pub columns: Vec<NodeRef>,
     /// The position of the column by which it is repartitioned; `None` if it is broadcast.
     pub key: Option<usize>,
     /// Of computing and delivering the rows.
@@ -45,18 +48,17 @@ pub struct Input {
 }
 
 impl Input {
-    pub fn tables(&self) -> Relids {
-        let rel = self.rel;
-        relids!(rel.relids)
-    }
-
-    /// The range table index that stands for all of its tables in SQL.
-    pub fn index(&self) -> i32 {
-        self.tables().iter().next().unwrap_or(0)
+    /// The reference to the column that has an expression's value.
+    pub fn column_for(&self, value: NodeRef) -> Option<NodeRef> {
+        let is_same = |column: &NodeRef| match column.as_var().zip(value.as_var()) {
+            Some((one, other)) => (one.varno, one.varattno) == (other.varno, other.varattno),
+            None => column.equals(value),
+        };
+        self.columns.iter().position(is_same).map(|position| value.as_column(self.index, position as i16 + 1))
     }
 
     pub fn description(&self) -> ExchangeInput {
-        ExchangeInput { name: self.index(), key: self.key }
+        ExchangeInput { name: self.index, key: self.key }
     }
 }
 
@@ -113,14 +115,15 @@ pub enum Filter {
     },
 }
 
-/// An aggregation by the distribution column, so that each group is complete on one node.
+/// An aggregation or DISTINCT by the key that partitions its input, so that each group is complete on one node.
 pub struct KeyGrouping {
     pub root: Planner,
     pub input: Rc<ShippedRel>,
     /// GROUP BY, and the columns that depend on it.
     pub keys: Vec<NodeRef>,
     pub having: Vec<NodeRef>,
-    pub distribution_column: KeyColumn,
+    /// `None` if the input was repartitioned for it.
+    pub distribution_column: Option<KeyColumn>,
     /// On one node.
     pub cost: Cost,
 }

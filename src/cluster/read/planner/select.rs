@@ -37,7 +37,8 @@ impl<'a> Select<'a> {
     /// `tail` follows the WHERE clause.
     pub fn finish(mut self, outputs: Vec<(String, ColumnFormat)>, tail: &str) -> Option<RemoteQuery> {
         let (rel, sharding) = (self.rel, self.rel.sharding.as_ref()?);
-        let from = if rel.tables.iter().count() == 1 { self.table(rel)? } else { self.joined(rel, &[])? };
+        let is_table = matches!(rel.source, Source::Table) && rel.tables.iter().count() == 1;
+        let from = if is_table { self.table(rel)? } else { self.joined(rel, &[])? };
         let (outputs, formats): (Vec<_>, Vec<_>) = outputs.into_iter().unzip();
         Some(RemoteQuery {
             template: format!("SELECT {} FROM {from}{tail}", outputs.join(", ")),
@@ -82,17 +83,17 @@ impl<'a> Select<'a> {
                 return Some(format!("({} {keyword} {} ON true{on})", self.source(left)?, self.source(right)?));
             }
             Source::Exchange(input) => {
-                let columns = Vec::from_iter(input.columns.iter().map(|column| column.node()));
                 return Some(exchange::sql::consuming(
                     &input.description().placeholder(),
                     &table_name(index),
-                    &columns,
+                    &input.columns,
                 ));
             }
             Source::Subquery(grouping) => {
                 let query = of_groups(grouping, &grouping.outputs(), std::mem::take(&mut self.deparser.parameters))?;
                 self.deparser.parameters = query.parameters;
-                query.template
+                let names = Vec::from_iter((1..=query.columns.len()).map(column_name)).join(", ");
+                return Some(format!("({}) AS {} ({names})", query.template, table_name(index)));
             }
             Source::UnionAll(branches) => {
                 let deparse = |Branch { table, columns }: &Branch| {
@@ -137,8 +138,9 @@ pub(super) fn of_groups(grouping: &KeyGrouping, outputs: &[NodeRef], parameters:
     let mut outputs = outputs.to_vec();
     let mut tail = group_by(grouping.keys.iter().map(|key| key.intern(&mut outputs) + 1));
     let outputs = select.deparser.deparse_outputs(&outputs)?.into_iter().zip(1..);
+    // ORDER BY must not confuse these names with those of input columns.
     let outputs =
-        outputs.map(|(output, number)| (format!("{output} AS {}", column_name(number)), ColumnFormat::Value)).collect();
+        outputs.map(|(output, number)| (format!("{output} AS orochi_group_{number}"), ColumnFormat::Value)).collect();
     tail += &conjunction("HAVING", &select.deparser.deparse_all(&grouping.having)?);
     tail += &limit_pushdown::of_groups(grouping.root, &mut select.deparser).unwrap_or_default();
     select.finish(outputs, &tail)

@@ -143,7 +143,8 @@ impl Table {
             row_locks::prepare(root, rel, has_single_key, has_local_filter || has_row_locations(root.query()));
         // PostgreSQL would do this right after the hook.
         root.add_gather_paths(rel);
-        if (!root.is_covered_by(rel) || root.query().is_grouped()) && join_inputs::is_shippable(root, rel) {
+        let is_condensed = root.query().is_grouped() || !root.query().distinctClause.is_null();
+        if (!root.is_covered_by(rel) || is_condensed) && join_inputs::is_shippable(root, rel) {
             let local = relation::local_copy(rel);
             local.adopt_paths();
             let keys = vec![KeyColumn { relation: rel.index(), column: key.column, key }];
