@@ -209,9 +209,10 @@ bench-standby: ## measure the cost of synchronous standbys in pgbench
 cluster-restore: ## back up and restore a cluster with pgBackRest, at full size
 	@OROCHI_SIZE=full scripts/test server tests/cluster/test_backup.py
 
-shard-moves: ## move shards under load and kill every step; measure the pause and the copy rate
-	@scripts/test server tests/cluster/test_moves.py tests/cluster/test_move_crashes.py
+shard-moves: ## move and split shards under load and kill every step; measure the pause and the copy rate
+	@scripts/test server tests/cluster/test_moves.py tests/cluster/test_resharding.py tests/cluster/test_move_crashes.py
 	@scripts/gauge shard_moves $(ARGS)
+	@scripts/gauge resharding $(ARGS)
 
 grow: ## grow a Django application from one server to several, under load
 	@scripts/gauge grow

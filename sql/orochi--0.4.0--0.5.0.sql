@@ -11,6 +11,20 @@ CREATE FUNCTION orochi_internal.commit_timestamp(transaction xid) RETURNS text
     STRICT LANGUAGE c AS 'MODULE_PATHNAME', 'commit_timestamp_wrapper';
 REVOKE EXECUTE ON FUNCTION orochi_internal.commit_timestamp(xid) FROM PUBLIC;
 
+CREATE FUNCTION orochi_internal.resharding_step(step text) RETURNS text
+    STRICT LANGUAGE c AS 'MODULE_PATHNAME', 'resharding_step_wrapper';
+
+CREATE FUNCTION orochi.create_distributed_table_concurrently(table_name regclass, distribution_column text, shard_count int DEFAULT NULL,
+        colocate_with text DEFAULT 'default', wait boolean DEFAULT true) RETURNS void
+    LANGUAGE c AS 'MODULE_PATHNAME', 'create_distributed_table_concurrently_wrapper';
+COMMENT ON FUNCTION orochi.create_distributed_table_concurrently IS 'distributes a table, and those that foreign keys link with it, during reads and writes';
+
+CREATE FUNCTION orochi.split_shards(table_name regclass, shard_count int, wait boolean DEFAULT true) RETURNS void
+    LANGUAGE c AS 'MODULE_PATHNAME', 'split_shards_wrapper';
+COMMENT ON FUNCTION orochi.split_shards IS 'multiplies the shard count of a table, and of all co-located tables, during reads and writes';
+
+REVOKE EXECUTE ON FUNCTION orochi_internal.resharding_step, orochi.create_distributed_table_concurrently, orochi.split_shards FROM PUBLIC;
+
 CREATE FUNCTION orochi.create_distributed_function(function_name regprocedure, distribution_arg_name text DEFAULT NULL, colocate_with regclass DEFAULT NULL)
     RETURNS void LANGUAGE c AS 'MODULE_PATHNAME', 'create_distributed_function_wrapper';
 COMMENT ON FUNCTION orochi.create_distributed_function(regprocedure, text, regclass) IS 'runs the calls of a function or procedure on the node that has the shard of one argument';

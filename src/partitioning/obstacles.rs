@@ -170,6 +170,12 @@ pub fn check_definition(table: Oid, column: AttrNumber, aim: &ConversionTarget) 
     check_wide_publications(table, aim)
 }
 
+/// The same if the partitions are created from the table as it is, and so get its storage parameters and NOT VALID constraints.
+pub fn check_template(table: Oid, column: AttrNumber, aim: &ConversionTarget) -> Result<(), spi::Error> {
+    let [_parameters, others @ .., _not_valid, triggers, publications] = &OBSTACLES;
+    check_all(others.iter().chain([triggers, publications]), table, column, aim)
+}
+
 /// The same for a table that is partitioned already, and whose partitions here are to be partitioned by the column with this name.
 pub fn check_below(table: Oid, partitions: &[Oid], column: &str, aim: &ConversionTarget) -> Result<(), spi::Error> {
     let number = |table| OpenRel::table(table, LockMode::NoLock).rel().column_number(column);

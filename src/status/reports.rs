@@ -97,8 +97,11 @@ pub fn shard_balance() -> Vec<Value> {
 fn moves(ended: usize) -> Vec<Value> {
     let Some(map) = map::of_server().or_raise() else { return Vec::new() };
     let row = |listed: &Move, state: &str, error: Option<&String>| {
-        let route = format!("{} → {}", listed.source, listed.target);
-        json!({"group": listed.group, "shard": listed.shard, "route": route, "bytes": listed.bytes, "state": state, "error": error})
+        let (shard, route) = match &listed.resharding {
+            None => (Some(listed.shard), format!("{} → {}", listed.source, listed.target)),
+            Some(resharding) => (None, format!("{} → {} shards", resharding.table, resharding.shards)),
+        };
+        json!({"group": listed.group, "shard": shard, "route": route, "bytes": listed.bytes, "state": state, "error": error})
     };
     let queue =
         map.moves.queue.iter().map(|listed| row(listed, listed.started_at.map_or("queued", |_| "running"), None));

@@ -74,6 +74,7 @@ def test_finalizing_needs_every_member(installation, copies):
     witness.start()
     assert attempt(primary, f"BEGIN; {FINALIZE}").error[0] == "25001"
     assert attempt(primary, f"GRANT EXECUTE ON FUNCTION orochi.finalize_upgrade TO pg_monitor; SET ROLE pg_monitor; {FINALIZE}").error[0] == "42501"
+    assert "older than 3" in attempt(primary, "SELECT orochi.split_shards('pg_class', 2)").detail
     members = primary, standby, witness
     assert {server.scalar(VERSION) for server in members} == {"1"}
 

@@ -201,6 +201,7 @@ def test_cold_chunks_keep_their_tier(nodes, session, store, is_portable):
                 "FROM orochi.show_chunks('t') WITH ORDINALITY s (c, n)", node=source)
     ok(session, "SET orochi.read_frozen = on")
     both(session, "UPDATE {t} SET n = 77 WHERE at % 11 = 0" if is_portable else "ALTER TABLE {t} ADD later int DEFAULT 5")
+    assert "cold or frozen" in perform(session, "SELECT orochi.split_shards('t', 4)").detail
     objects = {key for key in store.stored() if "/chunks/" in key}
     with held_move(nodes, session):
         both(session, CHANGES)

@@ -93,6 +93,15 @@ def test_conversions(cluster, admin, kind, user, domain):
     assert not {"check", "generated", "built-in"} & places, "stored rows were evaluated again"
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("table", ["t", "p"])
+def test_resharding(cluster, admin, table):
+    ok(admin, f"{TABLE.format(t='t', domain='checked')}; {LOCK_OUT}; {PARTITIONED}")
+    for call in (f"create_distributed_table_concurrently('{table}', 'k', 3)", f"split_shards('{table}', 6)"):
+        assert {"index", "partition key"} & observe(cluster, call)
+        assert ok(admin, f"SELECT count(*) FROM {table}") == [("6",)]
+
+
 def test_partition_keys(cluster, admin):
     ok(admin, PARTITIONED)
     for call in ("create_distributed_table('p', 'k', 3)", "undistribute_table('p')"):

@@ -15,6 +15,13 @@ LEDGER = """CREATE TABLE accounts (id int PRIMARY KEY, balance int NOT NULL DEFA
     CREATE TABLE entries (account int NOT NULL, token bigint, amount int);
     SELECT orochi.create_distributed_table('accounts', 'id', {shards}), orochi.create_distributed_table('entries', 'account', {shards});
     ALTER TABLE entries ADD FOREIGN KEY (account) REFERENCES accounts"""
+#: The same tables before they are distributed. Entries also reference a reference table, and use a sequence.
+LOCAL_LEDGER = """CREATE TABLE currencies (id int PRIMARY KEY); INSERT INTO currencies VALUES (1); SELECT orochi.create_reference_table('currencies');
+    CREATE TABLE accounts (id int PRIMARY KEY, balance int NOT NULL DEFAULT 0, filler text);
+    CREATE TABLE entries (account int REFERENCES accounts, token bigint, amount int, currency int DEFAULT 1 REFERENCES currencies,
+        id bigserial, PRIMARY KEY (account, id));
+    INSERT INTO accounts SELECT i, 0, md5(i::text) FROM generate_series(1, {accounts}) i;
+    INSERT INTO entries SELECT i, -((i + 1) / 2), 0 FROM generate_series(1, {accounts}) i"""
 LEFTOVERS = """SELECT 'trigger' FROM pg_trigger WHERE tgfoid = 'orochi_internal.log_shard_change'::regproc
     UNION ALL SELECT 'log' WHERE pg_relation_size('orochi_internal.shard_change') > 0
     UNION ALL SELECT relname FROM pg_class WHERE relname ~ '_shard_[0-9]' AND NOT relispartition

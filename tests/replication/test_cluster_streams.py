@@ -117,6 +117,23 @@ def test_distributing_a_published_table(two, make_server):
     subscriber.verify(two.servers[0], "t", "later")
 
 
+@pytest.mark.parametrize("method", ["heap", "columnar"])
+def test_resharding_a_published_table(two, make_server, method):
+    db, distribute = two.connect(), "SELECT orochi.create_distributed_table_concurrently('t', 'id', 2, wait => false)"
+    ok(db, f"CREATE TABLE t {COLUMNS} USING {method}; {FILL}; CREATE PUBLICATION p FOR ALL TABLES {VIA_ROOT}")
+    subscriber = Subscriber(make_server, "t").follow(*two.servers)
+    assert sqlstate(db, distribute) == "0A000"
+    ok(db, "SELECT orochi.create_distributed_table('t', NULL)")
+    subscriber.alter("REFRESH PUBLICATION WITH (copy_data = false)")
+    for call in (distribute, "SELECT orochi.split_shards('t', 4, wait => false)"):
+        ok(db, call)
+        write = "UPDATE t SET v = v + 1 WHERE id < 9; SELECT FROM orochi.shards HAVING count(*) = %s"
+        process.wait_until(lambda: ok(db, write, (2 if call == distribute else 4,)), TIMEOUT, "the cutover", 0.2)  # noqa: B023
+        moves.settle(two.servers)
+        ok(db, "UPDATE t SET v = v + 1 WHERE id > 100")
+        subscriber.verify(two.servers[0], "t")
+
+
 def test_filtered_partitioned_table(two, make_server):
     two.query(f"""CREATE TABLE t {COLUMNS} PARTITION BY RANGE (at); CREATE TABLE low PARTITION OF t FOR VALUES FROM (0) TO (4); {DISTRIBUTE}; {FILL};
         CREATE PUBLICATION p FOR TABLE t (id, at, v) WHERE (id % 3 = 0) {VIA_ROOT}""")

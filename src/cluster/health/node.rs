@@ -57,7 +57,8 @@ pub fn check(rows: &mut Vec<HealthRow>) {
 /// Reports the shards whose latest move failed within the past hour.
 fn check_moves(map: &ClusterMap, rows: &mut Vec<HealthRow>) {
     let mut superseded = BTreeSet::from_iter(map.moves.queue.iter().map(|queued| (&queued.group, queued.shard)));
-    for (ended, ending) in map.moves.history.iter().rev().filter(|(it, _)| superseded.insert((&it.group, it.shard))) {
+    let history = map.moves.history.iter().rev().filter(|(it, _)| it.resharding.is_none());
+    for (ended, ending) in history.filter(|(it, _)| superseded.insert((&it.group, it.shard))) {
         let (MoveResult::Failed { message, .. }, Some(_)) = (&ending.result, map.node(ended.target)) else { continue };
         let query = format!(
             "SELECT true, table_name::text FROM orochi.distributed_tables WHERE colocation_group = {}

@@ -44,9 +44,10 @@ fn event(map: &ClusterMap, ended: &Move, ending: &Ending) -> Event {
         backend_type: "orochi shard mover".into(),
         ..Event::default()
     };
-    event.add_details(
-        json!({"move_id": ended.id, "shard": ended.shard, "target_node": ended.target, "bytes": ended.bytes}),
-    );
+    event.add_details(match &ended.resharding {
+        None => json!({"move_id": ended.id, "shard": ended.shard, "target_node": ended.target, "bytes": ended.bytes}),
+        Some(new) => json!({"move_id": ended.id, "table": new.table, "shard_count": new.shards, "bytes": ended.bytes}),
+    });
     event.result = match &ending.result {
         MoveResult::Done { .. } => Outcome::Succeeded,
         MoveResult::Cancelled => Outcome::Cancelled,

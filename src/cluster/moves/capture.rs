@@ -6,7 +6,8 @@
 use super::{catalog, settings};
 use crate::cluster::definition::Distribution;
 use crate::cluster::map;
-use crate::cluster::placement::cutover::internal_table;
+use crate::cluster::placement::cutover::{internal_table, mark_passed};
+use crate::cluster::tables::while_set;
 use crate::pg::catalog::{Catalog, Function, RelKind};
 use crate::pg::commands::row_trigger;
 use crate::pg::error::done;
@@ -23,8 +24,14 @@ use crate::pg::transaction::snapshot::Snap;
 use crate::pg::transaction::snapshot_guards::ActiveSnapshot;
 use crate::pg::{LockMode, OpenRel, Rel, server};
 use pgrx::prelude::*;
+use std::cell::Cell;
 
 const FETCH_ROWS: i64 = 500;
+
+thread_local! {
+    /// [`read`] is fetching from the log.
+    static IS_READING: Cell<bool> = const { Cell::new(false) };
+}
 
 /// A row as text, and how many copies of it were added or, if negative, removed.
 pub type Change = (String, i64);
@@ -51,12 +58,17 @@ pub(super) fn install(relation: Oid) {
     }
 }
 
-/// Whether a relation is a shard that is being moved away, or one of its chunks.
+/// Whether a relation is a shard that is being moved away or split, or one of its chunks.
 fn is_moving(relation: Oid) -> bool {
     let Ok(Some(map)) = map::current() else { return false };
-    let Some(running) = map.moves.running().filter(|running| running.source == map.me) else { return false };
+    let Some(running) = map.moves.running().filter(|running| running.source == map.me || running.is_split()) else {
+        return false;
+    };
     let Some(table) = crate::cluster::definition::table_of_shard(relation) else { return false };
     let Some(Distribution::Hash { shards, group }) = Distribution::of(table) else { return false };
+    if running.resharding.is_some() {
+        return running.is_split() && running.source_group() == Some(&group);
+    }
     let shard = partition::by_remainder(OpenRel::table(table, LockMode::AccessShare).rel(), running.shard, shards);
     group == running.group && shard.is_some_and(|shard| shard == relation || shard == partition::parent(relation))
 }
@@ -76,7 +88,7 @@ pub fn forbid_while_moving(chunk: Oid) -> Result<(), OrochiError> {
     Err(OrochiError::OperationFailed {
         what: format!("could not change the storage of {}", catalog::name(chunk)),
         sqlstate: PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE,
-        detail: "Its shard is being moved to another node.".into(),
+        detail: "Its shard is being moved or split.".into(),
         hint: Some("Retry when orochi.shard_moves() shows that the move has ended."),
     })
 }
@@ -126,6 +138,11 @@ pub(super) fn prepare_to_lock(relation: Oid) {
     settings::limit_lock_waits(settings::lock_timeout());
 }
 
+/// Keeps a late [`clean_up`] after an earlier move from emptying the log.
+pub(super) fn hold_log() {
+    drop(internal_table(c"shard_change", LockMode::AccessShare));
+}
+
 /// A snapshot as a `pg_snapshot` literal.
 pub(super) fn position(snapshot: Snap) -> String {
     let _active = ActiveSnapshot::push(snapshot);
@@ -149,8 +166,8 @@ pub(super) fn read(
     loop {
         let changes = done(Spi::connect(|client| {
             let mut cursor = client.find_cursor(&name)?;
-            let rows =
-                cursor.fetch(FETCH_ROWS)?.map(|row| Ok((row.get(1)?.unwrap_or_default(), row.get(2)?.unwrap_or(0))));
+            let rows = while_set(&IS_READING, || cursor.fetch(FETCH_ROWS))?
+                .map(|row| Ok((row.get(1)?.unwrap_or_default(), row.get(2)?.unwrap_or(0))));
             let changes = rows.collect::<Result<Vec<Change>, spi::Error>>()?;
             if !changes.is_empty() {
                 cursor.detach_into_name();
@@ -173,6 +190,7 @@ fn log_shard_change(call: pg_sys::FunctionCallInfo) {
     let trigger =
         unsafe { TriggerCall::new(call) }.filter(|trigger| trigger.is_internal() && log.rel().descriptor().len() == 4);
     let (trigger, xid) = (trigger.ok_or_else(misuse).or_raise(), ids::top_full_xid());
+    mark_passed();
     let (table, rows) = (trigger.table(), trigger.data());
     let entries: &[(_, i32)] = match trigger.event() {
         TriggerEvent::Insert => &[(rows.tg_trigslot, 1)],
@@ -196,10 +214,10 @@ fn log_shard_change(call: pg_sys::FunctionCallInfo) {
 
 #[pg_extern(sql = false)]
 fn row_image_text(call: pg_sys::FunctionCallInfo) -> String {
-    if super::progress::mover() != Some(server::my_pid()) {
+    if !IS_READING.get() {
         OrochiError::WrongObject { what: "row_image_text() is reserved for shard moves".into() }.raise();
     }
-    // SAFETY: the mover runs no user code, and passes only images that were logged while it has had their table locked.
+    // SAFETY: `read` runs no user code, and passes only images that were logged while the move has had their table locked.
     unsafe { function::output_with(pg_sys::F_RECORD_OUT, pgrx::pg_getarg_datum_raw(call, 0)) }
         .to_string_lossy()
         .into_owned()

@@ -2,6 +2,8 @@
 
 use crate::cluster::definition::{self, Distribution};
 use crate::cluster::map::moves::Move;
+use crate::cluster::tables::ddl::storage;
+use crate::columnar::am;
 use crate::pg::catalog::{RelKind, unsharded};
 use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -23,6 +25,11 @@ pub fn query<T: DeserializeOwned>(sql: &str, arguments: &[DatumWithOid]) -> Vec<
 
 pub fn oids(sql: &str, arguments: &[DatumWithOid]) -> Vec<Oid> {
     query::<(u32,)>(sql, arguments).into_iter().map(|(oid,)| oid.into()).collect()
+}
+
+/// Looks up a qualified name, without locking the table.
+pub fn find(table: &str) -> Oid {
+    done(select::one("SELECT $1::pg_catalog.regclass::pg_catalog.oid", &[table.into()])).unwrap_or_default()
 }
 
 pub fn name(relation: Oid) -> String {
@@ -73,7 +80,7 @@ pub fn leaves(shard: Oid) -> Vec<Oid> {
 }
 
 /// What a shard or a chunk has that it does not get from its table.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Definition {
     pub name_suffix: String,
     pub method: Option<String>,
@@ -91,6 +98,18 @@ pub struct Definition {
 }
 
 impl Definition {
+    /// For the shards of a table that stores its rows itself.
+    pub fn for_shards_of(table: Oid) -> Self {
+        let open = OpenRel::table(table, LockMode::AccessShare);
+        let table = open.rel();
+        Self {
+            method: am::is_columnar(table.raw()).then(|| "columnar".into()),
+            columns: columns(table).iter().map(|column| table.column_name(column.attnum)).collect(),
+            storage_parameters: done(select::one(storage::PARAMETERS, &[table.sql_name().into()])),
+            ..Self::default()
+        }
+    }
+
     pub fn of(relation: Oid) -> Result<Self, OrochiError> {
         let found: Self = query(include_str!("definition.sql"), &[relation.into()])
             .pop()

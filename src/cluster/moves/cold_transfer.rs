@@ -1,6 +1,7 @@
 //! Sends a relation that may have [cold](super::cold) stripes.
 
 use super::cold::layout;
+use super::message::Message;
 use super::progress;
 use super::request::Request;
 use crate::cluster::map::NodeId;
@@ -11,7 +12,7 @@ use crate::columnar::stripe::{self, cold};
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::ItemPointerData;
-use crate::pg::transaction::snapshot::Snap;
+use crate::pg::transaction::snapshot::{LatestMvcc, Snap};
 
 /// Sends a relation to its copy on the target: cold stripes by reference, and the rest by `send_rows`, for which `None` means all rows.
 /// Returns whether both now refer to the same objects.
@@ -38,4 +39,9 @@ pub fn send(
         Request::Import { relation, stripe }.run(target)?;
     }
     handover::other_rows(&store, snapshot, |tids| send_rows(Some(tids))).map(|()| true)
+}
+
+pub fn has_cold_stripes(table: Rel) -> Result<bool, OrochiError> {
+    let Some(store) = am::is_columnar(table.raw()).then(|| Store::open(table)).flatten() else { return Ok(false) };
+    Ok(stripe::list(&store, LatestMvcc::take().snap())?.iter().any(|described| described.meta.cold.is_some()))
 }

@@ -3,7 +3,8 @@
 //! - [`sql`]: the functions that queue moves in Raft. [`rebalance`]: measures shards for the [`planner`], which is free of PostgreSQL.
 //! - [`supervisor`]: each node's job, which starts the [`mover`] on the source of a move. [`progress`]: what they share.
 //! - [`transfer`]: copies a shard, and replays what [`capture`] has logged. [`cold`]: chunks in the object store. [`cutover`]: the switch, with [`locking`] on each node.
-//! - [`request`]: what nodes ask of each other. [`staging`], [`replay`]: the target's side. [`catalog`]: what a shard consists of.
+//! - The kinds of move: [`shard_move`] to another node, and [`resharding`] into new shards, with [`routing`] by hash.
+//! - [`request`]: what nodes ask of each other, as a [`message`]. [`staging`], [`replay`]: the target's side. [`catalog`]: what a shard consists of.
 //! - [`unsharded`]: single-shard tables that have no shard. [`published`]: logical replication.
 
 mod audit;
@@ -15,6 +16,7 @@ mod cutover;
 mod launch;
 mod locking;
 mod measurement;
+mod message;
 mod mover;
 mod planner;
 mod progress;
@@ -22,7 +24,10 @@ mod published;
 mod rebalance;
 mod replay;
 mod request;
+mod resharding;
+mod routing;
 mod settings;
+mod shard_move;
 mod sql;
 mod staging;
 mod supervisor;

@@ -2,13 +2,14 @@
 //! cutover committed, or starts the move again.
 
 use super::progress::{self, Phase};
+use super::resharding::{distribution, split};
+use super::shard_move::{self, ShardMove};
 use super::sleep;
-use super::{capture, catalog, cutover, now, propose};
-use crate::cluster::map::moves::{Ending, Move, MoveResult};
+use super::{capture, cutover, now, propose};
+use crate::cluster::map::moves::{Ending, Move, MoveResult, Origin};
 use crate::cluster::placement::cutover::has_committed;
 use crate::cluster::raft::state::moves::Change;
 use crate::cluster::{fence, map, tables};
-use crate::pg::catalog::unsharded;
 use crate::pg::compat::workers::OWN_SETTINGS;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Datum;
@@ -16,7 +17,7 @@ use crate::pg::server::worker::{self, Failure, WorkMemory};
 use crate::pg::server::{self, process};
 use pgrx::prelude::*;
 use std::ffi::CStr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -120,27 +121,27 @@ fn decide(running: &Move, last_error: &mut Option<String>) -> Option<MoveResult>
 
 /// Returns for how long the cutover blocked statements.
 fn attempt(running: &Move) -> Duration {
-    let leaves = || {
-        catalog::shards(running)
-            .or_raise()
-            .into_iter()
-            .flat_map(|(_, shard)| catalog::leaves(shard))
-            .collect::<Vec<_>>()
+    let Some(resharding) = &running.resharding else {
+        shard_move::prepare(running);
+        return commit(|nodes| cutover::run(running, &nodes.map, ShardMove::copy(running, &nodes.map)?));
     };
-    server::transaction(|| super::published::check(running).or_raise());
-    for leaf in server::transaction(leaves) {
-        server::transaction(|| {
-            capture::prepare_to_lock(leaf);
-            // Refuses what cannot be moved before anything is copied.
-            if !unsharded::is(leaf) {
-                catalog::Definition::of(leaf).or_raise();
-            }
-            capture::install(leaf);
-        });
+    match &resharding.origin {
+        Origin::Split { group } => {
+            split::prepare(group);
+            commit(|nodes| cutover::run(running, &nodes.map, split::copy(running, resharding, group, &nodes.map)?))
+        }
+        Origin::Local { column, .. } | Origin::SingleShard { column, .. } => {
+            distribution::prepare(running, resharding, column);
+            commit(|nodes| cutover::run(running, &nodes.map, distribution::copy(running, resharding, column, nodes)?))
+        }
     }
+}
+
+/// Runs the distributed transaction of a move. `body` returns the start of the pause, and this its length.
+fn commit(body: impl FnOnce(&tables::AllNodes) -> Result<Instant, OrochiError>) -> Duration {
     let paused_at = server::transaction(|| {
         SETTINGS.iter().for_each(|(name, value)| server::set_for_transaction(name, value));
-        cutover::run(running).or_raise()
+        cutover::begin().and_then(|nodes| body(&nodes)).or_raise()
     });
     paused_at.elapsed()
 }

@@ -1,6 +1,7 @@
 //! Measures the shards on all nodes, and turns the planner's choices into queued moves.
 
 use super::measurement::Measurement;
+use super::message::Message;
 use super::planner::{self, Shard};
 use super::request::Request;
 use super::{now, propose, settings};

@@ -11,11 +11,14 @@ use crate::pg::error::done;
 use crate::pg::logical;
 use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::server::owner_code;
+use crate::pg::transaction::ids;
 use crate::pg::transaction::snapshot::LatestMvcc;
 use crate::pg::types::array::FlatArray;
 use crate::pg::{LockMode, OpenRel, Rel, server};
 use pgrx::Spi;
 use pgrx::datum::DatumWithOid;
+use std::cell::Cell;
+use std::collections::HashMap;
 use std::ffi::CString;
 
 /// The conditions by which the best B-tree index finds the rows of `t` that may equal `c.image`. A domain over an enum has no operators.
@@ -87,12 +90,27 @@ fn remove(table: Rel, rows: DatumWithOid, copies: Vec<i64>) -> Result<(), Orochi
     Err(OrochiError::Internal(format!("the copy of {name} has diverged: {found} of {expected} changes applied")))
 }
 
+/// Cached for the transaction of a move, because planning the query for each new shard would prolong the cutover.
+fn index_conditions(table: Oid) -> Option<String> {
+    thread_local! {
+        static CACHE: Cell<(u64, HashMap<Oid, Option<String>>)> = Cell::default();
+    }
+    let ((cached_in, mut cache), xid) = (CACHE.take(), ids::top_full_xid());
+    if cached_in != xid {
+        cache.clear();
+    }
+    let find = || catalog::query::<(String,)>(INDEX_CONDITIONS, &[table.into()]).pop().map(|(found,)| found);
+    let conditions = cache.entry(table).or_insert_with(find).clone();
+    CACHE.set((xid, cache));
+    conditions
+}
+
 /// Rows are compared as text, because equal values can differ and some types have no equality. Without an index it takes a scan.
 fn find_rows(table: Rel, name: &str) -> String {
     let [stored, image] =
         ["t.", "(c.image)."].map(|prefix| format!("ROW({})::text", relocation::column_list(table, prefix)));
-    match catalog::query::<(String,)>(INDEX_CONDITIONS, &[table.oid().into()]).pop() {
-        Some((conditions,)) => format!("SELECT f.tid FROM c, LATERAL (SELECT t.ctid FROM {name} t WHERE {conditions} AND {stored} = {image} LIMIT c.copies) f (tid)"),
+    match index_conditions(table.oid()) {
+        Some(conditions) => format!("SELECT f.tid FROM c, LATERAL (SELECT t.ctid FROM {name} t WHERE {conditions} AND {stored} = {image} LIMIT c.copies) f (tid)"),
         None => format!(
             "SELECT tid FROM (SELECT t.ctid, c.copies, row_number() OVER (PARTITION BY {image}) FROM {name} t JOIN c ON {stored} = {image}) f (tid, copies, n)
             WHERE n <= copies"

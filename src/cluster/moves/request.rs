@@ -2,24 +2,23 @@
 
 use super::capture::Change;
 use super::catalog::Definition;
+use super::locking::Scope;
+use super::message::{Message, in_parallel, invalid};
 use super::unsharded;
 use super::{cold, launch, locking, measurement, progress, replay, staging};
-use crate::cluster::connection::{self, Reply};
 use crate::cluster::map::{self, NodeId};
 use crate::cluster::tables::here;
 use crate::columnar::mover::handover::{self, ColdStripe};
 use crate::pg::catalog::unsharded::Rows;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::memory::ScratchContext;
 use crate::pg::{LockMode, OpenRel, server};
 use pgrx::prelude::*;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use std::ffi::CString;
+use std::collections::BTreeMap;
 use std::time::Duration;
-
-const CALL: &str = "SELECT orochi_internal.shard_move_request($1)";
 
 #[derive(Serialize, Deserialize)]
 pub enum Request {
@@ -34,18 +33,16 @@ pub enum Request {
     Begin {
         version: u64,
     },
-    AwaitTransactions {
-        group: String,
-    },
-    CloseGate {
-        group: String,
-    },
+    AwaitTransactions(Scope),
+    CloseGate(Scope),
     Drain {
-        group: String,
+        #[serde(flatten)]
+        scope: Scope,
         within: Duration,
     },
     Lock {
-        group: String,
+        #[serde(flatten)]
+        scope: Scope,
         token: i64,
     },
 
@@ -93,55 +90,26 @@ pub enum Request {
         shard: u32,
         number: u32,
     },
-}
-
-fn invalid(error: serde_json::Error) -> OrochiError {
-    OrochiError::InvalidOption {
-        what: format!("invalid shard move message: {error}"),
-        hint: "Install the same version of Orochi on all nodes.".into(),
-    }
+    /// Since cluster version 3.
+    Batch(Vec<Request>),
 }
 
 impl Request {
-    pub fn run(&self, node: NodeId) -> Result<(), OrochiError> {
-        self.ask(node)
+    /// Runs requests without answers in one round trip. Each node executes its own in order.
+    pub fn run_all(requests: impl IntoIterator<Item = (NodeId, Self)>) -> Result<(), OrochiError> {
+        let mut by_node = BTreeMap::<_, Vec<_>>::new();
+        requests.into_iter().for_each(|(node, request)| by_node.entry(node).or_default().push(request));
+        let combine =
+            |(node, all): (_, Vec<_>)| (node, <[Self; 1]>::try_from(all).map_or_else(Self::Batch, |[only]| only));
+        in_parallel::<_, ()>(&BTreeMap::from_iter(by_node.into_iter().map(combine))).map(drop)
     }
+}
 
-    pub fn ask<T: DeserializeOwned>(&self, node: NodeId) -> Result<T, OrochiError> {
-        self.receive(self.send(node)?)
-    }
+impl Message for Request {
+    const CALL: &str = "SELECT orochi_internal.shard_move_request($1)";
 
-    /// Runs it on all nodes at once.
-    pub fn broadcast(&self, nodes: &[NodeId]) -> Result<(), OrochiError> {
-        let mut replies = nodes.iter().map(|node| self.send(*node)).collect::<Result<Vec<_>, _>>()?;
-        replies.sort_by_key(Option::is_some);
-        replies.into_iter().try_for_each(|reply| self.receive(reply))
-    }
-
-    /// `None` for this node.
-    fn send(&self, node: NodeId) -> Result<Option<Reply>, OrochiError> {
-        if map::current()?.is_none_or(|map| map.me == node) {
-            return Ok(None);
-        }
-        let argument = [CString::new(serde_json::to_string(self).map_err(invalid)?).ok()];
-        match self {
-            // A session that waits for a move must have no transaction on other nodes.
-            Self::Measure | Self::StartMover { .. } | Self::Progress { .. } => {
-                connection::to_autocommit(node)?.query_reading(CALL, &argument).map(Some)
-            }
-            _ => connection::to(node)?.query(CALL, &argument).map(Some),
-        }
-    }
-
-    fn receive<T: DeserializeOwned>(&self, reply: Option<Reply>) -> Result<T, OrochiError> {
-        let Some(reply) = reply else { return serde_json::from_value(self.execute()?).map_err(invalid) };
-        let mut json = Vec::new();
-        while let Some(answer) = reply.next()? {
-            if answer.rows() > 0 {
-                json.extend(answer.value(0, 0).unwrap_or_default().to_bytes());
-            }
-        }
-        serde_json::from_slice(&json).map_err(invalid)
+    fn is_autocommit(&self) -> bool {
+        matches!(self, Self::Measure | Self::StartMover { .. } | Self::Progress { .. })
     }
 
     fn execute(&self) -> Result<serde_json::Value, OrochiError> {
@@ -150,10 +118,10 @@ impl Request {
             Self::StartMover { version } => map::awaited(*version).and_then(|_| launch::start())?,
             Self::Progress { move_id } => return Ok(json!(progress::report(*move_id))),
             Self::Begin { version } => locking::begin(*version)?,
-            Self::AwaitTransactions { group } => locking::await_transactions(group),
-            Self::CloseGate { group } => locking::close_gate(group),
-            Self::Drain { group, within } => locking::drain(group, *within)?,
-            Self::Lock { group, token } => locking::lock(group, *token),
+            Self::AwaitTransactions(scope) => locking::await_transactions(scope),
+            Self::CloseGate(scope) => locking::close_gate(scope),
+            Self::Drain { scope, within } => locking::drain(scope, *within)?,
+            Self::Lock { scope, token } => locking::lock(scope, *token),
             Self::Create { table, shard, definition } => {
                 return Ok(json!(staging::create(table, shard.map(Into::into), definition)?));
             }
@@ -170,6 +138,12 @@ impl Request {
             Self::Replay { relation, changes } => replay::apply((*relation).into(), changes)?,
             Self::AdoptObjects { relation, groups } => cold::adopt((*relation).into(), groups),
             Self::Attach { table, shard, number } => staging::attach(table, (*shard).into(), *number),
+            Self::Batch(requests) => {
+                for request in requests {
+                    let _scratch = ScratchContext::enter();
+                    request.execute()?;
+                }
+            }
         }
         Ok(serde_json::Value::Null)
     }

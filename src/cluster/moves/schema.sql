@@ -47,3 +47,17 @@ COMMENT ON FUNCTION orochi.shard_moves IS 'queued and running shard moves, and t
 REVOKE EXECUTE ON FUNCTION orochi_internal.log_shard_change, orochi_internal.row_image_text, orochi_internal.shard_move_request, orochi.move_shard,
     orochi.get_rebalance_plan, orochi.rebalance_shards, orochi.drain_node, orochi.undrain_node, orochi.cancel_shard_moves, orochi.shard_moves FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION orochi_internal.shard_move_request, orochi.shard_moves TO pg_monitor;
+
+CREATE FUNCTION orochi_internal.resharding_step(step text) RETURNS text
+    STRICT LANGUAGE c AS 'MODULE_PATHNAME', 'resharding_step_wrapper';
+
+CREATE FUNCTION orochi.create_distributed_table_concurrently(table_name regclass, distribution_column text, shard_count int DEFAULT NULL,
+        colocate_with text DEFAULT 'default', wait boolean DEFAULT true) RETURNS void
+    LANGUAGE c AS 'MODULE_PATHNAME', 'create_distributed_table_concurrently_wrapper';
+COMMENT ON FUNCTION orochi.create_distributed_table_concurrently IS 'distributes a table, and those that foreign keys link with it, during reads and writes';
+
+CREATE FUNCTION orochi.split_shards(table_name regclass, shard_count int, wait boolean DEFAULT true) RETURNS void
+    LANGUAGE c AS 'MODULE_PATHNAME', 'split_shards_wrapper';
+COMMENT ON FUNCTION orochi.split_shards IS 'multiplies the shard count of a table, and of all co-located tables, during reads and writes';
+
+REVOKE EXECUTE ON FUNCTION orochi_internal.resharding_step, orochi.create_distributed_table_concurrently, orochi.split_shards FROM PUBLIC;

@@ -1,5 +1,6 @@
 //! The SQL functions for shard moves. `schema.sql` declares them.
 
+use super::message::Message;
 use super::rebalance::{self, Goal};
 use super::request::Request;
 use super::{now, propose};
@@ -29,14 +30,14 @@ fn current_map() -> Rc<ClusterMap> {
     map::current().or_raise().unwrap_or_else(|| Rc::new(map::alone([])))
 }
 
-fn require_superuser() {
+pub fn require_superuser() {
     if !server::is_superuser() {
         OrochiError::Forbidden { what: "must be superuser to move shards".into() }.raise();
     }
 }
 
 /// A rollback would not undo a move, and the transaction's locks could keep it from finishing.
-fn begin(function: &'static CStr) -> Rc<ClusterMap> {
+pub fn begin(function: &'static CStr) -> Rc<ClusterMap> {
     require_superuser();
     server::forbid_if_read_only(function);
     server::forbid_in_transaction_block(function);
@@ -51,7 +52,7 @@ fn existing_node(map: &ClusterMap, node: i32) -> NodeId {
     map.node(node.cast_unsigned()).ok_or_else(missing).or_raise().id
 }
 
-fn require_no_moves(map: &ClusterMap) {
+pub fn require_no_moves(map: &ClusterMap) {
     if !map.moves.queue.is_empty() {
         OrochiError::OperationFailed {
             what: "cannot plan shard moves while others are in progress".into(),
@@ -64,7 +65,7 @@ fn require_no_moves(map: &ClusterMap) {
 }
 
 /// Returns the number of moves.
-fn execute(moves: Vec<Move>, wait: bool) -> i32 {
+pub fn execute(moves: Vec<Move>, wait: bool) -> i32 {
     let (count, batch) = (moves.len() as i32, rebalance::enqueue(moves).or_raise());
     if wait && count > 0 {
         connection::close_idle(0);
@@ -88,14 +89,17 @@ fn await_batch(batch: u64) -> Result<(), OrochiError> {
             MoveResult::Cancelled => (cancelled, "The move was cancelled.".into()),
             MoveResult::Failed { sqlstate, message } => ((*sqlstate).into(), message.clone()),
         };
-        let what =
-            format!("could not move shard {} of group \"{}\" to node {}", ended.shard, ended.group, ended.target);
-        return Err(OrochiError::OperationFailed {
-            what,
-            sqlstate,
-            detail,
-            hint: Some("The shard remains on its source node. See orochi.shard_moves()."),
-        });
+        let (what, hint) = match &ended.resharding {
+            None => (
+                format!("could not move shard {} of group \"{}\" to node {}", ended.shard, ended.group, ended.target),
+                "The shard remains on its source node. See orochi.shard_moves().",
+            ),
+            Some(new) => (
+                format!("could not divide table {} into {} shards", new.table, new.shards),
+                "The table is unchanged. See orochi.shard_moves().",
+            ),
+        };
+        return Err(OrochiError::OperationFailed { what, sqlstate, detail, hint: Some(hint) });
     }
     // Only cancelling a long queue displaces the history this quickly.
     is_known.then_some(()).ok_or_else(|| OrochiError::OperationFailed {
@@ -218,9 +222,9 @@ fn shard_moves() -> TableIterator<
     (
         name!(move_id, i64),
         name!(colocation_group, String),
-        name!(shard, i32),
+        name!(shard, Option<i32>),
         name!(source_node, i32),
-        name!(target_node, i32),
+        name!(target_node, Option<i32>),
         name!(state, String),
         name!(bytes, i64),
         name!(rows_copied, Option<i64>),
@@ -247,9 +251,9 @@ fn shard_moves() -> TableIterator<
         (
             listed.id as i64,
             listed.group.clone(),
-            listed.shard as i32,
+            listed.resharding.is_none().then_some(listed.shard as i32),
             listed.source as i32,
-            listed.target as i32,
+            listed.resharding.is_none().then_some(listed.target as i32),
             state,
             listed.bytes as i64,
             rows.map(u64::cast_signed),

@@ -1,10 +1,9 @@
 //! The new shard on the target. It is created, filled and attached in one transaction, so a failed move leaves nothing there.
 
-use super::catalog::{self, Definition};
+use super::catalog::{self, Definition, find};
 use crate::columnar::am;
 use crate::partitioning::convert::partition_table;
 use crate::partitioning::{part, parts::identity};
-use crate::pg::catalog::unsharded;
 use crate::pg::catalog::{label, privileges};
 use crate::pg::error::OrochiError;
 use crate::pg::error::done;
@@ -21,10 +20,6 @@ use std::ffi::CString;
 /// The lock is weak enough to be held for the whole move.
 fn open(relation: Oid) -> OpenRel {
     OpenRel::table(relation, LockMode::AccessShare)
-}
-
-pub fn find(table: &str) -> Oid {
-    catalog::oids("SELECT $1::regclass::oid::bigint", &[table.into()]).pop().unwrap_or_default()
 }
 
 /// Creates a shard of `table`, or a chunk in `shard`.
@@ -81,7 +76,7 @@ pub fn as_loader<R>(leaf: Rel, statement: impl FnOnce() -> R) -> R {
 
 pub fn build_indexes(table: &str, shard: Oid) {
     let table = find(table);
-    if !unsharded::is(table) {
+    if shard != table {
         server::with_setting(c"search_path", None, || {
             owner_code::confine_table(table, || loaded::build_indexes(table, shard))
         });

@@ -54,7 +54,9 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
 }
 
 fn supervise(map: &ClusterMap) -> Result<(), OrochiError> {
-    if CLEAN_AT.get() != Some(map.version) && progress::mover().is_none() {
+    // A split captures changes on all nodes.
+    let is_capturing = map.moves.running().is_some_and(|running| running.is_split() && running.source != map.me);
+    if !is_capturing && CLEAN_AT.get() != Some(map.version) && progress::mover().is_none() {
         match map.moves.queue.iter().any(|queued| queued.source == map.me) || capture::has_leftovers() {
             true => launch::start()?,
             false => CLEAN_AT.set(Some(map.version)),

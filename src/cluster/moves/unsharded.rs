@@ -1,7 +1,7 @@
 //! Moves of unsharded tables. The target has the table already, so the rows go straight into it, and stay invisible until the cutover
 //! commits. That swaps the labels and empties the source. After a failed move, VACUUM removes the copied rows.
 
-use super::{capture, catalog, staging};
+use super::{capture, catalog};
 use crate::cluster::definition;
 use crate::partitioning::moving;
 use crate::pg::catalog::unsharded::{self, Rows};
@@ -11,7 +11,7 @@ use crate::pg::{LockMode, OpenRel};
 
 /// Locks the target's table against autovacuum, and returns its OID and name.
 pub fn open_target(name: &str) -> Result<(u32, String), OrochiError> {
-    let table = staging::find(name);
+    let table = catalog::find(name);
     drop(OpenRel::table(table, LockMode::ShareUpdateExclusive));
     if !unsharded::is_remote(table) || moving::has_rows(table) {
         return Err(misplaced(name));

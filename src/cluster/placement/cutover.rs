@@ -5,17 +5,17 @@
 //! Transactions that have used the group pass and finish. New ones wait in the planner, without their locks on the group's tables.
 //! Only progress depends on the gate; correctness comes from the table locks.
 //!
-//! Raft records the result after the cutover has committed. In between, statements wait for the new map.
+//! Raft records the result after the cutover has committed. In between, statements wait for the new map. A resharding needs no new map.
 
 use super::cache::{self, Table};
 use crate::cluster::connection::participant;
-use crate::cluster::map::moves::Move;
+use crate::cluster::map::moves::{Move, Origin};
 use crate::cluster::map::{self, ClusterMap};
 use crate::pg::access::row_scan;
-use crate::pg::catalog::{caches, lookup};
+use crate::pg::catalog::{RelKind, caches, lookup, relations};
 use crate::pg::compat::locks::holds_row_exclusive;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::node::Ref;
+use crate::pg::node::{Ref, set};
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::process;
 use crate::pg::storage::locks::{self, Lock};
@@ -39,6 +39,8 @@ thread_local! {
     static HAS_PASSED: Cell<bool> = const { Cell::new(false) };
     /// It has planned behind a closed gate, which the next transaction must not bypass with the cached plan.
     static MUST_REPLAN: Cell<bool> = const { Cell::new(false) };
+    /// It has waited at the gate, so a table may have become partitioned since its statements were analyzed.
+    static HAS_WAITED: Cell<bool> = const { Cell::new(false) };
 }
 
 fn gate() -> Lock {
@@ -51,59 +53,104 @@ pub fn close_gate(tables: &[Oid]) {
     tables.iter().copied().for_each(caches::invalidate_relation_now);
 }
 
-fn moving_group() -> Option<String> {
-    Some(map::current().ok()??.moves.running()?.group.clone())
+fn map_during_move() -> Option<Rc<ClusterMap>> {
+    map::current().ok()?.filter(|map| map.moves.running().is_some())
+}
+
+/// The local tables of this node that are being distributed.
+fn local_tables(map: &ClusterMap) -> &[u32] {
+    match map.moves.running().filter(|running| running.source == map.me).and_then(Move::origin) {
+        Some(Origin::Local { tables, .. }) => tables,
+        _ => &[],
+    }
+}
+
+/// Refuses DDL on such a table or its indexes. It would block queries while it waits, and then change only this node.
+pub fn forbid_local_ddl(relations: impl Iterator<Item = Oid>) -> Result<(), OrochiError> {
+    let Some(map) = map_during_move() else { return Ok(()) };
+    let mut tables = relations.map(|relation| lookup::index_table(relation).unwrap_or(relation));
+    let Some(table) = tables.find(|table| local_tables(&map).contains(&table.to_u32())) else { return Ok(()) };
+    Err(OrochiError::OperationFailed {
+        what: format!("cannot change table {}", relations::sql_name(table)),
+        sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_IN_USE,
+        detail: "It is being distributed.".into(),
+        hint: Some("Watch orochi.shard_moves(), or call orochi.cancel_shard_moves()."),
+    })
+}
+
+/// Records that the transaction has used a moving table, and so must keep its locks.
+pub fn mark_passed() {
+    static REGISTERED: Once = Once::new();
+    REGISTERED.call_once(|| callbacks::register(at_transaction_event));
+    HAS_PASSED.set(true);
+}
+
+/// The same if a plan uses a local table that is being distributed.
+pub(super) fn note_local_tables(plan: Ref<pg_sys::PlannedStmt>) {
+    if map_during_move()
+        .is_some_and(|map| plan.entries().any(|entry| local_tables(&map).contains(&entry.relid.to_u32())))
+    {
+        mark_passed();
+    }
 }
 
 /// # Safety
 /// `query` must be what the planner is called with.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn before_planning(query: *mut pg_sys::Query) {
-    if moving_group().is_some() {
+    if map_during_move().is_some() || HAS_WAITED.get() {
         // SAFETY: the query lives until it is planned.
         let levels = unsafe { Ref::of(query) }.levels();
-        let entries = levels.into_iter().flat_map(|level| level.entries());
-        let tables = entries.filter_map(|entry| entry.relation());
-        pass_gate(tables.collect()).or_raise();
+        let entries = || levels.iter().flat_map(|level| level.entries()).filter(|entry| entry.is_relation());
+        pass_gate(entries().map(|entry| entry.relid).collect()).or_raise();
+        for entry in entries().filter(|entry| HAS_WAITED.get() && entry.relation_kind() == RelKind::TABLE) {
+            set!(entry, relkind = RelKind::of(entry.relid).raw());
+        }
     }
 }
 
 /// For tables that the planner finds by itself, as in inlined functions.
 #[pg_guard]
 pub extern "C-unwind" fn before_expanding(table: Oid) {
-    if let Some(table) = moving_group().and_then(|_| cache::get(table)) {
+    if let Some(table) = map_during_move().and_then(|_| cache::get(table)) {
         settled_map_for(&table).or_raise();
     }
 }
 
 /// Waits for a cutover that concerns the locked tables of a statement.
 pub(super) fn pass_gate(mut tables: Vec<Oid>) -> Result<(), OrochiError> {
-    let Some(group) = moving_group() else { return Ok(()) };
-    tables.retain(|table| cache::get(*table).is_some_and(|table| table.group() == Some(&group)));
+    let Some(map) = map_during_move() else { return Ok(()) };
+    let Some(running) = map.moves.running() else { return Ok(()) };
+    let is_local = |table: Oid| local_tables(&map).contains(&table.to_u32());
+    let is_in = |table, group| cache::get(table).is_some_and(|table| table.group() == Some(group));
+    tables.retain(|table| is_local(*table) || running.source_group().is_some_and(|group| is_in(*table, group)));
+    if tables.is_empty() {
+        return Ok(());
+    }
     tables.sort_by_key(|table| table.to_u32());
     tables.dedup();
-    if !tables.is_empty()
-        && (!participant::is_active() || participant::owns_transactions())
-        && gate().is_held_by_others()
-    {
-        let columns = || tables.iter().copied().map(column_types).collect::<Vec<_>>();
+    if (!participant::is_active() || participant::owns_transactions()) && gate().is_held_by_others() {
+        let columns = || tables.iter().map(|table| column_types(*table, is_local(*table))).collect::<Vec<_>>();
         let before = columns();
         let wait = || {
             gate().acquire(LockMode::Share);
             gate().release(LockMode::Share);
+            HAS_WAITED.set(true);
         };
         if HAS_PASSED.get() || process::is_parallel_worker() || !locks::without_table_locks(&tables, wait) {
             MUST_REPLAN.set(true);
         } else if columns() != before {
-            return Err(not_switched(&group, "A table was altered while the statement waited for the move."));
+            return Err(not_switched(&running.group, "A table was altered while the statement waited for the move."));
         }
     }
+    mark_passed();
     tables.into_iter().filter_map(cache::get).try_for_each(|table| settled_map_for(&table).map(drop))
 }
 
 /// What an analyzed statement relies on. `None` if the table was dropped or undistributed.
-fn column_types(table: Oid) -> Option<Vec<(Oid, i32, Oid)>> {
-    let open = OpenRel::if_exists(table).filter(|_| cache::get(table).is_some_and(|table| table.group().is_some()))?;
+fn column_types(table: Oid, was_local: bool) -> Option<Vec<(Oid, i32, Oid)>> {
+    let open = OpenRel::if_exists(table)
+        .filter(|_| was_local || cache::get(table).is_some_and(|table| table.group().is_some()))?;
     let columns = open.rel().descriptor().attributes();
     Some(columns.iter().map(|column| (column.atttypid, column.atttypmod, column.attcollation)).collect())
 }
@@ -112,10 +159,12 @@ fn column_types(table: Oid) -> Option<Vec<(Oid, i32, Oid)>> {
 pub(super) fn settled_map_for(table: &Table) -> Result<Option<Rc<ClusterMap>>, OrochiError> {
     let map = map::current()?;
     let running = map.as_ref().and_then(|map| map.moves.running());
-    let Some(running) = running.filter(|running| table.group() == Some(&running.group)) else { return Ok(map) };
-    static REGISTERED: Once = Once::new();
-    REGISTERED.call_once(|| callbacks::register(at_transaction_event));
-    HAS_PASSED.set(true);
+    let is_moving = |running: &&Move| table.group().is_some() && table.group() == running.source_group();
+    let Some(running) = running.filter(is_moving) else { return Ok(map) };
+    mark_passed();
+    if running.resharding.is_some() {
+        return Ok(map);
+    }
     if table.precedes_cutover.get() != Some(running.token()) && has_committed(running) {
         return if is_own_transaction() { Ok(map) } else { settled_map(&running.group) };
     }
@@ -135,7 +184,9 @@ pub fn settled_map(group: &str) -> Result<Option<Rc<ClusterMap>>, OrochiError> {
     loop {
         let map = map::current()?;
         let running = map.as_ref().and_then(|map| map.moves.running());
-        if !running.is_some_and(|running| running.group == group && has_committed(running)) {
+        if !running
+            .is_some_and(|running| running.group == group && running.resharding.is_none() && has_committed(running))
+        {
             return Ok(map);
         }
         if Instant::now() > deadline {
@@ -179,6 +230,7 @@ pub fn has_committed(running: &Move) -> bool {
 extern "C-unwind" fn at_transaction_event(event: Event) {
     if matches!(event, Event::Commit | Event::Abort | Event::Prepare) {
         HAS_PASSED.set(false);
+        HAS_WAITED.set(false);
         if MUST_REPLAN.take() {
             caches::invalidate_plans();
         }

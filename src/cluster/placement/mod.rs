@@ -55,6 +55,7 @@ pub unsafe extern "C-unwind" fn check_query(query: *mut QueryDesc) {
     }
     // SAFETY: a query that is about to start has a plan.
     let (query, plan) = unsafe { (Ref::of(query), Ref::of((*query).plannedstmt)) };
+    cutover::note_local_tables(plan);
     for (entry, index) in plan.entries().zip(1..) {
         let Some(table) = table_of(entry) else { continue };
         let alias = field!(entry.alias).and_then(|alias| c_string!(alias.aliasname)?.to_str().ok()).unwrap_or_default();

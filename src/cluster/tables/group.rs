@@ -1,7 +1,7 @@
 //! Co-location groups: rows with equal distribution keys in the tables of one group are on the same node.
 
 use crate::cluster::definition::{self, Distribution};
-use crate::cluster::map;
+use crate::cluster::map::{self, ClusterMap, moves};
 use crate::cluster::settings;
 use crate::cluster::shard_pruning::Shards;
 use crate::partitioning::convert::one;
@@ -125,7 +125,7 @@ const FAMILY: &str = "SELECT CASE WHEN opfnamespace = 'pg_catalog'::regnamespace
 /// placed again instead, because the transaction that dropped the table may still roll back.
 fn choose_name(stem: &str, shards: u32, may_join: bool) -> Result<String, OrochiError> {
     let used: Vec<_> = definition::local_placements()?.into_iter().map(|(group, ..)| group).collect();
-    let name = |number: u32| if number == 0 { format!("{stem}:{shards}") } else { format!("{stem} {number}:{shards}") };
+    let name = |number: u32| variant(stem, number, shards);
     let is_variant = |group: &&String| {
         let number = group.strip_prefix(stem).and_then(|rest| rest.split(':').next()?.trim().parse().ok());
         **group == name(number.unwrap_or(0))
@@ -138,5 +138,23 @@ fn choose_name(stem: &str, shards: u32, may_join: bool) -> Result<String, Orochi
         map.as_ref().is_none_or(|map| Shards::All.nodes(map, group).len() >= map.nodes.len().min(shards as usize))
     };
     let found = (0..u32::MAX).map(name).find(|group| !used.contains(group) && is_spread(group));
+    found.ok_or_else(|| OrochiError::Internal(format!("no free name for co-location group {stem}")))
+}
+
+fn variant(stem: &str, number: u32, shards: u32) -> String {
+    if number == 0 { format!("{stem}:{shards}") } else { format!("{stem} {number}:{shards}") }
+}
+
+/// An unused name for a group after a split. The map may have it already, from a split that was undone.
+pub fn name_after_split(map: &ClusterMap, old: &str, shards: u32) -> Result<String, OrochiError> {
+    let stem = old.rsplit_once(':').map_or(old, |(stem, _)| stem);
+    let stem = stem.rsplit_once(' ').filter(|(_, number)| number.parse::<u32>().is_ok()).map_or(stem, |(stem, _)| stem);
+    let (used, nodes) =
+        (definition::local_placements()?, map.groups.get(old).map(|it| moves::split_placements(it, shards)));
+    let is_free = |group: &String| {
+        used.iter().all(|(other, ..)| other != group)
+            && map.groups.get(group).is_none_or(|it| Some(it) == nodes.as_ref())
+    };
+    let found = (0..u32::MAX).map(|number| variant(stem, number, shards)).find(is_free);
     found.ok_or_else(|| OrochiError::Internal(format!("no free name for co-location group {stem}")))
 }

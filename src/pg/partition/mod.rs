@@ -272,6 +272,11 @@ impl HashKey<'_> {
         }
     }
 
+    /// The key that a table would have if it were partitioned by this column.
+    pub fn for_column(table: Rel, column: pg_sys::AttrNumber) -> Option<Self> {
+        Self::for_type(column, table.column_type(column), table.column_collation(column))
+    }
+
     fn for_type(column: pg_sys::AttrNumber, kind: pg_sys::Oid, collation: pg_sys::Oid) -> Option<Self> {
         // SAFETY: type cache entries are never freed.
         unsafe {

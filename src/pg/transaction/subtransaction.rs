@@ -22,6 +22,11 @@ pub fn catch_any<R>(sqlstates: &[PgSqlErrorCode], body: impl FnOnce() -> R) -> R
     run(body, true, |found| sqlstates.contains(&found))
 }
 
+/// Runs a read-only `body` in a subtransaction that is rolled back, to release its locks. Errors are rethrown.
+pub fn releasing_locks<R>(body: impl FnOnce() -> R) -> R {
+    run(body, false, |_| false).unwrap_or_else(|failure| failure.raise_as("a subtransaction failed".into()))
+}
+
 /// The `lock_timeout` of a probe.
 const PROBE_LOCK_TIMEOUT_MS: c_int = 20;
 

@@ -1,8 +1,8 @@
 //! The queue of shard moves. Raft records intents and results; the cutover transaction on the source decides.
 
-use super::{Outcome, Refusal, State};
+use super::{MAX_SHARDS, Outcome, Refusal, State};
 use crate::map::NodeId;
-use crate::map::moves::{Ending, Move, MoveResult};
+use crate::map::moves::{Ending, Move, MoveResult, Origin, Resharding, split_placements};
 use serde::{Deserialize, Serialize};
 
 const MAX_QUEUED: usize = 4096;
@@ -61,8 +61,16 @@ impl State {
         if self.moves.queue.len() + moves.len() > MAX_QUEUED {
             return Err(Refusal::TooMany { what: format!("at most {MAX_QUEUED} shard moves can be queued") });
         }
-        for (index, Move { group, shard, source, target, .. }) in moves.iter().enumerate() {
+        let all = || self.moves.queue.iter().chain(moves);
+        if all().count() > 1 && all().any(|queued| queued.resharding.is_some()) {
+            return conflict("A concurrent distribution or shard split cannot be queued with other moves.".into());
+        }
+        for (index, Move { group, shard, source, target, resharding, .. }) in moves.iter().enumerate() {
             self.require_active(*target)?;
+            if let Some(resharding) = resharding {
+                self.place_new_group(group, resharding)?;
+                continue;
+            }
             if self.moves.drained.contains(target) {
                 return conflict(format!("Node {target} is drained until orochi.undrain_node() is called."));
             }
@@ -87,6 +95,25 @@ impl State {
         Ok(())
     }
 
+    fn place_new_group(&mut self, group: &str, resharding: &Resharding) -> Result<(), Refusal> {
+        let Resharding { shards, origin, .. } = resharding;
+        let Origin::Split { group: old } = origin else {
+            return match self.create_shards(group, *shards) {
+                Outcome::Refused(refusal) => Err(refusal),
+                _ => Ok(()),
+            };
+        };
+        let is_multiple =
+            |nodes: &&Vec<NodeId>| *shards <= MAX_SHARDS && (*shards as usize).is_multiple_of(nodes.len());
+        let Some(nodes) = self.groups.get(old).filter(is_multiple).map(|nodes| split_placements(nodes, *shards)) else {
+            return conflict(format!("Group \"{old}\" cannot be split into {shards} shards."));
+        };
+        if *self.groups.entry(group.into()).or_insert_with(|| nodes.clone()) != nodes {
+            return conflict(format!("Group \"{group}\" has been placed on other nodes."));
+        }
+        Ok(())
+    }
+
     fn finish_move(&mut self, id: u64, epoch: u64, ending: &Ending) -> Result<(), Refusal> {
         let Some(running) = self.moves.running().filter(|running| running.id == id).cloned() else { return Ok(()) };
         let is_done = matches!(ending.result, MoveResult::Done { .. });
@@ -96,8 +123,9 @@ impl State {
         self.note_addition();
         if !is_done {
             self.cancel_waiting(ending.at, |other| other.batch == running.batch);
-        } else if let Some(node) =
-            self.groups.get_mut(&running.group).and_then(|nodes| nodes.get_mut(running.shard as usize))
+        } else if running.resharding.is_none()
+            && let Some(node) =
+                self.groups.get_mut(&running.group).and_then(|nodes| nodes.get_mut(running.shard as usize))
         {
             *node = running.target;
             self.moves.moved_at.insert(running.group.clone(), self.version);
@@ -194,6 +222,21 @@ mod unit {
         }
         assert_eq!(state.groups["g"], [2, 1]);
         assert_eq!((state.moves.queue.len(), state.moves.history.len()), (0, 2));
+    }
+
+    #[test]
+    fn a_split_runs_alone_and_keeps_rows_on_their_nodes() {
+        let mut state = moving();
+        let resharding = Some(Resharding { table: "t".into(), shards: 4, origin: Origin::Split { group: "g".into() } });
+        let split = Move { batch: 1, group: "h".into(), source: 1, target: 1, resharding, ..Move::default() };
+        let (enqueue, done) =
+            (Change::Enqueue { moves: vec![split], at: 0 }, MoveResult::Done { rows: None, pause_ms: None });
+        assert_ne!(state.change_moves(&enqueue), Outcome::Done);
+        state.change_moves(&finish(&state, 0, done.clone()));
+        state.change_moves(&finish(&state, 0, MoveResult::Cancelled));
+        assert_eq!(state.change_moves(&enqueue), Outcome::Done);
+        state.change_moves(&finish(&state, 0, done));
+        assert_eq!(state.groups["h"], [2, 1, 2, 1]);
     }
 
     #[test]

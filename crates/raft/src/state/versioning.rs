@@ -80,8 +80,9 @@ impl Move {
             is_cancelled: _,
             user: _,
             role: _,
+            resharding,
         } = self;
-        Version::V1
+        if resharding.is_some() { Version::V3 } else { Version::V1 }
     }
 }
 

@@ -64,7 +64,7 @@ pub const NOT_STANDALONE: Obstacle = Obstacle {
 };
 
 /// Obstacles for a partitioned table, at any level.
-const PARTITIONED: [Obstacle; 2] = [
+pub(super) const PARTITIONED: [Obstacle; 2] = [
     Obstacle {
         query: "SELECT relname::text FROM pg_class c JOIN pg_partitioned_table p ON p.partrelid = c.oid
             WHERE c.oid = $1 AND $2 >= 0 AND (p.partstrat = 'h' OR c.relpersistence <> 'p')",
@@ -173,7 +173,7 @@ pub fn make_logged(table: Oid) -> Result<(), spi::Error> {
     Spi::run(&format!("ALTER TABLE {name} SET LOGGED"))
 }
 
-fn is_partitioned(table: Oid) -> bool {
+pub(super) fn is_partitioned(table: Oid) -> bool {
     OpenRel::table(table, LockMode::NoLock).rel().is_partitioned()
 }
 

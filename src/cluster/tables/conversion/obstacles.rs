@@ -28,7 +28,7 @@ const OBSTACLES: [Obstacle; 3] = [
 ];
 
 /// Each node runs the action for its own rows, and would apply the rule again.
-const RULE_IN_CASCADE: Obstacle = Obstacle {
+pub(super) const RULE_IN_CASCADE: Obstacle = Obstacle {
     query: "SELECT rulename::text FROM pg_catalog.pg_rewrite JOIN pg_catalog.pg_constraint ON conrelid = ev_class AND contype = 'f' WHERE ev_class = $1 AND $2 >= 0
         AND CASE ev_type WHEN '4' THEN confdeltype = 'c' WHEN '2' THEN confdeltype IN ('n', 'd') OR confupdtype IN ('c', 'n', 'd') END ORDER BY 1",
     problem: "is a rule that a foreign key action would fire",

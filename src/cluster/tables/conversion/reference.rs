@@ -42,7 +42,7 @@ fn replicate(table: Oid, nodes: &AllNodes) -> Result<(), spi::Error> {
         table_ddl::compare(nodes, table).or_raise();
         return Ok(());
     }
-    let sequences = sequences::export(nodes, table);
+    let sequences = sequences::export(nodes, &[table]);
     let links: Vec<Rc<Link>> = nodes.others().cloned().collect();
     let ddl = TableDdl::of(table, &table_ddl::clauses(table)?)?;
     let name = OpenRel::table(table, LockMode::NoLock).rel().sql_name();

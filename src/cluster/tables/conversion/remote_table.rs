@@ -39,7 +39,7 @@ impl<'a> RemoteTable<'a> {
     /// Labels a table that has its final partition key, and creates it without shards on the other nodes.
     pub fn create(table: Oid, layout: &Layout<'a>) -> Result<Self, spi::Error> {
         // With the label, the table's sequences would count as shared already.
-        let sequences = layout.nodes.map_or_else(Vec::new, |nodes| sequences::export(nodes, table));
+        let sequences = layout.nodes.map_or_else(Vec::new, |nodes| sequences::export(nodes, &[table]));
         definition::set_label(table, Some(&layout.label(Rows::Here)));
         let Some(nodes) = layout.nodes else { return Ok(Self::default()) };
         let column = layout.column_in(table);

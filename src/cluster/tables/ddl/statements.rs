@@ -8,6 +8,7 @@ use super::named::{self, Named};
 use super::objects::{self, Definition};
 use super::{adapt, added_columns, alter_type, cascade, database, generated_names, local_use};
 use crate::cluster::definition::Distribution;
+use crate::cluster::placement::cutover;
 use crate::cluster::shippable::Shippability;
 use crate::cluster::tables::conversion::new_tables::NewTable;
 use crate::cluster::tables::conversion::{obstacles, pending_keys, waiting};
@@ -24,8 +25,8 @@ use crate::pg::commands::utility::{Origin, UtilityPlan};
 use crate::pg::error::done;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::node::parse_tree::{Subcommand, Utility};
-use crate::pg::node::{NodeRef, field};
+use crate::pg::node::parse_tree::{self, Subcommand, Utility};
+use crate::pg::node::{NodeRef, field, nodes};
 use crate::pg::pg_sys::Oid;
 use crate::pg::server;
 use pgrx::{PgMemoryContexts, pg_guard};
@@ -103,6 +104,14 @@ pub extern "C-unwind" fn before(statement: UtilityPlan, origin: Origin) -> *mut 
     }
     database::check(node).and_then(|()| local_use::check(node)).or_raise();
     let named = Named::by(node);
+    match node.utility() {
+        Utility::Lock(_) => Ok(()),
+        Utility::CreateTable(create) | Utility::CreateForeignTable(create) => cutover::forbid_local_ddl(
+            nodes!(create.inhRelations).iter().map(NodeRef::cast).filter_map(parse_tree::relation),
+        ),
+        _ => cutover::forbid_local_ddl(named.local.iter().copied()),
+    }
+    .or_raise();
     let sequences = effects::effects(node, &named.local);
     let task = task(statement, origin, named).filter(|task| {
         // The effects change the same tables on the other nodes.
@@ -236,7 +245,7 @@ fn finish(task: &Task) {
     }
     let Some(nodes) = AllNodes::connect().or_raise() else { return };
     for (table, _) in pending.tables.iter().filter(|_| pending.compares) {
-        sequences::export(&nodes, *table).iter().for_each(|sequence| sequence.place(&nodes));
+        sequences::export(&nodes, &[*table]).iter().for_each(|sequence| sequence.place(&nodes));
     }
     let execute =
         |values: &_| nodes.execute_with(&pending.text, &pending.search_path, values, pending.setting).or_raise();

@@ -25,6 +25,7 @@ const SEQUENCES: i32 = -1;
 
 /// The steps that may have to wait: for other tables, and for rows.
 const LINKS: i32 = 7;
+const POLICIES: i32 = 11;
 const ROW_SECURITY: i32 = 12;
 
 /// The first step that sets privileges.
@@ -50,6 +51,13 @@ impl TableDdl {
         let text = |some| script(table, some);
         Ok(Self { table: text(rest), links: text(links), restrictions: text(restrictions) })
     }
+}
+
+/// Two scripts for a superuser: one creates a table by itself, and one adds all that can name or lock other tables.
+pub fn standalone_and_links(table: Oid) -> Result<[String; 2], spi::Error> {
+    let all = creation_statements(table, &clauses(table)?)?.0.into_iter().filter(|(step, _)| *step != SEQUENCES);
+    let (links, rest) = all.partition(|(step, _)| [LINKS, POLICIES].contains(step));
+    Ok([rest, links].map(|some| script(table, some)))
 }
 
 /// The partition key or access method of a table, as it follows the columns in CREATE TABLE.

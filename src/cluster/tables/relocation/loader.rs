@@ -86,21 +86,48 @@ impl Loader {
     }
 }
 
-/// Appends the rows of a table to another one on this node that has the same stored columns.
-pub fn copy_locally(from: Rel, to: Oid) -> Result<(), OrochiError> {
-    let mut loader = Loader::begin(to);
-    let [mut sources, targets] = [from, loader.insert.table()].map(stored_columns);
-    // A partition can have another column order.
-    sources.sort_by_cached_key(|source| targets.iter().position(|target| target.attname.data == source.attname.data));
-    if !sources.iter().map(|column| column.atttypid).eq(targets.iter().map(|column| column.atttypid)) {
-        return Err(mismatch(loader.insert.table()));
-    }
-    row_scan::for_each_row(from, current_rows().snap(), None, |values, nulls| {
+/// Stores rows of a table in another one on this node that has the same stored columns.
+pub(super) struct LocalCopy {
+    loader: Loader,
+    /// The position of each column in the source and in the target.
+    positions: Vec<(usize, usize)>,
+}
+
+impl LocalCopy {
+    pub fn begin(from: Rel, to: Oid) -> Result<Self, OrochiError> {
+        let loader = Loader::begin(to);
+        let [mut sources, targets] = [from, loader.insert.table()].map(stored_columns);
+        // A partition can have another column order.
+        sources
+            .sort_by_cached_key(|source| targets.iter().position(|target| target.attname.data == source.attname.data));
+        if !sources.iter().map(|column| column.atttypid).eq(targets.iter().map(|column| column.atttypid)) {
+            return Err(mismatch(loader.insert.table()));
+        }
         let positions =
             sources.iter().zip(&targets).map(|(from, to)| (from.attnum as usize - 1, to.attnum as usize - 1));
-        // SAFETY: the types of the paired columns were compared above, and both tables have been open since.
-        unsafe { loader.insert.push(positions.filter(|(from, _)| !nulls[*from]).map(|(from, to)| (to, values[from]))) };
+        Ok(Self { loader, positions: positions.collect() })
+    }
+
+    /// # Safety
+    /// The row must be from the source table, which must have stayed open.
+    pub unsafe fn push(&mut self, values: &[Datum], nulls: &[bool]) {
+        let row = self.positions.iter().filter(|(from, _)| !nulls[*from]).map(|(from, to)| (*to, values[*from]));
+        // SAFETY: `begin` has compared the types of the paired columns.
+        unsafe { self.loader.insert.push(row) };
+    }
+
+    pub fn finish(self) {
+        self.loader.finish();
+    }
+}
+
+/// Appends the rows of a table to another one on this node that has the same stored columns.
+pub fn copy_locally(from: Rel, to: Oid) -> Result<(), OrochiError> {
+    let mut copy = LocalCopy::begin(from, to)?;
+    row_scan::for_each_row(from, current_rows().snap(), None, |values, nulls| {
+        // SAFETY: the scan is of the open source table.
+        unsafe { copy.push(values, nulls) };
         Ok(())
     })
-    .map(|()| loader.finish())
+    .map(|()| copy.finish())
 }

@@ -2,15 +2,18 @@
 //!
 //! The rows are not new input. One may predate a NOT VALID constraint, or a change to a function in a check or a generated column, so
 //! its stored values are written as they are. [`send`] streams them, [`receive`] reads the stream, and [`loader`] stores them.
+//! [`scatter`] divides them among several tables.
 
 mod fetch;
 mod loader;
 mod receive;
+mod scatter;
 mod send;
 
 pub use fetch::{fetch_rows, fetch_table};
 pub use loader::{Loader, copy_locally};
 pub use receive::receive;
+pub use scatter::{Destination, scatter_rows};
 pub use send::{is_verbatim, send_rows, send_table};
 
 use crate::pg::pg_sys::FormData_pg_attribute;

@@ -8,7 +8,7 @@ use crate::pg::access::row_scan;
 use crate::pg::commands::progress::{Phase, Progress};
 use crate::pg::error::OrochiError;
 use crate::pg::memory::Context;
-use crate::pg::pg_sys::{FormData_pg_attribute, ItemPointerData, Oid};
+use crate::pg::pg_sys::{Datum, FormData_pg_attribute, ItemPointerData, Oid};
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::{LockMode, OpenRel, Rel};
 use orochi_raft::version::Version;
@@ -23,7 +23,7 @@ pub fn is_verbatim() -> bool {
 }
 
 /// The statement, and the columns that it expects.
-fn copy_statement(from: Rel, to: &str) -> (String, Vec<FormData_pg_attribute>) {
+pub(super) fn copy_statement(from: Rel, to: &str) -> (String, Vec<FormData_pg_attribute>) {
     let mut columns = stored_columns(from);
     if is_verbatim() {
         let names = quote_literal(serde_json::json!(column_names(from)).to_string());
@@ -33,6 +33,34 @@ fn copy_statement(from: Rel, to: &str) -> (String, Vec<FormData_pg_attribute>) {
     let names = Vec::from_iter(columns.iter().map(|column| from.sql_column(column.attnum))).join(", ");
     let list = if names.is_empty() { names } else { format!("({names}) ") };
     (format!("COPY {to} {list}FROM STDIN"), columns)
+}
+
+/// Writes rows in the text format of COPY.
+pub(super) struct RowEncoder {
+    columns: Vec<(usize, Encoder)>,
+    texts: pgrx::PgMemoryContexts,
+}
+
+impl RowEncoder {
+    pub fn new(columns: &[FormData_pg_attribute]) -> Self {
+        let columns = columns.iter().map(|column| (column.attnum as usize - 1, Encoder::new(column.atttypid)));
+        Self { columns: columns.collect(), texts: pgrx::PgMemoryContexts::new("relocated rows") }
+    }
+
+    /// # Safety
+    /// The row must be from the table of the columns.
+    pub unsafe fn append(&mut self, batch: &mut Vec<u8>, values: &[Datum], nulls: &[bool]) {
+        // SAFETY: each encoder is that of its column, and the texts are copied before their memory is reset.
+        unsafe {
+            let previous = Context::of(self.texts.value()).switch_to();
+            let encode = |(index, encoder): &mut (usize, Encoder)| {
+                (!nulls[*index]).then(|| encoder.encode(values[*index]).to_bytes())
+            };
+            copy_row(batch, self.columns.iter_mut().map(encode));
+            previous.switch_to();
+            self.texts.reset();
+        }
+    }
 }
 
 /// Sends all rows of a table that is locked against writers.
@@ -56,8 +84,7 @@ pub fn send_rows(
     mut report: impl FnMut(u64),
 ) -> Result<(), OrochiError> {
     let (statement, columns) = copy_statement(from, to);
-    let mut encoders =
-        Vec::from_iter(columns.iter().map(|column| (column.attnum as usize - 1, Encoder::new(column.atttypid))));
+    let mut encoder = RowEncoder::new(&columns);
     let mut copies = Vec::new();
     let mut flush = |batch: &mut Vec<u8>, rows: u64| {
         if copies.is_empty() {
@@ -67,19 +94,10 @@ pub fn send_rows(
         links.iter().try_for_each(|link| link.copy(batch)).map(|()| batch.clear())
     };
     let (mut batch, mut rows) = (Vec::new(), 0);
-    let mut texts = pgrx::PgMemoryContexts::new("relocated rows");
     with_exact_text(|| {
         row_scan::for_each_row(from, snapshot, tids, |values, nulls| {
-            // SAFETY: each encoder is that of its column, and the texts are copied before their memory is reset.
-            unsafe {
-                let previous = Context::of(texts.value()).switch_to();
-                let encode = |(index, encoder): &mut (usize, Encoder)| {
-                    (!nulls[*index]).then(|| encoder.encode(values[*index]).to_bytes())
-                };
-                copy_row(&mut batch, encoders.iter_mut().map(encode));
-                previous.switch_to();
-                texts.reset();
-            }
+            // SAFETY: the row and the encoder's columns are from the same table.
+            unsafe { encoder.append(&mut batch, values, nulls) };
             rows += 1;
             if batch.len() < BATCH_BYTES { Ok(()) } else { flush(&mut batch, std::mem::take(&mut rows)) }
         })?;

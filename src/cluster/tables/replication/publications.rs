@@ -99,7 +99,7 @@ fn conflict(name: &str, node: NodeId) -> OrochiError {
 }
 
 /// Propagates the publications of tables that other nodes have just received.
-pub(super) fn propagate_for(tables: &[Oid]) -> Result<(), OrochiError> {
+pub fn propagate_for(tables: &[Oid]) -> Result<(), OrochiError> {
     let Some(map) = stream::cluster() else { return Ok(()) };
     let names = BTreeSet::from_iter(tables.iter().copied().flat_map(publication::including).map(|found| found.name));
     names.iter().try_for_each(|name| propagate(Definition::find(&map, map.me, name)?.as_ref(), name))

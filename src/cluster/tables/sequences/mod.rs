@@ -424,28 +424,29 @@ pub fn shared() -> Vec<Oid> {
 /// Shares a sequence, unless it is shared already.
 pub fn share(nodes: &AllNodes, sequence: Oid) {
     if !is_shared(sequence) {
-        export_one(nodes, sequence, None).place(nodes);
+        export_one(nodes, sequence, &[]).place(nodes);
     }
 }
 
-/// Creates the sequences that a table needs on the other nodes, and returns those that the caller has to [place](Sequence::place).
+/// Creates the sequences that some tables need on the other nodes, and returns those that the caller has to [place](Sequence::place).
 #[must_use]
-pub fn export(nodes: &AllNodes, table: Oid) -> Vec<Sequence> {
+pub fn export(nodes: &AllNodes, tables: &[Oid]) -> Vec<Sequence> {
     let export = |oid| match is_shared(oid) {
         true => sequence_home::node_of(oid).map(|_| Sequence::read(oid)),
-        false => Some(export_one(nodes, oid, Some(table))),
+        false => Some(export_one(nodes, oid, tables)),
     };
-    used_by(table).into_iter().filter_map(export).collect()
+    let mut seen = std::collections::HashSet::new();
+    tables.iter().copied().flat_map(used_by).filter(|oid| seen.insert(*oid)).filter_map(export).collect()
 }
 
-fn export_one(nodes: &AllNodes, oid: Oid, table: Option<Oid>) -> Sequence {
+fn export_one(nodes: &AllNodes, oid: Oid, tables: &[Oid]) -> Sequence {
     server::require_owner_of(oid);
     let sequence = Sequence::read(oid);
     if relations::is_temporary(oid) {
         let what = format!("cannot share temporary sequence {} between nodes", sequence.name);
         OrochiError::Unsupported { what, hint: Some("Use a permanent sequence.") }.raise();
     }
-    nodes.others().for_each(|link| sequence.create_on(link, |owner| Some(owner) == table));
+    nodes.others().for_each(|link| sequence.create_on(link, |owner| tables.contains(&owner)));
     sequence
 }
 

@@ -23,6 +23,16 @@ fn track(table: Rel) -> Weak<*mut Key> {
 
 /// Reads a key that has just been stored, and discards it again if the subtransaction is rolled back. Nobody may be using the table.
 pub(super) fn reload(table: Rel) {
+    reload_with(table, false);
+}
+
+/// For a table that was an ordinary one when the subtransaction began, and has just been partitioned. If the transaction has
+/// created it, a rollback rebuilds its entry in place, and PostgreSQL asserts that this does not change its kind.
+pub fn restore_kind_on_rollback(table: Rel) {
+    reload_with(table, true);
+}
+
+fn reload_with(table: Rel, was_ordinary: bool) {
     let entry = table.raw();
     // SAFETY: called while the entry exists: it is open, or still owns its key. A statement that used the key has ended or been aborted.
     let discard = move || unsafe {
@@ -38,6 +48,10 @@ pub(super) fn reload(table: Rel) {
     let key = track(table);
     let undo = AssertUnwindSafe(move |aborted| {
         if aborted <= changed_in && key.strong_count() > 0 {
+            if was_ordinary {
+                // SAFETY: the entry still owns its key, and the rollback invalidates it before its next use.
+                unsafe { (*(*entry).rd_rel).relkind = pg_sys::RELKIND_RELATION as _ };
+            }
             discard();
         }
     });
