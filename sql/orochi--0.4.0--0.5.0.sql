@@ -7,6 +7,16 @@ DROP FUNCTION orochi_internal.fix_script_settings();
 CREATE FUNCTION orochi_internal.snapshot_request(request text) RETURNS text
     STRICT LANGUAGE c AS 'MODULE_PATHNAME', 'snapshot_request_wrapper';
 
+-- Replacements for the functions that describe the client's backend or its transaction. The second argument provides the result type.
+CREATE FUNCTION orochi_internal.redirected_stable(builtin cstring, result anyelement, subject bigint, argument text) RETURNS anyelement
+    STABLE LANGUAGE c AS 'MODULE_PATHNAME', 'redirected_state_wrapper';
+CREATE FUNCTION orochi_internal.redirected_volatile(builtin cstring, result anyelement, subject bigint, argument text) RETURNS anyelement
+    LANGUAGE c AS 'MODULE_PATHNAME', 'redirected_state_wrapper';
+CREATE FUNCTION orochi_internal.redirected_snapshot(builtin cstring, result anyelement, subject bigint, argument text) RETURNS anyelement
+    STABLE LANGUAGE c AS 'MODULE_PATHNAME', 'redirected_state_wrapper';
+CREATE FUNCTION orochi_internal.trigger_table_on_owner(number bigint, stored_in oid) RETURNS bigint
+    STABLE STRICT LANGUAGE c AS 'MODULE_PATHNAME', 'trigger_table_on_owner_wrapper';
+
 CREATE FUNCTION orochi_internal.commit_timestamp(transaction xid) RETURNS text
     STRICT LANGUAGE c AS 'MODULE_PATHNAME', 'commit_timestamp_wrapper';
 REVOKE EXECUTE ON FUNCTION orochi_internal.commit_timestamp(xid) FROM PUBLIC;

@@ -35,6 +35,8 @@ static LARGE_OBJECT_SCOPE: GucSetting<Scope> = GucSetting::<Scope>::new(Scope::C
 static JOB_SCOPE: GucSetting<Scope> = GucSetting::<Scope>::new(Scope::Cluster);
 /// A listener cannot know through which node a sender is connected.
 static NOTIFY_SCOPE: GucSetting<Scope> = GucSetting::<Scope>::new(Scope::Cluster);
+/// Rows that store them can be read through any node.
+static IDENTIFIER_SCOPE: GucSetting<Scope> = GucSetting::<Scope>::new(Scope::Cluster);
 static READ_SCOPE: GucSetting<Scope> = GucSetting::<Scope>::new(Scope::Cluster);
 /// Twice the time after which a subscriber reconnects.
 static CONSUMER_TIMEOUT: GucSetting<i32> = GucSetting::<i32>::new(10_000);
@@ -86,6 +88,14 @@ fn define_for_publications() {
 /// Defines the settings. Called once, from `_PG_init`.
 pub fn init() {
     define_for_publications();
+    GucRegistry::define_enum_guc(
+        c"orochi.identifier_scope",
+        c"Whether transaction IDs and stored OIDs must mean the same through all nodes.",
+        c"With node, they are those of the node that evaluates them, and no use is refused.",
+        &IDENTIFIER_SCOPE,
+        GucContext::Userset,
+        GucFlags::default(),
+    );
     GucRegistry::define_enum_guc(
         c"orochi.large_object_scope",
         c"Whether a session uses the large objects of all nodes or only those of its own.",
@@ -230,6 +240,11 @@ pub fn advisory_lock_scope() -> Scope {
 /// `orochi.large_object_scope`.
 pub fn large_object_scope() -> Scope {
     LARGE_OBJECT_SCOPE.get()
+}
+
+/// `orochi.identifier_scope`.
+pub fn identifier_scope() -> Scope {
+    IDENTIFIER_SCOPE.get()
 }
 
 /// `orochi.job_scope`.

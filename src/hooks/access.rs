@@ -4,13 +4,13 @@ use super::PREVIOUS;
 use crate::cluster::connection::participant;
 use crate::cluster::map;
 use crate::cluster::router::delegation;
-use crate::cluster::session::redirect;
+use crate::cluster::session::{redirect, running_trigger};
 use crate::cluster::tables::shard_hiding::trigger_names;
 use crate::functions::gapfill;
 use crate::pg::catalog::object_access;
 use crate::pg::partition::owner_guard;
 use crate::pg::pg_sys::{Datum, FmgrHookEventType, FmgrInfo, ObjectAccessType, Oid};
-use crate::pg::server::owner_code;
+use crate::pg::server::{owner_code, placeholders};
 use crate::pg::statement::analysis;
 use crate::pg::storage::prewarm;
 use std::ffi::{c_int, c_void};
@@ -63,6 +63,10 @@ pub unsafe extern "C-unwind" fn fmgr(event: FmgrHookEventType::Type, function: *
         if event == FmgrHookEventType::FHET_START && !map::is_absent() {
             trigger_names::divert(function);
             delegation::divert(function);
+            // The function's SET clauses are in effect.
+            placeholders::before_reset();
+        } else {
+            running_trigger::leave(function.addr());
         }
         owner_code::on_call(event, function);
     }

@@ -45,7 +45,7 @@ pub unsafe extern "C-unwind" fn post_parse_analyze(
         }
         if (*query).utilityStmt.as_ref().is_some_and(|node| node.type_ == NodeTag::T_CallStmt) && !map::is_absent() {
             reserve::hold();
-            redirect::apply(query, text);
+            redirect::apply(query, text, false);
         }
         // The utility hook would be too late: SHOW looks its setting up to describe its result.
         if !(*query).utilityStmt.is_null() && crate::ann::search::settings::may_be_named((*query).utilityStmt) {
@@ -101,7 +101,7 @@ pub unsafe extern "C-unwind" fn plan_routed(
     // SAFETY: the query is rewritten and may be modified. This frame owns nothing.
     unsafe {
         if !map::is_absent() {
-            redirect::apply(query, text);
+            redirect::apply(query, text, routing.is_local());
         }
         let is_simple = planning::is_simple(Ref::of(query));
         let original = (!is_simple && stale_plans::may_concern(query)).then(|| {
@@ -209,6 +209,10 @@ pub unsafe extern "C-unwind" fn process_utility(
             }
             guards::check_copy(node.raw(), context == ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL);
             serializable::set_uses_local_rows(true);
+        }
+        if node.tag() == NodeTag::T_VariableSetStmt && !map::is_absent() {
+            reserve::hold();
+            statements::before_set(node);
         }
         if node.as_set().is_some_and(Ref::imports_snapshot) {
             snapshot::note_import();

@@ -23,6 +23,8 @@ INSERT INTO notes SELECT k, ('{ann,bob}'::name[])[k % 2 + 1] FROM generate_serie
 ALTER TABLE notes ENABLE ROW LEVEL SECURITY; CREATE POLICY own ON notes USING (owner = current_user);
 GRANT ALL ON probe, notes, notes_id_seq TO PUBLIC;
 """
+#: By itself, the function returns the client's.
+OWN_PROCESS = "SELECT min(pid) FROM pg_locks WHERE pid = pg_backend_pid()"
 
 
 @pytest.fixture(name="cluster", scope="module", params=["plain", "tls"])
@@ -61,7 +63,7 @@ def remotely(cluster, code):
 
 
 def participant(cluster, session):
-    return ok(session, remotely(cluster, "SELECT pg_backend_pid()"))[0][0]
+    return ok(session, remotely(cluster, OWN_PROCESS))[0][0]
 
 
 def successor(cluster, connect):
@@ -110,7 +112,7 @@ def test_no_state_is_inherited(cluster, connect, change, observation, is_reused)
     outcomes = []
     for database in ("postgres", "plain"):
         first, second = connect(database=database), connect("ann", database)
-        [(pid,)] = ok(first, remotely(cluster, f"{change}; SELECT pg_backend_pid()"))
+        [(pid,)] = ok(first, remotely(cluster, f"{change}; {OWN_PROCESS}"))
         ok(second, "SET orochi.advisory_lock_scope = node")
         outcome = perform(second, remotely(cluster, observation))
         outcomes.append((outcome.rows, outcome.error and outcome.error[0]))

@@ -69,7 +69,7 @@ def test_sessions_keep_the_defaults_of_their_login(cluster, connect, target, val
         clients.append(connect())
         check(*clients)
     if values is BUILT_IN:
-        assert len({remotely(session, "SELECT pg_backend_pid()")[0] for session in clients}) == 1
+        assert len({remotely(session, "SELECT min(pid) FROM pg_locks WHERE pid = pg_backend_pid()")[0] for session in clients}) == 1
 
 
 def test_set_and_reset(cluster, connect):
@@ -100,6 +100,21 @@ def test_reloads(cluster, connect):
     for node in (1, 2):
         configure(cluster, node, "RESET work_mem", "RESET app.configured", "RESET timezone_abbreviations")
     check(*clients)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("node", [1, 2])
+def test_configuration_of_the_coordinator_counts(cluster, connect, node):
+    values = {"transform_null_equals": "on", "backslash_quote": "off", "check_function_bodies": "off", "xmlbinary": "hex", "timezone_abbreviations": "India"}
+    show = "SELECT ARRAY[" + ", ".join(f"current_setting('{name}')" for name in values) + "]::text"
+    old = connect()
+    check(old)
+    for changes in ([f"SET {name} = '{value}'" for name, value in values.items()], [f"RESET {name}" for name in values]):
+        configure(cluster, node, *changes)
+        for session in (old, connect()):
+            for statement in ("SELECT", "SET xmlbinary = hex; SET transform_null_equals = on", "RESET ALL"):
+                ok(session, statement)
+                assert remotely(session, show) == ok(session, show)
 
 
 def test_later_restrictions_spare_an_old_session(cluster, connect):

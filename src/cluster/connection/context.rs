@@ -8,7 +8,6 @@ use crate::pg::pg_sys;
 use crate::pg::server::client_info::ClientInfo;
 use crate::pg::server::identity::{Identity, role_name};
 use crate::pg::server::owner_code;
-use crate::pg::server::session_settings;
 use crate::pg::server::timestamps::Timestamps;
 use crate::pg::types::date_order::DateOrder;
 use std::rc::Rc;
@@ -23,11 +22,10 @@ pub(super) fn is_system_worker(identity: Identity) -> bool {
 pub struct SessionState {
     identity: Identity,
     code_owner: Option<pg_sys::Oid>,
-    search_path: String,
     date_order: DateOrder,
     styles: Option<Styles>,
     consistent_reads: bool,
-    settings: forwarded_settings::Values,
+    settings: Rc<forwarded_settings::Values>,
 }
 
 impl SessionState {
@@ -35,7 +33,6 @@ impl SessionState {
         Self {
             identity: Identity::get(),
             code_owner: owner_code::pending_owner(),
-            search_path: session_settings::get(c"search_path"),
             date_order: DateOrder::current(),
             styles: Styles::current(),
             consistent_reads: backend::wants_consistent_reads(),
@@ -63,9 +60,10 @@ impl SessionState {
             role: role_name(self.identity.role),
             current_user: role_name(self.identity.current.role),
             security_context: self.identity.current.context,
-            search_path: self.search_path.clone(),
-            settings: std::iter::once(date_style).chain(self.settings.for_all_statements()).collect(),
-            client_settings: self.settings.for_client_statements(),
+            search_path: self.settings.search_path.clone(),
+            settings: std::iter::once(date_style).chain(self.settings.for_all_statements.iter().cloned()).collect(),
+            client_settings: self.settings.for_client_statements.clone(),
+            placeholders: self.settings.placeholders.to_vec(),
             defaults: forwarded_settings::defaults(),
             styles: self.styles,
             client: Some(Box::new(ClientInfo::get())),

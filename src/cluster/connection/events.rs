@@ -48,6 +48,9 @@ extern "C-unwind" fn at_subtransaction_event(event: SubEvent, _id: SubXid, _pare
     if exhaustion::is_exiting() {
         return;
     }
+    if event == SubEvent::Abort {
+        server::placeholders::before_reset();
+    }
     if [SubEvent::PreCommit, SubEvent::Abort].contains(&event) && !pool::is_unused() {
         end_subtransaction(event == SubEvent::Abort);
     }

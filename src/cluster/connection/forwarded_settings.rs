@@ -1,15 +1,14 @@
 //! Which of the client's settings other nodes get, and for which statements.
 //!
-//! Settings that tune a server, such as `work_mem`, keep each node's configured value unless the database, the role or the session sets them.
+//! The client's statements get all of them, with two exceptions. Settings that tune a server, such as `work_mem`, keep each node's configured value unless
+//! the database, the role or the session sets them. Those of the connection stay with the coordinator.
 
 use super::protocol::Setting;
 use crate::cluster::map::{self, Version};
-use crate::pg::compat;
 use crate::pg::pg_sys::GucSource;
 use crate::pg::server::login_defaults::{self, Defaults};
-use crate::pg::server::observed_setting::ObservedSetting;
 use crate::pg::server::parameter::Parameter;
-use crate::pg::server::session_settings;
+use crate::pg::server::{placeholders, session_settings};
 use std::cell::RefCell;
 use std::ffi::CStr;
 use std::rc::Rc;
@@ -17,20 +16,30 @@ use std::rc::Rc;
 /// For all statements, wherever their value comes from. Both ends must agree on the text of `money`.
 const ALWAYS: [&CStr; 4] = [c"TimeZone", c"application_name", c"lc_monetary", c"synchronous_commit"];
 
-/// They affect results, so the client's statements get them wherever their value comes from.
-const SEMANTIC: [&CStr; 12] = [
-    c"bytea_output",
-    c"default_text_search_config",
-    c"gin_fuzzy_search_limit",
-    c"lc_numeric",
-    c"lc_time",
-    c"lock_timeout",
-    c"quote_all_identifiers",
-    c"row_security",
-    c"session_replication_role",
-    c"timezone_abbreviations",
-    c"xmlbinary",
-    c"xmloption",
+/// The beginnings of the categories that tune a server.
+const TUNING_CATEGORIES: [&str; 10] = [
+    "Connections",
+    "Developer",
+    "Lock",
+    "Query Tuning",
+    "Replication",
+    "Reporting",
+    "Resource",
+    "Statistics",
+    "Vacuuming",
+    "Write-Ahead",
+];
+
+/// The beginnings of the names of further such settings.
+const TUNING_NAMES: [&str; 8] = [
+    "default_tablespace",
+    "gin_pending_list_limit",
+    "lc_messages",
+    "local_preload_libraries",
+    "orochi.",
+    "synchronize_seqscans",
+    "temp_tablespaces",
+    "vacuum_",
 ];
 
 /// For all statements if they were set for the session or its role, as are all settings with a dot in their name.
@@ -50,25 +59,23 @@ const IF_SET: &[&str] = &[
     "xmloption",
 ];
 
-/// They belong to the connection, are sent in another form, or are enforced by the coordinator.
-const EXCLUDED: &[&str] = &[
-    "array_nulls",
+/// They are sent in another form, or determine how a participant parses the coordinator's statements.
+const TRANSPORT: [&str; 6] =
+    ["array_nulls", "datestyle", "extra_float_digits", "intervalstyle", "search_path", "standard_conforming_strings"];
+
+/// They belong to the connection, or are enforced by the coordinator.
+const COORDINATOR_ONLY: &[&str] = &[
     "client_connection_check_interval",
     "client_encoding",
     "client_min_messages",
-    "datestyle",
     "default_transaction_deferrable",
     "default_transaction_isolation",
     "default_transaction_read_only",
     "exit_on_error",
-    "extra_float_digits",
     "idle_in_transaction_session_timeout",
     "idle_session_timeout",
-    "intervalstyle",
     "orochi.consistent_reads",
     "orochi.notify_scope",
-    "search_path",
-    "standard_conforming_strings",
     "statement_timeout",
     "tcp_keepalives_count",
     "tcp_keepalives_idle",
@@ -77,102 +84,116 @@ const EXCLUDED: &[&str] = &[
     "transaction_timeout",
 ];
 
-#[derive(PartialEq)]
-enum Statements {
-    All,
-    Client,
+/// Whether a participant has to ask for the client's value. The name is in lower case.
+pub fn is_coordinator_only(name: &str) -> bool {
+    COORDINATOR_ONLY.contains(&name)
 }
 
 fn is_excluded(name: &str) -> bool {
-    EXCLUDED.iter().any(|excluded| excluded.eq_ignore_ascii_case(name))
+    is_coordinator_only(name) || TRANSPORT.contains(&name)
 }
 
-/// The statements that get a setting because of its source.
-fn statements(name: &str, source: GucSource::Type) -> Option<Statements> {
-    let is_custom = name.contains('.');
-    match name {
-        _ if source < GucSource::PGC_S_GLOBAL => {
-            (is_custom && !name.starts_with("orochi.")).then_some(Statements::Client)
-        }
-        _ if source < GucSource::PGC_S_USER || is_excluded(name) => None,
-        // Older nodes would reject it.
-        "orochi.advisory_lock_scope" | "orochi.large_object_scope" | "orochi.job_scope" | "orochi.enable_exchange" => {
-            (map::cluster_version() >= Version::V2).then_some(Statements::All)
-        }
-        _ if is_custom || IF_SET.contains(&name) => Some(Statements::All),
-        _ if ALWAYS.iter().chain(&SEMANTIC).any(|listed| listed.to_bytes() == name.as_bytes()) => None,
-        _ => (source >= GucSource::PGC_S_CLIENT).then_some(Statements::Client),
-    }
+fn is_always_sent(name: &str) -> bool {
+    ALWAYS.iter().any(|listed| listed.to_bytes().eq_ignore_ascii_case(name.as_bytes()))
+}
+
+/// Whether the coordinator's configuration overrides that of other nodes.
+fn follows_coordinator(parameter: Parameter, name: &str) -> bool {
+    let category = parameter.category();
+    (parameter.is_public() || !name.contains('.') && !parameter.is_secret())
+        && !TUNING_CATEGORIES.iter().any(|prefix| category.starts_with(prefix))
+        && !TUNING_NAMES.iter().any(|prefix| name.starts_with(prefix))
 }
 
 pub fn defaults() -> Defaults {
     login_defaults::get().into_iter().filter(|(name, _)| !is_excluded(name)).collect()
 }
 
-/// The current values, in a form that is cheap to read and compare.
-#[derive(PartialEq)]
-pub struct Values {
-    listed: Rc<Listed>,
-    serialized: Vec<u8>,
+fn candidates() -> impl Iterator<Item = (Parameter, String)> {
+    let named = Parameter::changed().filter(|it| it.is_session_setting()).map(|it| (it, it.name()));
+    named.filter(|(_, name)| !is_excluded(name) && !is_always_sent(name))
+}
+
+/// The built-in defaults that this node's configuration overrides. A client has them unless its coordinator sends another value.
+pub fn overridden_defaults() -> Defaults {
+    let found =
+        candidates().filter(|(it, name)| it.is_configured() && !name.contains('.') && follows_coordinator(*it, name));
+    found.map(|(parameter, name)| (name, parameter.boot_value())).collect()
 }
 
 #[derive(PartialEq, Eq)]
-struct Listed {
-    always: [String; ALWAYS.len()],
-    semantic: [String; SEMANTIC.len()],
+pub struct Values {
+    pub search_path: String,
+    pub for_all_statements: Vec<Setting>,
+    /// These need no privilege check: they are built in and have passed it here, or come from the server's configuration.
+    pub for_client_statements: Vec<(String, String)>,
+    pub placeholders: Rc<[String]>,
 }
 
-impl Listed {
-    fn get() -> Rc<Self> {
-        thread_local! {
-            static CACHED: RefCell<Option<Cached>> = const { RefCell::new(None) };
-        }
-        type Cached = (Rc<Listed>, Vec<ObservedSetting>);
-        let read = || {
-            let values =
-                Self { always: ALWAYS.map(session_settings::get), semantic: SEMANTIC.map(session_settings::get) };
-            (Rc::new(values), ALWAYS.into_iter().chain(SEMANTIC).map(ObservedSetting::new).collect())
-        };
-        CACHED.with_borrow_mut(|cached| {
-            cached.take_if(|(_, observed)| !observed.iter().all(ObservedSetting::is_current));
-            cached.get_or_insert_with(read).0.clone()
-        })
-    }
+#[derive(Default)]
+struct Cache {
+    values: Option<Rc<Values>>,
+    fingerprint: Vec<u8>,
+    previous_fingerprint: Vec<u8>,
 }
 
 impl Values {
-    pub fn get() -> Self {
-        let has_others = compat::may_have_own_setting(|name, source| statements(name, source).is_some());
-        Self { listed: Listed::get(), serialized: if has_others { session_settings::state() } else { Vec::new() } }
+    /// While no setting changes, this allocates nothing and returns the same pointer.
+    pub fn get() -> Rc<Self> {
+        thread_local! {
+            static CACHE: RefCell<Cache> = RefCell::default();
+        }
+        CACHE.with_borrow_mut(|Cache { values, fingerprint, previous_fingerprint }| {
+            let knows_scopes = map::cluster_version() >= Version::V2;
+            let previous = values.take();
+            std::mem::swap(fingerprint, previous_fingerprint);
+            fingerprint.clear();
+            fingerprint.push(knows_scopes.into());
+            Parameter::changed().filter(|it| it.is_session_setting()).for_each(|it| it.fingerprint(fingerprint));
+            let placeholders = placeholders::names();
+            let unchanged = previous
+                .filter(|it| fingerprint == previous_fingerprint && Rc::ptr_eq(&it.placeholders, &placeholders));
+            values.insert(unchanged.unwrap_or_else(|| Rc::new(Self::read(knows_scopes, placeholders)))).clone()
+        })
     }
 
-    fn entries(&self, wanted: Statements) -> impl Iterator<Item = session_settings::Entry<'_>> {
-        session_settings::entries(&self.serialized)
-            .filter(move |it| statements(&it.name, it.source).as_ref() == Some(&wanted))
+    fn read(knows_scopes: bool, placeholders: Rc<[String]>) -> Self {
+        let always = |name: &CStr| Setting {
+            name: name.to_string_lossy().into(),
+            value: session_settings::get(name),
+            is_privileged: false,
+        };
+        let (mut for_all_statements, mut for_client_statements) = (Vec::from(ALWAYS.map(always)), Vec::new());
+        for (parameter, name) in candidates() {
+            let (source, is_custom) = (parameter.source(), name.contains('.'));
+            match name.as_str() {
+                // Older nodes would reject these.
+                "orochi.advisory_lock_scope"
+                | "orochi.large_object_scope"
+                | "orochi.job_scope"
+                | "orochi.enable_exchange"
+                    if !knows_scopes => {}
+                "orochi.identifier_scope" => for_client_statements.push((name, parameter.exact_value())),
+                other if source >= GucSource::PGC_S_USER && (is_custom || IF_SET.contains(&other)) => {
+                    for_all_statements.push(Setting {
+                        name,
+                        value: parameter.exact_value(),
+                        is_privileged: parameter.is_privileged(),
+                    });
+                }
+                // It is among the login's defaults.
+                _ if is_custom && source >= GucSource::PGC_S_GLOBAL => {}
+                other if source >= GucSource::PGC_S_CLIENT || follows_coordinator(parameter, other) => {
+                    for_client_statements.push((name, parameter.exact_value()));
+                }
+                _ => {}
+            }
+        }
+        Self {
+            search_path: session_settings::get(c"search_path"),
+            for_all_statements,
+            for_client_statements,
+            placeholders,
+        }
     }
-
-    pub fn for_all_statements(&self) -> impl Iterator<Item = Setting> {
-        let always =
-            pairs(&ALWAYS, &self.listed.always).map(|(name, value)| Setting { name, value, is_privileged: false });
-        always.chain(self.entries(Statements::All).map(|entry| Setting {
-            name: entry.name.into(),
-            value: entry.value.into(),
-            is_privileged: entry.is_privileged,
-        }))
-    }
-
-    /// These need no privilege check: they are built in and have passed it here, or come from the server's configuration.
-    pub fn for_client_statements(&self) -> Vec<(String, String)> {
-        let others = self.entries(Statements::Client).filter(|entry| {
-            let is_set = entry.source >= GucSource::PGC_S_CLIENT;
-            Parameter::find(&entry.name)
-                .is_some_and(|found| found.is_session_setting() && (is_set || found.is_public()))
-        });
-        let others = others.map(|entry| (entry.name.to_ascii_lowercase(), entry.value.into()));
-        pairs(&SEMANTIC, &self.listed.semantic).chain(others).collect()
-    }
-}
-
-fn pairs(names: &[&CStr], values: &[String]) -> impl Iterator<Item = (String, String)> {
-    names.iter().map(|name| name.to_string_lossy().into_owned()).zip(values.iter().cloned())
 }

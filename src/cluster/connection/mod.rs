@@ -9,9 +9,9 @@
 //! | Statements | [`node_query`]: internal ones. [`constraints`]: SET CONSTRAINTS. [`serializable`]: certification at commit |
 //! | The session's links | [`acquire`], [`pool`]. [`budget`]: the queue for connections. [`handover`]: passing them on. [`side`]: outside the transaction |
 //! | Operations on a link | [`login`], [`failover`], [`pipeline`], [`planned`], [`copy`], [`control`], [`cancellation`], [`autocommit`], [`reply`], [`wait`] |
-//! | A [`link`] and its state | [`clock`], [`context`], [`forwarded_settings`], [`nesting`], [`plans`], [`statement`], [`conversation`] |
+//! | A [`link`] and its state | [`clock`], [`context`], [`client`], [`nesting`], [`plans`], [`statement`], [`conversation`] |
 //! | Shared state | [`backend`]: this participant. [`shares`], [`capacity`], [`turn`]: connection limits |
-//! | Basics | [`protocol`]: messages. [`credentials`]: the cluster secret and role. [`standby`]: waits for replication |
+//! | Basics | [`protocol`]: messages. [`forwarded_settings`]. [`credentials`]: the cluster secret and role. [`standby`]: waits for replication |
 
 mod acquire;
 pub mod autocommit;
@@ -20,6 +20,7 @@ pub mod budget;
 pub mod callback;
 mod cancellation;
 mod capacity;
+mod client;
 pub mod clock;
 pub mod constraints;
 mod context;
@@ -57,9 +58,12 @@ pub mod wait;
 
 pub use acquire::{refuse_new, to, to_autocommit};
 pub use copy::{CopyIn, copy_row, copy_value};
+pub use forwarded_settings::is_coordinator_only;
 pub use link::Link;
 pub use plans::Shape;
-pub(super) use pool::{cancel_readers, finish_later, forget_lost, in_transaction, is_unused, may_have_written};
+pub(super) use pool::{
+    cancel_readers, finish_later, forget_lost, has_written, in_transaction, is_unused, may_have_written,
+};
 pub use pool::{close_idle, discard};
 pub use reply::Reply;
 

@@ -314,6 +314,7 @@ impl Link {
         self.sent_session.replace(Some(state));
         self.connection.on_notice(Self::notice_handler(origin));
         let sequences = crate::cluster::sequence_values::changes_since(&self.sent_sequences);
-        self.clock.stamp(Message::Context(origin, level, timestamps, session, sequences.map(Box::new))).to_sql()
+        let message = Message::Context(origin, level, timestamps, session, sequences.map(Box::new));
+        self.clock.stamp(super::client::attach(origin, message)).to_sql()
     }
 }

@@ -8,7 +8,7 @@ use crate::cluster::commit_order::Timestamp;
 use crate::cluster::map::{ClusterMap, NodeId};
 use crate::cluster::sequence_values::Changes;
 use crate::pg::executor::output_styles::Styles;
-use crate::pg::server::client_info::ClientInfo;
+use crate::pg::server::client_info::{ClientInfo, Property};
 use crate::pg::server::timestamps::Timestamps;
 use orochi_raft::version::Range;
 use serde::{Deserialize, Serialize};
@@ -38,10 +38,14 @@ pub const MAX_AUTOCOMMIT_ROWS: u64 = 100;
 /// The parameter in which a participant reports [`Resumed`].
 pub const RESUMED: &CStr = c"orochi.resumed";
 
+pub type Properties = Vec<(Property, Option<String>)>;
+
 #[derive(Serialize, Deserialize)]
 pub enum Message {
     /// Another message, with the sender's clock. Since 0.5.0.
     At(Timestamp, Box<Message>),
+    /// A context, with properties of the client's backend. Since cluster version 3.
+    With(Properties, Box<Message>),
     /// States who the two ends should be.
     Identify(Handshake),
     /// Asks for a challenge.
@@ -140,6 +144,9 @@ pub struct Session {
     /// Further settings, only for statements on behalf of the client. Versions before 0.5.0 ignore them.
     #[serde(default)]
     pub client_settings: Vec<(String, String)>,
+    /// The custom settings that are defined, even without a value. Versions before 0.5.0 ignore them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub placeholders: Vec<String>,
     /// What the client's login got from ALTER DATABASE and ALTER ROLE. Versions before 0.5.0 ignore it.
     #[serde(default)]
     pub defaults: Vec<(String, String)>,
@@ -160,7 +167,7 @@ pub struct Session {
     pub client: Option<Box<ClientInfo>>,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Setting {
     pub name: String,
     pub value: String,
@@ -186,6 +193,8 @@ pub struct Callback {
     pub process: i32,
     pub token: u64,
     pub request: serde_json::Value,
+    /// Replaces the request, and is answered with [`Message::Deliver`]. Since cluster version 3.
+    pub property: Option<Property>,
 }
 
 impl Message {

@@ -17,8 +17,11 @@ use crate::pg::server::function_language;
 use pgrx::pg_catalog::pg_proc::{PgProc, ProKind};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, HashMap, HashSet};
-use std::ffi::CString;
+use std::ffi::{CStr, CString};
 use std::rc::Rc;
+
+/// Returns the statement's snapshot on another node, which therefore has to hold one.
+pub const SNAPSHOT_FUNCTION: &CStr = c"redirected_snapshot";
 
 #[derive(Default)]
 pub struct Effects {
@@ -80,6 +83,11 @@ impl Effects {
     }
 }
 
+/// The names and keywords in a function's source.
+pub fn words(source: &str) -> BTreeSet<String> {
+    source::scan(source).words
+}
+
 pub fn user_functions(node: NodeRef) -> impl Iterator<Item = Oid> {
     node.functions().into_iter().filter(|function| catalog::is_user_defined(*function))
 }
@@ -94,10 +102,11 @@ struct Search {
 
 impl Search {
     fn function(&mut self, function: Oid, is_stable: bool) {
-        if !catalog::is_user_defined(function)
-            || !self.functions.insert((function, is_stable))
-            || catalog::extension_of(Catalog::Function.object(function)).as_deref() == Some("orochi")
-        {
+        if !catalog::is_user_defined(function) || !self.functions.insert((function, is_stable)) {
+            return;
+        }
+        if catalog::extension_of(Catalog::Function.object(function)).as_deref() == Some("orochi") {
+            self.found.reads_any_table |= catalog::names::function(function).as_deref() == Some(SNAPSHOT_FUNCTION);
             return;
         }
         stack::check_depth();

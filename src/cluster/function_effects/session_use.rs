@@ -11,7 +11,7 @@ use std::ffi::CString;
 
 /// DDL, and state that only the client's backend has.
 const SESSION_WORDS: &str = "create alter drop truncate grant revoke analyze refresh reindex listen unlisten prepare \
-    deallocate discard refcursor pg_temp current_query pg_backend_pid pg_current_xact_id pg_current_xact_id_if_assigned txid_current \
+    deallocate discard refcursor pg_temp pg_current_xact_id pg_current_xact_id_if_assigned txid_current \
     txid_current_if_assigned pg_current_snapshot txid_current_snapshot setseed";
 
 /// Describes the first obstacle in a function or its callees.

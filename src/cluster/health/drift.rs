@@ -43,8 +43,8 @@ const SETTINGS: [(&CStr, &CStr); 8] = [
     (c"standard_conforming_strings", c"on"),
     (c"quote_all_identifiers", c"off"),
 ];
-/// False if this transaction may see its own DDL, or miss that of others.
-const SEES_LATEST: &str = "SELECT pg_current_xact_id_if_assigned() IS NULL AND current_setting('transaction_isolation') = 'read committed', ''";
+/// False if this transaction may see its own DDL, or miss that of others. A query of a catalog gets this node's transaction ID.
+const SEES_LATEST: &str = "SELECT pg_current_xact_id_if_assigned() IS NULL AND current_setting('transaction_isolation') = 'read committed', '' FROM pg_am LIMIT 1";
 
 struct Object {
     /// A node that lacks the parent is not reported for this object too.

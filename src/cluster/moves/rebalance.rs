@@ -8,6 +8,7 @@ use super::{now, propose, settings};
 use crate::cluster::map::moves::Move;
 use crate::cluster::map::{self, ClusterMap, NodeId};
 use crate::cluster::raft::state::moves::Change;
+use crate::cluster::session::backend_state::transaction_ids;
 use crate::pg::error::OrochiError;
 use crate::pg::server::identity::{Identity, role_name};
 use crate::pg::server::random;
@@ -70,6 +71,9 @@ pub fn plan(map: &ClusterMap, goal: Goal) -> Result<Vec<Move>, OrochiError> {
     }
     let (mut moves, mut shards) = (Vec::new(), Vec::new());
     for (index, (group, placements)) in map.groups.iter().enumerate() {
+        if matches!(goal, Goal::Balance(..)) && transaction_ids::check_move(group).is_err() {
+            continue;
+        }
         for (shard, node) in (0..).zip(placements) {
             let key = (group.clone(), shard);
             let (bytes, cost) = measured.get(&key).map_or((0, 0), |(bytes, rows)| match strategy {

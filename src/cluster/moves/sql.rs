@@ -10,6 +10,7 @@ use crate::cluster::definition::Distribution;
 use crate::cluster::map::moves::{Ending, Move, MoveResult};
 use crate::cluster::map::{self, ClusterMap, NodeId};
 use crate::cluster::raft::state::moves::Change;
+use crate::cluster::session::backend_state::transaction_ids;
 use crate::cluster::tables::sequences::placement::{self, Departure};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
@@ -66,6 +67,7 @@ pub fn require_no_moves(map: &ClusterMap) {
 
 /// Returns the number of moves.
 pub fn execute(moves: Vec<Move>, wait: bool) -> i32 {
+    moves.iter().filter_map(Move::source_group).try_for_each(transaction_ids::check_move).or_raise();
     let (count, batch) = (moves.len() as i32, rebalance::enqueue(moves).or_raise());
     if wait && count > 0 {
         connection::close_idle(0);

@@ -149,7 +149,9 @@ impl Route {
 
     /// This can change with the definition of a function.
     pub fn is_known_at_start(&self) -> bool {
-        self.computed_values().all(snapshot::is_known_at_start)
+        self.computed_values().all(|value| {
+            snapshot::is_known_at_start(value) && !crate::cluster::session::backend_state::is_used_by(value)
+        })
     }
 
     /// Whether the statement or its triggers may change a setting on which a value depends.

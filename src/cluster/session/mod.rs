@@ -2,19 +2,23 @@
 //!
 //! - [`redirect`]: replaces calls of the built-in functions concerned.
 //! - [`sequences`]: sequence functions. [`large_objects`]: large objects. [`request`]: their messages.
+//! - [`backend_state`]: functions that describe the client or its transaction. [`object_ids`]: OIDs that become numbers. [`running_trigger`]: context for both.
 //! - [`storage`]: size and index maintenance functions.
 //! - [`advisory`]: advisory locks. [`notifications`]: LISTEN and NOTIFY. [`statements`]: their utility statements.
 
 mod advisory;
+pub mod backend_state;
 pub mod large_objects;
 mod notifications;
+mod object_ids;
 pub mod redirect;
 mod request;
+pub mod running_trigger;
 pub mod sequences;
 pub mod statements;
 mod storage;
 
-use super::connection::{callback, side};
+use super::connection::{callback, participant, side};
 use super::map::{self, ClusterMap, NodeId, Version};
 use super::settings::Scope;
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
@@ -81,6 +85,12 @@ fn cluster_for(scope: Scope) -> Option<Rc<ClusterMap>> {
         .filter(|map| scope == Scope::Cluster && map.cluster_version >= Version::V2 && !server::in_recovery())
 }
 
+/// The same, if transaction IDs and OIDs have to mean the same through all nodes. Internal statements and `run_on_nodes` concern one node.
+fn cluster_for_identifiers() -> Option<Rc<ClusterMap>> {
+    cluster_for(super::settings::identifier_scope())
+        .filter(|map| map.cluster_version >= Version::V3 && (!participant::is_active() || participant::is_for_client()))
+}
+
 /// For background workers, between transactions. Never waits for another server.
 pub fn supervise(map: &ClusterMap) {
     fencing::supervise(map);
@@ -104,6 +114,10 @@ pub fn before_event(event: Event) {
     extern "C-unwind" fn before_delivery() {
         outbox::await_participants();
     }
+    if event.is_end() {
+        server::placeholders::before_reset();
+    }
+    backend_state::transaction_ids::before_event(event);
     let is_commit = event == Event::PreCommit;
     if is_commit {
         redirect::guard::activate();

@@ -4,9 +4,10 @@ use super::advisory::held;
 use super::notifications::{listeners, outbox};
 use crate::cluster::{map, sequence_values};
 use crate::pg::error::{OrRaise, error_fields};
-use crate::pg::node::Ref;
 use crate::pg::node::parse_tree::{Utility, string};
+use crate::pg::node::{NodeRef, Ref};
 use crate::pg::pg_sys::{self, Node, NodeTag};
+use crate::pg::server::placeholders;
 use pgrx::pg_guard;
 
 /// Whether [`after`] has to see a statement. Raises nothing.
@@ -18,6 +19,15 @@ pub fn may_concern(tag: NodeTag) -> bool {
         NodeTag::T_DiscardStmt if sequence_values::is_used() => true,
         NodeTag::T_UnlistenStmt | NodeTag::T_DiscardStmt => listeners::has_listened() || held::is_used(),
         _ => false,
+    }
+}
+
+/// Call before SET and RESET.
+#[pg_guard]
+pub extern "C-unwind" fn before_set(statement: NodeRef) {
+    placeholders::before_reset();
+    if let Some(name) = statement.as_set().and_then(|set| string!(set.name)) {
+        placeholders::expect(&name);
     }
 }
 

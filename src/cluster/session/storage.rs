@@ -17,7 +17,7 @@ use pgrx::prelude::*;
 extension_sql_file!("storage.sql", name = "storage_functions", requires = ["internal_schema"]);
 
 /// Sizes are public, whereas a cast to `regclass` needs USAGE on the schema.
-const BY_NAME: &str = "(SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+pub(super) const BY_NAME: &str = "(SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
     WHERE n.nspname = (parse_ident($1))[1]::name AND c.relname = (parse_ident($1))[2]::name)";
 
 /// A relation on another node.

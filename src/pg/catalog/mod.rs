@@ -10,6 +10,7 @@ pub mod constraints;
 pub mod equality;
 pub mod expressions;
 pub mod invalidation;
+pub mod inventory;
 mod kinds;
 pub mod label;
 pub mod large_object;
@@ -265,6 +266,11 @@ const OID_ALIASES: [Oid; 11] = [
     pg_sys::REGROLEOID,
     pg_sys::REGTYPEOID,
 ];
+
+#[inline]
+pub fn is_oid_alias(kind: Oid) -> bool {
+    OID_ALIASES.contains(&kind)
+}
 
 /// Whether the text of a type's values depends on `search_path`.
 pub fn contains_oid_alias(kind: Oid) -> bool {

@@ -66,28 +66,6 @@ pub fn file_id(relation: pg_sys::Relation) -> FileId {
     FileId { database: node.dbOid.to_u32(), number: node.relNumber.to_u32() }
 }
 
-/// False if no setting that SET can change `is_wanted` with its source. Only 15 is asked: it takes long to write down its settings, having no list of changed ones.
-pub fn may_have_own_setting(is_wanted: impl Fn(&str, pg_sys::GucSource::Type) -> bool) -> bool {
-    // SAFETY: the array has as many settings, each with a name, and nothing here adds one.
-    #[cfg(feature = "pg15")]
-    return unsafe {
-        let all = std::slice::from_raw_parts(pg_sys::get_guc_variables(), pg_sys::GetNumConfigOptions() as usize);
-        let mut own = all.iter().map(|setting| &**setting).filter(|it| {
-            it.source != pg_sys::GucSource::PGC_S_DEFAULT
-                && it.context >= pg_sys::GucContext::PGC_SUSET
-                && it.flags as u32 & pg_sys::GUC_NO_RESET_ALL == 0
-        });
-        own.any(|setting| {
-            std::ffi::CStr::from_ptr(setting.name).to_str().ok().is_none_or(|name| is_wanted(name, setting.source))
-        })
-    };
-    #[cfg(not(feature = "pg15"))]
-    {
-        let _ = is_wanted;
-        true
-    }
-}
-
 /// `InvalidSubTransactionId`, which is a cast in the headers.
 const NO_SUBTRANSACTION: pg_sys::SubTransactionId = 0;
 

@@ -38,6 +38,44 @@ pub fn all_settings() -> Vec<*mut pg_sys::config_generic> {
     }
 }
 
+/// The number of settings. Only PostgreSQL 15 can tell it cheaply.
+pub fn setting_count() -> Option<usize> {
+    // SAFETY: the function returns a counter.
+    #[cfg(feature = "pg15")]
+    return Some(unsafe { pg_sys::GetNumConfigOptions() } as usize);
+    #[cfg(not(feature = "pg15"))]
+    None
+}
+
+/// The records of the settings whose source is not the default. No setting may change during the iteration.
+#[cfg(feature = "pg15")]
+pub fn changed_settings() -> impl Iterator<Item = *mut pg_sys::config_generic> {
+    // SAFETY: the array has that many valid records, and only a new setting moves it.
+    unsafe {
+        let all = std::slice::from_raw_parts(pg_sys::get_guc_variables(), pg_sys::GetNumConfigOptions() as usize);
+        all.iter().copied().filter(|record| (**record).source != pg_sys::GucSource::PGC_S_DEFAULT)
+    }
+}
+
+/// The same, with the latest first. Only the first call can raise an error.
+#[cfg(not(feature = "pg15"))]
+pub fn changed_settings() -> impl Iterator<Item = *mut pg_sys::config_generic> {
+    use pg_sys::{config_generic, dlist_node};
+    const OFFSET: usize = std::mem::offset_of!(config_generic, nondef_link);
+    fn preceding(start: *mut dlist_node) -> impl Iterator<Item = *mut dlist_node> {
+        // SAFETY: the list is circular, so each link has a predecessor.
+        std::iter::successors(Some(start), move |link| Some(unsafe { (**link).prev }).filter(|it| *it != start)).skip(1)
+    }
+    thread_local! {
+        /// The list's static head is its only link outside a record. Every server sets `config_file`.
+        static HEAD: Option<*mut dlist_node> = {
+            let (all, member) = (all_settings(), super::workers::find_setting(c"config_file"));
+            preceding(member.wrapping_byte_add(OFFSET).cast()).find(|link| !all.contains(&link.wrapping_byte_sub(OFFSET).cast()))
+        };
+    }
+    HEAD.with(|head| *head).into_iter().flat_map(preceding).map(|link| link.wrapping_byte_sub(OFFSET).cast())
+}
+
 /// Gives a placeholder an invalid name, because PostgreSQL has no function that removes one.
 ///
 /// # Safety

@@ -119,7 +119,16 @@ impl Port {
 
     /// `None` for a Unix socket.
     pub fn client_address(&self) -> Option<SocketAddr> {
-        let storage = &raw const self.remote_address.0;
+        Self::decode(&self.remote_address)
+    }
+
+    /// The same for this end.
+    pub fn server_address(&self) -> Option<SocketAddr> {
+        Self::decode(&self.local_address)
+    }
+
+    fn decode(address: &SocketAddress) -> Option<SocketAddr> {
+        let storage = &raw const address.0;
         // SAFETY: `sockaddr_storage` is initialized, and has the size and alignment for every family.
         let (v4, v6) = unsafe { (*storage.cast::<libc::sockaddr_in>(), *storage.cast::<libc::sockaddr_in6>()) };
         match c_int::from(v4.sin_family) {

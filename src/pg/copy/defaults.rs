@@ -9,13 +9,13 @@ use std::ptr::null_mut;
 use std::sync::OnceLock;
 
 /// Returns the replacement for a planned default, if it needs one.
-pub static REWRITE_DEFAULT: OnceLock<fn(NodeRef) -> Option<NodeRef>> = OnceLock::new();
+pub static REWRITE_DEFAULT: OnceLock<fn(NodeRef, Rel) -> Option<NodeRef>> = OnceLock::new();
 
 /// # Safety
 /// `default` must be a planned expression.
-pub(super) unsafe fn rewritten(default: *mut pg_sys::Expr) -> Option<*mut pg_sys::Expr> {
+pub(super) unsafe fn rewritten(default: *mut pg_sys::Expr, table: Rel) -> Option<*mut pg_sys::Expr> {
     // SAFETY: a planned expression is well-formed.
-    REWRITE_DEFAULT.get()?(unsafe { NodeRef::new(default) }?).map(NodeRef::raw)
+    REWRITE_DEFAULT.get()?(unsafe { NodeRef::new(default) }?, table).map(NodeRef::raw)
 }
 
 impl Statement {
@@ -57,7 +57,7 @@ impl Statement {
                 options,
             );
             for default in (*state.cast::<CopyState>()).default_states(table) {
-                if let Some(expression) = rewritten((**default).expr) {
+                if let Some(expression) = rewritten((**default).expr, table) {
                     *default = pg_sys::ExecInitExpr(expression, null_mut());
                 }
             }

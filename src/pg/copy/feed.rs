@@ -43,7 +43,7 @@ impl<'a> Feed<'a> {
             let needed = column.default.filter(|_| rows.clone().any(|row| buffer.cells(row)[index] == Cell::Missing));
             // SAFETY: prepares a default expression as BeginCopyFrom does.
             defaults.push(needed.map_or(std::ptr::null_mut(), |default| unsafe {
-                prepare_default(default, &mut has_volatile_defaults)
+                prepare_default(default, table, &mut has_volatile_defaults)
             }));
         }
         buffer.blame.set(Blame::Unknown);

@@ -31,12 +31,12 @@ pub(super) trait RowSource {
 
 /// # Safety
 /// `default` must be a column's default, and the current memory context must outlive the COPY.
-pub(super) unsafe fn prepare_default(default: NodeRef, is_volatile: &mut bool) -> *mut pg_sys::ExprState {
+pub(super) unsafe fn prepare_default(default: NodeRef, table: Rel, is_volatile: &mut bool) -> *mut pg_sys::ExprState {
     // SAFETY: the steps of BeginCopyFrom, on an analyzed expression.
     unsafe {
         let planned = pg_sys::expression_planner(default.raw());
         *is_volatile |= pg_sys::contain_volatile_functions_not_nextval(planned.cast());
-        pg_sys::ExecInitExpr(super::defaults::rewritten(planned).unwrap_or(planned), std::ptr::null_mut())
+        pg_sys::ExecInitExpr(super::defaults::rewritten(planned, table).unwrap_or(planned), std::ptr::null_mut())
     }
 }
 

@@ -84,8 +84,8 @@ impl TypedRows {
             columns::insertable(table).into_iter().filter(|it| !listed.contains(&it.number) && !it.is_default_null);
         // SAFETY: the table stays open, and the current memory context alive, until this function returns.
         let (defaults, converter, memory) = unsafe {
-            let defaults =
-                omitted.filter_map(|it| Some((it.number as usize - 1, prepare_default(it.default?, &mut is_volatile))));
+            let defaults = omitted
+                .filter_map(|it| Some((it.number as usize - 1, prepare_default(it.default?, table, &mut is_volatile))));
             (defaults.collect(), Converter::new(table, &listed), pg_sys::CurrentMemoryContext)
         };
         let (batch, filter, mut place) = (Batch::default(), std::ptr::null_mut(), InputPosition::new(table.c_name()));

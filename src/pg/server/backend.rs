@@ -98,3 +98,20 @@ pub fn active_portal() -> Option<ActivePortal> {
         is_starting_hidden: !portal.visible && portal.status == pg_sys::PortalStatus::PORTAL_DEFINED,
     })
 }
+
+/// Whether the active portal runs a query, EXECUTE, CALL or DO.
+pub fn runs_query_or_call() -> bool {
+    use pg_sys::CommandTag::*;
+    let tags = [
+        CMDTAG_SELECT,
+        CMDTAG_INSERT,
+        CMDTAG_UPDATE,
+        CMDTAG_DELETE,
+        CMDTAG_MERGE,
+        CMDTAG_EXECUTE,
+        CMDTAG_CALL,
+        CMDTAG_DO,
+    ];
+    // SAFETY: the pointer is null or a portal in use, which cannot be dropped.
+    unsafe { pg_sys::ActivePortal.as_ref() }.is_some_and(|portal| tags.contains(&portal.commandTag))
+}

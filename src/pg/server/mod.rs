@@ -26,6 +26,7 @@ pub mod memory_limit;
 pub mod observed_setting;
 pub mod owner_code;
 pub mod parameter;
+pub mod placeholders;
 pub mod postmaster;
 pub mod process;
 pub mod protocol_restart;

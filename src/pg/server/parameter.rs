@@ -88,6 +88,84 @@ impl Parameter {
         compat::session::all_settings().into_iter().map(Self)
     }
 
+    /// Those that do not have their built-in default. No setting may change during the iteration.
+    pub fn changed() -> impl Iterator<Item = Self> {
+        compat::session::changed_settings().map(Self)
+    }
+
+    /// Appends bytes that differ whenever the parameter, its value or its source does.
+    pub fn fingerprint(self, bytes: &mut Vec<u8>) {
+        macro_rules! value {
+            ($type:ident) => {
+                *(*self.0.cast::<pg_sys::$type>()).variable
+            };
+        }
+        bytes.extend(self.0.addr().to_ne_bytes());
+        bytes.extend([self.source() as u8, self.record().scontext as u8]);
+        // SAFETY: each cast follows the record's type, and a string variable is null or terminated.
+        unsafe {
+            match self.record().vartype {
+                config_type::PGC_BOOL => bytes.push(value!(config_bool).into()),
+                config_type::PGC_INT => bytes.extend(value!(config_int).to_ne_bytes()),
+                config_type::PGC_REAL => bytes.extend(value!(config_real).to_ne_bytes()),
+                config_type::PGC_ENUM => bytes.extend(value!(config_enum).to_ne_bytes()),
+                _ if value!(config_string).is_null() => bytes.push(0),
+                _ => bytes.extend(CStr::from_ptr(value!(config_string)).to_bytes_with_nul()),
+            }
+        }
+    }
+
+    /// Like [`Self::current`], but does not round a real number.
+    pub fn exact_value(self) -> String {
+        // SAFETY: the cast follows the record's type, and every record has a terminated name.
+        unsafe {
+            match self.record().vartype {
+                config_type::PGC_REAL => (*(*self.0.cast::<pg_sys::config_real>()).variable).to_string(),
+                _ => super::session_settings::get(CStr::from_ptr(self.record().name)),
+            }
+        }
+    }
+
+    pub fn source(self) -> GucSource::Type {
+        self.record().source
+    }
+
+    /// Whether its value comes from SET or an equivalent.
+    pub fn is_set(self) -> bool {
+        self.source() == GucSource::PGC_S_SESSION
+    }
+
+    /// Whether a superuser or the server's configuration has set it.
+    pub fn is_privileged(self) -> bool {
+        ![GucContext::PGC_USERSET, GucContext::PGC_BACKEND].contains(&self.record().scontext)
+    }
+
+    /// Whether RESET returns to a value of the server's configuration.
+    pub fn is_configured(self) -> bool {
+        (GucSource::PGC_S_ENV_VAR..=GucSource::PGC_S_ARGV).contains(&self.record().reset_source)
+    }
+
+    pub fn is_placeholder(self) -> bool {
+        self.record().flags & pg_sys::GUC_CUSTOM_PLACEHOLDER as c_int != 0
+    }
+
+    /// Whether reading it takes a privilege.
+    pub fn is_secret(self) -> bool {
+        self.record().flags & pg_sys::GUC_SUPERUSER_ONLY as c_int != 0
+    }
+
+    pub fn has_name(self, name: &str) -> bool {
+        // SAFETY: every record has a terminated name.
+        unsafe { CStr::from_ptr(self.record().name) }.to_bytes() == name.as_bytes()
+    }
+
+    /// As in `pg_settings`, but never translated.
+    pub fn category(self) -> &'static str {
+        let names = (&raw const pg_sys::config_group_names).cast::<*const c_char>();
+        // SAFETY: the array has a static string for each group.
+        unsafe { CStr::from_ptr(*names.add(self.record().group as usize)) }.to_str().unwrap_or_default()
+    }
+
     fn record(self) -> pg_sys::config_generic {
         // SAFETY: the record is alive, and only this thread changes it.
         unsafe { *self.0 }
@@ -110,8 +188,7 @@ impl Parameter {
 
     /// Whether every role can read and set it.
     pub fn is_public(self) -> bool {
-        self.record().context == GucContext::PGC_USERSET
-            && self.record().flags & pg_sys::GUC_SUPERUSER_ONLY as c_int == 0
+        self.record().context == GucContext::PGC_USERSET && !self.is_secret()
     }
 
     /// Whether RESET returns to a value of ALTER DATABASE or ALTER ROLE.

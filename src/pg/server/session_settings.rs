@@ -23,8 +23,6 @@ pub struct Entry<'a> {
     pub name: Cow<'a, str>,
     pub value: Cow<'a, str>,
     pub source: pg_sys::GucSource::Type,
-    /// A superuser or the server's configuration has set it.
-    pub is_privileged: bool,
 }
 
 /// The value of a setting in the current `state`. Unlike [`get`], it does not round a configured real number.
@@ -41,10 +39,9 @@ pub fn entries(state: &[u8]) -> impl Iterator<Item = Entry<'_>> {
         // The line in the file, where it comes from, and two fields on who may change it.
         let skipped = if file.is_empty() { 0 } else { 4 };
         let field = |offset: usize| Some(u32::from_ne_bytes(*rest.get(skipped + offset..)?.first_chunk()?));
-        let (source, context) = (field(0)?, field(4)?);
+        let source = field(0)?;
         rest = rest.get(skipped + 12..).unwrap_or_default();
-        let is_privileged = ![pg_sys::GucContext::PGC_USERSET, pg_sys::GucContext::PGC_BACKEND].contains(&context);
-        Some(Entry { name: name.to_string_lossy(), value: value.to_string_lossy(), source, is_privileged })
+        Some(Entry { name: name.to_string_lossy(), value: value.to_string_lossy(), source })
     })
 }
 

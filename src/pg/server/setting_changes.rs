@@ -111,6 +111,7 @@ unsafe fn changes_of(record: *mut config_generic, level: c_int) -> Vec<Change> {
 
 impl Change {
     pub fn apply(self) {
+        super::placeholders::expect(&self.name);
         let to_c = |text| CString::new(text).unwrap_or_default();
         let (name, value) = (to_c(self.name), self.value.map(to_c));
         let value = value.as_ref().map_or(std::ptr::null(), |value| value.as_ptr());

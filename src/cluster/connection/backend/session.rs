@@ -3,6 +3,7 @@
 //! The description of the session is not transactional. It is compared with the actual state before every statement, which undoes the effects of rollbacks and
 //! of SET in user code alike.
 
+use crate::cluster::connection::forwarded_settings;
 use crate::cluster::connection::protocol::{Origin, Session};
 use crate::pg::catalog::lookup;
 use crate::pg::catalog::roles::BOOTSTRAP_SUPERUSER;
@@ -13,7 +14,7 @@ use crate::pg::server::clients;
 use crate::pg::server::identity::{CurrentUser, Identity, role_oid};
 use crate::pg::server::observed_setting::ObservedSetting;
 use crate::pg::server::session_settings;
-use crate::pg::server::{login_defaults, owner_code};
+use crate::pg::server::{config_files, login_defaults, owner_code, placeholders};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ffi::{CStr, CString};
@@ -30,6 +31,8 @@ struct Desired {
     settings: BTreeMap<CString, Value>,
     /// Each wanted value, and the setting when it last had that.
     client_settings: BTreeMap<CString, (CString, Option<ObservedSetting>)>,
+    /// When this node loaded its configuration, and the built-in defaults that it overrides.
+    overridden_defaults: Option<(i64, login_defaults::Defaults)>,
     has_defaults: bool,
     has_disabled_plan_types: bool,
 }
@@ -56,8 +59,12 @@ thread_local! {
 
 pub fn apply(changed: Option<Session>, origin: Origin) -> Result<(), OrochiError> {
     DESIRED.with_borrow_mut(|desired| {
+        let is_changed = changed.is_some();
         if let Some(session) = changed {
             desired.update(session);
+        }
+        if ADOPTS_DEFAULTS.get() {
+            desired.add_overridden_defaults(is_changed);
         }
         if std::mem::take(&mut desired.has_own_role) {
             CurrentUser::clear_context();
@@ -127,6 +134,21 @@ pub fn track(name: &str) {
 }
 
 impl Desired {
+    fn add_overridden_defaults(&mut self, is_changed: bool) {
+        let loaded_at = config_files::loaded_at();
+        if self.overridden_defaults.take_if(|(time, _)| *time != loaded_at).is_none() && !is_changed {
+            return;
+        }
+        let (_, defaults) =
+            self.overridden_defaults.get_or_insert_with(|| (loaded_at, forwarded_settings::overridden_defaults()));
+        for (name, value) in defaults {
+            let name = to_c(name.clone());
+            if self.settings.get(&name).is_none_or(|sent| sent.wanted.is_none()) {
+                self.client_settings.entry(name).or_insert_with(|| (to_c(value.clone()), None));
+            }
+        }
+    }
+
     fn update(&mut self, session: Session) {
         // If a role does not exist here, the previous identity must not stay valid.
         self.identity = None;
@@ -146,6 +168,7 @@ impl Desired {
             login_defaults::adopt(&session.defaults);
             self.has_defaults = true;
         }
+        placeholders::define(&session.placeholders);
         let disables = |(name, value): &(String, String)| {
             name.starts_with("enable_") && ["off", "false"].contains(&value.as_str())
         };

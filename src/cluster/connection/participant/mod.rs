@@ -9,11 +9,11 @@ pub mod guards;
 mod handshake;
 pub mod reuse;
 
-pub use super::backend::{is_active, notify, owns_transactions, registry, wants_consistent_reads};
+pub use super::backend::{is_active, nodes, notify, owns_transactions, registry, wants_consistent_reads};
 
 use super::backend::{self, CONSISTENT_READS, ENDPOINTS, STATEMENT_LEVEL, reserved, session};
 use super::protocol::{CHALLENGE, Message, Origin, PREFIX, SPARE_SLOTS};
-use super::{capacity, clock, credentials, relay, remote_settings, serializable, side, standby};
+use super::{capacity, client, clock, credentials, relay, remote_settings, serializable, side, standby};
 use crate::cluster::map;
 use crate::pg::compat::pointers;
 use crate::pg::compat::session::{F_SYSTEM_USER, system_user};
@@ -158,7 +158,9 @@ fn handle(message: Message) -> Result<(), OrochiError> {
         Message::Proof(proof) => authenticate(&proof),
         _ if !is_active() => Err(reserved("parameter \"orochi.coordinator\"")),
         Message::At(timestamp, message) => clock::observe(timestamp).and_then(|()| handle(*message)),
+        Message::With(properties, context) => handle(*context).map(|()| client::KNOWN.set(properties)),
         Message::Context(origin, level, timestamps, changed, sequences) => {
+            client::KNOWN.take();
             ENDPOINTS.get().map_or(Ok(()), handshake::recheck)?;
             if let Some(session) = &changed {
                 CONSISTENT_READS.set(Some(session.consistent_reads));

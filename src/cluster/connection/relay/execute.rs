@@ -13,7 +13,7 @@ use crate::pg::error::OrochiError;
 use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys;
 use crate::pg::server::identity::{CurrentUser, role_oid};
-use crate::pg::server::{owner_code, session_settings};
+use crate::pg::server::{owner_code, placeholders, session_settings};
 use crate::pg::statement::text_query::{self, TextQuery};
 use crate::pg::statement::{CheckAs, Deparsed};
 use crate::pg::transaction::state;
@@ -129,6 +129,7 @@ fn adopt_settings(session: &Session, is_internal: bool) {
             session_settings::set_scoped(name, Some(value), is_privileged);
         }
     };
+    placeholders::define(&session.placeholders);
     for own in context::current_session().settings {
         if session.settings.iter().all(|setting| !setting.name.eq_ignore_ascii_case(&own.name)) {
             session_settings::set_scoped(&text(&own.name), None, true);

@@ -20,6 +20,8 @@ use std::time::Instant;
 struct Held {
     /// How often each is held at session level.
     session: BTreeMap<Lock, u64>,
+    /// The aliases of session-level locks, which are held once until the last hold ends.
+    aliases: BTreeMap<Lock, Vec<Lock>>,
     /// The outermost transaction nesting level that holds each.
     transaction: BTreeMap<Lock, i32>,
     /// The lock node may have granted this one, although the call has not succeeded.
@@ -53,7 +55,40 @@ pub fn is_used() -> bool {
     HELD.with_borrow(|held| held.is_used)
 }
 
-pub fn acquire(map: &ClusterMap, lock: Lock, duration: Duration, waits: bool) -> Result<bool, OrochiError> {
+/// Acquires all or none. The aliases are first held at transaction level, so that an error releases them.
+pub fn acquire_with_aliases(
+    map: &ClusterMap,
+    lock: Lock,
+    aliases: Vec<Lock>,
+    duration: Duration,
+    waits: bool,
+) -> Result<bool, OrochiError> {
+    let mut provisional = Vec::new();
+    for &alias in &aliases {
+        let is_first = HELD.with_borrow(|held| !held.transaction.contains_key(&alias));
+        if acquire(map, alias, Duration::Transaction, waits)? {
+            provisional.push((alias, is_first));
+        }
+    }
+    let is_granted = provisional.len() == aliases.len() && acquire(map, lock, duration, waits)?;
+    if aliases.is_empty() || is_granted && duration == Duration::Transaction {
+        return Ok(is_granted);
+    }
+    if is_granted && HELD.with_borrow(|held| !held.aliases.contains_key(&lock)) {
+        aliases.iter().try_for_each(|alias| acquire(map, *alias, Duration::Session, true).map(drop))?;
+        HELD.with_borrow_mut(|held| held.aliases.insert(lock, aliases));
+    }
+    for (alias, is_first) in provisional {
+        alias.release_here(Duration::Transaction);
+        if is_first {
+            HELD.with_borrow_mut(|held| held.transaction.remove(&alias));
+            publish(vec![alias]);
+        }
+    }
+    Ok(is_granted)
+}
+
+fn acquire(map: &ClusterMap, lock: Lock, duration: Duration, waits: bool) -> Result<bool, OrochiError> {
     session::watch_subtransactions();
     fencing::register_holder()?;
     let (grantor, began) = (Grantor::of(map), Instant::now());
@@ -109,12 +144,16 @@ pub fn release(lock: Lock) -> bool {
     });
     if was_last.is_some() {
         publish(vec![lock]);
+        for alias in HELD.with_borrow_mut(|held| held.aliases.remove(&lock)).unwrap_or_default() {
+            release(alias);
+        }
     }
     was_held
 }
 
 /// After all session-level locks were released in this server's lock table.
 pub fn forget_session_locks() {
+    HELD.with_borrow_mut(|held| held.aliases.clear());
     publish(HELD.with_borrow_mut(|held| std::mem::take(&mut held.session)).into_keys().collect());
 }
 

@@ -1,10 +1,12 @@
 //! Cluster-wide advisory locks. The node with the lowest id, the *lock node*, grants all of them.
 //!
 //! - [`lock`]: keys and modes. [`held`]: the locks of a session. [`lock_node`]: the backend that holds them for it. [`timeout`]: `lock_timeout`.
+//! - [`aliases`]: keys that contain a table's OID.
 //! - [`fencing`]: keeps the holders from before a failover apart from those after it.
 //!
 //! A participant passes every call to its coordinator, so triggers share the client's locks.
 
+mod aliases;
 pub mod fencing;
 pub mod held;
 mod lock;
@@ -15,7 +17,7 @@ pub use lock::Lock;
 
 use super::redirect::builtins::{Builtin, Family};
 use crate::cluster::connection::{callback, participant};
-use crate::cluster::map::ClusterMap;
+use crate::cluster::map::{ClusterMap, Version};
 use crate::cluster::settings;
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::server::process;
@@ -36,16 +38,21 @@ enum Call {
     UnlockAll,
 }
 
-/// A participant's call, with its `lock_timeout`.
+/// A participant's call, with its `lock_timeout` and, since cluster version 3, the lock's aliases.
 #[derive(Serialize, Deserialize)]
-pub struct Relayed(Call, u32);
+pub struct Relayed(Call, u32, #[serde(default, skip_serializing_if = "Vec::is_empty")] Vec<Lock>);
 
 /// The map, if this session's locks are cluster-wide.
 pub fn cluster() -> Option<Rc<ClusterMap>> {
     super::cluster_for(settings::advisory_lock_scope())
 }
 
-fn execute(call: Call) -> Result<bool, OrochiError> {
+/// Whether another node grants them.
+pub fn has_remote_lock_node() -> bool {
+    cluster().is_some_and(|map| fencing::Grantor::of(&map).node != map.me)
+}
+
+fn execute(call: Call, aliases: Vec<Lock>) -> Result<bool, OrochiError> {
     let is_reserved = matches!(call, Call::Lock { lock, .. } | Call::Unlock(lock) if lock.is_reserved());
     match (cluster().filter(|_| !is_reserved), call) {
         (Some(_), _) if process::is_parallel_worker() => Err(OrochiError::Unsupported {
@@ -55,14 +62,17 @@ fn execute(call: Call) -> Result<bool, OrochiError> {
         (Some(map), Call::Lock { lock, duration: Duration::Transaction, waits })
             if participant::owns_transactions() =>
         {
-            held::acquire(&map, lock, Duration::Transaction, waits)
+            held::acquire_with_aliases(&map, lock, aliases, Duration::Transaction, waits)
         }
-        (Some(map), _) if participant::is_active() => match callback::call(map.me, &Relayed(call, timeout::current()))?
-        {
-            TIMED_OUT => Err(timeout::error()),
-            result => Ok(result != 0),
-        },
-        (Some(map), Call::Lock { lock, duration, waits }) => held::acquire(&map, lock, duration, waits),
+        (Some(map), _) if participant::is_active() => {
+            match callback::call(map.me, &Relayed(call, timeout::current(), aliases))? {
+                TIMED_OUT => Err(timeout::error()),
+                result => Ok(result != 0),
+            }
+        }
+        (Some(map), Call::Lock { lock, duration, waits }) => {
+            held::acquire_with_aliases(&map, lock, aliases, duration, waits)
+        }
         (None, Call::Lock { lock, duration, waits }) => Ok(lock.acquire_here(duration, waits)),
         (_, Call::Unlock(lock)) => Ok(held::release(lock)),
         (_, Call::UnlockAll) => {
@@ -74,9 +84,9 @@ fn execute(call: Call) -> Result<bool, OrochiError> {
 }
 
 /// Executes a participant's call. A lock timeout is raised there, where a trigger may catch it.
-pub fn execute_relayed(Relayed(call, milliseconds): Relayed) -> Result<u8, OrochiError> {
+pub fn execute_relayed(Relayed(call, milliseconds, aliases): Relayed) -> Result<u8, OrochiError> {
     super::watch_subtransactions();
-    let run = || timeout::with(milliseconds, || u8::from(execute(call).or_raise()));
+    let run = || timeout::with(milliseconds, || u8::from(execute(call, aliases.clone()).or_raise()));
     let may_catch = milliseconds > 0 && !state::in_parallel_mode();
     Ok(match may_catch {
         true => subtransaction::catch(PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE, run).unwrap_or(TIMED_OUT),
@@ -98,7 +108,13 @@ fn call(signature: &CStr, key: Option<Key>) -> bool {
             }
             .raise(),
         };
-        execute(call).or_raise()
+        let aliases = match call {
+            Call::Lock { lock, .. } if cluster().is_some_and(|map| map.cluster_version >= Version::V3) => {
+                aliases::of(lock)
+            }
+            _ => Vec::new(),
+        };
+        execute(call, aliases).or_raise()
     })
 }
 

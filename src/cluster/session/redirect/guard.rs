@@ -50,6 +50,8 @@ pub fn on_call(function: Oid) {
     participant::before_call(function);
     if let Some(builtin) = Builtin::find(function) {
         check(builtin);
+    } else if let Some(function) = session::backend_state::functions::find(function) {
+        session::backend_state::check_original(function);
     }
 }
 

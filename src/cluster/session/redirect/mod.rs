@@ -10,12 +10,13 @@ pub mod guard;
 
 use crate::cluster::connection::participant;
 use crate::cluster::map::{self, Version};
-use crate::cluster::session::{large_objects, sequences};
+use crate::cluster::session::{backend_state, large_objects, object_ids, sequences};
 use crate::pg::catalog::BuiltinType;
+use crate::pg::error::{OrRaise, error_fields};
 use crate::pg::node::parse_tree::Utility;
 use crate::pg::node::{EntryKind, NodeList, NodeRef, Ref, View, child, construct, field, make, set};
 use crate::pg::pg_sys::{self, FuncExpr, Oid, Query};
-use crate::pg::server::function_language;
+use crate::pg::server::{function_language, placeholders};
 use builtins::{BUILTINS, Builtin, Family};
 use pgrx::pg_guard;
 use std::ffi::{CStr, c_char};
@@ -32,11 +33,12 @@ pub(super) fn is_member() -> bool {
 }
 
 /// Redirects the calls in a query at any depth, or in the arguments of CALL. In a query, [`sequences::rewrite`] follows later.
+/// `is_local` says that the query uses only this node's shards.
 ///
 /// # Safety
 /// `query` must be analyzed and modifiable, and `text` must be null or its source.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn apply(query: *mut Query, text: *const c_char) {
+pub unsafe extern "C-unwind" fn apply(query: *mut Query, text: *const c_char, is_local: bool) {
     if !is_member() {
         return;
     }
@@ -47,21 +49,45 @@ pub unsafe extern "C-unwind" fn apply(query: *mut Query, text: *const c_char) {
         _ => Some(query.node()),
     };
     large_objects::catalog_queries::redirect_function_lookup(query, text);
-    tree.map(|tree| visit(tree, text));
+    let (Some(tree), mut found) = (tree, Found::default()) else { return };
+    visit(tree, text, &mut found);
+    if found.object_id {
+        error_fields::keep(|| object_ids::check(tree, is_local, &found.lock_keys).or_raise());
+    }
+    if found.backend_state {
+        backend_state::redirect(tree, text, is_local);
+    }
 }
 
-fn visit(node: NodeRef, text: &CStr) -> bool {
-    if matches!(node.view(), View::Var(_) | View::Const(_) | View::Param(_)) {
-        return false;
+/// What takes a second pass, which most statements do not need.
+#[derive(Default)]
+struct Found {
+    backend_state: bool,
+    object_id: bool,
+    lock_keys: Vec<NodeRef>,
+}
+
+fn visit(node: NodeRef, text: &CStr, found: &mut Found) -> bool {
+    found.object_id |= object_ids::may_be(node);
+    match node.view() {
+        View::Var(_) | View::Const(_) | View::Param(_) => return false,
+        View::FuncExpr(call) if call.funcid == pg_sys::F_SET_CONFIG.into() => {
+            backend_state::setting_name(call).inspect(|name| placeholders::expect(name));
+        }
+        View::FuncExpr(call) => found.backend_state |= backend_state::concerns(call),
+        _ => {}
     }
     if let Some(call) = node.as_func()
         && let Some(builtin) = Builtin::find(call.funcid)
         && !builtin.family.is_replaced_late()
         && let Some((function, takes_signature)) = target(builtin, text)
     {
+        if builtin.family == Family::Advisory {
+            found.lock_keys.extend(call.positional_arguments());
+        }
         replace_call(call, builtin, function, takes_signature);
     }
-    node.any_child(&mut |child| visit(child, text))
+    node.any_child(&mut |child| visit(child, text, found))
 }
 
 /// Turns a call of `builtin` into one of its replacement `function`, in place.
@@ -108,7 +134,7 @@ fn target(builtin: &Builtin, text: &CStr) -> Option<(Oid, bool)> {
     })
 }
 
-fn cstring_constant(text: &'static CStr) -> NodeRef {
+pub(super) fn cstring_constant(text: &'static CStr) -> NodeRef {
     // SAFETY: a `cstring` datum points to a terminated string. This one is static, and PostgreSQL does not modify constants.
     unsafe { construct::datum_constant(BuiltinType::Cstring.oid(), -1, Oid::INVALID, Some(text.as_ptr().into())) }
 }
@@ -120,15 +146,19 @@ pub extern "C-unwind" fn prevents_inlining(function: Oid) -> bool {
         return false;
     }
     let Some(body) = function_language::sql_body(function) else { return false };
+    let mut others = backend_state::functions::hidden_by_inlining(participant::is_active());
     match body {
         function_language::SqlBody::Source(text) => {
             let text = text.to_ascii_lowercase();
             // The view calls one of them.
-            text.contains("pg_sequences") || BUILTINS.iter().any(|builtin| text.contains(builtin.name()))
+            text.contains("pg_sequences")
+                || BUILTINS.iter().any(|builtin| text.contains(builtin.name()))
+                || others.any(|it| text.contains(it.name()))
         }
-        function_language::SqlBody::Tree(tree) => tree
-            .split(":funcid ")
-            .filter_map(|rest| rest.split_once(' ')?.0.parse::<u32>().ok())
-            .any(|called| BUILTINS.iter().any(|builtin| builtin.oid == called)),
+        function_language::SqlBody::Tree(tree) => {
+            tree.split(":funcid ").filter_map(|rest| rest.split_once(' ')?.0.parse::<u32>().ok()).any(|called| {
+                BUILTINS.iter().any(|builtin| builtin.oid == called) || others.clone().any(|it| it.oid == called)
+            })
+        }
     }
 }

@@ -1,7 +1,7 @@
-//! Sequences in the column defaults of COPY FROM, which PostgreSQL evaluates without the planner.
+//! Sequences and transaction IDs in the column defaults of COPY FROM, which PostgreSQL evaluates without the planner.
 
 use super::rewrite;
-use crate::cluster::session::{self, redirect};
+use crate::cluster::session::{self, backend_state, redirect};
 use crate::cluster::{sequence_home, sequence_values};
 use crate::pg::Rel;
 use crate::pg::copy::{self, Statement};
@@ -13,7 +13,13 @@ use pgrx::pg_guard;
 /// Once, in `_PG_init`.
 pub fn register() {
     copy::REWRITE_DEFAULT.get_or_init(|| {
-        |default| (redirect::is_member() && draws(default, |_| true)).then(|| rewrite::expression(default))
+        |default, table| {
+            let is_redirected =
+                redirect::is_member() && (draws(default, |_| true) || backend_state::is_used_by(default));
+            is_redirected
+                .then(|| rewrite::expression(default))
+                .inspect(|copy| backend_state::redirect_default(*copy, table.oid()))
+        }
     });
 }
 
@@ -28,7 +34,10 @@ fn draws(expression: NodeRef, test: fn(Oid) -> bool) -> bool {
 }
 
 fn defaults_draw(statement: &Statement, table: Rel, test: fn(Oid) -> bool) -> bool {
-    statement.defaults(table).into_iter().any(|default| draws(default, test))
+    statement
+        .defaults(table)
+        .into_iter()
+        .any(|default| draws(default, test) || backend_state::is_remote_default(default, table.oid()))
 }
 
 /// Whether a COPY needs the link to another node for its defaults.

@@ -1,11 +1,11 @@
 //! Redirects the uses of sequences, and calls of the large object functions, in the part of a query that this node executes. Statements that are sent to other nodes keep the original calls.
 
 use crate::cluster::sequence_home;
-use crate::cluster::session::redirect;
 use crate::cluster::session::redirect::builtins::{self, Builtin};
+use crate::cluster::session::{object_ids, redirect};
 use crate::pg::LockMode;
 use crate::pg::catalog::{BuiltinType, RelKind};
-use crate::pg::error::error_fields;
+use crate::pg::error::{OrRaise, error_fields};
 use crate::pg::node::{NodeRef, Ref, View, build, child, items, set};
 use crate::pg::pg_sys::{NextValueExpr, Oid, Query};
 use pgrx::pg_guard;
@@ -17,7 +17,11 @@ use std::ffi::CStr;
 pub unsafe extern "C-unwind" fn apply(query: *mut Query) {
     if redirect::is_member() {
         // SAFETY: the planner may modify its query.
-        error_fields::keep(|| visit(unsafe { Ref::of(query) }.node()));
+        let query = unsafe { Ref::of(query) };
+        error_fields::keep(|| {
+            object_ids::check_remainder(query).or_raise();
+            visit(query.node())
+        });
     }
 }
 

@@ -4,6 +4,7 @@
 //! storage, and get the real one.
 
 use crate::cluster::placement;
+use crate::cluster::session::running_trigger::{self, Trigger};
 use crate::pg::catalog::{BuiltinType, relations};
 use crate::pg::pg_sys::{self, Datum, FmgrInfo, FormData_pg_class, Oid};
 use crate::pg::server::function_language;
@@ -50,7 +51,9 @@ unsafe extern "C-unwind" fn call_for_table(call: pg_sys::FunctionCallInfo) -> Da
         let trigger = (*call).context.cast::<pg_sys::TriggerData>();
         let shard = (*trigger).tg_relation;
         let mut class = *(*shard).rd_rel;
-        if !class.relispartition || !substitute(&mut class) {
+        let is_shard = class.relispartition && substitute(&mut class);
+        running_trigger::enter((*call).flinfo.addr(), Trigger { table: class.oid, function: (*(*call).flinfo).fn_oid });
+        if !is_shard {
             return entry(call);
         }
         let mut table = pg_sys::RelationData { rd_id: class.oid, rd_rel: &raw mut class, ..*shard };
