@@ -1,7 +1,8 @@
 //! The state of this backend: its kind, the client's statement and the active portal.
 
 use crate::pg::pg_sys;
-use std::ffi::CStr;
+use std::cell::Cell;
+use std::ffi::{CStr, c_char};
 
 /// Whether this is a regular backend with a client connection.
 pub fn is_client_backend() -> bool {
@@ -60,6 +61,44 @@ pub fn with_client_statement<R>(read: impl FnOnce(&CStr) -> R) -> Option<R> {
     has_client_statement().then(|| read(unsafe { CStr::from_ptr(pg_sys::debug_query_string) }))
 }
 
+thread_local! {
+    /// The text that the outermost [`NestedStatement`] has replaced.
+    static ORIGINAL_STATEMENT: Cell<Option<*const c_char>> = const { Cell::new(None) };
+}
+
+/// Replaces `debug_query_string`, by which hooks recognize the statement that a backend has received, until it is dropped.
+pub struct NestedStatement {
+    enclosing: *const c_char,
+    original: Option<*const c_char>,
+}
+
+impl NestedStatement {
+    /// # Safety
+    /// `text` must be terminated and outlive the result, which must be dropped within the enclosing statement.
+    pub unsafe fn enter(text: *const c_char) -> Self {
+        // SAFETY: only the main thread uses the variable.
+        let enclosing = unsafe { std::ptr::replace(&raw mut pg_sys::debug_query_string, text) };
+        Self { enclosing, original: ORIGINAL_STATEMENT.replace(ORIGINAL_STATEMENT.get().or(Some(enclosing))) }
+    }
+}
+
+impl Drop for NestedStatement {
+    fn drop(&mut self) {
+        ORIGINAL_STATEMENT.set(self.original);
+        // SAFETY: the enclosing statement still runs, so its text is valid.
+        unsafe { pg_sys::debug_query_string = self.enclosing };
+    }
+}
+
+/// The text that the client has sent, also during a [`NestedStatement`].
+pub fn original_statement() -> Option<String> {
+    // SAFETY: either pointer is null, or the terminated text of a statement that still runs.
+    unsafe {
+        let text = ORIGINAL_STATEMENT.get().unwrap_or(pg_sys::debug_query_string);
+        (!text.is_null()).then(|| CStr::from_ptr(text).to_string_lossy().into_owned())
+    }
+}
+
 /// Runs `body`, whose log messages then have neither STATEMENT nor CONTEXT lines. Interrupts are held meanwhile.
 pub fn without_log_context(body: impl FnOnce()) {
     // SAFETY: PostgreSQL accepts null for both variables, and error recovery resets them if `body` does not return.
@@ -82,7 +121,7 @@ pub struct ActivePortal {
     /// A function has opened it, as for a FOR loop.
     pub is_from_function: bool,
     /// The address of its text, which its own queries share, and those of functions do not.
-    pub text: *const std::ffi::c_char,
+    pub text: *const c_char,
 }
 
 #[inline]

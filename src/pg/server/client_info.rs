@@ -63,7 +63,7 @@ impl Property {
         // SAFETY: the port is null, or lives as long as the process.
         let server = || unsafe { port().as_ref() }?.server_address();
         match self {
-            Self::Query => super::backend::with_client_statement(|text| text.to_string_lossy().into_owned()),
+            Self::Query => super::backend::original_statement(),
             Self::ServerAddress => Some(server()?.ip().to_string()),
             Self::ServerPort => Some(server()?.port().to_string()),
             // SAFETY: only the main thread writes the variable.

@@ -8,6 +8,7 @@ use crate::pg::executor::nested_query::Receiver;
 use crate::pg::executor::values::attributes;
 use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::{self, CachedPlanSource, Oid, ParamListInfo, TupleTableSlot};
+use crate::pg::server::backend::NestedStatement;
 use crate::pg::types::exact_text::ExactText;
 use std::ffi::{CStr, CString, c_char, c_int};
 use std::ptr::{null, null_mut};
@@ -112,23 +113,13 @@ unsafe fn bind(types: *const Oid, count: c_int, texts: &[Option<CString>]) -> Re
     }
 }
 
-/// Restores `debug_query_string`, by which hooks recognize the statement that a backend has received.
-struct Received(*const c_char);
-
-impl Drop for Received {
-    fn drop(&mut self) {
-        // SAFETY: the enclosing statement still runs, so its text is valid.
-        unsafe { pg_sys::debug_query_string = self.0 };
-    }
-}
-
 /// # Safety
 /// `plans` must have been planned from `text`, for these parameters.
 unsafe fn run(plans: *mut pg_sys::List, text: *const c_char, values: ParamListInfo) -> TextResult {
     let (mut result, mut columns, mut affected) = (TextResult::default(), 0, 0);
     // SAFETY: the executor's usual sequence. The receiver outlives the statements, which pass it filled slots.
     unsafe {
-        let _received = Received(std::ptr::replace(&raw mut pg_sys::debug_query_string, text));
+        let _received = NestedStatement::enter(text);
         let mut add = |slot| add_row(slot, &mut result).or_raise();
         let mut receiver = Receiver::new(&mut add);
         let receiver = (&raw mut receiver).cast();

@@ -3,7 +3,7 @@
 use super::functions::{Kind, StateFunction};
 use super::subject::Subject;
 use super::{Answer, not_redirected, refusal};
-use crate::cluster::connection::{self, callback, participant};
+use crate::cluster::connection::{self, callback, participant, relay};
 use crate::cluster::map::{self, Version};
 use crate::pg::error::OrochiError;
 use crate::pg::server::client_info::{self, Property};
@@ -23,6 +23,7 @@ pub(super) fn answer(
     let is_unknown =
         |name: &String| connection::is_coordinator_only(name) && Parameter::find(name).is_some_and(|it| !it.is_set());
     let property = match function.kind {
+        Kind::Query if relay::depth() > 0 && !participant::is_active() => Some(Property::Query),
         _ if !is_remote() || subject == Subject::ThisNode => None,
         _ if subject == Subject::Conflict => {
             let detail = "The query reads pg_stat_activity, which does not list the client's session there.";

@@ -31,6 +31,11 @@ impl Kind {
         self.is_id() || matches!(self, Self::Snapshot | Self::Status | Self::Age)
     }
 
+    /// Whether the client's own backend may give a wrong result too. A nested statement replaces its query.
+    pub fn concerns_coordinator(self) -> bool {
+        self == Self::Query || self.concerns_transaction()
+    }
+
     pub fn is_id(self) -> bool {
         matches!(self, Self::TransactionId | Self::AssignedTransactionId)
     }
@@ -104,6 +109,6 @@ functions! {
 /// Those that an inlined function must not hide from the planner hook.
 pub fn hidden_by_inlining(is_participant: bool) -> impl Iterator<Item = &'static StateFunction> + Clone {
     ALL.iter().filter(move |it| {
-        !matches!(it.kind, Kind::Setting | Kind::Age) && (is_participant || it.kind.concerns_transaction())
+        !matches!(it.kind, Kind::Setting | Kind::Age) && (is_participant || it.kind.concerns_coordinator())
     })
 }

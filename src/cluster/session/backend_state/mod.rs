@@ -46,7 +46,7 @@ pub fn setting_name(call: Ref<FuncExpr>) -> Option<String> {
 
 fn called(call: Ref<FuncExpr>) -> Option<&'static StateFunction> {
     let function =
-        functions::find(call.funcid).filter(|it| it.kind.concerns_transaction() || participant::is_active())?;
+        functions::find(call.funcid).filter(|it| it.kind.concerns_coordinator() || participant::is_active())?;
     match function.kind {
         Kind::Setting => {
             let has_usual_form = || {
@@ -84,7 +84,8 @@ pub fn redirect_default(default: NodeRef, table: Oid) {
 
 /// Whether evaluating a default takes another node.
 pub fn is_remote_default(default: NodeRef, table: Oid) -> bool {
-    is_used_by(default) && transaction_ids::is_remote(table)
+    default.contains(&mut |node| node.as_func().and_then(called).is_some_and(|it| it.kind.concerns_transaction()))
+        && transaction_ids::is_remote(table)
 }
 
 fn replace(call: Ref<FuncExpr>, subject: Subject) {
