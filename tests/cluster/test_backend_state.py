@@ -112,7 +112,7 @@ def test_copy_policies_and_delegated_calls_see_the_client(cluster, connect):
 def test_all_settings_match(connect):
     session = connect()
     show = """SELECT string_agg(name || '=' || current_setting(name, true), E'\\n' ORDER BY name) FROM pg_settings WHERE context IN ('user', 'superuser')"""
-    for change in ("LOAD 'plpgsql'", "SET DateStyle = German; SET random_page_cost = 1.23456789; SET idle_session_timeout = '1h'; SET enable_sort = off", "RESET ALL"):
+    for change in ("LOAD 'plpgsql'", "SET DateStyle = German; SET random_page_cost = 1.23456789; SET idle_session_timeout = '1h'; SET geqo = off", "RESET ALL"):
         ok(session, change)
         differences = set(value(session, remotely(show)).splitlines()) - set(value(session, show).splitlines())
         assert differences <= {"extra_float_digits=3"}

@@ -94,7 +94,10 @@ fn replace(call: Ref<FuncExpr>, subject: Subject) {
         (Kind::Signal, _) => return client::check_signal(function, subject).or_raise(),
         (kind, Subject::ThisNode) if !kind.is_guarded() => return,
         (Kind::Snapshot, Subject::Table(table)) if transaction_ids::is_remote(table) => SNAPSHOT_FUNCTION,
-        _ if Volatility::of(call.funcid) == Volatility::Volatile => c"redirected_volatile",
+        // The query cannot change during a statement, and a volatile default would prevent batching.
+        (kind, _) if kind != Kind::Query && Volatility::of(call.funcid) == Volatility::Volatile => {
+            c"redirected_volatile"
+        }
         _ => c"redirected_stable",
     };
     let types =
