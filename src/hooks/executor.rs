@@ -26,6 +26,7 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
             crate::mirror::guard::check_query(&Ref::of(query));
         }
         let may_be_distributed = cluster::placement::may_concern(query, flags);
+        query_counters::forget_last();
         let is_counted = may_be_distributed && {
             reserve::require();
             query_counters::start(query)

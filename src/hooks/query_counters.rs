@@ -20,6 +20,16 @@ thread_local! {
     /// The transaction nesting level of the outermost distributed statement, while the executor is working on it. An abort that finds
     /// it set is that statement's failure.
     static EXECUTING_AT: Cell<Option<i32>> = const { Cell::new(None) };
+    /// The query that has started last, if it is distributed. Only its address is used.
+    static LAST_DISTRIBUTED: Cell<*mut QueryDesc> = const { Cell::new(std::ptr::null_mut()) };
+}
+
+/// Before any query starts, which may have the address of an earlier one.
+#[inline]
+pub fn forget_last() {
+    if is_active() {
+        LAST_DISTRIBUTED.set(std::ptr::null_mut());
+    }
 }
 
 /// Counts a statement. If this returns true, call [`leave`] once it has started.
@@ -32,6 +42,7 @@ pub unsafe extern "C-unwind" fn start(query: *mut QueryDesc) -> bool {
     if !is_distributed(unsafe { Ref::of(query) }) {
         return false;
     }
+    LAST_DISTRIBUTED.set(query);
     FIRST_STATEMENT.call_once(|| {
         callbacks::register(at_transaction_event);
         callbacks::register_sub(at_subtransaction_event);
@@ -57,7 +68,9 @@ fn is_distributed(query: Ref<QueryDesc>) -> bool {
     // SAFETY: a query in the executor has a plan.
     let plan = unsafe { Ref::of(query.plannedstmt) };
     // A portal can be closed in a failed subtransaction, where the catalog cannot be read.
-    server::in_transaction() && !process::is_parallel_worker() && placement::is_distributed(plan)
+    server::in_transaction()
+        && !process::is_parallel_worker()
+        && (LAST_DISTRIBUTED.get() == query.raw() || placement::is_distributed(plan))
 }
 
 /// Whether this backend has ever started a distributed statement.

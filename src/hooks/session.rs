@@ -75,8 +75,9 @@ pub unsafe extern "C-unwind" fn plan(
                 timestamps::restore();
             }
             let routing = router::choose(query, text, options, parameters);
-            if let Some(key) = routing.key().filter(|_| parameters.is_null() && !participant::is_active())
-                && let Some(plan) = literal_plans::plan(Ref::of(query), text, options, key, plan_routed).as_mut()
+            if let Some(key) = routing.key().filter(|_| !participant::is_active())
+                && let Some(plan) =
+                    literal_plans::plan(Ref::of(query), text, options, parameters, key, plan_routed).as_mut()
             {
                 return plan;
             }
@@ -131,6 +132,9 @@ pub unsafe extern "C-unwind" fn plan_routed(
 pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32) {
     // SAFETY: a query that is about to start has a plan.
     unsafe {
+        if statement::is_deparsed((*(*query).plannedstmt).stmt_location) {
+            timestamps::adopt_parameter((*query).params);
+        }
         let routed_plan = route(query);
         if !map::is_absent() {
             reserve::hold();

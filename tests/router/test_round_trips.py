@@ -133,6 +133,16 @@ def test_release_and_scope_requests_need_no_round_trip(cluster, routed, tenants,
     assert count(cluster) == 6
 
 
+def test_statements_of_a_transaction_keep_the_clients_context(routed, key):
+    ok(routed, """BEGIN; CREATE FUNCTION observe() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
+            NEW.tag := concat(statement_timestamp(), user, current_setting('app.step')); RETURN NEW; END$$;
+        CREATE TRIGGER observe BEFORE UPDATE ON tags FOR EACH ROW EXECUTE FUNCTION observe(); GRANT ALL ON tags TO router_user""")
+    update = f"UPDATE tags SET tag = '' WHERE tenant = {key} AND note = 1 RETURNING tag = concat(statement_timestamp(), user, current_setting('app.step'))"
+    for change in "SET app.step = 1", "SAVEPOINT a", "SET app.step = 2", "SET ROLE router_user", "ROLLBACK TO a":
+        ok(routed, change)
+        assert [ok(routed, update) for _ in range(3)] == [[("t",)]] * 3, change
+
+
 def test_clients_find_their_node(cluster, key):
     [(port,)] = cluster.query(f"""SELECT port FROM orochi.shards s JOIN orochi.nodes n ON n.node = s.node
         WHERE table_name = 'routed.tallies'::regclass AND shard = orochi.get_shard_for_value('routed.tallies', {key})""")

@@ -137,6 +137,17 @@ def test_unprepared_statements_share_a_plan(routed, plain, tenants):
         assert ok(routed, statements[0].format(tenants[2][0], 1)) == [("1" if "TYPE" in change else str(tenants[2][0] + 1),)]
 
 
+def test_bound_parameters_share_a_plan(cluster, routed):
+    server, count = cluster.servers[0], 60
+    script = server.root / "bound.sql"
+    script.write_text("""\\set t random(1, 30)\n\\set n random(-900, -1)
+        INSERT INTO routed.facts (n, tenant) VALUES (:n::int * :t::int, :t);
+        UPDATE routed.facts SET n = -1000000 WHERE n = :n::int * tenant AND tenant = :t;
+        SELECT 1 / count(*) FROM routed.notes WHERE n = :t * 2 AND id = 2 AND tenant = :t;""")
+    server.run("pgbench", "-n", "-t", count, "-M", "extended", "-f", script, server.dsn(cluster.database))
+    assert ok(routed, "DELETE FROM facts WHERE n < 0 RETURNING n") == [("-1000000",)] * count
+
+
 def test_cached_plans_follow_changes(cluster, routed, tenants):
     tenant = tenants[1][0]
     function = "CREATE OR REPLACE FUNCTION routed.shift(int) RETURNS int STABLE LANGUAGE sql AS 'SELECT $1 + {}'"

@@ -33,6 +33,7 @@ impl Link {
         pending: Vec<String>,
         statements: &str,
     ) -> Result<(), WaitError> {
+        self.lasting_context.take();
         self.savepoints.note_sent(usize::from(control.is_some()), &pending);
         let script: Vec<_> = control.into_iter().chain(pending).chain([statements.to_owned()]).collect();
         let is_sent = CString::new(script.join(";")).is_ok_and(|text| self.connection.send_script(&text));
@@ -153,7 +154,7 @@ impl Link {
         self.drain()?;
         self.replay.take();
         let (context, control) = (self.context(self.client_origin()), control.map(|message| message.to_sql()));
-        self.launch_pipeline(self.describe(&context), control, || self.connection.send(c"SELECT", &[]))?;
+        self.launch_pipeline(Some(self.describe(&context)), control, || self.connection.send(c"SELECT", &[]))?;
         self.drain()
     }
 

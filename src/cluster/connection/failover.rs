@@ -127,10 +127,10 @@ impl Link {
         let queued = match &replay.request {
             Request::Script(text) => self.queue_script(Some(context), pending, text),
             Request::Statement(text, parameters) => {
-                self.queue_pipeline(context, pending, None, || connection.send(text, parameters))
+                self.queue_pipeline(Some(context), pending, None, || connection.send(text, parameters))
             }
             Request::Deparsed { name, prepare, parameters } => {
-                self.queue_pipeline(context, pending, Some(prepare.to_sql()), || {
+                self.queue_pipeline(Some(context), pending, Some(prepare.to_sql()), || {
                     connection.send_prepared(name, parameters)
                 })
             }

@@ -38,6 +38,8 @@ pub struct Link {
     pub(super) savepoints: UnconfirmedSavepoints,
     /// The session as the participant knows it.
     pub(super) sent_session: RefCell<Option<Rc<SessionState>>>,
+    /// The origin of the last statement and the count of notices before it, if the next one may inherit its context.
+    pub(super) lasting_context: Cell<Option<(Origin, u64)>>,
     /// The version of the session's sequence values that the participant has.
     pub(super) sent_sequences: Cell<u64>,
     /// The number of the session's snapshot under which the participant reads its shards.
@@ -168,6 +170,7 @@ impl Link {
             levels: RefCell::default(),
             savepoints: UnconfirmedSavepoints::default(),
             sent_session: RefCell::default(),
+            lasting_context: Cell::new(None),
             sent_sequences: Cell::new(0),
             point: Cell::new(0),
             clock: PeerClock::default(),

@@ -7,7 +7,8 @@ use crate::pg::transaction::state::{self, Isolation};
 use std::cell::{Cell, RefCell};
 use std::time::Instant;
 
-pub const PLAIN_BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
+/// A participant logs in with READ COMMITTED as its default.
+pub const PLAIN_BEGIN: &str = "BEGIN";
 
 /// The participant's state at one nesting level.
 #[derive(Default, Clone, Copy)]
@@ -60,13 +61,13 @@ impl Levels {
 
 fn begin() -> String {
     let isolation = match state::isolation() {
-        Isolation::Serializable => "SERIALIZABLE",
-        Isolation::RepeatableRead => "REPEATABLE READ",
-        _ => "READ COMMITTED",
+        Isolation::Serializable => " ISOLATION LEVEL SERIALIZABLE",
+        Isolation::RepeatableRead => " ISOLATION LEVEL REPEATABLE READ",
+        _ => "",
     };
     let deferrable = if state::is_deferrable() { " DEFERRABLE" } else { "" };
     let access = if overrides_read_only_default() { " READ WRITE" } else { "" };
-    format!("BEGIN ISOLATION LEVEL {isolation}{deferrable}{access}")
+    format!("{PLAIN_BEGIN}{isolation}{deferrable}{access}")
 }
 
 /// After `ALTER DATABASE ... SET default_transaction_read_only`, other nodes have that default too.

@@ -86,6 +86,9 @@ pub(super) fn forward() {
 
 /// The same, and issues the notifications that no deeper subtransaction could roll back by mistake. Serves callbacks.
 pub fn deliver() {
+    if COUNT.get() == 0 {
+        return;
+    }
     forward();
     // What follows the end of a mirrored subtransaction does not belong to it.
     if (callback::is_due() || remote_settings::is_pending() || RECEIVED.with_borrow(|received| !received.is_empty()))

@@ -106,13 +106,13 @@ impl Link {
         self.drain()?;
         let context = self.context(origin);
         self.keep_for_replay(&context, false, || Request::Statement(text.clone(), parameters.to_vec()));
-        self.launch_pipeline(self.describe(&context), None, || self.connection.send(&text, parameters))
+        self.launch_pipeline(Some(self.describe(&context)), None, || self.connection.send(&text, parameters))
     }
 
     /// Sends in one round trip: the context, the pending statements, a further control message, and the statement that `send` queues.
     pub(super) fn launch_pipeline(
         &self,
-        context: String,
+        context: Option<String>,
         control: Option<String>,
         send: impl FnOnce() -> bool,
     ) -> Result<Rc<Statement>, OrochiError> {
@@ -123,20 +123,21 @@ impl Link {
 
     pub(super) fn queue_pipeline(
         &self,
-        context: String,
+        context: Option<String>,
         pending: Vec<String>,
         control: Option<String>,
         send: impl FnOnce() -> bool,
     ) -> Result<(), WaitError> {
         if let Some(statement) = &*self.running.borrow() {
-            statement.set_preceding(1 + pending.len() + usize::from(control.is_some()));
+            statement.set_preceding(usize::from(context.is_some()) + pending.len() + usize::from(control.is_some()));
         }
         let connection = &self.connection;
         let parse = |message: String| CString::new(message).is_ok_and(|text| connection.prepare(c"", &text));
         let execute = |text: &String| CString::new(text.as_str()).is_ok_and(|text| connection.send(&text, &[]));
-        let (savepoints, others) = pending.split_at(self.savepoints.note_sent(1, &pending));
+        let (savepoints, others) =
+            pending.split_at(self.savepoints.note_sent(usize::from(context.is_some()), &pending));
         let is_sent = connection.begin_pipeline()
-            && parse(context)
+            && context.is_none_or(parse)
             && savepoints.iter().all(execute)
             && (savepoints.is_empty() || connection.request_flush())
             && others.iter().all(|text| if text.starts_with(PREFIX) { parse(text.clone()) } else { execute(text) })
@@ -308,6 +309,22 @@ impl Link {
 
     /// The control message for the next statement. It must be sent before anything else can fail.
     pub(super) fn describe(&self, context: &Context) -> String {
+        self.context_message(context).to_sql()
+    }
+
+    /// The same for a statement that carries its own timestamp. `None` if the participant still has this context.
+    pub(super) fn describe_changes(&self, context: &Context) -> Option<String> {
+        // A participant sends a notice whenever user code changes its state.
+        let (previous, current) = (self.lasting_context.get(), Some((context.origin, Self::notice_count())));
+        let message = self.context_message(context);
+        self.lasting_context.set(current);
+        let continues =
+            previous == current && self.unsent.borrow().is_empty() && self.transaction() == TransactionState::Open;
+        (!continues || !matches!(message, Message::Context(.., None, None))).then(|| message.to_sql())
+    }
+
+    fn context_message(&self, context: &Context) -> Message {
+        self.lasting_context.take();
         let Context { origin, level, timestamps, state } = context.clone();
         let session = (self.sent_session.borrow().as_ref() != Some(&state)).then(|| Box::new(state.to_session()));
         self.relays.set(matches!(origin, Origin::Relaying(_)));
@@ -315,6 +332,6 @@ impl Link {
         self.connection.on_notice(Self::notice_handler(origin));
         let sequences = crate::cluster::sequence_values::changes_since(&self.sent_sequences);
         let message = Message::Context(origin, level, timestamps, session, sequences.map(Box::new));
-        self.clock.stamp(super::client::attach(origin, message)).to_sql()
+        self.clock.stamp(super::client::attach(origin, message))
     }
 }

@@ -6,6 +6,7 @@ use super::link::{Link, Request, SessionEvents};
 use super::plans::Shape;
 use super::protocol::{Message, Origin, STATEMENT_PREFIX};
 use super::reply::Reply;
+use crate::cluster::map::{self, Version};
 use crate::pg::error::OrochiError;
 use crate::pg::server::identity::role_name;
 use crate::pg::server::{self, session_settings};
@@ -67,19 +68,35 @@ impl Link {
                     target_role,
                     source_role,
                     drop_others: false,
+                    has_timestamp: false,
                 }),
                 parameters: parameters.to_vec(),
             }
         });
-        let context = self.describe(&context);
+        // The executor reads the timestamp, so a CALL cannot have one.
+        let has_timestamp =
+            shape.is_some() && !statement.text.starts_with("CALL ") && map::cluster_version() >= Version::V3;
+        let timestamp = has_timestamp.then(|| Some(context.timestamps.statement_parameter()));
+        let context = if has_timestamp { self.describe_changes(&context) } else { Some(self.describe(&context)) };
+        let shape = shape.map(|shape| shape.with_timestamp(has_timestamp));
         let drop_others = self.plans.drop_stale();
         let (number, is_new) = shape.map_or((UNCACHED, true), |shape| self.plans.number(statement, shape));
         let name = format!("{STATEMENT_PREFIX}{number}");
         let prepare = is_new.then(|| {
-            Message::Prepare { name: name.clone(), text: statement.text.into(), target_role, source_role, drop_others }
-                .to_sql()
+            Message::Prepare {
+                name: name.clone(),
+                text: statement.text.into(),
+                target_role,
+                source_role,
+                drop_others,
+                has_timestamp,
+            }
+            .to_sql()
         });
-        let send = || CString::new(name).is_ok_and(|name| self.connection.send_prepared(&name, parameters));
+        let send = || {
+            CString::new(name)
+                .is_ok_and(|name| self.connection.send_prepared(&name, parameters.iter().chain(&timestamp)))
+        };
         Ok(Reply::new(self.clone(), self.launch_pipeline(context, prepare, send)?))
     }
 }

@@ -19,6 +19,11 @@ impl Shape {
         columns.into_iter().for_each(|column| (column.atttypid, column.atttypmod, column.attcollation).hash(&mut hash));
         Self(hash.finish())
     }
+
+    /// With a parameter for its timestamp, it is another statement too.
+    pub fn with_timestamp(self, has_timestamp: bool) -> Self {
+        Self(self.0 ^ u64::from(has_timestamp))
+    }
 }
 
 /// A statement's text, the OIDs of the roles that it is checked as, and its shape.

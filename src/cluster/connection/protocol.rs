@@ -52,7 +52,7 @@ pub enum Message {
     Hello,
     /// Answers it. All further messages require this one.
     Proof(String),
-    /// Precedes every statement: its origin, its transaction nesting level, its timestamps, and the session and its sequence values if those have changed.
+    /// Precedes a statement: its origin, its transaction nesting level, its timestamps, and the session and its sequence values if those have changed.
     Context(
         Origin,
         i32,
@@ -61,7 +61,16 @@ pub enum Message {
         #[serde(default, skip_serializing_if = "Option::is_none")] Option<Box<Changes>>,
     ),
     /// Prepares a deparsed statement.
-    Prepare { name: String, text: String, target_role: Option<String>, source_role: Option<String>, drop_others: bool },
+    Prepare {
+        name: String,
+        text: String,
+        target_role: Option<String>,
+        source_role: Option<String>,
+        drop_others: bool,
+        /// A last parameter has `statement_timestamp()`, so that an unchanged context can be omitted. Since cluster version 3.
+        #[serde(default)]
+        has_timestamp: bool,
+    },
     /// Certifies this node's part of a serializable transaction.
     Certify,
     /// Fails unless the synchronous standby soon has all of this node's WAL.

@@ -1,4 +1,4 @@
-//! Caches the plans that forward unprepared statements for one row. Their literals become parameters, as they do on the other node.
+//! Caches the plans that forward simple unprepared statements. The literals of a statement for one row become parameters, as they do on the other node.
 
 use super::deferred::Planner;
 use super::{Routing, has_plain_shards};
@@ -46,12 +46,13 @@ thread_local! {
 /// The plan of a statement that is [forwarded](Routing::Forwarded) by `key`, or null if it does not qualify.
 ///
 /// # Safety
-/// `text` and `options` must be the planner's arguments for `query`, which must have a text.
+/// `text`, `options` and `bound` must be the planner's arguments for `query`, which must have a text.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn plan(
     query: Ref<Query>,
     text: *const c_char,
     options: i32,
+    bound: pg_sys::ParamListInfo,
     key: NodeRef,
     planner: Planner,
 ) -> *mut PlannedStmt {
@@ -60,14 +61,15 @@ pub unsafe extern "C-unwind" fn plan(
         // SAFETY: the planner gets a private copy of a rewritten query whose tables are locked. The closure owns nothing.
         unsafe { Ref::of(pg_sys::ffi::pg_guard_ffi_boundary(|| planner(copy, text, options, null_mut(), routing))) }
     };
-    // SAFETY: the text is terminated.
-    let is_short = unsafe { libc::strnlen(text, MAX_TEXT_BYTES) } < MAX_TEXT_BYTES;
-    error_fields::keep(|| is_short.then(|| with_literals(query, key, options, &plan)).flatten())
+    // SAFETY: the text is terminated, and the parameters are optional.
+    let (is_short, bound) = unsafe { (libc::strnlen(text, MAX_TEXT_BYTES) < MAX_TEXT_BYTES, Ref::new(bound)) };
+    error_fields::keep(|| is_short.then(|| with_literals(query, bound, key, options, &plan)).flatten())
         .map_or(null_mut(), Ref::raw)
 }
 
 fn with_literals(
     query: Ref<Query>,
+    bound: Option<Ref<pg_sys::ParamListInfoData>>,
     mut key: NodeRef,
     options: i32,
     plan: &dyn Fn(Ref<Query>, NodeRef) -> Ref<PlannedStmt>,
@@ -78,11 +80,24 @@ fn with_literals(
         || query.hasSubLinks
         || !query.cteList.is_null()
         || !has_plain_shards(table)
-        || query.node().contains(&mut is_uncacheable)
+        || query.node().contains(&mut |node| is_uncacheable(node) || bound.is_none() && node.as_param().is_some())
     {
         return None;
     }
     let (generic, mut values) = (query.copy(), Vec::new());
+    if bound.is_some() {
+        key = key.copy();
+        let mut found = Vec::new();
+        [generic.node(), key].into_iter().for_each(|tree| tree.walk(|node| found.extend(node.as_param())));
+        let (folding, mut numbers) = (crate::pg::node::Planner::for_folding(bound), Vec::new());
+        for parameter in found {
+            if !numbers.contains(&parameter.paramid) {
+                numbers.push(parameter.paramid);
+                values.push(folding.fold(parameter.node()).as_const()?.node());
+            }
+            set!(parameter, paramid = numbers.iter().position(|it| *it == parameter.paramid)? as i32 + 1);
+        }
+    }
     match query.command() {
         Command::Insert => literals::parameterize_row(generic, &mut values),
         _ => literals::parameterize(generic, &mut values),
@@ -116,13 +131,13 @@ fn with_literals(
     Some(found)
 }
 
-/// A parameter, or a user-defined object, which could be renamed.
+/// Whether a node may name a user-defined object, which could be renamed.
 fn is_uncacheable(node: NodeRef) -> bool {
     match node.view() {
         View::Const(value) => !catalog::is_builtin(value.consttype),
         View::OpExpr(call) => !catalog::is_builtin(call.opno),
         View::FuncExpr(call) => !catalog::is_builtin(call.funcid),
-        View::RelabelType(_) | View::CoerceViaIO(_) => !catalog::is_builtin(node.result_type()),
+        View::Param(_) | View::RelabelType(_) | View::CoerceViaIO(_) => !catalog::is_builtin(node.result_type()),
         View::Var(column) => column.varattno <= 0,
         View::BoolExpr(_)
         | View::CaseExpr(_)

@@ -11,7 +11,7 @@ use crate::pg::catalog::memo::Memo;
 use crate::pg::catalog::{RelKind, label, unsharded};
 use crate::pg::node::system_column::SystemColumn;
 use crate::pg::node::{Command, NodeRef, Ref, View, items};
-use crate::pg::pg_sys::{Oid, Query, RangeTblEntry};
+use crate::pg::pg_sys::{self, Oid, Query, RangeTblEntry};
 use crate::pg::statement::triggers::Trigger;
 use crate::pg::types::encoding;
 use crate::pg::{LockMode, OpenRel, partition};
@@ -116,6 +116,9 @@ impl Route {
             is_bindable &= has_plain_shards(table.oid) && !table.is_being_created();
             scans |= command != Command::Insert;
             assigns_key |= command == Command::Update && level.outputs().any(|entry| entry.resno == key.column);
+            if assigns_key && has_resetting_action(table.oid) {
+                return None;
+            }
             // A trigger may change the key, after which RETURNING does not have the routed one.
             let uses_new_rows = !level.returningList.is_null() && (level != statement || level.hasSubLinks);
             if command == Command::Update && uses_new_rows && before_triggers(table.oid).next().is_some() {
@@ -201,6 +204,14 @@ impl Route {
             _ => Routing::Distributed,
         }
     }
+}
+
+/// ON UPDATE SET NULL and SET DEFAULT may send the referencing rows to another shard.
+fn has_resetting_action(table: Oid) -> bool {
+    let actions = [pg_sys::F_RI_FKEY_SETNULL_UPD, pg_sys::F_RI_FKEY_SETDEFAULT_UPD];
+    Trigger::all_of(OpenRel::table(table, LockMode::NoLock).rel())
+        .iter()
+        .any(|it| actions.contains(&it.tgfoid.to_u32()))
 }
 
 fn before_triggers(table: Oid) -> impl Iterator<Item = Trigger> {

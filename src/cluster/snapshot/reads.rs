@@ -49,6 +49,10 @@ pub(super) static WRITER: OnceLock<Writer> = OnceLock::new();
 
 impl Reads {
     pub(super) fn of(query: StartingQuery) -> Result<Self, OrochiError> {
+        let has = |note| plan_notes::values(query.plan(), note).next().is_some();
+        if has(Note::SingleFragment) && !has(Note::Call) && !super::is_transaction_incomplete() {
+            return Ok(Self::default());
+        }
         // An unreadable map must not affect local tables.
         let (Ok(Some(map)), Some(reader), Some(writer)) = (map::current(), READER.get(), WRITER.get()) else {
             return Ok(Self::default());

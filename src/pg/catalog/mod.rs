@@ -274,7 +274,9 @@ pub fn is_oid_alias(kind: Oid) -> bool {
 
 /// Whether the text of a type's values depends on `search_path`.
 pub fn contains_oid_alias(kind: Oid) -> bool {
-    type_contains(kind, &OID_ALIASES)
+    use BuiltinType::*;
+    let is_common = [Int4, Int8, Text, Numeric, TimestampTz, Varchar, Bool, Uuid].iter().any(|it| it.is(kind));
+    !is_common && type_contains(kind, &OID_ALIASES)
 }
 
 /// Looks through domains, arrays, ranges and composite types.

@@ -106,9 +106,10 @@ pub fn load() -> Result<(), OrochiError> {
 }
 
 /// Terminated values for the library, null for NULL, and their number.
-fn pointers(values: &[Option<CString>]) -> (c_int, Vec<*const c_char>) {
-    let pointers = values.iter().map(|value| value.as_ref().map_or(null(), |value| value.as_ptr()));
-    (c_int::try_from(values.len()).unwrap_or(c_int::MAX), pointers.collect())
+fn pointers<'a>(values: impl IntoIterator<Item = &'a Option<CString>>) -> (c_int, Vec<*const c_char>) {
+    let pointers =
+        Vec::from_iter(values.into_iter().map(|value| value.as_ref().map_or(null(), |value| value.as_ptr())));
+    (c_int::try_from(pointers.len()).unwrap_or(c_int::MAX), pointers)
 }
 
 fn text(pointer: *const c_char) -> String {
@@ -330,7 +331,7 @@ impl Connection {
     }
 
     /// Executes a statement that was prepared, with parameters as text; false if that failed. Results come as text.
-    pub fn send_prepared(&self, name: &CStr, parameters: &[Option<CString>]) -> bool {
+    pub fn send_prepared<'a>(&self, name: &CStr, parameters: impl IntoIterator<Item = &'a Option<CString>>) -> bool {
         let (count, values) = pointers(parameters);
         let (raw, name) = (self.raw.get(), name.as_ptr());
         // SAFETY: `raw` is live or null, and `values` has `count` null or terminated strings. Lengths and formats are optional.

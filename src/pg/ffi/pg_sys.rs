@@ -7,6 +7,20 @@ use std::ffi::{c_char, c_int, c_long, c_void};
 
 pub use pgrx::pg_sys::*;
 
+// Every statement calls these several times. They only access a variable, so they need no guard.
+unsafe extern "C-unwind" {
+    pub fn ActiveSnapshotSet() -> bool;
+    pub fn GetActiveSnapshot() -> Snapshot;
+    pub fn GetCurrentStatementStartTimestamp() -> TimestampTz;
+    pub fn GetCurrentTransactionNestLevel() -> c_int;
+    pub fn GetCurrentTransactionStartTimestamp() -> TimestampTz;
+    pub fn GetUserIdAndSecContext(userid: *mut Oid, sec_context: *mut c_int);
+    pub fn IsInParallelMode() -> bool;
+    pub fn IsTransactionBlock() -> bool;
+    pub fn NewGUCNestLevel() -> c_int;
+    pub fn IsTransactionState() -> bool;
+}
+
 macro_rules! out_of_line {
     ($(fn $name:ident($($argument:ident: $type:ty),*) $(-> $result:ty)?;)+) => {$(
         /// # Safety
@@ -24,7 +38,6 @@ out_of_line! {
     fn AcceptInvalidationMessages();
     fn aclcheck_error(aclerr: AclResult::Type, objtype: ObjectType::Type, objectname: *const c_char);
     fn AcquireExternalFD() -> bool;
-    fn ActiveSnapshotSet() -> bool;
     fn add_column_to_pathtarget(target: *mut PathTarget, expr: *mut Expr, sortgroupref: Index);
     fn add_partial_path(parent_rel: *mut RelOptInfo, new_path: *mut Path);
     fn add_path(parent_rel: *mut RelOptInfo, new_path: *mut Path);
@@ -161,7 +174,6 @@ out_of_line! {
     fn get_rolespec_oid(role: *const RoleSpec, missing_ok: bool) -> Oid;
     fn get_typlenbyval(typid: Oid, typlen: *mut int16, typbyval: *mut bool);
     fn get_typlenbyvalalign(typid: Oid, typlen: *mut int16, typbyval: *mut bool, typalign: *mut c_char);
-    fn GetActiveSnapshot() -> Snapshot;
     fn GetAttributeByNum(tuple: HeapTupleHeader, attrno: AttrNumber, isNull: *mut bool) -> Datum;
     fn getBaseType(typid: Oid) -> Oid;
     fn getBaseTypeAndTypmod(typid: Oid, typmod: *mut int32) -> Oid;
@@ -171,12 +183,9 @@ out_of_line! {
     fn GetConfigOption(name: *const c_char, missing_ok: bool, restrict_privileged: bool) -> *const c_char;
     fn GetCurrentCommandId(used: bool) -> CommandId;
     fn GetCurrentFullTransactionId() -> FullTransactionId;
-    fn GetCurrentStatementStartTimestamp() -> TimestampTz;
     fn GetCurrentSubTransactionId() -> SubTransactionId;
     fn GetCurrentTimestamp() -> TimestampTz;
     fn GetCurrentTransactionId() -> TransactionId;
-    fn GetCurrentTransactionNestLevel() -> c_int;
-    fn GetCurrentTransactionStartTimestamp() -> TimestampTz;
     fn GetDatabaseEncoding() -> c_int;
     fn getExtensionOfObject(classId: Oid, objectId: Oid) -> Oid;
     fn GetLatestSnapshot() -> Snapshot;
@@ -189,7 +198,6 @@ out_of_line! {
     fn GetTransactionSnapshot() -> Snapshot;
     fn getTypeInputInfo(type_: Oid, typInput: *mut Oid, typIOParam: *mut Oid);
     fn GetUserId() -> Oid;
-    fn GetUserIdAndSecContext(userid: *mut Oid, sec_context: *mut c_int);
     fn has_privs_of_role(member: Oid, role: Oid) -> bool;
     fn heap_beginscan(
         relation: Relation, snapshot: Snapshot, nkeys: c_int, key: ScanKey, parallel_scan: ParallelTableScanDesc,
@@ -209,8 +217,6 @@ out_of_line! {
     );
     fn InstrStartNode(instr: *mut Instrumentation);
     fn InstrStopNode(instr: *mut Instrumentation, nTuples: f64);
-    fn IsInParallelMode() -> bool;
-    fn IsTransactionBlock() -> bool;
     fn lappend(list: *mut List, datum: *mut c_void) -> *mut List;
     fn lappend_int(list: *mut List, datum: c_int) -> *mut List;
     fn lappend_oid(list: *mut List, datum: Oid) -> *mut List;
@@ -252,7 +258,6 @@ out_of_line! {
     fn MemoryContextDelete(context: MemoryContext);
     fn MemoryContextRegisterResetCallback(context: MemoryContext, cb: *mut MemoryContextCallback);
     fn MemoryContextReset(context: MemoryContext);
-    fn NewGUCNestLevel() -> c_int;
     fn OidFunctionCall1Coll(functionId: Oid, collation: Oid, arg1: Datum) -> Datum;
     fn OidFunctionCall2Coll(functionId: Oid, collation: Oid, arg1: Datum, arg2: Datum) -> Datum;
     fn OidOutputFunctionCall(functionId: Oid, val: Datum) -> *mut c_char;

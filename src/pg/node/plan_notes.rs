@@ -24,6 +24,8 @@ pub enum Note {
     LocalWrite = -0x4F07,
     /// Its last range table entry carries the values of its parameters.
     Literals = -0x4F08,
+    /// The plan only sends one fragment, which takes its own snapshot.
+    SingleFragment = -0x4F09,
 }
 
 /// Adds a note to the plan that is being built.

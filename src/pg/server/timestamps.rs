@@ -2,8 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
+use std::ffi::{CStr, CString};
 
 use crate::pg::pg_sys::{self, TimestampTz};
+
+/// No other parameter between nodes has a pseudo-type.
+pub const PARAMETER_TYPE: pg_sys::Oid = pg_sys::CSTRINGOID;
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub struct Timestamps(TimestampTz, TimestampTz);
@@ -24,9 +28,31 @@ impl Timestamps {
         unsafe { Self(pg_sys::GetCurrentTransactionStartTimestamp(), pg_sys::GetCurrentStatementStartTimestamp()) }
     }
 
+    /// For a parameter of [`PARAMETER_TYPE`].
+    pub fn statement_parameter(self) -> CString {
+        CString::new(self.1.to_string()).unwrap_or_default()
+    }
+
     pub fn adopt(self) {
         ADOPTED.set(Some(self));
         restore();
+    }
+}
+
+/// Adopts the timestamp in the last parameter of a deparsed statement, if it has one. Raises nothing.
+///
+/// # Safety
+/// `list` must be null or the statement's parameters.
+pub unsafe fn adopt_parameter(list: pg_sys::ParamListInfo) {
+    // SAFETY: a list without a fetch hook has an array of that length, and a `cstring` is terminated.
+    let read = || unsafe {
+        let count = list.as_ref().filter(|list| list.paramFetch.is_none())?.numParams as usize;
+        let last = Some(*(*list).params.as_ptr().add(count.checked_sub(1)?))
+            .filter(|it| it.ptype == PARAMETER_TYPE && !it.isnull)?;
+        CStr::from_ptr(last.value.cast_mut_ptr()).to_str().ok()?.parse().ok()
+    };
+    if let Some((Timestamps(transaction, _), statement)) = ADOPTED.get().zip(read()) {
+        ADOPTED.set(Some(Timestamps(transaction, statement)));
     }
 }
 

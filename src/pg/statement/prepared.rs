@@ -11,6 +11,10 @@ use std::ptr::null_mut;
 
 /// Analyzes a statement, and infers the types of parameters beyond `types`. Needs an active snapshot. The result belongs to the current memory context until it is saved.
 pub fn plan_source(statement: Deparsed, types: &[Oid]) -> Result<*mut CachedPlanSource, OrochiError> {
+    analyze(statement, types, None)
+}
+
+fn analyze(statement: Deparsed, types: &[Oid], unused: Option<Oid>) -> Result<*mut CachedPlanSource, OrochiError> {
     let text = to_c(statement.text)?;
     // SAFETY: the source copies text and types, and `Setup` is allocated in the source's own context. The parser may enlarge the palloc'd type array.
     unsafe {
@@ -25,6 +29,8 @@ pub fn plan_source(statement: Deparsed, types: &[Oid]) -> Result<*mut CachedPlan
         let queries =
             pg_sys::pg_analyze_and_rewrite_varparams(raw, text.as_ptr(), &mut inferred, &mut count, null_mut());
         super::rules::resume();
+        let mut all = [std::slice::from_raw_parts(inferred, count as usize), unused.as_slice()].concat();
+        let (inferred, count) = (all.as_mut_ptr(), all.len() as c_int);
         let setup = pg_sys::MemoryContextAlloc((*source).context, size_of::<Setup>());
         let options = pg_sys::CURSOR_OPT_PARALLEL_OK as c_int;
         let callback: pg_sys::ParserSetupHook = Some(analysis::parser_setup);
@@ -34,9 +40,9 @@ pub fn plan_source(statement: Deparsed, types: &[Oid]) -> Result<*mut CachedPlan
     }
 }
 
-/// Creates or replaces a prepared statement of the session.
-pub fn store(name: &CStr, statement: Deparsed) -> Result<(), OrochiError> {
-    let source = server::with_snapshot(|| plan_source(statement, &[]))?;
+/// Creates or replaces a prepared statement of the session. `unused` is the type of a last parameter that its text lacks.
+pub fn store(name: &CStr, statement: Deparsed, unused: Option<Oid>) -> Result<(), OrochiError> {
+    let source = server::with_snapshot(|| analyze(statement, &[], unused))?;
     // SAFETY: the source is complete and unsaved; PostgreSQL takes it over and copies the name.
     unsafe {
         super::hidden::register(name);

@@ -176,13 +176,17 @@ fn handle(message: Message) -> Result<(), OrochiError> {
             crate::cluster::sequence_values::adopt(sequences.map(|changes| *changes));
             session::apply(changed.map(|session| *session), origin)
         }
-        Message::Prepare { name, text, target_role, source_role, drop_others } => {
+        Message::Prepare { name, text, target_role, source_role, drop_others, has_timestamp } => {
             if drop_others {
                 prepared::drop_all();
             }
             let check_as =
                 CheckAs { target: role_oid(target_role.as_deref()), sources: role_oid(source_role.as_deref()) };
-            prepared::store(&CString::new(name).unwrap_or_default(), Deparsed { text: &text, check_as })
+            prepared::store(
+                &CString::new(name).unwrap_or_default(),
+                Deparsed { text: &text, check_as },
+                has_timestamp.then_some(server::timestamps::PARAMETER_TYPE),
+            )
         }
         Message::Deliver { process, token, steps } => relay::deliver_here(process, token, &steps),
         Message::FireDeferred | Message::Finish => {

@@ -63,7 +63,7 @@ fn reads_rows(plan: &WritePlan) -> bool {
     }
 }
 
-fn is_self_contained(plan: &WritePlan) -> bool {
+pub fn is_self_contained(plan: &WritePlan) -> bool {
     let triggers = Trigger::all_of(target::open(tree::target(plan.statement).relid).rel());
     !triggers.iter().any(|trigger| trigger.is_before() && !trigger.is_per_row())
         && match plan.strategy {

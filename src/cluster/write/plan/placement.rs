@@ -2,11 +2,13 @@
 
 use super::ctes;
 use crate::cluster::write::execute::SCAN_METHODS;
+use crate::cluster::write::execute::reads::is_self_contained;
 use crate::cluster::write::participant::control;
 use crate::cluster::write::write_plan::{Strategy, WritePlan};
 use crate::execution::custom_node;
 use crate::pg::compat::list;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::node::plan_notes::{self, Note};
 use crate::pg::node::{Command, NodeList, NodeRef, Ref, field, items, nodes, set};
 use crate::pg::pg_sys::{CustomScan, List, ModifyTable, NodeTag, Plan, PlannedStmt};
 
@@ -35,6 +37,11 @@ pub unsafe extern "C-unwind" fn place(plan: *mut PlannedStmt, writes: *mut List)
     if !writes[0].is_empty() {
         let modify = top.node().cast().ok_or_else(unexpected_plan).or_raise();
         let write = WritePlan::decode(writes[0]).or_raise();
+        let is_single =
+            write.strategy == Strategy::InsertRow || write.strategy == Strategy::Router && is_self_contained(&write);
+        if is_single && subplans.is_empty() {
+            plan_notes::append(plan, Note::SingleFragment, 0);
+        }
         let command = write.outer_command.unwrap_or(write.statement.command());
         set!(
             plan,
