@@ -56,12 +56,13 @@ pub fn contains(event: &Event) -> bool {
 
 /// The limit applies to each user, so that nobody can displace the events of others.
 pub fn prune() {
-    execute(
-        "DELETE FROM orochi_internal.audit_event WHERE event_id IN (SELECT event_id FROM (
-            SELECT event_id, started_at, row_number() OVER (PARTITION BY user_name ORDER BY started_at DESC) AS rank FROM orochi_internal.audit_event) e
-            WHERE started_at < $1 OR rank > $2)",
-        &[retention_cutoff().into(), settings::EVENTS_PER_USER.get().into()],
-    );
+    let expired = "SELECT event_id FROM (
+        SELECT event_id, started_at, row_number() OVER (PARTITION BY user_name ORDER BY started_at DESC) AS rank FROM orochi_internal.audit_event) e
+        WHERE started_at < $1 OR rank > $2";
+    let limits = [retention_cutoff().into(), settings::EVENTS_PER_USER.get().into()];
+    if crate::pg::executor::select::one::<String>(expired, &limits) != Ok(None) {
+        execute(&format!("DELETE FROM orochi_internal.audit_event WHERE event_id IN ({expired})"), &limits);
+    }
 }
 
 /// Reads with the latest snapshot, to match the spool.

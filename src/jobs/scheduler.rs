@@ -1,6 +1,7 @@
 //! Finds the jobs that are due, and starts their processes.
 
 use super::process;
+use crate::pg::executor::select;
 use crate::pg::pg_sys::Oid;
 use crate::pg::server;
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
@@ -31,7 +32,7 @@ fn run(_context: &JobContext) -> Result<JobReport, JobError> {
         server::transaction(|| Spi::connect(|client| client.select(END_REPLAYED_RUNS, None, &[]).map(drop)))?;
     }
     let mut started = 0;
-    let next = || Spi::get_two::<i64, Oid>("SELECT run, owner FROM orochi_internal.schedule()");
+    let next = || select::pair::<i64, Oid>("SELECT run, owner FROM orochi_internal.schedule()");
     while let (Some(run), Some(owner)) = server::transaction(next)? {
         if !process::start(run, owner) {
             server::transaction(|| {

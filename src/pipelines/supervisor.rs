@@ -27,16 +27,18 @@ pub fn register() {
 fn run(_context: &JobContext) -> Result<JobReport, JobError> {
     // A database that has an earlier version of the extension has no pipelines.
     let is_there =
-        || Spi::get_one::<bool>("SELECT pg_catalog.to_regproc('orochi_internal.pipeline_to_start') IS NOT NULL");
+        || select::one::<bool>("SELECT pg_catalog.to_regproc('orochi_internal.pipeline_to_start') IS NOT NULL", &[]);
     if server::transaction(is_there)? != Some(true) {
         return Ok(JobReport::default());
     }
     let mut started = 0;
     let next = || {
-        let orphans = "DELETE FROM orochi_internal.pipeline WHERE pipeline_id IN (SELECT p.pipeline_id FROM orochi_internal.pipeline p
-            WHERE pg_table_is_visible(p.target) IS NULL FOR UPDATE SKIP LOCKED)";
-        owners::cascade("drop_pipeline", orphans, &[], json!({"cause": "target dropped"}));
-        Spi::get_two::<i64, Oid>("SELECT pipeline, role FROM orochi_internal.pipeline_to_start()")
+        let orphans = "SELECT pipeline_id FROM orochi_internal.pipeline WHERE pg_table_is_visible(target) IS NULL";
+        if select::one::<i64>(orphans, &[])?.is_some() {
+            let delete = format!("DELETE FROM orochi_internal.pipeline WHERE pipeline_id IN ({orphans} FOR UPDATE SKIP LOCKED)");
+            owners::cascade("drop_pipeline", &delete, &[], json!({"cause": "target dropped"}));
+        }
+        select::pair::<i64, Oid>("SELECT pipeline, role FROM orochi_internal.pipeline_to_start()")
     };
     while let (Some(pipeline), Some(owner)) = server::transaction(next)? {
         if !process::start(pipeline, owner) {
@@ -52,7 +54,7 @@ fn run(_context: &JobContext) -> Result<JobReport, JobError> {
 
 fn need() -> Option<Duration> {
     let running = "SELECT EXISTS (SELECT FROM orochi_internal.pipeline WHERE state = 'running' AND missing = '{}')";
-    (Spi::get_one::<bool>(running) == Ok(Some(true))).then_some(NEXT_LOOK)
+    (select::one::<bool>(running, &[]) == Ok(Some(true))).then_some(NEXT_LOOK)
 }
 
 /// Whether a process is that of a pipeline in this database, which has begun with it at a time. Everybody may ask, though not everybody sees what others do.

@@ -9,6 +9,7 @@ use crate::cluster::connection::{self, budget, failover};
 use crate::cluster::map::{self, ClusterMap, Node, NodeId};
 use crate::cluster::waits;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::executor::select;
 use crate::pg::server::{self, database};
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
 use graph::{Process, Report};
@@ -57,7 +58,7 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
     // A victim waits for another node or for a local lock.
     let has_waiters = || {
         !database::is_other_than(&map.database)
-            && (waits::has_stalled() || Spi::get_one::<bool>(WAITS) == Ok(Some(true)))
+            && (waits::has_stalled() || select::one::<bool>(WAITS, &[]) == Ok(Some(true)))
     };
     if !server::transaction(has_waiters) {
         return Ok(JobReport::default());

@@ -114,7 +114,9 @@ fn current() -> Option<Fields> {
     crate::pg::memory::reserve::release_on_oom();
     // SAFETY: within a report there is error data; the copy is made outside of the context for errors, as it has to be.
     unsafe {
-        let old = pg_sys::MemoryContextSwitchTo(pg_sys::TopMemoryContext);
+        // `FreeErrorData` would leave the copies of the file name, function name and message ID behind.
+        let memory = crate::pg::memory::new_context(pg_sys::TopMemoryContext, c"Orochi error fields");
+        let old = pg_sys::MemoryContextSwitchTo(memory);
         let data = pg_sys::CopyErrorData();
         pg_sys::MemoryContextSwitchTo(old);
         let error = &*data;
@@ -125,7 +127,7 @@ fn current() -> Option<Fields> {
             position: error.cursorpos,
             internal_position: error.internalpos,
         });
-        pg_sys::FreeErrorData(data);
+        pg_sys::MemoryContextDelete(memory);
         fields
     }
 }

@@ -1,4 +1,4 @@
-//! Queries that only read. pgrx's `Spi::get_one` gives the transaction an id first, which a standby cannot.
+//! Queries that assign no transaction ID themselves. pgrx's `Spi::get_one` does, which fails on a standby and makes every poll write WAL.
 
 use pgrx::datum::DatumWithOid;
 use pgrx::{FromDatum, IntoDatum, Spi, spi};
@@ -9,4 +9,9 @@ pub fn one<T: FromDatum + IntoDatum>(query: &str, arguments: &[DatumWithOid]) ->
         let found = client.select(query, Some(1), arguments)?;
         if found.is_empty() { Ok(None) } else { found.first().get_one() }
     })
+}
+
+/// The first two values of a query's only row. The types must own what they hold.
+pub fn pair<A: FromDatum + IntoDatum, B: FromDatum + IntoDatum>(query: &str) -> spi::Result<(Option<A>, Option<B>)> {
+    Spi::connect(|client| client.select(query, Some(1), &[])?.first().get_two())
 }

@@ -24,6 +24,8 @@ pub trait SharedPart: Sync {
     fn request(&self);
     /// Creates it, or finds it. Only in the startup hook.
     fn attach(&self);
+    /// Forgets it, before the memory is unmapped.
+    fn detach(&self) {}
 }
 
 impl<T: Default + Sync + 'static> Area<T> {
@@ -36,7 +38,7 @@ impl<T: Default + Sync + 'static> Area<T> {
     /// The value, or None where the library is not preloaded (or the server has not set the area up yet).
     #[inline]
     pub fn get(&self) -> Option<&'static T> {
-        // SAFETY: null, or set by `attach` to an initialised value that lives as long as the process does.
+        // SAFETY: null, or set by `attach` to an initialised value that stays mapped until `detach`.
         unsafe { self.value.load(Ordering::Acquire).as_ref() }
     }
 }
@@ -57,6 +59,10 @@ impl<T: Default + Sync + 'static> SharedPart for Area<T> {
             unsafe { value.write(T::default()) };
         }
         self.value.store(value, Ordering::Release);
+    }
+
+    fn detach(&self) {
+        self.value.store(std::ptr::null_mut(), Ordering::Release);
     }
 }
 
@@ -121,4 +127,13 @@ extern "C-unwind" fn startup_hook() {
         pg_sys::LWLockRelease(lock);
     }
     ATTACHED.store(true, Ordering::Relaxed);
+    // SAFETY: the callback raises nothing. The postmaster's children do not inherit it.
+    unsafe { pg_sys::on_shmem_exit(Some(detach), pg_sys::Datum::from(0)) };
+}
+
+/// A single-user backend unmaps shared memory before its thread-local values are dropped.
+#[pgrx::pg_guard]
+extern "C-unwind" fn detach(_code: i32, _argument: pg_sys::Datum) {
+    ATTACHED.store(false, Ordering::Relaxed);
+    parts().iter().for_each(|part| part.detach());
 }
