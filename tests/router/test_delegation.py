@@ -24,6 +24,7 @@ ROUTINES = """
     CREATE FUNCTION pair(k int, OUT a int, OUT b interval) LANGUAGE sql AS $$SELECT k, interval '1 day'$$;
     CREATE FUNCTION nothing(k int) RETURNS void LANGUAGE plpgsql AS 'BEGIN END';
     CREATE FUNCTION numbers(k int) RETURNS SETOF int LANGUAGE sql AS 'VALUES (k), (NULL)';
+    CREATE FUNCTION null_row(k int) RETURNS SETOF {table} LANGUAGE sql AS 'SELECT NULL::{table}';
     CREATE FUNCTION rows_of(k int) RETURNS SETOF {table} LANGUAGE sql AS 'SELECT * FROM {table} WHERE id <= k ORDER BY id'"""
 CALLS = [
     "SELECT pay({k}, {other}), pay({other}, {k}, 3), pay(NULL, {k})",
@@ -36,7 +37,7 @@ CALLS = [
     "SET LOCAL ROLE router_user; SELECT pay({k}, {other})",
     "SET TRANSACTION READ ONLY; SELECT pay({k}, {other})",
     "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; CALL attempt({k}, {other}); SELECT pay({k}, {other})",
-    "SELECT pair({k}), nothing({k}), numbers({k}), rows_of({k})",
+    "SELECT pair({k}), nothing({k}), numbers({k}), rows_of({k}), null_row({k})",
     "SELECT * FROM unnest(ARRAY[{k}, {other}, {k}]) k, pair(k), numbers(k), rows_of(k)",
 ]
 

@@ -161,6 +161,13 @@ impl Frame {
         }
     }
 
+    /// Whether the caller reads the whole set before it continues, as a function scan does.
+    pub fn prefers_materialized_set(self) -> bool {
+        // SAFETY: `resultinfo` is null or a `ReturnSetInfo` that lives as long as the call.
+        let result = unsafe { (*self.0).resultinfo.cast::<pg_sys::ReturnSetInfo>().as_ref() };
+        result.is_some_and(|it| it.allowedModes as u32 & pg_sys::SetFunctionReturnMode::SFRM_Materialize_Preferred != 0)
+    }
+
     /// The blessed descriptor of a composite result, or of the OUT arguments.
     pub fn result_columns(self) -> Option<Descriptor> {
         let mut columns = std::ptr::null_mut();

@@ -66,7 +66,7 @@ pub fn partition_by(table: Oid, strategy: Strategy, column: pg_sys::AttrNumber, 
         store_key(table, strategy, column);
         pg_sys::CommandCounterIncrement();
     }
-    cached_key::reload(OpenRel::table(table, LockMode::NoLock).rel());
+    cached_key::restore_kind_on_rollback(OpenRel::table(table, LockMode::NoLock).rel());
 }
 
 /// Gives a partitioned table another key. It must have no partitions, and be locked as for [`partition_by`].

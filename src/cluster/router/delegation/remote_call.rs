@@ -22,6 +22,8 @@ pub struct RemoteCall {
     result: Oid,
     kind: Kind,
     may_commit: bool,
+    /// In a select list, it may return one row per call: LIMIT can then stop it, and a row can be NULL.
+    is_lazy: bool,
 }
 
 #[derive(PartialEq)]
@@ -81,7 +83,9 @@ impl RemoteCall {
         );
         // A function that was dropped and created again needs another prepared statement.
         let text = format!("{command} {name}({}) -- {}", Vec::from_iter(values).join(", "), function.to_u32());
-        Ok(Self { text, arguments, result, kind, may_commit })
+        let is_lazy = kind == Kind::SetReturning
+            && (function_language::sql_body(function).is_some() || !function_language::is_sql_or_plpgsql(function));
+        Ok(Self { text, arguments, result, kind, may_commit, is_lazy })
     }
 
     /// `frame` must be a call of this function. `None` if it has to run here.
@@ -91,6 +95,9 @@ impl RemoteCall {
         frame: Frame,
         is_whole_transaction: bool,
     ) -> Result<Option<Option<Datum>>, OrochiError> {
+        if self.is_lazy && !frame.prefers_materialized_set() {
+            return Ok(None);
+        }
         let parameters = Vec::from_iter(self.arguments.iter().enumerate().map(|(index, kind)| {
             // SAFETY: no argument is polymorphic, so each has its declared type. Its text is copied at once.
             frame.value(index).map(|value| unsafe { Encoder::new(*kind).encode(value).to_owned() })

@@ -14,7 +14,7 @@ use crate::partitioning::convert::{one, partition_table};
 use crate::pg::catalog::{label, relations::sql_name};
 use crate::pg::error::OrRaise;
 use crate::pg::partition::ddl;
-use crate::pg::partition::repartition::{Strategy, cached_key};
+use crate::pg::partition::repartition::Strategy;
 use crate::pg::partition::stand_in::StandIn;
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::owner_code;
@@ -101,7 +101,6 @@ pub fn partition(table: Oid, column: &str) -> Result<(), spi::Error> {
         ddl::execute(&format!("ALTER TABLE {name} RESET ({parameters})"));
     }
     let before = partition_table(table, Strategy::Hash, column, FUNCTION)?;
-    cached_key::restore_kind_on_rollback(OpenRel::table(table, LockMode::NoLock).rel());
     before.rows.into_iter().for_each(StandIn::discard);
     Ok(())
 }

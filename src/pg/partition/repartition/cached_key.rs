@@ -28,7 +28,7 @@ pub(super) fn reload(table: Rel) {
 
 /// For a table that was an ordinary one when the subtransaction began, and has just been partitioned. If the transaction has
 /// created it, a rollback rebuilds its entry in place, and PostgreSQL asserts that this does not change its kind.
-pub fn restore_kind_on_rollback(table: Rel) {
+pub(super) fn restore_kind_on_rollback(table: Rel) {
     reload_with(table, true);
 }
 
