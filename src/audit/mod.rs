@@ -2,7 +2,7 @@
 //!
 //! A transactional operation inserts its event into the [`table`] in its own transaction, so the event says "succeeded" exactly if the
 //! operation has committed. Events that no transaction can carry go to the [`spool`]: failures, rollbacks, Raft changes, and whatever
-//! happens on a standby. The [`job`] moves them into the table. Readers combine both.
+//! happens on a standby or a full disk. The [`job`] moves them into the table. Readers combine both.
 //!
 //! There are no hooks: a session that runs no audited operation executes nothing of this module.
 

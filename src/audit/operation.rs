@@ -138,7 +138,7 @@ impl Operation {
     fn await_commit(&mut self) {
         self.event.finished_at = Some(now());
         let xid = Xid::current();
-        let has_row = table::exists() && table::insert(&Event { result: Outcome::Succeeded, ..self.event.clone() });
+        let has_row = table::exists() && table::try_insert(&Event { result: Outcome::Succeeded, ..self.event.clone() });
         if has_row {
             // A committed row overrides this.
             self.event.result = Outcome::RolledBack;

@@ -1,12 +1,13 @@
 //! `orochi_internal.audit_event`, which holds a node's finished events.
 
 use super::event::{Event, retention_cutoff, to_json};
-use super::settings;
+use super::{backend, settings};
 use crate::pg::access::row_scan;
 use crate::pg::catalog::lookup;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
 use crate::pg::transaction::snapshot::LatestMvcc;
+use crate::pg::transaction::subtransaction;
 use crate::pg::types::varlena;
 use crate::pg::{LockMode, OpenRel, server};
 use pgrx::Spi;
@@ -44,6 +45,20 @@ pub fn insert(event: &Event) -> bool {
             to_json(&event.user_name).into(),
         ],
     )
+}
+
+/// Like [`insert`], but also false if the disk is full or the table is damaged. That must not prevent `drop_chunks` or a repair.
+pub fn try_insert(event: &Event) -> bool {
+    use pgrx::PgSqlErrorCode::{
+        ERRCODE_DATA_CORRUPTED, ERRCODE_DISK_FULL, ERRCODE_INDEX_CORRUPTED, ERRCODE_INTERNAL_ERROR, ERRCODE_IO_ERROR,
+    };
+    // PostgreSQL reports an exceeded disk quota as an internal error.
+    let storage_errors =
+        [ERRCODE_DISK_FULL, ERRCODE_IO_ERROR, ERRCODE_DATA_CORRUPTED, ERRCODE_INDEX_CORRUPTED, ERRCODE_INTERNAL_ERROR];
+    subtransaction::catch_any(&storage_errors, || insert(event)).unwrap_or_else(|failure| {
+        backend::log(format!("could not store audit event {}: {}", event.event_id, failure.message));
+        false
+    })
 }
 
 /// Whether the table has exactly this version of the event.
