@@ -96,10 +96,14 @@ struct Group {
     live: Option<Vec<i64>>,
     /// Copies of a database inherit its groups, but only the database that stored the objects deletes them.
     is_own: bool,
+    /// Some of its objects are queued for deletion.
+    is_queued: bool,
 }
 
 fn groups() -> Vec<Group> {
-    let query = "SELECT g.group_id, g.chunk, g.live, g.database = d.oid FROM orochi_internal.object_group g
+    let query = "SELECT g.group_id, g.chunk, g.live, g.database = d.oid,
+            pg_catalog.lpad(pg_catalog.to_hex(g.group_id), 16, '0') IN (SELECT DISTINCT pg_catalog.split_part(u.key, '/', 3) FROM orochi_internal.unused_object u)
+        FROM orochi_internal.object_group g
         JOIN pg_catalog.pg_database d ON d.datname = pg_catalog.current_database() ORDER BY g.made_at";
     done(Spi::connect(|client| {
         let rows = client.select(query, None, &[])?;
@@ -109,6 +113,7 @@ fn groups() -> Vec<Group> {
                 chunk: row.get(2)?.unwrap_or_default(),
                 live: row.get(3)?,
                 is_own: row.get(4)? == Some(true),
+                is_queued: row.get(5)? == Some(true),
             })
         };
         rows.map(group).collect()
@@ -121,11 +126,12 @@ fn queue_unused(group: &Group) {
         return;
     }
     let table = OpenRel::if_exists(group.chunk);
-    if table.is_none() && has_changed_owner(group) {
+    let live = table.as_ref().map_or_else(Vec::new, |table| in_use(table, group.id as u64));
+    // An unused group is listed again once its queued objects are deleted, which finds any upload that arrived late.
+    if group.live.as_ref() == Some(&live) && (!live.is_empty() || group.is_queued) {
         return;
     }
-    let live = table.as_ref().map_or_else(Vec::new, |table| in_use(table, group.id as u64));
-    if !live.is_empty() && group.live.as_ref() == Some(&live) {
+    if table.is_none() && has_changed_owner(group) {
         return;
     }
     let prefix = blob::group_prefix(group.id as u64);

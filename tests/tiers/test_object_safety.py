@@ -88,6 +88,18 @@ def test_copy_respects_the_retention_of_the_original(origin, store, copies, data
     wait_for_deletion(store)
 
 
+@pytest.mark.slow
+def test_retained_objects_are_not_listed(origin, store, proxy):
+    set_retention(origin, 1440)
+    drop(origin)
+    proxy.requests.clear()
+    origin.query("SELECT orochi.start_workers()", database="db")
+    process.wait_until(lambda: sum("orochi/holders/" in request.line for request in proxy.requests) >= 6, 60, "the cleaner runs three times")
+    assert not [request.line for request in proxy.requests if "orochi/chunks/" in request.line]
+    set_retention(origin, 0)
+    wait_for_deletion(store)
+
+
 def test_objects_are_protected_from_the_start(origin, copies):
     """The original's cleaner has not run since the move."""
     origin.configure({KEEP: 1440, "orochi.object_cleanup_interval": "1h"})
