@@ -81,6 +81,112 @@ END;
 CREATE OR REPLACE FUNCTION orochi_internal.literal_age(age text) RETURNS jsonb
     LANGUAGE sql STABLE
     RETURN CASE WHEN age ~ E'^\\s*[-+]?\\d+\\s*$' THEN to_jsonb(age::bigint) ELSE to_jsonb(age::interval) END;
+
+-- Policies continue after a chunk has failed.
+CREATE FUNCTION orochi_internal.report_skipped_chunks(action text, config jsonb, busy int, failures text[]) RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    hypertable regclass := orochi_internal.policy_hypertable(config);
+BEGIN
+    IF failures IS NOT NULL THEN
+        RAISE USING ERRCODE = failures[1][2],
+            MESSAGE = format('could not %s %s chunks of hypertable "%s": %s', action, array_length(failures, 1), hypertable, failures[1][3]),
+            DETAIL = ltrim(format('%s The failed chunks include %s.', failures[1][4], array_to_string(failures[1:20][1:1], ', '))),
+            HINT = 'The policy has continued with the other chunks. Fix the error, or drop the failed chunks.';
+    ELSIF busy > 0 THEN
+        RAISE lock_not_available USING MESSAGE = format('could not %s %s chunks of hypertable "%s" because they are in use by other sessions', action, busy, hypertable);
+    END IF;
+END $$;
+CREATE OR REPLACE PROCEDURE orochi.policy_compression(job_id int, config jsonb)
+    LANGUAGE plpgsql AS $$
+DECLARE
+    chunk pg_catalog.regclass;
+    busy pg_catalog.int4 := 0;
+    failures pg_catalog.text[];
+    detail pg_catalog.text;
+BEGIN
+    FOR chunk IN SELECT orochi_internal.chunks_to_compress(config) LOOP
+        BEGIN
+            IF NOT orochi_internal.compress_old_chunk(chunk) THEN
+                busy := busy OPERATOR(pg_catalog.+) 1;
+            END IF;
+        EXCEPTION
+            WHEN OTHERS THEN
+                GET STACKED DIAGNOSTICS detail = PG_EXCEPTION_DETAIL;
+                failures := pg_catalog.array_cat(failures, ARRAY[[chunk::pg_catalog.text, SQLSTATE, SQLERRM, detail]]);
+        END;
+        COMMIT;
+    END LOOP;
+    PERFORM orochi_internal.report_skipped_chunks('compress', config, busy, failures);
+END $$;
+CREATE FUNCTION orochi_internal.needs_move(chunk regclass, target text) RETURNS boolean
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    tiers text[] := '{hot,warm,cold,frozen}';
+BEGIN
+    RETURN EXISTS (SELECT FROM orochi.tier_status(needs_move.chunk) s
+        WHERE array_position(tiers, s.tier) < array_position(tiers, target) OR (target <> 'warm' AND s.tier = target AND s.stripes > s.cold_stripes));
+EXCEPTION
+    WHEN undefined_table THEN
+        RETURN false;
+    WHEN internal_error OR system_error THEN
+        RETURN true;
+END $$;
+CREATE OR REPLACE FUNCTION orochi_internal.chunks_to_move(config jsonb) RETURNS TABLE (chunk regclass, tier text)
+    LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    hypertable regclass := orochi_internal.policy_hypertable(config);
+    tiers text[] := '{hot,warm,cold,frozen}';
+    days int[] := ARRAY(SELECT COALESCE((config -> 'thresholds' ->> name)::int, current_setting('orochi.' || name)::int)
+        FROM unnest('{warm_threshold_days,cold_threshold_days,frozen_threshold_days}'::text[]) WITH ORDINALITY t (name, place) ORDER BY place);
+    hot interval := make_interval(hours => COALESCE((config -> 'thresholds' ->> 'hot_threshold_hours')::int, current_setting('orochi.hot_threshold_hours')::int));
+    min_idle interval := make_interval(secs => (config -> 'thresholds' ->> 'min_idle_seconds')::float8);
+    active regclass[] := '{}';
+BEGIN
+    IF hypertable IS NULL THEN
+        RAISE NOTICE 'hypertable % does not exist, skipping', config ->> 'hypertable';
+        RETURN;
+    END IF;
+    -- Young chunks are observed too, so that their idle time is known when they come of age.
+    IF min_idle > interval '0' THEN
+        active := ARRAY(SELECT c.chunk FROM orochi.show_chunks(hypertable) c (chunk) WHERE (orochi.chunk_last_access(c.chunk) <= now() - min_idle) IS NOT TRUE);
+    END IF;
+    RETURN QUERY
+        WITH wanted AS (
+            SELECT c.chunk, max(p.place) AS place
+            FROM generate_subscripts(days, 1) p (place),
+                LATERAL orochi.show_chunks(hypertable, older_than => greatest(hot, make_interval(days => days[p.place]))) c (chunk)
+            WHERE days[p.place] >= 0 AND c.chunk <> ALL (active) GROUP BY c.chunk)
+        SELECT w.chunk, tiers[w.place + 1] FROM wanted w
+        WHERE orochi_internal.needs_move(w.chunk, tiers[w.place + 1])
+        ORDER BY w.place, w.chunk;
+END $$;
+CREATE OR REPLACE PROCEDURE orochi.policy_tiering(job_id int, config jsonb)
+    LANGUAGE plpgsql AS $$
+DECLARE
+    move pg_catalog.record;
+    busy pg_catalog.int4 := 0;
+    failures pg_catalog.text[];
+    detail pg_catalog.text;
+BEGIN
+    FOR move IN SELECT m.chunk, m.tier FROM orochi_internal.chunks_to_move(config) m LOOP
+        BEGIN
+            IF NOT orochi_internal.move_old_chunk(move.chunk, move.tier) THEN
+                busy := busy OPERATOR(pg_catalog.+) 1;
+            END IF;
+        EXCEPTION
+            -- The object store would fail for every chunk, or the job has to yield to another command.
+            WHEN connection_exception OR invalid_authorization_specification OR config_file_error OR undefined_object OR object_in_use THEN
+                RAISE;
+            WHEN OTHERS THEN
+                GET STACKED DIAGNOSTICS detail = PG_EXCEPTION_DETAIL;
+                failures := pg_catalog.array_cat(failures, ARRAY[[move.chunk::pg_catalog.text, SQLSTATE, SQLERRM, detail]]);
+        END;
+        COMMIT;
+    END LOOP;
+    PERFORM orochi_internal.report_skipped_chunks('move', config, busy, failures);
+END $$;
+
 -- Schedules recover after a clock correction.
 CREATE FUNCTION orochi_internal.follow_clock() RETURNS void
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$

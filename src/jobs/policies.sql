@@ -238,6 +238,22 @@ CREATE FUNCTION orochi.remove_retention_policy(relation regclass DEFAULT NULL, i
     RETURN orochi_internal.remove_policy('retention', COALESCE(relation, hypertable), if_exists);
 COMMENT ON FUNCTION orochi.remove_retention_policy(regclass, boolean, regclass) IS 'removes the retention policy of a hypertable';
 
+-- Fails a run that has skipped chunks. `failures` has a row of chunk, SQLSTATE, message and detail for each error; `busy` counts locked chunks.
+CREATE FUNCTION orochi_internal.report_skipped_chunks(action text, config jsonb, busy int, failures text[]) RETURNS void
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    hypertable regclass := orochi_internal.policy_hypertable(config);
+BEGIN
+    IF failures IS NOT NULL THEN
+        RAISE USING ERRCODE = failures[1][2],
+            MESSAGE = format('could not %s %s chunks of hypertable "%s": %s', action, array_length(failures, 1), hypertable, failures[1][3]),
+            DETAIL = ltrim(format('%s The failed chunks include %s.', failures[1][4], array_to_string(failures[1:20][1:1], ', '))),
+            HINT = 'The policy has continued with the other chunks. Fix the error, or drop the failed chunks.';
+    ELSIF busy > 0 THEN
+        RAISE lock_not_available USING MESSAGE = format('could not %s %s chunks of hypertable "%s" because they are in use by other sessions', action, busy, hypertable);
+    END IF;
+END $$;
+
 -- What a run of a compression policy has to do.
 CREATE FUNCTION orochi_internal.chunks_to_compress(config jsonb) RETURNS SETOF regclass
     LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -274,17 +290,22 @@ CREATE PROCEDURE orochi.policy_compression(job_id int, config jsonb)
 DECLARE
     chunk pg_catalog.regclass;
     busy pg_catalog.int4 := 0;
+    failures pg_catalog.text[];
+    detail pg_catalog.text;
 BEGIN
     FOR chunk IN SELECT orochi_internal.chunks_to_compress(config) LOOP
-        IF NOT orochi_internal.compress_old_chunk(chunk) THEN
-            busy := busy OPERATOR(pg_catalog.+) 1;
-        END IF;
+        BEGIN
+            IF NOT orochi_internal.compress_old_chunk(chunk) THEN
+                busy := busy OPERATOR(pg_catalog.+) 1;
+            END IF;
+        EXCEPTION
+            WHEN OTHERS THEN
+                GET STACKED DIAGNOSTICS detail = PG_EXCEPTION_DETAIL;
+                failures := pg_catalog.array_cat(failures, ARRAY[[chunk::pg_catalog.text, SQLSTATE, SQLERRM, detail]]);
+        END;
         COMMIT;
     END LOOP;
-    IF busy OPERATOR(pg_catalog.>) 0 THEN
-        RAISE lock_not_available USING MESSAGE = pg_catalog.format('could not compress %s chunks of hypertable "%s" because they are in use by other sessions', busy,
-            orochi_internal.policy_hypertable(config));
-    END IF;
+    PERFORM orochi_internal.report_skipped_chunks('compress', config, busy, failures);
 END $$;
 COMMENT ON PROCEDURE orochi.policy_compression(int, jsonb) IS 'compresses the chunks of config.hypertable that are older than config.compress_after';
 

@@ -9,6 +9,21 @@ CREATE FUNCTION orochi_internal.thresholds_problem(thresholds jsonb) RETURNS tex
                     AND CASE t.key WHEN 'min_idle_seconds' THEN 10000000000 ELSE 1000000 END
             LIMIT 1) END;
 
+-- Whether some of a chunk is in a warmer tier. Also true if the chunk is unreadable, which its move then reports.
+CREATE FUNCTION orochi_internal.needs_move(chunk regclass, target text) RETURNS boolean
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    tiers text[] := '{hot,warm,cold,frozen}';
+BEGIN
+    RETURN EXISTS (SELECT FROM orochi.tier_status(needs_move.chunk) s
+        WHERE array_position(tiers, s.tier) < array_position(tiers, target) OR (target <> 'warm' AND s.tier = target AND s.stripes > s.cold_stripes));
+EXCEPTION
+    WHEN undefined_table THEN
+        RETURN false;
+    WHEN internal_error OR system_error THEN
+        RETURN true;
+END $$;
+
 -- The chunks that a run of a tiering policy has to move, and where to. Thresholds that the policy does not have are those of the settings. Nothing is moved to a warmer tier.
 CREATE FUNCTION orochi_internal.chunks_to_move(config jsonb) RETURNS TABLE (chunk regclass, tier text)
     LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
@@ -36,8 +51,7 @@ BEGIN
                 LATERAL orochi.show_chunks(hypertable, older_than => greatest(hot, make_interval(days => days[p.place]))) c (chunk)
             WHERE days[p.place] >= 0 AND c.chunk <> ALL (active) GROUP BY c.chunk)
         SELECT w.chunk, tiers[w.place + 1] FROM wanted w
-        WHERE EXISTS (SELECT FROM orochi.tier_status(w.chunk) s WHERE array_position(tiers, s.tier) < w.place + 1
-            OR (w.place > 1 AND array_position(tiers, s.tier) = w.place + 1 AND s.stripes > s.cold_stripes))
+        WHERE orochi_internal.needs_move(w.chunk, tiers[w.place + 1])
         ORDER BY w.place, w.chunk;
 END $$;
 
@@ -60,17 +74,25 @@ CREATE PROCEDURE orochi.policy_tiering(job_id int, config jsonb)
 DECLARE
     move pg_catalog.record;
     busy pg_catalog.int4 := 0;
+    failures pg_catalog.text[];
+    detail pg_catalog.text;
 BEGIN
     FOR move IN SELECT m.chunk, m.tier FROM orochi_internal.chunks_to_move(config) m LOOP
-        IF NOT orochi_internal.move_old_chunk(move.chunk, move.tier) THEN
-            busy := busy OPERATOR(pg_catalog.+) 1;
-        END IF;
+        BEGIN
+            IF NOT orochi_internal.move_old_chunk(move.chunk, move.tier) THEN
+                busy := busy OPERATOR(pg_catalog.+) 1;
+            END IF;
+        EXCEPTION
+            -- The object store would fail for every chunk, or the job has to yield to another command.
+            WHEN connection_exception OR invalid_authorization_specification OR config_file_error OR undefined_object OR object_in_use THEN
+                RAISE;
+            WHEN OTHERS THEN
+                GET STACKED DIAGNOSTICS detail = PG_EXCEPTION_DETAIL;
+                failures := pg_catalog.array_cat(failures, ARRAY[[move.chunk::pg_catalog.text, SQLSTATE, SQLERRM, detail]]);
+        END;
         COMMIT;
     END LOOP;
-    IF busy OPERATOR(pg_catalog.>) 0 THEN
-        RAISE lock_not_available USING MESSAGE = pg_catalog.format('could not move %s chunks of hypertable "%s" because they are in use by other sessions', busy,
-            orochi_internal.policy_hypertable(config));
-    END IF;
+    PERFORM orochi_internal.report_skipped_chunks('move', config, busy, failures);
 END $$;
 COMMENT ON PROCEDURE orochi.policy_tiering(int, jsonb) IS 'moves the chunks of config.hypertable between storage tiers according to config.thresholds';
 
