@@ -130,6 +130,22 @@ groups:
           summary: "Backpressure is delaying writes on {{ $labels.instance }}"
           description: Compaction is behind. orochi.health() names the tables.
 
+      - alert: OrochiWraparound
+        expr: orochi_transaction_id_age > 1e9 or orochi_multixact_id_age > 1e9 or orochi_multixact_members_used_ratio > 0.75
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is approaching transaction ID or multixact wraparound"
+          description: VACUUM is failing, blocked or too slow. orochi.health() names the database.
+
+      - alert: OrochiRowNumbersLow
+        expr: orochi_row_numbers_used_ratio > 0.75
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Table {{ $labels.table }} on {{ $labels.instance }} is running out of row numbers"
+          description: VACUUM FULL renumbers the rows. orochi.health() names the chunk or shard.
+
       - alert: OrochiMetricsIncomplete
         expr: orochi_database_up == 0 or orochi_source_up == 0
         for: 5m

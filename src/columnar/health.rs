@@ -1,5 +1,6 @@
 //! Checks of columnar tables for `orochi.health()`.
 
+use super::store::metapage;
 use super::write::pressure;
 use super::{holders, server_checks, storage};
 use crate::columnar::settings;
@@ -7,7 +8,10 @@ use crate::monitor::health::{HealthRow, Status, query};
 use crate::pg::access::table_stats::ColumnWidths;
 use crate::pg::pg_sys::Oid;
 use crate::pg::transaction::subtransaction;
-use crate::pg::{LockMode, OpenRel, server};
+use crate::pg::{LockMode, OpenRel, Rel, server};
+
+const NUMBERS_WARN_RATIO: f64 = 0.75;
+const NUMBERS_FAIL_RATIO: f64 = 0.98;
 
 /// Adds the rows of this subsystem. Registered in `_PG_init`.
 pub fn check(rows: &mut Vec<HealthRow>) {
@@ -18,8 +22,8 @@ pub fn check(rows: &mut Vec<HealthRow>) {
         format!("Columnar tables in this database: {}.", tables.len()),
     ));
     for (oid, name) in tables {
-        match subtransaction::probe(|| backlog(oid, &name)) {
-            Ok(row) => rows.extend(row),
+        match subtransaction::probe(|| check_table(oid, &name)) {
+            Ok(found) => rows.extend(found),
             Err(failure) if subtransaction::is_locked(&failure) => {}
             Err(failure) => rows.push(
                 HealthRow::new(
@@ -43,13 +47,29 @@ const IS_ACCESSIBLE: &str = "AND (c.relpersistence <> 't' OR pg_catalog.pg_table
 /// A standby has only the files of permanent tables.
 const PERMANENT: &str = "AND c.relpersistence = 'p'";
 
+/// Skips a table that is locked exclusively.
+fn check_table(oid: Oid, name: &str) -> Vec<HealthRow> {
+    let Some(table) = OpenRel::try_table(oid, LockMode::AccessShare) else { return Vec::new() };
+    [backlog, numbering].iter().filter_map(|check| check(table.rel(), name)).collect()
+}
+
+/// A finding if the table is running out of row, stripe or blob numbers.
+fn numbering(table: Rel, name: &str) -> Option<HealthRow> {
+    let (counter, used) = metapage::read(table)?.fullest_counter();
+    (used >= NUMBERS_WARN_RATIO).then(|| {
+        let status = if used >= NUMBERS_FAIL_RATIO { Status::Fail } else { Status::Warn };
+        let detail =
+            format!("The table has used {:.0}% of its {counter}. Writes fail when they run out.", used * 100.0);
+        let hint = format!("Renumber the table, which locks and rewrites it. Run: VACUUM FULL {name};");
+        HealthRow::new("row numbers", status, detail).object(format!("table {name}")).hint(hint)
+    })
+}
+
 /// A warning if the row store backlog is too large.
-fn backlog(oid: Oid, name: &str) -> Option<HealthRow> {
-    // Skips a table that is locked exclusively.
-    let table = OpenRel::try_table(oid, LockMode::AccessShare)?;
-    let waiting = storage::estimate(table.rel(), ColumnWidths::default()).row_store;
+fn backlog(table: Rel, name: &str) -> Option<HealthRow> {
+    let waiting = storage::estimate(table, ColumnWidths::default()).row_store;
     let limit = settings::backlog_limit_rows();
-    let limited = limit > 0 && pressure::waiting(oid) > limit;
+    let limited = limit > 0 && pressure::waiting(table.oid()) > limit;
     if !limited && waiting <= settings::backlog_warn_rows() as f64 {
         return None;
     }

@@ -6,6 +6,7 @@ mod postgres;
 pub mod sequences;
 pub mod settings;
 pub mod standby_limit;
+pub mod wraparound;
 
 use crate::pg::server::{self, shmem, worker::Failure};
 use crate::pg::transaction::subtransaction;
@@ -97,7 +98,13 @@ pub fn run_local() -> Vec<HealthRow> {
     // Copied, so that a check that raises does not leave the list locked.
     let checks = CHECKS.lock().unwrap_or_else(PoisonError::into_inner).clone();
     let mut rows = Vec::new();
-    for check in checks.into_iter().chain([postgres::check as Check, indexes::check, sequences::check, memory::check]) {
+    for check in checks.into_iter().chain([
+        postgres::check as Check,
+        wraparound::check,
+        indexes::check,
+        sequences::check,
+        memory::check,
+    ]) {
         // One failing check must not hide the findings of the others.
         if let Err(failure) = subtransaction::attempt(|| check(&mut rows)) {
             let cause = format!(" Error: {}. {}", failure.message, failure.detail.unwrap_or_default());

@@ -23,6 +23,11 @@ const SOURCES: &[(&str, Report, &[Gauge])] = &[
         Gauge("ready", "ready", &[], "1 if this server can answer queries, as a primary or a standby."),
         Gauge("fenced", "fenced", &[], "1 if this server is fenced, or is a detached copy of a node."),
     ]),
+    ("wraparound", reports::wraparound, &[
+        Gauge("transaction_id_age", "xid_age", &[], "Age of the oldest unfrozen transaction ID on this server. Writes stop near 2^31."),
+        Gauge("multixact_id_age", "multixact_age", &[], "Age of the oldest multixact ID on this server. Shared row locks fail near 2^31."),
+        Gauge("multixact_members_used_ratio", "members_used", &[], "Used fraction of the multixact member space."),
+    ]),
     ("raft", reports::members, &[
         Gauge("raft_is_leader", "is_leader", &[], "1 if this server is the Raft leader."),
         Gauge("raft_has_leader", "has_leader", &[], "1 if this server knows a Raft leader."),
@@ -62,6 +67,7 @@ const SOURCES: &[(&str, Report, &[Gauge])] = &[
     ]),
     ("tiers", storage::by_tier, &[
         Gauge("tier_chunks", "chunks", TIER, "Chunks, shards or unpartitioned tables in the tier."),
+        Gauge("row_numbers_used_ratio", "numbers_used", TIER, "Highest used fraction of the row, stripe or blob numbers of a columnar table or chunk."),
         Gauge("tier_local_bytes", "local_bytes", TIER, "Size on this server's disk, including indexes."),
         Gauge("tier_object_bytes", "object_bytes", TIER, "Size in S3."),
         Gauge("stripe_compressed_bytes", "compressed_bytes", TIER, "Size of columnar stripes, on disk or in S3."),

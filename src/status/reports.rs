@@ -4,6 +4,7 @@ use super::role::Role;
 use crate::cluster::hosted;
 use crate::cluster::map;
 use crate::cluster::map::moves::{Move, MoveResult};
+use crate::monitor::health::wraparound::members_used_ratio;
 use crate::pg::catalog;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::select;
@@ -43,6 +44,14 @@ pub fn require_extension() {
 /// False until ALTER EXTENSION has updated the database to 0.3.0, which added pipeline lag and standbys.
 fn is_updated() -> bool {
     catalog::relation_exists(Some("orochi_internal"), "pipeline_source_end")
+}
+
+pub fn wraparound() -> Vec<Value> {
+    let mut rows = query(
+        "SELECT max(age(datfrozenxid)) AS xid_age, max(mxid_age(datminmxid)) AS multixact_age FROM pg_database WHERE datconnlimit <> -2",
+    );
+    rows.push(json!({"members_used": members_used_ratio()}));
+    rows
 }
 
 pub fn server() -> Vec<Value> {

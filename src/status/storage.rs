@@ -1,7 +1,7 @@
 //! Tiers and compression of the hypertables and columnar tables on this server. Reads stripe metadata only, and never S3.
 
 use super::reports;
-use crate::columnar::store::Store;
+use crate::columnar::store::{Store, metapage};
 use crate::columnar::{am, stripe};
 use crate::pg::error::OrRaise;
 use crate::pg::pg_sys::Oid;
@@ -28,6 +28,7 @@ const TABLES: &str = "WITH RECURSIVE tree(root, member) AS (
 pub struct Chunk {
     /// An index into [`TIERS`].
     pub tier: usize,
+    numbers_used: Option<f64>,
     pub local_bytes: u64,
     pub object_bytes: u64,
     pub compressed_bytes: u64,
@@ -43,6 +44,7 @@ impl Chunk {
         let mut chunk = Self { local_bytes: size?.unsigned_abs(), ..Self::default() };
         if am::is_columnar(table.rel().raw()) {
             chunk.tier = 1;
+            chunk.numbers_used = metapage::read(table.rel()).map(|meta| meta.fullest_counter().1);
             let stripes =
                 Store::open(table.rel()).map(|store| stripe::list(&store, LatestMvcc::take().snap()).or_raise());
             for meta in stripes.iter().flatten().map(|described| described.meta) {
@@ -85,6 +87,7 @@ pub fn by_tier() -> Vec<Value> {
                 "table": table["name"],
                 "tier": name,
                 "chunks": sum(|_| 1),
+                "numbers_used": chunks.iter().filter(|chunk| chunk.tier == tier).filter_map(|chunk| chunk.numbers_used).reduce(f64::max),
                 "local_bytes": sum(|chunk| chunk.local_bytes),
                 "object_bytes": sum(|chunk| chunk.object_bytes),
                 "compressed_bytes": has_stripes.then_some(compressed),

@@ -15,6 +15,7 @@ use crate::pg::{LockMode, OidExt, OpenRel, Rel, check_for_interrupts};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 const MAGIC: u32 = 0x4f52_4f43;
+const MAX_STRIPES: u32 = i32::MAX as u32;
 /// Version of the storage format of a new table.
 const FORMAT_VERSION: u16 = 2;
 /// The version of a table that has had a bulk tombstone, which older libraries would ignore.
@@ -51,6 +52,17 @@ pub struct StableFields {
 pub static CHANGES: Area<AtomicU64> = Area::new(c"orochi metapage changes");
 
 impl Meta {
+    /// The counter that is closest to its limit, and the fraction that is used.
+    pub fn fullest_counter(&self) -> (&'static str, f64) {
+        let counters = [
+            ("row numbers", self.next_block, MAX_BLOCKS),
+            ("stripe numbers", self.next_stripe, MAX_STRIPES),
+            ("blob numbers", self.next_blob, MAX_BLOCKS),
+        ];
+        let used = counters.into_iter().map(|(name, next, limit)| (name, f64::from(next) / f64::from(limit)));
+        used.max_by(|a, b| a.1.total_cmp(&b.1)).unwrap_or_default()
+    }
+
     fn stable_fields(&self) -> StableFields {
         StableFields { has_bulk_tombstones: self.version >= WITH_BULK_TOMBSTONES, rewrite_xid: self.rewrite_xid }
     }
@@ -207,7 +219,7 @@ pub fn reserve_blocks(table: Rel, blocks: u32) -> u32 {
 /// Reserves a stripe id.
 pub fn reserve_stripe(table: Rel) -> u32 {
     update(table, |meta| {
-        if meta.next_stripe == i32::MAX as u32 {
+        if meta.next_stripe == MAX_STRIPES {
             return Err(OrochiError::Exhausted { relation: table.name(), what: "stripe numbers" });
         }
         meta.next_stripe += 1;
