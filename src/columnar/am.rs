@@ -11,7 +11,6 @@ use super::read::scan::{self, TableScan};
 use super::read::{by_number, fetch::ColumnarFetch, last_found, lookup};
 use super::row_lock::{self, LockRequest};
 use super::store::{Store, slot, tid};
-use super::stripe::cold;
 use super::write::{insert, write_buffer};
 use super::{bulk, storage, vacuum};
 use crate::columnar::store::slot::{ColumnarSlot, TableSlot};
@@ -497,19 +496,7 @@ unsafe extern "C-unwind" fn scan_analyze_next_tuple(
     slot: *mut TupleTableSlot,
 ) -> bool {
     // SAFETY: `desc` is an open scan from `scan_begin`, and `slot` is a slot of its table. ANALYZE owns both counters, and at most copies the slot before its next call.
-    unsafe {
-        let (scan, slot) = (TableScan::from_raw(desc), ColumnarSlot::of(slot));
-        *live += scan.skip_unsampled() as f64;
-        let found = cold::sampling(|| scan.next_to_sample(slot));
-        if found {
-            *live += 1.0;
-        } else {
-            // The block is exhausted.
-            *dead += scan.dead_rows();
-            slot.slot().clear();
-        }
-        found
-    }
+    unsafe { TableScan::from_raw(desc).next_to_analyze(ColumnarSlot::of(slot), &mut *live, &mut *dead) }
 }
 
 #[pg_guard]
@@ -595,9 +582,7 @@ unsafe extern "C-unwind" fn relation_estimate_size(
 unsafe extern "C-unwind" fn scan_sample_next_block(desc: TableScanDesc, sample: *mut pg_sys::SampleScanState) -> bool {
     // SAFETY: `sample` is the running node that began the scan `desc`.
     let (scan, sampler) = unsafe { (TableScan::from_raw(desc), Sampler::new(sample)) };
-    let Some(block) = sampler.next_block(scan.blocks(), scan.loaded_block()) else { return false };
-    scan.load_block(block, None);
-    true
+    scan.load_sampled_block(sampler)
 }
 
 #[pg_guard]

@@ -199,9 +199,9 @@ fn indexable(store: &Store, stored: &mut Stored, row: RowNumber, horizon: Horizo
 fn blocks(store: &Store, sink: &mut Sink, first: u32, count: u32) -> Result<(), OrochiError> {
     let end = first.saturating_add(count).min(MAX_BLOCKS).min(metapage::next_block(store.table()));
     let mut rows = BlockRows::default();
-    for block in first..end {
+    let mut blocks = first..end;
+    while rows.load_next(store, &mut blocks, Snap::any())? {
         check_for_interrupts();
-        rows.load(store, block, Snap::any())?;
         for index in 0..rows.len() {
             let Some(row) = rows.number(index) else { break };
             if rows.fetch(store, index, Snap::any(), sink.slot.handle())? {
@@ -220,9 +220,9 @@ pub fn validate(target: IndexTarget, snapshot: Snap, mut validation: Validation<
     let (slot, mut entries) = open_entries(&store, target);
     let mut indexed = IndexedTids { head: None, done: false };
     let mut rows = BlockRows::default();
-    for block in 0..metapage::next_block(table) {
+    let mut blocks = 0..metapage::next_block(table);
+    while rows.load_next(&store, &mut blocks, snapshot).or_raise() {
         check_for_interrupts();
-        rows.load(&store, block, snapshot).or_raise();
         for position in 0..rows.len() {
             let Some(row) = rows.number(position) else { break };
             validation.count_row();

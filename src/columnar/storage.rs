@@ -1,6 +1,8 @@
 //! Relation file lifecycle and size estimates.
 
 use super::read::cursor::{All, Cursor, Sequential};
+use super::read::sparse_sample;
+use super::store::key::ROWS_PER_BLOCK;
 use super::store::slot::OwnedColumnarSlot;
 use super::store::{Store, metapage};
 use super::stripe::summaries::Version;
@@ -9,6 +11,7 @@ use super::write::{insert, write_buffer};
 use crate::columnar::store::slot::TableSlot;
 use crate::pg::access::table_stats::ColumnWidths;
 use crate::pg::access::{files, index_entries};
+use crate::pg::commands::progress;
 use crate::pg::error::OrRaise;
 use crate::pg::pg_sys::Oid;
 use crate::pg::storage::prewarm;
@@ -22,7 +25,10 @@ pub fn relation_size(table: Rel, fork: pg_sys::ForkNumber::Type) -> u64 {
     if fork == pg_sys::ForkNumber::MAIN_FORKNUM {
         prewarm::refuse(table);
         compat::avoid_prefetch_in_autovacuum();
-        return u64::from(metapage::next_block(table)) * u64::from(pg_sys::BLCKSZ);
+        // ANALYZE divides a parent's sample among its children by size, so unused row numbers must not count.
+        let sampled = progress::is_sampling_children().then(|| Store::open(table)).flatten();
+        let compact = sampled.and_then(|store| sparse_sample::compact_blocks(&store).or_raise());
+        return u64::from(compact.unwrap_or_else(|| metapage::next_block(table))) * u64::from(pg_sys::BLCKSZ);
     }
     files::fork_bytes(table, fork)
 }
@@ -78,11 +84,19 @@ pub fn estimate(table: Rel, widths: ColumnWidths) -> Estimate {
     // The row store fills the remaining pages, up to the number of allocated row numbers.
     let row_bytes = f64::from(width.max(1)) + 72.0;
     let blocks = f64::from(metapage::next_block(table));
-    let numbers = blocks * super::store::key::ROWS_PER_BLOCK as f64 - rows as f64;
+    let numbers = blocks * ROWS_PER_BLOCK as f64 - rows as f64;
     let loose = (row_pages * 8000.0 / row_bytes).min(numbers.max(0.0)).max(0.0);
     // Prefer the figures of VACUUM and ANALYZE, which count virtual blocks as pages.
     let measured = table.measured_rows().filter(|(at_pages, _)| *at_pages > 0);
-    let total = measured.map(|(at_pages, tuples)| tuples / f64::from(at_pages) * blocks);
+    let total = measured.map(|(at_pages, tuples)| {
+        let (scaled, new_blocks) = (tuples / f64::from(at_pages) * blocks, blocks - f64::from(at_pages));
+        if new_blocks < f64::from(NEW_TABLE_PAGES) {
+            return scaled;
+        }
+        // New blocks can be much denser than the measured ones after a load, or much sparser after updates.
+        let loaded = (tuples + new_blocks * ROWS_PER_BLOCK as f64).min(rows as f64 + loose);
+        if loaded > 2.0 * scaled { loaded } else { scaled.min(stripe::max_rows(&stripes, pages) as f64) }
+    });
     let loose = total.map_or(loose, |total| (total - rows as f64).max(0.0));
     let tuples = total.unwrap_or(rows as f64 + loose);
     Estimate { pages: pages.max(1), tuples: tuples.round(), row_store: loose.round() }

@@ -1,17 +1,23 @@
 //! The rows of one virtual block, for bitmap scans, samples, ANALYZE and TID ranges.
 
 use super::cold_sample::ColdSample;
+use super::occupied::OccupiedBlocks;
 use super::reader::RowReader;
-use crate::columnar::store::key::{KeyRange, ROWS_PER_BLOCK, RowNumber, block_start};
+use crate::columnar::store::key::{KeyRange, MAX_BLOCKS, ROWS_PER_BLOCK, RowNumber, block_start};
 use crate::columnar::store::slot::ColumnarSlot;
 use crate::columnar::store::tombstones::TombstoneSet;
 use crate::columnar::store::{Store, row};
 use crate::columnar::stripe::{self, OpenStripe};
 use crate::pg::access::tid::Tid;
 use crate::pg::error::OrochiError;
-use crate::pg::transaction::snapshot::Snap;
+use crate::pg::transaction::snapshot::{Kind, Snap};
+use crate::pg::transaction::state;
 use orochi_encoding::Position;
+use std::ops::Range;
 use std::rc::Rc;
+
+/// After every this many empty blocks, a scan considers listing the occupied ones.
+const EMPTY_BLOCKS: u32 = 1024;
 
 enum RowLocation {
     Row(Tid),
@@ -23,6 +29,8 @@ enum RowLocation {
 pub struct BlockRows {
     rows: Vec<(RowNumber, RowLocation)>,
     readers: Vec<RowReader>,
+    empty_blocks: u32,
+    occupied: Option<OccupiedBlocks>,
 }
 
 impl BlockRows {
@@ -30,9 +38,40 @@ impl BlockRows {
         self.rows.clear();
     }
 
-    /// Finds the rows of a block.
+    /// The first block from `block` on that may have rows.
+    pub fn skip_empty(&self, block: u32) -> u32 {
+        self.occupied.as_ref().map_or(block, |occupied| occupied.next_from(block).unwrap_or(MAX_BLOCKS))
+    }
+
+    /// Finds the rows of a block. All calls must pass the same table and snapshot.
     pub fn load(&mut self, store: &Store, block: u32, snapshot: Snap) -> Result<(), OrochiError> {
         self.rows.clear();
+        if self.skip_empty(block) != block {
+            return Ok(());
+        }
+        self.search(store, block, snapshot)?;
+        if self.rows.is_empty() && self.occupied.is_none() {
+            self.empty_blocks = self.empty_blocks.saturating_add(1);
+            // A serializable scan must also visit the rows that it does not see. BRIN passes SnapshotAny, and learns of later rows from their writers.
+            let may_skip = snapshot.kind() == Kind::Any || (snapshot.kind() == Kind::Mvcc && !state::is_serializable());
+            // By then the empty blocks have cost about as much as the list can.
+            if may_skip
+                && self.empty_blocks.is_multiple_of(EMPTY_BLOCKS)
+                && self.empty_blocks >= store.relation().physical_blocks()
+            {
+                self.occupied = Some(OccupiedBlocks::read(store, snapshot)?);
+            }
+        }
+        Ok(())
+    }
+
+    /// Loads the next of some blocks that may have rows; false at their end.
+    pub fn load_next(&mut self, store: &Store, blocks: &mut Range<u32>, snapshot: Snap) -> Result<bool, OrochiError> {
+        blocks.start = self.skip_empty(blocks.start);
+        blocks.next().map_or(Ok(false), |block| self.load(store, block, snapshot).map(|()| true))
+    }
+
+    fn search(&mut self, store: &Store, block: u32, snapshot: Snap) -> Result<(), OrochiError> {
         // Blocks usually ascend, so only the last few stripes are cached.
         if self.readers.len() > 4 {
             self.readers.clear();

@@ -6,6 +6,7 @@ mod parts;
 use super::block::BlockRows;
 use super::cold_sample::ColdSample;
 use super::cursor::{self, All, Cursor, Filter, Sequential, Units};
+use super::sparse_sample::SparseSample;
 use crate::columnar::store::key::RowNumber;
 use crate::columnar::store::slot::ColumnarSlot;
 use crate::columnar::store::{Store, metapage};
@@ -43,6 +44,7 @@ pub struct ScanState {
     /// Dead rows per block, computed on first use by ANALYZE.
     dead_share: Option<f64>,
     cold_sample: Option<ColdSample>,
+    sparse_sample: Option<SparseSample>,
 }
 
 impl Drop for ScanState {
@@ -147,6 +149,8 @@ impl TableScan {
         if let Some(store) = &store {
             cursor::check_rewrite(store, snapshot);
         }
+        let analyzed = store.as_ref().filter(|_| flags & pg_sys::ScanOptions::SO_TYPE_ANALYZE != 0);
+        let sparse_sample = analyzed.and_then(|store| SparseSample::new(store).or_raise());
         // SAFETY: the table is open. `end` or the resource owner releases the reference.
         unsafe { pg_sys::RelationIncrementReferenceCount(table.raw()) };
         let state = ContextOwned::bind(ScanState {
@@ -162,6 +166,7 @@ impl TableScan {
             blocks: metapage::next_block(table),
             dead_share: None,
             cold_sample: None,
+            sparse_sample,
         });
         Context::current().alloc(Self { base, state }).cast()
     }

@@ -125,6 +125,15 @@ pub fn list(store: &Store, snapshot: Snap) -> Result<Vec<StripeDescriptor>, Oroc
     Ok(all)
 }
 
+/// An upper bound of a table's rows, given its stripes and the pages of its storage relation.
+pub fn max_rows(stripes: &[StripeDescriptor], pages: u32) -> u64 {
+    /// The smallest row store tuple takes 52 bytes with its line pointer.
+    const MAX_ROWS_PER_PAGE: u64 = 157;
+    let rows: u64 = stripes.iter().map(|stripe| u64::from(stripe.meta.row_count - stripe.meta.deleted_count)).sum();
+    let full_pages = stripes.iter().map(|stripe| stripe.meta.blob.len / blob::PIECE as u64).sum();
+    rows + u64::from(pages).saturating_sub(full_pages) * MAX_ROWS_PER_PAGE
+}
+
 /// The TIDs of visible reservations. Their transactions have ended, so they are obsolete.
 pub fn stale_reservations(store: &Store, snapshot: Snap) -> Result<Vec<Tid>, OrochiError> {
     let mut stale = Vec::new();

@@ -14,8 +14,8 @@ impl Sampler {
         Self(state)
     }
 
-    /// The block to sample after `current`. A method that does not choose blocks gets all of them in order.
-    pub fn next_block(self, blocks: u32, current: Option<u32>) -> Option<u32> {
+    /// The next block to sample. A method that does not choose blocks gets `following`.
+    pub fn next_block(self, blocks: u32, following: u32) -> Option<u32> {
         if blocks == 0 {
             return None;
         }
@@ -25,7 +25,7 @@ impl Sampler {
         };
         match chosen {
             Some(block) => (block != pg_sys::InvalidBlockNumber).then_some(block),
-            None => Some(current.map_or(0, |block| block + 1)).filter(|block| *block < blocks),
+            None => (following < blocks).then_some(following),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Progress reporting for table rewrites, in `pg_stat_progress_cluster`.
+//! Progress reporting for table rewrites, in `pg_stat_progress_cluster`, and the progress of ANALYZE.
 
 use crate::pg::pg_sys;
 
@@ -36,6 +36,16 @@ impl Progress {
     pub fn written(&self, rows: u64) {
         set(pg_sys::PROGRESS_CLUSTER_HEAP_TUPLES_WRITTEN, rows);
     }
+}
+
+/// Whether ANALYZE is sampling the partitions or children of a table. Always false without `track_activities`.
+pub fn is_sampling_children() -> bool {
+    // SAFETY: the entry is null or stays mapped, and only this process writes to it.
+    unsafe { pg_sys::MyBEEntry.as_ref() }.is_some_and(|entry| {
+        entry.st_progress_command == pg_sys::ProgressCommandType::PROGRESS_COMMAND_ANALYZE
+            && entry.st_progress_param[pg_sys::PROGRESS_ANALYZE_PHASE as usize]
+                == i64::from(pg_sys::PROGRESS_ANALYZE_PHASE_ACQUIRE_SAMPLE_ROWS_INH)
+    })
 }
 
 pub(in crate::pg) fn set(column: u32, value: u64) {

@@ -7,6 +7,7 @@ use crate::columnar::store::slot::ColumnarSlot;
 use crate::columnar::store::tombstones::TombstoneSet;
 use crate::columnar::store::{metapage, tid};
 use crate::columnar::stripe::cold;
+use crate::pg::access::sample::Sampler;
 use crate::pg::access::tid::Tid;
 use crate::pg::access::{heap, table_stats};
 use crate::pg::error::OrRaise;
@@ -52,7 +53,7 @@ impl TableScan {
                 }
                 continue;
             }
-            let next = if forward { Some(block + 1) } else { block.checked_sub(1) };
+            let next = if forward { Some(state.block.skip_empty(block + 1)) } else { block.checked_sub(1) };
             let last = RowNumber(high.0 - 1).block();
             let Some(next) = next.filter(|b| (low.block()..=last).contains(b)) else {
                 // Beyond the last row, so that the other direction finds it.
@@ -73,6 +74,10 @@ impl TableScan {
         let Some(store) = &state.store else { return false };
         if block >= MAX_BLOCKS {
             return false;
+        }
+        if let Some(sample) = &mut state.sparse_sample {
+            sample.pick(block);
+            return true;
         }
         if is_bitmap_scan {
             note_bitmap_read(store.table(), block, only, state.snapshot);
@@ -99,11 +104,42 @@ impl TableScan {
         false
     }
 
+    /// The next row for ANALYZE. Adds the live and dead rows that the current block stands for to the counters.
+    ///
+    /// # Safety
+    /// The slot may only be copied, and only until the scan moves on.
+    pub unsafe fn next_to_analyze(&mut self, slot: ColumnarSlot, live: &mut f64, dead: &mut f64) -> bool {
+        loop {
+            let skipped = self.skip_unsampled();
+            // SAFETY: the slot is at most copied, before the next call.
+            let found = cold::sampling(|| unsafe { self.next_to_sample(slot) });
+            let state = self.state();
+            match (&state.store, &mut state.sparse_sample) {
+                (Some(_), Some(_)) if found => {}
+                (Some(store), Some(sample)) => {
+                    if let Some(block) = sample.next_block() {
+                        check_for_interrupts();
+                        state.block.load(store, block, state.snapshot).or_raise();
+                        state.index = 0;
+                        continue;
+                    }
+                    *live += sample.rows as f64 / f64::from(sample.reported);
+                }
+                _ => *live += skipped as f64 + f64::from(found),
+            }
+            if !found {
+                *dead += self.dead_rows();
+                slot.slot().clear();
+            }
+            return found;
+        }
+    }
+
     /// Like [`Self::next_in_block`], but defers reading a stripe row.
     ///
     /// # Safety
     /// The slot may only be copied, and only until the scan moves on.
-    pub unsafe fn next_to_sample(&mut self, slot: ColumnarSlot) -> bool {
+    unsafe fn next_to_sample(&mut self, slot: ColumnarSlot) -> bool {
         let state = self.state();
         let index = state.index;
         if !state.block.is_certain(index) {
@@ -116,7 +152,7 @@ impl TableScan {
     }
 
     /// Removes the rows that ANALYZE only counts from a newly loaded block, and returns their number.
-    pub fn skip_unsampled(&mut self) -> usize {
+    fn skip_unsampled(&mut self) -> usize {
         let state = self.state();
         let Some(store) = state.store.as_ref().filter(|_| state.index == 0) else { return 0 };
         let sample = state.cold_sample.get_or_insert_with(|| ColdSample::new(store, state.snapshot).or_raise());
@@ -126,19 +162,27 @@ impl TableScan {
     /// Estimates the loaded block's dead rows whose index entries await VACUUM.
     ///
     /// Rewritten stripes drop dead rows but not their index entries, so the cumulative count is spread over all blocks.
-    /// After a crash has reset it, the block's tombstones since the last VACUUM are counted.
-    pub fn dead_rows(&mut self) -> f64 {
+    /// After a crash has reset it, the tombstones since the last VACUUM are counted.
+    fn dead_rows(&mut self) -> f64 {
         let state = self.state();
-        let (Some(store), Some(block)) = (&state.store, state.sample_block) else { return 0.0 };
+        let Some(store) = &state.store else { return 0.0 };
         let table = store.table();
-        let share = *state
-            .dead_share
-            .get_or_insert_with(|| table_stats::dead_rows(table) as f64 / f64::from(state.blocks.max(1)));
-        if share > 0.0 {
-            return share;
-        }
-        let (first, end) = (block_start(block), block_start(block + 1));
-        TombstoneSet::passed(store, first, RowNumber(end.0 - 1), Horizon::Oldest(table.frozen_xid())).1 as f64
+        let tombstones = |first: u32, end: u32| {
+            TombstoneSet::passed(
+                store,
+                block_start(first),
+                RowNumber(block_start(end).0 - 1),
+                Horizon::Oldest(table.frozen_xid()),
+            )
+            .1 as f64
+        };
+        let share =
+            *state.dead_share.get_or_insert_with(|| match (table_stats::dead_rows(table), &state.sparse_sample) {
+                (0, Some(sample)) => tombstones(0, state.blocks) / f64::from(sample.reported),
+                (dead, Some(sample)) => dead as f64 / f64::from(sample.reported),
+                (dead, None) => dead as f64 / f64::from(state.blocks.max(1)),
+            });
+        state.sample_block.filter(|_| share <= 0.0).map_or(share, |block| tombstones(block, block + 1))
     }
 
     /// The row at an offset of the loaded block.
@@ -150,9 +194,18 @@ impl TableScan {
         state.block.number(index) == Some(row) && state.block.fetch(store, index, state.snapshot, slot).or_raise()
     }
 
-    /// Number of virtual blocks of the table when the scan began.
-    pub fn blocks(&mut self) -> u32 {
-        self.state().blocks
+    /// Loads the next block of a TABLESAMPLE scan that may have rows; false at the end.
+    pub fn load_sampled_block(&mut self, sampler: Sampler) -> bool {
+        let state = self.state();
+        let following = state.block.skip_empty(state.sample_block.map_or(0, |block| block + 1));
+        while let Some(block) = sampler.next_block(state.blocks, following) {
+            check_for_interrupts();
+            if state.block.skip_empty(block) == block {
+                self.load_block(block, None);
+                return true;
+            }
+        }
+        false
     }
 
     /// The loaded block.
