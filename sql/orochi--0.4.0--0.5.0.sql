@@ -39,6 +39,9 @@ CREATE FUNCTION orochi.create_distributed_function(function_name regprocedure, d
     RETURNS void LANGUAGE c AS 'MODULE_PATHNAME', 'create_distributed_function_wrapper';
 COMMENT ON FUNCTION orochi.create_distributed_function(regprocedure, text, regclass) IS 'runs the calls of a function or procedure on the node that has the shard of one argument';
 
+-- It reads damaged pages in subtransactions.
+ALTER FUNCTION orochi.columnar_check(regclass) PARALLEL UNSAFE;
+
 -- Earlier scripts used the session's default_table_access_method.
 DO $$
 DECLARE

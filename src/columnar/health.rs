@@ -1,10 +1,12 @@
 //! Checks of columnar tables for `orochi.health()`.
 
-use super::store::metapage;
+use super::store::{damage, metapage};
 use super::write::pressure;
 use super::{holders, server_checks, storage};
 use crate::columnar::settings;
 use crate::monitor::health::{HealthRow, Status, query};
+use crate::monitor::read_failures::ReadFailure;
+use crate::pg::access::relation::FileId;
 use crate::pg::access::table_stats::ColumnWidths;
 use crate::pg::pg_sys::Oid;
 use crate::pg::transaction::subtransaction;
@@ -21,19 +23,13 @@ pub fn check(rows: &mut Vec<HealthRow>) {
         Status::Ok,
         format!("Columnar tables in this database: {}.", tables.len()),
     ));
+    let corrupted = damage::CORRUPTED.list();
     for (oid, name) in tables {
-        match subtransaction::probe(|| check_table(oid, &name)) {
+        let recorded = corrupted.iter().find(|failure| failure.relation == oid);
+        match subtransaction::probe(|| check_table(oid, &name, recorded)) {
             Ok(found) => rows.extend(found),
             Err(failure) if subtransaction::is_locked(&failure) => {}
-            Err(failure) => rows.push(
-                HealthRow::new(
-                    "columnar table",
-                    Status::Fail,
-                    format!("The table cannot be read: {}.", failure.message),
-                )
-                .object(format!("table {name}"))
-                .hint("See \"Data corruption\" in docs/guides/troubleshooting.md."),
-            ),
+            Err(failure) => rows.push(unreadable(&name, format!("The table cannot be read: {}.", failure.message))),
         }
     }
     holders::check(rows);
@@ -48,9 +44,19 @@ const IS_ACCESSIBLE: &str = "AND (c.relpersistence <> 't' OR pg_catalog.pg_table
 const PERMANENT: &str = "AND c.relpersistence = 'p'";
 
 /// Skips a table that is locked exclusively.
-fn check_table(oid: Oid, name: &str) -> Vec<HealthRow> {
+fn check_table(oid: Oid, name: &str, recorded: Option<&ReadFailure<FileId>>) -> Vec<HealthRow> {
     let Some(table) = OpenRel::try_table(oid, LockMode::AccessShare) else { return Vec::new() };
-    [backlog, numbering].iter().filter_map(|check| check(table.rel(), name)).collect()
+    let recorded = recorded.filter(|failure| failure.target == table.rel().file());
+    let corruption =
+        recorded.map(|failure| unreadable(name, format!("A read has found corruption: {}.", failure.message())));
+    [corruption, backlog(table.rel(), name), numbering(table.rel(), name)].into_iter().flatten().collect()
+}
+
+fn unreadable(name: &str, detail: String) -> HealthRow {
+    HealthRow::new("columnar table", Status::Fail, detail).object(format!("table {name}")).hint(format!(
+        "See \"Data corruption\" in docs/guides/troubleshooting.md. Run: SELECT * FROM orochi.columnar_check({});",
+        pgrx::spi::quote_literal(name)
+    ))
 }
 
 /// A finding if the table is running out of row, stripe or blob numbers.

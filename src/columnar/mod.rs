@@ -41,6 +41,7 @@ pub fn init() {
     transaction::register();
     mover::register();
     options::register();
+    store::damage::CORRUPTED.register();
     shmem::register(&pressure::AREA);
     shmem::register(&tombstone_cache::AREA);
     shmem::register(&store::metapage::CHANGES);

@@ -3,6 +3,7 @@
 use super::PREVIOUS;
 use crate::cluster::raft::configuration::secrets;
 use crate::cluster::tables::shard_hiding::error_names;
+use crate::monitor::health::pages;
 use crate::pg::pg_sys::ErrorData;
 
 pub unsafe extern "C-unwind" fn emit_log(report: *mut ErrorData) {
@@ -10,6 +11,7 @@ pub unsafe extern "C-unwind" fn emit_log(report: *mut ErrorData) {
     unsafe {
         secrets::before_log(report);
         error_names::before_report(report);
+        pages::before_log(report);
         if let Some(next) = PREVIOUS.get().and_then(|p| p.emit_log) {
             next(report);
         }

@@ -2,6 +2,7 @@
 
 pub mod indexes;
 mod memory;
+pub mod pages;
 mod postgres;
 pub mod sequences;
 pub mod settings;
@@ -101,6 +102,7 @@ pub fn run_local() -> Vec<HealthRow> {
     for check in checks.into_iter().chain([
         postgres::check as Check,
         wraparound::check,
+        pages::check,
         indexes::check,
         sequences::check,
         memory::check,

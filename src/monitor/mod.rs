@@ -14,6 +14,7 @@ use crate::pg::server::shmem;
 pub fn init() {
     shmem::register(&counters::AREA);
     read_failures::register_lock();
+    health::pages::FAILURES.register();
     shmem::register(&health::standby_limit::START);
     health::register(health::check_server);
     health::register(health::standby_limit::check);

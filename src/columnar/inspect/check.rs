@@ -1,22 +1,74 @@
-//! Verifies a whole stripe and reports corruption.
+//! Verifies a whole table and reports corruption.
 
-use crate::columnar::store::Store;
-use crate::columnar::stripe::{self, CachePolicy, OpenStripe, StripeDescriptor};
+use super::survey::{self, Survey, tolerating_damage};
+use super::{index_check, orphans};
+use crate::columnar::store::key::Item;
+use crate::columnar::store::{Store, damage, metapage, row};
+use crate::columnar::stripe::{self, CachePolicy, OpenStripe};
 use crate::pg::check_for_interrupts;
-use crate::pg::error::OrochiError;
-use orochi_encoding::{MAX_VECTOR_ROWS, Selection};
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::transaction::snapshot::Snap;
+use orochi_encoding::{MAX_VECTOR_ROWS, Selection, StripeMeta};
 
 /// Unreadable or inconsistent data.
 pub struct Finding {
-    pub stripe: u32,
+    pub stripe: Option<u32>,
     pub column: Option<String>,
     pub vector: Option<u32>,
     pub problem: String,
 }
 
+/// Checks the metapage, the storage relation, its index and all stripes, and updates the table's finding in `health()`.
+pub fn check(store: &Store) -> Vec<Finding> {
+    let snapshot = survey::snapshot();
+    // This also refuses an unknown format.
+    let next_block = tolerating_damage(|| metapage::next_block(store.table()));
+    let survey = Survey::take(store, snapshot.snap());
+    let mut problems = survey.problems.clone();
+    match next_block {
+        Ok(end) if survey.last_row.is_some_and(|row| row.block() >= end) => {
+            problems.push("the metapage is older than the table's rows".into())
+        }
+        other => problems.extend(other.err()),
+    }
+    problems.extend(index_check::problems(store, &survey, snapshot.snap()));
+    problems.extend(incomplete_rows(store, &survey, snapshot.snap()));
+    for blob in survey.orphans() {
+        problems.push(orphans::problem(blob, orphans::rebuild_descriptor(store, &survey.pieces(blob)).as_ref()));
+    }
+    if let Some(first) = problems.first() {
+        damage::record(store, first);
+    }
+    let mut findings = Vec::from_iter(problems.into_iter().map(|problem| Finding {
+        stripe: None,
+        column: None,
+        vector: None,
+        problem,
+    }));
+    for meta in &survey.stripes {
+        check_for_interrupts();
+        check_stripe(store, &survey, *meta, &mut findings);
+    }
+    if findings.is_empty() {
+        damage::CORRUPTED.clear(store.table().oid());
+    }
+    findings
+}
+
+/// Reassembles the row store rows that have several fragments.
+fn incomplete_rows(store: &Store, survey: &Survey, snapshot: Snap) -> impl Iterator<Item = String> {
+    let tuples = survey.row_pages.iter().flat_map(move |block| survey::tuples(store, *block, snapshot));
+    tuples.filter_map(move |stored| match (stored.item, stored.pinned.view()) {
+        (Item::Row { row, part: 0 }, first) if row::part_count(first) > 1 => {
+            tolerating_damage(|| row::with_image(store, row, first, |_| ()).or_raise()).err()
+        }
+        _ => None,
+    })
+}
+
 /// Reads every part of a stripe.
-pub fn check(store: &Store, described: StripeDescriptor, findings: &mut Vec<Finding>) {
-    let stripe = described.meta.stripe_id;
+fn check_stripe(store: &Store, survey: &Survey, meta: StripeMeta, findings: &mut Vec<Finding>) {
+    let stripe = Some(meta.stripe_id);
     let mut found = |column: Option<usize>, vector: Option<usize>, error: OrochiError| {
         findings.push(Finding {
             stripe,
@@ -25,12 +77,16 @@ pub fn check(store: &Store, described: StripeDescriptor, findings: &mut Vec<Find
             problem: error.to_string(),
         });
     };
-    let open = match stripe::open_described(store, described) {
+    if let Some(Err(error)) = meta.deleted.map(|blob| stripe::read_bitmap(store, &survey.pieces(blob), meta.row_count))
+    {
+        found(None, None, stripe::read_error(store, &meta, ", delete bitmap", error));
+    }
+    let open = match stripe::open_surveyed(store, meta, survey.pieces(meta.blob)) {
         Ok(open) => open,
         Err(error) => return found(None, None, error),
     };
     for vector in 0..open.footer().vector_count() {
-        if let Err(error) = open.rows(store, vector) {
+        if let Err(error) = open.read_rows(store, vector) {
             found(None, Some(vector), error);
         }
     }

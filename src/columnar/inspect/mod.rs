@@ -2,8 +2,11 @@
 
 mod check;
 mod distinct;
+mod index_check;
+mod orphans;
 mod salvage;
 mod sql;
+mod survey;
 
 use super::am;
 use super::store::Store;

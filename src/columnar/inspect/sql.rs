@@ -115,19 +115,24 @@ fn tally(directory: &ColumnDirectory, name: impl Fn(&orochi_encoding::VectorEntr
     counts.iter().map(|(count, name)| format!("{name} {count}")).collect::<Vec<_>>().join(", ")
 }
 
-/// Verifies all stripes of a columnar table, and returns one row per problem.
-#[pg_extern(volatile, parallel_restricted)]
+/// Verifies a columnar table, and returns one row per problem.
+#[pg_extern(volatile, parallel_unsafe)]
 #[allow(clippy::type_complexity, reason = "pgrx reads the columns from the type")]
 fn columnar_check(
     table_name: RegClass,
 ) -> TableIterator<
     'static,
-    (name!(stripe, i64), name!(column_name, Option<String>), name!(vector, Option<i32>), name!(problem, String)),
+    (
+        name!(stripe, Option<i64>),
+        name!(column_name, Option<String>),
+        name!(vector, Option<i32>),
+        name!(problem, String),
+    ),
 > {
-    let mut findings = Vec::new();
-    for_each_stripe(table_name.0, |store, described| check::check(store, described, &mut findings));
+    let table = open_owned(table_name.0);
+    let findings = Store::open(table.rel()).map(|store| check::check(&store)).unwrap_or_default();
     let row = |finding: Finding| {
-        (i64::from(finding.stripe), finding.column, finding.vector.map(|vector| vector as i32), finding.problem)
+        (finding.stripe.map(i64::from), finding.column, finding.vector.map(|vector| vector as i32), finding.problem)
     };
     TableIterator::new(findings.into_iter().map(row).collect::<Vec<_>>())
 }
@@ -151,7 +156,7 @@ fn columnar_salvage(frame: Frame) -> pgrx::datum::Internal {
     let table = open_owned(table_name);
     let result = frame.materialized_result();
     if let Some(store) = Store::open(table.rel()) {
-        salvage::salvage(&store, |slot| result.push(slot)).or_raise();
+        salvage::salvage(&store, |slot| result.push(slot));
     }
     pgrx::datum::Internal::from(Some(Datum::null()))
 }

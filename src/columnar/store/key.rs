@@ -198,7 +198,16 @@ impl KeyRange {
     /// Whether it is the second range of [`Self::tombstones`].
     #[inline]
     pub fn is_of_bulk_tombstones(&self) -> bool {
-        (TOMBSTONE_BASE..WIDE_BASE).contains(&self.from.id) && self.from.seq >= BULK
+        self.is_of_tombstones() && self.from.seq >= BULK
+    }
+
+    /// Whether it is a range of stripe descriptors.
+    pub fn is_of_stripes(&self) -> bool {
+        self.from.id >= WIDE_BASE && self.from.seq >= 0
+    }
+
+    pub fn is_of_tombstones(&self) -> bool {
+        (TOMBSTONE_BASE..WIDE_BASE).contains(&self.from.id)
     }
 
     /// Pieces `first..=last` of a blob.

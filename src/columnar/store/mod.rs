@@ -2,6 +2,7 @@
 
 pub mod activity;
 pub mod bulk_tombstone;
+pub mod damage;
 pub mod key;
 pub mod metapage;
 pub mod numbers;

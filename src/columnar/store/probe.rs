@@ -1,7 +1,7 @@
 //! Fast lookup of the tuples for one row or a few adjacent rows, avoiding the startup cost of an index scan.
 
 use super::key::KeyRange;
-use super::{Store, Stored, metapage};
+use super::{Store, Stored, damage, metapage};
 use crate::pg::access::keyscan::contains;
 use crate::pg::access::tid::Tid;
 use crate::pg::error::OrRaise;
@@ -24,10 +24,13 @@ impl<'a, const RANGES: usize> Probe<'a, RANGES> {
     pub fn next_any(&mut self) -> Option<Stored> {
         loop {
             if let Some((range, tids)) = &mut self.open {
-                // VACUUM may have reused a TID.
-                let mut tuples = tids.filter_map(|tid| self.store.fetch(tid, self.snapshot));
-                if let Some(stored) = tuples.find(|stored| contains(range, stored.key)) {
-                    return Some(stored);
+                for tid in tids {
+                    // VACUUM may have reused a TID.
+                    match self.store.fetch(tid, self.snapshot).filter(|stored| contains(range, stored.key)) {
+                        None if range.is_of_tombstones() => damage::verify_entry(self.store, range, tid),
+                        None => {}
+                        found => return found,
+                    }
                 }
             }
             let may_have = |range: &KeyRange| {

@@ -2,7 +2,7 @@
 
 use super::key::{Item, Key, KeyRange, RowNumber};
 use super::probe::Probe;
-use super::rebuilt_index;
+use super::{damage, rebuilt_index};
 use crate::pg::access::keyscan::{KeyScan, contains};
 use crate::pg::access::leaves::Leaves;
 use crate::pg::access::page::{self, Page};
@@ -243,16 +243,19 @@ impl Store {
             }
             return false;
         };
-        let mut leaves = Leaves::new(self.indexes()[0].rel(), range);
+        let mut leaves = self.leaves(range);
         let (mut tids, mut more) = (Vec::new(), true);
         let (mut all, mut gone) = (0, 0);
         while more {
             tids.clear();
-            more = leaves.next(&mut tids).or_raise();
+            more = leaves.next(&mut tids).map_err(|error| damage::recorded(self, error)).or_raise();
             all += tids.len();
             let mut rest = tids.as_slice();
             while let Some(run) = pages.open(rest) {
                 gone += run.gone();
+                if let Some(tid) = run.unused {
+                    damage::verify_entry(self, &range, tid);
+                }
                 let mut seen =
                     run.seen().filter_map(|(_, place)| VisibleTuple::new(&range, place, pages.tuple(place)?));
                 if !seen.all(&mut each) {
@@ -271,9 +274,15 @@ impl Store {
 
     /// The TIDs of a key range, in key order.
     pub fn tids(&self, range: KeyRange) -> Result<Vec<Tid>, OrochiError> {
-        let (mut leaves, mut tids) = (Leaves::new(self.indexes()[0].rel(), range), Vec::new());
+        let (mut leaves, mut tids) = (self.leaves(range), Vec::new());
         while leaves.next(&mut tids)? {}
         Ok(tids)
+    }
+
+    /// The same, a leaf at a time.
+    #[inline]
+    pub fn leaves(&self, range: KeyRange) -> Leaves {
+        Leaves::new(self.indexes()[0].rel(), range)
     }
 
     fn key_scan(&self, range: &KeyRange) -> KeyScan {
@@ -352,6 +361,9 @@ impl Items<'_> {
                 continue;
             };
             let Some(mut stored) = Stored::new(pinned).filter(|stored| contains(&self.range, stored.key)) else {
+                if self.range.is_of_stripes() {
+                    damage::verify_entry(self.store, &self.range, tid);
+                }
                 continue;
             };
             if matches!(stored.item, Item::Stripe { .. }) && stored.pinned.is_surely_dead(self.store.relation()) {
@@ -364,7 +376,11 @@ impl Items<'_> {
 
     /// Marks the last entry, which points to `tid`, as dead unless a crash could restore its tuple.
     fn kill_last_entry(&mut self, tid: Tid) {
-        if Page::read(self.store.relation(), tid.block()).is_durable() {
+        let page = Page::read(self.store.relation(), tid.block());
+        if !page.has_item(tid.offset()) {
+            // The entry stays, as evidence of the loss.
+            damage::verify_entry(self.store, &self.range, tid);
+        } else if page.is_durable() {
             self.scan.kill_last_entry();
         }
     }

@@ -200,6 +200,9 @@ impl ByteSource for BlobSource<'_> {
         if next > last {
             return Ok(());
         }
+        if self.pieces.is_final {
+            return Err(ReadError::Missing { piece: next });
+        }
         // Pieces need no visibility test, because a visible descriptor protects its blob.
         let mut items = self.store.scan(KeyRange::pieces(self.blob.id, next, last), Snap::any());
         while let Some(stored) = items.next_any() {

@@ -6,7 +6,7 @@ pub mod codes;
 pub mod cold;
 pub mod column_scan;
 pub mod columns;
-mod pieces;
+pub mod pieces;
 pub mod read_ahead;
 mod recent;
 mod ring;
@@ -16,7 +16,7 @@ pub mod tombstone_cache;
 mod window;
 
 use super::store::key::{Item, KeyRange, RowNumber};
-use super::store::{Store, Stored, metapage};
+use super::store::{Store, Stored, damage, metapage};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::access::relation::FileId;
 use crate::pg::access::tid::Tid;
@@ -170,7 +170,7 @@ pub fn open(store: &Store, meta: StripeMeta) -> Result<Rc<OpenStripe>, OrochiErr
 pub fn open_described(store: &Store, described: StripeDescriptor) -> Result<Rc<OpenStripe>, OrochiError> {
     let file = store.relation().file();
     let StripeDescriptor { meta, xmin, .. } = described;
-    let stripe_error = |error: ReadError| error.at(&store.table().name(), &format!("stripe {}", meta.stripe_id));
+    let stripe_error = |error| read_error(store, &meta, "", error);
     let footer = footer(store, file, &meta).map_err(stripe_error)?;
     let deleted =
         meta.deleted.map(|blob| delete_bitmap(store, file, blob, meta.row_count)).transpose().map_err(stripe_error)?;
@@ -185,18 +185,35 @@ pub fn open_described(store: &Store, described: StripeDescriptor) -> Result<Rc<O
     }))
 }
 
+/// Opens a stripe from known pieces, without the storage index and without its delete bitmap.
+pub fn open_surveyed(store: &Store, meta: StripeMeta, pieces: Pieces) -> Result<Rc<OpenStripe>, OrochiError> {
+    let footer = load_footer(store, &meta, pieces).map_err(|error| read_error(store, &meta, "", error))?;
+    let (file, (directories, usage)) = (store.relation().file(), Default::default());
+    Ok(Rc::new(OpenStripe { meta, xmin: Xid::FROZEN, file, footer, deleted: None, directories, usage }))
+}
+
+/// The error for a part of a stripe. Damaged objects have their own health check.
+pub fn read_error(store: &Store, meta: &StripeMeta, part: &str, error: ReadError) -> OrochiError {
+    let is_local = meta.cold.is_none() || matches!(error, ReadError::Missing { .. });
+    let error = error.at(&store.table().name(), &format!("stripe {}{part}", meta.stripe_id));
+    if is_local { damage::recorded(store, error) } else { error }
+}
+
 fn footer(store: &Store, file: FileId, meta: &StripeMeta) -> Result<Rc<Located>, ReadError> {
     if let Some(Entry::Footer(found)) = cache::get(file, meta.blob.id, Part::Footer) {
         meta.check_footer(&found.footer)?;
         return Ok(found);
     }
-    let pieces = Pieces::new(meta.blob);
+    let found = load_footer(store, meta, Pieces::new(meta.blob))?;
+    cache::put(file, meta.blob.id, Part::Footer, Entry::Footer(found.clone()));
+    Ok(found)
+}
+
+fn load_footer(store: &Store, meta: &StripeMeta, pieces: Pieces) -> Result<Rc<Located>, ReadError> {
     let mut source = BlobSource { store, blob: meta.blob, pieces: &pieces, cold: meta.cold };
     let footer = read_footer(&mut source, meta.footer_offset, meta.footer_len as usize, &mut AlignedBuf::new())?;
     meta.check_footer(&footer)?;
-    let found = Rc::new(Located { footer, pieces });
-    cache::put(file, meta.blob.id, Part::Footer, Entry::Footer(found.clone()));
-    Ok(found)
+    Ok(Rc::new(Located { footer, pieces }))
 }
 
 fn delete_bitmap(store: &Store, file: FileId, blob: BlobRef, rows: u32) -> Result<Rc<DeleteBitmap>, ReadError> {
@@ -205,11 +222,16 @@ fn delete_bitmap(store: &Store, file: FileId, blob: BlobRef, rows: u32) -> Resul
     {
         return Ok(deleted);
     }
-    let mut bytes = AlignedBuf::new();
-    BlobSource { store, blob, pieces: &Pieces::new(blob), cold: None }.read(0, blob.len as usize, &mut bytes)?;
-    let deleted = Rc::new(DeleteBitmap::parse(bytes.as_slice(), rows)?);
+    let deleted = Rc::new(read_bitmap(store, &Pieces::new(blob), rows)?);
     cache::put(file, blob.id, Part::Deleted, Entry::Deleted(deleted.clone()));
     Ok(deleted)
+}
+
+/// Reads the delete bitmap of a stripe with this many rows, without the cache.
+pub fn read_bitmap(store: &Store, pieces: &Pieces, rows: u32) -> Result<DeleteBitmap, ReadError> {
+    let (blob, mut bytes) = (pieces.blob, AlignedBuf::new());
+    BlobSource { store, blob, pieces, cold: None }.read(0, blob.len as usize, &mut bytes)?;
+    Ok(DeleteBitmap::parse(bytes.as_slice(), rows)?)
 }
 
 /// Finds the stripe that holds a row, among those that the snapshot sees. Rows in a delete bitmap are not found.
@@ -306,12 +328,11 @@ impl OpenStripe {
     }
 
     fn stripe_error(&self, store: &Store, error: ReadError) -> OrochiError {
-        error.at(&store.table().name(), &format!("stripe {}", self.meta.stripe_id))
+        read_error(store, &self.meta, "", error)
     }
 
     fn column_error(&self, store: &Store, column: usize, error: ReadError) -> OrochiError {
-        let name = store.column_name(column);
-        error.at(&store.table().name(), &format!("stripe {}, column \"{name}\"", self.meta.stripe_id))
+        read_error(store, &self.meta, &format!(", column \"{}\"", store.column_name(column)), error)
     }
 
     /// Position of a row that the stripe holds and that is not in its delete bitmap.

@@ -17,19 +17,26 @@ const MAX_MISSES: u32 = 32;
 /// new table, but not once free space is reused.
 #[derive(Debug)]
 pub struct Pieces {
-    blob: BlobRef,
+    pub blob: BlobRef,
     /// The first piece's block and offset, assuming consecutive pages.
     first: Cell<Option<(i64, u16)>>,
     /// The TID of each piece, otherwise.
     tids: RefCell<Vec<Tid>>,
     /// The number of wrong hints.
     missed: Cell<u32>,
+    /// The TIDs are all there is, so the index is not searched.
+    pub is_final: bool,
 }
 
 impl Pieces {
     /// Starts without hints.
     pub fn new(blob: BlobRef) -> Self {
-        Self { blob, first: Cell::default(), tids: RefCell::default(), missed: Cell::default() }
+        Self { blob, first: Cell::default(), tids: RefCell::default(), missed: Cell::default(), is_final: false }
+    }
+
+    /// The pieces that a scan of all pages has found. A missing one has an invalid TID.
+    pub fn surveyed(blob: BlobRef, tids: Vec<Tid>) -> Self {
+        Self { tids: tids.into(), is_final: true, ..Self::new(blob) }
     }
 
     /// Bytes that the hint takes at most.
@@ -58,6 +65,9 @@ impl Pieces {
 
     /// The piece, if there is a correct hint.
     pub fn fetch(&self, store: &Store, piece: u32) -> Option<Stored> {
+        if self.is_final {
+            return self.fetch_cached(store, piece);
+        }
         self.first.get()?;
         self.fetch_cached(store, piece).or_else(|| {
             let missed = self.missed.replace(self.missed.get().wrapping_add(1));

@@ -136,8 +136,10 @@ impl Locked {
         })
     }
 
+    /// `None` for a zeroed page, which would pass for an empty last leaf.
     fn opaque(&self) -> Option<Opaque> {
-        self.at(pg_sys::BLCKSZ as usize - size_of::<Opaque>())
+        self.at::<Opaque>(pg_sys::BLCKSZ as usize - size_of::<Opaque>())
+            .filter(|opaque| opaque.flags != 0 || opaque.level != 0)
     }
 
     /// The offset of an entry, counted from 1, and whether it is marked as dead.

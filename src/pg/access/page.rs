@@ -66,6 +66,8 @@ pub struct Reader {
 pub struct Run<'a> {
     tids: &'a [Tid],
     gone: u64,
+    /// A TID whose line pointer is unused or does not exist.
+    pub unused: Option<Tid>,
     seen: u64,
 }
 
@@ -125,13 +127,16 @@ impl Reader {
     }
 
     fn look<'a>(&self, page: &Page, tids: &'a [Tid]) -> (Run<'a>, bool) {
-        let (mut run, mut all_certain) = (Run { tids, gone: 0, seen: 0 }, true);
+        let (mut run, mut all_certain) = (Run { tids, gone: 0, unused: None, seen: 0 }, true);
         // SAFETY: the page is pinned, and locked while transactions are looked up and hints written.
         unsafe {
             infallible::LockBuffer(page.0, pg_sys::BUFFER_LOCK_SHARE as i32);
             for (number, place) in tids.iter().enumerate() {
                 let Some((header, len)) = page.tuple(place.offset()) else {
                     run.gone |= 1 << number;
+                    if !page.is_used(place.offset()) {
+                        run.unused = Some(*place);
+                    }
                     continue;
                 };
                 let seen = self.snapshot.certainly_sees(&*header).unwrap_or_else(|| {
@@ -161,6 +166,21 @@ impl Page {
     pub fn is_durable(&self) -> bool {
         // SAFETY: the page is pinned.
         unsafe { !pg_sys::XLogNeedsFlush(pg_sys::BufferGetLSNAtomic(self.0)) }
+    }
+
+    /// Whether a line pointer is in use, as it must be for as long as an index entry points to it.
+    pub fn has_item(&self, number: u16) -> bool {
+        // SAFETY: the page is pinned, and nothing can fail while it is locked.
+        unsafe {
+            infallible::LockBuffer(self.0, pg_sys::BUFFER_LOCK_SHARE as i32);
+            let is_used = self.is_used(number);
+            infallible::LockBuffer(self.0, pg_sys::BUFFER_LOCK_UNLOCK as i32);
+            is_used
+        }
+    }
+
+    fn is_used(&self, number: u16) -> bool {
+        self.item(number).is_some_and(|(_, _, flags)| flags != pg_sys::LP_UNUSED)
     }
 
     /// `PageSetLSN`.

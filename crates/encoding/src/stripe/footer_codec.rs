@@ -37,6 +37,14 @@ impl Footer {
         Ok(footer)
     }
 
+    /// Finds the footer that ends these bytes, for a stripe whose metadata is lost. Also returns its length.
+    pub fn search(tail: &[u8]) -> Option<(Self, usize)> {
+        let suffixes = (0..tail.len()).rev().filter_map(|start| tail.get(start..));
+        suffixes
+            .filter(|bytes| bytes.starts_with(&MAGIC.to_le_bytes()))
+            .find_map(|bytes| Some((Self::parse(bytes).ok()?, bytes.len())))
+    }
+
     /// The footer's bytes, checksum included.
     pub(crate) fn encode(&self) -> Result<Vec<u8>> {
         let mut out = with_capacity(64 + self.columns.len() * 64 + self.vector_count() * 24)?;
