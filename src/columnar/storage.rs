@@ -79,7 +79,7 @@ pub fn estimate(table: Rel, widths: ColumnWidths) -> Estimate {
         return Estimate { pages: NEW_TABLE_PAGES, tuples, row_store: tuples };
     }
     let rows: u64 = stripes.iter().map(|s| u64::from(s.meta.row_count - s.meta.deleted_count)).sum();
-    let stripe_pages: u64 = stripes.iter().map(|s| s.meta.blob.len.div_ceil(8124)).sum();
+    let stripe_pages: u64 = stripes.iter().map(|s| stripe::blob::stored_pages(s.meta.blob)).sum();
     let row_pages = u64::from(pages).saturating_sub(stripe_pages) as f64;
     // The row store fills the remaining pages, up to the number of allocated row numbers.
     let row_bytes = f64::from(width.max(1)) + 72.0;

@@ -88,6 +88,20 @@ def test_each_page_in_turn(server, damage):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("damage", DAMAGE)
+def test_large_stripe_survives_a_lost_page(server, damage):
+    server.psql("""CREATE TABLE t (id int, word text) USING columnar; INSERT INTO t SELECT i, md5(i::text) FROM generate_series(1, 40000) i;
+        CALL orochi.columnar_compact('t')""")
+    contents, pages = "SELECT count(*), sum(hashtext(t::text)) FROM {} t", pages_with(server, "true")
+    assert len(pages_with(server, "chunk_seq BETWEEN -(2 ^ 30) AND -1")) == 1
+    expected = server.query(contents.format("t"))
+    for name in damaged_copies(server, settings.size(pages[:2] + pages[-6:], pages), damage):
+        assert server.query(contents.format(f"orochi.columnar_salvage(NULL::{name})")) == expected, name
+    server.psql("DELETE FROM t WHERE id > 10; CALL orochi.columnar_compact('t')")
+    assert not pages_with(server, "chunk_seq BETWEEN -(2 ^ 30) AND -1")
+
+
+@pytest.mark.slow
 def test_lost_descriptor_stays_visible(server):
     """Also when its page is reused, and after a REINDEX."""
     server.psql("""CREATE TABLE t (id int, word text) USING columnar; SET orochi.row_store_rows = 0;

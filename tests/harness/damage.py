@@ -26,7 +26,8 @@ def _pieces(page):
             continue
         data = offset + page[offset + 22]
         identifier, sequence = struct.unpack_from("<Ii", page, data)
-        if sequence >= 0:
+        # Neither other tuples nor parity pieces.
+        if sequence >= -2**30:
             continue
         header = 1 if page[data + 8] & 1 else 4
         if offset + length > data + 8 + header:

@@ -34,7 +34,10 @@ pub fn check(store: &Store) -> Vec<Finding> {
     problems.extend(index_check::problems(store, &survey, snapshot.snap()));
     problems.extend(incomplete_rows(store, &survey, snapshot.snap()));
     for blob in survey.orphans() {
-        problems.push(orphans::problem(blob, orphans::rebuild_descriptor(store, &survey.pieces(blob)).as_ref()));
+        problems.push(orphans::problem(
+            blob,
+            orphans::rebuild_descriptor(store, &survey.repaired_pieces(store, blob)).as_ref(),
+        ));
     }
     if let Some(first) = problems.first() {
         damage::record(store, first);

@@ -61,7 +61,7 @@ struct Salvage<'a, F> {
 
 impl<F: FnMut(Slot)> Salvage<'_, F> {
     fn pieces(&self, blob: BlobRef) -> Pieces {
-        self.survey.pieces(blob)
+        self.survey.repaired_pieces(self.store, blob)
     }
 
     /// Returns the row that was read into the slot, unless it is deleted or a duplicate.
@@ -125,7 +125,11 @@ impl<F: FnMut(Slot)> Salvage<'_, F> {
     }
 
     fn stripe(&mut self, meta: StripeMeta, deleted: Option<&DeleteBitmap>) {
-        let open = match stripe::open_surveyed(self.store, meta, self.pieces(meta.blob)) {
+        let pieces = self.pieces(meta.blob);
+        if pieces.rebuilt.is_some() {
+            pgrx::warning!("stripe {} has lost a page; rebuilding it from the parity", meta.stripe_id);
+        }
+        let open = match stripe::open_surveyed(self.store, meta, pieces) {
             Ok(open) => open,
             Err(error) => return pgrx::warning!("{error}; skipping the stripe's {} rows", meta.row_count),
         };

@@ -5,7 +5,7 @@ use crate::columnar::store::key::{Item, RowNumber};
 use crate::columnar::store::tombstones::{self, Word};
 use crate::columnar::store::{Store, Stored};
 use crate::columnar::stripe::pieces::Pieces;
-use crate::columnar::stripe::{self, blob};
+use crate::columnar::stripe::{self, blob, parity};
 use crate::pg::access::page::Page;
 use crate::pg::access::tid::Tid;
 use crate::pg::error::OrochiError;
@@ -54,7 +54,8 @@ pub fn tuples(store: &Store, block: u32, snapshot: Snap) -> impl Iterator<Item =
 #[derive(Default)]
 pub struct FoundBlob {
     pub pieces: BTreeMap<u32, Tid>,
-    /// Where the last piece that was found ends.
+    parity: Option<Tid>,
+    /// Without a parity piece, where the last piece that was found ends.
     len: u64,
 }
 
@@ -127,6 +128,10 @@ impl Survey {
             },
             Item::Blob { blob, piece } => {
                 let found = self.blobs.entry(blob).or_default();
+                if let Some(len) = parity::blob_len(piece) {
+                    (found.parity, found.len) = (Some(tid), len);
+                    return;
+                }
                 found.pieces.insert(piece, tid);
                 found.len = found.len.max(u64::from(piece) * blob::PIECE as u64 + payload.len() as u64);
             }
@@ -143,7 +148,24 @@ impl Survey {
         Pieces::surveyed(blob, (0..count).map(tid).collect())
     }
 
-    /// The blobs that no descriptor refers to. A transaction writes and deletes both together.
+    /// The same, with a single missing piece rebuilt from the parity. The stripe's checksums verify the result.
+    pub fn repaired_pieces(&self, store: &Store, blob: BlobRef) -> Pieces {
+        let mut pieces = self.pieces(blob);
+        pieces.rebuilt =
+            self.blobs.get(&blob.id).filter(|found| found.pieces.len() as u64 + 1 == blob::pages(blob)).and_then(
+                |found| {
+                    let mut missing = vec![0; blob::PIECE];
+                    for tid in found.pieces.values().copied().chain([found.parity?]) {
+                        check_for_interrupts();
+                        parity::add(&mut missing, store.fetch(tid, Snap::any())?.pinned.payload());
+                    }
+                    Some(missing)
+                },
+            );
+        pieces
+    }
+
+    /// The blobs that no descriptor refers to. A transaction writes and deletes both together, but 0.4.0 leaves parity pieces behind.
     pub fn orphans(&self) -> Vec<BlobRef> {
         let used: BTreeSet<_> = self
             .stripes
@@ -153,7 +175,7 @@ impl Survey {
             .collect();
         self.blobs
             .iter()
-            .filter(|(id, _)| !used.contains(id))
+            .filter(|(id, found)| !used.contains(id) && !found.pieces.is_empty())
             .map(|(id, found)| BlobRef { id: *id, len: found.len })
             .collect()
     }

@@ -64,7 +64,7 @@ fn begin(store: &Store, snapshot: &LatestMvcc, effort: Effort) -> Result<Option<
         .iter()
         .map(|described| {
             let bitmap = described.meta.deleted.map_or(0, blob::pages);
-            1 + blob::pages(described.meta.blob) + bitmap
+            1 + blob::stored_pages(described.meta.blob) + bitmap
         })
         .sum();
     let spare = match effort {

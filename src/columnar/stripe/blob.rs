@@ -1,5 +1,6 @@
 //! Blobs: byte streams stored as page-sized pieces in the storage relation.
 
+use super::parity;
 use super::pieces::Pieces;
 use crate::columnar::store::key::{Item, KeyRange};
 use crate::columnar::store::{Store, metapage};
@@ -20,6 +21,11 @@ pub fn pages(blob: BlobRef) -> u64 {
     blob.len.div_ceil(PIECE as u64)
 }
 
+/// The same with its parity piece.
+pub fn stored_pages(blob: BlobRef) -> u64 {
+    pages(blob) + u64::from(parity::number(blob.len).is_some())
+}
+
 /// Writes the concatenated parts as a blob.
 pub fn write(store: &Store, parts: &[Vec<u8>], cid: Cid) -> BlobRef {
     let mut writer = BlobWriter::begin(store, cid);
@@ -34,12 +40,13 @@ pub struct BlobWriter {
     piece: u32,
     len: u64,
     pending: Vec<u8>,
+    parity: Vec<u8>,
 }
 
 impl BlobWriter {
     pub fn begin(store: &Store, cid: Cid) -> Self {
         let id = metapage::reserve_blob(store.table());
-        Self { id, cid, piece: 0, len: 0, pending: Vec::with_capacity(PIECE) }
+        Self { id, cid, piece: 0, len: 0, pending: Vec::with_capacity(PIECE), parity: vec![0; PIECE] }
     }
 
     pub fn append(&mut self, store: &Store, bytes: &[u8]) {
@@ -55,10 +62,13 @@ impl BlobWriter {
         }
     }
 
-    /// Writes the last piece.
+    /// Writes the last piece, and the parity.
     pub fn finish(mut self, store: &Store) -> BlobRef {
         if !self.pending.is_empty() {
             self.write_piece(store);
+        }
+        if let Some(piece) = parity::number(self.len) {
+            store.insert(Item::Blob { blob: self.id, piece }.key(), &self.parity, self.cid);
         }
         BlobRef { id: self.id, len: self.len }
     }
@@ -66,6 +76,7 @@ impl BlobWriter {
     fn write_piece(&mut self, store: &Store) {
         yield_cpu();
         store.insert(Item::Blob { blob: self.id, piece: self.piece }.key(), &self.pending, self.cid);
+        parity::add(&mut self.parity, &self.pending);
         self.pending.clear();
         self.piece += 1;
     }
@@ -76,7 +87,7 @@ pub fn delete(store: &Store, blob: BlobRef, cid: Cid) {
     if blob.len == 0 {
         return;
     }
-    let last = ((blob.len - 1) / PIECE as u64) as u32;
+    let last = parity::number(blob.len).unwrap_or(((blob.len - 1) / PIECE as u64) as u32);
     // A piece that was packed has left a dead tuple behind.
     let mut items = store.scan(KeyRange::pieces(blob.id, 0, last), Snap::latest());
     while let Some(stored) = items.next_visible() {
@@ -191,10 +202,12 @@ impl ByteSource for BlobSource<'_> {
         }
         let mut next = (offset / PIECE as u64) as u32;
         let last = ((end - 1) / PIECE as u64) as u32;
-        while next <= last
-            && let Some(stored) = self.pieces.fetch(self.store, next)
-        {
-            reading.take(next, stored.pinned.payload())?;
+        while next <= last {
+            match (self.pieces.fetch(self.store, next), &self.pieces.rebuilt) {
+                (Some(stored), _) => reading.take(next, stored.pinned.payload())?,
+                (None, Some(only_missing)) => reading.take(next, only_missing)?,
+                (None, None) => break,
+            }
             next += 1;
         }
         if next > last {

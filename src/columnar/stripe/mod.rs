@@ -6,6 +6,7 @@ pub mod codes;
 pub mod cold;
 pub mod column_scan;
 pub mod columns;
+pub mod parity;
 pub mod pieces;
 pub mod read_ahead;
 mod recent;

@@ -26,12 +26,21 @@ pub struct Pieces {
     missed: Cell<u32>,
     /// The TIDs are all there is, so the index is not searched.
     pub is_final: bool,
+    /// The contents of the only missing piece, rebuilt from the parity.
+    pub rebuilt: Option<Vec<u8>>,
 }
 
 impl Pieces {
     /// Starts without hints.
     pub fn new(blob: BlobRef) -> Self {
-        Self { blob, first: Cell::default(), tids: RefCell::default(), missed: Cell::default(), is_final: false }
+        Self {
+            blob,
+            first: Cell::default(),
+            tids: RefCell::default(),
+            missed: Cell::default(),
+            is_final: false,
+            rebuilt: None,
+        }
     }
 
     /// The pieces that a scan of all pages has found. A missing one has an invalid TID.
