@@ -9,10 +9,9 @@ use crate::hypertable::interval::Unit;
 use crate::hypertable::key::Kind;
 use crate::hypertable::now;
 use crate::pg::catalog::BuiltinType;
-use crate::pg::memory::stack;
 use crate::pg::node::build::{Strategy, call, constant, orochi_function_name};
-use crate::pg::node::{NodeList, NodeRef, Planner, Ref, bigint, case_when, child, children, set};
-use crate::pg::pg_sys::{self, FromExpr, FuncExpr, JoinExpr, NodeTag, Query, Var};
+use crate::pg::node::{NodeRef, Planner, Ref, bigint, case_when, children};
+use crate::pg::pg_sys::{self, FuncExpr, NodeTag, Query, Var};
 use crate::pg::types::time_zone::Zone;
 use pgrx::datum::Interval;
 
@@ -27,43 +26,20 @@ const ZONE_MARGIN: i64 = 2 * DAY;
 #[pgrx::pg_guard]
 pub unsafe extern "C-unwind" fn add_predicates(root: *mut pg_sys::PlannerInfo, rel: *mut pg_sys::RelOptInfo) {
     // SAFETY: the hook's arguments are valid until planning ends.
-    let (query, index) = unsafe { (Ref::of(root).query(), Ref::of(rel).index()) };
-    child!(query.jointree).into_iter().for_each(|from| visit(query, index, from));
+    let (root, index) = unsafe { (Ref::of(root), Ref::of(rel).index()) };
+    root.add_implied_conditions(&|condition| implied(root.query(), index, condition).unwrap_or_default());
 }
 
-fn visit(query: Ref<Query>, index: i32, node: NodeRef) {
-    stack::check_depth();
-    if let Some(from) = node.cast::<FromExpr>() {
-        children!(from.fromlist).into_iter().for_each(|item| visit(query, index, item));
-        if let Some(conditions) = extended(query, index, children!(from.quals)) {
-            set!(from, quals = conditions);
-        }
-    } else if let Some(join) = node.cast::<JoinExpr>() {
-        child!(join.larg).into_iter().chain(child!(join.rarg)).for_each(|side| visit(query, index, side));
-        if let Some(conditions) = extended(query, index, children!(join.quals)) {
-            set!(join, quals = conditions);
-        }
+/// What a condition implies for the time column of a table.
+fn implied(query: Ref<Query>, index: i32, condition: NodeRef) -> Option<Vec<NodeRef>> {
+    let (bucket, strategy, bound) = Strategy::of(condition, |operand| BucketCall::of(query, index, operand))?;
+    let is_subplan = &mut |node: NodeRef| matches!(node.tag(), NodeTag::T_SubPlan | NodeTag::T_AlternativeSubPlan);
+    if bound.contains(is_subplan) || !bound.is_row_independent() || Kind::of(bound.result_type()).is_none() {
+        return None;
     }
-}
-
-/// The conditions with those that they imply for a table, if there are any.
-fn extended(query: Ref<Query>, index: i32, mut conditions: Vec<NodeRef>) -> Option<NodeRef> {
-    let count = conditions.len();
-    for position in 0..count {
-        let found = Strategy::of(conditions[position], |operand| BucketCall::of(query, index, operand));
-        let Some((bucket, strategy, bound)) = found else { continue };
-        let is_subplan = &mut |node: NodeRef| matches!(node.tag(), NodeTag::T_SubPlan | NodeTag::T_AlternativeSubPlan);
-        if bound.contains(is_subplan) || !bound.is_row_independent() || Kind::of(bound.result_type()).is_none() {
-            continue;
-        }
-        let lower = (strategy >= Strategy::Equal).then(|| bucket.lower_bound(strategy, bound));
-        let upper = (strategy <= Strategy::Equal).then(|| bucket.upper_bound(strategy, bound)).flatten();
-        let constant = lower.and_then(|lower| now::implied_bound(query, lower));
-        for implied in [lower, upper, constant].into_iter().flatten() {
-            implied.intern(&mut conditions);
-        }
-    }
-    (conditions.len() > count).then(|| NodeList::of(conditions).node())?
+    let lower = (strategy >= Strategy::Equal).then(|| bucket.lower_bound(strategy, bound));
+    let upper = (strategy <= Strategy::Equal).then(|| bucket.upper_bound(strategy, bound)).flatten();
+    Some(lower.into_iter().chain(upper).collect())
 }
 
 /// An inlined `time_bucket`, or a `date_bin`, of a hypertable's time column with otherwise constant arguments.
@@ -104,7 +80,7 @@ impl BucketCall {
         let is_bucket = DATE_BIN.contains(&function.funcid.to_u32())
             || ["time_bucket", "time_bucket_months", "time_bucket_date"]
                 .contains(&&*orochi_function_name(function.funcid)?);
-        let is_time = || now::is_time_column(query, column);
+        let is_time = || now::is_time_column(query, index, column);
         if !is_bucket || column.result_type() != operand.result_type() || !is_time() {
             return None;
         }

@@ -230,6 +230,10 @@ pub unsafe extern "C-unwind" fn get_relation_info(
             reserve::require();
             functions::bucket_pruning::add_predicates(root, rel);
         }
+        if is_parent {
+            reserve::require();
+            crate::hypertable::now::add_constants(root, rel);
+        }
         if !(*rel).indexlist.is_null() && (*(*(*root).parse).rtable).length > 1 {
             planner::join_sizes::composite_keys::describe(root, relation, rel);
         }

@@ -105,10 +105,6 @@ unsafe fn plan_here(
             cluster::read::prepare(query, text, options, parameters, routing);
             cluster::session::sequences::rewrite::apply(query);
         }
-        if !is_simple && hypertable::now::may_concern(query) {
-            reserve::require();
-            hypertable::now::add_constants(query);
-        }
         plan_as(None);
         // Planning may evaluate functions whose queries are planned meanwhile.
         let outer_has_scans = note_scans(false);

@@ -126,7 +126,7 @@ pub fn clock() -> i64 {
     state::start_time().min(server::statement_start())
 }
 
-/// A lower bound of an unplanned expression, for a column with or without a time zone. `None` unless the expression
+/// A lower bound of an expression, for a column with or without a time zone. `None` unless the expression
 /// advances with the clock.
 pub fn earliest(node: NodeRef, with_zone: bool) -> Option<i64> {
     lower_bound(node)?.for_column(with_zone)

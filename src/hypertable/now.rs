@@ -3,18 +3,17 @@
 //! The planner prunes only by constants and leaves the rest to executor startup, which takes seconds with thousands of
 //! chunks. Each such predicate therefore gets an implied one with a slightly earlier constant. That stays valid
 //! while time advances. A plan records when it was derived, and [`super::stale_plans`] replaces it if `now()` is much earlier.
+//!
+//! Predicates are added when the planner opens a hypertable, so this covers every query level, views and inlined functions.
 
 use super::definition::Definition;
 use super::earliest::{DAY, MAX_CLOCK_STEP, MINUTE, clock, earliest};
 use super::key::Kind;
 use crate::pg::catalog::{RelKind, operators, types};
-use crate::pg::memory::stack;
 use crate::pg::node::build::{self, Strategy};
 use crate::pg::node::plan_notes::{self, Note};
-use crate::pg::node::{
-    EntryKind, NodeRef, Ref, View, child, children, comparison, construct, field, items, nodes, set,
-};
-use crate::pg::pg_sys::{Oid, PlannedStmt, Query};
+use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, comparison, copy_with, field, nodes, set};
+use crate::pg::pg_sys::{Oid, PlannedStmt, PlannerInfo, Query, RelOptInfo};
 use crate::pg::{LockMode, OpenRel};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -40,75 +39,49 @@ pub fn is_from_the_future(plan: Ref<PlannedStmt>) -> bool {
         .any(|minute| clock() < i64::from(minute.cast_signed()) * MINUTE - MAX_CLOCK_STEP / 2)
 }
 
-/// Whether a query reads a partitioned table. Called for every query, and raises nothing.
+/// Adds the implied predicates of a partitioned table.
 ///
 /// # Safety
-/// `query` must be a rewritten query.
-pub unsafe fn may_concern(query: *const Query) -> bool {
-    // SAFETY: a rewritten query is well-formed, and is only read.
-    reads_partitioned_table(unsafe { Ref::of(query.cast_mut()) })
-}
-
-fn reads_partitioned_table(query: Ref<Query>) -> bool {
-    query.entries().any(|entry| match entry.kind() {
-        EntryKind::Relation => entry.relation_kind() == RelKind::PARTITIONED_TABLE,
-        // `add_constants` then reports the depth.
-        EntryKind::Subquery => stack::is_too_deep() || field!(entry.subquery).is_some_and(reads_partitioned_table),
-        _ => false,
-    })
-}
-
-/// Adds the implied predicates to a query and its subqueries in FROM.
-///
-/// # Safety
-/// `query` must be a rewritten query that has not been planned, and its tables locked.
+/// The arguments must be those of `get_relation_info_hook`.
 #[pgrx::pg_guard]
-pub unsafe extern "C-unwind" fn add_constants(query: *mut Query) {
-    // SAFETY: a rewritten query is well-formed, and the planner may modify it.
-    visit_query(unsafe { Ref::of(query) });
-}
-
-fn visit_query(query: Ref<Query>) {
-    stack::check_depth();
-    query
-        .entries()
-        .filter(|entry| entry.is_subquery())
-        .filter_map(|entry| field!(entry.subquery))
-        .for_each(visit_query);
-    visit_join_tree(query, child!(query.jointree));
-}
-
-fn visit_join_tree(query: Ref<Query>, node: Option<NodeRef>) {
-    stack::check_depth();
-    match node.map(NodeRef::view) {
-        Some(View::FromExpr(from)) => {
-            nodes!(from.fromlist).iter().for_each(|item| visit_join_tree(query, Some(item)));
-            set!(from, quals = child!(from.quals).map(|quals| with_constants(query, quals)));
-        }
-        Some(View::JoinExpr(join)) => {
-            visit_join_tree(query, child!(join.larg));
-            visit_join_tree(query, child!(join.rarg));
-            set!(join, quals = child!(join.quals).map(|quals| with_constants(query, quals)));
-        }
-        _ => {}
+pub unsafe extern "C-unwind" fn add_constants(root: *mut PlannerInfo, rel: *mut RelOptInfo) {
+    // SAFETY: the hook's arguments are valid until planning ends.
+    let (root, rel) = unsafe { (Ref::of(root), Ref::of(rel)) };
+    let is_time = |node| is_time_column(root.query(), rel.index(), node);
+    if rel.is_base() {
+        root.add_implied_conditions(&|condition| Vec::from_iter(implied_bound(condition, is_time)));
+    } else {
+        add_to_union(root, rel, is_time);
     }
 }
 
-fn with_constants(query: Ref<Query>, quals: NodeRef) -> NodeRef {
-    let all = quals.as_bool_expr().filter(|all| all.is_and()).map_or_else(|| vec![quals], |all| children!(all.args));
-    let implied: Vec<_> = all.iter().filter_map(|condition| implied_bound(query, *condition)).collect();
-    if implied.is_empty() { quals } else { construct::and(all.into_iter().chain(implied)) }
+/// A branch of UNION ALL is about to inherit the restrictions of the union.
+fn add_to_union(root: Planner, branch: PlannerRel, is_time: impl Fn(NodeRef) -> bool) {
+    let Some((union, link)) = root.append_parent(branch).filter(|(parent, _)| root.entry(*parent).is_subquery()) else {
+        return;
+    };
+    let in_branch = |node: NodeRef| field!(link.translated_vars)?.member(node.as_var()?.varattno.into());
+    for restriction in union.restrictions() {
+        if let Some(bound) = implied_bound(restriction.condition(), |node| in_branch(node).is_some_and(&is_time))
+            && !union.restrictions().iter().any(|known| known.condition().equals(bound))
+        {
+            set!(
+                union,
+                baserestrictinfo = nodes!(union.baserestrictinfo).append(copy_with!(restriction, clause = bound))
+            );
+        }
+    }
 }
 
-/// `time >= constant`, if a condition gives a hypertable's time column a lower bound that advances with the clock.
-pub fn implied_bound(query: Ref<Query>, condition: NodeRef) -> Option<NodeRef> {
+/// `time >= constant`, if a condition gives a time column a lower bound that advances with the clock.
+pub fn implied_bound(condition: NodeRef, is_time: impl Fn(NodeRef) -> bool) -> Option<NodeRef> {
     let operation = condition.as_op()?;
     let [left, right] = operation.operands()?;
     if left.as_const().is_some() || right.as_const().is_some() {
         return None;
     }
-    let is_first = is_time_column(query, left);
-    if !is_first && !is_time_column(query, right) {
+    let is_first = is_time(left);
+    if !is_first && !is_time(right) {
         return None;
     }
     let (column, bound) = if is_first { (left, right) } else { (right, left) };
@@ -130,20 +103,12 @@ pub fn implied_bound(query: Ref<Query>, condition: NodeRef) -> Option<NodeRef> {
     kind.limits().has(tick).then(|| comparison(operator, Oid::INVALID, [column.copy(), build::constant(r#type, tick)]))
 }
 
-/// Whether an expression is the time column of a hypertable, directly or through subqueries.
-pub fn is_time_column(query: Ref<Query>, node: NodeRef) -> bool {
-    stack::check_depth();
-    let Some(column) = node.as_var().filter(|column| column.varlevelsup == 0) else { return false };
-    let Some(entry) = query.entry(column.varno) else { return false };
-    match entry.kind() {
-        EntryKind::Relation if entry.relation_kind() == RelKind::PARTITIONED_TABLE => {
-            let table = OpenRel::table(entry.relid, LockMode::NoLock);
-            Definition::of(table.rel()).is_some_and(|found| found.column.number == column.varattno)
-        }
-        EntryKind::Subquery => field!(entry.subquery).is_some_and(|subquery| {
-            let output = items!(subquery.targetList, TargetEntry).find(|output| output.resno == column.varattno);
-            output.is_some_and(|output| is_time_column(subquery, output.value()))
-        }),
-        _ => false,
-    }
+/// Whether an expression is the time column of a hypertable with this range table index.
+pub fn is_time_column(query: Ref<Query>, index: i32, node: NodeRef) -> bool {
+    let column = node.as_var().filter(|column| column.varlevelsup == 0 && column.varno == index);
+    let entry = query.entry(index).filter(|entry| entry.relation_kind() == RelKind::PARTITIONED_TABLE);
+    column.zip(entry).is_some_and(|(column, entry)| {
+        let table = OpenRel::table(entry.relid, LockMode::NoLock);
+        Definition::of(table.rel()).is_some_and(|found| found.column.number == column.varattno)
+    })
 }

@@ -8,6 +8,7 @@ mod edit;
 mod expression;
 mod inspect;
 mod join_planning;
+mod join_tree;
 mod kinds;
 mod lists;
 pub mod named_columns;

@@ -81,6 +81,12 @@ impl Planner {
         exists.then(|| unsafe { Ref::new(*self.append_rel_array.add(member.relid as usize)) })?
     }
 
+    /// The parent of a partition or of a branch of UNION ALL, and the link to it.
+    pub fn append_parent(self, member: PlannerRel) -> Option<(PlannerRel, Ref<pg_sys::AppendRelInfo>)> {
+        let link = self.append_link(member)?;
+        Some((self.rel_at(link.parent_relid.cast_signed())?, link))
+    }
+
     /// Whether the conditions of a base relation contradict each other or its constraints.
     pub fn has_contradictory_quals(self, rel: PlannerRel) -> bool {
         let entry = self.entry(rel).raw();
