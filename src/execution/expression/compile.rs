@@ -14,6 +14,7 @@ use crate::pg::executor::{CustomNode, EvalContext, ExecNode, Slot};
 use crate::pg::memory::stack;
 use crate::pg::node::{NodeRef, Ref, View, child, children, items};
 use crate::pg::pg_sys::{self, BoolTestType, NodeTag, OpExpr};
+use hashbrown::HashMap;
 use orochi_kernels::batch::{Comparison, Kind, MAX_ROWS};
 
 /// Adds expressions to a program.
@@ -27,8 +28,8 @@ pub struct Compiler {
     /// The slot whose columns are the inputs.
     slot: Slot,
     pub(super) program: Program,
-    /// The expression of each node of the program.
-    expressions: Vec<NodeRef>,
+    /// The compiled expressions and their nodes, by fingerprint.
+    expressions: HashMap<u64, Vec<(NodeRef, usize)>>,
 }
 
 /// Whether a condition is a comparison that has a native kernel.
@@ -44,7 +45,7 @@ impl Compiler {
     /// The slot's leading columns are the inputs. The program is valid as long as the current memory context.
     pub fn new(relation: i32, inputs: Vec<Option<Kind>>, parent: ExecNode, slot: Slot) -> Self {
         assert!(inputs.len() <= slot.descriptor().len());
-        Self { relation, inputs, parent, slot, program: Program::default(), expressions: Vec::new() }
+        Self { relation, inputs, parent, slot, program: Program::default(), expressions: HashMap::new() }
     }
 
     /// For expressions over the leading columns of a node's `custom_scan_tlist`.
@@ -70,8 +71,10 @@ impl Compiler {
 
     pub(super) fn compile(&mut self, expression: NodeRef) -> Result<usize, OrochiError> {
         stack::check_depth();
-        if let Some(known) = self.expressions.iter().position(|known| known.equals(expression)) {
-            return Ok(known);
+        let fingerprint = expression.fingerprint();
+        let mut similar = self.expressions.get(&fingerprint).into_iter().flatten();
+        if let Some((_, node)) = similar.find(|(known, _)| known.equals(expression)) {
+            return Ok(*node);
         }
         let type_oid = expression.result_type();
         let Some(kind) = kind_of(type_oid) else {
@@ -89,7 +92,7 @@ impl Compiler {
         });
         let is_stable = matches!(op, Op::Same(_));
         self.program.nodes.push(Node { op, kind, known: None, is_stable, max_rows: MAX_ROWS });
-        self.expressions.push(expression);
+        self.expressions.entry(fingerprint).or_default().push((expression, self.program.nodes.len() - 1));
         Ok(self.program.nodes.len() - 1)
     }
 

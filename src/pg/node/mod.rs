@@ -6,6 +6,7 @@ pub mod costs;
 pub mod dml;
 mod edit;
 mod expression;
+mod fingerprint;
 mod inspect;
 mod join_planning;
 mod join_tree;
