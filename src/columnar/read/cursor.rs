@@ -1,6 +1,7 @@
 //! A bidirectional cursor over the stripes and row store ranges visible to a snapshot.
 
 mod gap;
+mod order;
 mod parts;
 mod slices;
 
@@ -24,6 +25,7 @@ use orochi_encoding::{Position, RowBlock, Selection};
 use std::rc::Rc;
 
 use gap::Gap;
+pub use order::ReadOrder;
 use parts::TidCursor;
 pub use parts::{Part, RowSink};
 use slices::Slice;
@@ -113,6 +115,11 @@ pub trait Filter {
         false
     }
 
+    /// The order of the stripes, if not by row numbers. All processes of a scan must give the same answer.
+    fn order(&self) -> Option<ReadOrder> {
+        None
+    }
+
     /// Like [`Self::wants_stripe`], for the slices after the first. Does not count the stripe again.
     fn wants_slice(&mut self, _store: &Store, _stripe: &OpenStripe) -> Result<bool, OrochiError> {
         Ok(true)
@@ -126,7 +133,7 @@ pub trait Filter {
     /// Counts read and skipped vectors.
     fn note_vectors(&mut self, _read: u64, _skipped: u64) {}
 
-    /// Removes the vectors in which no row can match.
+    /// Removes the vectors in which no row can match, and may reorder the others.
     fn narrow_vectors(
         &mut self,
         _store: &Store,
@@ -152,6 +159,10 @@ pub struct All;
 impl Filter for All {}
 
 impl Filter for Box<dyn Filter> {
+    fn order(&self) -> Option<ReadOrder> {
+        (**self).order()
+    }
+
     fn allows_slices(&self) -> bool {
         (**self).allows_slices()
     }
@@ -249,7 +260,10 @@ impl Units for Sequential {
 impl<F: Filter> Cursor<F> {
     /// Starts before the first row.
     pub fn new(store: &Store, snapshot: Snap, filter: F, next_block: u32) -> Result<Self, OrochiError> {
-        let plan = Plan::new(store, snapshot, next_block)?;
+        let mut plan = Plan::new(store, snapshot, next_block)?;
+        if let Some(order) = filter.order() {
+            order.sort_stripes(store, &mut plan.stripes)?;
+        }
         Ok(Self {
             snapshot,
             plan,

@@ -5,6 +5,7 @@ pub use super::batches::runs::Role;
 use super::batches::runs::{Output, RunCollapser};
 use super::node::ColumnarScan;
 use super::zone_filter::{Condition, Owner, SharedFilter};
+use crate::columnar::read::cursor::ReadOrder;
 use crate::execution::append_input;
 use crate::execution::batch_node::{Keys, VectorNode};
 use crate::execution::expression::kind_of;
@@ -27,7 +28,7 @@ pub fn for_each_source(
         return append.members().for_each(|member| for_each_source(member, output, keys, visit));
     }
     if let Some(scan) = Passthrough::of(node) {
-        if let (Some(column), Some(_)) = (scan.input_column(output), keys) {
+        if let Some(column) = scan.input_column(output) {
             for_each_source(scan.child, column, keys, visit);
         }
         return;
@@ -78,15 +79,21 @@ pub struct ScanColumn {
 }
 
 impl ScanColumn {
-    /// The origin of an output column, if it is a single scan to which a filter can be pushed down.
-    pub fn of(node: ExecNode, output: usize) -> Option<ScanColumn> {
+    /// The origins of an output column to which a filter can be pushed down.
+    pub fn of(node: ExecNode, output: usize) -> Vec<ScanColumn> {
         let mut sources = Vec::new();
-        for_each_source(node, output, None, &mut |scan, expression, _| sources.push((scan, expression)));
-        let [(scan, expression)] = sources[..] else { return None };
-        let column = scan.finder().column(expression)?;
-        // SAFETY: the scan is a descendant of the calling node, so it is not running.
-        let filter = unsafe { scan.state() }.filter.clone();
-        Some(ScanColumn { filter, column: column.index, order: column.order })
+        for_each_source(node, output, None, &mut |scan, expression, _| {
+            let Some(column) = scan.finder().column(expression) else { return };
+            // SAFETY: the scan is a descendant of the calling node, so it is not running.
+            let filter = unsafe { scan.state() }.filter.clone();
+            sources.push(ScanColumn { filter, column: column.index, order: column.order });
+        });
+        sources
+    }
+
+    /// Makes a scan that has not begun read the lowest or highest values first.
+    pub fn read_in_order(&self, descending: bool) {
+        self.filter.0.borrow_mut().order = Some(ReadOrder { column: self.column, descending });
     }
 
     /// Replaces an ancestor's bounds on this column. Each test has a flag that lets NULL pass too.

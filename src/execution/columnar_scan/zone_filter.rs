@@ -2,7 +2,7 @@
 
 use super::prefilter::Prefilter;
 use super::summary::Summary;
-use crate::columnar::read::cursor::Filter;
+use crate::columnar::read::cursor::{Filter, ReadOrder};
 use crate::columnar::read::reader::RowReader;
 use crate::columnar::store::Store;
 use crate::columnar::stripe::{OpenStripe, cold::usage::Usage};
@@ -237,6 +237,8 @@ pub struct ZoneFilter {
     usage: Rc<Usage>,
     counter: Counter,
     pub prefilter: Option<Prefilter>,
+    /// Set by an ancestor before the scan begins.
+    pub order: Option<ReadOrder>,
 }
 
 impl ZoneFilter {
@@ -255,6 +257,7 @@ impl ZoneFilter {
             usage: Rc::default(),
             counter: Counter::Own,
             prefilter: None,
+            order: None,
         }
     }
 
@@ -418,6 +421,10 @@ impl Filter for SharedFilter {
         Ok(wanted)
     }
 
+    fn order(&self) -> Option<ReadOrder> {
+        self.0.borrow().order
+    }
+
     fn allows_slices(&self) -> bool {
         // A summary covers whole stripes. Whether there is one depends only on the plan.
         self.0.borrow().summary.is_none()
@@ -437,6 +444,9 @@ impl Filter for SharedFilter {
     ) -> Result<(), OrochiError> {
         let mut filter = self.0.borrow_mut();
         filter.narrow_vectors(store, stripe, vectors)?;
+        if let Some(order) = filter.order {
+            order.sort_vectors(store, stripe, vectors)?;
+        }
         filter.ahead.extend(vectors.iter().map(|vector| *vector as usize));
         Ok(())
     }

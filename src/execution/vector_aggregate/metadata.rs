@@ -47,7 +47,7 @@ pub fn request(node: CustomNode, state: &State) -> Option<MetadataRequest> {
             (function, Some(argument)) if bounds || function == Function::Count => {
                 let var =
                     nodes!(plan.custom_exprs).get(argument)?.as_var().filter(|var| var.varno == pg_sys::INDEX_VAR)?;
-                let origin = ScanColumn::of(child, usize::try_from(var.varattno).ok()?.checked_sub(1)?)?;
+                let origin = ScanColumn::of(child, usize::try_from(var.varattno).ok()?.checked_sub(1)?).pop()?;
                 Some(origin).filter(|origin| origin.order == Order::Signed).map(|origin| Some(origin.column))?
             }
             _ => return None,

@@ -1,6 +1,6 @@
 //! Builds the executor state from the plan.
 
-use super::passes::Pass;
+use super::passes::{self, Pass};
 use super::plan::{self, SortColumn, TopNSpec};
 use super::rows::Rows;
 use super::state::{Goal, Phase, State, prefers_tuplesort};
@@ -57,8 +57,11 @@ pub fn compile(node: CustomNode, flags: ExecFlags) -> Result<State, OrochiError>
         }
     };
     let bounded = if let Goal::PerGroup(groups) = &goal { groups.len() } else { 0 };
-    let origin = columns.get(bounded).and_then(|column| ScanColumn::of(child, column.position));
-    let origin = origin.filter(|origin| keys.get(bounded).and_then(SortKey::zone_order) == Some(origin.order));
+    let mut origins = columns.get(bounded).map_or_else(Vec::new, |column| ScanColumn::of(child, column.position));
+    origins.retain(|origin| keys.get(bounded).and_then(SortKey::zone_order) == Some(origin.order));
+    if let (Goal::First(_), Some(key), None) = (&goal, keys.first(), passes::table_scan(child)) {
+        origins.iter().for_each(|origin| origin.read_in_order(key.descending));
+    }
     let nearest = match (&goal, columns.first()) {
         (Goal::First(limit), Some(SortColumn { position, descending: false, nulls_first: false })) => {
             NearestSearch::push_down(child, *position, *limit)?
@@ -77,7 +80,8 @@ pub fn compile(node: CustomNode, flags: ExecFlags) -> Result<State, OrochiError>
         candidates: goal.start(),
         goal,
         rows: Rows::new(node.executor().context(), node.scan_slot().descriptor()),
-        origin: origin.map(|origin| (origin, Owner(node.raw().addr()))),
+        origins,
+        owner: Owner(node.raw().addr()),
         phase: Phase::Copy,
         pass: Pass::ALL,
         sorts_all: prefers_tuplesort(scan.scan.plan.plan_rows, child.plan().plan_rows),

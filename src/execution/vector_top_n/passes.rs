@@ -39,9 +39,14 @@ pub fn can_rescan(child: ExecNode) -> bool {
     })
 }
 
+/// The child, if it scans one table. Other children are too costly to repeat, so their scans read in zone map order instead.
+pub fn table_scan(child: ExecNode) -> Option<ColumnarScan> {
+    ColumnarScan::of(child)
+}
+
 /// The passes for the first `limit` rows by a key from `origin`. Together they cover all values.
 pub fn passes(child: ExecNode, origin: &ScanColumn, key: &SortKey, limit: usize) -> Result<Vec<Pass>, OrochiError> {
-    let zones = match ColumnarScan::of(child).filter(|_| matches!(key.way, KeyOrder::Exact(_)) && can_rescan(child)) {
+    let zones = match table_scan(child).filter(|_| matches!(key.way, KeyOrder::Exact(_)) && can_rescan(child)) {
         Some(scan) => zones(scan, origin)?,
         None => Vec::new(),
     };

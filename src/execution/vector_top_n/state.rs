@@ -67,8 +67,10 @@ pub struct State {
     pub candidates: Candidates,
     pub rows: Rows,
     pub phase: Phase,
-    /// The scan column of the first non-grouping key if its zone maps have the same order, and this node as the owner of bounds on it.
-    pub origin: Option<(ScanColumn, Owner)>,
+    /// The scan columns of the first non-grouping key whose zone maps have the same order.
+    pub origins: Vec<ScanColumn>,
+    /// This node, as the owner of bounds on them.
+    pub owner: Owner,
     /// Set if the first key is a distance between embeddings, by which the scans skip rows.
     pub nearest: Option<SharedSearch>,
     /// The current pass.
@@ -87,9 +89,7 @@ impl State {
     pub fn clear(&mut self) {
         self.candidates = self.goal.start();
         self.source.restart();
-        if let Some((origin, owner)) = &self.origin {
-            origin.bound(*owner, None);
-        }
+        self.origins.iter().for_each(|origin| origin.bound(self.owner, None));
         self.close_sorters();
         // SAFETY: the candidates and the sorted rows, which pointed to the tuples, are gone.
         unsafe { self.rows.clear() };
@@ -114,8 +114,8 @@ impl State {
             }
             _ => Phase::Copy,
         };
-        let passes = match (&self.goal, &self.origin, self.keys.first()) {
-            (Goal::First(limit), Some((origin, _)), Some(key)) if !self.sorts_all => {
+        let passes = match (&self.goal, &self.origins[..], self.keys.first()) {
+            (Goal::First(limit), [origin], Some(key)) if !self.sorts_all => {
                 passes::passes(self.source.node, origin, key, *limit)?
             }
             _ => vec![Pass::ALL],
@@ -134,8 +134,8 @@ impl State {
         }
         if self.phase == Phase::RecordKeys {
             self.phase = Phase::Find;
-            if let (Some((origin, owner)), Goal::PerGroup(groups)) = (&self.origin, &self.goal) {
-                origin.bound(*owner, Some(self.candidates.span(groups.len())));
+            if let ([origin], Goal::PerGroup(groups)) = (&self.origins[..], &self.goal) {
+                origin.bound(self.owner, Some(self.candidates.span(groups.len())));
             }
             self.rescan_input();
             self.read(contexts)?;
@@ -245,10 +245,10 @@ impl State {
     fn bound(&self) -> bool {
         let last = self.candidates.last().and_then(<[Key]>::first);
         let bound = self.keys.first().zip(last).and_then(|(key, last)| key.bound(last, self.keys.len() == 1));
-        if let Some((origin, owner)) = &self.origin {
+        for origin in &self.origins {
             let Pass { range, nulls } = self.pass;
             let pass = (self.pass != Pass::ALL).then_some((Test::Between(range.min, range.max), nulls));
-            origin.bound(*owner, pass.into_iter().chain(bound.clone()));
+            origin.bound(self.owner, pass.into_iter().chain(bound.clone()));
         }
         bound != Some((Test::Never, false))
     }
