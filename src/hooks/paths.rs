@@ -3,6 +3,7 @@
 use super::PREVIOUS;
 use crate::columnar::am;
 use crate::columnar::stripe::summaries;
+use crate::hypertable::scans;
 use crate::pg::catalog::{RelKind, unsharded};
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::reserve;
@@ -233,6 +234,10 @@ pub unsafe extern "C-unwind" fn get_relation_info(
         if is_parent {
             reserve::require();
             crate::hypertable::now::add_constants(root, rel);
+        }
+        if !is_parent && (*rel).reloptkind == RelOptKind::RELOPT_OTHER_MEMBER_REL && uses_columnar(relation) {
+            reserve::require();
+            scans::groups::consider(root, rel);
         }
         if !(*rel).indexlist.is_null() && (*(*(*root).parse).rtable).length > 1 {
             planner::join_sizes::composite_keys::describe(root, relation, rel);

@@ -6,6 +6,7 @@ use crate::cluster::{self, write};
 use crate::columnar::stripe::summaries;
 use crate::execution;
 use crate::functions::gapfill;
+use crate::hypertable::scans::{self, Allowed};
 use crate::hypertable::{self, guard};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::catalog::RelKind;
@@ -162,13 +163,14 @@ unsafe fn plan_form(
             reserve::require();
             grouped = set_operations::copy_if_any(query);
         }
-        let mut plan = next(query, text, options, parameters);
+        let next = |query| next(query, text, options, parameters);
+        let mut plan = if is_simple { next(query) } else { plan_chunk_scans(query, options, &next) };
         if !execution::planning::has_scans() || !execution::settings::enable_vectorized_execution() {
             return plan;
         }
         if !grouped.is_null() && (*(*plan).planTree).total_cost > set_operations::MIN_COST {
             set_operations::rewrite(grouped);
-            let other = next(grouped, text, options, parameters);
+            let other = plan_chunk_scans(grouped, options, &next);
             // The cost of the ALL forms is far overestimated, so it decides only where the original may have been pushed down.
             let is_better = cluster::map::is_absent() || planner::decorrelation::is_cheaper(other, plan);
             if is_better && cursor_needs::are_met(other, plan, options) {
@@ -180,6 +182,19 @@ unsafe fn plan_form(
         }
         plan
     }
+}
+
+/// Calls the planner with the scans of many chunks that a statement allows.
+fn plan_chunk_scans(
+    query: *mut Query,
+    options: i32,
+    next: &dyn Fn(*mut Query) -> *mut PlannedStmt,
+) -> *mut PlannedStmt {
+    let is_cursor = options & CURSOR_OPT_FAST_PLAN as i32 != 0;
+    let outer = scans::allow(if is_cursor { Allowed::Nothing } else { Allowed::Groups });
+    let plan = next(query);
+    scans::allow(outer);
+    plan
 }
 
 /// Adds what only finished plans can have: guards of chunks, and locks of rows on other nodes.

@@ -7,6 +7,7 @@
 //! - [`horizon`]: what retention has dropped from the target of a mirror.
 //! - [`guard`], [`copy`]: on-demand chunk creation in DML and COPY.
 //! - [`next_chunk`]: chunk pre-creation. [`now`], [`earliest`]: plan-time pruning with `now()`.
+//! - [`scans`]: one scan for many chunks.
 //! - [`stale_plans`]: replanning for chunks that are newer than a plan.
 //! - [`convert`]: converting a table to a hypertable, with `partitioning`.
 //! - [`continuous`]: continuous aggregates.
@@ -31,6 +32,7 @@ mod interval_argument;
 pub mod key;
 mod next_chunk;
 pub mod now;
+pub mod scans;
 pub mod settings;
 pub mod span;
 mod sql;

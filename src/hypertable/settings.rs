@@ -7,6 +7,9 @@ use pgrx::guc::{GucContext, GucFlags, GucSetting};
 /// With daily chunks, a few hundred cover most queries, and a chunk's indexes fit in memory.
 static CHUNK_TIME_INTERVAL_HOURS: GucSetting<i32> = GucSetting::<i32>::new(24);
 
+/// Fewer chunks cost little to plan and scan one by one.
+static CHUNK_SCAN_THRESHOLD: GucSetting<i32> = GucSetting::<i32>::new(16);
+
 /// Off, because the next retention would drop such rows without a trace.
 static IGNORE_SEALED_WRITES: GucSetting<bool> = GucSetting::<bool>::new(false);
 
@@ -23,6 +26,17 @@ pub fn init() {
         ),
         &CHUNK_TIME_INTERVAL_HOURS,
         1..=87_600,
+        GucContext::Userset,
+        GucFlags::default(),
+    );
+    int(
+        text(
+            c"orochi.chunk_scan_threshold",
+            c"Minimum number of chunks for which one scan replaces a scan of each.",
+            c"0 gives every chunk its own scan.",
+        ),
+        &CHUNK_SCAN_THRESHOLD,
+        0..=1_000_000,
         GucContext::Userset,
         GucFlags::default(),
     );
@@ -49,6 +63,11 @@ pub fn init() {
 /// `orochi.chunk_time_interval_hours`.
 pub fn chunk_time_interval_hours() -> i32 {
     CHUNK_TIME_INTERVAL_HOURS.get()
+}
+
+/// `orochi.chunk_scan_threshold`; `None` if it is disabled.
+pub fn chunk_scan_threshold() -> Option<usize> {
+    usize::try_from(CHUNK_SCAN_THRESHOLD.get()).ok().filter(|chunks| *chunks > 0)
 }
 
 pub fn ignore_sealed_writes() -> bool {

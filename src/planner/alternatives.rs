@@ -71,9 +71,8 @@ impl Search {
 
     fn is_worthwhile(&self) -> bool {
         let plan = self.plan;
-        field!(plan.planTree)
-            .zip(field!(plan.rtable))
-            .is_some_and(|(top, entries)| top.total_cost > MIN_COST_PER_ENTRY * f64::from(entries.length))
+        let entries = plan.entries().filter(|entry| !entry.is_only_locked()).count();
+        field!(plan.planTree).is_some_and(|top| top.total_cost > MIN_COST_PER_ENTRY * entries as f64)
     }
 }
 

@@ -198,8 +198,21 @@ pub fn next(state: &mut State, wanted: &dyn Fn(usize) -> bool) -> Result<Option<
     if state.batches.is_none() {
         state.batches = Some(Contexts(node).in_query(|| Batches::new(state, None))?);
     }
-    let desc = state.scan.table_scan();
-    let Some(batches) = &mut state.batches else { return Ok(None) };
+    loop {
+        if let Some(batch) = next_in_table(state, wanted)? {
+            return Ok(Some(batch));
+        }
+        if !state.next_chunk() {
+            // Frees the result caches for the scans of further partitions.
+            state.batches.iter_mut().for_each(Batches::restart);
+            return Ok(None);
+        }
+    }
+}
+
+fn next_in_table(state: &mut State, wanted: &dyn Fn(usize) -> bool) -> Result<Option<Batch>, OrochiError> {
+    let (node, desc) = (state.scan.node().base(), state.scan.table_scan());
+    let Some(batches) = state.batches.as_mut().filter(|_| !desc.is_null()) else { return Ok(None) };
     let (kinds, table) = (batches.kinds.clone(), state.scan.table().descriptor());
     if let Some((rows, columns)) = batches.overflow.take() {
         batches.program.release_batch();
@@ -212,7 +225,7 @@ pub fn next(state: &mut State, wanted: &dyn Fn(usize) -> bool) -> Result<Option<
         batches.program.release_batch();
         Contexts(node).reset_batch();
         let mut collapser = state.collapser.as_deref_mut().filter(|_| state.runtime_filters.is_empty());
-        // SAFETY: `prepare` has opened the columnar scan.
+        // SAFETY: a descriptor that is not null is an open columnar scan.
         let part = batches.next_part(unsafe { TableScan::from_raw(desc) }, collapser.as_deref_mut())?;
         if let Some((batch, vectors)) = collapser.map_or(Ok(None), RunCollapser::flush)? {
             batches.deferred = Some(part);
@@ -224,11 +237,7 @@ pub fn next(state: &mut State, wanted: &dyn Fn(usize) -> bool) -> Result<Option<
         let mut input = TableInput { scan: desc, desc: table, kinds: &kinds, columns, len: 0, rows };
         let mut all_decided = false;
         let (mut rows, filtered) = match part {
-            Part::End => {
-                // Frees the result caches for the scans of further partitions.
-                batches.restart();
-                return Ok(None);
-            }
+            Part::End => return Ok(None),
             Part::Vector { rows, len, decided } => {
                 input.len = len;
                 all_decided = decided;

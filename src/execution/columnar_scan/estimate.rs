@@ -4,15 +4,18 @@ use super::predicate::{Finder, Predicate};
 use super::zone_filter::{Condition, all_can_have, all_can_pass, vectors_that_can_pass};
 use crate::columnar::store::Store;
 use crate::columnar::stripe::{self, OpenStripe, summaries};
-use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::{Descriptor, EvalContext};
 use crate::pg::node::{NodeList, Planner, PlannerRel};
+use crate::pg::pg_sys::Oid;
 use crate::pg::transaction::snapshot::Snap;
+use crate::pg::{LockMode, OpenRel, Rel};
 use std::result::Result;
 
 /// The number of stripes to sample.
 const SAMPLE: usize = 64;
+/// The number of chunks of a group to sample.
+const SAMPLED_CHUNKS: usize = 8;
 
 /// Shares are between 0 and 1.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -92,6 +95,19 @@ pub fn estimate(table: Rel, wanted: &[bool], conditions: &[Condition]) -> Result
         stripe_rows,
         vector_bytes: sum.bytes as f64 / sum.vectors as f64,
     })
+}
+
+/// The same for a group of locked chunks, which has neither cold stripes nor index scans.
+pub fn estimate_group(chunks: &[Oid], wanted: &[bool], conditions: &[Condition]) -> Result<Estimate, OrochiError> {
+    let sampled = chunks.iter().step_by(chunks.len().div_ceil(SAMPLED_CHUNKS));
+    let (count, mut all) = (sampled.len() as f64, Estimate { columns: 0.0, vectors: 0.0, ..EVERYTHING });
+    for chunk in sampled {
+        let one = estimate(OpenRel::table(*chunk, LockMode::NoLock).rel(), wanted, conditions)?;
+        all.columns += one.columns / count;
+        all.vectors += one.vectors / count;
+        all.stripe_rows += one.stripe_rows * chunks.len() as f64 / count;
+    }
+    Ok(all)
 }
 
 /// Totals over the sampled stripes.

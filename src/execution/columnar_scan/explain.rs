@@ -9,6 +9,9 @@ use std::ffi::CString;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 pub fn explain(state: &node::State, node: CustomNode, out: NodeExplain) {
+    if state.group.is_some() {
+        out.integer(c"Chunks", state.scan.chunks().len() as i64);
+    }
     let filter = state.filter.0.borrow();
     let (read, all) = (filter.columns().iter().filter(|wanted| **wanted).count(), filter.columns().len());
     if let Ok(text) = CString::new(format!("{read} of {all}")) {

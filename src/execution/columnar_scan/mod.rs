@@ -15,11 +15,13 @@
 //! - [`planning`], [`estimate`], [`alternatives`]: planner paths. [`node`], [`parallel`], [`explain`]: executor callbacks.
 //! - [`predicate`], [`zone_filter`]: predicate pushdown. [`summary`]: metadata-only results.
 //! - [`cold_cost`], [`chunk_prefetch`]: planning and prefetching for cold chunks.
+//! - [`chunk_group`]: one scan of several chunks.
 //! - [`batches`]: output to vectorized nodes.
 //! - [`lineage`], [`runtime_filter`]: runtime filters from parent nodes.
 
 mod alternatives;
 mod batches;
+mod chunk_group;
 mod chunk_prefetch;
 mod cold_cost;
 pub mod estimate;
@@ -34,3 +36,5 @@ mod prefilter;
 pub mod runtime_filter;
 pub mod summary;
 pub mod zone_filter;
+
+pub use predicate::calls_user_functions;

@@ -5,6 +5,7 @@
 
 use super::batches::runs::RunCollapser;
 use super::batches::{self, Batches};
+use super::chunk_group::ChunkGroup;
 use super::chunk_prefetch::Sibling;
 use super::predicate::{Finder, Predicate};
 use super::prefilter::Prefilter;
@@ -25,7 +26,7 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::{CustomNode, ExecNode, NodeExplain, Slot, SlotKind};
 use crate::pg::ffi::unguarded;
 use crate::pg::node::named_columns::wanted_columns;
-use crate::pg::node::{Nil, field, nodes, set};
+use crate::pg::node::{Nil, NodeList, field, nodes, set};
 use crate::pg::pg_sys::{
     self, CustomExecMethods, CustomScan, CustomScanState, ScanOptions, ScanState, TableScanDesc, TupleTableSlot,
 };
@@ -74,6 +75,7 @@ impl ColumnarScan {
         self.0
     }
 
+    /// In a chunk group, the current chunk.
     pub fn table(self) -> Rel {
         self.0.relation().unwrap_or_else(|| unreachable!("scan without a relation"))
     }
@@ -89,10 +91,26 @@ impl ColumnarScan {
         self.0.ss.ss_currentScanDesc
     }
 
-    /// Whether it has begun a scan that other processes share.
-    pub fn is_parallel(self) -> bool {
-        let node = self.0;
-        field!(node.ss.ss_currentScanDesc).is_some_and(|scan| !scan.rs_parallel.is_null())
+    /// The OIDs of a chunk group; empty for a scan of one table.
+    pub fn chunks(self) -> NodeList {
+        self.private(planning::CHUNKS)
+    }
+
+    fn private(self, position: usize) -> NodeList {
+        let plan = self.0.plan();
+        nodes!(plan.custom_private).lists().nth(position).unwrap_or_default()
+    }
+
+    /// Begins a scan of a columnar table that no other process shares.
+    pub(super) fn begin_serial(self, table: Rel, filter: &SharedFilter) -> TableScanDesc {
+        let flags = ScanOptions::SO_TYPE_SEQSCAN | ScanOptions::SO_ALLOW_STRAT | ScanOptions::SO_ALLOW_PAGEMODE;
+        let executor = self.0.executor();
+        // SAFETY: the table's lock, the snapshot and the memory last as long as the query.
+        executor.context().run(|| unsafe {
+            let desc = TableScan::begin(table, Snap::nullable(executor.es_snapshot), std::ptr::null_mut(), flags);
+            TableScan::from_raw(desc).set_filter(Box::new(filter.clone()));
+            desc
+        })
     }
 
     pub fn column_kinds(self) -> Vec<Option<Kind>> {
@@ -135,6 +153,7 @@ impl ColumnarScan {
 /// Executor state of ColumnarScan.
 pub struct State {
     pub scan: ColumnarScan,
+    pub group: Option<ChunkGroup>,
     /// Clauses that zone maps decide.
     pub predicates: Vec<Predicate>,
     /// Shared with the access method's scan.
@@ -169,6 +188,7 @@ impl State {
         let predicates = scan.finder().find(nodes!(plan.qual));
         Self {
             scan,
+            group: ChunkGroup::new(scan),
             positions: if predicates.len() == nodes!(plan.qual).len() { scan.result_positions() } else { None },
             predicates,
             filter: SharedFilter(Rc::new(RefCell::new(ZoneFilter::new(columns.into())))),
@@ -179,15 +199,17 @@ impl State {
             runtime_filters: Vec::new(),
             filtered_out: 0,
             sibling: None,
-            needs_prefilter: !scan.0.plan().custom_private.is_null(),
+            needs_prefilter: !scan.private(planning::PREFILTER).is_empty(),
             workers: None,
         }
     }
 
-    /// Begins the scan and evaluates its conditions, unless that has been done.
+    /// Begins the scan and evaluates its conditions, unless that has been done. A group begins with [`Self::next_chunk`].
     pub fn prepare(&mut self) {
-        if self.scan.table_scan().is_null() {
-            self.begin_serial_scan();
+        if self.scan.table_scan().is_null() && self.group.is_none() {
+            let desc = self.scan.begin_serial(self.scan.table(), &self.filter);
+            // SAFETY: the node owns the new scan until `close`.
+            unsafe { (*self.scan.0.raw()).ss.ss_currentScanDesc = desc };
         }
         if !self.current {
             self.evaluate();
@@ -199,16 +221,16 @@ impl State {
         }
     }
 
-    fn begin_serial_scan(&mut self) {
-        let flags = ScanOptions::SO_TYPE_SEQSCAN | ScanOptions::SO_ALLOW_STRAT | ScanOptions::SO_ALLOW_PAGEMODE;
-        let (node, executor) = (self.scan.0, self.scan.0.executor());
-        // SAFETY: the table is columnar. It, the snapshot and the memory last as long as the query.
-        executor.context().run(|| unsafe {
-            let desc =
-                TableScan::begin(self.scan.table(), Snap::nullable(executor.es_snapshot), std::ptr::null_mut(), flags);
-            (*node.raw()).ss.ss_currentScanDesc = desc;
-            TableScan::from_raw(desc).set_filter(Box::new(self.filter.clone()));
-        });
+    /// Continues with the next chunk of a group; false if there is none.
+    pub fn next_chunk(&mut self) -> bool {
+        self.group.as_mut().is_some_and(|group| group.advance(&self.filter))
+    }
+
+    /// Whether it has begun a scan that other processes share.
+    pub fn is_parallel(&self) -> bool {
+        let node = self.scan.0;
+        field!(node.ss.ss_currentScanDesc).is_some_and(|scan| !scan.rs_parallel.is_null())
+            || self.group.as_ref().is_some_and(|group| group.shared.is_some())
     }
 
     /// Evaluates the operands of the zone map conditions with the current parameters.
@@ -257,11 +279,13 @@ impl Callbacks for State {
                 self.filter.0.borrow_mut().prefilter = Prefilter::new(self.scan, &self.predicates).or_raise();
             }
             self.prepare();
-            // SAFETY: `prepare` has opened the scan, and the scan slot is a columnar slot of its table.
-            unsafe {
-                TableScan::from_raw(self.scan.table_scan())
-                    .next(node.executor().is_forward(), ColumnarSlot::of(node.scan_slot().raw()))
+            // SAFETY: a descriptor that is not null is an open scan, and the scan slot is a columnar slot with its table's layout.
+            let read = |desc: TableScanDesc| unsafe {
+                !desc.is_null()
+                    && TableScan::from_raw(desc)
+                        .next(node.executor().is_forward(), ColumnarSlot::of(node.scan_slot().raw()))
             };
+            while !read(self.scan.table_scan()) && self.next_chunk() {}
         });
     }
 
@@ -269,6 +293,7 @@ impl Callbacks for State {
         self.current = false;
         self.batches.iter_mut().for_each(Batches::restart);
         self.runtime_filters.iter_mut().for_each(RuntimeFilter::restart);
+        self.group.iter_mut().for_each(ChunkGroup::rewind);
         if self.finished {
             self.close();
             self.finished = false;
@@ -279,6 +304,7 @@ impl Callbacks for State {
     }
 
     fn close(&mut self) {
+        self.group.iter_mut().for_each(ChunkGroup::close);
         let (node, desc) = (self.scan.0, self.scan.table_scan());
         if !desc.is_null() {
             set!(*node, ss.ss_currentScanDesc = Nil);

@@ -12,6 +12,7 @@ use crate::pg::parallel::worker_exit::Workers;
 use crate::pg::pg_sys::{self, CustomScanState, ParallelContext};
 use pgrx::pg_guard;
 use std::ffi::c_void;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The start of the node's shared memory.
 #[derive(Default)]
@@ -19,6 +20,8 @@ struct SharedHeader {
     counts: Counts,
     /// The stripe tombstones that the leader has already read.
     tombstones: Allocation,
+    /// Processes claim the chunks of a group whole.
+    claimed_chunks: AtomicUsize,
 }
 
 /// The access method's part follows, maximally aligned.
@@ -49,13 +52,16 @@ pub unsafe extern "C-unwind" fn initialize(
         header.write(SharedHeader::default());
         pg_sys::table_parallelscan_initialize(state.scan.table().raw(), scan_part(shared), executor.es_snapshot);
         attach(state, shared);
+        state.workers = Some(Workers::new(context));
+        if state.group.is_some() {
+            return;
+        }
         let (area, tombstones) =
             (executor.shared_area(), TableScan::from_raw(state.scan.table_scan()).serialize_tombstones());
         // Without an area there are no workers.
         if area.is_some() && !tombstones.is_empty() {
             (*header).tombstones.put(tombstones.into_iter(), area).or_raise();
         }
-        state.workers = Some(Workers::new(context));
     }
 }
 
@@ -66,7 +72,10 @@ pub unsafe extern "C-unwind" fn reinitialize(
     shared: *mut c_void,
 ) {
     // SAFETY: `initialize` has set up this memory, and no worker is running.
-    unsafe { scan::reinitialize_shared(scan_part(shared)) }
+    unsafe {
+        (*shared.cast::<SharedHeader>()).claimed_chunks.store(0, Ordering::Relaxed);
+        scan::reinitialize_shared(scan_part(shared));
+    }
 }
 
 #[pg_guard]
@@ -95,7 +104,8 @@ pub unsafe extern "C-unwind" fn shutdown(node: *mut CustomScanState) {
         // SAFETY: Gather destroys the parallel context only after it has shut down its children.
         unsafe { workers.release_finished() };
     }
-    if state.scan.is_parallel() {
+    if state.is_parallel() {
+        state.group.iter_mut().for_each(|group| group.shared = None);
         state.filter.0.borrow_mut().unshare();
         state.finished = true;
     }
@@ -113,11 +123,16 @@ unsafe fn attach(state: &mut node::State, shared: *mut c_void) {
     state.close();
     state.finished = false;
     let (node, table) = (state.scan.node(), state.scan.table());
-    // SAFETY: the shared scan was initialized for this table. `shutdown` stops the use of the counts before the memory is detached.
+    // SAFETY: the shared scan was initialized for this table. `shutdown` stops the use of the header before the memory is detached.
     unsafe {
+        let header = shared.cast::<SharedHeader>();
+        state.filter.0.borrow_mut().share(&(*header).counts);
+        if let Some(group) = &mut state.group {
+            group.shared = Some(&(*header).claimed_chunks);
+            return;
+        }
         let desc = node.executor().context().run(|| pg_sys::table_beginscan_parallel(table.raw(), scan_part(shared)));
         (*node.raw()).ss.ss_currentScanDesc = desc;
-        state.filter.0.borrow_mut().share(&(*shared.cast::<SharedHeader>()).counts);
         TableScan::from_raw(desc).set_filter(Box::new(state.filter.clone()));
     }
 }

@@ -1,7 +1,7 @@
 //! Paths that scan columnar tables.
 
 use super::alternatives::choose_hashed;
-use super::estimate::{EVERYTHING, Estimate, estimate, known_conditions};
+use super::estimate::{EVERYTHING, Estimate, estimate, estimate_group, known_conditions};
 use super::{cold_cost, node};
 use crate::columnar::am;
 use crate::columnar::stripe::summaries;
@@ -15,13 +15,17 @@ use crate::pg::error::OrRaise;
 use crate::pg::node::named_columns::wanted_columns;
 use crate::pg::node::{NodeList, PathView, Planner, PlannerRel, Ref, View, costs, nodes, relids, scan_paths, set};
 use crate::pg::pg_sys::{
-    self, CustomPath, CustomScan, NodeTag, Path, PlannerInfo, RangeTblEntry, RelOptInfo, RestrictInfo,
+    self, CustomPath, CustomScan, NodeTag, Oid, Path, PlannerInfo, RangeTblEntry, RelOptInfo, RestrictInfo,
 };
 use crate::pg::server::shmem;
 use crate::pg::{LockMode, OpenRel};
 use std::cell::Cell;
 
 pub(super) static PATH_TYPE: PathType<ScanPayload> = PathType::new(node::NAME, &node::SCAN_METHODS);
+
+/// Positions in `custom_private`: a list that is empty unless a prefilter is allowed, and the chunks of a group.
+pub(super) const PREFILTER: usize = 0;
+pub(super) const CHUNKS: usize = 1;
 
 /// Decoding a vector of one column, in units of `seq_page_cost`.
 const DECODING_COST: f64 = 0.5;
@@ -61,7 +65,8 @@ pub fn has_scans() -> bool {
 pub unsafe fn set_rel_pathlist(root: *mut PlannerInfo, rel: *mut RelOptInfo, index: u32, entry: *mut RangeTblEntry) {
     // SAFETY: the hook's arguments live until planning ends.
     let (root, rel, entry) = unsafe { (Ref::of(root), Ref::of(rel), Ref::of(entry)) };
-    if !settings::enable_columnar_scan() || !shmem::is_preloaded() || !is_plain_scan(rel, entry) {
+    let chunks = entry.covered_tables().oids();
+    if !settings::enable_columnar_scan() && chunks.is_empty() || !shmem::is_preloaded() || !is_plain_scan(rel, entry) {
         return;
     }
     let table = OpenRel::table(entry.relid, LockMode::NoLock);
@@ -75,7 +80,12 @@ pub unsafe fn set_rel_pathlist(root: *mut PlannerInfo, rel: *mut RelOptInfo, ind
     let descriptor = table.rel().descriptor();
     // SAFETY: both are lists of the relation's expressions.
     let wanted = unsafe { wanted_columns([rel.target().exprs, clauses.raw()], index, descriptor.natts) };
-    let found = if (has_cheap_path(rel) || has_short_ordered_path(root, rel)) && !summaries::is_cold(entry.relid) {
+    let found = if !chunks.is_empty() {
+        // Other paths would read only the first chunk.
+        rel.set_paths([], []);
+        estimate_group_rows(root, rel, &chunks, clauses);
+        estimate_group(&chunks, &wanted, &known_conditions(root, rel, clauses, descriptor).or_raise()).or_raise()
+    } else if (has_cheap_path(rel) || has_short_ordered_path(root, rel)) && !summaries::is_cold(entry.relid) {
         EVERYTHING
     } else {
         let conditions = known_conditions(root, rel, clauses, descriptor).or_raise();
@@ -89,6 +99,17 @@ pub unsafe fn set_rel_pathlist(root: *mut PlannerInfo, rel: *mut RelOptInfo, ind
         replace_paths(root, rel, &found);
     }
     prevent_physical_tlist(rel);
+}
+
+/// The planner has applied the selectivity in the first chunk to the whole group.
+fn estimate_group_rows(root: Planner, rel: PlannerRel, chunks: &[Oid], clauses: NodeList) {
+    if clauses.is_empty() {
+        return;
+    }
+    let (assumed, clauses) = (rel.rows, clauses.to_vec());
+    let rows_in = |chunk: &Oid| root.rows_in(rel, OpenRel::table(*chunk, LockMode::NoLock).rel(), &clauses);
+    rel.set_rows(chunks.iter().map(rows_in).sum());
+    root.append_ancestors(rel).for_each(|above| above.set_rows(above.rows + rel.rows - assumed));
 }
 
 /// True if the relation is one that a sequential scan reads.
@@ -239,7 +260,9 @@ fn path(root: Planner, rel: PlannerRel, workers: i32, estimate: &Estimate) -> Re
     let strings = scanned * string_cost(clauses);
     let path = PATH_TYPE.create(rel, &[], ScanPayload);
     path.imitate(model);
-    path.allow_backward_scan();
+    if root.entry(rel).covered_tables().is_empty() {
+        path.allow_backward_scan();
+    }
     set!(
         path,
         base.path.total_cost = read + computing.max(0.0) * rows + strings,
@@ -256,8 +279,15 @@ pub(super) struct ScanPayload;
 impl Payload for ScanPayload {
     fn plan(self, scan: Ref<CustomScan>, PlanSource { root, rel, clauses, .. }: PlanSource) {
         set!(scan, scan.plan.qual = clauses.actual_clauses(), scan.scanrelid = rel.relid);
+        let (mut private, chunks) = ([NodeList::EMPTY; 2], root.entry(rel).covered_tables());
         if !clauses.is_empty() && super::prefilter::is_suitable(root, rel) {
-            set!(scan, custom_private = NodeList::of_ints([1]));
+            private[PREFILTER] = NodeList::of_ints([1]);
         }
+        if !chunks.is_empty() {
+            private[CHUNKS] = chunks;
+            root.depend_on_partitions(chunks.oids().into_iter().skip(1));
+            rel.exempt_from_pruning();
+        }
+        set!(scan, custom_private = NodeList::of_lists(private));
     }
 }

@@ -34,14 +34,15 @@ impl Pass {
 pub fn can_rescan(child: ExecNode) -> bool {
     ColumnarScan::of(child).is_some_and(|scan| {
         // SAFETY: the scan is the calling node's child, and is not running.
-        unsafe { scan.state() }.prepare();
-        !scan.is_parallel()
+        let state = unsafe { scan.state() };
+        state.prepare();
+        !state.is_parallel()
     })
 }
 
 /// The child, if it scans one table. Other children are too costly to repeat, so their scans read in zone map order instead.
 pub fn table_scan(child: ExecNode) -> Option<ColumnarScan> {
-    ColumnarScan::of(child)
+    ColumnarScan::of(child).filter(|scan| scan.chunks().is_empty())
 }
 
 /// The passes for the first `limit` rows by a key from `origin`. Together they cover all values.

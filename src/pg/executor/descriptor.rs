@@ -1,6 +1,7 @@
 //! Tuple descriptors. New ones are allocated in the current memory context.
 
 use super::handle::handle;
+use crate::pg::ffi::externs;
 use crate::pg::node::{NodeRef, Ref, list_of};
 use crate::pg::pg_sys::{self, Datum, FormData_pg_attribute, Oid, TargetEntry};
 use crate::pg::{Rel, compat};
@@ -76,6 +77,33 @@ impl Descriptor {
     pub fn missing_value(self, index: usize) -> Option<Datum> {
         assert!(index < self.len());
         super::values::missing_value(self.raw(), index)
+    }
+
+    /// Whether two partitions of a table have their columns in the same positions, with the same constraints and missing values.
+    pub fn has_layout_of(self, other: Self) -> bool {
+        let shape = |column: &FormData_pg_attribute| {
+            (column.attname.data, column.attlen, column.attalign, column.attnotnull, column.atthasmissing)
+        };
+        let has_same_missing_value = |index, column: &FormData_pg_attribute| {
+            match (self.missing_value(index), other.missing_value(index)) {
+                // SAFETY: columns of the same name have the same type in all partitions.
+                (Some(a), Some(b)) => unsafe { externs::datum_image_eq(a, b, column.attbyval, column.attlen.into()) },
+                (a, b) => a.is_none() && b.is_none(),
+            }
+        };
+        let mut pairs = self.attributes().iter().zip(other.attributes()).enumerate();
+        self.len() == other.len()
+            && pairs
+                .all(|(index, (a, b))| shape(a) == shape(b) && (!a.atthasmissing || has_same_missing_value(index, a)))
+    }
+
+    /// The number of validated CHECK constraints.
+    pub fn valid_checks(self) -> usize {
+        // SAFETY: the constraints are null or belong to the descriptor, and their array has `num_check` elements.
+        unsafe {
+            let Some(all) = self.constr.as_ref() else { return 0 };
+            (0..usize::from(all.num_check)).filter(|index| (*all.check.add(*index)).ccvalid).count()
+        }
     }
 
     /// Without constraints and defaults.

@@ -24,6 +24,8 @@ settings! {
     enable_hashjoin: bool,
     enable_indexscan: bool,
     enable_nestloop: bool,
+    enable_partitionwise_aggregate: bool,
+    enable_partitionwise_join: bool,
     enable_seqscan: bool,
     enable_sort: bool,
 }

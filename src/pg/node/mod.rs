@@ -15,6 +15,7 @@ mod lists;
 pub mod named_columns;
 pub mod object_names;
 pub mod parse_tree;
+pub mod partitions;
 pub mod paths;
 pub mod plan_links;
 pub mod plan_notes;

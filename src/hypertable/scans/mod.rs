@@ -1,0 +1,33 @@
+//! Scans whose planning time does not grow with the number of chunks (docs/internals/hypertables.md).
+//!
+//! - [`groups`]: one ColumnarScan for adjacent compressed chunks.
+
+pub mod groups;
+
+use super::settings;
+use crate::pg::node::{Planner, PlannerRel};
+use crate::pg::server::shmem;
+use std::cell::Cell;
+
+/// What the statement that is being planned may use. Each value includes those before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Allowed {
+    /// A cursor may move backward, or be used in WHERE CURRENT OF.
+    Nothing,
+    Groups,
+}
+
+thread_local! {
+    static ALLOWED: Cell<Allowed> = const { Cell::new(Allowed::Nothing) };
+}
+
+/// Returns the previous value. Raises nothing.
+pub fn allow(scans: Allowed) -> Allowed {
+    ALLOWED.replace(scans)
+}
+
+/// The minimum number of chunks, if a table may have such a scan.
+fn threshold(root: Planner, rel: PlannerRel, scan: Allowed) -> Option<usize> {
+    let is_allowed = ALLOWED.get() >= scan && root.only_reads() && root.entry(rel).tablesample.is_null();
+    settings::chunk_scan_threshold().filter(|_| is_allowed && shmem::is_preloaded())
+}
