@@ -26,6 +26,10 @@ pub unsafe extern "C-unwind" fn set_rel_pathlist(
         if let Some(previous) = PREVIOUS.get().and_then(|p| p.set_rel_pathlist) {
             previous(root, rel, index, entry);
         }
+        if RelKind::new((*entry).relkind) == RelKind::PARTITIONED_TABLE && !Ref::of(entry).covered_tables().is_empty() {
+            reserve::require();
+            scans::ordered::set_paths(root, rel);
+        }
         if !cluster::map::is_absent() && unsharded::may_be(&*entry) {
             reserve::require();
             if cluster::read::set_unsharded_paths(root, rel) {
@@ -234,6 +238,7 @@ pub unsafe extern "C-unwind" fn get_relation_info(
         if is_parent {
             reserve::require();
             crate::hypertable::now::add_constants(root, rel);
+            scans::ordered::consider(root, rel);
         }
         if !is_parent && (*rel).reloptkind == RelOptKind::RELOPT_OTHER_MEMBER_REL && uses_columnar(relation) {
             reserve::require();

@@ -185,16 +185,37 @@ unsafe fn plan_form(
 }
 
 /// Calls the planner with the scans of many chunks that a statement allows.
-fn plan_chunk_scans(
+///
+/// # Safety
+/// `query` must be a rewritten query that `next` can plan. No caller may own anything.
+unsafe fn plan_chunk_scans(
     query: *mut Query,
     options: i32,
     next: &dyn Fn(*mut Query) -> *mut PlannedStmt,
 ) -> *mut PlannedStmt {
-    let is_cursor = options & CURSOR_OPT_FAST_PLAN as i32 != 0;
-    let outer = scans::allow(if is_cursor { Allowed::Nothing } else { Allowed::Groups });
-    let plan = next(query);
-    scans::allow(outer);
-    plan
+    let plan_with = |query, allowed| {
+        let outer = scans::allow(allowed);
+        let plan = next(query);
+        scans::allow(outer);
+        plan
+    };
+    if options & CURSOR_OPT_FAST_PLAN as i32 != 0 {
+        return plan_with(query, Allowed::Nothing);
+    }
+    // SAFETY: the query is copied before planning consumes it, and both plans are finished.
+    unsafe {
+        if !scans::ordered::may_be_joined(Ref::of(query)) {
+            return plan_with(query, Allowed::Ordered);
+        }
+        reserve::require();
+        let copy = hypertable::stale_plans::copy_query(query);
+        let plan = plan_with(query, Allowed::OrderedInJoins);
+        if !scans::ordered::is_worth_replanning(Ref::of(plan)) {
+            return plan;
+        }
+        let other = plan_with(copy, Allowed::Ordered);
+        if planner::decorrelation::is_cheaper(other, plan) { other } else { plan }
+    }
 }
 
 /// Adds what only finished plans can have: guards of chunks, and locks of rows on other nodes.

@@ -48,5 +48,6 @@ pub fn init() {
     parts::register(Attachment { follow: access_method::follow, ..Attachment::DEFAULT });
     continuous::register();
     guard::register();
+    scans::ordered::register();
     next_chunk::register();
 }

@@ -1,8 +1,10 @@
 //! Scans whose planning time does not grow with the number of chunks (docs/internals/hypertables.md).
 //!
 //! - [`groups`]: one ColumnarScan for adjacent compressed chunks.
+//! - [`ordered`]: ORDER BY time with LIMIT, which plans a chunk only when it is reached.
 
 pub mod groups;
+pub mod ordered;
 
 use super::settings;
 use crate::pg::node::{Planner, PlannerRel};
@@ -15,6 +17,9 @@ pub enum Allowed {
     /// A cursor may move backward, or be used in WHERE CURRENT OF.
     Nothing,
     Groups,
+    Ordered,
+    /// The statement can be planned again if a join does not stop early.
+    OrderedInJoins,
 }
 
 thread_local! {

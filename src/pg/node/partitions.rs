@@ -50,6 +50,23 @@ impl Planner {
         }
     }
 
+    /// The partitions of an unexpanded relation that its constant restrictions leave.
+    pub fn prune(self, rel: PlannerRel) -> Vec<Oid> {
+        assert!(!rel.part_scheme.is_null());
+        // SAFETY: the relation has its partitioning, and the result is null or a new set.
+        let live = Relids(unsafe { Ref::new(pg_sys::prune_append_rel_partitions(rel.raw())) });
+        let all = self.partitions(rel);
+        live.iter().filter_map(|position| all.get(position as usize).copied()).collect()
+    }
+
+    /// Estimates the rows and the width of a table's scan from the size of the table.
+    pub fn set_table_size(self, rel: PlannerRel, tuples: f64) {
+        assert!(self.entry(rel).is_relation());
+        set!(rel, tuples = tuples);
+        // SAFETY: the relation is a table of this query.
+        unsafe { pg_sys::set_baserel_size_estimates(self.raw(), rel.raw()) };
+    }
+
     /// How many rows of a locked partition meet conditions on `rel`, by its own statistics. Both must have the same columns.
     pub fn rows_in(self, rel: PlannerRel, partition: Rel, conditions: &[NodeRef]) -> f64 {
         let (entry, (_, rows)) = (self.entry(rel), estimate_size(partition));

@@ -26,6 +26,8 @@ pub enum Note {
     Literals = -0x4F08,
     /// The plan only sends one fragment, which takes its own snapshot.
     SingleFragment = -0x4F09,
+    /// The chunks of a joined table that are planned only at run time.
+    UnplannedChunks = -0x4F0A,
 }
 
 /// Adds a note to the plan that is being built.
