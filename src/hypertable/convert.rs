@@ -1,9 +1,9 @@
 //! Converts a table to a hypertable.
 
-use super::chunk;
 use super::definition::{Definition, Options, TimeColumn};
 use super::interval::Interval;
 use super::key::Kind;
+use super::{chunk, default_interval};
 use crate::cluster::definition::Distribution;
 use crate::cluster::tables::ddl::storage;
 use crate::cluster::tables::{call_propagation, here};
@@ -27,6 +27,7 @@ pub struct Conversion {
     pub column: AttrNumber,
     pub kind: Kind,
     pub interval: Interval,
+    pub is_default_interval: bool,
     pub default_index: bool,
     /// Whether the table may have rows.
     pub migrate: bool,
@@ -51,13 +52,19 @@ pub fn convert(table: Oid, request: &Conversion) -> Result<(), spi::Error> {
     }
     Spi::run(&format!("ALTER TABLE {name} ALTER COLUMN {column} SET NOT NULL"))?;
     let define = |is_columnar: bool| {
-        let options = Options { interval: request.interval, method: is_columnar.then(|| "columnar".into()), now: None };
+        let options = Options {
+            interval: request.interval,
+            is_default_interval: request.is_default_interval,
+            method: is_columnar.then(|| "columnar".into()),
+            now: None,
+        };
         options.set(OpenRel::table(table, LockMode::NoLock).rel());
         server::next_command();
     };
     if in_shards {
         time.set(OpenRel::table(table, LockMode::NoLock).rel());
         define(call_propagation::has_columnar_shards(table));
+        default_interval::update(table);
         convert_shards(table, request.migrate)?;
         call_propagation::ask(
             table,

@@ -108,6 +108,8 @@ impl TimeColumn {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Options {
     pub interval: Interval,
+    /// Whether the interval follows the shard count. Stored as a plus sign, which older versions ignore.
+    pub is_default_interval: bool,
     /// Name of the access method of new chunks, unless it is that of the hypertable or the default.
     pub method: Option<String>,
     /// The function that returns the current time for an integer time column.
@@ -116,7 +118,7 @@ pub struct Options {
 
 impl fmt::Display for Options {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{INTERVAL}={}", self.interval)?;
+        write!(f, "{INTERVAL}={}{}", if self.is_default_interval { "+" } else { "" }, self.interval)?;
         let more = [(METHOD, &self.method), (NOW, &self.now)];
         more.into_iter().try_for_each(|(name, value)| value.iter().try_for_each(|value| write!(f, ", {name}={value}")))
     }
@@ -126,15 +128,18 @@ impl Options {
     /// Reads what `Display` writes.
     fn parse(text: &str) -> Result<Self, OrochiError> {
         let (mut interval, mut method, mut now) = (None, None, None);
+        let mut is_default_interval = false;
         for pair in text.split(", ") {
             match pair.split_once('=') {
-                Some((INTERVAL, value)) => interval = Interval::parse(value),
+                Some((INTERVAL, value)) => {
+                    (interval, is_default_interval) = (Interval::parse(value), value.starts_with('+'))
+                }
                 Some((METHOD, name)) if !name.is_empty() => method = Some(name.to_owned()),
                 Some((NOW, name)) if !name.is_empty() => now = Some(name.to_owned()),
                 _ => return Err(invalid(text)),
             }
         }
-        Ok(Self { interval: interval.ok_or_else(|| invalid(text))?, method, now })
+        Ok(Self { interval: interval.ok_or_else(|| invalid(text))?, is_default_interval, method, now })
     }
 
     /// Those of a table, if it is a hypertable.
@@ -230,6 +235,7 @@ mod unit {
     fn options_are_checked() {
         for text in [
             "chunk_time_interval=10",
+            "chunk_time_interval=+1",
             "chunk_time_interval=1 months, chunk_access_method=columnar",
             "chunk_time_interval=10, integer_now_func=public.now_in_steps",
         ] {

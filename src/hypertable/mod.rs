@@ -1,7 +1,7 @@
 //! Hypertables: tables partitioned by time into chunks, which are created on first insert (docs/guides/hypertables.md).
 //!
 //! - [`interval`], [`span`]: time arithmetic, independent of PostgreSQL.
-//! - [`key`], [`cuid`], [`definition`]: the time column and hypertable metadata.
+//! - [`key`], [`cuid`], [`definition`], [`default_interval`]: the time column and hypertable metadata.
 //! - [`chunk`], [`created`], [`chunk_requests`]: chunk creation, creation times and pending requests.
 //! - [`by_age`], [`time_argument`]: listing and dropping chunks. [`compress`], [`access_method`]: compression.
 //! - [`horizon`]: what retention has dropped from the target of a mirror.
@@ -23,6 +23,7 @@ mod convert;
 pub mod copy;
 mod created;
 mod cuid;
+mod default_interval;
 mod definition;
 mod earliest;
 pub mod guard;
@@ -45,7 +46,11 @@ use crate::partitioning::parts::{self, Attachment};
 pub fn init() {
     crate::pg::server::shmem::register(&chunk_requests::AREA);
     definition::register();
-    parts::register(Attachment { follow: access_method::follow, ..Attachment::DEFAULT });
+    parts::register(Attachment {
+        follow: access_method::follow,
+        around_conversion: default_interval::around_conversion,
+        ..Attachment::DEFAULT
+    });
     continuous::register();
     guard::register();
     scans::ordered::register();

@@ -5,7 +5,8 @@ use crate::pg::server::guc::{boolean, int, text};
 use pgrx::guc::{GucContext, GucFlags, GucSetting};
 
 /// With daily chunks, a few hundred cover most queries, and a chunk's indexes fit in memory.
-static CHUNK_TIME_INTERVAL_HOURS: GucSetting<i32> = GucSetting::<i32>::new(24);
+pub const DEFAULT_INTERVAL_HOURS: i32 = 24;
+static CHUNK_TIME_INTERVAL_HOURS: GucSetting<i32> = GucSetting::<i32>::new(DEFAULT_INTERVAL_HOURS);
 
 /// Fewer chunks cost little to plan and scan one by one.
 static CHUNK_SCAN_THRESHOLD: GucSetting<i32> = GucSetting::<i32>::new(16);

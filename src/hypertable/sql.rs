@@ -102,10 +102,12 @@ fn create(call: Frame, kind_of: KindOf) -> bool {
         _ => Ok(Length::Number(i64::from(settings::chunk_time_interval_hours()) * HOUR)),
     };
     let length = Length::of(call.given(position::INTERVAL), kind).or_raise().or(range);
+    let is_default_interval =
+        length.is_none() && settings::chunk_time_interval_hours() == settings::DEFAULT_INTERVAL_HOURS;
     let length = length.map_or_else(default, Ok).or_raise();
     let interval = length.interval(kind).or_raise();
     let (default_index, migrate) = (call.flag(position::DEFAULT_INDEXES, true), call.flag(position::MIGRATE, false));
-    let wanted = Conversion { column, kind, interval, default_index, migrate };
+    let wanted = Conversion { column, kind, interval, is_default_interval, default_index, migrate };
     done(server::with_system_names(|| owner_code::confine_table(table, || convert::convert(table, &wanted))));
     true
 }
@@ -155,7 +157,7 @@ fn set_interval(call: Frame) {
     let kind = found.column.kind;
     let length = required("chunk_time_interval", Length::of(call.given(1), kind).or_raise());
     let interval = length.interval(kind).or_raise();
-    Options { interval, ..found.options }.set(open.rel());
+    Options { interval, is_default_interval: false, ..found.options }.set(open.rel());
 }
 
 /// Sets the interval of new chunks. Existing chunks do not change.

@@ -158,8 +158,13 @@ impl NewAggregate<'_> {
         let width =
             refresh::chunk_width(shape.hypertable).max(shape.buckets.typical_width()).saturating_mul(CHUNK_FACTOR);
         let now = Definition::required(open(shape.hypertable).rel()).options.now;
-        definition::Options { interval: Interval::Ticks(width.min(kind.limits().last)), method: None, now }
-            .set(open(storage).rel());
+        definition::Options {
+            interval: Interval::Ticks(width.min(kind.limits().last)),
+            is_default_interval: false,
+            method: None,
+            now,
+        }
+        .set(open(storage).rel());
         run(
             "SELECT orochi.set_chunk_access_method($1, $2)",
             &[storage.into(), self.access_method.as_deref().unwrap_or("heap").into()],

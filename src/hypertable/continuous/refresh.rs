@@ -11,6 +11,7 @@ use super::{capture, compute, fetch, group_indexes, run, table_ddl, triggers, un
 use crate::cluster::definition::Distribution;
 use crate::cluster::map::{self, Version};
 use crate::cluster::snapshot::{self, Isolation};
+use crate::hypertable::default_interval;
 use crate::hypertable::definition::Definition;
 use crate::hypertable::key::Kind;
 use crate::hypertable::span::Span;
@@ -195,7 +196,7 @@ impl Refresh {
         match self.batching.buckets_per_batch {
             Some(0) => i64::MAX,
             Some(count) => bucket.saturating_mul(count.into()),
-            None => chunk_width(shape.hypertable).max(bucket),
+            None => (chunk_width(shape.hypertable) / default_interval::scale(shape.hypertable)).max(bucket),
         }
     }
 
