@@ -145,9 +145,13 @@ impl TableScan {
         if flags & pg_sys::ScanOptions::SO_TYPE_SEQSCAN != 0 {
             table_stats::count_scan(table);
         }
-        let store = Store::open(table);
-        if let Some(store) = &store {
+        let mut store = Store::open(table);
+        if let Some(store) = &mut store {
             cursor::check_rewrite(store, snapshot);
+            // A parallel plan begins the scans of all partitions at once.
+            if !parallel.is_null() {
+                store.release();
+            }
         }
         let analyzed = store.as_ref().filter(|_| flags & pg_sys::ScanOptions::SO_TYPE_ANALYZE != 0);
         let sparse_sample = analyzed.and_then(|store| SparseSample::new(store).or_raise());
@@ -226,7 +230,9 @@ impl TableScan {
 
     /// The session's cached tombstones for parallel workers; see [`tombstone_cache::serialize`].
     pub fn serialize_tombstones(&mut self) -> Vec<u64> {
-        self.state().store.as_ref().map(tombstone_cache::serialize).unwrap_or_default()
+        let words = self.state().store.as_ref().map(tombstone_cache::serialize).unwrap_or_default();
+        self.release_store();
+        words
     }
 
     /// Caches the tombstones that the leader has serialized.
@@ -234,6 +240,11 @@ impl TableScan {
         if let Some(store) = &self.state().store {
             tombstone_cache::restore(store, words);
         }
+        self.release_store();
+    }
+
+    fn release_store(&mut self) {
+        self.state().store.iter_mut().for_each(Store::release);
     }
 
     /// Starts a scan over.
@@ -285,6 +296,7 @@ impl TableScan {
             table_stats::count_returned(self.table(), 1);
         } else {
             slot.slot().clear();
+            self.release_store();
         }
         found
     }

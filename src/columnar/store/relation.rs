@@ -6,6 +6,7 @@ use super::{damage, rebuilt_index};
 use crate::pg::access::keyscan::{KeyScan, contains};
 use crate::pg::access::leaves::Leaves;
 use crate::pg::access::page::{self, Page};
+use crate::pg::access::relation::FileId;
 use crate::pg::access::tid::Tid;
 use crate::pg::access::tuple::{Pinned, TupleBuffer, View};
 use crate::pg::access::{files, heap, in_place, storage_index};
@@ -24,12 +25,26 @@ thread_local! {
 pub struct Store {
     indexes: OnceCell<Vec<OpenRel>>,
     lock: LockMode,
-    storage: OpenRel,
+    /// Empty after [`Self::release`].
+    storage: OnceCell<OpenRel>,
+    /// The storage relation's file, to which the TIDs of readers refer.
+    file: FileId,
+    /// A query may read thousands of partitions, so it locks their storage only while in use, as PostgreSQL does for TOAST.
+    unlocks_early: bool,
     table: Rel,
     /// The row that was last found to be inserted or deleted by the current transaction.
     in_progress: Cell<Option<RowNumber>>,
     /// A lower bound of the storage relation's length. The lock prevents truncation.
     blocks: Cell<u32>,
+}
+
+impl Drop for Store {
+    #[inline]
+    fn drop(&mut self) {
+        if self.unlocks_early && !crate::pg::unwinding() {
+            self.release();
+        }
+    }
 }
 
 impl Store {
@@ -86,7 +101,16 @@ impl Store {
 
     #[inline]
     fn of(table: Rel, storage: OpenRel, lock: LockMode) -> Self {
-        Self { indexes: OnceCell::new(), lock, storage, table, in_progress: Cell::new(None), blocks: Cell::new(0) }
+        Self {
+            indexes: OnceCell::new(),
+            lock,
+            file: storage.rel().file(),
+            storage: storage.into(),
+            unlocks_early: lock == LockMode::AccessShare && table.is_partition(),
+            table,
+            in_progress: Cell::new(None),
+            blocks: Cell::new(0),
+        }
     }
 
     /// The first is the one that is read.
@@ -96,7 +120,7 @@ impl Store {
     }
 
     fn open_indexes(&self) -> &[OpenRel] {
-        let indexes = self.indexes.get_or_init(|| storage_index::open(self.storage.rel(), self.lock));
+        let indexes = self.indexes.get_or_init(|| storage_index::open(self.relation(), self.lock));
         let Some(valid) = indexes.first() else {
             let name = self.table.name();
             OrochiError::Internal(format!("storage relation of columnar table \"{name}\" has no index")).raise();
@@ -108,10 +132,32 @@ impl Store {
     }
 
     /// Drops the handles after an error, when the resource owner has closed the relations.
-    pub fn abandon(self) {
-        let Self { indexes, storage, .. } = self;
-        indexes.into_inner().into_iter().flatten().for_each(OpenRel::abandon);
-        storage.abandon();
+    pub fn abandon(mut self) {
+        self.indexes.take().into_iter().flatten().for_each(OpenRel::abandon);
+        self.storage.take().into_iter().for_each(OpenRel::abandon);
+    }
+
+    /// Closes and unlocks the storage of a partition that is only read. Its next use reopens it.
+    pub fn release(&mut self) {
+        if self.unlocks_early {
+            self.indexes
+                .take()
+                .into_iter()
+                .flatten()
+                .chain(self.storage.take())
+                .for_each(|open| open.unlock(self.lock));
+            self.blocks.set(0);
+        }
+    }
+
+    #[cold]
+    fn reopen(&self) -> OpenRel {
+        let storage = OpenRel::part(self.table.storage_relation(), self.lock);
+        // VACUUM FULL of the storage relation itself does not lock the table.
+        if storage.rel().file() != self.file {
+            OrochiError::RewrittenSince { relation: self.table.name() }.raise();
+        }
+        storage
     }
 
     #[inline]
@@ -122,7 +168,7 @@ impl Store {
     /// The storage relation.
     #[inline]
     pub fn relation(&self) -> Rel {
-        self.storage.rel()
+        self.storage.get_or_init(|| self.reopen()).rel()
     }
 
     /// Whether it is locked for writing.

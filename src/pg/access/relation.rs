@@ -114,6 +114,10 @@ impl Rel {
         self.form().relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE
     }
 
+    pub fn is_partition(self) -> bool {
+        self.form().relispartition
+    }
+
     /// False if it has no storage, or has never had a row since its file was created.
     pub fn has_blocks(self) -> bool {
         !self.is_partitioned() && self.physical_blocks() > 0

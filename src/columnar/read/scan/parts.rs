@@ -17,6 +17,8 @@ impl TableScan {
         let part = cursor.next_part(store, &mut units)?;
         if let Part::Vector { rows, .. } = &part {
             table_stats::count_returned(self.table(), rows.count() as i64);
+        } else if matches!(part, Part::End) {
+            self.release_store();
         }
         Ok(part)
     }
