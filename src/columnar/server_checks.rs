@@ -17,19 +17,22 @@ const SETTINGS: &str = "SELECT 'setting ' || s.name, w.what, pg_catalog.format('
         ('orochi.mover_enabled', 'The mover is disabled, so rows stay in row stores, which are larger and slower to read than stripes.')) w (name, what)
     JOIN pg_catalog.pg_settings s ON s.name = w.name AND s.setting = 'off' ORDER BY s.name";
 
-/// The table whose partitions take most locks when all are read, if two such queries do not fit into the server's lock table. A partition takes one, as does each
+/// The table whose partitions at all levels take most locks, if two statements on all of them do not fit into the server's lock table. A partition takes one, as does each
 /// of its indexes, and if it is columnar its storage relation and the storage relation's index.
 const LOCKS: &str = "WITH room AS (SELECT pg_catalog.current_setting('max_locks_per_transaction')::bigint AS each,
         pg_catalog.current_setting('max_connections')::bigint + pg_catalog.current_setting('max_prepared_transactions')::bigint
         + pg_catalog.current_setting('max_worker_processes')::bigint AS sessions),
-    largest AS (SELECT i.inhparent, sum(1 + (SELECT count(*) FROM pg_catalog.pg_index x WHERE x.indrelid = c.oid)
-            + CASE WHEN a.amname = 'columnar' THEN 2 ELSE 0 END)::bigint AS locks
-        FROM pg_catalog.pg_inherits i JOIN pg_catalog.pg_class c ON c.oid = i.inhrelid AND c.relkind = 'r' JOIN pg_catalog.pg_am a ON a.oid = c.relam
-        GROUP BY i.inhparent ORDER BY 2 DESC LIMIT 1)
+    largest AS (SELECT coalesce(pg_catalog.pg_partition_root(c.oid)::pg_catalog.oid, i.inhparent) AS root,
+            sum(1 + (SELECT count(*) FROM pg_catalog.pg_index x WHERE x.indrelid = c.oid)
+            + CASE WHEN a.amname = 'columnar' AND c.relkind = 'r' THEN 2 ELSE 0 END)::bigint AS locks
+        FROM pg_catalog.pg_inherits i JOIN pg_catalog.pg_class c ON c.oid = i.inhrelid AND c.relkind IN ('r', 'p')
+            LEFT JOIN pg_catalog.pg_am a ON a.oid = c.relam
+        GROUP BY 1 ORDER BY 2 DESC LIMIT 1)
     SELECT 'setting max_locks_per_transaction',
-        pg_catalog.format('Scanning all partitions of %s takes %s locks, and the lock table holds %s. Queries fail with \"out of shared memory\" when it is full.',
-            inhparent::pg_catalog.regclass, locks, each * sessions),
+        pg_catalog.format('A statement on all partitions of %s takes up to %s locks, and the lock table holds %s. Queries fail with \"out of shared memory\" when it is full.',
+            root::pg_catalog.regclass, locks, each * sessions),
         pg_catalog.format('Set max_locks_per_transaction to %s or more and restart the server. Do so on its standbys first.', (2 * locks + sessions - 1) / sessions)
+            || CASE WHEN root IN (SELECT hypertable FROM orochi.hypertables) THEN ' Or reduce the number of chunks with orochi.merge_chunks().' ELSE '' END
     FROM room, largest WHERE 2 * locks > each * sessions";
 
 /// Slots that have lost WAL, inactive ones beyond `max_wal_size`, and physical ones without a standby (`inactive_since` is new in
