@@ -4,6 +4,7 @@
 //! its commit. A background worker therefore creates the chunk and commits immediately (docs/guides/hypertables.md).
 
 use super::definition::{Definition, TimeColumn};
+use super::key::Kind;
 use super::span::{Coverage, Span};
 use super::{chunk_requests, created};
 use crate::cluster::moves::capture;
@@ -101,14 +102,20 @@ pub fn create_in(table: Rel, definition: &Definition, parent: Rel, ticks: &[i64]
     spans.into_iter().for_each(|span| add(table, definition, parent, span));
 }
 
-fn add(table: Rel, definition: &Definition, parent: Rel, span: Span) {
-    let _scratch = ScratchContext::enter();
-    let (kind, limits) = (definition.column.kind, definition.column.kind.limits());
+/// What follows FOR VALUES.
+pub fn bound(kind: Kind, span: Span) -> String {
+    let limits = kind.limits();
     let first = if span.first > limits.first { kind.literal(span.first) } else { "MINVALUE".into() };
     let next = if span.last < limits.last { kind.literal(span.last + 1) } else { "MAXVALUE".into() };
+    format!("FROM ({first}) TO ({next})")
+}
+
+fn add(table: Rel, definition: &Definition, parent: Rel, span: Span) {
+    let _scratch = ScratchContext::enter();
+    let kind = definition.column.kind;
     let chunk = part::create(table, &parent.c_name(), &kind.suffix(span.first), definition.options.method.as_deref());
     created::note(chunk);
-    part::attach(parent, chunk, &format!("FROM ({first}) TO ({next})")).unwrap_or_else(|error| {
+    part::attach(parent, chunk, &bound(kind, span)).unwrap_or_else(|error| {
         OrochiError::Internal(format!("{}: {error}", failure_message(table))).raise();
     });
     capture::add_chunk(chunk);

@@ -13,8 +13,11 @@ const CREATED: &str = "created_at=";
 
 /// Records this transaction's start as a chunk's creation time.
 pub fn note(chunk: Oid) {
-    let now = state::start_time();
-    label::set(chunk, 0, PROVIDER, Some(&format!("{CREATED}{now}")));
+    set(chunk, state::start_time());
+}
+
+pub fn set(chunk: Oid, time: i64) {
+    label::set(chunk, 0, PROVIDER, Some(&format!("{CREATED}{time}")));
 }
 
 /// A chunk's creation time; `None` for a table that a user has attached.

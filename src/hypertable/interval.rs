@@ -45,7 +45,7 @@ impl Unit {
 }
 
 /// The length of chunks.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
 pub enum Interval {
     /// So many ticks.
     Ticks(i64),

@@ -4,6 +4,7 @@
 //! - [`key`], [`cuid`], [`definition`], [`default_interval`]: the time column and hypertable metadata.
 //! - [`chunk`], [`created`], [`chunk_requests`]: chunk creation, creation times and pending requests.
 //! - [`by_age`], [`time_argument`]: listing and dropping chunks. [`compress`], [`access_method`]: compression.
+//! - [`merge`]: merging small chunks.
 //! - [`horizon`]: what retention has dropped from the target of a mirror.
 //! - [`guard`], [`copy`]: on-demand chunk creation in DML and COPY.
 //! - [`next_chunk`]: chunk pre-creation. [`now`], [`earliest`]: plan-time pruning with `now()`.
@@ -31,6 +32,7 @@ pub mod horizon;
 pub mod interval;
 mod interval_argument;
 pub mod key;
+mod merge;
 mod next_chunk;
 pub mod now;
 pub mod scans;

@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 /// If job `$1`, dumped as `$2`, is a policy of a distributed hypertable, restores it on the other nodes with a number that is free there.
 const COPY_POLICY: &str = "SELECT orochi_internal.run_on_others(orochi_internal.policy_hypertable(config), format(
         $$SELECT orochi_internal.restore_job((%L::jsonb || jsonb_build_object('job_id', (SELECT greatest(max(job_id) + 1, 1000) FROM orochi.jobs)))::text)$$, $2))
-    FROM orochi.jobs WHERE job_id = $1 AND proc IN ('orochi.policy_retention', 'orochi.policy_compression', 'orochi.policy_tiering', 'orochi.policy_refresh_continuous_aggregate')";
+    FROM orochi.jobs WHERE job_id = $1 AND proc IN ('orochi.policy_retention', 'orochi.policy_compression', 'orochi.policy_merge', 'orochi.policy_tiering', 'orochi.policy_refresh_continuous_aggregate')";
 
 /// The policies of dropped tables would keep their IDs until the scheduler's next round.
 pub(super) const DELETE_ORPHANS: &str = "DELETE FROM orochi_internal.job WHERE hypertable IS NOT NULL AND NOT EXISTS (SELECT FROM pg_class WHERE oid = hypertable)";

@@ -69,6 +69,7 @@ CREATE FUNCTION orochi_internal.bind_policy() RETURNS trigger
 DECLARE
     option text := CASE NEW.proc WHEN 'orochi.policy_retention' THEN orochi_internal.age_option('drop', NEW.config)
         WHEN 'orochi.policy_compression' THEN orochi_internal.age_option('compress', NEW.config)
+        WHEN 'orochi.policy_merge' THEN 'merge_after'
         WHEN 'orochi.policy_tiering' THEN 'thresholds' WHEN 'orochi.policy_refresh_continuous_aggregate' THEN 'start_offset' END;
     target regclass := orochi_internal.policy_hypertable(NEW.config);
     author regrole := NEW.owner;

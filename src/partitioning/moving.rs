@@ -233,7 +233,7 @@ impl<P: Parts> Mover<'_, P> {
 }
 
 /// The position of each column of a partition in the source table.
-fn source_columns(part: Rel, source: Rel) -> Vec<usize> {
+pub fn source_columns(part: Rel, source: Rel) -> Vec<usize> {
     let [targets, sources] = [part, source].map(|table| table.descriptor().attributes());
     let position = |name| sources.iter().position(|column| !column.attisdropped && column.attname.data == name);
     targets.iter().map(|column| position(column.attname.data).unwrap_or(0)).collect()

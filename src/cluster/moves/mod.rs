@@ -9,7 +9,7 @@
 
 mod audit;
 pub mod capture;
-mod catalog;
+pub mod catalog;
 mod cold;
 mod cold_transfer;
 mod cutover;

@@ -89,9 +89,9 @@ pub fn build_indexes(table: &str, shard: Oid) {
 
 pub fn attach(table: &str, shard: Oid, number: u32) {
     let table = find(table);
-    let count = catalog::shard_count(table);
-    let attach = || part::attach(open(table).rel(), shard, &format!("WITH (MODULUS {count}, REMAINDER {number})"));
-    done(owner_code::confine_table(table, || loaded::without_validation(table, shard, (count, number), attach)));
+    let bound = format!("WITH (MODULUS {}, REMAINDER {number})", catalog::shard_count(table));
+    let attach = || part::attach(open(table).rel(), shard, &bound);
+    done(owner_code::confine_table(table, || loaded::without_validation(table, shard, &bound, attach)));
     privileges::copy(table, shard);
     for chunk in partition::below(shard) {
         privileges::copy(table, chunk);

@@ -3,6 +3,7 @@
 pub mod files;
 pub mod formed_tuple;
 pub mod free_space;
+pub mod freeze;
 pub mod heap;
 pub mod heap_rewrite;
 pub mod in_place;

@@ -7,7 +7,7 @@ SELECT array_to_string((array_agg(name ORDER BY name))[:20], ', ') || CASE WHEN 
             AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = c.tableoid AND d.objid = c.oid AND d.deptype = 'e')
     UNION ALL SELECT format('pipeline %I', name) FROM orochi.pipelines WHERE NOT $2::text::bool
     UNION ALL SELECT format('job %s (%s)', job_id, proc) FROM orochi.jobs
-        WHERE NOT $2::text::bool AND proc NOT IN ($1::text, 'orochi.policy_retention', 'orochi.policy_compression', 'orochi.policy_tiering', 'orochi.policy_refresh_continuous_aggregate')
+        WHERE NOT $2::text::bool AND proc NOT IN ($1::text, 'orochi.policy_retention', 'orochi.policy_compression', 'orochi.policy_merge', 'orochi.policy_tiering', 'orochi.policy_refresh_continuous_aggregate')
     UNION ALL SELECT 'large objects' WHERE EXISTS (SELECT FROM pg_largeobject_metadata)
         -- $3 says that they span the nodes. Their security labels never do.
         AND (NOT $3::text::bool OR EXISTS (SELECT FROM pg_seclabel WHERE classoid = 'pg_largeobject'::regclass))

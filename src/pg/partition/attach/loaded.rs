@@ -12,6 +12,8 @@ use std::ptr::{null, null_mut};
 guarded! {
     /// The statements that follow CREATE TABLE ... LIKE (parser/parse_utilcmd.h).
     fn expandTableLikeClause(table: *mut pg_sys::RangeVar, clause: *mut pg_sys::TableLikeClause) -> *mut List;
+    /// Evaluates the values of a parsed bound (parser/parse_utilcmd.h).
+    fn transformPartitionBound(state: *mut pg_sys::ParseState, parent: pg_sys::Relation, bound: *mut pg_sys::PartitionBoundSpec) -> *mut pg_sys::PartitionBoundSpec;
     /// A relation's partition constraint, with those of its ancestors (utils/partcache.h).
     fn RelationGetPartitionQual(relation: pg_sys::Relation) -> *mut List;
     /// Renumbers the columns in expressions for another relation (catalog/partition.h).
@@ -56,15 +58,15 @@ pub fn build_indexes(parent: Oid, table: Oid) {
     }
 }
 
-/// Calls `attach`, for a table whose rows are known to satisfy a hash bound and the parent's foreign keys. A check constraint that is
+/// Calls `attach`, for a table whose rows are known to satisfy FOR VALUES `bound` and the parent's foreign keys. A check constraint that is
 /// entered as valid keeps PostgreSQL from scanning it.
 pub fn without_validation(
     parent: Oid,
     table: Oid,
-    (modulus, remainder): (u32, u32),
+    bound: &str,
     attach: impl FnOnce() -> Result<(), spi::Error>,
 ) -> Result<(), spi::Error> {
-    add_bound_constraint(parent, table, modulus, remainder);
+    add_bound_constraint(parent, table, bound);
     attach()?;
     if let Some(constraint) = constraints::by_name(table, BOUND_CONSTRAINT) {
         drop_object(constraints::CATALOG.into(), constraint);
@@ -75,27 +77,25 @@ pub fn without_validation(
     Ok(())
 }
 
-fn add_bound_constraint(parent: Oid, table: Oid, modulus: u32, remainder: u32) {
+fn add_bound_constraint(parent: Oid, table: Oid, bound: &str) {
     let open =
         [OpenRel::table(parent, LockMode::ShareUpdateExclusive), OpenRel::table(table, LockMode::AccessExclusive)];
     let [parent, table] = open.each_ref().map(|open| open.rel().raw());
-    let mut bound = pg_sys::PartitionBoundSpec {
-        type_: NodeTag::T_PartitionBoundSpec,
-        strategy: b'h' as c_char,
-        modulus: modulus.cast_signed(),
-        remainder: remainder.cast_signed(),
-        ..Default::default()
-    };
     // The parser fills in the fields that differ between major versions.
-    let text = CString::new(format!("CREATE TABLE t (CONSTRAINT {} CHECK (true))", BOUND_CONSTRAINT.to_string_lossy()))
-        .unwrap_or_default();
+    let text = CString::new(format!(
+        "CREATE TABLE t PARTITION OF p (CONSTRAINT {} CHECK (true)) FOR VALUES {bound}",
+        BOUND_CONSTRAINT.to_string_lossy()
+    ))
+    .unwrap_or_default();
     // SAFETY: both tables are open, and the text is one CREATE TABLE whose only element is a constraint.
     unsafe {
+        let statement =
+            (*pointers::<pg_sys::RawStmt>(pg_sys::pg_parse_query(text.as_ptr()))[0]).stmt.cast::<pg_sys::CreateStmt>();
+        let bound = transformPartitionBound(pg_sys::make_parsestate(null_mut()), parent, (*statement).partbound);
         let conditions =
-            pg_sys::list_concat(pg_sys::get_qual_from_partbound(parent, &mut bound), RelationGetPartitionQual(parent));
+            pg_sys::list_concat(pg_sys::get_qual_from_partbound(parent, bound), RelationGetPartitionQual(parent));
         let condition = pg_sys::make_ands_explicit(map_partition_varattnos(conditions, 1, table, parent));
-        let statement = (*pointers::<pg_sys::RawStmt>(pg_sys::pg_parse_query(text.as_ptr()))[0]).stmt;
-        let elements = (*statement.cast::<pg_sys::CreateStmt>()).tableElts;
+        let elements = (*statement).tableElts;
         let constraint = pointers::<pg_sys::Constraint>(elements)[0];
         ((*constraint).raw_expr, (*constraint).cooked_expr) = (null_mut(), pg_sys::nodeToString(condition.cast()));
         pg_sys::AddRelationNewConstraints(table, null_mut(), elements, false, true, true, null());
