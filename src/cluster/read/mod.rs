@@ -3,8 +3,10 @@
 //! - [`query_pushdown`] runs before PostgreSQL's planner, and replaces queries that nodes can execute whole.
 //! - [`planner`] adds paths for scans, joins and aggregations to PostgreSQL's planner. It handles every query.
 //! - Both produce a [`remote_query`], which is all that the [`executor`] knows of them.
+//! - [`newest_chunks`] limits a query for the newest rows to few chunks.
 
 mod executor;
+mod newest_chunks;
 mod planner;
 mod query_pushdown;
 mod remote_query;

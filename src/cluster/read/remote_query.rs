@@ -1,5 +1,6 @@
 //! What the planner tells the executor about a query for other nodes.
 
+use super::newest_chunks::NewestChunks;
 use crate::cluster::deparse::template;
 use crate::cluster::map::ClusterMap;
 use crate::cluster::part;
@@ -160,6 +161,7 @@ pub struct RemoteQuery {
     pub recheck: Option<RowFetch>,
     pub bulk: Option<BulkFetch>,
     pub order: Option<MergeOrder>,
+    pub newest: Option<NewestChunks>,
     /// If there are any, each has a child plan, and `includes_coordinator` is set.
     pub inputs: Vec<ExchangeInput>,
     /// The values of `$1` and the following.

@@ -7,6 +7,7 @@ use super::remote_row::{self, RemoteRow};
 use super::rows::RowBuffer;
 use crate::cluster::codec::Encoder;
 use crate::cluster::map::{ClusterMap, NodeId};
+use crate::cluster::read::newest_chunks::Cutoffs;
 use crate::cluster::read::remote_query::{RemoteQuery, executor_parameters};
 use crate::cluster::shard_pruning::Shards;
 use crate::cluster::snapshot::{self, DistributedSnapshot, Isolation};
@@ -14,7 +15,7 @@ use crate::cluster::{connection, shippable, unseen};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::substatement::execute_unplanned;
 use crate::pg::executor::{CompiledExpr, CustomNode, Executor};
-use crate::pg::node::NodeRef;
+use crate::pg::node::{NodeRef, build};
 use crate::pg::pg_sys::{Datum, Oid};
 use crate::pg::server;
 use crate::pg::statement::{CheckAs, Deparsed};
@@ -110,23 +111,52 @@ impl Fetcher {
             execute_unplanned(fallback, self.executor, &mut |row| rows.add_local(row).or_raise());
             return Ok(());
         }
+        if let Some(newest) = self.query.newest.clone()
+            && let Some(cutoffs) = Cutoffs::of(newest.hypertable)
+        {
+            let mut query = RemoteQuery { template: newest.template, ..self.query.clone() };
+            query.parameters.push(build::null(cutoffs.kind));
+            for cutoff in cutoffs.values {
+                self.execute(Some((&query, cutoff)), map, rows)?;
+                if rows.len() >= newest.rows {
+                    return Ok(());
+                }
+                rows.clear();
+            }
+        }
+        self.execute(None, map, rows)
+    }
+
+    /// Runs the query, or a variant with the value of its additional parameter.
+    fn execute(
+        &mut self,
+        variant: Option<(&RemoteQuery, Datum)>,
+        map: &ClusterMap,
+        rows: &mut RowBuffer,
+    ) -> Result<(), OrochiError> {
+        let query = variant.map_or(&self.query, |(query, _)| query);
         let mut nodes = self.nodes(map);
         let runs_here = nodes.remove(&map.me) && self.query.includes_coordinator;
         if nodes.is_empty() && !runs_here {
             return Ok(());
         }
-        let values: Vec<_> = self.parameters.iter().map(|value| self.evaluate(*value)).collect();
+        let values: Vec<_> = self
+            .parameters
+            .iter()
+            .map(|value| self.evaluate(*value))
+            .chain(variant.map(|(_, value)| Some(value)))
+            .collect();
         let raised = (self.limit_factor > 1).then(|| RemoteQuery {
             template: format!("{} * {}", self.query.template, self.limit_factor),
             ..self.query.clone()
         });
-        let replies = self.send(raised.as_ref().unwrap_or(&self.query), map, nodes, &values, rows)?;
+        let replies = self.send(raised.as_ref().unwrap_or(query), map, nodes, &values, rows)?;
         self.truncated_at = None;
         self.plans.clear();
         if runs_here {
             // SAFETY: the values are those of the parameters, and the rows those of the remote query.
             let plan = unsafe {
-                self.local_query(&self.query, map)
+                self.local_query(query, map)
                     .execute(&values, self.query.is_cached, &mut |row| rows.add_local(row).or_raise())?
             };
             self.plans.extend(plan.map(|plan| (map.me, plan)));

@@ -300,6 +300,9 @@ unsafe extern "C-unwind" fn explain(
     if let Some(bulk) = fetcher.query.bulk.as_ref().filter(|_| cache.is_filled()) {
         property("Hashed After Lookups", &bulk.after_lookups.to_string(), out);
     }
+    if fetcher.query.newest.is_some() {
+        property("Chunk Order", "newest first", out);
+    }
     if let Some(order) = &fetcher.query.order {
         property("First Batch", &order.first_batch.to_string(), out);
         if out.analyze {

@@ -10,6 +10,7 @@ pub mod placeholder;
 mod split;
 mod union_limit;
 
+use super::newest_chunks::{self, NewestChunks};
 use super::remote_query::RemoteQuery;
 use crate::cluster::colocation::{Analysis, Scope};
 use crate::cluster::definition::Distribution;
@@ -19,10 +20,11 @@ use crate::cluster::map::ClusterMap;
 use crate::cluster::shard_pruning::{DistributionKey, KeyFilter, shard_count};
 use crate::cluster::shippable::hoisting::{Hoisting, in_whole_query};
 use crate::cluster::shippable::{self, Shippability};
-use crate::cluster::{placement, router};
+use crate::cluster::{parameters, placement, router};
 use crate::pg::catalog::{Catalog, RelKind, unsharded};
 use crate::pg::memory::stack;
-use crate::pg::node::{Command, Nil, NodeRef, Planner, Ref, SubLinkKind, field, items, set};
+use crate::pg::node::build::Strategy;
+use crate::pg::node::{Command, Nil, NodeRef, Planner, Ref, SubLinkKind, construct, field, items, set};
 use crate::pg::pg_sys::{self, Oid, Query, RangeTblEntry};
 use crate::pg::{LockMode, OpenRel, compat, server};
 use std::collections::HashMap;
@@ -36,9 +38,15 @@ pub fn apply(
     keeps_top_level: bool,
     key: Option<NodeRef>,
 ) {
-    if (key.is_some() || !is_table_scan(statement)) && !statement.hasModifyingCTE {
-        let kept = keeps_top_level.then_some(statement);
-        Pushdown { map, folding: Planner::for_folding(parameters), kept, key }.visit(statement.node(), true);
+    if statement.hasModifyingCTE {
+        return;
+    }
+    let kept = keeps_top_level.then_some(statement);
+    let pushdown = || Pushdown { map, folding: Planner::for_folding(parameters), kept, key };
+    if key.is_some() || !is_table_scan(statement) {
+        pushdown().visit(statement.node(), true);
+    } else if statement.has_limit() && !keeps_top_level {
+        pushdown().replace_newest(statement, true);
     }
 }
 
@@ -104,7 +112,10 @@ impl Pushdown<'_> {
     fn visit(&self, node: NodeRef, is_top: bool) {
         stack::check_depth();
         if let Some(query) = node.as_query() {
-            if query.is_select() && self.kept != Some(query) && self.replace(query, is_top).is_some() {
+            if query.is_select()
+                && self.kept != Some(query)
+                && self.replace_newest(query, is_top).or_else(|| self.replace(query, is_top)).is_some()
+            {
                 return;
             }
             // Rechecking a modified or locked row needs whole rows of the other tables.
@@ -124,6 +135,27 @@ impl Pushdown<'_> {
         };
         let first = filters.first()?;
         filters.iter().all(|other| !other.is_array && known(other).equals(known(first))).then_some(first.value)
+    }
+
+    /// For a query that asks all nodes for the newest rows of a hypertable.
+    fn replace_newest(&self, query: Ref<Query>, is_top: bool) -> Option<()> {
+        let count = split::needed_rows(query).filter(|_| self.key.is_none())?;
+        let hypertable = newest_chunks::hypertable_of(query, newest_chunks::sort_key(query)?)?;
+        let rows = usize::try_from(self.folding.fold(count).constant_value::<i64>()?).ok()?;
+        let (base, keys) = common_placement(query)?;
+        let key = *keys.get(&hypertable)?;
+        let analysis = Analysis::new(key, keys);
+        if rows > newest_chunks::MAX_ROWS
+            || base.may_write
+            || key.is_single_shard()
+            || query.is_correlated()
+            || analysis.key_values(query).is_some()
+            || analysis.partitioned_scope(query)? != Scope::BelowSort
+        {
+            return None;
+        }
+        let newest = Some(NewestChunks { hypertable, rows, template: String::new() });
+        ship(query, split::sort_and_limit(query)?, RemoteQuery { newest, ..base }, is_top)
     }
 
     fn replace(&self, query: Ref<Query>, is_top: bool) -> Option<()> {
@@ -213,6 +245,17 @@ fn ship(query: Ref<Query>, parts: split::Parts, mut remote: RemoteQuery, is_top:
     }
     let shipped = hoisting.replace(shipped.node(), &mut remote.parameters).cast()?;
     shippable::literals::parameterize(shipped, &mut remote.parameters);
+    if let Some(newest) = &mut remote.newest {
+        let bounded = shipped.copy();
+        let (time, from) = (newest_chunks::sort_key(bounded)?, field!(bounded.jointree)?);
+        let cutoff = parameters::placeholder(remote.parameters.len() as i32 + 1, time);
+        set!(
+            from,
+            quals =
+                construct::and(bounded.where_clause().into_iter().chain([Strategy::GreaterEqual.apply(time, cutoff)]))
+        );
+        newest.template = template::of_query(bounded);
+    }
     remote.template = template::of_query(shipped);
     remote.fallback = (class > Shippability::Portable).then(|| parts.remote.copy());
     placeholder::install(query, parts, &remote);

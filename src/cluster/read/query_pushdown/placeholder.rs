@@ -62,7 +62,12 @@ pub fn set_paths(root: Planner, rel: PlannerRel) {
     }
     let mut cost = estimate::lookup_cost();
     // Nothing depends on the size of a router query's result unless it is joined.
-    if !query.is_router || root.query_level > 1 || !root.is_covered_by(rel) {
+    let needs_estimate = !query.is_router || root.query_level > 1 || !root.is_covered_by(rel);
+    if let Some(rows) = query.newest.as_ref().map(|newest| newest.rows as f64) {
+        set!(rel, tuples = rows);
+        rel.set_rows(rows);
+        cost = estimate::fan_out_cost() + estimate::transfer_cost(rows);
+    } else if needs_estimate {
         // SAFETY: plans a copy of an uncorrelated query with the statement's parameters.
         let plan = unsafe {
             Ref::of((*pg_sys::standard_planner(original.copy().raw(), c"".as_ptr(), 0, global.boundParams)).planTree)
@@ -82,8 +87,8 @@ pub fn set_paths(root: Planner, rel: PlannerRel) {
 /// Adds the outer query's conditions to the SQL, and leaves out columns that it does not use.
 fn plan(Chosen { root, rel, outputs, conditions, .. }: Chosen, mut query: RemoteQuery, all: &[NodeRef]) -> Scan {
     let (mut columns, mut filter) = (all.to_vec(), conditions);
-    // A fallback returns the original rows and columns.
-    if query.fallback.is_none() {
+    // The other forms of a query return the original rows and columns.
+    if query.fallback.is_none() && query.newest.is_none() {
         let mut deparser = Deparser::new(root, relids!(rel.relids)).with_parameters(query.parameters);
         // Values of outer rows would run the whole query again for each of them.
         let (fixed, correlated): (Vec<_>, Vec<_>) =
