@@ -35,7 +35,8 @@ fn run(_context: &JobContext) -> Result<JobReport, JobError> {
     let next = || {
         let orphans = "SELECT pipeline_id FROM orochi_internal.pipeline WHERE pg_table_is_visible(target) IS NULL";
         if select::one::<i64>(orphans, &[])?.is_some() {
-            let delete = format!("DELETE FROM orochi_internal.pipeline WHERE pipeline_id IN ({orphans} FOR UPDATE SKIP LOCKED)");
+            let delete =
+                format!("DELETE FROM orochi_internal.pipeline WHERE pipeline_id IN ({orphans} FOR UPDATE SKIP LOCKED)");
             owners::cascade("drop_pipeline", &delete, &[], json!({"cause": "target dropped"}));
         }
         select::pair::<i64, Oid>("SELECT pipeline, role FROM orochi_internal.pipeline_to_start()")

@@ -16,7 +16,8 @@ SCHEMA = """
     CREATE VIEW early AS SELECT k, id, title, xmin AS version FROM docs WHERE id < 3 WITH CHECK OPTION;
     CREATE FUNCTION remark(n int) RETURNS int LANGUAGE plpgsql AS $$BEGIN
         INSERT INTO trail (k, note) VALUES (2, n); RETURN (SELECT count(*) FROM docs WHERE title <> 'none'); END$$;
-    CREATE FUNCTION report() RETURNS trigger SECURITY DEFINER LANGUAGE plpgsql AS $$BEGIN RAISE NOTICE '%', ARRAY(SELECT k FROM added ORDER BY 1); RETURN NULL; END$$;
+    CREATE FUNCTION report() RETURNS trigger SECURITY DEFINER LANGUAGE plpgsql AS $$BEGIN
+        RAISE NOTICE '%', ARRAY(SELECT k FROM added ORDER BY 1); RETURN NULL; END$$;
     CREATE TRIGGER report AFTER INSERT ON memos REFERENCING NEW TABLE added EXECUTE FUNCTION report();
     ALTER TABLE memos ENABLE ROW LEVEL SECURITY; CREATE POLICY own ON memos USING (author = user);
     GRANT ALL ON docs, memos TO router_user; GRANT INSERT (k, note) ON trail TO router_user"""
