@@ -81,6 +81,7 @@ VALUES = {
     "anycompatible": ("NULL::int", "1", "1.5::float8", "'x'::text"),
     "int8multirange": values("int8multirange", "{}", "{(,)}"),
     "uuid": ("NULL::uuid", "gen_random_uuid()"),
+    "xid": values("xid", "0", "3", "4294967295"), "regprocedure": values("regprocedure", "0", "4294967295", "abs(int)"),
     "time_range": ("NULL::orochi.time_range", "orochi.by_range('at', 5)", "orochi.by_range(NULL, NULL::interval)"),
     # SQL has no value of it, so no such call is understood.
     "internal": ("NULL",),
