@@ -232,5 +232,5 @@ def test_functions_have_a_search_path(db):
     found = ok(db, """SELECT p.oid::regprocedure FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang
         WHERE pronamespace IN ('orochi'::regnamespace, 'orochi_internal'::regnamespace) AND p.prosqlbody IS NULL AND l.lanname IN ('plpgsql', 'sql')
             AND NOT EXISTS (SELECT FROM unnest(p.proconfig) s WHERE s LIKE 'search_path=%%')
-            AND p.prosrc !~ 'COMMIT|CALL orochi.refresh_continuous_aggregate|CALL orochi_internal.await_mirror'""")
+            AND p.prosrc !~ 'COMMIT|CALL orochi.refresh_continuous_aggregate|CALL orochi_internal.(await_mirror|merge_chunk_groups)'""")
     assert found == []
