@@ -63,6 +63,7 @@ fn open(hypertable: Oid) -> (OpenRel, Definition) {
 /// Checks the user's arguments, and converts them to a [`Request`] that means the same on all nodes.
 #[pg_extern(sql = false)]
 fn chunk_merge_request(call: Frame) -> String {
+    server::forbid_if_read_only(c"orochi.merge_chunks()");
     let missing = |name: &str| invalid(&format!("{name} must not be null"), "Specify a value for this argument.");
     let (_open, definition) = open(call.relation(0).ok_or_else(|| missing("relation")).or_raise());
     let kind = definition.column.kind;
