@@ -245,8 +245,9 @@ cold-reads: ## measure requests, bytes and time of cold reads with 20 ms of late
 many-chunks: ## measure planning of hypertables with many chunks against few: fails above the limit
 	@scripts/gauge many_chunks
 
-compression: ## measure compress_chunk against COPY, and during concurrent writes: fails above the limits
+compression: ## measure compress_chunk against COPY, and during concurrent writes, and packed indexes: fails above the limits
 	@scripts/gauge compression
+	@scripts/gauge packed_indexes
 
 gauges: size scans encodings hypertable-copy many-chunks ## measure size, scans, copies and planning: what is to be run before a release
 

@@ -21,6 +21,29 @@ CREATE FUNCTION orochi_internal.commit_timestamp(transaction xid) RETURNS text
     STRICT LANGUAGE c AS 'MODULE_PATHNAME', 'commit_timestamp_wrapper';
 REVOKE EXECUTE ON FUNCTION orochi_internal.commit_timestamp(xid) FROM PUBLIC;
 
+CREATE FUNCTION orochi.columnar_set_index_format(table_name regclass, index_format text) RETURNS void
+    LANGUAGE c AS 'MODULE_PATHNAME', 'columnar_set_index_format_wrapper';
+COMMENT ON FUNCTION orochi.columnar_set_index_format(regclass, text) IS 'chooses whether the B-trees of a columnar table or hypertable are built packed or dense';
+
+CREATE FUNCTION orochi.total_compression_ratio(relation regclass) RETURNS float8
+    LANGUAGE sql STRICT
+    RETURN (SELECT sum(s.uncompressed_bytes + s.index_bytes + COALESCE(s.saved_index_bytes, 0))::float8 / nullif(sum(s.stored_bytes + s.index_bytes), 0)::float8
+        FROM json_to_recordset(convert_from(orochi_internal.chunk_storage(orochi_internal.aggregate_storage(relation), true), 'UTF8')::json)
+            s (uncompressed_bytes bigint, stored_bytes bigint, index_bytes bigint, saved_index_bytes bigint));
+COMMENT ON FUNCTION orochi.total_compression_ratio(regclass) IS 'uncompressed size of a table and its indexes divided by their stored size';
+
+CREATE OR REPLACE FUNCTION orochi_internal.compress_old_chunk(chunk regclass) RETURNS boolean
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '5s' AS $$
+BEGIN
+    PERFORM orochi.compress_chunk(chunk, recompress => true);
+    RETURN true;
+EXCEPTION
+    WHEN lock_not_available OR deadlock_detected THEN
+        RETURN false;
+    WHEN undefined_table THEN
+        RETURN true;
+END $$;
+
 CREATE FUNCTION orochi_internal.resharding_step(step text) RETURNS text
     STRICT LANGUAGE c AS 'MODULE_PATHNAME', 'resharding_step_wrapper';
 

@@ -12,7 +12,7 @@ use super::read::{by_number, fetch::ColumnarFetch, last_found, lookup};
 use super::row_lock::{self, LockRequest};
 use super::store::{Store, slot, tid};
 use super::write::{insert, write_buffer};
-use super::{bulk, storage, vacuum};
+use super::{btree, bulk, storage, vacuum};
 use crate::columnar::store::slot::{ColumnarSlot, TableSlot};
 use crate::pg::access::files;
 use crate::pg::access::heap::{self, LockTupleMode, LockWaitPolicy, TM_FailureData, TM_Result};
@@ -212,7 +212,9 @@ unsafe extern "C-unwind" fn parallelscan_reinitialize(_relation: Relation, share
 #[pg_guard]
 unsafe extern "C-unwind" fn index_fetch_begin(relation: Relation) -> *mut pg_sys::IndexFetchTableData {
     // SAFETY: `relation` stays open until the fetch ends.
-    ColumnarFetch::begin(unsafe { rel(relation) }).cast()
+    let table = unsafe { rel(relation) };
+    btree::completion::before_scan(table);
+    ColumnarFetch::begin(table).cast()
 }
 
 #[pg_guard]
@@ -325,6 +327,7 @@ unsafe extern "C-unwind" fn tuple_insert(
 ) {
     // SAFETY: `relation` is open, and `slot` holds the row to insert.
     let (table, slot) = unsafe { (rel(relation), TableSlot::of(slot)) };
+    btree::unique::prepare(table, &[slot]);
     insert::insert(table, &[slot], Cid(cid));
     change_log::inserted(table, &[slot]);
 }
@@ -339,7 +342,9 @@ unsafe extern "C-unwind" fn tuple_insert_speculative(
     token: u32,
 ) {
     // SAFETY: `relation` is open, and `slot` holds the row to insert.
-    unsafe { insert::insert_speculative(rel(relation), TableSlot::of(slot), Cid(cid), token) }
+    let (table, slot) = unsafe { (rel(relation), TableSlot::of(slot)) };
+    btree::unique::prepare(table, &[slot]);
+    insert::insert_speculative(table, slot, Cid(cid), token);
 }
 
 #[pg_guard]
@@ -371,6 +376,7 @@ unsafe extern "C-unwind" fn multi_insert(
     // SAFETY: `relation` is open, and the first `count` slots hold its rows. A `TableSlot` has the layout of a pointer.
     let (table, slots) =
         unsafe { (rel(relation), std::slice::from_raw_parts(slots.cast::<TableSlot>(), count as usize)) };
+    btree::unique::prepare(table, slots);
     insert::insert(table, slots, Cid(cid));
     change_log::inserted(table, slots);
 }
@@ -623,6 +629,9 @@ impl Versioned for Callbacks {
             unsafe { (rel(relation), Tid::from(*item), TableSlot::of(new), Snap::nullable(crosscheck)) };
         let Some(row) = tid::from_tid(item) else { return TM_Result::TM_Invisible };
         let done = dml::update(table, row, new, Change { cid: Cid(cid), crosscheck, wait });
+        if done.result == TM_Result::TM_Ok {
+            btree::unique::prepare(table, &[new]);
+        }
         // SAFETY: both are required outputs.
         unsafe { (*failure, *mode) = (done.failure, done.lock_mode) };
         done.result

@@ -1,5 +1,7 @@
 //! Building and validating indexes.
 
+use super::btree;
+use super::packed::{self, Packed};
 use super::read::block::BlockRows;
 use super::read::cursor::{All, Cursor, Plan, Sequential, Unit, Units};
 use super::read::lookup;
@@ -15,6 +17,7 @@ use crate::pg::access::index_entries::{BuildCallback, IndexEntries, IndexTarget,
 use crate::pg::access::tuple::VacuumState;
 use crate::pg::check_for_interrupts;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::index::btree::sort::EntrySort;
 use crate::pg::transaction::horizon::Horizon;
 use crate::pg::transaction::snapshot::{Kind, Snap};
 use crate::pg::transaction::snapshot_guards::RegisteredSnapshot;
@@ -22,6 +25,10 @@ use crate::pg::transaction::snapshot_guards::RegisteredSnapshot;
 /// Passes rows to the index build.
 struct Sink {
     callback: BuildCallback,
+    /// Receives the entries instead of the callback if the index is being packed.
+    sort: Option<EntrySort>,
+    /// When an index is verified, the entries that its B-tree need not have.
+    packed: Option<Packed>,
     entries: IndexEntries,
     slot: OwnedColumnarSlot,
     alive: f64,
@@ -33,8 +40,19 @@ impl Sink {
         if alive {
             self.alive += 1.0;
         }
-        self.entries.build(&self.callback, tid::to_tid(row), alive);
+        if let Some(sort) = &mut self.sort {
+            if let Some(entry) = self.entries.form() {
+                sort.push(&entry, tid::to_tid(row), alive);
+            }
+        } else if !is_packed(self.packed.as_ref(), &mut self.entries, row) {
+            self.entries.build(&self.callback, tid::to_tid(row), alive);
+        }
     }
+}
+
+/// Whether the current row has a packed entry.
+fn is_packed(packed: Option<&Packed>, entries: &mut IndexEntries, row: RowNumber) -> bool {
+    packed.is_some_and(|packed| entries.form().is_some_and(|entry| packed.contains(&entry, row)))
 }
 
 /// The rows to index.
@@ -55,7 +73,17 @@ pub fn build(target: IndexTarget, callback: BuildCallback, extent: Extent) -> f6
         return 0.0;
     }
     let (slot, entries) = open_entries(&store, target);
-    let mut sink = Sink { callback, entries, slot, alive: 0.0 };
+    let (to_pack, packed) = match &extent {
+        Extent::Whole => (btree::to_pack(&store, target.index()), None),
+        // One process packs all rows, or none does, even if the table's option changes meanwhile.
+        Extent::Scanned(Some(shared), _) => {
+            (btree::to_pack(&store, target.index()).filter(|_| shared.claim_all()), None)
+        }
+        Extent::Scanned(None, _) => (None, btree::packed(target.index())),
+        Extent::Blocks(..) => (None, None),
+    };
+    let sort = to_pack.map(|index| EntrySort::begin(target.table(), index, target.checks_uniqueness()));
+    let mut sink = Sink { callback, sort, packed, entries, slot, alive: 0.0 };
     match extent {
         Extent::Blocks(first, count) => blocks(&store, &mut sink, first, count).or_raise(),
         // BRIN requires ascending blocks, which a scan of sorted stripes does not provide.
@@ -65,8 +93,11 @@ pub fn build(target: IndexTarget, callback: BuildCallback, extent: Extent) -> f6
         Extent::Whole => whole(&store, &mut sink, target.is_concurrent()).or_raise(),
         Extent::Scanned(shared, snapshot) => scanned(&store, &mut sink, shared, snapshot).or_raise(),
     }
-    let Sink { entries, alive, .. } = sink;
+    let Sink { entries, alive, sort, .. } = sink;
     entries.end();
+    if let Some((index, sort)) = to_pack.zip(sort) {
+        packed::writer::write(target.table(), index, sort);
+    }
     alive
 }
 
@@ -91,7 +122,7 @@ fn whole(store: &Store, sink: &mut Sink, concurrent: bool) -> Result<(), OrochiE
 fn scanned(store: &Store, sink: &mut Sink, shared: Option<Shared>, snapshot: Snap) -> Result<(), OrochiError> {
     let next_block = shared.as_ref().map_or_else(|| metapage::next_block(store.table()), Shared::next_block);
     let marked = if shared.is_some() { DeletedRows::All } else { DeletedRows::StillVisible };
-    let mut units = shared;
+    let mut units = shared.filter(|_| sink.sort.is_none());
     match snapshot.kind() {
         Kind::Mvcc => visible(store, sink, snapshot, &mut units, next_block),
         _ => everything(store, sink, &mut units, next_block, marked),
@@ -218,6 +249,7 @@ pub fn validate(target: IndexTarget, snapshot: Snap, mut validation: Validation<
     write_buffer::flush_table(table);
     let Some(store) = Store::open(table) else { return };
     let (slot, mut entries) = open_entries(&store, target);
+    let packed = btree::packed(target.index());
     let mut indexed = IndexedTids { head: None, done: false };
     let mut rows = BlockRows::default();
     let mut blocks = 0..metapage::next_block(table);
@@ -229,7 +261,15 @@ pub fn validate(target: IndexTarget, snapshot: Snap, mut validation: Validation<
             if indexed.contains(&mut validation, row) {
                 continue;
             }
-            if rows.fetch(&store, position, snapshot, slot.handle()).or_raise() && entries.insert(tid::to_tid(row)) {
+            if !rows.fetch(&store, position, snapshot, slot.handle()).or_raise()
+                || is_packed(packed.as_ref(), &mut entries, row)
+            {
+                continue;
+            }
+            if let Some(packed) = packed.filter(|packed| packed.index.is_unique()) {
+                btree::unique::copy_conflicts(table, packed, *slot);
+            }
+            if entries.insert(tid::to_tid(row)) {
                 validation.count_insertion();
             }
         }

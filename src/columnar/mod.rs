@@ -1,6 +1,7 @@
 //! The columnar table access method. docs/internals/storage.md is its contract.
 
 pub mod am;
+pub mod btree;
 pub mod bulk;
 mod change_log;
 pub mod copy;
@@ -11,6 +12,7 @@ mod index_build;
 mod inspect;
 pub mod mover;
 mod options;
+pub mod packed;
 pub mod read;
 pub mod reindex;
 pub mod rewrites;
@@ -30,7 +32,7 @@ mod vacuum;
 pub mod write;
 
 pub use options::{Sharing, inherit as inherit_options, share as share_options};
-pub use store::slot::were_ops_requested;
+pub use store::slot::ops_requests;
 
 use crate::pg::server::shmem;
 use stripe::tombstone_cache;

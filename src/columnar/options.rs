@@ -3,15 +3,15 @@
 //! `compression=zstd, compression_level=9, stripe_row_limit=50000`. Columns in segment_by, order_by and bloom_filter
 //! have their own labels (`ordering.rs`).
 
-use super::am;
 use super::write::options::{Options, PROVIDER};
 use super::write::ordering::{self, ROLES};
+use super::{am, btree};
 use crate::pg::catalog::{Catalog, label};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::pg_sys::Oid;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{LockMode, OpenRel, pg_sys, server};
+use crate::pg::{LockMode, OpenRel, Rel, pg_sys, server};
 use pgrx::prelude::*;
 use std::ffi::CStr;
 use std::sync::OnceLock;
@@ -46,9 +46,27 @@ fn check_label(object: &pg_sys::ObjectAddress, text: Option<&str>) {
     let open = OpenRel::table(object.objectId, LockMode::AccessShare);
     let table = if open.rel().is_partitioned() { open } else { columnar(object.objectId) };
     match object.objectSubId {
-        0 => drop(Options::parse(text).or_raise()),
+        0 => check_version(table.rel(), Options::parse(text).or_raise()),
         column => ordering::check_label(table.rel(), column, text),
     }
+}
+
+/// Refuses an option that servers of the previous release could not parse.
+fn check_version(table: Rel, options: Options) {
+    if options.index_format.is_some() && !btree::can_pack() {
+        OrochiError::OperationFailed {
+            what: format!("cannot set the index format of table \"{}\" during a rolling upgrade", table.name()),
+            sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+            detail: "All indexes are dense before cluster version 3.".into(),
+            hint: Some("Upgrade all nodes and call orochi.finalize_upgrade()."),
+        }
+        .raise();
+    }
+}
+
+fn store(table: Oid, options: Options) {
+    let text = options.to_string();
+    label::set(table, 0, PROVIDER, (!text.is_empty()).then_some(text.as_str()));
 }
 
 /// Removes the options of a table that is no longer columnar.
@@ -62,8 +80,12 @@ pub fn forget(table: Oid) {
 /// Gives a chunk that is columnar, or about to become so, the options of its hypertable.
 pub fn inherit(parent: Oid, chunk: Oid) {
     let chunk = OpenRel::table(chunk, LockMode::NoLock);
-    if let Some(text) = label::get(parent, 0, PROVIDER) {
-        label::set(chunk.rel().oid(), 0, PROVIDER, Some(&text));
+    // A chunk without an index format of its own follows later changes of its hypertable's.
+    let mut options = Options::of_oid(parent);
+    options.index_format = None;
+    if options != Options::default() {
+        options.index_format = Options::of(chunk.rel()).index_format;
+        store(chunk.rel().oid(), options);
     }
     let parent = OpenRel::table(parent, LockMode::NoLock);
     for role in ROLES {
@@ -114,8 +136,7 @@ fn columnar_set_options(
     for (name, value) in given.into_iter().flatten() {
         options.set(name, &value).or_raise();
     }
-    let text = options.to_string();
-    label::set(table_name.0, 0, PROVIDER, (!text.is_empty()).then_some(text.as_str()));
+    store(table_name.0, options);
     if reset {
         ordering::forget(table.rel());
         server::next_command();
@@ -126,6 +147,24 @@ fn columnar_set_options(
             server::next_command();
         }
     }
+    SHARING.get().inspect(|sharing| (sharing.after)(table_name.0, PROVIDER));
+}
+
+/// Sets the format of future index builds. NULL restores the default.
+#[pg_extern(sql = false)]
+fn columnar_set_index_format(table_name: RegClass, index_format: Option<&str>) {
+    server::forbid_if_read_only(c"orochi.columnar_set_index_format()");
+    server::require_owner_of(table_name.0);
+    SHARING.get().inspect(|sharing| (sharing.before)(table_name.0));
+    let table = columnar(table_name.0);
+    let mut options = Options::of(table.rel());
+    match index_format {
+        Some(format) => options.set("index_format", format).or_raise(),
+        None => options.index_format = None,
+    }
+    check_version(table.rel(), options);
+    store(table_name.0, options);
+    server::next_command();
     SHARING.get().inspect(|sharing| (sharing.after)(table_name.0, PROVIDER));
 }
 
@@ -147,6 +186,9 @@ extension_sql!(
 COMMENT ON FUNCTION orochi.columnar_set_options(regclass, text, int, int, int, text, text, text, bool) IS
     'sets options of a columnar table: compression, compression_level, stripe_row_limit, recluster_stripes, segment_by, order_by, bloom_filter';
 COMMENT ON FUNCTION orochi.columnar_options(regclass) IS 'options of a columnar table as text';
+CREATE FUNCTION orochi.columnar_set_index_format(table_name regclass, index_format text) RETURNS void
+    LANGUAGE c AS 'MODULE_PATHNAME', 'columnar_set_index_format_wrapper';
+COMMENT ON FUNCTION orochi.columnar_set_index_format(regclass, text) IS 'chooses whether the B-trees of a columnar table or hypertable are built packed or dense';
 "#,
     name = "columnar_options_comments",
     requires = [columnar_set_options, columnar_options]

@@ -1,5 +1,6 @@
 //! Relation file lifecycle and size estimates.
 
+use super::btree::reader::IndexReader;
 use super::read::cursor::{All, Cursor, Sequential};
 use super::read::sparse_sample;
 use super::store::key::ROWS_PER_BLOCK;
@@ -9,8 +10,8 @@ use super::stripe::summaries::Version;
 use super::stripe::{self, StripeDescriptor, summaries};
 use super::write::{insert, write_buffer};
 use crate::columnar::store::slot::TableSlot;
+use crate::pg::access::files;
 use crate::pg::access::table_stats::ColumnWidths;
-use crate::pg::access::{files, index_entries};
 use crate::pg::commands::progress;
 use crate::pg::error::OrRaise;
 use crate::pg::pg_sys::Oid;
@@ -133,7 +134,14 @@ pub unsafe fn rewrite(old: Rel, new: Rel, index: Option<Rel>) -> f64 {
     };
     if let Some(index) = index {
         // SAFETY: the index belongs to the old table, and the slot is a columnar one of its row type.
-        unsafe { index_entries::scan_in_order(old, index, Snap::latest(), slot.slot(), take) };
+        unsafe {
+            let mut reader = IndexReader::begin(old, index, Snap::latest(), slot.slot(), 0, false);
+            reader.rescan(std::ptr::null_mut());
+            while reader.advance(true) {
+                take();
+            }
+            reader.end();
+        }
     } else {
         let mut cursor = Cursor::new(&store, Snap::latest(), All, metapage::next_block(old)).or_raise();
         while cursor.next(&store, &mut Sequential, true, slot.handle()).or_raise() {

@@ -1,5 +1,6 @@
 //! Transaction and subtransaction callbacks that flush or discard write buffers.
 
+use super::btree::known_readers;
 use super::read::{last_found, superseded};
 use super::store::activity;
 use super::write::{pressure, route, write_buffer};
@@ -24,6 +25,7 @@ extern "C-unwind" fn at_transaction_event(event: Event) {
     if event == Event::Abort {
         compat::restore_prefetch();
         last_found::forget();
+        known_readers::forget_since(SubXid::default());
         reindex::end();
     } else if reindex::is_under_way() && event == Event::PreCommit {
         reindex::before_commit();
@@ -62,6 +64,7 @@ extern "C-unwind" fn at_subtransaction_event(event: SubEvent, id: SubXid, parent
     }
     if event == SubEvent::Abort {
         last_found::forget();
+        known_readers::forget_since(id);
     }
     if !write_buffer::is_empty() || bulk::is_active() || bulk::has_deleted() {
         end_subtransaction(event, id, parent);

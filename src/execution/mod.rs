@@ -3,7 +3,7 @@
 //! - [`custom_node`], [`batch_node`], [`batch_path`]: shared node code, the batch interface, and its planner paths.
 //! - [`callbacks`], [`custom_path`]: turn PostgreSQL's callbacks into safe methods. [`contexts`], [`slot_rows`]: memory and row output.
 //! - [`batch_source`], [`append_input`]: batch input. [`explain_fallback`]: reasons for falling back to rows.
-//! - [`columnar_scan`], [`vector_join`], [`vector_aggregate`], [`vector_sort`], [`vector_top_n`], [`vector_window`]: the executor nodes.
+//! - [`columnar_scan`], [`packed_scan`], [`vector_join`], [`vector_aggregate`], [`vector_sort`], [`vector_top_n`], [`vector_window`]: the executor nodes.
 //! - [`expression`]: vectorized expressions. The other kernels and data structures are in [`orochi_kernels`].
 //! - [`shared_state`], [`records`]: parallel coordination and spill files.
 //! - [`subquery_scan`], [`cte_spool`]: batches through PostgreSQL's own nodes, with their state in a [`node_map`].
@@ -27,6 +27,7 @@ mod expression;
 pub mod jit;
 pub mod memory;
 mod node_map;
+pub mod packed_scan;
 pub mod ranks;
 mod records;
 pub mod settings;
@@ -49,6 +50,7 @@ pub fn init() {
     crate::pg::server::shmem::register(&memory::AREA);
     crate::monitor::metrics::register(memory::measure);
     columnar_scan::node::register();
+    packed_scan::node::register();
     vector_unnest::register();
     vector_aggregate::register();
     vector_join::register();

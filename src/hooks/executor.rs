@@ -4,7 +4,7 @@ use super::{PREVIOUS, query_counters};
 use crate::cluster::connection::participant;
 use crate::cluster::read::analyzed;
 use crate::cluster::{self, write};
-use crate::columnar::{self, write::write_buffer};
+use crate::columnar::{self, btree::known_readers, write::write_buffer};
 use crate::execution;
 use crate::hypertable::{continuous, guard, stale_plans};
 use crate::pg::compat;
@@ -70,6 +70,7 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
             flags
         };
         let next = PREVIOUS.get().and_then(|p| p.executor_start).unwrap_or(unguarded::standard_ExecutorStart);
+        let ops_requests = columnar::ops_requests();
         next(query, flags);
         if !new_plan.is_null() {
             stale_plans::free_with_query(query, new_plan);
@@ -85,9 +86,13 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
             columnar::rewrites::check_query(query);
         }
         // The start of a scan would be too late: PostgreSQL 17 decides on prefetching before it begins a bitmap scan.
-        if columnar::were_ops_requested() {
+        if columnar::ops_requests() != ops_requests {
             reserve::require();
             prepare_fetches(query);
+        }
+        if known_readers::may_upsert(Ref::of((*query).plannedstmt)) {
+            reserve::require();
+            known_readers::register_upsert(query);
         }
         if crate::ann::search::is_in_use() {
             reserve::require();

@@ -247,6 +247,9 @@ pub unsafe extern "C-unwind" fn get_relation_info(
         if !(*rel).indexlist.is_null() && (*(*(*root).parse).rtable).length > 1 {
             planner::join_sizes::composite_keys::describe(root, relation, rel);
         }
+        if !(*rel).indexlist.is_null() && am::is_in_use() {
+            execution::packed_scan::planning::restrict_paths(relation, rel);
+        }
         if crate::ann::recall::is_measuring() {
             crate::ann::recall::hide_other_indexes(rel);
         }

@@ -4,7 +4,7 @@ use super::PREVIOUS;
 use crate::cluster::router::Routing;
 use crate::cluster::{self, write};
 use crate::columnar::stripe::summaries;
-use crate::execution;
+use crate::execution::{self, packed_scan};
 use crate::functions::gapfill;
 use crate::hypertable::scans::{self, Allowed};
 use crate::hypertable::{self, guard};
@@ -107,6 +107,7 @@ unsafe fn plan_here(
             cluster::session::sequences::rewrite::apply(query);
         }
         plan_as(None);
+        let packed_indexes = packed_scan::planning::indexes_seen();
         // Planning may evaluate functions whose queries are planned meanwhile.
         let outer_has_scans = note_scans(false);
         let copy = if !is_simple && may_have(query) { alternatives::copy_if_any(query) } else { std::ptr::null_mut() };
@@ -118,6 +119,10 @@ unsafe fn plan_here(
         note_scans(outer_has_scans);
         if hypertable::now::derived_bounds() != derived_bounds {
             hypertable::now::record_clock(best);
+        }
+        if packed_scan::planning::indexes_seen() != packed_indexes {
+            reserve::require();
+            packed_scan::planning::replace_scans(best);
         }
         finish_plan(best);
         best

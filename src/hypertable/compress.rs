@@ -67,7 +67,7 @@ fn set_access_method(chunk: OpenRel, method: &str, options_of: Option<Oid>) {
         .or_raise();
 }
 
-fn compress(table: Oid, hypertable: Oid, if_not_compressed: bool) -> Effect {
+fn compress(table: Oid, hypertable: Oid, if_not_compressed: bool, recompress: bool) -> Effect {
     let open = OpenRel::table(table, LockMode::AccessShare);
     if !am::is_columnar(open.rel().raw()) {
         set_access_method(open, "columnar", Some(hypertable));
@@ -83,7 +83,7 @@ fn compress(table: Oid, hypertable: Oid, if_not_compressed: bool) -> Effect {
         compat::rewrite(table);
         return Effect::AtCommit;
     }
-    match mover::compact_in_worker(table) {
+    match mover::compact_in_worker(table, recompress) {
         Ok(true) => Effect::Immediate,
         Ok(false) => Effect::None,
         Err(failure) => failure.raise_as(format!("could not compress chunk \"{name}\"")),
@@ -111,8 +111,8 @@ fn change_chunk(action: &str, chunk: Oid, change: impl Fn(Oid, Oid) -> Effect) {
     });
 }
 
-/// Compresses a chunk and returns it. `chunk` is version 0.1.0's name for the first argument. `recompress` is ignored, because a
-/// columnar chunk is always recompressed.
+/// Compresses a chunk and returns it. `chunk` is version 0.1.0's name for the first argument. A columnar chunk is always
+/// recompressed, but its indexes are rebuilt only with `recompress`, because that blocks other sessions.
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi.compress_chunk(uncompressed_chunk regclass DEFAULT NULL, if_not_compressed boolean DEFAULT true, recompress boolean DEFAULT false,
     chunk regclass DEFAULT NULL)
@@ -121,7 +121,9 @@ RETURNS regclass VOLATILE PARALLEL UNSAFE LANGUAGE c AS 'MODULE_PATHNAME', '@FUN
 fn compress_chunk(call: Frame) -> Option<RegClass> {
     server::forbid_if_read_only(c"orochi.compress_chunk()");
     let chunk = call.relation(0).or_else(|| call.relation(3))?;
-    change_chunk("compress_chunk", chunk, |table, hypertable| compress(table, hypertable, call.flag(1, true)));
+    change_chunk("compress_chunk", chunk, |table, hypertable| {
+        compress(table, hypertable, call.flag(1, true), call.flag(2, false))
+    });
     Some(RegClass(chunk))
 }
 

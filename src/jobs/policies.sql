@@ -276,7 +276,7 @@ END $$;
 CREATE FUNCTION orochi_internal.compress_old_chunk(chunk regclass) RETURNS boolean
     LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '5s' AS $$
 BEGIN
-    PERFORM orochi.compress_chunk(chunk);
+    PERFORM orochi.compress_chunk(chunk, recompress => true);
     RETURN true;
 EXCEPTION
     WHEN lock_not_available OR deadlock_detected THEN

@@ -5,6 +5,7 @@ use super::storage::{Chunk, TIERS};
 use crate::cluster::connection::node_query;
 use crate::cluster::definition::Distribution;
 use crate::cluster::map::{self, ClusterMap, Version};
+use crate::columnar::btree;
 use crate::columnar::write::write_buffer;
 use crate::pg::catalog::RelKind;
 use crate::pg::catalog::unsharded;
@@ -55,6 +56,7 @@ fn measure(mut row: Value) -> Option<Value> {
     row["stored_bytes"] = json!(stored);
     row["object_bytes"] = json!(chunk.object_bytes);
     row["index_bytes"] = json!(indexes);
+    row["saved_index_bytes"] = json!(btree::saved_bytes(open(oid)?.rel()));
     Some(row)
 }
 

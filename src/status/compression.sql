@@ -18,3 +18,10 @@ CREATE FUNCTION orochi.compression_ratio(relation regclass) RETURNS float8
     LANGUAGE sql STRICT
     RETURN (SELECT sum(s.uncompressed_bytes)::float8 / nullif(sum(s.stored_bytes), 0)::float8 FROM orochi.compression_stats(relation) s);
 COMMENT ON FUNCTION orochi.compression_ratio(regclass) IS 'uncompressed size of a table divided by its stored size';
+
+CREATE FUNCTION orochi.total_compression_ratio(relation regclass) RETURNS float8
+    LANGUAGE sql STRICT
+    RETURN (SELECT sum(s.uncompressed_bytes + s.index_bytes + COALESCE(s.saved_index_bytes, 0))::float8 / nullif(sum(s.stored_bytes + s.index_bytes), 0)::float8
+        FROM json_to_recordset(convert_from(orochi_internal.chunk_storage(orochi_internal.aggregate_storage(relation), true), 'UTF8')::json)
+            s (uncompressed_bytes bigint, stored_bytes bigint, index_bytes bigint, saved_index_bytes bigint));
+COMMENT ON FUNCTION orochi.total_compression_ratio(regclass) IS 'uncompressed size of a table and its indexes divided by their stored size';

@@ -6,7 +6,7 @@ from contextlib import closing, contextmanager
 import pytest
 from psycopg2 import errors
 
-from harness import process, settings
+from harness import packed, process, settings
 from harness.cluster import Cluster
 from harness.moves import LEDGER, Transfers, placement, settle
 from harness.objects import ObjectServer
@@ -103,6 +103,34 @@ def compare(nodes, session):
 def chunks(nodes):
     query = "SELECT relname, tier, pg_get_expr(relpartbound, 0), reloptions FROM orochi.tier_status('t') JOIN pg_class ON oid = chunk"
     return sorted(row for server in nodes.servers for row in server.query(query))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("tier", "index_format"), [("warm", None), ("cold", None), ("warm", "dense")])
+def test_chunks_keep_their_index_format(nodes, session, tier, index_format):
+    ok(session, "CREATE TABLE t (k int, at int, n int, PRIMARY KEY (k, at)); CREATE TABLE twin (LIKE t)")
+    ok(session, "SELECT orochi.create_distributed_table('t', 'k', 1); SELECT orochi.create_hypertable('t', 'at', 10000)")
+    ok(session, "SELECT orochi.columnar_set_index_format('t', %s)", (index_format,))
+    both(session, "INSERT INTO {t} SELECT i % 3, i, 0 FROM generate_series(1, 4000) i")
+    nodes.query(f"SELECT orochi.move_chunk_to_tier(c, '{tier}') FROM orochi.show_chunks('t') c", node=placement(nodes.servers[0], "t", 0))
+    with held_move(nodes, session):
+        both(session, "UPDATE {t} SET n = 1 WHERE at % 90 = 0; DELETE FROM {t} WHERE at % 70 = 0")
+    assert state(session) == ("done", None)
+    assert packed.is_packed(session, "t") == (index_format is None)
+    assert perform(session, "INSERT INTO t VALUES (1, 1)").error[0] == "23505"
+    compare(nodes, session)
+
+
+@pytest.mark.slow
+def test_reference_table_with_a_packed_key(nodes, session):
+    ok(session, "CREATE TABLE t (k int PRIMARY KEY, n int) USING columnar; CREATE TABLE twin (LIKE t); SELECT orochi.create_reference_table('t')")
+    both(session, "INSERT INTO {t} SELECT i, 0 FROM generate_series(1, 20000) i")
+    packed.pack(nodes.servers[0], "postgres", "t")
+    both(session, "UPDATE {t} SET n = 1 WHERE k % 900 = 0; DELETE FROM {t} WHERE k % 700 = 0")
+    for server in nodes.servers:
+        with closing(server.connect()) as local:
+            assert int(ok(local, "SELECT pg_relation_size('t_pkey')")[0][0]) < 100_000
+            assert ok(local, "SELECT sum(k), sum(n) FROM t") == ok(session, "SELECT sum(k), sum(n) FROM twin")
 
 
 @pytest.mark.slow(unless="^partitioned$")

@@ -6,9 +6,9 @@ import signal
 import psycopg2.errors
 import pytest
 
-from harness import process, settings, twins
+from harness import packed, process, settings, twins
 from harness.actors import Cast
-from harness.readers import Reader, StatementReader, compaction, vacuum
+from harness.readers import Maintenance, Reader, StatementReader, compaction, vacuum
 from harness.session import ok, perform
 from harness.writers import COLUMNS, INDEXES, SHARED_KEYS, HeavyWriter
 
@@ -39,13 +39,15 @@ def primary(make_server):
     return server
 
 
-def _cast(primary, replica, number):
+def _cast(primary, replica, number, rebuilds=False):
     # A seed of its own for each round: key ranges are not used twice.
     seed = f"{settings.SEED}/{number}"
     actors = [HeavyWriter(primary, PAIR, PAIR, writer, seed) for writer in range(WRITERS)]
     actors += [Reader(primary, PAIR, PAIR, "reader", seed), Reader(replica, PAIR, PAIR, "replica_reader", seed, keep=1.0),
                StatementReader(replica, PAIR, PAIR, "replica_statements", seed),
                vacuum(primary, PAIR, PAIR, seed, pause=0.5), compaction(primary, PAIR, PAIR, seed, pause=0.2)]
+    if rebuilds:
+        actors.append(Maintenance(primary, PAIR, "reindex", [f"REINDEX INDEX c_{PAIR}_pkey", f"REINDEX INDEX c_{PAIR}_g"], seed))
     return Cast(actors)
 
 
@@ -79,16 +81,18 @@ def _trim(primary):
 
 @pytest.mark.once
 @pytest.mark.slow(unless="short")
-@pytest.mark.parametrize("rounds", [2, ROUNDS], ids=["short", "long"])
-def test_crash_rounds(primary, copies, rounds):
+@pytest.mark.parametrize(("rounds", "packs"), [(2, False), (ROUNDS, False), (ROUNDS, settings.COLUMNAR)], ids=["short", "long", "packed"])
+def test_crash_rounds(primary, copies, rounds, packs):
     """Load, kill everything, recover, compare; with readers on a streaming replica throughout."""
     replica = primary.replica(config={"max_standby_streaming_delay": "5s"})
     copies.append(replica)
+    if packs:
+        packed.pack(primary, PAIR, f"c_{PAIR}")
     for number in range(rounds):
         feedback = "on" if number % 2 == 0 else "off"
         replica.configure({"hot_standby_feedback": feedback})
         replica.reload()
-        cast = _cast(primary, replica, number)
+        cast = _cast(primary, replica, number, packs)
         with cast:
             cast.play(SECONDS)
             if number % 4 == 3:

@@ -7,10 +7,10 @@ from collections import Counter
 
 import pytest
 
-from harness import randomtypes, settings, twins
+from harness import packed, randomtypes, settings, twins
 from harness.actors import Cast
 from harness.randomsql import Column, Generator
-from harness.readers import Reader, StatementReader, compaction, vacuum
+from harness.readers import Maintenance, Reader, StatementReader, compaction, vacuum
 from harness.session import perform
 from harness.writers import COLUMNS, INDEXES, SHARED_KEYS, HeavyWriter
 
@@ -57,6 +57,8 @@ class Stream:
         with self.session.cursor() as cursor:
             cursor.execute(f"DROP TABLE IF EXISTS h_{self.name}, c_{self.name}")
             twins.create(cursor, self.name, self.generator.create())
+            if settings.COLUMNAR:
+                cursor.execute(f"SELECT orochi.columnar_set_index_format('c_{self.name}', '{'dense' if self.name == 's0' else 'packed'}')")
         for number in range(1, statements + 1):
             self._step()
             if number % CHECK_EVERY == 0:
@@ -208,7 +210,8 @@ def test_random_statements(server, database, statements):
 
 
 @pytest.mark.slow
-def test_concurrent_writers(server, database):
+@pytest.mark.parametrize("packs", [False, settings.COLUMNAR], ids=["dense", "packed"])
+def test_concurrent_writers(server, database, packs):
     """Writers that meet on the same rows of one pair, both tables changed in each transaction."""
     connection = server.connect(database)
     with connection.cursor() as cursor:
@@ -220,6 +223,9 @@ def test_concurrent_writers(server, database):
     actors = [HeavyWriter(server, database, "w", number, seed) for number in range(6)]
     actors += [Reader(server, database, "w", "reader", seed), StatementReader(server, database, "w", "statements", seed),
                vacuum(server, database, "w", seed), compaction(server, database, "w", seed)]
+    if packs:
+        packed.pack(server, database, "c_w")
+        actors.append(Maintenance(server, database, "reindex", ["REINDEX INDEX CONCURRENTLY c_w_pkey", "REINDEX INDEX CONCURRENTLY c_w_g"], seed))
     with Cast(actors) as cast:
         cast.play(CONCURRENT_SECONDS)
     print(cast.summary())

@@ -1,7 +1,7 @@
 //! The new shard on the target. It is created, filled and attached in one transaction, so a failed move leaves nothing there.
 
 use super::catalog::{self, Definition, find};
-use crate::columnar::am;
+use crate::columnar::{am, btree};
 use crate::partitioning::convert::partition_table;
 use crate::partitioning::{part, parts::identity};
 use crate::pg::catalog::{label, privileges};
@@ -78,7 +78,7 @@ pub fn build_indexes(table: &str, shard: Oid) {
     let table = find(table);
     if shard != table {
         server::with_setting(c"search_path", None, || {
-            owner_code::confine_table(table, || loaded::build_indexes(table, shard))
+            owner_code::confine_table(table, || btree::build_for(table, || loaded::build_indexes(table, shard)))
         });
     }
     // Stripes have their own statistics.

@@ -1,10 +1,11 @@
 //! Compacts a table in background workers, initially in parallel. A function cannot commit, and rows moved by a step
 //! stay locked until commit.
 
-use super::compact;
 use super::fill::{fill, parts};
+use super::{compact, repack};
 use crate::columnar::store::Store;
 use crate::columnar::{am, stripe};
+use crate::pg::commands::reindex;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::{Datum, Oid};
 use crate::pg::server::background_task::{self, BackgroundTask};
@@ -18,6 +19,9 @@ use pgrx::{Spi, pg_guard};
 
 const COMPACTOR: BackgroundTask = BackgroundTask { kind: c"orochi chunk compactor", function: c"orochi_compact_main" };
 
+/// The task of compacting and then packing the indexes.
+const REPACK: i64 = -1;
+
 /// The number of workers: up to `max_parallel_maintenance_workers`, limited by idle CPUs.
 fn helpers() -> usize {
     let most = server::core_settings::max_parallel_maintenance_workers();
@@ -25,31 +29,40 @@ fn helpers() -> usize {
     most.min(free).max(1)
 }
 
-/// The workers' entry point. The second task argument is 0 for a compaction, or the number of parts from which to build stripes.
+/// The workers' entry point. The second task argument is 0 for a compaction, [`REPACK`], or the number of parts from which to build stripes.
 // SAFETY: the name is unique to this library.
 #[pg_guard]
 #[unsafe(no_mangle)]
 pub extern "C-unwind" fn orochi_compact_main(_argument: Datum) {
-    let mut goal = None;
+    let (mut goal, mut is_compacted) = (None, false);
     process::enable_yielding();
     background_task::serve(|[table, parts], turns| {
+        if is_compacted {
+            repack::rebuild_indexes(Oid::from(table as u32));
+            return false;
+        }
         let open = OpenRel::table(Oid::from(table as u32), LockMode::ShareUpdateExclusive);
         let table = open.rel();
         am::is_columnar(table.raw())
             && match parts {
                 0 => compact(table, &mut goal),
+                REPACK => {
+                    is_compacted = !compact(table, &mut goal);
+                    true
+                }
                 _ => fill(table, parts as u32, || turns.take()),
             }
     });
 }
 
 /// Compacts a table into full, sorted stripes in workers, which must see it as this session does. Returns whether its stripes changed.
-pub fn compact_in_worker(table: Oid) -> Result<bool, Failure> {
+pub fn compact_in_worker(table: Oid, packs_indexes: bool) -> Result<bool, Failure> {
     // Excludes the mover. The workers are in this session's lock group, so they do not wait.
     let open = || OpenRel::table(table, LockMode::ShareUpdateExclusive);
     let before = stripe_ids(open().rel());
     fill_in_workers(open().rel())?;
-    COMPACTOR.run([table.to_u32().into(), 0])?;
+    let task = if packs_indexes && reindex::can_delegate(open().rel()) { REPACK } else { 0 };
+    COMPACTOR.run([table.to_u32().into(), task])?;
     Ok(before.is_none() || stripe_ids(open().rel()) != before)
 }
 

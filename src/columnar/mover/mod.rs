@@ -15,6 +15,7 @@ pub mod offload;
 mod old_tombstones;
 mod pack;
 mod recluster;
+mod repack;
 mod rewrite;
 mod shrink_index;
 mod sql;

@@ -23,6 +23,8 @@ use crate::pg::{check_for_interrupts, pg_sys};
 const BATCH: u32 = 1024;
 /// Excess pages that are tolerated at any table size.
 const SLACK_PAGES: u64 = 64;
+/// The same with cold stripes, whose tables are small and rarely grow.
+const COLD_SLACK_PAGES: u64 = 4;
 
 /// How far a file has been packed.
 #[derive(Clone, Copy)]
@@ -60,7 +62,10 @@ pub fn pack(store: &Store, packing: &mut Option<Packing>, effort: Effort) -> Res
 /// Starts packing if the file is much larger than its stripes.
 fn begin(store: &Store, snapshot: &LatestMvcc, effort: Effort) -> Result<Option<Packing>, OrochiError> {
     let blocks = store.relation().physical_blocks();
-    let needed: u64 = super::stripes(store, snapshot, None)?
+    let stripes = super::stripes(store, snapshot, None)?;
+    let slack =
+        if stripes.iter().any(|described| described.meta.cold.is_some()) { COLD_SLACK_PAGES } else { SLACK_PAGES };
+    let needed: u64 = stripes
         .iter()
         .map(|described| {
             let bitmap = described.meta.deleted.map_or(0, blob::pages);
@@ -72,7 +77,7 @@ fn begin(store: &Store, snapshot: &LatestMvcc, effort: Effort) -> Result<Option<
         // Allow for the row store, whose size fluctuates.
         Effort::Economic => needed / 2,
     };
-    let is_worthwhile = u64::from(blocks) > needed + spare + SLACK_PAGES;
+    let is_worthwhile = u64::from(blocks) > needed + spare + slack;
     let end = u32::try_from(needed + needed / 64).unwrap_or(u32::MAX);
     Ok(is_worthwhile.then_some(Packing { end, tail: blocks, next_free: [0; 2] }))
 }

@@ -95,6 +95,15 @@ pub unsafe fn reinitialize_shared(shared: pg_sys::ParallelTableScanDesc) {
 pub struct Shared(*const SharedScan);
 
 impl Shared {
+    /// Takes all units from the other workers. False if one has been taken already.
+    pub fn claim_all(&self) -> bool {
+        const BEYOND_ALL_UNITS: u64 = 1 << 62;
+        // SAFETY: the shared state stays mapped during the scan, and the counter is atomic.
+        unsafe {
+            (*self.0).next_unit.compare_exchange(0, BEYOND_ALL_UNITS, Ordering::Relaxed, Ordering::Relaxed).is_ok()
+        }
+    }
+
     /// Where the row numbers end for all workers.
     pub fn next_block(&self) -> u32 {
         // SAFETY: the shared state stays mapped during the scan, and this field never changes.

@@ -20,6 +20,8 @@ const MAX_STRIPES: u32 = i32::MAX as u32;
 const FORMAT_VERSION: u16 = 2;
 /// The version of a table that has had a bulk tombstone, which older libraries would ignore.
 const WITH_BULK_TOMBSTONES: u16 = 3;
+/// The version of a table that has had a packed index, whose entries older libraries would miss.
+const WITH_PACKED_INDEXES: u16 = 4;
 
 /// Content of the metapage after the page header.
 #[repr(C)]
@@ -27,7 +29,8 @@ const WITH_BULK_TOMBSTONES: u16 = 3;
 pub struct Meta {
     magic: u32,
     version: u16,
-    _pad: u16,
+    /// From version 4 on, 1 if the table has had a bulk tombstone.
+    bulk_tombstones: u16,
     /// The next virtual block to allocate.
     pub next_block: u32,
     /// Next stripe id.
@@ -44,6 +47,8 @@ pub struct Meta {
 pub struct StableFields {
     /// Includes uncommitted ones.
     pub has_bulk_tombstones: bool,
+    /// Includes uncommitted and dropped ones.
+    pub has_packed_indexes: bool,
     /// See [`Meta::rewrite_xid`].
     pub rewrite_xid: u64,
 }
@@ -64,14 +69,18 @@ impl Meta {
     }
 
     fn stable_fields(&self) -> StableFields {
-        StableFields { has_bulk_tombstones: self.version >= WITH_BULK_TOMBSTONES, rewrite_xid: self.rewrite_xid }
+        StableFields {
+            has_bulk_tombstones: self.version == WITH_BULK_TOMBSTONES || self.bulk_tombstones != 0,
+            has_packed_indexes: self.version >= WITH_PACKED_INDEXES,
+            rewrite_xid: self.rewrite_xid,
+        }
     }
 
     fn new() -> Self {
         Self {
             magic: MAGIC,
             version: FORMAT_VERSION,
-            _pad: 0,
+            bulk_tombstones: 0,
             next_block: 0,
             next_stripe: 0,
             next_blob: 0,
@@ -93,8 +102,8 @@ fn check(table: Rel, meta: &Meta) -> Result<(), OrochiError> {
             what: "invalid magic number in the metapage".into(),
         });
     }
-    if !(FORMAT_VERSION..=WITH_BULK_TOMBSTONES).contains(&meta.version) {
-        let (found, known) = (meta.version, WITH_BULK_TOMBSTONES);
+    if !(FORMAT_VERSION..=WITH_PACKED_INDEXES).contains(&meta.version) {
+        let (found, known) = (meta.version, WITH_PACKED_INDEXES);
         return Err(OrochiError::UnknownFormat { relation: table.name(), found, known });
     }
     Ok(())
@@ -198,10 +207,22 @@ pub fn update<T>(table: Rel, change: impl FnOnce(&mut Meta) -> Result<T, OrochiE
 pub fn allow_bulk_tombstones(table: Rel) {
     if read(table).is_none_or(|meta| !meta.stable_fields().has_bulk_tombstones) {
         update(table, |meta| {
-            meta.version = WITH_BULK_TOMBSTONES;
+            match meta.version {
+                WITH_PACKED_INDEXES.. => meta.bulk_tombstones = 1,
+                _ => meta.version = WITH_BULK_TOMBSTONES,
+            }
             Ok(())
         });
     }
+}
+
+/// Upgrades the format version before an index is packed.
+pub fn allow_packed_indexes(table: Rel) {
+    update(table, |meta| {
+        meta.bulk_tombstones = meta.stable_fields().has_bulk_tombstones.into();
+        meta.version = meta.version.max(WITH_PACKED_INDEXES);
+        Ok(())
+    });
 }
 
 /// Reserves `blocks` consecutive virtual blocks and returns the first.

@@ -2,7 +2,7 @@
 
 mod methods;
 
-pub use methods::{ops, request_ops, were_ops_requested};
+pub use methods::{ops, ops_requests, request_ops};
 
 use super::key::RowNumber;
 use super::{Store, tid};

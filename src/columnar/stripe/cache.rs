@@ -36,6 +36,14 @@ pub enum Part {
     Summary(Subject),
     /// Average column widths, also by generation.
     Widths,
+    /// A run of a packed index, by the halves of its offset. The blob id is that of the index build.
+    Run(u32, u32),
+}
+
+impl Part {
+    pub fn run(offset: u64) -> Self {
+        Self::Run((offset >> 32) as u32, offset as u32)
+    }
 }
 
 /// A footer, with location hints for its stripe's pieces.
@@ -58,6 +66,7 @@ pub enum Entry {
     /// `None` if there are no statistics.
     Summary(Option<Rc<Summary>>),
     Widths(Rc<[i32]>),
+    Run(Rc<[Vector]>),
 }
 
 impl Entry {
@@ -69,6 +78,7 @@ impl Entry {
             Self::Rows(rows) => rows.memory(),
             Self::Permutation(permutation) => permutation.memory(),
             Self::Vector(vector) => vector.memory(),
+            Self::Run(vectors) => size_of_val(vectors.as_ref()) + vectors.iter().map(Vector::memory).sum::<usize>(),
             Self::Scanned => 0,
             Self::Codes(codes) => codes.memory(),
             Self::Deleted(deleted) => deleted.rows() as usize / 8,

@@ -1,7 +1,7 @@
 //! Stripe descriptors and cached reads of stripe data.
 
 pub mod blob;
-mod cache;
+pub mod cache;
 pub mod codes;
 pub mod cold;
 pub mod column_scan;

@@ -6,6 +6,6 @@ pub mod ordering;
 pub mod pressure;
 pub mod reservation;
 pub mod route;
-mod row_values;
+pub mod row_values;
 pub mod stripe_builder;
 pub mod write_buffer;

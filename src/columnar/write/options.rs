@@ -4,6 +4,7 @@ use crate::columnar::settings;
 use crate::pg::Rel;
 use crate::pg::catalog::label;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::pg_sys::Oid;
 use orochi_encoding::Compression;
 use std::fmt;
 
@@ -17,6 +18,23 @@ pub struct Options {
     compression_level: Option<i32>,
     stripe_row_limit: Option<i32>,
     recluster_stripes: Option<i32>,
+    pub index_format: Option<IndexFormat>,
+}
+
+/// How a build stores the entries of a B-tree.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum IndexFormat {
+    Dense,
+    Packed,
+}
+
+impl IndexFormat {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Dense => "dense",
+            Self::Packed => "packed",
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -77,10 +95,20 @@ impl Options {
             "compression_level" => self.compression_level = Some(number(name, value, 1, 19)?),
             "stripe_row_limit" => self.stripe_row_limit = Some(number(name, value, 1000, 1_000_000)?),
             "recluster_stripes" => self.recluster_stripes = Some(number(name, value, 1, 64)?),
+            "index_format" => {
+                let format =
+                    [IndexFormat::Dense, IndexFormat::Packed].into_iter().find(|format| format.name() == value);
+                self.index_format = Some(format.ok_or_else(|| {
+                    invalid(
+                        format!("invalid value for columnar option \"index_format\": \"{value}\""),
+                        "Valid values are dense and packed.",
+                    )
+                })?);
+            }
             _ => {
                 return Err(invalid(
                     format!("unrecognized columnar option \"{name}\""),
-                    "Valid table options are compression, compression_level, stripe_row_limit and recluster_stripes. Valid column options are segment_by, order_by and bloom_filter.",
+                    "Valid table options are compression, compression_level, stripe_row_limit, recluster_stripes and index_format. Valid column options are segment_by, order_by and bloom_filter.",
                 ));
             }
         }
@@ -89,7 +117,12 @@ impl Options {
 
     /// Options of a table.
     pub fn of(table: Rel) -> Self {
-        label::get(table.stable_oid(), 0, PROVIDER).map_or_else(Self::default, |text| Self::parse(&text).or_raise())
+        Self::of_oid(table.stable_oid())
+    }
+
+    /// The table need not be locked.
+    pub fn of_oid(table: Oid) -> Self {
+        label::get(table, 0, PROVIDER).map_or_else(Self::default, |text| Self::parse(&text).or_raise())
     }
 
     /// Compression of new stripes.
@@ -125,6 +158,7 @@ impl fmt::Display for Options {
             self.compression_level.map(|n| format!("compression_level={n}")),
             self.stripe_row_limit.map(|n| format!("stripe_row_limit={n}")),
             self.recluster_stripes.map(|n| format!("recluster_stripes={n}")),
+            self.index_format.map(|format| format!("index_format={}", format.name())),
         ];
         let pairs: Vec<String> = pairs.into_iter().flatten().collect();
         f.write_str(&pairs.join(", "))

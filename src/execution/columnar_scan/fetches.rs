@@ -4,13 +4,13 @@ use super::chunk_prefetch;
 use super::explain::show_s3_usage;
 use crate::columnar::store::slot;
 use crate::columnar::stripe::cold::usage;
-use crate::columnar::{am, unique_keys};
+use crate::columnar::{am, btree, unique_keys};
 use crate::pg::executor::{ExecNode, Explain};
 use crate::pg::node::named_columns::mark_columns;
 use crate::pg::node::{NodeList, PlanView, Ref, field, nodes};
 use crate::pg::pg_sys::{
-    self, BitmapHeapScanState, ExplainState, IndexOnlyScanState, IndexScanState, PlanState, Scan, ScanState,
-    TupleTableSlot,
+    self, BitmapHeapScanState, BitmapIndexScanState, ExplainState, IndexOnlyScanState, IndexScanState, PlanState, Scan,
+    ScanState, TupleTableSlot,
 };
 use crate::pg::{Rel, compat};
 use std::rc::Rc;
@@ -39,6 +39,9 @@ pub fn prepare(node: *mut PlanState) {
             unsafe {
                 if prepare_scan(&scan.ss, std::ptr::null_mut(), scan.ss.ss_ScanTupleSlot, Some(rechecks)) {
                     compat::stop_bitmap_prefetch(scan.raw());
+                    node.outer()
+                        .into_iter()
+                        .for_each(|input| check_bitmap(Rel::new(scan.ss.ss_currentRelation), input));
                 }
             }
         }
@@ -51,11 +54,26 @@ pub fn prepare(node: *mut PlanState) {
     }
 }
 
+/// Checks the indexes that a bitmap of a columnar table is built from.
+fn check_bitmap(table: Rel, node: ExecNode) {
+    let Some(scan) = node.downcast::<BitmapIndexScanState>() else {
+        node.any_child(&mut |child| {
+            check_bitmap(table, child);
+            false
+        });
+        return;
+    };
+    if !scan.biss_RelationDesc.is_null() {
+        // SAFETY: the node keeps its index open.
+        btree::completion::require(table, unsafe { Rel::new(scan.biss_RelationDesc) });
+    }
+}
+
 /// False unless the table is columnar. Without `rechecks`, no column is decoded.
 ///
 /// # Safety
 /// `scan` must be initialized, and fetch its table's rows into `slot`. `index` must be null or open.
-unsafe fn prepare_scan(
+pub unsafe fn prepare_scan(
     scan: &ScanState,
     index: pg_sys::Relation,
     slot: *mut TupleTableSlot,
@@ -70,8 +88,9 @@ unsafe fn prepare_scan(
         if !scan.ps.instrument.is_null() {
             usage::watch(table.oid());
         }
-        // EXPLAIN without ANALYZE opens no index.
+        // EXPLAIN without ANALYZE opens no index. A cached plan meets a packed one if it has waited for a REINDEX.
         if !index.is_null() {
+            btree::completion::require(table, Rel::new(index));
             unique_keys::adopt(Rel::new(index));
         }
         let mut wanted: Rc<[bool]> = std::iter::repeat_n(false, table.descriptor().len()).collect();

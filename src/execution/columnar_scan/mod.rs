@@ -25,7 +25,7 @@ mod chunk_group;
 mod chunk_prefetch;
 mod cold_cost;
 pub mod estimate;
-mod explain;
+pub mod explain;
 pub mod fetches;
 pub mod lineage;
 pub mod node;

@@ -351,7 +351,7 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut pg_sy
         custom_scan::apply_slot_ops(node, estate, slot::ops());
         let scan = ColumnarScan(CustomNode::of(node));
         if (*(*scan.table().raw()).rd_rel).relispartition {
-            // Makes `were_ops_requested` true, so that ExecutorStart visits the Append above and sets up prefetching.
+            // Advances `ops_requests`, so that ExecutorStart visits the Append above and sets up prefetching.
             pg_sys::table_slot_callbacks(scan.table().raw());
         }
         custom_node::set_state(node, State::new(scan));

@@ -7,10 +7,10 @@ use super::plan;
 use super::source::{Source, Storage};
 use crate::cluster::moves::capture;
 use crate::cluster::tables::unsharded::reshape;
-use crate::columnar::am;
 use crate::columnar::store::{Store, metapage};
 use crate::columnar::successor::Successor;
 use crate::columnar::write::write_buffer;
+use crate::columnar::{am, btree};
 use crate::hypertable::definition::TimeColumn;
 use crate::hypertable::span::Span;
 use crate::hypertable::{chunk, created};
@@ -158,7 +158,7 @@ impl Merge<'_> {
             return Ok(());
         }
         // Full and sorted stripes, as compress_chunk() leaves them. This also fills the indexes.
-        compat::rewrite(merged);
+        btree::build_for(self.table.oid(), || compat::rewrite(merged));
         server::next_command();
         if storage == Storage::Cold {
             done(Spi::run_with_args("SELECT orochi.move_chunk_to_tier($1::regclass, 'cold')", &[merged.into()]));

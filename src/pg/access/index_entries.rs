@@ -3,10 +3,10 @@
 use crate::pg::access::tid::Tid;
 use crate::pg::executor::Slot;
 use crate::pg::executor::index_expressions::IndexEval;
+use crate::pg::index::btree::Entry;
 use crate::pg::node::Ref;
 use crate::pg::pg_sys::submodules::ffi::pg_guard_ffi_boundary;
 use crate::pg::pg_sys::{self, IndexBuildCallback, IndexInfo, IndexUniqueCheck, ValidateIndexState};
-use crate::pg::transaction::snapshot::Snap;
 use crate::pg::{Rel, compat};
 use std::ffi::c_void;
 
@@ -28,6 +28,15 @@ impl IndexTarget {
 
     pub fn table(self) -> Rel {
         self.table
+    }
+
+    pub fn index(self) -> Rel {
+        self.index
+    }
+
+    /// False also for a unique index during VACUUM FULL or CLUSTER.
+    pub fn checks_uniqueness(self) -> bool {
+        self.info.ii_Unique
     }
 
     pub fn is_brin(self) -> bool {
@@ -65,6 +74,12 @@ pub struct IndexEntries {
 }
 
 impl IndexEntries {
+    /// The entry of the current row, unless the index predicate excludes it.
+    pub fn form(&mut self) -> Option<impl Entry> {
+        let (is_included, keys) = (self.keys.form(), &self.keys);
+        is_included.then_some(|column: usize| (!keys.nulls[column]).then_some(keys.values[column]))
+    }
+
     /// Passes the current row to a build, unless the index predicate excludes it.
     #[inline]
     pub fn build(&mut self, callback: &BuildCallback, mut tid: Tid, is_alive: bool) {
@@ -121,21 +136,5 @@ impl<'a> Validation<'a> {
 
     pub fn count_insertion(&mut self) {
         self.0.tups_inserted += 1.0;
-    }
-}
-
-/// Calls `each` with each visible row in the slot, in index order.
-///
-/// # Safety
-/// The index must belong to the table, and the slot must be of the kind and row type that the table's access method fills.
-pub unsafe fn scan_in_order(table: Rel, index: Rel, snapshot: Snap, slot: Slot, mut each: impl FnMut()) {
-    // SAFETY: the index and the slot match the table. After an error, transaction abort releases the scan.
-    unsafe {
-        let scan = compat::index_beginscan(table.raw(), index.raw(), snapshot.raw(), 0);
-        pg_sys::index_rescan(scan, std::ptr::null_mut(), 0, std::ptr::null_mut(), 0);
-        while pg_sys::index_getnext_slot(scan, pg_sys::ScanDirection::ForwardScanDirection, slot.raw()) {
-            each();
-        }
-        pg_sys::index_endscan(scan);
     }
 }

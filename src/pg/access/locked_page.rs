@@ -26,6 +26,11 @@ impl<const EXCLUSIVE: bool> LockedPage<EXCLUSIVE> {
         unsafe { &*pg_sys::BufferGetPage(self.0).cast() }
     }
 
+    pub fn bytes(&self) -> &[u8] {
+        // SAFETY: the buffer is pinned and locked while the guard is borrowed.
+        unsafe { std::slice::from_raw_parts(pg_sys::BufferGetPage(self.0).cast(), pg_sys::BLCKSZ as usize) }
+    }
+
     /// Whether the page has never been initialized.
     pub fn is_new(&self) -> bool {
         self.header().pd_upper == 0

@@ -81,6 +81,17 @@ impl Rel {
         self.form().relhassubclass
     }
 
+    /// The references that this process holds to the relcache entry.
+    pub fn reference_count(self) -> usize {
+        self.data().rd_refcnt as usize
+    }
+
+    /// True if it has indexes, or had.
+    #[inline]
+    pub fn has_indexes(self) -> bool {
+        self.form().relhasindex
+    }
+
     /// `relpersistence`.
     pub fn persistence(self) -> std::ffi::c_char {
         self.form().relpersistence
@@ -329,6 +340,12 @@ impl Rel {
             }
             (*self.0).rd_amcache.cast::<T>().write(value);
         }
+    }
+
+    /// Whether it is a unique index, or that of an exclusion constraint.
+    pub fn is_constraint_index(self) -> bool {
+        // SAFETY: the pg_index row is null, or part of the open relcache entry.
+        unsafe { self.data().rd_index.as_ref() }.is_some_and(|index| index.indisunique || index.indisexclusion)
     }
 
     /// OIDs of the relation's indexes.

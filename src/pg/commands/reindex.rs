@@ -1,9 +1,11 @@
 //! Rebuilds an index when no other session is using it.
 
+use crate::pg::access::heap;
 use crate::pg::access::relation::OpenRel;
-use crate::pg::pg_sys::Oid;
+use crate::pg::pg_sys::{self, Oid, SysCacheIdentifier};
 use crate::pg::storage::locks::{Lock, try_lock_relation};
 use crate::pg::transaction::horizon;
+use crate::pg::transaction::ids::Xid;
 use crate::pg::{LockMode, Rel, compat};
 
 /// Rebuilds an index, which blocks writes to its table and scans of the index until the transaction ends. Returns false without waiting
@@ -19,7 +21,7 @@ pub fn rebuild_unless_used(table: Oid, index: Oid) -> bool {
     }
     let Some(index) = OpenRel::locked(index) else { return false };
     let (oid, persistence) = (index.rel().oid(), index.rel().persistence());
-    if index.rel().is_open_elsewhere() || table.rel().is_open_elsewhere() || !index.rel().is_ready_index() {
+    if index.rel().reference_count() > 1 || table.rel().reference_count() > 1 || !index.rel().is_ready_index() {
         return false;
     }
     drop(index);
@@ -30,10 +32,18 @@ pub fn rebuild_unless_used(table: Oid, index: Oid) -> bool {
     true
 }
 
-impl Rel {
-    /// Whether this session has another reference to the relation.
-    fn is_open_elsewhere(self) -> bool {
-        // SAFETY: a `Rel` points to an open relation cache entry.
-        unsafe { (*self.raw()).rd_refcnt > 1 }
+/// Whether a worker in this session's lock group may rebuild the table's indexes. It would get its locks despite this
+/// transaction's changes, and then miss uncommitted rows or wait forever for the table's pg_class row.
+pub fn can_delegate(table: Rel) -> bool {
+    // SAFETY: the table is open, and its catalog row is read while it is pinned.
+    unsafe {
+        let Some(row) = pg_sys::SearchSysCache1(SysCacheIdentifier::RELOID as i32, table.oid().into()).as_mut() else {
+            return false;
+        };
+        let is_altered = Xid::from(heap::xmin(&*row.t_data)).is_current();
+        pg_sys::ReleaseSysCache(row);
+        !is_altered
+            && !table.is_locked_by_me(LockMode::Share)
+            && !pg_sys::CheckRelationLockedByMe(table.raw(), LockMode::RowExclusive.raw(), false)
     }
 }

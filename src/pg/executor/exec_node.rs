@@ -29,6 +29,7 @@ node_states! {
     AggState: T_AggState,
     AppendState: T_AppendState,
     BitmapHeapScanState: T_BitmapHeapScanState,
+    BitmapIndexScanState: T_BitmapIndexScanState,
     CteScanState: T_CteScanState,
     CustomScanState: T_CustomScanState,
     GatherMergeState: T_GatherMergeState,

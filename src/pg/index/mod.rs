@@ -1,6 +1,7 @@
 //! Support for index access methods: columns, operator classes, scans and cost estimates.
 
 pub mod access_method;
+pub mod btree;
 pub mod build_scan;
 pub mod include;
 pub mod index_pages;
@@ -8,6 +9,7 @@ pub mod path;
 pub mod recheck;
 pub mod reloptions;
 pub mod restart;
+pub mod scan_keys;
 pub mod scan_node;
 pub mod settings;
 pub mod vacuum;

@@ -10,6 +10,7 @@ mod limits;
 mod parts;
 mod properties;
 mod round_trip;
+mod runs;
 mod skewed;
 mod statistics;
 mod texts;

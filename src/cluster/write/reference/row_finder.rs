@@ -4,6 +4,8 @@
 
 use super::row_format::{RowEncoder, TextRow, identity_index};
 use crate::cluster::write::row_store::Row;
+use crate::columnar::store::slot::TableSlot;
+use crate::columnar::{am, btree};
 use crate::pg::access::tid::Tid;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::Oid;
@@ -42,8 +44,13 @@ impl RowFinder {
         remaining: impl Iterator<Item = &'a TextRow> + Clone,
     ) -> Result<(), OrochiError> {
         let exists = match self.index {
-            // SAFETY: the identity index is the primary key of the writer's table, and a B-tree.
-            Some(index) => unsafe { writer.find_by_index(index) },
+            // SAFETY: the identity index is the primary key of the writer's table, and a B-tree. The input is a row of that table.
+            Some(index) => unsafe {
+                if am::is_columnar(self.table.raw()) {
+                    btree::unique::prepare(self.table, &[TableSlot::of(writer.input().raw())]);
+                }
+                btree::completion::without(|| writer.find_by_index(index))
+            },
             None => self.locate(text, remaining).is_some_and(|tid| writer.find_at(tid)),
         };
         exists.then_some(()).ok_or_else(|| OrochiError::OperationFailed {

@@ -12,7 +12,7 @@ use std::sync::OnceLock;
 static OPS: OnceLock<TupleTableSlotOps> = OnceLock::new();
 
 thread_local! {
-    static WAS_REQUESTED: Cell<bool> = const { Cell::new(false) };
+    static REQUESTS: Cell<u64> = const { Cell::new(0) };
 }
 
 #[inline]
@@ -36,14 +36,14 @@ pub fn ops() -> *const TupleTableSlotOps {
 
 /// The operations for `slot_callbacks`.
 pub fn request_ops() -> *const TupleTableSlotOps {
-    WAS_REQUESTED.set(true);
+    REQUESTS.set(REQUESTS.get() + 1);
     ops()
 }
 
-/// True once after PostgreSQL has requested the operations, as it does for every node that scans a columnar table.
+/// Advances when PostgreSQL requests the operations, as it does for every node that scans a columnar table.
 #[inline]
-pub fn were_ops_requested() -> bool {
-    WAS_REQUESTED.take()
+pub fn ops_requests() -> u64 {
+    REQUESTS.get()
 }
 
 fn heap_ops() -> &'static TupleTableSlotOps {

@@ -4,7 +4,7 @@
 
 use crate::columnar::rewrites;
 use crate::columnar::stripe::summaries;
-use crate::execution::{fetches, planning::note_scans};
+use crate::execution::{fetches, packed_scan, planning::note_scans};
 use crate::hypertable::scans::{self, Allowed};
 use crate::hypertable::span::Span;
 use crate::pg::executor::{ExecNode, Executor, Slot};
@@ -40,6 +40,7 @@ pub fn run(query: Ref<Query>, outer: Executor, row: &mut dyn FnMut(Slot)) {
         note_scans(has_scans);
         summaries::forget_lists();
         (*plan).jitFlags = 0;
+        pg_guard_ffi_boundary(|| packed_scan::planning::replace_scans(plan));
         pg_guard_ffi_boundary(|| statement::waive_checked_privileges(plan));
         let (snapshot, receiver) = (pg_sys::GetActiveSnapshot(), pg_sys::None_Receiver);
         let running = pg_sys::CreateQueryDesc(plan, text, snapshot, null_mut(), receiver, parameters, null_mut(), 0);
