@@ -118,6 +118,12 @@ def test_chunks_keep_their_index_format(nodes, session, tier, index_format):
     assert state(session) == ("done", None)
     assert packed.is_packed(session, "t") == (index_format is None)
     assert perform(session, "INSERT INTO t VALUES (1, 1)").error[0] == "23505"
+    for server in nodes.servers:
+        for rows in ("VALUES (1, 4)", "VALUES (2, 2), (0, 3)", "SELECT * FROM twin WHERE at < 20", "SELECT * FROM t WHERE at < 30"):
+            with closing(server.connect()) as other:
+                if server is nodes.servers[0] or "twin" not in rows:
+                    ok(other, f"INSERT INTO t {rows} ON CONFLICT (k, at) DO UPDATE SET n = t.n")
+    assert (int(ok(session, "SELECT sum(index_bytes) FROM orochi.compression_stats('t')")[0][0]) < 100_000) == (index_format is None)
     compare(nodes, session)
 
 

@@ -49,6 +49,7 @@ def test_policy_packs_columnar_chunks_once(db):
     assert ok(db, "SET enable_seqscan = off; SELECT count(*) FROM m WHERE item IN (-3, 3)") == [("2880",)]
 
 
+@pytest.mark.slow
 def test_ordered_scans_upserts_and_merges(db):
     create_metrics(db, "m", 1)
     ok(db, "INSERT INTO m SELECT item, at + d * interval '24 h', value FROM m, generate_series(1, 39) d; CREATE TABLE h (LIKE m INCLUDING ALL)")
