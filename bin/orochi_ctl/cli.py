@@ -46,21 +46,41 @@ def add_setup_commands(add: AddCommand) -> None:
     init.add_argument("--database", default="app", help="the distributed database (default: %(default)s)")
     init.add_argument("--locale", default="C.UTF-8", help="as for initdb (default: %(default)s)")
     init.add_argument("--allow", action="append", metavar="CIDR", help="a network of the machines or their clients (default: the directly connected ones)")
-    join = add("join", "setup", "set up another machine of the cluster, or replace a lost one")
+    join = add("join", "setup", "set up another machine of the cluster, add one, or replace one")
     join.add_argument("member", metavar="HOST", help="a machine that is already set up")
+    join.add_argument("--replace", metavar="HOST", help="take over the servers of this lost or running machine, and remove it")
+    join.add_argument("--rebalance", action="store_true", help="then move shards to the new node (default: ask on a terminal)")
     for command, scope in (init, "all machines"), (join, "this machine"):
-        command.add_argument("--host", help="this machine's name in --machines (default: the one with a local address)")
+        command.add_argument("--host", help="this machine's name; a new one adds a machine (default: the known name with a local address)")
         command.add_argument("--port", type=int, default=5432, help="the port on all machines; a ring also uses the next (default: %(default)s)")
         command.add_argument("--password-file", type=Path, metavar="FILE", help="contains the superuser's password (default: prompt)")
-        command.add_argument("--tls-cert", type=path, metavar="FILE", help="this machine's certificate")
-        command.add_argument("--tls-key", type=path, metavar="FILE", help="its private key")
-        command.add_argument("--tls-ca", type=path, metavar="FILE", help="the authority that has signed all machines' certificates")
-        command.add_argument("--data-root", type=path, default="/var/lib/postgresql/orochi", help="parent of the data directories (default: %(default)s)")
+        add_tls_options(command, required=False)
+        command.add_argument("--data-root", type=path, help="parent of the data directories (default: /var/lib/postgresql/orochi)")
         command.add_argument("--memory", type=megabytes, metavar="SIZE", help="memory for all servers of this machine (default: RAM, or the cgroup's limit)")
         command.add_argument("--set", type=setting, action="append", default=[], metavar="NAME=VALUE", help=f"a setting for {scope}")
-        command.add_argument("--nofailover", action="store_true", help="never promote a standby on this machine")
+        command.add_argument("--unset", type=str.lower, action="append", default=[], metavar="NAME", help="undo an earlier --set")
+        command.add_argument("--nofailover", action="store_const", const=True, help="never promote a standby on this machine")
+        command.add_argument("--failover", action="store_const", const=False, dest="nofailover", help="undo an earlier --nofailover")
         command.add_argument("--disable-debian-cluster", action="store_true", help="stop a Debian cluster that uses one of the ports; its data stays")
         add_step_options(command)
+
+
+def add_change_commands(add: AddCommand) -> None:
+    remove = add("remove", "removal", "move the shards and standbys off a running or lost machine, and take it out of the cluster")
+    remove.add_argument("machine", metavar="HOST", help="the machine")
+    certificate = add("rotate-certificate", "rotation", "replace this machine's certificate, also with one of a new CA")
+    add_tls_options(certificate, required=True)
+    certificate.add_argument("--force", action="store_true", help="continue if other machines cannot be given the new CA, as when the old one has expired")
+    password = add("rotate-password", "rotation", "change the superuser's password on all machines")
+    password.add_argument("--password-file", type=Path, metavar="FILE", help="contains the new password (default: prompt)")
+    for command in remove, certificate, password:
+        add_step_options(command)
+
+
+def add_tls_options(command: argparse.ArgumentParser, required: bool) -> None:
+    command.add_argument("--tls-cert", type=path, required=required, metavar="FILE", help="this machine's certificate")
+    command.add_argument("--tls-key", type=path, required=required, metavar="FILE", help="its private key")
+    command.add_argument("--tls-ca", type=path, required=required, metavar="FILE", help="the authority that signs all machines' certificates")
 
 
 def add_step_options(command: argparse.ArgumentParser) -> None:
@@ -80,7 +100,11 @@ def add_cluster_commands(add: AddCommand) -> None:
     restart.add_argument("--pending", action="store_true", help="only those in orochi.pending_restarts()")
     restart.add_argument("--force", action="store_true", help="accept an outage: skip unreachable servers, and restart primaries in place if necessary")
     add_step_options(restart)
-    for command in status, pause, resume, switchover, restart:
+    rebalance = add("rebalance", "rebalance", "move shards until all nodes have about the same amount of data")
+    add_step_options(rebalance)
+    connection = add("connection-string", "operations", "print the clients' connection string for the current machines")
+    connection.add_argument("--ordered", action="store_true", help="omit load_balance_hosts, which needs libpq 16")
+    for command in status, pause, resume, switchover, restart, rebalance:
         command.add_argument("-d", "--dbname", metavar="CONNINFO", help="a superuser's connection to any server (default: the cluster of init or join)")
 
 
@@ -90,6 +114,7 @@ def add_server_commands(add: AddCommand) -> None:
     archive = add("archive-wal", "prestart", "archive the WAL files that prestart could not archive")
     provision = add("provision", "provision", "used by init, join and their units: create a data directory if it is missing")
     provision.add_argument("--first", action="store_true", help="it is the cluster's first server")
+    add("receive", "receive", "used by the commands of other machines: apply a change to this one")
     for command in create, before, archive, provision:
         command.add_argument("-D", "--pgdata", type=path, required=True, help="the data directory")
     create.add_argument("--primary", required=True, metavar="CONNINFO", help="a superuser's connection to the distributed database on the primary")
@@ -122,6 +147,7 @@ def parse_arguments() -> argparse.Namespace:
         return command
 
     add_setup_commands(add)
+    add_change_commands(add)
     add_cluster_commands(add)
     add_server_commands(add)
     return parser.parse_args()

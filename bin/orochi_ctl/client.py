@@ -5,6 +5,7 @@ import re
 from urllib.parse import quote as percent_encode
 
 from .common import Failure, Json, quote
+from .credentials import admitted_hosts
 from .deployment import MANIFEST, Address, Deployment, address_of, environment_with, superuser_at
 from .members import refuse_password
 from .programs import Programs
@@ -34,10 +35,10 @@ class Client:
         self.answering: Address | None = None
 
     @staticmethod
-    def of_deployment(deployment: Deployment, options: argparse.Namespace) -> "Client":
+    def of_deployment(deployment: Deployment, options: argparse.Namespace, hosts: list[str] | None = None) -> "Client":
         topology, programs = deployment.topology, Programs(options.bindir, environment_with(deployment.libpq_variables()))
-        nearest_first = sorted(topology.roles(), key=lambda address: address.host != deployment.host)
-        return Client(programs, superuser_at(topology.founder, topology.database), [*nearest_first])
+        hosts = list(dict.fromkeys([deployment.host, *(hosts or admitted_hosts() or topology.machines)]))
+        return Client(programs, superuser_at(topology.founder, topology.database), [Address(host, port) for host in hosts for port in topology.ports])
 
     @staticmethod
     def of_options(options: argparse.Namespace) -> "Client":
@@ -63,7 +64,7 @@ class Client:
             except Failure as failure:
                 failures.append(failure)
                 continue
-            if len(members) > 1 and has_majority(members):
+            if is_cluster(members) and has_majority(members):
                 self.answering, self.addresses = address, list(dict.fromkeys([address, *self.addresses, *map(address_of, members)]))
                 return members
             if len(members) > len(best):
@@ -72,11 +73,25 @@ class Client:
             raise Failure(f"no server of the cluster answers: {failures[0] if failures else 'they are still joining'}")
         return best
 
-    def on_any(self, sql: str) -> Json:
+    def current_members(self, founder: Address) -> list[Json]:
+        """A membership that decisions can rely on. Of the servers that are still on their own, only the founder speaks for the cluster."""
+        members = self.members()
+        if not is_cluster(members):
+            members = self.query(founder, MEMBERS)["members"] or []
+        if not has_majority(members):
+            raise Failure("the cluster has no quorum: see orochi_ctl status")
+        return members if is_cluster(members) else [members[0] | founder._asdict()]
+
+    def on_any(self, sql: str, timeout: float = QUERY_TIMEOUT) -> Json:
         """Prefers a primary."""
         members = self.members()
         primaries = [address_of(member) for member in members if member["role"] == "primary" and member["reachable"]]
-        return self.query(primaries[0] if primaries and len(members) > 1 else self.answering, sql)
+        return self.query(primaries[0] if primaries and len(members) > 1 else self.answering, sql, timeout)
+
+
+def is_cluster(members: list[Json]) -> bool:
+    """A standalone server lists itself as localhost. A forced failover can leave a cluster of one."""
+    return len(members) > 1 or any(member["host"] != "localhost" for member in members)
 
 
 def has_majority(members: list[Json]) -> bool:

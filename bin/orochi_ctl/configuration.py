@@ -5,7 +5,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from .common import Json, quote, say
+from .common import Failure, Json, quote, say
 from .files import write
 
 DEBIAN_CONFIGURATION = Path("/etc/postgresql")
@@ -17,11 +17,32 @@ RECOVERY_DEFAULTS = {
     "hot_standby": "on"}
 #: The name, and the quoted or bare value, in a line of a configuration file. The equals sign is optional.
 SETTING = re.compile(r"\s*([\w.]+)\s*=?\s*(?:'((?:[^'\\]|\\.|'')*)'|([^\s#]*))")
+BEGIN, END = "# BEGIN orochi_ctl: init and join replace this block. Add your own lines outside it.\n", "# END orochi_ctl\n"
+
+
+def split_block(file: Path, text: str) -> tuple[str, str, str]:
+    """The text before, in and after the generated block."""
+    before, _, rest = text.partition(BEGIN)
+    block, end, after = rest.partition(END)
+    if not end:
+        raise Failure(f"{file} has lost its orochi_ctl markers: move it aside, and repeat init or join")
+    return before, block, after
+
+
+def with_block(file: Path, lines: list[str]) -> str:
+    """The file's text with the generated block replaced."""
+    before, _, after = split_block(file, file.read_text(errors="surrogateescape") if file.exists() else BEGIN + END)
+    return before + BEGIN + "".join(f"{line}\n" for line in lines) + END + after
 
 
 def read_settings(file: Path) -> Iterator[tuple[str, str, str]]:
+    if os.path.isfile(file):
+        yield from parse_settings(file.read_text(errors="surrogateescape"))
+
+
+def parse_settings(text: str) -> Iterator[tuple[str, str, str]]:
     """Each line of a configuration file with its name and value, which are empty for a comment."""
-    for line in file.read_text(errors="surrogateescape").removesuffix("\n").split("\n") if os.path.isfile(file) else []:
+    for line in text.removesuffix("\n").split("\n"):
         name, quoted, bare = match.groups("") if (match := SETTING.match(line)) else ("", "", "")
         yield line, name, re.sub(r"[\\'](.)", r"\1", quoted) or bare
 

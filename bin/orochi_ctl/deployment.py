@@ -1,15 +1,17 @@
-"""What init and join record about the cluster and this machine, and the servers that follow from it."""
+"""The options that init and join record, and this machine's servers and files. Only Raft knows the current members and their roles."""
 
 import ipaddress
 import json
 import os
+import pwd
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
 from .common import Failure, Json
-from .members import conninfo
+from .files import write
+from .members import conninfo, removal_marker
 
 #: The operating system user of the servers, and the cluster's superuser.
 USER = "postgres"
@@ -17,6 +19,8 @@ ETC = Path("/etc/orochi")
 MANIFEST, CONFIG_FILE, HBA_FILE, IDENT_FILE, PASSWORD_FILE = (
     ETC / name for name in ("deployment.json", "postgresql.conf", "pg_hba.conf", "pg_ident.conf", "pgpass"))
 CERTIFICATE, KEY, AUTHORITY = (ETC / name for name in ("server.crt", "server.key", "ca.crt"))
+DATA_ROOT = Path("/var/lib/postgresql/orochi")
+MIN_MACHINES = 3
 SOCKETS = Path("/run/postgresql")
 HOST = re.compile(r"[A-Za-z0-9:][A-Za-z0-9_.:-]*")
 
@@ -37,6 +41,7 @@ def address_of(member: Json) -> Address:
 class Topology:
     """The part that all machines share: init defines it, and join fetches it."""
 
+    #: The machines that init was given. Others may have joined or replaced them.
     machines: list[str]
     layout: str
     port: int
@@ -47,7 +52,7 @@ class Topology:
     settings: dict[str, str]
 
     def __post_init__(self) -> None:
-        if len(self.machines) < 3 or len({host.lower() for host in self.machines}) < len(self.machines) or not all(map(HOST.fullmatch, self.machines)):
+        if len({host.lower() for host in self.machines}) < max(len(self.machines), MIN_MACHINES) or not all(map(HOST.fullmatch, self.machines)):
             raise Failure("--machines needs at least three distinct host names or addresses, separated by commas")
         if not 1024 <= self.port < 65535:
             raise Failure("--port must be between 1024 and 65534")
@@ -62,17 +67,15 @@ class Topology:
     def founder(self) -> Address:
         return Address(self.machines[0], self.port)
 
-    def replica_sets(self) -> list[list[Address]]:
-        """The servers of each node, beginning with its initial primary."""
-        if self.layout == "single":
-            return [[Address(host, self.port) for host in self.machines[:-1]]]
-        successors = [*self.machines[1:], self.machines[0]]
-        return [[Address(host, self.port), Address(successor, self.port + 1)] for host, successor in zip(self.machines, successors, strict=True)]
+    @property
+    def ports(self) -> list[int]:
+        """Those of each machine's servers."""
+        return [self.port, self.port + 1] if self.layout == "ring" else [self.port]
 
-    def roles(self) -> dict[Address, str]:
-        """The initial role of each server."""
-        roles = {address: "primary" if address == servers[0] else "standby" for servers in self.replica_sets() for address in servers}
-        return roles | ({Address(self.machines[-1], self.port): "witness"} if self.layout == "single" else {})
+    def founding_role(self, host: str) -> str:
+        if self.layout == "ring" or host == self.founder.host:
+            return "primary"
+        return "witness" if host == self.machines[-1] else "standby"
 
 
 @dataclass
@@ -89,6 +92,25 @@ class Server:
         return self.data.with_suffix(".incomplete")
 
     @property
+    def assignment(self) -> Path:
+        """Names the node that provision is to clone."""
+        return self.data.with_suffix(".assignment")
+
+    @property
+    def removal_marker(self) -> Path:
+        return removal_marker(self.data)
+
+    @property
+    def own_config_file(self) -> Path:
+        """Includes CONFIG_FILE, and adds the settings of this server."""
+        return ETC / f"{self.address.port}.conf"
+
+    @property
+    def config_file(self) -> Path:
+        """The file that the unit uses. Version 0.4.0 had only the machine's."""
+        return self.own_config_file if self.own_config_file.exists() else CONFIG_FILE
+
+    @property
     def unit(self) -> Path:
         return Path(f"/etc/systemd/system/orochi-{self.address.port}.service")
 
@@ -98,21 +120,34 @@ class Deployment:
     topology: Topology
     host: str
     data_root: str
+    #: What the server on the first port was created as. If empty, it follows from the order of the machines of init.
+    role: str = ""
+    #: This machine's --set, --memory in megabytes, and --nofailover.
+    settings: dict[str, str] = field(default_factory=dict)
+    memory: int | None = None
+    nofailover: bool = False
 
     @staticmethod
     def parse(manifest: Json) -> "Deployment":
         try:
-            return Deployment(Topology(**manifest["topology"]), manifest["host"], manifest["data_root"])
+            return Deployment(Topology(**manifest["topology"]), **{name: value for name, value in manifest.items() if name != "topology"})
         except (KeyError, TypeError):
             raise Failure(f"{MANIFEST} has an unknown format: install the same version of Orochi on all machines") from None
 
     @staticmethod
     def load() -> "Deployment":
+        if not MANIFEST.exists():
+            raise Failure(f"{MANIFEST} does not exist: run this command on a machine that init or join has set up")
         return Deployment.parse(json.loads(MANIFEST.read_text()))
 
+    @property
+    def shared(self) -> Path:
+        """The directory of shared.py."""
+        return Path(self.data_root, "shared")
+
     def servers(self) -> list[Server]:
-        roles = sorted(self.topology.roles().items())
-        return [Server(address, role, Path(self.data_root, str(address.port))) for address, role in roles if address.host == self.host]
+        roles = zip(self.topology.ports, [self.role or self.topology.founding_role(self.host), "standby"], strict=False)
+        return [Server(Address(self.host, port), role, Path(self.data_root, str(port))) for port, role in roles]
 
     def fixed_options(self) -> Json:
         """What a repeated command cannot change."""
@@ -136,11 +171,21 @@ def superuser_at(address: Address, database: str) -> str:
     return conninfo(address._asdict(), {"user": USER, "database": database})
 
 
-def escape_password_field(text: str) -> str:
-    return re.sub(r"[\\:]", r"\\\g<0>", text)
+def server_account() -> Json:
+    """Options of subprocess.run for a program that runs as the servers' user."""
+    try:
+        user = pwd.getpwnam(USER)
+    except KeyError:
+        raise Failure(f"the user {USER} does not exist: install PostgreSQL's server package") from None
+    return {"user": user.pw_uid, "group": user.pw_gid, "extra_groups": os.getgrouplist(USER, user.pw_gid) if os.geteuid() == 0 else None}
 
 
-def stored_password() -> str:
-    if not (match := re.search(rf":\*:\*:{USER}:(.+)", PASSWORD_FILE.read_text())):
-        raise Failure(f"{PASSWORD_FILE} has no password for {USER}")
-    return re.sub(r"\\(.)", r"\1", match[1])
+def install(file: Path, text: str) -> None:
+    """Writes a file in /etc. The servers' user owns the secrets, and the files that other machines update."""
+    account = server_account()
+    if file in (PASSWORD_FILE, KEY, AUTHORITY):
+        write(file, text, 0o644 if file == AUTHORITY else 0o600, (account["user"], account["group"]))
+    elif file.parent == ETC and file != CERTIFICATE:
+        write(file, text, 0o640, (0, account["group"]))
+    else:
+        write(file, text, 0o644)

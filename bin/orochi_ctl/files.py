@@ -29,6 +29,16 @@ def write(path: Path, text: str, mode: int | None = None, owner: tuple[int, int]
     sync(path.parent)
 
 
+def overwrite(path: Path, text: str) -> None:
+    """For a small file in a directory that is not writable. It takes one write, padded with empty lines, so the file is never empty."""
+    content = text.encode(errors="surrogateescape")
+    with path.open("r+b") as file:
+        file.write(content.ljust(path.stat().st_size, b"\n"))
+        file.flush()
+        os.fsync(file.fileno())
+        file.truncate(len(content))
+
+
 def remove(path: Path) -> None:
     if path.is_dir() and not path.is_symlink():
         shutil.rmtree(path)

@@ -1,6 +1,7 @@
 """The cluster's members: how to reach them, and the queries that describe them."""
 
 import re
+from pathlib import Path
 
 from .common import Failure, Json, quote
 
@@ -39,6 +40,11 @@ def refuse_password(server: str) -> None:
 
 def primary_of(peers: Json, node: int) -> Json:
     return next(peer for peer in peers["members"] if peer["node"] == node and peer["role"] == "primary")
+
+
+def removal_marker(data: Path) -> Path:
+    """Exists if the server's machine has left the cluster."""
+    return data.with_name(f"{data.name}.removed")
 
 
 def slot_name(identity: Json) -> str:

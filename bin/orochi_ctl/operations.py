@@ -1,18 +1,19 @@
-"""The commands status, pause, resume and switchover."""
+"""The commands status, connection-string, pause, resume and switchover."""
 
 import argparse
 import json
 import sys
 
-from .client import Client
+from .client import QUERY_TIMEOUT, Client, with_options
 from .common import Failure, Json, retry, say
-from .deployment import address_of
+from .deployment import Deployment, Topology, address_of
 
 #: The exit status of `status` if the cluster needs attention.
 DEGRADED = 3
 TAKEOVER_TIMEOUT = 60
 #: The function is missing until the extension has been updated from version 0.3.0.
 PAUSED = """SELECT $$SELECT json_build_object('paused', orochi.failover_paused())$$ WHERE to_regproc('orochi.failover_paused') IS NOT NULL \\gexec"""
+LOAD_BALANCING = {"load_balance_hosts": "random"}
 COLUMNS = ("node", "member", "role", "host", "port", "reachable", "voter", "in_sync", "lag_bytes", "failover_safe", "detail")
 
 
@@ -38,6 +39,25 @@ def status(options: argparse.Namespace) -> None:
             print("Automatic failover is paused: run orochi_ctl resume.")
     if paused or any(member["detail"] for member in members):
         sys.exit(DEGRADED)
+
+
+def print_connection_string(client: Client, topology: Topology, is_ordered: bool = False) -> None:
+    servers = [member for member in client.current_members(topology.founder) if member["node"]]
+    options = {"host": ",".join(member["host"] for member in servers), "port": ",".join(str(member["port"]) for member in servers),
+               "dbname": topology.database, "target_session_attrs": "read-write", "connect_timeout": 2, **({"sslmode": "verify-full"} if topology.tls else {})}
+    if len({member["node"] for member in servers}) > 1 and not is_ordered:
+        try:
+            client.programs.query(with_options(client.conninfo(client.answering), LOAD_BALANCING), "", QUERY_TIMEOUT)
+            options |= LOAD_BALANCING
+            say("clients need libpq 16 or later for load_balance_hosts, which spreads them over the nodes; omit it for older ones")
+        except Failure:
+            say("clients need libpq 16 or later for load_balance_hosts=random, which spreads them over the nodes; add it for those")
+    print(with_options("", options).strip())
+
+
+def connection_string(options: argparse.Namespace) -> None:
+    deployment = Deployment.load()
+    print_connection_string(Client.of_deployment(deployment, options), deployment.topology, options.ordered)
 
 
 def pause(options: argparse.Namespace) -> None:

@@ -31,6 +31,14 @@ def running_servers() -> Iterator[Path]:
                 yield process
 
 
+def check_stopped(data: Path) -> None:
+    """The lock file is no proof: its process id is reused after a reboot, and backends outlive a killed postmaster."""
+    for process in running_servers():
+        with contextlib.suppress(OSError):
+            if (process / "cwd").samefile(data):
+                raise Failure(f"the server in {data} is running (process {process.name})")
+
+
 def tablespaces_of(data: Path) -> dict[str, Path]:
     """Locations by OID."""
     return {link.name: link.resolve() for link in entries(data / "pg_tblspc") if link.is_symlink()}

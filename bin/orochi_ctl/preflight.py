@@ -6,7 +6,6 @@ import getpass
 import json
 import locale
 import os
-import pwd
 import shutil
 import socket
 import ssl
@@ -15,77 +14,89 @@ import tempfile
 from pathlib import Path
 
 from .common import Failure, Json
-from .deployment import MANIFEST, PASSWORD_FILE, USER, Deployment, stored_password
+from .credentials import bundle, stored_password
+from .deployment import AUTHORITY, CERTIFICATE, HOST, KEY, MANIFEST, PASSWORD_FILE, USER, Deployment, server_account
 from .files import entries
 from .programs import run
 
 
-def server_account() -> Json:
-    """Options of subprocess.run for a program that runs as the servers' user."""
-    try:
-        user = pwd.getpwnam(USER)
-    except KeyError:
-        raise Failure(f"the user {USER} does not exist: install PostgreSQL's server package") from None
-    return {"user": user.pw_uid, "group": user.pw_gid, "extra_groups": os.getgrouplist(USER, user.pw_gid)}
-
-
 def check_system() -> None:
     if os.geteuid() != 0:
-        raise Failure("run this command as root: it installs systemd units")
+        raise Failure("run this command as root: it manages systemd units and files in /etc")
     if not Path("/run/systemd/system").is_dir():
         raise Failure("systemd is not running: use create-standby and prestart with another supervisor")
 
 
-def read_password(file: Path | None) -> str:
-    stored = stored_password() if MANIFEST.exists() and PASSWORD_FILE.exists() else None
+def ask_password(file: Path | None) -> str:
     if file:
         password = file.read_text(errors="surrogateescape").removesuffix("\n")
-    elif stored:
-        password = stored
     elif not sys.stdin.isatty():
         raise Failure("pass the superuser's password with --password-file")
     elif (password := getpass.getpass(f"Password of {USER}: ")) != getpass.getpass("Repeat it: "):
         raise Failure("the passwords do not match")
     if not (password and password.isprintable()):
         raise Failure("the password must be one line of printable characters")
-    if stored not in (None, password):
-        raise Failure(f"the password differs from that in {PASSWORD_FILE}: omit --password-file")
     return password
 
 
-def own_host(machines: list[str], chosen: str | None) -> str:
-    def is_local(host: str) -> bool:
-        with contextlib.suppress(OSError, UnicodeError):
-            for family, kind, _, _, address in socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM):
-                with contextlib.suppress(OSError), socket.socket(family, kind) as probe:
-                    probe.bind(address)
-                    return True
-        return False
+def read_password(file: Path | None) -> str:
+    stored = stored_password() if MANIFEST.exists() and PASSWORD_FILE.exists() else None
+    password = stored if stored and not file else ask_password(file)
+    if stored not in (None, password):
+        raise Failure(f"the password differs from that in {PASSWORD_FILE}: omit --password-file, or run orochi_ctl rotate-password")
+    return password
 
-    found = [host for host in machines if (host == chosen if chosen else is_local(host))]
+
+def is_local(host: str) -> bool:
+    with contextlib.suppress(OSError, UnicodeError):
+        for family, kind, _, _, address in socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM):
+            with contextlib.suppress(OSError), socket.socket(family, kind) as probe:
+                probe.bind(address)
+                return True
+    return False
+
+
+def own_host(machines: list[str], chosen: str | None) -> str:
+    """A new name must be given explicitly, so that a mistake in name resolution does not add a node."""
+    if not chosen and MANIFEST.exists():
+        return Deployment.load().host
+    found = [host for host in machines if (host.lower() == chosen.lower() if chosen else is_local(host))]
+    if chosen and not found:
+        if not HOST.fullmatch(chosen) or chosen == "localhost":
+            raise Failure(f"invalid --host {chosen!r}: pass the name or address at which the other machines reach this one")
+        try:
+            socket.getaddrinfo(chosen, 0)
+        except (OSError, UnicodeError) as error:
+            raise Failure(f"cannot resolve --host {chosen}: {error}") from None
+        return chosen
     if len(found) != 1:
-        raise Failure(f"cannot tell which of {', '.join(machines)} this machine is: pass one of them as --host")
+        raise Failure(f"cannot tell which of {', '.join(machines)} this machine is: pass one of them as --host, or a new name to add a machine")
     return found[0]
 
 
 def uses_tls(options: argparse.Namespace) -> bool:
+    """For a repeated command, the options default to the installed files."""
     files = [options.tls_cert, options.tls_key, options.tls_ca]
+    if not any(files) and MANIFEST.exists() and Deployment.load().topology.tls:
+        options.tls_cert, options.tls_key, options.tls_ca = files = [CERTIFICATE, KEY, AUTHORITY]
     if any(files) and not all(files):
         raise Failure("TLS needs all of --tls-cert, --tls-key and --tls-ca")
     return all(files)
 
 
-def check_certificate(host: str, options: argparse.Namespace) -> None:
-    """A handshake in memory, with the checks of verify-full."""
+def check_certificate(host: str, options: argparse.Namespace, trusted: str = "") -> None:
+    """A handshake in memory, with the checks of verify-full. `trusted` replaces --tls-ca with the cluster's authorities."""
     client, server = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     requests, replies = ssl.MemoryBIO(), ssl.MemoryBIO()
     try:
-        client.load_verify_locations(options.tls_ca)
+        client.load_verify_locations(None if trusted else options.tls_ca, cadata=bundle(trusted) or None)
         server.load_cert_chain(options.tls_cert, options.tls_key, password="")
         for side in [client.wrap_bio(replies, requests, server_hostname=host), server.wrap_bio(requests, replies, server_side=True)] * 3:
             with contextlib.suppress(ssl.SSLWantReadError):
                 side.do_handshake()
     except OSError as error:
+        if trusted:
+            raise Failure(f"the cluster does not trust the CA of {options.tls_cert}: change the CA with orochi_ctl rotate-certificate") from None
         raise Failure(f"cannot serve {host} with {options.tls_cert}, the unencrypted key {options.tls_key} and the CA {options.tls_ca}: {error}") from None
 
 
@@ -106,9 +117,12 @@ def check_ownership(deployment: Deployment, files: list[Path]) -> None:
     if MANIFEST.exists():
         earlier = Deployment.load().fixed_options()
         if changed := [f"{name} {earlier[name]}" for name, value in deployment.fixed_options().items() if value != earlier[name]]:
-            raise Failure(f"this machine was set up with {', '.join(changed)}: repeat those options, or remove the deployment first")
+            raise Failure(f"this machine was set up with {', '.join(changed)}: repeat those options, or remove the deployment first. "
+                          "To add a machine, run orochi_ctl join --host on it")
+        if any(server.removal_marker.exists() for server in deployment.servers()):
+            raise Failure(f"this machine has left the cluster: to use it again, first delete its units, {MANIFEST.parent} and {deployment.data_root}")
         return
-    for path in [*files, *(path for server in deployment.servers() for path in (server.data, server.staging))]:
+    for path in [*files, deployment.shared, *(path for server in deployment.servers() for path in (server.data, server.staging, server.removal_marker))]:
         if os.path.lexists(path):
             raise Failure(f"{path} exists, but orochi_ctl did not create it: move it aside")
 

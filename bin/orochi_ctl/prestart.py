@@ -2,17 +2,20 @@
 
 import argparse
 import contextlib
+import time
 from pathlib import Path
 
 from .common import Failure, say
 from .configuration import configure, read_settings, with_includes
-from .members import CLUSTER, REPLAY_LIMITS
-from .ownership import running_servers
+from .members import CLUSTER, REPLAY_LIMITS, removal_marker
+from .ownership import check_stopped
 from .programs import Instance
 from .rejoin import Rejoin
 
 #: Tells the server that it may shut down for a repair, because prestart runs before it is restarted.
 SUPERVISED = "pgsql_tmp.prestart"
+#: Seconds between a supervisor's attempts to start a removed server.
+REMOVED_DELAY = 60
 
 
 def raise_limits(instance: Instance, config_file: Path, of_primary: dict[str, int]) -> None:
@@ -29,12 +32,12 @@ def raise_limits(instance: Instance, config_file: Path, of_primary: dict[str, in
 
 
 def prestart(options: argparse.Namespace) -> None:
+    if (marker := removal_marker(options.pgdata)).is_file():
+        say(f"this machine has left the cluster: disable the server's unit, or delete {marker} to start it anyway")
+        time.sleep(REMOVED_DELAY)
+        raise Failure("the server stays stopped")
     instance = Instance(options.pgdata, options.bindir)
-    # The lock file is no proof: its process id is reused after a reboot, and backends outlive a killed postmaster.
-    for process in running_servers():
-        with contextlib.suppress(OSError):
-            if (process / "cwd").samefile(instance.data):
-                raise Failure(f"the server in {instance.data} is running (process {process.name})")
+    check_stopped(instance.data)
     rejoin = Rejoin(instance, options)
     rejoin.run(options.clone, options.own_tablespaces)
     # Neither step may keep the server from starting, for example on a full disk.

@@ -6,14 +6,16 @@ import json
 import os
 import pwd
 import subprocess
-from collections.abc import Callable, Iterator
-from dataclasses import asdict
+from collections.abc import Iterator
+from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
-from . import preflight, templates
-from .client import QUERY_TIMEOUT, Client, describe, with_options
-from .common import Failure, Json, retry, say
+from . import choices, preflight, rebalance, shared, templates
+from .client import QUERY_TIMEOUT, Client, is_cluster, with_options
+from .common import Failure, Json, Step, perform, retry, say
+from .configuration import with_block
+from .credentials import admitted_hosts, bundle, password_file, passwords_in
 from .deployment import (
     AUTHORITY,
     CERTIFICATE,
@@ -23,6 +25,7 @@ from .deployment import (
     IDENT_FILE,
     KEY,
     MANIFEST,
+    MIN_MACHINES,
     PASSWORD_FILE,
     USER,
     Address,
@@ -31,16 +34,19 @@ from .deployment import (
     Topology,
     address_of,
     environment_with,
+    install,
+    server_account,
     superuser_at,
     tls_variables,
 )
 from .files import sync, write
+from .placement import Placement
 from .programs import Programs, lock, run
-from .provision import JOIN_STATE, cluster_members
+from .provision import JOIN_STATE
+from .reconcile import Reconciler
+from .remote import Machines, read_file
 
 CREATE_DATABASE = "SELECT format('CREATE DATABASE %I', :'name') WHERE NOT EXISTS (SELECT FROM pg_database WHERE datname = :'name') \\gexec"
-#: Seconds after which a complete cluster that cannot fail over is reported as such.
-SETTLE_TIMEOUT = 30
 
 
 def make_directory(path: Path) -> None:
@@ -59,35 +65,64 @@ def disable_debian_cluster(cluster: Json) -> None:
         run("pg_ctlcluster", "--mode", "fast", cluster["version"], cluster["cluster"], "stop")
 
 
+@dataclass
+class Inheritance:
+    """What a machine gets from the cluster that it joins."""
+
+    hosts: list[str]
+    shared_files: dict[str, str] = field(default_factory=dict)
+    authorities: str = ""
+    #: The machine whose servers it takes over.
+    replaces: str | None = None
+    needs_introduction: bool = False
+
+
 class Setup:
     """Sets up the servers of this machine."""
 
-    def __init__(self, deployment: Deployment, password: str, options: argparse.Namespace) -> None:
+    def __init__(self, deployment: Deployment, password: str, options: argparse.Namespace, inherited: Inheritance) -> None:
         self.deployment, self.topology, self.options, self.servers = deployment, deployment.topology, options, deployment.servers()
-        self.client, self.account = Client.of_deployment(deployment, options), preflight.server_account()
-        settings = templates.server_settings(deployment, options)
+        self.client, self.account, self.inherited = Client.of_deployment(deployment, options, inherited.hosts), server_account(), inherited
+        self.machines = Machines(deployment, self.client, options)
+        self.reconciler = Reconciler(self.machines, inherited.replaces)
+        settings = templates.lines_of(templates.server_settings(deployment))
         blocks = {CONFIG_FILE: settings, HBA_FILE: templates.access_rules(deployment), IDENT_FILE: [],
-                  PASSWORD_FILE: templates.password_entries(deployment, password)}
-        copies = {CERTIFICATE: options.tls_cert, KEY: options.tls_key, AUTHORITY: options.tls_ca} if self.topology.tls else {}
+                  **{server.own_config_file: templates.lines_of(templates.own_settings(deployment, server)) for server in self.servers}}
+        tls_files = self.tls_files() if self.topology.tls else {}
         units = {server.unit: templates.unit(deployment, server, options.program, options.bindir) for server in self.servers}
-        preflight.check_ownership(deployment, [*blocks, *copies, *units])
+        preflight.check_ownership(deployment, [*blocks, PASSWORD_FILE, *tls_files, *units])
         preflight.check_settings(deployment, settings, options.bindir)
         preflight.check_data_root(Path(deployment.data_root))
-        if self.topology.tls:
-            preflight.check_certificate(deployment.host, options)
         self.conflicts = preflight.conflicting_clusters(deployment, options.disable_debian_cluster)
-        self.files = {MANIFEST: json.dumps(asdict(deployment), indent=2) + "\n", **{file: templates.with_block(file, lines) for file, lines in blocks.items()},
-                      **{file: source.read_text(errors="surrogateescape") for file, source in copies.items()}, **units}
+        self.files = {MANIFEST: json.dumps(asdict(deployment), indent=2) + "\n", **{file: with_block(file, lines) for file, lines in blocks.items()},
+                      PASSWORD_FILE: password_file([*inherited.hosts, deployment.host], password), **tls_files, **units}
 
-    def steps(self) -> Iterator[tuple[str, Callable[[], object]]]:
-        sizes = templates.machine_settings(self.deployment, self.options)
+    def tls_files(self) -> dict[Path, str]:
+        options, trusted = self.options, self.inherited.authorities
+        preflight.check_certificate(self.deployment.host, options)
+        preflight.check_certificate(self.deployment.host, options, trusted)
+        certificate, key, authorities = (file.read_text(errors="surrogateescape") for file in (options.tls_cert, options.tls_key, options.tls_ca))
+        # While the CA is being rotated, the cluster uses two.
+        return {CERTIFICATE: certificate, KEY: key, AUTHORITY: bundle(trusted, authorities)}
+
+    def file_steps(self) -> Iterator[Step]:
+        """Everything that needs no server."""
+        sizes = templates.machine_settings(self.deployment)
         for file, text in self.files.items():
-            if not file.exists() or file.read_text(errors="surrogateescape") != text:
+            # Version 0.4.0 gave the CA file to root.
+            if not file.exists() or file.read_text(errors="surrogateescape") != text or file == AUTHORITY and file.owner() != USER:
                 details = " with the defaults " + ", ".join(f"{name} = {value}" for name, value in sizes.items()) if file == CONFIG_FILE else ""
-                yield f"write {file}{details}", partial(self.install, file, text)
+                yield f"write {file}{details}", partial(install, file, text)
         for cluster in self.conflicts:
             yield f"stop the Debian cluster {cluster['version']}/{cluster['cluster']}, and set it to manual start", partial(disable_debian_cluster, cluster)
         yield f"prepare {self.deployment.data_root}", self.create_data_root
+        if files := self.inherited.shared_files:
+            yield f"copy {', '.join(files)} to {self.deployment.shared}", partial(self.machines.send, self.deployment.host, [], "store", files=files)
+
+    def steps(self) -> Iterator[Step]:
+        yield from self.file_steps()
+        if self.inherited.needs_introduction:
+            yield f"introduce {self.deployment.host} to the other machines", partial(retry, "the other machines", self.options.timeout, self.introduce)
         for server in self.servers:
             if server.initial_role == "standby":
                 yield f"start {server.unit.name}, which clones a standby into {server.data} once its primary has joined", partial(self.start, server)
@@ -96,26 +131,25 @@ class Setup:
                 yield f"create {server.data}", partial(self.provision, server)
             yield f"start {server.unit.name}", partial(self.start, server)
             yield f"register {server.address} as a {'witness' if server.initial_role == 'witness' else 'node'}", partial(self.register, server)
-        yield "wait for the standbys", self.await_cluster
+        yield "place the standbys" + (f", and remove {self.inherited.replaces}" if self.inherited.replaces else ""), self.complete
 
     def run(self) -> None:
-        if self.options.dry_run:
-            for description, _ in self.steps():
-                print(f"would {description}")
-            return
-        make_directory(ETC)
-        lock(ETC)
-        for description, action in self.steps():
-            say(description)
-            action()
+        if not self.options.dry_run:
+            make_directory(ETC)
+            lock(ETC)
+        perform(self.steps(), self.options.dry_run)
 
-    def install(self, file: Path, text: str) -> None:
-        if file in (PASSWORD_FILE, KEY):
-            write(file, text, 0o600, (self.account["user"], self.account["group"]))
-        elif file in (MANIFEST, CONFIG_FILE, HBA_FILE, IDENT_FILE):
-            write(file, text, 0o640, (0, self.account["group"]))
-        else:
-            write(file, text, 0o644)
+    def introduce(self) -> None:
+        """Lets the other servers log in here, and tells this machine's standbys whose place they take."""
+        placement, own = self.reconciler.observe(), self.deployment.host
+        for host, servers in self.machines.others(self.reconciler.members).items():
+            if servers and own not in passwords_in(read_file(self.client, servers[0], PASSWORD_FILE)):
+                self.machines.send(host, self.reconciler.members, "admit", machine=own)
+            elif not servers and own not in self.inherited.hosts and host != self.inherited.replaces:
+                say(f"warning: {host} is unreachable: if it returns, repeat orochi_ctl join there")
+        for server in self.servers:
+            if server.initial_role == "standby" and server.address not in placement.members and (node := placement.node_of(server.address)):
+                self.reconciler.assign(server.address, node)
 
     def create_data_root(self) -> None:
         root = Path(self.deployment.data_root)
@@ -144,75 +178,103 @@ class Setup:
             maintenance = with_options(self.client.conninfo(server.address), {"dbname": "postgres"})
             self.client.programs.query(maintenance, CREATE_DATABASE, QUERY_TIMEOUT, name=self.topology.database)
             self.client.query(server.address, "RESET search_path; CREATE EXTENSION IF NOT EXISTS orochi")
-        if server.address == self.topology.founder:
+        if self.options.command == "init":
             return
-        members = cluster_members(self.deployment, self.client)
+        members = self.machines.members()
         if is_member and server.address in map(address_of, members) and not self.client.query(server.address, JOIN_STATE)["unfinished"]:
             return
         others = [address_of(member) for member in members if member["role"] == "primary" and member["reachable"] and address_of(member) != server.address]
+        if not others:
+            raise Failure("no primary of the cluster is reachable")
         function = "add_witness" if server.initial_role == "witness" else "add_node"
-        self.client.query(others[0] if others and len(members) > 1 else self.topology.founder, f"SELECT orochi.{function}(:'host', :port)",
-                          self.options.timeout, host=server.address.host, port=server.address.port)
+        self.client.query(others[0], f"SELECT orochi.{function}(:'host', :port)", self.options.timeout, host=server.address.host, port=server.address.port)
 
-    def check_servers(self) -> list[str]:
-        """Fails until all servers that can exist are running. Returns the machines that have yet to join."""
-        members = {address_of(member): member for member in self.client.members()}
-        joined = {self.deployment.host, self.topology.founder.host, *(address.host for address in members)}
-        for primary, *standbys in self.topology.replica_sets():
-            expected = [standby for standby in standbys if {primary.host, standby.host} <= joined]
-            for address in [primary, *expected] if expected else []:
-                member = members.get(address)
-                if not (member and member["reachable"] and (member["role"] == "primary" or member["lag_bytes"] is not None)):
-                    raise Failure(f"{address} is not ready (see journalctl -u orochi-{address.port} on that machine)")
-        return [host for host in self.topology.machines if host not in joined]
+    def complete(self) -> None:
+        is_complete = self.reconciler.run()
+        if self.options.command == "init":
+            self.publish_options()
+        elif self.options.rebalance:
+            rebalance.balance(self.client, self.options.timeout)
+        elif is_complete and self.servers[0].initial_role == "primary":
+            rebalance.offer(self.client, self.options.timeout)
+        if is_complete:
+            self.reconciler.report()
 
-    def check_failover(self) -> None:
-        for member in self.client.members():
-            if member["failover_safe"] is False:
-                raise Failure(f"{describe(member)}: {member['detail']}")
-
-    def await_cluster(self) -> None:
-        if missing := retry("the standbys", self.options.timeout, self.check_servers):
-            say(f"this machine is ready; run orochi_ctl join on {', '.join(missing)}")
-            return
+    def publish_options(self) -> None:
+        """So that join finds them on any machine."""
+        chosen = {"allow": self.topology.allow, "settings": self.topology.settings}
         try:
-            retry("failover_safe", SETTLE_TIMEOUT, self.check_failover)
-            say("the cluster is complete, and every node can fail over")
+            if chosen != shared.load(self.deployment, shared.INIT_OPTIONS):
+                shared.publish(self.machines, {shared.INIT_OPTIONS: json.dumps(chosen)})
         except Failure as failure:
-            say(f"warning: the cluster is complete, but {failure}")
-        servers = [address for servers in self.topology.replica_sets() for address in servers]
-        client = {"host": ",".join(address.host for address in servers), "port": ",".join(str(address.port) for address in servers),
-                  "dbname": self.topology.database, "target_session_attrs": "read-write", "connect_timeout": 2}
-        print(with_options("", client | ({"sslmode": "verify-full"} if self.topology.tls else {})).strip())
+            say(f"warning: the other machines have not received --allow and --set: {failure}")
 
 
-def fetch_topology(address: Address, password: str, options: argparse.Namespace) -> Topology:
+def first_contact(address: Address, password: str, options: argparse.Namespace, database: str = "postgres") -> Client:
+    """For a machine that has no password file yet."""
     programs = Programs(options.bindir, environment_with({"PGPASSWORD": password, **tls_variables(options.tls_ca)}))
-    manifest = Client(programs, superuser_at(address, "postgres"), []).query(address, "SELECT pg_read_file(:'file')", file=MANIFEST)
-    return Deployment.parse(manifest).topology
+    return Client(programs, superuser_at(address, database), [address])
+
+
+def fetch_deployment(address: Address, password: str, options: argparse.Namespace) -> Deployment:
+    return Deployment.parse(json.loads(read_file(first_contact(address, password, options), address, MANIFEST)))
 
 
 def init(options: argparse.Namespace) -> None:
     preflight.check_system()
+    earlier = choices.earlier_deployment()
+    allow, settings = (earlier.topology.allow, earlier.topology.settings) if earlier else (["samenet"], {})
     topology = Topology(options.machines.split(","), options.layout, options.port, options.database, options.locale, preflight.uses_tls(options),
-                        options.allow or ["samenet"], dict(options.set))
+                        options.allow or allow, choices.changed_settings(settings, options))
     if preflight.own_host(topology.machines, options.host) != topology.founder.host:
         raise Failure(f"run init on {topology.founder.host}, the first of --machines, and join on the others")
-    password = preflight.read_password(options.password_file)
-    setup = Setup(Deployment(topology, topology.founder.host, str(options.data_root)), password, options)
-    for host in [] if setup.servers[0].data.exists() else topology.machines[1:]:
+    password, inherited = preflight.read_password(options.password_file), Inheritance(topology.machines)
+    if earlier and earlier.servers()[0].unit.exists():
+        inherited = Inheritance(admitted_hosts() or topology.machines, authorities=AUTHORITY.read_text(errors="replace") if AUTHORITY.exists() else "")
+    setup = Setup(choices.choose(topology, topology.founder.host, earlier.role if earlier else "primary", options), password, options, inherited)
+    for host in [] if setup.servers[0].data.exists() else inherited.hosts:
         existing = None
         with contextlib.suppress(Failure):
-            existing = fetch_topology(Address(host, topology.port), password, options)
+            existing = host != topology.founder.host and fetch_deployment(Address(host, topology.port), password, options)
         if existing:
             raise Failure(f"{host} already belongs to a cluster: to replace this machine, run orochi_ctl join {host}")
     setup.run()
 
 
+def choose_role(placement: Placement, host: str, hosts: list[str]) -> str:
+    """Also refuses a join that cannot succeed."""
+    first, replaced = Address(host, placement.topology.port), placement.leaving
+    earlier, member = Deployment.load() if MANIFEST.exists() else None, placement.members.get(first)
+    if replaced == host:
+        raise Failure("omit --replace if the new machine has the name of the old one")
+    if replaced and replaced not in hosts and not (earlier and member):
+        raise Failure(f"cannot replace {replaced}, which is not one of {', '.join(hosts)}")
+    if member and placement.members.get(Address(replaced or "", first.port), member)["node"] != member["node"]:
+        raise Failure(f"{host} is already in the cluster: run orochi_ctl remove {replaced} instead")
+    if replaced in hosts and len({*placement.machines, *placement.missing, host}) < MIN_MACHINES:
+        raise Failure(f"automatic failover needs {MIN_MACHINES} machines: replace {replaced} with a new one")
+    if earlier and member:
+        return earlier.servers()[0].initial_role
+    role = placement.role_of(host)
+    lost = set(placement.machines) - {address.host for address, member in placement.members.items() if member["reachable"]}
+    if role == "primary" and lost:
+        raise Failure(f"cannot add a node while {min(lost)} is unreachable: start that machine, or pass --replace {min(lost)}")
+    return role
+
+
 def join(options: argparse.Namespace) -> None:
     preflight.check_system()
-    uses_tls, password = preflight.uses_tls(options), preflight.read_password(options.password_file)
-    topology = fetch_topology(Address(options.member, options.port), password, options)
-    if topology.tls != uses_tls:
-        raise Failure(f"the cluster {'uses TLS: pass' if topology.tls else 'does not use TLS: omit'} --tls-cert, --tls-key and --tls-ca")
-    Setup(Deployment(topology, preflight.own_host(topology.machines, options.host), str(options.data_root)), password, options).run()
+    uses_tls, password, address = preflight.uses_tls(options), preflight.read_password(options.password_file), Address(options.member, options.port)
+    peer = fetch_deployment(address, password, options)
+    if peer.topology.tls != uses_tls:
+        raise Failure(f"the cluster {'uses TLS: pass' if peer.topology.tls else 'does not use TLS: omit'} --tls-cert, --tls-key and --tls-ca")
+    client = first_contact(address, password, options, peer.topology.database)
+    inherited = Inheritance(list(passwords_in(read_file(client, address, PASSWORD_FILE))), shared.fetch(client, address, peer),
+                            read_file(client, address, AUTHORITY) if uses_tls else "", options.replace)
+    topology = replace(peer.topology, **json.loads(inherited.shared_files.get(shared.INIT_OPTIONS, "{}")))
+    host = preflight.own_host(inherited.hosts, options.host)
+    # Repeating the command may be what repairs the quorum.
+    members = client.members()
+    placement = Placement(topology, [*inherited.hosts, host], members if is_cluster(members) else client.current_members(topology.founder), options.replace)
+    inherited.needs_introduction = any(Address(host, port) not in placement.members for port in topology.ports)
+    Setup(choices.choose(topology, host, choose_role(placement, host, inherited.hosts), options), password, options, inherited).run()

@@ -1,59 +1,57 @@
 """The configuration files and systemd units that init and join generate."""
 
-import argparse
 import re
 from pathlib import Path
 
 from .common import Failure, quote
-from .deployment import CERTIFICATE, CONFIG_FILE, HBA_FILE, IDENT_FILE, KEY, SOCKETS, USER, Deployment, Server, escape_password_field
+from .deployment import CERTIFICATE, CONFIG_FILE, HBA_FILE, IDENT_FILE, KEY, SOCKETS, USER, Deployment, Server
 from .resources import MAX_CONNECTIONS, memory_limit_mb, memory_settings, slot_wal_limit
 
-BEGIN, END = "# BEGIN orochi_ctl: init and join replace this block. Add your own lines outside it.\n", "# END orochi_ctl\n"
 WITNESS_MEMORY_MB = 128
 #: Settings that differ between the servers, or that another option controls.
 RESERVED = {"port", "data_directory", "config_file", "hba_file", "ident_file", "external_pid_file", "ssl", "orochi.advertise_host", "synchronous_standby_names"}
 
 
-def with_block(file: Path, lines: list[str]) -> str:
-    """The file's text with the generated block replaced."""
-    before, _, rest = (file.read_text(errors="surrogateescape") if file.exists() else BEGIN + END).partition(BEGIN)
-    if END not in rest:
-        raise Failure(f"{file} has lost its orochi_ctl markers: move it aside, and repeat this command")
-    return before + BEGIN + "".join(f"{line}\n" for line in lines) + END + rest.partition(END)[2]
-
-
-def machine_settings(deployment: Deployment, options: argparse.Namespace) -> dict[str, str]:
+def machine_settings(deployment: Deployment) -> dict[str, str]:
     servers = deployment.servers()
-    share = WITNESS_MEMORY_MB if servers[0].initial_role == "witness" else (options.memory or memory_limit_mb()) // len(servers)
+    share = WITNESS_MEMORY_MB if servers[0].initial_role == "witness" else (deployment.memory or memory_limit_mb()) // len(servers)
     return memory_settings(share) | {"max_slot_wal_keep_size": slot_wal_limit(Path(deployment.data_root), len(servers))}
 
 
-def server_settings(deployment: Deployment, options: argparse.Namespace) -> list[str]:
+def server_settings(deployment: Deployment) -> dict[str, str]:
     """All servers of a machine share these."""
     topology = deployment.topology
-    chosen = {name.lower(): value for name, value in [*topology.settings.items(), *options.set]}
+    chosen = {name.lower(): value for name, value in [*topology.settings.items(), *deployment.settings.items()]}
     if reserved := sorted(RESERVED & chosen.keys()):
         raise Failure(f"--set cannot change {', '.join(reserved)}")
     settings = {
         "listen_addresses": "*", "unix_socket_directories": SOCKETS, "hba_file": HBA_FILE, "ident_file": IDENT_FILE, "password_encryption": "scram-sha-256",
         **({"ssl": "on", "ssl_cert_file": CERTIFICATE, "ssl_key_file": KEY} if topology.tls else {}),
         "shared_preload_libraries": "orochi", "orochi.machine": deployment.host, "orochi.advertise_host": deployment.host,
-        **({"orochi.nofailover": "on"} if options.nofailover else {}),
+        **({"orochi.nofailover": "on"} if deployment.nofailover else {}),
         "max_connections": MAX_CONNECTIONS, "max_worker_processes": 32,
         # pg_rewind needs the WAL since the last common checkpoint.
         "wal_keep_size": "256MB", "wal_retrieve_retry_interval": "1s", "max_standby_streaming_delay": "1s",
         "timezone": "UTC", "log_timezone": "UTC", "log_line_prefix": "%m [%p] %q%u@%d ", "default_text_search_config": "pg_catalog.english",
-        **dict.fromkeys(("lc_monetary", "lc_numeric", "lc_time"), topology.locale), **machine_settings(deployment, options), **chosen}
+        **dict.fromkeys(("lc_monetary", "lc_numeric", "lc_time"), topology.locale), **machine_settings(deployment), **chosen}
+    return {name: str(value) for name, value in settings.items()}
+
+
+def own_settings(deployment: Deployment, server: Server) -> dict[str, str]:
+    """A machine's second server also takes the next HTTP port."""
+    http_port, offset = server_settings(deployment).get("orochi.http_port", "0"), server.address.port - deployment.topology.port
+    if not http_port.isdecimal() or int(http_port) + offset > 65535 or int(http_port) + offset in deployment.topology.ports:
+        raise Failure(f"invalid orochi.http_port {http_port}: choose a free port; a ring also uses the next")
+    return {"include": str(CONFIG_FILE)} | ({"orochi.http_port": str(int(http_port) + offset)} if int(http_port) and offset else {})
+
+
+def lines_of(settings: dict[str, str]) -> list[str]:
     return [f"{name} = {quote(value)}" for name, value in settings.items()]
 
 
 def access_rules(deployment: Deployment) -> list[str]:
     kind = "hostssl" if deployment.topology.tls else "host"
     return ["local all,replication all peer", *(f"{kind} all,replication all {network} scram-sha-256" for network in [*deployment.topology.allow, "samehost"])]
-
-
-def password_entries(deployment: Deployment, password: str) -> list[str]:
-    return [f"{escape_password_field(host)}:*:*:{USER}:{escape_password_field(password)}" for host in deployment.topology.machines]
 
 
 def unit(deployment: Deployment, server: Server, program: Path, bindir: Path) -> str:
@@ -75,8 +73,8 @@ StartLimitIntervalSec=0
 User={USER}
 Environment={variables}
 ExecStartPre=+/usr/bin/install -d -m 2775 -o {USER} -g {USER} {SOCKETS}
-{provision}ExecStartPre={program} prestart -D {server.data} --bindir {bindir} --config-file {CONFIG_FILE}
-ExecStart={bindir}/postgres -D {server.data} -c config_file={CONFIG_FILE} -p {server.address.port}
+{provision}ExecStartPre={program} prestart -D {server.data} --bindir {bindir} --config-file {server.own_config_file}
+ExecStart={bindir}/postgres -D {server.data} -c config_file={server.own_config_file} -p {server.address.port}
 ExecReload={bindir}/pg_ctl reload -s -D {server.data}
 KillMode=mixed
 KillSignal=SIGINT

@@ -1,4 +1,4 @@
-"""The commands of the deployment guide, on three machines with systemd. OROCHI_PACKAGE names a Debian package to install on them."""
+"""The commands of the deployment guide, on machines with systemd. OROCHI_PACKAGE names a Debian package to install on them."""
 
 import json
 import os
@@ -17,6 +17,7 @@ from harness import docs, namespaces, process, settings
 pytestmark = [pytest.mark.slow, pytest.mark.once, pytest.mark.timeout(3 * settings.TIMEOUT),
               pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")]
 ROOT = Path(__file__).resolve().parents[2]
+RELEASE_0_4_0 = "a08e00d5"
 SECRET = "0f3c9a"
 PASSWORD = f"it's: \\ $a {SECRET}"
 #: Small servers, whose roles change only when the test asks for it.
@@ -67,10 +68,11 @@ def package(installation):
 
 @pytest.fixture
 def machines(installation, package):
-    with namespaces.Network([f"{name}.example.com" for name in "abc"], PASSWORD, installation.bindir, package) as network:
-        for machine in network.machines:
+    """Three running machines. Their network has two more, which are not installed."""
+    with namespaces.Network([f"{name}.example.com" for name in "abcde"], PASSWORD, installation.bindir, package) as network:
+        for machine in network.machines[:3]:
             machine.install()
-        yield network.machines
+        yield network.machines[:3]
         logs = {f"{machine.host} {name}": text for machine in network.machines for name, text in machine.logs().items()}
         print(*(f"--- {name}\n{text[-5000:]}" for name, text in logs.items()), sep="\n")
         assert not re.findall(rf".*(?:{SECRET}|PANIC:|TRAP:|Traceback|terminated by signal (?:6|11)).*", "".join(logs.values()))
@@ -126,9 +128,13 @@ def test_three_nodes_survive_the_loss_of_each_machine(machines):
     assert "uses TLS" in b.run(join.split("--tls")[0], 1)
     assert "join on b.example.com" in c.run(join.replace("256MB", "512MB"))
     output = b.run(join)
-    server = output.splitlines()[-1]
+    server = namespaces.connection_string(output)
     assert_shown("Three nodes", output)
     assert SECRET not in output
+    if output.splitlines()[-1] != server:
+        psql = f"PGPASSFILE=/etc/orochi/pgpass PGSSLROOTCERT=ca.crt {a.network.bindir}/psql -XAt -U postgres {shlex.quote(output.splitlines()[-1])}"
+        assert len(set(a.run(f"for _ in $(seq 40); do {psql} -c 'SHOW orochi.machine'; done").split())) == 3
+    assert c.run("orochi_ctl connection-string --ordered") == server
     assert await_health(a) == ["a:5432", "c:5432", "b:5432"]
     assert [sql(a, f"host={machine.host} port=5433", "SHOW shared_buffers") for machine in machines] == ["32MB", "32MB", "64MB"]
     assert "no encryption" in sql(a, f"host={b.host} sslmode=disable", "", 2)
@@ -220,6 +226,199 @@ def test_refusals_and_interruptions(machines):
     b.run(f"systemctl kill --signal=KILL orochi-5433 || true; {join}")
     members = json.loads(b.run("orochi_ctl status --json", 3))["members"]
     assert [(member["host"], member["port"], member["reachable"]) for member in members] == [(a.host, 5432, True), (b.host, 5433, True), (b.host, 5432, True)]
+
+
+def deploy(machines, heading="Three nodes", options=""):
+    """Returns a connection string that also lists the machines that may join later."""
+    init, join = (command + SMALL for command in guide(heading))
+    machines[0].run(init + options)
+    for machine in machines[1:]:
+        machine.run(join)
+    return create_table(machines[0])
+
+
+def create_table(machine):
+    hosts = ",".join(f"{other.host},{other.host}" for other in machine.network.machines)
+    server = f"host={hosts} port={','.join(['5432,5433'] * 5)} dbname=app target_session_attrs=read-write connect_timeout=2"
+    sql(machine, server, "CREATE TABLE t (key int, batch bigint); SELECT orochi.create_distributed_table('t', 'key', 8)")
+    return server
+
+
+def layout(machine):
+    """The machines of each node in the order of their ports, then those of the witnesses."""
+    await_health(machine)
+    nodes = {}
+    for member in json.loads(machine.run("orochi_ctl status --json", None))["members"]:
+        nodes.setdefault(member["node"], []).append((member["port"], member["host"][0]))
+    return " ".join("".join(host for _, host in sorted(servers)) for servers in nodes.values())
+
+
+def kill_at(machine, command, message):
+    """Kills the command as soon as it prints the message."""
+    machine.run(f"""set -m; : > output; {command} &> output &
+        until grep -q {shlex.quote(message)} output; do kill -0 $! || {{ cat output; exit 1; }}; sleep 0.05; done; kill -9 -- -$!; wait""")
+
+
+def publish(machine, call):
+    """Runs a function of orochi_ctl's module shared."""
+    program = machine.network.bindir / "orochi_ctl"
+    machine.run(f"PYTHONPATH={program} {sys.executable}", stdin=textwrap.dedent(f"""
+        import argparse, pathlib
+        from orochi_ctl import remote, shared
+        machines = remote.Machines.of_options(argparse.Namespace(program="{program}", bindir=pathlib.Path("{program.parent}")))
+        shared.{call}"""))
+
+
+def test_a_ring_grows_and_shrinks(machines):
+    a, b, c, d, _ = machines[0].network.machines
+    server = deploy(machines, options=" --set orochi.http_port=7400")
+    (add, rebalance), (remove,) = guide("Adding a machine"), guide("Removing a machine")
+    assert "needs 3 machines" in a.run(remove, 1) and "not one of" in a.run(f"orochi_ctl remove {d.host}", 1)
+    sql(a, server, "SELECT orochi.set_cluster_setting('max_files_per_process', '900')")
+    publish(b, """publish_settings(machines, {"restore_command": "false '%f'"})""")
+    d.install()
+    assert "a new name to add" in d.run(add.replace(f"--host {d.host}", ""), 1)
+    with writing(a, server):
+        kill_at(d, add + SMALL, "5433 becomes a standby")
+        assert_shown("Adding a machine", d.run(add + SMALL))
+        kill_at(d, rebalance, "shards to move")
+        d.run(rebalance)
+    assert layout(b) == "ab bc cd da" and sql(a, server, "SELECT min(shards) > 0 FROM orochi.nodes") == "t"
+    assert sorted(path.name for path in a.file("/var/lib/postgresql/orochi").iterdir()) == ["5432", "5433", "shared"]
+    for port, http_port in (5432, 7400), (5433, 7401):
+        shown = sql(b, f"host={d.host} port={port}", "SHOW orochi.http_port; SHOW max_files_per_process; SHOW restore_command")
+        assert shown == f"{http_port}\n900\nfalse '%f'"
+
+    for kind in "TABLE", "DATABASE":
+        sql(a, f"host={b.host} dbname=app", f"CREATE {kind} only_here" + " ()" * (kind == "TABLE"))
+        assert "only_here" in a.run(remove, 1)
+        sql(a, f"host={b.host} dbname=app", f"DROP {kind} only_here")
+    with writing(a, server):
+        kill_at(a, remove, f"stop {b.host}")
+        assert b.host not in c.run(remove).splitlines()[-1]
+    assert layout(d) == "ac cd da" and b.host not in d.run("cat /etc/orochi/pgpass")
+    b.run(f"! pgrep -x postgres && {remove} && ! systemctl is-enabled orochi-5432 && test -d /var/lib/postgresql/orochi/5432/base")
+    assert "has left the cluster" in b.run(f"orochi_ctl join {a.host}", 1)
+
+
+def test_lost_machines_are_replaced_and_removed(machines):
+    a, b, c, d, e = machines[0].network.machines
+    server = deploy(machines)
+    add, replace = (guide(heading)[0] + SMALL for heading in ("Adding a machine", "Replacing a machine"))
+    d.install()
+    e.install()
+    with writing(b, server):
+        c.power_off()
+        process.wait_until(lambda: "is unreachable" in a.run("orochi_ctl status", None), 60, "the loss is noticed", 1)
+        assert f"--replace {c.host}" in d.run(add, 1)
+        kill_at(e, replace, "removed standby")
+        assert "every node can fail over" in e.run(replace)
+    assert layout(a) == "ab be ea"
+    with writing(b, server):
+        d.run(f"{add} --rebalance")
+        assert layout(a) == "ab be ed da"
+        a.power_off()
+    with writing(b, server):
+        assert "every node can fail over" in d.run(f"orochi_ctl remove {a.host}")
+    assert layout(b) == "be ed db"
+
+
+def test_one_node_changes_machines(machines):
+    a, b, c, d, e = machines[0].network.machines
+    server = deploy(machines, "One node")
+    join = guide("One node")[1].replace(a.host, b.host) + SMALL
+    for machine in a, c:
+        machine.power_off()
+    for machine in a, c, d, e:
+        machine.install()
+    b.run("runuser -u postgres -- psql app -v ON_ERROR_STOP=1 -c 'SELECT pg_promote()' -c 'SELECT orochi.resume_node()'")
+    a.run(join)
+    d.run(f"{join} --host {d.host} --replace {c.host}")
+    assert layout(b) == "ab d"
+    with writing(a, server):
+        c.run(f"{join} --host {c.host}")
+        e.run(f"{join} --host {e.host} --replace {b.host}")
+        assert layout(a) == "ace d"
+        d.run(f"echo new{SECRET} > new-password; {guide('Changing the password')[0]}")
+        d.run(f"orochi_ctl remove {d.host}")
+    assert layout(a) == "ace"
+
+
+def test_rotation_disturbs_no_session(machines):
+    a, b, c = machines
+    server = deploy(machines, options=" --set log_statement=all")
+    (certificate,), (password,) = guide("Rotating certificates"), guide("Changing the password")
+    sql(a, server, "CREATE ROLE teller LOGIN PASSWORD 'teller'; GRANT ALL ON t TO teller")
+    # Each insert has a new session, which logs in to all nodes. The first error ends the loop.
+    writer = a.spawn(f"until test -e stop; do psql -Xq '{server} connect_timeout=30 user=teller password=teller' "
+                     "-c 'INSERT INTO t SELECT generate_series(1, 20)'; echo; done")
+    b.certify()
+    b.run(certificate)
+    a.network.create_authority("Second CA")
+    for machine in machines:
+        machine.certify()
+    assert "does not trust the CA" in a.run(guide("Three nodes")[0], 1)
+    kill_at(a, certificate, "reload the servers")
+    assert f"has run on {b.host}, {c.host}" in a.run(certificate) and f"has run on {c.host}" in b.run(certificate)
+    assert "now trust only" in c.run(certificate)
+    for machine in machines:
+        machine.run("cmp ca.crt /etc/orochi/ca.crt; cmp server.crt /etc/orochi/server.crt")
+
+    b.run(f"cat > new-password; {password}", stdin=f"né {PASSWORD}")
+    b.run(f"echo third{SECRET} > new-password")
+    # As if the command were killed between ALTER ROLE and the password files.
+    kill_at(b, password, "change the password")
+    b.run("cat new-password new-password | setsid -w runuser -u postgres -- psql app -c '\\password'")
+    process.wait_until(lambda: "refuses logins" in b.run("runuser -u postgres -- orochi_ctl status -d app", None), 60, "logins fail", 1)
+    b.run(password)
+    a.run("touch stop")
+    output = writer.communicate(timeout=120)[0]
+    assert writer.returncode == 0, output
+    await_health(c)
+    assert sql(c, server, "SELECT count(*) / 20 FROM t; SELECT max(epoch) FROM orochi.replication_status()").split() == [str(output.count("\n")), "0"]
+    assert sql(c, server, "SELECT detail FROM orochi.health() WHERE \"check\" = 'node login' AND status <> 'ok'") == ""
+    assert "authentication failed" in a.run(f"PGPASSWORD=$(cat password) psql -U postgres -h {c.host}", 2)
+    assert not any(SECRET.encode().hex() in text for machine in machines for text in machine.logs().values())
+
+    c.power_off()
+    a.network.create_authority("Third CA")
+    a.certify()
+    assert "not all machines trust" in a.run(certificate, 1) and "unreachable" in b.run(password, 1)
+    c.power_on()
+    for machine in machines:
+        machine.certify()
+        machine.run(f"{certificate} --force")
+    await_health(c)
+
+
+def test_a_deployment_of_0_4_0_is_adopted(machines, tmp_path):
+    a, b, c, d, _ = machines[0].network.machines
+    subprocess.run(f"git -C {ROOT} archive {RELEASE_0_4_0} bin | tar -x", shell=True, cwd=tmp_path, check=True)
+    init, join = guide("Three nodes")
+    for machine, command in (a, f"{init} --set work_mem=5MB --set orochi.http_port=7400"), (c, join), (b, f"{join} --set work_mem=6MB"):
+        subprocess.run([sys.executable, tmp_path / "bin/bundle.py", machine.file("/srv/orochi_ctl")], check=True)
+        machine.run(f"chmod 755 .; ./{command}{SMALL} --bindir {a.network.bindir}")
+    server = create_table(a)
+    for machine in machines:
+        machine.run("cp $(command -v orochi_ctl) orochi_ctl")
+    assert layout(a) == "ab ca bc"
+    d.install()
+    with writing(a, server):
+        d.run(guide("Adding a machine")[0] + SMALL)
+    assert layout(a) == "ab ca bd dc"
+
+    a.network.create_authority("Second CA")
+    d.certify()
+    assert "repeat init or join" in d.run(guide("Rotating certificates")[0], 1)
+    for machine, command in (a, init), (b, f"orochi_ctl join {d.host}"), (c, join):
+        machine.run(f"sort /etc/orochi/postgresql.conf > before; {command}; sort /etc/orochi/postgresql.conf | diff before -")
+    d.run(guide("Rotating certificates")[0])
+    a.run(f"{init} --set temp_buffers=9MB --unset work_mem")
+    b.run(f"orochi_ctl join {c.host}; systemctl restart orochi-5433")
+    await_health(a)
+    query = "SHOW work_mem; SHOW temp_buffers; SHOW orochi.http_port"
+    assert sql(a, f"host={a.host}", query).split() == ["4MB", "9MB", "7400"]
+    assert sql(a, f"host={b.host} port=5433", query).split() == ["6MB", "9MB", "7401"]
 
 
 def test_debian_cluster_rejoins(machines, installation):

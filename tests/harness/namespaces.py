@@ -29,6 +29,11 @@ def is_supported():
                 and subprocess.run(["unshare", "--net", "--mount", "true"], capture_output=True).returncode == 0)
 
 
+def connection_string(output):
+    """The last line that orochi_ctl has printed, for the system's libpq, which may be older than the servers'."""
+    return output.splitlines()[-1].replace(" load_balance_hosts='random'", "")
+
+
 class Machine:
     def __init__(self, network, number, host):
         self.network, self.number, self.host = network, number, host
@@ -46,13 +51,17 @@ class Machine:
         home.mkdir(parents=True)
         (self.root / "hosts").write_text("127.0.0.1 localhost\n" + "".join(f"10.0.0.{other.number} {other.host}\n" for other in network.machines))
         (home / "password").write_text(network.password + "\n")
-        shutil.copy(network.root / "ca.crt", home)
-        network.certify(home / "server", self.host, "-CA", network.root / "ca.crt", "-CAkey", network.root / "ca.key",
-                        "-addext", f"subjectAltName=DNS:{self.host}")
+        self.certify()
         self.power_on()
         if network.package:
             shutil.copy(network.package, home / "orochi.deb")
             self.run("dpkg --force-unsafe-io --no-triggers --install orochi.deb")
+
+    def certify(self):
+        """Puts a new certificate and key, and the network's current CA, into the working directory."""
+        home, root = self.file("/srv"), self.network.root
+        shutil.copy(root / "ca.crt", home)
+        self.network.certify(home / "server", self.host, "-CA", root / "ca.crt", "-CAkey", root / "ca.key", "-addext", f"subjectAltName=DNS:{self.host}")
 
     def power_on(self):
         network = self.network
@@ -101,7 +110,10 @@ class Machine:
 
 
 class Network:
-    """A context manager. With a Debian package, each machine installs that; otherwise all use the programs in `bindir`."""
+    """A context manager. With a Debian package, each machine installs that; otherwise all use the programs in `bindir`.
+
+    All of up to nine hosts resolve from the start, but a machine runs only after its `install`.
+    """
 
     def __init__(self, hosts, password, bindir, package=None):
         self.password, self.bindir, self.package = password, bindir, package
@@ -112,7 +124,7 @@ class Network:
         self.switch = subprocess.Popen(["unshare", "--net", "sh", "-c", "ip link add switch up type bridge && echo && exec cat"],
                                        stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         assert self.switch.stdout.readline(), "could not create a bridge"
-        self.certify(self.root / "ca", "Test CA")
+        self.create_authority("Test CA")
         return self
 
     def __exit__(self, *_):
@@ -120,6 +132,10 @@ class Network:
             machine.power_off()
         self.switch.communicate()
         shutil.rmtree(self.root)
+
+    def create_authority(self, name):
+        """Replaces the CA that signs further certificates."""
+        self.certify(self.root / "ca", name)
 
     def ip(self, *commands, pid=None):
         _run("nsenter", f"--target={pid or self.switch.pid}", "--net", "ip", "-batch", "-", input="\n".join(commands))
