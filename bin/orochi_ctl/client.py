@@ -47,6 +47,10 @@ class Client:
         refuse_password(options.dbname or "")
         return Client(Programs(options.bindir), options.dbname or "", [None])
 
+    def with_notices(self) -> "Client":
+        """For calls whose notices and warnings the operator must see."""
+        return Client(Programs(self.programs.bindir, self.programs.environment, shows_notices=True), self.server, self.addresses)
+
     def conninfo(self, address: Address | None) -> str:
         target = {**address._asdict(), "hostaddr": "", "target_session_attrs": "any"} if address else {}
         return with_options(self.server, {"application_name": "orochi admin", "connect_timeout": CONNECT_TIMEOUT, **target})

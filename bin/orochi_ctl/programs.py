@@ -7,12 +7,12 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
-from .common import Failure, Json
+from .common import Failure, Json, say
 from .configuration import configure
 from .members import conninfo, slot_name
 
 
-def run(*command: object, stdin: str = "", **options: Any) -> str:  # noqa: ANN401
+def run(*command: object, stdin: str = "", shows_notices: bool = False, **options: Any) -> str:  # noqa: ANN401
     """Returns the output. `options` are those of subprocess.run."""
     name = Path(str(command[0])).name
     try:
@@ -21,18 +21,20 @@ def run(*command: object, stdin: str = "", **options: Any) -> str:  # noqa: ANN4
         raise Failure(f"{name} timed out") from None
     if done.returncode != 0:
         raise Failure(f"{name} failed: {done.stderr.strip()}")
+    for line in done.stderr.splitlines() if shows_notices else []:
+        say(line)
     return done.stdout
 
 
 class Programs:
     """The programs of one PostgreSQL installation."""
 
-    def __init__(self, bindir: Path, environment: dict[str, str] | None = None) -> None:
-        self.bindir, self.environment = bindir, environment
+    def __init__(self, bindir: Path, environment: dict[str, str] | None = None, shows_notices: bool = False) -> None:
+        self.bindir, self.environment, self.shows_notices = bindir, environment, shows_notices
         self.locks: list[int] = []
 
     def run(self, program: str, *arguments: object, stdin: str = "", timeout: float | None = None) -> str:
-        return run(self.bindir / program, *arguments, stdin=stdin, timeout=timeout, env=self.environment, pass_fds=self.locks)
+        return run(self.bindir / program, *arguments, stdin=stdin, shows_notices=self.shows_notices, timeout=timeout, env=self.environment, pass_fds=self.locks)
 
     def query(self, server: str, sql: str, timeout: float | None = None, **variables: object) -> Json:
         """Runs statements that return one JSON value or nothing. `variables` are psql's."""

@@ -23,7 +23,7 @@ def finished_moves(client: Client) -> list[Json]:
 def move_shards(client: Client, call: str, timeout: int) -> None:
     """Runs a function that queues moves, after those of an interrupted command, and waits for them."""
     earlier = {move["move_id"] for move in retry("earlier shard moves", timeout, lambda: finished_moves(client))}
-    count = client.on_any(f"SELECT json_build_object('count', {call})", timeout)["count"]
+    count = client.with_notices().on_any(f"SELECT json_build_object('count', {call})", timeout)["count"]
     say(f"shards to move: {count}")
     for move in retry("the shard moves", timeout, lambda: finished_moves(client)):
         if move["move_id"] not in earlier and move["state"] != "done":

@@ -45,7 +45,7 @@ class Removal:
         self.reconciler.observe()
         primaries = {member["node"]: address_of(member) for member in self.reconciler.members if member["role"] == "primary"}
         if primaries.pop(self.node, None):
-            self.client.query(next(iter(primaries.values())), "SELECT orochi.remove_node(:node)", self.timeout, node=self.node)
+            self.client.with_notices().query(next(iter(primaries.values())), "SELECT orochi.remove_node(:node)", self.timeout, node=self.node)
 
     def stop_former_node(self) -> None:
         """Clients whose connection strings still list it must get another server."""

@@ -147,6 +147,8 @@ class Setup:
                 self.machines.send(host, self.reconciler.members, "admit", machine=own)
             elif not servers and own not in self.inherited.hosts and host != self.inherited.replaces:
                 say(f"warning: {host} is unreachable: if it returns, repeat orochi_ctl join there")
+        # A former primary restarts for its assignment, and its old unit does not run provision.
+        run("systemctl", "daemon-reload")
         for server in self.servers:
             if server.initial_role == "standby" and server.address not in placement.members and (node := placement.node_of(server.address)):
                 self.reconciler.assign(server.address, node)
@@ -187,7 +189,7 @@ class Setup:
         if not others:
             raise Failure("no primary of the cluster is reachable")
         function = "add_witness" if server.initial_role == "witness" else "add_node"
-        self.client.query(others[0], f"SELECT orochi.{function}(:'host', :port)", self.options.timeout, host=server.address.host, port=server.address.port)
+        self.client.with_notices().query(others[0], f"SELECT orochi.{function}(:'host', :port)", self.options.timeout, **server.address._asdict())
 
     def complete(self) -> None:
         is_complete = self.reconciler.run()
@@ -257,7 +259,7 @@ def choose_role(placement: Placement, host: str, hosts: list[str]) -> str:
         return earlier.servers()[0].initial_role
     role = placement.role_of(host)
     lost = set(placement.machines) - {address.host for address, member in placement.members.items() if member["reachable"]}
-    if role == "primary" and lost:
+    if role == "primary" and lost and host not in placement.missing:
         raise Failure(f"cannot add a node while {min(lost)} is unreachable: start that machine, or pass --replace {min(lost)}")
     return role
 

@@ -94,7 +94,7 @@ def test_any_sequence_of_changes_leaves_a_ring(load):
 def test_options_are_recovered_from_generated_settings(load, tmp_path):
     model = load("deployment")
     topology = model.Topology(list("abc"), "ring", 5432, "app", "C", False, [], {"fsync": "off"})
-    for options in {}, {"memory": 1002, "nofailover": True, "settings": {"work_mem": "1GB"}}, {"settings": {"shared_buffers": "77MB", "fsync": "on"}}:
+    for options in {}, {"memory": 1004, "nofailover": True, "settings": {"work_mem": "1GB"}}, {"settings": {"shared_buffers": "77MB", "fsync": "on"}}:
         original = model.Deployment(topology, "b", str(tmp_path), **options)
         assert load("choices").adopt(model.Deployment(topology, "b", str(tmp_path)), load("templates").server_settings(original)) == original
 

@@ -7,6 +7,7 @@ import shlex
 import subprocess
 import sys
 import textwrap
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -228,12 +229,12 @@ def test_refusals_and_interruptions(machines):
     assert [(member["host"], member["port"], member["reachable"]) for member in members] == [(a.host, 5432, True), (b.host, 5433, True), (b.host, 5432, True)]
 
 
-def deploy(machines, heading="Three nodes", options=""):
+def deploy(machines, heading="Three nodes", options="", concurrently=False):
     """Returns a connection string that also lists the machines that may join later."""
     init, join = (command + SMALL for command in guide(heading))
     machines[0].run(init + options)
-    for machine in machines[1:]:
-        machine.run(join)
+    with ThreadPoolExecutor(2 if concurrently else 1) as pool:
+        list(pool.map(lambda machine: machine.run(join), machines[1:]))
     return create_table(machines[0])
 
 
@@ -293,8 +294,10 @@ def test_a_ring_grows_and_shrinks(machines):
         sql(a, f"host={b.host} dbname=app", f"CREATE {kind} only_here" + " ()" * (kind == "TABLE"))
         assert "only_here" in a.run(remove, 1)
         sql(a, f"host={b.host} dbname=app", f"DROP {kind} only_here")
+    sql(a, f"host={b.host} dbname=app", "CREATE PROCEDURE idle(id int, config jsonb) LANGUAGE sql AS ''; SELECT orochi.add_job('idle', '1 day')")
     with writing(a, server):
         kill_at(a, remove, f"stop {b.host}")
+        assert "moved job" in a.run("cat output")
         assert b.host not in c.run(remove).splitlines()[-1]
     assert layout(d) == "ac cd da" and b.host not in d.run("cat /etc/orochi/pgpass")
     b.run(f"! pgrep -x postgres && {remove} && ! systemctl is-enabled orochi-5432 && test -d /var/lib/postgresql/orochi/5432/base")
@@ -323,16 +326,19 @@ def test_lost_machines_are_replaced_and_removed(machines):
     assert layout(b) == "be ed db"
 
 
-def test_one_node_changes_machines(machines):
+@pytest.mark.parametrize("keeps_disk", [False, True])
+def test_one_node_changes_machines_after_a_forced_failover(machines, keeps_disk):
     a, b, c, d, e = machines[0].network.machines
     server = deploy(machines, "One node")
     join = guide("One node")[1].replace(a.host, b.host) + SMALL
     for machine in a, c:
         machine.power_off()
-    for machine in a, c, d, e:
+    for machine in c, d, e:
         machine.install()
     b.run("runuser -u postgres -- psql app -v ON_ERROR_STOP=1 -c 'SELECT pg_promote()' -c 'SELECT orochi.resume_node()'")
+    (a.power_on if keeps_disk else a.install)()
     a.run(join)
+    assert len(list(a.file("/var/lib/postgresql/orochi").glob("5432.former-*/base"))) == keeps_disk
     d.run(f"{join} --host {d.host} --replace {c.host}")
     assert layout(b) == "ab d"
     with writing(a, server):
@@ -346,7 +352,7 @@ def test_one_node_changes_machines(machines):
 
 def test_rotation_disturbs_no_session(machines):
     a, b, c = machines
-    server = deploy(machines, options=" --set log_statement=all")
+    server = deploy(machines, options=" --set log_statement=all", concurrently=True)
     (certificate,), (password,) = guide("Rotating certificates"), guide("Changing the password")
     sql(a, server, "CREATE ROLE teller LOGIN PASSWORD 'teller'; GRANT ALL ON t TO teller")
     # Each insert has a new session, which logs in to all nodes. The first error ends the loop.
@@ -366,10 +372,11 @@ def test_rotation_disturbs_no_session(machines):
 
     b.run(f"cat > new-password; {password}", stdin=f"né {PASSWORD}")
     b.run(f"echo third{SECRET} > new-password")
+    status = "runuser -u postgres -- orochi_ctl status -d 'host=/run/postgresql dbname=app'"
     # As if the command were killed between ALTER ROLE and the password files.
     kill_at(b, password, "change the password")
     b.run("cat new-password new-password | setsid -w runuser -u postgres -- psql app -c '\\password'")
-    process.wait_until(lambda: "refuses logins" in b.run("runuser -u postgres -- orochi_ctl status -d app", None), 60, "logins fail", 1)
+    process.wait_until(lambda: "refuses logins" in b.run(status, None), 60, "logins fail", 1)
     b.run(password)
     a.run("touch stop")
     output = writer.communicate(timeout=120)[0]
