@@ -26,6 +26,8 @@ class Removal:
         node = self.placement.members.get(self.first, {}).get("node")
         #: The node that leaves with the machine. There is none if another machine has become its home.
         self.node = None if node in self.placement.homes else node
+        #: This machine is already out of the cluster, and may not know its successor.
+        self.has_left = host == machines.deployment.host and all(address.host != host for address in self.placement.members)
 
     def check(self) -> None:
         members, remaining = self.reconciler.members, self.placement.machines
@@ -54,6 +56,12 @@ class Removal:
         if self.reconciler.is_up(self.host):
             self.machines.send(self.host, self.reconciler.members, "retire", port=self.first.port, stop=True)
 
+    def disable_units(self) -> None:
+        for server in self.machines.deployment.servers():
+            self.machines.send(self.host, [], "retire", port=server.address.port, stop=False)
+            run("systemctl", "disable", "--now", server.unit.name)
+        self.machines.broadcast(self.reconciler.members, "forget", machine=self.host)
+
     def steps(self) -> Iterator[Step]:
         if self.node:
             yield "check that the machines accept changes", partial(self.machines.broadcast, self.reconciler.members, "store", files={})
@@ -62,14 +70,17 @@ class Removal:
         if self.node or self.first not in self.placement.members:
             yield f"stop {self.first}", partial(retry, f"{self.first} to stop", self.timeout, self.stop_former_node)
         yield f"move the standbys off {self.host}", self.reconciler.run
-        for server in self.machines.deployment.servers() if self.host == self.machines.deployment.host else []:
-            yield f"disable {server.unit.name}", partial(run, "systemctl", "disable", "--now", server.unit.name)
+        if self.host == self.machines.deployment.host:
+            yield "disable this machine's units", self.disable_units
 
 
 def remove(options: argparse.Namespace) -> None:
     preflight.check_system()
     removal = Removal(Machines.of_options(options), options.machine)
     lock(ETC)
+    if removal.has_left:
+        perform([("disable this machine's units", removal.disable_units)], options.dry_run)
+        return
     removal.check()
     perform(removal.steps(), options.dry_run)
     if not options.dry_run:

@@ -316,6 +316,9 @@ def test_lost_machines_are_replaced_and_removed(machines):
         assert f"--replace {c.host}" in d.run(add, 1)
         kill_at(e, replace, "removed standby")
         assert "every node can fail over" in e.run(replace)
+    c.power_on()
+    assert "INSERT" not in sql(c, f"host={c.host} dbname=app", "INSERT INTO t VALUES (1, 0) RETURNING 'INSERT'", None).split("\n")
+    c.run(f"orochi_ctl remove {c.host}; ! systemctl is-active orochi-5432 orochi-5433")
     assert layout(a) == "ab be ea"
     with writing(b, server):
         d.run(f"{add} --rebalance")
