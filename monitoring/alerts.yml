@@ -66,6 +66,22 @@ groups:
           summary: "A standby of node {{ $labels.node }} is more than 256 MB behind"
           description: A failover must replay this WAL first. Check its disk and its long-running queries.
 
+      - alert: OrochiBackupMissing
+        expr: orochi_backup_missing == 1 and on (job, instance) orochi_primary == 1
+        for: 6h
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has no backup"
+          description: Set up backups as in docs/guides/backup.md, or check journalctl -u orochi-backup.
+
+      - alert: OrochiBackupOverdue
+        expr: orochi_backup_overdue == 1 and on (job, instance) orochi_primary == 1
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "The latest backup or restore point of {{ $labels.instance }} is too old"
+          description: A restore would lose everything since the latest restore point. Check journalctl -u orochi-backup and orochi.health().
+
       - alert: OrochiQueryFailures
         expr: rate(orochi_executor_failures_total[5m]) > 0.05 * rate(orochi_distributed_queries_total[5m])
         for: 10m

@@ -1,6 +1,7 @@
 //! Counters, metrics and health checks. Subsystems register their parts; this module knows
 //! none of them.
 
+pub mod backups;
 pub mod counters;
 pub mod health;
 pub mod metrics;

@@ -4,6 +4,7 @@
 //! passes it to the assign hook separately.
 
 use super::setting_enums::{Addressing, Checksum, Encryption, Provider};
+use crate::monitor::backups;
 use crate::pg::compat::workers::setting_memory;
 use crate::pg::pg_sys;
 use crate::pg::server::process;
@@ -421,15 +422,15 @@ pub fn page_cost() -> f64 {
     PAGE_COST.get()
 }
 
-/// `orochi.object_keep_minutes`.
+/// How long unused objects are kept: `orochi.object_keep_minutes`, or longer if a backup of `orochi_ctl` is older.
 pub fn keep() -> Duration {
-    Duration::from_secs(60 * u64::try_from(KEEP_MINUTES.get()).unwrap_or(0))
+    Duration::from_secs(60 * u64::try_from(KEEP_MINUTES.get()).unwrap_or(0)).max(backups::reach())
 }
 
 /// Garbage collection interval for unreferenced objects.
 pub fn cleanup_interval() -> Duration {
     let interval = Duration::from_millis(CLEANUP_INTERVAL_MS.get().unsigned_abs().into());
-    if keep().is_zero() { interval.min(Duration::from_secs(1)) } else { interval }
+    if KEEP_MINUTES.get() == 0 { interval.min(Duration::from_secs(1)) } else { interval }
 }
 
 /// Validates a string setting with `fits`, and reports `detail` on failure. An empty value is valid.

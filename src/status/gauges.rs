@@ -1,7 +1,7 @@
 //! Gauges for Raft, replication, shard moves, pipelines, mirrors and tiers.
 
 use super::reports::{self, Report};
-use super::storage;
+use super::{backups, storage};
 use crate::monitor::metrics::MetricRow;
 use crate::pg::server::{database, shmem};
 use crate::pg::transaction::state;
@@ -40,6 +40,12 @@ const SOURCES: &[(&str, Report, &[Gauge])] = &[
         Gauge("node_failover_safe", "failover_safe", &["node"], "1 if a node with a standby would survive the loss of its primary."),
         Gauge("replication_in_sync", "in_sync", MEMBER, "1 if the standby has every acknowledged commit."),
         Gauge("replication_lag_bytes", "lag_bytes", MEMBER, "WAL that a streaming standby has yet to replay."),
+    ]),
+    ("backups", backups::report, &[
+        Gauge("backup_missing", "missing", &[], "1 if a deployment has not set up backups, or the repository has none of this node."),
+        Gauge("backup_overdue", "overdue", &[], "1 if the latest backup or restore point is older than two of its intervals."),
+        Gauge("backup_age_seconds", "backup_age", &[], "Time since this node's latest backup ended."),
+        Gauge("restore_point_age_seconds", "point_age", &[], "Age of the latest restore point in the backup repository."),
     ]),
     ("shards", reports::shard_balance, &[
         Gauge("node_shards", "shards", &["node"], "Shards on the node. Co-located shards count once."),

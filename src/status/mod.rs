@@ -1,5 +1,6 @@
 //! The state of all subsystems, for operators: [`reports`] read it, [`gauges`] and the status [`page`] present it, and [`http`] serves both.
 
+mod backups;
 mod compression;
 mod gauges;
 mod http;
@@ -11,5 +12,6 @@ mod storage;
 /// Once, in `_PG_init`.
 pub fn init() {
     crate::monitor::metrics::register(gauges::measure);
+    crate::monitor::health::register(backups::check);
     http::init();
 }

@@ -2,8 +2,8 @@
 //!
 //! Stripe descriptors determine which objects are in use, so scanning them suffices after a crash, rollback, TRUNCATE,
 //! DROP TABLE or rewrite. Once no snapshot can see a descriptor, its objects are recorded with the current LSN. They
-//! are deleted when `orochi.object_keep_minutes` have passed, all standbys have reached that LSN, and no copy of the
-//! database references them ([`holders`]).
+//! are deleted when `orochi.object_keep_minutes` have passed, no backup of `orochi_ctl` is older, all standbys have
+//! reached that LSN, and no copy of the database references them ([`holders`]).
 
 use super::retention::{self, EXPIRED};
 use super::{holders, publisher};

@@ -35,7 +35,7 @@ struct List {
     /// Seconds since 1970.
     written: u64,
     groups: Vec<i64>,
-    /// The writer's `orochi.object_keep_minutes`, in seconds: its backups outlive it by that long.
+    /// The writer's [`settings::keep`], in seconds: its backups outlive it by that long.
     #[serde(default)]
     keep: u64,
 }

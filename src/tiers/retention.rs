@@ -14,7 +14,7 @@ pub const EXPIRED: &str = "(u.unused_at <= now() - pg_catalog.make_interval(mins
         FROM pg_catalog.pg_stat_replication r FULL JOIN pg_catalog.pg_replication_slots s ON s.active_pid = r.pid
         WHERE s.slot_type IS DISTINCT FROM 'logical' AND (r.pid IS NOT NULL OR s.wal_status IS NOT NULL)))";
 
-/// `orochi.object_keep_minutes`, as a query parameter.
+/// [`settings::keep`], as a query parameter.
 pub fn keep_minutes() -> DatumWithOid<'static> {
     ((settings::keep().as_secs() / 60) as i32).into()
 }

@@ -8,6 +8,7 @@ import time
 import pytest
 
 from harness import process, settings
+from harness.backup_status import DAY, FILE, write_status
 from harness.objects import ObjectServer
 from harness.s3_proxy import s3_proxy
 from harness.session import ok, perform
@@ -97,6 +98,20 @@ def test_retained_objects_are_not_listed(origin, store, proxy):
     process.wait_until(lambda: sum("orochi/holders/" in request.line for request in proxy.requests) >= 6, 60, "the cleaner runs three times")
     assert not [request.line for request in proxy.requests if "orochi/chunks/" in request.line]
     set_retention(origin, 0)
+    wait_for_deletion(store)
+
+
+@pytest.mark.slow
+def test_objects_live_as_long_as_the_backups(origin, store):
+    """The table was dropped a month ago. An unreadable status releases nothing."""
+    write_status(origin, horizon=31 * DAY)
+    drop(origin)
+    origin.query("UPDATE orochi_internal.unused_object SET unused_at = unused_at - interval '30 days'", database="db")
+    time.sleep(SEVERAL_RUNS)
+    (origin.data / FILE).write_text("")
+    time.sleep(SEVERAL_RUNS)
+    assert has_chunks(store)
+    write_status(origin, horizon=28 * DAY)
     wait_for_deletion(store)
 
 

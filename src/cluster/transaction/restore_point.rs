@@ -6,6 +6,7 @@
 use super::ddl_lock;
 use crate::cluster::connection::{self, node_query};
 use crate::cluster::map::{self, ClusterMap};
+use crate::monitor::backups;
 use crate::monitor::health::{HealthRow, Status, findings};
 use crate::objects;
 use crate::pg::error::error_fields;
@@ -153,7 +154,8 @@ const OUTDATED: &str = "SELECT name,
 pub fn check_health(rows: &mut Vec<HealthRow>) {
     // The view is missing until the extension is updated.
     let has_view = || !findings("SELECT '', '', '' WHERE to_regclass('orochi.restore_points') IS NOT NULL").is_empty();
-    if objects::settings::are_complete() && has_view() {
+    // With `orochi_ctl backup`, objects outlive every point that can be restored.
+    if objects::settings::are_complete() && backups::reach().is_zero() && has_view() {
         for [name, detail, hint] in findings(OUTDATED) {
             rows.push(HealthRow::new("restore points", Status::Warn, detail).object(name).hint(hint));
         }
