@@ -207,7 +207,7 @@ bench-standby: ## measure the cost of synchronous standbys in pgbench
 	@scripts/gauge failover cost $(ARGS)
 
 cluster-restore: ## back up and restore a cluster with pgBackRest, at full size
-	@OROCHI_SIZE=full scripts/test server tests/cluster/test_backup.py
+	@OROCHI_SIZE=full scripts/test server tests/cluster/test_backup.py tests/cluster/test_ctl_backup.py
 
 shard-moves: ## move and split shards under load and kill every step; measure the pause and the copy rate
 	@scripts/test server tests/cluster/test_moves.py tests/cluster/test_resharding.py tests/cluster/test_move_crashes.py

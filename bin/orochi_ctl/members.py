@@ -47,5 +47,15 @@ def removal_marker(data: Path) -> Path:
     return data.with_name(f"{data.name}.removed")
 
 
+def restore_marker(data: Path) -> Path:
+    """Exists from the start of a restore until the data directory has been replaced."""
+    return data.with_name(f"{data.name}.restore-pending")
+
+
+def refuse_during_restore(data: Path) -> None:
+    if restore_marker(data).exists():
+        raise Failure(f"{data} is being restored: repeat orochi_ctl restore, or run orochi_ctl restore --cancel")
+
+
 def slot_name(identity: Json) -> str:
     return f"orochi_{identity['member']}"

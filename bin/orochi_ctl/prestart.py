@@ -7,7 +7,7 @@ from pathlib import Path
 
 from .common import Failure, say
 from .configuration import configure, read_settings, with_includes
-from .members import CLUSTER, REPLAY_LIMITS, removal_marker
+from .members import CLUSTER, REPLAY_LIMITS, refuse_during_restore, removal_marker
 from .ownership import check_stopped
 from .programs import Instance
 from .rejoin import Rejoin
@@ -36,6 +36,7 @@ def prestart(options: argparse.Namespace) -> None:
         say(f"this machine has left the cluster: disable the server's unit, or delete {marker} to start it anyway")
         time.sleep(REMOVED_DELAY)
         raise Failure("the server stays stopped")
+    refuse_during_restore(options.pgdata)
     instance = Instance(options.pgdata, options.bindir)
     check_stopped(instance.data)
     rejoin = Rejoin(instance, options)

@@ -11,7 +11,7 @@ from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
-from . import choices, preflight, rebalance, shared, templates
+from . import backup_unit, choices, preflight, rebalance, shared, templates
 from .client import QUERY_TIMEOUT, Client, is_cluster, with_options
 from .common import Failure, Json, Step, perform, retry, say
 from .configuration import with_block
@@ -40,6 +40,7 @@ from .deployment import (
     tls_variables,
 )
 from .files import sync, write
+from .members import refuse_during_restore
 from .placement import Placement
 from .programs import Programs, lock, run
 from .provision import JOIN_STATE
@@ -90,6 +91,8 @@ class Setup:
                   **{server.own_config_file: templates.lines_of(templates.own_settings(deployment, server)) for server in self.servers}}
         tls_files = self.tls_files() if self.topology.tls else {}
         units = {server.unit: templates.unit(deployment, server, options.program, options.bindir) for server in self.servers}
+        units[backup_unit.UNIT] = backup_unit.text(options.program, options.bindir)
+        backup_unit.check_new_machine(inherited.shared_files, options.bindir)
         preflight.check_ownership(deployment, [*blocks, PASSWORD_FILE, *tls_files, *units])
         preflight.check_settings(deployment, settings, options.bindir)
         preflight.check_data_root(Path(deployment.data_root))
@@ -131,9 +134,11 @@ class Setup:
                 yield f"create {server.data}", partial(self.provision, server)
             yield f"start {server.unit.name}", partial(self.start, server)
             yield f"register {server.address} as a {'witness' if server.initial_role == 'witness' else 'node'}", partial(self.register, server)
+        yield f"start {backup_unit.UNIT.name}", backup_unit.start
         yield "place the standbys" + (f", and remove {self.inherited.replaces}" if self.inherited.replaces else ""), self.complete
 
     def run(self) -> None:
+        refuse_during_restore(self.servers[0].data)
         if not self.options.dry_run:
             make_directory(ETC)
             lock(ETC)

@@ -1,4 +1,4 @@
-"""Restore points, and the commands of docs/guides/backup.md with pgBackRest and S3."""
+"""Restore points, and the commands of docs/reference/manual-backup.md with pgBackRest and S3."""
 
 import configparser
 import contextlib
@@ -22,7 +22,7 @@ from harness.session import ok, perform, perform_within
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="heap is tested against heap")
 
-PAGE = (Path(__file__).resolve().parents[2] / "docs/guides/backup.md").read_text(encoding="utf-8")
+PAGE = (Path(__file__).resolve().parents[2] / "docs/reference/manual-backup.md").read_text(encoding="utf-8")
 #: The first release of pgBackRest that is used with each major.
 PGBACKREST = {15: (2, 41), 16: (2, 46), 17: (2, 53), 18: (2, 56)}
 TIMEOUT = 120
@@ -90,12 +90,16 @@ def cron_command(kind):
     return next(line.split(None, 5)[5] for line in blocks("Schedule")[0].splitlines() if f"--type={kind}" in line)
 
 
-@pytest.fixture(scope="module", name="nodes")
-def nodes_with_backups(installation, cluster, store):
+def require_pgbackrest(installation):
     assert shutil.which("pgbackrest"), "pgBackRest is not installed: run scripts/setup tests"
-    version = process.run(["pgbackrest", "version"], store.root).stdout.strip()
+    version = process.run(["pgbackrest", "version"], Path("/")).stdout.strip()
     if tuple(map(int, re.findall(r"\d+", version))) < PGBACKREST[installation.major]:
         pytest.skip(f"{version} does not support PostgreSQL {installation.major}")
+
+
+@pytest.fixture(scope="module", name="nodes")
+def nodes_with_backups(installation, cluster, store):
+    require_pgbackrest(installation)
     example, enable, create = blocks("Set up")
     store.request("PUT", "backups")
     with TlsTerminator(store) as tls:

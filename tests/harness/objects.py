@@ -19,7 +19,7 @@ BUCKET = "chunks"
 _BUILD = Path(__file__).resolve().parents[2] / ".build"
 
 
-def _program():
+def server_command():
     """The command of a server without its address, and whether it is MinIO."""
     minio, moto = shutil.which("minio") or _BUILD / "minio" / "bin" / "minio", _BUILD / "moto" / "bin" / "moto_server"
     if Path(minio).exists():
@@ -35,7 +35,7 @@ class ObjectServer:
         self.root = Path(tempfile.mkdtemp(prefix="orochi-objects-", dir=settings.RUN_DIR))
         process.give_away(self.root)
         self.port = process.free_port()
-        self.command, self.is_minio = _program()
+        self.command, self.is_minio = server_command()
         self.process = None
 
     def start(self):
