@@ -23,6 +23,8 @@ static MAX_NODE_CONNECTIONS: GucSetting<i32> = GucSetting::<i32>::new(0);
 static LAZY_SNAPSHOTS: GucSetting<bool> = GucSetting::<bool>::new(false);
 /// On, because correct results matter more than two round trips.
 static CONSISTENT_READS: GucSetting<bool> = GucSetting::<bool>::new(true);
+/// Off, because it adds three round trips to each multi-node query.
+static STANDBY_READS: GucSetting<bool> = GucSetting::<bool>::new(false);
 static ENABLE_DDL_PROPAGATION: GucSetting<bool> = GucSetting::<bool>::new(true);
 static ENABLE_EXCHANGE: GucSetting<bool> = GucSetting::<bool>::new(true);
 /// Off, because an incomplete dump goes unnoticed until it is restored.
@@ -148,6 +150,15 @@ pub fn init() {
     );
     boolean(
         text(
+            c"orochi.standby_reads",
+            c"Runs read-only multi-node queries on the standbys of other nodes.",
+            c"Results are the same. A node's primary is used whenever its standby cannot be.",
+        ),
+        &STANDBY_READS,
+        GucContext::Userset,
+    );
+    boolean(
+        text(
             c"orochi.enable_ddl_propagation",
             c"Propagates DDL for schemas, types, functions, views, roles and privileges to all nodes.",
             c"When off, it runs only on the coordinator. DDL on distributed tables is always propagated.",
@@ -205,6 +216,11 @@ pub fn default_shard_count() -> i32 {
 /// `orochi.lazy_snapshots`.
 pub fn lazy_snapshots() -> bool {
     LAZY_SNAPSHOTS.get()
+}
+
+/// `orochi.standby_reads`.
+pub fn standby_reads() -> bool {
+    STANDBY_READS.get()
 }
 
 /// `orochi.consistent_reads`.

@@ -60,6 +60,8 @@ counters! {
     BulkTombstones => "bulk_tombstones_total", "Bulk tombstones written by large UPDATE and DELETE statements.";
     ChunksMade => "chunks_made_total", "Hypertable chunks created.";
     RemoteStatements => "remote_statements_total", "Statements sent to other nodes.";
+    StandbyReads => "standby_reads_total", "Standbys on which this node's queries began to read, counted for each query.";
+    StandbyReadFallbacks => "standby_read_fallbacks_total", "Primaries that this node's multi-node queries read despite orochi.standby_reads, counted for each query.";
     DistributedTransactions => "distributed_transactions_total", "Two-phase commits coordinated by this node.";
     DistributedTransactionsRecovered => "distributed_transactions_recovered_total", "In-doubt prepared transactions resolved on this node.";
     S3ReadRequests => "s3_read_requests_total", "S3 requests for vectors of cold stripes, without retries.";

@@ -96,6 +96,24 @@ def test_nemesis_failovers_and_partitions(installation):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("nemesis", ["delays", "moves", "failovers"])
+def test_standby_reads(installation, nemesis):
+    with Machines(installation, {**CONFIG, "orochi.failback_delay": "-1", "orochi.standby_reads": "on"}) as machines:
+        run = run_on_machines(machines, "heap", "columnar")
+        machines.add_standbys()
+        with nemeses.changing_delays(machines.network), run:
+            if nemesis == "delays":
+                run.await_commits(TRANSACTIONS * 0.1)
+            else:
+                steps = nemeses.shard_moves(run) if nemesis == "moves" else nemeses.machine_failures(run, machines, ("kill", "partition"))
+                nemeses.disturb(run, steps, settings.size(2, 4), TRANSACTIONS * 0.1)
+        verify(run, *{"delays": [], "moves": [during_moves], "failovers": [during_failures]}[nemesis])
+        reads = sum(int(server.scalar("SELECT value FROM orochi.metrics() WHERE name = 'standby_reads_total'")) for server in machines.primaries)
+        print(f"{reads} reads on standbys")
+        assert reads > 20
+
+
+@pytest.mark.slow
 def test_rolling_upgrade(installation):
     """No write is lost while the versions are mixed, and all guarantees hold afterwards, also in sessions that stay connected."""
     with old_machines(installation, config=CONFIG, relayed=True) as machines:

@@ -54,6 +54,10 @@ pub fn client_property(property: Property) -> Result<Option<String>, OrochiError
 }
 
 fn exchange(me: NodeId, request: Value, property: Option<Property>) -> Result<u32, OrochiError> {
+    // The answer would go to the primary.
+    if backend::IS_ON_STANDBY.get() {
+        return Err(OrochiError::Unsupported { what: "a standby cannot use the client's session".into(), hint: None });
+    }
     let unregistered = || OrochiError::LimitExceeded { what: "too many connections from other nodes".into() };
     let previous = registry::answer().ok_or_else(unregistered)?;
     backend::NEEDS_COORDINATOR.set(true);

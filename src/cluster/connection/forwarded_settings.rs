@@ -76,6 +76,7 @@ const COORDINATOR_ONLY: &[&str] = &[
     "idle_session_timeout",
     "orochi.consistent_reads",
     "orochi.notify_scope",
+    "orochi.standby_reads",
     "statement_timeout",
     "tcp_keepalives_count",
     "tcp_keepalives_idle",

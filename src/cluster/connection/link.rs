@@ -31,6 +31,8 @@ pub struct Link {
     pub(super) cancel_packet: Cell<Option<u128>>,
     /// Whether the node has a standby, and when that was read.
     pub(super) has_standby: Cell<Option<(bool, Instant)>>,
+    /// The session's link to one of the node's standbys.
+    pub(super) standby: RefCell<Option<Rc<Link>>>,
     pub(super) replay: RefCell<Option<Box<Replay>>>,
     /// The remote nesting level: 0 without a transaction, 1 in one, and more with savepoints.
     pub(super) level: Cell<i32>,
@@ -165,6 +167,7 @@ impl Link {
             handover_nonce: Cell::new(None),
             cancel_packet: Cell::new(None),
             has_standby: Cell::new(None),
+            standby: RefCell::default(),
             replay: RefCell::default(),
             level: Cell::new(0),
             levels: RefCell::default(),

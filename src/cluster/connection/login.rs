@@ -25,13 +25,19 @@ const OPTIONS: &CStr = c"-c datestyle=ISO -c intervalstyle=postgres -c extra_flo
 
 impl Link {
     pub(super) fn open(id: NodeId) -> Result<Self, OrochiError> {
+        Self::open_to(id, None)
+    }
+
+    /// Connects to a node's primary, or to its standby at the given address.
+    pub(super) fn open_to(id: NodeId, standby: Option<&Node>) -> Result<Self, OrochiError> {
         let map = map::current()?.ok_or_else(|| missing(id))?;
-        let node = map.node(id).ok_or_else(|| missing(id))?;
+        let node = standby.or(map.node(id)).ok_or_else(|| missing(id))?;
         let handshake = Handshake {
             cluster: credentials::cluster_fingerprint()?,
             map_version: map.version,
             coordinator: Incarnation::of(&map, map.me).ok_or_else(|| missing(map.me))?,
             participant: Incarnation { node: id, epoch: node.epoch },
+            expects_standby: standby.is_some(),
             protocol: Range::accepted_at(map.cluster_version),
             sends_defaults: true,
         };
@@ -45,11 +51,13 @@ impl Link {
             }
             (link, Err(stopped)) => return Err(link.connection_error(stopped)),
         };
-        link.register_backend();
+        if standby.is_none() {
+            link.register_backend();
+        }
         link.control(&Message::Identify(handshake)).map_err(|error| rejected(node, error))?;
         link.control(&Message::Hello)?;
         link.control(&Message::Proof(credentials::proof(id, &link.connection.parameter(CHALLENGE))?))?;
-        if let Ok(slots) = link.connection.parameter(SPARE_SLOTS).parse() {
+        if let (None, Ok(slots)) = (standby, link.connection.parameter(SPARE_SLOTS).parse()) {
             shares::note_spare_slots(id, slots);
         }
         Ok(link)

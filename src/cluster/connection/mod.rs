@@ -7,7 +7,7 @@
 //! | Entry points | [`participant`]: control messages. [`events`]: savepoints. [`dispatch`]: calls from links. `cluster::transaction` ends transactions |
 //! | Requests of participants | [`relay`]: nested statements. [`notices`]. [`callback`]. [`remote_settings`]: SET |
 //! | Statements | [`node_query`]: internal ones. [`constraints`]: SET CONSTRAINTS. [`serializable`]: certification at commit |
-//! | The session's links | [`acquire`], [`pool`]. [`budget`]: the queue for connections. [`handover`]: passing them on. [`side`]: outside the transaction |
+//! | The session's links | [`acquire`], [`pool`]. [`budget`]: the queue for connections. [`handover`]: passing them on. [`side`]: outside the transaction. [`standby_link`]: to standbys |
 //! | Operations on a link | [`login`], [`failover`], [`pipeline`], [`planned`], [`copy`], [`control`], [`cancellation`], [`autocommit`], [`reply`], [`wait`] |
 //! | A [`link`] and its state | [`clock`], [`context`], [`client`], [`nesting`], [`plans`], [`statement`], [`conversation`] |
 //! | Shared state | [`backend`]: this participant. [`shares`], [`capacity`], [`turn`]: connection limits |
@@ -52,6 +52,7 @@ mod shares;
 pub mod side;
 mod sql;
 pub mod standby;
+mod standby_link;
 mod statement;
 mod turn;
 pub mod wait;
@@ -66,6 +67,7 @@ pub(super) use pool::{
 };
 pub use pool::{close_idle, discard};
 pub use reply::Reply;
+pub use standby_link::{Servers, StandbyLink};
 
 use crate::pg::server;
 
@@ -74,5 +76,6 @@ pub fn register() {
     budget::register();
     events::register();
     server::shmem::register(&side::AREA);
+    server::shmem::register(&standby_link::AREA);
     server::shmem::register(&participant::registry::AREA);
 }

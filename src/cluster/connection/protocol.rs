@@ -87,6 +87,8 @@ pub enum Message {
     Finish,
     /// Requests that make the next statement part of a statement scope. Since cluster version 3.
     Scope(serde_json::Value),
+    /// Gives a standby's transaction a snapshot of its primary. Since cluster version 3.
+    ImportSnapshot(String),
     /// Resets the participant, which then waits for another session on the same socket. Since cluster version 2.
     Release { nonce: String, uses_tls: bool },
 }
@@ -126,6 +128,9 @@ pub struct Handshake {
     /// The coordinator sends [`Session::defaults`], which replace the participant's. Since 0.5.0.
     #[serde(default)]
     pub sends_defaults: bool,
+    /// The participant must be a standby of its node. Since cluster version 3.
+    #[serde(default)]
+    pub expects_standby: bool,
 }
 
 /// Who wrote a statement, and for whom it runs.

@@ -17,7 +17,7 @@ mod store;
 pub use batch::is_supported;
 pub use routing::{Partitioning, Routing, hash_family};
 
-use super::connection::{self, Reply, Shape};
+use super::connection::{Reply, Servers, Shape};
 use super::map::{self, NodeId, Version};
 use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
@@ -52,6 +52,8 @@ pub struct Exchange {
     pub id: i64,
     me: NodeId,
     routing: Routing,
+    /// Producers and consumers must run on these.
+    pub servers: Servers,
     /// The nodes that have a store, and those among them that have batches for others.
     opened: BTreeSet<NodeId>,
     producers: BTreeSet<NodeId>,
@@ -62,7 +64,15 @@ pub struct Exchange {
 impl Exchange {
     pub fn new(me: NodeId, routing: Routing) -> Self {
         let id = (random::number() >> 1).cast_signed();
-        Self { id, me, routing, opened: BTreeSet::new(), producers: BTreeSet::new(), rows_sent: 0 }
+        Self {
+            id,
+            me,
+            routing,
+            servers: Servers::default(),
+            opened: BTreeSet::new(),
+            producers: BTreeSet::new(),
+            rows_sent: 0,
+        }
     }
 
     /// Prepares nodes for a [`sql::producing`] query, and the consumers for its rows.
@@ -127,8 +137,14 @@ impl Exchange {
     }
 
     /// Frees the rows on all nodes.
-    pub fn close(self) -> Result<(), OrochiError> {
+    pub fn close(&self) -> Result<(), OrochiError> {
         self.call_all(&self.opened, &Request::Close).map(drop)
+    }
+
+    /// The same after a standby has failed, at any step.
+    pub fn close_on_primaries(mut self) -> Result<(), OrochiError> {
+        self.opened.retain(|node| self.servers.standby(*node).is_none());
+        self.close()
     }
 
     fn call_all(
@@ -147,7 +163,7 @@ impl Exchange {
         let request = serde_json::json!(request).to_string();
         let parameters = [&self.id.to_string(), &request, batch].map(|text| CString::new(text).ok());
         let statement = Deparsed { text: sql::REQUEST, check_as: CheckAs::default() };
-        connection::to(node)?.query_deparsed(statement, Some(Shape::default()), &parameters)
+        self.servers.link(node)?.query_deparsed(statement, Some(Shape::default()), &parameters)
     }
 }
 

@@ -96,7 +96,7 @@ impl Request {
                 let batch = Batch(BASE64.decode(batch).map_err(|_| malformed())?);
                 store::find(id)?.borrow_mut().incoming.push(None, batch);
             }
-            Self::Close => store::close(id)?,
+            Self::Close => store::close(id),
         }
         Ok(None)
     }

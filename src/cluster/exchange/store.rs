@@ -83,14 +83,14 @@ pub fn find(id: i64) -> Result<Rc<RefCell<Store>>, OrochiError> {
         .ok_or_else(|| OrochiError::Internal(format!("exchange {id} is not open")))
 }
 
-pub fn close(id: i64) -> Result<(), OrochiError> {
-    let store = find(id)?;
+/// After a standby's failure, the coordinator does not know on which nodes the exchange is open.
+pub fn close(id: i64) {
+    let Ok(store) = find(id) else { return };
     let mut store = store.borrow_mut();
     store.incoming.clear();
     store.outgoing.clear();
     // SAFETY: the store's own context. Deleting it unregisters the store, so nothing in it is used again.
     unsafe { store.memory.delete() };
-    Ok(())
 }
 
 impl Store {

@@ -3,7 +3,7 @@
 use super::poll::{self, Purpose, Request};
 use super::reader::{self, Taken};
 use super::tables::Tables;
-use super::{Isolation, Reads, gate, isolation, running};
+use super::{Isolation, Reads, StandbyReads, gate, isolation, running};
 use crate::cluster::connection::relay::{self, visibility};
 use crate::cluster::connection::{self, Link, failover, participant};
 use crate::cluster::map::{self, NodeId, Version};
@@ -25,6 +25,7 @@ pub struct DistributedSnapshot {
     nodes: RefCell<BTreeSet<NodeId>>,
     /// Those that could not take part.
     unreachable: BTreeSet<NodeId>,
+    pub(super) standby_reads: Option<Rc<StandbyReads>>,
 }
 
 /// Whether all nodes have commit timestamps, and can read with a snapshot that a third one has taken.
@@ -76,7 +77,8 @@ impl DistributedSnapshot {
         };
         links.iter().for_each(|link| link.point.set(number));
         let nodes = RefCell::new(links.iter().map(|link| link.node().id).collect());
-        Ok((Self { number, nodes, unreachable }, local))
+        let standby_reads = settings::standby_reads().then(|| StandbyReads::new(reads, number)).flatten().map(Rc::new);
+        Ok((Self { number, nodes, unreachable, standby_reads }, local))
     }
 
     /// Runs the rest of a write that has read nothing so far, with a snapshot that is taken now.

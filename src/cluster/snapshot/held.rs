@@ -3,7 +3,7 @@
 use super::poll::{Purpose, Request};
 use super::reader::{Reader, Taken};
 use super::tables::Tables;
-use super::{Isolation, fixed, gate, isolation, running};
+use super::{Isolation, fixed, gate, isolation, running, transfer};
 use crate::cluster::commit_order::{self, Timestamp};
 use crate::cluster::connection::participant;
 use crate::cluster::connection::relay::visibility::{SNAPSHOT_IN_USE, issuer};
@@ -94,20 +94,26 @@ CREATE FUNCTION orochi_internal.snapshot_request(request text) RETURNS text
 fn snapshot_request(request: &str) -> Option<String> {
     error_fields::keep(|| {
         participant::require_coordinator("function snapshot_request").or_raise();
-        Request::parse(request).and_then(execute).or_raise().map(|timestamp| timestamp.to_string())
+        Request::parse(request).and_then(execute).or_raise()
     })
 }
 
-fn execute(request: Request) -> Result<Option<Timestamp>, OrochiError> {
+fn execute(request: Request) -> Result<Option<String>, OrochiError> {
     if !commit_order::is_active()? {
         return Err(OrochiError::WrongObject { what: "this server is not part of a cluster".into() });
     }
     let earlier = HELD.with_borrow_mut(|held| held.open.take());
     let (earlier, xmin_holder) = earlier.unzip();
+    let time = |timestamp: Option<Timestamp>| timestamp.map(|timestamp| timestamp.to_string());
+    let json = |answer: transfer::Answer| serde_json::to_string(&answer).ok();
     let answer = match request {
-        Request::Open { purpose, tables, polled, highest } => open(purpose, tables.resolve(), &polled, highest),
-        Request::Take(timestamp) => earlier.map_or(Ok(None), |open| open.take(timestamp)),
+        Request::Open { purpose, tables, polled, highest } => {
+            open(purpose, tables.resolve(), &polled, highest).map(time)
+        }
+        Request::Take(timestamp) => earlier.map_or(Ok(None), |open| open.take(timestamp)).map(time),
         Request::Hold { number, others, waits } => select(number, others, waits).map(|()| None),
+        Request::Export { number, tables } => export(number, tables.resolve()).map(json),
+        Request::Confirm(number) => require(number).map(|held| json(transfer::confirm(held.snapshot.snap()))),
     };
     xmin_holder.into_iter().for_each(RetainedSnapshot::release);
     answer
@@ -158,6 +164,22 @@ fn select(number: i64, others: Option<Vec<i64>>, waits: bool) -> Result<(), Oroc
     Ok(())
 }
 
+fn export(number: i64, tables: Tables) -> Result<transfer::Answer, OrochiError> {
+    let held = require(number)?;
+    if held.may_miss_ddl {
+        return Ok(Err("the snapshot has not waited for a distributed transaction".into()));
+    }
+    transfer::export(number, held.snapshot.snap(), tables)
+}
+
+/// On a standby: holds a snapshot of its primary, and selects it for the transaction's fragments.
+pub fn import(text: &str) -> Result<(), OrochiError> {
+    let (number, snapshot) = transfer::import(text)?;
+    HELD.with_borrow_mut(|held| held.snapshots.push(HeldSnapshot { number, snapshot, may_miss_ddl: false }));
+    SNAPSHOT_IN_USE.set(number);
+    Ok(())
+}
+
 fn release_unused(number: i64, others: &[i64]) {
     let is_unused = |old: &mut HeldSnapshot| issuer(old.number) == issuer(number) && !others.contains(&old.number);
     let unused: Vec<_> = HELD.with_borrow_mut(|held| held.snapshots.extract_if(.., is_unused).collect());
@@ -183,7 +205,11 @@ fn find(number: i64) -> Option<HeldSnapshot> {
 }
 
 fn in_use() -> Result<HeldSnapshot, OrochiError> {
-    find(SNAPSHOT_IN_USE.get()).ok_or_else(|| OrochiError::Internal("the query's snapshot is no longer held".into()))
+    require(SNAPSHOT_IN_USE.get())
+}
+
+fn require(number: i64) -> Result<HeldSnapshot, OrochiError> {
+    find(number).ok_or_else(|| OrochiError::Internal("the query's snapshot is no longer held".into()))
 }
 
 pub fn command_id_in_use() -> Result<Cid, OrochiError> {

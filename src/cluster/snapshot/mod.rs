@@ -4,6 +4,7 @@
 //! - [`reads`], [`tables`]: what a statement reads. [`reader`]: one node's steps. [`poll`]: the messages.
 //! - [`distributed`]: the coordinator's side. [`running`]: its open statements. [`held`]: the participant's side.
 //! - [`fixed`]: transaction-level snapshots. [`gate`]: the protocol during a rolling upgrade.
+//! - [`mod@standby_reads`]: queries on standbys. [`transfer`]: how those get the snapshot.
 
 mod distributed;
 mod fixed;
@@ -13,14 +14,17 @@ mod poll;
 mod reader;
 mod reads;
 mod running;
+mod standby_reads;
 mod tables;
+mod transfer;
 
 pub use distributed::{DistributedSnapshot, is_consistent, is_shareable};
 pub use fixed::{is_transaction_incomplete, note_import, renew as renew_transaction_snapshot};
 pub use gate::{mark, yield_to_readers};
 pub use held::command_id_in_use;
 pub use reads::{Reads, find_calls, is_known_at_start, note_calls};
-pub use running::point;
+pub use running::{point, standby_reads};
+pub use standby_reads::StandbyReads;
 
 use super::connection::{participant, relay};
 use super::{commit_order, map, part};
@@ -72,6 +76,7 @@ thread_local! {
 /// Once, in `_PG_init`.
 pub fn register(reader: reads::Reader) {
     let _ = reads::READER.set(reader);
+    let _ = participant::IMPORT_HANDLER.set(held::import);
     query_snapshot::register();
     crate::pg::server::shmem::register(&gate::AREA);
     callbacks::register(at_transaction_event);

@@ -31,7 +31,7 @@ pub enum Advance {
     Forbidden,
 }
 
-/// The answer is a timestamp, or null if the coordinator has to start over.
+/// Unless stated otherwise, the answer is a timestamp, or null if the coordinator has to start over.
 #[derive(Serialize, Deserialize)]
 pub enum Request {
     /// Asks for the node's clock. If `highest` has that of all other polled nodes, the snapshot is taken at once.
@@ -40,6 +40,10 @@ pub enum Request {
     Take(Timestamp),
     /// Selects a snapshot. Unless it is held, it is taken on this node alone, which may wait for prepared transactions.
     Hold { number: i64, others: Option<Vec<i64>>, waits: bool },
+    /// Asks for a held snapshot, with which a standby is to read these tables. Returns an [`Answer`](super::transfer::Answer).
+    Export { number: i64, tables: TableNames },
+    /// Asks whether the standby may use the snapshot that it has imported. Also returns an answer of that type.
+    Confirm(i64),
 }
 
 impl Request {

@@ -18,6 +18,8 @@ use std::sync::OnceLock;
 pub struct Reads {
     /// The number of remote scans.
     pub scans: usize,
+    /// One of them locks rows, or is subject to row security.
+    pub scans_may_write: bool,
     /// The other nodes that they read.
     pub nodes: BTreeSet<NodeId>,
     /// Those that functions and writes may read. They need not be reachable.

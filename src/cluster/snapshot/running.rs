@@ -2,7 +2,7 @@
 //!
 //! They are found by the address of the local snapshot, which PostgreSQL passes on to the queries of STABLE functions.
 
-use super::DistributedSnapshot;
+use super::{DistributedSnapshot, StandbyReads};
 use crate::pg::pg_sys::Snapshot;
 use crate::pg::transaction::ids::SubXid;
 use crate::pg::transaction::query_snapshot::RetainedSnapshot;
@@ -51,6 +51,12 @@ pub fn forget_from(subtransaction: SubXid) {
 /// The distributed snapshot that a local one is part of. `None` if each node may take its own.
 pub fn point(local: Snapshot) -> Option<Rc<DistributedSnapshot>> {
     ENTRIES.with_borrow(|entries| Some(entries.iter().rfind(|entry| entry.local == local)?.distributed.clone()))
+}
+
+/// Those of a query that is starting. `None` if it has inherited its snapshot, because it may read other tables than its caller.
+pub fn standby_reads(point: &Rc<DistributedSnapshot>) -> Option<Rc<StandbyReads>> {
+    let users = || ENTRIES.with_borrow(|all| all.iter().filter(|entry| Rc::ptr_eq(&entry.distributed, point)).count());
+    point.standby_reads.clone().filter(|_| users() == 1)
 }
 
 /// The distributed snapshot with this number, and its local part, which must be copied before any statement ends.

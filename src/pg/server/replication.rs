@@ -68,13 +68,15 @@ pub fn position() -> Lsn {
     }
 }
 
-/// Flushes asynchronous commits. Only on a primary.
-pub fn flush_wal() {
+/// Flushes asynchronous commits, and returns the end of the last record. Only on a primary.
+pub fn flush_wal() -> Lsn {
     // SAFETY: the position passed is the end of the last record. If that ends a page, the insert position is behind the next page's header.
     unsafe {
         let (next, page) = (pg_sys::GetXLogInsertRecPtr(), Lsn::from(pg_sys::XLOG_BLCKSZ));
         let header = if next % (pg_sys::wal_segment_size as Lsn) < page { 40 } else { 24 };
-        pg_sys::XLogFlush(if next % page == header { next - header } else { next });
+        let end = if next % page == header { next - header } else { next };
+        pg_sys::XLogFlush(end);
+        end
     }
 }
 

@@ -4,6 +4,11 @@ use super::ids::Xid;
 use super::query_snapshot::{RetainedSnapshot, with_current};
 use super::snapshot::Snap;
 use crate::pg::pg_sys::{self, SnapshotData, TransactionId};
+use crate::pg::server::{self, database};
+use serde::{Deserialize, Serialize};
+
+/// How many transaction IDs are examined to export a snapshot whose subtransactions have overflowed.
+const MAX_EXAMINED_XIDS: u32 = 100_000;
 
 /// Invariant: it includes no running transaction, whose rows a scan would mark as aborted.
 #[derive(Clone)]
@@ -109,5 +114,55 @@ impl VisibleSet {
         (data.xip, data.subxip) = (array(&self.running), array(children));
         (data.xcnt, data.subxcnt) = (self.running.len() as u32, children.len() as i32);
         (data.xmax, data.suboverflowed) = (self.xmax.raw(), self.children.is_none());
+    }
+}
+
+/// A primary's [`VisibleSet`], in a form that its standbys can use.
+#[derive(Serialize, Deserialize)]
+pub struct ExportedSet {
+    xmin: u32,
+    xmax: u32,
+    running: Vec<u32>,
+    /// The same with all subtransactions, as in a standby's own snapshots. Its `pg_subtrans` is incomplete.
+    hidden: Vec<u32>,
+}
+
+impl ExportedSet {
+    /// For a registered snapshot. `None` if finding the subtransactions would take too long.
+    pub fn of(snapshot: Snap) -> Option<Self> {
+        let VisibleSet { xmin, xmax, running, children } = VisibleSet::of(snapshot);
+        let hidden = match children {
+            Some(children) => running.iter().copied().chain(children).map(Xid::to_u32).collect(),
+            None if xmax.to_u32().wrapping_sub(xmin.to_u32()) > MAX_EXAMINED_XIDS => return None,
+            None => std::iter::successors(Some(xmin), |xid| Some(xid.next()))
+                .take_while(|xid| xid.precedes(xmax))
+                // A subtransaction that has just begun may not have recorded its parent yet.
+                .filter(|xid| !xid.did_commit() || snapshot.is_concurrent(*xid))
+                .map(Xid::to_u32)
+                .collect(),
+        };
+        let running = running.into_iter().map(Xid::to_u32).collect();
+        Some(Self { xmin: xmin.to_u32(), xmax: xmax.to_u32(), running, hidden })
+    }
+
+    /// On a standby that has replayed all of the set's commits, as the first snapshot of a transaction. `None` if it would not fit
+    /// into the fixed arrays of a parallel worker.
+    ///
+    /// This lowers the backend's xmin, so the result is valid only if the primary still holds the original afterwards.
+    pub fn import(self) -> Option<RetainedSnapshot> {
+        // SAFETY: reads constants of the process array.
+        let limits = unsafe { (pg_sys::GetMaxSnapshotXidCount(), pg_sys::GetMaxSnapshotSubxidCount()) };
+        if self.running.len() > limits.0 as usize || self.hidden.len() > limits.1 as usize {
+            return None;
+        }
+        let [running, hidden] = [self.running, self.hidden].map(|xids| xids.into_iter().map(Xid::from).collect());
+        server::with_snapshot(|| {
+            let (own, imported) = (Xid::from(Snap::active()?.oldest()), Xid::from(self.xmin));
+            let xmin = if imported.precedes(own) { imported } else { own };
+            let mut source = pg_sys::PGPROC { databaseId: database::current(), xmin: xmin.raw(), ..Default::default() };
+            // SAFETY: the function reads only the database, xmin and flags of `source`, which stands for the primary's backend.
+            let is_installed = unsafe { pg_sys::ProcArrayInstallRestoredXmin(xmin.raw(), &raw mut source) };
+            is_installed.then(|| VisibleSet { xmin, xmax: self.xmax.into(), running, children: Some(hidden) }.retain())
+        })
     }
 }

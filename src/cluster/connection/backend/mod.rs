@@ -25,6 +25,8 @@ thread_local! {
     /// The transaction has effects in the coordinator's backend, which must therefore decide its commit.
     pub(super) static NEEDS_COORDINATOR: Cell<bool> = const { Cell::new(false) };
     pub(super) static OWNS_TRANSACTIONS: Cell<bool> = const { Cell::new(false) };
+    /// The server was a standby at the handshake.
+    pub(super) static IS_ON_STANDBY: Cell<bool> = const { Cell::new(false) };
     pub(super) static IS_UPSTREAM: Cell<bool> = const { Cell::new(false) };
 }
 

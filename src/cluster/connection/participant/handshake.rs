@@ -25,8 +25,10 @@ fn reject(detail: impl Into<String>) -> Result<(), OrochiError> {
 
 pub fn check(handshake: &Handshake) -> Result<(), OrochiError> {
     let Handshake { cluster, map_version, coordinator, participant, protocol, .. } = handshake;
-    if server::in_recovery() {
-        return reject("The server at this address is in recovery.");
+    match (server::in_recovery(), handshake.expects_standby) {
+        (true, false) => return reject("The server at this address is in recovery."),
+        (false, true) => return reject("The server at this address is not a standby."),
+        _ => {}
     }
     let accepted =
         Range::accepted_at(map::of_server().ok().flatten().map(|map| map.cluster_version).unwrap_or_default());

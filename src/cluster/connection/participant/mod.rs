@@ -31,6 +31,11 @@ use std::ffi::{CStr, CString, c_char};
 /// Executes the requests of a [`Message::Scope`].
 pub static SCOPE_HANDLER: std::sync::OnceLock<fn(serde_json::Value) -> Result<(), OrochiError>> =
     std::sync::OnceLock::new();
+/// Executes a [`Message::ImportSnapshot`].
+pub static IMPORT_HANDLER: std::sync::OnceLock<fn(&str) -> Result<(), OrochiError>> = std::sync::OnceLock::new();
+
+/// Deadlock detection does not see a wait for a replayed lock, so the query soon moves to the primary.
+const STANDBY_LOCK_TIMEOUT: &CStr = c"100ms";
 
 thread_local! {
     /// The challenge that awaits its answer. It is valid for one attempt.
@@ -147,6 +152,7 @@ fn handle(message: Message) -> Result<(), OrochiError> {
             handshake::check(&stated)?;
             ENDPOINTS.set(Some([stated.coordinator, stated.participant]));
             session::ADOPTS_DEFAULTS.set(stated.sends_defaults);
+            backend::IS_ON_STANDBY.set(stated.expects_standby);
             Ok(())
         }
         Message::Hello => {
@@ -174,7 +180,11 @@ fn handle(message: Message) -> Result<(), OrochiError> {
             );
             timestamps.adopt();
             crate::cluster::sequence_values::adopt(sequences.map(|changes| *changes));
-            session::apply(changed.map(|session| *session), origin)
+            session::apply(changed.map(|session| *session), origin)?;
+            if backend::IS_ON_STANDBY.get() {
+                server::session_settings::set(c"lock_timeout", Some(STANDBY_LOCK_TIMEOUT), false);
+            }
+            Ok(())
         }
         Message::Prepare { name, text, target_role, source_role, drop_others, has_timestamp } => {
             if drop_others {
@@ -206,6 +216,7 @@ fn handle(message: Message) -> Result<(), OrochiError> {
             reuse::await_next_session(&nonce, uses_tls);
             Ok(())
         }
+        Message::ImportSnapshot(snapshot) => IMPORT_HANDLER.get().map_or(Ok(()), |import| import(&snapshot)),
         Message::Certify => serializable::certify_for_coordinator(),
         Message::StandbyBarrier => standby::barrier(),
         Message::Request(request) => side::handle(request),

@@ -6,11 +6,12 @@ use super::remote_explain;
 use super::remote_row::{self, RemoteRow};
 use super::rows::RowBuffer;
 use crate::cluster::codec::Encoder;
+use crate::cluster::connection::Servers;
 use crate::cluster::map::{ClusterMap, NodeId};
 use crate::cluster::read::newest_chunks::Cutoffs;
 use crate::cluster::read::remote_query::{RemoteQuery, executor_parameters};
 use crate::cluster::shard_pruning::Shards;
-use crate::cluster::snapshot::{self, DistributedSnapshot, Isolation};
+use crate::cluster::snapshot::{self, DistributedSnapshot, Isolation, StandbyReads};
 use crate::cluster::{connection, shippable, unseen};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::substatement::execute_unplanned;
@@ -40,6 +41,9 @@ pub struct Fetcher {
     truncated_at: Option<usize>,
     /// The snapshots that nodes hold for the query; none if each takes its own.
     point: Option<Rc<DistributedSnapshot>>,
+    standby_reads: Option<Rc<StandbyReads>>,
+    /// Those of the current or last execution.
+    pub servers: Servers,
     /// The current user when the query started.
     pub user: Oid,
     /// Of each node's last execution under EXPLAIN ANALYZE.
@@ -54,13 +58,16 @@ impl Fetcher {
         let (plan, executor) = (node.plan(), node.executor());
         let query = RemoteQuery::of_plan(plan);
         let prepare = |value: NodeRef| node.base().compile(value);
+        let point = Source::of(executor).map_or_else(|| snapshot::point(executor.es_snapshot), Source::point);
         Self {
             parameters: query.parameters.iter().copied().map(prepare).collect(),
             key: query.key_filter.map(|filter| prepare(filter.value)),
             row_limit: query.row_limit.map(prepare),
             limit_factor: 1,
             truncated_at: None,
-            point: Source::of(executor).map_or_else(|| snapshot::point(executor.es_snapshot), Source::point),
+            standby_reads: point.as_ref().and_then(snapshot::standby_reads),
+            servers: Servers::default(),
+            point,
             is_table_scan: plan.scan.scanrelid > 0,
             node,
             user: server::current_user(),
@@ -103,6 +110,30 @@ impl Fetcher {
     pub fn local_query(&self, query: &RemoteQuery, map: &ClusterMap) -> LocalQuery {
         let types = query.parameters.iter().map(|value| value.result_type()).collect();
         LocalQuery { text: query.text(map.version, false), reader: query.reader, types, executor: self.executor }
+    }
+
+    /// Runs a fetch into empty buffers, on standbys if the query uses any. If one fails, it clears them and repeats the fetch on the primaries.
+    pub fn with_fallback<B, R>(
+        &mut self,
+        buffers: &mut B,
+        clear: impl FnOnce(&mut B),
+        mut fetch: impl FnMut(&mut Self, &mut B) -> Result<R, OrochiError>,
+    ) -> Result<R, OrochiError> {
+        if let Some(reads) = self.standby_reads.clone() {
+            self.servers = reads.servers()?;
+            match fetch(self, buffers) {
+                Err(error) if self.servers.has_failed_standby() => reads.abandon(&error),
+                outcome => return outcome,
+            }
+            self.servers = Servers::default();
+            clear(buffers);
+        }
+        fetch(self, buffers)
+    }
+
+    /// Where a node has run the query, if `orochi.standby_reads` applies.
+    pub fn describe_server(&self, node: NodeId) -> Option<String> {
+        self.standby_reads.as_ref()?.describe(&self.servers, node)
     }
 
     /// `rows` must have been created for the same query.
@@ -308,8 +339,10 @@ impl Fetcher {
                 // SAFETY: the executor's statement lives as long as the running query.
                 unsafe { unseen::require_all_seen(self.executor.es_plannedstmt, *node)? };
             }
-            let link = if is_autocommit { connection::to_autocommit(*node) } else { connection::to(*node) }?;
-            self.point.iter().try_for_each(|point| point.use_on(&link))?;
+            let link = if is_autocommit { connection::to_autocommit(*node) } else { self.servers.link(*node) }?;
+            if self.servers.standby(*node).is_none() {
+                self.point.iter().try_for_each(|point| point.use_on(&link))?;
+            }
             if instruments != 0 {
                 remote_explain::request(&link, instruments)?;
             }

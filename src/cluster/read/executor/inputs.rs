@@ -40,7 +40,22 @@ impl Inputs {
             return fetcher.fetch(map, rows);
         }
         stack::check_depth();
-        let (consumers, mut query, mut exchanges) = (fetcher.nodes(map), fetcher.query.clone(), Vec::new());
+        let mut exchanges = Vec::new();
+        let outcome = self.send_and_fetch(fetcher, map, rows, &mut exchanges);
+        if outcome.is_err() && fetcher.servers.has_failed_standby() {
+            exchanges.into_iter().try_for_each(Exchange::close_on_primaries)?;
+        }
+        outcome
+    }
+
+    fn send_and_fetch(
+        &mut self,
+        fetcher: &mut Fetcher,
+        map: &ClusterMap,
+        rows: &mut RowBuffer,
+        exchanges: &mut Vec<Exchange>,
+    ) -> Result<(), OrochiError> {
+        let (consumers, mut query) = (fetcher.nodes(map), fetcher.query.clone());
         if consumers.is_empty() {
             return Ok(());
         }
@@ -48,16 +63,18 @@ impl Inputs {
             let placements = map.groups.get(&query.group).cloned().unwrap_or_default();
             let partitioning = description.key.map(|column| Partitioning { column, placements });
             let mut exchange = Exchange::new(map.me, Routing { consumers: consumers.clone(), partitioning });
+            exchange.servers = fetcher.servers.clone();
             if std::mem::replace(&mut input.needs_rescan, true) || input.plan.has_changed_parameters() {
                 input.plan.executor().context().run(|| input.plan.rescan());
             }
-            exchange.send_plan(*input.plan)?;
+            let sent = exchange.send_plan(*input.plan);
             input.rows_sent += exchange.rows_sent;
             query.template = description.bind(&query.template, exchange.id);
             exchanges.push(exchange);
+            sent?;
         }
         with_query(fetcher, RemoteQuery { is_cached: false, ..query }, |fetcher| fetcher.fetch(map, rows))?;
-        exchanges.into_iter().try_for_each(Exchange::close)
+        exchanges.iter().try_for_each(Exchange::close)
     }
 
     /// Has the nodes of a scan add its rows to an exchange themselves, if the coordinator would only pass them on.
@@ -81,11 +98,14 @@ impl Inputs {
         let _scratch = ScratchContext::enter();
         scan.base().start_timer();
         let mut nothing = RowBuffer::new(scan.scan_slot().descriptor(), &query);
-        exchange.open(fetcher.nodes(&map))?;
-        with_query(fetcher, query, |fetcher| self.fetch(fetcher, &map, &mut nothing))?;
+        // After a standby's failure the exchange has some of the rows, so it is the consumer that starts over.
+        fetcher.servers = exchange.servers.clone();
+        let outcome = exchange
+            .open(fetcher.nodes(&map))
+            .and_then(|()| with_query(fetcher, query, |fetcher| self.fetch(fetcher, &map, &mut nothing)));
         nothing.end();
         scan.base().stop_timer(|| 0);
-        Ok(true)
+        outcome.map(|()| true)
     }
 
     pub fn explain(&self, descriptions: &[ExchangeInput], out: Explain) {

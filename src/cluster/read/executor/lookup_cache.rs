@@ -35,14 +35,17 @@ impl LookupCache {
     /// `slot` must be the scan slot of the node that owns the fetcher and the buffer.
     pub unsafe fn serve(
         &mut self,
-        fetcher: &Fetcher,
+        fetcher: &mut Fetcher,
         map: &ClusterMap,
         buffer: &mut RowBuffer,
         slot: Slot,
     ) -> Result<bool, OrochiError> {
+        let is_due = fetcher.query.bulk.as_ref().is_some_and(|bulk| self.lookups == bulk.after_lookups);
+        let is_complete =
+            is_due && fetcher.with_fallback(buffer, RowBuffer::clear, |fetcher, rows| fetcher.fetch_bulk(map, rows))?;
         let Some(bulk) = &fetcher.query.bulk else { return Ok(false) };
-        if self.lookups == bulk.after_lookups {
-            if fetcher.fetch_bulk(map, buffer)? {
+        if is_due {
+            if is_complete {
                 // SAFETY: the buffer has the rows of the query that these keys belong to.
                 unsafe { self.fill(&bulk.keys, buffer, slot) };
             }

@@ -131,8 +131,12 @@ impl Merge {
             let _scratch = ScratchContext::enter();
             let mut buffers: Vec<(NodeId, _)> =
                 streams.iter_mut().map(|stream| (stream.node, &mut stream.rows)).collect();
-            // SAFETY: `new` has evaluated the query's parameters, and created the buffers for its columns.
-            unsafe { fetcher.fetch_batch(&query, &map, &self.values, &mut buffers) }?;
+            fetcher.with_fallback(
+                &mut buffers,
+                |buffers| buffers.iter_mut().for_each(|(_, rows)| rows.clear()),
+                // SAFETY: `new` has evaluated the query's parameters, and created the buffers for its columns.
+                |fetcher, buffers| unsafe { fetcher.fetch_batch(&query, &map, &self.values, buffers) },
+            )?;
         }
         streams.iter_mut().try_for_each(|stream| {
             stream.begin_batch();

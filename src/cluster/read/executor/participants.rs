@@ -63,6 +63,7 @@ fn add_scan(reads: &mut Reads, remote: &RemoteQuery, query: Ref<QueryDesc>, map:
     if !nodes.is_empty() {
         // An input may call functions that write before the query is sent.
         reads.scans += 1 + remote.inputs.len();
+        reads.scans_may_write |= remote.may_write;
         reads.repeats |= !remote.executor_parameters().is_empty()
             || remote.order.is_some()
             || remote.newest.is_some()

@@ -229,9 +229,9 @@ unsafe extern "C-unwind" fn next_remote_row(scan: *mut pg_sys::ScanState) -> *mu
             node.eval_context().row_memory().switch_to();
             match (map::current().or_raise(), recheck.and_then(|(source, relation)| source.remote_row(relation))) {
                 (Some(map), Some(row)) => fetcher.fetch_row(&map, row, rows).or_raise(),
-                (Some(map), None) if !cache.serve(fetcher, &map, rows, slot).or_raise() => {
-                    inputs.fetch(fetcher, &map, rows).or_raise()
-                }
+                (Some(map), None) if !cache.serve(fetcher, &map, rows, slot).or_raise() => fetcher
+                    .with_fallback(rows, RowBuffer::clear, |fetcher, rows| inputs.fetch(fetcher, &map, rows))
+                    .or_raise(),
                 _ => {}
             }
             before.switch_to();
@@ -311,6 +311,9 @@ unsafe extern "C-unwind" fn explain(
         }
     }
     for (id, plan) in &fetcher.plans {
+        if let Some(server) = fetcher.describe_server(*id) {
+            property(&format!("Server of Node {id}"), &server, out);
+        }
         show(&if *id == map.me { LOCAL_PLAN.into() } else { format!("Plan on Node {id}") }, plan, out);
     }
     // Otherwise the plan would depend on values that do not exist yet.

@@ -64,7 +64,7 @@ impl<'a> Subqueries<'a> {
     }
 
     pub fn close_exchanges(&self) -> Result<(), OrochiError> {
-        self.exchanges.take().into_iter().try_for_each(Exchange::close)
+        self.exchanges.take().iter().try_for_each(Exchange::close)
     }
 
     pub fn estimate_rows(&self, query: Ref<Query>) -> f64 {
