@@ -5,7 +5,7 @@ import tempfile
 
 import pytest
 
-from harness import process, settings
+from harness import certificates, process, settings
 from harness.cold import cold_tier
 from harness.objects import BUCKET
 from harness.s3_proxy import is_chunk_request, s3_proxy
@@ -155,6 +155,11 @@ def test_ca_file(shared):
             trusted.write_text(content)
             process.give_away(trusted)
         assert shared.value(shared.intact) == "t"
+        bundle = certificates.issue(root, "unrelated")["ssl_cert_file"]
+        shared.restart(s3_endpoint=secure.url, s3_ca_file=bundle)
+        shared.await_health("fail", "certificate")
+        bundle.write_text(bundle.read_text() + trusted.read_text())
+        process.wait_until(lambda: not shared.sqlstate(shared.intact), 60, "the second CA is trusted", 0.5)
         shared.restart()
 
 

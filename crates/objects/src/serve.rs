@@ -15,9 +15,9 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use tokio::net::{UnixListener, UnixStream, unix::ReadHalf};
-use tokio::sync::{Mutex, OnceCell, Semaphore, SemaphorePermit, oneshot};
+use tokio::sync::{Mutex, Semaphore, SemaphorePermit, oneshot};
 use tokio::time::timeout;
 
 /// Concurrent requests that bypass the cache. Each holds at most one object in memory.
@@ -85,7 +85,7 @@ fn serve(
         let listener = ipc::listen(SOCKET)?;
         let shared = Arc::new(Shared {
             config,
-            bucket: OnceCell::new(),
+            bucket: Mutex::new(None),
             cache: Arc::new(Cache::new(cache)),
             transfers: Semaphore::new(CONCURRENT_TRANSFERS),
             reads: Semaphore::new(CONCURRENT_READS),
@@ -111,7 +111,9 @@ async fn accept(listener: UnixListener, shared: Arc<Shared>) -> io::Result<()> {
         tokio::spawn(async move {
             let mut upload = None;
             shared.serve_session(stream, &mut upload).await.ok();
-            if let Some((upload, bucket)) = upload.zip(shared.bucket.get()) {
+            if let Some(upload) = upload
+                && let Ok(bucket) = shared.bucket().await
+            {
                 // If this fails too, the parts stay invisible until a lifecycle rule removes them.
                 bucket.named(&upload.bucket).abort_upload(&upload).await.ok();
             }
@@ -122,7 +124,8 @@ async fn accept(listener: UnixListener, shared: Arc<Shared>) -> io::Result<()> {
 struct Shared {
     config: BucketConfig,
     /// Created on demand, so that sessions get the error of an invalid configuration.
-    bucket: OnceCell<Bucket>,
+    /// The time is that of the CA file's last modification.
+    bucket: Mutex<Option<(Option<SystemTime>, Arc<Bucket>)>>,
     cache: Arc<Cache>,
     transfers: Semaphore,
     reads: Semaphore,
@@ -132,6 +135,21 @@ struct Shared {
 }
 
 impl Shared {
+    /// A new CA file applies to the next request. While it is invalid, the previous one stays in use.
+    async fn bucket(&self) -> Result<Arc<Bucket>, Fault> {
+        let modified = self.config.ca_file.as_ref().and_then(|path| std::fs::metadata(path).ok()?.modified().ok());
+        let mut current = self.bucket.lock().await;
+        let Some((loaded, bucket)) = &mut *current else {
+            return Ok(current.insert((modified, Arc::new(Bucket::new(&self.config)?))).1.clone());
+        };
+        if *loaded != modified
+            && let Ok(renewed) = Bucket::new(&self.config)
+        {
+            (*loaded, *bucket) = (modified, Arc::new(renewed));
+        }
+        Ok(bucket.clone())
+    }
+
     /// Answers the requests of one session in order. If the session disconnects, the next heartbeat fails and cancels its request.
     async fn serve_session(self: &Arc<Self>, mut stream: UnixStream, open: &mut Option<Upload>) -> io::Result<()> {
         let (mut input, mut output) = stream.split();
@@ -174,7 +192,7 @@ impl Shared {
         bytes: Vec<u8>,
         open: &mut Option<Upload>,
     ) -> Result<(Answer, Bytes), Fault> {
-        let own = self.bucket.get_or_try_init(|| async { Bucket::new(&self.config) }).await?;
+        let own = &*self.bucket().await?;
         let named = |name: Option<String>| name.map_or_else(|| own.clone(), |name| own.named(&name));
         let mut downloads = Downloads::default();
         let answer = match request {
