@@ -21,6 +21,8 @@ pub const ROLE: &CStr = crate::cluster::fence::sessions::PARTICIPANT_ROLE;
 const MEMBER_FILE: &str = "orochi_cluster/member.json";
 /// Optional: the operator's replacement for the secret.
 const SECRET_FILE: &str = "orochi_cluster/secret";
+/// Optional: the secrets that other servers may have during a rotation, one per line.
+const ACCEPTED_FILE: &str = "orochi_cluster/accepted_secrets";
 const MIN_SECRET_LENGTH: usize = 32;
 
 #[derive(Deserialize)]
@@ -91,6 +93,18 @@ fn sign(message: &str) -> Result<String, OrochiError> {
     authentication::hmac(&secret()?, message)
 }
 
+/// The signature with this server's secret, followed by those with the other accepted ones.
+fn accepted_signatures(message: &str) -> Result<Vec<String>, OrochiError> {
+    let (own, listed) = (secret()?, fs::read_to_string(ACCEPTED_FILE).unwrap_or_default());
+    let others = listed.lines().map(str::trim).filter(|secret| secret.len() >= MIN_SECRET_LENGTH && *secret != own);
+    [own.as_str()].into_iter().chain(others).map(|secret| authentication::hmac(secret, message)).collect()
+}
+
+/// What other nodes may have instead of [`password`].
+pub fn alternative_passwords() -> Result<Vec<CString>, OrochiError> {
+    Ok(accepted_signatures("password")?.into_iter().skip(1).filter_map(|text| CString::new(text).ok()).collect())
+}
+
 /// The password of [`ROLE`].
 pub fn password() -> Result<CString, OrochiError> {
     Ok(CString::new(sign("password")?).unwrap_or_default())
@@ -98,7 +112,15 @@ pub fn password() -> Result<CString, OrochiError> {
 
 /// The answer to a challenge. It names the node, so it cannot be relayed to another one.
 pub fn proof(node: NodeId, challenge: &str) -> Result<String, OrochiError> {
-    sign(&format!("challenge {node} {challenge}"))
+    sign(&challenge_message(node, challenge))
+}
+
+pub fn is_valid_proof(node: NodeId, challenge: &str, proof: &str) -> Result<bool, OrochiError> {
+    Ok(accepted_signatures(&challenge_message(node, challenge))?.iter().any(|accepted| accepted == proof))
+}
+
+fn challenge_message(node: NodeId, challenge: &str) -> String {
+    format!("challenge {node} {challenge}")
 }
 
 /// Entitles a session to a released participant. The coordinator chooses the nonce, so no server can ask for a particular proof.

@@ -41,7 +41,7 @@ impl Link {
                 link
             }
             (link, Err(WaitError::Lost)) => {
-                connect_as_client(&map, node)?.ok_or_else(|| link.connection_error(WaitError::Lost))?
+                connect_with_fallbacks(&map, node)?.ok_or_else(|| link.connection_error(WaitError::Lost))?
             }
             (link, Err(stopped)) => return Err(link.connection_error(stopped)),
         };
@@ -102,8 +102,18 @@ fn host_answers(node: &Node) -> bool {
     })
 }
 
-/// For clusters whose `pg_hba.conf` admits the clients' roles, with a password file or certificates, but not the cluster role.
-fn connect_as_client(map: &ClusterMap, node: &Node) -> Result<Option<Link>, OrochiError> {
+/// For a rotation of the secret, and for clusters whose `pg_hba.conf` admits the clients' roles but not the cluster role.
+fn connect_with_fallbacks(map: &ClusterMap, node: &Node) -> Result<Option<Link>, OrochiError> {
+    let mut passwords = credentials::alternative_passwords()?;
+    if !passwords.is_empty() {
+        // The node may switch to this server's secret between two attempts.
+        passwords.push(credentials::password()?);
+    }
+    for password in passwords {
+        if let (link, Ok(())) = connect(map, node, credentials::ROLE, &password, timeout(true))? {
+            return Ok(Some(link));
+        }
+    }
     let identity = Identity::get();
     let mut roles = Vec::from_iter(context::is_system_worker(identity).then(credentials::cluster_superuser).flatten());
     roles.extend([identity.session_user, identity.current.role].into_iter().filter_map(role_name));

@@ -23,6 +23,7 @@ pub const DIRECTORY: &str = "orochi_cluster";
 const IDENTITY: &str = "member.json";
 const LOG: &str = "raft.redb";
 const SECRET: &str = "secret";
+const ACCEPTED_SECRETS: &str = "accepted_secrets";
 /// Exists while the server must stay closed, because its node has continued without it.
 const RETIRED: &str = "retired";
 /// From `orochi_ctl`: the identity of a new standby.
@@ -183,7 +184,7 @@ impl Directory {
     /// Makes a copy a new member. It never passes for a server of its own meanwhile.
     pub fn rejoin(&self, identity: Identity) -> io::Result<()> {
         self.retire()?;
-        [LOG, SECRET].into_iter().try_for_each(|name| self.delete(name))?;
+        [LOG, SECRET, ACCEPTED_SECRETS].into_iter().try_for_each(|name| self.delete(name))?;
         self.start_log(identity)?;
         self.delete(RETIRED)
     }

@@ -219,7 +219,7 @@ fn handle(message: Message) -> Result<(), OrochiError> {
 /// The comparison need not take constant time, because each attempt has a new challenge.
 fn authenticate(proof: &str) -> Result<(), OrochiError> {
     let detail = match (PENDING_CHALLENGE.take(), map::current()?) {
-        (Some(challenge), Some(map)) if credentials::proof(map.me, &challenge)? == proof => {
+        (Some(challenge), Some(map)) if credentials::is_valid_proof(map.me, &challenge, proof)? => {
             if backend::set_origin(Origin::User).is_none() {
                 if session::ADOPTS_DEFAULTS.get() {
                     server::login_defaults::discard(true);

@@ -22,7 +22,8 @@ use std::time::{Duration, Instant};
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A volume of tables with less free space is full.
 const MIN_FREE_BYTES: u64 = 1 << 20;
-const TOO_MANY_CONNECTIONS: &str = " 53300: ";
+/// A full connection table, and a wrong password: during a rotation the password file lags behind, which clients do not notice.
+const HARMLESS_SQLSTATES: [&str; 2] = [" 53300: ", " 28P01: "];
 
 #[derive(Default)]
 struct Shared {
@@ -99,7 +100,8 @@ impl Prober {
                 self.admitted_at = Some(address);
                 None
             }
-            Err(failure) if self.admitted_at != Some(address) || failure.message.contains(TOO_MANY_CONNECTIONS) => None,
+            Err(_) if self.admitted_at != Some(address) => None,
+            Err(failure) if HARMLESS_SQLSTATES.iter().any(|code| failure.message.contains(code)) => None,
             Err(_) if Instant::now() < deadline => Some(Defect::RefusesLogins),
             Err(_) => (before.is_some() && before == postmaster::blocked_at()).then_some(Defect::HungPostmaster),
         }
