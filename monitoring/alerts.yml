@@ -50,6 +50,30 @@ groups:
           summary: "{{ $labels.instance }} is fenced"
           description: Its status page shows the reason and the repair.
 
+      - alert: OrochiCertificateExpiring
+        expr: orochi_certificate_remaining_seconds < 30 * 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate in {{ $labels.file }} on {{ $labels.instance }} expires within 30 days"
+          description: Renew it. orochi.health() has the date.
+
+      - alert: OrochiCertificateExpiryImminent
+        expr: orochi_certificate_remaining_seconds < 3 * 86400
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The certificate in {{ $labels.file }} on {{ $labels.instance }} has less than 3 days left"
+          description: Once it has expired, clients and other servers cannot connect.
+
+      - alert: OrochiCertificateNotLoaded
+        expr: orochi_certificate_needs_reload == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has not loaded its new {{ $labels.file }}"
+          description: It uses the previous certificate until pg_reload_conf() is called.
+
       - alert: OrochiFailoverUnsafe
         expr: min by (job, node) (orochi_node_failover_safe) == 0
         for: 5m

@@ -18,5 +18,7 @@ pub fn init() {
     shmem::register(&health::standby_limit::START);
     health::register(health::check_server);
     health::register(health::standby_limit::check);
+    health::register(health::certificates::check);
     metrics::register(metrics::measure_counters);
+    metrics::register(health::certificates::measure);
 }

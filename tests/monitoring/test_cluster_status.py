@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from harness import machines, mirrors, monitoring, pipelines, process, settings
+from harness import certificates, machines, mirrors, monitoring, pipelines, process, settings
 from harness.broker import Broker
 from harness.monitoring import ROOT
 from harness.server import Server
@@ -53,6 +53,8 @@ def running_mirror(installation, server):
 
 def check_names(server):
     """The reference lists exactly the metrics that exist, and the rules and the dashboard use no others."""
+    server.configure(certificates.issue(server.root, "server"))
+    server.reload()
     server.query("CREATE TABLE backlog (a int) USING columnar")
     with contextlib.closing(server.connect()) as blocker:
         ok(blocker, "BEGIN; LOCK backlog IN SHARE UPDATE EXCLUSIVE MODE")
