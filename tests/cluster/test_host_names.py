@@ -1,8 +1,11 @@
 """Servers register under their host names, as sslmode=verify-full needs."""
 
+import subprocess
+from pathlib import Path
+
 import pytest
 
-from harness import machines, process, scratch, settings
+from harness import health, machines, process, scratch, settings
 from harness.server import Server
 from harness.session import perform
 
@@ -77,3 +80,36 @@ def test_advertised_host(start, function):
     process.wait_until(lambda: first.scalar("SHOW orochi.advertise_host") == "localhost", 120, "the setting applies")
     first.query(add)
     assert first.query(HOSTS) == [("localhost",)]
+
+
+@pytest.mark.slow
+def test_name_servers_fail(start, monkeypatch):
+    with scratch.directory("resolver") as root:
+        subprocess.run(["cc", "-shared", "-fPIC", Path(process.__file__).with_name("resolver.c"), "-o", root / "resolver.so", "-ldl"], check=True)
+        environment = {**process.environment(), "LD_PRELOAD": str(root / "resolver.so"), "TEST_RESOLVER": str(answer := root / "answer")}
+        monkeypatch.setattr(process, "environment", lambda: environment)
+        answer.write_text("0 127.0.0.1")
+        first, second = (start({"orochi.advertise_host": "db.test"}) for _ in range(2))
+        first.query("SELECT orochi.add_node('db.test', %s)", (second.port,))
+        first.query("CREATE TABLE t AS SELECT generate_series(1, 30) k; SELECT orochi.create_distributed_table('t', 'k', 2)")
+        caches = [server.data / "orochi_cluster/pgsql_tmp.hosts" for server in (first, second)]
+        process.wait_until(lambda: all(cache.exists() for cache in caches), 60, "the name is cached")
+
+        def has_all_rows():
+            return perform(first.connect(), "SELECT count(*) FROM t").rows == [("30",)]
+
+        answer.write_text("0")
+        health.await_findings(first.connect(), "name resolution", "db.test", "db.test on node 2")
+        first.stop()
+        first.start()
+        assert has_all_rows()
+
+        # Slower than the timeout for connecting.
+        answer.write_text("6 127.0.0.1")
+        caches[0].unlink()
+        assert has_all_rows()
+
+        answer.write_text("0 127.0.0.2")
+        process.wait_until(lambda: not has_all_rows(), 60, "the new address, where nobody listens, is used", 0.5)
+        answer.write_text("0 127.0.0.1")
+        process.wait_until(has_all_rows, 60, "the address changes back", 0.5)

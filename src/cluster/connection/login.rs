@@ -5,6 +5,7 @@ use super::protocol::{CHALLENGE, Handshake, Incarnation, Message, SPARE_SLOTS};
 use super::wait::{self, WaitError, WaitLimit};
 use super::{context, credentials, shares};
 use crate::cluster::map::{self, ClusterMap, Node, NodeId};
+use crate::pg::client::host_cache;
 use crate::pg::client::libpq::Connection;
 use crate::pg::error::OrochiError;
 use crate::pg::server::identity::{Identity, role_name};
@@ -12,7 +13,7 @@ use orochi_raft::version::Range;
 use pgrx::PgSqlErrorCode;
 use std::ffi::{CStr, CString};
 use std::io::ErrorKind;
-use std::net::{TcpStream, ToSocketAddrs};
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,7 +36,7 @@ impl Link {
             protocol: Range::accepted_at(map.cluster_version),
             sends_defaults: true,
         };
-        let link = match connect(&map, node, credentials::ROLE, &credentials::password()?, timeout(true))? {
+        let link = match connect(&map, node, credentials::ROLE, &credentials::password()?, true)? {
             (link, Ok(())) => {
                 link.allow_handover(&map);
                 link
@@ -59,7 +60,7 @@ impl Link {
     pub(super) fn is_unreachable(&self, is_interruptible: bool) -> bool {
         let (Ok(Some(map)), Ok(password)) = (map::current(), credentials::password()) else { return false };
         let node = Node::clone(&self.node());
-        match connect(&map, &node, credentials::ROLE, &password, timeout(is_interruptible)) {
+        match connect(&map, &node, credentials::ROLE, &password, is_interruptible) {
             Ok((_, Err(WaitError::Late))) => true,
             Ok((_, Err(WaitError::Lost))) => {
                 !wait::blocking(self, timeout(is_interruptible), move || host_answers(&node))
@@ -96,7 +97,7 @@ fn rejected(Node { id, host, port, .. }: &Node, error: OrochiError) -> OrochiErr
 
 /// libpq does not distinguish a failed login from a missing route.
 fn host_answers(node: &Node) -> bool {
-    (node.host.as_str(), node.port).to_socket_addrs().into_iter().flatten().any(|address| {
+    host_cache::socket_addresses(&node.host, node.port).into_iter().any(|address| {
         let error = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).err();
         error.is_none_or(|error| error.kind() == ErrorKind::ConnectionRefused)
     })
@@ -110,7 +111,7 @@ fn connect_with_fallbacks(map: &ClusterMap, node: &Node) -> Result<Option<Link>,
         passwords.push(credentials::password()?);
     }
     for password in passwords {
-        if let (link, Ok(())) = connect(map, node, credentials::ROLE, &password, timeout(true))? {
+        if let (link, Ok(())) = connect(map, node, credentials::ROLE, &password, true)? {
             return Ok(Some(link));
         }
     }
@@ -119,20 +120,20 @@ fn connect_with_fallbacks(map: &ClusterMap, node: &Node) -> Result<Option<Link>,
     roles.extend([identity.session_user, identity.current.role].into_iter().filter_map(role_name));
     roles.dedup();
     for name in roles {
-        if let (link, Ok(())) = connect(map, node, &CString::new(name).unwrap_or_default(), c"", timeout(true))? {
+        if let (link, Ok(())) = connect(map, node, &CString::new(name).unwrap_or_default(), c"", true)? {
             return Ok(Some(link));
         }
     }
     Ok(None)
 }
 
-/// With an empty password, libpq reads the password file.
+/// With an empty password, libpq reads the password file. The timeout starts after name resolution.
 fn connect(
     map: &ClusterMap,
     node: &Node,
     user: &CStr,
     password: &CStr,
-    wait_limit: WaitLimit,
+    is_interruptible: bool,
 ) -> Result<(Link, Result<(), WaitError>), OrochiError> {
     let [host, port, database] = [node.host.clone(), node.port.to_string(), map.database.clone()]
         .map(|text| CString::new(text).unwrap_or_default());
@@ -152,6 +153,6 @@ fn connect(
             (c"options", OPTIONS),
         ])
     })?;
-    let connected = wait::connect(&link, wait_limit);
+    let connected = wait::connect(&link, timeout(is_interruptible));
     Ok((link, connected))
 }

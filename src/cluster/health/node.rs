@@ -1,10 +1,11 @@
-//! Local checks that only matter in a cluster: a read-only primary, the secret, lagging standbys and failed shard moves.
+//! Local checks that only matter in a cluster: a read-only primary, the secret, name resolution, lagging standbys and failed shard moves.
 
 use super::Membership;
 use crate::cluster::connection::credentials;
 use crate::cluster::fence::peers::Role;
 use crate::cluster::map::{self, ClusterMap, moves::MoveResult};
 use crate::monitor::health::{self, HealthRow, Status};
+use crate::pg::client::host_cache;
 use crate::pg::server;
 use pgrx::spi::quote_literal;
 use std::collections::BTreeSet;
@@ -38,6 +39,12 @@ pub fn check(rows: &mut Vec<HealthRow>) {
         let row = HealthRow::new("cluster secret", Status::Fail, "The cluster secret is unreadable or too short.");
         rows.push(row.hint("Make the file orochi_cluster/secret in the data directory readable, at least 32 characters long, and identical on all servers."));
     }
+    rows.extend(host_cache::stale_names().map(|name| {
+        let detail = "The host name does not resolve, so connections use its last known address.";
+        HealthRow::new("name resolution", Status::Warn, detail)
+            .object(name)
+            .hint("Check the name servers and the host's record.")
+    }));
     if server::in_recovery() {
         rows.extend(health::report("standby lag", Status::Warn, PAUSED));
         if cluster.me.role == Role::Primary {

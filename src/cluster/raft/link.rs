@@ -8,7 +8,7 @@ use std::ffi::CStr;
 use std::io;
 use std::time::{Duration, Instant};
 
-/// The timeout for connecting and getting a reply. If a caller gives up earlier, the next message waits for the connection.
+/// The timeout for connecting, and for a reply. If a caller gives up earlier, the next message waits for the connection.
 pub const RPC_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Hands a message to the worker there. Bytes are written as hexadecimal digits.
@@ -62,7 +62,7 @@ impl Link {
             }
         }
         self.remote = None;
-        self.remote.insert(self.connect(until)?).query(STATEMENT, &[message], until)
+        self.remote.insert(self.connect(until)?).query(STATEMENT, &[message], Instant::now() + RPC_TIMEOUT)
     }
 
     fn connect(&self, until: Instant) -> Result<Remote, Failure> {

@@ -9,6 +9,7 @@ use super::message::Departure;
 use super::resume;
 use crate::cluster::fence::{self, Mode, peers::Peers};
 use crate::cluster::transaction;
+use crate::pg::client::host_cache::{self, Resolver};
 use crate::pg::client::libpq;
 use crate::pg::pg_sys;
 use crate::pg::server::worker::{self, Failure, WorkMemory};
@@ -58,6 +59,7 @@ pub extern "C-unwind" fn orochi_cluster_main(argument: pg_sys::Datum) {
             // Waits for resume_node(). Another server may be accepting writes to the same local tables.
             let must_close = directory.is_retired() || Peers::read().is_some_and(|peers| peers.is_replicated());
             fence::set(if must_close { Mode::Detached } else { Mode::Open }, None);
+            host_cache::clear();
             if !seat.turn(POLL_INTERVAL) && directory.is_in_use() {
                 return;
             }
@@ -76,6 +78,8 @@ pub extern "C-unwind" fn orochi_cluster_main(argument: pg_sys::Datum) {
 /// Carries out the Raft thread's instructions until the member has left the cluster.
 fn run_member(seat: &ServiceSlot, directory: &Directory, memory: &WorkMemory) -> io::Result<()> {
     directory.prepare()?;
+    let resolver =
+        Resolver::start(|| Peers::read().unwrap_or_default().members.into_iter().map(|peer| peer.host).collect())?;
     let mut executor = Executor::new(directory.identity()?)?;
     let exchange = Arc::new(Mutex::new(Exchange { observation: executor.observe(), ..Exchange::default() }));
     let shared = exchange.clone();
@@ -111,6 +115,7 @@ fn run_member(seat: &ServiceSlot, directory: &Directory, memory: &WorkMemory) ->
             return Err(io::Error::other("shutdown was requested"));
         }
     }
+    drop(resolver);
     match thread.join().unwrap_or_else(|_| Err(io::Error::other("the Raft thread panicked")))? {
         Departure::Retired => directory.retire(),
         Departure::Removed => {

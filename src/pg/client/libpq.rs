@@ -3,6 +3,7 @@
 //! Loading `libpqwalreceiver` on first use brings in the server's own libpq. So Orochi does not link against libpq, and
 //! a standalone server does not load it.
 
+use super::host_cache;
 use super::row_buffer::{BufferedRows, TextResult};
 use crate::pg::error::OrochiError;
 use crate::pg::error::report::Report;
@@ -218,9 +219,16 @@ pub struct Connection {
 unsafe impl Send for Connection {}
 
 impl Connection {
-    /// Begins to connect with these parameters, given as libpq names them.
+    /// Begins to connect with these parameters, given as libpq names them. Blocks to resolve a host name that is not in the [`host_cache`].
     pub fn start(parameters: &[(&CStr, &CStr)]) -> Result<Self, OrochiError> {
         let library = library()?;
+        let value = |wanted: &CStr| parameters.iter().rfind(|(name, _)| *name == wanted).map(|(_, value)| *value);
+        let host = value(c"host").filter(|_| value(c"hostaddr").or(value(c"service")).is_none());
+        let cached = host.and_then(|host| host_cache::parameters(host.to_str().ok()?));
+        let cached = Vec::from_iter(cached.into_iter().flatten().map(|list| CString::new(list).unwrap_or_default()));
+        // The last value of a parameter counts.
+        let mut parameters = parameters.to_vec();
+        parameters.extend([c"host", c"hostaddr"].into_iter().zip(cached.iter().map(CString::as_c_str)));
         let end = std::iter::once(null());
         let names: Vec<_> = parameters.iter().map(|(name, _)| name.as_ptr()).chain(end.clone()).collect();
         let values: Vec<_> = parameters.iter().map(|(_, value)| value.as_ptr()).chain(end).collect();

@@ -1,5 +1,6 @@
 //! Connections to other servers through libpq.
 
+pub mod host_cache;
 pub mod libpq;
 pub mod reattach;
 pub mod remote;

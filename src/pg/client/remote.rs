@@ -27,9 +27,11 @@ pub struct Remote {
 }
 
 impl Remote {
-    /// Connects with parameters as libpq names them.
+    /// Connects with parameters as libpq names them. Name resolution extends the deadline.
     pub fn connect(parameters: &[(&CStr, &str)], until: Instant, on_wait: fn()) -> Result<Self, Failure> {
-        Self::start(parameters, on_wait)?.log_in(until)
+        let began = Instant::now();
+        let remote = Self::start(parameters, on_wait)?;
+        remote.log_in(until + began.elapsed())
     }
 
     /// Logs in and out. The message of a refusal includes its SQLSTATE.

@@ -12,6 +12,7 @@ use crate::cluster::fence::{self, Mode, peers::Peers, settings};
 use crate::cluster::raft::directory::Identity;
 use crate::cluster::raft::membership::not_written;
 use crate::cluster::raft::state::MemberId;
+use crate::pg::client::host_cache;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, database, recovery, replication};
@@ -203,9 +204,12 @@ impl Executor {
     /// The password and TLS options come from the server's environment, as for Raft's own connections.
     fn conninfo(&self, instructions: &Instructions) -> String {
         let quote = |text: &str| text.replace('\\', "\\\\").replace('\'', "\\'");
+        let host = match host_cache::parameters(&instructions.primary.host) {
+            Some([hosts, addresses]) => format!("host='{}' hostaddr='{}'", quote(&hosts), quote(&addresses)),
+            None => format!("host='{}'", quote(&instructions.primary.host)),
+        };
         format!(
-            "host='{}' port={} user='{}' dbname='{}' application_name={} keepalives_idle=5 keepalives_interval=2 keepalives_count=3 tcp_user_timeout=10000",
-            quote(&instructions.primary.host),
+            "{host} port={} user='{}' dbname='{}' application_name={} keepalives_idle=5 keepalives_interval=2 keepalives_count=3 tcp_user_timeout=10000",
             instructions.primary.port,
             quote(&self.identity.user),
             quote(&self.identity.database),
