@@ -25,6 +25,8 @@ pub struct Instructions {
     /// The last report of the primary that this server follows, or that has resigned in its favor.
     pub upstream: Option<Vitals>,
     pub is_paused: bool,
+    /// This primary is fenced and cut off from most voters, so its clients should go elsewhere.
+    pub is_isolated: bool,
     /// Members for which this server must keep no replication slot.
     pub obsolete_slots: Vec<MemberId>,
     /// The epoch whose commits this server must replay, as the in-sync standby or the next primary.

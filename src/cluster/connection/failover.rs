@@ -62,7 +62,7 @@ pub(super) fn open(id: NodeId) -> Result<Link, OrochiError> {
         match Link::open(id) {
             Err(error) if is_unavailable(&error) && Instant::now() < deadline => {
                 if node()? == tried {
-                    if FAILS_FAST.get() || !fence::has_standby(id) {
+                    if FAILS_FAST.get() || fence::is_isolated_client() || !fence::has_standby(id) {
                         return Err(error);
                     }
                     process::wait(RETRY_INTERVAL);

@@ -86,6 +86,8 @@ pub enum WaitError {
     Late,
     /// Another server has become the node.
     Superseded,
+    /// This server is cut off from the cluster, and would not learn of a failover.
+    Isolated,
 }
 
 /// Where a link without a connection relays its statements.
@@ -245,6 +247,7 @@ impl Link {
             WaitError::Lost => self.connection.message(),
             WaitError::Late => "The request timed out.".into(),
             WaitError::Superseded => "Another server has taken over the node.".into(),
+            WaitError::Isolated => "This server is cut off from the cluster. Connect to another one.".into(),
         };
         self.connection.close();
         OrochiError::OperationFailed {

@@ -1,7 +1,7 @@
-//! Waiting for a connection. Every wait ends when the node fails over, even if its old server is frozen.
+//! Waiting for a connection. Every wait ends when the node fails over, even if its old server is frozen, and when this server is isolated.
 
 use super::link::{Link, SessionEvents};
-use crate::cluster::waits;
+use crate::cluster::{fence, waits};
 use crate::pg::check_for_interrupts;
 use crate::pg::client::libpq::Progress;
 use crate::pg::client::socket::{self, poll};
@@ -66,6 +66,9 @@ impl WaitLimit {
             if poll(socket, events, milliseconds) {
                 return Ok(());
             }
+            if fence::is_isolated_client() {
+                return Err(WaitError::Isolated);
+            }
             if began.elapsed() >= STALL {
                 waits::note_stall();
             }
@@ -82,7 +85,7 @@ pub fn blocking(link: &Link, wait_limit: WaitLimit, call: impl FnOnce() -> bool 
     }
     while let Ok(slice) = wait_limit.slice() {
         match outcome.recv_timeout(slice) {
-            Err(RecvTimeoutError::Timeout) if !link.is_superseded() => {}
+            Err(RecvTimeoutError::Timeout) if !link.is_superseded() && !fence::is_isolated_client() => {}
             outcome => return outcome == Ok(true),
         }
         if matches!(wait_limit, WaitLimit::Session(_)) {

@@ -4,6 +4,7 @@
 //! a deadline, the lease, so it closes by itself if that worker stalls. It covers every database of the server.
 
 mod enforce;
+pub mod isolation;
 pub mod sessions;
 pub mod settings;
 
@@ -14,6 +15,7 @@ use super::map::{self, NodeId};
 use crate::pg::error::OrochiError;
 use crate::pg::server::shmem::{self, Area};
 use crate::pg::server::{self, backend, process, replication};
+use crate::pg::transaction::commit_guard;
 use peers::Peers;
 use pgrx::PgSqlErrorCode;
 use std::cell::Cell;
@@ -38,6 +40,8 @@ pub enum Mode {
     Probation,
     /// Closed until the standby or the Raft majority confirms this primary.
     Unconfirmed,
+    /// The same, but it reaches neither, so clients should not wait.
+    Isolated,
     /// Another server is the primary.
     Superseded,
     /// A copy of a member's data directory.
@@ -45,13 +49,13 @@ pub enum Mode {
 }
 
 impl Mode {
-    const ALL: [Self; 8] = {
+    const ALL: [Self; 9] = {
         use Mode::*;
-        [Unset, Open, Leased, Draining, Probation, Unconfirmed, Superseded, Detached]
+        [Unset, Open, Leased, Draining, Probation, Unconfirmed, Isolated, Superseded, Detached]
     };
 }
 
-/// The mode in the lowest three bits. Above them, in milliseconds of the monotonic clock: its deadline, or else when it began.
+/// The mode in the lowest four bits. Above them, in milliseconds of the monotonic clock: its deadline, or else when it began.
 static AREA: Area<AtomicU64> = Area::new(c"orochi fence");
 
 thread_local! {
@@ -67,6 +71,7 @@ pub fn register() {
     settings::define();
     shmem::register(&AREA);
     enforce::register();
+    commit_guard::disconnect_when(is_isolated);
 }
 
 /// The monotonic clock, which all processes share.
@@ -78,11 +83,11 @@ pub fn now() -> Duration {
 }
 
 fn pack(mode: Mode, time: Duration) -> u64 {
-    (time.as_millis() as u64) << 3 | mode as u64
+    (time.as_millis() as u64) << 4 | mode as u64
 }
 
 fn unpack(word: u64) -> (Mode, Duration) {
-    (Mode::ALL[(word & 7) as usize], Duration::from_millis(word >> 3))
+    (Mode::ALL[(word & 15) as usize], Duration::from_millis(word >> 4))
 }
 
 /// For the Raft worker.
@@ -121,7 +126,7 @@ fn closure() -> Option<(Mode, Duration)> {
     if is_open || IS_EXEMPT.get() || server::in_recovery() || !settings::FENCING.get() {
         return None;
     }
-    let is_final = matches!(mode, Mode::Superseded | Mode::Detached);
+    let is_final = matches!(mode, Mode::Isolated | Mode::Superseded | Mode::Detached);
     Some((mode, if is_final { time } else { time + 2 * settings::failover_timeout() }))
 }
 
@@ -136,12 +141,22 @@ pub fn is_closed() -> bool {
     is_closed
 }
 
+/// Async-signal-safe.
+fn is_isolated() -> bool {
+    AREA.get().is_some_and(|word| unpack(word.load(Ordering::SeqCst)).0 == Mode::Isolated)
+}
+
+/// Whether this session should stop waiting for other nodes. Raises nothing.
+pub fn is_isolated_client() -> bool {
+    is_isolated() && is_client() && closure().is_some()
+}
+
 /// Returns a test of whether this primary has lost its lease, which any thread may call.
 pub fn watch() -> impl Fn() -> bool + Send {
     let word = AREA.get().filter(|_| settings::FENCING.get());
     move || match word.map(|word| unpack(word.load(Ordering::SeqCst))) {
         Some((Mode::Leased | Mode::Draining, deadline)) => now() >= deadline,
-        other => matches!(other, Some((Mode::Unconfirmed | Mode::Superseded | Mode::Detached, _))),
+        other => matches!(other, Some((Mode::Unconfirmed | Mode::Isolated | Mode::Superseded | Mode::Detached, _))),
     }
 }
 

@@ -100,6 +100,7 @@ fn run_member(seat: &ServiceSlot, directory: &Directory, memory: &WorkMemory) ->
         let instructions = lock(&exchange).instructions.clone();
         if let Some(instructions) = &instructions {
             attempt(&mut || executor.execute(instructions));
+            attempt(&mut || executor.disconnect_blocked_clients());
             attempt(&mut || slots::maintain(instructions));
             attempt(&mut || executor.maintain_settings(instructions));
             attempt(&mut || executor.archive.maintain(instructions));

@@ -8,6 +8,36 @@ pub struct Client {
     pub application: CString,
     /// Between transactions.
     pub is_idle: bool,
+    pub pid: i32,
+    pub statement_start: pg_sys::TimestampTz,
+}
+
+/// What a backend can be blocked on indefinitely.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Wait {
+    Lock,
+    Standby,
+    Extension,
+}
+
+impl Client {
+    /// At this moment, not that of [`list`].
+    pub fn wait(&self) -> Option<Wait> {
+        const CLASS_MASK: u32 = 0xFF00_0000;
+        // SAFETY: a PGPROC stays in shared memory after its process has exited. Both fields are aligned words.
+        let (event, standby_state) = unsafe {
+            let process = Some(pg_sys::BackendPidGetProc(self.pid)).filter(|process| !process.is_null())?;
+            (
+                (&raw const (*process).wait_event_info).read_volatile(),
+                (&raw const (*process).syncRepState).read_volatile(),
+            )
+        };
+        match event & CLASS_MASK {
+            pg_sys::PG_WAIT_LOCK => Some(Wait::Lock),
+            pg_sys::PG_WAIT_EXTENSION => Some(Wait::Extension),
+            _ => (standby_state == pg_sys::SYNC_REP_WAITING as i32).then_some(Wait::Standby),
+        }
+    }
 }
 
 /// Only in a transaction.
@@ -20,6 +50,8 @@ pub fn list() -> Vec<Client> {
             .map(|status| Client {
                 application: CStr::from_ptr(status.st_appname).into(),
                 is_idle: status.st_state == pg_sys::BackendState::STATE_IDLE,
+                pid: status.st_procpid,
+                statement_start: status.st_activity_start_timestamp,
             })
             .collect()
     }

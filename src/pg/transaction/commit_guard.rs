@@ -5,11 +5,13 @@
 //!
 //! A fast shutdown would then wait for the standby forever, so it turns into an immediate one after about [`SHUTDOWN_GRACE_SECONDS`].
 
+use crate::pg::compat::session::port;
 use crate::pg::pg_sys::{self, SyncCommitLevel};
 use crate::pg::server::{postmaster, replication};
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 use std::ptr::null_mut;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicPtr, AtomicU32, AtomicUsize, Ordering::SeqCst};
 
 const SHUTDOWN_GRACE_SECONDS: u32 = 5;
@@ -33,6 +35,7 @@ static IS_ACTIVE: AtomicBool = AtomicBool::new(false);
 static TIMER: AtomicPtr<c_void> = AtomicPtr::new(null_mut());
 static HAS_TIMER: AtomicBool = AtomicBool::new(false);
 static SECONDS_IN_SHUTDOWN: AtomicU32 = AtomicU32::new(0);
+static SHOULD_DISCONNECT: OnceLock<fn() -> bool> = OnceLock::new();
 
 thread_local! {
     static IS_INSTALLED: Cell<bool> = const { Cell::new(false) };
@@ -44,6 +47,11 @@ thread_local! {
 unsafe extern "C-unwind" {
     fn assign_synchronous_commit(level: c_int, extra: *mut c_void);
     fn PostmasterIsAliveInternal() -> bool;
+}
+
+/// While `condition` holds, SIGTERM closes the connection of a waiting commit, which goes on waiting. It must be async-signal-safe.
+pub fn disconnect_when(condition: fn() -> bool) {
+    SHOULD_DISCONNECT.get_or_init(|| condition);
 }
 
 /// Whether `synchronous_commit` is `on` or stronger.
@@ -152,10 +160,18 @@ fn defer(signal: &Signal) {
     set_timer(1);
     // SAFETY: a process in a transaction has a PGPROC. WAL senders change the field, so it is read as volatile.
     let state = unsafe { (&raw const (*pg_sys::MyProc).syncRepState).read_volatile() };
-    if state == pg_sys::SYNC_REP_WAITING as c_int
-        && postmaster::is_shutting_down()
-        && SECONDS_IN_SHUTDOWN.fetch_add(1, SeqCst) >= SHUTDOWN_GRACE_SECONDS
-    {
+    if state != pg_sys::SYNC_REP_WAITING as c_int {
+        return;
+    }
+    if SHOULD_DISCONNECT.get().is_some_and(|condition| condition()) {
+        // SAFETY: the port is null in a background worker, and otherwise lives as long as the process. The descriptor stays open.
+        unsafe {
+            if let Some(port) = port().as_ref() {
+                libc::shutdown(port.socket, libc::SHUT_RDWR);
+            }
+        }
+    }
+    if postmaster::is_shutting_down() && SECONDS_IN_SHUTDOWN.fetch_add(1, SeqCst) >= SHUTDOWN_GRACE_SECONDS {
         let message =
             "orochi: switching to immediate shutdown, because a commit is waiting for the synchronous standby\n";
         // SAFETY: the buffer is passed with its length.

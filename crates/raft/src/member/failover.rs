@@ -1,5 +1,6 @@
 //! Runs the failover controller: gathers its input, publishes its orders and sends its proposals.
 
+use super::liveness::Persistence;
 use super::{Member, lock};
 use crate::failover::Instructions;
 use crate::failover::controller::{Access, Controller, Orders, Reports};
@@ -42,6 +43,7 @@ pub struct Failover {
     granted_until: Instant,
     lease: Duration,
     resigned_at: Option<Instant>,
+    cut_off: Persistence,
     /// Of the last request for a switchover.
     target: Option<MemberId>,
     /// The last proposal, when it was sent, and to whom.
@@ -64,6 +66,7 @@ impl Failover {
             granted_until: now + lease,
             lease,
             resigned_at: None,
+            cut_off: Persistence::default(),
             target: None,
             sent: None,
         })
@@ -212,7 +215,7 @@ impl<C: Channels> Member<C> {
                 .collect(),
         };
         let (served, predecessor) = (failover.controller.served, failover.controller.predecessor);
-        let (orders, change) = failover.controller.step(set, &seen, &reports, now);
+        let (mut orders, change) = failover.controller.step(set, &seen, &reports, now);
         if failover.controller.served != served {
             self.machine.store().set_value(SERVED, &failover.controller.served)?;
         }
@@ -229,6 +232,10 @@ impl<C: Channels> Member<C> {
             Orders::Serve { access: Access::Closed, .. } => failover.leases.is_empty(),
             _ => false,
         };
+        let is_isolated = self.is_isolated(&mut failover.cut_off, &orders, seen.settings.failover_timeout);
+        if is_isolated && let Orders::Serve { access, .. } = &mut orders {
+            *access = Access::Closed;
+        }
         let upstream = if set.primary == me {
             set.standbys.iter().copied().find(has_resigned)
         } else {
@@ -245,6 +252,7 @@ impl<C: Channels> Member<C> {
                 reachable,
                 upstream,
                 is_paused: set.is_paused,
+                is_isolated,
                 obsolete_slots: own_set.chain(&state.replicas.retired).copied().collect(),
                 replay_epoch: failover.controller.replay_epoch(set),
                 node: set.stamp.node,

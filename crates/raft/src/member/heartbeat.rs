@@ -63,10 +63,7 @@ impl<C: Channels> Member<C> {
 
     /// openraft has no pre-vote. A member that cannot reach a majority would raise its term forever, and depose every leader that reaches it.
     fn may_campaign(&self) -> bool {
-        let (voters, silent) = (self.voters(), self.silent_for(3 * self.pace.beat));
-        2 * voters.iter().filter(|voter| !silent.contains(voter)).count() > voters.len()
-            && !self.makes_way.load(Ordering::Relaxed)
-            && !self.should_not_lead()
+        self.reaches_majority(3 * self.pace.beat) && !self.makes_way.load(Ordering::Relaxed) && !self.should_not_lead()
     }
 
     /// A relocation counts before Raft has agreed on it, because the quorum may depend on it.

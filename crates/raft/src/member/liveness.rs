@@ -1,12 +1,43 @@
 //! Recognizes partial failures, in which a member still sends or answers heartbeats.
 
 use super::{Member, lock};
+use crate::failover::controller::{Access, Orders};
 use crate::failover::vitals::Defect;
 use crate::network::Channels;
+use crate::runtime::Instant;
 use crate::state::MemberId;
 use std::time::Duration;
 
+/// Since when a condition has held. After a pause of this process all members look silent for a moment.
+#[derive(Default)]
+pub struct Persistence(Option<Instant>);
+
+impl Persistence {
+    pub fn has_lasted(&mut self, condition: bool, time: Duration) -> bool {
+        self.0 = condition.then(|| self.0.unwrap_or_else(Instant::now));
+        self.0.is_some_and(|since| since.elapsed() >= time)
+    }
+}
+
 impl<C: Channels> Member<C> {
+    /// Whether this primary is fenced, and cannot expect a decision from Raft.
+    pub(super) fn is_isolated(&self, cut_off: &mut Persistence, orders: &Orders, timeout: Duration) -> bool {
+        let is_fenced = match *orders {
+            Orders::Serve { access: Access::Until(end) | Access::Draining(end), .. } => end <= Instant::now(),
+            Orders::Serve { access: Access::Closed, .. } | Orders::Resign { .. } => true,
+            _ => false,
+        };
+        let is_cut_off =
+            is_fenced && !self.reaches_majority(timeout.max(3 * self.pace.beat)) || self.is_unreachable_for(timeout);
+        cut_off.has_lasted(is_cut_off, timeout / 2) && is_fenced
+    }
+
+    /// A member that has just started gives the others this time to answer.
+    pub(super) fn reaches_majority(&self, time: Duration) -> bool {
+        let (voters, silent) = (self.voters(), self.silent_for(time));
+        2 * voters.iter().filter(|voter| !silent.contains(voter)).count() > voters.len()
+    }
+
     /// Why this server should give up its roles.
     pub(super) fn persistent_defect(&self) -> Option<Defect> {
         let (defect, timeout) = {

@@ -8,7 +8,7 @@ use super::repair::Repair;
 use super::replay::{ReplayMonitor, wal};
 use super::{Instructions, findings, slot_name, slots};
 use crate::audit::{Event, Operation};
-use crate::cluster::fence::{self, Mode, peers::Peers, settings};
+use crate::cluster::fence::{self, Mode, isolation::Isolation, peers::Peers, settings};
 use crate::cluster::raft::directory::Identity;
 use crate::cluster::raft::membership::not_written;
 use crate::cluster::raft::state::MemberId;
@@ -37,6 +37,8 @@ pub struct Executor {
     identity: Identity,
     wait_for: Option<MemberId>,
     closed_as: Option<Mode>,
+    is_isolated: bool,
+    isolation: Option<Isolation>,
     is_promoting: bool,
     promotion: Option<Operation>,
     replay: ReplayMonitor,
@@ -71,6 +73,8 @@ impl Executor {
             identity,
             wait_for: named_standby(),
             closed_as: None,
+            is_isolated: false,
+            isolation: None,
             is_promoting: false,
             promotion: None,
             replay: ReplayMonitor::load(),
@@ -86,6 +90,7 @@ impl Executor {
 
     /// The fence comes first where it closes, so that an error cannot leave it open.
     pub fn execute(&mut self, instructions: &Instructions) {
+        self.is_isolated = instructions.is_isolated && settings::FENCING.get();
         self.replay_epoch = instructions.replay_epoch;
         self.replay.tracker.set_epoch(self.replay_epoch);
         if server::in_recovery() {
@@ -153,7 +158,7 @@ impl Executor {
     }
 
     fn close(&mut self, mode: Mode) {
-        fence::set(mode, None);
+        fence::set(if self.is_isolated { Mode::Isolated } else { mode }, None);
         self.closed_as = Some(mode);
     }
 
@@ -215,6 +220,14 @@ impl Executor {
             quote(&self.identity.database),
             slot_name(self.identity.member)
         )
+    }
+
+    pub fn disconnect_blocked_clients(&mut self) {
+        if self.is_isolated {
+            self.isolation.get_or_insert_with(Isolation::begin).disconnect_blocked_clients();
+        } else {
+            self.isolation = None;
+        }
     }
 
     pub fn repair(&mut self, instructions: &Instructions) {
