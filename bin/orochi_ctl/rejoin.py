@@ -5,6 +5,7 @@ import contextlib
 import hashlib
 import json
 import os
+import socket
 import sys
 import time
 from collections.abc import Iterator
@@ -89,9 +90,12 @@ class Rejoin:
         return is_original or (self.cluster / "pgsql_tmp.adopt").exists()
 
     def ask(self, peer: Json) -> Json | None:
-        identity = self.read("member.json")
+        identity, began = self.read("member.json"), time.monotonic()
+        # psql repeats the lookup, which takes seconds while a name server is silent.
+        with contextlib.suppress(OSError, UnicodeError):
+            socket.getaddrinfo(peer["host"], None)
         with contextlib.suppress(Failure):
-            answer = self.instance.query(conninfo(peer, identity), DESCRIBE, ANSWER_TIMEOUT)
+            answer = self.instance.query(conninfo(peer, identity), DESCRIBE, ANSWER_TIMEOUT + time.monotonic() - began)
             if (answer["cluster"], answer["member"]) == (identity["cluster"], peer["member"]):
                 return answer
         return None
