@@ -27,6 +27,8 @@ pub struct Instructions {
     pub is_paused: bool,
     /// This primary is fenced and cut off from most voters, so its clients should go elsewhere.
     pub is_isolated: bool,
+    /// Another node's primary, to which only this primary's standby has a link.
+    pub severed_from: Option<Address>,
     /// Members for which this server must keep no replication slot.
     pub obsolete_slots: Vec<MemberId>,
     /// The epoch whose commits this server must replay, as the in-sync standby or the next primary.

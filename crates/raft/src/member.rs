@@ -3,6 +3,7 @@
 mod failover;
 mod heartbeat;
 mod leader;
+mod links;
 mod liveness;
 
 pub use failover::TICK;
@@ -191,6 +192,9 @@ impl<C: Channels> Member<C> {
     pub async fn answer(&self, message: Message) -> Reply {
         let Identity { cluster, member, .. } = &*self.identity;
         let is_session = message.from == 0;
+        if !is_session && message.cluster == *cluster && message.relay == Some(*member) {
+            return self.network.forward(&message).await.unwrap_or_else(|error| Reply::Misdirected(error.to_string()));
+        }
         if !is_session && (message.cluster != *cluster || message.to != *member) {
             return Reply::Misdirected(format!(
                 "the request is for another cluster or member, but reached member {member}"
@@ -203,8 +207,8 @@ impl<C: Channels> Member<C> {
         if !is_session && let Err(reason) = self.check_protocol(message.from, message.protocol) {
             return Reply::Misdirected(reason);
         }
-        if let Some(heard) = lock(&self.heard).get_mut(&message.from) {
-            heard.asked_at = Instant::now();
+        if let Some(heard) = lock(&self.heard).get_mut(&message.from).filter(|_| message.relay.is_none()) {
+            heard.note_request(self.pace);
         }
         match message.request {
             Request::Append(request) => {

@@ -30,6 +30,9 @@ pub struct Message {
     pub from: MemberId,
     /// Who is meant: another server may have got the address.
     pub to: MemberId,
+    /// The member that forwards the message, if the direct link is broken. Since cluster version 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub relay: Option<MemberId>,
     #[serde(default)]
     pub protocol: Range,
     pub request: Request,
@@ -225,7 +228,7 @@ pub struct Other {
 impl Message {
     /// A session's request to the member on its own server.
     pub fn local(request: Request) -> Self {
-        Self { cluster: String::new(), from: 0, to: 0, protocol: Range::SUPPORTED, request }
+        Self { cluster: String::new(), from: 0, to: 0, relay: None, protocol: Range::SUPPORTED, request }
     }
 
     pub fn to_json(&self) -> serde_json::Result<Vec<u8>> {

@@ -40,10 +40,15 @@ pub struct Network<C: Channels> {
     /// The channels of the consensus: each vote would make a new connection otherwise, and each leader some.
     open: Arc<Mutex<Open<C::Channel>>>,
     addresses: Arc<Mutex<BTreeMap<MemberId, Address>>>,
+    /// The members that are reached through another one.
+    relays: Arc<Mutex<BTreeMap<MemberId, MemberId>>>,
 }
 
 /// Channels by their members, with the addresses that they lead to.
 type Open<C> = BTreeMap<MemberId, (Address, C)>;
+
+/// The relay, if there is one, and the address to connect to.
+type Hop = (Option<MemberId>, Address);
 
 /// An answer that is on its way.
 type PendingReply = JoinHandle<io::Result<Vec<u8>>>;
@@ -54,13 +59,14 @@ pub struct Route<C> {
     cluster: String,
     me: MemberId,
     pub target: MemberId,
+    relay: Option<MemberId>,
     channel: C,
 }
 
 /// The way of the consensus to one of them.
 pub struct Client<C: Channels> {
     network: Network<C>,
-    address: Address,
+    hop: Hop,
     way: Route<C::Channel>,
     /// What was asked last, and is not answered yet.
     pending: Option<(Vec<u8>, PendingReply)>,
@@ -68,7 +74,7 @@ pub struct Client<C: Channels> {
 
 impl<C: Channels> Network<C> {
     pub fn new(cluster: String, me: MemberId, channels: C) -> Self {
-        Self { cluster, me, channels, open: Arc::default(), addresses: Arc::default() }
+        Self { cluster, me, channels, open: Arc::default(), addresses: Arc::default(), relays: Arc::default() }
     }
 
     /// Sets the current addresses of all other members, and closes the channels to former ones.
@@ -81,23 +87,54 @@ impl<C: Channels> Network<C> {
         lock(&self.addresses).get(&member).cloned()
     }
 
-    /// A new channel. Raft's membership has the address at which a member joined, which counts only if no other is known.
+    pub fn set_relays(&self, relays: BTreeMap<MemberId, MemberId>) {
+        *lock(&self.relays) = relays;
+    }
+
+    pub fn relay_of(&self, target: MemberId) -> Option<MemberId> {
+        lock(&self.relays).get(&target).copied()
+    }
+
+    /// Raft's membership has the address at which a member joined, which counts only if no other is known.
+    fn next_hop(&self, target: MemberId, joined_at: &Address) -> Hop {
+        let relayed = self.relay_of(target).and_then(|relay| Some((Some(relay), self.address_of(relay)?)));
+        relayed.unwrap_or_else(|| (None, self.address_of(target).unwrap_or_else(|| joined_at.clone())))
+    }
+
+    fn route(&self, target: MemberId, relay: Option<MemberId>, channel: C::Channel) -> Route<C::Channel> {
+        Route { cluster: self.cluster.clone(), me: self.me, target, relay, channel }
+    }
+
+    /// A new channel, through a relay if necessary.
     pub fn to(&self, target: MemberId, joined_at: &Address) -> Route<C::Channel> {
-        let channel = self.channels.open(self.address_of(target).as_ref().unwrap_or(joined_at));
-        Route { cluster: self.cluster.clone(), me: self.me, target, channel }
+        let (relay, address) = self.next_hop(target, joined_at);
+        self.route(target, relay, self.channels.open(&address))
+    }
+
+    /// A new channel that uses no relay.
+    pub fn direct(&self, target: MemberId, address: &Address) -> Route<C::Channel> {
+        self.route(target, None, self.channels.open(address))
     }
 
     /// The channel that all of openraft's clients for a member share.
-    fn shared(&self, target: MemberId, address: &Address) -> Route<C::Channel> {
+    fn shared(&self, target: MemberId, (relay, address): &Hop) -> Route<C::Channel> {
         let mut open = lock(&self.open);
-        let way = match open.get(&target).filter(|(known, _)| known == address) {
-            Some((_, channel)) => {
-                Route { cluster: self.cluster.clone(), me: self.me, target, channel: channel.clone() }
-            }
-            None => self.to(target, address),
+        let known = open.get(&target).filter(|(known, _)| known == address);
+        let channel = known.map_or_else(|| self.channels.open(address), |(_, channel)| channel.clone());
+        open.insert(target, (address.clone(), channel.clone()));
+        self.route(target, *relay, channel)
+    }
+
+    /// Acts as a message's relay. The second hop is always direct, so messages cannot circle.
+    pub async fn forward(&self, message: &Message) -> io::Result<Reply> {
+        let address =
+            self.address_of(message.to).ok_or_else(|| io::Error::other("the relay does not know the member"))?;
+        let route = match message.request {
+            // It would block the shared channel until it has committed.
+            Request::Propose { .. } => self.direct(message.to, &address),
+            _ => self.shared(message.to, &(None, address)),
         };
-        open.insert(target, (address.clone(), way.channel.clone()));
-        way
+        read(&route.channel.exchange(serde_json::to_vec(message)?).await?)
     }
 }
 
@@ -107,6 +144,7 @@ impl<C: Channel> Route<C> {
             cluster: self.cluster.clone(),
             from: self.me,
             to: self.target,
+            relay: self.relay,
             protocol: Range::SUPPORTED,
             request,
         };
@@ -130,9 +168,11 @@ impl<C: Channels> Client<C> {
     /// Asks the member something. A leader waits for an answer as long as for its next heartbeat, and asks the same again. It then gets the answer to the
     /// first message: where answers take longer, there would never be one.
     async fn ask(&mut self, request: Request) -> io::Result<Reply> {
-        if let Some(address) = self.network.address_of(self.way.target).filter(|address| *address != self.address) {
-            (self.way, self.pending) = (self.network.shared(self.way.target, &address), None);
-            self.address = address;
+        let hop = self.network.next_hop(self.way.target, &self.hop.1);
+        // A member that has been removed keeps its last route.
+        if hop != self.hop && self.network.address_of(self.way.target).is_some() {
+            (self.way, self.pending) = (self.network.shared(self.way.target, &hop), None);
+            self.hop = hop;
         }
         let message = self.way.message(request)?;
         let (_, answer) = match &mut self.pending {
@@ -152,8 +192,8 @@ impl<C: Channels> RaftNetworkFactory<Types> for Network<C> {
     type Network = Client<C>;
 
     async fn new_client(&mut self, target: MemberId, node: &Address) -> Self::Network {
-        let address = self.address_of(target).unwrap_or_else(|| node.clone());
-        Client { network: self.clone(), way: self.shared(target, &address), address, pending: None }
+        let hop = self.next_hop(target, node);
+        Client { network: self.clone(), way: self.shared(target, &hop), hop, pending: None }
     }
 }
 

@@ -132,7 +132,7 @@ pub struct Reports<'a> {
     /// The new primary no longer needs this server's vote or resignation.
     pub may_shut_down: bool,
     pub should_fail_back: bool,
-    /// This server has a lasting defect.
+    /// This server has a lasting defect, or a broken link that its standby does not have.
     pub is_defective: bool,
     /// Most voters have just stopped reaching this server, which may explain why its standby has.
     pub may_be_unreachable: bool,

@@ -1,8 +1,10 @@
 //! What a server finds out about itself, and sends in its heartbeats.
 
 use super::archive::Backlog;
+use crate::state::MemberId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// Why a server cannot act as a primary, although its Raft member runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,6 +18,24 @@ pub enum Defect {
     Unreachable,
     #[serde(other)]
     Stalled,
+}
+
+/// The direct connections between a server and another member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Link {
+    /// Milliseconds since the other has answered a heartbeat.
+    pub outbound: u64,
+    /// Milliseconds since the other has sent a request.
+    pub inbound: u64,
+    /// Neither direction has had a recent outage.
+    pub is_steady: bool,
+}
+
+impl Link {
+    /// Of the worse direction.
+    pub fn silence(self) -> Duration {
+        Duration::from_millis(self.outbound.max(self.inbound))
+    }
 }
 
 /// Version 0.3.0 neither sends nor reads this.
@@ -33,6 +53,8 @@ pub struct Vitals {
     pub backlog: Option<Backlog>,
     /// A primary's logical slots or a standby's synchronized copies, each with its `failover` option.
     pub logical_slots: BTreeMap<String, bool>,
+    /// Added by the Raft thread, since cluster version 3.
+    pub links: BTreeMap<MemberId, Link>,
 }
 
 impl Vitals {

@@ -44,6 +44,7 @@ pub struct Failover {
     lease: Duration,
     resigned_at: Option<Instant>,
     cut_off: Persistence,
+    severed: Persistence,
     /// Of the last request for a switchover.
     target: Option<MemberId>,
     /// The last proposal, when it was sent, and to whom.
@@ -67,6 +68,7 @@ impl Failover {
             lease,
             resigned_at: None,
             cut_off: Persistence::default(),
+            severed: Persistence::default(),
             target: None,
             sent: None,
         })
@@ -131,7 +133,7 @@ impl<C: Channels> Member<C> {
             missing,
             configuration,
             obstacle: seen.obstacle,
-            vitals: Box::new(Vitals { defect, ..seen.vitals }),
+            vitals: Box::new(Vitals { defect, links: self.links(), ..seen.vitals }),
             serves: epoch.filter(|_| failover.controller.served == epoch && !seen.in_recovery),
             resigned_from: failover.controller.served.filter(|_| has_resigned),
             lags: seen
@@ -193,6 +195,9 @@ impl<C: Channels> Member<C> {
             let own = lock(&self.exchange).configuration.clone();
             says(standby, &|it| it.configuration.drift_from(&own).is_empty())
         };
+        let successor = set.in_sync.filter(|_| set.primary == me);
+        let severed = successor.and_then(|standby| self.severed_primary(standby, seen.settings.failover_timeout));
+        let is_severed = failover.severed.has_lasted(severed.is_some(), self.pace.beat);
         let reports = Reports {
             leases: &failover.leases,
             is_lease_over: now > failover.granted_until || set.standbys.iter().any(has_resigned),
@@ -204,8 +209,9 @@ impl<C: Channels> Member<C> {
                 .is_some_and(|since| now > since + if is_dispensable() { SHUTDOWN_GRACE } else { HANDOVER_TIMEOUT }),
             should_fail_back: self.machine.read(|state| state.should_fail_back(set))
                 && set.in_sync.is_some_and(keeps_slots)
+                && set.in_sync.is_some_and(|standby| self.is_as_connected(standby))
                 && set.in_sync.is_some_and(has_no_drift),
-            is_defective: self.persistent_defect().is_some(),
+            is_defective: self.persistent_defect().is_some() || is_severed,
             may_be_unreachable: self.is_unreachable_for(self.pace.beat / 2),
             target: failover.target.filter(|_| failover.controller.switch_until.is_some_and(|until| now < until)),
             disconnected: standbys.clone().filter(|standby| !self.answers(*standby)).collect(),
@@ -253,6 +259,7 @@ impl<C: Channels> Member<C> {
                 upstream,
                 is_paused: set.is_paused,
                 is_isolated,
+                severed_from: severed.filter(|_| is_severed).and_then(|primary| state.address_of(primary)),
                 obsolete_slots: own_set.chain(&state.replicas.retired).copied().collect(),
                 replay_epoch: failover.controller.replay_epoch(set),
                 node: set.stamp.node,

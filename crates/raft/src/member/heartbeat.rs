@@ -22,6 +22,10 @@ pub struct PeerStatus {
     pub at: Instant,
     /// When it last sent a request, or else began to answer again.
     pub asked_at: Instant,
+    /// When it last sent a request.
+    pub contacted_at: Option<Instant>,
+    /// The latest sign of an outage in either direction.
+    pub interrupted_at: Instant,
     /// Since when it has applied nothing, though this member is further.
     pub stuck: Option<Instant>,
     pub trouble: Option<String>,
@@ -29,11 +33,19 @@ pub struct PeerStatus {
 
 impl Default for PeerStatus {
     fn default() -> Self {
-        Self { beat: None, at: Instant::now(), asked_at: Instant::now(), stuck: None, trouble: None }
+        let now = Instant::now();
+        Self { beat: None, at: now, asked_at: now, contacted_at: None, interrupted_at: now, stuck: None, trouble: None }
     }
 }
 
 impl PeerStatus {
+    pub(super) fn note_request(&mut self, pace: Timing) {
+        self.asked_at = Instant::now();
+        if self.contacted_at.replace(self.asked_at).is_none_or(|previous| previous.elapsed() > 3 * pace.beat) {
+            self.interrupted_at = self.asked_at;
+        }
+    }
+
     /// Whether it has answered the last heartbeat, and the next answer is not overdue.
     pub(super) fn is_fresh(&self, pace: Timing) -> bool {
         self.beat.is_some() && self.trouble.is_none() && self.at.elapsed() < 2 * pace.beat
@@ -49,10 +61,11 @@ impl<C: Channels> Member<C> {
             tasks.retain(|member, (address, task)| others.get(member) == Some(address) && !task.0.is_finished());
             lock(&self.heard).retain(|member, _| others.contains_key(member));
             self.network.set_addresses(others.clone());
+            self.network.set_relays(self.choose_relays());
             for (member, address) in others {
                 lock(&self.heard).entry(member).or_default();
                 tasks.entry(member).or_insert_with(|| {
-                    let way = self.network.to(member, &address);
+                    let way = self.network.direct(member, &address);
                     (address, Task::spawn(self.clone().watch(way)))
                 });
             }
@@ -133,7 +146,10 @@ impl<C: Channels> Member<C> {
                     heard.trouble.is_none() && heard.beat.as_ref().is_some_and(|last| last.applied == beat.applied);
                 let stuck = (beat.applied < applied).then(|| heard.stuck.filter(|_| is_same).unwrap_or(now));
                 let asked_at = if heard.is_fresh(self.pace) { heard.asked_at } else { now };
-                *heard = PeerStatus { beat: Some(beat), at: now, asked_at, stuck, trouble: None };
+                if heard.trouble.is_some() {
+                    heard.interrupted_at = now;
+                }
+                *heard = PeerStatus { beat: Some(beat), at: now, asked_at, stuck, trouble: None, ..*heard };
             }
             Err(trouble) => heard.trouble = Some(trouble),
         }

@@ -49,6 +49,7 @@ pub struct Executor {
     repair: Repair,
     wal: WalCheck,
     is_defective: bool,
+    is_severed: bool,
     is_shutting_down: bool,
 }
 
@@ -84,6 +85,7 @@ impl Executor {
             repair: Repair::load(),
             wal: WalCheck::default(),
             is_defective: false,
+            is_severed: false,
             is_shutting_down: false,
         })
     }
@@ -96,6 +98,10 @@ impl Executor {
         if server::in_recovery() {
             // The time for which clients wait at the fence counts from the promotion.
             fence::set(Mode::Unconfirmed, Some(fence::now()));
+        }
+        let was_severed = std::mem::replace(&mut self.is_severed, instructions.severed_from.is_some());
+        if let Some(primary) = instructions.severed_from.as_ref().filter(|_| !was_severed) {
+            pgrx::log!("orochi: the link to the primary at {primary} is broken, but this node's standby reaches it");
         }
         match instructions.orders {
             Orders::Wait => self.close(Mode::Unconfirmed),
@@ -300,6 +306,7 @@ impl Executor {
                 oldest_wal: self.wal.oldest,
                 backlog: self.archive.backlog(),
                 logical_slots: slots::logical(&slots, in_recovery),
+                ..Vitals::default()
             },
             is_defective,
             age: Duration::ZERO,

@@ -6,13 +6,17 @@ use super::*;
 use crate::failover::controller::{Access, Observation, Orders, Progress, Replay, Settings};
 use crate::failover::replay::Obstacle;
 use crate::failover::vitals::{Defect, Vitals};
+use crate::map::NodeId;
 use crate::message::Switchover;
 use crate::state::replicas::Change;
+use crate::version::Version;
 
 /// A server's data directory and shared memory. Member ids equal ports.
 #[derive(Default)]
 pub struct Postgres {
     in_recovery: bool,
+    /// In a ring; otherwise each server has its own.
+    machine: Option<u16>,
     wal: Vec<u64>,
     named: Option<MemberId>,
     /// The setting takes effect some time after it was written.
@@ -49,7 +53,8 @@ impl Postgres {
     pub fn observe(&self, port: u16) -> Observation {
         Observation {
             settings: Settings {
-                machine: format!("m{port}"),
+                machine: format!("m{}", self.machine.unwrap_or(port)),
+                failback_delay: self.machine.map(|_| Duration::from_secs(1)),
                 failover_timeout: Duration::from_secs(3),
                 ..Settings::default()
             },
@@ -209,28 +214,30 @@ fn heal(world: &Shared) {
     revive(world);
 }
 
-/// One node with a witness and one or two standbys. Returns the violations and the last epoch.
-async fn run(world: Shared, servers: u16, checks_lease: bool, limits_replay: bool) -> (u64, u64) {
-    assert!(create(&world, 1, 1, Some(("h".into(), 1))));
-    start(&world, 1);
-    for port in 2..=servers {
-        let add = Command::Replicas(Change::Add {
-            node: (port > 2).then_some(1),
-            address: Address { host: "h".into(), port },
-        });
-        while !matches!(propose(&world, 1, &add).await, Some(Outcome::Joining { .. })) {
-            sleep(POLL_INTERVAL).await;
-        }
-        assert!(create(&world, port, port.into(), None));
-        lock(&world).servers.get_mut(&port).unwrap().postgres.in_recovery = port > 2;
-        start(&world, port);
+/// Adds a standby or a witness.
+async fn join(world: &Shared, port: u16, node: Option<NodeId>) {
+    let add = Command::Replicas(Change::Add { node, address: Address { host: "h".into(), port } });
+    while !matches!(propose(world, 1, &add).await, Some(Outcome::Joining { .. })) {
+        sleep(POLL_INTERVAL).await;
     }
+    assert!(create(world, port, port.into(), None));
+    lock(world).servers.get_mut(&port).unwrap().postgres.in_recovery = node.is_some();
+    start(world, port);
+}
+
+async fn raise_version(world: &Shared, servers: u16) {
+    let raise = Command::RaiseVersion { to: Version::CURRENT, last_member: servers.into() };
+    assert_eq!(propose(world, 1, &raise).await, Some(Outcome::Done));
+}
+
+/// Runs PostgreSQL and its clients on the servers of one node.
+fn run_node(world: &Shared, ports: Vec<u16>, checks_lease: bool) -> (Arc<Mutex<History>>, JoinHandle<()>) {
     let history = Arc::new(Mutex::new(History::default()));
     let (shared, recorded) = (world.clone(), history.clone());
     let model = spawn_in(WORLD, async move {
         let mut served = BTreeMap::new();
         loop {
-            for port in 1..=servers {
+            for &port in &ports {
                 execute(&shared, port);
                 let mut world = lock(&shared);
                 served.extend(
@@ -246,6 +253,18 @@ async fn run(world: Shared, servers: u16, checks_lease: bool, limits_replay: boo
             sleep(TICK).await;
         }
     });
+    (history, model)
+}
+
+/// One node with a witness and one or two standbys. Returns the violations and the last epoch.
+async fn run(world: Shared, servers: u16, checks_lease: bool, limits_replay: bool) -> (u64, u64) {
+    assert!(create(&world, 1, 1, Some(("h".into(), 1))));
+    start(&world, 1);
+    for port in 2..=servers {
+        join(&world, port, (port > 2).then_some(1)).await;
+    }
+    raise_version(&world, servers).await;
+    let (history, model) = run_node(&world, (1..=servers).collect(), checks_lease);
     sleep(Duration::from_secs(5)).await;
     for _ in 0..30 {
         if limits_replay {
@@ -304,5 +323,61 @@ fn incomplete_replay_loses_nothing() {
     for seed in seeds() {
         let _seed = Seed(seed);
         assert_eq!(simulate(seed, true, true).0, 0);
+    }
+}
+
+/// Ports 1 to 3 are the first primaries, and 4 to 6 their standbys on the next machine.
+fn ring_machine(port: u16) -> u16 {
+    if port <= 3 { port } else { port % 3 + 1 }
+}
+
+/// The first machine leads when the link fails.
+async fn break_link(world: Shared, link: [u16; 2]) {
+    lock(&world).servers.iter_mut().for_each(|(port, server)| server.postgres.machine = Some(ring_machine(*port)));
+    assert!(create(&world, 1, 1, Some(("h".into(), 1))));
+    start(&world, 1);
+    for port in 2..=3 {
+        while !add(&world, 1, port).await {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+    for port in 4..=6 {
+        join(&world, port, Some((port - 3).into())).await;
+    }
+    raise_version(&world, 6).await;
+    let nodes = [1, 2, 3].map(|port| run_node(&world, vec![port, port + 3], true).0);
+    let commits = || nodes.each_ref().map(|history| lock(history).acknowledged.len());
+    let epochs = |port| state(&world, port).map(|state| state.nodes.iter().map(|it| it.node.epoch).sum::<u64>());
+    let rejoin = async || {
+        for _ in 0..6 {
+            sleep(Duration::from_secs(5)).await;
+            revive(&world);
+        }
+    };
+    let phase = lock(&world).random.below(1_000);
+    sleep(Duration::from_millis(12_000 + phase)).await;
+    let pairs = (1..=6).flat_map(|from| (1..=6).map(move |to| (from, to)));
+    lock(&world).cut.extend(pairs.filter(|(from, to)| [*from, *to].map(ring_machine) == link));
+
+    sleep(Duration::from_secs(9)).await;
+    let (before, primaries) = (commits(), Vec::from_iter(newest(&world).nodes.iter().map(|it| it.node.port)));
+    assert!(!link.iter().all(|end| primaries.iter().any(|port| ring_machine(*port) == *end)), "{primaries:?}");
+    assert!(primaries.iter().all(|port| epochs(*port) == Some(1)));
+    sleep(Duration::from_secs(1)).await;
+    assert!(commits().iter().zip(before).all(|(now, before)| *now > before));
+    rejoin().await;
+    assert_eq!(epochs(primaries[0]), Some(1), "a node has failed back to the broken link");
+    heal(&world);
+    rejoin().await;
+    assert_eq!(Vec::from_iter(newest(&world).nodes.iter().map(|it| it.node.port)), [1, 2, 3]);
+    assert!(nodes.iter().all(|history| lock(history).violations == 0));
+}
+
+#[test]
+fn one_failover_avoids_a_broken_link() {
+    for seed in seeds().step_by(7) {
+        let _seed = Seed(seed);
+        let link = [[1, 2], [2, 3], [3, 1]][seed as usize % 3];
+        simulated::run(break_link(Arc::new(Mutex::new(World::new(seed, 6))), link));
     }
 }

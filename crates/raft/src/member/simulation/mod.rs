@@ -212,7 +212,8 @@ async fn step(world: &Shared, known: &mut ClientView, number: u64) {
 
 /// Starts what does not run, after its machine if that has failed.
 fn revive(world: &Shared) {
-    for port in 1..=SERVERS {
+    let ports = Vec::from_iter(lock(world).servers.keys().copied());
+    for port in ports {
         let has_failed = lock(world).servers.get(&port).is_some_and(|server| server.disk.is_off());
         if has_failed {
             kill(world, port, true);
