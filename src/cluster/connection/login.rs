@@ -5,6 +5,7 @@ use super::protocol::{CHALLENGE, Handshake, Incarnation, Message, SPARE_SLOTS};
 use super::wait::{self, WaitError, WaitLimit};
 use super::{context, credentials, shares};
 use crate::cluster::map::{self, ClusterMap, Node, NodeId};
+use crate::pg::client::host_cache;
 use crate::pg::client::libpq::Connection;
 use crate::pg::error::OrochiError;
 use crate::pg::server::identity::{Identity, role_name};
@@ -12,7 +13,7 @@ use orochi_raft::version::Range;
 use pgrx::PgSqlErrorCode;
 use std::ffi::{CStr, CString};
 use std::io::ErrorKind;
-use std::net::{TcpStream, ToSocketAddrs};
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -41,13 +42,13 @@ impl Link {
             protocol: Range::accepted_at(map.cluster_version),
             sends_defaults: true,
         };
-        let link = match connect(&map, node, credentials::ROLE, &credentials::password()?, timeout(true))? {
+        let link = match connect(&map, node, credentials::ROLE, &credentials::password()?, true)? {
             (link, Ok(())) => {
                 link.allow_handover(&map);
                 link
             }
             (link, Err(WaitError::Lost)) => {
-                connect_as_client(&map, node)?.ok_or_else(|| link.connection_error(WaitError::Lost))?
+                connect_with_fallbacks(&map, node)?.ok_or_else(|| link.connection_error(WaitError::Lost))?
             }
             (link, Err(stopped)) => return Err(link.connection_error(stopped)),
         };
@@ -67,7 +68,7 @@ impl Link {
     pub(super) fn is_unreachable(&self, is_interruptible: bool) -> bool {
         let (Ok(Some(map)), Ok(password)) = (map::current(), credentials::password()) else { return false };
         let node = Node::clone(&self.node());
-        match connect(&map, &node, credentials::ROLE, &password, timeout(is_interruptible)) {
+        match connect(&map, &node, credentials::ROLE, &password, is_interruptible) {
             Ok((_, Err(WaitError::Late))) => true,
             Ok((_, Err(WaitError::Lost))) => {
                 !wait::blocking(self, timeout(is_interruptible), move || host_answers(&node))
@@ -104,33 +105,43 @@ fn rejected(Node { id, host, port, .. }: &Node, error: OrochiError) -> OrochiErr
 
 /// libpq does not distinguish a failed login from a missing route.
 fn host_answers(node: &Node) -> bool {
-    (node.host.as_str(), node.port).to_socket_addrs().into_iter().flatten().any(|address| {
+    host_cache::socket_addresses(&node.host, node.port).into_iter().any(|address| {
         let error = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).err();
         error.is_none_or(|error| error.kind() == ErrorKind::ConnectionRefused)
     })
 }
 
-/// For clusters whose `pg_hba.conf` admits the clients' roles, with a password file or certificates, but not the cluster role.
-fn connect_as_client(map: &ClusterMap, node: &Node) -> Result<Option<Link>, OrochiError> {
+/// For a rotation of the secret, and for clusters whose `pg_hba.conf` admits the clients' roles but not the cluster role.
+fn connect_with_fallbacks(map: &ClusterMap, node: &Node) -> Result<Option<Link>, OrochiError> {
+    let mut passwords = credentials::alternative_passwords()?;
+    if !passwords.is_empty() {
+        // The node may switch to this server's secret between two attempts.
+        passwords.push(credentials::password()?);
+    }
+    for password in passwords {
+        if let (link, Ok(())) = connect(map, node, credentials::ROLE, &password, true)? {
+            return Ok(Some(link));
+        }
+    }
     let identity = Identity::get();
     let mut roles = Vec::from_iter(context::is_system_worker(identity).then(credentials::cluster_superuser).flatten());
     roles.extend([identity.session_user, identity.current.role].into_iter().filter_map(role_name));
     roles.dedup();
     for name in roles {
-        if let (link, Ok(())) = connect(map, node, &CString::new(name).unwrap_or_default(), c"", timeout(true))? {
+        if let (link, Ok(())) = connect(map, node, &CString::new(name).unwrap_or_default(), c"", true)? {
             return Ok(Some(link));
         }
     }
     Ok(None)
 }
 
-/// With an empty password, libpq reads the password file.
+/// With an empty password, libpq reads the password file. The timeout starts after name resolution.
 fn connect(
     map: &ClusterMap,
     node: &Node,
     user: &CStr,
     password: &CStr,
-    wait_limit: WaitLimit,
+    is_interruptible: bool,
 ) -> Result<(Link, Result<(), WaitError>), OrochiError> {
     let [host, port, database] = [node.host.clone(), node.port.to_string(), map.database.clone()]
         .map(|text| CString::new(text).unwrap_or_default());
@@ -150,6 +161,6 @@ fn connect(
             (c"options", OPTIONS),
         ])
     })?;
-    let connected = wait::connect(&link, wait_limit);
+    let connected = wait::connect(&link, timeout(is_interruptible));
     Ok((link, connected))
 }

@@ -8,10 +8,11 @@ use super::repair::Repair;
 use super::replay::{ReplayMonitor, wal};
 use super::{Instructions, findings, slot_name, slots};
 use crate::audit::{Event, Operation};
-use crate::cluster::fence::{self, Mode, peers::Peers, settings};
+use crate::cluster::fence::{self, Mode, isolation::Isolation, peers::Peers, settings};
 use crate::cluster::raft::directory::Identity;
 use crate::cluster::raft::membership::not_written;
 use crate::cluster::raft::state::MemberId;
+use crate::pg::client::host_cache;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, database, recovery, replication};
@@ -36,6 +37,8 @@ pub struct Executor {
     identity: Identity,
     wait_for: Option<MemberId>,
     closed_as: Option<Mode>,
+    is_isolated: bool,
+    isolation: Option<Isolation>,
     is_promoting: bool,
     promotion: Option<Operation>,
     replay: ReplayMonitor,
@@ -46,6 +49,7 @@ pub struct Executor {
     repair: Repair,
     wal: WalCheck,
     is_defective: bool,
+    is_severed: bool,
     is_shutting_down: bool,
 }
 
@@ -70,6 +74,8 @@ impl Executor {
             identity,
             wait_for: named_standby(),
             closed_as: None,
+            is_isolated: false,
+            isolation: None,
             is_promoting: false,
             promotion: None,
             replay: ReplayMonitor::load(),
@@ -79,17 +85,23 @@ impl Executor {
             repair: Repair::load(),
             wal: WalCheck::default(),
             is_defective: false,
+            is_severed: false,
             is_shutting_down: false,
         })
     }
 
     /// The fence comes first where it closes, so that an error cannot leave it open.
     pub fn execute(&mut self, instructions: &Instructions) {
+        self.is_isolated = instructions.is_isolated && settings::FENCING.get();
         self.replay_epoch = instructions.replay_epoch;
         self.replay.tracker.set_epoch(self.replay_epoch);
         if server::in_recovery() {
             // The time for which clients wait at the fence counts from the promotion.
             fence::set(Mode::Unconfirmed, Some(fence::now()));
+        }
+        let was_severed = std::mem::replace(&mut self.is_severed, instructions.severed_from.is_some());
+        if let Some(primary) = instructions.severed_from.as_ref().filter(|_| !was_severed) {
+            pgrx::log!("orochi: the link to the primary at {primary} is broken, but this node's standby reaches it");
         }
         match instructions.orders {
             Orders::Wait => self.close(Mode::Unconfirmed),
@@ -152,7 +164,7 @@ impl Executor {
     }
 
     fn close(&mut self, mode: Mode) {
-        fence::set(mode, None);
+        fence::set(if self.is_isolated { Mode::Isolated } else { mode }, None);
         self.closed_as = Some(mode);
     }
 
@@ -203,14 +215,25 @@ impl Executor {
     /// The password and TLS options come from the server's environment, as for Raft's own connections.
     fn conninfo(&self, instructions: &Instructions) -> String {
         let quote = |text: &str| text.replace('\\', "\\\\").replace('\'', "\\'");
+        let host = match host_cache::parameters(&instructions.primary.host) {
+            Some([hosts, addresses]) => format!("host='{}' hostaddr='{}'", quote(&hosts), quote(&addresses)),
+            None => format!("host='{}'", quote(&instructions.primary.host)),
+        };
         format!(
-            "host='{}' port={} user='{}' dbname='{}' application_name={} keepalives_idle=5 keepalives_interval=2 keepalives_count=3 tcp_user_timeout=10000",
-            quote(&instructions.primary.host),
+            "{host} port={} user='{}' dbname='{}' application_name={} keepalives_idle=5 keepalives_interval=2 keepalives_count=3 tcp_user_timeout=10000",
             instructions.primary.port,
             quote(&self.identity.user),
             quote(&self.identity.database),
             slot_name(self.identity.member)
         )
+    }
+
+    pub fn disconnect_blocked_clients(&mut self) {
+        if self.is_isolated {
+            self.isolation.get_or_insert_with(Isolation::begin).disconnect_blocked_clients();
+        } else {
+            self.isolation = None;
+        }
     }
 
     pub fn repair(&mut self, instructions: &Instructions) {
@@ -283,6 +306,7 @@ impl Executor {
                 oldest_wal: self.wal.oldest,
                 backlog: self.archive.backlog(),
                 logical_slots: slots::logical(&slots, in_recovery),
+                ..Vitals::default()
             },
             is_defective,
             age: Duration::ZERO,
