@@ -139,13 +139,12 @@ def test_the_index_shrinks_when_rows_have_left(server, session):
     assert full > 300
     other = server.connect(DATABASE, autocommit=False)
     with other.cursor() as cursor:
-        cursor.execute("SELECT count(*) FROM m")
+        cursor.execute("DECLARE c CURSOR FOR TABLE m; FETCH c")
         for statement in COMPACTIONS:
             ok(session, statement)
             assert pages() == full, statement
     other.close()
-    # What this session has read in the same transaction it may still be reading.
-    ok(session, "BEGIN; SELECT count(*) FROM m; SELECT orochi.compress_chunk('m_0'); COMMIT")
+    ok(session, "BEGIN; DECLARE c CURSOR FOR TABLE m; FETCH c; SELECT orochi.compress_chunk('m_0'); COMMIT")
     assert pages() == full
     ok(session, "SELECT orochi.compress_chunk('m_0')")
     assert pages() < 10
