@@ -14,6 +14,8 @@ TAKEOVER_TIMEOUT = 60
 #: The function is missing until the extension has been updated from version 0.3.0.
 PAUSED = """SELECT $$SELECT json_build_object('paused', orochi.failover_paused())$$ WHERE to_regproc('orochi.failover_paused') IS NOT NULL \\gexec"""
 LOAD_BALANCING = {"load_balance_hosts": "random"}
+#: A client notices a vanished machine at about the time that the failover ends.
+LOSS_DETECTION = {"keepalives_idle": 2, "keepalives_interval": 1, "tcp_user_timeout": 5000}
 COLUMNS = ("node", "member", "role", "host", "port", "reachable", "voter", "in_sync", "lag_bytes", "failover_safe", "detail")
 
 
@@ -45,6 +47,7 @@ def print_connection_string(client: Client, topology: Topology, is_ordered: bool
     servers = [member for member in client.current_members(topology.founder) if member["node"]]
     options = {"host": ",".join(member["host"] for member in servers), "port": ",".join(str(member["port"]) for member in servers),
                "dbname": topology.database, "target_session_attrs": "read-write", "connect_timeout": 2, **({"sslmode": "verify-full"} if topology.tls else {})}
+    options |= LOSS_DETECTION
     if len({member["node"] for member in servers}) > 1 and not is_ordered:
         try:
             client.programs.query(with_options(client.conninfo(client.answering), LOAD_BALANCING), "", QUERY_TIMEOUT)
