@@ -48,7 +48,8 @@ def pytest_report_header(config):
 def pytest_collection_modifyitems(items):
     """Gives every test a timeout, unless it has its own."""
     for item in items:
-        item.add_marker(pytest.mark.timeout(settings.TIMEOUT))
+        if not item.get_closest_marker("timeout"):
+            item.add_marker(pytest.mark.timeout(settings.TIMEOUT))
 
 
 def pytest_generate_tests(metafunc):
