@@ -76,7 +76,7 @@ thread_local! {
 /// Once, in `_PG_init`.
 pub fn register(reader: reads::Reader) {
     let _ = reads::READER.set(reader);
-    let _ = participant::IMPORT_HANDLER.set(held::import);
+    let _ = participant::IMPORT_HANDLER.set(|text| held::import(&text));
     query_snapshot::register();
     crate::pg::server::shmem::register(&gate::AREA);
     callbacks::register(at_transaction_event);

@@ -29,10 +29,10 @@ use std::cell::Cell;
 use std::ffi::{CStr, CString, c_char};
 
 /// Executes the requests of a [`Message::Scope`].
-pub static SCOPE_HANDLER: std::sync::OnceLock<fn(serde_json::Value) -> Result<(), OrochiError>> =
-    std::sync::OnceLock::new();
+pub static SCOPE_HANDLER: Handler<serde_json::Value> = Handler::new();
 /// Executes a [`Message::ImportSnapshot`].
-pub static IMPORT_HANDLER: std::sync::OnceLock<fn(&str) -> Result<(), OrochiError>> = std::sync::OnceLock::new();
+pub static IMPORT_HANDLER: Handler<String> = Handler::new();
+type Handler<T> = std::sync::OnceLock<fn(T) -> Result<(), OrochiError>>;
 
 /// Deadlock detection does not see a wait for a replayed lock, so the query soon moves to the primary.
 const STANDBY_LOCK_TIMEOUT: &CStr = c"100ms";
@@ -216,7 +216,7 @@ fn handle(message: Message) -> Result<(), OrochiError> {
             reuse::await_next_session(&nonce, uses_tls);
             Ok(())
         }
-        Message::ImportSnapshot(snapshot) => IMPORT_HANDLER.get().map_or(Ok(()), |import| import(&snapshot)),
+        Message::ImportSnapshot(snapshot) => IMPORT_HANDLER.get().map_or(Ok(()), |import| import(snapshot)),
         Message::Certify => serializable::certify_for_coordinator(),
         Message::StandbyBarrier => standby::barrier(),
         Message::Request(request) => side::handle(request),
