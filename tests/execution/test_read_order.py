@@ -28,6 +28,6 @@ def test_reads_few_vectors(server, database, workers):
                 query = f"SELECT at, shop FROM {source} ORDER BY at {order}, shop LIMIT 100"
                 assert ok(session, query.format("c")) == ok(session, query.format("h")), query
                 plan = str(ok(session, "EXPLAIN ANALYZE " + query.format("c")))
-                # The counts are the leader's, which may leave all stripes to the workers.
+                # Until the mover has run, the first rows are in the row store and need no vector.
                 counts = re.findall(r"Vectors Read: (\d+)", plan)
-                assert counts and (workers == 0) <= sum(map(int, counts)) < 15, plan
+                assert counts and sum(map(int, counts)) < 15, plan
