@@ -91,6 +91,22 @@ def test_defective_primary_is_replaced(start, fault):
 
 
 @pytest.mark.slow
+def test_replaced_primary_that_the_leader_cannot_log_in_to_shuts_down(start):
+    primary, standby, witness = start(log_connections="on")
+    await_probe(primary)
+    await_status(witness, "failover_safe")
+    standby.configure({"orochi.nofailover": "on"})
+    standby.reload()
+    reject_logins(primary)
+    process.wait_until(lambda: any(server.scalar("SELECT role FROM orochi.raft_node_status()") == "leader" for server in (standby, witness)),
+                       60, "another member leads")
+    standby.configure({"orochi.nofailover": "off"})
+    standby.reload()
+    await_primary(standby)
+    await_exit(primary)
+
+
+@pytest.mark.slow
 def test_shared_defect_causes_no_failover(start):
     primary, standby, witness = start(log_connections="on")
     await_probe(standby)

@@ -4,7 +4,7 @@ use super::liveness::Persistence;
 use super::{Member, lock};
 use crate::failover::Instructions;
 use crate::failover::controller::{Access, Controller, Orders, Reports};
-use crate::failover::vitals::Vitals;
+use crate::failover::vitals::{Defect, Vitals};
 use crate::log::Store;
 use crate::message::{Replication, Reply, Request, Switchover};
 use crate::network::Channels;
@@ -222,6 +222,14 @@ impl<C: Channels> Member<C> {
         };
         let (served, predecessor) = (failover.controller.served, failover.controller.predecessor);
         let (mut orders, change) = failover.controller.step(set, &seen, &reports, now);
+        // A new leader cannot log in to send the promotion, so only this server's own heartbeats reveal it.
+        let may_miss_promotion =
+            seen.vitals.defect == Some(Defect::RefusesLogins) && matches!(orders, Orders::Serve { .. });
+        let serves_later = |standby: &MemberId| says(*standby, &|it| it.serves > Some(set.stamp.epoch));
+        let promoted = set.standbys.iter().copied().filter(|_| may_miss_promotion).find(serves_later);
+        if promoted.is_some() {
+            orders = Orders::Resign { shut_down: reports.may_shut_down };
+        }
         if failover.controller.served != served {
             self.machine.store().set_value(SERVED, &failover.controller.served)?;
         }
@@ -253,7 +261,7 @@ impl<C: Channels> Member<C> {
         let instructions = self.machine.read(|state| {
             let own_set = set.standbys.iter().chain([&set.primary]).filter(|_| orders == Orders::Follow);
             Instructions {
-                primary: state.address_of(set.primary).unwrap_or_default(),
+                primary: state.address_of(promoted.unwrap_or(set.primary)).unwrap_or_default(),
                 standbys: set.standbys.clone(),
                 reachable,
                 upstream,
