@@ -130,7 +130,7 @@ def test_several_databases(node):
     node.query('CREATE EXTENSION orochi; CREATE TABLE "café" (a int) USING columnar', database="<b>&")
     assert node.http.get("/?database=%3Cb%3E%26").status == 404
     reconfigure(node, databases="missing, postgres, <b>&, template1")
-    scraped = node.http.metrics("missing")
+    scraped = node.http.metrics('database="missing"')
     assert {labels["database"]: up for labels, up in scraped["database_up"]} == {"missing": 0, "postgres": 1, "<b>&": 1, "template1": 0}
     assert scraped.of("tier_chunks", database="<b>&", table='public."café"') == scraped.of("primary") == [1]
     assert "does not exist" in node.http.sections('href="?database=%3Cb%3E%26">&lt;b&gt;&amp;<')["health"]
