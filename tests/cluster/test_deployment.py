@@ -375,11 +375,10 @@ def test_rotation_disturbs_no_session(machines):
 
     b.run(f"cat > new-password; {password}", stdin=f"né {PASSWORD}")
     b.run(f"echo third{SECRET} > new-password")
-    status = "runuser -u postgres -- orochi_ctl status -d 'host=/run/postgresql dbname=app'"
     # As if the command were killed between ALTER ROLE and the password files.
     kill_at(b, password, "change the password")
     b.run("cat new-password new-password | setsid -w runuser -u postgres -- psql app -c '\\password'")
-    process.wait_until(lambda: "refuses logins" in b.run(status, None), 60, "logins fail", 1)
+    assert "authentication failed" in b.run(f"PGPASSFILE=/etc/orochi/pgpass psql -w -U postgres -h {b.host}", 2)
     b.run(password)
     a.run("touch stop")
     output = writer.communicate(timeout=120)[0]
