@@ -12,6 +12,7 @@ from harness import distance, process, settings
 from harness.cluster import Cluster
 from harness.machines import frozen
 from harness.session import ok, perform
+from harness.trio import await_true, configure
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
 
@@ -202,6 +203,29 @@ def test_crash_of_an_unused_node(cluster, level):
         third.start()
         assert ok(session, "SELECT sum(n) FROM heaps") == [("2",)]
     assert min(map(era, cluster.servers)) > before
+
+
+@pytest.mark.parametrize("level", ["REPEATABLE READ", "SERIALIZABLE"])
+def test_snapshot_during_another_prepare(cluster, level):
+    """A PREPARE that waits for a standby is listed twice, so the number of running transactions conceals that another one has committed."""
+    first = cluster.servers[0]
+    with closing(first.connect()) as reader, closing(first.connect()) as writer, closing(first.connect()) as preparer, ThreadPoolExecutor() as pool:
+        ok(preparer, f"BEGIN; SET LOCAL synchronous_commit = on; {increment('stripes', cluster.key[1])}")
+        ok(writer, "BEGIN; UPDATE heaps SET n = 1")
+        first.query("SELECT pg_current_xact_id()")
+        # Parse analysis takes the local snapshot, which the first query advances.
+        ok(reader, f"BEGIN ISOLATION LEVEL {level}; PREPARE distinct_values AS SELECT DISTINCT n FROM heaps")
+        ok(writer, "COMMIT")
+        try:
+            configure(first, {"synchronous_standby_names": "absent"})
+            first.query("CHECKPOINT")
+            prepared = pool.submit(ok, preparer, "PREPARE TRANSACTION 'waiting'")
+            await_true(first, "SELECT count(*) > 0 FROM pg_prepared_xacts")
+            assert len(ok(reader, "EXECUTE distinct_values")) == 1
+        finally:
+            configure(first, {"synchronous_standby_names": ""})
+            prepared.result()
+            first.query("ROLLBACK PREPARED 'waiting'")
 
 
 def test_snapshot_from_before_the_cluster(installation):

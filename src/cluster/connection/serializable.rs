@@ -26,6 +26,7 @@ use crate::pg::transaction::query_snapshot::RetainedSnapshot;
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::transaction::snapshot_guards::RegisteredSnapshot;
 use crate::pg::transaction::state;
+use crate::pg::transaction::visible_set::VisibleSet;
 use crate::pg::{LockMode, pg_sys};
 use pgrx::PgSqlErrorCode;
 use std::cell::Cell;
@@ -166,9 +167,8 @@ fn certify_here() -> Result<(), OrochiError> {
 
 /// Orders ordinary snapshots.
 fn age_of(snapshot: Snap) -> (u64, Reverse<u32>) {
-    // SAFETY: the snapshot outlives its handle.
-    let bounds = unsafe { Ref::of(snapshot.raw()) };
-    (with_epoch(bounds.xmax.into()), Reverse(bounds.xcnt))
+    let (xmax, running) = VisibleSet::of(snapshot).extent();
+    (with_epoch(xmax), Reverse(running))
 }
 
 /// The full form of a recent transaction id.

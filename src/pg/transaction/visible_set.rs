@@ -15,6 +15,7 @@ const MAX_EXAMINED_XIDS: u32 = 100_000;
 pub struct VisibleSet {
     xmin: Xid,
     xmax: Xid,
+    /// Without duplicates. PostgreSQL lists a transaction twice during PREPARE, also while that waits for a standby.
     running: Vec<Xid>,
     /// Their subtransactions. `None` makes PostgreSQL look them up in `pg_subtrans`.
     children: Option<Vec<Xid>>,
@@ -45,12 +46,15 @@ impl VisibleSet {
                 (!data.suboverflowed).then(|| xids(data.subxip, data.subxcnt as usize)),
             )
         };
-        Self {
-            xmin: data.xmin.into(),
-            xmax: data.xmax.into(),
-            running: running.to_vec(),
-            children: children.map(<[Xid]>::to_vec),
-        }
+        let mut running = running.to_vec();
+        running.sort_unstable_by_key(|xid| xid.to_u32());
+        running.dedup();
+        Self { xmin: data.xmin.into(), xmax: data.xmax.into(), running, children: children.map(<[Xid]>::to_vec) }
+    }
+
+    /// The first ID from which all are hidden, and the number of hidden transactions before it.
+    pub fn extent(&self) -> (Xid, u32) {
+        (self.xmax, self.running.len() as u32)
     }
 
     /// Whether both see the same transactions as ended.
