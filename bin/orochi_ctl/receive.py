@@ -10,9 +10,9 @@ from pathlib import Path
 
 from .common import Failure
 from .credentials import admitted_hosts, bundle, password_file, stored_password
-from .deployment import AUTHORITY, MANIFEST, PASSWORD_FILE, Deployment, Server
+from .deployment import AUTHORITY, ETC, MANIFEST, PASSWORD_FILE, Deployment, Server
 from .files import overwrite, sync, write
-from .programs import Programs
+from .programs import Programs, lock
 
 
 class Receiver:
@@ -30,6 +30,10 @@ class Receiver:
         sync(self.deployment.shared.parent)
         for name, text in files.items():
             write(self.deployment.shared / Path(name).name, text)
+
+    def require_idle(self) -> None:
+        """Fails while a command is changing the cluster from this machine."""
+        os.close(lock(ETC))
 
     def admit(self, machine: str) -> None:
         overwrite(PASSWORD_FILE, password_file([*admitted_hosts(), machine], stored_password()))

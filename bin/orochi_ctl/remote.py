@@ -43,6 +43,15 @@ class Machines:
         if lost := [host for host, servers in self.others(members).items() if not servers]:
             raise Failure(f"cannot reach {', '.join(lost)}: start, replace or remove that machine first")
 
+    def require_idle(self, members: list[Json]) -> None:
+        """The caller holds this machine's lock, so at most one of two simultaneous commands passes."""
+        for host in (host for host, servers in self.others(members).items() if servers):
+            self.send(host, members, "store", files={})
+            try:
+                self.send(host, members, "require_idle")
+            except Failure:
+                raise Failure(f"another orochi_ctl is working on {host}: wait until it has finished") from None
+
     def send(self, host: str, members: list[Json], action: str, **arguments: object) -> None:
         """Calls a method of receive.Receiver on a machine, as the servers' user. This machine needs no running server."""
         request = json.dumps({"action": action, "arguments": arguments}).encode().hex()

@@ -63,8 +63,8 @@ class Removal:
         self.machines.broadcast(self.reconciler.members, "forget", machine=self.host)
 
     def steps(self) -> Iterator[Step]:
+        yield "check that the machines accept changes", partial(self.machines.require_idle, self.reconciler.members)
         if self.node:
-            yield "check that the machines accept changes", partial(self.machines.broadcast, self.reconciler.members, "store", files={})
             yield f"drain node {self.node}", partial(move_shards, self.client, f"orochi.drain_node({self.node}, wait => false)", self.timeout)
             yield f"remove node {self.node}", partial(retry, "the node's removal", self.timeout, self.remove_node)
         if self.node or self.first not in self.placement.members:

@@ -177,6 +177,7 @@ class PasswordRotation:
             os.remove(PAUSE_MARKER)
 
     def steps(self) -> Iterator[Step]:
+        yield "check that no other change is running", partial(self.machines.require_idle, self.members)
         yield "check the password files", partial(self.machines.broadcast, self.members, "set_password", password=None)
         yield "pause automatic failover", self.pause
         yield f"change the password of {USER} on all servers, and in all password files", self.change

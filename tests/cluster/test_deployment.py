@@ -325,6 +325,9 @@ def test_lost_machines_are_replaced_and_removed(machines):
         assert layout(a) == "ab be ed da"
         a.power_off()
     with writing(b, server):
+        with b.spawn("flock /etc/orochi -c 'echo locked; cat'") as other_command:
+            other_command.stdout.readline()
+            assert f"another orochi_ctl is working on {b.host}" in d.run(f"orochi_ctl remove {a.host}", 1)
         assert "every node can fail over" in d.run(f"orochi_ctl remove {a.host}")
     assert layout(b) == "be ed db"
 
