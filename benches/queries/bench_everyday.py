@@ -17,10 +17,10 @@ from harness import scratch, settings
 MEAN_LIMIT, WORST_LIMIT, HEAP_LIMIT = 1.5, 8.0, 1.2
 
 
-def queries() -> list[race.Query]:
+def queries(directory: Path = Path(data.__file__).parent) -> list[race.Query]:
     """Parses queries.sql."""
     found = []
-    for section in (Path(data.__file__).parent / "queries.sql").read_text(encoding="utf-8").split("-- name: ")[1:]:
+    for section in (directory / "queries.sql").read_text(encoding="utf-8").split("-- name: ")[1:]:
         name, text = section.split("\n", 1)
         sql, _, duck = text.partition("-- duckdb\n")
         found.append(race.Query(name, name, sql.strip(), duck=duck))
@@ -31,10 +31,10 @@ def main() -> None:
     """Entry point."""
     options = race.arguments(__doc__, rows=settings.size(40_000, 2_000_000), defaults=True, no_heap=False, timeout=10.0)
     with scratch.server_and_directory("everyday", race.config(options)) as (server, directory):
-        ducks = racers.ducks(directory / "everyday.duckdb", data.for_duckdb(options.rows, directory))
+        ducks = racers.ducks(directory / "everyday.duckdb", data.for_duckdb(data.tables(options.rows), directory))
         if not ducks:
             sys.exit("this benchmark needs DuckDB to generate its data")
-        data.load(server, race.methods(options), options.rows, directory)
+        data.load(server, race.methods(options), data.tables(options.rows), directory)
         contest = race.Race("everyday", queries(), race.postgres_sides(server, options, data.DATABASE) + ducks, options)
         contest.run()
         ratios = [(query, contest.against(query, "DuckDB 2")) for query in contest.queries]

@@ -34,9 +34,9 @@ def main() -> None:
     """Entry point."""
     options = race.arguments(__doc__, rows=settings.size(40_000, 2_000_000), chunks=200, defaults=True, timeout=10.0)
     with scratch.server_and_directory("chunks", race.config(options)) as (server, directory):
-        if not racers.ducks(directory / "everyday.duckdb", data.for_duckdb(options.rows, directory)):
+        if not racers.ducks(directory / "everyday.duckdb", data.for_duckdb(data.tables(options.rows), directory)):
             sys.exit("this benchmark needs DuckDB to generate its data")
-        data.load(server, ["columnar"], options.rows, directory)
+        data.load(server, ["columnar"], data.tables(options.rows), directory)
         server.query("CREATE SCHEMA chunks", database=data.DATABASE)
         for table in data.tables(options.rows):
             if not table.is_dimension:

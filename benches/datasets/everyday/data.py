@@ -1,5 +1,6 @@
 """A synthetic shop with its clickstream. DuckDB generates the rows, and PostgreSQL loads them from CSV files."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -98,10 +99,10 @@ def tables(events: int) -> list[Table]:
     ]
 
 
-def for_duckdb(events: int, directory: Path) -> list[str]:
+def for_duckdb(chosen: list[Table], directory: Path, macros: Sequence[str] = ()) -> list[str]:
     """Statements that create the tables in DuckDB and export them. Its timestamps have no time zone, which makes them faster."""
-    statements = [*ENUMS, *MACROS]
-    for table in tables(events):
+    statements = [*ENUMS, *MACROS, *macros]
+    for table in chosen:
         values = ", ".join(f"{expression} AS {name}" for name, _, expression in table.fields())
         exported = ", ".join(EXPORTS.get(kind, "{}").format(name) for name, kind, _ in table.fields())
         statements += [f"CREATE TABLE {table.name} AS SELECT {values} FROM range({table.rows}) rows(i)",
@@ -109,13 +110,13 @@ def for_duckdb(events: int, directory: Path) -> list[str]:
     return [*statements, "SET integer_division = true"]
 
 
-def load(server: Server, methods: list[str], events: int, directory: Path) -> None:
+def load(server: Server, methods: list[str], chosen: list[Table], directory: Path) -> None:
     """Creates an ICU database with a schema for each access method. Dimensions are heaps with a primary key; there are no other indexes."""
     server.query(f"CREATE DATABASE {DATABASE} TEMPLATE template0 LOCALE_PROVIDER icu ICU_LOCALE 'en-US'")
     server.query("CREATE EXTENSION orochi", database=DATABASE)
     for method in methods:
         statements = [f"CREATE SCHEMA {method}", f"SET search_path = {method}", *ENUMS, *DOMAINS]
-        for table in tables(events):
+        for table in chosen:
             columns = ", ".join(f"{name} {kind}" for name, kind, _ in table.fields())
             statements += [f"CREATE TABLE {table.name} ({columns}" + (", PRIMARY KEY (id))" if table.is_dimension else f") USING {method}"),
                            f"COPY {table.name} FROM '{directory / table.name}.csv' (FORMAT csv)", f"VACUUM ANALYZE {table.name}"]

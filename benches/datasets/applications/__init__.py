@@ -1,0 +1,1 @@
+"""Data and queries of the application benchmarks."""
