@@ -18,7 +18,7 @@ CASES = (
     ("approx_count_distinct(id)", "count(DISTINCT id)", 0.2, 0.5),
     ("approx_count_distinct(wide_id)", "count(DISTINCT wide_id)", 0.2, 0.5),
     ("approx_count_distinct(name)", "count(DISTINCT name)", 0.2, 0.5),
-    ("approx_percentile(latency, 0.95)", "percentile_cont(0.95) WITHIN GROUP (ORDER BY latency)", 0.05, 0.1),
+    ("approx_percentile(latency, 0.95)", "percentile_cont(0.95) WITHIN GROUP (ORDER BY latency)", 0.2, 0.3),
 )
 MAX_ERROR = 0.03
 

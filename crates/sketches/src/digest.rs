@@ -5,6 +5,7 @@
 
 use super::bytes::{Input, Malformed};
 use super::centroids::{self, Centroid};
+use xxhash_rust::xxh3::xxh3_64;
 
 /// The maximum number of centroids. It gives a rank error below 0.5 % in the middle, and less in the tails.
 pub const DEFAULT_SIZE: u32 = 200;
@@ -13,6 +14,8 @@ pub const SIZES: std::ops::RangeInclusive<u32> = 10..=10_000;
 const VERSION: u8 = 2;
 /// Values that are buffered for each centroid before they are sorted and merged.
 const BUFFER_FACTOR: usize = 10;
+/// Times the squared size, the values after which the sampling step grows by one. Sampling adds a standard error of at most 0.1 % in rank.
+const SAMPLE_FACTOR: f64 = 3.0;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Digest {
@@ -34,6 +37,10 @@ pub struct Digest {
 /// Converts between the bits of a double and an integer with the same order, in both directions.
 fn sortable(bits: i64) -> i64 {
     bits ^ (bits >> 63 & i64::MAX)
+}
+
+fn value_of(key: i64) -> f64 {
+    f64::from_bits(sortable(key) as u64)
 }
 
 fn interpolate(low: f64, high: f64, share: f64) -> f64 {
@@ -68,10 +75,32 @@ impl Digest {
         }
     }
 
+    /// [`Self::add`] for the bits of many values.
+    pub fn add_all(&mut self, mut words: &[i64]) {
+        let (capacity, value) = (self.size as usize * BUFFER_FACTOR, |word: &i64| f64::from_bits(*word as u64));
+        if words.len() == 1 || !words.iter().fold(true, |all, word| all & value(word).is_finite()) {
+            return words.iter().for_each(|word| self.add(value(word)));
+        }
+        while !words.is_empty() {
+            let fitting;
+            (fitting, words) = words.split_at(words.len().min(capacity - self.buffer.len()));
+            self.buffer.extend(fitting.iter().map(|word| sortable(*word)));
+            if self.buffer.len() == capacity {
+                self.flush();
+            }
+        }
+    }
+
     fn flush(&mut self) {
         let mut buffer = std::mem::take(&mut self.buffer);
+        if let Some(sample) = self.sample(&mut buffer) {
+            let range = (sample[0].mean, sample[sample.len() - 1].mean);
+            self.sum += buffer.iter().map(|key| value_of(*key)).sum::<f64>();
+            self.absorb(sample.into_iter(), buffer.len() as f64, range);
+            buffer.clear();
+        }
         buffer.sort_unstable();
-        let values = buffer.iter().map(|key| f64::from_bits(sortable(*key) as u64));
+        let values = buffer.iter().map(|key| value_of(*key));
         if let Some(range) = values.clone().next().zip(values.clone().next_back()) {
             self.sum += values.clone().sum::<f64>();
             let (weight, size) = (buffer.len() as f64, self.size as usize);
@@ -85,6 +114,41 @@ impl Digest {
         }
         buffer.clear();
         self.buffer = buffer;
+    }
+
+    /// Reduces a buffer to the values in the tails, and a random one of each few others. `None` while the digest is small or exact.
+    fn sample(&self, buffer: &mut [i64]) -> Option<Vec<Centroid>> {
+        let (size, tail) = (f64::from(self.size.max(DEFAULT_SIZE)), self.centroids.len() / 20);
+        let step = (self.weight / (SAMPLE_FACTOR * size * size)) as usize;
+        if step < 2 || buffer.is_empty() || self.centroids.iter().all(|one| one.is_exact) {
+            return None;
+        }
+        let [low, high] =
+            [tail, self.centroids.len() - 1 - tail].map(|at| sortable(self.centroids[at].mean.to_bits() as i64));
+        let mut outside = 0;
+        for index in 0..buffer.len() {
+            if !(low..=high).contains(&buffer[index]) {
+                buffer.swap(outside, index);
+                outside += 1;
+                // The values are drifting.
+                if outside > buffer.len() / 8 {
+                    return None;
+                }
+            }
+        }
+        let (tails, middle) = buffer.split_at(outside);
+        let groups = tails.chunks(1).chain(middle.chunks(step)).zip(self.weight as u64..);
+        let mut chosen = Vec::from_iter(groups.map(|(group, position)| {
+            let random = xxh3_64(&(position ^ group[0] as u64).to_le_bytes()) as u32;
+            (group[(random % group.len() as u32) as usize], group.len())
+        }));
+        chosen.sort_unstable_by_key(|(key, _)| *key);
+        Some(
+            chosen
+                .iter()
+                .map(|(key, count)| Centroid { mean: value_of(*key), weight: *count as f64, is_exact: true })
+                .collect(),
+        )
     }
 
     fn absorb(&mut self, sorted: impl ExactSizeIterator<Item = Centroid>, weight: f64, (min, max): (f64, f64)) {
@@ -267,7 +331,7 @@ mod unit {
     #[test]
     fn errors_do_not_accumulate_over_merges() {
         for (parts, len) in [(5_000, 10), (1_000, 300)] {
-            let uniform = |i: u64| xxhash_rust::xxh3::xxh3_64(&i.to_le_bytes()) as f64 / u64::MAX as f64;
+            let uniform = |i: u64| xxh3_64(&i.to_le_bytes()) as f64 / u64::MAX as f64;
             let mut values: Vec<f64> = (0..parts * len).map(|i| (12.0 * uniform(i)).exp()).collect();
             let mut digest = of([]);
             values.chunks(len as usize).for_each(|part| digest.merge(of(part.iter().copied())));
@@ -276,6 +340,33 @@ mod unit {
                 let found = digest.quantile(fraction).unwrap();
                 let rank = values.partition_point(|value| *value < found) as f64 / values.len() as f64;
                 assert!((rank - fraction).abs() < 0.003, "{rank} at {fraction}");
+            }
+        }
+    }
+
+    #[test]
+    fn large_inputs_keep_their_accuracy() {
+        let shapes: [fn(f64, u64) -> f64; 7] = [
+            |x, _| (12.0 * x).exp(),
+            |x, _| x + if x < 0.5 { 0.0 } else { 1e-3 },
+            |x, _| (x * 3000.0).floor(),
+            |x, i| x + i as f64 / 1e3,
+            |x, i| x + (i % 8) as f64,
+            |x, i| if i % 100 == 0 { 0.5 } else { x },
+            |x, _| (x - 0.5) * 1e308,
+        ];
+        for (number, shape) in shapes.into_iter().enumerate() {
+            let uniform = |i: u64| xxh3_64(&i.to_le_bytes()) as f64 / u64::MAX as f64;
+            let mut values = Vec::from_iter((0..1_000_000).map(|i| shape(uniform(i), i)));
+            let mut digest = Digest::from_bytes(&of(values.iter().copied()).stored()).unwrap();
+            values.sort_by(f64::total_cmp);
+            assert_eq!((digest.count(), digest.min, digest.max), (1_000_000, values[0], values[999_999]));
+            for fraction in (1..1000).map(|step| f64::from(step) / 1000.0) {
+                let found = digest.quantile(fraction).unwrap();
+                let [low, high] =
+                    [f64::lt, f64::le].map(|test| values.partition_point(|it| test(it, &found)) as f64 / 1e6);
+                let limit = if (0.011..0.99).contains(&fraction) { 0.007 } else { 0.0005 };
+                assert!(low - limit < fraction && fraction < high + limit, "shape {number}: {low} at {fraction}");
             }
         }
     }

@@ -85,7 +85,7 @@ impl Sketches {
     fn add_words(&mut self, group: u32, words: &[i64]) {
         self.update(group, |sketch| match sketch {
             Sketch::Distinct(distinct) => distinct.add(bytemuck::cast_slice(words)),
-            Sketch::Digest(digest) => words.iter().for_each(|word| digest.add(f64::from_bits(*word as u64))),
+            Sketch::Digest(digest) => digest.add_all(words),
         });
     }
 
