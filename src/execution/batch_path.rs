@@ -6,13 +6,14 @@ use super::subquery_scan;
 use crate::pg::OidExt;
 use crate::pg::catalog::BuiltinType;
 use crate::pg::memory::stack;
-use crate::pg::node::{NodeList, NodeRef, PathView, Ref, View, child, costs, field, nodes};
+use crate::pg::node::{NodeList, NodeRef, PathView, Planner, PlannerRel, Ref, View, child, costs, field, nodes};
 use crate::pg::pg_sys::{self, Path, PathTarget, Plan};
 
 /// Decoding a string and applying a function to it, in units of `cpu_operator_cost`.
 const STRING_COST: f64 = 3.0;
 /// Copying one value of a row into a batch, in units of `cpu_operator_cost`.
 const COLLECTING_COST: f64 = 0.1;
+const SMALL_SUBPLAN_COST: f64 = 200.0;
 
 /// The expressions of a path's target.
 pub fn output_of(path: Ref<Path>) -> NodeList {
@@ -92,6 +93,23 @@ fn append_cost(path: Ref<Path>, first_partial: usize) -> f64 {
     whole.iter().copied().fold(even, f64::max) + partial.iter().sum::<f64>()
 }
 
+/// False if a correlated subquery has too few rows for a vectorized node, which is set up again for each outer row.
+pub fn repays_setup(root: Planner, input: PlannerRel) -> bool {
+    const MIN_ROWS: f64 = 200.0;
+    !root.is_correlated()
+        || nodes!(input.pathlist).items::<Path>().any(|path| path.rows > MIN_ROWS || produces_batches(path))
+}
+
+/// The relation whose scan drives a tree of vectorized nodes.
+pub fn driving_rel(path: Ref<Path>) -> PlannerRel {
+    let input = |path: &Ref<Path>| match path.view() {
+        PathView::CustomPath(custom) => custom.child(0),
+        PathView::ProjectionPath(projection) => field!(projection.subpath),
+        _ => None,
+    };
+    std::iter::successors(Some(path), input).last().unwrap_or(path).rel()
+}
+
 /// The target, if it can be evaluated on batches.
 pub fn vectorizable(target: Ref<PathTarget>) -> Option<Ref<PathTarget>> {
     can_project(nodes!(target.exprs)).then_some(target)
@@ -149,7 +167,8 @@ pub fn string_cost(expressions: NodeList) -> f64 {
                 call.inputcollid.is_valid() && !equalities.contains(&call.opfuncid.to_u32())
             }
             View::FuncExpr(call) => call.inputcollid.is_valid(),
-            View::SubPlan(_) => true,
+            // Most lookups of a policy or a short list hit the result cache.
+            View::SubPlan(plan) => !plan.useHashTable || plan.startup_cost > SMALL_SUBPLAN_COST,
             _ => false,
         };
         operators += if is_costly { STRING_COST } else { 0.0 };

@@ -168,7 +168,7 @@ impl Source {
 }
 
 /// Whether a plan has a leaf of PostgreSQL. Columnar and remote scans return no TOAST pointers.
-fn reads_rows(plan: Ref<Plan>) -> bool {
+pub fn reads_rows(plan: Ref<Plan>) -> bool {
     stack::check_depth();
     let mut children = plan.children().peekable();
     match children.peek() {

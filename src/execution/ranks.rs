@@ -36,6 +36,11 @@ impl Ranks {
         Some(Self { bounds, common, rest: rest / (sum + rest), correlation })
     }
 
+    /// The expected share of a value that is chosen in proportion to its frequency, counting only common values.
+    pub fn concentration(&self) -> f64 {
+        self.common.iter().map(|(_, share)| share * share).sum()
+    }
+
     /// Share of the values that are less than `value`.
     pub fn below(&self, value: i64) -> f64 {
         let common: f64 = self.common.iter().filter(|(found, _)| *found < value).map(|(_, share)| share).sum();

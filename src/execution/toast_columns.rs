@@ -1,7 +1,7 @@
 //! Finds the columns of `custom_scan_tlist` whose content a node needs. The others can stay TOASTed.
 
 use crate::pg::executor::CustomNode;
-use crate::pg::node::{NodeRef, nodes};
+use crate::pg::node::{NodeRef, View, child, nodes};
 
 /// How the parent reads a node.
 #[derive(Clone, Copy)]
@@ -40,4 +40,17 @@ pub fn columns_of(node: CustomNode, expressions: impl Iterator<Item = NodeRef>) 
         });
     }
     is_used
+}
+
+/// The same without the columns that are only tested for NULL.
+pub fn contents_of(node: CustomNode, expressions: impl Iterator<Item = NodeRef>) -> Vec<bool> {
+    let (mut pending, mut columns) = (Vec::from_iter(expressions), Vec::new());
+    while let Some(expression) = pending.pop() {
+        match expression.view() {
+            View::NullTest(test) if !test.argisrow && child!(test.arg).and_then(NodeRef::as_var).is_some() => {}
+            View::Var(_) => columns.push(expression),
+            _ => expression.for_each_child(|child| pending.push(child)),
+        }
+    }
+    columns_of(node, columns.into_iter())
 }

@@ -106,10 +106,16 @@ pub unsafe extern "C-unwind" fn join_search(
 ) -> *mut RelOptInfo {
     // SAFETY: `relations` lists the relations of `root` to join, and the fallback is that of `make_rel_from_joinlist`.
     unsafe {
+        let previous = PREVIOUS.get().and_then(|p| p.join_search);
         if execution::planning::has_scans() {
             planner::join_sizes::correct(root, relations);
+            if previous.is_none()
+                && let Some(join) = Ref::new(planner::join_search::search(root, relations))
+            {
+                return join.raw();
+            }
         }
-        match PREVIOUS.get().and_then(|p| p.join_search) {
+        match previous {
             Some(previous) => previous(root, levels, relations),
             None if pg_sys::enable_geqo && levels >= pg_sys::geqo_threshold => unguarded::geqo(root, levels, relations),
             None => unguarded::standard_join_search(root, levels, relations),
@@ -188,6 +194,9 @@ unsafe extern "C-unwind" fn plan_upper(
         if stage == UpperRelationKind::UPPERREL_FINAL {
             return execution::vector_sort::planning::add_limit_paths(planner, from, to);
         }
+        if !execution::batch_path::repays_setup(planner, from) {
+            return;
+        }
         // PostgreSQL has rebuilt the Append paths for the query's target list.
         execution::planning::limit_workers(root, input);
         match stage {
@@ -230,6 +239,10 @@ pub unsafe extern "C-unwind" fn get_relation_info(
         if RelKind::new(entry().relkind) == RelKind::PARTITIONED_TABLE {
             reserve::require();
             crate::hypertable::stale_plans::record_chunks(root, relation, is_parent);
+        }
+        if !entry().securityQuals.is_null() && (is_parent || uses_columnar(relation)) {
+            reserve::require();
+            execution::columnar_scan::alternatives::hash_policies(root, rel);
         }
         if is_parent && (*rel).reloptkind == RelOptKind::RELOPT_BASEREL {
             reserve::require();

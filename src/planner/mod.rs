@@ -8,6 +8,7 @@ pub mod cursor_needs;
 pub mod decorrelation;
 pub mod dependent_keys;
 pub mod infallible;
+pub mod join_search;
 pub mod join_sizes;
 mod nesting;
 pub mod one_partition;

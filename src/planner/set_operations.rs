@@ -3,7 +3,7 @@
 //! `l EXCEPT r` becomes `SELECT x FROM (SELECT x, true a, NULL b FROM l UNION ALL SELECT x, NULL, true FROM r) GROUP BY x HAVING count(b) < 1`.
 //! The ALL forms repeat each group with `generate_series`.
 
-use super::row_order::RowOrder;
+use super::row_order::{RowOrder, may_be_columnar};
 use crate::pg::catalog::BuiltinType;
 use crate::pg::memory::stack;
 use crate::pg::node::build::{self, Strategy};
@@ -98,11 +98,14 @@ fn is_eligible(query: Ref<Query>) -> bool {
                 .all(|(r#type, ..)| ![BuiltinType::Record.oid(), BuiltinType::RecordArray.oid()].contains(r#type))
     };
     let is_recursive = |level: Ref<Query>| level.entries().any(|entry| entry.self_reference);
+    // For the few rows of an array or an index lookup, PostgreSQL's node restarts faster.
+    let may_be_large = |level: Ref<Query>| level.entries().any(|entry| entry.is_cte() || may_be_columnar(entry));
     operations.iter().any(|operation| !operation.groupClauses.is_null())
         && operations.len() < MAX_BRANCHES
         && query.outputs().count() <= MAX_COLUMNS
         && operations.iter().all(is_hashable)
         && !query.levels().into_iter().any(is_recursive)
+        && (!query.is_correlated() || query.levels().into_iter().any(may_be_large))
 }
 
 /// The type, modifier and collation of each column.

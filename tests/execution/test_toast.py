@@ -18,6 +18,8 @@ FEW_VALUES = [
     f"SELECT DISTINCT ON (at % 3) at, body FROM {JOIN} ORDER BY at % 3, at",
     f"SELECT sum(length(body)), max(md5(doc ->> 'text')) FROM {JOIN} WHERE at < 9",
     f"SELECT max(body), count(DISTINCT body) FROM {JOIN} WHERE at < 9",
+    f"SELECT at % 3, count(body), count(*) FILTER (WHERE doc IS NULL), sum(CASE WHEN body IS NOT NULL THEN at END) FROM {JOIN} GROUP BY ROLLUP (1)",
+    f"SELECT count(body), percentile_disc(0.5) WITHIN GROUP (ORDER BY at) FROM {JOIN}",
 ]
 MANY_VALUES = [
     f"SELECT at, body, doc FROM {JOIN} ORDER BY at % 97, at OFFSET 8900",

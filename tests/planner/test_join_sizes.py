@@ -119,3 +119,15 @@ def test_no_loops_through_all_pairs(session):
     sql = """WITH t AS MATERIALIZED (SELECT customer, sum(price) AS total FROM sales GROUP BY customer)
              SELECT count(*) FROM t a, t b WHERE a.customer = b.customer AND a.total > 10 AND b.total > 10 AND a.total <> 7 AND a.total / 3 < 100 AND b.total / 5 > 1 AND a.customer % 3 = 1 AND b.customer % 3 = 1"""
     assert not any("Nested Loop" in line for line, in ok(session, f"EXPLAIN {sql}"))
+
+
+@pytest.mark.slow
+def test_correlated_filters_and_popular_keys(session):
+    ok(session, """CREATE TABLE films USING columnar AS SELECT g AS id, 'country ' || g % 40 AS country, 'language ' || g % 40 AS language, g % 7 AS day,
+        CASE g % 2 WHEN 0 THEN 7 ELSE g % 2000 END AS item FROM generate_series(1, 40000) g; ANALYZE films""")
+    correlated = "SELECT FROM films JOIN sales USING (id) WHERE country = 'country 1' AND language = 'language 1'"
+    for sql in (correlated, "SELECT FROM films f JOIN sales USING (id) WHERE country = 'country 1' AND f.day = 1",
+                "SELECT FROM films JOIN items i ON i.id = item WHERE brand = 7"):
+        assert near(session, sql) < 5, sql
+    ok(session, "ALTER TABLE films ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON films USING (id > 0); SET ROLE pg_read_all_data")
+    assert expected(session, correlated) < 100

@@ -1,49 +1,61 @@
-//! Chooses between a per-row and a hashed subplan for EXISTS under OR.
+//! Chooses between a per-row and a hashed subplan for EXISTS under OR and in policies.
 //!
 //! PostgreSQL plans both, assumes the first when comparing paths, and decides late from the scan's row estimate. On the
-//! inner side of a nested loop that estimate covers one iteration, which can lead to a columnar scan per row. This
-//! module decides earlier, from the number of table rows that pass the other quals.
+//! inner side of a nested loop that estimate covers one iteration, which can lead to a columnar scan per row. An open choice also
+//! rules out batches and parallel scans. This module decides earlier.
 
-use crate::pg::memory::stack;
-use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, View, nodes, set};
-use crate::pg::pg_sys::{AlternativeSubPlan, SubPlan};
+use crate::pg::node::{NodeList, NodeRef, Planner, PlannerRel, Ref, View, nodes, set};
+use crate::pg::pg_sys::{PlannerInfo, RelOptInfo, SubPlan};
 
-/// Commits a relation's quals to their hashed subplans where those are cheaper.
-pub fn choose_hashed(root: Planner, rel: PlannerRel) {
-    let (mut choices, mut others) = (Vec::new(), Vec::new());
-    for info in rel.restrictions() {
-        let before = choices.len();
-        collect(info.condition(), &mut choices);
-        if choices.len() == before {
-            others.push(info.node());
-        }
-    }
-    if choices.is_empty() {
-        return;
-    }
-    let calls = (rel.tuples * root.selectivity(others)).max(1.0);
-    let cost = |plan: &Ref<SubPlan>| plan.startup_cost + calls * plan.per_call_cost;
-    let mut changed = false;
-    for choice in choices {
-        let plans = nodes!(choice.subplans);
-        let cheapest = plans.items().min_by(|a, b| cost(a).total_cmp(&cost(b)));
-        if let Some(plan) = cheapest.filter(|plan| plan.useHashTable && plans.len() > 1) {
-            set!(choice, subplans = [plan]);
-            changed = true;
-        }
-    }
-    if changed {
-        // Invalidates the cached costs.
-        rel.restrictions().into_iter().for_each(|info| set!(info, eval_cost.startup = -1.0));
-        set!(rel, baserestrictcost = root.list_cost(nodes!(rel.baserestrictinfo)));
+/// The rows that a policy is assumed to check before any estimate exists, without and with an aggregation.
+const POLICY_CALLS: [f64; 2] = [20.0, 1000.0];
+
+/// Commits a table's policies to hashed subplans that are cheap to build, before the planner decides whether it can be scanned in parallel.
+///
+/// # Safety
+/// The arguments must be those of `get_relation_info_hook`.
+#[pgrx::pg_guard]
+pub unsafe extern "C-unwind" fn hash_policies(root: *mut PlannerInfo, rel: *mut RelOptInfo) {
+    // SAFETY: the hook's arguments live until planning ends.
+    let (root, rel) = unsafe { (Ref::of(root), Ref::of(rel)) };
+    let (entry, calls) = (root.entry(rel), POLICY_CALLS[usize::from(root.query().is_grouped())]);
+    if root.only_reads() {
+        let choose_all = |quals: NodeList| NodeList::of(quals.iter().map(|qual| choose(qual, calls)));
+        set!(entry, securityQuals = NodeList::of_lists(nodes!(entry.securityQuals).lists().map(choose_all)));
     }
 }
 
-fn collect(condition: NodeRef, choices: &mut Vec<Ref<AlternativeSubPlan>>) {
-    stack::check_depth();
-    match condition.view() {
-        View::AlternativeSubPlan(choice) => choices.push(choice),
-        View::BoolExpr(boolean) => nodes!(boolean.args).iter().for_each(|operand| collect(operand, choices)),
-        _ => {}
+/// Commits a relation's quals to their hashed subplans where those are cheaper for the rows that pass the other quals.
+pub fn choose_hashed(root: Planner, rel: PlannerRel) {
+    let (open, others): (Vec<_>, Vec<_>) =
+        rel.restrictions().into_iter().partition(|info| has_choice(info.condition()));
+    if open.is_empty() {
+        return;
     }
+    let calls = (rel.tuples * root.selectivity(others.iter().map(|info| info.node()))).max(1.0);
+    for info in open {
+        // A negative cost is computed again.
+        set!(info, clause = choose(info.condition(), calls), eval_cost.startup = -1.0);
+    }
+    set!(rel, baserestrictcost = root.list_cost(nodes!(rel.baserestrictinfo).actual_clauses()));
+}
+
+fn has_choice(condition: NodeRef) -> bool {
+    condition.contains(&mut |node| matches!(node.view(), View::AlternativeSubPlan(_)))
+}
+
+fn choose(condition: NodeRef, calls: f64) -> NodeRef {
+    let View::AlternativeSubPlan(choice) = condition.view() else {
+        return if has_choice(condition) {
+            condition.map_children(&mut |child| choose(child, calls))
+        } else {
+            condition
+        };
+    };
+    let cost = |plan: &Ref<SubPlan>| plan.startup_cost + calls * plan.per_call_cost;
+    let cheapest = nodes!(choice.subplans).items().min_by(|a, b| cost(a).total_cmp(&cost(b)));
+    let Some(hashed) = cheapest.filter(|plan| plan.useHashTable) else { return condition };
+    // Index paths and the annotated copy of an OR share the node.
+    set!(choice, subplans = [hashed]);
+    hashed.node()
 }

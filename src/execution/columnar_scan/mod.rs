@@ -19,7 +19,7 @@
 //! - [`batches`]: output to vectorized nodes.
 //! - [`lineage`], [`runtime_filter`]: runtime filters from parent nodes.
 
-mod alternatives;
+pub mod alternatives;
 mod batches;
 mod chunk_group;
 mod chunk_prefetch;

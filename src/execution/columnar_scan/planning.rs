@@ -19,6 +19,7 @@ use crate::pg::pg_sys::{
 };
 use crate::pg::server::shmem;
 use crate::pg::{LockMode, OpenRel};
+use crate::planner::infallible::is_infallible;
 use std::cell::Cell;
 
 pub(super) static PATH_TYPE: PathType<ScanPayload> = PathType::new(node::NAME, &node::SCAN_METHODS);
@@ -278,7 +279,10 @@ pub(super) struct ScanPayload;
 
 impl Payload for ScanPayload {
     fn plan(self, scan: Ref<CustomScan>, PlanSource { root, rel, clauses, .. }: PlanSource) {
-        set!(scan, scan.plan.qual = clauses.actual_clauses(), scan.scanrelid = rel.relid);
+        // A leakproof condition may precede a policy, which PostgreSQL allows only if it costs less.
+        let mut ordered = Vec::from_iter(clauses.items::<RestrictInfo>());
+        ordered.sort_by_key(|info| !(info.security_level > 0 && info.leakproof && is_infallible(info.condition())));
+        set!(scan, scan.plan.qual = NodeList::of(ordered).actual_clauses(), scan.scanrelid = rel.relid);
         let (mut private, chunks) = ([NodeList::EMPTY; 2], root.entry(rel).covered_tables());
         if !clauses.is_empty() && super::prefilter::is_suitable(root, rel) {
             private[PREFILTER] = NodeList::of_ints([1]);

@@ -8,14 +8,16 @@ use super::membership::Membership;
 use super::native::{CompareAs, Native};
 use super::row_by_row::RowByRow;
 use super::{Node, Op, Program, Root, kind_of, rewrite};
+use crate::execution::batch_path::can_project;
 use crate::pg::catalog::types;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::{CustomNode, EvalContext, ExecNode, Slot};
 use crate::pg::memory::stack;
-use crate::pg::node::{NodeRef, Ref, View, child, children, items};
+use crate::pg::node::{NodeList, NodeRef, Ref, View, child, children, items};
 use crate::pg::pg_sys::{self, BoolTestType, NodeTag, OpExpr};
 use hashbrown::HashMap;
 use orochi_kernels::batch::{Comparison, Kind, MAX_ROWS};
+use std::collections::BTreeMap;
 
 /// Adds expressions to a program.
 pub struct Compiler {
@@ -110,8 +112,21 @@ impl Compiler {
         }
         match self.conditional(expression, kind)? {
             None if !expression.has_subplans() => self.call(expression, kind),
+            None => self.subplan_lookup(expression, kind),
             op => Ok(op),
         }
+    }
+
+    /// A lookup in a hashed subplan depends only on the row's columns, so its results are cached like those of a function.
+    fn subplan_lookup(&mut self, expression: NodeRef, kind: Kind) -> Result<Option<Op>, OrochiError> {
+        let is_lookup = matches!(expression.view(), View::SubPlan(_)) && can_project(NodeList::of([expression]));
+        let mut columns = BTreeMap::new();
+        expression.walk(|node| columns.extend(node.as_var().map(|var| (self.input(&var), node))));
+        if !is_lookup || columns.is_empty() || columns.contains_key(&None) {
+            return Ok(None);
+        }
+        let function = Function::Interpreted(self.row_by_row(expression));
+        self.call_node(function, &Vec::from_iter(columns.into_values()), kind, Shortcuts::default())
     }
 
     /// Expressions that test or choose among their operands.

@@ -167,7 +167,13 @@ impl Compiler {
         self.call_node(function, arguments, kind, shortcuts)
     }
 
-    fn call_node(&mut self, function: Function, arguments: &[NodeRef], kind: Kind, shortcuts: Shortcuts) -> Compiled {
+    pub(super) fn call_node(
+        &mut self,
+        function: Function,
+        arguments: &[NodeRef],
+        kind: Kind,
+        shortcuts: Shortcuts,
+    ) -> Compiled {
         let numbers = arguments.iter().map(|argument| self.compile(*argument)).collect::<Result<Vec<_>, _>>()?;
         let nodes = &self.program.nodes;
         let cache = ResultCache::new((0..numbers.len()).filter(|index| !nodes[numbers[*index]].is_stable).collect());

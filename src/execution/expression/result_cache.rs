@@ -12,11 +12,12 @@ use crate::pg::types::zone_rules::ZoneRules;
 use hashbrown::HashMap;
 use orochi_encoding::{Physical, Selection};
 use orochi_kernels::aggregate::{Equality, Interner};
-use orochi_kernels::batch::{Bytes, Column, Decimals, Kind, MAX_ROWS, Values};
+use orochi_kernels::batch::{Bytes, Column, Decimals, Kind, MAX_ROWS, Operand, Values};
 use std::rc::Rc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
+const RECENT: usize = 1024;
 const MAX_ENTRIES: usize = 200_000;
 /// A longer argument or result pauses the cache.
 const MAX_VALUE_BYTES: usize = 1024;
@@ -46,6 +47,8 @@ struct Table {
     statement: (i64, ZoneRules),
     /// Entry numbers, if the key is one word.
     word_keys: HashMap<i64, u32>,
+    /// The most recent of them, by the key's low bits.
+    recent: Box<[(i64, u32); RECENT]>,
     null_key: Option<u32>,
     other_keys: Interner,
     /// By entry: the result if it is passed by value, or else its number in `images`.
@@ -126,6 +129,8 @@ impl Table {
         Box::new(Self {
             statement,
             word_keys: HashMap::new(),
+            // No slot starts with a key that belongs there.
+            recent: Box::new(std::array::from_fn(|slot| (slot as i64 + 1, 0))),
             null_key: None,
             other_keys: Interner::new(Equality::Whole),
             results: Vec::new(),
@@ -155,6 +160,15 @@ impl Table {
     fn look_up(&mut self, keys: &[&Column], rows: &Selection, entries: &mut [u32]) -> Option<Selection> {
         let (mut missing, mut next) = (Selection::none(), self.results.len() as u32);
         let words = if let [key] = keys { key.words().map(|words| (words, key.null_rows())) } else { None };
+        let mut rows = *rows;
+        if let Some((Operand::Each(words), nulls)) = &words {
+            let is_missing = |row: usize| {
+                let key;
+                (key, entries[row]) = self.recent[words[row] as usize % RECENT];
+                key != words[row]
+            };
+            rows = rows.filter(is_missing).or(&rows.and(nulls));
+        }
         if words.is_some() {
             self.word_keys.try_reserve(rows.count()).ok()?;
         }
@@ -162,7 +176,11 @@ impl Table {
         for row in rows.iter() {
             entries[row] = match &words {
                 Some((_, nulls)) if nulls.contains(row) => *self.null_key.get_or_insert(next),
-                Some((words, _)) => *self.word_keys.entry(words.get(row)).or_insert(next),
+                Some((words, _)) => {
+                    let entry = *self.word_keys.entry(words.get(row)).or_insert(next);
+                    self.recent[words.get(row) as usize % RECENT] = (words.get(row), entry);
+                    entry
+                }
                 None => self.other_keys.number(encode_key(keys, row, &mut buffer)?).ok()?,
             };
             if entries[row] == next {
@@ -191,6 +209,10 @@ impl Table {
 
     fn column(&mut self, kind: Kind, rows: &Selection, entries: &[u32]) -> Result<Column, OrochiError> {
         let present = if self.has_nulls { rows.filter(|row| !self.is_null[entries[row] as usize]) } else { *rows };
+        if kind == Kind::Truth {
+            let truth = present.filter(|row| self.results[entries[row] as usize] != 0);
+            return Ok(Column::truth(truth, Selection::first(entries.len()).and_not(&present)));
+        }
         let results = orochi_kernels::batch::taken(&self.results, entries);
         let values = match kind {
             Kind::Bytes(physical) => Values::Bytes(self.bytes(physical, &results)?),

@@ -11,10 +11,12 @@ use crate::execution::batch_node::{Batch, BatchNode, Keys, Producer, state_of};
 use crate::execution::batch_source::Source;
 use crate::execution::callbacks::{self, Callbacks};
 use crate::execution::shared_state;
+use crate::execution::toast_columns::contents_of;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::error_fields::keep;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::{CustomNode, ExecNode, NodeExplain};
+use crate::pg::node::nodes;
 use orochi_encoding::Selection;
 use std::ops::Range;
 use std::result::Result;
@@ -123,6 +125,13 @@ impl State {
         if phases.as_ref().is_none_or(Phases::is_current) {
             self.add_empty_groups()?;
             let mut source = Source::new(self.child, self.kinds[..self.child_columns].to_vec(), self.batches);
+            if self.mode != Mode::Final {
+                let plan = node.plan();
+                let is_read = contents_of(node, nodes!(plan.custom_exprs).iter());
+                self.inputs
+                    .program
+                    .expect_toasted(source.allow_toasted(|column| !is_read[column] && !self.keys.contains(&column)));
+            }
             let request = if self.mode == Mode::Final { None } else { metadata::request(node, self) };
             runs::request(node, self);
             while let Some(batch) = source.next()? {

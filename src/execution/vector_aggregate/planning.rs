@@ -5,17 +5,20 @@ use super::functions::arguments;
 use super::group_count::group_count;
 use super::grouping_sets::{Sets, as_below, names_above, renamed};
 use super::key_types::is_key_equality;
-use super::node;
 use super::plan::{self, Grouping, Mode};
 use super::shape::Shape;
 use super::strategy::{Strategy, partition_bits};
-use crate::execution::batch_path::{any_source, can_project, output_of, produces_batches, string_cost, vectorizable};
+use super::{metadata, node};
+use crate::execution::batch_path::{
+    any_source, can_project, driving_rel, output_of, produces_batches, string_cost, vectorizable,
+};
+use crate::execution::batch_source::reads_rows;
 use crate::execution::custom_path::{BatchPath, PathType, Payload, PlanSource, child_columns, set_scan_columns};
 use crate::execution::settings;
-use crate::pg::catalog::{BuiltinType, statistic};
+use crate::pg::catalog::{BuiltinType, types};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{
-    NodeList, NodeRef, PathView, Planner, PlannerRel, Ref, c_string, child, children, costs, field, items, nodes,
+    NodeList, NodeRef, Planner, PlannerRel, Ref, build, c_string, child, children, construct, costs, items, nodes,
     relids, scan_paths, set,
 };
 use crate::pg::pg_sys::{self, CustomScan, NodeTag, Oid, Path, PathTarget, PlannerInfo, RelOptInfo, SortGroupClause};
@@ -180,7 +183,10 @@ impl Aggregation {
     /// Removes PostgreSQL's aggregations that have no cheaper input than ours. They could otherwise win only because
     /// PostgreSQL charges less for string functions, or because a costly input hides the difference.
     fn drop_row_aggregations(&self, child: Ref<Path>) {
-        if child.rows < MANY_ROWS || !(produces_batches(child) || child.pathtype == NodeTag::T_CteScan) {
+        // The estimate of a join may be far too low.
+        if child.rows.max(driving_rel(child).rows) < MANY_ROWS
+            || !(produces_batches(child) || child.pathtype == NodeTag::T_CteScan)
+        {
             return;
         }
         let (output, input) = (
@@ -260,6 +266,9 @@ impl Aggregation {
             let arguments: f64 = grouping.calls.iter().map(|&call| string_cost(nodes!(call.args))).sum();
             startup += child.rows * (arguments + string_cost(output_of(child)));
         }
+        if self.groups.is_empty() && self.sets == 0 && child.rows >= MANY_ROWS {
+            startup *= metadata::share_to_read(self.root, child, &grouping.calls);
+        }
         let output = costs::cpu_tuple_cost() + unit * (calls + having.len()) as f64;
         let [conditions, projection] = [having, nodes!(target.exprs)].map(|list| self.subquery_cost(list, child));
         startup += conditions.startup + projection.startup;
@@ -332,18 +341,12 @@ impl Aggregation {
 
     /// How clustered the input is by group, from 0 to 1: the highest correlation of a key of the driving table.
     fn clustering(&self, child: Ref<Path>) -> f64 {
-        let input = |path: &Ref<Path>| match path.view() {
-            PathView::CustomPath(custom) => custom.child(0),
-            PathView::ProjectionPath(projection) => field!(projection.subpath),
-            _ => None,
-        };
-        let table = std::iter::successors(Some(child), input).last().unwrap_or(child).rel();
+        let table = driving_rel(child);
         let columns = self
             .groups
             .iter()
             .filter(|group| group.as_var().is_some_and(|var| relids!(table.relids).contains(var.varno)));
-        // SAFETY: the columns belong to the query that `root` plans.
-        columns.map(|column| unsafe { statistic::correlation(self.root.raw(), column.raw()) }.abs()).fold(0.0, f64::max)
+        columns.map(|column| self.root.clustering(*column)).fold(0.0, f64::max)
     }
 }
 
@@ -430,13 +433,26 @@ fn fill(scan: Ref<CustomScan>, columns: &[NodeRef], grouping: &Grouping, mut sha
         };
         let call = *call;
         shape.calls.push([
-            append(&[arguments(call), children!(call.aggdirectargs)].concat()),
+            append(
+                &[counted_presence(scan, call).unwrap_or_else(|| arguments(call)), children!(call.aggdirectargs)]
+                    .concat(),
+            ),
             append(child!(call.aggfilter).as_slice()),
         ]);
     }
 
     (shape.columns, shape.keys) = (columns.len(), grouping.keys.clone());
     set!(scan, custom_exprs = NodeList::of(expressions).copy(), custom_private = shape.encode());
+}
+
+/// An argument for `count(column)` that leaves a heap's column TOASTed.
+fn counted_presence(scan: Ref<CustomScan>, call: Ref<pg_sys::Aggref>) -> Option<Vec<NodeRef>> {
+    scan.child(0).filter(|child| reads_rows(*child))?;
+    let is_plain =
+        call.aggfnoid.to_u32() == pg_sys::F_COUNT_ANY && call.aggdistinct.is_null() && call.aggorder.is_null();
+    let column = arguments(call).first()?.as_var().filter(|var| is_plain && !types::is_row(var.vartype))?;
+    (types::TypeLayout::of(column.vartype).len == -1)
+        .then(|| vec![construct::or([construct::is_not_null(column.node()), build::null(BuiltinType::Bool.oid())])])
 }
 
 /// Whether GROUP BY or DISTINCT compares all keys with their default equality.

@@ -34,6 +34,7 @@ mod plan;
 pub mod planning;
 mod probe;
 mod ranges;
+pub mod robustness;
 mod semi_keys;
 mod spill;
 mod state;

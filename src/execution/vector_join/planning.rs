@@ -2,10 +2,10 @@
 
 use super::clauses::{Inequality, Sides};
 use super::plan::{self, Columns, JoinKind, Shape};
-use super::{node, semi_keys};
+use super::{node, robustness, semi_keys};
 use crate::execution::batch_path::{
-    any_source, batch_cost, batch_source, can_project, have_kinds, output_of, produces_batches, string_cost,
-    unparameterized, vectorizable,
+    any_source, batch_cost, batch_source, can_project, have_kinds, output_of, produces_batches, repays_setup,
+    string_cost, unparameterized, vectorizable,
 };
 use crate::execution::custom_path::{PathType, Payload, PlanSource, child_columns, set_scan_columns};
 use crate::execution::expression::{is_native_comparison, kind_of};
@@ -23,7 +23,7 @@ use crate::pg::pg_sys::{self, CustomScan, JoinPathExtraData, OpExpr, Path, Plann
 use crate::planner::infallible::is_infallible;
 use crate::planner::row_order::paths as row_order;
 use orochi_kernels::aggregate::Equality;
-use orochi_kernels::batch::Kind;
+use orochi_kernels::batch::{Kind, MAX_ROWS};
 use pgrx::pg_guard;
 
 pub(super) static PATH_TYPE: PathType<JoinPlan> = PathType::new(node::NAME, &node::SCAN_METHODS);
@@ -43,6 +43,8 @@ const COPY_FACTOR: f64 = 1.5;
 /// The penalty for a build that every process repeats, because they compete for CPUs and caches.
 const REPEAT_FACTOR: f64 = 1.5;
 const BARRIER_COST: f64 = 1000.0;
+/// What remains of a scan's cost if a runtime filter drops all of its vectors.
+const MIN_SCANNED_SHARE: f64 = 0.1;
 /// Emitting one value, in units of `cpu_operator_cost`.
 const VALUE_COST: f64 = 0.05;
 
@@ -224,7 +226,8 @@ impl Join {
             return;
         }
         // Heap rows are collected into batches only if PostgreSQL would test all pairs.
-        let is_derived = matches!(probe.entry_kind(), EntryKind::Cte | EntryKind::Subquery);
+        let is_derived =
+            matches!(probe.entry_kind(), EntryKind::Cte | EntryKind::Subquery) && repays_setup(self.root, probe);
         let collects = || is_derived || batch_source(nodes!(probe.partial_pathlist)).is_some() || is_loop(self.output);
         let rows = || any_source(nodes!(probe.pathlist)).filter(|_| collects()).map(|found| found.0);
         if let Some(source) = batch_source(nodes!(probe.pathlist)).or_else(rows)
@@ -276,12 +279,7 @@ impl Join {
     /// Removes unparameterized nested loops that are barely cheaper. They win only on small row estimates, and take quadratic time if those
     /// are wrong.
     fn drop_loops(&self, ours: Ref<Path>) {
-        let query = self.root.query();
-        // A LIMIT may need a path with a low startup cost.
-        let all_rows = self.root.tuple_fraction == 0.0
-            || query.hasAggs
-            || query.hasWindowFuncs
-            || [query.sortClause, query.groupClause, query.distinctClause].iter().any(|list| !list.is_null());
+        let all_rows = robustness::needs_all_rows(self.root);
         let is_worse = |path: Ref<Path>| {
             all_rows && ours.total_cost <= path.total_cost * COST_TOLERANCE + FEW_ROWS_COST && visits_all_pairs(path)
         };
@@ -353,6 +351,7 @@ impl Join {
             startup_cost = cost.startup,
             total_cost = cost.total + rows * per_row + target.cost.startup
         );
+        robustness::remember(path);
         path.header()
     }
 
@@ -363,6 +362,17 @@ impl Join {
         }
         // Only inner joins have subplans, which is the join type that `selectivity` assumes.
         self.root.list_cost(clauses.filters).per_tuple / self.root.selectivity(clauses.filters.iter()).max(1e-6)
+    }
+
+    /// The share of a table that is decoded if a runtime filter drops whole vectors, because the table is ordered by the key.
+    fn scanned_share(&self, probe: Ref<Path>, clauses: &Clauses, rows: f64) -> f64 {
+        let (table, share) = (probe.rel(), MIN_SCANNED_SHARE + rows / probe.rows.max(1.0));
+        let fills_vectors = |key: NodeRef| {
+            self.root.clustering(key) > 0.95
+                && table.tuples > self.root.distinct_estimate(key).0 * MAX_ROWS as f64 / 2.0
+        };
+        let applies = share < 1.0 && table.is_base() && produces_batches(probe);
+        if applies && clauses.probe_keys.iter().any(fills_vectors) { share } else { 1.0 }
     }
 
     /// The cost of producing the rows in batches.
@@ -396,7 +406,9 @@ impl Join {
         if !is_shared && probe.parallel_workers > 0 {
             startup *= REPEAT_FACTOR;
         }
-        let mut run = batch_cost(probe) + fetching(probe) + lookups + probe.rows * search + pairs;
+        let scanned = if is_filtered { self.scanned_share(probe, clauses, rows) } else { 1.0 };
+        let skipped = (batch_cost(probe) - probe.startup_cost).max(0.0) * (1.0 - scanned);
+        let mut run = batch_cost(probe) - skipped + fetching(probe) + lookups * scanned + probe.rows * search + pairs;
         if clauses.probe_keys.is_empty() && clauses.range_rows.is_none() {
             run += probe.rows
                 * built
@@ -418,6 +430,11 @@ impl Join {
 struct PathCost {
     startup: f64,
     total: f64,
+}
+
+/// The least that a join spends on an input row.
+pub fn probe_cost() -> f64 {
+    PROBE_COST * costs::cpu_operator_cost()
 }
 
 /// Bytes of a row in a temporary file.

@@ -15,6 +15,8 @@ use orochi_kernels::order::{KeyOrder, SortKey, ranges};
 
 /// Fewer vectors are read in one go.
 const MIN_VECTORS: usize = 16;
+/// Lower estimates are mostly guesses, and a further pass costs less than a first one that is too wide.
+const MIN_SELECTIVITY: f64 = 0.01;
 
 /// The key range of one pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,7 +57,7 @@ pub fn passes(child: ExecNode, origin: &ScanColumn, key: &SortKey, limit: usize)
         return Ok(vec![Pass::ALL]);
     }
     let rows: f64 = zones.iter().map(|(_, rows)| f64::from(*rows)).sum();
-    let passing = child.plan().plan_rows.clamp(1.0, rows);
+    let passing = child.plan().plan_rows.max(rows * MIN_SELECTIVITY).clamp(1.0, rows);
     let ranges = ranges(key, zones, limit as f64 * rows / passing);
     let last = ranges.len() - 1;
     let pass = |(number, range)| Pass { range, nulls: number == if key.nulls_first { 0 } else { last } };

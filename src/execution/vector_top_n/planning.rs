@@ -2,7 +2,7 @@
 
 use super::node;
 use super::plan::{self, SortColumn, TopNSpec};
-use crate::execution::batch_path::{batch_cost, batch_source, output_of, string_cost};
+use crate::execution::batch_path::{batch_cost, batch_source, driving_rel, output_of, string_cost};
 use crate::execution::custom_path::{PathType, Payload, PlanSource, child_columns, set_scan_columns};
 use crate::execution::expression::kind_of;
 use crate::execution::vector_sort::keys::{KeyPlan, default_equality, default_operators};
@@ -19,6 +19,10 @@ pub(super) static PATH_TYPE: PathType<TopNPlan> = PathType::new(node::NAME, &nod
 const ROW_COST: f64 = 0.2;
 /// Replacing a group's first row, at most once per group and batch, in the same unit.
 const REPLACE_COST: f64 = 6.0;
+
+/// The share of a join's work that a bound on the probe side leaves.
+const ORDERED_SHARE: f64 = 0.02;
+const UNORDERED_SHARE: f64 = 0.25;
 
 /// Bytes that a row takes besides its values, about: tuple header, keys, allocator.
 const ROW_OVERHEAD: f64 = 128.0;
@@ -67,6 +71,14 @@ pub unsafe fn add_paths(root: *mut PlannerInfo, input: *mut RelOptInfo, output: 
             }
             let saved = (string_cost(nodes!(input.baserestrictinfo).actual_clauses()) * input.tuples)
                 .min(batch_cost(child) * 0.9);
+            set!(path, startup_cost = path.startup_cost - saved, total_cost = path.total_cost - saved);
+        } else if let Some(key) = first_key.and_then(NodeRef::as_var).filter(|_| is_number)
+            && driving_rel(child).index() == key.varno
+        {
+            // The bound drops rows before the joins, and most vectors if the table is ordered by the key.
+            let least = if root.clustering(key.node()) > 0.95 { ORDERED_SHARE } else { UNORDERED_SHARE };
+            let saved =
+                (path.startup_cost - child.startup_cost).max(0.0) * (1.0 - least - 10.0 * rows / child.rows).max(0.0);
             set!(path, startup_cost = path.startup_cost - saved, total_cost = path.total_cost - saved);
         }
         if Some(child) == partial {

@@ -1,6 +1,8 @@
 //! What the planner uses to estimate and build joins: equivalence classes, keys, statistics and join operators.
 
-use super::{JoinKind, NodeRef, Planner, PlannerRel, Ref, Relids, child, items, make, nodes, relids, set};
+use super::{
+    JoinKind, NodeList, NodeRef, Planner, PlannerRel, Ref, Relids, child, field, items, make, nodes, relids, set,
+};
 use crate::pg::catalog::{
     operators,
     statistic::{self, Summary},
@@ -11,6 +13,53 @@ impl Planner {
     /// The equivalence classes that yield join clauses: those without constants and volatile members.
     pub fn join_classes(self) -> impl Iterator<Item = Ref<EquivalenceClass>> {
         items!(self.eq_classes, EquivalenceClass).filter(|class| !class.ec_has_const && !class.ec_has_volatile)
+    }
+
+    /// As `standard_join_search`, but `prune` may remove joins and paths of each size before larger joins build on them.
+    pub fn search_joins(self, relations: NodeList, mut prune: impl FnMut(&mut Vec<PlannerRel>)) -> Option<PlannerRel> {
+        let (root, mut joins) = (self.raw(), relations);
+        // SAFETY: `join_search_hook` owns `join_rel_level`, which gets a list for each size. `set_cheapest` raises an error for a join without paths.
+        unsafe {
+            let levels: *mut *mut pg_sys::List = pg_sys::palloc0((relations.len() + 1) * size_of::<usize>()).cast();
+            ((*root).join_rel_level, *levels.add(1)) = (levels, relations.raw());
+            for size in 2..=relations.len() {
+                pg_sys::join_search_one_level(root, size as i32);
+                let mut kept = Vec::from_iter(NodeList::new(*levels.add(size)).items());
+                prune(&mut kept);
+                for join in &kept {
+                    pg_sys::generate_partitionwise_join_paths(root, join.raw());
+                    if !self.is_covered_by(*join) {
+                        pg_sys::generate_useful_gather_paths(root, join.raw(), false);
+                    }
+                    pg_sys::set_cheapest(join.raw());
+                }
+                joins = NodeList::of(kept);
+                *levels.add(size) = joins.raw();
+            }
+            (*root).join_rel_level = std::ptr::null_mut();
+        }
+        joins.only()?.cast()
+    }
+
+    /// Whether the query that is being planned may run again for each row of an outer one.
+    pub fn is_correlated(self) -> bool {
+        let mut above = std::iter::successors(field!(self.parent_root), |&level| field!(level.parent_root));
+        above.any(|level| !level.plan_params.is_null())
+    }
+
+    /// How closely the physical order follows an expression, from 0 to 1.
+    pub fn clustering(self, expression: NodeRef) -> f64 {
+        // PostgreSQL hides all statistics behind a barrier view, but this one reveals no value.
+        if let Some((var, rel)) = expression.as_var().and_then(|var| Some((var, self.rel_at(var.varno)?)))
+            && let Some(view) = field!(rel.subroot).filter(|_| self.entry(rel).security_barrier && var.varattno > 0)
+            && view.query().setOperations.is_null()
+            && let Some(column) =
+                nodes!(view.processed_tlist).values().nth(var.varattno as usize - 1).and_then(NodeRef::as_var)
+        {
+            return view.clustering(column.node());
+        }
+        // SAFETY: reads statistics, and raises an error for a table that the query does not have.
+        unsafe { statistic::correlation(self.raw(), expression.raw()) }.abs()
     }
 
     pub fn semi_and_anti_joins(self) -> impl Iterator<Item = Ref<pg_sys::SpecialJoinInfo>> {

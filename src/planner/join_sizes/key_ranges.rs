@@ -5,12 +5,13 @@
 //! and the number of fact rows in it. The dimension's row estimate is scaled up to produce that join size. Estimates
 //! are never lowered, and heap-only queries are unaffected.
 
+use crate::execution::batch_path::batch_source;
 use crate::execution::columnar_scan::estimate::known_conditions;
 use crate::execution::columnar_scan::zone_filter::Condition;
 use crate::execution::ranks::{Ranks, ranks};
 use crate::pg::error::OrochiError;
-use crate::pg::node::{Planner, PlannerRel, Ref, child, construct, items, nodes, set};
-use crate::pg::pg_sys::Var;
+use crate::pg::node::{Planner, PlannerRel, Ref, child, construct, field, items, nodes, set};
+use crate::pg::pg_sys::{NodeTag, Var};
 use crate::pg::{LockMode, OpenRel};
 use orochi_encoding::{Order, Test};
 use std::ops::RangeInclusive;
@@ -28,7 +29,21 @@ pub fn correct(root: Planner, rel: PlannerRel) -> Result<(), OrochiError> {
     if rel.baserestrictinfo.is_null() || rel.rows >= rel.tuples {
         return Ok(());
     }
-    largest_partner(root, rel).map_or(Ok(()), |(key, other)| correct_one(root, rel, key, other))
+    let Some((key, other)) = largest_partner(root, rel) else { return Ok(()) };
+    correct_one(root, rel, key, other)?;
+    // Queries tend to select the keys that are frequent in the larger table, such as a popular tag by its name.
+    // A lookup by an index, as of one customer, is more likely to be typical.
+    let is_scanned = field!(rel.cheapest_total_path)
+        .is_some_and(|path| matches!(path.pathtype, NodeTag::T_SeqScan | NodeTag::T_CustomScan));
+    let is_fact =
+        |table: PlannerRel| is_scanned && table.tuples > rel.tuples && batch_source(nodes!(table.pathlist)).is_some();
+    if let Some(others) = base(root, other).filter(|table| is_fact(*table)).and_then(|_| ranks(root, other)) {
+        let popular = others.concentration() * root.distinct_estimate(other.node()).0;
+        if popular > rel.rows * MIN_CORRECTION {
+            super::set_rows(rel, popular.min(rel.tuples).round());
+        }
+    }
+    Ok(())
 }
 
 /// The fraction of a column's distinct values that survive the join with its table's largest join partner.

@@ -4,7 +4,7 @@
 //! in columnar tables are expensive, so that error costs far more than a needless hash join would.
 
 use crate::execution::batch_path::batch_source;
-use crate::pg::node::{JoinKind, Ref, nodes, set};
+use crate::pg::node::{JoinKind, Ref, nodes};
 use crate::pg::pg_sys::{JoinType, RelOptInfo};
 
 const LARGE_INPUT: f64 = 1000.0;
@@ -30,8 +30,5 @@ pub unsafe extern "C-unwind" fn apply(
     if smaller < LARGE_INPUT || join.rows < 1.0 || join.rows >= bound || !is_vectorized() {
         return;
     }
-    for path in join.paths().into_iter().chain(join.partial_paths()).filter(|path| path.param_info.is_null()) {
-        set!(path, rows = path.rows * (bound / join.rows));
-    }
-    join.set_rows(bound);
+    super::set_rows(join, bound);
 }
