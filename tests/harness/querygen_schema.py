@@ -46,6 +46,27 @@ class Schema:
             # The first table is the large one. The last is small, so that there is something to join that stays small.
             rows = r.choice((1500, 2100, 3300, 4400)) if number == 0 else r.choice((0, 1, 30, 300, 1023, 1025, 1500, 2500))
             self._table(f"t{number}", rows if number == 0 or number < count - 1 or count == 2 and r.random() < 0.6 else min(rows, 60), few, many)
+        if r.random() < 0.3:
+            self._protect()
+
+    def _protect(self):
+        """Replaces each table with a view, whose cheap condition fails on the rows that a policy or a barrier view hides."""
+        r = self.random
+        self._step("CREATE TABLE members USING heap AS SELECT m FROM generate_series(0, 6) m WHERE m <> 3")
+        self._step("CREATE FUNCTION is_member(bigint) RETURNS bool STABLE PARALLEL SAFE RETURN EXISTS (SELECT FROM members WHERE m = $1)")
+        self._step("""CREATE FUNCTION leak(id text) RETURNS bool STABLE PARALLEL SAFE COST 0.001 LANGUAGE plpgsql
+            AS $$BEGIN ASSERT id::bigint % 7 <> 3, 'leaked ' || id; RETURN true; END$$""")
+        for name in (table.name for table in self.tables):
+            source = f"{name}_stored"
+            visible = r.choice(("id % 7 IN (TABLE members)", "EXISTS (SELECT FROM members WHERE m = id % 7)", "is_member(id % 7)", "id % 7 <> 3"))
+            self._step(f"ALTER TABLE {name} RENAME TO {source}")
+            if r.random() < 0.6:
+                self._step(f"ALTER TABLE {source} ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON {source} USING ({visible})")
+            else:
+                self._step(f"CREATE VIEW {name}_barrier WITH (security_barrier) AS SELECT * FROM {source} WHERE {visible}{r.choice(('', '', ' ORDER BY km'))}")
+                source = f"{name}_barrier"
+            leak = r.choice(("leak(id::text)", "7 / (id % 7 - 3) <> 0"))
+            self._step(f"CREATE VIEW {name} AS SELECT * FROM {source} WHERE {leak}; ALTER VIEW {name} OWNER TO pg_read_all_data")
 
     def _step(self, sql, data=None, only=None):
         self.steps.append(Step(sql, data, only))
