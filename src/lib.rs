@@ -41,6 +41,8 @@ pub extern "C-unwind" fn _PG_init() {
     // The first to see a transaction end is the last to be asked whether it can: other nodes commit after all else here has been written.
     cluster::init();
     ann::IS_UPGRADING.get_or_init(|| || cluster::map::cluster_version().is_first());
+    columnar::write::stripe_builder::CAN_SHRED
+        .get_or_init(|| || cluster::map::cluster_version() >= cluster::map::Version::V3);
     columnar::btree::CAN_PACK.get_or_init(|| || cluster::map::cluster_version() >= cluster::map::Version::V3);
     columnar::init();
     workers::init();

@@ -43,6 +43,7 @@ static MOVER_BATCH_ROWS: GucSetting<i32> = GucSetting::<i32>::new(8_192);
 static MOVER_LOCK_TARGET_MS: GucSetting<i32> = GucSetting::<i32>::new(30);
 /// Off, so that a query without a time predicate does not read frozen chunks by accident.
 static READ_FROZEN: GucSetting<bool> = GucSetting::<bool>::new(false);
+static ENABLE_JSON_SUBCOLUMNS: GucSetting<bool> = GucSetting::<bool>::new(true);
 /// Over a minute of work for the mover, which suggests that it is overloaded or blocked.
 static BACKLOG_WARN_ROWS: GucSetting<i32> = GucSetting::<i32>::new(10_000_000);
 /// Twice the warning threshold, so that the warning precedes backpressure.
@@ -145,6 +146,15 @@ pub fn init() {
             c"When off, reading frozen data is an error. Pruned chunks and stripes are not read.",
         ),
         &READ_FROZEN,
+        GucContext::Userset,
+    );
+    boolean(
+        text(
+            c"orochi.enable_json_subcolumns",
+            c"Stores frequent paths of jsonb columns as subcolumns in new stripes.",
+            c"When off, new stripes store whole documents. Existing stripes are unaffected.",
+        ),
+        &ENABLE_JSON_SUBCOLUMNS,
         GucContext::Userset,
     );
     boolean(
@@ -254,6 +264,11 @@ pub fn shared_cache_bytes() -> usize {
 /// `orochi.read_frozen`.
 pub fn read_frozen() -> bool {
     READ_FROZEN.get()
+}
+
+/// `orochi.enable_json_subcolumns`.
+pub fn enable_json_subcolumns() -> bool {
+    ENABLE_JSON_SUBCOLUMNS.get()
 }
 
 /// `orochi.mover_enabled`.

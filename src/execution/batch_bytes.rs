@@ -9,7 +9,7 @@ pub const MAX_BYTES: usize = 4 << 20;
 
 /// Whether a column's buffer could hold a large value. Measuring other columns is not worth the time.
 pub fn may_be_wide(column: &Column) -> bool {
-    column.bytes().is_some_and(|bytes| bytes.memory.as_slice().len() > 32 << 10)
+    column.bytes().is_some_and(|bytes| bytes.memory.len() > 32 << 10)
 }
 
 /// The leading rows whose values fit into `limit` bytes; at least one.

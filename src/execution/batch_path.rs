@@ -1,6 +1,7 @@
 //! Planner paths that can produce batches for a vectorized parent.
 
 use super::custom_path::BatchPath;
+use super::expression::json_access::has_parameterized_path;
 use super::expression::kind_of;
 use super::subquery_scan;
 use crate::pg::OidExt;
@@ -11,6 +12,8 @@ use crate::pg::pg_sys::{self, Path, PathTarget, Plan};
 
 /// Decoding a string and applying a function to it, in units of `cpu_operator_cost`.
 const STRING_COST: f64 = 3.0;
+/// Assembling a `jsonb` value from subcolumns, in the same unit. It makes custom plans, whose paths are constants, win over a generic one.
+const DOCUMENT_COST: f64 = 10.0;
 /// Copying one value of a row into a batch, in units of `cpu_operator_cost`.
 const COLLECTING_COST: f64 = 0.1;
 const SMALL_SUBPLAN_COST: f64 = 200.0;
@@ -172,6 +175,7 @@ pub fn string_cost(expressions: NodeList) -> f64 {
             _ => false,
         };
         operators += if is_costly { STRING_COST } else { 0.0 };
+        operators += if has_parameterized_path(node) { DOCUMENT_COST } else { 0.0 };
     });
     operators * costs::cpu_operator_cost()
 }

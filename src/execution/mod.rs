@@ -7,6 +7,7 @@
 //! - [`expression`]: vectorized expressions. The other kernels and data structures are in [`orochi_kernels`].
 //! - [`shared_state`], [`records`]: parallel coordination and spill files.
 //! - [`subquery_scan`], [`cte_spool`]: batches through PostgreSQL's own nodes, with their state in a [`node_map`].
+//! - [`field_pushdown`]: moves the extraction of `jsonb` fields into scans.
 //! - [`fetches`], [`ranks`]: column projection for index fetches, and value distributions.
 
 mod append_input;
@@ -24,6 +25,7 @@ pub mod custom_node;
 pub mod custom_path;
 mod explain_fallback;
 mod expression;
+pub mod field_pushdown;
 pub mod jit;
 pub mod memory;
 mod node_map;

@@ -4,7 +4,7 @@ use super::PREVIOUS;
 use crate::cluster::router::Routing;
 use crate::cluster::{self, write};
 use crate::columnar::stripe::summaries;
-use crate::execution::{self, packed_scan};
+use crate::execution::{self, field_pushdown, packed_scan};
 use crate::functions::gapfill;
 use crate::hypertable::scans::{self, Allowed};
 use crate::hypertable::{self, guard};
@@ -108,6 +108,7 @@ unsafe fn plan_here(
         }
         plan_as(None);
         let packed_indexes = packed_scan::planning::indexes_seen();
+        let json_scans = execution::planning::json_scans();
         // Planning may evaluate functions whose queries are planned meanwhile.
         let outer_has_scans = note_scans(false);
         let copy = if !is_simple && may_have(query) { alternatives::copy_if_any(query) } else { std::ptr::null_mut() };
@@ -119,6 +120,10 @@ unsafe fn plan_here(
         note_scans(outer_has_scans);
         if hypertable::now::derived_bounds() != derived_bounds {
             hypertable::now::record_clock(best);
+        }
+        if execution::planning::json_scans() != json_scans {
+            reserve::require();
+            field_pushdown::apply(best);
         }
         if packed_scan::planning::indexes_seen() != packed_indexes {
             reserve::require();

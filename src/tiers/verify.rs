@@ -121,7 +121,7 @@ fn inspect(key: &str, bytes: u64, content: Option<&mut Vec<u8>>) -> Result<&'sta
 /// All vectors of a stripe, which follow each other without gaps.
 fn blocks(store: &Store, described: StripeDescriptor) -> Result<Vec<Block>, OrochiError> {
     let (open, mut blocks) = (stripe::open_described(store, described)?, Vec::new());
-    for column in 0..open.footer().columns().len() {
+    for column in 0..open.footer().stored_columns().len() {
         blocks.extend(open.directory(store, column)?.entries().iter().map(cold::block));
     }
     Ok(blocks)

@@ -198,3 +198,19 @@ def test_idle_policy_on_every_node(cluster):
             assert json.loads(thresholds) == {"min_idle_seconds": 3600, "cold_threshold_days": 5}
     finally:
         cluster.query("DROP TABLE idle")
+
+
+@pytest.mark.slow
+def test_json_query_downloads_only_its_subcolumns(cold):
+    cold.sql("CREATE TABLE docs USING columnar AS SELECT jsonb_build_object('n', i, 'body', md5(i::text)) AS doc FROM generate_series(1, 20000) i")
+    cold.sql("CALL orochi.columnar_compact('docs')")
+    whole = "SELECT sum(hashtext(doc::text)) FROM docs"
+    expected = cold.value(whole)
+    cold.sql("SELECT orochi.move_chunk_to_tier('docs', 'cold')")
+    cold.restart()
+    assert cold.value("SELECT sum((doc ->> 'n')::int) FROM docs") == "200010000"
+    assert 0 < cold.proxy.bytes_requested() < 50_000
+    assert cold.value(whole) == expected
+    cold.sql("SELECT orochi.move_chunk_to_tier('docs', 'warm')")
+    assert cold.value(whole) == expected
+    cold.sql("DROP TABLE docs")

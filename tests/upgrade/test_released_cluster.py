@@ -195,6 +195,24 @@ def test_hnsw_format_changes_with_the_cluster_version(postgres_15):
 
 
 @pytest.mark.slow
+def test_json_subcolumns_wait_for_finalization(postgres_15):
+    with release.restored(postgres_15, "0.3.0") as (cluster, _):
+        first = cluster.connect(1)
+
+        def is_shredded(table):
+            ok(first, f"CREATE TABLE {table} USING columnar AS SELECT jsonb_build_object('n', i) FROM generate_series(1, 2000) i")
+            ok(first, f"CALL orochi.columnar_compact('{table}')")
+            return "subcolumns" in ok(first, f"SELECT encodings FROM orochi.columnar_stats('{table}')")[0][0]
+
+        for session in (first, cluster.connect(2), cluster.servers[0].connect("single")):
+            ok(session, "ALTER EXTENSION orochi UPDATE")
+        cluster.servers[3].query("ALTER EXTENSION orochi UPDATE")
+        assert not is_shredded("early_documents")
+        finalize(first)
+        assert is_shredded("late_documents")
+
+
+@pytest.mark.slow
 def test_update_moves_parts_that_set_schema_left_behind(postgres_15):
     with release.restored(postgres_15, "0.3.0") as (cluster, _):
         first, second, single = cluster.connect(1), cluster.connect(2), cluster.servers[0].connect("single")

@@ -41,6 +41,23 @@ impl AlignedBuf {
         Ok(contents)
     }
 
+    /// Replaces the contents with what `write` appends to an empty list, for contents of unknown length.
+    pub(crate) fn rebuild(&mut self, write: impl FnOnce(&mut Vec<u8>) -> Result<()>) -> Result<()> {
+        let mut bytes = std::mem::take(self).bytes;
+        bytes.clear();
+        write(&mut bytes)?;
+        let len = bytes.len();
+        crate::bytes::reserve(&mut bytes, ALIGN)?;
+        bytes.resize(len + ALIGN, 0);
+        if bytes.capacity() > len + len / 4 {
+            bytes.shrink_to(len + len / 8);
+        }
+        let start = bytes.as_ptr().align_offset(ALIGN);
+        bytes.copy_within(..len, start);
+        *self = Self { bytes, start, len };
+        Ok(())
+    }
+
     /// The contents.
     #[inline]
     pub fn as_slice(&self) -> &[u8] {

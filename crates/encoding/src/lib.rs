@@ -15,6 +15,7 @@ mod bytes;
 mod codecs;
 mod decoded;
 mod error;
+pub mod json;
 mod run;
 pub mod search;
 mod stripe;
@@ -25,7 +26,7 @@ mod types;
 mod tests;
 
 pub use aligned::AlignedBuf;
-pub use bytes::checksum;
+pub use bytes::{checksum, same_bytes};
 pub use codecs::compress::Method;
 pub use codecs::decimal::{Decimal, Parts as NumericParts, canonical as canonical_numeric};
 pub use codecs::decode::Decoder;

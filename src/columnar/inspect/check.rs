@@ -93,24 +93,25 @@ fn check_stripe(store: &Store, survey: &Survey, meta: StripeMeta, findings: &mut
             found(None, Some(vector), error);
         }
     }
-    for column in 0..open.footer().columns().len() {
+    for column in 0..open.footer().stored_columns().len() {
+        let owner = Some(open.footer().owner(column));
         let directory = match open.directory(store, column) {
             Ok(directory) => directory,
             Err(error) => {
-                found(Some(column), None, error);
+                found(owner, None, error);
                 continue;
             }
         };
         if let Err(error) = open.check_filter(store, column) {
-            found(Some(column), None, error);
+            found(owner, None, error);
         }
         if let Err(error) = open.statistics(store, column) {
-            found(Some(column), None, error);
+            found(owner, None, error);
         }
         for vector in 0..directory.entries().len() {
             check_for_interrupts();
             if let Err(error) = read(store, &open, column, vector) {
-                found(Some(column), Some(vector), error);
+                found(owner, Some(vector), error);
             }
         }
     }
@@ -121,7 +122,7 @@ fn read(store: &Store, stripe: &OpenStripe, column: usize, vector: usize) -> Res
     let found = stripe.finish(store, column, found, &Selection::first(MAX_VECTOR_ROWS))?;
     let directory = stripe.directory(store, column)?;
     let zone = directory.entries().get(vector).and_then(|entry| entry.zone);
-    let order = stripe.footer().columns().get(column).map(|column| column.column_type.order);
+    let order = stripe.footer().stored_columns().get(column).map(|column| column.column_type.order);
     match order.is_none_or(|order| found.lies_within(order, zone)) {
         true => Ok(()),
         false => Err(OrochiError::Corrupted {
@@ -129,7 +130,7 @@ fn read(store: &Store, stripe: &OpenStripe, column: usize, vector: usize) -> Res
             what: format!(
                 "stripe {}, column \"{}\": value is outside the zone map bounds",
                 stripe.meta.stripe_id,
-                store.column_name(column)
+                store.column_name(stripe.footer().owner(column))
             ),
         }),
     }

@@ -83,6 +83,10 @@ fn columnar_stats(
         let open = stripe::open_described(store, described).or_raise();
         for (column, entry) in open.footer().columns().iter().enumerate() {
             let directory = open.directory(store, column).or_raise();
+            let mut encodings = tally(&directory, |entry| entry.encoding.name());
+            if let count @ 1.. = open.footer().subcolumns(column).len() {
+                encodings += &format!(", subcolumns {count}");
+            }
             rows.push((
                 i64::from(described.meta.stripe_id),
                 column as i32 + 1,
@@ -90,10 +94,10 @@ fn columnar_stats(
                 i64::from(described.meta.row_count),
                 i64::from(entry.null_count),
                 distinct::count(store, &open, column).or_raise(),
-                entry.data_len as i64,
+                open.footer().data_len(column) as i64,
                 entry.plain_len as i64,
-                ratio(entry.plain_len, entry.data_len),
-                tally(&directory, |entry| entry.encoding.name()),
+                ratio(entry.plain_len, open.footer().data_len(column)),
+                encodings,
                 tally(&directory, |entry| entry.compression.name()),
             ));
         }

@@ -85,7 +85,7 @@ pub fn from_object_store(table: Rel) -> Result<Transferred, OrochiError> {
 /// Verifies the checksum of every vector in the local copy of a stripe, before that replaces the objects it was downloaded from.
 fn verify(store: &Store, copy: StripeMeta, source: &ColdRef) -> Result<(), OrochiError> {
     let (open, mut bytes) = (stripe::open(store, copy)?, AlignedBuf::new());
-    for column in 0..open.footer().columns().len() {
+    for column in 0..open.footer().stored_columns().len() {
         for entry in open.directory(store, column)?.entries() {
             check_for_interrupts();
             read(store, &open, entry.offset, entry.stored_len.into(), &mut bytes)?;

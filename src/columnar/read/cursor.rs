@@ -5,7 +5,7 @@ mod order;
 mod parts;
 mod slices;
 
-use super::reader::RowReader;
+use super::reader::{JsonField, RowReader};
 use crate::columnar::store::bulk_tombstone::rows_of_word;
 use crate::columnar::store::key::{Item, KeyRange, ROWS_PER_BLOCK, RowNumber};
 use crate::columnar::store::slot::ColumnarSlot;
@@ -152,6 +152,11 @@ pub trait Filter {
     fn columns(&self) -> Option<Rc<[bool]>> {
         None
     }
+
+    /// The parts of `jsonb` columns to decode, all if `None`.
+    fn fields(&self) -> Option<Rc<[JsonField]>> {
+        None
+    }
 }
 
 /// Reads everything.
@@ -199,6 +204,10 @@ impl Filter for Box<dyn Filter> {
     fn columns(&self) -> Option<Rc<[bool]>> {
         (**self).columns()
     }
+
+    fn fields(&self) -> Option<Rc<[JsonField]>> {
+        (**self).fields()
+    }
 }
 
 /// Prefetches about `budget` bytes at most of what a scan will read of a stripe, if that is cold. Returns the bytes.
@@ -216,7 +225,8 @@ pub fn prefetch_stripe(
     if vectors.is_empty() {
         return Ok(0);
     }
-    let columns = RowReader::for_scan(stripe.clone(), filter.columns()).wanted_columns(store);
+    let columns =
+        RowReader::for_scan(stripe.clone(), filter.columns()).with_fields(filter.fields()).wanted_columns(store);
     cold::prefetch(store, &stripe, &columns, &vectors, budget).map(|(_, bytes)| bytes)
 }
 
@@ -448,7 +458,7 @@ impl StripeCursor {
         filter.note_vectors(0, skipped);
         counters::add(Counter::VectorsSkipped, skipped);
         let at = if forward { -1 } else { vectors.len() as i64 };
-        let reader = RowReader::for_scan(stripe, filter.columns());
+        let reader = RowReader::for_scan(stripe, filter.columns()).with_fields(filter.fields());
         let (numbers, selected, read_ahead) = (None, Selection::none(), ReadAhead::new(store));
         Ok(Self { reader, dead, len: 0, numbers, selected, decided: false, vectors, at, read_ahead, index: 0 })
     }

@@ -3,6 +3,7 @@
 mod access;
 mod current_vectors;
 mod single;
+mod subcolumns;
 
 use crate::columnar::store::Store;
 use crate::columnar::store::slot::{self, ColumnarSlot, SystemColumns};
@@ -15,8 +16,10 @@ use crate::pg::pg_sys::Datum;
 use crate::pg::transaction::ids::{Cid, Xid};
 use access::{Access, spare};
 use current_vectors::CurrentVectors;
+use orochi_encoding::json::KeyPath;
 use orochi_encoding::{MAX_VECTOR_ROWS, Order, Position, Selection, Test, Vector};
 use std::rc::Rc;
+pub use subcolumns::{Detail, JsonField};
 
 /// From this many selected rows on, all datums of a vector are computed at once.
 const WHOLE_VECTOR_ROWS: usize = 128;
@@ -47,6 +50,7 @@ pub struct RowReader {
     /// By column, for batches and predicates.
     scans: Vec<ColumnScan>,
     wanted: Option<Rc<[bool]>>,
+    fields: Option<Rc<[JsonField]>>,
     keep: CachePolicy,
     /// Whether its scan prefetches cold vectors.
     pub is_prefetched: bool,
@@ -77,6 +81,7 @@ impl RowReader {
             narrowed: CurrentVectors::default(),
             scans: Vec::new(),
             wanted,
+            fields: None,
             keep: CachePolicy::Bypass,
             is_prefetched: false,
             copies: Vec::new(),
@@ -132,11 +137,15 @@ impl RowReader {
         self.wanted.as_ref().is_none_or(|wanted| wanted.get(column).copied().unwrap_or(true))
     }
 
-    /// Columns that are decoded and that the stripe has.
+    /// Columns and subcolumns that are decoded and that the stripe has.
     pub fn wanted_columns(&self, store: &Store) -> Vec<usize> {
         let attributes = store.table().descriptor().attributes();
         let exists = |column: &usize| attributes.get(*column).is_some_and(|attribute| !attribute.attisdropped);
-        (0..usize::from(self.stripe.meta.column_count)).filter(|column| self.wants(*column)).filter(exists).collect()
+        let (footer, columns) = (self.stripe.footer(), 0..usize::from(self.stripe.meta.column_count));
+        let mut wanted = Vec::from_iter(columns.filter(|column| self.wants(*column)).filter(exists));
+        let shredded = wanted.iter().filter(|column| footer.is_shredded(**column));
+        wanted.extend(Vec::from_iter(shredded.flat_map(|column| self.wanted_subcolumns(*column))));
+        wanted
     }
 
     /// Moves to a vector, and selects all its rows.
@@ -201,6 +210,9 @@ impl RowReader {
         if rows.count() == 0 {
             return Ok(true);
         }
+        // Documents are only tested for NULL.
+        let column =
+            if self.stripe.footer().is_shredded(column) { self.stripe.footer().residual(column) } else { column };
         self.decoded(store, column, vector)?.narrow(order, test, rows);
         Ok(true)
     }
@@ -219,7 +231,9 @@ impl RowReader {
         self.unwanted.clear();
         if self.stripe.meta.cold.is_some() && !self.is_prefetched {
             let mut columns = self.wanted_columns(store);
-            columns.retain(|column| self.keep == CachePolicy::Bypass || !self.stripe.is_decoded(*column, vector));
+            columns.retain(|column| {
+                self.keep == CachePolicy::Bypass || !self.stripe.is_decoded(self.stripe.footer().owner(*column), vector)
+            });
             cold::prefetch_columns(store, &self.stripe, &columns, vector as usize);
         }
         // A reader that uses the cache may need only one row.
@@ -257,6 +271,13 @@ impl RowReader {
         vector: u32,
     ) -> Result<Rc<Vector>, OrochiError> {
         self.check_type(store, column, attribute)?;
+        if self.stripe.footer().is_shredded(column)
+            && self.narrowed.get(column).is_none()
+            && let Some(fields) = self.fields_of(column)
+        {
+            let rows = self.selected;
+            return self.assemble(store, column, &fields, &KeyPath::default(), &rows);
+        }
         // Decimals cannot be finished while an expression still refers to their vector.
         let found =
             match self.narrowed.take(column).filter(|found| found.decimals().is_none() || Rc::strong_count(found) == 1)

@@ -67,7 +67,7 @@ impl Session {
             return Vec::new();
         };
         // The buffer has to hold a window of every column.
-        let bytes = MAX_WINDOW_BYTES.min(BUFFER_BYTES / 2 / u64::from(stripe.meta.column_count.max(1)));
+        let bytes = MAX_WINDOW_BYTES.min(BUFFER_BYTES / 2 / stripe.footer().stored_columns().len().max(1) as u64);
         let limit = (bytes / u64::from(entry.stored_len.max(1))).clamp(1, MAX_WINDOW_VECTORS);
         let doublings = if SAMPLING.get() { 0 } else { self.misses(blob, column).saturating_sub(1) };
         let size = 1usize << doublings.min(limit.ilog2());

@@ -79,10 +79,11 @@ impl ColumnScan {
 
 /// Decimals are excluded because other users of the cache expect finished vectors.
 fn is_compressed_text(store: &Store, stripe: &OpenStripe, column: usize, vector: u32) -> Result<bool, OrochiError> {
-    let physical = stripe.footer().columns().get(column).map(|entry| entry.column_type.physical);
+    let physical = stripe.footer().column(column).ok().map(|entry| entry.column_type.physical);
     Ok(matches!(physical, Some(Physical::Varlena { .. }))
         && stripe.directory(store, column)?.entries().get(vector as usize).is_some_and(|entry| {
             entry.encoding == Encoding::Fsst
+                || stripe.footer().is_shredded(column)
                 || (entry.encoding != Encoding::Decimal
                     && entry.compression != Method::None
                     && entry.raw_len >= MIN_CACHED_BYTES)

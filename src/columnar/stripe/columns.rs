@@ -1,6 +1,6 @@
 //! How PostgreSQL's types are stored in stripes.
 
-use crate::pg::catalog::BuiltinType;
+use crate::pg::catalog::{self, BuiltinType};
 use crate::pg::executor::{Descriptor, values};
 use crate::pg::pg_sys;
 use crate::pg::pg_sys::Oid;
@@ -43,4 +43,10 @@ pub fn order(type_oid: Oid) -> Order {
         Some(Type::Bpchar) => Order::Padded,
         _ => Order::None,
     }
+}
+
+/// Whether a type is `jsonb` or a domain over it, and so can have subcolumns.
+#[inline]
+pub fn is_jsonb(type_oid: Oid) -> bool {
+    BuiltinType::Jsonb.is(if catalog::is_builtin(type_oid) { type_oid } else { catalog::base_type(type_oid) })
 }

@@ -32,7 +32,7 @@ use cold::usage::Usage;
 use orochi_encoding::{
     AlignedBuf, BlobRef, ByteSource, ColdRef, ColumnDirectory, ColumnStatistics, Decoder, DeleteBitmap, Finished,
     Footer, MAX_VECTOR_BYTES, MAX_VECTOR_ROWS, Permutation, Position, RowBlock, Selection, StripeMeta, StripeSummary,
-    Vector, check_filter, may_have, read_directory, read_footer, read_row_block, read_statistics, read_vector,
+    Vector, check_filter, json, may_have, read_directory, read_footer, read_row_block, read_statistics, read_vector,
 };
 use pieces::Pieces;
 use std::cell::{Cell, OnceCell, RefCell};
@@ -332,8 +332,13 @@ impl OpenStripe {
         read_error(store, &self.meta, "", error)
     }
 
-    fn column_error(&self, store: &Store, column: usize, error: ReadError) -> OrochiError {
-        read_error(store, &self.meta, &format!(", column \"{}\"", store.column_name(column)), error)
+    pub fn column_error(&self, store: &Store, column: usize, error: ReadError) -> OrochiError {
+        read_error(
+            store,
+            &self.meta,
+            &format!(", column \"{}\"", store.column_name(self.footer().owner(column))),
+            error,
+        )
     }
 
     /// Position of a row that the stripe holds and that is not in its delete bitmap.
@@ -540,13 +545,45 @@ impl OpenStripe {
         if is_kept && let Some(Entry::Vector(found)) = cache::get(self.file, self.meta.blob.id, part) {
             return Ok(found);
         }
+        let mut allocation = recycled.unwrap_or_default();
+        let memory = Rc::get_mut(&mut allocation).map(std::mem::take).unwrap_or_default();
+        let mut found = match self.footer().is_shredded(column) {
+            true => self.assemble(store, column, vector, memory)?,
+            false => self.decode(store, column, vector, memory, window)?,
+        };
+        if is_kept {
+            found
+                .finish(&Selection::first(MAX_VECTOR_ROWS))
+                .map_err(|error| self.column_error(store, column, error.into()))?;
+        }
+        if keep == CachePolicy::Shared {
+            shared_cache::put(self, column, vector as u32, &found);
+        }
+        match Rc::get_mut(&mut allocation) {
+            Some(memory) => *memory = found,
+            None => allocation = Rc::new(found),
+        }
+        if is_kept {
+            cache::put(self.file, self.meta.blob.id, part, Entry::Vector(allocation.clone()));
+        }
+        Ok(allocation)
+    }
+
+    /// Reads a vector as it is stored.
+    #[inline(always)]
+    fn decode(
+        &self,
+        store: &Store,
+        column: usize,
+        vector: usize,
+        memory: Vector,
+        window: Option<&mut Window>,
+    ) -> Result<Vector, OrochiError> {
         let directory = self.directory(store, column)?;
         let fail = |error| self.column_error(store, column, error);
         let entry = directory.entry(vector).map_err(|e| fail(e.into()))?;
         let column_type = &self.footer().column(column).map_err(|e| fail(e.into()))?.column_type;
         let mut source = self.source(store);
-        let mut allocation = recycled.unwrap_or_default();
-        let memory = Rc::get_mut(&mut allocation).map(std::mem::take).unwrap_or_default();
         let found = SCRATCH.with_borrow_mut(|(bytes, decoder)| {
             let found = match (self.meta.cold, window) {
                 (None, Some(window)) if Window::suits(entry) => {
@@ -563,21 +600,20 @@ impl OpenStripe {
             }
             found
         });
-        let mut found = found.map_err(fail)?;
-        if is_kept {
-            found.finish(&Selection::first(MAX_VECTOR_ROWS)).map_err(|e| fail(e.into()))?;
-        }
-        if keep == CachePolicy::Shared {
-            shared_cache::put(self, column, vector as u32, &found);
-        }
-        match Rc::get_mut(&mut allocation) {
-            Some(memory) => *memory = found,
-            None => allocation = Rc::new(found),
-        }
-        if is_kept {
-            cache::put(self.file, self.meta.blob.id, part, Entry::Vector(allocation.clone()));
-        }
-        Ok(allocation)
+        found.map_err(fail)
+    }
+
+    /// Rebuilds the documents of a shredded column.
+    #[inline(never)]
+    fn assemble(&self, store: &Store, column: usize, vector: usize, memory: Vector) -> Result<Vector, OrochiError> {
+        let read = |number| self.decode(store, number, vector, Vector::default(), None);
+        let subcolumns = self
+            .footer()
+            .subcolumns(column)
+            .map(|(number, subcolumn)| Ok(Some((subcolumn.kind, Rc::new(read(number)?)))));
+        let (residuals, subcolumns) = (read(column)?, subcolumns.collect::<Result<Vec<_>, OrochiError>>()?);
+        json::assemble(&residuals, &subcolumns, &json::KeyPath::default(), &Selection::first(MAX_VECTOR_ROWS), memory)
+            .map_err(|error| self.column_error(store, column, error.into()))
     }
 
     /// Materializes the values of some rows of a vector.

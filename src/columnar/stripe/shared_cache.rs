@@ -36,7 +36,7 @@ fn address(stripe: &OpenStripe, checksum: u64, column: u32, vector: u32) -> Opti
 
 #[inline]
 fn values_address(stripe: &OpenStripe, column: usize, vector: u32) -> Option<CacheAddress> {
-    address(stripe, stripe.footer().columns().get(column)?.directory_checksum, column as u32, vector)
+    address(stripe, stripe.footer().column(column).ok()?.directory_checksum, column as u32, vector)
 }
 
 fn rows_address(stripe: &OpenStripe, vector: usize) -> Option<CacheAddress> {
@@ -59,7 +59,7 @@ pub fn value<T>(
     take: impl FnOnce(Option<&[u8]>) -> Option<T>,
 ) -> Option<T> {
     let (key, part, hash) = values_address(stripe, column, at.vector)?;
-    let physical = stripe.footer().columns().get(column)?.column_type.physical;
+    let physical = stripe.footer().column(column).ok()?.column_type.physical;
     AREA.read(part, |words| take(flat::get(ring::get(words, hash, &key)?, physical, at.index.into())?))
 }
 
@@ -106,7 +106,7 @@ pub(super) fn mark_scanned(stripe: &OpenStripe, column: usize, statement: i64) -
 /// Overwrites `into` with what [`put_scanned`] has cached, if that is still here.
 pub(super) fn get_scanned(stripe: &OpenStripe, column: usize, number: u32, into: &mut Vector) -> Option<()> {
     let (key, part, hash) = values_address(stripe, column, number | FOR_SCANS)?;
-    let physical = stripe.footer().columns().get(column)?.column_type.physical;
+    let physical = stripe.footer().column(column).ok()?.column_type.physical;
     AREA.read(part, |words| image::read(ring::get(words, hash, &key)?, physical, into))
 }
 

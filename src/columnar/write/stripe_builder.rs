@@ -2,6 +2,7 @@
 
 use super::ordering;
 use super::row_values::{Row, RowValues};
+use crate::columnar::settings;
 use crate::columnar::store::slot::TableSlot;
 use crate::columnar::stripe::columns;
 use crate::columnar::write::options::Options;
@@ -10,6 +11,10 @@ use crate::pg::server::process::{yield_cpu, yield_cpu_at};
 use crate::pg::sort::memory_sort::MemorySorter;
 use crate::pg::sort::ranks::OutOfMemory;
 use orochi_encoding::{EncodingError, Finished, Limits, Result, StripeWriter};
+use std::sync::OnceLock;
+
+/// Tells whether all servers that may read this one's files know subcolumns. Set when the library is loaded.
+pub static CAN_SHRED: OnceLock<fn() -> bool> = OnceLock::new();
 
 /// Collects rows of a table into a stripe.
 pub struct StripeBuilder {
@@ -32,6 +37,7 @@ impl StripeBuilder {
         let types = columns::column_types(table.descriptor());
         let writer = StripeWriter::new(&types, options.compression(), limits)?
             .with_filters(&ordering::filtered(table))
+            .with_subcolumns(&shredded_columns(table))
             .with_pauses(yield_cpu);
         let values = RowValues::new(table.descriptor(), &types);
         Ok(Self { writer, values, sorter: None, limits })
@@ -85,6 +91,14 @@ impl StripeBuilder {
         drop(sorter);
         Ok(Built { finished: writer.finish()?, order })
     }
+}
+
+/// The columns that may get subcolumns.
+fn shredded_columns(table: Rel) -> Vec<usize> {
+    let attributes = table.descriptor().attributes();
+    let found = Vec::from_iter((0..attributes.len()).filter(|column| columns::is_jsonb(attributes[*column].atttypid)));
+    let is_allowed = || settings::enable_json_subcolumns() && CAN_SHRED.get().is_some_and(|can_shred| can_shred());
+    if found.is_empty() || is_allowed() { found } else { Vec::new() }
 }
 
 fn out_of_memory(sorter: &MemorySorter) -> EncodingError {

@@ -10,7 +10,9 @@ use crate::columnar::store::row_image::{Field, Layout};
 use crate::execution::batch_node::Batch;
 use crate::execution::batch_source::Rows;
 use crate::execution::contexts::Contexts;
-use crate::execution::expression::{Compiler, Gatherer, Input, Program, Root, is_native_comparison, plain};
+use crate::execution::expression::{
+    Compiler, FieldRead, FieldValues, Gatherer, Input, Program, Root, is_native_comparison, plain,
+};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::Descriptor;
 use crate::pg::node::nodes;
@@ -47,12 +49,14 @@ impl Batches {
         let (node, kinds) = (state.scan.node(), state.scan.column_kinds());
         let plan = node.base().plan();
         let mut compiler = Compiler::new(state.scan.index(), kinds.clone(), node.base(), node.scan_slot());
+        compiler.has_subcolumns = state.filter.0.borrow().fields.is_some();
         let mut conditions = Vec::new();
         for clause in nodes!(plan.qual).iter() {
             let known = state.predicates.iter().position(|predicate| predicate.clause.is(clause));
             conditions.push((compiler.add(clause)?, known));
         }
-        let native = state.predicates.iter().map(|predicate| is_native_comparison(predicate.clause));
+        let native =
+            state.predicates.iter().map(|predicate| !predicate.is_on_field() && is_native_comparison(predicate.clause));
         state.filter.0.borrow_mut().leave_to_batches(native.collect());
         let output = compiler.add_all(nodes!(plan.targetlist).values())?;
         let pruner = nearest.map(|(call, search)| Pruner::new(call, search, &mut compiler)).transpose()?;
@@ -154,6 +158,14 @@ impl Input for TableInput<'_> {
             *cached = Some(column.clone());
         }
         Ok(column)
+    }
+
+    fn field(&mut self, read: &FieldRead, rows: &Selection) -> Result<FieldValues, OrochiError> {
+        if self.columns[read.field.column].is_some() {
+            return Ok(read.without_subcolumns());
+        }
+        // SAFETY: the scan is open, and at a vector: batches from the row store have all their columns.
+        unsafe { TableScan::from_raw(self.scan) }.with_part_reader(|store, reader| read.read(store, reader, rows))
     }
 }
 

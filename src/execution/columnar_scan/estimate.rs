@@ -129,7 +129,7 @@ impl Sum {
         conditions: &[Condition],
     ) -> Result<(), OrochiError> {
         let footer = stripe.footer();
-        let lengths = footer.columns().iter().map(|column| column.data_len);
+        let lengths = (0..footer.columns().len()).map(|column| footer.data_len(column));
         self.bytes += lengths.clone().sum::<u64>();
         self.wanted_bytes += lengths.zip(wanted).filter(|(_, wanted)| **wanted).map(|(len, _)| len).sum::<u64>();
         self.rows += u64::from(footer.row_count());

@@ -3,6 +3,7 @@
 pub use super::batches::nearest::{NearestSearch, SharedSearch};
 pub use super::batches::runs::Role;
 use super::batches::runs::{Output, RunCollapser};
+use super::field_zones::TypedField;
 use super::node::ColumnarScan;
 use super::zone_filter::{Condition, Owner, SharedFilter};
 use crate::columnar::read::cursor::ReadOrder;
@@ -14,6 +15,7 @@ use crate::pg::executor::ExecNode;
 use crate::pg::memory::stack;
 use crate::pg::node::{NodeRef, nodes};
 use orochi_encoding::{Order, Test};
+use std::rc::Rc;
 
 /// Calls `visit` with each scan that an output column comes from unchanged, and with its expression there. It descends through joins and
 /// Appends as far as a filter can be pushed down. A filter on `keys` also passes through aggregations and build sides.
@@ -74,6 +76,8 @@ pub struct ScanColumn {
     pub filter: SharedFilter,
     /// Number of the column.
     pub column: usize,
+    /// Set if only a field of its documents is meant.
+    pub field: Option<Rc<TypedField>>,
     /// The order of its zone maps.
     pub order: Order,
 }
@@ -86,20 +90,22 @@ impl ScanColumn {
             let Some(column) = scan.finder().column(expression) else { return };
             // SAFETY: the scan is a descendant of the calling node, so it is not running.
             let filter = unsafe { scan.state() }.filter.clone();
-            sources.push(ScanColumn { filter, column: column.index, order: column.order });
+            sources.push(ScanColumn { filter, column: column.index, field: column.field, order: column.order });
         });
         sources
     }
 
     /// Makes a scan that has not begun read the lowest or highest values first.
     pub fn read_in_order(&self, descending: bool) {
-        self.filter.0.borrow_mut().order = Some(ReadOrder { column: self.column, descending });
+        self.filter.0.borrow_mut().order =
+            self.field.is_none().then_some(ReadOrder { column: self.column, descending });
     }
 
     /// Replaces an ancestor's bounds on this column. Each test has a flag that lets NULL pass too.
     pub fn bound(&self, owner: Owner, tests: impl IntoIterator<Item = (Test, bool)>) {
         let bound = |(test, or_null)| Condition {
             column: self.column,
+            field: self.field.clone(),
             order: self.order,
             test,
             exact: false,

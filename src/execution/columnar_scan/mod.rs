@@ -13,7 +13,7 @@
 //! and only the columns that the query uses are decoded. Rows of the row store are read between the stripes.
 //!
 //! - [`planning`], [`estimate`], [`alternatives`]: planner paths. [`node`], [`parallel`], [`explain`]: executor callbacks.
-//! - [`predicate`], [`zone_filter`]: predicate pushdown. [`summary`]: metadata-only results.
+//! - [`predicate`], [`zone_filter`], [`field_zones`]: predicate pushdown. [`summary`]: metadata-only results.
 //! - [`cold_cost`], [`chunk_prefetch`]: planning and prefetching for cold chunks.
 //! - [`chunk_group`]: one scan of several chunks.
 //! - [`batches`]: output to vectorized nodes.
@@ -27,6 +27,7 @@ mod cold_cost;
 pub mod estimate;
 pub mod explain;
 pub mod fetches;
+mod field_zones;
 pub mod lineage;
 pub mod node;
 mod parallel;

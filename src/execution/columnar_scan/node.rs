@@ -15,9 +15,11 @@ use super::{explain, parallel, planning};
 use crate::columnar::read::scan::TableScan;
 use crate::columnar::store::slot;
 use crate::columnar::store::slot::ColumnarSlot;
+use crate::columnar::stripe::columns::is_jsonb;
 use crate::execution::batch_node::{Batch, BatchNode, Producer, state_of};
 use crate::execution::callbacks::{self, Callbacks};
 use crate::execution::custom_node::{self, Methods};
+use crate::execution::expression::json_access::used_fields;
 use crate::execution::expression::kind_of;
 use crate::pg::Rel;
 use crate::pg::compat::custom_scan;
@@ -185,13 +187,20 @@ impl State {
         let (plan, width) = (scan.0.base().plan(), scan.table().descriptor().natts);
         // SAFETY: both are lists of the plan's expressions.
         let columns = unsafe { wanted_columns([plan.targetlist, plan.qual], scan.index() as u32, width) };
+        let mut attributes = scan.table().descriptor().attributes().iter().zip(&columns);
+        let reads_json = attributes.any(|(attribute, is_wanted)| *is_wanted && is_jsonb(attribute.atttypid));
+        let fields = reads_json
+            .then(|| used_fields(nodes!(plan.targetlist).values().chain(nodes!(plan.qual).iter()), scan.index()));
         let predicates = scan.finder().find(nodes!(plan.qual));
         Self {
             scan,
             group: ChunkGroup::new(scan),
             positions: if predicates.len() == nodes!(plan.qual).len() { scan.result_positions() } else { None },
             predicates,
-            filter: SharedFilter(Rc::new(RefCell::new(ZoneFilter::new(columns.into())))),
+            filter: SharedFilter(Rc::new(RefCell::new(ZoneFilter::new(
+                columns.into(),
+                fields.flatten().map(Rc::from),
+            )))),
             current: false,
             finished: false,
             batches: None,

@@ -4,7 +4,7 @@ use super::alternatives::choose_hashed;
 use super::estimate::{EVERYTHING, Estimate, estimate, estimate_group, known_conditions};
 use super::{cold_cost, node};
 use crate::columnar::am;
-use crate::columnar::stripe::summaries;
+use crate::columnar::stripe::{columns, summaries};
 use crate::execution::batch_path::{
     batch_cost, can_project, produces_batches, string_cost, unparameterized, vectorizable,
 };
@@ -47,6 +47,13 @@ const BATCH_ROW_COST: f64 = 0.02;
 thread_local! {
     /// Whether the query that is being planned has a columnar scan so far.
     static SCANS: Cell<bool> = const { Cell::new(false) };
+    static JSON_SCANS: Cell<u64> = const { Cell::new(0) };
+}
+
+/// The number of scans that have been planned to output whole `jsonb` documents.
+#[inline]
+pub fn json_scans() -> u64 {
+    JSON_SCANS.get()
 }
 
 /// Sets whether the query that is being planned has columnar scans; what that was.
@@ -283,6 +290,10 @@ impl Payload for ScanPayload {
         let mut ordered = Vec::from_iter(clauses.items::<RestrictInfo>());
         ordered.sort_by_key(|info| !(info.security_level > 0 && info.leakproof && is_infallible(info.condition())));
         set!(scan, scan.plan.qual = NodeList::of(ordered).actual_clauses(), scan.scanrelid = rel.relid);
+        let target = rel.target();
+        if nodes!(target.exprs).items::<pg_sys::Var>().any(|var| columns::is_jsonb(var.vartype)) {
+            JSON_SCANS.set(json_scans() + 1);
+        }
         let (mut private, chunks) = ([NodeList::EMPTY; 2], root.entry(rel).covered_tables());
         if !clauses.is_empty() && super::prefilter::is_suitable(root, rel) {
             private[PREFILTER] = NodeList::of_ints([1]);

@@ -1,5 +1,6 @@
 //! Scan quals that can be evaluated against zone maps.
 
+use super::field_zones::TypedField;
 use super::zone_filter::Condition;
 use crate::columnar::stripe::columns;
 use crate::pg::OidExt;
@@ -13,6 +14,7 @@ use crate::pg::node::{NodeList, NodeRef, Ref, View, child, nodes};
 use crate::pg::pg_sys::{Datum, NullTest, Oid, OpExpr, ScalarArrayOpExpr};
 use crate::pg::types::array::FlatArray;
 use orochi_encoding::{ColumnType, Order, Physical, Test, Zone, equality_hash, order_keys};
+use std::rc::Rc;
 use std::result::Result;
 
 /// The longest array whose elements are checked against Bloom filters.
@@ -23,6 +25,7 @@ pub struct Predicate {
     /// The clause, for EXPLAIN.
     pub clause: NodeRef,
     column: usize,
+    field: Option<Rc<TypedField>>,
     order: Order,
     kind: Kind,
 }
@@ -53,6 +56,15 @@ pub struct Column {
     type_oid: Oid,
     /// The order of its zone maps.
     pub order: Order,
+    /// Set if only a field of its documents is meant.
+    pub field: Option<Rc<TypedField>>,
+}
+
+impl From<TypedField> for Column {
+    fn from(typed: TypedField) -> Self {
+        let type_oid = typed.r#type.oid();
+        Self { index: typed.field.column, type_oid, order: columns::order(type_oid), field: Some(Rc::new(typed)) }
+    }
 }
 
 /// Finds what it can among the clauses.
@@ -74,18 +86,27 @@ impl Finder {
     /// `None` unless zone maps can evaluate the clause.
     pub fn predicate(&self, clause: NodeRef) -> Option<Predicate> {
         let (column, kind) = match clause.view() {
-            View::OpExpr(call) => self.comparison(call)?,
+            View::OpExpr(call) => self.comparison(call).or_else(|| self.containment(clause))?,
             View::ScalarArrayOpExpr(call) => self.any_of(call)?,
             View::NullTest(test) => self.null_test(test)?,
             View::Var(_) => self.boolean(clause, true)?,
             View::BoolExpr(boolean) if boolean.is_not() => self.boolean(nodes!(boolean.args).get(0)?, false)?,
             _ => return None,
         };
-        Some(Predicate { clause, column: column.index, order: column.order, kind })
+        Some(Predicate { clause, column: column.index, field: column.field, order: column.order, kind })
     }
 
-    /// The column that an expression is, whatever its name.
+    /// The column or `jsonb` field that an expression is, whatever its name.
     pub fn column(&self, node: NodeRef) -> Option<Column> {
+        self.plain_column(node).or_else(|| TypedField::of(node, self.relation).map(Column::from))
+    }
+
+    fn containment(&self, clause: NodeRef) -> Option<(Column, Kind)> {
+        let (field, keys) = TypedField::contained(clause, self.relation)?;
+        Some((field.into(), Kind::Fixed(Test::Between(keys.min, keys.max))))
+    }
+
+    fn plain_column(&self, node: NodeRef) -> Option<Column> {
         // A varchar compares as text.
         let var = if let View::RelabelType(cast) = node.view() { child!(cast.arg)? } else { node }.as_var()?;
         if var.varno != self.relation || var.varlevelsup != 0 {
@@ -95,7 +116,7 @@ impl Finder {
         let attribute = self.desc.attributes().get(index)?;
         let (order, type_oid) = (columns::order(attribute.atttypid), node.result_type());
         let same = attribute.atttypid == var.vartype && (type_oid == var.vartype || columns::order(type_oid) == order);
-        same.then_some(Column { index, type_oid, order })
+        same.then_some(Column { index, type_oid, order, field: None })
     }
 
     fn boolean(&self, node: NodeRef, value: bool) -> Option<(Column, Kind)> {
@@ -201,6 +222,11 @@ fn comparable(a: Oid, b: Oid) -> bool {
 }
 
 impl Predicate {
+    /// A predicate on a `jsonb` field skips only whole vectors, and keeps its position among the quals because a cast can fail.
+    pub fn is_on_field(&self) -> bool {
+        self.field.is_some()
+    }
+
     /// The condition with the value that the operand has now.
     ///
     /// # Safety
@@ -239,12 +265,22 @@ impl Predicate {
                 },
             }
         };
+        hashes.retain(|_| !self.is_on_field());
         let exact = match &self.kind {
+            _ if self.is_on_field() => false,
             Kind::Fixed(_) => true,
             // Of a value that has no keys only this much is known.
             _ => self.order.is_exact() && test != Test::NotNull,
         };
-        Ok(Condition { column: self.column, order: self.order, test, exact, or_null: false, hashes })
+        Ok(Condition {
+            column: self.column,
+            field: self.field.clone(),
+            order: self.order,
+            test,
+            exact,
+            or_null: false,
+            hashes,
+        })
     }
 }
 

@@ -6,7 +6,7 @@ use crate::columnar::read::reader::RowReader;
 use crate::columnar::store::Store;
 use crate::execution::batch_path::can_project;
 use crate::execution::contexts::Contexts;
-use crate::execution::expression::{Compiler, Input, Program, Root};
+use crate::execution::expression::{Compiler, FieldRead, FieldValues, Input, Program, Root};
 use crate::execution::settings;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::{ExecNode, SlotKind};
@@ -56,6 +56,10 @@ impl Input for VectorInput<'_> {
         let column = self.kinds[number].and_then(|kind| column_of(vector, kind)).ok_or_else(unreadable)?;
         Ok(Rc::new(if is_compressed { crate::execution::expression::plain(column, &self.rows)? } else { column }))
     }
+
+    fn field(&mut self, read: &FieldRead, rows: &Selection) -> Result<FieldValues, OrochiError> {
+        read.read(self.store, self.reader, rows)
+    }
 }
 
 impl Prefilter {
@@ -68,13 +72,14 @@ impl Prefilter {
         let clauses: Vec<NodeRef> = nodes!(plan.qual).iter().take_while(is_repeatable).collect();
         let positions =
             clauses.iter().map(|clause| predicates.iter().position(|predicate| predicate.clause.is(*clause)));
-        if positions.clone().all(|position| position.is_some()) {
+        if positions.clone().all(|position| position.is_some_and(|position| !predicates[position].is_on_field())) {
             return Ok(None);
         }
         Contexts(node).in_query(|| {
             let (kinds, slot) =
                 (scan.column_kinds(), node.executor().new_slot(scan.table().descriptor().copy(), SlotKind::Virtual));
             let mut compiler = Compiler::new(scan.index(), kinds.clone(), node, slot);
+            compiler.has_subcolumns = true;
             let conditions = compiler.add_all(clauses.iter().copied())?.into_iter().zip(positions).collect();
             Ok(Some(Self { node, program: compiler.finish(), conditions, kinds, paused: 0 }))
         })

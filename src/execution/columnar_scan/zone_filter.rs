@@ -1,9 +1,10 @@
 //! Prunes stripes and vectors by their metadata.
 
+use super::field_zones::TypedField;
 use super::prefilter::Prefilter;
 use super::summary::Summary;
 use crate::columnar::read::cursor::{Filter, ReadOrder};
-use crate::columnar::read::reader::RowReader;
+use crate::columnar::read::reader::{JsonField, RowReader};
 use crate::columnar::store::Store;
 use crate::columnar::stripe::{OpenStripe, cold::usage::Usage};
 use crate::pg::error::OrochiError;
@@ -19,6 +20,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub struct Condition {
     /// Index of the column.
     pub column: usize,
+    /// Set if a field of its documents is tested.
+    pub field: Option<Rc<TypedField>>,
     /// The order that its zone maps must have for the test's keys to compare with them.
     pub order: Order,
     /// The test.
@@ -37,6 +40,11 @@ impl Condition {
         if self.is_hopeless() {
             return Ok(false);
         }
+        if let Some(field) = &self.field {
+            let entry_of = field.entries(store, stripe)?;
+            let mut vectors = vector.map_or(0..stripe.footer().vector_count(), |vector| vector..vector + 1);
+            return Ok(vectors.any(|vector| entry_of(vector).is_none_or(|entry| self.entry_may_pass(&entry))));
+        }
         let Some(column) = self.comparable(stripe) else { return Ok(true) };
         let Some(vector) = vector else {
             return Ok(self.may_pass(column.zone, stripe.footer().row_count(), column.null_count));
@@ -49,6 +57,9 @@ impl Condition {
     fn narrow_vectors(&self, store: &Store, stripe: &OpenStripe, vectors: &mut Vec<u32>) -> Result<(), OrochiError> {
         if self.is_hopeless() {
             vectors.clear();
+        } else if let Some(field) = &self.field {
+            let entry_of = field.entries(store, stripe)?;
+            vectors.retain(|vector| entry_of(*vector as usize).is_none_or(|entry| self.entry_may_pass(&entry)));
         } else if !vectors.is_empty() && self.comparable(stripe).is_some() {
             let directory = stripe.directory(store, self.column)?;
             let entries = directory.entries();
@@ -96,6 +107,9 @@ impl Condition {
 
     /// Removes the rows of the reader's vector whose keys fail the test; false if the column cannot be tested.
     fn narrow(&self, store: &Store, reader: &mut RowReader, rows: &mut Selection) -> Result<bool, OrochiError> {
+        if self.field.is_some() {
+            return Ok(false);
+        }
         if !self.or_null {
             return reader.narrow(store, self.column, self.order, &self.test, rows);
         }
@@ -218,6 +232,8 @@ pub struct Owner(pub usize);
 /// A scan's column projection and pushed-down conditions.
 pub struct ZoneFilter {
     columns: Rc<[bool]>,
+    /// What is read of the `jsonb` columns among them.
+    pub fields: Option<Rc<[JsonField]>>,
     /// From the scan's quals.
     conditions: Vec<Condition>,
     /// Added by ancestors at run time.
@@ -243,9 +259,10 @@ pub struct ZoneFilter {
 
 impl ZoneFilter {
     /// A filter of columns only.
-    pub fn new(columns: Rc<[bool]>) -> Self {
+    pub fn new(columns: Rc<[bool]>, fields: Option<Rc<[JsonField]>>) -> Self {
         Self {
             columns,
+            fields,
             conditions: Vec::new(),
             bounds: Vec::new(),
             keys: Vec::new(),
@@ -331,6 +348,7 @@ impl ZoneFilter {
             };
             conditions.push(Condition {
                 column: *column,
+                field: None,
                 order,
                 test,
                 exact: false,
@@ -507,5 +525,9 @@ impl Filter for SharedFilter {
 
     fn columns(&self) -> Option<Rc<[bool]>> {
         Some(self.0.borrow().columns.clone())
+    }
+
+    fn fields(&self) -> Option<Rc<[JsonField]>> {
+        self.0.borrow().fields.clone()
     }
 }

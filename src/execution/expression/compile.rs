@@ -30,6 +30,8 @@ pub struct Compiler {
     /// The slot whose columns are the inputs.
     slot: Slot,
     pub(super) program: Program,
+    /// The inputs are the columns of a columnar table, and some may be `jsonb`.
+    pub has_subcolumns: bool,
     /// The compiled expressions and their nodes, by fingerprint.
     expressions: HashMap<u64, Vec<(NodeRef, usize)>>,
 }
@@ -47,7 +49,15 @@ impl Compiler {
     /// The slot's leading columns are the inputs. The program is valid as long as the current memory context.
     pub fn new(relation: i32, inputs: Vec<Option<Kind>>, parent: ExecNode, slot: Slot) -> Self {
         assert!(inputs.len() <= slot.descriptor().len());
-        Self { relation, inputs, parent, slot, program: Program::default(), expressions: HashMap::new() }
+        Self {
+            relation,
+            inputs,
+            parent,
+            slot,
+            program: Program::default(),
+            has_subcolumns: false,
+            expressions: HashMap::new(),
+        }
     }
 
     /// For expressions over the leading columns of a node's `custom_scan_tlist`.
@@ -92,10 +102,18 @@ impl Compiler {
             let expression = self.row_by_row(expression);
             Op::RowByRow(expression.inputs.clone(), Function::Interpreted(expression))
         });
+        let mut node = self.push(op, kind);
+        if let Some(access) = self.json_access(expression) {
+            node = self.field_read(expression, access, kind, node)?;
+        }
+        self.expressions.entry(fingerprint).or_default().push((expression, node));
+        Ok(node)
+    }
+
+    pub(super) fn push(&mut self, op: Op, kind: Kind) -> usize {
         let is_stable = matches!(op, Op::Same(_));
         self.program.nodes.push(Node { op, kind, known: None, is_stable, max_rows: MAX_ROWS });
-        self.expressions.entry(fingerprint).or_default().push((expression, self.program.nodes.len() - 1));
-        Ok(self.program.nodes.len() - 1)
+        self.program.nodes.len() - 1
     }
 
     fn compile_all(&mut self, expressions: Vec<NodeRef>) -> Result<Vec<usize>, OrochiError> {

@@ -32,11 +32,12 @@ fn strict(kernel: Option<Kernel>) -> Shortcuts {
 }
 
 /// The leaves and the kernel of nested calls that run as one.
-fn fused(function: Oid, arguments: &[NodeRef]) -> Option<(Vec<NodeRef>, Shortcuts)> {
+fn fused(function: Oid, arguments: &[NodeRef], is_leaf: impl Fn(NodeRef) -> bool) -> Option<(Vec<NodeRef>, Shortcuts)> {
     let mut leaves = arguments.to_vec();
     if let Some((last, outcome)) = jsonb::classify(function.to_u32()) {
         let mut accessors = Vec::from_iter(last);
-        while let Some((inner, operands)) = as_call(leaves[0])
+        while !is_leaf(leaves[0])
+            && let Some((inner, operands)) = as_call(leaves[0])
             && let Some((Some(accessor), Outcome::Jsonb)) = jsonb::classify(inner.to_u32())
         {
             accessors.insert(0, accessor);
@@ -131,7 +132,9 @@ impl Compiler {
         }
         if let Some((function, arguments)) = as_call(expression).filter(|(_, arguments)| arguments.iter().all(has_kind))
         {
-            if let Some((leaves, shortcuts)) = fused(function, &arguments) {
+            // Subcolumns supply the longest prefix of a chain that they can.
+            let is_leaf = |operand| self.json_access(operand).is_some() && self.json_access(expression).is_none();
+            if let Some((leaves, shortcuts)) = fused(function, &arguments, is_leaf) {
                 return self.interpreted(expression, &leaves, kind, shortcuts);
             }
             let shortcuts = shortcuts(expression, function, &arguments);

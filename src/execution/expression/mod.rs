@@ -16,6 +16,7 @@ mod datums;
 mod decimal_list;
 mod dictionary;
 mod function;
+pub mod json_access;
 mod kernels;
 mod logic;
 mod membership;
@@ -24,6 +25,7 @@ mod plain;
 mod result_cache;
 mod rewrite;
 mod row_by_row;
+mod subcolumns;
 mod toast;
 
 use crate::pg::error::OrochiError;
@@ -39,8 +41,10 @@ use membership::Membership;
 use orochi_encoding::Selection;
 use orochi_kernels::batch::{Column, Kind, MAX_ROWS};
 pub use plain::plain;
+pub use rewrite::substitute;
 use row_by_row::RowByRow;
 use std::rc::Rc;
+pub use subcolumns::{FieldRead, FieldValues};
 
 /// A node stops adding values to its result beyond this size, and is evaluated for fewer rows at a time.
 const MAX_RESULT_BYTES: usize = 4 << 20;
@@ -73,6 +77,10 @@ pub trait Input {
     fn len(&self) -> usize;
     /// An input column.
     fn column(&mut self, number: usize) -> Result<Rc<Column>, OrochiError>;
+    /// A part of a `jsonb` column, for some rows.
+    fn field(&mut self, read: &FieldRead, _rows: &Selection) -> Result<FieldValues, OrochiError> {
+        Ok(read.without_subcolumns())
+    }
 }
 
 /// An operation on other nodes of the program.
@@ -80,6 +88,7 @@ enum Op {
     Input(usize),
     /// An input that may be TOASTed.
     Detoast(usize),
+    Field(Box<FieldRead>),
     /// The same for all rows of a scan.
     Same(RowByRow),
     Call(Box<Call>, Vec<usize>),
@@ -259,6 +268,7 @@ impl Program {
         Ok(match op {
             Op::Input(number) => input.column(*number)?,
             Op::Detoast(number) => toast::detoast(input.column(*number)?, rows, input.len())?,
+            Op::Field(read) => self.field(read, kind, rows, input)?,
             Op::Same(expression) => Rc::new(expression.same(kind)?),
             Op::Call(call, arguments) => {
                 let value = if call.shortcuts.accepts_packed { Self::packed_value } else { Self::value };

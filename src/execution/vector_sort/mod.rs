@@ -17,7 +17,7 @@ mod buckets;
 pub(super) mod comparator;
 mod exchange;
 pub(super) mod keys;
-mod node;
+pub(super) mod node;
 pub(super) mod operator;
 pub(super) mod path;
 pub(super) mod plan;

@@ -72,13 +72,15 @@ fn zones(scan: ColumnarScan, origin: &ScanColumn) -> Result<Vec<(Zone, u32)>, Or
     for described in stripe::list(&store, scan.node().executor().snapshot())? {
         let stripe = stripe::open_described(&store, described)?;
         let column = stripe.footer().columns().get(origin.column);
-        if column.is_none_or(|column| column.column_type.order != origin.order)
-            || !all_can_pass(filter.conditions(), &store, &stripe, None)?
-        {
-            continue;
-        }
-        for (vector, entry) in stripe.directory(&store, origin.column)?.entries().iter().enumerate() {
-            if let Some(zone) = entry.zone
+        let entries = match &origin.field {
+            _ if !all_can_pass(filter.conditions(), &store, &stripe, None)? => continue,
+            Some(field) => Vec::from_iter((0..stripe.footer().vector_count()).map(field.entries(&store, &stripe)?)),
+            None if column.is_none_or(|column| column.column_type.order != origin.order) => continue,
+            None => stripe.directory(&store, origin.column)?.entries().iter().copied().map(Some).collect(),
+        };
+        for (vector, entry) in entries.iter().enumerate() {
+            if let Some(entry) = entry
+                && let Some(zone) = entry.zone
                 && all_can_pass(filter.conditions(), &store, &stripe, Some(vector))?
             {
                 found.push((zone, u32::from(entry.rows) - u32::from(entry.null_count)));

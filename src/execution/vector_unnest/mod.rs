@@ -16,7 +16,7 @@
 
 mod elements;
 mod function;
-mod node;
+pub(super) mod node;
 pub mod planning;
 mod state;
 

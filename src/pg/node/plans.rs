@@ -41,6 +41,19 @@ impl Ref<Plan> {
         members.items().chain([subquery, field!(self.lefttree), field!(self.righttree)].into_iter().flatten())
     }
 
+    /// The input columns, from 0, by which an Agg, Sort, Merge Append or Gather Merge groups or orders. Empty for other nodes.
+    pub fn key_columns(self) -> Vec<usize> {
+        let (numbers, count) = match self.view() {
+            PlanView::Agg(node) => (node.grpColIdx, node.numCols),
+            PlanView::Sort(node) => (node.sortColIdx, node.numCols),
+            PlanView::MergeAppend(node) => (node.sortColIdx, node.numCols),
+            PlanView::GatherMerge(node) => (node.sortColIdx, node.numCols),
+            _ => return Vec::new(),
+        };
+        // SAFETY: the array of a well-formed plan has `numCols` elements.
+        (0..count as usize).map(|index| unsafe { *numbers.add(index) } as usize - 1).collect()
+    }
+
     pub fn can_scan_backward(self) -> bool {
         // SAFETY: only reads a handle's plan.
         unsafe { pg_sys::ExecSupportsBackwardScan(self.raw()) }

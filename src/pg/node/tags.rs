@@ -89,6 +89,7 @@ tagged! {
     ModifyTable: T_ModifyTable,
     NamedArgExpr: T_NamedArgExpr,
     NestLoop: T_NestLoop,
+    NestLoopParam: T_NestLoopParam,
     NestPath: T_NestPath,
     NextValueExpr: T_NextValueExpr,
     NullTest: T_NullTest,

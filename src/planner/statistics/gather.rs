@@ -215,7 +215,10 @@ impl Gatherer<'_> {
         let directory = open.directory(self.store, self.column)?;
         let (mut sketches, mut read) = (Vec::new(), 0);
         for (vector, entry) in directory.entries().iter().enumerate().step_by(step) {
-            let len = u64::from(entry.raw_len);
+            let len = match open.footer().is_shredded(self.column) {
+                true => open.footer().columns()[self.column].plain_len / count as u64,
+                false => u64::from(entry.raw_len),
+            };
             if len > self.bytes || (!sketches.is_empty() && read + len > self.share) {
                 self.gathered.complete = false;
                 continue;

@@ -85,6 +85,10 @@ impl Vector {
         self.null_count
     }
 
+    pub fn is_all_null(&self) -> bool {
+        self.null_count == self.rows
+    }
+
     /// Which values are NULL.
     #[inline]
     pub fn nulls(&self) -> Nulls<'_> {

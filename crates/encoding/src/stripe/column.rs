@@ -5,11 +5,12 @@ use crate::bytes::{align_up, checksum, reserve};
 use crate::codecs::backoff::EncodingHistory;
 use crate::codecs::encode::{Source, VectorEncoder};
 use crate::decoded::values::varlena_len;
+use crate::json::shred::Shredder;
 use crate::summaries::bloom::{equality_hash, has_equality_hash};
 use crate::summaries::statistics::Collector;
 use crate::summaries::zone::Zone;
 use crate::types::{ColumnType, MAX_SHORT_CONTENT, MAX_VECTOR_BYTES, MAX_VECTOR_ROWS, Physical, Value, stride};
-use crate::{EncodingError, Result};
+use crate::{Encoding, EncodingError, Method, Result};
 
 /// Why a value does not fit its column; the caller adds which column.
 type Defect = &'static str;
@@ -78,6 +79,8 @@ pub(crate) struct ColumnWriter {
     /// Hashes of values, if the column gets a Bloom filter.
     hashes: Option<Vec<u64>>,
     statistics: Option<Box<Collector>>,
+    /// Set for `jsonb`.
+    pub shredder: Option<Box<Shredder>>,
 }
 
 /// A finished column.
@@ -112,7 +115,59 @@ impl ColumnWriter {
             habits: EncodingHistory::default(),
             statistics: statistics.then(Box::default),
             hashes: None,
+            shredder: None,
         }
+    }
+
+    /// A column that is NULL in the vectors that another column has closed.
+    #[cold]
+    pub fn after_nulls(column_type: ColumnType, closed: &[VectorEntry], meter: &mut MemoryUsage) -> Result<Self> {
+        let mut writer = Self::new(column_type, false);
+        meter.held += size_of::<Self>();
+        meter.reserve(&mut writer.entries, closed.len())?;
+        for &VectorEntry { rows, .. } in closed {
+            let (encoding, compression, checksum) = (Encoding::Plain, Method::None, checksum(&[]));
+            writer.entries.push(VectorEntry {
+                offset: 0,
+                stored_len: 0,
+                raw_len: 0,
+                rows,
+                null_count: rows,
+                encoding,
+                compression,
+                checksum,
+                zone: None,
+            });
+            writer.null_count += u32::from(rows);
+        }
+        Ok(writer)
+    }
+
+    /// Appends NULLs to a varlena column until the open vector has `rows` rows.
+    pub fn pad(&mut self, rows: usize, meter: &mut MemoryUsage) -> Result<()> {
+        let missing = self.ends.len()..rows;
+        self.allocate_nulls(meter)?;
+        meter.reserve(&mut self.ends, missing.len())?;
+        self.ends.resize(rows, vector_len(self.data.len())?);
+        self.vector_nulls += missing.len() as u16;
+        missing.for_each(|row| self.nulls[row / 8] |= 1 << (row % 8));
+        Ok(())
+    }
+
+    /// Appends a varlena without its header to a column with an alignment of 4. Skipped rows are NULL.
+    #[inline]
+    pub fn push_content(&mut self, row: usize, content: &[u8], meter: &mut MemoryUsage) -> Result<()> {
+        if self.ends.len() < row {
+            self.pad(row, meter)?;
+        }
+        if content.len() <= MAX_SHORT_CONTENT {
+            return self.push_short(0, content, meter);
+        }
+        meter.reserve(&mut self.data, content.len() + 8)?;
+        self.data.resize(align_up(self.data.len(), 4), 0);
+        self.data.extend_from_slice(&((content.len() as u32 + 4) << 2).to_le_bytes());
+        self.data.extend_from_slice(content);
+        self.push_end(meter)
     }
 
     /// Makes a Bloom filter of the column's values, if they are of a type that can have one.
@@ -146,11 +201,17 @@ impl ColumnWriter {
         Ok(())
     }
 
-    fn push_null(&mut self, row: usize, meter: &mut MemoryUsage) -> Result<()> {
+    #[inline]
+    fn allocate_nulls(&mut self, meter: &mut MemoryUsage) -> Result<()> {
         if self.nulls.is_empty() {
             meter.reserve(&mut self.nulls, MAX_VECTOR_ROWS / 8)?;
             self.nulls.resize(MAX_VECTOR_ROWS / 8, 0);
         }
+        Ok(())
+    }
+
+    fn push_null(&mut self, row: usize, meter: &mut MemoryUsage) -> Result<()> {
+        self.allocate_nulls(meter)?;
         if let Some(byte) = self.nulls.get_mut(row / 8) {
             *byte |= 1 << (row % 8);
         }
@@ -239,7 +300,7 @@ impl ColumnWriter {
         let nulls = usize::from(self.vector_nulls);
         let bitmap =
             if nulls == 0 { &[] } else { self.nulls.get(..align_up(rows.div_ceil(8), 8)).unwrap_or(&self.nulls) };
-        let source = Source {
+        let mut source = Source {
             column: self.column_type,
             rows,
             null_count: nulls,
@@ -260,7 +321,14 @@ impl ColumnWriter {
         if let Some(statistics) = &mut self.statistics {
             statistics.sample.take(&source, picks, meter)?;
         }
-        let distinct = self.statistics.as_mut().map(|statistics| &mut statistics.distinct);
+        let mut distinct = self.statistics.as_mut().map(|statistics| &mut statistics.distinct);
+        if let Some(shredder) = &mut self.shredder {
+            // Statistics describe the documents, not their residuals.
+            if let Some(sketch) = distinct.take() {
+                source.values().for_each(|value| sketch.add(&self.column_type, value));
+            }
+            source = shredder.shred(source, &self.entries, workspace, meter)?;
+        }
         let encoded = workspace.encoder.encode(&source, &mut self.habits, distinct)?;
         let (raw_len, stored, zone) = (vector_len(encoded.raw)?, encoded.stored, encoded.zone);
         meter.reserve(&mut self.stored, stored.len())?;

@@ -4,6 +4,7 @@ use std::ops::{Range, RangeInclusive};
 
 use super::directory::directory_len;
 use super::row_numbers::{RowBlock, RowNumbers};
+use crate::json::Subcolumn;
 use crate::search::among_even;
 use crate::summaries::bloom::{CHUNK_BLOCKS, chunk_range, filter_len, hash_in};
 use crate::summaries::zone::Zone;
@@ -52,7 +53,10 @@ pub struct ColumnEntry {
 pub struct Footer {
     pub(crate) first_row: u64,
     pub(crate) last_row: u64,
+    /// The table's columns, then the subcolumns.
     pub(crate) columns: Vec<ColumnEntry>,
+    /// In the order of their columns.
+    pub(crate) subcolumns: Vec<Subcolumn>,
     /// Rows before each vector, and at the end the rows of the stripe.
     pub(crate) starts: Vec<u32>,
     pub(crate) row_numbers: RowNumbers,
@@ -65,11 +69,19 @@ impl Footer {
     pub(crate) fn new(
         rows: RangeInclusive<u64>,
         columns: Vec<ColumnEntry>,
+        subcolumns: Vec<Subcolumn>,
         starts: Vec<u32>,
         row_numbers: RowNumbers,
     ) -> Result<Self> {
-        let mut footer =
-            Footer { first_row: *rows.start(), last_row: *rows.end(), columns, starts, row_numbers, offset: 0 };
+        let mut footer = Footer {
+            first_row: *rows.start(),
+            last_row: *rows.end(),
+            columns,
+            subcolumns,
+            starts,
+            row_numbers,
+            offset: 0,
+        };
         footer.set_offsets()?;
         Ok(footer)
     }
@@ -96,18 +108,59 @@ impl Footer {
 
     /// Bytes of all vectors once decoded.
     pub fn plain_bytes(&self) -> u64 {
-        let lens = self.columns.iter().map(|column| column.plain_len);
+        let lens = self.columns().iter().map(|column| column.plain_len);
         lens.fold(0, u64::saturating_add)
     }
 
-    /// All columns.
+    /// The table's columns.
     pub fn columns(&self) -> &[ColumnEntry] {
+        &self.columns[..self.columns.len() - self.subcolumns.len()]
+    }
+
+    /// The table's columns, then the subcolumns.
+    pub fn stored_columns(&self) -> &[ColumnEntry] {
         &self.columns
     }
 
-    /// Column `index`.
+    /// The subcolumns of a column, with their numbers among the stored columns.
+    pub fn subcolumns(&self, column: usize) -> impl ExactSizeIterator<Item = (usize, &Subcolumn)> + Clone {
+        let before = |column| self.subcolumns.partition_point(|subcolumn| usize::from(subcolumn.column) < column);
+        let (start, end, first) = (before(column), before(column + 1), self.columns().len());
+        (first + start..first + end).zip(&self.subcolumns[start..end])
+    }
+
+    /// Stored bytes of a column's vectors, including its subcolumns.
+    pub fn data_len(&self, column: usize) -> u64 {
+        let numbers = self.subcolumns(column).map(|(number, _)| number).chain([column]);
+        numbers.filter_map(|number| self.columns.get(number)).map(|entry| entry.data_len).sum()
+    }
+
+    /// Whether a column has subcolumns, so that its own vectors hold residuals.
+    #[inline]
+    pub fn is_shredded(&self, column: usize) -> bool {
+        !self.subcolumns.is_empty() && self.subcolumns(column).len() > 0
+    }
+
+    /// A second number for a shredded column, by which readers and caches tell its residuals from its documents.
+    pub fn residual(&self, column: usize) -> usize {
+        self.columns.len() + column
+    }
+
+    fn stored_number(&self, number: usize) -> usize {
+        number.checked_sub(self.columns.len()).filter(|column| self.is_shredded(*column)).unwrap_or(number)
+    }
+
+    /// The table's column to which a stored column belongs.
+    pub fn owner(&self, number: usize) -> usize {
+        let subcolumn = number.checked_sub(self.columns().len()).and_then(|index| self.subcolumns.get(index));
+        subcolumn.map_or(self.stored_number(number), |subcolumn| subcolumn.column.into())
+    }
+
+    /// Stored column `index`.
     pub fn column(&self, index: usize) -> Result<&ColumnEntry> {
-        self.columns.get(index).ok_or(EncodingError::OutOfRange { what: "column", index: index as u64 })
+        self.columns
+            .get(self.stored_number(index))
+            .ok_or(EncodingError::OutOfRange { what: "column", index: index as u64 })
     }
 
     /// How many vectors each column has.
@@ -145,7 +198,7 @@ impl Footer {
         self.column(column)?;
         let vectors = self.vector_count();
         let len = |column: &ColumnEntry| directory_len(column.column_type.order, vectors);
-        let before: u64 = self.columns.iter().take(column).map(|column| len(column) as u64).sum();
+        let before: u64 = self.columns.iter().take(self.stored_number(column)).map(|column| len(column) as u64).sum();
         Ok((self.directories_offset() + before, len(self.column(column)?)))
     }
 
@@ -233,7 +286,12 @@ impl Footer {
     /// Bytes that the footer takes in memory.
     pub fn memory(&self) -> usize {
         let blocks = size_of_val(self.row_numbers.entries());
-        size_of::<Self>() + size_of_val(self.columns.as_slice()) + size_of_val(self.starts.as_slice()) + blocks
+        let subcolumns: usize = self.subcolumns.iter().map(Subcolumn::memory).sum();
+        size_of::<Self>()
+            + size_of_val(self.columns.as_slice())
+            + size_of_val(self.starts.as_slice())
+            + blocks
+            + subcolumns
     }
 
     /// Where the vectors end, and what says where they are and what is in them begins.

@@ -6,12 +6,15 @@ use super::directory::{get_zone, put_zone};
 use super::footer::{ColumnEntry, Footer};
 use super::row_numbers::{RowBlockEntry, RowNumbers};
 use crate::bytes::{Cursor, seal, with_capacity};
+use crate::json::{MAX_SUBCOLUMNS, Subcolumn};
 use crate::types::{ColumnType, MAX_COLUMNS, MAX_VECTOR_ROWS};
 use crate::{EncodingError, Result};
 
 const WHAT: &str = "stripe footer";
 const MAGIC: u32 = u32::from_le_bytes(*b"ORSF");
 const VERSION: u16 = 2;
+/// The version of a stripe with subcolumns.
+const SHREDDED_VERSION: u16 = 3;
 const ROWS_DENSE: u8 = 0;
 const ROWS_LISTED: u8 = 1;
 const ROWS_PERMUTED: u8 = 2;
@@ -19,20 +22,24 @@ const ROWS_PERMUTED: u8 = 2;
 impl Footer {
     /// Parses a footer, whose place the stripe's metadata states.
     pub fn parse(bytes: &[u8]) -> Result<Self> {
-        let mut cursor = Cursor::open(bytes, WHAT, MAGIC, VERSION)?;
+        let is_shredded = bytes.get(4..6) != Some(&VERSION.to_le_bytes());
+        let mut cursor = Cursor::open(bytes, WHAT, MAGIC, if is_shredded { SHREDDED_VERSION } else { VERSION })?;
         let column_count = usize::from(cursor.u16()?);
         let row_count = cursor.u32()?;
         let vector_count = cursor.u32()? as usize;
         let (first_row, last_row) = (cursor.u64()?, cursor.u64()?);
         let numbering = cursor.u8()?;
         // Every vector takes two bytes or more, which bounds what a wrong count can allocate.
-        if column_count > MAX_COLUMNS || vector_count > cursor.remaining() / 2 {
+        if column_count > MAX_COLUMNS + usize::from(is_shredded) * MAX_SUBCOLUMNS
+            || vector_count > cursor.remaining() / 2
+        {
             return Err(EncodingError::inconsistent(WHAT, "column or vector count is out of range"));
         }
         let columns = parse_columns(&mut cursor, column_count, row_count)?;
         let (starts, row_numbers) = parse_vectors(&mut cursor, vector_count, row_count, numbering)?;
+        let subcolumns = if is_shredded { parse_subcolumns(&mut cursor, &columns)? } else { Vec::new() };
         cursor.finish()?;
-        let footer = Footer::new(first_row..=last_row, columns, starts, row_numbers)?;
+        let footer = Footer::new(first_row..=last_row, columns, subcolumns, starts, row_numbers)?;
         footer.check_row_numbers()?;
         Ok(footer)
     }
@@ -49,7 +56,8 @@ impl Footer {
     pub(crate) fn encode(&self) -> Result<Vec<u8>> {
         let mut out = with_capacity(64 + self.columns.len() * 64 + self.vector_count() * 24)?;
         out.extend_from_slice(&MAGIC.to_le_bytes());
-        out.extend_from_slice(&VERSION.to_le_bytes());
+        let version = if self.subcolumns.is_empty() { VERSION } else { SHREDDED_VERSION };
+        out.extend_from_slice(&version.to_le_bytes());
         out.extend_from_slice(&(self.columns.len() as u16).to_le_bytes());
         out.extend_from_slice(&self.row_count().to_le_bytes());
         out.extend_from_slice(&(self.vector_count() as u32).to_le_bytes());
@@ -79,6 +87,10 @@ impl Footer {
             out.extend_from_slice(&block.span.to_le_bytes());
             out.extend_from_slice(&block.len.to_le_bytes());
             out.extend_from_slice(&block.checksum.to_le_bytes());
+        }
+        if version == SHREDDED_VERSION {
+            out.extend_from_slice(&(self.subcolumns.len() as u16).to_le_bytes());
+            self.subcolumns.iter().try_for_each(|subcolumn| subcolumn.encode(&mut out))?;
         }
         seal(&mut out, 0)?;
         Ok(out)
@@ -139,6 +151,20 @@ fn parse_columns(cursor: &mut Cursor<'_>, count: usize, row_count: u32) -> Resul
         });
     }
     Ok(columns)
+}
+
+fn parse_subcolumns(cursor: &mut Cursor<'_>, stored: &[ColumnEntry]) -> Result<Vec<Subcolumn>> {
+    let invalid = || EncodingError::inconsistent(WHAT, "subcolumns do not match the columns");
+    let (columns, entries) = stored.split_at(stored.len().checked_sub(cursor.u16()?.into()).ok_or_else(invalid)?);
+    let mut subcolumns = with_capacity(entries.len())?;
+    for entry in entries {
+        let subcolumn = Subcolumn::decode(cursor)?;
+        if usize::from(subcolumn.column) >= columns.len() || entry.column_type != subcolumn.kind.column_type() {
+            return Err(invalid());
+        }
+        subcolumns.push(subcolumn);
+    }
+    subcolumns.is_sorted_by_key(|subcolumn| subcolumn.column).then_some(subcolumns).ok_or_else(invalid)
 }
 
 fn parse_vectors(

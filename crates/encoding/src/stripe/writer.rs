@@ -7,6 +7,8 @@ use crate::bytes::{checksum, reserve, with_capacity};
 use crate::codecs::compress::VectorCompressor;
 use crate::codecs::encode::VectorEncoder;
 use crate::codecs::integers::IntegerScratch;
+use crate::json::MAX_SUBCOLUMNS;
+use crate::json::shred::Shredder;
 use crate::summaries::bloom;
 use crate::summaries::sample::Sampler;
 use crate::summaries::statistics::{Collector, MAX_VECTORS_WITHOUT};
@@ -116,6 +118,14 @@ impl StripeWriter {
         self
     }
 
+    /// Stores the frequent paths of these `jsonb` columns as [subcolumns](crate::json).
+    pub fn with_subcolumns(mut self, columns: &[usize]) -> Self {
+        for column in columns {
+            self.columns[*column].shredder = Some(Box::new(Shredder::new(MAX_SUBCOLUMNS / columns.len())));
+        }
+        self
+    }
+
     /// Has `pause` called every so often while vectors are encoded and when the stripe is closed.
     pub fn with_pauses(self, pause: fn()) -> Self {
         Self { pause, ..self }
@@ -173,6 +183,14 @@ impl StripeWriter {
             true => RowNumbers::Listed(self.row_entries),
             false => RowNumbers::Permuted(self.row_entries),
         };
+        let shredders = self
+            .columns
+            .iter_mut()
+            .zip(0..)
+            .filter_map(|(writer, column)| Some(writer.shredder.take()?.finish(column)));
+        let (subcolumns, writers): (Vec<_>, Vec<_>) = shredders.flatten().unzip();
+        reserve(&mut self.columns, writers.len())?;
+        self.columns.extend(writers);
         let mut pieces = with_capacity(self.columns.len() + 4)?;
         let (mut directories, mut statistics, mut filters) = (Vec::new(), Vec::new(), Vec::new());
         let mut entries = with_capacity(self.columns.len())?;
@@ -192,7 +210,7 @@ impl StripeWriter {
             entries.push(entry);
             pieces.push(parts.stored);
         }
-        let footer = Footer::new(first_row..=last_row, entries, self.starts, row_numbers)?;
+        let footer = Footer::new(first_row..=last_row, entries, subcolumns, self.starts, row_numbers)?;
         let encoded = footer.encode()?;
         let summary = summarise(&footer, encoded.len())?;
         pieces.extend([directories, self.row_blocks, statistics, filters, encoded]);

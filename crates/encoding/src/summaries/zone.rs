@@ -18,6 +18,15 @@ impl Zone {
         self.min <= high && low <= self.max
     }
 
+    /// The bounds of a zone of floats or numerics. They are not finite for numerics beyond the range of doubles.
+    pub fn float_bounds(self) -> [f64; 2] {
+        [self.min, self.max].map(|key| f64::from_bits(if key >> 63 == 1 { key ^ (1 << 63) } else { !key }))
+    }
+
+    pub fn of_integers(min: i64, max: i64) -> Self {
+        Self { min: signed_key(min), max: signed_key(max) }
+    }
+
     /// The smallest zone around both.
     pub(crate) fn union(self, other: Zone) -> Zone {
         Zone { min: self.min.min(other.min), max: self.max.max(other.max) }

@@ -131,7 +131,7 @@ fn newer_versions_are_named() {
         bytes
     };
     let footer = Footer::parse(&newer(&bytes[offset as usize..])).unwrap_err();
-    assert_eq!(footer, EncodingError::UnsupportedVersion { what: "stripe footer", version: 4, known: 2 });
+    assert_eq!(footer, EncodingError::UnsupportedVersion { what: "stripe footer", version: 4, known: 3 });
     let meta = StripeMeta::parse(&newer(&StripeMeta::reservation(1, 1, 1).encode().unwrap()));
     assert!(matches!(meta, Err(EncodingError::UnsupportedVersion { version: 4, .. })));
     let bitmap = DeleteBitmap::parse(&newer(&DeleteBitmap::new(5).unwrap().encode().unwrap()), 5);

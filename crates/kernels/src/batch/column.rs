@@ -2,6 +2,7 @@
 
 use super::Contents;
 use super::MAX_ROWS;
+use super::NumberTexts;
 use super::words::Words;
 use orochi_encoding::{AlignedBuf, Decimal, Physical, Selection, Vector};
 use orochi_simd::kernel;
@@ -46,6 +47,8 @@ pub enum Memory {
     Own(AlignedBuf),
     /// What several processes see.
     Common(&'static [u8]),
+    /// Written on first use.
+    Numbers(Box<NumberTexts>),
 }
 
 impl Memory {
@@ -56,7 +59,13 @@ impl Memory {
             Memory::Vector(vector) => vector.data(),
             Memory::Own(buffer) => buffer.as_slice(),
             Memory::Common(bytes) => bytes,
+            Memory::Numbers(numbers) => numbers.bytes(),
         }
+    }
+
+    /// Its size, without writing numbers.
+    pub fn len(&self) -> usize {
+        if let Memory::Numbers(numbers) = self { numbers.len() } else { self.as_slice().len() }
     }
 }
 

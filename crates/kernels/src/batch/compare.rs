@@ -3,7 +3,7 @@
 use super::column::{Decimals, Operand};
 use super::decimals::rescaled;
 use super::integers::{any_of_each, each};
-use orochi_encoding::Selection;
+use orochi_encoding::{Selection, same_bytes};
 use orochi_simd::{bits, kernel};
 use std::cmp::Ordering;
 
@@ -187,19 +187,6 @@ pub fn equal_bytes<'a>(wanted: bool, rows: &Selection, of: impl Fn(usize) -> &'a
         equal = equal.filter(|row| same_bytes(of(row), constant));
     }
     if wanted { equal } else { rows.and_not(&equal) }
-}
-
-/// `a == b` without a call for short strings. `memcmp` is also very slow on the dangling pointer of an empty slice.
-#[inline(always)]
-pub fn same_bytes(a: &[u8], b: &[u8]) -> bool {
-    a.len() == b.len()
-        && match a.len() {
-            0 => true,
-            len @ 1..4 => (a[0] == b[0]) & (a[len / 2] == b[len / 2]) & (a[len - 1] == b[len - 1]),
-            4..8 => (a.first_chunk::<4>() == b.first_chunk()) & (a.last_chunk::<4>() == b.last_chunk()),
-            8..=16 => (a.first_chunk::<8>() == b.first_chunk()) & (a.last_chunk::<8>() == b.last_chunk()),
-            _ => a == b,
-        }
 }
 
 /// Rows of a selection in which a comparison of bytes, as unsigned, is true.

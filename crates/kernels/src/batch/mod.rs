@@ -7,6 +7,7 @@ mod decimals;
 mod floats;
 mod integers;
 pub(crate) mod mixed_scales;
+mod number_texts;
 pub mod runs;
 mod take;
 mod vector;
@@ -15,12 +16,14 @@ mod words;
 pub use column::{Bytes, Column, Decimals, Kind, Memory, Operand, Values, bounds, content, unpadded};
 pub use compare::{
     Comparison, compare_bytes, compare_days, compare_decimals, compare_doubles, compare_with_double, compare_words,
-    double_order, equal_bytes, same_bytes,
+    double_order, equal_bytes,
 };
 pub use contents::Contents;
 pub use decimals::{Exact, combine_decimals, rescaled};
 pub use floats::{FloatOp, double, double_word, float_arithmetic, float4, float4_word};
 pub use integers::{IntegerOp, each, integer_arithmetic, multiples_below, overwrite};
+pub use number_texts::{NumberFormat, NumberTexts};
+pub use orochi_encoding::same_bytes;
 pub use take::{append_selected, taken};
 pub use vector::column_of;
 

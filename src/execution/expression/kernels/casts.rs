@@ -9,7 +9,7 @@ use crate::calendar::first_of_month;
 use crate::pg::catalog::BuiltinType;
 use crate::pg::pg_sys::Oid;
 use orochi_encoding::Selection;
-use orochi_kernels::batch::{Bytes, Operand, Values, bounds, double_word};
+use orochi_kernels::batch::{Bytes, NumberTexts, Operand, Values, bounds, double_word, each};
 use orochi_kernels::wide::Wide;
 
 pub fn between(source: Oid, target: Oid) -> Option<Kernel> {
@@ -35,10 +35,16 @@ pub fn between(source: Oid, target: Oid) -> Option<Kernel> {
         (BuiltinType::Text | BuiltinType::Varchar, BuiltinType::Int4) => to_integer(i32::MAX.into()),
         (BuiltinType::Text | BuiltinType::Varchar, BuiltinType::Int8) => to_integer(i64::MAX.into()),
         (BuiltinType::Text | BuiltinType::Varchar, BuiltinType::Numeric) => kernel(|arguments| {
+            if let Some(values) = stored_numerics(arguments) {
+                return Some(values);
+            }
             let texts = arguments.strings(0)?;
             arguments.map_numerics(|row| Wide::from_text(texts.get(row)))
         }),
         (BuiltinType::Text | BuiltinType::Varchar, BuiltinType::Float8) => kernel(|arguments| {
+            if let Some(values) = stored_floats(arguments) {
+                return Some(values);
+            }
             let texts = arguments.strings(0)?;
             arguments.map_words(|row| {
                 let text = texts.get(row);
@@ -51,8 +57,36 @@ pub fn between(source: Oid, target: Oid) -> Option<Kernel> {
     }
 }
 
+/// The argument as numerics, if it comes from a subcolumn of numbers.
+pub fn stored_numerics(arguments: &Arguments<'_>) -> Option<Values> {
+    Some(NumberTexts::numbers_of(&arguments.columns[0])?.values)
+}
+
+/// The same as integers, if all are whole and at most `max` in magnitude.
+pub fn stored_integers(arguments: &Arguments<'_>, max: i64) -> Option<Values> {
+    let Values::Decimals(numbers) = stored_numerics(arguments)? else { return None };
+    let (low, high) = numbers.bounds();
+    (numbers.scale == 0 && -max <= low && high <= max).then_some(Values::Words(numbers.integers))
+}
+
+/// The same as doubles.
+pub fn stored_floats(arguments: &Arguments<'_>) -> Option<Values> {
+    let Values::Decimals(numbers) = stored_numerics(arguments)? else { return None };
+    let ((low, high), integers) = (numbers.bounds(), &numbers.integers[..]);
+    if low.unsigned_abs().max(high.unsigned_abs()) <= 1 << f64::MANTISSA_DIGITS {
+        // Both operands are exact, so the quotient is correctly rounded.
+        let divisor = 10i64.checked_pow(numbers.scale.into())? as f64;
+        return Some(Values::Words(each(integers, |integer| double_word(integer as f64 / divisor)).into()));
+    }
+    arguments
+        .map_words(|row| Wide { value: integers[row].into(), scale: numbers.scale.into() }.to_float().map(double_word))
+}
+
 fn to_integer(max: i128) -> Option<Kernel> {
     kernel(move |arguments| {
+        if let Some(values) = stored_integers(arguments, max as i64) {
+            return Some(values);
+        }
         let texts = arguments.strings(0)?;
         arguments.map_words(|row| {
             let Wide { value, scale } = Wide::from_text(texts.get(row))?;

@@ -1,14 +1,15 @@
 //! `jsonb` operators. A chain such as `doc -> 'a' -> 'b' ->> 'c'` is one kernel, which copies no intermediate value.
 
+use super::arguments::Output;
 use super::arrays::{Element, elements};
-use super::jsonb_format::{Json, Type};
-use super::{Arguments, Kernel, kernel};
+use super::{Arguments, Kernel, casts, kernel};
 use crate::pg::pg_sys;
+use orochi_encoding::json::{Json, Type};
 use orochi_kernels::batch::{Values, double_word, same_bytes};
-use orochi_kernels::wide::Rounding;
+use orochi_kernels::wide::{Rounding, Wide};
 
 /// Limits the recursion and the work per element of `@>`.
-const MAX_CONTAINED_BYTES: usize = 512;
+pub const MAX_CONTAINED_BYTES: usize = 512;
 
 /// What an operator's right operand is.
 #[derive(Clone, Copy)]
@@ -65,6 +66,16 @@ enum Step<'a> {
 /// The arguments are the document, an operand for each accessor, and the outcome's operand if it has one.
 pub fn chain(accessors: Vec<Accessor>, outcome: Outcome) -> Option<Kernel> {
     kernel(move |arguments| {
+        let stored = match outcome {
+            _ if !accessors.is_empty() => None,
+            Outcome::Numeric => casts::stored_numerics(arguments),
+            Outcome::Float => casts::stored_floats(arguments),
+            Outcome::Integer(max) => casts::stored_integers(arguments, max),
+            _ => None,
+        };
+        if stored.is_some() {
+            return stored;
+        }
         let mut steps = Vec::new();
         for (accessor, index) in accessors.iter().zip(1..) {
             match accessor {
@@ -104,6 +115,19 @@ fn follow<'a>(mut json: Json<'a>, steps: &[Step<'_>]) -> Option<Option<Json<'a>>
     Some(Some(json))
 }
 
+fn number(json: Json<'_>) -> Option<Wide> {
+    (json.r#type == Type::Number).then(|| Wide::parse(json.data))?
+}
+
+/// Writes the content of a `jsonb` value.
+#[inline]
+fn write(json: Json<'_>, output: &mut Output) -> Option<()> {
+    if json.r#type != Type::Container {
+        output.push(&json.scalar_header())?;
+    }
+    output.push(json.data)
+}
+
 /// Rows without a value are already null or declined.
 fn finish(arguments: &Arguments<'_>, found: &[Option<Json<'_>>], outcome: Outcome) -> Option<Values> {
     let operand = || arguments.constant(arguments.columns.len() - 1);
@@ -117,16 +141,16 @@ fn finish(arguments: &Arguments<'_>, found: &[Option<Json<'_>>], outcome: Outcom
     };
     match outcome {
         Outcome::Jsonb => arguments
-            .map_strings(|row, output| found[row].unwrap_or(Json { r#type: Type::Null, data: &[] }).write(output)),
+            .map_strings(|row, output| write(found[row].unwrap_or(Json { r#type: Type::Null, data: &[] }), output)),
         Outcome::Text => arguments.map_strings(|row, output| {
             let Some(json) = found[row] else { return Some(()) };
             match json.r#type {
                 Type::String => output.push(json.data),
-                Type::Number => super::casts::write_numeric(json.number()?, output),
+                Type::Number => casts::write_numeric(number(json)?, output),
                 Type::False => output.push(b"false"),
                 Type::True => output.push(b"true"),
                 Type::Null => arguments.null(row),
-                Type::Container => None,
+                Type::Container | Type::Moved | Type::Residual => None,
             }
         }),
         Outcome::TypeName => arguments.map_strings(|row, output| {
@@ -138,6 +162,7 @@ fn finish(arguments: &Arguments<'_>, found: &[Option<Json<'_>>], outcome: Outcom
                 Type::Null => b"null",
                 Type::Container if json.container()?.is_object => b"object",
                 Type::Container => b"array",
+                Type::Moved | Type::Residual => return None,
             })
         }),
         Outcome::Exists => {
@@ -166,10 +191,10 @@ fn finish(arguments: &Arguments<'_>, found: &[Option<Json<'_>>], outcome: Outcom
             truth(&|json| matches!(json.r#type, Type::True | Type::False).then_some(json.r#type == Type::True))
         }
         Outcome::ArrayLength => words(&|json| Some(json.container().filter(|array| !array.is_object)?.count as i64)),
-        Outcome::Float => words(&|json| json.number()?.to_float().map(double_word)),
+        Outcome::Float => words(&|json| number(json)?.to_float().map(double_word)),
         Outcome::Integer(max) => words(&|json| {
-            Some(json.number()?.rounded(0, Rounding::Nearest).filter(|value| value.abs() <= max.into())? as i64)
+            Some(number(json)?.rounded(0, Rounding::Nearest).filter(|value| value.abs() <= max.into())? as i64)
         }),
-        Outcome::Numeric => arguments.map_numerics(|row| found[row].map_or(Some(Default::default()), Json::number)),
+        Outcome::Numeric => arguments.map_numerics(|row| found[row].map_or(Some(Default::default()), number)),
     }
 }

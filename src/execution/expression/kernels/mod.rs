@@ -11,7 +11,6 @@ pub mod coarsening;
 mod extract;
 pub mod intervals;
 pub mod jsonb;
-mod jsonb_format;
 mod like;
 mod math;
 pub mod md5;
