@@ -5,6 +5,8 @@ import uuid
 from dataclasses import dataclass, field
 from typing import Callable
 
+from .querygen_json import FIELDS, documents
+
 #: Stands for the access method in CREATE TABLE; the copies of a table differ in it and in nothing else.
 METHOD = "¤"
 _LONG = "The quick brown fox jumps over the lazy dog. "
@@ -238,6 +240,10 @@ class Table:
                 column.domain = f"{name}_type{number}"
             self.columns.append(column)
             self.values.append(column_values(r, column.kind, rows))
+        self.columns.append(Column("doc", _BY_TYPE["jsonb"]))
+        self.values.append(documents(r, rows, r.choice((0, 0.001, 0.05, 0.3))))
+        #: The expressions over `doc` that queries use like columns.
+        self.fields = r.sample(FIELDS, 4)
         for column, values in zip(self.columns, self.values):
             column.learn(values)
 

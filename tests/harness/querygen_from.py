@@ -1,7 +1,7 @@
 """FROM and WHERE of the query fuzzer: tables, joins, subqueries, semi and anti joins."""
 
 from .querygen_aggregate import MINIMAL
-from .querygen_condition import reference
+from .querygen_condition import Expr, reference
 from .querygen_expr import Expressions
 
 
@@ -25,7 +25,9 @@ class Sources:
         return self.random.choices(self.tables, weights)[0] if any(weights) else self.tables[-1]
 
     def _columns(self, alias, table):
-        return [reference(alias, column, table) for column in table.columns]
+        fields = [Expr(f"({sql.replace('$', f'{alias}.doc')})", family, kind, 10**6 if family in ("int", "numeric", "float") else None, pool=pool)
+                  for sql, family, kind, pool in table.fields]
+        return [reference(alias, column, table) for column in table.columns] + fields
 
     def _single(self, alias="a", most=10**9):
         table = self._table(most)
