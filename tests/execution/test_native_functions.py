@@ -7,11 +7,13 @@ import pytest
 
 from harness import settings
 from harness.differential import check_same, make_twins
+from harness.session import ok
 from harness.vectorized import configure
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about the vectorized executor")
 
-ATOMS = ["a", "b", "a", "b", "/", "é", ".", "[ab]", "[^a]", "[^/]", "[a-c1]", r"\d", r"\w", r"\.", "(?:ab)", "(?:ba)", "(?:aa)", r"[\d-]"]
+ATOMS = ["a", "b", "a", "b", "/", "é", ".", "[ab]", "[^a]", "[^/]", "[a-c1]", r"\d", r"\w", r"\.", "(?:ab)", "(?:ba)", "(?:aa)", r"[\d-]",
+         r"\s", r"\S", r"\D", r"[^\W1]", r"\n", "[[:upper:]/]", "(?:ab|b/|1)", r"\ya", r"\M."]
 QUANTIFIERS = ["", "", "", "?", "?", "*", "+", "{2}", "{1,2}", "{0,}"]
 UNUSUAL = ["", "()", "a|", "a||b", "(|a)b", "^*", "a**", "a*?", "a{", "a{,2}", "a{2,1}", "a{256}", "a{0}", "a{+1}", "[]a]", "[b-a]", "[a-c-e]", r"[\d-a]", "[a",
            "(a", "a)", "\\", r"\b", r"\y", r"(a)\1", "(?i)A", "***=a.", "[[:alpha:]]", "a$b", "$^", "a?(?:ab)?(.*)", "(a|ab)(b*)", "}", "]", "[^^]", r"[\]a]",
@@ -38,6 +40,29 @@ def test_regular_expressions(session, alphabet):
         replacement = chance.choice([r"<\1>", r"<\&|\1|\2>", r"[\&]\\", "", r"\0\x"])
         calls = f"t ~ '{pattern}', t::char(9) !~ '{pattern}', substring(t FROM '{pattern}'), regexp_replace(t, '{pattern}', '{replacement}')"
         check_same(session, f"SELECT t, {calls}, count(*) FROM $t GROUP BY 1, 2, 3, 4, 5")
+
+
+@pytest.mark.slow
+def test_regexp_functions_and_flags(session):
+    chance = random.Random(settings.SEED)
+    texts = ", ".join(f"('{''.join(chance.choices('aaabbbAB/1. _é', k=chance.randrange(10)))}')" for _ in range(150))
+    make_twins(session, f"SELECT * FROM (VALUES (NULL), {texts}) texts (t)")
+    for pattern in UNUSUAL + [random_pattern(chance) for _ in range(settings.size(400, 5000))]:
+        flags = chance.choice(["", "", "", "i", "i", "n", "g"])
+        calls = (f"regexp_match(t, '{pattern}', '{flags}'), (regexp_match(t, '{pattern}'))[2], regexp_like(t, '{pattern}', '{flags}'), "
+                 f"regexp_replace(t, '{pattern}', '<\\&>', 'g{flags}'), regexp_substr(t, '{pattern}'), regexp_count(t, '{pattern}'), "
+                 f"regexp_instr(t, '{pattern}')")
+        check_same(session, f"SELECT t, {calls}, count(*) FROM $t GROUP BY 1, 2, 3, 4, 5, 6, 7, 8")
+
+
+@pytest.mark.slow
+def test_classes_follow_the_collation(session):
+    make_twins(session, "SELECT i, chr(i) AS t FROM generate_series(1, 9000) i")
+    classes = ["alnum", "alpha", "blank", "cntrl", "digit", "graph", "lower", "print", "punct", "space", "upper", "xdigit"]
+    for (collation,) in ok(session, "SELECT collname FROM pg_collation WHERE collname IN ('default', 'C', 'und-x-icu', 'tr-x-icu', 'pg_c_utf8')"):
+        for pattern in [*(f"\\{letter}" for letter in "sSdDwWymMtnr"), r"[^\S\n]", *(f"[[:{name}:]]" for name in classes), "[^[:lower:]]"]:
+            sums = (f"""sum(i) FILTER (WHERE t COLLATE "{collation}" {operator} '{pattern}')""" for operator in ("~", "~*"))
+            check_same(session, f"SELECT {', '.join(sums)} FROM $t")
 
 
 def test_patterns_that_change(session):

@@ -2,25 +2,37 @@
 //!
 //! PostgreSQL prefers the longest match and the library the first. They agree on whether a string matches, but on positions
 //! only if one way to match ends every item at least as late as all other ways. That holds for a sequence of greedily repeated
-//! character classes. It still holds with an optional literal, if the items before it can match in only one way.
+//! character classes. It still holds with an optional literal or a choice of literals, if the items before it can match in only one way.
 
 use regex_syntax::hir::{Capture, Class, ClassUnicode, ClassUnicodeRange, Hir, HirKind, Look, Repetition};
 
 const MAX_LEN: usize = 512;
 const MAX_DEPTH: usize = 8;
+const CLASSES: [&str; 12] =
+    ["alnum", "alpha", "blank", "cntrl", "digit", "graph", "lower", "print", "punct", "space", "upper", "xdigit"];
+const CONSTRAINTS: [(&str, Look); 5] = [
+    ("\\A", Look::Start),
+    ("\\Z", Look::End),
+    ("\\m", Look::WordStartAscii),
+    ("\\M", Look::WordEndAscii),
+    ("\\y", Look::WordAscii),
+];
 
 pub struct Pattern {
     pub hir: Hir,
-    /// `\d` and `\w` depend on the collation outside ASCII.
+    /// Classes and word boundaries depend on the collation outside ASCII.
     pub requires_ascii: bool,
     /// The match and its groups have the same positions as in PostgreSQL.
     pub has_same_positions: bool,
 }
 
-pub fn parse(source: &[u8], ignores_case: bool) -> Option<Pattern> {
+/// Returns the ASCII characters of a POSIX class, such as `space`. Collations differ even in these.
+type ClassMembers<'a> = &'a dyn Fn(&str) -> Vec<u8>;
+
+pub fn parse(source: &[u8], ignores_case: bool, class_members: ClassMembers<'_>) -> Option<Pattern> {
     let rest =
         str::from_utf8(source).ok().filter(|source| source.len() <= MAX_LEN && (!ignores_case || source.is_ascii()))?;
-    let mut parser = Parser { rest, groups: 0, requires_ascii: ignores_case, ignores_case };
+    let mut parser = Parser { rest, groups: 0, requires_ascii: ignores_case, ignores_case, class_members };
     let hir = parser.alternation(0).filter(|_| parser.rest.is_empty())?;
     let has_same_positions = Prefix::Fixed.then(&hir).is_some();
     Some(Pattern { hir, requires_ascii: parser.requires_ascii, has_same_positions })
@@ -35,6 +47,7 @@ struct Parser<'a> {
     groups: u32,
     ignores_case: bool,
     requires_ascii: bool,
+    class_members: ClassMembers<'a>,
 }
 
 impl Parser<'_> {
@@ -71,6 +84,10 @@ impl Parser<'_> {
     }
 
     fn item(&mut self, depth: usize) -> Option<Hir> {
+        if let Some((_, look)) = CONSTRAINTS.into_iter().find(|(escape, _)| self.accept(escape)) {
+            self.requires_ascii |= !matches!(look, Look::Start | Look::End);
+            return Some(Hir::look(look));
+        }
         let characters = |class| Hir::class(Class::Unicode(class));
         let atom = match self.next()? {
             '^' => return Some(Hir::look(Look::Start)),
@@ -111,12 +128,28 @@ impl Parser<'_> {
 
     fn escape(&mut self) -> Option<ClassUnicode> {
         let escaped = self.next()?;
-        self.requires_ascii |= escaped.is_alphabetic();
-        match escaped {
-            'd' => Some(class(&[('0', '9')])),
-            'w' => Some(class(&[('0', '9'), ('A', 'Z'), ('_', '_'), ('a', 'z')])),
-            _ => escaped.is_ascii_punctuation().then(|| class(&[(escaped, escaped)])),
+        let single = |character| Some(class(&[(character, character)]));
+        let mut members = match escaped {
+            'd' | 'D' => class(&[('0', '9')]),
+            'w' | 'W' => class(&[('0', '9'), ('A', 'Z'), ('_', '_'), ('a', 'z')]),
+            's' | 'S' => self.named_class("space"),
+            't' => return single('\t'),
+            'n' => return single('\n'),
+            'r' => return single('\r'),
+            _ => return single(escaped).filter(|_| escaped.is_ascii_punctuation() || escaped == ' '),
+        };
+        self.requires_ascii = true;
+        if escaped.is_ascii_uppercase() {
+            members.symmetric_difference(&class(&[('\0', '\x7f')]));
         }
+        Some(members)
+    }
+
+    fn named_class(&mut self, name: &str) -> ClassUnicode {
+        self.requires_ascii = true;
+        ClassUnicode::new(
+            (self.class_members)(name).into_iter().map(|member| ClassUnicodeRange::new(member.into(), member.into())),
+        )
     }
 
     fn bracket(&mut self) -> Option<ClassUnicode> {
@@ -124,6 +157,10 @@ impl Parser<'_> {
         while members.ranges().is_empty() || !self.accept("]") {
             let more = match self.next()? {
                 '-' if self.rest.starts_with(']') => class(&[('-', '-')]),
+                '[' if self.accept(":") => {
+                    let name = CLASSES.into_iter().find(|name| self.accept(name))?;
+                    self.accept(":]").then(|| self.named_class(name))?
+                }
                 '[' | ']' | '-' => return None,
                 '\\' => self.escape()?,
                 first if !self.rest.starts_with("-]") && self.accept("-") => {
@@ -166,7 +203,7 @@ impl Prefix {
                     _ => Self::Ambiguous,
                 })
             }
-            HirKind::Alternation(_) => None,
+            HirKind::Alternation(branches) => (matches!(self, Self::Fixed) && are_exclusive(branches)).then_some(self),
         }
     }
 
@@ -175,6 +212,16 @@ impl Prefix {
         common.intersect(next);
         if common.ranges().is_empty() { Self::Fixed } else { Self::Ambiguous }
     }
+}
+
+/// Whether all branches are literals, of which at most one can match at any position.
+fn are_exclusive(branches: &[Hir]) -> bool {
+    let literals = Vec::from_iter(branches.iter().filter_map(|branch| match branch.kind() {
+        HirKind::Literal(literal) => Some(&*literal.0),
+        _ => None,
+    }));
+    literals.len() == branches.len()
+        && literals.iter().all(|prefix| literals.iter().filter(|other| other.starts_with(prefix)).count() == 1)
 }
 
 /// The first character of a literal or class, and whether it is the only one.
