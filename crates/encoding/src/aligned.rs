@@ -42,6 +42,7 @@ impl AlignedBuf {
     }
 
     /// Replaces the contents with what `write` appends to an empty list, for contents of unknown length.
+    /// They are aligned only as PostgreSQL requires, which usually saves moving them.
     pub(crate) fn rebuild(&mut self, write: impl FnOnce(&mut Vec<u8>) -> Result<()>) -> Result<()> {
         let mut bytes = std::mem::take(self).bytes;
         bytes.clear();
@@ -52,8 +53,10 @@ impl AlignedBuf {
         if bytes.capacity() > len + len / 4 {
             bytes.shrink_to(len + len / 8);
         }
-        let start = bytes.as_ptr().align_offset(ALIGN);
-        bytes.copy_within(..len, start);
+        let start = bytes.as_ptr().align_offset(8);
+        if start > 0 {
+            bytes.copy_within(..len, start);
+        }
         *self = Self { bytes, start, len };
         Ok(())
     }

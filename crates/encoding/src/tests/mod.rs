@@ -13,6 +13,7 @@ mod round_trip;
 mod runs;
 mod skewed;
 mod statistics;
+mod subcolumns;
 mod texts;
 
 use proptest::collection::vec;
