@@ -49,4 +49,6 @@ pub(crate) struct EncodingHistory {
     pub symbols: Backoff,
     /// The symbols.
     pub lessons: SymbolCache,
+    /// Set for subcolumns. Other columns must stay readable in footer version 2.
+    pub allows_mixed_scales: bool,
 }

@@ -26,6 +26,9 @@ const MAX_DIGITS: usize = 5;
 /// Most decimal places of a decimal.
 pub(crate) const MAX_SCALE: u8 = 18;
 
+/// Added to the stored scale of a vector whose values have their own display scales.
+pub(crate) const MIXED_SCALES: u8 = 0x80;
+
 /// A numeric as an integer: `value` divided by ten to the power of `scale`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Decimal {

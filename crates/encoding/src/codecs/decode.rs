@@ -2,7 +2,7 @@
 
 use super::alp::{self, Float};
 use super::compress::{Method, decompress};
-use super::decimal::{MAX_SCALE, POWERS};
+use super::decimal::{MAX_SCALE, MIXED_SCALES, POWERS};
 use super::fsst_decode::FsstDecoder;
 use super::integers::{self, IntegerScratch};
 use super::{alp_rd, dictionary};
@@ -199,6 +199,7 @@ impl Decoder {
         }
         let mut cursor = Cursor::new(job.payload, WHAT);
         let (scale, unit) = (cursor.u8()?, cursor.u8()?);
+        let (is_mixed, scale) = (scale & MIXED_SCALES != 0, scale & !MIXED_SCALES);
         if scale > MAX_SCALE || unit > MAX_SCALE {
             return Err(EncodingError::inconsistent(WHAT, "decimal scale is out of range"));
         }
@@ -206,6 +207,13 @@ impl Decoder {
         (decimals.scale, decimals.unit) = (scale, POWERS[usize::from(unit)] as i64);
         Self::places(&mut decimals.integers, job.rows)?;
         integers::decode(&mut cursor, &mut decimals.integers, &mut self.scratch)?;
+        decimals.shown.clear();
+        if is_mixed {
+            Self::places(&mut self.integers, job.rows)?;
+            Self::places(&mut decimals.shown, job.rows)?;
+            integers::decode(&mut cursor, &mut self.integers, &mut self.scratch)?;
+            convert(&self.integers, &mut decimals.shown[..], |own| scale.min(own as u8));
+        }
         cursor.finish()
     }
 

@@ -1,14 +1,14 @@
 //! Selects an encoding for a vector and encodes it.
 
-use super::backoff::{Backoff, EncodingHistory};
+use super::backoff::EncodingHistory;
 use super::compress::{Method, VectorCompressor};
-use super::decimal::{Decimal, POWERS};
+use super::decimal::{Decimal, MIXED_SCALES, POWERS};
 use super::dictionary::Dictionary;
 use super::floats::FloatEncoder;
 use super::fsst::FsstEncoder;
 use super::integers::{self, IntegerScratch};
 use super::numbers::{each, load_integers};
-use crate::bytes::{align_up, reserve};
+use crate::bytes::{align_up, reserve, with_capacity};
 use crate::decoded::values::{padding, skip_padding};
 use crate::summaries::sketch::Sketch;
 use crate::summaries::zone::{Zone, is_set, scaled_zone, zone_of};
@@ -151,7 +151,7 @@ impl VectorEncoder {
         reserve(&mut self.payload, head)?;
         self.payload.extend_from_slice(source.nulls);
         self.payload.resize(head, 0);
-        let (encoding, zone) = self.append_values(source, &mut habits.dictionary)?;
+        let (encoding, zone) = self.append_values(source, habits)?;
         if let Some(sketch) = distinct {
             self.add_distinct(source, encoding, sketch);
         }
@@ -178,7 +178,7 @@ impl VectorEncoder {
     }
 
     /// Appends the values in the form that suits them, and finds their zone.
-    fn append_values(&mut self, source: &Source<'_>, patience: &mut Backoff) -> Result<(Encoding, Option<Zone>)> {
+    fn append_values(&mut self, source: &Source<'_>, habits: &mut EncodingHistory) -> Result<(Encoding, Option<Zone>)> {
         let encoding = match (source.column.physical, source.column.order) {
             (Physical::Fixed { len: 8 }, Order::Float8) => {
                 Some(self.floats.encode(source, f64::from_le_bytes, &mut self.payload)?)
@@ -193,12 +193,16 @@ impl VectorEncoder {
             }
             (_, Order::Decimal) => match self.append_decimals(source)? {
                 Some(zone) => return Ok((Encoding::Decimal, Some(zone))),
+                None if habits.allows_mixed_scales => match self.append_mixed_decimals(source)? {
+                    Some(zone) => return Ok((Encoding::Decimal, Some(zone))),
+                    None => None,
+                },
                 None => None,
             },
             _ => None,
         };
         let fixed = matches!(source.column.physical, Physical::Fixed { len: 1 | 2 | 4 | 8 });
-        if encoding.is_none() && !fixed && patience.attempt(|| self.append_dictionary(source))? {
+        if encoding.is_none() && !fixed && habits.dictionary.attempt(|| self.append_dictionary(source))? {
             // Every value is one of those in the dictionary.
             let zone = zone_of(source, self.dictionary.firsts().iter().map(|row| *row as usize));
             return Ok((Encoding::Dictionary, zone));
@@ -261,6 +265,31 @@ impl VectorEncoder {
         integers::encode(&self.integers, &mut self.scratch, &mut self.payload)?;
         let ends = self.integers.iter().min().into_iter().chain(self.integers.iter().max());
         Ok(ends.map(|end| scaled_zone(*end, divisor, first.scale)).reduce(Zone::union))
+    }
+
+    /// The same for numerics that fit at their largest scale. JSON usually omits trailing zeros, as in 1.5 and 1.25.
+    fn append_mixed_decimals(&mut self, source: &Source<'_>) -> Result<Option<Zone>> {
+        let Some(mut last) = source.values().next().and_then(Decimal::parse) else { return Ok(None) };
+        let mut scales = with_capacity(source.rows)?;
+        self.integers.clear();
+        for value in source.all() {
+            let Some(decimal) = value.map_or(Some(last), Decimal::parse) else { return Ok(None) };
+            self.integers.push(decimal.value);
+            scales.push(i64::from(decimal.scale));
+            last = decimal;
+        }
+        let scale = scales.iter().copied().fold(0, i64::max) as u8;
+        for (integer, own) in self.integers.iter_mut().zip(&scales) {
+            match integer.checked_mul(POWERS[usize::from(scale) - *own as usize] as i64) {
+                Some(value) if (Decimal { value, scale }).is_small() => *integer = value,
+                _ => return Ok(None),
+            }
+        }
+        self.payload.extend([scale | MIXED_SCALES, 0]);
+        integers::encode(&self.integers, &mut self.scratch, &mut self.payload)?;
+        integers::encode(&scales, &mut self.scratch, &mut self.payload)?;
+        let ends = self.integers.iter().min().into_iter().chain(self.integers.iter().max());
+        Ok(ends.map(|end| scaled_zone(*end, 1, scale)).reduce(Zone::union))
     }
 
     /// Appends distinct values and codes; false, and nothing appended, if that would not be shorter.

@@ -3,7 +3,7 @@
 use super::selection::Selection;
 use super::values::value_at;
 use crate::bytes::{align_up, reserve};
-use crate::codecs::decimal::{Decimal, MAX_RENDERED};
+use crate::codecs::decimal::{Decimal, MAX_RENDERED, POWERS};
 use crate::summaries::zone::is_set;
 use crate::types::{Physical, stride};
 use crate::{AlignedBuf, Result};
@@ -28,6 +28,8 @@ pub(crate) struct Decimals {
     pub integers: Vec<i64>,
     pub scale: u8,
     pub unit: i64,
+    /// The display scale of each, if they differ.
+    pub shown: Vec<u8>,
 }
 
 /// The values of one column for the rows of one vector.
@@ -200,6 +202,11 @@ impl Vector {
         Some((&decimals.integers, decimals.scale, decimals.unit))
     }
 
+    /// The display scale of each of the [decimals](Self::decimals), if they differ.
+    pub fn display_scales(&self) -> Option<&[u8]> {
+        self.decimals.as_ref().map(|decimals| &decimals.shown[..]).filter(|shown| !shown.is_empty())
+    }
+
     /// Makes the values of some rows ready to be used. Until then [`Vector::get`] and its kin must not be asked for rows of a vector that was
     /// decoded for [`Vector::narrow`].
     pub fn finish(&mut self, rows: &Selection) -> Result<()> {
@@ -211,7 +218,8 @@ impl Vector {
 
     /// Bytes that the vector holds on to.
     pub fn memory(&self) -> usize {
-        let decimals = self.decimals.as_ref().map_or(0, |decimals| decimals.integers.capacity() * 8);
+        let decimals =
+            self.decimals.as_ref().map_or(0, |decimals| decimals.integers.capacity() * 8 + decimals.shown.capacity());
         let codes = self.codes.capacity() * 2 + self.entries.capacity() * 4;
         self.data.capacity() + self.starts.capacity() * 4 + codes + self.nulls.capacity() + decimals
     }
@@ -221,31 +229,42 @@ impl Vector {
 const STRIDE: usize = MAX_RENDERED.next_multiple_of(4);
 
 impl Decimals {
+    /// The numeric that an integer stands for in a row.
+    #[inline(always)]
+    pub(crate) fn decimal(&self, integer: i64, row: usize) -> Decimal {
+        let value = integer.wrapping_mul(self.unit);
+        match self.shown.get(row) {
+            Some(&scale) if scale < self.scale => {
+                Decimal { value: value / POWERS[usize::from(self.scale - scale)] as i64, scale }
+            }
+            _ => Decimal { value, scale: self.scale },
+        }
+    }
+
     /// Makes numerics of the integers of some rows. Where there are more rows than integers between the least and the greatest, each of these
     /// is made once.
     fn render(&self, rows: &Selection, data: &mut AlignedBuf, starts: &mut Vec<u32>) -> Result<()> {
         let (min, max) = self.integers.iter().fold((i64::MAX, i64::MIN), |(a, b), v| (a.min(*v), b.max(*v)));
         let range = max.wrapping_sub(min) as u64;
         // A selection of all rows says nothing about how many the vector has.
-        let once = range < rows.count().min(self.integers.len()) as u64;
+        let once = self.shown.is_empty() && range < rows.count().min(self.integers.len()) as u64;
         let out = data.prepare(STRIDE * if once { range as usize + 1 } else { self.integers.len() })?;
-        let (scale, unit) = (self.scale, self.unit);
-        let render = |value: i64, place: &mut [u8]| {
+        let render = |value: i64, row: usize, place: &mut [u8]| {
             if let Some(place) = place.first_chunk_mut() {
-                Decimal { value: value.wrapping_mul(unit), scale }.render(place);
+                self.decimal(value, row).render(place);
             }
         };
         starts.clear();
         reserve(starts, self.integers.len())?;
         if once {
-            out.chunks_exact_mut(STRIDE).zip(0..).for_each(|(place, above)| render(min.wrapping_add(above), place));
+            out.chunks_exact_mut(STRIDE).zip(0..).for_each(|(place, above)| render(min.wrapping_add(above), 0, place));
             starts.extend(self.integers.iter().map(|value| value.wrapping_sub(min) as u32 * STRIDE as u32));
             return Ok(());
         }
         starts.extend((0..self.integers.len()).map(|row| (row * STRIDE) as u32));
         for row in rows.iter() {
             let (Some(value), Some(place)) = (self.integers.get(row), out.get_mut(row * STRIDE..)) else { break };
-            render(*value, place);
+            render(*value, row, place);
         }
         Ok(())
     }

@@ -89,8 +89,7 @@ fn append_moved((kind, values): &Values, row: usize, out: &mut Vec<u8>) -> Resul
         return append_stored(*kind, values.tail(row).ok_or_else(malformed)?, out);
     };
     let mut numeric = [0; Decimal::MAX_LEN];
-    let len = Decimal { value: decimals.integers[row].wrapping_mul(decimals.unit), scale: decimals.scale }
-        .render(&mut numeric);
+    let len = decimals.decimal(decimals.integers[row], row).render(&mut numeric);
     append(out, &numeric, true)?;
     out.truncate(out.len() - numeric.len() + len);
     Ok(Type::Number)

@@ -119,10 +119,11 @@ impl ColumnWriter {
         }
     }
 
-    /// A column that is NULL in the vectors that another column has closed.
+    /// A subcolumn that is NULL in the vectors that its column has closed.
     #[cold]
     pub fn after_nulls(column_type: ColumnType, closed: &[VectorEntry], meter: &mut MemoryUsage) -> Result<Self> {
         let mut writer = Self::new(column_type, false);
+        writer.habits.allows_mixed_scales = true;
         meter.held += size_of::<Self>();
         meter.reserve(&mut writer.entries, closed.len())?;
         for &VectorEntry { rows, .. } in closed {

@@ -66,6 +66,7 @@ fn documents_survive_shredding() -> Result<()> {
             }
             documents = assemble(&read(0)?, &subcolumns, &KeyPath::default(), &all, documents)?;
             let mut numbers = read(2)?;
+            assert_eq!(numbers.display_scales().is_some(), vector < 2);
             numbers.finish(&all)?;
             for (row, expected) in expected.iter().enumerate() {
                 assert_eq!(documents.get(row), expected.as_deref());

@@ -21,7 +21,10 @@ pub fn column_of(vector: Rc<Vector>, kind: Kind) -> Option<Column> {
         Kind::Truth => Values::Truth(truth(&vector)?),
         Kind::Word(_) | Kind::Float8 | Kind::Float4 => Values::Words(words(vector)?),
         Kind::Numeric => match vector.decimals() {
-            Some((_, scale, 1)) => Values::Decimals(Decimals::new(words(vector)?, scale)),
+            Some((_, scale, 1)) => {
+                let shown = vector.display_scales().map(<[u8]>::to_vec);
+                Values::Decimals(Decimals { shown, ..Decimals::new(words(vector)?, scale) })
+            }
             Some((integers, scale, unit)) => {
                 Values::Decimals(Decimals::new(each(integers, |integer| integer.wrapping_mul(unit)), scale))
             }
