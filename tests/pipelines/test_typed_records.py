@@ -84,3 +84,20 @@ def test_json_with_schemas(db, broker):
     with registry({"/schemas/ids/1": {"schemaType": "JSON", "schema": json.dumps(schema)}}) as url:
         wait_for_messages(db, start(db, "kafka", "typed", name="q", schema_registry=url, envelope="connect", **source), 4, 40)
     assert ok(db, "SELECT * FROM bare, typed ORDER BY 2") == [("1", "1970-01-02"), ("1", "1970-01-04")]
+
+
+@pytest.mark.slow
+def test_schemas_in_headers_and_binary_keys(db, broker):
+    """The first keys look like a negative ID, an unknown one, one of a broken schema, and a valid one."""
+    ok(db, "CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE raw (id int, key bytea)")
+    keys, guid = [b"\0\xff\0\0\1a", b"\0\1\0\0\1a", b"\0\0\0\0\2a", b"\0\0\0\0\1\2"], b"\1" + bytes(range(16))
+    broker.create_topic("headers")
+    broker.produce("headers", [*((key, bytes([2 * number]), [("__value_schema_id", guid)]) for number, key in enumerate(keys)),
+                               (b"\2", None, [("__key_schema_id", guid)]), (None, b"\2", [("__value_schema_id", guid[:9])]), keys[0]])
+    schema = {"schema": json.dumps(record("r", {"id": "int"}))}
+    with registry({"/schemas/guids/00010203-0405-0607-0809-0a0b0c0d0e0f": schema, "/schemas/ids/1": schema, "/schemas/ids/2": {"schema": "{"}}) as url:
+        source = {"brokers": broker.address, "topic": "headers", "schema_registry": url}
+        wait_for_messages(db, start(db, "kafka", "t", "avro", mode="upsert", **source), 7, 40)
+        wait_for_messages(db, start(db, "kafka", "raw", "avro", name="q", key_format="raw", mapping={"key": "_key_bytes"}, **source), 7, 40)
+    assert ok(db, "TABLE t ORDER BY 1") == [("0",), ("2",), ("3",)]
+    assert ok(db, "SELECT encode(key, 'hex') FROM raw ORDER BY id") == [(key.hex(),) for key in keys]

@@ -171,18 +171,20 @@ const KAFKA: &[Spec] = &[
     option("ssl_key_file", Kind::Path),
 ];
 
+const KEY_FORMATS: Kind = Kind::Word(&["auto", "raw"]);
 const FIELDS: Kind = Kind::Word(&["ignore", "error"]);
 const DATES: Kind = Kind::Word(&["dmy", "mdy", "ymd"]);
 const JSON: &[Spec] = &[option("extra_fields", FIELDS), option("dates", DATES), option("encoding", Kind::Text)];
 
 const TYPED_FILES: &[Spec] = &[option("extra_fields", FIELDS), option("dates", DATES)];
 
-const fn with_registry(required: bool) -> [Spec; 7] {
+const fn with_registry(required: bool) -> [Spec; 8] {
     [
         Spec { name: "schema_registry", kind: Kind::Url, required, aliases: &["schema_registry_url"] },
         option("schema_registry_username", Kind::Text),
         option("schema_registry_password_file", Kind::Path),
         option("schema_registry_ca_file", Kind::Path),
+        option("key_format", KEY_FORMATS),
         option("extra_fields", FIELDS),
         option("dates", DATES),
         option("encoding", Kind::Text),
@@ -191,7 +193,7 @@ const fn with_registry(required: bool) -> [Spec; 7] {
 
 const JSON_MESSAGES: &[Spec] = &with_registry(false);
 /// Without `encoding`.
-const AVRO_MESSAGES: &[Spec] = with_registry(true).split_at(6).0;
+const AVRO_MESSAGES: &[Spec] = with_registry(true).split_at(7).0;
 
 const CSV: &[Spec] = &[
     option("columns", Kind::List),

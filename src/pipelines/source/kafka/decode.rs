@@ -1,9 +1,10 @@
 //! Removes the framing of schema registries from keys and values, and converts Avro and headers to JSON.
 //!
-//! A framed message is a zero byte, a big-endian schema ID of four bytes, and the data.
+//! A framed message is a zero byte, a big-endian schema ID of four bytes, and the data. Alternatively a header has
+//! the ID, or the byte 1 and a GUID, and the message is only the data.
 
 use super::native::Record;
-use super::registry::{Registry, Schema};
+use super::registry::{Registry, Schema, SchemaId};
 use crate::pipelines::source::{Context, Trouble};
 use orochi_formats::options::Format;
 use orochi_formats::typed::{Declared, bytea};
@@ -11,7 +12,11 @@ use orochi_formats::{Layout, Malformed};
 use serde::de::IgnoredAny;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::ffi::CStr;
 use std::rc::Rc;
+
+const KEY_HEADER: &CStr = c"__key_schema_id";
+const VALUE_HEADER: &CStr = c"__value_schema_id";
 
 /// What is `None` stays as it was received.
 #[derive(Default)]
@@ -25,11 +30,17 @@ pub struct Decoded {
 /// JSON and its type.
 type Part = (Vec<u8>, Option<Rc<Declared>>);
 
+/// Data and its schema.
+type Framed<'a> = (SchemaId, &'a [u8]);
+
 pub struct Decoder {
     registry: Option<Registry>,
     is_avro: bool,
     /// In UTF-16, plain JSON may start with a zero byte.
     is_json: bool,
+    has_raw_keys: bool,
+    /// Whether an expression may refer to the key. Otherwise only tombstones and dead letters have a use for it.
+    reads_keys: bool,
     /// That of the last message, which the next one probably shares.
     layout: Rc<Layout>,
 }
@@ -40,6 +51,11 @@ impl Decoder {
             registry: options.text("schema_registry").map(|_| Registry::new(options)).transpose()?,
             is_avro: *format == Format::Avro,
             is_json: *format == Format::Json && options.text("encoding").is_none_or(|name| !name.contains("16")),
+            has_raw_keys: options.text("key_format") == Some("raw"),
+            reads_keys: ["mapping", "filter", "delete_when"]
+                .into_iter()
+                .filter_map(|name| options.json(name))
+                .any(|sql| sql.to_string().to_lowercase().contains("_key")),
             layout: Rc::new(layout.clone()),
         })
     }
@@ -47,19 +63,18 @@ impl Decoder {
     /// An error is the registry's.
     #[inline]
     pub fn decode(&mut self, record: &Record) -> Result<Decoded, Trouble> {
-        if self.is_avro || self.is_json && record.value.or(record.key).and_then(unframe).is_some() {
-            self.decode_framed(record)
-        } else {
-            Ok(Decoded::default())
-        }
+        let is_framed = || match record.value {
+            Some(value) => unframe(record, VALUE_HEADER, value).is_some(),
+            None => record.key.is_some_and(|key| unframe(record, KEY_HEADER, key).is_some()),
+        };
+        if self.is_avro || self.is_json && is_framed() { self.decode_framed(record) } else { Ok(Decoded::default()) }
     }
 
     fn decode_framed(&mut self, record: &Record) -> Result<Decoded, Trouble> {
-        // Keys often use another serializer than values.
-        let key = record.key.filter(|key| self.registry.is_some() || is_framed_json(key));
-        let (key, key_schema) = key.map(|key| self.part(key)).transpose()?.and_then(Result::ok).unzip();
+        let value = record.value.map(|value| self.part(unframe(record, VALUE_HEADER, value))).transpose()?;
+        let (key, key_schema) = self.key(record)?.unzip();
         let key = key.map(|json| serde_json::from_slice::<String>(&json).map_or(json, String::into_bytes));
-        let (value, schema) = match record.value.map(|value| self.part(value)).transpose()?.transpose() {
+        let (value, schema) = match value.transpose() {
             Ok(value) => value.unzip(),
             Err(error) => return Ok(Decoded { key, error: Some(Box::new(error)), ..Decoded::default() }),
         };
@@ -71,9 +86,24 @@ impl Decoder {
         Ok(Decoded { key, value, layout: Some(self.layout.clone()), error: None })
     }
 
-    fn part(&mut self, message: &[u8]) -> Result<Result<Part, Malformed>, Trouble> {
-        let Some((id, data)) = unframe(message) else {
-            return Ok(Err(Malformed::Invalid("invalid Avro message: it does not start with a schema ID".into())));
+    /// `None` if it stays as it is. Keys often use another serializer than values, and may look framed by chance.
+    fn key(&mut self, record: &Record) -> Result<Option<Part>, Trouble> {
+        let framed = record.key.filter(|_| !self.has_raw_keys).and_then(|key| unframe(record, KEY_HEADER, key));
+        if !framed.is_some_and(|framed| self.registry.is_some() || is_json(framed)) {
+            return Ok(None);
+        }
+        match self.part(framed) {
+            Ok(key) => Ok(key.ok().filter(|(json, _)| serde_json::from_slice::<IgnoredAny>(json).is_ok())),
+            Err(trouble) if self.reads_keys || record.value.is_none() => Err(trouble),
+            Err(_) => Ok(None),
+        }
+    }
+
+    fn part(&mut self, framed: Option<Framed>) -> Result<Result<Part, Malformed>, Trouble> {
+        let Some((id, data)) = framed else {
+            return Ok(Err(Malformed::Invalid(
+                "invalid Avro message: no valid schema ID in its prefix or headers".into(),
+            )));
         };
         let Some(registry) = &mut self.registry else { return Ok(Ok((data.into(), None))) };
         Ok(registry.schema(id)?.and_then(|schema| match schema {
@@ -83,13 +113,22 @@ impl Decoder {
     }
 }
 
-fn unframe(message: &[u8]) -> Option<(u32, &[u8])> {
-    let [0, a, b, c, d, ref data @ ..] = *message else { return None };
-    Some((u32::from_be_bytes([a, b, c, d]), data))
+/// As in Confluent's deserializers, the last header of that name takes precedence over a prefix.
+fn unframe<'a>(record: &Record, header: &CStr, message: &'a [u8]) -> Option<Framed<'a>> {
+    match record.headers.iter().rfind(|(name, _)| *name == header).and_then(|(_, value)| *value) {
+        Some([1, guid @ ..]) => Some((SchemaId::Guid(*guid.first_chunk()?), message)),
+        Some(id) => Some((split_prefix(id)?.0, message)),
+        None => split_prefix(message),
+    }
 }
 
-fn is_framed_json(key: &[u8]) -> bool {
-    unframe(key).is_some_and(|(id, data)| id != 0 && serde_json::from_slice::<IgnoredAny>(data).is_ok())
+fn split_prefix(message: &[u8]) -> Option<Framed<'_>> {
+    let [0, a @ ..0x80, b, c, d, ref data @ ..] = *message else { return None };
+    Some((SchemaId::Number(i32::from_be_bytes([a, b, c, d])), data))
+}
+
+fn is_json((id, data): Framed) -> bool {
+    id != SchemaId::Number(0) && serde_json::from_slice::<IgnoredAny>(data).is_ok()
 }
 
 /// The headers as a JSON object, if there are any. The last of a name wins, and binary values are in `bytea` notation.

@@ -35,6 +35,22 @@ struct Reference {
     version: i64,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub enum SchemaId {
+    /// Registries assign no negative ones.
+    Number(i32),
+    Guid([u8; 16]),
+}
+
+impl std::fmt::Display for SchemaId {
+    fn fmt(&self, f: &mut std::fmt::Formatter) -> std::fmt::Result {
+        match self {
+            Self::Number(number) => write!(f, "{number}"),
+            Self::Guid(bytes) => write!(f, "{}", pgrx::Uuid::from_bytes(*bytes)),
+        }
+    }
+}
+
 pub enum Schema {
     Avro(Box<AvroSchema>),
     Json(Rc<Declared>),
@@ -44,7 +60,7 @@ pub struct Registry {
     agent: ureq::Agent,
     url: String,
     authorization: Option<String>,
-    schemas: HashMap<u32, (Result<Schema, Malformed>, Instant)>,
+    schemas: HashMap<SchemaId, (Result<Schema, Malformed>, Instant)>,
     outage: Option<(Trouble, Instant)>,
 }
 
@@ -66,13 +82,16 @@ impl Registry {
     }
 
     /// The outer error is the registry's, the inner one the message's.
-    pub fn schema(&mut self, id: u32) -> Result<Result<&Schema, Malformed>, Trouble> {
+    pub fn schema(&mut self, id: SchemaId) -> Result<Result<&Schema, Malformed>, Trouble> {
         if self.schemas.get(&id).is_none_or(|(schema, fetched)| schema.is_err() && fetched.elapsed() >= RETRY_INTERVAL)
         {
             if let Some((trouble, _)) = self.outage.as_ref().filter(|(_, since)| since.elapsed() < RETRY_INTERVAL) {
                 return Err(trouble.clone());
             }
             let schema = self.fetch(id).inspect_err(|trouble| self.outage = Some((trouble.clone(), Instant::now())))?;
+            if self.schemas.len() >= MAX_CACHED_SCHEMAS {
+                self.schemas.retain(|_, (schema, _)| schema.is_ok());
+            }
             if self.schemas.len() >= MAX_CACHED_SCHEMAS {
                 self.schemas.clear();
             }
@@ -81,8 +100,11 @@ impl Registry {
         Ok(self.schemas[&id].0.as_ref().map_err(Malformed::clone))
     }
 
-    fn fetch(&self, id: u32) -> Result<Result<Schema, Malformed>, Trouble> {
-        let response = self.get(&format!("schemas/ids/{id}"))?;
+    fn fetch(&self, id: SchemaId) -> Result<Result<Schema, Malformed>, Trouble> {
+        let response = match id {
+            SchemaId::Number(_) => self.get(&format!("schemas/ids/{id}"))?,
+            SchemaId::Guid(_) => self.get(&format!("schemas/guids/{id}"))?,
+        };
         if let (Some("JSON"), Some(text)) = (response.schema_type.as_deref(), &response.schema) {
             let schema = serde_json::from_str(text)
                 .map_err(|error| Trouble::failing(format!("could not parse JSON schema {id}: {error}")))?;
