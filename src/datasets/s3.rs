@@ -4,6 +4,7 @@ use crate::objects::client::Objects;
 use crate::objects::fault::Fault;
 use orochi_formats::dataset::{LOG_DIRECTORIES, ManagedTable, Selection};
 use orochi_objects::Object;
+use std::cell::Cell;
 
 #[derive(Debug, thiserror::Error)]
 pub enum Problem {
@@ -21,6 +22,8 @@ pub struct Dataset {
     /// A key must be in one of them.
     selections: Vec<Selection>,
     ignores_table_log: bool,
+    /// Whether the last complete listing was in key order.
+    is_sorted: Cell<bool>,
 }
 
 /// A part of a listing.
@@ -28,6 +31,8 @@ pub struct Page {
     pub files: Vec<Object>,
     /// Where the listing continues. `None` at its end.
     pub last_key: Option<String>,
+    /// If the bucket does not sort, this is the whole listing, which took so many requests.
+    pub unsorted_requests: Option<u32>,
 }
 
 impl Dataset {
@@ -40,25 +45,48 @@ impl Dataset {
             prefix: prefix.into(),
             selections: patterns.into_iter().map(|pattern| Selection::new(prefix, pattern)).collect(),
             ignores_table_log,
+            is_sorted: Cell::new(true),
         }
     }
 
+    /// The next files in key order.
     pub fn page(&self, after: Option<&str>) -> Result<Page, Problem> {
-        let mut files = self.objects.list(&self.prefix, after)?;
-        self.reject_tables(&files)?;
-        let last_key = files.last().map(|last| last.key.clone());
-        files.retain(|file| self.selections.iter().any(|selection| selection.contains(&file.key)));
-        Ok(Page { files, last_key })
+        if self.is_sorted.get()
+            && let Some(listed) = self.objects.list_if_sorted(&self.prefix, after)?
+        {
+            let last_key = listed.last().map(|last| last.key.clone());
+            return Ok(Page { files: self.select(listed)?, last_key, unsorted_requests: None });
+        }
+        let mut files = Vec::new();
+        let requests = self.list_all(|page| files.extend(page))?;
+        files.sort_unstable_by(|a, b| a.key.cmp(&b.key));
+        Ok(Page { files, last_key: None, unsorted_requests: Some(requests) })
     }
 
-    /// Lists all files. Success proves that none belongs to a table, whose log may follow its data or be outside the prefix.
-    pub fn scan(&self, mut each: impl FnMut(Vec<Object>)) -> Result<(), Problem> {
-        let mut after = None;
-        while let Page { files, last_key: last_key @ Some(_) } = self.page(after.as_deref())? {
-            each(files);
-            after = last_key;
-        }
+    /// Lists all files, in any order. Success proves that none belongs to a table, whose log may follow its data or be outside the prefix.
+    pub fn scan(&self, each: impl FnMut(Vec<Object>)) -> Result<(), Problem> {
+        self.list_all(each)?;
         self.reject_enclosing_table()
+    }
+
+    /// Returns the number of requests.
+    fn list_all(&self, mut each: impl FnMut(Vec<Object>)) -> Result<u32, Problem> {
+        let (mut requests, mut is_sorted, mut last_key) = (0, true, String::new());
+        for page in self.objects.pages(&self.prefix) {
+            let page = page?;
+            is_sorted &= page.is_sorted && page.objects.first().is_none_or(|first| first.key > last_key);
+            last_key = page.objects.last().map_or(last_key, |last| last.key.clone());
+            requests += 1;
+            each(self.select(page.objects)?);
+        }
+        self.is_sorted.set(is_sorted);
+        Ok(requests)
+    }
+
+    fn select(&self, mut listed: Vec<Object>) -> Result<Vec<Object>, Problem> {
+        self.reject_tables(&listed)?;
+        listed.retain(|file| self.selections.iter().any(|selection| selection.contains(&file.key)));
+        Ok(listed)
     }
 
     /// Looks for a log in the directories above the prefix.

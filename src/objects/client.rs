@@ -8,7 +8,7 @@ use crate::pg::server::process::{self, ExternalFile};
 use crate::workers::{hold, services};
 use orochi_ipc::Client;
 use orochi_objects::Object;
-use orochi_objects::message::{self, Answer, Request, SIZE_LIMITS, SOCKET};
+use orochi_objects::message::{self, Answer, ListFrom, Listing, PAGE_KEYS, Request, SIZE_LIMITS, SOCKET};
 use orochi_objects::self_test::Outcome;
 use std::cell::RefCell;
 use std::io;
@@ -57,17 +57,22 @@ impl Objects {
 
     /// Reads an object, or a range of it that is not empty, at most [`MAX_TRANSFER_BYTES`].
     pub fn get(&self, key: &str, range: Option<Range<u64>>) -> Result<Vec<u8>, Fault> {
-        self.download(key, range, None)
+        let request = Request::Get { bucket: self.bucket.clone(), key: key.to_owned(), range };
+        ask(&request, &[], self.deadline).map(|(_, bytes)| bytes)
     }
 
-    /// The same, but fails with [`Fault::Replaced`] unless the object has this ETag.
-    pub fn get_if_match(&self, key: &str, range: Option<Range<u64>>, etag: &str) -> Result<Vec<u8>, Fault> {
-        self.download(key, range, Some(etag.to_owned()).filter(|etag| !etag.is_empty()))
+    /// Reads a range, or fails with [`Fault::Replaced`]. The worker starts to download the ranges in `ahead`.
+    pub fn get_version(&self, object: &Object, range: Range<u64>, ahead: Vec<Range<u64>>) -> Result<Vec<u8>, Fault> {
+        let request = Request::GetVersion { bucket: self.bucket.clone(), object: object.clone(), range, ahead };
+        ask(&request, &[], self.deadline).map(|(_, bytes)| bytes)
     }
 
-    fn download(&self, key: &str, range: Option<Range<u64>>, etag: Option<String>) -> Result<Vec<u8>, Fault> {
-        ask(&Request::Get { bucket: self.bucket.clone(), key: key.to_owned(), range, etag }, &[], self.deadline)
-            .map(|(_, bytes)| bytes)
+    /// Finds an object that is not empty, without a listing.
+    pub fn stat(&self, key: &str) -> Result<Object, Fault> {
+        match ask(&Request::Stat { bucket: self.bucket.clone(), key: key.to_owned() }, &[], self.deadline)?.0 {
+            Answer::Object(object) => Ok(object),
+            _ => Err(Fault::NoWorker),
+        }
     }
 
     /// Stores an object of at most [`MAX_TRANSFER_BYTES`].
@@ -82,9 +87,37 @@ impl Objects {
 
     /// Up to 1,000 objects whose keys begin with a prefix and follow `after`, in the order of their keys. None is left when none comes.
     pub fn list(&self, prefix: &str, after: Option<&str>) -> Result<Vec<Object>, Fault> {
-        let (prefix, after) = (prefix.to_owned(), after.map(str::to_owned));
-        match ask(&Request::List { bucket: self.bucket.clone(), prefix, after, limit: 1_000 }, &[], self.deadline)?.0 {
-            Answer::Objects(objects) => Ok(objects),
+        if let Some(objects) = self.list_if_sorted(prefix, after)? {
+            return Ok(objects);
+        }
+        let mut first = Vec::new();
+        for page in self.pages(prefix) {
+            first.extend(page?.objects.into_iter().filter(|object| Some(object.key.as_str()) > after));
+            first.sort_by(|a, b| a.key.cmp(&b.key));
+            first.truncate(PAGE_KEYS);
+        }
+        Ok(first)
+    }
+
+    /// The same with one request. `None` if the bucket does not sort its listings.
+    pub fn list_if_sorted(&self, prefix: &str, after: Option<&str>) -> Result<Option<Vec<Object>>, Fault> {
+        let page = self.page(prefix, after.map_or(ListFrom::Start, |key| ListFrom::After(key.into())))?;
+        Ok(page.is_sorted.then_some(page.objects))
+    }
+
+    /// All objects whose keys begin with a prefix, in the bucket's order. Ends after an error.
+    pub fn pages(&self, prefix: &str) -> impl Iterator<Item = Result<Listing, Fault>> {
+        let mut next = Some(ListFrom::Start);
+        std::iter::from_fn(move || {
+            let mut page = self.page(prefix, next.take()?);
+            next = page.as_mut().ok().and_then(|page| page.next.take());
+            Some(page)
+        })
+    }
+
+    fn page(&self, prefix: &str, from: ListFrom) -> Result<Listing, Fault> {
+        match ask(&Request::List { bucket: self.bucket.clone(), prefix: prefix.into(), from }, &[], self.deadline)?.0 {
+            Answer::Listing(page) => Ok(page),
             _ => Err(Fault::NoWorker),
         }
     }

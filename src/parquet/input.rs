@@ -102,7 +102,14 @@ fn list_files(path: &str, ignores_table_log: bool) -> Result<Vec<Input>, OrochiE
 /// Like a local path, a key is an object, else a directory, else a pattern.
 fn list_objects(bucket: &str, key: &str, ignores_table_log: bool) -> Result<Vec<Object>, s3::Problem> {
     let is_directory = key.is_empty() || key.ends_with('/');
-    let first = Objects::in_bucket(bucket).list(key, None)?.into_iter().next();
+    let store = Objects::in_bucket(bucket);
+    match (!is_directory).then(|| store.stat(key)) {
+        Some(Ok(object)) => return Ok(vec![object]),
+        Some(Err(fault)) if fault.is_transient() => return Err(fault.into()),
+        // Depending on the policy, S3 also denies access to a key that does not exist.
+        _ => {}
+    }
+    let first = store.list(key, None)?.into_iter().next();
     let dataset = match (first, key.find(['*', '?', '['])) {
         (Some(object), _) if object.key == key && object.bytes > 0 && !is_directory => return Ok(vec![object]),
         (None, Some(wildcard)) => s3::Dataset::new(bucket, &key[..wildcard], Some(&key[wildcard..]), ignores_table_log),

@@ -27,6 +27,8 @@ class _Handler(http.server.BaseHTTPRequestHandler):
         fault = proxy.intercept(line)
         if isinstance(fault, tuple):
             status, headers, body = fault[0], [], f"<Error><Code>{fault[1]}</Code><Message>Injected fault</Message></Error>".encode()
+        elif isinstance(fault, bytes):
+            status, headers, body = 200, [], fault
         else:
             with contextlib.closing(http.client.HTTPConnection("127.0.0.1", proxy.upstream_port, timeout=60)) as upstream:
                 upstream.request(self.command, self.path, sent, dict(self.headers))
@@ -34,7 +36,7 @@ class _Handler(http.server.BaseHTTPRequestHandler):
                 status, headers, body = response.status, response.getheaders(), proxy.rewrite(line, response.read())
         self.send_response_only(status)
         for name, value in headers:
-            if name.lower() in ("etag", "content-range", "last-modified"):
+            if name.lower() in ("etag", "content-range", "last-modified") or name.lower().startswith(("x-amz-meta-", "x-amz-checksum-")):
                 self.send_header(name, value)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
@@ -49,7 +51,7 @@ class _Handler(http.server.BaseHTTPRequestHandler):
             self.wfile.write(body[:len(body) // 2] if fault in ("cut", "stall") else body)
             self.close_connection |= fault == "cut"
 
-    do_GET = do_PUT = do_DELETE = forward
+    do_GET = do_PUT = do_POST = do_DELETE = forward
 
 
 class LoopbackServer(http.server.ThreadingHTTPServer):
@@ -82,7 +84,7 @@ class Proxy(LoopbackServer):
     """Tests set these attributes:
 
     latency    seconds before each request is forwarded
-    intercept  from the request line to None, (HTTP status, error code), or what happens to the body: "cut", "stall" or "trickle"
+    intercept  from the request line to None, (HTTP status, error code), a response body, or what happens to the body: "cut", "stall" or "trickle"
     rewrite    from the request line and the response body to another body
     """
 

@@ -13,6 +13,9 @@ pub trait Blob: Send + Sync {
     /// Fills `buffer` from a range within the size.
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
 
+    /// Announces ranges that will be read side by side, after those of earlier calls.
+    fn will_read(&self, _ranges: &[std::ops::Range<u64>]) {}
+
     /// Up to `length` bytes: fewer at the end.
     fn read_range(&self, offset: u64, length: usize) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; self.size().saturating_sub(offset).min(length as u64) as usize];

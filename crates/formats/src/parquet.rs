@@ -14,6 +14,7 @@ use super::require;
 use super::typed::Declared;
 use parquet::basic::{ConvertedType, LogicalType, Repetition};
 use parquet::errors::{ParquetError, Result};
+use parquet::file::metadata::ColumnChunkMetaData;
 use parquet::schema::types::Type;
 use std::io;
 use std::ops::Range;
@@ -185,7 +186,7 @@ impl ParquetFile {
     ) -> io::Result<Self> {
         let schema = footer.metadata.file_metadata().schema_descr();
         let types = Logical::of_columns(footer.metadata.file_metadata(), &budget)?;
-        let projection =
+        let projection: Vec<_> =
             types.into_iter().enumerate().filter(|(leaf, _)| wanted[schema.get_column_root_idx(*leaf)]).collect();
         let mut fields: Vec<Node> = Vec::new();
         for (field, _) in schema.root_schema().get_fields().iter().zip(wanted).filter(|(_, wanted)| **wanted) {
@@ -197,6 +198,15 @@ impl ParquetFile {
             )?);
         }
         let rows_to_skip = first_row.max(0);
+        let mut end_row = 0_i64;
+        for group in footer.metadata.row_groups() {
+            end_row = end_row.saturating_add(group.num_rows());
+            if end_row > rows_to_skip {
+                blob.will_read(&Vec::from_iter(
+                    projection.iter().filter_map(|(leaf, _)| extent(group.columns().get(*leaf)?)),
+                ));
+            }
+        }
         Ok(Self {
             blob,
             budget,
@@ -236,6 +246,12 @@ impl ParquetFile {
         }
         Ok(true)
     }
+}
+
+/// `None` if the metadata is corrupt.
+fn extent(chunk: &ColumnChunkMetaData) -> Option<Range<u64>> {
+    let start = u64::try_from(chunk.dictionary_page_offset().unwrap_or(chunk.data_page_offset())).ok()?;
+    Some(start..start + u64::try_from(chunk.compressed_size()).ok()?)
 }
 
 impl Records for ParquetFile {

@@ -2,6 +2,7 @@
 //!
 //! Retries and timeouts are implemented here, because the SDK's cover neither response bodies nor slow transfers that make progress.
 
+mod listing;
 mod multipart;
 
 use super::blob;
@@ -17,6 +18,7 @@ use aws_sdk_s3::config::{
     StalledStreamProtectionConfig,
 };
 use aws_sdk_s3::error::{DisplayErrorContext, ProvideErrorMetadata, SdkError};
+use aws_sdk_s3::operation::get_object::GetObjectOutput;
 use aws_sdk_s3::types::{ChecksumAlgorithm, ServerSideEncryption};
 use aws_smithy_http_client::tls::{Provider, TlsContext, TrustStore, rustls_provider::CryptoMode};
 use bytes::Bytes;
@@ -24,15 +26,13 @@ use serde::{Deserialize, Serialize};
 use std::error::Error;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 /// Size limit of one upload or download.
 pub const MAX_TRANSFER_BYTES: usize = 64 << 20;
 /// An upload's progress cannot be observed, so it gets `orochi.s3_timeout` once more for each of this many bytes.
 const UPLOAD_BYTES_PER_TIMEOUT: usize = 1 << 20;
-/// Time limit for skipping empty pages of a listing.
-const EMPTY_PAGES_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An object in a listing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -191,34 +191,21 @@ impl Bucket {
         }
     }
 
-    /// The next objects whose keys begin with a prefix and follow `after`, in key order, at most `limit` and 1,000. Empty only at the end.
-    pub async fn list(&self, prefix: &str, after: Option<&str>, limit: i32) -> Result<Vec<Object>, Fault> {
-        let request = self.client.list_objects_v2().bucket(&self.name).prefix(self.full_key(prefix)).max_keys(limit);
-        let mut request = request.set_start_after(after.map(|key| self.full_key(key)));
-        let started = Instant::now();
-        // S3 returns truncated pages without keys where it skips many delete markers.
-        let page = loop {
-            let page = self.send(prefix, 0, || request.clone().send()).await?;
-            let token = page.next_continuation_token().filter(|token| !token.is_empty());
-            if !page.contents().is_empty() || !page.is_truncated().unwrap_or(token.is_some()) {
-                break page;
-            }
-            if token.is_none()
-                || token == request.get_continuation_token().as_deref()
-                || started.elapsed() > EMPTY_PAGES_TIMEOUT
-            {
-                return Err(Fault::Other {
-                    why: format!("the listing of \"{prefix}\" is truncated and does not advance"),
-                });
-            }
-            request = request.set_continuation_token(token.map(str::to_owned));
+    /// The size and version of an object that is not empty. Needs no permission to list.
+    pub async fn stat(&self, key: &str) -> Result<Object, Fault> {
+        let response = self.first_byte(key).await?;
+        let bytes = match response.content_range() {
+            Some(range) => range.rsplit('/').next().and_then(|size| size.parse().ok()),
+            None => response.content_length().and_then(|size| size.try_into().ok()),
         };
-        let object = |found: &aws_sdk_s3::types::Object| Object {
-            key: found.key().and_then(|key| key.strip_prefix(&self.prefix)).unwrap_or_default().to_owned(),
-            bytes: found.size().and_then(|bytes| bytes.try_into().ok()).unwrap_or(0),
-            etag: found.e_tag().unwrap_or_default().to_owned(),
-        };
-        Ok(page.contents().iter().map(object).collect())
+        let bytes = bytes.filter(|bytes| *bytes > 0).ok_or_else(|| Fault::Truncated { key: self.full_key(key) })?;
+        Ok(Object { key: key.into(), bytes, etag: response.e_tag.unwrap_or_default() })
+    }
+
+    /// Replaces HEAD, whose errors have no code.
+    async fn first_byte(&self, key: &str) -> Result<GetObjectOutput, Fault> {
+        let request = self.client.get_object().bucket(&self.name).key(self.full_key(key)).range("bytes=0-0");
+        self.send(key, 0, || request.clone().send()).await
     }
 
     /// Checks with one request that the bucket can be listed.
@@ -281,7 +268,8 @@ impl Bucket {
             (_, 401 | 403) => Fault::Denied { bucket: self.name.clone(), why },
             (_, 412) => Fault::Replaced { key },
             (_, 416) => Fault::Truncated { key },
-            ("OperationAborted" | "IncompleteBody", _)
+            // A slow operation sends status 200 first, and may fail afterwards.
+            ("InternalError" | "ServiceUnavailable" | "OperationAborted" | "IncompleteBody", _)
             | ("BadDigest" | "XAmzContentSHA256Mismatch" | "XAmzContentChecksumMismatch", _)
             | (_, 408 | 429 | 500 | 502..=504) => Fault::Unavailable { why },
             _ => Fault::Other { why },

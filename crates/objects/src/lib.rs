@@ -6,6 +6,7 @@
 //! - [`config`]: the configuration. [`fault`]: errors. [`message`]: the protocol that backends speak.
 //! - `client`, `credentials`, `retry`: requests to S3. [`self_test`]: the health check. [`outage`]: outage detection.
 //! - [`blob`]: how cold stripes map to objects. [`cache`]: the shared read cache, with prefetching.
+//! - `read_ahead`: concurrent downloads for imports and pipelines.
 
 #![forbid(unsafe_code)]
 
@@ -17,6 +18,7 @@ mod credentials;
 pub mod fault;
 pub mod message;
 pub mod outage;
+mod read_ahead;
 mod retry;
 pub mod self_test;
 pub mod serve;

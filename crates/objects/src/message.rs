@@ -16,6 +16,9 @@ pub const SOCKET: &str = "pg_stat_tmp/orochi.objects";
 /// A header may list 1,000 keys or the blocks of a prefetch. The data may be a block with a value of 1 GB.
 pub const SIZE_LIMITS: SizeLimits = SizeLimits { header: 4 << 20, data: 2 << 30 };
 
+/// The most keys in a [`Listing`].
+pub const PAGE_KEYS: usize = 1_000;
+
 /// All requests can be retried. Without a `bucket` they refer to the configured bucket and prefix.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Request {
@@ -24,7 +27,17 @@ pub enum Request {
         bucket: Option<String>,
         key: String,
         range: Option<Range<u64>>,
-        etag: Option<String>,
+    },
+    /// Reads a range of one version, and starts to download the ranges that this connection will request next.
+    GetVersion {
+        bucket: Option<String>,
+        object: Object,
+        range: Range<u64>,
+        ahead: Vec<Range<u64>>,
+    },
+    Stat {
+        bucket: Option<String>,
+        key: String,
     },
     /// Reads a block through the cache. `window` is a run of adjacent blocks that contains it.
     Read {
@@ -49,8 +62,7 @@ pub enum Request {
     List {
         bucket: Option<String>,
         prefix: String,
-        after: Option<String>,
-        limit: i32,
+        from: ListFrom,
     },
     /// Whether the bucket can be listed.
     Probe,
@@ -75,12 +87,31 @@ pub enum Request {
     },
 }
 
+/// Where a page of a listing begins.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum ListFrom {
+    Start,
+    After(String),
+    Token(String),
+}
+
+/// A page of a listing.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Listing {
+    pub objects: Vec<Object>,
+    pub next: Option<ListFrom>,
+    /// Otherwise [`ListFrom::After`] is meaningless, and only a complete listing finds all keys.
+    pub is_sorted: bool,
+}
+
 /// A multipart upload.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Upload {
     pub bucket: String,
     pub key: String,
     pub id: String,
+    /// Random, and stored with the object to identify the upload that has created it.
+    pub marker: String,
 }
 
 /// The receipt for an uploaded part.
@@ -97,7 +128,8 @@ pub struct Part {
 pub enum Answer {
     /// It is done; the bytes of an object follow if they were asked for.
     Done,
-    Objects(Vec<Object>),
+    Listing(Listing),
+    Object(Object),
     /// The bytes that follow begin at `offset` of the blob.
     Blocks {
         offset: u64,

@@ -53,7 +53,7 @@ async fn step(name: &str, request: impl Future<Output = Result<(), Fault>>) -> O
     result.unwrap_or_else(|_| Err(Fault::timeout(STEP_TIMEOUT))).map_err(|fault| (name.to_owned(), fault))
 }
 
-fn nonce() -> String {
+pub(crate) fn nonce() -> String {
     // A forked process inherits the postmaster's hash keys.
     format!("{:016x}", RandomState::new().hash_one(Instant::now()))
 }

@@ -7,6 +7,7 @@ use super::config::{BucketConfig, CacheConfig};
 use super::fault::Fault;
 use super::message::{self, Answer, Request, SIZE_LIMITS, SOCKET};
 use super::outage::Detector;
+use super::read_ahead::ReadAhead;
 use super::self_test::{Outcome, SelfTest};
 use crate::message::Upload;
 use bytes::Bytes;
@@ -153,9 +154,10 @@ impl Shared {
     /// Answers the requests of one session in order. If the session disconnects, the next heartbeat fails and cancels its request.
     async fn serve_session(self: &Arc<Self>, mut stream: UnixStream, open: &mut Option<Upload>) -> io::Result<()> {
         let (mut input, mut output) = stream.split();
+        let mut read_ahead = ReadAhead::default();
         loop {
             let lengths = ipc::receive_lengths(&mut input, SIZE_LIMITS).await?;
-            let mut work = Box::pin(self.receive(&mut input, lengths, open));
+            let mut work = Box::pin(self.receive(&mut input, lengths, open, &mut read_ahead));
             let (answer, bytes, _permit) = loop {
                 match timeout(HEARTBEAT_INTERVAL, &mut work).await {
                     Ok(result) => break result?,
@@ -173,6 +175,7 @@ impl Shared {
         input: &mut ReadHalf<'_>,
         lengths: Lengths,
         open: &mut Option<Upload>,
+        read_ahead: &mut ReadAhead,
     ) -> io::Result<(Answer, Bytes, Option<SemaphorePermit<'_>>)> {
         let request = message::parse(&ipc::receive_part(input, lengths.header).await?)?;
         let permit = match request {
@@ -181,8 +184,10 @@ impl Shared {
             _ => self.transfers.acquire().await.ok(),
         };
         let bytes = ipc::receive_part(input, lengths.data).await?;
-        let (answer, bytes) =
-            self.execute(request, bytes, open).await.unwrap_or_else(|fault| (Answer::Failed(fault), Bytes::new()));
+        let (answer, bytes) = self
+            .execute(request, bytes, open, read_ahead)
+            .await
+            .unwrap_or_else(|fault| (Answer::Failed(fault), Bytes::new()));
         Ok((answer, bytes, permit))
     }
 
@@ -191,14 +196,19 @@ impl Shared {
         request: Request,
         bytes: Vec<u8>,
         open: &mut Option<Upload>,
+        read_ahead: &mut ReadAhead,
     ) -> Result<(Answer, Bytes), Fault> {
         let own = &*self.bucket().await?;
         let named = |name: Option<String>| name.map_or_else(|| own.clone(), |name| own.named(&name));
         let mut downloads = Downloads::default();
         let answer = match request {
-            Request::Get { bucket, key, range, etag } => {
-                return Ok((Answer::Done, named(bucket).get(&key, range, etag).await?.into()));
+            Request::Get { bucket, key, range } => {
+                return Ok((Answer::Done, named(bucket).get(&key, range, None).await?.into()));
             }
+            Request::GetVersion { bucket, object, range, ahead } => {
+                return Ok((Answer::Done, read_ahead.get(own, bucket, object, range, ahead).await?.into()));
+            }
+            Request::Stat { bucket, key } => Answer::Object(named(bucket).stat(&key).await?),
             Request::Read { blob, block, window } => {
                 let (offset, bytes) = self.cache.read(own, (blob, block), &window, &mut downloads).await?;
                 return Ok((Answer::Blocks { offset, downloads }, bytes));
@@ -209,9 +219,7 @@ impl Shared {
             }
             Request::Put { bucket, key } => named(bucket).put(&key, bytes.into()).await.map(|()| Answer::Done)?,
             Request::Delete { bucket, key } => named(bucket).delete(&key).await.map(|()| Answer::Done)?,
-            Request::List { bucket, prefix, after, limit } => {
-                Answer::Objects(named(bucket).list(&prefix, after.as_deref(), limit).await?)
-            }
+            Request::List { bucket, prefix, from } => Answer::Listing(named(bucket).list(&prefix, from).await?),
             Request::StartUpload { bucket, key } => {
                 Answer::UploadStarted(open.insert(own.named(&bucket).start_upload(key).await?).clone())
             }

@@ -1,7 +1,7 @@
 //! The objects under a prefix. Each is read once, and all its ranges come from the version that was listed.
 //!
 //! Keys after the last known one are listed at every interval. The whole prefix is listed less often the more pages it
-//! has, so an idle pipeline sends a constant number of requests.
+//! has, so an idle pipeline sends a constant number of requests. A bucket that does not sort gets only full listings.
 
 use super::cursor::{self, Cursor, MAX_BATCH_TIME, MAX_FILES_PER_BATCH, committed_position};
 use super::{Batch, Checkpoint, Checkpoints, Context, Polled, Seek, Source, Trouble};
@@ -119,12 +119,16 @@ impl Bucket {
             self.verified.map_or_else(|| self.dataset.scan(drop), |_| self.dataset.reject_enclosing_table())?;
             self.verified = Some(Instant::now());
         }
+        if let Some(pages) = page.unsorted_requests {
+            *listing = Listing { after: None, is_full: true, pages };
+        }
         if page.last_key.is_some() {
             listing.after = page.last_key;
             listing.pages += 1;
         } else if let Some(listing) = self.listing.take() {
             let now = Instant::now();
-            (self.last_key, self.next_listing) = (listing.after, now + LIST_INTERVAL);
+            (self.last_key, self.next_listing) =
+                (listing.after, now + LIST_INTERVAL * page.unsorted_requests.unwrap_or(1));
             if listing.is_full {
                 self.next_full_listing = now + LIST_INTERVAL * listing.pages;
                 self.blocked.retain(|_, blocked| std::mem::take(&mut blocked.is_listed));

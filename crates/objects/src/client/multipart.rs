@@ -3,22 +3,30 @@
 use super::Bucket;
 use crate::fault::Fault;
 use crate::message::{Part, Upload};
+use crate::self_test::nonce;
 use aws_sdk_s3::types::{CompletedMultipartUpload, CompletedPart};
 use bytes::Bytes;
+use std::time::Duration;
 
 /// Assembling an object can take minutes, so it gets the timeout of an upload of this size.
 const COMPLETION_BYTES: usize = 16 << 20;
+/// The user metadata that holds [`Upload::marker`].
+const MARKER_NAME: &str = "orochi-upload";
+/// When to look for the object after a failed completion, which may still be running.
+const CHECK_DELAYS: [Duration; 3] = [Duration::ZERO, Duration::from_secs(1), Duration::from_secs(3)];
 
 impl Bucket {
     pub async fn start_upload(&self, key: String) -> Result<Upload, Fault> {
         let (encryption, checksum) = self.upload_options();
+        let marker = nonce();
         let request = (self.client.create_multipart_upload().bucket(&self.name).key(&key))
+            .metadata(MARKER_NAME, &marker)
             .set_server_side_encryption(encryption)
             .set_ssekms_key_id(self.config.kms_key_id.clone())
             .set_checksum_algorithm(checksum);
         let id = self.send(&key, 0, || request.clone().send()).await?.upload_id;
         let id = id.ok_or_else(|| Fault::Other { why: "the response contains no upload ID".into() })?;
-        Ok(Upload { bucket: self.name.clone(), key, id })
+        Ok(Upload { bucket: self.name.clone(), key, id, marker })
     }
 
     pub async fn upload_part(&self, upload: &Upload, number: i32, bytes: Bytes) -> Result<Part, Fault> {
@@ -49,7 +57,25 @@ impl Bucket {
         let request = (self.client.complete_multipart_upload().bucket(&self.name).key(&upload.key))
             .upload_id(&upload.id)
             .multipart_upload(CompletedMultipartUpload::builder().set_parts(Some(parts.collect())).build());
-        self.send(&upload.key, COMPLETION_BYTES, || request.clone().send()).await.map(drop)
+        let Err(fault) = self.send(&upload.key, COMPLETION_BYTES, || request.clone().send()).await else {
+            return Ok(());
+        };
+        // Completion is not idempotent: after a lost response, the retry fails with NoSuchUpload.
+        for delay in CHECK_DELAYS {
+            tokio::time::sleep(delay).await;
+            match (self.first_byte(&upload.key).await, &fault) {
+                (Ok(found), _) if found.metadata().and_then(|all| all.get(MARKER_NAME)) == Some(&upload.marker) => {
+                    return Ok(());
+                }
+                (Ok(_) | Err(Fault::Gone { .. } | Fault::Truncated { .. }), _) => {}
+                (Err(check), Fault::Other { why }) => {
+                    let why = format!("{why} (the object may have been written, but could not be checked: {check})");
+                    return Err(Fault::Other { why });
+                }
+                (Err(_), _) => break,
+            }
+        }
+        Err(fault)
     }
 
     pub async fn abort_upload(&self, upload: &Upload) -> Result<(), Fault> {
