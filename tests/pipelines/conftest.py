@@ -1,11 +1,19 @@
 """Fixtures of the pipeline tests."""
 
+import importlib.util
 import random
+import subprocess
+import sys
+from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from harness import process
 from harness.broker import Broker
+
+ROOT = Path(__file__).parents[2]
+TOOLS = {"duckdb": "duckdb", "polars": "polars", "pandas": "pandas", "avro": "fastavro", "arrow": "pyarrow", "parquet": "pyarrow.parquet"}
 
 
 @pytest.fixture(name="db")
@@ -33,3 +41,12 @@ def broker_for_module():
         yield broker.start()
     finally:
         broker.destroy()
+
+
+@pytest.fixture(name="tools", scope="module")
+def imported_tools():
+    """Other readers and writers, which `scripts/setup parquet` installs on first use."""
+    if not all(map(importlib.util.find_spec, TOOLS.values())):
+        subprocess.run([ROOT / "scripts" / "setup", "parquet"], check=True)
+        sys.path.append(str(ROOT / ".build" / "parquet"))
+    return SimpleNamespace(**{name: importlib.import_module(module) for name, module in TOOLS.items()})

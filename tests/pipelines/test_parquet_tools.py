@@ -1,12 +1,7 @@
-"""Parquet round trips with DuckDB, pyarrow and Polars, which `scripts/setup parquet` installs on first use."""
+"""Parquet round trips with DuckDB, pyarrow and Polars."""
 
 import datetime
 import decimal
-import importlib.util
-import subprocess
-import sys
-from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
@@ -16,17 +11,6 @@ from harness.pipelines import start, wait_for_messages
 from harness.session import ok
 
 pytestmark = [pytest.mark.skipif(not settings.COLUMNAR, reason="needs the extension"), pytest.mark.slow, pytest.mark.once]
-
-ROOT = Path(__file__).parents[2]
-MODULES = {"duckdb": "duckdb", "polars": "polars", "arrow": "pyarrow", "parquet": "pyarrow.parquet"}
-
-
-@pytest.fixture(name="tools", scope="module")
-def imported_tools():
-    if not all(map(importlib.util.find_spec, ("duckdb", "polars", "pyarrow"))):
-        subprocess.run([ROOT / "scripts" / "setup", "parquet"], check=True)
-        sys.path.append(str(ROOT / ".build" / "parquet"))
-    return SimpleNamespace(**{name: importlib.import_module(module) for name, module in MODULES.items()})
 
 
 @pytest.mark.parametrize("tool", ["duckdb", "pyarrow", "polars"])
