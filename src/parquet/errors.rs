@@ -1,7 +1,9 @@
 //! The errors of Parquet COPY.
 
+use crate::pg::catalog::{self, BuiltinType};
 use crate::pg::copy::shredder::Unwritable;
 use crate::pg::error::OrochiError;
+use crate::pg::pg_sys::Oid;
 use crate::pg::types::encoding;
 use orochi_formats::dataset::ManagedTable;
 use orochi_formats::parquet_batches::Error;
@@ -75,10 +77,29 @@ pub fn unwritable(column: &str, row: u64, cause: &Unwritable) -> OrochiError {
             Some("Use the option allow_infinity, whose values DuckDB and Orochi can read, or cast the column to text."),
         ),
         Unwritable::OutOfRange | Unwritable::NotANumber => (ERRCODE_NUMERIC_VALUE_OUT_OF_RANGE, cast),
+        Unwritable::TooManyDigits => (
+            ERRCODE_NUMERIC_VALUE_OUT_OF_RANGE,
+            Some("Round the column, change the option numeric_scale, or use numeric_as 'double'."),
+        ),
+        Unwritable::TooDeep => (ERRCODE_PROGRAM_LIMIT_EXCEEDED, cast),
         Unwritable::ArrayShape => (ERRCODE_ARRAY_ELEMENT_ERROR, cast),
         Unwritable::OutOfMemory => (ERRCODE_OUT_OF_MEMORY, None),
     };
     new(sqlstate, format!("cannot write column \"{column}\" of row {row} to Parquet"), cause, hint)
+}
+
+pub fn string_fallback(column: &str, kind: Oid) -> OrochiError {
+    let (kind, hint) = match BuiltinType::of(kind) {
+        Some(BuiltinType::Numeric) => {
+            ("numeric".into(), "Cast it to numeric(p, s), or set the option numeric_as to 'decimal' or 'double'.")
+        }
+        _ => (
+            catalog::type_name(kind).replace("pg_catalog.", ""),
+            "Cast it to a type that Parquet has, or to text to silence this notice.",
+        ),
+    };
+    let cause = format!("no Parquet type holds every {kind} value, so other tools will compare it as text");
+    new(ERRCODE_SUCCESSFUL_COMPLETION, format!("column \"{column}\" is exported as a string"), cause, Some(hint))
 }
 
 pub fn no_columns() -> OrochiError {

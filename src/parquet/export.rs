@@ -25,7 +25,8 @@ pub fn export(statement: &Statement, planned: &PlannedStmt) -> Result<u64, Oroch
     let (location, options) = (Location::of(statement)?, ExportOptions::of(statement)?);
     let query = Query::start(statement, planned)?;
     check_names(&query.columns)?;
-    let mut shredder = Shredder::new(&query.columns, options.allows_infinity)?;
+    let mut shredder = Shredder::new(&query.columns, options.types)?;
+    shredder.fallbacks.iter().for_each(|(column, kind)| errors::string_fallback(column, *kind).notice());
     let (name, progress) = (location.name(), Progress::begin(statement, query.table));
     let (mut output, mut rows, mut size) = (Output::open(&location, query.columns.len())?, 0_u64, 0);
     let mut write = |bytes: &[u8]| {

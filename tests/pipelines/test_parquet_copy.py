@@ -88,7 +88,7 @@ def test_conversions_agree_with_text(db, path):
 def test_a_failed_export_keeps_the_old_file(db, folder, path):
     ok(db, f"COPY (SELECT 1) TO '{path}'")
     before = path.read_bytes()
-    for columns, sqlstate in [("date 'infinity'", "22008"), ("'NaN'::numeric(5)", "22003"), ("ARRAY[[1]]", "2202E"), ("'[0:0]={1}'::int[]", "2202E"),
+    for columns, sqlstate in [("date 'infinity'", "22008"), ("'NaN'::numeric(5)", "22003"), ("'[0:0]={1}'::int[]", "2202E"),
                               ("1 a, 2 a", "42701"), ("", "0A000"), ("1 INTO x", "0A000"), ("1 / (9 - i) FROM generate_series(1, 9) i", "22012")]:
         fails(db, f"COPY (SELECT {columns}) TO '{path}' (row_group_size 1)", sqlstate)
     for rest, sqlstate in [(f"'{path}' (HEADER)", "42601"), (f"'{path}' (compression_level 1)", "22023"), ("'a.parquet'", "42602"),

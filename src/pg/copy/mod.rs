@@ -19,6 +19,7 @@ pub mod shredder;
 mod statement;
 mod target;
 mod typed;
+mod whole_numbers;
 
 pub use convert::Converter;
 pub use custom_format::{Endpoint, Progress};

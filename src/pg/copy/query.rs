@@ -1,6 +1,7 @@
 //! Runs the query of a COPY TO. A table is read by a query too, which applies privileges, policies and distribution.
 
 use super::Statement;
+use super::whole_numbers::is_whole;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::nested_query::Receiver;
 use crate::pg::executor::values::{attributes, fetch_columns};
@@ -18,6 +19,8 @@ pub struct OutputColumn {
     pub(super) typmod: i32,
     /// As declared for an array, or 0.
     pub(super) dimensions: usize,
+    /// Whether the query proves that it is an integer of at most 38 digits.
+    pub(super) is_whole: bool,
 }
 
 impl OutputColumn {
@@ -27,6 +30,7 @@ impl OutputColumn {
             kind: attribute.atttypid,
             typmod: attribute.atttypmod,
             dimensions: attribute.attndims as usize,
+            is_whole: false,
         }
     }
 }
@@ -67,8 +71,10 @@ impl Query {
                 _ if (*query).returningList.is_null() => return unsupported("COPY query must have a RETURNING clause"),
                 _ => (*query).returningList,
             };
-            let dimensions: Vec<_> =
-                compat::pointers(targets).into_iter().map(|entry| declared_dimensions(&*entry)).collect();
+            let origins: Vec<_> = compat::pointers(targets)
+                .into_iter()
+                .map(|entry| (declared_dimensions(&*entry), is_whole(Ref::of(entry).node(), &[Ref::of(query)])))
+                .collect();
             let plan = pg_sys::pg_plan_query(query, text, pg_sys::CURSOR_OPT_PARALLEL_OK as i32, null_mut());
             let table = table.map(|open| open.rel().oid());
 
@@ -77,9 +83,12 @@ impl Query {
             let (snapshot, nowhere) = (pg_sys::GetActiveSnapshot(), pg_sys::None_Receiver);
             let raw = pg_sys::CreateQueryDesc(plan, text, snapshot, null_mut(), nowhere, null_mut(), null_mut(), 0);
             pg_sys::ExecutorStart(raw, 0);
-            let columns = attributes((*raw).tupDesc).iter().zip(dimensions);
-            let columns =
-                columns.map(|(attribute, dimensions)| OutputColumn { dimensions, ..OutputColumn::of(attribute) });
+            let columns = attributes((*raw).tupDesc).iter().zip(origins);
+            let columns = columns.map(|(attribute, (dimensions, is_whole))| OutputColumn {
+                dimensions,
+                is_whole,
+                ..OutputColumn::of(attribute)
+            });
             Ok(Self { table, columns: columns.collect(), raw })
         }
     }

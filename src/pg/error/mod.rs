@@ -175,6 +175,11 @@ impl OrochiError {
         self.report(PgLogLevel::WARNING);
     }
 
+    /// Reports it as a NOTICE.
+    pub fn notice(&self) {
+        self.report(PgLogLevel::NOTICE);
+    }
+
     fn report(&self, level: PgLogLevel) {
         let mut report = ErrorReport::new(self.sqlstate(), self.to_string(), "orochi");
         if let Some(detail) = self.detail() {

@@ -23,7 +23,9 @@ pub struct ChunkWriter {
     definitions: Vec<u8>,
     repetitions: Vec<u8>,
     is_repeated: bool,
-    column: ColumnDescPtr,
+    /// Until it has a value, the nesting of its lists may change, and with it the width of its levels.
+    is_provisional: bool,
+    pub column: ColumnDescPtr,
     closed: Closed,
 }
 
@@ -41,7 +43,8 @@ struct Closed {
 impl ChunkWriter {
     pub fn new(column: ColumnDescPtr) -> Self {
         let (values, definitions, repetitions, closed) = Default::default();
-        Self { values, definitions, repetitions, is_repeated: column.max_rep_level() > 0, column, closed }
+        let is_repeated = column.max_rep_level() > 0;
+        Self { values, definitions, repetitions, is_repeated, is_provisional: is_repeated, column, closed }
     }
 
     #[inline(always)]
@@ -59,8 +62,9 @@ impl ChunkWriter {
     pub fn end_page(&mut self, compressor: &mut Compressor) -> io::Result<()> {
         let Self { values, column, closed, .. } = self;
         let (entries, mut body) = (self.definitions.len(), Vec::new());
-        write_levels(&mut self.repetitions, column.max_rep_level(), &mut body);
-        write_levels(&mut self.definitions, column.max_def_level(), &mut body);
+        self.is_provisional &= values.len() == 0;
+        write_levels(&mut self.repetitions, column.max_rep_level(), self.is_provisional, &mut body);
+        write_levels(&mut self.definitions, column.max_def_level(), self.is_provisional, &mut body);
         let encoding = if column.physical_type() != Type::BOOLEAN
             && let Some(indexes) = closed.dictionary.encode(values)
         {
@@ -86,6 +90,22 @@ impl ChunkWriter {
         })?;
         closed.pages.push(page);
         Ok(())
+    }
+
+    /// The metadata of an earlier chunk, with the column's final nesting.
+    pub fn relabel(&self, chunk: &ColumnChunkMetaData) -> io::Result<ColumnChunkMetaData> {
+        let builder = ColumnChunkMetaData::builder(self.column.clone())
+            .set_compression(chunk.compression())
+            .set_encodings(chunk.encodings().collect())
+            .set_num_values(chunk.num_values())
+            .set_dictionary_page_offset(chunk.dictionary_page_offset())
+            .set_data_page_offset(chunk.data_page_offset())
+            .set_total_compressed_size(chunk.compressed_size())
+            .set_total_uncompressed_size(chunk.uncompressed_size());
+        Ok(match chunk.statistics() {
+            Some(statistics) => builder.set_statistics(statistics.clone()).build()?,
+            None => builder.build()?,
+        })
     }
 
     /// Writes the finished pages at `offset` of the file, and starts the next chunk.
@@ -141,10 +161,14 @@ impl Closed {
     }
 }
 
-fn write_levels(levels: &mut Vec<u8>, max_level: i16, out: &mut Vec<u8>) {
+fn write_levels(levels: &mut Vec<u8>, max_level: i16, is_provisional: bool, out: &mut Vec<u8>) {
     if max_level > 0 {
         let mut encoded = Vec::new();
-        hybrid::encode(levels, hybrid::bit_width(max_level as usize), &mut encoded);
+        if is_provisional {
+            hybrid::encode_runs(levels, &mut encoded);
+        } else {
+            hybrid::encode(levels, hybrid::bit_width(max_level as usize), &mut encoded);
+        }
         out.extend((encoded.len() as u32).to_le_bytes());
         out.extend(encoded);
         levels.clear();

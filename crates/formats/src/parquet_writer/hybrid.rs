@@ -33,6 +33,14 @@ pub fn encode<T: Copy + Eq + Into<u16>>(mut values: &[T], bits: usize, out: &mut
     }
 }
 
+/// Without bit-packing, the result is the same for all widths up to 8 bits.
+pub fn encode_runs(values: &[u8], out: &mut Vec<u8>) {
+    for run in values.chunk_by(|a, b| a == b) {
+        varint(run.len() << 1, out);
+        out.push(run[0]);
+    }
+}
+
 fn varint(mut value: usize, out: &mut Vec<u8>) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);

@@ -17,10 +17,14 @@ pub use schema::{FieldType, Scalar};
 use chunk::ChunkWriter;
 use codec::Compressor;
 use parquet::basic::ColumnOrder;
-use parquet::file::metadata::{FileMetaData, ParquetMetaData, ParquetMetaDataWriter, RowGroupMetaData};
+use parquet::file::metadata::{
+    ColumnChunkMetaData, FileMetaData, ParquetMetaData, ParquetMetaDataWriter, RowGroupMetaData,
+};
 use parquet::schema::types::SchemaDescPtr;
 use std::io;
 
+/// Lists and structs within each other. A list takes two of the 64 levels that the reader allows.
+pub const MAX_DEPTH: usize = 30;
 const MAGIC: &[u8] = b"PAR1";
 /// All columns start a new page at either limit.
 const PAGE_ROWS: usize = 8192;
@@ -48,10 +52,12 @@ pub struct Writer<'a> {
     output: &'a mut dyn FnMut(&[u8]),
     offset: usize,
     settings: Settings,
+    fields: Vec<(String, FieldType)>,
     schema: SchemaDescPtr,
     compressor: Compressor,
     chunks: Vec<ChunkWriter>,
-    groups: Vec<RowGroupMetaData>,
+    /// The offset, rows and chunks of each row group.
+    groups: Vec<(usize, usize, Vec<ColumnChunkMetaData>)>,
     page_rows: usize,
     page_bytes: usize,
     group_rows: usize,
@@ -70,6 +76,7 @@ impl<'a> Writer<'a> {
             output,
             offset: MAGIC.len(),
             settings,
+            fields: fields.to_vec(),
             schema,
             compressor,
             chunks,
@@ -78,6 +85,22 @@ impl<'a> Writer<'a> {
             page_bytes: 0,
             group_rows: 0,
         })
+    }
+
+    /// Adds or removes dimensions of a list that has had no elements yet. It contains `leaf`, and is within `outer` lists.
+    pub fn renest(&mut self, leaf: usize, outer: u8, change: isize) -> io::Result<()> {
+        schema::renest(&mut self.fields, leaf, outer, change);
+        self.schema = schema::build(&self.fields)?;
+        for (chunk, column) in self.chunks.iter_mut().zip(self.schema.columns()) {
+            crate::require(column.path().parts().len() <= 2 * MAX_DEPTH + 1, "the schema is nested too deeply")?;
+            chunk.column = column.clone();
+        }
+        for (_, _, columns) in &mut self.groups {
+            for (metadata, chunk) in columns.iter_mut().zip(&self.chunks) {
+                *metadata = chunk.relabel(metadata)?;
+            }
+        }
+        Ok(())
     }
 
     /// A NULL or an empty list.
@@ -133,11 +156,7 @@ impl<'a> Writer<'a> {
             self.offset += metadata.compressed_size() as usize;
             columns.push(metadata);
         }
-        let group = RowGroupMetaData::builder(self.schema.clone())
-            .set_num_rows(std::mem::take(&mut self.group_rows) as i64)
-            .set_file_offset(start as i64)
-            .set_total_byte_size(columns.iter().map(|column| column.uncompressed_size()).sum());
-        self.groups.push(group.set_column_metadata(columns).build()?);
+        self.groups.push((start, std::mem::take(&mut self.group_rows), columns));
         crate::require(
             self.groups.len() * self.chunks.len() <= MAX_CHUNKS,
             "the file has more than 250,000 column chunks. Raise row_group_size and row_group_size_bytes, or write several files",
@@ -147,12 +166,21 @@ impl<'a> Writer<'a> {
     /// `created_by` has the form `application version 1.2.3`.
     pub fn finish(mut self, created_by: &str) -> io::Result<()> {
         self.flush(true)?;
-        let rows = self.groups.iter().map(RowGroupMetaData::num_rows).sum();
+        let groups = self.groups.into_iter().map(|(start, rows, columns)| {
+            RowGroupMetaData::builder(self.schema.clone())
+                .set_num_rows(rows as i64)
+                .set_file_offset(start as i64)
+                .set_total_byte_size(columns.iter().map(|column| column.uncompressed_size()).sum())
+                .set_column_metadata(columns)
+                .build()
+        });
+        let groups = groups.collect::<Result<Vec<_>, _>>()?;
+        let rows = groups.iter().map(RowGroupMetaData::num_rows).sum();
         let orders =
             self.schema.columns().iter().map(|column| ColumnOrder::TYPE_DEFINED_ORDER(column.sort_order())).collect();
         let file = FileMetaData::new(1, rows, Some(created_by.into()), None, self.schema, Some(orders));
         let mut footer = Vec::new();
-        ParquetMetaDataWriter::new(&mut footer, &ParquetMetaData::new(file, self.groups)).finish()?;
+        ParquetMetaDataWriter::new(&mut footer, &ParquetMetaData::new(file, groups)).finish()?;
         (self.output)(&footer);
         Ok(())
     }

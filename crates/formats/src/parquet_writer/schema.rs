@@ -35,10 +35,43 @@ pub enum Scalar {
 }
 
 /// Every value is optional and adds a definition level. A list adds another one for having elements.
+#[derive(Clone)]
 pub enum FieldType {
     Scalar(Scalar),
     List(Box<FieldType>),
     Struct(Vec<(String, FieldType)>),
+}
+
+impl FieldType {
+    fn leaves(&self) -> usize {
+        match self {
+            Self::Scalar(_) => 1,
+            Self::List(element) => element.leaves(),
+            Self::Struct(fields) => fields.iter().map(|field| field.1.leaves()).sum(),
+        }
+    }
+
+    /// Changes the number of directly nested lists, at the one that has `outer` lists around it and contains a leaf.
+    fn renest(&mut self, leaf: usize, outer: u8, change: isize) {
+        match self {
+            Self::Struct(fields) => renest(fields, leaf, outer, change),
+            Self::List(element) if outer > 0 => element.renest(leaf, outer - 1, change),
+            Self::List(element) if change != 0 => {
+                *self = if change < 0 { Self::clone(element) } else { Self::List(Box::new(self.clone())) };
+                self.renest(leaf, 0, change - change.signum());
+            }
+            _ => {}
+        }
+    }
+}
+
+pub fn renest(fields: &mut [(String, FieldType)], mut leaf: usize, outer: u8, change: isize) {
+    for (_, field) in fields {
+        match leaf.checked_sub(field.leaves()) {
+            Some(rest) => leaf = rest,
+            None => return field.renest(leaf, outer, change),
+        }
+    }
 }
 
 pub fn build(fields: &[(String, FieldType)]) -> Result<SchemaDescPtr> {

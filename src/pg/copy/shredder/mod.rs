@@ -7,7 +7,7 @@ use super::OutputColumn;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::new_context;
 use crate::pg::pg_sys::{self, Datum};
-use orochi_formats::parquet_writer::{FieldType, Levels, Writer};
+use orochi_formats::parquet_writer::{FieldType, Levels, MAX_DEPTH, Writer};
 use plan::{Array, Depth, Node, Planner, Shape};
 use std::ptr::null_mut;
 
@@ -18,15 +18,36 @@ pub enum Unwritable {
     Infinite,
     #[error("The value is out of range for its Parquet type.")]
     OutOfRange,
-    #[error("A Parquet decimal cannot hold NaN.")]
+    #[error("A Parquet decimal cannot hold NaN or infinity.")]
     NotANumber,
-    #[error("The array does not have the declared number of dimensions, or its subscripts do not start at 1.")]
+    #[error("The value has too many digits before or after the point for its Parquet decimal.")]
+    TooManyDigits,
+    #[error("The array has a different number of dimensions than an earlier one, or its subscripts do not start at 1.")]
     ArrayShape,
+    #[error("The value exceeds the limit of {MAX_DEPTH} nesting levels.")]
+    TooDeep,
     #[error("The value does not fit into memory.")]
     OutOfMemory,
 }
 
+/// The Parquet type of a `numeric` whose declaration fits no DECIMAL.
+#[derive(Clone, Copy)]
+pub enum NumericAs {
+    String,
+    Decimal { scale: u8 },
+    Double,
+}
+
+#[derive(Clone, Copy)]
+pub struct TypeOptions {
+    pub allows_infinity: bool,
+    /// By default, known integers are decimals and the rest are strings.
+    pub numeric_as: Option<NumericAs>,
+}
+
 pub struct Shredder {
+    /// The names and types of the fields that become strings for lack of a Parquet type.
+    pub fallbacks: Vec<(String, pg_sys::Oid)>,
     pub fields: Vec<(String, FieldType)>,
     nodes: Vec<Node>,
     /// For detoasted values and output functions.
@@ -35,10 +56,12 @@ pub struct Shredder {
 
 impl Shredder {
     /// It must not outlive the current memory context.
-    pub fn new(columns: &[OutputColumn], allows_infinity: bool) -> Result<Self, OrochiError> {
-        let (nodes, fields) = Planner { leaves: 0, allows_infinity }.members(columns, Depth::default())?;
+    pub fn new(columns: &[OutputColumn], options: TypeOptions) -> Result<Self, OrochiError> {
+        let mut planner = Planner { leaves: 0, options, fallbacks: Vec::new() };
+        let (nodes, fields) = planner.members(columns, Depth::default())?;
         // SAFETY: there always is a current memory context.
-        Ok(Self { fields, nodes, scratch: unsafe { new_context(pg_sys::CurrentMemoryContext, c"Orochi COPY row") } })
+        let scratch = unsafe { new_context(pg_sys::CurrentMemoryContext, c"Orochi COPY row") };
+        Ok(Self { fallbacks: planner.fallbacks, fields, nodes, scratch })
     }
 
     /// An error has the index of its column.
@@ -76,6 +99,17 @@ fn deeper(levels: Levels) -> Levels {
 }
 
 impl Node {
+    fn set_outer_lists(&mut self, count: u8) {
+        match &mut self.shape {
+            Shape::Scalar(_) => {}
+            Shape::Array(array) => {
+                array.outer_lists = count;
+                array.element.set_outer_lists(count + array.dimensions as u8);
+            }
+            Shape::Composite { fields, .. } => fields.iter_mut().for_each(|(_, node)| node.set_outer_lists(count)),
+        }
+    }
+
     fn write_absent(&self, levels: Levels, out: &mut Writer) {
         self.leaves.clone().for_each(|leaf| out.absent(leaf, levels));
     }
@@ -131,6 +165,18 @@ unsafe fn write_composite(
 }
 
 impl Array {
+    /// PostgreSQL neither enforces nor dumps declared dimensions, so the first array with elements decides.
+    #[cold]
+    fn settle(&mut self, dimensions: usize, out: &mut Writer) -> Result<(), Unwritable> {
+        let change = dimensions as isize - self.dimensions as isize;
+        (self.dimensions, self.is_settled) = (dimensions, true);
+        if change != 0 {
+            out.renest(self.element.leaves.start, self.outer_lists, change).map_err(|_| Unwritable::TooDeep)?;
+            self.element.set_outer_lists(self.outer_lists + dimensions as u8);
+        }
+        Ok(())
+    }
+
     /// # Safety
     /// The value must have the planned type.
     #[inline(never)]
@@ -156,6 +202,9 @@ impl Array {
                 &mut nulls,
                 &mut count,
             );
+            if count > 0 && !self.is_settled {
+                self.settle(dimensions, out)?;
+            }
             if count == 0 {
                 self.element.write_absent(levels, out);
             } else if dimensions != self.dimensions || bounds.iter().any(|bound| *bound != 1) {

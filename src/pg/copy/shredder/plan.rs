@@ -1,16 +1,16 @@
 //! Chooses the Parquet type of each column.
 
 use super::scalar::{Encoder, function};
+use super::{NumericAs, TypeOptions};
+use crate::pg::catalog::columns::{Category, Type};
 use crate::pg::copy::OutputColumn;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values::attributes;
 use crate::pg::{catalog, pg_sys};
-use orochi_formats::parquet_writer::FieldType;
+use orochi_formats::parquet_writer::{FieldType, MAX_DEPTH, Scalar};
 use std::ffi::c_char;
 use std::ops::Range;
 
-/// Lists and structs within each other. A list takes two of the 64 levels that the reader allows.
-const MAX_DEPTH: usize = 30;
 const MAX_LEAVES: usize = 10_000;
 
 pub struct Node {
@@ -33,6 +33,8 @@ pub struct Array {
     /// The element's `typlen`, `typbyval` and `typalign`.
     pub storage: (i16, bool, c_char),
     pub dimensions: usize,
+    /// Whether `dimensions` comes from a value, instead of a declaration.
+    pub is_settled: bool,
     pub outer_lists: u8,
     /// From a vector to `real[]`.
     pub cast: Option<pg_sys::FmgrInfo>,
@@ -46,7 +48,8 @@ pub struct Depth {
 
 pub struct Planner {
     pub leaves: usize,
-    pub allows_infinity: bool,
+    pub options: TypeOptions,
+    pub fallbacks: Vec<(String, pg_sys::Oid)>,
 }
 
 type Members = (Vec<Node>, Vec<(String, FieldType)>);
@@ -70,7 +73,8 @@ impl Planner {
         let (first_leaf, mut typmod) = (self.leaves, column.typmod);
         // SAFETY: a system cache lookup, which writes to a local and raises an error for an unknown type.
         let kind = unsafe { pg_sys::getBaseTypeAndTypmod(column.kind, &mut typmod) };
-        let element = |kind, typmod| OutputColumn { name: column.name.clone(), kind, typmod, dimensions: 0 };
+        let element =
+            |kind, typmod| OutputColumn { name: column.name.clone(), kind, typmod, dimensions: 0, is_whole: false };
         let (shape, field) = match catalog::element_type(kind) {
             // The subscripts of these two start at 0.
             of if of != pg_sys::InvalidOid && !matches!(kind, pg_sys::INT2VECTOROID | pg_sys::OIDVECTOROID) => {
@@ -81,8 +85,21 @@ impl Planner {
             }
             _ if let Some(composite) = self.composite(kind, depth)? => composite,
             _ => {
-                let (encoder, scalar) =
-                    Encoder::new(kind, typmod, depth.lists + depth.structs > 0, self.allows_infinity);
+                let numeric_as = self.options.numeric_as.or(column.is_whole.then_some(NumericAs::Decimal { scale: 0 }));
+                let (encoder, scalar) = Encoder::new(
+                    kind,
+                    typmod,
+                    depth.lists + depth.structs > 0,
+                    TypeOptions { numeric_as, ..self.options },
+                );
+                let is_expected = match kind {
+                    pg_sys::NUMERICOID => numeric_as.is_some(),
+                    pg_sys::CHAROID => true,
+                    _ => matches!(Type::of(kind).category(), Category::String | Category::Enum),
+                };
+                if scalar == Scalar::String && !is_expected {
+                    self.fallbacks.push((column.name.clone(), kind));
+                }
                 self.leaves += 1;
                 (Shape::Scalar(encoder), FieldType::Scalar(scalar))
             }
@@ -101,7 +118,7 @@ impl Planner {
         // SAFETY: a system cache lookup, whose three outputs are fields of a local.
         unsafe { pg_sys::get_typlenbyvalalign(element.kind, &mut storage.0, &mut storage.1, &mut storage.2) };
         let (element, field) = self.plan(element, Depth { lists: depth.lists + dimensions, ..depth })?;
-        let array = Array { element, storage, dimensions, outer_lists: depth.lists as u8, cast };
+        let array = Array { element, storage, dimensions, is_settled: false, outer_lists: depth.lists as u8, cast };
         Ok((Shape::Array(Box::new(array)), (0..dimensions).fold(field, |inner, _| FieldType::List(Box::new(inner)))))
     }
 

@@ -1,14 +1,18 @@
 //! Writes scalar datums. A type that Parquet cannot hold exactly is written in its text form.
 
-use super::Unwritable;
+use super::{NumericAs, TypeOptions, Unwritable};
 use crate::pg::copy::typed::precision_and_scale;
 use crate::pg::executor::values::{plain, pointed_bytes};
+use crate::pg::fmgr::function::call;
 use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::types::encoding::{database_is_utf8, database_to_utf8};
 use crate::pg::types::exact_text::ExactText;
 use orochi_encoding::{Decimal, NumericParts, varlena_content};
 use orochi_formats::parquet_writer::{EPOCH_DAYS, EPOCH_MICROS, Levels, Scalar, Writer};
 use std::ffi::CStr;
+
+/// The widest decimal that all readers support.
+const MAX_PRECISION: u8 = 38;
 
 #[repr(u8)]
 pub enum Encoder {
@@ -30,6 +34,7 @@ pub enum Encoder {
     WideDecimal {
         scale: u8,
     },
+    NumericAsDouble,
     Uuid,
     Bytes,
     /// `character(n)`, without its padding.
@@ -48,7 +53,8 @@ pub fn function(oid: Oid) -> pg_sys::FmgrInfo {
 }
 
 impl Encoder {
-    pub fn new(kind: Oid, typmod: i32, is_nested: bool, allows_infinity: bool) -> (Self, Scalar) {
+    pub fn new(kind: Oid, typmod: i32, is_nested: bool, options: TypeOptions) -> (Self, Scalar) {
+        let TypeOptions { allows_infinity, numeric_as } = options;
         let (word, is_padded) = (|bits: u32| Self::Word { shift: 64 - bits }, kind == pg_sys::BPCHAROID && typmod >= 0);
         match kind {
             pg_sys::BOOLOID => (word(8), Scalar::Boolean),
@@ -64,6 +70,12 @@ impl Encoder {
                 (Self::Timestamp { allows_infinity }, Scalar::Timestamp { is_utc: kind == pg_sys::TIMESTAMPTZOID })
             }
             pg_sys::NUMERICOID if let Some(decimal) = Self::decimal(typmod) => decimal,
+            pg_sys::NUMERICOID if let Some(NumericAs::Decimal { scale }) = numeric_as => {
+                (Self::WideDecimal { scale }, Scalar::WideDecimal { precision: MAX_PRECISION, scale })
+            }
+            pg_sys::NUMERICOID if matches!(numeric_as, Some(NumericAs::Double)) => {
+                (Self::NumericAsDouble, Scalar::Double)
+            }
             pg_sys::UUIDOID => (Self::Uuid, Scalar::Uuid),
             pg_sys::BYTEAOID => (Self::Bytes, Scalar::Binary),
             pg_sys::TEXTOID | pg_sys::VARCHAROID | pg_sys::BPCHAROID if database_is_utf8() => {
@@ -88,7 +100,9 @@ impl Encoder {
         let scale = u8::try_from(scale).ok()?;
         match u8::try_from(precision).ok()?.max(scale) {
             precision @ ..=18 => Some((Self::Decimal { scale }, Scalar::Decimal { precision, scale })),
-            precision @ 19..=38 => Some((Self::WideDecimal { scale }, Scalar::WideDecimal { precision, scale })),
+            precision @ 19..=MAX_PRECISION => {
+                Some((Self::WideDecimal { scale }, Scalar::WideDecimal { precision, scale }))
+            }
             _ => None,
         }
     }
@@ -119,6 +133,7 @@ impl Encoder {
                     _ => i64::try_from(unscaled(varlena(value), scale)?).map_err(|_| Unwritable::OutOfRange)?,
                 },
                 Self::WideDecimal { scale } => return bytes(&unscaled(varlena(value), scale)?.to_be_bytes()),
+                Self::NumericAsDouble => call(pg_sys::F_FLOAT8_NUMERIC, [value]).value() as i64,
                 Self::Uuid => return bytes(pointed_bytes(value, 16)),
                 Self::Bytes => return bytes(varlena_content(varlena(value)).unwrap_or_default()),
                 Self::Padded => return bytes(unpadded(varlena_content(varlena(value)).unwrap_or_default())),
@@ -186,5 +201,6 @@ fn unscaled(numeric: &[u8], scale: u8) -> Result<i128, Unwritable> {
             (digit % power == 0).then_some(digit / power)?
         })
     });
-    sum.map(|sum| if negative { -sum } else { sum }).ok_or(Unwritable::OutOfRange)
+    let sum = sum.filter(|sum| *sum < 10_i128.pow(MAX_PRECISION.into())).ok_or(Unwritable::TooManyDigits)?;
+    Ok(if negative { -sum } else { sum })
 }
