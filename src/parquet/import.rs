@@ -8,15 +8,16 @@ use crate::cluster::connection::copy_value;
 use crate::cluster::write;
 use crate::pg::copy::{BatchSource, Progress, Statement, TypedRows, binary_format};
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::types::assignment_casts::AssignmentCasts;
 use crate::pg::types::exact_text::ExactArrays;
 use crate::pg::{Rel, check_for_interrupts};
 use crate::pipelines::settings::reader_memory;
 use crate::pipelines::transform::column_type;
 use crate::{columnar, hypertable};
 use orochi_formats::dataset::partition_columns;
-use orochi_formats::datums::{Batch, Target, Value};
+use orochi_formats::datums::{Batch, Target, Value, split_error};
 use orochi_formats::parquet_batches::{BatchReader, Column, Matching};
-use orochi_formats::typed::Converter;
+use orochi_formats::typed::{ColumnType, Converter};
 
 /// Returns the number of rows.
 pub fn import(statement: &Statement) -> Result<u64, OrochiError> {
@@ -26,7 +27,8 @@ pub fn import(statement: &Statement) -> Result<u64, OrochiError> {
     let needs_text = options.has_native || !Statement::can_load(table);
     let column = |(name, kind)| {
         let target = Some(binary_format(kind)).filter(|target| !needs_text || *target == Target::Json);
-        Column { name, target: target.unwrap_or(Target::Other), converter: Converter::new(column_type(kind)) }
+        let converter = Converter::new(column_type(kind)).with_casts(AssignmentCasts::of_session());
+        Column { name, target: target.unwrap_or(Target::Other), converter }
     };
     let columns: Vec<_> = statement.typed_columns(table).into_iter().map(column).collect();
     if columns.is_empty() {
@@ -60,7 +62,11 @@ fn load_datums(statement: &Statement, table: Rel, files: Files) -> u64 {
 fn load_text(statement: &Statement, table: Rel, mut files: Files) -> Result<u64, OrochiError> {
     // Opens a stream's temporary file now, since PostgreSQL reads in a memory context that lasts for one row.
     files.open_next()?;
-    let read = |lines: &mut Vec<u8>| files.next_batch().map(|batch| write_lines(&batch, lines).or_raise()).is_some();
+    let has_on_error =
+        statement.options().iter().any(|(name, value)| name == "on_error" && !value.eq_ignore_ascii_case("stop"));
+    let skips: Vec<_> = files.columns.iter().map(|it| has_on_error && rejects_prose(&it.converter.column)).collect();
+    let read =
+        |lines: &mut Vec<u8>| files.next_batch().map(|batch| write_lines(&batch, &skips, lines).or_raise()).is_some();
     let rows = statement.as_text_input(&options::NATIVE).with_reader(read, |statement| {
         load_on_cluster(statement)
             .or_else(|| statement.fills_table().then(|| hypertable::copy::execute(statement))?)
@@ -69,18 +75,28 @@ fn load_text(statement: &Statement, table: Rel, mut files: Files) -> Result<u64,
     Ok(rows.unwrap_or_else(|| statement.raise_refusal()))
 }
 
-fn write_lines(batch: &Batch, lines: &mut Vec<u8>) -> Result<(), OrochiError> {
+/// Whether the input function is certain to reject an error message.
+fn rejects_prose(column: &ColumnType) -> bool {
+    use ColumnType::{Array, Bits, Boolean, Composite, TimeTz, Uuid};
+    column.is_number()
+        || column.is_temporal()
+        || matches!(column, Array { .. } | Bits { .. } | Boolean | Composite(_) | TimeTz | Uuid)
+}
+
+/// In the columns that `skips` marks, an error message replaces the bad value, so that ON_ERROR skips and logs its row.
+fn write_lines(batch: &Batch, skips: &[bool], lines: &mut Vec<u8>) -> Result<(), OrochiError> {
     for row in 0..batch.rows {
-        for (column, number) in batch.columns.iter().zip(1..) {
+        for (column, number) in batch.columns.iter().zip(1_usize..) {
             match column.get(row) {
                 Value::Text(text) => copy_value(lines, text.strip_suffix(b"\0")),
                 Value::Null => copy_value(lines, None),
-                Value::Invalid(why) => {
-                    let (row, why) = (batch.start - batch.file_start + row as u64 + 1, String::from_utf8_lossy(why));
-                    return Err(errors::read(
-                        batch.file,
-                        std::io::Error::other(format!("row {row}, column {number}: {why}")),
-                    ));
+                Value::Invalid(error) if skips[number - 1] => {
+                    copy_value(lines, Some(format!("<{}>", split_error(error).1.escape_ascii()).as_bytes()))
+                }
+                Value::Invalid(error) => {
+                    let (row, (sqlstate, why)) = (batch.start - batch.file_start + row as u64 + 1, split_error(error));
+                    let cause = format!("row {row}, column {number}: {}", String::from_utf8_lossy(why));
+                    return Err(errors::new(sqlstate.into(), errors::could_not("read", batch.file), cause, None));
                 }
                 Value::Word(_) | Value::Reference(_) => {
                     return Err(OrochiError::Internal("unexpected datum in a batch of text".into()));

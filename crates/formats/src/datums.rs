@@ -6,6 +6,7 @@ use std::ops::Range;
 /// Values with a four-byte header start at a multiple of this within their heap, and heaps within a message.
 pub const ALIGNMENT: usize = 4;
 const MAX_SHORT_VARLENA: usize = 126;
+const BAD_COPY_FILE_FORMAT: &str = "22P04";
 
 const WORD: u8 = 0;
 const REFERENCE: u8 = 1;
@@ -54,8 +55,14 @@ pub enum Value<'a> {
     Null,
     /// UTF-8 for the type's input function, with a terminating NUL.
     Text(&'a [u8]),
-    /// Why the value cannot be converted, with a terminating NUL.
+    /// Why the value cannot be converted. See [`split_error`].
     Invalid(&'a [u8]),
+}
+
+/// The SQLSTATE, packed as by `MAKE_SQLSTATE`, and the message of a [`Value::Invalid`].
+pub fn split_error(error: &[u8]) -> (i32, &[u8]) {
+    let (sqlstate, message) = error[..error.len() - 1].split_at(BAD_COPY_FILE_FORMAT.len());
+    (sqlstate.iter().rfold(0, |code, character| code << 6 | i32::from(character - b'0')), message)
 }
 
 /// A tag, and either a word or the offset and length of bytes in the heap.
@@ -115,7 +122,8 @@ impl Heap {
     }
 
     pub fn invalid(&mut self, error: &Malformed) -> Cell {
-        self.terminated(INVALID, &error.to_string())
+        let sqlstate = if let Malformed::Cast { sqlstate, .. } = error { sqlstate } else { BAD_COPY_FILE_FORMAT };
+        self.terminated(INVALID, &format!("{sqlstate}{error}"))
     }
 
     fn terminated(&mut self, tag: u8, text: &str) -> Cell {

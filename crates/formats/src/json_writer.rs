@@ -9,6 +9,8 @@ use std::io::{self, Write};
 pub const MILLIS: i64 = 1_000;
 pub const MICROS: i64 = 1_000_000;
 pub const NANOS: i64 = 1_000_000_000;
+/// The `null` of an embedded JSON value. The space distinguishes it from a NULL field.
+pub const EMBEDDED_NULL: &str = " null";
 const SECONDS_PER_DAY: i64 = 86_400;
 /// Enough for the 1,000 digits that a `numeric` column can declare.
 const MAX_DECIMAL_BYTES: usize = 512;

@@ -71,6 +71,9 @@ pub enum Malformed {
     /// A value does not fit its column, which the caller names.
     #[error("{message}")]
     Conversion { message: String, sqlstate: &'static str, needs_option: bool },
+    /// A typed value cannot be cast to its column, which the caller names.
+    #[error("{message}")]
+    Cast { message: String, sqlstate: &'static str },
     /// The whole file seems to be in another encoding.
     #[error("byte 0x{byte:02x} is not valid UTF-8. Set option \"encoding\", for example to \"WIN1252\"")]
     UnknownEncoding { byte: u8 },
@@ -85,7 +88,7 @@ impl Malformed {
         match self {
             Self::Invalid(_) | Self::Ambiguous { .. } => "22P02",
             Self::LimitExceeded(_) => "54000",
-            Self::Conversion { sqlstate, .. } => sqlstate,
+            Self::Conversion { sqlstate, .. } | Self::Cast { sqlstate, .. } => sqlstate,
             Self::Skipped => "57014",
             Self::UnknownEncoding { .. } => "22021",
         }

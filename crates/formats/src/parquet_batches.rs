@@ -141,7 +141,7 @@ impl Source {
             Fallback { json: JsonWriter::default(), declared: node.declared(file), converter: into.converter.clone() };
         let Some(column) = node.flat_column() else { return Self::Nested { field, fallback } };
         let (physical, logical) = file.column_type(column);
-        Self::Flat { column, cast: Cast::new(physical, logical, into.target), fallback }
+        Self::Flat { column, cast: Cast::new(physical, logical, into.target, &into.converter), fallback }
     }
 }
 

@@ -1,16 +1,17 @@
 //! Converts Parquet values to datums without going through text.
 //!
 //! A cast declines every value that needs rounding or is invalid. Those take the same path as in a pipeline, through the
-//! [`Converter`] and the type's input function, which also supplies the error messages.
+//! [`Converter`], which also supplies the error messages.
 
 use super::datums::{Cell, Heap, Target};
 use super::json_writer::{JsonWriter, MICROS, NANOS};
 use super::parquet_values::{Logical, UNIX_EPOCH_JULIAN_DAY};
-use super::typed::{Converter, Declared};
+use super::typed::{Casts, Converter, Declared, SqlType};
 use orochi_encoding::Decimal;
 use parquet::basic::Type;
 use parquet::data_type::{ByteArray, FixedLenByteArray, Int96};
 use std::ops::RangeInclusive;
+use std::rc::Rc;
 
 /// From 1970, where Parquet counts from, to 2000, where PostgreSQL does.
 pub const EPOCH_DAYS: i64 = 10_957;
@@ -88,6 +89,18 @@ pub enum Cast {
         offset: i64,
     },
     WidenFloat,
+    /// Accepts a double that is an integer of a smaller magnitude.
+    WholeDouble {
+        limit: f64,
+    },
+    /// Decodes a timestamp as its natural type, which PostgreSQL casts.
+    Timestamp {
+        per_second: i64,
+        step: i64,
+        has_zone: bool,
+        to: SqlType,
+        casts: Rc<dyn Casts>,
+    },
     /// Accepts microseconds within the range that are multiples of `step`.
     Ticks {
         per_second: i64,
@@ -112,13 +125,14 @@ pub enum Cast {
 }
 
 impl Cast {
-    pub fn new(physical: Type, logical: Logical, target: Target) -> Self {
-        use Type::{BOOLEAN, BYTE_ARRAY, DOUBLE, FIXED_LEN_BYTE_ARRAY, FLOAT, INT32, INT64, INT96};
+    pub fn new(physical: Type, logical: Logical, target: Target, converter: &Converter) -> Self {
+        use Type::{BOOLEAN, BYTE_ARRAY, DOUBLE, FIXED_LEN_BYTE_ARRAY, FLOAT, INT32, INT64};
         match (physical, logical, target) {
             (BOOLEAN, _, Target::Boolean) | (FLOAT, _, Target::Float4) | (DOUBLE, _, Target::Float8) => {
                 Self::Word { range: i64::MIN..=i64::MAX, offset: 0 }
             }
             (FLOAT, _, Target::Float8) => Self::WidenFloat,
+            (DOUBLE, _, Target::Integer { bits }) => Self::WholeDouble { limit: (1_u64 << (bits - 1)) as f64 },
             (INT32 | INT64, Logical::None, Target::Integer { bits })
             | (_, Logical::Decimal { scale: 0 }, Target::Integer { bits }) => {
                 Self::Word { range: i64::MIN >> (64 - bits)..=i64::MAX >> (64 - bits), offset: 0 }
@@ -130,12 +144,9 @@ impl Cast {
             (_, Logical::Decimal { scale }, Target::Numeric(declared)) => Self::numeric(scale, declared),
             (_, Logical::Date, Target::Date) => Self::Word { range: COMMON_DAYS, offset: EPOCH_DAYS },
             (_, Logical::Time { per_second, .. }, Target::Time { digits }) => Self::ticks(per_second, digits, 0..=1, 0),
-            (_, Logical::Timestamp { per_second, is_utc }, Target::Timestamp { digits, has_zone })
-                if is_utc || !has_zone =>
-            {
-                Self::ticks(per_second, digits, COMMON_DAYS, EPOCH_MICROS)
+            (_, Logical::Timestamp { per_second, is_utc }, _) if let Some(casts) = &converter.casts => {
+                Self::timestamp(per_second, is_utc, target, casts)
             }
-            (INT96, _, Target::Timestamp { digits, .. }) => Self::ticks(NANOS, digits, COMMON_DAYS, EPOCH_MICROS),
             (BYTE_ARRAY, Logical::None | Logical::String | Logical::Json, Target::String { length, is_padded }) => {
                 Self::String { length, is_padded }
             }
@@ -158,6 +169,20 @@ impl Cast {
         }
     }
 
+    fn timestamp(per_second: i64, is_utc: bool, target: Target, casts: &Rc<dyn Casts>) -> Self {
+        let (to, digits) = match target {
+            Target::Timestamp { digits, has_zone } if has_zone == is_utc || casts.is_utc() => {
+                return Self::ticks(per_second, digits, COMMON_DAYS, EPOCH_MICROS);
+            }
+            Target::Timestamp { digits, has_zone: true } => (SqlType::TimestampTz, digits),
+            Target::Timestamp { digits, has_zone: false } => (SqlType::Timestamp, digits),
+            Target::Time { digits } => (SqlType::Time, digits),
+            Target::Date => (SqlType::Date, MICROS.ilog10()),
+            _ => return Self::Decline,
+        };
+        Self::Timestamp { per_second, step: MICROS / 10_i64.pow(digits), has_zone: is_utc, to, casts: Rc::clone(casts) }
+    }
+
     fn ticks(per_second: i64, digits: u32, days: RangeInclusive<i64>, offset: i64) -> Self {
         let (range, step) = (days.start() * DAY_MICROS..=days.end() * DAY_MICROS, MICROS / 10_i64.pow(digits));
         if per_second == MICROS && step == 1 {
@@ -175,11 +200,17 @@ impl Cast {
             }
             Self::WidenFloat => f64::from(f32::from_bits(value.integer()? as u32)).integer().map(Cell::word),
             Self::Ticks { per_second, ref range, step, offset } => {
-                let micros = match value.integer()? {
-                    ticks if per_second == NANOS => (ticks % 1000 == 0).then_some(ticks / 1000)?,
-                    ticks => ticks.checked_mul(MICROS / per_second)?,
-                };
-                (range.contains(&micros) && micros % step == 0).then(|| Cell::word(micros - offset))
+                let micros = exact_micros(value.integer()?, per_second, step)?;
+                range.contains(&micros).then(|| Cell::word(micros - offset))
+            }
+            Self::Timestamp { per_second, step, has_zone, to, ref casts } => {
+                let micros = exact_micros(value.integer()?, per_second, step)
+                    .filter(|micros| COMMON_DAYS.contains(&(micros / DAY_MICROS)))?;
+                casts.timestamp(micros - EPOCH_MICROS, has_zone, to).map(Cell::word)
+            }
+            Self::WholeDouble { limit } => {
+                let number = f64::from_bits(value.integer()?.cast_unsigned());
+                (number.abs() < limit && number.fract() == 0.0).then(|| Cell::word(number as i64))
             }
             Self::Numeric { factor, scale, limit } => {
                 let decimal = Decimal { value: value.integer()?.checked_mul(factor)?, scale };
@@ -201,6 +232,16 @@ impl Cast {
             Self::Decline => None,
         }
     }
+}
+
+/// `None` unless the result is a multiple of `step`.
+#[inline]
+fn exact_micros(ticks: i64, per_second: i64, step: i64) -> Option<i64> {
+    let micros = match per_second {
+        NANOS => (ticks % 1000 == 0).then_some(ticks / 1000),
+        _ => ticks.checked_mul(MICROS / per_second),
+    };
+    micros.filter(|micros| micros % step == 0)
 }
 
 /// Whether all bytes are between 1 and 127.

@@ -1,7 +1,7 @@
 //! Reads one Parquet column and writes its values according to their logical type.
 
 use super::datums::{Cell, Vector};
-use super::json_writer::{JsonWriter, MICROS, MILLIS, NANOS};
+use super::json_writer::{EMBEDDED_NULL, JsonWriter, MICROS, MILLIS, NANOS};
 use super::memory::Budget;
 use super::parquet_arrow;
 use super::parquet_casts::{Cast, Fallback, Physical};
@@ -90,6 +90,13 @@ impl Logical {
                 // The Arrow schema comes first: a cast in pyarrow leaves the metadata of pandas stale.
                 match (Self::of(column), column.physical_type(), leaves) {
                     (Self::None, Type::INT32 | Type::INT64, Some(leaves)) => leaves[leaf],
+                    (_, Type::INT96, _) => Self::Timestamp {
+                        per_second: NANOS,
+                        is_utc: !matches!(
+                            leaves.map(|leaves| leaves[leaf]),
+                            Some(Self::Timestamp { is_utc: false, .. })
+                        ),
+                    },
                     _ => of(column),
                 }
             }));
@@ -100,8 +107,9 @@ impl Logical {
     pub fn declared(self, physical: Type) -> Declared {
         match (self, physical) {
             (_, Type::BOOLEAN) => Declared::Boolean,
-            (_, Type::FLOAT | Type::DOUBLE) | (Self::Float16, _) => Declared::Float,
-            (_, Type::INT96) | (Self::Timestamp { .. }, _) => Declared::Timestamp,
+            (_, Type::DOUBLE) => Declared::Float,
+            (_, Type::FLOAT) | (Self::Float16, _) => Declared::Real,
+            (Self::Timestamp { .. }, _) => Declared::Timestamp,
             (Self::None, Type::INT32 | Type::INT64) | (Self::Unsigned, _) => Declared::Integer,
             (Self::None, _) => Declared::Binary,
             (Self::Decimal { .. }, _) => Declared::Decimal,
@@ -167,7 +175,8 @@ impl Logical {
     /// The legacy timestamp of Spark and Hive: nanoseconds and a Julian day.
     fn write_int96(self, value: &Int96, out: &mut JsonWriter) {
         let [low, high, day] = [0, 1, 2].map(|word| i64::from(value.data()[word]));
-        out.timestamp_from_day(day - UNIX_EPOCH_JULIAN_DAY, high << 32 | low, NANOS, true);
+        let is_utc = matches!(self, Self::Timestamp { is_utc: true, .. });
+        out.timestamp_from_day(day - UNIX_EPOCH_JULIAN_DAY, high << 32 | low, NANOS, is_utc);
     }
 
     fn write_bytes(self, bytes: &[u8], out: &mut JsonWriter) {
@@ -177,6 +186,7 @@ impl Logical {
                 Err(_) => out.fail("Parquet string is not valid UTF-8"),
             },
             (Self::Json, _) => match serde_json::from_slice::<&RawValue>(bytes) {
+                Ok(json) if json.get() == "null" => out.raw(format_args!("{EMBEDDED_NULL}")),
                 Ok(json) => out.value(json),
                 Err(error) => out.fail(&format!("invalid JSON: {error}")),
             },

@@ -4,7 +4,7 @@ use super::csv::{Cell, Quoting, Tokenizer};
 use super::csv_header::Csv;
 use super::encoding::invalid_byte;
 use super::fields::{Match, extra_field};
-use super::json_writer::JsonWriter;
+use super::json_writer::{EMBEDDED_NULL, JsonWriter};
 use super::layout::Syntax;
 use super::locale::{self, Reading};
 use super::typed::{ColumnType, Converter, Declared};
@@ -303,6 +303,12 @@ impl<'a> Row<'a> {
                     Value::Text(text) => Cow::Borrowed(text),
                     other => return Ok(other),
                 },
+                Some("null")
+                    if self.is_embedded_null(slot)
+                        && let Some(text) = converter.convert(EMBEDDED_NULL, &Declared::Json)? =>
+                {
+                    text
+                }
                 Some("null") => return Ok(Value::Null),
                 Some(raw) if converter.reads_json || self.parser.schema.is_some() => {
                     is_converted = true;
@@ -330,6 +336,11 @@ impl<'a> Row<'a> {
                 Ok(Value::Text(&self.converted))
             }
         }
+    }
+
+    fn is_embedded_null(&self, slot: usize) -> bool {
+        matches!(self.declared(slot), Declared::Json)
+            && self.text[..self.parser.members[slot].range.end].ends_with(EMBEDDED_NULL)
     }
 
     /// The value of a field that the message lacks.

@@ -7,7 +7,7 @@ use crate::pg::catalog;
 use crate::pg::executor::values;
 use crate::pg::pg_sys::submodules::ffi::pg_guard_ffi_boundary;
 use crate::pg::{Rel, pg_sys};
-use orochi_formats::datums::{Batch, Value};
+use orochi_formats::datums::{Batch, Value, split_error};
 use pgrx::PgLogLevel;
 use pgrx::PgSqlErrorCode::ERRCODE_BAD_COPY_FILE_FORMAT;
 use std::ffi::{CStr, c_char, c_int};
@@ -45,7 +45,10 @@ impl Column {
     fn parse(&mut self, value: Value, place: &mut InputPosition) -> Option<pg_sys::Datum> {
         place.column = self.name;
         let text = match value {
-            Value::Invalid(why) => raise(c"%s", &crate::pg::types::encoding::message(why)),
+            Value::Invalid(error) => {
+                let (sqlstate, why) = split_error(error);
+                raise(sqlstate, c"%s", &crate::pg::types::encoding::message(why))
+            }
             // SAFETY: the text ends with a NUL byte, which the length excludes.
             Value::Text(text) => unsafe {
                 pg_sys::pg_any_to_server(
@@ -106,7 +109,7 @@ impl Converter {
         target: &mut RowTarget,
     ) {
         if fields.len() > self.columns.len() {
-            raise(c"extra data after last expected column", c"");
+            raise(ERRCODE_BAD_COPY_FILE_FORMAT as c_int, c"extra data after last expected column", c"");
         }
         // SAFETY: the slot has as many values as the table has attributes.
         unsafe { target.next_row(|slot| self.fill(fields, place, slot)) };
@@ -211,7 +214,8 @@ impl Converter {
         place.value = std::ptr::null();
         if let Some(name) = missing {
             // SAFETY: the name lives as long as the open table.
-            raise(c"missing data for column \"%s\"", unsafe { CStr::from_ptr(name) });
+            let name = unsafe { CStr::from_ptr(name) };
+            raise(ERRCODE_BAD_COPY_FILE_FORMAT as c_int, c"missing data for column \"%s\"", name);
         }
         true
     }
@@ -219,12 +223,12 @@ impl Converter {
 
 /// Raises at once, so that whoever stands in the stack of error contexts adds to it: an error raised in Rust is reported when all of
 /// them have gone.
-fn raise(format: &'static CStr, argument: &CStr) -> ! {
+fn raise(sqlstate: c_int, format: &'static CStr, argument: &CStr) -> ! {
     // SAFETY: a report like PostgreSQL's own; the formats have at most the one argument.
     unsafe {
         pg_guard_ffi_boundary(|| {
             if raw::errstart(PgLogLevel::ERROR as c_int, std::ptr::null()) {
-                raw::errcode(ERRCODE_BAD_COPY_FILE_FORMAT as c_int);
+                raw::errcode(sqlstate);
                 raw::errmsg(format.as_ptr(), argument.as_ptr());
                 raw::errfinish(c"convert.rs".as_ptr(), line!() as c_int, c"convert".as_ptr());
             }

@@ -1,6 +1,7 @@
 //! Data types and their representations.
 
 pub mod array;
+pub mod assignment_casts;
 pub mod containers;
 pub mod date_order;
 pub mod datum;

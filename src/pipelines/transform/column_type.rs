@@ -20,24 +20,27 @@ fn classify(kind: Type, depth: usize) -> ColumnType {
         Some(BuiltinType::Json | BuiltinType::Jsonb) => ColumnType::Json,
         Some(BuiltinType::Bytea) => ColumnType::Bytea,
         Some(BuiltinType::Int2 | BuiltinType::Int4 | BuiltinType::Int8) => ColumnType::Integer,
-        Some(BuiltinType::Float4 | BuiltinType::Float8) => ColumnType::Float,
+        Some(BuiltinType::Bool) => ColumnType::Boolean,
+        Some(BuiltinType::Float4) => ColumnType::Real,
+        Some(BuiltinType::Float8) => ColumnType::Float,
         // The scale is the signed low 11 bits.
-        Some(BuiltinType::Numeric) => {
-            ColumnType::Numeric { scale: modifier.map(|bits| (bits - pg_sys::VARHDRSZ as i32) << 21 >> 21) }
-        }
-        Some(BuiltinType::Money) => ColumnType::Numeric { scale: Some(MONEY_SCALE) },
+        Some(BuiltinType::Numeric) => ColumnType::Numeric {
+            scale: modifier.map(|bits| (bits - pg_sys::VARHDRSZ as i32) << 21 >> 21),
+            is_money: false,
+        },
+        Some(BuiltinType::Money) => ColumnType::Numeric { scale: Some(MONEY_SCALE), is_money: true },
         Some(BuiltinType::Date) => ColumnType::Date,
         Some(BuiltinType::Time) => ColumnType::Time { precision: modifier },
-        Some(BuiltinType::Timestamp | BuiltinType::TimestampTz) => ColumnType::Timestamp { precision: modifier },
+        Some(BuiltinType::TimeTz) => ColumnType::TimeTz,
+        Some(BuiltinType::Timestamp) => ColumnType::Timestamp { has_zone: false, precision: modifier },
+        Some(BuiltinType::TimestampTz) => ColumnType::Timestamp { has_zone: true, precision: modifier },
         Some(BuiltinType::Interval) => ColumnType::Interval,
         Some(BuiltinType::Uuid) => ColumnType::Uuid,
         Some(BuiltinType::Bit | BuiltinType::Varbit) => ColumnType::Bits { length: modifier },
         Some(BuiltinType::Point) => ColumnType::Point,
         Some(
-            BuiltinType::Bool
-            | BuiltinType::Char
+            BuiltinType::Char
             | BuiltinType::Oid
-            | BuiltinType::TimeTz
             | BuiltinType::Xml
             | BuiltinType::Tsvector
             | BuiltinType::Macaddr

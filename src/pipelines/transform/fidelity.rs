@@ -168,7 +168,7 @@ impl Watched<'_> {
                     | ColumnType::SparseVector
                     | ColumnType::Geometry
                     | ColumnType::Bits { .. }
-                    | ColumnType::Numeric { scale: None }
+                    | ColumnType::Numeric { scale: None, .. }
             ),
         }
     }
@@ -183,8 +183,8 @@ impl Watched<'_> {
         let is_unsupported = self.is_enum
             || self.has_domain_elements
             || matches!(self.class.scalar(), ColumnType::Opaque | ColumnType::Composite(_) | ColumnType::Bits { .. });
-        let is_binary_decimal =
-            !has_text_decimals && !matches!(declared, Declared::String | Declared::Float | Declared::Integer);
+        let is_binary_decimal = !has_text_decimals
+            && !matches!(declared, Declared::String | Declared::Float | Declared::Real | Declared::Integer);
         Some(match (BuiltinType::of(self.scalar), self.class.scalar()) {
             (Some(BuiltinType::Numeric), _)
                 if is_binary_decimal && !is_unsupported && items().any(|item| item == "null") =>
@@ -213,7 +213,7 @@ impl Watched<'_> {
                 "Debezium truncates times in arrays to milliseconds"
             }
             (_, ColumnType::Date) if is_julian(1) => "Debezium's snapshots turn BC dates into AD",
-            (_, ColumnType::Timestamp { precision })
+            (_, ColumnType::Timestamp { precision, .. })
                 if is_array
                     && is_julian(if matches!(precision, Some(..=3)) {
                         DAY_MILLISECONDS

@@ -7,9 +7,10 @@ use crate::pg::catalog::columns::{Category, Type};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::row_feed::Expression;
 use crate::pg::transaction::subtransaction;
+use crate::pg::types::assignment_casts::AssignmentCasts;
 use crate::pg::{OidExt, catalog};
 use crate::pipelines::write::Target;
-use orochi_formats::typed::{Converter, Hints};
+use orochi_formats::typed::{ColumnType, Converter, Hints};
 use orochi_formats::{Field, Fields, Kind, Selector};
 use std::rc::Rc;
 
@@ -179,8 +180,7 @@ fn variables(config: &Config, target: &Target) -> Vec<Variable> {
         name: name.into(),
         label: format!("{noun} \"{name}\""),
         kind,
-        converter: Converter::new(column_type(kind))
-            .with_hints(Hints { own_unit: config.epochs.get(name).copied(), ..config.hints.clone() }),
+        converter: converter(config, name, kind),
         metadata: None,
         selector: path.cloned().map_or(Selector::Name, Selector::Path),
         slot: None,
@@ -216,6 +216,28 @@ fn variables(config: &Config, target: &Target) -> Vec<Variable> {
         }
     }
     all
+}
+
+fn converter(config: &Config, name: &str, kind: Type) -> Converter {
+    let mut column = column_type(kind);
+    let is_computed = matches!(config.mapping.get(name), Some(Rule::Sql(_)));
+    let is_declared = config.fields.contains_key(name);
+    let keeps_notation = match &mut column {
+        ColumnType::Integer => false,
+        // Change events encode the source's column: a timestamp as if in UTC, or a numeric as a double.
+        _ if config.is_debezium => true,
+        // Expressions that parse strings need a notation that no setting changes.
+        ColumnType::Text => is_computed || is_declared,
+        // The column's scale applies only to the result of its expression.
+        ColumnType::Numeric { scale, .. } if is_computed && !is_declared => {
+            *scale = None;
+            false
+        }
+        _ => false,
+    };
+    let hints = Hints { own_unit: config.epochs.get(name).copied(), ..config.hints.clone() };
+    let converter = Converter::new(column).with_hints(hints);
+    if keeps_notation { converter } else { converter.with_casts(AssignmentCasts::of_session()) }
 }
 
 fn field_kind(kind: Type) -> Kind {

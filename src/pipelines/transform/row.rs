@@ -104,7 +104,7 @@ impl Record<'_, '_> {
 #[cold]
 pub fn labeled(error: Malformed, variable: &Variable) -> Box<LoadError> {
     match error {
-        Malformed::Conversion { .. } => Box::<LoadError>::from(error).within(&variable.label),
+        Malformed::Conversion { .. } | Malformed::Cast { .. } => Box::<LoadError>::from(error).within(&variable.label),
         _ => error.into(),
     }
 }

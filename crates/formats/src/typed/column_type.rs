@@ -11,17 +11,21 @@ pub enum ColumnType {
         element: Box<ColumnType>,
         delimiter: char,
     },
+    Boolean,
     Integer,
+    Real,
     Float,
-    /// Also `money`.
     Numeric {
         scale: Option<i32>,
+        is_money: bool,
     },
     Date,
     Time {
         precision: Option<i32>,
     },
+    TimeTz,
     Timestamp {
+        has_zone: bool,
         precision: Option<i32>,
     },
     Interval,
@@ -53,7 +57,7 @@ impl ColumnType {
         matches!(self, Self::Date | Self::Time { .. } | Self::Timestamp { .. } | Self::Interval)
     }
 
-    pub(super) fn is_number(&self) -> bool {
-        matches!(self, Self::Integer | Self::Float | Self::Numeric { .. })
+    pub fn is_number(&self) -> bool {
+        matches!(self, Self::Integer | Self::Real | Self::Float | Self::Numeric { .. })
     }
 }

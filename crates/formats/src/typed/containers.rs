@@ -68,11 +68,20 @@ impl Converter {
                 _ if item.starts_with('[') && !has_list_elements => {
                     self.array(item, declared.child(""), (element, delimiter), dimension + 1, out)?
                 }
-                _ if matches!(element, ColumnType::Integer | ColumnType::Float | ColumnType::Other)
-                    && !item.starts_with(['"', '{', '['])
+                _ if matches!(
+                    element,
+                    ColumnType::Boolean
+                        | ColumnType::Integer
+                        | ColumnType::Real
+                        | ColumnType::Float
+                        | ColumnType::Other
+                ) && !item.starts_with(['"', '{', '['])
                     && !declared.is_encoded() =>
                 {
-                    out.push_str(item)
+                    match self.cast(item, declared, element) {
+                        Some(cast) => out.push_str(&cast?),
+                        None => out.push_str(item),
+                    }
                 }
                 _ => quote_element(&self.value(item, leaf, element)?, out),
             }
@@ -126,6 +135,7 @@ impl Converter {
             out.push_str("=>");
             match value {
                 "null" => out.push_str("NULL"),
+                _ if declared.child(name).natural_type(value).is_some() => quote_element(value.trim_matches('"'), out),
                 _ => quote_element(&self.value(value, declared.child(name), &ColumnType::Text)?, out),
             }
             Ok(())

@@ -1,10 +1,12 @@
 //! Converts a value of a declared type into input for a column's type.
 
 use super::epoch::Unit;
-use super::{ColumnType, Declared, Logical, containers, logical, temporal};
-use crate::{Malformed, json};
+use super::{Casts, ColumnType, Declared, Logical, SqlType, cast, containers, logical, temporal};
+use crate::json_writer::EMBEDDED_NULL;
+use crate::{Malformed, json, locale};
 use serde::de::IgnoredAny;
 use std::borrow::Cow;
+use std::rc::Rc;
 
 /// What a pipeline's options say about values without a declared meaning.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -21,11 +23,13 @@ pub struct Hints {
 }
 
 /// The conversion for one column.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone)]
 pub struct Converter {
     pub column: ColumnType,
     /// `None` outside pipelines, where no option can resolve an ambiguity.
     hints: Option<Hints>,
+    /// Without them, a typed value keeps the notation that it has in its record.
+    pub(crate) casts: Option<Rc<dyn Casts>>,
     is_temporal: bool,
     /// Whether JSON without a schema needs more than [`Self::convert_text`].
     pub(crate) reads_json: bool,
@@ -44,7 +48,11 @@ pub(super) fn ambiguous(message: String) -> Malformed {
 impl Converter {
     pub fn new(column: ColumnType) -> Self {
         let reads_json = matches!(column, ColumnType::Array { .. } | ColumnType::Composite(_) | ColumnType::Hstore);
-        Self { is_temporal: column.scalar().is_temporal(), reads_json, column, hints: None }
+        Self { is_temporal: column.scalar().is_temporal(), reads_json, column, hints: None, casts: None }
+    }
+
+    pub fn with_casts(self, casts: impl Casts + 'static) -> Self {
+        Self { casts: Some(Rc::new(casts)), ..self }
     }
 
     pub fn with_hints(self, hints: Hints) -> Self {
@@ -53,7 +61,11 @@ impl Converter {
 
     /// The text for the column's input function, without NUL, or `None` for NULL. `raw` is one valid JSON value.
     pub fn convert<'a>(&self, raw: &'a str, declared: &Declared) -> Result<Option<Cow<'a, str>>, Malformed> {
-        (raw != "null").then(|| self.value(raw, declared, &self.column)).transpose()
+        match raw {
+            "null" => Ok(None),
+            EMBEDDED_NULL => Ok(matches!(self.column, ColumnType::Json | ColumnType::Text).then_some("null".into())),
+            _ => self.value(raw, declared, &self.column).map(Some),
+        }
     }
 
     /// The same for text without a type. `None` if it stays as it is.
@@ -63,6 +75,15 @@ impl Converter {
             Some(hints) if self.is_temporal => hints.temporal(text, false, &self.column),
             _ => Ok(None),
         }
+    }
+
+    /// `None` unless the value has a natural type. A number for a date or time needs a unit instead of a cast.
+    #[inline]
+    pub(super) fn cast<'a>(&self, raw: &'a str, declared: &Declared, column: &ColumnType) -> Option<Converted<'a>> {
+        let (casts, from) = (self.casts.as_deref()?, declared.natural_type(raw)?);
+        let text = raw.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(raw);
+        let is_escaped = text.len() < raw.len() && text.contains('\\');
+        (!(is_escaped || column.is_temporal() && declared.is_number())).then(|| cast::assign(casts, text, from, column))
     }
 
     /// Recursion is bounded by the nesting of the column's type.
@@ -85,19 +106,23 @@ impl Converter {
             (Declared::Json, ColumnType::Text, _) => Ok(raw.into()),
             (declared, _, Some(b'[' | b'{')) => self.container(raw, declared, column),
             (_, ColumnType::Bits { .. }, Some(b't' | b'f')) => Ok(if raw == "true" { "1" } else { "0" }.into()),
+            (declared, ..) if let Some(cast) = self.cast(raw, declared, column) => cast,
             (declared, _, first) => {
                 let text = if first == Some(&b'"') { json::string(raw)? } else { raw.into() };
                 let text = match debezium {
                     Some(hints) => hints.standardize(&text, column)?.map_or(text, Cow::Owned),
                     None => text,
                 };
-                let is_number = matches!(declared, Declared::Integer | Declared::Float | Declared::Decimal);
+                let is_number = declared.is_number();
                 match &self.hints {
                     Some(hints) if column.scalar().is_temporal() => {
                         Ok(hints.temporal(&text, is_number, column)?.map_or(text, Cow::Owned))
                     }
-                    None if is_number && column.is_temporal() => {
+                    None if is_number && column.is_temporal() && !temporal::is_compact_date(&text, column) => {
                         Err(unfit(format!("the number {text:.200} has no unit of time: load it into a numeric column")))
+                    }
+                    _ if matches!(column, ColumnType::Integer) && !locale::is_plain_number(&text, false) => {
+                        Ok(locale::integer(&text).map_or(text, Cow::Owned))
                     }
                     _ => Ok(text),
                 }
@@ -115,6 +140,13 @@ impl Converter {
                     .map_err(|_| unfit("the bit string is too long for a number".into()))?
                     .to_string()
                     .into());
+            }
+            (Logical::Decimal { .. } | Logical::VariableScaleDecimal, ..)
+                if column.is_number()
+                    && raw.starts_with(['"', '{'])
+                    && let Some(casts) = self.casts.as_deref() =>
+            {
+                return Ok(cast::assign(casts, &logical.decode(raw)?, SqlType::Numeric, column)?.into_owned().into());
             }
             (Logical::Point, ColumnType::Geometry, _) => return Logical::Geometry.decode(raw).map(Cow::Owned),
             (Logical::Duration(unit), _, Some(hints)) => hints.check_interval(raw, unit)?,

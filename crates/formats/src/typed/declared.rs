@@ -14,7 +14,10 @@ pub enum Declared {
     Unknown,
     Boolean,
     Integer,
+    /// Double precision.
     Float,
+    /// Single or half precision.
+    Real,
     Decimal,
     String,
     /// Bytes without an annotation, which some writers use for strings. Kafka Connect has them in base64.
@@ -45,6 +48,10 @@ impl Declared {
             Self::List(inner) | Self::Map(inner) => inner.is_encoded(),
             other => matches!(other, Self::Logical(_) | Self::Binary),
         }
+    }
+
+    pub fn is_number(&self) -> bool {
+        matches!(self, Self::Integer | Self::Float | Self::Real | Self::Decimal)
     }
 
     /// The type of a struct's field, a map's value or a list's element.

@@ -3,6 +3,7 @@
 //! A record is JSON, so that paths, `jsonb` columns and dead letters work alike for all formats. Its [`Declared`] type
 //! travels with it in the [`Layout`](crate::Layout), and says what each JSON value means.
 
+mod cast;
 mod column_type;
 mod containers;
 mod convert;
@@ -13,6 +14,7 @@ mod schemaless;
 mod schemas;
 mod temporal;
 
+pub use cast::{Casts, SqlType};
 pub use column_type::ColumnType;
 pub use convert::{Converter, Hints};
 pub use declared::Declared;

@@ -23,10 +23,12 @@ impl Hints {
                 return Ok(Some(Declared::Binary));
             }
             (_, Some(b'{')) if column.is_number() => Logical::VariableScaleDecimal,
-            (ColumnType::Float, _) if raw == "\"Infinity\"" => return Ok(None),
+            (ColumnType::Real | ColumnType::Float, _) if raw == "\"Infinity\"" => return Ok(None),
             (_, Some(b'"')) if column.is_number() && raw != "\"\"" && is_base64() => {
                 match (self.decimal_handling_mode.as_deref(), column) {
-                    (Some("precise"), ColumnType::Numeric { scale: Some(scale) }) => Logical::Decimal { scale: *scale },
+                    (Some("precise"), ColumnType::Numeric { scale: Some(scale), .. }) => {
+                        Logical::Decimal { scale: *scale }
+                    }
                     (Some("precise"), ColumnType::Integer) => Logical::Decimal { scale: 0 },
                     (Some("precise"), _) => {
                         return Err(ambiguous(format!(

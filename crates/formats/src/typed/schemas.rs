@@ -64,7 +64,8 @@ impl Declared {
         match name {
             "boolean" => Self::Boolean,
             "int" | "long" | "int8" | "int16" | "int32" | "int64" => Self::Integer,
-            "float" | "double" | "float32" | "float64" => Self::Float,
+            "float" | "float32" => Self::Real,
+            "double" | "float64" => Self::Float,
             "string" | "enum" => Self::String,
             "bytes" | "fixed" => Self::Binary,
             _ => Self::Unknown,
@@ -146,6 +147,8 @@ fn annotated(schema: &Value) -> Option<Declared> {
         "uuid" => Declared::Uuid,
         "date" => Declared::Date,
         "time-millis" | "time-micros" => Declared::Time,
+        // Connectors also send timestamps without a zone as UTC, so the session's zone must not shift them.
+        "timestamp-millis" if schema["connect.name"].is_string() => Declared::String,
         "timestamp-millis" | "timestamp-micros" | "timestamp-nanos" => Declared::Timestamp,
         "duration" => Declared::Interval,
         _ => Declared::Logical(Logical::named(&schema["connect.name"], &schema["connect.parameters"])?),

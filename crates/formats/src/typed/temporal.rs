@@ -15,6 +15,12 @@ fn overflow(message: String, needs_option: bool) -> Malformed {
     Malformed::Conversion { message, sqlstate: "22008", needs_option }
 }
 
+/// YYYYMMDD or YYMMDD for a date or timestamp, as PostgreSQL documents them.
+pub(super) fn is_compact_date(text: &str, column: &ColumnType) -> bool {
+    matches!((column, text.len()), (ColumnType::Date | ColumnType::Timestamp { .. }, 6 | 8))
+        && text.bytes().all(|byte| byte.is_ascii_digit())
+}
+
 impl Hints {
     /// `None` if the text stays as it is. `is_number`: a schema declares it as one.
     #[inline]
@@ -27,6 +33,9 @@ impl Hints {
         match (column, Number::parse(text.trim_ascii())) {
             (ColumnType::Array { element, .. }, _) => self.array(text, element).map(Some),
             (_, Some(number)) => self.number(text.trim_ascii(), number, is_number, column),
+            (_, None) if is_number && text.ends_with("Infinity") && *self == Self::default() => {
+                Err(overflow(format!("the number {text:.200} is not a time without option \"epoch\""), false))
+            }
             (_, None) => Ok(None),
         }
     }
@@ -61,9 +70,8 @@ impl Hints {
         let is_duration = matches!(column, ColumnType::Time { .. } | ColumnType::Interval);
         let digits = text.trim_start_matches('-').bytes().take_while(u8::is_ascii_digit).count();
         let is_long = digits >= MIN_EPOCH_DIGITS || text.contains(['e', 'E']);
-        // YYYYMMDD, YYMMDD and YYYY.DDD, which PostgreSQL documents.
-        let is_date =
-            !is_duration && !text.starts_with('-') && matches!((digits, text.len()), (8, 8) | (6, 6) | (4, 8));
+        let is_day_of_year = !is_number && !text.starts_with('-') && (digits, text.len()) == (4, 8);
+        let is_date = is_compact_date(text, column) || !is_duration && is_day_of_year;
         let unit = match column {
             _ if self.own_unit.is_some() => self.own_unit,
             _ if self.is_debezium => self.debezium_unit(text, number, column),
@@ -109,7 +117,7 @@ impl Hints {
     fn debezium_unit(&self, text: &str, number: Number, column: &ColumnType) -> Option<Unit> {
         let (precision, valid) = match column {
             ColumnType::Time { precision } => (precision, 0..DAY_MICROSECONDS + 1),
-            ColumnType::Timestamp { precision } => (precision, epoch::PLAUSIBLE),
+            ColumnType::Timestamp { precision, .. } => (precision, epoch::PLAUSIBLE),
             ColumnType::Date => return Some(Unit::Days),
             _ => return Some(Unit::Microseconds),
         };
