@@ -449,10 +449,10 @@ unsafe fn execute_copy(
         }
         let is_only_hook = PREVIOUS.get().is_some_and(|previous| previous.process_utility.is_none());
         let is_audited = PREVIOUS.get().is_some_and(|previous| previous.checks_permissions);
-        if !is_only_hook && is_audited || !statement.fills_table() {
+        if !is_only_hook && is_audited || !statement.reads_into_table() {
             return false;
         }
-        let rows = copy_from(statement, is_only_hook);
+        let rows = copy_from(statement, is_only_hook && statement.fills_table());
         let Ok(rows) = u64::try_from(rows) else { return false };
         report_copied(completion, rows);
         true

@@ -9,6 +9,7 @@ use crate::cluster::placement;
 use crate::pg::catalog::unsharded;
 use crate::pg::copy::{CopyInput, Load, Router, Statement};
 use crate::pg::executor::row_queue::RowQueue;
+use crate::pg::node::{NodeList, NodeRef};
 use crate::pg::partition::Routing;
 use crate::pg::{check_for_interrupts, server};
 
@@ -27,19 +28,30 @@ pub fn execute(statement: &Statement) -> Option<u64> {
     let column = Definition::of(table)?.column;
     let columns = statement.columns(table);
     let parse = statement.parse_state(table, &columns);
+    // SAFETY: the result is null or a list of expressions in the statement's memory.
+    let filter = statement.has_text_input().then(|| unsafe { NodeList::new(parse.condition(statement)) });
+    let filter = filter.unwrap_or(NodeList::EMPTY);
+    let is_input =
+        |number| table.descriptor().attributes().iter().any(|it| it.attnum == number && it.attgenerated == 0);
+    if filter.node().is_some_and(|filter| !filter.column_numbers(1).all(is_input)) {
+        return None;
+    }
     if columns.is_empty() || !statement.reads_rows() || table.has_policies() || !parse.is_permitted() {
         return None;
     }
     server::forbid_if_read_only(c"COPY FROM");
     // SAFETY: `open` and `parse` are dropped after `input.end()`.
     let mut input = unsafe { CopyInput::begin(statement, table, &parse, columns.len()) };
+    let may_buffer = !input.has_volatile_defaults() && !filter.node().is_some_and(NodeRef::is_volatile);
     // SAFETY: `open` and `parse` are dropped after `load.end()`.
-    let mut load = unsafe { Load::begin(table, &parse, statement.command(), !input.has_volatile_defaults()) };
+    let mut load = unsafe { Load::begin(table, &parse, statement.command(), may_buffer) };
+    // SAFETY: the condition was analyzed for this table.
+    unsafe { load.set_filter(filter) };
     let mut gate = Gate::by(load.routing(), column);
     let mut queue = load.queue();
     input.in_context(|input| {
         let mut has_more = true;
-        while has_more && load.read(input) {
+        while has_more && load.read_matching(input) {
             check_for_interrupts();
             // SAFETY: the value is read from the gate's time column of the current row.
             let should_read_ahead =
@@ -69,7 +81,7 @@ fn store_with_next(gate: &mut Gate, load: &mut Load, input: &mut CopyInput, queu
         if !unsafe { gate.read_ahead(load.value(gate.column()), lines.len()) } {
             break true;
         }
-        if !load.read(input) {
+        if !load.read_matching(input) {
             break false;
         }
     };

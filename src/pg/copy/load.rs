@@ -5,10 +5,11 @@ use super::statement::ParseState;
 use crate::pg::compat::copy as compat;
 use crate::pg::executor::row_queue::RowQueue;
 use crate::pg::ffi::externs::guarded;
+use crate::pg::node::NodeList;
 use crate::pg::partition::Routing;
 use crate::pg::pg_sys::ffi::pg_guard_ffi_boundary as ffi;
 use crate::pg::pg_sys::{self, CmdType, EState, ModifyTableState, ResultRelInfo, TupleTableSlot};
-use crate::pg::{Rel, unwinding};
+use crate::pg::{Rel, check_for_interrupts, unwinding};
 
 guarded! {
     /// Computes the stored columns of a row that are generated (executor/nodeModifyTable.h).
@@ -38,6 +39,8 @@ pub struct Load {
     statement: *mut ModifyTableState,
     /// The row that was read last.
     slot: *mut TupleTableSlot,
+    /// The WHERE clause, or null.
+    filter: *mut pg_sys::ExprState,
     command: pg_sys::CommandId,
     /// Rows may be buffered, because no trigger or default can read earlier ones.
     may_buffer: bool,
@@ -87,8 +90,21 @@ impl Load {
             pg_sys::MemoryContextSwitchTo(old);
             pg_sys::ExecBSInsertTriggers(estate, root);
             let may_buffer = may_buffer && !has_before_triggers(root) && (*statement).mt_transition_capture.is_null();
-            let batches = Vec::new();
-            Self { table, estate, root, statement, slot, command, may_buffer, batches, buffered: 0, bytes: 0, rows: 0 }
+            let (batches, filter) = (Vec::new(), std::ptr::null_mut());
+            Self {
+                table,
+                estate,
+                root,
+                statement,
+                slot,
+                filter,
+                command,
+                may_buffer,
+                batches,
+                buffered: 0,
+                bytes: 0,
+                rows: 0,
+            }
         }
     }
 
@@ -114,6 +130,33 @@ impl Load {
             }
             found
         }
+    }
+
+    /// Sets the condition for [`Self::read_matching`].
+    ///
+    /// # Safety
+    /// It must be the result of [`ParseState::condition`] for this table.
+    pub unsafe fn set_filter(&mut self, condition: NodeList) {
+        // SAFETY: as in CopyFrom. An empty list gives null, and the state lives in the statement's memory.
+        self.filter = unsafe { pg_sys::ExecInitQual(condition.raw(), self.statement.cast()) };
+    }
+
+    /// Reads the next row that passes the filter; false at the end.
+    #[inline]
+    pub fn read_matching(&mut self, input: &mut CopyInput) -> bool {
+        while self.read(input) {
+            // SAFETY: the filter was built for the table's rows, and `read` has filled the slot.
+            let passes = || unsafe {
+                let context = (*self.estate).es_per_tuple_exprcontext;
+                (*context).ecxt_scantuple = self.slot;
+                pg_sys::ExecQual(self.filter, context)
+            };
+            if self.filter.is_null() || passes() {
+                return true;
+            }
+            check_for_interrupts();
+        }
+        false
     }
 
     /// A queue for rows that are read before their turn, if nobody can tell.

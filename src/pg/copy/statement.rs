@@ -68,6 +68,11 @@ impl Statement {
         raw.is_from && !raw.relation.is_null() && !raw.is_program && raw.whereClause.is_null()
     }
 
+    /// False for a feed of rows, which applies WHERE itself.
+    pub fn has_text_input(&self) -> bool {
+        self.feed.is_null()
+    }
+
     /// Whether it fills a table in any way.
     pub fn reads_into_table(&self) -> bool {
         self.get().is_from && !self.get().relation.is_null()
