@@ -21,6 +21,20 @@ CREATE FUNCTION orochi_internal.commit_timestamp(transaction xid) RETURNS text
     STRICT LANGUAGE c AS 'MODULE_PATHNAME', 'commit_timestamp_wrapper';
 REVOKE EXECUTE ON FUNCTION orochi_internal.commit_timestamp(xid) FROM PUBLIC;
 
+CREATE OR REPLACE FUNCTION orochi.time_bucket(bucket_width interval, ts timestamptz, origin timestamptz) RETURNS timestamptz
+    LANGUAGE sql IMMUTABLE PARALLEL SAFE
+    RETURN CASE WHEN date_trunc('month', bucket_width) = interval '0' THEN date_bin(bucket_width, ts, origin)
+        ELSE orochi_internal.time_bucket_months(bucket_width, ts AT TIME ZONE 'Etc/UTC', origin AT TIME ZONE 'Etc/UTC') AT TIME ZONE 'Etc/UTC' END;
+CREATE OR REPLACE FUNCTION orochi.time_bucket(bucket_width interval, ts timestamptz) RETURNS timestamptz
+    LANGUAGE sql IMMUTABLE PARALLEL SAFE
+    RETURN CASE WHEN date_trunc('month', bucket_width) = interval '0' THEN date_bin(bucket_width, ts, timestamptz '2000-01-03 00:00+00')
+        ELSE orochi_internal.time_bucket_months(bucket_width, ts AT TIME ZONE 'Etc/UTC', timestamp '2000-01-01') AT TIME ZONE 'Etc/UTC' END;
+CREATE OR REPLACE FUNCTION orochi.time_bucket(bucket_width interval, ts timestamptz, "offset" interval) RETURNS timestamptz
+    LANGUAGE sql IMMUTABLE PARALLEL SAFE
+    RETURN CASE WHEN date_trunc('month', bucket_width) = interval '0'
+            THEN date_bin(bucket_width, ts, (timestamp '2000-01-03' + "offset") AT TIME ZONE 'Etc/UTC')
+        ELSE orochi_internal.time_bucket_months(bucket_width, ts AT TIME ZONE 'Etc/UTC', timestamp '2000-01-01', "offset") AT TIME ZONE 'Etc/UTC' END;
+
 CREATE FUNCTION orochi.columnar_set_index_format(table_name regclass, index_format text) RETURNS void
     LANGUAGE c AS 'MODULE_PATHNAME', 'columnar_set_index_format_wrapper';
 COMMENT ON FUNCTION orochi.columnar_set_index_format(regclass, text) IS 'chooses whether the B-trees of a columnar table or hypertable are built packed or dense';

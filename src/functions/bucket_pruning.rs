@@ -59,10 +59,11 @@ fn tick_of(node: NodeRef) -> Option<i64> {
 
 /// Strips `AT TIME ZONE 'UTC'`, which changes the type but not the ticks.
 fn without_utc(node: NodeRef) -> NodeRef {
+    let is_utc = |name: String| name == "Etc/UTC" || name == "UTC" && Zone::new(&name).offset(0) == 0;
     let conversions = [pg_sys::F_TIMEZONE_TEXT_TIMESTAMP, pg_sys::F_TIMEZONE_TEXT_TIMESTAMPTZ];
     let conversion = node.cast::<FuncExpr>().filter(|call| conversions.contains(&call.funcid.to_u32()));
     match conversion.map(|call| children!(call.args)).as_deref() {
-        Some([zone, value]) if zone.constant_value::<String>().as_deref() == Some("UTC") => *value,
+        Some([zone, value]) if zone.constant_value().is_some_and(is_utc) => *value,
         _ => node,
     }
 }

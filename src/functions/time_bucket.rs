@@ -128,6 +128,7 @@ fn time_bucket_smallint(bucket_width: i16, ts: i16, offset: default!(i16, "0")) 
 }
 
 // STRICT would prevent inlining. Without an origin, weeks start on Monday and months count from January 2000.
+// Plain 'UTC' is an abbreviation, which a session's zone such as 'UTC+8' redefines from PostgreSQL 18 on.
 extension_sql!(
     r#"
 CREATE FUNCTION orochi.time_bucket(bucket_width interval, ts timestamp, origin timestamp) RETURNS timestamp
@@ -146,16 +147,16 @@ CREATE FUNCTION orochi.time_bucket(bucket_width interval, ts timestamp, "offset"
 CREATE FUNCTION orochi.time_bucket(bucket_width interval, ts timestamptz, origin timestamptz) RETURNS timestamptz
     LANGUAGE sql IMMUTABLE PARALLEL SAFE
     RETURN CASE WHEN date_trunc('month', bucket_width) = interval '0' THEN date_bin(bucket_width, ts, origin)
-        ELSE orochi_internal.time_bucket_months(bucket_width, ts AT TIME ZONE 'UTC', origin AT TIME ZONE 'UTC') AT TIME ZONE 'UTC' END;
+        ELSE orochi_internal.time_bucket_months(bucket_width, ts AT TIME ZONE 'Etc/UTC', origin AT TIME ZONE 'Etc/UTC') AT TIME ZONE 'Etc/UTC' END;
 CREATE FUNCTION orochi.time_bucket(bucket_width interval, ts timestamptz) RETURNS timestamptz
     LANGUAGE sql IMMUTABLE PARALLEL SAFE
     RETURN CASE WHEN date_trunc('month', bucket_width) = interval '0' THEN date_bin(bucket_width, ts, timestamptz '2000-01-03 00:00+00')
-        ELSE orochi_internal.time_bucket_months(bucket_width, ts AT TIME ZONE 'UTC', timestamp '2000-01-01') AT TIME ZONE 'UTC' END;
+        ELSE orochi_internal.time_bucket_months(bucket_width, ts AT TIME ZONE 'Etc/UTC', timestamp '2000-01-01') AT TIME ZONE 'Etc/UTC' END;
 CREATE FUNCTION orochi.time_bucket(bucket_width interval, ts timestamptz, "offset" interval) RETURNS timestamptz
     LANGUAGE sql IMMUTABLE PARALLEL SAFE
     RETURN CASE WHEN date_trunc('month', bucket_width) = interval '0'
-            THEN date_bin(bucket_width, ts, (timestamp '2000-01-03' + "offset") AT TIME ZONE 'UTC')
-        ELSE orochi_internal.time_bucket_months(bucket_width, ts AT TIME ZONE 'UTC', timestamp '2000-01-01', "offset") AT TIME ZONE 'UTC' END;
+            THEN date_bin(bucket_width, ts, (timestamp '2000-01-03' + "offset") AT TIME ZONE 'Etc/UTC')
+        ELSE orochi_internal.time_bucket_months(bucket_width, ts AT TIME ZONE 'Etc/UTC', timestamp '2000-01-01', "offset") AT TIME ZONE 'Etc/UTC' END;
 CREATE FUNCTION orochi.time_bucket(bucket_width interval, ts date, origin date) RETURNS date
     LANGUAGE sql IMMUTABLE PARALLEL SAFE
     RETURN CASE WHEN origin IS NOT NULL THEN orochi_internal.time_bucket_date(bucket_width, ts, origin, NULL) END;
