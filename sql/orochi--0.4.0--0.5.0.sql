@@ -39,6 +39,14 @@ CREATE FUNCTION orochi.columnar_set_index_format(table_name regclass, index_form
     LANGUAGE c AS 'MODULE_PATHNAME', 'columnar_set_index_format_wrapper';
 COMMENT ON FUNCTION orochi.columnar_set_index_format(regclass, text) IS 'chooses whether the B-trees of a columnar table or hypertable are built packed or dense';
 
+CREATE OR REPLACE FUNCTION orochi_internal.refresh_arguments(config jsonb) RETURNS TABLE (view regclass, window_start text, window_end text, options jsonb)
+    LANGUAGE sql STABLE
+BEGIN ATOMIC
+    SELECT continuous_aggregate, orochi_internal.refresh_bound(hypertable, config -> 'start_offset'), orochi_internal.refresh_bound(hypertable, config -> 'end_offset'),
+        config - '{hypertable, start_offset, end_offset, default}'::text[] || CASE WHEN config ? 'default' THEN jsonb '{"skip_real_time_buckets": true}' ELSE '{}' END
+    FROM orochi.continuous_aggregates WHERE storage = orochi_internal.policy_hypertable(config);
+END;
+
 CREATE FUNCTION orochi.total_compression_ratio(relation regclass) RETURNS float8
     LANGUAGE sql STRICT
     RETURN (SELECT sum(s.uncompressed_bytes + s.index_bytes + COALESCE(s.saved_index_bytes, 0))::float8 / nullif(sum(s.stored_bytes + s.index_bytes), 0)::float8

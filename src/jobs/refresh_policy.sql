@@ -32,7 +32,7 @@ CREATE FUNCTION orochi_internal.refresh_arguments(config jsonb) RETURNS TABLE (v
     LANGUAGE sql STABLE
 BEGIN ATOMIC
     SELECT continuous_aggregate, orochi_internal.refresh_bound(hypertable, config -> 'start_offset'), orochi_internal.refresh_bound(hypertable, config -> 'end_offset'),
-        config - '{hypertable, start_offset, end_offset, default}'::text[]
+        config - '{hypertable, start_offset, end_offset, default}'::text[] || CASE WHEN config ? 'default' THEN jsonb '{"skip_real_time_buckets": true}' ELSE '{}' END
     FROM orochi.continuous_aggregates WHERE storage = orochi_internal.policy_hypertable(config);
 END;
 

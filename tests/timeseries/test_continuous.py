@@ -65,7 +65,7 @@ def test_only_late_buckets_are_logged_and_recomputed(db):
     assert len(ok(db, "TABLE _hourly_log")) == 1
     before = set(ok(db, "SELECT b, xmin FROM _hourly_data"))
     refresh(db)
-    assert len(set(ok(db, "SELECT b, xmin FROM _hourly_data")) - before) == 1
+    assert len(set(ok(db, "SELECT b, xmin FROM _hourly_data WHERE b < now()")) - before) == 1
     assert computed_rows(db, "TABLE hourly") == 1
 
 

@@ -3,6 +3,8 @@
 //! 1. Raise the threshold and commit, so that new writers log their changes below it.
 //! 2. Wait for the writers that may have read the old threshold, on all nodes, and advance the watermark.
 //! 3. Recompute stale buckets below the watermark, one batch in each transaction.
+//!
+//! Later buckets are stored too, because `materialized_only` can be set at any time. They stay stale.
 
 use super::aggregate::Aggregate;
 use super::ranges::{Ranges, below};
@@ -40,6 +42,8 @@ pub struct Batching {
     /// Counts batches that store rows; 0 means no limit.
     max_batches_per_execution: Option<u32>,
     refresh_newest_first: Option<bool>,
+    /// Leaves out the buckets above the watermark, if queries compute them anyway.
+    skip_real_time_buckets: Option<bool>,
 }
 
 pub struct Refresh {
@@ -143,17 +147,15 @@ impl Refresh {
                         raised.filter(|boundary| aggregate.shape().threshold_for(*boundary) <= state.threshold);
                     state.watermark = state.watermark.max(raised.unwrap_or(i64::MIN));
                     let tracked = below(state.watermark);
-                    // A materialized-only view also shows the open bucket, which stays stale.
-                    pending = pending.intersection(&state.stale()).within(if aggregate.materialized_only {
-                        Span::ALL
-                    } else {
-                        tracked
-                    });
-                    let batch = self
-                        .next_batch(aggregate, &pending.within(tracked), budget)
-                        .union(&pending.minus(&tracked.into()));
-                    pending = pending.minus(&batch);
-                    state.materialized = state.materialized.union(&batch.within(tracked));
+                    let stale = pending.intersection(&state.stale());
+                    let untracked = stale.minus(&tracked.into());
+                    let is_skipped = self.batching.skip_real_time_buckets == Some(true) && !aggregate.materialized_only;
+                    if !is_skipped && !untracked.is_empty() {
+                        materialize(aggregate, &untracked);
+                    }
+                    let batch = self.next_batch(aggregate, &stale.within(tracked), budget);
+                    pending = stale.within(tracked).minus(&batch);
+                    state.materialized = state.materialized.union(&batch);
                     materialize(aggregate, &batch)
                 })
             });

@@ -36,7 +36,7 @@ fn window(aggregate: &Aggregate, call: Frame) -> Result<Span, OrochiError> {
 fn batching(options: &JsonbArgument) -> Result<Batching, OrochiError> {
     serde_json::from_value(options.parse("options")?).map_err(|error| OrochiError::InvalidOption {
         what: format!("invalid refresh options: {error}"),
-        hint: "Valid options are buckets_per_batch, max_batches_per_execution and refresh_newest_first.".into(),
+        hint: "Valid options are buckets_per_batch, max_batches_per_execution, refresh_newest_first and skip_real_time_buckets.".into(),
     })
 }
 
