@@ -11,7 +11,7 @@ use crate::hypertable::interval::Interval;
 use crate::hypertable::span::Span;
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::node::{Ref, items};
+use crate::pg::node::{Planner, Ref, items};
 use crate::pg::pg_sys::{self, AttrNumber, Oid, Query};
 use crate::pg::{LockMode, OidExt, OpenRel, qualified_name, server};
 use pgrx::spi::{quote_identifier, quote_literal};
@@ -52,6 +52,8 @@ pub struct NewAggregate<'a> {
     pub access_method: Option<String>,
     pub tablespace: Option<String>,
     pub query: Ref<Query>,
+    /// The view omits a bucket that the user has not selected.
+    pub visible_columns: usize,
     pub options: Options,
 }
 
@@ -140,7 +142,12 @@ impl NewAggregate<'_> {
         run(
             &format!(
                 "CREATE VIEW {view} AS {}",
-                view_query(parts, shape.bucket_column, self.options.materialized_only == Some(true))
+                view_query(
+                    parts,
+                    shape.bucket_column,
+                    self.visible_columns,
+                    self.options.materialized_only == Some(true)
+                )
             ),
             &[],
         );
@@ -187,10 +194,16 @@ impl NewAggregate<'_> {
 /// The condition stands above UNION ALL, so that the planner flattens the view and can use the storage's indexes for joins and ORDER BY.
 ///
 /// It folds EXISTS away, but the source is locked by then, before the query takes its snapshot.
-fn view_query([storage, definition, state, log]: [Oid; 4], bucket: AttrNumber, materialized_only: bool) -> String {
+fn view_query(
+    [storage, definition, state, log]: [Oid; 4],
+    bucket: AttrNumber,
+    visible_columns: usize,
+    materialized_only: bool,
+) -> String {
     let names = columns(storage, "quote_ident(attname)");
     let aliases: Vec<_> = (1..=names.len()).map(|number| format!("c{number}")).collect();
-    let outputs: Vec<_> = aliases.iter().zip(&names).map(|(alias, name)| format!("{alias} AS {name}")).collect();
+    let outputs: Vec<_> =
+        aliases.iter().zip(&names).take(visible_columns).map(|(alias, name)| format!("{alias} AS {name}")).collect();
     let stale = state::stale_expression(state, log);
     let [storage, definition, state, log] = [storage, definition, state, log].map(sql_name);
     let parts = [&definition, &state, &log].map(quote_literal).join(", ");
@@ -212,8 +225,14 @@ fn view_query([storage, definition, state, log]: [Oid; 4], bucket: AttrNumber, m
 }
 
 pub fn replace_view(aggregate: &Aggregate, materialized_only: bool) {
+    replace_view_like(aggregate, aggregate.view, materialized_only);
+}
+
+/// The view gets as many columns as `model` has.
+fn replace_view_like(aggregate: &Aggregate, model: Oid, materialized_only: bool) {
+    let visible_columns = columns(model, "attname::text").len();
     let parts = [aggregate.storage, aggregate.definition, aggregate.state, aggregate.log];
-    let query = view_query(parts, aggregate.shape().bucket_column, materialized_only);
+    let query = view_query(parts, aggregate.shape().bucket_column, visible_columns, materialized_only);
     let kept = "SELECT 'WITH (' || array_to_string(reloptions, ', ') || ')' FROM pg_class WHERE oid = $1";
     let options: String = fetch(kept, &[aggregate.view.into()]).unwrap_or_default();
     run(&format!("CREATE OR REPLACE VIEW {} {options} AS {query}", aggregate.name()), &[]);
@@ -227,7 +246,8 @@ pub fn redefine(aggregate: &Aggregate, query: Ref<Query>) {
         stored
             .outputs()
             .find(|output| output.resno == old.bucket_column)
-            .map(|output| shape::resolve(stored, output.value()))
+            // Folding inlines the alias's wrappers, which an update of the alias adds.
+            .map(|output| Planner::for_folding(None).fold(shape::resolve(stored, output.value())))
     };
     let before = bucket();
     define(&format!("CREATE OR REPLACE VIEW {}", sql_name(aggregate.definition)), query);
@@ -246,7 +266,7 @@ pub fn redefine(aggregate: &Aggregate, query: Ref<Query>) {
         {
             run(&format!("ALTER TABLE {} ADD {column}", sql_name(aggregate.storage)), &[]);
         }
-        replace_view(aggregate, aggregate.materialized_only);
+        replace_view_like(aggregate, aggregate.storage, aggregate.materialized_only);
     });
     state::invalidate(aggregate, &Span::ALL.into(), None);
     state::invalidate_descendants(aggregate, Span::ALL);

@@ -1,7 +1,7 @@
 //! The options of CREATE and ALTER MATERIALIZED VIEW.
 
 use super::aggregate::Aggregate;
-use super::{create, run, state};
+use super::{create, fetch, run, state};
 use crate::hypertable::span::Span;
 use crate::pg::error::OrochiError;
 use crate::pg::node::Ref;
@@ -19,6 +19,7 @@ pub struct Options {
     segment_by: Option<String>,
     order_by: Option<String>,
     chunk_interval: Option<String>,
+    merge_interval: Option<String>,
 }
 
 /// A string of a parse tree; empty if it is missing.
@@ -54,6 +55,8 @@ impl Options {
                 "compress_segmentby" | "segmentby" | "segment_by" => parsed.segment_by = value(),
                 "compress_orderby" | "orderby" | "order_by" => parsed.order_by = value(),
                 "chunk_interval" | "chunk_time_interval" => parsed.chunk_interval = value(),
+                "compress_chunk_interval" | "compress_chunk_time_interval" => parsed.merge_interval = value(),
+                "invalidate_using" if is_new && value().as_deref() == Some("trigger") => {}
                 _ => {
                     return Err(OrochiError::InvalidOption {
                         what: format!("cannot set option \"{name}\" of a continuous aggregate"),
@@ -69,6 +72,14 @@ impl Options {
         let storage = || aggregate.storage.into();
         if let Some(interval) = self.chunk_interval.as_deref() {
             run("SELECT orochi.set_chunk_time_interval($1, $2)", &[storage(), interval.into()]);
+        }
+        if let Some(interval) = self.merge_interval.as_deref()
+            && fetch("SELECT $1::interval > '0'", &[interval.into()]) == Some(true)
+        {
+            pgrx::notice!(
+                "compression does not merge chunks of {}, skipping compress_chunk_interval",
+                aggregate.name()
+            );
         }
         if let Some(compress) = self.compress {
             run(

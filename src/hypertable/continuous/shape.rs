@@ -6,11 +6,11 @@ use super::unsupported;
 use crate::hypertable::definition::Definition;
 use crate::hypertable::key::Kind;
 use crate::hypertable::span::Span;
-use crate::pg::catalog::timescale_alias;
+use crate::pg::catalog::{Function, timescale_alias};
 use crate::pg::error::OrochiError;
 use crate::pg::memory::stack;
 use crate::pg::node::build::orochi_function_name;
-use crate::pg::node::{NodeRef, Ref, View, child, children, items};
+use crate::pg::node::{NodeRef, Ref, View, child, children, copy_with, items, set};
 use crate::pg::pg_sys::{self, AttrNumber, Oid, Query, Var};
 use crate::pg::{LockMode, OpenRel};
 use std::rc::Rc;
@@ -28,6 +28,8 @@ pub struct Shape {
     pub hypertable_kind: Kind,
     /// The other tables, including those of ancestors.
     pub joined: Vec<Oid>,
+    /// As in `last(readings, at)`, whose value changes with the table's columns.
+    pub reads_whole_rows: bool,
     pub bucket_column: AttrNumber,
     pub bucket_type: Oid,
     pub buckets: Buckets,
@@ -71,17 +73,47 @@ fn bucketed_column(node: NodeRef) -> Option<Ref<Var>> {
     time_column(argument).filter(|_| position == 1 && variable.next().is_none())
 }
 
+/// A copy of a query that groups by its bucket without selecting it, with the bucket as its last column. `None` for other queries.
+pub fn with_selected_bucket(query: Ref<Query>) -> Option<Ref<Query>> {
+    let query = query.distinctClause.is_null().then(|| query.copy())?;
+    let keys = items!(query.groupClause, SortGroupClause).filter_map(|clause| query.target_of(clause));
+    let buckets = keys.filter(|key| Shape::with_bucket(query, *key).is_some());
+    let bucket = buckets.min_by_key(|key| key.resjunk).filter(|key| key.resjunk)?;
+    set!(bucket, resjunk = false, resname = c"_bucket");
+    let mut targets: Vec<_> = items!(query.targetList, TargetEntry).collect();
+    targets.sort_by_key(|target| target.resjunk);
+    targets.iter().zip(1i16..).for_each(|(&target, number)| set!(target, resno = number));
+    set!(query, targetList = targets);
+    Some(query)
+}
+
+/// Versions 2.x.99 of the alias count months from the origin's day and time, as Orochi does, and later ones from its month.
+/// A dump does not record which version has computed the stored buckets, so only calls on which they agree are safe.
+fn check_origin(call: NodeRef, buckets: &Buckets) -> Result<(), OrochiError> {
+    let Some(call) = call.as_func() else { return Ok(()) };
+    let native = Function::find(c"orochi", c"time_bucket", &Function::get(call.funcid).arguments);
+    let native_start = || Buckets::new(copy_with!(call, funcid = native).node(), buckets.kind).evaluate(0);
+    if native == call.funcid || children!(call.args).len() == 2 || native_start() == buckets.evaluate(0) {
+        return Ok(());
+    }
+    Err(invalid(
+        "The buckets are months, but their origin is not the start of a month.",
+        "Use midnight on the first of a month, in UTC unless you pass a time zone. To restore such an aggregate from a dump, first run CREATE EXTENSION timescaledb VERSION '2.22.99'.",
+    ))
+}
+
 impl Shape {
     pub fn of(query: Ref<Query>) -> Result<Self, OrochiError> {
         stack::check_depth();
         let keys = items!(query.groupClause, SortGroupClause).filter_map(|clause| query.target_of(clause));
-        let mut found = keys.filter(|key| !key.resjunk).filter_map(|key| Self::with_bucket(query, key));
-        found.next().ok_or_else(|| {
+        let mut found = keys.filter(|key| !key.resjunk).filter_map(|key| Some((key, Self::with_bucket(query, key)?)));
+        let (key, shape) = found.next().ok_or_else(|| {
             invalid(
                 "The query must select and group by time_bucket() of a hypertable's time column, or of a continuous aggregate's bucket.",
                 "Pass the column without a cast, and constants for the other arguments.",
             )
-        })
+        })?;
+        check_origin(resolve(query, key.value()), &shape.buckets).map(|()| shape)
     }
 
     fn with_bucket(query: Ref<Query>, key: Ref<pg_sys::TargetEntry>) -> Option<Self> {
@@ -116,6 +148,7 @@ impl Shape {
             hypertable_time,
             hypertable_kind,
             joined,
+            reads_whole_rows: query.node().contains(&mut |node| node.as_var().is_some_and(|it| it.varattno == 0)),
             bucket_column: key.resno,
             bucket_type: call.result_type(),
             buckets,

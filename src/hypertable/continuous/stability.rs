@@ -4,6 +4,7 @@
 use crate::pg::catalog::{self, BuiltinType, Function};
 use crate::pg::node::{NodeRef, Ref, View, children, items, set};
 use crate::pg::pg_sys::{self, Oid, Query};
+use pgrx::datum::Interval;
 
 /// Types whose output functions are IMMUTABLE. `bytea` is missing, because it depends on `bytea_output` nevertheless.
 const FIXED_TEXT: [Oid; 14] = [
@@ -41,6 +42,10 @@ fn is_immutable_call(function: Oid, arguments: &[NodeRef]) -> bool {
             "extract" | "date_part" => {
                 let field = arguments.first().and_then(|field| field.constant_value::<String>());
                 field.is_some_and(|field| field.eq_ignore_ascii_case("epoch"))
+            }
+            "timestamptz_pl_interval" | "timestamptz_mi_interval" => {
+                let interval = arguments.last().and_then(|interval| interval.constant_value::<Interval>());
+                interval.is_some_and(|interval| interval.months() == 0 && interval.days() == 0)
             }
             _ => false,
         }

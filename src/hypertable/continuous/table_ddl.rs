@@ -45,6 +45,7 @@ enum Effect {
     /// The rows of a table or chunk that still exists have changed.
     Changed(Oid),
     Attached(Oid),
+    RowTypeChanged(Oid),
     /// A table has lost the chunk with these times.
     Removed(Oid, Span),
     EnableTriggers(Oid),
@@ -177,6 +178,7 @@ fn alteration(table: Oid, command: Ref<pg_sys::AlterTableCmd>) -> Option<Effect>
                 .raise();
             }
         }
+        AT_AddColumn | AT_DropColumn | AT_AlterColumnType => return tracked_table(table).map(Effect::RowTypeChanged),
         AT_SetExpression => return Some(Effect::Changed(table)),
         _ => {}
     }
@@ -228,6 +230,12 @@ fn apply(effect: &Effect) {
         Effect::Attached(chunk) => {
             tracked_table(*chunk).inspect(|table| super::sealed::check_attached(*table, times(*table, *chunk)));
             invalidate_relation(*chunk);
+        }
+        Effect::RowTypeChanged(table) => {
+            for aggregate in triggers::aggregates_on(*table).iter().filter(|found| found.shape().reads_whole_rows) {
+                state::invalidate(aggregate, &Span::ALL.into(), None);
+                state::invalidate_descendants(aggregate, Span::ALL);
+            }
         }
         Effect::Removed(table, times) => retention::invalidate_chunks(*table, &(*times).into()),
         Effect::Revoked(aggregate, role) if !privileges::can_read_token(*role, aggregate) => {

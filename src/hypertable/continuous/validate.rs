@@ -47,7 +47,7 @@ pub fn check(query: Ref<Query>) -> Result<Shape, OrochiError> {
 
 fn check_clauses(query: Ref<Query>) -> Result<(), OrochiError> {
     let entries = || members(child!(query.jointree)).into_iter().filter_map(|index| query.entry(index));
-    let is_special = |node: NodeRef| node.as_var().is_some_and(|column| column.varattno <= 0);
+    let is_special = |node: NodeRef| node.as_var().is_some_and(|column| column.varattno < 0);
     let clauses = [
         (!query.cteList.is_null(), "WITH"),
         (!query.setOperations.is_null(), "UNION, INTERSECT or EXCEPT"),
@@ -57,7 +57,7 @@ fn check_clauses(query: Ref<Query>) -> Result<(), OrochiError> {
         (!query.groupingSets.is_null(), "GROUPING SETS, ROLLUP or CUBE"),
         (entries().any(|entry| !entry.tablesample.is_null()), "TABLESAMPLE"),
         (entries().any(|entry| entry.relation_kind() == RelKind::PARTITIONED_TABLE && !entry.inh), "ONLY"),
-        (query.node().contains(&mut |node| is_special(node)), "A system column or whole-row reference"),
+        (query.node().contains(&mut |node| is_special(node)), "A system column"),
         (stability::is_mutable(query), "A function or cast that is not IMMUTABLE"),
     ];
     clauses

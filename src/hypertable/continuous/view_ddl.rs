@@ -5,7 +5,7 @@ use super::create::NewAggregate;
 use super::options::{self, Options};
 use super::parse_tree::{dropped, qualified_relation, range_var, relation, string};
 use super::refresh::{self, Refresh};
-use super::{invoker, privileges, retention, run, state, table_ddl, unsupported};
+use super::{invoker, privileges, retention, run, shape, state, table_ddl, unsupported};
 use crate::cluster::tables::{call_propagation, is_here};
 use crate::hypertable::span::Span;
 use crate::pg::catalog::relations::{self, sql_name};
@@ -215,13 +215,15 @@ fn create(statement: Ref<pg_sys::CreateTableAsStmt>, is_top_level: bool) -> Opti
     if catalog::is_temporary_schema(schema) {
         OrochiError::Unsupported { what: "a continuous aggregate cannot be temporary".into(), hint: None }.raise();
     }
+    let query = child!(statement.query)?.cast()?;
     let new = NewAggregate {
         schema,
         name,
         column_names: items!(into.colNames, String).filter_map(|name| string!(name.sval)).collect(),
         access_method: string!(into.accessMethod),
         tablespace: string!(into.tableSpaceName),
-        query: child!(statement.query)?.cast()?,
+        query: shape::with_selected_bucket(query).unwrap_or(query),
+        visible_columns: query.outputs().count(),
         options: Options::parse(&options, true).or_raise(),
     };
     let view = new.create();
