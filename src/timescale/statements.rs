@@ -5,7 +5,7 @@ use crate::pg::catalog::{self, RelKind, timescale_alias};
 use crate::pg::error::{OrochiError, done, error_fields};
 use crate::pg::executor::select;
 use crate::pg::node::parse_tree::{relation, relation_to_create, string};
-use crate::pg::node::{NodeRef, Ref, field, items, set};
+use crate::pg::node::{NodeRef, Ref, copy_with, field, items, set};
 use crate::pg::pg_sys::{self, AlterTableType, DefElem, NodeTag, Oid, PlannedStmt};
 use crate::pg::server::{self, database};
 use crate::workers::EXTENSION;
@@ -16,7 +16,10 @@ const ALIASES: [&str; 2] = ["timescaledb", "timescaledb_toolkit"];
 
 /// Whether [`intercept`] has to see a statement. Raises nothing.
 pub fn may_concern(tag: NodeTag) -> bool {
-    matches!(tag, NodeTag::T_CreateExtensionStmt | NodeTag::T_CreateStmt | NodeTag::T_AlterTableStmt)
+    matches!(
+        tag,
+        NodeTag::T_CreateExtensionStmt | NodeTag::T_CreateStmt | NodeTag::T_AlterTableStmt | NodeTag::T_IndexStmt
+    )
 }
 
 /// Returns true if it has executed the statement.
@@ -34,7 +37,11 @@ pub unsafe extern "C-unwind" fn intercept(statement: *mut PlannedStmt, execute: 
     };
     error_fields::keep(|| {
         node.cast().into_iter().for_each(create_orochi_for_alias);
-        node.cast().and_then(alter_table).or_else(|| create_table(node.cast()?, execute)).is_some()
+        node.cast()
+            .and_then(alter_table)
+            .or_else(|| create_table(node.cast()?, execute))
+            .or_else(|| create_index(node.cast()?, execute))
+            .is_some()
     })
 }
 
@@ -78,6 +85,18 @@ fn create_table(statement: Ref<pg_sys::CreateStmt>, execute: impl Fn(NodeRef)) -
         server::next_command();
         apply("create_with_options", relation_to_create(name).unwrap_or_default(), &options, false);
     }
+    Some(())
+}
+
+/// `transaction_per_chunk` asks for a build that does not block writers until its end, which CONCURRENTLY provides.
+fn create_index(statement: Ref<pg_sys::IndexStmt>, execute: impl Fn(NodeRef)) -> Option<()> {
+    let (options, others): (Vec<_>, Vec<_>) = items!(statement.options, DefElem).partition(|&option| {
+        has_prefix(&option) && string!(option.defname).as_deref() == Some("transaction_per_chunk")
+    });
+    let option = options.last().filter(|_| timescale_alias::is_installed())?;
+    // SAFETY: reads a well-formed option, and raises an error unless it is a Boolean.
+    let is_per_chunk = unsafe { pg_sys::defGetBoolean(option.raw()) };
+    execute(copy_with!(statement, options = others, concurrent = statement.concurrent || is_per_chunk).node());
     Some(())
 }
 

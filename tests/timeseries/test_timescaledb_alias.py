@@ -53,12 +53,13 @@ def aggregate(name, query):
 def assert_native_plans(session):
     for query in ("SELECT @time_bucket('1 day', at), sum(v) FROM m WHERE @time_bucket('1 day', at) = '2024-01-02' GROUP BY 1",
                   "SELECT count(*) FROM m WHERE @time_bucket('1 day', at, 'Asia/Tokyo') < '2024-01-03'",
+                  "SELECT @time_bucket('1 month', at, timestamptz '2020-03-01 00:00+00'), @time_bucket('1 day', at, interval '1 hour') FROM m GROUP BY 1, 2",
                   "SELECT @time_bucket(2, device), @first(v, at), @last(v, at), @histogram(v, 0, 90, 3) FROM m GROUP BY 1",
                   "SELECT @time_bucket_gapfill('3 hours', at), @locf(max(v)), @interpolate(min(v)) FROM m "
                   "WHERE at >= '2024-01-02' AND at < '2024-01-04' GROUP BY 1"):
         for prefix in ("", "EXPLAIN (COSTS OFF) "):
             alias, native = (str(ok(session, f"{prefix}{query.replace('@', schema)} ORDER BY 1")).replace("orochi.", "").replace("public.", "")
-                             for schema in ("public.", "orochi."))
+                             .replace("_timescaledb_internal.", "") for schema in ("public.", "orochi."))
             assert alias == native
 
 
@@ -132,7 +133,7 @@ def test_stable_expressions_in_aggregates(db):
     ok(db, aggregate("safe", safe))
     assert ok(db, "TABLE safe ORDER BY 1") == ok(db, f"{safe} ORDER BY 1")
     for unsafe in ("jsonb_agg(at)", "max(extract(hour FROM at))", "extract(epoch FROM now())", "concat(max(at) - min(at))",
-                   "to_jsonb(current_setting('role'))"):
+                   "to_jsonb(current_setting('role'))", "max(at + '1 day')", "max(at - v * interval '1 hour')", "max(ctid)"):
         assert sqlstate(db, aggregate("unsafe", query.format(unsafe))) == "0A000", unsafe
 
 
@@ -172,6 +173,121 @@ def test_cuids(db):
     assert ok(db, f"SELECT id = {late}, range_start_integer FROM log, {INFO}.chunks") == [("t", str(second - second % 86400))]
 
 
+@pytest.mark.slow(keep=1)
+@pytest.mark.parametrize(("kind", "zone"), [("timestamptz", None), ("timestamptz", "America/Asuncion"), ("timestamp", None), ("date", None)])
+def test_months_start_on_the_first(db, kind, zone):
+    """In Asuncion, 1 October 2023 had no midnight."""
+    ok(db, f"""SET TimeZone = 'Asia/Tokyo'; CREATE TABLE plain AS SELECT generate_series(timestamp '2023-12-20', '2024-08-10', '50 minutes')::{kind} AS at;
+        CREATE TABLE m (LIKE plain) WITH (tsdb.hypertable, tsdb.partition_column = 'at', tsdb.chunk_interval = '60 days');
+        INSERT INTO m TABLE plain; SELECT compress_chunk(show_chunks('m')); ANALYZE m""")
+    local = f" AT TIME ZONE '{zone or 'UTC'}'" if kind == "timestamptz" else "::timestamp"
+    arguments = f"'3 months', at, '{zone}'" if zone else "'3 months', at"
+    cases = {f"origin => {kind} '{origin}'": (months, 0) for origin, months in [("2023-10-20 13:00", 0), ("1987-05-31 12:00", 1), ("2031-03-09", 2)]}
+    for argument, (months, days) in {**cases, '"offset" => \'2 months 27 days\'': (2, 27)}.items():
+        shift = f"interval '{months} months {days} days'"
+        bucket, expected = f"time_bucket({arguments}, {argument})", f"((date_trunc('quarter', at{local} - {shift}) + {shift}){local})::{kind}"
+        for condition in ("IS NOT NULL", "< '2024-04-15'", ">= '2024-02-15'"):
+            query = f"SELECT {{0}}, count(*) FROM {{1}} WHERE {{0}} {condition} GROUP BY 1 ORDER BY 1"
+            assert ok(db, query.format(bucket, "m")) == ok(db, query.format(expected, "plain")), bucket
+        assert " on m" not in str(ok(db, f"EXPLAIN SELECT FROM m WHERE {bucket} > '2025-01-01'"))
+        assert sqlstate(db, aggregate("a", f"SELECT {bucket} FROM m GROUP BY 1")) == (None if days else "0A000")
+    assert sqlstate(db, f"""SELECT time_bucket({arguments.replace("months", "days")}, "offset" => '1 month') FROM m""") == "0A000"
+
+
+@pytest.mark.slow(keep=1)
+@pytest.mark.parametrize(("kind", "width", "start"), [("timestamptz", "interval '1 day'", "now()"), ("int", "10", "0")])
+def test_refresh_stores_open_buckets(db, kind, width, start):
+    query = f"SELECT time_bucket({width}, at), count(*) FROM m GROUP BY 1"
+    ok(db, f"""CREATE TABLE m (at {kind}) WITH (tsdb.hypertable, tsdb.partition_column = 'at');
+        INSERT INTO m SELECT {start} + i * {width} FROM generate_series(-2, 3) i; {aggregate("a", query)} WITH NO DATA""")
+    (default_policy,), = ok(db, "SELECT max(job_id) FROM orochi.jobs")
+    ok(db, f"CALL run_job({default_policy})")
+    assert ok(db, "SELECT count(*) BETWEEN 2 AND 5 FROM _a_data") == [("t",)]
+    ok(db, "CALL refresh_continuous_aggregate('a', NULL, NULL)")
+    refreshed = ok(db, f"{query} ORDER BY 1")
+    assert ok(db, "INSERT INTO m TABLE m; TABLE a ORDER BY 1") == ok(db, f"{query} ORDER BY 1")
+    assert ok(db, "ALTER MATERIALIZED VIEW a SET (tsdb.materialized_only); TABLE a ORDER BY 1") == refreshed
+
+
+@pytest.mark.slow
+def test_session_zone_that_redefines_utc(db):
+    ok(db, f"{TABLE}; CALL convert_to_columnstore('m_20240101')")
+    for schema in ("public", "orochi"):
+        for arguments in ("'1 month', at", "'1 month', at, timestamptz '2020-01-01 00:00+00'", "'1 day', at, interval '1 hour'"):
+            query = f"SELECT extract(epoch FROM {schema}.time_bucket({arguments})), count(*) FROM m GROUP BY 1 ORDER BY 1"
+            assert ok(db, f"SET TimeZone = 'UTC+8'; {query}") == ok(db, f"SET TimeZone = UTC; {query}")
+
+
+def check_unusual_aggregates(session):
+    queries = {"hidden": "SELECT time_bucket('1 day', at) + '12 hours' AS noon, sum(v) FROM m GROUP BY device, time_bucket('1 day', at)",
+               "whole": "SELECT time_bucket('1 day', at), last(m, at) FROM m GROUP BY 1"}
+    for name, query in queries.items():
+        ok(session, aggregate(name, query))
+    for change in ("UPDATE m SET v = -v WHERE v < 9", "ALTER MATERIALIZED VIEW hidden RENAME noon TO midday", "ALTER TABLE m ADD n int DEFAULT 7",
+                   "CALL refresh_continuous_aggregate('whole', NULL, NULL)", "ALTER TABLE m DROP n"):
+        ok(session, change)
+        for name, query in queries.items():
+            assert sorted(ok(session, f"TABLE {name}")) == sorted(ok(session, query)), (name, change)
+
+
+@pytest.mark.slow
+def test_unselected_buckets_and_whole_rows(db):
+    ok(db, TABLE)
+    check_unusual_aggregates(db)
+    for refused in ("ALTER TABLE m ADD n int; ALTER TABLE m ALTER n TYPE text",
+                    aggregate("a", "SELECT DISTINCT device FROM m GROUP BY 1, time_bucket('1 day', at)"),
+                    aggregate("a", "SELECT time_bucket('7 days', midday) FROM hidden GROUP BY 1")):
+        assert sqlstate(db, refused) == "0A000", refused
+    history = "SELECT * FROM hidden, whole WHERE time_bucket = date_trunc('day', midday) ORDER BY 1, 2"
+    assert ok(db, history) == ok(db, f"SELECT drop_chunks('m', now()); {history}")
+    ok(db, "DROP TABLE m CASCADE")
+    assert not ok(db, "SELECT FROM pg_class WHERE relnamespace = 'app'::regnamespace")
+
+
+@pytest.mark.slow
+def test_tuning_statements(db):
+    blooms = "SELECT objsubid FROM pg_seclabel WHERE objoid = 'm'::regclass AND label ~ 'bloom_filter' ORDER BY 1"
+    ok(db, f"""{TABLE}; {aggregate("daily", DAILY)}; ALTER TABLE m ADD "a, (b" text; ALTER MATERIALIZED VIEW daily SET (tsdb.compress_chunk_interval = '9d');
+        SELECT set_number_partitions('m', 3), set_partitioning_interval('m', interval '2 days');
+        SELECT enable_chunk_skipping('m', 'v'), disable_chunk_skipping('m', 'v')""")
+    assert ok(db, f"SELECT time_interval FROM {INFO}.dimensions WHERE hypertable_name = 'm'") == [("2 days",)]
+    assert ok(db, f"""ALTER TABLE m SET (tsdb.index = 'BLOOM(Device), minmax(at),bloom( "a, (b" ), bloom(v)'); {blooms}""") == [("1",), ("4",)]
+    assert not ok(db, f"ALTER TABLE m RESET (tsdb.compress_index); {blooms}")
+    for name, target in [("i1", "m (v)"), ("i2", "daily (last)")]:
+        ok(db, f"CREATE INDEX {name} ON {target} WITH (timescaledb.transaction_per_chunk, fillfactor = 70)")
+        assert ok(db, f"SELECT indisvalid, reloptions FROM pg_index JOIN pg_class ON oid = indexrelid WHERE relname = '{name}'") == [("t", "{fillfactor=70}")]
+    for statement, expected in {
+        "ALTER TABLE m SET (tsdb.index = 'bloom(v) x')": "22023", "ALTER TABLE m SET (tsdb.index = 'minmax(x)')": "42703",
+        "SELECT set_number_partitions('m', 0)": "22023", "SELECT enable_chunk_skipping('m', 'x')": "42703",
+        "SELECT; CREATE INDEX ON m (v) WITH (tsdb.transaction_per_chunk)": "25001", "CREATE INDEX ON m (v) WITH (tsdb.colour)": "22023",
+        "SELECT; CREATE INDEX ON m (v) WITH (tsdb.transaction_per_chunk = off)": None,
+        "CREATE INDEX ON m ((1 / v)) WITH (tsdb.transaction_per_chunk)": "22012",
+    }.items():
+        assert sqlstate(db, statement) == expected, statement
+
+
+@pytest.mark.slow
+def test_update_keeps_existing_objects(host):
+    bucket = "time_bucket('1 month', at, origin => '2020-01-10 00:00+00')"
+    monthly, local = f"SELECT {bucket}, sum(v) FROM m GROUP BY 1", "time_bucket('1 day', at, 'Asia/Tokyo')"
+    with contextlib.ExitStack() as stack:
+        for name in ("updated", "before", "after"):
+            host.query(f"CREATE DATABASE {name}")
+        updated, before, after = (stack.enter_context(contextlib.closing(host.connect(name))) for name in ("updated", "before", "after"))
+        ok(updated, f"""CREATE EXTENSION timescaledb VERSION '2.12.99'; {TABLE}; CREATE INDEX ON m ({bucket}); CREATE INDEX ON m ({local});
+            CREATE VIEW plain AS {monthly}; {aggregate("monthly", monthly)}; {aggregate("daily", f"SELECT {local} FROM m GROUP BY 1")}""")
+        host.psql(host.run("pg_dump", host.dsn("updated")).stdout, "before", check=False)
+        assert sqlstate(before, "TABLE monthly") == "0A000"
+        ok(updated, "ALTER EXTENSION timescaledb UPDATE TO '2.12.98'")
+        host.psql(host.run("pg_dump", host.dsn("updated")).stdout, "after")
+        for session in (updated, after):
+            expected = ok(session, f"SET enable_seqscan = off; DELETE FROM m WHERE v = 5; {monthly.replace('time_', 'orochi.time_')} ORDER BY 1")
+            assert ok(session, "TABLE monthly ORDER BY 1") == ok(session, "TABLE plain ORDER BY 1") == expected
+            assert ok(session, f"SELECT count(*) FROM m WHERE {bucket} = '2024-01-01 00:00+00'") == [("83",)]
+            assert "time_bucket_idx" in str(ok(session, f"EXPLAIN SELECT FROM m ORDER BY {local} LIMIT 1"))
+            ok(session, f"SELECT orochi.redefine_continuous_aggregate('daily', $$SELECT {local}, count(*) FROM m GROUP BY 1$$)")
+
+
 @pytest.mark.slow
 def test_lifecycle(host):
     """A database owner installs the alias in another schema. Data outlives a dump and the alias itself."""
@@ -193,18 +309,25 @@ def test_lifecycle(host):
 
 
 @pytest.mark.slow
-def test_cluster(host):
+@pytest.mark.parametrize("version", ["2.22.99", "2.22.98"])
+def test_cluster(host, version):
     cluster = Cluster(host.installation)
     late = cluster.servers.pop()
     try:
         with contextlib.closing(cluster.start().connect()) as session:
-            for statement in ("CREATE EXTENSION timescaledb", TABLE, "SELECT orochi.create_distributed_table('m', 'device', 2)", aggregate("daily", DAILY),
+            for statement in (f"CREATE EXTENSION timescaledb VERSION '{version}'", TABLE, "SELECT orochi.create_distributed_table('m', 'device', 2)",
+                              aggregate("daily", DAILY), "CREATE INDEX by_value ON m (v) WITH (tsdb.transaction_per_chunk)",
                               "ALTER TABLE m SET (tsdb.orderby = 'v')", f"CALL add_columnstore_policy('m', created_before => '1 day', {LATER})"):
                 ok(session, statement)
             assert_native_plans(session)
+            check_unusual_aggregates(session)
             late.init().start().query("CREATE EXTENSION orochi")
             ok(session, f"SELECT orochi.add_node('127.0.0.1', {late.port})")
+            assert late.query("SELECT extversion FROM pg_extension WHERE extname = 'timescaledb'") == [(version,)]
+            ok(session, "ALTER EXTENSION timescaledb UPDATE")
             for node in (*cluster.servers, late):
+                assert node.query("SELECT DISTINCT time_bucket('1 year', at::date, date '2020-03-09')::text FROM m") == [("2023-03-01",)]
+                assert node.query("SELECT indisvalid::text FROM pg_index WHERE indexrelid = 'by_value'::regclass") == [("true",)]
                 assert node.query(SORTING) == [("device", "v")]
                 assert node.query(f"SELECT config ->> 'compress_created_before' FROM {INFO}.jobs") == [("1 day",)]
                 assert node.query("TABLE daily ORDER BY 1, 2") == ok(session, f"{DAILY} ORDER BY 1, 2")

@@ -81,7 +81,9 @@ UNION ALL SELECT 0, 10000000000 + v.position, format('setting %s of %s', v.name,
 UNION ALL SELECT 1, 15000000000, 'database ' || quote_ident(d.datname),
         format('ALTER DATABASE %1$I OWNER TO %2$s; ALTER DATABASE %1$I CONNECTION LIMIT %3$s', d.datname, d.datdba::regrole, d.datconnlimit), NULL
     FROM pg_database d WHERE d.datname = current_database()
-UNION ALL SELECT 2, e.oid::bigint, 'extension ' || quote_ident(e.extname), format('CREATE EXTENSION IF NOT EXISTS %I WITH SCHEMA %I', e.extname, n.nspname), NULL
+UNION ALL SELECT 2, e.oid::bigint, 'extension ' || quote_ident(e.extname), format('CREATE EXTENSION IF NOT EXISTS %I WITH SCHEMA %I', e.extname, n.nspname)
+    -- The alias's versions compute different buckets.
+    || CASE e.extname WHEN 'timescaledb' THEN format(' VERSION %L', e.extversion) ELSE '' END, NULL
     FROM pg_extension e JOIN pg_namespace n ON n.oid = e.extnamespace WHERE e.extname NOT IN ('plpgsql', 'orochi')
 UNION ALL SELECT o.step, o.number, o.name, concat(o.definition, '; ALTER ' || o.target || ' OWNER TO ' || o.owner::regrole,
         -- Other roles' code may run before the privileges are copied.
