@@ -193,7 +193,16 @@ impl Call {
         }
         if parts::may_concern(statement.tag()) && !self.is_subcommand() {
             self.require_reserve();
-            statement = parts::intercept(statement, self.is_top_level())?;
+            let needs_count = statement.tag() == NodeTag::T_CreateTableAsStmt && !self.is_top_level();
+            let Some(rewritten) = parts::intercept(statement, self.is_top_level()) else {
+                // SAFETY: the hook's completion is null or valid.
+                if let Some(completion) = unsafe { self.completion.as_mut() }.filter(|_| needs_count) {
+                    // SPI asserts this tag for a statement WITH DATA.
+                    (completion.commandTag, completion.nprocessed) = (pg_sys::CommandTag::CMDTAG_SELECT, 0);
+                }
+                return None;
+            };
+            statement = rewritten;
         }
         if only::may_concern(statement.tag()) && !self.is_subcommand() {
             self.require_reserve();

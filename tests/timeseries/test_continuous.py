@@ -224,6 +224,12 @@ def test_ddl(db):
     check_write(db, "DELETE FROM m WHERE v < 40")
 
 
+@pytest.mark.slow
+def test_creation_in_a_function(raw):
+    ok(raw, f"DO $$ BEGIN CREATE MATERIALIZED VIEW hourly WITH (orochi.continuous) AS {DEFINITIONS['hourly']}; END $$")
+    assert not ok(raw, difference("hourly"))
+
+
 def test_refused_queries(db):
     bucket = "SELECT time_bucket('1 day', at), count(*)"
     for query in [
