@@ -15,8 +15,15 @@ use crate::pg::transaction::subtransaction;
 use pgrx::prelude::*;
 use pgrx::spi;
 
-pub const DEFINITIONS: &str =
-    concat!("WITH extensible AS (", include_str!("extensible_objects.sql"), "),", include_str!("definitions.sql"));
+macro_rules! objects {
+    () => {
+        concat!("WITH extensible AS (", include_str!("extensible_objects.sql"), "),", include_str!("objects.sql"))
+    };
+}
+
+/// A WITH list that defines `objects`.
+pub const OBJECTS: &str = objects!();
+pub const DEFINITIONS: &str = concat!(objects!(), include_str!("definitions.sql"));
 
 /// The step of views, which need tables.
 const VIEWS: i32 = 4;
