@@ -240,6 +240,19 @@ BEGIN
 END $$;
 
 -- These lost their backslashes if an earlier script ran without standard_conforming_strings.
+ALTER TABLE orochi_internal.mirror ADD ignored_definitions text[], ADD shared_definitions text;
+CREATE FUNCTION orochi.ignore_mirror_definitions(name text, patterns text[]) RETURNS void
+    LANGUAGE c AS 'MODULE_PATHNAME', 'ignore_mirror_definitions_wrapper';
+COMMENT ON FUNCTION orochi.ignore_mirror_definitions IS 'sets the definitions that may differ between a mirror and its source';
+CREATE OR REPLACE VIEW orochi_internal.local_mirror_tables AS
+    SELECT m.name AS mirror, format('%I.%I', t.source ->> 'schema', t.source ->> 'name') AS source_table,
+        (SELECT format('%s.%I', relnamespace::regnamespace, relname) FROM pg_catalog.pg_class WHERE oid = t.target) AS target,
+        CASE WHEN t.state = 'ready' AND t.problem IS NOT NULL THEN 'differs'
+            WHEN t.state = 'copying' AND t.problem IS NOT NULL THEN lower(split_part(t.problem, ':', 1)) ELSE t.state END AS status,
+        t.rows_copied + coalesce((SELECT tuples_processed FROM pg_catalog.pg_stat_progress_copy WHERE pid = m.pid AND relid = t.target AND t.state <> 'ready'), 0) AS rows_copied,
+        (t.definition ->> 'estimated_rows')::bigint AS rows_estimated, t.verified_at, CASE WHEN pg_has_role(m.owner, 'USAGE') THEN t.problem END AS detail
+    FROM orochi_internal.mirror m JOIN orochi_internal.mirror_table t USING (mirror_id) WHERE m.state <> 'cut over';
+
 CREATE OR REPLACE VIEW orochi.distributed_tables AS
     SELECT c.oid::regclass AS table_name, a.attname AS distribution_column, substring(l.label FROM E'^shards=(\\d+)')::int AS shard_count,
         substring(l.label FROM ', group=(.*)') AS colocation_group, pg_catalog.pg_get_userbyid(c.relowner) AS owner

@@ -63,12 +63,13 @@ pub struct Mirror {
     pub is_restored: bool,
     pub pid: Option<i32>,
     pub error: Option<Report>,
+    pub ignored_definitions: Option<Vec<String>>,
 }
 
 impl Mirror {
     /// `clause` follows WHERE.
     pub fn read(clause: &str, argument: DatumWithOid) -> Option<Self> {
-        let row = "(to_jsonb(m) || jsonb_build_object('owner', owner::bigint))::json";
+        let row = "(to_jsonb(m) - 'shared_definitions' || jsonb_build_object('owner', owner::bigint))::json";
         query(&format!("SELECT {row} FROM orochi_internal.mirror m WHERE {clause}"), &[argument]).pop()
     }
 
@@ -105,6 +106,12 @@ impl Mirror {
         self.publication.as_ref().unwrap_or(&self.slot)
     }
 
+    /// Whether a wildcard includes a schema. `None` stands for the objects that have no schema.
+    pub fn covers(&self, schema: Option<&str>) -> bool {
+        let is_named = |it: &String| Some(it.as_str()) == schema;
+        self.schemas.iter().any(|it| it == "*" || is_named(it)) && !self.excluded_schemas.iter().any(is_named)
+    }
+
     /// Where the copy of a source table or sequence belongs.
     pub fn local_name(&self, source: &Name) -> Name {
         Name { schema: self.target_schema.as_ref().unwrap_or(&source.schema).clone(), name: source.name.clone() }
@@ -129,7 +136,7 @@ impl Mirror {
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TableState {
-    /// The initial copy is incomplete, and reads are refused.
+    /// The copy is incomplete or suspended, and reads are refused.
     Copying,
     Ready,
     /// Readable, and to be replaced in the next transaction.
@@ -165,6 +172,10 @@ impl Table {
     /// Whether it has rows that must follow the source's changes.
     pub fn is_streamed(&self) -> bool {
         self.state == TableState::Ready || self.state == TableState::Copying && self.copied_through.is_some()
+    }
+
+    pub fn is_incomplete(&self) -> bool {
+        self.is_mirrored() && self.state != TableState::Ready
     }
 
     /// Makes the next synchronization replace all rows.

@@ -58,6 +58,11 @@ pub fn is_lock_conflict(error: &Report) -> bool {
     ["55P03", "40P01"].contains(&error.sqlstate.as_str())
 }
 
+/// Whether the source has ended a connection, as it does with one that blocks its statements.
+pub fn is_source_disconnect(error: &Report) -> bool {
+    ["08006", "57P01"].contains(&error.sqlstate.as_str()) && error.message.contains("the mirror's source")
+}
+
 pub fn protocol(detail: impl Into<String>) -> OrochiError {
     OrochiError::OperationFailed {
         what: "unexpected message from the mirror's source".into(),
@@ -73,7 +78,11 @@ pub fn is_schema_change(error: &Report) -> bool {
 
 /// Whether a retry may succeed without a repair: connections, shutdowns, conflicts and locks.
 pub fn is_transient(error: &Report) -> bool {
-    ["08", "40", "57", "53300", "55006", "55P03"].iter().any(|prefix| error.sqlstate.starts_with(prefix))
+    is_transient_code(&error.sqlstate)
+}
+
+pub fn is_transient_code(sqlstate: &str) -> bool {
+    ["08", "40", "57", "53300", "55006", "55P03"].iter().any(|prefix| sqlstate.starts_with(prefix))
 }
 
 /// Like [`worker::attempt`], but keeps the hint.

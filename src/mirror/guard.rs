@@ -7,7 +7,7 @@ use crate::cluster::connection::participant;
 use crate::cluster::tables::{call_propagation, dump, is_here};
 use crate::hypertable::horizon::Horizon;
 use crate::partitioning::parts::{self, Attachment, Conversion, FollowUp};
-use crate::pg::catalog::invalidation::Listener;
+use crate::pg::catalog::invalidation::{self, Listener};
 use crate::pg::catalog::{Catalog, label, relations};
 use crate::pg::error::OrochiError;
 use crate::pg::node::parse_tree::{Utility, dropped, relation};
@@ -93,6 +93,17 @@ pub(super) fn set(table: Oid, text: Option<&str>) {
     call_propagation::share_labels(table, label::MIRROR);
 }
 
+/// Like [`set`] with [`COPYING`], but keeps the retention horizon, and takes no local lock on the table, which may be what the mirror waits for.
+pub(super) fn refuse_reads(table: Oid) {
+    if get(table).as_deref() != Some(COPYING) {
+        call_propagation::lock_ddl(table);
+        label::set(table, 0, label::MIRROR, Some(COPYING));
+        invalidation::invalidate_all_relations();
+        server::next_command();
+        call_propagation::share_labels(table, label::MIRROR);
+    }
+}
+
 fn invalidate(table: Oid) {
     for member in partition::family(table, LockMode::AccessShare) {
         OpenRel::locked(member).iter().for_each(|open| open.rel().invalidate());
@@ -166,7 +177,7 @@ fn check_read(Protection { table, is_ready }: Protection, snapshot: Option<Snap>
     if !is_ready {
         errors::not_ready(
             what(),
-            "orochi.mirror_tables shows the progress.",
+            "orochi.mirror_tables shows the progress, or why the table is suspended.",
             "Wait with CALL orochi.wait_for_mirror().",
         )
         .raise();

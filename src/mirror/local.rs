@@ -36,6 +36,12 @@ pub fn quote(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
+/// A comment and its statements, in a script that the user can run. Names can contain line breaks, which would end the comment.
+pub fn script_entry(comment: &str, statements: &str) -> String {
+    let comment = comment.replace(['\n', '\r'], " ");
+    if statements.is_empty() { format!("-- {comment}") } else { format!("-- {comment}\n{statements};") }
+}
+
 pub fn join(items: impl IntoIterator<Item = String>, separator: &str) -> String {
     Vec::from_iter(items).join(separator)
 }

@@ -1,16 +1,18 @@
 //! Mirrors: live copies of tables in another PostgreSQL database (docs/guides/mirrors.md, docs/internals/mirrors.md).
 //!
-//! The invariant: in every committed local state, all copied rows equal the source's at the mirror's `applied_lsn`.
+//! The invariant: in every committed local state, all readable rows equal the source's at the mirror's `applied_lsn`.
 //!
 //! - [`sql`], [`preflight`], [`requests`] and [`transfer`] are the SQL functions; [`catalog`] and `schema.sql` hold the state.
 //! - [`worker`] runs one [`session`] after another, which [`apply`]s the changes of a [`source`] to each [`target`].
 //! - [`sync`] follows [`schema`] changes and copies tables. [`membership`] decides which tables are mirrored.
+//! - [`definitions`] compares all other objects. [`suspension`] keeps a table's failure from the others.
 //! - [`verify`] compares both sides, and [`cutover`] ends a mirror, while their [`caller`] waits. [`guard`] protects its targets until then.
 
 mod apply;
 mod caller;
 mod catalog;
 mod cutover;
+mod definitions;
 mod errors;
 pub mod guard;
 mod health;
@@ -26,6 +28,7 @@ pub mod settings;
 mod source;
 mod sql;
 mod supervisor;
+mod suspension;
 mod sync;
 mod target;
 mod transfer;

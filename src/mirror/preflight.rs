@@ -18,6 +18,8 @@ const SERVER_PROBLEMS: &str = "SELECT to_json(format(problem, current_user, curr
     (current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots) < 2, 'The source needs two free replication slots. Raise its max_replication_slots.'),
     (current_setting('max_slot_wal_keep_size') = '-1' AND NOT $1,
         'A stopped mirror could fill the source''s disk with WAL. Pass allow_unlimited_wal => true, or run on the source: ALTER SYSTEM SET max_slot_wal_keep_size = ''50GB''; SELECT pg_reload_conf();'),
+    (current_setting('synchronous_standby_names') ~ '[*]', 'The source''s commits could wait for the mirror. Replace the * in its synchronous_standby_names with the names of its standbys.'),
+    (NOT has_language_privilege('plpgsql', 'USAGE'), 'Role %1$I cannot use PL/pgSQL. Run on the source: GRANT USAGE ON LANGUAGE plpgsql TO %1$I;'),
     ($2 = '' AND NOT has_database_privilege(current_database(), 'CREATE'),
         'Role %1$I cannot create a publication. Pass an existing one, or run on the source: GRANT CREATE ON DATABASE %2$I TO %1$I;'),
     ($2 <> '' AND NOT EXISTS (SELECT FROM pg_publication WHERE pubname = $2), 'The source has no publication %3$I.')) p (applies, problem) WHERE applies";
@@ -142,8 +144,10 @@ impl<'a> Preflight<'a> {
             if !excluded.matches(name) {
                 (table.source, table.source_oid) = (name.clone(), oid);
                 self.problems.extend(membership::adopt(mirror, &mut table, definition));
-                table.save();
+            } else {
+                table.definition = definition.clone();
             }
+            table.save();
         }
         let tables = mirror.tables();
         let added = definitions.iter().filter(|definition| !excluded.matches(&definition.version.name));

@@ -1,7 +1,7 @@
 //! Requests from a procedure to the worker. The caller polls, which renews a lease: a request does not outlive its caller for long.
 
 use super::catalog::{self, Mirror, State};
-use super::{caller, errors, remote, supervisor};
+use super::{caller, errors, remote, supervisor, suspension};
 use crate::audit;
 use crate::cluster::connection::participant;
 use crate::pg::error::OrochiError;
@@ -58,6 +58,8 @@ impl Request {
             }
         });
         let Err(error) = outcome else { return };
+        // A request's short lock timeouts are no reason to suspend a table.
+        suspension::take_culprit();
         if error.sqlstate != "57014" {
             error.raise();
         }

@@ -39,7 +39,11 @@ CREATE TABLE orochi_internal.mirror (
     pid                int,
     -- The last error, and whether it may pass without a repair.
     error              jsonb,
-    is_waiting         boolean NOT NULL DEFAULT false
+    is_waiting         boolean NOT NULL DEFAULT false,
+    -- LIKE patterns for the objects that are not compared.
+    ignored_definitions text[],
+    -- The JSON of definitions::Shared.
+    shared_definitions text
 ) WITH (fillfactor = 20);
 -- Hides passwords from pg_read_all_data.
 ALTER TABLE orochi_internal.mirror ENABLE ROW LEVEL SECURITY;
@@ -57,7 +61,7 @@ CREATE TABLE orochi_internal.mirror_table (
     -- During the initial copy, the target has the rows whose first key column is at most this.
     copied_through bigint,
     rows_copied    bigint NOT NULL DEFAULT 0,
-    -- Why it is skipped, or the difference that verification has found.
+    -- Why it is skipped or suspended, or the difference that verification has found.
     problem        text,
     verified_at    timestamptz,
     PRIMARY KEY (mirror_id, table_id)
@@ -95,6 +99,9 @@ COMMENT ON FUNCTION orochi.remove_mirror_tables IS 'stops mirroring tables, and 
 CREATE FUNCTION orochi.resync_mirror(name text, tables text[] DEFAULT NULL) RETURNS void
     LANGUAGE c AS 'MODULE_PATHNAME', 'resync_mirror_wrapper';
 COMMENT ON FUNCTION orochi.resync_mirror IS 'copies some or all tables of a mirror again';
+CREATE FUNCTION orochi.ignore_mirror_definitions(name text, patterns text[]) RETURNS void
+    LANGUAGE c AS 'MODULE_PATHNAME', 'ignore_mirror_definitions_wrapper';
+COMMENT ON FUNCTION orochi.ignore_mirror_definitions IS 'sets the definitions that may differ between a mirror and its source';
 CREATE FUNCTION orochi.move_mirror(name text, node int) RETURNS void
     LANGUAGE c AS 'MODULE_PATHNAME', 'move_mirror_wrapper';
 COMMENT ON FUNCTION orochi.move_mirror IS 'moves a mirror to another node';
@@ -165,7 +172,8 @@ COMMENT ON PROCEDURE orochi.cutover_mirror IS 'applies the last changes of a mir
 CREATE VIEW orochi_internal.local_mirror_tables AS
     SELECT m.name AS mirror, format('%I.%I', t.source ->> 'schema', t.source ->> 'name') AS source_table,
         (SELECT format('%s.%I', relnamespace::regnamespace, relname) FROM pg_catalog.pg_class WHERE oid = t.target) AS target,
-        CASE WHEN t.state = 'ready' AND t.problem IS NOT NULL THEN 'differs' ELSE t.state END AS status,
+        CASE WHEN t.state = 'ready' AND t.problem IS NOT NULL THEN 'differs'
+            WHEN t.state = 'copying' AND t.problem IS NOT NULL THEN lower(split_part(t.problem, ':', 1)) ELSE t.state END AS status,
         t.rows_copied + coalesce((SELECT tuples_processed FROM pg_catalog.pg_stat_progress_copy WHERE pid = m.pid AND relid = t.target AND t.state <> 'ready'), 0) AS rows_copied,
         (t.definition ->> 'estimated_rows')::bigint AS rows_estimated, t.verified_at, CASE WHEN pg_has_role(m.owner, 'USAGE') THEN t.problem END AS detail
     FROM orochi_internal.mirror m JOIN orochi_internal.mirror_table t USING (mirror_id) WHERE m.state <> 'cut over';

@@ -4,10 +4,13 @@
 
 use super::apply::{Applier, Lane};
 use super::catalog::{Mirror, State, Table, TableState};
+use super::definitions::{self, Comparison};
 use super::requests::{Kind, Request};
 use super::source::catalog::Selection;
+use super::source::protection::IdentityWatch;
 use super::source::slot::{self, Slot};
-use super::source::{Endpoint, Lsn, Source};
+use super::source::{Endpoint, Lsn, PendingSnapshot, Source};
+use super::suspension::{self, Suspensions};
 use super::target::Target;
 use super::{cutover, errors, membership, sync, verify};
 use crate::cluster::connection::standby;
@@ -16,7 +19,7 @@ use crate::pg::error::OrRaise;
 use crate::pg::server::{self, worker};
 use pgrx::JsonB;
 use serde_json::json;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::ffi::CString;
 use std::time::{Duration, Instant};
 
@@ -26,6 +29,8 @@ const CATCH_UP_BATCH_TIME: Duration = Duration::from_secs(3);
 /// Without changes: how often requests are looked for, and how often the position is stored.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const IDLE_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
+/// Comparing definitions takes at most a tenth of the worker's time.
+const PAUSE_PER_COMPARISON_TIME: u32 = 9;
 
 /// The end of the source's WAL at a moment.
 #[derive(Clone, Copy)]
@@ -45,15 +50,30 @@ impl Head {
     }
 }
 
-pub struct Session {
+/// What a worker carries from one session to the next.
+#[derive(Default)]
+pub struct Retry {
+    /// Cleared by a synchronization.
+    pub needs_sync: bool,
+    /// DDL has spoiled a synchronization, so the next one keeps it out.
+    pub blocks_source_ddl: bool,
+    /// The IDs of tables whose changes could not be applied.
+    pub damaged: BTreeSet<i32>,
+    pub suspensions: Suspensions,
+    /// The fingerprint of the definitions that were last compared.
+    pub compared: Option<(String, String)>,
+    identity_watch: Option<IdentityWatch>,
+}
+
+pub struct Session<'a> {
     pub mirror: Mirror,
     pub tables: Vec<Table>,
     pub endpoint: Endpoint,
     /// Has no open transaction.
     pub control: Source,
     pub applier: Option<Applier>,
-    /// DDL has spoiled a synchronization, so the next one keeps it out.
-    pub blocks_source_ddl: bool,
+    pub retry: &'a mut Retry,
+    next_comparison: Instant,
     head: Head,
 }
 
@@ -62,13 +82,22 @@ pub fn report_activity(activity: impl Into<Vec<u8>>) {
     worker::report_activity(CString::new(activity).ok().as_deref());
 }
 
-impl Session {
-    pub fn open(mirror: Mirror) -> Self {
+impl<'a> Session<'a> {
+    pub fn open(mirror: Mirror, retry: &'a mut Retry) -> Self {
         report_activity("connecting");
         let (endpoint, tables) =
             server::transaction(|| (Endpoint::new(&mirror.connection, mirror.owner), mirror.tables()));
         let control = Source::connect(&endpoint);
-        Self { head: Head::read(&control), mirror, tables, endpoint, control, applier: None, blocks_source_ddl: false }
+        Self {
+            head: Head::read(&control),
+            mirror,
+            tables,
+            endpoint,
+            control,
+            applier: None,
+            retry,
+            next_comparison: Instant::now(),
+        }
     }
 
     /// Stores the state of the slot, and checks that it can continue the mirror.
@@ -93,21 +122,27 @@ impl Session {
         })
     }
 
-    /// Returns after the cutover. `needs_sync` outlives the session, and is cleared by a synchronization.
-    pub fn run(&mut self, needs_sync: &mut bool) {
-        *needs_sync |= self.mirror.applied_lsn.is_none() || !self.is_schema_current();
-        self.complete_copies(needs_sync);
+    /// Returns after the cutover.
+    pub fn run(&mut self) {
+        self.retry.needs_sync |= self.mirror.applied_lsn.is_none() || !self.is_schema_current();
+        self.complete_copies();
         server::transaction(|| sync::label_targets(&self.tables));
-        if self.mirror.is_restored {
-            verify::invalidate_differing(self);
-            self.complete_copies(needs_sync);
-        }
         while self.mirror.state == State::Running {
             worker::reload_settings();
             worker::report_statistics();
-            let requests = server::transaction(|| Request::pending(&self.mirror));
+            suspension::take_culprit();
+            if self.mirror.is_restored && !self.tables.iter().any(Table::is_incomplete) {
+                verify::invalidate_differing(self);
+            }
+            let mut requests = server::transaction(|| Request::pending(&self.mirror));
+            // Their callers see the error of the suspended table.
+            requests.retain(|_| !self.tables.iter().any(Table::is_incomplete));
+            if !requests.is_empty() || self.next_comparison <= Instant::now() {
+                self.compare_definitions();
+            }
+            self.complete_copies();
             if requests.is_empty() {
-                self.apply_batch(None);
+                self.apply_batch(None, None);
                 continue;
             }
             self.catch_up();
@@ -118,7 +153,7 @@ impl Session {
                     Kind::Verify => {
                         request.serve(|| verify::serve(self, &request));
                         // Its snapshots may have found new tables.
-                        self.complete_copies(needs_sync);
+                        self.complete_copies();
                     }
                     Kind::Cutover | Kind::UnverifiedCutover => request.serve(|| cutover::serve(self, &request)),
                 }
@@ -126,23 +161,57 @@ impl Session {
         }
     }
 
-    fn complete_copies(&mut self, needs_sync: &mut bool) {
-        while *needs_sync || self.tables.iter().any(|table| table.is_mirrored() && table.state != TableState::Ready) {
+    /// Requests a synchronization if the source has changed a shared object.
+    fn compare_definitions(&mut self) {
+        let started = Instant::now();
+        self.retry.needs_sync |= !self.is_schema_current()
+            || server::transaction(|| {
+                let fingerprint = Some(definitions::fingerprint(&self.control));
+                let compare = || Comparison::of_shared(&self.mirror, &self.tables, &self.control);
+                let Some(comparison) = (fingerprint != self.retry.compared).then(compare).flatten() else {
+                    return false;
+                };
+                let has_differences = comparison.has_differences();
+                definitions::store(&self.mirror, &comparison.into_shared());
+                self.retry.compared = fingerprint;
+                has_differences
+            });
+        self.next_comparison =
+            Instant::now() + IDLE_CHECKPOINT_INTERVAL.max(started.elapsed() * PAUSE_PER_COMPARISON_TIME);
+    }
+
+    fn complete_copies(&mut self) {
+        loop {
+            if self.mirror.publication.is_none()
+                && !self.retry.identity_watch.as_ref().is_some_and(IdentityWatch::is_running)
+            {
+                self.retry.identity_watch = Some(IdentityWatch::start(&self.endpoint, &self.mirror));
+            }
+            if !self.retry.needs_sync
+                && !self.tables.iter().any(|it| it.is_incomplete() && self.retry.suspensions.is_due(it))
+            {
+                return;
+            }
             let snapshot = sync::synchronize(self);
-            *needs_sync = false;
-            sync::continue_copy(self, &snapshot);
+            self.retry.needs_sync = server::transaction(|| membership::has_freed_name(&self.mirror, &self.tables));
+            snapshot.iter().for_each(|snapshot| sync::continue_copy(self, snapshot));
         }
+    }
+
+    /// A position after all that the source has committed by now.
+    pub fn flush_source(&self) -> Lsn {
+        // A synchronous commit that writes WAL also flushes the asynchronous ones before it.
+        self.control.run("SELECT pg_logical_emit_message(true, 'orochi_mirror', '') WHERE pg_current_wal_insert_lsn() > pg_current_wal_flush_lsn()");
+        Head::read(&self.control).position
     }
 
     /// Applies all that the source has committed by now.
     pub fn catch_up(&mut self) {
-        // A synchronous commit that writes WAL also flushes the asynchronous ones before it.
-        self.control.run("SELECT pg_logical_emit_message(true, 'orochi_mirror', '') WHERE pg_current_wal_insert_lsn() > pg_current_wal_flush_lsn()");
+        let goal = Some(self.flush_source());
         self.head = Head::read(&self.control);
-        let goal = Some(self.head.position);
-        self.apply_batch(goal);
+        self.apply_batch(goal, None);
         while self.mirror.applied_lsn < goal {
-            self.apply_batch(goal);
+            self.apply_batch(goal, None);
         }
     }
 
@@ -153,12 +222,14 @@ impl Session {
         Applier::new(stream, lanes, self.mirror.applied_lsn.unwrap_or_default(), limit)
     }
 
-    /// Commits whole source transactions together with their position, and does so early at `goal`.
-    fn apply_batch(&mut self, goal: Option<Lsn>) {
-        let lanes = || self.mirrored().map(|table| Lane::new(table.clone(), None, false)).collect();
+    /// Commits whole source transactions together with their position, and does so early at `goal`. It does not pass a `pending` snapshot.
+    pub fn apply_batch(&mut self, goal: Option<Lsn>, pending: Option<&PendingSnapshot>) {
+        let lanes = || self.streamed().map(|table| Lane::new(table.clone(), None, false)).collect();
         let opened = self.applier.is_none().then(|| self.open_stream(lanes(), None));
         let Some(mut applier) = opened.or(self.applier.take()) else { return };
-        report_activity("streaming");
+        if pending.is_none() {
+            report_activity("streaming");
+        }
         let (started, head) = (Instant::now(), self.head);
         applier.collect(|applier| match applier.bytes {
             _ if goal.is_some_and(|goal| applier.position >= goal) => true,
@@ -166,7 +237,9 @@ impl Session {
             _ if applier.position < head.position => started.elapsed() >= CATCH_UP_BATCH_TIME,
             _ => started.elapsed() >= BATCH_TIME,
         });
-        if applier.bytes > 0 || goal.is_some() || head.seen.elapsed() >= IDLE_CHECKPOINT_INTERVAL {
+        if pending.is_some_and(|it| !it.is_blocked(&self.control)) {
+            return;
+        } else if applier.bytes > 0 || goal.is_some() || head.seen.elapsed() >= IDLE_CHECKPOINT_INTERVAL {
             server::transaction(|| self.write_batch(&mut applier));
             await_durability();
             applier.stream.acknowledge(applier.position);
@@ -188,7 +261,7 @@ impl Session {
             }
             applier.collect(|_| true);
         }
-        self.mirrored().for_each(|table| _ = Target::require(table));
+        self.streamed().for_each(|table| _ = Target::require(table));
         let previous = self.head;
         self.measure();
         let reached = [previous, self.head].into_iter().filter(|head| head.position <= applier.position);
@@ -205,7 +278,7 @@ impl Session {
         let is_current = membership::is_current(&self.tables, &versions);
         if is_current && server::in_transaction() {
             let files: HashMap<_, _> = versions.iter().map(|version| (version.oid, version.file)).collect();
-            for table in self.tables.iter_mut().filter(|table| table.is_mirrored()) {
+            for table in self.tables.iter_mut().filter(|table| table.is_streamed()) {
                 if let Some(file) = files.get(&table.source_oid).filter(|file| **file != table.definition.version.file)
                 {
                     table.definition.version.file = *file;
@@ -218,6 +291,24 @@ impl Session {
 
     pub fn mirrored(&self) -> impl Iterator<Item = &Table> {
         self.tables.iter().filter(|table| table.is_mirrored())
+    }
+
+    fn streamed(&self) -> impl Iterator<Item = &Table> {
+        self.tables.iter().filter(|table| table.is_streamed())
+    }
+
+    /// The mirrored tables that do not wait for their next attempt.
+    pub fn active(&self) -> impl Iterator<Item = &Table> {
+        self.mirrored().filter(|table| !self.retry.suspensions.holds(table))
+    }
+
+    /// Leaves only the error of a suspended table.
+    pub fn clear_error(&self) {
+        let error = self.retry.suspensions.error(&self.tables);
+        self.mirror.update(
+            "error = $1, is_waiting = $2",
+            &[error.map(|it| JsonB(json!(it))).into(), error.is_some_and(errors::is_transient).into()],
+        );
     }
 
     /// Stores how much WAL the source has. This locks the mirror's row, which `pause_mirror` needs, so it belongs at a transaction's end.
@@ -253,6 +344,9 @@ impl Session {
         ];
         mirror.update(assignments, &arguments);
         (mirror.applied_lsn, mirror.owns_slot) = (Some(position), true);
+        if self.retry.suspensions.error(&self.tables).is_some() {
+            self.clear_error();
+        }
     }
 }
 

@@ -191,6 +191,21 @@ fn resync_mirror(name: NotNull<&str>, tables: Option<Names>) {
     });
 }
 
+#[pg_extern(sql = false)]
+fn ignore_mirror_definitions(name: NotNull<&str>, patterns: NotNull<Names>) {
+    modify("ignore_mirror_definitions", name.0, [patterns.0.clone().into()], |mirror, operation| {
+        for pattern in &patterns.0 {
+            let Some(pattern) = pattern else { OrochiError::NullArgument { argument: "a pattern".into() }.raise() };
+            if pattern.replace("\\\\", "").ends_with('\\') {
+                let hint = "A LIKE pattern must not end with the escape character.".into();
+                OrochiError::InvalidOption { what: format!("invalid pattern \"{pattern}\""), hint }.raise();
+            }
+        }
+        operation.details(json!({"patterns": patterns.0}));
+        mirror.update("ignored_definitions = $1", &[patterns.0.clone().into()]);
+    });
+}
+
 /// Requests a new copy of all tables, with a new slot.
 fn start_over(mirror: &Mirror) {
     let endpoint = Endpoint::new(&mirror.connection, mirror.owner);

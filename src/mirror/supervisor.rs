@@ -1,6 +1,6 @@
 //! Starts and stops workers. A worker holds a session lock for as long as it lives, and takes it with the mirror's row locked.
 
-use super::catalog::{self, Mirror};
+use super::catalog::{self, Mirror, State};
 use super::source::require_privilege;
 use super::{errors, worker};
 use crate::cluster::connection::participant;
@@ -20,8 +20,8 @@ const PERIOD: Duration = Duration::from_secs(1);
 const IDLE_PERIOD: Duration = Duration::from_secs(5);
 const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// A paused mirror's worker only measures the slot, and that of a finished one drops it.
-const NEEDS_WORKER: &str = "(state = 'running' OR state <> 'failed' AND owns_slot)";
+/// The worker of a paused or failed mirror only looks after the source, and that of a finished one drops the slot.
+const NEEDS_WORKER: &str = "(state = 'running' OR owns_slot)";
 
 pub fn register() {
     jobs::register(JobSpec { name: "mirrors", interval: || PERIOD, stall_limit: EXIT_TIMEOUT, run });
@@ -66,7 +66,9 @@ fn run(_: &JobContext) -> Result<JobReport, JobError> {
                 errors::not_ready("could not start the mirror's worker", detail, "Raise max_worker_processes.").raise();
             }
         };
-        errors::attempt(start).unwrap_or_else(|error| worker::report(&mirror, &error));
+        if let Some(error) = errors::attempt(start).err().filter(|_| mirror.state != State::Failed) {
+            worker::report(&mirror, &error);
+        }
     }
     Ok(JobReport { work_done: due.len() as u64, more: false })
 }

@@ -2,7 +2,7 @@
 
 use super::catalog::Table;
 use super::schema::{Definition, tables};
-use super::{errors, local};
+use super::{errors, local, suspension};
 use crate::cluster::{self, fence, removal};
 use crate::columnar::{self, write::write_buffer};
 use crate::hypertable::{self, horizon::Horizon};
@@ -24,6 +24,10 @@ pub struct Target {
 impl Target {
     /// Runs `body` as the table's owner, whose indexes and triggers thus gain no privileges. The current user needs the owner's.
     pub fn write<R>(table: &Table, body: impl FnOnce(&Self) -> R) -> R {
+        suspension::with_limited_wait(table, || Self::open(table, body))
+    }
+
+    fn open<R>(table: &Table, body: impl FnOnce(&Self) -> R) -> R {
         let _scratch = ScratchContext::enter();
         let oid = Self::require(table);
         server::begin_writing();
@@ -44,7 +48,9 @@ impl Target {
     pub fn require(table: &Table) -> Oid {
         Self::find(table).unwrap_or_else(|| {
             let hint = "Call orochi.remove_mirror_tables(), and then orochi.add_mirror_tables() to copy it again.";
-            errors::not_ready(format!("cannot mirror table {}", table.source), "Its target was dropped.", hint).raise()
+            let error =
+                errors::not_ready(format!("cannot mirror table {}", table.source), "Its target was dropped.", hint);
+            suspension::blame(table, || error.raise())
         })
     }
 

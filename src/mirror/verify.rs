@@ -7,7 +7,7 @@ use super::schema::Column;
 use super::session::{Session, report_activity};
 use super::source::{Source, catalog};
 use super::target::Target;
-use super::{errors, sync};
+use super::{cutover, errors, sync};
 use crate::pg::server;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -24,7 +24,10 @@ type Bucket = (u32, u64, String);
 
 pub fn serve(session: &mut Session, request: &Request) {
     if let Some(results) = at_snapshots(session, Some(request)) {
-        request.attempt(|| server::transaction(|| request.complete(&[results.summary(session)])));
+        request.attempt(|| {
+            let summary = results.summary(session);
+            server::transaction(|| request.complete(&[vec![summary], cutover::preview(session)].concat()))
+        });
     }
 }
 
@@ -38,11 +41,12 @@ pub fn invalidate_differing(session: &mut Session) {
         }
         session.mirror.update("is_restored = false", &[]);
     });
+    session.mirror.is_restored = false;
 }
 
 /// Compares each table at a snapshot, so the source's writers go on. `None` if the request was answered with an error.
 fn at_snapshots(session: &mut Session, request: Option<&Request>) -> Option<Results> {
-    let (mut results, mut snapshot) = (Results::default(), sync::synchronize(session));
+    let (mut results, mut snapshot) = (Results::default(), sync::to_snapshot(session));
     let mut synchronized = Instant::now();
     while let Some(index) = results.next_table(session) {
         let Session { control, mirror, tables, .. } = session;
@@ -50,7 +54,7 @@ fn at_snapshots(session: &mut Session, request: Option<&Request>) -> Option<Resu
         if table.state != TableState::Ready {
             errors::schema_changed().raise();
         } else if synchronized.elapsed() > sync::MAX_SNAPSHOT_AGE || !catalog::is_unchanged(control, mirror, table) {
-            (snapshot, synchronized) = (sync::synchronize(session), Instant::now());
+            (snapshot, synchronized) = (sync::to_snapshot(session), Instant::now());
             continue;
         }
         let read = |table: &Table| snapshot.read(control, mirror, table, |reader| compare(reader, table));

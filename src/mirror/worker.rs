@@ -1,9 +1,9 @@
 //! The background worker of a mirror. It connects as the owner, and retries after errors until it is terminated.
 
 use super::catalog::{Mirror, State, Table, TableState};
-use super::session::{self, Session};
-use super::source::{SHARED_SETTINGS, slot};
-use super::{errors, supervisor};
+use super::session::{self, Retry, Session};
+use super::source::{SHARED_SETTINGS, protection, slot};
+use super::{errors, supervisor, suspension};
 use crate::pg::LockMode;
 use crate::pg::error::report::Report;
 use crate::pg::memory::exhaustion::ExitOnExhaustion;
@@ -13,6 +13,7 @@ use pgrx::bgworkers::BackgroundWorker;
 use pgrx::datum::JsonB;
 use pgrx::{PgLogLevel, pg_guard};
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::ffi::CStr;
 use std::time::{Duration, Instant};
 
@@ -21,12 +22,15 @@ pub const KIND: &str = "orochi mirror";
 const TRANSIENT_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Each attempt makes the source decode or copy again, so the delay grows.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
+/// After this many errors in a row, DDL or the source's protection will probably interrupt a table's next copy too.
+const MAX_INTERRUPTIONS: u32 = 5;
 const SETTINGS: &[(&CStr, &CStr)] = &[
     // The source has fired the triggers and checked the foreign keys.
     (c"session_replication_role", c"replica"),
     (c"orochi.protect_mirrors", c"off"),
     (c"orochi.ignore_sealed_writes", c"on"),
     (c"orochi.read_frozen", c"on"),
+    (c"check_function_bodies", c"off"),
     (c"lock_timeout", c"0"),
 ];
 
@@ -72,27 +76,44 @@ fn claim(id: i32) -> bool {
 
 fn run(id: i32) {
     let read = || server::transaction(|| Mirror::read("mirror_id = $1", id.into()));
-    let (mut needs_sync, mut failures, memory) = (false, 0, worker::WorkMemory::new());
-    let mut blocks_source_ddl = false;
+    let (mut retry, mut failures, memory) = (Retry::default(), 0_u32, worker::WorkMemory::new());
+    let mut streaks = BTreeMap::<i32, Streak>::new();
     while let Some(before) = read() {
         let (started, position) = (Instant::now(), before.applied_lsn);
-        let Ok(Err(error)) = memory.guarded(|| errors::attempt(|| work(before, &mut needs_sync, blocks_source_ddl)))
-        else {
+        let Ok(Err(error)) = memory.guarded(|| errors::attempt(|| work(before, &mut retry))) else {
             return;
         };
+        let culprit = suspension::take_culprit();
         if errors::is_abandoned(&error) {
             continue;
         }
         let Some(mirror) = read() else { return };
-        failures = if mirror.error.is_none() && mirror.applied_lsn != position && is_copied(&mirror) {
+        failures = if mirror.applied_lsn != position
+            && is_copied(&mirror)
+            && (mirror.error.is_none() || culprit.is_none() && errors::is_schema_change(&error))
+        {
             1
         } else {
             failures + 1
         };
-        blocks_source_ddl = needs_sync && errors::is_schema_change(&error);
-        needs_sync |= errors::is_schema_change(&error);
+        retry.blocks_source_ddl = retry.needs_sync && errors::is_schema_change(&error);
+        // A table's error may come from a constraint that the source has dropped.
+        retry.needs_sync |= errors::is_schema_change(&error) || culprit.is_some() && !errors::is_transient(&error);
+        if mirror.applied_lsn != position && is_copied(&mirror) {
+            streaks.clear();
+        }
+        let streak = culprit.map_or_else(Streak::default, |(table, spent)| {
+            let streak = streaks.entry(table).or_default();
+            *streak = Streak { table: Some(table), errors: streak.errors + 1, spent: streak.spent + spent };
+            *streak
+        });
+        if errors::attempt(|| server::transaction(|| streak.suspend(&mirror, &mut retry, &error))).unwrap_or(false) {
+            streaks.retain(|_, it| it.table != streak.table);
+            failures = 0;
+            continue;
+        }
         // A first error is not reported: concurrent DDL on the source can cause almost any, and the next session follows it.
-        if failures == 1 && mirror.state == State::Running {
+        if (failures == 1 || streak.errors == 1) && mirror.state == State::Running {
             continue;
         }
         if !errors::is_transient(&error) {
@@ -103,32 +124,71 @@ fn run(id: i32) {
             return;
         }
         worker::report_activity(None);
-        let backoff = Duration::from_secs(1 << (failures - 2).min(6)).max(started.elapsed()).min(MAX_RETRY_DELAY);
-        let retry = Instant::now() + if errors::is_transient(&error) { TRANSIENT_RETRY_DELAY } else { backoff };
-        while let Some(delay) = retry.checked_duration_since(Instant::now()) {
+        let backoff =
+            Duration::from_secs(1 << failures.saturating_sub(2).min(6)).max(started.elapsed()).min(MAX_RETRY_DELAY);
+        let next = Instant::now() + if errors::is_transient(&error) { TRANSIENT_RETRY_DELAY } else { backoff };
+        while let Some(delay) = next.checked_duration_since(Instant::now()) {
             process::wait_or_exit(delay, 0);
         }
         worker::reload_settings();
     }
 }
 
-fn is_copied(mirror: &Mirror) -> bool {
-    server::transaction(|| mirror.tables()).iter().all(|table| table.state != TableState::Copying)
+/// The errors that one table has caused since the mirror has last advanced.
+#[derive(Clone, Copy, Default)]
+struct Streak {
+    table: Option<i32>,
+    errors: u32,
+    spent: Duration,
 }
 
-fn work(mirror: Mirror, needs_sync: &mut bool, blocks_source_ddl: bool) {
-    if mirror.state != State::Running && (mirror.state == State::Failed || !mirror.owns_slot) {
+impl Streak {
+    /// Suspends the table if a retry is unlikely to help. A new copy is costly, so problems of a whole server never do that.
+    fn suspend(&self, mirror: &Mirror, retry: &mut Retry, error: &Report) -> bool {
+        let Some(table) = mirror.tables().into_iter().find(|it| Some(it.table_id) == self.table) else { return false };
+        let is_due = match &*error.sqlstate {
+            _ if retry.suspensions.has(table.table_id) => true,
+            "55P03" => self.spent >= suspension::max_wait(&table),
+            _ if errors::is_schema_change(error) || errors::is_source_disconnect(error) => {
+                self.errors >= MAX_INTERRUPTIONS
+            }
+            code => {
+                self.errors > 1
+                    && !errors::is_transient(error)
+                    && !["25", "53", "58"].iter().any(|class| code.starts_with(class))
+            }
+        };
+        server::set_for_transaction(c"lock_timeout", super::source::LOCAL_LOCK_TIMEOUT);
+        is_due && retry.suspensions.add(mirror, table.table_id, error, self.spent)
+    }
+}
+
+fn is_copied(mirror: &Mirror) -> bool {
+    server::transaction(|| mirror.tables())
+        .iter()
+        .all(|table| table.state != TableState::Copying || table.problem.is_some())
+}
+
+fn work(mirror: Mirror, retry: &mut Retry) {
+    if mirror.state != State::Running && !mirror.owns_slot {
+        return;
+    } else if mirror.state == State::Failed {
+        // The mirror keeps the error that has stopped it.
+        let statement = protection::unpublish_keyless(&mirror);
+        errors::attempt(|| Session::open(mirror, retry).control.run(&statement)).ok();
         return;
     }
     // A crash must not lose a mirror whose slot exists.
     session::await_durability();
-    let mut session = Session::open(mirror);
-    session.blocks_source_ddl = blocks_source_ddl;
+    let mut session = Session::open(mirror, retry);
+    if session.mirror.state == State::Paused {
+        session.control.run(&protection::unpublish_keyless(&session.mirror));
+    }
     if session.mirror.state != State::CutOver {
         session.check_source();
     }
     if session.mirror.state == State::Running {
-        session.run(needs_sync);
+        session.run();
     }
     if session.mirror.state == State::CutOver {
         session.applier = None;
@@ -150,7 +210,8 @@ fn abandon_slot(mirror: Mirror) {
             mirror.update("applied_lsn = NULL, retained_wal_bytes = NULL, safe_wal_bytes = NULL", &[])
         });
         session::await_durability();
-        let session = Session::open(mirror);
+        let mut retry = Retry::default();
+        let session = Session::open(mirror, &mut retry);
         slot::drop_slot(&session.control, &session.mirror.slot);
     }
 }

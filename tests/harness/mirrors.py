@@ -1,6 +1,7 @@
 """A source database without Orochi, and its mirror `m`."""
 
 import os
+import re
 from contextlib import closing
 
 from . import process
@@ -78,6 +79,31 @@ class Pair:
         for table in tables:
             query = f"{STYLES} SELECT {row}::text FROM {table} r"
             assert sorted(self.here(query)) == sorted(self.there(query)), table
+
+    def restore_schema(self):
+        self.server.psql(self.server.run("pg_dump", "--schema-only", self.dsn).stdout, self.database)
+
+    def await_table(self, table, status):
+        process.wait_until(lambda: self.tables().get(table) == status, 90, f"table {table} is {status}")
+
+    def refusal(self):
+        """The script with which a cutover is refused."""
+        outcome = self.attempt("CALL orochi.cutover_mirror('m')")
+        assert outcome.error and "definitions differ" in outcome.error[2], outcome
+        return outcome.detail
+
+    def cut_over(self):
+        """Also compares the schemas with pg_dump, which the mirror does not use."""
+        self.here("CALL orochi.cutover_mirror('m')")
+        theirs, ours = self.dumps()
+        assert (sorted(theirs - ours), sorted(ours - theirs)) == ([], [])
+
+    def dumps(self):
+        """The entries of both schemas, without storage and distribution."""
+        for dsn in (self.dsn, self.server.dsn(self.database)):
+            dump = self.server.run("pg_dump", "--schema-only", "--no-table-access-method", "--no-security-labels", "-N", "orochi*", dsn).stdout
+            entries = (re.sub(r"(?m)^((--|\\|SET ).*)?\n", "", entry) for entry in re.split(r"(?m)^(?=-- Name: )", dump)[1:])
+            yield {entry for entry in entries if "EXTENSION" not in entry or "orochi" not in entry}
 
     def drop(self):
         self.here("SELECT orochi.drop_mirror(name, force => true) FROM orochi.mirrors")

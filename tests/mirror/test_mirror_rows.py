@@ -24,7 +24,7 @@ def test_copy_stream_verify_and_cut_over(pair):
     pair.fails("22000", "CALL orochi.cutover_mirror('m')")
     pair.here(pair.health()[0][2].split("Run: ")[1])
     pair.there("SET synchronous_commit = off; INSERT INTO t DEFAULT VALUES")
-    assert "lacks the source's index t_n_key" in str(pair.attempt("CALL orochi.cutover_mirror('m')"))
+    pair.cut_over()
     assert (pair.status(), pair.leftovers(), pair.health()) == ("cut over", [], [])
     assert pair.here("INSERT INTO t DEFAULT VALUES RETURNING *, nextval('tickets')") == [("2003", "2003", "4", "8", "70")]
     pair.fails("23514", "INSERT INTO t (v) VALUES (0)")

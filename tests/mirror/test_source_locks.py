@@ -1,5 +1,7 @@
 """A cutover, verification or copy that is abandoned or blocked unlocks the source."""
 
+import os
+import signal
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -91,3 +93,44 @@ def test_abandoned_verification(pair):
         pair.there("INSERT INTO t DEFAULT VALUES")
         pair.check("t")
     pair.here("CALL orochi.verify_mirror('m')")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("call", "write"), [("cutover", "INSERT INTO t DEFAULT VALUES"), ("verify", "TRUNCATE t")])
+def test_frozen_worker_does_not_block_the_source(pair, call, write):
+    pair.there(TABLE)
+    pair.create()
+    worker = int(pair.status("pid"))
+    with ThreadPoolExecutor() as pool, closing(pair.server.connect(pair.database)) as blocker:
+        ok(blocker, "BEGIN; LOCK TABLE t")
+        outcome = pool.submit(pair.attempt, f"CALL orochi.{call}_mirror('m', timeout => '30 s')")
+        process.wait_until(lambda: pair.status("activity") == "verifying public.t", 30, "the worker verifies")
+        os.kill(worker, signal.SIGSTOP)
+        try:
+            assert pair.there(LOCKS)
+            pair.there(f"SET lock_timeout = '20s'; {write}")
+        finally:
+            os.kill(worker, signal.SIGCONT)
+        ok(blocker, "COMMIT")
+        outcome.result()
+    assert pair.here("TABLE t ORDER BY id") == pair.there("TABLE t ORDER BY id") or pair.status() != "cut over"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("state", ["paused", "failed", "busy"])
+def test_table_without_replica_identity_becomes_writable(pair, state):
+    pair.there(TABLE)
+    pair.create()
+    if state == "busy":
+        pair.here("ALTER TABLE u ADD CHECK (pg_sleep(600)::text = '')")
+        pair.there("INSERT INTO u VALUES (1)")
+        process.wait_until(lambda: pair.here("SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep'"), 30, "the worker is busy")
+    else:
+        pair.call("pause_mirror")
+    if state == "failed":
+        drop = f"SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = '{pair.status('slot')}' AND NOT active"
+        process.wait_until(lambda: pair.there(drop), 30, "the slot is dropped")
+        pair.await_status("failed")
+    pair.there("ALTER TABLE t DROP CONSTRAINT t_pkey")
+    process.wait_until(lambda: not pair.there("SELECT FROM pg_publication_tables WHERE tablename = 't'"), 40, "the table is unpublished")
+    pair.there("UPDATE t SET v = 0")

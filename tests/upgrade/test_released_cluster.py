@@ -107,11 +107,16 @@ def use_data_since_0_4(session, turn):
 
 
 def use_mirror(target, source, turn):
-    """The mirror continues from its saved position."""
+    """The mirror continues from its saved position, without copying a row again."""
+    untouched = "SELECT xmin, ctid FROM mirrored WHERE id = 1"
+    before = target.query(untouched)
     source.psql(f"UPDATE mirrored SET word = word || '+' WHERE id % {turn} = 0; ALTER TABLE mirrored ADD added_{turn} int", release.MIRROR_SOURCE)
     source.psql(f"INSERT INTO mirrored VALUES (-{turn})", release.MIRROR_SOURCE)
     release.await_mirror(target)
     assert target.query("TABLE mirrored ORDER BY id") == source.query("TABLE mirrored ORDER BY id", database=release.MIRROR_SOURCE)
+    target.query("CALL orochi.verify_mirror('m')")
+    assert target.query(untouched) == before
+    assert target.query("SELECT status, rows_copied FROM orochi.mirror_tables") == [("ready", "100")]
 
 
 def use_statement_with_parts(server):

@@ -12,7 +12,9 @@ use crate::pg::transaction::subtransaction;
 use pgrx::PgSqlErrorCode;
 
 /// The errors of rows that were valid only between two DDL statements.
-const MISFITS: [PgSqlErrorCode; 3] = [
+const MISFITS: [PgSqlErrorCode; 5] = [
+    PgSqlErrorCode::ERRCODE_CHECK_VIOLATION,
+    PgSqlErrorCode::ERRCODE_EXCLUSION_VIOLATION,
     PgSqlErrorCode::ERRCODE_INVALID_TEXT_REPRESENTATION,
     PgSqlErrorCode::ERRCODE_NOT_NULL_VIOLATION,
     PgSqlErrorCode::ERRCODE_UNIQUE_VIOLATION,

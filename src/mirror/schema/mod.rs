@@ -1,9 +1,10 @@
 //! The definitions of source tables, as `source/definitions.sql` returns them and the catalog stores them.
 //!
-//! [`diff`] decides what a change means for the rows. [`tables`], [`inheritance`] and [`types`] run the local DDL.
+//! [`diff`] decides what a change means for the rows. [`tables`], [`inheritance`], [`partitions`] and [`types`] run the local DDL.
 
 pub mod diff;
 pub mod inheritance;
+pub mod partitions;
 pub mod tables;
 pub mod types;
 
@@ -69,6 +70,8 @@ pub struct Definition {
     pub estimated_rows: u64,
     /// The leaves.
     pub partitions: Vec<Partition>,
+    /// The table and all its partitions, each after its parent.
+    pub tree: Vec<partitions::Member>,
     /// User-defined types, each after those that it contains.
     pub types: Vec<types::Type>,
     /// Why it cannot be mirrored, with the repairs.

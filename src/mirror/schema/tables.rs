@@ -6,6 +6,9 @@ use crate::pg::catalog::relations;
 use crate::pg::pg_sys::Oid;
 use pgrx::spi::quote_literal;
 
+/// Names the indexes that only the mirror needs.
+pub const KEY_INDEX_PREFIX: &str = "orochi_key_";
+
 impl Column {
     fn sql_type(&self) -> String {
         self.collation.iter().fold(self.type_name.clone(), |kind, collation| format!("{kind} COLLATE {collation}"))
@@ -40,7 +43,8 @@ pub fn create(name: &Name, definition: &Definition) {
 
 fn index_key(table: &str, definition: &Definition) {
     if !definition.key.is_empty() && definition.key != definition.primary_key {
-        local::run(&format!("CREATE INDEX ON {table} ({})", definition.sql_list(&definition.key)));
+        let name = format!("{KEY_INDEX_PREFIX}{:x}", crate::pg::server::random::number());
+        local::run(&format!("CREATE INDEX {name} ON {table} ({})", definition.sql_list(&definition.key)));
     }
 }
 
@@ -86,6 +90,13 @@ pub fn rename(target: Oid, from: &Name, to: &Name) {
     }
 }
 
+/// Turns columns that have the row type of another table into text, so that the copy of a dropped table does not block DDL on that one.
+pub fn detach_row_types(target: Oid) {
+    let query = "SELECT to_json(format('ALTER %I TYPE text', attname)) FROM pg_attribute JOIN pg_type t ON atttypid IN (t.oid, t.typarray)
+        JOIN pg_class c ON c.oid = t.typrelid WHERE attrelid = $1 AND relkind <> 'c'";
+    local::query(query, &[target.into()]).into_iter().for_each(|action| alter(target, action));
+}
+
 fn alter(target: Oid, action: String) {
     local::run(&format!("ALTER TABLE {} {action}", relations::sql_name(target)));
 }
@@ -119,6 +130,17 @@ impl Migration<'_> {
             .eq(new.iter().copied().map(Some))
     }
 
+    /// The old columns that are dropped or get another type.
+    pub fn rebuilt_columns(&self) -> Vec<&str> {
+        let is_rebuilt =
+            |before: &&Column| self.successor(before).is_none_or(|after| before.sql_type() != after.sql_type());
+        self.old.columns.iter().filter(is_rebuilt).map(|column| column.name.as_str()).collect()
+    }
+
+    pub fn has_new_primary_key(&self) -> bool {
+        !self.keeps(&self.old.primary_key, &self.new.primary_key) || self.old.is_deferrable != self.new.is_deferrable
+    }
+
     /// Changes the columns, and drops the constraints that the rows need not meet any more. Returns the argument for [`Self::finish`].
     pub fn begin(&self, is_empty: bool) -> bool {
         let alter = |action| alter(self.target, action);
@@ -141,6 +163,10 @@ impl Migration<'_> {
                 alter_column(&format!("TYPE {}{using}", after.sql_type()));
             }
             if before.is_required && !after.is_required {
+                let is_identity = "SELECT attidentity <> '' FROM pg_attribute WHERE attrelid = $1 AND attname = $2";
+                if local::holds(is_identity, &[self.target.into(), after.name.as_str().into()]) {
+                    alter_column("DROP IDENTITY");
+                }
                 alter_column("DROP NOT NULL");
             }
         }
@@ -162,8 +188,8 @@ impl Migration<'_> {
 
     /// True if the primary key follows the source's. One that the user has chosen stays.
     fn drop_primary_key(&self) -> bool {
-        let Self { target, old, new } = *self;
-        if self.keeps(&old.primary_key, &new.primary_key) && old.is_deferrable == new.is_deferrable {
+        let Self { target, old, .. } = *self;
+        if !self.has_new_primary_key() {
             return false;
         }
         let query = "SELECT json_build_array(conname, ARRAY(SELECT (SELECT attname FROM pg_attribute WHERE attrelid = $1 AND attnum = n) FROM unnest(conkey) n))

@@ -65,6 +65,22 @@ impl Type {
         self.oid == after.oid && !(is_extended && keeps_labels && self.name == after.name)
     }
 
+    /// Fails if the local enum sorts its labels differently.
+    pub fn require_order(&self) {
+        let Shape::Enum(labels) = &self.shape else { return };
+        let labels = Vec::from_iter(labels.iter().map(|it| it.1.as_str()));
+        let is_ordered = "ARRAY(SELECT enumlabel::text FROM pg_enum WHERE enumtypid = $1::regtype AND enumlabel = ANY ($2) ORDER BY enumsortorder) = $2";
+        if !local::holds(is_ordered, &[self.name.sql().into(), labels.into()]) {
+            let hint = "Drop the local objects that use the type, other than mirrored tables.";
+            errors::not_ready(
+                format!("could not replace type {}", self.name),
+                "Its labels have another order than the source's.",
+                hint,
+            )
+            .raise();
+        }
+    }
+
     fn exists(&self) -> bool {
         local::holds("to_regtype($1) IS NOT NULL", &[self.name.sql().into()])
     }

@@ -43,8 +43,29 @@ impl<'a> Selection<'a> {
     }
 
     pub fn definitions(&self, source: &Source) -> Vec<Definition> {
-        source
-            .query(concat!(include_str!("versions.sql"), include_str!("definitions.sql")), &[&json!(self).to_string()])
+        source.query_catalog(
+            concat!(include_str!("versions.sql"), include_str!("definitions.sql")),
+            &[&json!(self).to_string()],
+        )
+    }
+
+    /// Like [`Self::definitions`], but an exclusive lock on an unchanged table does not make it wait.
+    pub fn definitions_since(&self, source: &Source, tables: &[Table]) -> Vec<Definition> {
+        let locked = "SELECT to_json(coalesce(pg_partition_root(relation)::oid, relation)::bigint) FROM pg_locks JOIN pg_database d ON d.oid = database
+            WHERE locktype = 'relation' AND mode = 'AccessExclusiveLock' AND datname = current_database()";
+        let locked: Vec<u32> = source.query(locked, &[]);
+        if locked.is_empty() {
+            return self.definitions(source);
+        }
+        let (mut known, mut oids) = (Vec::new(), Vec::new());
+        for version in self.versions(source) {
+            match tables.iter().find(|it| locked.contains(&version.oid) && it.definition.version == version) {
+                Some(table) => known.push(table.definition.clone()),
+                None => oids.push(version.oid),
+            }
+        }
+        known.extend(Self { oids, names: Vec::new(), schemas: &[], ..*self }.definitions(source));
+        known
     }
 }
 

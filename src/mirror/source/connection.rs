@@ -3,7 +3,7 @@
 use super::SHARED_SETTINGS;
 use super::endpoint::{self, Endpoint};
 use crate::mirror::errors;
-use crate::pg::client::libpq::{Connection, CopyData, NoticeHandler, Progress, QueryResult, Status};
+use crate::pg::client::libpq::{Connection, CopyData, NoticeHandler, Progress, QueryResult, Status, TransactionState};
 use crate::pg::client::socket;
 use crate::pg::error::report::Report;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -14,6 +14,7 @@ use std::ffi::CString;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const CATALOG_TIMEOUT: Duration = Duration::from_secs(3);
 /// Short waits for locks keep the source's own statements from queuing behind ours. Keepalives release our locks if this machine vanishes,
 /// and connection checks if the worker exits during a long statement.
 const SETTINGS: &str = "SET lock_timeout = '5s'; SET synchronous_commit = local; SET max_parallel_workers_per_gather = 0;
@@ -85,7 +86,23 @@ impl Source {
 
     /// Runs statements or a replication command, and returns the first row of the last result. A COPY is left running.
     pub fn run(&self, statements: &str) -> Vec<String> {
-        let answer = self.finish(self.connection.send_script(&terminated(statements)));
+        self.send(statements);
+        self.first_row()
+    }
+
+    pub(super) fn send(&self, statements: &str) {
+        let is_sent = self.connection.send_script(&terminated(statements));
+        self.drive(|| if is_sent { self.connection.flush() } else { Progress::Failed });
+    }
+
+    /// Waits briefly for the result of [`Self::send`].
+    pub(super) fn has_answered(&self, timeout: Duration) -> bool {
+        process::wait_for_socket(self.connection.socket(), false, timeout);
+        self.connection.receive() == Progress::Failed || self.connection.has_result()
+    }
+
+    pub(super) fn first_row(&self) -> Vec<String> {
+        let answer = self.finish(true);
         let Some(answer) = answer.filter(|answer| answer.rows() > 0) else { return Vec::new() };
         (0..answer.columns())
             .map(|column| answer.value(0, column).unwrap_or_default().to_string_lossy().into())
@@ -95,9 +112,34 @@ impl Source {
     /// The rows of a query whose only column is JSON.
     pub fn query<T: DeserializeOwned>(&self, query: &str, parameters: &[&str]) -> Vec<T> {
         let parameters = Vec::from_iter(parameters.iter().map(|value| Some(terminated(value))));
-        let Some(answer) = self.finish(self.connection.send(&terminated(query), &parameters)) else {
-            return Vec::new();
+        Self::parse(self.finish(self.connection.send(&terminated(query), &parameters)))
+    }
+
+    /// Like [`Self::query`], for one that locks many tables. It gives way and starts again before it could make the source's DDL the victim of a deadlock.
+    pub fn query_catalog<T: DeserializeOwned>(&self, query: &str, parameters: &[&str]) -> Vec<T> {
+        let parameters = Vec::from_iter(parameters.iter().map(|value| Some(terminated(value))));
+        let (begin, end) = match self.connection.transaction() {
+            TransactionState::Idle => ("BEGIN; SET LOCAL idle_in_transaction_session_timeout = '5s'", "ROLLBACK"),
+            _ => ("SAVEPOINT catalog", "ROLLBACK TO catalog; RELEASE catalog"),
         };
+        let started = Instant::now();
+        loop {
+            self.run(&format!("{begin}; SET LOCAL lock_timeout = '50ms'"));
+            let outcome = self.outcome(self.connection.send(&terminated(query), &parameters));
+            self.run(end);
+            match outcome {
+                Ok(answer) => return Self::parse(answer),
+                // An object that is dropped during the query causes an internal error.
+                Err(error) if ["55P03", "XX000"].contains(&&*error.sqlstate) && started.elapsed() < CATALOG_TIMEOUT => {
+                    process::wait(POLL_INTERVAL / 5)
+                }
+                Err(error) => error.raise(),
+            }
+        }
+    }
+
+    fn parse<T: DeserializeOwned>(answer: Option<QueryResult>) -> Vec<T> {
+        let Some(answer) = answer else { return Vec::new() };
         let values = (0..answer.rows()).filter_map(|row| answer.value(row, 0));
         let parsed = values.map(|json| serde_json::from_slice(json.to_bytes()));
         parsed.map(|row| row.map_err(|error| errors::protocol(error.to_string())).or_raise()).collect()
@@ -132,20 +174,24 @@ impl Source {
     }
 
     fn finish(&self, is_sent: bool) -> Option<QueryResult> {
+        self.outcome(is_sent).unwrap_or_else(|error| error.raise())
+    }
+
+    fn outcome(&self, is_sent: bool) -> Result<Option<QueryResult>, Box<Report>> {
         self.drive(|| if is_sent { self.connection.flush() } else { Progress::Failed });
         let mut last: Option<QueryResult> = None;
         loop {
             self.drive(|| if self.connection.has_result() { Progress::Done } else { self.connection.receive() });
             match self.connection.result() {
-                Some(answer) if answer.status() == Status::CopyOut => return None,
+                Some(answer) if answer.status() == Status::CopyOut => return Ok(None),
                 Some(answer) => last = last.filter(|last| last.status() == Status::Failed).or(Some(answer)),
                 None => break,
             }
         }
         if last.as_ref().is_some_and(|answer| answer.status() == Status::Failed) {
-            failure(&self.connection, last).raise();
+            return Err(failure(&self.connection, last).into());
         }
-        last
+        Ok(last)
     }
 
     fn drive(&self, step: impl Fn() -> Progress) {
@@ -167,11 +213,15 @@ struct CancelOnInterrupt<'a>(&'a Connection);
 impl Drop for CancelOnInterrupt<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            // Sending blocks if the source is unreachable.
-            let request = self.0.cancel_request();
-            process::spawn_thread("mirror cancel", move || request.send()).ok();
+            cancel(self.0);
         }
     }
+}
+
+pub(super) fn cancel(connection: &Connection) {
+    // Sending blocks if the source is unreachable.
+    let request = connection.cancel_request();
+    process::spawn_thread("mirror cancel", move || request.send()).ok();
 }
 
 /// The source's error, or else a lost connection. Any thread may call it.

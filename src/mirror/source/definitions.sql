@@ -22,6 +22,10 @@ SELECT json_strip_nulls(json_build_object('version', c.version, 'membership', c.
                     OR p.partstrat = 'r' AND EXISTS (SELECT FROM pg_attribute WHERE attrelid = p.partrelid AND attnum = ANY (p.partattrs) AND (attcollation <> 0 OR atttypid >= 16384))))
                 THEN pg_get_partition_constraintdef(m.oid) END))
         FROM members m WHERE c.relkind = 'p' AND m.root = c.oid AND m.relkind <> 'p'),
+    'tree', (
+        SELECT json_agg(json_build_object('oid', m.oid::bigint, 'name', json_build_object('schema', n.nspname, 'name', m.relname), 'parent', inhparent::bigint,
+            'bound', pg_get_expr(m.relpartbound, m.oid), 'key', pg_get_partkeydef(m.oid)) ORDER BY (SELECT count(*) FROM pg_partition_ancestors(m.oid)), m.oid)
+        FROM members m JOIN pg_namespace n ON n.oid = m.relnamespace LEFT JOIN pg_inherits ON inhrelid = m.oid WHERE c.relkind = 'p' AND m.root = c.oid),
     'types', (
         WITH RECURSIVE used (oid, depth) AS (
             SELECT atttypid, 0 FROM pg_attribute WHERE attrelid = c.oid AND atttypid >= 16384

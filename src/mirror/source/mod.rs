@@ -5,6 +5,7 @@ mod connection;
 mod continuity;
 mod endpoint;
 pub mod pgoutput;
+pub mod protection;
 pub mod slot;
 mod snapshot;
 mod stream;
@@ -12,7 +13,7 @@ mod stream;
 pub use connection::Source;
 pub use continuity::LastCommit;
 pub use endpoint::{Endpoint, require_privilege, without_secrets};
-pub use snapshot::Snapshot;
+pub use snapshot::{PendingSnapshot, Snapshot};
 pub use stream::Stream;
 
 use std::ffi::CStr;

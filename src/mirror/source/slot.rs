@@ -2,8 +2,8 @@
 
 use super::{Endpoint, Lsn, Source, Stream};
 use crate::mirror::catalog::{Mirror, Table};
-use crate::mirror::errors;
 use crate::mirror::local::{join, quote};
+use crate::mirror::{errors, suspension};
 use crate::pg::error::OrRaise;
 use crate::pg::server::{process, random};
 use serde::Deserialize;
@@ -179,13 +179,16 @@ pub fn publish(control: &Source, mirror: &Mirror, tables: &[&Table]) -> Result<(
         control.run(&format!("CREATE PUBLICATION {name} WITH (publish_via_partition_root{generated})"));
     }
     if mirror.publication.is_none() {
-        let changes = "SELECT to_json(format('ALTER PUBLICATION %I %s TABLE ONLY %s', $1::name, CASE WHEN prrelid IS NULL THEN 'ADD' ELSE 'DROP' END, coalesce(prrelid, wanted)::regclass))
+        let changes = "SELECT json_build_array(wanted::bigint, format('ALTER PUBLICATION %I %s TABLE ONLY %s', $1::name, CASE WHEN prrelid IS NULL THEN 'ADD' ELSE 'DROP' END, coalesce(prrelid, wanted)::regclass))
             FROM (SELECT prrelid FROM pg_publication_rel JOIN pg_publication p ON p.oid = prpubid WHERE pubname = $1) r
             FULL JOIN unnest($2::oid[]) wanted ON wanted = prrelid WHERE prrelid IS NULL OR wanted IS NULL";
         let oids = format!("{{{}}}", join(tables.iter().map(|table| table.source_oid.to_string()), ","));
         // One lock at a time cannot deadlock with the source's own DDL.
-        for statement in control.query::<String>(changes, &[&mirror.slot, &oids]) {
-            control.run(&statement);
+        for (oid, statement) in control.query::<(Option<u32>, String)>(changes, &[&mirror.slot, &oids]) {
+            match tables.iter().find(|table| Some(table.source_oid) == oid) {
+                Some(table) => suspension::blame(table, || control.run(&statement)),
+                None => control.run(&statement),
+            };
         }
     }
     Ok(())

@@ -8,7 +8,11 @@ WITH RECURSIVE publication AS (
         AND (c.oid IN (SELECT jsonb_array_elements_text($1 -> 'oids')::oid)
             OR (n.nspname, c.relname) IN (SELECT * FROM jsonb_to_recordset($1 -> 'names') AS (schema name, name name))
             OR $1 -> 'schemas' ?| ARRAY['*', n.nspname::text] AND NOT $1 -> 'excluded_schemas' ? n.nspname AND n.nspname NOT IN ('information_schema', 'orochi_internal')
-                AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = c.tableoid AND d.objid = c.oid AND d.deptype = 'e'))
+                AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = c.tableoid AND d.objid = c.oid AND d.deptype = 'e')
+                -- The work tables of pg_repack, and the empty templates of pg_partman.
+                AND NOT (n.nspname = 'repack' AND c.relname ~ '^(log|table)_[0-9]+$')
+                AND NOT (c.relname ~ ('^template_(' || (SELECT string_agg(regexp_replace(nspname, '\W', '.', 'g'), '|') FROM pg_namespace) || ')_')
+                    AND n.oid IN (SELECT extnamespace FROM pg_extension WHERE extname = 'pg_partman')))
 ), tree (root, member, path) AS (
     SELECT oid, oid, '' FROM chosen
     UNION ALL SELECT t.root, i.inhrelid, concat(t.path, i.xmin, '/') FROM tree t JOIN pg_inherits i ON i.inhparent = t.member

@@ -1,0 +1,167 @@
+-- Continues the WITH list of cluster/tables/recreate/objects.sql, and returns each Object of a database. It runs on both sides.
+-- $1 has the mirrored `tables`, the `omitted` ones, whose parts are not read, and on the local side the declared increment and start of `sequences` that span nodes.
+, members AS MATERIALIZED (SELECT classid, objid, refobjid AS extension FROM pg_depend WHERE deptype = 'e'),
+relations AS MATERIALIZED (
+    SELECT c.*, c.oid::regclass::text AS name, root, root NOT IN (SELECT jsonb_array_elements_text($1::jsonb -> 'omitted')::oid) AS is_read,
+        CASE c.relkind WHEN 'v' THEN 'VIEW' WHEN 'm' THEN 'MATERIALIZED VIEW' WHEN 'f' THEN 'FOREIGN TABLE' WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END AS kind,
+        CASE c.relkind WHEN 'r' THEN 'ONLY ' ELSE '' END || c.oid::regclass AS alone
+    FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace, coalesce(pg_partition_root(c.oid)::oid, c.oid) root
+    WHERE c.relkind IN ('r', 'p', 'v', 'm', 'f', 'S') AND c.oid >= 16384 AND n.nspname !~ '^(pg_|(orochi_internal|information_schema)$)'
+        AND ((c.tableoid, c.oid) NOT IN (SELECT classid, objid FROM members) OR root IN (SELECT jsonb_array_elements_text($1 -> 'tables')::oid))
+        -- Chunks and shards are storage.
+        AND (root = c.oid OR root NOT IN (SELECT objoid FROM pg_seclabel WHERE provider = 'orochi_hypertable'
+            OR provider = 'orochi_cluster' AND objoid IN (SELECT partrelid FROM pg_partitioned_table WHERE partstrat = 'h')))),
+tables AS (SELECT * FROM relations WHERE is_read AND relkind <> 'S'),
+columns AS MATERIALIZED (
+    SELECT a.attrelid, a.attnum, a.attname, a.attnotnull, a.attgenerated, a.attidentity, a.attacl, a.attstattarget, t.relkind, t.relispartition, t.relowner, t.name AS relation, d.oid AS attrdef, expression,
+        format('%s.%I', t.name, a.attname) AS name, format('ALTER TABLE %s ALTER %I ', t.alone, a.attname) AS prefix,
+        format_type(a.atttypid, a.atttypmod) AS type, concat(' COLLATE ' || nullif(a.attcollation, y.typcollation)::regcollation) AS collate_clause,
+        CASE WHEN a.attgenerated <> '' THEN format(' GENERATED ALWAYS AS (%s) %s', expression, CASE a.attgenerated WHEN 's' THEN 'STORED' ELSE 'VIRTUAL' END) ELSE '' END AS generation
+    FROM tables t JOIN pg_attribute a ON a.attrelid = t.oid AND a.attnum > 0 JOIN pg_type y ON y.oid = a.atttypid
+    LEFT JOIN pg_attrdef d ON (d.adrelid, d.adnum) = (a.attrelid, a.attnum), pg_get_expr(d.adbin, t.oid) expression),
+sequences AS MATERIALIZED (
+    SELECT r.oid, r.name, r.relowner, seqtypid::regtype AS type, d.deptype, d.refobjid AS attrelid, d.refobjsubid AS attnum,
+        format('INCREMENT %s MINVALUE %s MAXVALUE %s START %s CACHE %s %sCYCLE', coalesce($1 -> 'sequences' -> r.oid::text ->> 0, seqincrement::text), seqmin, seqmax,
+            coalesce($1 -> 'sequences' -> r.oid::text ->> 1, seqstart::text), seqcache, CASE WHEN NOT seqcycle THEN 'NO ' END) AS options
+    FROM relations r JOIN pg_sequence ON seqrelid = r.oid
+    LEFT JOIN pg_depend d ON (d.classid, d.objid, d.refclassid) = ('pg_class'::regclass, r.oid, 'pg_class'::regclass) AND d.deptype IN ('a', 'i')),
+modes (code, action) AS (VALUES ('D'::"char", 'DISABLE'), ('A', 'ENABLE ALWAYS'), ('R', 'ENABLE REPLICA')),
+-- Objects that stand alone. `target` is the name after COMMENT ON.
+wholes (kind, class, oid, key, target, owner, definition, more) AS MATERIALIZED (
+    SELECT CASE class WHEN 'pg_namespace'::regclass THEN 'schema' WHEN 'pg_type'::regclass THEN 'type' WHEN 'pg_proc'::regclass THEN 'function' ELSE 'other' END,
+            class::oid, number::oid, name, target, owner,
+            coalesce((SELECT concat('CREATE DOMAIN ', t.oid::regtype, ' AS ', format_type(t.typbasetype, t.typtypmod), ' COLLATE ' || nullif(t.typcollation, b.typcollation)::regcollation)
+                FROM pg_type t JOIN pg_type b ON b.oid = t.typbasetype WHERE (t.tableoid, t.oid) = (class, number::oid)), definition, 'CREATE ' || target),
+            jsonb_build_object('is_manual', definition IS NULL OR EXISTS (SELECT FROM pg_proc p JOIN pg_language l ON l.oid = prolang
+                WHERE (p.tableoid, p.oid) = (class, number::oid) AND NOT lanpltrusted AND prokind <> 'a'))
+        FROM objects WHERE step < 4 AND (class, number::oid) NOT IN (SELECT classid, objid FROM pg_depend WHERE deptype IN ('e', 'i'))
+    UNION ALL SELECT 'other', tableoid, oid, 'type ' || oid::regtype, 'TYPE ' || oid::regtype, typowner, format('CREATE TYPE %s (INPUT = %s, OUTPUT = %s)', oid::regtype, typinput, typoutput), '{"is_manual": true}'
+        FROM pg_type WHERE oid >= 16384 AND typtype = 'b' AND typinput <> 'array_in'::regproc AND (tableoid, oid) NOT IN (SELECT classid, objid FROM members)
+    UNION ALL SELECT 'extension', tableoid, oid, format('extension %I', extname), NULL, NULL, format('CREATE EXTENSION %I SCHEMA %s', extname, extnamespace::regnamespace),
+            jsonb_build_object('name', extname, 'alter', format('ALTER EXTENSION %I SET SCHEMA %s', extname, extnamespace::regnamespace))
+        FROM pg_extension WHERE extname NOT IN ('plpgsql', 'orochi')
+    UNION ALL SELECT 'other', tableoid, oid, format('event trigger %I', evtname), format('EVENT TRIGGER %I', evtname), evtowner,
+            concat(format('CREATE EVENT TRIGGER %I ON %I', evtname, evtevent), (SELECT ' WHEN TAG IN (' || string_agg(quote_literal(tag), ', ') || ')' FROM unnest(evttags) tag),
+                ' EXECUTE FUNCTION ', evtfoid::regprocedure, (SELECT format('; ALTER EVENT TRIGGER %I %s', evtname, action) FROM modes WHERE code = evtenabled)), '{"is_manual": true}'
+        FROM pg_event_trigger WHERE (tableoid, oid) NOT IN (SELECT classid, objid FROM members)
+    UNION ALL SELECT 'other', s.tableoid, s.oid, format('server %I', srvname), format('SERVER %I', srvname), srvowner, format('CREATE SERVER %I FOREIGN DATA WRAPPER %I%s', srvname, fdwname,
+            (SELECT ' OPTIONS (' || string_agg(format('%I %L', option_name, option_value), ', ' ORDER BY option_name) || ')' FROM pg_options_to_table(srvoptions))), '{"is_manual": true}'
+        FROM pg_foreign_server s JOIN pg_foreign_data_wrapper w ON w.oid = srvfdw WHERE (s.tableoid, s.oid) NOT IN (SELECT classid, objid FROM members)
+    UNION ALL SELECT 'sequence', 'pg_class'::regclass, oid, 'sequence ' || name, 'SEQUENCE ' || name, relowner, format('CREATE SEQUENCE %s AS %s %s', name, type, options),
+            jsonb_build_object('relation', name, 'table', attrelid::bigint, 'alter', format('ALTER SEQUENCE %s AS %s %s RESTART', name, type, options))
+        FROM sequences WHERE deptype IS DISTINCT FROM 'i'
+    UNION ALL SELECT CASE relkind WHEN 'v' THEN 'view' ELSE 'materialized_view' END, 'pg_class'::regclass, oid, lower(kind) || ' ' || name, kind || ' ' || name, relowner,
+            format(CASE relkind WHEN 'v' THEN 'CREATE OR REPLACE VIEW %s%s AS%s' ELSE 'CREATE MATERIALIZED VIEW %s AS%3$s WITH NO DATA' END, name,
+                (SELECT ' WITH (' || string_agg(o, ', ' ORDER BY o COLLATE "C") || ')' FROM unnest(reloptions) o), rtrim(pg_get_viewdef(oid), ';')), jsonb_build_object('relation', name)
+        FROM relations WHERE relkind IN ('v', 'm')
+    UNION ALL SELECT 'table', 'pg_class'::regclass, oid, lower(kind) || ' ' || name, kind || ' ' || name, relowner,
+            format('CREATE %s %s (%s)%s', kind, name, c.list, (SELECT format(' SERVER %I%s', srvname,
+                    (SELECT ' OPTIONS (' || string_agg(format('%I %L', option_name, option_value), ', ' ORDER BY option_name) || ')' FROM pg_options_to_table(ftoptions)))
+                FROM pg_foreign_table JOIN pg_foreign_server s ON s.oid = ftserver WHERE ftrelid = r.oid)),
+            jsonb_build_object('relation', name, 'table', root::bigint, 'columns', c.fields, 'is_partition', relispartition, 'is_partitioned', relkind = 'p', 'is_manual', relkind = 'f')
+        FROM relations r LEFT JOIN (SELECT attrelid, string_agg(concat(quote_ident(attname), ' ', type, collate_clause, generation), ', ' ORDER BY attnum) AS list,
+                jsonb_agg(jsonb_build_array(attname, type, collate_clause, generation) ORDER BY attnum) AS fields
+            FROM columns WHERE NOT relispartition GROUP BY 1) c ON attrelid = r.oid
+        WHERE relkind IN ('r', 'p', 'f')),
+-- The parts of relations.
+parts (kind, class, oid, relation, key, target, definition, removal, more) AS MATERIALIZED (
+    SELECT CASE contype WHEN 'p' THEN 'primary_key' WHEN 'f' THEN 'foreign_key' ELSE 'constraint' END, k.tableoid, k.oid, t.oid,
+            CASE contype WHEN 'p' THEN 'primary key of ' ELSE format('constraint %I on ', conname) END || t.name, format('CONSTRAINT %I ON %s', conname, t.name), definition,
+            format('ALTER TABLE IF EXISTS %s DROP CONSTRAINT IF EXISTS %I', t.name, conname), jsonb_build_object('create', format('ALTER TABLE %s ADD CONSTRAINT %I %s', t.name, conname, definition), 'name', conname)
+        FROM tables t JOIN pg_constraint k ON conrelid = t.oid, pg_get_constraintdef(k.oid) definition WHERE contype IN ('p', 'f', 'u', 'c', 'x') AND conparentid = 0 AND coninhcount = 0
+    UNION ALL SELECT 'not_null', NULL, NULL, attrelid, 'NOT NULL of ' || name, NULL,
+            CASE WHEN NOT k.convalidated THEN format('ALTER TABLE %s ADD %s', relation, pg_get_constraintdef(k.oid)) ELSE prefix || 'SET NOT NULL' END, prefix || 'DROP NOT NULL',
+            jsonb_build_object('column', attname, 'name', CASE coninhcount WHEN 0 THEN conname END)
+        FROM columns LEFT JOIN pg_constraint k ON (conrelid, conkey[1], contype) = (attrelid, attnum, 'n') WHERE attnotnull AND NOT relispartition
+    UNION ALL SELECT 'default', 'pg_attrdef'::regclass, attrdef, attrelid, 'default of ' || name, NULL, prefix || 'SET DEFAULT ' || expression, prefix || 'DROP DEFAULT', NULL
+        FROM columns WHERE expression IS NOT NULL AND attgenerated = '' AND NOT relispartition
+    UNION ALL SELECT 'identity', 'pg_class'::regclass, s.oid, attrelid, 'identity of ' || c.name, 'SEQUENCE ' || s.name,
+            format('%sADD GENERATED %s AS IDENTITY (SEQUENCE NAME %s %s)', prefix, CASE attidentity WHEN 'a' THEN 'ALWAYS' ELSE 'BY DEFAULT' END, s.name, options),
+            prefix || 'DROP IDENTITY IF EXISTS', jsonb_build_object('relation', s.name)
+        FROM sequences s JOIN columns c USING (attrelid, attnum) WHERE deptype = 'i'
+    UNION ALL SELECT 'setting', NULL, NULL, attrelid, 'column that owns sequence ' || s.name, NULL, format('ALTER SEQUENCE %s OWNED BY %s', s.name, c.name),
+            format('ALTER SEQUENCE IF EXISTS %s OWNED BY NONE', s.name), jsonb_build_object('column', attname, 'needs', ARRAY[ARRAY[concat('pg_class'::regclass::oid, ' ', s.oid), '']])
+        FROM sequences s JOIN columns c USING (attrelid, attnum) WHERE deptype = 'a'
+    UNION ALL SELECT 'setting', NULL, NULL, attrelid, 'statistics target of ' || name, NULL, prefix || 'SET STATISTICS ' || attstattarget, prefix || 'SET STATISTICS -1', jsonb_build_object('column', attname)
+        FROM columns WHERE attstattarget >= 0
+    UNION ALL SELECT CASE WHEN indisunique THEN 'unique_index' ELSE 'index' END, x.tableoid, x.oid, t.oid, format('index %I on %s', x.relname, t.name), 'INDEX ' || x.oid::regclass,
+            concat(replace(pg_get_indexdef(x.oid), format('%I ON ONLY ', x.relname), format('%I ON ', x.relname)), CASE WHEN NOT indisvalid THEN ' /* invalid */' END),
+            'DROP INDEX IF EXISTS ' || x.oid::regclass, jsonb_build_object('relation', x.oid::regclass)
+        FROM tables t JOIN pg_index ON indrelid = t.oid JOIN pg_class x ON x.oid = indexrelid
+        WHERE NOT x.relispartition AND (indisvalid OR $1 ? 'sequences') AND x.oid NOT IN (SELECT conindid FROM pg_constraint WHERE contype IN ('p', 'u', 'x'))
+    UNION ALL SELECT 'index', s.tableoid, s.oid, t.oid, 'statistics ' || n, 'STATISTICS ' || n, format('%s; ALTER STATISTICS %s OWNER TO %s', pg_get_statisticsobjdef(s.oid), n, stxowner::regrole),
+            'DROP STATISTICS IF EXISTS ' || n, jsonb_build_object('relation', n)
+        FROM tables t JOIN pg_statistic_ext s ON stxrelid = t.oid, format('%s.%I', stxnamespace::regnamespace, stxname) n
+    UNION ALL SELECT 'trigger', g.tableoid, g.oid, t.oid, format('trigger %I on %s', tgname, t.name), format('TRIGGER %I ON %s', tgname, t.name),
+            concat(pg_get_triggerdef(g.oid), (SELECT format('; ALTER TABLE %s %s TRIGGER %I', t.name, action, tgname) FROM modes WHERE code = tgenabled)), NULL, NULL
+        FROM tables t JOIN pg_trigger g ON tgrelid = t.oid WHERE NOT tgisinternal AND tgparentid = 0 AND tgfoid::regproc::text !~ '^(orochi_internal|repack)\.'
+    UNION ALL SELECT 'trigger', w.tableoid, w.oid, t.oid, format('rule %I on %s', rulename, t.name), format('RULE %I ON %s', rulename, t.name),
+            concat(rtrim(pg_get_ruledef(w.oid), ';'), (SELECT format('; ALTER TABLE %s %s RULE %I', t.name, action, rulename) FROM modes WHERE code = ev_enabled)), NULL, NULL
+        FROM tables t JOIN pg_rewrite w ON ev_class = t.oid AND ev_type <> '1'
+    UNION ALL SELECT 'policy', p.tableoid, p.oid, t.oid, format('policy %I on %s', polname, t.name), format('POLICY %I ON %s', polname, t.name),
+            format('CREATE POLICY %I ON %s AS %s FOR %s TO %s%s%s', polname, t.name, CASE WHEN polpermissive THEN 'PERMISSIVE' ELSE 'RESTRICTIVE' END,
+                CASE polcmd WHEN 'r' THEN 'SELECT' WHEN 'a' THEN 'INSERT' WHEN 'w' THEN 'UPDATE' WHEN 'd' THEN 'DELETE' ELSE 'ALL' END,
+                (SELECT string_agg(coalesce(nullif(r, 0)::regrole::text, 'PUBLIC'), ', ') FROM unnest(polroles) r),
+                ' USING (' || pg_get_expr(polqual, t.oid) || ')', ' WITH CHECK (' || pg_get_expr(polwithcheck, t.oid) || ')'), NULL, jsonb_build_object('roles', array_remove(polroles, 0::oid)::regrole[])
+        FROM tables t JOIN pg_policy p ON polrelid = t.oid
+    UNION ALL SELECT s.kind, NULL, NULL, t.oid, s.name || ' of ' || t.name, NULL, format('ALTER TABLE %s %s', t.name, action), format('ALTER TABLE %s %s', t.name, reverse), NULL
+        FROM tables t, LATERAL (VALUES
+            ('policy', 'row security', CASE WHEN relrowsecurity THEN 'ENABLE ROW LEVEL SECURITY' END, 'DISABLE ROW LEVEL SECURITY'),
+            ('write_setting', 'forced row security', CASE WHEN relforcerowsecurity THEN 'FORCE ROW LEVEL SECURITY' END, 'NO FORCE ROW LEVEL SECURITY'),
+            ('write_setting', 'replica identity', 'REPLICA IDENTITY ' || CASE relreplident WHEN 'f' THEN 'FULL' WHEN 'n' THEN 'NOTHING'
+                WHEN 'i' THEN (SELECT format('USING INDEX %I', x.relname) FROM pg_index JOIN pg_class x ON x.oid = indexrelid WHERE indrelid = t.oid AND indisreplident) END, 'REPLICA IDENTITY DEFAULT')
+        ) s (kind, name, action, reverse) WHERE action IS NOT NULL AND relkind IN ('r', 'p')
+    UNION ALL SELECT 'contents', NULL, NULL, oid, 'rows of ' || name, NULL, 'REFRESH MATERIALIZED VIEW ' || name, format('REFRESH MATERIALIZED VIEW %s WITH NO DATA', name), NULL
+        FROM tables WHERE relkind = 'm' AND relispopulated),
+named AS MATERIALIZED (SELECT class, oid, key, target FROM wholes WHERE target IS NOT NULL UNION ALL SELECT class, oid, key, target FROM parts WHERE target IS NOT NULL),
+acls (class, oid, attname, subject, prefix, target, creator, acl, standard) AS (
+    SELECT class, oid, NULL::name, key, '', regexp_replace(target, '^(VIEW|MATERIALIZED VIEW|FOREIGN TABLE)', 'TABLE'), 0::oid, acl, acldefault(code::"char", owner) FROM named JOIN (
+        SELECT tableoid, oid, relowner, relacl, CASE relkind WHEN 'S' THEN 's' ELSE 'r' END FROM pg_class UNION ALL SELECT tableoid, oid, proowner, proacl, 'f' FROM pg_proc
+        UNION ALL SELECT tableoid, oid, typowner, typacl, 'T' FROM pg_type UNION ALL SELECT tableoid, oid, nspowner, nspacl, 'n' FROM pg_namespace
+    ) a (class, oid, owner, acl, code) USING (class, oid) WHERE acl IS NOT NULL
+    UNION ALL SELECT 'pg_class'::regclass, attrelid, attname, 'column ' || name, '', 'TABLE ' || relation, 0, attacl, NULL FROM columns WHERE attacl IS NOT NULL
+    UNION ALL SELECT 'pg_namespace'::regclass, nullif(defaclnamespace, 0), NULL, concat('new ', lower(target), ' of ', defaclrole::regrole, ' in schema ' || nullif(defaclnamespace, 0)::regnamespace),
+            concat('ALTER DEFAULT PRIVILEGES FOR ROLE ', defaclrole::regrole, ' IN SCHEMA ' || nullif(defaclnamespace, 0)::regnamespace, ' '), target, defaclrole, defaclacl,
+            CASE defaclnamespace WHEN 0 THEN acldefault(replace(defaclobjtype::text, 'S', 's')::"char", defaclrole) END
+        FROM pg_default_acl JOIN (VALUES ('r'::"char", 'TABLES'), ('S', 'SEQUENCES'), ('f', 'FUNCTIONS'), ('T', 'TYPES'), ('n', 'SCHEMAS'), ('L', 'LARGE OBJECTS')) k (code, target) ON code = defaclobjtype),
+-- What belongs to any object. Privileges are the differences from the built-in defaults.
+attributes (kind, class, oid, attname, key, definition, removal, more) AS (
+    SELECT 'owner', class, oid, NULL::name, 'owner of ' || key, format('ALTER %s OWNER TO %s', target, owner::regrole), NULL, jsonb_build_object('roles', ARRAY[owner::regrole])
+        FROM wholes WHERE owner IS NOT NULL AND (key <> 'schema public' OR owner >= 16384)
+    UNION ALL SELECT 'comment', class, oid, attname, 'comment on ' || coalesce('column ' || c.name, key), format('COMMENT ON %s IS %L', subject, description), format('COMMENT ON %s IS NULL', subject), NULL
+        FROM named JOIN pg_description ON (classoid, objoid) = (class, oid) LEFT JOIN columns c ON (attrelid, attnum) = (oid, objsubid), coalesce('COLUMN ' || c.name, target) subject
+        WHERE objsubid = 0 OR attname IS NOT NULL
+    UNION ALL SELECT 'privilege', class, oid, attname, format('%sprivilege %s of %s on %s', CASE WHEN NOT is_held THEN 'revoked ' END, privilege_type, role, subject),
+            CASE WHEN is_held THEN granting ELSE revoking END, CASE WHEN is_held THEN revoking ELSE granting END, jsonb_build_object('roles', array_remove(ARRAY[grantee, creator], 0::oid)::regrole[])
+        FROM acls, LATERAL (SELECT grantee, privilege_type, bool_or(is_grantable) AS is_grantable, bool_or(is_held) AS is_held
+                FROM (SELECT *, true AS is_held FROM aclexplode(nullif(acl, '{}')) UNION ALL SELECT *, false FROM aclexplode(standard)) e
+                WHERE privilege_type <> 'MAINTAIN' OR ($1 -> 'has_maintain')::bool GROUP BY 1, 2 HAVING bool_or(is_held) = bool_and(is_held)) e,
+            coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC') role, concat(privilege_type, ' (' || quote_ident(attname) || ')', ' ON ', target) privilege,
+            concat(prefix, 'GRANT ', privilege, ' TO ', role, CASE WHEN is_grantable THEN ' WITH GRANT OPTION' END) granting, concat(prefix, 'REVOKE ', privilege, ' FROM ', role, ' CASCADE') revoking
+    UNION ALL SELECT d.kind, class, t.oid, NULL, d.name || key, format('ALTER DOMAIN %s %s', t.oid::regtype, action), format('ALTER DOMAIN %s %s', t.oid::regtype, reverse), jsonb_build_object('id', id)
+        FROM wholes w JOIN pg_type t ON (t.tableoid, t.oid) = (class, w.oid) AND typtype = 'd', LATERAL (
+            SELECT 'constraint', 'NOT NULL of ', 'SET NOT NULL', 'DROP NOT NULL', NULL WHERE typnotnull
+            UNION ALL SELECT 'default', 'default of ', 'SET DEFAULT ' || pg_get_expr(typdefaultbin, 0), 'DROP DEFAULT', NULL WHERE typdefaultbin IS NOT NULL
+            UNION ALL SELECT 'constraint', format('constraint %I on ', conname), format('ADD CONSTRAINT %I %s', conname, pg_get_constraintdef(k.oid)), format('DROP CONSTRAINT IF EXISTS %I', conname),
+                concat(k.tableoid, ' ', k.oid) FROM pg_constraint k WHERE contypid = t.oid AND contype = 'c') d (kind, name, action, reverse, id)),
+-- Dependencies of internal objects count as those of the objects that they implement.
+aliases (class, oid, id) AS MATERIALIZED (
+    SELECT classid, objid, concat('pg_extension'::regclass::oid, ' ', extension) FROM members WHERE objid NOT IN (SELECT oid FROM relations)
+    UNION ALL SELECT tableoid, oid, concat('pg_class'::regclass::oid, ' ', ev_class) FROM pg_rewrite WHERE ev_type = '1'
+    UNION ALL SELECT 'pg_class'::regclass, conindid, concat(tableoid, ' ', oid) FROM pg_constraint WHERE contype IN ('p', 'u', 'x')
+    UNION ALL SELECT tableoid, oid, concat('pg_type'::regclass::oid, ' ', reltype) FROM pg_class WHERE relkind = 'c'
+    UNION ALL SELECT t.tableoid, unnest(ARRAY[t.oid, typarray]), coalesce('pg_class'::regclass::oid || ' ' || r.oid, concat(t.tableoid, ' ', t.oid))
+        FROM pg_type t LEFT JOIN relations r ON r.oid = typrelid WHERE t.oid >= 16384 AND typarray <> 0),
+edges AS MATERIALIZED (
+    SELECT coalesce(a.id, concat(classid, ' ', objid)) AS id, jsonb_agg(DISTINCT ARRAY[coalesce(b.id, concat(refclassid, ' ', refobjid)), coalesce(attname::text, '')]) AS needs,
+        string_agg(DISTINCT o.oprnamespace::regnamespace::text, ', ') AS operator_schemas
+    FROM pg_depend LEFT JOIN aliases a ON (a.class, a.oid) = (classid, objid) LEFT JOIN aliases b ON (b.class, b.oid) = (refclassid, refobjid)
+    LEFT JOIN pg_attribute ON (attrelid, attnum) = (refobjid, refobjsubid) LEFT JOIN pg_operator o ON (o.tableoid, o.oid) = (refclassid, refobjid)
+    WHERE objid >= 16384 AND refobjid >= 16384 AND deptype <> 'e' AND (deptype <> 'a' OR objid NOT IN (SELECT oid FROM sequences)) GROUP BY 1)
+SELECT jsonb_strip_nulls(jsonb_build_object('needs', needs, 'operator_schemas', operator_schemas) || object)::json FROM (
+    SELECT jsonb_build_object('kind', kind, 'id', concat(class, ' ', oid), 'key', key, 'target', target, 'owner', pg_get_userbyid(owner), 'definition', definition,
+        'schema', (SELECT (parse_ident(CASE kind WHEN 'schema' THEN i.name ELSE i.schema END))[1] FROM pg_identify_object(class, oid, 0) i)) || more FROM wholes
+    UNION ALL SELECT jsonb_build_object('kind', kind, 'id', class || ' ' || oid, 'parent', concat('pg_class'::regclass::oid, ' ', relation), 'key', key, 'target', target,
+        'definition', definition, 'drop', removal) || coalesce(more, '{}') FROM parts
+    UNION ALL SELECT jsonb_build_object('kind', kind, 'parent', class || ' ' || oid, 'column', attname, 'key', key, 'definition', definition, 'drop', removal) || coalesce(more, '{}') FROM attributes
+) o (object) LEFT JOIN edges ON id = object ->> 'id'
