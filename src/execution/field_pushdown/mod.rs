@@ -79,11 +79,11 @@ fn push_down(consumer: &Consumer, input: usize, child: Ref<Plan>, column: usize)
 fn with_fields(targets: NodeList, column: usize, end: usize, fields: &[NodeRef]) -> NodeList {
     let mut entries = Vec::from_iter(targets.items::<TargetEntry>().map(|entry| entry.shallow_copy()));
     let document = entries[column].value();
-    let entry = |field: &NodeRef| {
-        construct::target(substitute(*field, &|node| node.as_var().map(|_| document.copy())), 0, None)
-    };
-    entries[column] = entry(&fields[0]);
-    entries.splice(end..end, fields[1..].iter().map(entry));
+    let mut added = fields
+        .iter()
+        .map(|field| construct::target(substitute(*field, &|node| node.as_var().map(|_| document.copy())), 0, None));
+    entries.splice(column..=column, added.next());
+    entries.splice(end..end, added);
     entries.iter().zip(1i16..).for_each(|(entry, number)| set!(*entry, resno = number));
     NodeList::of(entries)
 }
