@@ -192,3 +192,14 @@ def test_random_floats(db, folder, kind):
     wait_for_messages(db, start(db, "file", "piped", "parquet", path=str(folder)), 6200)
     assert_same(db, "t")
     assert_same(db, "piped")
+
+
+@pytest.mark.slow
+def test_instant_in_a_union(db, folder, tools):
+    set_zone(db, "Europe/Berlin")
+    union = ["null", {"type": "long", "logicalType": "timestamp-millis"}, "string"]
+    with open(folder / "a.avro", "wb") as file:
+        tools.avro.writer(file, {"type": "record", "name": "row", "fields": [{"name": "day", "type": union}]}, [{"day": 1709247600000}, {"day": "2024-03-01"}])
+    ok(db, "CREATE TABLE t (day date)")
+    start(db, "file", "t", "avro", path=str(folder))
+    wait_for(db, "TABLE t", [("2024-03-01",)] * 2)

@@ -91,6 +91,7 @@ impl Converter {
         let debezium = self.hints.as_ref().filter(|hints| hints.is_debezium);
         let inferred = match (declared, debezium) {
             (Declared::Unknown | Declared::Struct(_), Some(hints)) => hints.infer(raw, column)?,
+            (Declared::TimestampUnion, _) if column.is_temporal() && raw.ends_with("Z\"") => Some(Declared::Timestamp),
             _ => None,
         };
         match (inferred.as_ref().unwrap_or(declared), column, raw.as_bytes().first()) {

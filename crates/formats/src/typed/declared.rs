@@ -28,6 +28,8 @@ pub enum Declared {
     Date,
     Time,
     Timestamp,
+    /// A union with a timestamp. For a date or time column, its strings in the notation of an instant are instants.
+    TimestampUnion,
     Interval,
     Duration {
         per_second: i64,

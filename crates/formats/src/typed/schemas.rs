@@ -18,7 +18,11 @@ fn text(value: &Value) -> &str {
 
 /// The type of a union, given its members other than null.
 fn only(members: impl Iterator<Item = Declared>) -> Declared {
-    <[_; 1]>::try_from(Vec::from_iter(members)).map_or(Declared::Unknown, |[member]| member)
+    match <[_; 1]>::try_from(Vec::from_iter(members)) {
+        Ok([member]) => member,
+        Err(members) if members.contains(&Declared::Timestamp) => Declared::TimestampUnion,
+        Err(_) => Declared::Unknown,
+    }
 }
 
 impl Declared {
