@@ -451,7 +451,8 @@ fn counted_presence(scan: Ref<CustomScan>, call: Ref<pg_sys::Aggref>) -> Option<
     let is_plain =
         call.aggfnoid.to_u32() == pg_sys::F_COUNT_ANY && call.aggdistinct.is_null() && call.aggorder.is_null();
     let column = arguments(call).first()?.as_var().filter(|var| is_plain && !types::is_row(var.vartype))?;
-    (types::TypeLayout::of(column.vartype).len == -1)
+    // Numerics are small, and stripe metadata can supply their count together with their bounds.
+    (types::TypeLayout::of(column.vartype).len == -1 && !BuiltinType::Numeric.is(column.vartype))
         .then(|| vec![construct::or([construct::is_not_null(column.node()), build::null(BuiltinType::Bool.oid())])])
 }
 
