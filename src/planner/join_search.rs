@@ -29,7 +29,7 @@ pub unsafe extern "C-unwind" fn search(root: *mut PlannerInfo, relations: *mut L
     }
     let is_beam = allows_heuristics && is_unconstrained && relations.len() > MAX_EXHAUSTIVE;
     error_fields::keep(|| {
-        let candidates = Candidates::collect();
+        let candidates = Candidates::collect(root);
         let join = root.search_joins(relations, |joins| {
             joins.iter().for_each(|join| candidates.replace_risky_paths(root, *join));
             if is_beam {

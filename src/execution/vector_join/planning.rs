@@ -351,7 +351,7 @@ impl Join {
             startup_cost = cost.startup,
             total_cost = cost.total + rows * per_row + target.cost.startup
         );
-        robustness::remember(path);
+        robustness::remember(self.root, path);
         path.header()
     }
 

@@ -22,14 +22,16 @@ const MIN_ROWS: f64 = 10_000.0;
 type Cheapest = BTreeMap<(*mut RelOptInfo, bool), Ref<Path>>;
 
 thread_local! {
-    static CHEAPEST: RefCell<Option<Cheapest>> = const { RefCell::new(None) };
+    static CHEAPEST: RefCell<Option<(Planner, Cheapest)>> = const { RefCell::new(None) };
 }
 
 /// Call before a path is added to its relation.
-pub(super) fn remember(path: Ref<BatchPath<JoinPlan>>) {
+pub(super) fn remember(root: Planner, path: Ref<BatchPath<JoinPlan>>) {
     let header = path.header();
     CHEAPEST.with_borrow_mut(|cheapest| {
-        let (Some(cheapest), key) = (cheapest, (header.parent, header.parallel_workers > 0)) else { return };
+        // An estimate can call a function that plans another query, whose paths are freed earlier.
+        let Some((_, cheapest)) = cheapest.as_mut().filter(|(owner, _)| *owner == root) else { return };
+        let key = (header.parent, header.parallel_workers > 0);
         if cheapest.get(&key).is_none_or(|known| header.total_cost < known.total_cost) {
             cheapest.insert(key, path.duplicate().header());
         }
@@ -37,7 +39,7 @@ pub(super) fn remember(path: Ref<BatchPath<JoinPlan>>) {
 }
 
 /// The VectorJoin paths of one join search. It holds those of an enclosing search meanwhile.
-pub struct Candidates(Option<Cheapest>);
+pub struct Candidates(Option<(Planner, Cheapest)>);
 
 impl Drop for Candidates {
     fn drop(&mut self) {
@@ -46,14 +48,14 @@ impl Drop for Candidates {
 }
 
 impl Candidates {
-    pub fn collect() -> Self {
-        Self(CHEAPEST.replace(Some(Cheapest::new())))
+    pub fn collect(root: Planner) -> Self {
+        Self(CHEAPEST.replace(Some((root, Cheapest::new()))))
     }
 
     /// For a join that has all its paths, and that no other path uses yet.
     pub fn replace_risky_paths(&self, root: Planner, join: PlannerRel) {
         for is_partial in [false, true] {
-            let ours = CHEAPEST.with_borrow_mut(|cheapest| cheapest.as_mut()?.remove(&(join.raw(), is_partial)));
+            let ours = CHEAPEST.with_borrow_mut(|cheapest| cheapest.as_mut()?.1.remove(&(join.raw(), is_partial)));
             let Some(ours) = ours.filter(|_| needs_all_rows(root)) else { continue };
             let is_risky = |path: &mut Ref<Path>| {
                 let may_stop_early = root.tuple_fraction > 0.0 && !path.pathkeys.is_null();
