@@ -8,12 +8,11 @@ use super::membership::Membership;
 use super::native::{CompareAs, Native};
 use super::row_by_row::RowByRow;
 use super::{Node, Op, Program, Root, kind_of, rewrite};
-use crate::execution::batch_path::can_project;
 use crate::pg::catalog::types;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::{CustomNode, EvalContext, ExecNode, Slot};
 use crate::pg::memory::stack;
-use crate::pg::node::{NodeList, NodeRef, Ref, View, child, children, items};
+use crate::pg::node::{NodeRef, Ref, View, child, children, items};
 use crate::pg::pg_sys::{self, BoolTestType, NodeTag, OpExpr};
 use hashbrown::HashMap;
 use orochi_kernels::batch::{Comparison, Kind, MAX_ROWS};
@@ -137,7 +136,9 @@ impl Compiler {
 
     /// A lookup in a hashed subplan depends only on the row's columns, so its results are cached like those of a function.
     fn subplan_lookup(&mut self, expression: NodeRef, kind: Kind) -> Result<Option<Op>, OrochiError> {
-        let is_lookup = matches!(expression.view(), View::SubPlan(_)) && can_project(NodeList::of([expression]));
+        let View::SubPlan(plan) = expression.view() else { return Ok(None) };
+        let is_pure = child!(plan.testexpr).is_some_and(|test| !test.has_subplans() && !test.is_volatile());
+        let is_lookup = plan.useHashTable && plan.parParam.is_null() && is_pure;
         let mut columns = BTreeMap::new();
         expression.walk(|node| columns.extend(node.as_var().map(|var| (self.input(&var), node))));
         if !is_lookup || columns.is_empty() || columns.contains_key(&None) {
