@@ -54,12 +54,14 @@ def test_irregular_documents(session, noise):
 
 
 def test_queries_read_only_their_fields(session):
+    # Rows moved from the row store would leave index entries, whose cost in buffers depends on when their pages are pruned.
+    ok(session, "SET orochi.row_store_rows = 0")
     make_twins(session, EVENTS.replace("md5(i::text) ||", "(SELECT string_agg(md5((i * 9 + j)::text), '') FROM generate_series(1, 6) j) ||"))
     pages = int(ok(session, "SELECT sum(bytes)::int / 8192 FROM orochi.columnar_stats('v')")[0][0])
     for sql in QUERIES:
+        check_same(session, sql)  # First, because it also loads the catalog caches.
         plan = ok(session, f"EXPLAIN (ANALYZE, VERBOSE, BUFFERS, FORMAT YAML) {sql.replace('$t', 'v')}")[0][0]
         assert sum(int(plan.split(f"Shared {kind} Blocks: ")[1].split()[0]) for kind in ("Hit", "Read")) < pages, plan
-        check_same(session, sql)
 
 
 @pytest.mark.slow
