@@ -1,4 +1,4 @@
-"""Star schema queries, joins of up to 14 tables, log search and the queries of BI tools, compared with DuckDB and under row security.
+"""Star schema queries, joins of up to 14 tables, log search and the queries of BI tools, compared with DuckDB and ClickHouse, and under row security.
 
     OROCHI_SIZE=full scripts/gauge bench_applications
 
@@ -11,7 +11,8 @@ import sys
 from pathlib import Path
 
 from benches.common import race, racers, results
-from benches.datasets.applications import data
+from benches.common.clickhouse import ClickHouse
+from benches.datasets.applications import clickhouse, data
 from benches.datasets.everyday import data as generator
 from benches.queries.bench_everyday import queries
 from harness import scratch, settings
@@ -53,7 +54,10 @@ def main() -> None:
         sides = [racers.Postgres("columnar", server, "columnar", SESSION, ours=True, database=generator.DATABASE),
                  NewConnections("first run", server, "columnar", SESSION, database=generator.DATABASE),
                  *(racers.Postgres(role, server, path, {**SESSION, "role": role}, database=generator.DATABASE) for role, path in schemas.items())]
-        contest = race.Race("applications", queries(Path(data.__file__).parent), [*sides, *ducks], options)
+        all_queries = queries(Path(data.__file__).parent)
+        peer = ClickHouse(directory / "clickhouse", clickhouse.load(data.tables(options.rows), directory),
+                          {query.name: clickhouse.translate(query.sql) for query in all_queries})
+        contest = race.Race("applications", all_queries, [*sides, *ducks, peer], options)
         contest.run()
 
         def mean(side: str, other: str, *suites: str) -> float:
@@ -61,7 +65,7 @@ def main() -> None:
             return race.geometric_mean(race.ratio(contest.best(query, side), contest.best(query, other)) for query in chosen)
 
         for suite in dict.fromkeys(query.name.split("_")[0] for query in contest.queries):
-            print(f"{suite}, ours:DuckDB 2: {mean('columnar', 'DuckDB 2', suite):.2f}")
+            print(f"{suite}, ours:DuckDB 2: {mean('columnar', 'DuckDB 2', suite):.2f}, ours:{peer.name}: {mean('columnar', peer.name, suite):.2f}")
         contest.bar("geometric mean of ours:DuckDB 2", mean("columnar", "DuckDB 2"), MEAN_LIMIT)
         contest.bar("geometric mean of first run:DuckDB 2", mean("first run", "DuckDB 2"), FIRST_RUN_LIMIT)
         long_queries = [query for query in contest.queries if contest.ours(query) > SHORT]
