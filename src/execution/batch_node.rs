@@ -135,7 +135,12 @@ impl VectorNode {
     }
 
     pub fn next(self, wanted: &dyn Fn(usize) -> bool) -> Result<Option<Batch>, OrochiError> {
-        instrumented(self.node.base(), || self.state().next_batch(self.node, wanted))
+        instrumented(self.node.base(), || self.produce(wanted))
+    }
+
+    /// Like [`Self::next`], from within the node's own `ExecProcNode`.
+    pub fn produce(self, wanted: &dyn Fn(usize) -> bool) -> Result<Option<Batch>, OrochiError> {
+        self.state().next_batch(self.node, wanted)
     }
 
     pub fn complete(

@@ -109,6 +109,10 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
             reserve::require();
             write::cursors::watch(query);
         }
+        if execution::batch_insert::may_concern(Ref::of(query)) && flags & EXEC_FLAG_EXPLAIN_ONLY as i32 == 0 {
+            reserve::require();
+            execution::batch_insert::attach(query);
+        }
         if guard::begun() {
             guard::bind(query);
         }

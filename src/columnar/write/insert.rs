@@ -1,7 +1,9 @@
 //! INSERT and COPY: the first rows of a statement go to the row store, the others through a write buffer into stripes.
 
 use super::route::{Route, count_stripe, route};
+use super::stripe_builder::StripeBuilder;
 use super::{pressure, write_buffer};
+use crate::columnar::am;
 use crate::columnar::store::key::{Item, KeyRange, RowNumber};
 use crate::columnar::store::row::{self, First};
 use crate::columnar::store::slot::{SystemColumns, TableSlot};
@@ -9,6 +11,8 @@ use crate::columnar::store::{Store, numbers};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::Rel;
 use crate::pg::access::{heap, speculative};
+use crate::pg::logical::publication::wants_change;
+use crate::pg::pg_sys::Datum;
 use crate::pg::transaction::ids::{Cid, Xid};
 use crate::pg::transaction::snapshot::Snap;
 
@@ -35,6 +39,36 @@ pub fn insert(table: Rel, slots: &[TableSlot], cid: Cid) {
         };
         rest = rest.get(taken..).unwrap_or_default();
     }
+}
+
+/// Whether a table needs nothing for a new row but storing it, apart from triggers and NOT NULL.
+pub fn accepts_columns(table: Rel) -> bool {
+    am::is_columnar(table.raw())
+        && !(table.has_indexes() || table.is_partition() || wants_change(table) || table.descriptor().has_checks())
+        && table.descriptor().attributes().iter().all(|attribute| attribute.attgenerated == 0)
+}
+
+/// Appends up to `count` rows to the command's write buffer, and returns how many: none if it has no unsorted buffer.
+///
+/// # Safety
+/// `values_of` must return `count` values of a column's type.
+pub unsafe fn insert_columns<I: Iterator<Item = Option<Datum>>>(
+    table: Rel,
+    cid: Cid,
+    count: usize,
+    values_of: impl Fn(usize) -> I,
+) -> usize {
+    // SAFETY: the builder is this table's, and takes at most `count` rows.
+    let fill = |builder: &mut StripeBuilder, first, room: usize| unsafe {
+        builder.push_columns(first, room.min(count), values_of)
+    };
+    let Some(pushed) = write_buffer::extend(table, cid, fill) else { return 0 };
+    if pushed.closed {
+        count_stripe(table);
+    }
+    table.count_inserted(pushed.count as u64);
+    heap::check_serializable_write(table, None);
+    pushed.count
 }
 
 /// Inserts a row speculatively, for ON CONFLICT.

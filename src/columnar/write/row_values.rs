@@ -51,6 +51,27 @@ impl RowValues {
         else {
             return Value::Null;
         };
+        // SAFETY: the row matches the descriptor, so the datum has this column's type.
+        unsafe { self.convert(column, datum) }
+    }
+
+    /// Like [`Self::get`], for several values of one column.
+    ///
+    /// # Safety
+    /// The datums must have the column's type, and must not change while the values are used.
+    #[inline(always)]
+    pub unsafe fn convert_all<'a>(
+        &mut self,
+        index: usize,
+        datums: impl Iterator<Item = Option<Datum>>,
+    ) -> impl Iterator<Item = Value<'a>> {
+        let column = self.columns[index];
+        // SAFETY: each datum is a value of this column.
+        datums.map(move |datum| datum.map_or(Value::Null, |datum| unsafe { self.convert(column, datum) }))
+    }
+
+    #[inline(always)]
+    unsafe fn convert<'a>(&mut self, column: Column, datum: Datum) -> Value<'a> {
         // SAFETY: the datum is not null, and `column` has the length and passing convention of its type.
         unsafe {
             match column.physical {

@@ -7,6 +7,7 @@ use crate::columnar::store::slot::TableSlot;
 use crate::columnar::stripe::columns;
 use crate::columnar::write::options::Options;
 use crate::pg::Rel;
+use crate::pg::pg_sys::Datum;
 use crate::pg::server::process::{yield_cpu, yield_cpu_at};
 use crate::pg::sort::memory_sort::MemorySorter;
 use crate::pg::sort::ranks::OutOfMemory;
@@ -55,6 +56,27 @@ impl StripeBuilder {
                 }
             }
         }
+    }
+
+    /// Appends up to `count` rows with consecutive numbers, and returns how many. A builder that sorts takes none.
+    ///
+    /// # Safety
+    /// `values_of` must return at least `count` values of a column's type.
+    pub unsafe fn push_columns<I: Iterator<Item = Option<Datum>>>(
+        &mut self,
+        first: u64,
+        count: usize,
+        values_of: impl Fn(usize) -> I,
+    ) -> Result<usize> {
+        if self.sorts() {
+            return Ok(0);
+        }
+        let pushed = self.writer.push_columns(first, count, |column, sink| {
+            // SAFETY: the values have the column's type, and the writer copies them before they are released.
+            sink.extend(unsafe { self.values.convert_all(column, values_of(column)) })
+        });
+        self.values.release();
+        pushed
     }
 
     /// Whether the builder sorts, so that the input order is irrelevant.

@@ -76,15 +76,27 @@ pub fn writer_error(table: Rel, error: &EncodingError) -> OrochiError {
 
 /// Appends some of the rows, at least one. `stripes_before` is the number of stripes that the statement has written to the table.
 pub fn push(table: Rel, slots: &[TableSlot], cid: Cid, stripes_before: usize) -> Pushed {
-    let position = filling(table, cid, stripes_before);
-    let (pushed, rows) = append(table, position, slots);
-    if pushed.closed {
-        flush_at(position, table);
-    } else if rows as usize % BUDGET_EVERY < pushed.count {
-        enforce_budget();
-    }
-    pushed
+    append(table, filling(table, cid, stripes_before), |builder, first, room| {
+        let mut count = 0;
+        for slot in slots.iter().take(room.min(BUDGET_EVERY)) {
+            if count > 0 && builder.should_flush(u32::MAX) {
+                break;
+            }
+            builder.push(first + count as u64, *slot)?;
+            count += 1;
+        }
+        Ok(count)
+    })
 }
+
+/// Appends rows to a command's buffer, if it has one.
+pub fn extend(table: Rel, cid: Cid, fill: impl Fill) -> Option<Pushed> {
+    position(table, cid).map(|position| append(table, position, fill))
+}
+
+/// Gets a builder, the next row number and the most rows to append. Returns how many it has appended.
+pub trait Fill: FnOnce(&mut StripeBuilder, u64, usize) -> Result<usize, EncodingError> {}
+impl<F: FnOnce(&mut StripeBuilder, u64, usize) -> Result<usize, EncodingError>> Fill for F {}
 
 /// Reserves row numbers ahead of [`push`]. The next call must be that or [`cancel_reservation`].
 pub fn reserve(table: Rel, cid: Cid, stripes_before: usize) {
@@ -155,27 +167,34 @@ fn begin(table: Rel, cid: Cid, owner: SubXid, stripes_before: usize) -> usize {
     })
 }
 
-/// Appends rows up to the next budget check. Also returns the stripe's row count.
-fn append(table: Rel, position: usize, slots: &[TableSlot]) -> (Pushed, u32) {
+/// Appends rows, and flushes the buffer if it is then full.
+fn append(table: Rel, position: usize, fill: impl Fill) -> Pushed {
     let outcome = BUFFERS.with_borrow_mut(|buffers| {
         let buffer = &mut buffers[position];
-        let mut pushed = Pushed { first: RowNumber(buffer.next), count: 0, closed: true };
-        let Content::Filling(builder) = &mut buffer.content else { return Ok((pushed, 0)) };
-        for slot in slots.iter().take(BUDGET_EVERY) {
-            if let Err(error) = builder.push(buffer.next, *slot) {
-                buffer.content = Content::Failed;
-                return Err(error);
+        let first = RowNumber(buffer.next);
+        let Content::Filling(builder) = &mut buffer.content else {
+            return Ok((Pushed { first, count: 0, closed: true }, 0));
+        };
+        let room = (buffer.last - buffer.next + 1).min((buffer.row_limit - builder.rows()).into());
+        match fill(builder, buffer.next, room as usize) {
+            Ok(count) => {
+                buffer.next += count as u64;
+                let closed = buffer.next > buffer.last || builder.should_flush(buffer.row_limit);
+                Ok((Pushed { first, count, closed }, builder.rows()))
             }
-            pushed.count += 1;
-            pushed.closed = buffer.next == buffer.last || builder.should_flush(buffer.row_limit);
-            buffer.next += 1;
-            if pushed.closed {
-                break;
+            Err(error) => {
+                buffer.content = Content::Failed;
+                Err(error)
             }
         }
-        Ok((pushed, builder.rows()))
     });
-    outcome.unwrap_or_else(|error| writer_error(table, &error).raise())
+    let (pushed, rows) = outcome.unwrap_or_else(|error| writer_error(table, &error).raise());
+    if pushed.closed {
+        flush_at(position, table);
+    } else if rows as usize % BUDGET_EVERY < pushed.count {
+        enforce_budget();
+    }
+    pushed
 }
 
 /// Writes the largest buffers of this subtransaction while all buffers together exceed the budget.

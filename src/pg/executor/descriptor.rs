@@ -97,6 +97,12 @@ impl Descriptor {
                 .all(|(index, (a, b))| shape(a) == shape(b) && (!a.atthasmissing || has_same_missing_value(index, a)))
     }
 
+    /// Whether it has CHECK constraints, validated or not.
+    pub fn has_checks(self) -> bool {
+        // SAFETY: the constraints are null or belong to the descriptor.
+        unsafe { self.constr.as_ref() }.is_some_and(|all| all.num_check > 0)
+    }
+
     /// The number of validated CHECK constraints.
     pub fn valid_checks(self) -> usize {
         // SAFETY: the constraints are null or belong to the descriptor, and their array has `num_check` elements.

@@ -175,6 +175,14 @@ impl ExecNode {
         }
     }
 
+    /// Adds to the actual rows of a running node.
+    pub fn count_returned(self, rows: usize) {
+        if !self.instrument.is_null() {
+            // SAFETY: the node owns its instrumentation.
+            unsafe { pg_sys::InstrUpdateTupleCount(self.instrument, rows as f64) }
+        }
+    }
+
     /// Adds to "Rows Removed by Filter".
     #[inline]
     pub fn count_filtered(self, rows: usize) {

@@ -69,6 +69,28 @@ pub struct Finished {
     pub summary: StripeSummary,
 }
 
+/// Takes one column's values in [`StripeWriter::push_columns`].
+pub struct ColumnSink<'a> {
+    writer: &'a mut ColumnWriter,
+    column: usize,
+    rows: std::ops::Range<usize>,
+    meter: &'a mut MemoryUsage,
+}
+
+impl ColumnSink<'_> {
+    /// Takes as many values as there are rows.
+    #[inline(always)]
+    pub fn extend<'a>(self, mut values: impl Iterator<Item = Value<'a>>) -> Result<()> {
+        for row in self.rows {
+            let Some(value) = values.next() else {
+                return Err(EncodingError::InvalidValue { column: self.column, detail: "fewer values than rows" });
+            };
+            self.writer.push(self.column, row, value, self.meter)?;
+        }
+        Ok(())
+    }
+}
+
 impl StripeWriter {
     /// A writer for rows of the given columns.
     pub fn new(types: &[ColumnType], compression: Compression, limits: Limits) -> Result<Self> {
@@ -135,19 +157,49 @@ impl StripeWriter {
     ///
     /// Rows in the order of their numbers are found faster and take less room.
     pub fn push_row<'a>(&mut self, row_number: u64, mut value: impl FnMut(usize) -> Value<'a>) -> Result<()> {
-        if std::mem::replace(&mut self.failed, true) {
-            return Err(EncodingError::WriterFailed);
-        }
-        let rows = self.rows.checked_add(1).ok_or(EncodingError::RowCount { rows: 1 << 32 })?;
+        let rows = self.begin_rows(1)?;
         let index = self.numbers.len();
         for (column, writer) in self.columns.iter_mut().enumerate() {
             writer.push(column, index, value(column), &mut self.meter)?;
         }
         self.numbers.push(row_number);
-        self.increasing &= self.bounds.is_none() || row_number > self.last;
-        self.last = row_number;
-        let (first, last) = self.bounds.unwrap_or((row_number, row_number));
-        self.bounds = Some((first.min(row_number), last.max(row_number)));
+        self.end_rows(row_number, row_number, rows)
+    }
+
+    /// Appends rows with consecutive numbers, column by column. Takes up to `count` rows, which is not 0, and returns how many.
+    ///
+    /// The limit on a vector's bytes is only checked afterwards.
+    pub fn push_columns(
+        &mut self,
+        first: u64,
+        count: usize,
+        mut fill: impl FnMut(usize, ColumnSink<'_>) -> Result<()>,
+    ) -> Result<usize> {
+        let start = self.numbers.len();
+        let count = count.min(self.limits.vector_rows - start);
+        let rows = self.begin_rows(count as u32)?;
+        for (column, writer) in self.columns.iter_mut().enumerate() {
+            fill(column, ColumnSink { writer, column, rows: start..start + count, meter: &mut self.meter })?;
+        }
+        self.numbers.extend(first..first + count as u64);
+        self.end_rows(first, first + count as u64 - 1, rows).map(|()| count)
+    }
+
+    /// Returns the new row count. The writer counts as failed until [`Self::end_rows`].
+    #[inline(always)]
+    fn begin_rows(&mut self, count: u32) -> Result<u32> {
+        if std::mem::replace(&mut self.failed, true) {
+            return Err(EncodingError::WriterFailed);
+        }
+        self.rows.checked_add(count).ok_or(EncodingError::RowCount { rows: 1 << 32 })
+    }
+
+    #[inline(always)]
+    fn end_rows(&mut self, first: u64, last: u64, rows: u32) -> Result<()> {
+        self.increasing &= self.bounds.is_none() || first > self.last;
+        self.last = last;
+        let (least, greatest) = self.bounds.unwrap_or((first, last));
+        self.bounds = Some((least.min(first), greatest.max(last)));
         self.rows = rows;
         if self.numbers.len() >= self.limits.vector_rows || self.meter.pending >= self.limits.vector_bytes {
             self.close_vector()?;
