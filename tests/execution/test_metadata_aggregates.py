@@ -35,3 +35,22 @@ def test_bounds(session, layout):
             if not mode:
                 assert any(node.get("Stripes Summarized") for node in nodes(session, sql.replace("$t", "v"), True)) == (value in SUMMARIZED), value
         ok(session, "DELETE FROM h WHERE g IN (1, 1500); DELETE FROM v WHERE g IN (1, 1500)")
+
+
+@pytest.mark.slow(unless="serial")
+@pytest.mark.parametrize("mode", [{}, PARALLEL], ids=["serial", "parallel"])
+def test_pruning_by_current_bounds(session, mode):
+    values = [*SUMMARIZED, "CASE WHEN g < 4000 THEN 0 ELSE '-0'::float8 END"]
+    columns = ", ".join(f"{value} AS c{number}" for number, value in enumerate(values))
+    ok(session, f"""DROP TABLE v, h; CREATE TABLE h USING heap AS SELECT g, {columns} FROM generate_series(1, 12000) g;
+        CREATE TABLE v (LIKE h) USING columnar; SELECT orochi.columnar_set_options('v', stripe_row_limit => 2500); INSERT INTO v TABLE h; ANALYZE v, h""")
+    configure(session, mode)
+    for number in range(len(SUMMARIZED if mode else values)):
+        check_same(session, f"SELECT max(g), min(c{number}), max(c{number}) FROM $t WHERE g % 3 = 0 AND g + 0 < 9000")
+        check_same(session, f"SELECT max(c{number}) FROM $t WHERE g % 7 = 1")
+    for outputs in "min(a.g), max(a.g)", "max(a.g), min(b.g)", "max(a.g), count(*)", "max(a.g), max(a.g) FILTER (WHERE a.g < 5000)":
+        for join in "JOIN", "FULL JOIN":
+            check_same(session, f"SELECT {outputs} FROM $t a {join} $t b ON a.g = b.g * 2 + 3000")
+    check_same(session, "SELECT (SELECT max(g) FROM $t WHERE g + 0 < n) FROM generate_series(11000, 0, -2750) n")
+    if not mode:
+        assert any(node.get("Stripes Skipped") for node in nodes(session, "SELECT min(g), max(g) FROM v WHERE g % 3 = 0", True))

@@ -98,7 +98,7 @@ impl ScanColumn {
     /// Makes a scan that has not begun read the lowest or highest values first.
     pub fn read_in_order(&self, descending: bool) {
         self.filter.0.borrow_mut().order =
-            self.field.is_none().then_some(ReadOrder { column: self.column, descending });
+            self.field.is_none().then_some(ReadOrder { column: self.column, descending, both_ends: false });
     }
 
     /// Replaces an ancestor's bounds on this column. Each test has a flag that lets NULL pass too.

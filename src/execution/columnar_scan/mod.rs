@@ -17,7 +17,7 @@
 //! - [`cold_cost`], [`chunk_prefetch`]: planning and prefetching for cold chunks.
 //! - [`chunk_group`]: one scan of several chunks.
 //! - [`batches`]: output to vectorized nodes.
-//! - [`lineage`], [`runtime_filter`]: runtime filters from parent nodes.
+//! - [`lineage`], [`runtime_filter`], [`extremes`]: runtime filters from parent nodes.
 
 pub mod alternatives;
 mod batches;
@@ -26,6 +26,7 @@ mod chunk_prefetch;
 mod cold_cost;
 pub mod estimate;
 pub mod explain;
+pub mod extremes;
 pub mod fetches;
 mod field_zones;
 pub mod lineage;

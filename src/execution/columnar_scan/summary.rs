@@ -33,7 +33,7 @@ pub struct Bound {
 
 impl Bound {
     /// The value behind a zone's key as a word of a batch, if the key determines it.
-    fn word(self, key: u64) -> Option<i64> {
+    pub(super) fn word(self, key: u64) -> Option<i64> {
         let float = f64::from_bits(if key >> 63 == 1 { key ^ 1 << 63 } else { !key });
         // Both zeros have the same key, and so do all NaNs.
         let is_unique = float != 0.0 && !float.is_nan();
@@ -53,7 +53,7 @@ impl Bound {
 /// The count of a column, and one of its bounds.
 #[derive(Debug, Clone)]
 pub struct ColumnSummary {
-    column: usize,
+    pub column: usize,
     pub bound: Option<Bound>,
     /// Rows in which it is not NULL.
     pub values: u64,

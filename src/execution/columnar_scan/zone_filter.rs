@@ -1,5 +1,6 @@
 //! Prunes stripes and vectors by their metadata.
 
+use super::extremes::Extreme;
 use super::field_zones::TypedField;
 use super::prefilter::Prefilter;
 use super::summary::Summary;
@@ -8,8 +9,8 @@ use crate::columnar::read::reader::{JsonField, RowReader};
 use crate::columnar::store::Store;
 use crate::columnar::stripe::{OpenStripe, cold::usage::Usage};
 use crate::pg::error::OrochiError;
-use orochi_encoding::{ColumnEntry, Order, Physical, Selection, Test, VectorEntry, Zone, order_keys};
-use orochi_kernels::join::{KeyFilter, SharedKeys};
+use orochi_encoding::{ColumnEntry, Order, Selection, Test, VectorEntry, Zone};
+use orochi_kernels::join::SharedKeys;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -246,6 +247,8 @@ pub struct ZoneFilter {
     decided: Vec<bool>,
     /// Set if stripes are summarized instead of read.
     summary: Option<Summary>,
+    /// Unless empty, all that an ancestor computes from the rows.
+    pub extremes: Vec<Extreme>,
     /// Vectors of the stripe that were wanted when it was opened and are yet to be read.
     ahead: VecDeque<usize>,
     own: Counts,
@@ -269,6 +272,7 @@ impl ZoneFilter {
             left: Vec::new(),
             decided: Vec::new(),
             summary: None,
+            extremes: Vec::new(),
             ahead: VecDeque::new(),
             own: Counts::default(),
             usage: Rc::default(),
@@ -327,8 +331,7 @@ impl ZoneFilter {
         }
     }
 
-    /// Skips stripes and vectors in which a column, of integers or times, has no value between the least and the greatest of a join's keys, whatever these are
-    /// by then.
+    /// Skips stripes and vectors in which a column, of integers or times, has no value within the ranges of a join's current keys.
     pub fn compare_with(&mut self, column: usize, keys: SharedKeys) {
         self.keys.push((column, keys));
     }
@@ -337,15 +340,9 @@ impl ZoneFilter {
     fn key_ranges(&self) -> Vec<Condition> {
         let mut conditions = Vec::new();
         for (column, keys) in &self.keys {
-            let Some(bounds) = keys.borrow().as_ref().map(KeyFilter::bounds) else { continue };
-            let (order, key) = (Order::Signed, |word: i64| {
-                order_keys(Order::Signed, Physical::Fixed { len: 8 }, &word.to_le_bytes()).map(|zone| zone.min)
-            });
-            let test = match bounds.map(|(low, high)| (key(low), key(high))) {
-                None => Test::Never,
-                Some((Some(low), Some(high))) => Test::Between(low, high),
-                Some(_) => continue,
-            };
+            let Some(keys) = &*keys.borrow() else { continue };
+            let zones = Vec::from_iter(keys.ranges().map(|(low, high)| Zone::of_integers(low, high)));
+            let (order, test) = (Order::Signed, if zones.is_empty() { Test::Never } else { Test::OneOf(zones) });
             conditions.push(Condition {
                 column: *column,
                 field: None,
@@ -361,7 +358,22 @@ impl ZoneFilter {
 
     /// False if the zone maps rule out the whole stripe.
     fn can_pass(&self, store: &Store, stripe: &OpenStripe) -> Result<bool, OrochiError> {
-        all_can_pass(self.all().chain(&self.key_ranges()), store, stripe, None)
+        Ok(all_can_pass(self.all().chain(&self.key_ranges()), store, stripe, None)?
+            && self.may_change_extremes(store, stripe, None)?)
+    }
+
+    fn may_change_extremes(
+        &self,
+        store: &Store,
+        stripe: &OpenStripe,
+        vector: Option<usize>,
+    ) -> Result<bool, OrochiError> {
+        for extreme in &self.extremes {
+            if extreme.may_change(store, stripe, vector)? {
+                return Ok(true);
+            }
+        }
+        Ok(self.extremes.is_empty())
     }
 
     /// Removes the vectors that the zone maps rule out.
@@ -494,7 +506,9 @@ impl Filter for SharedFilter {
         decided.clear();
         let counts = filter.counts();
         // Bounds may have been set since the stripe was opened.
-        if !filter.bounds.is_empty() && !all_can_pass(filter.bounds(), store, reader.stripe(), vector)? {
+        if !filter.bounds.is_empty() && !all_can_pass(filter.bounds(), store, reader.stripe(), vector)?
+            || !filter.may_change_extremes(store, reader.stripe(), vector)?
+        {
             counts.vectors_read.fetch_sub(1, Ordering::Relaxed);
             counts.vectors_skipped.fetch_add(1, Ordering::Relaxed);
             *rows = Selection::none();

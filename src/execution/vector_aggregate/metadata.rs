@@ -2,6 +2,7 @@
 
 use super::aggregates::Aggregates;
 use super::functions::{Method, arguments};
+use super::plan::Mode;
 use super::shape::Shape;
 use super::state::{State, aggregate_error};
 use crate::columnar::stripe::columns;
@@ -72,23 +73,31 @@ pub fn share_to_read(root: Planner, path: Ref<Path>, calls: &[Ref<Aggref>]) -> f
     (1.0 - covered().unwrap_or(0.0)).max(0.001)
 }
 
-/// Makes the scans below summarize stripes instead of reading them, where that suffices for all aggregates.
-pub fn request(node: CustomNode, state: &State) -> Option<MetadataRequest> {
+/// What an aggregation without groups needs, if metadata can provide all of it. `source` maps each argument to a column.
+pub fn needs(
+    node: CustomNode,
+    state: &State,
+    source: impl Fn(NodeRef) -> Option<NodeRef>,
+) -> Option<Vec<ColumnSummary>> {
     let (aggregates, plan) = (&state.table.aggregates, node.plan());
-    if !state.keys.is_empty() || !state.sets.is_empty() || aggregates.len() == 0 || !aggregates.are_plain_kernels() {
+    let is_ungrouped = state.keys.is_empty() && state.sets.is_empty();
+    if state.mode == Mode::Final || !is_ungrouped || aggregates.len() == 0 || !aggregates.are_plain_kernels() {
         return None;
     }
     let Shape { calls, .. } = Shape::decode(nodes!(plan.custom_private))?;
+    let sources = calls.iter().map(|[argument, _]| source(nodes!(plan.custom_exprs).get((*argument)?)?));
+    summaries(aggregates.kernels.iter().map(|kernel| kernel.function()).zip(sources))
+}
+
+/// Makes the scans below summarize stripes instead of reading them, where that suffices for all aggregates.
+pub fn request(node: CustomNode, state: &State) -> Option<MetadataRequest> {
     let summarize = |child: ExecNode| {
         // SAFETY: the scan is a descendant of this node, and is not running.
         let (scan, below) = (unsafe { ColumnarScan::of(child)?.state() }, child.plan());
         if !scan.runtime_filters.is_empty() || !below.qual.is_null() {
             return None;
         }
-        let source =
-            |argument| nodes!(below.targetlist).values().nth(column_of(nodes!(plan.custom_exprs).get(argument)?)?);
-        let sources = calls.iter().map(|[argument, _]| argument.and_then(source));
-        let columns = summaries(aggregates.kernels.iter().map(|kernel| kernel.function()).zip(sources))?;
+        let columns = needs(node, state, |argument| nodes!(below.targetlist).values().nth(column_of(argument)?))?;
         scan.filter.0.borrow_mut().summarize(Some(Summary::new(node.executor().snapshot(), columns)));
         Some(scan.filter.clone())
     };

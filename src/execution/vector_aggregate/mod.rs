@@ -34,6 +34,7 @@ mod parallel;
 mod partitions;
 mod plan;
 pub mod planning;
+mod pruning;
 mod resources;
 mod runs;
 mod server;

@@ -5,6 +5,7 @@ use super::compile::compile;
 use super::output::RowOutput;
 use super::parallel::Phases;
 use super::plan::Mode;
+use super::pruning::Pruning;
 use super::state::State;
 use super::{fallback, metadata, planning, runs};
 use crate::execution::batch_node::{Batch, BatchNode, Keys, Producer, state_of};
@@ -132,10 +133,12 @@ impl State {
                     .program
                     .expect_toasted(source.allow_toasted(|column| !is_read[column] && !self.keys.contains(&column)));
             }
-            let request = if self.mode == Mode::Final { None } else { metadata::request(node, self) };
+            let request = metadata::request(node, self);
+            let pruning = Pruning::request(node, self);
             runs::request(node, self);
             while let Some(batch) = source.next()? {
                 self.resources.contexts.in_batch(|| self.add(&batch))?;
+                pruning.iter().for_each(|pruning| pruning.update(self));
             }
             request.map_or(Ok(()), |request| request.add_to(self))?;
         }

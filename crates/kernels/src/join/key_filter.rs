@@ -15,6 +15,8 @@ pub struct KeyFilter {
     low: Option<i64>,
     /// The least and the greatest.
     bounds: Option<(i64, i64)>,
+    /// The sorted words; empty if there are more than [`MAX_LISTED`].
+    listed: Vec<i64>,
 }
 
 /// The keys that a join has now. None until its build side has been read, and if that is not in memory as a whole.
@@ -29,6 +31,8 @@ const CACHED_BITS: u64 = 1 << 23;
 const HASHED_BITS: usize = 16;
 /// Bits of a filter at most: one that does not fit the processor's caches costs more than it spares.
 const MAX_BITS: u64 = 1 << 26;
+/// So few keys leave gaps in which whole vectors can lie.
+const MAX_LISTED: usize = 512;
 
 impl KeyFilter {
     /// Of `rows` words; `None` if there are too many to be worth it.
@@ -39,7 +43,7 @@ impl KeyFilter {
     ) -> Result<Option<Self>, OutOfMemory> {
         let (low, high) = words.clone().fold((i64::MAX, i64::MIN), |(low, high), word| (low.min(word), high.max(word)));
         if low > high {
-            return Ok(Some(Self { bits: Vec::new(), low: Some(0), bounds: None }));
+            return Ok(Some(Self { bits: Vec::new(), low: Some(0), bounds: None, listed: Vec::new() }));
         }
         let span = high.abs_diff(low);
         let direct = span < (rows as u64).saturating_mul(MAX_BITS_PER_ROW).clamp(1 << 18, MAX_BITS)
@@ -51,7 +55,9 @@ impl KeyFilter {
         let mut bits = Vec::new();
         bits.try_reserve_exact(len)?;
         bits.resize(len, 0);
-        let mut filter = Self { bits, low: direct.then_some(low), bounds: Some((low, high)) };
+        let mut listed = if rows <= MAX_LISTED { words.clone().collect() } else { Vec::new() };
+        listed.sort_unstable();
+        let mut filter = Self { bits, low: direct.then_some(low), bounds: Some((low, high)), listed };
         words.for_each(|word| {
             let (place, mask) = filter.place(word);
             filter.bits[place] |= mask;
@@ -67,7 +73,7 @@ impl KeyFilter {
         let mut bits = Vec::new();
         bits.try_reserve_exact(bitmap.len())?;
         bits.extend(bitmap);
-        Ok(Self { bits, low: Some(low), bounds: (low <= high).then_some((low, high)) })
+        Ok(Self { bits, low: Some(low), bounds: (low <= high).then_some((low, high)), listed: Vec::new() })
     }
 
     /// Where the bits of a word are, and which.
@@ -109,14 +115,15 @@ impl KeyFilter {
         }
     }
 
-    /// The least and the greatest word; `None` if there are none.
-    pub fn bounds(&self) -> Option<(i64, i64)> {
-        self.bounds
+    /// Ascending inclusive ranges that cover all words.
+    pub fn ranges(&self) -> impl Iterator<Item = (i64, i64)> {
+        let runs = self.listed.chunk_by(|a, b| a.abs_diff(*b) <= 1).map(|run| (run[0], run[run.len() - 1]));
+        runs.chain(self.bounds.filter(|_| self.listed.is_empty()))
     }
 
     /// Bytes held.
     pub fn memory(&self) -> usize {
-        self.bits.capacity() * 8
+        (self.bits.capacity() + self.listed.capacity()) * 8
     }
 }
 

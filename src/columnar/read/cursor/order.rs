@@ -11,6 +11,8 @@ use orochi_encoding::Zone;
 pub struct ReadOrder {
     pub column: usize,
     pub descending: bool,
+    /// The last stripe comes second.
+    pub both_ends: bool,
 }
 
 impl ReadOrder {
@@ -30,6 +32,9 @@ impl ReadOrder {
             ));
         }
         ranked.sort_by_key(|(rank, _)| *rank);
+        if self.both_ends && ranked.len() > 2 {
+            ranked[1..].rotate_right(1);
+        }
         stripes.extend(ranked.into_iter().map(|(_, described)| described));
         Ok(())
     }
