@@ -24,6 +24,7 @@ QUERIES = (
         LEFT JOIN $t b ON (a.doc #>> '{user,id}')::int = (b.doc ->> 'n')::int AND a.doc ->> 'kind' <> b.doc ->> 'kind' GROUP BY 1""",
     "SELECT tag, max(doc ->> 'day') FROM $t, jsonb_array_elements(doc -> 'tags') tag GROUP BY 1",
     "SELECT max(s) FROM (SELECT sum((doc ->> 'price')::numeric) OVER (PARTITION BY doc ->> 'kind' ORDER BY id) AS s FROM $t) w",
+    "SELECT doc ->> 'day', max(id), sum((doc ->> 'n')::int) FROM (SELECT doc, id FROM $t OFFSET 0) s WHERE doc ->> 'kind' = 'k1' GROUP BY 1",
 )
 
 
@@ -62,6 +63,7 @@ def test_queries_read_only_their_fields(session):
         check_same(session, sql)  # First, because it also loads the catalog caches.
         plan = ok(session, f"EXPLAIN (ANALYZE, VERBOSE, BUFFERS, FORMAT YAML) {sql.replace('$t', 'v')}")[0][0]
         assert sum(int(plan.split(f"Shared {kind} Blocks: ")[1].split()[0]) for kind in ("Hit", "Read")) < pages, plan
+    check_same(session, "SELECT doc ->> 'day', s::text FROM (SELECT doc, id FROM $t OFFSET 0) s WHERE doc ->> 'n' = '5'")
 
 
 @pytest.mark.slow

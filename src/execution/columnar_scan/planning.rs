@@ -9,6 +9,7 @@ use crate::execution::batch_path::{
     batch_cost, can_project, produces_batches, string_cost, unparameterized, vectorizable,
 };
 use crate::execution::custom_path::{PathType, Payload, PlanSource};
+use crate::execution::expression::json_access::JsonAccess;
 use crate::execution::settings;
 use crate::pg::catalog::RelKind;
 use crate::pg::error::OrRaise;
@@ -38,6 +39,9 @@ const FETCH_COST: f64 = 15.0;
 const CHEAP: f64 = 20.0;
 /// An ordered index scan that reaches its LIMIT within this many rows needs no comparison with a scan.
 const FEW_ROWS: f64 = 16.0;
+
+/// The least share of rows that conditions on `jsonb` fields are assumed to keep. An underestimate costs more than an overestimate.
+const MIN_FIELD_SELECTIVITY: f64 = 0.05;
 
 /// Heap pages per columnar page, because PostgreSQL derives the number of workers from pages.
 const COMPRESSION: f64 = 5.0;
@@ -104,6 +108,7 @@ pub unsafe fn set_rel_pathlist(root: *mut PlannerInfo, rel: *mut RelOptInfo, ind
     add_decoding(nodes!(rel.pathlist), rel, &found, count);
     add_decoding(nodes!(rel.partial_pathlist), rel, &found, count);
     if !is_lookup {
+        limit_field_selectivity(root, rel, clauses);
         replace_paths(root, rel, &found);
     }
     prevent_physical_tlist(rel);
@@ -114,9 +119,25 @@ fn estimate_group_rows(root: Planner, rel: PlannerRel, chunks: &[Oid], clauses: 
     if clauses.is_empty() {
         return;
     }
-    let (assumed, clauses) = (rel.rows, clauses.to_vec());
+    let clauses = clauses.to_vec();
     let rows_in = |chunk: &Oid| root.rows_in(rel, OpenRel::table(*chunk, LockMode::NoLock).rel(), &clauses);
-    rel.set_rows(chunks.iter().map(rows_in).sum());
+    correct_rows(root, rel, chunks.iter().map(rows_in).sum());
+}
+
+/// Without an index or extended statistics, PostgreSQL assumes 0.5 % for each condition on a `jsonb` field, so two leave hardly a row.
+fn limit_field_selectivity(root: Planner, rel: PlannerRel, clauses: NodeList) {
+    let on_fields =
+        Vec::from_iter(clauses.iter().filter(|clause| clause.contains(&mut |node| JsonAccess::of(node).is_some())));
+    if on_fields.is_empty() || !rel.statlist.is_null() || !unparameterized(nodes!(rel.pathlist)).all(is_seqscan) {
+        return;
+    }
+    let others = clauses.iter().filter(|clause| !on_fields.iter().any(|known| known.is(*clause)));
+    correct_rows(root, rel, (rel.tuples * root.selectivity(others) * MIN_FIELD_SELECTIVITY).round().max(rel.rows));
+}
+
+fn correct_rows(root: Planner, rel: PlannerRel, rows: f64) {
+    let assumed = rel.rows;
+    rel.set_rows(rows);
     root.append_ancestors(rel).for_each(|above| above.set_rows(above.rows + rel.rows - assumed));
 }
 

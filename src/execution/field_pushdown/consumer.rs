@@ -13,6 +13,11 @@ pub struct Consumer {
     keys: Vec<usize>,
 }
 
+fn reads_whole_rows(plan: Ref<Plan>) -> bool {
+    let mut expressions = nodes!(plan.targetlist).iter().chain(nodes!(plan.qual).iter());
+    expressions.any(|expression| expression.contains(&mut |node| node.as_var().is_some_and(|var| var.varattno == 0)))
+}
+
 impl Consumer {
     pub fn of(plan: Ref<Plan>) -> Option<Self> {
         let is = |methods| plan.as_custom(methods).is_some();
@@ -23,6 +28,7 @@ impl Consumer {
             | PlanView::GatherMerge(_)
             | PlanView::NestLoop(_)
             | PlanView::HashJoin(_) => plan.key_columns(),
+            PlanView::SubqueryScan(_) if !reads_whole_rows(plan) => Vec::new(),
             PlanView::CustomScan(scan) if is(&vector_aggregate::node::SCAN_METHODS.0) => {
                 Shape::decode(nodes!(scan.custom_private))?.keys
             }
@@ -57,6 +63,7 @@ impl Consumer {
     pub fn first_column(&self, input: usize) -> (i32, i16) {
         match self.plan.view() {
             PlanView::CustomScan(_) => (pg_sys::INDEX_VAR, self.input_widths().take(input).sum::<usize>() as i16 + 1),
+            PlanView::SubqueryScan(scan) => (scan.scan.scanrelid.cast_signed(), 1),
             _ => (if input == 0 { pg_sys::OUTER_VAR } else { pg_sys::INNER_VAR }, 1),
         }
     }
