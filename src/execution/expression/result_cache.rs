@@ -49,6 +49,8 @@ struct Table {
     word_keys: HashMap<i64, u32>,
     /// The most recent of them, by the key's low bits.
     recent: Box<[(i64, u32); RECENT]>,
+    /// For a condition, the recent keys for which it is false, and those for which it is true.
+    decided: Option<Box<[[i64; RECENT]; 2]>>,
     null_key: Option<u32>,
     other_keys: Interner,
     /// By entry: the result if it is passed by value, or else its number in `images`.
@@ -97,6 +99,12 @@ impl ResultCache {
         let mut table =
             self.table.take().filter(|table| table.statement == statement).unwrap_or_else(|| Table::new(statement));
         let keys: Vec<&Column> = self.key_arguments.iter().map(|index| &*columns[*index]).collect();
+        let words = plain_words(&keys, rows).filter(|_| kind == Kind::Truth && table.results.len() < RECENT);
+        if let Some(truth) = words.and_then(|words| table.decide(words, rows)) {
+            table.lookups += rows.count();
+            self.table = Some(table);
+            return Ok(Rc::new(Column::truth(truth, Selection::first(len).and_not(rows))));
+        }
         let mut entries = vec![0; len];
         let is_complete = match table.look_up(&keys, rows, &mut entries) {
             Some(missing) => missing.is_empty() || table.store(&*compute(&missing)?, &missing).is_some(),
@@ -107,6 +115,12 @@ impl ResultCache {
             return compute(rows);
         }
         let column = table.column(kind, rows, &entries)?;
+        if let (Some(words), Values::Truth(truth)) = (words, &column.values) {
+            let decided = table.decided.get_or_insert_with(|| Box::new([std::array::from_fn(absent_key); 2]));
+            for row in rows.and_not(&column.nulls).iter() {
+                decided[usize::from(truth.contains(row))][words[row] as usize % RECENT] = words[row];
+            }
+        }
         table.lookups += rows.count();
         let (hits, is_full) = (table.lookups - table.results.len(), table.is_full());
         if (is_full && hits * 2 < table.lookups)
@@ -129,8 +143,8 @@ impl Table {
         Box::new(Self {
             statement,
             word_keys: HashMap::new(),
-            // No slot starts with a key that belongs there.
-            recent: Box::new(std::array::from_fn(|slot| (slot as i64 + 1, 0))),
+            recent: Box::new(std::array::from_fn(|slot| (absent_key(slot), 0))),
+            decided: None,
             null_key: None,
             other_keys: Interner::new(Equality::Whole),
             results: Vec::new(),
@@ -141,6 +155,21 @@ impl Table {
             lookups: 0,
             bytes: 0,
         })
+    }
+
+    /// The rows for which a condition is true, if all their keys are decided.
+    fn decide(&self, words: &[i64], rows: &Selection) -> Option<Selection> {
+        let [failing, passing] = self.decided.as_deref()?;
+        let among = |keys: &[i64; RECENT], mut rows: Selection| {
+            let is_known = |word: &i64| keys[*word as usize % RECENT] == *word;
+            if rows.count() < MAX_ROWS / 8 {
+                return rows.filter(|row| is_known(&words[row]));
+            }
+            rows.keep(words, is_known);
+            rows
+        };
+        let truth = among(passing, *rows);
+        (truth.or(&among(failing, rows.and_not(&truth))) == *rows).then_some(truth)
     }
 
     /// Updates the memory accounting. A table that has not grown is not evicted by others that have.
@@ -253,6 +282,18 @@ impl Table {
         }
         owned_bytes(&data, &starts, physical)
     }
+}
+
+/// The initial key of a slot, which does not belong there and so never matches.
+fn absent_key(slot: usize) -> i64 {
+    slot as i64 + 1
+}
+
+/// The keys, if each is one word and not null.
+fn plain_words<'a>(keys: &[&'a Column], rows: &Selection) -> Option<&'a [i64]> {
+    let [key] = keys else { return None };
+    let Operand::Each(words) = key.words()? else { return None };
+    key.null_rows().and(rows).is_empty().then_some(words)
 }
 
 fn short(value: &[u8]) -> Option<&[u8]> {
