@@ -58,7 +58,9 @@ impl Candidates {
             let ours = CHEAPEST.with_borrow_mut(|cheapest| cheapest.as_mut()?.1.remove(&(join.raw(), is_partial)));
             let Some(ours) = ours.filter(|_| needs_all_rows(root)) else { continue };
             let is_risky = |path: &mut Ref<Path>| {
-                let may_stop_early = root.tuple_fraction > 0.0 && !path.pathkeys.is_null();
+                let first_keys = nodes!(path.pathkeys).get(0).zip(nodes!(root.query_pathkeys).get(0));
+                let may_stop_early =
+                    root.tuple_fraction > 0.0 && first_keys.is_some_and(|(own, wanted)| own.is(wanted));
                 let margin = margin(*path);
                 path.param_info.is_null()
                     && !may_stop_early
