@@ -5,6 +5,7 @@
 
 use super::bytes::{Input, Malformed};
 use super::centroids::{self, Centroid};
+use orochi_simd::kernel;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The maximum number of centroids. It gives a rank error below 0.5 % in the middle, and less in the tails.
@@ -16,6 +17,8 @@ const VERSION: u8 = 2;
 const BUFFER_FACTOR: usize = 10;
 /// Times the squared size, the values after which the sampling step grows by one. Sampling adds a standard error of at most 0.1 % in rank.
 const SAMPLE_FACTOR: f64 = 3.0;
+/// The buffer grows with the sampling step, by up to this factor, so that each merge still gets enough values.
+const MAX_BUFFER_GROWTH: usize = 8;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Digest {
@@ -28,6 +31,8 @@ pub struct Digest {
     max: f64,
     /// Finite values as [`sortable`] integers.
     buffer: Vec<i64>,
+    /// The factor by which it has grown while values are sampled, or 0.
+    growth: usize,
     /// Counts of -Infinity, Infinity and NaN, which PostgreSQL sorts last.
     nonfinite: [u64; 3],
     /// A compressed version 1 digest returns the percentiles that it always has, until it is merged.
@@ -41,6 +46,33 @@ fn sortable(bits: i64) -> i64 {
 
 fn value_of(key: i64) -> f64 {
     f64::from_bits(sortable(key) as u64)
+}
+
+kernel! {
+    fn sum_of(keys: &[i64]) -> f64 {
+        let (blocks, rest) = keys.as_chunks::<8>();
+        let mut lanes = [0.0; 8];
+        for block in blocks {
+            lanes.iter_mut().zip(block).for_each(|(lane, key)| *lane += value_of(*key));
+        }
+        lanes.into_iter().chain(rest.iter().map(|key| value_of(*key))).sum()
+    }
+}
+
+kernel! {
+    /// Moves the keys outside a range to the front, and returns their number.
+    fn partition_tails(keys: &mut [i64], low: i64, high: i64) -> usize {
+        let mut outside = 0;
+        for start in (0..keys.len()).step_by(64) {
+            let block = keys[start..keys.len().min(start + 64)].iter().enumerate();
+            let mut mask = block.fold(0u64, |mask, (bit, key)| mask | u64::from((*key < low) | (*key > high)) << bit);
+            while mask != 0 {
+                keys.swap(outside, start + mask.trailing_zeros() as usize);
+                (outside, mask) = (outside + 1, mask & (mask - 1));
+            }
+        }
+        outside
+    }
 }
 
 fn interpolate(low: f64, high: f64, share: f64) -> f64 {
@@ -70,22 +102,27 @@ impl Digest {
             return;
         }
         self.buffer.push(sortable(value.to_bits() as i64));
-        if self.buffer.len() >= self.size as usize * BUFFER_FACTOR {
+        if self.buffer.len() >= self.capacity() {
             self.flush();
         }
     }
 
+    #[inline]
+    fn capacity(&self) -> usize {
+        self.size as usize * BUFFER_FACTOR * self.growth.max(1)
+    }
+
     /// [`Self::add`] for the bits of many values.
     pub fn add_all(&mut self, mut words: &[i64]) {
-        let (capacity, value) = (self.size as usize * BUFFER_FACTOR, |word: &i64| f64::from_bits(*word as u64));
+        let value = |word: &i64| f64::from_bits(*word as u64);
         if words.len() == 1 || !words.iter().fold(true, |all, word| all & value(word).is_finite()) {
             return words.iter().for_each(|word| self.add(value(word)));
         }
         while !words.is_empty() {
             let fitting;
-            (fitting, words) = words.split_at(words.len().min(capacity - self.buffer.len()));
+            (fitting, words) = words.split_at(words.len().min(self.capacity() - self.buffer.len()));
             self.buffer.extend(fitting.iter().map(|word| sortable(*word)));
-            if self.buffer.len() == capacity {
+            if self.buffer.len() == self.capacity() {
                 self.flush();
             }
         }
@@ -93,9 +130,11 @@ impl Digest {
 
     fn flush(&mut self) {
         let mut buffer = std::mem::take(&mut self.buffer);
+        self.growth = 0;
         if let Some(sample) = self.sample(&mut buffer) {
+            self.growth = (2 * buffer.len() / sample.len()).min(MAX_BUFFER_GROWTH);
             let range = (sample[0].mean, sample[sample.len() - 1].mean);
-            self.sum += buffer.iter().map(|key| value_of(*key)).sum::<f64>();
+            self.sum += sum_of(&buffer);
             self.absorb(sample.into_iter(), buffer.len() as f64, range);
             buffer.clear();
         }
@@ -125,16 +164,10 @@ impl Digest {
         }
         let [low, high] =
             [tail, self.centroids.len() - 1 - tail].map(|at| sortable(self.centroids[at].mean.to_bits() as i64));
-        let mut outside = 0;
-        for index in 0..buffer.len() {
-            if !(low..=high).contains(&buffer[index]) {
-                buffer.swap(outside, index);
-                outside += 1;
-                // The values are drifting.
-                if outside > buffer.len() / 8 {
-                    return None;
-                }
-            }
+        let outside = partition_tails(buffer, low, high);
+        // The values are drifting.
+        if outside > buffer.len() / 8 {
+            return None;
         }
         let (tails, middle) = buffer.split_at(outside);
         let groups = tails.chunks(1).chain(middle.chunks(step)).zip(self.weight as u64..);
