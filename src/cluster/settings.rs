@@ -19,6 +19,8 @@ pub const SHARD_COUNTS: std::ops::RangeInclusive<i32> = 1..=1024;
 static DEFAULT_SHARD_COUNT: GucSetting<i32> = GucSetting::<i32>::new(32);
 /// 0 derives the limit from `max_connections`.
 static MAX_NODE_CONNECTIONS: GucSetting<i32> = GucSetting::<i32>::new(0);
+/// On, because a new participant costs far more than a short transaction.
+static ENABLE_CONNECTION_HANDOVER: GucSetting<bool> = GucSetting::<bool>::new(true);
 /// Off, because a reader at REPEATABLE READ must not fail.
 static LAZY_SNAPSHOTS: GucSetting<bool> = GucSetting::<bool>::new(false);
 /// On, because correct results matter more than two round trips.
@@ -195,6 +197,15 @@ pub fn init() {
         GucContext::Userset,
         GucFlags::default(),
     );
+    boolean(
+        text(
+            c"orochi.enable_connection_handover",
+            c"Lets sessions pass their connections between nodes to waiting sessions.",
+            c"If off on either node, each session opens its own connection.",
+        ),
+        &ENABLE_CONNECTION_HANDOVER,
+        GucContext::Sighup,
+    );
     int(
         text(
             c"orochi.max_node_connections",
@@ -241,6 +252,11 @@ pub fn exchange() -> bool {
 /// `orochi.dump_own_shards`.
 pub fn dump_own_shards() -> bool {
     DUMP_OWN_SHARDS.get()
+}
+
+/// `orochi.enable_connection_handover`.
+pub fn enable_connection_handover() -> bool {
+    ENABLE_CONNECTION_HANDOVER.get()
 }
 
 /// `orochi.max_node_connections`; 0 derives the limit from `max_connections`.

@@ -154,6 +154,22 @@ def test_deadlock(cluster, connect):
         assert {outcome.error and outcome.error[0] for outcome in pool.map(perform, pair, reversed(updates))} == {None, "40P01"}
 
 
+@pytest.mark.parametrize("node", [1, 2])
+def test_either_node_can_disable_handover(cluster, connect, node):
+    def switch(value):
+        cluster.servers[node - 1].configure({"orochi.enable_connection_handover": value})
+        cluster.servers[node - 1].reload()
+        process.wait_until(lambda: cluster.scalar("SHOW orochi.enable_connection_handover", node=node) == value, 60, "the reload")
+
+    _, pid = successor(cluster, connect)
+    try:
+        switch("off")
+        assert len({pid, participant(cluster, connect()), participant(cluster, connect())}) == 3
+    finally:
+        switch("on")
+    successor(cluster, connect)
+
+
 def test_node_restarts(cluster, connect):
     _, pid = successor(cluster, connect)
     cluster.servers[1].restart()

@@ -10,6 +10,7 @@ use super::protocol::{Message, RESUMED, Resumed};
 use super::wait::{self, WaitLimit};
 use super::{credentials, login, shares, turn};
 use crate::cluster::map::{self, ClusterMap, Node, Version};
+use crate::cluster::settings;
 use crate::pg::client::libpq::{self, Connection, TransactionState};
 use crate::pg::error::OrochiError;
 use crate::pg::server::descriptor_passing::{self, Inbox, MAX_DESCRIPTORS};
@@ -50,7 +51,8 @@ impl Released {
     }
 
     pub fn receive(inbox: &Inbox, sender: i32) -> Option<Self> {
-        let (payload, sockets) = inbox.receive_from(sender).ok()?;
+        // An idle sender has not seen a reload yet.
+        let (payload, sockets) = inbox.receive_from(sender).ok().filter(|_| settings::enable_connection_handover())?;
         Some(Self(postcard::from_bytes(&payload).ok()?, sockets.into_iter().map(TcpStream::from).collect()))
     }
 
@@ -84,7 +86,7 @@ impl Link {
     }
 
     fn release(mut self, wait_limit: WaitLimit) -> Option<(Description, TcpStream)> {
-        let nonce = self.handover_nonce.take()?;
+        let nonce = self.handover_nonce.take().filter(|_| settings::enable_connection_handover())?;
         if self.level.get() > 0
             || self.is_busy()
             || !self.becomes_ready(wait_limit)

@@ -5,6 +5,7 @@ use crate::cluster::connection::backend::{self, ENDPOINTS, session};
 use crate::cluster::connection::protocol::{Origin, RESUMED, Resumed};
 use crate::cluster::connection::{capacity, credentials, pool, side};
 use crate::cluster::sequence_values;
+use crate::cluster::settings;
 use crate::pg::access::sequence;
 use crate::pg::server::discard;
 
@@ -49,7 +50,8 @@ pub fn note_utility_statement(tag: NodeTag) {
 }
 
 pub(super) fn await_next_session(nonce: &str, uses_tls: bool) {
-    let is_reusable = RESIDUE.get() < Residue::Unknown
+    let is_reusable = settings::enable_connection_handover()
+        && RESIDUE.get() < Residue::Unknown
         && pool::is_unused()
         && !side::is_used()
         && !discard::has_temporary_schema()
