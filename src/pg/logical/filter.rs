@@ -4,9 +4,9 @@ use crate::pg::Rel;
 use crate::pg::error::error_fields;
 use crate::pg::memory::reserve;
 use crate::pg::pg_sys::{self, Relation, ReorderBuffer, ReorderBufferChange, ReorderBufferTXN};
-use crate::pg::{LockMode, OpenRel, partition, server};
+use crate::pg::{LockMode, OpenRel, partition};
 use std::ffi::CStr;
-use std::sync::{LazyLock, OnceLock};
+use std::sync::OnceLock;
 
 /// Whether to withhold a table's change. The flag is true for TRUNCATE. It may read only catalogs, and lock no table.
 pub type Rule = fn(Rel, bool) -> bool;
@@ -17,7 +17,6 @@ struct Callbacks {
     truncate: [pg_sys::ReorderBufferApplyTruncateCB; 2],
 }
 
-static HAS_ASSERTIONS: LazyLock<bool> = LazyLock::new(|| server::replication::setting(c"debug_assertions") == "on");
 static RULE: OnceLock<Rule> = OnceLock::new();
 static PREVIOUS: OnceLock<Callbacks> = OnceLock::new();
 
@@ -64,7 +63,7 @@ unsafe extern "C-unwind" fn on_change<const STREAMED: usize>(
             && !is_withheld(table, false)
         {
             next(buffer, transaction, table, change);
-            if *HAS_ASSERTIONS {
+            if (*transaction).txn_flags & pg_sys::RBTXN_HAS_CATALOG_CHANGES != 0 {
                 close_leaked_references(buffer, &[table]);
             }
         }
@@ -86,7 +85,7 @@ unsafe extern "C-unwind" fn on_truncate<const STREAMED: usize>(
             && count > 0
         {
             next(buffer, transaction, count as i32, all.as_mut_ptr(), change);
-            if *HAS_ASSERTIONS {
+            if (*transaction).txn_flags & pg_sys::RBTXN_HAS_CATALOG_CHANGES != 0 {
                 close_leaked_references(buffer, all);
             }
         }
@@ -94,7 +93,7 @@ unsafe extern "C-unwind" fn on_truncate<const STREAMED: usize>(
 }
 
 /// pgoutput leaves the tables that it looks up open until the decoded transaction ends. If that transaction then partitions
-/// one in place, the relation cache rebuilds the entry correctly, but asserts that its kind is unchanged.
+/// one in place, the relation cache would rebuild an open entry with another kind, which it assumes never happens.
 ///
 /// `tables` must be those that the reorder buffer has open.
 #[pgrx::pg_guard]
