@@ -13,7 +13,6 @@ use crate::pg::ffi::unguarded::{errcode, errdetail, errfinish, errmsg, errstart,
 use crate::pg::pg_sys;
 use pgrx::PgSqlErrorCode;
 use std::ffi::{c_int, c_void};
-use std::hint::black_box;
 use std::ptr::{null, null_mut};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicPtr, Ordering::Relaxed, Ordering::SeqCst};
@@ -133,8 +132,13 @@ pub(super) fn explain_termination() {
 
 /// Exits if pgrx's guard would have no memory to copy the current report.
 pub(super) fn exit_unless_reportable() {
-    if is_active() && can_exit() && black_box(&mut Vec::<u8>::new()).try_reserve(REPORT_BYTES).is_err() {
-        exit();
+    if is_active() && can_exit() {
+        let mut probe = Vec::<u8>::new();
+        match probe.try_reserve(REPORT_BYTES) {
+            // SAFETY: the byte has been reserved. The compiler may remove an unused allocation, but not a volatile write to it.
+            Ok(()) => unsafe { probe.as_mut_ptr().write_volatile(0) },
+            Err(_) => exit(),
+        }
     }
 }
 

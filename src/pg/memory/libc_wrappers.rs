@@ -5,7 +5,6 @@
 use super::exhaustion::{self, note_refusal};
 use std::cell::Cell;
 use std::ffi::{c_char, c_int, c_void};
-use std::hint::black_box;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
@@ -102,17 +101,17 @@ fn create_thread<R>(
 /// glibc allocates a loaded library's thread-local storage on first use, and exits with status 127 if it cannot. So a
 /// new thread first proves that the memory exists and takes it, while its creator waits.
 unsafe extern "C-unwind" fn start_thread<R>(start: *mut c_void) -> R {
-    // Not inlined, or the compiler could move the access before the probe.
-    #[inline(never)]
     fn use_thread_local() {
         thread_local!(static ANY: Cell<bool> = const { Cell::new(false) });
-        ANY.with(|any| black_box(any).set(true));
+        // SAFETY: the cell belongs to this thread.
+        ANY.with(|any| unsafe { any.as_ptr().write_volatile(true) });
     }
     let start = start.cast::<Start<R>>();
     // SAFETY: frees the unused result of `malloc`. The creator keeps `start` alive until `is_ready` is set.
     unsafe {
-        libc::free(black_box(malloc(THREAD_LOCAL_BYTES)));
-        use_thread_local();
+        // The compiler knows neither `__real_malloc` nor the result of a volatile read, so both calls stay, in this order.
+        libc::free(malloc(THREAD_LOCAL_BYTES));
+        std::ptr::read_volatile(&(use_thread_local as fn()))();
         let Start { body, data, .. } = *start;
         (*start).is_ready.store(true, SeqCst);
         body(data)
