@@ -48,6 +48,13 @@ pub fn pin(index: Rel, block: u32) -> Buffer {
 /// Reads an index without a pin or lock where a page is still in its last buffer.
 ///
 /// The words may then be torn by a concurrent write or, in theory, be another page's. They must only guide a heuristic.
+///
+/// This is the read side of a sequence lock, with the tag as its counter. To reuse a buffer, PostgreSQL locks the header, changes
+/// the tag, clears `BM_VALID`, fills the page and sets `BM_VALID`, with a barrier before each of the later steps. So, also on a
+/// weakly ordered CPU:
+///
+/// - A reader that acquires the new tag sees a state that is locked or invalid until the page is complete.
+/// - A reader that has copied a word of the next page sees its tag after the fence, unless the first page has returned meanwhile.
 pub struct Peeker {
     index: Rel,
     /// The buffer tag without its block number; `None` for a temporary index.
@@ -82,7 +89,8 @@ impl Peeker {
             let has_page = || {
                 (0..4).fold(tag[4].load(Acquire) ^ block, |bits, word| bits | tag[word].load(Acquire) ^ file[word]) == 0
             };
-            let is_usable = |state: u32| state & pg_sys::BM_VALID != 0 && is_popular(state);
+            let is_usable =
+                |state: u32| state & (pg_sys::BM_VALID | pg_sys::BM_LOCKED) == pg_sys::BM_VALID && is_popular(state);
             if has_page() && is_usable(state.load(Acquire)) {
                 content[first..][..out.len()].iter().zip(&mut *out).for_each(|(word, copy)| *copy = word.load(Relaxed));
                 fence(Acquire);
