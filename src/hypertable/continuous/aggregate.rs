@@ -1,16 +1,16 @@
 //! Finds the parts of a continuous aggregate. Its view names them in a call of `continuous_rows`, so they survive renames and dumps.
 
 use super::shape::Shape;
+use crate::pg::catalog::invalidation::Listener;
 use crate::pg::catalog::{self, BuiltinType, Catalog, Function, RelKind, relations};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{NodeRef, children};
-use crate::pg::pg_sys::{self, Datum, Oid};
+use crate::pg::pg_sys::Oid;
 use crate::pg::{LockMode, OidExt, OpenRel, server};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::mem::ManuallyDrop;
 use std::rc::Rc;
-use std::sync::Once;
 
 pub struct Aggregate {
     pub view: Oid,
@@ -30,11 +30,9 @@ thread_local! {
     /// By the OID of each part. Not dropped at exit, when PostgreSQL can no longer be called.
     static CACHE: RefCell<ManuallyDrop<BTreeMap<u32, Rc<Aggregate>>>> = const { RefCell::new(ManuallyDrop::new(BTreeMap::new())) };
     static IS_OUTDATED: Cell<bool> = const { Cell::new(false) };
-    static INVALIDATIONS: Cell<u64> = const { Cell::new(0) };
 }
 
-extern "C-unwind" fn on_invalidation(_argument: Datum, relation: Oid) {
-    INVALIDATIONS.set(INVALIDATIONS.get() + 1);
+fn on_invalidation(relation: Oid) {
     if relation.is_invalid() || CACHE.with_borrow(|cache| cache.contains_key(&relation.to_u32())) {
         IS_OUTDATED.set(true);
     }
@@ -55,7 +53,7 @@ pub fn storage_or_self(relation: Oid) -> Oid {
 impl Aggregate {
     /// The aggregate that a relation belongs to. Takes no lock.
     pub fn of_part(relation: Oid) -> Option<Rc<Self>> {
-        static CALLBACK: Once = Once::new();
+        static LISTENER: Listener = Listener::new(on_invalidation);
         if IS_OUTDATED.replace(false) {
             CACHE.with_borrow_mut(|cache| cache.clear());
         }
@@ -63,12 +61,10 @@ impl Aggregate {
             return Some(cached);
         }
         let log = Self::load(relation)?.log;
-        // SAFETY: the callback lives as long as the process, and raises nothing.
-        CALLBACK.call_once(|| unsafe { pg_sys::CacheRegisterRelcacheCallback(Some(on_invalidation), 0.into()) });
-        let before = INVALIDATIONS.get();
+        let before = LISTENER.count();
         // A later copy of the view is an ordinary view.
         let found = Rc::new(Self::load(log).filter(|found| found.parts().contains(&relation))?);
-        if INVALIDATIONS.get() == before {
+        if LISTENER.count() == before {
             CACHE.with_borrow_mut(|cache| cache.extend(found.parts().map(|part| (part.to_u32(), found.clone()))));
         }
         Some(found)

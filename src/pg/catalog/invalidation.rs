@@ -1,4 +1,4 @@
-//! One relation cache callback for several caches, because PostgreSQL has only ten slots for all extensions.
+//! One relation cache callback for all of Orochi, because PostgreSQL has only ten slots for all extensions.
 
 use crate::pg::pg_sys::{self, Oid};
 use std::cell::{Cell, RefCell};
@@ -10,10 +10,12 @@ thread_local! {
     static COUNT: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Not guarded: it raises nothing.
+/// Not guarded. It holds no borrow during a call, because a listener may raise an error or process further invalidations.
 extern "C-unwind" fn dispatch(_argument: pg_sys::Datum, relation: Oid) {
     COUNT.set(COUNT.get() + 1);
-    LISTENERS.with_borrow(|all| all.iter().for_each(|listener| listener(relation)));
+    for position in 0..LISTENERS.with_borrow(Vec::len) {
+        LISTENERS.with_borrow(|all| all[position])(relation);
+    }
 }
 
 pub struct Listener {
@@ -22,18 +24,23 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// `invalidate` gets `InvalidOid` for all relations, and must raise nothing.
+    /// `invalidate` gets `InvalidOid` for all relations, and needs its own guard if it can raise an error.
     pub const fn new(invalidate: fn(Oid)) -> Self {
         Self { invalidate, registered: Once::new() }
     }
 
-    /// Starts listening, and counts invalidations. What was read between two equal counts can be cached.
-    pub fn count(&self) -> u64 {
+    /// Starts listening, for the life of the process.
+    pub fn start(&self) {
         if !self.registered.is_completed() && LISTENERS.with_borrow(Vec::is_empty) {
-            // SAFETY: the callback raises nothing, and the library is never unloaded.
+            // SAFETY: the callback owns nothing, and the library is never unloaded.
             unsafe { pg_sys::CacheRegisterRelcacheCallback(Some(dispatch), 0.into()) };
         }
         self.registered.call_once(|| LISTENERS.with_borrow_mut(|all| all.push(self.invalidate)));
+    }
+
+    /// Starts listening, and counts invalidations. What was read between two equal counts can be cached.
+    pub fn count(&self) -> u64 {
+        self.start();
         COUNT.get()
     }
 }

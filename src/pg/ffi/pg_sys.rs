@@ -67,7 +67,6 @@ out_of_line! {
         relopt_elems: *const relopt_parse_elt, num_relopt_elems: c_int
     ) -> *mut c_void;
     fn BuildIndexInfo(index: Relation) -> *mut IndexInfo;
-    fn CacheRegisterRelcacheCallback(func: RelcacheCallbackFunction, arg: Datum);
     fn CatalogTupleInsert(heapRel: Relation, tup: HeapTuple);
     fn CatalogTupleUpdate(heapRel: Relation, otid: ItemPointer, tup: HeapTuple);
     fn ChangeVarNodes(node: *mut Node, rt_index: c_int, new_index: c_int, sublevels_up: c_int);

@@ -8,12 +8,12 @@
 pub mod loaded;
 
 use super::ddl;
+use crate::pg::catalog::invalidation::Listener;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::{LockMode, OpenRel, compat};
 use pgrx::{Spi, spi};
 use std::cell::Cell;
 use std::ffi::{CString, c_char};
-use std::sync::Once;
 
 /// OID of pg_constraint.
 const CONSTRAINTS: u32 = 2606;
@@ -143,7 +143,7 @@ fn foreign_keys(table: Oid) -> Result<Vec<ForeignKey>, spi::Error> {
 /// Makes this process see a table without foreign keys, until [`HIDDEN_TABLE`] says otherwise.
 fn hide_foreign_keys(table: Oid) {
     #[pgrx::pg_guard]
-    unsafe extern "C-unwind" fn on_invalidation(_argument: pg_sys::Datum, relation: Oid) {
+    extern "C-unwind" fn on_invalidation(relation: Oid) {
         let hidden = HIDDEN_TABLE.get();
         // At the end of a transaction that an ERROR has ended nothing can be looked up, nor needs to be.
         if hidden != pg_sys::InvalidOid
@@ -153,10 +153,8 @@ fn hide_foreign_keys(table: Oid) {
             empty_list(hidden);
         }
     }
-    static REGISTERED: Once = Once::new();
-    // SAFETY: the callback lives as long as the process.
-    REGISTERED
-        .call_once(|| unsafe { pg_sys::CacheRegisterRelcacheCallback(Some(on_invalidation), pg_sys::Datum::from(0)) });
+    static LISTENER: Listener = Listener::new(|relation| on_invalidation(relation));
+    LISTENER.start();
     HIDDEN_TABLE.set(table);
     empty_list(table);
 }

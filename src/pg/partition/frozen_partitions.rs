@@ -1,10 +1,10 @@
 //! Reuses one partition descriptor while attaching several non-overlapping partitions. PostgreSQL would rebuild it
 //! twice for each.
 
+use crate::pg::catalog::invalidation::Listener;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::{LockMode, OpenRel, Rel};
 use std::cell::Cell;
-use std::sync::Once;
 
 thread_local! {
     /// The table, the descriptor that it keeps, and the transaction.
@@ -17,9 +17,8 @@ pub struct FrozenPartitions(OpenRel);
 impl FrozenPartitions {
     /// The table must be locked against others who attach or detach, and no statement read it meanwhile. `None` if another table is frozen.
     pub fn new(table: Rel) -> Option<Self> {
-        static REGISTERED: Once = Once::new();
-        // SAFETY: the callback lives as long as the process.
-        REGISTERED.call_once(|| unsafe { pg_sys::CacheRegisterRelcacheCallback(Some(on_invalidation), 0.into()) });
+        static LISTENER: Listener = Listener::new(on_invalidation);
+        LISTENER.start();
         if FROZEN.get().is_some() {
             return None;
         }
@@ -43,7 +42,7 @@ impl Drop for FrozenPartitions {
 }
 
 /// Called after the entry of the relation cache has been rebuilt. Not guarded: it raises nothing.
-unsafe extern "C-unwind" fn on_invalidation(_argument: pg_sys::Datum, _relation: Oid) {
+fn on_invalidation(_relation: Oid) {
     let Some((table, descriptor, transaction)) = FROZEN.get() else { return };
     // SAFETY: the table is open while that transaction runs, so its entry and the descriptor are where they were.
     unsafe {

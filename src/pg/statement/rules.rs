@@ -3,12 +3,12 @@
 //! The rewriter has no hook, so the rules are hidden in the relation cache from the end of parse analysis until planning. No user code
 //! runs in between.
 
+use crate::pg::catalog::invalidation::Listener;
 use crate::pg::node::Ref;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::{OpenRel, catalog::relations, server};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::sync::Once;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 static ARE_SUSPENDED: AtomicBool = AtomicBool::new(false);
@@ -23,17 +23,16 @@ thread_local! {
 /// `query` has just been analyzed.
 pub(super) fn suspend_for(query: Ref<pg_sys::Query>) {
     #[pgrx::pg_guard]
-    unsafe extern "C-unwind" fn on_invalidation(_argument: pg_sys::Datum, _relation: Oid) {
+    extern "C-unwind" fn on_invalidation() {
         hide();
     }
-    static REGISTERED: Once = Once::new();
+    static LISTENER: Listener = Listener::new(|_| on_invalidation());
     let levels = query.hasModifyingCTE.then(|| query.levels()).into_iter().flatten().chain([query]);
     for target in levels.filter_map(|level| level.entry(level.resultRelation)) {
         if target.relkind as u8 != pg_sys::RELKIND_VIEW
             && relations::class(target.relid).is_some_and(|class| class.relhasrules)
         {
-            // SAFETY: the callback is a static function that ignores its argument.
-            REGISTERED.call_once(|| unsafe { pg_sys::CacheRegisterRelcacheCallback(Some(on_invalidation), 0.into()) });
+            LISTENER.start();
             HIDDEN.with_borrow_mut(|hidden| {
                 hidden.entry(target.relid.to_u32()).or_default();
             });

@@ -1,5 +1,6 @@
 //! The partition key in the relation cache. PostgreSQL assumes that it never changes, and keeps it when it rebuilds an entry.
 
+use crate::pg::catalog::invalidation::Listener;
 use crate::pg::memory::ContextOwned;
 use crate::pg::partition::{Key, RelationGetPartitionKey};
 use crate::pg::pg_sys::{self, Oid};
@@ -8,7 +9,6 @@ use std::cell::{Cell, RefCell};
 use std::panic::AssertUnwindSafe;
 use std::ptr::null_mut;
 use std::rc::{Rc, Weak};
-use std::sync::Once;
 
 /// A partitioned table's key, for as long as its memory exists.
 fn track(table: Rel) -> Weak<*mut Key> {
@@ -82,12 +82,11 @@ pub fn without_columns(tables: &[Oid], body: impl FnOnce()) {
         }
     }
     #[pgrx::pg_guard]
-    unsafe extern "C-unwind" fn on_invalidation(_argument: pg_sys::Datum, _relation: Oid) {
+    extern "C-unwind" fn on_invalidation() {
         hide();
     }
-    static REGISTERED: Once = Once::new();
-    // SAFETY: the callback lives as long as the process.
-    REGISTERED.call_once(|| unsafe { pg_sys::CacheRegisterRelcacheCallback(Some(on_invalidation), 0.into()) });
+    static LISTENER: Listener = Listener::new(|_| on_invalidation());
+    LISTENER.start();
     let _restore = Restore(HIDDEN.with_borrow(Vec::len));
     HIDDEN.with_borrow_mut(|hidden| hidden.extend(tables.iter().map(|table| (*table, Weak::new()))));
     hide();
