@@ -13,6 +13,7 @@ use super::page::Page;
 use super::relation::FileId;
 use crate::pg::access::tid::Tid;
 use crate::pg::error::OrochiError;
+use crate::pg::ffi::headers::{self, BTPageOpaqueData};
 use crate::pg::ffi::infallible;
 use crate::pg::pg_sys::{self, BlockNumber};
 use crate::pg::storage::recent_pages;
@@ -20,7 +21,7 @@ use crate::pg::{Rel, check_for_interrupts};
 use orochi_encoding::search;
 use std::cell::RefCell;
 
-/// The start of `BTMetaPageData`.
+/// The leading integers of the metapage, for which any bytes are valid.
 #[repr(C)]
 #[derive(Clone, Copy)]
 struct Meta {
@@ -29,16 +30,7 @@ struct Meta {
     root: BlockNumber,
 }
 
-/// `BTPageOpaqueData`, at the end of a page.
-#[repr(C)]
-#[derive(Clone, Copy)]
-struct Opaque {
-    previous: BlockNumber,
-    next: BlockNumber,
-    level: u32,
-    flags: u16,
-    cycle: u16,
-}
+headers::assert_layout!(Meta = headers::BTMetaPageData { magic: btm_magic, version: btm_version, root: btm_root });
 
 /// An entry of a storage relation's index, which has two columns that are never NULL.
 #[repr(C)]
@@ -50,18 +42,17 @@ struct Entry {
     seq: i32,
 }
 
-const MAGIC: u32 = 0x053162;
-const VERSION: u32 = 4;
-/// BTP_LEAF
-const LEAF: u16 = 1;
-/// BTP_DELETED and BTP_HALF_DEAD
-const DELETED_OR_HALF_DEAD: u16 = 1 << 2 | 1 << 4;
-/// INDEX_ALT_TID_MASK: the TID field does not hold a heap TID.
-const ALTERNATIVE: u16 = 0x2000;
-/// BT_IS_POSTING: it holds the offset and length of a posting list.
-const LIST: u16 = 0x2000;
-/// BT_OFFSET_MASK: the number of posting list entries or of key columns.
-const NUMBER: u16 = 0x0fff;
+headers::assert_layout!(Entry = pg_sys::IndexTupleData { tid: t_tid, info: t_info });
+const _: () = assert!(headers::BTREE_VERSION == 4);
+
+const LEAF: u16 = headers::BTP_LEAF as u16;
+const DELETED_OR_HALF_DEAD: u16 = (headers::BTP_DELETED | headers::BTP_HALF_DEAD) as u16;
+/// The TID field does not hold a heap TID.
+const ALTERNATIVE: u16 = headers::INDEX_ALT_TID_MASK as u16;
+/// It holds the offset and length of a posting list.
+const LIST: u16 = headers::BT_IS_POSTING as u16;
+/// The number of posting list entries or of key columns.
+const NUMBER: u16 = headers::BT_OFFSET_MASK as u16;
 /// TIDs on a page, at most (MaxTIDsPerBTreePage).
 const MAX_TIDS_PER_PAGE: usize = pg_sys::BLCKSZ as usize / size_of::<Tid>();
 
@@ -121,9 +112,9 @@ impl Locked {
 
     /// A leaf's bounds from its own contents, which is correct even if its block has been recycled.
     fn bounds(&self) -> Option<Bounds> {
-        let opaque = self.opaque().filter(|opaque| opaque.flags & (LEAF | DELETED_OR_HALF_DEAD) == LEAF)?;
-        let (first, high) = if opaque.next == 0 { (1, (i64::MAX, i64::MAX)) } else { (2, self.separator(1)?) };
-        let low = if opaque.previous == 0 { (i64::MIN, i64::MIN) } else { widened(self.key(first)?) };
+        let opaque = self.opaque().filter(|opaque| opaque.btpo_flags & (LEAF | DELETED_OR_HALF_DEAD) == LEAF)?;
+        let (first, high) = if opaque.btpo_next == 0 { (1, (i64::MAX, i64::MAX)) } else { (2, self.separator(1)?) };
+        let low = if opaque.btpo_prev == 0 { (i64::MIN, i64::MIN) } else { widened(self.key(first)?) };
         Some(Bounds(low, high))
     }
 
@@ -137,9 +128,9 @@ impl Locked {
     }
 
     /// `None` for a zeroed page, which would pass for an empty last leaf.
-    fn opaque(&self) -> Option<Opaque> {
-        self.at::<Opaque>(pg_sys::BLCKSZ as usize - size_of::<Opaque>())
-            .filter(|opaque| opaque.flags != 0 || opaque.level != 0)
+    fn opaque(&self) -> Option<BTPageOpaqueData> {
+        self.at::<BTPageOpaqueData>(pg_sys::BLCKSZ as usize - size_of::<BTPageOpaqueData>())
+            .filter(|opaque| opaque.btpo_flags != 0 || opaque.btpo_level != 0)
     }
 
     /// The offset of an entry, counted from 1, and whether it is marked as dead.
@@ -283,7 +274,7 @@ impl Leaves {
     fn search(&self, from: Separator) -> Result<Option<(BlockNumber, Locked)>, OrochiError> {
         let header = size_of::<pg_sys::PageHeaderData>();
         let meta = Locked::new(recent_pages::read(self.index, 0)).at::<Meta>(header);
-        let known = meta.filter(|meta| meta.magic == MAGIC && meta.version == VERSION);
+        let known = meta.filter(|meta| meta.magic == headers::BTREE_MAGIC && meta.version == headers::BTREE_VERSION);
         let mut block = known.ok_or_else(|| self.damaged(0))?.root;
         if block == 0 {
             return Ok(None);
@@ -324,8 +315,8 @@ impl Leaves {
     fn read(&self, page: &Locked, is_first: bool, tids: &mut Vec<Tid>) -> Option<Option<BlockNumber>> {
         let KeyRange { from, to } = self.range;
         let opaque = page.opaque()?;
-        let next = (opaque.next != 0).then_some(opaque.next);
-        if opaque.flags & DELETED_OR_HALF_DEAD != 0 {
+        let next = (opaque.btpo_next != 0).then_some(opaque.btpo_next);
+        if opaque.btpo_flags & DELETED_OR_HALF_DEAD != 0 {
             return Some(next);
         }
         // All but the rightmost page of a level start with a high key.
@@ -355,11 +346,11 @@ fn widened(key: Key) -> Separator {
 /// leaf, `None` if the page is corrupted.
 fn descend(page: &Locked, from: Separator) -> Option<Option<BlockNumber>> {
     let opaque = page.opaque()?;
-    let is_last = opaque.next == 0;
-    if !is_last && (opaque.flags & DELETED_OR_HALF_DEAD != 0 || page.separator(1)? < from) {
-        return Some(Some(opaque.next));
+    let is_last = opaque.btpo_next == 0;
+    if !is_last && (opaque.btpo_flags & DELETED_OR_HALF_DEAD != 0 || page.separator(1)? < from) {
+        return Some(Some(opaque.btpo_next));
     }
-    if opaque.level == 0 {
+    if opaque.btpo_level == 0 {
         return Some(None);
     }
     // The first downlink is minus infinity.

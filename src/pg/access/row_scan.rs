@@ -1,6 +1,7 @@
 //! Reads rows without the executor, so no privileges, policies or hooks apply.
 
 use super::heap;
+use crate::pg::ffi::headers;
 use crate::pg::pg_sys::{self, Datum, Oid, TransactionId};
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::{LockMode, OpenRel, Rel, check_for_interrupts};
@@ -44,10 +45,11 @@ pub fn for_each_row<E>(
 
 /// The transactions that attached the partitions of a table.
 pub fn attached_by(table: Oid) -> Vec<TransactionId> {
-    const PG_INHERITS: u32 = 2611;
-    const BY_PARENT: u32 = 2187;
-    const INHPARENT: i16 = 2;
-    catalog_xmins(PG_INHERITS.into(), BY_PARENT, &[(INHPARENT, pg_sys::F_OIDEQ, table.into())])
+    catalog_xmins(
+        headers::InheritsRelationId.into(),
+        headers::InheritsParentIndexId,
+        &[(headers::Anum_pg_inherits_inhparent as i16, pg_sys::F_OIDEQ, table.into())],
+    )
 }
 
 /// The transaction that wrote a table's security label.

@@ -2,6 +2,7 @@
 
 use crate::pg::catalog::relations;
 use crate::pg::ffi::externs::guarded;
+use crate::pg::ffi::headers;
 use crate::pg::pg_sys::{self, ForkNumber, Oid, SysCacheIdentifier};
 use crate::pg::{LockMode, OpenRel};
 use serde::{Deserialize, Serialize};
@@ -35,6 +36,19 @@ pub struct State {
     pub log_count: i64,
     pub is_called: bool,
 }
+
+headers::assert_layout!(
+    Parameters = headers::FormData_pg_sequence {
+        sequence: seqrelid,
+        increment: seqincrement,
+        max: seqmax,
+        min: seqmin,
+        cycles: seqcycle
+    }
+);
+headers::assert_layout!(
+    State = headers::FormData_pg_sequence_data { last_value: last_value, log_count: log_cnt, is_called: is_called }
+);
 
 impl State {
     /// The state after `setval(value)`.

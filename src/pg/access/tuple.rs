@@ -3,6 +3,7 @@
 use super::heap;
 use super::page::Page;
 use crate::pg::access::tid::Tid;
+use crate::pg::ffi::headers;
 use crate::pg::ffi::infallible;
 use crate::pg::transaction::horizon::Horizon;
 use crate::pg::transaction::ids::{Cid, Xid};
@@ -18,6 +19,8 @@ const HEADER: usize = 24;
 pub const MAX_PAYLOAD: usize = 8160 - OVERHEAD;
 /// Bytes of a heap tuple's header that a row image leaves out: everything before `t_infomask2`.
 pub const IMAGE_SKIP: usize = 18;
+const _: () = assert!(MAX_PAYLOAD + OVERHEAD <= headers::MAX_HEAP_TUPLE_SIZE);
+const _: () = assert!(IMAGE_SKIP == std::mem::offset_of!(pg_sys::HeapTupleHeaderData, t_infomask2));
 
 /// A storage tuple under construction. The buffer is reused from tuple to tuple.
 #[derive(Default)]

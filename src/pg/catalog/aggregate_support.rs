@@ -1,17 +1,8 @@
 //! What the executor needs from a row of `pg_aggregate`.
 
 use super::{is_builtin, oid, with_row};
+use crate::pg::ffi::headers;
 use crate::pg::pg_sys::{self, Oid, SysCacheIdentifier};
-
-/// Attribute numbers. pgrx has no bindings for this catalog.
-const AGGTRANSFN: u32 = 4;
-const AGGFINALFN: u32 = 5;
-const AGGCOMBINEFN: u32 = 6;
-const AGGSERIALFN: u32 = 7;
-const AGGDESERIALFN: u32 = 8;
-const AGGFINALEXTRA: u32 = 12;
-const AGGTRANSSPACE: u32 = 18;
-const AGGINITVAL: u32 = 21;
 
 pub struct AggregateSupport {
     aggregate: Oid,
@@ -31,13 +22,13 @@ impl AggregateSupport {
             let optional = |number| Some(oid(column(number))).filter(|function| *function != pg_sys::InvalidOid);
             Self {
                 aggregate,
-                transition: oid(column(AGGTRANSFN)),
-                finalize: optional(AGGFINALFN),
-                combine: optional(AGGCOMBINEFN),
-                serialize: optional(AGGSERIALFN),
-                deserialize: optional(AGGDESERIALFN),
-                state_bytes: (column(AGGTRANSSPACE).value() as i32).max(0) as usize,
-                has_extra_arguments: column(AGGFINALEXTRA).value() as u8 != 0,
+                transition: oid(column(headers::Anum_pg_aggregate_aggtransfn)),
+                finalize: optional(headers::Anum_pg_aggregate_aggfinalfn),
+                combine: optional(headers::Anum_pg_aggregate_aggcombinefn),
+                serialize: optional(headers::Anum_pg_aggregate_aggserialfn),
+                deserialize: optional(headers::Anum_pg_aggregate_aggdeserialfn),
+                state_bytes: (column(headers::Anum_pg_aggregate_aggtransspace).value() as i32).max(0) as usize,
+                has_extra_arguments: column(headers::Anum_pg_aggregate_aggfinalextra).value() as u8 != 0,
             }
         })
     }
@@ -55,7 +46,7 @@ impl AggregateSupport {
     pub fn initial_state(&self, state_type: Oid) -> Option<pg_sys::Datum> {
         // SAFETY: the column is of type text, and a null pointer if it is NULL.
         with_row(SysCacheIdentifier::AGGFNOID, self.aggregate, |column| unsafe {
-            let text = Some(column(AGGINITVAL)).filter(|text| !text.is_null())?;
+            let text = Some(column(headers::Anum_pg_aggregate_agginitval)).filter(|text| !text.is_null())?;
             let (mut input, mut parameter) = (pg_sys::InvalidOid, pg_sys::InvalidOid);
             pg_sys::getTypeInputInfo(state_type, &mut input, &mut parameter);
             Some(pg_sys::OidInputFunctionCall(input, pg_sys::text_to_cstring(text.cast_mut_ptr()), parameter, -1))

@@ -2,14 +2,15 @@
 
 use super::{Catalog, RelKind, is_user_defined};
 use crate::pg::access::row_scan::catalog_rows;
+use crate::pg::ffi::headers;
 use crate::pg::pg_sys::{self, Oid, heap_tuple_get_struct};
 use crate::pg::{LockMode, OpenRel};
 use pgrx::FromDatum;
 
 /// `pg_attrdef` and its index on the table.
-const DEFAULTS: (u32, u32) = (2604, 2656);
-const ADRELID: u32 = 2;
-const ADBIN: u32 = 4;
+const DEFAULTS: (u32, u32) = (headers::AttrDefaultRelationId, headers::AttrDefaultIndexId);
+const ADRELID: u32 = headers::Anum_pg_attrdef_adrelid;
+const ADBIN: u32 = headers::Anum_pg_attrdef_adbin;
 
 /// The tables that are not partitions, and have a column of one of these types.
 pub fn tables_with_types(types: &[Oid]) -> Vec<Oid> {

@@ -35,6 +35,7 @@ pub use builtin::{BuiltinType, Catalog, is_user_defined};
 pub use kinds::{RelKind, TypeKind, Volatility};
 
 use super::error::OrochiError;
+use crate::pg::ffi::headers;
 use crate::pg::pg_sys::{self, Datum, Oid, SysCacheIdentifier};
 use std::ffi::{CStr, CString};
 
@@ -208,15 +209,18 @@ pub type Object = (Oid, Oid);
 
 /// What `pg_depend` says an object depends on. That never includes built-in objects.
 pub fn dependencies((catalog, object): Object) -> Vec<Object> {
-    const PG_DEPEND: u32 = 2608;
-    const DEPENDER_INDEX: u32 = 2673;
     let keys = [(1, pg_sys::F_OIDEQ, catalog.into()), (2, pg_sys::F_OIDEQ, object.into())];
-    // SAFETY: the keys are the index's first columns. Rows start with six NOT NULL columns of four bytes each.
+    // SAFETY: the keys are the index's first columns. All columns have fixed offsets.
     unsafe {
-        super::access::row_scan::catalog_rows(PG_DEPEND.into(), DEPENDER_INDEX, &keys, |row| {
-            let [_, _, _, catalog, object] = *pg_sys::heap_tuple_get_struct::<[Oid; 5]>(row);
-            (catalog, object)
-        })
+        super::access::row_scan::catalog_rows(
+            headers::DependRelationId.into(),
+            headers::DependDependerIndexId,
+            &keys,
+            |row| {
+                let row = pg_sys::heap_tuple_get_struct::<headers::FormData_pg_depend>(row);
+                ((*row).refclassid, (*row).refobjid)
+            },
+        )
     }
 }
 

@@ -3,25 +3,14 @@
 use super::Object;
 use crate::pg::access::row_scan::{catalog_rows, catalog_rows_at};
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::ffi::headers;
 use crate::pg::node::{NodeRef, Ref};
 use crate::pg::pg_sys::{self, Oid, SysCacheIdentifier};
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::{LockMode, OpenRel, qualified_name, server};
 use std::ffi::CStr;
 
-const PG_DEPEND: u32 = 2608;
-const DEPEND_BY_REFERENCE: u32 = 2674;
-const PG_REWRITE: u32 = 2618;
-const REWRITE_BY_OID: u32 = 2692;
-const REWRITE_ACTION: i16 = 8;
-
-/// The start of a row of `pg_rewrite`.
-#[repr(C)]
-struct Rule {
-    oid: Oid,
-    name: pg_sys::NameData,
-    relation: Oid,
-}
+const REWRITE_ACTION: i16 = headers::Anum_pg_rewrite_ev_action as i16;
 
 pub struct Trigger {
     pub oid: Oid,
@@ -93,14 +82,14 @@ pub fn views_using((catalog, object): Object) -> Vec<Oid> {
     let keys = [(4, pg_sys::F_OIDEQ, catalog.into()), (5, pg_sys::F_OIDEQ, object.into())];
     // SAFETY: the keys are the leading columns of the indexes, and the rows start with these NOT NULL columns.
     let mut views: Vec<_> = unsafe {
-        let users = catalog_rows(PG_DEPEND.into(), DEPEND_BY_REFERENCE, &keys, |row| {
+        let users = catalog_rows(headers::DependRelationId.into(), headers::DependReferenceIndexId, &keys, |row| {
             *pg_sys::heap_tuple_get_struct::<[Oid; 2]>(row)
         });
-        let relation = |row| (*pg_sys::heap_tuple_get_struct::<Rule>(row)).relation;
-        let rules = users.into_iter().filter(|[catalog, _]| catalog.to_u32() == PG_REWRITE);
+        let relation = |row| (*pg_sys::heap_tuple_get_struct::<headers::FormData_pg_rewrite>(row)).ev_class;
+        let rules = users.into_iter().filter(|[catalog, _]| catalog.to_u32() == headers::RewriteRelationId);
         rules
             .flat_map(|[catalog, rule]| {
-                catalog_rows(catalog, REWRITE_BY_OID, &[(1, pg_sys::F_OIDEQ, rule.into())], relation)
+                catalog_rows(catalog, headers::RewriteOidIndexId, &[(1, pg_sys::F_OIDEQ, rule.into())], relation)
             })
             .collect()
     };

@@ -1,70 +1,9 @@
 //! COPY FROM: the state of a running command, and the range table of its target.
 
 use crate::pg::{LockMode, Rel, pg_sys};
-use std::ffi::{c_char, c_int, c_uint, c_void};
+use std::ffi::{c_char, c_int};
 
-/// The front of `struct CopyFromStateData` (commands/copyfrom_internal.h), up to the line last read.
-#[repr(C)]
-pub struct CopyState {
-    #[cfg(feature = "pg18")]
-    routine: *const c_void,
-    copy_src: c_uint,
-    copy_file: *mut c_void,
-    fe_msgbuf: pg_sys::StringInfo,
-    eol_type: c_uint,
-    file_encoding: c_int,
-    need_transcoding: bool,
-    conversion_proc: pg_sys::Oid,
-    rel: pg_sys::Relation,
-    attnumlist: *mut pg_sys::List,
-    filename: *mut c_char,
-    is_program: bool,
-    data_source_cb: *const c_void,
-    opts: pg_sys::CopyFormatOptions,
-    convert_select_flags: *mut bool,
-    where_clause: *mut pg_sys::Node,
-    cur_relname: *const c_char,
-    /// Number of the line last read.
-    pub cur_lineno: u64,
-    cur_attname: *const c_char,
-    cur_attval: *const c_char,
-    #[cfg(not(feature = "pg15"))]
-    relname_only: bool,
-    copycontext: pg_sys::MemoryContext,
-    num_defaults: pg_sys::AttrNumber,
-    in_functions: *mut pg_sys::FmgrInfo,
-    typioparams: *mut pg_sys::Oid,
-    #[cfg(not(any(feature = "pg15", feature = "pg16")))]
-    escontext: *mut SoftError,
-    #[cfg(not(any(feature = "pg15", feature = "pg16")))]
-    num_errors: u64,
-    defmap: *mut c_int,
-    defexprs: *mut *mut pg_sys::ExprState,
-    #[cfg(not(feature = "pg15"))]
-    defaults: *mut bool,
-    /// Some default is volatile, and may read the table.
-    pub volatile_defexprs: bool,
-    range_table: *mut pg_sys::List,
-    #[cfg(not(feature = "pg15"))]
-    rteperminfos: *mut pg_sys::List,
-    qualexpr: *mut pg_sys::ExprState,
-    transition_capture: *mut c_void,
-    attribute_buf: pg_sys::StringInfoData,
-    max_fields: c_int,
-    raw_fields: *mut *mut c_char,
-    /// The line last read.
-    pub line_buf: pg_sys::StringInfoData,
-    /// Whether errors are to show it.
-    pub line_buf_valid: bool,
-}
-
-/// The front of `struct ErrorSaveContext` (nodes/miscnodes.h).
-#[cfg(not(any(feature = "pg15", feature = "pg16")))]
-#[repr(C)]
-struct SoftError {
-    tag: pg_sys::NodeTag,
-    error_occurred: bool,
-}
+pub use crate::pg::ffi::headers::CopyFromStateData as CopyState;
 
 impl CopyState {
     /// Calls `report` while the state describes the current line by its number only.
@@ -81,7 +20,7 @@ impl CopyState {
         }
     }
 
-    /// Whether the structure has the layout that is declared here, so far as what COPY has put there tells. The header is not meant for
+    /// Whether the structure has the layout that it had at build time, so far as what COPY has put there tells. The header is not meant for
     /// extensions, and a minor release may change it.
     pub fn is_known(&self, table: Rel, columns: usize) -> bool {
         // SAFETY: an open relation has its pg_class row.
@@ -93,7 +32,7 @@ impl CopyState {
             && !self.line_buf.data.is_null()
     }
 
-    /// The fields that hold the prepared defaults; none if the layout is not the declared one.
+    /// The fields that hold the prepared defaults; none if the layout is not that of the build.
     pub fn default_states(&mut self, table: Rel) -> Vec<*mut *mut pg_sys::ExprState> {
         // SAFETY: an open relation has its pg_class row and descriptor. COPY has initialized these entries of the array.
         unsafe {

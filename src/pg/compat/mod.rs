@@ -30,6 +30,7 @@ pub use queries::*;
 pub use vacuum::*;
 
 use super::access::relation::FileId;
+use crate::pg::ffi::headers;
 use crate::pg::pg_sys;
 
 #[cfg(any(feature = "pg15", feature = "pg16"))]
@@ -387,13 +388,6 @@ pub unsafe fn count_scan_rows(relation: pg_sys::Relation, rows: i64) {
     }
 }
 
-/// The type of a partitioning strategy code.
-#[cfg(feature = "pg15")]
-pub type PartitionStrategy = std::ffi::c_char;
-/// The type of a partitioning strategy code.
-#[cfg(not(feature = "pg15"))]
-pub type PartitionStrategy = pg_sys::PartitionStrategy::Type;
-
 /// Names a relation's file.
 #[cfg(feature = "pg15")]
 pub type Locator = pg_sys::RelFileNode;
@@ -406,42 +400,26 @@ super::ffi::externs::guarded! {
     fn log_smgrcreate(locator: *const Locator, fork: pg_sys::ForkNumber::Type);
 }
 
-/// The body of a B-tree's record about the reuse of a page (access/nbtxlog.h).
-#[repr(C)]
-struct ReusePage {
-    locator: Locator,
-    block: pg_sys::BlockNumber,
-    conflict_horizon: u64,
-    is_catalog: bool,
-}
-
-/// Bytes of [`ReusePage`] in the WAL.
-#[cfg(feature = "pg15")]
-const REUSE_PAGE_LEN: usize = std::mem::offset_of!(ReusePage, is_catalog);
-/// Bytes of [`ReusePage`] in the WAL.
-#[cfg(not(feature = "pg15"))]
-const REUSE_PAGE_LEN: usize = std::mem::offset_of!(ReusePage, is_catalog) + 1;
-
 /// Logs that what transaction `xid` removed is no longer there for old snapshots. Its replay cancels them and changes nothing.
 ///
 /// # Safety
 /// `relation` must be an open permanent relation, in a process that may write WAL.
 pub unsafe fn log_removal(relation: pg_sys::Relation, xid: u64) {
-    /// XLOG_BTREE_REUSE_PAGE
-    const INFO: u8 = 0xd0;
-    // SAFETY: `relation` is open, and this process may write WAL. Zeros are a valid `ReusePage`, which lives until XLogInsert has copied it.
+    // SAFETY: `relation` is open, and this process may write WAL. Zeros are a valid record, which lives until XLogInsert has copied it.
     unsafe {
-        let mut record: ReusePage = std::mem::zeroed();
+        let mut record: headers::xl_btree_reuse_page = std::mem::zeroed();
         #[cfg(feature = "pg15")]
-        let locator = (*relation).rd_node;
+        {
+            (record.node, record.latestRemovedFullXid.value) = ((*relation).rd_node, xid);
+        }
         #[cfg(not(feature = "pg15"))]
-        let locator = (*relation).rd_locator;
-        record.locator = locator;
+        {
+            (record.locator, record.snapshotConflictHorizon.value) = ((*relation).rd_locator, xid);
+        }
         record.block = pg_sys::InvalidBlockNumber;
-        record.conflict_horizon = xid;
         pg_sys::XLogBeginInsert();
-        pg_sys::XLogRegisterData((&raw mut record).cast(), REUSE_PAGE_LEN as _);
-        pg_sys::XLogInsert(pg_sys::RmgrIds::RM_BTREE_ID as u8, INFO);
+        pg_sys::XLogRegisterData((&raw mut record).cast(), headers::BTREE_REUSE_PAGE_SIZE as _);
+        pg_sys::XLogInsert(pg_sys::RmgrIds::RM_BTREE_ID as u8, headers::XLOG_BTREE_REUSE_PAGE as u8);
     }
 }
 

@@ -114,23 +114,14 @@ pub mod system_user {
 #[cfg(not(feature = "pg15"))]
 pub mod system_user {
     use super::{Authentication, pg_sys};
+    use crate::pg::ffi::headers::{ClientConnectionInfo, LAST_AUTHENTICATION_METHOD};
     use std::cell::RefCell;
     use std::ffi::{CStr, c_char, c_uint};
 
-    /// `ClientConnectionInfo` of libpq/libpq-be.h.
-    #[repr(C)]
-    struct Info {
-        identity: *const c_char,
-        method: c_uint,
-    }
-
     unsafe extern "C" {
-        static mut MyClientConnectionInfo: Info;
+        static mut MyClientConnectionInfo: ClientConnectionInfo;
         fn hba_authname(method: c_uint) -> *const c_char;
     }
-
-    /// `USER_AUTH_LAST` of libpq/hba.h.
-    const LAST_METHOD: c_uint = if cfg!(feature = "pg18") { 15 } else { 14 };
 
     thread_local! {
         /// Owns the identity that [`set`] has installed.
@@ -140,19 +131,19 @@ pub mod system_user {
     pub fn get() -> Option<Authentication> {
         // SAFETY: the identity is null or a terminated string.
         unsafe {
-            let Info { identity, method } = MyClientConnectionInfo;
+            let ClientConnectionInfo { authn_id: identity, auth_method: method } = MyClientConnectionInfo;
             (!identity.is_null()).then(|| (method, CStr::from_ptr(identity).into()))
         }
     }
 
     /// Takes effect in new parallel workers, at the end of the login, and with [`publish`].
     pub fn set(authentication: Option<Authentication>) {
-        ADOPTED.set(authentication.filter(|(method, _)| *method <= LAST_METHOD));
+        ADOPTED.set(authentication.filter(|(method, _)| *method <= LAST_AUTHENTICATION_METHOD));
         let (method, identity) = ADOPTED.with_borrow(|adopted| {
             adopted.as_ref().map_or((0, std::ptr::null()), |(method, identity)| (*method, identity.as_ptr()))
         });
         // SAFETY: the string lives until the next call.
-        unsafe { MyClientConnectionInfo = Info { identity, method } };
+        unsafe { MyClientConnectionInfo = ClientConnectionInfo { authn_id: identity, auth_method: method } };
     }
 
     /// Defines `system_user`, which is possible once in a process. Returns whether it is defined.

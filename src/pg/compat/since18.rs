@@ -1,5 +1,6 @@
 //! PostgreSQL 18.
 
+use crate::pg::ffi::headers;
 use crate::pg::partition::attach::ForeignKey;
 use crate::pg::pg_sys;
 use std::ffi::{c_char, c_int};
@@ -49,14 +50,6 @@ pub unsafe fn init_parallel_scan(relation: pg_sys::Relation, shared: *mut pg_sys
 /// None.
 pub unsafe fn stop_bitmap_prefetch(_scan: *mut pg_sys::BitmapHeapScanState) {}
 
-/// The front of `struct pg_locale_struct` (utils/pg_locale.h).
-#[repr(C)]
-struct LocaleFront {
-    provider: std::ffi::c_char,
-    deterministic: bool,
-    collate_is_c: bool,
-}
-
 crate::pg::ffi::externs::guarded! {
     /// Rewrites a table, and closes it (commands/cluster.h).
     fn cluster_rel(table: pg_sys::Relation, index: pg_sys::Oid, options: *const u32);
@@ -105,9 +98,10 @@ crate::pg::ffi::externs::guarded! {
 /// # Safety
 /// Must be called inside a transaction.
 pub unsafe fn collation_is_c(collation: pg_sys::Oid) -> bool {
-    // SAFETY: a catalog lookup within a transaction. The locale is cached for the session, and begins with the fields of `LocaleFront`.
+    // SAFETY: a catalog lookup within a transaction. The locale is cached for the session.
     unsafe {
-        pg_newlocale_from_collation(collation).cast::<LocaleFront>().as_ref().is_some_and(|locale| locale.collate_is_c)
+        let locale = pg_newlocale_from_collation(collation);
+        !locale.is_null() && *locale.byte_add(headers::COLLATE_IS_C_OFFSET).cast::<bool>()
     }
 }
 

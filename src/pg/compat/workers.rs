@@ -3,14 +3,10 @@
 use std::ffi::{CStr, c_int};
 use std::net::SocketAddr;
 
+use crate::pg::ffi::headers::SockAddr;
 use crate::pg::pg_sys;
 
-/// `USER_TIMEOUT` of `utils/timeout.h`: the first id that `RegisterTimeout` may give to an extension.
-#[cfg(any(feature = "pg15", feature = "pg16"))]
-pub const USER_TIMEOUT: c_int = 12;
-/// `USER_TIMEOUT` of `utils/timeout.h`: the first id that `RegisterTimeout` may give to an extension.
-#[cfg(not(any(feature = "pg15", feature = "pg16")))]
-pub const USER_TIMEOUT: c_int = 13;
+pub use crate::pg::ffi::headers::Port;
 
 /// A backend's status entry, by its index from 1; null if there is none.
 ///
@@ -88,47 +84,23 @@ pub fn setting_memory(bytes: usize) -> *mut std::ffi::c_void {
     }
 }
 
-/// The leading fields of `Port` in `libpq/libpq-be.h`, which pgrx leaves opaque. Only PostgreSQL creates one.
-#[repr(C)]
-pub struct Port {
-    pub socket: c_int,
-    is_nonblocking: bool,
-    protocol: u32,
-    local_address: SocketAddress,
-    remote_address: SocketAddress,
-    remote_names: [*const std::ffi::c_char; 2],
-    lookup_status: [c_int; 2],
-    remote_port: *const std::ffi::c_char,
-    #[cfg(any(feature = "pg15", feature = "pg16"))]
-    can_accept_connections: c_int,
-    #[cfg(feature = "pg18")]
-    local_host: [u8; 64],
-    database_name: *const std::ffi::c_char,
-    user_name: *const std::ffi::c_char,
-    options: [*const std::ffi::c_void; 2],
-    application_name: *const std::ffi::c_char,
-}
-
-#[repr(C)]
-struct SocketAddress(libc::sockaddr_storage, libc::socklen_t);
-
 impl Port {
     pub fn is_unix_socket(&self) -> bool {
-        c_int::from(self.remote_address.0.ss_family) == libc::AF_UNIX
+        c_int::from(self.raddr.addr.ss_family) == libc::AF_UNIX
     }
 
     /// `None` for a Unix socket.
     pub fn client_address(&self) -> Option<SocketAddr> {
-        Self::decode(&self.remote_address)
+        Self::decode(&self.raddr)
     }
 
     /// The same for this end.
     pub fn server_address(&self) -> Option<SocketAddr> {
-        Self::decode(&self.local_address)
+        Self::decode(&self.laddr)
     }
 
-    fn decode(address: &SocketAddress) -> Option<SocketAddr> {
-        let storage = &raw const address.0;
+    fn decode(address: &SockAddr) -> Option<SocketAddr> {
+        let storage = &raw const address.addr;
         // SAFETY: `sockaddr_storage` is initialized, and has the size and alignment for every family.
         let (v4, v6) = unsafe { (*storage.cast::<libc::sockaddr_in>(), *storage.cast::<libc::sockaddr_in6>()) };
         match c_int::from(v4.sin_family) {
@@ -140,7 +112,7 @@ impl Port {
 
     /// Changes `inet_client_addr()` and `inet_client_port()`. The log and `pg_stat_activity` have their own copies.
     pub fn set_client_address(&mut self, address: Option<SocketAddr>) {
-        let storage = &raw mut self.remote_address.0;
+        let storage = &raw mut self.raddr.addr;
         // SAFETY: `sockaddr_storage` has the size and alignment for every family, and zeros are valid in all.
         let (family, length) = unsafe {
             storage.write_bytes(0, 1);
@@ -158,7 +130,7 @@ impl Port {
                 None => (libc::AF_UNIX, size_of::<libc::sa_family_t>()),
             }
         };
-        (self.remote_address.0.ss_family, self.remote_address.1) = (family as _, length as _);
+        (self.raddr.addr.ss_family, self.raddr.salen) = (family as _, length as _);
     }
 
     pub fn user_name(&self) -> &CStr {

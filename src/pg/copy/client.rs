@@ -2,6 +2,7 @@
 
 use crate::pg::error::OrochiError;
 use crate::pg::ffi::externs::guarded;
+use crate::pg::ffi::headers;
 use crate::pg::{check_for_interrupts, pg_sys};
 use pgrx::PgSqlErrorCode::{ERRCODE_CONNECTION_FAILURE, ERRCODE_PROTOCOL_VIOLATION, ERRCODE_QUERY_CANCELED};
 use std::ffi::{c_char, c_int};
@@ -14,8 +15,6 @@ const COPY_FAIL: u8 = b'f';
 const FLUSH: u8 = b'H';
 const SYNC: u8 = b'S';
 const BINARY: u8 = 1;
-/// `PQ_LARGE_MESSAGE_LIMIT`
-const MAX_MESSAGE_BYTES: c_int = 0x3fff_fffe;
 const SEND_BYTES: usize = 256 << 10;
 
 guarded! {
@@ -36,6 +35,8 @@ struct Methods {
     is_send_pending: unsafe extern "C-unwind" fn() -> bool,
     put_message: unsafe extern "C-unwind" fn(c_char, *const c_char, usize) -> c_int,
 }
+
+headers::assert_layout!(Methods = headers::PQcommMethods { flush: flush, put_message: putmessage });
 
 unsafe extern "C" {
     static mut PqCommMethods: *const Methods;
@@ -89,7 +90,8 @@ pub fn receive(columns: usize, each: &mut dyn FnMut(&[u8])) -> Result<(), Orochi
         let message = unsafe {
             pg_sys::QueryCancelHoldoffCount += 1;
             pq_startmsgread();
-            let kind = u8::try_from(pq_getbyte()).ok().filter(|_| pq_getmessage(buffer, MAX_MESSAGE_BYTES) == 0);
+            let kind =
+                u8::try_from(pq_getbyte()).ok().filter(|_| pq_getmessage(buffer, headers::LARGE_MESSAGE_LIMIT) == 0);
             pg_sys::QueryCancelHoldoffCount -= 1;
             kind.map(|kind| (kind, std::slice::from_raw_parts((*buffer).data.cast::<u8>(), (*buffer).len as usize)))
         };

@@ -7,6 +7,7 @@ use super::{HIDDEN_ORIGIN, filter};
 use crate::pg::compat;
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::ffi::externs::guarded;
+use crate::pg::ffi::headers;
 use crate::pg::pg_sys::ReorderBufferChangeType::{
     REORDER_BUFFER_CHANGE_DELETE, REORDER_BUFFER_CHANGE_INSERT, REORDER_BUFFER_CHANGE_UPDATE,
 };
@@ -17,8 +18,6 @@ use std::cell::RefCell;
 use std::collections::{HashSet, VecDeque};
 use std::sync::OnceLock;
 
-const XLOG_HEAP_OPMASK: u8 = 0x70;
-const XLOG_HEAP_TRUNCATE: u8 = 0x30;
 /// Only those of failed statements accumulate, so the oldest can go.
 const MAX_OMISSIONS: usize = 1024;
 
@@ -28,15 +27,6 @@ guarded! {
 }
 
 type Decoder = unsafe extern "C-unwind" fn(*mut LogicalDecodingContext, *mut pg_sys::XLogRecordBuffer);
-
-/// `xl_heap_truncate`.
-#[repr(C)]
-struct Truncate {
-    database: Oid,
-    count: u32,
-    flags: u8,
-    tables: [Oid; 0],
-}
 
 static PREVIOUS: OnceLock<[(pg_sys::RmgrIds::Type, Option<Decoder>); 3]> = OnceLock::new();
 
@@ -64,7 +54,9 @@ unsafe extern "C-unwind" fn decode(context: *mut LogicalDecodingContext, buffer:
         if manager == RM_LOGICALMSG_ID && record::recognize(main_data(&*wal)).is_some() {
             return decode_own(context, &*wal);
         }
-        if manager == RM_HEAP_ID && (*wal).header.xl_info & XLOG_HEAP_OPMASK == XLOG_HEAP_TRUNCATE {
+        if manager == RM_HEAP_ID
+            && u32::from((*wal).header.xl_info) & headers::XLOG_HEAP_OPMASK == headers::XLOG_HEAP_TRUNCATE
+        {
             omit_tables(&*wal);
         }
         // The origin filter drops the row and keeps the bookkeeping for catalog snapshots. An error ends the context.
@@ -139,16 +131,16 @@ fn unknown_format(lsn: XLogRecPtr) -> OrochiError {
 /// # Safety
 /// `wal` must be a private copy of a TRUNCATE record.
 unsafe fn omit_tables(wal: &DecodedXLogRecord) {
-    let truncate = wal.main_data.cast::<Truncate>();
+    let truncate = wal.main_data.cast::<headers::xl_heap_truncate>();
     OMISSIONS.with_borrow_mut(|all| {
         for (_, _, omitted) in all.iter_mut().filter(|(xid, at, _)| *xid == wal.header.xl_xid && *at < wal.lsn) {
-            // SAFETY: the main data is aligned and has `count` OIDs. The list only gets shorter.
+            // SAFETY: the main data is aligned and has `nrelids` OIDs. The list only gets shorter.
             unsafe {
                 let tables = std::slice::from_raw_parts_mut(
-                    (&raw mut (*truncate).tables).cast::<Oid>(),
-                    (*truncate).count as usize,
+                    (&raw mut (*truncate).relids).cast::<Oid>(),
+                    (*truncate).nrelids as usize,
                 );
-                (*truncate).count = filter::move_to_front(tables, |table| !omitted.remove(&table)) as u32;
+                (*truncate).nrelids = filter::move_to_front(tables, |table| !omitted.remove(&table)) as u32;
             }
         }
     });

@@ -3,17 +3,21 @@
 use super::image::{Columns, Image};
 use crate::pg::access::row_scan;
 use crate::pg::error::OrochiError;
+use crate::pg::ffi::headers::xl_logical_message;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::transaction::snapshot::LatestMvcc;
 use crate::pg::{Rel, compat, server};
 use pgrx::PgSqlErrorCode;
+use std::mem::offset_of;
 
 /// SQL cannot put a NUL byte inside a prefix, so `pg_logical_emit_message` cannot forge a record.
 const MAGIC: &[u8] = b"orochi\0";
 const VERSION: &[u8] = b"1\0";
-/// The size of `xl_logical_message`, and the offset of its `prefix_size`.
-const HEADER: usize = SIZES + 2 * size_of::<usize>();
-const SIZES: usize = 8;
+const HEADER: usize = offset_of!(xl_logical_message, message);
+const SIZES: usize = offset_of!(xl_logical_message, prefix_size);
+const _: () = assert!(
+    offset_of!(xl_logical_message, transactional) == 4 && SIZES == 8 && HEADER == SIZES + 2 * size_of::<usize>()
+);
 /// Recovery cannot read a record of 1 GB.
 const MAX_BYTES: usize = 1000 << 20;
 /// The part of a tuple header that every image has.

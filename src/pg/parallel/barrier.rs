@@ -8,17 +8,7 @@ use crate::pg::ffi::externs::guarded;
 use crate::pg::pg_sys;
 use std::ffi::c_int;
 
-/// PostgreSQL's barrier (storage/barrier.h), in shared memory.
-#[repr(C)]
-pub struct Barrier {
-    mutex: pg_sys::slock_t,
-    phase: c_int,
-    participants: c_int,
-    arrived: c_int,
-    elected: c_int,
-    static_party: bool,
-    condition_variable: pg_sys::ConditionVariable,
-}
+pub use crate::pg::ffi::headers::Barrier;
 
 guarded! {
     /// Initializes a barrier.

@@ -9,14 +9,12 @@ pub mod loaded;
 
 use super::ddl;
 use crate::pg::catalog::invalidation::Listener;
+use crate::pg::ffi::headers;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::{LockMode, OpenRel, compat};
 use pgrx::{Spi, spi};
 use std::cell::Cell;
 use std::ffi::{CString, c_char};
-
-/// OID of pg_constraint.
-const CONSTRAINTS: u32 = 2606;
 
 thread_local! {
     /// The table whose foreign keys are hidden.
@@ -186,8 +184,8 @@ fn copy_to(key: &ForeignKey, parent: Oid, partition: Oid) {
         let own_number = |number: &i16| pg_sys::get_attnum(partition, pg_sys::get_attname(parent, *number, false));
         let columns: Vec<i16> = key.columns.iter().map(own_number).collect();
         let constraint = compat::create_foreign_key(key, partition, &columns);
-        let own = address(CONSTRAINTS, constraint);
-        pg_sys::recordDependencyOn(&own, &address(CONSTRAINTS, key.oid), DEPENDENCY_PARTITION_PRI);
+        let own = address(headers::ConstraintRelationId, constraint);
+        pg_sys::recordDependencyOn(&own, &address(headers::ConstraintRelationId, key.oid), DEPENDENCY_PARTITION_PRI);
         let table = address(pg_sys::RelationRelationId.to_u32(), partition);
         pg_sys::recordDependencyOn(&own, &table, DEPENDENCY_PARTITION_SEC);
         pg_sys::CommandCounterIncrement();

@@ -8,15 +8,13 @@
 use super::owner_guard::{self, OwnerGuard};
 use crate::pg::catalog::object_access::Listener;
 use crate::pg::error::OrochiError;
+use crate::pg::ffi::headers;
 use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::{LockMode, OpenRel};
 use std::cell::Cell;
 use std::ffi::{CStr, CString, c_int, c_void};
 use std::sync::Once;
-
-/// OID of pg_inherits.
-const INHERITS: Oid = Oid::from_u32(2611);
 
 /// Suspends command collection for running event triggers, which may themselves write the row that needs a partition.
 struct HiddenCommands;
@@ -161,7 +159,8 @@ pub fn attach(parent: Oid, partition: Oid, owner: Oid, statement: &str) {
     let _hidden = HiddenCommands::begin();
     let (mut user, mut context) = (pg_sys::InvalidOid, 0);
     let mut attaching = Attaching { parent: open.rel().raw(), partition, owner, guard: None, uses: None };
-    let _listener = Listener::new((pg_sys::ObjectAccessType::OAT_POST_ALTER, INHERITS), on_attached);
+    let _listener =
+        Listener::new((pg_sys::ObjectAccessType::OAT_POST_ALTER, headers::InheritsRelationId.into()), on_attached);
     // SAFETY: within a transaction; the parent is open and locked, and what the statement refers to outlives it.
     unsafe {
         pg_sys::GetUserIdAndSecContext(&mut user, &mut context);

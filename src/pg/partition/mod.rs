@@ -15,24 +15,11 @@ use super::memory::ScratchContext;
 use super::server::{self, owner_code};
 use super::{Rel, compat};
 use crate::pg::catalog::{RelKind, lookup, unsharded};
+use crate::pg::ffi::headers;
 use crate::pg::pg_sys::{EState, ModifyTableState, PartitionRangeDatumKind, PartitionTupleRouting};
 use crate::pg::{LockMode, pg_sys};
 
-/// The front of `struct PartitionKeyData` (utils/partcache.h).
-#[repr(C)]
-pub struct Key {
-    strategy: compat::PartitionStrategy,
-    pub(super) columns: i16,
-    /// Their numbers, 0 for expressions.
-    numbers: *const pg_sys::AttrNumber,
-    expressions: *mut pg_sys::List,
-    /// Of their operator classes.
-    families: *const pg_sys::Oid,
-    types: *const pg_sys::Oid,
-    /// What hashes or compares their values.
-    functions: *mut pg_sys::FmgrInfo,
-    collations: *mut pg_sys::Oid,
-}
+use headers::PartitionKeyData as Key;
 
 guarded! {
     /// The partition key; null for other tables (utils/partcache.h).
@@ -84,8 +71,6 @@ pub fn ancestors(relation: pg_sys::Oid) -> impl Iterator<Item = pg_sys::Oid> {
 
 /// Whether a relation is hash-partitioned, and not an unsharded table, whose partitions are the user's. It need not be locked.
 pub fn is_by_hash(table: pg_sys::Oid) -> bool {
-    /// Anum_pg_partitioned_table_partstrat
-    const STRATEGY: i16 = 2;
     let cache = pg_sys::SysCacheIdentifier::PARTRELID as i32;
     // SAFETY: the column is a "char" that is never null, and is read before the row is released.
     unsafe {
@@ -93,7 +78,13 @@ pub fn is_by_hash(table: pg_sys::Oid) -> bool {
         if row.is_null() {
             return false;
         }
-        let strategy = pg_sys::SysCacheGetAttr(cache, row, STRATEGY, &mut false).value() as u8;
+        let strategy = pg_sys::SysCacheGetAttr(
+            cache,
+            row,
+            headers::Anum_pg_partitioned_table_partstrat as i16,
+            &mut false,
+        )
+        .value() as u8;
         pg_sys::ReleaseSysCache(row);
         strategy == b'h' && !unsharded::is(table)
     }
@@ -133,13 +124,18 @@ pub fn parent(partition: pg_sys::Oid) -> pg_sys::Oid {
 
 /// Like [`parent`], but accepts any relation, also one that is put apart or dropped concurrently.
 pub fn attached_to(relation: pg_sys::Oid) -> Option<pg_sys::Oid> {
-    const PG_INHERITS: (u32, u32) = (2611, 2680);
     super::catalog::relations::class(relation).filter(|class| class.relispartition)?;
     let keys = [(1, pg_sys::F_OIDEQ, relation.into())];
     // SAFETY: the key is the index's first column, and a row begins with the child and the parent.
     unsafe {
-        let parent = |row| (*pg_sys::heap_tuple_get_struct::<[pg_sys::Oid; 2]>(row))[1];
-        super::access::row_scan::catalog_rows(PG_INHERITS.0.into(), PG_INHERITS.1, &keys, parent).pop()
+        let parent = |row| (*pg_sys::heap_tuple_get_struct::<headers::FormData_pg_inherits>(row)).inhparent;
+        super::access::row_scan::catalog_rows(
+            headers::InheritsRelationId.into(),
+            headers::InheritsRelidSeqnoIndexId,
+            &keys,
+            parent,
+        )
+        .pop()
     }
 }
 
@@ -181,8 +177,8 @@ pub fn range_column(table: Rel) -> Option<pg_sys::AttrNumber> {
     // SAFETY: the table is open; its key stays as long.
     unsafe {
         let key = key(table).as_ref()?;
-        let is_single_column = key.strategy as u8 == RANGE && key.columns == 1;
-        is_single_column.then(|| *key.numbers).filter(|number| *number > 0)
+        let is_single_column = key.strategy as u8 == RANGE && key.partnatts == 1;
+        is_single_column.then(|| *key.partattrs).filter(|number| *number > 0)
     }
 }
 
@@ -246,13 +242,13 @@ impl HashKey<'_> {
             if key.strategy as u8 != HASH {
                 return Self::from_labels(table);
             }
-            let is_constant = || !pg_sys::contain_var_clause(key.expressions.cast());
-            (key.columns <= 1 && (*key.numbers > 0 || is_constant())).then(|| Self {
-                column: *key.numbers,
-                family: *key.families,
-                value_type: *key.types,
-                function: key.functions,
-                collation: *key.collations,
+            let is_constant = || !pg_sys::contain_var_clause(key.partexprs.cast());
+            (key.partnatts <= 1 && (*key.partattrs > 0 || is_constant())).then(|| Self {
+                column: *key.partattrs,
+                family: *key.partopfamily,
+                value_type: *key.partopcintype,
+                function: key.partsupfunc,
+                collation: *key.partcollation,
                 table: std::marker::PhantomData,
             })
         }

@@ -2,6 +2,7 @@
 
 use crate::pg::error::OrochiError;
 use crate::pg::ffi::externs::guarded;
+use crate::pg::ffi::headers;
 use crate::pg::pg_sys;
 use std::ffi::{CStr, c_char, c_int, c_void};
 
@@ -19,7 +20,7 @@ pub fn hmac(key: &str, message: &str) -> Result<String, OrochiError> {
     let mut code = [0; 32];
     // SAFETY: each buffer is passed with its length, and the functions accept a null context.
     let is_done = unsafe {
-        let context = pg_hmac_create(PG_SHA256);
+        let context = pg_hmac_create(headers::pg_cryptohash_type::PG_SHA256 as c_int);
         let is_done = pg_hmac_init(context, key.as_ptr(), key.len()) == 0
             && pg_hmac_update(context, message.as_ptr(), message.len()) == 0
             && pg_hmac_final(context, code.as_mut_ptr(), code.len()) == 0;
@@ -29,9 +30,6 @@ pub fn hmac(key: &str, message: &str) -> Result<String, OrochiError> {
     let digits = is_done.then(|| code.iter().map(|byte| format!("{byte:02x}")).collect());
     digits.ok_or_else(|| OrochiError::Internal("could not compute an HMAC".into()))
 }
-
-/// Of `pg_cryptohash_type` in common/cryptohash.h.
-const PG_SHA256: c_int = 3;
 
 /// Whether a role exists and has this password.
 pub fn has_password(role: &CStr, password: &CStr) -> bool {

@@ -2,13 +2,13 @@
 
 use pgrx::pg_catalog::pg_proc::{PgProc, ProVolatile};
 
+use crate::pg::ffi::headers;
 use crate::pg::pg_sys::{self, Oid, SysCacheIdentifier};
 use std::ffi::CStr;
 
-/// Fixed OIDs of catalog/pg_language_d.h, which has no bindings.
-const INTERNAL_LANGUAGE: Oid = Oid::from_u32(12);
-const C_LANGUAGE: Oid = Oid::from_u32(13);
-const SQL_LANGUAGE: Oid = Oid::from_u32(14);
+const INTERNAL_LANGUAGE: Oid = Oid::from_u32(headers::INTERNALlanguageId);
+const C_LANGUAGE: Oid = Oid::from_u32(headers::ClanguageId);
+const SQL_LANGUAGE: Oid = Oid::from_u32(headers::SQLlanguageId);
 
 pub fn is_compiled(function: Oid) -> bool {
     PgProc::new(function).is_some_and(|found| [INTERNAL_LANGUAGE, C_LANGUAGE].contains(&found.prolang()))

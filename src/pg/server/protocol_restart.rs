@@ -1,8 +1,8 @@
 //! Repeats the startup phase of the wire protocol on this backend's socket, for a new libpq connection at the other end.
 
 use crate::pg::compat::session::{self, port};
-use crate::pg::compat::workers::USER_TIMEOUT;
 use crate::pg::ffi::externs::guarded;
+use crate::pg::ffi::headers;
 use crate::pg::pg_sys;
 use std::ffi::{c_int, c_void};
 use std::sync::OnceLock;
@@ -22,8 +22,6 @@ guarded! {
 }
 
 const TIMEOUT_MS: c_int = 10_000;
-/// `MAX_STARTUP_PACKET_LENGTH` of libpq/pqcomm.h.
-const MAX_PACKET: usize = 10_000;
 const SSL_REQUEST: [u8; 4] = 80_877_103_u32.to_be_bytes();
 const CANCEL_REQUEST: u128 = 80_877_102;
 
@@ -55,8 +53,9 @@ pub fn accept(uses_tls: bool, proof: &str) {
     }
     // SAFETY: a backend that executes a simple query has a port, and is not reading a message.
     unsafe {
-        SOCKET.store((*port()).socket, SeqCst);
-        let timeout = *TIMEOUT_ID.get_or_init(|| RegisterTimeout(USER_TIMEOUT, Some(on_timeout)));
+        SOCKET.store((*port()).sock, SeqCst);
+        let timeout =
+            *TIMEOUT_ID.get_or_init(|| RegisterTimeout(headers::TimeoutId::USER_TIMEOUT as c_int, Some(on_timeout)));
         // An error must not return an unauthenticated client to the main loop.
         let exits_on_error = std::ptr::replace(&raw mut pg_sys::ExitOnAnyError, true);
         enable_timeout_after(timeout, TIMEOUT_MS);
@@ -72,9 +71,9 @@ fn first_query(uses_tls: bool) -> Option<Vec<u8>> {
     if uses_tls {
         // SAFETY: the port is this backend's. Without a socket, it sends no closing alert, which the new client could not decrypt.
         unsafe {
-            (*port()).socket = -1;
+            (*port()).sock = -1;
             secure_close(port().cast());
-            (*port()).socket = SOCKET.load(SeqCst);
+            (*port()).sock = SOCKET.load(SeqCst);
         }
         read_packet().filter(|packet| *packet == SSL_REQUEST)?;
         write(b"S")?;
@@ -93,7 +92,7 @@ fn first_query(uses_tls: bool) -> Option<Vec<u8>> {
 
 fn read_packet() -> Option<Vec<u8>> {
     let length = u32::from_be_bytes(*read(4)?.first_chunk()?) as usize;
-    read(length.checked_sub(4).filter(|length| *length <= MAX_PACKET)?)
+    read(length.checked_sub(4).filter(|length| *length <= headers::MAX_STARTUP_PACKET_LENGTH as usize)?)
 }
 
 fn read(length: usize) -> Option<Vec<u8>> {

@@ -167,7 +167,7 @@ fn defer(signal: &Signal) {
         // SAFETY: the port is null in a background worker, and otherwise lives as long as the process. The descriptor stays open.
         unsafe {
             if let Some(port) = port().as_ref() {
-                libc::shutdown(port.socket, libc::SHUT_RDWR);
+                libc::shutdown(port.sock, libc::SHUT_RDWR);
             }
         }
     }

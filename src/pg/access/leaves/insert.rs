@@ -7,14 +7,10 @@ use crate::pg::Rel;
 use crate::pg::access::keyscan::{Key, KeyRange};
 use crate::pg::access::tid::Tid;
 use crate::pg::error::OrochiError;
+use crate::pg::ffi::headers;
 use crate::pg::ffi::infallible;
 use crate::pg::pg_sys;
 use crate::pg::transaction::state;
-
-/// BTP_INCOMPLETE_SPLIT
-const SPLITTING: u16 = 1 << 7;
-/// XLOG_BTREE_INSERT_LEAF
-const RECORD: u8 = 0;
 
 /// Adds an entry to a storage index that is open for writing; false if the caller must use `index_insert`.
 pub fn insert(index: Rel, key: Key, tid: Tid) -> Result<bool, OrochiError> {
@@ -31,11 +27,13 @@ pub fn insert(index: Rel, key: Key, tid: Tid) -> Result<bool, OrochiError> {
 
 /// The offset number for a new key on its leaf, unless that has been split or is full.
 fn free_place(leaf: &Locked, key: Key) -> Option<u16> {
-    let opaque = leaf.opaque().filter(|opaque| opaque.flags & (LEAF | DELETED_OR_HALF_DEAD | SPLITTING) == LEAF)?;
+    let opaque = leaf.opaque().filter(|opaque| {
+        opaque.btpo_flags & (LEAF | DELETED_OR_HALF_DEAD | headers::BTP_INCOMPLETE_SPLIT as u16) == LEAF
+    })?;
     let [lower, upper]: [u16; 2] = leaf.at(std::mem::offset_of!(pg_sys::PageHeaderData, pd_lower))?;
     let available = usize::from(upper.checked_sub(lower)?);
-    let belongs = opaque.next == 0 || widened(key) < leaf.separator(1)?;
-    let (first, end) = (if opaque.next == 0 { 1 } else { 2 }, leaf.0.items() + 1);
+    let belongs = opaque.btpo_next == 0 || widened(key) < leaf.separator(1)?;
+    let (first, end) = (if opaque.btpo_next == 0 { 1 } else { 2 }, leaf.0.items() + 1);
     let number = leaf.seek(first, end, key)?;
     let is_new = number == end || leaf.key(number)? > key;
     (belongs && is_new && available >= size_of::<Entry>() + size_of::<pg_sys::ItemIdData>()).then_some(number)
@@ -58,7 +56,10 @@ unsafe fn add(index: Rel, leaf: &Locked, mut number: u16, mut entry: Entry) -> b
             infallible::XLogRegisterData((&raw mut number).cast(), size_of_val(&number) as _);
             infallible::XLogRegisterBuffer(0, buffer, pg_sys::REGBUF_STANDARD as u8);
             infallible::XLogRegisterBufData(0, (&raw mut entry).cast(), len as _);
-            leaf.0.set_lsn(infallible::XLogInsert(pg_sys::RmgrIds::RM_BTREE_ID as u8, RECORD));
+            leaf.0.set_lsn(infallible::XLogInsert(
+                pg_sys::RmgrIds::RM_BTREE_ID as u8,
+                headers::XLOG_BTREE_INSERT_LEAF as u8,
+            ));
         }
         pg_sys::CritSectionCount -= 1;
         is_added

@@ -3,14 +3,13 @@
 //! Every kind of key is a range of *ranks*. Among the sorted arguments `{10, 20}`, the values 5, 10, 15, 20 and 25 have
 //! the ranks 0 to 4, so `= ANY` accepts the odd ranks from 1 to 3. Ranks are negated for DESC, and so ascend in index order.
 
-use super::{Btree, COMPARISON, Entry, call};
+use super::{Btree, Entry, call};
 use crate::pg::error::OrochiError;
+use crate::pg::ffi::headers;
 use crate::pg::memory::Context;
 use crate::pg::pg_sys::{self, Datum, FmgrInfo, Oid, ScanKeyData};
 use std::cmp::Ordering;
 
-/// SK_BT_DESC: the B-tree has commuted the key's strategy in place.
-const COMMUTED: u32 = pg_sys::INDOPTION_DESC << 24;
 /// Beyond the rank of any value.
 const NULL_RANK: i64 = 1 << 40;
 
@@ -42,7 +41,8 @@ impl Test {
             false => lookup_comparison(index, own.family, left, argument_type),
         };
         let strategy = u32::from(key.sk_strategy);
-        let strategy = if has(COMMUTED) { pg_sys::BTMaxStrategyNumber + 1 - strategy } else { strategy };
+        // The B-tree has commuted the strategy in place.
+        let strategy = if has(headers::SK_BT_DESC) { pg_sys::BTMaxStrategyNumber + 1 - strategy } else { strategy };
         let arguments = if has(pg_sys::SK_ISNULL) {
             Vec::new()
         } else if has(pg_sys::SK_SEARCHARRAY) {
@@ -103,7 +103,7 @@ fn is_tie(rank: i64) -> bool {
 fn lookup_comparison(index: Btree, family: Oid, left: Oid, right: Oid) -> *mut FmgrInfo {
     // SAFETY: a catalog lookup by plain values, and `info` is a new allocation.
     unsafe {
-        let function = pg_sys::get_opfamily_proc(family, left, right, COMPARISON as i16);
+        let function = pg_sys::get_opfamily_proc(family, left, right, headers::BTORDER_PROC as i16);
         if function == Oid::INVALID {
             let name = index.rel().name();
             OrochiError::Internal(format!("missing support function 1({left},{right}) for index \"{name}\"")).raise();

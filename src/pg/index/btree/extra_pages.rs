@@ -6,13 +6,15 @@ use super::Btree;
 use crate::pg::access::locked_page::{ExclusivePage, SharedPage};
 use crate::pg::access::page::Page;
 use crate::pg::compat;
+use crate::pg::ffi::headers::BTPageOpaqueData;
 use crate::pg::pg_sys::{self, BlockNumber, PageHeaderData};
 use crate::pg::storage::recent_pages;
 
 const PAGE: usize = pg_sys::BLCKSZ as usize;
 const HEADER: usize = std::mem::offset_of!(PageHeaderData, pd_linp);
 /// BTPageOpaqueData without siblings or flags, and with an impossible level.
-const SPECIAL: [u8; 16] = *b"\0\0\0\0\0\0\0\0ORPI\0\0\0\0";
+const SPECIAL: [u8; size_of::<BTPageOpaqueData>()] = *b"\0\0\0\0\0\0\0\0ORPI\0\0\0\0";
+const _: () = assert!(std::mem::offset_of!(BTPageOpaqueData, btpo_level) == 8);
 /// Bytes of data per page.
 pub const CAPACITY: usize = PAGE - HEADER - SPECIAL.len();
 

@@ -6,6 +6,7 @@ pub mod sort;
 
 use crate::pg::access::tid::Tid;
 use crate::pg::ffi::externs::guarded;
+use crate::pg::ffi::headers;
 use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::{self, Datum, IndexScanDesc, IndexTuple, IndexUniqueCheck, Oid, ScanDirection};
 use crate::pg::transaction::snapshot::Snap;
@@ -19,8 +20,6 @@ guarded! {
     fn btgettuple(scan: IndexScanDesc, direction: ScanDirection::Type) -> bool;
 }
 
-/// BTORDER_PROC
-const COMPARISON: u16 = 1;
 const MAX_COLUMNS: usize = pg_sys::INDEX_MAX_KEYS as usize;
 
 /// The values of an index entry by column, `None` for NULL.
@@ -123,7 +122,7 @@ impl Btree {
     /// The comparison function of a key column, which lives as long as the index is open.
     fn comparison(self, column: usize) -> *mut pg_sys::FmgrInfo {
         // SAFETY: both callers have checked the column with `key_column`.
-        unsafe { pg_sys::index_getprocinfo(self.0.raw(), column as i16 + 1, COMPARISON) }
+        unsafe { pg_sys::index_getprocinfo(self.0.raw(), column as i16 + 1, headers::BTORDER_PROC as u16) }
     }
 
     /// Compares two keys in index order.

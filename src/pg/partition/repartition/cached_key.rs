@@ -77,7 +77,7 @@ pub fn without_columns(tables: &[Oid], body: impl FnOnce()) {
                 HIDDEN.with_borrow_mut(|hidden| hidden.split_off(self.0)).iter().filter_map(|(_, key)| key.upgrade())
             {
                 // SAFETY: the key's memory still exists, and it had one column.
-                unsafe { (**key).columns = 1 };
+                unsafe { (**key).partnatts = 1 };
             }
         }
     }
@@ -104,7 +104,7 @@ fn hide() {
         let Some(open) = (key.strong_count() == 0).then(|| OpenRel::locked(table)).flatten() else { continue };
         let key = track(open.rel());
         // SAFETY: the table is open. PostgreSQL's loops over the columns of a hash key accept none.
-        key.upgrade().into_iter().for_each(|key| unsafe { (**key).columns = 0 });
+        key.upgrade().into_iter().for_each(|key| unsafe { (**key).partnatts = 0 });
         HIDDEN.with_borrow_mut(|hidden| hidden[position].1 = key);
     }
     IS_HIDING.set(false);

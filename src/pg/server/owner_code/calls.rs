@@ -8,6 +8,7 @@ use crate::pg::catalog::{
 };
 use crate::pg::compat;
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::ffi::headers;
 use crate::pg::pg_sys::{self, Datum, FmgrHookEventType, FmgrInfo, Oid};
 use crate::pg::server::{self, function_language, identity::CurrentUser};
 use pgrx::pg_catalog::pg_proc::PgProc;
@@ -15,7 +16,6 @@ use pgrx::pg_guard;
 use std::cell::Cell;
 use std::ffi::CStr;
 
-const SQL_LANGUAGE: Oid = Oid::from_u32(14);
 const PG_RANGE: Oid = Oid::from_u32(3541);
 const RANGE_BY_TYPE: u32 = 3542;
 
@@ -70,7 +70,7 @@ pub extern "C-unwind" fn intercepts(function: Oid) -> bool {
     let is_executing = EXECUTING.take() == function;
     let Some(scope) = Scope::unswitched().filter(|_| is_user_defined(function)) else { return false };
     let may_inline = !is_executing && (scope.in_statement || scope.owner == server::current_user());
-    !(may_inline && PgProc::new(function).is_some_and(|found| found.prolang() == SQL_LANGUAGE))
+    !(may_inline && PgProc::new(function).is_some_and(|found| found.prolang() == Oid::from_u32(headers::SQLlanguageId)))
 }
 
 /// Looks up the `subtype_diff` functions of range types again. GiST calls them through the type cache, which outlives operations.
