@@ -9,7 +9,8 @@ mod source;
 pub use source::Settings;
 
 use super::definition::Distribution;
-use crate::pg::catalog::{self, Aggregate, Catalog, Volatility, expressions, invalidation, lookup, relations};
+use crate::pg::catalog::aggregate_support::AggregateSupport;
+use crate::pg::catalog::{self, Catalog, Volatility, expressions, invalidation, lookup, relations};
 use crate::pg::memory::{ScratchContext, stack};
 use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::{self, Oid};
@@ -113,8 +114,8 @@ impl Search {
         // A function that only shares its name with a callee may have been dropped since the plan was made.
         let Some(definition) = PgProc::new(function) else { return };
         if definition.prokind() == ProKind::Aggregate {
-            let Aggregate { transition, finalize, .. } = Aggregate::get(function);
-            return transition.into_iter().chain(finalize).for_each(|support| self.function(support, is_stable));
+            let AggregateSupport { transition, finalize, .. } = AggregateSupport::get(function);
+            return std::iter::once(transition).chain(finalize).for_each(|support| self.function(support, is_stable));
         }
         expressions::default_arguments(function).into_iter().for_each(|tree| self.tree(tree, is_stable));
         let volatility = Volatility::of(function);

@@ -2,7 +2,8 @@
 
 use super::Shippability::{self, *};
 use super::{extensions, objects};
-use crate::pg::catalog::{self, Aggregate, BuiltinType, Catalog, Function, Volatility};
+use crate::pg::catalog::aggregate_support::AggregateSupport;
+use crate::pg::catalog::{self, BuiltinType, Catalog, Function, Volatility};
 use crate::pg::node::build::orochi_function_name;
 use crate::pg::pg_sys::Oid;
 use std::cell::RefCell;
@@ -50,8 +51,8 @@ fn classify(function: Oid) -> Shippability {
     }
     // Every aggregate is declared immutable.
     if definition.is_aggregate {
-        let Aggregate { transition, finalize, .. } = Aggregate::get(function);
-        return transition.into_iter().chain(finalize).map(of_function).fold(Portable, Ord::max);
+        let AggregateSupport { transition, finalize, .. } = AggregateSupport::get(function);
+        return std::iter::once(transition).chain(finalize).map(of_function).fold(Portable, Ord::max);
     }
     match Volatility::of(function) {
         volatility if catalog::is_builtin(function) => of_builtin(&definition, volatility),

@@ -10,7 +10,8 @@ use super::{target, tree};
 use crate::cluster::function_effects::{Effects, Settings};
 use crate::cluster::shippable::settings;
 use crate::pg::Rel;
-use crate::pg::catalog::{self, Aggregate, Catalog, Function, TypeKind, Volatility, expressions};
+use crate::pg::catalog::aggregate_support::AggregateSupport;
+use crate::pg::catalog::{self, Catalog, Function, TypeKind, Volatility, expressions};
 use crate::pg::error::OrochiError;
 use crate::pg::memory::stack;
 use crate::pg::node::{Command, NodeRef, Ref, View, children, dml};
@@ -56,8 +57,8 @@ fn function_observes_changes(function: Oid) -> bool {
     }
     // Every aggregate is declared immutable.
     if Function::get(function).is_aggregate {
-        let Aggregate { transition, finalize, .. } = Aggregate::get(function);
-        return transition.into_iter().chain(finalize).any(function_observes_changes);
+        let AggregateSupport { transition, finalize, .. } = AggregateSupport::get(function);
+        return std::iter::once(transition).chain(finalize).any(function_observes_changes);
     }
     let is_bundled = || {
         function_language::is_compiled(function)

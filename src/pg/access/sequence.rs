@@ -1,5 +1,6 @@
 //! Sequences below their SQL functions. Nothing here checks privileges or takes a relation lock, except where noted.
 
+use crate::pg::catalog::cached_row;
 use crate::pg::catalog::relations;
 use crate::pg::ffi::externs::guarded;
 use crate::pg::ffi::headers;
@@ -89,17 +90,12 @@ impl Name {
 
 /// `None` for any other OID.
 pub fn parameters(sequence: Oid) -> Option<Parameters> {
-    // SAFETY: the row is pinned while its fixed-size columns are read one by one, because it lacks the structure's padding.
-    unsafe {
-        let tuple = pg_sys::SearchSysCache1(SysCacheIdentifier::SEQRELID as c_int, sequence.into());
-        if tuple.is_null() {
-            return None;
-        }
+    // SAFETY: the pinned row has these fields. They are read one by one, because it lacks the final padding.
+    cached_row(SysCacheIdentifier::SEQRELID, sequence, |row| unsafe {
         let Parameters { sequence, data_type, start, increment, max, min, cache, cycles } =
-            *pg_sys::GETSTRUCT(tuple).cast::<Parameters>();
-        pg_sys::ReleaseSysCache(tuple);
-        Some(Parameters { sequence, data_type, start, increment, max, min, cache, cycles })
-    }
+            *pg_sys::GETSTRUCT(row).cast::<Parameters>();
+        Parameters { sequence, data_type, start, increment, max, min, cache, cycles }
+    })
 }
 
 /// Whether the current user has one of these privileges.

@@ -5,6 +5,7 @@ use super::heap;
 use super::keyscan::Key;
 use super::leaves;
 use crate::pg::access::tid::Tid;
+use crate::pg::catalog::cached_row;
 use crate::pg::error::OrRaise;
 use crate::pg::ffi::infallible;
 use crate::pg::pg_sys::{self, Datum, Oid, SysCacheIdentifier};
@@ -83,13 +84,8 @@ pub fn older_standby_snapshot(index: Rel) -> Option<Snap> {
 
 /// The transaction that has written a relation's row of pg_class.
 fn written_by(oid: Oid) -> Option<pg_sys::TransactionId> {
-    // SAFETY: within a transaction; the row is read before it is released.
-    unsafe {
-        let row = std::ptr::NonNull::new(pg_sys::SearchSysCache1(SysCacheIdentifier::RELOID as i32, oid.into()))?;
-        let xid = heap::xmin(&*row.as_ref().t_data);
-        pg_sys::ReleaseSysCache(row.as_ptr());
-        Some(xid)
-    }
+    // SAFETY: the row is pinned, and has a header.
+    cached_row(SysCacheIdentifier::RELOID, oid, |row| unsafe { heap::xmin(&*(*row).t_data) })
 }
 
 /// Adds an entry. With `had_key`, the B-tree tries bottom-up deletion before it splits a page; for new keys that costs more than the split.

@@ -1,4 +1,4 @@
-//! What the executor needs from a row of `pg_aggregate`.
+//! The support functions and state in a row of `pg_aggregate`.
 
 use super::{is_builtin, oid, with_row};
 use crate::pg::ffi::headers;

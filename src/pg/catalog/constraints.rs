@@ -1,16 +1,17 @@
 //! Lookups and changes in `pg_constraint`.
 
+use crate::pg::access::row_scan::catalog_rows;
 use crate::pg::catalog::names;
 use crate::pg::compat::{oid_list, pointers};
+use crate::pg::ffi::headers;
 use crate::pg::partition::stand_in;
 use crate::pg::pg_sys::ffi::pg_guard_ffi_boundary;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::{LockMode, OpenRel};
 use std::ffi::{CStr, CString, c_char};
 
-/// OIDs of pg_constraint, and of its index on name and schema.
-pub const CATALOG: u32 = 2606;
-const BY_NAME: u32 = 2664;
+/// The OID of pg_constraint.
+pub const CATALOG: u32 = headers::ConstraintRelationId;
 
 /// The schema that SET CONSTRAINTS finds a name in, and the tables that have such a constraint there. Takes no snapshot for the transaction, as that statement does not.
 ///
@@ -24,22 +25,11 @@ pub unsafe fn find(name: *const pg_sys::RangeVar) -> Option<(Oid, Vec<Oid>)> {
             true => oid_list(pg_sys::fetch_search_path(true)),
             false => vec![pg_sys::LookupExplicitNamespace((*name).schemaname, false)],
         };
-        let lock = pg_sys::AccessShareLock as pg_sys::LOCKMODE;
-        let catalog = pg_sys::table_open(CATALOG.into(), lock);
-        let mut key = pg_sys::ScanKeyData::default();
-        let (column, equals) =
-            (pg_sys::get_attnum(CATALOG.into(), c"conname".as_ptr()), pg_sys::BTEqualStrategyNumber as u16);
-        pg_sys::ScanKeyInit(&mut key, column, equals, pg_sys::F_NAMEEQ.into(), (*name).relname.into());
-        let scan = pg_sys::systable_beginscan(catalog, BY_NAME.into(), true, std::ptr::null_mut(), 1, &mut key);
-        let columns = [c"connamespace", c"conrelid"].map(|column| pg_sys::get_attnum(CATALOG.into(), column.as_ptr()));
-        let next = || {
-            let row = std::ptr::NonNull::new(pg_sys::systable_getnext(scan))?.as_ptr();
-            let value = |column: i16| pg_sys::heap_getattr(row, column.into(), (*catalog).rd_att, &mut false).value();
-            Some((Oid::from(value(columns[0]) as u32), Oid::from(value(columns[1]) as u32)))
-        };
-        let all: Vec<_> = std::iter::from_fn(next).collect();
-        pg_sys::systable_endscan(scan);
-        pg_sys::table_close(catalog, lock);
+        let keys = [(headers::Anum_pg_constraint_conname as i16, pg_sys::F_NAMEEQ, (*name).relname.into())];
+        let all = catalog_rows(CATALOG.into(), headers::ConstraintNameNspIndexId, &keys, |row| {
+            let row = pg_sys::heap_tuple_get_struct::<headers::FormData_pg_constraint>(row);
+            ((*row).connamespace, (*row).conrelid)
+        });
         let schema = schemas.into_iter().find(|schema| all.iter().any(|(own, _)| own == schema))?;
         Some((schema, all.into_iter().filter(|(own, _)| *own == schema).map(|(_, table)| table).collect()))
     }
@@ -67,24 +57,15 @@ pub fn name(constraint: Oid) -> Option<String> {
     names::constraint(constraint).map(|name| name.to_string_lossy().into_owned())
 }
 
-fn oid_column(constraint: Oid, column: &CStr) -> Option<Oid> {
+fn oid_column(constraint: Oid, column: u32) -> Option<Oid> {
     let unused = pg_sys::Datum::from(0);
     // SAFETY: the cache has one key, and the callers name NOT NULL columns of type oid.
-    valid(unsafe {
-        pg_sys::GetSysCacheOid(
-            BY_OID,
-            pg_sys::get_attnum(CATALOG.into(), column.as_ptr()),
-            constraint.into(),
-            unused,
-            unused,
-            unused,
-        )
-    })
+    valid(unsafe { pg_sys::GetSysCacheOid(BY_OID, column as i16, constraint.into(), unused, unused, unused) })
 }
 
 /// The constraint from which PostgreSQL derived this one for a partition, or the constraint itself.
 pub fn root(mut constraint: Oid) -> Oid {
-    while let Some(parent) = oid_column(constraint, c"conparentid") {
+    while let Some(parent) = oid_column(constraint, headers::Anum_pg_constraint_conparentid) {
         constraint = parent;
     }
     constraint
@@ -97,12 +78,12 @@ pub fn is_for_referenced_partition(constraint: Oid) -> bool {
 
 /// The table that has a constraint.
 pub fn table(constraint: Oid) -> Option<Oid> {
-    oid_column(constraint, c"conrelid")
+    oid_column(constraint, headers::Anum_pg_constraint_conrelid)
 }
 
 /// The table that a foreign key references.
 pub fn referenced_table(constraint: Oid) -> Option<Oid> {
-    oid_column(constraint, c"confrelid")
+    oid_column(constraint, headers::Anum_pg_constraint_confrelid)
 }
 
 /// The foreign keys of a locked table, including the derived ones.
@@ -127,23 +108,19 @@ pub fn rename(constraint: Oid, name: &str) {
 
 /// Sets `convalidated` without looking at rows. The table must be locked against other DDL.
 pub fn set_validated(constraint: Oid, is_validated: bool) {
-    // SAFETY: the row is a checked copy, and one boolean column of it is replaced.
+    update(constraint, |row| row.convalidated = is_validated);
+    crate::pg::server::next_command();
+}
+
+/// Changes fixed-size columns of a constraint, if it exists. Its table must be locked against other DDL.
+pub fn update(constraint: Oid, change: impl FnOnce(&mut headers::FormData_pg_constraint)) {
+    let catalog = OpenRel::table(CATALOG.into(), LockMode::RowExclusive);
+    // SAFETY: the row is a private copy that starts with these columns, and its allocation is padded.
     unsafe {
-        let Some(old) = stand_in::entry(BY_OID, constraint, 0).as_mut() else { return };
-        let lock = pg_sys::RowExclusiveLock as pg_sys::LOCKMODE;
-        let catalog = pg_sys::table_open(CATALOG.into(), lock);
-        let mut column = [i32::from(pg_sys::get_attnum(CATALOG.into(), c"convalidated".as_ptr()))];
-        let (mut value, mut is_null) = ([pg_sys::Datum::from(is_validated)], [false]);
-        let new = pg_sys::heap_modify_tuple_by_cols(
-            old,
-            (*catalog).rd_att,
-            1,
-            column.as_mut_ptr(),
-            value.as_mut_ptr(),
-            is_null.as_mut_ptr(),
-        );
-        pg_sys::CatalogTupleUpdate(catalog, &raw mut old.t_self, new);
-        pg_sys::table_close(catalog, lock);
-        pg_sys::CommandCounterIncrement();
+        if let Some(row) = stand_in::entry(BY_OID, constraint, 0).as_mut() {
+            change(&mut *pg_sys::heap_tuple_get_struct(row));
+            pg_sys::CatalogTupleUpdate(catalog.rel().raw(), &raw mut row.t_self, row);
+        }
     }
+    catalog.unlock(LockMode::RowExclusive);
 }

@@ -53,10 +53,3 @@ pub fn table_checks(table: Rel) -> Vec<NodeRef> {
             .collect()
     }
 }
-
-/// The default of a column, or else of its type.
-pub fn column_default(table: Rel, column: pg_sys::AttrNumber) -> Option<NodeRef> {
-    assert!((1..=table.descriptor().natts).contains(&column.into()));
-    // SAFETY: the table is open and has the column. The result is a new expression or null.
-    unsafe { NodeRef::new(pg_sys::build_column_default(table.raw(), column.into())) }
-}

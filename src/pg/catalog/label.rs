@@ -8,9 +8,6 @@ use crate::pg::access::row_scan;
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::{LockMode, pg_sys};
 
-/// `pg_seclabel` and its index.
-const CATALOG: (u32, u32) = (3596, 3597);
-
 /// The provider whose labels hold a hypertable's chunk options.
 pub const HYPERTABLE: &CStr = c"orochi_hypertable";
 /// The provider whose labels hold a table's distribution.
@@ -108,15 +105,21 @@ pub fn of_object(object: pg_sys::ObjectAddress, provider: &CStr) -> Option<Strin
 
 /// Whether a relation has this label in a snapshot.
 pub fn is_visible(relation: pg_sys::Oid, provider: &CStr, label: &str, snapshot: Snap) -> bool {
-    let catalog = crate::pg::OpenRel::table(CATALOG.0.into(), LockMode::AccessShare);
+    let catalog = crate::pg::OpenRel::table(pg_sys::SecLabelRelationId, LockMode::AccessShare);
     let keys = [(1, pg_sys::F_OIDEQ, relation.into()), (2, pg_sys::F_OIDEQ, pg_sys::RelationRelationId.into())];
     // SAFETY: the keys are the index's first columns. Columns 4 and 5 are the provider and the label, which are text and not null.
     let matches = unsafe {
-        row_scan::catalog_rows_at(Some(snapshot), CATALOG.0.into(), CATALOG.1, &keys, |row| {
-            let value = |column| pg_sys::heap_getattr(row, column, catalog.rel().desc(), &mut false);
-            let text = |column| CStr::from_ptr(pg_sys::text_to_cstring(value(column).cast_mut_ptr()));
-            text(4) == provider && text(5).to_bytes() == label.as_bytes()
-        })
+        row_scan::catalog_rows_at(
+            Some(snapshot),
+            pg_sys::SecLabelRelationId,
+            pg_sys::SecLabelObjectIndexId,
+            &keys,
+            |row| {
+                let value = |column| pg_sys::heap_getattr(row, column, catalog.rel().desc(), &mut false);
+                let text = |column| CStr::from_ptr(pg_sys::text_to_cstring(value(column).cast_mut_ptr()));
+                text(4) == provider && text(5).to_bytes() == label.as_bytes()
+            },
+        )
     };
     catalog.unlock(LockMode::AccessShare);
     matches.contains(&true)
@@ -126,7 +129,9 @@ pub fn is_visible(relation: pg_sys::Oid, provider: &CStr, label: &str, snapshot:
 pub fn relations(provider: &CStr) -> Vec<pg_sys::Oid> {
     // SAFETY: the scan has no keys, and the catalog's first column is an OID that is never null.
     let mut objects = unsafe {
-        row_scan::catalog_rows(CATALOG.0.into(), CATALOG.1, &[], |row| *pg_sys::GETSTRUCT(row).cast::<pg_sys::Oid>())
+        row_scan::catalog_rows(pg_sys::SecLabelRelationId, pg_sys::SecLabelObjectIndexId, &[], |row| {
+            *pg_sys::GETSTRUCT(row).cast::<pg_sys::Oid>()
+        })
     };
     objects.dedup();
     objects.retain(|object| get(*object, 0, provider).is_some());

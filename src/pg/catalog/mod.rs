@@ -128,15 +128,24 @@ pub fn relation_exists(schema: Option<&str>, name: &str) -> bool {
 
 /// Calls `read` with a function that returns the columns of a catalog row by number. Values by reference are valid until it returns.
 fn with_row<R>(cache: SysCacheIdentifier::Type, key: Oid, read: impl FnOnce(&dyn Fn(u32) -> Datum) -> R) -> R {
-    // SAFETY: the row is pinned until it is released here, or by the resource owner after an error.
+    // SAFETY: the row stays pinned while its columns are read. Callers name existing columns.
+    let column = |row, number: u32| unsafe { pg_sys::SysCacheGetAttr(cache as i32, row, number as i16, &mut false) };
+    cached_row(cache, key, |row| read(&|number| column(row, number)))
+        .unwrap_or_else(|| OrochiError::Internal(format!("cache lookup failed for object {}", key.to_u32())).raise())
+}
+
+/// Reads a row while it is pinned. The cache's only key must be an OID.
+pub(super) fn cached_row<R>(
+    cache: SysCacheIdentifier::Type,
+    key: Oid,
+    read: impl FnOnce(pg_sys::HeapTuple) -> R,
+) -> Option<R> {
+    // SAFETY: the row is released once, here or by the abort after an error.
     unsafe {
-        let row = pg_sys::SearchSysCache1(cache as i32, key.into());
-        if row.is_null() {
-            OrochiError::Internal(format!("cache lookup failed for object {}", key.to_u32())).raise();
-        }
-        let result = read(&|column| pg_sys::SysCacheGetAttr(cache as i32, row, column as i16, &mut false));
+        let row = std::ptr::NonNull::new(pg_sys::SearchSysCache1(cache as i32, key.into()))?.as_ptr();
+        let result = read(row);
         pg_sys::ReleaseSysCache(row);
-        result
+        Some(result)
     }
 }
 
@@ -184,23 +193,6 @@ impl Function {
                 result: oid(column(pg_sys::Anum_pg_proc_prorettype)),
             }
         })
-    }
-}
-
-/// The support functions in a row of `pg_aggregate`.
-pub struct Aggregate {
-    pub transition: Option<Oid>,
-    pub finalize: Option<Oid>,
-    pub serialize: Option<Oid>,
-}
-
-impl Aggregate {
-    pub fn get(aggregate: Oid) -> Self {
-        /// aggtransfn, aggfinalfn and aggserialfn; pgrx has no bindings for this catalog.
-        const COLUMNS: [u32; 3] = [4, 5, 7];
-        let functions = with_row(SysCacheIdentifier::AGGFNOID, aggregate, |column| COLUMNS.map(column).map(oid));
-        let [transition, finalize, serialize] = functions.map(|found| (found != pg_sys::InvalidOid).then_some(found));
-        Self { transition, finalize, serialize }
     }
 }
 

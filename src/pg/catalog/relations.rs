@@ -2,6 +2,7 @@
 
 use super::Object;
 use crate::pg::access::row_scan::{catalog_rows, catalog_rows_at};
+use crate::pg::catalog::cached_row;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::ffi::headers;
 use crate::pg::node::{NodeRef, Ref};
@@ -25,12 +26,7 @@ pub struct Trigger {
 
 pub fn class(relation: Oid) -> Option<pg_sys::FormData_pg_class> {
     // SAFETY: the row's fixed part is copied while it is pinned.
-    unsafe {
-        let row = pg_sys::SearchSysCache1(SysCacheIdentifier::RELOID as i32, relation.into()).as_mut()?;
-        let class = *pg_sys::heap_tuple_get_struct(row);
-        pg_sys::ReleaseSysCache(row);
-        Some(class)
-    }
+    cached_row(SysCacheIdentifier::RELOID, relation, |row| unsafe { *pg_sys::heap_tuple_get_struct(row) })
 }
 
 /// Whether another transaction has given a locked table a new file since an MVCC snapshot.

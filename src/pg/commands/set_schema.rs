@@ -1,5 +1,6 @@
 //! SET SCHEMA for relations with generated names, which give way in a collision.
 
+use crate::pg::catalog::cached_row;
 use crate::pg::catalog::relations;
 use crate::pg::pg_sys::{self, Oid, SysCacheIdentifier};
 use crate::pg::{LockMode, OpenRel};
@@ -56,12 +57,9 @@ fn is_taken(name: &CStr, schema: Oid) -> bool {
 }
 
 fn type_name(kind: Oid) -> Option<CString> {
-    // SAFETY: the name is copied while the row is pinned.
-    unsafe {
-        let row = pg_sys::SearchSysCache1(SysCacheIdentifier::TYPEOID as i32, kind.into()).as_mut()?;
+    // SAFETY: the name is terminated, and copied while the row is pinned.
+    cached_row(SysCacheIdentifier::TYPEOID, kind, |row| unsafe {
         let form = pg_sys::heap_tuple_get_struct::<pg_sys::FormData_pg_type>(row);
-        let name = CStr::from_ptr((*form).typname.data.as_ptr()).to_owned();
-        pg_sys::ReleaseSysCache(row);
-        Some(name)
-    }
+        CStr::from_ptr((*form).typname.data.as_ptr()).to_owned()
+    })
 }

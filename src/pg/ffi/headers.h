@@ -12,7 +12,7 @@
 #include "access/nbtxlog.h"
 #include "catalog/pg_aggregate_d.h"
 #include "catalog/pg_attrdef_d.h"
-#include "catalog/pg_constraint_d.h"
+#include "catalog/pg_constraint.h"
 #include "catalog/pg_depend.h"
 #include "catalog/pg_inherits.h"
 #include "catalog/pg_language_d.h"

@@ -14,6 +14,7 @@ use super::ffi::externs::guarded;
 use super::memory::ScratchContext;
 use super::server::{self, owner_code};
 use super::{Rel, compat};
+use crate::pg::catalog::cached_row;
 use crate::pg::catalog::{RelKind, lookup, unsharded};
 use crate::pg::ffi::headers;
 use crate::pg::pg_sys::{EState, ModifyTableState, PartitionRangeDatumKind, PartitionTupleRouting};
@@ -71,23 +72,10 @@ pub fn ancestors(relation: pg_sys::Oid) -> impl Iterator<Item = pg_sys::Oid> {
 
 /// Whether a relation is hash-partitioned, and not an unsharded table, whose partitions are the user's. It need not be locked.
 pub fn is_by_hash(table: pg_sys::Oid) -> bool {
-    let cache = pg_sys::SysCacheIdentifier::PARTRELID as i32;
-    // SAFETY: the column is a "char" that is never null, and is read before the row is released.
-    unsafe {
-        let row = pg_sys::SearchSysCache1(cache, table.into());
-        if row.is_null() {
-            return false;
-        }
-        let strategy = pg_sys::SysCacheGetAttr(
-            cache,
-            row,
-            headers::Anum_pg_partitioned_table_partstrat as i16,
-            &mut false,
-        )
-        .value() as u8;
-        pg_sys::ReleaseSysCache(row);
-        strategy == b'h' && !unsharded::is(table)
-    }
+    let (cache, column) = (pg_sys::SysCacheIdentifier::PARTRELID, headers::Anum_pg_partitioned_table_partstrat as i16);
+    // SAFETY: the row is pinned, and the column is a NOT NULL character.
+    let strategy = |row| unsafe { pg_sys::SysCacheGetAttr(cache as i32, row, column, &mut false) }.value() as u8;
+    cached_row(cache, table, strategy) == Some(b'h') && !unsharded::is(table)
 }
 
 /// A table and all its descendants, each locked in this mode.

@@ -7,7 +7,7 @@ pub mod cached_key;
 pub mod storage;
 
 use super::CONSTANT_KEY;
-use super::stand_in::{address, change_class, change_row, entry};
+use super::stand_in::{address, change_class, change_row};
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::{LockMode, OpenRel, Rel, compat};
 use std::ffi::{CStr, CString};
@@ -31,9 +31,6 @@ impl Strategy {
         Oid::from(if self == Self::Range { 403 } else { 405 })
     }
 }
-
-/// OID of pg_constraint.
-const CONSTRAINTS: u32 = 2606;
 
 /// Partitions a table by a column, or by [`CONSTANT_KEY`] for column 0, and discards its rows. It must be locked exclusively, unused,
 /// and have no feature that partitioned tables lack. Errors name `function`.
@@ -108,21 +105,7 @@ pub fn inherit_identity_columns(table: Oid) {
 
 /// Clears `connoinherit`, because partitions inherit the foreign keys of a partitioned table.
 pub fn inherit_foreign_key(constraint: Oid) {
-    let cache = pg_sys::SysCacheIdentifier::CONSTROID as i32;
-    // SAFETY: the table is locked. The arrays have a member for each column of the catalog, whose columns differ between majors.
-    unsafe {
-        let catalog = pg_sys::table_open(Oid::from(CONSTRAINTS), pg_sys::RowExclusiveLock as pg_sys::LOCKMODE);
-        let columns = compat::attributes((*catalog).rd_att);
-        let is_wanted =
-            |column: &pg_sys::FormData_pg_attribute| CStr::from_ptr(column.attname.data.as_ptr()) == c"connoinherit";
-        let mut which: Vec<bool> = columns.iter().map(is_wanted).collect();
-        let (mut values, mut nulls) = (vec![pg_sys::Datum::from(false); which.len()], vec![false; which.len()]);
-        let old = entry(cache, constraint, 0);
-        let (values, nulls, which) = (values.as_mut_ptr(), nulls.as_mut_ptr(), which.as_mut_ptr());
-        let new = pg_sys::heap_modify_tuple(old, (*catalog).rd_att, values, nulls, which);
-        pg_sys::CatalogTupleUpdate(catalog, &mut (*old).t_self, new);
-        pg_sys::table_close(catalog, pg_sys::RowExclusiveLock as pg_sys::LOCKMODE);
-    }
+    crate::pg::catalog::constraints::update(constraint, |row| row.connoinherit = false);
 }
 
 /// Non-inherited statistics describe rows that the table no longer has.

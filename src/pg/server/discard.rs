@@ -23,12 +23,6 @@ pub fn random_seed() {
     unsafe { pgrx::direct_function_call_as_datum(pg_sys::setseed, &[seed.into_datum()]) };
 }
 
-/// DISCARD PLANS.
-pub fn plans() {
-    // SAFETY: only marks cached plans as invalid, and frees none.
-    unsafe { pg_sys::ResetPlanCache() };
-}
-
 /// Whether the session has created its temporary schema, which nothing discards.
 pub fn has_temporary_schema() -> bool {
     let (mut schema, mut toast_schema) = (Oid::INVALID, Oid::INVALID);

@@ -215,11 +215,7 @@ pub fn set_default(name: &'static CStr, value: i32) {
 
 /// Version of the running server, such as `15.14`.
 pub fn version() -> String {
-    // SAFETY: the setting always exists; a missing one would be null.
-    unsafe {
-        let value = pg_sys::GetConfigOption(c"server_version".as_ptr(), true, false);
-        if value.is_null() { String::new() } else { CStr::from_ptr(value).to_string_lossy().into_owned() }
-    }
+    session_settings::get(c"server_version")
 }
 
 /// Runs `work` in a transaction of its own, with an active snapshot. An ERROR inside leaves the transaction to be aborted.
@@ -351,13 +347,10 @@ pub fn as_superuser<R>(body: impl FnOnce() -> R) -> R {
 
 /// Runs `body` with a setting changed, or reset for `None`. Settings that `body` changes are restored as well.
 pub fn with_setting<R>(name: &CStr, value: Option<&CStr>, body: impl FnOnce() -> R) -> R {
-    // SAFETY: it only increments the nesting level. After an ERROR the abort closes the level.
-    let level = unsafe { pg_sys::NewGUCNestLevel() };
-    set(name, value, pg_sys::GucAction::GUC_ACTION_SAVE);
-    let result = body();
-    // SAFETY: `level` is still open, because `body` has closed only its own levels.
-    unsafe { pg_sys::AtEOXact_GUC(false, level) };
-    result
+    session_settings::scoped(false, || {
+        session_settings::set_scoped(name, value, true);
+        body()
+    })
 }
 
 /// Gives a setting another value until the transaction has ended, its commit included.
@@ -395,10 +388,7 @@ pub fn with_standard_literals<R>(body: impl FnOnce() -> R) -> R {
 
 /// The session's `search_path`.
 pub fn search_path() -> String {
-    // SAFETY: without `missing_ok`, the result is a terminated string. It is copied at once.
-    unsafe { CStr::from_ptr(pg_sys::GetConfigOption(c"search_path".as_ptr(), false, false)) }
-        .to_string_lossy()
-        .into_owned()
+    session_settings::get(c"search_path")
 }
 
 /// Whether the current user owns a relation.

@@ -7,21 +7,14 @@ use pgrx::spi;
 use std::ffi::{CStr, CString};
 use std::ptr::null_mut;
 
+pub use super::session_settings::get as setting;
+
 pub type Lsn = u64;
 
 /// False in single-user mode.
 pub fn has_postmaster() -> bool {
     // SAFETY: a variable of this process, set when it starts.
     unsafe { pg_sys::IsUnderPostmaster }
-}
-
-/// The value of one of PostgreSQL's own settings.
-pub fn setting(name: &CStr) -> String {
-    // SAFETY: the result is null or a terminated string, which is copied at once.
-    unsafe {
-        let value = pg_sys::GetConfigOption(name.as_ptr(), true, false);
-        if value.is_null() { String::new() } else { CStr::from_ptr(value).to_string_lossy().into_owned() }
-    }
 }
 
 /// ALTER SYSTEM and a reload, which has no effect if any configuration file has an error. Between transactions.

@@ -2,6 +2,7 @@
 
 use std::ffi::{CStr, c_char};
 
+use crate::pg::catalog::cached_row;
 use crate::pg::pg_sys;
 
 /// The database to which a statement needs exclusive access: the target of DROP DATABASE and of ALTER DATABASE RENAME
@@ -98,10 +99,10 @@ unsafe fn owned_database(name: *const c_char) -> Option<pg_sys::Oid> {
 unsafe fn is_owned(database: pg_sys::Oid) -> bool {
     // SAFETY: DATABASEOID is keyed by OID, and its tuples begin with a `FormData_pg_database`.
     unsafe {
-        syscache(pg_sys::SysCacheIdentifier::DATABASEOID, database, |tuple| {
+        cached_row(pg_sys::SysCacheIdentifier::DATABASEOID, database, |tuple| {
             let owner = (*pg_sys::GETSTRUCT(tuple).cast::<pg_sys::FormData_pg_database>()).datdba;
             pg_sys::has_privs_of_role(pg_sys::GetUserId(), owner)
-        })
+        }) == Some(true)
     }
 }
 
@@ -112,32 +113,10 @@ unsafe fn is_owned(database: pg_sys::Oid) -> bool {
 unsafe fn may_create_databases() -> bool {
     // SAFETY: AUTHOID is keyed by OID, and its tuples begin with a `FormData_pg_authid`.
     unsafe {
-        syscache(pg_sys::SysCacheIdentifier::AUTHOID, pg_sys::GetUserId(), |tuple| {
+        cached_row(pg_sys::SysCacheIdentifier::AUTHOID, pg_sys::GetUserId(), |tuple| {
             let role = &*pg_sys::GETSTRUCT(tuple).cast::<pg_sys::FormData_pg_authid>();
             role.rolsuper || role.rolcreatedb
-        })
-    }
-}
-
-/// Tests the catalog row with an OID; false if there is none.
-///
-/// # Safety
-/// A transaction must be open, and `cache` must have the OID as its only key.
-unsafe fn syscache(
-    cache: pg_sys::SysCacheIdentifier::Type,
-    oid: pg_sys::Oid,
-    test: impl FnOnce(pg_sys::HeapTuple) -> bool,
-) -> bool {
-    // SAFETY: the cache takes one OID key. The tuple is pinned until it is released here, or by the abort after an
-    // ERROR.
-    unsafe {
-        let tuple = pg_sys::SearchSysCache1(cache as i32, pg_sys::Datum::from(oid));
-        if tuple.is_null() {
-            return false;
-        }
-        let answer = test(tuple);
-        pg_sys::ReleaseSysCache(tuple);
-        answer
+        }) == Some(true)
     }
 }
 

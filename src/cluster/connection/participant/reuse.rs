@@ -7,6 +7,7 @@ use crate::cluster::connection::{capacity, credentials, pool, side};
 use crate::cluster::sequence_values;
 use crate::cluster::settings;
 use crate::pg::access::sequence;
+use crate::pg::catalog::caches;
 use crate::pg::server::discard;
 
 use crate::pg::pg_sys::{NodeTag, Oid};
@@ -89,6 +90,6 @@ fn reset(resets_plans: bool) {
     discard::advisory_locks();
     discard::random_seed();
     if resets_plans {
-        discard::plans();
+        caches::invalidate_plans();
     }
 }

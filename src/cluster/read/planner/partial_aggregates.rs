@@ -16,7 +16,7 @@ use crate::cluster::read::remote_query::ColumnFormat;
 use crate::cluster::shippable;
 use crate::pg::OidExt;
 use crate::pg::catalog::aggregate_support::AggregateSupport;
-use crate::pg::catalog::{self, Aggregate, BuiltinType, Function, TypeKind};
+use crate::pg::catalog::{self, BuiltinType, Function, TypeKind};
 use crate::pg::error::OrochiError;
 use crate::pg::node::{
     Nil, NodeList, NodeRef, Planner, PlannerRel, Ref, Relids, View, c_string, child, children, construct, field, items,
@@ -57,7 +57,7 @@ fn has_portable_state(call: Ref<Aggref>) -> bool {
     let is_polymorphic = |kind: &Oid| TypeKind::of(*kind) == TypeKind::Pseudo;
     let definition = Function::get(call.aggfnoid);
     // Sketches hash the labels of enums.
-    let is_sketch = Aggregate::get(call.aggfnoid)
+    let is_sketch = AggregateSupport::get(call.aggfnoid)
         .serialize
         .is_some_and(|function| Function::get(function).name == "hyperloglog_serialize");
     let is_scalar = |kind| TypeKind::of(kind) != TypeKind::Composite && catalog::element_type(kind).is_invalid();
@@ -79,7 +79,7 @@ pub(super) fn is_combinable(call: Ref<Aggref>) -> bool {
 }
 
 fn is_own_state(call: Ref<Aggref>) -> bool {
-    Aggregate::get(call.aggfnoid).finalize.is_none()
+    AggregateSupport::get(call.aggfnoid).finalize.is_none()
 }
 
 fn is_count_and_sum(call: Ref<Aggref>) -> bool {
@@ -131,7 +131,7 @@ pub(super) fn ignore_null_rows(root: Planner, nullable: Relids) -> bool {
                 || matches!(node.view(), View::PlaceHolderVar(_) | View::GroupingFunc(_))
                 || node.any_child(&mut |child| is_affected(child, nullable));
         };
-        let skips_nulls = Aggregate::get(call.aggfnoid).transition.is_some_and(catalog::is_strict)
+        let skips_nulls = catalog::is_strict(AggregateSupport::get(call.aggfnoid).transition)
             || is_count_and_sum(call)
             || [pg_sys::F_SUM_INT2, pg_sys::F_SUM_INT4].contains(&call.aggfnoid.to_u32());
         // Below IS NOT NULL, PostgreSQL tells false from null.

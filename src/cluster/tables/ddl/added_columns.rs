@@ -12,9 +12,10 @@ use crate::cluster::tables::ddl_propagation::AllNodes;
 use crate::cluster::tables::unsharded::request::Request;
 use crate::cluster::tables::{SYSTEM, relocation};
 use crate::partitioning::moving;
-use crate::pg::catalog::{expressions, lookup, relations};
+use crate::pg::catalog::{lookup, relations};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::Executor;
+use crate::pg::node::dml;
 use crate::pg::node::parse_tree::Subcommand;
 use crate::pg::node::{NodeRef, Ref, child, field, make, nodes, parse_tree, set};
 use crate::pg::pg_sys::{self, AlterTableType, Oid};
@@ -96,7 +97,7 @@ impl Backfill {
 }
 
 fn mutable_default(table: Rel, column: i16) -> Option<NodeRef> {
-    expressions::column_default(table, column).filter(|default| default.is_mutable())
+    dml::column_default(table, column).filter(|default| default.is_mutable())
 }
 
 fn evaluate(default: NodeRef) -> Option<String> {
