@@ -23,7 +23,6 @@ pub mod login_defaults;
 pub mod lwlock;
 pub mod mailbox;
 pub mod memory_limit;
-pub mod observed_setting;
 pub mod owner_code;
 pub mod parameter;
 pub mod placeholders;

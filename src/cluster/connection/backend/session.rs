@@ -12,7 +12,6 @@ use crate::pg::executor::output_styles::{self, Styles};
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::clients;
 use crate::pg::server::identity::{CurrentUser, Identity, role_oid};
-use crate::pg::server::observed_setting::ObservedSetting;
 use crate::pg::server::session_settings;
 use crate::pg::server::{config_files, login_defaults, owner_code, placeholders};
 use std::cell::{Cell, RefCell};
@@ -29,8 +28,7 @@ struct Desired {
     styles: Option<Styles>,
     /// Every setting that the coordinator has ever sent.
     settings: BTreeMap<CString, Value>,
-    /// Each wanted value, and the setting when it last had that.
-    client_settings: BTreeMap<CString, (CString, Option<ObservedSetting>)>,
+    client_settings: BTreeMap<CString, CString>,
     /// When this node loaded its configuration, and the built-in defaults that it overrides.
     overridden_defaults: Option<(i64, login_defaults::Defaults)>,
     has_defaults: bool,
@@ -41,8 +39,8 @@ struct Value {
     /// `None` for the default.
     wanted: Option<CString>,
     is_privileged: bool,
-    /// The setting after it was last set.
-    canonical: Option<ObservedSetting>,
+    /// How PostgreSQL spelled the value after it was last set.
+    canonical: Option<CString>,
     /// Some value has been accepted here, so the setting can be reset.
     was_applied: bool,
 }
@@ -84,22 +82,17 @@ pub fn apply(changed: Option<Session>, origin: Origin) -> Result<(), OrochiError
         for (name, value) in &mut desired.settings {
             if is_for_client
                 && value.wanted.is_none()
-                && desired.client_settings.get(name).is_some_and(|(wanted, _)| has_value(name, wanted))
+                && desired.client_settings.get(name).is_some_and(|wanted| has_value(name, wanted))
             {
                 continue;
             }
-            if !value.canonical.as_ref().is_some_and(ObservedSetting::is_current) {
+            if !value.canonical.as_ref().is_some_and(|canonical| session_settings::equals(name, canonical)) {
                 session_settings::set(name, value.wanted.as_deref(), value.is_privileged);
-                (value.canonical, value.was_applied) = (Some(ObservedSetting::new(name)), true);
+                (value.canonical, value.was_applied) = (Some(to_c(session_settings::get(name))), true);
             }
         }
-        for (name, (value, observed)) in desired.client_settings.iter_mut().filter(|_| is_for_client) {
-            if observed.as_ref().is_some_and(ObservedSetting::is_current) {
-                continue;
-            }
-            if has_value(name, value) {
-                *observed = Some(ObservedSetting::new(name));
-            } else if session_settings::set_if_valid(name, value, false) {
+        for (name, value) in desired.client_settings.iter().filter(|_| is_for_client) {
+            if !has_value(name, value) && session_settings::set_if_valid(name, value, false) {
                 desired.settings.entry(name.clone()).or_insert(Value::RESET);
             }
         }
@@ -144,7 +137,7 @@ impl Desired {
         for (name, value) in defaults {
             let name = to_c(name.clone());
             if self.settings.get(&name).is_none_or(|sent| sent.wanted.is_none()) {
-                self.client_settings.entry(name).or_insert_with(|| (to_c(value.clone()), None));
+                self.client_settings.entry(name).or_insert_with(|| to_c(value.clone()));
             }
         }
     }
@@ -174,7 +167,7 @@ impl Desired {
         };
         self.has_disabled_plan_types |= session.defaults.iter().chain(&session.client_settings).any(disables);
         self.client_settings =
-            session.client_settings.into_iter().map(|(name, value)| (to_c(name), (to_c(value), None))).collect();
+            session.client_settings.into_iter().map(|(name, value)| (to_c(name), to_c(value))).collect();
         let mut previous = std::mem::take(&mut self.settings);
         for setting in session.settings {
             let (name, wanted) = (to_c(setting.name.to_ascii_lowercase()), Some(to_c(setting.value)));
