@@ -141,3 +141,12 @@ def test_each_hook_is_assigned_in_one_place():
     }
     table = (ROOT / "docs/architecture.md").read_text(encoding="utf-8").split("## Hooks")[1].split("\n## ")[0]
     assert not [hook for hook in files if f"`{hook.removesuffix('_hook')}`" not in table]
+
+
+def test_changes_of_private_state_are_listed():
+    page = (ROOT / "docs/internals/postgresql-dependencies.md").read_text(encoding="utf-8")
+    listed = set(re.findall(r"`(\w+/[\w/]+\.rs)`", page))
+    assert not [name for name in listed if not (SRC / name).exists()]
+    change = re.compile(r"::(?:XLogInsert|CatalogTupleUpdate)\(|\.rd_(?!amcache)\w+ [-+]?= |\.(?:fn_addr|ExecProcNode\w*)\.replace\(")
+    found = {file.relative_to(SRC).as_posix() for file in SRC.rglob("*.rs") if change.search(file.read_text(encoding="utf-8"))}
+    assert found and not found - listed
