@@ -5,11 +5,11 @@
 //! Where one might, `OFFSET 0` fences the inlined subquery: it still passes on batches and runs in parallel.
 
 use super::column_pruning;
-use super::infallible::{can_fail, is_infallible};
 use super::nesting::{Cte, Nesting, body, has_joins};
 use super::row_order::RowOrder;
 use crate::pg::catalog::{self, RelKind, Volatility, label, unsharded};
 use crate::pg::memory::stack;
+use crate::pg::node::infallible::{can_fail, is_exact, is_infallible};
 use crate::pg::node::{JoinKind, NodeRef, Ref, SubLinkKind, bigint, child, field, items, set};
 use crate::pg::pg_sys::{CTEMaterialize, Query, RangeTblEntry, Var};
 
@@ -140,7 +140,7 @@ fn is_deterministic(node: NodeRef) -> bool {
             && query.entries().all(is_stable);
     }
     if let Some(call) = node.as_aggref() {
-        return super::infallible::is_exact(call);
+        return is_exact(call);
     }
     let collects_rows = node.as_sublink().is_some_and(|link| link.kind() == SubLinkKind::Array);
     let is_immutable = |function| Volatility::of(function) == Volatility::Immutable;

@@ -13,6 +13,7 @@ use crate::execution::expression::json_access::JsonAccess;
 use crate::execution::settings;
 use crate::pg::catalog::RelKind;
 use crate::pg::error::OrRaise;
+use crate::pg::node::infallible::is_infallible;
 use crate::pg::node::named_columns::wanted_columns;
 use crate::pg::node::{NodeList, PathView, Planner, PlannerRel, Ref, View, costs, nodes, relids, scan_paths, set};
 use crate::pg::pg_sys::{
@@ -20,7 +21,6 @@ use crate::pg::pg_sys::{
 };
 use crate::pg::server::shmem;
 use crate::pg::{LockMode, OpenRel};
-use crate::planner::infallible::is_infallible;
 use std::cell::Cell;
 
 pub(super) static PATH_TYPE: PathType<ScanPayload> = PathType::new(node::NAME, &node::SCAN_METHODS);

@@ -5,9 +5,9 @@ use super::plan::Bound;
 use super::planning::is_key_equality;
 use crate::pg::catalog;
 use crate::pg::node::build::Strategy;
+use crate::pg::node::infallible::is_infallible;
 use crate::pg::node::{NodeRef, Planner, PlannerRel, child, children, relids};
 use crate::pg::pg_sys::{self, BoolExprType, NodeTag, OpExpr};
-use crate::planner::infallible::is_infallible;
 
 /// The inputs of a join that is being planned.
 #[derive(Clone, Copy)]

@@ -15,12 +15,12 @@ use crate::execution::{memory, settings};
 use crate::pg::OidExt;
 use crate::pg::catalog::equality::is_default_equality;
 use crate::pg::catalog::{self, BuiltinType};
+use crate::pg::node::infallible::is_infallible;
 use crate::pg::node::{
     EntryKind, JoinKind as SqlJoin, NodeList, NodeRef, PathView, Planner, PlannerRel, Ref, children, construct, costs,
     field, nodes, relids, scan_paths, set,
 };
 use crate::pg::pg_sys::{self, CustomScan, JoinPathExtraData, OpExpr, Path, PlannerInfo, RelOptInfo, RestrictInfo};
-use crate::planner::infallible::is_infallible;
 use crate::planner::row_order::paths as row_order;
 use orochi_kernels::aggregate::Equality;
 use orochi_kernels::batch::{Kind, MAX_ROWS};

@@ -7,6 +7,7 @@ pub mod dml;
 mod edit;
 mod expression;
 mod fingerprint;
+pub mod infallible;
 mod inspect;
 mod join_planning;
 mod join_tree;

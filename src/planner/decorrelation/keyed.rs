@@ -11,12 +11,12 @@ use crate::pg::catalog::{self, BuiltinType, RelKind};
 use crate::pg::compat;
 use crate::pg::node::build::{Strategy, coalesce};
 use crate::pg::node::construct::{self, all_of, table_ref};
+use crate::pg::node::infallible::is_infallible;
 use crate::pg::node::{
     JoinKind, Nil, NodeList, NodeRef, Ref, View, bigint, child, children, comparison, field, make, set,
 };
 use crate::pg::pg_sys::{self, Oid, Query, TargetEntry, Var};
 use crate::planner::cte_inlining::is_materialized;
-use crate::planner::infallible::is_infallible;
 use crate::planner::row_order::mark_unordered;
 use BuiltinType::*;
 

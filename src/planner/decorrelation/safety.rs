@@ -1,8 +1,8 @@
 //! Decides which expressions can never raise an error, and so are safe to evaluate for extra rows and groups.
 
+use crate::pg::node::infallible::{compares, is_exact, is_now_or_time_cast, is_time_shift, name_of};
 use crate::pg::node::{NodeRef, Ref, View, child};
 use crate::pg::pg_sys::Aggref;
-use crate::planner::infallible::{compares, is_exact, is_now_or_time_cast, is_time_shift, name_of};
 
 /// Whether an expression or an item of FROM can be evaluated for any row: columns, comparisons, logic and constants.
 pub fn cannot_fail(node: NodeRef) -> bool {

@@ -3,9 +3,9 @@
 use super::level::Level;
 use crate::pg::catalog::{self, types};
 use crate::pg::node::construct::{self, table_ref};
+use crate::pg::node::infallible::is_infallible;
 use crate::pg::node::{EntryKind, NodeList, NodeRef, children, make, set};
 use crate::pg::pg_sys;
-use crate::planner::infallible::is_infallible;
 use crate::planner::nesting::has_joins;
 
 fn calls_in(expressions: &[NodeRef]) -> Vec<NodeRef> {

@@ -8,11 +8,11 @@ use crate::pg::catalog::BuiltinType;
 use crate::pg::catalog::collation::equal_by_bytes;
 use crate::pg::catalog::equality::is_default_equality;
 use crate::pg::node::construct::{self, from, select, table_ref};
+use crate::pg::node::infallible::is_infallible;
 use crate::pg::node::{
     Nil, NodeRef, Ref, SubLinkKind, View, build, case_when, child, children, comparison, items, make, set,
 };
 use crate::pg::pg_sys::{self, Query, SubLink};
-use crate::planner::infallible::is_infallible;
 
 /// A subquery expression, and the truth value that has the same effect as NULL in its position, if any.
 type Occurrence = (Ref<SubLink>, Option<bool>);

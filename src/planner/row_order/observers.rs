@@ -3,9 +3,9 @@
 use super::sources::{Input, Order, is_union_all};
 use crate::pg::catalog;
 use crate::pg::node::build::orochi_function_name;
+use crate::pg::node::infallible::name_of;
 use crate::pg::node::{NodeList, NodeRef, Ref, View, child, items, nodes};
 use crate::pg::pg_sys::{FRAMEOPTION_ROWS, Oid, Query, SortGroupClause, WindowClause};
-use crate::planner::infallible::name_of;
 
 /// What depends on the order of some rows.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
