@@ -57,7 +57,7 @@ pub fn init() {
             object_access: install!(object_access_hook, access::object_access),
             needs_fmgr: install!(needs_fmgr_hook, access::needs_fmgr),
             fmgr: install!(fmgr_hook, access::fmgr),
-            planner: install!(planner_hook, session::plan),
+            planner: install!(planner_hook, planning::plan),
             executor_start: install!(ExecutorStart_hook, session::executor_start),
             executor_run: install!(ExecutorRun_hook, executor::executor_run),
             executor_finish: install!(ExecutorFinish_hook, executor::executor_finish),

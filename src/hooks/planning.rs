@@ -1,252 +1,288 @@
-//! The hook around the planner.
+//! The planner hook. A query passes through these stages, each of which calls the next:
+//!
+//! 1. [`Call::route`] chooses between one node and the distributed planner.
+//! 2. [`Call::bind`] restricts the query to its shards, and records what the executor needs to know about it.
+//! 3. [`Call::distribute`] separates the work of other nodes from the local query.
+//! 4. [`Call::optimize`] plans the forms of the local query, and completes the cheapest plan.
 
 use super::PREVIOUS;
-use crate::cluster::router::Routing;
-use crate::cluster::{self, write};
+use crate::cluster::connection::participant;
+use crate::cluster::router::{self, Routing, literal_plans};
+use crate::cluster::session::{redirect, sequences};
+use crate::cluster::tables::shard_hiding::introspection;
+use crate::cluster::{map, placement, read, snapshot, write};
 use crate::columnar::stripe::summaries;
-use crate::execution::{self, field_pushdown, packed_scan};
+use crate::execution::planning::{has_scans, json_scans, note_scans};
+use crate::execution::settings::enable_vectorized_execution;
+use crate::execution::{field_pushdown, jit, packed_scan};
 use crate::functions::gapfill;
 use crate::hypertable::scans::{self, Allowed};
-use crate::hypertable::{self, guard};
+use crate::hypertable::{continuous, guard, now, stale_plans};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::catalog::RelKind;
 use crate::pg::ffi::unguarded;
 use crate::pg::logical::listing;
 use crate::pg::memory::reserve;
-use crate::pg::node::{EntryKind, Ref};
-use crate::pg::pg_sys::{CURSOR_OPT_FAST_PLAN, CmdType, ParamListInfo, PlannedStmt, Query};
-use crate::pg::server::restored;
-use crate::planner::dependent_keys;
-use crate::planner::{self, one_partition};
-use crate::planner::{alternatives, cursor_needs, set_operations};
+use crate::pg::node::{Command, EntryKind, Ref};
+use crate::pg::pg_sys::{CURSOR_OPT_FAST_PLAN, ParamListInfo, PlannedStmt, Query};
+use crate::pg::server::{restored, timestamps};
+use crate::pg::statement;
+use crate::planner::{alternatives, cursor_needs, decorrelation, dependent_keys, one_partition, set_operations};
+use std::ffi::c_char;
 
-/// Whether a query outside a cluster has one level, no grouping, and only unpartitioned tables. Most rewrites cannot apply
-/// to it, so this one pass over the range table replaces their checks.
-#[inline]
-pub fn is_simple(query: Ref<Query>) -> bool {
-    cluster::map::is_absent()
-        && !query.hasSubLinks
-        && !query.hasTargetSRFs
-        && query.cteList.is_null()
-        && query.groupClause.is_null()
-        && query
-            .entries()
-            .all(|entry| entry.kind() == EntryKind::Relation && entry.relation_kind() != RelKind::PARTITIONED_TABLE)
-}
-
-/// # Safety
-/// The pointers must be those of a planner hook, and no caller may own anything.
-pub unsafe fn plan(
-    query: *mut Query,
-    text: *const std::ffi::c_char,
-    options: i32,
-    parameters: ParamListInfo,
-    is_simple: bool,
-    routing: Routing,
-) -> *mut PlannedStmt {
-    counters::add(Counter::QueriesPlanned, 1);
-    // SAFETY: the planner passes a rewritten query that it may modify, with its text and parameters. This frame owns nothing.
-    unsafe {
-        if (*query).commandType == CmdType::CMD_INSERT && restored::has_dump_settings() {
-            reserve::hold();
-            reserve::require();
-            hypertable::continuous::restore::before_insert(query);
-        }
-        if !is_simple && gapfill::may_concern(query) {
-            reserve::hold();
-            reserve::require();
-            gapfill::rewrite(query);
-        }
-        if options & CURSOR_OPT_FAST_PLAN as i32 != 0 && !write::is_standalone() {
-            reserve::hold();
-            reserve::require();
-            write::cursors::add_keys(query);
-        }
-        if !write::may_concern(query) {
-            return plan_here(query, text, options, parameters, is_simple, routing);
-        }
-        reserve::hold();
-        reserve::require();
-        let statement = write::take(query, text, routing);
-        let plan = plan_here(query, text, options, parameters, false, routing);
-        if !statement.is_null() {
-            write::place(plan, statement);
-        }
-        plan
-    }
-}
-
-/// Plans the local part of a query.
+/// The hook's arguments. Invariant: the call has not returned, and `query` is a rewritten query that may be modified.
 ///
-/// # Safety
-/// The arguments must be those of a planner hook, and no caller may own anything.
-unsafe fn plan_here(
+/// Planning consumes the query. The methods' frames own nothing, so an ERROR may skip them.
+#[derive(Clone, Copy)]
+struct Call {
     query: *mut Query,
-    text: *const std::ffi::c_char,
+    text: *const c_char,
     options: i32,
     parameters: ParamListInfo,
-    is_simple: bool,
+}
+
+pub unsafe extern "C-unwind" fn plan(
+    query: *mut Query,
+    text: *const c_char,
+    options: i32,
+    parameters: ParamListInfo,
+) -> *mut PlannedStmt {
+    reserve::hold();
+    Call { query, text, options, parameters }.route()
+}
+
+/// # Safety
+/// The arguments must be those of a planner hook, with the query's routing. No caller may own anything.
+pub unsafe extern "C-unwind" fn plan_routed(
+    query: *mut Query,
+    text: *const c_char,
+    options: i32,
+    parameters: ParamListInfo,
     routing: Routing,
 ) -> *mut PlannedStmt {
-    use execution::planning::note_scans;
-    use planner::decorrelation::{may_have, plan_as};
-    // SAFETY: `query` is modifiable, and is copied for alternative forms before planning consumes it. This frame owns nothing.
-    unsafe {
-        reserve::hold();
-        let derived_bounds = hypertable::now::derived_bounds();
-        if !is_simple && listing::may_concern(query) {
-            reserve::require();
-            listing::redirect(query);
-        }
-        if cluster::tables::shard_hiding::introspection::may_concern(query) {
-            reserve::require();
-            cluster::tables::shard_hiding::introspection::hide_shards(query);
-        }
-        if !cluster::map::is_absent() {
-            cluster::read::prepare(query, text, options, parameters, routing);
-            cluster::session::sequences::rewrite::apply(query);
-        }
-        plan_as(None);
-        let packed_indexes = packed_scan::planning::indexes_seen();
-        let json_scans = execution::planning::json_scans();
-        // Planning may evaluate functions whose queries are planned meanwhile.
-        let outer_has_scans = note_scans(false);
-        let copy = if !is_simple && may_have(query) { alternatives::copy_if_any(query) } else { std::ptr::null_mut() };
-        let mut best = plan_form(query, text, options, parameters, is_simple);
-        if !copy.is_null() {
-            reserve::require();
-            best = alternatives::cheapest(plan_alternative, copy, best, text, options, parameters);
-        }
-        note_scans(outer_has_scans);
-        if hypertable::now::derived_bounds() != derived_bounds {
-            hypertable::now::record_clock(best);
-        }
-        if execution::planning::json_scans() != json_scans {
-            reserve::require();
-            field_pushdown::apply(best);
-        }
-        if packed_scan::planning::indexes_seen() != packed_indexes {
-            reserve::require();
-            packed_scan::planning::replace_scans(best);
-        }
-        finish_plan(best);
-        best
-    }
+    Call { query, text, options, parameters }.bind(routing)
 }
 
 /// # Safety
 /// The arguments must be those of a planner hook, and no caller may own anything.
 unsafe extern "C-unwind" fn plan_alternative(
     query: *mut Query,
-    text: *const std::ffi::c_char,
+    text: *const c_char,
     options: i32,
     parameters: ParamListInfo,
 ) -> *mut PlannedStmt {
-    // SAFETY: `query` is a rewritten copy of the hook's query, with its text and parameters. This frame owns nothing.
-    unsafe { plan_form(query, text, options, parameters, false) }
+    Call { query, text, options, parameters }.plan_form(false)
 }
 
-/// Plans one form of a query. Whether it reads columnar tables or partitions is known only afterwards.
-///
-/// # Safety
-/// The arguments must be those of a planner hook, and no caller may own anything.
-#[inline(always)]
-unsafe fn plan_form(
-    query: *mut Query,
-    text: *const std::ffi::c_char,
-    options: i32,
-    parameters: ParamListInfo,
-    is_simple: bool,
-) -> *mut PlannedStmt {
-    // SAFETY: each query tree is planned once, with the hook's other arguments. This frame owns nothing that an error could skip.
-    unsafe {
-        let next = PREVIOUS.get().and_then(|p| p.planner).unwrap_or(unguarded::standard_planner);
-        let is_nested = !is_simple && set_operations::may_concern(query);
-        if (is_nested || dependent_keys::may_concern(Ref::of(query)))
-            && execution::settings::enable_vectorized_execution()
-        {
-            reserve::require();
-            dependent_keys::remove(query);
+impl Call {
+    fn query(self) -> Ref<Query> {
+        // SAFETY: by the type's invariant, the query is well-formed.
+        unsafe { Ref::of(self.query) }
+    }
+
+    fn is_cursor(self) -> bool {
+        self.options & CURSOR_OPT_FAST_PLAN as i32 != 0
+    }
+
+    /// Whether a query outside a cluster has one level, no grouping, and only unpartitioned tables. Most rewrites cannot apply
+    /// to it, so this one pass over the range table replaces their checks.
+    fn is_simple(self) -> bool {
+        let query = self.query();
+        map::is_absent()
+            && !query.hasSubLinks
+            && !query.hasTargetSRFs
+            && query.cteList.is_null()
+            && query.groupClause.is_null()
+            && query
+                .entries()
+                .all(|it| it.kind() == EntryKind::Relation && it.relation_kind() != RelKind::PARTITIONED_TABLE)
+    }
+
+    /// Runs a guarded step, which may allocate.
+    #[inline(always)]
+    fn run_if<T>(self, is_needed: bool, step: impl FnOnce() -> T) -> Option<T> {
+        is_needed.then(|| {
+            // SAFETY: a `Call` is used only in the hook's frames, which own nothing.
+            unsafe { reserve::require() };
+            step()
+        })
+    }
+
+    fn route(self) -> *mut PlannedStmt {
+        if map::is_absent() {
+            return self.bind(Routing::Distributed);
         }
-        let mut grouped = std::ptr::null_mut();
-        if is_nested {
-            reserve::require();
-            grouped = set_operations::copy_if_any(query);
+        let Self { query, text, options, parameters } = self;
+        statement::rules::resume();
+        // SAFETY: these functions take the hook's arguments. Only a query with a text gets a key.
+        unsafe {
+            placement::cutover::before_planning(query);
+            if participant::is_active() {
+                timestamps::restore();
+            }
+            let routing = router::choose(query, text, options, parameters);
+            let key = routing.key().filter(|_| !participant::is_active());
+            let cached = key.map(|key| literal_plans::plan(self.query(), text, options, parameters, key, plan_routed));
+            cached.filter(|plan| !plan.is_null()).unwrap_or_else(|| self.bind(routing))
         }
-        let next = |query| next(query, text, options, parameters);
-        let mut plan = if is_simple { next(query) } else { plan_chunk_scans(query, options, &next) };
-        if !execution::planning::has_scans() || !execution::settings::enable_vectorized_execution() {
-            return plan;
+    }
+
+    fn bind(self, routing: Routing) -> *mut PlannedStmt {
+        if let Routing::Deferred(placeholder) = routing {
+            return placeholder.raw();
         }
-        if !grouped.is_null() && (*(*plan).planTree).total_cost > set_operations::MIN_COST {
-            set_operations::rewrite(grouped);
-            let other = plan_chunk_scans(grouped, options, &next);
-            // The cost of the ALL forms is far overestimated, so it decides only where the original may have been pushed down.
-            let is_better = cluster::map::is_absent() || planner::decorrelation::is_cheaper(other, plan);
-            if is_better && cursor_needs::are_met(other, plan, options) {
-                plan = other;
+        let (query, is_cluster) = (self.query, !map::is_absent());
+        // SAFETY: the query is read and copied before planning consumes it, and the notes are added to its finished plan.
+        unsafe {
+            self.run_if(is_cluster, || redirect::apply(query, self.text, routing.is_local()));
+            let is_simple = self.is_simple();
+            let original =
+                self.run_if(!is_simple && stale_plans::may_concern(query), || stale_plans::copy_query(query));
+            let binding = self.run_if(routing.is_local(), || router::bind(self.query(), routing));
+            let calls = self.run_if(is_cluster, || snapshot::find_calls(query));
+            let plan = self.distribute(is_simple, routing);
+            if let Some(depends_on_role) = binding {
+                router::finish(Ref::of(plan), depends_on_role);
+            }
+            if let Some(calls) = calls.filter(|calls| !calls.is_null()) {
+                snapshot::note_calls(plan, calls);
+            }
+            if let Some(original) = original {
+                stale_plans::keep_query(plan, original, self.options);
+            }
+            plan
+        }
+    }
+
+    fn distribute(self, is_simple: bool, routing: Routing) -> *mut PlannedStmt {
+        counters::add(Counter::QueriesPlanned, 1);
+        self.rewrite_statement(is_simple);
+        // SAFETY: the writes are taken from the hook's query, and placed in the plan of what remains of it.
+        unsafe {
+            let writes = self.run_if(write::may_concern(self.query), || write::take(self.query, self.text, routing));
+            let (is_simple, derived_bounds) = (is_simple && writes.is_none(), now::derived_bounds());
+            self.rewrite_reads(is_simple, routing);
+            let plan = self.optimize(is_simple);
+            self.run_if(now::derived_bounds() != derived_bounds, || now::record_clock(plan));
+            if let Some(writes) = writes.filter(|writes| !writes.is_null()) {
+                write::place(plan, writes);
+            }
+            plan
+        }
+    }
+
+    /// The steps that need the whole statement, with its writes.
+    fn rewrite_statement(self, is_simple: bool) {
+        let query = self.query;
+        let is_restore = self.query().command() == Command::Insert && restored::has_dump_settings();
+        // SAFETY: each subsystem gets a modifiable query that meets its condition.
+        unsafe {
+            self.run_if(is_restore, || continuous::restore::before_insert(query));
+            self.run_if(!is_simple && gapfill::may_concern(query), || gapfill::rewrite(query));
+            self.run_if(self.is_cursor() && !write::is_standalone(), || write::cursors::add_keys(query));
+        }
+    }
+
+    /// Adapts the reads of catalogs, distributed tables and sequences.
+    fn rewrite_reads(self, is_simple: bool, routing: Routing) {
+        let Self { query, text, options, parameters } = self;
+        // SAFETY: each subsystem gets a modifiable query that meets its condition, with the hook's other arguments.
+        unsafe {
+            self.run_if(!is_simple && listing::may_concern(query), || listing::redirect(query));
+            self.run_if(introspection::may_concern(query), || introspection::hide_shards(query));
+            if !map::is_absent() {
+                read::prepare(query, text, options, parameters, routing);
+                sequences::rewrite::apply(query);
             }
         }
-        if (*plan).jitFlags != 0 {
-            execution::jit::reconsider(plan);
+    }
+
+    fn optimize(self, is_simple: bool) -> *mut PlannedStmt {
+        let (json, packed) = (json_scans(), packed_scan::planning::indexes_seen());
+        let plan = self.plan_cheapest_form(is_simple);
+        // SAFETY: the planner has just returned this plan, so it may be modified.
+        unsafe {
+            self.run_if(json_scans() != json, || field_pushdown::apply(plan));
+            self.run_if(packed_scan::planning::indexes_seen() != packed, || packed_scan::planning::replace_scans(plan));
+            summaries::forget_lists();
+            self.run_if(one_partition::may_concern(plan), || one_partition::charge_one_partition(plan));
+            self.run_if(guard::concerns(plan), || guard::add(plan));
+            self.run_if(!(*plan).rowMarks.is_null(), || read::add_lock_nodes(plan));
         }
         plan
     }
-}
 
-/// Calls the planner with the scans of many chunks that a statement allows.
-///
-/// # Safety
-/// `query` must be a rewritten query that `next` can plan. No caller may own anything.
-unsafe fn plan_chunk_scans(
-    query: *mut Query,
-    options: i32,
-    next: &dyn Fn(*mut Query) -> *mut PlannedStmt,
-) -> *mut PlannedStmt {
-    let plan_with = |query, allowed| {
-        let outer = scans::allow(allowed);
-        let plan = next(query);
-        scans::allow(outer);
-        plan
-    };
-    if options & CURSOR_OPT_FAST_PLAN as i32 != 0 {
-        return plan_with(query, Allowed::Nothing);
-    }
-    // SAFETY: the query is copied before planning consumes it, and both plans are finished.
-    unsafe {
-        if !scans::ordered::may_be_joined(Ref::of(query)) {
-            return plan_with(query, Allowed::Ordered);
+    /// Compares the query with its forms that have decorrelated subqueries or inlined CTEs.
+    fn plan_cheapest_form(self, is_simple: bool) -> *mut PlannedStmt {
+        let Self { query, text, options, parameters } = self;
+        decorrelation::plan_as(None);
+        // Planning may evaluate functions whose queries are planned meanwhile.
+        let outer_has_scans = note_scans(false);
+        // SAFETY: the query is copied before planning consumes it.
+        unsafe {
+            let copy = self.run_if(!is_simple && decorrelation::may_have(query), || alternatives::copy_if_any(query));
+            let mut plan = self.plan_form(is_simple);
+            if let Some(copy) = copy.filter(|copy| !copy.is_null()) {
+                reserve::require();
+                plan = alternatives::cheapest(plan_alternative, copy, plan, text, options, parameters);
+            }
+            note_scans(outer_has_scans);
+            plan
         }
-        reserve::require();
-        let copy = hypertable::stale_plans::copy_query(query);
-        let plan = plan_with(query, Allowed::OrderedInJoins);
-        if !scans::ordered::is_worth_replanning(Ref::of(plan)) {
-            return plan;
-        }
-        let other = plan_with(copy, Allowed::Ordered);
-        if planner::decorrelation::is_cheaper(other, plan) { other } else { plan }
     }
-}
 
-/// Adds what only finished plans can have: guards of chunks, and locks of rows on other nodes.
-///
-/// # Safety
-/// `plan` must be valid. No caller may own anything.
-unsafe fn finish_plan(plan: *mut PlannedStmt) {
-    summaries::forget_lists();
-    // SAFETY: the planner has just returned this plan, and no frame up to the hook owns anything.
-    unsafe {
-        if one_partition::may_concern(plan) {
-            reserve::require();
-            one_partition::charge_one_partition(plan);
+    /// Plans one form of a query. Whether it reads columnar tables or partitions is known only afterwards.
+    #[inline(always)]
+    fn plan_form(self, is_simple: bool) -> *mut PlannedStmt {
+        let query = self.query;
+        // SAFETY: the query is copied before planning consumes it, and both plans are finished.
+        unsafe {
+            let is_nested = !is_simple && set_operations::may_concern(query);
+            let has_keys = is_nested || dependent_keys::may_concern(self.query());
+            self.run_if(has_keys && enable_vectorized_execution(), || dependent_keys::remove(query));
+            let grouped = self.run_if(is_nested, || set_operations::copy_if_any(query)).filter(|copy| !copy.is_null());
+            let mut plan = if is_simple { self.pass_on() } else { self.plan_chunk_scans() };
+            if !has_scans() || !enable_vectorized_execution() {
+                return plan;
+            }
+            if let Some(grouped) = grouped.filter(|_| (*(*plan).planTree).total_cost > set_operations::MIN_COST) {
+                set_operations::rewrite(grouped);
+                let other = Self { query: grouped, ..self }.plan_chunk_scans();
+                // The cost of the ALL forms is far overestimated, so it decides only where the original may have been pushed down.
+                let is_better = map::is_absent() || decorrelation::is_cheaper(other, plan);
+                if is_better && cursor_needs::are_met(other, plan, self.options) {
+                    plan = other;
+                }
+            }
+            self.run_if((*plan).jitFlags != 0, || jit::reconsider(plan));
+            plan
         }
-        if guard::concerns(plan) {
-            reserve::require();
-            guard::add(plan);
+    }
+
+    /// Calls the planner with the scans of many chunks that a statement allows.
+    fn plan_chunk_scans(self) -> *mut PlannedStmt {
+        let plan_with = |query, allowed| {
+            let outer = scans::allow(allowed);
+            let plan = Self { query, ..self }.pass_on();
+            scans::allow(outer);
+            plan
+        };
+        if self.is_cursor() {
+            return plan_with(self.query, Allowed::Nothing);
         }
-        if !(*plan).rowMarks.is_null() {
-            reserve::require();
-            cluster::read::add_lock_nodes(plan);
+        // SAFETY: the query is copied before planning consumes it, and both plans are finished.
+        unsafe {
+            let copy = self.run_if(scans::ordered::may_be_joined(self.query()), || stale_plans::copy_query(self.query));
+            let Some(copy) = copy else { return plan_with(self.query, Allowed::Ordered) };
+            let plan = plan_with(self.query, Allowed::OrderedInJoins);
+            let other = scans::ordered::is_worth_replanning(Ref::of(plan)).then(|| plan_with(copy, Allowed::Ordered));
+            other.filter(|other| decorrelation::is_cheaper(*other, plan)).unwrap_or(plan)
         }
+    }
+
+    fn pass_on(self) -> *mut PlannedStmt {
+        let next = PREVIOUS.get().and_then(|p| p.planner).unwrap_or(unguarded::standard_planner);
+        // SAFETY: by the type's invariant, these are valid arguments for a planner.
+        unsafe { next(self.query, self.text, self.options, self.parameters) }
     }
 }

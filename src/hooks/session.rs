@@ -3,9 +3,9 @@
 use super::{PREVIOUS, executor, planning, utility};
 use crate::cluster::connection::participant::{self, guards, notify};
 use crate::cluster::connection::serializable;
-use crate::cluster::router::{self, Routing, literal_plans};
+use crate::cluster::router::{self, literal_plans};
 use crate::cluster::session::{large_objects, redirect, statements};
-use crate::cluster::{fence, map, placement, removal, snapshot};
+use crate::cluster::{fence, map, removal, snapshot};
 use crate::hypertable::stale_plans;
 use crate::pg::commands::utility::UtilityPlan;
 use crate::pg::memory::reserve;
@@ -56,76 +56,6 @@ pub unsafe extern "C-unwind" fn post_parse_analyze(
         if let Some(next) = PREVIOUS.get().and_then(|p| p.post_parse_analyze) {
             next(state, query, jumble);
         }
-    }
-}
-
-pub unsafe extern "C-unwind" fn plan(
-    query: *mut Query,
-    text: *const c_char,
-    options: i32,
-    parameters: ParamListInfo,
-) -> *mut PlannedStmt {
-    // SAFETY: the planner passes a rewritten query that it may modify, with its text and parameters. This frame owns nothing.
-    unsafe {
-        if !map::is_absent() {
-            statement::rules::resume();
-            reserve::hold();
-            placement::cutover::before_planning(query);
-            if participant::is_active() {
-                timestamps::restore();
-            }
-            let routing = router::choose(query, text, options, parameters);
-            if let Some(key) = routing.key().filter(|_| !participant::is_active())
-                && let Some(plan) =
-                    literal_plans::plan(Ref::of(query), text, options, parameters, key, plan_routed).as_mut()
-            {
-                return plan;
-            }
-            return plan_routed(query, text, options, parameters, routing);
-        }
-        plan_routed(query, text, options, parameters, Routing::Distributed)
-    }
-}
-
-/// # Safety
-/// The arguments must be those of a planner hook, with the query's routing. No caller may own anything.
-pub unsafe extern "C-unwind" fn plan_routed(
-    query: *mut Query,
-    text: *const c_char,
-    options: i32,
-    parameters: ParamListInfo,
-    routing: Routing,
-) -> *mut PlannedStmt {
-    if let Routing::Deferred(placeholder) = routing {
-        return placeholder.raw();
-    }
-    // SAFETY: the query is rewritten and may be modified. This frame owns nothing.
-    unsafe {
-        if !map::is_absent() {
-            redirect::apply(query, text, routing.is_local());
-        }
-        let is_simple = planning::is_simple(Ref::of(query));
-        let original = (!is_simple && stale_plans::may_concern(query)).then(|| {
-            reserve::hold();
-            reserve::require();
-            stale_plans::copy_query(query)
-        });
-        let binding = routing.is_local().then(|| {
-            reserve::require();
-            router::bind(Ref::of(query), routing)
-        });
-        let calls = if map::is_absent() { std::ptr::null_mut() } else { snapshot::find_calls(query) };
-        let plan = planning::plan(query, text, options, parameters, is_simple, routing);
-        if let Some(depends_on_role) = binding {
-            router::finish(Ref::of(plan), depends_on_role);
-        }
-        if !calls.is_null() {
-            snapshot::note_calls(plan, calls);
-        }
-        if let Some(original) = original {
-            stale_plans::keep_query(plan, original, options);
-        }
-        plan
     }
 }
 
@@ -182,7 +112,7 @@ pub unsafe fn route(query: *mut QueryDesc) -> MemoryContext {
         reserve::hold();
         reserve::require();
         timestamps::restore();
-        router::deferred::resolve(query, plan_routed)
+        router::deferred::resolve(query, planning::plan_routed)
     }
 }
 
