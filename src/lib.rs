@@ -3,6 +3,7 @@ mod ann;
 mod approx;
 mod audit;
 mod calendar;
+mod clients;
 mod cluster;
 mod columnar;
 mod datasets;
@@ -65,6 +66,7 @@ pub extern "C-unwind" fn _PG_init() {
 /// Runs first, because shared memory sizes and worker registration depend on settings.
 fn define_settings() {
     audit::settings::init();
+    clients::settings::init();
     cluster::settings::init();
     columnar::settings::init();
     execution::settings::init();

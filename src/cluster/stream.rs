@@ -3,15 +3,13 @@
 use super::definition::{self, Distribution};
 use super::map::{self, ClusterMap, NodeId, Version};
 use super::settings;
+use crate::clients;
 use crate::pg::catalog::{memo::Memo, relations::sql_name, unsharded};
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::Oid;
 use crate::pg::{logical, server};
 use std::collections::BTreeSet;
 use std::rc::Rc;
-
-/// The `application_name` of the ordinary connection through which Debezium reads its snapshots.
-const DEBEZIUM_SNAPSHOT: &std::ffi::CStr = c"Debezium General";
 
 pub const SUBSCRIPTION_HINT: &str =
     "Use orochi.create_mirror(), which writes to all nodes, or subscribe with a local table.";
@@ -70,11 +68,24 @@ pub fn is_shared(table: Oid) -> bool {
     Distribution::of(definition::table_of_shard(table).unwrap_or(table)).is_some()
 }
 
-/// Whether this session reads the initial contents of this node's stream.
-pub fn is_initial_copy() -> bool {
-    logical::is_replication_connection()
-        || settings::read_scope() == settings::Scope::Node
-        || server::session_settings::equals(c"application_name", DEBEZIUM_SNAPSHOT)
+fn is_requested() -> bool {
+    logical::is_replication_connection() || settings::read_scope() == settings::Scope::Node
+}
+
+/// Whether this session reads a table for the initial contents of this node's stream.
+pub fn is_initial_copy(table: Oid) -> bool {
+    is_requested() || clients::is_debezium() && cluster().is_some() && logical::publication::is_published(table)
+}
+
+/// Called while an initial copy is planned.
+pub fn warn_unless_requested(table: Oid) {
+    if !is_requested() {
+        clients::report_omission(
+            pgrx::PgLogLevel::WARNING,
+            format!("Debezium's snapshot of table {} omits the rows that other nodes publish", sql_name(table)),
+            "Set orochi.read_scope = node to confirm this, or orochi.recognize_debezium = off to read all rows.",
+        );
+    }
 }
 
 /// Whether a write below the planner, as by a subscription, would miss some of a table's nodes.

@@ -6,6 +6,7 @@
 //! 4. [`Call::optimize`] plans the forms of the local query, and completes the cheapest plan.
 
 use super::PREVIOUS;
+use crate::clients;
 use crate::cluster::connection::participant;
 use crate::cluster::router::{self, Routing, literal_plans};
 use crate::cluster::session::{redirect, sequences};
@@ -25,7 +26,7 @@ use crate::pg::logical::listing;
 use crate::pg::memory::reserve;
 use crate::pg::node::{Command, EntryKind, Ref};
 use crate::pg::pg_sys::{CURSOR_OPT_FAST_PLAN, ParamListInfo, PlannedStmt, Query};
-use crate::pg::server::{restored, timestamps};
+use crate::pg::server::timestamps;
 use crate::pg::statement;
 use crate::planner::{alternatives, cursor_needs, decorrelation, dependent_keys, one_partition, set_operations};
 use std::ffi::c_char;
@@ -174,7 +175,7 @@ impl Call {
     /// The steps that need the whole statement, with its writes.
     fn rewrite_statement(self, is_simple: bool) {
         let query = self.query;
-        let is_restore = self.query().command() == Command::Insert && restored::has_dump_settings();
+        let is_restore = self.query().command() == Command::Insert && clients::is_restore();
         // SAFETY: each subsystem gets a modifiable query that meets its condition.
         unsafe {
             self.run_if(is_restore, || continuous::restore::before_insert(query));
@@ -189,7 +190,7 @@ impl Call {
         // SAFETY: each subsystem gets a modifiable query that meets its condition, with the hook's other arguments.
         unsafe {
             self.run_if(!is_simple && listing::may_concern(query), || listing::redirect(query));
-            self.run_if(introspection::may_concern(query), || introspection::hide_shards(query));
+            self.run_if(introspection::may_concern(query), || introspection::hide_shards(query, text));
             if !map::is_absent() {
                 read::prepare(query, text, options, parameters, routing);
                 sequences::rewrite::apply(query);

@@ -1,6 +1,7 @@
 //! The ProcessUtility hook.
 
 use super::PREVIOUS;
+use crate::clients;
 use crate::cluster::connection::participant;
 use crate::cluster::tables::conversion::single_shard;
 use crate::cluster::tables::ddl::{
@@ -221,7 +222,7 @@ impl Call {
         let Some(copy) = copy else { return };
         // SAFETY: `copy` is the hook's statement, checked to be a COPY.
         unsafe {
-            if crate::pg::server::restored::has_dump_settings() {
+            if clients::is_restore() {
                 self.require_reserve();
                 hypertable::continuous::restore::before_copy(copy.raw());
             }

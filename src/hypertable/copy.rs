@@ -5,6 +5,7 @@
 
 use super::definition::Definition;
 use super::guard::gate::Gate;
+use crate::clients;
 use crate::cluster::placement;
 use crate::pg::catalog::unsharded;
 use crate::pg::copy::{CopyInput, Load, Router, Statement};
@@ -22,7 +23,7 @@ pub fn execute(statement: &Statement) -> Option<u64> {
     let open = statement.open()?;
     let table = open.rel();
     // A dump of one node's own shards has an empty COPY for the unsharded tables of the others.
-    if table.is_partitioned() || unsharded::is_remote(table.oid()) && !server::restored::has_dump_settings() {
+    if table.is_partitioned() || unsharded::is_remote(table.oid()) && !clients::is_restore() {
         placement::check_copy(table.oid(), None).unwrap_or_else(|error| error.raise());
     }
     let column = Definition::of(table)?.column;

@@ -3,6 +3,7 @@
 //! A target has a security label, which reaches other nodes, standbys and dumps, and covers its chunks and shards.
 
 use super::{catalog, errors, settings};
+use crate::clients;
 use crate::cluster::connection::participant;
 use crate::cluster::tables::{call_propagation, dump, is_here};
 use crate::hypertable::horizon::Horizon;
@@ -131,7 +132,7 @@ fn applies(table: Oid) -> bool {
         && !participant::is_internal()
         && !is_here()
         && !server::owner_code::is_confined()
-        && (!server::restored::has_dump_settings() || is_live())
+        && (!clients::is_restore() || is_live())
 }
 
 /// Whether [`check_query`] is needed. Runs for every query, and raises nothing.
@@ -166,11 +167,7 @@ pub extern "C-unwind" fn check_copy(statement: &Ref<pg_sys::CopyStmt>) {
 
 fn check_read(Protection { table, is_ready }: Protection, snapshot: Option<Snap>) {
     // A dump includes the state of the copy. The coordinator has checked a participant's query.
-    if !applies(table)
-        || dump::has_begun()
-        || server::session_settings::equals(c"application_name", c"pg_dump")
-        || participant::is_active()
-    {
+    if !applies(table) || dump::is_running() || participant::is_active() {
         return;
     }
     let what = || format!("cannot read table {} before its mirror has copied it", relations::sql_name(table));

@@ -149,6 +149,9 @@ def test_alembic(databases):
             INSERT INTO tenant SELECT generate_series(1, 20); INSERT INTO entry SELECT id, 1 FROM tenant""")
     for version, node in enumerate(NODES, 1):
         assert upgrade(node, version) == upgrade("plain", version)
+    with begin("default") as connection:
+        connection.exec_driver_sql("SET orochi.recognize_constraint_lists = off")
+        assert len(sa.inspect(connection).get_foreign_keys("entry")) > 1
 
 
 @pytest.mark.slow
@@ -164,3 +167,5 @@ def test_reflection_omits_parts(server, database, monkeypatch):
     inspector = sa.inspect(sa.create_engine(url, poolclass=sa.NullPool))
     assert set(inspector.get_table_names()) == {"m", "own", "own_rest"}
     assert set(inspector.get_view_names()) == set(rollups.DEFINITIONS)
+    unfiltered = sa.create_engine(url, poolclass=sa.NullPool, connect_args={"options": "-c orochi.recognize_table_lists=off"})
+    assert set(sa.inspect(unfiltered).get_table_names()) > {"m", "own", "own_rest"}

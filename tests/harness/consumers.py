@@ -71,8 +71,8 @@ class Subscriber:
 class Debezium:
     """One engine for each source server. All append their events to one file, as they would to a Kafka topic."""
 
-    def __init__(self, directory, tables):
-        self.events, self.tables = directory / "events", tables
+    def __init__(self, directory, tables, properties):
+        self.events, self.tables, self.properties = directory / "events", tables, properties
         self.events.touch()
         here = Path(__file__).parent
         with open(directory / "log", "wb") as log:
@@ -89,7 +89,7 @@ class Debezium:
                 "plugin.name": "pgoutput", "publication.name": "p", "publication.autocreate.mode": "disabled", "skipped.operations": "none",
                 "table.include.list": ",".join(f"public.{table}" for table in self.tables),
                 "lsn.flush.mode": "connector_and_driver", "heartbeat.interval.ms": 200, "offset.flush.interval.ms": 200, "status.update.interval.ms": 200}
-            print(json.dumps(properties), file=self.process.stdin, flush=True)
+            print(json.dumps(properties | self.properties), file=self.process.stdin, flush=True)
         streaming = "SELECT FROM pg_stat_replication WHERE application_name LIKE 'Debezium%' AND state = 'streaming'"
         process.wait_until(lambda: all(source.query(streaming) for source in sources), 3 * TIMEOUT, "Debezium streams", 0.5)
         return self

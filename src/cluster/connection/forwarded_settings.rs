@@ -149,7 +149,7 @@ impl Values {
             let previous = values.take();
             std::mem::swap(fingerprint, previous_fingerprint);
             fingerprint.clear();
-            fingerprint.push(knows_scopes.into());
+            fingerprint.extend([knows_scopes, map::cluster_version() >= Version::V3].map(u8::from));
             Parameter::changed().filter(|it| it.is_session_setting()).for_each(|it| it.fingerprint(fingerprint));
             let placeholders = placeholders::names();
             let unchanged = previous
@@ -174,6 +174,7 @@ impl Values {
                 | "orochi.job_scope"
                 | "orochi.enable_exchange"
                     if !knows_scopes => {}
+                other if other.starts_with("orochi.recognize_") && map::cluster_version() < Version::V3 => {}
                 "orochi.identifier_scope" => for_client_statements.push((name, parameter.exact_value())),
                 other if source >= GucSource::PGC_S_USER && (is_custom || IF_SET.contains(&other)) => {
                     for_all_statements.push(Setting {

@@ -2,8 +2,8 @@
 
 use super::deferred::Planner;
 use super::{Routing, has_plain_shards};
-use crate::cluster::parameters;
 use crate::cluster::shippable::literals;
+use crate::cluster::{parameters, stream};
 use crate::pg::catalog::{self, invalidation};
 use crate::pg::error::error_fields;
 use crate::pg::memory::Context;
@@ -80,6 +80,7 @@ fn with_literals(
         || query.hasSubLinks
         || !query.cteList.is_null()
         || !has_plain_shards(table)
+        || stream::is_initial_copy(table)
         || query.node().contains(&mut |node| is_uncacheable(node) || bound.is_none() && node.as_param().is_some())
     {
         return None;

@@ -3,6 +3,7 @@
 //! PostgreSQL logs a statement before it is analyzed, so the log hook can go only by its text. It withholds only the
 //! statements of superusers, who can turn logging off anyway. Other roles must not evade the log by adding a comment.
 
+use crate::clients;
 use crate::cluster::connection::participant;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::Context;
@@ -14,8 +15,6 @@ use std::ptr::null_mut;
 
 const MASK: &str = "********";
 const SECRET_SUFFIXES: [&str; 6] = ["secret", "_key", "token", "password", "passphrase_command", "external_id"];
-/// A statement that contains one of these may also contain a secret.
-const MARKERS: [&CStr; 4] = [c"set_cluster_setting", c"cluster_setting_request", c"s3_secret_key", c"s3_session_token"];
 const WITHHELD: &CStr = c"<statement withheld: it may contain the value of a secret setting>";
 /// The postmaster's message at a reload, before translation.
 const CHANGED: &CStr = c"parameter \"%s\" changed to \"%s\"";
@@ -55,20 +54,19 @@ fn names_secret(message: &CStr) -> bool {
 pub unsafe fn before_log(report: *mut ErrorData) {
     // SAFETY: PostgreSQL passes the current report. Its strings and the statement are null or terminated.
     unsafe {
-        let has_marker = |text: *const c_char| {
-            !text.is_null() && MARKERS.iter().any(|marker| !libc::strcasestr(text, marker.as_ptr()).is_null())
-        };
+        let has_secret =
+            |text: *const c_char| !text.is_null() && clients::may_set_secret(CStr::from_ptr(text).to_bytes());
         let ErrorData { message_id, message, detail, context, internalquery, hide_stmt, .. } = *report;
         // Reports set `hide_stmt` if they quote the statement themselves.
-        let quotes_statement = hide_stmt && (has_marker(message) || has_marker(detail));
+        let quotes_statement = hide_stmt && (has_secret(message) || has_secret(detail));
         if !message_id.is_null() && CStr::from_ptr(message_id) == CHANGED {
             mask_new_value(report);
         } else if participant::is_receiving(names_secret) {
             withhold_statement(report, hide_stmt, true);
         } else if quotes_statement
-            || has_marker(pg_sys::debug_query_string)
-            || has_marker(context)
-            || has_marker(internalquery)
+            || has_secret(pg_sys::debug_query_string)
+            || has_secret(context)
+            || has_secret(internalquery)
         {
             withhold_statement(report, quotes_statement, false);
         }

@@ -3,6 +3,7 @@
 //! `ONLY t` means the whole table, as it did before the table was distributed. PostgreSQL's own foreign key checks mean the local shards:
 //! referencing and referenced rows are co-located, and every node checks its own.
 
+use crate::clients::postgres;
 use crate::cluster::connection::participant;
 use crate::cluster::definition::{self, Distribution};
 use crate::cluster::map::ClusterMap;
@@ -14,7 +15,7 @@ use crate::pg::catalog::{RelKind, unsharded};
 use crate::pg::error::OrRaise;
 use crate::pg::node::{JoinKind, NodeRef, Ref, child, construct, field, items, set};
 use crate::pg::pg_sys::{JoinExpr, Query, RangeTblEntry};
-use crate::pg::server::backend;
+use crate::pg::server::{self, backend};
 use crate::pg::types::encoding;
 use crate::pg::{LockMode, OpenRel};
 use std::ffi::{CStr, CString};
@@ -37,18 +38,12 @@ fn is_partitioned(entry: &Ref<RangeTblEntry>) -> bool {
 /// Marks the tables of a statement that is about to be planned. Returns whether it may read whole distributed tables and no part of one.
 pub fn resolve(statement: Ref<Query>, text: Option<&CStr>, map: &ClusterMap) -> bool {
     let is_integrity_check = backend::in_foreign_key_query();
-    if stream::is_initial_copy() && text.is_some_and(crate::pg::server::is_client_statement) {
-        restrict_to_stream(statement);
-    }
+    restrict_to_stream(statement, text);
     let text = text.unwrap_or_default().to_bytes();
-    // DETACH PARTITION looks for rows that reference the partition. The validation of an unsharded table's foreign key begins likewise.
-    let checks_all_rows = alter_table::is_on_all_nodes()
-        && text.starts_with(b"SELECT fk.\"")
-        && (String::from_utf8_lossy(text).contains("\" fk JOIN \"")
-            || statement.entry(1).is_some_and(|entry| unsharded::is(entry.relid)));
-    if checks_all_rows
-        || is_integrity_check && text.starts_with(b"SELECT 1 FROM ") && text.ends_with(b" FOR KEY SHARE OF x")
-    {
+    let validates_unsharded =
+        || postgres::checks_table(text) && statement.entry(1).is_some_and(|it| unsharded::is(it.relid));
+    let checks_all_rows = alter_table::is_on_all_nodes() && (postgres::checks_partition(text) || validates_unsharded());
+    if checks_all_rows || postgres::checks_row(text) {
         statement.entries().for_each(|entry| rename(entry, part::HERE));
     }
     let (mut has_whole, mut has_part) = (false, false);
@@ -84,12 +79,15 @@ pub fn resolve(statement: Ref<Query>, text: Option<&CStr>, map: &ClusterMap) -> 
 }
 
 /// Restricts the first table of a SELECT to the rows that this node publishes. Policies and joins still read whole tables.
-fn restrict_to_stream(query: Ref<Query>) {
-    let entry = query.entry(1).filter(|entry| entry.is_relation() && Distribution::of(entry.relid).is_some());
+fn restrict_to_stream(query: Ref<Query>, text: Option<&CStr>) {
+    let entry = query.entry(1).filter(|entry| entry.is_relation() && stream::is_initial_copy(entry.relid));
     let Some((entry, from)) = entry.zip(field!(query.jointree)) else { return };
-    if !query.is_select() || is_local(entry) || participant::is_active() || dump::has_begun() {
+    let is_from_client =
+        text.is_some_and(server::is_client_statement) && !participant::is_active() && !dump::has_begun();
+    if !query.is_select() || !is_from_client || is_local(entry) || Distribution::of(entry.relid).is_none() {
         return;
     }
+    stream::warn_unless_requested(entry.relid);
     rename(entry, part::HERE);
     set!(entry, inh = definition::has_own_shards(entry.relid) || entry.inh);
     if stream::is_published_elsewhere(entry.relid).or_raise() {

@@ -2,6 +2,7 @@
 
 use super::distribute::{self, Layout};
 use super::pending_keys;
+use crate::clients;
 use crate::cluster::definition::Distribution;
 use crate::cluster::tables::ddl::views::Reads;
 use crate::cluster::tables::ddl_propagation::AllNodes;
@@ -47,11 +48,13 @@ pub fn is_single_shard_set() -> bool {
     DEFAULT_TYPE.get() == TableType::SingleShard
 }
 
-/// A dump, which clears `search_path`, says itself how each table is distributed, and creates shards as ordinary tables.
+/// A dump says itself how each table is distributed, and creates shards as ordinary tables.
 pub fn is_single_shard_default() -> bool {
     is_single_shard_set()
         && !server::in_extension_script()
-        && !session_settings::get(c"search_path").is_empty()
+        && !clients::is_restore()
+        // Orochi's workers clear the path for their own statements.
+        && (server::backend::is_client_backend() || !session_settings::get(c"search_path").is_empty())
         && database::has_extension(EXTENSION)
 }
 

@@ -1,9 +1,10 @@
 //! Rewrites pg_dump's catalog queries, so that the dump says nothing about nodes or shard placement.
 //!
-//! A query is recognized by the names of its result columns, and becomes the subquery `q` of one that replaces some columns and
+//! A recognized query becomes the subquery `q` of one that replaces some columns and
 //! filters rows. The outer query has no join, so it preserves the order on which pg_dump relies.
 
 use super::{DUMP, Layout, guards, layout, patterns};
+use crate::clients::pg_dump::{self, DumpQuery};
 use crate::cluster::tables::ddl_propagation::{AllNodes, ask};
 use crate::cluster::tables::sequences::{self, Sequence};
 use crate::partitioning::convert::one;
@@ -54,44 +55,35 @@ fn rewrite_client_query(query: Ref<Query>, text: &CStr) -> Result<bool, OrochiEr
     let names =
         Vec::from_iter(query.outputs().filter_map(|column| c_string!(column.resname)).map(CStr::to_string_lossy));
     let names: Vec<&str> = names.iter().map(AsRef::as_ref).collect();
-    if names == ["oid"]
-        && let Some(text) = patterns::with_parts(text.to_bytes())
-    {
-        // The recursion is estimated at far more rows than it has.
-        server::set_for_transaction(c"jit", c"off");
-        // SAFETY: both queries return one OID column. pg_dump runs this one with the user's search_path.
-        server::with_system_names(|| unsafe { replace(query, text) });
-        return Ok(true);
-    }
-    let has = |wanted: &[&str]| wanted.iter().all(|name| names.contains(name));
-    let lists_tables = has(&["is_identity_sequence", "owning_tab", "relkind", "amname", "toast_reloptions"]);
-    if lists_tables {
+    let (bytes, text) = (text.to_bytes(), text.to_string_lossy());
+    let Some(kind) = pg_dump::classify(&names, &text) else { return Ok(false) };
+    if kind == DumpQuery::Tables {
         DUMP.set(Some((state::start_time(), guards::choose_layout()?)));
     }
-    if layout() != Some(Layout::Logical) {
+    if kind != DumpQuery::Pattern && layout() != Some(Layout::Logical) {
         return Ok(false);
     }
-    let text = text.to_string_lossy();
-    let rewrite = if lists_tables {
-        // The rewritten queries would take longer to compile than to run.
-        server::set_for_transaction(c"jit", c"off");
-        tables()?
-    } else if has(&["indexdef", "indexname", "indrelid"]) {
-        indexes()
-    } else if has(&["label", "provider", "classoid", "objoid", "objsubid"]) {
-        labels()?
-    } else if has(&["seqrelid", "seqstart", "seqincrement"]) {
-        sequence_columns(&sequences::shared(), "q.seqrelid", has(&["last_value"]))?
-    } else if has(&["seqstart", "seqincrement"]) {
+    // The rewritten queries would take longer to compile than to run.
+    server::set_for_transaction(c"jit", c"off");
+    let rewrite = match kind {
+        DumpQuery::Pattern => {
+            // SAFETY: both queries return one OID column. pg_dump runs this one with the user's search_path.
+            server::with_system_names(|| unsafe { replace(query, patterns::with_parts(bytes)) });
+            return Ok(true);
+        }
+        DumpQuery::Tables => tables()?,
+        DumpQuery::Indexes => indexes(),
+        DumpQuery::Labels => labels()?,
+        DumpQuery::Sequences => sequence_columns(&sequences::shared(), "q.seqrelid", names.contains(&"last_value"))?,
         // Before version 18 there is one query for each sequence, whose only literal is the OID.
-        one_sequence(text.split('\'').nth(1).and_then(|oid| oid.parse::<u32>().ok()).map(Oid::from), false)?
-    } else if names == ["last_value", "is_called"] {
-        one_sequence(query.entry(1).map(|entry| entry.relid), true)?
-    } else if has(&["relfilenode"]) {
-        let what = "cannot dump a running cluster with --binary-upgrade".into();
-        return Err(guards::unsupported(what, "That option describes the files of one server.", "Use pg_upgrade."));
-    } else {
-        return Ok(false);
+        DumpQuery::OneSequence => {
+            one_sequence(text.split('\'').nth(1).and_then(|oid| oid.parse::<u32>().ok()).map(Oid::from), false)?
+        }
+        DumpQuery::SequencePosition => one_sequence(query.entry(1).map(|entry| entry.relid), true)?,
+        DumpQuery::BinaryUpgrade => {
+            let what = "cannot dump a running cluster with --binary-upgrade".into();
+            return Err(guards::unsupported(what, "That option describes the files of one server.", "Use pg_upgrade."));
+        }
     };
     // SAFETY: the outer query keeps the columns of the original.
     unsafe { replace(query, rewrite.around(&text, &names).into()) };

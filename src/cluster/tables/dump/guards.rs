@@ -1,6 +1,7 @@
 //! Refuses dumps that would hold a part of the database, or rows from different snapshots.
 
 use super::{Layout, layout};
+use crate::clients::pg_dump;
 use crate::cluster::definition::{self, Distribution};
 use crate::cluster::raft::membership::local_objects;
 use crate::cluster::session::large_objects;
@@ -15,7 +16,7 @@ use crate::pg::error::OrochiError;
 use crate::pg::node::parse_tree::Utility;
 use crate::pg::node::{NodeRef, c_string, child, field, items};
 use crate::pg::pg_sys::{Oid, TimestampTz};
-use crate::pg::server::{self, session_settings};
+use crate::pg::server;
 use crate::pg::transaction::state;
 use crate::pg::{LockMode, OpenRel, partition};
 use pgrx::PgSqlErrorCode;
@@ -47,6 +48,10 @@ pub fn note_imported_snapshot() {
     }
 }
 
+pub fn has_imported_snapshot() -> bool {
+    IMPORTED.get() == Some(state::start_time())
+}
+
 /// Decides how the dump that begins in this transaction sees the database.
 pub fn choose_layout() -> Result<Layout, OrochiError> {
     let map = map::current().ok().flatten().filter(|_| !settings::dump_own_shards() && !server::binary_upgrade());
@@ -59,7 +64,7 @@ pub fn choose_layout() -> Result<Layout, OrochiError> {
 
 fn require_one_snapshot() -> Result<(), OrochiError> {
     let has_exported = state::has_exported_snapshots();
-    let (detail, hint) = if has_exported || IMPORTED.get() == Some(state::start_time()) {
+    let (detail, hint) = if has_exported || has_imported_snapshot() {
         ("An exported snapshot covers one node only.", "Run pg_dump without --jobs and --snapshot.")
     } else if snapshot::isolation() != Isolation::Transaction {
         ("A dump of several nodes needs REPEATABLE READ.", "Run pg_dump without --serializable-deferrable.")
@@ -90,7 +95,7 @@ pub fn check_statement(statement: NodeRef, text: &CStr) -> Result<(), OrochiErro
             query.into_iter().flat_map(|query| query.entries()).try_for_each(|entry| check_shard(entry.relid))
         }
         // pg_dump locks every table that it dumps, even one without a local shard. The name catches versions with unknown queries.
-        Utility::Lock(lock) if layout().is_some() || session_settings::equals(c"application_name", c"pg_dump") => {
+        Utility::Lock(lock) if layout().is_some() || pg_dump::has_application_name() => {
             items!(lock.relations, RangeVar).try_for_each(|name| require_all_shards(named::relation(name)))
         }
         _ => Ok(()),

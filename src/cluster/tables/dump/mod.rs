@@ -38,6 +38,11 @@ fn layout() -> Option<Layout> {
     DUMP.get().filter(|(start, _)| *start == state::start_time()).map(|(_, layout)| layout)
 }
 
+/// Whether the current transaction belongs to a dump.
+pub fn is_running() -> bool {
+    layout().is_some() || crate::clients::pg_dump::is_worker(guards::has_imported_snapshot())
+}
+
 /// Whether this session has begun a dump. Raises nothing.
 pub fn has_begun() -> bool {
     DUMP.get().is_some()

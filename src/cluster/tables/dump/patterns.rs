@@ -4,12 +4,8 @@
 
 use super::catalog::SHARDED;
 
-/// How that query begins in all supported versions.
-const PATTERN_QUERY: &str = "SELECT c.oid\nFROM pg_catalog.pg_class c\n     LEFT JOIN pg_catalog.pg_namespace n\n     \
-    ON n.oid OPERATOR(pg_catalog.=) c.relnamespace\nWHERE c.relkind OPERATOR(pg_catalog.=) ANY";
-
-/// The replacement for a query, if it is pg_dump's for a pattern.
-pub fn with_parts(query: &[u8]) -> Option<Vec<u8>> {
+/// The replacement for that query.
+pub fn with_parts(query: &[u8]) -> Vec<u8> {
     let rest = format!(
         "), parts (oid) AS (
             SELECT oid FROM matched WHERE oid IN ({SHARDED} UNION ALL SELECT inhrelid FROM pg_inherits WHERE inhparent IN ({SHARDED})
@@ -17,7 +13,5 @@ pub fn with_parts(query: &[u8]) -> Option<Vec<u8>> {
             UNION SELECT inhrelid FROM pg_inherits JOIN parts ON inhparent = parts.oid)
         TABLE matched UNION TABLE parts"
     );
-    query
-        .starts_with(PATTERN_QUERY.as_bytes())
-        .then(|| [b"WITH RECURSIVE matched AS (", query, rest.as_bytes()].concat())
+    [b"WITH RECURSIVE matched AS (", query, rest.as_bytes()].concat()
 }

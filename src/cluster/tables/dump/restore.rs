@@ -1,5 +1,6 @@
 //! Executes the labels in a dump of a cluster. Each follows the CREATE statement of its table or sequence, and distributes it.
 
+use crate::clients;
 use crate::cluster::definition::{Distribution, PROVIDER};
 use crate::cluster::map;
 use crate::cluster::tables::ddl::maintenance::name_of;
@@ -13,7 +14,7 @@ use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{Ref, c_string, child, parse_tree};
 use crate::pg::pg_sys::{self, ObjectType, Oid};
-use crate::pg::server::{self, restored};
+use crate::pg::server;
 use pgrx::spi::{self, Spi, quote_identifier, quote_literal};
 use serde::Deserialize;
 use std::ffi::CStr;
@@ -73,7 +74,7 @@ pub fn execute(statement: Ref<pg_sys::SecLabelStmt>) -> bool {
     let Some(text) = c_string!(statement.label).map(CStr::to_bytes) else { return false };
     let text = match provider == sequences::PROVIDER && text.starts_with(b"node=") {
         // A single server's dump has the label itself.
-        true if restored::has_dump_settings() && !is_here() && matches!(map::current(), Ok(Some(_))) => {
+        true if clients::is_restore() && !is_here() && matches!(map::current(), Ok(Some(_))) => {
             br#"{"kind": "sequence"}"#
         }
         _ if provider == PROVIDER && (text.starts_with(b"{") || of_single_server(text).is_some()) => text,

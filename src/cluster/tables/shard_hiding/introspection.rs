@@ -1,22 +1,22 @@
 //! Hides shards, chunks and the parts of continuous aggregates from the catalog queries of tools that do not know about partitions.
 //!
 //! A migration tool would take each of them for a table to drop, and each per-shard foreign key for a constraint to drop or recreate.
-//! Two kinds of query get a filter: those that read `pg_constraint.contype` but not `conparentid`, and those that return nothing but
-//! table names from `pg_class` and `pg_namespace`. psql reads the columns about partitions, and sees everything. [`dump`] handles pg_dump.
+//! [`clients`] recognizes their queries. [`dump`] handles pg_dump.
 
+use crate::clients;
 use crate::cluster::tables::dump;
-use crate::pg::catalog::{Catalog, constraints, lookup, relations};
-use crate::pg::compat::selected_columns::is_selected;
+use crate::pg::catalog::{Catalog, constraints, relations};
 use crate::pg::error::OrRaise;
 use crate::pg::error::done;
 use crate::pg::executor::select;
 use crate::pg::memory::stack;
-use crate::pg::node::{EntryKind, NodeRef, Ref, field, nodes, parse_tree, set};
+use crate::pg::node::{Ref, field, nodes, parse_tree, set};
 use crate::pg::pg_sys::{self, Oid, Query, RTEKind, RangeTblEntry};
 use crate::pg::server;
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::transaction::state;
-use std::ffi::CString;
+use pgrx::PgLogLevel;
+use std::ffi::{CStr, CString, c_char};
 
 const DISTRIBUTED_TABLES: &str = "SELECT objoid FROM pg_seclabel WHERE provider = 'orochi_cluster' AND label <> 'reference' AND label NOT LIKE 'shards=1, rows=%'";
 
@@ -53,72 +53,64 @@ pub unsafe fn may_concern(query: *const Query) -> bool {
 /// Adds the filters to a query and to the subqueries and views in its FROM clause.
 ///
 /// # Safety
-/// `query` must be a rewritten query that the planner may change.
+/// `query` must be a rewritten query that the planner may change, and `text` its source text.
 #[pgrx::pg_guard]
-pub unsafe extern "C-unwind" fn hide_shards(query: *mut Query) {
-    // SAFETY: the planner hook's query is rewritten, and is the planner's own copy.
+pub unsafe extern "C-unwind" fn hide_shards(query: *mut Query, text: *const c_char) {
+    // SAFETY: the planner hook's query is rewritten, and is the planner's own copy. Its text is null or terminated.
     unsafe {
+        let text = (!text.is_null()).then(|| CStr::from_ptr(text)).filter(|text| server::is_client_statement(text));
         if !dump::catalog::rewrite(Ref::of(query)).or_raise() {
-            add_filters(Ref::of(query));
+            add_filters(Ref::of(query), text);
         }
     }
 }
 
-fn add_filters(query: Ref<Query>) {
+fn add_filters(query: Ref<Query>, client_text: Option<&CStr>) {
     stack::check_depth();
+    let lists_tables = || client_text.is_some_and(|text| clients::lists_tables(&text.to_string_lossy()));
     for (index, entry) in (1..).zip(query.entries()) {
-        let reads = |name| lookup::column(entry.relid, name).is_some_and(|column| is_selected(query, entry, column));
-        let (catalog, column, tables) = match entry.kind() {
-            EntryKind::Subquery => {
-                field!(entry.subquery).into_iter().for_each(add_filters);
-                continue;
-            }
-            EntryKind::Relation
-                if entry.relid.to_u32() == constraints::CATALOG && reads(c"contype") && !reads(c"conparentid") =>
-            {
-                ("pg_constraint", "CASE WHEN conparentid <> 0 THEN confrelid END", DISTRIBUTED_TABLES.into())
-            }
-            EntryKind::Relation
-                if Catalog::Relation.is(entry.relid)
-                    && lists_names(query, index)
-                    && reads(c"relkind")
-                    && !reads(c"relispartition") =>
-            {
-                (
-                    "pg_class",
-                    "CASE WHEN relispartition THEN oid END",
-                    format!("{DISTRIBUTED_TABLES} UNION ALL {HYPERTABLES}"),
-                )
-            }
-            _ => continue,
+        let (catalog, omitted, setting) = if let Some(subquery) = field!(entry.subquery) {
+            add_filters(subquery, client_text);
+            continue;
+        } else if clients::lists_constraints(query, entry) {
+            ("pg_constraint", "per-shard foreign keys", "orochi.recognize_constraint_lists")
+        } else if Catalog::Relation.is(entry.relid) && lists_tables() {
+            ("pg_class", "shards, chunks and parts of continuous aggregates", "orochi.recognize_table_lists")
+        } else {
+            continue;
         };
-        if let Some(filter) = server::with_system_names(|| is_no_part(catalog, column, &tables)) {
+        server::with_system_names(|| {
+            let condition = is_no_part(catalog)?;
+            let text = CString::new(format!("SELECT FROM {catalog} WHERE {condition}")).ok()?;
+            let filter = parse_tree::analyze(&text)?.where_clause()?;
             filter.renumber(1, index);
             set!(entry, securityQuals = nodes!(entry.securityQuals).append(filter));
             set!(query, hasSubLinks = true);
-        }
+            let first_part = format!("SELECT oid FROM {catalog} WHERE NOT ({condition}) LIMIT 1");
+            client_text.and_then(|_| done(select::one::<Oid>(&first_part, &[])))?;
+            let hint = format!("Set {setting} = off to see them.");
+            clients::report_omission(PgLogLevel::NOTICE, format!("this query of {catalog} omits {omitted}"), &hint);
+            Some(())
+        });
     }
 }
 
-/// Whether a query joins the `pg_class` at this range table index with `pg_namespace` alone, and returns only `relname`.
-fn lists_names(query: Ref<Query>, index: i32) -> bool {
-    let targets = nodes!(query.targetList);
-    let column = targets.values().next().filter(|_| targets.len() == 1).and_then(NodeRef::as_var);
-    let others = (1..).zip(query.entries()).filter(|(other, entry)| *other != index && !entry.is_join());
-    column.is_some_and(|column| (column.varno, column.varattno) == (index, pg_sys::Anum_pg_class_relname as i16))
-        && others.map(|(_, entry)| entry.relid).eq([Catalog::Schema.oid()])
-}
-
-/// The condition that `relation`, an expression on a catalog, is no part of `tables` or of an aggregate; `None` without such tables.
-fn is_no_part(catalog: &str, relation: &str, tables: &str) -> Option<NodeRef> {
+/// The condition that a row of a catalog concerns no part of a table or of an aggregate; `None` without such tables.
+fn is_no_part(catalog: &str) -> Option<String> {
+    let (relation, tables) = match catalog {
+        "pg_class" => {
+            ("CASE WHEN relispartition THEN oid END", format!("{DISTRIBUTED_TABLES} UNION ALL {HYPERTABLES}"))
+        }
+        _ => ("CASE WHEN conparentid <> 0 THEN confrelid END", DISTRIBUTED_TABLES.into()),
+    };
     let can_query =
         Snap::active().is_some() && !state::in_parallel_mode() && relations::may_select(Catalog::SecurityLabel.oid());
-    can_query.then(|| done(select::one::<Oid>(tables, &[])))??;
-    let root = format!("nullif(pg_partition_root({relation})::oid, {relation})");
-    let mut text = format!("SELECT FROM {catalog} WHERE ({root} = ANY (ARRAY({tables}))) IS NOT TRUE");
+    can_query.then(|| done(select::one::<Oid>(&tables, &[])))??;
+    let mut text =
+        format!("(nullif(pg_partition_root({relation})::oid, {relation}) = ANY (ARRAY({tables}))) IS NOT TRUE");
     // Hardened servers revoke access to function sources.
     if catalog == "pg_class" && relations::may_select(Catalog::Function.oid()) {
         text += &format!(" AND oid <> ALL (ARRAY({AGGREGATE_PARTS}))");
     }
-    parse_tree::analyze(&CString::new(text).ok()?)?.where_clause()
+    Some(text)
 }

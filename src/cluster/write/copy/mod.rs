@@ -284,7 +284,8 @@ fn with_select(statement: Ref<PlannedStmt>) -> Option<Ref<PlannedStmt>> {
     // PostgreSQL refuses to copy from a partitioned table.
     let is_left_to_postgres =
         unsharded::is(table.oid()) && (table.is_partitioned() || crate::cluster::settings::dump_own_shards());
-    let needs_planner = |found| found != Distribution::Reference || crate::cluster::stream::is_initial_copy();
+    let needs_planner =
+        |found| found != Distribution::Reference || crate::cluster::stream::is_initial_copy(table.oid());
     if is_left_to_postgres || !Distribution::of(table.oid()).is_some_and(needs_planner) {
         crate::cluster::snapshot::before_copy(table.oid());
         return None;

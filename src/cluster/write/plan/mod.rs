@@ -15,13 +15,13 @@ pub use placement::place;
 use super::participant::control;
 use super::write_plan::{Strategy, WritePlan};
 use super::{fragment, pushdown, target, tree, views, volatile};
+use crate::clients::postgres;
 use crate::cluster::definition::Distribution;
 use crate::cluster::router::Routing;
 use crate::cluster::snapshot;
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::node::{Command, EntryKind, Nil, NodeList, NodeRef, Ref, children, items, set};
 use crate::pg::pg_sys::{List, Query};
-use crate::pg::server::backend;
 use crate::pg::{Rel, catalog, compat};
 use std::ffi::{CStr, c_char};
 use std::ptr::null_mut;
@@ -53,12 +53,11 @@ pub unsafe extern "C-unwind" fn take(query: *mut Query, text: *const c_char, rou
         if control::is_request(query) {
             return NodeList::of_lists([NodeList::EMPTY]).raw();
         }
-        // User triggers can run in the same security context, but hardly spell their operators as these queries do.
-        let is_cascade = backend::in_foreign_key_query()
-            && query.command() != Command::Insert
+        // The actions of rules have the same text.
+        let is_cascade = query.command() != Command::Insert
             && !text.is_null()
             // SAFETY: `text` is checked for null, and the planner's source text is terminated.
-            && unsafe { CStr::from_ptr(text) }.to_string_lossy().contains(" OPERATOR(");
+            && postgres::is_referential_action(unsafe { CStr::from_ptr(text) }.to_bytes());
         let inner = items!(query.cteList, CommonTableExpr).map(ctes::query_of).filter(|inner| modifies(*inner));
         let parts = Vec::from_iter(std::iter::once(query).chain(inner));
         let is_remote = !is_cascade && !routing.is_local();

@@ -1,0 +1,26 @@
+"""Active Record's lists of tables and views. Needs Debian's ruby-activerecord and ruby-pg."""
+
+import json
+import subprocess
+from contextlib import closing
+
+from harness import rollups
+from harness.session import ok
+
+SCRIPT = """
+ActiveRecord::Base.establish_connection(adapter: "postgresql", host: "127.0.0.1", username: "postgres", port: ARGV[0], database: ARGV[1])
+db = ActiveRecord::Base.connection
+lists = [db.tables, db.views, db.data_sources]
+db.execute("SET orochi.recognize_table_lists = off")
+puts JSON.generate(lists + [db.tables])
+"""
+
+
+def test_lists_omit_parts(server, database):
+    with closing(server.connect(database, options=rollups.PATH)) as session:
+        ok(session, f"{rollups.TABLE}; {rollups.FILL}")
+        rollups.create_all(session)
+    output = subprocess.check_output(["ruby", "-rjson", "-ractive_record", "-e", SCRIPT, str(server.port), database])
+    tables, views, both, unfiltered = map(set, json.loads(output))
+    assert (tables, views, both) == ({"m"}, set(rollups.DEFINITIONS), tables | views)
+    assert unfiltered > tables
