@@ -13,7 +13,7 @@ use crate::pg::pg_sys::PlannedStmt;
 use std::ffi::CStr;
 
 /// The prefix of a part alias.
-const PREFIX: &str = "orochi_part_";
+pub const PREFIX: &str = "orochi_part_";
 /// The suffix that requests a held snapshot.
 const BY_SNAPSHOT: &str = "s";
 
@@ -63,6 +63,11 @@ pub fn version(alias: &str) -> Option<u64> {
     let (version, number) = alias.strip_prefix(PREFIX)?.split_once('_')?;
     let is_ours = number.strip_suffix(BY_SNAPSHOT).unwrap_or(number).parse::<usize>().is_ok() || shard(alias).is_some();
     version.parse().ok().filter(|_| is_ours)
+}
+
+/// Whether a name restricts a table to this node's shards.
+pub fn is_alias(name: &CStr) -> bool {
+    name == HERE || name.to_str().ok().and_then(version).is_some()
 }
 
 /// Refuses a cached plan whose part aliases have an outdated map version.

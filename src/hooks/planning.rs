@@ -7,7 +7,7 @@
 
 use super::PREVIOUS;
 use crate::clients;
-use crate::cluster::connection::participant;
+use crate::cluster::connection::participant::{self, guards};
 use crate::cluster::router::{self, Routing, literal_plans};
 use crate::cluster::session::{redirect, sequences};
 use crate::cluster::tables::shard_hiding::introspection;
@@ -115,8 +115,12 @@ impl Call {
         }
         let Self { query, text, options, parameters } = self;
         statement::rules::resume();
-        // SAFETY: these functions take the hook's arguments. Only a query with a text gets a key.
+        // SAFETY: these functions take the hook's arguments. The text is null or terminated, and only a query with one gets a key.
         unsafe {
+            // A step of a distributed write has neither text nor options, and its statement has been checked.
+            let is_step = options == 0 && (text.is_null() || *text == 0);
+            let is_internal = is_step || statement::is_deparsed((*query).stmt_location);
+            self.run_if(!is_internal, || guards::check_user_query(self.query()));
             placement::cutover::before_planning(query);
             if participant::is_active() {
                 timestamps::restore();

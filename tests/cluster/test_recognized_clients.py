@@ -109,3 +109,17 @@ def test_only_secrets_are_withheld(cluster, session):
         assert not is_logged(statement)
     ok(session, "SET orochi.recognize_secrets = off")
     assert is_logged("SET orochi.s3_secret_key = 'x'")
+
+
+@pytest.mark.gate
+def test_part_aliases_are_refused(cluster, session):
+    version = cluster.scalar("SELECT map_version FROM orochi.raft_node_status()")
+    for alias in ("orochi_part_here", f"orochi_part_{version}_1"):
+        query, function = f"SELECT k FROM t {alias}", "CREATE FUNCTION f() RETURNS SETOF int STABLE LANGUAGE sql"
+        for statement in (query, f"SELECT ARRAY({query})", f"INSERT INTO child {query}", f"DELETE FROM child {alias}", f"DECLARE c CURSOR FOR {query}",
+                          f"CREATE TEMP VIEW v AS {query}; TABLE v", f"{function} AS '{query}'; SELECT FROM f()",
+                          f"{function} BEGIN ATOMIC {query}; END; SELECT FROM f()", f"ALTER TABLE child RENAME TO {alias}; TABLE {alias}"):
+            error = perform(session, f"BEGIN; {statement}").error
+            ok(session, "ROLLBACK")
+            assert error and error[0] == "42501", statement
+    assert len(ok(session, "SELECT FROM t orochi_part_list")) == 100

@@ -1,4 +1,5 @@
-//! Keeps users from writing one node's part of a table, which would bypass statement triggers and let the copies of a reference table diverge.
+//! Keeps users from addressing one node's part of a table. A read would miss rows; a write would bypass statement triggers, and let the
+//! copies of a reference table diverge.
 
 use crate::cluster::connection::backend::{self, reserved};
 use crate::cluster::connection::protocol::{Origin, STATEMENT_PREFIX};
@@ -10,6 +11,19 @@ use crate::pg::pg_sys::{self, Node, PlannedStmt};
 use crate::pg::{LockMode, OpenRel, server};
 use pgrx::pg_guard;
 use std::ffi::CStr;
+
+/// Rejects the part aliases in a rewritten query that no node has deparsed.
+#[pg_guard]
+pub extern "C-unwind" fn check_user_query(query: Ref<pg_sys::Query>) {
+    for entry in query.levels().into_iter().flat_map(|level| level.entries()) {
+        let name = field!(entry.eref).and_then(|names| c_string!(names.aliasname));
+        // A shard move finds the rows of its changes through such an alias.
+        let is_replay = || server::owner_code::is_confined() && server::is_superuser();
+        if name.is_some_and(part::is_alias) && Distribution::of(entry.relid).is_some() && !is_replay() {
+            reserved(&format!("table alias \"{}\"", entry.name())).raise();
+        }
+    }
+}
 
 /// Rejects a plan that writes through a part alias. The alias may come from a view, a rule or a function body, so the check cannot be the parser's.
 ///

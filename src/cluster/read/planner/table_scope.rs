@@ -13,7 +13,7 @@ use crate::cluster::tables::dump;
 use crate::cluster::{part, stream};
 use crate::pg::catalog::{RelKind, unsharded};
 use crate::pg::error::OrRaise;
-use crate::pg::node::{JoinKind, NodeRef, Ref, child, construct, field, items, set};
+use crate::pg::node::{JoinKind, NodeRef, Ref, c_string, child, construct, field, items, set};
 use crate::pg::pg_sys::{JoinExpr, Query, RangeTblEntry};
 use crate::pg::server::{self, backend};
 use crate::pg::types::encoding;
@@ -27,8 +27,7 @@ pub fn is_encoding_supported() -> bool {
 
 /// Whether an entry stands for this node's shards.
 pub fn is_local(entry: Ref<RangeTblEntry>) -> bool {
-    let name = entry.name();
-    name.as_bytes() == part::HERE.to_bytes() || part::version(&name).is_some()
+    field!(entry.eref).and_then(|names| c_string!(names.aliasname)).is_some_and(part::is_alias)
 }
 
 fn is_partitioned(entry: &Ref<RangeTblEntry>) -> bool {

@@ -10,6 +10,7 @@ pub mod guard;
 
 use crate::cluster::connection::participant;
 use crate::cluster::map::{self, Version};
+use crate::cluster::part;
 use crate::cluster::session::{backend_state, large_objects, object_ids, sequences};
 use crate::pg::catalog::BuiltinType;
 use crate::pg::error::{OrRaise, error_fields};
@@ -139,7 +140,7 @@ pub(super) fn cstring_constant(text: &'static CStr) -> NodeRef {
     unsafe { construct::datum_constant(BuiltinType::Cstring.oid(), -1, Oid::INVALID, Some(text.as_ptr().into())) }
 }
 
-/// Whether inlining a function could hide a call from [`apply`]. Its body is then planned as a query of its own.
+/// Whether inlining a function could hide a call from [`apply`], or a part alias from its check. Its body is then planned as a query of its own.
 #[pg_guard]
 pub extern "C-unwind" fn prevents_inlining(function: Oid) -> bool {
     if !is_member() {
@@ -152,9 +153,11 @@ pub extern "C-unwind" fn prevents_inlining(function: Oid) -> bool {
             let text = text.to_ascii_lowercase();
             // The view calls one of them.
             text.contains("pg_sequences")
+                || text.contains(part::PREFIX)
                 || BUILTINS.iter().any(|builtin| text.contains(builtin.name()))
                 || others.any(|it| text.contains(it.name()))
         }
+        function_language::SqlBody::Tree(tree) if tree.contains(part::PREFIX) => true,
         function_language::SqlBody::Tree(tree) => {
             tree.split(":funcid ").filter_map(|rest| rest.split_once(' ')?.0.parse::<u32>().ok()).any(|called| {
                 BUILTINS.iter().any(|builtin| builtin.oid == called) || others.clone().any(|it| it.oid == called)
