@@ -131,6 +131,8 @@ def test_interrupted_copy_resumes(pair):
     pair.fails("55000", "COPY t TO STDOUT")
     pair.fails("57014", "CALL orochi.wait_for_mirror('m', '0.1 s')")
     pair.server.run("pg_dump", pair.server.dsn(pair.database))
+    pair.server.run("pg_dump", "-Fd", "--jobs=2", "-f", str(pair.server.root / f"{pair.database}.dump"), pair.server.dsn(pair.database))
+    pair.fails("55000", "SET LOCAL application_name = pg_dump; TABLE t")
     pair.call("pause_mirror")
     first = "SET orochi.protect_mirrors = off; SELECT xmin FROM t WHERE id = 1"
     before = pair.here(first)
