@@ -95,8 +95,8 @@ fn clear(slot: &'static Slot) {
 /// All connections of this server's sessions: session, node, process there.
 pub fn all() -> Vec<(u32, NodeId, u32)> {
     let read = |slot: &Slot| {
-        let session = slot.session.load(Ordering::Acquire);
-        (session, slot.node.load(Ordering::Relaxed), slot.process.load(Ordering::Acquire))
+        let process = slot.process.load(Ordering::Acquire); // First: it publishes the other fields.
+        (slot.session.load(Ordering::Acquire), slot.node.load(Ordering::Relaxed), process)
     };
     slots().map(read).filter(|(session, _, process)| *session != 0 && *process != 0).collect()
 }

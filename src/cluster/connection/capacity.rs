@@ -8,7 +8,7 @@ use crate::cluster::map::{self, NodeId};
 use crate::pg::catalog::lookup;
 use crate::pg::server;
 use crate::workers;
-use std::sync::atomic::{AtomicI64, AtomicU32, Ordering::Relaxed};
+use std::sync::atomic::{AtomicI64, AtomicU32, Ordering::Acquire, Ordering::Relaxed, Ordering::Release};
 use std::time::Duration;
 
 /// Slots of a node for workers, administrators and clients that are about to connect.
@@ -50,7 +50,7 @@ impl Capacity {
     pub fn record(&self, node: NodeId, spare_slots: u32) {
         let (slots, expiry) = &self.reports[node as usize % NODES];
         slots.store(spare_slots, Relaxed);
-        expiry.store(workers::now() + REPORT_LIFETIME.as_micros() as i64, Relaxed);
+        expiry.store(workers::now() + REPORT_LIFETIME.as_micros() as i64, Release);
     }
 
     pub fn begin_ramp_up(&self) {
@@ -60,7 +60,7 @@ impl Capacity {
     /// The other nodes share a node's spare slots, up to half of all.
     pub fn per_node(&self) -> u32 {
         let now = workers::now();
-        let recent = self.reports.iter().filter(|(_, expiry)| expiry.load(Relaxed) > now);
+        let recent = self.reports.iter().filter(|(_, expiry)| expiry.load(Acquire) > now);
         let assumed = (now < self.ramp_up_end.load(Relaxed)).then(assumed_spare_slots);
         let half = (server::max_connections() - RESERVED).max(0) as u32 / 2;
         let slots = recent.map(|(slots, _)| slots.load(Relaxed)).chain(assumed).fold(half, u32::min);

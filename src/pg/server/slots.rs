@@ -3,6 +3,7 @@
 use super::replication::Lsn;
 use crate::pg::pg_sys::{self, ReplicationSlotPersistency::RS_PERSISTENT};
 use std::ffi::{CStr, CString};
+use std::sync::atomic::{AtomicBool, Ordering::Acquire};
 
 /// A persistent slot.
 pub struct Slot {
@@ -21,7 +22,8 @@ pub fn list() -> Vec<Slot> {
     unsafe {
         let read = |index| {
             let slot = (&raw const (*pg_sys::ReplicationSlotCtl).replication_slots).cast::<pg_sys::ReplicationSlot>();
-            let pg_sys::ReplicationSlot { in_use, active_pid, data, .. } = slot.add(index).read_volatile();
+            let in_use = AtomicBool::from_ptr((&raw const (*slot.add(index)).in_use).cast_mut()).load(Acquire);
+            let pg_sys::ReplicationSlot { active_pid, data, .. } = slot.add(index).read_volatile();
             (in_use && data.persistency == RS_PERSISTENT).then(|| Slot {
                 name: CStr::from_ptr(data.name.data.as_ptr()).to_string_lossy().into_owned(),
                 pid: active_pid,
