@@ -1,7 +1,7 @@
 # Every target installs what it needs, can be repeated, and writes only below .build and the cache (tests/README.md),
 # and the extension into the server that PG_CONFIG names.
 #
-#   PG_CONFIG       the server to use; default Debian's PostgreSQL 15
+#   PG_CONFIG       the server to use; default: the one that the system has or offers
 #   SIZE            ci or full: how much the tests, the gauges (memory, overhead, write-speed, size, scans, hypertable-copy, many-chunks, compression, encodings) and the benches do; default ci
 #   ARGS            further arguments of a bench, such as --queries 1,6 (--help lists them)
 #   TESTS           files or folders to which make test-all and make test-full are limited
@@ -10,7 +10,6 @@
 ifndef PG_CONFIG
 OROCHI_TEST_18 ?= 1
 endif
-export PG_CONFIG ?= /usr/lib/postgresql/15/bin/pg_config
 SIZE ?= ci
 export OROCHI_SIZE := $(SIZE)
 MAJOR ?= 18

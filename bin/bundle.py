@@ -1,4 +1,4 @@
-"""Packs the package orochi_ctl into one executable zip application: bundle.py TARGET."""
+"""Packs the package orochi_ctl into one executable zip application: bundle.py TARGET [INTERPRETER]."""
 
 import io
 import py_compile
@@ -8,10 +8,10 @@ import zipfile
 from pathlib import Path
 
 
-def bundle() -> bytes:
+def bundle(interpreter: str = "/usr/bin/python3") -> bytes:
     """Includes bytecode, which Python cannot cache for an archive. Other Python versions fall back to the sources."""
     output = io.BytesIO()
-    output.write(b"#!/usr/bin/python3 -IS\n")
+    output.write(f"#!{interpreter} -IS\n".encode())
     with zipfile.ZipFile(output, "w") as archive, tempfile.TemporaryDirectory() as scratch:
         archive.writestr(zipfile.ZipInfo("__main__.py"), "from orochi_ctl.cli import main\n\nmain()\n")
         for source in sorted(Path(__file__).with_name("orochi_ctl").glob("*.py")):
@@ -24,5 +24,5 @@ def bundle() -> bytes:
 
 if __name__ == "__main__":
     target = Path(sys.argv[1])
-    target.write_bytes(bundle())
+    target.write_bytes(bundle(*sys.argv[2:]))
     target.chmod(0o755)

@@ -1,15 +1,40 @@
 # Shared by the scripts beside it: where things are, who may do what. Sourced, not run.
 #
 # Reads from the environment
-#   PG_CONFIG         pg_config of the server to build for and run (default: Debian's PostgreSQL 15)
+#   PG_CONFIG         pg_config of the server to build for and run (default: see system_pg_config)
 #   OROCHI_RUN_DIR    where servers keep their data while they run (default: .build/run, or a directory
 #                     in /tmp when the server's user cannot reach the checkout)
 #   OROCHI_CACHE_DIR  tools, PostgreSQL builds and cargo's target directory, shared by all checkouts (default:
 #                     $XDG_CACHE_HOME/orochi, else ~/.cache/orochi, or /var/cache/orochi for root)
 set -euo pipefail
 
-debian_pg_config=/usr/lib/postgresql/15/bin/pg_config
-PG_CONFIG=${PG_CONFIG:-$debian_pg_config}
+say() { printf '\033[1m==> %s\033[0m\n' "$*"; }
+die() { printf '%s: %s\n' "$(basename "$0")" "$*" >&2; exit 1; }
+is_root() { [ "$(id -u)" = 0 ]; }
+as_root() { if is_root; then "$@"; else sudo "$@"; fi; }
+has_apt() { command -v apt-get > /dev/null && command -v dpkg-query > /dev/null; }
+
+[[ $OSTYPE = linux* ]] || die "Orochi builds only on Linux; elsewhere, use the container image (docs/guides/containers.md)"
+
+# The oldest supported server that is installed from packages, else the one on PATH, else the newest that apt offers, which
+# scripts/setup then installs. Without any, scripts/setup says what is missing.
+system_pg_config() {
+  local major bindir
+  for major in 15 16 17 18; do
+    for bindir in "/usr/lib/postgresql/$major/bin" "/usr/pgsql-$major/bin"; do
+      if [ -x "$bindir/postgres" ]; then echo "$bindir/pg_config"; return; fi
+    done
+  done
+  if has_apt && ! [[ $(bindir=$(pg_config --bindir) && "$bindir/postgres" --version) =~ \)\ 1[5-8] ]] 2> /dev/null; then
+    # A new container has no package lists.
+    [ -n "$(apt-cache pkgnames postgresql-server-dev-)" ] || as_root apt-get update -q >&2
+    major=$(apt-cache pkgnames postgresql-server-dev- | sed -nE 's/.*-(1[5-8])$/\1/p' | sort | tail -n 1)
+    if [ -n "$major" ]; then echo "/usr/lib/postgresql/$major/bin/pg_config"; return; fi
+  fi
+  echo pg_config
+}
+
+PG_CONFIG=${PG_CONFIG:-$(system_pg_config)}
 case $PG_CONFIG in
   # .build has links into the cache, and pgrx regenerates its bindings for each new path.
   */*) PG_CONFIG=$(realpath -m "$(dirname "$PG_CONFIG")")/$(basename "$PG_CONFIG") ;;
@@ -19,8 +44,6 @@ export PG_CONFIG
 checkout=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$checkout"
 build=$checkout/.build
-
-is_root() { [ "$(id -u)" = 0 ]; }
 
 # Root's servers run as postgres, who cannot enter root's home directory.
 if is_root; then user_cache=/var/cache; else user_cache=$HOME/.cache; fi
@@ -42,9 +65,6 @@ export CARGO_PGRX_DISABLE_GC_SECTIONS_WORKAROUND=1
 # as a build of the tests does, so that both share what is compiled.
 export PGRX_BUILD_FLAGS=--examples
 cargo_inputs=(Cargo.toml Cargo.lock build.rs clippy.toml orochi.control crates examples sql src tests/files)
-
-say() { printf '\033[1m==> %s\033[0m\n' "$*"; }
-die() { printf '%s: %s\n' "$(basename "$0")" "$*" >&2; exit 1; }
 
 # Runs a command as a named step, and adds its time and result to the summary that .ci/run prints.
 step() {
@@ -83,11 +103,6 @@ link_into_build() {
   ln -s "$target" "$link"
 }
 
-# Runs a command as root.
-as_root() {
-  if is_root; then "$@"; else sudo "$@"; fi
-}
-
 # Takes the arguments of install(1), and uses sudo only if necessary.
 put() { install -D "$@" 2> /dev/null || as_root install -D "$@"; }
 
@@ -104,6 +119,15 @@ as_server() {
 pg_major() {
   [ -x "$1" ] || die "$1 is not there: PG_CONFIG has to name the pg_config of a PostgreSQL with server headers"
   "$1" --version | sed -E 's/^[^0-9]*([0-9]+).*/\1/'
+}
+
+# The interpreter for orochi_ctl. RHEL 9 packages newer ones next to its Python 3.9.
+ctl_python() {
+  local python
+  for python in /usr/bin/python3 /usr/bin/python3.1[0-9]; do
+    if "$python" -ISc 'import sys; sys.exit(sys.version_info < (3, 10))' 2> /dev/null; then echo "$python"; return; fi
+  done
+  return 1
 }
 
 # A directory that the server's user can reach, and that is ours. A path in /tmp is guessable: one

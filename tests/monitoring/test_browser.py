@@ -3,6 +3,7 @@
 import base64
 import json
 import os
+import shutil
 import subprocess
 
 import pytest
@@ -67,6 +68,8 @@ class Browser:
 
 @pytest.fixture(name="browser")
 def headless_chromium(tmp_path):
+    if not shutil.which("chromium-headless-shell"):
+        pytest.skip("needs chromium-headless-shell, which scripts/setup installs only on Debian")
     options = ["--remote-debugging-pipe", f"--user-data-dir={tmp_path}", "--disable-gpu", "--hide-scrollbars", "--disable-background-networking",
                "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"]
     if os.geteuid() == 0:
