@@ -22,8 +22,8 @@ jobs:
             /usr/local/cargo/registry
             /var/cache/orochi
           # The commit is in the key, because a cache is never updated, and incremental state ages.
-          key: ${{ runner.os }}-cargo-${{ hashFiles('Cargo.lock', 'Cargo.toml', 'scripts/common.sh', 'scripts/setup') }}-${{ github.sha }}
-          restore-keys: ${{ runner.os }}-cargo-
+          key: ${{ runner.os }}-${{ runner.arch }}-cargo-${{ hashFiles('Cargo.lock', 'Cargo.toml', 'scripts/common.sh', 'scripts/setup') }}-${{ github.sha }}
+          restore-keys: ${{ runner.os }}-${{ runner.arch }}-cargo-
       # Formatting, clippy, `cargo pgrx test` and the server tests, on PostgreSQL 15 and 18.
       - name: Lint and test
         run: .ci/run
@@ -34,14 +34,25 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - name: Components
-        run: rustup component add clippy
+        run: rustup component add rustfmt clippy
       - name: Compile for PostgreSQL 16 and 17
         run: scripts/check-majors
   demo:
-    runs-on: ubuntu-latest
-    timeout-minutes: 40
-    container: rust:1.95-bookworm
+    strategy:
+      fail-fast: false
+      matrix:
+        # Each with its own PostgreSQL: 15, 17, 17 and 16.
+        include:
+          - {runner: ubuntu-24.04, container: "rust:1.95-bookworm"}
+          - {runner: ubuntu-24.04, container: "rust:1.95-trixie"}
+          - {runner: ubuntu-24.04-arm, container: "rust:1.95-trixie"}
+          - {runner: ubuntu-24.04, container: ""}
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 60
+    container: ${{ matrix.container }}
     steps:
       - uses: actions/checkout@v4
+      - name: Rust
+        run: rustup toolchain install 1.95 --profile minimal --component rustfmt --no-self-update && rustup default 1.95
       - name: Demo
         run: make demo && make demo && make stop

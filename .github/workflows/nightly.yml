@@ -7,7 +7,7 @@ permissions:
   contents: read
 jobs:
   test-all:
-    runs-on: ubuntu-latest
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 180
     container: rust:1.95-bookworm
     strategy:
@@ -15,6 +15,7 @@ jobs:
       matrix:
         # Every server test on PostgreSQL 18 with assertions, and on Debian's 15.
         on_18: [1, 0]
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
     steps:
       - uses: actions/checkout@v4
         with:
@@ -24,12 +25,12 @@ jobs:
       - name: Trust the checkout
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - name: Components
-        run: rustup component add clippy
+        run: rustup component add rustfmt clippy
       - uses: actions/cache/restore@v4
         with:
           path: |
             /usr/local/cargo/registry
             /var/cache/orochi
-          key: ${{ runner.os }}-cargo-
+          key: ${{ runner.os }}-${{ runner.arch }}-cargo-
       - name: All tests with a new seed, and clippy for PostgreSQL 16 and 17
         run: make test-all OROCHI_TEST_18=${{ matrix.on_18 }}
