@@ -1,4 +1,4 @@
-"""Benchmarks by subsystem; `scripts/gauge NAME` runs one. They start their servers with the test harness."""
+"""Benchmarks by subsystem; `make bench NAME=...` runs one. They start their servers with the test harness."""
 
 import sys
 from pathlib import Path

@@ -1,7 +1,7 @@
 """Recall@10 at default settings compared with pgvector, on data of many shapes.
 
-    make bench-ann SIZE=full ARGS=recall
-    make bench-ann ARGS="recall --shapes gps_routes,drift --metrics l2"
+    make bench NAME=ann-recall SIZE=full
+    make bench NAME=ann-recall ARGS="--shapes gps_routes,drift --metrics l2"
 
 Each shape is indexed with both index types and all their metrics, before and after loading. Queries are rows that were held out.
 A row counts as found if it is no farther than the tenth of that server's exact search. Exits with 1 if a recall is more than 0.02 below pgvector's.

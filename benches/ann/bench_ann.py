@@ -1,8 +1,8 @@
-"""Vector search compared with pgvector, on two servers of the same PostgreSQL installation.
+"""Vector search compared with pgvector: recall, throughput, builds, inserts and filters.
 
-    make bench-ann SIZE=full ARGS="--plot docs/vector-recall.svg"
-    make bench-ann SIZE=full ARGS="--dataset wide"
-    make bench-ann ARGS="--indexes ivfflat --parts search,insert"
+    make bench NAME=ann SIZE=full ARGS="--plot recall.svg"
+    make bench NAME=ann SIZE=full ARGS="--dataset wide"
+    make bench NAME=ann ARGS="--indexes ivfflat --parts search,insert"
 
 One client asks for the 10 nearest rows by cosine distance, with prepared statements and without parallel query. Queries are not in the table.
 Client and backend share one CPU, so rates are throughput per core, client included.
@@ -227,7 +227,8 @@ def main() -> None:
     kept = options.keep and options.keep / f"{options.dataset}-{rows}"
     with engine.start("Orochi", "orochi", config, options.cpu_time) as ours, engine.start("pgvector", "vector", config, options.cpu_time, kept) as theirs:
         version = theirs.scalar("SELECT extversion FROM pg_extension WHERE extname = 'vector'")
-        heading = f"{dataset.title}; PostgreSQL {ours.scalar('SHOW server_version')}, pgvector {version}"
+        our_server, their_server = (side.scalar("SHOW server_version").split()[0] for side in (ours, theirs))
+        heading = f"{dataset.title}; Orochi on PostgreSQL {our_server}, pgvector {version} on {their_server}"
         benchmark = Benchmark(ours, theirs, dataset, options.queries, (4, 2.5) if options.dataset == "real" else (3, 2))
         for side in benchmark.both:
             if not side.has("held_out"):

@@ -37,7 +37,7 @@ def plot(title: str, curves: dict[tuple[str, str], list[Point]]) -> str:
 
     parts = [f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {HEIGHT}" font-family="sans-serif" font-size="13" text-anchor="middle">',
              f'<rect width="{WIDTH}" height="{HEIGHT}" fill="white"/>',
-             f'<text x="{WIDTH // 2}" y="24" font-size="14">{title}</text>',
+             f'<text x="{WIDTH // 2}" y="24" font-size="12">{title}</text>',
              f'<text x="{(LEFT + RIGHT) // 2}" y="{HEIGHT - 12}">recall@10</text>',
              f'<text transform="translate(18 {(TOP + BOTTOM) // 2}) rotate(-90)">queries per second, one client</text>']
     for recall in (0.8, 0.85, 0.9, 0.95, 1):

@@ -123,6 +123,6 @@ def start(name: str, extension: str, config: dict[str, str], cpu_time: bool, kee
 
 
 def installation(extension: str) -> Installation:
-    """That of PG_CONFIG. PGVECTOR_PG_CONFIG can name a copy of it that has pgvector."""
+    """That of PG_CONFIG. PGVECTOR_PG_CONFIG can name another one that has pgvector."""
     other = os.environ.get("PGVECTOR_PG_CONFIG")
     return Installation(other) if other and extension == "vector" else scratch.installation()

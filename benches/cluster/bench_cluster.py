@@ -1,6 +1,6 @@
 """The 22 queries of TPC-H on columnar tables of three servers that are one cluster, beside one server on the same machine.
 
-    make bench-cluster SIZE=full
+    make bench NAME=cluster SIZE=full
 
 Scale factor 1; at the small size 0.01. Orders and their items are distributed by the order's key, all others are reference tables; there are primary
 keys. The one server has the tables as plain ones, and once more with the same shards. Each side runs the plan that its planner

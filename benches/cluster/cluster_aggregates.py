@@ -1,6 +1,6 @@
 """Large groupings on other columns than the distribution column: the coordinator's CPU time relative to one plain server.
 
-    OROCHI_SIZE=full scripts/gauge cluster_aggregates
+    make bench NAME=cluster-aggregates SIZE=full
 
 The coordinator is one of three nodes, so its own share is a third. Exits with 1 if results differ or, at full size, if a ratio exceeds
 its limit.

@@ -1,6 +1,6 @@
 """Joins that are not co-located: total CPU time of three nodes relative to one plain server, rows transferred, and memory.
 
-    OROCHI_SIZE=full scripts/gauge cluster_joins
+    make bench NAME=cluster-joins SIZE=full
 
 Memory is the growth of the largest backend during a statement, at ten times the rows. Exits with 1 if a figure exceeds its limit;
 the small size only shows that everything runs.

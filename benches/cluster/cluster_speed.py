@@ -1,6 +1,6 @@
 """Three servers that are one cluster, beside one plain server on the same machine.
 
-    make cluster-speed SIZE=full
+    make bench NAME=cluster-speed SIZE=full
 
 Both sides take turns, so that whatever else the machine does hits both alike; only the ratios mean something. pgbench's own
 tables and transactions, prepared, with 8 clients; those of the cluster are spread over its nodes. Exits with 1 if a ratio misses

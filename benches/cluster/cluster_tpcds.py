@@ -1,7 +1,7 @@
 """The 99 queries of TPC-DS on a cluster of three, compared with the same heap tables on one server.
 
-    make cluster-tpcds SIZE=full
-    make cluster-tpcds ARGS='--queries 78 --explain'
+    make bench NAME=cluster-tpcds SIZE=full
+    make bench NAME=cluster-tpcds ARGS='--queries 78 --explain'
 
 Sales and returns are distributed by ticket or order, inventory by item and customers by their key. All other tables are reference tables.
 Each side's best of two runs counts. Exits with 1 if a result differs, or a query takes more than 5 times one server's time plus 0.2 s.

@@ -1,6 +1,6 @@
-"""Runs the statements of `make cluster-speed` on clusters of two builds, which take turns.
+"""Runs the statements of cluster_speed.py on clusters of two builds, which take turns.
 
-    OROCHI_NO_INSTALL=1 scripts/gauge compare_clusters OLD_PG_CONFIG NEW_PG_CONFIG
+    OROCHI_NO_INSTALL=1 make bench NAME=compare-clusters ARGS='OLD_PG_CONFIG NEW_PG_CONFIG'
 
 Exits with 1 if the new build has less than 0.95 of the old one's throughput.
 """

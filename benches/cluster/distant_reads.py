@@ -1,6 +1,6 @@
 """Read latency on three nodes, one of them 30 ms away, without and with twelve multi-node writers.
 
-    scripts/gauge distant_reads [--seconds N] [--distance MS] [--flush-delay MS]
+    make bench NAME=distant-reads ARGS='[--seconds N] [--distance MS] [--flush-delay MS]'
 
 Exits with 1 if a read fails, or if a small multi-node read takes longer than the limit at p99.
 """

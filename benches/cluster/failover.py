@@ -1,8 +1,8 @@
 """Failover, switchover and the cost of synchronous standbys, on three machines that share this one.
 
-    make failover SIZE=full        total and partial failures under 8 clients, CPU overload, and a restore from the archives
-    make switchover SIZE=full      rolling restarts of all servers under 8 clients
-    make bench-standby SIZE=full   pgbench with and without standbys
+    make bench NAME=failover SIZE=full                   total and partial failures under 8 clients, CPU overload, and a restore from the archives
+    make bench NAME=failover SIZE=full ARGS=switchover   rolling restarts of all servers under 8 clients
+    make bench NAME=failover SIZE=full ARGS=cost         pgbench with and without standbys
 
 Exits with 1 if the history has an anomaly or, at full size, if a time exceeds its limit.
 """
@@ -113,7 +113,7 @@ def main() -> None:
     faults = [*FAULTS, *PARTIAL_FAULTS]
     rounds = {"failover": settings.size(len(faults), 60), "switchover": settings.size(1, 3), "cost": settings.size(1, 4)}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("kind", choices=rounds)
+    parser.add_argument("kind", choices=rounds, nargs="?", default="failover")
     parser.add_argument("--rounds", type=int)
     parser.add_argument("--faults", nargs="+", choices=faults, default=faults)
     parser.add_argument("--overload", type=int, default=settings.size(10, 600), metavar="SECONDS")

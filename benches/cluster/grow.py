@@ -1,6 +1,6 @@
 """Runs the tutorial in docs/guides/growing.md while a Django application and a pipeline write.
 
-    make grow
+    make bench NAME=grow
 
 A plain server gets the same writes. Exits with 1 if a client sees an error, the contents differ, an id is used twice, or the
 nodes' sizes end more than one shard apart.

@@ -1,6 +1,6 @@
 """CPU per transaction of a three-node cluster with 200 clients, relative to 50.
 
-    OROCHI_SIZE=full scripts/gauge many_clients
+    make bench NAME=many-clients SIZE=full
 
 The clients run pgbench's prepared transactions, spread over the nodes, with the default `max_connections`. Exits with 1 if a client gets
 an error, or at full size if a ratio misses its bar.

@@ -1,9 +1,9 @@
 """The CPU time of a tenant's transaction on three nodes, relative to one server without Orochi.
 
-    OROCHI_SIZE=full scripts/gauge order_entry
+    make bench NAME=order-entry SIZE=full
 
 Six clients have one warehouse each, and connect to its owner or to the next node. The sides take turns with the same random inputs.
-The settings are those of `make cluster-speed`, without autovacuum.
+The settings are those of cluster_speed.py, without autovacuum.
 Exits with 1 if a consistency condition fails or, at full size, if a ratio is above its limit.
 """
 

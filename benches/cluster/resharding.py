@@ -1,6 +1,6 @@
 """Distributes two tables with foreign keys under 8 writers, doubles their shards, and measures errors and pauses.
 
-    make shard-moves SIZE=full
+    make bench NAME=resharding SIZE=full
 
 Exits with 1 if a limit is missed; the small size only shows that everything runs.
 """

@@ -1,6 +1,6 @@
 """The write pauses of a rolling upgrade from the previous release, on three nodes with standbys.
 
-    scripts/gauge rolling_upgrade
+    make bench NAME=rolling-upgrade
 
 Exits with 1 if a write is lost, or if a client cannot commit for longer than the limit.
 """

@@ -1,6 +1,6 @@
 """The busiest node's CPU time for a fixed amount of work, on clusters of 2, 4 and 8 nodes.
 
-    make scale-out SIZE=full
+    make bench NAME=scale-out SIZE=full
 
 The nodes share this machine's cores, so elapsed time says nothing. The workloads are pgbench -N with 8 clients, and TPC-H Q1, Q3
 and Q6 on columnar tables; all nodes coordinate an equal share. Background processes count. At full size, exits with 1 if a

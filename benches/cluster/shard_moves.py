@@ -1,6 +1,6 @@
 """Moves half the shards of a table under 8 writers, and measures errors, pauses and the copy rate.
 
-    make shard-moves SIZE=full
+    make bench NAME=shard-moves SIZE=full
 
 The rate covers whole moves, with index builds and cutovers. It is compared with COPY of the same rows into an ordinary table with the
 same index, under the same writers. Exits with 1 if a limit is missed; the small size only shows that everything runs.

@@ -1,6 +1,6 @@
 """TPC-H on three nodes with standbys, with orochi.standby_reads off and on.
 
-    scripts/gauge standby_reads [--scale N] [--rounds N]
+    make bench NAME=standby-reads ARGS='[--scale N] [--rounds N]'
 
 Measures the CPU time of all processes of each server, including background work, which dominates at small scales and is shown as "idle".
 Exits with 1 if a result differs, or if the primaries of the other nodes still use 15% of their former CPU time.

@@ -1,6 +1,6 @@
 """Compares builds of the extension on TPC-H, hnsw and pipelines.
 
-    OROCHI_NO_INSTALL=1 scripts/gauge compare_builds FIRST/bin/pg_config SECOND/bin/pg_config...
+    OROCHI_NO_INSTALL=1 make bench NAME=compare-builds ARGS='FIRST/bin/pg_config SECOND/bin/pg_config...'
 
 Each argument is an installation of the same PostgreSQL with one build. The builds take turns, and the lowest CPU time of each
 statement counts. There is no parallel query or JIT; `work_mem` is 256MB and `shared_buffers` 2GB.

@@ -1,6 +1,6 @@
 """Instructions that OLTP statements on heap tables cost with Orochi preloaded, against plain PostgreSQL.
 
-    make overhead SIZE=full
+    make bench NAME=overhead SIZE=full
 
 Statements of pgbench's kind run in `postgres --single` under `valgrind --tool=callgrind`, which counts every
 instruction of the process, so that the figures repeat to a few parts in ten thousand whatever else the machine

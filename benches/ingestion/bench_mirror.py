@@ -1,6 +1,6 @@
 """Measures a mirror of pgbench's tables on a second, plain server.
 
-    OROCHI_SIZE=full scripts/gauge bench_mirror [copy] [catch_up] [lag] [memory]
+    make bench NAME=mirror SIZE=full ARGS='[copy] [catch_up] [lag] [memory]'
 
 Times run from the call until the rows are visible. Every result is compared with the source. At full size, a figure above its limit exits with 1.
 """

@@ -1,6 +1,6 @@
 """Measures COPY of TPC-H's lineitem as Parquet against the same COPY as CSV, and its peak memory at two sizes.
 
-    OROCHI_SIZE=full scripts/gauge bench_parquet
+    make bench NAME=parquet SIZE=full
 
 Each time is the best of several runs, and the imported rows are compared with those from CSV. At full size, a ratio above its limit exits with 1.
 """

@@ -1,6 +1,6 @@
 """Measures pipelines against COPY of the same rows as CSV.
 
-    make bench-pipelines SIZE=full
+    make bench NAME=pipelines SIZE=full
 
 A pipeline's time runs from the start of its worker to the commit of its last batch. Each figure is the best of several runs, and every
 run's rows are compared with COPY's. At full size, a ratio above its limit exits with 1.

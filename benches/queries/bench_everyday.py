@@ -1,6 +1,6 @@
 """Queries of the kinds that BI tools, dbt and product analytics send, compared with a heap and DuckDB.
 
-    OROCHI_SIZE=full scripts/gauge bench_everyday
+    make bench NAME=everyday SIZE=full
 
 2 million events and 4.5 million other rows; at the small size a fiftieth. work_mem and JIT have their defaults.
 Exits with 1 if a result differs or, at full size, if a limit is missed.

@@ -1,6 +1,6 @@
 """Order-entry transactions and analytical queries at the same time, on columnar tables and on heaps.
 
-    make bench-htap SIZE=full
+    make bench NAME=htap SIZE=full
 
 The workload is in the manner of CH-benCHmark, but is not that benchmark. pgbench runs the transactions without think time while one session
 runs the queries in a loop. All tables of a side have the same access method. The sides take turns on one server, with fsync, autovacuum and

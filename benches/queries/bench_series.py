@@ -1,7 +1,7 @@
 """Queries of time series on a columnar table, beside a heap and DuckDB.
 
-    make bench-series SIZE=full
-    make bench-chunks SIZE=full
+    make bench NAME=series SIZE=full
+    make bench NAME=series SIZE=full ARGS='--chunks 6'
 
 Rows shaped like those of the Time Series Benchmark Suite, 5 million; at the small size 200,000. The columnar table has segment_by host and
 order_by time and is compacted, and both it and the heap have an index on (host, time desc). With `--chunks` it is a hypertable whose chunks have so many hours, and with `--heap-chunks` so is the heap.

@@ -1,7 +1,7 @@
 """The 99 queries of TPC-DS on columnar tables, beside a heap and DuckDB.
 
-    make bench-tpcds SIZE=full
-    make bench-tpcds ARGS='--queries 5,67 --explain plans'
+    make bench NAME=tpcds SIZE=full
+    make bench NAME=tpcds ARGS='--queries 5,67 --explain plans'
 
 Scale factor 1; at the small size 0.05, where each query runs once. The sides are those of bench_tpch.py, but that the heap gets no nested loops. All tables have their primary keys,
 the heap indexes on the foreign keys that the queries join by as well. Every result is compared; where the ORDER BY of a query holds rows for equal

@@ -1,7 +1,7 @@
 """The 22 queries of TPC-H on columnar tables, beside a heap and DuckDB.
 
-    make bench SIZE=full
-    make bench ARGS='--queries 1,6 --rounds 5 --explain plans'
+    make bench NAME=tpch SIZE=full
+    make bench NAME=tpch ARGS='--queries 1,6 --rounds 5 --explain plans'
 
 Scale factor 1; at the small size 0.01. Sides take turns, and the best of several runs behind one that fills caches counts: a heap and
 columnar tables, each with the plan that the planner chooses, and DuckDB's file with 2 threads. PostgreSQL's tables are moved

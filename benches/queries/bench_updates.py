@@ -1,6 +1,6 @@
 """The 22 queries of TPC-H after a twentieth of the rows of each larger table has been updated and nothing moved since.
 
-    make bench-updates SIZE=full
+    make bench NAME=updates SIZE=full
 
 Scale factor 1; at the small size 0.01. Columnar tables as they were loaded and updated ones take turns;
 a heap with the same updates runs each query once, and the results of the updated tables are compared with its. All have the indexes of

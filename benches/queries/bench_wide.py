@@ -1,6 +1,6 @@
 """Queries of web analytics on a columnar table of 100 columns, beside a heap and DuckDB.
 
-    make bench-wide SIZE=full
+    make bench NAME=wide SIZE=full
 
 1,000,000 made-up page views; at the small size 50,000. No table has an index. Sides, turns and comparisons are those of bench_tpch.py.
 Exits with 1 if a result differs or, at full size, if the geometric mean of our best times over DuckDB's with 2 threads is above its bar.

@@ -1,6 +1,6 @@
 """Draws the README's chart from the latest results of make bench, bench-wide and bench-tpcds.
 
-    make bench-chart SIZE=full
+    make bench NAME=chart SIZE=full
 """
 
 import json

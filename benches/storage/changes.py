@@ -1,6 +1,6 @@
 """Large changes, hot rows, spills and the first load of a history, on a columnar table beside a heap.
 
-    make change-speed SIZE=full
+    make bench NAME=changes SIZE=full
 
 Each side has a table of 5 million rows and 20 columns; at the small size 50,000. Both are in one server and take turns, so only the ratios mean something, and
 results are compared before times. Exits with 1 if a result differs or, at full size, above a bar.

@@ -1,6 +1,6 @@
 """A table of encodings: ratio and decode rate on real and standard columns, beside LZ4, ZSTD, Pco and FSST.
 
-    make encodings SIZE=full
+    make bench NAME=encodings SIZE=full
 
 Columns of nycflights13 (real), TPC-H and TSBS-shaped rows (standard), 150,000 values each; at the small size 20,000. One core. Prints a
 table and sets no bar: figures for docs/internals/encodings.md.

@@ -1,6 +1,6 @@
 """Memory of one backend that loads, reads and compacts columnar tables whose rows are wide, large or scattered.
 
-    make memory SIZE=full
+    make bench NAME=memory SIZE=full
 
 Four cases, each by COPY from a file, into a heap and then into a columnar table:
 

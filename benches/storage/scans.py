@@ -1,6 +1,6 @@
 """Loads, scans and look-ups of columnar tables beside heaps, with PostgreSQL's executor and one process.
 
-    make scans SIZE=full
+    make bench NAME=scans SIZE=full
 
 COPY of TPC-H (scale factor 1; at the small size 0.1), its queries 1 and 6, and on TSBS-shaped rows (5 million; at the small size
 400,000; segment_by host, order_by time) one hour of one host and the latest row of each host, both tables with an index on

@@ -1,6 +1,6 @@
 """Bytes of columnar tables beside DuckDB's database file of the same data.
 
-    make size SIZE=full
+    make bench NAME=size SIZE=full
 
 TPC-H (eight tables, scale factor 1; at the small size 0.1) and TSBS-shaped rows (5 million; at the small size 400,000; segment_by
 host, order_by time), each at the default options, without indexes, drained and compacted. Exits with 1 above a bar, which at the small

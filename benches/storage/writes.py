@@ -1,6 +1,6 @@
 """Single-row writes and point reads on a columnar table beside a heap, fsync on and the mover running.
 
-    make write-speed SIZE=full
+    make bench NAME=writes SIZE=full
 
 Both tables live in one server and take turns of a few seconds, so that whatever else the machine does
 hits both alike; only the ratios mean something. pgbench, 4 clients, prepared statements, one row per

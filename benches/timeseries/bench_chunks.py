@@ -1,6 +1,6 @@
 """The everyday queries on hypertables of 200 compressed chunks, compared with the same rows in columnar tables.
 
-    OROCHI_SIZE=full scripts/gauge bench_chunks
+    make bench NAME=chunks SIZE=full
 
 Every table but the dimensions is a hypertable; those without a time get a row number as one.
 Exits with 1 if a result differs or, at full size, if the limit is missed.

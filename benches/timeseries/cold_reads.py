@@ -1,6 +1,6 @@
 """Requests, bytes and time of queries on cold chunks, with 20 ms of latency and empty caches.
 
-    make cold-reads SIZE=full
+    make bench NAME=cold-reads SIZE=full
 
 The wide table has 22 columns and 500,000 rows; 100,000 at the small size. Exits with 1 if a limit is exceeded.
 """

@@ -1,6 +1,6 @@
 """compress_chunk beside COPY into a heap, alone and while others write to the chunk.
 
-    make compression SIZE=full
+    make bench NAME=compression SIZE=full
 
 TSBS-shaped rows, 5 million; at the small size 200,000. They come into one columnar chunk, segmented by host and in the order of time, whose row store has all of them: nothing is
 compressed yet. COPY of the same rows into a plain heap is measured before each compression. The size of the compressed chunk is compared with DuckDB's file. Then 4 sessions write to the chunk, a row at a time, one in three of which is changed: for a while alone, and then

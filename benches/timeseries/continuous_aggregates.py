@@ -1,6 +1,6 @@
 """A dashboard query, in-order ingest and a refresh after one late row, with and without a continuous aggregate.
 
-    make continuous-aggregates SIZE=full
+    make bench NAME=continuous-aggregates SIZE=full
 
 20 million rows (1 million at the small size): each device reports every 5 seconds for 14 days, and the aggregate is hourly by device. Ingest is
 the backend's CPU time for COPY, as the median of alternating batches. Exits with 1 if a floor is missed.

@@ -1,6 +1,6 @@
 """COPY into hypertables beside COPY into plain heaps.
 
-    make hypertable-copy SIZE=full
+    make bench NAME=hypertables SIZE=full
 
 TSBS-shaped rows, 5 million; at the small size 400,000. A hypertable with row chunks and a heap, both with an index on (host, time desc), and then
 one with columnar chunks and a heap without indexes. Sides take turns as in scans.py; the processes that make chunks, one for some hours of rows, run

@@ -1,6 +1,6 @@
 """Planning time of hypertables with few and with many chunks, and the memory that making them takes.
 
-    make many-chunks SIZE=full
+    make bench NAME=many-chunks SIZE=full
 
 50 chunks and 5,000; at the small size 500. Each table has an index on (device, time desc). A session plans a query that needs 2 chunks, and an INSERT into the
 newest, again and again: the median of the later times counts, and the first, for which the session has to read the catalog, is printed beside it. Exits with

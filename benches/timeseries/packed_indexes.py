@@ -1,6 +1,6 @@
 """Packed indexes: the size of a compressed chunk relative to its heap, and the time of lookups and upserts relative to dense indexes.
 
-    make compression SIZE=full
+    make bench NAME=packed-indexes SIZE=full
 
 A day of metrics with a primary key and the default index: 4.3 million rows, or 432,000 at the small size. Statements run in a PL/pgSQL loop, so no
 round trip or commit hides the index. The size with random milliseconds in the timestamps is printed too. Exits with 1 above a limit.

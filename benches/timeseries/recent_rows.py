@@ -1,6 +1,6 @@
 """Queries for recent rows on three years of daily chunks, compared with one week, on one server.
 
-    OROCHI_SIZE=full scripts/gauge recent_rows
+    make bench NAME=recent-rows SIZE=full
 
 Chunks older than a week are compressed, and not merged. At the small size there are 100 days.
 Exits with 1 if a result differs or, at full size, if the limit is missed.
