@@ -204,7 +204,7 @@ def test_list(db):
         FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace, aclexplode(COALESCE(p.proacl, acldefault('f', p.proowner))) a
         WHERE p.oid IN ({MEMBERS}) AND a.grantee = 0 AND a.privilege_type = 'EXECUTE'""")
     text = (ROOT / "docs/reference/public-functions.md").read_text(encoding="utf-8")
-    rows = [line.strip("| ").split(" | ") for line in text.splitlines() if line.startswith("| `")]
+    rows = [line.strip("| ").split(" | ") for line in text.splitlines() if line.startswith(("| `", "  `"))]
     documented = [(name, "caller") for names, *_ in rows for name in re.findall(r"`([\w.]+)`", names)]
     assert sorted(documented) == sorted(real)
 
