@@ -26,6 +26,7 @@ sys.path.insert(2, settings.PACKAGES)
 # Idle BLAS threads spin, and would take a CPU from the servers.
 os.environ["OPENBLAS_NUM_THREADS"] = "1"
 from benches.ann import curves, data, engine  # noqa: E402
+from benches.common import figures  # noqa: E402
 
 PARTS = ("search", "filter", "insert", "exact")
 #: The setting that trades speed for recall, and the values tried until the recall is reached.
@@ -78,6 +79,7 @@ class Benchmark:
 
     def report(self, name: str, values: list[float], limits: tuple[float, float] | None = None) -> None:
         self.results.append(Result(name, values[0], values[1], limits))
+        figures.record(name, values[0], values[1])
         print(self.results[-1], flush=True)
 
     def run(self, sql: str) -> list[float]:
@@ -244,9 +246,12 @@ def main() -> None:
             if not kept:
                 benchmark.drop(kind)
     print(f"\n{heading}, shared_buffers {buffers}\n\n| | Orochi | pgvector | ratio | target | floor | |\n{'|---' * 7}|", *benchmark.results, sep="\n")
+    plot = curves.plot(heading, benchmark.curves) if benchmark.curves else ""
     if options.plot:
-        options.plot.write_text(curves.plot(heading, benchmark.curves))
-    if options.dataset == "real" and rows >= DATASETS["real"][0] and any(result.verdict() == "MISSED" for result in benchmark.results):
+        options.plot.write_text(plot)
+    missed = options.dataset == "real" and rows >= DATASETS["real"][0] and any(result.verdict() == "MISSED" for result in benchmark.results)
+    figures.save(options, missed, heading=heading, plot=plot)
+    if missed:
         sys.exit("a floor was missed")
 
 

@@ -18,6 +18,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from typing import Self
 
+from benches.common import figures
 from harness import scratch, settings
 from harness.cluster import Cluster
 from harness.server import Installation, Server
@@ -114,6 +115,7 @@ def transactions(sides: Sides, seconds: int, turn: int, only: set[str] | None) -
                 servers = [sides.plain] if side == "plain" else sides.cluster.servers
                 rates[side].append(pgbench(servers, options, turn))
         plain, cluster = (statistics.mean(rates[side]) for side in ("plain", "cluster"))
+        figures.record(name, cluster, plain)
         yield f"pgbench, {name}: rate beside one server ({cluster:.0f} and {plain:.0f}/s)", cluster / plain, least, None
 
 
@@ -135,6 +137,7 @@ def copies(sides: Sides, rows: int, rounds: int) -> Iterator[Figure]:
             best[server] = min(best.get(server, 1e9), time.perf_counter() - start)
             if int(server.scalar("SELECT count(*) FROM copied")) != rows:
                 sys.exit(f"{server.name}: rows are missing")
+    figures.record("copy", best[first], best[sides.plain])
     yield f"COPY of {rows} rows: time beside one server ({best[first]:.2f} and {best[sides.plain]:.2f} s)", best[first] / best[sides.plain], None, MOST_COPY
 
 
@@ -194,6 +197,7 @@ def main() -> None:
             good = value >= least if least else value <= most
             missed |= not good
             print(f"{name}: {value:.2f}, bar: {f'at least {least}' if least else f'at most {most}'}{'' if good else '   MISSED'}", flush=True)
+    figures.save(arguments, missed)
     sys.exit(missed and settings.SIZE == "full")
 
 

@@ -17,6 +17,7 @@ from collections import Counter, defaultdict
 from concurrent.futures import ThreadPoolExecutor
 
 from benches.cluster.cluster_speed import CONFIG, TABLES, WORKLOADS, pgbench
+from benches.common import figures
 from harness import scratch, settings
 from harness.failover import FAULTS, Workload
 from harness.machines import Machines
@@ -30,16 +31,20 @@ OVERLOAD = 16
 
 
 def report(workload: Workload, times: dict[str, list[float]]) -> bool:
-    """Whether all limits were met."""
+    """Whether all limits were met. Exits if the history has an anomaly."""
     anomalies, is_fast = workload.anomalies(), True
     clones = sum(server.log_text().count("copying all data") for server in workload.machines.servers)
     print("operations:", dict(Counter(f"{operation.outcome} {operation.error or ''}".strip() for operation in workload.history)))
     for kind, seconds in times.items():
         median, worst = statistics.median(seconds), max(seconds)
         print(f"{kind}, {len(seconds)} times: all shards took writes after {median:.2f} s at the median and {worst:.2f} s at worst; limits {LIMITS[kind]}")
+        figures.record(f"{kind}, median", median)
+        figures.record(f"{kind}, longest", worst)
         is_fast &= median <= LIMITS[kind][0] and worst <= LIMITS[kind][1]
     print(f"{clones} rejoins needed a full copy; {len(anomalies)} anomalies", *anomalies[:20], sep="\n", flush=True)
-    return not anomalies and (settings.SIZE != "full" or is_fast)
+    if anomalies:
+        sys.exit(1)
+    return settings.SIZE != "full" or is_fast
 
 
 def overload(machines: Machines, seconds: int) -> bool:
@@ -78,7 +83,9 @@ def failover(rounds: int, faults: list[str], overload_seconds: int) -> bool:
         machines.restore()
         anomalies = workload.anomalies()
         print(f"{len(anomalies)} anomalies after a restore from the archives", *anomalies[:20], sep="\n")
-    return is_met and is_stable and not anomalies
+    if anomalies:
+        sys.exit(1)
+    return is_met and is_stable
 
 
 def switchover(rounds: int) -> bool:
@@ -121,8 +128,10 @@ def main() -> None:
     count = arguments.rounds or rounds[arguments.kind]
     if arguments.kind == "cost":
         cost(count)
-    elif not (switchover(count) if arguments.kind == "switchover" else failover(count, arguments.faults, arguments.overload)):
-        sys.exit(1)
+    else:
+        is_met = switchover(count) if arguments.kind == "switchover" else failover(count, arguments.faults, arguments.overload)
+        figures.save(arguments, not is_met)
+        sys.exit(not is_met)
 
 
 if __name__ == "__main__":

@@ -9,7 +9,7 @@ import time
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from benches.common import results
+from benches.common import figures, results
 from harness import settings
 from benches.common.racers import PARALLEL, SERIAL, Failed, Postgres, TimedOut
 
@@ -242,13 +242,15 @@ class Race:
         FIGURES.mkdir(parents=True, exist_ok=True)
         # Those of some of the queries do not take the place of those of all.
         path = FIGURES / f"{self.name}-{settings.SIZE}{'-part' if self.options.queries else ''}.json"
-        figures = {
+        content = {
             "when": time.strftime("%Y-%m-%d %H:%M:%S"), "options": {name: str(value) for name, value in vars(self.options).items()},
-            "queries": {query.name: {"title": query.title, "rows": self.rows.get(query.name), "ours": _plain(self.ours(query)),
+            "queries": {query.name: {"title": query.title, "kind": query.kind, "rows": self.rows.get(query.name), "ours": _plain(self.ours(query)),
                                      "seconds": {side: [_plain(value) for value in values] for side, values in self.times[query.name].items()}}
                         for query in self.queries},
             "problems": self.problems, "missed": self.missed}
-        path.write_text(json.dumps(figures, indent=1) + "\n", encoding="utf-8")
+        path.write_text(json.dumps(content, indent=1) + "\n", encoding="utf-8")
+        if not self.problems:
+            figures.save(self.options, bool(self.missed), queries=content["queries"])
         if not FULL:
             print("at this size no bar holds: only results that differ fail")
         for side in self.sides:

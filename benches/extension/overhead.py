@@ -23,6 +23,7 @@ import shutil
 import subprocess
 import sys
 
+from benches.common import figures
 from harness import process, scratch, settings
 from harness.server import Server
 
@@ -152,6 +153,7 @@ def measure(installation, root, arguments):
     met = True
     for script in scripts:
         cost = {side: (counts[side, script, times[1]] - counts[side, script, times[0]]) / (times[1] - times[0]) for side in SIDES}
+        figures.record(script, cost["orochi"], cost["plain"])
         ratio = cost["orochi"] / cost["plain"]
         verdict = ""
         if script == "transaction":
@@ -177,8 +179,9 @@ def main():
     with scratch.directory("overhead") as root:
         installation = scratch.installation()
         clusters(installation, root)
-        if not measure(installation, root, arguments):
-            sys.exit(1)
+        met = measure(installation, root, arguments)
+    figures.save(arguments, not met)
+    sys.exit(not met)
 
 
 if __name__ == "__main__":

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from benches.common import figures
 from harness import process, scratch, settings
 from harness.mirrors import Pair, source_server
 from harness.server import Server
@@ -58,6 +59,7 @@ class Bench:
             self.pair.here("DROP SCHEMA IF EXISTS large CASCADE; DROP TABLE pgbench_accounts, pgbench_tellers, pgbench_branches, pgbench_history, beat")
             self.pair.here("CHECKPOINT")
             mirrored.append(timed(self.create))
+        figures.record("copy", min(mirrored), min(piped))
         yield f"initial copy, {min(mirrored):.2f} s / piped COPY, {min(piped):.2f} s", min(mirrored) / min(piped), 1.2, 2
 
     def resume(self, database: str, statement: str) -> float:
@@ -86,6 +88,7 @@ class Bench:
                 pair.there("CHECKPOINT; UPDATE beat SET at = at + 1")
                 time.sleep(1.5)
         self.server.psql("DROP SUBSCRIPTION s", "native")
+        figures.record("catch-up", min(mirrored), min(native))
         yield f"catch-up, {min(mirrored):.2f} s / subscription, {min(native):.2f} s", min(mirrored) / min(native), 0.5, 1
 
     def lag(self) -> Iterator[Figure]:
@@ -136,6 +139,7 @@ def main() -> None:
     finally:
         server.destroy()
         source.destroy()
+    figures.save(arguments, missed)
     sys.exit(missed and settings.SIZE == "full")
 
 

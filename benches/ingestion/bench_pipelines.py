@@ -15,6 +15,7 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+from benches.common import figures
 from harness import pipelines, scratch, settings
 from harness.broker import MockCluster
 from harness.cluster import Cluster
@@ -155,9 +156,11 @@ def main() -> None:
         write_files(bench.folder, arguments.rows)
         for name, seconds, baseline_name, baseline, target, limit in bench.cases():
             print(f"{name:22} {seconds:7.3f} s   {baseline_name:9} {baseline:7.3f} s   {seconds / baseline:5.2f}x   target {target}, limit {limit}", flush=True)
+            figures.record(name, seconds, baseline)
             missed |= seconds > limit * baseline
     finally:
         cluster.destroy()
+    figures.save(arguments, missed)
     sys.exit(missed and settings.SIZE == "full")
 
 

@@ -15,6 +15,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from benches.common import figures
 from harness import scratch, settings
 from harness.server import Server
 from harness.session import ok
@@ -103,9 +104,13 @@ def main() -> None:
             for side in SIDES:
                 server.query("CHECKPOINT")
                 turns[side].append(run_turn(server, directory, side, options))
+    missed = False
     for rate, target in TARGETS.items():
         heap, columnar = (statistics.mean(turn[rate] for turn in turns[side]) for side in SIDES)
         print(f"{rate}/s: heap {heap:.2f}, columnar {columnar:.2f}, ratio {columnar / heap:.2f} (target at full size: {target})")
+        figures.record(rate, columnar, heap)
+        missed |= columnar < target * heap
+    figures.save(options, missed)
 
 
 if __name__ == "__main__":

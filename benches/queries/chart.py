@@ -1,4 +1,4 @@
-"""Draws the README's chart from the latest results of make bench, bench-wide and bench-tpcds.
+"""Draws the latest results of tpch, wide and tpcds as a chart in .build/bench.
 
     make bench NAME=chart SIZE=full
 """
@@ -53,7 +53,7 @@ def draw(suites: dict[str, list[float]]) -> str:
 
 def main() -> None:
     chart = draw({title: read_ratios(FIGURES / f"{name}-{settings.SIZE}.json") for name, title in SUITES.items()})
-    path = (Path(__file__).parents[2] / "docs" if settings.SIZE == "full" else FIGURES) / "query-times.svg"
+    path = FIGURES / "query-times.svg"
     path.write_text(chart, encoding="utf-8")
     print(f"wrote {path}")
 

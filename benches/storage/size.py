@@ -11,7 +11,7 @@ import argparse
 import sys
 import time
 
-from benches.common import duck
+from benches.common import duck, figures
 from benches.datasets import tpch
 from benches.datasets import tsbs
 from harness import scratch, settings
@@ -80,11 +80,13 @@ def main():
             print(f"{what}: columnar {total / 1e6:.1f} MB")
             if other is None:
                 continue
+            figures.record(what, total, other)
             ratio = total / other
             bar = round(BARS[what] * MARGIN, 2)
             missed |= ratio > bar
             print(f"{what}: DuckDB {other / 1e6:.1f} MB, columnar:DuckDB {ratio:.3f}   bar: at most {bar}"
                   f"{'   MISSED' if ratio > bar else ''}", flush=True)
+    figures.save(arguments, missed)
     sys.exit(1 if missed else 0)
 
 

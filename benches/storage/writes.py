@@ -16,6 +16,7 @@ import statistics
 import sys
 import time
 
+from benches.common import figures
 from benches.datasets import tpch
 from harness import scratch, settings
 
@@ -146,6 +147,7 @@ def measure(server, directory, arguments):
             continue
         rates, latencies = turns(server, directory, operation, arguments.rows, arguments.seconds, arguments.turn)
         print(f"{operation}: " + ", ".join(f"{side} {rates[side]:.0f}/s ({latencies[side]:.3f} ms)" for side in SIDES))
+        figures.record(operation, rates["columnar"], rates["heap"])
         if operation == "select":
             bar("select latency, columnar:heap", latencies["columnar"] / latencies["heap"], most=10)
         else:
@@ -167,8 +169,9 @@ def main():
     parser.add_argument("--only", help="comma-separated: select, insert, update, delete, copy")
     arguments = parser.parse_args()
     with scratch.server_and_directory("writes", CONFIG) as (server, directory):
-        if not measure(server, directory, arguments):
-            sys.exit(1)
+        met = measure(server, directory, arguments)
+    figures.save(arguments, not met)
+    sys.exit(not met)
 
 
 if __name__ == "__main__":

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from psycopg2.extensions import connection
 
+from benches.common import figures
 from harness import scratch, settings
 from harness.rollups import PATH, START, create, refresh
 from harness.session import ok
@@ -78,6 +79,7 @@ def measure(session: connection, method: str, devices: int) -> bool:
     ok(session, "DROP TABLE plain")
     ok(session, "VACUUM ANALYZE")
     raw, stored = (latency(session, DASHBOARD.format(source)) for source in (f"({HOURLY.format('tracked')})", "hourly"))
+    figures.record(f"{method} dashboard", stored, raw)
     is_met &= report(f"{method}: dashboard {raw:.1f} ms from raw rows, {stored:.1f} ms aggregated: {raw / stored:.0f}x   target 50, floor 20 at full size",
                      raw >= stored * settings.size(2, 20))
     ok(session, f"INSERT INTO tracked VALUES ({START} + '100 hours', 0, 1)")
@@ -95,9 +97,11 @@ def measure(session: connection, method: str, devices: int) -> bool:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rows", type=int, default=settings.size(1_000_000, 20_000_000))
-    devices = max(1, round(parser.parse_args().rows / (PER_HOUR * HOURS)))
+    arguments = parser.parse_args()
+    devices = max(1, round(arguments.rows / (PER_HOUR * HOURS)))
     with scratch.server_and_directory("rollups", CONFIG) as (server, _):
         results = [measure(server.connect(options=PATH), method, devices) for method in ("heap", "columnar")]
+    figures.save(arguments, not all(results))
     sys.exit(0 if all(results) else 1)
 
 

@@ -1,0 +1,1 @@
+"""One run of the benchmarks, and the documents that are generated from it."""
