@@ -15,7 +15,7 @@ from benches.datasets import tsbs
 from harness import scratch, settings
 from benches.datasets.queries_tsbs import queries
 
-#: Of our best time over the heap's, or seconds that are good whatever the heap takes.
+#: Of our best time over the heap's, or seconds that are good whatever the heap takes. With --heap-chunks the target is 1.2, which is not enforced.
 SELECTIVE_BAR, SOON = 2.0, 0.002
 #: Of our best time over DuckDB's with 2 threads.
 WHOLE_BAR, CHUNKS_BAR = 2.0, 1.1

@@ -14,7 +14,7 @@ from harness.machines import Machines
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="the documentation is about columnar tables")
 
-PAGES = [*sorted(ROOT.glob("*.md")), ROOT / "tests/README.md", *sorted((ROOT / "docs").rglob("*.md"))]
+PAGES = [*sorted(ROOT.glob("*.md")), ROOT / "tests/README.md", ROOT / "benches/README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 EXAMPLES = {page: [block for block in blocks(page) if "not run" not in block.marks] for page in PAGES}
 
 

@@ -1,6 +1,6 @@
 //! The centroids of a t-digest: merging and compression (Dunning and Ertl, Computing extremely accurate quantiles using t-digests, 2019).
 //!
-//! `tdigest` clusters new values. Its own merge does not preserve equal values and has a higher error: see docs/benchmarks.md.
+//! `tdigest` clusters new values. Its own merge does not preserve equal values and has a higher error: see docs/internals/sketches.md.
 
 /// Stands for `weight` adjacent values.
 #[derive(Clone, Copy, Debug, PartialEq)]
