@@ -8,14 +8,14 @@ use super::batch_path::can_project_plan;
 use super::expression::Datums;
 use super::node_map::NodeMap;
 use super::{append_input, batch_bytes, settings};
-use crate::columnar::write::insert;
+use crate::columnar::{am, write::insert};
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::executor::{ExecNode, Slot, SlotKind};
 use crate::pg::memory::reserve;
 use crate::pg::node::{Ref, field, items};
 use crate::pg::pg_sys::{self, CmdType, CommandDest, ModifyTableState, Oid, PlanState, QueryDesc, TupleTableSlot};
 use crate::pg::transaction::ids::Cid;
-use crate::pg::{LockMode, OpenRel, check_for_interrupts};
+use crate::pg::{LockMode, OpenRel, Rel, check_for_interrupts};
 use orochi_encoding::Selection;
 use pgrx::pg_guard;
 
@@ -68,6 +68,10 @@ enum Target {
     New,
 }
 
+fn accepts_batches(table: Rel) -> bool {
+    am::is_columnar(table.raw()) && insert::accepts_columns(table)
+}
+
 /// The node whose rows a statement only stores and counts.
 fn insertion(query: Ref<QueryDesc>) -> Option<(ExecNode, Target)> {
     let (top, statement) = (query.root_node()?, field!(query.plannedstmt)?);
@@ -83,7 +87,7 @@ fn insertion(query: Ref<QueryDesc>) -> Option<(ExecNode, Target)> {
         && plan.onConflictAction == pg_sys::OnConflictAction::ONCONFLICT_NONE
         && plan.withCheckOptionLists.is_null()
         && target.ri_TrigDesc.is_null()
-        && insert::accepts_columns(target.open_table());
+        && accepts_batches(target.open_table());
     is_plain.then_some((top.outer()?, Target::Existing(target.open_table().oid(), Cid(top.executor().es_output_cid))))
 }
 
@@ -146,7 +150,7 @@ impl Loader {
         self.target = Target::Existing(oid, cid);
         let (open, Batch { rows, columns, .. }) = (OpenRel::table(oid, LockMode::NoLock), &self.batch);
         let mut attributes = open.rel().descriptor().attributes().iter().zip(columns);
-        if !insert::accepts_columns(open.rel())
+        if !accepts_batches(open.rel())
             || attributes.any(|(attribute, column)| attribute.attnotnull && !column.null_rows().and(rows).is_empty())
         {
             return 0;

@@ -3,7 +3,6 @@
 use super::route::{Route, count_stripe, route};
 use super::stripe_builder::StripeBuilder;
 use super::{pressure, write_buffer};
-use crate::columnar::am;
 use crate::columnar::store::key::{Item, KeyRange, RowNumber};
 use crate::columnar::store::row::{self, First};
 use crate::columnar::store::slot::{SystemColumns, TableSlot};
@@ -41,10 +40,9 @@ pub fn insert(table: Rel, slots: &[TableSlot], cid: Cid) {
     }
 }
 
-/// Whether a table needs nothing for a new row but storing it, apart from triggers and NOT NULL.
+/// Whether a columnar table needs nothing for a new row but storing it, apart from triggers and NOT NULL.
 pub fn accepts_columns(table: Rel) -> bool {
-    am::is_columnar(table.raw())
-        && !(table.has_indexes() || table.is_partition() || wants_change(table) || table.descriptor().has_checks())
+    !(table.has_indexes() || table.is_partition() || wants_change(table) || table.descriptor().has_checks())
         && table.descriptor().attributes().iter().all(|attribute| attribute.attgenerated == 0)
 }
 
