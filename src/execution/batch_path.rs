@@ -143,7 +143,8 @@ fn depends_on_subplans(node: NodeRef) -> bool {
         View::SubPlan(plan) => {
             !plan.useHashTable || !plan.parParam.is_null() || child!(plan.testexpr).is_some_and(depends_on_subplans)
         }
-        View::AlternativeSubPlan(_) | View::SubLink(_) => true,
+        View::AlternativeSubPlan(choice) => nodes!(choice.subplans).iter().any(depends_on_subplans),
+        View::SubLink(_) => true,
         View::Var(_) | View::Const(_) => false,
         _ => node.any_operand(&mut depends_on_subplans),
     }

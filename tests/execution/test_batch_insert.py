@@ -52,7 +52,7 @@ def test_rows_and_counts(session):
     "ALTER TABLE $t_copy ADD twice int GENERATED ALWAYS AS (id * 2) STORED",
     "ALTER TABLE $t_copy ADD gone text, ADD later text DEFAULT repeat('x', 9000); ALTER TABLE $t_copy DROP gone",
     "ALTER TABLE $t_copy ADD number serial",
-    "CREATE TABLE $t_keys (id int PRIMARY KEY); INSERT INTO $t_keys SELECT generate_series(1, 8000); ALTER TABLE $t_copy ADD FOREIGN KEY (id) REFERENCES $t_keys",
+    "CREATE TABLE $t_ids (id int PRIMARY KEY); INSERT INTO $t_ids SELECT generate_series(1, 8000); ALTER TABLE $t_copy ADD FOREIGN KEY (id) REFERENCES $t_ids",
     "CREATE TABLE $t_all (LIKE h) PARTITION BY RANGE (id); ALTER TABLE $t_all ATTACH PARTITION $t_copy FOR VALUES FROM (0) TO (8000)",
     "ALTER TABLE $t_copy RENAME TO $t_all; CREATE VIEW $t_copy AS SELECT * FROM $t_all WHERE id <> 7000 WITH CHECK OPTION",
     "SELECT orochi.columnar_set_options('v_copy', stripe_row_limit => 1500); SET orochi.row_store_rows = 0",

@@ -34,8 +34,10 @@ pub fn choose_hashed(root: Planner, rel: PlannerRel) {
     }
     let calls = (rel.tuples * root.selectivity(others.iter().map(|info| info.node()))).max(1.0);
     for info in open {
+        // The narrowed choice stays in the clause. Otherwise PostgreSQL discards the hashed plan if a copy, as in another partition, rejects it.
+        choose(info.condition(), calls);
         // A negative cost is computed again.
-        set!(info, clause = choose(info.condition(), calls), eval_cost.startup = -1.0);
+        set!(info, eval_cost.startup = -1.0);
     }
     set!(rel, baserestrictcost = root.list_cost(nodes!(rel.baserestrictinfo).actual_clauses()));
 }
@@ -44,6 +46,7 @@ fn has_choice(condition: NodeRef) -> bool {
     condition.contains(&mut |node| matches!(node.view(), View::AlternativeSubPlan(_)))
 }
 
+/// Narrows choices in place, and returns the condition with the chosen subplans instead of them.
 fn choose(condition: NodeRef, calls: f64) -> NodeRef {
     let View::AlternativeSubPlan(choice) = condition.view() else {
         return if has_choice(condition) {
