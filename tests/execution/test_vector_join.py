@@ -70,7 +70,9 @@ def test_keys_go_down(session):
                          (f"SELECT sum(v.n) FROM v JOIN h ON v.k = h.k JOIN {few} f ON v.id = f.id", True),
                          (f"SELECT count(*) FROM v WHERE NOT EXISTS (SELECT 1 FROM {few} f WHERE v.id = f.id)", False)):
         scans = [node for node in nodes(session, sql, analyze=True) if node.get("Custom Plan Provider") == "ColumnarScan"]
-        assert (sum(scan.get("Rows Removed by Join Keys", 0) for scan in scans) > ROWS / 2) == removed, (sql, scans)
+        assert (sum(scan.get("Rows Removed by Join Keys", 0) for scan in scans) > ROWS / 4) == removed, (sql, scans)
+        # About every other vector lies between two keys.
+        assert any(scan["Vectors Skipped"] > 0 and scan["Actual Rows"] < ROWS / 20 for scan in scans) == removed, (sql, scans)
         assert ok(session, sql) == ok(session, sql.replace("FROM v", "FROM h v"))
 
 
