@@ -3,17 +3,15 @@
 //! The alias has no members. The vector types belong to `orochi` and follow the alias from schema to schema, so a dump
 //! recreates them where its tables expect them. `place.sql` has the catalog operations.
 
-use crate::pg::catalog;
 use crate::pg::error::error_fields;
-use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::executor::select;
 use crate::pg::node::parse_tree::Utility;
 use crate::pg::node::{NodeRef, c_string, child, items, nodes};
 use crate::pg::pg_sys::{Node, ObjectType, Oid};
 use crate::pg::server::{self, database};
 use crate::pg::transaction::state::is_read_only;
+use crate::pg::{catalog, spi};
 use pgrx::datum::DatumWithOid;
-use pgrx::{Spi, pg_guard, spi};
+use pgrx::pg_guard;
 use std::ffi::CStr;
 
 const NAME: &CStr = c"vector";
@@ -48,10 +46,10 @@ pub unsafe fn may_concern(node: *const Node) -> bool {
 pub unsafe extern "C-unwind" fn intercept(node: *const Node) -> bool {
     // SAFETY: the statement outlives the utility hook that calls this, and is only read.
     let Some(statement) = (unsafe { NodeRef::new(node.cast_mut()) }) else { return false };
-    error_fields::keep(|| prepare(statement).map_err(|error| OrochiError::Internal(error.to_string())).or_raise())
+    error_fields::keep(|| prepare(statement))
 }
 
-fn prepare(statement: NodeRef) -> Result<bool, spi::Error> {
+fn prepare(statement: NodeRef) -> bool {
     match statement.utility() {
         _ if is_read_only() => {}
         Utility::CreateExtension(create) => {
@@ -66,59 +64,62 @@ fn prepare(statement: NodeRef) -> Result<bool, spi::Error> {
                 })
             };
             // Left in a dropped schema, the types would take `orochi` and every columnar table with them.
-            if alias_schema()?.is_some_and(is_dropped) {
-                change_catalog("SELECT orochi_internal.move_vectors(orochi_internal.default_vector_schema())", &[])?;
+            if alias_schema().is_some_and(is_dropped) {
+                change_catalog("SELECT orochi_internal.move_vectors(orochi_internal.default_vector_schema())", &[]);
             }
         }
-        Utility::AlterObjectSchema(alter) if alias_schema()?.is_some() => {
+        Utility::AlterObjectSchema(alter) if alias_schema().is_some() => {
             let target = catalog::lookup::required_schema(c_string!(alter.newschema).unwrap_or_default());
             change_catalog(
                 "SELECT orochi_internal.move_vectors(nspname) FROM pg_namespace WHERE oid = $1",
                 &[target.into()],
-            )?;
+            );
         }
         _ => {}
     }
-    Ok(false)
+    false
 }
 
-fn before_create(if_not_exists: bool, has_schema: bool) -> Result<bool, spi::Error> {
+fn before_create(if_not_exists: bool, has_schema: bool) -> bool {
     if database::has_extension(NAME) {
-        return Ok(false);
+        return false;
     }
-    let available = lookup::<String>("SELECT default_version FROM pg_available_extensions WHERE name = 'vector'", &[])?;
+    let available = lookup::<String>("SELECT default_version FROM pg_available_extensions WHERE name = 'vector'", &[]);
     let is_alias = available.as_deref() == Some(ALIAS_VERSION);
     if !database::has_extension(c"orochi") {
         // Applications and dumps do not say CASCADE. This runs with the user's own privileges.
-        return if is_alias { Spi::run("CREATE EXTENSION orochi").map(|()| false) } else { Ok(false) };
+        if is_alias {
+            spi::run("CREATE EXTENSION orochi");
+        }
+        return false;
     }
     // The database may still have the catalog of an earlier version.
-    let is_updated = has_function("orochi_internal.vector_dependents()")?;
-    if if_not_exists && is_updated && (!is_alias || !has_schema && !is_in_current_schema()?) {
+    let is_updated = has_function("orochi_internal.vector_dependents()");
+    if if_not_exists && is_updated && (!is_alias || !has_schema && !is_in_current_schema()) {
         // Applications run this at every start. It must not take the operators away from existing columns.
-        if lookup::<String>("SELECT orochi_internal.vector_dependents()", &[])?.is_some() {
+        if lookup::<String>("SELECT orochi_internal.vector_dependents()", &[]).is_some() {
             pgrx::notice!("extension \"orochi\" already provides the vector types in this database, skipping");
-            return Ok(true);
+            return true;
         }
     }
     if is_alias && is_updated {
-        change_catalog("SELECT orochi_internal.create_vector_access_methods()", &[])?;
-    } else if !is_alias && available.is_some() && has_function("orochi_internal.make_room_for_pgvector()")? {
-        change_catalog("SELECT orochi_internal.make_room_for_pgvector()", &[])?;
+        change_catalog("SELECT orochi_internal.create_vector_access_methods()", &[]);
+    } else if !is_alias && available.is_some() && has_function("orochi_internal.make_room_for_pgvector()") {
+        change_catalog("SELECT orochi_internal.make_room_for_pgvector()", &[]);
     }
-    Ok(false)
+    false
 }
 
 /// Whether the vector types are in the schema that CREATE EXTENSION chooses by default.
-fn is_in_current_schema() -> Result<bool, spi::Error> {
-    let current = select::one::<String>("SELECT pg_catalog.current_schema()::pg_catalog.text", &[])?;
-    Ok(current == lookup("SELECT orochi_internal.vector_schema()", &[])?)
+fn is_in_current_schema() -> bool {
+    let current = spi::one::<String>("SELECT pg_catalog.current_schema()::pg_catalog.text", &[]);
+    current == lookup("SELECT orochi_internal.vector_schema()", &[])
 }
 
 /// The schema of the alias, if this database has it.
-fn alias_schema() -> Result<Option<Oid>, spi::Error> {
+fn alias_schema() -> Option<Oid> {
     if !database::has_extension(NAME) {
-        return Ok(None);
+        return None;
     }
     lookup(
         "SELECT extnamespace FROM pg_extension WHERE extname = 'vector' AND extversion = $1",
@@ -126,20 +127,17 @@ fn alias_schema() -> Result<Option<Oid>, spi::Error> {
     )
 }
 
-fn has_function(signature: &str) -> Result<bool, spi::Error> {
-    Ok(lookup("SELECT to_regprocedure($1) IS NOT NULL", &[signature.into()])? == Some(true))
+fn has_function(signature: &str) -> bool {
+    lookup("SELECT to_regprocedure($1) IS NOT NULL", &[signature.into()]) == Some(true)
 }
 
-fn lookup<T: pgrx::FromDatum + pgrx::IntoDatum>(
-    query: &str,
-    arguments: &[DatumWithOid],
-) -> Result<Option<T>, spi::Error> {
-    server::as_superuser(|| select::one(query, arguments))
+fn lookup<T: pgrx::FromDatum + pgrx::IntoDatum>(query: &str, arguments: &[DatumWithOid]) -> Option<T> {
+    server::as_superuser(|| spi::one(query, arguments))
 }
 
 /// Changes this node only: in a cluster, each node does the same when it receives the user's statement.
-fn change_catalog(query: &str, arguments: &[DatumWithOid]) -> Result<(), spi::Error> {
+fn change_catalog(query: &str, arguments: &[DatumWithOid]) {
     server::as_superuser(|| {
-        server::with_setting(c"orochi.enable_ddl_propagation", Some(c"off"), || Spi::run_with_args(query, arguments))
+        server::with_setting(c"orochi.enable_ddl_propagation", Some(c"off"), || spi::run_with(query, arguments))
     })
 }

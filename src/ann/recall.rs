@@ -3,10 +3,9 @@
 use crate::pg::compat::{list, pointers};
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::executor::select;
 use crate::pg::pg_sys::Oid;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{OidExt, pg_sys, server};
+use crate::pg::{OidExt, pg_sys, server, spi};
 use pgrx::prelude::*;
 use std::cell::Cell;
 
@@ -54,8 +53,7 @@ pub unsafe extern "C-unwind" fn hide_other_indexes(rel: *mut pg_sys::RelOptInfo)
 }
 
 fn lookup<T: FromDatum + IntoDatum>(query: &str, index: Oid) -> Option<T> {
-    let found = server::with_system_names(|| select::one(query, &[index.into()]));
-    found.map_err(|error| OrochiError::Internal(error.to_string())).or_raise()
+    server::with_system_names(|| spi::one(query, &[index.into()]))
 }
 
 /// The owner of a vector index, whose privileges the current user must have.

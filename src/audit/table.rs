@@ -4,13 +4,11 @@ use super::event::{Event, retention_cutoff, to_json};
 use super::{backend, settings};
 use crate::pg::access::row_scan;
 use crate::pg::catalog::lookup;
-use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
 use crate::pg::transaction::snapshot::LatestMvcc;
 use crate::pg::transaction::subtransaction;
 use crate::pg::types::varlena;
-use crate::pg::{LockMode, OpenRel, server};
-use pgrx::Spi;
+use crate::pg::{LockMode, OpenRel, server, spi};
 use pgrx::datum::DatumWithOid;
 use std::convert::Infallible;
 
@@ -27,11 +25,7 @@ pub fn exists() -> bool {
 
 /// Whether the statement has affected or found a row.
 fn execute(statement: &str, arguments: &[DatumWithOid]) -> bool {
-    server::as_superuser(|| {
-        Spi::connect_mut(|client| client.update(statement, None, arguments).map(|rows| !rows.is_empty()))
-    })
-    .map_err(|error| OrochiError::Internal(format!("could not update the audit log: {error}")))
-    .or_raise()
+    server::as_superuser(|| spi::execute(statement, arguments)) > 0
 }
 
 /// False if the table has the event already.
@@ -75,7 +69,7 @@ pub fn prune() {
         SELECT event_id, started_at, row_number() OVER (PARTITION BY user_name ORDER BY started_at DESC) AS rank FROM orochi_internal.audit_event) e
         WHERE started_at < $1 OR rank > $2";
     let limits = [retention_cutoff().into(), settings::EVENTS_PER_USER.get().into()];
-    if crate::pg::executor::select::one::<String>(expired, &limits) != Ok(None) {
+    if spi::one::<String>(expired, &limits).is_some() {
         execute(&format!("DELETE FROM orochi_internal.audit_event WHERE event_id IN ({expired})"), &limits);
     }
 }

@@ -13,8 +13,7 @@ use crate::pg::catalog::{Catalog, RelKind, label};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::partition::{self, HashKey};
 use crate::pg::pg_sys::{self, Oid};
-use crate::pg::{LockMode, OpenRel, server};
-use pgrx::{Spi, spi};
+use crate::pg::{LockMode, OpenRel, server, spi};
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -112,13 +111,9 @@ pub fn local_placements() -> Result<Vec<(String, u32, Vec<u32>)>, OrochiError> {
     const QUERY: &str = "SELECT DISTINCT l.label, substring(pg_get_expr(c.relpartbound, 0) FROM '^FOR VALUES WITH .* ([0-9]+)[)]$')::int
         FROM pg_seclabel l LEFT JOIN pg_inherits i ON i.inhparent = l.objoid LEFT JOIN pg_class c ON c.oid = i.inhrelid
         WHERE l.provider = 'orochi_cluster' AND l.classoid = 'pg_class'::regclass AND l.objsubid = 0 ORDER BY 1, 2";
-    let rows: Result<Vec<(String, Option<i32>)>, spi::Error> = server::with_system_names(|| {
-        Spi::connect(|client| {
-            client.select(QUERY, None, &[])?.map(|row| Ok((row.get(1)?.unwrap_or_default(), row.get(2)?))).collect()
-        })
-    });
+    let rows = || spi::rows(QUERY, &[], |row| Some((row.value::<String>(1), row.get::<i32>(2))));
     let mut groups: BTreeMap<(String, u32), std::collections::BTreeSet<u32>> = BTreeMap::new();
-    for (text, shard) in rows.map_err(|error| OrochiError::Internal(error.to_string()))? {
+    for (text, shard) in server::with_system_names(rows) {
         let shard = Rows::parse(&text).map_or(shard, |(rows, _)| (rows == Rows::Here).then_some(0));
         if let Distribution::Hash { shards, group } = Distribution::parse(&text)? {
             groups.entry((group, shards)).or_default().extend(shard.map(i32::unsigned_abs));

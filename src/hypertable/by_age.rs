@@ -11,11 +11,11 @@ use crate::audit::{self, Effect};
 use crate::cluster::connection::participant;
 use crate::cluster::tables::{call_propagation, here};
 use crate::pg::catalog::{RelKind, label, relations};
-use crate::pg::error::{OrRaise, OrochiError, done};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::{Frame, TypedArgument};
 use crate::pg::pg_sys::Oid;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{LockMode, OpenRel, Rel, partition, server};
+use crate::pg::{LockMode, OpenRel, Rel, partition, server, spi};
 use pgrx::prelude::*;
 use serde_json::json;
 
@@ -133,7 +133,7 @@ impl ChunkFilter {
             return false;
         }
         let lock = format!("LOCK TABLE {}", relations::sql_name(hypertable));
-        call_propagation::with_lock_retries(hypertable, || done(Spi::run(&lock)));
+        call_propagation::with_lock_retries(hypertable, || spi::run(&lock));
         let end = self.all_spans(hypertable).iter().map(|span| span.last.saturating_add(1)).max();
         end.map(|end| with_hypertable(hypertable, |table, column| Horizon::advance(table, column, end))).is_some()
     }
@@ -153,9 +153,7 @@ impl ChunkFilter {
             let (parent, name) = (name(partition::parent(chunk)), name(chunk));
             // DROP alone refuses a chunk that a foreign key could refer to, whether a row does or not.
             let statement = format!("ALTER TABLE {parent} DETACH PARTITION {name}; DROP TABLE {name}");
-            here(|| Spi::run(&statement)).unwrap_or_else(|error| {
-                OrochiError::Internal(format!("could not drop chunk {name}: {error}")).raise();
-            });
+            here(|| spi::run(&statement));
             name
         });
         dropped.collect()

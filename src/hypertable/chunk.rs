@@ -12,7 +12,6 @@ use crate::monitor::counters::{self, Counter};
 use crate::partitioning::part;
 use crate::pg::access::relation;
 use crate::pg::catalog::privileges;
-use crate::pg::error::OrochiError;
 use crate::pg::memory::ScratchContext;
 use crate::pg::partition::frozen_partitions::FrozenPartitions;
 use crate::pg::pg_sys::{Datum, Oid};
@@ -115,9 +114,7 @@ fn add(table: Rel, definition: &Definition, parent: Rel, span: Span) {
     let kind = definition.column.kind;
     let chunk = part::create(table, &parent.c_name(), &kind.suffix(span.first), definition.options.method.as_deref());
     created::note(chunk);
-    part::attach(parent, chunk, &bound(kind, span)).unwrap_or_else(|error| {
-        OrochiError::Internal(format!("{}: {error}", failure_message(table))).raise();
-    });
+    part::attach(parent, chunk, &bound(kind, span));
     capture::add_chunk(chunk);
     counters::add(Counter::ChunksMade, 1);
 }

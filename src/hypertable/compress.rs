@@ -10,7 +10,7 @@ use crate::pg::fmgr::frame::Frame;
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, owner_code, shmem};
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{LockMode, OpenRel, compat, partition};
+use crate::pg::{LockMode, OpenRel, compat, partition, spi};
 use pgrx::prelude::*;
 
 /// The target of a call. It is not left locked, because two sessions that upgrade a weak lock would deadlock.
@@ -62,9 +62,7 @@ fn set_access_method(chunk: OpenRel, method: &str, options_of: Option<Oid>) {
     }
     let name = chunk.rel().sql_name();
     drop(chunk);
-    owner_code::confine_table(oid, || here(|| Spi::run(&format!("ALTER TABLE {name} SET ACCESS METHOD {method}"))))
-        .map_err(|error| OrochiError::Internal(format!("could not rewrite chunk {name}: {error}")))
-        .or_raise();
+    owner_code::confine_table(oid, || here(|| spi::run(&format!("ALTER TABLE {name} SET ACCESS METHOD {method}"))));
 }
 
 fn compress(table: Oid, hypertable: Oid, if_not_compressed: bool, recompress: bool) -> Effect {

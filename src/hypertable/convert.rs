@@ -7,15 +7,15 @@ use super::{chunk, default_interval};
 use crate::cluster::definition::Distribution;
 use crate::cluster::tables::ddl::storage;
 use crate::cluster::tables::{call_propagation, here};
-use crate::partitioning::convert::{OriginalTable, drop_default_parameter, one, partition_table};
+use crate::partitioning::convert::{OriginalTable, drop_default_parameter, partition_table};
 use crate::partitioning::moving::{self, Parts};
 use crate::partitioning::obstacles::{self, ConversionTarget};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;
 use crate::pg::partition::repartition::Strategy;
 use crate::pg::pg_sys::{AttrNumber, Datum, Oid};
-use crate::pg::{LockMode, OpenRel, partition, server};
-use pgrx::{PgSqlErrorCode, Spi, spi};
+use crate::pg::{LockMode, OpenRel, partition, server, spi};
+use pgrx::PgSqlErrorCode;
 use std::cell::RefCell;
 use std::ffi::CStr;
 
@@ -34,23 +34,23 @@ pub struct Conversion {
 }
 
 /// Makes a table a hypertable. The caller has checked permissions, and locked it with ACCESS EXCLUSIVE.
-pub fn convert(table: Oid, request: &Conversion) -> Result<(), spi::Error> {
+pub fn convert(table: Oid, request: &Conversion) {
     let (name, column) = names(table, request.column);
-    crate::cluster::tables::unsharded::reshape::add_shard(table, request.column, &TARGET)?;
+    crate::cluster::tables::unsharded::reshape::add_shard(table, request.column, &TARGET);
     let in_shards = matches!(Distribution::of(table), Some(Distribution::Hash { .. }));
     if in_shards && (!partition::is_by_hash(table) || partition::topmost(table).is_some()) {
         let what = format!("cannot make table {name} a hypertable because it is partitioned or a partition");
         OrochiError::Unsupported { what, hint: Some("Use a table without user-defined partitioning.") }.raise();
     }
     let time = TimeColumn { number: request.column, kind: request.kind, in_shards };
-    drop_default_parameter(table)?;
-    let parameters = storage::set_aside(table)?;
+    drop_default_parameter(table);
+    let parameters = storage::set_aside(table);
     if !in_shards {
         check_not_reference(table, &name);
-        obstacles::check(table, request.column, &TARGET)?;
+        obstacles::check(table, request.column, &TARGET);
         check_rows(table, &name, request.migrate);
     }
-    Spi::run(&format!("ALTER TABLE {name} ALTER COLUMN {column} SET NOT NULL"))?;
+    spi::run(&format!("ALTER TABLE {name} ALTER COLUMN {column} SET NOT NULL"));
     let define = |is_columnar: bool| {
         let options = Options {
             interval: request.interval,
@@ -65,23 +65,24 @@ pub fn convert(table: Oid, request: &Conversion) -> Result<(), spi::Error> {
         time.set(OpenRel::table(table, LockMode::NoLock).rel());
         define(call_propagation::has_columnar_shards(table));
         default_interval::update(table);
-        convert_shards(table, request.migrate)?;
+        convert_shards(table, request.migrate);
         call_propagation::ask(
             table,
             "SELECT orochi_internal.partition_shards($1, $2)",
             &[Some(request.migrate.to_string())],
         );
     } else {
-        let before = partition_table(table, Strategy::Range, request.column, FUNCTION)?;
+        let before = partition_table(table, Strategy::Range, request.column, FUNCTION);
         define(before.is_columnar);
         move_rows(before, table, table, time);
     }
-    parameters.as_deref().map_or(Ok(()), Spi::run)?;
+    parameters.iter().for_each(|sql| spi::run(sql));
     let is_indexed = "SELECT indexrelid::text FROM pg_catalog.pg_index WHERE indrelid = $1 AND indkey[0] = $2 LIMIT 1";
-    if request.default_index && one(is_indexed, &[table.into(), i32::from(request.column).into()])?.is_none() {
-        Spi::run(&format!("CREATE INDEX ON {name} ({column} DESC)"))?;
+    if request.default_index
+        && spi::one::<String>(is_indexed, &[table.into(), i32::from(request.column).into()]).is_none()
+    {
+        spi::run(&format!("CREATE INDEX ON {name} ({column} DESC)"));
     }
-    Ok(())
 }
 
 fn check_not_reference(table: Oid, name: &str) {
@@ -104,7 +105,7 @@ fn check_rows(table: Oid, name: &str, migrate: bool) {
 }
 
 /// Partitions the shards that this node has of a distributed hypertable by its time. The caller has checked permissions, and locked it with ACCESS EXCLUSIVE.
-pub fn convert_shards(table: Oid, migrate: bool) -> Result<(), spi::Error> {
+pub fn convert_shards(table: Oid, migrate: bool) {
     let open = OpenRel::table(table, LockMode::NoLock);
     let (name, time) = (open.rel().sql_name(), Definition::required(open.rel()).column);
     if !time.in_shards {
@@ -115,13 +116,12 @@ pub fn convert_shards(table: Oid, migrate: bool) -> Result<(), spi::Error> {
     // A shard lacks the columns that were dropped before it was created, so its attribute numbers can differ.
     let number = |shard: &Oid| OpenRel::owned(*shard, LockMode::AccessExclusive).rel().column_number(&column);
     let numbers: Vec<_> = shards.iter().map(number).collect();
-    obstacles::check_below(table, &shards, &column, &TARGET)?;
+    obstacles::check_below(table, &shards, &column, &TARGET);
     for (shard, number) in shards.into_iter().zip(numbers) {
         check_rows(shard, &name, migrate);
-        let before = partition_table(shard, Strategy::Range, number, FUNCTION)?;
+        let before = partition_table(shard, Strategy::Range, number, FUNCTION);
         here(|| move_rows(before, table, shard, TimeColumn { number, in_shards: false, ..time }));
     }
-    Ok(())
 }
 
 /// Puts the rows that a hypertable or one of its shards had into chunks.

@@ -5,8 +5,9 @@ use super::key::Kind;
 use crate::pg::catalog::BuiltinType;
 use crate::pg::error::OrochiError;
 use crate::pg::fmgr::frame::TypedArgument;
+use crate::pg::spi;
+use pgrx::FromDatum;
 use pgrx::datum::Interval as SqlInterval;
-use pgrx::{FromDatum, Spi};
 
 /// Microseconds of an hour.
 pub const HOUR: i64 = 3_600_000_000;
@@ -42,10 +43,7 @@ impl Length {
         let is_number = kind.unit() == Unit::Number;
         let found = match (given.text(), BuiltinType::of(given.r#type)) {
             (Some(text), _) if is_number => text.trim().parse().ok().map(Self::Number),
-            (Some(text), _) => {
-                let interval = Spi::get_one_with_args::<SqlInterval>("SELECT $1::interval", &[text.into()]);
-                interval.map_err(|error| OrochiError::Internal(error.to_string()))?.map(Self::from)
-            }
+            (Some(text), _) => spi::execute_one::<SqlInterval>("SELECT $1::interval", &[text.into()]).map(Self::from),
             // SAFETY: this arm has matched the argument's type as interval, and the value is not null.
             (None, Some(BuiltinType::Interval)) => unsafe { SqlInterval::from_datum(value, false) }.map(Self::from),
             (None, Some(BuiltinType::Int8)) => Some(Self::Number(value.value() as i64)),

@@ -10,10 +10,9 @@ use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, backend};
 use crate::pg::transaction::subtransaction;
-use crate::pg::{LockMode, OpenRel, Rel};
+use crate::pg::{LockMode, OpenRel, Rel, spi};
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
 use crate::workers::needs;
-use pgrx::prelude::*;
 use std::time::Duration;
 
 /// How often the maintenance worker checks.
@@ -71,7 +70,7 @@ fn next_need() -> Option<Duration> {
         table.unlock(LockMode::AccessShare);
         missing.map(|missing| Duration::from_micros(missing.due_in.max(0) as u64))
     };
-    hypertables().unwrap_or_default().into_iter().filter_map(of).min()
+    hypertables().into_iter().filter_map(of).min()
 }
 
 /// The current time as a tick; `None` for integer columns.
@@ -85,16 +84,13 @@ fn now(kind: Kind) -> Option<i64> {
 }
 
 /// The hypertables of the database.
-fn hypertables() -> Result<Vec<Oid>, spi::Error> {
-    Spi::connect(|client| {
-        let found = client.select("SELECT hypertable::oid FROM orochi.hypertables", None, &[])?;
-        found.filter_map(|row| row.get::<Oid>(1).transpose()).collect()
-    })
+fn hypertables() -> Vec<Oid> {
+    spi::column("SELECT hypertable::oid FROM orochi.hypertables", &[])
 }
 
 fn run(context: &JobContext) -> Result<JobReport, JobError> {
     let mut report = JobReport::default();
-    for oid in server::transaction(hypertables)? {
+    for oid in server::transaction(hypertables) {
         let created = context.attempt("creating the next chunk of a hypertable", || {
             let Some(table) = OpenRel::try_table(oid, LockMode::AccessShare) else { return false };
             let Some(definition) = Definition::of(table.rel()) else { return false };

@@ -8,12 +8,12 @@ use super::key::Kind;
 use crate::cluster::tables::call_propagation;
 use crate::hypertable::settings;
 use crate::pg::catalog::BuiltinType;
-use crate::pg::error::{OrRaise, OrochiError, done};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::Frame;
 use crate::pg::pg_sys::{AttrNumber, Oid};
 use crate::pg::server::{self, owner_code, shmem};
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{LockMode, OpenRel, Rel};
+use crate::pg::{LockMode, OpenRel, Rel, spi};
 use pgrx::FromDatum;
 use pgrx::datum::{DatumWithOid, Interval as SqlInterval};
 use pgrx::prelude::*;
@@ -61,8 +61,8 @@ fn column(call: Frame) -> (String, Option<Length>) {
         // SAFETY: the call reports this type for the value, and outlives the query below.
         let range = unsafe { DatumWithOid::new(value, given.r#type) };
         let query = "SELECT ($1).column_name::text, ($1).length, ($1).number";
-        let found = Spi::get_three_with_args::<String, SqlInterval, i64>(query, &[range]);
-        let (name, length, number) = found.map_err(|error| OrochiError::Internal(error.to_string())).or_raise();
+        let (name, length, number) =
+            spi::execute_first(query, &[range], |row| (row.get(1), row.get::<SqlInterval>(2), row.get(3)));
         return (required("column_name", name), number.map(Length::Number).or(length.map(Length::from)));
     }
     // SAFETY: the first position has been checked to be text, and the second is declared as text.
@@ -108,7 +108,7 @@ fn create(call: Frame, kind_of: KindOf) -> bool {
     let interval = length.interval(kind).or_raise();
     let (default_index, migrate) = (call.flag(position::DEFAULT_INDEXES, true), call.flag(position::MIGRATE, false));
     let wanted = Conversion { column, kind, interval, is_default_interval, default_index, migrate };
-    done(server::with_system_names(|| owner_code::confine_table(table, || convert::convert(table, &wanted))));
+    server::with_system_names(|| owner_code::confine_table(table, || convert::convert(table, &wanted)));
     true
 }
 
@@ -145,9 +145,9 @@ CREATE FUNCTION orochi_internal.partition_shards(hypertable regclass, migrate_da
 fn partition_shards(hypertable: RegClass, migrate_data: bool) {
     server::forbid_if_read_only(c"orochi_internal.partition_shards()");
     drop(OpenRel::owned(hypertable.0, LockMode::AccessExclusive));
-    done(server::with_system_names(|| {
+    server::with_system_names(|| {
         owner_code::confine_table(hypertable.0, || convert::convert_shards(hypertable.0, migrate_data))
-    }));
+    });
 }
 
 fn set_interval(call: Frame) {
@@ -200,7 +200,7 @@ fn set_integer_now_func(hypertable: RegClass, integer_now_func: &str, replace_if
     }
     let query = "SELECT format('%I.%I', n.nspname, p.proname) FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_namespace n ON n.oid = p.pronamespace
         WHERE p.oid = to_regprocedure($1 || '()')::oid AND p.provolatile <> 'v' AND p.prorettype = ANY ('{smallint, integer, bigint}'::regtype[]) UNION ALL SELECT NULL LIMIT 1";
-    let function = Spi::get_one_with_args::<String>(query, &[integer_now_func.into()]).ok().flatten();
+    let function = spi::execute_one::<String>(query, &[integer_now_func.into()]);
     let Some(function) = function.filter(|function| !function.contains([',', '='])) else {
         OrochiError::NoSuchObject {
             what: format!("function {integer_now_func}() does not exist"),

@@ -4,8 +4,8 @@ use super::interval::Unit;
 use super::key::Kind;
 use crate::pg::catalog::BuiltinType;
 use crate::pg::error::OrochiError;
-use crate::pg::executor::select;
 use crate::pg::fmgr::frame::TypedArgument;
+use crate::pg::spi;
 use crate::pg::types::interval_syntax;
 use pgrx::datum::DatumWithOid;
 use std::ffi::CString;
@@ -54,9 +54,7 @@ pub fn tick(name: &str, given: TypedArgument, kind: Kind) -> Result<Option<i64>,
         ),
         false => format!("SELECT pg_catalog.{send}($1::pg_catalog.{type})"),
     };
-    let sent = select::one::<Vec<u8>>(&query, &[argument])
-        .map_err(|error| OrochiError::Internal(format!("could not read {name}: {error}")))?;
-    let sent = sent.ok_or_else(|| OrochiError::InvalidOption {
+    let sent = spi::one::<Vec<u8>>(&query, &[argument]).ok_or_else(|| OrochiError::InvalidOption {
         what: format!("{name} must not be a negative or infinite interval"),
         hint: "To specify a time in the future, pass a timestamp.".into(),
     })?;

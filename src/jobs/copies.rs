@@ -6,13 +6,11 @@ use crate::cluster::tables::{self, call_propagation};
 use crate::cluster::{hosted, map, settings};
 use crate::partitioning::parts::{self, Conversion};
 use crate::pg::catalog::relations;
-use crate::pg::error::{OrRaise, OrochiError, done};
-use crate::pg::executor::select;
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
-use crate::pg::server;
+use crate::pg::{server, spi};
 use pgrx::PgSqlErrorCode;
 use pgrx::datum::DatumWithOid;
-use pgrx::prelude::*;
 
 const RETENTION: &str = "orochi.policy_retention";
 
@@ -35,16 +33,11 @@ impl Copies {
     /// `None` unless the job is a policy that other nodes have too.
     fn find(job: i32) -> Option<Self> {
         let query = "SELECT hypertable::oid, proc, coalesce(config ? 'default', false) FROM orochi_internal.job WHERE job_id = $1 AND hypertable IS NOT NULL";
-        let read = || {
-            Spi::connect(|client| {
-                let found = client.select(query, Some(1), &[job.into()])?;
-                if found.is_empty() { Ok((None, None, None)) } else { found.first().get_three() }
-            })
-        };
-        let (table, procedure, is_default) =
-            done(matches!(map::current(), Ok(Some(_))).then(|| as_catalog_owner(read))?);
-        let table = table.filter(|table| Distribution::of(*table).is_some())?;
-        Some(Self { table, procedure: procedure?, is_default: is_default? })
+        let read =
+            |row: &spi::Row| Some(Self { table: row.value(1), procedure: row.value(2), is_default: row.value(3) });
+        map::current().ok()??;
+        as_catalog_owner(|| spi::first(query, &[job.into()], read))
+            .filter(|found| Distribution::of(found.table).is_some())
     }
 
     /// The copies that have to follow a change of this job. Takes the DDL lock, so call it before the job is locked.
@@ -63,10 +56,10 @@ impl Copies {
 
     /// `arguments` are those of `alter_job`, which this node has already applied.
     pub fn alter(&self, arguments: &[DatumWithOid]) {
-        let texts = as_catalog_owner(|| server::with_portable_text(|| select::one(ARGUMENTS, arguments)));
+        let texts = as_catalog_owner(|| server::with_portable_text(|| spi::one(ARGUMENTS, arguments)));
         let call = "format('SELECT orochi.alter_job(%s, %L, %L, %L, %L, %L, %L, %L, %L, %L)', job_id,
             $3::text, $4::text, $5::text, $6::text, $7::text, $8::text, $9::text, $10::text, $11::text)";
-        self.run(call, done(texts).unwrap_or_default());
+        self.run(call, texts.unwrap_or_default());
     }
 
     /// A default policy is deleted when it is replaced, and the other nodes have their new one by then.
@@ -92,7 +85,7 @@ pub fn around_conversion(kind: Conversion, table: Oid, convert: &mut dyn FnMut()
     }
     let query = "SELECT array_agg(job_id) FROM orochi_internal.job
         WHERE hypertable IS NOT NULL AND NOT EXISTS (SELECT FROM pg_seclabel WHERE objoid = hypertable AND provider = 'orochi_cluster')";
-    let local_policies = done(as_catalog_owner(|| select::one::<Vec<i32>>(query, &[])));
+    let local_policies = as_catalog_owner(|| spi::one::<Vec<i32>>(query, &[]));
     convert();
     local_policies.into_iter().flatten().for_each(share_id);
     // The copies of a table that has become local would clash with new ones.
@@ -115,7 +108,7 @@ pub fn require_agreement(job: i32) -> Result<(), OrochiError> {
     let theirs = server::with_setting(c"lock_timeout", Some(c"5s"), || {
         call_propagation::ask(table, &query, &[Some(procedure.clone())])
     });
-    let own = done(select::one::<String>(&query, &[name.as_str().into(), procedure.into()])).unwrap_or_default();
+    let own = spi::one::<String>(&query, &[name.as_str().into(), procedure.into()]).unwrap_or_default();
     theirs.into_iter().find(|config| *config != own).map_or(Ok(()), |other| {
         Err(OrochiError::OperationFailed {
             what: format!("retention of hypertable {name} is suspended, because its policy differs between nodes"),

@@ -6,9 +6,8 @@ use super::sql::check;
 use super::{as_catalog_owner, copies};
 use crate::cluster::connection::node_query;
 use crate::cluster::hosted::{self, rows};
-use crate::pg::error::{OrRaise, done};
-use crate::pg::executor::select;
-use crate::pg::server;
+use crate::pg::error::OrRaise;
+use crate::pg::{server, spi};
 use crate::workers;
 use pgrx::prelude::*;
 use std::collections::BTreeSet;
@@ -29,13 +28,7 @@ CREATE FUNCTION orochi_internal.jobs_to_dump() RETURNS SETOF text
 fn jobs_to_dump() -> SetOfIterator<'static, String> {
     let reader = server::current_user();
     let query = "SELECT orochi_internal.jobs_of($1)";
-    let jobs = as_catalog_owner(|| {
-        Spi::connect(|client| {
-            let found = client.select(query, None, &[reader.into()])?;
-            found.filter_map(|row| row.get::<String>(1).transpose()).collect::<Result<Vec<_>, spi::Error>>()
-        })
-    });
-    let mut jobs = done(jobs);
+    let mut jobs: Vec<String> = as_catalog_owner(|| spi::column(query, &[reader.into()]));
     for node in rows::dumped_nodes() {
         // Other nodes' policies are copies, or belong to tables that are not dumped.
         let query = "SELECT job FROM orochi_internal.jobs_to_dump() job WHERE job::jsonb ->> 'hypertable' IS NULL";
@@ -52,13 +45,12 @@ fn jobs_to_dump() -> SetOfIterator<'static, String> {
 }
 
 fn id_of(dumped: &str) -> i64 {
-    done(as_catalog_owner(|| select::one("SELECT ($1::jsonb ->> 'job_id')::bigint", &[dumped.into()])))
-        .unwrap_or_default()
+    as_catalog_owner(|| spi::one("SELECT ($1::jsonb ->> 'job_id')::bigint", &[dumped.into()])).unwrap_or_default()
 }
 
 fn with_id(dumped: &str, id: i64) -> String {
     let query = "SELECT ($1::jsonb || jsonb_build_object('job_id', $2))::text";
-    done(as_catalog_owner(|| select::one(query, &[dumped.into(), id.into()]))).unwrap_or_default()
+    as_catalog_owner(|| spi::one(query, &[dumped.into(), id.into()])).unwrap_or_default()
 }
 
 /// Gives a job a new ID if any node uses its own. A job that has already been restored is an error.
@@ -85,18 +77,18 @@ CREATE FUNCTION orochi_internal.restore_job(dumped text) RETURNS void
 fn restore_job(dumped: &str) {
     server::forbid_if_read_only(c"orochi_internal.restore_job()");
     let reader = server::current_user();
-    done(as_catalog_owner(|| Spi::run(DELETE_ORPHANS)));
+    as_catalog_owner(|| spi::run(DELETE_ORPHANS));
     let renumbered = renumbered(dumped);
     let dumped = renumbered.as_deref().unwrap_or(dumped);
     let statement = "SELECT orochi_internal.restore_job_for($1::jsonb, $2)";
-    let restored = as_catalog_owner(|| Spi::get_one_with_args::<i32>(statement, &[dumped.into(), reader.into()]));
+    let restored = as_catalog_owner(|| spi::execute_one::<i32>(statement, &[dumped.into(), reader.into()]));
     // A policy whose hypertable is missing is skipped.
-    if let Some(job) = done(restored) {
+    if let Some(job) = restored {
         check(job);
         hold_back(job, dumped);
         workers::ask_at_commit();
-        let copy = || Spi::run_with_args(COPY_POLICY, &[job.into(), dumped.into()]);
-        done(server::with_system_names(|| hosted::locally(copy)));
+        let copy = || spi::run_with(COPY_POLICY, &[job.into(), dumped.into()]);
+        server::with_system_names(|| hosted::locally(copy));
         copies::share_id(job);
     }
 }
@@ -106,7 +98,7 @@ fn restore_job(dumped: &str) {
 /// `add_node` marks the policies that it copies as `live`.
 fn hold_back(job: i32, dumped: &str) {
     let query = "SELECT (SELECT owner::oid FROM orochi.jobs WHERE job_id = $1 AND NOT $2::jsonb ? 'live')";
-    if let Some(owner) = done(as_catalog_owner(|| Spi::get_one_with_args(query, &[job.into(), dumped.into()]))) {
+    if let Some(owner) = as_catalog_owner(|| spi::execute_one(query, &[job.into(), dumped.into()])) {
         server::restored::hold_back_jobs(owner);
     }
 }

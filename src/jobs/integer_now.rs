@@ -1,10 +1,8 @@
 //! Calls a hypertable's `integer_now` function, which gives the current time for an integer time column.
 
 use crate::pg::error::OrochiError;
-use crate::pg::error::done;
-use crate::pg::executor::select;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{LockMode, OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server, spi};
 use pgrx::prelude::*;
 
 /// Builds the call from the name in the catalog, because the owner can put any text into the label.
@@ -22,7 +20,7 @@ CREATE FUNCTION orochi_internal.integer_now(hypertable regclass) RETURNS bigint
 fn integer_now(hypertable: RegClass) -> Option<i64> {
     let table = OpenRel::table(hypertable.0, LockMode::AccessShare);
     server::require_owner(table.rel());
-    let call = done(server::with_system_names(|| select::one::<String>(CALL, &[hypertable.0.into()])));
+    let call = server::with_system_names(|| spi::one::<String>(CALL, &[hypertable.0.into()]));
     let Some(call) = call else {
         OrochiError::NoSuchObject {
             what: format!("integer_now function of hypertable \"{}\" does not exist", table.rel().name()),
@@ -30,5 +28,5 @@ fn integer_now(hypertable: RegClass) -> Option<i64> {
         }
         .raise()
     };
-    done(server::as_owner(table.rel().owner(), || select::one::<i64>(&call, &[])))
+    server::as_owner(table.rel().owner(), || spi::one::<i64>(&call, &[]))
 }

@@ -1,6 +1,6 @@
 //! Computes when the scheduler must next visit a database.
 
-use crate::pg::executor::select;
+use crate::pg::spi;
 use std::time::Duration;
 
 /// Seconds until the first job is due. A running job is polled for its process and its runtime.
@@ -10,6 +10,5 @@ const NEXT: &str = "SELECT GREATEST(LEAST(
 
 /// Time until then; `None` without jobs.
 pub fn next() -> Option<Duration> {
-    let seconds = select::one::<f64>(NEXT, &[]).ok().flatten()?;
-    Duration::try_from_secs_f64(seconds).ok()
+    Duration::try_from_secs_f64(spi::one(NEXT, &[])?).ok()
 }

@@ -3,15 +3,15 @@
 use super::as_catalog_owner;
 use crate::partitioning::parts::Ownership;
 use crate::pg::error::OrochiError;
-use crate::pg::error::done;
 use crate::pg::pg_sys::Oid;
+use crate::pg::spi;
 use pgrx::prelude::*;
 
 pub const OWNERSHIP: Ownership = Ownership { forbid_drop, transfer };
 
 fn forbid_drop(roles: Vec<Oid>) {
     let query = "SELECT string_agg(format('owner of job %s (%s)', job_id, proc), E'\\n' ORDER BY job_id) FROM orochi.jobs WHERE owner = ANY ($1)";
-    if let Some(jobs) = done(as_catalog_owner(|| Spi::get_one_with_args::<String>(query, &[roles.into()]))) {
+    if let Some(jobs) = as_catalog_owner(|| spi::execute_one::<String>(query, &[roles.into()])) {
         OrochiError::OperationFailed {
             what: "role cannot be dropped because some jobs depend on it".into(),
             sqlstate: PgSqlErrorCode::ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST,
@@ -23,14 +23,14 @@ fn forbid_drop(roles: Vec<Oid>) {
 }
 
 fn transfer(roles: Vec<Oid>, new: Option<Oid>) {
-    done(as_catalog_owner(|| match new {
+    as_catalog_owner(|| match new {
         Some(new) => {
             let statement = "UPDATE orochi_internal.job SET owner = $2::regrole WHERE owner = ANY ($1)";
-            Spi::run_with_args(statement, &[roles.into(), new.into()])
+            spi::run_with(statement, &[roles.into(), new.into()])
         }
         None => {
             let statement = "DELETE FROM orochi_internal.job WHERE job_id IN (SELECT job_id FROM orochi.jobs WHERE owner = ANY ($1))";
-            Spi::run_with_args(statement, &[roles.into()])
+            spi::run_with(statement, &[roles.into()])
         }
-    }));
+    });
 }

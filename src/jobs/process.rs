@@ -3,9 +3,9 @@
 use super::{as_catalog_owner, copies, remote};
 use crate::cluster::removal;
 use crate::pg::error::OrRaise;
-use crate::pg::executor::select;
 use crate::pg::pg_sys::{Datum, Oid};
 use crate::pg::server::{self, top_level, worker};
+use crate::pg::spi;
 use crate::workers::JOB_KIND;
 use pgrx::bgworkers::BackgroundWorker;
 use pgrx::prelude::*;
@@ -31,7 +31,7 @@ pub extern "C-unwind" fn orochi_job_main(argument: Datum) {
     let statement = worker::attempt(|| server::transaction(|| as_catalog_owner(|| begin_run(run))));
     let outcome = statement.and_then(|statement| {
         // The job was deleted concurrently.
-        let Ok(Some(statement)) = statement.map(|found| found.and_then(|text| CString::new(text).ok())) else {
+        let Some(statement) = statement.and_then(|text| CString::new(text).ok()) else {
             return Ok(());
         };
         // Retention and refreshes need the latest rows, whatever the owner's default is.
@@ -53,24 +53,24 @@ pub extern "C-unwind" fn orochi_job_main(argument: Datum) {
     let _ = worker::attempt(|| server::transaction(|| as_catalog_owner(|| end_run(run, failure))));
 }
 
-fn begin_run(run: i64) -> Result<Option<String>, spi::Error> {
+fn begin_run(run: i64) -> Option<String> {
     let policy_table = "SELECT j.hypertable::oid FROM orochi_internal.job_run r JOIN orochi_internal.job j USING (job_id) WHERE r.run_id = $1";
     if removal::is_removed()
-        && let Some(table) = select::one(policy_table, &[run.into()])?
+        && let Some(table) = spi::one(policy_table, &[run.into()])
     {
         removal::check_table(table).or_raise();
     }
-    if let Some(job) = select::one("SELECT job_id FROM orochi_internal.job_run WHERE run_id = $1", &[run.into()])? {
+    if let Some(job) = spi::one("SELECT job_id FROM orochi_internal.job_run WHERE run_id = $1", &[run.into()]) {
         remote::RUNNING_JOB.set(Some(job));
         copies::require_agreement(job).or_raise();
     }
-    Spi::get_one_with_args("SELECT orochi_internal.begin_run($1)", &[run.into()])
+    spi::execute_one("SELECT orochi_internal.begin_run($1)", &[run.into()])
 }
 
 /// Records the end of a run, with the SQLSTATE, message and detail of any error.
-pub fn end_run(run: i64, failure: Option<(&str, &str, Option<&str>)>) -> Result<(), spi::Error> {
+pub fn end_run(run: i64, failure: Option<(&str, &str, Option<&str>)>) {
     let (sqlstate, message) = (failure.map(|failure| failure.0), failure.map(|failure| failure.1));
     let detail = failure.and_then(|failure| failure.2);
     let arguments = [run.into(), sqlstate.into(), message.into(), detail.into()];
-    Spi::run_with_args("SELECT orochi_internal.end_run($1, $2, $3, $4)", &arguments)
+    spi::run_with("SELECT orochi_internal.end_run($1, $2, $3, $4)", &arguments)
 }

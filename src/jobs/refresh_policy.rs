@@ -1,9 +1,8 @@
 //! `add_continuous_aggregate_policy`, whose offsets can have any type. The rest is in `refresh_policy.sql`.
 
 use crate::pg::error::OrochiError;
-use crate::pg::error::done;
 use crate::pg::fmgr::frame::Frame;
-use crate::pg::server;
+use crate::pg::{server, spi};
 use pgrx::datum::DatumWithOid;
 use pgrx::prelude::*;
 
@@ -26,7 +25,7 @@ fn add_continuous_aggregate_policy(call: Frame) -> Option<i32> {
         .raise();
     }
     let arguments: [DatumWithOid; ARGUMENTS] = std::array::from_fn(|number| call.spi_argument(number));
-    done(server::with_portable_settings(|| Spi::get_one_with_args(ADD, &arguments)))
+    server::with_portable_settings(|| spi::execute_one(ADD, &arguments))
 }
 
 extension_sql_file!("refresh_policy.sql", name = "refresh_policy", requires = ["policies", "continuous_aggregates"]);

@@ -4,10 +4,10 @@ use super::as_catalog_owner;
 use crate::cluster::hosted::directory::Directory;
 use crate::cluster::hosted::rows;
 use crate::cluster::map::NodeId;
-use crate::pg::error::{OrRaise, OrochiError, done};
-use crate::pg::executor::select;
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, identity};
+use crate::pg::spi;
 use pgrx::prelude::*;
 use std::cell::Cell;
 
@@ -39,8 +39,7 @@ pub fn locate(job: i32) -> Location {
     }
     let Some(host) = JOBS.remote_host(job.into()) else { return Location::Here(job) };
     let query = "SELECT job_id FROM orochi_internal.job WHERE proc || ' ' || hypertable::text = $1";
-    done(as_catalog_owner(|| select::one(query, &[host.copy_of.into()])))
-        .map_or(Location::Remote(host.node), Location::Here)
+    as_catalog_owner(|| spi::one(query, &[host.copy_of.into()])).map_or(Location::Remote(host.node), Location::Here)
 }
 
 /// The owner and the statement of another node's job, which the current user wants to run.

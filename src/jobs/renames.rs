@@ -5,14 +5,12 @@ use super::as_catalog_owner;
 use crate::partitioning::parts::{FollowUp, Stage};
 use crate::pg::catalog::label;
 use crate::pg::error::OrochiError;
-use crate::pg::error::done;
 use crate::pg::node::NodeRef;
 use crate::pg::node::parse_tree::Utility;
 use crate::pg::pg_sys::{ObjectType, Oid};
 use crate::pg::server::database;
-use crate::pg::{LockMode, OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server, spi};
 use crate::workers;
-use pgrx::prelude::*;
 
 pub fn follow(statement: NodeRef, work: &mut FollowUp) {
     use ObjectType::*;
@@ -37,20 +35,14 @@ fn named_functions() -> Vec<(Oid, String)> {
             SELECT substring(label FROM 'integer_now_func=([^,]*)'), '' FROM pg_seclabel WHERE provider = 'orochi_hypertable' AND label LIKE '%integer_now_func=%'
             UNION ALL SELECT proc, '23 3802' FROM orochi_internal.job WHERE proc NOT LIKE 'orochi.%') k (name, arguments)
         JOIN pg_proc p ON p.proargtypes::text = k.arguments JOIN pg_namespace n ON n.oid = p.pronamespace WHERE k.name = format('%I.%I', n.nspname, p.proname)";
-    let named: Result<Vec<_>, spi::Error> = as_catalog_owner(|| {
-        Spi::connect(|client| {
-            let found = client.select(query, None, &[])?;
-            found.map(|row| Ok((row.get(1)?.unwrap_or_default(), row.get(2)?.unwrap_or_default()))).collect()
-        })
-    });
-    done(named)
+    as_catalog_owner(|| spi::rows(query, &[], |row| Some((row.value(1), row.value(2)))))
 }
 
 fn update_names(named: &[(Oid, String)]) {
     let query = "SELECT format('%I.%I', n.nspname, p.proname) FROM pg_proc p JOIN pg_namespace n ON n.oid = p.pronamespace WHERE p.oid = $1";
     as_catalog_owner(|| {
         for (function, old) in named {
-            match done(Spi::get_one_with_args::<String>(query, &[(*function).into()])) {
+            match spi::execute_one::<String>(query, &[(*function).into()]) {
                 Some(new) if new != *old => rename(old, &new),
                 _ => {}
             }
@@ -60,12 +52,9 @@ fn update_names(named: &[(Oid, String)]) {
 
 fn rename(old: &str, new: &str) {
     let statement = "UPDATE orochi_internal.job SET proc = $2 WHERE proc = $1";
-    done(Spi::run_with_args(statement, &[old.into(), new.into()]));
+    spi::run_with(statement, &[old.into(), new.into()]);
     let query = "SELECT objoid FROM pg_seclabel WHERE provider = 'orochi_hypertable' AND substring(label FROM 'integer_now_func=([^,]*)') = $1";
-    let tables: Result<Vec<Oid>, spi::Error> = Spi::connect(|client| {
-        client.select(query, None, &[old.into()])?.filter_map(|row| row.get(1).transpose()).collect()
-    });
-    for table in done(tables) {
+    for table in spi::column(query, &[old.into()]) {
         if new.contains([',', '=']) {
             let what = format!("cannot rename the integer_now function of a hypertable to {new}");
             OrochiError::Unsupported { what, hint: Some("Choose a name without commas or equals signs.") }.raise();

@@ -1,11 +1,8 @@
 //! Finds the jobs that are due, and starts their processes.
 
 use super::process;
-use crate::pg::executor::select;
-use crate::pg::pg_sys::Oid;
-use crate::pg::server;
+use crate::pg::{server, spi};
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
-use pgrx::prelude::*;
 use std::cell::Cell;
 use std::time::Duration;
 
@@ -29,16 +26,17 @@ pub fn register() {
 
 fn run(_context: &JobContext) -> Result<JobReport, JobError> {
     if IS_FIRST_RUN.take() {
-        server::transaction(|| Spi::connect(|client| client.select(END_REPLAYED_RUNS, None, &[]).map(drop)))?;
+        server::transaction(|| spi::rows(END_REPLAYED_RUNS, &[], |_| Some(())));
     }
     let mut started = 0;
-    let next = || select::pair::<i64, Oid>("SELECT run, owner FROM orochi_internal.schedule()");
-    while let (Some(run), Some(owner)) = server::transaction(next)? {
+    let next =
+        || spi::first("SELECT run, owner FROM orochi_internal.schedule()", &[], |row| row.get(1).zip(row.get(2)));
+    while let Some((run, owner)) = server::transaction(next) {
         if !process::start(run, owner) {
             server::transaction(|| {
                 let message = "could not start a background worker: all max_worker_processes slots are in use";
                 super::process::end_run(run, Some(("53400", message, None)))
-            })?;
+            });
             break;
         }
         started += 1;

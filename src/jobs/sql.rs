@@ -5,12 +5,11 @@ use super::copies::{self, Copies};
 use super::remote::{self, JOBS, Location};
 use crate::cluster::hosted::forward;
 use crate::pg::error::OrochiError;
-use crate::pg::error::done;
 use crate::pg::fmgr::frame::NotNull;
-use crate::pg::pg_sys;
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, top_level};
 use crate::pg::types::jsonb::JsonbArgument;
+use crate::pg::{pg_sys, spi};
 use crate::workers;
 use pgrx::datum::{Interval, TimestampWithTimeZone};
 use pgrx::prelude::*;
@@ -24,11 +23,7 @@ fn function(name: &str) -> String {
     let query = "SELECT pg_catalog.format('%I.%I', n.nspname, p.proname)
         FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_namespace n ON n.oid OPERATOR(pg_catalog.=) p.pronamespace
         WHERE p.oid OPERATOR(pg_catalog.=) pg_catalog.to_regprocedure($1 OPERATOR(pg_catalog.||) '(pg_catalog.int4, pg_catalog.jsonb)')::pg_catalog.oid";
-    let found = Spi::connect(|client| {
-        let found = client.select(query, Some(1), &[name.into()])?;
-        if found.is_empty() { Ok(None) } else { found.first().get_one::<String>() }
-    });
-    done(found).unwrap_or_else(|| {
+    spi::one(query, &[name.into()]).unwrap_or_else(|| {
         OrochiError::NoSuchObject {
             what: format!("function or procedure {name}(int, jsonb) does not exist"),
             hint: "The function or procedure must accept the job ID and the job's config.",
@@ -40,7 +35,7 @@ fn function(name: &str) -> String {
 /// Checks that a job exists and that the current user has its owner's privileges. Returns the owner.
 fn require_owner(job: i32) -> Oid {
     let query = "SELECT owner::oid FROM orochi.jobs WHERE job_id = $1 UNION ALL SELECT NULL LIMIT 1";
-    let owner = done(as_catalog_owner(|| Spi::get_one_with_args::<Oid>(query, &[job.into()])));
+    let owner = as_catalog_owner(|| spi::execute_one::<Oid>(query, &[job.into()]));
     let Some(owner) = owner else {
         OrochiError::NoSuchObject {
             what: format!("job {job} does not exist"),
@@ -87,7 +82,7 @@ fn add_job(
         fixed_schedule.0.into(),
         JOBS.allocate().into(),
     ];
-    let Some(job) = done(as_catalog_owner(|| Spi::get_one_with_args::<i32>(statement, &arguments))) else {
+    let Some(job) = as_catalog_owner(|| spi::execute_one::<i32>(statement, &arguments)) else {
         let hint = "See the preceding warning for the cause.".into();
         OrochiError::InvalidOption { what: "invalid policy configuration".into(), hint }.raise()
     };
@@ -103,7 +98,7 @@ pub fn check(job: i32) {
             WHEN schedule_interval <= '0' OR orochi_internal.next_start(j, now()) IS NULL THEN 'schedule_interval'
             WHEN max_runtime < '0' THEN 'max_runtime' WHEN max_retries < -1 THEN 'max_retries' WHEN retry_period <= '0' THEN 'retry_period' END
         FROM orochi_internal.job j WHERE job_id = $1";
-    if let Some(argument) = done(as_catalog_owner(|| Spi::get_one_with_args::<String>(query, &[job.into()]))) {
+    if let Some(argument) = as_catalog_owner(|| spi::execute_one::<String>(query, &[job.into()])) {
         let hint = "Intervals must be positive and cannot mix months with smaller units.".into();
         OrochiError::InvalidOption { what: format!("invalid {argument}"), hint }.raise();
     }
@@ -149,7 +144,7 @@ fn alter_job(
     }
     require_owner(job_id);
     let copies = Copies::to_change(job_id);
-    done(as_catalog_owner(|| Spi::run_with_args(statement, &arguments)));
+    as_catalog_owner(|| spi::run_with(statement, &arguments));
     check(job_id);
     copies.inspect(|copies| copies.alter(&arguments));
     workers::ask_at_commit();
@@ -165,9 +160,7 @@ fn delete_job(job_id: i32) {
     };
     require_owner(job_id);
     Copies::to_change(job_id).inspect(Copies::delete);
-    done(as_catalog_owner(|| {
-        Spi::run_with_args("DELETE FROM orochi_internal.job WHERE job_id = $1", &[job_id.into()])
-    }));
+    as_catalog_owner(|| spi::run_with("DELETE FROM orochi_internal.job WHERE job_id = $1", &[job_id.into()]));
 }
 
 /// Runs a job in this session with its owner's privileges. Another role's job cannot change the session or commit.
@@ -180,7 +173,7 @@ fn run_job(job_id: NotNull<i32>, info: pg_sys::FunctionCallInfo) {
     let NotNull(job_id) = job_id;
     server::forbid_in_recovery(c"orochi.run_job()");
     let query = "SELECT orochi_internal.job_statement(j) FROM orochi_internal.job j WHERE job_id = $1";
-    let read = |job: i32| done(as_catalog_owner(|| Spi::get_one_with_args::<String>(query, &[job.into()])));
+    let read = |job: i32| as_catalog_owner(|| spi::execute_one::<String>(query, &[job.into()]));
     let (owner, statement) = match remote::locate(job_id) {
         Location::Here(job) => (require_owner(job), read(job).unwrap_or_default()),
         Location::Remote(node) => remote::statement(node, job_id),
@@ -190,7 +183,7 @@ fn run_job(job_id: NotNull<i32>, info: pg_sys::FunctionCallInfo) {
         // SAFETY: `info` is the frame of this call, and `run_job` is declared as a procedure.
         unsafe { top_level::execute_within(info, &statement) };
     } else {
-        done(server::as_owner(owner, || Spi::run(&statement)));
+        server::as_owner(owner, || spi::run(&statement));
     }
 }
 

@@ -2,11 +2,10 @@
 
 use super::remote::JOBS;
 use crate::cluster::hosted::transfer::{Child, Transfer};
-use crate::pg::error::{OrochiError, done};
-use crate::pg::executor::select;
+use crate::pg::error::OrochiError;
 use crate::pg::fmgr::frame::NotNull;
-use crate::pg::server;
 use crate::pg::transaction::subtransaction;
+use crate::pg::{server, spi};
 use pgrx::prelude::*;
 use std::time::{Duration, Instant};
 
@@ -59,8 +58,8 @@ REVOKE EXECUTE ON FUNCTION orochi_internal.lock_idle_job(int) FROM PUBLIC;
 fn lock_idle_job(job: i32) {
     server::forbid_if_read_only(c"orochi_internal.lock_idle_job()");
     let lock = || {
-        done(Spi::run_with_args("SELECT FROM orochi_internal.job WHERE job_id = $1 FOR UPDATE", &[job.into()]));
-        if done(select::one(IS_RUNNING, &[job.into()])) == Some(true) {
+        spi::run_with("SELECT FROM orochi_internal.job WHERE job_id = $1 FOR UPDATE", &[job.into()]);
+        if spi::one(IS_RUNNING, &[job.into()]) == Some(true) {
             OrochiError::OperationFailed {
                 what: format!("cannot move job {job} while it is running"),
                 sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_IN_USE,

@@ -8,7 +8,7 @@ use crate::pg::catalog::relation_exists;
 use crate::pg::error::OrochiError;
 use crate::pg::error::report::Report;
 use crate::pg::pg_sys::Oid;
-use crate::pg::server;
+use crate::pg::{server, spi};
 use pgrx::datum::{DatumWithOid, JsonB};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -19,9 +19,9 @@ pub fn is_installed() -> bool {
     relation_exists(Some("orochi_internal"), "mirror") && server::database::has_extension(crate::workers::EXTENSION)
 }
 
-/// [`local::execute`] as a superuser.
+/// [`spi::execute`] as a superuser.
 pub fn execute(statement: &str, arguments: &[DatumWithOid]) -> usize {
-    server::as_superuser(|| local::execute(statement, arguments))
+    server::as_superuser(|| spi::execute(statement, arguments))
 }
 
 /// [`local::query`] as a superuser. Views show only this node's mirrors.

@@ -1,25 +1,15 @@
 //! SQL in the local database, as the current user.
 
-use crate::pg::error::{OrRaise, OrochiError, done};
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::spi;
 use pgrx::datum::DatumWithOid;
-use pgrx::prelude::*;
 use serde::de::DeserializeOwned;
-
-/// Returns the number of rows.
-pub fn execute(statement: &str, arguments: &[DatumWithOid]) -> usize {
-    done(Spi::connect_mut(|client| Ok(client.update(statement, None, arguments)?.len())))
-}
-
-pub fn run(statement: &str) {
-    execute(statement, &[]);
-}
 
 /// The rows of a query whose only column has type `json`. Only if the subtransaction has an ID can it write, lock, and see the current statement's changes.
 pub fn query<T: DeserializeOwned>(query: &str, arguments: &[DatumWithOid]) -> Vec<T> {
-    let rows: Vec<Option<pgrx::Json>> =
-        done(Spi::connect(|client| client.select(query, None, arguments)?.map(|row| row.get(1)).collect()));
+    let rows = spi::column::<pgrx::Json>(query, arguments);
     let invalid = |error| OrochiError::InvalidData { what: format!("invalid mirror metadata: {error}") };
-    rows.into_iter().flatten().map(|row| serde_json::from_value(row.0).map_err(invalid).or_raise()).collect()
+    rows.into_iter().map(|row| serde_json::from_value(row.0).map_err(invalid).or_raise()).collect()
 }
 
 /// The value of an expression, unless it is NULL.

@@ -7,8 +7,8 @@ use super::target::Target;
 use super::{errors, guard, local, suspension};
 use crate::cluster::tables::call_propagation;
 use crate::pg::pg_sys::Oid;
-use crate::pg::server;
 use crate::pg::transaction::subtransaction;
+use crate::pg::{server, spi};
 use pgrx::PgSqlErrorCode;
 use std::collections::{BTreeSet, HashMap};
 
@@ -150,7 +150,7 @@ fn provide_target(mirror: &Mirror, definition: &Definition) -> Oid {
         WHEN relforcerowsecurity AND row_security_active(oid) THEN 'It has FORCE ROW LEVEL SECURITY.' END FROM pg_class WHERE oid = $1";
     let mut obstacles = Vec::from_iter(local::value::<String>(obstacle, &[target.into(), NOT_A_TABLE.into()]));
     if obstacles.is_empty() {
-        local::run(&format!("LOCK TABLE {} IN SHARE ROW EXCLUSIVE MODE", name.sql()));
+        spi::run(&format!("LOCK TABLE {} IN SHARE ROW EXCLUSIVE MODE", name.sql()));
         obstacles = tables::mismatches(target, definition);
         if guard::get(target).is_some() {
             obstacles.push("It is already mirrored.".into());

@@ -11,7 +11,7 @@ use crate::pg::copy::{self, Statement};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::Oid;
-use crate::pg::{LockMode, OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server, spi};
 
 pub struct Target {
     pub oid: Oid,
@@ -72,7 +72,7 @@ impl Target {
 
     /// Also replaces TRUNCATE, which would block readers, and show older snapshots an empty table.
     pub fn delete(&self, condition: &str) {
-        local::run(&format!("DELETE FROM {} WHERE {condition}", self.sql));
+        spi::run(&format!("DELETE FROM {} WHERE {condition}", self.sql));
     }
 
     /// Inserts the lines that `read` appends until it returns false, through the same paths as a user's COPY. Returns their number.

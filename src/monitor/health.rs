@@ -11,9 +11,8 @@ pub mod standby_limit;
 pub mod wraparound;
 
 use crate::pg::server::{self, shmem, worker::Failure};
+use crate::pg::spi;
 use crate::pg::transaction::subtransaction;
-use pgrx::prelude::*;
-use pgrx::spi::SpiHeapTupleData;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 /// Severity of a finding.
@@ -122,7 +121,7 @@ pub fn run_local() -> Vec<HealthRow> {
 
 /// The rows of a query that returns a value and a string. Unqualified names resolve in `pg_catalog`.
 pub fn query<T: pgrx::datum::FromDatum + pgrx::datum::IntoDatum>(text: &str) -> Vec<(T, String)> {
-    rows(text, |row| Ok(row.get::<T>(1)?.zip(row.get::<String>(2)?)))
+    rows(text, |row| row.get::<T>(1).zip(row.get::<String>(2)))
 }
 
 /// The [`findings`] of a query as rows of one check.
@@ -135,13 +134,13 @@ pub fn report(check: &'static str, status: Status, text: &str) -> impl Iterator<
 /// The rows of a query that returns an object, a detail and a hint.
 pub fn findings(text: &str) -> Vec<[String; 3]> {
     rows(text, |row| {
-        let (object, detail) = (row.get::<String>(1)?, row.get::<String>(2)?);
-        Ok(object.zip(detail).zip(row.get::<String>(3)?).map(|((object, detail), hint)| [object, detail, hint]))
+        let (object, detail) = (row.get::<String>(1), row.get::<String>(2));
+        object.zip(detail).zip(row.get::<String>(3)).map(|((object, detail), hint)| [object, detail, hint])
     })
 }
 
 /// Finds nothing if the query would have to wait for a lock.
-pub fn rows<R>(text: &str, read: impl Fn(&SpiHeapTupleData) -> Result<Option<R>, spi::Error>) -> Vec<R> {
+pub fn rows<R>(text: &str, read: impl Fn(&spi::Row) -> Option<R>) -> Vec<R> {
     // The retry covers objects that were dropped concurrently.
     let found = try_rows(text, &read)
         .or_else(|failure| if subtransaction::is_locked(&failure) { Err(failure) } else { try_rows(text, &read) });
@@ -153,15 +152,9 @@ pub fn rows<R>(text: &str, read: impl Fn(&SpiHeapTupleData) -> Result<Option<R>,
 }
 
 /// Runs a query without waiting for locks or keeping them.
-pub fn try_rows<R>(
-    text: &str,
-    read: impl Fn(&SpiHeapTupleData) -> Result<Option<R>, spi::Error>,
-) -> Result<Vec<R>, Failure> {
-    let select = || -> Result<Vec<R>, spi::Error> {
-        Spi::connect(|client| client.select(text, None, &[])?.filter_map(|row| read(&row).transpose()).collect())
-    };
-    let without_jit = || server::with_setting(c"jit", Some(c"off"), select);
-    subtransaction::probe(|| server::with_system_names(without_jit)).map(Result::unwrap_or_default)
+pub fn try_rows<R>(text: &str, read: impl Fn(&spi::Row) -> Option<R>) -> Result<Vec<R>, Failure> {
+    let without_jit = || server::with_setting(c"jit", Some(c"off"), || spi::rows(text, &[], read));
+    subtransaction::probe(|| server::with_system_names(without_jit))
 }
 
 /// What to do when the library is not preloaded.

@@ -4,8 +4,7 @@ use super::fault::Fault;
 use super::{client, settings};
 use crate::monitor::health::{HealthRow, Status};
 use crate::pg::catalog::roles;
-use crate::pg::executor::select;
-use crate::pg::server;
+use crate::pg::{server, spi};
 use orochi_objects::self_test::WRITE_STEP;
 use std::cell::Cell;
 
@@ -50,7 +49,7 @@ pub fn check(rows: &mut Vec<HealthRow>) {
 fn is_only_read() -> bool {
     const QUERY: &str = "SELECT EXISTS (SELECT FROM orochi_internal.pipeline WHERE source_type = 's3')
         AND NOT EXISTS (SELECT FROM orochi_internal.object_group)";
-    let query = || server::with_system_names(|| select::one(QUERY, &[]));
+    let query = || server::with_system_names(|| spi::one(QUERY, &[]));
     crate::pg::catalog::relation_exists(Some("orochi_internal"), "pipeline")
-        && matches!(server::as_user(roles::BOOTSTRAP_SUPERUSER, query), Ok(Some(true)))
+        && server::as_user(roles::BOOTSTRAP_SUPERUSER, query) == Some(true)
 }

@@ -2,13 +2,11 @@
 
 use crate::columnar::am;
 use crate::columnar::write::write_buffer;
-use crate::pg::executor::select;
 use crate::pg::partition::repartition::inherit_foreign_key;
 use crate::pg::partition::repartition::{self, Strategy};
 use crate::pg::partition::stand_in::StandIn;
 use crate::pg::pg_sys::{AttrNumber, Oid};
-use crate::pg::{LockMode, OpenRel};
-use pgrx::{Spi, spi};
+use crate::pg::{LockMode, OpenRel, spi};
 use std::ffi::CStr;
 
 /// The state of a table before its conversion.
@@ -20,12 +18,7 @@ pub struct OriginalTable {
 
 /// Partitions a table by a column, without creating partitions. The caller has checked privileges and obstacles, and holds
 /// ACCESS EXCLUSIVE. Errors name `function`.
-pub fn partition_table(
-    table: Oid,
-    strategy: Strategy,
-    column: AttrNumber,
-    function: &CStr,
-) -> Result<OriginalTable, spi::Error> {
+pub fn partition_table(table: Oid, strategy: Strategy, column: AttrNumber, function: &CStr) -> OriginalTable {
     let open = OpenRel::table(table, LockMode::NoLock);
     let is_columnar = am::is_columnar(open.rel().raw());
     write_buffer::flush_table(open.rel());
@@ -34,30 +27,25 @@ pub fn partition_table(
     drop(open);
     let rows = has_file.then(|| StandIn::take_rows(table, function));
     repartition::partition_by(table, strategy, column, function);
-    foreign_keys(table)?.into_iter().for_each(inherit_foreign_key);
-    Ok(OriginalTable { rows, is_columnar })
+    foreign_keys(table).into_iter().for_each(inherit_foreign_key);
+    OriginalTable { rows, is_columnar }
 }
 
 /// Resets a storage parameter that has its default value. Some programs always set it, and a partitioned table cannot have any.
-pub fn drop_default_parameter(table: Oid) -> Result<(), spi::Error> {
-    let name = one(
+pub fn drop_default_parameter(table: Oid) {
+    let name = spi::one::<String>(
         "SELECT oid::regclass::text FROM pg_catalog.pg_class WHERE oid = $1 AND reloptions = '{fillfactor=100}'",
         &[table.into()],
-    )?;
-    name.map_or(Ok(()), |name| Spi::run(&format!("ALTER TABLE {name} RESET (fillfactor)")))
+    );
+    if let Some(name) = name {
+        spi::run(&format!("ALTER TABLE {name} RESET (fillfactor)"));
+    }
 }
 
 /// The foreign keys of a table.
-fn foreign_keys(table: Oid) -> Result<Vec<Oid>, spi::Error> {
-    oids("SELECT oid FROM pg_catalog.pg_constraint WHERE conrelid = $1 AND contype = 'f'", &[table.into()])
-}
-
-/// The text in the first row of a query, if there is one.
-pub fn one(query: &str, arguments: &[pgrx::datum::DatumWithOid]) -> Result<Option<String>, spi::Error> {
-    select::one(query, arguments)
-}
-
-/// The OIDs in the first column of a query's rows.
-pub fn oids(query: &str, arguments: &[pgrx::datum::DatumWithOid]) -> Result<Vec<Oid>, spi::Error> {
-    Spi::connect(|client| client.select(query, None, arguments)?.filter_map(|row| row.get(1).transpose()).collect())
+fn foreign_keys(table: Oid) -> Vec<Oid> {
+    spi::column::<Oid>(
+        "SELECT oid FROM pg_catalog.pg_constraint WHERE conrelid = $1 AND contype = 'f'",
+        &[table.into()],
+    )
 }

@@ -1,13 +1,11 @@
 //! Rejects table features that PostgreSQL does not allow on partitioned tables. They would otherwise go unnoticed until
 //! a dump is restored.
 
-use super::convert::one;
 use crate::pg::catalog::relations::sql_name;
 use crate::pg::error::OrochiError;
 use crate::pg::logical::publication::{self, Publication};
 use crate::pg::pg_sys::{AttrNumber, Oid};
-use crate::pg::{LockMode, OpenRel};
-use pgrx::spi;
+use crate::pg::{LockMode, OpenRel, spi};
 
 /// The result of a conversion and its key column, as error messages name them.
 pub struct ConversionTarget {
@@ -109,13 +107,13 @@ const NOT_VALID_KEY: Obstacle = Obstacle {
 };
 
 /// Under a publication of all tables or of a schema, the first change of a partition would stop a subscriber.
-fn check_wide_publications(table: Oid, aim: &ConversionTarget) -> Result<(), spi::Error> {
+fn check_wide_publications(table: Oid, aim: &ConversionTarget) {
     const SLOT: &str = "SELECT slot_name::text FROM pg_catalog.pg_replication_slots WHERE plugin = 'pgoutput' AND database = current_database() ORDER BY 1";
     let Some(Publication { name, .. }) = publication::including(table).into_iter().find(|found| !found.is_via_root)
     else {
-        return Ok(());
+        return;
     };
-    if let Some(slot) = one(SLOT, &[])? {
+    if let Some(slot) = spi::one::<String>(SLOT, &[]) {
         OrochiError::OperationFailed {
             what: format!("cannot make table {} {}", sql_name(table), aim.table),
             sqlstate: pgrx::PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
@@ -126,7 +124,6 @@ fn check_wide_publications(table: Oid, aim: &ConversionTarget) -> Result<(), spi
     pgrx::warning!(
         "publication \"{name}\" will publish the table's changes under partition names unless publish_via_partition_root is set"
     );
-    Ok(())
 }
 
 /// Raises an error if a table has one of the obstacles.
@@ -135,7 +132,7 @@ pub fn check_all<'a>(
     table: Oid,
     column: AttrNumber,
     aim: &ConversionTarget,
-) -> Result<(), spi::Error> {
+) {
     check_relation(obstacles, table, table, column, aim)
 }
 
@@ -146,42 +143,41 @@ fn check_relation<'a>(
     relation: Oid,
     column: AttrNumber,
     aim: &ConversionTarget,
-) -> Result<(), spi::Error> {
+) {
     for obstacle in obstacles {
-        if let Some(name) = one(obstacle.query, &[relation.into(), i32::from(column).into()])? {
+        if let Some(name) = spi::one::<String>(obstacle.query, &[relation.into(), i32::from(column).into()]) {
             let problem = obstacle.problem.replace("COLUMN", aim.column);
             let what = format!("cannot make table {} {}: \"{name}\" {problem}", sql_name(table), aim.table);
             OrochiError::Unsupported { what, hint: Some(obstacle.hint) }.raise();
         }
     }
-    Ok(())
 }
 
 /// Raises an error if a table has a feature that prevents the conversion.
-pub fn check(table: Oid, column: AttrNumber, aim: &ConversionTarget) -> Result<(), spi::Error> {
-    check_all(KINDS.iter().chain([&NOT_VALID_KEY]), table, column, aim)?;
+pub fn check(table: Oid, column: AttrNumber, aim: &ConversionTarget) {
+    check_all(KINDS.iter().chain([&NOT_VALID_KEY]), table, column, aim);
     check_definition(table, column, aim)
 }
 
 /// The same for its columns, indexes, constraints and triggers. With column 0 all rows will be in one partition, so any key is possible.
-pub fn check_definition(table: Oid, column: AttrNumber, aim: &ConversionTarget) -> Result<(), spi::Error> {
+pub fn check_definition(table: Oid, column: AttrNumber, aim: &ConversionTarget) {
     let applies = |obstacle: &&Obstacle| column != 0 || !obstacle.problem.contains("COLUMN");
-    check_all(OBSTACLES.iter().filter(applies), table, column.max(1), aim)?;
+    check_all(OBSTACLES.iter().filter(applies), table, column.max(1), aim);
     check_wide_publications(table, aim)
 }
 
 /// The same if the partitions are created from the table as it is, and so get its storage parameters and NOT VALID constraints.
-pub fn check_template(table: Oid, column: AttrNumber, aim: &ConversionTarget) -> Result<(), spi::Error> {
+pub fn check_template(table: Oid, column: AttrNumber, aim: &ConversionTarget) {
     let [_parameters, others @ .., _not_valid, triggers, publications] = &OBSTACLES;
     check_all(others.iter().chain([triggers, publications]), table, column, aim)
 }
 
 /// The same for a table that is partitioned already, and whose partitions here are to be partitioned by the column with this name.
-pub fn check_below(table: Oid, partitions: &[Oid], column: &str, aim: &ConversionTarget) -> Result<(), spi::Error> {
+pub fn check_below(table: Oid, partitions: &[Oid], column: &str, aim: &ConversionTarget) {
     let number = |table| OpenRel::table(table, LockMode::NoLock).rel().column_number(column);
-    check_all(OBSTACLES.iter().chain([&NOT_VALID_KEY]), table, number(table), aim)?;
+    check_all(OBSTACLES.iter().chain([&NOT_VALID_KEY]), table, number(table), aim);
     let [ordinary, _, method] = &KINDS;
-    partitions.iter().try_for_each(|part| {
+    partitions.iter().for_each(|part| {
         check_relation([ordinary, method].into_iter().chain(&OBSTACLES), table, *part, number(*part), aim)
     })
 }

@@ -22,6 +22,7 @@ pub mod parallel;
 pub mod partition;
 pub mod server;
 pub mod sort;
+pub mod spi;
 pub mod statement;
 pub mod storage;
 pub mod transaction;

@@ -5,24 +5,21 @@ use super::source::{self, Checkpoint, Checkpoints, Source, Trouble};
 use super::transform::{Config, Mapping};
 use super::write::Target;
 use crate::pg::error::OrochiError;
-use crate::pg::error::done;
-use crate::pg::executor::select;
 use crate::pg::pg_sys::Oid;
-use crate::pg::{LockMode, catalog, server};
+use crate::pg::{LockMode, catalog, server, spi};
 use orochi_formats::options::{Format, OptionError, Options, SourceType};
 use pgrx::datum::DatumWithOid;
 use pgrx::prelude::*;
-use pgrx::spi::SpiHeapTupleData;
 use std::rc::Rc;
 
 /// Runs a statement as a superuser and returns the number of its rows.
 pub fn execute(statement: &str, arguments: &[DatumWithOid]) -> usize {
-    done(as_superuser(|| Spi::connect_mut(|client| Ok(client.update(statement, None, arguments)?.len()))))
+    as_superuser(|| spi::execute(statement, arguments))
 }
 
 /// Runs a query as a superuser. It can write and lock only if the transaction has an ID.
-pub fn query<T>(query: &str, arguments: &[DatumWithOid], read: impl Fn(SpiHeapTupleData) -> spi::Result<T>) -> Vec<T> {
-    done(as_superuser(|| Spi::connect(|client| client.select(query, None, arguments)?.map(read).collect())))
+pub fn query<T>(query: &str, arguments: &[DatumWithOid], read: impl Fn(&spi::Row) -> T) -> Vec<T> {
+    as_superuser(|| spi::rows(query, arguments, |row| Some(read(row))))
 }
 
 /// Whether ALTER EXTENSION has added what lag and replay need.
@@ -48,12 +45,10 @@ impl Definition {
     /// The first columns of a row for [`Self::read`].
     pub const COLUMNS: &str = "name, owner::oid, source_type, target::oid, format, options";
 
-    pub fn read(row: &SpiHeapTupleData) -> spi::Result<Result<Self, OptionError>> {
-        let text = |column| row.get::<String>(column).map(Option::unwrap_or_default);
-        let oid = |column| row.get::<Oid>(column).map(Option::unwrap_or_default);
-        let options = Options::checked(row.get::<pgrx::JsonB>(6)?.map(|options| options.0).unwrap_or_default());
-        let (name, owner, target) = (text(1)?, oid(2)?, oid(4)?);
-        Ok(kinds(&text(3)?, &text(5)?).map(|(source, format)| Self { name, owner, source, target, format, options }))
+    pub fn read(row: &spi::Row) -> Result<Self, OptionError> {
+        let options = Options::checked(row.get::<pgrx::JsonB>(6).map(|options| options.0).unwrap_or_default());
+        let (source, format) = kinds(&row.value::<String>(3), &row.value::<String>(5))?;
+        Ok(Self { name: row.value(1), owner: row.value(2), source, target: row.value(4), format, options })
     }
 
     /// Fails unless the current user may read the source.
@@ -77,7 +72,7 @@ impl Definition {
             WHERE s.setrole IN (0, $1) AND s.setdatabase IN (0, $2) AND lower(o.option_name) IN ('datestyle', 'intervalstyle', 'timezone', 'search_path')
             ORDER BY s.setrole, s.setdatabase";
         let mut settings = query(configured, &[self.owner.into(), server::database::current().into()], |row| {
-            Ok((row.get(1)?.unwrap_or_default(), row.get(2)?.unwrap_or_default()))
+            (row.value(1), row.value(2))
         });
         settings.extend(self.options.text("dates").map(|order| ("datestyle".into(), order.into())));
         settings
@@ -104,7 +99,7 @@ impl Definition {
             for (name, value) in
                 defaults.into_iter().chain(settings.into_iter().map(|(name, value)| (name, Some(value))))
             {
-                done(select::one::<String>("SELECT pg_catalog.set_config($1, $2, true)", &[name.into(), value.into()]));
+                spi::one::<String>("SELECT pg_catalog.set_config($1, $2, true)", &[name.into(), value.into()]);
             }
             self.with_mapping(LockMode::AccessShare, knows_dates, body)
         })
@@ -130,10 +125,7 @@ pub fn invalid<T>(error: OptionError) -> T {
 pub fn checkpoints(pipeline: i64) -> Checkpoints {
     let stored = "SELECT source, position, mark FROM orochi_internal.pipeline_checkpoint WHERE pipeline_id = $1";
     Checkpoints::from_iter(query(stored, &[pipeline.into()], |row| {
-        Ok((
-            row.get(1)?.unwrap_or_default(),
-            Checkpoint { position: row.get(2)?.unwrap_or_default(), mark: row.get(3)? },
-        ))
+        (row.value(1), Checkpoint { position: row.value(2), mark: row.get(3) })
     }))
 }
 

@@ -65,7 +65,7 @@ pub fn store(pipeline: i64, inputs: &[Input], outcomes: &[Outcome]) {
 /// The positions of the letters that wait for a row.
 pub fn blocked(pipeline: i64) -> Vec<i64> {
     let query = "SELECT position FROM orochi_internal.pipeline_dead_letter WHERE pipeline_id = $1 AND sqlstate = $2";
-    catalog::query(query, &[pipeline.into(), NO_DATA.into()], |row| Ok(row.get(1)?.unwrap_or_default()))
+    catalog::query(query, &[pipeline.into(), NO_DATA.into()], |row| row.value(1))
 }
 
 /// Queues the letters at some positions that were waiting for a row.

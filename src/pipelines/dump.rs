@@ -5,8 +5,8 @@ use super::{as_superuser, catalog, dump_state};
 use crate::audit::{self, Effect};
 use crate::cluster::hosted::{self, rows};
 use crate::cluster::map::NodeId;
-use crate::pg::error::{OrRaise, OrochiError, done};
-use crate::pg::server;
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::{server, spi};
 use pgrx::prelude::*;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -69,17 +69,12 @@ CREATE FUNCTION orochi_internal.pipelines_to_dump() RETURNS SETOF text
 fn pipelines_to_dump() -> SetOfIterator<'static, String> {
     let reader = server::current_user();
     let query = "SELECT orochi_internal.pipelines_of($1)";
-    let found = as_superuser(|| {
-        Spi::connect(|client| {
-            let found = client.select(query, None, &[reader.into()])?;
-            found.filter_map(|row| row.get::<String>(1).transpose()).collect::<Result<Vec<_>, spi::Error>>()
-        })
-    });
+    let found = as_superuser(|| spi::column(query, &[reader.into()]));
     let with_state = |row: String| {
         let pages = dump_state::pages(&row);
         std::iter::once(row).chain(pages)
     };
-    let (own, nodes) = (done(found).into_iter().flat_map(with_state), rows::dumped_nodes());
+    let (own, nodes) = (found.into_iter().flat_map(with_state), rows::dumped_nodes());
     if nodes.is_empty() {
         return SetOfIterator::new(own);
     }
@@ -100,7 +95,7 @@ fn restore_pipeline(dumped: &str) {
     server::forbid_if_read_only(c"orochi_internal.restore_pipeline()");
     let reader = server::current_user();
     let statement = "SELECT orochi_internal.restore_pipeline_for($1::jsonb, $2)";
-    let restore = || done(as_superuser(|| Spi::run_with_args(statement, &[dumped.into(), reader.into()])));
+    let restore = || as_superuser(|| spi::run_with(statement, &[dumped.into(), reader.into()]));
     let parsed: Value = serde_json::from_str(dumped).unwrap_or_default();
     if parsed.get("letter").is_some() {
         return restore();
@@ -124,7 +119,7 @@ fn restore_pipeline(dumped: &str) {
             PIPELINES.duplicate(id, node).raise();
         }
         let query = "SELECT count(*) FROM orochi_internal.pipeline WHERE pipeline_id = $1";
-        let count = || done(as_superuser(|| Spi::get_one_with_args::<i64>(query, &[id.into()])));
+        let count = || as_superuser(|| spi::execute_one::<i64>(query, &[id.into()]));
         let before = count();
         restore();
         // A pipeline whose target is missing is skipped.

@@ -25,7 +25,7 @@ pub fn pages(dumped: &str) -> impl Iterator<Item = String> + use<> {
         let mut after = String::new();
         std::iter::from_fn(move || {
             let arguments = [pipeline?.into(), after.clone().into()];
-            let (page, last) = catalog::query(&query, &arguments, |row| Ok((row.get(1)?, row.get(2)?))).pop()?;
+            let (page, last) = catalog::query(&query, &arguments, |row| (row.get(1), row.get(2))).pop()?;
             after = last?;
             page
         })

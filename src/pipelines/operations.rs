@@ -88,8 +88,7 @@ fn seek(id: i64, source: Option<&str>, request: Seek) {
             OrochiError::Unsupported { what, hint: Some("Only Kafka messages have timestamps.") }.raise();
         }
         let known = "SELECT source FROM orochi.pipeline_lag($1) WHERE $2 IS NULL OR source = $2";
-        let sources =
-            catalog::query(known, &[id.into(), source.into()], |row| Ok(row.get::<String>(1)?.unwrap_or_default()));
+        let sources = catalog::query(known, &[id.into(), source.into()], |row| row.value::<String>(1));
         if sources.is_empty() {
             OrochiError::NoSuchObject {
                 what: format!(

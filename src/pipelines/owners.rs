@@ -4,10 +4,9 @@ use super::{as_superuser, catalog};
 use crate::audit;
 use crate::partitioning::parts::Ownership;
 use crate::pg::error::OrochiError;
-use crate::pg::error::done;
 use crate::pg::pg_sys::Oid;
-use crate::pg::server;
 use crate::pg::server::identity::role_name;
+use crate::pg::{server, spi};
 use pgrx::datum::DatumWithOid;
 use pgrx::prelude::*;
 use serde_json::{Value, json};
@@ -16,7 +15,7 @@ pub const OWNERSHIP: Ownership = Ownership { forbid_drop, transfer };
 
 fn forbid_drop(roles: Vec<Oid>) {
     let query = "SELECT string_agg(format('owner of pipeline %s (%s)', pipeline_id, name), E'\\n' ORDER BY pipeline_id) FROM orochi.pipelines WHERE owner = ANY ($1)";
-    if let Some(pipelines) = done(as_superuser(|| Spi::get_one_with_args::<String>(query, &[roles.into()]))) {
+    if let Some(pipelines) = as_superuser(|| spi::execute_one::<String>(query, &[roles.into()])) {
         OrochiError::OperationFailed {
             what: "role cannot be dropped because some pipelines depend on it".into(),
             sqlstate: PgSqlErrorCode::ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST,
@@ -45,7 +44,7 @@ fn transfer(roles: Vec<Oid>, new: Option<Oid>) {
 pub fn cascade(action: &str, statement: &str, arguments: &[DatumWithOid], details: Value) {
     server::begin_writing();
     let statement = format!("{statement} RETURNING pipeline_id, name");
-    for (id, name) in catalog::query(&statement, arguments, |row| Ok((row.get::<i64>(1)?, row.get::<String>(2)?))) {
+    for (id, name) in catalog::query(&statement, arguments, |row| (row.get::<i64>(1), row.get::<String>(2))) {
         audit::transactional(action, |operation| {
             operation.object(&name.unwrap_or_default()).details(json!({"pipeline_id": id})).details(details.clone());
         });

@@ -69,7 +69,7 @@ fn retain_batch_memory() {
 fn claim(pipeline: i64, owner: Oid) -> Option<Result<Loader, Trouble>> {
     server::begin_writing();
     let query = format!("SELECT {} FROM orochi_internal.begin_pipeline($1, $2)", Definition::COLUMNS);
-    let definition = catalog::query(&query, &[pipeline.into(), owner.into()], |row| Definition::read(&row)).pop()?;
+    let definition = catalog::query(&query, &[pipeline.into(), owner.into()], |row| Definition::read(row)).pop()?;
     Some(definition.map_err(|error| Trouble::failing(error.what)).and_then(|definition| {
         check_can_run(&definition)?;
         Ok(Loader::new(pipeline, definition))
@@ -136,7 +136,7 @@ impl Worker {
         let query = "SELECT FROM orochi_internal.pipeline p WHERE p.pipeline_id = $1 AND p.pid = pg_backend_pid() AND p.state = 'running'
             AND pg_table_is_visible(p.target) IS NOT NULL AND p.owner = $2";
         let arguments = [self.loader.pipeline.into(), server::current_user().into()];
-        !catalog::query(query, &arguments, |_| Ok(())).is_empty() && check_can_run(&self.loader.definition).is_ok()
+        !catalog::query(query, &arguments, |_| ()).is_empty() && check_can_run(&self.loader.definition).is_ok()
     }
 
     fn check(&mut self, is_failing: bool) {

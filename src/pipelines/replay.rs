@@ -47,18 +47,16 @@ fn queued(pipeline: i64) -> Vec<Letter> {
                 OVER (ORDER BY letter_id ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS bytes_before
             FROM orochi_internal.pipeline_dead_letter WHERE pipeline_id = $1 AND replay = 'queued' ORDER BY letter_id LIMIT $2) d
         WHERE COALESCE(bytes_before, 0) < $3 ORDER BY letter_id");
-    catalog::query(&query, &[pipeline.into(), MAX_REPLAY_LETTERS.into(), MAX_REPLAY_BYTES.into()], |row| {
-        Ok(Letter {
-            id: row.get(1)?.unwrap_or_default(),
-            source: row.get(2)?.unwrap_or_default(),
-            position: row.get(3)?.unwrap_or_default(),
-            bytes: row.get(4)?,
-            key: row.get(5)?,
-            partition: row.get(6)?,
-            timestamp: row.get(7)?,
-            layout: row.get(8)?,
-            headers: row.get(9)?.unwrap_or_default(),
-        })
+    catalog::query(&query, &[pipeline.into(), MAX_REPLAY_LETTERS.into(), MAX_REPLAY_BYTES.into()], |row| Letter {
+        id: row.value(1),
+        source: row.value(2),
+        position: row.value(3),
+        bytes: row.get(4),
+        key: row.get(5),
+        partition: row.get(6),
+        timestamp: row.get(7),
+        layout: row.get(8),
+        headers: row.value(9),
     })
 }
 

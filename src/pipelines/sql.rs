@@ -8,14 +8,13 @@ use crate::cluster::connection::participant;
 use crate::cluster::definition::Distribution;
 use crate::cluster::hosted::forward;
 use crate::pg::catalog::relations;
-use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::pg_sys::Oid;
 use crate::pg::pg_sys::panic::ErrorReport;
 use crate::pg::types::jsonb::JsonbArgument;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{LockMode, OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server, spi};
 use crate::workers;
 use orochi_formats::Encoding;
 use orochi_formats::options::{OptionError, Options};
@@ -106,7 +105,7 @@ fn create_pipeline(
 fn check_target(target: Oid) {
     let table = OpenRel::table(target, LockMode::AccessShare);
     let query = "SELECT pg_catalog.has_any_column_privilege($1, 'INSERT')";
-    let allowed = done(server::with_system_names(|| Spi::get_one_with_args::<bool>(query, &[target.into()])));
+    let allowed = server::with_system_names(|| spi::execute_one::<bool>(query, &[target.into()]));
     if allowed != Some(true) {
         OrochiError::Forbidden { what: format!("permission denied for table {}", table.rel().name()) }.raise();
     }
@@ -150,14 +149,8 @@ fn read(id: i64, locking: &str) -> Pipeline {
         Definition::COLUMNS
     );
     let mut found = catalog::query(&query, &[id.into()], |row| {
-        let definition = Definition::read(&row)?.unwrap_or_else(invalid);
-        Ok(Pipeline {
-            id,
-            definition,
-            state: row.get(7)?.unwrap_or_default(),
-            missing: row.get(8)?.unwrap_or_default(),
-            process: row.get(9)?,
-        })
+        let definition = Definition::read(row).unwrap_or_else(invalid);
+        Pipeline { id, definition, state: row.value(7), missing: row.value(8), process: row.get(9) }
     });
     let Some(pipeline) = found.pop() else {
         OrochiError::NoSuchObject {

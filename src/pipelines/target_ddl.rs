@@ -74,7 +74,7 @@ fn after_rename(table: Oid, old: &str, new: &str) {
     let affected = format!(
         "SELECT name, state = 'running' FROM orochi_internal.pipeline WHERE {MATCHES_BY_NAME} ORDER BY pipeline_id"
     );
-    for (name, is_running) in catalog::query(&affected, &arguments, |row| Ok((row.get::<String>(1)?, row.get(2)?))) {
+    for (name, is_running) in catalog::query(&affected, &arguments, |row| (row.get::<String>(1), row.get(2))) {
         let effect = if is_running == Some(true) { "was paused" } else { "may need a new mapping" };
         let message = format!("pipeline \"{}\" {effect} because {cause}", name.unwrap_or_default());
         ErrorReport::new(PgSqlErrorCode::ERRCODE_WARNING, message, "orochi")

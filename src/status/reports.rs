@@ -5,10 +5,9 @@ use crate::cluster::hosted;
 use crate::cluster::map;
 use crate::cluster::map::moves::{Move, MoveResult};
 use crate::monitor::health::wraparound::members_used_ratio;
-use crate::pg::catalog;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::executor::select;
 use crate::pg::server::{self, database};
+use crate::pg::{catalog, spi};
 use crate::workers::EXTENSION;
 use pgrx::PgSqlErrorCode;
 use serde_json::{Value, json};
@@ -23,9 +22,9 @@ pub fn query(sql: &str) -> Vec<Value> {
     let failed =
         |error: &dyn std::fmt::Display| OrochiError::Internal(format!("could not read a status report: {error}"));
     // Row estimates for functions and recursion are high enough to trigger JIT compilation.
-    let run = || server::with_setting(c"jit", Some(c"off"), || select::one::<Vec<u8>>(&sql, &[]));
-    let json = server::with_system_names(run).map_err(|error| failed(&error));
-    serde_json::from_slice(&json.or_raise().unwrap_or_default()).map_err(|error| failed(&error)).or_raise()
+    let run = || server::with_setting(c"jit", Some(c"off"), || spi::one::<Vec<u8>>(&sql, &[]));
+    let json = server::with_system_names(run).unwrap_or_default();
+    serde_json::from_slice(&json).map_err(|error| failed(&error)).or_raise()
 }
 
 /// Without the extension, anyone could own a schema named `orochi`.

@@ -4,9 +4,8 @@
 //! previous call, and takes any difference for an access now.
 
 use super::{as_catalog_owner, tables_of};
-use crate::pg::error::done;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{pg_sys, server};
+use crate::pg::{pg_sys, server, spi};
 use pgrx::prelude::*;
 
 const OBSERVE: &str = "
@@ -30,8 +29,7 @@ fn chunk_last_access(chunk: RegClass) -> Option<TimestampWithTimeZone> {
     // SAFETY: reads a setting of this process.
     let is_tracked = unsafe { pg_sys::pgstat_track_counts };
     // Without statistics, a busy chunk would look idle.
-    is_tracked
-        .then(|| done(as_catalog_owner(|| server::with_system_names(|| Spi::get_one_with_args(OBSERVE, &arguments)))))?
+    is_tracked.then(|| as_catalog_owner(|| server::with_system_names(|| spi::execute_one(OBSERVE, &arguments))))?
 }
 
 extension_sql!(

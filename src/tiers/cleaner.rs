@@ -11,14 +11,13 @@ use crate::columnar::store::Store;
 use crate::columnar::{am, stripe};
 use crate::objects::client::Objects;
 use crate::objects::{blob, fault::Fault, fault::FaultExt, settings as objects};
-use crate::pg::error::{OrRaise, OrochiError, done};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
 use crate::pg::storage::locks;
 use crate::pg::transaction::horizon;
-use crate::pg::{LockMode, OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server, spi};
 use crate::workers::detached;
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
-use pgrx::prelude::*;
 use std::time::{Duration, Instant};
 
 const JOB: &str = "objects";
@@ -105,19 +104,10 @@ fn groups() -> Vec<Group> {
             pg_catalog.lpad(pg_catalog.to_hex(g.group_id), 16, '0') IN (SELECT DISTINCT pg_catalog.split_part(u.key, '/', 3) FROM orochi_internal.unused_object u)
         FROM orochi_internal.object_group g
         JOIN pg_catalog.pg_database d ON d.datname = pg_catalog.current_database() ORDER BY g.made_at";
-    done(Spi::connect(|client| {
-        let rows = client.select(query, None, &[])?;
-        let group = |row: pgrx::spi::SpiHeapTupleData| {
-            Ok(Group {
-                id: row.get(1)?.unwrap_or_default(),
-                chunk: row.get(2)?.unwrap_or_default(),
-                live: row.get(3)?,
-                is_own: row.get(4)? == Some(true),
-                is_queued: row.get(5)? == Some(true),
-            })
-        };
-        rows.map(group).collect()
-    }))
+    spi::rows(query, &[], |row| {
+        let (is_own, is_queued) = (row.value(4), row.value(5));
+        Some(Group { id: row.value(1), chunk: row.value(2), live: row.get(3), is_own, is_queued })
+    })
 }
 
 /// Queues a group's unreferenced objects for deletion. A chunk that is being moved or rewritten is left for the next run.
@@ -157,18 +147,18 @@ fn queue_unused(group: &Group) {
         WHERE group_id = $1 AND (live IS DISTINCT FROM $2 OR (unused_at IS NULL) <> ($2 <> '{}'))";
     let is_over = live.is_empty() && unused.is_empty();
     if !unused.is_empty() {
-        done(Spi::run_with_args(note, &[unused.into()]));
+        spi::run_with(note, &[unused.into()]);
     }
-    done(Spi::run_with_args(remember, &[group.id.into(), live.into()]));
+    spi::run_with(remember, &[group.id.into(), live.into()]);
     if is_over {
-        done(Spi::run_with_args(forget, &[group.id.into(), prefix.into()]));
+        spi::run_with(forget, &[group.id.into(), prefix.into()]);
     }
 }
 
 /// Whether a shard move has changed the group's ownership since it was listed.
 fn has_changed_owner(group: &Group) -> bool {
     let query = "SELECT NOT EXISTS (SELECT FROM orochi_internal.object_group WHERE group_id = $1 AND chunk = $2 AND (database <> 0 OR NOT $3) FOR UPDATE SKIP LOCKED)";
-    done(Spi::get_one_with_args(query, &[group.id.into(), group.chunk.into(), group.is_own.into()])) == Some(true)
+    spi::execute_one(query, &[group.id.into(), group.chunk.into(), group.is_own.into()]) == Some(true)
 }
 
 /// The stripes of a group that are still readable, or could be after a crash.
@@ -199,7 +189,7 @@ fn unused(group: u64, live: &[i64]) -> Result<Vec<String>, Fault> {
 
 fn has_expired_objects() -> bool {
     let query = format!("SELECT EXISTS (SELECT FROM orochi_internal.unused_object u WHERE {EXPIRED})");
-    done(Spi::get_one_with_args(&query, &[retention::keep_minutes()])) == Some(true)
+    spi::execute_one(&query, &[retention::keep_minutes()]) == Some(true)
 }
 
 /// Deletes expired objects that no other database holds; returns how many.
@@ -208,20 +198,14 @@ fn delete_some(context: &JobContext) -> u64 {
         "SELECT u.key FROM orochi_internal.unused_object u WHERE {EXPIRED} AND pg_catalog.split_part(u.key, '/', 3) <> ALL ($3)
         ORDER BY u.unused_at LIMIT $2"
     );
-    let keys: Vec<String> = done(Spi::connect(|client| {
-        let rows = client.select(
-            &query,
-            None,
-            &[retention::keep_minutes(), BATCH.into(), holders::held_by_others().into()],
-        )?;
-        rows.filter_map(|row| row.get::<String>(1).transpose()).collect()
-    }));
+    let keys: Vec<String> =
+        spi::column(&query, &[retention::keep_minutes(), BATCH.into(), holders::held_by_others().into()]);
     for key in &keys {
         let fail = |fault: Fault| -> OrochiError { fault.at(format!("could not delete object \"{key}\"")) };
         Objects::default().delete(key).map_err(fail).or_raise();
         context.progress();
     }
     let count = keys.len() as u64;
-    done(Spi::run_with_args("DELETE FROM orochi_internal.unused_object WHERE key = ANY ($1)", &[keys.into()]));
+    spi::run_with("DELETE FROM orochi_internal.unused_object WHERE key = ANY ($1)", &[keys.into()]);
     count
 }

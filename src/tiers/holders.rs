@@ -10,12 +10,11 @@ use super::retention::{self, EXPIRED};
 use crate::objects::client::Objects;
 use crate::objects::fault::{Fault, FaultExt};
 use crate::objects::{blob, settings};
-use crate::pg::error::{OrRaise, done};
-use crate::pg::executor::select;
+use crate::pg::error::OrRaise;
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, random};
+use crate::pg::spi;
 use crate::workers::EXTENSION;
-use pgrx::prelude::*;
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 use std::fs;
@@ -61,7 +60,7 @@ fn key(holder: i64) -> String {
 /// The table that identifies this database's list; `None` without the extension, or with a version that has no tiers.
 pub fn table() -> Option<Oid> {
     let query = "SELECT pg_catalog.to_regclass('orochi_internal.object_holder')::pg_catalog.oid";
-    server::database::has_extension(EXTENSION).then(|| done(select::one(query, &[]))).flatten()
+    server::database::has_extension(EXTENSION).then(|| spi::one(query, &[])).flatten()
 }
 
 /// A list that has to be written, and its key.
@@ -82,16 +81,10 @@ pub fn renewal() -> Option<Renewal> {
         WHERE g.unused_at IS NULL OR pg_catalog.lpad(pg_catalog.to_hex(g.group_id), 16, '0') IN (
             SELECT pg_catalog.split_part(u.key, '/', 3) FROM orochi_internal.unused_object u WHERE NOT {EXPIRED})"
     );
-    let mut groups =
-        done(Spi::get_one_with_args::<Vec<i64>>(&needed, &[retention::keep_minutes()])).unwrap_or_default();
-    let noted = done(Spi::connect(|client| {
-        let found = client.select("SELECT holder, place, tokens FROM orochi_internal.object_holder", Some(1), &[])?;
-        if found.is_empty() {
-            return Ok::<_, spi::Error>(None);
-        }
-        let found = found.first();
-        Ok(found.get::<i64>(1)?.zip(found.get::<String>(2)?).zip(found.get::<Vec<i64>>(3)?))
-    }));
+    let mut groups = spi::execute_one::<Vec<i64>>(&needed, &[retention::keep_minutes()]).unwrap_or_default();
+    let noted = spi::first("SELECT holder, place, tokens FROM orochi_internal.object_holder", &[], |row| {
+        row.get::<i64>(1).zip(row.get::<String>(2)).zip(row.get::<Vec<i64>>(3))
+    });
     if noted.is_none() && groups.is_empty() {
         return None;
     }
@@ -117,13 +110,13 @@ pub fn renewal() -> Option<Renewal> {
     let note = "WITH old AS (DELETE FROM orochi_internal.object_holder) INSERT INTO orochi_internal.object_holder VALUES ($1, $2, $3)";
     // Losing the token in a crash would orphan the list, which then holds its groups until it is abandoned.
     server::set_for_transaction(c"synchronous_commit", c"local");
-    done(Spi::run_with_args(note, &[holder.into(), place.into(), tokens.into()]));
+    spi::run_with(note, &[holder.into(), place.into(), tokens.into()]);
     Some(Renewal(key(holder), List { token, written: now(), groups, keep }))
 }
 
 /// The groups that other databases hold, named as in object keys.
 pub fn held_by_others() -> Vec<String> {
-    let own = done(Spi::get_one::<i64>("SELECT (SELECT holder FROM orochi_internal.object_holder)")).map(key);
+    let own = spi::execute_one::<i64>("SELECT (SELECT holder FROM orochi_internal.object_holder)", &[]).map(key);
     let (mut held, mut after) = (HashSet::new(), None::<String>);
     loop {
         let found = Objects::default().list(PREFIX, after.as_deref()).map_err(fail).or_raise();

@@ -9,12 +9,12 @@ use crate::columnar::am;
 use crate::columnar::mover::offload::{self, Transferred};
 use crate::objects;
 use crate::objects::fault::{Fault, FaultExt};
-use crate::pg::error::{OrRaise, OrochiError, done};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::server::background_task::{self, BackgroundTask};
 use crate::pg::server::{self, random, shmem};
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{LockMode, OpenRel};
+use crate::pg::{LockMode, OpenRel, spi};
 use pgrx::prelude::*;
 use serde_json::json;
 
@@ -38,7 +38,7 @@ pub extern "C-unwind" fn orochi_note_objects_main(_argument: Datum) {
         unsafe { pg_sys::synchronous_commit = pg_sys::SyncCommitLevel::SYNCHRONOUS_COMMIT_LOCAL_FLUSH as i32 };
         let statement = "INSERT INTO orochi_internal.object_group (group_id, database, chunk)
             SELECT $1, d.oid, $2 FROM pg_catalog.pg_database d WHERE d.datname = pg_catalog.current_database()";
-        done(Spi::run_with_args(statement, &[group.into(), Oid::from(chunk as u32).into()]));
+        spi::run_with(statement, &[group.into(), Oid::from(chunk as u32).into()]);
         publication = Some(Publication::default());
         true
     });
@@ -126,15 +126,15 @@ fn open(table: Oid) -> OpenRel {
 
 fn is_chunk(table: Oid) -> bool {
     let query = "SELECT EXISTS (SELECT FROM pg_catalog.pg_partition_ancestors($1) a JOIN orochi.hypertables h ON h.hypertable = a.relid)";
-    done(as_catalog_owner(|| Spi::get_one_with_args(query, &[table.into()]))) == Some(true)
+    as_catalog_owner(|| spi::execute_one(query, &[table.into()])) == Some(true)
 }
 
 /// Calls an Orochi chunk function as the current user.
 fn call(function: &str, table: Oid, more_arguments: &str) {
-    done(Spi::run_with_args(
+    spi::run_with(
         &format!("SELECT orochi.{function}($1::pg_catalog.oid::pg_catalog.regclass{more_arguments})"),
         &[table.into()],
-    ));
+    );
 }
 
 /// Creates and records a new object group.
@@ -160,7 +160,7 @@ fn record(table: Oid, from: Tier, to: Tier, moved: Transferred) {
         (moved.stripes as i32).into(),
         (moved.bytes as i64).into(),
     ];
-    done(as_catalog_owner(|| Spi::run_with_args(statement, &arguments)));
+    as_catalog_owner(|| spi::run_with(statement, &arguments));
 }
 
 extension_sql!(

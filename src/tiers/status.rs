@@ -3,12 +3,11 @@
 use super::{Tier, as_catalog_owner, tables_of};
 use crate::columnar::store::Store;
 use crate::columnar::{am, stripe};
-use crate::pg::error::{OrRaise, done};
-use crate::pg::executor::select;
+use crate::pg::error::OrRaise;
 use crate::pg::pg_sys::Oid;
 use crate::pg::transaction::snapshot::LatestMvcc;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{LockMode, OpenRel};
+use crate::pg::{LockMode, OpenRel, spi};
 use pgrx::prelude::*;
 
 /// Where the stripes of a table are.
@@ -61,7 +60,7 @@ fn tier_status(
 > {
     let row = |table: Oid| {
         let placement = Placement::of(table);
-        let size = select::one("SELECT pg_catalog.pg_total_relation_size($1)", &[table.into()]);
+        let size = spi::one("SELECT pg_catalog.pg_total_relation_size($1)", &[table.into()]);
         let moved = "SELECT max(moved_at) FROM orochi_internal.tier_transition WHERE chunk = $1";
         (
             RegClass(table),
@@ -69,8 +68,8 @@ fn tier_status(
             placement.stripes as i32,
             placement.cold_stripes as i32,
             placement.cold_bytes as i64,
-            done(size),
-            done(as_catalog_owner(|| select::one(moved, &[table.into()]))),
+            size,
+            as_catalog_owner(|| spi::one(moved, &[table.into()])),
         )
     };
     TableIterator::new(tables_of(table_name.0).into_iter().map(row).collect::<Vec<_>>())

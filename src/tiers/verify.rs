@@ -8,13 +8,12 @@ use crate::columnar::stripe::{self, StripeDescriptor, cold};
 use crate::objects::blob::{self, Block, PART};
 use crate::objects::client::Objects;
 use crate::objects::{fault::Fault, fault::FaultExt, settings};
-use crate::pg::error::{OrRaise, OrochiError, done};
-use crate::pg::executor::select;
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
 use crate::pg::storage::locks;
 use crate::pg::transaction::snapshot::LatestMvcc;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{LockMode, OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server, spi};
 use pgrx::prelude::*;
 
 const OK: &str = "ok";
@@ -48,7 +47,7 @@ fn owned_tables() -> Vec<Oid> {
     let query = "SELECT array_agg(c.oid ORDER BY c.oid) FROM pg_class c JOIN pg_am a ON a.oid = c.relam
         WHERE a.amname = 'columnar' AND c.relkind IN ('r', 'm') AND pg_has_role(c.relowner, 'USAGE')
             AND (c.relpersistence = 'p' OR c.relpersistence = 'u' AND NOT pg_is_in_recovery())";
-    done(server::with_system_names(|| select::one(query, &[]))).unwrap_or_default()
+    server::with_system_names(|| spi::one(query, &[])).unwrap_or_default()
 }
 
 fn verify_table(table: Oid, checksums: bool) -> Result<Vec<Checked>, OrochiError> {

@@ -2,14 +2,14 @@
 
 use crate::partitioning::parts::statements::Next;
 use crate::pg::catalog::{self, RelKind, timescale_alias};
-use crate::pg::error::{OrochiError, done, error_fields};
-use crate::pg::executor::select;
+use crate::pg::error::{OrochiError, error_fields};
 use crate::pg::node::parse_tree::{relation, relation_to_create, string};
 use crate::pg::node::{NodeRef, Ref, copy_with, field, items, set};
 use crate::pg::pg_sys::{self, AlterTableType, DefElem, NodeTag, Oid, PlannedStmt};
 use crate::pg::server::{self, database};
+use crate::pg::spi;
 use crate::workers::EXTENSION;
-use pgrx::{Spi, pg_guard};
+use pgrx::pg_guard;
 
 const PREFIXES: [&str; 2] = ["timescaledb", "tsdb"];
 const ALIASES: [&str; 2] = ["timescaledb", "timescaledb_toolkit"];
@@ -50,9 +50,9 @@ fn create_orochi_for_alias(statement: Ref<pg_sys::CreateExtensionStmt>) {
     const IS_ALIAS: &str =
         "SELECT true FROM pg_available_extension_versions WHERE name = $1 AND 'orochi' = ANY (requires)";
     let Some(name) = string!(statement.extname).filter(|name| ALIASES.contains(&name.as_str())) else { return };
-    let is_alias = || done(select::one::<bool>(IS_ALIAS, &[name.into()])).is_some();
+    let is_alias = || spi::one::<bool>(IS_ALIAS, &[name.into()]).is_some();
     if !database::has_extension(EXTENSION) && server::with_system_names(is_alias) {
-        done(Spi::run("CREATE EXTENSION orochi"));
+        spi::run("CREATE EXTENSION orochi");
     }
 }
 
@@ -68,7 +68,7 @@ fn apply(function: &str, table: Oid, options: &[Ref<DefElem>], is_reset: bool) {
         .map(|&option| (string!(option.defname), (!is_reset).then(|| catalog::options::entry(option).1)))
         .unzip();
     let call = format!("SELECT _timescaledb_internal.{function}($1, _timescaledb_internal.parse_options($2, $3))");
-    done(Spi::run_with_args(&call, &[table.into(), names.into(), values.into()]));
+    spi::run_with(&call, &[table.into(), names.into(), values.into()]);
 }
 
 fn create_table(statement: Ref<pg_sys::CreateStmt>, execute: impl Fn(NodeRef)) -> Option<()> {

@@ -19,10 +19,11 @@ use crate::pg::server::core_settings;
 use crate::pg::server::descriptor_passing::Inbox;
 use crate::pg::server::shmem;
 use crate::pg::server::{self, process};
+use crate::pg::spi;
 use crate::pg::transaction::ids::Xid;
 use crate::pg::transaction::state;
 use crate::workers;
-use pgrx::{PgSqlErrorCode, Spi};
+use pgrx::PgSqlErrorCode;
 use std::cell::Cell;
 use std::sync::atomic::Ordering::*;
 use std::time::{Duration, Instant};
@@ -290,19 +291,14 @@ impl Drop for QueueEntry {
 }
 
 /// Cancels the long waits of queued sessions whose locks block others. Only in a transaction.
-pub fn end_deadlocks() -> Result<(), pgrx::spi::Error> {
+pub fn end_deadlocks() {
     let late = waiting_for(URGENT_TIMEOUT);
     if late.is_empty() {
-        return Ok(());
+        return;
     }
     let blocking = "SELECT blocker FROM pg_catalog.pg_stat_activity a, pg_catalog.unnest(pg_catalog.pg_blocking_pids(a.pid)) blocker
         WHERE a.wait_event_type = 'Lock' AND blocker = ANY ($1)";
-    Spi::connect(|client| {
-        for row in client.select(blocking, None, &[late.into()])? {
-            row.get::<i32>(1)?.into_iter().for_each(cancel_wait);
-        }
-        Ok(())
-    })
+    spi::column(blocking, &[late.into()]).into_iter().for_each(cancel_wait);
 }
 
 /// The health check for long waits.

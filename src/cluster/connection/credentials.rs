@@ -8,8 +8,8 @@ use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::random;
 use crate::pg::server::{self, authentication, database};
-use crate::pg::{LockMode, pg_sys};
-use pgrx::{PgSqlErrorCode, Spi, spi};
+use crate::pg::{LockMode, pg_sys, spi};
+use pgrx::PgSqlErrorCode;
 use serde::Deserialize;
 use std::cell::RefCell;
 use std::ffi::{CStr, CString};
@@ -143,16 +143,15 @@ pub fn ensure_role() -> Result<(), OrochiError> {
         run_locally(&match find() {
             Oid::INVALID => format!("CREATE ROLE {name} LOGIN NOINHERIT PASSWORD {verifier}"),
             _ => format!("ALTER ROLE {name} PASSWORD {verifier}"),
-        })?;
+        });
     }
     if !authentication::may_connect(find()) {
         let database = spi::quote_identifier(database::name(database::current()).unwrap_or_default());
-        run_locally(&format!("GRANT CONNECT ON DATABASE {database} TO {name}"))?;
+        run_locally(&format!("GRANT CONNECT ON DATABASE {database} TO {name}"));
     }
     Ok(())
 }
 
-fn run_locally(statement: &str) -> Result<(), OrochiError> {
-    server::with_setting(c"orochi.enable_ddl_propagation", Some(c"off"), || Spi::run(statement))
-        .map_err(|error| OrochiError::Internal(format!("could not set up the cluster role: {error}")))
+fn run_locally(statement: &str) {
+    server::with_setting(c"orochi.enable_ddl_propagation", Some(c"off"), || spi::run(statement));
 }

@@ -3,14 +3,13 @@
 use super::acquire;
 use crate::cluster::map::{ClusterMap, NodeId};
 use crate::pg::error::OrochiError;
-use crate::pg::server;
-use pgrx::Spi;
+use crate::pg::{server, spi};
 use std::ffi::CString;
 
 /// Returns the first column, which must be text, as the parameters are.
 pub fn run(map: &ClusterMap, node: NodeId, statement: &str, parameters: &[&str]) -> Result<Vec<String>, OrochiError> {
     if node == map.me {
-        return run_here(statement, parameters);
+        return Ok(run_here(statement, parameters));
     }
     let parameters: Vec<_> = parameters.iter().map(|value| CString::new(*value).ok()).collect();
     let reply = acquire::to(node)?.query(statement, &parameters)?;
@@ -22,18 +21,12 @@ pub fn run(map: &ClusterMap, node: NodeId, statement: &str, parameters: &[&str])
 }
 
 /// A SELECT does not assign a transaction id, so that polling writes no WAL.
-pub fn run_here(statement: &str, parameters: &[&str]) -> Result<Vec<String>, OrochiError> {
+pub fn run_here(statement: &str, parameters: &[&str]) -> Vec<String> {
     let parameters: Vec<_> = parameters.iter().map(|value| (*value).into()).collect();
-    let rows: pgrx::spi::Result<_> = server::with_system_names(|| {
-        Spi::connect_mut(|client| {
-            let rows = match statement.starts_with("SELECT") {
-                true => client.select(statement, None, &parameters)?,
-                false => client.update(statement, None, &parameters)?,
-            };
-            rows.filter_map(|row| row.get::<String>(1).transpose()).collect()
-        })
-    });
-    rows.map_err(|error| OrochiError::Internal(format!("could not run an internal statement: {error}")))
+    server::with_system_names(|| match statement.starts_with("SELECT") {
+        true => spi::column(statement, &parameters),
+        false => spi::execute_rows(statement, &parameters, |row| row.get(1)),
+    })
 }
 
 /// The value that a statement returns on another node. It commits by itself, unless the node has joined the transaction.

@@ -9,8 +9,8 @@ use crate::cluster::connection::{self, budget, failover};
 use crate::cluster::map::{self, ClusterMap, Node, NodeId};
 use crate::cluster::waits;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::executor::select;
 use crate::pg::server::{self, database};
+use crate::pg::spi;
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
 use graph::{Process, Report};
 use pgrx::prelude::*;
@@ -52,13 +52,10 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
     let Some(map) = map::current().ok().flatten().filter(|_| !server::in_recovery()) else {
         return Ok(JobReport::default());
     };
-    context.attempt("detecting deadlocks on node connections", || {
-        budget::end_deadlocks().map_err(|error| OrochiError::Internal(error.to_string())).or_raise()
-    });
+    context.attempt("detecting deadlocks on node connections", budget::end_deadlocks);
     // A victim waits for another node or for a local lock.
     let has_waiters = || {
-        !database::is_other_than(&map.database)
-            && (waits::has_stalled() || select::one::<bool>(WAITS, &[]) == Ok(Some(true)))
+        !database::is_other_than(&map.database) && (waits::has_stalled() || spi::one::<bool>(WAITS, &[]) == Some(true))
     };
     if !server::transaction(has_waiters) {
         return Ok(JobReport::default());
@@ -69,9 +66,7 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
     for (_, session) in &confirmed {
         waits::mark(*session);
         context.attempt("resolving a distributed deadlock", || {
-            Spi::run_with_args("SELECT pg_catalog.pg_cancel_backend($1)", &[(*session).into()])
-                .map_err(|error| OrochiError::Internal(error.to_string()))
-                .or_raise();
+            spi::run_with("SELECT pg_catalog.pg_cancel_backend($1)", &[(*session).into()]);
         });
     }
     Ok(JobReport { work_done: confirmed.len() as u64, more: false })

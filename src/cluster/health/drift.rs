@@ -142,10 +142,7 @@ fn query_locally(text: &str, settings: &[(&CStr, &CStr)]) -> Option<Rows> {
     match settings {
         [(name, value), rest @ ..] => server::with_setting(name, Some(value), || query_locally(text, rest)),
         [] => server::with_snapshot(|| {
-            health::try_rows(text, |row| {
-                (1..=row.columns()).map(|column| row.get::<String>(column)).collect::<Result<_, _>>().map(Some)
-            })
-            .ok()
+            health::try_rows(text, |row| Some((1..=row.columns()).map(|column| row.get(column)).collect())).ok()
         }),
     }
 }

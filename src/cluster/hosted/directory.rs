@@ -6,8 +6,8 @@
 use super::rows::{self, is_unreachable};
 use crate::cluster::connection::{failover, node_query};
 use crate::cluster::map::NodeId;
-use crate::pg::error::{OrRaise, OrochiError, done};
-use crate::pg::server;
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::{server, spi};
 use pgrx::prelude::*;
 
 const IDS_PER_NODE: i64 = 1_000_000;
@@ -53,7 +53,7 @@ impl Directory {
             found => hosts.found.extend(found.or_raise().into_iter().map(|copy_of| Host { node, copy_of })),
         };
         server::as_superuser(|| {
-            add(super::this_node(), node_query::run_here(self.lookup, &[&id]));
+            add(super::this_node(), Ok(node_query::run_here(self.lookup, &[&id])));
             for node in super::coordinated().iter().flat_map(|map| map.others()) {
                 add(node.id, rows::read(node.id, self.lookup, &[&id]).map(Iterator::collect));
             }
@@ -95,10 +95,10 @@ impl Directory {
         // Unlike the lookup, this sees the objects of dropped tables, and works before ALTER EXTENSION UPDATE.
         let is_free = format!("SELECT NOT EXISTS (SELECT FROM orochi_internal.{0} WHERE {0}_id = $1)", self.noun);
         for _ in 0..IDS_PER_NODE {
-            let next = || Spi::get_one_with_args::<i64>("SELECT nextval($1::regclass)", &[self.sequence.into()]);
-            let number = done(server::as_superuser(next)).unwrap_or_default();
+            let next = || spi::execute_one::<i64>("SELECT nextval($1::regclass)", &[self.sequence.into()]);
+            let number = server::as_superuser(next).unwrap_or_default();
             let id = range.map_or(number, |range| range * IDS_PER_NODE + number % IDS_PER_NODE);
-            let is_free = done(server::as_superuser(|| Spi::get_one_with_args(&is_free, &[id.into()])));
+            let is_free = server::as_superuser(|| spi::execute_one(&is_free, &[id.into()]));
             if is_free == Some(true) && (range.is_none() || self.hosts(id).found.is_empty()) {
                 return id;
             }

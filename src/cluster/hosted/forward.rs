@@ -3,9 +3,8 @@
 use super::rows::Rows;
 use crate::cluster::connection;
 use crate::cluster::map::NodeId;
-use crate::pg::error::{OrRaise, OrochiError, done};
-use crate::pg::executor::select;
-use crate::pg::server;
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::{server, spi};
 use pgrx::datum::DatumWithOid;
 use serde::de::DeserializeOwned;
 use std::ffi::CString;
@@ -24,7 +23,7 @@ pub fn query<T: DeserializeOwned>(node: NodeId, output: &str, function: &str, ar
 /// The arguments must have built-in types.
 fn send(node: NodeId, output: &str, function: &str, arguments: &[DatumWithOid]) -> Rows {
     let text = |query: &str, arguments: &[DatumWithOid]| {
-        done(server::as_superuser(|| server::with_portable_text(|| select::one::<String>(query, arguments))))
+        server::as_superuser(|| server::with_portable_text(|| spi::one::<String>(query, arguments)))
     };
     let (mut casts, mut values) = (Vec::new(), Vec::new());
     for (number, argument) in (1..).zip(arguments.chunks(1)) {

@@ -10,7 +10,6 @@ use crate::cluster::placement::cutover::{internal_table, mark_passed};
 use crate::cluster::tables::while_set;
 use crate::pg::catalog::{Catalog, Function, RelKind};
 use crate::pg::commands::row_trigger;
-use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::Slot;
 use crate::pg::fmgr::function;
@@ -22,7 +21,7 @@ use crate::pg::storage::locks::Lock;
 use crate::pg::transaction::ids;
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::transaction::snapshot_guards::ActiveSnapshot;
-use crate::pg::{LockMode, OpenRel, Rel, server};
+use crate::pg::{LockMode, OpenRel, Rel, server, spi};
 use pgrx::prelude::*;
 use std::cell::Cell;
 
@@ -161,19 +160,9 @@ pub(super) fn read(
 ) -> Result<(), OrochiError> {
     let arguments = [relation.into(), from.into(), to.into()];
     // The log has no useful statistics.
-    let open = || Spi::connect(|client| Ok(client.try_open_cursor(NET_CHANGES, &arguments)?.detach_into_name()));
-    let name = done(server::with_setting(c"enable_seqscan", Some(c"off"), open));
+    let cursor = server::with_setting(c"enable_seqscan", Some(c"off"), || spi::Cursor::open(NET_CHANGES, &arguments));
     loop {
-        let changes = done(Spi::connect(|client| {
-            let mut cursor = client.find_cursor(&name)?;
-            let rows = while_set(&IS_READING, || cursor.fetch(FETCH_ROWS))?
-                .map(|row| Ok((row.get(1)?.unwrap_or_default(), row.get(2)?.unwrap_or(0))));
-            let changes = rows.collect::<Result<Vec<Change>, spi::Error>>()?;
-            if !changes.is_empty() {
-                cursor.detach_into_name();
-            }
-            Ok(changes)
-        }));
+        let changes = while_set(&IS_READING, || cursor.fetch(FETCH_ROWS, |row| (row.value(1), row.value(2))));
         if changes.is_empty() {
             return Ok(());
         }

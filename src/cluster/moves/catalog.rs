@@ -5,11 +5,9 @@ use crate::cluster::map::moves::Move;
 use crate::cluster::tables::ddl::storage;
 use crate::columnar::am;
 use crate::pg::catalog::{RelKind, unsharded};
-use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::executor::select;
 use crate::pg::pg_sys::{self, Oid};
-use crate::pg::{LockMode, OpenRel, Rel, partition, server};
+use crate::pg::{LockMode, OpenRel, Rel, partition, server, spi};
 use pgrx::datum::DatumWithOid;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -17,7 +15,7 @@ use serde::{Deserialize, Serialize};
 /// The rows of a query, each as a tuple or a struct with fields in the order of the columns. OIDs have to be cast to `bigint`.
 pub fn query<T: DeserializeOwned>(sql: &str, arguments: &[DatumWithOid]) -> Vec<T> {
     let sql = format!("SELECT json_agg((SELECT json_agg(value) FROM json_each(to_json(q.*))))::text FROM ({sql}) q");
-    let json: Option<String> = done(server::with_portable_settings(|| select::one(&sql, arguments)));
+    let json: Option<String> = server::with_portable_settings(|| spi::one(&sql, arguments));
     serde_json::from_str(json.as_deref().unwrap_or("[]"))
         .map_err(|error| OrochiError::Internal(format!("unexpected catalog row: {error}")))
         .or_raise()
@@ -29,7 +27,7 @@ pub fn oids(sql: &str, arguments: &[DatumWithOid]) -> Vec<Oid> {
 
 /// Looks up a qualified name, without locking the table.
 pub fn find(table: &str) -> Oid {
-    done(select::one("SELECT $1::pg_catalog.regclass::pg_catalog.oid", &[table.into()])).unwrap_or_default()
+    spi::one("SELECT $1::pg_catalog.regclass::pg_catalog.oid", &[table.into()]).unwrap_or_default()
 }
 
 pub fn name(relation: Oid) -> String {
@@ -105,7 +103,7 @@ impl Definition {
         Self {
             method: am::is_columnar(table.raw()).then(|| "columnar".into()),
             columns: columns(table).iter().map(|column| table.column_name(column.attnum)).collect(),
-            storage_parameters: done(select::one(storage::PARAMETERS, &[table.sql_name().into()])),
+            storage_parameters: spi::one(storage::PARAMETERS, &[table.sql_name().into()]),
             ..Self::default()
         }
     }

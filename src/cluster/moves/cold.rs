@@ -5,9 +5,8 @@ use crate::objects::client::Objects;
 use crate::objects::fault::{Fault, FaultExt};
 use crate::objects::settings;
 use crate::pg::error::OrochiError;
-use crate::pg::error::done;
 use crate::pg::pg_sys::Oid;
-use pgrx::Spi;
+use crate::pg::spi;
 
 /// Stripes store values in binary by column number. This is NULL if a column's values are not in them, or may contain this server's OIDs.
 const LAYOUT: &str = "SELECT CASE WHEN bool_and(coalesce(NOT a.atthasmissing AND t.typname !~ '^_?(reg|aclitem)' AND (t.oid < 16384 OR t.typtype = 'b' AND t.typelem = 0), false))
@@ -30,7 +29,7 @@ pub fn can_import(relation: Oid, source_layout: Option<&str>, object: &str) -> R
 
 pub fn upload(relation: Oid, is_frozen: bool) {
     let tier = if is_frozen { "frozen" } else { "cold" };
-    done(Spi::run_with_args("SELECT orochi.move_chunk_to_tier($1::regclass, $2)", &[relation.into(), tier.into()]));
+    spi::run_with("SELECT orochi.move_chunk_to_tier($1::regclass, $2)", &[relation.into(), tier.into()]);
 }
 
 /// Gives up a relation's object groups, and returns each with whether this database owned it. As in a copy of a database, they stay on
@@ -38,10 +37,7 @@ pub fn upload(relation: Oid, is_frozen: bool) {
 pub fn release(relation: Oid) -> Vec<(i64, bool)> {
     let sql = "SELECT group_id, database = (SELECT oid FROM pg_database WHERE datname = current_database()) FROM orochi_internal.object_group WHERE chunk = $1";
     let groups = catalog::query(sql, &[relation.into()]);
-    done(Spi::run_with_args(
-        "UPDATE orochi_internal.object_group SET database = 0 WHERE chunk = $1",
-        &[relation.into()],
-    ));
+    spi::run_with("UPDATE orochi_internal.object_group SET database = 0 WHERE chunk = $1", &[relation.into()]);
     groups
 }
 
@@ -50,6 +46,6 @@ pub fn adopt(relation: Oid, groups: &[(i64, bool)]) {
         SELECT $1, CASE WHEN $2 THEN oid ELSE 0 END, $3 FROM pg_database WHERE datname = current_database()
         ON CONFLICT (group_id) DO UPDATE SET database = excluded.database, chunk = excluded.chunk, live = NULL, unused_at = NULL";
     for (group, is_owned) in groups {
-        done(Spi::run_with_args(sql, &[(*group).into(), (*is_owned).into(), relation.into()]));
+        spi::run_with(sql, &[(*group).into(), (*is_owned).into(), relation.into()]);
     }
 }

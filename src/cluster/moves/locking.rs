@@ -5,12 +5,11 @@ use crate::cluster::map;
 use crate::cluster::placement::cutover as gate;
 use crate::pg::compat::workers::OWN_SETTINGS;
 use crate::pg::error::OrochiError;
-use crate::pg::error::done;
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, core_settings, process};
 use crate::pg::storage::locks::Lock;
-use crate::pg::{LockMode, OpenRel};
-use pgrx::{PgSqlErrorCode, Spi};
+use crate::pg::{LockMode, OpenRel, spi};
+use pgrx::PgSqlErrorCode;
 use serde::{Deserialize, Serialize};
 use std::time::{Duration, Instant};
 
@@ -88,5 +87,5 @@ pub fn lock(scope: &Scope, token: i64) {
     drop(gate::internal_table(c"shard_cutover", LockMode::Exclusive));
     let sql =
         "WITH old AS (DELETE FROM orochi_internal.shard_cutover) INSERT INTO orochi_internal.shard_cutover VALUES ($1)";
-    done(Spi::run_with_args(sql, &[token.into()]));
+    spi::run_with(sql, &[token.into()]);
 }

@@ -7,15 +7,13 @@ use crate::cluster::part;
 use crate::cluster::tables::relocation::{self, Loader};
 use crate::pg::catalog::{lookup, types, unsharded};
 use crate::pg::error::OrochiError;
-use crate::pg::error::done;
 use crate::pg::logical;
 use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::server::owner_code;
 use crate::pg::transaction::ids;
 use crate::pg::transaction::snapshot::LatestMvcc;
 use crate::pg::types::array::FlatArray;
-use crate::pg::{LockMode, OpenRel, Rel, server};
-use pgrx::Spi;
+use crate::pg::{LockMode, OpenRel, Rel, server, spi};
 use pgrx::datum::DatumWithOid;
 use std::cell::Cell;
 use std::collections::HashMap;
@@ -69,14 +67,10 @@ fn remove(table: Rel, rows: DatumWithOid, copies: Vec<i64>) -> Result<(), Orochi
         "WITH c AS MATERIALIZED (SELECT unnest($1) AS image, unnest($2) AS copies) {}",
         find_rows(table, &source)
     );
-    let find = || {
-        Spi::connect_mut(|client| {
-            client.update(&sql, None, &[rows, copies.into()])?.filter_map(|row| row.get(1).transpose()).collect()
-        })
-    };
+    let find = || spi::execute_rows(&sql, &[rows, copies.into()], |row| row.get(1));
     // No policy applies to the superuser, and functions in indexes run as the owner.
     let confined = || owner_code::confine(table.owner(), || owner_code::restricted_statement(find));
-    let tids: Vec<pg_sys::ItemPointerData> = done(server::with_setting(c"enable_seqscan", Some(c"off"), confined));
+    let tids: Vec<pg_sys::ItemPointerData> = server::with_setting(c"enable_seqscan", Some(c"off"), confined);
     let (found, snapshot) = (tids.len(), LatestMvcc::take());
     for mut tid in tids {
         // SAFETY: the table is locked for writing, and the rows are this transaction's own, so nobody else can have changed them.

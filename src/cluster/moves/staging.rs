@@ -6,7 +6,6 @@ use crate::partitioning::convert::partition_table;
 use crate::partitioning::{part, parts::identity};
 use crate::pg::catalog::{label, privileges};
 use crate::pg::error::OrochiError;
-use crate::pg::error::done;
 use crate::pg::partition::attach::loaded;
 use crate::pg::partition::repartition::Strategy;
 use crate::pg::partition::{self, ddl};
@@ -46,7 +45,7 @@ pub fn create(table: &str, shard: Option<Oid>, definition: &Definition) -> Resul
             Some(text),
         );
     }
-    done(part::inherit_not_valid(table.oid(), new));
+    part::inherit_not_valid(table.oid(), new);
     // An older source loads the rows as the owner, because indexes run user code. `attach` restores the privileges.
     ddl::execute(&format!("ALTER TABLE {name} DISABLE ROW LEVEL SECURITY"));
     ddl::execute(&format!("GRANT ALL ON {name} TO {}", quote_identifier(role_name(table.owner()).unwrap_or_default())));
@@ -57,10 +56,10 @@ pub fn create(table: &str, shard: Option<Oid>, definition: &Definition) -> Resul
         ddl::execute(&format!("COMMENT ON TABLE {name} IS {}", quote_literal(comment)));
     }
     if let Some(column) = &definition.time_column {
-        done(partition_table(new, Strategy::Range, number(column), c"orochi.move_shard()"));
+        partition_table(new, Strategy::Range, number(column), c"orochi.move_shard()");
     }
     if let Some(shard) = shard {
-        done(part::attach(open(shard).rel(), new, &definition.bound));
+        part::attach(open(shard).rel(), new, &definition.bound);
     }
     Ok((new.to_u32(), name))
 }
@@ -91,10 +90,10 @@ pub fn attach(table: &str, shard: Oid, number: u32) {
     let table = find(table);
     let bound = format!("WITH (MODULUS {}, REMAINDER {number})", catalog::shard_count(table));
     let attach = || part::attach(open(table).rel(), shard, &bound);
-    done(owner_code::confine_table(table, || loaded::without_validation(table, shard, &bound, attach)));
+    owner_code::confine_table(table, || loaded::without_validation(table, shard, &bound, attach));
     privileges::copy(table, shard);
     for chunk in partition::below(shard) {
         privileges::copy(table, chunk);
-        done(identity::inherit(shard, chunk));
+        identity::inherit(shard, chunk);
     }
 }

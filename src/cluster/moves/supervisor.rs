@@ -8,12 +8,10 @@ use crate::cluster::map::moves::{Ending, MoveResult};
 use crate::cluster::map::{self, ClusterMap};
 use crate::cluster::placement::cutover::has_committed;
 use crate::cluster::raft::state::moves::Change;
-use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::server;
 use crate::pg::transaction::subtransaction;
+use crate::pg::{server, spi};
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
-use pgrx::Spi;
 use serde_json::json;
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -64,7 +62,7 @@ fn supervise(map: &ClusterMap) -> Result<(), OrochiError> {
     }
     let Some(running) = map.moves.running() else { return rebalance_if_due(map) };
     if (running.is_cancelled || running.is_overdue(now())) && progress::is_interruptible(running.id) {
-        done(Spi::run_with_args("SELECT pg_catalog.pg_cancel_backend($1)", &[progress::mover().into()]));
+        spi::run_with("SELECT pg_catalog.pg_cancel_backend($1)", &[progress::mover().into()]);
     }
     // The source may have crashed after the commit.
     if running.source != map.me && has_committed(running) && UNREPORTED.replace(Some(running.id)) == Some(running.id) {

@@ -12,7 +12,7 @@ use crate::cluster::map::NodeId;
 use crate::cluster::tables::relocation::{self, Destination};
 use crate::cluster::tables::unsharded::reshape;
 use crate::pg::catalog::{Catalog, unsharded};
-use crate::pg::error::{OrochiError, done};
+use crate::pg::error::OrochiError;
 use crate::pg::memory::ScratchContext;
 use crate::pg::partition::attach::loaded;
 use crate::pg::pg_sys::{ItemPointerData, Oid};
@@ -201,7 +201,7 @@ impl Transfer {
 
     /// For a source that is a shard.
     pub fn drop_source(&self) {
-        done(reshape::drop_derived_keys(self.source()));
+        reshape::drop_derived_keys(self.source());
         loaded::drop_object(Catalog::Relation.oid(), self.source());
     }
 }

@@ -18,13 +18,13 @@ use super::upgrade::{self, Support};
 use super::worker;
 use crate::cluster::connection::credentials;
 use crate::cluster::{definition, map, map::NodeId, map::Version, removal};
-use crate::pg::check_for_interrupts;
 use crate::pg::client::remote::{Failure, Remote};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::{self, database};
 use crate::pg::transaction::subtransaction;
+use crate::pg::{check_for_interrupts, spi};
 use crate::workers::{EXTENSION, services};
-use pgrx::{PgSqlErrorCode, Spi};
+use pgrx::PgSqlErrorCode;
 use serde::{Deserialize, Serialize};
 use std::ffi::CStr;
 use std::fs::File;
@@ -146,27 +146,23 @@ const INSTANCE: &CStr =
     c"SELECT system_identifier || ' ' || extract(epoch FROM pg_postmaster_start_time()) FROM pg_control_system()";
 
 fn instance() -> Result<String, OrochiError> {
-    let found = server::with_system_names(|| Spi::get_one::<String>(&INSTANCE.to_string_lossy()));
-    found
-        .ok()
-        .flatten()
-        .ok_or_else(|| OrochiError::Internal("could not read the system identifier of this server".into()))
+    let found = server::with_system_names(|| spi::execute_one::<String>(&INSTANCE.to_string_lossy(), &[]));
+    found.ok_or_else(|| OrochiError::Internal("could not read the system identifier of this server".into()))
 }
 
 /// Distributed tables and reference tables of this database.
 fn distributed_tables() -> i64 {
     let query = "SELECT count(*) FROM pg_seclabel WHERE provider = $1";
     let provider = definition::PROVIDER.to_string_lossy().into_owned();
-    let found = server::with_system_names(|| Spi::get_one_with_args::<i64>(query, &[provider.into()]));
-    found.ok().flatten().unwrap_or(0)
+    server::with_system_names(|| spi::execute_one(query, &[provider.into()])).unwrap_or(0)
 }
 
 /// Describes this server to the node that is adding it, which listens on `port`.
 pub fn describe(port: i32) -> Result<Candidate, OrochiError> {
     require_superuser()?;
-    let host = server::with_system_names(|| Spi::get_one::<String>("SELECT host(inet_client_addr())"));
+    let host = server::with_system_names(|| spi::execute_one::<String>("SELECT host(inet_client_addr())", &[]));
     candidate(match (host, u16::try_from(port)) {
-        (Ok(Some(host)), Ok(port)) => own_address::reachable(Address { host, port }),
+        (Some(host), Ok(port)) => own_address::reachable(Address { host, port }),
         _ => Err("an unknown address: the connection does not use TCP/IP".into()),
     })
 }
@@ -329,17 +325,8 @@ pub fn add(host: &str, port: i32) -> Result<NodeId, OrochiError> {
 pub fn adopt_groups() -> Result<(), OrochiError> {
     let query =
         "SELECT DISTINCT colocation_group, shard_count FROM orochi.distributed_tables WHERE shard_count IS NOT NULL";
-    let found: Result<Vec<_>, pgrx::spi::Error> = server::with_system_names(|| {
-        Spi::connect(|client| {
-            let rows = client.select(query, None, &[])?;
-            rows.map(|row| Ok(row.get::<String>(1)?.zip(row.get::<i32>(2)?))).collect()
-        })
-    });
-    let found = found.map_err(|error| OrochiError::Internal(error.to_string()))?;
-    found.into_iter().flatten().try_for_each(|(group, shards)| {
-        let shards = u32::try_from(shards).unwrap_or(0);
-        groups::ensure_group(&group, shards).map(drop)
-    })
+    let found = server::with_system_names(|| spi::rows(query, &[], |row| row.get::<String>(1).zip(row.get::<i32>(2))));
+    found.into_iter().try_for_each(|(group, shards)| groups::ensure_group(&group, shards.unsigned_abs()).map(drop))
 }
 
 pub fn own_identity(directory: &Directory) -> Result<Identity, OrochiError> {
@@ -462,8 +449,7 @@ pub fn forget() -> Result<(), OrochiError> {
 fn drop_unused_groups() -> Result<(), OrochiError> {
     let Some(map) = map::current()? else { return Ok(()) };
     let query = "SELECT array_agg(DISTINCT colocation_group) FROM orochi.distributed_tables";
-    let used = server::with_system_names(|| Spi::get_one::<Vec<Option<String>>>(query));
-    let used = used.map_err(|error| OrochiError::Internal(error.to_string()))?.unwrap_or_default();
+    let used: Vec<Option<String>> = server::with_system_names(|| spi::execute_one(query, &[])).unwrap_or_default();
     let unused = map.groups.keys().filter(|group| !used.iter().flatten().any(|known| known == *group));
     unused.into_iter().try_for_each(|group| {
         client::propose(Command::DropShards { group: group.clone() }, MEMBERSHIP_CHANGE_TIMEOUT).map(drop)

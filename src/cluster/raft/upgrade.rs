@@ -9,8 +9,7 @@ use crate::audit;
 use crate::cluster::fence::peers::{Peer, Role};
 use crate::cluster::map;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::executor::select;
-use crate::pg::server;
+use crate::pg::{server, spi};
 use orochi_raft::version::{Range, Version};
 use pgrx::prelude::*;
 use serde::{Deserialize, Serialize};
@@ -36,8 +35,7 @@ pub struct Support {
 impl Support {
     pub fn of_this_server() -> Result<Self, OrochiError> {
         let query = "SELECT extversion FROM pg_extension WHERE extname = 'orochi'";
-        let installed = server::with_system_names(|| select::one::<String>(query, &[]))
-            .map_err(|error| OrochiError::Internal(format!("could not read the extension's version: {error}")))?;
+        let installed = server::with_system_names(|| spi::one::<String>(query, &[]));
         let extension = installed.as_deref().map(Version::of_extension).unwrap_or_default();
         Ok(Self { library: Range::SUPPORTED, extension })
     }

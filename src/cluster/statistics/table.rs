@@ -2,13 +2,10 @@
 
 use crate::pg::catalog::statistic_transfer::{ColumnStatistics, ExtendedStatistics};
 use crate::pg::catalog::{self, relations, unsharded};
-use crate::pg::error::done;
-use crate::pg::executor::select;
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, owner_code};
 use crate::pg::transaction::subtransaction;
-use crate::pg::{LockMode, OpenRel, compat};
-use pgrx::Spi;
+use crate::pg::{LockMode, OpenRel, compat, spi};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -97,7 +94,7 @@ impl RelationStatistics {
 }
 
 fn try_lock(name: &str, mode: LockMode, rows: unsharded::Rows) -> Option<Oid> {
-    let table = done(select::one("SELECT to_regclass($1)::oid", &[name.into()]))?;
+    let table = spi::one("SELECT to_regclass($1)::oid", &[name.into()])?;
     OpenRel::try_table(table, mode).and_then(|_| (unsharded::rows(table) == Some(rows)).then_some(table))
 }
 
@@ -114,8 +111,5 @@ fn signature(table: Oid) -> Vec<String> {
 }
 
 fn list(query: &str, table: Oid) -> Vec<(Oid, String)> {
-    done(Spi::connect(|client| {
-        let rows = client.select(query, None, &[table.into()])?;
-        rows.map(|row| Ok(row.get(1)?.zip(row.get(2)?))).filter_map(Result::transpose).collect()
-    }))
+    spi::rows(query, &[table.into()], |row| row.get(1).zip(row.get(2)))
 }

@@ -2,12 +2,12 @@
 
 use crate::cluster::connection::{failover, node_query};
 use crate::cluster::map::{self, ClusterMap, NodeId, Version};
-use crate::pg::error::{OrRaise, done};
-use crate::pg::executor::select;
+use crate::pg::error::OrRaise;
 use crate::pg::pg_sys::{Datum, Oid};
 use crate::pg::server::shmem::Area;
 use crate::pg::server::worker::{self, WorkMemory, WorkerSpec};
 use crate::pg::server::{self, database, process};
+use crate::pg::spi;
 use crate::workers;
 use pgrx::pg_guard;
 use std::collections::{BTreeMap, BTreeSet};
@@ -79,7 +79,7 @@ pub extern "C-unwind" fn orochi_statistics_main(argument: Datum) {
 fn outdated(owner: NodeId) -> Vec<String> {
     let parse = |json: String| serde_json::from_str::<BTreeMap<String, String>>(&json).ok();
     server::with_portable_settings(|| {
-        let own = done(select::one(FINGERPRINTS, &["elsewhere".into()])).and_then(parse)?;
+        let own = spi::one(FINGERPRINTS, &["elsewhere".into()]).and_then(parse)?;
         let current = node_query::scalar(owner, FINGERPRINTS, &["here"]).or_raise().and_then(parse)?;
         Some(
             current

@@ -3,13 +3,11 @@
 use super::SYSTEM;
 use super::ddl_propagation::{self, AllNodes};
 use crate::cluster::definition::Distribution;
-use crate::partitioning::convert::one;
 use crate::pg::error::OrRaise;
-use crate::pg::error::done;
 use crate::pg::pg_sys::Oid;
 use crate::pg::transaction::lock_retry;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{LockMode, OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server, spi};
 use pgrx::prelude::*;
 use std::ffi::{CStr, CString};
 
@@ -50,8 +48,8 @@ pub fn share_labels(table: Oid, provider: &CStr) {
     server::next_command();
     let provider = provider.to_string_lossy();
     let statements =
-        server::with_system_names(|| Spi::get_one_with_args::<String>(LABELS, &[table.into(), (&*provider).into()]));
-    nodes.run(&done(statements).unwrap_or_default(), SYSTEM).or_raise();
+        server::with_system_names(|| spi::execute_one::<String>(LABELS, &[table.into(), (&*provider).into()]));
+    nodes.run(&statements.unwrap_or_default(), SYSTEM).or_raise();
 }
 
 /// Runs a query on the other nodes, and returns the first column. `$1` is the name of the table.
@@ -64,7 +62,7 @@ pub fn ask(table: Oid, query: &str, parameters: &[Option<String>]) -> Vec<String
 
 /// Whether the shards of a distributed table are columnar. This node may have none.
 pub fn has_columnar_shards(table: Oid) -> bool {
-    let method = done(one(METHOD, &[name(table).into()])).or_else(|| ask(table, METHOD, &[]).pop());
+    let method = spi::one::<String>(METHOD, &[name(table).into()]).or_else(|| ask(table, METHOD, &[]).pop());
     method.as_deref() == Some("columnar")
 }
 

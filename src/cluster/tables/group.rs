@@ -4,12 +4,10 @@ use crate::cluster::definition::{self, Distribution};
 use crate::cluster::map::{self, ClusterMap, moves};
 use crate::cluster::settings;
 use crate::cluster::shard_pruning::Shards;
-use crate::partitioning::convert::one;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
-use crate::pg::{LockMode, OpenRel, partition};
+use crate::pg::{LockMode, OpenRel, partition, spi};
 use pgrx::PgSqlErrorCode::{ERRCODE_FEATURE_NOT_SUPPORTED, ERRCODE_INVALID_PARAMETER_VALUE};
-use pgrx::spi;
 
 /// The words that `colocate_with` may be instead of a table's name.
 pub const DEFAULT: &str = "default";
@@ -31,13 +29,10 @@ pub struct GroupRequest<'a> {
 
 impl<'a> GroupRequest<'a> {
     /// Looks up the table that is named.
-    pub fn new(shards: Option<i32>, with: &'a str) -> Result<Self, spi::Error> {
+    pub fn new(shards: Option<i32>, with: &'a str) -> Self {
         let table = match with {
             DEFAULT | NONE => None,
-            name => pgrx::Spi::get_one_with_args::<Oid>(
-                "SELECT pg_catalog.to_regclass($1)::pg_catalog.oid",
-                &[name.into()],
-            )?,
+            name => spi::execute_one::<Oid>("SELECT pg_catalog.to_regclass($1)::pg_catalog.oid", &[name.into()]),
         };
         if table.is_none() && ![DEFAULT, NONE].contains(&with) {
             let what = format!("table \"{with}\" does not exist");
@@ -52,7 +47,7 @@ impl<'a> GroupRequest<'a> {
             let hint = format!("shard_count must be between {least} and {most}.");
             OrochiError::InvalidOption { what: format!("invalid number of shards: {count}"), hint }.raise();
         }
-        Ok(Self { shards, with, table, is_partition: false })
+        Self { shards, with, table, is_partition: false }
     }
 
     /// Whether a table is distributed already, in a way that contradicts the request. Omitted arguments contradict nothing.
@@ -67,21 +62,21 @@ impl<'a> GroupRequest<'a> {
     }
 
     /// The number of shards and the group of a table whose key is of this operator family; `None` for a single-shard table.
-    pub fn group(&self, table: Oid, family: Option<Oid>) -> Result<(u32, String), spi::Error> {
+    pub fn group(&self, table: Oid, family: Option<Oid>) -> (u32, String) {
         if let Some(count) = self.shards.filter(|count| family.is_none() && *count != 1) {
             let what = format!("a table without a distribution column cannot have {count} shards");
             OrochiError::InvalidOption { what, hint: "Omit shard_count, or name a column.".into() }.raise();
         }
         if let Some(other) = self.table {
-            return Ok(self.colocated_with(table, other, family).or_raise());
+            return self.colocated_with(table, other, family).or_raise();
         }
         let shards = family.map_or(1, |_| self.shards.unwrap_or_else(settings::default_shard_count).unsigned_abs());
         let stem = match (self.with, family) {
             (NONE, _) => super::ddl::maintenance::name_of(table),
-            (_, Some(family)) => one(FAMILY, &[family.into()])?,
+            (_, Some(family)) => spi::one::<String>(FAMILY, &[family.into()]),
             (_, None) => Some(SINGLE_SHARD.into()),
         };
-        Ok((shards, choose_name(&stem.unwrap_or_default(), shards, self.with != NONE).or_raise()))
+        (shards, choose_name(&stem.unwrap_or_default(), shards, self.with != NONE).or_raise())
     }
 
     /// The shard count and group of `other`, if `table` can be co-located with it.

@@ -1,11 +1,9 @@
 //! The distribution column and its hash operator family.
 
-use crate::partitioning::convert::one;
 use crate::pg::error::OrochiError;
 use crate::pg::partition::{self, HashKey};
 use crate::pg::pg_sys::{AttrNumber, Oid};
-use crate::pg::{LockMode, OpenRel, Rel};
-use pgrx::spi;
+use crate::pg::{LockMode, OpenRel, Rel, spi};
 
 /// Finds the first component of a type whose hash differs between servers. Enums and OID aliases are stored as server-specific OIDs, and
 /// nondeterministic collations depend on the operating system's libraries.
@@ -33,18 +31,18 @@ pub fn number(table: Oid) -> AttrNumber {
 }
 
 /// The hash operator family of a column; raises an error if the table cannot be distributed by it.
-pub fn family(table: Rel, name: &str) -> Result<Oid, spi::Error> {
+pub fn family(table: Rel, name: &str) -> Oid {
     let column = table.column_number(name);
     let refuse = |why: String| -> ! {
         let what = format!("column \"{name}\" cannot be the distribution column, because {why}");
         OrochiError::Unsupported { what, hint: Some("Choose a column of a numeric, string, UUID or date/time type.") }
             .raise()
     };
-    if let Some(part) = one(DIFFERS, &[table.oid().into(), i32::from(column).into()])? {
+    if let Some(part) = spi::one::<String>(DIFFERS, &[table.oid().into(), i32::from(column).into()]) {
         refuse(format!("hash values of {part} can differ between servers"));
     }
     match partition::hash_family(table.column_type(column)) {
-        Some(family) => Ok(family),
+        Some(family) => family,
         None => refuse("its type has no hash function".into()),
     }
 }

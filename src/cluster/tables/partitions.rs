@@ -10,7 +10,6 @@ use super::unsharded;
 use crate::cluster::definition::{self, Distribution};
 use crate::pg::catalog::RelKind;
 use crate::pg::error::OrochiError;
-use crate::pg::error::done;
 use crate::pg::node::parse_tree::{Subcommand, Utility};
 use crate::pg::node::{NodeRef, Ref, field, items, nodes};
 use crate::pg::partition::repartition;
@@ -68,13 +67,11 @@ pub fn before(node: NodeRef, is_subcommand: bool) -> Result<(), OrochiError> {
     drop(OpenRel::owned(table, alter.lock_mode()));
     alter.commands().try_for_each(|command| {
         match command.kind() {
-            Subcommand::AttachPartition(_) | Subcommand::DetachPartition(_) if done(pending_keys::exist(table)) => {
-                refuse(
-                    "attach or detach a partition",
-                    table,
-                    "First distribute the local tables that foreign keys link it with.",
-                )
-            }
+            Subcommand::AttachPartition(_) | Subcommand::DetachPartition(_) if pending_keys::exist(table) => refuse(
+                "attach or detach a partition",
+                table,
+                "First distribute the local tables that foreign keys link it with.",
+            ),
             Subcommand::AttachPartition(partition) => {
                 prepare_attach(table, named::relation(field!(partition.name)), nodes.as_ref())
             }
@@ -112,13 +109,14 @@ fn prepare_attach(parent: Oid, table: Oid, nodes: Option<&AllNodes>) -> Result<(
     let fits =
         |table| Distribution::of(table) == Distribution::of(parent) && unsharded::is(table) == unsharded::is(parent);
     if unsharded::is(table) && !fits(table) {
-        done(server::with_system_names(|| undistribute::undistribute(table, nodes)));
+        server::with_system_names(|| undistribute::undistribute(table, nodes));
     }
     if Distribution::of(table).is_none() && !hypertable::is(table) {
         let request = GroupRequest { shards: None, with: group::DEFAULT, table: Some(parent), is_partition: true };
-        done(server::with_system_names(|| {
-            distribute::distribute(table, column.as_deref(), &request, nodes).and_then(|()| pending_keys::forbid(table))
-        }));
+        server::with_system_names(|| {
+            distribute::distribute(table, column.as_deref(), &request, nodes);
+            pending_keys::forbid(table);
+        });
     }
     if hypertable::is(table) || !fits(table) || key::name(table) != column {
         return Err(OrochiError::OperationFailed {

@@ -4,7 +4,6 @@ use super::conversion::{distribute, pending_keys, reference, undistribute};
 use super::ddl_propagation::AllNodes;
 use super::group::GroupRequest;
 use crate::cluster::definition::Distribution;
-use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::types::regclass::RegClass;
@@ -20,19 +19,19 @@ fn create_distributed_table(
     colocate_with: default!(NotNull<&str>, "'default'"),
 ) {
     server::forbid_if_read_only(c"orochi.create_distributed_table()");
-    let request = done(GroupRequest::new(shard_count, colocate_with.0));
+    let request = GroupRequest::new(shard_count, colocate_with.0);
     // The DDL lock precedes table locks.
     server::require_owner_of(table_name.0);
     let nodes = AllNodes::begin().or_raise();
-    done(server::with_system_names(|| {
+    server::with_system_names(|| {
         let table = table_name.0;
         drop(OpenRel::owned(table, LockMode::AccessShare));
         if request.changes(table, distribution_column) {
-            undistribute::undistribute(table, nodes.as_ref())?;
+            undistribute::undistribute(table, nodes.as_ref());
         }
-        distribute::distribute(table, distribution_column, &request, nodes.as_ref())?;
+        distribute::distribute(table, distribution_column, &request, nodes.as_ref());
         pending_keys::report(table)
-    }));
+    });
 }
 
 /// Replicates a table to every node.
@@ -41,16 +40,16 @@ fn create_reference_table(table_name: RegClass) {
     server::forbid_if_read_only(c"orochi.create_reference_table()");
     server::require_owner_of(table_name.0);
     let nodes = AllNodes::begin().or_raise();
-    done(server::with_system_names(|| {
+    server::with_system_names(|| {
         let table = table_name.0;
         drop(OpenRel::owned(table, LockMode::AccessShare));
         if matches!(Distribution::of(table), Some(Distribution::Hash { .. })) {
-            undistribute::undistribute(table, nodes.as_ref())?;
+            undistribute::undistribute(table, nodes.as_ref());
         }
         distribute::lock_local(table);
-        distribute::with_hook(table, || reference::create(table, nodes.as_ref()))?;
+        distribute::with_hook(table, || reference::create(table, nodes.as_ref()));
         pending_keys::report(table)
-    }));
+    });
 }
 
 /// Converts a distributed or reference table to a local table with all its rows.
@@ -64,10 +63,10 @@ fn undistribute_table(table_name: RegClass) {
         OrochiError::WrongObject { what: format!("table \"{}\" is not distributed", open.rel().name()) }.raise();
     }
     drop(open);
-    done(server::with_system_names(|| {
-        undistribute::undistribute(table_name.0, nodes.as_ref())?;
+    server::with_system_names(|| {
+        undistribute::undistribute(table_name.0, nodes.as_ref());
         pending_keys::report(table_name.0)
-    }));
+    });
 }
 
 extension_sql!(

@@ -4,12 +4,10 @@ use super::ddl_propagation::ask_rows;
 use crate::cluster::connection;
 use crate::cluster::definition::Distribution;
 use crate::cluster::map::{self, NodeId};
-use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{LockMode, OpenRel};
+use crate::pg::{LockMode, OpenRel, spi};
 use pgrx::prelude::*;
-use pgrx::spi;
 use std::collections::BTreeMap;
 use std::ffi::CString;
 
@@ -34,11 +32,9 @@ fn places(group: &str, shards: u32) -> Vec<NodeId> {
     known.unwrap_or_else(|| vec![STANDALONE_NODE; shards as usize])
 }
 
-fn found_here(table: &str) -> Result<BTreeMap<i32, Size>, spi::Error> {
-    Spi::connect(|client| {
-        let rows = client.select(SHARDS, None, &[table.into()])?;
-        rows.map(|row| Ok((row.get(1)?.unwrap_or(-1), (row.get(2)?.unwrap_or(0), row.get(3)?.unwrap_or(0))))).collect()
-    })
+fn found_here(table: &str) -> BTreeMap<i32, Size> {
+    let read = |row: &spi::Row| Some((row.get(1).unwrap_or(-1), (row.value(2), row.value(3))));
+    BTreeMap::from_iter(spi::rows(SHARDS, &[table.into()], read))
 }
 
 fn found_at(node: NodeId, table: &str) -> Result<BTreeMap<i32, Size>, OrochiError> {
@@ -68,7 +64,7 @@ fn shard_status(
     let mut found: BTreeMap<NodeId, Option<BTreeMap<i32, Size>>> = BTreeMap::new();
     for node in &places {
         found.entry(*node).or_insert_with(|| match *node == me {
-            true => Some(done(found_here(&name))),
+            true => Some(found_here(&name)),
             false => found_at(*node, &name).ok(),
         });
     }

@@ -2,8 +2,7 @@
 
 use crate::cluster::map;
 use crate::monitor::health::{HealthRow, Status, findings, query};
-use crate::pg::executor::select;
-use crate::pg::server;
+use crate::pg::{server, spi};
 
 /// Recovery takes a few seconds if the coordinator is reachable.
 const STUCK: &str = "SELECT gid, format('The transaction has been in doubt for %s s, and holds its locks until its coordinator, node %s, reports the outcome.',
@@ -21,8 +20,8 @@ pub fn check(rows: &mut Vec<HealthRow>) {
     if !matches!(map::current(), Ok(Some(_))) {
         return;
     }
-    if select::one("SELECT pg_catalog.current_setting('max_prepared_transactions') OPERATOR(pg_catalog.=) '0'", &[])
-        == Ok(Some(true))
+    if spi::one("SELECT pg_catalog.current_setting('max_prepared_transactions') OPERATOR(pg_catalog.=) '0'", &[])
+        == Some(true)
     {
         let detail = "max_prepared_transactions is 0, so two-phase commits that involve the node fail.";
         rows.push(HealthRow::new(CHECK, Status::Fail, detail).hint(raise_limit(server::max_connections())));

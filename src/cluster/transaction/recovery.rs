@@ -9,13 +9,12 @@ use crate::cluster::commit_order::{self, Bounds, OVERDUE};
 use crate::cluster::connection::{self, credentials, failover, node_query, standby};
 use crate::cluster::map::{self, ClusterMap, NodeId};
 use crate::monitor::counters::{self, Counter};
-use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::{self, database, top_level, worker};
+use crate::pg::spi;
 use crate::pg::transaction::subtransaction;
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
 use crate::workers::needs;
-use pgrx::prelude::*;
 use std::collections::BTreeMap;
 use std::ffi::CString;
 use std::time::Duration;
@@ -91,7 +90,7 @@ pub fn resolve_all(attempt: impl Fn(&dyn Fn() -> Option<Outcome>) -> Option<Opti
     let Ok(Some(map)) = map::current() else { return 0 };
     let names = server::transaction(|| {
         let orphans: Vec<_> = commit_order::orphans().into_iter().map(|xid| xid.to_u32().to_string()).collect();
-        node_query::run_here(PREPARED, &[&OVERDUE.as_secs().to_string(), &orphans.join(",")]).or_raise()
+        node_query::run_here(PREPARED, &[&OVERDUE.as_secs().to_string(), &orphans.join(",")])
     });
     let (mut unreachable, mut ended) = (Vec::new(), 0);
     for name in names {
@@ -151,13 +150,13 @@ fn end(name: &str, Outcome { is_committed, timestamp }: Outcome) -> bool {
 fn delete_applied(context: &JobContext, map: &ClusterMap) -> u64 {
     let decided = server::transaction(|| {
         configure_transaction();
-        list(DECIDED, |row| Ok(row.get::<String>(1)?.map(|name| (name, row.get::<i32>(2)))))
+        spi::rows(DECIDED, &[BATCH.into()], |row| Some((row.get::<String>(1)?, row.get::<i32>(2))))
     });
     let mut waiting: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
     let mut names = Vec::new();
     for (name, participant) in decided {
         // A removed node resolves no transactions.
-        if let Ok(Some(participant)) = participant
+        if let Some(participant) = participant
             && map.node(participant as NodeId).is_some()
         {
             waiting.entry(participant as NodeId).or_default().push(name.clone());
@@ -184,7 +183,7 @@ fn delete_applied(context: &JobContext, map: &ClusterMap) -> u64 {
     let count = names.len() as u64;
     context.attempt("deleting records of completed distributed transactions", || {
         configure_transaction();
-        done(Spi::run_with_args(statement, &[names.into()]));
+        spi::run_with(statement, &[names.into()]);
     });
     count
 }
@@ -194,10 +193,4 @@ fn still_prepared(map: &ClusterMap, node: NodeId, names: &[String]) -> Result<Ve
     let found = node_query::run(map, node, STILL_PREPARED, &[&names.join(",")])?;
     standby_barrier(map, node)?;
     Ok(found)
-}
-
-fn list<T>(query: &str, read: impl Fn(pgrx::spi::SpiHeapTupleData) -> Result<Option<T>, spi::Error>) -> Vec<T> {
-    done(Spi::connect(|client| {
-        client.select(query, None, &[BATCH.into()])?.filter_map(|row| read(row).transpose()).collect()
-    }))
 }

@@ -112,7 +112,7 @@ fn reserve(name: &str) -> Result<(), OrochiError> {
     for link in links {
         is_new &= link.execute(RESERVE, &[CString::new(name).ok()])? > 0;
     }
-    if is_new && !node_query::run_here(RESERVE, &[name])?.is_empty() {
+    if is_new && !node_query::run_here(RESERVE, &[name]).is_empty() {
         return Ok(());
     }
     Err(OrochiError::OperationFailed {

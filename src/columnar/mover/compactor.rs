@@ -6,16 +6,16 @@ use super::{compact, repack};
 use crate::columnar::store::Store;
 use crate::columnar::{am, stripe};
 use crate::pg::commands::reindex;
-use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::error::OrRaise;
 use crate::pg::pg_sys::{Datum, Oid};
 use crate::pg::server::background_task::{self, BackgroundTask};
 use crate::pg::server::worker::Failure;
 use crate::pg::server::{self, process};
 use crate::pg::transaction::snapshot::LatestMvcc;
 use crate::pg::transaction::subtransaction;
-use crate::pg::{LockMode, OpenRel, Rel};
+use crate::pg::{LockMode, OpenRel, Rel, spi};
 use crate::workers::settings;
-use pgrx::{Spi, pg_guard};
+use pgrx::pg_guard;
 
 const COMPACTOR: BackgroundTask = BackgroundTask { kind: c"orochi chunk compactor", function: c"orochi_compact_main" };
 
@@ -97,6 +97,5 @@ pub fn prefill(table: Rel) -> Result<(), Failure> {
 fn has_own_settings() -> bool {
     let query = "SELECT EXISTS (SELECT FROM pg_settings WHERE source IN ('user', 'database user', 'client', 'session') AND name IN
         ('orochi.compression', 'orochi.compression_level', 'orochi.stripe_row_limit'))";
-    let found = server::with_system_names(|| Spi::get_one::<bool>(query));
-    found.map_err(|error| OrochiError::Internal(format!("could not read settings: {error}"))).or_raise().unwrap_or(true)
+    server::with_system_names(|| spi::execute_one(query, &[])).unwrap_or(true)
 }

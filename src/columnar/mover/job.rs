@@ -5,10 +5,9 @@ use crate::columnar::write::pressure;
 use crate::columnar::{am, settings};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::pg_sys::Oid;
-use crate::pg::{LockMode, OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server, spi};
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
 use crate::workers::needs;
-use pgrx::prelude::*;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -67,7 +66,7 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
     }
     let mut report = JobReport::default();
     let started = Instant::now();
-    let mut tables = server::transaction(tables)?;
+    let mut tables = server::transaction(tables);
     tables.sort_unstable_by_key(|table| table.oid.to_u32());
     let seen = tables.partition_point(|table| table.oid.to_u32() <= LAST.get().to_u32());
     tables.rotate_left(seen);
@@ -137,23 +136,13 @@ struct Table {
 }
 
 /// The columnar tables of the database.
-fn tables() -> Result<Vec<Table>, pgrx::spi::Error> {
+fn tables() -> Vec<Table> {
     let query = "SELECT c.oid, pg_stat_get_tuples_inserted(c.oid) + pg_stat_get_tuples_updated(c.oid) \
                  + pg_stat_get_tuples_deleted(c.oid) + pg_stat_get_vacuum_count(c.reltoastrelid) \
                  + pg_stat_get_autovacuum_count(c.reltoastrelid), c.relname::text \
                  FROM pg_catalog.pg_class c JOIN pg_catalog.pg_am a ON a.oid = c.relam \
                  WHERE a.amname = 'columnar' AND c.relkind IN ('r', 'm') AND c.relpersistence <> 't'";
-    Spi::connect(|client| {
-        let mut tables = Vec::new();
-        for row in client.select(query, None, &[])? {
-            if let (Some(oid), Some(changes), Some(name)) =
-                (row.get::<Oid>(1)?, row.get::<i64>(2)?, row.get::<String>(3)?)
-            {
-                tables.push(Table { oid, changes, name });
-            }
-        }
-        Ok(tables)
-    })
+    spi::rows(query, &[], |row| Some(Table { oid: row.value(1), changes: row.value(2), name: row.value(3) }))
 }
 
 /// One step on a table, unless its lock is unavailable.

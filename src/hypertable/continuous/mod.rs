@@ -44,12 +44,10 @@ pub(super) use aggregate::storage_or_self;
 
 use crate::partitioning::parts::{self, Attachment};
 use crate::pg::error::OrochiError;
-use crate::pg::error::done;
-use crate::pg::executor::select;
 use crate::pg::node::parse_tree;
-use crate::pg::server;
+use crate::pg::{server, spi};
 use pgrx::datum::DatumWithOid;
-use pgrx::{FromDatum, IntoDatum, PgSqlErrorCode, Spi};
+use pgrx::{FromDatum, IntoDatum, PgSqlErrorCode};
 
 /// Once, in `_PG_init`.
 pub(super) fn register() {
@@ -66,13 +64,13 @@ pub(super) fn register() {
 }
 
 fn run(statement: &str, arguments: &[DatumWithOid]) {
-    done(Spi::run_with_args(statement, arguments));
+    spi::run_with(statement, arguments);
 }
 
 /// The first value that a statement returns under a new snapshot.
 fn fetch<T: FromDatum + IntoDatum>(statement: &str, arguments: &[DatumWithOid]) -> Option<T> {
     server::begin_writing();
-    done(select::one(statement, arguments))
+    spi::one(statement, arguments)
 }
 
 fn unsupported(what: impl Into<String>, detail: impl Into<String>, hint: &'static str) -> OrochiError {

@@ -8,17 +8,15 @@ use super::state;
 use crate::cluster::map;
 use crate::monitor::health::{self, HealthRow, Status, settings};
 use crate::monitor::read_failures::ReadFailures;
-use crate::pg::LockMode;
 use crate::pg::catalog::Catalog;
 use crate::pg::catalog::relations::sql_name;
-use crate::pg::error::done;
-use crate::pg::executor::select;
 use crate::pg::pg_sys::{Datum, Oid};
 use crate::pg::server;
 use crate::pg::server::background_task::{self, BackgroundTask};
 use crate::pg::server::worker::{self, Failure};
 use crate::pg::storage::locks::Lock;
 use crate::pg::transaction::subtransaction;
+use crate::pg::{LockMode, spi};
 use pgrx::{PgTryBuilder, pg_guard};
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
@@ -123,5 +121,5 @@ fn compute_stale(aggregate: &Aggregate) {
     let query =
         format!("SELECT count(*) FROM orochi_internal.continuous_rows(NULL::{storage}, $1, $2, $3, NULL, {stale})");
     let parts = [aggregate.definition, aggregate.state, aggregate.log].map(Into::into);
-    done(server::with_snapshot(|| aggregate.as_owner(|| select::one::<i64>(&query, &parts))));
+    server::with_snapshot(|| aggregate.as_owner(|| spi::one::<i64>(&query, &parts)));
 }

@@ -8,15 +8,13 @@ use super::{privileges, retention, run, state, triggers, unsupported, validate};
 use crate::cluster::tables::{is_here, while_set};
 use crate::hypertable::definition::TimeColumn;
 use crate::hypertable::span::Span;
-use crate::partitioning::convert::oids;
 use crate::partitioning::parts::{self, FollowUp, Stage};
 use crate::pg::catalog::RelKind;
 use crate::pg::catalog::relations::{self, sql_name};
-use crate::pg::error::done;
 use crate::pg::node::parse_tree::Utility;
 use crate::pg::node::{NodeRef, Ref, child, children, field, items};
 use crate::pg::pg_sys::{self, DropBehavior, ObjectType, Oid};
-use crate::pg::{LockMode, OpenRel, partition, server};
+use crate::pg::{LockMode, OpenRel, partition, server, spi};
 use std::cell::Cell;
 use std::rc::Rc;
 
@@ -191,7 +189,7 @@ fn collect_drop(statement: Ref<pg_sys::DropStmt>, effects: &mut Vec<Effect>) {
         ObjectType::OBJECT_SCHEMA if !Aggregate::all().is_empty() => {
             let schemas: Vec<_> = items!(statement.objects, String).filter_map(|name| string!(name.sval)).collect();
             effects.extend(
-                done(server::with_system_names(|| oids(STRAY_PARTITIONS, &[schemas.into()])))
+                server::with_system_names(|| spi::column::<Oid>(STRAY_PARTITIONS, &[schemas.into()]))
                     .into_iter()
                     // Chunks are moved to their table's schema instead.
                     .filter(|partition| parts::table_of(*partition).is_none())

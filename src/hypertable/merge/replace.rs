@@ -17,8 +17,7 @@ use crate::hypertable::{chunk, created};
 use crate::partitioning::{moving, part};
 use crate::pg::access::{freeze, row_scan};
 use crate::pg::catalog::{Catalog, privileges};
-use crate::pg::error::{OrochiError, done};
-use crate::pg::executor::select;
+use crate::pg::error::OrochiError;
 use crate::pg::memory::ScratchContext;
 use crate::pg::partition::attach::loaded;
 use crate::pg::pg_sys::Oid;
@@ -27,8 +26,8 @@ use crate::pg::storage::locks::{self, Lock};
 use crate::pg::transaction::ids::Xid;
 use crate::pg::transaction::snapshot_guards::RegisteredSnapshot;
 use crate::pg::transaction::{horizon, lock_retry, state};
-use crate::pg::{LockMode, OpenRel, Rel, compat, partition};
-use pgrx::{PgSqlErrorCode, Spi};
+use crate::pg::{LockMode, OpenRel, Rel, compat, partition, spi};
+use pgrx::PgSqlErrorCode;
 use std::ffi::CStr;
 
 /// Queries queue behind the exclusive lock request. It ends before deadlock detection would cancel one of them.
@@ -126,7 +125,7 @@ impl Merge<'_> {
         let method = if total.storage == Storage::Heap { "heap" } else { "columnar" };
         let merged = part::create(self.table, &self.parent.c_name(), &suffix, Some(method));
         created::set(merged, total.created_at);
-        done(part::inherit_not_valid(self.table.oid(), merged));
+        part::inherit_not_valid(self.table.oid(), merged);
         server::as_superuser(|| loaded::build_indexes(self.parent.oid(), merged));
         merged
     }
@@ -161,7 +160,7 @@ impl Merge<'_> {
         btree::build_for(self.table.oid(), || compat::rewrite(merged));
         server::next_command();
         if storage == Storage::Cold {
-            done(Spi::run_with_args("SELECT orochi.move_chunk_to_tier($1::regclass, 'cold')", &[merged.into()]));
+            spi::run_with("SELECT orochi.move_chunk_to_tier($1::regclass, 'cold')", &[merged.into()]);
         }
         let target = open();
         freeze::freeze_new_heap(Store::open_for_write(target.rel()).relation());
@@ -174,7 +173,7 @@ impl Merge<'_> {
         locks::lock_relation(self.parent.oid(), LockMode::AccessExclusive);
         for chunk in self.chunks {
             locks::lock_relation(*chunk, LockMode::AccessExclusive);
-            done(reshape::drop_derived_keys(*chunk));
+            reshape::drop_derived_keys(*chunk);
         }
     }
 
@@ -183,16 +182,14 @@ impl Merge<'_> {
         capture::forbid_while_moving(self.chunks[0])?;
         if self.span() != Some(span) {
             return Err(self.in_use("A chunk was created between them.".into()));
-        } else if done(select::one::<bool>(HAS_PREDICATE_LOCKS, &[self.chunks.to_vec().into()])).is_some() {
+        } else if spi::one::<bool>(HAS_PREDICATE_LOCKS, &[self.chunks.to_vec().into()]).is_some() {
             return Err(self.in_use("A SERIALIZABLE transaction has read them recently.".into()));
         }
         // As when VACUUM freezes rows: a standby without feedback may have older snapshots.
         horizon::log_recovery_conflict(OpenRel::table(merged, LockMode::NoLock).rel(), self.last_change()?);
         self.chunks.iter().for_each(|chunk| loaded::drop_object(Catalog::Relation.oid(), *chunk));
         let bound = chunk::bound(self.column.kind, span);
-        done(loaded::without_validation(self.parent.oid(), merged, &bound, || {
-            part::attach(self.parent, merged, &bound)
-        }));
+        loaded::without_validation(self.parent.oid(), merged, &bound, || part::attach(self.parent, merged, &bound));
         // GRANT does not wait for locks.
         privileges::copy(self.table.oid(), merged);
         Ok(())

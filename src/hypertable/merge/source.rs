@@ -4,12 +4,11 @@ use crate::cluster::moves::catalog::Definition;
 use crate::columnar::store::Store;
 use crate::columnar::{am, stripe};
 use crate::hypertable::created;
-use crate::pg::error::{OrRaise, done};
-use crate::pg::executor::select;
+use crate::pg::error::OrRaise;
 use crate::pg::pg_sys::Oid;
 use crate::pg::storage::{disk_usage, locks};
 use crate::pg::transaction::snapshot::LatestMvcc;
-use crate::pg::{LockMode, OpenRel};
+use crate::pg::{LockMode, OpenRel, spi};
 
 /// Whether a new chunk of hypertable `$2` can replace chunk `$1`. Subscribers must not know a chunk by its own name.
 const IS_REPLACEABLE: &str = "SELECT c.relpersistence = 'p' AND c.reltablespace = h.reltablespace AND a.amname IN ('heap', 'columnar')
@@ -40,7 +39,7 @@ impl Source {
         locks::lock_relation(chunk, lock);
         let (open, created_at) = (OpenRel::locked(chunk)?, created::of(chunk)?);
         Definition::of(chunk).ok()?;
-        done(select::one::<bool>(IS_REPLACEABLE, &[chunk.into(), hypertable.into()]))?.then_some(())?;
+        spi::one::<bool>(IS_REPLACEABLE, &[chunk.into(), hypertable.into()])?.then_some(())?;
         let mut source = Self { storage: Storage::Heap, bytes: disk_usage::total(chunk)?, created_at };
         if am::is_columnar(open.rel().raw()) {
             let store = Store::open(open.rel()).filter(|store| store.has_block(0));

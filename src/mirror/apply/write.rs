@@ -8,9 +8,9 @@ use crate::mirror::local::{self, join};
 use crate::mirror::schema::{Column, Definition};
 use crate::mirror::source::pgoutput::Field;
 use crate::mirror::target::Target;
-use crate::pg::error::{OrRaise, done};
+use crate::pg::error::OrRaise;
+use crate::pg::spi;
 use crate::pg::storage::temp_file::TempFile;
-use pgrx::Spi;
 use std::collections::HashMap;
 
 /// Few, because these rows have TOASTed values.
@@ -70,7 +70,7 @@ impl Writer<'_> {
         let output = |column: &Column| format!("CASE WHEN num_nulls(t.{0}) = 0 THEN concat(t.{0}) END", column.sql());
         let (values, table) = (join(self.definition.stored().map(output), ", "), &self.target.sql);
         let query = format!("SELECT k.n, ARRAY[{values}] FROM {table} t, {}", lookup.join());
-        let cursor = Spi::connect_mut(|client| client.open_cursor_mut(&query, &lookup.arguments).detach_into_name());
+        let cursor = spi::Cursor::open_writable(&query, &lookup.arguments);
         // SAFETY: `write` closes the file before it returns, and so before the current memory context ends.
         let (mut spool, mut count) = (unsafe { TempFile::create() }, 0);
         while let found @ [_, ..] = &fetch(&cursor)[..] {
@@ -92,7 +92,7 @@ impl Writer<'_> {
         }
         let lookup = self.by_key(keys);
         let found =
-            local::execute(&format!("DELETE FROM {} t {}", self.target.sql, lookup.restriction()), &lookup.arguments);
+            spi::execute(&format!("DELETE FROM {} t {}", self.target.sql, lookup.restriction()), &lookup.arguments);
         // A key does not tell whether retention has dropped its row.
         if found > keys.len() || found < keys.len() && !self.is_damaged && self.target.horizon.is_none() {
             let detail = format!("The source has changed {} rows, whose keys match {found} rows here.", keys.len());
@@ -132,18 +132,9 @@ impl Writer<'_> {
 }
 
 /// Closes the cursor at its end. Each call has its own SPI connection, which frees the rows.
-fn fetch(cursor: &str) -> Vec<(i64, Vec<Option<String>>)> {
+fn fetch(cursor: &spi::Cursor) -> Vec<(i64, Vec<Option<String>>)> {
     let _scratch = crate::pg::memory::ScratchContext::enter();
-    done(Spi::connect(|client| {
-        let mut cursor = client.find_cursor(cursor)?;
-        let rows =
-            cursor.fetch(FETCH_ROWS)?.map(|row| Ok((row.get(1)?.unwrap_or_default(), row.get(2)?.unwrap_or_default())));
-        let rows = rows.collect::<pgrx::spi::Result<Vec<_>>>()?;
-        if !rows.is_empty() {
-            cursor.detach_into_name();
-        }
-        Ok(rows)
-    }))
+    cursor.fetch(FETCH_ROWS, |row| (row.value(1), row.value(2)))
 }
 
 fn read_line(spool: &mut TempFile, buffer: &mut Vec<u8>) -> Option<()> {

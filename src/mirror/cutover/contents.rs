@@ -7,6 +7,7 @@ use crate::mirror::{errors, session};
 use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, worker};
+use crate::pg::spi;
 use crate::pg::transaction::subtransaction;
 use pgrx::PgSqlErrorCode;
 
@@ -28,7 +29,7 @@ const LARGE_OBJECTS: &str = "SELECT json_build_array(oid::bigint, format('ALTER 
 pub fn copy_sequence(source: &Source, theirs: &str, ours: &str) {
     let (value, is_called): (i64, bool) =
         source.value(&format!("SELECT json_build_array(last_value, is_called) FROM {theirs}"), &[]);
-    local::execute("SELECT setval($1::regclass, $2, $3)", &[ours.into(), value.into(), is_called.into()]);
+    spi::execute("SELECT setval($1::regclass, $2, $3)", &[ours.into(), value.into(), is_called.into()]);
 }
 
 /// Local data is never overwritten.
@@ -139,7 +140,7 @@ impl<'a> Contents<'a> {
             {
                 let _scratch = ScratchContext::enter();
                 let values: String = local::value(casts, &[table.into(), first.as_str().into()]).unwrap_or_default();
-                local::execute(
+                spi::execute(
                     &format!(
                         "INSERT INTO {name} ({columns}) OVERRIDING SYSTEM VALUE SELECT {values} FROM unnest($1::json[]) r"
                     ),
@@ -175,7 +176,7 @@ impl<'a> Contents<'a> {
                         statement
                             .filter(|_| !it.is_ignored(&format!("{kind} {key}")))
                             .into_iter()
-                            .for_each(|sql| local::run(sql));
+                            .for_each(|sql| spi::run(sql));
                     }
                     outcome
                 };
@@ -188,24 +189,21 @@ impl<'a> Contents<'a> {
 
     fn large_object(&self, oid: u32) -> Outcome {
         let exists = subtransaction::catch(PgSqlErrorCode::ERRCODE_UNDEFINED_OBJECT, || {
-            local::run(&format!("SELECT lo_get('{oid}', 0, 0)"))
+            spi::run(&format!("SELECT lo_get('{oid}', 0, 0)"))
         })
         .is_some();
         if !exists {
             if !self.copies {
                 return Outcome::Missing;
             }
-            local::run(&format!("SELECT lo_create('{oid}')"));
+            spi::run(&format!("SELECT lo_create('{oid}')"));
         }
         for offset in (0..u64::MAX).step_by(CHUNK_BYTES) {
             let _scratch = ScratchContext::enter();
             let read = format!("encode(lo_get('{oid}', {offset}, {CHUNK_BYTES}), 'hex')");
             let chunk: String = self.source.value(&read, &[]);
             if !exists {
-                local::execute(
-                    &format!("SELECT lo_put('{oid}', {offset}, decode($1, 'hex'))"),
-                    &[chunk.as_str().into()],
-                );
+                spi::execute(&format!("SELECT lo_put('{oid}', {offset}, decode($1, 'hex'))"), &[chunk.as_str().into()]);
             } else if local::value::<String>(&read, &[]).as_ref() != Some(&chunk) {
                 return Outcome::Differs;
             }

@@ -14,6 +14,7 @@ use super::{errors, membership, verify};
 use crate::pg::catalog::relations;
 use crate::pg::error::OrochiError;
 use crate::pg::server::{self, worker};
+use crate::pg::spi;
 use crate::pg::transaction::subtransaction;
 use contents::Contents;
 use pgrx::spi::quote_literal;
@@ -42,7 +43,7 @@ fn await_local_transactions(session: &Session) {
     for table in session.mirrored() {
         server::transaction(|| {
             report_activity(format!("waiting for local transactions that use {}", table.source));
-            local::run(&format!("LOCK TABLE {}", relations::sql_name(Target::require(table))));
+            spi::run(&format!("LOCK TABLE {}", relations::sql_name(Target::require(table))));
         });
     }
 }
@@ -139,7 +140,7 @@ fn dropped_tables(session: &Session, drops: bool) -> Vec<String> {
         let Some(name) = Target::find(table).map(relations::sql_name) else { continue };
         let is_empty =
             || Target::write(table, |target| local::holds(&format!("NOT EXISTS (SELECT FROM {})", target.sql), &[]));
-        if !(drops && is_empty() && subtransaction::attempt(|| local::run(&format!("DROP TABLE {name}"))).is_ok()) {
+        if !(drops && is_empty() && subtransaction::attempt(|| spi::run(&format!("DROP TABLE {name}"))).is_ok()) {
             let [mirror, source] = [&session.mirror.name, &table.source.sql()].map(quote_literal);
             let statements =
                 format!("SELECT orochi.remove_mirror_tables({mirror}, ARRAY[{source}]);\nDROP TABLE {name} CASCADE");

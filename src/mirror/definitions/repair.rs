@@ -8,6 +8,7 @@ use crate::mirror::{errors, suspension};
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, owner_code, worker};
+use crate::pg::spi;
 use crate::pg::transaction::subtransaction;
 use pgrx::PgSqlErrorCode::*;
 use std::ffi::CString;
@@ -123,8 +124,8 @@ impl Comparison<'_> {
                 ];
                 self.drops(&repair)
                     .iter()
-                    .for_each(|drop| _ = subtransaction::catch_any(&undefined, || local::run(drop)));
-                repair.statements.iter().for_each(|statement| local::run(statement));
+                    .for_each(|drop| _ = subtransaction::catch_any(&undefined, || spi::run(drop)));
+                repair.statements.iter().for_each(|statement| spi::run(statement));
             };
             self.with_settings(subject, || role.map_or_else(execute, |role| owner_code::confine(role, execute)));
         });
@@ -188,7 +189,7 @@ impl Comparison<'_> {
         // The change of the table needs these locks anyway, so this waits like that does.
         self.drops(&repair)
             .iter()
-            .for_each(|drop| _ = subtransaction::catch(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST, || local::run(drop)));
+            .for_each(|drop| _ = subtransaction::catch(ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST, || spi::run(drop)));
         self.run(&table, repair, |_| None);
     }
 

@@ -5,6 +5,7 @@ use crate::mirror::catalog::{Table, TableState};
 use crate::mirror::local;
 use crate::pg::catalog::relations::sql_name;
 use crate::pg::pg_sys::Oid;
+use crate::pg::spi;
 
 /// A parent and its child.
 type Link = (Oid, Oid);
@@ -35,7 +36,7 @@ pub fn unlink(targets: Vec<Oid>, tables: &[&Table], altered: &[Oid]) {
     let wanted = wanted(tables);
     for link @ (parent, child) in existing(targets) {
         if !wanted.contains(&link) || altered.contains(&parent) || altered.contains(&child) {
-            local::run(&format!("ALTER TABLE {} NO INHERIT {}", sql_name(child), sql_name(parent)));
+            spi::run(&format!("ALTER TABLE {} NO INHERIT {}", sql_name(child), sql_name(parent)));
         }
     }
 }
@@ -43,6 +44,6 @@ pub fn unlink(targets: Vec<Oid>, tables: &[&Table], altered: &[Oid]) {
 pub fn link(tables: &[&Table]) {
     let existing = existing(tables.iter().filter_map(|table| table.target).collect());
     for (parent, child) in wanted(tables).into_iter().filter(|link| !existing.contains(link)) {
-        local::run(&format!("ALTER TABLE {} INHERIT {}", sql_name(child), sql_name(parent)));
+        spi::run(&format!("ALTER TABLE {} INHERIT {}", sql_name(child), sql_name(parent)));
     }
 }

@@ -10,6 +10,7 @@ pub mod types;
 
 use super::local::{self, join, quote};
 use crate::pg::pg_sys::Oid;
+use crate::pg::spi;
 use serde::{Deserialize, Serialize};
 
 /// Unquoted. `Display` is for messages.
@@ -31,7 +32,7 @@ impl Name {
     /// IF NOT EXISTS would need the privilege to create it in any case.
     pub fn create_schema(&self) {
         if local::holds("to_regnamespace($1) IS NULL", &[quote(&self.schema).into()]) {
-            local::run(&format!("CREATE SCHEMA {}", quote(&self.schema)));
+            spi::run(&format!("CREATE SCHEMA {}", quote(&self.schema)));
         }
     }
 }

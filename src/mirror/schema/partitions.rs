@@ -5,6 +5,7 @@ use crate::mirror::catalog::Mirror;
 use crate::mirror::local;
 use crate::pg::catalog::relations::sql_name;
 use crate::pg::pg_sys::Oid;
+use crate::pg::spi;
 use serde::{Deserialize, Serialize};
 
 /// A member of a partition tree.
@@ -45,7 +46,7 @@ pub fn follow(mirror: &Mirror, target: Oid, old: &Definition, new: &Definition, 
     for before in &present {
         match wanted.iter().find(|after| is_same(before, after)).zip(name(before).local_relation()) {
             Some((after, partition)) => tables::rename(partition, &name(before), &name(after)),
-            None => local::run(&format!("DROP TABLE {}", name(before).sql())),
+            None => spi::run(&format!("DROP TABLE {}", name(before).sql())),
         }
     }
     let owner: String =
@@ -61,7 +62,7 @@ pub fn follow(mirror: &Mirror, target: Oid, old: &Definition, new: &Definition, 
         let key = member.key.as_ref().map_or(String::new(), |key| format!(" PARTITION BY {key}"));
         let (table, bound) = (name(member).sql(), member.bound.as_deref().unwrap_or_default());
         name(member).create_schema();
-        local::run(&format!(
+        spi::run(&format!(
             "CREATE TABLE {table} PARTITION OF {parent} {bound}{key}; ALTER TABLE {table} OWNER TO {owner}"
         ));
     }

@@ -4,6 +4,7 @@ use super::{Column, Definition, Name};
 use crate::mirror::local::{self, join, quote};
 use crate::pg::catalog::relations;
 use crate::pg::pg_sys::Oid;
+use crate::pg::spi;
 use pgrx::spi::quote_literal;
 
 /// Names the indexes that only the mirror needs.
@@ -33,18 +34,18 @@ pub fn create(name: &Name, definition: &Definition) {
     let column = |column: &Column| column.sql_definition() + if column.is_required { " NOT NULL" } else { "" };
     let elements = join(definition.columns.iter().map(column).chain(definition.sql_primary_key()), ", ");
     name.create_schema();
-    local::run(&format!("CREATE TABLE {} ({elements}) USING columnar", name.sql()));
+    spi::run(&format!("CREATE TABLE {} ({elements}) USING columnar", name.sql()));
     index_key(&name.sql(), definition);
     if definition.primary_key.is_empty() || definition.is_deferrable {
         // So that the target can be published in turn.
-        local::run(&format!("ALTER TABLE {} REPLICA IDENTITY FULL", name.sql()));
+        spi::run(&format!("ALTER TABLE {} REPLICA IDENTITY FULL", name.sql()));
     }
 }
 
 fn index_key(table: &str, definition: &Definition) {
     if !definition.key.is_empty() && definition.key != definition.primary_key {
         let name = format!("{KEY_INDEX_PREFIX}{:x}", crate::pg::server::random::number());
-        local::run(&format!("CREATE INDEX {name} ON {table} ({})", definition.sql_list(&definition.key)));
+        spi::run(&format!("CREATE INDEX {name} ON {table} ({})", definition.sql_list(&definition.key)));
     }
 }
 
@@ -98,7 +99,7 @@ pub fn detach_row_types(target: Oid) {
 }
 
 fn alter(target: Oid, action: String) {
-    local::run(&format!("ALTER TABLE {} {action}", relations::sql_name(target)));
+    spi::run(&format!("ALTER TABLE {} {action}", relations::sql_name(target)));
 }
 
 /// The DDL between two definitions.
@@ -217,7 +218,7 @@ impl Migration<'_> {
         match new.sql_primary_key().filter(|_| needs_primary_key) {
             // A unique key would have to include the partition key.
             Some(_) if local::holds("SELECT relkind = 'p' FROM pg_class WHERE oid = $1", &[target.into()]) => {
-                local::run(&format!("CREATE INDEX ON {table} ({})", new.sql_list(&new.primary_key)));
+                spi::run(&format!("CREATE INDEX ON {table} ({})", new.sql_list(&new.primary_key)));
             }
             Some(key) => alter(target, format!("ADD {key}")),
             None => {}

@@ -4,6 +4,7 @@ use super::{Definition, Name};
 use crate::mirror::errors;
 use crate::mirror::local::{self, join, quote};
 use crate::pg::pg_sys::Oid;
+use crate::pg::spi;
 use pgrx::spi::quote_literal;
 use serde::{Deserialize, Serialize};
 
@@ -117,7 +118,7 @@ impl Type {
             }
         };
         self.name.create_schema();
-        local::run(&format!("CREATE {kind} {} AS {definition}", self.name.sql()));
+        spi::run(&format!("CREATE {kind} {} AS {definition}", self.name.sql()));
     }
 
     /// An unrelated type of the same name could accept the values, and round or misplace them.
@@ -140,7 +141,7 @@ impl Type {
     }
 
     fn alter(&self, action: String) {
-        local::run(&format!("ALTER TYPE {} {action}", self.name.sql()));
+        spi::run(&format!("ALTER TYPE {} {action}", self.name.sql()));
     }
 
     fn alter_enum(&self, old: &[(u32, String)], new: &[(u32, String)]) {

@@ -22,7 +22,7 @@ pub fn check(found: &mut Vec<HealthRow>) {
         "SELECT oid, object, hint FROM ({INVALID}) i WHERE NOT is_in_progress AND {scope} ORDER BY object LIMIT {MAX_ROWS}"
     );
     let candidates = server::as_superuser(|| {
-        rows(&text, |row| Ok(row.get::<Oid>(1)?.zip(row.get::<String>(2)?).zip(row.get::<String>(3)?)))
+        rows(&text, |row| row.get::<Oid>(1).zip(row.get::<String>(2)).zip(row.get::<String>(3)))
     });
     for ((index, object), hint) in candidates {
         // A build may have finished since the query's snapshot.

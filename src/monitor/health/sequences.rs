@@ -5,8 +5,7 @@ use crate::pg::access::row_scan;
 use crate::pg::pg_sys::Oid;
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::transaction::subtransaction;
-use crate::pg::{LockMode, OpenRel, server};
-use pgrx::spi::{self, SpiHeapTupleData};
+use crate::pg::{LockMode, OpenRel, server, spi};
 
 /// Whether a sequence has its counter on another node, which checks it.
 pub static IS_REMOTE: std::sync::OnceLock<fn(Oid) -> bool> = std::sync::OnceLock::new();
@@ -39,19 +38,17 @@ pub fn check(found: &mut Vec<HealthRow>) {
 }
 
 impl Sequence {
-    fn parse(row: &SpiHeapTupleData) -> Result<Option<Self>, spi::Error> {
-        let number = |column| row.get::<i64>(column).map(|value| i128::from(value.unwrap_or_default()));
-        let text = |column| row.get::<String>(column).map(Option::unwrap_or_default);
-        let Some(oid) = row.get(1)? else { return Ok(None) };
-        Ok(Some(Self {
-            oid,
-            name: text(2)?,
-            increment: number(3)?,
-            origin: number(4)?,
-            limit: number(5)?,
-            limited_by: text(6)?,
-            hint: text(7)?,
-        }))
+    fn parse(row: &spi::Row) -> Option<Self> {
+        let number = |column| i128::from(row.value::<i64>(column));
+        Some(Self {
+            oid: row.get(1)?,
+            name: row.value(2),
+            increment: number(3),
+            origin: number(4),
+            limit: number(5),
+            limited_by: row.value(6),
+            hint: row.value(7),
+        })
     }
 
     /// `None` if the sequence is locked or dropped. `pg_sequence_last_value` would wait for locks, and is NULL after a RESTART.

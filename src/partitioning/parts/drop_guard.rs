@@ -3,13 +3,12 @@
 //! The guard watches what PostgreSQL actually drops, so it covers every kind of dependency.
 
 use super::schema;
-use crate::partitioning::convert::oids;
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::catalog::{RelKind, lookup, object_access};
-use crate::pg::error::{OrochiError, done};
+use crate::pg::error::OrochiError;
 use crate::pg::node::{NodeRef, Ref, nodes, parse_tree};
 use crate::pg::pg_sys::{self, ObjectAccessType, Oid};
-use crate::pg::{partition, server};
+use crate::pg::{partition, server, spi};
 use pgrx::PgSqlErrorCode;
 
 struct DroppedPart {
@@ -46,7 +45,7 @@ pub fn around_drop(statement: Ref<pg_sys::DropStmt>, execute: impl FnOnce()) {
 /// A user who cannot drop a schema must not get locks on its tables.
 fn owned(schemas: Vec<Oid>) -> Vec<Oid> {
     const OWNED: &str = "SELECT oid FROM pg_namespace WHERE oid = ANY ($1) AND pg_has_role(nspowner, 'USAGE')";
-    done(server::with_system_names(|| oids(OWNED, &[schemas.into()])))
+    server::with_system_names(|| spi::column::<Oid>(OWNED, &[schemas.into()]))
 }
 
 /// Calls `execute`, which may drop the `named` parts, and others only with their table.

@@ -3,11 +3,10 @@
 use super::{identity, parameters};
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::catalog::{RelKind, options, privileges};
-use crate::pg::error::done;
 use crate::pg::partition::{self, ddl};
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::{LockMode, OpenRel, Rel, server};
-use pgrx::spi::{self, quote_identifier};
+use pgrx::spi::quote_identifier;
 
 /// For a table that is to become a part.
 pub fn at_creation(table: Rel, part: Oid) {
@@ -16,7 +15,7 @@ pub fn at_creation(table: Rel, part: Oid) {
 }
 
 /// For a part that Orochi has just attached to `parent`, which is its table or a shard.
-pub fn at_attachment(parent: Oid, part: Oid) -> Result<(), spi::Error> {
+pub fn at_attachment(parent: Oid, part: Oid) {
     // The chunks of a shard that is being moved have no table yet, and bring their own parameters.
     if let Some(table) = super::table_of(part).filter(|_| !partition::is_by_hash(parent)) {
         parameters::inherit(table, part);
@@ -30,7 +29,7 @@ pub(super) fn adopt(table: Oid, partition: Oid) {
     for part in partition::family(partition, LockMode::NoLock) {
         privileges::copy(table, part);
         if !server::binary_upgrade() && OpenRel::table(part, LockMode::AccessShare).rel().has_default_identity() {
-            done(server::with_system_names(|| identity::inherit(partition::parent(part), part)));
+            server::with_system_names(|| identity::inherit(partition::parent(part), part));
         }
     }
 }

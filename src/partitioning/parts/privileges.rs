@@ -4,13 +4,11 @@
 //! dump it. A partition never exposes more than its parent: policies are not copied, and row security without a policy
 //! denies all rows.
 
-use crate::partitioning::convert::oids;
 use crate::pg::catalog::privileges;
-use crate::pg::error::done;
 use crate::pg::node::parse_tree::relation;
 use crate::pg::node::{Ref, items};
 use crate::pg::pg_sys::{GrantStmt, GrantTargetType, ObjectType, Oid};
-use crate::pg::{LockMode, OpenRel, partition, server};
+use crate::pg::{LockMode, OpenRel, partition, server, spi};
 
 /// The relations that a GRANT or REVOKE names. ALL TABLES stands for all that may have parts, which can be in another schema.
 fn granted(statement: Ref<GrantStmt>) -> Vec<Oid> {
@@ -21,7 +19,7 @@ fn granted(statement: Ref<GrantStmt>) -> Vec<Oid> {
             items!(statement.objects, RangeVar).filter_map(|name| relation(Some(name))).collect()
         }
         (ObjectType::OBJECT_TABLE, GrantTargetType::ACL_TARGET_ALL_IN_SCHEMA) => {
-            done(server::with_system_names(|| oids(LABELED, &[])))
+            server::with_system_names(|| spi::column::<Oid>(LABELED, &[]))
         }
         _ => Vec::new(),
     }

@@ -2,14 +2,12 @@
 //!
 //! A part is a *stray* if it is elsewhere: because a user moved it, or moved its table before version 0.4.0.
 
-use crate::partitioning::convert::oids;
 use crate::pg::catalog::{object_access, relations};
 use crate::pg::commands::set_schema;
-use crate::pg::error::done;
 use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::{ObjectAccessType, Oid};
 use crate::pg::storage::locks::lock_relation;
-use crate::pg::{LockMode, server};
+use crate::pg::{LockMode, server, spi};
 use pgrx::pg_extern;
 use std::collections::BTreeSet;
 
@@ -43,7 +41,8 @@ fn gather(table: Oid, is_source: impl Fn(Oid) -> bool) {
 fn tables_with_strays(schemas: Option<&[Oid]>) -> impl Iterator<Item = Oid> {
     const PARTITIONS: &str = "SELECT oid FROM pg_class WHERE relispartition AND relkind IN ('r', 'p', 'f') AND ($1 IS NULL OR relnamespace = ANY ($1))";
     server::begin_writing();
-    let partitions = done(server::with_system_names(|| oids(PARTITIONS, &[schemas.map(<[Oid]>::to_vec).into()])));
+    let partitions =
+        server::with_system_names(|| spi::column::<Oid>(PARTITIONS, &[schemas.map(<[Oid]>::to_vec).into()]));
     let table_of_stray = |part| super::table_of(part).filter(|table| schema_of(*table) != schema_of(part));
     BTreeSet::from_iter(partitions.into_iter().filter_map(table_of_stray).map(Oid::to_u32)).into_iter().map(Oid::from)
 }

@@ -3,10 +3,8 @@
 //! `pg_get_constraintdef` and its siblings qualify every name except the operators of IS DISTINCT FROM, NULLIF, simple CASE,
 //! JOIN USING and row comparisons, for which SQL has no syntax. With only `pg_catalog` on the path, `citext` would compare as `text`.
 
-use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::executor::select;
 use crate::pg::pg_sys::Oid;
-use crate::pg::server;
+use crate::pg::{server, spi};
 
 /// The schemas of the comparison operators used by an object or by its constraints, defaults, indexes, policies, rules and triggers.
 const SCHEMAS: &str = "SELECT string_agg(DISTINCT o.oprnamespace::regnamespace::text, ', ')
@@ -17,8 +15,7 @@ const SCHEMAS: &str = "SELECT string_agg(DISTINCT o.oprnamespace::regnamespace::
 
 /// The path for a relation, type or function; `None` if `pg_catalog` is enough.
 pub fn search_path(object: Oid) -> Option<String> {
-    let schemas = server::with_system_names(|| select::one::<String>(SCHEMAS, &[object.into()]));
-    let schemas = schemas.map_err(|error| OrochiError::Internal(error.to_string())).or_raise()?;
+    let schemas = server::with_system_names(|| spi::one::<String>(SCHEMAS, &[object.into()]))?;
     Some(format!("pg_catalog, {schemas}, pg_temp"))
 }
 

@@ -192,13 +192,6 @@ impl OrochiError {
     }
 }
 
-/// The result of an internal SPI call. SQL errors are raised by the call itself, so an `Err` is a bug.
-#[track_caller]
-pub fn done<T>(result: Result<T, pgrx::spi::Error>) -> T {
-    let caller = std::panic::Location::caller();
-    result.map_err(|error| OrochiError::Internal(format!("SPI call at {caller} failed: {error}"))).or_raise()
-}
-
 /// Raises `Err`, passes `Ok` on.
 pub trait OrRaise<T> {
     /// Returns the value or raises the error.

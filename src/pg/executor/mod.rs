@@ -18,7 +18,6 @@ pub mod pass_through;
 mod query;
 pub mod row_feed;
 pub mod row_queue;
-pub mod select;
 pub mod set_call;
 mod slot;
 pub mod staged_statement;

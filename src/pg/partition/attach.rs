@@ -11,8 +11,7 @@ use super::ddl;
 use crate::pg::catalog::invalidation::Listener;
 use crate::pg::ffi::headers;
 use crate::pg::pg_sys::{self, Oid};
-use crate::pg::{LockMode, OpenRel, compat};
-use pgrx::{Spi, spi};
+use crate::pg::{LockMode, OpenRel, compat, spi};
 use std::cell::Cell;
 use std::ffi::{CString, c_char};
 
@@ -55,11 +54,11 @@ impl ForeignKey {
 
 /// Attaches an empty table with the ALTER TABLE in `statement`, without locking referenced tables. Both tables belong to `owner`.
 /// Statements of this session may be using the parent.
-pub fn attach_empty(parent: Oid, partition: Oid, owner: Oid, statement: &str) -> Result<(), spi::Error> {
-    let keys = foreign_keys(parent)?;
+pub fn attach_empty(parent: Oid, partition: Oid, owner: Oid, statement: &str) {
+    let keys = foreign_keys(parent);
     if keys.is_empty() {
         ddl::attach(parent, partition, owner, statement);
-        return Ok(());
+        return;
     }
     let hidden = HiddenForeignKeys::new(parent);
     ddl::attach(parent, partition, owner, statement);
@@ -67,7 +66,6 @@ pub fn attach_empty(parent: Oid, partition: Oid, owner: Oid, statement: &str) ->
     for key in &keys {
         copy_to(key, parent, partition);
     }
-    Ok(())
 }
 
 /// Makes this process see a table without foreign keys, until it is dropped.
@@ -91,10 +89,10 @@ impl Drop for HiddenForeignKeys {
 }
 
 /// The foreign keys of a table, without those that belong to another one because the table that it names is partitioned.
-fn foreign_keys(table: Oid) -> Result<Vec<ForeignKey>, spi::Error> {
+fn foreign_keys(table: Oid) -> Vec<ForeignKey> {
     // SAFETY: the table is open; the list is the relation cache's own. Planning the query takes as long as making a small table.
     if unsafe { pg_sys::RelationGetFKeyList(OpenRel::table(table, LockMode::NoLock).rel().raw()) }.is_null() {
-        return Ok(Vec::new());
+        return Vec::new();
     }
     let query = "SELECT c.oid, c.conname::text, c.condeferrable, c.condeferred, c.convalidated, c.confrelid, c.conindid,
             ascii(c.confupdtype::text), ascii(c.confdeltype::text), ascii(c.confmatchtype::text),
@@ -108,33 +106,24 @@ fn foreign_keys(table: Oid) -> Result<Vec<ForeignKey>, spi::Error> {
         WHERE c.conrelid = $1 AND c.contype = 'f'
             AND NOT EXISTS (SELECT FROM pg_catalog.pg_constraint p WHERE p.oid = c.conparentid AND p.conrelid = c.conrelid)
         ORDER BY c.conname";
-    Spi::connect(|client| {
-        let mut keys = Vec::new();
-        for row in client.select(query, None, &[table.into()])? {
-            let letter = |column| row.get::<i32>(column).map(|code| code.unwrap_or(0) as c_char);
-            let flag = |column| row.get::<bool>(column).map(|flag| flag.unwrap_or(false));
-            let oid = |column| row.get::<Oid>(column).map(|oid| oid.unwrap_or(pg_sys::InvalidOid));
-            let numbers = |column| row.get::<Vec<i16>>(column).map(Option::unwrap_or_default);
-            let oids = |column| row.get::<Vec<Oid>>(column).map(Option::unwrap_or_default);
-            keys.push(ForeignKey {
-                oid: oid(1)?,
-                name: CString::new(row.get::<String>(2)?.unwrap_or_default()).unwrap_or_default(),
-                deferrable: flag(3)?,
-                deferred: flag(4)?,
-                validated: flag(5)?,
-                target: oid(6)?,
-                index: oid(7)?,
-                letters: [letter(8)?, letter(9)?, letter(10)?],
-                columns: numbers(11)?,
-                target_columns: numbers(12)?,
-                operators: [oids(13)?, oids(14)?, oids(15)?],
-                set_columns: numbers(16)?,
-                triggers: [row.get(17)?, row.get(18)?],
-                enforced: flag(19)?,
-                period: flag(20)?,
-            });
-        }
-        Ok(keys)
+    spi::rows(query, &[table.into()], |row| {
+        Some(ForeignKey {
+            oid: row.value(1),
+            name: CString::new(row.value::<String>(2)).unwrap_or_default(),
+            deferrable: row.value(3),
+            deferred: row.value(4),
+            validated: row.value(5),
+            target: row.value(6),
+            index: row.value(7),
+            letters: [8, 9, 10].map(|column| row.value::<i32>(column) as c_char),
+            columns: row.value(11),
+            target_columns: row.value(12),
+            operators: [row.value(13), row.value(14), row.value(15)],
+            set_columns: row.value(16),
+            triggers: [row.get(17), row.get(18)],
+            enforced: row.value(19),
+            period: row.value(20),
+        })
     })
 }
 

@@ -48,7 +48,7 @@ pub mod worker;
 
 use super::error::OrochiError;
 use super::ffi::infallible;
-use crate::pg::pg_sys;
+use crate::pg::{pg_sys, spi};
 use pgrx::guc::{GucContext, GucEnum, GucFlags, GucRegistry, GucSetting};
 use std::ffi::CStr;
 
@@ -300,8 +300,8 @@ pub fn has_privileges_of(role: pg_sys::Oid) -> bool {
 
 /// Whether a role may connect.
 pub fn can_log_in(role: pg_sys::Oid) -> bool {
-    let query = "SELECT rolcanlogin FROM pg_catalog.pg_roles WHERE oid = $1";
-    with_system_names(|| pgrx::Spi::get_one_with_args(query, &[role.into()])) == Ok(Some(true))
+    let query = "SELECT EXISTS (SELECT FROM pg_catalog.pg_roles WHERE oid = $1 AND rolcanlogin)";
+    with_system_names(|| spi::execute_one(query, &[role.into()])) == Some(true)
 }
 
 /// Runs `body` as another user, in a security-restricted operation. `search_path` is fixed, so that the session cannot

@@ -2,8 +2,7 @@
 
 use super::worker::in_transaction;
 use crate::pg::compat::pointers;
-use crate::pg::pg_sys;
-use pgrx::spi;
+use crate::pg::{pg_sys, spi};
 use std::ffi::{CStr, CString};
 use std::ptr::null_mut;
 

@@ -42,7 +42,7 @@ fn decode<T: Entry>(value: &[u8]) -> T {
 
 fn pairs(query: &str, arguments: &[pgrx::datum::DatumWithOid]) -> Vec<(Vec<u8>, Vec<u8>)> {
     let _scratch = crate::pg::memory::ScratchContext::enter();
-    catalog::query(query, arguments, |row| Ok((row.get(1)?.unwrap_or_default(), row.get(2)?.unwrap_or_default())))
+    catalog::query(query, arguments, |row| (row.value(1), row.value(2)))
 }
 
 /// A write-back cache of the entries of one kind.

@@ -7,11 +7,10 @@ use crate::columnar::write::write_buffer;
 use crate::hypertable;
 use crate::pg::catalog::columns::Column;
 use crate::pg::copy::{Feed, Statement};
-use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::row_feed::{self, Selection};
 use crate::pg::pg_sys::Datum;
-use crate::pg::{pg_sys, server};
+use crate::pg::{pg_sys, server, spi};
 use pgrx::prelude::*;
 use std::ops::Range;
 
@@ -50,8 +49,7 @@ pub fn execute(changes: &Changes, rows: &[usize]) {
     let Some(&first) = rows.first() else { return };
     let (target, columns) = (changes.target, changes.present(first));
     let selection = Selection { buffer: &changes.rows, rows, columns: &columns };
-    let run =
-        |sql: String| done(selection.offer(|| Spi::connect_mut(|client| Ok(client.update(&sql, None, &[])?.len()))));
+    let run = |sql: String| selection.offer(|| spi::execute(&sql, &[]));
     let (table, source) = (target.table().sql_name(), source(target, &columns));
     let join = || join(target, &columns, rows.len());
     if changes.is_delete(first) {
@@ -93,10 +91,7 @@ pub fn to_json(changes: &Changes, row: usize) -> Option<String> {
     let columns = changes.present(row);
     let query =
         format!("SELECT pg_catalog.row_to_json(r.*)::pg_catalog.text FROM {}", source(changes.target, &columns));
-    done(
-        Selection { buffer: &changes.rows, rows: &[row], columns: &columns }
-            .offer(|| crate::pg::executor::select::one(&query, &[])),
-    )
+    Selection { buffer: &changes.rows, rows: &[row], columns: &columns }.offer(|| spi::one(&query, &[]))
 }
 
 /// The end of a FROM clause that joins the offered rows, as `excluded`, with the target `t`.

@@ -3,11 +3,9 @@
 use crate::cluster::placement;
 use crate::pg::catalog::columns::{self, Column};
 use crate::pg::catalog::unsharded;
-use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::executor::select;
 use crate::pg::pg_sys::Oid;
-use crate::pg::{LockMode, OpenRel, Rel, server};
+use crate::pg::{LockMode, OpenRel, Rel, server, spi};
 use pgrx::PgSqlErrorCode;
 use pgrx::datum::DatumWithOid;
 
@@ -86,5 +84,5 @@ impl Target {
 }
 
 fn holds(query: &str, arguments: &[DatumWithOid]) -> bool {
-    done(server::with_system_names(|| select::one(query, arguments))) == Some(true)
+    server::with_system_names(|| spi::one(query, arguments)) == Some(true)
 }

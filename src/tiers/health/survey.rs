@@ -27,7 +27,7 @@ const GROUPS: &str = "SELECT g.chunk, g.group_id FROM orochi_internal.object_gro
 
 /// Records and clears failures. Returns a sentence on the coverage; `None` without cold chunks.
 pub fn run() -> Option<String> {
-    let mut groups = as_catalog_owner(|| health::rows(GROUPS, |row| Ok(row.get::<Oid>(1)?.zip(row.get::<i64>(2)?))));
+    let mut groups = as_catalog_owner(|| health::rows(GROUPS, |row| row.get::<Oid>(1).zip(row.get::<i64>(2))));
     let first = (random::number() as usize).checked_rem(groups.len())?;
     groups.rotate_left(first);
     // The snapshot is older than the listing, so the objects of its stripes were uploaded before that.

@@ -15,7 +15,7 @@ use crate::cluster::tables::AllNodes;
 use crate::cluster::tables::conversion::concurrent::Conversion;
 use crate::cluster::tables::conversion::linked_tables::{self, Member};
 use crate::pg::catalog::{RelKind, unsharded};
-use crate::pg::error::{OrRaise, OrochiError, done};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
 use crate::pg::{LockMode, server};
 use std::cell::Cell;
@@ -47,7 +47,7 @@ pub fn origin(members: &[Member], column: &str) -> Origin {
 impl Plan {
     fn new(running: &Move, resharding: &Resharding, column: &str, lock: LockMode) -> Result<Self, OrochiError> {
         let table = catalog::find(&resharding.table);
-        let members = done(server::with_system_names(|| linked_tables::find(table, column, lock)));
+        let members = server::with_system_names(|| linked_tables::find(table, column, lock));
         let is_current = origin(&members, column) == resharding.origin && !unsharded::is_remote(table);
         let placements = map::current()?.and_then(|map| map.groups.get(&running.group).cloned()).filter(|_| is_current);
         Ok(Self { members, placements: placements.ok_or_else(|| outdated(resharding))? })
@@ -81,7 +81,7 @@ pub fn copy<'a>(
     nodes: &'a AllNodes,
 ) -> Result<Distributing<'a>, OrochiError> {
     let plan = Plan::new(running, resharding, column, LockMode::ShareUpdateExclusive)?;
-    let conversion = done(Conversion::begin(&plan.tables(), nodes));
+    let conversion = Conversion::begin(&plan.tables(), nodes);
     let divide = |leaf: &Member| {
         let routing = Routing { column: leaf.column.clone(), shards: resharding.shards };
         Transfer::divided(leaf.table, leaf.table, routing, (0..).zip(plan.placements.iter().copied()))
@@ -117,7 +117,7 @@ impl Operation for Distributing<'_> {
         }
         lock()?;
         self.conversion.lock_sequences();
-        done(self.conversion.link());
+        self.conversion.link();
         self.hand_over()?;
         self.transfers.iter().try_for_each(Transfer::finish)?;
         capture::uninstall(&self.plan.tables());
@@ -125,7 +125,7 @@ impl Operation for Distributing<'_> {
         let (group, shards) = (self.group.into(), self.plan.placements.len() as u32);
         Step::Partition { tables, group, shards }.broadcast(&node_ids(&self.nodes.map))?;
         Request::run_all(self.transfers.iter().flat_map(Transfer::attach_requests))?;
-        done(self.conversion.finish());
+        self.conversion.finish();
         Ok(())
     }
 }

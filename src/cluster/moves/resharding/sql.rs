@@ -13,7 +13,7 @@ use crate::cluster::tables::conversion::{concurrent, linked_tables};
 use crate::cluster::tables::group::{self, GroupRequest};
 use crate::cluster::tables::key;
 use crate::cluster::{settings, statistics};
-use crate::pg::error::{OrRaise, OrochiError, done};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::pg_sys::Oid;
 use crate::pg::transaction::subtransaction;
@@ -34,7 +34,7 @@ fn create_distributed_table_concurrently(
     audit::immediate("create_distributed_table_concurrently", |operation| {
         operation.relation(table_name.0).details(json!({"shard_count": shard_count, "wait": wait.0}));
         run(concurrent::FUNCTION, wait.0, |map| {
-            let request = done(GroupRequest::new(shard_count, colocate_with.0));
+            let request = GroupRequest::new(shard_count, colocate_with.0);
             server::with_system_names(|| plan_distribution(map, table_name.0, distribution_column, &request))
         });
     })
@@ -88,8 +88,8 @@ fn plan_distribution(
         let hint = "Use orochi.split_shards() to multiply its shard count, or orochi.create_distributed_table() for other changes.";
         return Err(linked_tables::refusal(table, "It has shards already.", hint));
     }
-    let members = done(linked_tables::find(table, column, LockMode::AccessShare));
-    let (shards, group) = done(request.group(table, Some(done(linked_tables::family_of(table, column)))));
+    let members = linked_tables::find(table, column, LockMode::AccessShare);
+    let (shards, group) = request.group(table, Some(linked_tables::family_of(table, column)));
     let source = statistics::owner(map, table).unwrap_or(map.me);
     let bytes =
         Step::CheckDistribution { tables: members.iter().map(|it| catalog::name(it.table)).collect() }.ask(source)?;

@@ -12,7 +12,7 @@ use crate::cluster::moves::{capture, cold_transfer, published};
 use crate::cluster::tables::conversion::{concurrent, linked_tables};
 use crate::cluster::tables::{here, key, relocation};
 use crate::pg::catalog::{label, relations::sql_name};
-use crate::pg::error::{OrRaise, OrochiError, done, error_fields};
+use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::owner_code;
 use crate::pg::{LockMode, OpenRel, partition, server};
@@ -75,7 +75,7 @@ impl Message for Step {
             Self::Partition { tables, group, shards } => {
                 for (name, column) in tables {
                     let table = catalog::find(name);
-                    done(owner_code::confine_table(table, || concurrent::partition(table, column)));
+                    owner_code::confine_table(table, || concurrent::partition(table, column));
                     Distribution::Hash { shards: *shards, group: group.clone() }.set(table);
                 }
             }

@@ -2,11 +2,10 @@
 
 use super::secrets;
 use crate::cluster::connection::credentials;
-use crate::pg::error::{OrochiError, done};
-use crate::pg::executor::select;
-use crate::pg::server;
+use crate::pg::error::OrochiError;
 use crate::pg::server::config_files::ConfigFiles;
 use crate::pg::server::parameter::Parameter;
+use crate::pg::{server, spi};
 use pgrx::guc::{GucContext, GucFlags, GucRegistry, GucSetting};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,7 +70,7 @@ pub struct Setting {
 /// The given settings, and those that are managed or wait for a restart.
 pub fn describe(files: &ConfigFiles, names: BTreeSet<String>) -> BTreeMap<String, Setting> {
     let query = "SELECT array_agg(name) FROM pg_settings WHERE context = 'postmaster'";
-    let fixed = done(server::with_system_names(|| select::one::<Vec<String>>(query, &[]))).unwrap_or_default();
+    let fixed = server::with_system_names(|| spi::one::<Vec<String>>(query, &[])).unwrap_or_default();
     let (pending, managed) = (fixed.into_iter().filter(|name| is_pending(files, name)), managed(files));
     let describe = |name: String| {
         let running =

@@ -11,10 +11,9 @@ use crate::cluster::connection::{self, credentials};
 use crate::cluster::map::{self, NodeId};
 use crate::pg::client::remote::{Remote, Rows};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::executor::select;
 use crate::pg::partition::ddl;
-use crate::pg::server;
 use crate::pg::transaction::subtransaction;
+use crate::pg::{server, spi};
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
 use pgrx::{PgMemoryContexts, PgSqlErrorCode, PgTryBuilder};
 use std::ffi::CString;
@@ -180,7 +179,7 @@ fn leave_if_abandoned() -> Result<(), OrochiError> {
     let Ok(Some(map)) = map::current() else { return Ok(()) };
     let query =
         format!("SELECT CASE WHEN to_regclass('{MARKER}') IS NOT NULL THEN pg_try_advisory_xact_lock({LOCK_KEYS}) END");
-    if server::with_system_names(|| select::one(&query, &[])) != Ok(Some(true)) {
+    if server::with_system_names(|| spi::one(&query, &[])) != Some(true) {
         return Ok(());
     }
     // This fails if `add_node` has committed meanwhile, or has prepared its commit.

@@ -5,8 +5,7 @@ use crate::cluster::hosted;
 use crate::cluster::map::{self, ClusterMap, NodeId, Version};
 use crate::pg::client::remote::Failure;
 use crate::pg::error::OrochiError;
-use crate::pg::executor::select;
-use crate::pg::server;
+use crate::pg::{server, spi};
 use pgrx::{GucContext, GucFlags, GucRegistry, GucSetting, PgSqlErrorCode};
 use std::ffi::{CStr, CString};
 use std::time::{Duration, Instant};
@@ -57,8 +56,7 @@ fn list(node: NodeId, omits_movable: bool) -> Result<Option<String>, OrochiError
         rows.ok()?.concat().pop()?
     };
     Ok(match node == map.me {
-        true => server::with_system_names(|| hosted::locally(|| select::one(QUERY, &arguments.map(Into::into))))
-            .map_err(|error| OrochiError::Internal(error.to_string()))?,
+        true => server::with_system_names(|| hosted::locally(|| spi::one(QUERY, &arguments.map(Into::into)))),
         false => map.node(node).and_then(ask),
     })
 }

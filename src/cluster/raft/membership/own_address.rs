@@ -6,8 +6,7 @@
 use super::{Address, connect, valid_address};
 use crate::cluster::map;
 use crate::pg::error::OrochiError;
-use crate::pg::executor::select;
-use crate::pg::server;
+use crate::pg::{server, spi};
 use pgrx::{GucContext, GucFlags, GucRegistry, GucSetting};
 use std::ffi::{CStr, CString};
 use std::net::{IpAddr, ToSocketAddrs};
@@ -47,7 +46,7 @@ pub(super) fn declared() -> Result<Option<Address>, OrochiError> {
 
 /// The address to which the client has connected; `None` on a Unix socket.
 pub fn connected() -> Option<Address> {
-    let host = select::one("SELECT pg_catalog.host(pg_catalog.inet_server_addr())", &[]).ok()??;
+    let host = spi::one("SELECT pg_catalog.host(pg_catalog.inet_server_addr())", &[])?;
     Some(Address { host, port: server::port() })
 }
 

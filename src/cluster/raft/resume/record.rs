@@ -5,14 +5,12 @@ use crate::cluster::fence::peers::{Peer, Peers, Role};
 use crate::cluster::map::{self, ClusterMap};
 use crate::cluster::raft::directory::Directory;
 use crate::cluster::raft::membership::not_written;
-use crate::pg::catalog;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::executor::select;
 use crate::pg::server::backend::system_identifier;
 use crate::pg::server::{self, authentication, database};
+use crate::pg::{catalog, spi};
 use crate::workers::EXTENSION;
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
-use pgrx::Spi;
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
 use std::path::Path;
@@ -51,7 +49,7 @@ impl Record {
     }
 
     fn from_table() -> Result<Option<Self>, OrochiError> {
-        let text = select::one::<String>("SELECT record FROM orochi_internal.node_identity", &[]).map_err(internal)?;
+        let text = spi::one::<String>("SELECT record FROM orochi_internal.node_identity", &[]);
         let record: Option<Self> = text.map(|text| serde_json::from_str(&text)).transpose().map_err(internal)?;
         Ok(record.filter(|record| !database::is_other_than(&record.database)))
     }
@@ -74,7 +72,7 @@ impl Record {
 
     fn store(&self) -> Result<(), OrochiError> {
         let upsert = "INSERT INTO orochi_internal.node_identity (record) VALUES ($1) ON CONFLICT (is_only) DO UPDATE SET record = $1";
-        Spi::run_with_args(upsert, &[serde_json::to_string(self).map_err(internal)?.into()]).map_err(internal)
+        serde_json::to_string(self).map(|record| spi::run_with(upsert, &[record.into()])).map_err(internal)
     }
 
     /// Without what changes often and does not matter to a restore.
@@ -150,7 +148,10 @@ fn check_former_node() -> Result<(), OrochiError> {
     let directory = Directory::default();
     match if has_table() { Record::from_table()? } else { None } {
         None if has_departed => fs::remove_file(DEPARTURE_FILE).map_err(not_written),
-        Some(_) if has_departed => Spi::run("DELETE FROM orochi_internal.node_identity").map_err(internal),
+        Some(_) if has_departed => {
+            spi::run("DELETE FROM orochi_internal.node_identity");
+            Ok(())
+        }
         Some(record) if record.system != system_identifier() => {
             database::lock_extension(EXTENSION, false);
             if directory.is_member() {

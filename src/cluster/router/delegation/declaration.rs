@@ -5,10 +5,10 @@ use crate::cluster::definition::Distribution;
 use crate::cluster::map::{self, Version};
 use crate::cluster::shard_pruning::DistributionKey;
 use crate::pg::catalog::{self, BuiltinType, Catalog, Function, invalidation, label, lookup, names};
-use crate::pg::error::{OrRaise, OrochiError, done};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{LockMode, OpenRel, partition, server};
+use crate::pg::{LockMode, OpenRel, partition, server, spi};
 use pgrx::pg_catalog::pg_proc::{PgProc, ProArgMode};
 use pgrx::pg_sys::Oid;
 use pgrx::prelude::*;
@@ -107,8 +107,8 @@ fn create_distributed_function(function_name: Option<Oid>, argument: Option<&str
         let hint = "Give its name and argument types, as in 'pay(int, numeric)'.";
         OrochiError::NoSuchObject { what: "function does not exist".into(), hint }.raise()
     };
-    let signature = || Spi::get_one_with_args::<String>("SELECT $1::regprocedure::text", &[function.into()]);
-    let name = done(server::with_system_names(signature)).unwrap_or_default();
+    let signature = || spi::execute_one::<String>("SELECT $1::regprocedure::text", &[function.into()]);
+    let name = server::with_system_names(signature).unwrap_or_default();
     let refuse = |sqlstate, (detail, hint)| OrochiError::OperationFailed {
         what: format!("cannot delegate calls of {name}"),
         sqlstate,
@@ -130,7 +130,7 @@ fn create_distributed_function(function_name: Option<Oid>, argument: Option<&str
     });
     let statement =
         format!("SECURITY LABEL FOR orochi_function ON ROUTINE {name} IS {}", label.as_deref().unwrap_or("NULL"));
-    done(server::with_system_names(|| Spi::run(&statement)));
+    server::with_system_names(|| spi::run(&statement));
 }
 
 /// The error is a detail and a hint.

@@ -2,13 +2,12 @@
 
 use super::{cluster, locate};
 use crate::pg::catalog::large_object::Visibility;
-use crate::pg::error::{OrRaise, OrochiError, done, error_fields};
+use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::node::parse_tree::Utility;
 use crate::pg::node::{NodeRef, child, children, object_names};
 use crate::pg::pg_sys::{self, ObjectType};
-use crate::pg::server;
 use crate::pg::statement::own_text;
-use pgrx::Spi;
+use crate::pg::{server, spi};
 
 fn objects(statement: NodeRef) -> Vec<NodeRef> {
     match statement.utility() {
@@ -46,9 +45,7 @@ pub unsafe extern "C-unwind" fn forward(planned: *const pg_sys::PlannedStmt, tex
         if node != map.me {
             let own = own_text(&*planned, text);
             let arguments = [(&*own).into(), node.cast_signed().into()];
-            done(server::with_system_names(|| {
-                Spi::run_with_args("SELECT orochi.run_on_nodes($1, ARRAY[$2])", &arguments)
-            }));
+            server::with_system_names(|| spi::run_with("SELECT orochi.run_on_nodes($1, ARRAY[$2])", &arguments));
         }
         node != map.me
     })

@@ -8,14 +8,15 @@ use crate::cluster::connection::{self, failover};
 use crate::cluster::map::{self, ClusterMap, NodeId, Version};
 use crate::cluster::session;
 use crate::cluster::settings::Scope;
-use crate::pg::error::{OrRaise, OrochiError, done};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::server::shmem::Area;
 use crate::pg::server::worker::{self, WorkMemory, WorkerSpec};
 use crate::pg::server::{self, database, process};
+use crate::pg::spi;
 use crate::pg::transaction::commit_guard;
 use crate::workers;
-use pgrx::{Spi, pg_guard};
+use pgrx::pg_guard;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ffi::CString;
 use std::path::Path;
@@ -150,7 +151,7 @@ impl State {
     fn round(&mut self, map: &ClusterMap, memory: &WorkMemory) -> bool {
         let nodes: Vec<_> = map.others().map(|node| node.id.cast_signed()).collect();
         if self.nodes != nodes {
-            let forget = || done(Spi::run_with_args(FORGET_REMOVED, &[nodes.clone().into()]));
+            let forget = || spi::run_with(FORGET_REMOVED, &[nodes.clone().into()]);
             if memory.guarded(|| server::transaction(forget)).is_ok() {
                 self.nodes = nodes;
             }
@@ -183,7 +184,7 @@ impl State {
                     if self.retry_at.insert(node, Instant::now() + RETRY_INTERVAL + 3 * began.elapsed()).is_none() {
                         pgrx::log!("could not forward notifications to node {node}: {}", failure.message);
                     }
-                    let expire = || done(Spi::get_one_with_args::<i64>(EXPIRE, &[node.cast_signed().into()]));
+                    let expire = || spi::execute_one::<i64>(EXPIRE, &[node.cast_signed().into()]);
                     if let Ok(Some(rows @ 1..)) = memory.guarded(|| server::transaction(expire)) {
                         pgrx::warning!("dropped {rows} undeliverable sets of notifications for node {node}");
                     }
@@ -211,21 +212,16 @@ fn forward(me: NodeId, node: NodeId) -> Result<usize, OrochiError> {
         rest = later;
     }
     let ids: Vec<i64> = rows.iter().map(|(id, _)| *id).collect();
-    done(Spi::run_with_args(DELETE, &[node.cast_signed().into(), ids.into()]));
+    spi::run_with(DELETE, &[node.cast_signed().into(), ids.into()]);
     // The next round lets the node drop its receipts for these rows.
     commit_guard::force_synchronous();
     Ok(rows.len())
 }
 
 fn read(node: NodeId) -> Vec<Row> {
-    done(Spi::connect(|client| {
-        let rows = client.select(READ, None, &[node.cast_signed().into(), ROWS_PER_ROUND.into()])?;
-        rows.map(|row| {
-            let notifications = row.get::<String>(2)?.and_then(|text| serde_json::from_str(&text).ok());
-            Ok((row.get::<i64>(1)?.unwrap_or_default(), notifications.unwrap_or_default()))
-        })
-        .collect()
-    }))
+    spi::rows(READ, &[node.cast_signed().into(), ROWS_PER_ROUND.into()], |row| {
+        Some((row.value(1), serde_json::from_str(&row.value::<String>(2)).unwrap_or_default()))
+    })
 }
 
 fn deliver(me: NodeId, node: NodeId, oldest: i64, batch: &[Row]) -> Result<(), OrochiError> {

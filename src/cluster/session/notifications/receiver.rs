@@ -2,8 +2,8 @@
 
 use super::{Notification, listeners};
 use crate::cluster::connection::participant::{self, notify};
-use crate::pg::error::{OrRaise, OrochiError, done, error_fields};
-use crate::pg::server;
+use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::{server, spi};
 use pgrx::prelude::*;
 
 /// Returns the ids that are new. The sender has deleted all rows before `$2`.
@@ -28,8 +28,8 @@ fn receive_notifications(sender: i32, oldest: i64, batch: &str) -> i64 {
         // A crash that loses the receipts also ends the listeners.
         server::set_for_transaction(c"synchronous_commit", c"off");
         let ids: Vec<i64> = rows.iter().map(|(id, _)| *id).collect();
-        let add = || Spi::get_one_with_args(ADD_RECEIPTS, &[sender.into(), oldest.into(), ids.into()]);
-        let new: Vec<i64> = done(server::with_system_names(add)).unwrap_or_default();
+        let add = || spi::execute_one(ADD_RECEIPTS, &[sender.into(), oldest.into(), ids.into()]);
+        let new: Vec<i64> = server::with_system_names(add).unwrap_or_default();
         for (channel, payload) in rows.iter().filter(|(id, _)| new.contains(id)).flat_map(|(_, row)| row) {
             notify::issue_here(channel, payload);
         }

@@ -10,7 +10,7 @@ use crate::cluster::tables::recreate::{attachments, grantors, table_ddl};
 use crate::cluster::tables::replication::publications;
 use crate::cluster::tables::sequences::{self, Sequence};
 use crate::cluster::tables::{AllNodes, SYSTEM};
-use crate::partitioning::convert::{one, partition_table};
+use crate::partitioning::convert::partition_table;
 use crate::pg::catalog::{label, relations::sql_name};
 use crate::pg::error::OrRaise;
 use crate::pg::partition::ddl;
@@ -18,8 +18,7 @@ use crate::pg::partition::repartition::Strategy;
 use crate::pg::partition::stand_in::StandIn;
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::owner_code;
-use crate::pg::{LockMode, OpenRel};
-use pgrx::spi;
+use crate::pg::{LockMode, OpenRel, spi};
 use std::ffi::CStr;
 
 pub const FUNCTION: &CStr = c"orochi.create_distributed_table_concurrently()";
@@ -40,20 +39,22 @@ pub struct Conversion<'a> {
 
 impl<'a> Conversion<'a> {
     /// Creates local tables on the other nodes. They must be locked against DDL.
-    pub fn begin(tables: &[Oid], nodes: &'a AllNodes) -> Result<Self, spi::Error> {
+    pub fn begin(tables: &[Oid], nodes: &'a AllNodes) -> Self {
         let local = Vec::from_iter(tables.iter().copied().filter(|table| Distribution::of(*table).is_none()));
         let sequences = sequences::export(nodes, tables);
         let create = |&table: &Oid| {
             owner_code::confine_table(table, || {
-                let [create, links] = table_ddl::standalone_and_links(table)?;
-                nodes.run(&(create + &one(TABLESPACES, &[table.into()])?.unwrap_or_default()), SYSTEM).or_raise();
+                let [create, links] = table_ddl::standalone_and_links(table);
+                nodes
+                    .run(&(create + &spi::one::<String>(TABLESPACES, &[table.into()]).unwrap_or_default()), SYSTEM)
+                    .or_raise();
                 // Each node plans the query for the final comparison now, instead of during the pause.
                 table_ddl::difference(nodes, table).or_raise();
-                Ok(links)
+                links
             })
         };
-        let links = local.iter().map(create).collect::<Result<_, spi::Error>>()?;
-        Ok(Self { nodes, local, links, sequences })
+        let links = local.iter().map(create).collect();
+        Self { nodes, local, links, sequences }
     }
 
     /// Blocks `nextval` on the sequences that the cutover changes.
@@ -64,22 +65,21 @@ impl<'a> Conversion<'a> {
     }
 
     /// Before [`partition`], while the other nodes have no rows to validate.
-    pub fn link(&self) -> Result<(), spi::Error> {
+    pub fn link(&self) {
         for (table, links) in self.local.iter().zip(&self.links) {
             owner_code::confine_table(*table, || self.nodes.run(links, SYSTEM)).or_raise();
         }
         if let Some(first) = self.local.first() {
-            let statements = attachments::statements(&self.local)?;
+            let statements = attachments::statements(&self.local);
             owner_code::confine_table(*first, || self.nodes.run(&statements, SYSTEM)).or_raise();
         }
-        Ok(())
     }
 
     /// When all nodes have attached their shards.
-    pub fn finish(&self) -> Result<(), spi::Error> {
+    pub fn finish(&self) {
         self.sequences.iter().for_each(|sequence| sequence.place(self.nodes));
         if self.local.is_empty() {
-            return Ok(());
+            return;
         }
         let tables = || self.local.iter().copied();
         grantors::restore_on_others(tables().chain(tables().flat_map(sequences::used_by)).collect());
@@ -90,17 +90,16 @@ impl<'a> Conversion<'a> {
 }
 
 /// Gives this node's copy of an exclusively locked table its distribution column, and discards its rows.
-pub fn partition(table: Oid, column: &str) -> Result<(), spi::Error> {
+pub fn partition(table: Oid, column: &str) {
     let column = OpenRel::table(table, LockMode::NoLock).rel().column_number(column);
     if distribute::is_partitioned(table) {
         label::set(table, column.into(), definition::PROVIDER, Some(definition::KEY));
-        return Ok(());
+        return;
     }
     let (name, query) = (sql_name(table), format!("SELECT names FROM ({}) p (settings, names)", storage::PARAMETERS));
-    if let Some(parameters) = one(&query, &[name.as_str().into()])? {
+    if let Some(parameters) = spi::one::<String>(&query, &[name.as_str().into()]) {
         ddl::execute(&format!("ALTER TABLE {name} RESET ({parameters})"));
     }
-    let before = partition_table(table, Strategy::Hash, column, FUNCTION)?;
+    let before = partition_table(table, Strategy::Hash, column, FUNCTION);
     before.rows.into_iter().for_each(StandIn::discard);
-    Ok(())
 }

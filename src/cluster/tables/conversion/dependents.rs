@@ -9,11 +9,10 @@ use crate::cluster::tables::recreate::grantors;
 use crate::pg::catalog::{operator_schemas, roles};
 use crate::pg::error::OrRaise;
 use crate::pg::pg_sys::Oid;
-use crate::pg::server;
 use crate::pg::server::owner_code;
 use crate::pg::server::worker::Failure;
 use crate::pg::transaction::subtransaction;
-use pgrx::{Spi, spi};
+use crate::pg::{server, spi};
 
 /// The shared views and functions that depend on some relations. A shared view among those relations is included.
 pub struct Dependents(Vec<Dependent>);
@@ -28,26 +27,18 @@ struct Dependent {
 
 impl Dependents {
     /// Oldest first, without views that also read local tables.
-    pub fn of(tables: &[Oid]) -> Result<Self, spi::Error> {
+    pub fn of(tables: &[Oid]) -> Self {
         if !settings::ddl_propagation() || map::current().or_raise().is_none() {
-            return Ok(Self(Vec::new()));
+            return Self(Vec::new());
         }
-        let read = |row: spi::SpiHeapTupleData| {
-            let (oid, owner) = (row.get(1)?.unwrap_or_default(), row.get(2)?.unwrap_or_default());
-            Ok(Dependent {
-                oid,
-                owner,
-                name: row.get(3)?.unwrap_or_default(),
-                definition: row.get(4)?.unwrap_or_default(),
-            })
+        let read = |row: &spi::Row| {
+            Some(Dependent { oid: row.value(1), owner: row.value(2), name: row.value(3), definition: row.value(4) })
         };
-        let query = include_str!("dependents.sql");
-        let all = || Spi::connect(|client| client.select(query, None, &[tables.to_vec().into()])?.map(read).collect());
+        let all = || spi::rows(include_str!("dependents.sql"), &[tables.to_vec().into()], read);
         // The recursion is estimated at far more rows than it has.
-        let found: Result<Vec<_>, spi::Error> =
-            server::with_setting(c"jit", Some(c"off"), || server::with_portable_settings(all));
+        let found = server::with_setting(c"jit", Some(c"off"), || server::with_portable_settings(all));
         let is_shared = |object: &Dependent| !object.name.starts_with("VIEW") || views::is_shared(object.oid);
-        Ok(Self(found?.into_iter().filter(is_shared).collect()))
+        Self(found.into_iter().filter(is_shared).collect())
     }
 
     /// Drops them on the other nodes, and returns why one remains.
@@ -86,8 +77,8 @@ impl Dependent {
 }
 
 /// Creates those of tables that have just been converted on the other nodes.
-pub fn share(tables: &[Oid]) -> Result<(), spi::Error> {
-    let objects = Dependents::of(tables)?;
+pub fn share(tables: &[Oid]) {
+    let objects = Dependents::of(tables);
     let mut shared = Vec::from_iter(objects.0.iter().map(|object| object.oid));
     let create = |object: &Dependent| object.attempt(&operator_schemas::wrap(object.oid, object.definition.clone()));
     for (object, failure) in objects.in_any_order(create) {
@@ -95,11 +86,9 @@ pub fn share(tables: &[Oid]) -> Result<(), spi::Error> {
         shared.retain(|oid| *oid != object.oid);
     }
     grantors::restore_on_others(shared);
-    Ok(())
 }
 
 /// Drops those of a table that is about to become local on the other nodes. Dropping the table there reports any that remain.
-pub fn withdraw(table: Oid) -> Result<(), spi::Error> {
-    Dependents::of(&[table])?.withdraw();
-    Ok(())
+pub fn withdraw(table: Oid) {
+    Dependents::of(&[table]).withdraw();
 }

@@ -10,7 +10,7 @@ use crate::cluster::tables::recreate::{attachments, grantors};
 use crate::cluster::tables::replication::Handover;
 use crate::cluster::tables::unsharded::{self, Rows};
 use crate::cluster::tables::{SYSTEM, TARGET, here, key, sequences};
-use crate::partitioning::convert::{drop_default_parameter, one, partition_table};
+use crate::partitioning::convert::{drop_default_parameter, partition_table};
 use crate::partitioning::moving::{self, Parts};
 use crate::partitioning::obstacles::{self, Obstacle};
 use crate::partitioning::parts::{self, Conversion};
@@ -22,8 +22,7 @@ use crate::pg::partition::{self, HashKey};
 use crate::pg::pg_sys::{AttrNumber, Datum, Oid};
 use crate::pg::server::owner_code;
 use crate::pg::server::shmem;
-use crate::pg::{LockMode, OpenRel, server};
-use pgrx::{Spi, spi};
+use crate::pg::{LockMode, OpenRel, server, spi};
 use std::ffi::CStr;
 
 pub const FUNCTION: &CStr = c"orochi.create_distributed_table";
@@ -89,59 +88,50 @@ pub fn lock_local(table: Oid) {
 }
 
 /// Distributes a local table of the current user's.
-pub fn distribute(
-    table: Oid,
-    column: Option<&str>,
-    request: &GroupRequest,
-    nodes: Option<&AllNodes>,
-) -> Result<(), spi::Error> {
+pub fn distribute(table: Oid, column: Option<&str>, request: &GroupRequest, nodes: Option<&AllNodes>) {
     if !shmem::is_preloaded() {
         OrochiError::NotPreloaded.raise();
     }
     lock_local(table);
-    let family = column.map(|name| key::family(OpenRel::table(table, LockMode::NoLock).rel(), name)).transpose()?;
-    let (shards, group) = request.group(table, family)?;
+    let family = column.map(|name| key::family(OpenRel::table(table, LockMode::NoLock).rel(), name));
+    let (shards, group) = request.group(table, family);
     let is_unsharded = column.is_none()
         && unsharded::are_supported()
         && !hypertable::is(table)
         && request.table.filter(|_| request.is_partition).is_none_or(unsharded::is);
     if !is_unsharded || partition::topmost(table).is_some() {
-        obstacles::check_all([&NOT_STANDALONE], table, 0, &TARGET)?;
+        obstacles::check_all([&NOT_STANDALONE], table, 0, &TARGET);
     }
     let layout = Layout { column, shards, group, is_unsharded, nodes };
     with_hook(table, || convert(table, &layout))
 }
 
 /// Runs a change of distribution, confined to the table's owner.
-pub fn with_hook(table: Oid, convert: impl Fn() -> Result<(), spi::Error>) -> Result<(), spi::Error> {
+pub fn with_hook(table: Oid, convert: impl Fn()) {
     run_confined(Conversion::Distribution, table, convert)
 }
 
 /// The same for any kind of conversion.
-pub fn run_confined(
-    kind: Conversion,
-    table: Oid,
-    convert: impl Fn() -> Result<(), spi::Error>,
-) -> Result<(), spi::Error> {
+pub fn run_confined(kind: Conversion, table: Oid, convert: impl Fn()) {
     owner_code::confine_table(table, || {
-        let mut result = Ok(());
+        let mut result = ();
         parts::around_conversion(kind, table, &mut || result = convert());
         result
     })
 }
 
 /// Distributes a locked table, and then each of its partitions.
-pub fn convert(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
+pub fn convert(table: Oid, layout: &Layout) {
     let (mut members, is_hypertable) = (partition::family(table, LockMode::AccessExclusive), hypertable::is(table));
     if is_hypertable {
         members.truncate(1);
     } else if layout.is_unsharded {
-        members = unsharded::hierarchy(table)?;
+        members = unsharded::hierarchy(table);
     }
     let handover = Handover::begin(&members).or_raise();
     // Partitions may have different owners.
     let prepare = |member: &Oid| owner_code::confine_table(*member, || prepare(*member, layout));
-    let restore: Vec<_> = here(|| members.iter().map(prepare).collect::<Result<_, _>>())?;
+    let restore: Vec<_> = here(|| members.iter().map(prepare).collect());
     pending_keys::around(&members, layout.nodes, true, |member| {
         let _scratch = ScratchContext::enter();
         owner_code::confine_table(member, || match is_partitioned(member) {
@@ -150,27 +140,27 @@ pub fn convert(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
             true => convert_parent(member, layout),
             false => convert_leaf(member, layout),
         })
-    })?;
+    });
     for (member, statements) in members.iter().zip(&restore) {
-        let run = || statements.as_deref().map_or(Ok(()), Spi::run);
-        owner_code::confine_table(*member, || server::with_portable_settings(run))?;
+        let run = || statements.iter().for_each(|sql| spi::run(sql));
+        owner_code::confine_table(*member, || server::with_portable_settings(run));
     }
     if let Some(nodes) = layout.nodes {
-        nodes.run(&attachments::statements(&members)?, SYSTEM).or_raise();
+        nodes.run(&attachments::statements(&members), SYSTEM).or_raise();
         grantors::restore_on_others(members.iter().copied().flat_map(sequences::used_by).collect());
     }
     handover.finish().or_raise();
-    waiting::guard()?;
+    waiting::guard();
     dependents::share(&members)
 }
 
 /// A crash empties unlogged tables on one node only, which would leave a part of a table, or copies that differ.
-pub fn make_logged(table: Oid) -> Result<(), spi::Error> {
+pub fn make_logged(table: Oid) {
     const UNLOGGED: &str =
         "SELECT oid::regclass::text FROM pg_class WHERE oid = $1 AND relkind = 'r' AND relpersistence = 'u'";
-    let Some(name) = one(UNLOGGED, &[table.into()])? else { return Ok(()) };
+    let Some(name) = spi::one::<String>(UNLOGGED, &[table.into()]) else { return };
     pgrx::notice!("making unlogged table {name} logged, so that a crash of one node cannot empty a part of it");
-    Spi::run(&format!("ALTER TABLE {name} SET LOGGED"))
+    spi::run(&format!("ALTER TABLE {name} SET LOGGED"))
 }
 
 pub(super) fn is_partitioned(table: Oid) -> bool {
@@ -178,37 +168,38 @@ pub(super) fn is_partitioned(table: Oid) -> bool {
 }
 
 /// Checks a table before any rows move. Returns the result of [`set_aside`].
-fn prepare(table: Oid, layout: &Layout) -> Result<Option<String>, spi::Error> {
+fn prepare(table: Oid, layout: &Layout) -> Option<String> {
     if layout.is_unsharded {
-        return unsharded::prepare(table).map(|()| None);
+        unsharded::prepare(table);
+        return None;
     }
     lock_local(table);
-    waiting::release(table)?;
-    drop_default_parameter(table)?;
-    make_logged(table)?;
+    waiting::release(table);
+    drop_default_parameter(table);
+    make_logged(table);
     let [ordinary, _, method] = &obstacles::KINDS;
     obstacles::check_all(
         if is_partitioned(table) { PARTITIONED.each_ref() } else { [ordinary, method] },
         table,
         1,
         &TARGET,
-    )?;
-    let restore = set_aside(table)?;
-    obstacles::check_definition(table, layout.column_in(table), &TARGET).map(|()| restore)
+    );
+    let restore = set_aside(table);
+    obstacles::check_definition(table, layout.column_in(table), &TARGET);
+    restore
 }
 
 /// A range- or list-partitioned table keeps its partition key, and has no shards of its own.
-fn convert_parent(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
+fn convert_parent(table: Oid, layout: &Layout) {
     if layout.column.is_some() {
         label::set(table, layout.column_in(table).into(), definition::PROVIDER, Some(definition::KEY));
     }
-    RemoteTable::create(table, layout)?.finish();
-    Ok(())
+    RemoteTable::create(table, layout).finish();
 }
 
-fn convert_leaf(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
-    let before = partition_table(table, Strategy::Hash, layout.column_in(table), FUNCTION)?;
-    let elsewhere = RemoteTable::create(table, layout)?;
+fn convert_leaf(table: Oid, layout: &Layout) {
+    let before = partition_table(table, Strategy::Hash, layout.column_in(table), FUNCTION);
+    let elsewhere = RemoteTable::create(table, layout);
     let method = if before.is_columnar { "columnar" } else { "heap" };
     let mut parts = Vec::new();
     for number in 0..layout.shards {
@@ -216,7 +207,7 @@ fn convert_leaf(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
         let is_here = elsewhere.link(number).is_none();
         let part = if is_here || before.rows.is_some() { shard::create(table, method, number) } else { Oid::INVALID };
         if is_here {
-            shard::attach(table, part, layout.shards, number)?;
+            shard::attach(table, part, layout.shards, number);
         }
         parts.push(part);
     }
@@ -226,7 +217,6 @@ fn convert_leaf(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
     }
     (0..).zip(parts).for_each(|(number, part)| elsewhere.create_shard(number, method, part));
     elsewhere.finish();
-    Ok(())
 }
 
 /// Copies the rows of `source` into one table for each shard of `table`. `column` is the distribution column of `source`.
@@ -239,7 +229,7 @@ pub fn split_rows(source: OpenRel, table: Oid, column: AttrNumber, parts: &[Oid]
 
 /// Removes what cannot be converted in place, and returns the statements that restore it: storage parameters, NOT VALID checks,
 /// and exclusion constraints, which partitioned tables support since PostgreSQL 17.
-fn set_aside(table: Oid) -> Result<Option<String>, spi::Error> {
+fn set_aside(table: Oid) -> Option<String> {
     let query = format!(
         "SELECT string_agg(format('ALTER TABLE %s %s;', $1, remove), ''), string_agg(format('ALTER TABLE %s %s;', $1, restore), '') FROM (
             SELECT format('RESET (%s)', names), format('SET (%s)', settings) FROM ({}) p (settings, names)
@@ -253,9 +243,10 @@ fn set_aside(table: Oid) -> Result<Option<String>, spi::Error> {
     );
     let name = OpenRel::table(table, LockMode::NoLock).rel().sql_name();
     server::with_portable_settings(|| {
-        let (remove, restore) = Spi::get_two_with_args::<String, String>(&query, &[name.into()])?;
+        let [remove, restore] = spi::execute_first(&query, &[name.into()], |row| [row.get::<String>(1), row.get(2)]);
         let restore = restore.map(|statements| operator_schemas::wrap(table, statements));
-        remove.iter().try_for_each(|statements| Spi::run(statements)).map(|()| restore)
+        remove.iter().for_each(|statements| spi::run(statements));
+        restore
     })
 }
 

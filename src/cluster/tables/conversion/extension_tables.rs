@@ -7,12 +7,11 @@ use crate::cluster::map::{self, Version};
 use crate::cluster::tables::ddl_propagation::{AllNodes, ask, run_on};
 use crate::cluster::tables::recreate::table_ddl;
 use crate::cluster::tables::{SYSTEM, relocation, sequences};
-use crate::partitioning::convert::oids;
 use crate::pg::catalog::{self, Catalog, relations};
-use crate::pg::error::{OrRaise, OrochiError, done};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, owner_code};
-use crate::pg::{LockMode, OpenRel};
+use crate::pg::{LockMode, OpenRel, spi};
 use pgrx::PgSqlErrorCode;
 use std::ffi::CString;
 use std::rc::Rc;
@@ -49,7 +48,7 @@ fn replicate(link: &Rc<Link>, table: Oid, may_overwrite: bool) -> Result<(), Oro
     let hashes = format!("SELECT md5(ROW(t.*)::text) FROM ONLY {name} t LIMIT {MAX_ROWS}");
     run_on(link, &format!("LOCK TABLE {name}"), SYSTEM)?;
     // No policy may hide a row.
-    let read = || Ok::<_, OrochiError>((node_query::run_here(&hashes, &[])?, ask(link, &hashes, &[])?));
+    let read = || Ok::<_, OrochiError>((node_query::run_here(&hashes, &[]), ask(link, &hashes, &[])?));
     let (mut own, mut theirs) = server::as_superuser(|| relocation::with_exact_text(read))?;
     own.sort_unstable();
     theirs.sort_unstable();
@@ -79,13 +78,14 @@ pub fn share_lookup_tables(nodes: &AllNodes) {
     }
     server::with_system_names(|| {
         for (extension, name) in LOOKUP_TABLES {
-            for table in done(oids(&format!("{MEMBERS} AND c.relname = $2"), &[extension.into(), name.into()])) {
+            for table in spi::column::<Oid>(&format!("{MEMBERS} AND c.relname = $2"), &[extension.into(), name.into()])
+            {
                 if OpenRel::table(table, LockMode::AccessShare).rel().is_new_in_transaction()
                     && Distribution::of(table).is_none()
                     && server::owns(table)
                 {
                     distribute::lock_local(table);
-                    done(reference::create(table, Some(nodes)));
+                    reference::create(table, Some(nodes));
                 }
             }
         }
@@ -94,7 +94,7 @@ pub fn share_lookup_tables(nodes: &AllNodes) {
 
 /// Every node runs an update script, so the extension's reference tables are local until [`after_update`]. Returns them.
 pub fn before_update(extension: &str, nodes: &AllNodes) -> Result<Vec<Oid>, OrochiError> {
-    let mut tables = done(server::with_system_names(|| oids(MEMBERS, &[extension.into()])));
+    let mut tables = server::with_system_names(|| spi::column::<Oid>(MEMBERS, &[extension.into()]));
     tables.retain(|table| Distribution::of(*table).is_some());
     for &table in &tables {
         let name = relations::sql_name(table);

@@ -9,19 +9,17 @@ use crate::cluster::tables::ddl_propagation::{AllNodes, ask};
 use crate::cluster::tables::unsharded::reshape;
 use crate::cluster::tables::{call_propagation, relocation};
 use crate::columnar::write::write_buffer;
-use crate::partitioning::convert::one;
 use crate::partitioning::obstacles::check_all;
 use crate::partitioning::part;
 use crate::pg::catalog::{label, relations::sql_name};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::executor::select;
 use crate::pg::memory::ScratchContext;
 use crate::pg::partition;
 use crate::pg::partition::repartition::{self, Strategy};
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, owner_code};
-use crate::pg::{LockMode, OpenRel, compat};
-use pgrx::{PgSqlErrorCode, spi};
+use crate::pg::{LockMode, OpenRel, compat, spi};
+use pgrx::PgSqlErrorCode;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::ffi::{CStr, CString};
@@ -83,12 +81,13 @@ pub struct Shards {
 
 impl Shards {
     /// Fails unless each shard exists exactly once.
-    pub fn find(table: Oid, nodes: Option<&AllNodes>) -> Result<Self, spi::Error> {
+    pub fn find(table: Oid, nodes: Option<&AllNodes>) -> Self {
         const QUERY: &str = include_str!("gather.sql");
         let name = sql_name(table);
-        let mut parts: Vec<Part> = parse(server::with_portable_text(|| one(QUERY, &[name.as_str().into()]))?);
+        let mut parts: Vec<Part> =
+            parse(server::with_portable_text(|| spi::one::<String>(QUERY, &[name.as_str().into()])));
         let parents = parts.iter().filter(|part| !part.is_leaf).map(|part| part.oid.into());
-        parents.chain([table]).try_for_each(|parent| check_all([&reshape::OBJECT_OF_SHARD], parent, 0, &TARGET))?;
+        parents.chain([table]).for_each(|parent| check_all([&reshape::OBJECT_OF_SHARD], parent, 0, &TARGET));
         for link in nodes.into_iter().flat_map(AllNodes::others) {
             let found = parse(ask(link, QUERY, &[CString::new(name.as_str()).ok()]).or_raise().pop());
             parts.extend(found.into_iter().map(|part| Part { node: Some(link.node().id), ..part }));
@@ -110,13 +109,13 @@ impl Shards {
             let detail = format!("{} is a foreign table, a default partition or a subpartition.", part.name);
             refuse(PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED, detail, "Detach it first.");
         }
-        let parameters = one(storage::PARAMETERS, &[name.into()])?
+        let parameters = spi::one::<String>(storage::PARAMETERS, &[name.into()])
             .or_else(|| call_propagation::ask(table, storage::PARAMETERS, &[]).pop());
-        Ok(Self { table, leaves: parts, parameters })
+        Self { table, leaves: parts, parameters }
     }
 
     /// Copies the rows. The table must have lost its label here, and still exist on the other nodes.
-    pub fn gather(&self) -> Result<(), spi::Error> {
+    pub fn gather(&self) {
         for leaf in partition::leaves(self.table) {
             write_buffer::flush_table(OpenRel::table(leaf, LockMode::AccessExclusive).rel());
         }
@@ -125,36 +124,35 @@ impl Shards {
         })
     }
 
-    fn fill_table(&self) -> Result<(), spi::Error> {
-        reshape::absorb_shards(self.table, are_columnar(&self.leaves), self.parameters.as_deref(), FUNCTION)?;
+    fn fill_table(&self) {
+        reshape::absorb_shards(self.table, are_columnar(&self.leaves), self.parameters.as_deref(), FUNCTION);
         self.leaves.iter().filter(|leaf| leaf.node.is_some()).for_each(|leaf| leaf.copy_to(self.table));
-        Ok(())
     }
 
-    fn fill_chunks(&self) -> Result<(), spi::Error> {
+    fn fill_chunks(&self) {
         const TIME: &str =
             "SELECT max(objsubid)::int2 FROM pg_seclabel WHERE objoid = $1 AND provider = 'orochi_hypertable'";
         let table = self.table;
-        let time: i16 = select::one(TIME, &[table.into()])?.unwrap_or_default();
-        let chunks = self.merged_chunks(time)?;
-        let filled: Vec<_> = chunks.iter().map(|chunk| self.fill_chunk(chunk)).collect::<Result<_, _>>()?;
-        reshape::drop_shards(table)?;
+        let time: i16 = spi::one(TIME, &[table.into()]).unwrap_or_default();
+        let chunks = self.merged_chunks(time);
+        let filled: Vec<_> = chunks.iter().map(|chunk| self.fill_chunk(chunk)).collect();
+        reshape::drop_shards(table);
         label::set(table, time.into(), label::HYPERTABLE, None);
         repartition::replace_key(table, Strategy::Range, time, FUNCTION);
-        chunks.iter().zip(filled).try_for_each(|(Chunk { first, next, .. }, chunk)| {
+        chunks.iter().zip(filled).for_each(|(Chunk { first, next, .. }, chunk)| {
             let _scratch = ScratchContext::enter();
             let bounds = hypertable::range([first.as_deref(), next.as_deref()]);
             part::attach(OpenRel::table(table, LockMode::NoLock).rel(), chunk, &bounds)
         })
     }
 
-    fn fill_chunk(&self, chunk: &Chunk) -> Result<Oid, spi::Error> {
+    fn fill_chunk(&self, chunk: &Chunk) -> Oid {
         let _scratch = ScratchContext::enter();
         let leaves = Vec::from_iter(chunk.leaves.iter().map(|position| &self.leaves[*position]));
         let (open, is_columnar) = (OpenRel::table(self.table, LockMode::NoLock), are_columnar(leaves.iter().copied()));
         let method = if is_columnar { "columnar" } else { "heap" };
         let new = part::create(open.rel(), &open.rel().c_name(), &leaves[0].suffix, Some(method));
-        part::inherit_not_valid(self.table, new)?;
+        part::inherit_not_valid(self.table, new);
         // With the latest creation time, retention drops no row earlier than before.
         label::set(new, 0, label::HYPERTABLE, leaves.iter().filter_map(|leaf| leaf.label.as_deref()).max());
         leaves.iter().for_each(|leaf| leaf.copy_to(new));
@@ -162,15 +160,15 @@ impl Shards {
             // Full and sorted stripes, as compress_chunk() leaves them.
             compat::rewrite(new);
         }
-        Ok(new)
+        new
     }
 
     /// Merges overlapping ranges. Shards have different bounds around a change of the chunk interval.
-    fn merged_chunks(&self, time: i16) -> Result<Vec<Chunk>, spi::Error> {
+    fn merged_chunks(&self, time: i16) -> Vec<Chunk> {
         const TYPE: &str =
             "SELECT concat(format_type(atttypid, atttypmod), ' COLLATE ' || nullif(attcollation, 0)::regcollation)
             FROM pg_attribute WHERE attrelid = $1 AND attnum = $2";
-        let kind = one(TYPE, &[self.table.into(), time.into()])?.unwrap_or_default();
+        let kind = spi::one::<String>(TYPE, &[self.table.into(), time.into()]).unwrap_or_default();
         // A chunk begins where no range is open. At equal times, ends come first.
         let query = format!(
             "WITH edges AS (SELECT leaf - 1 AS leaf, bound, step, row_number() OVER sorted AS place, sum(step) OVER sorted AS open
@@ -181,6 +179,6 @@ impl Shards {
                 FROM (SELECT *, count(*) FILTER (WHERE step = open) OVER (ORDER BY place) AS number FROM edges) e GROUP BY number ORDER BY number) chunk"
         );
         let bounds = serde_json::json!(Vec::from_iter(self.leaves.iter().map(|leaf| &leaf.bounds)));
-        one(&query, &[bounds.to_string().into()]).map(parse)
+        parse(spi::one(&query, &[bounds.to_string().into()]))
     }
 }

@@ -12,11 +12,9 @@ use crate::cluster::tables::ddl_propagation::run_on;
 use crate::cluster::tables::unsharded::reshape;
 use crate::cluster::tables::{SYSTEM, TARGET};
 use crate::columnar::am;
-use crate::partitioning::convert::one;
 use crate::partitioning::obstacles::{self, Obstacle};
 use crate::partitioning::part;
 use crate::pg::catalog::{self, label};
-use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::memory::ScratchContext;
@@ -24,9 +22,9 @@ use crate::pg::partition::repartition::{self, Strategy};
 use crate::pg::partition::{self, ddl, stand_in};
 use crate::pg::pg_sys::Oid;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{LockMode, OpenRel, compat, server};
+use crate::pg::{LockMode, OpenRel, compat, server, spi};
 use pgrx::prelude::*;
-use pgrx::spi::{self, quote_literal};
+use pgrx::spi::quote_literal;
 
 /// What would be lost with the old chunks.
 const OBSTACLES: [Obstacle; 2] = [
@@ -52,8 +50,8 @@ pub fn is(table: Oid) -> bool {
 type Bounds<'a> = [Option<&'a str>; 2];
 
 /// The table and its chunks must be locked.
-pub fn convert(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
-    obstacles::check_all(&OBSTACLES, table, 0, &TARGET)?;
+pub fn convert(table: Oid, layout: &Layout) {
+    obstacles::check_all(&OBSTACLES, table, 0, &TARGET);
     let open = OpenRel::table(table, LockMode::NoLock);
     let name = open.rel().sql_name();
     let missing = || OrochiError::Internal(format!("hypertable {name} has no time column"));
@@ -68,38 +66,31 @@ pub fn convert(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
     drop(open);
     for (chunk, _) in &chunks {
         let _scratch = ScratchContext::enter();
-        reshape::drop_derived_keys(*chunk)?;
+        reshape::drop_derived_keys(*chunk);
         let chunk = OpenRel::table(*chunk, LockMode::NoLock).rel().sql_name();
         ddl::execute(&format!("ALTER TABLE {name} DETACH PARTITION {chunk}"));
     }
     repartition::replace_key(table, Strategy::Hash, layout.column_in(table), FUNCTION);
     label::set(table, time.into(), label::HYPERTABLE, Some("time"));
-    let elsewhere = RemoteTable::create(table, layout)?;
+    let elsewhere = RemoteTable::create(table, layout);
     for number in 0..layout.shards {
         match elsewhere.link(number) {
             Some(_) => elsewhere.create_shard(number, "heap", Oid::INVALID),
-            None => shard::attach(table, shard::create(table, "heap", number), layout.shards, number)?,
+            None => shard::attach(table, shard::create(table, "heap", number), layout.shards, number),
         }
     }
     let by_time = format!("SELECT orochi_internal.partition_shards({}, false);", quote_literal(&name));
-    Spi::run(&by_time)?;
+    spi::run(&by_time);
     if let Some(nodes) = layout.nodes {
-        nodes.run(&(by_time + &policies(table)?), SYSTEM).or_raise();
+        nodes.run(&(by_time + &policies(table)), SYSTEM).or_raise();
     }
     for (chunk, [first, next]) in &chunks {
-        split_chunk(table, *chunk, [first.as_deref(), next.as_deref()], layout, &elsewhere)?;
+        split_chunk(table, *chunk, [first.as_deref(), next.as_deref()], layout, &elsewhere);
     }
     elsewhere.finish();
-    Ok(())
 }
 
-fn split_chunk(
-    table: Oid,
-    chunk: Oid,
-    bounds: Bounds,
-    layout: &Layout,
-    elsewhere: &RemoteTable,
-) -> Result<(), spi::Error> {
+fn split_chunk(table: Oid, chunk: Oid, bounds: Bounds, layout: &Layout, elsewhere: &RemoteTable) {
     let _scratch = ScratchContext::enter();
     let source = OpenRel::table(chunk, LockMode::NoLock);
     let method = if am::is_columnar(source.rel().raw()) { "columnar" } else { "heap" };
@@ -112,7 +103,7 @@ fn split_chunk(
     for (shard, part) in (0..).zip(parts) {
         let Some(link) = elsewhere.link(shard) else {
             label::set(part, 0, label::HYPERTABLE, created_at.as_deref());
-            attach(table, shard, part, bounds)?;
+            attach(table, shard, part, bounds);
             continue;
         };
         let created = elsewhere.call(link, "create_shard_chunk($1, $2, $3, $4)", shard, &[Some(method), Some(suffix)]);
@@ -124,16 +115,16 @@ fn split_chunk(
         }
         elsewhere.call(link, "attach_shard_chunk($1, $2, $3, $4, $5)", shard, &[Some(&created), bounds[0], bounds[1]]);
     }
-    Ok(())
 }
 
 /// The statements that give another node the compression, retention and tiering jobs of a hypertable.
-pub fn policies(table: Oid) -> Result<String, spi::Error> {
+pub fn policies(table: Oid) -> String {
     const QUERY: &str = "SELECT string_agg(format('SELECT orochi.alter_job(orochi.add_job(%L, %L, %L, %L, scheduled => %L, fixed_schedule => %L, timezone => %L),
             max_runtime => %L, max_retries => %L, retry_period => %L);', proc, schedule_interval, config || jsonb_build_object('hypertable', hypertable::text),
             initial_start, scheduled, fixed_schedule, timezone, max_runtime, max_retries, retry_period), '' ORDER BY job_id)
         FROM orochi_internal.job WHERE hypertable = $1";
-    server::as_superuser(|| server::with_portable_text(|| one(QUERY, &[table.into()]))).map(Option::unwrap_or_default)
+    server::as_superuser(|| server::with_portable_text(|| spi::one::<String>(QUERY, &[table.into()])))
+        .unwrap_or_default()
 }
 
 fn create(table: Oid, shard: u32, method: &str, suffix: &str) -> Oid {
@@ -150,7 +141,7 @@ fn create(table: Oid, shard: u32, method: &str, suffix: &str) -> Oid {
     )
 }
 
-fn attach(table: Oid, shard: u32, chunk: Oid, bounds: Bounds) -> Result<(), spi::Error> {
+fn attach(table: Oid, shard: u32, chunk: Oid, bounds: Bounds) {
     let _scratch = ScratchContext::enter();
     let lock = LockMode::ShareUpdateExclusive;
     let open = OpenRel::owned(table, lock);
@@ -204,5 +195,5 @@ fn attach_shard_chunk(
 ) {
     server::forbid_if_read_only(c"orochi_internal.attach_shard_chunk()");
     participant::require_coordinator("function attach_shard_chunk").or_raise();
-    done(server::with_system_names(|| attach(table_name.0, shard.0.unsigned_abs(), chunk.0, [range_start, range_end])));
+    server::with_system_names(|| attach(table_name.0, shard.0.unsigned_abs(), chunk.0, [range_start, range_end]));
 }

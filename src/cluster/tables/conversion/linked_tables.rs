@@ -8,7 +8,6 @@ use super::obstacles::RULE_IN_CASCADE;
 use super::{column_types, hypertable, pending_keys};
 use crate::cluster::definition::Distribution;
 use crate::cluster::tables::{TARGET, key, unsharded};
-use crate::partitioning::convert::{oids, one};
 use crate::partitioning::obstacles::{self, KINDS};
 use crate::pg::catalog::relations::sql_name;
 use crate::pg::catalog::{constraints, label};
@@ -16,8 +15,8 @@ use crate::pg::commands::row_trigger;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::logical::publication;
 use crate::pg::pg_sys::Oid;
-use crate::pg::{LockMode, OpenRel, partition};
-use pgrx::{PgSqlErrorCode, spi};
+use crate::pg::{LockMode, OpenRel, partition, spi};
+use pgrx::PgSqlErrorCode;
 
 pub const BLOCKING_HINT: &str = "Use orochi.create_distributed_table(), which blocks reads and writes.";
 const KEY_HINT: &str =
@@ -47,13 +46,13 @@ pub fn refusal(table: Oid, detail: impl Into<String>, hint: &'static str) -> Oro
 }
 
 /// Locks and returns them, parents before their partitions. Raises an error if one cannot be converted.
-pub fn find(table: Oid, column: &str, lock: LockMode) -> Result<Vec<Member>, spi::Error> {
+pub fn find(table: Oid, column: &str, lock: LockMode) -> Vec<Member> {
     let mut members = Vec::new();
-    add(&mut members, table, column, lock)?;
-    let (mut next, family) = (0, family_of(table, column)?);
+    add(&mut members, table, column, lock);
+    let (mut next, family) = (0, family_of(table, column));
     while let Some((own, column)) = members.get(next).map(|member| (member.table, member.column.clone())) {
         next += 1;
-        for key in oids(KEYS, &[own.into()])? {
+        for key in spi::column::<Oid>(KEYS, &[own.into()]) {
             let ends = [constraints::table(key), constraints::referenced_table(key)];
             let other = ends.into_iter().flatten().find(|end| *end != own).unwrap_or(own);
             if Distribution::of(other) == Some(Distribution::Reference) {
@@ -66,42 +65,41 @@ pub fn find(table: Oid, column: &str, lock: LockMode) -> Result<Vec<Member>, spi
             if Distribution::of(other) != Distribution::of(table) {
                 refuse("links a local and a distributed table", BLOCKING_HINT);
             }
-            let paired = one(PAIRED_COLUMN, &[key.into(), own.into(), column.as_str().into()])?;
+            let paired = spi::one::<String>(PAIRED_COLUMN, &[key.into(), own.into(), column.as_str().into()]);
             match (paired, members.iter().find(|member| member.table == other)) {
                 (Some(paired), Some(known)) if paired == known.column => {}
-                (Some(paired), None) if family_of(other, &paired)? == family => {
-                    add(&mut members, partition::topmost(other).unwrap_or(other), &paired, lock)?;
+                (Some(paired), None) if family_of(other, &paired) == family => {
+                    add(&mut members, partition::topmost(other).unwrap_or(other), &paired, lock);
                 }
                 _ => refuse("would reference rows on other nodes", KEY_HINT),
             }
         }
     }
-    Ok(members)
+    members
 }
 
-pub fn family_of(table: Oid, column: &str) -> Result<Oid, spi::Error> {
+pub fn family_of(table: Oid, column: &str) -> Oid {
     key::family(OpenRel::table(table, LockMode::AccessShare).rel(), column)
 }
 
-fn add(members: &mut Vec<Member>, root: Oid, column: &str, lock: LockMode) -> Result<(), spi::Error> {
+fn add(members: &mut Vec<Member>, root: Oid, column: &str, lock: LockMode) {
     drop(OpenRel::table(root, lock));
-    obstacles::check_all([&NOT_STANDALONE], root, 0, &TARGET)?;
+    obstacles::check_all([&NOT_STANDALONE], root, 0, &TARGET);
     for table in partition::family(root, lock) {
-        check(table, column)?;
+        check(table, column);
         members.push(Member { table, column: column.into() });
     }
-    Ok(())
 }
 
-fn check(table: Oid, column: &str) -> Result<(), spi::Error> {
+fn check(table: Oid, column: &str) {
     const TRIGGERS: &str = "SELECT oid FROM pg_trigger WHERE tgrelid = $1 AND starts_with(tgname::text, $2)";
     let problem = if Distribution::of(table).is_some() && !unsharded::is(table) {
         Some("It is a reference table, or has shards already.")
     } else if hypertable::is(table) {
         Some("It is a hypertable.")
-    } else if pending_keys::exist(table)? {
+    } else if pending_keys::exist(table) {
         Some("One of its foreign keys links a local and a distributed table.")
-    } else if !oids(TRIGGERS, &[table.into(), row_trigger::INVALIDATION_PREFIX.into()])?.is_empty() {
+    } else if !spi::column::<Oid>(TRIGGERS, &[table.into(), row_trigger::INVALIDATION_PREFIX.into()]).is_empty() {
         Some("A continuous aggregate depends on it.")
     } else {
         label::get(table, 0, label::MIRROR).map(|_| "It is the target of a mirror.")
@@ -115,9 +113,9 @@ fn check(table: Oid, column: &str) -> Result<(), spi::Error> {
     }
     let [ordinary, _, method] = &KINDS;
     let kinds = if distribute::is_partitioned(table) { PARTITIONED.each_ref() } else { [ordinary, method] };
-    obstacles::check_all(kinds.into_iter().chain([&RULE_IN_CASCADE]), table, 1, &TARGET)?;
+    obstacles::check_all(kinds.into_iter().chain([&RULE_IN_CASCADE]), table, 1, &TARGET);
     column_types::check(table).or_raise();
-    obstacles::check_template(table, OpenRel::table(table, LockMode::NoLock).rel().column_number(column), &TARGET)?;
+    obstacles::check_template(table, OpenRel::table(table, LockMode::NoLock).rel().column_number(column), &TARGET);
     // Its attachments can refuse.
-    distribute::with_hook(table, || Ok(()))
+    distribute::with_hook(table, || ())
 }

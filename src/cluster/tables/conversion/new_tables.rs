@@ -19,7 +19,6 @@ use crate::pg::server::session_settings;
 use crate::pg::server::{self, database};
 use crate::workers::EXTENSION;
 use pgrx::guc::{GucContext, GucFlags, GucRegistry, GucSetting, PostgresGucEnum};
-use pgrx::spi;
 use std::ffi::CString;
 
 #[derive(Clone, Copy, PartialEq, Eq, PostgresGucEnum)]
@@ -102,7 +101,7 @@ impl NewTable {
         lookup::relation_in(self.schema, &self.name).unwrap_or_default()
     }
 
-    pub fn distribute(&self) -> Result<(), spi::Error> {
+    pub fn distribute(&self) {
         let (table, nodes) = (self.oid(), AllNodes::connect().or_raise());
         let (parent, nodes) = (self.parent, nodes.as_ref());
         if RelKind::of(table) == RelKind::MATVIEW
@@ -112,7 +111,7 @@ impl NewTable {
                 "materialized view {:?} is not propagated to other nodes, because it depends on local relation {local}",
                 self.name
             );
-            return Ok(());
+            return;
         }
         server::with_system_names(|| {
             if let Some(Distribution::Hash { shards, group }) = parent.and_then(Distribution::of) {
@@ -125,9 +124,9 @@ impl NewTable {
                         is_unsharded: parent.is_some_and(unsharded::is),
                         nodes,
                     },
-                )?;
+                );
             } else {
-                distribute::distribute(table, None, &GroupRequest::new(None, group::DEFAULT)?, nodes)?;
+                distribute::distribute(table, None, &GroupRequest::new(None, group::DEFAULT), nodes);
             }
             pending_keys::forbid(table)
         })

@@ -5,7 +5,6 @@ use crate::cluster::tables::unsharded;
 use crate::partitioning::obstacles::{ConversionTarget, KINDS, Obstacle, check_all};
 use crate::pg::error::OrRaise;
 use crate::pg::pg_sys::{AttrNumber, Oid};
-use pgrx::spi;
 
 /// As in `partitioning`; the column is that by which the table is distributed, or 0.
 const OBSTACLES: [Obstacle; 3] = [
@@ -69,7 +68,7 @@ const FOREIGN_KEYS: [Obstacle; 1] = [Obstacle {
 }];
 
 /// Raises an error if a table has something that other nodes could not have.
-pub fn check(table: Oid, column: AttrNumber, aim: &ConversionTarget) -> Result<(), spi::Error> {
+pub fn check(table: Oid, column: AttrNumber, aim: &ConversionTarget) {
     super::column_types::check(table).or_raise();
     crate::cluster::tables::replication::publications::check_table(table).or_raise();
     if unsharded::is(table) {
@@ -82,12 +81,12 @@ pub fn check(table: Oid, column: AttrNumber, aim: &ConversionTarget) -> Result<(
 }
 
 /// Raises an error unless a table is ordinary, standalone and durable.
-pub fn check_kind(table: Oid, aim: &ConversionTarget) -> Result<(), spi::Error> {
+pub fn check_kind(table: Oid, aim: &ConversionTarget) {
     let [ordinary, _, method] = &KINDS;
     check_all([ordinary, &super::distribute::NOT_STANDALONE, method], table, 1, aim)
 }
 
 /// Raises an error if rows of a table may reference rows on other nodes. The table must already have its distribution label.
-pub fn check_foreign_keys(table: Oid, column: AttrNumber, aim: &ConversionTarget) -> Result<(), spi::Error> {
+pub fn check_foreign_keys(table: Oid, column: AttrNumber, aim: &ConversionTarget) {
     check_all(&FOREIGN_KEYS, table, column, aim)
 }

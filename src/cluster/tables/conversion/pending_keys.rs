@@ -9,15 +9,14 @@ use crate::cluster::definition::Distribution;
 use crate::cluster::map;
 use crate::cluster::tables::ddl_propagation::{self, AllNodes, here};
 use crate::cluster::tables::{SYSTEM, TARGET, key};
-use crate::partitioning::convert::{oids, one};
 use crate::partitioning::moving;
 use crate::pg::catalog::constraints;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::owner_code;
-use crate::pg::{LockMode, OpenRel, partition, server};
+use crate::pg::{LockMode, OpenRel, partition, server, spi};
 use pgrx::prelude::*;
-use pgrx::spi::{self, quote_identifier, quote_literal};
+use pgrx::spi::{quote_identifier, quote_literal};
 
 const FUNCTION: &str = "orochi_internal.pending_foreign_key";
 
@@ -59,11 +58,11 @@ impl ForeignKey {
     }
 
     /// Creates the triggers. `staying` is the table that is local after the conversion.
-    fn suspend(self, staying: Oid, nodes: &AllNodes) -> Result<(), spi::Error> {
+    fn suspend(self, staying: Oid, nodes: &AllNodes) {
         const IS_CHANGED: &str = "SELECT format('NOT record_image_eq(ROW(%s), ROW(%s))', string_agg('OLD.' || quote_ident(attname), ', '), string_agg('NEW.' || quote_ident(attname), ', '))
             FROM pg_constraint k JOIN pg_attribute ON attrelid = $2 AND attnum = ANY (CASE $2 WHEN conrelid THEN conkey ELSE confkey END) WHERE k.oid = $1";
         let (constraint, node) = (constraints::name(self.oid).unwrap_or_default(), nodes.map.me);
-        if oids(FIND_FUNCTION, &[])?.is_empty() {
+        if spi::column::<Oid>(FIND_FUNCTION, &[]).is_empty() {
             let what = format!("foreign key \"{constraint}\" links the table with local table {}", name(staying));
             OrochiError::Unsupported { what, hint: Some("Run ALTER EXTENSION orochi UPDATE on every node.") }.raise();
         }
@@ -80,29 +79,27 @@ impl ForeignKey {
                 "truncate" => String::new(),
                 "update" => format!(
                     "FOR EACH ROW WHEN ({})",
-                    one(IS_CHANGED, &[self.oid.into(), table.into()])?.unwrap_or_default()
+                    spi::one::<String>(IS_CHANGED, &[self.oid.into(), table.into()]).unwrap_or_default()
                 ),
                 _ => "FOR EACH ROW".into(),
             };
             let trigger = format!("\"Orochi_pending_{}_{node}_{event}\"", self.oid.to_u32());
             let create =
                 format!("CREATE TRIGGER {trigger} AFTER {event} ON {} {rows} EXECUTE FUNCTION {call}", name(table));
-            as_owner_of(table, || here(|| Spi::run(&create)))?;
+            as_owner_of(table, || here(|| spi::run(&create)));
             if !is_local(table) {
                 as_owner_of(table, || nodes.run(&create, SYSTEM)).or_raise();
             }
         }
-        Ok(())
     }
 
     /// Adds the key on the other nodes, which have just got the referenced table.
-    fn propagate(self, nodes: &AllNodes) -> Result<(), spi::Error> {
+    fn propagate(self, nodes: &AllNodes) {
         const ADD: &str = "SELECT format('ALTER TABLE %1$s ADD CONSTRAINT %2$I %3$s; COMMENT ON CONSTRAINT %2$I ON %1$s IS %4$L',
             conrelid::regclass, conname, pg_get_constraintdef(oid), obj_description(oid, 'pg_constraint')) FROM pg_constraint WHERE oid = $1";
-        obstacles::check_foreign_keys(self.referencing, key::number(self.referencing), &TARGET)?;
-        let add = one(ADD, &[self.oid.into()])?.unwrap_or_default();
+        obstacles::check_foreign_keys(self.referencing, key::number(self.referencing), &TARGET);
+        let add = spi::one::<String>(ADD, &[self.oid.into()]).unwrap_or_default();
         as_owner_of(self.referencing, || nodes.run(&add, SYSTEM).or_raise());
-        Ok(())
     }
 }
 
@@ -114,25 +111,23 @@ struct Guard {
 }
 
 impl Guard {
-    fn all() -> Result<Vec<Self>, spi::Error> {
-        let Ok(Some(map)) = map::current() else { return Ok(Vec::new()) };
+    fn all() -> Vec<Self> {
+        let Ok(Some(map)) = map::current() else { return Vec::new() };
         let query = format!(
             "SELECT tgrelid, tgname::text FROM pg_depend d JOIN pg_trigger t ON t.oid = d.objid WHERE d.refclassid = 'pg_proc'::regclass
                 AND d.refobjid = ({FIND_FUNCTION}) AND d.classid = 'pg_trigger'::regclass AND tgparentid = 0 AND split_part(tgname, '_', 4) = $1"
         );
-        let read = |row: spi::SpiHeapTupleData| {
-            let trigger: String = row.get(2)?.unwrap_or_default();
+        let read = |row: &spi::Row| {
+            let trigger: String = row.value(2);
             let key = trigger.split('_').nth(2).and_then(|oid| ForeignKey::get(oid.parse::<u32>().ok()?.into()));
-            Ok(Self { table: row.get(1)?.unwrap_or_default(), trigger, key })
+            Some(Self { table: row.value(1), trigger, key })
         };
-        server::with_system_names(|| {
-            Spi::connect(|client| client.select(&query, None, &[map.me.to_string().into()])?.map(read).collect())
-        })
+        server::with_system_names(|| spi::rows(&query, &[map.me.to_string().into()], read))
     }
 
-    fn remove(&self) -> Result<(), spi::Error> {
+    fn remove(&self) {
         let statement = format!("DROP TRIGGER {} ON {}", quote_identifier(&self.trigger), name(self.table));
-        let run = || Spi::run(&statement);
+        let run = || spi::run(&statement);
         as_owner_of(self.table, || if is_local(self.table) { here(run) } else { run() })
     }
 }
@@ -144,45 +139,36 @@ fn has_rows(table: Oid) -> bool {
 }
 
 /// Calls `convert` for each of these locked tables. It makes them distributed ones if `gets_shards`, or else reference tables.
-pub fn around(
-    tables: &[Oid],
-    nodes: Option<&AllNodes>,
-    gets_shards: bool,
-    convert: impl Fn(Oid) -> Result<(), spi::Error>,
-) -> Result<(), spi::Error> {
-    let Some(nodes) = nodes else { return tables.iter().copied().try_for_each(convert) };
+pub fn around(tables: &[Oid], nodes: Option<&AllNodes>, gets_shards: bool, convert: impl Fn(Oid)) {
+    let Some(nodes) = nodes else { return tables.iter().copied().for_each(convert) };
     let mut missing = Vec::new();
     for &table in tables {
-        Guard::all()?.iter().filter(|guard| guard.table == table).try_for_each(Guard::remove)?;
-        let keys = oids(KEYS, &[table.into()])?.into_iter().filter_map(ForeignKey::get);
+        Guard::all().iter().filter(|guard| guard.table == table).for_each(Guard::remove);
+        let keys = spi::column::<Oid>(KEYS, &[table.into()]).into_iter().filter_map(ForeignKey::get);
         let (pending, completed): (Vec<_>, Vec<_>) = keys.partition(|key| is_local(key.other_than(table)));
         for key in pending.iter().filter(|key| key.referencing == table || gets_shards && has_rows(key.referencing)) {
-            key.suspend(key.other_than(table), nodes)?;
+            key.suspend(key.other_than(table), nodes);
         }
-        convert(table)?;
+        convert(table);
         missing.extend(completed.into_iter().filter(|key| key.referenced == table));
     }
     // The other nodes validate them, for which they need all partitions.
-    missing.iter().try_for_each(|key| key.propagate(nodes))?;
+    missing.iter().for_each(|key| key.propagate(nodes));
     remove_obsolete()
 }
 
 /// Calls `make_local` for these locked tables. Their keys from and to the tables that stay distributed become pending.
-pub fn around_undistribution(
-    tables: &[Oid],
-    nodes: Option<&AllNodes>,
-    make_local: impl FnOnce() -> Result<(), spi::Error>,
-) -> Result<(), spi::Error> {
+pub fn around_undistribution(tables: &[Oid], nodes: Option<&AllNodes>, make_local: impl FnOnce()) {
     const OTHER_NODE: &str = "SELECT node FROM pg_trigger, split_part(tgname, '_', 4) node
         WHERE tgrelid = $1 AND starts_with(tgname::text, 'Orochi_pending_') AND node <> $2";
     let Some(nodes) = nodes else { return make_local() };
     let mut pending = Vec::new();
     for &table in tables {
-        if let Some(node) = one(OTHER_NODE, &[table.into(), nodes.map.me.to_string().into()])? {
+        if let Some(node) = spi::one::<String>(OTHER_NODE, &[table.into(), nodes.map.me.to_string().into()]) {
             let what = format!("a foreign key links table {} with a local table of node {node}", name(table));
             OrochiError::Unsupported { what, hint: Some("Convert the table on that node.") }.raise();
         }
-        for key in oids(KEYS, &[table.into()])?.into_iter().filter_map(ForeignKey::get) {
+        for key in spi::column::<Oid>(KEYS, &[table.into()]).into_iter().filter_map(ForeignKey::get) {
             let other = key.other_than(table);
             if is_local(other) || tables.contains(&other) {
                 continue;
@@ -197,51 +183,50 @@ pub fn around_undistribution(
             }
         }
     }
-    make_local()?;
-    pending.into_iter().try_for_each(|(key, table)| key.suspend(table, nodes))?;
+    make_local();
+    pending.into_iter().for_each(|(key, table)| key.suspend(table, nodes));
     remove_obsolete()
 }
 
 /// Drops the triggers of keys that are gone or no longer pending.
-pub fn remove_obsolete() -> Result<(), spi::Error> {
+pub fn remove_obsolete() {
     let is_obsolete = |guard: &&Guard| {
         guard.key.is_none_or(|key| is_local(key.referencing) == is_local(key.referenced))
             && (is_local(guard.table) || !ddl_propagation::is_here())
     };
-    Guard::all()?.iter().filter(is_obsolete).try_for_each(Guard::remove)
+    Guard::all().iter().filter(is_obsolete).for_each(Guard::remove)
 }
 
 /// The names of the tables that pending keys link with a table or its partitions.
-fn awaited_by(table: Oid) -> Result<Option<String>, spi::Error> {
+fn awaited_by(table: Oid) -> Option<String> {
     let members = partition::family(table, LockMode::NoLock);
-    let guards = Guard::all()?.into_iter().filter(|guard| members.contains(&guard.table));
+    let guards = Guard::all().into_iter().filter(|guard| members.contains(&guard.table));
     let names: std::collections::BTreeSet<_> =
         guards.filter_map(|guard| Some(name(guard.key?.other_than(guard.table)))).collect();
-    Ok((!names.is_empty()).then(|| Vec::from_iter(names).join(", ")))
+    (!names.is_empty()).then(|| Vec::from_iter(names).join(", "))
 }
 
 /// Whether a table has pending keys on any node.
-pub fn exist(table: Oid) -> Result<bool, spi::Error> {
+pub fn exist(table: Oid) -> bool {
     const GUARDS: &str =
         "SELECT oid FROM pg_trigger WHERE tgrelid = $1 AND starts_with(tgname::text, 'Orochi_pending_')";
-    server::with_system_names(|| oids(GUARDS, &[table.into()])).map(|guards| !guards.is_empty())
+    server::with_system_names(|| spi::one::<Oid>(GUARDS, &[table.into()])).is_some()
 }
 
 /// Tells the user which tables have to follow one that was converted.
-pub fn report(table: Oid) -> Result<(), spi::Error> {
-    if let Some(others) = awaited_by(table)? {
+pub fn report(table: Oid) {
+    if let Some(others) = awaited_by(table) {
         let (kind, remedy) = if is_local(table) { ("distributed", "local") } else { ("local", "distributed") };
         pgrx::warning!(
             "writes that need a foreign key check between {} and these {kind} tables fail until they are {remedy} too: {others}",
             name(table)
         );
     }
-    Ok(())
 }
 
 /// Raises an error if a table has pending keys.
-pub fn forbid(table: Oid) -> Result<(), spi::Error> {
-    let Some(others) = awaited_by(table)? else { return Ok(()) };
+pub fn forbid(table: Oid) {
+    let Some(others) = awaited_by(table) else { return };
     let what = format!("foreign keys link table {} with local tables: {others}", name(table));
     OrochiError::Unsupported { what, hint: Some("Distribute those first, or drop the foreign keys.") }.raise()
 }

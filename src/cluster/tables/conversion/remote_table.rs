@@ -15,8 +15,7 @@ use crate::cluster::tables::{SYSTEM, TARGET, relocation, sequences};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::partition::stand_in;
 use crate::pg::pg_sys::Oid;
-use crate::pg::{LockMode, OidExt, OpenRel};
-use pgrx::spi;
+use crate::pg::{LockMode, OidExt, OpenRel, spi};
 use std::ffi::CString;
 use std::rc::Rc;
 
@@ -37,25 +36,25 @@ pub struct RemoteTable<'a> {
 
 impl<'a> RemoteTable<'a> {
     /// Labels a table that has its final partition key, and creates it without shards on the other nodes.
-    pub fn create(table: Oid, layout: &Layout<'a>) -> Result<Self, spi::Error> {
+    pub fn create(table: Oid, layout: &Layout<'a>) -> Self {
         // With the label, the table's sequences would count as shared already.
         let sequences = layout.nodes.map_or_else(Vec::new, |nodes| sequences::export(nodes, &[table]));
         definition::set_label(table, Some(&layout.label(Rows::Here)));
-        let Some(nodes) = layout.nodes else { return Ok(Self::default()) };
+        let Some(nodes) = layout.nodes else { return Self::default() };
         let column = layout.column_in(table);
-        obstacles::check(table, column, &TARGET)?;
-        obstacles::check_foreign_keys(table, column, &TARGET)?;
+        obstacles::check(table, column, &TARGET);
+        obstacles::check_foreign_keys(table, column, &TARGET);
         let map = raft::ensure_group(&layout.group, layout.shards).or_raise();
         let places = map.groups.get(&layout.group).filter(|places| places.len() == layout.shards as usize).cloned();
         let places =
             places.ok_or_else(|| OrochiError::Internal(format!("group {} has no nodes", layout.group))).or_raise();
         let name = OpenRel::table(table, LockMode::NoLock).rel().sql_name();
-        let ddl = TableDdl::of(table, &table_ddl::clauses(table)?)?;
+        let ddl = TableDdl::of(table, &table_ddl::clauses(table));
         for link in nodes.others() {
             let label = label(table, &layout.label(Rows::here_if(places.contains(&link.node().id))));
             run_on(link, &format!("{}{label}{}", ddl.table, ddl.links), SYSTEM).or_raise();
         }
-        Ok(Self { nodes: Some(nodes), table, name, restrictions: ddl.restrictions, sequences, places })
+        Self { nodes: Some(nodes), table, name, restrictions: ddl.restrictions, sequences, places }
     }
 
     /// The connection to a shard's node; `None` if that is this one.

@@ -2,14 +2,12 @@
 
 use crate::cluster::definition::Distribution;
 use crate::partitioning::part;
-use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::Oid;
 use crate::pg::types::regclass::RegClass;
 use crate::pg::{LockMode, OpenRel, server};
 use pgrx::prelude::*;
-use pgrx::spi;
 
 /// Creates an empty table that can become a shard.
 pub fn create(table: Oid, method: &str, number: u32) -> Oid {
@@ -20,7 +18,7 @@ pub fn create(table: Oid, method: &str, number: u32) -> Oid {
 }
 
 /// Attaches such a table as a shard, and validates its rows.
-pub fn attach(table: Oid, shard: Oid, shards: u32, number: u32) -> Result<(), spi::Error> {
+pub fn attach(table: Oid, shard: Oid, shards: u32, number: u32) {
     let _scratch = ScratchContext::enter();
     let open = OpenRel::table(table, LockMode::ShareUpdateExclusive);
     part::attach(open.rel(), shard, &format!("WITH (MODULUS {shards}, REMAINDER {number})"))
@@ -61,5 +59,5 @@ fn attach_shard(table_name: RegClass, part: RegClass, shard: i32) {
     server::forbid_if_read_only(c"orochi_internal.attach_shard()");
     let shards = owned(table_name.0);
     drop(OpenRel::owned(part.0, LockMode::AccessExclusive));
-    done(server::with_system_names(|| attach(table_name.0, part.0, shards, shard.unsigned_abs())));
+    server::with_system_names(|| attach(table_name.0, part.0, shards, shard.unsigned_abs()));
 }

@@ -9,10 +9,8 @@ use crate::cluster::tables::ddl::views::Reads;
 use crate::cluster::tables::ddl_propagation::AllNodes;
 use crate::cluster::tables::group::GroupRequest;
 use crate::cluster::tables::unsharded;
-use crate::partitioning::convert::oids;
 use crate::partitioning::parts::statements::Next;
 use crate::pg::commands::utility::UtilityPlan;
-use crate::pg::error::done;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
@@ -23,9 +21,8 @@ use crate::pg::partition::{self, HashKey};
 use crate::pg::pg_sys::Oid;
 use crate::pg::storage::locks::lock_relation;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{LockMode, OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server, spi};
 use pgrx::prelude::*;
-use pgrx::spi;
 
 /// Executes a statement that may create a unique or exclusion index on a single-shard table; false for any other. PostgreSQL would
 /// require the partition key in the index.
@@ -86,45 +83,50 @@ COMMENT ON FUNCTION orochi.distribute_schema(regnamespace, text) IS 'converts al
 fn distribute_schema(schema_name: Option<Oid>, colocate_with: NotNull<&str>) -> SetOfIterator<'static, RegClass> {
     server::forbid_if_read_only(c"orochi.distribute_schema()");
     let schema = schema_name.ok_or_else(|| OrochiError::NullArgument { argument: "schema_name".into() }).or_raise();
-    let mut request = done(GroupRequest::new(None, colocate_with.0));
-    let tables = done(server::with_system_names(|| {
-        let mut tables = oids(TABLES, &[schema.into()])?;
+    let mut request = GroupRequest::new(None, colocate_with.0);
+    let tables = server::with_system_names(|| {
+        let mut tables = spi::column::<Oid>(TABLES, &[schema.into()]);
         tables.retain(|table| Distribution::of(*table).is_none());
         tables.iter().for_each(|table| server::require_owner_of(*table));
         let nodes = if tables.is_empty() { None } else { AllNodes::begin().or_raise() };
         tables.iter().for_each(|table| distribute::lock_local(*table));
-        let mut tables = in_dependency_order(tables)?;
+        let mut tables = in_dependency_order(tables);
         // A hypertable takes the parts of its continuous aggregates along.
         for table in tables.iter().filter(|table| Distribution::of(**table).is_none()) {
-            distribute::distribute(*table, None, &request, nodes.as_ref())?;
+            distribute::distribute(*table, None, &request, nodes.as_ref());
             request.table = Some(*table);
         }
-        tables.iter().try_for_each(|table| pending_keys::forbid(*table))?;
-        for view in oids(MATERIALIZED_VIEWS, &[schema.into()])? {
+        tables.iter().for_each(|table| pending_keys::forbid(*table));
+        for view in spi::column::<Oid>(MATERIALIZED_VIEWS, &[schema.into()]) {
             if unsharded::are_supported()
                 && Distribution::of(view).is_none()
                 && server::owns(view)
                 && Reads::of(view).own.is_none()
             {
-                distribute::distribute(view, None, &request, AllNodes::begin().or_raise().as_ref())?;
+                distribute::distribute(view, None, &request, AllNodes::begin().or_raise().as_ref());
                 tables.push(view);
             }
         }
-        Ok(tables)
-    }));
+        tables
+    });
     SetOfIterator::new(tables.into_iter().map(RegClass))
 }
 
 /// Each comes after the tables that its policies and rules use and, cycles apart, after those that it references.
-fn in_dependency_order(tables: Vec<Oid>) -> Result<Vec<Oid>, spi::Error> {
+fn in_dependency_order(tables: Vec<Oid>) -> Vec<Oid> {
     const READ: &str =
         "SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_class'::regclass AND refobjid <> ALL ($1) AND (classid, objid) IN (
         SELECT tableoid, oid FROM pg_policy WHERE polrelid = ANY ($1) UNION ALL SELECT tableoid, oid FROM pg_rewrite WHERE ev_class = ANY ($1))";
     const REFERENCED: &str = "SELECT confrelid FROM pg_constraint WHERE conrelid = $1 AND confrelid NOT IN (0, $1)";
     let (mut waiting, mut ordered) = (Vec::new(), Vec::new());
     for table in tables {
-        waiting
-            .push((table, [oids(READ, &[unsharded::hierarchy(table)?.into()])?, oids(REFERENCED, &[table.into()])?]));
+        waiting.push((
+            table,
+            [
+                spi::column::<Oid>(READ, &[unsharded::hierarchy(table).into()]),
+                spi::column::<Oid>(REFERENCED, &[table.into()]),
+            ],
+        ));
     }
     let mut remaining: std::collections::HashSet<_> = waiting.iter().map(|(table, _)| *table).collect();
     while !waiting.is_empty() {
@@ -134,5 +136,5 @@ fn in_dependency_order(tables: Vec<Oid>) -> Result<Vec<Oid>, spi::Error> {
         remaining.remove(&table);
         ordered.push(table);
     }
-    Ok(ordered)
+    ordered
 }

@@ -4,15 +4,13 @@
 //! references.
 
 use crate::cluster::map;
-use crate::partitioning::convert::oids;
 use crate::pg::error::OrochiError;
 use crate::pg::node::parse_tree::Utility;
 use crate::pg::node::{NodeRef, Ref, child, nodes};
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::owner_code;
-use crate::pg::{LockMode, OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server, spi};
 use pgrx::prelude::*;
-use pgrx::spi;
 
 const GUARD: &str = "orochi_waits";
 
@@ -24,23 +22,14 @@ const REFERRING: &str = "SELECT DISTINCT k.conrelid FROM pg_constraint k
         AND NOT EXISTS (SELECT FROM pg_seclabel o WHERE o.objoid = k.conrelid AND o.classoid = l.classoid AND o.objsubid = 0 AND o.provider = l.provider)";
 
 /// Ensures that local tables that reference distributed ones are empty, and stay so. Call it when either may be new.
-pub fn guard() -> Result<(), spi::Error> {
+pub fn guard() {
     // A cloned server has no cluster map.
-    let Ok(Some(_)) = map::current() else { return Ok(()) };
+    let Ok(Some(_)) = map::current() else { return };
     server::next_command();
-    let tables: Vec<Oid> = server::with_system_names(|| {
-        Spi::connect(|client| {
-            client
-                .select(REFERRING, None, &[])?
-                .map(|row| row.get(1))
-                .filter_map(Result::transpose)
-                .collect::<Result<_, spi::Error>>()
-        })
-    })?;
-    tables.into_iter().try_for_each(guard_table)
+    server::with_system_names(|| spi::column(REFERRING, &[])).into_iter().for_each(guard_table);
 }
 
-fn guard_table(table: Oid) -> Result<(), spi::Error> {
+fn guard_table(table: Oid) {
     let name = OpenRel::table(table, LockMode::ShareRowExclusive).rel().sql_name();
     // Only row triggers also fire for writes that name a partition.
     let is_partitioned = OpenRel::table(table, LockMode::NoLock).rel().is_partitioned();
@@ -52,10 +41,10 @@ fn guard_table(table: Oid) -> Result<(), spi::Error> {
     // The table may have another owner, and row security must not hide any row.
     let has_rows = server::as_superuser(|| {
         owner_code::confine_table(table, || {
-            Spi::run(&create)?;
-            Spi::get_one::<bool>(&format!("SELECT EXISTS (SELECT FROM {name})"))
+            spi::run(&create);
+            spi::execute_one::<bool>(&format!("SELECT EXISTS (SELECT FROM {name})"), &[])
         })
-    })?;
+    });
     if has_rows == Some(true) {
         OrochiError::Unsupported {
             what: format!("non-empty local table {name} cannot reference a distributed table"),
@@ -63,27 +52,25 @@ fn guard_table(table: Oid) -> Result<(), spi::Error> {
         }
         .raise();
     }
-    Ok(())
 }
 
 /// Allows writes to a table that is about to be distributed.
-pub fn release(table: Oid) -> Result<(), spi::Error> {
+pub fn release(table: Oid) {
     let guarded = "SELECT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = $1 AND tgname = 'orochi_waits')";
     server::with_system_names(|| {
-        if Spi::get_one_with_args::<bool>(guarded, &[table.into()])? == Some(true) {
+        if spi::execute_one::<bool>(guarded, &[table.into()]) == Some(true) {
             let name = OpenRel::table(table, LockMode::NoLock).rel().sql_name();
-            Spi::run(&format!("DROP TRIGGER {GUARD} ON {name}"))?;
+            spi::run(&format!("DROP TRIGGER {GUARD} ON {name}"));
         }
-        Ok(())
     })
 }
 
 /// Releases the tables that waited only for these, which have become local.
-pub fn release_referencing(tables: &[Oid]) -> Result<(), spi::Error> {
+pub fn release_referencing(tables: &[Oid]) {
     let query =
         format!("SELECT conrelid FROM pg_constraint WHERE confrelid = ANY ($1) AND conparentid = 0 EXCEPT {REFERRING}");
     let release = |table| server::as_superuser(|| owner_code::confine_table(table, || release(table)));
-    oids(&query, &[tables.to_vec().into()])?.into_iter().try_for_each(release)
+    spi::column::<Oid>(&query, &[tables.to_vec().into()]).into_iter().for_each(release)
 }
 
 /// Whether a statement on a local table adds a foreign key.

@@ -6,12 +6,11 @@ use crate::cluster::tables::ddl_propagation;
 use crate::pg::catalog::{Catalog, lookup};
 use crate::pg::commands::utility::UtilityPlan;
 use crate::pg::error::OrochiError;
-use crate::pg::error::done;
 use crate::pg::node::parse_tree::{Subcommand, Utility};
 use crate::pg::node::{Nil, NodeList, NodeRef, Ref, c_string, child, field, nodes, object_names, parse_tree, set};
 use crate::pg::pg_sys::{self, ObjectType::*, RangeVar};
-use crate::pg::server;
-use pgrx::{PgSqlErrorCode, Spi, pg_guard};
+use crate::pg::{server, spi};
+use pgrx::{PgSqlErrorCode, pg_guard};
 
 /// This node's local tables, with their columns.
 const OWN_TABLES: &str = include_str!("own_tables.sql");
@@ -24,8 +23,8 @@ pub fn sparing_own_tables(statement: &str, body: impl FnOnce()) {
     }
     let reached = parse_tree::single_statement(statement).and_then(cascade::reached);
     let own = || {
-        let query = || Spi::get_one_with_args::<Vec<String>>(OWN_TABLES, &[reached.clone().into()]);
-        done(server::with_system_names(query)).unwrap_or_default()
+        let query = || spi::execute_one::<Vec<String>>(OWN_TABLES, &[reached.clone().into()]);
+        server::with_system_names(query).unwrap_or_default()
     };
     let before = own();
     body();

@@ -7,7 +7,7 @@ use crate::cluster::tables::conversion::undistribute;
 use crate::cluster::tables::ddl_propagation::AllNodes;
 use crate::cluster::tables::key;
 use crate::pg::catalog::relations::sql_name;
-use crate::pg::error::{OrRaise, done};
+use crate::pg::error::OrRaise;
 use crate::pg::memory::stack;
 use crate::pg::node::parse_tree::{Subcommand, string};
 use crate::pg::node::{NodeRef, Ref, child, parse_tree};
@@ -66,16 +66,14 @@ impl Gathered {
             "rewriting table {} on this node, because other nodes cannot evaluate the USING expression",
             sql_name(table)
         );
-        done(server::with_system_names(|| undistribute::undistribute(table, AllNodes::connect().or_raise().as_ref())));
+        server::with_system_names(|| undistribute::undistribute(table, AllNodes::connect().or_raise().as_ref()));
         Some(Self { table, column, shards, group })
     }
 
     pub fn distribute(&self) {
         let (nodes, column, group) = (AllNodes::connect().or_raise(), self.column.as_deref(), self.group.clone());
         let layout = Layout { column, shards: self.shards, group, is_unsharded: false, nodes: nodes.as_ref() };
-        done(server::with_system_names(|| {
-            distribute::with_hook(self.table, || distribute::convert(self.table, &layout))
-        }));
+        server::with_system_names(|| distribute::with_hook(self.table, || distribute::convert(self.table, &layout)));
     }
 }
 

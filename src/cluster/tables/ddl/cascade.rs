@@ -2,11 +2,9 @@
 
 use crate::cluster::definition::Distribution;
 use crate::cluster::tables::schema_sync;
-use crate::pg::error::done;
-use crate::pg::executor::select;
 use crate::pg::node::{NodeRef, object_names};
 use crate::pg::pg_sys::Oid;
-use crate::pg::{LockMode, OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server, spi};
 
 /// Follows dependents, and the owners of internal objects. A relation is reached if it is among them, or if one of them belongs to it.
 const REACHED: &str = "WITH RECURSIVE dropped (class, oid) AS (
@@ -22,13 +20,13 @@ const REACHED: &str = "WITH RECURSIVE dropped (class, oid) AS (
 pub fn reached(statement: NodeRef) -> Option<Vec<Oid>> {
     let (classes, oids): (Vec<Oid>, Vec<Oid>) = object_names::dropped(statement.cast()?).into_iter().unzip();
     // The recursion is estimated at far more rows than it has.
-    let query = || server::with_setting(c"jit", Some(c"off"), || select::one(REACHED, &[classes.into(), oids.into()]));
-    Some(done(server::with_system_names(query)).unwrap_or_default())
+    let query = || server::with_setting(c"jit", Some(c"off"), || spi::one(REACHED, &[classes.into(), oids.into()]));
+    Some(server::with_system_names(query).unwrap_or_default())
 }
 
 /// The distributed and reference tables among them, locked, and with their names.
 pub fn reached_tables(statement: NodeRef) -> Vec<(Oid, String)> {
-    let Some(relations) = reached(statement) else { return done(server::with_system_names(schema_sync::named_tables)) };
+    let Some(relations) = reached(statement) else { return server::with_system_names(schema_sync::named_tables) };
     let tables = relations.into_iter().filter(|relation| Distribution::of(*relation).is_some());
     tables.map(|table| (table, OpenRel::table(table, LockMode::AccessShare).rel().sql_name())).collect()
 }

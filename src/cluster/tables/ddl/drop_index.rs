@@ -7,12 +7,11 @@ use super::named;
 use crate::cluster::definition;
 use crate::cluster::tables::ddl_propagation;
 use crate::pg::catalog::lookup;
-use crate::pg::check_for_interrupts;
 use crate::pg::commands::utility::{Origin, UtilityPlan};
-use crate::pg::error::done;
 use crate::pg::node::{nodes, parse_tree};
 use crate::pg::server::{self, core_settings, process};
 use crate::pg::transaction::{state, subtransaction};
+use crate::pg::{check_for_interrupts, spi};
 use std::ffi::CStr;
 use std::time::{Duration, Instant};
 
@@ -34,7 +33,7 @@ pub extern "C-unwind" fn concurrently(statement: UtilityPlan, origin: Origin) ->
     server::forbid_if_read_only(c"DROP INDEX");
     let (name, timeout) = (name_of(index).unwrap_or_default(), core_settings::lock_timeout());
     let (text, start) = (format!("DROP INDEX IF EXISTS {name}"), Instant::now());
-    let drop_index = || server::with_setting(c"lock_timeout", Some(LOCK_TIMEOUT), || done(pgrx::Spi::run(&text)));
+    let drop_index = || server::with_setting(c"lock_timeout", Some(LOCK_TIMEOUT), || spi::run(&text));
     while let Err(failure) = subtransaction::attempt(drop_index) {
         if !subtransaction::is_locked(&failure) || !timeout.is_zero() && start.elapsed() >= timeout {
             failure.raise_as(format!("could not drop index {name}"));

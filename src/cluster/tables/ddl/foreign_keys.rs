@@ -3,16 +3,13 @@
 //! For each shard of the referenced table, PostgreSQL adds a derived constraint to the referencing table, with a name such as
 //! `t_a_fkey1`. Nodes have different numbers of shards, so they would choose different names for the next unnamed key.
 
-use crate::partitioning::convert::oids;
 use crate::pg::catalog::constraints;
-use crate::pg::error::done;
 use crate::pg::node::parse_tree::{self, Subcommand, string};
 use crate::pg::node::{NodeRef, Ref, set};
 use crate::pg::partition::{self, ddl};
 use crate::pg::pg_sys::{self, AlterTableStmt, AlterTableType, Oid};
 use crate::pg::server::{self, owner_code};
-use crate::pg::{LockMode, OpenRel};
-use pgrx::Spi;
+use crate::pg::{LockMode, OpenRel, spi};
 use pgrx::spi::quote_identifier;
 
 /// Before version 18, PostgreSQL refuses NOT VALID foreign keys on partitioned tables, and would validate them without a scan.
@@ -57,7 +54,8 @@ pub fn around_type_change(statement: Ref<AlterTableStmt>, table: Oid, execute: i
     server::forbid_if_read_only(c"ALTER TABLE");
     drop(OpenRel::owned(table, LockMode::AccessExclusive));
     let remove = |key: Oid| {
-        let (drop, add, comment) = done(Spi::get_three_with_args::<String, String, String>(STATEMENTS, &[key.into()]));
+        let [drop, add, comment] =
+            spi::execute_first(STATEMENTS, &[key.into()], |row| [row.get::<String>(1), row.get(2), row.get(3)]);
         let found = (constraints::table(key)?, add?, comment?);
         ddl::execute(&drop?);
         Some(found)
@@ -65,7 +63,7 @@ pub fn around_type_change(statement: Ref<AlterTableStmt>, table: Oid, execute: i
     // As in PostgreSQL, the other table may belong to another role.
     let arguments = [partition::family(table, LockMode::NoLock).into(), retyped.into(), columns.into(), keys.into()];
     let removed =
-        server::as_superuser(|| Vec::from_iter(done(oids(RETYPED, &arguments)).into_iter().filter_map(remove)));
+        server::as_superuser(|| Vec::from_iter(spi::column::<Oid>(RETYPED, &arguments).into_iter().filter_map(remove)));
     execute();
     for (table, definition, comment) in removed {
         let Some(alter) = parse_tree::single_statement(&definition).and_then(NodeRef::as_alter_table) else {

@@ -4,16 +4,13 @@ use super::maintenance::name_of;
 use crate::cluster::tables::ddl_propagation::{AllNodes, ask_rows, run_on};
 use crate::cluster::tables::recreate::{canonical, table_ddl};
 use crate::cluster::tables::{SYSTEM, partitions};
-use crate::partitioning::convert::one;
 use crate::pg::access::relation::qualified_name;
 use crate::pg::error::OrochiError;
-use crate::pg::error::done;
 use crate::pg::partition::ddl;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server;
-use crate::pg::{LockMode, OpenRel};
+use crate::pg::{LockMode, OpenRel, spi};
 use pgrx::spi::quote_identifier;
-use pgrx::{Spi, spi};
 use std::ffi::CString;
 
 /// For each index and constraint of the table named `$1` and of its range or list partitions, newest first: the fields of [`Named`].
@@ -71,7 +68,7 @@ pub fn avoid_other_nodes(index: Oid) -> Result<String, OrochiError> {
     let (mut name, mut number) = (old.clone(), 0);
     loop {
         let qualified = qualified_name(schema, &CString::new(name.as_str()).unwrap_or_default());
-        let mut is_taken = name != old && done(one(TAKEN, &[qualified.as_str().into()])).is_some();
+        let mut is_taken = name != old && spi::one::<String>(TAKEN, &[qualified.as_str().into()]).is_some();
         for link in nodes.iter().flat_map(AllNodes::others) {
             is_taken |= !ask_rows(link, TAKEN, &[CString::new(qualified.as_str()).ok()])?.is_empty();
         }
@@ -102,10 +99,8 @@ pub fn align_and_compare(nodes: &AllNodes, table: Oid) -> Result<(), OrochiError
         return Ok(());
     }
     let name = name_of(table).unwrap_or_default();
-    let read = |row: spi::SpiHeapTupleData| (1..=4).map(|column| Ok(row.get(column)?.unwrap_or_default())).collect();
-    let mut own = Named::list(done(server::with_portable_settings(|| {
-        Spi::connect(|client| client.select(NAMES, None, &[name.as_str().into()])?.map(read).collect())
-    })));
+    let read = |row: &spi::Row| Some((1..=4).map(|column| row.value(column)).collect());
+    let mut own = Named::list(server::with_portable_settings(|| spi::rows(NAMES, &[name.as_str().into()], read)));
     let mut others = Vec::new();
     for link in nodes.others() {
         others.push((

@@ -15,14 +15,13 @@ use crate::cluster::{connection, map};
 use crate::partitioning::concurrent_index::{self, ConcurrentBuild, NoPeers, Peers};
 use crate::pg::catalog::{label, lookup, operator_schemas, relations};
 use crate::pg::commands::utility::{self, Origin, UtilityPlan};
-use crate::pg::error::done;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{c_string, field};
 use crate::pg::partition::partition_index;
 use crate::pg::pg_sys::Oid;
-use crate::pg::server;
 use crate::pg::types::regclass::RegClass;
+use crate::pg::{server, spi};
 use pgrx::prelude::*;
 use pgrx::spi::quote_literal;
 
@@ -114,9 +113,9 @@ impl Peers for OtherNodes {
             return Ok(());
         }
         self.build = Some(remote_build(index));
-        done(server::with_system_names(|| obstacles::check(self.table, 1, &TARGET)));
-        let only = server::with_portable_settings(|| Spi::get_one_with_args::<String>(DEFINITION, &[index.into()]));
-        let only = operator_schemas::wrap(index, done(only).unwrap_or_default());
+        server::with_system_names(|| obstacles::check(self.table, 1, &TARGET));
+        let only = server::with_portable_settings(|| spi::execute_one::<String>(DEFINITION, &[index.into()]));
+        let only = operator_schemas::wrap(index, only.unwrap_or_default());
         let only = format!("{only}; {}", set_valid_statement(index, false));
         self.nodes.iter().try_for_each(|node| {
             build.commit();

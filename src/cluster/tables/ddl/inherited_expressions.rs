@@ -4,14 +4,12 @@
 use crate::cluster::definition::Distribution;
 use crate::cluster::tables::recreate::canonical;
 use crate::pg::catalog::BuiltinType;
-use crate::pg::error::done;
 use crate::pg::node::parse_tree::{Subcommand, relation};
 use crate::pg::node::{Ref, field};
 use crate::pg::partition::{self, attach::loaded};
 use crate::pg::pg_sys::{self, AlterTableStmt, Oid};
-use crate::pg::{LockMode, OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server, spi};
 use pgrx::datum::DatumWithOid;
-use pgrx::{Spi, spi};
 use std::ffi::{CStr, CString};
 
 /// Before an ALTER TABLE of `table`.
@@ -26,22 +24,19 @@ pub fn align(statement: Ref<AlterTableStmt>, table: Oid) {
             server::forbid_if_read_only(c"ALTER TABLE");
             drop(OpenRel::owned(parent, LockMode::ShareUpdateExclusive));
             drop(OpenRel::owned(child, LockMode::AccessExclusive));
-            done(server::with_portable_settings(|| copy_equivalent(parent, child)));
+            server::with_portable_settings(|| copy_equivalent(parent, child));
         }
     }
 }
 
-fn copy_equivalent(parent: Oid, child: Oid) -> Result<(), spi::Error> {
-    let read = |row: spi::SpiHeapTupleData| {
-        let text = |column| row.get::<String>(column).map(Option::unwrap_or_default);
-        let is_equivalent = canonical::text(&text(4)?) == canonical::text(&text(5)?);
-        Ok(row.get::<Oid>(1)?.filter(|_| is_equivalent).zip(Some((text(2)?, text(3)?))))
+fn copy_equivalent(parent: Oid, child: Oid) {
+    let read = |row: &spi::Row| {
+        let text = |column| row.value::<String>(column);
+        let is_equivalent = canonical::text(&text(4)) == canonical::text(&text(5));
+        row.get::<Oid>(1).filter(|_| is_equivalent).zip(Some((text(2), text(3))))
     };
     let arguments = [parent.into(), partition::family(child, LockMode::AccessExclusive).into()];
-    let found: Result<Vec<_>, spi::Error> = Spi::connect_mut(|client| {
-        client.update(include_str!("inherited_expressions.sql"), None, &arguments)?.map(read).collect()
-    });
-    for (table, (update, tree)) in found?.into_iter().flatten() {
+    for (table, (update, tree)) in spi::execute_rows(include_str!("inherited_expressions.sql"), &arguments, read) {
         let [from, to] = [parent, table].map(|table| OpenRel::table(table, LockMode::NoLock));
         let tree = CString::new(tree).unwrap_or_default();
         // SAFETY: the tree is an expression of the parent from the catalog. Mapping fails unless the child has the same columns, and
@@ -59,7 +54,6 @@ fn copy_equivalent(parent: Oid, child: Oid) -> Result<(), spi::Error> {
             )
         };
         to.rel().invalidate();
-        server::as_superuser(|| Spi::run_with_args(&update, &[mapped]))?;
+        server::as_superuser(|| spi::run_with(&update, &[mapped]));
     }
-    Ok(())
 }

@@ -6,12 +6,10 @@ use crate::cluster::connection;
 use crate::cluster::map::{self, ClusterMap, NodeId};
 use crate::cluster::tables::schema_sync;
 use crate::cluster::{settings, statistics};
-use crate::partitioning::convert::oids;
 use crate::pg::access::relation::qualified_name;
 use crate::pg::catalog::{lookup, names, unsharded};
 use crate::pg::commands::utility::{self, Origin};
-use crate::pg::error::{OrRaise, OrochiError, done};
-use crate::pg::executor::select;
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::Context;
 use crate::pg::node::parse_tree::{Utility, string};
 use crate::pg::node::{NodeList, NodeRef, Ref, child, field, nodes, parse_tree};
@@ -19,7 +17,7 @@ use crate::pg::partition::{self, partition_index};
 use crate::pg::pg_sys::{self, Oid, RangeVar};
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::transaction::{snapshot_guards, state};
-use crate::pg::{LockMode, OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server, spi};
 use pgrx::spi::{quote_identifier, quote_literal};
 use std::collections::BTreeSet;
 
@@ -94,7 +92,7 @@ impl Maintenance {
         const INVALID: &str = "SELECT true FROM pg_index WHERE indrelid = $1 AND NOT indisvalid";
         if let (Some(map), &[table]) = (map::current()?, &self.tables[..])
             && unsharded::is_remote(table)
-            && done(server::with_system_names(|| select::one::<bool>(INVALID, &[table.into()]))).is_some()
+            && server::with_system_names(|| spi::one::<bool>(INVALID, &[table.into()])).is_some()
             && let Some(owner) = statistics::owner(&map, table)
         {
             let reply = self.start(owner, &self.text)?;
@@ -236,8 +234,8 @@ pub fn name_of(relation: Oid) -> Option<String> {
 fn nameable_tables() -> Vec<Oid> {
     const QUERY: &str =
         "SELECT oid FROM pg_class WHERE oid = ANY ($1) AND has_schema_privilege(relnamespace, 'USAGE') ORDER BY oid";
-    done(server::with_system_names(|| {
-        let tables = Vec::from_iter(schema_sync::tables()?.into_iter().map(|(table, _)| table));
-        oids(QUERY, &[tables.into()])
-    }))
+    server::with_system_names(|| {
+        let tables = Vec::from_iter(schema_sync::tables().into_iter().map(|(table, _)| table));
+        spi::column::<Oid>(QUERY, &[tables.into()])
+    })
 }

@@ -16,13 +16,12 @@ use crate::cluster::tables::ddl_propagation::{AllNodes, ask};
 use crate::cluster::tables::recreate::table_ddl;
 use crate::cluster::transaction::ddl_lock;
 use crate::pg::catalog::{label, lookup, relations};
-use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::parse_tree::{self, Utility, string};
 use crate::pg::node::{NodeRef, Ref, field, nodes, object_names};
 use crate::pg::pg_sys::{self, NodeTag, Oid, RangeVar};
-use crate::pg::server;
 use crate::pg::transaction::subtransaction;
+use crate::pg::{server, spi};
 use pgrx::prelude::*;
 use std::ffi::CString;
 
@@ -172,12 +171,9 @@ impl Members {
         match self {
             Self::NewExtension => extension_tables::share_lookup_tables(nodes),
             Self::UpdatedExtension(tables) => extension_tables::after_update(tables, nodes).or_raise(),
-            Self::NewSchema(name) => done(server::with_system_names(|| {
-                pgrx::Spi::run_with_args(
-                    "SELECT orochi.distribute_schema(quote_ident($1)::regnamespace)",
-                    &[name.as_str().into()],
-                )
-            })),
+            Self::NewSchema(name) => server::with_system_names(|| {
+                spi::run_with("SELECT orochi.distribute_schema(quote_ident($1)::regnamespace)", &[name.as_str().into()])
+            }),
         }
     }
 }
@@ -192,7 +188,7 @@ impl View {
                 drop(AllNodes::begin().or_raise());
                 match Reads::of(old).shared {
                     true => Replaced::Shared,
-                    false => Replaced::Placeholder(done(Dependents::of(&[old]))),
+                    false => Replaced::Placeholder(Dependents::of(&[old])),
                 }
             }
         };
@@ -211,7 +207,8 @@ impl View {
             drop(AllNodes::begin().or_raise());
             if matches!(self.replaces, Replaced::Local) {
                 // The statement's text lacks the view's owner, privileges and dependents.
-                done(dependents::withdraw(view).and_then(|()| dependents::share(&[view])));
+                dependents::withdraw(view);
+                dependents::share(&[view]);
                 return false;
             }
             return true;

@@ -4,10 +4,9 @@ use crate::cluster::connection;
 use crate::cluster::map::NodeId;
 use crate::cluster::tables::ddl_propagation::{AllNodes, ask};
 use crate::pg::catalog::{self, Catalog, Object};
-use crate::pg::error::{OrRaise, OrochiError, done};
-use crate::pg::executor::select;
-use crate::pg::server;
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::transaction::subtransaction;
+use crate::pg::{server, spi};
 use pgrx::PgSqlErrorCode::{self, *};
 use std::ffi::CString;
 
@@ -39,9 +38,8 @@ impl SharedObject {
         if catalog::dependencies((class, oid)).into_iter().any(is_temporary) {
             return None;
         }
-        let row =
-            server::with_system_names(|| select::one::<Vec<Option<String>>>(IDENTIFY, &[class.into(), oid.into()]));
-        let mut texts = done(row)?.into_iter();
+        let row = server::with_system_names(|| spi::one::<Vec<Option<String>>>(IDENTIFY, &[class.into(), oid.into()]));
+        let mut texts = row?.into_iter();
         Some(Self { description: texts.next()??, address: texts.map(|text| CString::new(text?).ok()).collect() })
     }
 

@@ -22,7 +22,6 @@ use crate::partitioning::obstacles::ConversionTarget;
 use crate::partitioning::parts::{self, subcommands};
 use crate::pg::commands::truncate::triggers::Suspended;
 use crate::pg::commands::utility::{Origin, UtilityPlan};
-use crate::pg::error::done;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::parse_tree::{self, Subcommand, Utility};
@@ -222,7 +221,7 @@ pub unsafe extern "C-unwind" fn after(pending: *mut Pending) {
             pending.truncate_triggers.fire();
         }
         if pending.may_drop_keys {
-            done(pending_keys::remove_obsolete());
+            pending_keys::remove_obsolete();
         }
     });
 }
@@ -233,9 +232,9 @@ fn finish(task: &Task) {
         Task::Define(definition) => return objects::after(definition),
         Task::Compare(tables) => return tables.iter().for_each(check_unchanged),
         Task::Maintain(others) => return others.execute().or_raise(),
-        Task::Distribute(table) => return done(table.distribute()),
+        Task::Distribute(table) => return table.distribute(),
         Task::Redistribute(table) => return table.distribute(),
-        Task::Guard => return done(waiting::guard()),
+        Task::Guard => return waiting::guard(),
     };
     if pending.compares {
         server::next_command();
@@ -271,7 +270,8 @@ fn check_unchanged((table, name, before): &(Oid, String, Vec<String>)) {
 /// Raises an error if the resulting definition cannot be distributed.
 fn check_result(table: Oid) {
     let column = key::number(table);
-    done(obstacles::check(table, column, &TARGET).and_then(|()| obstacles::check_foreign_keys(table, column, &TARGET)));
+    obstacles::check(table, column, &TARGET);
+    obstacles::check_foreign_keys(table, column, &TARGET);
 }
 
 /// Refuses statements whose effect could differ between nodes. Returns whether the resulting tables are to be compared.

@@ -1,10 +1,9 @@
 //! Storage parameters of a table and of its TOAST table. A distributed table has them on its shards.
 
 use crate::cluster::tables::call_propagation;
-use crate::partitioning::convert::one;
 use crate::pg::catalog::relations::sql_name;
 use crate::pg::pg_sys::Oid;
-use pgrx::{Spi, spi};
+use crate::pg::spi;
 
 /// A query for those of the table named `$1`, or of one of its local shards: as a list for SET and as a list for RESET. No row if there are none.
 pub const PARAMETERS: &str = "SELECT string_agg(format('%s%I = %L', prefix, option_name, option_value), ', '), string_agg(prefix || quote_ident(option_name), ', ')
@@ -14,13 +13,13 @@ pub const PARAMETERS: &str = "SELECT string_agg(format('%s%I = %L', prefix, opti
     HAVING count(*) > 0";
 
 /// Resets the parameters of a table that is about to become a hypertable, and returns the statement that sets them again.
-pub fn set_aside(table: Oid) -> Result<Option<String>, spi::Error> {
+pub fn set_aside(table: Oid) -> Option<String> {
     let name = sql_name(table);
     let list = |column: &str| {
         let query = format!("SELECT {column} FROM ({PARAMETERS}) p (settings, names)");
-        one(&query, &[name.as_str().into()]).map(|own| own.or_else(|| call_propagation::ask(table, &query, &[]).pop()))
+        spi::one(&query, &[name.as_str().into()]).or_else(|| call_propagation::ask(table, &query, &[]).pop())
     };
-    let Some(settings) = list("settings")? else { return Ok(None) };
-    Spi::run(&format!("ALTER TABLE {name} RESET ({})", list("names")?.unwrap_or_default()))?;
-    Ok(Some(format!("ALTER TABLE {name} SET ({settings})")))
+    let settings = list("settings")?;
+    spi::run(&format!("ALTER TABLE {name} RESET ({})", list("names").unwrap_or_default()));
+    Some(format!("ALTER TABLE {name} SET ({settings})"))
 }

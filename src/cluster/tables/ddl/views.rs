@@ -3,10 +3,8 @@
 use crate::cluster::map;
 use crate::cluster::settings;
 use crate::pg::catalog::RelKind;
-use crate::pg::error::done;
 use crate::pg::pg_sys::Oid;
-use crate::pg::server;
-use pgrx::prelude::*;
+use crate::pg::{server, spi};
 
 /// What view `$1` reads, also through other views: the name of a local relation, and whether there is a shared one.
 const READS: &str = include_str!("views.sql");
@@ -21,10 +19,9 @@ pub struct Reads {
 
 impl Reads {
     pub fn of(view: Oid) -> Self {
-        done(server::with_system_names(|| {
-            let (own, shared) = Spi::get_two_with_args::<String, bool>(READS, &[view.into()])?;
-            Ok(Self { own, shared: shared == Some(true) })
-        }))
+        server::with_system_names(|| {
+            spi::execute_first(READS, &[view.into()], |row| Self { own: row.get(1), shared: row.value(2) })
+        })
     }
 }
 

@@ -7,14 +7,12 @@ use super::{DUMP, Layout, guards, layout, patterns};
 use crate::clients::pg_dump::{self, DumpQuery};
 use crate::cluster::tables::ddl_propagation::{AllNodes, ask};
 use crate::cluster::tables::sequences::{self, Sequence};
-use crate::partitioning::convert::one;
 use crate::pg::error::OrochiError;
-use crate::pg::error::done;
 use crate::pg::node::{Ref, c_string, parse_tree};
 use crate::pg::pg_sys::{Oid, Query};
-use crate::pg::server;
 use crate::pg::server::backend;
 use crate::pg::transaction::state;
+use crate::pg::{server, spi};
 use pgrx::spi::{quote_identifier, quote_literal};
 use serde_json::{Map, Value, json};
 use std::ffi::{CStr, CString};
@@ -125,7 +123,7 @@ fn storage_of(table: &str) -> Result<String, OrochiError> {
         FROM {TABLES} JOIN pg_inherits i ON i.inhparent = t.oid JOIN pg_class s ON s.oid = i.inhrelid AND s.relkind = 'r'
             JOIN pg_am a ON a.oid = s.relam LEFT JOIN pg_class o ON o.oid = s.reltoastrelid WHERE t.oid IN ({SHARDED})"
     );
-    let mut found = Vec::from_iter(done(server::with_system_names(|| one(&query, &[]))));
+    let mut found = Vec::from_iter(server::with_system_names(|| spi::one::<String>(&query, &[])));
     for link in AllNodes::connect()?.iter().flat_map(AllNodes::others) {
         found.extend(ask(link, &query, &[])?);
     }
@@ -216,5 +214,5 @@ fn sequence_columns(shared: &[Oid], key: &str, with_position: bool) -> Result<Re
 /// Without the privileges the position is null, and pg_dump fails if it needs it.
 fn may_read(sequence: Oid) -> bool {
     let query = "SELECT '' FROM pg_class WHERE oid = $1 AND has_table_privilege(oid, 'SELECT') AND has_schema_privilege(relnamespace, 'USAGE')";
-    done(server::with_system_names(|| one(query, &[sequence.into()]))).is_some()
+    server::with_system_names(|| spi::one::<String>(query, &[sequence.into()])).is_some()
 }

@@ -6,16 +6,14 @@ use crate::cluster::map;
 use crate::cluster::tables::ddl::maintenance::name_of;
 use crate::cluster::tables::ddl_propagation::{AllNodes, here, is_here};
 use crate::cluster::tables::{call_propagation, sequences};
-use crate::partitioning::convert::one;
-use crate::pg::LockMode;
 use crate::pg::catalog::unsharded::{self, Rows};
 use crate::pg::catalog::{Catalog, label, lookup};
-use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{Ref, c_string, child, parse_tree};
 use crate::pg::pg_sys::{self, ObjectType, Oid};
 use crate::pg::server;
-use pgrx::spi::{self, Spi, quote_identifier, quote_literal};
+use crate::pg::{LockMode, spi};
+use pgrx::spi::{quote_identifier, quote_literal};
 use serde::Deserialize;
 use std::ffi::CStr;
 
@@ -89,7 +87,7 @@ pub fn execute(statement: Ref<pg_sys::SecLabelStmt>) -> bool {
         hint: "Restore with the version of Orochi that wrote the dump, or a later one.".into(),
     };
     let dumped = of_single_server(text).unwrap_or_else(|| serde_json::from_slice(text).map_err(invalid).or_raise());
-    done(server::with_system_names(|| restore(relation, dumped)));
+    server::with_system_names(|| restore(relation, dumped));
     true
 }
 
@@ -102,54 +100,53 @@ fn of_single_server(label: &[u8]) -> Option<Dumped> {
     is_for_cluster.then(|| Dumped::Distributed { column: None, shard_count: 1, group: group.into(), hypertable: None })
 }
 
-fn restore(relation: Oid, dumped: Dumped) -> Result<(), spi::Error> {
+fn restore(relation: Oid, dumped: Dumped) {
     let nodes = AllNodes::begin().or_raise();
     match dumped {
         Dumped::Sequence => {
             nodes.iter().for_each(|nodes| sequences::share(nodes, relation));
-            Ok(())
         }
-        Dumped::Reference => Spi::run_with_args("SELECT orochi.create_reference_table($1)", &[relation.into()]),
+        Dumped::Reference => spi::run_with("SELECT orochi.create_reference_table($1)", &[relation.into()]),
         // A child table is distributed when it is created.
-        Dumped::Distributed { column: None, hypertable: None, .. } if unsharded::is(relation) => Ok(()),
+        Dumped::Distributed { column: None, hypertable: None, .. } if unsharded::is(relation) => (),
         Dumped::Distributed { column, shard_count, group, hypertable } => {
-            distribute(relation, column, shard_count, group)?;
-            hypertable.map_or(Ok(()), |labels| partition_by_time(relation, &labels))
+            distribute(relation, column, shard_count, group);
+            if let Some(labels) = hypertable {
+                partition_by_time(relation, &labels);
+            }
         }
     }
 }
 
-fn distribute(table: Oid, column: Option<String>, shard_count: u16, group: String) -> Result<(), spi::Error> {
+fn distribute(table: Oid, column: Option<String>, shard_count: u16, group: String) {
     // Only a group that `colocate_with => 'none'` created has a qualified name.
     let new_group = if group.contains('.') { "none" } else { "default" };
     let origin = Distribution::Hash { shards: shard_count.into(), group }.to_string();
-    let colocate_with = one(COLOCATED, &[origin.as_str().into()])?.unwrap_or_else(|| new_group.into());
+    let colocate_with = spi::one::<String>(COLOCATED, &[origin.as_str().into()]).unwrap_or_else(|| new_group.into());
     let shard_count = column.is_some().then_some(i32::from(shard_count));
     let arguments = [table.into(), column.into(), shard_count.into(), colocate_with.into()];
-    Spi::run_with_args("SELECT orochi.create_distributed_table($1::regclass, $2, $3, $4)", &arguments)?;
+    spi::run_with("SELECT orochi.create_distributed_table($1::regclass, $2, $3, $4)", &arguments);
     label::set_on_object(Catalog::Type.address(lookup::row_type(table)), ORIGIN, Some(&origin));
-    Ok(())
 }
 
-fn partition_by_time(table: Oid, labels: &[HypertableLabel]) -> Result<(), spi::Error> {
+fn partition_by_time(table: Oid, labels: &[HypertableLabel]) {
     const PARTITION: &str = "SELECT orochi_internal.partition_shards($1, false)";
     let name = name_of(table).unwrap_or_default();
     let time = labels
         .iter()
         .find_map(|label| label.column.as_deref().filter(|_| matches!(label.provider, Provider::Hypertable)));
     let time = time.map_or(1, |name| crate::pg::OpenRel::table(table, LockMode::AccessShare).rel().column_number(name));
-    crate::cluster::tables::unsharded::reshape::add_shard(table, time, &crate::cluster::tables::TARGET)?;
+    crate::cluster::tables::unsharded::reshape::add_shard(table, time, &crate::cluster::tables::TARGET);
     for HypertableLabel { provider, column, label } in labels {
         let object = column
             .as_ref()
             .map_or(format!("TABLE {name}"), |column| format!("COLUMN {name}.{}", quote_identifier(column)));
         let (provider, label) = (provider.name().to_string_lossy(), quote_literal(label));
-        here(|| Spi::run(&format!("SECURITY LABEL FOR {provider} ON {object} IS {label}")))?;
+        here(|| spi::run(&format!("SECURITY LABEL FOR {provider} ON {object} IS {label}")));
     }
     for provider in [Provider::Hypertable, Provider::Columnar] {
         call_propagation::share_labels(table, provider.name());
     }
-    Spi::run_with_args(PARTITION, &[table.into()])?;
+    spi::run_with(PARTITION, &[table.into()]);
     call_propagation::ask(table, PARTITION, &[]);
-    Ok(())
 }

@@ -9,11 +9,10 @@ use crate::cluster::tables::ddl_propagation::run_on;
 use crate::pg::catalog::operator_schemas;
 use crate::pg::error::OrRaise;
 use crate::pg::pg_sys::Oid;
-use crate::pg::server;
 use crate::pg::server::owner_code;
 use crate::pg::transaction::subtransaction;
+use crate::pg::{server, spi};
 use pgrx::prelude::*;
-use pgrx::spi;
 
 macro_rules! objects {
     () => {
@@ -44,23 +43,15 @@ pub struct Definitions(Vec<Definition>);
 
 impl Definitions {
     /// Schemas, types, functions, roles and so on of this node, and views of what all nodes have.
-    pub fn here() -> Result<Self, spi::Error> {
+    pub fn here() -> Self {
         if !settings::ddl_propagation() {
-            return Ok(Self(Vec::new()));
+            return Self(Vec::new());
         }
-        let read = |row: spi::SpiHeapTupleData| {
-            let object = row.get::<i64>(2)?.and_then(|number| u32::try_from(number).ok()).map(Oid::from);
-            let text = |column| Ok::<_, spi::Error>(row.get::<String>(column)?.unwrap_or_default());
-            Ok(Definition {
-                step: row.get(1)?.unwrap_or(0),
-                object,
-                name: text(3)?,
-                text: text(4)?,
-                owner: row.get(5)?,
-            })
+        let read = |row: &spi::Row| {
+            let object = row.get::<i64>(2).and_then(|number| u32::try_from(number).ok()).map(Oid::from);
+            Some(Definition { step: row.value(1), object, name: row.value(3), text: row.value(4), owner: row.get(5) })
         };
-        let all = || Spi::connect(|client| client.select(DEFINITIONS, None, &[])?.map(read).collect::<Result<_, _>>());
-        server::with_portable_settings(all).map(Self)
+        Self(server::with_portable_settings(|| spi::rows(DEFINITIONS, &[], read)))
     }
 
     /// Creates on a node what can be created there, in whatever order they depend on each other; true if there was anything.

@@ -9,11 +9,10 @@ use crate::cluster::tables::SYSTEM;
 use crate::cluster::tables::ddl::shared_object::SharedObject;
 use crate::cluster::tables::ddl_propagation::{ask, run_on};
 use crate::pg::catalog::Object;
-use crate::pg::error::{OrRaise, OrochiError, done};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
-use crate::pg::server;
 use crate::pg::transaction::subtransaction;
-use pgrx::{Spi, spi};
+use crate::pg::{server, spi};
 use std::ffi::CString;
 
 /// The statements in order, each with the role that runs it, for the relations and routines `$1`, or for all objects if that is NULL.
@@ -59,7 +58,7 @@ pub fn restore_on_others(objects: Vec<Oid>) {
 
 fn restore(nodes: impl IntoIterator<Item = NodeId>, objects: Option<Vec<Oid>>) {
     server::next_command();
-    let grants = done(server::with_system_names(|| read(objects)));
+    let grants = server::with_system_names(|| read(objects));
     for node in nodes {
         for grant @ Grant { object, statement, .. } in &grants {
             if SharedObject::of(*object).is_some_and(|object| object.exists_on(node)) {
@@ -72,15 +71,9 @@ fn restore(nodes: impl IntoIterator<Item = NodeId>, objects: Option<Vec<Oid>>) {
     }
 }
 
-fn read(objects: Option<Vec<Oid>>) -> Result<Vec<Grant>, spi::Error> {
-    let read = |row: spi::SpiHeapTupleData| {
-        let oid = |column| row.get::<Oid>(column).map(Option::unwrap_or_default);
-        Ok(Grant {
-            object: (oid(1)?, oid(2)?),
-            role: oid(3)?,
-            statement: row.get(4)?.unwrap_or_default(),
-            schemas: row.get(5)?.unwrap_or_default(),
-        })
-    };
-    Spi::connect(|client| client.select(STATEMENTS, None, &[objects.into()])?.map(read).collect())
+fn read(objects: Option<Vec<Oid>>) -> Vec<Grant> {
+    spi::rows(STATEMENTS, &[objects.into()], |row| {
+        let object = (row.value(1), row.value(2));
+        Some(Grant { object, role: row.value(3), statement: row.value(4), schemas: row.value(5) })
+    })
 }

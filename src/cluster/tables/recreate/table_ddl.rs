@@ -3,12 +3,10 @@
 use super::canonical;
 use crate::cluster::tables::ddl_propagation::{AllNodes, ask};
 use crate::pg::catalog::{BuiltinType, operator_schemas, relations};
-use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::executor::select;
+use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::Oid;
-use crate::pg::{LockMode, OpenRel, server};
+use crate::pg::{LockMode, OpenRel, server, spi};
 use pgrx::prelude::*;
-use pgrx::spi;
 use std::cell::Cell;
 use std::ffi::CString;
 
@@ -17,7 +15,7 @@ const STATEMENTS: &str = include_str!("table_ddl.sql");
 
 thread_local! {
     /// Planning [`STATEMENTS`] takes much longer than running it, and DROP ... CASCADE runs it for every table.
-    static PLAN: Cell<Option<&'static spi::OwnedPreparedStatement>> = const { Cell::new(None) };
+    static PLAN: Cell<Option<&'static pgrx::spi::OwnedPreparedStatement>> = const { Cell::new(None) };
 }
 
 /// The step that creates owned sequences. Other nodes get them from [`crate::cluster::tables::sequences`], since tables may share them.
@@ -42,48 +40,48 @@ pub struct TableDdl {
 
 impl TableDdl {
     /// That of a table on this node. `clauses` follow the columns in CREATE TABLE.
-    pub fn of(table: Oid, clauses: &str) -> Result<Self, spi::Error> {
-        let (mut all, is_owner_limited) = creation_statements(table, clauses)?;
+    pub fn of(table: Oid, clauses: &str) -> Self {
+        let (mut all, is_owner_limited) = creation_statements(table, clauses);
         all.retain(|(step, _)| *step != SEQUENCES);
         let (links, rest): (Vec<_>, Vec<_>) = all.into_iter().partition(|(step, _)| *step == LINKS);
         let (restrictions, rest): (Vec<_>, Vec<_>) =
             rest.into_iter().partition(|(step, _)| *step == ROW_SECURITY || is_owner_limited && *step >= PRIVILEGES);
         let text = |some| script(table, some);
-        Ok(Self { table: text(rest), links: text(links), restrictions: text(restrictions) })
+        Self { table: text(rest), links: text(links), restrictions: text(restrictions) }
     }
 }
 
 /// Two scripts for a superuser: one creates a table by itself, and one adds all that can name or lock other tables.
-pub fn standalone_and_links(table: Oid) -> Result<[String; 2], spi::Error> {
-    let all = creation_statements(table, &clauses(table)?)?.0.into_iter().filter(|(step, _)| *step != SEQUENCES);
+pub fn standalone_and_links(table: Oid) -> [String; 2] {
+    let all = creation_statements(table, &clauses(table)).0.into_iter().filter(|(step, _)| *step != SEQUENCES);
     let (links, rest) = all.partition(|(step, _)| [LINKS, POLICIES].contains(step));
-    Ok([rest, links].map(|some| script(table, some)))
+    [rest, links].map(|some| script(table, some))
 }
 
 /// The partition key or access method of a table, as it follows the columns in CREATE TABLE.
-pub fn clauses(table: Oid) -> Result<String, spi::Error> {
+pub fn clauses(table: Oid) -> String {
     const QUERY: &str =
         "SELECT coalesce(' PARTITION BY ' || pg_get_partkeydef(c.oid), ' USING ' || quote_ident(a.amname))
         FROM pg_class c LEFT JOIN pg_am a ON a.oid = c.relam WHERE c.oid = $1";
-    server::with_portable_settings(|| select::one(QUERY, &[table.into()])).map(Option::unwrap_or_default)
+    server::with_portable_settings(|| spi::one(QUERY, &[table.into()])).unwrap_or_default()
 }
 
 /// Whether some of the owner's own privileges on a table are revoked.
-pub fn owner_lacks_privileges(table: Oid) -> Result<bool, spi::Error> {
+pub fn owner_lacks_privileges(table: Oid) -> bool {
     const QUERY: &str = "SELECT NOT relacl @> (acldefault('r', relowner))[1] FROM pg_class WHERE oid = $1";
-    Ok(server::with_system_names(|| select::one(QUERY, &[table.into()]))? == Some(true))
+    server::with_system_names(|| spi::one(QUERY, &[table.into()])) == Some(true)
 }
 
 /// The [`statements`], and whether the owner's implicit privileges are revoked in addition. That is no part of the description,
 /// which has to equal that of older nodes.
-fn creation_statements(table: Oid, clauses: &str) -> Result<(Vec<(i32, String)>, bool), spi::Error> {
-    let (mut all, is_owner_limited) = (statements(table, clauses)?, owner_lacks_privileges(table)?);
+fn creation_statements(table: Oid, clauses: &str) -> (Vec<(i32, String)>, bool) {
+    let (mut all, is_owner_limited) = (statements(table, clauses), owner_lacks_privileges(table));
     if is_owner_limited {
         // Any REVOKE makes them explicit, so that the next statement finds them.
         let revoke = format!("REVOKE ALL ON {} FROM PUBLIC", relations::sql_name(table));
         all.insert(all.partition_point(|(step, _)| *step < PRIVILEGES), (PRIVILEGES, revoke));
     }
-    Ok((all, is_owner_limited))
+    (all, is_owner_limited)
 }
 
 /// Joins some of a table's statements into one script.
@@ -92,32 +90,19 @@ fn script(table: Oid, statements: Vec<(i32, String)>) -> String {
 }
 
 /// The statements, each with its step.
-fn statements(table: Oid, clauses: &str) -> Result<Vec<(i32, String)>, spi::Error> {
+fn statements(table: Oid, clauses: &str) -> Vec<(i32, String)> {
     let read = || {
-        Spi::connect(|client| {
-            let plan = match PLAN.get() {
-                Some(plan) => plan,
-                None => Box::leak(Box::new(
-                    client
-                        .prepare(STATEMENTS, &[BuiltinType::Oid.oid().into(), BuiltinType::Text.oid().into()])?
-                        .keep(),
-                )),
-            };
-            PLAN.set(Some(plan));
-            let found = client.select(plan, None, &[table.into(), clauses.into()])?;
-            let statement = |row: spi::SpiHeapTupleData| {
-                Ok(Some((row.get::<i32>(1)?.unwrap_or(0), row.get::<String>(2)?.unwrap_or_default())))
-            };
-            found.filter_map(|row| statement(row).transpose()).collect()
-        })
+        let types = [BuiltinType::Oid.oid().into(), BuiltinType::Text.oid().into()];
+        let plan = PLAN.get().unwrap_or_else(|| spi::prepare(STATEMENTS, &types));
+        PLAN.set(Some(plan));
+        spi::rows(plan, &[table.into(), clauses.into()], |row| Some((row.value(1), row.value(2))))
     };
     server::with_portable_settings(|| server::with_setting(c"plan_cache_mode", Some(c"force_generic_plan"), read))
 }
 
 /// A description that is equal for equal tables on all nodes. It ignores the order of statements, which depends on OIDs.
 pub fn description(table: Oid) -> Vec<String> {
-    let found = statements(table, "").map_err(|error| OrochiError::Internal(error.to_string())).or_raise();
-    let mut texts: Vec<String> = found.into_iter().map(|(_, text)| text).collect();
+    let mut texts: Vec<String> = statements(table, "").into_iter().map(|(_, text)| text).collect();
     texts.sort_unstable();
     texts
 }

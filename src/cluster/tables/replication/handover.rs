@@ -7,12 +7,11 @@ use crate::cluster::{settings, stream};
 use crate::partitioning::moving;
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::compat::locks::holds_row_exclusive;
-use crate::pg::error::{OrRaise, OrochiError, done};
-use crate::pg::executor::select;
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::logical::publication;
 use crate::pg::pg_sys::Oid;
 use crate::pg::transaction::subtransaction;
-use crate::pg::{LockMode, OpenRel, partition, server};
+use crate::pg::{LockMode, OpenRel, partition, server, spi};
 use pgrx::PgSqlErrorCode;
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashSet};
@@ -132,7 +131,7 @@ fn has_had_rows(table: Oid) -> bool {
     !open.rel().is_foreign()
         && (open.rel().has_blocks()
             || has_replaced_file(table)
-            || done(select::one::<i64>(INSERTED, &[table.into()])) != Some(0))
+            || spi::one::<i64>(INSERTED, &[table.into()]) != Some(0))
 }
 
 /// When the first node leaves, the next one starts to publish reference tables, wherever its consumers are in its WAL.

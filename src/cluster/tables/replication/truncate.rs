@@ -9,14 +9,13 @@ use crate::cluster::tables::ddl::named;
 use crate::cluster::tables::ddl_propagation::{is_for_user, is_here};
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::commands::truncate;
-use crate::pg::error::{OrochiError, done};
-use crate::pg::executor::select;
+use crate::pg::error::OrochiError;
 use crate::pg::logical::image::Columns;
 use crate::pg::logical::{self, publication, record};
 use crate::pg::memory::ScratchContext;
 use crate::pg::node::Ref;
 use crate::pg::pg_sys::{Oid, TruncateStmt};
-use crate::pg::{LockMode, OpenRel, partition, server};
+use crate::pg::{LockMode, OpenRel, partition, server, spi};
 use pgrx::PgSqlErrorCode;
 use std::collections::HashSet;
 
@@ -71,7 +70,7 @@ fn check(table: Oid) -> Result<(), OrochiError> {
             &format!("publication \"{}\" has only one of the operations delete and truncate", found.name),
         ));
     }
-    match done(server::with_system_names(|| select::one::<String>(BEFORE_TRIGGER, &[table.into()]))) {
+    match server::with_system_names(|| spi::one::<String>(BEFORE_TRIGGER, &[table.into()])) {
         Some(trigger) => {
             Err(refusal(table, &format!("its BEFORE TRUNCATE trigger \"{trigger}\" could change rows afterwards")))
         }

@@ -23,18 +23,15 @@ use crate::cluster::hosted;
 use crate::cluster::map::{ClusterMap, NodeId};
 use crate::cluster::snapshot::{self, Isolation};
 use crate::cluster::{connection, raft, settings};
-use crate::partitioning::convert::one;
 use crate::partitioning::obstacles::ConversionTarget;
 use crate::pg::catalog::invalidation;
-use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::partition::HashKey;
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::owner_code;
 use crate::pg::server::worker::Failure;
 use crate::pg::transaction::subtransaction;
-use crate::pg::{LockMode, OpenRel, server};
-use pgrx::{Spi, spi};
+use crate::pg::{LockMode, OpenRel, server, spi};
 use std::collections::BTreeSet;
 
 /// The statements that give a node the policies of distributed hypertables, with job numbers that are free there.
@@ -83,12 +80,10 @@ fn check_tables() {
         ConversionTarget { table: "available on several nodes", column: "the distribution column" };
     refresh_snapshot();
     subscriptions::check_before_second_node().or_raise();
-    for (table, _) in done(tables()) {
+    for (table, _) in tables() {
         let column = HashKey::of(OpenRel::table(table, LockMode::AccessShare).rel()).map_or(0, |key| key.column());
-        done(
-            obstacles::check(table, column, &TARGET)
-                .and_then(|()| obstacles::check_foreign_keys(table, column, &TARGET)),
-        );
+        obstacles::check(table, column, &TARGET);
+        obstacles::check_foreign_keys(table, column, &TARGET);
     }
 }
 
@@ -102,7 +97,7 @@ fn was_alone(map: &ClusterMap, joining: Option<NodeId>) -> bool {
 }
 
 fn needed_sequences() -> Vec<Oid> {
-    let used = done(tables()).into_iter().flat_map(|(table, _)| sequences::used_by(table));
+    let used = tables().into_iter().flat_map(|(table, _)| sequences::used_by(table));
     let distinct: BTreeSet<_> = used.chain(sequences::shared()).map(Oid::to_u32).collect();
     distinct.into_iter().map(Oid::from).collect()
 }
@@ -112,8 +107,8 @@ fn pause_writes(joining: Option<NodeId>) -> Result<(), OrochiError> {
     refresh_snapshot();
     let mut relations = Vec::new();
     if was_alone(&map, joining) {
-        done(waiting::guard());
-        relations.extend(done(tables()).into_iter().map(|(table, _)| table).filter(|table| is_reference(*table)));
+        waiting::guard();
+        relations.extend(tables().into_iter().map(|(table, _)| table).filter(|table| is_reference(*table)));
         relations.extend(needed_sequences());
     }
     write_pause::begin(&map, relations)?;
@@ -127,14 +122,14 @@ fn copy_schema(node: NodeId) -> Result<(), OrochiError> {
     // The catalog queries have estimates that trigger JIT compilation, which takes far longer than they do.
     server::set_for_transaction(c"jit", c"off");
     let was_alone = was_alone(&nodes.map, Some(node));
-    let mut definitions = done(Definitions::here());
+    let mut definitions = Definitions::here();
     definitions.create_on(node, true);
     let read = if was_alone { Sequence::read } else { Sequence::read_shared };
     let shared: Vec<_> = needed_sequences().into_iter().map(|oid| (oid, read(oid))).collect();
     shared.iter().for_each(|(_, sequence)| sequence.create_on(&link, |table| Distribution::of(table).is_some()));
     let remaining = create_tables(node, &mut definitions);
     definitions.create_on(node, false);
-    let attachments = done(attachments::statements(&Vec::from_iter(remaining.iter().map(|(table, _)| *table))));
+    let attachments = attachments::statements(&Vec::from_iter(remaining.iter().map(|(table, _)| *table)));
     for (table, statements) in remaining {
         owner_code::confine_table(table, || run_on(&*connection::to(node)?, &statements, SYSTEM))?;
     }
@@ -160,7 +155,7 @@ fn copy_schema(node: NodeId) -> Result<(), OrochiError> {
     if settings::ddl_propagation() {
         grantors::restore_all(node);
     }
-    if let Some(policies) = done(server::with_portable_settings(|| hosted::locally(|| one(POLICIES, &[])))) {
+    if let Some(policies) = server::with_portable_settings(|| hosted::locally(|| spi::one::<String>(POLICIES, &[]))) {
         run_on(&link, &policies, SYSTEM)?;
     }
     publications::copy_to(node)?;
@@ -170,7 +165,7 @@ fn copy_schema(node: NodeId) -> Result<(), OrochiError> {
 
 /// Creates the tables in whatever order they and the definitions depend on each other. Returns the statements that need all of them.
 fn create_tables(node: NodeId, definitions: &mut Definitions) -> Vec<(Oid, String)> {
-    let (mut missing, mut remaining) = (done(tables()), Vec::new());
+    let (mut missing, mut remaining) = (tables(), Vec::new());
     let has_other_owner = |table| OpenRel::table(table, LockMode::AccessShare).rel().owner() != server::current_user();
     loop {
         // An owner's code needs that role's privileges.
@@ -200,7 +195,7 @@ fn create_tables(node: NodeId, definitions: &mut Definitions) -> Vec<(Oid, Strin
 
 fn create_table(node: NodeId, table: Oid) -> String {
     let name = OpenRel::table(table, LockMode::AccessShare).rel().sql_name();
-    let ddl = done(TableDdl::of(table, &done(table_ddl::clauses(table))));
+    let ddl = TableDdl::of(table, &table_ddl::clauses(table));
     let link = connection::to(node).or_raise();
     if is_reference(table) && extension_tables::is_installed_on(&link, table) {
         extension_tables::adopt(&link, table).or_raise();
@@ -222,17 +217,14 @@ fn create_table(node: NodeId, table: Oid) -> String {
 }
 
 /// The tables of the cluster with their names, locked against concurrent DDL.
-pub fn named_tables() -> Result<Vec<(Oid, String)>, spi::Error> {
+pub fn named_tables() -> Vec<(Oid, String)> {
     let name = |table| OpenRel::table(table, LockMode::AccessShare).rel().sql_name();
-    Ok(tables()?.into_iter().map(|(table, _)| (table, name(table))).collect())
+    tables().into_iter().map(|(table, _)| (table, name(table))).collect()
 }
 
 /// The tables of the cluster, each with how it is partitioned.
-pub fn tables() -> Result<Vec<(Oid, String)>, spi::Error> {
+pub fn tables() -> Vec<(Oid, String)> {
     let query = "SELECT c.oid, coalesce(' PARTITION BY ' || pg_get_partkeydef(c.oid), '') FROM pg_catalog.pg_seclabel l JOIN pg_catalog.pg_class c ON c.oid = l.objoid
         WHERE l.provider = 'orochi_cluster' AND l.classoid = 'pg_catalog.pg_class'::regclass AND l.objsubid = 0 ORDER BY c.oid";
-    Spi::connect(|client| {
-        let found = client.select(query, None, &[])?;
-        found.map(|row| Ok((row.get(1)?.unwrap_or_default(), row.get(2)?.unwrap_or_default()))).collect()
-    })
+    spi::rows(query, &[], |row| Some((row.value(1), row.value(2))))
 }

@@ -4,9 +4,8 @@ use crate::cluster::connection::Link;
 use crate::cluster::settings;
 use crate::cluster::tables::SYSTEM;
 use crate::cluster::tables::ddl_propagation::{ask, run_on};
-use crate::partitioning::convert::one;
 use crate::pg::error::OrochiError;
-use crate::pg::error::done;
+use crate::pg::spi;
 use std::ffi::CString;
 
 const PRIVILEGES: &str = include_str!("privileges.sql");
@@ -29,6 +28,6 @@ pub fn copy_to(link: &Link) -> Result<(), OrochiError> {
             ) changes (step, statement)
         WHERE present.grants IS NOT NULL AND wanted.grants IS NOT NULL OR present.is_implied OR wanted.is_implied ORDER BY step"
     );
-    let wanted = done(one(&list, &[false.into()])).and_then(|wanted| CString::new(wanted).ok());
+    let wanted = spi::one::<String>(&list, &[false.into()]).and_then(|wanted| CString::new(wanted).ok());
     run_on(link, &ask(link, &changes, &[Some(c"true".into()), wanted])?.concat(), SYSTEM)
 }

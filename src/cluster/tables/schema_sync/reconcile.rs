@@ -15,16 +15,14 @@ use crate::cluster::tables::recreate::table_ddl;
 use crate::cluster::tables::relocation;
 use crate::cluster::tables::sequences::placement::{self, Departure};
 use crate::cluster::tables::sequences::{self, Sequence};
-use crate::partitioning::convert::one;
 use crate::pg::catalog::label;
-use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::logical;
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::owner_code;
 use crate::pg::transaction::subtransaction;
-use crate::pg::{LockMode, OpenRel, server};
-use pgrx::{PgSqlErrorCode, Spi};
+use crate::pg::{LockMode, OpenRel, server, spi};
+use pgrx::PgSqlErrorCode;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -38,7 +36,7 @@ pub fn restored_node() -> Result<(), OrochiError> {
     }
     let nodes = lock_ddl()?;
     let Some(source) = nodes.others().next() else { return Ok(()) };
-    let tables = done(named_tables());
+    let tables = named_tables();
     compare_tables(source, &tables)?;
     compare_definitions(source)?;
     write_pause::begin(&nodes.map, Vec::new())?;
@@ -56,7 +54,7 @@ pub fn restored_node() -> Result<(), OrochiError> {
             }
             // Only the rows show which values this node returned after its backup.
             let position = sequence.position_in_columns(sequence.position(links.iter().map(|link| &**link)));
-            done(here(|| Spi::run(&sequence.advance(nodes.map.me, position))));
+            here(|| spi::run(&sequence.advance(nodes.map.me, position)));
         });
     }
     Ok(())
@@ -149,11 +147,8 @@ fn compare_tables(source: &Link, tables: &[(Oid, String)]) -> Result<(), OrochiE
 fn compare_definitions(source: &Link) -> Result<(), OrochiError> {
     let query =
         format!("SELECT name, regexp_replace(definition, 'SCRAM-SHA-256[^'']*', '', 'g') FROM ({DEFINITIONS}) d");
-    let own = Spi::connect(|client| {
-        let rows = client.select(&query, None, &[])?;
-        rows.map(|row| Ok((row.get(1)?.unwrap_or_default(), Vec::from_iter(row.get::<String>(2)?)))).collect()
-    });
-    warn_of_differences(source.node().id, &done(own), &ask_schema(source, &query)?, false);
+    let own = Schema::from_iter(spi::rows(&query, &[], |row| Some((row.value(1), Vec::from_iter(row.get(2))))));
+    warn_of_differences(source.node().id, &own, &ask_schema(source, &query)?, false);
     Ok(())
 }
 
@@ -163,15 +158,15 @@ fn copy_reference_table(source: NodeId, table: Oid, name: &str) {
             CASE WHEN NOT $2 THEN 'DISABLE' WHEN state = 'A' THEN 'ENABLE ALWAYS' ELSE 'ENABLE REPLICA' END, kind, name), '')
         FROM (SELECT 'TRIGGER', tgname, tgenabled FROM pg_trigger WHERE tgrelid = $1
             UNION ALL SELECT 'RULE', rulename, ev_enabled FROM pg_rewrite WHERE ev_class = $1) o (kind, name, state) WHERE state IN ('A', 'R')";
-    let [disable, enable] = [false, true].map(|enabled| done(one(TRIGGERS, &[table.into(), enabled.into()])));
+    let [disable, enable] = [false, true].map(|enabled| spi::one::<String>(TRIGGERS, &[table.into(), enabled.into()]));
     // Without its label, writes to the table stay on this node. No other transaction sees that.
     label::set(table, 0, PROVIDER, None);
     OpenRel::table(table, LockMode::RowExclusive).rel().invalidate();
     server::next_command();
     server::with_setting(c"session_replication_role", Some(c"replica"), || {
-        disable.iter().for_each(|statements| done(Spi::run(statements)));
-        done(owner_code::restricted_statement(|| logical::unpublished(|| Spi::run(&format!("DELETE FROM {name}")))));
-        enable.iter().for_each(|statements| done(Spi::run(statements)));
+        disable.iter().for_each(|statements| spi::run(statements));
+        owner_code::restricted_statement(|| logical::unpublished(|| spi::run(&format!("DELETE FROM {name}"))));
+        enable.iter().for_each(|statements| spi::run(statements));
     });
     relocation::fetch_table(source, table).or_raise();
     Distribution::Reference.set(table);

@@ -8,7 +8,6 @@ use crate::cluster::connection::participant;
 use crate::cluster::map::{self, ClusterMap, NodeId};
 use crate::cluster::raft::membership::{connect_to_node, refuse};
 use crate::pg::client::remote::Remote;
-use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::{NodeTag, Oid};
@@ -16,8 +15,8 @@ use crate::pg::server::shmem::Area;
 use crate::pg::server::{backend, core_settings};
 use crate::pg::storage::locks::{Lock, lock_relation};
 use crate::pg::transaction::subtransaction;
-use crate::pg::{LockMode, server};
-use pgrx::{PgMemoryContexts, PgSqlErrorCode, Spi};
+use crate::pg::{LockMode, server, spi};
+use pgrx::{PgMemoryContexts, PgSqlErrorCode};
 use std::cell::RefCell;
 use std::ffi::CString;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -102,7 +101,7 @@ fn lock_all(relations: &[Oid], gates: &Gates, until: Instant, locked: &mut usize
         in_time(&|| lock_relation(*relation, LockMode::ShareRowExclusive));
         *locked += 1;
     }
-    in_time(&|| done(Spi::run(&format!("SELECT pg_catalog.pg_advisory_xact_lock({CLASS}, {GATE})"))));
+    in_time(&|| spi::run(&format!("SELECT pg_catalog.pg_advisory_xact_lock({CLASS}, {GATE})")));
     for gate in &gates.0 {
         let settings = format!(
             "set_config('idle_session_timeout', '0', false), set_config('lock_timeout', '{}', true)",
@@ -120,7 +119,8 @@ fn wait_for_recovery(gates: &Gates, deadline: Instant) -> Result<(), OrochiError
     let is_settled = |(_, remote): &(NodeId, Remote)| {
         remote.query(&statement, &[], deadline).is_ok_and(|rows| rows.concat() == [Some("f".to_owned())])
     };
-    while done(server::with_system_names(|| Spi::get_one(IN_DOUBT))) == Some(true) || !gates.0.iter().all(is_settled) {
+    while server::with_system_names(|| spi::execute_one(IN_DOUBT, &[])) == Some(true) || !gates.0.iter().all(is_settled)
+    {
         if Instant::now() > deadline {
             return Err(not_paused("A prepared transaction has written a reference table.".into()));
         }

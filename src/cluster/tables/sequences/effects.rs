@@ -10,15 +10,13 @@ use crate::cluster::tables::ddl::repeated;
 use crate::cluster::tables::ddl_propagation::AllNodes;
 use crate::cluster::tables::sequences;
 use crate::cluster::{map, settings};
-use crate::partitioning::convert::one;
 use crate::pg::catalog::invalidation;
 use crate::pg::catalog::sequences::owned_by;
 use crate::pg::error::OrRaise;
-use crate::pg::error::done;
 use crate::pg::node::parse_tree::{Subcommand, Utility, relation_to_create};
 use crate::pg::node::{NodeRef, Ref, field, nodes};
 use crate::pg::pg_sys::{self, Oid, RangeVar};
-use crate::pg::server;
+use crate::pg::{server, spi};
 
 /// An effect that is propagated after the coordinator has executed the statement.
 pub enum Effect {
@@ -103,7 +101,7 @@ fn following(local_tables: &[Oid]) -> impl Iterator<Item = Effect> {
 fn placement(sequence: Oid, name: &str) -> Option<String> {
     let query = "SELECT format('ALTER SEQUENCE %1$s OWNER TO %2$s; ALTER SEQUENCE %1$s SET SCHEMA %3$s', $2, relowner::regrole, relnamespace::regnamespace)
         FROM pg_class WHERE oid = $1";
-    done(server::with_system_names(|| one(query, &[sequence.into(), name.into()])))
+    server::with_system_names(|| spi::one::<String>(query, &[sequence.into(), name.into()]))
 }
 
 impl Effect {

@@ -17,16 +17,13 @@ use crate::cluster::definition::Distribution;
 use crate::cluster::map::NodeId;
 use crate::cluster::sequence_home;
 use crate::cluster::session::sequences::counter;
-use crate::partitioning::convert::one;
 use crate::pg::catalog::{self, BuiltinType, Catalog, RelKind, label, lookup, names, relations};
-use crate::pg::error::done;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::executor::select;
 use crate::pg::node::{NodeList, Ref, child, parse_tree};
 use crate::pg::partition::ddl;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::owner_code;
-use crate::pg::{LockMode, server};
+use crate::pg::{LockMode, server, spi};
 use pgrx::PgSqlErrorCode;
 use std::ffi::CStr;
 
@@ -134,7 +131,7 @@ impl Sequence {
     /// Reads a sequence that is not interleaved, or has a label.
     pub fn read(oid: Oid) -> Self {
         let query = "SELECT ARRAY[seqtypid::int8, seqincrement, seqstart, seqmin, seqmax, seqcache, seqcycle::int] FROM pg_sequence WHERE seqrelid = $1";
-        let row = done(server::with_system_names(|| select::one::<Vec<i64>>(query, &[oid.into()])));
+        let row = server::with_system_names(|| spi::one::<Vec<i64>>(query, &[oid.into()]));
         let (Some(&[data_type, increment, start, min, max, cache, cycles]), Some(name)) =
             (row.as_deref(), name_of(oid))
         else {
@@ -170,7 +167,7 @@ impl Sequence {
     /// Creates it on a node, unless CREATE TABLE will do so for an identity column of a table for which `is_created` holds.
     pub fn create_on(&self, link: &Link, is_created: impl Fn(Oid) -> bool) {
         if !catalog::sequences::identity_column(self.oid).is_some_and(|(table, _)| is_created(table)) {
-            let statements = done(server::with_portable_settings(|| one(CREATE, &[self.oid.into()])));
+            let statements = server::with_portable_settings(|| spi::one::<String>(CREATE, &[self.oid.into()]));
             run_on(link, &statements.unwrap_or_default(), SYSTEM).or_raise();
         }
     }
@@ -207,21 +204,15 @@ impl Sequence {
                 .or_raise()
         };
         let others = others.map(|link| parse(ask(link, &query, &[]).or_raise().pop()));
-        others.fold(parse(done(one(&query, &[]))), |one, other| self.furthest(one, other))
+        others.fold(parse(spi::one::<String>(&query, &[])), |one, other| self.furthest(one, other))
     }
 
     /// `position`, or the furthest value in the numeric columns that the sequence fills. Reads those columns on all nodes.
     pub fn position_in_columns(&self, position: (i64, bool)) -> (i64, bool) {
         let aggregate = if self.declared.increment > 0 { "max" } else { "min" };
-        let (queries, owners) = done(pgrx::Spi::connect(|client| {
-            client
-                .select(COLUMN_QUERIES, None, &[self.oid.into(), aggregate.into()])?
-                .first()
-                .get_two::<Vec<String>, Vec<Oid>>()
-        }));
-        let columns = queries.into_iter().flatten().zip(owners.into_iter().flatten());
-        let values =
-            columns.filter_map(|(query, owner)| done(owner_code::confine(owner, || select::one::<i64>(&query, &[]))));
+        let read = |row: &spi::Row| Some(std::iter::zip(row.get::<Vec<String>>(1)?, row.get::<Vec<Oid>>(2)?));
+        let columns = spi::first(COLUMN_QUERIES, &[self.oid.into(), aggregate.into()], read).into_iter().flatten();
+        let values = columns.filter_map(|(query, owner)| owner_code::confine(owner, || spi::one::<i64>(&query, &[])));
         values.fold(position, |position, value| self.furthest(position, (value, true)))
     }
 
@@ -325,7 +316,7 @@ impl Sequence {
     /// The `setval` of version 0.2.0-dev ignores the label, and would make nodes return the same values.
     fn require_current_setval(&self) {
         let outdated = "SELECT extversion FROM pg_extension WHERE extname = 'orochi' AND extversion = '0.2.0-dev'";
-        if let Some(version) = done(server::with_system_names(|| one(outdated, &[]))) {
+        if let Some(version) = server::with_system_names(|| spi::one::<String>(outdated, &[])) {
             let what = format!("cannot share sequence {} between nodes with extension version {version}", self.name);
             OrochiError::Unsupported { what, hint: Some("Run ALTER EXTENSION orochi UPDATE on every node.") }.raise();
         }
@@ -411,13 +402,13 @@ pub fn of_identity(table: Oid, column: &CStr) -> Option<Oid> {
 
 /// The sequences that a table owns or uses in a default.
 pub fn used_by(table: Oid) -> Vec<Oid> {
-    done(server::with_system_names(|| select::one(USED, &[table.into()]))).unwrap_or_default()
+    server::with_system_names(|| spi::one(USED, &[table.into()])).unwrap_or_default()
 }
 
 /// All shared sequences.
 pub fn shared() -> Vec<Oid> {
     let query = "SELECT array_agg(seqrelid ORDER BY seqrelid) FROM pg_sequence";
-    let all: Vec<Oid> = done(server::with_system_names(|| select::one(query, &[]))).unwrap_or_default();
+    let all: Vec<Oid> = server::with_system_names(|| spi::one(query, &[])).unwrap_or_default();
     all.into_iter().filter(|sequence| is_shared(*sequence)).collect()
 }
 

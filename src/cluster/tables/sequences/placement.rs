@@ -12,12 +12,11 @@ use crate::cluster::tables::group::{self, GroupRequest};
 use crate::cluster::tables::sequences;
 use crate::cluster::transaction::ddl_lock;
 use crate::cluster::{connection, raft, sequence_home};
-use crate::partitioning::convert::oids;
 use crate::pg::catalog::relations;
-use crate::pg::error::{OrRaise, OrochiError, done, error_fields};
+use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::partition::ddl;
 use crate::pg::pg_sys::Oid;
-use crate::pg::server;
+use crate::pg::{server, spi};
 use pgrx::prelude::*;
 use pgrx::spi::quote_literal;
 use std::ffi::CString;
@@ -48,7 +47,7 @@ fn single_shard_group(distribution: Distribution) -> Option<String> {
 
 /// The groups of the distributed tables that use a sequence; `None` if a table has rows on several nodes.
 fn groups_using(sequence: Oid) -> Option<Vec<String>> {
-    let tables = done(server::with_system_names(|| oids(USERS, &[sequence.into()])));
+    let tables = server::with_system_names(|| spi::column::<Oid>(USERS, &[sequence.into()]));
     tables.into_iter().filter_map(Distribution::of).map(single_shard_group).collect()
 }
 
@@ -59,7 +58,7 @@ fn node_of_group(group: &str) -> NodeId {
 
 /// The group of new single-shard tables, which standalone sequences follow.
 fn default_group() -> String {
-    done(GroupRequest::new(None, group::DEFAULT).and_then(|request| request.group(Oid::INVALID, None))).1
+    GroupRequest::new(None, group::DEFAULT).group(Oid::INVALID, None).1
 }
 
 /// Where the counter belongs; `None` if the sequence has to be interleaved.

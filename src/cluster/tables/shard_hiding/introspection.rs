@@ -7,14 +7,12 @@ use crate::clients;
 use crate::cluster::tables::dump;
 use crate::pg::catalog::{Catalog, constraints, relations};
 use crate::pg::error::OrRaise;
-use crate::pg::error::done;
-use crate::pg::executor::select;
 use crate::pg::memory::stack;
 use crate::pg::node::{Ref, field, nodes, parse_tree, set};
 use crate::pg::pg_sys::{self, Oid, Query, RTEKind, RangeTblEntry};
-use crate::pg::server;
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::transaction::state;
+use crate::pg::{server, spi};
 use pgrx::PgLogLevel;
 use std::ffi::{CStr, CString, c_char};
 
@@ -87,7 +85,7 @@ fn add_filters(query: Ref<Query>, client_text: Option<&CStr>) {
             set!(entry, securityQuals = nodes!(entry.securityQuals).append(filter));
             set!(query, hasSubLinks = true);
             let first_part = format!("SELECT oid FROM {catalog} WHERE NOT ({condition}) LIMIT 1");
-            client_text.and_then(|_| done(select::one::<Oid>(&first_part, &[])))?;
+            client_text.and_then(|_| spi::one::<Oid>(&first_part, &[]))?;
             let hint = format!("Set {setting} = off to see them.");
             clients::report_omission(PgLogLevel::NOTICE, format!("this query of {catalog} omits {omitted}"), &hint);
             Some(())
@@ -105,7 +103,7 @@ fn is_no_part(catalog: &str) -> Option<String> {
     };
     let can_query =
         Snap::active().is_some() && !state::in_parallel_mode() && relations::may_select(Catalog::SecurityLabel.oid());
-    can_query.then(|| done(select::one::<Oid>(&tables, &[])))??;
+    can_query.then(|| spi::one::<Oid>(&tables, &[]))??;
     let mut text =
         format!("(nullif(pg_partition_root({relation})::oid, {relation}) = ANY (ARRAY({tables}))) IS NOT TRUE");
     // Hardened servers revoke access to function sources.

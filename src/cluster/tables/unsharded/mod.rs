@@ -21,15 +21,13 @@ use crate::cluster::definition::{self, Distribution};
 use crate::cluster::map::{self, NodeId, Version};
 use crate::cluster::placement;
 use crate::columnar::write::write_buffer;
-use crate::partitioning::convert::oids;
 use crate::partitioning::obstacles::{Obstacle, check_all};
 use crate::pg::catalog::{RelKind, relations};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::partition::repartition::storage;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::owner_code;
-use crate::pg::{LockMode, OpenRel, server};
-use pgrx::spi;
+use crate::pg::{LockMode, OpenRel, server, spi};
 use request::Request;
 
 const KINDS: Obstacle = Obstacle {
@@ -60,7 +58,7 @@ fn owner(table: Oid) -> Result<NodeId, OrochiError> {
 
 /// The tables that partitioning and inheritance connect with one, parents first. They are all on one node, so they are converted together.
 /// The search does not cross between local and distributed tables.
-pub fn hierarchy(table: Oid) -> Result<Vec<Oid>, spi::Error> {
+pub fn hierarchy(table: Oid) -> Vec<Oid> {
     const PARENTS: &str = "SELECT inhparent FROM pg_inherits WHERE inhrelid = $1";
     const CHILDREN: &str = "SELECT inhrelid FROM pg_inherits WHERE inhparent = $1 ORDER BY 1 DESC";
     let (mut ordered, mut pending, is_local) = (Vec::new(), vec![table], Distribution::of(table).is_none());
@@ -68,27 +66,27 @@ pub fn hierarchy(table: Oid) -> Result<Vec<Oid>, spi::Error> {
     while let Some(member) = pending.pop() {
         drop(OpenRel::owned(member, LockMode::AccessExclusive));
         let is_missing = |other: &Oid| !listed.contains(other) && Distribution::of(*other).is_none() == is_local;
-        if let Some(parent) = oids(PARENTS, &[member.into()])?.into_iter().find(is_missing) {
+        if let Some(parent) = spi::column::<Oid>(PARENTS, &[member.into()]).into_iter().find(is_missing) {
             pending.extend([member, parent]);
         } else if !listed.contains(&member) {
-            pending.extend(oids(CHILDREN, &[member.into()])?.into_iter().filter(is_missing));
+            pending.extend(spi::column::<Oid>(CHILDREN, &[member.into()]).into_iter().filter(is_missing));
             listed.insert(member);
             ordered.push(member);
         }
     }
-    Ok(ordered)
+    ordered
 }
 
 /// Checks a local table before any rows move.
-pub(super) fn prepare(table: Oid) -> Result<(), spi::Error> {
+pub(super) fn prepare(table: Oid) {
     distribute::lock_local(table);
-    check_all([&KINDS], table, 0, &TARGET)?;
+    check_all([&KINDS], table, 0, &TARGET);
     here(|| waiting::release(table))
 }
 
 /// Creates a local table on the other nodes, and hands its rows to the owner.
-pub(super) fn distribute(table: Oid, layout: &Layout) -> Result<(), spi::Error> {
-    let elsewhere = RemoteTable::create(table, layout)?;
+pub(super) fn distribute(table: Oid, layout: &Layout) {
+    let elsewhere = RemoteTable::create(table, layout);
     if let Some(owner) = elsewhere.link(0) {
         write_buffer::flush_table(OpenRel::table(table, LockMode::NoLock).rel());
         if storage::lock_unused(table, FUNCTION).rel().has_blocks() {
@@ -98,7 +96,6 @@ pub(super) fn distribute(table: Oid, layout: &Layout) -> Result<(), spi::Error> 
         definition::set_label(table, Some(&Rows::Elsewhere.label(&layout.group)));
     }
     elsewhere.finish();
-    Ok(())
 }
 
 /// Locks tables exclusively on all nodes. LOCK would need privileges, and refuses materialized views.

@@ -6,14 +6,14 @@ use crate::cluster::definition::Distribution;
 use crate::cluster::tables::ddl_propagation::{AllNodes, ask, here};
 use crate::columnar::write::write_buffer;
 use crate::pg::catalog::{RelKind, relations};
-use crate::pg::error::{OrRaise, OrochiError, done, error_fields};
+use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::partition::repartition::storage;
 use crate::pg::partition::stand_in::change_class;
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::owner_code;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{LockMode, OpenRel, server};
-use pgrx::{Spi, pg_extern, spi};
+use crate::pg::{LockMode, OpenRel, server, spi};
+use pgrx::pg_extern;
 use serde::{Deserialize, Serialize};
 use std::ffi::CString;
 
@@ -58,14 +58,14 @@ impl Request {
 
     fn run_here(&self, table: Oid) {
         drop(OpenRel::owned(table, LockMode::AccessExclusive));
-        done(server::with_system_names(|| here(|| self.execute(table))));
+        server::with_system_names(|| here(|| self.execute(table)));
     }
 
-    fn execute(&self, table: Oid) -> Result<(), spi::Error> {
+    fn execute(&self, table: Oid) {
         match self {
-            Self::Lock => Ok(()),
+            Self::Lock => (),
             Self::MarkInherited { columns, constraints } => server::as_superuser(|| {
-                Spi::run_with_args(MARK_INHERITED, &[table.into(), columns.clone().into(), constraints.clone().into()])
+                spi::run_with(MARK_INHERITED, &[table.into(), columns.clone().into(), constraints.clone().into()])
             }),
             Self::SetPopulated(is_populated) => {
                 if RelKind::of(table) != RelKind::MATVIEW {
@@ -77,7 +77,6 @@ impl Request {
                 // SAFETY: the view exists, and `run_here` has locked it exclusively.
                 unsafe { change_class(table, |form| form.relispopulated = *is_populated) };
                 server::next_command();
-                Ok(())
             }
             Self::ClearCopy => {
                 if Distribution::of(table) != Some(Distribution::Reference) {
@@ -88,7 +87,6 @@ impl Request {
                 }
                 write_buffer::flush_table(OpenRel::table(table, LockMode::NoLock).rel());
                 storage::clear(table, c"ALTER TABLE");
-                Ok(())
             }
             Self::AddShard => owner_code::confine_table(table, || reshape::add_shard_here(table)),
             Self::RemoveShard { is_columnar } => {

@@ -14,17 +14,17 @@ use crate::cluster::tables::recreate::table_ddl;
 use crate::cluster::tables::replication::subscriptions;
 use crate::cluster::tables::{call_propagation, key, relocation};
 use crate::columnar::write::write_buffer;
-use crate::partitioning::convert::{oids, partition_table};
+use crate::partitioning::convert::partition_table;
 use crate::partitioning::obstacles::{self, ConversionTarget, Obstacle};
 use crate::pg::catalog::{Catalog, relations};
-use crate::pg::error::{OrRaise, OrochiError, done};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::partition::attach::loaded;
 use crate::pg::partition::repartition::{Strategy, storage};
 use crate::pg::partition::stand_in::StandIn;
 use crate::pg::pg_sys::{AttrNumber, Oid};
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{LockMode, OpenRel, partition, server};
-use pgrx::{Spi, pg_extern, spi};
+use crate::pg::{LockMode, OpenRel, partition, server, spi};
+use pgrx::pg_extern;
 use std::ffi::CStr;
 
 const UPGRADE: &CStr = c"orochi.upgrade_single_shard_table()";
@@ -36,33 +36,32 @@ pub const OBJECT_OF_SHARD: Obstacle = Obstacle {
 };
 
 /// Gives an unsharded table the shard that a hypertable needs for its chunks. Does nothing to other tables.
-pub fn add_shard(table: Oid, time_column: AttrNumber, aim: &ConversionTarget) -> Result<(), spi::Error> {
+pub fn add_shard(table: Oid, time_column: AttrNumber, aim: &ConversionTarget) {
     if !super::is(table) {
-        return Ok(());
+        return;
     }
-    let (nodes, restore) = (AllNodes::begin().or_raise(), parameters::set_aside(table)?);
-    obstacles::check(table, time_column, aim)?;
+    let (nodes, restore) = (AllNodes::begin().or_raise(), parameters::set_aside(table));
+    obstacles::check(table, time_column, aim);
     Request::AddShard.run_everywhere(table, nodes.as_ref());
     if nodes.is_some() {
-        cluster_obstacles::check(table, 0, aim)?;
+        cluster_obstacles::check(table, 0, aim);
     }
-    restore.as_deref().map_or(Ok(()), Spi::run)
+    restore.iter().for_each(|sql| spi::run(sql))
 }
 
-pub(super) fn add_shard_here(table: Oid) -> Result<(), spi::Error> {
+pub(super) fn add_shard_here(table: Oid) {
     let (rows, distribution) =
         super::rows(table).zip(Distribution::of(table)).ok_or_else(|| wrong_kind(table)).or_raise();
-    obstacles::check_all(&obstacles::KINDS, table, 1, &TARGET)?;
-    let before = partition_table(table, Strategy::Hash, 0, c"orochi.create_hypertable")?;
+    obstacles::check_all(&obstacles::KINDS, table, 1, &TARGET);
+    let before = partition_table(table, Strategy::Hash, 0, c"orochi.create_hypertable");
     distribution.set(table);
     subscriptions::check_tables(&[table]).or_raise();
     if rows == Rows::Here {
         let part = shard::create(table, if before.is_columnar { "columnar" } else { "heap" }, 0);
-        shard::attach(table, part, 1, 0)?;
+        shard::attach(table, part, 1, 0);
         before.rows.iter().for_each(|rows| split_rows(rows.open(), table, 0, &[part]));
     }
     before.rows.into_iter().for_each(StandIn::discard);
-    Ok(())
 }
 
 fn wrong_kind(table: Oid) -> OrochiError {
@@ -79,57 +78,51 @@ fn group_of(table: Oid) -> String {
     }
 }
 
-pub(super) fn remove_shard_here(table: Oid, is_columnar: bool) -> Result<(), spi::Error> {
+pub(super) fn remove_shard_here(table: Oid, is_columnar: bool) {
     let group = group_of(table);
     crate::cluster::placement::check_copy(table, None).or_raise();
     let is_owner = crate::cluster::map::current().or_raise().is_none_or(|map| super::owner(table).or_raise() == map.me);
     if definition::has_own_shards(table) {
-        obstacles::check_all([&OBJECT_OF_SHARD], table, 0, &TARGET)?;
-        absorb_shards(table, is_columnar, None, UPGRADE)?;
+        obstacles::check_all([&OBJECT_OF_SHARD], table, 0, &TARGET);
+        absorb_shards(table, is_columnar, None, UPGRADE);
     }
     definition::set_label(table, Some(&Rows::here_if(is_owner).label(&group)));
-    Ok(())
 }
 
 /// Drops the foreign keys that PostgreSQL has derived for a referenced partition, without checking rows.
-pub fn drop_derived_keys(partition: Oid) -> Result<(), spi::Error> {
+pub fn drop_derived_keys(partition: Oid) {
     const QUERY: &str = "SELECT oid FROM pg_constraint WHERE confrelid = $1 AND conparentid <> 0";
-    oids(QUERY, &[partition.into()]).map(|keys| keys.into_iter().for_each(loaded::drop_derived_key))
+    spi::column(QUERY, &[partition.into()]).into_iter().for_each(loaded::drop_derived_key);
 }
 
 /// Drops this node's shards and chunks of a locked table.
-pub fn drop_shards(table: Oid) -> Result<(), spi::Error> {
+pub fn drop_shards(table: Oid) {
     for part in partition::below(table).into_iter().rev() {
-        drop_derived_keys(part)?;
+        drop_derived_keys(part);
         loaded::drop_object(Catalog::Relation.oid(), part);
     }
-    Ok(())
 }
 
 /// Makes a locked table an ordinary one with these storage parameters, and the rows of this node's shards. Errors name `function`.
-pub fn absorb_shards(
-    table: Oid,
-    is_columnar: bool,
-    parameters: Option<&str>,
-    function: &CStr,
-) -> Result<(), spi::Error> {
+pub fn absorb_shards(table: Oid, is_columnar: bool, parameters: Option<&str>, function: &CStr) {
     let mut rows = Vec::new();
     for shard in partition::leaves(table) {
         write_buffer::flush_table(OpenRel::table(shard, LockMode::AccessExclusive).rel());
         rows.push(StandIn::take_rows(shard, function));
     }
-    drop_shards(table)?;
-    let method =
-        oids("SELECT oid FROM pg_am WHERE amname = $1", &[if is_columnar { "columnar" } else { "heap" }.into()])?;
+    drop_shards(table);
+    let method = spi::column::<Oid>(
+        "SELECT oid FROM pg_am WHERE amname = $1",
+        &[if is_columnar { "columnar" } else { "heap" }.into()],
+    );
     storage::unpartition(table, method.first().copied().unwrap_or_default(), function);
     if let Some(parameters) = parameters {
-        Spi::run(&format!("ALTER TABLE {} SET ({parameters})", relations::sql_name(table)))?;
+        spi::run(&format!("ALTER TABLE {} SET ({parameters})", relations::sql_name(table)));
     }
     for rows in rows {
         relocation::copy_locally(rows.open().rel(), table).or_raise();
         rows.discard();
     }
-    Ok(())
 }
 
 /// Makes a single-shard table of version 0.3.0 an unsharded one, with the table of which it is a partition and all partitions of that.
@@ -150,19 +143,18 @@ fn upgrade_single_shard_table(table_name: RegClass) -> bool {
     group_of(table_name.0);
     let is_needed = !super::is(table_name.0);
     if is_needed {
-        done(server::with_system_names(|| upgrade(table_name.0, nodes.as_ref())));
+        server::with_system_names(|| upgrade(table_name.0, nodes.as_ref()));
     }
     is_needed
 }
 
-fn upgrade(table: Oid, nodes: Option<&AllNodes>) -> Result<(), spi::Error> {
-    let tables = super::hierarchy(table)?;
+fn upgrade(table: Oid, nodes: Option<&AllNodes>) {
+    let tables = super::hierarchy(table);
     super::lock_everywhere(&tables, nodes);
     for table in tables.into_iter().rev() {
-        let restore = if definition::has_own_shards(table) { parameters::set_aside(table)? } else { None };
+        let restore = if definition::has_own_shards(table) { parameters::set_aside(table) } else { None };
         Request::RemoveShard { is_columnar: call_propagation::has_columnar_shards(table) }.run_everywhere(table, nodes);
-        restore.as_deref().map_or(Ok(()), Spi::run)?;
+        restore.iter().for_each(|sql| spi::run(sql));
         nodes.map_or(Ok(()), |nodes| table_ddl::compare(nodes, table)).or_raise();
     }
-    Ok(())
 }

@@ -5,7 +5,6 @@ use crate::pg::compat::pointers;
 use crate::pg::ffi::externs::guarded;
 use crate::pg::pg_sys::{self, List, NodeTag, Oid};
 use crate::pg::{LockMode, OpenRel, partition};
-use pgrx::spi;
 use std::ffi::{CStr, CString, c_char};
 use std::ptr::{null, null_mut};
 
@@ -60,21 +59,15 @@ pub fn build_indexes(parent: Oid, table: Oid) {
 
 /// Calls `attach`, for a table whose rows are known to satisfy FOR VALUES `bound` and the parent's foreign keys. A check constraint that is
 /// entered as valid keeps PostgreSQL from scanning it.
-pub fn without_validation(
-    parent: Oid,
-    table: Oid,
-    bound: &str,
-    attach: impl FnOnce() -> Result<(), spi::Error>,
-) -> Result<(), spi::Error> {
+pub fn without_validation(parent: Oid, table: Oid, bound: &str, attach: impl FnOnce()) {
     add_bound_constraint(parent, table, bound);
-    attach()?;
+    attach();
     if let Some(constraint) = constraints::by_name(table, BOUND_CONSTRAINT) {
         drop_object(constraints::CATALOG.into(), constraint);
     }
-    for key in super::foreign_keys(table)? {
+    for key in super::foreign_keys(table) {
         partition::below(table).into_iter().for_each(|below| super::copy_to(&key, table, below));
     }
-    Ok(())
 }
 
 fn add_bound_constraint(parent: Oid, table: Oid, bound: &str) {

@@ -2,12 +2,9 @@
 
 use super::super::statements::{join, list, source};
 use super::{Changes, Target};
-use crate::pg::error::done;
 use crate::pg::executor::row_feed::Selection;
-use crate::pg::executor::select;
 use crate::pg::memory::ScratchContext;
-use crate::pg::server;
-use pgrx::prelude::*;
+use crate::pg::{server, spi};
 use std::collections::HashSet;
 
 /// Runs `body` while the text of a value does not depend on the owner's settings.
@@ -31,13 +28,9 @@ fn key(target: &Target, alias: &str) -> String {
 /// Runs a query over the keys of `rows`, and returns the values of all result rows.
 fn fetch(changes: &Changes, rows: &[usize], query: &str) -> Vec<Option<Vec<u8>>> {
     let _scratch = ScratchContext::enter();
-    let run = || {
-        Spi::connect_mut(|client| {
-            let found = client.update(query, None, &[])?;
-            found.flat_map(|row| (1..=row.columns()).map(move |column| row.get(column))).collect()
-        })
-    };
-    done(Selection { buffer: &changes.rows, rows, columns: &changes.target.key }.offer(|| with_canonical_text(run)))
+    let read = |row: &spi::Row| Some(Vec::from_iter((1..=row.columns()).map(|column| row.get(column))));
+    let run = || spi::execute_rows(query, &[], read).into_iter().flatten().collect();
+    Selection { buffer: &changes.rows, rows, columns: &changes.target.key }.offer(|| with_canonical_text(run))
 }
 
 pub fn keys(changes: &Changes, rows: &[usize]) -> Vec<Vec<u8>> {
@@ -85,7 +78,7 @@ pub fn values(changes: &Changes, row: usize, columns: &[usize]) -> Option<Vec<(S
 pub fn readable_columns(target: &Target) -> Vec<usize> {
     let query = "SELECT ARRAY(SELECT attnum FROM pg_attribute WHERE attrelid = $1 AND has_column_privilege($1, attnum, 'SELECT'))";
     let numbers: Vec<i16> =
-        done(server::with_system_names(|| select::one(query, &[target.table().oid().into()]))).unwrap_or_default();
+        server::with_system_names(|| spi::one(query, &[target.table().oid().into()])).unwrap_or_default();
     (0..target.columns.len())
         .filter(|column| !target.key.contains(column) && numbers.contains(&target.columns[*column].number))
         .collect()

@@ -2,7 +2,8 @@
 
 use super::lookup::with_canonical_text;
 use super::{Decision, Event, Policy, Target, expired};
-use crate::pg::error::{OrochiError, done};
+use crate::pg::error::OrochiError;
+use crate::pg::spi;
 use crate::pipelines::catalog;
 use crate::pipelines::change_state::{self, KeyState, StreamState};
 use crate::pipelines::message::{FEATURE_NOT_SUPPORTED, LoadError};
@@ -97,5 +98,5 @@ fn delete_except(target: &Target, keys: Vec<Vec<u8>>) {
         let condition = Vec::from_iter((1..).zip(&target.key).map(equals)).join(" AND ");
         statement += &format!(" WHERE NOT EXISTS (SELECT FROM pg_catalog.unnest($1) kept (key) WHERE {condition})");
     }
-    done(with_canonical_text(|| Spi::run_with_args(&statement, &[keys.into()])));
+    with_canonical_text(|| spi::run_with(&statement, &[keys.into()]));
 }
