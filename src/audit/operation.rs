@@ -5,17 +5,15 @@ use super::event::{Event, Outcome, now, truncated};
 use super::spool::{self, Entry, Spool, SpoolFile};
 use super::table;
 use crate::pg::catalog::relations;
+use crate::pg::error::{Failure, capture};
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::identity::{Identity, role_name};
-use crate::pg::server::worker::Failure;
 use crate::pg::server::{self, database, process};
 use crate::pg::server::{random, session_settings};
 use crate::pg::transaction::callbacks;
 use crate::workers;
-use pgrx::PgTryBuilder;
 use serde_json::Value;
 use std::cell::RefCell;
-use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::sync::Once;
 
@@ -62,18 +60,16 @@ fn run<R>(action: &str, effect: Effect, body: impl FnOnce(&mut Operation) -> R) 
         application_name: Some(session_settings::get(c"application_name")).filter(|name| !name.is_empty()),
         ..Event::default()
     };
-    let operation = RefCell::new(Operation { effect, ..Operation::begin(event, database, identity.session_user) });
-    let shared = AssertUnwindSafe(&operation);
-    PgTryBuilder::new(AssertUnwindSafe(|| {
-        let result = body(&mut shared.borrow_mut());
-        shared.borrow_mut().succeed();
+    let mut operation = Operation { effect, ..Operation::begin(event, database, identity.session_user) };
+    let outcome = capture::catch(|| {
+        let result = body(&mut operation);
+        operation.succeed();
         result
-    }))
-    .catch_others(|caught| {
-        shared.borrow_mut().fail(&Failure::from(&caught));
+    });
+    outcome.unwrap_or_else(|caught| {
+        operation.fail(&caught.failure());
         caught.rethrow()
     })
-    .execute()
 }
 
 impl Operation {

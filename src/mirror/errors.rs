@@ -1,12 +1,9 @@
 //! The errors of mirrors, and how a worker classifies them.
 
-use crate::pg::error::OrochiError;
 use crate::pg::error::report::Report;
-use crate::pg::pg_sys::panic::CaughtError;
+use crate::pg::error::{OrochiError, capture};
 use crate::pg::server::worker;
-use pgrx::{PgSqlErrorCode, PgTryBuilder};
-use std::cell::Cell;
-use std::panic::AssertUnwindSafe;
+use pgrx::PgSqlErrorCode;
 
 pub const RESYNC_HINT: &str = "Copy the table again with orochi.resync_mirror().";
 const SCHEMA_CHANGED: &str = "the source's schema has changed";
@@ -87,16 +84,11 @@ pub fn is_transient_code(sqlstate: &str) -> bool {
 
 /// Like [`worker::attempt`], but keeps the hint.
 pub fn attempt<R>(body: impl FnOnce() -> R) -> Result<R, Box<Report>> {
-    let hint = Cell::new(None);
-    let shared = AssertUnwindSafe(&hint);
-    let keep_hint = |caught: CaughtError| {
-        if let CaughtError::PostgresError(report) | CaughtError::ErrorReport(report) = &caught {
-            shared.set(report.hint().map(str::to_owned));
-        }
-        caught.rethrow()
-    };
-    worker::attempt(|| PgTryBuilder::new(AssertUnwindSafe(body)).catch_others(keep_hint).execute()).map_err(|failure| {
+    let mut hint = None;
+    let outcome =
+        worker::attempt(|| capture::on_error(body, |caught| hint = caught.report().hint().map(str::to_owned)));
+    outcome.map_err(|failure| {
         let (sqlstate, message, detail) = (worker::sqlstate_text(failure.sqlstate), failure.message, failure.detail);
-        Box::new(Report { sqlstate, message, detail, hint: hint.take(), ..Report::default() })
+        Box::new(Report { sqlstate, message, detail, hint, ..Report::default() })
     })
 }

@@ -10,7 +10,8 @@ pub mod settings;
 pub mod standby_limit;
 pub mod wraparound;
 
-use crate::pg::server::{self, shmem, worker::Failure};
+use crate::pg::error::Failure;
+use crate::pg::server::{self, shmem};
 use crate::pg::spi;
 use crate::pg::transaction::subtransaction;
 use std::sync::{Mutex, OnceLock, PoisonError};

@@ -1,9 +1,10 @@
 //! The object store background worker.
 
 use super::settings;
+use crate::pg::error::Failure;
 use crate::pg::pg_sys;
 use crate::pg::server::process;
-use crate::pg::server::worker::{self, Failure};
+use crate::pg::server::worker::{self};
 use crate::workers::services;
 use orochi_objects::config::{BucketConfig, CacheConfig};
 use orochi_objects::serve::Server;

@@ -1,7 +1,8 @@
 //! A message on its way to the target, and what can become of it.
 
 use super::source::{Batch, Payload};
-use crate::pg::server::worker::{self, Failure};
+use crate::pg::error::Failure;
+use crate::pg::server::worker::{self};
 use orochi_formats::{Layout, Malformed};
 
 /// A message from a source, or a dead letter that is replayed.

@@ -3,9 +3,9 @@
 use super::clock;
 use super::registry::{self, Registry};
 use super::slot::Slot;
+use crate::pg::error::Failure;
 use crate::pg::pg_sys::panic::ErrorReport;
 use crate::pg::server;
-use crate::pg::server::worker::Failure;
 use pgrx::PgLogLevel;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;

@@ -9,7 +9,8 @@ use super::process;
 pub use super::process::start_heartbeat;
 use super::registry::{self, LOCK, Registry, SLOTS};
 use super::slot::{Slot, State, View};
-use crate::pg::server::worker::{Failure, WorkerSpec};
+use crate::pg::error::Failure;
+use crate::pg::server::worker::WorkerSpec;
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 

@@ -13,7 +13,8 @@ use crate::columnar::write::options::Options;
 use crate::columnar::write::reservation;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::access::heap;
-use crate::pg::copy::{self, CopyInput, Deferred, Link, Task};
+use crate::pg::copy::{self, CopyInput, Link, Task};
+use crate::pg::error::capture::Caught;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::parallel::{self, Received, Sent, Workers};
 use crate::pg::pg_sys::AttrNumber;
@@ -128,7 +129,7 @@ struct Leader {
     /// The earliest invalid line that a worker has reported, and that worker.
     failed: Option<(u64, usize)>,
     /// The leader's own error, in a line after all dispatched ones.
-    own_error: Option<Deferred>,
+    own_error: Option<Caught>,
 }
 
 impl Leader {
@@ -150,7 +151,7 @@ impl Leader {
             self.raise_error_of(index);
         }
         if let Some(error) = self.own_error.take() {
-            error.raise();
+            error.rethrow();
         }
     }
 

@@ -47,7 +47,7 @@ fn work(task: &Task, link: Link) {
     if let Err(error) = copy::catch(|| worker.run(&mut rows, &mut place, &mut results)) {
         results.deliver(&[message::FAILED], &place.line().to_le_bytes());
         wait_for_verdict(&mut rows);
-        error.raise();
+        error.rethrow();
     }
     results.deliver(&[message::DONE], &[]);
     place.leave();

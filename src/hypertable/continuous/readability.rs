@@ -10,15 +10,15 @@ use crate::monitor::health::{self, HealthRow, Status, settings};
 use crate::monitor::read_failures::ReadFailures;
 use crate::pg::catalog::Catalog;
 use crate::pg::catalog::relations::sql_name;
+use crate::pg::error::capture;
 use crate::pg::pg_sys::{Datum, Oid};
 use crate::pg::server;
 use crate::pg::server::background_task::{self, BackgroundTask};
-use crate::pg::server::worker::{self, Failure};
+use crate::pg::server::worker::{self};
 use crate::pg::storage::locks::Lock;
 use crate::pg::transaction::subtransaction;
 use crate::pg::{LockMode, spi};
-use pgrx::{PgTryBuilder, pg_guard};
-use std::panic::AssertUnwindSafe;
+use pgrx::pg_guard;
 use std::time::Duration;
 
 const CHECK: &str = "continuous aggregate";
@@ -40,15 +40,12 @@ pub fn register() {
 /// Records the outcome of `read`. Its success proves a repair only if it `is_complete`, that is, computes all stale buckets.
 pub fn observe(aggregate: &Aggregate, is_complete: bool, read: impl FnOnce()) {
     let view = aggregate.view;
-    PgTryBuilder::new(AssertUnwindSafe(read))
-        .catch_others(|caught| {
-            let failure = Failure::from(&caught);
-            if !TRANSIENT_CLASSES.contains(&&worker::sqlstate_text(failure.sqlstate)[..2]) {
-                FAILURES.record(view, (), &failure.message);
-            }
-            caught.rethrow()
-        })
-        .execute();
+    capture::on_error(read, |caught| {
+        let failure = caught.failure();
+        if !TRANSIENT_CLASSES.contains(&&worker::sqlstate_text(failure.sqlstate)[..2]) {
+            FAILURES.record(view, (), &failure.message);
+        }
+    });
     if is_complete {
         FAILURES.clear(view);
     }

@@ -7,7 +7,7 @@ use crate::cluster::tables::shard_hiding::error_names;
 use crate::hypertable::definition::PROVIDER;
 use crate::pg::catalog::{label, lookup, names};
 use crate::pg::compat;
-use crate::pg::error::reraise;
+use crate::pg::error::capture;
 use crate::pg::executor::ExecNode;
 use crate::pg::node::{Command, Ref, c_string, set};
 use crate::pg::partition::topmost;
@@ -66,10 +66,10 @@ unsafe extern "C-unwind" fn execute(node: *mut PlanState) -> *mut TupleTableSlot
 /// Calls `body`, and translates the constraint names in its errors to those of hypertables and distributed tables.
 ///
 /// # Safety
-/// As for [`reraise::changing`].
+/// As for [`capture::changing`].
 pub unsafe fn translated<T>(body: impl FnOnce() -> T) -> T {
     // SAFETY: `body` meets the requirements of `changing`, and `translate` stores only palloc'd strings in the report.
-    unsafe { reraise::changing(PgSqlErrorCode::ERRCODE_INTEGRITY_CONSTRAINT_VIOLATION as i32, translate, body) }
+    unsafe { capture::changing(PgSqlErrorCode::ERRCODE_INTEGRITY_CONSTRAINT_VIOLATION as i32, translate, body) }
 }
 
 /// Replaces the chunk's names by the hypertable's.

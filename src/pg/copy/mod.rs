@@ -24,7 +24,7 @@ mod whole_numbers;
 pub use convert::Converter;
 pub use custom_format::{Endpoint, Progress};
 pub use defaults::REWRITE_DEFAULT;
-pub use deferred::{Deferred, catch};
+pub use deferred::catch;
 pub use feed::{Feed, can_replace_insert};
 pub use input::CopyInput;
 pub use load::{ExecComputeStoredGenerated, Load, Router};

@@ -1,34 +1,146 @@
-//! Catches an ERROR with all its fields, so that it can be raised in another process.
+//! Catches errors. Afterwards, the caller must roll back or raise an error, unless the body held no resources.
+//!
+//! [`catch`] and [`on_error`] stop the panic into which pgrx turns an ERROR. It has only the SQLSTATE, message, detail and hint. The other
+//! functions use `PG_TRY`, and see all fields.
 
-use super::error_fields;
 use super::report::Report;
+use super::{OrochiError, error_fields};
 use crate::pg::ffi::unguarded;
 use crate::pg::pg_sys;
+use crate::pg::pg_sys::panic::{CaughtError, ErrorReportWithLevel};
 use cee_scape::{SigJmpBufFields, call_with_sigsetjmp};
+use pgrx::{PgSqlErrorCode, PgTryBuilder};
 use std::ffi::{CStr, c_char, c_void};
+use std::mem::MaybeUninit;
+use std::panic::AssertUnwindSafe;
 use std::ptr::null_mut;
 
-/// After an `Err`, the caller must roll back or raise an error. The report has no context from outside `body`.
-fn catch<R>(body: impl FnOnce() -> R) -> Result<R, Box<Report>> {
+/// An ERROR or panic that was caught.
+#[derive(Debug, Clone)]
+pub struct Failure {
+    /// SQLSTATE of the error.
+    pub sqlstate: PgSqlErrorCode,
+    /// Primary message.
+    pub message: String,
+    /// Detail, if there is one.
+    pub detail: Option<String>,
+}
+
+impl Failure {
+    /// Raises it in a process that has waited for this one; `what` says what was to be done.
+    pub fn raise_as(self, what: String) -> ! {
+        let detail = self.detail.map_or(String::new(), |detail| format!(" {detail}"));
+        OrochiError::OperationFailed {
+            what,
+            sqlstate: self.sqlstate,
+            detail: format!("{}{detail}", self.message),
+            hint: None,
+        }
+        .raise()
+    }
+}
+
+/// A [`Failure`] that can be rethrown.
+pub struct Caught(Box<CaughtError>);
+
+impl Caught {
+    pub fn report(&self) -> &ErrorReportWithLevel {
+        use CaughtError::{ErrorReport, PostgresError, RustPanic};
+        let (PostgresError(report) | ErrorReport(report) | RustPanic { ereport: report, .. }) = &*self.0;
+        report
+    }
+
+    pub fn failure(&self) -> Failure {
+        let report = self.report();
+        let detail = report.detail().map(str::to_owned);
+        Failure { sqlstate: report.sql_error_code(), message: report.message().to_owned(), detail }
+    }
+
+    pub fn rethrow(self) -> ! {
+        self.0.rethrow()
+    }
+}
+
+/// Catches any ERROR or panic, including cancellations.
+pub fn catch<R>(body: impl FnOnce() -> R) -> Result<R, Caught> {
+    PgTryBuilder::new(AssertUnwindSafe(|| Ok(body()))).catch_others(|caught| Err(Caught(Box::new(caught)))).execute()
+}
+
+/// Passes an error of `body` to `observe`, and rethrows it.
+pub fn on_error<R>(body: impl FnOnce() -> R, observe: impl FnOnce(&Caught)) -> R {
+    catch(body).unwrap_or_else(|caught| {
+        observe(&caught);
+        caught.rethrow()
+    })
+}
+
+/// The class of an SQLSTATE, as the code that ends in 000.
+pub fn class(code: i32) -> i32 {
+    code & 0xFFF
+}
+
+/// `PG_TRY`. After `None`, the ERROR is still on PostgreSQL's error stack.
+///
+/// # Safety
+/// An ERROR skips destructors, so `body` must own nothing outside a guarded function.
+#[inline]
+unsafe fn pg_try<R>(body: impl FnOnce() -> R) -> Option<R> {
+    // SAFETY: the jump buffer is installed only while `body` runs. Without a jump, `result` has been written.
+    unsafe {
+        let (handler, contexts) = (pg_sys::PG_exception_stack, pg_sys::error_context_stack);
+        let (memory, mut result) = (pg_sys::CurrentMemoryContext, MaybeUninit::uninit());
+        let jumped = call_with_sigsetjmp(false, |buffer| {
+            pg_sys::PG_exception_stack = std::ptr::from_ref::<SigJmpBufFields>(buffer).cast_mut().cast();
+            result.write(body());
+            0
+        });
+        (pg_sys::PG_exception_stack, pg_sys::error_context_stack) = (handler, contexts);
+        if jumped != 0 {
+            pg_sys::CurrentMemoryContext = memory;
+        }
+        (jumped == 0).then(|| result.assume_init())
+    }
+}
+
+/// Edits the strings of a report, which are allocated in the current memory context.
+pub type Change = unsafe extern "C-unwind" fn(*mut pg_sys::ErrorData);
+
+/// Calls `body`. An ERROR of the SQLSTATE class `code` is passed to `change` and rethrown; any other is rethrown unchanged.
+///
+/// # Safety
+/// An ERROR skips destructors, so neither `body` nor its callers up to the next guard may own anything.
+pub unsafe fn changing<T>(code: i32, change: Change, body: impl FnOnce() -> T) -> T {
+    // SAFETY: no frame that a jump passes owns anything, and an ERROR is on the stack when the closure runs.
+    unsafe {
+        pg_try(body).unwrap_or_else(|| {
+            if class(unguarded::geterrcode()) != code {
+                unguarded::pg_re_throw();
+            }
+            let report = unguarded::CopyErrorData();
+            unguarded::FlushErrorState();
+            change(report);
+            error_fields::rename(&*report);
+            unguarded::ReThrowError(report)
+        })
+    }
+}
+
+/// The report has no context from outside `body`.
+fn catch_report<R>(body: impl FnOnce() -> R) -> Result<R, Box<Report>> {
     #[pgrx::pg_guard]
     unsafe extern "C-unwind" fn guarded(body: *mut c_void) {
-        // SAFETY: `catch` passes its closure, which outlives this call.
+        // SAFETY: `catch_report` passes its closure, which outlives this call.
         error_fields::keep(unsafe { &mut *body.cast::<&mut dyn FnMut()>() });
     }
     let (mut body, mut result) = (Some(body), None);
     let mut run: &mut dyn FnMut() = &mut || result = body.take().map(|body| body());
-    // SAFETY: PG_TRY and PG_CATCH. The guard unwinds the Rust frames, so the jump passes none that owns anything.
+    // SAFETY: the guard unwinds the Rust frames, so the jump passes none that owns anything. `pg_try` restores the context stack.
     unsafe {
-        let (handler, memory) = (pg_sys::PG_exception_stack, pg_sys::CurrentMemoryContext);
-        let contexts = std::ptr::replace(&raw mut pg_sys::error_context_stack, null_mut());
-        call_with_sigsetjmp(false, |place| {
-            pg_sys::PG_exception_stack = std::ptr::from_ref::<SigJmpBufFields>(place).cast_mut().cast();
+        pg_try(|| {
+            pg_sys::error_context_stack = null_mut();
             guarded((&raw mut run).cast());
-            0
         });
-        (pg_sys::PG_exception_stack, pg_sys::error_context_stack) = (handler, contexts);
         result.ok_or_else(|| {
-            pg_sys::CurrentMemoryContext = memory;
             let data = pg_sys::CopyErrorData();
             unguarded::FlushErrorState();
             let report = Box::new(to_report(&*data));
@@ -58,9 +170,9 @@ unsafe fn to_report(data: &pg_sys::ErrorData) -> Report {
     }
 }
 
-/// Passes an error of `body` to `observe`, and rethrows it. `observe` must not call PostgreSQL.
+/// Like [`on_error`], with all fields. `observe` must not call PostgreSQL.
 pub fn inspect<R>(body: impl FnOnce() -> R, observe: impl FnOnce(Box<Report>)) -> R {
-    catch(body).unwrap_or_else(|report| {
+    catch_report(body).unwrap_or_else(|report| {
         observe(report.clone());
         report.raise()
     })
@@ -73,7 +185,7 @@ pub fn in_subtransaction<R>(body: impl FnOnce() -> (R, bool)) -> Result<R, Box<R
         let (memory, owner) = (pg_sys::CurrentMemoryContext, pg_sys::CurrentResourceOwner);
         pg_sys::BeginInternalSubTransaction(std::ptr::null());
         pg_sys::CurrentMemoryContext = memory;
-        let outcome = catch(|| {
+        let outcome = catch_report(|| {
             let (value, commits) = body();
             if commits {
                 pg_sys::ReleaseCurrentSubTransaction();
@@ -91,7 +203,7 @@ pub fn in_subtransaction<R>(body: impl FnOnce() -> (R, bool)) -> Result<R, Box<R
 /// Appends lines to the context of an error that `body` raises.
 pub fn with_context<R>(lines: Option<&str>, body: impl FnOnce() -> R) -> R {
     let Some(lines) = lines else { return body() };
-    catch(body).unwrap_or_else(|mut report| {
+    catch_report(body).unwrap_or_else(|mut report| {
         report.context = Some(report.context.take().map_or_else(|| lines.into(), |inner| format!("{inner}\n{lines}")));
         report.raise()
     })

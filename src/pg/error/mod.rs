@@ -3,7 +3,8 @@
 pub mod capture;
 pub mod error_fields;
 pub mod report;
-pub mod reraise;
+
+pub use capture::Failure;
 
 use pgrx::prelude::*;
 

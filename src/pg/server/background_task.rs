@@ -3,12 +3,12 @@
 //! The worker joins the session's lock group, as a parallel worker does. So the deadlock detector accounts for the
 //! session's wait, and the worker blocks neither on the session's locks nor behind their waiters.
 
-use super::worker::{self, Failure};
+use super::worker::{self};
+use crate::pg::error::{Failure, capture};
 use crate::pg::server::{self, database};
 use crate::pg::{check_for_interrupts, pg_sys};
-use pgrx::{PgSqlErrorCode, PgTryBuilder};
+use pgrx::PgSqlErrorCode;
 use std::ffi::{CStr, c_char, c_int};
-use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
@@ -261,12 +261,7 @@ fn wait(processes: &[Process], detects_stall: bool) -> bool {
         shut_down();
         !is_stalled
     };
-    PgTryBuilder::new(AssertUnwindSafe(wait))
-        .catch_others(|caught| {
-            end();
-            caught.rethrow()
-        })
-        .execute()
+    capture::on_error(wait, |_| end())
 }
 
 /// Waits until a worker exits, or has had no wait event for [`STALL_TIMEOUT`].

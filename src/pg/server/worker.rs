@@ -2,15 +2,12 @@
 
 use super::timer;
 use crate::pg::compat::workers::{OWN_SETTINGS, set_signal_handler};
-use crate::pg::error::OrochiError;
+use crate::pg::error::{Failure, capture};
 use crate::pg::memory::new_context;
 use crate::pg::pg_sys;
-use crate::pg::pg_sys::panic::{CaughtError, ErrorReportWithLevel};
-use pgrx::PgTryBuilder;
 use pgrx::bgworkers::{BackgroundWorkerBuilder, BgWorkerStartTime};
 use pgrx::prelude::*;
 use std::ffi::{CStr, c_int};
-use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
 /// Bare declarations, without pgrx's guard: these are installed as signal handlers.
@@ -194,51 +191,6 @@ pub fn in_transaction<R>(body: impl FnOnce() -> R) -> R {
     result
 }
 
-/// An ERROR or panic that was caught.
-#[derive(Debug, Clone)]
-pub struct Failure {
-    /// SQLSTATE of the error.
-    pub sqlstate: PgSqlErrorCode,
-    /// Primary message.
-    pub message: String,
-    /// Detail, if there is one.
-    pub detail: Option<String>,
-}
-
-impl Failure {
-    /// Raises it in a process that has waited for this one; `what` says what was to be done.
-    pub fn raise_as(self, what: String) -> ! {
-        let detail = self.detail.map_or(String::new(), |detail| format!(" {detail}"));
-        OrochiError::OperationFailed {
-            what,
-            sqlstate: self.sqlstate,
-            detail: format!("{}{detail}", self.message),
-            hint: None,
-        }
-        .raise()
-    }
-}
-
-impl From<&ErrorReportWithLevel> for Failure {
-    fn from(report: &ErrorReportWithLevel) -> Self {
-        Self {
-            sqlstate: report.sql_error_code(),
-            message: report.message().to_owned(),
-            detail: report.detail().map(str::to_owned),
-        }
-    }
-}
-
-impl From<&CaughtError> for Failure {
-    fn from(caught: &CaughtError) -> Self {
-        match caught {
-            CaughtError::PostgresError(report)
-            | CaughtError::ErrorReport(report)
-            | CaughtError::RustPanic { ereport: report, .. } => report.into(),
-        }
-    }
-}
-
 /// A worker's memory context, which is reset after each task.
 pub struct WorkMemory(pg_sys::MemoryContext);
 
@@ -267,10 +219,7 @@ impl WorkMemory {
 pub fn attempt<R>(body: impl FnOnce() -> R) -> Result<R, Failure> {
     // SAFETY: reads the current context, which outlives transactions in a worker.
     let memory = unsafe { pg_sys::CurrentMemoryContext };
-    let result = PgTryBuilder::new(AssertUnwindSafe(|| Ok(body())))
-        .catch_others(|caught| Err(Failure::from(&caught)))
-        .catch_rust_panic(|caught| Err(Failure::from(&caught)))
-        .execute();
+    let result = capture::catch(body).map_err(|caught| caught.failure());
     if result.is_err() {
         recover();
         // SAFETY: `memory` was current before the aborted transaction began, so the abort has not freed it.

@@ -1,11 +1,9 @@
 //! Runs code in a subtransaction and catches its errors.
 
+use crate::pg::error::{Failure, capture};
 use crate::pg::pg_sys;
-use crate::pg::server::worker::Failure;
-use pgrx::PgTryBuilder;
 use pgrx::prelude::*;
 use std::ffi::c_int;
-use std::panic::AssertUnwindSafe;
 
 /// Runs `body` in a subtransaction that is rolled back on ERROR. Cancellation and termination are rethrown.
 pub fn attempt<R>(body: impl FnOnce() -> R) -> Result<R, Failure> {
@@ -34,16 +32,11 @@ const PROBE_LOCK_TIMEOUT_MS: c_int = 20;
 /// an error that [`is_locked`] recognizes.
 pub fn probe<R>(body: impl FnOnce() -> R) -> Result<R, Failure> {
     // SAFETY: only the main thread uses the setting, which is restored below.
-    let before = unsafe {
-        let before = pg_sys::LockTimeout;
-        pg_sys::LockTimeout = PROBE_LOCK_TIMEOUT_MS;
-        before
-    };
-    let restore = move || {
-        // SAFETY: only the main thread uses the setting.
-        unsafe { pg_sys::LockTimeout = before }
-    };
-    PgTryBuilder::new(AssertUnwindSafe(|| run(body, false, is_no_interrupt))).finally(restore).execute()
+    let before = unsafe { std::ptr::replace(&raw mut pg_sys::LockTimeout, PROBE_LOCK_TIMEOUT_MS) };
+    let result = capture::catch(|| run(body, false, is_no_interrupt));
+    // SAFETY: only the main thread uses the setting.
+    unsafe { pg_sys::LockTimeout = before };
+    result.unwrap_or_else(|caught| caught.rethrow())
 }
 
 /// Whether a probe failed on a lock.
@@ -59,16 +52,14 @@ fn run<R>(body: impl FnOnce() -> R, keep: bool, catches: impl Fn(PgSqlErrorCode)
         pg_sys::MemoryContextSwitchTo(before.0);
         before
     };
-    let run_and_release = || {
+    let result = capture::catch(|| {
         let value = body();
         if keep {
             // SAFETY: ends the subtransaction begun above. If a callback fails, as for an unreachable node, it stays open.
             unsafe { pg_sys::ReleaseCurrentSubTransaction() };
         }
-        Ok(value)
-    };
-    let result =
-        PgTryBuilder::new(AssertUnwindSafe(run_and_release)).catch_others(|caught| Err(Box::new(caught))).execute();
+        value
+    });
     // SAFETY: ends the subtransaction begun above.
     unsafe {
         if !keep || result.is_err() {
@@ -79,7 +70,7 @@ fn run<R>(body: impl FnOnce() -> R, keep: bool, catches: impl Fn(PgSqlErrorCode)
     }
     // A rethrown error may be caught by a caller, so this subtransaction must end first.
     result.map_err(|caught| {
-        let failure = Failure::from(&*caught);
+        let failure = caught.failure();
         if catches(failure.sqlstate) { failure } else { caught.rethrow() }
     })
 }

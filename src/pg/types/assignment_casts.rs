@@ -4,18 +4,16 @@ use super::encoding::database_to_utf8;
 use super::exact_text::ExactText;
 use super::zone_rules::ZoneRules;
 use crate::pg::catalog;
+use crate::pg::error::{Failure, capture};
 use crate::pg::executor::output_styles::Styles;
 use crate::pg::fmgr::function;
 use crate::pg::memory::Context;
 use crate::pg::pg_sys::{self, Oid};
-use crate::pg::server::worker::Failure;
 use orochi_formats::Malformed;
 use orochi_formats::typed::{Casts, SqlType};
 use pgrx::PgSqlErrorCode::*;
-use pgrx::PgTryBuilder;
 use std::cell::Cell;
 use std::ffi::CString;
-use std::panic::AssertUnwindSafe;
 
 /// Valid while the session's time zone stays the same.
 pub struct AssignmentCasts {
@@ -91,8 +89,8 @@ impl Casts for AssignmentCasts {
 /// Runs built-in conversions in a temporary memory context. They hold no resources, so a bad value needs no rollback.
 fn catch_bad_value(convert: impl FnOnce() -> String) -> Result<String, Malformed> {
     let scratch = Context::current().child(c"Orochi cast");
-    let attempt = PgTryBuilder::new(AssertUnwindSafe(|| Ok(convert()))).catch_others(|caught| {
-        let Failure { sqlstate, message, .. } = Failure::from(&caught);
+    let result = scratch.run(|| capture::catch(convert)).map_err(|caught| {
+        let Failure { sqlstate, message, .. } = caught.failure();
         let sqlstate = match sqlstate {
             ERRCODE_NUMERIC_VALUE_OUT_OF_RANGE => "22003",
             ERRCODE_DATETIME_FIELD_OVERFLOW | ERRCODE_INTERVAL_FIELD_OVERFLOW => "22008",
@@ -102,9 +100,8 @@ fn catch_bad_value(convert: impl FnOnce() -> String) -> Result<String, Malformed
             }
             _ => caught.rethrow(),
         };
-        Err(Malformed::Cast { message, sqlstate })
+        Malformed::Cast { message, sqlstate }
     });
-    let result = scratch.run(|| attempt.execute());
     // SAFETY: `run` has switched back, and the result is in Rust's memory.
     unsafe { scratch.delete() };
     result

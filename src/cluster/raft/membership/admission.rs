@@ -10,14 +10,13 @@ use super::{
 use crate::cluster::connection::{self, credentials};
 use crate::cluster::map::{self, NodeId};
 use crate::pg::client::remote::{Remote, Rows};
-use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::error::{OrRaise, OrochiError, capture};
 use crate::pg::partition::ddl;
 use crate::pg::transaction::subtransaction;
 use crate::pg::{server, spi};
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
-use pgrx::{PgMemoryContexts, PgSqlErrorCode, PgTryBuilder};
+use pgrx::{PgMemoryContexts, PgSqlErrorCode};
 use std::ffi::CString;
-use std::panic::AssertUnwindSafe;
 use std::time::{Duration, Instant};
 
 const MARKER: &str = "orochi_internal.unfinished_join";
@@ -69,13 +68,7 @@ impl Admission {
             connection::to(node)?.execute(&format!("DROP TABLE {MARKER}"), &[]).map(|_| node)
         };
         // A cancellation passes through the subtransaction. Writes are still paused while the node is removed.
-        let outcome = PgTryBuilder::new(AssertUnwindSafe(|| Ok(subtransaction::attempt(|| add().or_raise()))))
-            .catch_others(|cancellation| Err(Box::new(cancellation)))
-            .execute()
-            .unwrap_or_else(|cancellation| {
-                self.undo();
-                cancellation.rethrow()
-            });
+        let outcome = capture::on_error(|| subtransaction::attempt(|| add().or_raise()), |_| self.undo());
         let node = outcome.unwrap_or_else(|failure| {
             self.undo();
             failure.raise_as(format!("could not add the server at {}", self.address))

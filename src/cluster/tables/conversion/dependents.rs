@@ -7,10 +7,9 @@ use crate::cluster::tables::ddl::views;
 use crate::cluster::tables::ddl_propagation::AllNodes;
 use crate::cluster::tables::recreate::grantors;
 use crate::pg::catalog::{operator_schemas, roles};
-use crate::pg::error::OrRaise;
+use crate::pg::error::{Failure, OrRaise};
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::owner_code;
-use crate::pg::server::worker::Failure;
 use crate::pg::transaction::subtransaction;
 use crate::pg::{server, spi};
 

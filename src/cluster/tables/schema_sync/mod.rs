@@ -25,13 +25,14 @@ use crate::cluster::snapshot::{self, Isolation};
 use crate::cluster::{connection, raft, settings};
 use crate::partitioning::obstacles::ConversionTarget;
 use crate::pg::catalog::invalidation;
-use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::catalog::label::CLUSTER_TABLES;
+use crate::pg::error::{Failure, OrRaise, OrochiError};
 use crate::pg::partition::HashKey;
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::owner_code;
-use crate::pg::server::worker::Failure;
 use crate::pg::transaction::subtransaction;
 use crate::pg::{LockMode, OpenRel, server, spi};
+use const_format::formatcp;
 use std::collections::BTreeSet;
 
 /// The statements that give a node the policies of distributed hypertables, with job numbers that are free there.
@@ -224,7 +225,7 @@ pub fn named_tables() -> Vec<(Oid, String)> {
 
 /// The tables of the cluster, each with how it is partitioned.
 pub fn tables() -> Vec<(Oid, String)> {
-    let query = "SELECT c.oid, coalesce(' PARTITION BY ' || pg_get_partkeydef(c.oid), '') FROM pg_catalog.pg_seclabel l JOIN pg_catalog.pg_class c ON c.oid = l.objoid
-        WHERE l.provider = 'orochi_cluster' AND l.classoid = 'pg_catalog.pg_class'::regclass AND l.objsubid = 0 ORDER BY c.oid";
+    let query = formatcp!("SELECT c.oid, coalesce(' PARTITION BY ' || pg_get_partkeydef(c.oid), '') FROM {CLUSTER_TABLES} l JOIN pg_catalog.pg_class c ON c.oid = l.objoid
+        ORDER BY c.oid");
     spi::rows(query, &[], |row| Some((row.value(1), row.value(2))))
 }

@@ -5,7 +5,7 @@
 
 use crate::cluster::definition::table_of_shard;
 use crate::pg::catalog::{constraints, lookup, names};
-use crate::pg::error::reraise;
+use crate::pg::error::capture;
 use crate::pg::node::{Ref, c_string, set};
 use crate::pg::pg_sys::{self, ErrorData};
 use crate::pg::{partition, server};
@@ -19,7 +19,7 @@ pub unsafe fn before_report(report: *mut ErrorData) {
     // the transaction, and raises constraint violations where catalog access is allowed.
     unsafe {
         if (*report).elevel == PgLogLevel::ERROR as i32
-            && reraise::class((*report).sqlerrcode) == PgSqlErrorCode::ERRCODE_INTEGRITY_CONSTRAINT_VIOLATION as i32
+            && capture::class((*report).sqlerrcode) == PgSqlErrorCode::ERRCODE_INTEGRITY_CONSTRAINT_VIOLATION as i32
             && !pg_sys::CurrentResourceOwner.is_null()
         {
             translate_guarded(report);

@@ -13,10 +13,9 @@ pub use evaluator::Evaluator;
 pub use expression::Expression;
 
 use super::values;
-use crate::pg::error::OrochiError;
+use crate::pg::error::{Failure, OrochiError};
 use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys;
-use crate::pg::server::worker::Failure;
 use crate::pg::transaction::subtransaction;
 
 /// Runs `body` in a subtransaction, and frees what it allocates in the current memory context whether or not it fails.
