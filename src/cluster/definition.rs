@@ -8,12 +8,14 @@
 //!
 //! A range- or list-partitioned table has the same label as all its partitions, and its distribution column has the label `key`.
 
+use crate::pg::catalog::label::CLUSTER_TABLES;
 use crate::pg::catalog::unsharded::Rows;
 use crate::pg::catalog::{Catalog, RelKind, label};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::partition::{self, HashKey};
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::{LockMode, OpenRel, server, spi};
+use const_format::formatcp;
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -108,9 +110,8 @@ pub fn table_of_shard(relation: Oid) -> Option<Oid> {
 ///
 /// A group that consists of partitioned tables without partitions has no shard on any node.
 pub fn local_placements() -> Result<Vec<(String, u32, Vec<u32>)>, OrochiError> {
-    const QUERY: &str = "SELECT DISTINCT l.label, substring(pg_get_expr(c.relpartbound, 0) FROM '^FOR VALUES WITH .* ([0-9]+)[)]$')::int
-        FROM pg_seclabel l LEFT JOIN pg_inherits i ON i.inhparent = l.objoid LEFT JOIN pg_class c ON c.oid = i.inhrelid
-        WHERE l.provider = 'orochi_cluster' AND l.classoid = 'pg_class'::regclass AND l.objsubid = 0 ORDER BY 1, 2";
+    const QUERY: &str = formatcp!("SELECT DISTINCT l.label, substring(pg_get_expr(c.relpartbound, 0) FROM '^FOR VALUES WITH .* ([0-9]+)[)]$')::int
+        FROM {CLUSTER_TABLES} l LEFT JOIN pg_inherits i ON i.inhparent = l.objoid LEFT JOIN pg_class c ON c.oid = i.inhrelid ORDER BY 1, 2");
     let rows = || spi::rows(QUERY, &[], |row| Some((row.value::<String>(1), row.get::<i32>(2))));
     let mut groups: BTreeMap<(String, u32), std::collections::BTreeSet<u32>> = BTreeMap::new();
     for (text, shard) in server::with_system_names(rows) {

@@ -5,10 +5,12 @@ use crate::cluster::definition::Distribution;
 use crate::cluster::tables::{self, call_propagation};
 use crate::cluster::{hosted, map, settings};
 use crate::partitioning::parts::{self, Conversion};
+use crate::pg::catalog::label::CLUSTER_TABLES;
 use crate::pg::catalog::relations;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
 use crate::pg::{server, spi};
+use const_format::formatcp;
 use pgrx::PgSqlErrorCode;
 use pgrx::datum::DatumWithOid;
 
@@ -83,8 +85,10 @@ pub fn around_conversion(kind: Conversion, table: Oid, convert: &mut dyn FnMut()
     if kind != Conversion::Distribution || hosted::cluster().is_none() {
         return convert();
     }
-    let query = "SELECT array_agg(job_id) FROM orochi_internal.job
-        WHERE hypertable IS NOT NULL AND NOT EXISTS (SELECT FROM pg_seclabel WHERE objoid = hypertable AND provider = 'orochi_cluster')";
+    let query = formatcp!(
+        "SELECT array_agg(job_id) FROM orochi_internal.job
+        WHERE hypertable IS NOT NULL AND NOT EXISTS (SELECT FROM {CLUSTER_TABLES} d WHERE objoid = hypertable)"
+    );
     let local_policies = as_catalog_owner(|| spi::one::<Vec<i32>>(query, &[]));
     convert();
     local_policies.into_iter().flatten().for_each(share_id);

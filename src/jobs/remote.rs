@@ -4,23 +4,27 @@ use super::as_catalog_owner;
 use crate::cluster::hosted::directory::Directory;
 use crate::cluster::hosted::rows;
 use crate::cluster::map::NodeId;
+use crate::pg::catalog::label::CLUSTER_TABLES;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, identity};
 use crate::pg::spi;
+use const_format::formatcp;
 use pgrx::prelude::*;
 use std::cell::Cell;
 
 pub const JOBS: Directory = Directory {
     noun: "job",
     sequence: "orochi_internal.job_job_id_seq",
-    lookup: "SELECT concat((SELECT proc || ' ' || hypertable::text FROM pg_seclabel WHERE objoid = hypertable AND provider = 'orochi_cluster' LIMIT 1))
-        FROM orochi_internal.job WHERE job_id = $1::bigint AND (hypertable IS NULL OR pg_table_is_visible(hypertable) IS NOT NULL)",
+    lookup: formatcp!("SELECT concat((SELECT proc || ' ' || hypertable::text FROM {CLUSTER_TABLES} d WHERE objoid = hypertable))
+        FROM orochi_internal.job WHERE job_id = $1::bigint AND (hypertable IS NULL OR pg_table_is_visible(hypertable) IS NOT NULL)"),
 };
 
 /// The jobs of which other nodes have no copy.
-const UNSHARED: &str = "SELECT ARRAY(SELECT job_id FROM orochi_internal.job
-    WHERE NOT EXISTS (SELECT FROM pg_seclabel WHERE objoid = hypertable AND provider = 'orochi_cluster'))";
+const UNSHARED: &str = formatcp!(
+    "SELECT ARRAY(SELECT job_id FROM orochi_internal.job
+    WHERE NOT EXISTS (SELECT FROM {CLUSTER_TABLES} d WHERE objoid = hypertable))"
+);
 
 thread_local! {
     /// The job that this worker runs. It can alter or delete itself even if its ID is ambiguous.

@@ -2,7 +2,9 @@
 
 use super::catalog;
 use crate::monitor::health::{HealthRow, Status, report};
+use crate::pg::catalog::label::CLUSTER_TABLES;
 use crate::pg::server;
+use const_format::formatcp;
 
 const FAILURES: &str = "SELECT 'mirror ' || name, concat('The mirror''s status is ', status, ': ' || rtrim(error, '.'), '.'),
         coalesce(hint, 'Repair the error in orochi.mirrors. The mirror retries automatically.')
@@ -11,7 +13,7 @@ const FAILURES: &str = "SELECT 'mirror ' || name, concat('The mirror''s status i
         format('Copy the table again. Run: SELECT orochi.resync_mirror(%L, %L);', mirror, ARRAY[source_table])
     FROM orochi_internal.local_mirror_tables WHERE status = 'differs'";
 
-const WARNINGS: &str = "SELECT 'mirror ' || name, concat_ws(' ', problem, 'Its slot retains ' || pg_size_pretty(retained_wal_bytes) || ' of WAL on the source.'), repair
+const WARNINGS: &str = formatcp!("SELECT 'mirror ' || name, concat_ws(' ', problem, 'Its slot retains ' || pg_size_pretty(retained_wal_bytes) || ' of WAL on the source.'), repair
     FROM orochi_internal.local_mirrors, LATERAL (SELECT * FROM (VALUES
         (status = 'paused', 'The mirror is paused.', format('Drop it, or resume it. Run: SELECT orochi.resume_mirror(%L);', name)),
         (status = 'cut over' AND retained_wal_bytes IS NOT NULL, 'The mirror was cut over, but has not dropped its slot yet.', 'Check that the source is reachable.'),
@@ -27,8 +29,8 @@ const WARNINGS: &str = "SELECT 'mirror ' || name, concat_ws(' ', problem, 'Its s
     FROM orochi_internal.local_mirror_tables WHERE status IN ('skipped', 'dropped')
     UNION ALL SELECT objoid::regclass::text, 'The table is marked as mirrored, but no mirror updates it.',
         format('Make it an ordinary table. Run: SECURITY LABEL FOR orochi_mirror ON TABLE %s IS NULL;', objoid::regclass)
-    FROM pg_seclabel l WHERE provider = 'orochi_mirror' AND objsubid = 0 AND NOT EXISTS (SELECT FROM pg_seclabel WHERE objoid = l.objoid AND provider = 'orochi_cluster')
-        AND NOT EXISTS (SELECT FROM orochi_internal.local_mirror_tables WHERE target = objoid::regclass::text)";
+    FROM pg_seclabel l WHERE provider = 'orochi_mirror' AND objsubid = 0 AND NOT EXISTS (SELECT FROM {CLUSTER_TABLES} d WHERE objoid = l.objoid)
+        AND NOT EXISTS (SELECT FROM orochi_internal.local_mirror_tables WHERE target = objoid::regclass::text)");
 
 pub fn check(rows: &mut Vec<HealthRow>) {
     // Mirrors run on the primary, which reports them.

@@ -5,8 +5,10 @@ use super::{as_superuser, catalog, dump_state};
 use crate::audit::{self, Effect};
 use crate::cluster::hosted::{self, rows};
 use crate::cluster::map::NodeId;
+use crate::pg::catalog::label::CLUSTER_TABLES;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::{server, spi};
+use const_format::formatcp;
 use pgrx::prelude::*;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -14,7 +16,9 @@ use std::collections::BTreeSet;
 /// Omits the pipelines of local tables, which are not dumped either.
 const REMOTE: &str = "SELECT dumped FROM orochi_internal.pipelines_to_dump() dumped, CAST(dumped AS jsonb) parsed
     WHERE (coalesce(parsed -> 'letter', parsed) -> 'pipeline_id')::bigint = ANY ($1)";
-const WITH_SHARED_TARGET: &str = "SELECT ARRAY(SELECT pipeline_id FROM orochi_internal.pipeline JOIN pg_seclabel ON objoid = target AND provider = 'orochi_cluster')";
+const WITH_SHARED_TARGET: &str = formatcp!(
+    "SELECT ARRAY(SELECT pipeline_id FROM orochi_internal.pipeline JOIN {CLUSTER_TABLES} d ON objoid = target)"
+);
 
 /// Makes the IDs and names of several nodes unique within one dump.
 #[derive(Default)]

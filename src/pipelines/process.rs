@@ -69,7 +69,7 @@ fn retain_batch_memory() {
 fn claim(pipeline: i64, owner: Oid) -> Option<Result<Loader, Trouble>> {
     server::begin_writing();
     let query = format!("SELECT {} FROM orochi_internal.begin_pipeline($1, $2)", Definition::COLUMNS);
-    let definition = catalog::query(&query, &[pipeline.into(), owner.into()], |row| Definition::read(row)).pop()?;
+    let definition = catalog::query(&query, &[pipeline.into(), owner.into()], Definition::read).pop()?;
     Some(definition.map_err(|error| Trouble::failing(error.what)).and_then(|definition| {
         check_can_run(&definition)?;
         Ok(Loader::new(pipeline, definition))

@@ -5,9 +5,11 @@ use crate::cluster::connection::node_query;
 use crate::cluster::hosted::directory::Directory;
 use crate::cluster::hosted::{self, forward, rows};
 use crate::cluster::map::NodeId;
+use crate::pg::catalog::label::CLUSTER_TABLES;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::server;
+use const_format::formatcp;
 use pgrx::datum::DatumWithOid;
 use pgrx::prelude::*;
 use std::collections::BTreeSet;
@@ -19,9 +21,9 @@ pub const PIPELINES: Directory = Directory {
 };
 
 /// A local table gets no name, because the reader's node may have an unrelated table with that name.
-const LIST: &str = "SELECT to_json(p) FROM (SELECT p.*, pg_get_userbyid(p.owner) AS owner_name, n.nspname, c.relname FROM orochi.pipelines p
-    LEFT JOIN pg_class c ON c.oid = p.target AND EXISTS (SELECT FROM pg_seclabel WHERE objoid = c.oid AND provider = 'orochi_cluster')
-    LEFT JOIN pg_namespace n ON n.oid = c.relnamespace) p";
+const LIST: &str = formatcp!("SELECT to_json(p) FROM (SELECT p.*, pg_get_userbyid(p.owner) AS owner_name, n.nspname, c.relname FROM orochi.pipelines p
+    LEFT JOIN pg_class c ON c.oid = p.target AND EXISTS (SELECT FROM {CLUSTER_TABLES} d WHERE objoid = c.oid)
+    LEFT JOIN pg_namespace n ON n.oid = c.relnamespace) p");
 
 /// `None` unless another node has the pipeline.
 pub fn host(id: i64) -> Option<NodeId> {

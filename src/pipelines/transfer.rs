@@ -4,17 +4,19 @@ use super::remote::{self, PIPELINES};
 use super::sql;
 use crate::audit;
 use crate::cluster::hosted::transfer::{Child, Transfer};
+use crate::pg::catalog::label::CLUSTER_TABLES;
 use crate::pg::error::OrochiError;
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::server;
+use const_format::formatcp;
 use pgrx::prelude::*;
 use serde_json::json;
 
 const NAME: &str = "SELECT name FROM orochi_internal.pipeline WHERE pipeline_id = $1::bigint";
 const LOCK: &str = "SELECT orochi_internal.lock_idle_pipeline($1::bigint)::text";
 /// Nothing if the target is a local table.
-const DUMP: &str = "SELECT (to_jsonb(p) || jsonb_build_object('owner', owner::text, 'target', target::text))::text FROM orochi_internal.pipeline p
-    WHERE pipeline_id = $1::bigint AND EXISTS (SELECT FROM pg_seclabel WHERE objoid = target AND provider = 'orochi_cluster')";
+const DUMP: &str = formatcp!("SELECT (to_jsonb(p) || jsonb_build_object('owner', owner::text, 'target', target::text))::text FROM orochi_internal.pipeline p
+    WHERE pipeline_id = $1::bigint AND EXISTS (SELECT FROM {CLUSTER_TABLES} d WHERE objoid = target)");
 /// Nothing if the name is taken.
 const CREATE: &str = "INSERT INTO orochi_internal.pipeline (pipeline_id, name, owner, source_type, target, format, options, missing, state, created_at, wanted_at, trouble)
     SELECT $1::bigint, name, owner, source_type, target, format, options, missing, state, created_at, clock_timestamp(), trouble

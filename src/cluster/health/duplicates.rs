@@ -3,18 +3,20 @@
 use super::probe::Rows;
 use crate::cluster::map::NodeId;
 use crate::monitor::health::{HealthRow, Status};
+use crate::pg::catalog::label::CLUSTER_TABLES;
+use const_format::formatcp;
 use std::collections::BTreeMap;
 
 const MAX_FINDINGS: usize = 100;
 
 /// The kind of object, the kind of key, the key, and the object's identity. A move keeps the identity, and the copies of a policy share it.
-pub const QUERY: &str = "SELECT 'job', 'ID', job_id::text, concat(proc, ' ', CASE WHEN l.objoid IS NULL THEN ROW(initial_start, owner, config)::text
-            ELSE pg_identify_object(l.classoid, l.objoid, 0)::text END)
-        FROM orochi_internal.job LEFT JOIN pg_seclabel l ON l.objoid = hypertable AND l.provider = 'orochi_cluster'
+pub const QUERY: &str = formatcp!("SELECT 'job', 'ID', job_id::text, concat(proc, ' ', CASE WHEN l.objoid IS NULL THEN ROW(initial_start, owner, config)::text
+            ELSE pg_identify_object('pg_class'::regclass, l.objoid, 0)::text END)
+        FROM orochi_internal.job LEFT JOIN {CLUSTER_TABLES} l ON l.objoid = hypertable
         WHERE hypertable IS NULL OR pg_table_is_visible(hypertable) IS NOT NULL
     UNION ALL SELECT 'pipeline', kind, key, created_at::text
         FROM orochi_internal.pipeline, LATERAL (VALUES ('ID', pipeline_id::text), ('name', name)) k (kind, key) WHERE pg_table_is_visible(target) IS NOT NULL
-    LIMIT 200000";
+    LIMIT 200000");
 
 /// Compares each node's result of [`QUERY`].
 pub fn findings(nodes: impl Iterator<Item = (NodeId, Rows)>) -> Vec<HealthRow> {

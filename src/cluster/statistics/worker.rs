@@ -2,6 +2,7 @@
 
 use crate::cluster::connection::{failover, node_query};
 use crate::cluster::map::{self, ClusterMap, NodeId, Version};
+use crate::pg::catalog::label::CLUSTER_TABLES;
 use crate::pg::error::OrRaise;
 use crate::pg::pg_sys::{Datum, Oid};
 use crate::pg::server::shmem::Area;
@@ -9,6 +10,7 @@ use crate::pg::server::worker::{self, WorkMemory, WorkerSpec};
 use crate::pg::server::{self, database, process};
 use crate::pg::spi;
 use crate::workers;
+use const_format::formatcp;
 use pgrx::pg_guard;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::CString;
@@ -18,10 +20,12 @@ use std::time::Duration;
 /// The next run continues with what is left.
 const MAX_RUNTIME: Duration = Duration::from_secs(60);
 /// Covers the tables whose rows are `$1`. It omits the sampled values, which are costly to print and rarely change alone.
-const FINGERPRINTS: &str = "SELECT json_object_agg(c.oid::regclass::text, md5(ROW(relpages, reltuples, ARRAY(
+const FINGERPRINTS: &str = formatcp!(
+    "SELECT json_object_agg(c.oid::regclass::text, md5(ROW(relpages, reltuples, ARRAY(
         SELECT ROW(stanullfrac, stawidth, stadistinct, stanumbers1, stanumbers2, stanumbers3)
         FROM pg_statistic WHERE starelid = c.oid ORDER BY staattnum, stainherit))::text))::text
-    FROM pg_seclabel l JOIN pg_class c ON c.oid = l.objoid WHERE l.provider = 'orochi_cluster' AND starts_with(l.label, 'shards=1, rows=' || $1)";
+    FROM {CLUSTER_TABLES} l JOIN pg_class c ON c.oid = l.objoid WHERE l.rows_are = $1"
+);
 
 #[derive(Default)]
 pub struct Schedule {

@@ -2,6 +2,7 @@
 
 use crate::cluster::{map, placement};
 use crate::monitor::health::{self, HealthRow, Status};
+use crate::pg::catalog::label::CLUSTER_TABLES;
 
 const CHECK: &str = "distributed tables";
 
@@ -13,10 +14,10 @@ pub fn check(rows: &mut Vec<HealthRow>) {
     let (group, shard) = running.map_or(("", 0), |running| (running.group.as_str(), running.shard));
     let tables = |expected: bool| {
         health::query::<i64>(&format!(
-            "SELECT count(*), s.table_name::text FROM orochi.shards s JOIN pg_seclabel l ON l.objoid = s.table_name AND l.objsubid = 0 AND l.provider = 'orochi_cluster'
-                LEFT JOIN pg_partitioned_table p ON p.partrelid = s.table_name, substring(l.label FROM '^shards=1, rows=([a-z]+)') place
-            WHERE (p.partstrat = 'h' OR place IS NOT NULL) AND (s.node = {}) = {expected} AND (s.colocation_group, s.shard) <> ({}, {shard})
-                AND {expected} <> coalesce(place = 'here', (s.table_name::oid, s.shard::text) IN (
+            "SELECT count(*), s.table_name::text FROM orochi.shards s JOIN {CLUSTER_TABLES} l ON l.objoid = s.table_name
+                LEFT JOIN pg_partitioned_table p ON p.partrelid = s.table_name
+            WHERE (p.partstrat = 'h' OR l.layout = 'unsharded') AND (s.node = {}) = {expected} AND (s.colocation_group, s.shard) <> ({}, {shard})
+                AND {expected} <> coalesce(l.rows_are = 'here', (s.table_name::oid, s.shard::text) IN (
                     SELECT i.inhparent, rtrim(split_part(pg_get_expr(c.relpartbound, 0), 'remainder ', 2), ')')
                     FROM pg_inherits i JOIN pg_class c ON c.oid = i.inhrelid WHERE c.relpartbound IS NOT NULL))
             GROUP BY s.table_name ORDER BY 2",

@@ -4,9 +4,11 @@ use super::ddl_propagation::ask_rows;
 use crate::cluster::connection;
 use crate::cluster::definition::Distribution;
 use crate::cluster::map::{self, NodeId};
+use crate::pg::catalog::label::CLUSTER_TABLES;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::types::regclass::RegClass;
 use crate::pg::{LockMode, OpenRel, spi};
+use const_format::formatcp;
 use pgrx::prelude::*;
 use std::collections::BTreeMap;
 use std::ffi::CString;
@@ -18,12 +20,12 @@ const STANDALONE_NODE: NodeId = 1;
 type Size = (i64, i64);
 
 /// Finds the shards of a table that are on a node.
-const SHARDS: &str = "SELECT s.shard, pg_catalog.sum(s.rows)::bigint, pg_catalog.sum(s.bytes)::bigint
+const SHARDS: &str = formatcp!("SELECT s.shard, pg_catalog.sum(s.rows)::bigint, pg_catalog.sum(s.bytes)::bigint
     FROM pg_catalog.pg_partition_tree(pg_catalog.to_regclass($1)) t JOIN pg_catalog.pg_partitioned_table p ON p.partrelid = t.relid AND p.partstrat = 'h',
         orochi_internal.local_shards(p.partrelid) s
-    WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_seclabel WHERE objoid = t.relid AND provider = 'orochi_cluster' AND label LIKE 'shards=1, rows=%') GROUP BY s.shard
-    UNION ALL SELECT 0, orochi.approximate_row_count(objoid::regclass), orochi.hypertable_size(objoid::regclass) FROM pg_catalog.pg_seclabel
-    WHERE objoid = pg_catalog.to_regclass($1) AND provider = 'orochi_cluster' AND label LIKE 'shards=1, rows=here%'";
+    WHERE NOT EXISTS (SELECT FROM {CLUSTER_TABLES} l WHERE objoid = t.relid AND layout = 'unsharded') GROUP BY s.shard
+    UNION ALL SELECT 0, orochi.approximate_row_count(objoid::regclass), orochi.hypertable_size(objoid::regclass) FROM {CLUSTER_TABLES} l
+    WHERE objoid = pg_catalog.to_regclass($1) AND rows_are = 'here'");
 
 /// The nodes of a group's shards, as the map has them.
 fn places(group: &str, shards: u32) -> Vec<NodeId> {

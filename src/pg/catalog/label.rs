@@ -17,6 +17,14 @@ pub const FUNCTION: &CStr = c"orochi_function";
 /// The provider whose labels mark the targets of mirrors.
 pub const MIRROR: &CStr = c"orochi_mirror";
 
+/// A subquery that decodes the [`DISTRIBUTED`] labels of tables. It is not a view, because it also runs on nodes with an older catalog.
+///
+/// `layout` is `sharded`, `unsharded` or `reference`. `rows_are` is `here` or `elsewhere` for an unsharded table, and otherwise NULL.
+pub const CLUSTER_TABLES: &str = "(SELECT objoid, label,
+        CASE WHEN label = 'reference' THEN label WHEN label LIKE 'shards=1, rows=%' THEN 'unsharded' ELSE 'sharded' END AS layout,
+        substring(label FROM '^shards=1, rows=([a-z]+)') AS rows_are, substring(label FROM ', group=(.*)') AS group_name
+    FROM pg_catalog.pg_seclabel WHERE classoid = 'pg_catalog.pg_class'::pg_catalog.regclass AND objsubid = 0 AND provider = 'orochi_cluster')";
+
 /// Decides whether an object may have a label; raises an error if not. `None` removes the label.
 pub type Check = fn(&pg_sys::ObjectAddress, Option<&str>);
 

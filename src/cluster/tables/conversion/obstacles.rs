@@ -3,8 +3,10 @@
 use crate::cluster::map;
 use crate::cluster::tables::unsharded;
 use crate::partitioning::obstacles::{ConversionTarget, KINDS, Obstacle, check_all};
+use crate::pg::catalog::label::CLUSTER_TABLES;
 use crate::pg::error::OrRaise;
 use crate::pg::pg_sys::{AttrNumber, Oid};
+use const_format::formatcp;
 
 /// As in `partitioning`; the column is that by which the table is distributed, or 0.
 const OBSTACLES: [Obstacle; 3] = [
@@ -36,9 +38,8 @@ pub(super) const RULE_IN_CASCADE: Obstacle = Obstacle {
 
 const UNSHARDED: [Obstacle; 1] = [
     Obstacle {
-        query: "SELECT inhparent::regclass::text FROM pg_catalog.pg_inherits WHERE inhrelid = $1 AND $2 >= 0 AND NOT EXISTS (
-            SELECT FROM pg_catalog.pg_seclabel o, pg_catalog.pg_seclabel p WHERE o.objoid = $1 AND p.objoid = inhparent AND o.provider = 'orochi_cluster'
-                AND p.provider = o.provider AND substring(p.label FROM ', group=.*') = substring(o.label FROM ', group=.*'))",
+        query: formatcp!("SELECT inhparent::regclass::text FROM pg_catalog.pg_inherits WHERE inhrelid = $1 AND $2 >= 0 AND NOT EXISTS (
+            SELECT FROM {CLUSTER_TABLES} o JOIN {CLUSTER_TABLES} p USING (group_name) WHERE o.objoid = $1 AND p.objoid = inhparent)"),
         problem: "is a parent table that is not co-located with it",
         hint: "Make both single-shard tables of one co-location group.",
     },
@@ -54,15 +55,14 @@ pub const OBJECT_OF_PARTITION: &str = "SELECT name::text FROM pg_inherits i, LAT
 
 /// A row and the row that it references must be on the same node: in a reference table, or in a co-located table with an equal key.
 const FOREIGN_KEYS: [Obstacle; 1] = [Obstacle {
-    query: "SELECT k.conname::text FROM pg_catalog.pg_constraint k WHERE k.conrelid = $1 AND k.contype = 'f' AND k.conparentid = 0
+    query: formatcp!("SELECT k.conname::text FROM pg_catalog.pg_constraint k WHERE k.conrelid = $1 AND k.contype = 'f' AND k.conparentid = 0
         AND NOT EXISTS (SELECT FROM pg_catalog.pg_trigger g WHERE g.tgrelid = k.confrelid AND starts_with(g.tgname::text, 'Orochi_pending_' || k.oid || '_') AND g.tgtype & 32 <> 0)
         AND NOT (k.confrelid = $1 AND ($2 = 0 OR EXISTS (SELECT FROM generate_subscripts(k.conkey, 1) i WHERE k.conkey[i] = $2 AND k.confkey[i] = $2)))
-        AND NOT EXISTS (SELECT FROM pg_catalog.pg_seclabel l WHERE l.objoid = k.confrelid AND l.classoid = 'pg_catalog.pg_class'::regclass AND l.objsubid = 0
-            AND l.provider = 'orochi_cluster' AND (l.label = 'reference' OR EXISTS (
-                SELECT FROM pg_catalog.pg_seclabel o LEFT JOIN pg_catalog.pg_partitioned_table p ON p.partrelid = k.confrelid, generate_subscripts(k.conkey, 1) i
-                WHERE o.objoid = $1 AND o.classoid = l.classoid AND o.objsubid = 0 AND o.provider = l.provider AND substring(o.label FROM ', group=.*') = substring(l.label FROM ', group=.*')
+        AND NOT EXISTS (SELECT FROM {CLUSTER_TABLES} l WHERE l.objoid = k.confrelid AND (l.layout = 'reference' OR EXISTS (
+                SELECT FROM {CLUSTER_TABLES} o LEFT JOIN pg_catalog.pg_partitioned_table p ON p.partrelid = k.confrelid, generate_subscripts(k.conkey, 1) i
+                WHERE o.objoid = $1 AND o.group_name = l.group_name
                     AND ($2 = 0 OR k.conkey[i] = $2 AND k.confkey[i] = CASE p.partstrat WHEN 'h' THEN p.partattrs[0] ELSE (SELECT max(c.objsubid)
-                        FROM pg_catalog.pg_seclabel c WHERE c.objoid = l.objoid AND c.classoid = l.classoid AND c.provider = l.provider) END)))) ORDER BY 1",
+                        FROM pg_catalog.pg_seclabel c WHERE c.objoid = l.objoid AND c.classoid = 'pg_catalog.pg_class'::regclass AND c.provider = 'orochi_cluster') END)))) ORDER BY 1"),
     problem: "is a foreign key to rows that may be on other nodes",
     hint: "Convert the referenced table to a reference table, or add the foreign key after distributing both tables by its columns.",
 }];

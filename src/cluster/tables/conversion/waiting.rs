@@ -4,22 +4,24 @@
 //! references.
 
 use crate::cluster::map;
+use crate::pg::catalog::label::CLUSTER_TABLES;
 use crate::pg::error::OrochiError;
 use crate::pg::node::parse_tree::Utility;
 use crate::pg::node::{NodeRef, Ref, child, nodes};
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::owner_code;
 use crate::pg::{LockMode, OpenRel, server, spi};
+use const_format::formatcp;
 use pgrx::prelude::*;
 
 const GUARD: &str = "orochi_waits";
 
 /// Local tables that refer to tables distributed by hash, other than by [`super::pending_keys`].
-const REFERRING: &str = "SELECT DISTINCT k.conrelid FROM pg_constraint k
-        JOIN pg_seclabel l ON l.objoid = k.confrelid AND l.classoid = 'pg_class'::regclass AND l.objsubid = 0 AND l.provider = 'orochi_cluster' AND l.label <> 'reference'
+const REFERRING: &str = formatcp!("SELECT DISTINCT k.conrelid FROM pg_constraint k
+        JOIN {CLUSTER_TABLES} l ON l.objoid = k.confrelid AND l.layout <> 'reference'
     WHERE k.contype = 'f' AND k.conparentid = 0
         AND NOT EXISTS (SELECT FROM pg_catalog.pg_trigger g WHERE g.tgrelid = k.conrelid AND starts_with(g.tgname::text, 'Orochi_pending_' || k.oid || '_'))
-        AND NOT EXISTS (SELECT FROM pg_seclabel o WHERE o.objoid = k.conrelid AND o.classoid = l.classoid AND o.objsubid = 0 AND o.provider = l.provider)";
+        AND NOT EXISTS (SELECT FROM {CLUSTER_TABLES} o WHERE o.objoid = k.conrelid)");
 
 /// Ensures that local tables that reference distributed ones are empty, and stay so. Call it when either may be new.
 pub fn guard() {

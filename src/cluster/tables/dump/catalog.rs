@@ -7,20 +7,22 @@ use super::{DUMP, Layout, guards, layout, patterns};
 use crate::clients::pg_dump::{self, DumpQuery};
 use crate::cluster::tables::ddl_propagation::{AllNodes, ask};
 use crate::cluster::tables::sequences::{self, Sequence};
+use crate::pg::catalog::label::CLUSTER_TABLES;
 use crate::pg::error::OrochiError;
 use crate::pg::node::{Ref, c_string, parse_tree};
 use crate::pg::pg_sys::{Oid, Query};
 use crate::pg::server::backend;
 use crate::pg::transaction::state;
 use crate::pg::{server, spi};
+use const_format::formatcp;
 use pgrx::spi::{quote_identifier, quote_literal};
 use serde_json::{Map, Value, json};
 use std::ffi::{CStr, CString};
 
 /// The tables whose partitions are shards.
-pub(super) const SHARDED: &str =
-    "SELECT l.objoid FROM pg_seclabel l JOIN pg_partitioned_table p ON p.partrelid = l.objoid AND p.partstrat = 'h'
-    WHERE l.provider = 'orochi_cluster' AND l.objsubid = 0 AND l.label NOT LIKE 'shards=1, rows=%'";
+pub(super) const SHARDED: &str = formatcp!(
+    "SELECT l.objoid FROM {CLUSTER_TABLES} l JOIN pg_partitioned_table p ON p.partrelid = l.objoid AND p.partstrat = 'h' WHERE l.layout <> 'unsharded'"
+);
 
 /// The label that distributes table `q.objoid` when it is restored.
 const TABLE_LABEL: &str = include_str!("table_label.sql");

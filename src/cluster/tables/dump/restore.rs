@@ -6,6 +6,7 @@ use crate::cluster::map;
 use crate::cluster::tables::ddl::maintenance::name_of;
 use crate::cluster::tables::ddl_propagation::{AllNodes, here, is_here};
 use crate::cluster::tables::{call_propagation, sequences};
+use crate::pg::catalog::label::CLUSTER_TABLES;
 use crate::pg::catalog::unsharded::{self, Rows};
 use crate::pg::catalog::{Catalog, label, lookup};
 use crate::pg::error::{OrRaise, OrochiError};
@@ -13,6 +14,7 @@ use crate::pg::node::{Ref, c_string, child, parse_tree};
 use crate::pg::pg_sys::{self, ObjectType, Oid};
 use crate::pg::server;
 use crate::pg::{LockMode, spi};
+use const_format::formatcp;
 use pgrx::spi::{quote_identifier, quote_literal};
 use serde::Deserialize;
 use std::ffi::CStr;
@@ -21,10 +23,10 @@ use std::ffi::CStr;
 const ORIGIN: &CStr = c"orochi_restored";
 
 /// A table that had distribution `$1` in the dump, or else has it here.
-const COLOCATED: &str = "SELECT c.oid::regclass::text FROM pg_class c
-    JOIN pg_seclabel l ON l.objoid = c.oid AND l.objsubid = 0 AND l.provider = 'orochi_cluster'
+const COLOCATED: &str = formatcp!("SELECT c.oid::regclass::text FROM pg_class c
+    JOIN {CLUSTER_TABLES} l ON l.objoid = c.oid
     LEFT JOIN pg_seclabel o ON o.objoid = c.reltype AND o.provider = 'orochi_restored'
-    WHERE $1 IN (regexp_replace(l.label, '^shards=1, rows=[a-z]+', 'shards=1'), o.label) AND has_schema_privilege(c.relnamespace, 'USAGE') ORDER BY o.label IS DISTINCT FROM $1, c.oid DESC";
+    WHERE $1 IN (CASE l.layout WHEN 'unsharded' THEN 'shards=1, group=' || l.group_name ELSE l.label END, o.label) AND has_schema_privilege(c.relnamespace, 'USAGE') ORDER BY o.label IS DISTINCT FROM $1, c.oid DESC");
 
 #[derive(Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case", deny_unknown_fields)]

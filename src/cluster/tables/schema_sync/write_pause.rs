@@ -7,6 +7,7 @@
 use crate::cluster::connection::participant;
 use crate::cluster::map::{self, ClusterMap, NodeId};
 use crate::cluster::raft::membership::{connect_to_node, refuse};
+use crate::pg::catalog::label::CLUSTER_TABLES;
 use crate::pg::client::remote::Remote;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::NodeRef;
@@ -16,6 +17,7 @@ use crate::pg::server::{backend, core_settings};
 use crate::pg::storage::locks::{Lock, lock_relation};
 use crate::pg::transaction::subtransaction;
 use crate::pg::{LockMode, server, spi};
+use const_format::formatcp;
 use pgrx::{PgMemoryContexts, PgSqlErrorCode};
 use std::cell::RefCell;
 use std::ffi::CString;
@@ -113,8 +115,8 @@ fn lock_all(relations: &[Oid], gates: &Gates, until: Instant, locked: &mut usize
 
 /// A prepared transaction whose coordinator has crashed holds no gate, and may still commit.
 fn wait_for_recovery(gates: &Gates, deadline: Instant) -> Result<(), OrochiError> {
-    const IN_DOUBT: &str = "SELECT EXISTS (SELECT FROM pg_locks k JOIN pg_seclabel l ON l.objoid = k.relation JOIN pg_database d ON d.oid = k.database
-        WHERE k.pid IS NULL AND k.mode = 'RowExclusiveLock' AND d.datname = current_database() AND l.provider = 'orochi_cluster' AND l.label = 'reference')";
+    const IN_DOUBT: &str = formatcp!("SELECT EXISTS (SELECT FROM pg_locks k JOIN {CLUSTER_TABLES} l ON l.objoid = k.relation JOIN pg_database d ON d.oid = k.database
+        WHERE k.pid IS NULL AND k.mode = 'RowExclusiveLock' AND d.datname = current_database() AND l.layout = 'reference')");
     let statement = CString::new(IN_DOUBT).unwrap_or_default();
     let is_settled = |(_, remote): &(NodeId, Remote)| {
         remote.query(&statement, &[], deadline).is_ok_and(|rows| rows.concat() == [Some("f".to_owned())])

@@ -5,6 +5,7 @@
 
 use crate::clients;
 use crate::cluster::tables::dump;
+use crate::pg::catalog::label::CLUSTER_TABLES;
 use crate::pg::catalog::{Catalog, constraints, relations};
 use crate::pg::error::OrRaise;
 use crate::pg::memory::stack;
@@ -13,10 +14,11 @@ use crate::pg::pg_sys::{self, Oid, Query, RTEKind, RangeTblEntry};
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::transaction::state;
 use crate::pg::{server, spi};
+use const_format::formatcp;
 use pgrx::PgLogLevel;
 use std::ffi::{CStr, CString, c_char};
 
-const DISTRIBUTED_TABLES: &str = "SELECT objoid FROM pg_seclabel WHERE provider = 'orochi_cluster' AND label <> 'reference' AND label NOT LIKE 'shards=1, rows=%'";
+const DISTRIBUTED_TABLES: &str = formatcp!("SELECT objoid FROM {CLUSTER_TABLES} l WHERE layout = 'sharded'");
 
 const HYPERTABLES: &str = "SELECT objoid FROM pg_seclabel WHERE provider = 'orochi_hypertable'";
 
