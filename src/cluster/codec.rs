@@ -8,7 +8,7 @@ use crate::pg::catalog::{self, BuiltinType, TypeKind, delimiter};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::Descriptor;
 use crate::pg::memory::stack;
-use crate::pg::node::{NodeRef, child, children, items};
+use crate::pg::node::{NodeRef, Ref, child, children, items};
 use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::server;
 use crate::pg::types::array::FlatArray;
@@ -49,7 +49,7 @@ enum Parts {
     None,
     Elements(Oid, Box<Decoder>),
     /// The descriptor of the result, and a decoder for each field that is not dropped.
-    Fields(Descriptor, Vec<Option<Decoder>>),
+    Fields(Descriptor<'static>, Vec<Option<Decoder>>),
     /// A range or multirange type, and the decoder of its bounds.
     Bounds(Oid, Box<Decoder>),
 }
@@ -92,7 +92,7 @@ impl Decoder {
         }
         let fields = value.cast::<pg_sys::RowExpr>().map(|row| children!(row.args)).unwrap_or_default();
         // SAFETY: the function reads a handle's expression, and returns null or a descriptor in the current memory context.
-        match unsafe { Descriptor::new(pg_sys::get_expr_result_tupdesc(value.raw(), true)) } {
+        match unsafe { Ref::new(pg_sys::get_expr_result_tupdesc(value.raw(), true)) }.map(Descriptor::from) {
             None => only_branch(value).map_or_else(plain, Self::for_expression),
             Some(descriptor) => Self::of_fields(descriptor.bless(), &fields),
         }
@@ -107,7 +107,7 @@ impl Decoder {
     }
 
     /// `values` is empty, or has the expression of each field.
-    pub fn of_fields(descriptor: Descriptor, values: &[NodeRef]) -> Self {
+    pub fn of_fields(descriptor: Descriptor<'static>, values: &[NodeRef]) -> Self {
         let fields = Vec::from_iter(descriptor.attributes().iter().enumerate().map(|(index, field)| {
             let by_type = || Self::new(field.atttypid, field.atttypmod);
             (!field.attisdropped).then(|| values.get(index).copied().map_or_else(by_type, Self::for_expression))

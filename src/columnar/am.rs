@@ -105,7 +105,7 @@ fn build_routine() -> pg_sys::TableAmRoutine {
 
 /// # Safety
 /// `relation` must be open.
-unsafe fn rel(relation: Relation) -> Rel {
+unsafe fn rel(relation: Relation) -> Rel<'static> {
     if !crate::pg::server::shmem::is_preloaded() {
         OrochiError::NotPreloaded.raise();
     }

@@ -23,18 +23,18 @@ use crate::pg::transaction::snapshot::{Kind, Snap};
 use crate::pg::transaction::snapshot_guards::RegisteredSnapshot;
 
 /// Passes rows to the index build.
-struct Sink {
+struct Sink<'r> {
     callback: BuildCallback,
     /// Receives the entries instead of the callback if the index is being packed.
-    sort: Option<EntrySort>,
+    sort: Option<EntrySort<'r>>,
     /// When an index is verified, the entries that its B-tree need not have.
-    packed: Option<Packed>,
-    entries: IndexEntries,
+    packed: Option<Packed<'r>>,
+    entries: IndexEntries<'r>,
     slot: OwnedColumnarSlot,
     alive: f64,
 }
 
-impl Sink {
+impl Sink<'_> {
     /// Indexes the row in the slot.
     fn take(&mut self, row: RowNumber, alive: bool) {
         if alive {
@@ -101,7 +101,7 @@ pub fn build(target: IndexTarget, callback: BuildCallback, extent: Extent) -> f6
     alive
 }
 
-fn open_entries(store: &Store, target: IndexTarget) -> (OwnedColumnarSlot, IndexEntries) {
+fn open_entries<'r>(store: &Store, target: IndexTarget<'r>) -> (OwnedColumnarSlot, IndexEntries<'r>) {
     // SAFETY: both callers add an entry right after filling the slot from this table, and end the entries before they drop the slot.
     unsafe {
         let slot = OwnedColumnarSlot::new(store);

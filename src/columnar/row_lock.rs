@@ -48,7 +48,7 @@ pub fn lock(table: Rel, wanted: RowNumber, request: LockRequest) -> (TM_Result::
 
 /// The state of a lock request along an update chain.
 struct ChainLocker<'a> {
-    store: &'a Store,
+    store: &'a Store<'a>,
     request: LockRequest,
     /// The version that is to be locked next.
     row: RowNumber,

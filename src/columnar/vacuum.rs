@@ -28,8 +28,8 @@ const MAX_MISSES: u32 = 8;
 const PROMISING_DIVISOR: usize = 3;
 
 /// Decides for each index entry whether its row is dead to all.
-struct DeadEntryFilter {
-    store: Store,
+struct DeadEntryFilter<'r> {
+    store: Store<'r>,
     horizon: Horizon,
     /// The newest conflict horizon that has been logged for standbys.
     logged_xid: Xid,
@@ -44,8 +44,8 @@ struct DeadEntryFilter {
     marked: RowSet,
 }
 
-impl DeadEntryFilter {
-    fn new(table: Rel, horizon: Horizon) -> Result<Option<Self>, OrochiError> {
+impl<'r> DeadEntryFilter<'r> {
+    fn new(table: Rel<'r>, horizon: Horizon) -> Result<Option<Self>, OrochiError> {
         let Some(store) = Store::open(table) else { return Ok(None) };
         let expected = PendingRows::read(&store);
         let (mut in_stripes, mut marked) = (RowSet::default(), RowSet::default());

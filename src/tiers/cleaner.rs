@@ -115,7 +115,7 @@ fn queue_unused(group: &Group) {
     if !locks::try_lock_relation(group.chunk, LockMode::ShareUpdateExclusive) {
         return;
     }
-    let table = OpenRel::if_exists(group.chunk);
+    let table = OpenRel::locked(group.chunk);
     let live = table.as_ref().map_or_else(Vec::new, |table| in_use(table, group.id as u64));
     // An unused group is listed again once its queued objects are deleted, which finds any upload that arrived late.
     if group.live.as_ref() == Some(&live) && (!live.is_empty() || group.is_queued) {

@@ -53,7 +53,7 @@ fn owned_tables() -> Vec<Oid> {
 fn verify_table(table: Oid, checksums: bool) -> Result<Vec<Checked>, OrochiError> {
     locks::lock_relation(table, LockMode::AccessShare);
     let mut objects = Vec::new();
-    let Some(open) = OpenRel::if_exists(table) else { return Ok(objects) };
+    let Some(open) = OpenRel::locked(table) else { return Ok(objects) };
     if let Some(store) = am::is_columnar(open.rel().raw()).then(|| Store::open(open.rel())).flatten() {
         // The snapshot keeps the cleaner from deleting the objects.
         let snapshot = LatestMvcc::take();

@@ -157,7 +157,7 @@ fn build_in_memory(build: &Build, pages: &Pages, shape: Shape, spool: &mut Spool
 
 /// # Safety
 /// `memory` must be that of [`build_in_memory`] after loading, and stay mapped while the result is used.
-unsafe fn attach(memory: *mut [u8], pages: &Pages) -> Memory<'_> {
+unsafe fn attach<'a>(memory: *mut [u8], pages: &'a Pages) -> Memory<'a> {
     // SAFETY: the memory is aligned to 8, and holds the shape, the rows and the words, whose sizes are multiples of 4. After
     // loading only the words change, through atomic operations.
     unsafe {

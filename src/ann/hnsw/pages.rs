@@ -16,8 +16,8 @@ use std::ops::Range;
 const MAX_PEEKED_WORDS: usize = 104;
 
 /// An open index.
-pub struct Pages {
-    pub index: Rel,
+pub struct Pages<'r> {
+    pub index: Rel<'r>,
     pub layout: Layout,
     pub dimensions: u32,
     pub can_widen: bool,
@@ -26,8 +26,8 @@ pub struct Pages {
     is_logged: bool,
 }
 
-impl Pages {
-    pub fn open(index: Rel) -> Self {
+impl<'r> Pages<'r> {
+    pub fn open(index: Rel<'r>) -> Self {
         let meta = read(index, 0, Meta::of);
         let codec =
             meta.is_supported().then(|| read_codec(index, &meta)).flatten().unwrap_or_else(|| refuse_pages(index));
@@ -44,7 +44,7 @@ impl Pages {
     }
 
     /// Opens an index whose build will log all pages at its end.
-    pub fn open_for_build(index: Rel) -> Self {
+    pub fn open_for_build(index: Rel<'r>) -> Self {
         Self { is_logged: false, ..Self::open(index) }
     }
 
@@ -182,7 +182,7 @@ fn read_codec(index: Rel, meta: &Meta) -> Option<Codec> {
     Some(Codec::quantized(space, elements))
 }
 
-impl Graph for Pages {
+impl Graph for Pages<'_> {
     fn codec(&self) -> &Codec {
         &self.codec
     }

@@ -39,7 +39,7 @@ enum Stage {
 }
 
 pub struct Scan {
-    pages: Pages,
+    pages: Pages<'static>,
     query: Query,
     stage: Stage,
     nodes: usize,
@@ -51,7 +51,7 @@ pub struct Scan {
 }
 
 impl Search for Scan {
-    fn start(index: Rel, key: Option<&[u8]>) -> Self {
+    fn start(index: Rel<'static>, key: Option<&[u8]>) -> Self {
         let (pages, ef_search) = (Pages::open(index), settings::ef_search());
         let key = key.map(|key| checked_key(key, pages.dimensions));
         let query = Query::new(pages.codec(), key, pages.layout.has_signatures());

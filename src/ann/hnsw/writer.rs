@@ -46,7 +46,7 @@ pub fn write_graph(pages: &Pages, graph: &Memory) {
 
 /// Fills consecutive slots, and buffers one group of pages.
 struct Writer<'a> {
-    pages: &'a Pages,
+    pages: &'a Pages<'a>,
     slots: u32,
     first_block: u32,
     group: Vec<u8>,

@@ -58,22 +58,22 @@ impl Head {
     }
 }
 
-pub struct Lists {
-    pub index: Rel,
+pub struct Lists<'r> {
+    pub index: Rel<'r>,
     pub space: Space,
     pub codec: Codec,
     pub layout: Layout,
-    include: Include,
+    include: Include<'r>,
     meta: Meta,
 }
 
-impl Lists {
-    pub fn open(index: Rel) -> Self {
+impl<'r> Lists<'r> {
+    pub fn open(index: Rel<'r>) -> Self {
         Self::with_meta(index, read(index, 0, |page| pod_read_unaligned(&page[..size_of::<Meta>()])))
     }
 
     /// Describes an index that has no pages yet, and checks that its entries fit a page.
-    pub fn define(index: Rel) -> Self {
+    pub fn define(index: Rel<'r>) -> Self {
         let (code, space) = space_of(index);
         let meta = Meta {
             magic: MAGIC,
@@ -97,7 +97,7 @@ impl Lists {
         lists
     }
 
-    fn with_meta(index: Rel, meta: Meta) -> Self {
+    fn with_meta(index: Rel<'r>, meta: Meta) -> Self {
         let space = Space::of(meta.space.into(), meta.dimensions).unwrap_or_else(|| refuse_pages(index));
         let (codec, include) = (Codec { space, is_quantized: meta.is_quantized != 0 }, Include::of(index));
         let layout = match (meta.magic, meta.version) {

@@ -9,7 +9,7 @@ use crate::pg::index::index_pages::{CONTENT, append, read, with_extension_lock, 
 const MAX_BUFFER_BYTES: usize = 256 << 20;
 
 pub struct Loader<'a> {
-    lists: &'a Lists,
+    lists: &'a Lists<'a>,
     capacity: usize,
     entries: Vec<u8>,
     /// The list and the position of each entry.
@@ -18,7 +18,7 @@ pub struct Loader<'a> {
 
 impl<'a> Loader<'a> {
     /// Uses at most `memory` bytes, and no more than the expected rows need.
-    pub fn new(lists: &'a Lists, memory: usize, expected_rows: usize) -> Self {
+    pub fn new(lists: &'a Lists<'a>, memory: usize, expected_rows: usize) -> Self {
         let size = lists.layout.entry_bytes();
         let capacity = (memory.min(MAX_BUFFER_BYTES) / (size + size_of::<(u32, u32)>())).min(expected_rows).max(1);
         Self { lists, capacity, entries: vec![0; capacity * size], order: Vec::with_capacity(capacity) }

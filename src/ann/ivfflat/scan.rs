@@ -19,7 +19,7 @@ const MIN_LATER_ROUND: usize = 2;
 const INNER_PRODUCT_FACTOR: usize = 3;
 
 pub struct ListSearch {
-    lists: Lists,
+    lists: Lists<'static>,
     query: Vec<u8>,
     /// The lists not scanned yet, the nearest first.
     remaining: std::vec::IntoIter<u32>,
@@ -31,7 +31,7 @@ pub struct ListSearch {
 impl Search for ListSearch {
     const EXTRA_ROUNDS: usize = 8;
 
-    fn start(index: Rel, query: Option<&[u8]>) -> Self {
+    fn start(index: Rel<'static>, query: Option<&[u8]>) -> Self {
         let lists = Lists::open(index);
         let query = stored_query(lists.space, query.map_or_else(Vec::new, |query| raw_elements(query).to_vec()));
         let mut ranked = lists.ranked(lists.space, &query);

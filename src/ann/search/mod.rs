@@ -24,7 +24,7 @@ pub trait Search: Sized {
     const EXTRA_ROUNDS: usize = 0;
 
     /// `query` is the detoasted payload of the query vector, or `None` for NULL.
-    fn start(index: Rel, query: Option<&[u8]>) -> Self;
+    fn start(index: Rel<'static>, query: Option<&[u8]>) -> Self;
 
     /// The access method's `iterative_scan` setting.
     fn mode() -> Mode;

@@ -20,7 +20,7 @@ use orochi_vectors::space::Metric;
 
 /// The state of a scan from its first `amrescan` on.
 pub struct Scan<S> {
-    index: Rel,
+    index: Rel<'static>,
     node: Option<ScanNode>,
     filter: Filter,
     radii: Vec<Radius>,
@@ -70,7 +70,7 @@ impl<S: Search> OrderedScan for Scan<S> {
         super::cost::estimate::<S>(path)
     }
 
-    fn new(index: Rel, node: Option<ScanNode>, recheck: Recheck) -> Self {
+    fn new(index: Rel<'static>, node: Option<ScanNode>, recheck: Recheck) -> Self {
         let radii = |node: ScanNode| node.quals().into_iter().filter_map(|qual| Radius::of(node, qual)).collect();
         let filter = node.map(Filter::new).unwrap_or_default();
         Self { index, node, filter, radii: node.map(radii).unwrap_or_default(), recheck, running: None }

@@ -149,7 +149,7 @@ pub(super) fn pass_gate(mut tables: Vec<Oid>) -> Result<(), OrochiError> {
 
 /// What an analyzed statement relies on. `None` if the table was dropped or undistributed.
 fn column_types(table: Oid, was_local: bool) -> Option<Vec<(Oid, i32, Oid)>> {
-    let open = OpenRel::if_exists(table)
+    let open = OpenRel::locked(table)
         .filter(|_| was_local || cache::get(table).is_some_and(|table| table.group().is_some()))?;
     let columns = open.rel().descriptor().attributes();
     Some(columns.iter().map(|column| (column.atttypid, column.atttypmod, column.attcollation)).collect())

@@ -37,7 +37,7 @@ impl<'a> Task<'a> {
 
 #[derive(Clone, Copy)]
 pub struct Dispatcher<'a> {
-    pub target: &'a Target,
+    pub target: &'a Target<'a>,
     pub scope: &'a Scope,
     /// The view owner whose policies apply to the target.
     pub owner: Option<Oid>,

@@ -83,7 +83,7 @@ impl RowStore {
         Self::with_descriptor(self.descriptor().copy())
     }
 
-    pub fn descriptor(&self) -> Descriptor {
+    pub fn descriptor(&self) -> Descriptor<'static> {
         self.slot.descriptor()
     }
 

@@ -12,8 +12,8 @@ use crate::pg::{LockMode, OpenRel, Rel};
 use std::rc::Rc;
 
 /// An open table and its placement in the current cluster map.
-pub struct Target {
-    pub table: Rel,
+pub struct Target<'r> {
+    pub table: Rel<'r>,
     pub map: Rc<ClusterMap>,
     /// `None` for a reference table.
     pub key: Option<HashKey<'static>>,
@@ -35,9 +35,9 @@ pub fn distribution(table: Oid) -> Result<Option<Distribution>, OrochiError> {
     Ok(map::current()?.filter(|map| map.nodes.len() > 1).map(|_| found.distribution.clone()))
 }
 
-impl Target {
+impl<'r> Target<'r> {
     /// The table has to stay open while the result is used.
-    pub fn new(table: Rel, distribution: &Distribution) -> Result<Self, OrochiError> {
+    pub fn new(table: Rel<'r>, distribution: &Distribution) -> Result<Self, OrochiError> {
         if *distribution == Distribution::Reference {
             crate::cluster::tables::write_pause::enter_gate();
         }

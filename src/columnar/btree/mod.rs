@@ -63,7 +63,7 @@ pub fn packed(index: Rel) -> Option<Packed> {
 }
 
 /// The index, if a build should pack it.
-pub fn to_pack(store: &Store, index: Rel) -> Option<Btree> {
+pub fn to_pack<'r>(store: &Store, index: Rel<'r>) -> Option<Btree<'r>> {
     let index = as_btree(index)?;
     let rows =
         || stripe::list(store, Snap::latest()).or_raise().iter().map(|it| u64::from(it.meta.row_count)).sum::<u64>();

@@ -24,11 +24,12 @@ impl IndexReader {
     /// The index and the slot must belong to the table, which must be columnar. All arguments and the current memory context must
     /// outlive the reader, and [`Self::rescan`] must be its first call.
     pub unsafe fn begin(table: Rel, index: Rel, snapshot: Snap, slot: Slot, keys: i32, is_index_only: bool) -> Self {
-        // SAFETY: both relations are open. The scan is allocated in the current context, and ends after the merge.
+        // SAFETY: the scan keeps the index open. It is allocated in the current context, and ends after the merge.
         unsafe {
             let scan = completion::without(|| compat::index_beginscan(table.raw(), index.raw(), snapshot.raw(), keys));
             (*scan).xs_want_itup = is_index_only;
-            let merged = packed(index).map(|packed| MergedScan::new(scan, packed, Context::current()));
+            let merged =
+                packed(Rel::new((*scan).indexRelation)).map(|packed| MergedScan::new(scan, packed, Context::current()));
             Self { scan, slot, merged, _reference: Registration::of_reference(index) }
         }
     }

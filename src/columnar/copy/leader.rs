@@ -108,10 +108,10 @@ struct Run {
     bytes: usize,
 }
 
-struct Leader {
+struct Leader<'r> {
     workers: Workers,
     worker_states: Vec<WorkerState>,
-    output: Output,
+    output: Output<'r>,
     /// The worker whose stripe is being written.
     writing: Option<usize>,
     /// The worker that receives the current run.
@@ -132,7 +132,7 @@ struct Leader {
     own_error: Option<Caught>,
 }
 
-impl Leader {
+impl Leader<'_> {
     fn run(&mut self, input: &mut CopyInput, before: u64) {
         while !self.worker_states.iter().all(|worker_state| worker_state.done) {
             check_for_interrupts();

@@ -21,8 +21,8 @@ pub enum Event {
 }
 
 /// Writes the workers' stripes.
-pub struct Output {
-    store: Store,
+pub struct Output<'r> {
+    store: Store<'r>,
     cid: Cid,
     /// The bytes of the stripe that is being written.
     blob: Option<BlobWriter>,
@@ -36,8 +36,8 @@ pub struct Output {
     pub discards: bool,
 }
 
-impl Output {
-    pub fn new(store: Store, cid: Cid) -> Self {
+impl<'r> Output<'r> {
+    pub fn new(store: Store<'r>, cid: Cid) -> Self {
         Self { store, cid, blob: None, stripes: Vec::new(), rows: 0, reservations: Vec::new(), discards: false }
     }
 

@@ -70,16 +70,16 @@ struct PendingStripe {
     last: u64,
 }
 
-struct Worker {
-    table: Rel,
+struct Worker<'r> {
+    table: Rel<'r>,
     options: Options,
     limits: Limits,
     converter: Converter,
-    target: RowTarget,
+    target: RowTarget<'r>,
     building: Option<PendingStripe>,
 }
 
-impl Worker {
+impl Worker<'_> {
     /// Processes messages until the end marker.
     fn run(&mut self, rows: &mut Receiver, place: &mut InputPosition, results: &mut Results) {
         loop {

@@ -50,7 +50,7 @@ pub fn salvage(store: &Store, each: impl FnMut(Slot)) {
 }
 
 struct Salvage<'a, F> {
-    store: &'a Store,
+    store: &'a Store<'a>,
     survey: &'a Survey,
     dead: TombstoneSet,
     /// Without its delete bitmap, a stripe can repeat rows that the mover has left elsewhere. It takes a bit per row.

@@ -27,14 +27,14 @@ impl Position {
     }
 }
 
-pub struct Cursor {
-    packed: Packed,
+pub struct Cursor<'r> {
+    packed: Packed<'r>,
     /// From the root to a leaf. Empty before the first search, and beyond either end.
     path: Vec<Position>,
 }
 
-impl Cursor {
-    pub fn new(packed: Packed) -> Self {
+impl<'r> Cursor<'r> {
+    pub fn new(packed: Packed<'r>) -> Self {
         Self { packed, path: Vec::new() }
     }
 

@@ -21,11 +21,11 @@ enum Side {
 /// Invariant: `scan` is a running scan of the packed index, and outlives the value.
 pub struct MergedScan {
     scan: IndexScanDesc,
-    packed: Packed,
+    packed: Packed<'static>,
     /// Reset by each rescan.
     memory: Context,
-    conditions: Option<Conditions>,
-    cursor: Cursor,
+    conditions: Option<Conditions<'static>>,
+    cursor: Cursor<'static>,
     /// The B-tree's current entry, which is valid until it moves.
     tree: Option<(Tid, IndexTuple)>,
     tree_values: Values,
@@ -39,7 +39,7 @@ pub struct MergedScan {
 impl MergedScan {
     /// # Safety
     /// The arguments must meet the type's invariant, and `parent` must live as long as the scan.
-    pub unsafe fn new(scan: IndexScanDesc, packed: Packed, parent: Context) -> Self {
+    pub unsafe fn new(scan: IndexScanDesc, packed: Packed<'static>, parent: Context) -> Self {
         Self {
             scan,
             packed,

@@ -104,14 +104,14 @@ impl Run {
 
 /// The packed entries of an open index.
 #[derive(Clone, Copy)]
-pub struct Packed {
-    pub index: Btree,
+pub struct Packed<'r> {
+    pub index: Btree<'r>,
     header: Header,
 }
 
-impl Packed {
+impl<'r> Packed<'r> {
     /// `None` for a dense index.
-    pub fn open(index: Btree) -> Option<Self> {
+    pub fn open(index: Btree<'r>) -> Option<Self> {
         let parse = |data: &[u8]| bytemuck::pod_read_unaligned::<Header>(&data[..size_of::<Header>()]);
         let mut block = HEADER_BLOCK;
         loop {

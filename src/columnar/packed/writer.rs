@@ -33,8 +33,8 @@ pub fn write(table: Rel, index: Btree, entries: EntrySort) {
     check(writer.map_or(Ok(()), Writer::finish));
 }
 
-struct Writer {
-    index: Btree,
+struct Writer<'r> {
+    index: Btree<'r>,
     header: Header,
     values: RowValues,
     /// From the leaves up. None is empty.
@@ -45,8 +45,8 @@ struct Writer {
     pending: Vec<u8>,
 }
 
-impl Writer {
-    fn begin(table: Rel, index: Btree) -> Self {
+impl<'r> Writer<'r> {
+    fn begin(table: Rel<'r>, index: Btree<'r>) -> Self {
         metapage::allow_packed_indexes(table);
         extra_pages::reserve_metapage(index);
         extra_pages::write(index, None, &[]);

@@ -55,7 +55,7 @@ pub enum Walk {
 
 #[derive(Default)]
 struct FetchState {
-    store: Option<Rc<Store>>,
+    store: Option<Rc<Store<'static>>>,
     stripes: SnapshotStripes,
     dead: DeadCheckBackoff,
     /// The reader of the previous row.
@@ -118,7 +118,7 @@ impl ColumnarFetch {
     }
 
     #[inline]
-    pub fn table(&self) -> Rel {
+    pub fn table(&self) -> Rel<'static> {
         // SAFETY: `from_raw` requires an open table.
         unsafe { Rel::new(self.base.rel) }
     }

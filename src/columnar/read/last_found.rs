@@ -16,7 +16,7 @@ use std::rc::{Rc, Weak};
 struct Last {
     file: FileId,
     /// The scan's storage relation.
-    store: Weak<Store>,
+    store: Weak<Store<'static>>,
     row: RowNumber,
     stripe: Rc<OpenStripe>,
     at: Position,
@@ -28,7 +28,7 @@ thread_local! {
 
 /// Caches a row that the statement's snapshot sees.
 #[inline]
-pub fn record(store: &Rc<Store>, row: RowNumber, found: &Found) {
+pub fn record(store: &Rc<Store<'static>>, row: RowNumber, found: &Found) {
     if let Found::Stripe(stripe, at) = found {
         LAST.set(Some(Last {
             file: store.table().file(),

@@ -29,7 +29,7 @@ pub struct TableScan {
 
 /// State that must not outlive the query, whichever way it ends.
 pub struct ScanState {
-    store: Option<Store>,
+    store: Option<Store<'static>>,
     snapshot: Snap,
     cursor: Option<AnyCursor>,
     filter: Option<Box<dyn Filter>>,
@@ -154,7 +154,11 @@ impl TableScan {
         if flags & pg_sys::ScanOptions::SO_TYPE_SEQSCAN != 0 {
             table_stats::count_scan(table);
         }
-        let mut store = Store::open(table);
+        // SAFETY: the new reference keeps the table open until `end` or the resource owner releases it.
+        let mut store = Store::open(unsafe {
+            pg_sys::RelationIncrementReferenceCount(table.raw());
+            Rel::new(table.raw())
+        });
         if let Some(store) = &mut store {
             cursor::check_rewrite(store, snapshot);
             // A parallel plan begins the scans of all partitions at once.
@@ -164,8 +168,6 @@ impl TableScan {
         }
         let analyzed = store.as_ref().filter(|_| flags & pg_sys::ScanOptions::SO_TYPE_ANALYZE != 0);
         let sparse_sample = analyzed.and_then(|store| SparseSample::new(store).or_raise());
-        // SAFETY: the table is open. `end` or the resource owner releases the reference.
-        unsafe { pg_sys::RelationIncrementReferenceCount(table.raw()) };
         let state = ContextOwned::bind(ScanState {
             store,
             snapshot,
@@ -210,7 +212,7 @@ impl TableScan {
     }
 
     #[inline]
-    fn table(&self) -> Rel {
+    fn table(&self) -> Rel<'static> {
         // SAFETY: the scan holds a reference to its relation.
         unsafe { Rel::new(self.base.rs_rd) }
     }
@@ -340,4 +342,4 @@ impl TableScan {
 /// A cursor with whatever filter the scan was given.
 pub type AnyCursor = Cursor<Box<dyn Filter>>;
 
-type Ready<'a> = (&'a Store, &'a mut AnyCursor, Option<Shared>);
+type Ready<'a> = (&'a Store<'static>, &'a mut AnyCursor, Option<Shared>);

@@ -9,7 +9,7 @@ use crate::pg::transaction::snapshot::Snap;
 
 /// The tuples of some short key ranges, visible or not. Each range is searched only after the previous one has been read.
 pub struct Probe<'a, const RANGES: usize> {
-    store: &'a Store,
+    store: &'a Store<'a>,
     ranges: std::array::IntoIter<KeyRange, RANGES>,
     open: Option<(KeyRange, std::vec::IntoIter<Tid>)>,
     snapshot: Snap,

@@ -22,7 +22,7 @@ thread_local! {
 }
 
 /// The storage relation and its indexes, open.
-pub struct Store {
+pub struct Store<'r> {
     indexes: OnceCell<Vec<OpenRel>>,
     lock: LockMode,
     /// Empty after [`Self::release`].
@@ -31,14 +31,14 @@ pub struct Store {
     file: FileId,
     /// A query may read thousands of partitions, so it locks their storage only while in use, as PostgreSQL does for TOAST.
     unlocks_early: bool,
-    table: Rel,
+    table: Rel<'r>,
     /// The row that was last found to be inserted or deleted by the current transaction.
     in_progress: Cell<Option<RowNumber>>,
     /// A lower bound of the storage relation's length. The lock prevents truncation.
     blocks: Cell<u32>,
 }
 
-impl Drop for Store {
+impl Drop for Store<'_> {
     #[inline]
     fn drop(&mut self) {
         if self.unlocks_early && !crate::pg::unwinding() {
@@ -47,7 +47,7 @@ impl Drop for Store {
     }
 }
 
-impl Store {
+impl<'r> Store<'r> {
     /// Records that the current transaction has inserted or deleted a row.
     pub fn note_in_progress(&self, row: RowNumber) {
         self.in_progress.set(Some(row));
@@ -69,7 +69,7 @@ impl Store {
     }
 
     /// Opens the storage relation for reading; `None` if the table has none, and so no rows.
-    pub fn open(table: Rel) -> Option<Self> {
+    pub fn open(table: Rel<'r>) -> Option<Self> {
         // A statement that changes the table will need the stronger lock, so it takes only that one.
         // SAFETY: the handle's relation is open, and the lookup in the local lock table raises nothing.
         let changes = unsafe { infallible::CheckRelationLockedByMe(table.raw(), LockMode::RowExclusive.raw(), false) };
@@ -78,7 +78,7 @@ impl Store {
 
     /// Opens the storage relation for writing, making it if the table came without one (a heap table of fixed-width columns
     /// has none, and neither has its rewritten successor).
-    pub fn open_for_write(table: Rel) -> Self {
+    pub fn open_for_write(table: Rel<'r>) -> Self {
         if let Some(store) = Self::open_with(table, LockMode::RowExclusive) {
             return store;
         }
@@ -90,17 +90,17 @@ impl Store {
 
     /// Reopens it without locking, if the lock from an earlier [`Self::open_for_write`] is still held. The index is opened on demand.
     #[inline]
-    pub fn open_again(table: Rel) -> Option<Self> {
+    pub fn open_again(table: Rel<'r>) -> Option<Self> {
         Some(Self::of(table, OpenRel::again(table.storage_relation())?, LockMode::RowExclusive))
     }
 
-    fn open_with(table: Rel, lock: LockMode) -> Option<Self> {
+    fn open_with(table: Rel<'r>, lock: LockMode) -> Option<Self> {
         let oid = table.storage_relation().valid()?;
         Some(Self::of(table, OpenRel::part(oid, lock), lock)).inspect(|store| _ = store.indexes())
     }
 
     #[inline]
-    fn of(table: Rel, storage: OpenRel, lock: LockMode) -> Self {
+    fn of(table: Rel<'r>, storage: OpenRel, lock: LockMode) -> Self {
         Self {
             indexes: OnceCell::new(),
             lock,
@@ -161,13 +161,13 @@ impl Store {
     }
 
     #[inline]
-    pub fn table(&self) -> Rel {
+    pub fn table(&self) -> Rel<'r> {
         self.table
     }
 
     /// The storage relation.
     #[inline]
-    pub fn relation(&self) -> Rel {
+    pub fn relation(&self) -> Rel<'_> {
         self.storage.get_or_init(|| self.reopen()).rel()
     }
 
@@ -327,7 +327,7 @@ impl Store {
 
     /// The same, a leaf at a time.
     #[inline]
-    pub fn leaves(&self, range: KeyRange) -> Leaves {
+    pub fn leaves(&self, range: KeyRange) -> Leaves<'_> {
         Leaves::new(self.indexes()[0].rel(), range)
     }
 
@@ -387,7 +387,7 @@ impl<'a> VisibleTuple<'a> {
 /// Tuples of a key range in key order, visible or not.
 pub struct Items<'a> {
     scan: KeyScan,
-    store: &'a Store,
+    store: &'a Store<'a>,
     range: KeyRange,
     snapshot: Snap,
 }

@@ -140,7 +140,7 @@ impl ReadError {
 
 /// Reads ranges of a blob.
 pub struct BlobSource<'a> {
-    pub store: &'a Store,
+    pub store: &'a Store<'a>,
     pub blob: BlobRef,
     pub pieces: &'a Pieces,
     /// The prefix of the stripe that is in the object store.

@@ -255,7 +255,7 @@ pub fn forget(table: Rel) {
     labelled.into_iter().for_each(|attribute| set_label(table, attribute, &[]));
 }
 
-fn attribute<'a>(table: Rel, number: i16) -> Option<&'a pg_sys::FormData_pg_attribute> {
+fn attribute(table: Rel<'_>, number: i16) -> Option<&pg_sys::FormData_pg_attribute> {
     table.descriptor().attributes().get(usize::try_from(number).ok()?.checked_sub(1)?)
 }
 

@@ -118,7 +118,7 @@ impl Batches {
 /// The columns of the table, at a part of the scan.
 struct TableInput<'a> {
     scan: TableScanDesc,
-    desc: Descriptor,
+    desc: Descriptor<'static>,
     kinds: &'a [Option<Kind>],
     /// The columns decoded so far. Rows from the row store have all of them.
     columns: Vec<Option<Rc<Column>>>,
@@ -322,7 +322,7 @@ fn gather(wanted: &[bool], input: &mut TableInput<'_>) -> Result<Selection, Oroc
 /// Rows of the row store on their way into columns.
 struct StoredRows {
     rows: Rows,
-    desc: Descriptor,
+    desc: Descriptor<'static>,
     failed: Option<OrochiError>,
 }
 

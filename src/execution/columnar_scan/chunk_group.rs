@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 pub struct ChunkGroup {
     scan: ColumnarScan,
     /// The table that the executor has opened for the node.
-    first: Rel,
+    first: Rel<'static>,
     /// Oldest first, each with its open scan once it has been reached.
     chunks: Vec<(Oid, Option<TableScanDesc>)>,
     /// How many chunks have been claimed in this pass.

@@ -78,7 +78,7 @@ impl ColumnarScan {
     }
 
     /// In a chunk group, the current chunk.
-    pub fn table(self) -> Rel {
+    pub fn table(self) -> Rel<'static> {
         self.0.relation().unwrap_or_else(|| unreachable!("scan without a relation"))
     }
 
@@ -124,7 +124,7 @@ impl ColumnarScan {
             .collect()
     }
 
-    pub fn finder(self) -> Finder {
+    pub fn finder(self) -> Finder<'static> {
         Finder { relation: self.index(), desc: self.table().descriptor(), parent: Some(self.0.base()) }
     }
 

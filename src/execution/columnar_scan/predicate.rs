@@ -68,16 +68,16 @@ impl From<TypedField> for Column {
 }
 
 /// Finds what it can among the clauses.
-pub struct Finder {
+pub struct Finder<'r> {
     /// Range table index of the scanned relation.
     pub relation: i32,
     /// Its row descriptor.
-    pub desc: Descriptor,
+    pub desc: Descriptor<'r>,
     /// The node, which evaluates the values. Null while a query is planned: then only values that are constants are known.
     pub parent: Option<ExecNode>,
 }
 
-impl Finder {
+impl Finder<'_> {
     /// The clauses that zone maps can decide. Each row for which all clauses are true passes all of them.
     pub fn find(&self, clauses: NodeList) -> Vec<Predicate> {
         clauses.iter().filter_map(|clause| self.predicate(clause)).collect()

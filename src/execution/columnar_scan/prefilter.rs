@@ -37,7 +37,7 @@ pub struct Prefilter {
 }
 
 struct VectorInput<'a> {
-    store: &'a Store,
+    store: &'a Store<'a>,
     reader: &'a mut RowReader,
     kinds: &'a [Option<Kind>],
     rows: Selection,

@@ -33,9 +33,9 @@ static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
 /// Executor state of PackedIndexScan.
 pub struct State {
     plan: IndexPlan,
-    table: Rel,
+    table: Rel<'static>,
     /// Open until the node ends or the transaction aborts.
-    index: Rel,
+    index: Rel<'static>,
     _reference: Registration,
     /// Receives the table's rows. It is the scan slot, except in an index-only scan.
     row: Slot,

@@ -13,11 +13,11 @@ pub struct Rows {
     context: Context,
     /// The context around it, which lives as long as the query.
     pub query: Context,
-    pub desc: Descriptor,
+    pub desc: Descriptor<'static>,
 }
 
 impl Rows {
-    pub fn new(parent: Context, desc: Descriptor) -> Self {
+    pub fn new(parent: Context, desc: Descriptor<'static>) -> Self {
         let context = parent.child(c"Orochi first rows");
         Self { context, query: parent, desc }
     }

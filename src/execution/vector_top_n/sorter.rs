@@ -15,7 +15,7 @@ pub struct Sorter {
 impl Sorter {
     /// # Safety
     /// Each key must name a column, and an operator that sorts its type.
-    pub unsafe fn new(memory: Context, desc: Descriptor, keys: &[SortKey]) -> Self {
+    pub unsafe fn new(memory: Context, desc: Descriptor<'static>, keys: &[SortKey]) -> Self {
         memory.run(|| Self {
             slot: Slot::standalone(desc, SlotKind::Minimal),
             // SAFETY: the keys match the descriptor.

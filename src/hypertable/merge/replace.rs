@@ -38,9 +38,9 @@ const HAS_PREDICATE_LOCKS: &str = "SELECT true FROM pg_locks l JOIN pg_database 
     WHERE l.mode = 'SIReadLock' AND l.relation = ANY ($1 || ARRAY(SELECT indexrelid FROM pg_index WHERE indrelid = ANY ($1)))";
 
 struct Merge<'a> {
-    table: Rel,
+    table: Rel<'a>,
     /// The hypertable or its shard.
-    parent: Rel,
+    parent: Rel<'a>,
     column: TimeColumn,
     chunks: &'a [Oid],
     /// Not after the xmin of `snapshot`, which keeps later changes from being pruned.

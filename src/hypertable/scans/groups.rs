@@ -49,7 +49,7 @@ fn form(root: Planner, parent: PlannerRel, rel: PlannerRel, threshold: usize) ->
     let (start, indexes) = (chunks.iter().position(|chunk| *chunk == first.oid())?, first.index_oids().len());
     let member = |position: usize| {
         lock_relation(chunks[position], LockMode::AccessShare);
-        let open = OpenRel::if_exists(chunks[position])?;
+        let open = OpenRel::locked(chunks[position])?;
         let chunk = open.rel();
         // A constraint of its own could exclude a chunk, and an index of its own could be useful.
         let is_alike = am::is_columnar(chunk.raw())

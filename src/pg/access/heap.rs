@@ -54,13 +54,13 @@ pub fn delete(
 /// heap_update compares the key columns of the relation it updates, and those of a storage relation always change, because a
 /// new version has a new row number. What must decide whether FOR KEY SHARE lockers have to be waited for is whether the
 /// key of the *table* changes. With no key columns heap_update takes the weaker lock.
-struct WithoutKeyColumns {
-    storage: Rel,
+struct WithoutKeyColumns<'r> {
+    storage: Rel<'r>,
     saved: *mut pg_sys::Bitmapset,
 }
 
-impl WithoutKeyColumns {
-    fn new(storage: Rel) -> Self {
+impl<'r> WithoutKeyColumns<'r> {
+    fn new(storage: Rel<'r>) -> Self {
         // SAFETY: RelationGetIndexAttrBitmap fills the cached bitmaps of an open relation and returns a copy;
         // afterwards rd_keyattr may be read and replaced until the next invalidation.
         unsafe {
@@ -75,7 +75,7 @@ impl WithoutKeyColumns {
     }
 }
 
-impl Drop for WithoutKeyColumns {
+impl Drop for WithoutKeyColumns<'_> {
     fn drop(&mut self) {
         let relation = self.storage.raw();
         // SAFETY: plain field writes; nothing here can raise. If the cache entry was rebuilt meanwhile its bitmaps are

@@ -73,7 +73,7 @@ impl Source {
         Self { table, limits }
     }
 
-    pub fn table(&self) -> Rel {
+    pub fn table(&self) -> Rel<'_> {
         self.table.rel()
     }
 

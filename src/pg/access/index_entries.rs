@@ -12,25 +12,25 @@ use std::ffi::c_void;
 
 /// Invariant: `info` describes `index`, which is an index of `table`.
 #[derive(Clone, Copy)]
-pub struct IndexTarget {
-    table: Rel,
-    index: Rel,
+pub struct IndexTarget<'r> {
+    table: Rel<'r>,
+    index: Rel<'r>,
     info: Ref<IndexInfo>,
 }
 
-impl IndexTarget {
+impl<'r> IndexTarget<'r> {
     /// # Safety
     /// The arguments must meet the type's invariant, and outlive the value.
-    pub unsafe fn new(table: Rel, index: pg_sys::Relation, info: *mut IndexInfo) -> Self {
+    pub unsafe fn new(table: Rel<'r>, index: pg_sys::Relation, info: *mut IndexInfo) -> Self {
         // SAFETY: both pointers outlive this value, and so its handles.
         unsafe { Self { table, index: Rel::new(index), info: Ref::of(info) } }
     }
 
-    pub fn table(self) -> Rel {
+    pub fn table(self) -> Rel<'r> {
         self.table
     }
 
-    pub fn index(self) -> Rel {
+    pub fn index(self) -> Rel<'r> {
         self.index
     }
 
@@ -50,7 +50,7 @@ impl IndexTarget {
 
     /// # Safety
     /// The slot must outlive the result, and hold a row of the table whenever an entry is added.
-    pub unsafe fn entries(self, slot: Slot) -> IndexEntries {
+    pub unsafe fn entries(self, slot: Slot) -> IndexEntries<'r> {
         // SAFETY: `info` describes an index of the slot's table, and both outlive the evaluator.
         IndexEntries { target: self, keys: unsafe { IndexEval::new(self.info.raw(), slot.raw()) } }
     }
@@ -68,12 +68,12 @@ impl BuildCallback {
 }
 
 /// Computes the index entries of the rows in one slot.
-pub struct IndexEntries {
-    target: IndexTarget,
+pub struct IndexEntries<'r> {
+    target: IndexTarget<'r>,
     keys: IndexEval,
 }
 
-impl IndexEntries {
+impl IndexEntries<'_> {
     /// The entry of the current row, unless the index predicate excludes it.
     pub fn form(&mut self) -> Option<impl Entry> {
         let (is_included, keys) = (self.keys.form(), &self.keys);

@@ -212,8 +212,8 @@ impl Drop for Locked {
 }
 
 /// Reads the entries of a range of keys.
-pub struct Leaves {
-    index: Rel,
+pub struct Leaves<'r> {
+    index: Rel<'r>,
     range: KeyRange,
     next: Next,
     /// A standby must ignore the primary's dead marks.
@@ -228,9 +228,9 @@ enum Next {
     None,
 }
 
-impl Leaves {
+impl<'r> Leaves<'r> {
     /// The caller must hold a snapshot, which prevents the recycling of pages during the scan.
-    pub fn new(index: Rel, range: KeyRange) -> Self {
+    pub fn new(index: Rel<'r>, range: KeyRange) -> Self {
         // SAFETY: reads a flag of the current transaction state, which always exists.
         let with_dead = unsafe { infallible::TransactionStartedDuringRecovery() };
         // While TRUNCATE rebuilds indexes, the range is empty and the index must not be read.

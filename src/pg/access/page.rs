@@ -52,8 +52,8 @@ const LINE_POINTERS: usize = std::mem::offset_of!(pg_sys::PageHeaderData, pd_lin
 /// Reads heap tuples by TID, with one pin and lock for consecutive TIDs on a page.
 ///
 /// It takes no predicate locks.
-pub struct Reader {
-    heap: Rel,
+pub struct Reader<'r> {
+    heap: Rel<'r>,
     snapshot: Snap,
     open: Option<(Page, pg_sys::BlockNumber)>,
     /// The next page, which is being prefetched into the CPU cache.
@@ -88,9 +88,9 @@ impl<'a> Run<'a> {
     }
 }
 
-impl Reader {
+impl<'r> Reader<'r> {
     /// `None` for a non-MVCC snapshot or a serializable transaction.
-    pub fn new(heap: Rel, snapshot: Snap) -> Option<Self> {
+    pub fn new(heap: Rel<'r>, snapshot: Snap) -> Option<Self> {
         let plain = snapshot.is_plain() && !state::is_serializable();
         plain.then_some(Self { heap, snapshot, open: None, ahead: None, all_certain: true })
     }

@@ -44,7 +44,7 @@ impl RawInsert {
         }
     }
 
-    pub fn table(&self) -> Rel {
+    pub fn table(&self) -> Rel<'_> {
         self.table.rel()
     }
 
@@ -83,14 +83,14 @@ impl RawInsert {
     }
 
     fn flush(&mut self) {
-        let (table, count) = (self.table(), std::mem::take(&mut self.rows));
+        let (table, slots, count) = (self.table.rel(), self.slots.as_mut_ptr(), std::mem::take(&mut self.rows));
         self.bytes = 0;
         // SAFETY: the first `count` slots hold materialized rows of the table, whose indexes are open.
         server::as_user(table.owner(), || unsafe {
             let previous = pg_sys::MemoryContextSwitchTo(self.row_memory());
             let command = (*self.estate).es_output_cid;
             crate::pg::logical::unpublished(|| {
-                pg_sys::table_multi_insert(table.raw(), self.slots.as_mut_ptr(), count as i32, command, 0, self.bulk);
+                pg_sys::table_multi_insert(table.raw(), slots, count as i32, command, 0, self.bulk);
             });
             pg_sys::MemoryContextSwitchTo((*self.estate).es_query_cxt);
             for slot in &self.slots[..count] {

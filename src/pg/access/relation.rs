@@ -6,17 +6,20 @@ use crate::pg::ffi::infallible;
 use crate::pg::transaction::ids::Xid;
 use crate::pg::{LockMode, compat, pg_sys, server};
 use std::ffi::{CStr, CString};
+use std::marker::PhantomData;
 
-/// A borrowed relation. Invariant: it stays open while the handle or a copy is used.
+/// A relation that stays open for `'r`, usually the borrow of an [`OpenRel`].
+///
+/// `'static` stands for a relation that PostgreSQL keeps open for a scan, plan node or trigger. Only unsafe code can create such a handle.
 #[derive(Clone, Copy)]
-pub struct Rel(pg_sys::Relation);
+pub struct Rel<'r>(pg_sys::Relation, PhantomData<&'r ()>);
 
-impl Rel {
+impl<'r> Rel<'r> {
     /// # Safety
     /// `relation` must be an open relation for as long as the handle and its copies are used.
     #[inline]
     pub unsafe fn new(relation: pg_sys::Relation) -> Self {
-        Self(relation)
+        Self(relation, PhantomData)
     }
 
     /// The raw pointer, for PostgreSQL's functions.
@@ -26,13 +29,13 @@ impl Rel {
     }
 
     #[inline]
-    fn data(self) -> &'static pg_sys::RelationData {
+    fn data(self) -> &'r pg_sys::RelationData {
         // SAFETY: the relation is open by the type's invariant, and the reference is never held across a call.
         unsafe { &*self.0 }
     }
 
     #[inline]
-    fn form(self) -> &'static pg_sys::FormData_pg_class {
+    fn form(self) -> &'r pg_sys::FormData_pg_class {
         // SAFETY: an open relation has its pg_class row.
         unsafe { &*self.data().rd_rel }
     }
@@ -217,7 +220,7 @@ impl Rel {
         unsafe { pg_sys::CheckRelationLockedByMe(self.0, mode.raw(), true) }
     }
 
-    fn column(self, number: pg_sys::AttrNumber) -> Option<&'static pg_sys::FormData_pg_attribute> {
+    fn column(self, number: pg_sys::AttrNumber) -> Option<&'r pg_sys::FormData_pg_attribute> {
         // SAFETY: the relation is open, and has its row descriptor; the reference is not kept.
         let attributes = unsafe { compat::attributes(self.desc()) };
         usize::try_from(number - 1).ok().and_then(|index| attributes.get(index))
@@ -390,7 +393,7 @@ impl FileId {
 }
 
 /// An open relation that is closed on drop; its lock is kept until the end of the transaction.
-pub struct OpenRel(Rel);
+pub struct OpenRel(Rel<'static>);
 
 impl OpenRel {
     /// Opens a table; raises an error if it does not exist.
@@ -441,23 +444,8 @@ impl OpenRel {
 
     /// Opens a table if its lock is free and it is still there. Never waits.
     pub fn try_table(oid: pg_sys::Oid, lock: LockMode) -> Option<Self> {
-        // SAFETY: inside a transaction; the relation is opened under the lock, so it stays.
-        unsafe {
-            if !pg_sys::ConditionalLockRelationOid(oid, lock.raw()) {
-                return None;
-            }
-            let relation = pg_sys::try_relation_open(oid, pg_sys::NoLock as pg_sys::LOCKMODE);
-            (!relation.is_null()).then(|| Self(Rel::new(relation)))
-        }
-    }
-
-    /// Opens a table that is locked already, if it is still there.
-    pub fn if_exists(oid: pg_sys::Oid) -> Option<Self> {
-        // SAFETY: inside a transaction; the caller's lock keeps the relation.
-        unsafe {
-            let relation = pg_sys::try_relation_open(oid, pg_sys::NoLock as pg_sys::LOCKMODE);
-            (!relation.is_null()).then(|| Self(Rel::new(relation)))
-        }
+        // SAFETY: inside a transaction, whose end releases the lock.
+        unsafe { pg_sys::ConditionalLockRelationOid(oid, lock.raw()) }.then(|| Self::locked(oid))?
     }
 
     /// Opens an index.
@@ -479,7 +467,7 @@ impl OpenRel {
     }
 
     #[inline]
-    pub fn rel(&self) -> Rel {
+    pub fn rel(&self) -> Rel<'_> {
         self.0
     }
 }
@@ -526,11 +514,11 @@ impl Drop for TableMutex {
 
 /// Held from allocating a stripe's row numbers until its reservation is inserted. For the holder, every allocated
 /// number belongs to the row store, or to a reservation or stripe that it can find.
-pub struct NumberingLock(Rel, Tid);
+pub struct NumberingLock<'r>(Rel<'r>, Tid);
 
-impl NumberingLock {
+impl<'r> NumberingLock<'r> {
     /// Waits for the lock, which is only held for one insertion.
-    pub fn take(table: Rel) -> Self {
+    pub fn take(table: Rel<'r>) -> Self {
         // No row has this TID, so the lock has no other use.
         let mut tid = Tid::new(pg_sys::InvalidBlockNumber - 1, 1);
         // SAFETY: the table is open; after an ERROR the lock goes with the transaction.
@@ -539,7 +527,7 @@ impl NumberingLock {
     }
 }
 
-impl Drop for NumberingLock {
+impl Drop for NumberingLock<'_> {
     fn drop(&mut self) {
         if !crate::pg::unwinding() {
             // SAFETY: the table is still open, and `take` acquired the lock with the same TID.

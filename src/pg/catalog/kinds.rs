@@ -37,7 +37,7 @@ impl RelKind {
     }
 }
 
-impl Rel {
+impl Rel<'_> {
     #[inline]
     pub fn kind(self) -> RelKind {
         // SAFETY: a `Rel` is open, so `rd_rel` points to its pg_class row.

@@ -24,7 +24,7 @@ pub fn can_replace_insert(table: Rel) -> bool {
 
 /// A range of rows. Their indexes serve as line numbers.
 pub struct Feed<'a> {
-    table: Rel,
+    table: Rel<'a>,
     buffer: &'a RowBuffer<'a>,
     next: std::cell::Cell<usize>,
     end: usize,
@@ -35,7 +35,7 @@ pub struct Feed<'a> {
 
 impl<'a> Feed<'a> {
     /// `buffer` must have the table's insertable columns, and the table must be locked for writing.
-    pub fn new(table: Rel, buffer: &'a RowBuffer<'a>, rows: Range<usize>) -> Self {
+    pub fn new(table: Rel<'a>, buffer: &'a RowBuffer<'a>, rows: Range<usize>) -> Self {
         let (mut defaults, mut has_volatile_defaults) = (Vec::new(), false);
         buffer.blame.set(Blame::Default);
         for (index, column) in buffer.columns().iter().enumerate() {
@@ -83,7 +83,7 @@ impl RowSource for Feed<'_> {
         self.has_volatile_defaults
     }
 
-    fn table(&self) -> Rel {
+    fn table(&self) -> Rel<'_> {
         self.table
     }
 

@@ -89,7 +89,7 @@ impl CopyInput {
     }
 
     /// Its batches of datums, if it has them instead of lines.
-    pub fn batches(&self) -> Option<&super::TypedRows> {
+    pub fn batches(&self) -> Option<&super::TypedRows<'_>> {
         self.feed?.batches()
     }
 

@@ -32,8 +32,8 @@ struct Batch {
 }
 
 /// A table that is being filled, with what its statement needs of the executor.
-pub struct Load {
-    table: Rel,
+pub struct Load<'r> {
+    table: Rel<'r>,
     estate: *mut EState,
     root: *mut ResultRelInfo,
     statement: *mut ModifyTableState,
@@ -56,12 +56,12 @@ unsafe fn has_before_triggers(info: *const ResultRelInfo) -> bool {
     unsafe { (*info).ri_TrigDesc.as_ref().is_some_and(|triggers| triggers.trig_insert_before_row) }
 }
 
-impl Load {
+impl<'r> Load<'r> {
     /// Begins the statement, and fires BEFORE STATEMENT triggers. `may_buffer` requires that no default reads the table.
     ///
     /// # Safety
     /// `parse` must be for `table`, a plain or partitioned table; both must outlive the value.
-    pub unsafe fn begin(table: Rel, parse: &ParseState, command: pg_sys::CommandId, may_buffer: bool) -> Self {
+    pub unsafe fn begin(table: Rel<'r>, parse: &ParseState, command: pg_sys::CommandId, may_buffer: bool) -> Self {
         // SAFETY: `parse` has the open `table` as entry 1. The nodes are zeroed, tagged and allocated in the executor's context, as in CopyFrom.
         unsafe {
             let estate = pg_sys::CreateExecutorState();
@@ -435,7 +435,7 @@ impl Batch {
     }
 }
 
-impl Drop for Load {
+impl Drop for Load<'_> {
     fn drop(&mut self) {
         debug_assert!(unwinding() || self.batches.is_empty(), "buffered rows were not flushed");
     }

@@ -6,7 +6,7 @@ use crate::pg::node::NodeRef;
 use crate::pg::{Rel, check_for_interrupts, pg_sys};
 
 pub(super) trait RowSource {
-    fn table(&self) -> Rel;
+    fn table(&self) -> Rel<'_>;
 
     /// Whether producing a row may read the table.
     fn has_volatile_defaults(&self) -> bool;
@@ -24,7 +24,7 @@ pub(super) trait RowSource {
     unsafe fn next(&self, context: *mut pg_sys::ExprContext, slot: *mut pg_sys::TupleTableSlot) -> bool;
 
     /// Its batches, if parallel workers can take them over.
-    fn batches(&self) -> Option<&TypedRows> {
+    fn batches(&self) -> Option<&TypedRows<'_>> {
         None
     }
 }

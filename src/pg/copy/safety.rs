@@ -32,7 +32,7 @@ fn is_deferrable(index: pg_sys::Oid) -> bool {
     !is_unique && !computes && !open.rel().is_index_that_reads_rows()
 }
 
-fn attributes<'a>(table: Rel) -> &'a [pg_sys::FormData_pg_attribute] {
+fn attributes(table: Rel<'_>) -> &[pg_sys::FormData_pg_attribute] {
     // SAFETY: the open table owns the descriptor, and no caller in this file returns the slice.
     unsafe { values::attributes(table.desc()) }
 }

@@ -5,21 +5,21 @@ use crate::pg::{LockMode, Rel, compat, pg_sys};
 use std::rc::Rc;
 
 /// A slot for one row of a table at a time, and what the executor needs to check the table's constraints.
-pub struct RowTarget {
+pub struct RowTarget<'r> {
     estate: *mut pg_sys::EState,
     context: *mut pg_sys::ExprContext,
     info: *mut pg_sys::ResultRelInfo,
     slot: *mut pg_sys::TupleTableSlot,
-    table: Rel,
+    table: Rel<'r>,
     constrained: bool,
 }
 
-impl RowTarget {
+impl<'r> RowTarget<'r> {
     /// A target whose indexes get entries, too.
     ///
     /// # Safety
     /// `state` must be for `table`; both must outlive the target.
-    pub unsafe fn new(table: Rel, state: &ParseState) -> Self {
+    pub unsafe fn new(table: Rel<'r>, state: &ParseState) -> Self {
         // SAFETY: `state` is for `table`, and both outlive the target. `with_state` returns an initialized `estate` and `info`.
         unsafe {
             let target = Self::with_state(table, state.raw());
@@ -32,7 +32,7 @@ impl RowTarget {
 
     /// # Safety
     /// As for [`Self::new`].
-    unsafe fn with_state(table: Rel, state: *mut pg_sys::ParseState) -> Self {
+    unsafe fn with_state(table: Rel<'r>, state: *mut pg_sys::ParseState) -> Self {
         // SAFETY: `state` has the open `table` as entry 1. `info` is zeroed and tagged, and lives in the executor's context with the slot.
         unsafe {
             let estate = pg_sys::CreateExecutorState();
@@ -53,7 +53,7 @@ impl RowTarget {
     ///
     /// # Safety
     /// The table must outlive the target.
-    pub unsafe fn for_worker(table: Rel, columns: &[pg_sys::AttrNumber]) -> Self {
+    pub unsafe fn for_worker(table: Rel<'r>, columns: &[pg_sys::AttrNumber]) -> Self {
         let (text, environment) = (std::ptr::null(), std::ptr::null_mut());
         // SAFETY: the worker holds ACCESS SHARE on `table`, text and environment are optional, and the state lives until the worker ends.
         unsafe {

@@ -49,8 +49,8 @@ pub(super) fn precision_and_scale(typmod: i32) -> Option<(u32, i32)> {
     Some((packed >> 16, packed.cast_signed() << 21 >> 21))
 }
 
-pub struct TypedRows {
-    table: Rel,
+pub struct TypedRows<'r> {
+    table: Rel<'r>,
     state: RefCell<State>,
 }
 
@@ -71,11 +71,11 @@ struct State {
     memory: pg_sys::MemoryContext,
 }
 
-impl TypedRows {
+impl<'r> TypedRows<'r> {
     /// Passes `execute` the statement with this input. `table` is its open table. Only within `error_fields::keep`, which restores the error context.
     pub fn feed(
         statement: &Statement,
-        table: Rel,
+        table: Rel<'r>,
         source: Box<dyn BatchSource>,
         execute: impl FnOnce(&Statement, &Self) -> u64,
     ) -> u64 {
@@ -149,8 +149,8 @@ impl State {
     }
 }
 
-impl RowSource for TypedRows {
-    fn table(&self) -> Rel {
+impl RowSource for TypedRows<'_> {
+    fn table(&self) -> Rel<'_> {
         self.table
     }
 

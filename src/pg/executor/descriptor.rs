@@ -1,18 +1,40 @@
 //! Tuple descriptors. New ones are allocated in the current memory context.
 
-use super::handle::handle;
 use crate::pg::ffi::externs;
 use crate::pg::node::{NodeRef, Ref, list_of};
 use crate::pg::pg_sys::{self, Datum, FormData_pg_attribute, Oid, TargetEntry};
 use crate::pg::{Rel, compat};
 use std::ffi::CStr;
+use std::marker::PhantomData;
 
-handle! {
-    /// Invariant: a complete tuple descriptor that outlives the handle and the attributes borrowed from it.
-    Descriptor(pg_sys::TupleDescData)
+/// A complete tuple descriptor. That of a relation has the relation's lifetime; a `'static` one lasts as long as its memory context.
+#[derive(Clone, Copy, PartialEq)]
+pub struct Descriptor<'a>(Ref<pg_sys::TupleDescData>, PhantomData<&'a ()>);
+
+impl std::ops::Deref for Descriptor<'_> {
+    type Target = Ref<pg_sys::TupleDescData>;
+
+    #[inline]
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
 }
 
-impl Descriptor {
+impl From<Ref<pg_sys::TupleDescData>> for Descriptor<'static> {
+    fn from(node: Ref<pg_sys::TupleDescData>) -> Self {
+        Self(node, PhantomData)
+    }
+}
+
+impl<'a> Descriptor<'a> {
+    /// # Safety
+    /// `pointer` must be a complete tuple descriptor that outlives the handle and the attributes borrowed from it.
+    #[inline]
+    pub unsafe fn of(pointer: pg_sys::TupleDesc) -> Self {
+        // SAFETY: the invariant of this type includes that of `Ref`.
+        Self(unsafe { Ref::of(pointer) }, PhantomData)
+    }
+
     /// From the name and type of each column.
     pub fn of_columns(columns: &[(&CStr, Oid)]) -> Self {
         Self::build(None, columns)
@@ -57,18 +79,18 @@ impl Descriptor {
 
     /// Includes dropped columns.
     #[inline]
-    pub fn attributes<'a>(self) -> &'a [FormData_pg_attribute] {
+    pub fn attributes(self) -> &'a [FormData_pg_attribute] {
         // SAFETY: by the type's invariant, the descriptor outlives the slice.
         unsafe { compat::attributes(self.raw()) }
     }
 
     /// The columns that are not dropped.
-    pub fn live_attributes<'a>(self) -> impl Iterator<Item = &'a FormData_pg_attribute> {
+    pub fn live_attributes(self) -> impl Iterator<Item = &'a FormData_pg_attribute> {
         self.attributes().iter().filter(|attribute| !attribute.attisdropped)
     }
 
     /// In the server encoding.
-    pub fn name<'a>(self, index: usize) -> &'a CStr {
+    pub fn name(self, index: usize) -> &'a CStr {
         // SAFETY: a `name` is terminated.
         unsafe { CStr::from_ptr(self.attributes()[index].attname.data.as_ptr()) }
     }
@@ -113,9 +135,9 @@ impl Descriptor {
     }
 
     /// Without constraints and defaults.
-    pub fn copy(self) -> Self {
+    pub fn copy(self) -> Descriptor<'static> {
         // SAFETY: only reads the descriptor.
-        unsafe { Self::of(pg_sys::CreateTupleDescCopy(self.raw())) }
+        unsafe { Descriptor::of(pg_sys::CreateTupleDescCopy(self.raw())) }
     }
 
     /// Registers an anonymous row type, so that composite values can refer to it.
@@ -125,9 +147,9 @@ impl Descriptor {
     }
 }
 
-impl Rel {
+impl<'r> Rel<'r> {
     #[inline]
-    pub fn descriptor(self) -> Descriptor {
+    pub fn descriptor(self) -> Descriptor<'r> {
         // SAFETY: an open relation has a descriptor.
         unsafe { Descriptor::of(self.desc()) }
     }

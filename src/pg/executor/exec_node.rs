@@ -106,7 +106,7 @@ impl ExecNode {
         unsafe { pg_sys::planstate_tree_walker(self.raw(), Some(call), (&raw mut test).cast()) }
     }
 
-    pub fn result_descriptor(self) -> Descriptor {
+    pub fn result_descriptor(self) -> Descriptor<'static> {
         // SAFETY: the descriptor is allocated in the query's context.
         unsafe { Descriptor::of(self.ps_ResultTupleDesc) }
     }
@@ -235,7 +235,7 @@ impl CustomNode {
 
     /// `None` unless the node scans one relation.
     #[inline]
-    pub fn relation(self) -> Option<Rel> {
+    pub fn relation(self) -> Option<Rel<'static>> {
         let relation = self.ss.ss_currentRelation;
         // SAFETY: the executor keeps the relation open.
         (!relation.is_null()).then(|| unsafe { Rel::new(relation) })

@@ -25,7 +25,7 @@ impl Ref<ModifyTableState> {
 
 impl Ref<ResultRelInfo> {
     #[inline]
-    pub fn open_table(self) -> Rel {
+    pub fn open_table(self) -> Rel<'static> {
         // SAFETY: the executor holds its result relations open.
         unsafe { Rel::new(self.ri_RelationDesc) }
     }
@@ -53,7 +53,7 @@ impl Ref<ResultRelInfo> {
     }
 }
 
-impl Rel {
+impl Rel<'_> {
     pub fn has_before_update_row_triggers(self) -> bool {
         // SAFETY: the relation is open, so `trigdesc` is null or valid.
         unsafe { (*self.raw()).trigdesc.as_ref() }.is_some_and(|triggers| triggers.trig_update_before_row)

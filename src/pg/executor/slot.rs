@@ -39,7 +39,7 @@ impl Slot {
     }
 
     #[inline]
-    pub fn descriptor(self) -> Descriptor {
+    pub fn descriptor(self) -> Descriptor<'static> {
         // SAFETY: the descriptor lives at least as long as its slot.
         unsafe { Descriptor::of(self.tts_tupleDescriptor) }
     }

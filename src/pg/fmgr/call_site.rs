@@ -13,7 +13,7 @@ pub fn expression(frame: Frame) -> Option<Ref<FuncExpr>> {
 }
 
 /// Makes a function in FROM return a tuplestore, which the executor frees. Returns it with the expected row type.
-pub fn materialize(frame: Frame) -> Option<(Tuplestore, Descriptor)> {
+pub fn materialize(frame: Frame) -> Option<(Tuplestore, Descriptor<'static>)> {
     // SAFETY: `resultinfo` is null or a node that outlives the call, and its tag proves the cast.
     let result = unsafe {
         let node =

@@ -150,7 +150,7 @@ impl Frame {
     }
 
     /// The same for any result type, with the columns of the store.
-    pub fn materialized_set(self) -> (Tuplestore, Descriptor) {
+    pub fn materialized_set(self) -> (Tuplestore, Descriptor<'static>) {
         let flags =
             if self.result_columns().is_some() { pg_sys::MAT_SRF_BLESS } else { pg_sys::MAT_SRF_USE_EXPECTED_DESC };
         // SAFETY: the call checks that `resultinfo` is a `ReturnSetInfo`, and fills both fields in the query's context.
@@ -169,12 +169,12 @@ impl Frame {
     }
 
     /// The blessed descriptor of a composite result, or of the OUT arguments.
-    pub fn result_columns(self) -> Option<Descriptor> {
+    pub fn result_columns(self) -> Option<Descriptor<'static>> {
         let mut columns = std::ptr::null_mut();
         // SAFETY: the frame is valid while its call runs. The descriptor is null, or new in the current memory context.
         unsafe {
             pg_sys::get_call_result_type(self.0, std::ptr::null_mut(), &raw mut columns);
-            Descriptor::new(columns).map(Descriptor::bless)
+            (!columns.is_null()).then(|| Descriptor::of(columns).bless())
         }
     }
 

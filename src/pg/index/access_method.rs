@@ -41,7 +41,7 @@ pub trait OrderedScan {
     /// Startup and total cost; `None` if the path must not be chosen.
     fn costs(path: &OrderedPath) -> Option<(f64, f64)>;
     /// `node` is `None` for a scan that has not passed through `ExecutorStart`.
-    fn new(index: Rel, node: Option<ScanNode>, recheck: Recheck) -> Self;
+    fn new(index: Rel<'static>, node: Option<ScanNode>, recheck: Recheck) -> Self;
     fn rescan(&mut self);
     fn next(&mut self) -> Option<Tid>;
     fn end(self);

@@ -13,7 +13,7 @@ use std::slice::from_raw_parts;
 /// A row to index, with one value per index column. The first value is not null.
 pub struct Row<'a> {
     pub tid: Tid,
-    pub(super) index: Rel,
+    pub(super) index: Rel<'a>,
     pub(super) values: &'a [Datum],
     pub(super) nulls: &'a [bool],
 }
@@ -50,16 +50,16 @@ impl Row<'_> {
 
 /// A running `ambuild`.
 #[derive(Clone, Copy)]
-pub struct Build {
-    pub table: Rel,
-    pub index: Rel,
+pub struct Build<'r> {
+    pub table: Rel<'r>,
+    pub index: Rel<'r>,
     info: *mut IndexInfo,
 }
 
-impl Build {
+impl<'r> Build<'r> {
     /// # Safety
     /// The arguments must be those of `ambuild`, and the value must not outlive that call.
-    pub(super) unsafe fn new(table: Rel, index: Rel, info: *mut IndexInfo) -> Self {
+    pub(super) unsafe fn new(table: Rel<'r>, index: Rel<'r>, info: *mut IndexInfo) -> Self {
         Self { table, index, info }
     }
 

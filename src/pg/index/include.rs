@@ -31,13 +31,13 @@ struct Column {
 }
 
 /// The payload format of an index with one key column.
-pub struct Include {
-    index: Rel,
+pub struct Include<'r> {
+    index: Rel<'r>,
     columns: Vec<Column>,
 }
 
-impl Include {
-    pub fn of(index: Rel) -> Self {
+impl<'r> Include<'r> {
+    pub fn of(index: Rel<'r>) -> Self {
         // SAFETY: an open index has a descriptor, and an entry in `indkey` for each of its attributes.
         let (attributes, numbers) = unsafe {
             let attributes = values::attributes(index.desc());

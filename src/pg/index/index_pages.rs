@@ -186,25 +186,25 @@ pub fn write_initial(index: Rel, contents: &[u8]) {
 }
 
 /// A heavyweight lock that writers of an index hold for the duration of one insertion.
-pub struct WriterLock(Rel, pg_sys::LOCKMODE);
+pub struct WriterLock<'r>(Rel<'r>, pg_sys::LOCKMODE);
 
-impl WriterLock {
-    pub fn shared(index: Rel) -> Self {
+impl<'r> WriterLock<'r> {
+    pub fn shared(index: Rel<'r>) -> Self {
         Self::acquire(index, pg_sys::ShareLock as pg_sys::LOCKMODE)
     }
 
-    pub fn exclusive(index: Rel) -> Self {
+    pub fn exclusive(index: Rel<'r>) -> Self {
         Self::acquire(index, pg_sys::ExclusiveLock as pg_sys::LOCKMODE)
     }
 
-    fn acquire(index: Rel, mode: pg_sys::LOCKMODE) -> Self {
+    fn acquire(index: Rel<'r>, mode: pg_sys::LOCKMODE) -> Self {
         // SAFETY: the index is open.
         unsafe { pg_sys::LockPage(index.raw(), 0, mode) };
         Self(index, mode)
     }
 }
 
-impl Drop for WriterLock {
+impl Drop for WriterLock<'_> {
     fn drop(&mut self) {
         if !crate::pg::unwinding() {
             // SAFETY: `acquire` took the lock in this mode.

@@ -145,7 +145,7 @@ impl ScanNode {
         unsafe { &(*self.state).ss }
     }
 
-    pub(super) fn index(self) -> Rel {
+    pub(super) fn index(self) -> Rel<'static> {
         // SAFETY: a running node keeps its index open.
         unsafe { Rel::new((*self.state).iss_RelationDesc) }
     }

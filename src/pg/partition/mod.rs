@@ -457,7 +457,7 @@ impl Routing {
     }
 
     /// The partitioned table.
-    pub fn table(&self) -> Rel {
+    pub fn table(&self) -> Rel<'_> {
         // SAFETY: a statement that has begun keeps its root result relation open.
         unsafe { Rel::new((*(*self.statement).rootResultRelInfo).ri_RelationDesc) }
     }

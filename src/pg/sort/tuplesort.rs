@@ -7,7 +7,7 @@ use crate::pg::pg_sys;
 /// Invariant: its memory context and descriptor outlive it. Unless it is ended, transaction abort removes its files.
 pub struct Tuplesort {
     state: *mut pg_sys::Tuplesortstate,
-    descriptor: Descriptor,
+    descriptor: Descriptor<'static>,
 }
 
 impl Tuplesort {
@@ -15,7 +15,12 @@ impl Tuplesort {
     ///
     /// # Safety
     /// Each key must name a column, and an operator that sorts its type.
-    pub unsafe fn begin(descriptor: Descriptor, keys: &[SortKey], kilobytes: i32, is_scrollable: bool) -> Self {
+    pub unsafe fn begin(
+        descriptor: Descriptor<'static>,
+        keys: &[SortKey],
+        kilobytes: i32,
+        is_scrollable: bool,
+    ) -> Self {
         let options = if is_scrollable { pg_sys::TUPLESORT_RANDOMACCESS } else { 0 };
         // SAFETY: the keys match the descriptor, which outlives the sort.
         Self { state: unsafe { super::begin(descriptor.raw(), keys, kilobytes, options) }, descriptor }

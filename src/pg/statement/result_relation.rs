@@ -64,7 +64,7 @@ impl ResultRelation {
     }
 
     #[inline]
-    pub fn table(self) -> Rel {
+    pub fn table(self) -> Rel<'static> {
         // SAFETY: the table of a handle is open.
         unsafe { Rel::new(self.ri_RelationDesc) }
     }

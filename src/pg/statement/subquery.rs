@@ -22,7 +22,7 @@ impl SubqueryPlan {
     pub unsafe fn new(
         parent: Executor,
         query: Ref<Query>,
-        find: impl Fn(&CStr) -> Option<(Tuplestore, Descriptor)>,
+        find: impl Fn(&CStr) -> Option<(Tuplestore, Descriptor<'static>)>,
     ) -> Self {
         let query = query.copy();
         let entries = query.levels().into_iter().flat_map(|level| level.entries());

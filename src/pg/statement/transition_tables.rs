@@ -40,7 +40,7 @@ impl TransitionTables {
         Some(Self { executor, relation, captures })
     }
 
-    pub fn table(self) -> Rel {
+    pub fn table(self) -> Rel<'static> {
         self.relation.table()
     }
 

@@ -31,7 +31,7 @@ impl Target {
 
     /// Selects upsert mode, by the named columns or else the primary key.
     pub fn with_key(mut self, names: Option<&[String]>) -> Self {
-        let table = self.table();
+        let table = self.table.rel();
         let primary: Vec<_> = table.primary_key().into_iter().map(|number| table.column_name(number)).collect();
         self.key = names.unwrap_or(&primary).iter().map(|name| self.column(name, "key")).collect();
         let numbers: Vec<i16> = self.key.iter().map(|column| self.columns[*column].number).collect();
@@ -52,7 +52,7 @@ impl Target {
         self
     }
 
-    pub fn table(&self) -> Rel {
+    pub fn table(&self) -> Rel<'_> {
         self.table.rel()
     }
 

@@ -117,7 +117,7 @@ pub fn gather(table: Rel, column: usize) -> Result<Option<Gathered>, OrochiError
 }
 
 struct Gatherer<'a> {
-    store: &'a Store,
+    store: &'a Store<'a>,
     column: usize,
     attribute: &'a pg_sys::FormData_pg_attribute,
     /// The vectors to read from each stripe without statistics.

@@ -48,7 +48,7 @@ impl Merge {
         fetcher: &Fetcher,
         order: &MergeOrder,
         map: Rc<ClusterMap>,
-        scan: Descriptor,
+        scan: Descriptor<'static>,
         progress: Option<Rc<Progress>>,
     ) -> Self {
         let mut query = fetcher.query.clone();
@@ -165,7 +165,11 @@ impl Merge {
 }
 
 /// The descriptor of the streams: that of the scan, followed by the keys that are not among its columns. Adds those to the query.
-fn add_key_columns(scan: Descriptor, order: &MergeOrder, query: &mut RemoteQuery) -> (Descriptor, Vec<SortKey>) {
+fn add_key_columns(
+    scan: Descriptor<'static>,
+    order: &MergeOrder,
+    query: &mut RemoteQuery,
+) -> (Descriptor<'static>, Vec<SortKey>) {
     let mut added = Vec::new();
     let keys = Vec::from_iter(order.keys.iter().map(|key| {
         // The planner numbers the added outputs consecutively.

@@ -31,7 +31,7 @@ struct Column {
 /// Invariant: the descriptor, the store and the memory context live until [`RowBuffer::end`] or the end of the query.
 pub struct RowBuffer {
     store: Tuplestore,
-    descriptor: Descriptor,
+    descriptor: Descriptor<'static>,
     row_memory: Context,
     columns: Vec<Column>,
     values: Vec<Datum>,
@@ -47,11 +47,11 @@ pub struct RowBuffer {
 
 impl RowBuffer {
     /// Allocates in the current memory context. `descriptor` is that of the scan's rows.
-    pub fn new(descriptor: Descriptor, query: &RemoteQuery) -> Self {
+    pub fn new(descriptor: Descriptor<'static>, query: &RemoteQuery) -> Self {
         Self::with_memory(descriptor, query, work_mem_kilobytes())
     }
 
-    pub fn with_memory(descriptor: Descriptor, query: &RemoteQuery, kilobytes: i32) -> Self {
+    pub fn with_memory(descriptor: Descriptor<'static>, query: &RemoteQuery, kilobytes: i32) -> Self {
         let attributes = descriptor.attributes();
         let columns = query.columns.iter().map(|&(number, format)| {
             let position = number as usize - 1;

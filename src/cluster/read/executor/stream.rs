@@ -49,7 +49,13 @@ fn clear(slots: &[Slot]) {
 
 impl Stream {
     /// Allocates in the current memory context. The slots are not released, so the descriptor must not be reference counted.
-    pub fn new(node: NodeId, descriptor: Descriptor, query: &RemoteQuery, kilobytes: i32, limit: Option<u64>) -> Self {
+    pub fn new(
+        node: NodeId,
+        descriptor: Descriptor<'static>,
+        query: &RemoteQuery,
+        kilobytes: i32,
+        limit: Option<u64>,
+    ) -> Self {
         let rows = RowBuffer::with_memory(descriptor, query, kilobytes);
         let [current, previous, lower, upper] = [(); 4].map(|()| Slot::standalone(descriptor, SlotKind::Minimal));
         Self {

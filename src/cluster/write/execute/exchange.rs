@@ -20,7 +20,7 @@ const MAX_VALUES: usize = 1000;
 /// Where the rows of a relation are needed.
 #[derive(Clone, Copy)]
 pub struct Delivery<'a> {
-    pub target: &'a Target,
+    pub target: &'a Target<'a>,
     pub nodes: &'a [NodeId],
     /// A column of the relation. If it is set, an exchange gives each row only to the node with that value's shard.
     pub key: Option<Ref<Var>>,

@@ -11,19 +11,20 @@ use crate::cluster::write::participant::replay::Changes;
 use crate::cluster::write::row_store::Row;
 use crate::cluster::write::scope::Scope;
 use crate::cluster::write::target::Target;
-use crate::pg::Rel;
 use crate::pg::catalog::names;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::{Executor, Slot};
+use crate::pg::pg_sys::Oid;
 use crate::pg::statement::result_relation::{ResultRelation, RowObserver};
 use crate::pg::transaction::ids::SubXid;
+use crate::pg::{LockMode, OpenRel};
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 
 const BATCH_BYTES: usize = 1 << 20;
 
 pub struct Capture {
-    table: Rel,
+    table: Oid,
     map: Rc<ClusterMap>,
     scope: Rc<Scope>,
     subtransaction: SubXid,
@@ -52,7 +53,7 @@ pub fn flush_enclosing() -> Result<(), OrochiError> {
     let Some(capture) = innermost().filter(|capture| capture.pending_bytes.get() > 0) else { return Ok(()) };
     if capture.subtransaction != SubXid::current() {
         let detail = "A function that the statement calls indirectly writes within an EXCEPTION block.";
-        return Err(unsupported("modify reference", capture.table.oid(), detail, "Call the function from a trigger."));
+        return Err(unsupported("modify reference", capture.table, detail, "Call the function from a trigger."));
     }
     capture.scope.open();
     capture.flush()
@@ -72,7 +73,7 @@ impl Capture {
             crate::cluster::write::participant::cascade::check_remote_write(table.oid())?;
         }
         let capture = Rc::new(Self {
-            table,
+            table: table.oid(),
             map: target.map.clone(),
             scope: scope.clone(),
             subtransaction: SubXid::current(),
@@ -104,9 +105,10 @@ impl Capture {
         }
         let nodes: Vec<_> = self.map.others().map(|node| node.id).collect();
         self.scope.isolate_user_code(&nodes)?;
+        let table = OpenRel::table(self.table, LockMode::NoLock);
         let changes = Changes {
-            schema: names::schema(self.table.schema()).unwrap_or_default(),
-            table: self.table.c_name(),
+            schema: names::schema(table.rel().schema()).unwrap_or_default(),
+            table: table.rel().c_name(),
             map_version: self.map.version,
             is_cascade: self.is_cascade,
             is_in_scope: self.scope.begin_on(&nodes)?,
@@ -120,7 +122,7 @@ impl Capture {
 pub fn attach_to_fragment(relation: ResultRelation, executor: Executor) {
     let table = relation.table();
     let has_user_triggers = || crate::cluster::write::target::has_own_triggers(table);
-    if let Some(capture) = innermost().filter(|capture| capture.table.oid() == table.oid() && has_user_triggers()) {
+    if let Some(capture) = innermost().filter(|capture| capture.table == table.oid() && has_user_triggers()) {
         // SAFETY: the relation is the capture's table, and its fragment ends before the COPY that owns the capture.
         unsafe { relation.observe_rows(executor, &*capture) };
     }

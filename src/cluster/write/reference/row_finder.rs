@@ -20,15 +20,15 @@ use std::time::{Duration, Instant};
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-pub struct RowFinder {
-    table: Rel,
+pub struct RowFinder<'r> {
+    table: Rel<'r>,
     index: Option<Oid>,
     /// Without an index: how many rows with these values the batch needs, and those that the last scan found. Equal rows are interchangeable.
     candidates: HashMap<TextRow, (usize, Vec<Tid>)>,
 }
 
-impl RowFinder {
-    pub fn new(table: Rel) -> Self {
+impl<'r> RowFinder<'r> {
+    pub fn new(table: Rel<'r>) -> Self {
         Self { table, index: identity_index(table), candidates: HashMap::new() }
     }
 

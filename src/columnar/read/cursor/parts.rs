@@ -138,7 +138,7 @@ impl TidCursor {
 
 /// Feeds rows to a sink.
 struct RowFeeder<'a, S: RowSink> {
-    store: &'a Store,
+    store: &'a Store<'a>,
     range: KeyRange,
     layout: &'a Layout,
     sink: &'a mut S,

@@ -20,7 +20,7 @@ const GROWTH: usize = 8;
 
 pub struct State {
     plan: Plan,
-    table: Rel,
+    table: Rel<'static>,
     time: TimeColumn,
     /// The table's column for each output of the query.
     columns: Vec<usize>,

@@ -143,15 +143,15 @@ unsafe fn sorted_elements(array: Datum, function: *mut FmgrInfo, collation: Oid)
 }
 
 /// The keys of a scan.
-pub struct Conditions {
-    index: Btree,
+pub struct Conditions<'r> {
+    index: Btree<'r>,
     /// One test for each key, or one for each member of a row comparison.
     keys: Vec<Vec<Test>>,
 }
 
 /// Why an entry does not match. All entries with the same prefix and rank fail likewise, and they are adjacent.
 pub struct Mismatch<'a> {
-    index: Btree,
+    index: Btree<'a>,
     prefix: usize,
     test: &'a Test,
     rank: i64,
@@ -164,10 +164,10 @@ impl Mismatch<'_> {
     }
 }
 
-impl Conditions {
+impl<'r> Conditions<'r> {
     /// # Safety
     /// `scan` must be a scan of `index` whose keys are set. Their arguments and the current memory context must outlive the result's use.
-    pub unsafe fn new(index: Btree, scan: pg_sys::IndexScanDesc) -> Self {
+    pub unsafe fn new(index: Btree<'r>, scan: pg_sys::IndexScanDesc) -> Self {
         // SAFETY: the scan has `numberOfKeys` keys. A row header points to its members, the last of which is flagged.
         unsafe {
             let tests = |number| {

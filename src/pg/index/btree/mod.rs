@@ -57,21 +57,21 @@ impl Values {
 
 /// An open B-tree. Invariant: every entry that it, or anything built from it, is given has the index's column types.
 #[derive(Clone, Copy)]
-pub struct Btree(Rel);
+pub struct Btree<'r>(Rel<'r>);
 
-impl Btree {
+impl<'r> Btree<'r> {
     /// `None` for another kind of index.
     ///
     /// # Safety
     /// The caller must uphold the type's invariant.
-    pub unsafe fn new(index: Rel) -> Option<Self> {
+    pub unsafe fn new(index: Rel<'r>) -> Option<Self> {
         // SAFETY: an open relation has its pg_class row. The routine is missing while the index is being defined.
         let is_btree =
             unsafe { (*(*index.raw()).rd_rel).relam == pg_sys::BTREE_AM_OID && !(*index.raw()).rd_indam.is_null() };
         is_btree.then_some(Self(index))
     }
 
-    pub fn rel(self) -> Rel {
+    pub fn rel(self) -> Rel<'r> {
         self.0
     }
 

@@ -10,8 +10,8 @@ use crate::pg::{Rel, check_for_interrupts};
 const MAX_TUPLE_BYTES: usize = 2704;
 
 /// It spills beyond `maintenance_work_mem`, plus `work_mem` for deleted rows. After an error, transaction abort frees it.
-pub struct EntrySort {
-    index: Btree,
+pub struct EntrySort<'r> {
+    index: Btree<'r>,
     live: *mut Tuplesortstate,
     /// Exempt from the unique check.
     deleted: *mut Tuplesortstate,
@@ -25,8 +25,8 @@ pub struct Sorted {
     pub bytes: usize,
 }
 
-impl EntrySort {
-    pub fn begin(table: Rel, index: Btree, checks_uniqueness: bool) -> Self {
+impl<'r> EntrySort<'r> {
+    pub fn begin(table: Rel, index: Btree<'r>, checks_uniqueness: bool) -> Self {
         let (heap, tree, nulls_are_equal) = (table.raw(), index.rel().raw(), !index.nulls_are_distinct());
         // SAFETY: both relations stay open during the build, and only this thread writes the settings.
         unsafe {

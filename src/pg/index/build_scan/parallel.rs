@@ -25,7 +25,7 @@ struct Header {
 
 /// The leader or a worker, while it takes part in [`Build::run`].
 pub struct Participant<'a> {
-    build: Build,
+    build: Build<'a>,
     header: &'a Header,
     /// Null in a serial build.
     table_scan: pg_sys::ParallelTableScanDesc,
@@ -34,7 +34,7 @@ pub struct Participant<'a> {
 }
 
 impl Participant<'_> {
-    pub fn index(&self) -> Rel {
+    pub fn index(&self) -> Rel<'_> {
         self.build.index
     }
 
@@ -61,7 +61,7 @@ impl Participant<'_> {
     }
 }
 
-impl Build {
+impl Build<'_> {
     /// The number of workers that PostgreSQL would use for a btree on this table.
     pub fn planned_workers(&self) -> usize {
         if !parallel::is_possible() {

@@ -55,15 +55,15 @@ pub fn pin(index: Rel, block: u32) -> Buffer {
 ///
 /// - A reader that acquires the new tag sees a state that is locked or invalid until the page is complete.
 /// - A reader that has copied a word of the next page sees its tag after the fence, unless the first page has returned meanwhile.
-pub struct Peeker {
-    index: Rel,
+pub struct Peeker<'r> {
+    index: Rel<'r>,
     /// The buffer tag without its block number; `None` for a temporary index.
     file: Option<[u32; 4]>,
 }
 
-impl Peeker {
+impl<'r> Peeker<'r> {
     #[inline]
-    pub fn new(index: Rel) -> Self {
+    pub fn new(index: Rel<'r>) -> Self {
         let [file @ .., _] = compat::buffer_tag(index, 0);
         Self { index, file: (!index.is_temporary()).then_some(file) }
     }
