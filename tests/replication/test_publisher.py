@@ -41,6 +41,9 @@ def test_conversions_and_maintenance(source, make_server, method, tables, identi
     ok(db, f"""CREATE TABLE t {COLUMNS.replace("(id int,", "(gone int, id int,")} USING {method}; ALTER TABLE t DROP gone, REPLICA IDENTITY {identity};
         {FILL.format(1, 1000)}; CREATE PUBLICATION p FOR {tables} {VIA_ROOT}""")
     subscriber = Subscriber(make_server, "t", options).follow(source)
+    # A TOAST value makes a streamed transaction spill. If it has a subtransaction, PostgreSQL 18.6 then fails an assertion in
+    # ReorderBufferRestoreCleanup, also without Orochi.
+    body = "'small'" if "streaming = on" in options and source.scalar("SHOW debug_assertions") == "on" else LARGE
     for number, step in enumerate([
         "SELECT orochi.create_distributed_table('t', 'id', 2)", "SELECT orochi.undistribute_table('t')", HYPERTABLE,
         "SELECT orochi.compress_chunk(c) FROM orochi.show_chunks('t') c", AGGREGATE, "CALL orochi.refresh_continuous_aggregate('sums', NULL, NULL)",
@@ -48,7 +51,7 @@ def test_conversions_and_maintenance(source, make_server, method, tables, identi
         "SELECT orochi.create_distributed_table('t', 'id', 2)", "CALL orochi.refresh_continuous_aggregate('sums', NULL, NULL)",
         "DROP MATERIALIZED VIEW sums", f"TRUNCATE t; {FILL.format(1, 100)}",
     ]):
-        change = f"UPDATE t SET body = {LARGE} || v WHERE id = 99"
+        change = f"UPDATE t SET body = {body} || v WHERE id = 99"
         ok(db, step if step.startswith(("CALL", "VACUUM")) else f"{change}; {step}; {change}")
         copy(db, "COPY t FROM STDIN", f"{-number}\t{number}\t0\tcopied\n")
         ok(db, f"UPDATE t SET v = v + 1; UPDATE t SET at = at + 2 WHERE id % 20 = {number}; DELETE FROM t WHERE id % 50 = {number + 1}")
