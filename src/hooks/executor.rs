@@ -57,9 +57,6 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
                 before_start(query);
             }
         }
-        if (*(*query).plannedstmt).parallelModeNeeded {
-            crate::pg::parallel::worker_exit::wait_for_earlier();
-        }
         if analyzed::is_wanted() {
             analyzed::begin(query);
         }

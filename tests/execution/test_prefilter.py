@@ -28,7 +28,6 @@ def test_parameters_limits_and_changes(session):
 
 
 def test_consecutive_queries_get_their_workers(session):
-    """The workers of one query may still be exiting when the next starts."""
     configure(session, {**PARALLEL, "max_parallel_workers": 2})
     for _ in range(20):
         assert [node["Workers Launched"] for node in nodes(session, "SELECT sum(k) FROM v", analyze=True) if node["Node Type"] == "Gather"] == [2]

@@ -178,8 +178,6 @@ pub struct State {
     pub sibling: Option<Sibling>,
     /// The plan allows a prefilter, which is compiled when the first row is requested.
     needs_prefilter: bool,
-    /// In the leader, while a parallel scan runs.
-    pub workers: Option<crate::pg::parallel::worker_exit::Workers>,
 }
 
 impl State {
@@ -209,7 +207,6 @@ impl State {
             filtered_out: 0,
             sibling: None,
             needs_prefilter: !scan.private(planning::PREFILTER).is_empty(),
-            workers: None,
         }
     }
 

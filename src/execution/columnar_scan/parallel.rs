@@ -8,7 +8,6 @@ use crate::execution::callbacks::Callbacks;
 use crate::execution::shared_state::Allocation;
 use crate::pg::error::OrRaise;
 use crate::pg::executor::CustomNode;
-use crate::pg::parallel::worker_exit::Workers;
 use crate::pg::pg_sys::{self, CustomScanState, ParallelContext};
 use pgrx::pg_guard;
 use std::ffi::c_void;
@@ -42,7 +41,7 @@ pub unsafe extern "C-unwind" fn estimate(node: *mut CustomScanState, _context: *
 #[pg_guard]
 pub unsafe extern "C-unwind" fn initialize(
     node: *mut CustomScanState,
-    context: *mut ParallelContext,
+    _context: *mut ParallelContext,
     shared: *mut c_void,
 ) {
     // SAFETY: Gather passes an idle node of this type, and memory of the size that `estimate` returned. No worker has started.
@@ -52,7 +51,6 @@ pub unsafe extern "C-unwind" fn initialize(
         header.write(SharedHeader::default());
         pg_sys::table_parallelscan_initialize(state.scan.table().raw(), scan_part(shared), executor.es_snapshot);
         attach(state, shared);
-        state.workers = Some(Workers::new(context));
         if state.group.is_some() {
             return;
         }
@@ -100,10 +98,6 @@ pub unsafe extern "C-unwind" fn initialize_worker(
 pub unsafe extern "C-unwind" fn shutdown(node: *mut CustomScanState) {
     // SAFETY: only nodes of this type have this callback, and they are not running.
     let state = unsafe { node::state(node) };
-    if let Some(workers) = state.workers.take() {
-        // SAFETY: Gather destroys the parallel context only after it has shut down its children.
-        unsafe { workers.release_finished() };
-    }
     if state.is_parallel() {
         state.group.iter_mut().for_each(|group| group.shared = None);
         state.filter.0.borrow_mut().unshare();

@@ -2,7 +2,6 @@
 
 pub mod area;
 pub mod barrier;
-pub mod worker_exit;
 
 use crate::pg::pg_sys::shm_mq_result::{SHM_MQ_SUCCESS, SHM_MQ_WOULD_BLOCK};
 use crate::pg::server::process;
