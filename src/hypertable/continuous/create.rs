@@ -3,7 +3,7 @@
 use super::aggregate::Aggregate;
 use super::options::Options;
 use super::shape::{self, Shape};
-use super::{distribute, fetch, refresh, run, state, table_ddl, triggers, validate};
+use super::{distribute, fetch, refresh, state, table_ddl, triggers, validate};
 use crate::cluster::definition::Distribution;
 use crate::cluster::tables::call_propagation;
 use crate::hypertable::definition::{self, Definition};
@@ -13,7 +13,7 @@ use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{Planner, Ref, items};
 use crate::pg::pg_sys::{self, AttrNumber, Oid, Query};
-use crate::pg::{LockMode, OidExt, OpenRel, qualified_name, server};
+use crate::pg::{LockMode, OidExt, OpenRel, qualified_name, server, spi};
 use pgrx::spi::{quote_identifier, quote_literal};
 use std::cell::Cell;
 use std::ffi::{CStr, CString};
@@ -59,7 +59,7 @@ pub struct NewAggregate<'a> {
 
 /// Runs a CREATE VIEW under the user's `search_path`, by which JOIN USING and similar constructs find their operators.
 fn define(command: &str, query: Ref<Query>) {
-    server::with_portable_text(|| run(&format!("{command} AS {}", query.copy().definition()), &[]));
+    server::with_portable_text(|| spi::run(&format!("{command} AS {}", query.copy().definition())));
 }
 
 fn oid_of(name: &str) -> Oid {
@@ -114,7 +114,7 @@ impl NewAggregate<'_> {
             }
             triggers::install(&aggregate);
             if !aggregate.materialized_only {
-                run(ADD_DEFAULT_POLICY, &[view.into()]);
+                spi::run_with(ADD_DEFAULT_POLICY, &[view.into()]);
             }
             view
         })
@@ -126,12 +126,9 @@ impl NewAggregate<'_> {
         let create = |suffix, columns: &str| {
             let name = self.part_name(suffix);
             // A publication FOR ALL TABLES would otherwise forbid the DELETE of a refresh.
-            run(
-                &format!(
-                    "CREATE TABLE {name} ({columns}) USING heap {tablespace}; ALTER TABLE {name} REPLICA IDENTITY FULL"
-                ),
-                &[],
-            );
+            spi::run(&format!(
+                "CREATE TABLE {name} ({columns}) USING heap {tablespace}; ALTER TABLE {name} REPLICA IDENTITY FULL"
+            ));
             oid_of(&name)
         };
         let storage = create(c"data", &column_definitions(definition).join(", "));
@@ -139,18 +136,10 @@ impl NewAggregate<'_> {
         let parts =
             [storage, definition, create(c"state", state::COLUMNS), create(c"log", "buckets int8multirange NOT NULL")];
         let view = qualified_name(self.schema, self.name);
-        run(
-            &format!(
-                "CREATE VIEW {view} AS {}",
-                view_query(
-                    parts,
-                    shape.bucket_column,
-                    self.visible_columns,
-                    self.options.materialized_only == Some(true)
-                )
-            ),
-            &[],
-        );
+        spi::run(&format!(
+            "CREATE VIEW {view} AS {}",
+            view_query(parts, shape.bucket_column, self.visible_columns, self.options.materialized_only == Some(true))
+        ));
         oid_of(&view)
     }
 
@@ -158,7 +147,7 @@ impl NewAggregate<'_> {
         let open = |table| OpenRel::table(table, LockMode::AccessShare);
         let (bucket, kind) = (open(storage).rel().column_name(shape.bucket_column), shape.buckets.kind);
         let provisional = if kind.unit().days().is_some() { "1 day" } else { "1" };
-        run(
+        spi::run_with(
             "SELECT orochi.create_hypertable($1::regclass, $2, $3)",
             &[storage.into(), bucket.as_str().into(), provisional.into()],
         );
@@ -172,7 +161,7 @@ impl NewAggregate<'_> {
             now,
         }
         .set(open(storage).rel());
-        run(
+        spi::run_with(
             "SELECT orochi.set_chunk_access_method($1, $2)",
             &[storage.into(), self.access_method.as_deref().unwrap_or("heap").into()],
         );
@@ -186,7 +175,7 @@ impl NewAggregate<'_> {
             .filter(|key| !key.resjunk && key.resno != shape.bucket_column)
         {
             let column = open(storage).rel().sql_column(key.resno);
-            run(&format!("CREATE INDEX ON {} ({column}, {} DESC)", sql_name(storage), quote_identifier(&bucket)), &[]);
+            spi::run(&format!("CREATE INDEX ON {} ({column}, {} DESC)", sql_name(storage), quote_identifier(&bucket)));
         }
     }
 }
@@ -235,7 +224,7 @@ fn replace_view_like(aggregate: &Aggregate, model: Oid, materialized_only: bool)
     let query = view_query(parts, aggregate.shape().bucket_column, visible_columns, materialized_only);
     let kept = "SELECT 'WITH (' || array_to_string(reloptions, ', ') || ')' FROM pg_class WHERE oid = $1";
     let options: String = fetch(kept, &[aggregate.view.into()]).unwrap_or_default();
-    run(&format!("CREATE OR REPLACE VIEW {} {options} AS {query}", aggregate.name()), &[]);
+    spi::run(&format!("CREATE OR REPLACE VIEW {} {options} AS {query}", aggregate.name()));
 }
 
 /// Replaces the defining query. Sealed buckets keep their rows, with NULL in new columns.
@@ -264,7 +253,7 @@ pub fn redefine(aggregate: &Aggregate, query: Ref<Query>) {
     table_ddl::unobserved(|| {
         for column in column_definitions(aggregate.definition).iter().skip(column_definitions(aggregate.storage).len())
         {
-            run(&format!("ALTER TABLE {} ADD {column}", sql_name(aggregate.storage)), &[]);
+            spi::run(&format!("ALTER TABLE {} ADD {column}", sql_name(aggregate.storage)));
         }
         replace_view_like(aggregate, aggregate.storage, aggregate.materialized_only);
     });

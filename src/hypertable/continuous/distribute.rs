@@ -5,14 +5,14 @@
 
 use super::aggregate::Aggregate;
 use super::shape::resolve;
-use super::{fetch, run, table_ddl, triggers, unsupported};
+use super::{fetch, table_ddl, triggers, unsupported};
 use crate::cluster::definition::Distribution;
 use crate::partitioning::parts::Conversion;
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::partition::HashKey;
 use crate::pg::pg_sys::{AttrNumber, Oid};
 use crate::pg::server::{self, owner_code};
-use crate::pg::{LockMode, OpenRel};
+use crate::pg::{LockMode, OpenRel, spi};
 
 /// The distribution column of a table.
 pub fn key(table: Oid) -> Option<AttrNumber> {
@@ -31,7 +31,7 @@ pub fn parts(aggregate: &Aggregate) {
     let hypertable = aggregate.shape().hypertable;
     let distribute = |table: Oid, column: Option<String>, is_colocated: bool| {
         let with = if is_colocated { sql_name(hypertable) } else { "default".into() };
-        run(
+        spi::run_with(
             "SELECT orochi.create_distributed_table($1::regclass, $2, colocate_with => $3)",
             &[table.into(), column.into(), with.into()],
         );
@@ -41,23 +41,23 @@ pub fn parts(aggregate: &Aggregate) {
         let query =
             format!("SELECT {} FROM pg_attribute WHERE attrelid = $1 AND attnum = $2", super::create::COLUMN_TYPE);
         let key_type: String = fetch(&query, &[hypertable.into(), key.into()]).unwrap_or_default();
-        run(&format!("ALTER TABLE {} ADD key {key_type}", sql_name(aggregate.log)), &[]);
+        spi::run(&format!("ALTER TABLE {} ADD key {key_type}", sql_name(aggregate.log)));
     }
     distribute(aggregate.log, key.map(|_| "key".into()), true);
     let output = key_output(aggregate)
         .map(|number| OpenRel::table(aggregate.storage, LockMode::AccessShare).rel().column_name(number));
     let is_colocated = output.is_some() || key.is_none();
     distribute(aggregate.storage, output, is_colocated);
-    run("SELECT orochi.create_reference_table($1)", &[aggregate.state.into()]);
+    spi::run_with("SELECT orochi.create_reference_table($1)", &[aggregate.state.into()]);
 }
 
 fn make_local(aggregate: &Aggregate) {
     let has_key = key(aggregate.log).is_some();
     for part in [aggregate.log, aggregate.storage, aggregate.state] {
-        run("SELECT orochi.undistribute_table($1)", &[part.into()]);
+        spi::run_with("SELECT orochi.undistribute_table($1)", &[part.into()]);
     }
     if has_key {
-        run(&format!("ALTER TABLE {} DROP key", sql_name(aggregate.log)), &[]);
+        spi::run(&format!("ALTER TABLE {} DROP key", sql_name(aggregate.log)));
     }
 }
 

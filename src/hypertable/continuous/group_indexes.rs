@@ -1,10 +1,11 @@
 //! Drops a default index on a grouping column when a value is too long for a B-tree. One such row would stop refreshes and retention.
 
 use super::aggregate::Aggregate;
-use super::{fetch, run};
+use super::fetch;
 use crate::pg::catalog::relations::sql_name;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::Oid;
+use crate::pg::spi;
 use crate::pg::transaction::subtransaction;
 use pgrx::PgSqlErrorCode::ERRCODE_PROGRAM_LIMIT_EXCEEDED;
 
@@ -40,6 +41,6 @@ fn drop_if_too_small(aggregate: &Aggregate, index: Oid, any_row: impl Fn(&str) -
             hint: Some("Create a hash index on the column if queries filter by it."),
         }
         .warn();
-        run(&format!("DROP INDEX {}", sql_name(index)), &[]);
+        spi::run(&format!("DROP INDEX {}", sql_name(index)));
     }
 }

@@ -2,13 +2,13 @@
 
 use super::aggregate::Aggregate;
 use super::state::{self, State};
-use super::{compute, create, fetch, group_indexes, refresh, run, sealed, triggers};
+use super::{compute, create, fetch, group_indexes, refresh, sealed, triggers};
 use crate::hypertable::span::Span;
 use crate::pg::catalog::relations::sql_name;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::Oid;
-use crate::pg::{LockMode, OpenRel, catalog};
+use crate::pg::{LockMode, OpenRel, catalog, spi};
 use pgrx::PgSqlErrorCode;
 
 /// The number of distinct buckets that are held in memory to check their alignment.
@@ -49,7 +49,7 @@ impl Import<'_> {
             INSERT INTO {storage} {rows} AND (SELECT count(*) FROM removed) >= 0"
         );
         let any_row = |test: &str| fetch(&format!("SELECT EXISTS ({rows} AND {test})"), &[]) == Some(true);
-        group_indexes::store(aggregate, || run(&replace, &[]), any_row);
+        group_indexes::store(aggregate, || spi::run(&replace), any_row);
         State::update(aggregate, |state| {
             self.check_alignment(window)?;
             state.seal(aggregate, &window.into());

@@ -63,10 +63,6 @@ pub(super) fn register() {
     crate::pg::logical::publication::set_work_tables(create::is_part);
 }
 
-fn run(statement: &str, arguments: &[DatumWithOid]) {
-    spi::run_with(statement, arguments);
-}
-
 /// The first value that a statement returns under a new snapshot.
 fn fetch<T: FromDatum + IntoDatum>(statement: &str, arguments: &[DatumWithOid]) -> Option<T> {
     server::begin_writing();

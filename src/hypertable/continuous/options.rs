@@ -1,12 +1,13 @@
 //! The options of CREATE and ALTER MATERIALIZED VIEW.
 
 use super::aggregate::Aggregate;
-use super::{create, fetch, run, state};
+use super::{create, fetch, state};
 use crate::hypertable::span::Span;
 use crate::pg::error::OrochiError;
 use crate::pg::node::Ref;
 use crate::pg::node::parse_tree::string;
 use crate::pg::pg_sys::{self, DefElem};
+use crate::pg::spi;
 use std::ffi::{CStr, c_char};
 
 const PREFIXES: [&str; 3] = ["timescaledb", "tsdb", "orochi"];
@@ -71,7 +72,7 @@ impl Options {
     pub fn apply(&self, aggregate: &Aggregate) {
         let storage = || aggregate.storage.into();
         if let Some(interval) = self.chunk_interval.as_deref() {
-            run("SELECT orochi.set_chunk_time_interval($1, $2)", &[storage(), interval.into()]);
+            spi::run_with("SELECT orochi.set_chunk_time_interval($1, $2)", &[storage(), interval.into()]);
         }
         if let Some(interval) = self.merge_interval.as_deref()
             && fetch("SELECT $1::interval > '0'", &[interval.into()]) == Some(true)
@@ -82,14 +83,14 @@ impl Options {
             );
         }
         if let Some(compress) = self.compress {
-            run(
+            spi::run_with(
                 "SELECT orochi.set_chunk_access_method($1, $2)",
                 &[storage(), if compress { "columnar" } else { "heap" }.into()],
             );
         }
         if self.segment_by.is_some() || self.order_by.is_some() {
             let arguments = [storage(), self.segment_by.as_deref().into(), self.order_by.as_deref().into()];
-            run("SELECT orochi.columnar_set_options($1, segment_by => $2, order_by => $3)", &arguments);
+            spi::run_with("SELECT orochi.columnar_set_options($1, segment_by => $2, order_by => $3)", &arguments);
         }
         if let Some(only) = self.materialized_only.filter(|only| *only != aggregate.materialized_only) {
             create::replace_view(aggregate, only);

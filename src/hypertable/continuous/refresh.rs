@@ -9,7 +9,7 @@
 use super::aggregate::Aggregate;
 use super::ranges::{Ranges, below};
 use super::state::{self, State};
-use super::{capture, compute, fetch, group_indexes, run, table_ddl, triggers, unsupported};
+use super::{capture, compute, fetch, group_indexes, table_ddl, triggers, unsupported};
 use crate::cluster::definition::Distribution;
 use crate::cluster::map::{self, Version};
 use crate::cluster::snapshot::{self, Isolation};
@@ -22,7 +22,7 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{LockMode, OpenRel, check_for_interrupts, server};
+use crate::pg::{LockMode, OpenRel, check_for_interrupts, server, spi};
 use pgrx::spi::quote_literal;
 use pgrx::{PgSqlErrorCode, pg_extern};
 use std::time::{Duration, Instant};
@@ -71,7 +71,7 @@ pub fn materialize(aggregate: &Aggregate, buckets: &Ranges) -> u64 {
     let insert = format!("INSERT INTO {storage} SELECT * FROM {}", compute::from_item(aggregate));
     let replace = |span| {
         let stored = compute::condition(aggregate, aggregate.storage, aggregate.shape().bucket_column, span);
-        run(&format!("DELETE FROM {storage} WHERE {stored}"), &[]);
+        spi::run(&format!("DELETE FROM {storage} WHERE {stored}"));
         if aggregate.materialized_only {
             state::invalidate_descendants(aggregate, span);
         }
@@ -263,7 +263,7 @@ fn wait_on_all_nodes(aggregate: &Aggregate, boundary: i64) {
             quote_literal(aggregate.name()),
             aggregate.shape().threshold_for(boundary)
         );
-        aggregate.as_owner(|| run("SELECT orochi.run_on_nodes($1)", &[call.into()]));
+        aggregate.as_owner(|| spi::run_with("SELECT orochi.run_on_nodes($1)", &[call.into()]));
     }
 }
 

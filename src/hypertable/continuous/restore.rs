@@ -4,7 +4,7 @@
 
 use super::aggregate::{self, Aggregate};
 use super::parse_tree::relation;
-use super::{run, state, triggers};
+use super::{state, triggers};
 use crate::cluster::connection::participant;
 use crate::cluster::map::{self, Version};
 use crate::hypertable::settings;
@@ -16,7 +16,7 @@ use crate::pg::node::{Ref, field};
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::{self, restored};
 use crate::pg::storage::locks::Lock;
-use crate::pg::{LockMode, OidExt, partition};
+use crate::pg::{LockMode, OidExt, partition, spi};
 use pgrx::pg_guard;
 use std::cell::RefCell;
 
@@ -89,7 +89,7 @@ fn discard_state(aggregate: &Aggregate) {
     state_lock(aggregate).acquire_for_session(LockMode::Share);
     LOADED.with_borrow_mut(|loaded| loaded.push(aggregate.state));
     if state::token(aggregate).is_some() {
-        aggregate.as_owner(|| run(&format!("DELETE FROM {} WHERE isempty(sealed)", sql_name(aggregate.state)), &[]));
+        aggregate.as_owner(|| spi::run(&format!("DELETE FROM {} WHERE isempty(sealed)", sql_name(aggregate.state))));
     }
     // The dumped state knows nothing of the rows that were here before.
     if triggers::are_installed(aggregate) {

@@ -3,14 +3,14 @@
 use super::aggregate::Aggregate;
 use super::ranges::{Ranges, below};
 use super::state::{self, State};
-use super::{capture, refresh, run, sealed, triggers};
+use super::{capture, refresh, sealed, triggers};
 use crate::cluster::tables::call_propagation;
 use crate::hypertable::span::Span;
 use crate::pg::catalog::Catalog;
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
-use crate::pg::{LockMode, OpenRel};
+use crate::pg::{LockMode, OpenRel, spi};
 use pgrx::PgSqlErrorCode;
 use std::rc::Rc;
 
@@ -102,7 +102,7 @@ impl Dependents {
             self.readers.iter().for_each(|reader| sealed::exclude_late_writers(reader));
         }
         let lock = format!("LOCK TABLE {}", sql_name(self.table));
-        call_propagation::with_lock_retries(self.table, || run(&lock, &[]));
+        call_propagation::with_lock_retries(self.table, || spi::run(&lock));
     }
 
     /// Before chunks expire. A write to a joined table since [`Self::precompute`] counts as later than the sealing.

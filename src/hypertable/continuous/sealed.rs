@@ -4,14 +4,14 @@
 
 use super::aggregate::Aggregate;
 use super::ranges::{Ranges, below};
-use super::{compute, fetch, run, state, triggers};
+use super::{compute, fetch, state, triggers};
 use crate::hypertable::settings;
 use crate::hypertable::span::Span;
-use crate::pg::LockMode;
 use crate::pg::catalog::relations::sql_name;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::{AttrNumber, Oid};
 use crate::pg::storage::locks::Lock;
+use crate::pg::{LockMode, spi};
 use pgrx::PgSqlErrorCode;
 
 /// What the current transaction may not change.
@@ -67,7 +67,7 @@ fn refusal(aggregate: &Aggregate, tick: i64) -> OrochiError {
 
 /// Waits for the writers below the threshold, on all nodes, and blocks new ones. The state must be locked.
 pub fn exclude_late_writers(aggregate: &Aggregate) {
-    aggregate.as_owner(|| run(&format!("LOCK TABLE {} IN EXCLUSIVE MODE", sql_name(aggregate.log)), &[]));
+    aggregate.as_owner(|| spi::run(&format!("LOCK TABLE {} IN EXCLUSIVE MODE", sql_name(aggregate.log))));
 }
 
 pub fn has_rows(aggregate: &Aggregate, table: Oid, column: AttrNumber, span: Span) -> bool {

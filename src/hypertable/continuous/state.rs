@@ -2,7 +2,7 @@
 
 use super::aggregate::Aggregate;
 use super::ranges::Ranges;
-use super::{fetch, run, triggers};
+use super::{fetch, triggers};
 use crate::hypertable::span::Span;
 use crate::pg::access::row_scan;
 use crate::pg::catalog::relations::sql_name;
@@ -11,7 +11,7 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::function;
 use crate::pg::pg_sys::{self, AttrNumber, Datum, Oid};
 use crate::pg::transaction::snapshot::{LatestMvcc, Snap};
-use crate::pg::{LockMode, OpenRel, partition, server};
+use crate::pg::{LockMode, OpenRel, partition, server, spi};
 use pgrx::datum::DatumWithOid;
 use std::ffi::CString;
 
@@ -138,7 +138,7 @@ pub fn token(aggregate: &Aggregate) -> Option<pgrx::Uuid> {
 
 /// For when a role that may know the token loses its access.
 pub fn replace_token(aggregate: &Aggregate) {
-    aggregate.as_owner(|| run(&format!("UPDATE {} SET token = gen_random_uuid()", sql_name(aggregate.state)), &[]));
+    aggregate.as_owner(|| spi::run(&format!("UPDATE {} SET token = gen_random_uuid()", sql_name(aggregate.state))));
 }
 
 /// An SQL expression for the stale buckets in its query's snapshot.
@@ -158,7 +158,7 @@ pub fn invalidate(aggregate: &Aggregate, buckets: &Ranges, key: Option<DatumWith
         if key.is_some() { ", $2" } else { "" }
     );
     let arguments: Vec<_> = std::iter::once(buckets.to_string().into()).chain(key).collect();
-    aggregate.as_owner(|| run(&statement, &arguments));
+    aggregate.as_owner(|| spi::run_with(&statement, &arguments));
 }
 
 /// To be called when an aggregate's rows change although those of the hypertable do not.
@@ -176,7 +176,7 @@ pub fn lock(aggregate: &Aggregate) {
     let statement = format!(
         "INSERT INTO {table} AS s (token) VALUES (gen_random_uuid()) ON CONFLICT (singleton) DO UPDATE SET token = s.token"
     );
-    aggregate.as_owner(|| run(&statement, &[]));
+    aggregate.as_owner(|| spi::run(&statement));
 }
 
 impl State {
@@ -212,7 +212,7 @@ impl State {
         let (all, specific) = removed.split_once(';').unwrap_or_default();
         if !all.is_empty() && !aggregate.shape().joined.is_empty() {
             // A change to a reference table may be committed only on its entry's node so far. A consistent read waits for the others.
-            run(&format!("SELECT count(*) FROM {}", sql_name(aggregate.log)), &[]);
+            spi::run(&format!("SELECT count(*) FROM {}", sql_name(aggregate.log)));
         }
         self.materialized = self.materialized.minus(&Ranges::parse(all));
         self.written = Ranges::parse(specific);
@@ -226,7 +226,7 @@ impl State {
         let statement = format!(
             "UPDATE {table} SET threshold = $1, watermark = $2, materialized = '{materialized}', sealed = '{sealed}', ignored = '{ignored}'"
         );
-        run(&statement, &[(*threshold).into(), (*watermark).into()]);
+        spi::run_with(&statement, &[(*threshold).into(), (*watermark).into()]);
     }
 
     /// Their writers must be locked out.

@@ -4,7 +4,7 @@
 
 use super::aggregate::Aggregate;
 use super::parse_tree::{dropped, qualified_relation, relation, string};
-use super::{privileges, retention, run, state, triggers, unsupported, validate};
+use super::{privileges, retention, state, triggers, unsupported, validate};
 use crate::cluster::tables::{is_here, while_set};
 use crate::hypertable::definition::TimeColumn;
 use crate::hypertable::span::Span;
@@ -248,7 +248,7 @@ fn apply(effect: &Effect) {
                 let statement =
                     format!("DROP {} {}", object_name(part), if part == aggregate.log { "CASCADE" } else { "" });
                 server::with_setting(c"client_min_messages", Some(c"warning"), || {
-                    aggregate.as_owner(|| unobserved(|| run(&statement, &[])))
+                    aggregate.as_owner(|| unobserved(|| spi::run(&statement)))
                 });
             }
         }

@@ -1,7 +1,7 @@
 //! The triggers that tie tables to their aggregates. Row triggers do their work in WHEN, which is false, so no event is queued.
 
 use super::aggregate::Aggregate;
-use super::{distribute, run};
+use super::distribute;
 use crate::cluster::definition::Distribution;
 use crate::cluster::tables::here;
 use crate::pg::catalog::relations::{self, sql_name};
@@ -9,7 +9,7 @@ use crate::pg::catalog::{self, Catalog};
 use crate::pg::commands::row_trigger::INVALIDATION_PREFIX;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::Oid;
-use crate::pg::{LockMode, OpenRel, partition, server};
+use crate::pg::{LockMode, OpenRel, partition, server, spi};
 use pgrx::PgSqlErrorCode;
 use pgrx::spi::{quote_identifier, quote_literal};
 use std::rc::Rc;
@@ -85,13 +85,10 @@ pub fn install(aggregate: &Aggregate) {
         let stem = stems.find(|stem| !taken.iter().any(|trigger| trigger.name.starts_with(stem))).unwrap_or_default();
         let create = |event: &str, level: &str, condition: &str| {
             let function = "orochi_internal.invalidate_aggregates()";
-            run(
-                &format!(
-                    "CREATE TRIGGER {stem}{event} AFTER {event} ON {name} FOR EACH {level} WHEN ({condition}) EXECUTE FUNCTION {function}"
-                ),
-                &[],
-            );
-            run(&format!("ALTER TABLE {name} ENABLE ALWAYS TRIGGER {stem}{event}"), &[]);
+            spi::run(&format!(
+                "CREATE TRIGGER {stem}{event} AFTER {event} ON {name} FOR EACH {level} WHEN ({condition}) EXECUTE FUNCTION {function}"
+            ));
+            spi::run(&format!("ALTER TABLE {name} ENABLE ALWAYS TRIGGER {stem}{event}"));
         };
         let numbers =
             [shape.hypertable_time].into_iter().chain(distribute::key(table)).filter(|_| table == shape.hypertable);
@@ -111,7 +108,7 @@ pub fn install(aggregate: &Aggregate) {
 pub fn remove(aggregate: &Aggregate) {
     for table in aggregate.shape().tables() {
         own(aggregate, table).for_each(|trigger| {
-            run(&format!("DROP TRIGGER {} ON {}", quote_identifier(trigger.name), sql_name(table)), &[])
+            spi::run(&format!("DROP TRIGGER {} ON {}", quote_identifier(trigger.name), sql_name(table)))
         });
     }
 }

@@ -5,7 +5,7 @@ use super::create::NewAggregate;
 use super::options::{self, Options};
 use super::parse_tree::{dropped, qualified_relation, range_var, relation, string};
 use super::refresh::{self, Refresh};
-use super::{invoker, privileges, retention, run, shape, state, table_ddl, unsupported};
+use super::{invoker, privileges, retention, shape, state, table_ddl, unsupported};
 use crate::cluster::tables::{call_propagation, is_here};
 use crate::hypertable::span::Span;
 use crate::pg::catalog::relations::{self, sql_name};
@@ -16,7 +16,7 @@ use crate::pg::node::parse_tree::Utility;
 use crate::pg::node::{NodeRef, Ref, c_string, child, children, copy_with, field, items};
 use crate::pg::pg_sys::ObjectType::{OBJECT_COLUMN, OBJECT_MATVIEW, OBJECT_VIEW};
 use crate::pg::pg_sys::{self, AlterTableType, Oid, RangeVar};
-use crate::pg::{LockMode, OidExt, OpenRel, server, transaction};
+use crate::pg::{LockMode, OidExt, OpenRel, server, spi, transaction};
 use pgrx::spi::quote_identifier;
 use std::ffi::CStr;
 use std::rc::Rc;
@@ -100,7 +100,7 @@ fn execute(node: NodeRef, is_top_level: bool) -> Option<()> {
             {
                 let aggregate = lock_for_ddl(found.view);
                 retention::unseal(&aggregate, Span::ALL);
-                table_ddl::unobserved(|| run(&format!("TRUNCATE {}", sql_name(aggregate.storage)), &[]));
+                table_ddl::unobserved(|| spi::run(&format!("TRUNCATE {}", sql_name(aggregate.storage))));
             }
         }
         _ => return None,
@@ -118,7 +118,7 @@ fn drop_several(statement: Ref<pg_sys::DropStmt>) -> Option<()> {
     views.sort_by_cached_key(|view| Aggregate::of_view(*view).map(|found| std::cmp::Reverse(found.shape().depth())));
     let behavior = if statement.behavior == pg_sys::DropBehavior::DROP_CASCADE { "CASCADE" } else { "" };
     for view in views.into_iter().filter(|view| relations::class(*view).is_some()) {
-        run(&format!("DROP MATERIALIZED VIEW {} {behavior}", sql_name(view)), &[]);
+        spi::run(&format!("DROP MATERIALIZED VIEW {} {behavior}", sql_name(view)));
     }
     Some(())
 }
@@ -149,7 +149,7 @@ fn set_schema(statement: Ref<pg_sys::AlterObjectSchemaStmt>) -> Option<()> {
 
 fn alter_parts(parts: &[Oid], action: &str) {
     table_ddl::unobserved(|| {
-        parts.iter().for_each(|part| run(&format!("ALTER {} {action}", table_ddl::object_name(*part)), &[]))
+        parts.iter().for_each(|part| spi::run(&format!("ALTER {} {action}", table_ddl::object_name(*part))))
     });
 }
 
