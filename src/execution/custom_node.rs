@@ -79,6 +79,34 @@ macro_rules! named_node {
 }
 pub(crate) use named_node;
 
+/// Like [`named_node`], for a module that also defines the callbacks `begin`, `execute` and `end`, and the further ones that it lists.
+/// With `lazy`, it need not define `create`, and the node has no state until `begin`.
+macro_rules! row_node {
+    (lazy $name:literal, $state:ty $(, $method:ident: $callback:ident)*) => {
+        $crate::execution::custom_node::row_node!($name, $state $(, $method: $callback)*);
+
+        #[pgrx::pg_guard]
+        unsafe extern "C-unwind" fn create(_plan: *mut pgrx::pg_sys::CustomScan) -> *mut pgrx::pg_sys::Node {
+            // SAFETY: the executor creates nodes in the query's memory context.
+            unsafe { $crate::execution::custom_node::create::<$state>(&raw const EXEC_METHODS.0, None).cast() }
+        }
+    };
+    ($name:literal, $state:ty $(, $method:ident: $callback:ident)*) => {
+        $crate::execution::custom_node::named_node!($name, $state);
+
+        static EXEC_METHODS: $crate::execution::custom_node::Methods<pgrx::pg_sys::CustomExecMethods> =
+            $crate::execution::custom_node::Methods(pgrx::pg_sys::CustomExecMethods {
+                CustomName: NAME.as_ptr(),
+                BeginCustomScan: Some(begin),
+                ExecCustomScan: Some(execute),
+                EndCustomScan: Some(end),
+                $($method: Some($callback),)*
+                ..$crate::execution::custom_node::NO_METHODS
+            });
+    };
+}
+pub(crate) use row_node;
+
 /// A `CustomScanState` followed by its Rust state.
 #[repr(C)]
 pub struct Node<T> {

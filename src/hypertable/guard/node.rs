@@ -3,7 +3,7 @@
 use super::gate::Gate;
 use super::merge::Actions;
 use super::{null_time, triggers};
-use crate::execution::custom_node::{self, Methods};
+use crate::execution::custom_node::{self};
 use crate::pg::compat::{int_list, visit_plan_states};
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::executor::row_queue::RowQueue;
@@ -12,23 +12,13 @@ use crate::pg::ffi::unguarded;
 use crate::pg::node::{Command, Ref};
 use crate::pg::partition::Routing;
 use crate::pg::pg_sys::{
-    self, AttrNumber, CustomExecMethods, CustomScan, CustomScanState, Datum, EState, ExplainState, List,
-    ModifyTableState, PlanState, QueryDesc, ResultRelInfo, TupleTableSlot,
+    self, AttrNumber, CustomScan, CustomScanState, Datum, EState, ExplainState, List, ModifyTableState, PlanState,
+    QueryDesc, ResultRelInfo, TupleTableSlot,
 };
 use pgrx::pg_guard;
 use std::cell::Cell;
 
-custom_node::named_node!(c"ChunkGuard", State);
-
-static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
-    CustomName: NAME.as_ptr(),
-    BeginCustomScan: Some(begin),
-    ExecCustomScan: Some(execute),
-    EndCustomScan: Some(end),
-    ReScanCustomScan: Some(rescan),
-    ExplainCustomScan: Some(explain),
-    ..custom_node::NO_METHODS
-});
+custom_node::row_node!(c"ChunkGuard", State, ReScanCustomScan: rescan, ExplainCustomScan: explain);
 
 thread_local! {
     /// A guard has begun, and is not bound to its ModifyTable yet.

@@ -1,30 +1,15 @@
 //! CombineDistinct returns the rows of a Finalize Aggregate unchanged. It exists for the planner, to which it declares that the child's
 //! `count(x)` is the query's `count(DISTINCT x)`.
 
-use crate::execution::custom_node::{self, Methods};
+use crate::execution::custom_node::{self};
 use crate::pg::executor::{CustomNode, ExecFlags, ExecNode, Slot, pass_through};
-use crate::pg::pg_sys::{self, CustomExecMethods, CustomScan, CustomScanState, TupleTableSlot};
+use crate::pg::pg_sys::{self, CustomScanState, TupleTableSlot};
 use pgrx::pg_guard;
 
-custom_node::named_node!(c"CombineDistinct", State);
-
-static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
-    CustomName: NAME.as_ptr(),
-    BeginCustomScan: Some(begin),
-    ExecCustomScan: Some(execute),
-    EndCustomScan: Some(end),
-    ReScanCustomScan: Some(rescan),
-    ..custom_node::NO_METHODS
-});
+custom_node::row_node!(lazy c"CombineDistinct", State, ReScanCustomScan: rescan);
 
 pub struct State {
     child: ExecNode,
-}
-
-#[pg_guard]
-unsafe extern "C-unwind" fn create(_plan: *mut CustomScan) -> *mut pg_sys::Node {
-    // SAFETY: core creates nodes in the query's memory context.
-    unsafe { custom_node::create::<State>(&raw const EXEC_METHODS.0, None).cast() }
 }
 
 #[pg_guard]

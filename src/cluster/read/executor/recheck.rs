@@ -8,24 +8,15 @@
 use super::remote_row::RemoteRow;
 use super::row_locks;
 use crate::cluster::snapshot::DistributedSnapshot;
-use crate::execution::custom_node::{self, Methods};
+use crate::execution::custom_node::{self};
 use crate::pg::error::error_fields;
 use crate::pg::executor::{CustomNode, ExecFlags, ExecNode, Executor, Slot, pass_through};
 use crate::pg::node::field;
-use crate::pg::pg_sys::{self, CustomExecMethods, CustomScan, CustomScanState, LockRowsState, TupleTableSlot};
+use crate::pg::pg_sys::{self, CustomScanState, LockRowsState, TupleTableSlot};
 use pgrx::pg_guard;
 use std::rc::Rc;
 
-custom_node::named_node!(c"ClusterRecheck", State);
-
-static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
-    CustomName: NAME.as_ptr(),
-    BeginCustomScan: Some(begin),
-    ExecCustomScan: Some(execute),
-    EndCustomScan: Some(end),
-    ReScanCustomScan: Some(rescan),
-    ..custom_node::NO_METHODS
-});
+custom_node::row_node!(lazy c"ClusterRecheck", State, ReScanCustomScan: rescan);
 
 pub struct State {
     /// The child.
@@ -70,12 +61,6 @@ impl Source {
     pub fn remote_row(self, relation: u32) -> Option<RemoteRow> {
         self.state().marks.iter().find(|mark| mark.relation == relation)?.row
     }
-}
-
-#[pg_guard]
-unsafe extern "C-unwind" fn create(_plan: *mut CustomScan) -> *mut pg_sys::Node {
-    // SAFETY: core creates nodes in the query's memory context.
-    unsafe { custom_node::create::<State>(&raw const EXEC_METHODS.0, None).cast() }
 }
 
 #[pg_guard]

@@ -6,31 +6,20 @@ use super::remote_row::{Lock, RemoteRow, Tid};
 use super::scan;
 use crate::cluster::read::remote_query::locking_clause;
 use crate::cluster::snapshot::{self, DistributedSnapshot};
-use crate::execution::custom_node::{self, Methods};
+use crate::execution::custom_node::{self};
 use crate::pg::access::tid;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::{CustomNode, ExecFlags, ExecNode, Slot, pass_through};
 use crate::pg::ffi::unguarded;
 use crate::pg::node::items;
-use crate::pg::pg_sys::{
-    self, AttrNumber, CustomExecMethods, CustomScan, CustomScanState, LockClauseStrength, TupleTableSlot,
-};
+use crate::pg::pg_sys::{self, AttrNumber, CustomScanState, LockClauseStrength, TupleTableSlot};
 use pgrx::pg_guard;
 use std::collections::HashSet;
 use std::ffi::CString;
 use std::rc::Rc;
 
-custom_node::named_node!(c"ClusterLock", State);
-
-static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
-    CustomName: NAME.as_ptr(),
-    BeginCustomScan: Some(begin),
-    ExecCustomScan: Some(execute),
-    EndCustomScan: Some(end),
-    ReScanCustomScan: Some(rescan),
-    ..custom_node::NO_METHODS
-});
+custom_node::row_node!(lazy c"ClusterLock", State, ReScanCustomScan: rescan);
 
 pub struct State {
     pub marks: Vec<Mark>,
@@ -55,12 +44,6 @@ pub struct Mark {
     lock: Option<Lock>,
     /// Its part of the current row, if that is on another node.
     pub row: Option<RemoteRow>,
-}
-
-#[pg_guard]
-unsafe extern "C-unwind" fn create(_plan: *mut CustomScan) -> *mut pg_sys::Node {
-    // SAFETY: core creates nodes in the query's memory context.
-    unsafe { custom_node::create::<State>(&raw const EXEC_METHODS.0, None).cast() }
 }
 
 #[pg_guard]

@@ -20,30 +20,18 @@ use super::rows::RowBuffer;
 use crate::cluster::exchange::Exchange;
 use crate::cluster::map;
 use crate::cluster::read::remote_query::{Locking, executor_parameters};
-use crate::execution::custom_node::{self, Methods};
+use crate::execution::custom_node::{self};
 use crate::pg::compat::custom_scan;
 use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::{CustomNode, ExecFlags, ExecNode, Executor, Explain, Slot, SlotKind, pass_through};
 use crate::pg::index::restart::{self, Progress};
 use crate::pg::node::{Ref, field, relids};
-use crate::pg::pg_sys::{
-    self, CustomExecMethods, CustomScan, CustomScanState, PlanState, RangeTblEntry, TupleTableSlot,
-};
+use crate::pg::pg_sys::{self, CustomScan, CustomScanState, PlanState, RangeTblEntry, TupleTableSlot};
 use pgrx::pg_guard;
 use std::rc::Rc;
 
-custom_node::named_node!(c"DistributedScan", State);
-
-static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
-    CustomName: NAME.as_ptr(),
-    BeginCustomScan: Some(begin),
-    ExecCustomScan: Some(execute),
-    EndCustomScan: Some(end),
-    ReScanCustomScan: Some(rescan),
-    ExplainCustomScan: Some(explain),
-    ..custom_node::NO_METHODS
-});
+custom_node::row_node!(c"DistributedScan", State, ReScanCustomScan: rescan, ExplainCustomScan: explain);
 
 pub struct State {
     fetcher: Fetcher,

@@ -19,12 +19,12 @@ use super::row_store::RowStore;
 use super::scope::Scope;
 use super::write_plan::WritePlan;
 use crate::cluster::snapshot;
-use crate::execution::custom_node::{self, Methods};
+use crate::execution::custom_node::{self};
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::executor::{CustomNode, ExecFlags, ExecNode, Explain};
 use crate::pg::memory::stack;
 use crate::pg::node::{NodeList, NodeRef, set};
-use crate::pg::pg_sys::{self, CustomExecMethods, CustomScan, CustomScanState, EState, TupleTableSlot};
+use crate::pg::pg_sys::{self, CustomScan, CustomScanState, EState, TupleTableSlot};
 use crate::pg::transaction::ids::Cid;
 use pgrx::pg_guard;
 use std::ffi::CString;
@@ -32,17 +32,7 @@ use std::mem::ManuallyDrop;
 use std::ptr::null_mut;
 use std::rc::Rc;
 
-custom_node::named_node!(c"ClusterWrite", State);
-
-static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
-    CustomName: NAME.as_ptr(),
-    BeginCustomScan: Some(begin),
-    ExecCustomScan: Some(execute),
-    EndCustomScan: Some(end),
-    ReScanCustomScan: Some(rescan),
-    ExplainCustomScan: Some(explain),
-    ..custom_node::NO_METHODS
-});
+custom_node::row_node!(c"ClusterWrite", State, ReScanCustomScan: rescan, ExplainCustomScan: explain);
 
 pub struct State {
     plan: WritePlan,

@@ -12,13 +12,11 @@ use crate::cluster::map::NodeId;
 use crate::cluster::snapshot;
 use crate::cluster::write::row_store::Row;
 use crate::cluster::write::tree;
-use crate::execution::custom_node::{self, Methods};
+use crate::execution::custom_node::{self};
 use crate::pg::error::{OrRaise, OrochiError, error_fields};
 use crate::pg::executor::{ExecFlags, ExecNode, Executor};
 use crate::pg::node::{NodeList, Ref, c_string, field, items, set};
-use crate::pg::pg_sys::{
-    self, CustomExecMethods, CustomScan, CustomScanState, EState, PlannedStmt, Query, TupleTableSlot,
-};
+use crate::pg::pg_sys::{self, CustomScanState, EState, PlannedStmt, Query, TupleTableSlot};
 use crate::pg::statement::{self, CheckAs, Deparsed};
 use crate::pg::transaction::ids::Cid;
 use crate::pg::types::varlena;
@@ -119,21 +117,7 @@ pub fn place(plan: Ref<PlannedStmt>) {
     set!(plan, planTree = node.as_plan());
 }
 
-custom_node::named_node!(c"ClusterControl", ExecNode);
-
-static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
-    CustomName: NAME.as_ptr(),
-    BeginCustomScan: Some(begin),
-    ExecCustomScan: Some(execute),
-    EndCustomScan: Some(end),
-    ..custom_node::NO_METHODS
-});
-
-#[pg_guard]
-unsafe extern "C-unwind" fn create(_plan: *mut CustomScan) -> *mut pg_sys::Node {
-    // SAFETY: the executor creates nodes in the query's memory context.
-    unsafe { custom_node::create::<ExecNode>(&raw const EXEC_METHODS.0, None).cast() }
-}
+custom_node::row_node!(lazy c"ClusterControl", ExecNode);
 
 #[pg_guard]
 unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut EState, flags: i32) {
