@@ -39,11 +39,6 @@ class Administrator:
             ok(session, "GRANT ALL ON TABLESPACE spare TO PUBLIC;" + "".join(f"CREATE ROLE {role};" for role in ROLES))
         for session in (*self.nodes, self.twin):
             ok(session, checks.PREPARE)
-        # Autovacuum asserts that a table on its work list is not partitioned, which an in-place conversion can change.
-        for server in cluster.servers:
-            if server.scalar("SHOW debug_assertions") == "on":
-                server.configure({"autovacuum": "off"})
-                server.reload()
 
     def administer(self, number):
         subject = Subject(self.cluster, self.nodes, self.twin, random.Random(f"{settings.SEED} {number}"))

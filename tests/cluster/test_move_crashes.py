@@ -9,7 +9,7 @@ import pytest
 from harness import process, settings
 from harness.cluster import Cluster
 from harness.machines import Machines
-from harness.moves import LEDGER, LOCAL_LEDGER, NO_AUTOVACUUM, Transfers, placement, settle
+from harness.moves import LEDGER, LOCAL_LEDGER, Transfers, placement, settle
 from harness.session import ok
 
 pytestmark = [pytest.mark.once, pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")]
@@ -144,7 +144,7 @@ RESHARDINGS = [
 
 @pytest.mark.slow
 def test_resharding_killed_at_each_step(installation):
-    with Cluster(installation, config={"synchronous_commit": "on", **LOCAL_LOCKS, **NO_AUTOVACUUM}) as cluster:
+    with Cluster(installation, config={"synchronous_commit": "on", **LOCAL_LOCKS}) as cluster:
         servers = cluster.start().servers
         prepare(servers, STALLS)
         for step, victim in ROUNDS[:32]:
@@ -166,7 +166,7 @@ def test_resharding_killed_at_each_step(installation):
 
 @pytest.mark.slow
 def test_failover_during_a_resharding(installation):
-    with Machines(installation, config={"orochi.failback_delay": -1, **LOCAL_LOCKS, **NO_AUTOVACUUM}) as machines:
+    with Machines(installation, config={"orochi.failback_delay": -1, **LOCAL_LOCKS}) as machines:
         prepare(machines.primaries, LOCAL_LEDGER.format(accounts=ACCOUNTS) + f"; {STALLS}")
         machines.add_standbys()
         with Transfers(machines.servers, ACCOUNTS, 6) as load:

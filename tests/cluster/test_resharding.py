@@ -12,7 +12,7 @@ from psycopg2 import errors
 
 from harness import process, settings
 from harness.cluster import Cluster
-from harness.moves import LOCAL_LEDGER, NO_AUTOVACUUM, Transfers, placement, settle
+from harness.moves import LOCAL_LEDGER, Transfers, placement, settle
 from harness.session import ok, perform
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
@@ -40,7 +40,7 @@ SPLIT = "SELECT orochi.split_shards('t', 6, wait => %s)"
 
 @pytest.fixture(scope="module")
 def nodes(installation):
-    with Cluster(installation, config={"log_min_messages": "debug1", **NO_AUTOVACUUM}) as found:
+    with Cluster(installation, config={"log_min_messages": "debug1"}) as found:
         yield found.start()
 
 

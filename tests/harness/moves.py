@@ -22,8 +22,6 @@ LOCAL_LEDGER = """CREATE TABLE currencies (id int PRIMARY KEY); INSERT INTO curr
         id bigserial, PRIMARY KEY (account, id));
     INSERT INTO accounts SELECT i, 0, md5(i::text) FROM generate_series(1, {accounts}) i;
     INSERT INTO entries SELECT i, -((i + 1) / 2), 0 FROM generate_series(1, {accounts}) i"""
-#: With assertions, autovacuum aborts if a table on its work list has become partitioned. That is likely for a table under load.
-NO_AUTOVACUUM = {"autovacuum": "off"}
 LEFTOVERS = """SELECT 'trigger' FROM pg_trigger WHERE tgfoid = 'orochi_internal.log_shard_change'::regproc
     UNION ALL SELECT 'log' WHERE pg_relation_size('orochi_internal.shard_change') > 0
     UNION ALL SELECT relname FROM pg_class WHERE relname ~ '_shard_[0-9]' AND NOT relispartition
