@@ -43,7 +43,7 @@ def test_conversions_and_maintenance(source, make_server, method, tables, identi
     subscriber = Subscriber(make_server, "t", options).follow(source)
     # A TOAST value makes a streamed transaction spill. If it has a subtransaction, PostgreSQL 18.6 then fails an assertion in
     # ReorderBufferRestoreCleanup, also without Orochi.
-    body = "'small'" if "streaming = on" in options and source.scalar("SHOW debug_assertions") == "on" else LARGE
+    body = "'small'" if "streaming = on" in options and source.installation.has_assertions else LARGE
     for number, step in enumerate([
         "SELECT orochi.create_distributed_table('t', 'id', 2)", "SELECT orochi.undistribute_table('t')", HYPERTABLE,
         "SELECT orochi.compress_chunk(c) FROM orochi.show_chunks('t') c", AGGREGATE, "CALL orochi.refresh_continuous_aggregate('sums', NULL, NULL)",

@@ -36,7 +36,6 @@ pub fn distribution(table: Oid) -> Result<Option<Distribution>, OrochiError> {
 }
 
 impl<'r> Target<'r> {
-    /// The table has to stay open while the result is used.
     pub fn new(table: Rel<'r>, distribution: &Distribution) -> Result<Self, OrochiError> {
         if *distribution == Distribution::Reference {
             crate::cluster::tables::write_pause::enter_gate();

@@ -10,7 +10,7 @@ use std::marker::PhantomData;
 
 /// A relation that stays open for `'r`, usually the borrow of an [`OpenRel`].
 ///
-/// `'static` stands for a relation that PostgreSQL keeps open for a scan, plan node or trigger. Only unsafe code can create such a handle.
+/// `'static` stands for a relation that PostgreSQL keeps open for a scan, plan node or trigger. The compiler does not check its use.
 #[derive(Clone, Copy)]
 pub struct Rel<'r>(pg_sys::Relation, PhantomData<&'r ()>);
 

@@ -16,7 +16,7 @@ pub fn is_plain(table: Rel) -> bool {
         && !form.relrowsecurity
         && relation.trigdesc.is_null()
         && table.index_oids().into_iter().all(is_deferrable)
-        && attributes(table).iter().all(|a| a.attgenerated == 0 && a.attidentity == 0)
+        && table.descriptor().attributes().iter().all(|a| a.attgenerated == 0 && a.attidentity == 0)
 }
 
 /// Whether index insertion can be deferred until all rows are stored, because it cannot reject a row.
@@ -32,14 +32,9 @@ fn is_deferrable(index: pg_sys::Oid) -> bool {
     !is_unique && !computes && !open.rel().is_index_that_reads_rows()
 }
 
-fn attributes(table: Rel<'_>) -> &[pg_sys::FormData_pg_attribute] {
-    // SAFETY: the open table owns the descriptor, and no caller in this file returns the slice.
-    unsafe { values::attributes(table.desc()) }
-}
-
 /// Whether workers may call the input functions of the listed columns' types, and the other columns have no defaults.
 pub fn types_are_safe(table: Rel, columns: &[pg_sys::AttrNumber]) -> bool {
-    attributes(table).iter().filter(|a| !a.attisdropped).all(|attribute| {
+    table.descriptor().attributes().iter().filter(|a| !a.attisdropped).all(|attribute| {
         if columns.contains(&attribute.attnum) {
             return has_safe_input(attribute.atttypid);
         }

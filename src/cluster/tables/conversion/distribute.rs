@@ -113,11 +113,7 @@ pub fn with_hook(table: Oid, convert: impl Fn()) {
 
 /// The same for any kind of conversion.
 pub fn run_confined(kind: Conversion, table: Oid, convert: impl Fn()) {
-    owner_code::confine_table(table, || {
-        let mut result = ();
-        parts::around_conversion(kind, table, &mut || result = convert());
-        result
-    })
+    owner_code::confine_table(table, || parts::around_conversion(kind, table, &mut &convert));
 }
 
 /// Distributes a locked table, and then each of its partitions.

@@ -200,10 +200,10 @@ pub unsafe extern "C-unwind" fn set_paths(root: *mut PlannerInfo, rel: *mut RelO
 /// Estimates all rows of the chunks and, if any sampled chunk has the table's column numbers, those that meet the conditions.
 fn sample(root: Planner, rel: PlannerRel, table: Rel, chunks: &[Oid], conditions: &[NodeRef]) -> (f64, Option<f64>) {
     let (step, mut sizes, mut matches) = (chunks.len().div_ceil(SAMPLED_CHUNKS).max(1), Vec::new(), Vec::new());
-    let names = |table: Rel| Vec::from_iter(table.descriptor().attributes().iter().map(|column| column.attname.data));
+    let names = table.descriptor().attributes().iter().map(|column| column.attname.data);
     for chunk in chunks.iter().skip(step / 2).step_by(step).filter_map(|chunk| OpenRel::locked(*chunk)) {
         sizes.push(estimate_size(chunk.rel()).1.max(0.0));
-        if names(chunk.rel()) == names(table) {
+        if chunk.rel().descriptor().attributes().iter().map(|column| column.attname.data).eq(names.clone()) {
             matches.push(root.rows_in(rel, chunk.rel(), conditions));
         }
     }
