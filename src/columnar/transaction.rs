@@ -49,7 +49,7 @@ extern "C-unwind" fn end_transaction(event: Event) {
             route::forget_progress();
             pressure::forget_statement();
             rewrites::forget();
-            if activity::forget() && event == Event::Commit {
+            if activity::forget() && event != Event::Abort {
                 workers::ask();
             }
         }

@@ -16,8 +16,8 @@ use crate::pg::pg_sys::Oid;
 use crate::pg::storage::locks;
 use crate::pg::transaction::horizon;
 use crate::pg::{LockMode, OpenRel, server, spi};
-use crate::workers::detached;
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
+use crate::workers::{detached, needs};
 use std::time::{Duration, Instant};
 
 const JOB: &str = "objects";
@@ -34,6 +34,7 @@ const RETENTION_MARKER: &str = "retained";
 pub fn register() {
     jobs::register(JobSpec { name: JOB, interval: objects::cleanup_interval, stall_limit: STALL_LIMIT, run: schedule });
     detached::register(JOB, clean);
+    needs::register(|| (objects::are_complete() && has_work()).then(objects::cleanup_interval));
 }
 
 /// Called by the maintenance worker, so it must not contact the object store.

@@ -60,6 +60,7 @@ struct Launcher {
     refused_at: Option<Instant>,
     reported_at: Option<Instant>,
     clock_correction: i64,
+    reloaded_at: i64,
 }
 
 impl Launcher {
@@ -73,6 +74,7 @@ impl Launcher {
             refused_at: None,
             reported_at: None,
             clock_correction: clock::correction(),
+            reloaded_at: server::config_files::loaded_at(),
         }
     }
 
@@ -83,7 +85,7 @@ impl Launcher {
             return services::for_recovery().into_iter().for_each(services::ensure);
         }
         services::round(self.registry);
-        self.follow_clock();
+        self.follow_server();
         let kicks = self.registry.take_kicks();
         self.planner.note(&kicks, clock::now());
         if !kicks.is_empty() || self.listed_at.is_none_or(|at| at.elapsed() >= LISTING_PERIOD) {
@@ -112,12 +114,12 @@ impl Launcher {
         detached::start_next(self.registry, &self.databases);
     }
 
-    /// Wakes all databases after the wall clock was set, because their jobs are now due at other moments.
-    fn follow_clock(&mut self) {
-        let correction = clock::correction();
-        if (correction - self.clock_correction).abs() > clock::micros(2 * PERIOD) {
-            self.clock_correction = correction;
-            self.databases.iter().for_each(|database| _ = self.registry.ask(*database));
+    /// Wakes all databases after a reload or a change of the wall clock, because their jobs may now be due at other times.
+    fn follow_server(&mut self) {
+        let (correction, reloaded_at) = (clock::correction(), server::config_files::loaded_at());
+        if (correction - self.clock_correction).abs() > clock::micros(2 * PERIOD) || reloaded_at != self.reloaded_at {
+            (self.clock_correction, self.reloaded_at) = (correction, reloaded_at);
+            self.registry.ask_all();
         }
     }
 

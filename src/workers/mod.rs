@@ -78,6 +78,11 @@ pub fn ask_at_commit() {
     register_xact_callback(PgXactCallbackEvent::Commit, ask);
 }
 
+/// Has the workers of all databases check for work, after a change that affects the whole server.
+pub fn ask_all() {
+    registry::get().into_iter().for_each(registry::Registry::ask_all);
+}
+
 /// A command could not get its way with a worker.
 #[derive(Debug, thiserror::Error)]
 pub enum WorkerError {

@@ -229,6 +229,11 @@ impl Registry {
         }
     }
 
+    /// Notifies all workers. The launcher starts the resting ones in its next round.
+    pub fn ask_all(&self) {
+        self.slots[LAUNCHER + 1..].iter().for_each(|slot| _ = slot.ask(clock::now()));
+    }
+
     /// The database may have got the extension, or a worker may come back to it. One that runs already may have looked too early.
     pub fn ask_for_look(&self, database: u32) {
         self.remember_kick(database);

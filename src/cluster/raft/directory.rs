@@ -132,6 +132,8 @@ impl Directory {
         match state.map(member) {
             Some(map) => {
                 map::change(|| self.replace(map::FILE, |inode| map::to_bytes(&map, inode)))?;
+                // A new node needs its maintenance worker for deadlocks and in-doubt transactions.
+                crate::workers::ask_all();
                 self.forget_removal()
             }
             None if state.replicas.retired.contains(&member) => self.invalidate_map(),
