@@ -126,8 +126,9 @@ fn estimate_group_rows(root: Planner, rel: PlannerRel, chunks: &[Oid], clauses: 
 
 /// Without an index or extended statistics, PostgreSQL assumes 0.5 % for each condition on a `jsonb` field, so two leave hardly a row.
 fn limit_field_selectivity(root: Planner, rel: PlannerRel, clauses: NodeList) {
-    let on_fields =
-        Vec::from_iter(clauses.iter().filter(|clause| clause.contains(&mut |node| JsonAccess::of(node).is_some())));
+    // The column's statistics cover a test for NULL documents.
+    let mut reads_field = |node| JsonAccess::of(node).is_some_and(|access| !access.is_column_null_test());
+    let on_fields = Vec::from_iter(clauses.iter().filter(|clause| clause.contains(&mut reads_field)));
     if on_fields.is_empty() || !rel.statlist.is_null() || !unparameterized(nodes!(rel.pathlist)).all(is_seqscan) {
         return;
     }

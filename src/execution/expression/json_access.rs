@@ -122,6 +122,11 @@ impl JsonAccess {
         Self { field: JsonField { detail: Detail::Outline, ..self.field }, usage, document: self.document }
     }
 
+    /// Whether this is IS NULL or IS NOT NULL on the column itself.
+    pub fn is_column_null_test(&self) -> bool {
+        matches!(self.usage, Usage::IsNull(_)) && self.field.path.is_root()
+    }
+
     /// `text` or `jsonb`, if the result is the field itself.
     pub fn result_type(&self) -> Option<BuiltinType> {
         let Usage::Extract { rest, as_text } = &self.usage else { return None };
