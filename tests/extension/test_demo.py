@@ -90,7 +90,7 @@ def test_mirror(make_server, capsys):
     server.query("CREATE DATABASE source")
     demo.mirror(OwnSides(server.connect()), server.connect("source"))
     shown = capsys.readouterr().out
-    assert all(text in shown for text in ("rows: 50000", "3625", "streaming"))
+    assert all(text in shown for text in ("rows: 50000", "3625", "streaming")), shown
 
 
 def _rows(both):
