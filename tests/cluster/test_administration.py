@@ -35,9 +35,10 @@ class Administrator:
         self.nodes, self.twin = [connect(server) for server in cluster.servers], connect(plain)
         self.writers = {node: [connect(server), connect(server)] for node, server in zip(self.nodes, cluster.servers, strict=True)}
         for session in (self.nodes[0], self.twin):
-            ok(session, "CREATE TABLESPACE spare LOCATION ''")
-            ok(session, "GRANT ALL ON TABLESPACE spare TO PUBLIC;" + "".join(f"CREATE ROLE {role};" for role in ROLES))
+            ok(session, "".join(f"CREATE ROLE {role};" for role in ROLES))
         for session in (*self.nodes, self.twin):
+            ok(session, "CREATE TABLESPACE spare LOCATION ''")
+            ok(session, "GRANT ALL ON TABLESPACE spare TO PUBLIC")
             ok(session, checks.PREPARE)
 
     def administer(self, number):
