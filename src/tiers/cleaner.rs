@@ -34,19 +34,20 @@ const RETENTION_MARKER: &str = "retained";
 pub fn register() {
     jobs::register(JobSpec { name: JOB, interval: objects::cleanup_interval, stall_limit: STALL_LIMIT, run: schedule });
     detached::register(JOB, clean);
-    needs::register(|| (objects::are_complete() && has_work()).then(objects::cleanup_interval));
+    needs::register(|| has_work().then(objects::cleanup_interval));
 }
 
 /// Called by the maintenance worker, so it must not contact the object store.
 fn schedule(_context: &JobContext) -> Result<JobReport, JobError> {
-    if objects::are_complete() && server::transaction(has_work) {
+    if server::transaction(has_work) {
         detached::request(JOB);
     }
     Ok(JobReport::default())
 }
 
 fn has_work() -> bool {
-    holders::table().is_some()
+    objects::are_complete()
+        && holders::table().is_some()
         && (!groups().is_empty() || publisher::unvisited().iter().any(|other| !other.connectable))
 }
 

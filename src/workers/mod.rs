@@ -62,8 +62,8 @@ pub fn init() {
     crate::monitor::metrics::register(health::measure);
 }
 
-/// The transaction that has just been committed has changed something that the database's worker should look at: has it started if it
-/// rests. Costs a few reads of shared memory if it does not.
+/// Notifies the database's worker of a transaction that was just committed or prepared, and starts the worker if it
+/// rests. Otherwise this costs a few reads of shared memory.
 pub fn ask() {
     let Some(registry) = registry::get().filter(|_| !process::is_worker()) else { return };
     if registry.ask(server::database::current().to_u32()) {

@@ -93,7 +93,8 @@ pub struct Planner {
 impl Planner {
     /// Records requests to check databases.
     pub fn note(&mut self, kicks: &Kicks, now: i64) {
-        self.asked.extend(kicks.databases.iter().map(|database| (*database, now)));
+        let displaced = self.displaced.keys().filter(|_| kicks.displaced);
+        self.asked.extend(kicks.databases.iter().chain(displaced).map(|database| (*database, now)));
         self.asked_for_all = if kicks.all { Some(now) } else { self.asked_for_all };
     }
 
@@ -234,7 +235,7 @@ mod tests {
     }
 
     fn one(database: u32) -> Kicks {
-        Kicks { databases: vec![database], all: false }
+        Kicks { databases: vec![database], ..Kicks::default() }
     }
 
     #[test]
@@ -256,6 +257,15 @@ mod tests {
         let slots = [slot(1, 1, State::NoExtension, 99), slot(2, 2, State::Idle, 50)];
         assert_eq!(plan(&mut planner, 100, &slots, &[]), [Action::Free { slot: 1 }]);
         planner
+    }
+
+    #[test]
+    fn server_wide_changes_wake_displaced_databases() {
+        let mut planner = absent();
+        planner.displace(&resting(2, 2, 700));
+        assert_eq!(plan(&mut planner, 101, &[], &[]), []);
+        planner.note(&Kicks { displaced: true, ..Kicks::default() }, seconds(102));
+        assert_eq!(plan(&mut planner, 102, &[], &[]), [start(2, None)]);
     }
 
     #[test]

@@ -43,6 +43,7 @@ pub struct Registry {
     holds: [Hold; HOLDS],
     kicks: [AtomicU32; KICKS],
     kick_all: AtomicBool,
+    kick_displaced: AtomicBool,
     /// Since when health() has missed a launcher that was never there; 0 if it has not.
     missed_since: AtomicI64,
     /// As many workers are to end as soon as they can, for databases that wait.
@@ -64,6 +65,7 @@ impl Default for Registry {
             holds: std::array::from_fn(|_| Hold::default()),
             kicks: std::array::from_fn(|_| AtomicU32::new(0)),
             kick_all: AtomicBool::new(false),
+            kick_displaced: AtomicBool::new(false),
             missed_since: AtomicI64::new(0),
             wanted: AtomicU32::new(0),
             waiting: AtomicU32::new(0),
@@ -232,6 +234,7 @@ impl Registry {
     /// Notifies all workers. The launcher starts the resting ones in its next round.
     pub fn ask_all(&self) {
         self.slots[LAUNCHER + 1..].iter().for_each(|slot| _ = slot.ask(clock::now()));
+        self.kick_displaced.store(true, ORDER);
     }
 
     /// The database may have got the extension, or a worker may come back to it. One that runs already may have looked too early.
@@ -248,7 +251,8 @@ impl Registry {
     /// Takes the databases that are queued for a check.
     pub fn take_kicks(&self) -> Kicks {
         let databases = self.kicks.iter().map(|kick| kick.swap(0, ORDER)).filter(|database| *database != 0);
-        Kicks { databases: databases.collect(), all: self.kick_all.swap(false, ORDER) }
+        let (all, displaced) = (self.kick_all.swap(false, ORDER), self.kick_displaced.swap(false, ORDER));
+        Kicks { databases: databases.collect(), all, displaced }
     }
 }
 
@@ -272,11 +276,13 @@ pub struct Kicks {
     pub databases: Vec<u32>,
     /// All of them.
     pub all: bool,
+    /// Those whose resting worker lost its slot to another database.
+    pub displaced: bool,
 }
 
 impl Kicks {
     /// True if none is to be looked at.
     pub fn is_empty(&self) -> bool {
-        !self.all && self.databases.is_empty()
+        !self.all && !self.displaced && self.databases.is_empty()
     }
 }

@@ -121,18 +121,20 @@ def test_room_that_suffices(make_server):
 
 @pytest.mark.slow
 def test_idle_workers_rest_until_needed(make_server):
-    """Databases without jobs rest. A reload wakes them, and so does joining a cluster."""
+    """Databases without jobs rest. A reload wakes them, and so do a prepared transaction and joining a cluster."""
     def resting(server):
         return server.query("SELECT database FROM orochi.workers() WHERE state = 'resting'", database="idle")
 
     config = {"max_prepared_transactions": 20, "max_worker_processes": 24, "wal_level": "logical"}
-    single, first, second = servers = [make_server(config=config, name=name) for name in ("single", "first", "second")]
+    single, writer, first, second = servers = [make_server(config=config, name=name) for name in ("single", "writer", "first", "second")]
     for server in servers:
         server.create_database("idle")
         # The last worker of a server never exits.
         server.create_database("busy")
         server.query("CREATE PROCEDURE nothing(int, jsonb) LANGUAGE sql AS ''; SELECT orochi.add_job('nothing', '15 seconds')", database="busy")
+    writer.query("CREATE TABLE t (a int) USING columnar", database="idle")
     process.wait_until(lambda: all(resting(server) == [("idle",)] for server in servers), 120, "the idle databases rest", 1)
     single.query("SELECT pg_reload_conf()")
+    writer.psql("BEGIN; INSERT INTO t VALUES (1); PREPARE TRANSACTION 'p'; COMMIT PREPARED 'p'", "idle")
     first.query("SELECT orochi.add_node('127.0.0.1', %s)", (second.port,), "idle")
     process.wait_until(lambda: not any(map(resting, servers)), 30, "the workers return", 0.2)

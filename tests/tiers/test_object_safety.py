@@ -207,3 +207,15 @@ def test_pipeline_reads_past_an_empty_page(origin, store, proxy):
     origin.psql("""CREATE TABLE loaded (id int);
         SELECT orochi.start_pipeline(pipeline_id) FROM orochi.create_pipeline('p', 's3', 'loaded', 'json', '{"prefix": "in/"}')""", "db")
     assert process.wait_until(lambda: origin.query("TABLE loaded", database="db"), 30, "the object is loaded", 0.1) == [("1",)]
+
+
+@pytest.mark.slow
+def test_objects_expire_in_an_idle_database(origin, store):
+    """The retention outlasts the time after which an idle worker exits."""
+    # The last worker of a server never exits.
+    origin.create_database("busy")
+    origin.query("CREATE PROCEDURE nothing(int, jsonb) LANGUAGE sql AS ''; SELECT orochi.add_job('nothing', '15 seconds')", database="busy")
+    set_retention(origin, 2)
+    drop(origin)
+    assert has_chunks(store)
+    process.wait_until(lambda: not has_chunks(store), 240, "the objects are deleted", 1)
