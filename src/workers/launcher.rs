@@ -88,7 +88,7 @@ impl Launcher {
         self.follow_server();
         let kicks = self.registry.take_kicks();
         self.planner.note(&kicks, clock::now());
-        if !kicks.is_empty() || self.listed_at.is_none_or(|at| at.elapsed() >= LISTING_PERIOD) {
+        if kicks.may_be_unlisted() || self.listed_at.is_none_or(|at| at.elapsed() >= LISTING_PERIOD) {
             self.list_databases();
         }
         let (slots, held) = (self.registry.views(), self.registry.held());

@@ -281,8 +281,8 @@ pub struct Kicks {
 }
 
 impl Kicks {
-    /// True if none is to be looked at.
-    pub fn is_empty(&self) -> bool {
-        !self.all && !self.displaced && self.databases.is_empty()
+    /// Whether one of them may be missing from the launcher's list. Displaced databases are always in it.
+    pub fn may_be_unlisted(&self) -> bool {
+        self.all || !self.databases.is_empty()
     }
 }
