@@ -6,6 +6,7 @@ import pytest
 
 from harness import process, settings
 from harness.server import Server
+from harness.workers import let_idle_workers_rest
 
 pytestmark = [pytest.mark.skipif(not settings.COLUMNAR, reason="a heap has no workers"), pytest.mark.once]
 
@@ -129,9 +130,7 @@ def test_idle_workers_rest_until_needed(make_server):
     single, writer, first, second = servers = [make_server(config=config, name=name) for name in ("single", "writer", "first", "second")]
     for server in servers:
         server.create_database("idle")
-        # The last worker of a server never exits.
-        server.create_database("busy")
-        server.query("CREATE PROCEDURE nothing(int, jsonb) LANGUAGE sql AS ''; SELECT orochi.add_job('nothing', '15 seconds')", database="busy")
+        let_idle_workers_rest(server)
     writer.query("CREATE TABLE t (a int) USING columnar", database="idle")
     process.wait_until(lambda: all(resting(server) == [("idle",)] for server in servers), 120, "the idle databases rest", 1)
     single.query("SELECT pg_reload_conf()")

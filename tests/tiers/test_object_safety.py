@@ -12,6 +12,7 @@ from harness.backup_status import DAY, FILE, write_status
 from harness.objects import ObjectServer
 from harness.s3_proxy import s3_proxy
 from harness.session import ok, perform
+from harness.workers import let_idle_workers_rest
 
 pytestmark = [pytest.mark.once, pytest.mark.skipif(not settings.COLUMNAR, reason="about columnar chunks")]
 INTACT = "SELECT count(*) FROM t WHERE word = md5(id::text)"
@@ -212,9 +213,7 @@ def test_pipeline_reads_past_an_empty_page(origin, store, proxy):
 @pytest.mark.slow
 def test_objects_expire_in_an_idle_database(origin, store):
     """The retention outlasts the time after which an idle worker exits."""
-    # The last worker of a server never exits.
-    origin.create_database("busy")
-    origin.query("CREATE PROCEDURE nothing(int, jsonb) LANGUAGE sql AS ''; SELECT orochi.add_job('nothing', '15 seconds')", database="busy")
+    let_idle_workers_rest(origin)
     set_retention(origin, 2)
     drop(origin)
     assert has_chunks(store)
