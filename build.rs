@@ -29,6 +29,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     for function in ["malloc", "calloc", "realloc", "strdup", "strndup", "pthread_create", "thrd_create"] {
         println!("cargo:rustc-cdylib-link-arg=-Wl,--wrap={function}");
     }
+    // See src/pg/error/originals.rs.
+    for function in ["CopyErrorData", "errfinish"] {
+        println!("cargo:rustc-cdylib-link-arg=-Wl,--wrap={function}");
+    }
     generate_bindings()
 }
 

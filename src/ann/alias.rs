@@ -3,7 +3,6 @@
 //! The alias has no members. The vector types belong to `orochi` and follow the alias from schema to schema, so a dump
 //! recreates them where its tables expect them. `place.sql` has the catalog operations.
 
-use crate::pg::error::error_fields;
 use crate::pg::node::parse_tree::Utility;
 use crate::pg::node::{NodeRef, c_string, child, items, nodes};
 use crate::pg::pg_sys::{Node, ObjectType, Oid};
@@ -46,7 +45,7 @@ pub unsafe fn may_concern(node: *const Node) -> bool {
 pub unsafe extern "C-unwind" fn intercept(node: *const Node) -> bool {
     // SAFETY: the statement outlives the utility hook that calls this, and is only read.
     let Some(statement) = (unsafe { NodeRef::new(node.cast_mut()) }) else { return false };
-    error_fields::keep(|| prepare(statement))
+    prepare(statement)
 }
 
 fn prepare(statement: NodeRef) -> bool {

@@ -1,7 +1,6 @@
 //! `orochi.vector_index_recall`: runs the measurement in `recall.sql` for each leaf index, as its owner.
 
 use crate::pg::compat::{list, pointers};
-use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
 use crate::pg::types::regclass::RegClass;
@@ -104,5 +103,5 @@ fn vector_index_recall(
         Some((RegClass(leaf), queries as i32, recall, min_recall, index_ms, exact_ms))
     };
     let leaves: Vec<Oid> = lookup(leaves, index.0).unwrap_or_default();
-    TableIterator::new(error_fields::keep(|| leaves.into_iter().filter_map(measure).collect::<Vec<_>>()))
+    TableIterator::new(leaves.into_iter().filter_map(measure).collect::<Vec<_>>())
 }

@@ -1,9 +1,8 @@
 //! An audit event and its JSON form, which the table, the spool and the server log share.
 
 use super::{backend, settings};
-use crate::pg::server::{self, worker};
+use crate::pg::server;
 use crate::pg::types::encoding::database_is_utf8;
-use pgrx::PgSqlErrorCode;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
@@ -100,12 +99,11 @@ impl Event {
         }
     }
 
-    pub fn set_error(&mut self, sqlstate: PgSqlErrorCode, message: Option<&str>) {
-        let code = worker::sqlstate_text(sqlstate);
+    pub fn set_error(&mut self, code: &str, message: Option<&str>) {
         // Data exceptions and errors from PL/pgSQL may quote the values of a row.
         let may_quote_rows = code.starts_with("22") && code != "22023" || code.starts_with("P0");
         self.error = message.filter(|_| !may_quote_rows).map(truncated);
-        self.sqlstate = Some(code);
+        self.sqlstate = Some(code.to_owned());
     }
 
     pub fn is_expired(&self) -> bool {

@@ -116,7 +116,7 @@ impl Operation {
     }
 
     fn fail(&mut self, failure: &Failure) {
-        self.event.set_error(failure.sqlstate, (!self.hides_message).then_some(&failure.message));
+        self.event.set_error(failure.code(), (!self.hides_message).then_some(&failure.message));
         self.finish(Outcome::Failed);
     }
 

@@ -7,7 +7,7 @@ use super::definition::{Distribution, PROVIDER};
 use super::map::{self, ClusterMap};
 use crate::pg::catalog::label;
 use crate::pg::compat::locks;
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, database};
 use crate::pg::transaction::callbacks::{self, Event};
@@ -62,7 +62,7 @@ pub fn check_table(table: Oid) -> Result<(), OrochiError> {
 #[pg_guard]
 pub extern "C-unwind" fn check_writes() {
     if is_former_database() && label::relations(PROVIDER).into_iter().any(locks::holds_row_exclusive) {
-        error_fields::keep(|| check().or_raise());
+        check().or_raise();
     }
 }
 

@@ -23,7 +23,6 @@ use crate::pg::access::table_stats::ColumnWidths;
 use crate::pg::access::tid::Tid;
 use crate::pg::compat::table_am::{self, Versioned};
 use crate::pg::error::OrochiError;
-use crate::pg::error::error_fields::keep;
 use crate::pg::pg_sys::{Oid, Relation, TableScanDesc, TupleTableSlot};
 use crate::pg::transaction::ids::Cid;
 use crate::pg::transaction::snapshot::{Kind, Snap};
@@ -476,11 +475,11 @@ unsafe extern "C-unwind" fn relation_copy_for_cluster(
     recently_dead: *mut f64,
 ) {
     // SAFETY: `new` was created with the row type of `old`, `index` is null or an open index of `old`, and the counts are outputs.
-    keep(|| unsafe {
+    unsafe {
         *tuples = storage::rewrite(rel(old), rel(new), (!index.is_null()).then(|| Rel::new(index)));
         *vacuumed = 0.0;
         *recently_dead = 0.0;
-    })
+    }
 }
 
 #[pg_guard]
@@ -520,7 +519,7 @@ unsafe extern "C-unwind" fn index_build_range_scan(
     desc: TableScanDesc,
 ) -> f64 {
     // SAFETY: `info`, `callback` and `state` belong to the build of `index`. `desc` is null, or a scan with a snapshot that the callee must end.
-    keep(|| unsafe {
+    unsafe {
         let (target, callback) = (IndexTarget::new(rel(relation), index, info), BuildCallback::new(callback, state));
         if start != 0 || count != pg_sys::InvalidBlockNumber {
             return index_build::build(target, callback, Extent::Blocks(start, count));
@@ -532,7 +531,7 @@ unsafe extern "C-unwind" fn index_build_range_scan(
         let alive = index_build::build(target, callback, extent);
         TableScan::end(desc);
         alive
-    })
+    }
 }
 
 #[pg_guard]
@@ -544,13 +543,13 @@ unsafe extern "C-unwind" fn index_validate_scan(
     state: *mut pg_sys::ValidateIndexState,
 ) {
     // SAFETY: `info` describes `index`, the snapshot is registered, and `validate_index` has sorted the TIDs in `state`.
-    keep(|| unsafe {
+    unsafe {
         index_build::validate(
             IndexTarget::new(rel(relation), index, info),
             Snap::new(snapshot),
             Validation::new(&mut *state),
         )
-    })
+    }
 }
 
 #[pg_guard]

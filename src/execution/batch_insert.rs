@@ -9,7 +9,7 @@ use super::expression::Datums;
 use super::node_map::NodeMap;
 use super::{append_input, batch_bytes, settings};
 use crate::columnar::{am, write::insert};
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::{ExecNode, Slot, SlotKind};
 use crate::pg::memory::reserve;
 use crate::pg::node::{Ref, field, items};
@@ -119,7 +119,7 @@ impl Loader {
                 check_for_interrupts();
                 reserve::check()?;
                 self.batch.columns.clear();
-                let Some(batch) = error_fields::keep(|| self.source.produce(&|_| true))? else { return Ok(None) };
+                let Some(batch) = self.source.produce(&|_| true)? else { return Ok(None) };
                 self.values = batch.columns.iter().map(|column| Datums::new(column, &batch.rows, batch.len)).collect();
                 (self.batch, self.tries_batch) = (batch, !self.slot.is_empty());
                 continue;

@@ -17,7 +17,7 @@ use super::batch_source::Source;
 use super::batch_store::BatchStore;
 use super::node_map::NodeMap;
 use super::slot_rows::SlotRows;
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::{ExecNode, Slot, SlotKind};
 use crate::pg::node::PlanView;
 use crate::pg::pg_sys::{self, CteScanState, Datum, PlanState, TupleTableSlot};
@@ -152,7 +152,7 @@ impl Spool {
 #[pg_guard]
 unsafe extern "C-unwind" fn next_row(node: *mut PlanState) -> *mut TupleTableSlot {
     let spool = NodeMap::get(&SPOOLS, node).ok_or_else(|| OrochiError::Internal("CTE has no spool".into()));
-    error_fields::keep(|| spool.and_then(|spool| spool.borrow_mut().next_row()).or_raise())
+    spool.and_then(|spool| spool.borrow_mut().next_row()).or_raise()
 }
 
 /// Runs when the query ends normally. After an error, its resource owner removes the file.

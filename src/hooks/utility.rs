@@ -22,7 +22,6 @@ use crate::pg::compat;
 use crate::pg::copy::Statement;
 use crate::pg::error::OrRaise;
 use crate::pg::error::OrochiError;
-use crate::pg::error::error_fields;
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::reserve;
 use crate::pg::node::NodeRef;
@@ -50,7 +49,7 @@ struct Wrapped<'a> {
 #[pg_guard]
 extern "C-unwind" fn call_wrapped(call: &Wrapped) {
     // SAFETY: the bodies in this file own nothing that an ERROR could leak.
-    error_fields::keep(|| (call.wrapper)(&|| unsafe { pg_sys::ffi::pg_guard_ffi_boundary(call.body) }));
+    (call.wrapper)(&|| unsafe { pg_sys::ffi::pg_guard_ffi_boundary(call.body) });
 }
 
 /// Calls `body`, through `wrapper` if that is needed.
@@ -498,49 +497,43 @@ unsafe fn report_copied(completion: *mut QueryCompletion, rows: u64) {
 /// The number of rows, or -1 if the format is not Parquet.
 #[pg_guard]
 extern "C-unwind" fn copy_parquet(statement: Statement, planned: &PlannedStmt) -> i64 {
-    error_fields::keep(|| {
-        if !parquet::is_requested(&statement) {
-            return -1;
-        }
-        let refuse = |why: &str, hint| {
-            Err(OrochiError::Unsupported { what: format!("cannot use COPY with format parquet {why}"), hint })
-        };
-        let rows = match statement.reads_into_table() {
-            _ if owner_code::is_confined() => refuse("in a function that a table conversion or move calls", None),
-            true if PREVIOUS.get().is_some_and(|it| it.process_utility.is_some() && it.checks_permissions) => refuse(
-                "where an auditing library would not see it",
-                Some("List orochi before that library in shared_preload_libraries."),
-            ),
-            true => parquet::import(&statement),
-            false => parquet::export(&statement, planned),
-        }
-        .or_raise();
-        if !write_buffer::is_empty() {
-            write_buffer::flush_current();
-        }
-        rows.cast_signed()
-    })
+    if !parquet::is_requested(&statement) {
+        return -1;
+    }
+    let refuse = |why: &str, hint| {
+        Err(OrochiError::Unsupported { what: format!("cannot use COPY with format parquet {why}"), hint })
+    };
+    let rows = match statement.reads_into_table() {
+        _ if owner_code::is_confined() => refuse("in a function that a table conversion or move calls", None),
+        true if PREVIOUS.get().is_some_and(|it| it.process_utility.is_some() && it.checks_permissions) => refuse(
+            "where an auditing library would not see it",
+            Some("List orochi before that library in shared_preload_libraries."),
+        ),
+        true => parquet::import(&statement),
+        false => parquet::export(&statement, planned),
+    }
+    .or_raise();
+    if !write_buffer::is_empty() {
+        write_buffer::flush_current();
+    }
+    rows.cast_signed()
 }
 
 /// The number of rows, or -1 if the table is local.
 #[pg_guard]
 extern "C-unwind" fn copy_to_nodes(statement: Statement) -> i64 {
-    error_fields::keep(|| {
-        write::copy::fill(&statement, hypertable::copy::router)
-            .or_raise()
-            .map_or(-1, |rows| i64::try_from(rows).unwrap_or(i64::MAX))
-    })
+    write::copy::fill(&statement, hypertable::copy::router)
+        .or_raise()
+        .map_or(-1, |rows| i64::try_from(rows).unwrap_or(i64::MAX))
 }
 
 /// The number of rows, or -1 if the statement is left to PostgreSQL. Errors keep all their fields.
 #[pg_guard]
 extern "C-unwind" fn copy_from(statement: Statement, may_use_workers: bool) -> i64 {
-    error_fields::keep(|| {
-        let rows = hypertable::copy::execute(&statement).or_else(|| {
-            (may_use_workers && columnar::copy::is_wanted()).then(|| columnar::copy::execute(&statement)).flatten()
-        });
-        rows.map_or(-1, |rows| i64::try_from(rows).unwrap_or(i64::MAX))
-    })
+    let rows = hypertable::copy::execute(&statement).or_else(|| {
+        (may_use_workers && columnar::copy::is_wanted()).then(|| columnar::copy::execute(&statement)).flatten()
+    });
+    rows.map_or(-1, |rows| i64::try_from(rows).unwrap_or(i64::MAX))
 }
 
 /// True for the kinds of statement that [`before_utility`] does something about.

@@ -9,7 +9,6 @@
 use super::now;
 use crate::partitioning::parts;
 use crate::pg::catalog::{RelKind, caches};
-use crate::pg::error::error_fields;
 use crate::pg::executor::ExecFlags;
 use crate::pg::memory::{Context, stack};
 use crate::pg::node::plan_notes::{Note, append, record, values};
@@ -112,7 +111,7 @@ fn is_stale(plan: Ref<PlannedStmt>) -> bool {
 #[pg_guard]
 pub unsafe extern "C-unwind" fn replan(query: *mut QueryDesc, flags: i32) -> pg_sys::MemoryContext {
     // SAFETY: the old plan holds the locks of its query, which is copied again because the plan may be cached.
-    error_fields::keep(|| unsafe {
+    unsafe {
         let plan = Ref::of((*query).plannedstmt);
         let Some(mut options) = values(plan, Note::CursorOptions).next().filter(|_| is_stale(plan)) else {
             return null_mut();
@@ -132,7 +131,7 @@ pub unsafe extern "C-unwind" fn replan(query: *mut QueryDesc, flags: i32) -> pg_
             statement::waive_checked_privileges((*query).plannedstmt);
         }
         memory.raw()
-    })
+    }
 }
 
 /// An SQL function keeps its stale plan for all calls in a statement, so the replacements must not accumulate.

@@ -45,7 +45,7 @@ pub extern "C-unwind" fn orochi_job_main(argument: Datum) {
     });
     worker::report_activity(None);
     let failure = outcome.as_ref().err().map(|failure| {
-        let sqlstate = worker::sqlstate_text(failure.sqlstate);
+        let sqlstate = failure.code().to_owned();
         (sqlstate, failure.message.as_str(), failure.detail.as_deref())
     });
     let failure = failure.as_ref().map(|(sqlstate, message, detail)| (sqlstate.as_str(), *message, *detail));

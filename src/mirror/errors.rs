@@ -1,7 +1,7 @@
 //! The errors of mirrors, and how a worker classifies them.
 
+use crate::pg::error::OrochiError;
 use crate::pg::error::report::Report;
-use crate::pg::error::{OrochiError, capture};
 use crate::pg::server::worker;
 use pgrx::PgSqlErrorCode;
 
@@ -82,13 +82,7 @@ pub fn is_transient_code(sqlstate: &str) -> bool {
     ["08", "40", "57", "53300", "55006", "55P03"].iter().any(|prefix| sqlstate.starts_with(prefix))
 }
 
-/// Like [`worker::attempt`], but keeps the hint.
+/// Like [`worker::attempt`], with the error as a report.
 pub fn attempt<R>(body: impl FnOnce() -> R) -> Result<R, Box<Report>> {
-    let mut hint = None;
-    let outcome =
-        worker::attempt(|| capture::on_error(body, |caught| hint = caught.report().hint().map(str::to_owned)));
-    outcome.map_err(|failure| {
-        let (sqlstate, message, detail) = (worker::sqlstate_text(failure.sqlstate), failure.message, failure.detail);
-        Box::new(Report { sqlstate, message, detail, hint, ..Report::default() })
-    })
+    worker::attempt(body).map_err(|failure| Box::new(failure.into_report()))
 }

@@ -71,5 +71,5 @@ fn stop() {
 }
 
 fn failure(message: String) -> Failure {
-    Failure { sqlstate: PgSqlErrorCode::ERRCODE_IO_ERROR, message, detail: None }
+    Failure::new(PgSqlErrorCode::ERRCODE_IO_ERROR, message)
 }

@@ -2,7 +2,6 @@
 
 use super::source::{Batch, Payload};
 use crate::pg::error::Failure;
-use crate::pg::server::worker::{self};
 use orochi_formats::{Layout, Malformed};
 
 /// A message from a source, or a dead letter that is replayed.
@@ -130,7 +129,7 @@ impl From<Malformed> for Box<LoadError> {
 /// Classifies by SQLSTATE alone. Callers that know which step has failed refine the scope.
 impl From<Failure> for Box<LoadError> {
     fn from(failure: Failure) -> Self {
-        let sqlstate = worker::sqlstate_text(failure.sqlstate);
+        let sqlstate = failure.code().to_owned();
         let scope = match &sqlstate[..2] {
             _ if sqlstate == SEQUENCE_EXHAUSTED || sqlstate == WRONG_OBJECT_STATE => Scope::Pipeline,
             // Cardinality, data, constraints, WITH CHECK OPTION, limits, RAISE EXCEPTION.

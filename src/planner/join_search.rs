@@ -3,7 +3,7 @@
 use crate::execution::batch_path::{batch_cost, unparameterized};
 use crate::execution::vector_join::planning::probe_cost;
 use crate::execution::vector_join::robustness::Candidates;
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{NodeList, PlannerRel, Ref, costs, nodes, relids};
 use crate::pg::pg_sys::{self, List, PlannerInfo, RelOptInfo};
 use pgrx::pg_guard;
@@ -28,17 +28,15 @@ pub unsafe extern "C-unwind" fn search(root: *mut PlannerInfo, relations: *mut L
         return std::ptr::null_mut();
     }
     let is_beam = allows_heuristics && is_unconstrained && relations.len() > MAX_EXHAUSTIVE;
-    error_fields::keep(|| {
-        let candidates = Candidates::collect(root);
-        let join = root.search_joins(relations, |joins| {
-            joins.iter().for_each(|join| candidates.replace_risky_paths(root, *join));
-            if is_beam {
-                joins.sort_by_cached_key(|join| overhead(*join, relations) as i64);
-                joins.truncate(BEAM_WIDTH);
-            }
-        });
-        join.ok_or_else(|| OrochiError::Internal("could not find a join order".into())).or_raise().raw()
-    })
+    let candidates = Candidates::collect(root);
+    let join = root.search_joins(relations, |joins| {
+        joins.iter().for_each(|join| candidates.replace_risky_paths(root, *join));
+        if is_beam {
+            joins.sort_by_cached_key(|join| overhead(*join, relations) as i64);
+            joins.truncate(BEAM_WIDTH);
+        }
+    });
+    join.ok_or_else(|| OrochiError::Internal("could not find a join order".into())).or_raise().raw()
 }
 
 /// Ranks joins of different relations: the cost beyond the scans, which every order needs, plus a charge for the rows that remain.

@@ -2,7 +2,6 @@
 //! when both the alias's schema and `orochi` are on the search path.
 
 use crate::hypertable::key::Kind;
-use crate::pg::error::error_fields;
 use crate::pg::fmgr::frame::Frame;
 use crate::pg::spi;
 use pgrx::datum::Internal;
@@ -17,7 +16,7 @@ const DROP_ARGUMENTS: [&str; 6] =
 #[pg_extern(sql = false)]
 fn timescale_create_hypertable(frame: Frame) -> Internal {
     let arguments: [_; CREATE_ARGUMENTS] = std::array::from_fn(|number| frame.spi_argument(number));
-    let row = error_fields::keep(|| spi::execute_one::<PgHeapTuple<AllocatedByRust>>(CREATE, &arguments));
+    let row = spi::execute_one::<PgHeapTuple<AllocatedByRust>>(CREATE, &arguments);
     Internal::from(row.and_then(PgHeapTuple::into_composite_datum))
 }
 
@@ -31,7 +30,7 @@ fn timescale_drop_chunks(frame: Frame) -> SetOfIterator<'static, String> {
         .map(|number| format!("{} => ${}", DROP_ARGUMENTS[number], number + 1))
         .collect();
     let query = format!("SELECT ARRAY(SELECT orochi.drop_chunks({}))", passed.join(", "));
-    let names = error_fields::keep(|| spi::execute_one::<Vec<String>>(&query, &arguments));
+    let names = spi::execute_one::<Vec<String>>(&query, &arguments);
     SetOfIterator::new(names.unwrap_or_default())
 }
 

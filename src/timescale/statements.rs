@@ -2,7 +2,7 @@
 
 use crate::partitioning::parts::statements::Next;
 use crate::pg::catalog::{self, RelKind, timescale_alias};
-use crate::pg::error::{OrochiError, error_fields};
+use crate::pg::error::OrochiError;
 use crate::pg::node::parse_tree::{relation, relation_to_create, string};
 use crate::pg::node::{NodeRef, Ref, copy_with, field, items, set};
 use crate::pg::pg_sys::{self, AlterTableType, DefElem, NodeTag, Oid, PlannedStmt};
@@ -35,14 +35,12 @@ pub unsafe extern "C-unwind" fn intercept(statement: *mut PlannedStmt, execute: 
         let copy = Ref::alloc(PlannedStmt { utilityStmt: node.raw(), ..*statement });
         pg_sys::ffi::pg_guard_ffi_boundary(|| (execute.0)(copy.raw()));
     };
-    error_fields::keep(|| {
-        node.cast().into_iter().for_each(create_orochi_for_alias);
-        node.cast()
-            .and_then(alter_table)
-            .or_else(|| create_table(node.cast()?, execute))
-            .or_else(|| create_index(node.cast()?, execute))
-            .is_some()
-    })
+    node.cast().into_iter().for_each(create_orochi_for_alias);
+    node.cast()
+        .and_then(alter_table)
+        .or_else(|| create_table(node.cast()?, execute))
+        .or_else(|| create_index(node.cast()?, execute))
+        .is_some()
 }
 
 /// Applications omit CASCADE. This runs with the user's own privileges.

@@ -201,7 +201,7 @@ impl Maintenance {
             Ok(Err(error)) => {
                 // The job has returned in the middle of its transaction, if it has one open.
                 worker::abort_transaction();
-                Err(Failure { sqlstate: error.sqlstate, message: error.message, detail: None })
+                Err(Failure::new(error.sqlstate, error.message))
             }
             Err(failure) => Err(failure),
         };

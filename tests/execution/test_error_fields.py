@@ -11,7 +11,7 @@ _SETUP = """
     CREATE FUNCTION fails(i int) RETURNS int LANGUAGE plpgsql IMMUTABLE PARALLEL SAFE AS $$
     BEGIN
         IF i = 500 THEN
-            RAISE EXCEPTION 'no' USING DETAIL = 'a', HINT = 'b', SCHEMA = 'c', TABLE = 'd', COLUMN = 'e', DATATYPE = 'f', CONSTRAINT = 'g';
+            RAISE EXCEPTION 'no' USING ERRCODE = 'AB123', DETAIL = 'a', HINT = 'b', SCHEMA = 'c', TABLE = 'd', COLUMN = 'e', DATATYPE = 'f', CONSTRAINT = 'g';
         END IF;
         RETURN i;
     END $$;
@@ -66,3 +66,14 @@ def test_fields(database, name):
     expected = fields("heap")
     assert expected[_FIELDS.index("context")]
     assert fields("columnar") == expected
+
+
+def test_text_that_is_not_utf8(server):
+    server.query("CREATE DATABASE latin_errors TEMPLATE template0 ENCODING LATIN1 LOCALE 'C'")
+    connection = server.connect("latin_errors")
+    with connection.cursor() as cursor:
+        cursor.execute("""CREATE EXTENSION orochi; CREATE TABLE t USING columnar AS SELECT 'caf' || chr(233) AS word""")
+        with pytest.raises(psycopg2.Error, match='"café"'):
+            cursor.execute("CREATE INDEX ON t ((word::int))")
+    connection.close()
+    server.query("DROP DATABASE latin_errors WITH (FORCE)")

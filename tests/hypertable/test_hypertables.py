@@ -551,7 +551,7 @@ def test_errors_of_the_maker(server, db, database):
     ok(db, "SELECT orochi.create_hypertable('m', 'time', 10)")
     ok(db, "CREATE OR REPLACE FUNCTION most() RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RAISE EXCEPTION ''not today''; END'")
     outcome = perform(db, "INSERT INTO m VALUES (1, 1)")
-    assert outcome.error[0] == "P0001" and "not today" in outcome.detail, outcome
+    assert outcome.error == ("P0001", None, "not today"), outcome
     ok(db, "CREATE OR REPLACE FUNCTION most() RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN 1000; END'")
     other = server.connect(database)
     ok(other, "BEGIN; LOCK TABLE m IN SHARE UPDATE EXCLUSIVE MODE")

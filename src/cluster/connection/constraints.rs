@@ -4,7 +4,6 @@ use super::link::Link;
 use super::{acquire, backend, nesting, pool};
 use crate::cluster::definition::Distribution;
 use crate::pg::catalog::constraints;
-use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{Ref, c_string, nodes};
 use crate::pg::server::backend::with_client_statement;
@@ -20,21 +19,19 @@ const COMMAND: &str = "SET CONSTRAINTS";
 pub unsafe extern "C-unwind" fn after(statement: *const pg_sys::ConstraintsSetStmt) {
     // SAFETY: the parse tree lives until ProcessUtility returns.
     let statement = unsafe { Ref::of(statement.cast_mut()) };
-    error_fields::keep(|| {
-        let named = nodes!(statement.constraints);
-        let shared = named.items::<pg_sys::RangeVar>().filter_map(|name| {
-            // SAFETY: `name` is a node of that parse tree.
-            let (schema, tables) = unsafe { constraints::find(name.raw()) }?;
-            let is_shared = tables.into_iter().any(|table| Distribution::of(table).is_some());
-            is_shared.then(|| qualified_name(schema, c_string!(name.relname).unwrap_or_default()))
-        });
-        let names = if named.is_empty() { "ALL".to_owned() } else { shared.collect::<Vec<_>>().join(", ") };
-        if names.is_empty() {
-            return;
-        }
-        let mode = if statement.deferred { "DEFERRED" } else { "IMMEDIATE" };
-        propagate(format!("{COMMAND} {names} {mode}")).or_raise();
+    let named = nodes!(statement.constraints);
+    let shared = named.items::<pg_sys::RangeVar>().filter_map(|name| {
+        // SAFETY: `name` is a node of that parse tree.
+        let (schema, tables) = unsafe { constraints::find(name.raw()) }?;
+        let is_shared = tables.into_iter().any(|table| Distribution::of(table).is_some());
+        is_shared.then(|| qualified_name(schema, c_string!(name.relname).unwrap_or_default()))
     });
+    let names = if named.is_empty() { "ALL".to_owned() } else { shared.collect::<Vec<_>>().join(", ") };
+    if names.is_empty() {
+        return;
+    }
+    let mode = if statement.deferred { "DEFERRED" } else { "IMMEDIATE" };
+    propagate(format!("{COMMAND} {names} {mode}")).or_raise();
 }
 
 fn propagate(statement: String) -> Result<(), OrochiError> {

@@ -5,7 +5,7 @@ use super::protocol::{Caller, Origin};
 use crate::cluster::map::NodeId;
 use crate::pg::client::row_buffer::TextResult;
 use crate::pg::error::OrochiError;
-use crate::pg::error::report::Report;
+use crate::pg::error::report::{InternalQuery, Report};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::ffi::CString;
@@ -51,6 +51,21 @@ pub struct Envelope {
     /// Identifies the sender's wait, if it is suspended.
     pub token: Option<u32>,
     pub steps: Vec<Step>,
+}
+
+/// What follows the steps in a message: the internal query of a failed reply. Versions before 0.6.0 ignore it.
+pub fn trailer(steps: &[Step]) -> InternalQuery {
+    match steps.last() {
+        Some(Step::Reply(Err(report))) => report.internal_query.clone(),
+        _ => InternalQuery::default(),
+    }
+}
+
+/// Versions before 0.6.0 send no [`trailer`].
+pub fn apply_trailer(steps: &mut [Step], trailer: &[u8]) {
+    if let Some(Step::Reply(Err(report))) = steps.last_mut() {
+        report.internal_query = postcard::from_bytes(trailer).unwrap_or_default();
+    }
 }
 
 #[derive(Default)]

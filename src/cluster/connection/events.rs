@@ -4,7 +4,6 @@ use super::link::Link;
 use super::wait::WaitLimit;
 use super::{backend, notices, pool, relay, remote_settings};
 use crate::pg::client::libpq::TransactionState;
-use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::exhaustion;
 use crate::pg::server::identity::CurrentUser;
@@ -71,7 +70,7 @@ extern "C-unwind" fn end_subtransaction(is_rolled_back: bool) {
     let links = pool::in_transaction().into_iter().filter(|link| link.level.get() >= level).collect::<Vec<_>>();
     match is_rolled_back {
         true => roll_back(&links, level),
-        false => error_fields::keep(|| release(&links).or_raise()),
+        false => release(&links).or_raise(),
     }
     for link in links {
         link.level.set(level - 1);

@@ -271,8 +271,7 @@ impl Link {
             return self.connection_error(WaitError::Lost);
         }
         let Node { id, host, port, .. } = &*self.node();
-        let place = format!("node {id} at {host}:{port}");
-        report.context = Some(report.context.map_or(place.clone(), |context| format!("{context}\n{place}")));
+        report.add_context(&format!("node {id} at {host}:{port}"));
         OrochiError::Reported(Box::new(report))
     }
 }

@@ -3,7 +3,7 @@
 //! libpq reports them in a callback that must not raise errors, so they are queued. The queues are drained whenever the session waits for a node or reads its result.
 
 use super::backend::notify;
-use super::conversation::{Envelope, Step};
+use super::conversation::{self, Envelope, Step};
 use super::protocol::{CALLBACK_SQLSTATE, NOTIFICATION_SQLSTATE, Notification, RELAY_SQLSTATE, SETTINGS_SQLSTATE};
 use super::{callback, pool, remote_settings};
 use crate::cluster::sequence_values;
@@ -116,7 +116,8 @@ pub fn discard(level: i32) {
 /// Queues a participant's message on its link. Raises nothing.
 fn receive_steps(mut report: Report) {
     let bytes = BASE64_STANDARD.decode(&report.message).unwrap_or_default();
-    let Ok(Envelope { sender, token, mut steps }) = postcard::from_bytes(&bytes) else { return };
+    let Ok((Envelope { sender, token, mut steps }, trailer)) = postcard::take_from_bytes(&bytes) else { return };
+    conversation::apply_trailer(&mut steps, trailer);
     if let Some(Step::Execute(request)) = steps.last_mut() {
         request.context = report.context.take();
     }

@@ -4,7 +4,6 @@ use super::acquire;
 use super::reply::Reply;
 use crate::cluster::map::{self, NodeId};
 use crate::pg::client::libpq::Status;
-use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::node::NodeRef;
@@ -19,7 +18,7 @@ fn run_on_nodes(
     statement: NotNull<&str>,
     node_ids: default!(Option<Vec<Option<i32>>>, "NULL"),
 ) -> TableIterator<'static, (name!(node_id, i32), name!(result, Option<Vec<Option<String>>>))> {
-    error_fields::keep(|| TableIterator::new(run(statement.0, node_ids).or_raise()))
+    TableIterator::new(run(statement.0, node_ids).or_raise())
 }
 
 fn run(statement: &str, node_ids: Option<Vec<Option<i32>>>) -> Result<Vec<Row>, OrochiError> {

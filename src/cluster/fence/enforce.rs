@@ -3,7 +3,7 @@
 use super::{IS_ADMITTED, IS_EXEMPT, MESSAGE, Mode, check, closure, explain, is_closed, sessions};
 use crate::pg::catalog::{self, Catalog, lookup};
 use crate::pg::compat::workers::Port;
-use crate::pg::error::{OrRaise, error_fields};
+use crate::pg::error::OrRaise;
 use crate::pg::node::Ref;
 use crate::pg::pg_sys::panic::ErrorReport;
 use crate::pg::pg_sys::{self, Oid};
@@ -91,14 +91,14 @@ extern "C-unwind" fn at_transaction_event(event: Event) {
 extern "C-unwind" fn check_commit() {
     // An exiting backend commits only to drop its temporary tables.
     if Xid::top_if_assigned().is_some() && !backend::is_exiting() {
-        error_fields::keep(|| check().or_raise());
+        check().or_raise();
     }
 }
 
 /// Call if [`is_closed`].
 #[pg_guard]
 pub extern "C-unwind" fn check_copy() {
-    error_fields::keep(|| check().or_raise());
+    check().or_raise();
 }
 
 /// Call if [`is_closed`]. System catalogs stay readable, and for clients Orochi's own tables too, so that `health()` works.
@@ -116,6 +116,6 @@ pub unsafe extern "C-unwind" fn check_plan(plan: *const pg_sys::PlannedStmt, ser
     // SAFETY: a plan that is about to be executed is well-formed, and is only read here.
     let mut tables = unsafe { Ref::of(plan.cast_mut()) }.entries().map(|entry| entry.relid);
     if !process::is_parallel_worker() && tables.any(is_fenced) {
-        error_fields::keep(|| check().or_raise());
+        check().or_raise();
     }
 }

@@ -3,6 +3,7 @@
 use crate::audit::{self, Event, Outcome};
 use crate::cluster::map::moves::{Ending, Move, MoveResult};
 use crate::cluster::map::{self, ClusterMap};
+use crate::pg::error::report::sqlstate_text;
 use crate::workers::jobs::JobContext;
 use serde_json::json;
 use std::cell::Cell;
@@ -52,7 +53,7 @@ fn event(map: &ClusterMap, ended: &Move, ending: &Ending) -> Event {
         MoveResult::Done { .. } => Outcome::Succeeded,
         MoveResult::Cancelled => Outcome::Cancelled,
         MoveResult::Failed { sqlstate, message } => {
-            event.set_error((*sqlstate).into(), Some(message));
+            event.set_error(&sqlstate_text(*sqlstate), Some(message));
             Outcome::Failed
         }
     };

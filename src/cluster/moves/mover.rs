@@ -107,7 +107,7 @@ fn decide(running: &Move, last_error: &mut Option<String>) -> Option<MoveResult>
         Err(failure) => failure,
     };
     progress::enter(Phase::Retrying);
-    let (sqlstate, message) = (worker::sqlstate_text(failure.sqlstate), describe(&failure));
+    let (sqlstate, message) = (failure.code().to_owned(), describe(&failure));
     log!("shard move {} was rolled back: {message}", running.id);
     if !TRANSIENT.iter().any(|prefix| sqlstate.starts_with(prefix)) && !is_done() {
         return Some(MoveResult::Failed { sqlstate: failure.sqlstate as i32, message });
@@ -148,7 +148,7 @@ fn commit(body: impl FnOnce(&tables::AllNodes) -> Result<Instant, OrochiError>) 
 
 fn describe(failure: &Failure) -> String {
     // The history is visible to monitoring roles, and the detail of a constraint violation has the row.
-    let detail = failure.detail.as_ref().filter(|_| !worker::sqlstate_text(failure.sqlstate).starts_with("23"));
+    let detail = failure.detail.as_ref().filter(|_| !failure.code().starts_with("23"));
     let mut text = detail.map_or_else(|| failure.message.clone(), |detail| format!("{}: {detail}", failure.message));
     text.truncate(text.floor_char_boundary(MAX_MESSAGE_BYTES));
     text

@@ -10,7 +10,6 @@ use crate::cluster::map::{self, NodeId};
 use crate::cluster::tables::here;
 use crate::columnar::mover::handover::{self, ColdStripe};
 use crate::pg::catalog::unsharded::Rows;
-use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;
 use crate::pg::{LockMode, OpenRel, server};
@@ -155,5 +154,5 @@ fn shard_move_request(request: &str) -> String {
     if !matches!(request, Request::Progress { .. }) && !server::is_superuser() {
         OrochiError::Forbidden { what: "must be superuser to move shards".into() }.raise();
     }
-    error_fields::keep(|| here(|| request.execute()).or_raise().to_string())
+    here(|| request.execute()).or_raise().to_string()
 }

@@ -4,7 +4,7 @@ use crate::cluster::{map, stream};
 use crate::pg::catalog::invalidation::Listener;
 use crate::pg::catalog::relations;
 use crate::pg::compat::locks;
-use crate::pg::error::{OrochiError, error_fields};
+use crate::pg::error::OrochiError;
 use crate::pg::logical::subscription;
 use crate::pg::pg_sys::Oid;
 use crate::pg::transaction::callbacks::{self, Event};
@@ -44,13 +44,11 @@ extern "C-unwind" fn check_writes() {
     let written = tables.iter().copied().find(|table| locks::holds_row_exclusive(*table));
     REMOTE_TABLES.set(Some((count, tables)));
     let Some(table) = written else { return };
-    error_fields::keep(|| {
-        OrochiError::OperationFailed {
-            what: format!("cannot replicate into table {} on this node", relations::sql_name(table)),
-            sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
-            detail: "It has rows on other nodes.".into(),
-            hint: Some(stream::SUBSCRIPTION_HINT),
-        }
-        .raise()
-    })
+    OrochiError::OperationFailed {
+        what: format!("cannot replicate into table {} on this node", relations::sql_name(table)),
+        sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
+        detail: "It has rows on other nodes.".into(),
+        hint: Some(stream::SUBSCRIPTION_HINT),
+    }
+    .raise()
 }

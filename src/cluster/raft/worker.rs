@@ -69,8 +69,7 @@ pub extern "C-unwind" fn orochi_cluster_main(argument: pg_sys::Datum) {
     match result {
         Ok(()) => fence::set(Mode::Open, None),
         Err(error) => {
-            let failure =
-                Failure { sqlstate: PgSqlErrorCode::ERRCODE_IO_ERROR, message: error.to_string(), detail: None };
+            let failure = Failure::new(PgSqlErrorCode::ERRCODE_IO_ERROR, error.to_string());
             seat.record("Raft worker", failure);
         }
     }

@@ -7,7 +7,7 @@ use super::Routing;
 use super::plan_cache::PlanCache;
 use super::route::{Contents, Destination, Route, Span};
 use crate::cluster::shard_pruning::KeyFilter;
-use crate::pg::error::{OrochiError, error_fields};
+use crate::pg::error::OrochiError;
 use crate::pg::executor::substatement::with_value;
 use crate::pg::memory::{Context, ScratchContext};
 use crate::pg::node::plan_notes::{self, Note};
@@ -144,24 +144,22 @@ impl Statement {
 pub unsafe extern "C-unwind" fn resolve(query: *mut QueryDesc, planner: Planner) -> MemoryContext {
     // SAFETY: a query that is about to start has a plan.
     let (query, placeholder) = unsafe { (Ref::of(query), Ref::of((*query).plannedstmt)) };
-    error_fields::keep(|| {
-        let statement = Statement::of(placeholder);
-        let destination = match statement.destination(query) {
-            Destination::Shard(_) if statement.shares_local_plan.get() => Destination::Local,
-            other => other,
-        };
-        let plan = |parameters| {
-            let (copy, routing) = (statement.query.copy().raw(), statement.route.routing(destination));
-            let (text, options) = (query.sourceText, statement.options);
-            // SAFETY: the planner gets a private copy of a rewritten query whose tables are locked. The closure owns nothing.
-            unsafe { Ref::of(pg_sys::ffi::pg_guard_ffi_boundary(|| planner(copy, text, options, parameters, routing))) }
-        };
-        let (plan, memory) = statement.plans.get(destination, field!(query.params), &plan);
-        let mut members = items!(plan.appendRelations, AppendRelInfo);
-        if matches!(destination, Destination::Shard(_)) && members.any(|it| it.parent_reloid != pg_sys::Oid::INVALID) {
-            statement.shares_local_plan.set(true);
-        }
-        set!(query, plannedstmt = plan);
-        memory.map_or(null_mut(), Context::raw)
-    })
+    let statement = Statement::of(placeholder);
+    let destination = match statement.destination(query) {
+        Destination::Shard(_) if statement.shares_local_plan.get() => Destination::Local,
+        other => other,
+    };
+    let plan = |parameters| {
+        let (copy, routing) = (statement.query.copy().raw(), statement.route.routing(destination));
+        let (text, options) = (query.sourceText, statement.options);
+        // SAFETY: the planner gets a private copy of a rewritten query whose tables are locked. The closure owns nothing.
+        unsafe { Ref::of(pg_sys::ffi::pg_guard_ffi_boundary(|| planner(copy, text, options, parameters, routing))) }
+    };
+    let (plan, memory) = statement.plans.get(destination, field!(query.params), &plan);
+    let mut members = items!(plan.appendRelations, AppendRelInfo);
+    if matches!(destination, Destination::Shard(_)) && members.any(|it| it.parent_reloid != pg_sys::Oid::INVALID) {
+        statement.shares_local_plan.set(true);
+    }
+    set!(query, plannedstmt = plan);
+    memory.map_or(null_mut(), Context::raw)
 }

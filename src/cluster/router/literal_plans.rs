@@ -5,7 +5,6 @@ use super::{Routing, has_plain_shards};
 use crate::cluster::shippable::literals;
 use crate::cluster::{parameters, stream};
 use crate::pg::catalog::{self, invalidation};
-use crate::pg::error::error_fields;
 use crate::pg::memory::Context;
 use crate::pg::node::plan_notes::{self, Note};
 use crate::pg::node::{Command, EntryKind, NodeList, NodeRef, Ref, View, construct, make, nodes, set};
@@ -63,8 +62,7 @@ pub unsafe extern "C-unwind" fn plan(
     };
     // SAFETY: the text is terminated, and the parameters are optional.
     let (is_short, bound) = unsafe { (libc::strnlen(text, MAX_TEXT_BYTES) < MAX_TEXT_BYTES, Ref::new(bound)) };
-    error_fields::keep(|| is_short.then(|| with_literals(query, bound, key, options, &plan)).flatten())
-        .map_or(null_mut(), Ref::raw)
+    is_short.then(|| with_literals(query, bound, key, options, &plan)).flatten().map_or(null_mut(), Ref::raw)
 }
 
 fn with_literals(

@@ -17,7 +17,7 @@ pub use route::has_plain_shards;
 
 use super::connection::budget;
 use super::shard_pruning::KeyFilter;
-use crate::pg::error::{OrRaise, error_fields};
+use crate::pg::error::OrRaise;
 use crate::pg::node::plan_notes::{self, Note};
 use crate::pg::node::{Command, NodeRef, Planner, Ref, set};
 use crate::pg::pg_sys::{self, ParamListInfo, PlannedStmt, Query};
@@ -68,36 +68,29 @@ pub unsafe extern "C-unwind" fn choose(
     if !has_text || options.cast_unsigned() & (pg_sys::CURSOR_OPT_FAST_PLAN | pg_sys::CURSOR_OPT_SCROLL) != 0 {
         return Routing::Distributed;
     }
-    error_fields::keep(|| {
-        let Some(route) = Route::of(query) else { return Routing::Distributed };
-        if !route.is_bindable {
-            // For other commands, a null key does not mean that there are no rows.
-            let is_filter = matches!(query.command(), Command::Update | Command::Delete)
-                && route.values.len() == 1
-                && !query.hasModifyingCTE;
-            return route.routing(if is_filter { Destination::Remote } else { Destination::Unknown });
-        }
-        let fold =
-            |value: NodeRef| value.as_const().or_else(|| Planner::for_folding(parameters).fold(value).as_const());
-        let mut is_known = true;
-        let destination = route.destination(|filter, key, count| {
-            let constant = fold(filter.value).map(Ref::node);
-            is_known = constant.is_some();
-            let value = constant.filter(|constant| constant.datum().is_some())?;
-            Some(key.constant_shards(KeyFilter { value, ..filter }, count))
-        });
-        if is_known {
-            route.routing(destination)
-        } else {
-            Routing::Deferred(deferred::placeholder(query, &route, options))
-        }
-    })
+    let Some(route) = Route::of(query) else { return Routing::Distributed };
+    if !route.is_bindable {
+        // For other commands, a null key does not mean that there are no rows.
+        let is_filter = matches!(query.command(), Command::Update | Command::Delete)
+            && route.values.len() == 1
+            && !query.hasModifyingCTE;
+        return route.routing(if is_filter { Destination::Remote } else { Destination::Unknown });
+    }
+    let fold = |value: NodeRef| value.as_const().or_else(|| Planner::for_folding(parameters).fold(value).as_const());
+    let mut is_known = true;
+    let destination = route.destination(|filter, key, count| {
+        let constant = fold(filter.value).map(Ref::node);
+        is_known = constant.is_some();
+        let value = constant.filter(|constant| constant.datum().is_some())?;
+        Some(key.constant_shards(KeyFilter { value, ..filter }, count))
+    });
+    if is_known { route.routing(destination) } else { Routing::Deferred(deferred::placeholder(query, &route, options)) }
 }
 
 /// Restricts a statement whose routing [is local](Routing::is_local). Its plan and the result must be passed to [`finish`].
 #[pg_guard]
 pub extern "C-unwind" fn bind(query: Ref<Query>, routing: Routing) -> bool {
-    error_fields::keep(|| binding::apply(query, if let Routing::Shard(shard) = routing { Some(shard) } else { None }))
+    binding::apply(query, if let Routing::Shard(shard) = routing { Some(shard) } else { None })
 }
 
 #[pg_guard]
@@ -114,6 +107,6 @@ pub extern "C-unwind" fn finish(plan: Ref<PlannedStmt>, depends_on_role: bool) {
 #[pg_guard]
 pub extern "C-unwind" fn before_write(plan: Ref<PlannedStmt>) {
     if plan_notes::values(plan, Note::LocalWrite).next().is_some() {
-        error_fields::keep(|| budget::before_local_write().or_raise());
+        budget::before_local_write().or_raise();
     }
 }

@@ -21,7 +21,7 @@ mod storage;
 use super::connection::{callback, participant, side};
 use super::map::{self, ClusterMap, NodeId, Version};
 use super::settings::Scope;
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::exhaustion;
 use crate::pg::server::{self, backend, shmem};
 use crate::pg::transaction::callbacks::{self, Event, SubEvent};
@@ -108,7 +108,7 @@ pub fn before_event(event: Event) {
     extern "C-unwind" fn before_end(is_prepare: bool) {
         // A session that has lost its locks must not commit.
         crate::pg::check_for_interrupts();
-        error_fields::keep(|| if is_prepare { held::check_prepare() } else { outbox::write() }.or_raise());
+        if is_prepare { held::check_prepare() } else { outbox::write() }.or_raise();
     }
     #[pg_guard]
     extern "C-unwind" fn before_delivery() {
@@ -144,7 +144,7 @@ pub fn after_event(event: Event) {
     #[pg_guard]
     extern "C-unwind" fn after_prepare() {
         // A participant may have committed in one phase, so a cancellation comes too late.
-        error_fields::keep(|| server::holding_interrupts(|| outbox::write().or_raise()));
+        server::holding_interrupts(|| outbox::write().or_raise());
         outbox::mark_committing();
     }
     #[pg_guard]

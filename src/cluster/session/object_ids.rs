@@ -10,7 +10,7 @@ use crate::cluster::definition::Distribution;
 use crate::cluster::map::{ClusterMap, NodeId};
 use crate::cluster::part;
 use crate::pg::catalog::{self, BuiltinType, RelKind, Volatility, names, relations, unsharded};
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::stack;
 use crate::pg::node::{NodeRef, Ref, View, build, child, children, field, items, set};
 use crate::pg::pg_sys::{self, Oid, Query, RangeTblEntry, TargetEntry, Var};
@@ -355,5 +355,5 @@ fn trigger_table_on_owner(number: i64, stored_in: Oid) -> i64 {
         let (statement, name) = (format!("SELECT {}::text", storage::BY_NAME), relations::sql_name(table));
         node_query::run(&map, owner(&map, stored_in)?, &statement, &[&name]).or_raise().first()?.parse().ok()
     };
-    error_fields::keep(translate).unwrap_or(number)
+    translate().unwrap_or(number)
 }

@@ -3,7 +3,7 @@
 use super::advisory::held;
 use super::notifications::{listeners, outbox};
 use crate::cluster::{map, sequence_values};
-use crate::pg::error::{OrRaise, error_fields};
+use crate::pg::error::OrRaise;
 use crate::pg::node::parse_tree::{Utility, string};
 use crate::pg::node::{NodeRef, Ref};
 use crate::pg::pg_sys::{self, Node, NodeTag};
@@ -39,7 +39,7 @@ pub extern "C-unwind" fn before_set(statement: NodeRef) {
 pub unsafe extern "C-unwind" fn after(statement: *const Node) {
     // SAFETY: the utility hook's parse tree outlives this call, and is only read.
     let statement = unsafe { Ref::of(statement.cast_mut()) }.node();
-    error_fields::keep(|| match statement.utility() {
+    match statement.utility() {
         Utility::Listen(listen) => listeners::listen(string!(listen.conditionname).unwrap_or_default()).or_raise(),
         Utility::Unlisten(unlisten) => listeners::unlisten(string!(unlisten.conditionname)),
         Utility::Notify(notify) => outbox::record(
@@ -55,5 +55,5 @@ pub unsafe extern "C-unwind" fn after(statement: *const Node) {
             sequence_values::discard()
         }
         _ => {}
-    });
+    }
 }

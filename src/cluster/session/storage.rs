@@ -6,7 +6,7 @@ use crate::cluster::map::NodeId;
 use crate::cluster::settings::Scope;
 use crate::cluster::statistics;
 use crate::pg::catalog::{self, Catalog, Function, RelKind, lookup, relations, unsharded};
-use crate::pg::error::{OrRaise, error_fields};
+use crate::pg::error::OrRaise;
 use crate::pg::fmgr::call;
 use crate::pg::fmgr::frame::Frame;
 use crate::pg::pg_sys::{self, Oid};
@@ -52,31 +52,31 @@ fn locate(relation: Oid) -> Option<Remote> {
 
 #[pg_extern(sql = false)]
 fn redirected_storage(frame: Frame) -> pgrx::Internal {
-    pgrx::Internal::from(error_fields::keep(|| {
-        let definition = Function::get(frame.function());
-        let builtin = Builtin::authorize_namesake(Family::Storage, &definition).or_raise();
-        let arguments = (0..builtin.arguments.len()).map(|number| frame.value(number)).collect::<Option<Vec<_>>>()?;
-        // `run_on_nodes` asks about one node's files.
-        let is_for_node = participant::is_active() && !relay::is_upstream();
-        let Some(Remote { node, name, expression }) = frame.relation(0).filter(|_| !is_for_node).and_then(locate)
-        else {
-            // SAFETY: the replacement has the arguments of the original. The short form is an SQL function for the main fork.
-            return unsafe {
-                match builtin.oid {
-                    pg_sys::F_PG_RELATION_SIZE_REGCLASS => call::function(
-                        pg_sys::F_PG_RELATION_SIZE_REGCLASS_TEXT.into(),
-                        &[arguments[0], "main".into_datum()?],
-                    ),
-                    function => call::function(function.into(), &arguments),
-                }
-            };
+    call_on_owner(frame).into()
+}
+
+fn call_on_owner(frame: Frame) -> Option<pg_sys::Datum> {
+    let definition = Function::get(frame.function());
+    let builtin = Builtin::authorize_namesake(Family::Storage, &definition).or_raise();
+    let arguments = (0..builtin.arguments.len()).map(|number| frame.value(number)).collect::<Option<Vec<_>>>()?;
+    // `run_on_nodes` asks about one node's files.
+    let is_for_node = participant::is_active() && !relay::is_upstream();
+    let Some(Remote { node, name, expression }) = frame.relation(0).filter(|_| !is_for_node).and_then(locate) else {
+        // SAFETY: the replacement has the arguments of the original. The short form is an SQL function for the main fork.
+        return unsafe {
+            match builtin.oid {
+                pg_sys::F_PG_RELATION_SIZE_REGCLASS => call::function(
+                    pg_sys::F_PG_RELATION_SIZE_REGCLASS_TEXT.into(),
+                    &[arguments[0], "main".into_datum()?],
+                ),
+                function => call::function(function.into(), &arguments),
+            }
         };
-        // SAFETY: the argument has its declared type.
-        let second = arguments.get(1).map(|value| unsafe { text_io::output(builtin.arguments[1].oid(), *value) });
-        let statement =
-            format!("SELECT {}({expression}{})", builtin.name(), if second.is_some() { ", $2" } else { "" });
-        let parameters = Vec::from_iter([name.as_str()].into_iter().chain(second.as_deref()));
-        let result = server::with_system_names(|| node_query::scalar(node, &statement, &parameters)).or_raise()?;
-        Some(text_io::input(definition.result, &result))
-    }))
+    };
+    // SAFETY: the argument has its declared type.
+    let second = arguments.get(1).map(|value| unsafe { text_io::output(builtin.arguments[1].oid(), *value) });
+    let statement = format!("SELECT {}({expression}{})", builtin.name(), if second.is_some() { ", $2" } else { "" });
+    let parameters = Vec::from_iter([name.as_str()].into_iter().chain(second.as_deref()));
+    let result = server::with_system_names(|| node_query::scalar(node, &statement, &parameters)).or_raise()?;
+    Some(text_io::input(definition.result, &result))
 }

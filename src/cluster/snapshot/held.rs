@@ -10,7 +10,7 @@ use crate::cluster::connection::relay::visibility::{SNAPSHOT_IN_USE, issuer};
 use crate::cluster::map::NodeId;
 use crate::cluster::part;
 use crate::pg::catalog::relations;
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{c_string, field};
 use crate::pg::server::process;
 use crate::pg::statement::query_desc::StartingQuery;
@@ -92,10 +92,8 @@ CREATE FUNCTION orochi_internal.snapshot_request(request text) RETURNS text
     STRICT LANGUAGE c AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
 fn snapshot_request(request: &str) -> Option<String> {
-    error_fields::keep(|| {
-        participant::require_coordinator("function snapshot_request").or_raise();
-        Request::parse(request).and_then(execute).or_raise()
-    })
+    participant::require_coordinator("function snapshot_request").or_raise();
+    Request::parse(request).and_then(execute).or_raise()
 }
 
 fn execute(request: Request) -> Result<Option<String>, OrochiError> {

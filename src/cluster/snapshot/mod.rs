@@ -28,7 +28,7 @@ pub use standby_reads::StandbyReads;
 
 use super::connection::{participant, relay};
 use super::{commit_order, map, part};
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::ExecFlags;
 use crate::pg::memory::exhaustion;
 use crate::pg::node::Ref;
@@ -156,16 +156,14 @@ pub unsafe extern "C-unwind" fn before_start(query: *mut pg_sys::QueryDesc) -> S
     }
     // SAFETY: the ExecutorStart hook passes its descriptor before it starts the query.
     let query = unsafe { StartingQuery::of(query) };
-    error_fields::keep(|| {
-        if PLANNED_PART.get() {
-            part::check_plan(query.plan()).or_raise();
-        }
-        let held = held::apply(query).or_raise();
-        let point = find_point(query, held).or_raise();
-        // SAFETY: a query with a distributed snapshot keeps its local one until after ExecutorEnd, which drops the registration.
-        let entry = point.map_or(0, |point| unsafe { running::add(query.snapshot, point) });
-        Start { entry, has_held_snapshot: held.is_some() }
-    })
+    if PLANNED_PART.get() {
+        part::check_plan(query.plan()).or_raise();
+    }
+    let held = held::apply(query).or_raise();
+    let point = find_point(query, held).or_raise();
+    // SAFETY: a query with a distributed snapshot keeps its local one until after ExecutorEnd, which drops the registration.
+    let entry = point.map_or(0, |point| unsafe { running::add(query.snapshot, point) });
+    Start { entry, has_held_snapshot: held.is_some() }
 }
 
 /// The query has started.

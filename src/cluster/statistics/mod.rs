@@ -8,7 +8,7 @@ pub mod worker;
 use super::connection;
 use super::definition::Distribution;
 use super::map::{ClusterMap, NodeId};
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
 use crate::pg::server;
 use pgrx::prelude::*;
@@ -54,7 +54,7 @@ fn for_superusers<R>(body: impl FnOnce() -> R) -> R {
     if !server::is_superuser() {
         OrochiError::Forbidden { what: "must be superuser to copy statistics".into() }.raise();
     }
-    error_fields::keep(|| server::with_portable_settings(body))
+    server::with_portable_settings(body)
 }
 
 #[pg_extern(sql = false)]

@@ -4,7 +4,6 @@ use super::ddl::{adapt, added_columns};
 use crate::cluster::connection::{self, Link, participant};
 use crate::cluster::map::{self, ClusterMap};
 use crate::cluster::transaction::ddl_lock;
-use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::session_settings;
 use crate::pg::types::jsonb::JsonbArgument;
@@ -157,7 +156,7 @@ CREATE FUNCTION orochi_internal.run_here(statements text, search_path text) RETU
 fn run_here(statements: &str, search_path: &str) {
     server::forbid_in_recovery(c"orochi_internal.run_here()");
     participant::require_coordinator("function run_here").or_raise();
-    error_fields::keep(|| locally(search_path, || spi::run(statements)));
+    locally(search_path, || spi::run(statements));
 }
 
 fn locally(search_path: &str, body: impl FnOnce()) {
@@ -180,10 +179,8 @@ fn run_statement(statement: &str, search_path: &str, added_values: JsonbArgument
     added_columns::set_received(
         serde_json::from_value(added_values.parse("added_values").or_raise()).map_err(invalid).or_raise(),
     );
-    error_fields::keep(|| {
-        server::with_setting(c"check_function_bodies", Some(c"off"), || {
-            let run = || adapt::sparing_own_tables(statement, || spi::run(statement));
-            while_set(&FOR_USER, || locally(search_path, run));
-        })
+    server::with_setting(c"check_function_bodies", Some(c"off"), || {
+        let run = || adapt::sparing_own_tables(statement, || spi::run(statement));
+        while_set(&FOR_USER, || locally(search_path, run));
     });
 }

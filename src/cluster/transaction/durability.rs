@@ -7,7 +7,7 @@ use crate::cluster::connection::{self, standby};
 use crate::cluster::map;
 use crate::pg::OidExt;
 use crate::pg::compat::locks;
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::TransactionId;
 use crate::pg::server::{self, database};
 use crate::pg::transaction::callbacks::Event;
@@ -89,6 +89,6 @@ pub extern "C-unwind" fn flush_sequences() {
     }
     let has_other_nodes = || matches!(map::current(), Ok(Some(map)) if map.nodes.len() > 1);
     if database::current().is_valid() && !server::in_recovery() && has_other_nodes() {
-        error_fields::keep(|| flush().or_raise());
+        flush().or_raise();
     }
 }

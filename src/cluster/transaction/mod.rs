@@ -32,7 +32,7 @@ use super::connection::{self, Link, serializable};
 use super::{commit_order, map, session, snapshot, waits};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::client::libpq::TransactionState;
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::exhaustion;
 use crate::pg::transaction::callbacks::{self, Event};
 use crate::pg::transaction::ids::Xid;
@@ -125,7 +125,7 @@ extern "C-unwind" fn end_transaction(event: Event) {
     if event.is_end() {
         connection::autocommit::end_transaction(event != Event::Abort);
     }
-    error_fields::keep(|| match event {
+    match event {
         Event::PreCommit => prepare_to_commit(connection::in_transaction()).or_raise(),
         Event::PrePrepare if durability::step() == Some(Step::Prepare) => {
             end_reading(connection::in_transaction()).or_raise()
@@ -134,7 +134,7 @@ extern "C-unwind" fn end_transaction(event: Event) {
         Event::Commit => commit_prepared(),
         Event::Abort => roll_back(),
         _ => {}
-    });
+    }
 }
 
 /// Whether the transaction has done nothing that depends on its commit, so that one other node can decide that.

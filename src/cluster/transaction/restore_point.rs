@@ -9,7 +9,6 @@ use crate::cluster::map::{self, ClusterMap};
 use crate::monitor::backups;
 use crate::monitor::health::{HealthRow, Status, findings};
 use crate::objects;
-use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::server::{self, process};
@@ -46,13 +45,13 @@ fn create_restore_point(
     server::forbid_if_read_only(c"create_restore_point()");
     server::forbid_in_transaction_block(c"create_restore_point()");
     server::set_for_transaction(c"synchronous_commit", c"on");
-    error_fields::keep(|| TableIterator::new(server::as_superuser(|| create(name.0)).or_raise()))
+    TableIterator::new(server::as_superuser(|| create(name.0)).or_raise())
 }
 
 #[pg_extern(sql = false)]
 fn drop_restore_point(name: NotNull<&str>) {
     server::forbid_if_read_only(c"drop_restore_point()");
-    error_fields::keep(|| server::as_superuser(|| unlist(name.0)).or_raise());
+    server::as_superuser(|| unlist(name.0)).or_raise();
 }
 
 fn unlist(name: &str) -> Result<(), OrochiError> {

@@ -5,7 +5,6 @@
 use super::{decision, name};
 use crate::cluster::connection::{self, failover, node_query};
 use crate::cluster::map::{self, ClusterMap, NodeId};
-use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::server;
@@ -69,9 +68,7 @@ fn settle_transactions(
     outcome: Option<&str>,
 ) -> TableIterator<'static, (name!(transaction, String), name!(prepared_on, Vec<i32>), name!(decision, &'static str))> {
     server::forbid_if_read_only(c"settle_transactions()");
-    error_fields::keep(|| {
-        TableIterator::new(server::as_superuser(|| settle(node.0.cast_unsigned(), gid, outcome)).or_raise())
-    })
+    TableIterator::new(server::as_superuser(|| settle(node.0.cast_unsigned(), gid, outcome)).or_raise())
 }
 
 fn settle(lost: NodeId, gid: Option<&str>, outcome: Option<&str>) -> Result<Vec<Row>, OrochiError> {

@@ -4,7 +4,7 @@ use super::name;
 use crate::cluster::commit_order::{self, Bounds, Timestamp};
 use crate::cluster::connection::{clock, participant};
 use crate::cluster::map::{self, NodeId, Version};
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::{backend, process};
 use crate::pg::transaction::callbacks::Event;
 use crate::pg::transaction::ids::Xid;
@@ -91,7 +91,7 @@ pub extern "C-unwind" fn before_end(event: Event, xid: Xid) {
         }
         _ => Ok(()),
     };
-    error_fields::keep(|| enter().or_raise());
+    enter().or_raise();
 }
 
 /// After a commit, PREPARE or abort. Raises nothing.

@@ -6,7 +6,7 @@ use crate::columnar::write::options::Options;
 use crate::columnar::write::stripe_builder::StripeBuilder;
 use crate::columnar::write::write_buffer::writer_error;
 use crate::pg::copy::{self, Converter, InputPosition, Link, Numbers, RowTarget, Task};
-use crate::pg::error::{OrochiError, error_fields};
+use crate::pg::error::OrochiError;
 use crate::pg::parallel::{self, Receiver, Sender};
 use crate::pg::{LockMode, OpenRel, Rel, check_for_interrupts, pg_sys};
 use orochi_encoding::{Finished, Limits};
@@ -24,11 +24,9 @@ pub const FUNCTION: &std::ffi::CStr = c"orochi_copy_worker";
 #[pg_guard]
 #[unsafe(no_mangle)]
 pub unsafe extern "C-unwind" fn orochi_copy_worker(segment: *mut pg_sys::dsm_segment, toc: *mut pg_sys::shm_toc) {
-    error_fields::keep(|| {
-        // SAFETY: PostgreSQL has attached the segment and table of contents that `copy::prepare` filled.
-        let (task, link) = unsafe { copy::join(segment, toc) };
-        work(&task, link);
-    });
+    // SAFETY: PostgreSQL has attached the segment and table of contents that `copy::prepare` filled.
+    let (task, link) = unsafe { copy::join(segment, toc) };
+    work(&task, link);
 }
 
 fn work(task: &Task, link: Link) {

@@ -23,7 +23,6 @@ use crate::execution::expression::json_access::used_fields;
 use crate::execution::expression::kind_of;
 use crate::pg::Rel;
 use crate::pg::compat::custom_scan;
-use crate::pg::error::error_fields::keep;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::{CustomNode, ExecNode, NodeExplain, Slot, SlotKind};
 use crate::pg::ffi::unguarded;
@@ -276,23 +275,21 @@ impl Callbacks for State {
     const NEXT: custom_node::Next = next;
 
     fn next_row(&mut self, node: CustomNode) {
-        keep(|| {
-            if self.finished {
-                node.scan_slot().clear();
-                return;
-            }
-            if std::mem::take(&mut self.needs_prefilter) {
-                self.filter.0.borrow_mut().prefilter = Prefilter::new(self.scan, &self.predicates).or_raise();
-            }
-            self.prepare();
-            // SAFETY: a descriptor that is not null is an open scan, and the scan slot is a columnar slot with its table's layout.
-            let read = |desc: TableScanDesc| unsafe {
-                !desc.is_null()
-                    && TableScan::from_raw(desc)
-                        .next(node.executor().is_forward(), ColumnarSlot::of(node.scan_slot().raw()))
-            };
-            while !read(self.scan.table_scan()) && self.next_chunk() {}
-        });
+        if self.finished {
+            node.scan_slot().clear();
+            return;
+        }
+        if std::mem::take(&mut self.needs_prefilter) {
+            self.filter.0.borrow_mut().prefilter = Prefilter::new(self.scan, &self.predicates).or_raise();
+        }
+        self.prepare();
+        // SAFETY: a descriptor that is not null is an open scan, and the scan slot is a columnar slot with its table's layout.
+        let read = |desc: TableScanDesc| unsafe {
+            !desc.is_null()
+                && TableScan::from_raw(desc)
+                    .next(node.executor().is_forward(), ColumnarSlot::of(node.scan_slot().raw()))
+        };
+        while !read(self.scan.table_scan()) && self.next_chunk() {}
     }
 
     fn rescan(&mut self, _: CustomNode) {

@@ -10,7 +10,6 @@ use crate::execution::columnar_scan::explain::show_s3_usage;
 use crate::execution::custom_node::{self, Methods};
 use crate::execution::fetches;
 use crate::pg::compat::custom_scan;
-use crate::pg::error::error_fields::keep;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::{CompiledExpr, CustomNode, ExecFlags, NodeExplain, Slot};
 use crate::pg::ffi::unguarded;
@@ -113,11 +112,11 @@ unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTab
 #[pg_guard]
 unsafe extern "C-unwind" fn recheck(scan: *mut ScanState, row: *mut TupleTableSlot) -> bool {
     // SAFETY: ExecScan passes this node and a row of its table, which is all that the conditions read.
-    keep(|| unsafe {
+    unsafe {
         let context = CustomNode::of(scan.cast()).eval_context();
         context.set_scan_row(Slot::of(row));
         state(scan.cast()).recheck.is_none_or(|conditions| conditions.is_true(context))
-    })
+    }
 }
 
 impl Callbacks for State {
@@ -138,7 +137,7 @@ impl Callbacks for State {
             });
             if std::mem::take(&mut self.needs_rescan) {
                 // SAFETY: the keys were built for this index, and the reader drops their previous arguments.
-                keep(|| unsafe { reader.rescan(keys.evaluate()) });
+                unsafe { reader.rescan(keys.evaluate()) };
             }
             reader.advance(executor.is_forward() != self.plan.is_backward).then(|| reader.entry())
         });

@@ -14,7 +14,6 @@ use crate::execution::callbacks::{self, Callbacks};
 use crate::execution::shared_state;
 use crate::execution::toast_columns::contents_of;
 use crate::monitor::counters::{self, Counter};
-use crate::pg::error::error_fields::keep;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::{CustomNode, ExecNode, NodeExplain};
 use crate::pg::node::nodes;
@@ -37,13 +36,10 @@ impl Callbacks for State {
     fn next_row(&mut self, node: CustomNode) {
         let slot = node.scan_slot();
         if self.row_output.is_exhausted() {
-            keep(|| {
-                self.row_output = RowOutput::default();
-                if let Some((groups, rows)) = self.fetch_groups(node).or_raise() {
-                    self.row_output =
-                        self.resources.contexts.in_batch(|| RowOutput::new(self, groups, &rows)).or_raise();
-                }
-            });
+            self.row_output = RowOutput::default();
+            if let Some((groups, rows)) = self.fetch_groups(node).or_raise() {
+                self.row_output = self.resources.contexts.in_batch(|| RowOutput::new(self, groups, &rows)).or_raise();
+            }
         }
         // SAFETY: this is the node's scan slot, and the output is only replaced when the next row is requested.
         unsafe { self.row_output.store(slot) };

@@ -9,7 +9,6 @@ use crate::execution::callbacks::{self, Callbacks};
 use crate::execution::contexts::Contexts;
 use crate::execution::shared_state;
 use crate::execution::toast_columns::Parent;
-use crate::pg::error::error_fields::keep;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::{CustomNode, ExecNode, NodeExplain};
 use crate::pg::node::relids;
@@ -29,10 +28,10 @@ static BATCH_NODE: BatchNode = BatchNode {
 impl Callbacks for State {
     fn next_row(&mut self, node: CustomNode) {
         if !self.has_planned_detoasting {
-            keep(|| self.plan_detoasting(node, Parent::Rows));
+            self.plan_detoasting(node, Parent::Rows);
         }
         // SAFETY: the scan slot is virtual, and has the columns of `custom_scan_tlist`.
-        keep(|| unsafe { self.store_next(node.scan_slot(), Contexts(node.base())) }.or_raise());
+        unsafe { self.store_next(node.scan_slot(), Contexts(node.base())) }.or_raise();
     }
 
     fn rescan(&mut self, node: CustomNode) {

@@ -5,7 +5,6 @@ use super::state::State;
 use crate::execution::batch_node::{Batch, BatchNode, Keys, Producer, state_of};
 use crate::execution::callbacks::{self, Callbacks};
 use crate::execution::explain_fallback;
-use crate::pg::error::error_fields::keep;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::{CustomNode, ExecNode, NodeExplain};
 use crate::pg::node::{PlanView, nodes};
@@ -27,7 +26,7 @@ static BATCH_NODE: BatchNode = BatchNode {
 impl Callbacks for State {
     fn next_row(&mut self, node: CustomNode) {
         // SAFETY: this is the scan slot of the node that owns the state.
-        keep(|| unsafe { self.store_next(node.scan_slot()) }.or_raise());
+        unsafe { self.store_next(node.scan_slot()) }.or_raise();
     }
 
     fn rescan(&mut self, node: CustomNode) {

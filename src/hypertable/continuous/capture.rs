@@ -6,7 +6,7 @@ use super::sealed::Protection;
 use super::{state, triggers};
 use crate::hypertable::key::Kind;
 use crate::hypertable::span::Span;
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::Frame;
 use crate::pg::node::{NodeRef, children};
 use crate::pg::pg_sys::{self, Datum, FunctionCallInfo, Oid};
@@ -123,7 +123,7 @@ fn is_trigger_condition(call: NodeRef) -> bool {
 #[pg_guard]
 unsafe extern "C-unwind" fn log_row(info: FunctionCallInfo) {
     // SAFETY: `fn_extra` is null or a capture in `fn_mcxt`, which lasts for the statement. The key has the type that the call reports.
-    error_fields::keep(|| unsafe {
+    unsafe {
         let (call, function) = (Frame::new(info), &mut *(*info).flinfo);
         if function.fn_extra.is_null() {
             if !NodeRef::new(function.fn_expr).is_some_and(is_trigger_condition) {
@@ -136,7 +136,7 @@ unsafe extern "C-unwind" fn log_row(info: FunctionCallInfo) {
         if let Some(tick) = capture.unlogged_time(info) {
             capture.log(tick, call.value(KEY).map(|key| DatumWithOid::new(key, call.given(KEY).r#type)));
         }
-    });
+    }
 }
 
 /// `orochi_internal.log_change`, which returns false. It runs for every row, so it has no guard and owns nothing.

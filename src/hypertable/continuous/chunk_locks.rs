@@ -11,7 +11,7 @@ use crate::cluster::snapshot::{self, Isolation};
 use crate::hypertable::definition::TimeColumn;
 use crate::hypertable::span::Span;
 use crate::pg::catalog::relations::{self, sql_name};
-use crate::pg::error::{OrochiError, error_fields};
+use crate::pg::error::OrochiError;
 use crate::pg::node::plan_notes::{self, Note};
 use crate::pg::node::{Planner, Ref};
 use crate::pg::pg_sys::{Oid, PlannedStmt, QueryDesc};
@@ -63,7 +63,7 @@ fn lock_sources(aggregate: &Aggregate, buckets: &Ranges) -> Vec<Oid> {
 #[pg_guard]
 pub unsafe extern "C-unwind" fn before_start(query: *mut QueryDesc) {
     // SAFETY: the query has a plan, and a registered snapshot if it reads tables. Nothing has used that yet.
-    error_fields::keep(|| unsafe {
+    unsafe {
         let notes: Vec<_> = plan_notes::values(Ref::of((*query).plannedstmt), Note::AggregateRead).collect();
         if notes.is_empty() || snapshot::isolation() != Isolation::Statement || query_snapshot::is_shared(query) {
             return;
@@ -82,7 +82,7 @@ pub unsafe extern "C-unwind" fn before_start(query: *mut QueryDesc) {
                 break;
             }
         }
-    });
+    }
 }
 
 /// For a plan that computes stale buckets, in case [`before_start`] has not foreseen a chunk or could not renew the snapshot.

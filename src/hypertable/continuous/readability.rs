@@ -42,7 +42,7 @@ pub fn observe(aggregate: &Aggregate, is_complete: bool, read: impl FnOnce()) {
     let view = aggregate.view;
     capture::on_error(read, |caught| {
         let failure = caught.failure();
-        if !TRANSIENT_CLASSES.contains(&&worker::sqlstate_text(failure.sqlstate)[..2]) {
+        if !TRANSIENT_CLASSES.contains(&&failure.code()[..2]) {
             FAILURES.record(view, (), &failure.message);
         }
     });

@@ -11,7 +11,6 @@ use crate::hypertable::settings;
 use crate::hypertable::span::Span;
 use crate::partitioning::parts;
 use crate::pg::catalog::relations::{self, sql_name};
-use crate::pg::error::error_fields;
 use crate::pg::node::{Ref, field};
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::{self, restored};
@@ -35,7 +34,7 @@ pub unsafe extern "C-unwind" fn before_copy(statement: *mut pg_sys::CopyStmt) {
     // SAFETY: the hook's statement is well-formed.
     let statement = unsafe { Ref::of(statement) };
     if statement.is_from {
-        error_fields::keep(|| relation(field!(statement.relation)).and_then(before_load));
+        relation(field!(statement.relation)).and_then(before_load);
     }
 }
 
@@ -45,7 +44,7 @@ pub unsafe extern "C-unwind" fn before_copy(statement: *mut pg_sys::CopyStmt) {
 pub unsafe extern "C-unwind" fn before_insert(query: *mut pg_sys::Query) {
     // SAFETY: a query is well-formed until the planner modifies it.
     let query = unsafe { Ref::of(query) };
-    error_fields::keep(|| before_load(query.entry(query.resultRelation)?.relid));
+    query.entry(query.resultRelation).and_then(|entry| before_load(entry.relid));
 }
 
 fn state_lock(aggregate: &Aggregate) -> Lock {

@@ -5,7 +5,7 @@ use super::pushdown::Filter;
 use super::ranges::Ranges;
 use super::{compute, state};
 use crate::pg::catalog::{self, relations};
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::Frame;
 use crate::pg::node::Ref;
 use crate::pg::{LockMode, OpenRel, pg_sys};
@@ -21,29 +21,26 @@ const STALE: usize = 5;
 
 #[pg_extern(sql = false)]
 fn continuous_rows(call: Frame) {
-    error_fields::keep(|| {
-        // SAFETY: this argument is declared as a uuid.
-        let token = call.value(TOKEN).and_then(|token| unsafe { pgrx::Uuid::from_datum(token, false) });
-        // SAFETY: this argument is declared as an int8multirange.
-        let stale = call.value(STALE).map(|stale| unsafe { state::ranges_of(stale) }).unwrap_or_default();
-        let row_type = call.given(ROW).r#type;
-        let storage = catalog::type_relation(row_type);
-        let wrong = || OrochiError::WrongObject {
-            what: format!("{} is not the storage of a continuous aggregate", catalog::type_name(row_type)),
-        };
-        let aggregate =
-            Aggregate::of_part(storage).filter(|found| found.storage == storage).ok_or_else(wrong).or_raise();
-        let mismatch = c"the storage of a continuous aggregate does not match its query";
-        let misplaced = || OrochiError::WrongObject { what: "continuous_rows() must be called in FROM".into() };
-        let receiver = call.result_receiver(row_type, mismatch).ok_or_else(misplaced).or_raise();
-        if !stale.is_empty() {
-            authorize(&aggregate, token).or_raise();
-            let filters = Filter::all(call);
-            super::readability::observe(&aggregate, filters.is_empty(), || {
-                scan(&aggregate, &stale, &filters, receiver).or_raise()
-            });
-        }
-    });
+    // SAFETY: this argument is declared as a uuid.
+    let token = call.value(TOKEN).and_then(|token| unsafe { pgrx::Uuid::from_datum(token, false) });
+    // SAFETY: this argument is declared as an int8multirange.
+    let stale = call.value(STALE).map(|stale| unsafe { state::ranges_of(stale) }).unwrap_or_default();
+    let row_type = call.given(ROW).r#type;
+    let storage = catalog::type_relation(row_type);
+    let wrong = || OrochiError::WrongObject {
+        what: format!("{} is not the storage of a continuous aggregate", catalog::type_name(row_type)),
+    };
+    let aggregate = Aggregate::of_part(storage).filter(|found| found.storage == storage).ok_or_else(wrong).or_raise();
+    let mismatch = c"the storage of a continuous aggregate does not match its query";
+    let misplaced = || OrochiError::WrongObject { what: "continuous_rows() must be called in FROM".into() };
+    let receiver = call.result_receiver(row_type, mismatch).ok_or_else(misplaced).or_raise();
+    if !stale.is_empty() {
+        authorize(&aggregate, token).or_raise();
+        let filters = Filter::all(call);
+        super::readability::observe(&aggregate, filters.is_empty(), || {
+            scan(&aggregate, &stale, &filters, receiver).or_raise()
+        });
+    }
 }
 
 /// A role that reads the aggregate through another view has no privilege on it. The token proves that the view has passed the checks.

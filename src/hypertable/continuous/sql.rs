@@ -10,7 +10,7 @@ use crate::hypertable::span::Span;
 use crate::hypertable::time_argument;
 use crate::monitor::health::{HealthRow, Status};
 use crate::pg::catalog::{BuiltinType, relations};
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::{Frame, NotNull};
 use crate::pg::node::sql_text;
 use crate::pg::pg_sys::Oid;
@@ -57,7 +57,7 @@ fn refresh_continuous_aggregate(
     if window.first > window.last {
         return pgrx::notice!("the refresh window contains no whole bucket");
     }
-    error_fields::keep(|| Refresh { view: view.0, window, force: force == Some(true), batching }.run());
+    Refresh { view: view.0, window, force: force == Some(true), batching }.run();
 }
 
 #[pg_extern(sql = false)]
@@ -80,7 +80,7 @@ fn import_continuous_aggregate(
     let aggregate = Aggregate::owned(view.0, LockMode::AccessShare);
     let window = window(&aggregate, call).or_raise();
     let import = Import { aggregate: &aggregate, source: source.0, window, overwrite: overwrite.0 };
-    error_fields::keep(|| server::with_system_names(|| import.run()).or_raise())
+    server::with_system_names(|| import.run()).or_raise()
 }
 
 #[pg_extern(sql = false)]

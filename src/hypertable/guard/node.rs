@@ -5,7 +5,7 @@ use super::merge::Actions;
 use super::{null_time, triggers};
 use crate::execution::custom_node::{self};
 use crate::pg::compat::{int_list, visit_plan_states};
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::row_queue::RowQueue;
 use crate::pg::executor::{CustomNode, ExecFlags, ExecNode, Explain, Slot};
 use crate::pg::ffi::unguarded;
@@ -306,7 +306,7 @@ pub unsafe extern "C-unwind" fn refuse(
         if let State { gate: Some(gate), has_triggers: false, .. } = state(node)
             && gate.needs_time()
         {
-            error_fields::keep(|| null_time::refuse(Ref::of(gate.routing.statement()), table, Slot::of(row)));
+            null_time::refuse(Ref::of(gate.routing.statement()), table, Slot::of(row));
         }
     }
 }

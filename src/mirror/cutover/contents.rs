@@ -6,7 +6,7 @@ use crate::mirror::source::Source;
 use crate::mirror::{errors, session};
 use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::Oid;
-use crate::pg::server::{self, worker};
+use crate::pg::server;
 use crate::pg::spi;
 use crate::pg::transaction::subtransaction;
 use pgrx::PgSqlErrorCode;
@@ -76,7 +76,7 @@ impl<'a> Contents<'a> {
                 self.differences.push(script_entry(&format!("{key}: the local data differs"), removal))
             }
             Ok(outcome) => return outcome == Outcome::Missing && !self.copies,
-            Err(failure) if errors::is_transient_code(&worker::sqlstate_text(failure.sqlstate)) => {
+            Err(failure) if errors::is_transient_code(failure.code()) => {
                 failure.raise_as(format!("could not compare {key}"))
             }
             Err(failure) => {

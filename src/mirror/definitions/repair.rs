@@ -7,7 +7,7 @@ use crate::mirror::local::{self, quote};
 use crate::mirror::{errors, suspension};
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::Oid;
-use crate::pg::server::{self, owner_code, worker};
+use crate::pg::server::{self, owner_code};
 use crate::pg::spi;
 use crate::pg::transaction::subtransaction;
 use pgrx::PgSqlErrorCode::*;
@@ -131,7 +131,7 @@ impl Comparison<'_> {
         });
         if let Err(failure) = outcome {
             let is_lock = subtransaction::is_locked(&failure);
-            if errors::is_transient_code(&worker::sqlstate_text(failure.sqlstate)) && (self.is_complete || !is_lock) {
+            if errors::is_transient_code(failure.code()) && (self.is_complete || !is_lock) {
                 failure.raise_as(format!("could not change {}", subject.key));
             }
             self.is_blocked |= is_lock;

@@ -3,7 +3,6 @@
 use super::subcommands::{Rule, rule};
 use super::{alter, attachments, drop_guard, identity, inherit, privileges, schema};
 use crate::pg::commands::utility::{Origin, UtilityPlan};
-use crate::pg::error::error_fields;
 use crate::pg::node::parse_tree::{Subcommand, Utility, relation};
 use crate::pg::node::{NodeRef, Ref, field};
 use crate::pg::pg_sys::{self, NodeTag, PlannedStmt};
@@ -54,11 +53,9 @@ pub fn may_concern(tag: NodeTag) -> bool {
 /// Returns the statement that PostgreSQL is to execute; `None` if an attachment has executed it.
 #[pg_guard]
 pub extern "C-unwind" fn intercept(statement: UtilityPlan, is_top_level: bool) -> Option<UtilityPlan> {
-    error_fields::keep(|| {
-        let original = statement.node();
-        let node = attachments::all().iter().try_fold(original, |node, kind| (kind.intercept)(node, is_top_level))?;
-        Some(if node.is(original) { statement } else { statement.with_node(node) })
-    })
+    let original = statement.node();
+    let node = attachments::all().iter().try_fold(original, |node, kind| (kind.intercept)(node, is_top_level))?;
+    Some(if node.is(original) { statement } else { statement.with_node(node) })
 }
 
 /// Null if [`after`] has nothing to do. May lock tables, so the cluster's DDL lock has to be taken first.
@@ -117,7 +114,7 @@ fn after_alter_table(statement: Ref<pg_sys::AlterTableStmt>) {
 #[pg_guard]
 pub extern "C-unwind" fn alter_table(statement: UtilityPlan, origin: Origin, next: &Next) -> bool {
     let Some(alter) = statement.node().as_alter_table() else { return false };
-    error_fields::keep(|| alter::execute(alter, origin.text(), |own| next.run(statement.with_node(own))).is_some())
+    alter::execute(alter, origin.text(), |own| next.run(statement.with_node(own))).is_some()
 }
 
 /// Whether a statement may separate parts from their table. Raises nothing.
@@ -144,11 +141,9 @@ pub unsafe extern "C-unwind" fn after(work: *mut FollowUp, stage: Stage) {
     // SAFETY: the work lives in the statement's memory context, and only this statement refers to it.
     let pending = unsafe { &mut (*work).0 };
     let due: Vec<_> = pending.extract_if(.., |(at, _)| *at == stage).collect();
-    error_fields::keep(|| {
-        for (_, work) in due {
-            // Each step has to see the previous one's changes.
-            server::next_command();
-            work();
-        }
-    });
+    for (_, work) in due {
+        // Each step has to see the previous one's changes.
+        server::next_command();
+        work();
+    }
 }

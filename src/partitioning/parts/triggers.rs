@@ -2,7 +2,6 @@
 
 use crate::pg::catalog::Catalog;
 use crate::pg::commands::utility::UtilityPlan;
-use crate::pg::error::error_fields;
 use crate::pg::node::parse_tree::Utility;
 use crate::pg::node::{field, parse_tree};
 use crate::pg::partition::attach::loaded;
@@ -18,10 +17,8 @@ pub extern "C-unwind" fn after_create(statement: UtilityPlan) {
         && !statement.row
         && let Some(table) = parse_tree::relation(field!(statement.relation)).filter(|table| super::has_parts(*table))
     {
-        error_fields::keep(|| {
-            for trigger in server::with_system_names(|| spi::column(OBSOLETE, &[table.into()])) {
-                loaded::drop_derived(Catalog::Trigger.oid(), trigger);
-            }
-        });
+        for trigger in server::with_system_names(|| spi::column(OBSOLETE, &[table.into()])) {
+            loaded::drop_derived(Catalog::Trigger.oid(), trigger);
+        }
     }
 }

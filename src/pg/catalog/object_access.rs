@@ -1,6 +1,5 @@
 //! Temporary listeners for the events of `object_access_hook`.
 
-use crate::pg::error::error_fields;
 use crate::pg::pg_sys::{self, ObjectAccessType, Oid};
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -69,8 +68,6 @@ pub fn has_listeners() -> bool {
 
 #[pgrx::pg_guard]
 pub extern "C-unwind" fn notify(access: ObjectAccessType::Type, catalog: Oid, object: Oid) {
-    error_fields::keep(|| {
-        let listeners = LISTENERS.with_borrow(Vec::clone).into_iter();
-        listeners.filter(|(event, _)| *event == (access, catalog)).for_each(|(_, callback)| callback(object));
-    });
+    let listeners = LISTENERS.with_borrow(Vec::clone).into_iter();
+    listeners.filter(|(event, _)| *event == (access, catalog)).for_each(|(_, callback)| callback(object));
 }

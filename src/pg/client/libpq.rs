@@ -6,7 +6,7 @@
 use super::host_cache;
 use super::row_buffer::{BufferedRows, TextResult};
 use crate::pg::error::OrochiError;
-use crate::pg::error::report::Report;
+use crate::pg::error::report::{InternalQuery, Report};
 use crate::pg::pg_sys;
 use std::cell::Cell;
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
@@ -588,6 +588,10 @@ impl QueryResult {
             column: self.error_field(b'c'),
             data_type: self.error_field(b'd'),
             constraint: self.error_field(b'n'),
+            internal_query: InternalQuery {
+                text: self.error_field(b'q'),
+                position: self.error_field(b'p').and_then(|text| text.parse().ok()).unwrap_or(0),
+            },
         }
     }
 

@@ -11,7 +11,7 @@ pub fn catch<R>(body: impl FnOnce() -> R) -> Result<R, Caught> {
     let (memory, owner, context) =
         unsafe { (pg_sys::CurrentMemoryContext, pg_sys::CurrentResourceOwner, pg_sys::error_context_stack) };
     capture::catch(body).map_err(|caught| {
-        let found = class(caught.report().sql_error_code() as i32);
+        let found = class(caught.failure().into_report().code());
         if found != ERRCODE_DATA_EXCEPTION as i32 && found != ERRCODE_INTEGRITY_CONSTRAINT_VIOLATION as i32 {
             caught.rethrow();
         }

@@ -78,11 +78,11 @@ impl InputPosition {
         })
     }
 
-    /// Reports the place with every error until [`Self::leave`]. After an ERROR whoever catches it restores the stack.
+    /// Reports the place with every error until [`Self::leave`], or until it is dropped.
     pub fn enter(self: &mut Box<Self>) {
         self.callback.callback = Some(on_report);
         self.callback.arg = (&raw mut **self).cast();
-        // SAFETY: the box stays where it is until `leave`, or until the ERROR that leaves its frame is caught.
+        // SAFETY: the box stays where it is until `leave` or `drop` has removed it from the stack.
         unsafe {
             self.callback.previous = pg_sys::error_context_stack;
             pg_sys::error_context_stack = &raw mut self.callback;
@@ -120,6 +120,18 @@ impl InputPosition {
     /// The text is about to go.
     pub fn forget_text(&mut self) {
         self.set(self.line, None);
+    }
+}
+
+/// An error of Rust code is reported after its frames are gone.
+impl Drop for InputPosition {
+    fn drop(&mut self) {
+        // SAFETY: only the main thread uses the stack, and `previous` is null or belongs to an enclosing frame.
+        unsafe {
+            if std::ptr::eq(pg_sys::error_context_stack, &self.callback) {
+                pg_sys::error_context_stack = self.callback.previous;
+            }
+        }
     }
 }
 

@@ -72,7 +72,7 @@ struct State {
 }
 
 impl<'r> TypedRows<'r> {
-    /// Passes `execute` the statement with this input. `table` is its open table. Only within `error_fields::keep`, which restores the error context.
+    /// Passes `execute` the statement with this input. `table` is its open table.
     pub fn feed(
         statement: &Statement,
         table: Rel<'r>,

@@ -1,10 +1,9 @@
 //! Catches errors. Afterwards, the caller must roll back or raise an error, unless the body held no resources.
 //!
-//! [`catch`] and [`on_error`] stop the panic into which pgrx turns an ERROR. It has only the SQLSTATE, message, detail and hint. The other
-//! functions use `PG_TRY`, and see all fields.
+//! [`catch`] and [`on_error`] stop the panic into which pgrx turns an ERROR. The other functions use `PG_TRY`.
 
-use super::report::Report;
-use super::{OrochiError, error_fields};
+use super::originals::Original;
+use super::report::{InternalQuery, Report, sqlstate_text};
 use crate::pg::ffi::unguarded;
 use crate::pg::pg_sys;
 use crate::pg::pg_sys::panic::{CaughtError, ErrorReportWithLevel};
@@ -18,52 +17,101 @@ use std::ptr::null_mut;
 /// An ERROR or panic that was caught.
 #[derive(Debug, Clone)]
 pub struct Failure {
-    /// SQLSTATE of the error.
+    /// XX000 for an SQLSTATE that PostgreSQL does not define; see [`Self::code`].
     pub sqlstate: PgSqlErrorCode,
     /// Primary message.
     pub message: String,
     /// Detail, if there is one.
     pub detail: Option<String>,
+    /// The remaining fields.
+    others: Box<Report>,
+}
+
+impl From<Report> for Failure {
+    fn from(mut report: Report) -> Self {
+        Self {
+            sqlstate: PgSqlErrorCode::from(report.code()),
+            message: std::mem::take(&mut report.message),
+            detail: report.detail.take(),
+            others: Box::new(report),
+        }
+    }
 }
 
 impl Failure {
-    /// Raises it in a process that has waited for this one; `what` says what was to be done.
+    pub fn new(sqlstate: PgSqlErrorCode, message: String) -> Self {
+        Report { sqlstate: sqlstate_text(sqlstate as i32), message, ..Report::default() }.into()
+    }
+
+    /// The five characters of the SQLSTATE, even of one that PostgreSQL does not define.
+    pub fn code(&self) -> &str {
+        &self.others.sqlstate
+    }
+
+    pub fn into_report(self) -> Report {
+        Report { message: self.message, detail: self.detail, ..*self.others }
+    }
+
+    /// Raises it as the failure of the operation `what`. An application's own error keeps its message.
     pub fn raise_as(self, what: String) -> ! {
-        let detail = self.detail.map_or(String::new(), |detail| format!(" {detail}"));
-        OrochiError::OperationFailed {
-            what,
-            sqlstate: self.sqlstate,
-            detail: format!("{}{detail}", self.message),
-            hint: None,
+        let is_from_application = self.sqlstate as i32 != self.others.code() || self.code().starts_with("P0");
+        let mut report = self.into_report();
+        if is_from_application {
+            report.add_context(&what);
+        } else {
+            let cause = std::mem::replace(&mut report.message, what);
+            report.detail = Some(match report.detail {
+                Some(detail) => format!("{cause} {detail}"),
+                None => cause,
+            });
+            report.context = None;
         }
-        .raise()
+        report.raise()
     }
 }
 
 /// A [`Failure`] that can be rethrown.
-pub struct Caught(Box<CaughtError>);
+pub struct Caught {
+    panic: Box<CaughtError>,
+    /// `None` if Rust code has raised the error, and it has not passed through PostgreSQL.
+    original: Option<Original>,
+}
+
+fn report_of(panic: &CaughtError) -> &ErrorReportWithLevel {
+    use CaughtError::{ErrorReport, PostgresError, RustPanic};
+    let (PostgresError(report) | ErrorReport(report) | RustPanic { ereport: report, .. }) = panic;
+    report
+}
 
 impl Caught {
-    pub fn report(&self) -> &ErrorReportWithLevel {
-        use CaughtError::{ErrorReport, PostgresError, RustPanic};
-        let (PostgresError(report) | ErrorReport(report) | RustPanic { ereport: report, .. }) = &*self.0;
-        report
+    fn new(panic: CaughtError) -> Self {
+        let original = Original::take(report_of(&panic).line_number().cast_signed());
+        Self { panic: Box::new(panic), original }
     }
 
     pub fn failure(&self) -> Failure {
-        let report = self.report();
-        let detail = report.detail().map(str::to_owned);
-        Failure { sqlstate: report.sql_error_code(), message: report.message().to_owned(), detail }
+        if let Some(original) = &self.original {
+            // SAFETY: `CopyErrorData` has made the strings.
+            return unsafe { to_report(original.data()) }.into();
+        }
+        let report = report_of(&self.panic);
+        let mut failure = Failure::new(report.sql_error_code(), report.message().to_owned());
+        failure.detail = report.detail().map(str::to_owned);
+        failure.others.hint = report.hint().map(str::to_owned);
+        failure
     }
 
     pub fn rethrow(self) -> ! {
-        self.0.rethrow()
+        if let Some(original) = self.original {
+            original.save();
+        }
+        self.panic.rethrow()
     }
 }
 
 /// Catches any ERROR or panic, including cancellations.
 pub fn catch<R>(body: impl FnOnce() -> R) -> Result<R, Caught> {
-    PgTryBuilder::new(AssertUnwindSafe(|| Ok(body()))).catch_others(|caught| Err(Caught(Box::new(caught)))).execute()
+    PgTryBuilder::new(AssertUnwindSafe(|| Ok(body()))).catch_others(|panic| Err(Caught::new(panic))).execute()
 }
 
 /// Passes an error of `body` to `observe`, and rethrows it.
@@ -119,7 +167,6 @@ pub unsafe fn changing<T>(code: i32, change: Change, body: impl FnOnce() -> T) -
             let report = unguarded::CopyErrorData();
             unguarded::FlushErrorState();
             change(report);
-            error_fields::rename(&*report);
             unguarded::ReThrowError(report)
         })
     }
@@ -130,7 +177,7 @@ fn catch_report<R>(body: impl FnOnce() -> R) -> Result<R, Box<Report>> {
     #[pgrx::pg_guard]
     unsafe extern "C-unwind" fn guarded(body: *mut c_void) {
         // SAFETY: `catch_report` passes its closure, which outlives this call.
-        error_fields::keep(unsafe { &mut *body.cast::<&mut dyn FnMut()>() });
+        unsafe { (*body.cast::<&mut dyn FnMut()>())() };
     }
     let (mut body, mut result) = (Some(body), None);
     let mut run: &mut dyn FnMut() = &mut || result = body.take().map(|body| body());
@@ -141,7 +188,8 @@ fn catch_report<R>(body: impl FnOnce() -> R) -> Result<R, Box<Report>> {
             guarded((&raw mut run).cast());
         });
         result.ok_or_else(|| {
-            let data = pg_sys::CopyErrorData();
+            crate::pg::memory::reserve::release_on_oom();
+            let data = unguarded::CopyErrorData();
             unguarded::FlushErrorState();
             let report = Box::new(to_report(&*data));
             pg_sys::FreeErrorData(data);
@@ -157,7 +205,7 @@ unsafe fn to_report(data: &pg_sys::ErrorData) -> Report {
     let text =
         |field: *mut c_char| (!field.is_null()).then(|| unsafe { CStr::from_ptr(field) }.to_string_lossy().into());
     Report {
-        sqlstate: (0..5).map(|place| char::from(b'0' + (data.sqlerrcode >> (6 * place) & 0x3F) as u8)).collect(),
+        sqlstate: sqlstate_text(data.sqlerrcode),
         message: text(data.message).unwrap_or_default(),
         detail: text(data.detail),
         hint: text(data.hint),
@@ -167,6 +215,7 @@ unsafe fn to_report(data: &pg_sys::ErrorData) -> Report {
         column: text(data.column_name),
         data_type: text(data.datatype_name),
         constraint: text(data.constraint_name),
+        internal_query: InternalQuery { text: text(data.internalquery), position: data.internalpos },
     }
 }
 
@@ -204,7 +253,7 @@ pub fn in_subtransaction<R>(body: impl FnOnce() -> (R, bool)) -> Result<R, Box<R
 pub fn with_context<R>(lines: Option<&str>, body: impl FnOnce() -> R) -> R {
     let Some(lines) = lines else { return body() };
     catch_report(body).unwrap_or_else(|mut report| {
-        report.context = Some(report.context.take().map_or_else(|| lines.into(), |inner| format!("{inner}\n{lines}")));
+        report.add_context(lines);
         report.raise()
     })
 }

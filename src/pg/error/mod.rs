@@ -1,7 +1,7 @@
 //! One typed error for everything Orochi reports, and the single place that turns it into an ERROR.
 
 pub mod capture;
-pub mod error_fields;
+mod originals;
 pub mod report;
 
 pub use capture::Failure;

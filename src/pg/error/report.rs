@@ -20,6 +20,22 @@ pub struct Report {
     pub column: Option<String>,
     pub data_type: Option<String>,
     pub constraint: Option<String>,
+    /// Not part of the encoding that versions before 0.6.0 expect, so messages carry it separately.
+    #[serde(skip)]
+    pub internal_query: InternalQuery,
+}
+
+/// The failed statement of a function.
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
+pub struct InternalQuery {
+    pub text: Option<String>,
+    /// In characters from 1; 0 if unknown.
+    pub position: c_int,
+}
+
+/// The inverse of [`Report::code`].
+pub fn sqlstate_text(code: c_int) -> String {
+    (0..5).map(|place| char::from(b'0' + (code >> (6 * place) & 0x3F) as u8)).collect()
 }
 
 impl Report {
@@ -28,7 +44,15 @@ impl Report {
         self.sqlstate.bytes().rev().fold(0, |code, byte| code << 6 | (c_int::from(byte) - c_int::from(b'0')) & 0x3F)
     }
 
-    /// Raises it as an ERROR. Names and context pass pgrx's guard only within [`keep`](super::error_fields::keep).
+    /// Appends lines to the context.
+    pub fn add_context(&mut self, lines: &str) {
+        self.context = Some(match self.context.take() {
+            Some(inner) => format!("{inner}\n{lines}"),
+            None => lines.to_owned(),
+        });
+    }
+
+    /// Raises it as an ERROR.
     pub fn raise(&self) -> ! {
         self.emit(PgLogLevel::ERROR);
         unreachable!("an ERROR report returned")
@@ -47,9 +71,10 @@ impl Report {
             &self.column,
             &self.data_type,
             &self.constraint,
+            &self.internal_query.text,
         ]
         .map(|field| field.as_deref().map(text));
-        let [detail, hint, context, schema, table, column, data_type, constraint] =
+        let [detail, hint, context, schema, table, column, data_type, constraint, internal_query] =
             others.each_ref().map(|field| field.as_ref().map_or(null_mut(), |text| text.as_ptr().cast_mut()));
         let mut data = pg_sys::ErrorData {
             elevel: level as c_int,
@@ -63,6 +88,8 @@ impl Report {
             column_name: column,
             datatype_name: data_type,
             constraint_name: constraint,
+            internalquery: internal_query,
+            internalpos: self.internal_query.position,
             filename: c"orochi".as_ptr().cast::<c_char>(),
             funcname: c"remote".as_ptr().cast::<c_char>(),
             ..Default::default()

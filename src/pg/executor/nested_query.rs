@@ -2,7 +2,6 @@
 
 use crate::pg::compat;
 use crate::pg::error::OrochiError;
-use crate::pg::error::error_fields;
 use crate::pg::pg_sys::{self, CachedPlanSource, Datum, DestReceiver, Oid, QueryDesc, TupleTableSlot};
 use crate::pg::statement::{Deparsed, prepared};
 use pgrx::pg_guard;
@@ -121,6 +120,6 @@ impl<'a> Receiver<'a> {
 #[pg_guard]
 unsafe extern "C-unwind" fn receive(slot: *mut TupleTableSlot, receiver: *mut DestReceiver) -> bool {
     // SAFETY: the executor passes the receiver that `run` gave it, which lives until the query ends.
-    error_fields::keep(|| unsafe { ((*receiver.cast::<Receiver>()).row)(slot) });
+    unsafe { ((*receiver.cast::<Receiver>()).row)(slot) };
     true
 }

@@ -1,9 +1,8 @@
 //! The standard functions that hooks chain to, declared without pgrx's guard.
 //!
-//! A hook sees every statement. Were an ERROR to pass through a guard there, it would be taken apart and rebuilt from
-//! the few fields that the guard knows: position in the query, context, and the names of schema, table, column and
-//! constraint would be lost. So hooks are plain functions: our own work before and after runs in guarded functions of
-//! its own, and what comes next is called from a frame that owns nothing, over which an ERROR passes as it was raised.
+//! A hook sees every statement, and a guard costs a `sigsetjmp`, and for each ERROR an unwinding. So hooks are plain
+//! functions: our own work before and after runs in guarded functions of its own, and what comes next is called from a
+//! frame that owns nothing, which an ERROR can skip.
 
 use std::ffi::{c_char, c_int};
 
@@ -35,10 +34,12 @@ unsafe extern "C-unwind" {
     pub fn errcode(sqlstate: c_int) -> c_int;
     pub fn errmsg(format: *const c_char, ...) -> c_int;
     pub fn errdetail(format: *const c_char, ...) -> c_int;
+    #[link_name = "__real_errfinish"]
     pub fn errfinish(file: *const c_char, line: c_int, function: *const c_char);
     /// Raises the ERROR that was just caught again (utils/elog.h).
     pub fn pg_re_throw() -> !;
     /// Copies the report that was just raised (utils/elog.h).
+    #[link_name = "__real_CopyErrorData"]
     pub fn CopyErrorData() -> *mut pg_sys::ErrorData;
     /// Ends the handling of an ERROR (utils/elog.h).
     pub fn FlushErrorState();
@@ -54,6 +55,8 @@ unsafe extern "C-unwind" {
     pub fn ProcessInterrupts();
     /// Frees everything in a memory context (utils/memutils.h).
     pub fn MemoryContextReset(context: pg_sys::MemoryContext);
+    /// Frees a memory context (utils/memutils.h).
+    pub fn MemoryContextDelete(context: pg_sys::MemoryContext);
     /// Allocates memory (utils/palloc.h).
     pub fn palloc(size: usize) -> *mut std::ffi::c_void;
     /// Frees memory (utils/palloc.h).

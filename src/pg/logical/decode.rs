@@ -5,7 +5,7 @@
 use super::record::{self, Action, Record};
 use super::{HIDDEN_ORIGIN, filter};
 use crate::pg::compat;
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::ffi::externs::guarded;
 use crate::pg::ffi::headers;
 use crate::pg::pg_sys::ReorderBufferChangeType::{
@@ -87,7 +87,7 @@ unsafe fn main_data(wal: &DecodedXLogRecord) -> &[u8] {
 unsafe extern "C-unwind" fn decode_own(context: *mut LogicalDecodingContext, wal: &DecodedXLogRecord) {
     let (xid, lsn, origin) = (wal.header.xl_xid, wal.lsn, wal.record_origin);
     // SAFETY: the context is decoding this logical message, whose images only `record::log_change` can have written.
-    error_fields::keep(|| unsafe {
+    unsafe {
         let Some((database, bytes)) = record::recognize(main_data(wal)) else { return };
         pg_sys::ReorderBufferProcessXid((*context).reorder, xid, lsn);
         if database != (*(*context).slot).data.database
@@ -116,7 +116,7 @@ unsafe extern "C-unwind" fn decode_own(context: *mut LogicalDecodingContext, wal
                 all.push_front((xid, lsn, HashSet::from_iter(tables)));
             }),
         }
-    });
+    }
 }
 
 fn unknown_format(lsn: XLogRecPtr) -> OrochiError {

@@ -1,7 +1,6 @@
 //! Withholds the changes of some tables from output plugins. The catalog is read as of the change.
 
 use crate::pg::Rel;
-use crate::pg::error::error_fields;
 use crate::pg::memory::reserve;
 use crate::pg::pg_sys::{self, Relation, ReorderBuffer, ReorderBufferChange, ReorderBufferTXN};
 use crate::pg::{LockMode, OpenRel, partition};
@@ -48,7 +47,7 @@ unsafe extern "C-unwind" fn is_withheld(table: Relation, is_truncate: bool) -> b
     reserve::hold();
     // SAFETY: the reorder buffer keeps the table open during its callbacks.
     let table = unsafe { Rel::new(table) };
-    error_fields::keep(|| RULE.get().is_some_and(|rule| rule(table, is_truncate)))
+    RULE.get().is_some_and(|rule| rule(table, is_truncate))
 }
 
 unsafe extern "C-unwind" fn on_change<const STREAMED: usize>(

@@ -4,6 +4,7 @@
 //! session's wait, and the worker blocks neither on the session's locks nor behind their waiters.
 
 use super::worker::{self};
+use crate::pg::error::report::Report;
 use crate::pg::error::{Failure, capture};
 use crate::pg::server::{self, database};
 use crate::pg::{check_for_interrupts, pg_sys};
@@ -63,17 +64,16 @@ struct Request {
     arguments: Arguments,
 }
 
-/// Bytes of a message in an [`Outcome`].
-const MESSAGE_BYTES: usize = 1_000;
+/// Of a larger error, an [`Outcome`] has only the SQLSTATE and the start of the message.
+const REPORT_BYTES: usize = 16 << 10;
 
 /// The result of a worker, in shared memory.
 #[repr(C)]
 struct Outcome {
     /// [`DONE`] or [`FAILED`]; 0 while there is no answer.
     state: u32,
-    sqlstate: i32,
-    message: [u8; MESSAGE_BYTES],
-    detail: [u8; MESSAGE_BYTES],
+    /// A serialized [`Report`] and its internal query.
+    report: [u8; REPORT_BYTES],
 }
 
 const DONE: u32 = 1;
@@ -90,36 +90,30 @@ unsafe fn outcome(segment: *mut pg_sys::dsm_segment, number: usize) -> *mut Outc
 
 impl Outcome {
     fn read(&self) -> Result<(), Failure> {
-        let text = |bytes: &[u8]| {
-            let text = CStr::from_bytes_until_nul(bytes).map(|text| text.to_string_lossy().into_owned());
-            text.ok().filter(|text| !text.is_empty())
-        };
-        match self.state {
-            DONE => Ok(()),
-            FAILED => Err(Failure {
-                sqlstate: PgSqlErrorCode::from(self.sqlstate),
-                message: text(&self.message).unwrap_or_default(),
-                detail: text(&self.detail),
-            }),
-            _ => Err(Failure {
-                sqlstate: PgSqlErrorCode::ERRCODE_OPERATOR_INTERVENTION,
-                message: "The background worker exited before completing its task.".into(),
-                detail: None,
-            }),
+        if self.state == DONE {
+            return Ok(());
         }
+        if self.state == FAILED
+            && let Ok((report, internal_query)) = postcard::from_bytes(&self.report)
+        {
+            return Err(Report { internal_query, ..report }.into());
+        }
+        let message = "The background worker exited before completing its task.";
+        Err(Failure::new(PgSqlErrorCode::ERRCODE_OPERATOR_INTERVENTION, message.into()))
     }
 
     fn write(&mut self, result: &Result<(), Failure>) {
-        let write = |target: &mut [u8; MESSAGE_BYTES], text: &str| {
-            let length = text.floor_char_boundary(MESSAGE_BYTES - 1);
-            target[..length].copy_from_slice(&text.as_bytes()[..length]);
+        let Err(failure) = result else {
+            self.state = DONE;
+            return;
         };
-        self.state = DONE;
-        if let Err(failure) = result {
-            self.state = FAILED;
-            self.sqlstate = failure.sqlstate as i32;
-            write(&mut self.message, &failure.message);
-            write(&mut self.detail, failure.detail.as_deref().unwrap_or_default());
+        let message = &failure.message[..failure.message.floor_char_boundary(REPORT_BYTES / 2)];
+        let short = Report { sqlstate: failure.code().into(), message: message.into(), ..Report::default() };
+        for report in [failure.clone().into_report(), short] {
+            if postcard::to_slice(&(&report, &report.internal_query), &mut self.report).is_ok() {
+                self.state = FAILED;
+                return;
+            }
         }
     }
 }
@@ -134,11 +128,10 @@ impl BackgroundTask {
     /// The same in any database of the server, even one that is closed to connections.
     pub fn run_in(&self, database: pg_sys::Oid, arguments: Arguments) -> Result<(), Failure> {
         self.send(database, 1, START_TIMEOUT, false, arguments).unwrap_or_else(|| {
-            Err(Failure {
-                sqlstate: PgSqlErrorCode::ERRCODE_CONFIGURATION_LIMIT_EXCEEDED,
-                message: "Could not start a background worker: all max_worker_processes slots are in use.".into(),
-                detail: None,
-            })
+            Err(Failure::new(
+                PgSqlErrorCode::ERRCODE_CONFIGURATION_LIMIT_EXCEEDED,
+                "Could not start a background worker: all max_worker_processes slots are in use.".into(),
+            ))
         })
     }
 

@@ -6,7 +6,6 @@ use crate::pg::error::{Failure, capture};
 use crate::pg::memory::new_context;
 use crate::pg::pg_sys;
 use pgrx::bgworkers::{BackgroundWorkerBuilder, BgWorkerStartTime};
-use pgrx::prelude::*;
 use std::ffi::{CStr, c_int};
 use std::time::Duration;
 
@@ -115,12 +114,6 @@ fn install_signal_handlers() {
         set_signal_handler(pg_sys::SIGHUP, handlers::SignalHandlerForConfigReload);
         pg_sys::BackgroundWorkerUnblockSignals();
     }
-}
-
-/// A SQLSTATE as text.
-pub fn sqlstate_text(code: PgSqlErrorCode) -> String {
-    let code = code as i32;
-    (0..5).map(|position| char::from(((code >> (6 * position) & 0x3f) as u8) + b'0')).collect()
 }
 
 /// Shows in `pg_stat_activity` what the worker is doing, or that it waits.

@@ -1,7 +1,6 @@
 //! The table that an executor writes to (`ResultRelInfo`). It has its own copy of the triggers, so editing them affects no other statement.
 
 use super::triggers::Trigger;
-use crate::pg::error::error_fields;
 use crate::pg::executor::handle::handle;
 use crate::pg::executor::{ExecNode, Executor, Slot};
 use crate::pg::memory::Context;
@@ -243,13 +242,13 @@ unsafe extern "C-unwind" fn report_row<T: RowObserver>(
 ) -> pg_sys::Datum {
     // SAFETY: `observe_rows` stored an observer that still exists. A WHEN condition gets the table's old row as the inner
     // tuple and the new row as the outer one.
-    error_fields::keep(|| unsafe {
+    unsafe {
         let [old, new] =
             [(*context).ecxt_innertuple, (*context).ecxt_outertuple].map(|slot| Slot::new(slot)?.non_empty());
         (*(*condition).evalfunc_private.cast::<T>()).row_changed(old, new);
         *is_null = false;
         pg_sys::Datum::from(false)
-    })
+    }
 }
 
 /// # Safety

@@ -17,7 +17,6 @@ use super::{capacity, client, clock, credentials, relay, remote_settings, serial
 use crate::cluster::map;
 use crate::pg::compat::pointers;
 use crate::pg::compat::session::{F_SYSTEM_USER, system_user};
-use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::{inherited, output_styles};
 use crate::pg::pg_sys::{self, Node, NodeTag, Oid};
@@ -132,18 +131,15 @@ pub fn is_receiving(test: fn(&CStr) -> bool) -> bool {
 /// [`is_control_message`] must hold for `statement`.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn receive(statement: *const pg_sys::VariableSetStmt) {
-    error_fields::keep(|| {
-        // SAFETY: the prefix ends within a string literal, so the first argument is a string constant.
-        let json =
-            unsafe { std::ffi::CStr::from_ptr((*pointers::<pg_sys::A_Const>((*statement).args)[0]).val.sval.sval) }
-                .to_string_lossy()
-                .into_owned();
-        let invalid = |error| OrochiError::InvalidOption {
-            what: format!("invalid control message: {error}"),
-            hint: "Install the same version of Orochi on all nodes.".into(),
-        };
-        serde_json::from_str(&json).map_err(invalid).and_then(handle).or_raise();
-    });
+    // SAFETY: the prefix ends within a string literal, so the first argument is a string constant.
+    let json = unsafe { std::ffi::CStr::from_ptr((*pointers::<pg_sys::A_Const>((*statement).args)[0]).val.sval.sval) }
+        .to_string_lossy()
+        .into_owned();
+    let invalid = |error| OrochiError::InvalidOption {
+        what: format!("invalid control message: {error}"),
+        hint: "Install the same version of Orochi on all nodes.".into(),
+    };
+    serde_json::from_str(&json).map_err(invalid).and_then(handle).or_raise();
 }
 
 fn handle(message: Message) -> Result<(), OrochiError> {

@@ -3,7 +3,7 @@
 use crate::cluster::connection::link::Link;
 use crate::cluster::connection::pool;
 use crate::cluster::connection::protocol::Message;
-use crate::pg::error::{OrRaise, error_fields};
+use crate::pg::error::OrRaise;
 use crate::pg::pg_sys;
 use crate::pg::transaction::callbacks::{self, Event};
 use std::cell::Cell;
@@ -34,16 +34,14 @@ extern "C-unwind" fn at_transaction_event(event: Event) {
 /// Triggers may queue further ones on any node.
 #[pgrx::pg_guard]
 extern "C-unwind" fn fire_all(is_prepare: bool) {
-    error_fields::keep(|| {
-        while let Some(link) = pool::in_transaction().into_iter().find(|link| link.may_have_deferred.take()) {
-            link.require_current().and_then(|()| link.run_pending(Some(Message::FireDeferred))).or_raise();
+    while let Some(link) = pool::in_transaction().into_iter().find(|link| link.may_have_deferred.take()) {
+        link.require_current().and_then(|()| link.run_pending(Some(Message::FireDeferred))).or_raise();
+        fire_here();
+        // SAFETY: repeats the loop that PostgreSQL has run just before the callbacks.
+        while unsafe { pg_sys::PreCommit_Portals(is_prepare) } {
             fire_here();
-            // SAFETY: repeats the loop that PostgreSQL has run just before the callbacks.
-            while unsafe { pg_sys::PreCommit_Portals(is_prepare) } {
-                fire_here();
-            }
         }
-    });
+    }
 }
 
 /// Only between statements.

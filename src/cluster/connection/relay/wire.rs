@@ -4,7 +4,7 @@
 //! through shared memory.
 
 use crate::cluster::connection::backend::{self, registry};
-use crate::cluster::connection::conversation::{Envelope, Step};
+use crate::cluster::connection::conversation::{self, Envelope, Step};
 use crate::cluster::connection::link::Link;
 use crate::cluster::connection::protocol::{Message, RELAY_SQLSTATE};
 use crate::cluster::connection::{clock, shares, side};
@@ -37,7 +37,8 @@ pub fn new_token() -> u32 {
 pub fn send_to_coordinator(token: Option<u32>, steps: Vec<Step>) {
     backend::NEEDS_COORDINATOR.set(true);
     let sender = backend::nodes().map_or(0, |[_, me]| me);
-    let message = encode(&Envelope { sender, token, steps });
+    let trailer = conversation::trailer(&steps);
+    let message = encode(&(Envelope { sender, token, steps }, trailer));
     let report = Report { sqlstate: RELAY_SQLSTATE.into(), message, ..Report::default() };
     server::holding_interrupts(|| {
         clock::report();
@@ -47,7 +48,8 @@ pub fn send_to_coordinator(token: Option<u32>, steps: Vec<Step>) {
 
 pub fn send_to_participant(link: &Link, token: u32, steps: Vec<Step>) -> Result<(), OrochiError> {
     shares::take_side_share();
-    let message = Message::Deliver { process: link.connection.process(), token, steps: encode(&steps) };
+    let encoded = encode(&(&steps, conversation::trailer(&steps)));
+    let message = Message::Deliver { process: link.connection.process(), token, steps: encoded };
     drop(steps);
     side::to(link.node().id)?.send(&link.clock.stamp(message))
 }
@@ -66,7 +68,9 @@ pub fn await_coordinator(token: u32) -> Result<Vec<Step>, OrochiError> {
             .ok_or_else(|| OrochiError::LimitExceeded { what: "too many connections from other nodes".into() })?;
         if answer >> 32 == u64::from(token) {
             let bytes = mailbox::read(answer as u32).ok_or_else(malformed)?;
-            return postcard::from_bytes(&bytes).map_err(|_| malformed());
+            let (mut steps, trailer) = postcard::take_from_bytes::<Vec<Step>>(&bytes).map_err(|_| malformed())?;
+            conversation::apply_trailer(&mut steps, trailer);
+            return Ok(steps);
         }
         process::wait(POLL_INTERVAL);
     }

@@ -12,7 +12,7 @@ use crate::cluster::moves::{capture, cold_transfer, published};
 use crate::cluster::tables::conversion::{concurrent, linked_tables};
 use crate::cluster::tables::{here, key, relocation};
 use crate::pg::catalog::{label, relations::sql_name};
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::owner_code;
 use crate::pg::{LockMode, OpenRel, partition, server};
@@ -176,5 +176,5 @@ fn resharding_step(step: &str) -> String {
     crate::cluster::moves::sql::require_superuser();
     let step: Step = serde_json::from_str(step).map_err(invalid).or_raise();
     let execute = || server::with_setting(c"jit", Some(c"off"), || here(|| step.execute()));
-    error_fields::keep(|| server::with_system_names(|| relocation::with_exact_text(execute)).or_raise().to_string())
+    server::with_system_names(|| relocation::with_exact_text(execute)).or_raise().to_string()
 }

@@ -9,7 +9,6 @@ use super::remote_row::RemoteRow;
 use super::row_locks;
 use crate::cluster::snapshot::DistributedSnapshot;
 use crate::execution::custom_node::{self};
-use crate::pg::error::error_fields;
 use crate::pg::executor::{CustomNode, ExecFlags, ExecNode, Executor, Slot, pass_through};
 use crate::pg::node::field;
 use crate::pg::pg_sys::{self, CustomScanState, LockRowsState, TupleTableSlot};
@@ -96,7 +95,7 @@ unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTab
 #[pg_guard]
 unsafe extern "C-unwind" fn recheck(node: *mut CustomScanState, slot: *mut TupleTableSlot) -> *mut TupleTableSlot {
     // SAFETY: the last steps of ExecLockRows, which has stored the locked local rows in the EPQState.
-    error_fields::keep(|| unsafe {
+    unsafe {
         let parent = state(node).lock_rows;
         let locked = row_locks::state((*parent).ps.lefttree.cast());
         // A row in another slot is the result of the recheck of LockRows.
@@ -107,7 +106,7 @@ unsafe extern "C-unwind" fn recheck(node: *mut CustomScanState, slot: *mut Tuple
         pg_sys::EvalPlanQualBegin(state);
         (*state).origslot = slot;
         pg_sys::EvalPlanQualNext(state)
-    })
+    }
 }
 
 #[pg_guard]

@@ -8,7 +8,6 @@ use crate::cluster::read::remote_query::locking_clause;
 use crate::cluster::snapshot::{self, DistributedSnapshot};
 use crate::execution::custom_node::{self};
 use crate::pg::access::tid;
-use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::{CustomNode, ExecFlags, ExecNode, Slot, pass_through};
 use crate::pg::ffi::unguarded;
@@ -120,7 +119,7 @@ unsafe extern "C-unwind" fn must_fetch_more(node: *mut CustomScanState) -> bool 
 #[pg_guard]
 unsafe extern "C-unwind" fn lock(node: *mut CustomScanState, slot: *mut TupleTableSlot) -> bool {
     // SAFETY: the junk columns are an oid and a tid, and `execute` holds no reference to the state.
-    error_fields::keep(|| unsafe {
+    unsafe {
         let State { marks, point, current, limited_scan, seen } = state(node);
         *current = slot;
         marks.iter_mut().all(|mark| {
@@ -136,7 +135,7 @@ unsafe extern "C-unwind" fn lock(node: *mut CustomScanState, slot: *mut TupleTab
             mark.row = row.lock(lock, point.as_deref()).or_raise();
             mark.row.is_some()
         })
-    })
+    }
 }
 
 #[pg_guard]

@@ -22,7 +22,6 @@ use crate::cluster::map;
 use crate::cluster::read::remote_query::{Locking, executor_parameters};
 use crate::execution::custom_node::{self};
 use crate::pg::compat::custom_scan;
-use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::{CustomNode, ExecFlags, ExecNode, Executor, Explain, Slot, SlotKind, pass_through};
 use crate::pg::index::restart::{self, Progress};
@@ -197,7 +196,7 @@ pub unsafe fn raise_limit(node: *mut CustomScanState, consumed: usize) -> bool {
 #[pg_guard]
 unsafe extern "C-unwind" fn next_remote_row(scan: *mut pg_sys::ScanState) -> *mut TupleTableSlot {
     // SAFETY: ExecScan passes the node that `execute` gave it. The buffer lives as long as the query, parameter values until the next row.
-    error_fields::keep(|| unsafe {
+    unsafe {
         let node = CustomNode::of(scan.cast());
         let State { fetcher, inputs, rows, is_fetched, cache, merge, progress, recheck, .. } = state(node.raw());
         let (slot, is_forward) = (node.scan_slot(), node.executor().is_forward());
@@ -227,7 +226,7 @@ unsafe extern "C-unwind" fn next_remote_row(scan: *mut pg_sys::ScanState) -> *mu
         }
         rows.iter_mut().for_each(|rows| rows.next(slot, fetcher.query.table, is_forward));
         slot.raw()
-    })
+    }
 }
 
 #[pg_guard]

@@ -13,7 +13,7 @@ pub use declaration::register;
 use crate::cluster::connection::{participant, relay};
 use crate::cluster::map::{self, NodeId, Version};
 use crate::cluster::{shippable, snapshot};
-use crate::pg::error::{OrRaise, error_fields};
+use crate::pg::error::OrRaise;
 use crate::pg::executor::trigger_depth;
 use crate::pg::fmgr::frame::Frame;
 use crate::pg::pg_sys::{self, Datum, FmgrInfo, FunctionCallInfo, NullableDatum, Oid};
@@ -80,13 +80,15 @@ unsafe extern "C-unwind" fn call(info: FunctionCallInfo) -> Datum {
 unsafe extern "C-unwind" fn delegate(info: FunctionCallInfo, result: &mut NullableDatum) -> bool {
     // SAFETY: the frame belongs to a call that is running.
     let frame = unsafe { Frame::new(info) };
-    let found = error_fields::keep(|| {
-        let declaration = Declaration::of(frame.function())?;
-        let node = other_node(&declaration, frame).filter(|_| can_leave_backend())?;
-        declaration.remote_call().as_ref().ok()?.execute(node, frame, is_whole_transaction(frame)).or_raise()
-    });
-    *result = NullableDatum { value: found.flatten().unwrap_or(Datum::null()), isnull: found.flatten().is_none() };
-    found.is_some()
+    let Some(declaration) = Declaration::of(frame.function()) else { return false };
+    let Some(node) = other_node(&declaration, frame) else { return false };
+    if !can_leave_backend() {
+        return false;
+    }
+    let Ok(call) = declaration.remote_call() else { return false };
+    let Some(value) = call.execute(node, frame, is_whole_transaction(frame)).or_raise() else { return false };
+    *result = NullableDatum { value: value.unwrap_or(Datum::null()), isnull: value.is_none() };
+    true
 }
 
 fn other_node(declaration: &Declaration, frame: Frame) -> Option<NodeId> {

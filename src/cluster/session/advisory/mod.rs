@@ -19,7 +19,7 @@ use super::redirect::builtins::{Builtin, Family};
 use crate::cluster::connection::{callback, participant};
 use crate::cluster::map::{ClusterMap, Version};
 use crate::cluster::settings;
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::process;
 use crate::pg::transaction::{state, subtransaction};
 use lock::{Duration, Key};
@@ -95,27 +95,23 @@ pub fn execute_relayed(Relayed(call, milliseconds, aliases): Relayed) -> Result<
 }
 
 fn call(signature: &CStr, key: Option<Key>) -> bool {
-    error_fields::keep(|| {
-        let name = Builtin::authorize(Family::Advisory, signature).or_raise().name();
-        let duration = if name.contains("_xact_") { Duration::Transaction } else { Duration::Session };
-        let call = match key.map(|key| Lock { key, is_shared: name.ends_with("_shared") }) {
-            _ if name.ends_with("_unlock_all") => Call::UnlockAll,
-            Some(lock) if name.contains("_unlock") => Call::Unlock(lock),
-            Some(lock) => Call::Lock { lock, duration, waits: !name.contains("_try_") },
-            None => OrochiError::InvalidOption {
-                what: format!("{name} needs a key"),
-                hint: "Call the built-in function instead.".into(),
-            }
-            .raise(),
-        };
-        let aliases = match call {
-            Call::Lock { lock, .. } if cluster().is_some_and(|map| map.cluster_version >= Version::V3) => {
-                aliases::of(lock)
-            }
-            _ => Vec::new(),
-        };
-        execute(call, aliases).or_raise()
-    })
+    let name = Builtin::authorize(Family::Advisory, signature).or_raise().name();
+    let duration = if name.contains("_xact_") { Duration::Transaction } else { Duration::Session };
+    let call = match key.map(|key| Lock { key, is_shared: name.ends_with("_shared") }) {
+        _ if name.ends_with("_unlock_all") => Call::UnlockAll,
+        Some(lock) if name.contains("_unlock") => Call::Unlock(lock),
+        Some(lock) => Call::Lock { lock, duration, waits: !name.contains("_try_") },
+        None => OrochiError::InvalidOption {
+            what: format!("{name} needs a key"),
+            hint: "Call the built-in function instead.".into(),
+        }
+        .raise(),
+    };
+    let aliases = match call {
+        Call::Lock { lock, .. } if cluster().is_some_and(|map| map.cluster_version >= Version::V3) => aliases::of(lock),
+        _ => Vec::new(),
+    };
+    execute(call, aliases).or_raise()
 }
 
 #[pg_extern(sql = r#"

@@ -13,7 +13,7 @@ use super::redirect::{self, builtins};
 use crate::cluster::connection::{self, participant};
 use crate::cluster::function_effects::SNAPSHOT_FUNCTION;
 use crate::pg::catalog::{BuiltinType, Function, Volatility};
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::{call, frame::Frame};
 use crate::pg::node::{NodeRef, Ref, build, set};
 use crate::pg::pg_sys::{Datum, FuncExpr, Oid};
@@ -72,9 +72,7 @@ pub fn is_used_by(tree: NodeRef) -> bool {
 
 /// Replaces the calls of a statement in place.
 pub fn redirect(tree: NodeRef, text: &CStr, is_local: bool) {
-    error_fields::keep(|| {
-        subject::of_calls(tree, text, is_local).into_iter().for_each(|(call, subject)| replace(call, subject))
-    });
+    subject::of_calls(tree, text, is_local).into_iter().for_each(|(call, subject)| replace(call, subject));
 }
 
 /// The same for a default that COPY evaluates.
@@ -128,7 +126,7 @@ pub fn check_original(function: &StateFunction) {
     extern "C-unwind" fn check(function: &StateFunction) {
         let check =
             if function.kind.concerns_transaction() { transaction_ids::check_original } else { client::check_original };
-        error_fields::keep(|| check(function).or_raise());
+        check(function).or_raise();
     }
     if function.kind.is_guarded() && !HAS_OLD_PLANS.get() {
         check(function);
@@ -143,7 +141,7 @@ fn not_redirected(function: &StateFunction) -> OrochiError {
 /// All arguments are untrusted.
 #[pg_extern(sql = false)]
 fn redirected_state(builtin: Option<&CStr>, frame: Frame) -> pgrx::Internal {
-    pgrx::Internal::from(error_fields::keep(|| evaluate(builtin?, frame).or_raise()))
+    pgrx::Internal::from(builtin.and_then(|builtin| evaluate(builtin, frame).or_raise()))
 }
 
 fn evaluate(label: &CStr, frame: Frame) -> Result<Option<Datum>, OrochiError> {

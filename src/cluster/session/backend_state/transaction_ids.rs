@@ -12,7 +12,7 @@ use crate::cluster::session::{self, object_ids, running_trigger};
 use crate::cluster::snapshot::{self, DistributedSnapshot};
 use crate::pg::catalog::relations;
 use crate::pg::compat::locks::holds_row_exclusive;
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, backend};
 use crate::pg::statement::{CheckAs, Deparsed};
@@ -54,7 +54,7 @@ pub fn before_event(event: Event) {
         {
             let tables = id_tables::get();
             let mut written = tables.tables.iter().filter(|table| holds_row_exclusive(**table));
-            error_fields::keep(|| written.try_for_each(|table| check_one_id(&map, *table)).or_raise());
+            written.try_for_each(|table| check_one_id(&map, *table)).or_raise();
         }
     }
     if event.is_before_end() && IS_USED.get() {

@@ -6,7 +6,7 @@ use crate::cluster::session::redirect::builtins::{Builtin, Family};
 use crate::cluster::{connection, unseen};
 use crate::pg::catalog::large_object::{self, PAGES, Visibility};
 use crate::pg::catalog::{BuiltinType, Function};
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::Frame;
 use crate::pg::fmgr::{call, function};
 use crate::pg::pg_sys::{self, Datum, Oid};
@@ -39,21 +39,19 @@ struct Call {
 
 #[pg_extern(sql = false)]
 fn redirected_large_object(frame: Frame) -> pgrx::Internal {
-    let result = error_fields::keep(|| {
-        let definition = Function::get(frame.function());
-        let builtin = Builtin::authorize_namesake(Family::LargeObject, &definition).or_raise();
-        // The replacements are strict.
-        let arguments = (0..definition.arguments.len()).filter_map(|number| frame.value(number)).collect();
-        let call = Call { builtin, definition, arguments };
-        if builtin.oid == pg_sys::F_LOREAD && call.arguments[1].value() as i32 > MAX_READ {
-            OrochiError::LimitExceeded { what: "large object read request is too large".into() }.raise();
-        }
-        match cluster() {
-            None => call.run_here(),
-            Some(map) if creates(builtin) => call.create(&map).or_raise(),
-            Some(map) => call.route(&map).or_raise(),
-        }
-    });
+    let definition = Function::get(frame.function());
+    let builtin = Builtin::authorize_namesake(Family::LargeObject, &definition).or_raise();
+    // The replacements are strict.
+    let arguments = (0..definition.arguments.len()).filter_map(|number| frame.value(number)).collect();
+    let call = Call { builtin, definition, arguments };
+    if builtin.oid == pg_sys::F_LOREAD && call.arguments[1].value() as i32 > MAX_READ {
+        OrochiError::LimitExceeded { what: "large object read request is too large".into() }.raise();
+    }
+    let result = match cluster() {
+        None => call.run_here(),
+        Some(map) if creates(builtin) => call.create(&map).or_raise(),
+        Some(map) => call.route(&map).or_raise(),
+    };
     Some(result).into()
 }
 

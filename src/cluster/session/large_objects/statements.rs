@@ -2,7 +2,7 @@
 
 use super::{cluster, locate};
 use crate::pg::catalog::large_object::Visibility;
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::parse_tree::Utility;
 use crate::pg::node::{NodeRef, child, children, object_names};
 use crate::pg::pg_sys::{self, ObjectType};
@@ -31,7 +31,7 @@ pub fn may_concern(tag: pg_sys::NodeTag) -> bool {
 #[pgrx::pg_guard]
 pub unsafe extern "C-unwind" fn forward(planned: *const pg_sys::PlannedStmt, text: *const std::ffi::c_char) -> bool {
     // SAFETY: the grammar names a large object by a number, and the parser has located the statement within the terminated text.
-    error_fields::keep(|| unsafe {
+    unsafe {
         let statement = NodeRef::new((*planned).utilityStmt);
         let statement = statement.filter(|it| object_names::kind(*it) == Some(ObjectType::OBJECT_LARGEOBJECT));
         let Some((statement, map)) = statement.zip(cluster()) else { return false };
@@ -48,5 +48,5 @@ pub unsafe extern "C-unwind" fn forward(planned: *const pg_sys::PlannedStmt, tex
             server::with_system_names(|| spi::run_with("SELECT orochi.run_on_nodes($1, ARRAY[$2])", &arguments));
         }
         node != map.me
-    })
+    }
 }

@@ -18,7 +18,7 @@ use super::redirect::builtins::{Builtin, Family};
 use crate::cluster::connection::participant::notify;
 use crate::cluster::map::ClusterMap;
 use crate::cluster::settings;
-use crate::pg::error::{OrRaise, error_fields};
+use crate::pg::error::OrRaise;
 use crate::pg::server::{self, shmem};
 use pgrx::prelude::*;
 use std::ffi::CStr;
@@ -48,9 +48,7 @@ CREATE FUNCTION orochi_internal.redirected_notify(builtin cstring, channel text,
     PARALLEL RESTRICTED LANGUAGE c AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
 fn redirected_notify(builtin: Option<&CStr>, channel: Option<&str>, payload: Option<&str>) {
-    error_fields::keep(|| {
-        Builtin::authorize(Family::Notify, builtin.unwrap_or_default()).or_raise();
-        server::forbid_in_recovery(c"NOTIFY");
-        notify::issue(channel.unwrap_or_default(), payload.unwrap_or_default());
-    });
+    Builtin::authorize(Family::Notify, builtin.unwrap_or_default()).or_raise();
+    server::forbid_in_recovery(c"NOTIFY");
+    notify::issue(channel.unwrap_or_default(), payload.unwrap_or_default());
 }

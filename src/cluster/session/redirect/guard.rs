@@ -7,7 +7,7 @@ use super::builtins::{Builtin, Family};
 use crate::cluster::connection::participant;
 use crate::cluster::{sequence_home, sequence_values, session};
 use crate::pg::OidExt;
-use crate::pg::error::{OrochiError, error_fields};
+use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::database;
 use pgrx::{PgSqlErrorCode, pg_guard};
@@ -95,6 +95,6 @@ extern "C-unwind" fn check(builtin: &Builtin) {
                 .into(),
             hint: Some(hint),
         };
-        error_fields::keep(|| error.raise())
+        error.raise()
     }
 }

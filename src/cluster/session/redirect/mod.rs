@@ -13,7 +13,7 @@ use crate::cluster::map::{self, Version};
 use crate::cluster::part;
 use crate::cluster::session::{backend_state, large_objects, object_ids, sequences};
 use crate::pg::catalog::BuiltinType;
-use crate::pg::error::{OrRaise, error_fields};
+use crate::pg::error::OrRaise;
 use crate::pg::node::parse_tree::Utility;
 use crate::pg::node::{EntryKind, NodeList, NodeRef, Ref, View, child, construct, field, make, set};
 use crate::pg::pg_sys::{self, FuncExpr, Oid, Query};
@@ -53,7 +53,7 @@ pub unsafe extern "C-unwind" fn apply(query: *mut Query, text: *const c_char, is
     let (Some(tree), mut found) = (tree, Found::default()) else { return };
     visit(tree, text, &mut found);
     if found.object_id {
-        error_fields::keep(|| object_ids::check(tree, is_local, &found.lock_keys).or_raise());
+        object_ids::check(tree, is_local, &found.lock_keys).or_raise();
     }
     if found.backend_state {
         backend_state::redirect(tree, text, is_local);

@@ -5,7 +5,6 @@ use crate::cluster::session::{self, backend_state, redirect};
 use crate::cluster::{sequence_home, sequence_values};
 use crate::pg::Rel;
 use crate::pg::copy::{self, Statement};
-use crate::pg::error::error_fields;
 use crate::pg::node::{NodeRef, children};
 use crate::pg::pg_sys::{self, NextValueExpr, Oid};
 use pgrx::pg_guard;
@@ -50,10 +49,11 @@ pub fn draws_remotely(statement: &Statement, table: Rel) -> bool {
 pub extern "C-unwind" fn execute(statement: Statement) -> i64 {
     let needs_redirection: fn(Oid) -> bool =
         |sequence| sequence_home::node_of(sequence).is_some() || sequence_values::is_used();
-    let rows = error_fields::keep(|| {
-        session::multi_node_map().filter(|_| statement.reads_into_table())?;
-        let table = statement.open().filter(|table| defaults_draw(&statement, table.rel(), needs_redirection))?;
-        statement.execute_with_rewritten_defaults(table.rel())
-    });
-    rows.map_or(-1, u64::cast_signed)
+    if session::multi_node_map().is_none() || !statement.reads_into_table() {
+        return -1;
+    }
+    let Some(table) = statement.open().filter(|table| defaults_draw(&statement, table.rel(), needs_redirection)) else {
+        return -1;
+    };
+    statement.execute_with_rewritten_defaults(table.rel()).map_or(-1, u64::cast_signed)
 }

@@ -6,7 +6,7 @@ use crate::cluster::session::request;
 use crate::cluster::{connection, sequence_home};
 use crate::pg::access::sequence::{self, Name, State};
 use crate::pg::catalog::relations;
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
 use crate::pg::transaction::state;
 use crate::pg::{LockMode, OpenRel, server};
@@ -144,12 +144,10 @@ fn draw_here(oid: Oid, count: usize) -> Vec<i64> {
 
 #[pg_extern(sql = false)]
 fn sequence_request(request: &str) -> String {
-    error_fields::keep(|| {
-        let (name, operation): (Name, Operation) = request::accept(REQUEST, request).or_raise();
-        let reply = name.find().map_or(Reply::Missing, |sequence| execute_here(sequence, operation));
-        if matches!(operation, Operation::Draw { .. } | Operation::Set { .. }) {
-            MAKE_DURABLE.get().inspect(|flush| flush());
-        }
-        serde_json::to_string(&reply).unwrap_or_default()
-    })
+    let (name, operation): (Name, Operation) = request::accept(REQUEST, request).or_raise();
+    let reply = name.find().map_or(Reply::Missing, |sequence| execute_here(sequence, operation));
+    if matches!(operation, Operation::Draw { .. } | Operation::Set { .. }) {
+        MAKE_DURABLE.get().inspect(|flush| flush());
+    }
+    serde_json::to_string(&reply).unwrap_or_default()
 }

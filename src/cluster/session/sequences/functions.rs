@@ -5,7 +5,7 @@ use crate::cluster::sequence_values;
 use crate::cluster::session::redirect::builtins::{Builtin, F_PG_GET_SEQUENCE_DATA, Family};
 use crate::pg::access::sequence::{self, Name};
 use crate::pg::catalog::BuiltinType;
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::call;
 use crate::pg::fmgr::frame::Frame;
 use crate::pg::pg_sys::{self, ACL_SELECT, ACL_UPDATE, ACL_USAGE, Datum, Oid};
@@ -69,45 +69,41 @@ fn remote_state(oid: Oid) -> Option<sequence::State> {
 
 #[pg_extern(sql = false)]
 fn redirected_sequence(builtin: &CStr, counter: Oid) -> Option<i64> {
-    error_fields::keep(|| match Builtin::authorize_for(c"redirected_sequence", 1, builtin).or_raise().oid {
+    match Builtin::authorize_for(c"redirected_sequence", 1, builtin).or_raise().oid {
         pg_sys::F_NEXTVAL => Some(nextval(counter, true).or_raise()),
         pg_sys::F_CURRVAL => currval(counter).or_raise(),
         _ if reads_remotely(counter, ACL_SELECT | ACL_USAGE) => {
             remote_state(counter).filter(|state| state.is_called).map(|state| state.last_value)
         }
         _ => bigint_builtin(pg_sys::F_PG_SEQUENCE_LAST_VALUE, counter),
-    })
+    }
 }
 
 #[pg_extern(sql = false)]
 fn redirected_lastval(_builtin: &CStr) -> Option<i64> {
-    error_fields::keep(|| {
-        Builtin::authorize(Family::Sequence, c"lastval()").or_raise();
-        match sequence_values::last_sequence() {
-            None => bigint_builtin(pg_sys::F_LASTVAL, Oid::INVALID),
-            Some(oid) if sequence::parameters(oid).is_some() => currval(oid).or_raise(),
-            Some(_) => OrochiError::OperationFailed {
-                what: "lastval is not yet defined in this session".into(),
-                sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
-                detail: "The sequence that was used last does not exist on this node.".into(),
-                hint: None,
-            }
-            .raise(),
+    Builtin::authorize(Family::Sequence, c"lastval()").or_raise();
+    match sequence_values::last_sequence() {
+        None => bigint_builtin(pg_sys::F_LASTVAL, Oid::INVALID),
+        Some(oid) if sequence::parameters(oid).is_some() => currval(oid).or_raise(),
+        Some(_) => OrochiError::OperationFailed {
+            what: "lastval is not yet defined in this session".into(),
+            sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+            detail: "The sequence that was used last does not exist on this node.".into(),
+            hint: None,
         }
-    })
+        .raise(),
+    }
 }
 
 #[pg_extern(sql = false)]
 fn redirected_sequence_data(builtin: &CStr, counter: Oid, frame: Frame) -> Internal {
-    Internal::from(error_fields::keep(|| {
-        Builtin::authorize_for(c"redirected_sequence_data", 1, builtin).or_raise();
-        if !reads_remotely(counter, ACL_SELECT) {
-            return call_builtin(F_PG_GET_SEQUENCE_DATA, counter);
-        }
-        let state = remote_state(counter)?;
-        // SAFETY: the frame is this call's, and the values have the types of its OUT parameters.
-        Some(unsafe { call::result_row(frame.raw(), [state.last_value.into(), state.is_called.into()]) })
-    }))
+    Builtin::authorize_for(c"redirected_sequence_data", 1, builtin).or_raise();
+    if !reads_remotely(counter, ACL_SELECT) {
+        return call_builtin(F_PG_GET_SEQUENCE_DATA, counter).into();
+    }
+    let Some(state) = remote_state(counter) else { return None.into() };
+    // SAFETY: the frame is this call's, and the values have the types of its OUT parameters.
+    Some(unsafe { call::result_row(frame.raw(), [state.last_value.into(), state.is_called.into()]) }).into()
 }
 
 /// The sequence in a call that [`super::rewrite`] has built.
@@ -118,15 +114,15 @@ fn planned_sequence(frame: Frame) -> Oid {
 
 #[pg_extern(sql = false)]
 fn next_identity(frame: Frame) -> i64 {
-    error_fields::keep(|| nextval(planned_sequence(frame), false).or_raise())
+    nextval(planned_sequence(frame), false).or_raise()
 }
 
 #[pg_extern(sql = false)]
 fn scan_sequence(frame: Frame) -> Internal {
     // SAFETY: the frame is this call's, and the values have the types of its OUT parameters.
-    error_fields::keep(|| unsafe {
+    unsafe {
         let state = counter::read(planned_sequence(frame)).or_raise();
         Some(call::result_row(frame.raw(), [state.last_value.into(), state.log_count.into(), state.is_called.into()]))
             .into()
-    })
+    }
 }

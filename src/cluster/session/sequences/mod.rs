@@ -14,7 +14,7 @@ pub(super) use prefetch::abandon;
 
 use crate::cluster::{sequence_home, sequence_values};
 use crate::pg::catalog::relations;
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, database};
 use crate::pg::transaction::sequence_wal;
@@ -26,7 +26,7 @@ pub fn synchronize() {
     #[pg_guard]
     extern "C-unwind" fn run() {
         if server::in_transaction() {
-            error_fields::keep(|| prefetch::release().or_raise());
+            prefetch::release().or_raise();
             sequence_values::report();
         }
     }
@@ -43,7 +43,7 @@ pub(super) extern "C-unwind" fn check_parked_copies() {
     }
     for sequence in sequence_wal::cycling_in_use() {
         if sequence_home::remote_node_of(sequence).is_some() && !sequence_home::is_parked(sequence) {
-            error_fields::keep(|| not_redirected(sequence).raise());
+            not_redirected(sequence).raise();
         }
     }
 }

@@ -5,7 +5,7 @@ use crate::cluster::session::redirect::builtins::{self, Builtin};
 use crate::cluster::session::{object_ids, redirect};
 use crate::pg::LockMode;
 use crate::pg::catalog::{BuiltinType, RelKind};
-use crate::pg::error::{OrRaise, error_fields};
+use crate::pg::error::OrRaise;
 use crate::pg::node::{NodeRef, Ref, View, build, child, items, set};
 use crate::pg::pg_sys::{NextValueExpr, Oid, Query};
 use pgrx::pg_guard;
@@ -18,10 +18,8 @@ pub unsafe extern "C-unwind" fn apply(query: *mut Query) {
     if redirect::is_member() {
         // SAFETY: the planner may modify its query.
         let query = unsafe { Ref::of(query) };
-        error_fields::keep(|| {
-            object_ids::check_remainder(query).or_raise();
-            visit(query.node())
-        });
+        object_ids::check_remainder(query).or_raise();
+        visit(query.node());
     }
 }
 
@@ -93,6 +91,6 @@ fn replace_scans(query: Ref<Query>) {
 #[pg_guard]
 pub extern "C-unwind" fn check_scan(sequence: Oid) {
     if sequence_home::remote_node_of(sequence).is_some() {
-        error_fields::keep(|| super::not_redirected(sequence).raise())
+        super::not_redirected(sequence).raise()
     }
 }

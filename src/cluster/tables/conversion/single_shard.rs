@@ -11,7 +11,6 @@ use crate::cluster::tables::group::GroupRequest;
 use crate::cluster::tables::unsharded;
 use crate::partitioning::parts::statements::Next;
 use crate::pg::commands::utility::UtilityPlan;
-use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::node::parse_tree::Subcommand;
@@ -28,30 +27,28 @@ use pgrx::prelude::*;
 /// require the partition key in the index.
 #[pg_guard]
 pub extern "C-unwind" fn execute_with_any_keys(statement: UtilityPlan, next: &Next) -> bool {
-    error_fields::keep(|| {
-        let Some((table, lock)) = indexed_table(statement.node()) else { return false };
-        // A table that another node is creating here has no label yet.
-        let may_be_one = match Distribution::of(table) {
-            Some(distribution) => matches!(distribution, Distribution::Hash { shards: 1, .. }),
-            None => partition::is_by_hash(table),
-        };
-        if !may_be_one || unsharded::is(table) || server::in_recovery() || !server::owns(table) {
-            return false;
-        }
-        lock_relation(table, lock);
-        let members = partition::family(table, lock);
-        let mut tables = definition::shard_parents(table);
-        tables.retain(|table| {
-            OpenRel::locked(*table).is_some_and(|open| HashKey::of(open.rel()).is_some_and(|key| key.column() == 0))
-        });
-        if tables.is_empty() {
-            return false;
-        }
-        cached_key::without_columns(&tables, || next.run(statement));
-        // A shard may have cached its partition constraint meanwhile.
-        members.into_iter().filter_map(OpenRel::locked).for_each(|member| member.rel().invalidate());
-        true
-    })
+    let Some((table, lock)) = indexed_table(statement.node()) else { return false };
+    // A table that another node is creating here has no label yet.
+    let may_be_one = match Distribution::of(table) {
+        Some(distribution) => matches!(distribution, Distribution::Hash { shards: 1, .. }),
+        None => partition::is_by_hash(table),
+    };
+    if !may_be_one || unsharded::is(table) || server::in_recovery() || !server::owns(table) {
+        return false;
+    }
+    lock_relation(table, lock);
+    let members = partition::family(table, lock);
+    let mut tables = definition::shard_parents(table);
+    tables.retain(|table| {
+        OpenRel::locked(*table).is_some_and(|open| HashKey::of(open.rel()).is_some_and(|key| key.column() == 0))
+    });
+    if tables.is_empty() {
+        return false;
+    }
+    cached_key::without_columns(&tables, || next.run(statement));
+    // A shard may have cached its partition constraint meanwhile.
+    members.into_iter().filter_map(OpenRel::locked).for_each(|member| member.rel().invalidate());
+    true
 }
 
 /// The table on which a statement may create such an index, and the lock that it takes.

@@ -13,7 +13,6 @@ use crate::partitioning::parts::{self, statements::Next};
 use crate::pg::catalog::{RelKind, constraints, lookup, options};
 use crate::pg::commands::utility::{Origin, UtilityPlan};
 use crate::pg::error::OrRaise;
-use crate::pg::error::error_fields;
 use crate::pg::node::parse_tree::{Subcommand, Utility};
 use crate::pg::node::{Ref, field, parse_tree, set};
 use crate::pg::partition::ddl;
@@ -54,67 +53,65 @@ fn step(command: Subcommand) -> Step {
 /// Executes the statement if it is for a distributed or reference table; true if it is done.
 #[pgrx::pg_guard]
 pub extern "C-unwind" fn execute(statement: UtilityPlan, origin: Origin, next: &Next) -> bool {
-    error_fields::keep(|| {
-        let Some(alter) = statement.node().as_alter_table() else { return false };
-        let table = named::relation(field!(alter.relation));
-        if RelKind::of(table) == RelKind::PARTITIONED_INDEX {
-            return set_index_parameters(statement, alter, origin, table);
+    let Some(alter) = statement.node().as_alter_table() else { return false };
+    let table = named::relation(field!(alter.relation));
+    if RelKind::of(table) == RelKind::PARTITIONED_INDEX {
+        return set_index_parameters(statement, alter, origin, table);
+    }
+    let Some(distribution) = Distribution::of(table).filter(|_| alter.is_for_table()) else {
+        return false;
+    };
+    let commands = Vec::from_iter(alter.copy().commands());
+    let run = |commands: &[_]| {
+        let own = alter.with_commands(commands.iter().copied());
+        ALTERED.set(table);
+        inherited_expressions::align(own, table);
+        let execute = || next.run(statement.with_node(own));
+        while_set(&IS_ON_ALL_NODES, || {
+            foreign_keys::around_type_change(own, table, || identity_columns::around_addition(own, table, execute))
+        });
+    };
+    if distribution == Distribution::Reference
+        || unsharded::is(table)
+        || commands.iter().all(|command| step(command.kind()) == Step::Table)
+    {
+        run(&commands);
+        // PostgreSQL invalidates only the child. A shipped query that is being planned for the parent would keep scanning it.
+        for command in &commands {
+            if let Subcommand::NoInherit(parent) = command.kind() {
+                OpenRel::table(named::relation(parent), LockMode::AccessShare).rel().invalidate();
+            }
         }
-        let Some(distribution) = Distribution::of(table).filter(|_| alter.is_for_table()) else {
-            return false;
-        };
-        let commands = Vec::from_iter(alter.copy().commands());
-        let run = |commands: &[_]| {
-            let own = alter.with_commands(commands.iter().copied());
-            ALTERED.set(table);
-            inherited_expressions::align(own, table);
-            let execute = || next.run(statement.with_node(own));
-            while_set(&IS_ON_ALL_NODES, || {
-                foreign_keys::around_type_change(own, table, || identity_columns::around_addition(own, table, execute))
-            });
-        };
-        if distribution == Distribution::Reference
-            || unsharded::is(table)
-            || commands.iter().all(|command| step(command.kind()) == Step::Table)
+        return true;
+    }
+    drop(OpenRel::owned(table, alter.lock_mode()));
+    let [for_table, using_index, added, validated] =
+        [Step::Table, Step::UsingIndex, Step::AddForeignKey, Step::Validate].map(|wanted| {
+            commands.iter().copied().filter(|command| step(command.kind()) == wanted).collect::<Vec<_>>()
+        });
+    if !for_table.is_empty() {
+        run(&for_table);
+    }
+    for command in using_index {
+        alter_index::add_constraint(table, alter.with_commands([command]), origin.text());
+    }
+    for command in added {
+        let Subcommand::AddConstraint(key) = command.kind() else { continue };
+        let is_emulated = foreign_keys::EMULATES_NOT_VALID && !key.initially_valid;
+        if is_emulated {
+            set!(key, initially_valid = true);
+        }
+        foreign_keys::add(table, is_emulated, || run(&[command]));
+    }
+    for command in validated {
+        if foreign_keys::EMULATES_NOT_VALID
+            && let Some(constraint) = constraints::by_name(table, command.name())
         {
-            run(&commands);
-            // PostgreSQL invalidates only the child. A shipped query that is being planned for the parent would keep scanning it.
-            for command in &commands {
-                if let Subcommand::NoInherit(parent) = command.kind() {
-                    OpenRel::table(named::relation(parent), LockMode::AccessShare).rel().invalidate();
-                }
-            }
-            return true;
+            foreign_keys::validate(table, constraint);
         }
-        drop(OpenRel::owned(table, alter.lock_mode()));
-        let [for_table, using_index, added, validated] =
-            [Step::Table, Step::UsingIndex, Step::AddForeignKey, Step::Validate].map(|wanted| {
-                commands.iter().copied().filter(|command| step(command.kind()) == wanted).collect::<Vec<_>>()
-            });
-        if !for_table.is_empty() {
-            run(&for_table);
-        }
-        for command in using_index {
-            alter_index::add_constraint(table, alter.with_commands([command]), origin.text());
-        }
-        for command in added {
-            let Subcommand::AddConstraint(key) = command.kind() else { continue };
-            let is_emulated = foreign_keys::EMULATES_NOT_VALID && !key.initially_valid;
-            if is_emulated {
-                set!(key, initially_valid = true);
-            }
-            foreign_keys::add(table, is_emulated, || run(&[command]));
-        }
-        for command in validated {
-            if foreign_keys::EMULATES_NOT_VALID
-                && let Some(constraint) = constraints::by_name(table, command.name())
-            {
-                foreign_keys::validate(table, constraint);
-            }
-            run(&[command]);
-        }
-        true
-    })
+        run(&[command]);
+    }
+    true
 }
 
 /// Executes a statement that only sets or resets storage parameters of an index of a distributed table or hypertable, or sets the

@@ -15,7 +15,6 @@ use crate::cluster::{connection, map};
 use crate::partitioning::concurrent_index::{self, ConcurrentBuild, NoPeers, Peers};
 use crate::pg::catalog::{label, lookup, operator_schemas, relations};
 use crate::pg::commands::utility::{self, Origin, UtilityPlan};
-use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{c_string, field};
 use crate::pg::partition::partition_index;
@@ -32,39 +31,37 @@ use pgrx::spi::quote_literal;
 #[pg_guard]
 pub unsafe extern "C-unwind" fn create(statement: UtilityPlan, origin: Origin) -> bool {
     let Some(create) = statement.node().as_create_index() else { return false };
-    error_fields::keep(|| {
-        let table = named::relation(field!(create.relation));
-        let is_recursive = field!(create.relation).is_some_and(|name| name.inh);
-        let distribution = Distribution::of(table);
-        let is_hypertable = label::get(table, 0, label::HYPERTABLE).is_some();
-        let is_whole = distribution == Some(Distribution::Reference) || unsharded::is(table);
-        let is_ours = match distribution {
-            _ if is_whole => !maintenance::is_for_one(origin) && map::current().or_raise().is_some(),
-            // Older nodes do not create the indexes of partitioned shards.
-            Some(_) => {
-                is_recursive
-                    && (!is_hypertable || map::cluster_version() >= map::Version::V2)
-                    && definition::has_own_shards(table)
-            }
-            None => is_recursive && is_hypertable && concurrent_index::supports_hypertable(table),
-        };
-        if !is_ours || ddl_propagation::is_here() {
-            return false;
+    let table = named::relation(field!(create.relation));
+    let is_recursive = field!(create.relation).is_some_and(|name| name.inh);
+    let distribution = Distribution::of(table);
+    let is_hypertable = label::get(table, 0, label::HYPERTABLE).is_some();
+    let is_whole = distribution == Some(Distribution::Reference) || unsharded::is(table);
+    let is_ours = match distribution {
+        _ if is_whole => !maintenance::is_for_one(origin) && map::current().or_raise().is_some(),
+        // Older nodes do not create the indexes of partitioned shards.
+        Some(_) => {
+            is_recursive
+                && (!is_hypertable || map::cluster_version() >= map::Version::V2)
+                && definition::has_own_shards(table)
         }
-        // SAFETY: nothing here keeps a relation open. The hook runs in the portal's context, which `create_whole` restores.
-        let build = unsafe { ConcurrentBuild::begin(statement, create, origin, table) };
-        let name = c_string!(create.idxname);
-        if is_whole {
-            create_whole(&build, table, name.is_none()).or_raise();
-        } else if let Some(name) = name.filter(|_| maintenance::is_for_one(origin)) {
-            build.build_partitions(lookup::relation_in(lookup::relation_schema(table), name).unwrap_or_default());
-        } else if distribution.is_some() {
-            create_sharded(&build, table, name.is_none()).or_raise();
-        } else if let Some(index) = ddl_propagation::here(|| build.define_on_parent()) {
-            build.complete(index, NoPeers).or_raise();
-        }
-        true
-    })
+        None => is_recursive && is_hypertable && concurrent_index::supports_hypertable(table),
+    };
+    if !is_ours || ddl_propagation::is_here() {
+        return false;
+    }
+    // SAFETY: nothing here keeps a relation open. The hook runs in the portal's context, which `create_whole` restores.
+    let build = unsafe { ConcurrentBuild::begin(statement, create, origin, table) };
+    let name = c_string!(create.idxname);
+    if is_whole {
+        create_whole(&build, table, name.is_none()).or_raise();
+    } else if let Some(name) = name.filter(|_| maintenance::is_for_one(origin)) {
+        build.build_partitions(lookup::relation_in(lookup::relation_schema(table), name).unwrap_or_default());
+    } else if distribution.is_some() {
+        create_sharded(&build, table, name.is_none()).or_raise();
+    } else if let Some(index) = ddl_propagation::here(|| build.define_on_parent()) {
+        build.complete(index, NoPeers).or_raise();
+    }
+    true
 }
 
 /// On a reference or unsharded table: PostgreSQL's own statement, here and then on the others.

@@ -22,7 +22,6 @@ use crate::partitioning::obstacles::ConversionTarget;
 use crate::partitioning::parts::{self, subcommands};
 use crate::pg::commands::truncate::triggers::Suspended;
 use crate::pg::commands::utility::{Origin, UtilityPlan};
-use crate::pg::error::error_fields;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::parse_tree::{self, Subcommand, Utility};
 use crate::pg::node::{NodeRef, field, nodes};
@@ -96,7 +95,7 @@ pub extern "C-unwind" fn before(statement: UtilityPlan, origin: Origin) -> *mut 
         })
     };
     if !ddl_propagation::is_here() {
-        error_fields::keep(|| partitions::before(node, is_subcommand).or_raise());
+        partitions::before(node, is_subcommand).or_raise();
     }
     if ddl_propagation::is_here() || is_subcommand {
         return pending(None, Vec::new());
@@ -213,17 +212,15 @@ pub fn drops_more(statement: NodeRef) -> bool {
 pub unsafe extern "C-unwind" fn after(pending: *mut Pending) {
     // SAFETY: `before` allocated it in a memory context that lives as long as the statement.
     let pending = unsafe { &*pending };
-    error_fields::keep(|| {
-        pending.task.iter().for_each(finish);
-        pending.sequences.iter().for_each(Effect::propagate);
-        pending.truncate_triggers.restore();
-        if pending.task.is_some() {
-            pending.truncate_triggers.fire();
-        }
-        if pending.may_drop_keys {
-            pending_keys::remove_obsolete();
-        }
-    });
+    pending.task.iter().for_each(finish);
+    pending.sequences.iter().for_each(Effect::propagate);
+    pending.truncate_triggers.restore();
+    if pending.task.is_some() {
+        pending.truncate_triggers.fire();
+    }
+    if pending.may_drop_keys {
+        pending_keys::remove_obsolete();
+    }
 }
 
 fn finish(task: &Task) {

@@ -12,7 +12,6 @@ pub use restore::is_restored;
 
 use crate::pg::commands::utility::{Origin, UtilityPlan};
 use crate::pg::error::OrRaise;
-use crate::pg::error::error_fields;
 use crate::pg::node::NodeRef;
 use crate::pg::node::parse_tree::Utility;
 use crate::pg::pg_sys::{NodeTag, TimestampTz};
@@ -60,12 +59,10 @@ pub fn may_concern(statement: NodeRef) -> bool {
 /// Checks a statement of a dump, or executes one of a restore; true if it is done. [`may_concern`] must hold.
 #[pgrx::pg_guard]
 pub extern "C-unwind" fn intercept(statement: UtilityPlan, origin: Origin) -> bool {
-    error_fields::keep(|| {
-        match statement.node().utility() {
-            Utility::SecurityLabel(label) => return restore::execute(label),
-            Utility::Set(_) => guards::note_imported_snapshot(),
-            _ => guards::check_statement(statement.node(), origin.text()).or_raise(),
-        }
-        false
-    })
+    match statement.node().utility() {
+        Utility::SecurityLabel(label) => return restore::execute(label),
+        Utility::Set(_) => guards::note_imported_snapshot(),
+        _ => guards::check_statement(statement.node(), origin.text()).or_raise(),
+    }
+    false
 }

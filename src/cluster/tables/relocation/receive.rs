@@ -4,7 +4,7 @@ use super::{COPY_OPTION, Loader};
 use crate::cluster::connection::participant;
 use crate::pg::catalog::{Catalog, unsharded};
 use crate::pg::copy::{CopyInput, Statement};
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
 use crate::pg::{LockMode, OpenRel, server};
 
@@ -15,7 +15,7 @@ pub extern "C-unwind" fn receive(statement: Statement) -> bool {
         return false;
     }
     let Some((statement, names)) = statement.without(COPY_OPTION) else { return false };
-    error_fields::keep(|| server::with_system_names(|| load(&statement, &names)).or_raise());
+    server::with_system_names(|| load(&statement, &names)).or_raise();
     true
 }
 

@@ -8,7 +8,7 @@ use crate::cluster::{connection, sequence_home};
 use crate::pg::catalog::relations;
 use crate::pg::commands::utility::UtilityPlan;
 use crate::pg::compat::locks;
-use crate::pg::error::{OrRaise, error_fields};
+use crate::pg::error::OrRaise;
 use crate::pg::node::parse_tree::Utility;
 use crate::pg::node::{field, nodes, parse_tree, set};
 use crate::pg::{OpenRel, server};
@@ -45,19 +45,17 @@ pub extern "C-unwind" fn after_alter(statement: UtilityPlan) {
 /// After TRUNCATE ... RESTART IDENTITY, which may have cascaded to any table.
 #[pg_guard]
 pub extern "C-unwind" fn after_restart_identity() {
-    error_fields::keep(|| {
-        for (sequence, home) in sequence_home::all() {
-            if locks::holds_row_exclusive(sequence)
-                && sequence_home::remote_node_of(sequence).is_some()
-                && !crate::pg::access::sequence::state(sequence).is_called
-            {
-                sequence_home::park(sequence);
-                // The home does not truncate a local table of this node.
-                if sequences::owning_column(sequence).is_none() {
-                    let restart = format!("ALTER SEQUENCE {} RESTART", relations::sql_name(sequence));
-                    connection::to(home).and_then(|link| run_on(&link, &restart, SYSTEM)).or_raise();
-                }
+    for (sequence, home) in sequence_home::all() {
+        if locks::holds_row_exclusive(sequence)
+            && sequence_home::remote_node_of(sequence).is_some()
+            && !crate::pg::access::sequence::state(sequence).is_called
+        {
+            sequence_home::park(sequence);
+            // The home does not truncate a local table of this node.
+            if sequences::owning_column(sequence).is_none() {
+                let restart = format!("ALTER SEQUENCE {} RESTART", relations::sql_name(sequence));
+                connection::to(home).and_then(|link| run_on(&link, &restart, SYSTEM)).or_raise();
             }
         }
-    });
+    }
 }

@@ -13,7 +13,7 @@ use crate::cluster::tables::sequences;
 use crate::cluster::transaction::ddl_lock;
 use crate::cluster::{connection, raft, sequence_home};
 use crate::pg::catalog::relations;
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::partition::ddl;
 use crate::pg::pg_sys::Oid;
 use crate::pg::{server, spi};
@@ -282,15 +282,13 @@ fn adopt_sequence(counter: Oid, takes_ddl_lock: bool, is_lost: bool) {
         OrochiError::Forbidden { what: "must be superuser to move a sequence".into() }.raise();
     }
     server::forbid_if_read_only(c"orochi_internal.adopt_sequence()");
-    error_fields::keep(|| {
-        if takes_ddl_lock {
-            ddl_lock::acquire().or_raise();
-        }
-        let Some((map, old)) = map::current().or_raise().zip(sequence_home::remote_node_of(counter)) else { return };
-        let sequence = Sequence::read(counter);
-        let position =
-            if is_lost { server::with_system_names(|| sequence.recovered_position()) } else { sequence.freeze(&map) };
-        let nodes = map.nodes.iter().filter(|node| !is_lost || node.id != old);
-        nodes.for_each(|node| sequence.install(&map, node.id, map.me, position));
-    });
+    if takes_ddl_lock {
+        ddl_lock::acquire().or_raise();
+    }
+    let Some((map, old)) = map::current().or_raise().zip(sequence_home::remote_node_of(counter)) else { return };
+    let sequence = Sequence::read(counter);
+    let position =
+        if is_lost { server::with_system_names(|| sequence.recovered_position()) } else { sequence.freeze(&map) };
+    let nodes = map.nodes.iter().filter(|node| !is_lost || node.id != old);
+    nodes.for_each(|node| sequence.install(&map, node.id, map.me, position));
 }

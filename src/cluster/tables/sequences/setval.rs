@@ -9,7 +9,7 @@ use crate::cluster::tables::sequences;
 use crate::cluster::{sequence_home, sequence_values};
 use crate::pg::access::sequence;
 use crate::pg::catalog::relations;
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::function;
 use crate::pg::pg_sys::Oid;
 use pgrx::prelude::*;
@@ -35,20 +35,18 @@ CREATE FUNCTION orochi_internal.redirected_setval(builtin cstring, counter regcl
     LANGUAGE c STRICT AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
 fn redirected_setval(builtin: &CStr, counter: Oid, number: i64, is_called: bool) -> i64 {
-    error_fields::keep(|| {
-        let builtin = Builtin::authorize(Family::Setval, builtin).or_raise();
-        let is_shared = sequences::is_shared(counter);
-        match map::current().or_raise().filter(|_| is_shared) {
-            None => sequence::set_value(counter, number, is_called),
-            Some(_) if sequence_home::node_of(counter).is_some() => counter::set(counter, number, is_called).or_raise(),
-            Some(map) if map.cluster_version >= Version::V2 => set_copies(&map, counter, number, is_called).or_raise(),
-            Some(_) => set_copies_before_v2(builtin, counter, number, is_called),
-        }
-        if is_called {
-            sequence_values::record_setval(counter, number, is_shared);
-        }
-        number
-    })
+    let builtin = Builtin::authorize(Family::Setval, builtin).or_raise();
+    let is_shared = sequences::is_shared(counter);
+    match map::current().or_raise().filter(|_| is_shared) {
+        None => sequence::set_value(counter, number, is_called),
+        Some(_) if sequence_home::node_of(counter).is_some() => counter::set(counter, number, is_called).or_raise(),
+        Some(map) if map.cluster_version >= Version::V2 => set_copies(&map, counter, number, is_called).or_raise(),
+        Some(_) => set_copies_before_v2(builtin, counter, number, is_called),
+    }
+    if is_called {
+        sequence_values::record_setval(counter, number, is_shared);
+    }
+    number
 }
 
 fn set_copies(map: &ClusterMap, counter: Oid, number: i64, is_called: bool) -> Result<(), OrochiError> {
@@ -71,13 +69,11 @@ CREATE FUNCTION orochi_internal.local_setval(counter regclass, number bigint, is
     LANGUAGE c STRICT AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
 fn local_setval(counter: Oid, number: i64, is_called: bool) -> i64 {
-    error_fields::keep(|| {
-        Builtin::authorize(Family::Setval, SETVAL).or_raise();
-        relations::class(counter).ok_or(OrochiError::NoSuchRelation { oid: counter }).or_raise();
-        if counter::lock(counter).is_some() {
-            not_redirected(counter).raise();
-        }
-        sequence::set_value(counter, number, is_called);
-        number
-    })
+    Builtin::authorize(Family::Setval, SETVAL).or_raise();
+    relations::class(counter).ok_or(OrochiError::NoSuchRelation { oid: counter }).or_raise();
+    if counter::lock(counter).is_some() {
+        not_redirected(counter).raise();
+    }
+    sequence::set_value(counter, number, is_called);
+    number
 }

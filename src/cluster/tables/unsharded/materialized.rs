@@ -7,7 +7,7 @@ use crate::cluster::{connection, placement};
 use crate::partitioning::parts::statements::Next;
 use crate::pg::catalog::relations;
 use crate::pg::commands::utility::{Origin, UtilityPlan};
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::parse_tree::Utility;
 use crate::pg::node::{Ref, field, parse_tree};
 use crate::pg::pg_sys::{Oid, RefreshMatViewStmt};
@@ -18,34 +18,32 @@ use crate::pg::{LockMode, OpenRel, server};
 pub extern "C-unwind" fn refresh(statement: UtilityPlan, origin: Origin, next: &Next) -> bool {
     let Utility::Refresh(refresh) = statement.node().utility() else { return false };
     let is_forwarded = maintenance::is_for_one(origin);
-    error_fields::keep(|| {
-        let is_ours = |view: &Oid| super::is(*view) && super::keyword(*view) != "TABLE";
-        let Some(view) = parse_tree::relation(field!(refresh.relation)).filter(is_ours) else { return false };
-        server::forbid_if_read_only(c"REFRESH MATERIALIZED VIEW");
-        let changes_state =
-            || !is_forwarded && relations::class(view).is_some_and(|class| class.relispopulated == refresh.skipData);
-        // The DDL lock precedes table locks.
-        if changes_state() {
-            drop(AllNodes::begin().or_raise());
-        }
-        // On the owner, a weaker lock first would deadlock with another REFRESH.
-        let is_remote = super::is_remote(view);
-        if is_remote {
-            drop(OpenRel::table(view, LockMode::AccessShare));
-        }
-        let changes_state = changes_state();
-        if is_remote && super::is_remote(view) {
-            forward(view, refresh).or_raise();
-        } else {
-            next.run(statement);
-            placement::require_rows_here(view).or_raise();
-        }
-        if changes_state {
-            let (nodes, owner) = (AllNodes::begin().or_raise(), OpenRel::table(view, LockMode::NoLock).rel().owner());
-            server::as_user(owner, || Request::SetPopulated(!refresh.skipData).run_everywhere(view, nodes.as_ref()));
-        }
-        true
-    })
+    let is_ours = |view: &Oid| super::is(*view) && super::keyword(*view) != "TABLE";
+    let Some(view) = parse_tree::relation(field!(refresh.relation)).filter(is_ours) else { return false };
+    server::forbid_if_read_only(c"REFRESH MATERIALIZED VIEW");
+    let changes_state =
+        || !is_forwarded && relations::class(view).is_some_and(|class| class.relispopulated == refresh.skipData);
+    // The DDL lock precedes table locks.
+    if changes_state() {
+        drop(AllNodes::begin().or_raise());
+    }
+    // On the owner, a weaker lock first would deadlock with another REFRESH.
+    let is_remote = super::is_remote(view);
+    if is_remote {
+        drop(OpenRel::table(view, LockMode::AccessShare));
+    }
+    let changes_state = changes_state();
+    if is_remote && super::is_remote(view) {
+        forward(view, refresh).or_raise();
+    } else {
+        next.run(statement);
+        placement::require_rows_here(view).or_raise();
+    }
+    if changes_state {
+        let (nodes, owner) = (AllNodes::begin().or_raise(), OpenRel::table(view, LockMode::NoLock).rel().owner());
+        server::as_user(owner, || Request::SetPopulated(!refresh.skipData).run_everywhere(view, nodes.as_ref()));
+    }
+    true
 }
 
 fn forward(view: Oid, refresh: Ref<RefreshMatViewStmt>) -> Result<(), OrochiError> {

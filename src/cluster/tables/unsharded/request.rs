@@ -6,7 +6,7 @@ use crate::cluster::definition::Distribution;
 use crate::cluster::tables::ddl_propagation::{AllNodes, ask, here};
 use crate::columnar::write::write_buffer;
 use crate::pg::catalog::{RelKind, relations};
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::partition::repartition::storage;
 use crate::pg::partition::stand_in::change_class;
 use crate::pg::pg_sys::Oid;
@@ -108,5 +108,5 @@ fn single_shard_request(table_name: RegClass, request: &str) {
         hint: "Install the same version of Orochi on all nodes.".into(),
     };
     let request: Request = serde_json::from_str(request).map_err(invalid).or_raise();
-    error_fields::keep(|| request.run_here(table_name.0));
+    request.run_here(table_name.0);
 }

@@ -15,7 +15,7 @@ use crate::cluster::write::locality::{self, NonLocal};
 use crate::cluster::write::row_store::RowStore;
 use crate::cluster::write::{pushdown, tree};
 use crate::pg::catalog::{self, BuiltinType};
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::call_site;
 use crate::pg::fmgr::frame::Frame;
 use crate::pg::memory::ScratchContext;
@@ -230,19 +230,17 @@ CREATE FUNCTION orochi_internal.evaluate_on(node integer, callback integer, outp
     LANGUAGE c AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
 "#)]
 fn evaluate_on(frame: Frame) -> Internal {
-    error_fields::keep(|| {
-        if !call_site::expression(frame).is_some_and(|call| statement::is_deparsed(call.location)) {
-            OrochiError::Forbidden { what: "permission denied for function evaluate_on".into() }.raise();
-        }
-        let [node, number, output] = [0, 1, 2].map(|index| frame.value(index).map_or(-1, |value| value.value() as i32));
-        let texts = Vec::from_iter((RESULT_ARGUMENT + 1..frame.argument_count()).map(|index| {
-            // SAFETY: the encoder is for the argument's actual type.
-            Some(unsafe { Encoder::new(frame.given(index).r#type).encode(frame.value(index)?) }.to_owned())
-        }));
-        let result = match map::current().or_raise().is_some_and(|map| map.me == node as NodeId) {
-            true => evaluate_here(number, output, &texts),
-            false => evaluate_remotely(node as NodeId, number, output, &texts),
-        };
-        result.or_raise().map(|text| Decoder::new(frame.given(RESULT_ARGUMENT).r#type, -1).decode(&text)).into()
-    })
+    if !call_site::expression(frame).is_some_and(|call| statement::is_deparsed(call.location)) {
+        OrochiError::Forbidden { what: "permission denied for function evaluate_on".into() }.raise();
+    }
+    let [node, number, output] = [0, 1, 2].map(|index| frame.value(index).map_or(-1, |value| value.value() as i32));
+    let texts = Vec::from_iter((RESULT_ARGUMENT + 1..frame.argument_count()).map(|index| {
+        // SAFETY: the encoder is for the argument's actual type.
+        Some(unsafe { Encoder::new(frame.given(index).r#type).encode(frame.value(index)?) }.to_owned())
+    }));
+    let result = match map::current().or_raise().is_some_and(|map| map.me == node as NodeId) {
+        true => evaluate_here(number, output, &texts),
+        false => evaluate_remotely(node as NodeId, number, output, &texts),
+    };
+    result.or_raise().map(|text| Decoder::new(frame.given(RESULT_ARGUMENT).r#type, -1).decode(&text)).into()
 }

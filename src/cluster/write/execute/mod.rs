@@ -20,7 +20,7 @@ use super::scope::Scope;
 use super::write_plan::WritePlan;
 use crate::cluster::snapshot;
 use crate::execution::custom_node::{self};
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::{CustomNode, ExecFlags, ExecNode, Explain};
 use crate::pg::memory::stack;
 use crate::pg::node::{NodeList, NodeRef, set};
@@ -86,20 +86,18 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, _estate: *mut ESta
 
 #[pg_guard]
 unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTableSlot {
-    error_fields::keep(|| {
-        // SAFETY: the node has begun, and cannot be re-entered because a writable CTE cannot be recursive.
-        let (node, state) = unsafe { (CustomNode::of(node), state(node)) };
-        if let Some(scope) = state.scope.take() {
-            stack::check_depth();
-            node.executor().context().run(|| {
-                let columns = node.scan_slot().descriptor();
-                let returned = (columns.len() > 0).then(|| RowStore::with_descriptor(columns));
-                strategies::run(node.base(), &state.plan, &state.cte_scans, &scope, returned.as_ref()).or_raise();
-                state.returned = returned.map(ManuallyDrop::new);
-            });
-        }
-        state.returned.as_ref().and_then(|returned| returned.rows().next()).map_or(null_mut(), |row| row.0.raw())
-    })
+    // SAFETY: the node has begun, and cannot be re-entered because a writable CTE cannot be recursive.
+    let (node, state) = unsafe { (CustomNode::of(node), state(node)) };
+    if let Some(scope) = state.scope.take() {
+        stack::check_depth();
+        node.executor().context().run(|| {
+            let columns = node.scan_slot().descriptor();
+            let returned = (columns.len() > 0).then(|| RowStore::with_descriptor(columns));
+            strategies::run(node.base(), &state.plan, &state.cte_scans, &scope, returned.as_ref()).or_raise();
+            state.returned = returned.map(ManuallyDrop::new);
+        });
+    }
+    state.returned.as_ref().and_then(|returned| returned.rows().next()).map_or(null_mut(), |row| row.0.raw())
 }
 
 #[pg_guard]

@@ -13,7 +13,7 @@ use crate::cluster::snapshot;
 use crate::cluster::write::row_store::Row;
 use crate::cluster::write::tree;
 use crate::execution::custom_node::{self};
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::{ExecFlags, ExecNode, Executor};
 use crate::pg::node::{NodeList, Ref, c_string, field, items, set};
 use crate::pg::pg_sys::{self, CustomScanState, EState, PlannedStmt, Query, TupleTableSlot};
@@ -132,13 +132,11 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut EStat
 
 #[pg_guard]
 unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTableSlot {
-    error_fields::keep(|| {
-        // SAFETY: the node has begun, and its child returns one column of type text.
-        let json = unsafe { Row::all_of(*state(node)).find_map(|row| row.value(0)).map(|text| varlena::bytes(text)) };
-        let request = serde_json::from_slice::<Request>(json.unwrap_or_default());
-        request.map_err(invalid).and_then(Request::execute).or_raise();
-        std::ptr::null_mut()
-    })
+    // SAFETY: the node has begun, and its child returns one column of type text.
+    let json = unsafe { Row::all_of(*state(node)).find_map(|row| row.value(0)).map(|text| varlena::bytes(text)) };
+    let request = serde_json::from_slice::<Request>(json.unwrap_or_default());
+    request.map_err(invalid).and_then(Request::execute).or_raise();
+    std::ptr::null_mut()
 }
 
 #[pg_guard]

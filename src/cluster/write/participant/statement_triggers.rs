@@ -12,7 +12,7 @@ use crate::cluster::write::remote_actions::Action;
 use crate::cluster::write::transition::{self, Tables};
 use crate::pg::Rel;
 use crate::pg::catalog::names;
-use crate::pg::error::{OrRaise, error_fields};
+use crate::pg::error::OrRaise;
 use crate::pg::executor::{Executor, trigger_depth};
 use crate::pg::memory::ScratchContext;
 use crate::pg::node::Command;
@@ -106,9 +106,7 @@ impl Firing {
 
     fn report(&self, table: Rel, event: Event) {
         let schema = names::schema(table.schema()).unwrap_or_default();
-        error_fields::keep(|| {
-            Request::Report(Report { schema, table: table.c_name(), event }).send(&[self.origin]).or_raise()
-        });
+        Request::Report(Report { schema, table: table.c_name(), event }).send(&[self.origin]).or_raise();
     }
 }
 

@@ -19,7 +19,7 @@ use crate::clients::postgres;
 use crate::cluster::definition::Distribution;
 use crate::cluster::router::Routing;
 use crate::cluster::snapshot;
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{Command, EntryKind, Nil, NodeList, NodeRef, Ref, children, items, set};
 use crate::pg::pg_sys::{List, Query};
 use crate::pg::{Rel, catalog, compat};
@@ -49,30 +49,27 @@ fn modifies(query: Ref<Query>) -> bool {
 pub unsafe extern "C-unwind" fn take(query: *mut Query, text: *const c_char, routing: Routing) -> *mut List {
     // SAFETY: the planner's argument is a well-formed, rewritten query that may be edited.
     let query = unsafe { Ref::of(query) };
-    error_fields::keep(|| {
-        if control::is_request(query) {
-            return NodeList::of_lists([NodeList::EMPTY]).raw();
+    if control::is_request(query) {
+        return NodeList::of_lists([NodeList::EMPTY]).raw();
+    }
+    // The actions of rules have the same text.
+    let is_cascade = query.command() != Command::Insert
+        && !text.is_null()
+        // SAFETY: `text` is checked for null, and the planner's source text is terminated.
+        && postgres::is_referential_action(unsafe { CStr::from_ptr(text) }.to_bytes());
+    let inner = items!(query.cteList, CommonTableExpr).map(ctes::query_of).filter(|inner| modifies(*inner));
+    let parts = Vec::from_iter(std::iter::once(query).chain(inner));
+    let is_remote = !is_cascade && !routing.is_local();
+    let plans: Vec<_> = match is_remote.then(|| forward::plan(&parts, routing.key()).or_raise()).flatten() {
+        Some(whole) => vec![Some(whole)],
+        None => parts.iter().map(|part| plan(*part, query, is_cascade, routing).or_raise()).collect(),
+    };
+    match plans.iter().any(Option::is_some) {
+        true => {
+            NodeList::of_lists(plans.iter().map(|plan| plan.as_ref().map_or(NodeList::EMPTY, WritePlan::encode))).raw()
         }
-        // The actions of rules have the same text.
-        let is_cascade = query.command() != Command::Insert
-            && !text.is_null()
-            // SAFETY: `text` is checked for null, and the planner's source text is terminated.
-            && postgres::is_referential_action(unsafe { CStr::from_ptr(text) }.to_bytes());
-        let inner = items!(query.cteList, CommonTableExpr).map(ctes::query_of).filter(|inner| modifies(*inner));
-        let parts = Vec::from_iter(std::iter::once(query).chain(inner));
-        let is_remote = !is_cascade && !routing.is_local();
-        let plans: Vec<_> = match is_remote.then(|| forward::plan(&parts, routing.key()).or_raise()).flatten() {
-            Some(whole) => vec![Some(whole)],
-            None => parts.iter().map(|part| plan(*part, query, is_cascade, routing).or_raise()).collect(),
-        };
-        match plans.iter().any(Option::is_some) {
-            true => {
-                NodeList::of_lists(plans.iter().map(|plan| plan.as_ref().map_or(NodeList::EMPTY, WritePlan::encode)))
-                    .raw()
-            }
-            false => null_mut(),
-        }
-    })
+        false => null_mut(),
+    }
 }
 
 /// Plans `query`, which is `top` or one of its CTEs.

@@ -20,7 +20,6 @@ use crate::execution::expression::Compiler;
 use crate::execution::shared_state::{ParallelAware, SharedState};
 use crate::execution::toast_columns::{Parent, read_columns};
 use crate::execution::{custom_node, explain_fallback};
-use crate::pg::error::error_fields::keep;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::{CustomNode, ExecFlags, NodeExplain};
 use crate::pg::node::{NodeRef, Ref, nodes};
@@ -161,10 +160,8 @@ impl Callbacks for State {
     const NEXT: custom_node::Next = output::next;
 
     fn next_row(&mut self, node: CustomNode) {
-        keep(|| {
-            self.plan_detoasting(node, Parent::Rows);
-            self.store_next(node).or_raise()
-        });
+        self.plan_detoasting(node, Parent::Rows);
+        self.store_next(node).or_raise();
     }
 
     fn rescan(&mut self, node: CustomNode) {

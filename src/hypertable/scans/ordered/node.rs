@@ -7,7 +7,6 @@ use crate::execution::columnar_scan::lineage::column_of;
 use crate::hypertable::definition::TimeColumn;
 use crate::hypertable::span::{Coverage, Span};
 use crate::pg::error::OrochiError;
-use crate::pg::error::error_fields::keep;
 use crate::pg::executor::{CustomNode, Descriptor, ExecFlags, Executor, NodeExplain, Slot, SlotKind, Tuplestore};
 use crate::pg::memory::ScratchContext;
 use crate::pg::node::{NodeRef, Planner, construct, field, nodes};
@@ -119,7 +118,7 @@ impl Callbacks for State {
         while self.pending == 0 {
             let Some(remaining) = self.remaining else { return };
             check_for_interrupts();
-            keep(|| self.fetch(remaining, node.executor()));
+            self.fetch(remaining, node.executor());
         }
         self.pending -= 1;
         row.set_all_null();

@@ -1,7 +1,6 @@
 //! Parallel index builds: the leader and its workers run one function over shared memory and divide a table scan.
 
 use super::{Build, Row};
-use crate::pg::error::error_fields;
 use crate::pg::parallel::{self, Inherited, Workers};
 use crate::pg::{LockMode, OpenRel, Rel, pg_sys};
 use std::ffi::CStr;
@@ -142,7 +141,7 @@ pub unsafe fn worker_main(
     work: impl FnOnce(&Participant),
 ) {
     // SAFETY: the leader filled the pieces before the launch. The relations stay open while the participant exists.
-    error_fields::keep(|| unsafe {
+    unsafe {
         let inherited = Inherited::new(segment, toc);
         let header = &*inherited.memory(HEADER).cast::<Header>();
         // The leader's lock modes; members of a lock group do not conflict.
@@ -160,7 +159,7 @@ pub unsafe fn worker_main(
             payload: inherited.memory(PAYLOAD),
             is_leader: false,
         });
-    });
+    }
 }
 
 /// Exports the entry function `$name` of a build's workers, which run `$work`. Only [`Build::run`] may launch it.

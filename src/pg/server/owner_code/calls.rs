@@ -7,7 +7,7 @@ use crate::pg::catalog::{
     object_access::{FUNCTION_EXECUTE, Listener},
 };
 use crate::pg::compat;
-use crate::pg::error::{OrRaise, OrochiError, error_fields};
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::ffi::headers;
 use crate::pg::pg_sys::{self, Datum, FmgrHookEventType, FmgrInfo, Oid};
 use crate::pg::server::{self, function_language, identity::CurrentUser};
@@ -125,11 +125,11 @@ unsafe fn restore_entry_point(function: *mut FmgrInfo) -> pg_sys::PGFunction {
 #[pg_guard]
 unsafe extern "C-unwind" fn trampoline(call: pg_sys::FunctionCallInfo) -> Datum {
     // SAFETY: the frame was built for the real entry point, whose errors the boundary catches.
-    error_fields::keep(|| unsafe {
+    unsafe {
         let lost = || OrochiError::Internal("an intercepted function call has no entry point".into());
         let entry = restore_entry_point((*call).flinfo).ok_or_else(lost).or_raise();
         run((*(*call).flinfo).fn_oid, || pg_sys::ffi::pg_guard_ffi_boundary(|| entry(call)))
-    })
+    }
 }
 
 fn run(function: Oid, call: impl FnOnce() -> Datum) -> Datum {
