@@ -1,7 +1,7 @@
 # Every target installs what it needs, can be repeated, and writes only below .build and the cache (tests/README.md),
 # and the extension into the server that PG_CONFIG names.
 #
-#   PG_CONFIG       the server to use; default: the one that the system has or offers
+#   PG_CONFIG       the server to use; default: for install and package, the one that the system has or offers, and otherwise a private copy of it
 #   SIZE            ci or full: the size of tests and benchmarks; default ci
 #   NAME            the benchmark that make bench runs; default tpch
 #   ARGS            further arguments of a benchmark, such as --queries 1,6 (--help lists them)
@@ -38,7 +38,7 @@ stop: ## stop the demo's server and remove its data
 	@scripts/server stop
 
 cluster: ## start three private servers that are one cluster (ARGS=--standbys adds failover; scripts/cluster stop ends them)
-	@OROCHI_PROFILE=$${OROCHI_PROFILE:-demo} scripts/install
+	@OROCHI_PROFILE=$${OROCHI_PROFILE:-demo} scripts/install --private
 	@scripts/cluster start $(ARGS)
 
 install: ## build the extension and install it into PG_CONFIG's server

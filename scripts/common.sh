@@ -1,7 +1,8 @@
 # Shared by the scripts beside it: where things are, who may do what. Sourced, not run.
 #
 # Reads from the environment
-#   PG_CONFIG         pg_config of the server to build for and run (default: see system_pg_config)
+#   PG_CONFIG         pg_config of the server to build for and run (default: a private copy of the system's;
+#                     the system's itself for a script that sets uses_system_server first)
 #   OROCHI_RUN_DIR    where servers keep their data while they run (default: .build/run, or a directory
 #                     in /tmp when the server's user cannot reach the checkout)
 #   OROCHI_CACHE_DIR  tools, PostgreSQL builds and cargo's target directory, shared by all checkouts (default:
@@ -34,6 +35,7 @@ system_pg_config() {
   echo pg_config
 }
 
+requested_config=${PG_CONFIG:-}
 PG_CONFIG=${PG_CONFIG:-$(system_pg_config)}
 case $PG_CONFIG in
   # .build has links into the cache, and pgrx regenerates its bindings for each new path.
@@ -55,6 +57,17 @@ export PGRX_HOME=$cache/pgrx-$pgrx_version
 export PATH=$PGRX_HOME/bin:$PATH
 # Raise the number when scripts/build-postgres has to produce different servers.
 postgres_cache=$cache/postgresql-v1
+# PostgreSQL finds its files relative to its programs, so scripts/private-server can copy an installation below another root.
+if [[ -z $requested_config && -z ${uses_system_server:-} && $PG_CONFIG = /* ]]; then
+  # Debian's /usr/bin/pg_config only calls that of a server.
+  [ ! -x "$PG_CONFIG" ] || PG_CONFIG=$("$PG_CONFIG" --bindir)/pg_config
+  [[ $("$PG_CONFIG" --version 2> /dev/null || echo "$PG_CONFIG") =~ [0-9]+ ]]
+  PG_CONFIG=$(realpath -m "$postgres_cache")/private${BASH_REMATCH[0]}$PG_CONFIG
+fi
+# The root of PG_CONFIG's copy, or nothing; and the pg_config of the original.
+private_root=
+! [[ $PG_CONFIG =~ ^"$(realpath -m "$postgres_cache")"/private[0-9]+ ]] || private_root=${BASH_REMATCH[0]}
+original_config=${PG_CONFIG#"$private_root"}
 # Cargo keys the contents by compiler, crate version and features.
 export CARGO_TARGET_DIR=$(realpath -sm "${CARGO_TARGET_DIR:-$cache/target}")
 export USER=${USER:-$(id -un)}
@@ -163,14 +176,16 @@ reachable_pg_config() {
   local config=$1 prefix copy
   if as_server test -x "$config" 2>/dev/null; then echo "$config"; return; fi
   prefix=$(cd "$(dirname "$config")/.." && pwd)
+  [[ -z $private_root || $config != "$private_root"/* ]] || prefix=$private_root
   copy=$(run_dir)/$(basename "$prefix")
   if [ ! -e "$copy/.complete" ] || [ "$config" -nt "$copy/.complete" ]; then
     rm -rf "$copy"
     cp -a "$prefix" "$copy"
     touch "$copy/.complete"
   fi
-  as_server "$copy/bin/postgres" --version > /dev/null || die "the copy of $prefix in $copy does not run"
-  echo "$copy/bin/pg_config"
+  config=$copy${config#"$prefix"}
+  as_server "$(dirname "$config")/postgres" --version > /dev/null || die "the copy of $prefix in $copy does not run"
+  echo "$config"
 }
 
 # An empty directory that the server's user owns.

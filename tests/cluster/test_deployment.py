@@ -435,7 +435,7 @@ def test_a_deployment_of_0_4_0_is_adopted(machines, tmp_path):
 
 def test_debian_cluster_rejoins(machines, installation):
     if not installation.bindir.is_relative_to("/usr/lib/postgresql"):
-        pytest.skip("needs Debian's PostgreSQL")
+        pytest.skip("needs PG_CONFIG to name Debian's PostgreSQL")
     machine, major = machines[0], installation.bindir.parent.name
     control, server = "runuser -u postgres -- orochi_ctl", "'host=127.0.0.1,127.0.0.1 port=5432,5433 dbname=postgres'"
     machine.run(f"""install -D -m 644 /dev/stdin /etc/systemd/system/postgresql@{major}-main.service.d/override.conf
