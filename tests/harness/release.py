@@ -18,7 +18,7 @@ from .server import Server
 
 FILES = Path(__file__).parents[1] / "files"
 #: Each release adds samples of its new formats.
-SCRIPTS = ("cluster-0.3.0.sql", "cluster-0.4.0.sql")
+SCRIPTS = ("cluster-0.3.0.sql", "cluster-0.4.0.sql", "cluster-0.5.0.sql")
 #: A database on node 2 without the extension. Node 1 mirrors its table `mirrored`.
 MIRROR_SOURCE = "source"
 #: The first is distributed; the second exists on node 1 only.

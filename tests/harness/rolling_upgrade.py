@@ -19,7 +19,7 @@ from .server import Installation
 from .session import connect
 
 #: Those that scripts/build-previous knows, newest first.
-RELEASES = ("0.4.0", "0.3.0")
+RELEASES = ("0.5.0", "0.4.0", "0.3.0")
 TIMEOUT = 180
 TABLES = ("orders", "facts", "readings", "kinds")
 #: Each write stores a row for each key, and so reaches all nodes.

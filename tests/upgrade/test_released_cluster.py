@@ -17,7 +17,8 @@ TABLES = ("tombstones", "sharded", "replicated", "cold")
 MOVED = ("moved_hypertable", "moved_sharded", "moved_sharded_hypertable")
 TABLES_OF = {"0.2.0-dev": TABLES, "0.3.0": (*TABLES, "single_shard", "readings", *MOVED)}
 TABLES_OF["0.4.0"] = (*TABLES_OF["0.3.0"], "unsharded")
-CLUSTER_VERSION_OF = {"0.2.0-dev": "1", "0.3.0": "1", "0.4.0": "2"}
+TABLES_OF["0.5.0"] = (*TABLES_OF["0.4.0"], "packed")
+CLUSTER_VERSION_OF = {"0.2.0-dev": "1", "0.3.0": "1", "0.4.0": "2", "0.5.0": "3"}
 DAILY = "SELECT date_trunc('day', at), count(*), sum(id), max(word) FROM expected GROUP BY 1 ORDER BY 1"
 DAILY_BY_ID = "SELECT date_trunc('day', at), id, word FROM expected ORDER BY 1, 2"
 AGGREGATES = {"daily": DAILY, "moved_daily": DAILY, "moved_sharded_daily": DAILY_BY_ID}
@@ -27,9 +28,11 @@ RELEASED_SQL = {
     "tests/files/orochi--0.2.0-dev.sql": "6002f8e093096d51b97f748d841a5abad83f5c0fb3e9d6635617ab06499c4201",
     "tests/files/orochi--0.3.0.sql": "b2bce1334dc8af03f33bbb260ba9cc20268f42b26c8aeb96cc5e44e16415ae55",
     "tests/files/orochi--0.4.0.sql": "089ffbf406f29f433ab4a5eb0b3a94e38d0d38aedfe7e86ccc1f8a845a2ef04b",
+    "tests/files/orochi--0.5.0.sql": "e09b52613b7bde42abc492324537ae352d839f208007727b919a8cb9e620df6c",
     "sql/orochi--0.1.0--0.2.0-dev.sql": "a2d2546341e8239a578dfea763420f1555eb3507f0e3abf2ae06bac61563d8e7",
     "sql/orochi--0.2.0-dev--0.3.0.sql": "3e0b21a9caf2bbbae57c7c564233d28f3e98336b2c920ea38236438ee11c9b1e",
     "sql/orochi--0.3.0--0.4.0.sql": "073970ce795fa96359ebc10055371128515718b9a8272976c70cfe981bf1b136",
+    "sql/orochi--0.4.0--0.5.0.sql": "fa3ce2be2cd458e3aee7c14498253feeb6349c55d473f23b0323ce77e171c1ba",
 }
 
 
@@ -106,6 +109,13 @@ def use_data_since_0_4(session, turn):
     assert ok(session, "SELECT encode(lo_get(77), 'escape')") == [("large object",)]
 
 
+def use_data_since_0_5(session):
+    assert perform(session, "INSERT INTO packed_keys VALUES (1500)").error[0] == "23505"
+    assert ok(session, "SELECT sum((doc ->> 'n')::int), count(DISTINCT doc ->> 'kind') FROM packed_keys") == [("4501500", "3")]
+    assert ok(session, "SELECT problem FROM orochi.columnar_check('packed_keys')") == []
+    ok(session, "VACUUM packed_keys")
+
+
 def use_mirror(target, source, turn):
     """The mirror continues from its saved position, without copying a row again."""
     untouched = "SELECT xmin, ctid FROM mirrored WHERE id = 1"
@@ -158,7 +168,7 @@ def test_upgrade_in_place(postgres_15, copies, released):
             use_statement_with_parts(cluster.servers[0])
             if released >= "0.4.0":
                 use_mirror(*cluster.servers[:2], turn)
-            if version == released == "0.4.0":
+            if version == released >= "0.4.0":
                 assert perform(sessions[0], "SELECT orochi.finalize_upgrade()").error[0] == "55000"
             for session in sessions:
                 assert ok(session, VERSION) == [(version,)]
@@ -167,6 +177,8 @@ def test_upgrade_in_place(postgres_15, copies, released):
                     use_data_since_0_3(session, turn)
                 if released >= "0.4.0":
                     use_data_since_0_4(session, turn)
+                if released >= "0.5.0":
+                    use_data_since_0_5(session)
                 ok(session, "ALTER EXTENSION orochi UPDATE")
             cluster.query("ALTER EXTENSION orochi UPDATE", node=2)
             assert cluster.query("TABLE sharded ORDER BY id", node=2) == cluster.query("TABLE expected ORDER BY id")
@@ -176,7 +188,7 @@ def test_upgrade_in_place(postgres_15, copies, released):
             use_replicas(cluster)
         assert cluster.scalar("SELECT orochi.cluster_version()", node=2) == CLUSTER_VERSION_OF[released]
         finalize(cluster.connect(2))
-        assert cluster.scalar("SELECT orochi.cluster_version()", node=2) == fresh.scalar("SELECT orochi.cluster_version()") == "3"
+        assert cluster.scalar("SELECT orochi.cluster_version()", node=2) == fresh.scalar("SELECT orochi.cluster_version()") == "4"
         use_statement_with_parts(cluster.servers[0 if released == "0.2.0-dev" else 2])
 
 

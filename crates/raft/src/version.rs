@@ -16,14 +16,17 @@ impl Version {
     pub const V2: Self = Self(2);
     /// Orochi 0.5.0.
     pub const V3: Self = Self(3);
-    pub const CURRENT: Self = Self::V3;
+    /// Orochi 0.6.0.
+    pub const V4: Self = Self(4);
+    pub const CURRENT: Self = Self::V4;
 
     /// The highest version whose SQL objects an installed extension has.
     pub fn of_extension(version: &str) -> Self {
         match version {
             "0.1.0" | "0.2.0-dev" | "0.3.0" => Self::V1,
             "0.4.0" => Self::V2,
-            _ => Self::V3,
+            "0.5.0" => Self::V3,
+            _ => Self::V4,
         }
     }
 
