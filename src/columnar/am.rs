@@ -12,7 +12,7 @@ use super::read::{by_number, fetch::ColumnarFetch, last_found, lookup};
 use super::row_lock::{self, LockRequest};
 use super::store::{Store, slot, tid};
 use super::write::{insert, write_buffer};
-use super::{btree, bulk, storage, vacuum};
+use super::{btree, bulk, foreign_writes, storage, vacuum};
 use crate::columnar::store::slot::{ColumnarSlot, TableSlot};
 use crate::pg::access::files;
 use crate::pg::access::heap::{self, LockTupleMode, LockWaitPolicy, TM_FailureData, TM_Result};
@@ -428,7 +428,9 @@ unsafe extern "C-unwind" fn tuple_lock(
     // INSERT ... ON CONFLICT reads the xmin of an invisible row.
     if matches!(result, TM_Result::TM_Ok | TM_Result::TM_Invisible) {
         let store = Store::open_for_write(table);
-        if !by_number::fetch(&store, locked, Snap::any(), slot) && result == TM_Result::TM_Ok {
+        if by_number::fetch(&store, locked, Snap::any(), slot) {
+            foreign_writes::expose_locked_row(table, slot);
+        } else if result == TM_Result::TM_Ok {
             lookup::vanished(&store, locked).raise();
         }
     }

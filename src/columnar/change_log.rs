@@ -1,4 +1,4 @@
-//! Logs the row changes of published tables for logical decoding, in statement order. The mover and rewrites do not come here.
+//! Logs the row changes that logical decoding needs, in statement order. The mover and rewrites do not come here.
 
 use super::bulk;
 use super::read::reader::RowReader;

@@ -67,6 +67,10 @@ pub enum Extent {
 /// Builds an index; returns the number of live rows.
 pub fn build(target: IndexTarget, callback: BuildCallback, extent: Extent) -> f64 {
     write_buffer::flush_table(target.table());
+    // TRUNCATE can rebuild an index in its old file. In a parallel build, the file is no longer empty once it is listed.
+    if metapage::lists_as_packed(target.table(), target.index()) && target.index().physical_blocks() == 0 {
+        metapage::set_packed(target.table(), target.index(), false);
+    }
     let Some(store) = Store::open(target.table()) else { return 0.0 };
     // TRUNCATE has emptied the storage relation, but not yet its index.
     if store.relation().physical_blocks() == 0 {
@@ -79,7 +83,7 @@ pub fn build(target: IndexTarget, callback: BuildCallback, extent: Extent) -> f6
         Extent::Scanned(Some(shared), _) => {
             (btree::to_pack(&store, target.index()).filter(|_| shared.claim_all()), None)
         }
-        Extent::Scanned(None, _) => (None, btree::packed(target.index())),
+        Extent::Scanned(None, _) => (None, btree::packed(target.index()).inspect(Packed::verify)),
         Extent::Blocks(..) => (None, None),
     };
     let sort = to_pack.map(|index| EntrySort::begin(target.table(), index, target.checks_uniqueness()));

@@ -6,6 +6,7 @@ pub mod bulk;
 mod change_log;
 pub mod copy;
 mod dml;
+pub mod foreign_writes;
 mod health;
 mod holders;
 mod index_build;
@@ -41,6 +42,7 @@ use write::pressure;
 /// Registers what the access method needs in every backend, and the mover.
 pub fn init() {
     transaction::register();
+    foreign_writes::register();
     mover::register();
     options::register();
     store::damage::CORRUPTED.register();

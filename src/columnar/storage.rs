@@ -1,6 +1,7 @@
 //! Relation file lifecycle and size estimates.
 
 use super::btree::reader::IndexReader;
+use super::foreign_writes;
 use super::read::cursor::{All, Cursor, Sequential};
 use super::read::sparse_sample;
 use super::store::key::ROWS_PER_BLOCK;
@@ -25,11 +26,12 @@ use std::rc::Rc;
 pub fn relation_size(table: Rel, fork: pg_sys::ForkNumber::Type) -> u64 {
     if fork == pg_sys::ForkNumber::MAIN_FORKNUM {
         prewarm::refuse(table);
-        compat::avoid_prefetch_in_autovacuum();
         // ANALYZE divides a parent's sample among its children by size, so unused row numbers must not count.
         let sampled = progress::is_sampling_children().then(|| Store::open(table)).flatten();
         let compact = sampled.and_then(|store| sparse_sample::compact_blocks(&store).or_raise());
-        return u64::from(compact.unwrap_or_else(|| metapage::next_block(table))) * u64::from(pg_sys::BLCKSZ);
+        let blocks = compact.unwrap_or_else(|| metapage::next_block(table));
+        compat::avoid_analyze_prefetch(blocks);
+        return u64::from(foreign_writes::guarded_size(table, blocks)) * u64::from(pg_sys::BLCKSZ);
     }
     files::fork_bytes(table, fork)
 }

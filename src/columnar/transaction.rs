@@ -4,8 +4,7 @@ use super::btree::known_readers;
 use super::read::{last_found, superseded};
 use super::store::activity;
 use super::write::{pressure, route, write_buffer};
-use super::{bulk, reindex, rewrites};
-use crate::pg::compat;
+use super::{bulk, foreign_writes, reindex, rewrites};
 use crate::pg::memory::exhaustion;
 use crate::pg::transaction::callbacks::{self, Event, SubEvent};
 use crate::pg::transaction::ids::SubXid;
@@ -23,7 +22,6 @@ extern "C-unwind" fn at_transaction_event(event: Event) {
         return;
     }
     if event == Event::Abort {
-        compat::restore_prefetch();
         last_found::forget();
         known_readers::forget_since(SubXid::default());
         reindex::end();
@@ -33,6 +31,7 @@ extern "C-unwind" fn at_transaction_event(event: Event) {
     if activity::is_touched() {
         end_transaction(event);
     }
+    foreign_writes::at_transaction_event(event);
 }
 
 #[pgrx::pg_guard]

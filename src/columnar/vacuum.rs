@@ -167,6 +167,10 @@ pub fn vacuum(table: Rel, options: &VacuumOptions) {
     // An index whose concurrent build has failed may have no first block.
     let opened = table.index_oids().into_iter().map(|oid| OpenRel::index(oid, LockMode::RowExclusive));
     let indexes: Vec<_> = opened.filter(|index| index.rel().is_ready_index()).collect();
+    if super::btree::may_be_packed(table) {
+        // Version 0.5.0 has not listed the indexes that it packed.
+        indexes.iter().for_each(|index| super::packed::record(index.rel()));
+    }
     if clean && indexes.len() > 1 && table.is_temporary() && options.requests_workers {
         pgrx::warning!(
             "disabling parallel option of vacuum on \"{}\" --- cannot vacuum temporary tables in parallel",

@@ -3,6 +3,7 @@
 use super::PREVIOUS;
 use crate::cluster::raft::configuration::secrets;
 use crate::cluster::tables::shard_hiding::error_names;
+use crate::columnar::foreign_writes;
 use crate::monitor::health::pages;
 use crate::pg::pg_sys::ErrorData;
 
@@ -11,6 +12,7 @@ pub unsafe extern "C-unwind" fn emit_log(report: *mut ErrorData) {
     unsafe {
         secrets::before_log(report);
         error_names::before_report(report);
+        foreign_writes::before_log(report);
         pages::before_log(report);
         if let Some(next) = PREVIOUS.get().and_then(|p| p.emit_log) {
             next(report);

@@ -18,7 +18,6 @@ use crate::parquet;
 use crate::partitioning::parts::statements::{self as parts, Next, Stage};
 use crate::pg::catalog::label;
 use crate::pg::commands::utility::{Origin, UtilityPlan};
-use crate::pg::compat;
 use crate::pg::copy::Statement;
 use crate::pg::error::OrRaise;
 use crate::pg::error::OrochiError;
@@ -337,10 +336,6 @@ impl Call {
                     });
                 }
                 NodeTag::T_CreateSchemaStmt | NodeTag::T_CommentStmt if self.is_restored(node) => {}
-                NodeTag::T_VacuumStmt => {
-                    self.run_keeping_parts(statement);
-                    compat::restore_prefetch();
-                }
                 NodeTag::T_CreateSeqStmt if self.is_subcommand() && !write::is_standalone() => {
                     self.run_keeping_parts(statement);
                     alter_table::after_create_sequence(statement);
@@ -539,16 +534,15 @@ extern "C-unwind" fn copy_from(statement: Statement, may_use_workers: bool) -> i
 /// True for the kinds of statement that [`before_utility`] does something about.
 fn needs_preparation(tag: NodeTag) -> bool {
     use NodeTag::*;
-    matches!(tag, T_SecLabelStmt | T_VacuumStmt | T_DiscardStmt) || workers::may_need_database_alone(tag)
+    matches!(tag, T_SecLabelStmt | T_DiscardStmt) || workers::may_need_database_alone(tag)
 }
 
 #[pg_guard]
 extern "C-unwind" fn before_utility(statement: UtilityPlan) {
-    // SAFETY: each function gets the hook's statement, checked to be of its kind. `execute` restores prefetching after VACUUM.
+    // SAFETY: each function gets the hook's statement, checked to be of its kind.
     unsafe {
         match statement.node().utility() {
             Utility::SecurityLabel(statement) => label::before_statement(statement),
-            Utility::Vacuum(_) => compat::stop_prefetch(),
             Utility::Discard(discard) => cluster::connection::discard(discard.raw()),
             _ => workers::hold_for_statement(statement.node().raw()),
         }

@@ -268,6 +268,8 @@ def test_the_watch_over_other_tests(server, database):
     forged = """INSERT INTO pg_depend SELECT 'pg_class'::regclass, 't'::regclass, 0, 'pg_am'::regclass, oid, 0, 'n' FROM pg_am WHERE amname = 'columnar'"""
     server.query(forged, database=database)
     server.query("INSERT INTO t VALUES (2); INSERT INTO later VALUES (2)", database=database)
+    # Only an empty file may change its access method.
+    server.query("TRUNCATE t", database=database)
     server.query("UPDATE pg_class SET relam = (SELECT oid FROM pg_am WHERE amname = 'columnar') WHERE relname = 't'", database=database)
     try:
         assert decoding.problems(server, database) == [f"decoded in {database}: table public.t: INSERT: a[integer]:2"]

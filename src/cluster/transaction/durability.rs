@@ -26,13 +26,8 @@ thread_local! {
     static STEP: Cell<Option<Step>> = const { Cell::new(None) };
 }
 
-// Unguarded: it reads a variable.
-unsafe extern "C-unwind" {
-    safe fn GetTopTransactionIdIfAny() -> TransactionId;
-}
-
 pub fn current_xid() -> Option<TransactionId> {
-    Some(GetTopTransactionIdIfAny()).filter(|xid| Xid::from(*xid).is_valid())
+    Xid::top_if_assigned().map(Xid::raw)
 }
 
 pub fn step() -> Option<Step> {

@@ -1,13 +1,17 @@
 //! Verifies a whole table and reports corruption.
 
+use super::foreign_pages::Mismatch;
 use super::survey::{self, Survey, tolerating_damage};
 use super::{index_check, orphans};
+use crate::columnar::btree;
+use crate::columnar::packed::Packed;
 use crate::columnar::store::key::Item;
 use crate::columnar::store::{Store, damage, metapage, row};
 use crate::columnar::stripe::{self, CachePolicy, OpenStripe};
-use crate::pg::check_for_interrupts;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::pg_sys::Oid;
 use crate::pg::transaction::snapshot::Snap;
+use crate::pg::{LockMode, OpenRel, Rel, check_for_interrupts};
 use orochi_encoding::{MAX_VECTOR_ROWS, Selection, StripeMeta};
 
 /// Unreadable or inconsistent data.
@@ -18,8 +22,41 @@ pub struct Finding {
     pub problem: String,
 }
 
+impl Finding {
+    fn of_table(problem: String) -> Self {
+        Self { stripe: None, column: None, vector: None, problem }
+    }
+}
+
+/// Checks a table's files and packed indexes.
+pub fn check(table: Rel, mismatch: Option<Mismatch>) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    if matches!(mismatch, None | Some(Mismatch::HeapPages))
+        && let Some(store) = Store::open(table)
+    {
+        findings = check_storage(&store);
+        findings.extend(table.index_oids().into_iter().filter_map(|index| check_packed_index(table, index)));
+    }
+    if let Some(mismatch) = mismatch {
+        damage::CORRUPTED.record(table.oid(), table.file(), mismatch.problem());
+        findings.push(Finding::of_table(mismatch.problem().into()));
+    }
+    findings
+}
+
+fn check_packed_index(table: Rel, index: Oid) -> Option<Finding> {
+    let index = OpenRel::index(index, LockMode::AccessShare);
+    // A damaged metapage has its own finding.
+    if !index.rel().is_ready_index() || tolerating_damage(|| btree::may_be_packed(table)) != Ok(true) {
+        return None;
+    }
+    let failure = survey::catch_damage(|| btree::packed(index.rel()).inspect(Packed::verify)).err()?;
+    let cause = failure.detail.unwrap_or(failure.message);
+    Some(Finding::of_table(format!("index \"{}\" needs REINDEX: {cause}", index.rel().name())))
+}
+
 /// Checks the metapage, the storage relation, its index and all stripes, and updates the table's finding in `health()`.
-pub fn check(store: &Store) -> Vec<Finding> {
+fn check_storage(store: &Store) -> Vec<Finding> {
     let snapshot = survey::snapshot();
     // This also refuses an unknown format.
     let next_block = tolerating_damage(|| metapage::next_block(store.table()));
@@ -42,12 +79,7 @@ pub fn check(store: &Store) -> Vec<Finding> {
     if let Some(first) = problems.first() {
         damage::record(store, first);
     }
-    let mut findings = Vec::from_iter(problems.into_iter().map(|problem| Finding {
-        stripe: None,
-        column: None,
-        vector: None,
-        problem,
-    }));
+    let mut findings = Vec::from_iter(problems.into_iter().map(Finding::of_table));
     for meta in &survey.stripes {
         check_for_interrupts();
         check_stripe(store, &survey, *meta, &mut findings);

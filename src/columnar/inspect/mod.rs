@@ -2,6 +2,7 @@
 
 mod check;
 mod distinct;
+mod foreign_pages;
 mod index_check;
 mod orphans;
 mod salvage;
@@ -16,6 +17,7 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
 use crate::pg::transaction::snapshot::LatestMvcc;
 use crate::pg::{LockMode, OpenRel, check_for_interrupts};
+use foreign_pages::Mismatch;
 
 /// Opens a columnar table that the user owns.
 fn open_owned(table_name: Oid) -> OpenRel {
@@ -25,6 +27,15 @@ fn open_owned(table_name: Oid) -> OpenRel {
     }
     write_buffer::flush_table(table.rel());
     table
+}
+
+/// The same, but also accepts another table that has the files of a columnar one.
+fn open_damaged(table_name: Oid) -> (OpenRel, Option<Mismatch>) {
+    let table = OpenRel::owned(table_name, LockMode::AccessShare);
+    match Mismatch::find(table.rel()) {
+        mismatch @ Some(Mismatch::ColumnarFile) => (table, mismatch),
+        mismatch => (open_owned(table_name), mismatch),
+    }
 }
 
 /// Runs `each` on every stripe of a table that the user owns.

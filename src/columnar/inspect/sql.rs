@@ -1,7 +1,8 @@
 //! SQL functions that inspect columnar tables. They require ownership, because bounds and errors reveal table contents.
 
 use super::check::{self, Finding};
-use super::{distinct, for_each_stripe, open_owned, salvage};
+use super::foreign_pages::{self, Mismatch};
+use super::{distinct, for_each_stripe, open_damaged, salvage};
 use crate::columnar::store::Store;
 use crate::columnar::stripe;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -133,8 +134,8 @@ fn columnar_check(
         name!(problem, String),
     ),
 > {
-    let table = open_owned(table_name.0);
-    let findings = Store::open(table.rel()).map(|store| check::check(&store)).unwrap_or_default();
+    let (table, mismatch) = open_damaged(table_name.0);
+    let findings = check::check(table.rel(), mismatch);
     let row = |finding: Finding| {
         (finding.stripe.map(i64::from), finding.column, finding.vector.map(|vector| vector as i32), finding.problem)
     };
@@ -157,9 +158,15 @@ fn columnar_salvage(frame: Frame) -> pgrx::datum::Internal {
         }
         .raise();
     }
-    let table = open_owned(table_name);
+    let (table, mismatch) = open_damaged(table_name);
     let result = frame.materialized_result();
-    if let Some(store) = Store::open(table.rel()) {
+    if let Some(mismatch) = mismatch {
+        pgrx::warning!("{}; returning all rows", mismatch.problem());
+        foreign_pages::salvage(table.rel(), |slot| result.push(slot));
+    }
+    if mismatch != Some(Mismatch::HeapFile)
+        && let Some(store) = Store::open(table.rel())
+    {
         salvage::salvage(&store, |slot| result.push(slot));
     }
     pgrx::datum::Internal::from(Some(Datum::null()))

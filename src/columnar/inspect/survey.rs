@@ -8,7 +8,7 @@ use crate::columnar::stripe::pieces::Pieces;
 use crate::columnar::stripe::{self, blob, parity};
 use crate::pg::access::page::Page;
 use crate::pg::access::tid::Tid;
-use crate::pg::error::OrochiError;
+use crate::pg::error::{Failure, OrochiError};
 use crate::pg::transaction::snapshot::{LatestMvcc, Snap};
 use crate::pg::transaction::{state, subtransaction};
 use crate::pg::{check_for_interrupts, server};
@@ -17,6 +17,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the message of an error that damaged storage causes, whether PostgreSQL or Orochi raises it.
 pub fn tolerating_damage<R>(body: impl FnOnce() -> R) -> Result<R, String> {
+    catch_damage(body).map_err(|failure| failure.message)
+}
+
+/// The same with the whole error.
+pub fn catch_damage<R>(body: impl FnOnce() -> R) -> Result<R, Failure> {
     use pgrx::PgSqlErrorCode::{
         ERRCODE_DATA_CORRUPTED, ERRCODE_INDEX_CORRUPTED, ERRCODE_INTERNAL_ERROR, ERRCODE_IO_ERROR,
         ERRCODE_UNDEFINED_FILE,
@@ -32,7 +37,7 @@ pub fn tolerating_damage<R>(body: impl FnOnce() -> R) -> Result<R, String> {
         ERRCODE_UNDEFINED_FILE,
         ERRCODE_INTERNAL_ERROR,
     ];
-    subtransaction::catch_any(&damage, body).map_err(|failure| failure.message)
+    subtransaction::catch_any(&damage, body)
 }
 
 /// A snapshot that also sees all of this transaction's writes: a blob and its descriptor can come from different commands.

@@ -3,15 +3,19 @@
 
 pub mod cursor;
 pub mod merge;
+mod verify;
 pub mod writer;
 
 use super::store::key::RowNumber;
+use super::store::metapage;
 use super::stripe::cache::{self, Part};
 use super::stripe::columns;
+use crate::pg::catalog::lookup;
 use crate::pg::error::OrochiError;
 use crate::pg::index::btree::extra_pages::{self, CAPACITY, Content};
 use crate::pg::index::btree::{Btree, Entry};
 use crate::pg::pg_sys::Datum;
+use crate::pg::{LockMode, OpenRel, Rel};
 use cursor::Cursor;
 use orochi_encoding::{ColumnType, Decoder, EncodingError, Order, Vector, checksum, decode_run};
 use pgrx::PgSqlErrorCode;
@@ -51,6 +55,14 @@ unsafe impl bytemuck::Zeroable for Header {}
 unsafe impl bytemuck::Pod for Header {}
 
 impl Header {
+    fn read(index: Btree) -> Content<Self> {
+        extra_pages::read(index, HEADER_BLOCK, |data| bytemuck::pod_read_unaligned(&data[..size_of::<Self>()]))
+    }
+
+    fn is_valid(&self) -> bool {
+        self.checksum == self.expected_checksum() && self.version == VERSION
+    }
+
     fn write(mut self, index: Btree) {
         self.checksum = self.expected_checksum();
         extra_pages::write(index, Some(HEADER_BLOCK), bytemuck::bytes_of(&self));
@@ -110,23 +122,24 @@ pub struct Packed<'r> {
 }
 
 impl<'r> Packed<'r> {
-    /// `None` for a dense index.
+    /// `None` for a dense index of a columnar table.
     pub fn open(index: Btree<'r>) -> Option<Self> {
-        let parse = |data: &[u8]| bytemuck::pod_read_unaligned::<Header>(&data[..size_of::<Header>()]);
-        let mut block = HEADER_BLOCK;
-        loop {
-            match extra_pages::read(index, block, parse) {
-                Content::Tree | Content::EndOfFile => return None,
-                // A crash can leave such pages in a dense index, so the following page decides.
-                Content::Zeros => block += 1,
-                Content::Extra(header)
-                    if header.checksum == header.expected_checksum() && header.version == VERSION =>
-                {
-                    return Some(Self { index, header });
-                }
-                Content::Extra(_) => corrupted(index, "The header is damaged or has an unknown version.".into()),
+        let is_zeroed = match Header::read(index) {
+            Content::Extra(header) if header.is_valid() => return Some(Self { index, header }),
+            Content::Extra(_) => corrupted(index, "The header is damaged or has an unknown version.".into()),
+            // A crash can leave one such page in a dense index.
+            Content::Zeros => {
+                matches!(extra_pages::read(index, FIRST_RUN_BLOCK, |_| ()), Content::Zeros | Content::Extra(()))
             }
+            Content::Tree | Content::EndOfFile => false,
+        };
+        let table = OpenRel::again(lookup::index_table(index.rel().oid())?)?;
+        // Version 0.5.0 has not listed the indexes that it packed.
+        let may_be_unlisted = is_zeroed && metapage::stable_fields(table.rel()).has_packed_indexes;
+        if may_be_unlisted || metapage::lists_as_packed(table.rel(), index.rel()) {
+            corrupted(index, "The header is missing.".into());
         }
+        None
     }
 
     /// The blocks of the file that are not part of the B-tree.
@@ -162,10 +175,14 @@ impl<'r> Packed<'r> {
         if let Some(cache::Entry::Run(vectors)) = cache::get(file, build, part) {
             return Run::new(self.index, vectors);
         }
-        let len: u32 = bytemuck::pod_read_unaligned(&self.read(offset, size_of::<u32>()));
-        let run = decode(self.index, &self.read(offset + size_of::<u32>() as u64, len as usize));
+        let run = self.read_run(offset);
         cache::put(file, build, part, cache::Entry::Run(run.vectors.clone()));
         run
+    }
+
+    fn read_run(&self, offset: u64) -> Run {
+        let len: u32 = bytemuck::pod_read_unaligned(&self.read(offset, size_of::<u32>()));
+        decode(self.index, &self.read(offset + size_of::<u32>() as u64, len as usize))
     }
 
     fn read(&self, offset: u64, len: usize) -> Vec<u8> {
@@ -184,6 +201,17 @@ impl<'r> Packed<'r> {
             };
         }
         bytes
+    }
+}
+
+/// If any index is packed, lists it in its table's metapage, so that the loss of its header cannot make it look dense.
+pub fn record(index: Rel) {
+    // SAFETY: only the header is read, and no entry.
+    let Some(btree) = (unsafe { Btree::new(index) }) else { return };
+    if let Content::Extra(_) = Header::read(btree)
+        && let Some(table) = lookup::index_table(index.oid())
+    {
+        metapage::set_packed(OpenRel::table(table, LockMode::AccessShare).rel(), index, true);
     }
 }
 

@@ -30,7 +30,10 @@ pub fn write(table: Rel, index: Btree, entries: EntrySort) {
         writer.header.end_row = writer.header.end_row.max(row.0 + 1);
         writer.tuple_bytes.push(entry.bytes as u64);
     });
-    check(writer.map_or(Ok(()), Writer::finish));
+    if let Some(writer) = writer {
+        check(writer.finish());
+        metapage::set_packed(table, index.rel(), true);
+    }
 }
 
 struct Writer<'r> {

@@ -5,7 +5,7 @@
 
 use super::key::MAX_BLOCKS;
 use crate::pg::access::files;
-use crate::pg::access::locked_page::{ExclusivePage, SharedPage};
+use crate::pg::access::locked_page::{ExclusivePage, LockedPage, SharedPage};
 use crate::pg::access::page::Page;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::{self, shmem::Area};
@@ -22,6 +22,8 @@ const FORMAT_VERSION: u16 = 2;
 const WITH_BULK_TOMBSTONES: u16 = 3;
 /// The version of a table that has had a packed index, whose entries older libraries would miss.
 const WITH_PACKED_INDEXES: u16 = 4;
+/// Beyond this, the oldest entry of [`packed_files`] is dropped. Entries of rebuilt indexes are left to expire so.
+const MAX_PACKED_FILES: usize = 128;
 
 /// Content of the metapage after the page header.
 #[repr(C)]
@@ -37,7 +39,8 @@ pub struct Meta {
     pub next_stripe: u32,
     /// Next blob id.
     pub next_blob: u32,
-    _pad2: u32,
+    /// The number of [`packed_files`] that follow this structure.
+    packed_files: u32,
     /// Full transaction id of the rewrite that made this file, 0 if none did.
     pub rewrite_xid: u64,
 }
@@ -84,7 +87,7 @@ impl Meta {
             next_block: 0,
             next_stripe: 0,
             next_blob: 0,
-            _pad2: 0,
+            packed_files: 0,
             rewrite_xid: 0,
         }
     }
@@ -193,7 +196,7 @@ pub fn update<T>(table: Rel, change: impl FnOnce(&mut Meta) -> Result<T, OrochiE
             if let Some(changes) = CHANGES.get().filter(|_| meta.stable_fields() != before) {
                 changes.fetch_add(1, Ordering::AcqRel);
             }
-            locked.write(table, meta);
+            locked.write(table, bytemuck::bytes_of(&meta));
             value
         }
         Err(error) => {
@@ -223,6 +226,49 @@ pub fn allow_packed_indexes(table: Rel) {
         meta.version = meta.version.max(WITH_PACKED_INDEXES);
         Ok(())
     });
+}
+
+/// The length of a metapage's content; `None` for any other page.
+pub fn content_bytes<const EXCLUSIVE: bool>(page: &LockedPage<EXCLUSIVE>) -> Option<usize> {
+    let meta = page.content::<Meta>().filter(|meta| meta.magic == MAGIC)?;
+    Some(size_of::<Meta>() + (meta.packed_files as usize).min(MAX_PACKED_FILES) * size_of::<u32>())
+}
+
+/// The file numbers of the indexes that were packed, oldest first.
+fn packed_files<const EXCLUSIVE: bool>(page: &LockedPage<EXCLUSIVE>) -> impl Iterator<Item = u32> {
+    let end = content_bytes(page).unwrap_or(size_of::<Meta>());
+    page.body()[size_of::<Meta>()..end].chunks_exact(size_of::<u32>()).map(bytemuck::pod_read_unaligned)
+}
+
+/// Whether the current file of an index is recorded as packed.
+pub fn lists_as_packed(table: Rel, index: Rel) -> bool {
+    let Some(page) = recent_pages::read_if_exists(table, 0).map(SharedPage::lock) else { return false };
+    packed_files(&page).any(|number| number == index.file().number)
+}
+
+/// Records whether the current file of an index is packed. A rollback drops that file, so it need not undo this.
+pub fn set_packed(table: Rel, index: Rel, is_packed: bool) {
+    if lists_as_packed(table, index) == is_packed {
+        return;
+    }
+    let locked = lock_for_change(table);
+    let Some(mut meta) = locked.content::<Meta>() else { return };
+    // The list would overwrite the line pointers of rows that can still be salvaged.
+    if locked.has_tuples() {
+        return;
+    }
+    let number = index.file().number;
+    let mut files: Vec<u32> = packed_files(&locked).filter(|other| *other != number).collect();
+    if is_packed {
+        files.push(number);
+    }
+    if files.len() > MAX_PACKED_FILES {
+        files.remove(0);
+    }
+    meta.packed_files = files.len() as u32;
+    // Clears the place of a removed entry.
+    files.push(0);
+    locked.write(table, &[bytemuck::bytes_of(&meta), bytemuck::cast_slice(&files)].concat());
 }
 
 /// Reserves `blocks` consecutive virtual blocks and returns the first.

@@ -4,6 +4,7 @@ pub mod activity;
 pub mod bulk_tombstone;
 pub mod damage;
 pub mod key;
+pub mod main_file;
 pub mod metapage;
 pub mod numbers;
 mod probe;

@@ -2,7 +2,7 @@
 
 mod methods;
 
-pub use methods::{ops, ops_requests, request_ops};
+pub use methods::{UNREADABLE_BLOCK, ops, ops_requests, request_ops};
 
 use super::key::RowNumber;
 use super::{Store, tid};

@@ -38,7 +38,7 @@ pub unsafe fn before_log(report: *const ErrorData) {
 }
 
 /// The file number and the blocks in a message like `invalid page in block 7 of relation "base/5/16384"`, in any language.
-fn parse(message: &str) -> Option<(u32, RangeInclusive<u32>)> {
+pub fn parse(message: &str) -> Option<(u32, RangeInclusive<u32>)> {
     let mut words = message.split(|character: char| !character.is_ascii_alphanumeric() && !"/._".contains(character));
     let file = words.clone().find_map(|word| word.rsplit_once('/')?.1.split('.').next()?.parse().ok())?;
     let range = words.clone().find_map(|word| {

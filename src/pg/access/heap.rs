@@ -279,3 +279,21 @@ pub fn key_columns(table: Rel) -> Vec<usize> {
 pub fn is_current(xid: pg_sys::TransactionId) -> bool {
     Xid::from(xid).is_current()
 }
+
+/// Copies a tuple of a table's main file into a slot, whatever the table's access method. False if it is not visible.
+///
+/// # Safety
+/// `tid` must be a line pointer of a heap page, and the page's tuples and the slot must have the table's row type.
+pub unsafe fn fetch_into(table: Rel, tid: Tid, snapshot: Snap, slot: crate::pg::executor::Slot) -> bool {
+    let mut tuple = pg_sys::HeapTupleData { t_self: tid.raw(), ..Default::default() };
+    let mut buffer = 0;
+    // SAFETY: a tuple that is found stays pinned until it has been copied, and the slot takes over the copy.
+    unsafe {
+        if !pg_sys::heap_fetch(table.raw(), snapshot.raw(), &mut tuple, &mut buffer, false) {
+            return false;
+        }
+        pg_sys::ExecForceStoreHeapTuple(pg_sys::heap_copytuple(&mut tuple), slot.raw(), true);
+        pg_sys::ReleaseBuffer(buffer);
+    }
+    true
+}

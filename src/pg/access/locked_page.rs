@@ -40,6 +40,16 @@ impl<const EXCLUSIVE: bool> LockedPage<EXCLUSIVE> {
         usize::from(self.header().pd_lower) > HEADER
     }
 
+    /// Whether any of the space for tuples is in use.
+    pub fn has_tuples(&self) -> bool {
+        self.header().pd_upper < self.header().pd_special
+    }
+
+    /// The bytes after the page header.
+    pub fn body(&self) -> &[u8] {
+        &self.bytes()[HEADER..]
+    }
+
     /// `None` for a new page.
     pub fn content<T: Pod>(&self) -> Option<T> {
         const { assert!(HEADER + size_of::<T>() <= pg_sys::BLCKSZ as usize) };
@@ -49,18 +59,20 @@ impl<const EXCLUSIVE: bool> LockedPage<EXCLUSIVE> {
 }
 
 impl ExclusivePage {
-    /// Replaces the content in one WAL record, and initializes a new page.
-    pub fn write<T: Pod>(&self, table: Rel, content: T) {
-        const { assert!(HEADER + size_of::<T>() <= pg_sys::BLCKSZ as usize) };
-        // SAFETY: the buffer is locked exclusively, and a `T` fits the working copy, which `GenericXLogFinish` writes back.
+    /// Replaces the start of the body in one WAL record, and initializes a new page.
+    pub fn write(&self, table: Rel, content: &[u8]) {
+        let end = HEADER + content.len();
+        assert!(end <= pg_sys::BLCKSZ as usize);
+        // SAFETY: the buffer is locked exclusively, and the content fits the working copy, which `GenericXLogFinish` writes back.
         unsafe {
             let record = pg_sys::GenericXLogStart(table.raw());
             let page = pg_sys::GenericXLogRegisterBuffer(record, self.0, pg_sys::GENERIC_XLOG_FULL_IMAGE as i32);
             if self.is_new() {
                 pg_sys::PageInit(page, pg_sys::BLCKSZ as usize, 0);
-                (*page.cast::<PageHeaderData>()).pd_lower = (HEADER + size_of::<T>()) as u16;
             }
-            page.add(HEADER).cast::<T>().write_unaligned(content);
+            let header = &mut *page.cast::<PageHeaderData>();
+            header.pd_lower = header.pd_lower.max(end as u16);
+            page.add(HEADER).cast::<u8>().copy_from_nonoverlapping(content.as_ptr(), content.len());
             pg_sys::GenericXLogFinish(record);
         }
     }

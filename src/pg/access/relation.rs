@@ -220,6 +220,22 @@ impl<'r> Rel<'r> {
         unsafe { pg_sys::CheckRelationLockedByMe(self.0, mode.raw(), true) }
     }
 
+    /// Whether this session holds a lock of this very mode.
+    pub fn is_locked_by_me_exactly(self, mode: LockMode) -> bool {
+        // SAFETY: the relation is open.
+        unsafe { pg_sys::CheckRelationLockedByMe(self.0, mode.raw(), false) }
+    }
+
+    /// Whether it is an ordinary table or a materialized view.
+    pub fn has_table_storage(self) -> bool {
+        [pg_sys::RELKIND_RELATION, pg_sys::RELKIND_MATVIEW].contains(&(self.form().relkind as u8))
+    }
+
+    /// The unqualified name, without an allocation.
+    pub fn name_data(self) -> pg_sys::NameData {
+        self.form().relname
+    }
+
     fn column(self, number: pg_sys::AttrNumber) -> Option<&'r pg_sys::FormData_pg_attribute> {
         // SAFETY: the relation is open, and has its row descriptor; the reference is not kept.
         let attributes = unsafe { compat::attributes(self.desc()) };

@@ -84,3 +84,8 @@ lookups! {
     /// Whether it is this session's temporary schema.
     is_own_temporary_schema: isTempNamespace -> bool;
 }
+
+pub fn table_access_method(name: &CStr) -> Option<Oid> {
+    // SAFETY: a catalog lookup by a terminated name.
+    unsafe { pg_sys::get_am_oid(name.as_ptr(), true) }.valid()
+}

@@ -7,6 +7,7 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::ffi::headers;
 use crate::pg::node::{NodeRef, Ref};
 use crate::pg::pg_sys::{self, Oid, SysCacheIdentifier};
+use crate::pg::transaction::ids::Xid;
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::{LockMode, OpenRel, qualified_name, server};
 use std::ffi::CStr;
@@ -27,6 +28,37 @@ pub struct Trigger {
 pub fn class(relation: Oid) -> Option<pg_sys::FormData_pg_class> {
     // SAFETY: the row's fixed part is copied while it is pinned.
     cached_row(SysCacheIdentifier::RELOID, relation, |row| unsafe { *pg_sys::heap_tuple_get_struct(row) })
+}
+
+/// Whether this transaction has created a relation, or changed its file or its access method.
+pub fn has_changed_storage(relation: Oid) -> bool {
+    struct Version {
+        storage: (Oid, Oid),
+        is_own: bool,
+        is_replaced: bool,
+    }
+    let read = |row: pg_sys::HeapTuple| {
+        // SAFETY: both callers pass a pinned row of pg_class, of which only the header and the fixed part are read.
+        let (header, class) =
+            unsafe { ((*row).t_data, &*pg_sys::heap_tuple_get_struct::<pg_sys::FormData_pg_class>(row)) };
+        // SAFETY: a stored tuple has transaction fields.
+        let fields = unsafe { (*header).t_choice.t_heap };
+        Version {
+            storage: (class.relfilenode, class.relam),
+            is_own: Xid::from(fields.t_xmin).is_current(),
+            is_replaced: Xid::from(fields.t_xmax).is_current(),
+        }
+    };
+    let Some(current) = cached_row(SysCacheIdentifier::RELOID, relation, read) else { return false };
+    if !current.is_own {
+        return false;
+    }
+    let keys = [(1, pg_sys::F_OIDEQ, relation.into())];
+    // SAFETY: the key is the index's column.
+    let versions =
+        unsafe { catalog_rows_at(Some(Snap::any()), pg_sys::RelationRelationId, pg_sys::ClassOidIndexId, &keys, read) };
+    let committed = versions.iter().find(|version| version.is_replaced && !version.is_own);
+    committed.is_none_or(|version| version.storage != current.storage)
 }
 
 /// Whether another transaction has given a locked table a new file since an MVCC snapshot.

@@ -31,13 +31,7 @@ pub unsafe fn reindex(index: pg_sys::Oid, persistence: std::ffi::c_char) {
 }
 
 /// From 17 on ANALYZE leaves it to the access method what is read ahead.
-pub fn avoid_prefetch_in_autovacuum() {}
-
-/// From 17 on ANALYZE leaves it to the access method what is read ahead.
-pub fn stop_prefetch() {}
-
-/// From 17 on ANALYZE leaves it to the access method what is read ahead.
-pub fn restore_prefetch() {}
+pub fn avoid_analyze_prefetch(_virtual_blocks: pg_sys::BlockNumber) {}
 
 /// Streams combine reads of neighbouring blocks.
 pub const HAS_READ_STREAMS: bool = true;

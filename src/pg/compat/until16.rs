@@ -1,6 +1,6 @@
 //! PostgreSQL 15 and 16.
 
-use crate::pg::{Rel, pg_sys};
+use crate::pg::{Rel, pg_sys, server};
 
 /// Slots have no such operation before 17.
 pub fn set_current_xact_test(
@@ -27,44 +27,12 @@ pub unsafe fn reindex(index: pg_sys::Oid, persistence: std::ffi::c_char) {
     unsafe { pg_sys::reindex_index(index, true, persistence, &mut pg_sys::ReindexParams::default()) }
 }
 
-/// ANALYZE prefetches blocks of the main fork, which a columnar table does not have; beyond the first gigabyte of virtual
-/// blocks that is an error. In an autovacuum worker nobody but ANALYZE and VACUUM loses by prefetching nothing.
-pub fn avoid_prefetch_in_autovacuum() {
-    // SAFETY: only the main thread uses the setting, and 0 is within its range.
-    unsafe {
-        if is_autovacuum_worker() {
-            pg_sys::maintenance_io_concurrency = 0;
-        }
-    }
-}
-
-/// # Safety
-/// None beyond running in a backend.
-unsafe fn is_autovacuum_worker() -> bool {
-    // SAFETY: set once when the process starts.
-    unsafe { pg_sys::MyBackendType == pg_sys::BackendType::B_AUTOVAC_WORKER }
-}
-
-static SAVED_CONCURRENCY: std::sync::atomic::AtomicI32 = std::sync::atomic::AtomicI32::new(-1);
-
-/// Stops prefetching until [`restore_prefetch`], for the reason that [`avoid_prefetch_in_autovacuum`] gives.
-pub fn stop_prefetch() {
-    // SAFETY: only the main thread uses the setting, and 0 is within its range.
-    unsafe {
-        let previous = pg_sys::maintenance_io_concurrency;
-        if SAVED_CONCURRENCY.load(std::sync::atomic::Ordering::Relaxed) < 0 {
-            SAVED_CONCURRENCY.store(previous, std::sync::atomic::Ordering::Relaxed);
-        }
-        pg_sys::maintenance_io_concurrency = 0;
-    }
-}
-
-/// Undoes [`stop_prefetch`]: after the command, or when its transaction aborts.
-pub fn restore_prefetch() {
-    let saved = SAVED_CONCURRENCY.swap(-1, std::sync::atomic::Ordering::Relaxed);
-    if saved >= 0 {
-        // SAFETY: only the main thread uses the setting, and `saved` is its earlier value.
-        unsafe { pg_sys::maintenance_io_concurrency = saved };
+/// ANALYZE prefetches blocks of the main fork, which is an error for virtual blocks beyond the file's first segment.
+///
+/// It asks for the table's size inside a restricted operation, whose settings PostgreSQL restores after that table.
+pub fn avoid_analyze_prefetch(virtual_blocks: pg_sys::BlockNumber) {
+    if virtual_blocks > pg_sys::RELSEG_SIZE && server::in_restricted_operation() {
+        server::session_settings::set_scoped(c"maintenance_io_concurrency", Some(c"0"), false);
     }
 }
 

@@ -14,6 +14,7 @@ unsafe extern "C-unwind" {
     pub fn GetCurrentStatementStartTimestamp() -> TimestampTz;
     pub fn GetCurrentTransactionNestLevel() -> c_int;
     pub fn GetCurrentTransactionStartTimestamp() -> TimestampTz;
+    pub fn GetTopTransactionIdIfAny() -> TransactionId;
     pub fn GetUserIdAndSecContext(userid: *mut Oid, sec_context: *mut c_int);
     pub fn IsInParallelMode() -> bool;
     pub fn IsTransactionBlock() -> bool;
@@ -193,7 +194,6 @@ out_of_line! {
     fn GetOldestNonRemovableTransactionId(rel: Relation) -> TransactionId;
     fn GetSnapshotData(snapshot: Snapshot) -> Snapshot;
     fn GetSysCacheOid(cacheId: c_int, oidcol: AttrNumber, key1: Datum, key2: Datum, key3: Datum, key4: Datum) -> Oid;
-    fn GetTopTransactionIdIfAny() -> TransactionId;
     fn GetTransactionSnapshot() -> Snapshot;
     fn getTypeInputInfo(type_: Oid, typInput: *mut Oid, typIOParam: *mut Oid);
     fn GetUserId() -> Oid;

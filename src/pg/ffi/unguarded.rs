@@ -25,6 +25,8 @@ unsafe extern "C-unwind" {
     pub fn get_database_name(database: pgrx::pg_sys::Oid) -> *mut std::ffi::c_char;
     /// Gives a reference back (utils/relcache.h).
     pub fn RelationClose(relation: pg_sys::Relation);
+    /// Makes the transaction's changes visible to its next command (access/xact.h).
+    pub fn CommandCounterIncrement();
     /// Whether this process applies a subscription (replication/logicalworker.h).
     pub fn IsLogicalWorker() -> bool;
     /// SQLSTATE of the report that is being made (utils/elog.h).

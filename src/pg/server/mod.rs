@@ -421,3 +421,9 @@ pub fn silence_backtraces() {
     // SAFETY: a PostgreSQL process has one thread when it loads libraries.
     unsafe { std::env::set_var("RUST_LIB_BACKTRACE", "0") };
 }
+
+/// Whether a command such as ANALYZE or an index build is running as a table's owner.
+pub fn in_restricted_operation() -> bool {
+    // SAFETY: reads a variable of this process.
+    unsafe { pg_sys::InSecurityRestrictedOperation() }
+}

@@ -91,3 +91,9 @@ pub fn begin_block() {
     // SAFETY: the function checks the state of the transaction, and raises an error in an unsuitable one.
     unsafe { pg_sys::BeginTransactionBlock() }
 }
+
+/// Whether the transaction has an ID. Raises nothing.
+#[inline]
+pub fn has_written() -> bool {
+    super::ids::Xid::top_if_assigned().is_some()
+}

@@ -1,6 +1,7 @@
 //! The slot operations that PostgreSQL calls. They extend those of heap tuple slots.
 
 use super::{ColumnarSlot, SlotData};
+use crate::pg::access::tid::Tid;
 use crate::pg::compat;
 use crate::pg::executor::{Slot, SlotKind, values};
 use crate::pg::pg_sys::{self, Datum, TupleTableSlot, TupleTableSlotOps};
@@ -8,6 +9,9 @@ use crate::pg::transaction::ids::Xid;
 use pgrx::pg_guard;
 use std::cell::Cell;
 use std::sync::OnceLock;
+
+/// No file has this block, and no row number.
+pub const UNREADABLE_BLOCK: pg_sys::BlockNumber = pg_sys::InvalidBlockNumber - 1;
 
 static OPS: OnceLock<TupleTableSlotOps> = OnceLock::new();
 
@@ -68,8 +72,23 @@ impl ColumnarSlot {
                 self.materialize_as_heap();
                 (*(*data).base.tuple).t_self = self.slot().tts_tid;
                 (*(*data).base.tuple).t_tableOid = self.slot().tts_tableOid;
+            } else if Tid::from((*(*data).base.tuple).t_self).block() == UNREADABLE_BLOCK {
+                (*(*data).base.tuple).t_self = self.slot().tts_tid;
             }
             (*data).base.tuple
+        }
+    }
+
+    /// Forms the row's tuple for code that takes it from the slot's fields, as from a heap's slot. Such code may pass
+    /// its TID to `heap_delete`, so only the slot's operations return the tuple with its true TID.
+    pub fn expose_tuple(self) {
+        let tuple = self.heap_tuple();
+        // SAFETY: the slot is a live `SlotData`, and owns the tuple.
+        unsafe {
+            (*tuple).t_self = Tid::new(UNREADABLE_BLOCK, 1).raw();
+            if (*self.data()).has_system {
+                (*(*tuple).t_data).t_choice.t_heap.t_xmin = (*self.data()).system.xmin.raw();
+            }
         }
     }
 
