@@ -77,6 +77,7 @@ fn define_settings() {
     objects::settings::init();
     pipelines::settings::init();
     planner::settings::init();
+    replication::settings::init();
     tiers::settings::init();
     timescale::settings::init();
     workers::settings::init();

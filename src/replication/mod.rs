@@ -2,6 +2,7 @@
 //! publications, and [`health`].
 
 mod health;
+pub mod settings;
 
 use crate::cluster::stream;
 use crate::columnar::am;
@@ -30,7 +31,7 @@ fn is_withheld(table: Rel, is_truncate: bool) -> bool {
     publication::is_internal(table.oid())
         || stream::is_published_elsewhere(table.oid()).or_raise()
         // Its other changes are not logged.
-        || is_truncate && am::is_columnar(table.raw()) && !publication::is_published(table.oid())
+        || is_truncate && am::is_columnar(table.raw()) && !publication::has_consumer(table)
 }
 
 fn follow(statement: NodeRef, work: &mut FollowUp) {

@@ -23,6 +23,8 @@ _BASE_CONFIG = {
     "max_prepared_transactions": "10",
     "max_replication_slots": "40",
     "wal_level": "logical",
+    # Otherwise the slots of decoding.py would keep every test from the write paths that log no changes.
+    "orochi.log_unpublished_changes": "off",
     "dynamic_shared_memory_type": "mmap",  # removed with the data directory, whatever dies
     "log_line_prefix": "%m [%p] %q%a: ",
     "log_checkpoints": "off",

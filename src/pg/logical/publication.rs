@@ -4,12 +4,17 @@ use crate::pg::catalog::{memo::Memo, relations};
 use crate::pg::node::parse_tree::{self, string};
 use crate::pg::node::{NodeRef, child, children, field, items, object_names};
 use crate::pg::pg_sys::{self, Oid};
+use crate::pg::server::slots;
 use crate::pg::{Rel, compat, partition};
+use pgrx::GucSetting;
 use std::ffi::{CStr, CString};
 use std::sync::OnceLock;
 
 pub const VIA_ROOT_HINT: &str =
     "Use ALTER PUBLICATION ... SET (publish_via_partition_root = true) to publish changes under the table's name.";
+
+/// `orochi.log_unpublished_changes`.
+pub static LOG_UNPUBLISHED_CHANGES: GucSetting<bool> = GucSetting::<bool>::new(true);
 
 static IS_WORK_TABLE: OnceLock<fn(Oid) -> bool> = OnceLock::new();
 
@@ -114,7 +119,15 @@ pub fn wants_change(table: Rel) -> bool {
     }
     // SAFETY: writers must expect invalidations anyway, at any catalog lookup.
     unsafe { pg_sys::AcceptInvalidationMessages() };
-    is_published(table.oid())
+    has_consumer(table)
+}
+
+/// Whether a publication includes a table, or a slot may decode it without one.
+pub fn has_consumer(table: Rel) -> bool {
+    if is_published(table.oid()) {
+        return true;
+    }
+    LOG_UNPUBLISHED_CHANGES.get() && table.is_logged() && slots::any_ignores_publications() && !is_internal(table.oid())
 }
 
 /// Raises the error of a DELETE from a table whose replica identity does not suit its publications.

@@ -100,3 +100,22 @@ pub fn save_all() {
     }
     crate::pg::compat::decoding::checkpoint_slots();
 }
+
+/// Whether this database has a logical slot whose plugin is not pgoutput, and so may ignore publications.
+///
+/// A new slot is visible here before it waits for the running transactions, so it misses no later one.
+pub fn any_ignores_publications() -> bool {
+    // SAFETY: shared memory has `max_replication_slots` slots. The plugin's name is copied, and its last byte is always 0.
+    unsafe {
+        (0..pg_sys::max_replication_slots as usize).any(|index| {
+            let slots = &raw mut (*pg_sys::ReplicationSlotCtl).replication_slots;
+            let slot = slots.cast::<pg_sys::ReplicationSlot>().add(index);
+            let in_use = AtomicBool::from_ptr(&raw mut (*slot).in_use).load(Acquire);
+            if !in_use || (&raw const (*slot).data.database).read_volatile() != pg_sys::MyDatabaseId {
+                return false;
+            }
+            let plugin = (&raw const (*slot).data.plugin).read_volatile();
+            CStr::from_ptr(plugin.data.as_ptr()) != c"pgoutput"
+        })
+    }
+}
