@@ -8,6 +8,8 @@ use crate::pg::executor::ExecNode;
 use crate::pg::memory::ContextOwned;
 use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::{self, ExprContext, ExprState, IndexScanState, NodeTag, PlanState, ScanKey, TupleTableSlot};
+use crate::pg::server::process;
+use crate::pg::statement;
 use crate::pg::{Rel, compat};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -46,7 +48,11 @@ impl Drop for Registration {
 /// `ExecutorStart` must have completed for `query`.
 #[pgrx::pg_guard]
 pub unsafe extern "C-unwind" fn register_scans(query: *mut pg_sys::QueryDesc) {
-    let mut may_be_limited = false;
+    // SAFETY: a started query has its plan.
+    let plan = unsafe { &*(*query).plannedstmt };
+    // The LIMIT may be in the leader's or the coordinator's part of the plan. A leader does as its workers do.
+    let mut may_be_limited =
+        process::is_parallel_worker() || plan.parallelModeNeeded || statement::is_deparsed(plan.stmt_location);
     // SAFETY: the walk passes initialised nodes, whose tags give their types.
     unsafe {
         compat::visit_plan_states((*query).planstate, |node| match (*node).type_ {
