@@ -54,6 +54,13 @@ pub unsafe extern "C-unwind" fn set_rel_pathlist(
                 reserve::require();
                 cluster::read::set_rel_pathlist(root, rel);
             }
+            if is_partitioned
+                && (*rel).reloptkind == RelOptKind::RELOPT_OTHER_MEMBER_REL
+                && !(*root).query_pathkeys.is_null()
+            {
+                reserve::require();
+                scans::unions::keep_chunk_order(root, rel);
+            }
         }
     }
 }

@@ -4,8 +4,10 @@ use super::aggregate::Aggregate;
 use super::ranges::Ranges;
 use super::sealed::Protection;
 use super::{state, triggers};
+use crate::hypertable::definition::TimeColumn;
 use crate::hypertable::key::Kind;
 use crate::hypertable::span::Span;
+use crate::pg::OpenRel;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::Frame;
 use crate::pg::node::{NodeRef, children};
@@ -32,6 +34,9 @@ struct Capture {
     aggregate: Option<Rc<Aggregate>>,
     /// `None` for a joined table, whose rows affect all buckets.
     kind: Option<Kind>,
+    chunk: Oid,
+    /// Read when an entry is first widened.
+    chunk_times: Option<Span>,
     threshold: i64,
     logged: Ranges,
     entries: u32,
@@ -53,6 +58,8 @@ impl Capture {
         let mut capture = Self {
             aggregate: None,
             kind: None,
+            chunk: Oid::INVALID,
+            chunk_times: None,
             threshold: i64::MIN,
             logged: Ranges::default(),
             entries: 0,
@@ -77,6 +84,7 @@ impl Capture {
         // Locked first: a refresh that raises the threshold later finds this transaction.
         Lock::relation(aggregate.definition).acquire(LockMode::RowShare);
         capture.threshold = state::highest_threshold(&aggregate);
+        capture.chunk = table;
         capture.aggregate = Some(aggregate);
         Ok(capture)
     }
@@ -106,12 +114,27 @@ impl Capture {
             times = shape.buckets.covering(Span { first: tick, last: tick });
             let neighbors = 2i64.saturating_pow(self.entries / ENTRIES_PER_DOUBLING) - 1;
             let margin = neighbors.saturating_mul(times.last.saturating_sub(times.first).saturating_add(1));
-            times = Span { first: times.first.saturating_sub(margin), last: times.last.saturating_add(margin) };
+            if margin > 0 {
+                // Queries would have to read other chunks, which may be cold or frozen.
+                let chunk = *self.chunk_times.get_or_insert_with(|| times_of(self.chunk));
+                let wider = Span { first: times.first.saturating_sub(margin), last: times.last.saturating_add(margin) };
+                // The triggers of a table whose rows move between chunks can share one capture.
+                times = if chunk.has(tick) { wider.and(chunk) } else { wider };
+            }
         }
         state::invalidate(aggregate, &Ranges::from(shape.affected_by(times)).minus(&protection.buckets), key);
         self.logged = self.logged.union(&times.into()).minus(&protection.times);
         self.entries += 1;
     }
+}
+
+/// The times of a chunk; all times for any other table.
+fn times_of(chunk: Oid) -> Span {
+    let Some(parent) = partition::ancestors(chunk).next() else { return Span::ALL };
+    let parent = OpenRel::table(parent, LockMode::AccessShare);
+    let Some(column) = TimeColumn::of(parent.rel()).filter(|column| !column.in_shards) else { return Span::ALL };
+    let range = partition::ranges(parent.rel()).into_iter().find(|range| range.partition == chunk);
+    range.map_or(Span::ALL, |range| column.kind.bucket_span(column.span(range.first, range.next)))
 }
 
 /// Whether the table argument is `OLD.tableoid` or `NEW.tableoid` in a WHEN condition, which no query can imitate.

@@ -18,9 +18,11 @@ use crate::hypertable::definition::Definition;
 use crate::hypertable::key::Kind;
 use crate::hypertable::span::Span;
 use crate::pg::catalog::relations::sql_name;
+use crate::pg::error::capture as error_capture;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::{self, Oid};
+use crate::pg::transaction::subtransaction;
 use crate::pg::types::regclass::RegClass;
 use crate::pg::{LockMode, OpenRel, check_for_interrupts, server, spi};
 use pgrx::spi::quote_literal;
@@ -101,6 +103,33 @@ pub fn track_uncommitted(aggregate: &Aggregate, boundary: i64) -> bool {
     true
 }
 
+/// Where the steps of a refresh run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Steps {
+    /// In the caller's transaction.
+    Inline,
+    Transactions,
+    /// Each also in a subtransaction, so that the caller can clean up after an error.
+    RecoverableTransactions,
+}
+
+/// Runs a body that may [`commit`], and commits after it.
+fn committing(body: impl FnOnce()) {
+    // SAFETY: the caller's portal holds all active snapshots, and no relation stays open. An abort disconnects SPI.
+    unsafe {
+        pg_sys::SPI_connect_ext(pg_sys::SPI_OPT_NONATOMIC as i32);
+        body();
+        pg_sys::SPI_commit();
+        pg_sys::SPI_finish();
+    }
+}
+
+fn commit() {
+    // SAFETY: it is called only within `committing`, between steps, where no relation is open.
+    unsafe { pg_sys::SPI_commit() };
+    server::set_for_transaction(c"transaction_isolation", c"read committed");
+}
+
 impl Refresh {
     pub fn whole(view: Oid) -> Self {
         Self { view, window: Span::ALL, force: false, batching: Batching::default() }
@@ -108,39 +137,59 @@ impl Refresh {
 
     /// Commits the current transaction and each step. Only for a top-level statement or a non-atomic CALL.
     pub fn run(&self) {
-        // SAFETY: the caller's portal holds all active snapshots, and no relation stays open between steps. An abort disconnects SPI.
-        unsafe {
-            pg_sys::SPI_connect_ext(pg_sys::SPI_OPT_NONATOMIC as i32);
-            self.run_steps(&|| {
-                pg_sys::SPI_commit();
-                server::set_for_transaction(c"transaction_isolation", c"read committed");
-            });
-            pg_sys::SPI_commit();
-            pg_sys::SPI_finish();
-        }
+        committing(|| self.run_steps(Steps::Transactions));
+    }
+
+    /// The same for a new aggregate, which is dropped if its query fails: it would also make retention fail. After a
+    /// cancellation it stays, with the batches that are done.
+    pub fn run_or_drop(&self) {
+        committing(|| {
+            commit();
+            let name = sql_name(self.view);
+            let Err(error) = error_capture::catch(|| self.run_steps(Steps::RecoverableTransactions)) else { return };
+            let drop_view =
+                || server::with_snapshot(|| spi::run(&format!("DROP MATERIALIZED VIEW {}", sql_name(self.view))));
+            if error.failure().sqlstate != PgSqlErrorCode::ERRCODE_QUERY_CANCELED
+                && subtransaction::attempt(drop_view).is_ok()
+            {
+                commit();
+            } else {
+                OrochiError::OperationFailed {
+                    what: format!("continuous aggregate {name} was created, but not materialized"),
+                    sqlstate: PgSqlErrorCode::ERRCODE_WARNING,
+                    detail: "Its creation was committed before the refresh began.".into(),
+                    hint: Some("Refresh it, or drop it."),
+                }
+                .warn();
+            }
+            error.rethrow()
+        });
     }
 
     /// For the transaction that has created the aggregate, and so excludes all writers.
     pub fn run_in_creating_transaction(&self) {
-        self.run_steps(&|| ());
+        self.run_steps(Steps::Inline);
     }
 
-    fn step<R>(&self, commit: &dyn Fn(), body: impl FnOnce(&Aggregate) -> R) -> R {
-        commit();
+    fn step<R>(&self, steps: Steps, body: impl FnOnce(&Aggregate) -> R) -> R {
+        if steps != Steps::Inline {
+            commit();
+        }
         let _scratch = ScratchContext::enter();
-        server::with_snapshot(|| body(&Aggregate::owned(self.view, LockMode::AccessShare)))
+        let run = || server::with_snapshot(|| body(&Aggregate::owned(self.view, LockMode::AccessShare)));
+        if steps == Steps::RecoverableTransactions { subtransaction::atomically(run) } else { run() }
     }
 
-    fn run_steps(&self, commit: &dyn Fn()) {
+    fn run_steps(&self, steps: Steps) {
         let (raised, width) =
-            self.step(commit, |aggregate| (self.raise_threshold(aggregate), self.batch_width(aggregate)));
+            self.step(steps, |aggregate| (self.raise_threshold(aggregate), self.batch_width(aggregate)));
         if let Some(boundary) = raised {
-            self.step(commit, |aggregate| wait_on_all_nodes(aggregate, boundary));
+            self.step(steps, |aggregate| wait_on_all_nodes(aggregate, boundary));
         }
         let mut batches_left = self.batching.max_batches_per_execution.filter(|limit| *limit > 0).unwrap_or(u32::MAX);
         let (mut pending, mut budget) = (Ranges::from(self.window), width);
         while !pending.is_empty() && batches_left > 0 {
-            let rows = self.step(commit, |aggregate| {
+            let rows = self.step(steps, |aggregate| {
                 State::update(aggregate, |state| {
                     // A restore may have replaced the state since step 1.
                     let raised =

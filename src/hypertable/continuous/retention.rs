@@ -5,6 +5,7 @@ use super::ranges::{Ranges, below};
 use super::state::{self, State};
 use super::{capture, refresh, sealed, triggers};
 use crate::cluster::tables::call_propagation;
+use crate::hypertable::definition::Definition;
 use crate::hypertable::span::Span;
 use crate::pg::catalog::Catalog;
 use crate::pg::catalog::relations::{self, sql_name};
@@ -13,6 +14,9 @@ use crate::pg::pg_sys::Oid;
 use crate::pg::{LockMode, OpenRel, spi};
 use pgrx::PgSqlErrorCode;
 use std::rc::Rc;
+
+/// A chunk of more intervals is sealed whole, since each interval takes a query.
+const MAX_PIECES: u64 = 10_000;
 
 /// The aggregates that dropping a hypertable's chunks affects.
 pub struct Dependents {
@@ -71,6 +75,7 @@ impl Dependents {
     /// Materializes the buckets of expiring chunks while the table is in use. Returns one result for each reader.
     pub fn precompute(&self, chunks: &[Span]) -> Vec<Precomputed> {
         self.lock_states();
+        let chunks = split_merged(self.table, chunks);
         let precompute = |aggregate: &Rc<Aggregate>| {
             refresh::require_read_committed(aggregate).or_raise();
             // Keeps the query from being redefined.
@@ -80,6 +85,10 @@ impl Dependents {
             spans.dedup();
             let buckets: Ranges = spans.iter().copied().collect();
             refresh::track_uncommitted(aggregate, buckets.end().unwrap_or(i64::MIN));
+            for (source, needed) in stored_sources(aggregate, &buckets) {
+                refresh::track_uncommitted(&source, needed.end().unwrap_or(i64::MIN));
+                refresh_source(&source, &needed);
+            }
             State::update(aggregate, |state| {
                 let materialized = buckets.within(below(state.watermark));
                 refresh::materialize(aggregate, &materialized.intersection(&state.stale()));
@@ -88,11 +97,19 @@ impl Dependents {
                 Precomputed { empty: materialized.minus(&spans.into_iter().collect()), materialized }
             })
         };
-        self.readers.iter().map(precompute).collect()
+        let with_context = |reader: &Rc<Aggregate>| {
+            let context = format!("materializing continuous aggregate {} before dropping chunks", reader.name());
+            crate::pg::error::capture::with_context(Some(&context), || precompute(reader))
+        };
+        self.readers.iter().map(with_context).collect()
     }
 
     fn lock_states(&self) {
         self.sealed().for_each(|aggregate| state::lock(aggregate));
+        for stored in self.stored.iter().filter(|_| !self.readers.is_empty()) {
+            // Every session locks from the top of a stack down.
+            stored_sources(stored, &Ranges::default()).iter().rev().for_each(|(source, _)| state::lock(source));
+        }
     }
 
     /// Locks out refreshes, and then the table's users on all nodes. A refresh takes its locks in the same order.
@@ -114,6 +131,9 @@ impl Dependents {
                 if is_stored { shape.buckets.starting_in(*chunk) } else { shape.buckets.covering(*chunk) }
             };
             let mut buckets: Ranges = chunks.iter().map(affected).collect();
+            if !is_stored {
+                stored_sources(aggregate, &buckets).iter().for_each(|(source, needed)| refresh_source(source, needed));
+            }
             State::update(aggregate, |state| {
                 if let Some(precomputed) = precomputed.get(index) {
                     let current = precomputed.materialized.minus(&state.written);
@@ -135,6 +155,49 @@ impl Dependents {
     pub fn invalidate(&self, chunks: &[Span]) {
         invalidate_chunks(self.table, &chunks.iter().copied().collect());
     }
+}
+
+/// The levels below an aggregate whose views show only stored rows, lowest first, each with the buckets that `buckets`
+/// are computed from. The views of the other levels compute their stale buckets.
+fn stored_sources(aggregate: &Aggregate, buckets: &Ranges) -> Vec<(Rc<Aggregate>, Ranges)> {
+    let Some(parent) = &aggregate.shape().parent else { return Vec::new() };
+    let needed = buckets.spans().map(|span| parent.shape().buckets.starting_in(span)).collect();
+    let mut sources = stored_sources(parent, &needed);
+    if parent.materialized_only {
+        sources.push((parent.clone(), needed));
+    }
+    sources
+}
+
+/// Materializes those of some buckets that are stale, which invalidates them in the levels above.
+fn refresh_source(source: &Aggregate, buckets: &Ranges) {
+    State::update(source, |state| {
+        let stale = buckets.intersection(&state.stale());
+        refresh::materialize(source, &stale);
+        state.materialized = state.materialized.union(&stale.within(below(state.watermark)));
+    });
+}
+
+/// Cuts chunks at the table's chunk interval. A merged chunk also covers the gaps between its sources.
+fn split_merged(table: Oid, chunks: &[Span]) -> Vec<Span> {
+    let Definition { column, options } = Definition::required(OpenRel::table(table, LockMode::AccessShare).rel());
+    let kind = column.kind;
+    let width = refresh::chunk_width(table).unsigned_abs().max(1);
+    let mut pieces = Vec::new();
+    for chunk in chunks {
+        if chunk.last.abs_diff(chunk.first) / width >= MAX_PIECES {
+            pieces.push(*chunk);
+            continue;
+        }
+        let mut next = Some(chunk.first);
+        while let Some(first) = next.filter(|first| *first <= chunk.last) {
+            let interval = options.interval.around(kind.unit(), kind.from(kind.bucket_kind(), first));
+            let last = kind.bucket_span(interval).last.clamp(first, chunk.last);
+            pieces.push(Span { first, last });
+            next = last.checked_add(1);
+        }
+    }
+    pieces
 }
 
 fn cutoff(aggregate: &Aggregate, older_than: i64) -> i64 {

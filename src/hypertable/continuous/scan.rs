@@ -3,7 +3,7 @@
 use super::aggregate::Aggregate;
 use super::pushdown::Filter;
 use super::ranges::Ranges;
-use super::{compute, state};
+use super::{compute, refresh, state};
 use crate::pg::catalog::{self, relations};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::Frame;
@@ -51,6 +51,17 @@ fn authorize(aggregate: &Aggregate, token: Option<pgrx::Uuid>) -> Result<(), Oro
     Err(OrochiError::Forbidden { what: format!("permission denied for continuous aggregate {}", aggregate.name()) })
 }
 
+/// Merges nearby ranges, but not across a gap that may hold a whole chunk, which could be cold or frozen.
+fn query_spans(aggregate: &Aggregate, needed: &Ranges) -> Ranges {
+    let merged = needed.coarsened(MAX_QUERIES);
+    let gaps = merged.minus(needed);
+    if gaps.is_empty() {
+        return merged;
+    }
+    let half_chunk = refresh::chunk_width(aggregate.shape().hypertable).unsigned_abs() / 2;
+    merged.minus(&gaps.spans().filter(|gap| gap.last.abs_diff(gap.first) >= half_chunk).collect())
+}
+
 fn scan(
     aggregate: &Aggregate,
     stale: &Ranges,
@@ -75,7 +86,7 @@ fn scan(
         statement += &format!(" AND {} {} (${number})", column(filter.column), filter.operator);
     }
     let values: Vec<_> = on_others.iter().map(|filter| filter.value).collect();
-    for span in needed.coarsened(MAX_QUERIES).spans() {
+    for span in query_spans(aggregate, &needed).spans() {
         let (exact, mut statement) = (needed.within(span), statement.clone());
         if exact != span.into() {
             statement +=

@@ -228,7 +228,7 @@ fn create(statement: Ref<pg_sys::CreateTableAsStmt>, is_top_level: bool) -> Opti
     };
     let view = new.create();
     if !into.skipData && may_commit {
-        Refresh::whole(view).run();
+        Refresh::whole(view).run_or_drop();
     } else if !into.skipData {
         refresh::require_read_committed(&Aggregate::owned(view, LockMode::AccessShare)).or_raise();
         Refresh::whole(view).run_in_creating_transaction();

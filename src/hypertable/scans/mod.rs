@@ -2,9 +2,11 @@
 //!
 //! - [`groups`]: one ColumnarScan for adjacent compressed chunks.
 //! - [`ordered`]: ORDER BY time with LIMIT, which plans a chunk only when it is reached.
+//! - [`unions`]: ORDER BY time above UNION ALL.
 
 pub mod groups;
 pub mod ordered;
+pub mod unions;
 
 use super::settings;
 use crate::pg::node::{Planner, PlannerRel};

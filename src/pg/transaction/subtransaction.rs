@@ -25,6 +25,11 @@ pub fn releasing_locks<R>(body: impl FnOnce() -> R) -> R {
     run(body, false, |_| false).unwrap_or_else(|failure| failure.raise_as("a subtransaction failed".into()))
 }
 
+/// Rethrows an error of `body` after rolling it back, so that whoever catches it can continue the transaction.
+pub fn atomically<R>(body: impl FnOnce() -> R) -> R {
+    run(body, true, |_| false).unwrap_or_else(|failure| failure.raise_as("a subtransaction failed".into()))
+}
+
 /// The `lock_timeout` of a probe.
 const PROBE_LOCK_TIMEOUT_MS: c_int = 20;
 
