@@ -2,15 +2,25 @@
 
 use super::settings::PG_DUMP;
 use crate::pg::server::session_settings;
+use crate::pg::transaction::state;
 
 /// How the query that resolves `--table` and similar options begins in all supported versions, apart from whitespace.
 const PATTERN_QUERY: &str = "SELECT c.oid FROM pg_catalog.pg_class c LEFT JOIN pg_catalog.pg_namespace n
     ON n.oid OPERATOR(pg_catalog.=) c.relnamespace WHERE c.relkind OPERATOR(pg_catalog.=) ANY";
 
+/// The same for `--schema` and `--exclude-schema`.
+const SCHEMA_PATTERN_QUERY: &str = "SELECT oid FROM pg_catalog.pg_namespace n\n";
+
+fn is_read_only_snapshot() -> bool {
+    state::is_read_only() && state::uses_transaction_snapshot()
+}
+
 /// Those after `Tables` are distinctive only in a transaction that has listed the tables.
 #[derive(Clone, Copy, PartialEq)]
 pub enum DumpQuery {
     Pattern,
+    SchemaPattern,
+    Schemas,
     Tables,
     Indexes,
     Labels,
@@ -27,6 +37,8 @@ pub fn classify(names: &[&str], text: &str) -> Option<DumpQuery> {
     Some(match names {
         _ if !PG_DUMP.get() => return None,
         ["oid"] if PATTERN_QUERY.split_whitespace().all(|word| words.next() == Some(word)) => DumpQuery::Pattern,
+        ["oid"] if text.starts_with(SCHEMA_PATTERN_QUERY) && is_read_only_snapshot() => DumpQuery::SchemaPattern,
+        ["tableoid", "oid", "nspname", "nspowner", "nspacl", "acldefault"] => DumpQuery::Schemas,
         ["last_value", "is_called"] => DumpQuery::SequencePosition,
         _ if has(&["is_identity_sequence", "owning_tab", "relkind", "amname", "toast_reloptions"]) => DumpQuery::Tables,
         _ if has(&["indexdef", "indexname", "indrelid"]) => DumpQuery::Indexes,

@@ -4,6 +4,8 @@ use crate::pg::server::guc::{boolean, int, text};
 use pgrx::guc::{GucContext, GucFlags, GucRegistry, GucSetting, PostgresGucEnum};
 use std::ffi::CString;
 
+static DEFAULT_PART_SCHEMA: GucSetting<Option<CString>> = GucSetting::<Option<CString>>::new(Some(c""));
+
 /// How far a feature reaches that PostgreSQL scopes to one server.
 #[derive(Clone, Copy, PartialEq, Eq, PostgresGucEnum)]
 pub enum Scope {
@@ -91,6 +93,14 @@ fn define_for_publications() {
 
 /// Defines the settings. Called once, from `_PG_init`.
 pub fn init() {
+    GucRegistry::define_string_guc(
+        c"orochi.default_part_schema",
+        c"Schema for the chunks and shards of new hypertables and distributed tables.",
+        c"If empty, they are in their table's schema.",
+        &DEFAULT_PART_SCHEMA,
+        GucContext::Userset,
+        GucFlags::default(),
+    );
     define_for_publications();
     GucRegistry::define_enum_guc(
         c"orochi.identifier_scope",
@@ -303,4 +313,8 @@ pub fn is_ignored_slot(name: &str) -> bool {
 
 pub fn distribute_published_rows() -> bool {
     DISTRIBUTE_PUBLISHED_ROWS.get()
+}
+
+pub fn default_part_schema() -> Option<String> {
+    DEFAULT_PART_SCHEMA.get().map(|name| name.to_string_lossy().into_owned()).filter(|name| !name.is_empty())
 }

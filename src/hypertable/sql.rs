@@ -6,6 +6,7 @@ use super::interval::Unit;
 use super::interval_argument::{self, HOUR, Length};
 use super::key::Kind;
 use crate::cluster::tables::call_propagation;
+use crate::cluster::tables::part_schema;
 use crate::hypertable::settings;
 use crate::pg::catalog::BuiltinType;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -109,6 +110,7 @@ fn create(call: Frame, kind_of: KindOf) -> bool {
     let (default_index, migrate) = (call.flag(position::DEFAULT_INDEXES, true), call.flag(position::MIGRATE, false));
     let wanted = Conversion { column, kind, interval, is_default_interval, default_index, migrate };
     server::with_system_names(|| owner_code::confine_table(table, || convert::convert(table, &wanted)));
+    part_schema::apply_default(table);
     true
 }
 

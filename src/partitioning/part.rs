@@ -12,15 +12,18 @@ use std::ffi::{CStr, CString};
 /// defaults to the parent's.
 pub fn create(table: Rel, stem: &CStr, suffix: &str, method: Option<&str>) -> Oid {
     let suffix = CString::new(suffix).unwrap_or_default();
-    let (own, parent) = (names::choose_relation(table.schema(), stem, None, &suffix), table.sql_name());
-    let (name, storage) = (qualified_name(table.schema(), &own), table.storage_clauses(method));
+    let schema = super::parts::schema::home(table.oid()).unwrap_or(table.schema());
+    let own = names::choose_relation(schema, stem, None, &suffix);
+    let name = qualified_name(schema, &own);
+    let parent = table.sql_name();
+    let storage = table.storage_clauses(method);
     server::as_superuser(|| {
         // Defaults and constraints are copied, and nothing of them is evaluated.
         ddl::execute(&format!(
             "CREATE TABLE {name} (LIKE {parent} INCLUDING DEFAULTS INCLUDING CONSTRAINTS INCLUDING GENERATED \
              INCLUDING STORAGE INCLUDING COMPRESSION){storage}"
         ));
-        let part = lookup::relation_in(table.schema(), &own).unwrap_or_default();
+        let part = lookup::relation_in(schema, &own).unwrap_or_default();
         if columnar::am::is_columnar(OpenRel::table(part, LockMode::NoLock).rel().raw()) {
             columnar::inherit_options(table.oid(), part);
         }

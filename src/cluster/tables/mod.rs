@@ -15,6 +15,7 @@ pub mod dump;
 pub mod group;
 mod health;
 pub mod key;
+pub mod part_schema;
 pub mod partitions;
 pub mod recreate;
 pub mod relocation;

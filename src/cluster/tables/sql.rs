@@ -26,10 +26,12 @@ fn create_distributed_table(
     server::with_system_names(|| {
         let table = table_name.0;
         drop(OpenRel::owned(table, LockMode::AccessShare));
-        if request.changes(table, distribution_column) {
-            undistribute::undistribute(table, nodes.as_ref());
-        }
-        distribute::distribute(table, distribution_column, &request, nodes.as_ref());
+        super::part_schema::with_default(|| {
+            if request.changes(table, distribution_column) {
+                undistribute::undistribute(table, nodes.as_ref());
+            }
+            distribute::distribute(table, distribution_column, &request, nodes.as_ref());
+        });
         pending_keys::report(table)
     });
 }

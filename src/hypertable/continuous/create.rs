@@ -9,6 +9,7 @@ use crate::cluster::tables::call_propagation;
 use crate::hypertable::definition::{self, Definition};
 use crate::hypertable::interval::Interval;
 use crate::hypertable::span::Span;
+use crate::partitioning::parts::schema;
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{Planner, Ref, items};
@@ -132,6 +133,9 @@ impl NewAggregate<'_> {
             oid_of(&name)
         };
         let storage = create(c"data", &column_definitions(definition).join(", "));
+        if let Some(name) = schema::chosen(shape.hypertable).filter(|name| schema::may_choose(name)) {
+            schema::choose(storage, Some(&name)).or_raise();
+        }
         as_new_part(storage, || self.partition_storage(storage, shape));
         let parts =
             [storage, definition, create(c"state", state::COLUMNS), create(c"log", "buckets int8multirange NOT NULL")];

@@ -15,7 +15,7 @@ pub mod identity;
 pub mod inherit;
 mod parameters;
 mod privileges;
-mod schema;
+pub mod schema;
 pub mod statements;
 pub mod subcommands;
 pub mod triggers;
@@ -30,6 +30,7 @@ use crate::pg::pg_sys::Oid;
 /// Once, in `_PG_init`.
 pub fn init() {
     parameters::register();
+    schema::register();
 }
 
 /// Whether a relation is a hypertable, distributed or not.

@@ -1,18 +1,116 @@
-//! Keeps parts in their table's schema.
+//! Keeps parts in their *home*: the schema that their table's label names, or else the table's own.
 //!
 //! A part is a *stray* if it is elsewhere: because a user moved it, or moved its table before version 0.4.0.
 
+use crate::pg::catalog::{Catalog, RelKind};
+use crate::pg::catalog::{invalidation, label, lookup, names};
 use crate::pg::catalog::{object_access, relations};
 use crate::pg::commands::set_schema;
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::{ObjectAccessType, Oid};
+use crate::pg::storage::locks::Lock;
 use crate::pg::storage::locks::lock_relation;
 use crate::pg::{LockMode, server, spi};
+use crate::pg::{partition, pg_sys};
 use pgrx::pg_extern;
 use std::collections::BTreeSet;
+use std::ffi::CString;
 
 fn schema_of(relation: Oid) -> Option<Oid> {
     relations::class(relation).map(|class| class.relnamespace)
+}
+
+pub(super) fn register() {
+    // Restores and other nodes set the label with a statement.
+    label::register(label::PART_SCHEMA, |object, name| {
+        if Catalog::Relation.is(object.classId) && object.objectSubId == 0 {
+            choose(object.objectId, name).or_raise();
+        } else if name.is_some() {
+            OrochiError::WrongObject { what: "a schema for parts can only be set on a table".into() }.raise();
+        }
+    });
+}
+
+fn find(name: &str) -> Option<Oid> {
+    lookup::schema(&CString::new(name).ok()?)
+}
+
+/// The name of the schema that was chosen for the parts of a table, or of a partitioned table above it.
+pub fn chosen(table: Oid) -> Option<String> {
+    std::iter::once(table).chain(partition::ancestors(table)).find_map(|level| label::get(level, 0, label::PART_SCHEMA))
+}
+
+/// Where the parts of a table belong. A chosen schema is locked, so that it is not dropped with a part that is being created.
+pub fn home(table: Oid) -> Option<Oid> {
+    while let Some(schema) = chosen(table).as_deref().and_then(find) {
+        Lock::object(pg_sys::NamespaceRelationId, schema).acquire(LockMode::AccessShare);
+        invalidation::accept_messages();
+        if names::schema(schema).is_some() {
+            return Some(schema);
+        }
+    }
+    schema_of(table)
+}
+
+/// Whether the current user may put parts into a schema. They are later created without this check.
+pub fn may_choose(name: &str) -> bool {
+    const QUERY: &str = "SELECT has_schema_privilege($1, 'CREATE') AND has_schema_privilege($1, 'USAGE')";
+    server::with_system_names(|| spi::one::<bool>(QUERY, &[name.into()])) == Some(true)
+}
+
+/// Records the schema of a table's parts on this node, and moves them there. `None` stands for the table's own.
+pub fn choose(table: Oid, name: Option<&str>) -> Result<(), OrochiError> {
+    if ![RelKind::TABLE, RelKind::PARTITIONED_TABLE].contains(&RelKind::of(table)) || super::table_of(table).is_some() {
+        let what = format!("{} is not a table that can have chunks or shards", relations::sql_name(table));
+        return Err(OrochiError::WrongObject { what });
+    }
+    if let Some(name) = name {
+        // Dumps or publications omit the tables of these.
+        if name.starts_with("pg_") || ["information_schema", "orochi", "orochi_internal"].contains(&name) {
+            return Err(OrochiError::InvalidOption {
+                what: format!("cannot keep chunks or shards in schema \"{name}\""),
+                hint: "Choose a schema that belongs neither to PostgreSQL nor to Orochi.".into(),
+            });
+        }
+        if !may_choose(name) {
+            return Err(OrochiError::Forbidden { what: format!("permission denied for schema {name}") });
+        }
+    }
+    lock_relation(table, LockMode::AccessExclusive);
+    label::set(table, 0, label::PART_SCHEMA, name);
+    server::next_command();
+    for member in std::iter::once(table).chain(partition::below(table)) {
+        if super::has_parts(member) && super::table_of(member).is_none() {
+            gather(member, |_| true);
+        }
+    }
+    Ok(())
+}
+
+/// Changes the labels whose schema passes a test.
+fn replace_labels(is_old: impl Fn(&str) -> bool, new: Option<&str>) {
+    server::next_command();
+    for table in label::relations(label::PART_SCHEMA) {
+        let is_affected = || label::get(table, 0, label::PART_SCHEMA).is_some_and(|name| is_old(&name));
+        if !is_affected() {
+            continue;
+        }
+        lock_relation(table, LockMode::ShareUpdateExclusive);
+        if is_affected() {
+            label::set(table, 0, label::PART_SCHEMA, new);
+        }
+    }
+    server::next_command();
+}
+
+pub(super) fn after_rename(old: &str, new: &str) {
+    replace_labels(|name| name == old, Some(new));
+}
+
+/// Another role could create a schema of the same name.
+pub(super) fn after_drop() {
+    replace_labels(|name| find(name).is_none(), None);
 }
 
 /// Moves the parts of every table that `execute` moves, whether by name or as a member of an extension.
@@ -28,7 +126,7 @@ fn gather(table: Oid, is_source: impl Fn(Oid) -> bool) {
     // The lock excludes chunk creation and shard moves, and accepts a dropped table.
     lock_relation(table, LockMode::AccessExclusive);
     server::next_command();
-    let Some(home) = schema_of(table) else { return };
+    let Some(home) = home(table) else { return };
     for part in super::of(table) {
         if schema_of(part).is_some_and(|schema| schema != home && is_source(schema)) {
             let _scratch = ScratchContext::enter();
@@ -43,12 +141,13 @@ fn tables_with_strays(schemas: Option<&[Oid]>) -> impl Iterator<Item = Oid> {
     server::begin_writing();
     let partitions =
         server::with_system_names(|| spi::column::<Oid>(PARTITIONS, &[schemas.map(<[Oid]>::to_vec).into()]));
-    let table_of_stray = |part| super::table_of(part).filter(|table| schema_of(*table) != schema_of(part));
+    let table_of_stray = |part| super::table_of(part).filter(|table| home(*table) != schema_of(part));
     BTreeSet::from_iter(partitions.into_iter().filter_map(table_of_stray).map(Oid::to_u32)).into_iter().map(Oid::from)
 }
 
-/// Moves the strays out of schemas that are about to be dropped.
+/// Moves the parts of other schemas' tables out of schemas that are about to be dropped.
 pub fn evacuate(schemas: &[Oid]) {
+    replace_labels(|name| find(name).is_some_and(|schema| schemas.contains(&schema)), None);
     tables_with_strays(Some(schemas)).for_each(|table| gather(table, |schema| schemas.contains(&schema)));
 }
 

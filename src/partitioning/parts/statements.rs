@@ -3,6 +3,7 @@
 use super::subcommands::{Rule, rule};
 use super::{alter, attachments, drop_guard, identity, inherit, privileges, schema};
 use crate::pg::commands::utility::{Origin, UtilityPlan};
+use crate::pg::node::parse_tree::string;
 use crate::pg::node::parse_tree::{Subcommand, Utility, relation};
 use crate::pg::node::{NodeRef, Ref, field};
 use crate::pg::pg_sys::{self, NodeTag, PlannedStmt};
@@ -79,6 +80,15 @@ fn follow(statement: NodeRef, work: &mut FollowUp) {
         work.after(Stage::ThisNode, move || privileges::after_grant(grant));
     } else if let Some(alter) = statement.cast() {
         work.after(Stage::ThisNode, move || after_alter_table(alter));
+    } else if let Utility::Rename(rename) = statement.utility()
+        && rename.renameType == pg_sys::ObjectType::OBJECT_SCHEMA
+        && let Some((old, new)) = string!(rename.subname).zip(string!(rename.newname))
+    {
+        work.after(Stage::ThisNode, move || schema::after_rename(&old, &new));
+    } else if statement.tag() == NodeTag::T_DropOwnedStmt
+        || statement.as_drop().is_some_and(|drop| drop.is_for_schemas() || drop.is_for_extensions())
+    {
+        work.after(Stage::ThisNode, schema::after_drop);
     } else if let Utility::CreateTable(create) | Utility::CreateForeignTable(create) = statement.utility()
         && !create.partbound.is_null()
     {

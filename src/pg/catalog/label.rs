@@ -17,6 +17,9 @@ pub const FUNCTION: &CStr = c"orochi_function";
 /// The provider whose labels mark the targets of mirrors.
 pub const MIRROR: &CStr = c"orochi_mirror";
 
+/// The provider whose labels name the schema of a table's chunks and shards.
+pub const PART_SCHEMA: &CStr = c"orochi_part_schema";
+
 /// A subquery that decodes the [`DISTRIBUTED`] labels of tables. It is not a view, because it also runs on nodes with an older catalog.
 ///
 /// `layout` is `sharded`, `unsharded` or `reference`. `rows_are` is `here` or `elsewhere` for an unsharded table, and otherwise NULL.
@@ -36,7 +39,7 @@ struct Provider {
     installed: Once,
 }
 
-static PROVIDERS: [Provider; 7] = [
+static PROVIDERS: [Provider; 8] = [
     provider(check_label::<0>),
     provider(check_label::<1>),
     provider(check_label::<2>),
@@ -44,6 +47,7 @@ static PROVIDERS: [Provider; 7] = [
     provider(check_label::<4>),
     provider(check_label::<5>),
     provider(check_label::<6>),
+    provider(check_label::<7>),
 ];
 
 const fn provider(

@@ -12,7 +12,9 @@ use crate::cluster::moves::sql::{begin, execute, require_no_moves};
 use crate::cluster::tables::conversion::{concurrent, linked_tables};
 use crate::cluster::tables::group::{self, GroupRequest};
 use crate::cluster::tables::key;
+use crate::cluster::tables::part_schema;
 use crate::cluster::{settings, statistics};
+use crate::partitioning::parts::schema;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::pg_sys::Oid;
@@ -33,10 +35,19 @@ fn create_distributed_table_concurrently(
 ) {
     audit::immediate("create_distributed_table_concurrently", |operation| {
         operation.relation(table_name.0).details(json!({"shard_count": shard_count, "wait": wait.0}));
+        let mut tables = Vec::new();
         run(concurrent::FUNCTION, wait.0, |map| {
             let request = GroupRequest::new(shard_count, colocate_with.0);
-            server::with_system_names(|| plan_distribution(map, table_name.0, distribution_column, &request))
+            server::with_system_names(|| {
+                plan_distribution(map, table_name.0, distribution_column, &request, &mut tables)
+            })
         });
+        // The mover cannot see what this transaction records, so the shards are moved afterwards.
+        if wait.0 {
+            tables.into_iter().for_each(part_schema::apply_default);
+        } else if part_schema::default().is_some() && tables.iter().any(|table| schema::chosen(*table).is_none()) {
+            pgrx::warning!("orochi.default_part_schema needs wait => true; call orochi.set_part_schema() afterwards");
+        }
     })
 }
 
@@ -71,11 +82,13 @@ fn run(function: &'static CStr, wait: bool, plan: impl FnOnce(&ClusterMap) -> Re
     execute(Vec::from_iter(subtransaction::releasing_locks(|| plan(&map).or_raise())), wait);
 }
 
+/// Adds the tables that will get shards to `tables`.
 fn plan_distribution(
     map: &ClusterMap,
     table: Oid,
     column: Option<&str>,
     request: &GroupRequest,
+    tables: &mut Vec<Oid>,
 ) -> Result<Option<Move>, OrochiError> {
     let name = catalog::name(table);
     if Distribution::of(table).is_some() && !request.changes(table, column) {
@@ -89,6 +102,7 @@ fn plan_distribution(
         return Err(linked_tables::refusal(table, "It has shards already.", hint));
     }
     let members = linked_tables::find(table, column, LockMode::AccessShare);
+    tables.extend(members.iter().map(|it| it.table).filter(|table| partition::topmost(*table).is_none()));
     let (shards, group) = request.group(table, Some(linked_tables::family_of(table, column)));
     let source = statistics::owner(map, table).unwrap_or(map.me);
     let bytes =

@@ -3,6 +3,7 @@
 //! A recognized query becomes the subquery `q` of one that replaces some columns and
 //! filters rows. The outer query has no join, so it preserves the order on which pg_dump relies.
 
+use super::part_schemas;
 use super::{DUMP, Layout, guards, layout, patterns};
 use crate::clients::pg_dump::{self, DumpQuery};
 use crate::cluster::tables::ddl_propagation::{AllNodes, ask};
@@ -60,7 +61,14 @@ fn rewrite_client_query(query: Ref<Query>, text: &CStr) -> Result<bool, OrochiEr
     if kind == DumpQuery::Tables {
         DUMP.set(Some((state::start_time(), guards::choose_layout()?)));
     }
-    if kind != DumpQuery::Pattern && layout() != Some(Layout::Logical) {
+    let is_logical = layout() == Some(Layout::Logical);
+    let for_part_schemas = match kind {
+        DumpQuery::SchemaPattern => part_schemas::pattern_query(&text),
+        DumpQuery::Schemas => part_schemas::schemas_query(&text)?,
+        DumpQuery::Tables => part_schemas::schema_of_table(),
+        _ => None,
+    };
+    if kind != DumpQuery::Pattern && !is_logical && for_part_schemas.is_none() {
         return Ok(false);
     }
     // The rewritten queries would take longer to compile than to run.
@@ -71,7 +79,17 @@ fn rewrite_client_query(query: Ref<Query>, text: &CStr) -> Result<bool, OrochiEr
             server::with_system_names(|| unsafe { replace(query, patterns::with_parts(bytes)) });
             return Ok(true);
         }
-        DumpQuery::Tables => tables()?,
+        DumpQuery::SchemaPattern | DumpQuery::Schemas => {
+            let Some(replacement) = for_part_schemas else { return Ok(false) };
+            // SAFETY: each replacement has the columns by which its original was recognized.
+            unsafe { replace(query, replacement.into()) };
+            return Ok(true);
+        }
+        DumpQuery::Tables => {
+            let mut rewrite = if is_logical { tables()? } else { Rewrite::default() };
+            rewrite.columns.extend(for_part_schemas.map(|schema| ("relnamespace", schema)));
+            rewrite
+        }
         DumpQuery::Indexes => indexes(),
         DumpQuery::Labels => labels()?,
         DumpQuery::Sequences => sequence_columns(&sequences::shared(), "q.seqrelid", names.contains(&"last_value"))?,

@@ -1,10 +1,11 @@
-//! pg_dump of distributed tables and hypertables. [`patterns`] selects chunks and shards together with their table.
+//! pg_dump of distributed tables and hypertables. [`patterns`] and [`part_schemas`] select chunks and shards together with their table.
 //!
 //! On a cluster, [`catalog`] shows pg_dump each distributed table as an ordinary table, whose COPY reads all nodes in pg_dump's REPEATABLE READ
 //! transaction. [`restore`] distributes it again. [`guards`] refuses dumps that would be partial or inconsistent.
 
 pub mod catalog;
 mod guards;
+mod part_schemas;
 mod patterns;
 mod restore;
 

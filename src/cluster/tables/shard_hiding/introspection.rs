@@ -30,7 +30,7 @@ const AGGREGATE_PARTS: &str = "SELECT part.oid FROM pg_proc p
     JOIN pg_class part ON part.oid = d.refobjid AND part.oid <> v.oid AND part.relowner = v.relowner
     WHERE p.proname = 'continuous_rows' AND p.pronamespace = to_regnamespace('orochi_internal')";
 
-/// Whether a query reads one of the two catalogs, has a subquery in FROM, or may belong to a dump. Raises nothing.
+/// Whether a query reads one of the two catalogs or `pg_namespace`, has a subquery in FROM, or may belong to a dump. Raises nothing.
 ///
 /// # Safety
 /// `query` must be a rewritten query.
@@ -45,7 +45,8 @@ pub unsafe fn may_concern(query: *const Query) -> bool {
             || (0..entries.length as usize).any(|index| {
                 let entry = &*(*entries.elements.add(index)).ptr_value.cast::<RangeTblEntry>();
                 entry.rtekind == RTEKind::RTE_SUBQUERY
-                    || [constraints::CATALOG.into(), Catalog::Relation.oid()].contains(&entry.relid)
+                    || [constraints::CATALOG.into(), Catalog::Relation.oid(), pg_sys::NamespaceRelationId]
+                        .contains(&entry.relid)
             })
     }
 }

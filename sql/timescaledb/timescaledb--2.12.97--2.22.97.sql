@@ -1,0 +1,1 @@
+-- Only the version number changes, for clients that accept a range of versions.
