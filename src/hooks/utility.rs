@@ -182,7 +182,7 @@ impl Call {
 
     /// The statement that covers a table's chunks and shards; `None` if it has been executed.
     fn rewrite(self, mut statement: UtilityPlan) -> Option<UtilityPlan> {
-        // COPY TO cannot read a distributed table, so it becomes a COPY of a query.
+        // COPY TO cannot read a hypertable or a distributed table, so it becomes a COPY of a query.
         if statement.node().as_copy().is_some() {
             self.require_reserve();
             // SAFETY: the statement is a COPY, and the result is null or a well-formed copy of it.

@@ -1,4 +1,4 @@
-//! DROP INDEX CONCURRENTLY on a distributed table, which PostgreSQL refuses for partitioned indexes.
+//! DROP INDEX CONCURRENTLY on a hypertable or a distributed table, which PostgreSQL refuses for partitioned indexes.
 //!
 //! The drop itself is quick. What blocks queries is its wait for the table lock, so it waits only briefly and retries.
 
@@ -6,6 +6,7 @@ use super::maintenance::name_of;
 use super::named;
 use crate::cluster::definition;
 use crate::cluster::tables::ddl_propagation;
+use crate::partitioning::parts;
 use crate::pg::catalog::lookup;
 use crate::pg::commands::utility::{Origin, UtilityPlan};
 use crate::pg::node::{nodes, parse_tree};
@@ -25,7 +26,8 @@ pub extern "C-unwind" fn concurrently(statement: UtilityPlan, origin: Origin) ->
     let Some(name) = nodes!(drop.objects).only() else { return false };
     let index = named::relation(parse_tree::relation_name(name.as_list()));
     let table = lookup::index_table(index).unwrap_or_default();
-    let is_ours = definition::Distribution::of(table).is_some() && definition::has_own_shards(table);
+    let is_ours = parts::is_hypertable(table)
+        || definition::Distribution::of(table).is_some() && definition::has_own_shards(table);
     if !is_ours || drop.cascades() || ddl_propagation::is_here() {
         return false;
     }

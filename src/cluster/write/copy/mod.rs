@@ -286,7 +286,9 @@ fn with_select(statement: Ref<PlannedStmt>) -> Option<Ref<PlannedStmt>> {
         unsharded::is(table.oid()) && (table.is_partitioned() || crate::cluster::settings::dump_own_shards());
     let needs_planner =
         |found| found != Distribution::Reference || crate::cluster::stream::is_initial_copy(table.oid());
-    if is_left_to_postgres || !Distribution::of(table.oid()).is_some_and(needs_planner) {
+    let needs_query = crate::partitioning::parts::is_hypertable(table.oid())
+        || !is_left_to_postgres && Distribution::of(table.oid()).is_some_and(needs_planner);
+    if !needs_query {
         crate::cluster::snapshot::before_copy(table.oid());
         return None;
     }
