@@ -7,7 +7,10 @@ use crate::cluster::router::delegation;
 use crate::cluster::session::{redirect, running_trigger};
 use crate::cluster::tables::shard_hiding::trigger_names;
 use crate::functions::gapfill;
+use crate::partitioning::parts::storage_guard;
 use crate::pg::catalog::object_access;
+use crate::pg::executor::tables_in_use;
+use crate::pg::logical;
 use crate::pg::partition::owner_guard;
 use crate::pg::pg_sys::{Datum, FmgrHookEventType, FmgrInfo, ObjectAccessType, Oid};
 use crate::pg::server::{owner_code, placeholders};
@@ -24,6 +27,12 @@ pub unsafe extern "C-unwind" fn object_access(
 ) {
     if object_access::has_listeners() && column == 0 {
         object_access::notify(access, catalog, object);
+    }
+    if tables_in_use::is_any() && access != ObjectAccessType::OAT_FUNCTION_EXECUTE {
+        tables_in_use::on_access(access, catalog, object, column);
+    }
+    if access == ObjectAccessType::OAT_NAMESPACE_SEARCH && logical::is_foreign_apply_worker() {
+        storage_guard::before_lookup(object);
     }
     if redirect::guard::is_active() && access == ObjectAccessType::OAT_FUNCTION_EXECUTE {
         redirect::guard::on_call(object);

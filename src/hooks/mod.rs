@@ -12,8 +12,10 @@ mod query_counters;
 mod session;
 mod utility;
 
+use crate::pg::copy::auditing;
 use crate::pg::pg_sys;
 use std::sync::OnceLock;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The previously installed hooks.
 struct Previous {
@@ -51,7 +53,7 @@ macro_rules! install {
 pub fn init() {
     // SAFETY: called while the library is loaded, before any query of this process runs.
     unsafe {
-        PREVIOUS.get_or_init(|| Previous {
+        let previous = PREVIOUS.get_or_init(|| Previous {
             post_parse_analyze: install!(post_parse_analyze_hook, session::post_parse_analyze),
             emit_log: install!(emit_log_hook, log::emit_log),
             object_access: install!(object_access_hook, access::object_access),
@@ -71,5 +73,6 @@ pub fn init() {
             get_attavgwidth: install!(get_attavgwidth_hook, paths::get_attavgwidth),
             checks_permissions: { pg_sys::ExecutorCheckPerms_hook }.is_some(),
         });
+        auditing::IS_BYPASSED.store(previous.checks_permissions, Relaxed);
     }
 }

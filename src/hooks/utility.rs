@@ -237,8 +237,10 @@ impl Call {
     fn execute_concurrently(self, statement: UtilityPlan) -> bool {
         if statement.node().as_create_index().is_some_and(|create| create.concurrent) {
             self.require_reserve();
+            // The hooks before this one have seen the client's statement, which is still running.
+            let step = on_pointer(|step| Self { read_only: true, ..self }.dispatch(step));
             // SAFETY: the hook's frames keep no relation open.
-            unsafe { indexes::create(statement, self.origin()) }
+            unsafe { indexes::create(statement, self.origin(), &Next(&step)) }
         } else if statement.node().as_drop().is_some_and(|drop| drop.concurrent) {
             self.require_reserve();
             drop_index::concurrently(statement, self.origin())

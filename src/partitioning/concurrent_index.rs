@@ -6,6 +6,7 @@
 //!
 //! A distributed table takes the other nodes through the same steps, as [`Peers`].
 
+use super::parts::statements::Next;
 use crate::pg::catalog::Catalog;
 use crate::pg::commands::utility::{Origin, UtilityPlan};
 use crate::pg::error::OrochiError;
@@ -52,26 +53,32 @@ pub fn supports_hypertable(table: Oid) -> bool {
 }
 
 /// Invariant: a top-level statement of the table's owner, outside a transaction block, which may therefore commit.
-pub struct ConcurrentBuild {
+pub struct ConcurrentBuild<'a> {
     statement: UtilityPlan,
     definition: Ref<IndexStmt>,
-    origin: Origin,
+    next: &'a Next<'a>,
     table: Oid,
 }
 
-impl ConcurrentBuild {
+impl<'a> ConcurrentBuild<'a> {
     /// Raises an error unless the statement may run.
     ///
     /// # Safety
     /// The methods commit. No relation or snapshot may be held across them, and they must be called in the portal's memory context.
-    pub unsafe fn begin(statement: UtilityPlan, definition: Ref<IndexStmt>, origin: Origin, table: Oid) -> Self {
+    pub unsafe fn begin(
+        statement: UtilityPlan,
+        definition: Ref<IndexStmt>,
+        origin: Origin,
+        next: &'a Next<'a>,
+        table: Oid,
+    ) -> Self {
         server::forbid_if_read_only(COMMAND);
         state::prevent_in_block(origin.is_top_level(), COMMAND);
         server::require_owner_of(table);
-        Self { statement, definition, origin, table }
+        Self { statement, definition, next, table }
     }
 
-    /// Executes the statement unchanged, through all hooks. `None` if IF NOT EXISTS has skipped it.
+    /// Executes the statement unchanged. `None` if IF NOT EXISTS has skipped it.
     pub fn define_unpartitioned(&self) -> Option<Oid> {
         self.define(self.statement, LockMode::ShareUpdateExclusive)
     }
@@ -87,7 +94,7 @@ impl ConcurrentBuild {
     /// `lock` must conflict with itself, so that the new index is not another session's.
     fn define(&self, statement: UtilityPlan, lock: LockMode) -> Option<Oid> {
         let before = OpenRel::owned(self.table, lock).rel().index_oids();
-        statement.execute(self.origin, true);
+        self.next.run(statement);
         let after = OpenRel::table(self.table, LockMode::AccessShare).rel().index_oids();
         after.into_iter().find(|index| !before.contains(index))
     }

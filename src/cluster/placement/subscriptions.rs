@@ -1,11 +1,12 @@
-//! Logical replication writes below the planner, and so to one node only. This stops subscriptions that predate the checks in DDL.
+//! Logical replication writes below the planner, and so to one node only. This stops subscriptions that predate the checks in DDL,
+//! and the apply workers of other extensions.
 
 use crate::cluster::{map, stream};
 use crate::pg::catalog::invalidation::Listener;
-use crate::pg::catalog::relations;
+use crate::pg::catalog::{RelKind, label, relations};
 use crate::pg::compat::locks;
 use crate::pg::error::OrochiError;
-use crate::pg::logical::subscription;
+use crate::pg::logical::{self, subscription};
 use crate::pg::pg_sys::Oid;
 use crate::pg::transaction::callbacks::{self, Event};
 use pgrx::{PgSqlErrorCode, pg_guard};
@@ -24,7 +25,10 @@ pub fn register() {
 extern "C-unwind" fn at_transaction_event(event: Event) {
     // SAFETY: reads a variable of this process.
     let is_worker = || unsafe { crate::pg::ffi::unguarded::IsLogicalWorker() };
-    if matches!(event, Event::PreCommit | Event::PrePrepare) && !map::is_absent() && is_worker() {
+    if matches!(event, Event::PreCommit | Event::PrePrepare)
+        && !map::is_absent()
+        && (is_worker() || logical::is_foreign_apply_worker())
+    {
         check_writes();
     }
 }
@@ -34,11 +38,17 @@ extern "C-unwind" fn check_writes() {
     static INVALIDATIONS: Listener = Listener::new(drop);
     let count = INVALIDATIONS.count();
     let list = || {
-        subscription::tables()
-            .into_iter()
-            .map(|[_, table]| table)
-            .filter(|table| stream::spans_other_nodes(*table))
-            .collect()
+        let mut tables: Vec<Oid> = if logical::is_foreign_apply_worker() {
+            // `parts::storage_guard` covers those with shards.
+            label::relations(label::DISTRIBUTED)
+                .into_iter()
+                .filter(|table| RelKind::of(*table) == RelKind::TABLE)
+                .collect()
+        } else {
+            subscription::tables().into_iter().map(|[_, table]| table).collect()
+        };
+        tables.retain(|table| stream::spans_other_nodes(*table));
+        tables
     };
     let tables = REMOTE_TABLES.take().filter(|(then, _)| *then == count).map_or_else(list, |(_, tables)| tables);
     let written = tables.iter().copied().find(|table| locks::holds_row_exclusive(*table));

@@ -7,6 +7,7 @@
 //! - [`statements`]: the utility hook's entry points. [`attachments`]: the registry.
 //! - [`subcommands`] classifies ALTER TABLE, [`alter`] applies it to existing parts, and [`inherit`] to new ones.
 //! - [`schema`], [`privileges`], [`identity`], [`parameters`], [`triggers`]: single properties. [`drop_guard`]: cascading drops.
+//! - [`storage_guard`]: extensions that take such a table for a plain one.
 
 mod alter;
 mod attachments;
@@ -17,6 +18,7 @@ mod parameters;
 mod privileges;
 pub mod schema;
 pub mod statements;
+pub mod storage_guard;
 pub mod subcommands;
 pub mod triggers;
 

@@ -60,14 +60,14 @@ impl UtilityPlan {
         unsafe { Self::new(unguarded::copyObjectImpl(self.raw().cast()).cast()) }
     }
 
-    /// Executes a statement that takes no parameters and returns no rows, through all hooks. Unless `is_read_only`, it may be modified.
-    pub fn execute(self, Origin { text, context }: Origin, is_read_only: bool) {
+    /// Executes a statement that takes no parameters and returns no rows, through all hooks. It may be modified.
+    pub fn execute(self, Origin { text, context }: Origin) {
         // SAFETY: the statement and its text come from handles. Parameters, environment and completion are optional.
         unsafe {
             pg_sys::ProcessUtility(
                 self.raw(),
                 text,
-                is_read_only,
+                false,
                 context,
                 null_mut(),
                 null_mut(),

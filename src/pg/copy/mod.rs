@@ -1,5 +1,6 @@
 //! COPY: the statement, its input and output, its target table and its error context.
 
+pub mod auditing;
 pub mod client;
 mod convert;
 mod custom_format;

@@ -1,5 +1,6 @@
 //! The COPY statement: its options and privilege checks.
 
+use super::auditing::announced;
 use super::row_source::RowSource;
 use crate::pg::{LockMode, OpenRel, Rel, compat, pg_sys};
 use std::ffi::{CStr, c_char};
@@ -207,7 +208,7 @@ impl Statement {
         unsafe {
             let state = pg_sys::make_parsestate(std::ptr::null_mut());
             ((*state).p_sourcetext, (*state).p_queryEnv) = (self.text, self.environment);
-            pg_sys::DoCopy(state, self.raw, -1, 0, &mut rows);
+            announced(self.text, || pg_sys::DoCopy(state, self.raw, -1, 0, &mut rows));
         }
         rows
     }
@@ -230,7 +231,7 @@ impl ParseState {
     /// Whether the current user may insert into the columns.
     pub fn is_permitted(&self) -> bool {
         // SAFETY: `Statement::parse_state` has allocated the state in the statement's memory context.
-        unsafe { compat::copy::is_permitted(self.0) }
+        unsafe { announced((*self.0).p_sourcetext, || compat::copy::is_permitted(self.0)) }
     }
 
     /// The WHERE clause for `ExecInitQual`, or null. Analyzing it adds to the required privileges.

@@ -49,3 +49,14 @@ pub fn unpublished<R>(body: impl FnOnce() -> R) -> R {
     let _restore = Restore(unsafe { (&raw mut pg_sys::replorigin_session_origin).replace(HIDDEN_ORIGIN) });
     body()
 }
+
+/// Whether another extension applies replicated changes in this process, which it may do below the planner. Raises nothing.
+#[inline]
+pub fn is_foreign_apply_worker() -> bool {
+    // SAFETY: reads variables of this process.
+    unsafe {
+        !pg_sys::MyBgworkerEntry.is_null()
+            && ![0, HIDDEN_ORIGIN].contains(&{ pg_sys::replorigin_session_origin })
+            && !super::ffi::unguarded::IsLogicalWorker()
+    }
+}

@@ -39,9 +39,13 @@ unsafe extern "C-unwind" fn check<const INDEX: usize>(
     extra: *mut *mut c_void,
     source: GucSource::Type,
 ) -> bool {
-    // SAFETY: PostgreSQL only reads the message; the original hook gets the arguments unchanged.
+    // SAFETY: the name of an encoding is never null, and its lookup raises nothing. PostgreSQL only reads the
+    // message, and the original hook gets the arguments unchanged.
     unsafe {
-        if source == GucSource::PGC_S_SESSION {
+        // Many extension scripts begin by setting the encoding that is in use already.
+        let is_unchanged = LOCKED[INDEX] == c"client_encoding"
+            && pg_sys::pg_valid_client_encoding(*value) == pg_sys::pg_get_client_encoding();
+        if source == GucSource::PGC_S_SESSION && !is_unchanged {
             pg_sys::GUC_check_errcode(PgSqlErrorCode::ERRCODE_INSUFFICIENT_PRIVILEGE as c_int);
             pg_sys::GUC_check_errdetail_string =
                 c"The parameter cannot be changed on a connection between nodes.".as_ptr().cast_mut();

@@ -135,7 +135,7 @@ fn set_index_parameters(statement: UtilityPlan, alter: Ref<AlterTableStmt>, orig
             copy.node()
         };
         if RelKind::of(member) == RelKind::INDEX {
-            here(|| statement.with_node(for_member(alter.copy())).execute(origin.nested(), false));
+            here(|| statement.with_node(for_member(alter.copy())).execute(origin.nested()));
             continue;
         }
         // New partitions and dumps take their parameters from the partitioned index.

@@ -13,6 +13,7 @@ use crate::cluster::tables::unsharded;
 use crate::cluster::tables::{SYSTEM, TARGET};
 use crate::cluster::{connection, map};
 use crate::partitioning::concurrent_index::{self, ConcurrentBuild, NoPeers, Peers};
+use crate::partitioning::parts::statements::Next;
 use crate::pg::catalog::{label, lookup, operator_schemas, relations};
 use crate::pg::commands::utility::{self, Origin, UtilityPlan};
 use crate::pg::error::{OrRaise, OrochiError};
@@ -29,7 +30,7 @@ use pgrx::spi::quote_literal;
 /// # Safety
 /// It commits, so the caller must be the utility hook, with no relation open.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn create(statement: UtilityPlan, origin: Origin) -> bool {
+pub unsafe extern "C-unwind" fn create(statement: UtilityPlan, origin: Origin, next: &Next) -> bool {
     let Some(create) = statement.node().as_create_index() else { return false };
     let table = named::relation(field!(create.relation));
     let is_recursive = field!(create.relation).is_some_and(|name| name.inh);
@@ -50,7 +51,7 @@ pub unsafe extern "C-unwind" fn create(statement: UtilityPlan, origin: Origin) -
         return false;
     }
     // SAFETY: nothing here keeps a relation open. The hook runs in the portal's context, which `create_whole` restores.
-    let build = unsafe { ConcurrentBuild::begin(statement, create, origin, table) };
+    let build = unsafe { ConcurrentBuild::begin(statement, create, origin, next, table) };
     let name = c_string!(create.idxname);
     if is_whole {
         create_whole(&build, table, name.is_none()).or_raise();
