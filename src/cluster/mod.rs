@@ -54,7 +54,7 @@ mod sequence_values;
 pub mod session;
 pub mod settings;
 mod shard_pruning;
-mod shippable;
+pub mod shippable;
 pub mod snapshot;
 mod statistics;
 pub mod stream;

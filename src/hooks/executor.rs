@@ -3,6 +3,7 @@
 use super::{PREVIOUS, query_counters};
 use crate::cluster::connection::participant;
 use crate::cluster::read::analyzed;
+use crate::cluster::snapshot::release;
 use crate::cluster::{self, write};
 use crate::columnar::{self, btree::known_readers, write::write_buffer};
 use crate::execution;
@@ -38,8 +39,9 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
             reserve::require();
             cluster::unseen::check_query(query);
         }
+        let mut aggregate_sources = std::ptr::null_mut();
         if may_be_distributed && !(*(*query).plannedstmt).invalItems.is_null() {
-            continuous::chunk_locks::before_start(query);
+            aggregate_sources = continuous::chunk_locks::before_start(query);
         }
         let snapshots = cluster::snapshot::may_concern(flags).then(|| {
             reserve::require();
@@ -69,6 +71,9 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
         let next = PREVIOUS.get().and_then(|p| p.executor_start).unwrap_or(unguarded::standard_ExecutorStart);
         let ops_requests = columnar::ops_requests();
         next(query, flags);
+        if !aggregate_sources.is_null() {
+            continuous::chunk_locks::after_start(query, aggregate_sources);
+        }
         if !new_plan.is_null() {
             stale_plans::free_with_query(query, new_plan);
             if !routed_plan.is_null() {
@@ -164,6 +169,15 @@ pub unsafe extern "C-unwind" fn executor_finish(query: *mut QueryDesc) {
         if query_counters::is_active() {
             query_counters::count_shards(query);
         }
+    }
+}
+
+pub unsafe extern "C-unwind" fn executor_end(query: *mut QueryDesc) {
+    let next = PREVIOUS.get().and_then(|p| p.executor_end).unwrap_or(unguarded::standard_ExecutorEnd);
+    // SAFETY: the argument is passed on unchanged, and this frame owns nothing.
+    unsafe { next(query) };
+    if !cluster::map::is_absent() && release::take_client_query(query) && release::may_be_needed() {
+        release::after_client_statement();
     }
 }
 

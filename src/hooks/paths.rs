@@ -50,6 +50,10 @@ pub unsafe extern "C-unwind" fn set_rel_pathlist(
             planner::decorrelation::correct_groups(root, rel, entry);
             let is_partitioned = RelKind::new((*entry).relkind) == RelKind::PARTITIONED_TABLE
                 && (*entry).rtekind == RTEKind::RTE_RELATION;
+            if (*rel).part_scheme.as_ref().is_some_and(|scheme| scheme.strategy as u8 == b'h') {
+                reserve::require();
+                cluster::read::changing_keys::prevent_pruning(root, rel);
+            }
             if (is_partitioned || (*entry).rtekind == RTEKind::RTE_SUBQUERY) && !cluster::map::is_absent() {
                 reserve::require();
                 cluster::read::set_rel_pathlist(root, rel);

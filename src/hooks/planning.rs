@@ -10,6 +10,7 @@ use crate::clients;
 use crate::cluster::connection::participant::{self, guards};
 use crate::cluster::router::{self, Routing, literal_plans};
 use crate::cluster::session::{redirect, sequences};
+use crate::cluster::shippable;
 use crate::cluster::tables::shard_hiding::introspection;
 use crate::cluster::{map, placement, read, snapshot, write};
 use crate::columnar::stripe::summaries;
@@ -225,7 +226,11 @@ impl Call {
         let outer_has_scans = note_scans(false);
         // SAFETY: the query is copied before planning consumes it.
         unsafe {
-            let copy = self.run_if(!is_simple && decorrelation::may_have(query), || alternatives::copy_if_any(query));
+            let copy = self.run_if(!is_simple && decorrelation::may_have(query), || {
+                let copy = alternatives::copy_if_any(query);
+                let must_keep_form = !copy.is_null() && shippable::settings::are_reread_by(Ref::of(query).node());
+                if must_keep_form { std::ptr::null_mut() } else { copy }
+            });
             let mut plan = self.plan_form(is_simple);
             if let Some(copy) = copy.filter(|copy| !copy.is_null()) {
                 reserve::require();

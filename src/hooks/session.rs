@@ -65,6 +65,9 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
         if statement::is_deparsed((*(*query).plannedstmt).stmt_location) {
             timestamps::adopt_parameter((*query).params);
         }
+        if !map::is_absent() {
+            snapshot::release::note_start(Ref::of(query));
+        }
         let routed_plan = route(query);
         if !map::is_absent() {
             reserve::hold();

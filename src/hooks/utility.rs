@@ -3,6 +3,7 @@
 use super::PREVIOUS;
 use crate::clients;
 use crate::cluster::connection::participant;
+use crate::cluster::snapshot::release;
 use crate::cluster::tables::conversion::single_shard;
 use crate::cluster::tables::ddl::{
     adapt, alter_table, classification, drop_index, indexes, only, repeated, statements,
@@ -89,10 +90,15 @@ pub unsafe extern "C-unwind" fn process_utility(
     let call = Call { text, read_only, context, params, environment, destination, completion };
     // SAFETY: ProcessUtility passes a planned utility statement, which lives until the hook returns.
     let statement = unsafe { UtilityPlan::new(statement) };
+    // Read first, because some statements free their own parse tree.
+    let is_transaction_control = statement.tag() == NodeTag::T_TransactionStmt;
     let is_confined = !call.is_top_level() && owner_code::is_confined();
     cluster::session::sequences::synchronize();
     wrap_if(is_confined, &|body| owner_code::outside_statement(body), &|| call.dispatch(statement));
     cluster::session::sequences::synchronize();
+    if !is_transaction_control && call.is_top_level() && !cluster::map::is_absent() && release::may_be_needed() {
+        release::after_client_statement();
+    }
 }
 
 /// Adapts a step to the subsystems, which pass it the statement that they were given, or a changed copy.

@@ -12,6 +12,7 @@ use crate::cluster::connection::participant;
 use crate::cluster::tables::{call_propagation, here};
 use crate::pg::catalog::{RelKind, label, relations};
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::executor::tables_in_use;
 use crate::pg::fmgr::frame::{Frame, TypedArgument};
 use crate::pg::pg_sys::Oid;
 use crate::pg::types::regclass::RegClass;
@@ -248,7 +249,11 @@ fn drop_chunks(call: Frame) -> SetOfIterator<'static, String> {
         }
         call_propagation::with_lock_retries(arguments.hypertable, || {
             let mut names = filter.drop(arguments.hypertable);
-            names.extend(filter.on_other_nodes(arguments.hypertable, "drop_own_chunks"));
+            let remote = filter.on_other_nodes(arguments.hypertable, "drop_own_chunks");
+            if !remote.is_empty() {
+                tables_in_use::check(arguments.hypertable, "drop chunks of").or_raise();
+            }
+            names.extend(remote);
             names
         })
     });

@@ -98,6 +98,7 @@ impl Link {
         self.forget_unsent();
         let message = Message::Release { nonce: nonce.clone(), uses_tls: !certificate.is_empty() };
         self.start_script(&message.to_sql(), wait_limit).ok()?;
+        self.plans.forget_outdated();
         let (node, plans) = (Node::clone(&self.node()), std::mem::take(&mut self.plans));
         Some((Description { node, nonce, certificate, plans }, self.connection.detach()?))
     }

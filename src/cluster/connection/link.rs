@@ -46,6 +46,8 @@ pub struct Link {
     pub(super) sent_sequences: Cell<u64>,
     /// The number of the session's snapshot under which the participant reads its shards.
     pub(in crate::cluster) point: Cell<i64>,
+    /// It has carried another backend's nested statement, which may have left a snapshot there.
+    pub(in crate::cluster) has_forwarded: Cell<bool>,
     pub(super) clock: PeerClock,
     /// The remote transaction has only taken its snapshot, so the commit does not depend on it.
     pub(in crate::cluster) is_unused: Cell<bool>,
@@ -184,6 +186,7 @@ impl Link {
             may_have_written: Cell::new(false),
             has_written_rows: Cell::new(false),
             is_ending: Cell::new(false),
+            has_forwarded: Cell::new(false),
             is_copying: Cell::new(false),
             is_just_sent: Cell::new(false),
             committed_at: Cell::new(None),

@@ -58,6 +58,7 @@ mod turn;
 pub mod wait;
 
 pub use acquire::{refuse_new, to, to_autocommit};
+pub use context::SessionState;
 pub use copy::{CopyIn, copy_row, copy_value};
 pub use forwarded_settings::is_coordinator_only;
 pub use link::Link;

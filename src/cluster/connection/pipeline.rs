@@ -7,10 +7,12 @@ use super::protocol::{Caller, Message, Origin, PREFIX};
 use super::reply::Reply;
 use super::statement::Statement;
 use super::{autocommit, backend};
+use crate::cluster::map::{self, Version};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::client::libpq::{QueryResult, Status, TransactionState};
 use crate::pg::error::OrochiError;
 use crate::pg::server::timestamps::Timestamps;
+use crate::pg::transaction::state;
 use std::ffi::CString;
 use std::rc::Rc;
 
@@ -144,9 +146,20 @@ impl Link {
             && control.is_none_or(parse)
             && send()
             && (!autocommit::is_undecided() || self.level.get() == 0 || parse(Message::Finish.to_sql()))
+            && (!self.may_idle_with_portal() || parse(Message::ClosePortal.to_sql()))
             && connection.sync();
         self.is_just_sent.set(true);
         if is_sent { Ok(()) } else { Err(WaitError::Lost) }
+    }
+
+    /// Whether the participant's portal could hold back VACUUM while the client is idle. At other isolation levels and
+    /// after a write, the transaction does so anyway.
+    fn may_idle_with_portal(&self) -> bool {
+        self.level.get() > 0
+            && !self.has_written_rows.get()
+            && state::is_block()
+            && !state::uses_transaction_snapshot()
+            && map::cluster_version() >= Version::V4
     }
 
     /// Sends a statement that has been queued.

@@ -79,6 +79,7 @@ impl Link {
         let timestamp = has_timestamp.then(|| Some(context.timestamps.statement_parameter()));
         let context = if has_timestamp { self.describe_changes(&context) } else { Some(self.describe(&context)) };
         let shape = shape.map(|shape| shape.with_timestamp(has_timestamp));
+        self.plans.forget_outdated();
         let drop_others = self.plans.drop_stale();
         let (number, is_new) = shape.map_or((UNCACHED, true), |shape| self.plans.number(statement, shape));
         let name = format!("{STATEMENT_PREFIX}{number}");

@@ -1,5 +1,6 @@
 //! Tracks which deparsed statements a participant has prepared.
 
+use crate::pg::catalog::name_changes;
 use crate::pg::pg_sys::FormData_pg_attribute;
 use crate::pg::statement::Deparsed;
 use std::cell::{Cell, RefCell};
@@ -44,6 +45,9 @@ pub struct Plans {
     uses: Cell<u64>,
     /// The participant has further statements, which are obsolete.
     are_stale: Cell<bool>,
+    /// The [`name_changes::version`] that the entries have seen. `None` in a session that has just taken them over.
+    #[serde(skip)]
+    catalog_version: Cell<Option<u64>>,
 }
 
 impl Plans {
@@ -78,6 +82,15 @@ impl Plans {
     /// Invalidates all entries, because the participant's state is unknown.
     pub fn forget(&self) {
         self.are_stale.set(!self.entries.take().is_empty() || self.are_stale.get());
+    }
+
+    /// Invalidates all entries if their names may have changed. The participant would analyze them again by itself,
+    /// but with their old parameter types.
+    pub fn forget_outdated(&self) {
+        let current = name_changes::version();
+        if self.catalog_version.replace(Some(current)).is_some_and(|seen| seen != current) {
+            self.forget();
+        }
     }
 
     /// Whether the participant must drop its statements.

@@ -85,6 +85,8 @@ pub enum Message {
     FireDeferred,
     /// Follows a statement that is a whole transaction. Keeps that open if it needs the coordinator. Since cluster version 3.
     Finish,
+    /// Closes the portal of the preceding statement, and so releases its snapshot. Since cluster version 4.
+    ClosePortal,
     /// Requests that make the next statement part of a statement scope. Since cluster version 3.
     Scope(serde_json::Value),
     /// Gives a standby's transaction a snapshot of its primary. Since cluster version 3.

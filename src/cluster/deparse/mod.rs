@@ -53,6 +53,7 @@ fn restore_assignments(query: Ref<Query>) {
 
 /// A copy of a tree whose text resolves to the same operators and functions on every node.
 fn normalize(tree: NodeRef) -> NodeRef {
+    catalog::name_changes::watch(tree);
     let tree = operators::qualify(tree);
     // A cast that was created without DDL propagation exists on one node only, unlike its function.
     tree.walk(|node| {

@@ -5,6 +5,7 @@
 //! - Both produce a [`remote_query`], which is all that the [`executor`] knows of them.
 //! - [`newest_chunks`] limits a query for the newest rows to few chunks.
 
+pub mod changing_keys;
 mod executor;
 mod newest_chunks;
 mod planner;

@@ -38,3 +38,9 @@ pub(super) fn of_call(node: NodeRef) -> Option<Shippability> {
         false => Shippability::CoordinatorOnly,
     })
 }
+
+/// Whether a statement reads a setting that it changes. Its subqueries must then run when PostgreSQL would run them.
+#[pgrx::pg_guard]
+pub extern "C-unwind" fn are_reread_by(statement: NodeRef) -> bool {
+    depends_on(statement, &changed_by(statement))
+}

@@ -17,7 +17,6 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// One snapshot and command ID on each node that a statement uses.
-#[derive(Default)]
 pub struct DistributedSnapshot {
     /// Positive if the nodes took theirs at a common point.
     pub(super) number: i64,
@@ -26,6 +25,12 @@ pub struct DistributedSnapshot {
     /// Those that could not take part.
     unreachable: BTreeSet<NodeId>,
     pub(super) standby_reads: Option<Rc<StandbyReads>>,
+}
+
+impl Drop for DistributedSnapshot {
+    fn drop(&mut self) {
+        super::release::note_ended(self.nodes.get_mut());
+    }
 }
 
 /// Whether all nodes have commit timestamps, and can read with a snapshot that a third one has taken.
@@ -46,7 +51,7 @@ pub fn is_consistent() -> bool {
 impl DistributedSnapshot {
     /// The snapshot of another backend's statement, for the functions and policies in its fragment.
     pub(super) fn inherited(number: i64) -> Self {
-        Self { number, ..Self::default() }
+        Self { number, nodes: RefCell::default(), unreachable: BTreeSet::new(), standby_reads: None }
     }
 
     /// Has the other nodes take their snapshots. Also returns the local one, if it must match them. A snapshot must be active.

@@ -11,6 +11,7 @@ use crate::cluster::map::NodeId;
 use crate::cluster::part;
 use crate::pg::catalog::relations;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::executor::tables_in_use;
 use crate::pg::node::{c_string, field};
 use crate::pg::server::process;
 use crate::pg::statement::query_desc::StartingQuery;
@@ -111,6 +112,10 @@ fn execute(request: Request) -> Result<Option<String>, OrochiError> {
         Request::Take(timestamp) => earlier.map_or(Ok(None), |open| open.take(timestamp)).map(time),
         Request::Hold { number, others, waits } => select(number, others, waits).map(|()| None),
         Request::Export { number, tables } => export(number, tables.resolve()).map(json),
+        Request::Release { others } => {
+            release_all_except(&others);
+            Ok(None)
+        }
         Request::Confirm(number) => require(number).map(|held| json(transfer::confirm(held.snapshot.snap()))),
     };
     xmin_holder.into_iter().for_each(RetainedSnapshot::release);
@@ -179,7 +184,15 @@ pub fn import(text: &str) -> Result<(), OrochiError> {
 }
 
 fn release_unused(number: i64, others: &[i64]) {
-    let is_unused = |old: &mut HeldSnapshot| issuer(old.number) == issuer(number) && !others.contains(&old.number);
+    release_if(|old| issuer(old.number) == issuer(number) && !others.contains(&old.number));
+}
+
+/// For the end of a client's statement, and so of all statements that were nested in it.
+pub fn release_all_except(others: &[i64]) {
+    release_if(|old| !others.contains(&old.number));
+}
+
+fn release_if(is_unused: impl FnMut(&mut HeldSnapshot) -> bool) {
     let unused: Vec<_> = HELD.with_borrow_mut(|held| held.snapshots.extract_if(.., is_unused).collect());
     unused.into_iter().for_each(|old| old.snapshot.release());
 }
@@ -244,6 +257,7 @@ pub fn apply(query: StartingQuery) -> Result<Option<i64>, OrochiError> {
     if may_miss_ddl && let Some(table) = tables.find(|table| relations::is_rewritten_since(*table, snapshot.snap())) {
         return Err(OrochiError::RewrittenSince { relation: relations::sql_name(table) });
     }
+    tables_in_use::check_own_rewrites(query.plan(), snapshot.snap())?;
     query.set_snapshot(snapshot);
     Ok(Some(number))
 }

@@ -3,6 +3,7 @@
 //!
 //! - [`reads`], [`tables`]: what a statement reads. [`reader`]: one node's steps. [`poll`]: the messages.
 //! - [`distributed`]: the coordinator's side. [`running`]: its open statements. [`held`]: the participant's side.
+//! - [`release`]: the end of a statement's snapshots.
 //! - [`fixed`]: transaction-level snapshots. [`gate`]: the protocol during a rolling upgrade.
 //! - [`mod@standby_reads`]: queries on standbys. [`transfer`]: how those get the snapshot.
 
@@ -13,6 +14,7 @@ mod held;
 mod poll;
 mod reader;
 mod reads;
+pub mod release;
 mod running;
 mod standby_reads;
 mod tables;
@@ -111,6 +113,7 @@ extern "C-unwind" fn end_transaction(event: Event) {
             held::forget(true);
             gate::leave();
             running::forget_from(SubXid::default());
+            release::forget();
             reader::forget();
             fixed::forget();
         }

@@ -44,6 +44,8 @@ pub enum Request {
     Export { number: i64, tables: TableNames },
     /// Asks whether the standby may use the snapshot that it has imported. Also returns an answer of that type.
     Confirm(i64),
+    /// Releases all held snapshots except these. Has no answer. Since cluster version 4.
+    Release { others: Vec<i64> },
 }
 
 impl Request {
@@ -66,7 +68,7 @@ pub fn is_lost_unused(link: &Link) -> bool {
 }
 
 /// Sends a request on each link, runs `here`, and returns the answers. A lost node that the transaction has not used answers `None`.
-fn round<T>(
+pub(super) fn round<T>(
     links: &[Rc<Link>],
     request: impl Fn(&Link) -> Request,
     here: impl FnOnce() -> Result<T, OrochiError>,

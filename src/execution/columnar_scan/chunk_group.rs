@@ -3,6 +3,7 @@
 use super::node::ColumnarScan;
 use super::zone_filter::SharedFilter;
 use crate::columnar::read::scan::TableScan;
+use crate::pg::executor::tables_in_use::{self, Partitions};
 use crate::pg::node::{Nil, set};
 use crate::pg::pg_sys::{Oid, TableScanDesc};
 use crate::pg::{LockMode, OpenRel, Rel, check_for_interrupts};
@@ -24,13 +25,11 @@ impl ChunkGroup {
     /// `None` for a scan of one table.
     pub fn new(scan: ColumnarScan) -> Option<Self> {
         let chunks: Vec<_> = scan.chunks().oids().into_iter().map(|chunk| (chunk, None)).collect();
-        (!chunks.is_empty()).then(|| Self {
-            scan,
-            first: scan.table(),
-            chunks,
-            claimed: AtomicUsize::new(0),
-            shared: None,
-        })
+        if chunks.is_empty() {
+            return None;
+        }
+        tables_in_use::protect_plan(scan.node().executor(), Partitions::Listed);
+        Some(Self { scan, first: scan.table(), chunks, claimed: AtomicUsize::new(0), shared: None })
     }
 
     /// Points the node to the next chunk; false if there is none.

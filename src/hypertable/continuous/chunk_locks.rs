@@ -12,13 +12,14 @@ use crate::hypertable::definition::TimeColumn;
 use crate::hypertable::span::Span;
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::error::OrochiError;
+use crate::pg::executor::tables_in_use;
 use crate::pg::node::plan_notes::{self, Note};
-use crate::pg::node::{Planner, Ref};
-use crate::pg::pg_sys::{Oid, PlannedStmt, QueryDesc};
+use crate::pg::node::{NodeList, Planner, Ref};
+use crate::pg::pg_sys::{List, Oid, PlannedStmt, QueryDesc};
 use crate::pg::storage::locks;
 use crate::pg::transaction::query_snapshot;
 use crate::pg::transaction::snapshot::Snap;
-use crate::pg::{LockMode, OpenRel, partition};
+use crate::pg::{LockMode, OpenRel, compat, partition};
 use pgrx::{PgSqlErrorCode, pg_guard};
 
 /// Notes in a plan that it is expected to read these buckets.
@@ -48,26 +49,31 @@ fn lock_chunks(table: Oid, times: &Ranges) -> Vec<Oid> {
 
 fn lock_sources(aggregate: &Aggregate, buckets: &Ranges) -> Vec<Oid> {
     let stale = if aggregate.materialized_only { Ranges::default() } else { state::locally_stale(aggregate, buckets) };
-    match &aggregate.shape().parent {
-        _ if stale.is_empty() => Vec::new(),
+    let chunks = match &aggregate.shape().parent {
+        _ if stale.is_empty() => return Vec::new(),
         None => lock_chunks(aggregate.shape().hypertable, &stale),
         Some(parent) => {
             let below = stale.spans().map(|span| parent.shape().buckets.starting_in(span)).collect();
             [lock_chunks(parent.storage, &stale), lock_sources(parent, &below)].concat()
         }
-    }
+    };
+    // The hypertable stands for the chunks of other nodes.
+    chunks.into_iter().chain(aggregate.shape().tables()).collect()
 }
 
+/// Returns the OIDs of the tables that stale buckets need, for [`after_start`].
+///
 /// # Safety
 /// `query` must be about to start.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn before_start(query: *mut QueryDesc) {
+pub unsafe extern "C-unwind" fn before_start(query: *mut QueryDesc) -> *mut List {
     // SAFETY: the query has a plan, and a registered snapshot if it reads tables. Nothing has used that yet.
     unsafe {
         let notes: Vec<_> = plan_notes::values(Ref::of((*query).plannedstmt), Note::AggregateRead).collect();
-        if notes.is_empty() || snapshot::isolation() != Isolation::Statement || query_snapshot::is_shared(query) {
-            return;
+        if notes.is_empty() {
+            return std::ptr::null_mut();
         }
+        let can_renew = snapshot::isolation() == Isolation::Statement && !query_snapshot::is_shared(query);
         let lock = |note: &[u32]| {
             let tick = |index: usize| i64::from(note[index]) << 32 | i64::from(note[index + 1]);
             let aggregate = Aggregate::of_part(note[0].into())?;
@@ -75,18 +81,31 @@ pub unsafe extern "C-unwind" fn before_start(query: *mut QueryDesc) {
         };
         // A newer snapshot may have more stale buckets. This ends, because a locked chunk is not rewritten again.
         loop {
-            let mut chunks = notes.chunks_exact(5).filter_map(lock).flatten();
-            if !chunks.any(|chunk| relations::is_rewritten_since(chunk, Snap::new((*query).snapshot)))
-                || !placement::renew_snapshot(query)
-            {
-                break;
+            let tables = Vec::from_iter(notes.chunks_exact(5).filter_map(lock).flatten());
+            let is_rewritten = |table: &Oid| relations::is_rewritten_since(*table, Snap::new((*query).snapshot));
+            if !can_renew || !tables.iter().any(is_rewritten) || !placement::renew_snapshot(query) {
+                return NodeList::of_oids(tables).raw();
             }
         }
     }
 }
 
+/// Protects those tables from the session's own DDL, which their locks do not stop.
+///
+/// # Safety
+/// `query` must have started, and `tables` be the result of [`before_start`].
+#[pg_guard]
+pub unsafe extern "C-unwind" fn after_start(query: *mut QueryDesc, tables: *mut List) {
+    // SAFETY: the ExecutorStart hook passes its descriptor, and the list of OIDs is in its memory context.
+    let (query, tables) = unsafe { (Ref::of(query), compat::oid_list(tables)) };
+    if let Some(executor) = query.executor() {
+        tables_in_use::protect(executor, tables);
+    }
+}
+
 /// For a plan that computes stale buckets, in case [`before_start`] has not foreseen a chunk or could not renew the snapshot.
 pub fn check(aggregate: &Aggregate, plan: Ref<PlannedStmt>, snapshot: Snap) -> Result<(), OrochiError> {
+    tables_in_use::check_own_rewrites(plan, snapshot)?;
     // At the other levels, the defining query would see the same.
     if snapshot::isolation() != Isolation::Statement {
         return Ok(());

@@ -45,7 +45,7 @@ impl Listener {
     }
 }
 
-/// Like [`Listener::count`], for changes of any relation, function or schema.
+/// Like [`Listener::count`], for changes of any relation, function or schema, and for [`super::name_changes`].
 pub fn count_with_functions() -> u64 {
     static RELATIONS: Listener = Listener::new(drop);
     static REGISTERED: Once = Once::new();
@@ -59,7 +59,7 @@ pub fn count_with_functions() -> u64 {
     // SAFETY: the callback raises nothing, and the library is never unloaded.
     let register = |cache| unsafe { pg_sys::CacheRegisterSyscacheCallback(cache as i32, Some(count), 0.into()) };
     REGISTERED.call_once(|| caches.into_iter().for_each(register));
-    RELATIONS.count() + FUNCTIONS.get()
+    RELATIONS.count() + FUNCTIONS.get() + super::name_changes::version()
 }
 
 /// A point in time, after which relations may have been invalidated.

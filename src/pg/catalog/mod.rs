@@ -16,6 +16,7 @@ pub mod label;
 pub mod large_object;
 pub mod lookup;
 pub mod memo;
+pub mod name_changes;
 pub mod names;
 pub mod object_access;
 pub mod operator_schemas;

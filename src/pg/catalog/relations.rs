@@ -63,6 +63,15 @@ pub fn has_changed_storage(relation: Oid) -> bool {
 
 /// Whether another transaction has given a locked table a new file since an MVCC snapshot.
 pub fn is_rewritten_since(table: Oid, snapshot: Snap) -> bool {
+    had_other_file(table, snapshot) && !OpenRel::table(table, LockMode::AccessShare).rel().is_new_in_transaction()
+}
+
+/// The same for this transaction.
+pub fn is_rewritten_by_me_since(table: Oid, snapshot: Snap) -> bool {
+    OpenRel::again(table).is_some_and(|open| open.rel().is_new_in_transaction()) && had_other_file(table, snapshot)
+}
+
+fn had_other_file(table: Oid, snapshot: Snap) -> bool {
     let Some(current) = class(table).filter(|class| class.relkind as u8 == pg_sys::RELKIND_RELATION) else {
         return false;
     };
@@ -74,7 +83,6 @@ pub fn is_rewritten_since(table: Oid, snapshot: Snap) -> bool {
         })
     };
     files.iter().any(|file| *file != current.relfilenode)
-        && !OpenRel::table(table, LockMode::AccessShare).rel().is_new_in_transaction()
 }
 
 /// The qualified and quoted name. Raises an error if the relation is gone.

@@ -24,6 +24,7 @@ pub mod staged_statement;
 mod state;
 pub mod stored_row;
 pub mod substatement;
+pub mod tables_in_use;
 pub mod trigger_depth;
 mod tuplestore;
 pub mod unary_expression;

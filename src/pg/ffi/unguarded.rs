@@ -104,6 +104,8 @@ unsafe extern "C-unwind" {
     );
     /// Completes a query: fires AFTER triggers (executor/executor.h).
     pub fn standard_ExecutorFinish(query: *mut pg_sys::QueryDesc);
+    /// Frees a query's executor state (executor/executor.h).
+    pub fn standard_ExecutorEnd(query: *mut pg_sys::QueryDesc);
     /// Executes a utility statement (tcop/utility.h).
     pub fn standard_ProcessUtility(
         statement: *mut pg_sys::PlannedStmt,

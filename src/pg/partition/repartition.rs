@@ -8,6 +8,7 @@ pub mod storage;
 
 use super::CONSTANT_KEY;
 use super::stand_in::{address, change_class, change_row};
+use crate::pg::executor::tables_in_use;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::{LockMode, OpenRel, Rel, compat};
 use std::ffi::{CStr, CString};
@@ -40,7 +41,7 @@ pub fn partition_by(table: Oid, strategy: Strategy, column: pg_sys::AttrNumber, 
     // SAFETY: relations are open while their storage is dropped, which happens at commit. The entries of the relation cache learn of their new
     // kinds first: until then nothing that is rebuilt may look for files.
     unsafe {
-        pg_sys::CheckTableNotInUse(open.rel().raw(), function.as_ptr());
+        tables_in_use::require_unused(&open, function);
         remove_statistics(open.rel(), &indexes);
         pg_sys::RelationClearMissing(open.rel().raw());
         for index in indexes {
@@ -72,7 +73,7 @@ pub fn replace_key(table: Oid, strategy: Strategy, column: pg_sys::AttrNumber, f
     let (class, internal) = (pg_sys::RelationRelationId, pg_sys::DependencyType::DEPENDENCY_INTERNAL);
     // SAFETY: nobody uses the table, and its catalog rows become visible together. Only key columns depend internally on a user's table.
     unsafe {
-        pg_sys::CheckTableNotInUse(open.rel().raw(), function.as_ptr());
+        tables_in_use::require_unused(&open, function);
         pg_sys::RemovePartitionKeyByRelId(table);
         pg_sys::deleteDependencyRecordsForClass(class, table, class, internal as _);
         store_key(table, strategy, column);

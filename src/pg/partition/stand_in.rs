@@ -1,5 +1,6 @@
 //! A stand-in table that takes over another table's files, without copying rows, while that table is converted.
 
+use crate::pg::executor::tables_in_use;
 use crate::pg::ffi::externs::guarded;
 use crate::pg::pg_sys::{self, LOCKMODE, Oid};
 use crate::pg::{LockMode, OpenRel, compat};
@@ -45,7 +46,7 @@ impl StandIn {
         // SAFETY: both tables are open, unused and locked exclusively. Their files and cache entries are swapped as in CLUSTER.
         unsafe {
             let open = OpenRel::table(table, LockMode::NoLock);
-            pg_sys::CheckTableNotInUse(open.rel().raw(), function.as_ptr());
+            tables_in_use::require_unused(&open, function);
             let form = &*(*open.rel().raw()).rd_rel;
             let (space, method, persistence) = (form.reltablespace, form.relam, form.relpersistence);
             let own = make_new_heap(table, space, method, persistence, pg_sys::AccessExclusiveLock as LOCKMODE);

@@ -154,3 +154,29 @@ pub fn runs_query_or_call() -> bool {
     // SAFETY: the pointer is null or a portal in use, which cannot be dropped.
     unsafe { pg_sys::ActivePortal.as_ref() }.is_some_and(|portal| tags.contains(&portal.commandTag))
 }
+
+/// Does what the protocol's Close message does, which libpq cannot send before version 17.
+pub fn close_unnamed_portal() {
+    // SAFETY: the portal is used only right after its lookup, and PostgreSQL refuses to drop one that is running.
+    unsafe {
+        let portal = pg_sys::GetPortalByName(c"".as_ptr());
+        if !portal.is_null() {
+            pg_sys::PortalDrop(portal, false);
+        }
+    }
+}
+
+/// Whether a plan is that of a query which the client has sent, and no part of another statement. Raises nothing.
+pub fn is_client_plan(plan: *const pg_sys::PlannedStmt) -> bool {
+    if active_portal().is_none_or(|portal| portal.is_cursor || portal.is_from_function) {
+        return false;
+    }
+    // SAFETY: a portal is active, and its list of plans is null or has at least one member.
+    unsafe {
+        let portal = &*pg_sys::ActivePortal;
+        // EXECUTE runs its plan in a hidden portal with a name.
+        let is_nested = !portal.visible && *portal.name != 0;
+        let last = portal.stmts.as_ref().map(|plans| (*plans.elements.add(plans.length as usize - 1)).ptr_value);
+        !is_nested && last == Some(plan.cast_mut().cast())
+    }
+}

@@ -100,6 +100,7 @@ pub unsafe extern "C-unwind" fn end(text: *const c_char, query: *mut Query) {
         pg_sys::AtEOXact_GUC(true, analysis.settings_level);
         privileges::mark(query, analysis.check_as);
         privileges::restrict_to_supplied(query, CStr::from_ptr(text));
+        crate::pg::catalog::name_changes::watch(crate::pg::node::Ref::of(query).node());
         rules::suspend_for(crate::pg::node::Ref::of(query));
     }
 }

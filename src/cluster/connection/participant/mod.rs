@@ -195,6 +195,10 @@ fn handle(message: Message) -> Result<(), OrochiError> {
             )
         }
         Message::Deliver { process, token, steps } => relay::deliver_here(process, token, &steps),
+        Message::ClosePortal => {
+            server::backend::close_unnamed_portal();
+            Ok(())
+        }
         Message::FireDeferred | Message::Finish => {
             setting_changes::record(&|| output_styles::with_adopted(&relay::deferred::fire_here));
             if matches!(message, Message::Finish) {

@@ -8,6 +8,7 @@ use crate::cluster::connection::protocol::{Caller, Origin, Session};
 use crate::cluster::connection::reply::Reply;
 use crate::cluster::connection::{acquire, context};
 use crate::cluster::map::{self, NodeId};
+use crate::pg::catalog::name_changes;
 use crate::pg::client::row_buffer::TextResult;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::ScratchContext;
@@ -35,7 +36,8 @@ const PORTABLE_SETTINGS: [(&CStr, &CStr); 4] = [
     (c"array_nulls", c"on"),
 ];
 
-type Plans = LruCache<(String, CheckAs, Shape), TextQuery>;
+/// The last part of the key is the [`name_changes::version`].
+type Plans = LruCache<(String, CheckAs, Shape, u64), TextQuery>;
 
 thread_local! {
     static DEPTH: Cell<usize> = const { Cell::new(0) };
@@ -159,7 +161,7 @@ fn run_here(request: &Request) -> Result<TextResult, OrochiError> {
         Body::Sql(text) => text_query::execute(text, &request.parameters),
         Body::Deparsed { text, target_role, source_role, shape } => {
             let statement = Deparsed { text, check_as: check_as(target_role, source_role) };
-            let key = shape.map(|shape| (text.clone(), statement.check_as, shape));
+            let key = shape.map(|shape| (text.clone(), statement.check_as, shape, name_changes::version()));
             // A plan is not in the cache while it runs, so it is neither evicted nor kept after an error.
             let cached = key.as_ref().and_then(|key| PLANS.with_borrow_mut(|plans| plans.pop(key)));
             let query = cached.map_or_else(|| TextQuery::prepare(statement), Ok)?;
@@ -179,6 +181,7 @@ fn forward(request: &Request) -> Result<TextResult, OrochiError> {
     }
     // The sender may select one of its own snapshots there.
     link.point.set(0);
+    link.has_forwarded.set(true);
     let reply = match &request.body {
         Body::Sql(text) => Reply::new(link.clone(), link.launch(request.origin, text, &request.parameters)?),
         Body::Deparsed { text, target_role, source_role, shape } => {

@@ -17,16 +17,18 @@ use super::recheck::Source;
 use super::remote_explain::{property, show};
 use super::remote_row;
 use super::rows::RowBuffer;
+use crate::cluster::connection::SessionState;
 use crate::cluster::exchange::Exchange;
 use crate::cluster::map;
 use crate::cluster::read::remote_query::{Locking, executor_parameters};
 use crate::execution::custom_node::{self};
 use crate::pg::compat::custom_scan;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::executor::{CustomNode, ExecFlags, ExecNode, Executor, Explain, Slot, SlotKind, pass_through};
+use crate::pg::executor::tables_in_use::{self, Partitions};
+use crate::pg::executor::{CustomNode, ExecFlags, ExecNode, Explain, Slot, SlotKind, pass_through};
 use crate::pg::index::restart::{self, Progress};
-use crate::pg::node::{Ref, field, relids};
-use crate::pg::pg_sys::{self, CustomScan, CustomScanState, PlanState, RangeTblEntry, TupleTableSlot};
+use crate::pg::node::{Ref, relids};
+use crate::pg::pg_sys::{self, CustomScan, CustomScanState, PlanState, TupleTableSlot};
 use pgrx::pg_guard;
 use std::rc::Rc;
 
@@ -44,6 +46,9 @@ pub struct State {
     is_fetched: bool,
     is_limit_raised: bool,
     cache: LookupCache,
+    /// The role and settings with which `rows` and `cache` were fetched. Policies and STABLE functions depend on them,
+    /// and the query or a function may change them between two outer rows.
+    session: Option<SessionState>,
     /// Of a sorted scan, for the current parameters.
     merge: Option<Merge>,
     /// Lets a Limit restart a sorted scan whose vector indexes have found a row too late.
@@ -76,9 +81,9 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut pg_sy
     let child = children.pop_if(|_| !has_inputs);
     // Rows come in the child's slots or in our own.
     pass_through::declare_any_slot(node);
-    if fetcher.query.order.is_some() {
-        open_tables(node.plan(), node.executor(), flags);
-    }
+    // A child has the local partitions in the plan. Otherwise a nested query reads them.
+    let partitions = if child.is_some() { Partitions::Listed } else { Partitions::All };
+    tables_in_use::protect_plan(node.executor(), partitions);
     let relation = node.plan().scan.scanrelid;
     let source =
         Source::of(node.executor()).filter(|source| fetcher.query.recheck.is_some() && source.covers(relation));
@@ -94,23 +99,13 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut pg_sy
         is_fetched: false,
         is_limit_raised: false,
         cache: LookupCache::default(),
+        session: None,
         merge: None,
         progress,
         recheck: source.map(|source| (source, relation)),
     };
     // SAFETY: `create` has allocated the node for this state type.
     unsafe { custom_node::set_state(node.raw(), state) };
-}
-
-/// Opens the tables of a join, so that the session cannot alter or truncate them between two batches.
-fn open_tables(plan: Ref<CustomScan>, estate: Executor, flags: ExecFlags) {
-    for index in relids!(plan.custom_relids).iter() {
-        let entry = field!(estate.es_range_table).and_then(|entries| entries.member(index)?.cast::<RangeTblEntry>());
-        if entry.is_some_and(|entry| entry.is_relation()) {
-            // SAFETY: a table of the plan, which is locked. The executor closes it.
-            unsafe { pg_sys::ExecOpenScanRelation(estate.raw(), index.cast_unsigned(), flags.0) };
-        }
-    }
 }
 
 /// Not guarded: errors of the child, the filter and the projection pass through this frame, which owns nothing.
@@ -198,8 +193,10 @@ unsafe extern "C-unwind" fn next_remote_row(scan: *mut pg_sys::ScanState) -> *mu
     // SAFETY: ExecScan passes the node that `execute` gave it. The buffer lives as long as the query, parameter values until the next row.
     unsafe {
         let node = CustomNode::of(scan.cast());
-        let State { fetcher, inputs, rows, is_fetched, cache, merge, progress, recheck, .. } = state(node.raw());
+        let State { fetcher, inputs, rows, is_fetched, cache, session, merge, progress, recheck, .. } =
+            state(node.raw());
         let (slot, is_forward) = (node.scan_slot(), node.executor().is_forward());
+        session.get_or_insert_with(SessionState::get);
         if fetcher.query.order.is_some() {
             if is_forward && !rows.as_ref().is_some_and(RowBuffer::has_next) {
                 let before = node.executor().context().switch_to();
@@ -243,12 +240,16 @@ unsafe extern "C-unwind" fn rescan(node: *mut CustomScanState) {
             && executor_parameters(*value).into_iter().any(|number| changed.contains(number))
     };
     let has_new_input = state.inputs.note_changes(node.base());
+    let has_new_session = state.session.take_if(|old| *old != SessionState::get()).is_some();
     let is_stale = std::mem::take(&mut state.is_limit_raised)
+        || has_new_session
         || has_new_input
         || state.merge.as_ref().is_some_and(Merge::needs_restart)
         || state.recheck.is_some()
         || query.expressions().iter().any(has_changed);
-    if query.bulk.as_ref().is_some_and(|bulk| query.parameters[..bulk.parameters].iter().any(has_changed)) {
+    if has_new_session
+        || query.bulk.as_ref().is_some_and(|bulk| query.parameters[..bulk.parameters].iter().any(has_changed))
+    {
         state.cache.reset();
     }
     state.is_fetched &= !is_stale;

@@ -63,6 +63,7 @@ impl RemoteCall {
         if let Some(obstacle) = session_use::find(function).or(control.filter(|_| kind != Kind::Procedure)) {
             return Err(format!("It or a function that it calls mentions {obstacle}."));
         }
+        all.iter().map(|(_, kind)| *kind).chain(declared).for_each(catalog::name_changes::watch_type);
         let mut numbers = 1..;
         let values = all.iter().filter_map(|(mode, value_type)| {
             let value = match mode {
@@ -153,6 +154,14 @@ fn read(
     mut receive: impl FnMut(&mut [Datum], &mut [bool]),
 ) -> Result<(), OrochiError> {
     while let Some(answer) = reply.next()? {
+        if answer.rows() > 0 && answer.columns() != decoders.iter().flatten().count() {
+            return Err(OrochiError::OperationFailed {
+                what: "could not read the result of a delegated call".into(),
+                sqlstate: pgrx::PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,
+                detail: "Its row type was altered during the call.".into(),
+                hint: Some("Retry the transaction."),
+            });
+        }
         let _scratch = frees_rows.then(ScratchContext::enter);
         for row in 0..answer.rows() {
             let mut texts = (0..answer.columns()).map(|column| answer.value(row, column));

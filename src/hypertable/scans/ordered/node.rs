@@ -7,6 +7,7 @@ use crate::execution::columnar_scan::lineage::column_of;
 use crate::hypertable::definition::TimeColumn;
 use crate::hypertable::span::{Coverage, Span};
 use crate::pg::error::OrochiError;
+use crate::pg::executor::tables_in_use::{self, Partitions};
 use crate::pg::executor::{CustomNode, Descriptor, ExecFlags, Executor, NodeExplain, Slot, SlotKind, Tuplestore};
 use crate::pg::memory::ScratchContext;
 use crate::pg::node::{NodeRef, Planner, construct, field, nodes};
@@ -34,6 +35,7 @@ pub struct State {
 }
 
 fn begin(node: CustomNode, _: ExecFlags) -> Result<State, OrochiError> {
+    tables_in_use::protect_plan(node.executor(), Partitions::Listed);
     State::new(node).ok_or_else(|| OrochiError::Internal("invalid OrderedChunkScan plan".into()))
 }
 

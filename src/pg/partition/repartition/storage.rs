@@ -1,6 +1,7 @@
 //! Replaces a table's storage in place. The changes are transactional, fire no trigger and are not decoded.
 
 use crate::pg::catalog::relations;
+use crate::pg::executor::tables_in_use;
 use crate::pg::ffi::externs::guarded;
 use crate::pg::partition::stand_in::{address, change_class};
 use crate::pg::pg_sys::{self, DependencyType, Oid};
@@ -15,8 +16,7 @@ guarded! {
 /// Locks a table exclusively, and fails if this session is using it. The error names `function`.
 pub fn lock_unused(table: Oid, function: &CStr) -> OpenRel {
     let open = OpenRel::table(table, LockMode::AccessExclusive);
-    // SAFETY: the table is open, and the name is terminated.
-    unsafe { pg_sys::CheckTableNotInUse(open.rel().raw(), function.as_ptr()) };
+    tables_in_use::require_unused(&open, function);
     open
 }
 
