@@ -278,10 +278,10 @@ def test_tool(servers, tool, kind):
         try:
             TOOLS[tool][2](nodes, session)
         except (Refused, psycopg2.Error) as error:
-            assert cell == "untested" or cell.startswith("error: ") and cell.removeprefix("error: ").strip("`") in str(error), error
+            assert cell.startswith("error: ") and cell.removeprefix("error: ").strip("`") in str(error), error
             assert nodes[0].query(ROWS) == (AFTER if tool == "pglogical provider" else BEFORE)
         else:
-            assert cell in ("works", "untested")
+            assert cell == "works"
             assert nodes[0].query(ROWS) == AFTER
 
 
