@@ -39,9 +39,9 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
             reserve::require();
             cluster::unseen::check_query(query);
         }
-        let mut aggregate_sources = std::ptr::null_mut();
+        let mut aggregate_sources = None;
         if may_be_distributed && !(*(*query).plannedstmt).invalItems.is_null() {
-            aggregate_sources = continuous::chunk_locks::before_start(query);
+            aggregate_sources = Some(continuous::chunk_locks::before_start(query));
         }
         let snapshots = cluster::snapshot::may_concern(flags).then(|| {
             reserve::require();
@@ -71,8 +71,8 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
         let next = PREVIOUS.get().and_then(|p| p.executor_start).unwrap_or(unguarded::standard_ExecutorStart);
         let ops_requests = columnar::ops_requests();
         next(query, flags);
-        if !aggregate_sources.is_null() {
-            continuous::chunk_locks::after_start(query, aggregate_sources);
+        if let Some(tables) = aggregate_sources {
+            continuous::chunk_locks::after_start(query, tables);
         }
         if !new_plan.is_null() {
             stale_plans::free_with_query(query, new_plan);

@@ -151,6 +151,17 @@ def test_open_cursor_protects_remote_chunks(create):
             ok(session, "ROLLBACK")
 
 
+def test_open_cursor_protects_stale_buckets_of_other_nodes(create):
+    sessions = create("CREATE TABLE t (k int, at int NOT NULL)")
+    ok(sessions[1], "SELECT orochi.create_hypertable('t', 'at', 10); INSERT INTO t SELECT 1, generate_series(1, 50)")
+    ok(sessions[1], "CREATE MATERIALIZED VIEW counts WITH (timescaledb.continuous) AS SELECT orochi.time_bucket(10, at) AS at, count(*) FROM t GROUP BY 1")
+    ok(sessions[1], "INSERT INTO t VALUES (1, 15)")
+    for session in sessions[1:]:
+        ok(session, "BEGIN; DECLARE c CURSOR FOR SELECT * FROM counts WHERE at = 10")
+        assert perform(session, "SELECT orochi.drop_chunks('t', newer_than => 0)").error[0] == "55006"
+        ok(session, "ROLLBACK")
+
+
 FIELDS = ("sqlstate", "message_primary", "message_detail", "message_hint", "schema_name", "table_name", "column_name", "datatype_name",
           "constraint_name", "internal_query", "internal_position")
 FAILURES = {

@@ -46,4 +46,4 @@ def test_stale_buckets(session, level):
     ok(session, f"INSERT INTO m VALUES (2550, 1); SET default_transaction_isolation = '{level}'")
     for change in (*CHANGES, COMPRESS):
         assert during(session, "TABLE sums", change) == "55006", change
-    assert during(session, "TABLE sums", "PERFORM orochi.compress_chunk('m_0')") == 300
+    assert during(session, "TABLE sums", "PERFORM orochi.compress_chunk('m_0')") == (300 if level == "READ COMMITTED" else "55006")

@@ -6,15 +6,16 @@
 use super::aggregate::Aggregate;
 use super::ranges::Ranges;
 use super::state;
+use crate::cluster::definition::Distribution;
 use crate::cluster::placement;
 use crate::cluster::snapshot::{self, Isolation};
 use crate::hypertable::definition::TimeColumn;
 use crate::hypertable::span::Span;
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::error::OrochiError;
-use crate::pg::executor::tables_in_use;
+use crate::pg::executor::tables_in_use::{self, Partitions};
 use crate::pg::node::plan_notes::{self, Note};
-use crate::pg::node::{NodeList, Planner, Ref};
+use crate::pg::node::{NodeList, Planner, Ref, field};
 use crate::pg::pg_sys::{List, Oid, PlannedStmt, QueryDesc};
 use crate::pg::storage::locks;
 use crate::pg::transaction::query_snapshot;
@@ -49,16 +50,14 @@ fn lock_chunks(table: Oid, times: &Ranges) -> Vec<Oid> {
 
 fn lock_sources(aggregate: &Aggregate, buckets: &Ranges) -> Vec<Oid> {
     let stale = if aggregate.materialized_only { Ranges::default() } else { state::locally_stale(aggregate, buckets) };
-    let chunks = match &aggregate.shape().parent {
-        _ if stale.is_empty() => return Vec::new(),
+    match &aggregate.shape().parent {
+        _ if stale.is_empty() => Vec::new(),
         None => lock_chunks(aggregate.shape().hypertable, &stale),
         Some(parent) => {
             let below = stale.spans().map(|span| parent.shape().buckets.starting_in(span)).collect();
             [lock_chunks(parent.storage, &stale), lock_sources(parent, &below)].concat()
         }
-    };
-    // The hypertable stands for the chunks of other nodes.
-    chunks.into_iter().chain(aggregate.shape().tables()).collect()
+    }
 }
 
 /// Returns the OIDs of the tables that stale buckets need, for [`after_start`].
@@ -70,10 +69,10 @@ pub unsafe extern "C-unwind" fn before_start(query: *mut QueryDesc) -> *mut List
     // SAFETY: the query has a plan, and a registered snapshot if it reads tables. Nothing has used that yet.
     unsafe {
         let notes: Vec<_> = plan_notes::values(Ref::of((*query).plannedstmt), Note::AggregateRead).collect();
-        if notes.is_empty() {
+        if notes.is_empty() || snapshot::isolation() != Isolation::Statement {
             return std::ptr::null_mut();
         }
-        let can_renew = snapshot::isolation() == Isolation::Statement && !query_snapshot::is_shared(query);
+        let can_renew = !query_snapshot::is_shared(query);
         let lock = |note: &[u32]| {
             let tick = |index: usize| i64::from(note[index]) << 32 | i64::from(note[index + 1]);
             let aggregate = Aggregate::of_part(note[0].into())?;
@@ -98,8 +97,20 @@ pub unsafe extern "C-unwind" fn before_start(query: *mut QueryDesc) -> *mut List
 pub unsafe extern "C-unwind" fn after_start(query: *mut QueryDesc, tables: *mut List) {
     // SAFETY: the ExecutorStart hook passes its descriptor, and the list of OIDs is in its memory context.
     let (query, tables) = unsafe { (Ref::of(query), compat::oid_list(tables)) };
-    if let Some(executor) = query.executor() {
-        tables_in_use::protect(executor, tables);
+    let Some((executor, plan)) = query.executor().zip(field!(query.plannedstmt)) else { return };
+    tables_in_use::protect(executor, tables, Partitions::Listed);
+    let storages = plan_notes::values(plan, Note::AggregateRead).step_by(5);
+    for aggregate in storages.filter_map(|storage| Aggregate::of_part(storage.into())) {
+        let shape = aggregate.shape();
+        // An older snapshot, or another node's part of the log, may have other stale buckets.
+        let is_uncertain =
+            snapshot::isolation() != Isolation::Statement || Distribution::of(shape.hypertable).is_some();
+        let mut whole = shape.joined.clone();
+        if is_uncertain {
+            let below = std::iter::successors(shape.parent.as_deref(), |level| level.shape().parent.as_deref());
+            whole.extend(below.map(|level| level.storage).chain([shape.hypertable]));
+        }
+        tables_in_use::protect(executor, whole, Partitions::All);
     }
 }
 

@@ -104,8 +104,10 @@ pub fn protect_plan(executor: Executor, partitions: Partitions) {
 }
 
 /// The same for tables that are not in the plan.
-pub fn protect(executor: Executor, tables: Vec<Oid>) {
-    add(executor, None, tables, Partitions::Listed);
+pub fn protect(executor: Executor, tables: Vec<Oid>, partitions: Partitions) {
+    if !tables.is_empty() {
+        add(executor, None, tables, partitions);
+    }
 }
 
 fn add(executor: Executor, plan_of: Option<*mut pg_sys::EState>, tables: Vec<Oid>, partitions: Partitions) {
