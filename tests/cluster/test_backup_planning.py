@@ -14,7 +14,7 @@ DAY = 24 * 3600
 
 @pytest.fixture(name="ctl")
 def modules(load):  # noqa: F811
-    names = "backup_config", "backup_service", "catalog", "cli", "deployment", "progress", "restore_journal"
+    names = "arguments", "backup_config", "backup_service", "catalog", "deployment", "progress", "restore_journal"
     return argparse.Namespace(**{name: load(name) for name in names}, Failure=load("common").Failure)
 
 
@@ -80,8 +80,9 @@ def test_input_of_the_operator(ctl, tmp_path, monkeypatch):
     for refusal in ("yes\n", False), ("y\n", True), ("", True):
         with pytest.raises(ctl.Failure, match="nothing was changed"):
             confirm(*refusal)
-    assert list(map(ctl.cli.timestamp, ["1970-01-02 00:00 UTC", "1970-01-02T05:30:01.5+05:30", "1970-01-01 23:00:00-01"])) == [DAY, DAY + 1.5, DAY]
-    for parse, text in (ctl.cli.timestamp, "2027-01-31 14:05"), (ctl.cli.repository, "backups"), (ctl.cli.repository, "/a\nb"), (ctl.cli.duration, "0s"):
+    assert list(map(ctl.arguments.timestamp, ["1970-01-02 00:00 UTC", "1970-01-02T05:30:01.5+05:30", "1970-01-01 23:00:00-01"])) == [DAY, DAY + 1.5, DAY]
+    types = ctl.arguments
+    for parse, text in (types.timestamp, "2027-01-31 14:05"), (types.repository, "backups"), (types.repository, "/a\nb"), (types.duration, "0s"):
         with pytest.raises(argparse.ArgumentTypeError):
             parse(text)
     for line in "hunter2", "pg1-path=hunter2", "repo1-retention-archive=1":
