@@ -2,6 +2,7 @@
 
 import configparser
 import contextlib
+import os
 import re
 import select
 import shutil
@@ -15,7 +16,7 @@ from pathlib import Path
 import pytest
 from psycopg2 import errors
 
-from harness import machines, moves, objects, process, settings, tellers
+from harness import machines, moves, namespaces, objects, process, settings, tellers
 from harness.cluster import Cluster
 from harness.server import Server
 from harness.session import ok, perform, perform_within
@@ -23,8 +24,6 @@ from harness.session import ok, perform, perform_within
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="heap is tested against heap")
 
 PAGE = (Path(__file__).resolve().parents[2] / "docs/reference/manual-backup.md").read_text(encoding="utf-8")
-#: The first release of pgBackRest that is used with each major.
-PGBACKREST = {15: (2, 41), 16: (2, 46), 17: (2, 53), 18: (2, 56)}
 TIMEOUT = 120
 
 
@@ -92,9 +91,12 @@ def cron_command(kind):
 
 def require_pgbackrest(installation):
     assert shutil.which("pgbackrest"), "pgBackRest is not installed: run scripts/setup tests"
-    version = process.run(["pgbackrest", "version"], Path("/")).stdout.strip()
-    if tuple(map(int, re.findall(r"\d+", version))) < PGBACKREST[installation.major]:
-        pytest.skip(f"{version} does not support PostgreSQL {installation.major}")
+    program = namespaces.pgbackrest_for(installation.bindir)
+    if not program:
+        pytest.skip(f"the system's pgBackRest does not support PostgreSQL {installation.major}: run scripts/setup pgbackrest")
+    # For the servers that start from now on.
+    if program != Path(shutil.which("pgbackrest")):
+        os.environ["PATH"] = f"{program.parent}:{os.environ['PATH']}"
 
 
 @pytest.fixture(scope="module", name="nodes")

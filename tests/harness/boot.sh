@@ -1,5 +1,5 @@
 # Runs as process 1 of new namespaces: mounts a machine's private files from the directory $1, and starts systemd.
-# $2 lists the directories that get an overlay, and $3 is a program for the PATH, if any.
+# $2 lists the directories that get an overlay, $3 is a program for the PATH, and $4 replaces the system's pgBackRest. The last two may be empty.
 set -eu
 cd "$1"
 mount --make-rprivate /
@@ -10,6 +10,7 @@ for directory in $2; do
   mkdir -p "upper$directory" "work$directory"
   mount -t overlay overlay -o "lowerdir=$directory,upperdir=upper$directory,workdir=work$directory" "$directory"
 done
+[ "${4:-/usr/bin/pgbackrest}" = /usr/bin/pgbackrest ] || mount --bind "$4" /usr/bin/pgbackrest
 cp --remove-destination hosts /etc/hosts
 # The only units are PostgreSQL's and empty targets, so the boot does nothing else.
 units=/lib/systemd/system

@@ -1,6 +1,7 @@
 """Machines that run systemd in their own namespaces, on a private network. Needs root, cgroup2 and overlayfs."""
 
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -10,6 +11,10 @@ from pathlib import Path
 from . import process, settings
 
 _DIES_WITH_PARENT = ["setpriv", "--pdeathsig", "KILL"]
+#: The first release of pgBackRest that is used with each major.
+_PGBACKREST_VERSIONS = {15: (2, 41), 16: (2, 46), 17: (2, 53), 18: (2, 56)}
+#: From scripts/setup pgbackrest.
+_NEWER_PGBACKREST = (Path(__file__).resolve().parents[2] / ".build/pgbackrest/bin/pgbackrest").resolve()
 
 
 def _run(*command, **options):
@@ -27,6 +32,16 @@ def is_supported():
     programs = ("ip", "nsenter", "openssl", "pg_lsclusters", "/lib/systemd/systemd")
     return bool(os.geteuid() == 0 and all(map(shutil.which, programs)) and _own_cgroup() and os.access(_own_cgroup(), os.W_OK)
                 and subprocess.run(["unshare", "--net", "--mount", "true"], capture_output=True).returncode == 0)
+
+
+def pgbackrest_for(bindir):
+    """The system's pgBackRest if it supports that server, else the one of scripts/setup, else None."""
+    major = int(re.search(r"\d+", _run(bindir / "postgres", "--version"))[0])
+    for program in filter(None, map(shutil.which, ("pgbackrest", _NEWER_PGBACKREST))):
+        version = tuple(map(int, re.findall(r"\d+", _run(program, "version"))))
+        if version >= _PGBACKREST_VERSIONS[major]:
+            return Path(program)
+    return None
 
 
 def connection_string(output):
@@ -67,6 +82,7 @@ class Machine:
         network = self.network
         self.cgroup.mkdir()
         files = ["/etc /var/lib /usr", ""] if network.package else ["/etc /var/lib", network.bindir / "orochi_ctl"]
+        files.append(network.pgbackrest or "")
         self.parent = subprocess.Popen(
             [*_DIES_WITH_PARENT, "sh", "-ec", 'echo $$ > "$0"; exec "$@"', self.cgroup / "cgroup.procs",
              "unshare", "--net", "--mount", "--pid", "--ipc", "--uts", "--cgroup", "--mount-proc", "--kill-child",
@@ -117,6 +133,8 @@ class Network:
 
     def __init__(self, hosts, password, bindir, package=None):
         self.password, self.bindir, self.package = password, bindir, package
+        #: The machines that boot from now on have this program as /usr/bin/pgbackrest.
+        self.pgbackrest = pgbackrest_for(bindir)
         self.root = Path(tempfile.mkdtemp(prefix="orochi-machines-", dir=settings.RUN_DIR))
         self.machines = [Machine(self, number, host) for number, host in enumerate(hosts, 1)]
 
