@@ -23,6 +23,8 @@ QUEUED = """SELECT json_object_agg(left(name, -6), true) FROM pg_ls_archive_stat
     WHERE name LIKE '%.ready' AND current_setting('archive_mode') <> 'off'"""
 HISTORY = "SELECT json_build_object('text', pg_read_file('pg_wal/' || :'timeline' || '.history', 0, 10000000, true))"
 QUERY_TIMEOUT = 30
+#: Tells archive_push.py that the file is part of the node's history, although this server is not its primary.
+RESCUE_VARIABLE = "OROCHI_RESCUE"
 
 
 class Archiver:
@@ -44,7 +46,8 @@ class Archiver:
             return False
         values = {"%p": str(path), "%f": name, "%r": "0" * 24, "%%": "%"}
         command = re.sub(r"%[pfr%]", lambda match: values[match[0]], self.settings[setting])
-        with subprocess.Popen(command, shell=True, cwd=self.instance.data, stdin=subprocess.DEVNULL, start_new_session=True) as process:
+        environment = os.environ | {RESCUE_VARIABLE: "1"}
+        with subprocess.Popen(command, shell=True, cwd=self.instance.data, env=environment, stdin=subprocess.DEVNULL, start_new_session=True) as process:
             try:
                 return process.wait(self.timeout) == 0
             except subprocess.TimeoutExpired:

@@ -2,23 +2,29 @@
 
 import argparse
 import json
+import os
 import re
 from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 
 from .common import Failure, Json
-from .deployment import ETC, MANIFEST, SOCKETS, Deployment
+from .deployment import ETC, MANIFEST, SOCKETS, USER, Deployment
+from .generations import INITIAL
 
 #: Empty after backup disable.
 BACKUP_FILE = "backup.json"
 #: In each data directory, for the extension's health check and object retention.
 STATUS_FILE = "orochi_backup.json"
+#: Likewise: the WAL that was given up during an outage of the repository.
+DISCARDED_FILE = "orochi_discarded_wal.json"
+#: In the data directories of restore --copy: the repository of the original.
+COPY_FILE = "orochi_copy.json"
 PGBACKREST_FILE = "pgbackrest.conf"
 AUTHORITY_FILE = "repository-ca.crt"
 DAY = 24 * 3600
 #: The options of pgBackRest that do not interfere with those that orochi_ctl sets.
 ALLOWED_OPTION = re.compile(r"repo1-(s3-(?!bucket)|storage-|cipher-|bundle|block).*|compress-.*|process-max|buffer-size|(io|db|protocol|archive)-timeout")
-SCHEDULE = ("keep_days", "backup_interval", "full_interval", "point_interval", "start_at")
+SCHEDULE = ("keep_days", "backup_interval", "full_interval", "point_interval", "start_at", "wal_limit")
 
 
 def config_directory() -> Path:
@@ -41,6 +47,11 @@ class BackupConfig:
     start_at: int = 2 * 3600
     #: For a server outside a deployment: its `data` directory, systemd `unit` and `database`.
     standalone: dict[str, str] = field(default_factory=dict)
+    #: Megabytes of WAL that a server keeps while archiving fails. None is a share of its volume.
+    wal_limit: int | None = None
+    generation: str = INITIAL
+    #: The earlier generations that this one continues, beginning with the oldest.
+    ancestors: list[str] = field(default_factory=list)
 
     @staticmethod
     def parse(record: Json) -> "BackupConfig":
@@ -67,7 +78,7 @@ class BackupConfig:
             raise Failure("backups are not set up on this machine: pass --repository")
         config = earlier or BackupConfig(options.repository)
         if options.repository not in (None, config.repository):
-            config = replace(config, repository=options.repository, options={}, authority="")
+            config = replace(config, repository=options.repository, options={}, authority="", generation=INITIAL, ancestors=[])
         config = replace(config, **{name: value for name in SCHEDULE if (value := getattr(options, name, None)) is not None})
         if options.options_file:
             config.options = read_options(options.options_file)
@@ -84,7 +95,16 @@ class BackupConfig:
     def directory(self) -> Path | None:
         return Path(self.repository) if self.repository.startswith("/") else None
 
-    def schedule(self) -> dict[str, int]:
+    @property
+    def lineage(self) -> list[str]:
+        return [*self.ancestors, self.generation]
+
+    def check_writable(self) -> None:
+        """For the servers' user."""
+        if self.directory and not (self.directory.is_dir() and os.access(self.directory, os.R_OK | os.W_OK)):
+            raise Failure(f"{self.directory} is not a directory that {USER} can write: create or mount it")
+
+    def schedule(self) -> dict[str, int | None]:
         return {name: getattr(self, name) for name in SCHEDULE}
 
     def files(self) -> dict[str, str]:

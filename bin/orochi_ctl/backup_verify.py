@@ -5,17 +5,16 @@ from pathlib import Path
 
 from .account import as_server_user
 from .backup_config import BackupConfig
-from .catalog import Catalog
 from .common import Failure, say
 from .configuration import find_config_file
 from .deployment import CONFIG_FILE, Deployment
 from .files import empty, remove
 from .programs import Instance, lock
 from .progress import progress
-from .recovery import Recovery, check_space, check_version
+from .recovery import DATABASES, Recovery, check_space, check_version
 from .repository import Repository
+from .restore_target import History
 
-DATABASES = "SELECT json_object_agg(datname, true) FROM pg_database WHERE datallowconn AND datconnlimit <> -2"
 #: A prepared transaction can hold a lock, which nothing would release.
 OBJECTS = """SET lock_timeout = '10s';
     SELECT $$SELECT json_build_object('count', count(*), 'damaged', count(*) FILTER (WHERE status <> 'ok'),
@@ -47,9 +46,9 @@ def check_contents(recovery: Recovery) -> None:
 def backup_verify(options: argparse.Namespace) -> None:
     with as_server_user():
         config = BackupConfig.load()
-        catalog = Catalog.read(config)
-        point = catalog.choose(options.point, options.time)
-        backups = [catalog.backup_for(position) for position in point.positions]
+        history = History.read(config, config, options.generation)
+        point = history.choose(options.point, options.time)
+        backups = [history.catalog.backup_for(position) for position in point.positions]
         check_version(backups, options.bindir)
         data = Path(config.standalone["data"]) if config.standalone else Deployment.load().servers()[0].data
         config_file = external_config_file(data) if config.standalone else CONFIG_FILE
@@ -61,7 +60,7 @@ def backup_verify(options: argparse.Namespace) -> None:
                 empty(scratch)
                 check_space(scratch.parent, backup.size, "pass --scratch")
                 (scratch / "data").mkdir()
-                recovery = Recovery(Instance(scratch / "data", options.bindir), position, backup, config_file)
+                recovery = Recovery(Instance(scratch / "data", options.bindir), point, position, backup, config_file)
                 recovery.download(Repository(), {oid: scratch / oid for oid in backup.source["tablespaces"]})
                 recovery.replay()
                 check_contents(recovery)

@@ -1,9 +1,13 @@
 """Durable file operations."""
 
+import contextlib
+import json
 import os
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
+
+from .common import Json
 
 
 def sync(path: Path) -> None:
@@ -27,6 +31,13 @@ def write(path: Path, text: str, mode: int | None = None, owner: tuple[int, int]
     sync(new)
     new.rename(path)
     sync(path.parent)
+
+
+def read_json(path: Path) -> Json:
+    """Empty if the file is missing or damaged."""
+    with contextlib.suppress(FileNotFoundError, ValueError):
+        return json.loads(path.read_text())
+    return {}
 
 
 def overwrite(path: Path, text: str) -> None:

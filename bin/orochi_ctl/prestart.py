@@ -11,6 +11,7 @@ from .members import CLUSTER, REPLAY_LIMITS, refuse_during_restore, removal_mark
 from .ownership import check_stopped
 from .programs import Instance
 from .rejoin import Rejoin
+from .replacement import WATCH_INTERVAL, check_start
 
 #: Tells the server that it may shut down for a repair, because prestart runs before it is restarted.
 SUPERVISED = "pgsql_tmp.prestart"
@@ -37,6 +38,12 @@ def prestart(options: argparse.Namespace) -> None:
         time.sleep(REMOVED_DELAY)
         raise Failure("the server stays stopped")
     refuse_during_restore(options.pgdata)
+    try:
+        check_start(options.pgdata)
+    except Failure as failure:
+        say(str(failure))
+        time.sleep(WATCH_INTERVAL)
+        raise Failure("the server stays stopped") from None
     instance = Instance(options.pgdata, options.bindir)
     check_stopped(instance.data)
     rejoin = Rejoin(instance, options)

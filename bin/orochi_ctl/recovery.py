@@ -1,6 +1,7 @@
 """Restores one node into a new directory, and recovers it in a server that no client and no other node can reach."""
 
 import contextlib
+import json
 import os
 import re
 import secrets
@@ -10,27 +11,40 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import datetime, timezone
 from pathlib import Path
 
-from .backup_config import BackupConfig
-from .backup_source import SERVER_SETTINGS
-from .catalog import TIMELINE_GAP, Backup, Catalog, Position
+from . import quarantine
+from .backup_config import COPY_FILE, DISCARDED_FILE, STATUS_FILE, BackupConfig
+from .catalog import Backup, Point, Position
 from .client import with_options
-from .common import Failure, Json, retry
+from .common import Failure, Json, retry, say
 from .configuration import RECOVERY_DEFAULTS, configure
 from .deployment import USER, environment_with
-from .files import remove, walk
+from .files import remove, walk, write
+from .generations import DISABLED_SETTINGS
 from .ownership import declared_location, tablespaces_of
 from .programs import Instance, Programs, lock
 from .progress import progress
 from .repository import WITH_PARENT, Repository, major_version
+from .wal import fork_points
+from .wal_chain import WalArchive
 
 #: The limit at the time of the restore point is unknown.
 SPARE_PREPARED_TRANSACTIONS = 1000
 PRIVATE_PORT = 5432
 STOP_TIMEOUT = 120
+RECOVERY_MARGIN = 1 << 30
 #: No member has this number.
 TABLESPACE_PREFIX = "orochi_0_"
+END_OF_WAL = "recovery ended before configured recovery target was reached"
+READ_WRITE = "SET default_transaction_read_only = off; "
+DATABASES = "SELECT json_object_agg(datname, true) FROM pg_database WHERE datallowconn AND datconnlimit <> -2"
+#: The nodes that the distributed database knows, if it has ever been part of a cluster.
+NODES = """SELECT $$SELECT json_build_object('count', count(DISTINCT member->>'node'))
+        FROM orochi_internal.node_identity, json_array_elements(record::json->'peers'->'members') member$$
+    WHERE to_regclass('orochi_internal.node_identity') IS NOT NULL \\gexec"""
 
 
 class PrivateServer:
@@ -79,8 +93,17 @@ def check_version(backups: list[Backup], bindir: Path) -> None:
             raise Failure(f"the backup {backup.label} is of PostgreSQL {backup.source['major']}: use the orochi_ctl of that version")
 
 
+def free_space(directory: Path) -> int:
+    return shutil.disk_usage(next(path for path in (directory, *directory.parents) if path.exists())).free
+
+
+def has_ample_space(directory: Path, backup: Backup) -> bool:
+    """Whether a recovery fits next to the old data, with the WAL and the growth since its backup."""
+    return free_space(directory) > 2 * backup.size + RECOVERY_MARGIN
+
+
 def check_space(directory: Path, needed: int, hint: str) -> None:
-    free = shutil.disk_usage(next(path for path in (directory, *directory.parents) if path.exists())).free
+    free = free_space(directory)
     if needed > free:
         raise Failure(f"the restore needs at least {needed >> 20} MB in {directory}, but {free >> 20} MB is free: add space, or {hint}")
 
@@ -88,57 +111,93 @@ def check_space(directory: Path, needed: int, hint: str) -> None:
 class Recovery:
     """Use it as the servers' user. `data` must be a locked, empty directory."""
 
-    def __init__(self, instance: Instance, position: Position, backup: Backup, config_file: Path | None) -> None:
-        self.instance, self.data, self.position, self.backup = instance, instance.data, position, backup
+    def __init__(self, instance: Instance, point: Point, position: Position, backup: Backup, config_file: Path | None) -> None:
+        self.instance = instance
+        self.data = instance.data
+        self.point = point
+        self.position = position
+        self.backup = backup
         self.config_file = config_file or self.data / "postgresql.conf"
+        #: For a moment: the LSN up to which the archive had WAL before the recovery began.
+        self.archive_end = 0
+        self.is_at_end_of_archive = False
         instance.environment = environment_with({})
 
+    def target_options(self) -> list[str]:
+        """The target of a restore point is its LSN, because a name can be used again after a restore."""
+        if self.point.name:
+            return ["--type=lsn", f"--target={self.position.lsn}", "--target-exclusive"]
+        return ["--type=time", f"--target={datetime.fromtimestamp(self.point.time, timezone.utc):%Y-%m-%d %H:%M:%S.%f}+00"]  # noqa: UP017
+
     def download(self, repository: Repository, tablespaces: dict[str, Path]) -> None:
-        """The target is an LSN, because a name can be used again after a restore."""
         def state() -> str:
             size = sum(path.lstat().st_size for root in (self.data, *tablespaces.values()) for path in walk(root))
             return f"{min(100, 100 * size // self.backup.size)}% of {self.backup.size >> 20} MB"
 
         position = self.position
+        if not self.point.name:
+            self.archive_end = WalArchive(repository, position.stanza).chain_end(self.backup, position.timeline)
         with progress(f"node {position.node}: download the backup {position.label}", state):
-            repository.run("restore", f"--stanza={position.stanza}", f"--pg1-path={self.data}", f"--set={position.label}", "--type=lsn",
-                           f"--target={position.lsn}", "--target-exclusive", f"--target-timeline={position.timeline}", "--target-action=promote",
+            repository.run("restore", f"--stanza={position.stanza}", f"--pg1-path={self.data}", f"--set={position.label}", *self.target_options(),
+                           f"--target-timeline={position.timeline}", "--target-action=promote",
                            *(f"--tablespace-map={oid}={path}" for oid, path in tablespaces.items()),
                            # For one that was created as the backup began.
                            f"--tablespace-map-all={self.data}.tablespaces-{time.time_ns()}")
 
-    @contextlib.contextmanager
-    def reserving_timelines(self, last: int) -> Iterator[None]:
-        """Recovery ends on the first later timeline that has no history file."""
-        files = [self.data / f"pg_wal/{timeline:08X}.history" for timeline in range(self.position.timeline + 1, last + 1)]
-        for file in files:
-            file.touch()
-        yield
-        for file in files:
-            remove(file)
+    def start_replay(self, target: Json) -> PrivateServer:
+        """Without background workers, nothing acts on the outside world.
 
-    def replay(self, statements: str = "") -> None:
-        """Recovers to the point, begins a new timeline, runs the statements, and shuts down. The new WAL waits for the archiver of the next start.
-
-        Without background workers, nothing acts on the outside world. With hot_standby, PostgreSQL 15 can fail at a timeline switch with prepared transactions.
+        With hot_standby, PostgreSQL 15 can fail at a timeline switch with prepared transactions.
         """
         libraries = [name for name in self.instance.setting(self.config_file, "shared_preload_libraries").split(",") if "orochi" not in name]
         prepared = int(self.instance.control_data()["max_prepared_xacts setting"]) + SPARE_PREPARED_TRANSACTIONS
         settings = {"shared_preload_libraries": ",".join(libraries), "max_worker_processes": 0, "hot_standby": "off", "archive_mode": "on",
                     "max_prepared_transactions": prepared, "recovery_min_apply_delay": 0, "recovery_prefetch": "off"}
-        with contextlib.closing(PrivateServer(self.instance, self.data, self.config_file, settings)) as server, \
-                progress(f"node {self.position.node}: replay the WAL up to {self.position.lsn}",
-                         lambda: "".join(re.findall(r'restored log file "\w+"', server.log_tail())[-1:])):
-            server.await_ready()
-            server.query("template1", f"SET default_transaction_read_only = off; {statements}")
+        server = PrivateServer(self.instance, self.data, self.config_file, settings | target)
+        try:
+            with progress(f"node {self.position.node}: replay the WAL up to {self.position.lsn or self.point}",
+                          lambda: "".join(re.findall(r'restored log file "\w+"', server.log_tail())[-1:])):
+                server.await_ready()
+        except BaseException:
+            server.close()
+            raise
+        return server
+
+    def recovered_server(self) -> PrivateServer:
+        """PostgreSQL reaches a time only if a later commit is archived. Otherwise the end of the archive has the state of that time, as far as it is known."""
+        try:
+            return self.start_replay({})
+        except Failure as failure:
+            if self.point.name or END_OF_WAL not in str(failure):
+                raise
+            last = re.findall(r"last completed transaction was at log time (.*)", str(failure))
+            say(f"the archive has no commit after {last[-1] if last else 'the backup ' + self.backup.label}")
+            self.is_at_end_of_archive = True
+        return self.start_replay({"recovery_target_time": ""})
+
+    def check_moment(self, server: PrivateServer) -> None:
+        if server.query(self.backup.source["database"], NODES).get("count", 0) > 1:
+            raise Failure(f"the cluster had several nodes at that time, so {self.point} is not consistent: pass --point")
+        if not self.is_at_end_of_archive:
+            return
+        # PostgreSQL takes a failed download for the end of the archive.
+        history = max(self.data.glob("pg_wal/*.history")).read_text()
+        if max(fork_points(history).values()) < self.archive_end - self.backup.segment_size:
+            raise Failure("the recovery has ended before the end of the archive: check the repository, and repeat the command")
+
+    def replay(self, statements: str = "", in_each_database: str = "") -> None:
+        """Recovers to the target, begins a new timeline, runs the statements, and shuts down. The new WAL waits for the archiver of the next start."""
+        with contextlib.closing(self.recovered_server()) as server:
+            if not self.point.name:
+                self.check_moment(server)
+            server.query("template1", READ_WRITE + statements)
+            for database in server.query("template1", DATABASES) if in_each_database else []:
+                server.query(database, READ_WRITE + in_each_database)
         if self.instance.control_data()["Database cluster state"] != "shut down":
             raise Failure(f"the server in {self.data} did not shut down cleanly after its recovery")
-        # The archive has the whole segment, and may have a different partial one from a failover.
-        for status in self.data.glob("pg_wal/archive_status/*.partial.ready"):
-            status.rename(status.with_suffix(".done"))
-        own = SERVER_SETTINGS if self.backup.source["deployment"] else ()
-        configure(self.data / "postgresql.auto.conf", dict.fromkeys([*RECOVERY_DEFAULTS, "restore_command", *own]))
-        remove(self.data / "postmaster.opts")
+        configure(self.data / "postgresql.auto.conf", dict.fromkeys([*RECOVERY_DEFAULTS, "restore_command"]))
+        for name in "postmaster.opts", DISCARDED_FILE:
+            remove(self.data / name)
 
     @contextlib.contextmanager
     def read_only_server(self) -> Iterator[PrivateServer]:
@@ -174,18 +233,39 @@ def discard_staged(data: Path) -> None:
         remove(staged(data))
 
 
-def stage(config: BackupConfig, position: Position, backup: Backup, data: Path, config_file: Path | None, bindir: Path, settings: Json,
-          statements: str = "") -> None:
-    """Builds `staged(data)`. Each tablespace gets a new subdirectory of its location, as in a clone."""
-    discard_staged(data)
-    staged(data).mkdir(parents=True)
-    recovery = Recovery(Instance(staged(data), bindir), position, backup, config_file)
+@dataclass
+class Destination:
+    """The server that a restored node becomes."""
+
+    data: Path
+    #: None if it is in the data directory.
+    config_file: Path | None
+    bindir: Path
+    is_copy: bool
+    #: For postgresql.auto.conf. None removes a setting.
+    settings: Json
+    statements: str = ""
+
+
+def isolate_copy(data: Path, config: BackupConfig) -> None:
+    configure(data / "postgresql.auto.conf", DISABLED_SETTINGS | quarantine.SETTINGS)
+    remove(data / STATUS_FILE)
+    write(data / COPY_FILE, json.dumps({"repository": config.repository}))
+
+
+def stage(config: BackupConfig, point: Point, position: Position, backup: Backup, destination: Destination) -> None:
+    """Builds `staged(destination.data)`. Each tablespace gets a new subdirectory of its location, as in a clone."""
+    discard_staged(destination.data)
+    data = staged(destination.data)
+    data.mkdir(parents=True)
+    recovery = Recovery(Instance(data, destination.bindir), point, position, backup, destination.config_file)
     tablespaces = {oid: declared_location(path) / f"{TABLESPACE_PREFIX}{secrets.token_hex(6)}" for oid, path in backup.source["tablespaces"].items()}
     try:
         with Repository.temporary(config) as repository:
             recovery.download(repository, tablespaces)
-            with recovery.reserving_timelines(Catalog(repository.stanzas()).newest_timeline(position.stanza) + TIMELINE_GAP):
-                recovery.replay(statements)
-        configure(staged(data) / "postgresql.auto.conf", settings)
+            recovery.replay(destination.statements, quarantine.PAUSE if destination.is_copy else "")
+        configure(data / "postgresql.auto.conf", destination.settings)
+        if destination.is_copy:
+            isolate_copy(data, config)
     finally:
         os.close(recovery.instance.locks.pop())

@@ -1,13 +1,11 @@
-"""Runs pgBackRest on the backup repository. Each node has a stanza, which is named after its system identifier and so shared with its standbys."""
+"""Runs pgBackRest on the backup repository."""
 
-import argparse
 import contextlib
 import json
 import os
 import re
 import shutil
 import subprocess
-import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,19 +13,14 @@ from pathlib import Path
 from .backup_config import AUTHORITY_FILE, PGBACKREST_FILE, BackupConfig, config_directory
 from .common import Failure, Json, say
 from .deployment import USER, environment_with
+from .generations import STANZA_PREFIX
 from .members import CLUSTER
 from .programs import run
 
 #: The first release of pgBackRest that works with each major version. Annotations need 2.41.
 MINIMUM_VERSIONS = {15: (2, 41), 16: (2, 46), 17: (2, 53), 18: (2, 56)}
-STANZA_PREFIX = "orochi-"
 #: Prefix of a command that must not outlive this program.
 WITH_PARENT = ("setpriv", "--pdeathsig", "INT")
-
-
-def stanza_of(data: Path) -> str:
-    with (data / "global/pg_control").open("rb") as control:
-        return f"{STANZA_PREFIX}{int.from_bytes(control.read(8), sys.byteorder)}"
 
 
 def is_witness(data: Path) -> bool:
@@ -49,7 +42,8 @@ def check_pgbackrest(bindir: Path) -> None:
 class Repository:
     """Use it as the servers' user."""
 
-    def __init__(self, directory: Path | None = None) -> None:
+    def __init__(self, directory: Path | None = None, timeout: float | None = None) -> None:
+        self.timeout = timeout
         directory = directory or config_directory()
         self.command = ["pgbackrest", f"--config={directory / PGBACKREST_FILE}"]
         if (directory / AUTHORITY_FILE).stat().st_size:
@@ -59,16 +53,19 @@ class Repository:
     @contextlib.contextmanager
     def temporary(config: BackupConfig) -> Iterator["Repository"]:
         """For a configuration that need not be installed."""
-        if config.directory and not (config.directory.is_dir() and os.access(config.directory, os.R_OK | os.W_OK)):
-            raise Failure(f"{config.directory} is not a directory that {USER} can write: create or mount it")
+        if config.directory and not (config.directory.is_dir() and os.access(config.directory, os.R_OK)):
+            raise Failure(f"{config.directory} is not a directory that {USER} can read: create or mount it")
         with tempfile.TemporaryDirectory(prefix="orochi-") as directory:
             for name, text in config.files().items():
                 Path(directory, name).write_text(text)
             yield Repository(Path(directory))
 
     def run(self, action: str, *arguments: str) -> str:
-        done = subprocess.run([*WITH_PARENT, *self.command, action, *arguments], stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace",
-                              cwd="/", env=environment_with({}))
+        try:
+            done = subprocess.run([*WITH_PARENT, *self.command, action, *arguments], stdin=subprocess.DEVNULL, capture_output=True, text=True,
+                                  errors="replace", cwd="/", env=environment_with({}), timeout=self.timeout)
+        except subprocess.TimeoutExpired:
+            raise Failure(f"pgbackrest {action} timed out") from None
         # pgBackRest only warns about a misspelled option.
         if done.returncode != 0 or "contains invalid option" in done.stderr:
             raise Failure(f"pgbackrest {action} failed: {done.stderr.strip()}")
@@ -76,11 +73,10 @@ class Repository:
             say(f"pgbackrest {action}: {done.stderr.strip()}")
         return done.stdout
 
-    def run_for(self, data: Path, action: str, *arguments: str) -> None:
+    def run_for(self, data: Path, stanza: str, action: str, *arguments: str) -> None:
         """For the actions that connect to the server."""
         sockets, port = local_socket(data)
-        self.run(action, f"--stanza={stanza_of(data)}", f"--pg1-path={data}", f"--pg1-socket-path={sockets}", f"--pg1-port={port}", f"--pg1-user={USER}",
-                 *arguments)
+        self.run(action, f"--stanza={stanza}", f"--pg1-path={data}", f"--pg1-socket-path={sockets}", f"--pg1-port={port}", f"--pg1-user={USER}", *arguments)
 
     def stanzas(self) -> dict[str, Json]:
         """The command info reports an unreachable repository as a stanza with the status 99."""
@@ -90,9 +86,15 @@ class Repository:
                 raise Failure(f"could not read the backup repository: {status['message']}")
         return {stanza["name"]: stanza for stanza in found if stanza["name"].startswith(STANZA_PREFIX)}
 
-    def has_segment(self, stanza: Json, name: str) -> bool:
-        return any(self.run("repo-ls", f"--filter=^{name}-[0-9a-f]+(\\.[a-z0-9]+)?$", f"archive/{stanza['name']}/{archive['id']}/{name[:16]}").strip()
-                   for archive in stanza["archive"])
+    def names_in(self, directory: str) -> list[str]:
+        """Empty if the directory is missing."""
+        return self.run("repo-ls", directory).splitlines()
+
+    def delete_stanza(self, stanza: str) -> None:
+        """pgBackRest demands a stop file, and the name of a data directory in which no server runs."""
+        self.run("start", f"--stanza={stanza}")
+        self.run("stop", f"--stanza={stanza}")
+        self.run("stanza-delete", f"--stanza={stanza}", "--force", "--pg1-path=/nonexistent")
 
 
 def local_socket(data: Path) -> tuple[str, str]:
@@ -102,10 +104,3 @@ def local_socket(data: Path) -> tuple[str, str]:
     if len(lines) < 5 or not lines[4]:
         raise Failure(f"the server in {data} is not running, or has no Unix socket")
     return lines[4], lines[3]
-
-
-def backup_pgbackrest_push(options: argparse.Namespace) -> None:
-    """The archive_command, which runs in the data directory."""
-    data = Path.cwd()
-    if not is_witness(data):
-        os.execvp("pgbackrest", [*Repository().command, f"--stanza={stanza_of(data)}", f"--pg1-path={data}", "archive-push", options.file])

@@ -1,95 +1,76 @@
-"""The command restore, and its form for a standalone server. restore_cluster.py has that for a deployment."""
+"""The command restore. restore_standalone.py and restore_cluster.py have its two forms."""
 
 import argparse
-import os
 from dataclasses import replace
-from pathlib import Path
 
-from . import backup_unit, preflight
+from . import preflight, restore_cluster
 from .account import as_server_user
 from .backup_config import BackupConfig
-from .backup_setup import archive_settings, check_unit, install_standalone
-from .backup_source import Source, refuse_cluster_member
-from .backup_verify import external_config_file
-from .catalog import Catalog
-from .common import Failure, retry, say
-from .deployment import ETC
-from .files import entries, remove, sync
-from .ownership import check_stopped
-from .programs import lock, run
+from .common import Failure, say
+from .files import remove
+from .generations import generation_of_data
+from .programs import run
 from .progress import confirm
-from .recovery import check_replaceable, check_space, check_version, discard_staged, kept_suffix, stage, staged
-from .repository import check_pgbackrest
-from .restore_cluster import ClusterRestore, cancel
-from .setup import make_directory
-
-DEPLOYMENT_OPTIONS = ("machines", "host", "password_file", "tls_cert", "tls_key", "tls_ca", "data_root", "memory", "set", "disable_debian_cluster",
-                      "start_over")
+from .replacement import REPLACED_MARKER, local_directories, unmark_replaced
+from .repository import Repository, check_pgbackrest
+from .restore_journal import Journal
+from .restore_standalone import StandaloneRestore
+from .restore_target import History
 
 
-def restore_standalone(config: BackupConfig, catalog: Catalog, options: argparse.Namespace) -> None:
-    """The old server runs until the new data is ready. An interrupted command starts from the beginning."""
-    def stop() -> None:
-        say(f"stop {unit}")
-        run("systemctl", "stop", "--", unit, *[backup_unit.UNIT.name] * backup_unit.UNIT.exists())
-        check_stopped(data)
-
-    if given := [name for name in DEPLOYMENT_OPTIONS if getattr(options, name)]:
-        raise Failure(f"--{given[0].replace('_', '-')} does not apply to a standalone server")
-    point, data, unit = catalog.choose(options.point, options.time), Path(config.standalone["data"]), config.standalone["unit"]
-    backup, kept = catalog.backup_for(point.positions[0]), data.with_name(f"{data.name}.{kept_suffix()}")
-    if backup.source["deployment"]:
-        raise Failure("these are the backups of a deployment: omit -D and --unit")
-    if entries(data) and not ((data / "PG_VERSION").exists() or (data / "base").is_dir() and (data / "pg_xact").is_dir()):
-        raise Failure(f"{data} is not a data directory")
-    config = replace(config, standalone=config.standalone | {"database": backup.source["database"]})
-    check_version([backup], options.bindir)
-    check_unit(unit)
-    check_replaceable(data)
-    refuse_cluster_member(data)
-    config_file = external_config_file(data)
-    if not (options.delete_old_data or staged(data).exists()):
-        check_space(data.parent, backup.size, "pass --delete-old-data")
-    summary = f"This returns to {point}, and undoes all later changes. No other copy of this server may be running.\n"
-    summary += f"It stops {unit}, and " + (f"DELETES {data} first." if options.delete_old_data else f"moves {data} to {kept}.")
+def revive(config: BackupConfig, options: argparse.Namespace) -> None:
+    """Lets the servers that a restore has left out start again."""
+    summary = "This lets the servers that a restore has replaced start again, with their old data. The restored servers are not affected."
     if options.dry_run:
-        return print(summary)
+        print(summary)
+        return
     confirm(summary, options)
-    make_directory(ETC)
-    lock(ETC)
-    if options.delete_old_data:
-        stop()
     with as_server_user():
-        if options.delete_old_data and data.exists():
-            remove(data.rename(kept))
-        try:
-            stage(config, point.positions[0], backup, data, config_file, options.bindir, archive_settings(options.program))
-        except Failure:
-            discard_staged(data)
-            raise
-    stop()
-    with as_server_user():
-        if os.path.lexists(data):
-            say(f"the old data is in {data.rename(kept)}: delete it when you no longer need it")
-        staged(data).rename(data)
-        sync(data.parent)
-    install_standalone(config, options)
-    run("systemctl", "start", "--", unit)
-    with as_server_user():
-        retry(f"the server (see journalctl -u {unit})", options.timeout, Source(config, options).all_primaries)
-    return say(f"the restore is complete: the data is at {point}")
+        for data in local_directories(config):
+            if generation := generation_of_data(data):
+                unmark_replaced(Repository(), generation)
+            remove(data / REPLACED_MARKER)
+    # The units of a deployment keep trying.
+    if config.standalone:
+        run("systemctl", "start", "--", config.standalone["unit"])
+    say("the old servers can start again")
+
+
+def cancel(earlier: BackupConfig | None, options: argparse.Namespace) -> None:
+    journal = Journal.find()
+    is_left_out = earlier and any((data / REPLACED_MARKER).exists() for data in local_directories(earlier))
+    if earlier and is_left_out and not (journal and journal.is_open):
+        revive(earlier, options)
+    elif earlier and earlier.standalone:
+        raise Failure("this machine has no unfinished restore")
+    else:
+        restore_cluster.cancel(options)
+
+
+def check_destination(config: BackupConfig, earlier: BackupConfig | None, options: argparse.Namespace) -> None:
+    is_backed_up = earlier and earlier.standalone.get("data") == config.standalone.get("data")
+    if options.copy and is_backed_up:
+        raise Failure("--copy would replace the data that this machine backs up: run it on other machines, or pass -D and --unit of another server")
+    if earlier and not is_backed_up and not options.copy:
+        raise Failure(f"this machine backs up {earlier.standalone['data']}: omit -D and --unit to replace that, or pass --copy")
+    if not options.copy:
+        with as_server_user():
+            config.check_writable()
 
 
 def restore(options: argparse.Namespace) -> None:
     preflight.check_system()
-    if options.cancel:
-        return cancel(options)
-    check_pgbackrest(options.bindir)
     earlier = BackupConfig.find()
+    if options.cancel:
+        cancel(earlier, options)
+        return
+    check_pgbackrest(options.bindir)
     config = BackupConfig.of_options(options, earlier)
-    if earlier and earlier.standalone.get("data") != config.standalone.get("data"):
-        raise Failure(f"this machine backs up {earlier.standalone['data']}, and two copies of a server must not share a repository: omit -D and --unit")
-    catalog = Catalog.read(config)
-    if catalog.backups and not (earlier and earlier.repository == config.repository):
-        config = replace(config, **catalog.backups[-1].source["schedule"])
-    return restore_standalone(config, catalog, options) if config.standalone else ClusterRestore(config, catalog, options).run()
+    check_destination(config, earlier, options)
+    history = History.read(config, earlier, options.generation)
+    if history.backups and not (earlier and earlier.repository == config.repository):
+        history.config = replace(config, **history.backups[-1].source["schedule"])
+    if config.standalone:
+        StandaloneRestore(history, options).run()
+    else:
+        restore_cluster.ClusterRestore(history, options).run()

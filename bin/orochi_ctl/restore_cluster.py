@@ -2,6 +2,7 @@
 
 import argparse
 import contextlib
+import ipaddress
 import json
 import shlex
 import socket
@@ -10,29 +11,45 @@ from dataclasses import asdict, replace
 from functools import partial
 from pathlib import Path
 
-from . import backup_unit, choices, preflight, shared
+from . import backup_unit, choices, preflight, quarantine, replacement, shared
 from .account import as_server_user
-from .backup_config import BackupConfig
-from .backup_setup import archive_settings
-from .catalog import Catalog, Point
+from .backup import SCHEDULE_POINTS, await_first_point, check_backups
+from .backup_config import COPY_FILE, BackupConfig
+from .backup_source import SERVER_SETTINGS, Source
+from .catalog import Point
 from .client import CONNECT_TIMEOUT, MEMBERS, Client, has_majority
-from .common import Failure, perform, quote, retry, say
+from .common import Failure, Json, perform, quote, retry, say
+from .configuration import CONFIGURATION_FILES
 from .credentials import admitted_hosts, stored_password
 from .deployment import AUTHORITY, CONFIG_FILE, ETC, MANIFEST, USER, Address, Deployment, Topology, address_of, install
 from .files import remove, sync, write
+from .generations import DISABLED_SETTINGS, archive_settings
 from .members import CLUSTER, restore_marker
 from .ownership import check_stopped
 from .programs import lock, run
 from .progress import confirm, progress
-from .recovery import check_replaceable, check_space, check_version, discard_staged, kept_suffix, stage, staged
+from .recovery import (
+    NODES,
+    READ_WRITE,
+    Destination,
+    check_replaceable,
+    check_space,
+    check_version,
+    discard_staged,
+    has_ample_space,
+    kept_suffix,
+    stage,
+    staged,
+)
 from .remote import UNLOGGED
+from .repository import Repository
 from .restore_journal import CANCELLED, DECIDED, DONE, INSTALLED, RECOVERED, RESUMED, RETIRED, STOPPED, Agreement, Journal
+from .restore_target import History, report_completion
 from .setup import Inheritance, Setup, make_directory
 
 #: A server's data directory, and the state that provision and prestart keep next to it.
 SERVER_SUFFIXES = ("", ".incomplete", ".assignment", ".rejoin", ".unarchived")
 RESUME = "SET default_transaction_isolation = 'read committed'; SELECT json_build_object('status', orochi.resume_node())"
-READ_WRITE = "SET default_transaction_read_only = off; "
 #: Seconds after which a waiting node calls resume_node() again.
 RESUME_INTERVAL = 30
 
@@ -41,20 +58,27 @@ def units_of(deployment: Deployment) -> list[str]:
     return [unit.name for unit in (backup_unit.UNIT, *(server.unit for server in deployment.servers())) if unit.exists()]
 
 
-def choose_journal(catalog: Catalog, options: argparse.Namespace) -> tuple[Journal, bool]:
+def latest_deployment(history: History) -> Json:
+    if not history.backups:
+        raise Failure("the repository has no restore point")
+    if not (latest := history.backups[-1].source["deployment"]):
+        raise Failure("these are the backups of a standalone server: pass -D and --unit")
+    return latest
+
+
+def choose_journal(history: History, options: argparse.Namespace) -> tuple[Journal, bool]:
     """The journal to follow, and whether it is new."""
     earlier, request = Journal.find(), [options.point, options.time]
     machines = options.machines.split(",") if options.machines else None
     if earlier and earlier.is_open and not options.start_over:
         is_same = (request == earlier.request or options.point == Point.parse(earlier.point).name) and machines in (None, earlier.machines)
-        if is_same and (options.delete_old_data == earlier.deletes_old_data or earlier.has_reached(DECIDED)):
+        if is_same and options.copy == earlier.is_copy and (options.delete_old_data == earlier.deletes_old_data or earlier.has_reached(DECIDED)):
             return earlier, False
         if earlier.has_reached(DECIDED):
             raise Failure(f"the restore of {Point.parse(earlier.point)} is unfinished: repeat its command, or pass --start-over on all machines")
-    point = catalog.choose(options.point, options.time)
-    if not (latest := catalog.backups[-1].source["deployment"]):
-        raise Failure("these are the backups of a standalone server: pass -D and --unit")
-    journal = Journal(point.serialize(), machines or latest["machines"], request, kept_suffix(), options.delete_old_data)
+    point = history.choose(options.point, options.time)
+    journal = Journal(point.serialize(), machines or latest_deployment(history)["machines"], request, kept_suffix(), options.delete_old_data,
+                      is_copy=options.copy, lineage=history.lineage, is_of_original=history.is_own)
     if earlier and earlier.phase == DONE and not options.start_over and (earlier.point == journal.point or earlier.request == request):
         raise Failure(f"this machine has completed such a restore, of {Point.parse(earlier.point)}: to restore again, pass --start-over on all machines")
     if earlier and earlier.is_open:
@@ -62,17 +86,32 @@ def choose_journal(catalog: Catalog, options: argparse.Namespace) -> tuple[Journ
     return journal, True
 
 
+def check_allowed(topology: Topology) -> None:
+    """The machines would refuse each other's logins."""
+    if {"samenet", "all"} & set(topology.allow):
+        return
+    networks = [ipaddress.ip_network(network) for network in topology.allow]
+    for host in topology.machines:
+        with contextlib.suppress(OSError, ValueError):
+            addresses = [ipaddress.ip_address(found[4][0]) for found in socket.getaddrinfo(host, 0)]
+            if not any(address.is_loopback or address in network for address in addresses for network in networks):
+                raise Failure(f"{host} is outside {', '.join(topology.allow)}: pass the networks of these machines and their clients as --allow")
+
+
 class ClusterRestore:
     """The first machine gets the first node, and so on. All other servers are created as by join."""
 
-    def __init__(self, config: BackupConfig, catalog: Catalog, options: argparse.Namespace) -> None:
-        self.config, self.catalog, self.options, self.earlier = config, catalog, options, choices.earlier_deployment()
-        self.journal, self.is_new = choose_journal(catalog, options)
-        self.point, self.topology = Point.parse(self.journal.point), self.choose_topology()
+    def __init__(self, history: History, options: argparse.Namespace) -> None:
+        self.history = history
+        self.config = history.config
+        self.catalog = history.catalog
+        self.options = options
+        self.earlier = choices.earlier_deployment()
+        self.journal, self.is_new = choose_journal(history, options)
+        self.point = Point.parse(self.journal.point)
+        self.topology = self.choose_topology()
         if len(self.journal.machines) < len(self.point.positions):
             raise Failure(f"{self.point} has {len(self.point.positions)} nodes: pass that many --machines")
-        if self.topology.tls != preflight.uses_tls(options):
-            raise Failure(f"the cluster {'uses TLS: pass' if self.topology.tls else 'does not use TLS: omit'} --tls-cert, --tls-key and --tls-ca")
         self.host = self.own_host()
         self.positions = dict(zip(self.journal.machines, self.point.positions, strict=False))
         self.deployment = choices.choose(self.topology, self.host, self.topology.founding_role(self.host), options)
@@ -81,14 +120,25 @@ class ClusterRestore:
         self.kept = Path(self.deployment.data_root, self.journal.kept)
 
     def choose_topology(self) -> Topology:
-        recorded = self.catalog.backups[-1].source["deployment"]
+        """The original's, except for what describes the site."""
+        recorded = latest_deployment(self.history)
+        options = self.options
         local = self.earlier.topology.settings | self.earlier.settings if self.earlier else {}
-        settings = {name: value for name, value in recorded["settings"].items() if value is not None}
-        secrets = recorded["settings"].keys() - settings.keys()
-        known = choices.changed_settings(local, self.options)
+        wanted = {name: value for name, value in recorded["settings"].items() if name not in options.unset}
+        settings = {name: value for name, value in wanted.items() if value is not None}
+        secrets = wanted.keys() - settings.keys()
+        known = choices.changed_settings(local, options)
         if missing := secrets - known.keys():
-            raise Failure(f"backups do not record the secrets of init --set: pass --set for {', '.join(sorted(missing))}")
-        return Topology(**recorded | {"machines": self.journal.machines, "settings": settings | {name: known[name] for name in sorted(secrets)}})
+            raise Failure(f"backups do not record the secrets of init --set: pass --set or --unset for {', '.join(sorted(missing))}")
+        site = asdict(self.earlier.topology) if self.earlier else recorded
+        uses_tls = preflight.uses_tls(options)
+        if uses_tls and options.no_tls:
+            raise Failure("this machine uses TLS: omit --no-tls")
+        if site["tls"] and not uses_tls and not options.no_tls:
+            raise Failure("the cluster uses TLS: pass --tls-cert, --tls-key and --tls-ca, or --no-tls")
+        allow = options.allow or (recorded if self.journal.is_of_original and not self.journal.is_copy else site)["allow"]
+        settings |= {name: known[name] for name in sorted(secrets)}
+        return replace(Topology(**recorded), machines=self.journal.machines, port=options.port or site["port"], tls=uses_tls, allow=allow, settings=settings)
 
     def own_host(self) -> str:
         with contextlib.suppress(Failure):
@@ -111,7 +161,8 @@ class ClusterRestore:
 
     def outsiders(self) -> list[Address]:
         """The old servers on machines that take no part, and those that were added by hand."""
-        addresses = {Address(host, port) for host in self.catalog.backups[-1].source["deployment"]["machines"] for port in self.topology.ports}
+        original = Topology(**latest_deployment(self.history))
+        addresses = set() if self.journal.is_copy else {Address(host, port) for host in original.machines for port in original.ports}
         for server in self.servers:
             with contextlib.suppress(OSError, ValueError):
                 addresses.update(map(address_of, json.loads((server.data / CLUSTER / "peers.json").read_text())["members"]))
@@ -123,21 +174,30 @@ class ClusterRestore:
                 raise Failure(f"{address} of the old cluster is running: add its machine to --machines, or stop and disable its servers")
 
     def check(self) -> None:
+        journal = self.journal
+        root = Path(self.deployment.data_root)
+        backups = [self.catalog.backup_for(position) for position in self.point.positions]
         self.check_outsiders()
-        check_version([self.catalog.backup_for(position) for position in self.point.positions], self.options.bindir)
+        check_version(backups, self.options.bindir)
+        self.history.check_reachable(self.point)
         for server in self.servers:
             check_replaceable(server.data)
-        if not (self.journal.deletes_old_data or staged(self.servers[0].data).exists()):
-            sizes = [self.catalog.backup_for(position).size for position in self.point.positions]
-            needed = sum(sorted(sizes)[-len(self.servers):]) * (self.deployment.role != "witness")
-            check_space(Path(self.deployment.data_root), needed, "pass --delete-old-data")
+        if not (journal.deletes_old_data or staged(self.servers[0].data).exists()):
+            largest = sorted(backup.size for backup in backups)[-len(self.servers):]
+            check_space(root, sum(largest) * (self.deployment.role != "witness"), "pass --delete-old-data")
+        if journal.deletes_old_data and (position := self.positions.get(self.host)):
+            journal.deletes_first = not has_ample_space(root, self.catalog.backup_for(position))
 
     def summary(self) -> str:
-        lines = [f"This returns to {self.point} on {', '.join(self.journal.machines)}, and undoes all later changes."]
+        machines = ", ".join(self.journal.machines)
+        if self.journal.is_copy:
+            lines = [f"This creates a copy of {self.point} on {machines}. The original and its backups stay as they are."]
+        else:
+            lines = [f"This returns to {self.point} on {machines}, and undoes all later changes."]
         if old := " and ".join(str(server.data) for server in self.servers if server.data.exists()):
             lines.append("It stops this machine's servers, and " + (f"DELETES {old}." if self.journal.deletes_old_data else f"moves {old} to {self.kept}."))
         if others := ", ".join(map(str, self.outsiders())):
-            lines.append(f"Make sure that the servers at {others} never start again: they would serve the old data.")
+            lines.append(f"The servers at {others} are left out, and must never start again. Those that reach the repository will refuse to.")
         return "\n".join(lines)
 
     def stop_old_servers(self) -> None:
@@ -149,23 +209,39 @@ class ClusterRestore:
         for server in self.servers:
             check_stopped(server.data)
 
+    def destination(self) -> Destination:
+        settings: Json = dict.fromkeys(SERVER_SETTINGS)
+        if not self.journal.is_copy:
+            settings |= archive_settings(self.options.program, self.journal.generation)
+        # The password may have been rotated since the restore point.
+        statements = f"{UNLOGGED} ALTER ROLE {USER} PASSWORD E{quote(self.password)}"
+        return Destination(self.servers[0].data, CONFIG_FILE, self.options.bindir, self.journal.is_copy, settings, statements)
+
     def recover(self) -> None:
         journal, data = self.journal, self.servers[0].data
-        say(f"wait until all machines run orochi_ctl restore --point {shlex.quote(self.point.name)}")
+        target = f"--point {shlex.quote(self.point.name)}" if self.point.name else "with the same --time"
+        say(f"wait until all machines run orochi_ctl restore {target}")
         journal.attempts = retry("the other machines", self.options.timeout, lambda: self.agreement.waiting_attempts(self.agreement.survey()))
         self.check_outsiders()
-        if journal.deletes_old_data:
+        if not (journal.is_copy or journal.is_of_original):
+            with as_server_user(), Repository.temporary(self.config) as repository:
+                replacement.refuse_if_running(repository, journal.lineage[-1])
+        if journal.deletes_first:
             journal.is_irreversible = True
             journal.record(STOPPED)
             self.retire_old_data()
         with as_server_user():
             discard_staged(data)
             if position := self.positions.get(self.host):
-                # The password may have been rotated since the restore point.
-                statements = f"{UNLOGGED} ALTER ROLE {USER} PASSWORD E{quote(self.password)}"
-                stage(self.config, position, self.catalog.backup_for(position), data, CONFIG_FILE, self.options.bindir,
-                      archive_settings(self.options.program), statements)
+                stage(self.config, self.point, position, self.catalog.backup_for(position), self.destination())
+                # A backup from before the server became a deployment may have them.
+                for name in CONFIGURATION_FILES:
+                    remove(staged(data) / name)
         journal.record(RECOVERED)
+
+    def mark_original_replaced(self) -> None:
+        with as_server_user(), Repository.temporary(self.config) as repository:
+            replacement.mark_replaced(repository, self.journal.lineage[-1])
 
     def agree(self) -> None:
         with self.agreement.placeholder():
@@ -175,6 +251,8 @@ class ClusterRestore:
                 say("wait until all machines have recovered their nodes")
                 is_decided = retry("the other machines", self.options.timeout, partial(self.agreement.decide, time.monotonic()))
                 self.journal.record(DECIDED if is_decided else STOPPED)
+            if not self.journal.is_copy:
+                retry("the repository", self.options.timeout, self.mark_original_replaced)
             # A machine without a node would be silent, and the others may not have seen its vote yet.
             if self.host not in self.positions:
                 retry("the restored nodes", self.options.timeout, self.agreement.check_resumed)
@@ -205,6 +283,9 @@ class ClusterRestore:
         """With the addresses of all nodes given, a restored node never looks for the old cluster."""
         server = self.servers[0]
         membership = server.data / CLUSTER / "pgsql_tmp.original"
+        if not (server.data / CLUSTER / "member.json").exists() and not client.query(server.address, NODES).get("count"):
+            # The backup is from before the server became a cluster.
+            return
         if not membership.exists():
             calls = (f"SELECT orochi.update_node({position.node}, E{quote(host)}, {self.topology.port});" for host, position in self.positions.items())
             client.query(server.address, READ_WRITE + "".join(calls))
@@ -224,10 +305,22 @@ class ClusterRestore:
         if missing := set(self.journal.machines) - {member["host"] for member in client.members()}:
             raise Failure(f"not in the cluster yet: {', '.join(sorted(missing))}")
 
+    def new_config(self) -> BackupConfig:
+        return replace(self.config, generation=self.journal.generation, ancestors=self.journal.lineage)
+
     def start_cluster(self) -> None:
-        settings = shared.load(self.deployment, shared.SETTINGS) | archive_settings(self.options.program)
+        settings = shared.load(self.deployment, shared.SETTINGS)
+        if self.journal.is_copy:
+            settings |= DISABLED_SETTINGS | quarantine.SETTINGS
+        else:
+            settings |= archive_settings(self.options.program, self.journal.generation)
+        if not (self.journal.is_copy or (self.servers[0].data / COPY_FILE).exists()):
+            # This machine may have held a copy before.
+            settings = {name: value for name, value in settings.items() if name not in quarantine.SETTINGS}
         files = {shared.SETTINGS: json.dumps(settings), shared.INIT_OPTIONS: json.dumps({"allow": self.topology.allow, "settings": self.topology.settings})}
-        setup = self.setup(self.deployment, self.journal.machines, self.config.files() | files)
+        if not self.journal.is_copy:
+            files |= self.new_config().files()
+        setup = self.setup(self.deployment, self.journal.machines, files)
         await_machines = partial(retry, "the other machines", self.options.timeout, lambda: self.check_joined(setup.client))
         if self.host in self.positions:
             for _, action in setup.file_steps():
@@ -244,8 +337,18 @@ class ClusterRestore:
         await_machines()
         perform([completion], dry_run=False)
 
+    def await_backups(self) -> None:
+        config = self.new_config()
+        with as_server_user():
+            source = Source(config, self.options)
+            retry("the backups", self.options.timeout, partial(check_backups, source))
+            if self.host == self.journal.machines[0]:
+                retry("the first node", self.options.timeout, partial(source.on_first_node, SCHEDULE_POINTS, seconds=config.point_interval))
+                await_first_point(config, self.options)
+
     def run(self) -> None:
         journal, preliminary = self.journal, self.preliminary_setup()
+        check_allowed(self.topology)
         if self.is_new:
             self.check()
         if self.options.dry_run:
@@ -254,6 +357,8 @@ class ClusterRestore:
             confirm(self.summary(), self.options)
         else:
             say(f"continue the restore of {self.point}")
+        if self.is_new and journal.deletes_first:
+            self.history.check_checksums(self.point)
         make_directory(ETC)
         lock(ETC)
         if not self.is_new and Journal.find() != journal:
@@ -272,13 +377,16 @@ class ClusterRestore:
                 self.install_data()
                 journal.record(INSTALLED)
             self.start_cluster()
+            if not journal.is_copy:
+                say("wait for the first backups of the restored cluster")
+                self.await_backups()
         except (Failure, OSError, KeyboardInterrupt):
             say("the restore is unfinished: repeat this command" + ("" if journal.is_irreversible else ", choose another point, or run restore --cancel"))
             raise
         journal.record(DONE)
         if self.kept.exists():
             say(f"the old data is in {self.kept}: delete it when you no longer need it")
-        return say(f"the restore is complete: the data is at {self.point}")
+        return report_completion(self.point, journal.is_copy)
 
 
 def cancel(options: argparse.Namespace) -> None:

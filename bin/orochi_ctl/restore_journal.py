@@ -6,7 +6,6 @@ recovered theirs. Silence never counts as a vote, so an old standby on a machine
 
 import contextlib
 import json
-import secrets
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -20,6 +19,7 @@ from .client import CONNECT_TIMEOUT, Client
 from .common import Failure, Progress, retry
 from .deployment import CONFIG_FILE, ETC, USER, Address, Deployment, environment_with, install, superuser_at
 from .files import remove
+from .generations import INITIAL, new_generation
 from .ownership import check_stopped
 from .programs import Programs
 from .recovery import STOP_TIMEOUT, PrivateServer
@@ -44,13 +44,19 @@ class Journal:
     kept: str
     deletes_old_data: bool
     phase: str = CONFIRMED
-    attempt: str = field(default_factory=lambda: secrets.token_hex(8))
+    attempt: str = field(default_factory=new_generation)
     #: The attempts of all machines when this one began to recover.
     attempts: dict[str, str] = field(default_factory=dict)
     #: Since its old servers last ran, this machine has reported RECOVERED, on which another may have decided.
     has_voted: bool = False
     #: Since then, it has begun to move or delete their data.
     is_irreversible: bool = False
+    is_copy: bool = False
+    #: There is no space for both, so the old data is deleted before the download.
+    deletes_first: bool = False
+    #: The generations of the original, and whether this machine has been backing up the last one.
+    lineage: list[str] = field(default_factory=lambda: [INITIAL])
+    is_of_original: bool = True
 
     @staticmethod
     def find() -> "Journal | None":
@@ -60,11 +66,16 @@ class Journal:
     def is_open(self) -> bool:
         return self.phase not in (DONE, CANCELLED)
 
+    @property
+    def generation(self) -> str:
+        """That of the restored cluster. All machines recover for the same attempts."""
+        return self.attempts[self.machines[0]]
+
     def has_reached(self, phase: str) -> bool:
         return self.phase in PHASES[PHASES.index(phase):]
 
     def has_plan_of(self, other: "Journal") -> bool:
-        return (self.point, self.machines) == (other.point, other.machines)
+        return (self.point, self.machines, self.is_copy) == (other.point, other.machines, other.is_copy)
 
     def record(self, phase: str) -> None:
         self.phase = phase
@@ -123,7 +134,7 @@ class Agreement:
         waiting = {host: journal for host, journal in journals.items() if journal.phase in (STOPPED, RECOVERED)}
         for host, other in waiting.items():
             if not other.has_plan_of(self.journal):
-                raise Failure(f"{host} restores {Point.parse(other.point)} on {','.join(other.machines)}: pass the same --point and --machines on all")
+                raise Failure(f"{host} restores {Point.parse(other.point)} on {','.join(other.machines)}: pass the same --point, --machines and --copy on all")
         if missing := [host + (f" ({self.errors[host]})" if host in self.errors else "") for host in self.others if host not in waiting]:
             raise Failure(f"run this command on {', '.join(missing)}")
         return {host: journal.attempt for host, journal in (waiting | {self.deployment.host: self.journal}).items()}

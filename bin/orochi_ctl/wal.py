@@ -10,6 +10,15 @@ def segment_start(name: str, size: int) -> int:
     return (int(name[-16:-8], 16) << 32) + int(name[-8:], 16) * size
 
 
+def segment_name(timeline: int, number: int, size: int) -> str:
+    high, low = divmod(number, (1 << 32) // size)
+    return f"{timeline:08X}{high:08X}{low:08X}"
+
+
+def history_name(timeline: int) -> str:
+    return f"{timeline:08X}.history"
+
+
 def fork_points(history: str) -> dict[int, int]:
     """The LSN at which each ancestor in a timeline history file ends."""
     return {int(timeline): (int(high, 16) << 32) + int(low, 16) for timeline, high, low in re.findall(r"^(\d+)\s+([0-9A-F]+)/([0-9A-F]+)", history, re.M)}

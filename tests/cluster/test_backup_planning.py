@@ -14,7 +14,8 @@ DAY = 24 * 3600
 
 @pytest.fixture(name="ctl")
 def modules(load):  # noqa: F811
-    names = "arguments", "backup_config", "backup_service", "catalog", "deployment", "progress", "restore_journal"
+    names = ("archive_push", "arguments", "backup_config", "backup_service", "catalog", "deployment", "generations", "progress", "restore_journal",
+             "restore_target", "wal_chain")
     return argparse.Namespace(**{name: load(name) for name in names}, Failure=load("common").Failure)
 
 
@@ -22,11 +23,35 @@ def source(node=1):
     return {"node": node, "tablespaces": {}}
 
 
-def backup(label, start, timeline=1, lsn="0/10", node=1, points=()):
+def backup(label, start, timeline=1, lsn="0/10", node=1, points=(), **described):
     """As pgbackrest info describes it."""
-    annotations = {"orochi": json.dumps(source(node))} | {f"orochi-point-{point[0]}": json.dumps(point) for point in points}
-    return {"label": label, "type": "full", "timestamp": {"start": start, "stop": start + 1}, "archive": {"stop": f"{timeline:08X}"}, "lsn": {"stop": lsn},
-            "info": {"size": 1}, "annotation": annotations}
+    annotations = {"orochi": json.dumps(source(node) | described)} | {f"orochi-point-{point[0]}": json.dumps(point) for point in points}
+    high, low = (int(part, 16) for part in lsn.split("/"))
+    segment = f"{timeline:08X}{high:08X}{low >> 24:08X}"
+    return {"label": label, "type": "full", "timestamp": {"start": start, "stop": start + 1}, "archive": {"start": segment, "stop": segment},
+            "lsn": {"stop": lsn}, "info": {"size": 1}, "annotation": annotations}
+
+
+def stanza(name, *times, **described):
+    """With one backup, and a restore point at each of the times."""
+    return {name: {"backup": [backup("F", times[0] - 2, points=[[time, "p", [[1, name, "F", 1, "0/18"]]] for time in times], **described)]}}
+
+
+class Listing:
+    """A repository with the WAL of one stanza. Segments are given by timeline and number."""
+
+    def __init__(self, segments, histories):
+        self.files = {f"archive/s/15-1/{timeline:08X}.history": text for timeline, text in histories.items()}
+        for timeline, number in segments:
+            name = f"{timeline:08X}{number >> 8:08X}{number & 255:08X}"
+            self.files[f"archive/s/15-1/{name[:16]}/{name}-0a1b.lz4"] = ""
+
+    def names_in(self, directory):
+        return sorted({path.removeprefix(f"{directory}/").split("/")[0] for path in self.files if path.startswith(f"{directory}/")})
+
+    def run(self, action, path):
+        assert action == "repo-get"
+        return self.files[path]
 
 
 def test_choice_of_backup_and_point(ctl):
@@ -39,10 +64,71 @@ def test_choice_of_backup_and_point(ctl):
     backups = [backup("first", 1, points=points), backup("abandoned", 2, 1, "0/30"), backup("sibling", 3, 2, "0/30"), backup("own", 4, 3, "0/50")]
     catalog = ctl.catalog.Catalog({"s": {"backup": backups}})
     assert [label("0/8", 1), label("0/40", 3), label("0/60", 3), label("0/60", 3, new="/x")] == [None, "first", "own", None]
-    assert [catalog.choose(*request).time for request in (("p", None), (None, 19.9), (None, None))] == [20, 10, 20]
+    assert label("0/8", 3) is None, "a point from before pg_upgrade can have the number of a later timeline"
+    history = ctl.restore_target.History(None, ["initial"], catalog, True, {})
+    assert [history.choose_point(*request).time for request in (("p", None), (None, 19.9), (None, None))] == [20, 10, 20]
     for request in ("old", None), (None, 9):
         with pytest.raises(ctl.Failure, match="no restore point"):
-            catalog.choose(*request)
+            history.choose_point(*request)
+
+
+def test_wal_chain_follows_the_timeline_history(ctl):
+    def missing(segments, timeline, lsn, histories=None):
+        listing = Listing(segments, {3: "1\t1/1000100\treason"} if histories is None else histories)
+        return ctl.wal_chain.WalArchive(listing, "s").first_missing(base, timeline, ctl.catalog.parse_lsn(lsn))
+
+    base = ctl.catalog.Backup.parse("s", backup("F", 1, lsn="0/FE000100"))
+    chain = [(1, 254), (1, 255), (1, 256), (3, 257), (3, 258)]
+    assert missing(chain, 3, "1/2FFFFFF") is None
+    assert missing(chain, 3, "1/3000000") == "000000030000000100000003"
+    assert missing(chain, 1, "1/1000000") == "000000010000000100000001"
+    assert missing(chain, 3, "1/2000000", {}) == "00000003.history"
+    for timeline, number in chain:
+        # The old timeline's copy of the fork's segment is no substitute.
+        remaining = [(1, 257), *(segment for segment in chain if segment != (timeline, number))]
+        assert missing(remaining, 3, "1/2000100") == f"{timeline:08X}{number >> 8:08X}{number & 255:08X}"
+
+
+def test_segment_size_of_a_backup_of_0_5_0(ctl):
+    for megabytes in 1, 16, 64, 1024:
+        info = backup("F", 1, lsn="5/C0000100")
+        info["archive"]["stop"] = f"0000000100000005{0xC0000100 // (megabytes << 20):08X}"
+        assert ctl.catalog.Backup.parse("s", info).segment_size == megabytes << 20
+
+
+def test_choice_of_generation(ctl):
+    catalog = ctl.catalog.Catalog(stanza("orochi-1", 10, 20) | stanza("orochi-1-b", 30, 50, ancestors=["initial"]))
+    assert catalog.lineage_of(ctl.restore_target.latest_generation(catalog)) == ["initial", "b"]
+    forked = ctl.catalog.Catalog(catalog.stanzas | stanza("orochi-1", 10, 60))
+    with pytest.raises(ctl.Failure, match="pass one of them as --generation"):
+        ctl.restore_target.latest_generation(forked)
+    assert ctl.restore_target.History(None, ["initial", "b"], forked, True, {}).choose_point(None, None).time == 50
+    for generation in "initial", ctl.generations.new_generation():
+        command = ctl.generations.archive_settings("/a b/orochi_ctl", generation)["archive_command"]
+        assert ctl.generations.generation_of_command(command) == generation
+        assert ctl.generations.generation_of_stanza(ctl.generations.stanza_name(7, generation)) == generation
+
+
+def test_earlier_generations_expire_when_a_later_point_is_old_enough(ctl):
+    empty = {"orochi-1-a": {"backup": []}, "orochi-2-b": {"backup": []}}
+    catalog = ctl.catalog.Catalog(stanza("orochi-1", 10, 20) | stanza("orochi-1-b", 1000, 2000) | empty)
+    assert catalog.expired_stanzas(["orochi-1-b"], 5) == []
+    assert catalog.expired_stanzas(["orochi-1-b"], 999) == ["orochi-1-a"]
+    assert catalog.expired_stanzas(["orochi-1-b"], 1000) == ["orochi-1", "orochi-1-a"]
+
+
+def test_only_the_primary_of_a_node_archives(ctl, tmp_path):
+    ctl.archive_push.check_acknowledged(tmp_path)
+    cluster = tmp_path / "orochi_cluster"
+    cluster.mkdir()
+    members = [{"member": member, "node": node, "role": role, "host": "h", "port": member}
+               for member, node, role in ((1, 1, "primary"), (2, 2, "primary"), (3, 2, "standby"))]
+    (cluster / "peers.json").write_text(json.dumps({"node": 2, "members": members}))
+    (cluster / "member.json").write_text('{"member": 2}')
+    ctl.archive_push.check_acknowledged(tmp_path)
+    (cluster / "member.json").write_text('{"member": 3}')
+    with pytest.raises(ctl.Failure, match="h:2 is the primary"):
+        ctl.archive_push.check_acknowledged(tmp_path)
 
 
 def test_schedule(ctl):

@@ -6,9 +6,11 @@ import re
 import shlex
 import shutil
 import sys
+import tempfile
 import textwrap
 import time
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 from test_backup import require_pgbackrest
@@ -73,7 +75,7 @@ def assert_shown(heading, printed):
 @pytest.fixture
 def network(installation, package):  # noqa: F811
     require_pgbackrest(installation)
-    with namespaces.Network([f"{name}.example.com" for name in (*"abcde", "s3")], PASSWORD, installation.bindir, package) as network:
+    with namespaces.Network([f"{name}.example.com" for name in (*"abcdefgh", "s3")], PASSWORD, installation.bindir, package) as network:
         yield network
         logs = {f"{machine.host} {name}": text for machine in network.machines for name, text in machine.logs().items()}
         print(*(f"--- {name}\n{text[-3000:]}" for name, text in logs.items()), sep="\n")
@@ -91,10 +93,18 @@ def store(network):
     shutil.copy(root / "ca.crt", root / "s3-ca.crt")
     network.certify(machine.file("/srv/s3"), machine.host, "-CA", root / "ca.crt", "-CAkey", root / "ca.key", "-addext", f"subjectAltName=DNS:{machine.host}",
                     "-addext", "basicConstraints=critical,CA:FALSE")
-    machine.run(f"""mkdir -p certs buckets/backups buckets/chunks; mv s3.crt certs/public.crt; mv s3.key certs/private.key
-        MINIO_ROOT_USER=ACCESS_KEY MINIO_ROOT_PASSWORD={S3_SECRET} MINIO_BROWSER=off MINIO_UPDATE=off \
-            setsid -f {minio} server --quiet --certs-dir certs --address :443 buckets > minio.out 2>&1""")
+    machine.file("/srv/start-minio").write_text(f"""MINIO_ROOT_USER=ACCESS_KEY MINIO_ROOT_PASSWORD={S3_SECRET} MINIO_BROWSER=off MINIO_UPDATE=off \
+        setsid -f sh -c 'echo $$ > minio.pid; exec {minio} server --quiet --certs-dir certs --address :443 buckets' > minio.out 2>&1""")
+    machine.run("mkdir -p certs buckets/backups buckets/chunks; mv s3.crt certs/public.crt; mv s3.key certs/private.key; sh start-minio")
     return machine
+
+
+@pytest.fixture
+def directory():
+    """A repository that all machines see."""
+    with tempfile.TemporaryDirectory(prefix="orochi-backups-", dir="/var/tmp") as path:
+        shutil.chown(path, "postgres")
+        yield Path(path)
 
 
 def renew(*machines):
@@ -308,16 +318,17 @@ def test_old_standby_is_never_promoted(network, store):
     renew(d, e)
     restore += f" --machines {d.host},{a.host},{e.host}"
     on_new = f"{restore} --repository s3://backups/orochi --options-file s3.conf --password-file password --memory 256MB"
-    assert "b.example.com:5432, c.example.com:5432 never start again" in together({a: restore + " --delete-old-data", d: on_new, e: on_new})[0]
+    assert "b.example.com:5432, c.example.com:5432 are left out" in together({a: restore + " --delete-old-data", d: on_new, e: on_new})[0]
     assert "before-restore" not in a.run(f"ls {DATA}")
     b.power_on()
     c.power_on()
-    process.wait_until(lambda: sql(b, "TABLE t", None) == "2", 120, "the old standby runs", 1)
+    for old in b, c:
+        process.wait_until(lambda old=old: "has replaced the data" in old.logs()["orochi-5432.log"], 120, "the old server refuses to start", 1)
     run(d, "orochi_ctl switchover")
     assert await_health(d) == ["a:5432"] and sql(a, "TABLE t") == sql(d, "TABLE t") == "1"
-    # It has taken over the old cluster, but not the backups.
-    process.wait_until(lambda: "restored copy" in b.logs()["orochi-backup.log"], 120, "its backups are refused", 1)
+    sql(b, "TABLE t", 2)
     b.power_off()
+    c.power_off()
 
     sql(a, "UPDATE t SET n = 3")
     renew(a, e)
@@ -328,7 +339,7 @@ def test_old_standby_is_never_promoted(network, store):
     run(a, "orochi_ctl backup point later; orochi_ctl backup verify")
 
     run(a, "orochi_ctl backup disable --yes")
-    process.wait_until(lambda: "not set up" in backup_findings(d), 60, "the status file is gone", 1)
+    process.wait_until(lambda: "not set up" in backup_findings(d), 60, "the backups count as disabled", 1)
 
 
 @pytest.mark.timeout(4 * settings.TIMEOUT)
@@ -373,8 +384,8 @@ def test_standalone_server(network, installation):
     assert sql(a, "TABLE t") == "3"
 
     run(a, "orochi_ctl backup point damaged")
-    a.run(f"rm /srv/backups/archive/*/*/*/{sql(a, 'SELECT wal_file FROM orochi.restore_points WHERE name = $$damaged$$')}-*")
-    for command in "backup verify", "restore --yes":
-        assert "recovery ended before" in run(a, f"orochi_ctl {command} --point damaged", 1)
+    a.run(f"rm $(ls -d /srv/backups/archive/* | tail -n 1)/*/*/{sql(a, 'SELECT wal_file FROM orochi.restore_points WHERE name = $$damaged$$')}-*")
+    assert "recovery ended before" in run(a, "orochi_ctl backup verify --point damaged", 1)
+    assert "the archive of node 1 lacks" in run(a, "orochi_ctl restore --yes --point damaged", 1)
     assert sql(a, "TABLE t") == "3"
     run(a, "orochi_ctl backup disable --yes")
