@@ -167,7 +167,7 @@ class Service:
             self.nodes = nodes
             self.nodes_since = time.time()
         self.start_backup(source, data, state, checks_archive)
-        self.publish_points(source, state)
+        self.publish_points(source, data, state)
 
     def start_backup(self, source: Source, data: Path, state: Json, checks_archive: bool) -> None:
         def due() -> str | None:
@@ -226,7 +226,7 @@ class Service:
                 return False
         return True
 
-    def publish_points(self, source: Source, state: Json) -> None:
+    def publish_points(self, source: Source, data: Path, state: Json) -> None:
         """Records the points that can be restored."""
         stanza = state["stanza"]
         with stanza_lock(stanza, wait=False) as is_locked:
@@ -249,7 +249,8 @@ class Service:
                     self.skipped.add((stanza, own["lsn"]))
             if annotations:
                 self.repository.run("annotate", f"--stanza={stanza}", f"--set={self.catalog.backups_of(stanza)[-1].label}", *annotations)
-                self.refresh_at = 0
+                self.refresh()
+                write_status(self.config, self.history, data, self.error_of(data))
 
     def watch_restores(self) -> None:
         """In a thread of its own, because a restore waits only briefly for the answer."""
