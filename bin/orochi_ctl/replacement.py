@@ -3,6 +3,7 @@
     asked-ID     a restore on other machines wants to replace this generation
     running-ID   the answer of a machine on which one of its servers runs; the restore is then refused
     replaced     a restore has replaced the generation, so its servers stop and do not start again
+    revived      restore --cancel has undone that. Without either file, the repository may just not be mounted
 """
 
 import argparse
@@ -25,6 +26,7 @@ from .repository import Repository
 #: In a data directory. It keeps the server stopped while the repository is unreachable.
 REPLACED_MARKER = "pgsql_tmp.replaced"
 REPLACED = "replaced"
+REVIVED = "revived"
 #: All in seconds.
 WATCH_INTERVAL = 10
 ANSWER_TIMEOUT = 25
@@ -46,6 +48,7 @@ def mark_replaced(repository: Repository, generation: str) -> None:
 
 
 def unmark_replaced(repository: Repository, generation: str) -> None:
+    repository.run("repo-put", f"{directory_of(generation)}/{REVIVED}")
     repository.run("repo-rm", f"{directory_of(generation)}/{REPLACED}")
 
 
@@ -81,10 +84,10 @@ def is_running(data: Path) -> bool:
 
 
 def update_marker(data: Path, names: list[str]) -> None:
-    if REPLACED not in names:
-        remove(data / REPLACED_MARKER)
-    elif not (data / REPLACED_MARKER).exists():
+    if REPLACED in names:
         write(data / REPLACED_MARKER, "")
+    elif REVIVED in names:
+        remove(data / REPLACED_MARKER)
 
 
 def watch(config: BackupConfig, programs: Programs) -> None:

@@ -18,9 +18,9 @@ from .backup_verify import external_config_file
 from .catalog import Position
 from .client import QUERY_TIMEOUT
 from .common import Failure, Json, perform, quote, retry, say
-from .configuration import read_settings
+from .configuration import CONFIGURATION_FILES, read_settings
 from .deployment import ETC, address_of
-from .files import entries, read_json, remove, sync
+from .files import entries, read_json, remove, sync, write
 from .generations import DISABLED_SETTINGS, new_generation
 from .members import CLUSTER, DESCRIBE
 from .ownership import check_stopped
@@ -145,8 +145,15 @@ class StandaloneRestore:
             settings = dict.fromkeys(["orochi.advertise_host", "orochi.machine"]) | own | settings
         return Destination(self.data, external_config_file(self.data), self.options.bindir, self.options.copy, settings | DISABLED_SETTINGS)
 
+    def own_configuration(self) -> dict[str, str]:
+        """A copy keeps the port and the access rules of the server that it replaces."""
+        files = [self.data / name for name in CONFIGURATION_FILES] if self.options.copy else []
+        with as_server_user():
+            return {file.name: file.read_text(errors="surrogateescape") for file in files if file.exists()}
+
     def recover(self) -> None:
         destination = self.destination()
+        own_files = self.own_configuration()
         if self.deletes_first:
             self.history.check_checksums(self.point)
             self.stop()
@@ -155,6 +162,8 @@ class StandaloneRestore:
                 remove(self.data.rename(self.kept))
             try:
                 stage(self.config, self.point, self.position, self.backup, destination)
+                for name, text in own_files.items():
+                    write(staged(self.data) / name, text)
                 if not self.options.copy:
                     self.check_cluster_stopped(staged(self.data))
                 elif (staged(self.data) / CLUSTER / "member.json").exists() and not self.hosts:

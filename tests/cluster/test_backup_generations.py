@@ -204,9 +204,7 @@ def test_drill_and_takeover(network, original, directory):  # noqa: F811
     assert restored(other, restore) == "2"
     original.power_on()
     process.wait_until(lambda: "has replaced the data" in original.logs()["db.log"], 60, "the old server refuses to start", 0.5)
-    directory.chmod(0)
-    original.run("systemctl start db", 1)
-    directory.chmod(0o700)
+    original.run(f"mount -t tmpfs -o uid=postgres unmounted {directory}; ! systemctl start db; umount {directory}; ! systemctl is-active db")
 
     run(original, "orochi_ctl restore --cancel --yes")
     run(original, "orochi_ctl backup point revived")
