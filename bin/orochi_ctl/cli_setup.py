@@ -6,12 +6,14 @@ from .arguments import AddCommand, add_step_options, add_tls_options, megabytes,
 
 
 def add_setup_commands(add: AddCommand) -> None:
-    init = add("init", "setup", "set up the first machine of a new cluster")
+    init = add("init", "founding", "set up the first machine of a new cluster")
     init.add_argument("--machines", required=True, metavar="HOST,HOST,HOST", help="all machines, beginning with this one")
     init.add_argument("--layout", choices=["ring", "single"], default="ring",
                       help="ring (default): a node and a standby on each machine; single: one node, its standbys, and a witness on the last machine")
     init.add_argument("--database", default="app", help="the distributed database (default: %(default)s)")
-    init.add_argument("--locale", default="C.UTF-8", help="as for initdb (default: %(default)s)")
+    init.add_argument("--locale", help="as for initdb (default: C.UTF-8, or that of the adopted database)")
+    init.add_argument("--adopt", type=path, metavar="DATA_DIRECTORY", help="make this running standalone server the first node, with its data and backups")
+    init.add_argument("--unit", help="the systemd unit of the adopted server, which is stopped and disabled")
     init.add_argument("--allow", action="append", metavar="CIDR", help="a network of the machines or their clients (default: the directly connected ones)")
     join = add("join", "setup", "set up another machine of the cluster, add one, or replace one")
     join.add_argument("member", metavar="HOST", help="a machine that is already set up")

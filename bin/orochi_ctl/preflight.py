@@ -15,9 +15,12 @@ from pathlib import Path
 
 from .common import Failure, Json
 from .credentials import bundle, stored_password
-from .deployment import AUTHORITY, CERTIFICATE, HOST, KEY, MANIFEST, PASSWORD_FILE, USER, Deployment, server_account
+from .deployment import AUTHORITY, CERTIFICATE, ETC, HOST, KEY, MANIFEST, PASSWORD_FILE, USER, Deployment, server_account
 from .files import entries
 from .programs import run
+
+#: Exists while init --adopt is unfinished.
+ADOPTION_JOURNAL = ETC / "adoption.json"
 
 
 def check_system() -> None:
@@ -25,6 +28,14 @@ def check_system() -> None:
         raise Failure("run this command as root: it manages systemd units and files in /etc")
     if not Path("/run/systemd/system").is_dir():
         raise Failure("systemd is not running: use create-standby and prestart with another supervisor")
+
+
+def refuse_during_adoption() -> None:
+    """An empty node must not take the place of the adopted server."""
+    if ADOPTION_JOURNAL.exists():
+        server = json.loads(ADOPTION_JOURNAL.read_text())
+        raise Failure(f"an adoption is unfinished: repeat orochi_ctl init with --adopt {server['data']} --unit {server['unit']} "
+                      f"--database {server['database']}")
 
 
 def ask_password(file: Path | None) -> str:
@@ -133,10 +144,18 @@ def check_data_root(root: Path) -> None:
         raise Failure(f"{root} is neither an empty directory nor one of {USER}: choose another --data-root")
 
 
-def conflicting_clusters(deployment: Deployment, may_disable: bool) -> list[Json]:
-    """The Debian clusters that use one of the ports now, or would after a reboot. Fails if another program does."""
-    ports = [server.address.port for server in deployment.servers()]
+def debian_clusters() -> list[Json]:
     clusters = json.loads(run("pg_lsclusters", "--json")) if shutil.which("pg_lsclusters") else []
+    return [cluster for cluster in clusters if cluster.get("pgdata")]
+
+
+def conflicting_clusters(deployment: Deployment, may_disable: bool, adopted: Path | None = None, freed_port: int | None = None) -> list[Json]:
+    """The Debian clusters that use one of the ports now, or would after a reboot. Fails if another program does.
+
+    The server in the data directory `adopted` is no conflict, because it will be stopped and give up `freed_port`.
+    """
+    ports = [server.address.port for server in deployment.servers()]
+    clusters = [cluster for cluster in debian_clusters() if Path(cluster["pgdata"]).resolve() != adopted]
     for cluster in clusters:
         # pg_lsclusters can mistake another server on the same port for the cluster.
         cluster["running"] = cluster.get("running") and Path(cluster["pgdata"], "postmaster.pid").exists()
@@ -145,6 +164,8 @@ def conflicting_clusters(deployment: Deployment, may_disable: bool) -> list[Json
         raise Failure(f"the Debian cluster {found[0]['version']}/{found[0]['cluster']} uses port {found[0]['port']}: "
                       "pass --disable-debian-cluster, which stops it and keeps its data, or choose another --port for init")
     for server in deployment.servers():
+        if server.address.port == freed_port:
+            continue
         if not server.data.exists() and not any(cluster["running"] and int(cluster["port"]) == server.address.port for cluster in found):
             with socket.socket() as probe:
                 probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

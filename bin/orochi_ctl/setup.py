@@ -1,7 +1,6 @@
-"""The commands init and join. Every step can be repeated, so an interrupted command is finished by running it again."""
+"""The steps of init and join, and the command join. Every step can be repeated, so an interrupted command is finished by running it again."""
 
 import argparse
-import contextlib
 import json
 import os
 import pwd
@@ -11,11 +10,11 @@ from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
-from . import backup_unit, choices, preflight, rebalance, shared, templates
+from . import backup_unit, choices, client_rules, preflight, rebalance, shared, templates
 from .client import QUERY_TIMEOUT, Client, is_cluster, with_options
 from .common import Failure, Json, Step, perform, retry, say
-from .configuration import with_block
-from .credentials import admitted_hosts, bundle, password_file, passwords_in
+from .configuration import BEGIN, END, split_block
+from .credentials import bundle, password_file, passwords_in
 from .deployment import (
     AUTHORITY,
     CERTIFICATE,
@@ -31,7 +30,6 @@ from .deployment import (
     Address,
     Deployment,
     Server,
-    Topology,
     address_of,
     environment_with,
     install,
@@ -76,6 +74,8 @@ class Inheritance:
     #: The machine whose servers it takes over.
     replaces: str | None = None
     needs_introduction: bool = False
+    #: The text with which configuration files begin if they do not exist yet. Their generated blocks are replaced.
+    initial_files: dict[Path, str] = field(default_factory=dict)
 
 
 class Setup:
@@ -87,18 +87,36 @@ class Setup:
         self.machines = Machines(deployment, self.client, options)
         self.reconciler = Reconciler(self.machines, inherited.replaces)
         settings = templates.lines_of(templates.server_settings(deployment))
-        blocks = {CONFIG_FILE: settings, HBA_FILE: templates.access_rules(deployment), IDENT_FILE: [],
+        has_client_rules = client_rules.SERVERS_ONLY in self.current_text(HBA_FILE)
+        rules = client_rules.server_rules(deployment) if has_client_rules else templates.access_rules(deployment)
+        blocks = {CONFIG_FILE: settings, HBA_FILE: rules, IDENT_FILE: [],
                   **{server.own_config_file: templates.lines_of(templates.own_settings(deployment, server)) for server in self.servers}}
         tls_files = self.tls_files() if self.topology.tls else {}
         units = {server.unit: templates.unit(deployment, server, options.program, options.bindir) for server in self.servers}
         units[backup_unit.UNIT] = backup_unit.text(options.program, options.bindir)
         backup_unit.check_new_machine(inherited.shared_files, options.bindir)
-        preflight.check_ownership(deployment, [*blocks, PASSWORD_FILE, *tls_files, *units])
+        self.check_ownership([*blocks, PASSWORD_FILE, *tls_files, *units])
         preflight.check_settings(deployment, settings, options.bindir)
         preflight.check_data_root(Path(deployment.data_root))
-        self.conflicts = preflight.conflicting_clusters(deployment, options.disable_debian_cluster)
-        self.files = {MANIFEST: json.dumps(asdict(deployment), indent=2) + "\n", **{file: with_block(file, lines) for file, lines in blocks.items()},
+        self.conflicts = self.conflicting_clusters()
+        self.files = {MANIFEST: json.dumps(asdict(deployment), indent=2) + "\n",
+                      **{file: self.with_block(file, lines) for file, lines in blocks.items()},
                       PASSWORD_FILE: password_file([*inherited.hosts, deployment.host], password), **tls_files, **units}
+
+    def check_ownership(self, files: list[Path]) -> None:
+        preflight.check_ownership(self.deployment, files)
+
+    def conflicting_clusters(self) -> list[Json]:
+        return preflight.conflicting_clusters(self.deployment, self.options.disable_debian_cluster)
+
+    def current_text(self, file: Path) -> str:
+        if file.exists():
+            return file.read_text(errors="surrogateescape")
+        return self.inherited.initial_files.get(file, BEGIN + END)
+
+    def with_block(self, file: Path, lines: list[str]) -> str:
+        before, _, after = split_block(file, self.current_text(file))
+        return before + BEGIN + "".join(f"{line}\n" for line in lines) + END + after
 
     def tls_files(self) -> dict[Path, str]:
         options, trusted = self.options, self.inherited.authorities
@@ -129,13 +147,17 @@ class Setup:
         for server in self.servers:
             if server.initial_role == "standby":
                 yield f"start {server.unit.name}, which clones a standby into {server.data} once its primary has joined", partial(self.start, server)
-                continue
-            if not server.data.exists():
-                yield f"create {server.data}", partial(self.provision, server)
-            yield f"start {server.unit.name}", partial(self.start, server)
-            yield f"register {server.address} as a {'witness' if server.initial_role == 'witness' else 'node'}", partial(self.register, server)
+            else:
+                yield from self.server_steps(server)
         yield f"start {backup_unit.UNIT.name}", backup_unit.start
         yield "place the standbys" + (f", and remove {self.inherited.replaces}" if self.inherited.replaces else ""), self.complete
+
+    def server_steps(self, server: Server) -> Iterator[Step]:
+        """For a node or a witness."""
+        if not server.data.exists():
+            yield f"create {server.data}", partial(self.provision, server)
+        yield f"start {server.unit.name}", partial(self.start, server)
+        yield f"register {server.address} as a {'witness' if server.initial_role == 'witness' else 'node'}", partial(self.register, server)
 
     def run(self) -> None:
         refuse_during_restore(self.servers[0].data)
@@ -227,27 +249,6 @@ def fetch_deployment(address: Address, password: str, options: argparse.Namespac
     return Deployment.parse(json.loads(read_file(first_contact(address, password, options), address, MANIFEST)))
 
 
-def init(options: argparse.Namespace) -> None:
-    preflight.check_system()
-    earlier = choices.earlier_deployment()
-    allow, settings = (earlier.topology.allow, earlier.topology.settings) if earlier else (["samenet"], {})
-    topology = Topology(options.machines.split(","), options.layout, options.port, options.database, options.locale, preflight.uses_tls(options),
-                        options.allow or allow, choices.changed_settings(settings, options))
-    if preflight.own_host(topology.machines, options.host) != topology.founder.host:
-        raise Failure(f"run init on {topology.founder.host}, the first of --machines, and join on the others")
-    password, inherited = preflight.read_password(options.password_file), Inheritance(topology.machines)
-    if earlier and earlier.servers()[0].unit.exists():
-        inherited = Inheritance(admitted_hosts() or topology.machines, authorities=AUTHORITY.read_text(errors="replace") if AUTHORITY.exists() else "")
-    setup = Setup(choices.choose(topology, topology.founder.host, earlier.role if earlier else "primary", options), password, options, inherited)
-    for host in [] if setup.servers[0].data.exists() else inherited.hosts:
-        existing = None
-        with contextlib.suppress(Failure):
-            existing = host != topology.founder.host and fetch_deployment(Address(host, topology.port), password, options)
-        if existing:
-            raise Failure(f"{host} already belongs to a cluster: to replace this machine, run orochi_ctl join {host}")
-    setup.run()
-
-
 def choose_role(placement: Placement, host: str, hosts: list[str]) -> str:
     """Also refuses a join that cannot succeed."""
     first, replaced = Address(host, placement.topology.port), placement.leaving
@@ -271,6 +272,7 @@ def choose_role(placement: Placement, host: str, hosts: list[str]) -> str:
 
 def join(options: argparse.Namespace) -> None:
     preflight.check_system()
+    preflight.refuse_during_adoption()
     uses_tls, password, address = preflight.uses_tls(options), preflight.read_password(options.password_file), Address(options.member, options.port)
     peer = fetch_deployment(address, password, options)
     if peer.topology.tls != uses_tls:
@@ -278,6 +280,7 @@ def join(options: argparse.Namespace) -> None:
     client = first_contact(address, password, options, peer.topology.database)
     inherited = Inheritance(list(passwords_in(read_file(client, address, PASSWORD_FILE))), shared.fetch(client, address, peer),
                             read_file(client, address, AUTHORITY) if uses_tls else "", options.replace)
+    inherited.initial_files = client_rules.fetch(client, address)
     topology = replace(peer.topology, **json.loads(inherited.shared_files.get(shared.INIT_OPTIONS, "{}")))
     host = preflight.own_host(inherited.hosts, options.host)
     # Repeating the command may be what repairs the quorum.
