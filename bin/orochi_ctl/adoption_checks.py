@@ -61,10 +61,6 @@ def unit_property(unit: str, name: str) -> str:
     return run("systemctl", "show", "--value", f"--property={name}", "--", unit).strip()
 
 
-def is_running(data: Path) -> bool:
-    return postmaster_of(data) is not None
-
-
 def postmaster_of(data: Path) -> Path | None:
     """Its directory in /proc."""
     try:
