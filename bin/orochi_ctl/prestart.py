@@ -32,6 +32,17 @@ def raise_limits(instance: Instance, config_file: Path, of_primary: dict[str, in
             configure(auto, {name: needed})
 
 
+def remove_stale_lock_file(data: Path) -> None:
+    """Call it after check_stopped. PostgreSQL does not start if the file is empty, or if another process of its user has the ID since a reboot."""
+    file = data / "postmaster.pid"
+    if not file.exists():
+        return
+    process_id = file.read_text(errors="replace").partition("\n")[0].removeprefix("-")
+    if not process_id.isdecimal() or Path("/proc", process_id).exists():
+        say(f"removing the stale {file}")
+        file.unlink()
+
+
 def prestart(options: argparse.Namespace) -> None:
     if (marker := removal_marker(options.pgdata)).is_file():
         say(f"this machine has left the cluster: disable the server's unit, or delete {marker} to start it anyway")
@@ -46,6 +57,7 @@ def prestart(options: argparse.Namespace) -> None:
         raise Failure("the server stays stopped") from None
     instance = Instance(options.pgdata, options.bindir)
     check_stopped(instance.data)
+    remove_stale_lock_file(instance.data)
     rejoin = Rejoin(instance, options)
     rejoin.run(options.clone, options.own_tablespaces)
     # Neither step may keep the server from starting, for example on a full disk.
