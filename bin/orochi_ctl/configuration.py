@@ -29,9 +29,11 @@ def split_block(file: Path, text: str) -> tuple[str, str, str]:
     return before, block, after
 
 
-def with_block(file: Path, lines: list[str]) -> str:
-    """The file's text with the generated block replaced."""
-    before, _, after = split_block(file, file.read_text(errors="surrogateescape") if file.exists() else BEGIN + END)
+def with_block(file: Path, lines: list[str], text: str | None = None) -> str:
+    """The file's text, or the given one, with the generated block replaced."""
+    if text is None:
+        text = file.read_text(errors="surrogateescape") if file.exists() else BEGIN + END
+    before, _, after = split_block(file, text)
     return before + BEGIN + "".join(f"{line}\n" for line in lines) + END + after
 
 

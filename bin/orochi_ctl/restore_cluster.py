@@ -11,7 +11,7 @@ from dataclasses import asdict, replace
 from functools import partial
 from pathlib import Path
 
-from . import backup_unit, choices, preflight, quarantine, replacement, shared
+from . import adoption_settings, backup_unit, choices, preflight, quarantine, replacement, shared
 from .account import as_server_user
 from .backup import SCHEDULE_POINTS, await_first_point, check_backups
 from .backup_config import COPY_FILE, BackupConfig
@@ -211,6 +211,9 @@ class ClusterRestore:
 
     def destination(self) -> Destination:
         settings: Json = dict.fromkeys(SERVER_SETTINGS)
+        if not self.catalog.backup_for(self.point.positions[0]).source["deployment"]:
+            # The backup is from before the server was adopted.
+            settings |= dict.fromkeys(adoption_settings.REPLACED)
         if not self.journal.is_copy:
             settings |= archive_settings(self.options.program, self.journal.generation)
         # The password may have been rotated since the restore point.

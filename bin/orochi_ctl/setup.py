@@ -13,7 +13,7 @@ from pathlib import Path
 from . import backup_unit, choices, client_rules, preflight, rebalance, shared, templates
 from .client import QUERY_TIMEOUT, Client, is_cluster, with_options
 from .common import Failure, Json, Step, perform, retry, say
-from .configuration import BEGIN, END, split_block
+from .configuration import BEGIN, END, with_block
 from .credentials import bundle, password_file, passwords_in
 from .deployment import (
     AUTHORITY,
@@ -100,7 +100,7 @@ class Setup:
         preflight.check_data_root(Path(deployment.data_root))
         self.conflicts = self.conflicting_clusters()
         self.files = {MANIFEST: json.dumps(asdict(deployment), indent=2) + "\n",
-                      **{file: self.with_block(file, lines) for file, lines in blocks.items()},
+                      **{file: with_block(file, lines, self.current_text(file)) for file, lines in blocks.items()},
                       PASSWORD_FILE: password_file([*inherited.hosts, deployment.host], password), **tls_files, **units}
 
     def check_ownership(self, files: list[Path]) -> None:
@@ -113,10 +113,6 @@ class Setup:
         if file.exists():
             return file.read_text(errors="surrogateescape")
         return self.inherited.initial_files.get(file, BEGIN + END)
-
-    def with_block(self, file: Path, lines: list[str]) -> str:
-        before, _, after = split_block(file, self.current_text(file))
-        return before + BEGIN + "".join(f"{line}\n" for line in lines) + END + after
 
     def tls_files(self) -> dict[Path, str]:
         options, trusted = self.options, self.inherited.authorities
