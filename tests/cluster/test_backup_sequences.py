@@ -199,7 +199,9 @@ class Scenario:
         together(dict.fromkeys(self.machines, command + " --start-over --delete-old-data"))
 
     def expiry(self):
-        """One node loses its older backups, and then the time for earlier generations is up."""
+        """One node loses its older backups, and then the time for earlier generations is up. So the points are checked first."""
+        if self.if_known("--copy"):
+            self.check_points(points(self.machines[0]))
         machine = self.any_machine()
         run(machine, "orochi_ctl backup now --full")
         stanza = machine.run(f"cd {DATA}/5432; od -An -N8 -tu8 global/pg_control")
@@ -239,11 +241,14 @@ class Scenario:
             assert before <= restored <= after, point
 
     def check_all_points(self):
-        """Does not wait for the standbys of each copy."""
         offered = points(self.machines[0])
         assert list(self.transfers)[-1] in [point["name"] for point in offered]
         for machine in self.machines:
             machine.power_off()
+        self.check_points(offered)
+
+    def check_points(self, offered):
+        """Does not wait for the standbys of each copy."""
         for point in offered:
             machines, command = self.restore_elsewhere(point, self.if_known("--copy"))
             with contextlib.ExitStack() as stack:
