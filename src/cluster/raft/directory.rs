@@ -9,12 +9,13 @@ pub use orochi_raft::types::Identity;
 use super::state::{MemberId, State};
 use crate::cluster::fence::peers;
 use crate::cluster::map::{self, ClusterMap};
+use crate::pg::server::durable;
 use orochi_raft::server::Log;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::fs::{self, File, Permissions};
-use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
@@ -145,7 +146,10 @@ impl Directory {
 
     /// Turns the map, if there is one, into the former map. The server never passes for a standalone one meanwhile.
     pub fn mark_removed(&self) -> io::Result<()> {
-        self.change_former_map(|former| map::change(|| fs::rename(self.path(map::FILE), former)))
+        self.change_former_map(|former| {
+            map::change(|| fs::rename(self.path(map::FILE), former))?;
+            durable::sync_parent(self.path(map::FILE))
+        })
     }
 
     pub fn forget_removal(&self) -> io::Result<()> {
@@ -155,7 +159,7 @@ impl Directory {
     fn change_former_map(&self, change: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
         match change(&self.0.with_file_name(map::FORMER_FILE)) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            changed => changed.and_then(|()| File::open(self.0.with_file_name("."))?.sync_all()),
+            changed => changed.and_then(|()| durable::sync_parent(&self.0)),
         }
     }
 
@@ -236,8 +240,9 @@ impl Directory {
         let removed = map::change(|| fs::remove_dir_all(&self.0));
         crate::cluster::commit_order::stop();
         match removed {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
+            Ok(()) => durable::sync_parent(&self.0),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            Err(error) => Err(error),
         }
     }
 
@@ -259,26 +264,16 @@ impl Directory {
     }
 
     pub fn delete(&self, name: &str) -> io::Result<()> {
-        match fs::remove_file(self.path(name)) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            removed => removed.and_then(|()| File::open(&self.0)?.sync_all()),
-        }
+        durable::remove(self.path(name))
     }
 
     /// Writes a file so that it is there as a whole or not at all, also after the machine has failed.
     fn replace(&self, name: &str, content: impl FnOnce(u64) -> serde_json::Result<Vec<u8>>) -> io::Result<()> {
         if !self.0.exists() {
             fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
-            File::open(self.0.join(".."))?.sync_all()?;
+            durable::sync_parent(&self.0)?;
         }
-        let new = self.path(&format!("{name}.new"));
-        let mut file = File::create(&new)?;
-        file.set_permissions(Permissions::from_mode(0o600))?;
-        let inode = file.metadata()?.ino();
-        file.write_all(&content(inode)?)?;
-        file.sync_all()?;
-        fs::rename(&new, self.path(name))?;
-        File::open(&self.0)?.sync_all()
+        durable::replace(self.path(name), |inode| content(inode).map_err(io::Error::from))
     }
 }
 

@@ -3,7 +3,7 @@
 //! libpq resolves names with a blocking call, which takes 5 seconds for each silent name server. A [`Resolver`] thread does that instead,
 //! and connections pass its results as `hostaddr`. TLS and the password file still use the name.
 
-use crate::pg::server::process;
+use crate::pg::server::{durable, process};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
@@ -29,9 +29,7 @@ fn read() -> BTreeMap<String, Entry> {
 }
 
 fn write(entries: &BTreeMap<String, Entry>) -> io::Result<()> {
-    let staged = format!("{FILE}.new");
-    fs::write(&staged, serde_json::to_vec(entries)?)?;
-    fs::rename(staged, FILE)
+    durable::replace(FILE, |_| serde_json::to_vec(entries).map_err(io::Error::from))
 }
 
 /// For a server without a resolver, whose addresses would never be updated.

@@ -12,6 +12,7 @@ pub mod database;
 pub mod descriptor_passing;
 pub mod discard;
 pub mod disk;
+pub mod durable;
 pub mod extension_script;
 pub mod function_language;
 pub mod guc;

@@ -100,7 +100,9 @@ impl ReplayTracker {
 
     pub fn sync(&mut self) -> io::Result<()> {
         self.save()?;
-        File::open(&self.file)?.sync_all()
+        File::open(&self.file)?.sync_all()?;
+        // The file may be new.
+        File::open(self.file.with_file_name("."))?.sync_all()
     }
 }
 

@@ -7,7 +7,7 @@ use crate::cluster::raft::directory::Directory;
 use crate::cluster::raft::membership::not_written;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::backend::system_identifier;
-use crate::pg::server::{self, authentication, database};
+use crate::pg::server::{self, authentication, database, durable};
 use crate::pg::{catalog, spi};
 use crate::workers::EXTENSION;
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
@@ -121,7 +121,10 @@ pub fn save() -> Result<(), OrochiError> {
 /// For the Raft worker, which cannot reach the table.
 pub fn note_departure() -> io::Result<()> {
     Directory::default().mark_removed()?;
-    Directory::default().saved_identity().map_or(Ok(()), |identity| fs::write(DEPARTURE_FILE, identity.database))
+    match Directory::default().saved_identity() {
+        Some(identity) => durable::replace(DEPARTURE_FILE, |_| Ok(identity.database.into_bytes())),
+        None => Ok(()),
+    }
 }
 
 pub fn register() {
@@ -147,8 +150,10 @@ fn check_former_node() -> Result<(), OrochiError> {
     let has_departed = fs::read_to_string(DEPARTURE_FILE).is_ok_and(|name| !database::is_other_than(&name));
     let directory = Directory::default();
     match if has_table() { Record::from_table()? } else { None } {
-        None if has_departed => fs::remove_file(DEPARTURE_FILE).map_err(not_written),
+        None if has_departed => durable::remove(DEPARTURE_FILE).map_err(not_written),
         Some(_) if has_departed => {
+            // The next run removes the file, after which nothing would repeat a lost commit.
+            server::set_for_transaction(c"synchronous_commit", c"local");
             spi::run("DELETE FROM orochi_internal.node_identity");
             Ok(())
         }

@@ -8,7 +8,7 @@ use crate::cluster::{settings, stream};
 use crate::pg::catalog::relations::sql_name;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::Oid;
-use crate::pg::server::{database, session_settings};
+use crate::pg::server::{database, durable, session_settings};
 use pgrx::PgSqlErrorCode;
 use pgrx::spi::quote_literal;
 use std::collections::HashSet;
@@ -35,7 +35,9 @@ pub(super) fn record(tables: &[Oid]) {
         file.write_all(
             String::from_iter(lines.filter(|line| !old.contains(line.as_str())).map(|line| line + "\n")).as_bytes(),
         )?;
-        file.sync_all()
+        file.sync_all()?;
+        durable::sync_parent(&path)?;
+        durable::sync_parent(DIRECTORY)
     };
     if let Err(error) = append() {
         pgrx::warning!("could not write file \"{path}\": {error}");
