@@ -1,11 +1,14 @@
 //! `orochi.create_restore_point`: a named position in every node's WAL at which distributed transactions are atomic.
 //!
-//! The points are written while no node can record or delete a decision. A transaction that is committed on one node before its point is therefore decided
-//! before the coordinator's, and prepared before every participant's. After a restore, ordinary recovery finishes it.
+//! The points are written while no node can record a decision, and after the participants have applied the earlier ones. A distributed transaction is
+//! therefore committed before the point on all of its nodes or on none. That includes DDL, so a point need not wait for DDL that is still running.
+//!
+//! A decision alone would not suffice: `resume_node()` finds the shards in the catalogs, before prepared transactions can be resolved.
 
-use super::ddl_lock;
+use super::{ddl_lock, name};
 use crate::cluster::connection::{self, node_query};
-use crate::cluster::map::{self, ClusterMap};
+use crate::cluster::fence::peers::Peers;
+use crate::cluster::map::{self, ClusterMap, NodeId};
 use crate::monitor::backups;
 use crate::monitor::health::{HealthRow, Status, findings};
 use crate::objects;
@@ -14,6 +17,7 @@ use crate::pg::fmgr::frame::NotNull;
 use crate::pg::server::{self, process};
 use crate::pg::transaction::subtransaction;
 use pgrx::prelude::*;
+use std::collections::BTreeSet;
 use std::ffi::{CStr, CString};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -22,13 +26,17 @@ use std::time::{Duration, Instant};
 const MAX_NAME_LENGTH: usize = 63;
 /// For each node. Distributed commits queue behind the request.
 const LOCK_TIMEOUT: &CStr = c"500ms";
+/// For each node. Distributed commits wait meanwhile.
+const PREPARED_TIMEOUT: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A move's cutover locks this table on all nodes until it has committed there. It must not be in doubt at the point, because
-/// `resume_node()` finds the shards before prepared transactions are resolved.
+/// A move's cutover locks this table on all nodes until it has committed there. Waiting for it first keeps other commits from waiting too.
 const LOCK_CUTOVER: &str = "LOCK TABLE orochi_internal.shard_cutover IN ROW SHARE MODE";
 const LOCK: &str = "LOCK TABLE orochi_internal.distributed_transaction IN EXCLUSIVE MODE";
+const PREPARED: &str = "SELECT gid FROM pg_prepared_xacts WHERE database = current_database()";
+const RECORDED_PEERS: &str = "SELECT record::json ->> 'peers' FROM orochi_internal.node_identity";
 const RESERVE: &str =
     "INSERT INTO orochi_internal.restore_point (name) VALUES ($1) ON CONFLICT DO NOTHING RETURNING name";
 const RECORD: &str = "INSERT INTO orochi_internal.restore_point VALUES ($1, clock_timestamp(), $2::pg_lsn, pg_walfile_name($2::pg_lsn))
@@ -78,8 +86,9 @@ fn create(name: &str) -> Result<Vec<(i32, i64, i64, String)>, OrochiError> {
         });
     }
     reserve(name)?;
-    ddl_lock::acquire_allowing_moves()?;
+    ddl_lock::acquire_for_restore_point()?;
     let map = current_map()?;
+    await_recorded_nodes(&map, name)?;
     let mut rows = Vec::new();
     for (node, lsn) in map.nodes.iter().zip(write_points(&map, name)) {
         let file = node_query::run(&map, node.id, RECORD, &[name, &lsn])?.concat();
@@ -122,14 +131,82 @@ fn reserve(name: &str) -> Result<(), OrochiError> {
     })
 }
 
+/// After a restore, `resume_node()` expects the nodes of the newest identity record. The records follow a membership change within a second.
+fn await_recorded_nodes(map: &ClusterMap, name: &str) -> Result<(), OrochiError> {
+    // A standalone server has no record.
+    if map::current()?.is_none() {
+        return Ok(());
+    }
+    let expected: BTreeSet<NodeId> = map.nodes.iter().map(|node| node.id).collect();
+    let deadline = Instant::now() + TIMEOUT;
+    while let Some(peers) = newest_recorded_peers(map)? {
+        let recorded: BTreeSet<NodeId> = peers.members.iter().filter_map(|peer| peer.node).collect();
+        if recorded == expected {
+            break;
+        }
+        if Instant::now() >= deadline {
+            return Err(OrochiError::OperationFailed {
+                what: format!("could not create restore point \"{name}\""),
+                sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+                detail: format!("The cluster has the nodes {expected:?}, but a restore would expect {recorded:?}."),
+                hint: Some("Check orochi.workers() on each node, then retry with another name."),
+            });
+        }
+        process::wait(RETRY_INTERVAL);
+    }
+    Ok(())
+}
+
+fn newest_recorded_peers(map: &ClusterMap) -> Result<Option<Peers>, OrochiError> {
+    let mut records: Vec<Peers> = Vec::new();
+    for node in &map.nodes {
+        for text in node_query::run(map, node.id, RECORDED_PEERS, &[])? {
+            let peers = serde_json::from_str(&text).map_err(|error| {
+                OrochiError::Internal(format!("invalid identity record on node {}: {error}", node.id))
+            })?;
+            records.push(peers);
+        }
+    }
+    Ok(records.into_iter().max_by_key(|peers| peers.version))
+}
+
+/// Waits until the distributed transactions that each node has prepared so far have ended there. A timeout counts as a lock timeout.
+fn await_prepared(map: &ClusterMap) -> Result<(), OrochiError> {
+    if map.nodes.len() == 1 {
+        return Ok(());
+    }
+    for node in &map.nodes {
+        let mut pending = node_query::run(map, node.id, PREPARED, &[])?;
+        pending.retain(|gid| name::coordinator(gid).is_some());
+        let deadline = Instant::now() + PREPARED_TIMEOUT;
+        while let Some(gid) = pending.first() {
+            if Instant::now() >= deadline {
+                return Err(OrochiError::OperationFailed {
+                    what: format!("transaction \"{gid}\" is in doubt on node {}", node.id),
+                    sqlstate: PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE,
+                    detail: "A restore point requires that all nodes have applied the earlier commits.".into(),
+                    hint: Some("Check orochi.health(). If its coordinator is lost, call orochi.settle_transactions()."),
+                });
+            }
+            process::wait(POLL_INTERVAL);
+            let prepared = node_query::run(map, node.id, PREPARED, &[])?;
+            pending.retain(|gid| prepared.contains(gid));
+        }
+    }
+    Ok(())
+}
+
 /// Returns each node's LSN. The rollback of the subtransaction releases the locks.
 fn write_points(map: &ClusterMap, name: &str) -> Vec<String> {
     let on_all = |statement, parameters: &[&str]| -> Vec<String> {
         map.nodes.iter().map(|node| node_query::run(map, node.id, statement, parameters).or_raise().concat()).collect()
     };
     let write = || {
+        // The locks would keep recovery from resolving an in-doubt transaction.
+        await_prepared(map).or_raise();
         on_all(LOCK_CUTOVER, &[]);
         on_all(LOCK, &[]);
+        await_prepared(map).or_raise();
         on_all("SELECT pg_create_restore_point($1)::text", &[name])
     };
     let deadline = Instant::now() + TIMEOUT;

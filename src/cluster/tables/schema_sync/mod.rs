@@ -22,6 +22,7 @@ use crate::cluster::definition::Distribution;
 use crate::cluster::hosted;
 use crate::cluster::map::{ClusterMap, NodeId};
 use crate::cluster::snapshot::{self, Isolation};
+use crate::cluster::transaction::ddl_lock;
 use crate::cluster::{connection, raft, settings};
 use crate::partitioning::obstacles::ConversionTarget;
 use crate::pg::catalog::invalidation;
@@ -55,8 +56,11 @@ pub fn register() {
     });
 }
 
+/// Also excludes restore points, which must not contain a node that is still joining, catching up or leaving.
 fn lock_ddl() -> Result<AllNodes, OrochiError> {
-    AllNodes::begin()?.ok_or_else(|| OrochiError::Internal("this server has no cluster map".into()))
+    let nodes = AllNodes::begin()?.ok_or_else(|| OrochiError::Internal("this server has no cluster map".into()))?;
+    ddl_lock::acquire_for_membership_change()?;
+    Ok(nodes)
 }
 
 /// Makes later queries see everything that was committed while this transaction waited for locks, at any isolation level.
