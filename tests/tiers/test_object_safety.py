@@ -8,7 +8,7 @@ import time
 import pytest
 
 from harness import process, settings
-from harness.backup_status import DAY, FILE, write_status
+from harness.backup_status import DAY, FILE, PUSH_COMMAND, write_status
 from harness.objects import ObjectServer
 from harness.s3_proxy import s3_proxy
 from harness.session import ok, perform
@@ -113,6 +113,23 @@ def test_objects_live_as_long_as_the_backups(origin, store):
     time.sleep(SEVERAL_RUNS)
     assert has_chunks(store)
     write_status(origin, horizon=28 * DAY)
+    wait_for_deletion(store)
+
+
+@pytest.mark.slow
+def test_objects_outlive_disabled_backups_and_a_lost_status(origin, store):
+    origin.configure({"archive_command": PUSH_COMMAND})
+    origin.restart()
+    drop(origin)
+    origin.query("UPDATE orochi_internal.unused_object SET unused_at = unused_at - interval '30 days'", database="db")
+    time.sleep(SEVERAL_RUNS)
+    assert has_chunks(store)
+    write_status(origin, horizon=31 * DAY, disabled_until=int(time.time()) + DAY)
+    origin.configure({"archive_command": "true"})
+    origin.reload()
+    time.sleep(SEVERAL_RUNS)
+    assert has_chunks(store)
+    write_status(origin, horizon=31 * DAY, disabled_until=int(time.time()) - 1)
     wait_for_deletion(store)
 
 

@@ -4,6 +4,7 @@ use super::message::{Beat, Status};
 use super::{client, directory::Identity, membership, view};
 use crate::audit;
 use crate::cluster::map::{self, ClusterMap};
+use crate::monitor::backups;
 use crate::pg::error::{OrRaise, OrochiError};
 use pgrx::prelude::*;
 use serde_json::json;
@@ -55,6 +56,7 @@ fn add_node(host: &str, port: i32) -> i32 {
         operation.address(host, port);
         let node = membership::add(host, port).or_raise();
         super::resume::protocol::save_records();
+        backups::warn_of_new_server(host, "There are no restore points until its node has a backup.");
         operation.details(json!({"node": node}));
         node as i32
     })

@@ -15,6 +15,7 @@ use crate::cluster::raft::state::{Command, MemberId, Outcome};
 use crate::cluster::raft::types::Address;
 use crate::cluster::raft::upgrade::Support;
 use crate::cluster::raft::{client, configuration, resume, view};
+use crate::monitor::backups;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::{self, database, replication};
 use crate::workers::EXTENSION;
@@ -168,7 +169,9 @@ fn relocate(member: MemberId, address: Address) -> Result<(), OrochiError> {
 fn add_standby(host: &str, port: i32) -> JsonB {
     audit::immediate("add_standby", |operation| {
         operation.address(host, port);
-        valid_address(host, port).and_then(register_standby).or_raise()
+        let standby = valid_address(host, port).and_then(register_standby).or_raise();
+        backups::warn_of_new_server(host, "Otherwise, backups and WAL archiving end when the standby is promoted.");
+        standby
     })
 }
 
