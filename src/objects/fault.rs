@@ -18,7 +18,9 @@ impl FaultExt for Fault {
 fn sqlstate(fault: &Fault) -> PgSqlErrorCode {
     use PgSqlErrorCode::*;
     match fault {
-        Fault::NotSet | Fault::InMaintenance | Fault::Archived { .. } => ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+        Fault::NotSet | Fault::InMaintenance | Fault::Archived { .. } | Fault::ReadOnly { .. } => {
+            ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE
+        }
         Fault::Preempted => ERRCODE_OBJECT_IN_USE,
         Fault::Misconfigured { .. } => ERRCODE_CONFIG_FILE_ERROR,
         Fault::NoWorker | Fault::Unreachable { .. } => ERRCODE_CONNECTION_FAILURE,

@@ -37,6 +37,7 @@ static CREDENTIALS: GucSetting<Provider> = GucSetting::<Provider>::new(Provider:
 static ADDRESSING: GucSetting<Addressing> = GucSetting::<Addressing>::new(Addressing::Auto);
 static CHECKSUM: GucSetting<Checksum> = GucSetting::<Checksum>::new(Checksum::Crc32);
 static ENCRYPTION: GucSetting<Encryption> = GucSetting::<Encryption>::new(Encryption::None);
+static READ_ONLY: GucSetting<bool> = GucSetting::<bool>::new(false);
 static TIMEOUT_MS: GucSetting<i32> = GucSetting::<i32>::new(30_000);
 static RETRY_TIMEOUT_MS: GucSetting<i32> = GucSetting::<i32>::new(30_000);
 /// Outlasts a restart of the object store or a burst of throttling.
@@ -97,6 +98,14 @@ pub fn init() {
     define_strings();
     define_enums();
     define_numbers();
+    GucRegistry::define_bool_guc(
+        c"orochi.s3_read_only",
+        c"Forbids writing and deleting objects in orochi.s3_bucket.",
+        c"For a copy of a server, which reads the cold chunks of its original.",
+        &READ_ONLY,
+        GucContext::Sighup,
+        GucFlags::default(),
+    );
     define_secret::<SECRET_KEY>(c"orochi.s3_secret_key", c"Secret access key.");
     define_secret::<SESSION_TOKEN>(c"orochi.s3_session_token", c"Session token of temporary keys.");
 }
@@ -372,9 +381,20 @@ pub fn place() -> Option<BucketConfig> {
         kms_key_id: text(&KMS_KEY_ID),
         storage_class: text(&STORAGE_CLASS),
         checksum: CHECKSUM.get().into(),
+        is_read_only: is_read_only(),
         timeout: Duration::from_millis(number(&TIMEOUT_MS)),
         retry_timeout: Duration::from_millis(number(&RETRY_TIMEOUT_MS)),
     })
+}
+
+/// `orochi.s3_read_only`.
+pub fn is_read_only() -> bool {
+    READ_ONLY.get()
+}
+
+/// `orochi.s3_bucket`; empty if it is not set.
+pub fn bucket() -> String {
+    text(&BUCKET).unwrap_or_default()
 }
 
 /// `orochi.s3_outage_timeout`.

@@ -27,6 +27,11 @@ pub fn check(rows: &mut Vec<HealthRow>) {
         let outcome = client::self_test();
         WAS_UNREACHABLE.set(matches!(&outcome, Err(fault) | Ok((Err((_, fault)), _)) if fault.is_transient()));
         rows.push(match outcome {
+            Ok((Ok(()), None)) if settings::is_read_only() => HealthRow::new(
+                CHECK,
+                Status::Ok,
+                "Objects can be listed. None are written or deleted, because orochi.s3_read_only is on.",
+            ),
             Ok((Ok(()), None)) => {
                 HealthRow::new(CHECK, Status::Ok, "Objects can be listed, written, read and deleted.")
             }

@@ -45,8 +45,10 @@ fn schedule(_context: &JobContext) -> Result<JobReport, JobError> {
     Ok(JobReport::default())
 }
 
+/// A read-only bucket gets no holder lists either.
 fn has_work() -> bool {
     objects::are_complete()
+        && !objects::is_read_only()
         && holders::table().is_some()
         && (!groups().is_empty() || publisher::unvisited().iter().any(|other| !other.connectable))
 }

@@ -111,8 +111,14 @@ fn check(table: Oid) {
         .raise();
     }
     open.unlock(LockMode::AccessShare);
-    let reachable = if objects::settings::are_complete() { objects::client::probe() } else { Err(Fault::NotSet) };
-    reachable.map_err(|fault| fault.at(format!("could not move table \"{name}\" to another tier"))).or_raise();
+    let writable = if !objects::settings::are_complete() {
+        Err(Fault::NotSet)
+    } else if objects::settings::is_read_only() {
+        Err(Fault::ReadOnly { bucket: objects::settings::bucket() })
+    } else {
+        objects::client::probe()
+    };
+    writable.map_err(|fault| fault.at(format!("could not move table \"{name}\" to another tier"))).or_raise();
 }
 
 /// Opens a columnar table with a lock that excludes the mover, VACUUM and other tier moves.

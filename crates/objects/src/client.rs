@@ -100,6 +100,11 @@ impl Bucket {
         Self { retry_timeout: self.retry_timeout.min(limit), ..self.clone() }
     }
 
+    /// `orochi.s3_read_only` covers the configured bucket, also when it is named explicitly.
+    pub fn is_read_only(&self) -> bool {
+        self.config.is_read_only && self.name == self.config.bucket
+    }
+
     pub fn full_key(&self, key: &str) -> String {
         format!("{}{key}", self.prefix)
     }
@@ -133,7 +138,7 @@ impl Bucket {
                 .set_checksum_algorithm(checksum.clone())
                 .send()
         };
-        self.send(key, bytes.len(), request).await.map(drop)
+        self.send_write(key, bytes.len(), request).await.map(drop)
     }
 
     /// Reads an object or a non-empty range of it, only in the version `etag` if that is given. An interrupted download is resumed.
@@ -185,7 +190,7 @@ impl Bucket {
     /// Deletes an object, which need not exist.
     pub async fn delete(&self, key: &str) -> Result<(), Fault> {
         let request = self.client.delete_object().bucket(&self.name).key(self.full_key(key));
-        match self.send(key, 0, || request.clone().send()).await {
+        match self.send_write(key, 0, || request.clone().send()).await {
             Err(Fault::Gone { .. }) | Ok(_) => Ok(()),
             Err(fault) => Err(fault),
         }
@@ -212,6 +217,18 @@ impl Bucket {
     pub async fn probe(&self) -> Result<(), Fault> {
         let request = self.client.list_objects_v2().bucket(&self.name).prefix(self.full_key("orochi/")).max_keys(1);
         self.send("", 0, || request.clone().send()).await.map(drop)
+    }
+
+    /// Sends a request that changes the bucket. All such requests must pass through here.
+    async fn send_write<T, E, F>(&self, key: &str, upload_bytes: usize, request: impl Fn() -> F) -> Result<T, Fault>
+    where
+        E: ProvideErrorMetadata + Error + 'static,
+        F: Future<Output = Result<T, SdkError<E>>>,
+    {
+        if self.is_read_only() {
+            return Err(Fault::ReadOnly { bucket: self.name.clone() });
+        }
+        self.send(key, upload_bytes, request).await
     }
 
     /// Sends a request with valid credentials, and retries transient failures.

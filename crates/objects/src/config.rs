@@ -91,6 +91,8 @@ pub struct BucketConfig {
     pub kms_key_id: Option<String>,
     pub storage_class: Option<String>,
     pub checksum: Checksum,
+    /// Nothing in `bucket` may be written or deleted.
+    pub is_read_only: bool,
     /// The longest time without progress in one attempt.
     pub timeout: Duration,
     pub retry_timeout: Duration,

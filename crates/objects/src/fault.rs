@@ -44,6 +44,8 @@ pub enum Fault {
     ChecksumMismatch { key: String },
     #[error("the object store reported an error: {why}")]
     Other { why: String },
+    #[error("bucket \"{bucket}\" is read-only for this server, because orochi.s3_read_only is on")]
+    ReadOnly { bucket: String },
 }
 
 impl Fault {
@@ -88,6 +90,9 @@ impl Fault {
             }
             Self::Denied { .. } => {
                 "Grant s3:ListBucket, s3:GetObject, s3:PutObject and s3:DeleteObject. SSE-KMS also needs kms:Decrypt and kms:GenerateDataKey."
+            }
+            Self::ReadOnly { .. } => {
+                "A copy of a server must not change its original's bucket. Copy the objects to another bucket, set orochi.s3_bucket, and then turn orochi.s3_read_only off."
             }
             Self::ClockSkew { .. } => "Synchronize this server's clock.",
             Self::Unreachable { .. } => {

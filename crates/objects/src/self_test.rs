@@ -1,4 +1,4 @@
-//! The test behind `orochi.health()`: lists the bucket, then writes, reads and deletes an object.
+//! The test behind `orochi.health()`: lists the bucket, then writes, reads and deletes an object unless the bucket is read-only.
 
 use super::client::Bucket;
 use super::fault::Fault;
@@ -38,6 +38,9 @@ impl SelfTest {
     async fn run(&self, bucket: &Bucket) -> Outcome {
         let (key, content) = (&self.key, Bytes::from(nonce()));
         step("list the bucket", bucket.probe()).await?;
+        if bucket.is_read_only() {
+            return Ok(());
+        }
         step(WRITE_STEP, bucket.put(key, content.clone())).await?;
         let compare = async {
             let is_same = bucket.get(key, None, None).await? == content;

@@ -54,7 +54,7 @@ pub struct Tables {
     pub retire: fn(NodeId) -> Result<(), OrochiError>,
     /// Lets another node publish the reference tables of one that is about to be removed. The flag says that their writers are paused.
     pub hand_over_stream: fn(NodeId, bool) -> Result<(), OrochiError>,
-    /// Keeps all nodes from changing tables until the end of the transaction.
+    /// Keeps all nodes from changing tables and creating restore points until the end of the transaction.
     pub hold: fn() -> Result<(), OrochiError>,
 }
 
@@ -310,6 +310,7 @@ pub fn add(host: &str, port: i32) -> Result<NodeId, OrochiError> {
     if map::current()?.is_none_or(|map| map.nodes.len() == 1) {
         (tables()?.check)();
     }
+    pass_on_read_only_bucket(&remote, &address)?;
     super::configuration::copy_to(&address)?;
     let identity = match known {
         Some(identity) => identity,
@@ -319,6 +320,44 @@ pub fn add(host: &str, port: i32) -> Result<NodeId, OrochiError> {
     credentials::ensure_role()?;
     adopt_groups()?;
     admission::Admission { remote, address }.run(identity, same)
+}
+
+/// A new node of a copy gets the original's bucket and keys with the cluster settings, so it needs `orochi.s3_read_only` first.
+fn pass_on_read_only_bucket(remote: &Remote, address: &Address) -> Result<(), OrochiError> {
+    if !crate::objects::settings::is_read_only() {
+        return Ok(());
+    }
+    let until = Instant::now() + RPC_TIMEOUT;
+    let failed = |detail: String| {
+        refuse(
+            format!("could not turn orochi.s3_read_only on for the server at {address}"),
+            PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+            detail,
+            Some("Turn it on there, and reload the configuration."),
+        )
+    };
+    let run = |statement: &CStr| {
+        remote
+            .query(statement, &[], until)
+            .map_err(|failure| failed(format!("The remote server reported: {}.", failure.message)))
+    };
+    let is_on = || -> Result<bool, OrochiError> {
+        let rows =
+            run(c"SELECT name FROM pg_catalog.pg_settings WHERE name = 'orochi.s3_read_only' AND setting = 'on'")?;
+        Ok(!rows.is_empty())
+    };
+    if is_on()? {
+        return Ok(());
+    }
+    run(c"ALTER SYSTEM SET orochi.s3_read_only = on")?;
+    run(c"SELECT pg_catalog.pg_reload_conf()")?;
+    while !is_on()? {
+        if Instant::now() + POLL_INTERVAL >= until {
+            return Err(failed("ALTER SYSTEM has had no effect.".into()));
+        }
+        server::process::wait(POLL_INTERVAL);
+    }
+    Ok(())
 }
 
 /// Tells a new cluster of the groups of tables that were distributed when this server was alone.

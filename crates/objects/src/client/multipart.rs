@@ -24,7 +24,7 @@ impl Bucket {
             .set_server_side_encryption(encryption)
             .set_ssekms_key_id(self.config.kms_key_id.clone())
             .set_checksum_algorithm(checksum);
-        let id = self.send(&key, 0, || request.clone().send()).await?.upload_id;
+        let id = self.send_write(&key, 0, || request.clone().send()).await?.upload_id;
         let id = id.ok_or_else(|| Fault::Other { why: "the response contains no upload ID".into() })?;
         Ok(Upload { bucket: self.name.clone(), key, id, marker })
     }
@@ -37,7 +37,7 @@ impl Bucket {
                 .set_checksum_algorithm(self.upload_options().1)
                 .send()
         };
-        let part = self.send(&upload.key, bytes.len(), request).await?;
+        let part = self.send_write(&upload.key, bytes.len(), request).await?;
         Ok(Part {
             etag: part.e_tag,
             crc32: part.checksum_crc32,
@@ -57,7 +57,7 @@ impl Bucket {
         let request = (self.client.complete_multipart_upload().bucket(&self.name).key(&upload.key))
             .upload_id(&upload.id)
             .multipart_upload(CompletedMultipartUpload::builder().set_parts(Some(parts.collect())).build());
-        let Err(fault) = self.send(&upload.key, COMPLETION_BYTES, || request.clone().send()).await else {
+        let Err(fault) = self.send_write(&upload.key, COMPLETION_BYTES, || request.clone().send()).await else {
             return Ok(());
         };
         // Completion is not idempotent: after a lost response, the retry fails with NoSuchUpload.
@@ -80,6 +80,6 @@ impl Bucket {
 
     pub async fn abort_upload(&self, upload: &Upload) -> Result<(), Fault> {
         let request = self.client.abort_multipart_upload().bucket(&self.name).key(&upload.key).upload_id(&upload.id);
-        self.send(&upload.key, 0, || request.clone().send()).await.map(drop)
+        self.send_write(&upload.key, 0, || request.clone().send()).await.map(drop)
     }
 }
