@@ -100,7 +100,7 @@ def test_copy_leaves_its_original_alone(store, installation, make_server, copies
     origin.psql(f"""CREATE EXTENSION orochi; {COLD.format('cold')} {JOB} CREATE TABLE loaded (id int);
         CREATE TABLE readings (at timestamptz NOT NULL); SELECT orochi.create_hypertable('readings', 'at');
         SELECT orochi.add_retention_policy('readings', interval '1 day'); CREATE DATABASE plain""")
-    origin.psql(f"""CREATE TABLE events (id int PRIMARY KEY); CREATE SUBSCRIPTION "Events" CONNECTION '{source.dsn()}' PUBLICATION events;
+    origin.psql(f"""CREATE TABLE events (id int PRIMARY KEY); CREATE SUBSCRIPTION "select" CONNECTION '{source.dsn()}' PUBLICATION events;
         CREATE SCHEMA orochi_internal; CREATE TABLE orochi_internal.job AS SELECT true AS scheduled""", "plain")
     original = mirrors.Pair(source, "postgres", origin, "postgres")
     original.create(", '{public.items}'")
