@@ -154,10 +154,10 @@ def test_health_warns_about_old_points(cluster):
 
 
 @pytest.mark.slow(keep=1)
-@pytest.mark.parametrize("blocker", ["ALTER TABLE purse ADD note text", "LOCK orochi_internal.distributed_transaction IN ROW EXCLUSIVE MODE",
+@pytest.mark.parametrize("blocker", ["LOCK orochi_internal.distributed_transaction IN ROW EXCLUSIVE MODE",
                                      "LOCK orochi_internal.shard_cutover IN EXCLUSIVE MODE"])
-def test_point_waits_for_ddl_and_commits(cluster, blocker):
-    """The name of a failed attempt is not used again."""
+def test_point_waits_for_commits_and_cutovers(cluster, blocker):
+    """The name of a failed attempt is not used again. test_restore_points.py has the cases with DDL."""
     holder, session = cluster.connect(3), cluster.connect(2)
     ok(session, "SELECT count(*) FROM purse")
     ok(holder, f"BEGIN; {blocker}")

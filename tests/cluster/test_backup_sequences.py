@@ -256,21 +256,23 @@ class Scenario:
                 for machine in machines:
                     stack.callback(machine.power_off)
                 with ThreadPoolExecutor(len(restores)) as pool:
-                    list(pool.map(functools.partial(await_data, machines), restores))
+                    failures = list(pool.map(functools.partial(await_data, machines), restores))
+                assert not any(failures), "\n".join(failures)
                 self.check_point(machines[0], point)
             print(f"{point['name']} has been restored")
 
 
 def await_data(machines, restore):
+    """Returns the output of a restore that has failed."""
     lines = []
     for line in restore.stdout:
         if "the restored data is available" in line:
-            return
+            return ""
         lines.append(line)
     # The other commands would wait for this one.
     for machine in machines:
         machine.run("pkill -f 'orochi_ctl restore --poin[t]'", None)
-    raise AssertionError("".join(lines))
+    return "".join(lines) or "no output"
 
 
 def choose_operations(kind):
