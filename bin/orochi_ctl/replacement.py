@@ -43,8 +43,12 @@ def is_replaced(repository: Repository, generation: str) -> bool:
     return REPLACED in repository.names_in(directory_of(generation))
 
 
-def mark_replaced(repository: Repository, generation: str) -> None:
-    repository.run("repo-put", f"{directory_of(generation)}/{REPLACED}")
+def mark_replaced(config: BackupConfig, generation: str, old_directories: list[Path]) -> None:
+    """After --generation, this machine's old servers may belong to another generation than the restored data."""
+    generations = {generation, *filter(None, map(generation_of_data, old_directories))}
+    with as_server_user(), Repository.temporary(config) as repository:
+        for name in sorted(generations):
+            repository.run("repo-put", f"{directory_of(name)}/{REPLACED}")
 
 
 def unmark_replaced(repository: Repository, generation: str) -> None:
@@ -52,22 +56,26 @@ def unmark_replaced(repository: Repository, generation: str) -> None:
     repository.run("repo-rm", f"{directory_of(generation)}/{REPLACED}")
 
 
-def refuse_if_running(repository: Repository, generation: str) -> None:
-    directory = directory_of(generation)
+def refuse_if_running(config: BackupConfig, generation: str) -> None:
+    with as_server_user(), Repository.temporary(config) as repository:
+        if is_answered(repository, directory_of(generation)):
+            raise Failure("a server of the original is still running: pass --copy for a drill or for staging, or stop all its servers to replace it")
+
+
+def is_answered(repository: Repository, directory: str) -> bool:
     request = secrets.token_hex(8)
     deadline = time.monotonic() + ANSWER_TIMEOUT
-    is_running = False
+    has_answer = False
     with progress("ask through the repository whether the original is still running"):
         repository.run("repo-put", f"{directory}/asked-{request}")
-        while not is_running and time.monotonic() < deadline:
+        while not has_answer and time.monotonic() < deadline:
             time.sleep(1)
-            is_running = f"running-{request}" in repository.names_in(directory)
+            has_answer = f"running-{request}" in repository.names_in(directory)
     # A repository may forbid deletions.
     with contextlib.suppress(Failure):
         for kind in "asked", "running":
             repository.run("repo-rm", f"{directory}/{kind}-{request}")
-    if is_running:
-        raise Failure("a server of the original is still running: pass --copy for a drill or for staging, or stop all its servers to replace it")
+    return has_answer
 
 
 def local_directories(config: BackupConfig) -> list[Path]:

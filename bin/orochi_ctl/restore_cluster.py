@@ -42,7 +42,6 @@ from .recovery import (
     staged,
 )
 from .remote import UNLOGGED
-from .repository import Repository
 from .restore_journal import CANCELLED, DECIDED, DONE, INSTALLED, RECOVERED, RESUMED, RETIRED, STOPPED, Agreement, Journal
 from .restore_target import History, report_completion
 from .setup import Inheritance, Setup, make_directory
@@ -227,8 +226,7 @@ class ClusterRestore:
         journal.attempts = retry("the other machines", self.options.timeout, lambda: self.agreement.waiting_attempts(self.agreement.survey()))
         self.check_outsiders()
         if not (journal.is_copy or journal.is_of_original):
-            with as_server_user(), Repository.temporary(self.config) as repository:
-                replacement.refuse_if_running(repository, journal.lineage[-1])
+            replacement.refuse_if_running(self.config, journal.lineage[-1])
         if journal.deletes_first:
             journal.is_irreversible = True
             journal.record(STOPPED)
@@ -242,10 +240,6 @@ class ClusterRestore:
                     remove(staged(data) / name)
         journal.record(RECOVERED)
 
-    def mark_original_replaced(self) -> None:
-        with as_server_user(), Repository.temporary(self.config) as repository:
-            replacement.mark_replaced(repository, self.journal.lineage[-1])
-
     def agree(self) -> None:
         with self.agreement.placeholder():
             while not self.journal.has_reached(DECIDED):
@@ -255,7 +249,8 @@ class ClusterRestore:
                 is_decided = retry("the other machines", self.options.timeout, partial(self.agreement.decide, time.monotonic()))
                 self.journal.record(DECIDED if is_decided else STOPPED)
             if not self.journal.is_copy:
-                retry("the repository", self.options.timeout, self.mark_original_replaced)
+                old_directories = [server.data for server in self.servers]
+                retry("the repository", self.options.timeout, partial(replacement.mark_replaced, self.config, self.journal.lineage[-1], old_directories))
             # A machine without a node would be silent, and the others may not have seen its vote yet.
             if self.host not in self.positions:
                 retry("the restored nodes", self.options.timeout, self.agreement.check_resumed)

@@ -39,7 +39,7 @@ from .recovery import (
     stage,
     staged,
 )
-from .repository import Repository, local_socket
+from .repository import local_socket
 from .restore_cluster import RESUME
 from .restore_target import History, report_completion
 from .setup import make_directory
@@ -173,10 +173,8 @@ class StandaloneRestore:
                 raise
 
     def replace_data(self) -> None:
-        with as_server_user():
-            if not self.options.copy:
-                with Repository.temporary(self.config) as repository:
-                    replacement.mark_replaced(repository, self.history.lineage[-1])
+        if not self.options.copy:
+            replacement.mark_replaced(self.config, self.history.lineage[-1], [self.data])
         self.stop()
         with as_server_user():
             if os.path.lexists(self.data):
@@ -215,8 +213,7 @@ class StandaloneRestore:
         make_directory(ETC)
         lock(ETC)
         if not (options.copy or self.history.is_own):
-            with as_server_user(), Repository.temporary(self.config) as repository:
-                replacement.refuse_if_running(repository, self.history.lineage[-1])
+            replacement.refuse_if_running(self.config, self.history.lineage[-1])
         if not self.point.name and self.history.is_own and not options.copy and replacement.is_running(self.data):
             self.archive_last_wal()
         self.recover()

@@ -65,7 +65,7 @@ def unit(deployment: Deployment, server: Server, program: Path, bindir: Path) ->
 [Unit]
 Description=PostgreSQL with Orochi on port {server.address.port}
 Wants=network-online.target
-After=network-online.target
+After=network-online.target remote-fs.target
 RequiresMountsFor={deployment.data_root}
 StartLimitIntervalSec=0
 
