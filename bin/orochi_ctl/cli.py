@@ -27,6 +27,17 @@ def add_change_commands(add: AddCommand) -> None:
         add_step_options(command)
 
 
+def add_upgrade_command(add: AddCommand) -> None:
+    upgrade = add("upgrade", "upgrade", "upgrade the cluster to this program's PostgreSQL and Orochi; for a new major version, run it on all machines")
+    upgrade.add_argument("--check", "--dry-run", action="store_true", help="change nothing, and report what would fail")
+    upgrade.add_argument("--restart-only", action="store_true", help="within a major version: postpone the SQL updates, which cannot be undone")
+    upgrade.add_argument("--link", action="store_true", help="major upgrade: link the data files instead of copying them")
+    upgrade.add_argument("--yes", action="store_true", help="major upgrade: do not ask for confirmation")
+    upgrade.add_argument("--cancel", action="store_true", help="start the old servers again after an unfinished major upgrade")
+    upgrade.add_argument("--force", action="store_true", help="accept an outage, as with restart; with --cancel, declare that silent machines are lost")
+    upgrade.add_argument("--timeout", type=seconds, default=600, metavar="SECONDS", help="how long to wait for each step (default: %(default)s)")
+
+
 def add_cluster_commands(add: AddCommand) -> None:
     status = add("status", "operations", "list all servers; the exit status is 3 unless all are healthy and every node can fail over")
     status.add_argument("--json", action="store_true", help="print JSON")
@@ -87,6 +98,7 @@ def parse_arguments() -> argparse.Namespace:
 
     add_setup_commands(add)
     add_change_commands(add)
+    add_upgrade_command(add)
     add_cluster_commands(add)
     backup = commands.add_parser("backup", help="set up, list and verify backups").add_subparsers(required=True, metavar="COMMAND")
     add_backup_commands(add)

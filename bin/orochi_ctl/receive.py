@@ -5,7 +5,9 @@ import contextlib
 import fcntl
 import json
 import os
+import signal
 import sys
+import time
 from pathlib import Path
 
 from .common import Failure
@@ -13,6 +15,21 @@ from .credentials import admitted_hosts, bundle, password_file, stored_password
 from .deployment import AUTHORITY, ETC, MANIFEST, PASSWORD_FILE, Deployment, Server
 from .files import overwrite, sync, write
 from .programs import Programs, lock
+from .upgrade_versions import Installed, installed_versions
+
+#: The end of its processes' cgroup. Without root, systemd cannot be asked for them.
+BACKUP_SERVICE = "/orochi-backup.service"
+
+
+def start_time(process: Path) -> float:
+    """Of an entry in /proc, in seconds since the epoch."""
+    ticks = int((process / "stat").read_text().rpartition(")")[2].split()[19])
+    return time.time() - time.clock_gettime(time.CLOCK_BOOTTIME) + ticks / os.sysconf("SC_CLK_TCK")
+
+
+def is_backup_service(process: Path) -> bool:
+    cgroups = (process / "cgroup").read_text().splitlines()
+    return any(cgroup.endswith(BACKUP_SERVICE) for cgroup in cgroups) and b"\0backup\0run\0" in (process / "cmdline").read_bytes()
 
 
 class Receiver:
@@ -34,6 +51,19 @@ class Receiver:
     def require_idle(self) -> None:
         """Fails while a command is changing the cluster from this machine."""
         os.close(lock(ETC))
+
+    def require_versions(self, postgres: str, orochi: str) -> None:
+        installed = installed_versions(self.programs.bindir)
+        if installed != Installed(postgres, orochi):
+            raise Failure(f"this machine has {installed}, not {Installed(postgres, orochi)}")
+
+    def renew_backup_service(self) -> None:
+        """Ends the service if it was started before this program was installed. systemd starts it again."""
+        installed_at = Path(sys.argv[0]).stat().st_ctime
+        for process in Path("/proc").glob("[0-9]*"):
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                if is_backup_service(process) and start_time(process) <= installed_at:
+                    os.kill(int(process.name), signal.SIGTERM)
 
     def admit(self, machine: str) -> None:
         overwrite(PASSWORD_FILE, password_file([*admitted_hosts(), machine], stored_password()))

@@ -4,7 +4,7 @@ import argparse
 from collections.abc import Iterator
 from functools import partial
 
-from . import preflight
+from . import change_lock, preflight
 from .common import Failure, Step, perform, retry, say
 from .credentials import admitted_hosts
 from .deployment import ETC, MIN_MACHINES, Address, address_of
@@ -62,8 +62,13 @@ class Removal:
             run("systemctl", "disable", "--now", server.unit.name)
         self.machines.broadcast(self.reconciler.members, "forget", machine=self.host)
 
+    def exclude_other_commands(self) -> None:
+        servers = [address_of(member) for member in self.reconciler.members if member["reachable"]]
+        change_lock.acquire(self.client, servers, self.machines.deployment.host, change_lock.REMOVE)
+        self.machines.require_idle(self.reconciler.members)
+
     def steps(self) -> Iterator[Step]:
-        yield "check that the machines accept changes", partial(self.machines.require_idle, self.reconciler.members)
+        yield "check that the machines accept changes", self.exclude_other_commands
         if self.node:
             yield f"drain node {self.node}", partial(move_shards, self.client, f"orochi.drain_node({self.node}, wait => false)", self.timeout)
             yield f"remove node {self.node}", partial(retry, "the node's removal", self.timeout, self.remove_node)

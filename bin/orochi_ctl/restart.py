@@ -147,17 +147,23 @@ class RollingRestart:
         self.settle()
 
 
-def restart(options: argparse.Namespace) -> None:
+def plan_restart(rolling: RollingRestart, only_pending: bool, force: bool, members: list[int] | None = None) -> list[Step]:
+    """Refuses an outage without `force`. `members` limits the restart to those servers."""
     def refuse(risks: list[str]) -> None:
-        if risks and not options.force:
+        if risks and not force:
             raise Failure(f"a restart could cause an outage: {'; '.join(dict.fromkeys(risks))}. Pass --force to accept that")
 
+    refuse([f"{describe(member)} is unreachable" for member in rolling.initial if not member["reachable"]])
+    pending = rolling.client.on_any(PENDING)["members"]
+    steps = [step for step in plan(rolling.initial, pending, only_pending, rolling.states) if members is None or step.member["member"] in members]
+    refuse([step.outage for step in steps if step.outage])
+    return steps
+
+
+def restart(options: argparse.Namespace) -> None:
     client = Client.of_options(options)
     rolling = RollingRestart(client, options.timeout)
-    members = rolling.initial
-    refuse([f"{describe(member)} is unreachable" for member in members if not member["reachable"]])
-    steps = list(plan(members, client.on_any(PENDING)["members"], options.pending, rolling.states))
-    refuse([step.outage for step in steps if step.outage])
+    steps = plan_restart(rolling, options.pending, options.force)
     if options.dry_run:
         print("\n".join(f"would {step}" for step in steps))
         return
