@@ -27,6 +27,7 @@ from .ownership import check_stopped, tablespaces_of
 from .programs import run
 from .progress import confirm, progress
 from .reconcile import Reconciler
+from .recovery import STOP_TIMEOUT
 from .remote import Machines
 from .repository import major_version
 from .restore_cluster import READ_WRITE, RESUME, RESUME_INTERVAL, SERVER_SUFFIXES, units_of
@@ -56,6 +57,8 @@ from .upgrade_versions import databases_of, query_database, running_bindir
 
 READ_JOURNAL = """SELECT json_build_object('journal', journal, 'is_running', (pg_stat_file('/proc/' || (journal->>'pid'), true)).isdir)
     FROM (SELECT pg_read_file(:'file')::json WHERE (pg_stat_file(:'file', true)).size > 0) file (journal)"""
+#: The data directory of `Agreement.placeholder`.
+PLACEHOLDER = "restore.placeholder"
 #: Every machine analyzes its own nodes.
 ANALYZE = f"{READ_WRITE} SET orochi.enable_ddl_propagation = off; SET lock_timeout = 0; ANALYZE"
 
@@ -96,6 +99,8 @@ class Peers:
         # Only its connections and its placeholder are used, which do not depend on a restore point.
         self.agreement = Agreement(deployment, Journal("", hosts, [], "", False), stored_password(), bindir)
         self.hosts = [host for host in hosts if host != deployment.host]
+        #: The machines on which no server has answered the last survey.
+        self.silent: list[str] = []
 
     def ask(self, host: str) -> Answer | None:
         for port in self.ports:
@@ -104,15 +109,28 @@ class Peers:
             except Failure:
                 continue
             return Answer(UpgradeJournal.parse(found["journal"]), bool(found["is_running"])) if found else None
+        self.silent.append(host)
         return None
 
     def survey(self) -> dict[str, Answer]:
+        self.silent = []
         with ThreadPoolExecutor(16) as pool:
             answers = list(pool.map(self.ask, self.hosts))
         return {host: answer for host, answer in zip(self.hosts, answers, strict=True) if answer}
 
     def journals(self) -> dict[str, UpgradeJournal]:
         return {host: answer.journal for host, answer in self.survey().items()}
+
+    def under_way(self) -> list[str]:
+        return [host for host, journal in self.journals().items() if journal.is_under_way]
+
+    def have_begun(self) -> bool:
+        """Fails while that is unclear: a machine is silent while it stops its servers."""
+        if self.under_way():
+            return True
+        if self.silent:
+            raise Failure(f"no answer from {', '.join(sorted(self.silent))}")
+        return False
 
 
 class MajorUpgrade:
@@ -400,31 +418,39 @@ def summary(deployment: Deployment, journal: UpgradeJournal, links: bool) -> str
     return "\n".join(lines)
 
 
+def choose_journal(machines: Machines, earlier: UpgradeJournal | None, old_major: int) -> UpgradeJournal:
+    """The checks are made again until the upgrade has begun."""
+    if earlier and earlier.phase == CANCELLING:
+        raise Failure("an earlier upgrade is being cancelled: repeat orochi_ctl upgrade --cancel first")
+    if earlier and earlier.is_under_way:
+        return earlier
+    peers = Peers(machines.deployment, admitted_hosts(), machines.options.bindir)
+    try:
+        if hosts := peers.under_way():
+            raise Failure(f"an earlier upgrade is unfinished on {hosts[0]}: repeat it there, or run orochi_ctl upgrade --cancel")
+        return plan(machines, old_major)
+    except Failure:
+        # The others may have begun just before this machine's last command ended.
+        if not (earlier and earlier.phase == READY and retry("the other machines", machines.options.timeout, peers.have_begun)):
+            raise
+    earlier.phase = BEGUN
+    return earlier
+
+
 def upgrade(machines: Machines, earlier: UpgradeJournal | None, old_major: int, machine_lock: int) -> None:
     deployment = machines.deployment
     options = machines.options
-    if earlier and earlier.phase == CANCELLING:
-        raise Failure("an earlier upgrade is being cancelled: repeat orochi_ctl upgrade --cancel first")
-    journal = earlier if earlier and earlier.is_under_way else None
-    if not journal:
-        ahead = [host for host, other in Peers(deployment, admitted_hosts(), options.bindir).journals().items() if other.is_under_way]
-        if ahead and earlier and earlier.phase == READY:
-            # The others began just before this machine's command ended.
-            journal = earlier
-            journal.phase = BEGUN
-        elif ahead:
-            raise Failure(f"an earlier upgrade is unfinished on {ahead[0]}: run orochi_ctl upgrade --cancel there")
-    if journal and options.check:
-        raise Failure(f"the upgrade to PostgreSQL {journal.new_major} has already begun: repeat it without --check")
     if not options.check:
         change_lock.acquire(machines.client, expected_addresses(deployment), deployment.host, change_lock.MAJOR_UPGRADE)
-    if journal:
+    journal = choose_journal(machines, earlier, old_major)
+    if options.check:
+        if journal.is_under_way:
+            raise Failure(f"the upgrade to PostgreSQL {journal.new_major} has already begun: repeat it without --check")
+        say(f"this machine can be upgraded from PostgreSQL {journal.old_major} to {journal.new_major}")
+        return
+    if journal.is_under_way:
         say(f"continue the upgrade to PostgreSQL {journal.new_major}")
     else:
-        journal = plan(machines, old_major)
-        if options.check:
-            say(f"this machine can be upgraded from PostgreSQL {journal.old_major} to {journal.new_major}")
-            return
         confirm(summary(deployment, journal, options.link), options)
     MajorUpgrade(machines, journal, machine_lock).run()
 
@@ -451,6 +477,11 @@ def resume_failover(machines: Machines) -> None:
 
 
 def restart_old_servers(deployment: Deployment, journal: UpgradeJournal) -> None:
+    # A killed command has left it behind.
+    placeholder = Path(deployment.data_root, PLACEHOLDER)
+    retry("the programs of the upgrade", STOP_TIMEOUT, partial(check_stopped, placeholder))
+    with as_server_user():
+        remove(placeholder)
     for server in deployment.servers():
         if hold_file(server.unit.name).exists():
             with as_server_user():

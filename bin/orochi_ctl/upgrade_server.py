@@ -9,7 +9,7 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from .backup_config import STATUS_FILE
+from .backup_config import COPY_FILE, STATUS_FILE
 from .common import Failure, Json, quote, retry
 from .configuration import CONFIGURATION_FILES, configure
 from .deployment import USER, Deployment, Server, environment_with
@@ -144,7 +144,7 @@ class OldServer:
         new.run("initdb", "-D", new.data, "-U", USER, "--auth=peer", "--encoding=UTF8", f"--locale={self.deployment.topology.locale}", "--no-sync", *options)
         for name in CONFIGURATION_FILES:
             remove(new.data / name)
-        for name in "postgresql.auto.conf", STATUS_FILE:
+        for name in "postgresql.auto.conf", STATUS_FILE, COPY_FILE:
             remove(new.data / name)
             copy(self.server.data / name, new.data / name)
         configure(new.data / "postgresql.auto.conf", dict.fromkeys(REPLICATION_SETTINGS) | (SUSPENDED_ARCHIVING if has_backups else {}))
