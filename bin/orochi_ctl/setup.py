@@ -10,7 +10,7 @@ from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
-from . import backup_unit, choices, client_rules, preflight, rebalance, shared, templates
+from . import backup_unit, change_lock, choices, client_rules, preflight, rebalance, shared, templates
 from .client import QUERY_TIMEOUT, Client, is_cluster, with_options
 from .common import Failure, Json, Step, perform, retry, say
 from .configuration import BEGIN, END, with_block
@@ -282,5 +282,9 @@ def join(options: argparse.Namespace) -> None:
     # Repeating the command may be what repairs the quorum.
     members = client.members()
     placement = Placement(topology, [*inherited.hosts, host], members if is_cluster(members) else client.current_members(topology.founder), options.replace)
+    if not options.dry_run:
+        adds_machine = options.replace or host not in (*placement.machines, *placement.missing)
+        servers = [address_of(member) for member in members if member["reachable"]] if is_cluster(members) else [address]
+        change_lock.acquire(client, servers, host, change_lock.ADD if adds_machine else change_lock.JOIN)
     inherited.needs_introduction = any(Address(host, port) not in placement.members for port in topology.ports)
     Setup(choices.choose(topology, host, choose_role(placement, host, inherited.hosts), options), password, options, inherited).run()
