@@ -254,9 +254,10 @@ class Service:
 
     def watch_restores(self) -> None:
         """In a thread of its own, because a restore waits only briefly for the answer."""
+        watcher = replacement.Watcher(self.config, Programs(self.options.bindir))
         while True:
             with self.attempt("check for a restore on other machines"):
-                replacement.watch(self.config, Programs(self.options.bindir))
+                watcher.poll()
             time.sleep(replacement.WATCH_INTERVAL)
 
 

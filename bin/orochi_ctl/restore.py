@@ -11,7 +11,7 @@ from .files import remove
 from .generations import generation_of_data
 from .programs import run
 from .progress import confirm
-from .replacement import REPLACED_MARKER, local_directories, unmark_replaced
+from .replacement import REPLACED_MARKER, REVIVED, Notes, local_directories
 from .repository import Repository, check_pgbackrest
 from .restore_journal import Journal
 from .restore_standalone import StandaloneRestore
@@ -28,7 +28,10 @@ def revive(config: BackupConfig, options: argparse.Namespace) -> None:
     with as_server_user():
         for data in local_directories(config):
             if generation := generation_of_data(data):
-                unmark_replaced(Repository(), generation)
+                notes = Notes(Repository(), generation)
+                if notes.has_expired():
+                    raise Failure(f"the backups of {data} have expired: delete {REPLACED_MARKER} there, and archive_command in its postgresql.auto.conf")
+                notes.decide(REVIVED)
             remove(data / REPLACED_MARKER)
     # The units of a deployment keep trying.
     if config.standalone:

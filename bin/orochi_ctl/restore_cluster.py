@@ -11,7 +11,7 @@ from dataclasses import asdict, replace
 from functools import partial
 from pathlib import Path
 
-from . import adoption_settings, backup_unit, choices, preflight, quarantine, replacement, shared
+from . import adoption_settings, backup_unit, choices, preflight, quarantine, replacement, shared, unit_holds, upgrade_journal
 from .account import as_server_user
 from .backup import SCHEDULE_POINTS, await_first_point, check_backups
 from .backup_config import COPY_FILE, BackupConfig
@@ -250,7 +250,8 @@ class ClusterRestore:
                 self.journal.record(DECIDED if is_decided else STOPPED)
             if not self.journal.is_copy:
                 old_directories = [server.data for server in self.servers]
-                retry("the repository", self.options.timeout, partial(replacement.mark_replaced, self.config, self.journal.lineage[-1], old_directories))
+                may_leave_out = not self.journal.is_of_original or bool(self.outsiders())
+                replacement.mark_replaced(self.config, self.journal.lineage[-1], old_directories, self.options.timeout, may_leave_out)
             # A machine without a node would be silent, and the others may not have seen its vote yet.
             if self.host not in self.positions:
                 retry("the restored nodes", self.options.timeout, self.agreement.check_resumed)
@@ -270,6 +271,10 @@ class ClusterRestore:
 
     def install_data(self) -> None:
         install(MANIFEST, json.dumps(asdict(self.deployment), indent=2) + "\n")
+        # The restore also ends a major upgrade that could not be finished.
+        for unit in units_of(self.deployment):
+            unit_holds.release(unit)
+        remove(upgrade_journal.JOURNAL_FILE)
         with as_server_user():
             if staged(data := self.servers[0].data).exists():
                 staged(data).rename(data)

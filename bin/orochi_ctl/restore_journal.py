@@ -31,6 +31,8 @@ CONFIRMED, STOPPED, RECOVERED, DECIDED, RETIRED, INSTALLED, RESUMED, DONE = PHAS
 CANCELLED = "cancelled"
 #: Exists on every server, and is never the clients' database.
 DATABASE = "template1"
+#: The data directory of `Agreement.placeholder`.
+PLACEHOLDER = "restore.placeholder"
 
 
 @dataclass
@@ -97,7 +99,7 @@ class Agreement:
     @contextlib.contextmanager
     def placeholder(self) -> Iterator[None]:
         """While this machine has no server, an empty one serves the journal, with the cluster's TLS and password. It admits no clients."""
-        topology, data, programs = self.deployment.topology, Path(self.deployment.data_root, "restore.placeholder"), Programs(self.bindir, environment_with({}))
+        topology, data, programs = self.deployment.topology, Path(self.deployment.data_root, PLACEHOLDER), Programs(self.bindir, environment_with({}))
         rules = tuple(rule.replace("all,replication all", f"{DATABASE} {USER}") for rule in templates.access_rules(self.deployment))
         settings = {"listen_addresses": templates.server_settings(self.deployment)["listen_addresses"], "port": topology.port, "ssl": topology.tls,
                     "shared_preload_libraries": "", "shared_buffers": "16MB", "fsync": "off", "log_min_messages": "log"}

@@ -174,7 +174,8 @@ class StandaloneRestore:
 
     def replace_data(self) -> None:
         if not self.options.copy:
-            replacement.mark_replaced(self.config, self.history.lineage[-1], [self.data])
+            may_leave_out = not self.history.is_own or (self.data / CLUSTER / "member.json").exists()
+            replacement.mark_replaced(self.config, self.history.lineage[-1], [self.data], self.options.timeout, may_leave_out)
         self.stop()
         with as_server_user():
             if os.path.lexists(self.data):

@@ -11,7 +11,7 @@ from .common import Failure, say
 from .generations import INITIAL
 from .ownership import tablespaces_of
 from .progress import progress
-from .replacement import is_replaced, local_directories
+from .replacement import Notes, local_directories
 from .repository import Repository
 from .wal_chain import WalArchive
 
@@ -44,7 +44,9 @@ class History:
         """`earlier` is this machine's own configuration."""
         with as_server_user(), Repository.temporary(config) as repository:
             everything = Catalog(repository.stanzas())
-            own = earlier.lineage if earlier and earlier.repository == config.repository and not is_replaced(repository, earlier.generation) else None
+            own = None
+            if earlier and earlier.repository == config.repository and not Notes(repository, earlier.generation).is_replaced():
+                own = earlier.lineage
         points = everything.points_by_generation()
         if generation and generation not in points:
             raise Failure(f"the repository has no restore point of the generation {generation}: it has {', '.join(points) or 'none'}")

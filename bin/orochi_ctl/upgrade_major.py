@@ -20,7 +20,7 @@ from .backup_config import BackupConfig
 from .client import CONNECT_TIMEOUT, MEMBERS, describe, has_majority
 from .common import Failure, Progress, perform, retry, say
 from .credentials import admitted_hosts, stored_password
-from .deployment import Address, Deployment, Server, address_of, install
+from .deployment import Address, Deployment, Server, address_of
 from .files import remove, sync, write
 from .members import CLUSTER
 from .ownership import check_stopped, tablespaces_of
@@ -31,8 +31,9 @@ from .recovery import STOP_TIMEOUT
 from .remote import Machines
 from .repository import major_version
 from .restore_cluster import READ_WRITE, RESUME, RESUME_INTERVAL, SERVER_SUFFIXES, units_of
-from .restore_journal import Agreement, Journal
-from .setup import Setup, make_directory
+from .restore_journal import PLACEHOLDER, Agreement, Journal
+from .setup import Setup
+from .unit_holds import hold, hold_file, release
 from .upgrade_check import UpgradeCheck, expected_addresses, new_setup
 from .upgrade_journal import (
     BEGUN,
@@ -57,8 +58,6 @@ from .upgrade_versions import databases_of, query_database, running_bindir
 
 READ_JOURNAL = """SELECT json_build_object('journal', journal, 'is_running', (pg_stat_file('/proc/' || (journal->>'pid'), true)).isdir)
     FROM (SELECT pg_read_file(:'file')::json WHERE (pg_stat_file(:'file', true)).size > 0) file (journal)"""
-#: The data directory of `Agreement.placeholder`.
-PLACEHOLDER = "restore.placeholder"
 #: Every machine analyzes its own nodes.
 ANALYZE = f"{READ_WRITE} SET orochi.enable_ddl_propagation = off; SET lock_timeout = 0; ANALYZE"
 
@@ -71,24 +70,6 @@ class Answer(NamedTuple):
     journal: UpgradeJournal
     #: The command that wrote the journal has not ended.
     is_running: bool
-
-
-def hold_file(unit: str) -> Path:
-    return Path(f"/etc/systemd/system/{unit}.d/upgrade.conf")
-
-
-def hold(unit: str) -> None:
-    """Keeps the unit from starting, also after a reboot."""
-    file = hold_file(unit)
-    make_directory(file.parent)
-    install(file, f"# orochi_ctl upgrade removes this file when it finishes or is cancelled.\n[Unit]\nAssertPathExists=!{file}\n")
-
-
-def release(unit: str) -> None:
-    file = hold_file(unit)
-    remove(file)
-    with contextlib.suppress(OSError):
-        file.parent.rmdir()
 
 
 class Peers:
