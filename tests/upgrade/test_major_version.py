@@ -1,4 +1,4 @@
-"""The installation guide's "Upgrading a cluster to a new major version", step by step."""
+"""The reference's "Major upgrade by hand", step by step."""
 
 import os
 from contextlib import closing
