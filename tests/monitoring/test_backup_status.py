@@ -96,7 +96,7 @@ def test_new_servers_need_a_backup_setup(installation):
     def warnings(statement):
         outcome = perform(session, statement)
         assert not outcome.error, outcome
-        return [notice for notice in map(str, outcome.notices) if "backup" in notice]
+        return [notice for notice in session.notices if "backup" in notice]
 
     with Cluster(installation, 2) as cluster:
         first, second = (server.init().start() for server in cluster.servers)
