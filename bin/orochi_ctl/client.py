@@ -1,6 +1,7 @@
 """Queries on the servers of a running cluster."""
 
 import argparse
+import contextlib
 import re
 from urllib.parse import quote as percent_encode
 
@@ -85,6 +86,12 @@ class Client:
         if not has_majority(members):
             raise Failure("the cluster has no quorum: see orochi_ctl status")
         return members if is_cluster(members) else [members[0] | founder._asdict()]
+
+    def reaches_majority(self, address: Address) -> bool:
+        """False also if that server does not answer."""
+        with contextlib.suppress(Failure):
+            return has_majority(self.query(address, MEMBERS)["members"] or [])
+        return False
 
     def on_any(self, sql: str, timeout: float = QUERY_TIMEOUT) -> Json:
         """Prefers a primary."""

@@ -17,7 +17,7 @@ from .backup import SCHEDULE_POINTS, await_first_point, check_backups
 from .backup_config import COPY_FILE, BackupConfig
 from .backup_source import SERVER_SETTINGS, Source
 from .catalog import Point
-from .client import CONNECT_TIMEOUT, MEMBERS, Client, has_majority
+from .client import CONNECT_TIMEOUT, Client
 from .common import Failure, Json, perform, quote, retry, say
 from .configuration import CONFIGURATION_FILES
 from .credentials import admitted_hosts, stored_password
@@ -295,14 +295,9 @@ class ClusterRestore:
         status = client.query(server.address, READ_WRITE + RESUME, self.options.timeout)["status"]
         if not status.endswith("is active"):
             deadline = time.monotonic() + RESUME_INTERVAL
-            while time.monotonic() < deadline and not (membership.exists() and self.is_founded(client)):
+            while time.monotonic() < deadline and not (membership.exists() and client.reaches_majority(server.address)):
                 time.sleep(1)
             raise Failure(status)
-
-    def is_founded(self, client: Client) -> bool:
-        with contextlib.suppress(Failure):
-            return has_majority(client.query(self.servers[0].address, MEMBERS)["members"] or [])
-        return False
 
     def check_joined(self, client: Client) -> None:
         if missing := set(self.journal.machines) - {member["host"] for member in client.members()}:

@@ -3,7 +3,6 @@
 Each node is upgraded where its primary ran. All other servers are then created again, in their former places.
 """
 
-import contextlib
 import json
 import os
 import subprocess
@@ -17,7 +16,7 @@ from typing import NamedTuple
 from . import change_lock, shared
 from .account import as_server_user
 from .backup_config import BackupConfig
-from .client import CONNECT_TIMEOUT, MEMBERS, describe, has_majority
+from .client import CONNECT_TIMEOUT, describe
 from .common import Failure, Progress, perform, retry, say
 from .credentials import admitted_hosts, stored_password
 from .deployment import Address, Deployment, Server, address_of
@@ -258,11 +257,7 @@ class MajorUpgrade:
             self.machines.send(self.deployment.host, [], "store", files={shared.SETTINGS: json.dumps(settings)})
 
     def is_founded(self, server: Server) -> bool:
-        if not (server.data / CLUSTER / "pgsql_tmp.original").exists():
-            return False
-        with contextlib.suppress(Failure):
-            return has_majority(self.client.query(server.address, MEMBERS)["members"] or [])
-        return False
+        return (server.data / CLUSTER / "pgsql_tmp.original").exists() and self.client.reaches_majority(server.address)
 
     def resume_nodes(self) -> None:
         """The call on the last node founds the new Raft group."""
