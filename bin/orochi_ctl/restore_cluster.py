@@ -241,7 +241,7 @@ class ClusterRestore:
         journal.record(RECOVERED)
 
     def agree(self) -> None:
-        with self.agreement.placeholder():
+        with self.agreement.access.placeholder():
             while not self.journal.has_reached(DECIDED):
                 if self.journal.phase == STOPPED:
                     self.recover()

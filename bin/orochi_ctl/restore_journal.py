@@ -4,35 +4,25 @@ No machine recovers data until all have stopped their old servers, so no failove
 recovered theirs. Silence never counts as a vote, so an old standby on a machine that is down cannot be promoted later.
 """
 
-import contextlib
 import json
 import time
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
-from . import templates
-from .account import as_server_user
 from .catalog import Point
-from .client import CONNECT_TIMEOUT, Client
-from .common import Failure, Progress, retry
-from .deployment import CONFIG_FILE, ETC, USER, Address, Deployment, environment_with, install, superuser_at
-from .files import remove
+from .client import CONNECT_TIMEOUT
+from .common import Failure, Progress
+from .deployment import ETC, Address, Deployment, install
 from .generations import INITIAL, new_generation
-from .ownership import check_stopped
-from .programs import Programs
-from .recovery import STOP_TIMEOUT, PrivateServer
+from .journal_access import JournalAccess
 
 JOURNAL_FILE = ETC / "restore.json"
 #: The phases, in their order. Each says what this machine has completed.
 CONFIRMED, STOPPED, RECOVERED, DECIDED, RETIRED, INSTALLED, RESUMED, DONE = PHASES = (
     "confirmed", "stopped", "recovered", "decided", "retired", "installed", "resumed", "done")
 CANCELLED = "cancelled"
-#: Exists on every server, and is never the clients' database.
-DATABASE = "template1"
-#: The data directory of `Agreement.placeholder`.
-PLACEHOLDER = "restore.placeholder"
+READ_JOURNAL = "SELECT pg_read_file(:'file', 0, 10000000, true)"
 
 
 @dataclass
@@ -90,38 +80,16 @@ class Agreement:
     """Reads the other machines' journals through the servers on their first ports."""
 
     def __init__(self, deployment: Deployment, journal: Journal, password: str, bindir: Path) -> None:
-        self.deployment, self.journal, self.password, self.bindir = deployment, journal, password, bindir
-        programs = Programs(bindir, environment_with(deployment.libpq_variables() | {"PGPASSWORD": password}))
-        self.client = Client(programs, superuser_at(deployment.topology.founder, DATABASE), [])
+        self.deployment = deployment
+        self.journal = journal
+        self.access = JournalAccess(deployment, password, bindir)
         self.others = [host for host in journal.machines if host != deployment.host]
         self.errors: dict[str, str] = {}
-
-    @contextlib.contextmanager
-    def placeholder(self) -> Iterator[None]:
-        """While this machine has no server, an empty one serves the journal, with the cluster's TLS and password. It admits no clients."""
-        topology, data, programs = self.deployment.topology, Path(self.deployment.data_root, PLACEHOLDER), Programs(self.bindir, environment_with({}))
-        rules = tuple(rule.replace("all,replication all", f"{DATABASE} {USER}") for rule in templates.access_rules(self.deployment))
-        settings = {"listen_addresses": templates.server_settings(self.deployment)["listen_addresses"], "port": topology.port, "ssl": topology.tls,
-                    "shared_preload_libraries": "", "shared_buffers": "16MB", "fsync": "off", "log_min_messages": "log"}
-        retry("the programs of an earlier restore", STOP_TIMEOUT, lambda: check_stopped(data))
-        with as_server_user():
-            remove(data)
-            programs.run("initdb", "-D", data, "-U", USER, "--pwfile=/dev/stdin", "--auth=scram-sha-256", "--no-sync", "--no-locale", "--encoding=UTF8",
-                         stdin=self.password + "\n")
-            server = PrivateServer(programs, data, CONFIG_FILE, settings, rules)
-        try:
-            server.await_ready()
-            yield
-        finally:
-            with as_server_user():
-                server.close()
-                remove(data)
 
     def ask(self, host: str) -> Journal | None:
         self.errors.pop(host, None)
         try:
-            record = self.client.query(Address(host, self.deployment.topology.port), "SELECT pg_read_file(:'file', 0, 10000000, true)", 3 * CONNECT_TIMEOUT,
-                                       file=JOURNAL_FILE)
+            record = self.access.client.query(Address(host, self.deployment.topology.port), READ_JOURNAL, 3 * CONNECT_TIMEOUT, file=JOURNAL_FILE)
             return Journal(**record) if record else None
         except (Failure, TypeError) as error:
             self.errors[host] = str(error).splitlines()[0].rpartition("failed: ")[2]

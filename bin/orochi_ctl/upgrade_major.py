@@ -21,6 +21,7 @@ from .common import Failure, Progress, perform, retry, say
 from .credentials import admitted_hosts, stored_password
 from .deployment import Address, Deployment, Server, address_of
 from .files import remove, sync, write
+from .journal_access import PLACEHOLDER, JournalAccess
 from .members import CLUSTER
 from .ownership import check_stopped, tablespaces_of
 from .programs import run
@@ -30,7 +31,6 @@ from .recovery import STOP_TIMEOUT
 from .remote import Machines
 from .repository import major_version
 from .restore_cluster import READ_WRITE, RESUME, RESUME_INTERVAL, SERVER_SUFFIXES, units_of
-from .restore_journal import PLACEHOLDER, Agreement, Journal
 from .setup import Setup
 from .unit_holds import hold, hold_file, release
 from .upgrade_check import UpgradeCheck, expected_addresses, new_setup
@@ -76,8 +76,7 @@ class Peers:
 
     def __init__(self, deployment: Deployment, hosts: list[str], bindir: Path) -> None:
         self.ports = deployment.topology.ports
-        # Only its connections and its placeholder are used, which do not depend on a restore point.
-        self.agreement = Agreement(deployment, Journal("", hosts, [], "", False), stored_password(), bindir)
+        self.access = JournalAccess(deployment, stored_password(), bindir)
         self.hosts = [host for host in hosts if host != deployment.host]
         #: The machines on which no server has answered the last survey.
         self.silent: list[str] = []
@@ -85,7 +84,7 @@ class Peers:
     def ask(self, host: str) -> Answer | None:
         for port in self.ports:
             try:
-                found = self.agreement.client.query(Address(host, port), READ_JOURNAL, 3 * CONNECT_TIMEOUT, file=JOURNAL_FILE)
+                found = self.access.client.query(Address(host, port), READ_JOURNAL, 3 * CONNECT_TIMEOUT, file=JOURNAL_FILE)
             except Failure:
                 continue
             return Answer(UpgradeJournal.parse(found["journal"]), bool(found["is_running"])) if found else None
@@ -216,7 +215,7 @@ class MajorUpgrade:
 
     def agree(self) -> None:
         journal = self.journal
-        with self.peers.agreement.placeholder():
+        with self.peers.access.placeholder():
             if not journal.has_reached(STOPPED):
                 with as_server_user():
                     journal.servers = [self.old_server(server).describe() for server in self.servers]
