@@ -163,7 +163,11 @@ class Scenario:
         self.spare.power_off()
 
     def split_shards(self):
+        """It includes the co-located history, whose chunks must be local meanwhile."""
+        sql(self.machines[0], REWRITE_HISTORY)
         sql(self.any_machine(), "SELECT orochi.split_shards(table_name, 2 * shard_count) FROM orochi.distributed_tables WHERE table_name::text = 'transfers'")
+        if not self.directory:
+            self.replace_cold_chunks()
 
     def restore_elsewhere(self, point, options):
         """On machines without a route to the original. Returns them, and a command for each."""
