@@ -41,10 +41,11 @@ pub extern "C-unwind" fn _PG_init() {
     monitor::init();
     // The first to see a transaction end is the last to be asked whether it can: other nodes commit after all else here has been written.
     cluster::init();
-    ann::IS_UPGRADING.get_or_init(|| || cluster::map::cluster_version().is_first());
+    ann::IS_UPGRADING.get_or_init(|| || cluster::metadata::map::cluster_version().is_first());
     columnar::write::stripe_builder::CAN_SHRED
-        .get_or_init(|| || cluster::map::cluster_version() >= cluster::map::Version::V3);
-    columnar::btree::CAN_PACK.get_or_init(|| || cluster::map::cluster_version() >= cluster::map::Version::V3);
+        .get_or_init(|| || cluster::metadata::map::cluster_version() >= cluster::metadata::map::Version::V3);
+    columnar::btree::CAN_PACK
+        .get_or_init(|| || cluster::metadata::map::cluster_version() >= cluster::metadata::map::Version::V3);
     columnar::init();
     workers::init();
     audit::init();
@@ -67,7 +68,7 @@ pub extern "C-unwind" fn _PG_init() {
 fn define_settings() {
     audit::settings::init();
     clients::settings::init();
-    cluster::settings::init();
+    cluster::metadata::settings::init();
     columnar::settings::init();
     execution::settings::init();
     hypertable::settings::init();

@@ -27,42 +27,25 @@
 //! - [`hosted`]: access to the jobs and pipelines of other nodes.
 //! - [`health`]: extends `orochi.health()` to all servers.
 
-mod codec;
-mod colocation;
-pub mod commit_order;
-pub mod connection;
-pub mod deadlock;
-pub mod definition;
-mod deparse;
-pub mod exchange;
-pub mod fence;
-mod function_effects;
+use executor::write;
+use failover::fence;
+use metadata::{definition, map, placement, removal};
+use planner::{router, statistics};
+use transaction::{commit_order, deadlock};
+
+pub mod ddl;
+pub mod executor;
+pub mod failover;
 mod health;
-pub mod hosted;
-pub mod map;
+pub mod membership;
+pub mod metadata;
 pub mod moves;
-mod parameters;
-pub mod part;
-pub mod placement;
-pub mod raft;
-pub mod read;
-pub mod removal;
-pub mod router;
-mod row_location;
-pub mod sequence_home;
-mod sequence_values;
+pub mod participant;
+pub mod planner;
+pub mod sequences;
 pub mod session;
-pub mod settings;
-mod shard_pruning;
-pub mod shippable;
-pub mod snapshot;
-mod statistics;
-pub mod stream;
-pub mod tables;
 pub mod transaction;
-pub mod unseen;
-pub mod waits;
-pub mod write;
+pub mod transport;
 
 /// Registers what every process needs. Once, in `_PG_init`.
 pub fn init() {
@@ -75,13 +58,13 @@ pub fn init() {
     placement::subscriptions::register();
     deadlock::register();
     definition::register();
-    connection::register();
+    transport::register();
     session::register();
     router::delegation::register();
-    read::register();
+    planner::register();
     write::register();
-    tables::register();
+    ddl::register();
     moves::register();
-    raft::register();
+    membership::register();
     health::register();
 }

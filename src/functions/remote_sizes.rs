@@ -1,7 +1,7 @@
 //! The sizes of a distributed table's shards on other nodes.
 
-use crate::cluster::definition::Distribution;
-use crate::cluster::hosted::{self, rows};
+use crate::cluster::metadata::definition::Distribution;
+use crate::cluster::session::hosted::{self, rows};
 use crate::pg::catalog::{RelKind, relations, unsharded};
 use crate::pg::error::OrRaise;
 use crate::pg::server;

@@ -1,11 +1,11 @@
 //! Hooks on object access and function calls. Whatever ends elevated privileges runs first.
 
 use super::PREVIOUS;
-use crate::cluster::connection::participant;
-use crate::cluster::map;
-use crate::cluster::router::delegation;
+use crate::cluster::ddl::shard_hiding::trigger_names;
+use crate::cluster::metadata::map;
+use crate::cluster::participant;
+use crate::cluster::planner::router::delegation;
 use crate::cluster::session::{redirect, running_trigger};
-use crate::cluster::tables::shard_hiding::trigger_names;
 use crate::functions::gapfill;
 use crate::partitioning::parts::storage_guard;
 use crate::pg::catalog::object_access;

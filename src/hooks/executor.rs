@@ -1,12 +1,12 @@
 //! Hooks around the executor.
 
 use super::{PREVIOUS, query_counters};
-use crate::cluster::connection::participant;
-use crate::cluster::read::analyzed;
-use crate::cluster::snapshot::release;
-use crate::cluster::{self, write};
-use crate::columnar::{self, btree::known_readers, write::write_buffer};
-use crate::execution;
+use crate::cluster::executor::read::remote_explain as analyzed;
+use crate::cluster::executor::write;
+use crate::cluster::transaction::snapshot::release;
+use crate::cluster::{self, participant};
+use crate::columnar::btree::known_readers;
+use crate::columnar::write::write_buffer;
 use crate::hypertable::{continuous, guard, stale_plans};
 use crate::pg::compat;
 use crate::pg::executor::inherited;
@@ -15,6 +15,7 @@ use crate::pg::memory::reserve;
 use crate::pg::node::Ref;
 use crate::pg::pg_sys::{CmdType, EXEC_FLAG_EXPLAIN_ONLY, QueryDesc, ScanDirection};
 use crate::pg::server::timestamps;
+use crate::{columnar, execution};
 use pgrx::pg_guard;
 
 pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32) {
@@ -26,7 +27,7 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
             reserve::require();
             crate::mirror::guard::check_query(&Ref::of(query));
         }
-        let may_be_distributed = cluster::placement::may_concern(query, flags);
+        let may_be_distributed = cluster::metadata::placement::may_concern(query, flags);
         query_counters::forget_last();
         let is_counted = may_be_distributed && {
             reserve::require();
@@ -35,21 +36,21 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
         if !write_buffer::is_empty() {
             before_start(query);
         }
-        if !cluster::map::is_absent() && cluster::unseen::is_any() {
+        if !cluster::metadata::map::is_absent() && cluster::transaction::unseen::is_any() {
             reserve::require();
-            cluster::unseen::check_query(query);
+            cluster::transaction::unseen::check_query(query);
         }
         let mut aggregate_sources = None;
         if may_be_distributed && !(*(*query).plannedstmt).invalItems.is_null() {
             aggregate_sources = Some(continuous::chunk_locks::before_start(query));
         }
-        let snapshots = cluster::snapshot::may_concern(flags).then(|| {
+        let snapshots = cluster::transaction::snapshot::may_concern(flags).then(|| {
             reserve::require();
-            cluster::snapshot::before_start(query)
+            cluster::transaction::snapshot::before_start(query)
         });
         let (mut new_plan, mut routed_plan) = (std::ptr::null_mut(), std::ptr::null_mut());
         if may_be_distributed {
-            cluster::placement::check_query(query);
+            cluster::metadata::placement::check_query(query);
             if !(*(*query).plannedstmt).invalItems.is_null() {
                 new_plan = stale_plans::replan(query, flags);
                 routed_plan = super::session::route(query);
@@ -81,7 +82,7 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
             }
         }
         if let Some(before) = snapshots {
-            cluster::snapshot::after_start(query, before);
+            cluster::transaction::snapshot::after_start(query, before);
         }
         if columnar::rewrites::may_concern((*query).snapshot) && flags & EXEC_FLAG_EXPLAIN_ONLY as i32 == 0 {
             reserve::require();
@@ -176,7 +177,7 @@ pub unsafe extern "C-unwind" fn executor_end(query: *mut QueryDesc) {
     let next = PREVIOUS.get().and_then(|p| p.executor_end).unwrap_or(unguarded::standard_ExecutorEnd);
     // SAFETY: the argument is passed on unchanged, and this frame owns nothing.
     unsafe { next(query) };
-    if !cluster::map::is_absent() && release::take_client_query(query) && release::may_be_needed() {
+    if !cluster::metadata::map::is_absent() && release::take_client_query(query) && release::may_be_needed() {
         release::after_client_statement();
     }
 }
@@ -219,7 +220,7 @@ unsafe fn finish_query(query: *mut QueryDesc) {
             reserve::require();
             write::remote_actions::after_finish(query);
         }
-        cluster::session::sequences::synchronize();
+        cluster::sequences::calls::synchronize();
         if analyzed::is_instrumented(query) {
             reserve::require();
             analyzed::end(query);

@@ -1,8 +1,8 @@
 //! The hook that edits reports before they are logged and sent.
 
 use super::PREVIOUS;
-use crate::cluster::raft::configuration::secrets;
-use crate::cluster::tables::shard_hiding::error_names;
+use crate::cluster::ddl::shard_hiding::error_names;
+use crate::cluster::membership::configuration::secrets;
 use crate::columnar::foreign_writes;
 use crate::monitor::health::pages;
 use crate::pg::pg_sys::ErrorData;

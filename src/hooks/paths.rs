@@ -30,9 +30,9 @@ pub unsafe extern "C-unwind" fn set_rel_pathlist(
             reserve::require();
             scans::ordered::set_paths(root, rel);
         }
-        if !cluster::map::is_absent() && unsharded::may_be(&*entry) {
+        if !cluster::metadata::map::is_absent() && unsharded::may_be(&*entry) {
             reserve::require();
-            if cluster::read::set_unsharded_paths(root, rel) {
+            if cluster::planner::set_unsharded_paths(root, rel) {
                 return;
             }
         }
@@ -52,11 +52,11 @@ pub unsafe extern "C-unwind" fn set_rel_pathlist(
                 && (*entry).rtekind == RTEKind::RTE_RELATION;
             if (*rel).part_scheme.as_ref().is_some_and(|scheme| scheme.strategy as u8 == b'h') {
                 reserve::require();
-                cluster::read::changing_keys::prevent_pruning(root, rel);
+                cluster::planner::changing_keys::prevent_pruning(root, rel);
             }
-            if (is_partitioned || (*entry).rtekind == RTEKind::RTE_SUBQUERY) && !cluster::map::is_absent() {
+            if (is_partitioned || (*entry).rtekind == RTEKind::RTE_SUBQUERY) && !cluster::metadata::map::is_absent() {
                 reserve::require();
-                cluster::read::set_rel_pathlist(root, rel);
+                cluster::planner::set_rel_pathlist(root, rel);
             }
             if is_partitioned
                 && (*rel).reloptkind == RelOptKind::RELOPT_OTHER_MEMBER_REL
@@ -152,9 +152,9 @@ pub unsafe extern "C-unwind" fn set_join_pathlist(
             execution::vector_join::planning::add_paths(root, output, outer, inner, kind, extra);
             execution::vector_unnest::planning::add_paths(root, output, outer, inner, kind, extra);
         }
-        if cluster::read::is_in_use() {
+        if cluster::planner::is_in_use() {
             reserve::require();
-            cluster::read::add_join_paths(root, output, outer, inner, kind, extra);
+            cluster::planner::add_join_paths(root, output, outer, inner, kind, extra);
         }
     }
 }
@@ -182,9 +182,9 @@ pub unsafe extern "C-unwind" fn create_upper_paths(
         if ours && execution::planning::has_scans() {
             plan_upper(root, stage, input, output, extra.cast());
         }
-        if !cluster::map::is_absent() {
+        if !cluster::metadata::map::is_absent() {
             reserve::require();
-            cluster::read::add_upper_paths(root, stage, input, output);
+            cluster::planner::add_upper_paths(root, stage, input, output);
         }
     }
 }
@@ -238,13 +238,13 @@ pub unsafe extern "C-unwind" fn get_relation_info(
             previous(root, relation, is_parent, rel);
         }
         let entry = || &**(*root).simple_rte_array.add((*rel).relid as usize);
-        if !cluster::map::is_absent() {
-            cluster::placement::cutover::before_expanding(relation);
+        if !cluster::metadata::map::is_absent() {
+            cluster::metadata::placement::cutover::before_expanding(relation);
             if unsharded::may_be(entry()) {
-                cluster::read::describe_unsharded(relation, rel);
+                cluster::planner::describe_unsharded(relation, rel);
             }
             if RelKind::new(entry().relkind) == RelKind::SEQUENCE {
-                cluster::session::sequences::rewrite::check_scan(relation);
+                cluster::sequences::calls::rewrite::check_scan(relation);
             }
         }
         if RelKind::new(entry().relkind) == RelKind::PARTITIONED_TABLE {
@@ -293,11 +293,11 @@ pub unsafe extern "C-unwind" fn get_relation_stats(
         {
             return true;
         }
-        if RelKind::new((*entry).relkind) == RelKind::PARTITIONED_TABLE && cluster::read::is_in_use() {
-            return cluster::read::describe_key(root, entry, attribute, variable);
+        if RelKind::new((*entry).relkind) == RelKind::PARTITIONED_TABLE && cluster::planner::is_in_use() {
+            return cluster::planner::describe_key(root, entry, attribute, variable);
         }
-        if (*entry).rtekind == RTEKind::RTE_FUNCTION && cluster::exchange::statistics::may_concern() {
-            return cluster::exchange::statistics::describe_column(entry, attribute, variable);
+        if (*entry).rtekind == RTEKind::RTE_FUNCTION && cluster::executor::exchange::statistics::may_concern() {
+            return cluster::executor::exchange::statistics::describe_column(entry, attribute, variable);
         }
         let relation = (*entry).relid;
         let described = match (*entry).rtekind {

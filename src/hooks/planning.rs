@@ -7,12 +7,15 @@
 
 use super::PREVIOUS;
 use crate::clients;
-use crate::cluster::connection::participant::{self, guards};
-use crate::cluster::router::{self, Routing, literal_plans};
-use crate::cluster::session::{redirect, sequences};
-use crate::cluster::shippable;
-use crate::cluster::tables::shard_hiding::introspection;
-use crate::cluster::{map, placement, read, snapshot, write};
+use crate::cluster::ddl::shard_hiding::introspection;
+use crate::cluster::executor::write;
+use crate::cluster::metadata::{map, placement};
+use crate::cluster::participant::{self, guards};
+use crate::cluster::planner::router::{self, Routing, literal_plans};
+use crate::cluster::planner::{self, shippable};
+use crate::cluster::sequences;
+use crate::cluster::session::redirect;
+use crate::cluster::transaction::snapshot;
 use crate::columnar::stripe::summaries;
 use crate::execution::planning::{has_scans, json_scans, note_scans};
 use crate::execution::settings::enable_vectorized_execution;
@@ -165,13 +168,15 @@ impl Call {
         self.rewrite_statement(is_simple);
         // SAFETY: the writes are taken from the hook's query, and placed in the plan of what remains of it.
         unsafe {
-            let writes = self.run_if(write::may_concern(self.query), || write::take(self.query, self.text, routing));
+            let writes = self.run_if(planner::write::may_concern(self.query), || {
+                planner::write::take(self.query, self.text, routing)
+            });
             let (is_simple, derived_bounds) = (is_simple && writes.is_none(), now::derived_bounds());
             self.rewrite_reads(is_simple, routing);
             let plan = self.optimize(is_simple);
             self.run_if(now::derived_bounds() != derived_bounds, || now::record_clock(plan));
             if let Some(writes) = writes.filter(|writes| !writes.is_null()) {
-                write::place(plan, writes);
+                planner::write::place(plan, writes);
             }
             plan
         }
@@ -197,8 +202,8 @@ impl Call {
             self.run_if(!is_simple && listing::may_concern(query), || listing::redirect(query));
             self.run_if(introspection::may_concern(query), || introspection::hide_shards(query, text));
             if !map::is_absent() {
-                read::prepare(query, text, options, parameters, routing);
-                sequences::rewrite::apply(query);
+                planner::prepare(query, text, options, parameters, routing);
+                sequences::calls::rewrite::apply(query);
             }
         }
     }
@@ -213,7 +218,7 @@ impl Call {
             summaries::forget_lists();
             self.run_if(one_partition::may_concern(plan), || one_partition::charge_one_partition(plan));
             self.run_if(guard::concerns(plan), || guard::add(plan));
-            self.run_if(!(*plan).rowMarks.is_null(), || read::add_lock_nodes(plan));
+            self.run_if(!(*plan).rowMarks.is_null(), || planner::add_lock_nodes(plan));
         }
         plan
     }

@@ -1,7 +1,7 @@
 //! Counts statements on distributed and reference tables, their failures, and the shards that they access.
 
-use crate::cluster::connection::participant;
-use crate::cluster::placement;
+use crate::cluster::metadata::placement;
+use crate::cluster::participant;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::compat::pointers;
 use crate::pg::memory::reserve;

@@ -1,11 +1,12 @@
 //! The hooks that extend a session to all nodes. They run before Orochi's other hooks.
 
 use super::{PREVIOUS, executor, planning, utility};
-use crate::cluster::connection::participant::{self, guards, notify};
-use crate::cluster::connection::serializable;
-use crate::cluster::router::{self, literal_plans};
+use crate::cluster::failover::fence;
+use crate::cluster::metadata::{map, removal};
+use crate::cluster::participant::{self, guards, notify};
+use crate::cluster::planner::router::{self, literal_plans};
 use crate::cluster::session::{large_objects, redirect, statements};
-use crate::cluster::{fence, map, removal, snapshot};
+use crate::cluster::transaction::{serializable, snapshot};
 use crate::hypertable::stale_plans;
 use crate::pg::commands::utility::UtilityPlan;
 use crate::pg::memory::reserve;
@@ -72,7 +73,7 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
         if !map::is_absent() {
             reserve::hold();
             timestamps::restore();
-            crate::cluster::session::sequences::synchronize();
+            crate::cluster::sequences::calls::synchronize();
             let plan = (*query).plannedstmt;
             if literal_plans::has_literals(Ref::of(plan)) {
                 literal_plans::bind(Ref::of(query), Ref::of(plan));

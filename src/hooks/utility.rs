@@ -1,21 +1,18 @@
 //! The ProcessUtility hook.
 
 use super::PREVIOUS;
-use crate::clients;
-use crate::cluster::connection::participant;
-use crate::cluster::snapshot::release;
-use crate::cluster::tables::conversion::single_shard;
-use crate::cluster::tables::ddl::{
+use crate::cluster::ddl::conversion::single_shard;
+use crate::cluster::ddl::unsharded::materialized;
+use crate::cluster::ddl::utility::{
     adapt, alter_table, classification, drop_index, indexes, only, repeated, statements,
 };
-use crate::cluster::tables::sequences::parking;
-use crate::cluster::tables::unsharded::materialized;
-use crate::cluster::tables::{dump, is_here, partitions, write_pause};
-use crate::cluster::{self, write};
-use crate::columnar;
+use crate::cluster::ddl::{dump, is_here, partitions, write_pause};
+use crate::cluster::executor::write;
+use crate::cluster::sequences::ddl::parking;
+use crate::cluster::transaction::snapshot::release;
+use crate::cluster::{self, participant};
 use crate::columnar::write::write_buffer;
 use crate::hypertable::{self, guard};
-use crate::parquet;
 use crate::partitioning::parts::statements::{self as parts, Next, Stage};
 use crate::pg::catalog::label;
 use crate::pg::commands::utility::{Origin, UtilityPlan};
@@ -32,7 +29,7 @@ use crate::pg::pg_sys::{
 };
 use crate::pg::server::{extension_script, owner_code};
 use crate::pg::transaction::state;
-use crate::{ann, timescale, workers};
+use crate::{ann, clients, columnar, parquet, timescale, workers};
 use pgrx::pg_guard;
 
 #[pg_guard]
@@ -93,10 +90,14 @@ pub unsafe extern "C-unwind" fn process_utility(
     // Read first, because some statements free their own parse tree.
     let is_transaction_control = statement.tag() == NodeTag::T_TransactionStmt;
     let is_confined = !call.is_top_level() && owner_code::is_confined();
-    cluster::session::sequences::synchronize();
+    cluster::sequences::calls::synchronize();
     wrap_if(is_confined, &|body| owner_code::outside_statement(body), &|| call.dispatch(statement));
-    cluster::session::sequences::synchronize();
-    if !is_transaction_control && call.is_top_level() && !cluster::map::is_absent() && release::may_be_needed() {
+    cluster::sequences::calls::synchronize();
+    if !is_transaction_control
+        && call.is_top_level()
+        && !cluster::metadata::map::is_absent()
+        && release::may_be_needed()
+    {
         release::after_client_statement();
     }
 }
@@ -128,7 +129,7 @@ impl Call {
         self.origin().is_subcommand()
     }
 
-    /// The stages of a statement. `cluster::tables::classification` decides what other nodes have to do with it.
+    /// The stages of a statement. `cluster::ddl::classification` decides what other nodes have to do with it.
     fn dispatch(self, statement: UtilityPlan) {
         if write_pause::may_delay(statement.node()) {
             self.require_reserve();
@@ -300,7 +301,7 @@ impl Call {
                     guard::names::translated(run);
                     if !write::is_standalone() {
                         self.require_reserve();
-                        cluster::connection::constraints::after(node.raw());
+                        cluster::transaction::constraints::after(node.raw());
                     }
                 }
                 NodeTag::T_AlterTableStmt => {
@@ -360,7 +361,7 @@ impl Call {
         // SAFETY: the node is a COPY, and the other arguments are the hook's.
         unsafe {
             if self.is_top_level()
-                && cluster::tables::relocation::receive(Statement::new(node, self.text, self.environment))
+                && cluster::moves::relocation::receive(Statement::new(node, self.text, self.environment))
             {
                 return;
             }
@@ -481,7 +482,7 @@ unsafe fn copy_with_sequences(statement: Statement, completion: *mut QueryComple
     if write::is_standalone() || owner_code::is_confined() || is_audited {
         return false;
     }
-    let Ok(rows) = u64::try_from(cluster::session::sequences::copy::execute(statement)) else { return false };
+    let Ok(rows) = u64::try_from(cluster::sequences::calls::copy::execute(statement)) else { return false };
     // SAFETY: the hook's completion is null or valid.
     unsafe { report_copied(completion, rows) };
     true
@@ -551,7 +552,7 @@ extern "C-unwind" fn before_utility(statement: UtilityPlan) {
     unsafe {
         match statement.node().utility() {
             Utility::SecurityLabel(statement) => label::before_statement(statement),
-            Utility::Discard(discard) => cluster::connection::discard(discard.raw()),
+            Utility::Discard(discard) => cluster::transport::discard(discard.raw()),
             _ => workers::hold_for_statement(statement.node().raw()),
         }
     }

@@ -1,7 +1,7 @@
 //! The access method of a hypertable's new chunks.
 
 use super::definition::{Definition, Options};
-use crate::cluster::tables::here;
+use crate::cluster::ddl::here;
 use crate::partitioning::parts::{FollowUp, Stage};
 use crate::pg::node::parse_tree::{relation, string};
 use crate::pg::node::{NodeRef, field, items};

@@ -2,8 +2,8 @@
 
 use super::definition::Definition;
 use crate::audit::{self, Effect};
+use crate::cluster::ddl::here;
 use crate::cluster::moves::capture;
-use crate::cluster::tables::here;
 use crate::columnar::{self, am, mover};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::Frame;

@@ -4,9 +4,9 @@ use super::definition::{Definition, Options, TimeColumn};
 use super::interval::Interval;
 use super::key::Kind;
 use super::{chunk, default_interval};
-use crate::cluster::definition::Distribution;
-use crate::cluster::tables::ddl::storage;
-use crate::cluster::tables::{call_propagation, here};
+use crate::cluster::ddl::utility::storage;
+use crate::cluster::ddl::{call_propagation, here};
+use crate::cluster::metadata::definition::Distribution;
 use crate::partitioning::convert::{OriginalTable, drop_default_parameter, partition_table};
 use crate::partitioning::moving::{self, Parts};
 use crate::partitioning::obstacles::{self, ConversionTarget};
@@ -36,7 +36,7 @@ pub struct Conversion {
 /// Makes a table a hypertable. The caller has checked permissions, and locked it with ACCESS EXCLUSIVE.
 pub fn convert(table: Oid, request: &Conversion) {
     let (name, column) = names(table, request.column);
-    crate::cluster::tables::unsharded::reshape::add_shard(table, request.column, &TARGET);
+    crate::cluster::ddl::unsharded::reshape::add_shard(table, request.column, &TARGET);
     let in_shards = matches!(Distribution::of(table), Some(Distribution::Hash { .. }));
     if in_shards && (!partition::is_by_hash(table) || partition::topmost(table).is_some()) {
         let what = format!("cannot make table {name} a hypertable because it is partitioned or a partition");

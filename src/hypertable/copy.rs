@@ -6,7 +6,7 @@
 use super::definition::Definition;
 use super::guard::gate::Gate;
 use crate::clients;
-use crate::cluster::placement;
+use crate::cluster::metadata::placement;
 use crate::pg::catalog::unsharded;
 use crate::pg::copy::{CopyInput, Load, Router, Statement};
 use crate::pg::executor::row_queue::RowQueue;

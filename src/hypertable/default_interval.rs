@@ -5,7 +5,7 @@
 
 use super::definition::{Definition, Options};
 use super::interval::Interval;
-use crate::cluster::definition::Distribution;
+use crate::cluster::metadata::definition::Distribution;
 use crate::partitioning::parts::{self, Conversion};
 use crate::pg::pg_sys::Oid;
 use crate::pg::{LockMode, OpenRel, server};

@@ -11,7 +11,7 @@ use super::created;
 use super::interval::Interval;
 use super::key::Kind;
 use super::span::{Coverage, Span};
-use crate::cluster::tables::call_propagation;
+use crate::cluster::ddl::call_propagation;
 use crate::pg::catalog::{Catalog, label};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::partition::{self, EnclosingRange, HashKey};

@@ -4,7 +4,7 @@
 
 use super::definition::TimeColumn;
 use super::key::Kind;
-use crate::cluster::tables::call_propagation;
+use crate::cluster::ddl::call_propagation;
 use crate::pg::Rel;
 use crate::pg::catalog::label;
 use crate::pg::pg_sys::Oid;

@@ -1,9 +1,10 @@
 //! The policy of a distributed hypertable has a job on every node. These copies change together.
 
 use super::as_catalog_owner;
-use crate::cluster::definition::Distribution;
-use crate::cluster::tables::{self, call_propagation};
-use crate::cluster::{hosted, map, settings};
+use crate::cluster::ddl::{self, call_propagation};
+use crate::cluster::metadata::definition::Distribution;
+use crate::cluster::metadata::{map, settings};
+use crate::cluster::session::hosted;
 use crate::partitioning::parts::{self, Conversion};
 use crate::pg::catalog::label::CLUSTER_TABLES;
 use crate::pg::catalog::relations;
@@ -44,7 +45,7 @@ impl Copies {
 
     /// The copies that have to follow a change of this job. Takes the DDL lock, so call it before the job is locked.
     pub fn to_change(job: i32) -> Option<Self> {
-        let copies = (settings::ddl_propagation() && !tables::is_here()).then(|| Self::find(job))??;
+        let copies = (settings::ddl_propagation() && !ddl::is_here()).then(|| Self::find(job))??;
         call_propagation::lock_ddl(copies.table);
         Some(copies)
     }
@@ -95,7 +96,7 @@ pub fn around_conversion(kind: Conversion, table: Oid, convert: &mut dyn FnMut()
     // The copies of a table that has become local would clash with new ones.
     if parts::is_hypertable(table)
         && Distribution::of(table).is_none()
-        && let Some(nodes) = tables::AllNodes::connect().or_raise()
+        && let Some(nodes) = ddl::AllNodes::connect().or_raise()
     {
         as_catalog_owner(|| nodes.run(super::dump::DELETE_ORPHANS, "pg_catalog, pg_temp")).or_raise();
     }

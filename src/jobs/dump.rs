@@ -4,8 +4,8 @@
 use super::remote::JOBS;
 use super::sql::check;
 use super::{as_catalog_owner, copies};
-use crate::cluster::connection::node_query;
-use crate::cluster::hosted::{self, rows};
+use crate::cluster::session::hosted::{self, rows};
+use crate::cluster::transport::node_query;
 use crate::pg::error::OrRaise;
 use crate::pg::{server, spi};
 use crate::workers;

@@ -23,7 +23,7 @@ pub mod settings;
 mod sql;
 mod transfer;
 
-use crate::cluster::hosted;
+use crate::cluster::session::hosted;
 use crate::partitioning::parts::{self, Attachment};
 use crate::pg::catalog::roles;
 use crate::pg::server;

@@ -1,7 +1,7 @@
 //! The job worker: connects as the job's owner, runs the job and records the result.
 
 use super::{as_catalog_owner, copies, remote};
-use crate::cluster::removal;
+use crate::cluster::metadata::removal;
 use crate::pg::error::OrRaise;
 use crate::pg::pg_sys::{Datum, Oid};
 use crate::pg::server::{self, top_level, worker};

@@ -1,9 +1,9 @@
 //! The jobs of other nodes.
 
 use super::as_catalog_owner;
-use crate::cluster::hosted::directory::Directory;
-use crate::cluster::hosted::rows;
-use crate::cluster::map::NodeId;
+use crate::cluster::metadata::map::NodeId;
+use crate::cluster::session::hosted::directory::Directory;
+use crate::cluster::session::hosted::rows;
 use crate::pg::catalog::label::CLUSTER_TABLES;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;

@@ -3,7 +3,7 @@
 use super::as_catalog_owner;
 use super::copies::{self, Copies};
 use super::remote::{self, JOBS, Location};
-use crate::cluster::hosted::forward;
+use crate::cluster::session::hosted::forward;
 use crate::pg::error::OrochiError;
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::pg_sys::Oid;

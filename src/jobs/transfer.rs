@@ -1,7 +1,7 @@
 //! Moves a job to another node, in one transaction.
 
 use super::remote::JOBS;
-use crate::cluster::hosted::transfer::{Child, Transfer};
+use crate::cluster::session::hosted::transfer::{Child, Transfer};
 use crate::pg::error::OrochiError;
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::transaction::subtransaction;

@@ -3,7 +3,7 @@
 use super::local;
 use super::schema::{Definition, Name};
 use super::source::{LastCommit, Lsn};
-use crate::cluster::hosted;
+use crate::cluster::session::hosted;
 use crate::pg::catalog::relation_exists;
 use crate::pg::error::OrochiError;
 use crate::pg::error::report::Report;

@@ -4,8 +4,8 @@
 
 use super::{catalog, errors, settings};
 use crate::clients;
-use crate::cluster::connection::participant;
-use crate::cluster::tables::{call_propagation, dump, is_here};
+use crate::cluster::ddl::{call_propagation, dump, is_here};
+use crate::cluster::participant;
 use crate::hypertable::horizon::Horizon;
 use crate::partitioning::parts::{self, Attachment, Conversion, FollowUp};
 use crate::pg::catalog::invalidation::{self, Listener};

@@ -5,7 +5,7 @@ use super::schema::{Definition, Version, tables, types};
 use super::suspension::Suspensions;
 use super::target::Target;
 use super::{errors, guard, local, suspension};
-use crate::cluster::tables::call_propagation;
+use crate::cluster::ddl::call_propagation;
 use crate::pg::pg_sys::Oid;
 use crate::pg::transaction::subtransaction;
 use crate::pg::{server, spi};

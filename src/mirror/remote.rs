@@ -1,8 +1,8 @@
 //! The mirrors of other nodes. Like a pipeline, a mirror is stored and runs on one node, and is managed through any.
 
 use super::catalog::Mirror;
-use crate::cluster::hosted::{self, forward, rows};
-use crate::cluster::map::NodeId;
+use crate::cluster::metadata::map::NodeId;
+use crate::cluster::session::hosted::{self, forward, rows};
 use crate::pg::error::OrRaise;
 use pgrx::datum::DatumWithOid;
 use pgrx::prelude::*;

@@ -3,7 +3,7 @@
 use super::catalog::{self, Mirror, State};
 use super::{caller, errors, remote, supervisor, suspension};
 use crate::audit;
-use crate::cluster::connection::participant;
+use crate::cluster::participant;
 use crate::pg::error::OrochiError;
 use crate::pg::error::report::Report;
 use crate::pg::fmgr::frame::NotNull;

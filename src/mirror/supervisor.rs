@@ -3,7 +3,7 @@
 use super::catalog::{self, Mirror, State};
 use super::source::require_privilege;
 use super::{errors, worker};
-use crate::cluster::connection::participant;
+use crate::cluster::participant;
 use crate::pg::LockMode;
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, process};

@@ -3,15 +3,17 @@
 use super::catalog::Table;
 use super::schema::{Definition, tables};
 use super::{errors, local, suspension};
-use crate::cluster::{self, fence, removal};
-use crate::columnar::{self, write::write_buffer};
-use crate::hypertable::{self, horizon::Horizon};
+use crate::cluster::failover::fence;
+use crate::cluster::metadata::removal;
+use crate::columnar::write::write_buffer;
+use crate::hypertable::horizon::Horizon;
 use crate::pg::catalog::relations;
 use crate::pg::copy::{self, Statement};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::Oid;
 use crate::pg::{LockMode, OpenRel, server, spi};
+use crate::{cluster, columnar, hypertable};
 
 pub struct Target {
     pub oid: Oid,
@@ -79,8 +81,8 @@ impl Target {
     pub fn copy(&self, definition: &Definition, read: impl FnMut(&mut Vec<u8>) -> bool) -> u64 {
         fence::check().or_raise();
         let execute = |statement: &Statement| {
-            let distribute = || cluster::write::copy::fill(statement, hypertable::copy::router).or_raise();
-            let rows = (!cluster::write::is_standalone()).then(distribute).flatten();
+            let distribute = || cluster::executor::write::copy::fill(statement, hypertable::copy::router).or_raise();
+            let rows = (!cluster::executor::write::is_standalone()).then(distribute).flatten();
             let rows = rows
                 .or_else(|| hypertable::copy::execute(statement))
                 .or_else(|| columnar::copy::is_wanted().then(|| columnar::copy::execute(statement)).flatten())

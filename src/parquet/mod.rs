@@ -2,8 +2,8 @@
 
 mod atomic_file;
 mod errors;
-mod export;
-mod import;
+pub mod export;
+pub mod import;
 mod input;
 mod location;
 mod options;

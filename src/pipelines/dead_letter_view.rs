@@ -1,7 +1,8 @@
 //! IDs and DELETE in `orochi.pipeline_dead_letters`. Each node numbers its own letters, so on a cluster the view adds an offset per node.
 
-use crate::cluster::connection::node_query;
-use crate::cluster::{hosted, map};
+use crate::cluster::metadata::map;
+use crate::cluster::session::hosted;
+use crate::cluster::transport::node_query;
 use crate::pg::error::OrRaise;
 use crate::pg::server;
 use pgrx::prelude::*;

@@ -3,8 +3,8 @@
 use super::remote::{self, PIPELINES};
 use super::{as_superuser, catalog, dump_state};
 use crate::audit::{self, Effect};
-use crate::cluster::hosted::{self, rows};
-use crate::cluster::map::NodeId;
+use crate::cluster::metadata::map::NodeId;
+use crate::cluster::session::hosted::{self, rows};
 use crate::pg::catalog::label::CLUSTER_TABLES;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::{server, spi};

@@ -35,7 +35,7 @@ pub(crate) mod transform;
 mod warnings;
 mod write;
 
-use crate::cluster::hosted;
+use crate::cluster::session::hosted;
 use crate::partitioning::parts::{self, Attachment};
 use crate::pg::catalog::roles;
 use crate::pg::server;

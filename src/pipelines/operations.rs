@@ -3,7 +3,7 @@
 use super::dead_letter_view::dead_letter_offset;
 use super::source::{Checkpoint, Seek};
 use super::{catalog, change_state, remote, sql};
-use crate::cluster::hosted::forward;
+use crate::cluster::session::hosted::forward;
 use crate::pg::error::OrochiError;
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::{pg_sys, server};

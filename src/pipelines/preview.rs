@@ -5,7 +5,7 @@ use super::message::Input;
 use super::source::{Batch, Checkpoints, Polled, Source, Trouble};
 use super::transform::{self, Mapping, Transformed};
 use super::{remote, sql, write};
-use crate::cluster::hosted::forward;
+use crate::cluster::session::hosted::forward;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::exhaustion::ExitOnExhaustion;
 use crate::pg::transaction::subtransaction;

@@ -8,7 +8,7 @@ use super::out_of_memory::{self, Backoff};
 use super::replay::replay;
 use super::source::Trouble;
 use super::stream::{READING, Stream, WRITING};
-use crate::cluster::removal;
+use crate::cluster::metadata::removal;
 use crate::pg::memory::exhaustion::ExitOnExhaustion;
 use crate::pg::pg_sys::{Datum, Oid};
 use crate::pg::server::{self, worker};

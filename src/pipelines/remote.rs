@@ -1,10 +1,10 @@
 //! The pipelines of other nodes.
 
 use super::{as_superuser, catalog, target_ddl};
-use crate::cluster::connection::node_query;
-use crate::cluster::hosted::directory::Directory;
-use crate::cluster::hosted::{self, forward, rows};
-use crate::cluster::map::NodeId;
+use crate::cluster::metadata::map::NodeId;
+use crate::cluster::session::hosted::directory::Directory;
+use crate::cluster::session::hosted::{self, forward, rows};
+use crate::cluster::transport::node_query;
 use crate::pg::catalog::label::CLUSTER_TABLES;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;

@@ -1,7 +1,7 @@
 //! Changes of a pipeline's target table. Clearing `pid` fences the worker: its batch cannot commit, and it exits.
 
 use super::{catalog, owners};
-use crate::cluster::tables::call_propagation;
+use crate::cluster::ddl::call_propagation;
 use crate::partitioning::parts::{Conversion, FollowUp, Stage};
 use crate::pg::catalog::{relation_exists, relations};
 use crate::pg::error::OrochiError;

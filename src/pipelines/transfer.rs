@@ -3,7 +3,7 @@
 use super::remote::{self, PIPELINES};
 use super::sql;
 use crate::audit;
-use crate::cluster::hosted::transfer::{Child, Transfer};
+use crate::cluster::session::hosted::transfer::{Child, Transfer};
 use crate::pg::catalog::label::CLUSTER_TABLES;
 use crate::pg::error::OrochiError;
 use crate::pg::fmgr::frame::NotNull;

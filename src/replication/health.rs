@@ -1,6 +1,6 @@
 //! Health checks of this server's subscriptions and publications.
 
-use crate::cluster::stream;
+use crate::cluster::metadata::stream;
 use crate::monitor::health::{self, HealthRow, Status};
 use crate::pg::catalog::relations::sql_name;
 use crate::pg::logical::publication::Publication;

@@ -4,7 +4,7 @@
 mod health;
 pub mod settings;
 
-use crate::cluster::stream;
+use crate::cluster::metadata::stream;
 use crate::columnar::am;
 use crate::partitioning::parts::{self, Attachment, FollowUp, Stage};
 use crate::pg::catalog::{label, relations::sql_name};

@@ -2,9 +2,9 @@
 
 use super::reports;
 use super::storage::{Chunk, TIERS};
-use crate::cluster::connection::node_query;
-use crate::cluster::definition::Distribution;
-use crate::cluster::map::{self, ClusterMap, Version};
+use crate::cluster::metadata::definition::Distribution;
+use crate::cluster::metadata::map::{self, ClusterMap, Version};
+use crate::cluster::transport::node_query;
 use crate::columnar::btree;
 use crate::columnar::write::write_buffer;
 use crate::pg::catalog::RelKind;

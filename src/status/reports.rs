@@ -1,9 +1,9 @@
 //! The rows behind gauges and the status page, as JSON objects. Only [`health`] contacts other nodes.
 
 use super::role::Role;
-use crate::cluster::hosted;
-use crate::cluster::map;
-use crate::cluster::map::moves::{Move, MoveResult};
+use crate::cluster::metadata::map;
+use crate::cluster::metadata::map::moves::{Move, MoveResult};
+use crate::cluster::session::hosted;
 use crate::monitor::health::wraparound::members_used_ratio;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::{self, database};

@@ -1,7 +1,8 @@
 //! Whether clients should be sent to this server.
 
-use crate::cluster::fence::{self, peers::Peers};
-use crate::cluster::{map, removal};
+use crate::cluster::failover::fence;
+use crate::cluster::failover::fence::peers::Peers;
+use crate::cluster::metadata::{map, removal};
 use crate::pg::server;
 
 /// LOCK_FILE_LINE_PM_STATUS, counted from 0.

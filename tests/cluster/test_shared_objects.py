@@ -44,7 +44,7 @@ def test_every_statement_is_classified(installation):
     headers = installation.includedir / "nodes/parsenodes.h"
     statements = set(re.findall(r"^} (\w+Stmt);", headers.read_text(), re.M))
     not_utility = {"Raw", "Insert", "Delete", "Update", "Merge", "Select", "SetOperation", "Return", "PLAssign", "ReplicaIdentity"}
-    classified = set(re.findall(r"\bT_(\w+Stmt)", (ROOT / "src/cluster/tables/ddl/classification.rs").read_text()))
+    classified = set(re.findall(r"\bT_(\w+Stmt)", (ROOT / "src/cluster/ddl/utility/classification.rs").read_text()))
     assert statements - classified == {f"{name}Stmt" for name in not_utility}
 
 

@@ -134,7 +134,7 @@ def test_each_hook_is_assigned_in_one_place():
             files.setdefault(borrowed or assigned, []).append(file.relative_to(SRC).as_posix())
     assert "object_access_hook" in files
     assert {hook: found for hook, found in files.items() if found != ["hooks/mod.rs"]} == {
-        "ClientAuthentication_hook": ["cluster/fence/enforce.rs"],
+        "ClientAuthentication_hook": ["cluster/failover/fence/enforce.rs"],
         "explain_per_node_hook": ["pg/compat/custom_scan.rs"],
         "shmem_request_hook": ["pg/server/shmem.rs"],
         "shmem_startup_hook": ["pg/server/shmem.rs"],

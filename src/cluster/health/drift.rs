@@ -5,9 +5,10 @@
 
 use super::probe::{self, Probe, Rows};
 use super::{Membership, Session, duplicates, label};
-use crate::cluster::fence::peers::{Peer, Role};
-use crate::cluster::tables::recreate::canonical;
-use crate::cluster::{hosted, map};
+use crate::cluster::ddl::recreate::canonical;
+use crate::cluster::failover::fence::peers::{Peer, Role};
+use crate::cluster::metadata::map;
+use crate::cluster::session::hosted;
 use crate::monitor::health::{self, HealthRow, Status};
 use crate::pg::{check_for_interrupts, server};
 use pgrx::spi::quote_literal;
@@ -24,7 +25,7 @@ const MAX_FINDINGS: usize = 100;
 const INVENTORIES: [&str; 2] = [
     concat!(
         "WITH extensible AS (",
-        include_str!("../tables/recreate/extensible_objects.sql"),
+        include_str!("../ddl/recreate/extensible_objects.sql"),
         "),",
         include_str!("objects.sql")
     ),

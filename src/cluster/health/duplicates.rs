@@ -1,7 +1,7 @@
 //! Job IDs, pipeline IDs and pipeline names that mean different objects on different nodes.
 
 use super::probe::Rows;
-use crate::cluster::map::NodeId;
+use crate::cluster::metadata::map::NodeId;
 use crate::monitor::health::{HealthRow, Status};
 use crate::pg::catalog::label::CLUSTER_TABLES;
 use const_format::formatcp;

@@ -1,7 +1,7 @@
 //! CREATE INDEX CONCURRENTLY leaves a distributed index invalid on every node until the last one has built it. That is not a finding.
 
 use super::{Session, label, probe};
-use crate::cluster::fence::peers::Role;
+use crate::cluster::failover::fence::peers::Role;
 use crate::monitor::health::{self, HealthRow, indexes};
 use crate::pg::server;
 use std::collections::HashSet;

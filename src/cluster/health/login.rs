@@ -2,8 +2,8 @@
 
 use super::probe::{self, Failure, Probe};
 use super::{Membership, Session, label};
-use crate::cluster::connection::credentials;
-use crate::cluster::fence::peers::{Peer, Role};
+use crate::cluster::failover::fence::peers::{Peer, Role};
+use crate::cluster::transport::credentials;
 use crate::monitor::health::{self, HealthRow, Status};
 use crate::pg::server;
 use pgrx::spi::quote_identifier;

@@ -1,8 +1,8 @@
 //! Detects a cluster-wide setting that differs between servers, after a local edit, a restore or an interrupted change.
 
 use super::label;
-use crate::cluster::fence::peers::Peer;
-use crate::cluster::raft::configuration;
+use crate::cluster::failover::fence::peers::Peer;
+use crate::cluster::membership::configuration;
 use crate::monitor::health::{HealthRow, Status};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -14,8 +14,8 @@ mod report;
 mod streams;
 mod tablespaces;
 
-use super::fence::peers::{Peer, Peers, Role};
-use super::raft::directory::{Directory, Identity};
+use super::failover::fence::peers::{Peer, Peers, Role};
+use super::membership::directory::{Directory, Identity};
 use crate::monitor::health::{self, HealthRow, settings};
 use crate::pg::server::database;
 
@@ -36,7 +36,7 @@ struct Membership {
 impl Membership {
     /// `None` outside the distributed database, on a copy of a member, and on a removed node, whose identity outlasts its map by a moment.
     fn current() -> Option<Self> {
-        if super::removal::is_removed() {
+        if super::metadata::removal::is_removed() {
             return None;
         }
         let identity = Directory::default().identity().ok().filter(|it| !database::is_other_than(&it.database))?;

@@ -1,9 +1,10 @@
 //! Local checks that only matter in a cluster: a read-only primary, the secret, name resolution, lagging standbys and failed shard moves.
 
 use super::Membership;
-use crate::cluster::connection::credentials;
-use crate::cluster::fence::peers::Role;
-use crate::cluster::map::{self, ClusterMap, moves::MoveResult};
+use crate::cluster::failover::fence::peers::Role;
+use crate::cluster::metadata::map::moves::MoveResult;
+use crate::cluster::metadata::map::{self, ClusterMap};
+use crate::cluster::transport::credentials;
 use crate::monitor::health::{self, HealthRow, Status};
 use crate::pg::client::host_cache;
 use crate::pg::server;

@@ -5,9 +5,9 @@
 
 use super::probe::{self, Failure};
 use super::{Membership, Session, label, login, managed_settings, tablespaces};
-use crate::cluster::connection::credentials;
-use crate::cluster::fence::peers::{Peer, Role};
-use crate::cluster::raft::directory::Directory;
+use crate::cluster::failover::fence::peers::{Peer, Role};
+use crate::cluster::membership::directory::Directory;
+use crate::cluster::transport::credentials;
 use crate::monitor::health::{self, HealthRow, Status};
 use crate::pg::{pg_sys, server};
 use pgrx::guc::{GucContext, GucFlags, GucRegistry, GucSetting};

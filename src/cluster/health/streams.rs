@@ -1,12 +1,12 @@
 //! Checks that consumers can get all published rows: each node needs the publications, and a slot for each consumer.
 
 use super::{Session, probe};
-use crate::cluster::fence::peers::Role;
-use crate::cluster::map::NodeId;
-use crate::cluster::tables::replication::consumers::{self, Slot};
-use crate::cluster::tables::replication::definition::{self, Definition};
-use crate::cluster::tables::replication::publications;
-use crate::cluster::{settings, stream};
+use crate::cluster::ddl::replication::consumers::{self, Slot};
+use crate::cluster::ddl::replication::definition::{self, Definition};
+use crate::cluster::ddl::replication::publications;
+use crate::cluster::failover::fence::peers::Role;
+use crate::cluster::metadata::map::NodeId;
+use crate::cluster::metadata::{settings, stream};
 use crate::monitor::health::{self, HealthRow, Status};
 use crate::pg::server;
 use pgrx::spi::quote_identifier;

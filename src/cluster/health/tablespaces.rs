@@ -4,7 +4,7 @@
 //! by kernel, device and inode, which sees through symbolic links and container mounts, and the coordinator compares them.
 
 use super::label;
-use crate::cluster::fence::peers::Peer;
+use crate::cluster::failover::fence::peers::Peer;
 use crate::monitor::health::{self, HealthRow, Status};
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,8 +1,8 @@
 //! Copies finished shard moves from the cluster map to the audit log. Every node does, so a move's event does not depend on its source.
 
 use crate::audit::{self, Event, Outcome};
-use crate::cluster::map::moves::{Ending, Move, MoveResult};
-use crate::cluster::map::{self, ClusterMap};
+use crate::cluster::metadata::map::moves::{Ending, Move, MoveResult};
+use crate::cluster::metadata::map::{self, ClusterMap};
 use crate::pg::error::report::sqlstate_text;
 use crate::workers::jobs::JobContext;
 use serde_json::json;

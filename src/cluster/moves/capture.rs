@@ -4,10 +4,10 @@
 //! two snapshots is the difference between their contents, so order does not matter and tables need no key.
 
 use super::{catalog, settings};
-use crate::cluster::definition::Distribution;
-use crate::cluster::map;
-use crate::cluster::placement::cutover::{internal_table, mark_passed};
-use crate::cluster::tables::while_set;
+use crate::cluster::ddl::while_set;
+use crate::cluster::metadata::definition::Distribution;
+use crate::cluster::metadata::map;
+use crate::cluster::metadata::placement::cutover::{internal_table, mark_passed};
 use crate::pg::catalog::{Catalog, Function, RelKind};
 use crate::pg::commands::row_trigger;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -63,7 +63,7 @@ fn is_moving(relation: Oid) -> bool {
     let Some(running) = map.moves.running().filter(|running| running.source == map.me || running.is_split()) else {
         return false;
     };
-    let Some(table) = crate::cluster::definition::table_of_shard(relation) else { return false };
+    let Some(table) = crate::cluster::metadata::definition::table_of_shard(relation) else { return false };
     let Some(Distribution::Hash { shards, group }) = Distribution::of(table) else { return false };
     if running.resharding.is_some() {
         return running.is_split() && running.source_group() == Some(&group);

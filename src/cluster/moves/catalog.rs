@@ -1,8 +1,8 @@
 //! The tables of a group, and the relations that make up one of its shards.
 
-use crate::cluster::definition::{self, Distribution};
-use crate::cluster::map::moves::Move;
-use crate::cluster::tables::ddl::storage;
+use crate::cluster::ddl::utility::storage;
+use crate::cluster::metadata::definition::{self, Distribution};
+use crate::cluster::metadata::map::moves::Move;
 use crate::columnar::am;
 use crate::pg::catalog::{RelKind, unsharded};
 use crate::pg::error::{OrRaise, OrochiError};

@@ -4,7 +4,7 @@ use super::cold::layout;
 use super::message::Message;
 use super::progress;
 use super::request::Request;
-use crate::cluster::map::NodeId;
+use crate::cluster::metadata::map::NodeId;
 use crate::columnar::am;
 use crate::columnar::mover::handover;
 use crate::columnar::store::Store;

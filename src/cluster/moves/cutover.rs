@@ -1,15 +1,15 @@
 //! The distributed transaction of a move. The source coordinates it, so the source's commit is the decision.
 //!
-//! [`crate::cluster::placement::cutover`] is the side of the statements that meet it.
+//! [`crate::cluster::metadata::placement::cutover`] is the side of the statements that meet it.
 
 use super::locking::{Scope, quiet_wait};
 use super::message::Message;
 use super::progress::{self, Phase};
 use super::request::Request;
 use super::{now, restart, settings};
-use crate::cluster::map::moves::Move;
-use crate::cluster::map::{self, ClusterMap, NodeId};
-use crate::cluster::tables::AllNodes;
+use crate::cluster::ddl::AllNodes;
+use crate::cluster::metadata::map::moves::Move;
+use crate::cluster::metadata::map::{self, ClusterMap, NodeId};
 use crate::cluster::transaction::ddl_lock;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;

@@ -1,7 +1,7 @@
 //! Starts the shard mover.
 
 use super::progress;
-use crate::cluster::raft::directory::Directory;
+use crate::cluster::membership::directory::Directory;
 use crate::pg::catalog::roles;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::Oid;

@@ -1,8 +1,8 @@
 //! Each node's part in a cutover: it waits for the users of a co-location group, and then locks it.
 
 use super::{catalog, restart, settings};
-use crate::cluster::map;
-use crate::cluster::placement::cutover as gate;
+use crate::cluster::metadata::map;
+use crate::cluster::metadata::placement::cutover as gate;
 use crate::pg::compat::workers::OWN_SETTINGS;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::Oid;

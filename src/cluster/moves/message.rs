@@ -1,7 +1,7 @@
 //! Sends requests to nodes as JSON, and executes those for this node directly.
 
-use crate::cluster::connection::{self, Reply};
-use crate::cluster::map::{self, NodeId};
+use crate::cluster::metadata::map::{self, NodeId};
+use crate::cluster::transport::{self, Reply};
 use crate::pg::error::OrochiError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -54,8 +54,8 @@ fn send<M: Message>(message: &M, node: NodeId) -> Result<Option<Reply>, OrochiEr
     }
     let argument = [CString::new(serde_json::to_string(message).map_err(invalid)?).ok()];
     match message.is_autocommit() {
-        true => connection::to_autocommit(node)?.query_reading(M::CALL, &argument).map(Some),
-        false => connection::to(node)?.query(M::CALL, &argument).map(Some),
+        true => transport::to_autocommit(node)?.query_reading(M::CALL, &argument).map(Some),
+        false => transport::to(node)?.query(M::CALL, &argument).map(Some),
     }
 }
 

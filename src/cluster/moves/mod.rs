@@ -22,6 +22,7 @@ mod planner;
 mod progress;
 mod published;
 mod rebalance;
+pub mod relocation;
 mod replay;
 mod request;
 mod resharding;
@@ -34,9 +35,9 @@ mod supervisor;
 mod transfer;
 mod unsharded;
 
-use super::raft::state::moves::Change;
-use super::raft::state::{Command, Outcome};
-use super::raft::{client, membership};
+use super::membership::state::moves::Change;
+use super::membership::state::{Command, Outcome};
+use super::membership::{self, client};
 use crate::pg::error::OrochiError;
 use crate::pg::server::{backend, process};
 use pgrx::PgSqlErrorCode;
@@ -54,7 +55,7 @@ pub fn register() {
 fn propose(change: Change) -> Result<(), OrochiError> {
     match client::propose(Command::Moves(change), PROPOSAL_TIMEOUT)? {
         Outcome::Done => Ok(()),
-        outcome => Err(membership::refused(outcome)),
+        outcome => Err(membership::changes::refused(outcome)),
     }
 }
 

@@ -6,10 +6,12 @@ use super::resharding::{distribution, split};
 use super::shard_move::{self, ShardMove};
 use super::sleep;
 use super::{capture, cutover, now, propose};
-use crate::cluster::map::moves::{Ending, Move, MoveResult, Origin};
-use crate::cluster::placement::cutover::has_committed;
-use crate::cluster::raft::state::moves::Change;
-use crate::cluster::{fence, map, tables};
+use crate::cluster::ddl;
+use crate::cluster::failover::fence;
+use crate::cluster::membership::state::moves::Change;
+use crate::cluster::metadata::map;
+use crate::cluster::metadata::map::moves::{Ending, Move, MoveResult, Origin};
+use crate::cluster::metadata::placement::cutover::has_committed;
 use crate::pg::compat::workers::OWN_SETTINGS;
 use crate::pg::error::{Failure, OrRaise, OrochiError};
 use crate::pg::pg_sys::Datum;
@@ -97,7 +99,7 @@ fn decide(running: &Move, last_error: &mut Option<String>) -> Option<MoveResult>
         return Some(MoveResult::Failed { sqlstate: PgSqlErrorCode::ERRCODE_QUERY_CANCELED as i32, message });
     }
     progress::begin(running.id);
-    let failure = match worker::attempt(|| tables::here(|| attempt(running))) {
+    let failure = match worker::attempt(|| ddl::here(|| attempt(running))) {
         Ok(pause) => {
             return Some(MoveResult::Done {
                 rows: progress::report(running.id).map(|(_, rows)| rows),
@@ -138,7 +140,7 @@ fn attempt(running: &Move) -> Duration {
 }
 
 /// Runs the distributed transaction of a move. `body` returns the start of the pause, and this its length.
-fn commit(body: impl FnOnce(&tables::AllNodes) -> Result<Instant, OrochiError>) -> Duration {
+fn commit(body: impl FnOnce(&ddl::AllNodes) -> Result<Instant, OrochiError>) -> Duration {
     let paused_at = server::transaction(|| {
         SETTINGS.iter().for_each(|(name, value)| server::set_for_transaction(name, value));
         cutover::begin().and_then(|nodes| body(&nodes)).or_raise()

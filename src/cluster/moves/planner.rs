@@ -1,6 +1,6 @@
 //! Chooses shard moves. A pure function of placements and costs; a cost is a shard's size, its load, or 1.
 
-use crate::cluster::map::NodeId;
+use crate::cluster::metadata::map::NodeId;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 

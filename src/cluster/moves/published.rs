@@ -1,11 +1,11 @@
 //! Moves of published shards, whose changes continue in the target's stream.
 
 use super::progress::{self, Phase};
-use crate::cluster::definition::Distribution;
-use crate::cluster::map::{self, NodeId};
-use crate::cluster::stream;
-use crate::cluster::tables::conversion::linked_tables;
-use crate::cluster::tables::replication::{consumers, known_tables, subscriptions};
+use crate::cluster::ddl::conversion::linked_tables;
+use crate::cluster::ddl::replication::{consumers, known_tables, subscriptions};
+use crate::cluster::metadata::definition::Distribution;
+use crate::cluster::metadata::map::{self, NodeId};
+use crate::cluster::metadata::stream;
 use crate::pg::error::OrochiError;
 use crate::pg::logical::publication;
 use crate::pg::pg_sys::Oid;

@@ -2,9 +2,9 @@
 
 use super::capture::Change;
 use super::catalog;
-use crate::cluster::codec::Decoder;
-use crate::cluster::part;
-use crate::cluster::tables::relocation::{self, Loader};
+use super::relocation::{self, Loader};
+use crate::cluster::metadata::part;
+use crate::cluster::transport::codec::Decoder;
 use crate::pg::catalog::{lookup, types, unsharded};
 use crate::pg::error::OrochiError;
 use crate::pg::logical;

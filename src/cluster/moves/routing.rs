@@ -1,6 +1,6 @@
 //! Finds the new shard of a row, before its table has that partition key or shard count.
 
-use crate::cluster::codec::Decoder;
+use crate::cluster::transport::codec::Decoder;
 use crate::pg::Rel;
 use crate::pg::catalog::lookup;
 use crate::pg::error::OrochiError;

@@ -5,13 +5,13 @@ use super::rebalance::{self, Goal};
 use super::request::Request;
 use super::{now, propose};
 use crate::audit;
-use crate::cluster::connection;
-use crate::cluster::definition::Distribution;
-use crate::cluster::map::moves::{Ending, Move, MoveResult};
-use crate::cluster::map::{self, ClusterMap, NodeId};
-use crate::cluster::raft::state::moves::Change;
+use crate::cluster::membership::state::moves::Change;
+use crate::cluster::metadata::definition::Distribution;
+use crate::cluster::metadata::map::moves::{Ending, Move, MoveResult};
+use crate::cluster::metadata::map::{self, ClusterMap, NodeId};
+use crate::cluster::sequences::ddl::placement::{self, Departure};
 use crate::cluster::session::backend_state::transaction_ids;
-use crate::cluster::tables::sequences::placement::{self, Departure};
+use crate::cluster::transport;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::server::{self, process};
@@ -70,7 +70,7 @@ pub fn execute(moves: Vec<Move>, wait: bool) -> i32 {
     moves.iter().filter_map(Move::source_group).try_for_each(transaction_ids::check_move).or_raise();
     let (count, batch) = (moves.len() as i32, rebalance::enqueue(moves).or_raise());
     if wait && count > 0 {
-        connection::close_idle(0);
+        transport::close_idle(0);
         await_batch(batch).or_raise();
     }
     count
@@ -130,7 +130,7 @@ fn move_shard(table_name: RegClass, shard: NotNull<i32>, target_node: NotNull<i3
             OrochiError::InvalidOption { what: format!("table {name} has no shard {}", shard.0), hint }.raise()
         };
         let target = existing_node(&map, target_node.0);
-        let map = crate::cluster::placement::cutover::settled_map(&group).or_raise().unwrap_or(map);
+        let map = crate::cluster::metadata::placement::cutover::settled_map(&group).or_raise().unwrap_or(map);
         let source = map.groups.get(&group).and_then(|nodes| nodes.get(shard as usize)).copied().unwrap_or(map.me);
         if source == target && !map.moves.queue.iter().any(|queued| queued.group == group && queued.shard == shard) {
             return notice!("shard {shard} of table {name} is already on node {target}");
@@ -186,8 +186,8 @@ fn drain_node(node: NotNull<i32>, wait: NotNull<bool>) -> i32 {
             .raise();
         }
         require_no_moves(&map);
-        crate::cluster::raft::membership::move_local_objects(&map, node).or_raise();
-        crate::cluster::raft::membership::large_objects::evacuate(node).or_raise();
+        crate::cluster::membership::changes::move_local_objects(&map, node).or_raise();
+        crate::cluster::membership::changes::large_objects::evacuate(node).or_raise();
         placement::evacuate(&map, node, Departure::Drain).or_raise();
         propose(Change::SetDrained { node, is_drained: true }).or_raise();
         execute(rebalance::plan(&current_map(), Goal::Drain(node)).or_raise(), wait.0)

@@ -1,16 +1,15 @@
 //! Copies a shard or an unsharded table to new shards, chunk by chunk, and keeps them up to date.
 
 use super::catalog::{self, Definition};
-use super::cold_transfer;
 use super::message::Message;
 use super::progress::{self, Phase};
+use super::relocation::{self, Destination};
 use super::request::Request;
 use super::routing::Routing;
-use super::{capture, cold, restart, staging};
-use crate::cluster::connection;
-use crate::cluster::map::NodeId;
-use crate::cluster::tables::relocation::{self, Destination};
-use crate::cluster::tables::unsharded::reshape;
+use super::{capture, cold, cold_transfer, restart, staging};
+use crate::cluster::ddl::unsharded::reshape;
+use crate::cluster::metadata::map::NodeId;
+use crate::cluster::transport;
 use crate::pg::catalog::{Catalog, unsharded};
 use crate::pg::error::OrochiError;
 use crate::pg::memory::ScratchContext;
@@ -207,7 +206,7 @@ impl Transfer {
 }
 
 fn send_rows(leaf: Rel, snapshot: Snap, tids: Option<&[ItemPointerData]>, to: &Destination) -> Result<(), OrochiError> {
-    let links = [connection::to(to.node)?];
+    let links = [transport::to(to.node)?];
     let send = || relocation::send_rows(leaf, snapshot, tids, &to.name, &links, progress::add_rows);
     into_stripes(|| if relocation::is_verbatim() { send() } else { staging::as_loader(leaf, send) })
 }

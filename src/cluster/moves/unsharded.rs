@@ -2,7 +2,7 @@
 //! commits. That swaps the labels and empties the source. After a failed move, VACUUM removes the copied rows.
 
 use super::{capture, catalog};
-use crate::cluster::definition;
+use crate::cluster::metadata::definition;
 use crate::partitioning::moving;
 use crate::pg::catalog::unsharded::{self, Rows};
 use crate::pg::error::OrochiError;

@@ -8,19 +8,21 @@
 
 mod advisory;
 pub mod backend_state;
+pub mod hosted;
 pub mod large_objects;
 mod notifications;
-mod object_ids;
+pub mod object_ids;
 pub mod redirect;
-mod request;
+pub mod request;
 pub mod running_trigger;
-pub mod sequences;
 pub mod statements;
 mod storage;
 
-use super::connection::{callback, participant, side};
-use super::map::{self, ClusterMap, NodeId, Version};
-use super::settings::Scope;
+use super::metadata::map::{self, ClusterMap, NodeId, Version};
+use super::metadata::settings::Scope;
+use super::participant::{self, callback};
+use super::sequences;
+use super::transport::side;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::exhaustion;
 use crate::pg::server::{self, backend, shmem};
@@ -47,7 +49,7 @@ enum Request {
 pub fn register() {
     shmem::register(&fencing::AREA);
     notifications::register();
-    sequences::copy::register();
+    sequences::calls::copy::register();
     side::HANDLER.get_or_init(|| |request| handle(decode(request)?));
     callback::HANDLER.get_or_init(|| |request| advisory::execute_relayed(decode(request)?));
 }
@@ -75,7 +77,7 @@ fn handle(request: Request) -> Result<bool, OrochiError> {
 }
 
 /// The map, if this database is distributed over several nodes. An unreadable map must not affect local work.
-fn multi_node_map() -> Option<Rc<ClusterMap>> {
+pub(super) fn multi_node_map() -> Option<Rc<ClusterMap>> {
     map::current().ok().flatten().filter(|map| map.nodes.len() > 1)
 }
 
@@ -87,7 +89,7 @@ fn cluster_for(scope: Scope) -> Option<Rc<ClusterMap>> {
 
 /// The same, if transaction IDs and OIDs have to mean the same through all nodes. Internal statements and `run_on_nodes` concern one node.
 fn cluster_for_identifiers() -> Option<Rc<ClusterMap>> {
-    cluster_for(super::settings::identifier_scope())
+    cluster_for(super::metadata::settings::identifier_scope())
         .filter(|map| map.cluster_version >= Version::V3 && (!participant::is_active() || participant::is_for_client()))
 }
 
@@ -127,15 +129,15 @@ pub fn before_event(event: Event) {
         }
     }
     if is_commit || event == Event::PrePrepare {
-        sequences::synchronize();
+        sequences::calls::synchronize();
         if redirect::guard::has_seen_nextval() {
-            sequences::check_parked_copies();
+            sequences::calls::check_parked_copies();
         }
         if held::is_used() || outbox::is_pending() {
             before_end(!is_commit);
         }
     } else if event == Event::Abort {
-        sequences::abandon();
+        sequences::calls::abandon();
     }
 }
 
@@ -164,7 +166,7 @@ pub fn after_event(event: Event) {
 }
 
 /// Registers the callback on first use, so that other sessions do not pay for it.
-fn watch_subtransactions() {
+pub(super) fn watch_subtransactions() {
     static REGISTER: Once = Once::new();
     REGISTER.call_once(|| callbacks::register_sub(at_subtransaction_event));
 }
@@ -180,7 +182,7 @@ extern "C-unwind" fn at_subtransaction_event(event: SubEvent, _id: SubXid, _pare
         }
         SubEvent::Abort => {
             side::recover();
-            sequences::abandon();
+            sequences::calls::abandon();
             held::end_level(level);
             outbox::end_subtransaction(level, false);
         }

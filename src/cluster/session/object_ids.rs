@@ -5,10 +5,10 @@
 
 use super::redirect::builtins;
 use super::{running_trigger, storage};
-use crate::cluster::connection::node_query;
-use crate::cluster::definition::Distribution;
-use crate::cluster::map::{ClusterMap, NodeId};
-use crate::cluster::part;
+use crate::cluster::metadata::definition::Distribution;
+use crate::cluster::metadata::map::{ClusterMap, NodeId};
+use crate::cluster::metadata::part;
+use crate::cluster::transport::node_query;
 use crate::pg::catalog::{self, BuiltinType, RelKind, Volatility, names, relations, unsharded};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::stack;

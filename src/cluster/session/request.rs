@@ -1,6 +1,7 @@
 //! Requests with a JSON argument and result, on the session's main link to a node. Since cluster version 2.
 
-use crate::cluster::connection::{Reply, participant};
+use crate::cluster::participant;
+use crate::cluster::transport::Reply;
 use crate::pg::error::OrochiError;
 use crate::pg::server::backend;
 use serde::Serialize;

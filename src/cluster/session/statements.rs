@@ -2,7 +2,8 @@
 
 use super::advisory::held;
 use super::notifications::{listeners, outbox};
-use crate::cluster::{map, sequence_values};
+use crate::cluster::metadata::map;
+use crate::cluster::sequences;
 use crate::pg::error::OrRaise;
 use crate::pg::node::parse_tree::{Utility, string};
 use crate::pg::node::{NodeRef, Ref};
@@ -16,7 +17,7 @@ pub fn may_concern(tag: NodeTag) -> bool {
     match tag {
         NodeTag::T_ListenStmt => true,
         NodeTag::T_NotifyStmt => !map::is_absent(),
-        NodeTag::T_DiscardStmt if sequence_values::is_used() => true,
+        NodeTag::T_DiscardStmt if sequences::values::is_used() => true,
         NodeTag::T_UnlistenStmt | NodeTag::T_DiscardStmt => listeners::has_listened() || held::is_used(),
         _ => false,
     }
@@ -49,10 +50,10 @@ pub unsafe extern "C-unwind" fn after(statement: *const Node) {
         Utility::Discard(discard) if discard.target == pg_sys::DiscardMode::DISCARD_ALL => {
             listeners::unlisten(None);
             held::forget_session_locks();
-            sequence_values::discard();
+            sequences::values::discard();
         }
         Utility::Discard(discard) if discard.target == pg_sys::DiscardMode::DISCARD_SEQUENCES => {
-            sequence_values::discard()
+            sequences::values::discard()
         }
         _ => {}
     }

@@ -1,10 +1,11 @@
 //! Runs `pg_relation_size`, `brin_summarize_range` and similar functions on the node that has the rows of an unsharded table.
 
 use super::redirect::builtins::{Builtin, Family};
-use crate::cluster::connection::{node_query, participant, relay};
-use crate::cluster::map::NodeId;
-use crate::cluster::settings::Scope;
-use crate::cluster::statistics;
+use crate::cluster::metadata::map::NodeId;
+use crate::cluster::metadata::settings::Scope;
+use crate::cluster::participant::{self, relay};
+use crate::cluster::planner::statistics;
+use crate::cluster::transport::node_query;
 use crate::pg::catalog::{self, Catalog, Function, RelKind, lookup, relations, unsharded};
 use crate::pg::error::OrRaise;
 use crate::pg::fmgr::call;

@@ -5,9 +5,9 @@
 //!
 //! DDL can take hours too, so restore points do not wait for it. They share the membership lock, which fixes the set of nodes.
 
-use crate::cluster::connection::node_query;
-use crate::cluster::map::{self, ClusterMap, NodeId, Version};
-use crate::cluster::removal;
+use crate::cluster::metadata::map::{self, ClusterMap, NodeId, Version};
+use crate::cluster::metadata::removal;
+use crate::cluster::transport::node_query;
 use crate::pg::error::OrochiError;
 use crate::pg::server::{self, database};
 use crate::workers::EXTENSION;

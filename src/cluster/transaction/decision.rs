@@ -1,8 +1,8 @@
 //! The coordinator's table of two-phase commit decisions.
 
-use crate::cluster::commit_order::Bounds;
-use crate::cluster::connection::node_query;
-use crate::cluster::map::{ClusterMap, NodeId, Version};
+use super::commit_order::Bounds;
+use crate::cluster::metadata::map::{ClusterMap, NodeId, Version};
+use crate::cluster::transport::node_query;
 use crate::pg::catalog::lookup;
 use crate::pg::error::OrochiError;
 use crate::pg::server::backend;

@@ -3,8 +3,8 @@
 //! On a cluster member no commit stops waiting for its standby, in any database. The steps of two-phase commit wait whatever `synchronous_commit` says.
 
 use super::decision;
-use crate::cluster::connection::{self, standby};
-use crate::cluster::map;
+use crate::cluster::metadata::map;
+use crate::cluster::transport::{self, standby};
 use crate::pg::OidExt;
 use crate::pg::compat::locks;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -54,7 +54,7 @@ pub fn before_event(event: Event) {
     if event == Event::PreCommit {
         // A transaction with an id flushes all earlier WAL with its own commit record.
         if current_xid().is_none()
-            && (connection::may_have_written() || commit_guard::is_synchronous() && locks::may_hold_row_exclusive())
+            && (transport::may_have_written() || commit_guard::is_synchronous() && locks::may_hold_row_exclusive())
         {
             flush_sequences();
         }

@@ -1,6 +1,6 @@
 //! What distributed transactions have to report to `orochi.health()`.
 
-use crate::cluster::map;
+use crate::cluster::metadata::map;
 use crate::monitor::health::{HealthRow, Status, findings, query};
 use crate::pg::{server, spi};
 

@@ -13,23 +13,32 @@
 //!   lost node. [`stamps`]: commit timestamps.
 //! - [`restore_point`]: consistent physical backups. [`ddl_lock`]: one schema change at a time.
 
+pub mod commit_order;
+pub mod constraints;
 pub mod ddl_lock;
+pub mod deadlock;
 mod decision;
 mod durability;
+pub mod events;
 mod health;
 mod name;
 mod recovery;
 mod restore_point;
+pub mod serializable;
 mod settle;
+pub mod snapshot;
 mod stamps;
 mod supervisor;
+pub mod unseen;
+pub mod waits;
 
 pub use settle::require_settled;
 pub use supervisor::supervise;
 
-use super::connection::wait::{WaitError, WaitLimit};
-use super::connection::{self, Link, serializable};
-use super::{commit_order, map, session, snapshot, waits};
+use super::metadata::map;
+use super::transport::wait::{WaitError, WaitLimit};
+use super::transport::{self, Link};
+use super::{participant, sequences, session};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::client::libpq::TransactionState;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -82,7 +91,7 @@ pub fn register() {
     server::shmem::register(&serializable::AREA);
     server::shmem::register(&supervisor::AREA);
     crate::pg::transaction::sequence_wal::register();
-    session::sequences::counter::MAKE_DURABLE.get_or_init(|| || durability::flush_sequences());
+    sequences::calls::counter::MAKE_DURABLE.get_or_init(|| || durability::flush_sequences());
     recovery::register();
     crate::monitor::health::register(health::check);
     crate::monitor::health::register(restore_point::check_health);
@@ -103,7 +112,7 @@ extern "C-unwind" fn at_transaction_event(event: Event) {
             HAS_DEFERRABLE_CHECKS.set(false);
         }
     }
-    if !connection::is_unused() {
+    if !transport::is_unused() {
         end_transaction(event);
     }
     if may_be_member {
@@ -114,23 +123,23 @@ extern "C-unwind" fn at_transaction_event(event: Event) {
         durability::after_event(event);
     }
     if event.is_end() {
-        super::unseen::forget();
+        unseen::forget();
         serializable::set_uses_local_rows(false);
-        connection::budget::at_end_of_transaction();
+        transport::budget::at_end_of_transaction();
     }
 }
 
 #[pgrx::pg_guard]
 extern "C-unwind" fn end_transaction(event: Event) {
     if event.is_end() {
-        connection::autocommit::end_transaction(event != Event::Abort);
+        transport::autocommit::end_transaction(event != Event::Abort);
     }
     match event {
-        Event::PreCommit => prepare_to_commit(connection::in_transaction()).or_raise(),
+        Event::PreCommit => prepare_to_commit(transport::in_transaction()).or_raise(),
         Event::PrePrepare if durability::step() == Some(Step::Prepare) => {
-            end_reading(connection::in_transaction()).or_raise()
+            end_reading(transport::in_transaction()).or_raise()
         }
-        Event::PrePrepare => end_for_user_prepare(connection::in_transaction()).or_raise(),
+        Event::PrePrepare => end_for_user_prepare(transport::in_transaction()).or_raise(),
         Event::Commit => commit_prepared(),
         Event::Abort => roll_back(),
         _ => {}
@@ -140,7 +149,7 @@ extern "C-unwind" fn end_transaction(event: Event) {
 /// Whether the transaction has done nothing that depends on its commit, so that one other node can decide that.
 fn has_no_effects() -> bool {
     Xid::top_if_assigned().is_none()
-        && !connection::participant::is_active()
+        && !participant::is_active()
         && map::cluster_version() >= map::Version::V3
         && !session::depends_on_commit()
 }
@@ -152,7 +161,7 @@ pub fn end_with_next(link: &Link, is_read: bool) {
         || [c"UTF8", c"SQL_ASCII"].iter().any(|name| server::session_settings::equals(c"client_encoding", name));
     if link.is_unbegun()
         && has_no_effects()
-        && connection::in_transaction().len() == 1
+        && transport::in_transaction().len() == 1
         && !link.prefers_replay(is_read)
         && is_unconverted()
     {
@@ -165,10 +174,10 @@ pub fn end_with_next(link: &Link, is_read: bool) {
 /// A link whose next statement replaces this transaction with its own; `None` if those would differ from the session's.
 pub fn hand_over(node: map::NodeId) -> Result<Option<Rc<Link>>, OrochiError> {
     let has_defaults = state::isolation() == state::Isolation::ReadCommitted && !state::is_read_only();
-    if !(has_defaults && has_no_effects() && connection::in_transaction().is_empty()) {
+    if !(has_defaults && has_no_effects() && transport::in_transaction().is_empty()) {
         return Ok(None);
     }
-    let link = connection::to_autocommit(node)?;
+    let link = transport::to_autocommit(node)?;
     durability::flush_sequences();
     link.leave_transactions_to_next();
     Ok(Some(link))
@@ -186,7 +195,7 @@ fn prepare_to_commit(mut links: Links) -> Result<(), OrochiError> {
     for link in &links {
         link.require_open()?;
     }
-    connection::notices::deliver();
+    transport::notices::deliver();
     let (writes_here, is_serializable) = (Xid::top_if_assigned().is_some(), state::is_serializable());
     if !is_serializable {
         let (others, readers): (Links, Links) = links.into_iter().partition(|link| link.may_have_written.get());
@@ -326,9 +335,9 @@ fn commit_prepared() {
         std::thread::sleep(POLL_INTERVAL);
     }
     for (link, _) in &late {
-        connection::finish_later(link, statement.clone());
+        transport::finish_later(link, statement.clone());
     }
-    connection::forget_lost();
+    transport::forget_lost();
 }
 
 /// No error may be raised during an abort. A disconnected participant rolls back by itself, and recovery resolves a
@@ -336,11 +345,11 @@ fn commit_prepared() {
 fn roll_back() {
     let prepared = PREPARED.take();
     waits::take_mark();
-    let mut links = connection::in_transaction();
+    let mut links = transport::in_transaction();
     links.retain(|link| !link.forget_unbegun());
     links.iter().for_each(|link| link.forget_unsent());
     let deadline = Instant::now() + END_TIMEOUT;
-    connection::cancel_readers(deadline);
+    transport::cancel_readers(deadline);
     for link in &links {
         link.cancel_and_drain(deadline);
     }
@@ -354,8 +363,8 @@ fn roll_back() {
         }
         _ => "ROLLBACK".into(),
     });
-    connection::notices::discard(1);
-    connection::forget_lost();
+    transport::notices::discard(1);
+    transport::forget_lost();
 }
 
 /// Executes a statement on each link that ends its transaction, and closes those on which that fails. They are returned, with whether the node has not answered.

@@ -1,6 +1,6 @@
 //! Global identifiers of distributed transactions, which include the coordinator.
 
-use crate::cluster::map::NodeId;
+use crate::cluster::metadata::map::NodeId;
 use crate::pg::server::random;
 
 /// The prefix of all such identifiers.

@@ -3,11 +3,10 @@
 //! As a participant, a node asks the coordinator about each prepared transaction that is orphaned or overdue. As a coordinator, it deletes the decisions that all
 //! participants have applied. An answer counts only once the synchronous standby of the answering node has the WAL behind it.
 
-use super::decision;
-use super::{name, stamps, supervisor};
-use crate::cluster::commit_order::{self, Bounds, OVERDUE};
-use crate::cluster::connection::{self, credentials, failover, node_query, standby};
-use crate::cluster::map::{self, ClusterMap, NodeId};
+use super::commit_order::{self, Bounds, OVERDUE};
+use super::{decision, name, stamps, supervisor};
+use crate::cluster::metadata::map::{self, ClusterMap, NodeId};
+use crate::cluster::transport::{self, credentials, failover, node_query, standby};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::{self, database, top_level, worker};
@@ -132,7 +131,7 @@ fn ask(map: &ClusterMap, node: NodeId, name: &str) -> Option<Outcome> {
 }
 
 fn standby_barrier(map: &ClusterMap, node: NodeId) -> Result<(), OrochiError> {
-    if node == map.me { standby::barrier() } else { connection::to(node)?.standby_barrier() }
+    if node == map.me { standby::barrier() } else { transport::to(node)?.standby_barrier() }
 }
 
 /// Finishes a prepared transaction; false if another process has done so.

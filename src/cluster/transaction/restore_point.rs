@@ -6,9 +6,9 @@
 //! A decision alone would not suffice: `resume_node()` finds the shards in the catalogs, before prepared transactions can be resolved.
 
 use super::{ddl_lock, name};
-use crate::cluster::connection::{self, node_query};
-use crate::cluster::fence::peers::Peers;
-use crate::cluster::map::{self, ClusterMap, NodeId};
+use crate::cluster::failover::fence::peers::Peers;
+use crate::cluster::metadata::map::{self, ClusterMap, NodeId};
+use crate::cluster::transport::{self, node_query};
 use crate::monitor::backups;
 use crate::monitor::health::{HealthRow, Status, findings};
 use crate::objects;
@@ -108,14 +108,13 @@ fn create(name: &str) -> Result<Vec<(i32, i64, i64, String)>, OrochiError> {
 
 /// Recovery stops at the first point of a name, so not even a failed attempt's name may be used again. The other nodes commit the reservation at once.
 fn reserve(name: &str) -> Result<(), OrochiError> {
-    if !connection::in_transaction().is_empty() {
+    if !transport::in_transaction().is_empty() {
         return Err(OrochiError::Unsupported {
             what: "cannot create a restore point in a transaction that has used other nodes".into(),
             hint: Some("Call create_restore_point() in a statement of its own."),
         });
     }
-    let links =
-        current_map()?.others().map(|node| connection::to_autocommit(node.id)).collect::<Result<Vec<_>, _>>()?;
+    let links = current_map()?.others().map(|node| transport::to_autocommit(node.id)).collect::<Result<Vec<_>, _>>()?;
     let mut is_new = true;
     for link in links {
         is_new &= link.execute(RESERVE, &[CString::new(name).ok()])? > 0;

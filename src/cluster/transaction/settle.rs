@@ -3,8 +3,8 @@
 //! The decisions are written to the nodes that hold the prepared parts, in one distributed transaction. Recovery finds them there.
 
 use super::{decision, name};
-use crate::cluster::connection::{self, failover, node_query};
-use crate::cluster::map::{self, ClusterMap, NodeId};
+use crate::cluster::metadata::map::{self, ClusterMap, NodeId};
+use crate::cluster::transport::{self, failover, node_query};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::server;
@@ -19,7 +19,7 @@ fn is_reachable(map: &ClusterMap, node: NodeId) -> Result<bool, OrochiError> {
     if node == map.me {
         return Ok(true);
     }
-    match failover::without_waiting(|| connection::to_autocommit(node)) {
+    match failover::without_waiting(|| transport::to_autocommit(node)) {
         Err(error) if failover::is_unavailable(&error) => Ok(false),
         outcome => outcome.map(|_| true),
     }

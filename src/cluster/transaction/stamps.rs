@@ -1,9 +1,10 @@
 //! Enters each commit of the distributed database into the commit order.
 
+use super::commit_order::{self, Bounds, Timestamp};
 use super::name;
-use crate::cluster::commit_order::{self, Bounds, Timestamp};
-use crate::cluster::connection::{clock, participant};
-use crate::cluster::map::{self, NodeId, Version};
+use crate::cluster::metadata::map::{self, NodeId, Version};
+use crate::cluster::participant;
+use crate::cluster::transport::clock;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::{backend, process};
 use crate::pg::transaction::callbacks::Event;

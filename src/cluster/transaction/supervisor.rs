@@ -2,9 +2,11 @@
 //!
 //! The maintenance worker may be busy with another job for minutes, and prepared transactions hold locks. So recovery gets a short-lived worker of its own.
 
-use super::recovery;
-use crate::cluster::connection::participant::registry;
-use crate::cluster::{commit_order, map, session, statistics};
+use super::{commit_order, recovery};
+use crate::cluster::metadata::map;
+use crate::cluster::participant::registry;
+use crate::cluster::planner::statistics;
+use crate::cluster::session;
 use crate::pg::pg_sys::{Datum, Oid};
 use crate::pg::server::shmem::Area;
 use crate::pg::server::worker::{self, WorkMemory, WorkerSpec};

@@ -21,7 +21,7 @@ mod kernels;
 mod logic;
 mod membership;
 mod native;
-mod plain;
+pub mod plain;
 mod result_cache;
 mod rewrite;
 mod row_by_row;

@@ -16,7 +16,7 @@
 
 mod elements;
 mod function;
-pub(super) mod node;
+pub mod node;
 pub mod planning;
 mod state;
 

@@ -26,7 +26,7 @@ mod float_sum;
 mod frame;
 mod function;
 mod navigation;
-pub(super) mod node;
+pub mod node;
 mod numerics;
 pub mod planning;
 mod range;

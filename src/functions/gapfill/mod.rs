@@ -14,7 +14,7 @@ mod inlining;
 mod interpolate;
 mod layer;
 mod marker;
-mod rewrite;
+pub mod rewrite;
 mod series;
 
 pub use inlining::prevents_inlining;

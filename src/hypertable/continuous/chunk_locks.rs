@@ -6,9 +6,9 @@
 use super::aggregate::Aggregate;
 use super::ranges::Ranges;
 use super::state;
-use crate::cluster::definition::Distribution;
-use crate::cluster::placement;
-use crate::cluster::snapshot::{self, Isolation};
+use crate::cluster::metadata::definition::Distribution;
+use crate::cluster::metadata::placement;
+use crate::cluster::transaction::snapshot::{self, Isolation};
 use crate::hypertable::definition::TimeColumn;
 use crate::hypertable::span::Span;
 use crate::pg::catalog::relations::{self, sql_name};

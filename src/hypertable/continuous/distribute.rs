@@ -6,7 +6,7 @@
 use super::aggregate::Aggregate;
 use super::shape::resolve;
 use super::{fetch, table_ddl, triggers, unsupported};
-use crate::cluster::definition::Distribution;
+use crate::cluster::metadata::definition::Distribution;
 use crate::partitioning::parts::Conversion;
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::partition::HashKey;

@@ -28,7 +28,7 @@ mod readability;
 mod refresh;
 mod replicated_truncate;
 pub mod restore;
-pub(super) mod retention;
+pub mod retention;
 mod scan;
 mod sealed;
 mod shape;

@@ -5,7 +5,7 @@
 
 use super::aggregate::{self, Aggregate};
 use super::state;
-use crate::cluster::map;
+use crate::cluster::metadata::map;
 use crate::monitor::health::{self, HealthRow, Status, settings};
 use crate::monitor::read_failures::ReadFailures;
 use crate::pg::catalog::Catalog;

@@ -5,8 +5,8 @@
 use super::aggregate::{self, Aggregate};
 use super::parse_tree::relation;
 use super::{state, triggers};
-use crate::cluster::connection::participant;
-use crate::cluster::map::{self, Version};
+use crate::cluster::metadata::map::{self, Version};
+use crate::cluster::participant;
 use crate::hypertable::settings;
 use crate::hypertable::span::Span;
 use crate::partitioning::parts;

@@ -4,7 +4,7 @@ use super::aggregate::Aggregate;
 use super::ranges::{Ranges, below};
 use super::state::{self, State};
 use super::{capture, refresh, sealed, triggers};
-use crate::cluster::tables::call_propagation;
+use crate::cluster::ddl::call_propagation;
 use crate::hypertable::definition::Definition;
 use crate::hypertable::span::Span;
 use crate::pg::catalog::Catalog;

@@ -5,7 +5,7 @@
 use super::aggregate::Aggregate;
 use super::parse_tree::{dropped, qualified_relation, relation, string};
 use super::{privileges, retention, state, triggers, unsupported, validate};
-use crate::cluster::tables::{is_here, while_set};
+use crate::cluster::ddl::{is_here, while_set};
 use crate::hypertable::definition::TimeColumn;
 use crate::hypertable::span::Span;
 use crate::partitioning::parts::{self, FollowUp, Stage};

@@ -2,8 +2,8 @@
 
 use super::aggregate::Aggregate;
 use super::distribute;
-use crate::cluster::definition::Distribution;
-use crate::cluster::tables::here;
+use crate::cluster::ddl::here;
+use crate::cluster::metadata::definition::Distribution;
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::catalog::{self, Catalog};
 use crate::pg::commands::row_trigger::INVALIDATION_PREFIX;

@@ -4,7 +4,7 @@ use super::aggregate::Aggregate;
 use super::buckets::Buckets;
 use super::shape::{Shape, invalid, members};
 use super::stability;
-use crate::cluster::definition::Distribution;
+use crate::cluster::metadata::definition::Distribution;
 use crate::pg::catalog::{RelKind, label, relations};
 use crate::pg::error::OrochiError;
 use crate::pg::node::{JoinKind, NodeRef, Ref, child, items};

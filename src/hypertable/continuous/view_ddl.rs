@@ -6,7 +6,7 @@ use super::options::{self, Options};
 use super::parse_tree::{dropped, qualified_relation, range_var, relation, string};
 use super::refresh::{self, Refresh};
 use super::{invoker, privileges, retention, shape, state, table_ddl, unsupported};
-use crate::cluster::tables::{call_propagation, is_here};
+use crate::cluster::ddl::{call_propagation, is_here};
 use crate::hypertable::span::Span;
 use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::catalog::{self, lookup};

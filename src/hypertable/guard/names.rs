@@ -2,8 +2,8 @@
 //!
 //! PostgreSQL reports the chunk's index, but applications handle the error by the name of the hypertable's constraint.
 
-use crate::cluster::map;
-use crate::cluster::tables::shard_hiding::error_names;
+use crate::cluster::ddl::shard_hiding::error_names;
+use crate::cluster::metadata::map;
 use crate::hypertable::definition::PROVIDER;
 use crate::pg::catalog::{label, lookup, names};
 use crate::pg::compat;

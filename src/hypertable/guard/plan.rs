@@ -46,7 +46,7 @@ pub unsafe extern "C-unwind" fn add(plan: *mut PlannedStmt) {
 
 /// The column of the input rows that has the new time, or 0 if it is computed later. `None` if no guard is needed.
 fn time_position(statement: Ref<PlannedStmt>, modify: Ref<ModifyTable>, table: Oid) -> Option<i32> {
-    (!crate::cluster::router::has_plain_shards(table)).then_some(())?;
+    (!crate::cluster::planner::router::has_plain_shards(table)).then_some(())?;
     let table = OpenRel::table(table, LockMode::NoLock);
     let column = Definition::of(table.rel())?.column.number;
     match modify.command() {

@@ -5,8 +5,8 @@
 
 use super::plan;
 use super::source::{Source, Storage};
+use crate::cluster::ddl::unsharded::reshape;
 use crate::cluster::moves::capture;
-use crate::cluster::tables::unsharded::reshape;
 use crate::columnar::store::{Store, metapage};
 use crate::columnar::successor::Successor;
 use crate::columnar::write::write_buffer;

@@ -1,7 +1,8 @@
 //! The objects of one database, as `inventory.sql` describes them, and their dependencies.
 
-use crate::cluster::tables::recreate::definitions::OBJECTS;
-use crate::cluster::tables::sequences::{self, Sequence};
+use crate::cluster::ddl::recreate::definitions::OBJECTS;
+use crate::cluster::sequences;
+use crate::cluster::sequences::ddl::Sequence;
 use crate::mirror::catalog::Table;
 use crate::mirror::local;
 use crate::mirror::source::Source;
@@ -149,7 +150,7 @@ impl Inventory {
         let declared = |oid: Oid| (oid.to_u32(), Sequence::read_shared(oid).declared());
         Self::new(subtransaction::releasing_locks(|| {
             server::begin_writing();
-            let sequences = BTreeMap::from_iter(sequences::shared().into_iter().map(declared));
+            let sequences = BTreeMap::from_iter(sequences::ddl::shared().into_iter().map(declared));
             let argument = json!({"tables": targets, "omitted": [], "sequences": sequences, "has_maintain": source_version >= MAINTAIN_VERSION});
             local::query(&query(), &[pgrx::JsonB(argument).into()])
         }))

@@ -1,4 +1,4 @@
--- Continues the WITH list of cluster/tables/recreate/objects.sql, and returns each Object of a database. It runs on both sides.
+-- Continues the WITH list of cluster/ddl/recreate/objects.sql, and returns each Object of a database. It runs on both sides.
 -- $1 has the mirrored `tables`, the `omitted` ones, whose parts are not read, and on the local side the declared increment and start of `sequences` that span nodes.
 , members AS MATERIALIZED (SELECT classid, objid, refobjid AS extension FROM pg_depend WHERE deptype = 'e'),
 relations AS MATERIALIZED (

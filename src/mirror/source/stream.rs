@@ -2,7 +2,7 @@
 
 use super::connection::{Source, failure};
 use super::{Lsn, pgoutput};
-use crate::cluster::fence;
+use crate::cluster::failover::fence;
 use crate::pg::client::libpq::{Connection, CopyData, Progress};
 use crate::pg::client::socket;
 use crate::pg::error::report::Report;

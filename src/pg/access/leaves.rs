@@ -4,7 +4,7 @@
 //! as examining the tuple. This locks a leaf once and copies the entries in range. The page layout is B-tree version 4
 //! (access/nbtree.h), used by PostgreSQL 12 to 18.
 
-mod insert;
+pub mod insert;
 
 pub use insert::insert;
 

@@ -6,7 +6,7 @@
 pub mod alter_table;
 pub mod copy;
 pub mod custom_scan;
-mod dead_rows;
+pub mod dead_rows;
 pub mod decoding;
 pub mod locks;
 mod nodes;

@@ -6,7 +6,7 @@ mod descriptor;
 mod evaluation;
 mod exec_node;
 mod explain;
-pub(super) mod handle;
+pub mod handle;
 pub mod index_expressions;
 pub mod inherited;
 pub mod interrupts;

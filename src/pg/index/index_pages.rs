@@ -1,6 +1,6 @@
 //! Pages of the vector indexes: their content is read under a lock and changed with a WAL record.
 
-mod patch;
+pub mod patch;
 mod recent;
 
 pub use patch::{Patch, patch, patch_pages};

@@ -3,7 +3,7 @@
 //! Input functions and expressions run in a subtransaction, and the rows are kept outside it. An error therefore costs one
 //! rollback, after which the next message continues. This needs no soft errors, so it covers PostgreSQL 15 and every type.
 
-mod column_type;
+pub mod column_type;
 mod config;
 mod debezium;
 mod fidelity;

@@ -1,16 +1,17 @@
 //! The statements that write rows. SQL contains only quoted names from the catalog; values come from `pipeline_rows()`.
 
 use super::{Changes, Target};
-use crate::cluster::connection::serializable;
-use crate::cluster::{self, fence, map};
+use crate::cluster::failover::fence;
+use crate::cluster::metadata::map;
+use crate::cluster::transaction::serializable;
 use crate::columnar::write::write_buffer;
-use crate::hypertable;
 use crate::pg::catalog::columns::Column;
 use crate::pg::copy::{Feed, Statement};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::row_feed::{self, Selection};
 use crate::pg::pg_sys::Datum;
 use crate::pg::{pg_sys, server, spi};
+use crate::{cluster, hypertable};
 use pgrx::prelude::*;
 use std::ops::Range;
 
@@ -35,7 +36,8 @@ pub fn copy(changes: &Changes, rows: Range<usize>) {
     }
     let router = hypertable::copy::router;
     let delegate = |statement: &Statement| {
-        !cluster::write::is_standalone() && cluster::write::copy::fill(statement, router).or_raise().is_some()
+        !cluster::executor::write::is_standalone()
+            && cluster::executor::write::copy::fill(statement, router).or_raise().is_some()
             || hypertable::copy::execute(statement).is_some()
     };
     server::with_snapshot(|| {

@@ -1,6 +1,6 @@
 //! The target table, as one transaction sees it.
 
-use crate::cluster::placement;
+use crate::cluster::metadata::placement;
 use crate::pg::catalog::columns::{self, Column};
 use crate::pg::catalog::unsharded;
 use crate::pg::error::{OrRaise, OrochiError};

@@ -2,7 +2,7 @@
 
 use super::collection::CollectionError;
 use super::settings;
-use crate::cluster::fence;
+use crate::cluster::failover::fence;
 use crate::monitor::metrics;
 use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::server::worker::{self, WorkerSpec};

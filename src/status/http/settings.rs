@@ -1,6 +1,6 @@
 //! Settings of the HTTP endpoint.
 
-use crate::cluster::map;
+use crate::cluster::metadata::map;
 use crate::pg::server::{self, guc};
 use pgrx::guc::{GucContext, GucFlags, GucRegistry, GucSetting};
 use std::ffi::CString;

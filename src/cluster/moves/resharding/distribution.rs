@@ -1,9 +1,12 @@
 //! Distributes local or single-shard tables. The mover runs on the node that has their rows.
 
 use super::step::{Step, outdated};
-use crate::cluster::definition::Distribution;
-use crate::cluster::map::moves::{Move, Origin, Resharding};
-use crate::cluster::map::{self, NodeId};
+use crate::cluster::ddl::AllNodes;
+use crate::cluster::ddl::conversion::concurrent::Conversion;
+use crate::cluster::ddl::conversion::linked_tables::{self, Member};
+use crate::cluster::metadata::definition::Distribution;
+use crate::cluster::metadata::map::moves::{Move, Origin, Resharding};
+use crate::cluster::metadata::map::{self, NodeId};
 use crate::cluster::moves::cutover::{Operation, node_ids};
 use crate::cluster::moves::locking::Scope;
 use crate::cluster::moves::message::Message;
@@ -11,9 +14,6 @@ use crate::cluster::moves::request::Request;
 use crate::cluster::moves::routing::Routing;
 use crate::cluster::moves::transfer::Transfer;
 use crate::cluster::moves::{capture, catalog, published};
-use crate::cluster::tables::AllNodes;
-use crate::cluster::tables::conversion::concurrent::Conversion;
-use crate::cluster::tables::conversion::linked_tables::{self, Member};
 use crate::pg::catalog::{RelKind, unsharded};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;

@@ -2,8 +2,8 @@
 //! replication stream.
 
 use super::step::{Step, outdated, sharded_tables};
-use crate::cluster::map::moves::{Move, Resharding, split_placements};
-use crate::cluster::map::{ClusterMap, NodeId};
+use crate::cluster::metadata::map::moves::{Move, Resharding, split_placements};
+use crate::cluster::metadata::map::{ClusterMap, NodeId};
 use crate::cluster::moves::catalog;
 use crate::cluster::moves::cutover::{self, Operation};
 use crate::cluster::moves::locking::Scope;

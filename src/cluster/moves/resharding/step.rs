@@ -1,16 +1,16 @@
 //! Each node's part in a resharding. The mover holds all state, so that a rolled-back cutover leaves none behind.
 
-use crate::cluster::definition::{self, Distribution};
-use crate::cluster::map::NodeId;
-use crate::cluster::map::moves::Resharding;
+use crate::cluster::ddl::conversion::{concurrent, linked_tables};
+use crate::cluster::ddl::{here, key};
+use crate::cluster::metadata::definition::{self, Distribution};
+use crate::cluster::metadata::map::NodeId;
+use crate::cluster::metadata::map::moves::Resharding;
 use crate::cluster::moves::catalog::{self, Definition};
 use crate::cluster::moves::message::{Message, invalid};
 use crate::cluster::moves::request::Request;
 use crate::cluster::moves::routing::Routing;
 use crate::cluster::moves::transfer::Transfer;
-use crate::cluster::moves::{capture, cold_transfer, published};
-use crate::cluster::tables::conversion::{concurrent, linked_tables};
-use crate::cluster::tables::{here, key, relocation};
+use crate::cluster::moves::{capture, cold_transfer, published, relocation};
 use crate::pg::catalog::{label, relations::sql_name};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;

@@ -3,9 +3,9 @@
 //! A holder ends when its side link breaks, when its node's map names another grantor, or when the lock node has been fenced for a while.
 
 use super::timeout;
-use crate::cluster::connection::side;
-use crate::cluster::fence;
-use crate::cluster::map::{self, ClusterMap, NodeId};
+use crate::cluster::failover::fence;
+use crate::cluster::metadata::map::{self, ClusterMap, NodeId};
+use crate::cluster::transport::side;
 use crate::pg::error::OrochiError;
 use crate::pg::server::shmem::Area;
 use crate::pg::server::{self, process};

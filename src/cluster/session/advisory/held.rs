@@ -6,9 +6,9 @@
 use super::fencing::{self, Grantor};
 use super::lock::{Duration, Lock};
 use super::timeout;
-use crate::cluster::connection::side;
-use crate::cluster::map::ClusterMap;
+use crate::cluster::metadata::map::ClusterMap;
 use crate::cluster::session::{self, Request};
+use crate::cluster::transport::side;
 use crate::pg::error::OrochiError;
 use crate::pg::server;
 use pgrx::PgSqlErrorCode;

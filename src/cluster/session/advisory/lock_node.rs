@@ -3,7 +3,7 @@
 use super::fencing::{self, Grantor};
 use super::lock::{Duration, Lock};
 use super::timeout;
-use crate::cluster::map;
+use crate::cluster::metadata::map;
 use crate::pg::error::OrochiError;
 use std::cell::RefCell;
 use std::collections::BTreeSet;

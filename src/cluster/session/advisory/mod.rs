@@ -16,9 +16,9 @@ mod timeout;
 pub use lock::Lock;
 
 use super::redirect::builtins::{Builtin, Family};
-use crate::cluster::connection::{callback, participant};
-use crate::cluster::map::{ClusterMap, Version};
-use crate::cluster::settings;
+use crate::cluster::metadata::map::{ClusterMap, Version};
+use crate::cluster::metadata::settings;
+use crate::cluster::participant::{self, callback};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::process;
 use crate::pg::transaction::{state, subtransaction};

@@ -3,8 +3,9 @@
 use super::functions::{Kind, StateFunction};
 use super::subject::Subject;
 use super::{Answer, not_redirected, refusal};
-use crate::cluster::connection::{self, callback, participant, relay};
-use crate::cluster::map::{self, Version};
+use crate::cluster::metadata::map::{self, Version};
+use crate::cluster::participant::{self, callback, relay};
+use crate::cluster::transport;
 use crate::pg::error::OrochiError;
 use crate::pg::server::client_info::{self, Property};
 use crate::pg::server::parameter::Parameter;
@@ -21,7 +22,7 @@ pub(super) fn answer(
     argument: Option<&str>,
 ) -> Result<Answer, OrochiError> {
     let is_unknown =
-        |name: &String| connection::is_coordinator_only(name) && Parameter::find(name).is_some_and(|it| !it.is_set());
+        |name: &String| transport::is_coordinator_only(name) && Parameter::find(name).is_some_and(|it| !it.is_set());
     let property = match function.kind {
         Kind::Query if relay::depth() > 0 && !participant::is_active() => Some(Property::Query),
         _ if !is_remote() || subject == Subject::ThisNode => None,

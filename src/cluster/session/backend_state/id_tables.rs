@@ -3,9 +3,9 @@
 //! A table counts if it has a column of such a type, or if a default, a trigger or a function that writes it asks for the ID.
 
 use super::functions;
-use crate::cluster::definition::{self, Distribution};
-use crate::cluster::function_effects;
-use crate::cluster::map::{ClusterMap, NodeId};
+use crate::cluster::metadata::definition::{self, Distribution};
+use crate::cluster::metadata::map::{ClusterMap, NodeId};
+use crate::cluster::planner::function_effects;
 use crate::pg::catalog::{self, Catalog, RelKind, invalidation, inventory, lookup, relations};
 use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::{self, Oid};

@@ -10,8 +10,8 @@ mod subject;
 pub mod transaction_ids;
 
 use super::redirect::{self, builtins};
-use crate::cluster::connection::{self, participant};
-use crate::cluster::function_effects::SNAPSHOT_FUNCTION;
+use crate::cluster::planner::function_effects::SNAPSHOT_FUNCTION;
+use crate::cluster::{participant, transport};
 use crate::pg::catalog::{BuiltinType, Function, Volatility};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::{call, frame::Frame};
@@ -53,7 +53,7 @@ fn called(call: Ref<FuncExpr>) -> Option<&'static StateFunction> {
                 call.positional_arguments().get(1).is_none_or(|missing_ok| missing_ok.constant_value() == Some(true))
             };
             setting_name(call)
-                .map_or_else(has_usual_form, |name| connection::is_coordinator_only(&name))
+                .map_or_else(has_usual_form, |name| transport::is_coordinator_only(&name))
                 .then_some(function)
         }
         Kind::ClientOnly => None,

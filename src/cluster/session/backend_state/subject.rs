@@ -4,9 +4,9 @@
 
 use super::functions::Kind;
 use super::{called, id_tables, setting_name};
-use crate::cluster::connection::participant;
-use crate::cluster::definition::Distribution;
-use crate::cluster::map;
+use crate::cluster::metadata::definition::Distribution;
+use crate::cluster::metadata::map;
+use crate::cluster::participant;
 use crate::cluster::session::{self, object_ids};
 use crate::pg::catalog::{self, RelKind, lookup, names};
 use crate::pg::node::system_column::SystemColumn;

@@ -5,11 +5,12 @@
 use super::functions::{Kind, StateFunction};
 use super::subject::Subject;
 use super::{Answer, id_tables, not_redirected, refusal};
-use crate::cluster::connection::{self, Reply, Shape, participant, relay};
-use crate::cluster::map::{ClusterMap, NodeId};
-use crate::cluster::part;
+use crate::cluster::metadata::map::{ClusterMap, NodeId};
+use crate::cluster::metadata::part;
+use crate::cluster::participant::{self, relay};
 use crate::cluster::session::{self, object_ids, running_trigger};
-use crate::cluster::snapshot::{self, DistributedSnapshot};
+use crate::cluster::transaction::snapshot::{self, DistributedSnapshot};
+use crate::cluster::transport::{self, Reply, Shape};
 use crate::pg::catalog::relations;
 use crate::pg::compat::locks::holds_row_exclusive;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -161,9 +162,9 @@ pub(super) fn answer(
     let Some(map) = session::cluster_for_identifiers().filter(|_| subject != Subject::ThisNode) else {
         return Ok(Answer::Original);
     };
-    let has_written = Xid::top_if_assigned().is_some() || connection::has_written();
+    let has_written = Xid::top_if_assigned().is_some() || transport::has_written();
     if function.kind == Kind::AssignedTransactionId
-        && !(has_written || connection::may_have_written() || participant::is_active())
+        && !(has_written || transport::may_have_written() || participant::is_active())
     {
         return Ok(Answer::Original);
     }
@@ -180,7 +181,7 @@ pub(super) fn answer(
         kind => {
             let statement = format!("SELECT {}($1{})", function.name(), if kind == Kind::Age { "::xid" } else { "" });
             let parameter = argument.and_then(|text| CString::new(text).ok());
-            value(&connection::to(node)?.query_reading(&statement, &[parameter])?).map(Answer::Text)
+            value(&transport::to(node)?.query_reading(&statement, &[parameter])?).map(Answer::Text)
         }
     }
 }
@@ -201,8 +202,8 @@ fn id(map: &ClusterMap, node: NodeId, subject: Subject, assigns: bool) -> Result
     }
     let found = match TRANSACTION.with_borrow(|it| it.remote_ids.get(&node).cloned()) {
         _ if node == map.me => assigns.then(|| ids::top_full_xid().to_string()),
-        None if assigns => value(&connection::to(node)?.query("SELECT pg_current_xact_id()", &[])?)?,
-        None => value(&connection::to(node)?.query_reading("SELECT pg_current_xact_id_if_assigned()", &[])?)?,
+        None if assigns => value(&transport::to(node)?.query("SELECT pg_current_xact_id()", &[])?)?,
+        None => value(&transport::to(node)?.query_reading("SELECT pg_current_xact_id_if_assigned()", &[])?)?,
         known => known,
     };
     if let Some(id) = &found {
@@ -223,7 +224,7 @@ fn remote_snapshot(map: &ClusterMap, node: NodeId, subject: Subject) -> Result<O
         _ => id_tables::get().tables.iter().copied().find(|table| object_ids::owner(map, *table) == Some(node)),
     };
     let Some((point, table)) = Snap::active().and_then(|active| snapshot::point(active.raw())).zip(table) else {
-        return value(&connection::to(node)?.query_reading("SELECT pg_current_snapshot()", &[])?);
+        return value(&transport::to(node)?.query_reading("SELECT pg_current_snapshot()", &[])?);
     };
     let key = Rc::downgrade(&point);
     if let Some((.., text)) =
@@ -231,7 +232,7 @@ fn remote_snapshot(map: &ClusterMap, node: NodeId, subject: Subject) -> Result<O
     {
         return Ok(text);
     }
-    let link = connection::to(node)?;
+    let link = transport::to(node)?;
     point.use_on(&link)?;
     // The alias selects the held snapshot. The user may have privileges only on a view of the table.
     let alias = part::Aliases { version: map.version, by_snapshot: true }.of(1);

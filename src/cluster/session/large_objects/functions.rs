@@ -1,9 +1,10 @@
 //! The replacements for the large object functions. They have the names and arguments of the originals, so fast-path calls can use them.
 
 use super::{cluster, locate, other_holders};
-use crate::cluster::map::{ClusterMap, NodeId};
+use crate::cluster::metadata::map::{ClusterMap, NodeId};
 use crate::cluster::session::redirect::builtins::{Builtin, Family};
-use crate::cluster::{connection, unseen};
+use crate::cluster::transaction::unseen;
+use crate::cluster::transport;
 use crate::pg::catalog::large_object::{self, PAGES, Visibility};
 use crate::pg::catalog::{BuiltinType, Function};
 use crate::pg::error::{OrRaise, OrochiError};
@@ -109,7 +110,7 @@ impl Call {
         let parameters: Vec<_> = types.iter().zip(&self.arguments).map(text).collect();
         let placeholders: Vec<_> = (1..=types.len()).map(|number| format!("${number}")).collect();
         let statement = format!("SELECT pg_catalog.{}({})", self.builtin.name(), placeholders.join(", "));
-        let link = connection::to(node)?;
+        let link = transport::to(node)?;
         let reply = if self.writes() {
             link.query(&statement, &parameters)
         } else {

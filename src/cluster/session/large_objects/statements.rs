@@ -21,7 +21,7 @@ fn objects(statement: NodeRef) -> Vec<NodeRef> {
 /// Whether [`forward`] has to see a statement. Raises nothing.
 pub fn may_concern(tag: pg_sys::NodeTag) -> bool {
     use pg_sys::NodeTag::{T_AlterOwnerStmt, T_CommentStmt, T_GrantStmt};
-    matches!(tag, T_AlterOwnerStmt | T_CommentStmt | T_GrantStmt) && !crate::cluster::map::is_absent()
+    matches!(tag, T_AlterOwnerStmt | T_CommentStmt | T_GrantStmt) && !crate::cluster::metadata::map::is_absent()
 }
 
 /// True if another node has executed the statement.

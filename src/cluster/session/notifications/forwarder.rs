@@ -4,10 +4,10 @@
 
 use super::subscribers::Subscription;
 use super::{Channels, Notification, listeners, outbox};
-use crate::cluster::connection::{self, failover};
-use crate::cluster::map::{self, ClusterMap, NodeId, Version};
+use crate::cluster::metadata::map::{self, ClusterMap, NodeId, Version};
+use crate::cluster::metadata::settings::Scope;
 use crate::cluster::session;
-use crate::cluster::settings::Scope;
+use crate::cluster::transport::{self, failover};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::server::shmem::Area;
@@ -227,7 +227,7 @@ fn read(node: NodeId) -> Vec<Row> {
 fn deliver(me: NodeId, node: NodeId, oldest: i64, batch: &[Row]) -> Result<(), OrochiError> {
     let subscription = Subscription::of(node);
     let parameters = [me.to_string(), oldest.to_string(), serde_json::to_string(batch).unwrap_or_default()];
-    let reply = connection::to_autocommit(node)?.query_reading(
+    let reply = transport::to_autocommit(node)?.query_reading(
         "SELECT orochi_internal.receive_notifications($1, $2, $3)",
         &parameters.map(|text| CString::new(text).ok()),
     )?;

@@ -3,10 +3,10 @@
 //! They are also counted on a standalone server, whose listeners stay connected when it becomes a cluster.
 
 use super::channels::{BUCKETS, Channels};
-use crate::cluster::connection::{failover, side};
-use crate::cluster::map::{ClusterMap, NodeId};
+use crate::cluster::metadata::map::{ClusterMap, NodeId};
+use crate::cluster::metadata::settings::Scope;
 use crate::cluster::session::{self, Request};
-use crate::cluster::settings::Scope;
+use crate::cluster::transport::{failover, side};
 use crate::pg::error::OrochiError;
 use crate::pg::memory::exhaustion;
 use crate::pg::server::shmem::Area;

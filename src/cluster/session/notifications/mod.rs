@@ -15,9 +15,9 @@ pub mod subscribers;
 pub use channels::Channels;
 
 use super::redirect::builtins::{Builtin, Family};
-use crate::cluster::connection::participant::notify;
-use crate::cluster::map::ClusterMap;
-use crate::cluster::settings;
+use crate::cluster::metadata::map::ClusterMap;
+use crate::cluster::metadata::settings;
+use crate::cluster::participant::notify;
 use crate::pg::error::OrRaise;
 use crate::pg::server::{self, shmem};
 use pgrx::prelude::*;

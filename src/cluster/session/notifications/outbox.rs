@@ -3,9 +3,9 @@
 use super::channels::Channels;
 use super::subscribers::{self, Subscription};
 use super::{Notification, forwarder};
-use crate::cluster::map::NodeId;
-use crate::cluster::settings::Scope;
-use crate::cluster::{connection, session};
+use crate::cluster::metadata::map::NodeId;
+use crate::cluster::metadata::settings::Scope;
+use crate::cluster::{session, transport};
 use crate::pg::catalog::lookup;
 use crate::pg::error::OrochiError;
 use crate::pg::server::{self, backend};
@@ -114,7 +114,7 @@ fn insert(node: NodeId, notifications: &str) -> Result<(), OrochiError> {
 
 /// Call once the participants have prepared. [`await_participants`] then waits for this transaction.
 pub fn mark_committing() {
-    if !connection::in_transaction().is_empty() {
+    if !transport::in_transaction().is_empty() {
         Lock::advisory(COMMITTING_LOCK_CLASS).acquire(LockMode::Share);
     }
 }

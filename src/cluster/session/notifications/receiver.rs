@@ -1,7 +1,7 @@
 //! Issues the notifications that another node forwards, each once.
 
 use super::{Notification, listeners};
-use crate::cluster::connection::participant::{self, notify};
+use crate::cluster::participant::{self, notify};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::{server, spi};
 use pgrx::prelude::*;

@@ -1,7 +1,7 @@
 //! The channels that other nodes listen on. After a start, every node counts as listening on all, until it has answered a delivery.
 
 use super::channels::{BUCKETS, Channels};
-use crate::cluster::map::NodeId;
+use crate::cluster::metadata::map::NodeId;
 use crate::pg::server::shmem::Area;
 use crate::pg::storage::locks::Lock;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};

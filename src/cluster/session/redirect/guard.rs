@@ -4,8 +4,7 @@
 //! the arguments of EXECUTE. It reports every function that it prepares to call, which is when they are refused.
 
 use super::builtins::{Builtin, Family};
-use crate::cluster::connection::participant;
-use crate::cluster::{sequence_home, sequence_values, session};
+use crate::cluster::{participant, sequences, session};
 use crate::pg::OidExt;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{self, Oid};
@@ -61,12 +60,12 @@ extern "C-unwind" fn check(builtin: &Builtin) {
         // It works for a counter on this node, and fails on a parked copy.
         Family::Sequence if builtin.oid == pg_sys::F_NEXTVAL => {
             HAS_SEEN_NEXTVAL.set(true);
-            return sequence_values::forget_last_sequence();
+            return sequences::values::forget_last_sequence();
         }
         Family::Sequence => (
             match builtin.oid {
-                pg_sys::F_CURRVAL | pg_sys::F_LASTVAL => sequence_values::has_remote_values(),
-                _ => sequence_home::all().iter().any(|(oid, _)| sequence_home::remote_node_of(*oid).is_some()),
+                pg_sys::F_CURRVAL | pg_sys::F_LASTVAL => sequences::values::has_remote_values(),
+                _ => sequences::home::all().iter().any(|(oid, _)| sequences::home::remote_node_of(*oid).is_some()),
             },
             "Call it in a query or in a PL/pgSQL function.",
         ),

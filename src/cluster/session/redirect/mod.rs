@@ -8,10 +8,10 @@
 pub mod builtins;
 pub mod guard;
 
-use crate::cluster::connection::participant;
-use crate::cluster::map::{self, Version};
-use crate::cluster::part;
-use crate::cluster::session::{backend_state, large_objects, object_ids, sequences};
+use crate::cluster::metadata::map::{self, Version};
+use crate::cluster::metadata::part;
+use crate::cluster::session::{backend_state, large_objects, object_ids};
+use crate::cluster::{participant, sequences};
 use crate::pg::catalog::BuiltinType;
 use crate::pg::error::OrRaise;
 use crate::pg::node::parse_tree::Utility;
@@ -29,7 +29,7 @@ const LEGACY_LOCAL_SETVAL: [&str; 3] = [
     "SELECT moved FROM pg_catalog.setval(",
 ];
 
-pub(super) fn is_member() -> bool {
+pub fn is_member() -> bool {
     matches!(map::current(), Ok(Some(_)))
 }
 
@@ -46,7 +46,7 @@ pub unsafe extern "C-unwind" fn apply(query: *mut Query, text: *const c_char, is
     // SAFETY: an analyzed query is well-formed, and its source text is terminated unless it is null.
     let (query, text) = unsafe { (Ref::of(query), if text.is_null() { c"" } else { CStr::from_ptr(text) }) };
     let tree = match child!(query.utilityStmt).map(NodeRef::utility) {
-        Some(Utility::Call(call)) => child!(call.funcexpr).inspect(|call| _ = sequences::rewrite::visit(*call)),
+        Some(Utility::Call(call)) => child!(call.funcexpr).inspect(|call| _ = sequences::calls::rewrite::visit(*call)),
         _ => Some(query.node()),
     };
     large_objects::catalog_queries::redirect_function_lookup(query, text);
@@ -92,7 +92,7 @@ fn visit(node: NodeRef, text: &CStr, found: &mut Found) -> bool {
 }
 
 /// Turns a call of `builtin` into one of its replacement `function`, in place.
-pub(super) fn replace_call(call: Ref<FuncExpr>, builtin: &Builtin, function: Oid, takes_signature: bool) {
+pub fn replace_call(call: Ref<FuncExpr>, builtin: &Builtin, function: Oid, takes_signature: bool) {
     let signature = takes_signature.then(|| cstring_constant(builtin.signature));
     let is_called = (builtin.oid == pg_sys::F_SETVAL_REGCLASS_INT8).then(|| construct::boolean(true));
     let arguments = NodeList::of(signature.into_iter().chain(call.positional_arguments()).chain(is_called));
@@ -103,7 +103,7 @@ pub(super) fn replace_call(call: Ref<FuncExpr>, builtin: &Builtin, function: Oid
 ///
 /// # Safety
 /// The query must be modifiable, and `call` must return the relation's `columns` columns, which are the only ones that the query uses.
-pub(super) unsafe fn replace_scan(query: Ref<Query>, index: i32, call: NodeRef, columns: i32) {
+pub unsafe fn replace_scan(query: Ref<Query>, index: i32, call: NodeRef, columns: i32) {
     let Some(entry) = query.entry(index) else { return };
     let function = make!(RangeTblFunction, funcexpr = call, funccolcount = columns);
     let scan = make!(

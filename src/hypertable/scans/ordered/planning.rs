@@ -2,7 +2,7 @@
 
 use super::node;
 use super::plan::{Plan, domain, expected_span};
-use crate::cluster::part;
+use crate::cluster::metadata::part;
 use crate::execution::custom_path::{PathType, Payload, PlanSource};
 use crate::hypertable::definition::{Definition, TimeColumn};
 use crate::hypertable::scans::{self, Allowed};

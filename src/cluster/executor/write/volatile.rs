@@ -1,0 +1,159 @@
+//! Finds code that may see the rows that its statement has written so far.
+//!
+//! Every VOLATILE function may, except the built-in and bundled ones that are known to run no query.
+//!
+//! - If the coordinator evaluates it, each row is written before the next one is computed.
+//! - If the row's node evaluates it, nodes take turns, and its queries reach other nodes as nested statements.
+
+use super::errors::unsupported;
+use super::{target, tree};
+use crate::cluster::planner::function_effects::{Effects, Settings};
+use crate::cluster::planner::shippable::settings;
+use crate::pg::Rel;
+use crate::pg::catalog::aggregate_support::AggregateSupport;
+use crate::pg::catalog::{self, Catalog, Function, TypeKind, Volatility, expressions};
+use crate::pg::error::OrochiError;
+use crate::pg::memory::stack;
+use crate::pg::node::{Command, NodeRef, Ref, View, children, dml};
+use crate::pg::pg_sys::{self, Oid};
+use crate::pg::server::function_language;
+use crate::pg::statement::triggers::Trigger;
+
+/// The built-in volatile functions that run a query which they are given, or whose effect the next row can see.
+const ORDERED_BUILTINS: [u32; 7] = [
+    pg_sys::F_SET_CONFIG,
+    pg_sys::F_QUERY_TO_XML,
+    pg_sys::F_QUERY_TO_XML_AND_XMLSCHEMA,
+    pg_sys::F_CURSOR_TO_XML,
+    pg_sys::F_TS_STAT_TEXT,
+    pg_sys::F_TS_STAT_TEXT_TEXT,
+    pg_sys::F_TS_REWRITE_TSQUERY_TEXT,
+];
+/// Their C functions count as built-in: `uuid_generate_v4()`, `gen_salt()`, the row source of pipelines.
+const BUNDLED_EXTENSIONS: [&str; 4] = ["orochi", "uuid-ossp", "pgcrypto", "moddatetime"];
+
+/// Whether evaluating a tree may observe earlier changes of its statement.
+pub fn observes_changes(tree: NodeRef) -> bool {
+    tree.contains(&mut node_observes_changes)
+}
+
+/// The same for one node, without its children.
+pub fn node_observes_changes(node: NodeRef) -> bool {
+    let is_checked = matches!(node.view(), View::CoerceToDomain(_) | View::CoerceViaIO(_));
+    let call = node.as_func();
+    let omits_arguments = call.filter(|call| {
+        !catalog::is_builtin(call.funcid) && children!(call.args).len() < Function::get(call.funcid).arguments.len()
+    });
+    stack::check_depth();
+    node.functions().into_iter().any(function_observes_changes)
+        // A function checks the domains in its result, as `json_populate_record` does.
+        || (is_checked || call.is_some()) && type_observes_changes(node.result_type())
+        || omits_arguments.and_then(|call| expressions::default_arguments(call.funcid)).is_some_and(observes_changes)
+}
+
+fn function_observes_changes(function: Oid) -> bool {
+    if catalog::is_builtin(function) {
+        return ORDERED_BUILTINS.contains(&function.to_u32());
+    }
+    // Every aggregate is declared immutable.
+    if Function::get(function).is_aggregate {
+        let AggregateSupport { transition, finalize, .. } = AggregateSupport::get(function);
+        return std::iter::once(transition).chain(finalize).any(function_observes_changes);
+    }
+    let is_bundled = || {
+        function_language::is_compiled(function)
+            && catalog::extension_of(Catalog::Function.object(function))
+                .is_some_and(|name| BUNDLED_EXTENSIONS.contains(&&*name))
+    };
+    Volatility::of(function) == Volatility::Volatile && !is_bundled()
+}
+
+/// For the constraints of the domains within a type.
+fn type_observes_changes(kind: Oid) -> bool {
+    // This includes the invalid OID.
+    if catalog::is_builtin(kind) {
+        return false;
+    }
+    stack::check_depth();
+    match TypeKind::of(kind) {
+        TypeKind::Domain => {
+            expressions::domain_checks(kind).into_iter().any(observes_changes)
+                || type_observes_changes(catalog::base_type(kind))
+        }
+        TypeKind::Composite => catalog::field_types(kind).into_iter().any(type_observes_changes),
+        TypeKind::Range => type_observes_changes(catalog::range_subtype(kind)),
+        TypeKind::Multirange => type_observes_changes(catalog::multirange_range(kind)),
+        _ => type_observes_changes(catalog::element_type(kind)),
+    }
+}
+
+/// For the domains of a table's columns.
+pub fn domains_observe_changes(table: Rel) -> bool {
+    tree::table_columns(table).iter().any(|column| type_observes_changes(column.atttypid))
+}
+
+/// For the defaults of the columns that are not `given`.
+pub fn defaults_observe_changes(table: Rel, given: &[i16]) -> bool {
+    let omitted =
+        tree::table_columns(table).into_iter().filter(|column| !column.attisdropped && !given.contains(&column.attnum));
+    let mut defaults = omitted.filter_map(|column| dml::column_default(table, column.attnum));
+    defaults.any(observes_changes)
+}
+
+/// For CHECK constraints.
+pub fn checks_observe_changes(table: Rel) -> bool {
+    expressions::table_checks(table).into_iter().any(observes_changes)
+        || target::user_partitions(table).any(|partition| partition.is_none_or(|it| checks_observe_changes(it.rel())))
+}
+
+pub const ALL_EVENTS: &[Command] = &[Command::Insert, Command::Update, Command::Delete];
+
+/// The trigger events of an INSERT.
+pub fn insert_events(statement: Ref<pg_sys::Query>) -> &'static [Command] {
+    if statement.conflict_update().is_some() { &[Command::Insert, Command::Update] } else { &[Command::Insert] }
+}
+
+/// For what runs while a row is stored: CHECK constraints, and the BEFORE ROW triggers and WHEN conditions for any of these events.
+pub fn storing_observes_changes(table: Rel, events: &[Command]) -> bool {
+    let triggers = Trigger::per_row_of(table, events);
+    triggers.iter().any(|(trigger, _)| trigger.is_before() && function_observes_changes(trigger.tgfoid))
+        || triggers
+            .iter()
+            .filter_map(|(_, condition)| *condition)
+            .chain(expressions::table_checks(table))
+            .any(observes_changes)
+        || target::user_partitions(table)
+            .any(|partition| partition.is_none_or(|it| storing_observes_changes(it.rel(), events)))
+}
+
+/// Whether a statement reads a setting that it changes itself, or through a BEFORE ROW trigger.
+pub fn rereads_settings(statement: Ref<pg_sys::Query>, table: Rel) -> bool {
+    let mut changed = settings::changed_by(statement.node());
+    add_changed_settings(table, &mut changed);
+    settings::depends_on(statement.node(), &changed)
+}
+
+fn add_changed_settings(table: Rel, changed: &mut Settings) {
+    let triggers = Trigger::all_of(table).into_iter().filter(|trigger| trigger.is_before() && trigger.is_per_row());
+    triggers.for_each(|trigger| changed.add(&Effects::of(trigger.tgfoid).changed_settings));
+    target::user_partitions(table).flatten().for_each(|partition| add_changed_settings(partition.rel(), changed));
+}
+
+/// A node checks domains again, without seeing the statement's rows on other nodes. If it rejects a value that the coordinator has
+/// accepted, the value is not at fault.
+pub fn explain_domain_recheck(error: OrochiError, table: Rel) -> OrochiError {
+    let OrochiError::Reported(report) = &error else { return error };
+    match (&*report.sqlstate, &report.schema, &report.data_type) {
+        ("23514", Some(schema), Some(name)) if catalog::find_type(schema, name).is_some_and(type_observes_changes) => {
+            unsupported(
+                "modify distributed",
+                table.oid(),
+                format!(
+                    "A VOLATILE constraint of domain \"{name}\" accepts a value on the coordinator, but not on the row's node."
+                ),
+                "Check the value in the statement or in a statement trigger.",
+            )
+        }
+        _ => error,
+    }
+}

@@ -1,0 +1,35 @@
+//! The PostgreSQL side of Raft. The consensus itself is in [`orochi_raft`].
+//!
+//! - [`worker`]: a member's process. [`directory`]: its files. [`link`]: its connections.
+//! - [`client`]: requests from backends. [`membership`], [`groups`]: their operations. [`view`], [`sql`], [`health`]:
+//!   status reporting.
+//! - [`failover`]: standbys. [`resume`]: how restored, copied and upgraded servers rejoin.
+//! - [`upgrade`]: compatibility between releases. [`configuration`]: cluster-wide settings.
+
+mod audit;
+pub mod changes;
+pub mod client;
+pub mod configuration;
+pub mod directory;
+pub mod groups;
+mod health;
+pub mod link;
+pub mod resume;
+mod sql;
+pub mod upgrade;
+pub mod view;
+mod worker;
+
+pub use changes::{Tables, set_tables};
+pub use groups::ensure_group;
+pub use orochi_raft::state;
+
+use orochi_raft::{message, types};
+
+/// Registers the worker and the health check. Once, in `_PG_init`.
+pub fn register() {
+    worker::register();
+    configuration::register();
+    crate::monitor::health::register(health::check);
+    resume::register();
+}

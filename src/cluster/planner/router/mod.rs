@@ -1,0 +1,112 @@
+//! The router: finds the one node, or shard, of a statement before it is planned. docs/internals/router.md has the design.
+//!
+//! - [`route`]: the key values that a statement is confined to, and their destination.
+//! - [`binding`]: restricts a statement to local shards, so that PostgreSQL plans and runs it as on one server.
+//! - [`deferred`]: postpones planning until the values are known. [`plan_cache`]: the plans of such a statement.
+//! - [`literal_plans`]: the plans that forward unprepared statements.
+//! - [`delegation`]: runs function calls on the node of an argument.
+
+mod binding;
+pub mod deferred;
+pub mod delegation;
+pub mod literal_plans;
+mod plan_cache;
+mod route;
+
+pub use route::has_plain_shards;
+
+use crate::cluster::metadata::shard_pruning::KeyFilter;
+use crate::cluster::transport::budget;
+use crate::pg::error::OrRaise;
+use crate::pg::node::plan_notes::{self, Note};
+use crate::pg::node::{Command, NodeRef, Planner, Ref, set};
+use crate::pg::pg_sys::{self, ParamListInfo, PlannedStmt, Query};
+use crate::pg::statement;
+use pgrx::pg_guard;
+use route::{Destination, Route};
+use std::ffi::c_char;
+
+/// How a statement is to be planned.
+#[derive(Clone, Copy)]
+#[repr(C)]
+pub enum Routing {
+    /// By the distributed planner.
+    Distributed,
+    /// The same, but all its rows are in the shard of this value.
+    Forwarded(NodeRef),
+    /// For one local shard of each table.
+    Shard(u32),
+    /// For all local shards.
+    Local,
+    /// Not yet. This plan stands for it.
+    Deferred(Ref<PlannedStmt>),
+}
+
+impl Routing {
+    pub fn is_local(self) -> bool {
+        matches!(self, Self::Shard(_) | Self::Local)
+    }
+
+    pub fn key(self) -> Option<NodeRef> {
+        if let Self::Forwarded(key) = self { Some(key) } else { None }
+    }
+}
+
+/// # Safety
+/// The arguments must be those of `planner_hook`.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn choose(
+    query: *mut Query,
+    text: *const c_char,
+    options: i32,
+    parameters: ParamListInfo,
+) -> Routing {
+    // SAFETY: the query is well-formed, the text is null or terminated, and the parameters are optional.
+    let (query, has_text, parameters) =
+        unsafe { (Ref::of(query), !text.is_null() && *text != 0, Ref::new(parameters)) };
+    // WHERE CURRENT OF relies on a cursor's distributed plan. A query without text is a step of a distributed write.
+    if !has_text || options.cast_unsigned() & (pg_sys::CURSOR_OPT_FAST_PLAN | pg_sys::CURSOR_OPT_SCROLL) != 0 {
+        return Routing::Distributed;
+    }
+    let Some(route) = Route::of(query) else { return Routing::Distributed };
+    if !route.is_bindable {
+        // For other commands, a null key does not mean that there are no rows.
+        let is_filter = matches!(query.command(), Command::Update | Command::Delete)
+            && route.values.len() == 1
+            && !query.hasModifyingCTE;
+        return route.routing(if is_filter { Destination::Remote } else { Destination::Unknown });
+    }
+    let fold = |value: NodeRef| value.as_const().or_else(|| Planner::for_folding(parameters).fold(value).as_const());
+    let mut is_known = true;
+    let destination = route.destination(|filter, key, count| {
+        let constant = fold(filter.value).map(Ref::node);
+        is_known = constant.is_some();
+        let value = constant.filter(|constant| constant.datum().is_some())?;
+        Some(key.constant_shards(KeyFilter { value, ..filter }, count))
+    });
+    if is_known { route.routing(destination) } else { Routing::Deferred(deferred::placeholder(query, &route, options)) }
+}
+
+/// Restricts a statement whose routing [is local](Routing::is_local). Its plan and the result must be passed to [`finish`].
+#[pg_guard]
+pub extern "C-unwind" fn bind(query: Ref<Query>, routing: Routing) -> bool {
+    binding::apply(query, if let Routing::Shard(shard) = routing { Some(shard) } else { None })
+}
+
+#[pg_guard]
+pub extern "C-unwind" fn finish(plan: Ref<PlannedStmt>, depends_on_role: bool) {
+    set!(plan, dependsOnRole = plan.dependsOnRole || depends_on_role);
+    // SAFETY: a handle's plan is valid.
+    unsafe { statement::waive_checked_privileges(plan.raw()) };
+    if !plan.resultRelations.is_null() && !statement::is_deparsed(plan.stmt_location) {
+        plan_notes::append(plan, Note::LocalWrite, 0);
+    }
+}
+
+/// Before a plan that modifies rows is started.
+#[pg_guard]
+pub extern "C-unwind" fn before_write(plan: Ref<PlannedStmt>) {
+    if plan_notes::values(plan, Note::LocalWrite).next().is_some() {
+        budget::before_local_write().or_raise();
+    }
+}

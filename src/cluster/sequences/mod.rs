@@ -1,0 +1,6 @@
+//! TODO
+
+pub mod calls;
+pub mod ddl;
+pub mod home;
+pub mod values;

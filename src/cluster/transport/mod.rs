@@ -1,0 +1,78 @@
+//! Connections to other nodes. A session has at most one to each node, for all its roles, in a transaction that mirrors its own.
+//!
+//! A module imports only from its own layer and those below, without cycles. Links call upward through [`link::SessionEvents`] alone.
+//!
+//! | Layer | Modules |
+//! |---|---|
+//! | Entry points | [`participant`]: control messages. [`events`]: savepoints. [`dispatch`]: calls from links. `cluster::transaction` ends transactions |
+//! | Requests of participants | [`relay`]: nested statements. [`notices`]. [`callback`]. [`remote_settings`]: SET |
+//! | Statements | [`node_query`]: internal ones. [`constraints`]: SET CONSTRAINTS. [`serializable`]: certification at commit |
+//! | The session's links | [`acquire`], [`pool`]. [`budget`]: the queue for connections. [`handover`]: passing them on. [`side`]: outside the transaction. [`standby_link`]: to standbys |
+//! | Operations on a link | [`login`], [`failover`], [`pipeline`], [`planned`], [`copy`], [`control`], [`cancellation`], [`autocommit`], [`reply`], [`wait`] |
+//! | A [`link`] and its state | [`clock`], [`context`], [`client`], [`nesting`], [`plans`], [`statement`], [`conversation`] |
+//! | Shared state | [`backend`]: this participant. [`shares`], [`capacity`], [`turn`]: connection limits |
+//! | Basics | [`protocol`]: messages. [`forwarded_settings`]. [`credentials`]: the cluster secret and role. [`standby`]: waits for replication |
+
+pub mod acquire;
+pub mod autocommit;
+pub mod budget;
+mod cancellation;
+pub mod capacity;
+pub mod client;
+pub mod clock;
+pub mod codec;
+pub mod context;
+mod control;
+pub mod conversation;
+mod copy;
+pub mod credentials;
+mod dispatch;
+pub mod failover;
+pub mod forwarded_settings;
+mod handover;
+pub mod link;
+pub mod login;
+pub mod nesting;
+pub mod node_query;
+pub mod notices;
+pub mod parameters;
+mod pipeline;
+mod planned;
+pub mod plans;
+pub mod pool;
+pub mod remote_settings;
+pub mod reply;
+pub mod shares;
+pub mod side;
+mod sql;
+pub mod standby;
+mod standby_link;
+pub mod statement;
+mod turn;
+pub mod wait;
+
+pub use acquire::{refuse_new, to, to_autocommit};
+pub use context::SessionState;
+pub use copy::{CopyIn, copy_row, copy_value};
+pub use forwarded_settings::is_coordinator_only;
+pub use link::Link;
+pub use plans::Shape;
+pub(super) use pool::{
+    cancel_readers, finish_later, forget_lost, has_written, in_transaction, is_unused, may_have_written,
+};
+pub use pool::{close_idle, discard};
+pub use reply::Reply;
+pub use standby_link::{Servers, StandbyLink};
+
+use super::participant;
+use super::transaction::events;
+use crate::pg::server;
+
+/// Registers the callbacks of this process. Once, in `_PG_init`.
+pub fn register() {
+    budget::register();
+    events::register();
+    server::shmem::register(&side::AREA);
+    server::shmem::register(&standby_link::AREA);
+    server::shmem::register(&participant::registry::AREA);
+}
