@@ -3,8 +3,8 @@
 //! Every snapshot, including old ones, sees the same rows as before. Whole pages are written, which bypasses triggers,
 //! policies, constraints and logical decoding.
 
+use crate::pg::catalog;
 use crate::pg::ffi::externs::guarded;
-use crate::pg::partition::stand_in;
 use crate::pg::transaction::horizon::precedes;
 use crate::pg::transaction::ids::Xid;
 use crate::pg::{OpenRel, Rel, check_for_interrupts, compat, pg_sys};
@@ -128,7 +128,7 @@ impl Target {
         unsafe {
             let form = &*(*table.rel().raw()).rd_rel;
             if (form.relfrozenxid, form.relminmxid) != (freeze, multi) {
-                stand_in::change_class(table.rel().oid(), |form| {
+                catalog::rows::change_class(table.rel().oid(), |form| {
                     (form.relfrozenxid, form.relminmxid) = (freeze, multi)
                 });
                 pg_sys::CommandCounterIncrement();

@@ -1,10 +1,10 @@
 //! Lookups and changes in `pg_constraint`.
 
 use crate::pg::access::row_scan::catalog_rows;
+use crate::pg::catalog;
 use crate::pg::catalog::names;
 use crate::pg::compat::{oid_list, pointers};
 use crate::pg::ffi::headers;
-use crate::pg::partition::stand_in;
 use crate::pg::pg_sys::ffi::pg_guard_ffi_boundary;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::{LockMode, OpenRel};
@@ -117,7 +117,7 @@ pub fn update(constraint: Oid, change: impl FnOnce(&mut headers::FormData_pg_con
     let catalog = OpenRel::table(CATALOG.into(), LockMode::RowExclusive);
     // SAFETY: the row is a private copy that starts with these columns, and its allocation is padded.
     unsafe {
-        if let Some(row) = stand_in::entry(BY_OID, constraint, 0).as_mut() {
+        if let Some(row) = catalog::rows::entry(BY_OID, constraint, 0).as_mut() {
             change(&mut *pg_sys::heap_tuple_get_struct(row));
             pg_sys::CatalogTupleUpdate(catalog.rel().raw(), &raw mut row.t_self, row);
         }

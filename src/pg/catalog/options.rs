@@ -1,9 +1,9 @@
 //! Storage parameters, and the options and statistics targets of columns. Reads use the catalog caches, not the transaction's snapshot.
 
+use crate::pg::catalog;
 use crate::pg::compat::list;
 use crate::pg::node::parse_tree::string;
 use crate::pg::node::{NodeList, NodeRef, Ref};
-use crate::pg::partition::stand_in;
 use crate::pg::pg_sys::{self, AttrNumber, DefElem, Oid, SysCacheIdentifier};
 use crate::pg::{LockMode, OpenRel, server};
 use pgrx::pg_sys::AsPgCStr;
@@ -73,7 +73,7 @@ pub fn alter_index(index: Oid, changes: NodeList, is_reset: bool) {
     let (cache, mut column) = (SysCacheIdentifier::RELOID as i32, pg_sys::Anum_pg_class_reloptions as i32);
     // SAFETY: an open index has a pg_class row and an access method. A null datum stands for no parameters.
     unsafe {
-        let row = stand_in::entry(cache, index, 0);
+        let row = catalog::rows::entry(cache, index, 0);
         let old = pg_sys::SysCacheGetAttr(cache, row, column as i16, &mut false);
         let mut new = pg_sys::transformRelOptions(old, changes, null(), null_mut(), false, is_reset);
         pg_sys::index_reloptions((*(*open.rel().raw()).rd_indam).amoptions, new, true);

@@ -1,8 +1,8 @@
 //! Owner, privileges and row security of relations, as pg_class has them.
 
 use crate::pg::access::heap;
+use crate::pg::catalog::rows::entry;
 use crate::pg::memory::ScratchContext;
-use crate::pg::partition::stand_in::entry;
 use crate::pg::pg_sys::{self, HeapTuple, LOCKMODE, Oid};
 use std::ffi::c_int;
 

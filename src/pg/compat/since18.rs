@@ -1,7 +1,7 @@
 //! PostgreSQL 18.
 
+use crate::pg::catalog::foreign_key::ForeignKey;
 use crate::pg::ffi::headers;
-use crate::pg::partition::attach::ForeignKey;
 use crate::pg::pg_sys;
 use std::ffi::{c_char, c_int};
 
@@ -136,7 +136,7 @@ pub unsafe fn create_foreign_key(key: &ForeignKey, partition: pg_sys::Oid, colum
             key.deferred,
             key.enforced,
             key.validated,
-            key.oid(),
+            key.oid,
             partition,
             columns.as_ptr(),
             count,

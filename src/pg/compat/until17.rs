@@ -1,6 +1,6 @@
 //! PostgreSQL 15 to 17.
 
-use crate::pg::partition::attach::ForeignKey;
+use crate::pg::catalog::foreign_key::ForeignKey;
 use crate::pg::pg_sys;
 use std::ffi::{c_char, c_int};
 
@@ -130,7 +130,7 @@ pub unsafe fn create_foreign_key(key: &ForeignKey, partition: pg_sys::Oid, colum
             key.deferrable,
             key.deferred,
             key.validated,
-            key.oid(),
+            key.oid,
             partition,
             columns.as_ptr(),
             count,

@@ -1,7 +1,6 @@
 //! Converts COPY's text fields and batches of datums to tuples.
 
 use super::position::InputPosition;
-use super::safety::column_name;
 use super::target::RowTarget;
 use crate::pg::catalog;
 use crate::pg::executor::values;
@@ -235,4 +234,18 @@ fn raise(sqlstate: c_int, format: &'static CStr, argument: &CStr) -> ! {
         });
     }
     unreachable!("an ERROR report returned")
+}
+
+/// The name of a column.
+///
+/// # Safety
+/// The descriptor must be valid while the name is used.
+pub unsafe fn column_name<'a>(desc: pg_sys::TupleDesc, column: pg_sys::AttrNumber) -> &'a CStr {
+    // SAFETY: `desc` outlives the result, the index is checked, and a `NameData` is terminated.
+    unsafe {
+        let attributes = values::attributes(desc);
+        attributes
+            .get(usize::try_from(column).unwrap_or(0).wrapping_sub(1))
+            .map_or(c"", |attribute| CStr::from_ptr(attribute.attname.data.as_ptr()))
+    }
 }

@@ -1,8 +1,9 @@
 //! Rows in memory as the input of a COPY.
 
+use super::Blame;
 use super::row_source::{RowSource, prepare_default};
 use super::{Load, Router, Statement};
-use crate::pg::executor::row_feed::{Blame, Cell, RowBuffer};
+use crate::pg::executor::row_feed::{Cell, RowBuffer};
 use crate::pg::{Rel, compat, pg_sys};
 use std::ops::Range;
 

@@ -1,12 +1,12 @@
 //! COPY input. PostgreSQL opens it, handles the client protocol, converts encodings, and splits lines and fields.
 
+use super::Blame;
 use super::position::Clipped;
 use super::row_source::RowSource;
 use super::statement::{ParseState, Statement};
 use super::target::RowTarget;
 use crate::pg::compat::copy::CopyState;
 use crate::pg::error::OrochiError;
-use crate::pg::executor::row_feed::Blame;
 use crate::pg::memory::new_context;
 use crate::pg::{Rel, pg_sys};
 use std::ffi::{CStr, c_char, c_int, c_void};

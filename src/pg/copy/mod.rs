@@ -32,6 +32,7 @@ pub use load::{ExecComputeStoredGenerated, Load, Router};
 pub use position::InputPosition;
 pub use query::{OutputColumn, Query};
 pub use reader::from_reader;
+pub use row_source::Blame;
 pub use safety::{checks_are_safe, is_plain, orders_are_safe, types_are_safe};
 pub use shared::{Link, Numbers, Task, join, prepare};
 pub use statement::{ParseState, Statement};

@@ -1,9 +1,19 @@
 //! Rows that replace the file or client as the input of a COPY.
 
 use super::{CopyInput, Load, Router, Statement, TypedRows};
-use crate::pg::executor::row_feed::Blame;
 use crate::pg::node::NodeRef;
 use crate::pg::{Rel, check_for_interrupts, pg_sys};
+
+/// What COPY was processing when it failed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Blame {
+    #[default]
+    Unknown,
+    /// Probably this row.
+    Row(usize),
+    /// A column default, which does not depend on the row.
+    Default,
+}
 
 pub(super) trait RowSource {
     fn table(&self) -> Rel<'_>;

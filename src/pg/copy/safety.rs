@@ -111,17 +111,3 @@ pub fn orders_are_safe(operators: impl Iterator<Item = pg_sys::Oid>) -> bool {
         is_safe(pg_sys::get_opcode(operator)) && compare != pg_sys::InvalidOid && is_safe(compare)
     })
 }
-
-/// The name of a column.
-///
-/// # Safety
-/// The descriptor must be valid while the name is used.
-pub(super) unsafe fn column_name<'a>(desc: pg_sys::TupleDesc, column: pg_sys::AttrNumber) -> &'a CStr {
-    // SAFETY: `desc` outlives the result, the index is checked, and a `NameData` is terminated.
-    unsafe {
-        let attributes = values::attributes(desc);
-        attributes
-            .get(usize::try_from(column).unwrap_or(0).wrapping_sub(1))
-            .map_or(c"", |attribute| CStr::from_ptr(attribute.attname.data.as_ptr()))
-    }
-}

@@ -1,10 +1,10 @@
 //! Batches of datums as the input of a COPY.
 
+use super::Blame;
 use super::row_source::{RowSource, prepare_default};
 use super::{Converter, InputPosition, Statement};
 use crate::pg::catalog::columns::{self, Type};
 use crate::pg::error::OrochiError;
-use crate::pg::executor::row_feed::Blame;
 use crate::pg::node::NodeRef;
 use crate::pg::types::encoding;
 use crate::pg::{Rel, check_for_interrupts, pg_sys};

@@ -8,6 +8,7 @@
 pub mod loaded;
 
 use super::ddl;
+use crate::pg::catalog::foreign_key::ForeignKey;
 use crate::pg::catalog::invalidation::Listener;
 use crate::pg::ffi::headers;
 use crate::pg::pg_sys::{self, Oid};
@@ -18,38 +19,6 @@ use std::ffi::{CString, c_char};
 thread_local! {
     /// The table whose foreign keys are hidden.
     static HIDDEN_TABLE: Cell<Oid> = const { Cell::new(pg_sys::InvalidOid) };
-}
-
-/// A foreign key of a partitioned table. [`compat`] hands it to PostgreSQL.
-pub struct ForeignKey {
-    oid: Oid,
-    pub name: CString,
-    pub deferrable: bool,
-    pub deferred: bool,
-    pub enforced: bool,
-    pub validated: bool,
-    pub period: bool,
-    /// The referenced table and its unique index.
-    pub target: Oid,
-    pub index: Oid,
-    /// The ON UPDATE and ON DELETE actions and the match type, as in pg_constraint.
-    pub letters: [c_char; 3],
-    /// The numbers of the referencing and the referenced columns.
-    pub columns: Vec<i16>,
-    pub target_columns: Vec<i16>,
-    /// `conpfeqop`, `conppeqop` and `conffeqop`.
-    pub operators: [Vec<Oid>; 3],
-    /// Columns that ON DELETE SET sets, if not all.
-    pub set_columns: Vec<i16>,
-    /// Triggers that check inserted and updated rows.
-    triggers: [Option<Oid>; 2],
-}
-
-impl ForeignKey {
-    /// OID of the constraint.
-    pub fn oid(&self) -> Oid {
-        self.oid
-    }
 }
 
 /// Attaches an empty table with the ALTER TABLE in `statement`, without locking referenced tables. Both tables belong to `owner`.

@@ -174,7 +174,7 @@ pub fn range_column(table: Rel) -> Option<pg_sys::AttrNumber> {
 pub fn hash_family(column_type: pg_sys::Oid) -> Option<pg_sys::Oid> {
     // SAFETY: within a transaction; an entry of the type cache lives as long as the process.
     unsafe {
-        let class = pg_sys::GetDefaultOpClass(column_type, super::partition::repartition::Strategy::Hash.method());
+        let class = pg_sys::GetDefaultOpClass(column_type, pg_sys::HASH_AM_OID);
         // Of arrays and composite types it depends on what they consist of.
         let flags = pg_sys::TYPECACHE_HASH_EXTENDED_PROC as std::ffi::c_int;
         let can_hash = || {

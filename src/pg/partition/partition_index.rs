@@ -172,7 +172,7 @@ pub fn mark_valid(table: Oid, index: Oid, is_valid: bool) {
         let (catalog, cache) = (pg_sys::IndexRelationId, pg_sys::SysCacheIdentifier::INDEXRELID);
         let change = |form: &mut pg_sys::FormData_pg_index| form.indisvalid = is_valid;
         // SAFETY: the cache and the form are those of pg_index, and the table's lock prevents the index from being dropped.
-        unsafe { partition::stand_in::change_row(catalog, cache, index, change) };
+        unsafe { crate::pg::catalog::rows::change_row(catalog, cache, index, change) };
         open.rel().invalidate();
     }
 }

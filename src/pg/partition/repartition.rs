@@ -7,7 +7,7 @@ pub mod cached_key;
 pub mod storage;
 
 use super::CONSTANT_KEY;
-use super::stand_in::{address, change_class, change_row};
+use crate::pg::catalog::rows::{address, change_class, change_row};
 use crate::pg::executor::tables_in_use;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::{LockMode, OpenRel, Rel, compat};

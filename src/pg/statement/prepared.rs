@@ -1,7 +1,7 @@
 //! Deparsed statements in PostgreSQL's plan cache.
 
 use super::analysis::{self, Setup};
-use super::{Deparsed, to_c};
+use super::deparsed::{Deparsed, to_c};
 use crate::pg::compat::pointers;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{self, CachedPlanSource, Oid};

@@ -4,7 +4,7 @@
 //! marked after analysis and not checked again. Tables that policies and inlined functions add later have no mark, and are checked as usual. So are the
 //! tables that a modifying statement only reads: their subqueries may be absent from the coordinator's plan.
 
-use super::supplied_columns;
+use super::{DEPARSED, is_deparsed, supplied_columns};
 use crate::pg::catalog::RelKind;
 use crate::pg::compat::{self, pointers};
 use crate::pg::node::{NodeRef, Ref, set};
@@ -16,11 +16,6 @@ use std::ffi::{CStr, c_int};
 use pg_sys::RTEPermissionInfo as Permissions;
 #[cfg(feature = "pg15")]
 use pg_sys::RangeTblEntry as Permissions;
-
-/// The `stmt_location` of a deparsed statement. PostgreSQL treats it as unknown and copies it to the plan; no SQL text can produce it.
-const DEPARSED: c_int = -2;
-/// Marks `requiredPerms`. Tables have no such privilege.
-const ALREADY_CHECKED: AclMode = pg_sys::ACL_CONNECT as AclMode;
 
 /// The roles whose row security policies apply: the owner of the view that names a table, or `InvalidOid` for the current user.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -35,12 +30,6 @@ impl CheckAs {
     pub fn all(role: Oid) -> Self {
         Self { target: role, sources: role }
     }
-}
-
-/// Whether the `Query` or `PlannedStmt` with this `stmt_location` is a deparsed statement of a coordinator. For the `location` of a function
-/// call: whether it stands in the text of one, and not in a policy, view or inlined function.
-pub fn is_deparsed(stmt_location: c_int) -> bool {
-    stmt_location == DEPARSED
 }
 
 /// # Safety

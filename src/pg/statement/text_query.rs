@@ -1,6 +1,7 @@
 //! Executes a statement in this backend as if it had arrived over a connection: parameters and results are text.
 
-use super::{Deparsed, prepared, to_c};
+use super::deparsed::{Deparsed, to_c};
+use super::prepared;
 use crate::pg::client::row_buffer::TextResult;
 use crate::pg::compat::{self, pointers};
 use crate::pg::error::{OrRaise, OrochiError};

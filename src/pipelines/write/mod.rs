@@ -11,7 +11,8 @@ pub use target::Target;
 
 use super::message::{INSUFFICIENT_PRIVILEGE, LoadError, Outcome, Scope};
 use crate::pg::copy;
-use crate::pg::executor::row_feed::{self, Blame, Cell, RowBuffer};
+use crate::pg::copy::Blame;
+use crate::pg::executor::row_feed::{self, Cell, RowBuffer};
 use ordered::Report;
 use std::ops::Range;
 

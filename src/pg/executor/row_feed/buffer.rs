@@ -2,6 +2,7 @@
 
 use super::evaluator::{Content, Value};
 use crate::pg::catalog::columns::Column;
+use crate::pg::copy::Blame;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{self, Datum};
 use std::cmp::Ordering;
@@ -15,17 +16,6 @@ pub enum Cell {
     Missing,
     Null,
     Value,
-}
-
-/// What COPY was processing when it failed.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Blame {
-    #[default]
-    Unknown,
-    /// Probably this row.
-    Row(usize),
-    /// A column default, which does not depend on the row.
-    Default,
 }
 
 /// Invariant: every `Cell::Value` has a datum of its column's type.

@@ -8,7 +8,7 @@ mod evaluator;
 mod expression;
 mod shortcuts;
 
-pub use buffer::{Blame, Cell, RowBuffer};
+pub use buffer::{Cell, RowBuffer};
 pub use evaluator::Evaluator;
 pub use expression::Expression;
 

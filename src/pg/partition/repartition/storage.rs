@@ -1,9 +1,9 @@
 //! Replaces a table's storage in place. The changes are transactional, fire no trigger and are not decoded.
 
 use crate::pg::catalog::relations;
+use crate::pg::catalog::rows::{address, change_class};
 use crate::pg::executor::tables_in_use;
 use crate::pg::ffi::externs::guarded;
-use crate::pg::partition::stand_in::{address, change_class};
 use crate::pg::pg_sys::{self, DependencyType, Oid};
 use crate::pg::{LockMode, OpenRel, compat, partition, server};
 use std::ffi::CStr;
