@@ -2,7 +2,6 @@
 mod ann;
 mod approx;
 mod audit;
-mod calendar;
 mod clients;
 mod cluster;
 mod columnar;

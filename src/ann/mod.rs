@@ -17,6 +17,7 @@ pub mod recall;
 pub mod search;
 mod sparse_functions;
 mod stored;
+pub mod sys;
 
 pub use hnsw::IS_UPGRADING;
 

@@ -44,6 +44,7 @@ pub mod participant;
 pub mod planner;
 pub mod sequences;
 pub mod session;
+pub mod sys;
 pub mod transaction;
 pub mod transport;
 

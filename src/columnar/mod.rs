@@ -27,6 +27,7 @@ mod storage;
 pub mod store;
 pub mod stripe;
 pub mod successor;
+pub mod sys;
 mod transaction;
 pub mod unique_keys;
 mod vacuum;

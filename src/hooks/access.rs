@@ -6,6 +6,7 @@ use crate::cluster::metadata::map;
 use crate::cluster::participant;
 use crate::cluster::planner::router::delegation;
 use crate::cluster::session::{redirect, running_trigger};
+use crate::cluster::sys::analysis;
 use crate::functions::gapfill;
 use crate::partitioning::parts::storage_guard;
 use crate::pg::catalog::object_access;
@@ -14,7 +15,6 @@ use crate::pg::logical;
 use crate::pg::partition::owner_guard;
 use crate::pg::pg_sys::{Datum, FmgrHookEventType, FmgrInfo, ObjectAccessType, Oid};
 use crate::pg::server::{owner_code, placeholders};
-use crate::pg::statement::analysis;
 use crate::pg::storage::prewarm;
 use std::ffi::{c_int, c_void};
 

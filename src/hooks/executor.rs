@@ -3,13 +3,13 @@
 use super::{PREVIOUS, query_counters};
 use crate::cluster::executor::read::remote_explain as analyzed;
 use crate::cluster::executor::write;
+use crate::cluster::sys::inherited;
 use crate::cluster::transaction::snapshot::release;
 use crate::cluster::{self, participant};
 use crate::columnar::btree::known_readers;
 use crate::columnar::write::write_buffer;
 use crate::hypertable::{continuous, guard, stale_plans};
 use crate::pg::compat;
-use crate::pg::executor::inherited;
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::reserve;
 use crate::pg::node::Ref;

@@ -15,6 +15,7 @@ use crate::cluster::planner::router::{self, Routing, literal_plans};
 use crate::cluster::planner::{self, shippable};
 use crate::cluster::sequences;
 use crate::cluster::session::redirect;
+use crate::cluster::sys::{listing, rules};
 use crate::cluster::transaction::snapshot;
 use crate::columnar::stripe::summaries;
 use crate::execution::planning::{has_scans, json_scans, note_scans};
@@ -26,7 +27,6 @@ use crate::hypertable::{continuous, guard, now, stale_plans};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::catalog::RelKind;
 use crate::pg::ffi::unguarded;
-use crate::pg::logical::listing;
 use crate::pg::memory::reserve;
 use crate::pg::node::{Command, EntryKind, Ref};
 use crate::pg::pg_sys::{CURSOR_OPT_FAST_PLAN, ParamListInfo, PlannedStmt, Query};
@@ -118,7 +118,7 @@ impl Call {
             return self.bind(Routing::Distributed);
         }
         let Self { query, text, options, parameters } = self;
-        statement::rules::resume();
+        rules::resume();
         // SAFETY: these functions take the hook's arguments. The text is null or terminated, and only a query with one gets a key.
         unsafe {
             // A step of a distributed write has neither text nor options, and its statement has been checked.

@@ -6,6 +6,7 @@ use crate::cluster::metadata::{map, removal};
 use crate::cluster::participant::{self, guards, notify};
 use crate::cluster::planner::router::{self, literal_plans};
 use crate::cluster::session::{large_objects, redirect, statements};
+use crate::cluster::sys::{analysis, privileges};
 use crate::cluster::transaction::{serializable, snapshot};
 use crate::hypertable::stale_plans;
 use crate::pg::commands::utility::UtilityPlan;
@@ -18,7 +19,7 @@ use crate::pg::pg_sys::{
 use crate::pg::server::identity::CurrentUser;
 use crate::pg::server::setting_changes;
 use crate::pg::server::timestamps;
-use crate::pg::statement::{self, analysis};
+use crate::pg::statement;
 use std::ffi::c_char;
 
 pub unsafe extern "C-unwind" fn post_parse_analyze(
@@ -83,7 +84,7 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
                 fence::check_plan(plan, participant::is_active());
             }
             if statement::is_deparsed((*plan).stmt_location) {
-                statement::waive_checked_privileges(plan);
+                privileges::waive_checked_privileges(plan);
             } else if (*plan).commandType != CmdType::CMD_SELECT || (*plan).hasModifyingCTE {
                 reserve::require();
                 guards::check_user_plan(plan);

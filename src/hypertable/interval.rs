@@ -1,7 +1,7 @@
 //! Chunk intervals and boundary alignment.
 
 use super::span::Span;
-use crate::calendar::date;
+use crate::pg::types::calendar::date;
 use std::fmt;
 
 const MICROSECONDS_OF_DAY: i64 = 86_400_000_000;

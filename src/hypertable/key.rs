@@ -3,9 +3,9 @@
 use super::cuid;
 use super::interval::Unit;
 use super::span::Span;
-use crate::calendar;
 use crate::pg::catalog::BuiltinType;
 use crate::pg::pg_sys::{Datum, Oid};
+use crate::pg::types::calendar;
 use pgrx::{FromDatum, IntoDatum};
 
 /// Types that a time column may have.

@@ -7,6 +7,7 @@
 //! into the plan cache and otherwise ignores. The checksums are compared once the snapshot is final.
 
 use super::now;
+use crate::cluster::sys::privileges;
 use crate::partitioning::parts;
 use crate::pg::catalog::{RelKind, caches};
 use crate::pg::executor::ExecFlags;
@@ -128,7 +129,7 @@ pub unsafe extern "C-unwind" fn replan(query: *mut QueryDesc, flags: i32) -> pg_
             pg_sys::pg_plan_query(original.copy().raw(), (*query).sourceText, options.cast_signed(), (*query).params)
         });
         if statement::is_deparsed(plan.stmt_location) {
-            statement::waive_checked_privileges((*query).plannedstmt);
+            privileges::waive_checked_privileges((*query).plannedstmt);
         }
         memory.raw()
     }

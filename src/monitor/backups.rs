@@ -2,9 +2,9 @@
 //!
 //! It is in files because it applies to all databases. A clone or a restored server inherits an outdated copy, which only retains more.
 
-use crate::calendar;
 use crate::pg::error::OrochiError;
 use crate::pg::server::session_settings;
+use crate::pg::types::calendar;
 use pgrx::PgSqlErrorCode;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;

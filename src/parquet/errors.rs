@@ -1,7 +1,7 @@
 //! The errors of Parquet COPY.
 
+use super::sys::shredder::Unwritable;
 use crate::pg::catalog::{self, BuiltinType};
-use crate::pg::copy::shredder::Unwritable;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::Oid;
 use crate::pg::types::encoding;

@@ -7,6 +7,7 @@ pub mod import;
 mod input;
 mod location;
 mod options;
+mod sys;
 
 pub use export::export;
 pub use import::import;

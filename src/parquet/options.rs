@@ -1,7 +1,7 @@
 //! The options of Parquet COPY. Where pg_parquet has an option, it has the same name here.
 
 use super::errors;
-use crate::pg::copy::shredder::{NumericAs, TypeOptions};
+use super::sys::shredder::{NumericAs, TypeOptions};
 use crate::pg::copy::{Endpoint, Statement};
 use crate::pg::error::OrochiError;
 use orochi_formats::parquet_batches::Matching;

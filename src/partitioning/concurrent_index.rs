@@ -7,15 +7,15 @@
 //! A distributed table takes the other nodes through the same steps, as [`Peers`].
 
 use super::parts::statements::Next;
+use super::sys::partition_index;
 use crate::pg::catalog::Catalog;
 use crate::pg::commands::utility::{Origin, UtilityPlan};
 use crate::pg::error::OrochiError;
 use crate::pg::node::{Ref, field, set};
-use crate::pg::partition::{self, partition_index};
 use crate::pg::pg_sys::{IndexStmt, Oid};
 use crate::pg::storage::locks::Lock;
 use crate::pg::transaction::state;
-use crate::pg::{LockMode, OpenRel, server};
+use crate::pg::{LockMode, OpenRel, partition, server};
 use std::ffi::CStr;
 
 const COMMAND: &CStr = c"CREATE INDEX CONCURRENTLY";

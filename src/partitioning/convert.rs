@@ -1,10 +1,9 @@
 //! Turning a table into a partitioned one.
 
+use super::sys::repartition::{self, Strategy, inherit_foreign_key};
+use super::sys::stand_in::StandIn;
 use crate::columnar::am;
 use crate::columnar::write::write_buffer;
-use crate::pg::partition::repartition::inherit_foreign_key;
-use crate::pg::partition::repartition::{self, Strategy};
-use crate::pg::partition::stand_in::StandIn;
 use crate::pg::pg_sys::{AttrNumber, Oid};
 use crate::pg::{LockMode, OpenRel, spi};
 use std::ffi::CStr;

@@ -10,3 +10,4 @@ pub mod moving;
 pub mod obstacles;
 pub mod part;
 pub mod parts;
+pub mod sys;

@@ -1,9 +1,10 @@
 //! Creates partitions with the parent's owner, privileges, indexes, constraints and columnar options.
 
 use super::parts::inherit;
+use super::sys::attach as pg_attach;
 use crate::columnar;
 use crate::pg::catalog::{constraints, lookup, names};
-use crate::pg::partition::{attach as pg_attach, ddl};
+use crate::pg::partition::ddl;
 use crate::pg::pg_sys::Oid;
 use crate::pg::{LockMode, OpenRel, Rel, qualified_name, server, spi};
 use std::ffi::{CStr, CString};

@@ -5,7 +5,6 @@
 
 pub mod access;
 pub mod catalog;
-pub mod client;
 pub mod commands;
 pub mod compat;
 pub mod copy;

@@ -29,6 +29,7 @@ mod source;
 mod sql;
 mod stream;
 mod supervisor;
+mod sys;
 mod target_ddl;
 mod transfer;
 pub(crate) mod transform;

@@ -3,6 +3,7 @@
 
 mod health;
 pub mod settings;
+mod sys;
 
 use crate::cluster::metadata::stream;
 use crate::columnar::am;
@@ -10,11 +11,11 @@ use crate::partitioning::parts::{self, Attachment, FollowUp, Stage};
 use crate::pg::catalog::{label, relations::sql_name};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::logical::publication::{self, Publication};
-use crate::pg::logical::{decode, filter};
 use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::{NodeTag, Oid};
 use crate::pg::{Rel, server};
 use pgrx::PgSqlErrorCode;
+use sys::{decode, filter};
 
 pgrx::extension_sql_file!("schema.sql", name = "replication", requires = ["jobs"]);
 

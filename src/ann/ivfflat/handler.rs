@@ -2,9 +2,9 @@
 
 use super::{build, insert, scan, vacuum};
 use crate::ann::search;
+use crate::ann::sys::access_method::{self, AccessMethod};
 use crate::pg::Rel;
 use crate::pg::access::tid::Tid;
-use crate::pg::index::access_method::{self, AccessMethod};
 use crate::pg::index::build_scan::{Build, Row};
 use crate::pg::index::reloptions::IntOption;
 use crate::pg::index::vacuum::Removed;

@@ -9,8 +9,8 @@ mod ranking;
 mod scan;
 pub mod settings;
 
-pub use crate::pg::index::include::{Filter, Include};
-pub use crate::pg::index::scan_node::{is_in_use, register_scans};
+pub use super::sys::include::{Filter, Include};
+pub use super::sys::scan_node::{is_in_use, register_scans};
 pub use cost::{Effort, Work};
 pub use ranking::{Candidate, Scope};
 pub use scan::Scan;

@@ -1,6 +1,6 @@
 //! Recognises quals that limit the distance, such as `v <-> $1 < 0.3` or `1 - (v <=> $1) > 0.8`.
 
-use crate::pg::index::scan_node::{Expression, ScanNode};
+use crate::ann::sys::scan_node::{Expression, ScanNode};
 use crate::pg::node::{NodeRef, children};
 use crate::pg::pg_sys;
 

@@ -4,7 +4,7 @@
 //! into a session that has them.
 //! They are read by name: a parallel worker only has placeholders, and a preloaded pgvector may have declared them.
 
-use crate::pg::index;
+use crate::ann::sys::access_method;
 use crate::pg::index::settings::{can_declare_settings, foreign_setting, is_declared, needs_setting};
 use crate::pg::memory::work_mem_bytes;
 use crate::pg::pg_sys::Node;
@@ -80,7 +80,7 @@ pub extern "C-unwind" fn before_statement() {
 
 /// Declares the settings, unless this database's vector indexes are pgvector's or it has none.
 fn declare_if_ours() {
-    if index::is_our_method(c"hnsw") {
+    if access_method::is_our_method(c"hnsw") {
         declare();
     }
 }

@@ -8,11 +8,11 @@ use super::key;
 use super::unsharded;
 use super::utility::named;
 use crate::cluster::metadata::definition::{self, Distribution};
+use crate::partitioning::sys::repartition;
 use crate::pg::catalog::RelKind;
 use crate::pg::error::OrochiError;
 use crate::pg::node::parse_tree::{Subcommand, Utility};
 use crate::pg::node::{NodeRef, Ref, field, items, nodes};
-use crate::pg::partition::repartition;
 use crate::pg::pg_sys::{self, Oid, RangeVar};
 use crate::pg::{LockMode, OidExt, OpenRel, server};
 

@@ -14,7 +14,7 @@ use crate::audit::{Event, Operation};
 use crate::cluster::membership::changes::not_written;
 use crate::cluster::membership::directory::Identity;
 use crate::cluster::membership::state::MemberId;
-use crate::pg::client::host_cache;
+use crate::cluster::sys::client::host_cache;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, database, recovery, replication};

@@ -5,7 +5,7 @@
 use super::fence::peers::Peers;
 use crate::cluster::membership::directory::Identity;
 use crate::cluster::membership::link;
-use crate::pg::client::remote::Remote;
+use crate::cluster::sys::client::remote::Remote;
 use crate::pg::server::{disk, postmaster, process, recovery};
 use orochi_raft::failover::controller::Settings;
 use orochi_raft::failover::vitals::Defect;

@@ -2,8 +2,8 @@
 //!
 //! They are independent of the session's transaction and connection budget, so a failure never aborts the caller.
 
+use crate::cluster::sys::client::libpq::{Connection, Progress, Status};
 use crate::pg::check_for_interrupts;
-use crate::pg::client::libpq::{Connection, Progress, Status};
 use crate::pg::server::process::ExternalFile;
 use std::ffi::{CStr, CString};
 use std::time::{Duration, Instant};

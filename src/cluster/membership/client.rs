@@ -3,8 +3,8 @@
 use super::directory::Directory;
 use super::message::{Message, Reply, Request, SIZE_LIMITS, Status};
 use super::state::{Command, Outcome};
+use crate::cluster::sys::client::socket;
 use crate::pg::check_for_interrupts;
-use crate::pg::client::socket;
 use crate::pg::error::OrochiError;
 use orochi_ipc::Client;
 use pgrx::PgSqlErrorCode;

@@ -2,7 +2,7 @@
 
 use super::directory::Identity;
 use super::types::Address;
-use crate::pg::client::remote::{Failure, Remote, Rows};
+use crate::cluster::sys::client::remote::{Failure, Remote, Rows};
 use orochi_raft::server::Connection;
 use std::ffi::CStr;
 use std::io;

@@ -3,11 +3,11 @@
 use super::catalog::{self, Definition, find};
 use crate::columnar::{am, btree};
 use crate::partitioning::convert::partition_table;
+use crate::partitioning::sys::attach::loaded;
+use crate::partitioning::sys::repartition::Strategy;
 use crate::partitioning::{part, parts::identity};
 use crate::pg::catalog::{label, privileges};
 use crate::pg::error::OrochiError;
-use crate::pg::partition::attach::loaded;
-use crate::pg::partition::repartition::Strategy;
 use crate::pg::partition::{self, ddl};
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::identity::role_name;

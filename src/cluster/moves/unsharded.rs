@@ -4,9 +4,9 @@
 use super::{capture, catalog};
 use crate::cluster::metadata::definition;
 use crate::partitioning::moving;
+use crate::partitioning::sys::repartition::storage;
 use crate::pg::catalog::unsharded::{self, Rows};
 use crate::pg::error::OrochiError;
-use crate::pg::partition::repartition::storage;
 use crate::pg::{LockMode, OpenRel};
 
 /// Locks the target's table against autovacuum, and returns its OID and name.

@@ -1,15 +1,15 @@
 //! Transaction callbacks. Savepoints of the session are savepoints on every node that it has used since.
 
 use crate::cluster::participant::{backend, relay};
+use crate::cluster::sys::analysis;
+use crate::cluster::sys::client::libpq::TransactionState;
 use crate::cluster::transport::link::Link;
 use crate::cluster::transport::wait::WaitLimit;
 use crate::cluster::transport::{notices, pool, remote_settings};
-use crate::pg::client::libpq::TransactionState;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::exhaustion;
 use crate::pg::server::identity::CurrentUser;
 use crate::pg::server::{self, setting_changes, timestamps};
-use crate::pg::statement::analysis;
 use crate::pg::transaction::callbacks::{self, Event, SubEvent};
 use crate::pg::transaction::ids::SubXid;
 use std::rc::Rc;

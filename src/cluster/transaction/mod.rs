@@ -36,11 +36,11 @@ pub use settle::require_settled;
 pub use supervisor::supervise;
 
 use super::metadata::map;
+use super::sys::client::libpq::TransactionState;
 use super::transport::wait::{WaitError, WaitLimit};
 use super::transport::{self, Link};
 use super::{participant, sequences, session};
 use crate::monitor::counters::{self, Counter};
-use crate::pg::client::libpq::TransactionState;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::exhaustion;
 use crate::pg::transaction::callbacks::{self, Event};

@@ -4,7 +4,7 @@ use super::link::{Link, SessionEvents, WaitError};
 use super::pool::{LINKS, close_idle, existing, finish};
 use super::{budget, failover, shares, turn};
 use crate::cluster::metadata::map::{self, NodeId};
-use crate::pg::client::libpq::TransactionState;
+use crate::cluster::sys::client::libpq::TransactionState;
 use crate::pg::error::OrochiError;
 use crate::pg::server;
 use crate::pg::server::process;

@@ -5,7 +5,7 @@
 
 use super::link::{Link, WaitError};
 use super::wait::{self, WaitLimit};
-use crate::pg::client::libpq::{Status, TransactionState};
+use crate::cluster::sys::client::libpq::{Status, TransactionState};
 use std::time::{Duration, Instant};
 
 const REPEAT_INTERVAL: Duration = Duration::from_millis(250);

@@ -2,8 +2,8 @@
 
 use crate::cluster::metadata::map::{self, Version};
 use crate::cluster::participant::protocol::{CLOCK, Message};
+use crate::cluster::sys::client::libpq::Connection;
 use crate::cluster::transaction::commit_order::{self, Timestamp};
-use crate::pg::client::libpq::Connection;
 use crate::pg::copy::client;
 use crate::pg::error::OrochiError;
 use std::cell::{Cell, RefCell};

@@ -5,7 +5,7 @@ use super::link::{Link, Request, SessionEvents, WaitError};
 use super::wait::{self, WaitLimit};
 use crate::cluster::metadata::map::{self, Version};
 use crate::cluster::participant::protocol::{Message, Origin};
-use crate::pg::client::libpq::{Progress, QueryResult, Status, TransactionState};
+use crate::cluster::sys::client::libpq::{Progress, QueryResult, Status, TransactionState};
 use crate::pg::error::OrochiError;
 use crate::pg::server;
 use std::ffi::CString;

@@ -3,7 +3,7 @@
 use super::plans::Shape;
 use crate::cluster::metadata::map::NodeId;
 use crate::cluster::participant::protocol::{Caller, Origin};
-use crate::pg::client::row_buffer::TextResult;
+use crate::cluster::sys::client::row_buffer::TextResult;
 use crate::pg::error::OrochiError;
 use crate::pg::error::report::{InternalQuery, Report};
 use serde::{Deserialize, Serialize};

@@ -2,7 +2,7 @@
 
 use super::link::Link;
 use super::statement::Statement;
-use crate::pg::client::libpq::Status;
+use crate::cluster::sys::client::libpq::Status;
 use crate::pg::error::OrochiError;
 use std::rc::Rc;
 

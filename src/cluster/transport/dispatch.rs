@@ -8,7 +8,7 @@ use crate::cluster::metadata::map::NodeId;
 use crate::cluster::participant::callback;
 use crate::cluster::participant::protocol::{Origin, Session};
 use crate::cluster::participant::relay::{self, Peer};
-use crate::pg::client::libpq::NoticeHandler;
+use crate::cluster::sys::client::libpq::NoticeHandler;
 use crate::pg::error::OrochiError;
 use std::ffi::CString;
 use std::rc::Rc;

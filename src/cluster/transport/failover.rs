@@ -9,7 +9,7 @@ use super::link::{Link, Replay, Request, SessionEvents};
 use crate::cluster::failover::fence;
 use crate::cluster::metadata::map::{self, NodeId};
 use crate::cluster::participant::backend::is_superseded;
-use crate::pg::client::libpq::TransactionState;
+use crate::cluster::sys::client::libpq::TransactionState;
 use crate::pg::error::OrochiError;
 use crate::pg::server::process;
 use pgrx::PgSqlErrorCode::{ERRCODE_CONNECTION_FAILURE, ERRCODE_SQLSERVER_REJECTED_ESTABLISHMENT_OF_SQLCONNECTION};

@@ -11,7 +11,7 @@ use super::{credentials, login, shares, turn};
 use crate::cluster::metadata::map::{self, ClusterMap, Node, Version};
 use crate::cluster::metadata::settings;
 use crate::cluster::participant::protocol::{Message, RESUMED, Resumed};
-use crate::pg::client::libpq::{self, Connection, TransactionState};
+use crate::cluster::sys::client::libpq::{self, Connection, TransactionState};
 use crate::pg::error::OrochiError;
 use crate::pg::server::descriptor_passing::{self, Inbox, MAX_DESCRIPTORS};
 use crate::pg::server::parameter::Parameter;

@@ -10,7 +10,7 @@ use crate::cluster::participant::protocol::{
     CALLBACK_SQLSTATE, NOTIFICATION_SQLSTATE, Notification, RELAY_SQLSTATE, SETTINGS_SQLSTATE,
 };
 use crate::cluster::sequences;
-use crate::pg::client::libpq::{NoticeHandler, QueryResult};
+use crate::cluster::sys::client::libpq::{NoticeHandler, QueryResult};
 use crate::pg::error::report::Report;
 use crate::pg::server;
 use base64::prelude::{BASE64_STANDARD, Engine};

@@ -1,8 +1,8 @@
 //! Tracks which deparsed statements a participant has prepared.
 
+use crate::cluster::sys::deparsed::Deparsed;
 use crate::pg::catalog::name_changes;
 use crate::pg::pg_sys::FormData_pg_attribute;
-use crate::pg::statement::Deparsed;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};

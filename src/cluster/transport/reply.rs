@@ -2,7 +2,7 @@
 
 use super::link::Link;
 use super::statement::Statement;
-use crate::pg::client::libpq::QueryResult;
+use crate::cluster::sys::client::libpq::QueryResult;
 use crate::pg::error::OrochiError;
 use std::rc::Rc;
 

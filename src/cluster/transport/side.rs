@@ -8,7 +8,7 @@ use super::wait::WaitLimit;
 use super::{failover, shares};
 use crate::cluster::metadata::map::{self, NodeId};
 use crate::cluster::participant::protocol::{Message, RESULT};
-use crate::pg::client::socket;
+use crate::cluster::sys::client::socket;
 use crate::pg::error::OrochiError;
 use crate::pg::server::shmem::Area;
 use crate::pg::server::{self, authentication, process};

@@ -3,7 +3,7 @@
 use super::acquire;
 use super::reply::Reply;
 use crate::cluster::metadata::map::{self, NodeId};
-use crate::pg::client::libpq::Status;
+use crate::cluster::sys::client::libpq::Status;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::node::NodeRef;

@@ -9,7 +9,7 @@ use super::wait::WaitLimit;
 use crate::cluster::failover::fence::peers::{Peer, Peers};
 use crate::cluster::metadata::map::{Node, NodeId};
 use crate::cluster::participant::protocol::Message;
-use crate::pg::client::libpq::{Progress, TransactionState};
+use crate::cluster::sys::client::libpq::{Progress, TransactionState};
 use crate::pg::error::OrochiError;
 use crate::pg::server::{self, shmem::Area};
 use crate::workers;

@@ -1,7 +1,7 @@
 //! The progress of a remote statement, and its results that were buffered because another statement needed the connection.
 
-use crate::pg::client::libpq::{QueryResult, Status};
-use crate::pg::client::row_buffer::{BufferedRows, TextResult};
+use crate::cluster::sys::client::libpq::{QueryResult, Status};
+use crate::cluster::sys::client::row_buffer::{BufferedRows, TextResult};
 use crate::pg::error::OrochiError;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;

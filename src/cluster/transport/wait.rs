@@ -2,10 +2,10 @@
 
 use super::link::{Link, SessionEvents};
 use crate::cluster::failover::fence;
+use crate::cluster::sys::client::libpq::Progress;
+use crate::cluster::sys::client::socket::{self, poll};
 use crate::cluster::transaction::waits;
 use crate::pg::check_for_interrupts;
-use crate::pg::client::libpq::Progress;
-use crate::pg::client::socket::{self, poll};
 use crate::pg::server::process;
 use std::ffi::c_int;
 use std::io::{Read, Write};

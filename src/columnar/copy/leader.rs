@@ -6,6 +6,8 @@
 
 use super::batch::{Batch, TooLarge};
 use super::output::{Event, Output};
+use super::sys::deferred;
+use super::sys::shared::{self, Link, Task};
 use super::{message, worker};
 use crate::columnar::settings;
 use crate::columnar::store::Store;
@@ -13,7 +15,7 @@ use crate::columnar::write::options::Options;
 use crate::columnar::write::reservation;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::access::heap;
-use crate::pg::copy::{self, CopyInput, Link, Task};
+use crate::pg::copy::CopyInput;
 use crate::pg::error::capture::Caught;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::parallel::{self, Received, Sent, Workers};
@@ -54,7 +56,7 @@ pub fn load(
     let wanted = settings::copy_workers().min(parallel::max_workers()).min(memory / MIN_WORKER_MEMORY).max(1);
     let stripe_bytes = memory / wanted;
     let task = Task { table: table.oid(), columns: columns.to_vec(), stripe_bytes };
-    let (mut workers, mut links) = copy::prepare(worker::FUNCTION, wanted, &task);
+    let (mut workers, mut links) = shared::prepare(worker::FUNCTION, wanted, &task);
     let launched = workers.launch();
     links.truncate(launched);
     if launched == 0 {
@@ -233,7 +235,7 @@ impl Leader<'_> {
             (Ok(rows > 0), rows, memory)
         } else {
             let mut batch = Batch::new(message::ROWS, memory);
-            (copy::catch(|| fill(&mut batch, input, self.constrained, most)), batch.rows(), batch.into_message())
+            (deferred::catch(|| fill(&mut batch, input, self.constrained, most)), batch.rows(), batch.into_message())
         };
         match has_more {
             Ok(true) => {}

@@ -1,7 +1,7 @@
 //! The protocol between the COPY leader and its workers. The first byte is the message type.
 //!
 //! The leader sends rows, then an end marker. A worker sends each finished stripe's bytes and descriptor, then a
-//! completion message. Row numbers bypass the queues through `pg::copy::shared`.
+//! completion message. Row numbers bypass the queues through `columnar::copy::sys::shared`.
 //!
 //! A worker that hits an invalid line reports its number and waits. Once the others have processed their pending input,
 //! the leader lets the worker with the earliest invalid line raise its error, which matches serial COPY.

@@ -8,6 +8,7 @@ mod indexing;
 mod leader;
 mod message;
 mod output;
+mod sys;
 mod worker;
 
 use super::am;
@@ -21,6 +22,7 @@ use crate::pg::pg_sys::AttrNumber;
 use crate::pg::server::shmem;
 use crate::pg::transaction::ids::Cid;
 use crate::pg::{Rel, check_for_interrupts, parallel};
+use sys::safety;
 
 /// Executes a COPY into a columnar table that can use workers, and returns the number of rows. `None` leaves it to
 /// PostgreSQL, which also reports all errors about privileges, tables and options.
@@ -30,12 +32,13 @@ pub fn execute(statement: &Statement) -> Option<u64> {
     }
     let open = statement.open()?;
     let table = open.rel();
-    if !am::is_columnar(table.raw()) || !copy::is_plain(table) || !statement.reads_lines() {
+    if !am::is_columnar(table.raw()) || !safety::is_plain(table) || !statement.reads_lines() {
         return None;
     }
     let columns = statement.columns(table);
     let orders = ordering::sort_keys(table).into_iter().map(|key| key.operator);
-    let safe = copy::types_are_safe(table, &columns) && copy::checks_are_safe(table) && copy::orders_are_safe(orders);
+    let safe =
+        safety::types_are_safe(table, &columns) && safety::checks_are_safe(table) && safety::orders_are_safe(orders);
     if columns.is_empty() || !safe {
         return None;
     }

@@ -1,11 +1,13 @@
 //! A parallel COPY worker: parses fields into rows and encodes them as stripes.
 
+use super::sys::deferred;
+use super::sys::shared::{self, Link, Numbers, Task};
 use super::{batch, message};
 use crate::columnar::store::slot::TableSlot;
 use crate::columnar::write::options::Options;
 use crate::columnar::write::stripe_builder::StripeBuilder;
 use crate::columnar::write::write_buffer::writer_error;
-use crate::pg::copy::{self, Converter, InputPosition, Link, Numbers, RowTarget, Task};
+use crate::pg::copy::{Converter, InputPosition, RowTarget};
 use crate::pg::error::OrochiError;
 use crate::pg::parallel::{self, Receiver, Sender};
 use crate::pg::{LockMode, OpenRel, Rel, check_for_interrupts, pg_sys};
@@ -25,7 +27,7 @@ pub const FUNCTION: &std::ffi::CStr = c"orochi_copy_worker";
 #[unsafe(no_mangle)]
 pub unsafe extern "C-unwind" fn orochi_copy_worker(segment: *mut pg_sys::dsm_segment, toc: *mut pg_sys::shm_toc) {
     // SAFETY: PostgreSQL has attached the segment and table of contents that `copy::prepare` filled.
-    let (task, link) = unsafe { copy::join(segment, toc) };
+    let (task, link) = unsafe { shared::join(segment, toc) };
     work(&task, link);
 }
 
@@ -42,7 +44,7 @@ fn work(task: &Task, link: Link) {
     let mut worker = Worker { table, options, limits, converter, target, building: None };
     let Link { receiver: mut rows, sender, numbers } = link;
     let mut results = Results { sender, numbers };
-    if let Err(error) = copy::catch(|| worker.run(&mut rows, &mut place, &mut results)) {
+    if let Err(error) = deferred::catch(|| worker.run(&mut rows, &mut place, &mut results)) {
         results.deliver(&[message::FAILED], &place.line().to_le_bytes());
         wait_for_verdict(&mut rows);
         error.rethrow();

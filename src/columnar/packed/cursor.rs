@@ -2,9 +2,9 @@
 
 use super::{Packed, Run};
 use crate::columnar::store::key::RowNumber;
+use crate::columnar::sys::conditions::Conditions;
 use crate::pg::check_for_interrupts;
 use crate::pg::index::btree::Entry;
-use crate::pg::index::btree::conditions::Conditions;
 use std::cmp::Ordering;
 
 /// After this many consecutive mismatches, a scan skips ahead with a search from the root.

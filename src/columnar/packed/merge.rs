@@ -3,8 +3,8 @@
 use super::Packed;
 use super::cursor::Cursor;
 use crate::columnar::store::tid;
+use crate::columnar::sys::conditions::Conditions;
 use crate::pg::access::tid::Tid;
-use crate::pg::index::btree::conditions::Conditions;
 use crate::pg::index::btree::{Values, btgettuple};
 use crate::pg::memory::Context;
 use crate::pg::pg_sys::{self, IndexScanDesc, IndexTuple, ScanDirection};

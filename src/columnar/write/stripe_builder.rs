@@ -5,12 +5,12 @@ use super::row_values::{Row, RowValues};
 use crate::columnar::settings;
 use crate::columnar::store::slot::TableSlot;
 use crate::columnar::stripe::columns;
+use crate::columnar::sys::memory_sort::MemorySorter;
+use crate::columnar::sys::ranks::OutOfMemory;
 use crate::columnar::write::options::Options;
 use crate::pg::Rel;
 use crate::pg::pg_sys::Datum;
 use crate::pg::server::process::{yield_cpu, yield_cpu_at};
-use crate::pg::sort::memory_sort::MemorySorter;
-use crate::pg::sort::ranks::OutOfMemory;
 use orochi_encoding::{EncodingError, Finished, Limits, Result, StripeWriter};
 use std::sync::OnceLock;
 

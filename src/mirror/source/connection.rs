@@ -2,9 +2,11 @@
 
 use super::SHARED_SETTINGS;
 use super::endpoint::{self, Endpoint};
+use crate::cluster::sys::client::libpq::{
+    Connection, CopyData, NoticeHandler, Progress, QueryResult, Status, TransactionState,
+};
+use crate::cluster::sys::client::socket;
 use crate::mirror::errors;
-use crate::pg::client::libpq::{Connection, CopyData, NoticeHandler, Progress, QueryResult, Status, TransactionState};
-use crate::pg::client::socket;
 use crate::pg::error::report::Report;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::process;

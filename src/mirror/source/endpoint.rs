@@ -1,7 +1,7 @@
 //! Connection strings, and who may use which. As for subscriptions, only superusers may log in with the server's own credentials.
 
+use crate::cluster::sys::client::libpq;
 use crate::mirror::local;
-use crate::pg::client::libpq;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, identity, session_settings};

@@ -1,8 +1,8 @@
 //! Bounds how long a mirror can block the source's statements, or make them fail.
 
 use super::{Endpoint, Source};
+use crate::cluster::sys::client::libpq::Progress;
 use crate::mirror::catalog::Mirror;
-use crate::pg::client::libpq::Progress;
 use crate::pg::server::process;
 use pgrx::spi::quote_literal;
 use std::ffi::CString;

@@ -3,8 +3,8 @@
 use super::connection::{Source, failure};
 use super::{Lsn, pgoutput};
 use crate::cluster::failover::fence;
-use crate::pg::client::libpq::{Connection, CopyData, Progress};
-use crate::pg::client::socket;
+use crate::cluster::sys::client::libpq::{Connection, CopyData, Progress};
+use crate::cluster::sys::client::socket;
 use crate::pg::error::report::Report;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::process;

@@ -1,10 +1,10 @@
 //! When a statement trigger replaces a row trigger, PostgreSQL leaves the row trigger firing on partitions.
 
+use crate::partitioning::sys::attach::loaded;
 use crate::pg::catalog::Catalog;
 use crate::pg::commands::utility::UtilityPlan;
 use crate::pg::node::parse_tree::Utility;
 use crate::pg::node::{field, parse_tree};
-use crate::pg::partition::attach::loaded;
 use crate::pg::{server, spi};
 
 /// The parts' copies of triggers that are not row triggers on table `$1`.

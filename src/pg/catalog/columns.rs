@@ -24,14 +24,30 @@ pub enum Category {
 #[derive(Debug, Clone, Copy)]
 pub struct Type {
     pub oid: Oid,
-    pub(in crate::pg) typmod: i32,
-    pub(in crate::pg) collation: Oid,
+    pub typmod: i32,
+    pub collation: Oid,
     pub(in crate::pg) length: i16,
     pub(in crate::pg) by_value: bool,
     pub(in crate::pg) is_domain: bool,
 }
 
 impl Type {
+    /// `typlen`.
+    #[inline]
+    pub fn length(&self) -> i16 {
+        self.length
+    }
+
+    #[inline]
+    pub fn by_value(&self) -> bool {
+        self.by_value
+    }
+
+    #[inline]
+    pub fn is_domain(&self) -> bool {
+        self.is_domain
+    }
+
     pub fn of(oid: Oid) -> Self {
         let (mut length, mut by_value) = (0, false);
         // SAFETY: a catalog lookup that fills in the arguments.
@@ -119,7 +135,7 @@ impl Type {
 
     /// Whether the input function would only put a varlena header before this string.
     #[inline]
-    pub(in crate::pg) fn holds_verbatim(&self, text: &str) -> bool {
+    pub fn holds_verbatim(&self, text: &str) -> bool {
         let fits = || usize::try_from(self.typmod).ok().is_none_or(|limit| text.len() + pg_sys::VARHDRSZ <= limit);
         self.oid == pg_sys::TEXTOID || self.oid == pg_sys::VARCHAROID && fits()
     }
@@ -128,7 +144,7 @@ impl Type {
     ///
     /// # Safety
     /// `node` must be an analyzed expression, and `state` its parse state or null.
-    pub(in crate::pg) unsafe fn assign(self, state: *mut pg_sys::ParseState, node: *mut Node) -> *mut Node {
+    pub unsafe fn assign(self, state: *mut pg_sys::ParseState, node: *mut Node) -> *mut Node {
         let (context, form) =
             (pg_sys::CoercionContext::COERCION_ASSIGNMENT, pg_sys::CoercionForm::COERCE_IMPLICIT_CAST);
         // SAFETY: both functions accept any analyzed expression.

@@ -37,12 +37,7 @@ impl Statement {
     ///
     /// # Safety
     /// `parse` must be the statement's parse state for the table, and `condition` its condition or null. The current memory context must outlive the COPY.
-    pub(super) unsafe fn begin(
-        &self,
-        table: Rel,
-        parse: &ParseState,
-        condition: *mut pg_sys::List,
-    ) -> pg_sys::CopyFromState {
+    pub unsafe fn begin(&self, table: Rel, parse: &ParseState, condition: *mut pg_sys::List) -> pg_sys::CopyFromState {
         // SAFETY: the arguments are those that DoCopy passes, and each new default has the type of the old one.
         unsafe {
             let pg_sys::CopyStmt { filename, is_program, attlist, options, .. } = *self.raw();

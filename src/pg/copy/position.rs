@@ -25,7 +25,7 @@ pub(super) struct Clipped {
 }
 
 impl Clipped {
-    pub(super) fn new(text: &CStr) -> Self {
+    pub fn new(text: &CStr) -> Self {
         let whole = text.to_bytes_with_nul();
         let mut clipped = Self { bytes: [0; SHOWN + ELLIPSIS.len()], len: whole.len() };
         if whole.len() <= SHOWN + 1 {
@@ -58,9 +58,9 @@ pub struct InputPosition {
     /// The line's text, clipped; null if unknown.
     text: *const c_char,
     /// Name of the column whose value is being made; null between values.
-    pub(super) column: *const c_char,
+    pub column: *const c_char,
     /// Text of that value; null if it is NULL.
-    pub(super) value: *const c_char,
+    pub value: *const c_char,
 }
 
 impl InputPosition {

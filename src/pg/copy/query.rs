@@ -3,7 +3,7 @@
 use super::Statement;
 use super::whole_numbers::is_whole;
 use crate::pg::error::OrochiError;
-use crate::pg::executor::nested_query::Receiver;
+use crate::pg::executor::receiver::Receiver;
 use crate::pg::executor::values::{attributes, fetch_columns};
 use crate::pg::node::Ref;
 use crate::pg::pg_sys::{self, Datum, NodeTag, Oid};
@@ -15,16 +15,16 @@ use std::ptr::null_mut;
 pub struct OutputColumn {
     /// In UTF-8.
     pub name: String,
-    pub(super) kind: Oid,
-    pub(super) typmod: i32,
+    pub kind: Oid,
+    pub typmod: i32,
     /// As declared for an array, or 0.
-    pub(super) dimensions: usize,
+    pub dimensions: usize,
     /// Whether the query proves that it is an integer of at most 38 digits.
-    pub(super) is_whole: bool,
+    pub is_whole: bool,
 }
 
 impl OutputColumn {
-    pub(super) fn of(attribute: &pg_sys::FormData_pg_attribute) -> Self {
+    pub fn of(attribute: &pg_sys::FormData_pg_attribute) -> Self {
         Self {
             name: encoding::utf8_name(attribute),
             kind: attribute.atttypid,

@@ -15,7 +15,7 @@ pub enum Blame {
     Default,
 }
 
-pub(super) trait RowSource {
+pub trait RowSource {
     fn table(&self) -> Rel<'_>;
 
     /// Whether producing a row may read the table.
@@ -41,7 +41,7 @@ pub(super) trait RowSource {
 
 /// # Safety
 /// `default` must be a column's default, and the current memory context must outlive the COPY.
-pub(super) unsafe fn prepare_default(default: NodeRef, table: Rel, is_volatile: &mut bool) -> *mut pg_sys::ExprState {
+pub unsafe fn prepare_default(default: NodeRef, table: Rel, is_volatile: &mut bool) -> *mut pg_sys::ExprState {
     // SAFETY: the steps of BeginCopyFrom, on an analyzed expression.
     unsafe {
         let planned = pg_sys::expression_planner(default.raw());

@@ -24,7 +24,7 @@ pub struct Statement {
     /// Replaces the file or client as the input, unless it is null.
     pub(super) feed: *const &'static dyn RowSource,
     /// Replaces the client as the source of the text.
-    pub(super) source: pg_sys::copy_data_source_cb,
+    pub source: pg_sys::copy_data_source_cb,
 }
 
 impl Statement {
@@ -40,7 +40,7 @@ impl Statement {
 
     /// # Safety
     /// It must be a COPY FROM without options, and `feed` must outlive the result and its input.
-    pub(super) unsafe fn with_feed(self, feed: &&dyn RowSource) -> Self {
+    pub unsafe fn with_feed(self, feed: &&dyn RowSource) -> Self {
         Self { feed: std::ptr::from_ref(feed).cast(), ..self }
     }
 
@@ -58,7 +58,7 @@ impl Statement {
         Self { raw: raw.raw(), ..*self }
     }
 
-    pub(super) fn get(&self) -> &pg_sys::CopyStmt {
+    pub fn get(&self) -> &pg_sys::CopyStmt {
         // SAFETY: `raw` is the parse tree that `new` requires to outlive this value, or a copy in the statement's memory context.
         unsafe { &*self.raw }
     }
@@ -219,7 +219,7 @@ impl Statement {
         unsafe { pg_sys::GetCurrentCommandId(true) }
     }
 
-    pub(super) fn raw(&self) -> *mut pg_sys::CopyStmt {
+    pub fn raw(&self) -> *mut pg_sys::CopyStmt {
         self.raw
     }
 }
@@ -251,7 +251,7 @@ impl ParseState {
         }
     }
 
-    pub(super) fn raw(&self) -> *mut pg_sys::ParseState {
+    pub fn raw(&self) -> *mut pg_sys::ParseState {
         self.0
     }
 }

@@ -44,7 +44,7 @@ pub fn binary_format(kind: Type) -> Target {
 }
 
 /// The modifier of `numeric` has the precision in its upper half, and the signed scale in its lowest 11 bits.
-pub(super) fn precision_and_scale(typmod: i32) -> Option<(u32, i32)> {
+pub fn precision_and_scale(typmod: i32) -> Option<(u32, i32)> {
     let packed = u32::try_from(typmod - pg_sys::VARHDRSZ as i32).ok()?;
     Some((packed >> 16, packed.cast_signed() << 21 >> 21))
 }

@@ -57,11 +57,8 @@ impl Styles {
     }
 }
 
-/// For the deparsed statements that follow, and for [`with_adopted`]. An error ends it.
+/// For the deparsed statements that follow, and for [`with_adopted`]. An error ends it. The executor hooks must call [`around_query`].
 pub fn adopt(styles: Option<Styles>) {
-    if styles.is_some() {
-        super::inherited::enable();
-    }
     ADOPTED.set(styles);
 }
 
@@ -85,7 +82,7 @@ struct Proxy(DestReceiver, *mut DestReceiver);
 
 /// # Safety
 /// `query` must have started, and `body` must run or finish it.
-pub(super) unsafe fn around_query(query: *mut QueryDesc, body: &dyn Fn()) {
+pub unsafe fn around_query(query: *mut QueryDesc, body: &dyn Fn()) {
     // SAFETY: a started query has a plan. The proxy outlives `body`, and a failed query sends no more rows. Only a run reads the receiver behind it.
     unsafe {
         if ADOPTED.get().is_none() || !statement::is_deparsed((*(*query).plannedstmt).stmt_location) {

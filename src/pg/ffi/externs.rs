@@ -60,6 +60,15 @@ guarded! {
         entry: *mut pg_sys::RangeTblEntry,
         member: *mut pg_sys::AppendRelInfo,
     ) -> bool;
+    /// Says where rows are stored that a query returns (executor/tstoreReceiver.h).
+    fn SetTuplestoreDestReceiverParams(
+        receiver: *mut pg_sys::DestReceiver,
+        store: *mut pg_sys::Tuplestorestate,
+        memory: pg_sys::MemoryContext,
+        detoast: bool,
+        columns: pg_sys::TupleDesc,
+        failure: *const std::ffi::c_char,
+    );
     /// Creates the TOAST table of a relation that has none (catalog/toasting.h).
     fn NewHeapCreateToastTable(
         rel_oid: pg_sys::Oid,

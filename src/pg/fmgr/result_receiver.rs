@@ -2,9 +2,9 @@
 
 use super::frame::Frame;
 use crate::pg::executor::{EvalContext, Tuplestore};
+use crate::pg::ffi::externs::SetTuplestoreDestReceiverParams;
 use crate::pg::node::Ref;
 use crate::pg::pg_sys::{self, DestReceiver, Oid};
-use crate::pg::statement::SetTuplestoreDestReceiverParams;
 use std::ffi::CStr;
 
 impl Frame {

@@ -13,9 +13,9 @@ use std::slice::from_raw_parts;
 /// A row to index, with one value per index column. The first value is not null.
 pub struct Row<'a> {
     pub tid: Tid,
-    pub(super) index: Rel<'a>,
-    pub(super) values: &'a [Datum],
-    pub(super) nulls: &'a [bool],
+    pub index: Rel<'a>,
+    pub values: &'a [Datum],
+    pub nulls: &'a [bool],
 }
 
 impl Row<'_> {
@@ -29,7 +29,7 @@ impl Row<'_> {
     ///
     /// # Safety
     /// The arguments must be those of `aminsert` or of a build callback, and the row must not outlive that call.
-    pub(super) unsafe fn new(
+    pub unsafe fn new(
         index: Relation,
         tid: pg_sys::ItemPointer,
         values: *const Datum,
@@ -59,7 +59,7 @@ pub struct Build<'r> {
 impl<'r> Build<'r> {
     /// # Safety
     /// The arguments must be those of `ambuild`, and the value must not outlive that call.
-    pub(super) unsafe fn new(table: Rel<'r>, index: Rel<'r>, info: *mut IndexInfo) -> Self {
+    pub unsafe fn new(table: Rel<'r>, index: Rel<'r>, info: *mut IndexInfo) -> Self {
         Self { table, index, info }
     }
 

@@ -1,35 +1,17 @@
 //! Support for index access methods: columns, operator classes, scans and cost estimates.
 
-pub mod access_method;
 pub mod btree;
 pub mod build_scan;
-pub mod include;
 pub mod index_pages;
 pub mod path;
-pub mod recheck;
 pub mod reloptions;
-pub mod restart;
 pub mod scan_keys;
-pub mod scan_node;
 pub mod settings;
 pub mod vacuum;
 
 use super::Rel;
 use crate::pg::catalog::types::base_with_typmod;
 use crate::pg::pg_sys;
-use access_method::is_our_routine;
-
-/// Whether this database has an index access method of that name, and this library implements it.
-pub fn is_our_method(name: &std::ffi::CStr) -> bool {
-    // SAFETY: the catalog is only read in a transaction. Both lookups tolerate a missing method.
-    unsafe {
-        pg_sys::IsTransactionState()
-            && pg_sys::MyDatabaseId != pg_sys::InvalidOid
-            && pg_sys::GetIndexAmRoutineByAmId(pg_sys::get_am_oid(name.as_ptr(), true), true)
-                .as_ref()
-                .is_some_and(is_our_routine)
-    }
-}
 
 /// The type modifier of a column, counted from 0; -1 if it has none.
 pub fn column_modifier(index: Rel, column: usize) -> i32 {

@@ -50,7 +50,7 @@ struct Parsed<const N: usize> {
 /// # Safety
 /// `given` must be a text array or a null pointer.
 #[allow(clippy::needless_update, reason = "18 has one field more than 15")]
-pub(super) unsafe fn parse(given: Datum, validate: bool, options: &[IntOption]) -> *mut pg_sys::bytea {
+pub unsafe fn parse(given: Datum, validate: bool, options: &[IntOption]) -> *mut pg_sys::bytea {
     let offset = |number: usize| std::mem::offset_of!(Parsed<0>, values) + number * size_of::<c_int>();
     let fields = Vec::from_iter((0..options.len()).map(|number| pg_sys::relopt_parse_elt {
         optname: options[number].name.as_ptr(),

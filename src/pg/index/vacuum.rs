@@ -14,11 +14,7 @@ pub struct Removed {
 ///
 /// # Safety
 /// `result` must be null or the result of the previous call.
-pub(super) unsafe fn report(
-    result: *mut IndexBulkDeleteResult,
-    index: Rel,
-    removed: Removed,
-) -> *mut IndexBulkDeleteResult {
+pub unsafe fn report(result: *mut IndexBulkDeleteResult, index: Rel, removed: Removed) -> *mut IndexBulkDeleteResult {
     // SAFETY: the result is newly allocated, or VACUUM has retained it since the previous call.
     let result = unsafe { &mut *if result.is_null() { Context::current().alloc(Default::default()) } else { result } };
     result.num_pages = index.physical_blocks();
@@ -30,7 +26,7 @@ pub(super) unsafe fn report(
 
 /// `amvacuumcleanup`. If no pass was needed, it estimates one entry for each row of the table.
 #[pgrx::pg_guard]
-pub(super) unsafe extern "C-unwind" fn cleanup(
+pub unsafe extern "C-unwind" fn cleanup(
     info: *mut IndexVacuumInfo,
     result: *mut IndexBulkDeleteResult,
 ) -> *mut IndexBulkDeleteResult {

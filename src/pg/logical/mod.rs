@@ -3,18 +3,13 @@
 //! - [`record`]: Orochi's WAL records, whose rows are [`image`]s. [`decode`] turns them into changes, which pass the [`filter`].
 //! - [`publication`], [`subscription`]: their catalogs. [`listing`]: what `pg_publication_tables` shows.
 
-pub mod decode;
-pub mod filter;
-pub mod image;
-pub mod listing;
 pub mod publication;
-pub mod record;
 pub mod subscription;
 
 use super::pg_sys::{self, RepOriginId};
 
 /// `DoNotReplicateId`, which no replication origin can have.
-const HIDDEN_ORIGIN: RepOriginId = RepOriginId::MAX;
+pub const HIDDEN_ORIGIN: RepOriginId = RepOriginId::MAX;
 
 /// Whether `wal_level` is `logical`. Raises nothing.
 #[inline]

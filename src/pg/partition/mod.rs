@@ -1,13 +1,9 @@
 //! Range partitioning on one column: the partition key, partition bounds and tuple routing.
 
-pub mod attach;
 pub mod ddl;
 pub mod frozen_partitions;
 pub mod key_hasher;
 pub mod owner_guard;
-pub mod partition_index;
-pub mod repartition;
-pub mod stand_in;
 
 use super::catalog::label;
 use super::ffi::externs::guarded;

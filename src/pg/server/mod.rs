@@ -358,7 +358,7 @@ pub fn set_for_transaction(name: &CStr, value: &CStr) {
     set(name, Some(value), pg_sys::GucAction::GUC_ACTION_LOCAL);
 }
 
-pub(super) fn set(name: &CStr, value: Option<&CStr>, action: pg_sys::GucAction::Type) {
+pub fn set(name: &CStr, value: Option<&CStr>, action: pg_sys::GucAction::Type) {
     let value = value.map_or(std::ptr::null(), CStr::as_ptr);
     let (context, source) = (pg_sys::GucContext::PGC_SUSET, pg_sys::GucSource::PGC_S_SESSION);
     // SAFETY: the name is terminated, the value is terminated or null for RESET, and both are copied.

@@ -2,8 +2,6 @@
 
 pub mod comparator;
 pub mod datum_sort;
-pub mod memory_sort;
-pub mod ranks;
 pub mod tuplesort;
 
 use super::executor::values;

@@ -6,33 +6,21 @@
 //! - [`triggers`], [`trigger_call`], [`transition_tables`], [`result_relation`]: triggers.
 //! - [`query_desc`]: a starting query. [`subquery`], [`standalone`]: execution outside a plan. [`cursor`]: WHERE CURRENT OF.
 
-pub mod analysis;
 pub mod cursor;
-pub mod deparsed;
-pub mod hidden;
-pub mod prepared;
-mod privileges;
 pub mod query_desc;
 pub mod result_relation;
-pub mod rules;
 pub mod standalone;
 pub mod subquery;
 pub mod supplied_columns;
-pub mod text_query;
 pub mod transition_tables;
 pub mod trigger_call;
 pub mod triggers;
-
-pub use deparsed::{Deparsed, execute_deparsed};
-pub use privileges::{CheckAs, replace_with_partition, waive_checked_privileges};
 
 use crate::pg::pg_sys;
 use std::ffi::{CStr, c_char, c_int};
 
 /// The `stmt_location` of a deparsed statement. PostgreSQL treats it as unknown and copies it to the plan; no SQL text can produce it.
 pub const DEPARSED: c_int = -2;
-/// Marks `requiredPerms`. Tables have no such privilege.
-pub const ALREADY_CHECKED: AclMode = pg_sys::ACL_CONNECT as AclMode;
 
 /// Whether the `Query` or `PlannedStmt` with this `stmt_location` is a deparsed statement of a coordinator. For the `location` of a function
 /// call: whether it stands in the text of one, and not in a policy, view or inlined function.

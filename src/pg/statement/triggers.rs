@@ -7,7 +7,7 @@ use crate::pg::pg_sys::{self, TriggerDesc};
 
 /// A copy of a trigger's definition. Its pointers must not be followed, because any catalog lookup can free their targets.
 #[derive(Clone, Copy)]
-pub struct Trigger(pub(super) pg_sys::Trigger);
+pub struct Trigger(pub pg_sys::Trigger);
 
 impl std::ops::Deref for Trigger {
     type Target = pg_sys::Trigger;

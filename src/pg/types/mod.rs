@@ -2,6 +2,7 @@
 
 pub mod array;
 pub mod assignment_casts;
+pub mod calendar;
 pub mod containers;
 pub mod date_order;
 pub mod datum;

@@ -19,9 +19,9 @@ pub use mapping::Mapping;
 pub use merge::load_order;
 
 use super::message::{INSUFFICIENT_PRIVILEGE, Input, LoadError, Outcome, Scope};
+use super::sys::row_feed::{self, Evaluator};
 use super::warnings::Warnings;
 use super::write::Changes;
-use crate::pg::executor::row_feed::{self, Evaluator};
 use fidelity::Fidelity;
 use reader::Reader;
 use row::{RowBuilder, Step};

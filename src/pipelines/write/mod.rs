@@ -10,9 +10,9 @@ pub use statements::to_json;
 pub use target::Target;
 
 use super::message::{INSUFFICIENT_PRIVILEGE, LoadError, Outcome, Scope};
-use crate::pg::copy;
+use super::sys::feed;
+use super::sys::row_feed::{self, Cell, RowBuffer};
 use crate::pg::copy::Blame;
-use crate::pg::executor::row_feed::{self, Cell, RowBuffer};
 use ordered::Report;
 use std::ops::Range;
 
@@ -131,7 +131,7 @@ impl<'a> Writer<'a> {
         let policy = (policy.is_ordered || changes.events.iter().any(is_special)).then_some(policy);
         let keys =
             if target.key.is_empty() || policy.is_some() { Vec::new() } else { changes.rows.key_numbers(&target.key) };
-        let can_copy = target.key.is_empty() && copy::can_replace_insert(target.table());
+        let can_copy = target.key.is_empty() && feed::can_replace_insert(target.table());
         Self { changes, policy, can_copy, can_reorder: changes.events.len() > 1 && !target.is_order_sensitive(), keys }
     }
 

@@ -1,7 +1,7 @@
 //! Groups ordered changes into few statements. A statement has rows of one shape, and each key at most once.
 
 use super::Changes;
-use crate::pg::executor::row_feed::Cell;
+use crate::pipelines::sys::row_feed::Cell;
 use std::collections::{BTreeMap, HashSet};
 use std::ops::Range;
 

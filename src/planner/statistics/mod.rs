@@ -7,6 +7,7 @@ mod growth;
 mod outputs;
 
 use crate::columnar::stripe::summaries;
+use crate::columnar::sys::ranks::{DistinctValues, Kind, Result};
 use crate::pg::catalog::statistic::{self, Scalars, Slot, Subject, Summary};
 use crate::pg::catalog::types;
 use crate::pg::error::OrRaise;
@@ -14,7 +15,6 @@ use crate::pg::memory::ScratchContext;
 use crate::pg::node::Ref;
 use crate::pg::pg_sys::{self, Datum, Oid, PlannerInfo, RangeTblEntry, VariableStatData};
 use crate::pg::server::shmem;
-use crate::pg::sort::ranks::{DistinctValues, Kind, Result};
 use crate::pg::{LockMode, OidExt, OpenRel, Rel};
 use distribution::{ColumnTotals, Sampled, count_distinct, describe};
 use gather::{Gathered, Weighted, gather, widths};

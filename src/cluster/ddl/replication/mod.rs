@@ -24,7 +24,7 @@ use serde::de::DeserializeOwned;
 
 /// Once, in `_PG_init`.
 pub fn register() {
-    crate::pg::logical::listing::observe(known_tables::record);
+    crate::cluster::sys::listing::observe(known_tables::record);
     parts::register(Attachment { follow, ..Attachment::DEFAULT });
 }
 

@@ -7,8 +7,8 @@
 use crate::cluster::membership::changes::{connect_to_node, refuse};
 use crate::cluster::metadata::map::{self, ClusterMap, NodeId};
 use crate::cluster::participant;
+use crate::cluster::sys::client::remote::Remote;
 use crate::pg::catalog::label::CLUSTER_TABLES;
-use crate::pg::client::remote::Remote;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::{NodeTag, Oid};

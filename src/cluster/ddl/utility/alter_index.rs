@@ -1,8 +1,8 @@
 //! Constraints on an existing partitioned index, which PostgreSQL implements only for ordinary indexes.
 
+use crate::partitioning::sys::repartition::storage;
 use crate::pg::commands::index_constraint::IndexConstraint;
 use crate::pg::node::Ref;
-use crate::pg::partition::repartition::storage;
 use crate::pg::partition::{self, ddl};
 use crate::pg::pg_sys::{AlterTableStmt, Oid};
 use crate::pg::{LockMode, OpenRel};

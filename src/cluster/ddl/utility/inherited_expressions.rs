@@ -3,12 +3,12 @@
 
 use crate::cluster::ddl::recreate::canonical;
 use crate::cluster::metadata::definition::Distribution;
+use crate::partitioning::sys::attach::loaded;
 use crate::pg::catalog::BuiltinType;
 use crate::pg::node::parse_tree::{Subcommand, relation};
 use crate::pg::node::{Ref, field};
-use crate::pg::partition::{self, attach::loaded};
 use crate::pg::pg_sys::{self, AlterTableStmt, Oid};
-use crate::pg::{LockMode, OpenRel, server, spi};
+use crate::pg::{LockMode, OpenRel, partition, server, spi};
 use pgrx::datum::DatumWithOid;
 use std::ffi::{CStr, CString};
 

@@ -18,6 +18,8 @@ pub use batch::is_supported;
 pub use routing::{Partitioning, Routing, hash_family};
 
 use crate::cluster::metadata::map::{self, NodeId, Version};
+use crate::cluster::sys::deparsed::Deparsed;
+use crate::cluster::sys::privileges::CheckAs;
 use crate::cluster::transport::{Reply, Servers, Shape};
 use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
@@ -26,7 +28,6 @@ use crate::pg::memory::ScratchContext;
 use crate::pg::node::Ref;
 use crate::pg::pg_sys::PlanState;
 use crate::pg::server::random;
-use crate::pg::statement::{CheckAs, Deparsed};
 use sql::Request;
 use std::collections::BTreeSet;
 use std::ffi::CString;

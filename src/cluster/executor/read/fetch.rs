@@ -10,6 +10,8 @@ use crate::cluster::executor::remote_query::{RemoteQuery, executor_parameters};
 use crate::cluster::metadata::map::{ClusterMap, NodeId};
 use crate::cluster::metadata::shard_pruning::Shards;
 use crate::cluster::planner::shippable;
+use crate::cluster::sys::deparsed::Deparsed;
+use crate::cluster::sys::privileges::CheckAs;
 use crate::cluster::transaction::snapshot::{self, DistributedSnapshot, Isolation, StandbyReads};
 use crate::cluster::transaction::unseen;
 use crate::cluster::transport::codec::Encoder;
@@ -20,7 +22,6 @@ use crate::pg::executor::{CompiledExpr, CustomNode, Executor};
 use crate::pg::node::{NodeRef, build};
 use crate::pg::pg_sys::{Datum, Oid};
 use crate::pg::server;
-use crate::pg::statement::{CheckAs, Deparsed};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 

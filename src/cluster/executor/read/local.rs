@@ -1,13 +1,14 @@
 //! The coordinator runs the SQL that it has sent to the other nodes, at the same time as they do. So its shards get the same plan as theirs.
 
+use crate::cluster::sys::deparsed::Deparsed;
+use crate::cluster::sys::nested_query::{NestedQuery, Run};
+use crate::cluster::sys::privileges::CheckAs;
 use crate::pg::error::OrochiError;
-use crate::pg::executor::nested_query::{NestedQuery, Run};
 use crate::pg::executor::substatement::plan_text;
 use crate::pg::executor::{Executor, Slot};
 use crate::pg::memory::ScratchContext;
 use crate::pg::node::Ref;
 use crate::pg::pg_sys::{Datum, Oid};
-use crate::pg::statement::{CheckAs, Deparsed};
 use lru::LruCache;
 use std::cell::RefCell;
 use std::mem::ManuallyDrop;

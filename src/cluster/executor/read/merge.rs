@@ -3,12 +3,12 @@
 use super::fetch::Fetcher;
 use super::rows::RowBuffer;
 use super::stream::Stream;
+use crate::ann::sys::restart::Progress;
 use crate::cluster::executor::remote_query::{ColumnFormat, MergeOrder, RemoteQuery};
 use crate::cluster::metadata::map::{self, ClusterMap, NodeId};
 use crate::pg::catalog::types::TypeLayout;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::Descriptor;
-use crate::pg::index::restart::Progress;
 use crate::pg::memory::{Context, ScratchContext, work_mem_kilobytes};
 use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::Datum;

@@ -5,10 +5,11 @@
 
 use crate::cluster::executor::row_location::{RemoteShard, numbered_shard};
 use crate::cluster::metadata::{map, part};
+use crate::cluster::sys::deparsed::Deparsed;
+use crate::cluster::sys::privileges::CheckAs;
 use crate::cluster::transaction::snapshot::{self, DistributedSnapshot, Isolation};
 use crate::cluster::transport::{self, Link};
 use crate::pg::error::OrochiError;
-use crate::pg::statement::{CheckAs, Deparsed};
 use crate::pg::{LockMode, OpenRel, server};
 use pgrx::PgSqlErrorCode;
 use std::ffi::{CStr, CString};

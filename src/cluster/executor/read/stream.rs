@@ -5,7 +5,7 @@
 //!
 //! Two executions may order equal keys differently, and a vector index may find other rows. So batches divide the keys, not the rows:
 //! a batch contributes the keys from the previous batch's last one up to, but excluding, its own last one. No row is returned twice.
-//! If a vector index finds a row below that range, the scan is [restarted](crate::pg::index::restart) with a larger first batch.
+//! If a vector index finds a row below that range, the scan is [restarted](crate::ann::sys::restart) with a larger first batch.
 
 use super::rows::RowBuffer;
 use crate::cluster::executor::remote_query::{MergeOrder, RemoteQuery};

@@ -8,13 +8,14 @@ use super::target::Target;
 use super::{transition, volatile};
 use crate::cluster::metadata::map::NodeId;
 use crate::cluster::metadata::part::Aliases;
+use crate::cluster::sys::client::libpq::Status;
+use crate::cluster::sys::deparsed::{self, Deparsed};
+use crate::cluster::sys::privileges::CheckAs;
 use crate::cluster::transaction::snapshot::{self, DistributedSnapshot, Reads};
 use crate::cluster::transaction::{self, unseen};
 use crate::cluster::transport::{self, Reply};
-use crate::pg::client::libpq::Status;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::Oid;
-use crate::pg::statement::{self, CheckAs, Deparsed};
 use std::ffi::CString;
 
 /// A fragment for one node.
@@ -149,7 +150,7 @@ impl Dispatcher<'_> {
             for task in local {
                 let (fragment, rows) = (Deparsed { text: task.sql, check_as }, task.rows.map(RowStore::store));
                 let _selected = self.snapshot.map(DistributedSnapshot::use_here);
-                let run = || statement::execute_deparsed(fragment, task.is_prepared, task.parameters, rows);
+                let run = || deparsed::execute_deparsed(fragment, task.is_prepared, task.parameters, rows);
                 count += self.scope.join_locally(task.sql, defers_triggers, run)?;
             }
             for (task, reply) in remote.iter().zip(replies) {

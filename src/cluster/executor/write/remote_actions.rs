@@ -5,7 +5,8 @@
 
 use super::target::{self, UserTriggers};
 use super::triggers::Triggers;
-use crate::pg::executor::{Executor, trigger_depth};
+use crate::cluster::sys::trigger_depth;
+use crate::pg::executor::Executor;
 use crate::pg::memory::Context;
 use crate::pg::node::{Command, Ref, items};
 use crate::pg::pg_sys::{Oid, QueryDesc};

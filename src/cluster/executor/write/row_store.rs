@@ -1,9 +1,9 @@
 //! Rows that the coordinator holds during a statement: in `work_mem`, and beyond that in a temporary file.
 
 use super::tree;
+use crate::cluster::sys::client::libpq::QueryResult;
 use crate::cluster::transport::Shape;
 use crate::cluster::transport::codec::Decoder;
-use crate::pg::client::libpq::QueryResult;
 use crate::pg::executor::{Descriptor, ExecNode, Slot, SlotKind, Tuplestore};
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::ScratchContext;

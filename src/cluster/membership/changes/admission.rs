@@ -9,8 +9,8 @@ use super::{
 };
 use crate::cluster::membership::client;
 use crate::cluster::metadata::map::{self, NodeId};
+use crate::cluster::sys::client::remote::{Remote, Rows};
 use crate::cluster::transport::{self, credentials};
-use crate::pg::client::remote::{Remote, Rows};
 use crate::pg::error::{OrRaise, OrochiError, capture};
 use crate::pg::partition::ddl;
 use crate::pg::transaction::subtransaction;

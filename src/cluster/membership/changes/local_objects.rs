@@ -3,7 +3,7 @@
 use super::{RPC_TIMEOUT, connect_to_node, refuse};
 use crate::cluster::metadata::map::{self, ClusterMap, NodeId, Version};
 use crate::cluster::session::hosted;
-use crate::pg::client::remote::Failure;
+use crate::cluster::sys::client::remote::Failure;
 use crate::pg::error::OrochiError;
 use crate::pg::{server, spi};
 use pgrx::{GucContext, GucFlags, GucRegistry, GucSetting, PgSqlErrorCode};

@@ -4,6 +4,7 @@
 //! of SET in user code alike.
 
 use crate::cluster::participant::protocol::{Origin, Session};
+use crate::cluster::sys::inherited;
 use crate::cluster::transport::forwarded_settings;
 use crate::pg::catalog::lookup;
 use crate::pg::catalog::roles::BOOTSTRAP_SUPERUSER;
@@ -73,7 +74,11 @@ pub fn apply(changed: Option<Session>, origin: Origin) -> Result<(), OrochiError
             .ok_or_else(|| OrochiError::Internal("the coordinator has not sent its session state".into()))?
             .adopt();
         owner_code::adopt(desired.code_owner.as_ref().map(|name| lookup::role(name).unwrap_or(Oid::INVALID)));
-        output_styles::adopt(desired.styles.filter(|_| origin == Origin::Client));
+        let styles = desired.styles.filter(|_| origin == Origin::Client);
+        if styles.is_some() {
+            inherited::enable();
+        }
+        output_styles::adopt(styles);
         let path = if origin == Origin::Internal { c"pg_catalog, pg_temp" } else { &desired.search_path };
         if !session_settings::equals(c"search_path", path) {
             session_settings::set(c"search_path", Some(path), false);

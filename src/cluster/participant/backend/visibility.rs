@@ -4,7 +4,7 @@
 //! name the statement's scope, and each node reads at the command ID with which the scope began there.
 
 use crate::cluster::participant::protocol::Caller;
-use crate::pg::executor::trigger_depth;
+use crate::cluster::sys::trigger_depth;
 use crate::pg::pg_sys::CommandId;
 use crate::pg::transaction::snapshot::Snap;
 use std::cell::{Cell, RefCell};

@@ -8,10 +8,10 @@
 
 use super::{execute, wire};
 use crate::cluster::participant::backend;
+use crate::cluster::sys::client::row_buffer::TextResult;
 use crate::cluster::transport::conversation::{Conversation, Request, Shared, Step};
 use crate::cluster::transport::link::Link;
 use crate::cluster::transport::{notices, pool};
-use crate::pg::client::row_buffer::TextResult;
 use crate::pg::error::report::Report;
 use crate::pg::error::{OrRaise, OrochiError, capture};
 use crate::pg::memory::stack;

@@ -4,13 +4,14 @@
 
 use super::route::{Contents, Table};
 use crate::cluster::metadata::{part, placement};
+use crate::cluster::sys;
 use crate::cluster::transaction::snapshot;
 use crate::pg::catalog::memo::Memo;
 use crate::pg::catalog::{RelKind, privileges, relations};
 use crate::pg::node::{Command, Ref, field, set};
 use crate::pg::pg_sys::{FormData_pg_attribute, Oid, Query, QuerySource};
 use crate::pg::statement::triggers::Trigger;
-use crate::pg::{LockMode, OpenRel, Rel, partition, statement};
+use crate::pg::{LockMode, OpenRel, Rel, partition};
 
 /// Returns whether the result depends on the current role.
 pub fn apply(statement: Ref<Query>, shard: Option<u32>) -> bool {
@@ -35,7 +36,7 @@ pub fn apply(statement: Ref<Query>, shard: Option<u32>) -> bool {
         let shard = shard.filter(|_| !has_column_grants || relations::may_select(entry.relid));
         let marked = match shard.and_then(|shard| equivalent_shard(table, shard, count as u32)) {
             Some(shard) => {
-                statement::replace_with_partition(level, entry, shard);
+                sys::privileges::replace_with_partition(level, entry, shard);
                 level.entries().last()
             }
             None => {

@@ -16,6 +16,7 @@ mod route;
 pub use route::has_plain_shards;
 
 use crate::cluster::metadata::shard_pruning::KeyFilter;
+use crate::cluster::sys::privileges;
 use crate::cluster::transport::budget;
 use crate::pg::error::OrRaise;
 use crate::pg::node::plan_notes::{self, Note};
@@ -97,7 +98,7 @@ pub extern "C-unwind" fn bind(query: Ref<Query>, routing: Routing) -> bool {
 pub extern "C-unwind" fn finish(plan: Ref<PlannedStmt>, depends_on_role: bool) {
     set!(plan, dependsOnRole = plan.dependsOnRole || depends_on_role);
     // SAFETY: a handle's plan is valid.
-    unsafe { statement::waive_checked_privileges(plan.raw()) };
+    unsafe { privileges::waive_checked_privileges(plan.raw()) };
     if !plan.resultRelations.is_null() && !statement::is_deparsed(plan.stmt_location) {
         plan_notes::append(plan, Note::LocalWrite, 0);
     }

@@ -2,8 +2,8 @@
 
 use crate::cluster::metadata::map::NodeId;
 use crate::cluster::metadata::settings;
+use crate::cluster::sys::client::libpq::QueryResult;
 use crate::cluster::transport::{self, Reply, failover};
-use crate::pg::client::libpq::QueryResult;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::panic::ErrorReport;
 use crate::pg::server;

@@ -4,9 +4,9 @@ use super::clock::{Clock, DAY, HOUR, MINUTE, SECOND, ZoneSource, midnight, ordin
 use super::intervals::Interval;
 use super::timestamps::map_days;
 use super::{Arguments, Kernel, kernel};
-use crate::calendar::{date, first_of_month};
 use crate::pg::pg_sys;
 use crate::pg::types::POSTGRES_EPOCH_SECONDS;
+use crate::pg::types::calendar::{date, first_of_month};
 use orochi_encoding::Decimal;
 use orochi_kernels::batch::{Decimals, Values, double_word, each};
 

@@ -2,9 +2,9 @@
 
 use super::clock::{Clock, DAY, ZoneSource, midnight, ordinary, with_clock};
 use super::{Arguments, Kernel, kernel};
-use crate::calendar::{date, first_of_month};
 use crate::execution::expression::datums::owned_bytes;
 use crate::pg::pg_sys;
+use crate::pg::types::calendar::{date, first_of_month};
 use orochi_encoding::Physical;
 use orochi_kernels::batch::{Comparison, Values, double};
 

@@ -4,11 +4,11 @@ use super::clock::{Clock, DAY, HOUR, MINUTE, SECOND, ZoneSource, midnight, ordin
 use super::extract::Field;
 use super::math::checked;
 use super::{Arguments, Kernel, kernel};
-use crate::calendar::{date, first_of_month};
 use crate::execution::expression::bins;
 use crate::pg::catalog::BuiltinType;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::types::POSTGRES_EPOCH_SECONDS;
+use crate::pg::types::calendar::{date, first_of_month};
 use orochi_kernels::batch::{Comparison, Operand, Values, bounds, double, multiples_below};
 
 /// January 3, 2000.

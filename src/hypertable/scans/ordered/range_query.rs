@@ -2,17 +2,18 @@
 //!
 //! It is part of a statement that has been routed, checked and counted, so it bypasses the hooks around the planner and the executor.
 
+use crate::cluster::sys::privileges;
 use crate::columnar::rewrites;
 use crate::columnar::stripe::summaries;
 use crate::execution::{fetches, packed_scan, planning::note_scans};
 use crate::hypertable::scans::{self, Allowed};
 use crate::hypertable::span::Span;
+use crate::pg::compat;
 use crate::pg::executor::{ExecNode, Executor, Slot};
 use crate::pg::node::build::{Strategy, constant};
 use crate::pg::node::{Ref, bigint, construct, set};
 use crate::pg::pg_sys::ffi::pg_guard_ffi_boundary;
 use crate::pg::pg_sys::{self, LimitOption, Query};
-use crate::pg::{compat, statement};
 use std::ptr::null_mut;
 
 /// A copy of a plan's query for the first rows of a span.
@@ -41,7 +42,7 @@ pub fn run(query: Ref<Query>, outer: Executor, row: &mut dyn FnMut(Slot)) {
         summaries::forget_lists();
         (*plan).jitFlags = 0;
         pg_guard_ffi_boundary(|| packed_scan::planning::replace_scans(plan));
-        pg_guard_ffi_boundary(|| statement::waive_checked_privileges(plan));
+        pg_guard_ffi_boundary(|| privileges::waive_checked_privileges(plan));
         let (snapshot, receiver) = (pg_sys::GetActiveSnapshot(), pg_sys::None_Receiver);
         let running = pg_sys::CreateQueryDesc(plan, text, snapshot, null_mut(), receiver, parameters, null_mut(), 0);
         pg_sys::standard_ExecutorStart(running, 0);

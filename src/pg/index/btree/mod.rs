@@ -1,6 +1,5 @@
 //! PostgreSQL's B-trees: the order of their entries, their scan keys and their files.
 
-pub mod conditions;
 pub mod extra_pages;
 pub mod sort;
 
@@ -103,7 +102,7 @@ impl<'r> Btree<'r> {
         unsafe { self.form().indkey.values.as_slice(self.key_count()) }
     }
 
-    fn key_column(self, column: usize) -> KeyColumn {
+    pub fn key_column(self, column: usize) -> KeyColumn {
         assert!(column < self.key_count());
         // SAFETY: the relcache entry of an index has these arrays, with an element for each key column.
         unsafe {
@@ -120,7 +119,7 @@ impl<'r> Btree<'r> {
     }
 
     /// The comparison function of a key column, which lives as long as the index is open.
-    fn comparison(self, column: usize) -> *mut pg_sys::FmgrInfo {
+    pub fn comparison(self, column: usize) -> *mut pg_sys::FmgrInfo {
         // SAFETY: both callers have checked the column with `key_column`.
         unsafe { pg_sys::index_getprocinfo(self.0.raw(), column as i16 + 1, headers::BTORDER_PROC as u16) }
     }
@@ -130,7 +129,7 @@ impl<'r> Btree<'r> {
         self.compare_prefix(left, right, self.key_count())
     }
 
-    fn compare_prefix(self, left: &impl Entry, right: &impl Entry, columns: usize) -> Ordering {
+    pub fn compare_prefix(self, left: &impl Entry, right: &impl Entry, columns: usize) -> Ordering {
         let compare = |column| {
             let key = self.key_column(column);
             let (order, is_reversed) = match (left(column), right(column)) {
@@ -203,17 +202,17 @@ impl<'r> Btree<'r> {
     }
 }
 
-struct KeyColumn {
-    family: Oid,
-    input_type: Oid,
-    collation: Oid,
-    is_descending: bool,
-    nulls_first: bool,
+pub struct KeyColumn {
+    pub family: Oid,
+    pub input_type: Oid,
+    pub collation: Oid,
+    pub is_descending: bool,
+    pub nulls_first: bool,
 }
 
 /// # Safety
 /// `function` must be a three-way comparison of the values' types.
-unsafe fn call(function: *mut pg_sys::FmgrInfo, collation: Oid, left: Datum, right: Datum) -> Ordering {
+pub unsafe fn call(function: *mut pg_sys::FmgrInfo, collation: Oid, left: Datum, right: Datum) -> Ordering {
     // SAFETY: such a function takes these two arguments and returns an integer.
     (unsafe { pg_sys::FunctionCall2Coll(function, collation, left, right) }.value() as i32).cmp(&0)
 }

@@ -1,8 +1,8 @@
 //! For vectors and many arrays, Debezium sends an unchanged TOAST value as NULL. So a NULL that replaces a large value is ambiguous.
 
 use super::{Changes, Target, lookup};
-use crate::pg::executor::row_feed::Cell;
 use crate::pipelines::message::LoadError;
+use crate::pipelines::sys::row_feed::Cell;
 use std::collections::{BTreeMap, HashSet};
 
 /// PostgreSQL moves a row's largest values out of line first, so smaller ones are TOASTed only in very wide rows.

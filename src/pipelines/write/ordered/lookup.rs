@@ -2,9 +2,9 @@
 
 use super::super::statements::{join, list, source};
 use super::{Changes, Target};
-use crate::pg::executor::row_feed::Selection;
 use crate::pg::memory::ScratchContext;
 use crate::pg::{server, spi};
+use crate::pipelines::sys::row_feed::Selection;
 use std::collections::HashSet;
 
 /// Runs `body` while the text of a value does not depend on the owner's settings.

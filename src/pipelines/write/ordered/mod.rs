@@ -12,10 +12,10 @@ pub use ambiguous_null::OnAmbiguousNull;
 pub use truncate::OnTruncate;
 
 use super::{Changes, Target};
-use crate::pg::executor::row_feed::{Cell, Evaluator};
 use crate::pipelines::change_state::{Entries, KeyState, RowVersions, StreamState};
 use crate::pipelines::dead_letters;
 use crate::pipelines::message::{LoadError, NO_DATA};
+use crate::pipelines::sys::row_feed::{Cell, Evaluator};
 use ambiguous_null::{LARGE_BYTES, LargeValues};
 use key_change::KeyChanges;
 use orochi_formats::change::Version;

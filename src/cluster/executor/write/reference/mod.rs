@@ -11,9 +11,9 @@ pub mod row_finder;
 pub mod row_format;
 
 use super::target::Target;
+use crate::cluster::sys::{deparsed, privileges};
 use crate::cluster::transport;
 use crate::pg::error::OrochiError;
-use crate::pg::statement;
 use std::ffi::CString;
 
 /// The first key of the advisory lock. The second is a hash of the table's name, which is the same on all nodes.
@@ -26,8 +26,8 @@ pub fn lock(target: &Target) -> Result<(), OrochiError> {
         format!("SELECT pg_catalog.pg_advisory_xact_lock({LOCK_CLASS}, pg_catalog.hashtext($1::pg_catalog.text))");
     for node in target.nodes() {
         if node == target.map.me {
-            let lock = statement::Deparsed { text: &sql, check_as: statement::CheckAs::default() };
-            statement::execute_deparsed(lock, true, &name, None)?;
+            let lock = deparsed::Deparsed { text: &sql, check_as: privileges::CheckAs::default() };
+            deparsed::execute_deparsed(lock, true, &name, None)?;
         } else {
             transport::to(node)?.execute(&sql, &name)?;
         }

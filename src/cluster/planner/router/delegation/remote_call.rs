@@ -4,6 +4,8 @@ use crate::cluster::metadata::map::NodeId;
 use crate::cluster::participant::relay;
 use crate::cluster::planner::function_effects::session_use;
 use crate::cluster::planner::shippable;
+use crate::cluster::sys::deparsed::Deparsed;
+use crate::cluster::sys::privileges::CheckAs;
 use crate::cluster::transaction;
 use crate::cluster::transport::codec::{Decoder, Encoder};
 use crate::cluster::transport::{self, Link, Reply, Shape};
@@ -14,7 +16,6 @@ use crate::pg::fmgr::frame::Frame;
 use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::server::function_language;
-use crate::pg::statement::{CheckAs, Deparsed};
 use pgrx::pg_catalog::pg_proc::{PgProc, ProArgMode, ProKind};
 use std::rc::Rc;
 
