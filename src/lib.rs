@@ -16,7 +16,6 @@ mod monitor;
 mod objects;
 mod parquet;
 mod partitioning;
-mod pg;
 mod pipelines;
 mod planner;
 mod replication;
@@ -25,6 +24,8 @@ mod summaries;
 mod tiers;
 mod timescale;
 mod workers;
+
+use orochi_pg as pg;
 
 pgrx::pg_module_magic!(name, version);
 

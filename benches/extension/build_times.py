@@ -15,7 +15,7 @@ ROOT = Path(__file__).resolve().parents[2]
 BUDGET_MINUTES = {"crate": 20 / 60, "edit": 2, "demo": 30, "cold": 70, "warm": 35}
 ONE_TEST = ["scripts/test", "server", "tests/timeseries/test_functions.py", "-k", "test_sizes"]
 #: A change to the body of a function that most modules call.
-EXTENSION_EDIT = "src/pg/error/mod.rs", "an ERROR report returned", "an ERROR report has returned"
+EXTENSION_EDIT = "crates/pg/src/error/mod.rs", "an ERROR report returned", "an ERROR report has returned"
 CRATE_TEST = ["cargo", "test", "--package", "orochi-encoding", "search::"]
 CRATE_EDIT = "crates/encoding/src/search.rs", "step.saturating_mul(4)", "step.saturating_mul(2).saturating_mul(2)"
 

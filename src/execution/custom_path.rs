@@ -82,20 +82,33 @@ impl BatchPath {
     }
 }
 
-impl<T> Ref<BatchPath<T>> {
-    pub fn header(self) -> Ref<Path> {
+/// Methods of a path's handle.
+pub trait BatchPathRef<T>: Sized {
+    fn header(self) -> Ref<Path>;
+
+    /// Copies the target, rows, costs, order, parameterization and parallelism of another path.
+    fn imitate(self, model: Ref<Path>);
+
+    fn duplicate(self) -> Self
+    where
+        T: Payload;
+
+    fn allow_backward_scan(self);
+}
+
+impl<T> BatchPathRef<T> for Ref<BatchPath<T>> {
+    fn header(self) -> Ref<Path> {
         // SAFETY: the structure starts with a custom path, which starts with a path.
         unsafe { Ref::of(self.raw().cast()) }
     }
 
-    /// Copies the target, rows, costs, order, parameterization and parallelism of another path.
-    pub fn imitate(self, model: Ref<Path>) {
+    fn imitate(self, model: Ref<Path>) {
         let Path { type_, pathtype, parent, .. } = self.base.path;
         // SAFETY: the tags stay, and the pointers come from a well-formed path.
         unsafe { *self.header().raw() = Path { type_, pathtype, parent, ..*model } };
     }
 
-    pub fn duplicate(self) -> Self
+    fn duplicate(self) -> Self
     where
         T: Payload,
     {
@@ -103,7 +116,7 @@ impl<T> Ref<BatchPath<T>> {
         unsafe { Ref::alloc(*self) }
     }
 
-    pub fn allow_backward_scan(self) {
+    fn allow_backward_scan(self) {
         set!(self, base.flags = self.base.flags | pg_sys::CUSTOMPATH_SUPPORT_BACKWARD_SCAN);
     }
 }

@@ -8,7 +8,7 @@ use crate::columnar::stripe::{columns, summaries};
 use crate::execution::batch_path::{
     batch_cost, can_project, produces_batches, string_cost, unparameterized, vectorizable,
 };
-use crate::execution::custom_path::{PathType, Payload, PlanSource};
+use crate::execution::custom_path::{BatchPathRef, PathType, Payload, PlanSource};
 use crate::execution::expression::json_access::JsonAccess;
 use crate::execution::settings;
 use crate::pg::catalog::RelKind;

@@ -13,7 +13,9 @@ use crate::execution::batch_path::{
     any_source, can_project, driving_rel, output_of, produces_batches, string_cost, vectorizable,
 };
 use crate::execution::batch_source::reads_rows;
-use crate::execution::custom_path::{BatchPath, PathType, Payload, PlanSource, child_columns, set_scan_columns};
+use crate::execution::custom_path::{
+    BatchPath, BatchPathRef, PathType, Payload, PlanSource, child_columns, set_scan_columns,
+};
 use crate::execution::settings;
 use crate::pg::catalog::{BuiltinType, types};
 use crate::pg::error::{OrRaise, OrochiError};

@@ -7,7 +7,7 @@ use crate::execution::batch_path::{
     any_source, batch_cost, batch_source, can_project, have_kinds, output_of, produces_batches, repays_setup,
     string_cost, unparameterized, vectorizable,
 };
-use crate::execution::custom_path::{PathType, Payload, PlanSource, child_columns, set_scan_columns};
+use crate::execution::custom_path::{BatchPathRef, PathType, Payload, PlanSource, child_columns, set_scan_columns};
 use crate::execution::expression::{is_native_comparison, kind_of};
 use crate::execution::toast_cost::join_toast_cost;
 use crate::execution::vector_aggregate::key_type;

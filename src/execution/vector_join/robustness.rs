@@ -5,7 +5,7 @@
 
 use super::planning::JoinPlan;
 use crate::execution::batch_path::{batch_cost, produces_batches};
-use crate::execution::custom_path::BatchPath;
+use crate::execution::custom_path::{BatchPath, BatchPathRef};
 use crate::pg::memory::stack;
 use crate::pg::node::{PathView, Planner, PlannerRel, Ref, field, nodes};
 use crate::pg::pg_sys::{JoinPath, Path, RelOptInfo};

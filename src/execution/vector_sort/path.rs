@@ -3,7 +3,9 @@
 use super::node;
 use super::plan::SortPlan;
 use crate::execution::batch_path::{batch_cost, can_project, have_kinds, output_of, produces_batches, string_cost};
-use crate::execution::custom_path::{BatchPath, PathType, Payload, PlanSource, child_columns, set_scan_columns};
+use crate::execution::custom_path::{
+    BatchPath, BatchPathRef, PathType, Payload, PlanSource, child_columns, set_scan_columns,
+};
 use crate::execution::toast_cost::toast_cost;
 use crate::pg::node::{EntryKind, NodeList, NodeRef, Planner, PlannerRel, Ref, costs, field, nodes, set};
 use crate::pg::pg_sys::{CustomScan, Path};

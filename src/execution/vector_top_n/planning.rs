@@ -3,7 +3,7 @@
 use super::node;
 use super::plan::{self, SortColumn, TopNSpec};
 use crate::execution::batch_path::{batch_cost, batch_source, driving_rel, output_of, string_cost};
-use crate::execution::custom_path::{PathType, Payload, PlanSource, child_columns, set_scan_columns};
+use crate::execution::custom_path::{BatchPathRef, PathType, Payload, PlanSource, child_columns, set_scan_columns};
 use crate::execution::expression::kind_of;
 use crate::execution::vector_sort::keys::{KeyPlan, default_equality, default_operators};
 use crate::execution::vector_sort::path::unsorted;

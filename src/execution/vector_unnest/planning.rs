@@ -5,7 +5,7 @@ use super::node;
 use crate::execution::batch_path::{
     any_source, batch_cost, batch_source, can_project, have_kinds, string_cost, vectorizable,
 };
-use crate::execution::custom_path::{PathType, Payload, PlanSource, child_columns, set_scan_columns};
+use crate::execution::custom_path::{BatchPathRef, PathType, Payload, PlanSource, child_columns, set_scan_columns};
 use crate::execution::expression::kind_of;
 use crate::execution::settings;
 use crate::execution::toast_cost::toast_cost;

@@ -9,6 +9,7 @@ use super::function::{Function, calls, integer};
 use super::ranking::Rank;
 use super::{compile, node};
 use crate::execution::batch_path::have_kinds;
+use crate::execution::custom_path::BatchPathRef;
 use crate::execution::explain_fallback::COSTS_MORE;
 use crate::execution::vector_sort::keys::KeyPlan;
 use crate::execution::vector_sort::path::{self, OperatorPlan, gather, input_cost, inputs, offer};

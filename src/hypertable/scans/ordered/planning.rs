@@ -3,7 +3,7 @@
 use super::node;
 use super::plan::{Plan, domain, expected_span};
 use crate::cluster::metadata::part;
-use crate::execution::custom_path::{PathType, Payload, PlanSource};
+use crate::execution::custom_path::{BatchPathRef, PathType, Payload, PlanSource};
 use crate::hypertable::definition::{Definition, TimeColumn};
 use crate::hypertable::scans::{self, Allowed};
 use crate::hypertable::span::Span;

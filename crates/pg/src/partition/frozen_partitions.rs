@@ -1,0 +1,54 @@
+//! Reuses one partition descriptor while attaching several non-overlapping partitions. PostgreSQL would rebuild it
+//! twice for each.
+
+use crate::catalog::invalidation::Listener;
+use crate::pg_sys::{self, Oid};
+use crate::{LockMode, OpenRel, Rel};
+use std::cell::Cell;
+
+thread_local! {
+    /// The table, the descriptor that it keeps, and the transaction.
+    static FROZEN: Cell<Option<(pg_sys::Relation, pg_sys::PartitionDesc, pg_sys::TransactionId)>> = const { Cell::new(None) };
+}
+
+/// Until it is dropped this process sees a table with the partitions that it had at first.
+pub struct FrozenPartitions(OpenRel);
+
+impl FrozenPartitions {
+    /// The table must be locked against others who attach or detach, and no statement read it meanwhile. `None` if another table is frozen.
+    pub fn new(table: Rel) -> Option<Self> {
+        static LISTENER: Listener = Listener::new(on_invalidation);
+        LISTENER.start();
+        if FROZEN.get().is_some() {
+            return None;
+        }
+        // Descriptors are kept for as long as the table is open.
+        let open = OpenRel::table(table.oid(), LockMode::NoLock);
+        let table = open.rel().raw();
+        // SAFETY: the table is open and partitioned, in a transaction that is about to write.
+        FROZEN.set(Some(unsafe {
+            (table, pg_sys::RelationGetPartitionDesc(table, false), pg_sys::GetTopTransactionId())
+        }));
+        Some(Self(open))
+    }
+}
+
+impl Drop for FrozenPartitions {
+    fn drop(&mut self) {
+        FROZEN.set(None);
+        // SAFETY: the table is open; PostgreSQL makes a descriptor when it next needs one.
+        unsafe { (*self.0.rel().raw()).rd_partdesc = std::ptr::null_mut() };
+    }
+}
+
+/// Called after the entry of the relation cache has been rebuilt. Not guarded: it raises nothing.
+fn on_invalidation(_relation: Oid) {
+    let Some((table, descriptor, transaction)) = FROZEN.get() else { return };
+    // SAFETY: the table is open while that transaction runs, so its entry and the descriptor are where they were.
+    unsafe {
+        // A terminated process exits without unwinding, and may start another transaction.
+        if pg_sys::IsTransactionState() && pg_sys::GetTopTransactionIdIfAny() == transaction {
+            (*table).rd_partdesc = descriptor;
+        }
+    }
+}

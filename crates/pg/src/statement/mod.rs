@@ -1,0 +1,42 @@
+//! Executes statements and their parts.
+//!
+//! - [`analysis`]: name resolution. [`privileges`]: privileges and row security. [`prepared`]: the plan cache.
+//! - [`supplied_columns`]: what constraint violations may show. [`text_query`]: execution with text results.
+//! - [`rules`]: keeps rules from being applied twice.
+//! - [`triggers`], [`trigger_call`], [`transition_tables`], [`result_relation`]: triggers.
+//! - [`query_desc`]: a starting query. [`subquery`], [`standalone`]: execution outside a plan. [`cursor`]: WHERE CURRENT OF.
+
+pub mod cursor;
+pub mod query_desc;
+pub mod result_relation;
+pub mod standalone;
+pub mod subquery;
+pub mod supplied_columns;
+pub mod transition_tables;
+pub mod trigger_call;
+pub mod triggers;
+
+use crate::pg_sys;
+use std::ffi::{CStr, c_char, c_int};
+
+/// The `stmt_location` of a deparsed statement. PostgreSQL treats it as unknown and copies it to the plan; no SQL text can produce it.
+pub const DEPARSED: c_int = -2;
+
+/// Whether the `Query` or `PlannedStmt` with this `stmt_location` is a deparsed statement of a coordinator. For the `location` of a function
+/// call: whether it stands in the text of one, and not in a policy, view or inlined function.
+pub fn is_deparsed(stmt_location: c_int) -> bool {
+    stmt_location == DEPARSED
+}
+
+/// A statement's part of a query string.
+///
+/// # Safety
+/// `text` must be terminated.
+pub unsafe fn own_text(statement: &pg_sys::PlannedStmt, text: *const c_char) -> String {
+    // SAFETY: `text` is terminated, and the statement's offsets are clamped to its length.
+    let whole = unsafe { CStr::from_ptr(text) }.to_bytes();
+    let start = usize::try_from(statement.stmt_location).unwrap_or(0).min(whole.len());
+    let length = usize::try_from(statement.stmt_len).ok().filter(|length| *length > 0);
+    let end = length.map_or(whole.len(), |length| (start + length).min(whole.len()));
+    String::from_utf8_lossy(&whole[start..end]).into_owned()
+}

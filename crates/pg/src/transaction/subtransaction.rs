@@ -1,0 +1,85 @@
+//! Runs code in a subtransaction and catches its errors.
+
+use crate::error::{Failure, capture};
+use crate::pg_sys;
+use pgrx::prelude::*;
+use std::ffi::c_int;
+
+/// Runs `body` in a subtransaction that is rolled back on ERROR. Cancellation and termination are rethrown.
+pub fn attempt<R>(body: impl FnOnce() -> R) -> Result<R, Failure> {
+    run(body, true, is_no_interrupt)
+}
+
+/// Like [`attempt`], but catches only one SQLSTATE.
+pub fn catch<R>(sqlstate: PgSqlErrorCode, body: impl FnOnce() -> R) -> Option<R> {
+    run(body, true, |found| found == sqlstate).ok()
+}
+
+/// Like [`catch`], for several SQLSTATEs.
+pub fn catch_any<R>(sqlstates: &[PgSqlErrorCode], body: impl FnOnce() -> R) -> Result<R, Failure> {
+    run(body, true, |found| sqlstates.contains(&found))
+}
+
+/// Runs a read-only `body` in a subtransaction that is rolled back, to release its locks. Errors are rethrown.
+pub fn releasing_locks<R>(body: impl FnOnce() -> R) -> R {
+    run(body, false, |_| false).unwrap_or_else(|failure| failure.raise_as("a subtransaction failed".into()))
+}
+
+/// Rethrows an error of `body` after rolling it back, so that whoever catches it can continue the transaction.
+pub fn atomically<R>(body: impl FnOnce() -> R) -> R {
+    run(body, true, |_| false).unwrap_or_else(|failure| failure.raise_as("a subtransaction failed".into()))
+}
+
+/// The `lock_timeout` of a probe.
+const PROBE_LOCK_TIMEOUT_MS: c_int = 20;
+
+/// Runs a read-only `body` in a subtransaction that is always rolled back, to release its locks. A lock wait fails with
+/// an error that [`is_locked`] recognizes.
+pub fn probe<R>(body: impl FnOnce() -> R) -> Result<R, Failure> {
+    // SAFETY: only the main thread uses the setting, which is restored below.
+    let before = unsafe { std::ptr::replace(&raw mut pg_sys::LockTimeout, PROBE_LOCK_TIMEOUT_MS) };
+    let result = capture::catch(|| run(body, false, is_no_interrupt));
+    // SAFETY: only the main thread uses the setting.
+    unsafe { pg_sys::LockTimeout = before };
+    result.unwrap_or_else(|caught| caught.rethrow())
+}
+
+/// Whether a probe failed on a lock.
+pub fn is_locked(failure: &Failure) -> bool {
+    failure.sqlstate == PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE
+}
+
+fn run<R>(body: impl FnOnce() -> R, keep: bool, catches: impl Fn(PgSqlErrorCode) -> bool) -> Result<R, Failure> {
+    // SAFETY: a transaction is running. The memory context and resource owner are restored below.
+    let (memory, owner) = unsafe {
+        let before = (pg_sys::CurrentMemoryContext, pg_sys::CurrentResourceOwner);
+        pg_sys::BeginInternalSubTransaction(std::ptr::null());
+        pg_sys::MemoryContextSwitchTo(before.0);
+        before
+    };
+    let result = capture::catch(|| {
+        let value = body();
+        if keep {
+            // SAFETY: ends the subtransaction begun above. If a callback fails, as for an unreachable node, it stays open.
+            unsafe { pg_sys::ReleaseCurrentSubTransaction() };
+        }
+        value
+    });
+    // SAFETY: ends the subtransaction begun above.
+    unsafe {
+        if !keep || result.is_err() {
+            pg_sys::RollbackAndReleaseCurrentSubTransaction();
+        }
+        pg_sys::MemoryContextSwitchTo(memory);
+        pg_sys::CurrentResourceOwner = owner;
+    }
+    // A rethrown error may be caught by a caller, so this subtransaction must end first.
+    result.map_err(|caught| {
+        let failure = caught.failure();
+        if catches(failure.sqlstate) { failure } else { caught.rethrow() }
+    })
+}
+
+fn is_no_interrupt(sqlstate: PgSqlErrorCode) -> bool {
+    ![PgSqlErrorCode::ERRCODE_QUERY_CANCELED, PgSqlErrorCode::ERRCODE_ADMIN_SHUTDOWN].contains(&sqlstate)
+}
