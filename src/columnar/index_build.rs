@@ -7,7 +7,7 @@ use super::read::cursor::{All, Cursor, Plan, Sequential, Unit, Units};
 use super::read::lookup;
 use super::read::reader::RowReader;
 use super::read::scan::Shared;
-use super::store::key::{Item, KeyRange, MAX_BLOCKS, RowNumber};
+use super::store::key::{Item, KeyRange, MAX_BLOCKS, RowNumber, ranges};
 use super::store::slot::OwnedColumnarSlot;
 use super::store::tombstones::TombstoneSet;
 use super::store::{Store, Stored, metapage, row, tid};
@@ -178,7 +178,7 @@ fn everything(
                 let gone = (marked == DeletedRows::StillVisible).then_some(horizon);
                 stripe_rows(store, sink, plan.describe(index), gone)?;
             }
-            Some(Unit::Rows(first, last)) => row_store(store, sink, horizon, KeyRange::rows(first, last))?,
+            Some(Unit::Rows(first, last)) => row_store(store, sink, horizon, ranges::rows(first, last))?,
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::read::{last_found, lookup, snapshot_stripes};
 use super::store::bulk_tombstone::{self, Successor};
-use super::store::key::{Item, KeyRange, RowNumber};
+use super::store::key::{Item, KeyRange, RowNumber, ranges};
 use super::store::span_lock::SpanLock;
 use super::store::{Probe, Store, Stored, row, tombstones};
 use super::stripe::tombstone_cache;
@@ -101,7 +101,7 @@ impl Holders {
 /// The lock tuple that the tombstone's transaction deleted or updated, if any. It may be newer than the first scan of
 /// lock tuples, and in any position among swept ones.
 fn deleted_with(store: &Store, row: RowNumber, xid: Xid) -> Option<Tid> {
-    let mut items = Probe::new(store, [KeyRange::lock_tuples(row, row)], Snap::any());
+    let mut items = Probe::new(store, [ranges::lock_tuples(row, row)], Snap::any());
     std::iter::from_fn(|| items.next_any())
         .filter(|stored| stored.pinned.view().update_xid() == xid)
         .map(|stored| (stored.pinned.tid(), stored.pinned.view().next_version()))

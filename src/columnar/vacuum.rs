@@ -5,7 +5,7 @@ use super::read::finder::Finder;
 use super::read::lookup::{self, PendingRows};
 use super::read::snapshot_stripes::PageRows;
 use super::store::bulk_tombstone::rows_of_word;
-use super::store::key::{Item, KeyRange, RowNumber, block_start};
+use super::store::key::{Item, RowNumber, block_start, ranges};
 use super::store::row_set::RowSet;
 use super::store::{Store, metapage, tid, tombstones};
 use super::stripe::blob::ReadError;
@@ -131,7 +131,7 @@ impl Rows {
         });
         rows.live = rows.live.saturating_sub(dead);
         let now = LatestMvcc::take();
-        store.for_each_visible(KeyRange::rows(RowNumber(0), last), now.snap(), |seen| {
+        store.for_each_visible(ranges::rows(RowNumber(0), last), now.snap(), |seen| {
             rows.live += u64::from(matches!(seen.item, Item::Row { part: 0, .. }));
         });
         if !matches!(horizon, Horizon::Oldest(oldest) if oldest == Xid::next_unassigned()) {
@@ -144,7 +144,7 @@ impl Rows {
 /// Counts the recently dead rows of the row store. Moved rows are live, so without `in_stripes` only updated rows count.
 fn kept_in_row_store(store: &Store, horizon: Horizon, last: RowNumber, in_stripes: Option<&RowSet>) -> u64 {
     let mut kept = 0;
-    let mut items = store.scan(KeyRange::rows(RowNumber(0), last), Snap::any());
+    let mut items = store.scan(ranges::rows(RowNumber(0), last), Snap::any());
     while let Some(mut stored) = items.next_any() {
         check_for_interrupts();
         if let Item::Row { row, part: 0 } = stored.item

@@ -1,7 +1,7 @@
 //! Compares the storage index with a survey of the storage relation.
 
 use super::survey::{self, Survey, tolerating_damage};
-use crate::columnar::store::key::{Key, KeyRange};
+use crate::columnar::store::key::{Key, KeyRange, ranges};
 use crate::columnar::store::{Store, damage};
 use crate::pg::access::tid::Tid;
 use crate::pg::error::OrRaise;
@@ -39,7 +39,7 @@ fn compare(store: &Store, survey: &Survey, snapshot: Snap) -> Vec<String> {
     }
     for (blob, found) in &survey.blobs {
         let indexed: BTreeSet<_> =
-            store.tids(KeyRange::pieces(*blob, 0, i32::MAX as u32)).or_raise().into_iter().map(Tid::parts).collect();
+            store.tids(ranges::pieces(*blob, 0, i32::MAX as u32)).or_raise().into_iter().map(Tid::parts).collect();
         if !found.pieces.values().all(|tid| indexed.contains(&tid.parts())) {
             problems.push(format!("the storage index lacks entries of blob {blob}"));
         }

@@ -2,7 +2,7 @@
 
 use super::builder;
 use crate::columnar::settings;
-use crate::columnar::store::key::{Item, Key, KeyRange, RowNumber, SPARSE_SPAN};
+use crate::columnar::store::key::{Item, Key, RowNumber, SPARSE_SPAN, ranges};
 use crate::columnar::store::slot::OwnedColumnarSlot;
 use crate::columnar::store::{Store, Stored, activity, metapage, row};
 use crate::columnar::stripe::blob;
@@ -56,7 +56,7 @@ pub fn collect(store: &Store, from: u32, end: u32, limit: usize, snapshot: Snap)
     let mut batch = Batch { builder: builder(store.table())?, taken: Vec::new(), next_block: None };
     // SAFETY: the slot is read only after it has taken ownership of a row of this table.
     let (slot, mut failed) = (unsafe { OwnedColumnarSlot::new(store) }, None);
-    store.visit_while(KeyRange::blocks(from, end), snapshot, |seen| {
+    store.visit_while(ranges::blocks(from, end), snapshot, |seen| {
         let Item::Row { row, part: 0 } = seen.item else { return true };
         let spans = batch.taken.first().map_or(0, |first| row.block() - first.row.block());
         let full = batch.taken.len() >= limit || batch.builder.should_flush(row_limit);

@@ -2,7 +2,7 @@
 //! only other sessions.
 
 use super::{Effort, open, progress, resume, set_progress};
-use crate::columnar::store::key::{KeyRange, block_start};
+use crate::columnar::store::key::{block_start, ranges};
 use crate::columnar::store::{Store, metapage};
 use crate::columnar::write::options::Options;
 use crate::columnar::write::reservation;
@@ -46,7 +46,7 @@ fn claim_part(store: &Store, parts: u32, mut next_part: impl FnMut() -> i64) -> 
     loop {
         let part = u32::try_from(next_part()).ok().filter(|part| *part < parts)?;
         if occupied < Some(part) {
-            let rest = KeyRange::rows_from(block_start(part * length));
+            let rest = ranges::rows_from(block_start(part * length));
             occupied = Some(store.scan(rest, Snap::latest()).next_any()?.key.id / length);
         }
         if occupied == Some(part) {

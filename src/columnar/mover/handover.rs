@@ -1,7 +1,7 @@
 //! Hands cold stripes over to a table on another server. Their vectors stay in the object store, and their rows keep their numbers.
 
 use super::rewrite::{command, describe};
-use crate::columnar::store::key::{Item, KeyRange, RowNumber};
+use crate::columnar::store::key::{Item, RowNumber, ranges};
 use crate::columnar::store::tombstones::TombstoneSet;
 use crate::columnar::store::{Store, metapage, tid};
 use crate::columnar::stripe::{self, StripeDescriptor, blob};
@@ -77,7 +77,7 @@ pub fn other_rows(
         let open = stripe::open_described(store, described)?;
         open.each_row(store, |row, at| if open.is_deleted(store, at)? { Ok(()) } else { add(row) })?;
     }
-    let mut items = store.scan(KeyRange::blocks(0, metapage::next_block(store.table())), snapshot);
+    let mut items = store.scan(ranges::blocks(0, metapage::next_block(store.table())), snapshot);
     while let Some(item) = items.next_visible().map(|stored| stored.item) {
         if let Item::Row { row, part: 0 } = item {
             add(row)?;

@@ -2,7 +2,7 @@
 
 use super::Effort;
 use super::rewrite::{command, fresh_snapshot};
-use crate::columnar::store::key::{Item, KeyRange, RowNumber, block_start};
+use crate::columnar::store::key::{Item, RowNumber, block_start, ranges};
 use crate::columnar::store::{Store, activity, metapage};
 use crate::columnar::stripe;
 use crate::pg::access::heap;
@@ -20,7 +20,7 @@ pub fn sweep(store: &Store, effort: Effort) -> Result<bool, OrochiError> {
     let snapshot = fresh_snapshot();
     let mut unused = Vec::new();
     let numbers_end = block_start(metapage::next_block(store.table()));
-    let mut items = store.scan(KeyRange::lock_tuples(RowNumber(0), numbers_end), Snap::latest());
+    let mut items = store.scan(ranges::lock_tuples(RowNumber(0), numbers_end), Snap::latest());
     while unused.len() < BATCH
         && let Some(stored) = items.next_visible()
     {

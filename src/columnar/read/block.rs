@@ -3,7 +3,7 @@
 use super::cold_sample::ColdSample;
 use super::occupied::OccupiedBlocks;
 use super::reader::RowReader;
-use crate::columnar::store::key::{KeyRange, MAX_BLOCKS, ROWS_PER_BLOCK, RowNumber, block_start};
+use crate::columnar::store::key::{MAX_BLOCKS, ROWS_PER_BLOCK, RowNumber, block_start, ranges};
 use crate::columnar::store::slot::ColumnarSlot;
 use crate::columnar::store::tombstones::TombstoneSet;
 use crate::columnar::store::{Store, row};
@@ -76,12 +76,12 @@ impl BlockRows {
         if self.readers.len() > 4 {
             self.readers.clear();
         }
-        let rows = row::list(store, KeyRange::blocks(block, block), snapshot);
+        let rows = row::list(store, ranges::blocks(block, block), snapshot);
         self.rows.extend(rows.into_iter().map(|(row, at)| (row, RowLocation::Row(at))));
         let metadata = snapshot.for_metadata();
         let (first, last) = (block_start(block), RowNumber(block_start(block + 1).0 - 1));
         let mut found = Vec::new();
-        for range in KeyRange::stripes_covering(block) {
+        for range in ranges::stripes_covering(block) {
             let mut items = store.scan(range, metadata);
             while let Some(stored) = items.next_visible() {
                 let meta = stripe::parse_meta(store, &stored)?;

@@ -7,7 +7,7 @@ mod slices;
 
 use super::reader::{JsonField, RowReader};
 use crate::columnar::store::bulk_tombstone::rows_of_word;
-use crate::columnar::store::key::{Item, KeyRange, ROWS_PER_BLOCK, RowNumber};
+use crate::columnar::store::key::{Item, KeyRange, ROWS_PER_BLOCK, RowNumber, ranges};
 use crate::columnar::store::slot::ColumnarSlot;
 use crate::columnar::store::tombstones::{self, TombstoneSet};
 use crate::columnar::store::{Store, metapage, row};
@@ -581,7 +581,7 @@ struct RowsCursor {
 
 impl RowsCursor {
     fn new(first: RowNumber, last: RowNumber) -> Self {
-        Self { range: KeyRange::rows(first, last), rows: None, index: 0 }
+        Self { range: ranges::rows(first, last), rows: None, index: 0 }
     }
 
     /// Advances, and returns the row's number and storage TID.

@@ -2,7 +2,7 @@
 
 use super::snapshot_stripes::{ListLookup, SnapshotStripes};
 use super::superseded;
-use crate::columnar::store::key::{Item, KeyRange, RowNumber, block_start};
+use crate::columnar::store::key::{Item, KeyRange, RowNumber, block_start, ranges};
 use crate::columnar::store::{Store, Stored, activity, metapage, row, tombstones};
 use crate::columnar::stripe::{self, OpenStripe};
 use crate::columnar::write::write_buffer;
@@ -190,7 +190,7 @@ fn find_in_progress(store: &Store, row: RowNumber) -> Option<(Found, Option<Xid>
 
 /// Stripes and reservations whose interval has the row, committed or in progress, each with its inserter if that is in progress.
 fn dirty_stripes(store: &Store, row: RowNumber) -> Vec<(StripeMeta, Option<Xid>)> {
-    let mut found = all_dirty_stripes(store, KeyRange::stripes_covering(row.block()));
+    let mut found = all_dirty_stripes(store, ranges::stripes_covering(row.block()));
     found.retain(|(meta, _)| meta.contains(row.0));
     found
 }
@@ -230,7 +230,7 @@ impl PendingRows {
 
 /// Intervals of the stripes and reservations of transactions in progress. `next_block` is where the row numbers end.
 fn intervals_in_progress(store: &Store, next_block: u32) -> Vec<RangeInclusive<u64>> {
-    let dirty = all_dirty_stripes(store, KeyRange::all_stripes(next_block)).into_iter();
+    let dirty = all_dirty_stripes(store, ranges::all_stripes(next_block)).into_iter();
     dirty.filter(|(_, inserter)| inserter.is_some()).map(|(meta, _)| meta.first_row..=meta.last_row).collect()
 }
 

@@ -1,7 +1,7 @@
 //! The virtual blocks that have rows. Row numbers are never reused, so most blocks of an old table can be empty.
 
 use crate::columnar::store::Store;
-use crate::columnar::store::key::{Item, KeyRange, RowNumber};
+use crate::columnar::store::key::{Item, RowNumber, ranges};
 use crate::columnar::store::tombstones::TombstoneSet;
 use crate::columnar::stripe::{self, StripeDescriptor};
 use crate::pg::check_for_interrupts;
@@ -24,7 +24,7 @@ impl OccupiedBlocks {
     /// Reads the row store, the tombstones, and the row numbers of sparse stripes.
     pub fn read(store: &Store, snapshot: Snap) -> Result<Self, OrochiError> {
         let mut found = Self::default();
-        store.for_each_visible(KeyRange::rows_from(RowNumber(0)), snapshot, |seen| {
+        store.for_each_visible(ranges::rows_from(RowNumber(0)), snapshot, |seen| {
             if let Item::Row { row, part: 0 } = seen.item {
                 found.rows += 1;
                 add_block(&mut found.runs, row.block());

@@ -4,7 +4,7 @@
 //! retain. The set of stripes visible to a snapshot never changes, so an index scan lists it once.
 
 use super::lookup::{self, PendingRows};
-use crate::columnar::store::key::{KeyRange, RowNumber};
+use crate::columnar::store::key::{RowNumber, ranges};
 use crate::columnar::store::tombstones::{self, TombstoneSet};
 use crate::columnar::store::{Probe, Store, metapage};
 use crate::columnar::stripe::{self, OpenStripe, StripeDescriptor, tombstone_cache};
@@ -148,7 +148,7 @@ impl SnapshotStripes {
     /// Searches the recently used stripes, which saves a row store lookup.
     fn find_in_recent(store: &Store, row: RowNumber, snapshot: Snap) -> Result<ListLookup, OrochiError> {
         let Some((stripe, at)) = stripe::search_recent(store, row, snapshot)? else { return Ok(ListLookup::Unknown) };
-        let mut items = Probe::new(store, KeyRange::tombstones(row, row), snapshot);
+        let mut items = Probe::new(store, ranges::tombstones(row, row), snapshot);
         let is_dead =
             std::iter::from_fn(|| items.next_any()).any(|it| it.visible() && tombstones::is_on(store, &it, row));
         Ok(if is_dead { ListLookup::Dead } else { ListLookup::At(stripe, at) })

@@ -3,7 +3,7 @@
 //! Every version of a frequently updated row keeps its index entries while any snapshot may see it, and each statement
 //! visits them all.
 
-use crate::columnar::store::key::{Item, KeyRange, RowNumber};
+use crate::columnar::store::key::{Item, RowNumber, ranges};
 use crate::columnar::store::{Probe, Store, Stored};
 use crate::pg::Rel;
 use crate::pg::access::relation::FileId;
@@ -41,7 +41,7 @@ pub fn record(store: &Store, row: RowNumber, stored: &Stored) {
         && row.offset() % 32 == 2
         && CACHE.with_borrow(|k| k.versions.contains_key(&before))
     {
-        let mut rest = Probe::new(store, [KeyRange::blocks(row.block(), row.block())], Snap::any());
+        let mut rest = Probe::new(store, [ranges::blocks(row.block(), row.block())], Snap::any());
         while let Some(stored) = rest.next_any() {
             if let Item::Row { row, part: 0 } = stored.item {
                 cache_version(store, row, &stored);

@@ -4,7 +4,7 @@
 //! another key, proves that a page was lost.
 
 use super::Store;
-use super::key::{Key, KeyRange};
+use super::key::{Key, KeyRange, ranges};
 use crate::monitor::read_failures::ReadFailures;
 use crate::pg::access::keyscan::contains;
 use crate::pg::access::page::Page;
@@ -41,8 +41,8 @@ pub fn is_dangling(store: &Store, range: &KeyRange, tid: Tid) -> bool {
 #[cold]
 pub fn verify_entry(store: &Store, range: &KeyRange, tid: Tid) {
     let kind = match () {
-        () if range.is_of_stripes() => "a stripe descriptor",
-        () if range.is_of_tombstones() => "a tombstone",
+        () if ranges::is_of_stripes(range) => "a stripe descriptor",
+        () if ranges::is_of_tombstones(range) => "a tombstone",
         () => return,
     };
     // The second round rules out that VACUUM has freed the TID and a writer has reused it.

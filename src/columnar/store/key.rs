@@ -1,5 +1,7 @@
 //! Row numbers and the keys under which a table's storage relation keeps its tuples (docs/internals/storage.md).
 
+pub mod ranges;
+
 use crate::pg::access::keyscan::SIGNED;
 pub use crate::pg::access::keyscan::{Key, KeyRange};
 
@@ -162,79 +164,6 @@ fn stripe_key(base: u32, first_block: u32, stripe: u32) -> Key {
     Key { id: base | first_block, seq: stripe as i32 }
 }
 
-impl KeyRange {
-    /// Parts of one row.
-    pub fn row(row: RowNumber) -> Self {
-        Self::rows(row, row)
-    }
-
-    /// Rows of the numbers `first..=last`.
-    pub fn rows(first: RowNumber, last: RowNumber) -> Self {
-        Self { from: row_key(first, 0), to: row_key(last, MAX_PARTS - 1) }
-    }
-
-    /// Rows from a number on.
-    pub fn rows_from(first: RowNumber) -> Self {
-        Self { from: row_key(first, 0), to: Key { id: MAX_BLOCKS - 1, seq: i32::MAX } }
-    }
-
-    /// Rows of the blocks `first..=last`.
-    pub fn blocks(first: u32, last: u32) -> Self {
-        Self { from: Key { id: first, seq: 0 }, to: Key { id: last, seq: i32::MAX } }
-    }
-
-    /// Lock tuples of the row numbers `first..=last`.
-    pub fn lock_tuples(first: RowNumber, last: RowNumber) -> Self {
-        Self { from: stripe_row_key(LOCK_BASE, first), to: stripe_row_key(LOCK_BASE, last) }
-    }
-
-    /// All tombstones that may be on the row numbers `first..=last`, each in one of the ranges. Bulk tombstones of other rows may be among them.
-    pub fn tombstones(first: RowNumber, last: RowNumber) -> [Self; 2] {
-        let single = Self { from: stripe_row_key(TOMBSTONE_BASE, first), to: stripe_row_key(TOMBSTONE_BASE, last) };
-        let from = bulk_key(Span::of(first).first()).max(Key { id: single.to.id, seq: BULK });
-        [single, Self { from, to: bulk_key(Span::of(last).last()) }]
-    }
-
-    /// Whether it is the second range of [`Self::tombstones`].
-    #[inline]
-    pub fn is_of_bulk_tombstones(&self) -> bool {
-        self.is_of_tombstones() && self.from.seq >= BULK
-    }
-
-    /// Whether it is a range of stripe descriptors.
-    pub fn is_of_stripes(&self) -> bool {
-        self.from.id >= WIDE_BASE && self.from.seq >= 0
-    }
-
-    pub fn is_of_tombstones(&self) -> bool {
-        (TOMBSTONE_BASE..WIDE_BASE).contains(&self.from.id)
-    }
-
-    /// Pieces `first..=last` of a blob.
-    pub fn pieces(blob: u32, first: u32, last: u32) -> Self {
-        Self { from: Item::Blob { blob, piece: first }.key(), to: Item::Blob { blob, piece: last }.key() }
-    }
-
-    /// All stripe descriptors below `next_block`. Blob ids count down from the top of the same space, so the ranges must end there.
-    pub fn all_stripes(next_block: u32) -> [Self; 3] {
-        // Without blocks there are no stripes, and during TRUNCATE the index still belongs to the old file. An empty
-        // range is never searched.
-        [DENSE_BASE, WIDE_BASE, SPARSE_BASE].map(|base| Self {
-            from: Key { id: base, seq: if next_block == 0 { i32::MAX } else { 0 } },
-            to: Key { id: base | next_block.min(MAX_BLOCKS - 1), seq: if next_block == 0 { 0 } else { i32::MAX } },
-        })
-    }
-
-    /// The stripe tuples that could cover `block`.
-    pub fn stripes_covering(block: u32) -> [Self; 3] {
-        let range = |base: u32, span: u32| Self {
-            from: Key { id: base | block.saturating_sub(span - 1), seq: 0 },
-            to: Key { id: base | block, seq: i32::MAX },
-        };
-        [range(DENSE_BASE, DENSE_SPAN), range(WIDE_BASE, WIDE_SPAN), range(SPARSE_BASE, SPARSE_SPAN)]
-    }
-}
-
 #[cfg(test)]
 mod unit {
     use super::*;
@@ -257,11 +186,11 @@ mod unit {
             }
             let holds = |range: &KeyRange, item: Item| range.from <= item.key() && item.key() <= range.to;
             let (parts, lock_tuples, [tombstones, bulk]) =
-                (KeyRange::row(row), KeyRange::lock_tuples(row, row), KeyRange::tombstones(row, row));
+                (ranges::row(row), ranges::lock_tuples(row, row), ranges::tombstones(row, row));
             assert!([0, MAX_PARTS - 1].into_iter().all(|part| holds(&parts, Item::Row { row, part })));
             assert!(holds(&lock_tuples, Item::LockTuple(row)) && holds(&tombstones, Item::Tombstone(row)));
             assert_eq!(
-                [parts, lock_tuples, tombstones, bulk].map(|it| it.is_of_bulk_tombstones()),
+                [parts, lock_tuples, tombstones, bulk].map(|it| ranges::is_of_bulk_tombstones(&it)),
                 [false, false, false, true]
             );
             let span = Span::of(row);
@@ -271,14 +200,14 @@ mod unit {
 
     #[test]
     fn adjacent_keys_do_not_overlap() {
-        let range = KeyRange::row(RowNumber(5));
-        assert!(KeyRange::row(RowNumber(4)).to < range.from);
-        assert!(range.to < KeyRange::row(RowNumber(6)).from);
+        let range = ranges::row(RowNumber(5));
+        assert!(ranges::row(RowNumber(4)).to < range.from);
+        assert!(range.to < ranges::row(RowNumber(6)).from);
         // Of one offset and the next, of one block and the next, and where the next `chunk_id` begins.
         for row in [5, ROWS_PER_BLOCK - 1, ROWS_PER_BLOCK * u64::from(BLOCKS_PER_ID) - 1].map(RowNumber) {
             let next = RowNumber(row.0 + 1);
-            assert!(KeyRange::lock_tuples(row, row).to < KeyRange::lock_tuples(next, next).from);
-            assert!(KeyRange::tombstones(row, row)[0].to < KeyRange::tombstones(next, next)[0].from);
+            assert!(ranges::lock_tuples(row, row).to < ranges::lock_tuples(next, next).from);
+            assert!(ranges::tombstones(row, row)[0].to < ranges::tombstones(next, next)[0].from);
         }
     }
 
@@ -286,9 +215,9 @@ mod unit {
     fn spaces_do_not_mix() {
         let last = RowNumber(u64::from(MAX_BLOCKS) * ROWS_PER_BLOCK - 1);
         let (lock_tuples, [tombstones, bulk]) =
-            (KeyRange::lock_tuples(RowNumber(0), last), KeyRange::tombstones(RowNumber(0), last));
-        assert!(KeyRange::row(last).to < lock_tuples.from && lock_tuples.to < tombstones.from);
-        assert!(tombstones.to < bulk.from && bulk.to < KeyRange::stripes_covering(0)[1].from);
+            (ranges::lock_tuples(RowNumber(0), last), ranges::tombstones(RowNumber(0), last));
+        assert!(ranges::row(last).to < lock_tuples.from && lock_tuples.to < tombstones.from);
+        assert!(tombstones.to < bulk.from && bulk.to < ranges::stripes_covering(0)[1].from);
         let beyond = Item::Row { row: last, part: 0 }.key();
         assert_eq!(Item::parse(Key { id: beyond.id, seq: 0 }), None, "there is no offset zero");
         assert_eq!(Item::parse(Key { id: TOMBSTONE_BASE, seq: (BLOCKS_PER_ID << (OFFSET_BITS + 1) | 1) as i32 }), None);
@@ -302,7 +231,7 @@ mod unit {
         {
             let key = Item::stripe_key(first, span, 1);
             let covers = |ranges: &[KeyRange]| ranges.iter().any(|r| r.from <= key && key <= r.to);
-            let hit = covers(&KeyRange::stripes_covering(block)) && covers(&KeyRange::all_stripes(first + span));
+            let hit = covers(&ranges::stripes_covering(block)) && covers(&ranges::all_stripes(first + span));
             assert_eq!(Item::parse(key), Some(Item::Stripe { first_block: first, stripe: 1 }));
             assert!(hit, "{first} {span} {block}");
         }

@@ -1,6 +1,6 @@
 //! Fast lookup of the tuples for one row or a few adjacent rows, avoiding the startup cost of an index scan.
 
-use super::key::KeyRange;
+use super::key::{KeyRange, ranges};
 use super::{Store, Stored, damage, metapage};
 use crate::pg::access::keyscan::contains;
 use crate::pg::access::tid::Tid;
@@ -27,14 +27,14 @@ impl<'a, const RANGES: usize> Probe<'a, RANGES> {
                 for tid in tids {
                     // VACUUM may have reused a TID.
                     match self.store.fetch(tid, self.snapshot).filter(|stored| contains(range, stored.key)) {
-                        None if range.is_of_tombstones() => damage::verify_entry(self.store, range, tid),
+                        None if ranges::is_of_tombstones(range) => damage::verify_entry(self.store, range, tid),
                         None => {}
                         found => return found,
                     }
                 }
             }
             let may_have = |range: &KeyRange| {
-                !range.is_of_bulk_tombstones() || metapage::stable_fields(self.store.table()).has_bulk_tombstones
+                !ranges::is_of_bulk_tombstones(range) || metapage::stable_fields(self.store.table()).has_bulk_tombstones
             };
             let range = self.ranges.find(may_have)?;
             self.open = Some((range, self.store.tids(range).or_raise().into_iter()));

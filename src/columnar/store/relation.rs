@@ -1,6 +1,6 @@
 //! An open storage relation: tuple insertion and range scans.
 
-use super::key::{Item, Key, KeyRange, RowNumber};
+use super::key::{Item, Key, KeyRange, RowNumber, ranges};
 use super::probe::Probe;
 use super::{damage, rebuilt_index};
 use crate::pg::access::keyscan::{KeyScan, contains};
@@ -260,14 +260,14 @@ impl<'r> Store<'r> {
     /// Reads a row's fragments in the row store, then its tombstones. The order matters, because a row may be moved and
     /// then deleted in between.
     pub fn scan_row(&self, row: RowNumber, snapshot: Snap) -> Probe<'_, 3> {
-        let [single, bulk] = KeyRange::tombstones(row, row);
-        Probe::new(self, [KeyRange::row(row), single, bulk], snapshot)
+        let [single, bulk] = ranges::tombstones(row, row);
+        Probe::new(self, [ranges::row(row), single, bulk], snapshot)
     }
 
     /// Reads the lock tuples of the rows `first..=last`, then their tombstones. That is the order in which a deleter changes them.
     pub fn scan_holders(&self, first: RowNumber, last: RowNumber, snapshot: Snap) -> Probe<'_, 3> {
-        let [single, bulk] = KeyRange::tombstones(first, last);
-        Probe::new(self, [KeyRange::lock_tuples(first, last), single, bulk], snapshot)
+        let [single, bulk] = ranges::tombstones(first, last);
+        Probe::new(self, [ranges::lock_tuples(first, last), single, bulk], snapshot)
     }
 
     /// Calls `each` with the visible tuples of a key range in key order, a page at a time if possible. True if the
@@ -407,7 +407,7 @@ impl Items<'_> {
                 continue;
             };
             let Some(mut stored) = Stored::new(pinned).filter(|stored| contains(&self.range, stored.key)) else {
-                if self.range.is_of_stripes() {
+                if ranges::is_of_stripes(&self.range) {
                     damage::verify_entry(self.store, &self.range, tid);
                 }
                 continue;
@@ -468,11 +468,10 @@ mod tests {
         let store = Store::open(table.rel()).expect("a storage relation");
         let ends =
             [(0, 500), (0, 0), (7, 7), (3, 150), (199, 201), (400, 499)].map(|(a, b)| (block_start(a), block_start(b)));
-        let rows = ends.map(|(first, last)| KeyRange::rows(first, last));
-        let tombstones = ends.into_iter().flat_map(|(first, last)| KeyRange::tombstones(first, last));
+        let rows = ends.map(|(first, last)| ranges::rows(first, last));
+        let tombstones = ends.into_iter().flat_map(|(first, last)| ranges::tombstones(first, last));
         let mut met = 0;
-        for range in
-            rows.into_iter().chain(tombstones).chain(KeyRange::all_stripes(500)).chain([KeyRange::pieces(1, 0, 9)])
+        for range in rows.into_iter().chain(tombstones).chain(ranges::all_stripes(500)).chain([ranges::pieces(1, 0, 9)])
         {
             let mut items = store.scan(range, Snap::any());
             let expected: Vec<_> =
@@ -485,7 +484,7 @@ mod tests {
         assert!(met > 30_000, "{met}");
         // Cached leaves, with sequential and random access.
         let rows = (0..1500).chain((0..3000).map(|number| number * 7919 % 140_000)).map(RowNumber);
-        let ranges = |row| [[KeyRange::row(row), KeyRange::lock_tuples(row, row)], KeyRange::tombstones(row, row)];
+        let ranges = |row| [[ranges::row(row), ranges::lock_tuples(row, row)], ranges::tombstones(row, row)];
         for range in rows.flat_map(ranges).flatten() {
             let mut scan = store.key_scan(&range);
             let expected = std::iter::from_fn(|| scan.next()).map(Tid::parts);

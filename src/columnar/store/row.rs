@@ -1,7 +1,7 @@
 //! Row store rows: tuple images split into fragments.
 
 use super::Store;
-use super::key::{Item, KeyRange, MAX_PARTS, RowNumber};
+use super::key::{Item, KeyRange, MAX_PARTS, RowNumber, ranges};
 use super::tombstones::TombstoneSet;
 use crate::columnar::store::slot::ColumnarSlot;
 use crate::pg::access::heap;
@@ -63,7 +63,7 @@ pub fn part_count(first: View<'_>) -> u32 {
 
 /// Deletes the parts after the first, after the first one was deleted or superseded by us.
 pub fn delete_rest(store: &Store, row: RowNumber, cid: Cid) {
-    let mut items = store.scan(KeyRange::row(row), Snap::latest());
+    let mut items = store.scan(ranges::row(row), Snap::latest());
     while let Some(stored) = items.next_visible() {
         if let Item::Row { part: 1.., .. } = stored.item {
             heap::delete(store.relation(), stored.pinned.tid(), cid, None, true, false);
@@ -148,7 +148,7 @@ fn collect(store: &Store, row: RowNumber, head: &[u8], parts: u32) -> Result<Vec
     image.extend_from_slice(head);
     let mut next = 1;
     // Fragments are not versioned, so any tuple with the key belongs to the row.
-    let mut items = store.scan(KeyRange::row(row), Snap::any());
+    let mut items = store.scan(ranges::row(row), Snap::any());
     while let Some(stored) = items.next_any() {
         if let Item::Row { part, .. } = stored.item
             && part == next

@@ -1,7 +1,7 @@
 //! Tombstones on stripe rows that a snapshot sees, for a range of row numbers.
 
 use super::bulk_tombstone::{SpanRows, rows_of_word};
-use super::key::{Item, KeyRange, RowNumber, Span};
+use super::key::{Item, RowNumber, Span, ranges};
 use super::relation::VisibleTuple;
 use super::{Store, Stored};
 use crate::pg::error::OrochiError;
@@ -57,7 +57,7 @@ pub fn each(
     mut take: impl FnMut(&VisibleTuple<'_>, Word),
 ) -> bool {
     let mut settled = true;
-    for range in KeyRange::tombstones(first, last) {
+    for range in ranges::tombstones(first, last) {
         settled &= store.for_each_visible(range, snapshot, |seen| match seen.item {
             Item::Tombstone(row) => take(&seen, (row.0 / 64, 1 << (row.0 % 64))),
             Item::BulkTombstone(row) => {

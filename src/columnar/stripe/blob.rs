@@ -2,7 +2,7 @@
 
 use super::parity;
 use super::pieces::Pieces;
-use crate::columnar::store::key::{Item, KeyRange};
+use crate::columnar::store::key::{Item, ranges};
 use crate::columnar::store::{Store, metapage};
 use crate::objects::fault::{Fault, FaultExt};
 use crate::pg::access::heap;
@@ -89,7 +89,7 @@ pub fn delete(store: &Store, blob: BlobRef, cid: Cid) {
     }
     let last = parity::number(blob.len).unwrap_or(((blob.len - 1) / PIECE as u64) as u32);
     // A piece that was packed has left a dead tuple behind.
-    let mut items = store.scan(KeyRange::pieces(blob.id, 0, last), Snap::latest());
+    let mut items = store.scan(ranges::pieces(blob.id, 0, last), Snap::latest());
     while let Some(stored) = items.next_visible() {
         yield_cpu();
         heap::delete(store.relation(), stored.pinned.tid(), cid, None, true, false);
@@ -217,7 +217,7 @@ impl ByteSource for BlobSource<'_> {
             return Err(ReadError::Missing { piece: next });
         }
         // Pieces need no visibility test, because a visible descriptor protects its blob.
-        let mut items = self.store.scan(KeyRange::pieces(self.blob.id, next, last), Snap::any());
+        let mut items = self.store.scan(ranges::pieces(self.blob.id, next, last), Snap::any());
         while let Some(stored) = items.next_any() {
             let Item::Blob { piece, .. } = stored.item else { continue };
             // A packed piece exists twice until VACUUM.

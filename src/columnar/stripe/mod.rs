@@ -16,7 +16,7 @@ pub mod summaries;
 pub mod tombstone_cache;
 mod window;
 
-use super::store::key::{Item, KeyRange, RowNumber};
+use super::store::key::{Item, RowNumber, ranges};
 use super::store::{Store, Stored, damage, metapage};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::access::relation::FileId;
@@ -113,7 +113,7 @@ fn describe(store: &Store, stored: &Stored) -> Result<StripeDescriptor, OrochiEr
 /// Descriptors of the stripes that a snapshot sees, in the order of their rows; reservations are left out.
 pub fn list(store: &Store, snapshot: Snap) -> Result<Vec<StripeDescriptor>, OrochiError> {
     let mut all = Vec::new();
-    for range in KeyRange::all_stripes(metapage::next_block(store.table())) {
+    for range in ranges::all_stripes(metapage::next_block(store.table())) {
         let mut items = store.scan(range, snapshot);
         while let Some(stored) = items.next_visible() {
             let described = describe(store, &stored)?;
@@ -138,7 +138,7 @@ pub fn max_rows(stripes: &[StripeDescriptor], pages: u32) -> u64 {
 /// The TIDs of visible reservations. Their transactions have ended, so they are obsolete.
 pub fn stale_reservations(store: &Store, snapshot: Snap) -> Result<Vec<Tid>, OrochiError> {
     let mut stale = Vec::new();
-    for range in KeyRange::all_stripes(metapage::next_block(store.table())) {
+    for range in ranges::all_stripes(metapage::next_block(store.table())) {
         let mut items = store.scan(range, snapshot);
         while let Some(stored) = items.next_visible() {
             if parse_meta(store, &stored)?.open {
@@ -152,7 +152,7 @@ pub fn stale_reservations(store: &Store, snapshot: Snap) -> Result<Vec<Tid>, Oro
 /// The objects of all stripes that some snapshot may still see, or that a crash could restore.
 pub fn cold_blobs_in_use(store: &Store) -> Result<Vec<ColdRef>, OrochiError> {
     let mut found = Vec::new();
-    for range in KeyRange::all_stripes(metapage::next_block(store.table())) {
+    for range in ranges::all_stripes(metapage::next_block(store.table())) {
         // This snapshot sets the hint bits without which a descriptor never counts as dead.
         let mut items = store.scan(range, Snap::latest());
         while let Some(stored) = items.next_any() {
@@ -258,7 +258,7 @@ fn search(store: &Store, row: RowNumber, snapshot: Snap) -> Result<Option<(Rc<Op
     if let Some(found) = search_recent(store, row, snapshot)? {
         return Ok(Some(found));
     }
-    for range in KeyRange::stripes_covering(row.block()) {
+    for range in ranges::stripes_covering(row.block()) {
         let mut items = store.scan(range, snapshot);
         while let Some(stored) = items.next_visible() {
             let described = describe(store, &stored)?;

@@ -1,7 +1,7 @@
 //! Locates the pieces of a blob.
 
 use super::blob;
-use crate::columnar::store::key::{Item, KeyRange};
+use crate::columnar::store::key::{Item, ranges};
 use crate::columnar::store::{Store, Stored};
 use crate::pg::access::tid::Tid;
 use crate::pg::transaction::snapshot::Snap;
@@ -99,7 +99,7 @@ impl Pieces {
         let count = blob::pages(self.blob);
         let Some(last) = count.checked_sub(1).filter(|_| count <= MAX_CACHED_PIECES) else { return };
         // The fallback to an index scan reports any error.
-        let mut tids = store.tids(KeyRange::pieces(self.blob.id, 0, last as u32)).unwrap_or_default();
+        let mut tids = store.tids(ranges::pieces(self.blob.id, 0, last as u32)).unwrap_or_default();
         if tids.len() as u64 != count {
             tids.clear();
         }

@@ -3,7 +3,7 @@
 use super::route::{Route, count_stripe, route};
 use super::stripe_builder::StripeBuilder;
 use super::{pressure, write_buffer};
-use crate::columnar::store::key::{Item, KeyRange, RowNumber};
+use crate::columnar::store::key::{Item, RowNumber, ranges};
 use crate::columnar::store::row::{self, First};
 use crate::columnar::store::slot::{SystemColumns, TableSlot};
 use crate::columnar::store::{Store, numbers};
@@ -100,7 +100,7 @@ fn finish(table: Rel, slots: &[TableSlot], first: RowNumber, cid: Cid) {
 /// Confirms or aborts a speculative insertion.
 pub fn complete_speculative(table: Rel, row: RowNumber, succeeded: bool) {
     let store = Store::open_for_write(table);
-    let mut items = store.scan(KeyRange::row(row), Snap::any());
+    let mut items = store.scan(ranges::row(row), Snap::any());
     let mut tids = Vec::new();
     while let Some(stored) = items.next_any() {
         if let Item::Row { part, .. } = stored.item

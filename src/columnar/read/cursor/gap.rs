@@ -1,7 +1,7 @@
 //! Tracks row number ranges known to be empty in the row store.
 
 use crate::columnar::store::Store;
-use crate::columnar::store::key::{Item, KeyRange, RowNumber};
+use crate::columnar::store::key::{Item, RowNumber, ranges};
 use crate::pg::transaction::snapshot::{Kind, Snap};
 use std::ops::Range;
 
@@ -18,7 +18,7 @@ impl Gap {
             return false;
         }
         if !self.0.contains(&first.0) {
-            let next = store.scan(KeyRange::rows_from(first), snapshot).next_any();
+            let next = store.scan(ranges::rows_from(first), snapshot).next_any();
             let end = next.and_then(|stored| match stored.item {
                 Item::Row { row, .. } => Some(row.0),
                 _ => None,
