@@ -3,6 +3,7 @@
 use crate::pg::compat::{list, pointers};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
+use crate::pg::session_state::Scoped;
 use crate::pg::types::regclass::RegClass;
 use crate::pg::{OidExt, pg_sys, server, spi};
 use pgrx::prelude::*;
@@ -12,25 +13,8 @@ use std::cell::Cell;
 const LIMIT: i32 = 1000;
 
 thread_local! {
-    /// The index being measured.
+    /// The index being measured. The planner sees no other index of its table.
     static MEASURED: Cell<Oid> = const { Cell::new(Oid::INVALID) };
-}
-
-/// While it lives, the planner sees only one index of that index's table.
-struct OnlyIndex {
-    outer: Oid,
-}
-
-impl OnlyIndex {
-    fn new(index: Oid) -> Self {
-        Self { outer: MEASURED.replace(index) }
-    }
-}
-
-impl Drop for OnlyIndex {
-    fn drop(&mut self) {
-        MEASURED.set(self.outer);
-    }
 }
 
 #[inline]
@@ -96,7 +80,7 @@ fn vector_index_recall(
     let leaves = "SELECT array_agg(oid ORDER BY oid) FROM pg_class WHERE relkind = 'i' AND oid IN (SELECT $1 UNION SELECT relid::oid FROM pg_partition_tree($1))";
     let sample = format!("SELECT orochi_internal.sample_recall($1, {k}, {samples})");
     let measure = |leaf: Oid| {
-        let _only = OnlyIndex::new(leaf);
+        let _only = Scoped::set(&MEASURED, leaf);
         // Index expressions are the owner's code, which must not run with a superuser's privileges.
         let figures: Vec<f64> = server::as_user(checked_owner(leaf), || lookup(&sample, leaf))?;
         let [queries, recall, min_recall, index_ms, exact_ms] = *figures.first_chunk()?;

@@ -20,6 +20,7 @@ mod oid;
 pub mod parallel;
 pub mod partition;
 pub mod server;
+pub mod session_state;
 pub mod sort;
 pub mod spi;
 pub mod statement;

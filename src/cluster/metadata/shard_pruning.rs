@@ -1,12 +1,12 @@
 //! Shard pruning: which shards and nodes can have rows that meet a statement's conditions.
 
 use super::map::{ClusterMap, NodeId};
-use crate::pg::catalog::memo::Memo;
 use crate::pg::catalog::{self, operators, types};
 use crate::pg::node::{NodeRef, children, construct};
 use crate::pg::partition::HashKey;
 use crate::pg::partition::key_hasher::KeyHasher;
 use crate::pg::pg_sys::{Datum, Oid, ScalarArrayOpExpr};
+use crate::pg::session_state::CatalogCache;
 use crate::pg::types::array::FlatArray;
 use crate::pg::{LockMode, OidExt, OpenRel};
 use std::collections::BTreeSet;
@@ -38,9 +38,9 @@ impl DistributionKey {
     /// The table must be locked.
     pub fn of(table: Oid) -> Option<Self> {
         thread_local! {
-            static KEYS: Memo<Option<DistributionKey>> = const { Memo::new() };
+            static KEYS: CatalogCache<Option<DistributionKey>> = const { CatalogCache::for_relations() };
         }
-        KEYS.with(|keys| keys.get(table, || Self::read(table)))
+        CatalogCache::get(&KEYS, table, || Self::read(table))
     }
 
     fn read(table: Oid) -> Option<Self> {

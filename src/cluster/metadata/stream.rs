@@ -4,9 +4,10 @@ use super::definition::{self, Distribution};
 use super::map::{self, ClusterMap, NodeId, Version};
 use super::settings;
 use crate::clients;
-use crate::pg::catalog::{memo::Memo, relations::sql_name, unsharded};
+use crate::pg::catalog::{relations::sql_name, unsharded};
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::Oid;
+use crate::pg::session_state::CatalogCache;
 use crate::pg::{logical, server};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -35,8 +36,8 @@ pub fn nodes_of(map: &ClusterMap, table: Oid) -> BTreeSet<NodeId> {
 
 /// Whether another node publishes all of a table.
 pub fn is_published_elsewhere(table: Oid) -> Result<bool, OrochiError> {
-    thread_local!(static IS_REFERENCE: Memo<bool> = const { Memo::new() });
-    if !IS_REFERENCE.with(|known| known.get(table, || Distribution::of(table) == Some(Distribution::Reference))) {
+    thread_local!(static IS_REFERENCE: CatalogCache<bool> = const { CatalogCache::for_relations() });
+    if !CatalogCache::get(&IS_REFERENCE, table, || Distribution::of(table) == Some(Distribution::Reference)) {
         return Ok(unsharded::is_remote(table));
     }
     // A removed node may still have undecoded changes, which the first node has published.
@@ -47,9 +48,9 @@ pub fn is_published_elsewhere(table: Oid) -> Result<bool, OrochiError> {
 
 /// Refuses to decode a published table of the cluster on a standby.
 pub fn check_decoding(table: Oid) -> Result<(), OrochiError> {
-    thread_local!(static IS_PUBLISHED: Memo<bool> = const { Memo::new() });
+    thread_local!(static IS_PUBLISHED: CatalogCache<bool> = const { CatalogCache::for_relations() });
     let compute = || is_shared(table) && logical::publication::is_published(table);
-    if !server::in_recovery() || !IS_PUBLISHED.with(|known| known.get(table, compute)) || cluster().is_none() {
+    if !server::in_recovery() || !CatalogCache::get(&IS_PUBLISHED, table, compute) || cluster().is_none() {
         return Ok(());
     }
     Err(OrochiError::OperationFailed {

@@ -8,6 +8,7 @@ use crate::pg::executor::Tuplestore;
 use crate::pg::ffi::externs::SetTuplestoreDestReceiverParams;
 use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::{self, CachedPlanSource, Tuplestorestate};
+use crate::pg::session_state::Scoped;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::ffi::CString;
@@ -29,22 +30,6 @@ thread_local! {
     static PLANS: RefCell<HashMap<(String, CheckAs, usize), *mut CachedPlanSource>> = RefCell::default();
     /// How many of them are being executed.
     static RUNNING: Cell<usize> = const { Cell::new(0) };
-}
-
-/// Counts a plan while it is executed.
-struct Running;
-
-impl Running {
-    fn begin() -> Self {
-        RUNNING.set(RUNNING.get() + 1);
-        Self
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        RUNNING.set(RUNNING.get() - 1);
-    }
 }
 
 /// Executes a statement, and returns how many rows it has written or read. Rows that it returns are added to `rows`, if there is any.
@@ -71,7 +56,7 @@ pub fn execute_deparsed(
             pg_sys::SaveCachedPlan(source);
             PLANS.with_borrow_mut(|plans| plans.insert(key, source));
         }
-        let _running = Running::begin();
+        let _running = Scoped::set(&RUNNING, RUNNING.get() + 1);
         Ok(run(source, texts(parameters), rows.map_or(null_mut(), Tuplestore::raw)))
     }
 }

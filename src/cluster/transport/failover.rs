@@ -12,6 +12,7 @@ use crate::cluster::participant::backend::is_superseded;
 use crate::cluster::sys::client::libpq::TransactionState;
 use crate::pg::error::OrochiError;
 use crate::pg::server::process;
+use crate::pg::session_state::Scoped;
 use pgrx::PgSqlErrorCode::{ERRCODE_CONNECTION_FAILURE, ERRCODE_SQLSERVER_REJECTED_ESTABLISHMENT_OF_SQLCONNECTION};
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -32,13 +33,7 @@ thread_local! {
 
 /// Runs periodic work, which must not wait for a failover.
 pub fn without_waiting<R>(body: impl FnOnce() -> R) -> R {
-    struct Restore(bool);
-    impl Drop for Restore {
-        fn drop(&mut self) {
-            FAILS_FAST.set(self.0);
-        }
-    }
-    let _restore = Restore(FAILS_FAST.replace(true));
+    let _scope = Scoped::set(&FAILS_FAST, true);
     body()
 }
 

@@ -12,6 +12,7 @@ use crate::cluster::sys::client::socket;
 use crate::pg::error::OrochiError;
 use crate::pg::server::shmem::Area;
 use crate::pg::server::{self, authentication, process};
+use crate::pg::session_state::Scoped;
 use pgrx::PgSqlErrorCode;
 use serde::Serialize;
 use serde_json::Value;
@@ -195,17 +196,9 @@ impl SideLink {
     }
 }
 
-/// While it lives, no callback is served: serving one uses the side links.
-pub struct Suspended(bool);
-
-pub fn suspend_callbacks() -> Suspended {
-    Suspended(ARE_CALLBACKS_SUSPENDED.replace(true))
-}
-
-impl Drop for Suspended {
-    fn drop(&mut self) {
-        ARE_CALLBACKS_SUSPENDED.set(self.0);
-    }
+/// Until the result is dropped, no callback is served: serving one uses the side links.
+pub fn suspend_callbacks() -> impl Drop {
+    Scoped::set(&ARE_CALLBACKS_SUSPENDED, true)
 }
 
 pub fn are_callbacks_suspended() -> bool {

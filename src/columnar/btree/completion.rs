@@ -8,6 +8,7 @@ use crate::columnar::store::tid;
 use crate::pg::access::relation::TableMutex;
 use crate::pg::error::OrochiError;
 use crate::pg::index::btree::{Btree, Entry};
+use crate::pg::session_state::Scoped;
 use crate::pg::transaction::state;
 use crate::pg::{LockMode, OpenRel, Rel, check_for_interrupts, pg_sys, server};
 use pgrx::PgSqlErrorCode;
@@ -23,13 +24,7 @@ thread_local! {
 
 /// Runs code whose index scans do not need a complete B-tree.
 pub fn without<T>(body: impl FnOnce() -> T) -> T {
-    struct Restore(bool);
-    impl Drop for Restore {
-        fn drop(&mut self) {
-            IS_SUPPRESSED.set(self.0);
-        }
-    }
-    let _restore = Restore(IS_SUPPRESSED.replace(true));
+    let _scope = Scoped::set(&IS_SUPPRESSED, true);
     body()
 }
 

@@ -14,6 +14,7 @@ use crate::pg::catalog::label;
 use crate::pg::error::OrRaise;
 use crate::pg::index::btree::Btree;
 use crate::pg::pg_sys::Oid;
+use crate::pg::session_state::Scoped;
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::{LockMode, OpenRel, Rel, partition, pg_sys};
 use std::cell::Cell;
@@ -32,13 +33,7 @@ thread_local! {
 
 /// Builds the indexes of tables that will be attached to `parent` in the format of its partitions.
 pub fn build_for(parent: Oid, build: impl FnOnce()) {
-    struct Restore(Option<Oid>);
-    impl Drop for Restore {
-        fn drop(&mut self) {
-            FUTURE_PARENT.set(self.0);
-        }
-    }
-    let _restore = Restore(FUTURE_PARENT.replace(Some(parent)));
+    let _scope = Scoped::set(&FUTURE_PARENT, Some(parent));
     build();
 }
 

@@ -17,6 +17,7 @@ use crate::objects::client;
 use crate::objects::fault::Fault;
 use crate::pg::error::OrochiError;
 use crate::pg::server;
+use crate::pg::session_state::Scoped;
 use orochi_encoding::{AlignedBuf, ColdRef, VectorEntry};
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -80,14 +81,7 @@ impl Session {
 
 /// Runs `body` for ANALYZE, which also reads frozen stripes and needs no neighboring vectors.
 pub fn sampling<R>(body: impl FnOnce() -> R) -> R {
-    struct End;
-    impl Drop for End {
-        fn drop(&mut self) {
-            SAMPLING.set(false);
-        }
-    }
-    SAMPLING.set(true);
-    let _end = End;
+    let _scope = Scoped::set(&SAMPLING, true);
     body()
 }
 

@@ -9,6 +9,7 @@ use crate::execution::custom_path::{BatchPath, BatchPathRef};
 use crate::pg::memory::stack;
 use crate::pg::node::{PathView, Planner, PlannerRel, Ref, field, nodes};
 use crate::pg::pg_sys::{JoinPath, Path, RelOptInfo};
+use crate::pg::session_state::Scoped;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
@@ -39,17 +40,13 @@ pub(super) fn remember(root: Planner, path: Ref<BatchPath<JoinPlan>>) {
 }
 
 /// The VectorJoin paths of one join search. It holds those of an enclosing search meanwhile.
-pub struct Candidates(Option<(Planner, Cheapest)>);
-
-impl Drop for Candidates {
-    fn drop(&mut self) {
-        CHEAPEST.set(self.0.take());
-    }
+pub struct Candidates {
+    _scope: Scoped<RefCell<Option<(Planner, Cheapest)>>>,
 }
 
 impl Candidates {
     pub fn collect(root: Planner) -> Self {
-        Self(CHEAPEST.replace(Some((root, Cheapest::new()))))
+        Self { _scope: Scoped::set(&CHEAPEST, Some((root, Cheapest::new()))) }
     }
 
     /// For a join that has all its paths, and that no other path uses yet.

@@ -10,8 +10,7 @@ use crate::pg::pg_sys::{
     self, AttrNumber, CustomScanState, Datum, FmgrInfo, FunctionCallInfo, HeapTuple, HeapTupleData, ModifyTableState,
     Relation, TriggerData,
 };
-use crate::pg::transaction::state;
-use std::cell::RefCell;
+use crate::pg::session_state::PerTransaction;
 use std::collections::HashMap;
 
 /// A trigger function.
@@ -25,16 +24,9 @@ struct WrappedTrigger {
     column: AttrNumber,
 }
 
-/// The wrapped triggers of the transaction that began at `since`. Entries of a failed statement are never read, and are removed
-/// by a later transaction.
-#[derive(Default)]
-struct Functions {
-    since: i64,
-    watched: HashMap<*mut FmgrInfo, WrappedTrigger>,
-}
-
 thread_local! {
-    static FUNCTIONS: RefCell<Functions> = RefCell::default();
+    /// The entries of a failed statement are never read.
+    static WRAPPED: PerTransaction<HashMap<*mut FmgrInfo, WrappedTrigger>> = PerTransaction::default();
 }
 
 /// Wraps the BEFORE UPDATE row triggers of a statement; false if there are none. `column` is the hypertable's time column.
@@ -64,18 +56,12 @@ pub unsafe fn watch(statement: Ref<ModifyTableState>, guard: *mut CustomScanStat
 }
 
 fn register(call: *mut FmgrInfo, watched: WrappedTrigger) {
-    let since = state::start_time();
-    FUNCTIONS.with_borrow_mut(|functions| {
-        if functions.since != since {
-            *functions = Functions { since, watched: HashMap::new() };
-        }
-        functions.watched.insert(call, watched);
-    });
+    PerTransaction::with(&WRAPPED, |wrapped| wrapped.insert(call, watched));
 }
 
 /// Forgets the functions of a statement that ends.
 pub fn forget(guard: *mut CustomScanState) {
-    FUNCTIONS.with_borrow_mut(|functions| functions.watched.retain(|_, watched| watched.guard != guard));
+    PerTransaction::with(&WRAPPED, |wrapped| wrapped.retain(|_, watched| watched.guard != guard));
 }
 
 /// Calls the trigger, and ensures that the returned row has a chunk. Not guarded: errors skip this frame, which owns nothing.
@@ -83,7 +69,7 @@ unsafe extern "C-unwind" fn fire(call: FunctionCallInfo) -> Datum {
     // SAFETY: `watch` installs this function only for row triggers, so the frame's context is a `TriggerData`, and the original
     // function returns null or a row of `tg_relation`.
     unsafe {
-        let Some(watched) = FUNCTIONS.with_borrow(|functions| functions.watched.get(&(*call).flinfo).copied()) else {
+        let Some(watched) = PerTransaction::with(&WRAPPED, |wrapped| wrapped.get(&(*call).flinfo).copied()) else {
             return Datum::null();
         };
         let result = (watched.function)(call);

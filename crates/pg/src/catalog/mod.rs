@@ -16,7 +16,6 @@ mod kinds;
 pub mod label;
 pub mod large_object;
 pub mod lookup;
-pub mod memo;
 pub mod name_changes;
 pub mod names;
 pub mod object_access;

@@ -537,3 +537,14 @@ pub fn unused_file_number(class: &pg_sys::FormData_pg_class) -> pg_sys::Oid {
     // SAFETY: the catalog argument is optional.
     unsafe { get(class.reltablespace, std::ptr::null_mut(), class.relpersistence) }
 }
+
+/// Identifies the current top-level transaction among those of this process; 0 outside of one.
+#[inline]
+pub fn local_transaction_id() -> pg_sys::LocalTransactionId {
+    // SAFETY: `MyProc` is null or this process's entry, whose ID only this process changes.
+    let Some(process) = (unsafe { pg_sys::MyProc.as_ref() }) else { return 0 };
+    #[cfg(any(feature = "pg15", feature = "pg16"))]
+    return process.lxid;
+    #[cfg(not(any(feature = "pg15", feature = "pg16")))]
+    return process.vxid.lxid;
+}

@@ -2,6 +2,7 @@
 
 use super::Statement;
 use crate::node::parse_tree;
+use crate::session_state::Scoped;
 use crate::{check_for_interrupts, pg_sys, server};
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
@@ -37,15 +38,9 @@ pub fn from_reader<R>(
 impl Statement {
     /// Passes `execute` this COPY FROM STDIN, with the input that `read` appends until it returns false.
     pub fn with_reader<R>(mut self, mut read: impl FnMut(&mut Vec<u8>) -> bool, execute: impl FnOnce(&Self) -> R) -> R {
-        struct Restore(*mut Reader<'static>);
-        impl Drop for Restore {
-            fn drop(&mut self) {
-                CURRENT.set(self.0);
-            }
-        }
         self.source = Some(fill);
         let mut reader = Reader { read: &mut read, buffer: Vec::new(), offset: 0, has_more: true };
-        let _restore = Restore(CURRENT.replace((&raw mut reader).cast()));
+        let _scope = Scoped::set(&CURRENT, (&raw mut reader).cast());
         execute(&self)
     }
 }

@@ -1,10 +1,11 @@
 //! Publications, and the tables that they include.
 
-use crate::catalog::{memo::Memo, relations};
+use crate::catalog::relations;
 use crate::node::parse_tree::{self, string};
 use crate::node::{NodeRef, child, children, field, items, object_names};
 use crate::pg_sys::{self, Oid};
 use crate::server::slots;
+use crate::session_state::CatalogCache;
 use crate::{Rel, compat, partition};
 use pgrx::GucSetting;
 use std::ffi::{CStr, CString};
@@ -69,7 +70,7 @@ pub fn set_work_tables(test: fn(Oid) -> bool) {
 
 /// Whether a table is one of Orochi's own, which are never published.
 pub fn is_internal(table: Oid) -> bool {
-    thread_local!(static KNOWN: Memo<bool> = const { Memo::new() });
+    thread_local!(static KNOWN: CatalogCache<bool> = const { CatalogCache::for_relations() });
     let compute = || {
         // SAFETY: catalog lookups that accept missing objects.
         let (own, internal) =
@@ -77,7 +78,7 @@ pub fn is_internal(table: Oid) -> bool {
         let is_work_table = |test: &fn(Oid) -> bool| test(partition::topmost(table).unwrap_or(table));
         internal != pg_sys::InvalidOid && (own == internal || IS_WORK_TABLE.get().is_some_and(is_work_table))
     };
-    KNOWN.with(|known| known.get(table, compute))
+    CatalogCache::get(&KNOWN, table, compute)
 }
 
 /// The publications that include a table, by whatever means.
@@ -105,8 +106,8 @@ pub fn including(table: Oid) -> Vec<Publication> {
 }
 
 pub fn is_published(table: Oid) -> bool {
-    thread_local!(static KNOWN: Memo<bool> = const { Memo::new() });
-    KNOWN.with(|known| known.get(table, || !including(table).is_empty()))
+    thread_local!(static KNOWN: CatalogCache<bool> = const { CatalogCache::for_relations() });
+    CatalogCache::get(&KNOWN, table, || !including(table).is_empty())
 }
 
 /// Whether a row change that has just been made needs a [record](super::record).

@@ -4,7 +4,7 @@
 //! filters rows. The outer query has no join, so it preserves the order on which pg_dump relies.
 
 use super::part_schemas;
-use super::{DUMP, Layout, guards, layout, patterns};
+use super::{Layout, guards, layout, patterns};
 use crate::clients::pg_dump::{self, DumpQuery};
 use crate::cluster::ddl::ddl_propagation::{AllNodes, ask};
 use crate::cluster::sequences;
@@ -14,7 +14,6 @@ use crate::pg::error::OrochiError;
 use crate::pg::node::{Ref, c_string, parse_tree};
 use crate::pg::pg_sys::{Oid, Query};
 use crate::pg::server::backend;
-use crate::pg::transaction::state;
 use crate::pg::{server, spi};
 use const_format::formatcp;
 use pgrx::spi::{quote_identifier, quote_literal};
@@ -60,7 +59,7 @@ fn rewrite_client_query(query: Ref<Query>, text: &CStr) -> Result<bool, OrochiEr
     let (bytes, text) = (text.to_bytes(), text.to_string_lossy());
     let Some(kind) = pg_dump::classify(&names, &text) else { return Ok(false) };
     if kind == DumpQuery::Tables {
-        DUMP.set(Some((state::start_time(), guards::choose_layout()?)));
+        super::begin(guards::choose_layout()?);
     }
     let is_logical = layout() == Some(Layout::Logical);
     let for_part_schemas = match kind {

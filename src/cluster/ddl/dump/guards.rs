@@ -14,12 +14,12 @@ use crate::pg::catalog::unsharded;
 use crate::pg::error::OrochiError;
 use crate::pg::node::parse_tree::Utility;
 use crate::pg::node::{NodeRef, c_string, child, field, items};
-use crate::pg::pg_sys::{Oid, TimestampTz};
+use crate::pg::pg_sys::Oid;
 use crate::pg::server;
+use crate::pg::session_state::PerTransaction;
 use crate::pg::transaction::state;
 use crate::pg::{LockMode, OpenRel, partition};
 use pgrx::PgSqlErrorCode;
-use std::cell::Cell;
 use std::ffi::CStr;
 
 /// pg_dump calls this function only when it dumps the data of the whole database.
@@ -29,8 +29,7 @@ const WHOLE_DATABASE: &str = "orochi_internal.jobs_to_dump()";
 const RESTORE_POINT_JOB: &CStr = c"orochi.restore_point_job";
 
 thread_local! {
-    /// The start time of the last transaction that imported a snapshot.
-    static IMPORTED: Cell<Option<TimestampTz>> = const { Cell::new(None) };
+    static HAS_IMPORTED_SNAPSHOT: PerTransaction<bool> = PerTransaction::default();
 }
 
 pub fn unsupported(what: String, detail: &str, hint: &'static str) -> OrochiError {
@@ -40,7 +39,7 @@ pub fn unsupported(what: String, detail: &str, hint: &'static str) -> OrochiErro
 
 /// Called before SET TRANSACTION SNAPSHOT.
 pub fn note_imported_snapshot() {
-    IMPORTED.set(Some(state::start_time()));
+    PerTransaction::set(&HAS_IMPORTED_SNAPSHOT, true);
     // The first query would replace the snapshot with a cluster-wide one, which a single node does not need.
     if matches!(map::current(), Ok(Some(map)) if map.nodes.len() == 1) {
         server::set_for_transaction(c"orochi.consistent_reads", c"off");
@@ -48,7 +47,7 @@ pub fn note_imported_snapshot() {
 }
 
 pub fn has_imported_snapshot() -> bool {
-    IMPORTED.get() == Some(state::start_time())
+    PerTransaction::get(&HAS_IMPORTED_SNAPSHOT)
 }
 
 /// Decides how the dump that begins in this transaction sees the database.

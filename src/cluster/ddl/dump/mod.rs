@@ -15,8 +15,8 @@ use crate::pg::commands::utility::{Origin, UtilityPlan};
 use crate::pg::error::OrRaise;
 use crate::pg::node::NodeRef;
 use crate::pg::node::parse_tree::Utility;
-use crate::pg::pg_sys::{NodeTag, TimestampTz};
-use crate::pg::transaction::state;
+use crate::pg::pg_sys::NodeTag;
+use crate::pg::session_state::PerTransaction;
 use std::cell::Cell;
 
 /// How pg_dump sees distributed tables.
@@ -29,13 +29,19 @@ enum Layout {
 }
 
 thread_local! {
-    /// The layout of the last dump, with the start time of its transaction.
-    static DUMP: Cell<Option<(TimestampTz, Layout)>> = const { Cell::new(None) };
+    static LAYOUT: PerTransaction<Option<Layout>> = PerTransaction::default();
+    static HAS_BEGUN: Cell<bool> = const { Cell::new(false) };
+}
+
+/// The current transaction is a dump.
+fn begin(layout: Layout) {
+    PerTransaction::set(&LAYOUT, Some(layout));
+    HAS_BEGUN.set(true);
 }
 
 /// `None` unless the current transaction is a dump.
 fn layout() -> Option<Layout> {
-    DUMP.get().filter(|(start, _)| *start == state::start_time()).map(|(_, layout)| layout)
+    PerTransaction::get(&LAYOUT)
 }
 
 /// Whether the current transaction belongs to a dump.
@@ -45,7 +51,7 @@ pub fn is_running() -> bool {
 
 /// Whether this session has begun a dump. Raises nothing.
 pub fn has_begun() -> bool {
-    DUMP.get().is_some()
+    HAS_BEGUN.get()
 }
 
 /// Whether [`intercept`] has to see a statement. Raises nothing.

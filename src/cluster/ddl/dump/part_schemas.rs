@@ -7,10 +7,9 @@
 use super::guards;
 use crate::pg::catalog::label;
 use crate::pg::error::OrochiError;
-use crate::pg::pg_sys::{Oid, TimestampTz};
-use crate::pg::transaction::state;
+use crate::pg::pg_sys::Oid;
+use crate::pg::session_state::PerTransaction;
 use crate::pg::{server, spi};
-use std::cell::RefCell;
 
 /// Each table with a schema of parts: its OID, its own schema, that of its parts, and the twin's OID.
 const CHOICES: &str = "(SELECT c.oid AS relation, c.relnamespace AS own, n.oid AS parts,
@@ -19,12 +18,12 @@ const CHOICES: &str = "(SELECT c.oid AS relation, c.relnamespace AS own, n.oid A
     WHERE l.provider = 'orochi_part_schema' AND n.oid <> c.relnamespace)";
 
 thread_local! {
-    /// The schemas that the patterns of the last dump have matched, with the start time of its transaction.
-    static MATCHED: RefCell<(TimestampTz, Vec<Oid>)> = const { RefCell::new((0, Vec::new())) };
+    /// The schemas that the dump's patterns have matched.
+    static MATCHED: PerTransaction<Vec<Oid>> = PerTransaction::default();
 }
 
 fn matched() -> Vec<Oid> {
-    MATCHED.with_borrow(|(start, schemas)| if *start == state::start_time() { schemas.clone() } else { Vec::new() })
+    PerTransaction::get(&MATCHED)
 }
 
 fn array(schemas: &[Oid]) -> String {
@@ -50,7 +49,7 @@ pub fn pattern_query(original: &str) -> Option<String> {
     // Under its own name, the column would make this query count as pg_dump's.
     let found = spi::column::<Oid>(&format!("SELECT oid AS found FROM ({original}) q"), &[]);
     let schemas = array(&found);
-    MATCHED.set((state::start_time(), [matched(), found].concat()));
+    PerTransaction::with(&MATCHED, |matched| matched.extend(found));
     Some(format!("SELECT unnest({schemas}) AS oid UNION SELECT twin FROM {CHOICES} c WHERE own = ANY ({schemas})"))
 }
 

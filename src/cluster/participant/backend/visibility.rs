@@ -6,6 +6,7 @@
 use crate::cluster::participant::protocol::Caller;
 use crate::cluster::sys::trigger_depth;
 use crate::pg::pg_sys::CommandId;
+use crate::pg::session_state::Scoped;
 use crate::pg::transaction::snapshot::Snap;
 use std::cell::{Cell, RefCell};
 
@@ -51,13 +52,7 @@ impl OpenScope {
 
     /// The scope's owner executes one of its fragments, until the result is dropped.
     pub fn enter_fragment(&self) -> impl Drop {
-        struct Restore(Option<ScopeId>);
-        impl Drop for Restore {
-            fn drop(&mut self) {
-                EXECUTING.set(self.0);
-            }
-        }
-        Restore(EXECUTING.replace(Some(self.0)))
+        Scoped::set(&EXECUTING, Some(self.0))
     }
 }
 
@@ -98,16 +93,6 @@ pub fn requested_command_id() -> Option<CommandId> {
 }
 
 /// Restores [`SNAPSHOT_IN_USE`] after a call, during which other backends may have changed it.
-pub struct Saved(i64);
-
-impl Saved {
-    pub fn new() -> Self {
-        Self(SNAPSHOT_IN_USE.get())
-    }
-}
-
-impl Drop for Saved {
-    fn drop(&mut self) {
-        SNAPSHOT_IN_USE.set(self.0);
-    }
+pub fn save_snapshot_in_use() -> impl Drop {
+    Scoped::set(&SNAPSHOT_IN_USE, SNAPSHOT_IN_USE.get())
 }

@@ -86,7 +86,7 @@ impl Route {
             is_isolated: false,
             context: None,
         };
-        let _restored = visibility::Saved::new();
+        let _restored = visibility::save_snapshot_in_use();
         Ok(Rc::new(Statement::finished(peer.call(request)?)))
     }
 }

@@ -10,14 +10,14 @@ pub use source::Settings;
 
 use crate::cluster::metadata::definition::Distribution;
 use crate::pg::catalog::aggregate_support::AggregateSupport;
-use crate::pg::catalog::{self, Catalog, Volatility, expressions, invalidation, lookup, relations};
-use crate::pg::memory::{ScratchContext, stack};
+use crate::pg::catalog::{self, Catalog, Volatility, expressions, lookup, relations};
+use crate::pg::memory::stack;
 use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::function_language;
+use crate::pg::session_state::CatalogCache;
 use pgrx::pg_catalog::pg_proc::{PgProc, ProKind};
-use std::cell::{Cell, RefCell};
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashSet};
 use std::ffi::{CStr, CString};
 use std::rc::Rc;
 
@@ -42,23 +42,16 @@ pub struct Effects {
 }
 
 thread_local! {
-    static CACHE: RefCell<HashMap<Oid, Rc<Effects>>> = RefCell::default();
-    static INVALIDATIONS: Cell<u64> = const { Cell::new(0) };
+    static CACHE: CatalogCache<Rc<Effects>> = const { CatalogCache::for_functions() };
 }
 
 impl Effects {
     pub fn of(function: Oid) -> Rc<Self> {
-        let count = invalidation::count_with_functions();
-        if INVALIDATIONS.replace(count) != count {
-            CACHE.take();
-        }
-        CACHE.with_borrow(|cache| cache.get(&function).cloned()).unwrap_or_else(|| {
-            let (_scratch, mut search) = (ScratchContext::enter(), Search::default());
+        CatalogCache::get(&CACHE, function, || {
+            let mut search = Search::default();
             search.function(function, true);
             let callees = search.functions.iter().map(|(callee, _)| *callee).filter(|callee| *callee != function);
-            let effects = Rc::new(Self { callees: callees.collect(), ..search.found });
-            CACHE.with_borrow_mut(|cache| cache.insert(function, effects.clone()));
-            effects
+            Rc::new(Self { callees: callees.collect(), ..search.found })
         })
     }
 

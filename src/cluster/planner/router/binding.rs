@@ -6,10 +6,10 @@ use super::route::{Contents, Table};
 use crate::cluster::metadata::{part, placement};
 use crate::cluster::sys;
 use crate::cluster::transaction::snapshot;
-use crate::pg::catalog::memo::Memo;
 use crate::pg::catalog::{RelKind, privileges, relations};
 use crate::pg::node::{Command, Ref, field, set};
 use crate::pg::pg_sys::{FormData_pg_attribute, Oid, Query, QuerySource};
+use crate::pg::session_state::CatalogCache;
 use crate::pg::statement::triggers::Trigger;
 use crate::pg::{LockMode, OpenRel, Rel, partition};
 
@@ -54,17 +54,16 @@ pub fn apply(statement: Ref<Query>, shard: Option<u32>) -> bool {
 
 fn has_column_grants(table: Oid) -> bool {
     thread_local! {
-        static ANSWERS: Memo<bool> = const { Memo::new() };
+        static ANSWERS: CatalogCache<bool> = const { CatalogCache::for_relations() };
     }
-    ANSWERS
-        .with(|memo| memo.get(table, || privileges::has_column_grants(OpenRel::table(table, LockMode::NoLock).rel())))
+    CatalogCache::get(&ANSWERS, table, || privileges::has_column_grants(OpenRel::table(table, LockMode::NoLock).rel()))
 }
 
 /// Locks the shard.
 fn equivalent_shard((level, index, entry): Table, number: u32, count: u32) -> Option<Oid> {
     thread_local! {
-        static IS_READABLE: Memo<bool> = const { Memo::new() };
-        static IS_WRITABLE: Memo<bool> = const { Memo::new() };
+        static IS_READABLE: CatalogCache<bool> = const { CatalogCache::for_relations() };
+        static IS_WRITABLE: CatalogCache<bool> = const { CatalogCache::for_relations() };
     }
     let table = OpenRel::table(entry.relid, LockMode::NoLock);
     let oid = partition::by_remainder(table.rel(), number, count)?;
@@ -75,8 +74,8 @@ fn equivalent_shard((level, index, entry): Table, number: u32, count: u32) -> Op
         let mut triggers = [table.rel(), shard.rel()].into_iter().flat_map(Trigger::all_of);
         triggers.all(|trigger| trigger.is_per_row() && !trigger.is_before())
     };
-    let is_equivalent = IS_READABLE.with(|memo| memo.get(oid, is_readable))
-        && (index != level.resultRelation || IS_WRITABLE.with(|memo| memo.get(oid, is_writable)));
+    let is_equivalent = CatalogCache::get(&IS_READABLE, oid, is_readable)
+        && (index != level.resultRelation || CatalogCache::get(&IS_WRITABLE, oid, is_writable));
     is_equivalent.then_some(oid)
 }
 

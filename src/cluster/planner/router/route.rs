@@ -8,11 +8,11 @@ use crate::cluster::planner::colocation::Analysis;
 use crate::cluster::planner::function_effects::Effects;
 use crate::cluster::planner::shippable::settings;
 use crate::cluster::transaction::snapshot;
-use crate::pg::catalog::memo::Memo;
 use crate::pg::catalog::{RelKind, label, unsharded};
 use crate::pg::node::system_column::SystemColumn;
 use crate::pg::node::{Command, NodeRef, Ref, View, items};
 use crate::pg::pg_sys::{self, Oid, Query, RangeTblEntry};
+use crate::pg::session_state::CatalogCache;
 use crate::pg::statement::triggers::Trigger;
 use crate::pg::types::encoding;
 use crate::pg::{LockMode, OpenRel, partition};
@@ -222,8 +222,8 @@ fn before_triggers(table: Oid) -> impl Iterator<Item = Trigger> {
 /// False for hypertables, and for range- and list-partitioned tables.
 pub fn has_plain_shards(table: Oid) -> bool {
     thread_local! {
-        static ANSWERS: Memo<bool> = const { Memo::new() };
+        static ANSWERS: CatalogCache<bool> = const { CatalogCache::for_relations() };
     }
     let compute = || partition::is_by_hash(table) && label::get(table, 0, label::HYPERTABLE).is_none();
-    ANSWERS.with(|answers| answers.get(table, compute))
+    CatalogCache::get(&ANSWERS, table, compute)
 }

@@ -6,10 +6,10 @@ use super::functions;
 use crate::cluster::metadata::definition::{self, Distribution};
 use crate::cluster::metadata::map::{ClusterMap, NodeId};
 use crate::cluster::planner::function_effects;
-use crate::pg::catalog::{self, Catalog, RelKind, invalidation, inventory, lookup, relations};
+use crate::pg::catalog::{self, Catalog, RelKind, inventory, lookup, relations};
 use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::{self, Oid};
-use std::cell::RefCell;
+use crate::pg::session_state::CatalogCache;
 use std::ffi::CString;
 use std::rc::Rc;
 
@@ -24,13 +24,9 @@ pub struct IdTables {
 
 pub fn get() -> Rc<IdTables> {
     thread_local! {
-        static CACHE: RefCell<Option<(u64, Rc<IdTables>)>> = const { RefCell::new(None) };
+        static CACHE: CatalogCache<Rc<IdTables>> = const { CatalogCache::for_functions() };
     }
-    let count = invalidation::count_with_functions();
-    let found =
-        CACHE.take().filter(|(previous, _)| *previous == count).map_or_else(|| Rc::new(search()), |(_, found)| found);
-    CACHE.set(Some((count, found.clone())));
-    found
+    CatalogCache::get(&CACHE, Oid::INVALID, || Rc::new(search()))
 }
 
 pub fn contains(table: Oid) -> bool {

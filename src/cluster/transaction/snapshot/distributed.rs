@@ -129,8 +129,8 @@ impl DistributedSnapshot {
     }
 
     /// The same for a fragment that this backend executes, until the result is dropped.
-    pub fn use_here(&self) -> visibility::Saved {
-        let saved = visibility::Saved::new();
+    pub fn use_here(&self) -> impl Drop + use<> {
+        let saved = visibility::save_snapshot_in_use();
         visibility::SNAPSHOT_IN_USE.set(self.number);
         saved
     }

@@ -16,6 +16,7 @@ use crate::pg::error::{Failure, OrochiError};
 use crate::pg::executor::values;
 use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys;
+use crate::pg::session_state::Scoped;
 use crate::pg::transaction::subtransaction;
 
 /// Runs `body` in a subtransaction, and frees what it allocates in the current memory context whether or not it fails.
@@ -42,13 +43,7 @@ thread_local! {
 impl Selection<'_> {
     /// Runs `body`, during which [`serve`] returns this selection.
     pub fn offer<R>(&self, body: impl FnOnce() -> R) -> R {
-        struct Restore(*const Selection<'static>);
-        impl Drop for Restore {
-            fn drop(&mut self) {
-                OFFERED.set(self.0);
-            }
-        }
-        let _restore = Restore(OFFERED.replace(std::ptr::from_ref(self).cast()));
+        let _scope = Scoped::set(&OFFERED, std::ptr::from_ref(self).cast());
         body()
     }
 }

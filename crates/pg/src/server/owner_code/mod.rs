@@ -19,6 +19,7 @@ use crate::catalog::object_access::Listener;
 use crate::catalog::relations;
 use crate::error::{OrRaise, OrochiError};
 use crate::pg_sys::{self, NodeTag, Oid};
+use crate::session_state::Scoped;
 use std::cell::Cell;
 use std::ffi::c_int;
 
@@ -70,13 +71,7 @@ fn restrict(role: Oid) {
 }
 
 fn with_scope<R>(scope: Option<Scope>, body: impl FnOnce() -> R) -> R {
-    struct Outer(Option<Scope>);
-    impl Drop for Outer {
-        fn drop(&mut self) {
-            SCOPE.set(self.0);
-        }
-    }
-    let _outer = Outer(SCOPE.replace(scope));
+    let _scope = Scoped::set(&SCOPE, scope);
     body()
 }
 

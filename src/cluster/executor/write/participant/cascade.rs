@@ -6,6 +6,7 @@ use crate::cluster::metadata::definition::Distribution;
 use crate::pg::error::OrochiError;
 use crate::pg::node::Command;
 use crate::pg::pg_sys::{Oid, TriggerDesc};
+use crate::pg::session_state::Scoped;
 use std::cell::Cell;
 
 thread_local! {
@@ -13,19 +14,9 @@ thread_local! {
     static IS_REPEATED: Cell<Option<bool>> = const { Cell::new(None) };
 }
 
-/// Lives while the triggers of another node's statement fire.
-pub struct Firing(Option<bool>);
-
-impl Firing {
-    pub fn begin() -> Self {
-        Self(IS_REPEATED.replace(Some(false)))
-    }
-}
-
-impl Drop for Firing {
-    fn drop(&mut self) {
-        IS_REPEATED.set(self.0);
-    }
+/// The triggers of another node's statement fire until the result is dropped.
+pub fn begin_firing() -> impl Drop {
+    Scoped::set(&IS_REPEATED, Some(false))
 }
 
 /// A foreign key action has started.

@@ -98,7 +98,7 @@ pub fn note_capture(table: Oid) {
 /// `origin` is the node that fires the statement triggers.
 pub fn end(origin: Option<NodeId>) -> Result<(), OrochiError> {
     let Open { context, snapshot, triggers, captured, .. } = SCOPES.with_borrow_mut(Vec::pop).ok_or_else(no_scope)?;
-    let _firing = origin.is_none().then(super::cascade::Firing::begin);
+    let _firing = origin.is_none().then(super::cascade::begin_firing);
     // SAFETY: the context is never current, holds only the scope's guards, and has just left the list.
     unsafe { context.delete() };
     snapshot.release();

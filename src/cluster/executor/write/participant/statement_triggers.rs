@@ -18,6 +18,7 @@ use crate::pg::executor::Executor;
 use crate::pg::memory::ScratchContext;
 use crate::pg::node::Command;
 use crate::pg::pg_sys::{self, Datum, Oid};
+use crate::pg::session_state::Scoped;
 use crate::pg::statement::result_relation::ResultRelation;
 use crate::pg::statement::standalone::with_executor;
 use crate::pg::statement::transition_tables::TransitionTables;
@@ -60,21 +61,13 @@ thread_local! {
     static FIRING: RefCell<Option<Rc<Firing>>> = const { RefCell::new(None) };
 }
 
-struct Restore(Option<Rc<Firing>>);
-
-impl Drop for Restore {
-    fn drop(&mut self) {
-        FIRING.set(self.0.take());
-    }
-}
-
 /// Ends the trigger level of a scope, whose fragments have filled the transition tables of `tables`.
 pub fn fire(level: TriggerLevel, origin: NodeId, tables: &[Oid]) {
     with_executor(|executor| {
         let trigger_depth = trigger_depth::current() + 1;
         let firing = Firing { origin, trigger_depth, executor, actions: RefCell::default(), sent: RefCell::default() };
         tables.iter().for_each(|table| firing.intercept(*table));
-        let _restore = Restore(FIRING.replace(Some(Rc::new(firing))));
+        let _scope = Scoped::set(&FIRING, Some(Rc::new(firing)));
         level.end(Some(executor));
     });
 }

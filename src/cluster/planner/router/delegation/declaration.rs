@@ -7,14 +7,14 @@ use crate::cluster::metadata::shard_pruning::DistributionKey;
 use crate::pg::catalog::{self, BuiltinType, Catalog, Function, invalidation, label, lookup, names};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;
+use crate::pg::session_state::CatalogCache;
 use crate::pg::types::regclass::RegClass;
 use crate::pg::{LockMode, OpenRel, partition, server, spi};
 use pgrx::pg_catalog::pg_proc::{PgProc, ProArgMode};
 use pgrx::pg_sys::Oid;
 use pgrx::prelude::*;
 use serde::{Deserialize, Serialize};
-use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::HashMap;
+use std::cell::OnceCell;
 use std::ffi::CString;
 use std::rc::Rc;
 
@@ -37,21 +37,17 @@ pub struct Declaration {
 }
 
 thread_local! {
-    static CACHE: RefCell<HashMap<Oid, Option<Rc<Declaration>>>> = RefCell::default();
-    static INVALIDATIONS: Cell<u64> = const { Cell::new(0) };
+    static CACHE: CatalogCache<Option<Rc<Declaration>>> = const { CatalogCache::for_functions() };
 }
 
 impl Declaration {
     pub fn of(function: Oid) -> Option<Rc<Self>> {
-        let count = catalog::is_user_defined(function).then(invalidation::count_with_functions)?;
-        if INVALIDATIONS.replace(count) != count {
-            CACHE.take();
+        if !catalog::is_user_defined(function) {
+            return None;
         }
-        CACHE.with_borrow(|cache| cache.get(&function).cloned()).unwrap_or_else(|| {
-            let text = label::of_object(Catalog::Function.address(function), label::FUNCTION);
-            let found = text.and_then(|text| Self::parse(function, &text)).map(Rc::new);
-            CACHE.with_borrow_mut(|cache| cache.insert(function, found.clone()));
-            found
+        CatalogCache::get(&CACHE, function, || {
+            let text = label::of_object(Catalog::Function.address(function), label::FUNCTION)?;
+            Self::parse(function, &text).map(Rc::new)
         })
     }
 
