@@ -10,6 +10,7 @@ use super::node_map::NodeMap;
 use super::{append_input, batch_bytes, settings};
 use crate::columnar::{am, write::insert};
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::executor::interception;
 use crate::pg::executor::{ExecNode, Slot, SlotKind};
 use crate::pg::memory::reserve;
 use crate::pg::node::{Ref, field, items};
@@ -56,8 +57,8 @@ pub unsafe extern "C-unwind" fn attach(query: *mut QueryDesc) {
         let batch = Batch { rows: Selection::none(), len: 0, columns: Vec::new() };
         let loader = Loader { node, source, slot, target, batch, values: Vec::new(), tries_batch: false };
         NodeMap::insert(&LOADERS, node, loader);
-        // SAFETY: the node is Orochi's own and is not running. Its parent does not project, so it accepts any type of slot.
-        unsafe { pg_sys::ExecSetExecProcNode(node.raw(), Some(execute)) };
+        // SAFETY: the node is Orochi's own and has not run. Its parent does not project, so it accepts any type of slot.
+        unsafe { interception::wrap(node, execute) };
     }
 }
 

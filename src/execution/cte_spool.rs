@@ -18,6 +18,7 @@ use super::batch_store::BatchStore;
 use super::node_map::NodeMap;
 use super::slot_rows::SlotRows;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::executor::interception::Interception;
 use crate::pg::executor::{ExecNode, Slot, SlotKind};
 use crate::pg::node::PlanView;
 use crate::pg::pg_sys::{self, CteScanState, Datum, PlanState, TupleTableSlot};
@@ -34,8 +35,7 @@ thread_local! {
 /// Invariant: the producer is initialized, is never rescanned, and is read only through `source`.
 struct Spool {
     source: Source,
-    /// The producer's own `ExecProcNode`.
-    execute: pg_sys::ExecProcNodeMtd,
+    interception: Interception,
     is_complete: bool,
     store: BatchStore,
     rows: RowCursor,
@@ -88,7 +88,7 @@ impl SpoolReader {
                 slot: executor.new_slot(node.result_descriptor(), SlotKind::Virtual),
                 source: Source::of_child(node, kinds.to_vec()),
                 // SAFETY: the node is not running, and `next_row` returns rows of its result type.
-                execute: unsafe { (*node.raw()).ExecProcNode.replace(next_row) },
+                interception: unsafe { Interception::begin(node, next_row) },
                 is_complete: false,
                 store: BatchStore::new(kinds.iter().flatten().copied()),
                 rows: RowCursor::default(),
@@ -116,15 +116,13 @@ impl Spool {
     }
 
     fn produce(&mut self) -> Result<(), OrochiError> {
-        let node = self.source.node;
-        // SAFETY: the producer gets back its own method while it runs, and the query's memory outlasts the store.
-        let stored = node.executor().context().run(|| unsafe {
-            (*node.raw()).ExecProcNode = self.execute;
-            let stored =
-                self.source.next_coalesced().and_then(|batch| batch.map(|batch| self.store.push(&batch)).transpose());
-            self.execute = (*node.raw()).ExecProcNode.replace(next_row);
-            stored
-        });
+        let memory = self.source.node.executor().context();
+        let store_next = || match self.source.next_coalesced()? {
+            // SAFETY: this runs in the query's memory, which outlasts the store.
+            Some(batch) => unsafe { self.store.push(&batch) }.map(Some),
+            None => Ok(None),
+        };
+        let stored: Result<_, OrochiError> = memory.run(|| self.interception.bypass(store_next));
         self.is_complete = stored?.is_none();
         Ok(())
     }

@@ -11,6 +11,7 @@ use crate::functions::gapfill;
 use crate::partitioning::parts::storage_guard;
 use crate::pg::catalog::object_access;
 use crate::pg::executor::tables_in_use;
+use crate::pg::fmgr::diversion;
 use crate::pg::logical;
 use crate::pg::partition::owner_guard;
 use crate::pg::pg_sys::{Datum, FmgrHookEventType, FmgrInfo, ObjectAccessType, Oid};
@@ -77,6 +78,10 @@ pub unsafe extern "C-unwind" fn fmgr(event: FmgrHookEventType::Type, function: *
         } else {
             running_trigger::leave(function.addr());
         }
-        owner_code::on_call(event, function);
+        match event {
+            FmgrHookEventType::FHET_START => owner_code::divert(function),
+            FmgrHookEventType::FHET_ABORT => diversion::cancel(function),
+            _ => {}
+        }
     }
 }

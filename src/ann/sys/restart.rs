@@ -9,6 +9,7 @@
 
 use crate::pg::compat;
 use crate::pg::error::OrochiError;
+use crate::pg::executor::interception::Interception;
 use crate::pg::executor::stored_row::StoredRow;
 use crate::pg::executor::{ExecNode, Slot};
 use crate::pg::memory::{Context, ContextOwned};
@@ -204,7 +205,7 @@ pub(super) unsafe fn protect(limit: *mut LimitState, scans: Vec<(Rc<Progress>, P
         let buffer = Buffer {
             limit,
             input,
-            execute: (*input).ExecProcNode.replace(next_row),
+            interception: Interception::begin(ExecNode::of(input), next_row),
             scans: scans.into_iter().map(|(scan, _)| scan).collect(),
             locks: path.locks,
             memory: Context::of(query_memory).child(c"Orochi nearest rows"),
@@ -232,8 +233,7 @@ unsafe extern "C-unwind" fn next_row(input: *mut PlanState) -> *mut TupleTableSl
 struct Buffer {
     limit: *mut LimitState,
     input: *mut PlanState,
-    /// The input's own `ExecProcNode`.
-    execute: pg_sys::ExecProcNodeMtd,
+    interception: Interception,
     scans: Vec<Rc<Progress>>,
     locks: bool,
     /// Holds the rows.
@@ -320,14 +320,11 @@ impl Buffer {
         if self.is_exhausted {
             return None;
         }
-        // SAFETY: the node runs with its own function, which it replaces during its first call.
-        unsafe {
-            (*self.input).ExecProcNode = self.execute;
-            let slot = ExecNode::of(self.input).next_row();
-            self.execute = (*self.input).ExecProcNode.replace(next_row);
-            self.is_exhausted = slot.is_none();
-            slot
-        }
+        // SAFETY: the input belongs to the running query that owns this buffer.
+        let input = unsafe { ExecNode::of(self.input) };
+        let slot = self.interception.bypass(|| input.next_row());
+        self.is_exhausted = slot.is_none();
+        slot
     }
 }
 

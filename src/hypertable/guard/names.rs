@@ -9,6 +9,7 @@ use crate::pg::catalog::{label, lookup, names};
 use crate::pg::compat;
 use crate::pg::error::capture;
 use crate::pg::executor::ExecNode;
+use crate::pg::executor::interception::{self, NextRow};
 use crate::pg::node::{Command, Ref, c_string, set};
 use crate::pg::partition::topmost;
 use crate::pg::pg_sys::errcodes::PgSqlErrorCode;
@@ -18,7 +19,7 @@ use std::ffi::{CStr, CString};
 use std::sync::OnceLock;
 
 /// PostgreSQL's `ExecModifyTable`.
-static MODIFY: OnceLock<unsafe extern "C-unwind" fn(*mut PlanState) -> *mut TupleTableSlot> = OnceLock::new();
+static MODIFY: OnceLock<NextRow> = OnceLock::new();
 
 /// Whether the errors of a plan may name chunks or shards. Raises nothing.
 ///
@@ -43,7 +44,7 @@ pub unsafe extern "C-unwind" fn watch(query: *mut QueryDesc) {
         // SAFETY: the executor holds the table open, and no node is running yet.
         unsafe {
             if (table.is_partitioned() || (*(*table.raw()).rd_rel).relispartition && !map::is_absent())
-                && let Some(modify) = (*node).ExecProcNodeReal.replace(execute)
+                && let Some(modify) = interception::wrap(ExecNode::of(node), execute)
             {
                 MODIFY.get_or_init(|| modify);
             }

@@ -5,6 +5,7 @@
 
 use super::node;
 use crate::pg::OidExt;
+use crate::pg::fmgr::diversion::{self, EntryPoint};
 use crate::pg::node::{Ref, field};
 use crate::pg::pg_sys::{
     self, AttrNumber, CustomScanState, Datum, FmgrInfo, FunctionCallInfo, HeapTuple, HeapTupleData, ModifyTableState,
@@ -13,13 +14,10 @@ use crate::pg::pg_sys::{
 use crate::pg::session_state::PerTransaction;
 use std::collections::HashMap;
 
-/// A trigger function.
-type Function = unsafe extern "C-unwind" fn(FunctionCallInfo) -> Datum;
-
 /// A trigger's original function, its statement's guard, and the time column of the rows that it returns.
 #[derive(Clone, Copy)]
 struct WrappedTrigger {
-    function: Function,
+    function: EntryPoint,
     guard: *mut CustomScanState,
     column: AttrNumber,
 }
@@ -45,7 +43,7 @@ pub unsafe fn watch(statement: Ref<ModifyTableState>, guard: *mut CustomScanStat
             // SAFETY: PostgreSQL would fill `call` like this when the trigger first fires, and reuses it for the whole statement.
             let function = unsafe {
                 pg_sys::fmgr_info_cxt(trigger.tgfoid, call.raw(), statement.exec_node().executor().context().raw());
-                (*call.raw()).fn_addr.replace(fire)
+                diversion::divert(call.raw(), fire)
             };
             if let Some(function) = function {
                 register(call.raw(), WrappedTrigger { function, guard, column });

@@ -8,6 +8,7 @@ mod exec_node;
 mod explain;
 pub mod handle;
 pub mod index_expressions;
+pub mod interception;
 pub mod interrupts;
 mod modify_targets;
 pub mod output_styles;

@@ -3,6 +3,7 @@
 pub mod call;
 pub mod call_frame;
 pub mod call_site;
+pub mod diversion;
 pub mod export;
 pub mod frame;
 pub mod function;

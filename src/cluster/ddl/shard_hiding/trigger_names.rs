@@ -6,15 +6,10 @@
 use crate::cluster::metadata::placement;
 use crate::cluster::session::running_trigger::{self, Trigger};
 use crate::pg::catalog::{BuiltinType, relations};
+use crate::pg::fmgr::diversion;
 use crate::pg::pg_sys::{self, Datum, FmgrInfo, FormData_pg_class, Oid};
 use crate::pg::server::function_language;
 use pgrx::pg_guard;
-use std::cell::Cell;
-
-thread_local! {
-    /// The real entry point of the call that is about to start.
-    static ENTRY: Cell<pg_sys::PGFunction> = const { Cell::new(None) };
-}
 
 /// Whether [`divert`] must see the calls of a function.
 #[pg_guard]
@@ -27,9 +22,10 @@ pub extern "C-unwind" fn watches(function: Oid) -> bool {
 /// `function` must be that of the hook's start event, and no other function may be called before it.
 pub unsafe fn divert(function: *mut FmgrInfo) {
     // SAFETY: the function manager owns the structure, and reads its entry point after the hook.
-    let function = unsafe { &mut *function };
-    if function.fn_nargs == 0 && watches(function.fn_oid) {
-        ENTRY.set(function.fn_addr.replace(call_for_table));
+    unsafe {
+        if (*function).fn_nargs == 0 && watches((*function).fn_oid) {
+            diversion::divert_next_call(function, call_for_table);
+        }
     }
 }
 
@@ -41,10 +37,9 @@ extern "C-unwind" fn substitute(class: &mut FormData_pg_class) -> bool {
 
 /// Not guarded: it owns nothing, and an error also ends the use of the trigger's data.
 unsafe extern "C-unwind" fn call_for_table(call: pg_sys::FunctionCallInfo) -> Datum {
-    let Some(entry) = ENTRY.take() else { return Datum::null() };
     // SAFETY: the context is checked to be a trigger's. The copy keeps the row descriptor of the shard, which stays open during the call.
     unsafe {
-        (*(*call).flinfo).fn_addr = Some(entry);
+        let Some(entry) = diversion::resume((*call).flinfo) else { return Datum::null() };
         if (*call).context.as_ref().is_none_or(|context| context.type_ != pg_sys::NodeTag::T_TriggerData) {
             return entry(call);
         }

@@ -8,6 +8,7 @@ use crate::cluster::executor::row_location::LOCATION_PREFIX;
 use crate::pg::Rel;
 use crate::pg::catalog::unsharded;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::executor::interception;
 use crate::pg::executor::{ExecNode, Executor, Slot};
 use crate::pg::node::system_column::SystemColumn;
 use crate::pg::node::{Command, NodeRef, Ref, View, c_string, children, construct, items, nodes, set};
@@ -132,7 +133,7 @@ pub unsafe extern "C-unwind" fn watch(query: *mut pg_sys::QueryDesc) {
     }
     top.executor().context().own(Watching(top.raw()));
     // SAFETY: the node is not running, and `next_row` forwards to the function that it replaces.
-    let next = unsafe { (*top.raw()).ExecProcNodeReal.replace(next_row) };
+    let next = unsafe { interception::wrap(top, next_row) };
     WATCHED.with_borrow_mut(|all| all.push(Watched { top: top.raw(), next, last: None }));
 }
 

@@ -9,7 +9,8 @@ use crate::catalog::{
 use crate::compat;
 use crate::error::{OrRaise, OrochiError};
 use crate::ffi::headers;
-use crate::pg_sys::{self, Datum, FmgrHookEventType, FmgrInfo, Oid};
+use crate::fmgr::diversion;
+use crate::pg_sys::{self, Datum, FmgrInfo, Oid};
 use crate::server::{self, function_language, identity::CurrentUser};
 use pgrx::pg_catalog::pg_proc::PgProc;
 use pgrx::pg_guard;
@@ -22,8 +23,6 @@ const RANGE_BY_TYPE: u32 = 3542;
 thread_local! {
     /// The function that is about to be looked up for execution, rather than for inlining.
     static EXECUTING: Cell<Oid> = const { Cell::new(Oid::INVALID) };
-    /// The call that is diverted to [`trampoline`], and its real entry point.
-    static DIVERTED: Cell<Option<(*mut FmgrInfo, pg_sys::PGFunction)>> = const { Cell::new(None) };
 }
 
 pub(super) fn listen() -> Listener {
@@ -101,25 +100,12 @@ pub(super) fn intercept_range_functions() {
 /// applies before the one and undoes before the other.
 ///
 /// # Safety
-/// The arguments must be those of `fmgr_hook`, which calls this last.
-pub unsafe fn on_call(event: FmgrHookEventType::Type, function: *mut FmgrInfo) {
-    // SAFETY: PostgreSQL calls through `function` right after the start event, or else reports an abort. This frame owns nothing.
-    unsafe {
-        if event == FmgrHookEventType::FHET_START && is_confined() {
-            DIVERTED.set(Some((function, (*function).fn_addr.replace(trampoline))));
-        } else if event == FmgrHookEventType::FHET_ABORT {
-            restore_entry_point(function);
-        }
+/// `function` must be that of the start event of `fmgr_hook`, which calls this last.
+pub unsafe fn divert(function: *mut FmgrInfo) {
+    if is_confined() {
+        // SAFETY: this is the hook's start event, and `trampoline` resumes first.
+        unsafe { diversion::divert_next_call(function, trampoline) };
     }
-}
-
-/// # Safety
-/// `function` must be valid.
-unsafe fn restore_entry_point(function: *mut FmgrInfo) -> pg_sys::PGFunction {
-    let (_, entry) = DIVERTED.take().filter(|(diverted, _)| *diverted == function)?;
-    // SAFETY: `on_call` took the entry point from this field.
-    unsafe { (*function).fn_addr = entry };
-    entry
 }
 
 #[pg_guard]
@@ -127,7 +113,7 @@ unsafe extern "C-unwind" fn trampoline(call: pg_sys::FunctionCallInfo) -> Datum 
     // SAFETY: the frame was built for the real entry point, whose errors the boundary catches.
     unsafe {
         let lost = || OrochiError::Internal("an intercepted function call has no entry point".into());
-        let entry = restore_entry_point((*call).flinfo).ok_or_else(lost).or_raise();
+        let entry = diversion::resume((*call).flinfo).ok_or_else(lost).or_raise();
         run((*(*call).flinfo).fn_oid, || pg_sys::ffi::pg_guard_ffi_boundary(|| entry(call)))
     }
 }

@@ -12,7 +12,7 @@
 
 mod calls;
 
-pub use calls::{intercepts, on_call};
+pub use calls::{divert, intercepts};
 
 use super::identity::CurrentUser;
 use crate::catalog::object_access::Listener;

@@ -16,6 +16,7 @@ use crate::cluster::planner::shippable;
 use crate::cluster::sys::trigger_depth;
 use crate::cluster::transaction::snapshot;
 use crate::pg::error::OrRaise;
+use crate::pg::fmgr::diversion;
 use crate::pg::fmgr::frame::Frame;
 use crate::pg::pg_sys::{self, Datum, FmgrInfo, FunctionCallInfo, NullableDatum, Oid};
 use crate::pg::server::{discard, last_statement, owner_code};
@@ -26,8 +27,6 @@ use pgrx::pg_guard;
 use std::cell::Cell;
 
 thread_local! {
-    /// The real entry point of the call that is about to start.
-    static ENTRY: Cell<pg_sys::PGFunction> = const { Cell::new(None) };
     static IS_TOP_LEVEL_CALL: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -53,21 +52,21 @@ pub extern "C-unwind" fn watches(function: Oid) -> bool {
 /// # Safety
 /// `function` must be that of the hook's start event, and no other function may be called before it.
 pub unsafe fn divert(function: *mut FmgrInfo) {
-    // SAFETY: the function manager owns the structure, and reads its entry point after the hook.
-    let function = unsafe { &mut *function };
+    // SAFETY: the function manager owns the structure during the hook.
+    let FmgrInfo { fn_oid, fn_retset, fn_extra, .. } = unsafe { *function };
     // A set-returning function that has run here may be in the middle of its set.
-    if (!function.fn_retset || function.fn_extra.is_null()) && !owner_code::is_confined() && watches(function.fn_oid) {
-        ENTRY.set(function.fn_addr.replace(call));
+    if (!fn_retset || fn_extra.is_null()) && !owner_code::is_confined() && watches(fn_oid) {
+        // SAFETY: this is the hook's start event, and `call` resumes first.
+        unsafe { diversion::divert_next_call(function, call) };
     }
 }
 
 /// Unguarded: it owns nothing.
 unsafe extern "C-unwind" fn call(info: FunctionCallInfo) -> Datum {
-    let Some(entry) = ENTRY.take() else { return Datum::null() };
     let mut result = NullableDatum::default();
     // SAFETY: the function manager passes the frame of the diverted function, whose entry point this was.
     unsafe {
-        (*(*info).flinfo).fn_addr = Some(entry);
+        let Some(entry) = diversion::resume((*info).flinfo) else { return Datum::null() };
         if !delegate(info, &mut result) {
             return entry(info);
         }
