@@ -10,6 +10,7 @@ use crate::pg::access::leaves::Leaves;
 use crate::pg::access::tid::Tid;
 use crate::pg::catalog::{Catalog, object_access::Listener};
 use crate::pg::error::OrRaise;
+use crate::pg::index;
 use crate::pg::pg_sys::{self, Datum, IndexUniqueCheck, ItemPointer, Oid, Relation};
 use crate::pg::{OpenRel, Rel, catalog};
 use std::cell::{Cell, RefCell};
@@ -54,14 +55,14 @@ pub extern "C-unwind" fn before_commit() {
 
 /// Installs [`insert`] in an invalid index that may belong to a storage relation; false for any other relation.
 fn prepare(index: Rel) -> bool {
-    // SAFETY: the relation is open, and an index has a backend-local copy of its access method's routine.
+    // SAFETY: the relation is open, and has a routine if it is an index. `insert` passes its calls on to the original.
     unsafe {
-        let Some(functions) = (*index.raw()).rd_indam.as_mut() else { return false };
+        let Some(original) = (*index.raw()).rd_indam.as_ref().map(|routine| routine.aminsert) else { return false };
         if !pg_sys::IsToastNamespace(index.schema()) || catalog::lookup::is_valid_index(index.oid()) {
             return false;
         }
-        INSERT.set(INSERT.get().or(functions.aminsert));
-        functions.aminsert = Some(insert);
+        INSERT.set(INSERT.get().or(original));
+        index::replace_routine(index, |routine| routine.aminsert = Some(insert));
     }
     true
 }

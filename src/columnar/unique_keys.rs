@@ -1,7 +1,7 @@
 //! Keeps unique B-trees on columnar tables from visiting every version of a row
 //! (docs/internals/storage.md, "Hot rows").
 //!
-//! Two callbacks are replaced in the session's copy of the index access method routine. They are unguarded and own no
+//! Two callbacks are replaced in a copy of the index's access method routine. They are unguarded and own no
 //! resources, so index errors keep their fields.
 
 use super::am;
@@ -11,6 +11,7 @@ use super::store::tid;
 use crate::pg::access::heap;
 use crate::pg::catalog::BuiltinType;
 use crate::pg::ffi::unguarded;
+use crate::pg::index;
 use crate::pg::pg_sys::{self, Datum, IndexScanDesc, IndexUniqueCheck, Oid, ScanDirection};
 use crate::pg::transaction::ids::Xid;
 use crate::pg::transaction::snapshot::{Kind, Snap};
@@ -24,14 +25,23 @@ thread_local! {
 }
 
 /// Replaces the functions of an open index of a columnar table, if it is one that foreign keys could refer to.
+// Not inlined, so that its callbacks have one address.
+#[inline(never)]
 pub fn adopt(index: Rel) {
-    // SAFETY: an open index has its pg_index row and its own copy of the functions.
+    let insert: pg_sys::aminsert_function = Some(insert_entry);
+    // SAFETY: an open index has its pg_index row and a routine. Both callbacks pass their calls on to the B-tree's.
     unsafe {
-        let (index, routine) = (&*index.raw(), &mut *(*index.raw()).rd_indam);
-        if (*index.rd_rel).relam == pg_sys::BTREE_AM_OID && is_enforced(index) {
-            routine.amgettuple = Some(next_entry);
-            routine.aminsert = Some(insert_entry);
+        let entry = &*index.raw();
+        if (*entry.rd_rel).relam != pg_sys::BTREE_AM_OID || !is_enforced(entry) {
+            return;
         }
+        if (*entry.rd_indam).aminsert.zip(insert).is_some_and(|(own, ours)| std::ptr::fn_addr_eq(own, ours)) {
+            return;
+        }
+        index::replace_routine(index, |routine| {
+            routine.amgettuple = Some(next_entry);
+            routine.aminsert = insert;
+        });
     }
 }
 

@@ -38,3 +38,22 @@ pub unsafe fn make_explainable(plan: *mut CustomScan) {
         }
     }
 }
+
+/// Fails the build if a window call has a field that VectorWindow and the deparser do not know, such as that for IGNORE NULLS.
+const _: fn(WindowFunc) = |call| {
+    let WindowFunc {
+        xpr: _,
+        winfnoid: _,
+        wintype: _,
+        wincollid: _,
+        inputcollid: _,
+        args: _,
+        aggfilter: _,
+        #[cfg(not(any(feature = "pg15", feature = "pg16")))]
+            runCondition: _,
+        winref: _,
+        winstar: _,
+        winagg: _,
+        location: _,
+    } = call;
+};

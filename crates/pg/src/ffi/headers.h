@@ -1,6 +1,10 @@
 /* The input for headers.rs. build.rs lists the items to generate. */
 #include "postgres.h"
 
+#if PG_VERSION_NUM < 150000 || PG_VERSION_NUM >= 190000
+#error "Orochi supports PostgreSQL 15 to 18"
+#endif
+
 /* Their headers may be missing. They affect only the ends of Port and pg_locale_struct, which Orochi does not use. */
 #undef ENABLE_GSS
 #undef USE_ICU

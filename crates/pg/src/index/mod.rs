@@ -28,3 +28,22 @@ pub fn support_code(index: Rel, number: u16) -> i32 {
         pg_sys::OidFunctionCall0Coll((*function).fn_oid, pg_sys::InvalidOid).value() as i32
     }
 }
+
+/// Gives an open index an access method routine of its own, as changed by `edit`, until its cache entry is rebuilt.
+///
+/// The original is not written to, because from PostgreSQL 19 on all indexes of an access method share it.
+///
+/// # Safety
+/// `index` must be an index with storage, and the new callbacks must work for it.
+pub unsafe fn replace_routine(index: Rel, edit: impl FnOnce(&mut pg_sys::IndexAmRoutine)) {
+    let entry = index.raw();
+    // SAFETY: an open index has a routine, and a memory context that lives as long as the pointer to that routine.
+    unsafe {
+        let mut routine = *(*entry).rd_indam;
+        edit(&mut routine);
+        let copy =
+            pg_sys::MemoryContextAlloc((*entry).rd_indexcxt, size_of_val(&routine)).cast::<pg_sys::IndexAmRoutine>();
+        copy.write(routine);
+        (*entry).rd_indam = copy;
+    }
+}

@@ -1,14 +1,20 @@
 //! The parts of data-modifying queries: targets, defaults, ON CONFLICT and row security.
 
 use super::{Command, NodeList, NodeRef, Ref, field, items};
-use crate::pg_sys::{self, Oid, OnConflictExpr, Param, Query, RangeTblEntry};
+use crate::error::OrochiError;
+use crate::pg_sys::{self, Oid, OnConflictAction, OnConflictExpr, Param, Query, RangeTblEntry};
 use crate::{LockMode, Rel};
 use std::ptr::null_mut;
 
 impl Ref<Query> {
-    /// The clause ON CONFLICT DO UPDATE.
+    /// The clause ON CONFLICT DO UPDATE. Raises an error for an unknown action, which callers would take for DO NOTHING.
     pub fn conflict_update(self) -> Option<Ref<OnConflictExpr>> {
-        field!(self.onConflict).filter(|conflict| conflict.action == pg_sys::OnConflictAction::ONCONFLICT_UPDATE)
+        let conflict = field!(self.onConflict)?;
+        match conflict.action {
+            OnConflictAction::ONCONFLICT_UPDATE => Some(conflict),
+            OnConflictAction::ONCONFLICT_NONE | OnConflictAction::ONCONFLICT_NOTHING => None,
+            action => OrochiError::Internal(format!("unrecognized ON CONFLICT action {action}")).raise(),
+        }
     }
 
     /// Whether this is the command of the statement, of one of its MERGE actions or of ON CONFLICT.
