@@ -27,7 +27,7 @@ pub unsafe fn may_concern(node: *const Node) -> bool {
         Some(Utility::CreateExtension(create)) => c_string!(create.extname) == Some(NAME),
         Some(Utility::AlterObjectSchema(alter)) => {
             alter.objectType == ObjectType::OBJECT_EXTENSION
-                && child!(alter.object).and_then(NodeRef::string_value) == Some(NAME)
+                && child!(alter.object).is_some_and(|object| object.string_value() == Some(NAME))
         }
         Some(Utility::Drop(drop)) => {
             matches!(drop.removeType, ObjectType::OBJECT_EXTENSION | ObjectType::OBJECT_SCHEMA)
@@ -57,9 +57,9 @@ fn prepare(statement: NodeRef) -> bool {
         }
         Utility::Drop(drop) => {
             let is_dropped = |schema| {
-                nodes!(drop.objects).iter().filter_map(NodeRef::string_value).any(|name| match drop.removeType {
-                    ObjectType::OBJECT_SCHEMA => catalog::lookup::schema(name) == Some(schema),
-                    _ => name == NAME,
+                nodes!(drop.objects).iter().filter_map(NodeRef::owned_string).any(|name| match drop.removeType {
+                    ObjectType::OBJECT_SCHEMA => catalog::lookup::schema(&name) == Some(schema),
+                    _ => name.as_c_str() == NAME,
                 })
             };
             // Left in a dropped schema, the types would take `orochi` and every columnar table with them.

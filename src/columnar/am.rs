@@ -47,8 +47,17 @@ pub fn is_in_use() -> bool {
 }
 
 /// True if a relation is a columnar table.
-pub fn is_columnar(relation: Relation) -> bool {
-    // SAFETY: a non-null `relation` comes from a `Rel` or from a running scan, so it is open.
+pub fn is_columnar(relation: Rel) -> bool {
+    // SAFETY: the relation of a `Rel` is open.
+    unsafe { is_columnar_raw(relation.raw()) }
+}
+
+/// The same for the argument of a callback. Raises nothing.
+///
+/// # Safety
+/// `relation` must be null or open.
+pub unsafe fn is_columnar_raw(relation: Relation) -> bool {
+    // SAFETY: the relation is read only if it is not null, and then it is open.
     unsafe { !relation.is_null() && is_in_use() && (*relation).rd_tableam == routine() }
 }
 

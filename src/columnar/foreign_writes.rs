@@ -185,7 +185,7 @@ fn check_new_storage(relation: Rel) -> Result<(), OrochiError> {
 }
 
 fn check_contents(relation: Rel) -> Result<(), OrochiError> {
-    let is_columnar = am::is_columnar(relation.raw());
+    let is_columnar = am::is_columnar(relation);
     let (detail, hint) = match (is_columnar, main_file::contents(relation)) {
         (true, Contents::Heap | Contents::Mixed) => ("The table is columnar, but its file has heap pages.", HINT),
         (false, Contents::Columnar | Contents::Mixed) => (

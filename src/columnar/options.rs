@@ -101,7 +101,7 @@ pub fn inherit(parent: Oid, chunk: Oid) {
 fn columnar(oid: Oid) -> OpenRel {
     let table = OpenRel::table(oid, LockMode::AccessShare);
     let is_hypertable = || table.rel().is_partitioned() && label::get(oid, 0, label::HYPERTABLE).is_some();
-    if !am::is_columnar(table.rel().raw()) && !is_hypertable() {
+    if !am::is_columnar(table.rel()) && !is_hypertable() {
         OrochiError::WrongObject { what: format!("\"{}\" is not a columnar table", table.rel().name()) }.raise();
     }
     table

@@ -53,7 +53,7 @@ pub fn record(table: Oid) {
         return;
     }
     let xid = current_full_xid();
-    if am::is_columnar(table.raw()) {
+    if am::is_columnar(table) {
         metapage::set_rewrite_xid(table, xid);
     } else if let Some(rewrites) = AREA.get() {
         rewrites.of(table.oid()).fetch_max(xid, Ordering::Relaxed);
@@ -100,7 +100,7 @@ pub unsafe fn may_concern(snapshot: pg_sys::Snapshot) -> bool {
 fn check(table: Rel, snapshot: Snap) {
     let xid = AREA.get().map_or(0, |rewrites| rewrites.of(table.oid()).load(Ordering::Relaxed));
     // A columnar table checks its own metapage.
-    if snapshot.kind() == Kind::Mvcc && snapshot.misses(xid) && !am::is_columnar(table.raw()) {
+    if snapshot.kind() == Kind::Mvcc && snapshot.misses(xid) && !am::is_columnar(table) {
         OrochiError::RewrittenSince { relation: table.name() }.raise();
     }
 }

@@ -7,7 +7,7 @@ use crate::pg::pg_sys::{self, Oid};
 use crate::pg::{LockMode, OpenRel, server};
 
 fn is_columnar_table(oid: Oid) -> bool {
-    am::is_columnar(OpenRel::part(oid, LockMode::AccessShare).rel().raw())
+    am::is_columnar(OpenRel::part(oid, LockMode::AccessShare).rel())
 }
 
 /// A heap table without wide columns has no TOAST relation, and an empty one becomes a columnar table without a storage relation. A

@@ -89,7 +89,7 @@ unsafe extern "C-unwind" fn insert_entry(
             && CHECKED_VERSION
                 .get()
                 .is_some_and(|heir| Some(heir) == tid::from_tid((*row).into()).map(|row| ((*table).rd_id, row)))
-            && am::is_columnar(table)
+            && am::is_columnar_raw(table)
             && is_enforced(&*index)
             && (*info).ii_Expressions.is_null()
             && (*info).ii_Predicate.is_null();
@@ -102,7 +102,7 @@ unsafe extern "C-unwind" fn insert_entry(
 unsafe extern "C-unwind" fn next_entry(scan: IndexScanDesc, direction: ScanDirection::Type) -> bool {
     // SAFETY: `scan` is a running B-tree scan. On a columnar table its fetch is a `ColumnarFetch`, which the B-tree does not touch.
     unsafe {
-        if !am::is_columnar((*scan).heapRelation) {
+        if !am::is_columnar_raw((*scan).heapRelation) {
             return unguarded::btgettuple(scan, direction);
         }
         let progress = &mut ColumnarFetch::from_raw((*scan).xs_heapfetch).progress;

@@ -70,7 +70,7 @@ enum Target {
 }
 
 fn accepts_batches(table: Rel) -> bool {
-    am::is_columnar(table.raw()) && insert::accepts_columns(table)
+    am::is_columnar(table) && insert::accepts_columns(table)
 }
 
 /// The node whose rows a statement only stores and counts.

@@ -76,7 +76,7 @@ fn pages_per_row(root: Planner, expression: NodeRef) -> Option<f64> {
     if !entry.is_relation() {
         return None;
     }
-    let table = OpenRel::locked(entry.relid).filter(|table| !crate::columnar::am::is_columnar(table.rel().raw()))?;
+    let table = OpenRel::locked(entry.relid).filter(|table| !crate::columnar::am::is_columnar(table.rel()))?;
     if !may_be_external(entry.relid, column.varattno) {
         return None;
     }

@@ -10,6 +10,7 @@ use crate::columnar::btree::known_readers;
 use crate::columnar::write::write_buffer;
 use crate::hypertable::{continuous, guard, stale_plans};
 use crate::pg::compat;
+use crate::pg::executor::ExecNode;
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::reserve;
 use crate::pg::node::Ref;
@@ -144,7 +145,7 @@ unsafe extern "C-unwind" fn before_start(query: *mut QueryDesc) {
 #[pg_guard]
 unsafe extern "C-unwind" fn prepare_fetches(query: *mut QueryDesc) {
     // SAFETY: a started query has its tree of plan states.
-    unsafe { compat::visit_plan_states((*query).planstate, execution::fetches::prepare) };
+    unsafe { compat::visit_plan_states((*query).planstate, |node| execution::fetches::prepare(ExecNode::of(node))) };
 }
 
 pub unsafe extern "C-unwind" fn executor_run(

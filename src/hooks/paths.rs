@@ -83,7 +83,7 @@ unsafe fn uses_columnar(relation: Oid) -> bool {
         if relation.is_null() {
             return false;
         }
-        let columnar = am::is_columnar(relation);
+        let columnar = am::is_columnar_raw(relation);
         unguarded::RelationClose(relation);
         columnar
     }

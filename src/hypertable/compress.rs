@@ -67,7 +67,7 @@ fn set_access_method(chunk: OpenRel, method: &str, options_of: Option<Oid>) {
 
 fn compress(table: Oid, hypertable: Oid, if_not_compressed: bool, recompress: bool) -> Effect {
     let open = OpenRel::table(table, LockMode::AccessShare);
-    if !am::is_columnar(open.rel().raw()) {
+    if !am::is_columnar(open.rel()) {
         set_access_method(open, "columnar", Some(hypertable));
         return Effect::AtCommit;
     }
@@ -90,7 +90,7 @@ fn compress(table: Oid, hypertable: Oid, if_not_compressed: bool, recompress: bo
 
 fn decompress(table: Oid, if_compressed: bool) -> Effect {
     let open = OpenRel::table(table, LockMode::AccessShare);
-    if am::is_columnar(open.rel().raw()) {
+    if am::is_columnar(open.rel()) {
         set_access_method(open, "heap", None);
         return Effect::AtCommit;
     }

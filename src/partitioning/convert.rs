@@ -19,7 +19,7 @@ pub struct OriginalTable {
 /// ACCESS EXCLUSIVE. Errors name `function`.
 pub fn partition_table(table: Oid, strategy: Strategy, column: AttrNumber, function: &CStr) -> OriginalTable {
     let open = OpenRel::table(table, LockMode::NoLock);
-    let is_columnar = am::is_columnar(open.rel().raw());
+    let is_columnar = am::is_columnar(open.rel());
     write_buffer::flush_table(open.rel());
     // Deleted rows may be visible to older snapshots.
     let has_file = open.rel().physical_blocks() > 0;

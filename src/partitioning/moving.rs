@@ -88,7 +88,7 @@ struct Mover<'a, P> {
 pub fn has_rows(table: Oid) -> bool {
     let open = OpenRel::table(table, LockMode::NoLock);
     let mut found = false;
-    if is_columnar(open.rel().raw()) {
+    if is_columnar(open.rel()) {
         successor::for_each_row(open.rel(), |_, _| {
             found = true;
             false
@@ -137,7 +137,7 @@ impl<P: Parts> Mover<'_, P> {
     fn run_pass(&mut self) -> bool {
         let source = self.source;
         self.rows_before_pass = self.rows;
-        if is_columnar(source.table().raw()) {
+        if is_columnar(source.table()) {
             successor::for_each_row(source.table(), |values, nulls| {
                 self.route(values, nulls, None);
                 true
@@ -223,7 +223,7 @@ impl<P: Parts> Mover<'_, P> {
             return false;
         }
         let table = OpenRel::table(part.table, LockMode::AccessExclusive);
-        part.writer = Some(match is_columnar(table.rel().raw()) {
+        part.writer = Some(match is_columnar(table.rel()) {
             true => Writer::Columnar(Successor::begin(table)),
             false => Writer::Heap(Target::begin(self.source, table)),
         });

@@ -25,7 +25,7 @@ pub fn create(table: Rel, stem: &CStr, suffix: &str, method: Option<&str>) -> Oi
              INCLUDING STORAGE INCLUDING COMPRESSION){storage}"
         ));
         let part = lookup::relation_in(schema, &own).unwrap_or_default();
-        if columnar::am::is_columnar(OpenRel::table(part, LockMode::NoLock).rel().raw()) {
+        if columnar::am::is_columnar(OpenRel::table(part, LockMode::NoLock).rel()) {
             columnar::inherit_options(table.oid(), part);
         }
         inherit::at_creation(table, part);

@@ -74,5 +74,5 @@ fn expression(query: Ref<Query>, clause: Ref<SortGroupClause>) -> Option<NodeRef
 }
 
 fn is_columnar(entry: Ref<RangeTblEntry>) -> bool {
-    entry.is_relation() && OpenRel::locked(entry.relid).is_some_and(|table| am::is_columnar(table.rel().raw()))
+    entry.is_relation() && OpenRel::locked(entry.relid).is_some_and(|table| am::is_columnar(table.rel()))
 }

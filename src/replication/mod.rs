@@ -32,7 +32,7 @@ fn is_withheld(table: Rel, is_truncate: bool) -> bool {
     publication::is_internal(table.oid())
         || stream::is_published_elsewhere(table.oid()).or_raise()
         // Its other changes are not logged.
-        || is_truncate && am::is_columnar(table.raw()) && !publication::has_consumer(table)
+        || is_truncate && am::is_columnar(table) && !publication::has_consumer(table)
 }
 
 fn follow(statement: NodeRef, work: &mut FollowUp) {

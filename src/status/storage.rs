@@ -42,7 +42,7 @@ impl Chunk {
         let table = OpenRel::try_table(oid, LockMode::AccessShare)?;
         let size = disk_usage::total(oid);
         let mut chunk = Self { local_bytes: size?.unsigned_abs(), ..Self::default() };
-        if am::is_columnar(table.rel().raw()) {
+        if am::is_columnar(table.rel()) {
             chunk.tier = 1;
             chunk.numbers_used = metapage::read(table.rel()).map(|meta| meta.fullest_counter().1);
             let stripes =

@@ -34,8 +34,11 @@ impl Group {
         context.alloc(Self { state, buffer }).into()
     }
 
-    fn argument<'a>(call: &Call, number: usize) -> Option<&'a mut Self> {
-        // SAFETY: every state of these aggregates comes from `allocate`, and each function borrows an argument only once.
+    /// # Safety
+    /// No other reference to this argument may be used while the result lives.
+    #[expect(clippy::mut_from_ref, reason = "the call only points to the state")]
+    unsafe fn argument(call: &Call, number: usize) -> Option<&mut Self> {
+        // SAFETY: every state of these aggregates comes from `allocate`, and outlives the call.
         unsafe { call.datum(number)?.cast_mut_ptr::<Self>().as_mut() }
     }
 }
@@ -54,7 +57,8 @@ fn buffer_full() -> OrochiError {
 }
 
 fn add(call: &Call, state: &State, records: &[u8]) -> Returned {
-    let Some(group) = Group::argument(call, 0) else {
+    // SAFETY: `state` and `records` belong to the input or to the other group of a combination.
+    let Some(group) = (unsafe { Group::argument(call, 0) }) else {
         // SAFETY: the aggregate context lives as long as the group.
         return Ok(Some(unsafe { Group::allocate(aggregate_context(call.frame()), *state, records) }));
     };
@@ -126,12 +130,14 @@ fn timevector_union(call: &Call) -> Returned {
 }
 
 fn summary_combine(call: &Call) -> Returned {
-    let Some(other) = Group::argument(call, 1) else { return Ok(call.datum(0)) };
+    // SAFETY: `add` borrows only the first argument, which is another group.
+    let Some(other) = (unsafe { Group::argument(call, 1) }) else { return Ok(call.datum(0)) };
     add(call, &other.state, other.buffer.bytes())
 }
 
 fn summary_serialize(call: &Call) -> Returned {
-    let Some(group) = Group::argument(call, 0) else { return Ok(None) };
+    // SAFETY: this is the only reference to the state during the call.
+    let Some(group) = (unsafe { Group::argument(call, 0) }) else { return Ok(None) };
     Ok(Some(varlena::value(&[&group.state.serialize()?, group.buffer.bytes()])))
 }
 
@@ -142,7 +148,8 @@ fn summary_deserialize(call: &Call) -> Returned {
 }
 
 fn summary_result(call: &Call) -> Returned {
-    let Some(group) = Group::argument(call, 0) else { return Ok(None) };
+    // SAFETY: this is the only reference to the state during the call.
+    let Some(group) = (unsafe { Group::argument(call, 0) }) else { return Ok(None) };
     // SAFETY: the current context outlives this call.
     let mut result = unsafe { ContextBuffer::new(Context::current().raw()) };
     group.state.finish(group.buffer.bytes(), &mut |piece| result.append(piece))?;

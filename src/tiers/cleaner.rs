@@ -167,7 +167,7 @@ fn has_changed_owner(group: &Group) -> bool {
 
 /// The stripes of a group that are still readable, or could be after a crash.
 fn in_use(table: &OpenRel, group: u64) -> Vec<i64> {
-    let store = am::is_columnar(table.rel().raw()).then(|| Store::open(table.rel())).flatten();
+    let store = am::is_columnar(table.rel()).then(|| Store::open(table.rel())).flatten();
     let found = store.map(|store| stripe::cold_blobs_in_use(&store).or_raise()).unwrap_or_default();
     let mut numbers: Vec<_> =
         found.iter().filter(|cold| cold.group == group).map(|cold| i64::from(cold.number)).collect();

@@ -124,7 +124,7 @@ fn check(table: Oid) {
 /// Opens a columnar table with a lock that excludes the mover, VACUUM and other tier moves.
 fn open(table: Oid) -> OpenRel {
     let open = OpenRel::owned(table, LockMode::ShareUpdateExclusive);
-    if !am::is_columnar(open.rel().raw()) {
+    if !am::is_columnar(open.rel()) {
         OrochiError::WrongObject { what: format!("\"{}\" is not a columnar table", open.rel().name()) }.raise();
     }
     open

@@ -23,7 +23,7 @@ impl Placement {
     pub fn of(table: Oid) -> Self {
         let open = OpenRel::table(table, LockMode::AccessShare);
         let mut placement = Self { tier: Tier::Hot, stripes: 0, cold_stripes: 0, cold_bytes: 0 };
-        if am::is_columnar(open.rel().raw()) {
+        if am::is_columnar(open.rel()) {
             placement.tier = Tier::Warm;
             let store = Store::open(open.rel());
             let stripes = store.map(|store| stripe::list(&store, LatestMvcc::take().snap()).or_raise());

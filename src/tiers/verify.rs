@@ -54,7 +54,7 @@ fn verify_table(table: Oid, checksums: bool) -> Result<Vec<Checked>, OrochiError
     locks::lock_relation(table, LockMode::AccessShare);
     let mut objects = Vec::new();
     let Some(open) = OpenRel::locked(table) else { return Ok(objects) };
-    if let Some(store) = am::is_columnar(open.rel().raw()).then(|| Store::open(open.rel())).flatten() {
+    if let Some(store) = am::is_columnar(open.rel()).then(|| Store::open(open.rel())).flatten() {
         // The snapshot keeps the cleaner from deleting the objects.
         let snapshot = LatestMvcc::take();
         for described in stripe::list(&store, snapshot.snap())? {

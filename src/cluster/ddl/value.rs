@@ -60,7 +60,9 @@ COMMENT ON FUNCTION orochi.hash_value("any") IS 'distribution hash of a value; t
 fn hash_value(call: Frame) -> AnyNumeric {
     let given = call.given(0);
     let kind = if BuiltinType::Unknown.is(given.r#type) { BuiltinType::Text.oid() } else { given.r#type };
-    match partition::hash_of(kind, convert(given, kind)) {
+    let value = convert(given, kind);
+    // SAFETY: the value has just been converted to this type.
+    match unsafe { partition::hash_of(kind, value) } {
         Some(hash) => AnyNumeric::from(hash),
         None => {
             let what = "could not identify a hash function for the value's type".into();

@@ -241,7 +241,7 @@ impl RemoteQuery {
     }
 
     fn decode(private: &[NodeRef], mut expressions: Vec<NodeRef>) -> Self {
-        let bytes = private.first().and_then(|node| node.constant_bytes());
+        let bytes = private.first().and_then(NodeRef::constant_bytes);
         let (query, layout): (Self, Layout) =
             bytes.and_then(|bytes| postcard::from_bytes(bytes).ok()).unwrap_or_else(|| malformed());
         let key_filter =

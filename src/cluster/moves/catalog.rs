@@ -101,7 +101,7 @@ impl Definition {
         let open = OpenRel::table(table, LockMode::AccessShare);
         let table = open.rel();
         Self {
-            method: am::is_columnar(table.raw()).then(|| "columnar".into()),
+            method: am::is_columnar(table).then(|| "columnar".into()),
             columns: columns(table).iter().map(|column| table.column_name(column.attnum)).collect(),
             storage_parameters: spi::one(storage::PARAMETERS, &[table.sql_name().into()]),
             ..Self::default()

@@ -22,7 +22,7 @@ pub fn send(
     (target, relation): (NodeId, u32),
     send_rows: impl Fn(Option<&[ItemPointerData]>) -> Result<(), OrochiError>,
 ) -> Result<bool, OrochiError> {
-    let store = am::is_columnar(table.raw()).then(|| Store::open(table)).flatten();
+    let store = am::is_columnar(table).then(|| Store::open(table)).flatten();
     let mut stripes = store.as_ref().map_or(Ok(Vec::new()), |store| stripe::list(store, snapshot))?;
     stripes.retain(|described| described.meta.cold.is_some());
     let (Some(store), Some(first)) = (store, stripes.first().and_then(|first| first.meta.cold)) else {
@@ -42,6 +42,6 @@ pub fn send(
 }
 
 pub fn has_cold_stripes(table: Rel) -> Result<bool, OrochiError> {
-    let Some(store) = am::is_columnar(table.raw()).then(|| Store::open(table)).flatten() else { return Ok(false) };
+    let Some(store) = am::is_columnar(table).then(|| Store::open(table)).flatten() else { return Ok(false) };
     Ok(stripe::list(&store, LatestMvcc::take().snap())?.iter().any(|described| described.meta.cold.is_some()))
 }

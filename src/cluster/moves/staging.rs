@@ -81,7 +81,7 @@ pub fn build_indexes(table: &str, shard: Oid) {
         });
     }
     // Stripes have their own statistics.
-    for leaf in catalog::leaves(shard).into_iter().filter(|leaf| !am::is_columnar(open(*leaf).rel().raw())) {
+    for leaf in catalog::leaves(shard).into_iter().filter(|leaf| !am::is_columnar(open(*leaf).rel())) {
         ddl::execute(&format!("ANALYZE {}", catalog::name(leaf)));
     }
 }

@@ -11,6 +11,7 @@ use crate::pg::pg_sys::{self, Node, PlannedStmt};
 use crate::pg::{LockMode, OpenRel, server};
 use pgrx::pg_guard;
 use std::ffi::CStr;
+use std::ffi::CString;
 
 /// Rejects the part aliases in a rewritten query that no node has deparsed.
 #[pg_guard]
@@ -76,10 +77,10 @@ pub unsafe extern "C-unwind" fn check_prepared_name(statement: *const Node) {
 }
 
 /// The name in a PREPARE or EXECUTE, which may be within EXPLAIN or CREATE TABLE AS.
-fn prepared_name<'a>(node: NodeRef) -> Option<&'a CStr> {
+fn prepared_name(node: NodeRef) -> Option<CString> {
     match node.utility() {
-        Utility::Execute(execute) => c_string!(execute.name),
-        Utility::Prepare(prepare) => c_string!(prepare.name),
+        Utility::Execute(execute) => c_string!(execute.name).map(CStr::to_owned),
+        Utility::Prepare(prepare) => c_string!(prepare.name).map(CStr::to_owned),
         Utility::Explain(explain) => prepared_name(child!(explain.query)?),
         Utility::CreateTableAs(create) => prepared_name(child!(create.query)?),
         _ => prepared_name(node.as_query().and_then(|query| child!(query.utilityStmt))?),

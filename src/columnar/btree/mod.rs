@@ -96,7 +96,7 @@ fn format_of(table: Rel) -> IndexFormat {
 
 /// An estimate of how much larger the indexes of any table would be if all were dense.
 pub fn saved_bytes(table: Rel) -> u64 {
-    if !am::is_columnar(table.raw()) || !may_be_packed(table) {
+    if !am::is_columnar(table) || !may_be_packed(table) {
         return 0;
     }
     let saved = |oid| {

@@ -32,7 +32,7 @@ pub fn execute(statement: &Statement) -> Option<u64> {
     }
     let open = statement.open()?;
     let table = open.rel();
-    if !am::is_columnar(table.raw()) || !safety::is_plain(table) || !statement.reads_lines() {
+    if !am::is_columnar(table) || !safety::is_plain(table) || !statement.reads_lines() {
         return None;
     }
     let columns = statement.columns(table);

@@ -26,7 +26,7 @@ impl Mismatch {
         }
         // An unreadable first page is reported by the check of the metapage.
         let contents = tolerating_damage(|| main_file::contents(table)).ok()?;
-        match (am::is_columnar(table.raw()), contents) {
+        match (am::is_columnar(table), contents) {
             (true, Contents::Heap) => Some(Self::HeapFile),
             (true, Contents::Mixed) => Some(Self::HeapPages),
             (false, Contents::Columnar | Contents::Mixed) => Some(Self::ColumnarFile),

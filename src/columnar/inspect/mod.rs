@@ -22,7 +22,7 @@ use foreign_pages::Mismatch;
 /// Opens a columnar table that the user owns.
 fn open_owned(table_name: Oid) -> OpenRel {
     let table = OpenRel::owned(table_name, LockMode::AccessShare);
-    if !am::is_columnar(table.rel().raw()) {
+    if !am::is_columnar(table.rel()) {
         OrochiError::WrongObject { what: format!("\"{}\" is not a columnar table", table.rel().name()) }.raise();
     }
     write_buffer::flush_table(table.rel());

@@ -42,7 +42,7 @@ pub extern "C-unwind" fn orochi_compact_main(_argument: Datum) {
         }
         let open = OpenRel::table(Oid::from(table as u32), LockMode::ShareUpdateExclusive);
         let table = open.rel();
-        am::is_columnar(table.raw())
+        am::is_columnar(table)
             && match parts {
                 0 => compact(table, &mut goal),
                 REPACK => {

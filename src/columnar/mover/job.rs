@@ -151,7 +151,7 @@ fn one_step(oid: Oid) -> Outcome {
     server::set_for_transaction(c"synchronous_commit", c"off");
     // The lock is only tried, so the mover never queues.
     let Some(table) = OpenRel::try_table(oid, LockMode::ShareUpdateExclusive) else { return Outcome::Busy };
-    if am::is_columnar(table.rel().raw()) && step(table.rel(), Effort::Economic, None) {
+    if am::is_columnar(table.rel()) && step(table.rel(), Effort::Economic, None) {
         Outcome::More
     } else {
         Outcome::Done(next_check(table.rel()))

@@ -27,7 +27,7 @@ fn candidates(table: Rel) -> Vec<Oid> {
     // A rebuild would wait for the object store under its locks.
     let is_local =
         |store: &Store| stripe::list(store, Snap::latest()).or_raise().iter().all(|it| it.meta.cold.is_none());
-    let Some(store) = am::is_columnar(table.raw()).then(|| Store::open(table)).flatten().filter(is_local) else {
+    let Some(store) = am::is_columnar(table).then(|| Store::open(table)).flatten().filter(is_local) else {
         return Vec::new();
     };
     let is_mostly_dense = |oid: &Oid| {

@@ -35,7 +35,7 @@ fn open(table_name: RegClass, what: &'static std::ffi::CStr) -> OpenRel {
     }
     crate::pg::server::forbid_if_read_only(what);
     let table = OpenRel::owned(table_name.0, LockMode::ShareUpdateExclusive);
-    if !am::is_columnar(table.rel().raw()) {
+    if !am::is_columnar(table.rel()) {
         OrochiError::WrongObject { what: format!("\"{}\" is not a columnar table", table.rel().name()) }.raise();
     }
     table

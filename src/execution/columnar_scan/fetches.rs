@@ -18,9 +18,7 @@ use std::rc::Rc;
 /// Tells the slot of an index or bitmap scan which columns to decode, and disables heap prefetching. Sets up prefetching below an Append.
 ///
 /// Only the node's own expressions read that slot: its output is projected, and rows that are locked or modified are fetched again.
-pub fn prepare(node: *mut PlanState) {
-    // SAFETY: the executor hook passes the nodes of a plan that it has just initialized.
-    let node = unsafe { ExecNode::of(node) };
+pub fn prepare(node: ExecNode) {
     match (node.plan().view(), node.downcast::<IndexScanState>()) {
         (PlanView::IndexScan(plan), Some(scan)) => {
             // A B-tree never rechecks its conditions.
@@ -79,7 +77,8 @@ pub unsafe fn prepare_scan(
     slot: *mut TupleTableSlot,
     rechecks: Option<[NodeList; 2]>,
 ) -> bool {
-    if !am::is_columnar(scan.ss_currentRelation) {
+    // SAFETY: an initialized scan keeps its table open, if it has one.
+    if !unsafe { am::is_columnar_raw(scan.ss_currentRelation) } {
         return false;
     }
     // SAFETY: a scan has a Scan as its plan and keeps its table open. The slot of a columnar table is a columnar slot.

@@ -82,7 +82,7 @@ pub unsafe fn set_rel_pathlist(root: *mut PlannerInfo, rel: *mut RelOptInfo, ind
         return;
     }
     let table = OpenRel::table(entry.relid, LockMode::NoLock);
-    if !am::is_columnar(table.rel().raw()) {
+    if !am::is_columnar(table.rel()) {
         return;
     }
     note_scans(true);

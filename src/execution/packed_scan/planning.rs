@@ -62,7 +62,7 @@ impl IndexPlan {
 }
 
 fn may_be_packed(table: Oid) -> bool {
-    OpenRel::again(table).is_some_and(|table| am::is_columnar(table.rel().raw()) && btree::may_be_packed(table.rel()))
+    OpenRel::again(table).is_some_and(|table| am::is_columnar(table.rel()) && btree::may_be_packed(table.rel()))
 }
 
 /// The planner's lock keeps the index from being rebuilt. Another extension's hypothetical index cannot be opened.

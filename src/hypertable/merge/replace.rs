@@ -106,7 +106,7 @@ impl Merge<'_> {
     fn last_change(&self) -> Result<Xid, OrochiError> {
         self.chunks.iter().try_fold(Xid::FROZEN, |newest, chunk| {
             let open = OpenRel::table(*chunk, LockMode::NoLock);
-            let change = if am::is_columnar(open.rel().raw()) {
+            let change = if am::is_columnar(open.rel()) {
                 write_buffer::flush_table(open.rel());
                 Store::open(open.rel())
                     .map_or(Some(newest), |store| freeze::last_change_before(store.relation(), self.horizon))

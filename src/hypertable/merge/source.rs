@@ -41,7 +41,7 @@ impl Source {
         Definition::of(chunk).ok()?;
         spi::one::<bool>(IS_REPLACEABLE, &[chunk.into(), hypertable.into()])?.then_some(())?;
         let mut source = Self { storage: Storage::Heap, bytes: disk_usage::total(chunk)?, created_at };
-        if am::is_columnar(open.rel().raw()) {
+        if am::is_columnar(open.rel()) {
             let store = Store::open(open.rel()).filter(|store| store.has_block(0));
             source.storage = if store.is_some() { Storage::Columnar } else { Storage::Empty };
             let stripes = store.map(|store| stripe::list(&store, LatestMvcc::take().snap()).or_raise());

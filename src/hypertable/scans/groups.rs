@@ -52,7 +52,7 @@ fn form(root: Planner, parent: PlannerRel, rel: PlannerRel, threshold: usize) ->
         let open = OpenRel::locked(chunks[position])?;
         let chunk = open.rel();
         // A constraint of its own could exclude a chunk, and an index of its own could be useful.
-        let is_alike = am::is_columnar(chunk.raw())
+        let is_alike = am::is_columnar(chunk)
             && chunk.descriptor().has_layout_of(first.descriptor())
             && chunk.descriptor().valid_checks() == table.descriptor().valid_checks()
             && chunk.index_oids().len() == indexes;

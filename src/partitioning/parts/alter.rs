@@ -78,7 +78,7 @@ fn alter_part(table: Oid, part: Oid, statement: Ref<AlterTableStmt>, text: &CStr
         _ => false,
     }));
     let Some(name) = range_var(part).filter(|_| !own.cmds.is_null()) else { return };
-    if own.commands().any(makes_columnar) && !am::is_columnar(OpenRel::table(part, LockMode::NoLock).rel().raw()) {
+    if own.commands().any(makes_columnar) && !am::is_columnar(OpenRel::table(part, LockMode::NoLock).rel()) {
         columnar::inherit_options(table, part);
     }
     set!(own, relation = name);

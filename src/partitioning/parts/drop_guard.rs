@@ -37,7 +37,9 @@ pub fn around_drop(statement: Ref<pg_sys::DropStmt>, execute: impl FnOnce()) {
         named.extend(names.lists().map(parse_tree::relation_name).filter_map(parse_tree::relation));
     } else if statement.is_for_schemas() {
         server::forbid_if_read_only(c"DROP SCHEMA");
-        schema::evacuate(&owned(names.iter().filter_map(NodeRef::string_value).filter_map(lookup::schema).collect()));
+        schema::evacuate(&owned(
+            names.iter().filter_map(NodeRef::owned_string).filter_map(|name| lookup::schema(&name)).collect(),
+        ));
     }
     protect(&named, execute);
 }

@@ -105,5 +105,5 @@ fn has_expensive_lookups(relation: Oid) -> bool {
         open.rel().is_partitioned() && label::get(relation, 0, label::DISTRIBUTED).is_some()
             || unsharded::is_remote(relation)
     };
-    OpenRel::locked(relation).is_some_and(|open| am::is_columnar(open.rel().raw()) || distributed(&open))
+    OpenRel::locked(relation).is_some_and(|open| am::is_columnar(open.rel()) || distributed(&open))
 }

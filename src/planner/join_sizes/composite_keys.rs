@@ -55,7 +55,7 @@ pub unsafe extern "C-unwind" fn describe(root: *mut PlannerInfo, relation: Oid, 
 }
 
 fn is_columnar(relation: Oid) -> bool {
-    OpenRel::locked(relation).is_some_and(|relation| am::is_columnar(relation.rel().raw()))
+    OpenRel::locked(relation).is_some_and(|relation| am::is_columnar(relation.rel()))
 }
 
 /// Whether an index is unique, not partial, and on several plain columns.

@@ -42,7 +42,7 @@ pub fn mark_unordered(query: Ref<Query>) {
 pub fn may_be_columnar(entry: Ref<RangeTblEntry>) -> bool {
     entry.is_relation()
         && OpenRel::locked(entry.relid)
-            .is_some_and(|table| table.rel().is_partitioned() || am::is_columnar(table.rel().raw()))
+            .is_some_and(|table| table.rel().is_partitioned() || am::is_columnar(table.rel()))
 }
 
 /// The query behind an entry of the last query in `scope`, and the queries around it.

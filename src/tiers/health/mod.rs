@@ -75,7 +75,7 @@ fn check(rows: &mut Vec<HealthRow>) {
 fn cold_stripes(table: Oid, snapshot: &LatestMvcc) -> Option<(String, Vec<ColdRef>)> {
     let list = || {
         let open = OpenRel::try_table(table, LockMode::AccessShare)?;
-        let store = am::is_columnar(open.rel().raw()).then(|| Store::open(open.rel())).flatten();
+        let store = am::is_columnar(open.rel()).then(|| Store::open(open.rel())).flatten();
         let stripes = store.map(|store| stripe::list(&store, snapshot.snap()).or_raise()).unwrap_or_default();
         Some((relations::sql_name(table), stripes.iter().filter_map(|described| described.meta.cold).collect()))
     };

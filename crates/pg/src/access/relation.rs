@@ -307,7 +307,7 @@ impl<'r> Rel<'r> {
     /// Identity of the relation's file: database and file number. Changes with TRUNCATE and rewrites.
     #[inline]
     pub fn file(self) -> FileId {
-        compat::file_id(self.0)
+        compat::file_id(self)
     }
 
     /// Physical length of the main fork in blocks (the access method's `relation_size` reports virtual blocks).

@@ -53,17 +53,17 @@ pub use since18::*;
 
 /// Identity of a relation's file.
 #[cfg(feature = "pg15")]
-pub fn file_id(relation: pg_sys::Relation) -> FileId {
-    // SAFETY: callers pass an open relation.
-    let node = unsafe { &(*relation).rd_node };
+pub fn file_id(relation: crate::Rel) -> FileId {
+    // SAFETY: the relation of a `Rel` is open.
+    let node = unsafe { &(*relation.raw()).rd_node };
     FileId { database: node.dbNode.to_u32(), number: node.relNode.to_u32() }
 }
 
 /// Identity of a relation's file.
 #[cfg(not(feature = "pg15"))]
-pub fn file_id(relation: pg_sys::Relation) -> FileId {
-    // SAFETY: callers pass an open relation.
-    let node = unsafe { &(*relation).rd_locator };
+pub fn file_id(relation: crate::Rel) -> FileId {
+    // SAFETY: the relation of a `Rel` is open.
+    let node = unsafe { &(*relation.raw()).rd_locator };
     FileId { database: node.dbOid.to_u32(), number: node.relNumber.to_u32() }
 }
 

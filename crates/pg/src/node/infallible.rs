@@ -97,7 +97,7 @@ fn is_total(function: Oid, arguments: &[NodeRef]) -> bool {
             second().and_then(NodeRef::constant_value::<i32>).is_some_and(|divisor| divisor > 0)
         }
         pg_sys::F_TEXTLIKE | pg_sys::F_TEXTNLIKE | pg_sys::F_TEXTICLIKE | pg_sys::F_TEXTICNLIKE => {
-            second().and_then(NodeRef::constant_bytes).is_some_and(|pattern| !pattern.ends_with(b"\\"))
+            second().is_some_and(|pattern| pattern.constant_bytes().is_some_and(|bytes| !bytes.ends_with(b"\\")))
         }
         _ => {
             !catalog::is_user_defined(function)

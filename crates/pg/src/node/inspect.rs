@@ -2,7 +2,7 @@
 
 use super::{NodeList, NodeRef, Ref, Relids, c_string, child, nodes};
 use crate::pg_sys::{self, Datum, Oid, OpExpr, Query, SubLink};
-use std::ffi::CStr;
+use std::ffi::{CStr, CString};
 
 impl NodeRef {
     /// Like [`Self::any_child`], but a query has no children. This is `expression_tree_walker`.
@@ -73,7 +73,7 @@ impl NodeRef {
     }
 
     /// The contents of a varlena constant that is not null. They live as long as the node and the current memory context.
-    pub fn constant_bytes<'a>(self) -> Option<&'a [u8]> {
+    pub fn constant_bytes(&self) -> Option<&[u8]> {
         let value = self.as_const().filter(|value| value.constlen == -1)?;
         // SAFETY: a constant of variable length is a varlena.
         unsafe { pgrx::FromDatum::from_datum(value.constvalue, value.constisnull) }
@@ -94,9 +94,14 @@ impl NodeRef {
         }
     }
 
-    /// The contents of a String node, which live as long as the node.
-    pub fn string_value<'a>(self) -> Option<&'a CStr> {
+    /// The contents of a String node.
+    pub fn string_value(&self) -> Option<&CStr> {
         self.cast::<pg_sys::String>().and_then(|node| c_string!(node.sval))
+    }
+
+    /// A copy of the contents of a String node.
+    pub fn owned_string(self) -> Option<CString> {
+        self.string_value().map(CStr::to_owned)
     }
 
     /// The contents of an Integer node.

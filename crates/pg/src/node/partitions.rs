@@ -37,7 +37,7 @@ impl Planner {
     }
 
     /// The partitions of a relation in the order of their bounds, without the default one, which would be last.
-    pub fn partitions<'a>(self, rel: PlannerRel) -> &'a [Oid] {
+    pub fn partitions(&self, rel: PlannerRel) -> &[Oid] {
         if rel.nparts <= 0 {
             return &[];
         }

@@ -182,7 +182,10 @@ pub fn hash_family(column_type: pg_sys::Oid) -> Option<pg_sys::Oid> {
 }
 
 /// The partition hash of a value; `None` if its type cannot be hash-partitioned.
-pub fn hash_of(value_type: pg_sys::Oid, value: Option<pg_sys::Datum>) -> Option<u64> {
+///
+/// # Safety
+/// `value` must be of `value_type`.
+pub unsafe fn hash_of(value_type: pg_sys::Oid, value: Option<pg_sys::Datum>) -> Option<u64> {
     let (mut is_null, mut value) = (value.is_none(), value.unwrap_or(pg_sys::Datum::null()));
     // SAFETY: within a transaction; an entry of the type cache lives as long as the process, and has the function that was asked for.
     unsafe {

@@ -94,7 +94,7 @@ pub fn convert(table: Oid, layout: &Layout) {
 fn split_chunk(table: Oid, chunk: Oid, bounds: Bounds, layout: &Layout, elsewhere: &RemoteTable) {
     let _scratch = ScratchContext::enter();
     let source = OpenRel::table(chunk, LockMode::NoLock);
-    let method = if am::is_columnar(source.rel().raw()) { "columnar" } else { "heap" };
+    let method = if am::is_columnar(source.rel()) { "columnar" } else { "heap" };
     let (name, stem) = (source.rel().name(), OpenRel::table(table, LockMode::NoLock).rel().name() + "_");
     let suffix = name.strip_prefix(&stem).unwrap_or(&name);
     let created_at = label::get(chunk, 0, label::HYPERTABLE);
@@ -158,7 +158,7 @@ fn attach(table: Oid, shard: u32, chunk: Oid, bounds: Bounds) {
         let what = format!("this node has no shard {shard} of \"{}\" that is partitioned by time", open.rel().name());
         OrochiError::WrongObject { what }.raise()
     };
-    if am::is_columnar(OpenRel::owned(chunk, LockMode::AccessExclusive).rel().raw()) {
+    if am::is_columnar(OpenRel::owned(chunk, LockMode::AccessExclusive).rel()) {
         // Full and sorted stripes, as compress_chunk() leaves them.
         compat::rewrite(chunk);
     }

@@ -8,6 +8,7 @@ use crate::pg::node::{NodeRef, Ref, c_string, child, nodes, object_names};
 use crate::pg::pg_sys::{NodeTag, ObjectType};
 use crate::pg::server::database;
 use crate::workers::EXTENSION;
+use std::ffi::CStr;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Scope {
@@ -160,11 +161,11 @@ fn changes_own_extension(statement: NodeRef) -> bool {
 /// Only the distributed database is shared.
 fn names_this_database(statement: NodeRef) -> bool {
     let names = match statement.utility() {
-        Utility::AlterDatabase(alter) => Vec::from_iter(c_string!(alter.dbname)),
-        Utility::AlterDatabaseSet(alter) => Vec::from_iter(c_string!(alter.dbname)),
-        Utility::Grant(grant) => nodes!(grant.objects).iter().filter_map(NodeRef::string_value).collect(),
-        Utility::AlterOwner(alter) => Vec::from_iter(child!(alter.object).and_then(NodeRef::string_value)),
-        Utility::Comment(comment) => Vec::from_iter(child!(comment.object).and_then(NodeRef::string_value)),
+        Utility::AlterDatabase(alter) => Vec::from_iter(c_string!(alter.dbname).map(CStr::to_owned)),
+        Utility::AlterDatabaseSet(alter) => Vec::from_iter(c_string!(alter.dbname).map(CStr::to_owned)),
+        Utility::Grant(grant) => nodes!(grant.objects).iter().filter_map(NodeRef::owned_string).collect(),
+        Utility::AlterOwner(alter) => Vec::from_iter(child!(alter.object).and_then(NodeRef::owned_string)),
+        Utility::Comment(comment) => Vec::from_iter(child!(comment.object).and_then(NodeRef::owned_string)),
         _ => Vec::new(),
     };
     database::name(database::current())

@@ -10,14 +10,16 @@ use std::ffi::CStr;
 /// Refuses to rename or copy it.
 pub fn check(statement: NodeRef) -> Result<(), OrochiError> {
     let (verb, name) = match statement.utility() {
-        Utility::Rename(rename) if rename.is_for_database() => ("rename", c_string!(rename.subname)),
+        Utility::Rename(rename) if rename.is_for_database() => {
+            ("rename", c_string!(rename.subname).map(CStr::to_owned))
+        }
         Utility::CreateDatabase(create) => {
             let mut templates = nodes!(create.options).options().filter(|option| option.name() == c"template");
-            ("copy", templates.find_map(|template| template.text()))
+            ("copy", templates.find_map(|template| template.text().map(CStr::to_owned)))
         }
         _ => return Ok(()),
     };
-    let Some(name) = name.map(CStr::to_string_lossy) else { return Ok(()) };
+    let Some(name) = name.as_deref().map(CStr::to_string_lossy) else { return Ok(()) };
     match map::of_server() {
         Ok(Some(map)) if map.database == name => Err(OrochiError::Unsupported {
             what: format!("cannot {verb} distributed database \"{name}\""),

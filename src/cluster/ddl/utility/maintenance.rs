@@ -175,7 +175,7 @@ impl Maintenance {
 
 fn vacuum(statement: Ref<pg_sys::VacuumStmt>) -> Option<Maintenance> {
     let named = |table: Ref<pg_sys::VacuumRelation>| {
-        let columns = nodes!(table.va_cols).iter().filter_map(NodeRef::string_value);
+        let columns = nodes!(table.va_cols).iter().filter_map(NodeRef::owned_string);
         let columns = columns.map(|name| quote_identifier(name.to_string_lossy()));
         let relation = field!(table.relation)?;
         let name = shared(Some(relation))?;

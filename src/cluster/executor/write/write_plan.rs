@@ -96,14 +96,14 @@ impl WritePlan {
         else {
             return Err(invalid());
         };
-        let text = |node: NodeRef| node.string_value().and_then(|text| text.to_str().ok()).unwrap_or_default();
+        let text = |node: NodeRef| node.owned_string().and_then(|text| text.into_string().ok()).unwrap_or_default();
         Ok(Self {
             strategy: [Insert, InsertRow, Router, Modify, Replicate]
                 .into_iter()
                 .find(|known| *known as i32 == strategy)
                 .ok_or_else(invalid)?,
             statement: statement.as_query().ok_or_else(invalid)?,
-            distribution: Distribution::parse(text(distribution))?,
+            distribution: Distribution::parse(&text(distribution))?,
             relation,
             is_unbatched: is_unbatched != 0,
             runs_queries: runs_queries != 0,

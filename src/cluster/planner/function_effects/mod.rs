@@ -59,7 +59,8 @@ impl Effects {
     pub fn of_setting_call(node: NodeRef) -> Option<Self> {
         let call = node.as_func()?;
         let named = || {
-            let name = call.positional_arguments().first().and_then(|name| name.constant_bytes());
+            let arguments = call.positional_arguments();
+            let name = arguments.first().and_then(NodeRef::constant_bytes);
             Settings([name.map(|name| String::from_utf8_lossy(name).to_ascii_lowercase())].into())
         };
         match call.funcid.to_u32() {

@@ -49,7 +49,7 @@ pub fn run(query: Ref<Query>, outer: Executor, row: &mut dyn FnMut(Slot)) {
         if rewrites::may_concern(snapshot) {
             pg_guard_ffi_boundary(|| rewrites::check_query(running));
         }
-        compat::visit_plan_states((*running).planstate, fetches::prepare);
+        compat::visit_plan_states((*running).planstate, |node| fetches::prepare(ExecNode::of(node)));
         let root = ExecNode::of((*running).planstate);
         root.executor().context().run(|| std::iter::from_fn(|| root.next_row()).for_each(row));
         pg_sys::standard_ExecutorFinish(running);

@@ -55,7 +55,7 @@ impl Ref<AlterTableCmd> {
     }
 
     /// The column or constraint that it names, or an empty string. Lives as long as the parse tree.
-    pub fn name<'a>(self) -> &'a CStr {
+    pub fn name(&self) -> &CStr {
         c_string!(self.name).unwrap_or_default()
     }
 }

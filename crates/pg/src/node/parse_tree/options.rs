@@ -20,12 +20,12 @@ impl NodeList {
 }
 
 impl Ref<DefElem> {
-    pub fn name<'a>(self) -> &'a CStr {
+    pub fn name(&self) -> &CStr {
         c_string!(self.defname).unwrap_or_default()
     }
 
     /// The argument, if there is one.
-    pub fn text<'a>(self) -> Option<&'a CStr> {
+    pub fn text(&self) -> Option<&CStr> {
         // SAFETY: `defGetString` checks the argument's tag, and returns a C string or raises an error.
         (!self.arg.is_null()).then(|| unsafe { CStr::from_ptr(pg_sys::defGetString(self.raw())) })
     }

@@ -82,7 +82,7 @@ impl Ref<pg_sys::GrantStmt> {
 
 impl Ref<pg_sys::ColumnDef> {
     /// Lives as long as the parse tree.
-    pub fn name<'a>(self) -> &'a CStr {
+    pub fn name(&self) -> &CStr {
         c_string!(self.colname).unwrap_or_default()
     }
 

@@ -40,7 +40,7 @@ pub fn creation_schema(name: NodeList) -> Oid {
 
 impl Ref<RangeVar> {
     /// Unqualified. Lives as long as the parse tree.
-    pub fn name<'a>(self) -> &'a CStr {
+    pub fn name(&self) -> &CStr {
         c_string!(self.relname).unwrap_or_default()
     }
 

@@ -46,7 +46,7 @@ impl<'r> RowFinder<'r> {
         let exists = match self.index {
             // SAFETY: the identity index is the primary key of the writer's table, and a B-tree. The input is a row of that table.
             Some(index) => unsafe {
-                if am::is_columnar(self.table.raw()) {
+                if am::is_columnar(self.table) {
                     btree::unique::prepare(self.table, &[TableSlot::of(writer.input().raw())]);
                 }
                 btree::completion::without(|| writer.find_by_index(index))

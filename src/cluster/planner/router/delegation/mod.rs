@@ -18,7 +18,7 @@ use crate::cluster::transaction::snapshot;
 use crate::pg::error::OrRaise;
 use crate::pg::fmgr::diversion;
 use crate::pg::fmgr::frame::Frame;
-use crate::pg::pg_sys::{self, Datum, FmgrInfo, FunctionCallInfo, NullableDatum, Oid};
+use crate::pg::pg_sys::{Datum, FmgrInfo, FunctionCallInfo, NullableDatum, Oid};
 use crate::pg::server::{discard, last_statement, owner_code};
 use crate::pg::transaction::state;
 use crate::pg::{partition, server};
@@ -96,7 +96,8 @@ fn other_node(declaration: &Declaration, frame: Frame) -> Option<NodeId> {
     // Only coordinators wait at the gate of a cutover.
     let placements = map.groups.get(&declaration.group).filter(|_| map.moves.running().is_none())?;
     let hash = match declaration.argument {
-        Some((position, kind)) => partition::hash_of(kind, Some(frame.value(position)?))?,
+        // SAFETY: the declaration took the type from the signature of the function that is being called.
+        Some((position, kind)) => unsafe { partition::hash_of(kind, Some(frame.value(position)?)) }?,
         None => 0,
     };
     placements.get(hash.checked_rem(placements.len() as u64)? as usize).copied().filter(|node| *node != map.me)
