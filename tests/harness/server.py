@@ -91,9 +91,6 @@ class Server:
         self.network = distance.DEFAULT_NETWORK
         self.site = self.network and self.network.next_site()
         self.config = _BASE_CONFIG | distance.slow_flushes(settings.FLUSH_DELAY_MS)
-        if installation.has_assertions:
-            # Autovacuum fails an assertion if a table on its work list becomes partitioned, so it runs only in tests that set this.
-            self.config["autovacuum_naptime"] = "1d"
         if preload is None:
             preload = "orochi" if settings.COLUMNAR else ""
         self.config["shared_preload_libraries"] = preload

@@ -31,6 +31,7 @@ use crate::pg::pg_sys::Oid;
 
 /// Once, in `_PG_init`.
 pub fn init() {
+    super::sys::autovacuum::register();
     parameters::register();
     schema::register();
 }

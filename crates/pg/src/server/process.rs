@@ -184,6 +184,22 @@ pub fn background_workers() -> Vec<i32> {
     (1..=count).filter_map(status).filter(is_worker).map(|status| status.st_procpid).collect()
 }
 
+/// The PIDs of the autovacuum workers that are connected to this database now.
+pub fn autovacuum_workers() -> Vec<i32> {
+    // SAFETY: no entry of the previous copy of the status array is borrowed. The new one lasts for the transaction.
+    let count = unsafe {
+        pg_sys::pgstat_clear_backend_activity_snapshot();
+        pg_sys::pgstat_fetch_stat_numbackends()
+    };
+    // SAFETY: the index is within the transaction's copy of the status array, which has `count` entries.
+    let status = |index| unsafe { workers::session_status(index).as_ref() };
+    let is_worker = |status: &&pg_sys::PgBackendStatus| {
+        status.st_backendType == pg_sys::BackendType::B_AUTOVAC_WORKER
+            && status.st_databaseid == super::database::current()
+    };
+    (1..=count).filter_map(status).filter(is_worker).map(|status| status.st_procpid).collect()
+}
+
 /// Kind of a background worker, as `pg_stat_activity` shows it to those who may see it; `None` if it is gone.
 pub fn background_worker_kind(pid: i32) -> Option<String> {
     // SAFETY: null, or a terminated string that stays until the next call.

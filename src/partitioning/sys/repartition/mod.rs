@@ -36,6 +36,7 @@ impl Strategy {
 /// Partitions a table by a column, or by [`CONSTANT_KEY`] for column 0, and discards its rows. It must be locked exclusively, unused,
 /// and have no feature that partitioned tables lack. Errors name `function`.
 pub fn partition_by(table: Oid, strategy: Strategy, column: pg_sys::AttrNumber, function: &CStr) {
+    super::autovacuum::stop_workers();
     let open = OpenRel::table(table, LockMode::NoLock);
     let indexes = open.rel().index_oids();
     // SAFETY: relations are open while their storage is dropped, which happens at commit. The entries of the relation cache learn of their new
