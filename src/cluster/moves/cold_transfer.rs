@@ -1,10 +1,10 @@
 //! Sends a relation that may have [cold](super::cold) stripes.
 
 use super::cold::layout;
-use super::message::Message;
 use super::progress;
 use super::request::Request;
 use crate::cluster::metadata::map::NodeId;
+use crate::cluster::transport::rpc::Rpc;
 use crate::columnar::am;
 use crate::columnar::mover::handover;
 use crate::columnar::store::Store;

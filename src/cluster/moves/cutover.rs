@@ -3,7 +3,6 @@
 //! [`crate::cluster::metadata::placement::cutover`] is the side of the statements that meet it.
 
 use super::locking::{Scope, quiet_wait};
-use super::message::Message;
 use super::progress::{self, Phase};
 use super::request::Request;
 use super::{now, restart, settings};
@@ -11,6 +10,7 @@ use crate::cluster::ddl::AllNodes;
 use crate::cluster::metadata::map::moves::Move;
 use crate::cluster::metadata::map::{self, ClusterMap, NodeId};
 use crate::cluster::transaction::ddl_lock;
+use crate::cluster::transport::rpc::Rpc;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;
 use crate::pg::server::worker;

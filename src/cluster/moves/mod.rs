@@ -4,7 +4,7 @@
 //! - [`supervisor`]: each node's job, which starts the [`mover`] on the source of a move. [`progress`]: what they share.
 //! - [`transfer`]: copies a shard, and replays what [`capture`] has logged. [`cold`]: chunks in the object store. [`cutover`]: the switch, with [`locking`] on each node.
 //! - The kinds of move: [`shard_move`] to another node, and [`resharding`] into new shards, with [`routing`] by hash.
-//! - [`request`]: what nodes ask of each other, as a [`message`]. [`staging`], [`replay`]: the target's side. [`catalog`]: what a shard consists of.
+//! - [`request`]: what nodes ask of each other. [`staging`], [`replay`]: the target's side. [`catalog`]: what a shard consists of.
 //! - [`unsharded`]: single-shard tables that have no shard. [`published`]: logical replication.
 
 mod audit;
@@ -16,7 +16,6 @@ mod cutover;
 mod launch;
 mod locking;
 mod measurement;
-mod message;
 mod mover;
 mod planner;
 mod progress;

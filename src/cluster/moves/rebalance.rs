@@ -1,7 +1,6 @@
 //! Measures the shards on all nodes, and turns the planner's choices into queued moves.
 
 use super::measurement::Measurement;
-use super::message::Message;
 use super::planner::{self, Shard};
 use super::request::Request;
 use super::{now, propose, settings};
@@ -9,6 +8,7 @@ use crate::cluster::membership::state::moves::Change;
 use crate::cluster::metadata::map::moves::Move;
 use crate::cluster::metadata::map::{self, ClusterMap, NodeId};
 use crate::cluster::session::backend_state::transaction_ids;
+use crate::cluster::transport::rpc::Rpc;
 use crate::pg::error::OrochiError;
 use crate::pg::server::identity::{Identity, role_name};
 use crate::pg::server::random;

@@ -3,11 +3,11 @@
 use super::capture::Change;
 use super::catalog::Definition;
 use super::locking::Scope;
-use super::message::{Message, in_parallel, invalid};
 use super::unsharded;
 use super::{cold, launch, locking, measurement, progress, replay, staging};
 use crate::cluster::ddl::here;
 use crate::cluster::metadata::map::{self, NodeId};
+use crate::cluster::transport::rpc::{Mode, Rpc, in_parallel};
 use crate::columnar::mover::handover::{self, ColdStripe};
 use crate::pg::catalog::unsharded::Rows;
 use crate::pg::error::{OrRaise, OrochiError};
@@ -104,11 +104,29 @@ impl Request {
     }
 }
 
-impl Message for Request {
+pub fn check_superuser() -> Result<(), OrochiError> {
+    if !server::is_superuser() {
+        return Err(OrochiError::Forbidden { what: "must be superuser to move shards".into() });
+    }
+    Ok(())
+}
+
+impl Rpc for Request {
     const CALL: &str = "SELECT orochi_internal.shard_move_request($1)";
 
-    fn is_autocommit(&self) -> bool {
-        matches!(self, Self::Measure | Self::StartMover { .. } | Self::Progress { .. })
+    fn mode(&self) -> Mode {
+        match self {
+            // A session that waits for a move must have no transaction on other nodes.
+            Self::Measure | Self::StartMover { .. } | Self::Progress { .. } => Mode::Autocommit,
+            _ => Mode::Writing,
+        }
+    }
+
+    fn check_privilege(request: Option<&Self>) -> Result<(), OrochiError> {
+        match request {
+            Some(Self::Progress { .. }) => Ok(()),
+            _ => check_superuser(),
+        }
     }
 
     fn execute(&self) -> Result<serde_json::Value, OrochiError> {
@@ -150,9 +168,6 @@ impl Message for Request {
 
 #[pg_extern(sql = false)]
 fn shard_move_request(request: &str) -> String {
-    let request: Request = serde_json::from_str(request).map_err(invalid).or_raise();
-    if !matches!(request, Request::Progress { .. }) && !server::is_superuser() {
-        OrochiError::Forbidden { what: "must be superuser to move shards".into() }.raise();
-    }
+    let request = Request::accept(request).or_raise();
     here(|| request.execute()).or_raise().to_string()
 }

@@ -3,13 +3,13 @@
 use super::catalog::{self, Definition};
 use super::cutover::Operation;
 use super::locking::Scope;
-use super::message::Message;
 use super::request::Request;
 use super::transfer::Transfer;
 use super::{capture, published};
 use crate::cluster::metadata::map::ClusterMap;
 use crate::cluster::metadata::map::moves::Move;
 use crate::cluster::sequences::ddl::{Sequence, placement};
+use crate::cluster::transport::rpc::Rpc;
 use crate::pg::catalog::unsharded;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server;

@@ -1,6 +1,5 @@
 //! The SQL functions for shard moves. `schema.sql` declares them.
 
-use super::message::Message;
 use super::rebalance::{self, Goal};
 use super::request::Request;
 use super::{now, propose};
@@ -12,6 +11,7 @@ use crate::cluster::metadata::map::{self, ClusterMap, NodeId};
 use crate::cluster::sequences::ddl::placement::{self, Departure};
 use crate::cluster::session::backend_state::transaction_ids;
 use crate::cluster::transport;
+use crate::cluster::transport::rpc::Rpc;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
 use crate::pg::server::{self, process};
@@ -32,9 +32,7 @@ fn current_map() -> Rc<ClusterMap> {
 }
 
 pub fn require_superuser() {
-    if !server::is_superuser() {
-        OrochiError::Forbidden { what: "must be superuser to move shards".into() }.raise();
-    }
+    super::request::check_superuser().or_raise();
 }
 
 /// A rollback would not undo a move, and the transaction's locks could keep it from finishing.

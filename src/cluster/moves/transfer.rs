@@ -1,7 +1,6 @@
 //! Copies a shard or an unsharded table to new shards, chunk by chunk, and keeps them up to date.
 
 use super::catalog::{self, Definition};
-use super::message::Message;
 use super::progress::{self, Phase};
 use super::relocation::{self, Destination};
 use super::request::Request;
@@ -10,6 +9,7 @@ use super::{capture, cold, cold_transfer, restart, staging};
 use crate::cluster::ddl::unsharded::reshape;
 use crate::cluster::metadata::map::NodeId;
 use crate::cluster::transport;
+use crate::cluster::transport::rpc::Rpc;
 use crate::partitioning::sys::attach::loaded;
 use crate::pg::catalog::{Catalog, unsharded};
 use crate::pg::error::OrochiError;

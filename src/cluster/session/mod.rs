@@ -13,7 +13,6 @@ pub mod large_objects;
 mod notifications;
 pub mod object_ids;
 pub mod redirect;
-pub mod request;
 pub mod running_trigger;
 pub mod statements;
 mod storage;
@@ -22,6 +21,7 @@ use super::metadata::map::{self, ClusterMap, NodeId, Version};
 use super::metadata::settings::Scope;
 use super::participant::{self, callback};
 use super::sequences;
+use super::transport::rpc;
 use super::transport::side;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::exhaustion;
@@ -55,14 +55,7 @@ pub fn register() {
 }
 
 fn decode<T: DeserializeOwned>(request: serde_json::Value) -> Result<T, OrochiError> {
-    serde_json::from_value(request).map_err(invalid_message)
-}
-
-fn invalid_message(error: serde_json::Error) -> OrochiError {
-    OrochiError::InvalidOption {
-        what: format!("invalid request from another node: {error}"),
-        hint: "Install the same version of Orochi on all nodes.".into(),
-    }
+    serde_json::from_value(request).map_err(rpc::invalid)
 }
 
 fn handle(request: Request) -> Result<bool, OrochiError> {

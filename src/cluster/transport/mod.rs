@@ -42,6 +42,7 @@ pub mod plans;
 pub mod pool;
 pub mod remote_settings;
 pub mod reply;
+pub mod rpc;
 pub mod shares;
 pub mod side;
 mod sql;

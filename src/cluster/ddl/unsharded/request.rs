@@ -4,6 +4,7 @@ use super::reshape;
 use crate::cluster::ddl::ddl_propagation::{AllNodes, ask, here};
 use crate::cluster::metadata::definition::Distribution;
 use crate::cluster::participant;
+use crate::cluster::transport::rpc;
 use crate::columnar::write::write_buffer;
 use crate::partitioning::sys::repartition::storage;
 use crate::pg::catalog::rows::change_class;
@@ -103,10 +104,6 @@ CREATE FUNCTION orochi_internal.single_shard_request(table_name regclass, reques
 fn single_shard_request(table_name: RegClass, request: &str) {
     server::forbid_if_read_only(c"orochi_internal.single_shard_request()");
     participant::require_coordinator("function single_shard_request").or_raise();
-    let invalid = |error| OrochiError::InvalidOption {
-        what: format!("invalid request for a single-shard table: {error}"),
-        hint: "Install the same version of Orochi on all nodes.".into(),
-    };
-    let request: Request = serde_json::from_str(request).map_err(invalid).or_raise();
+    let request: Request = rpc::decode(request).or_raise();
     request.run_here(table_name.0);
 }

@@ -6,11 +6,12 @@ use crate::cluster::metadata::definition::{self, Distribution};
 use crate::cluster::metadata::map::NodeId;
 use crate::cluster::metadata::map::moves::Resharding;
 use crate::cluster::moves::catalog::{self, Definition};
-use crate::cluster::moves::message::{Message, invalid};
 use crate::cluster::moves::request::Request;
+use crate::cluster::moves::request::check_superuser;
 use crate::cluster::moves::routing::Routing;
 use crate::cluster::moves::transfer::Transfer;
 use crate::cluster::moves::{capture, cold_transfer, published, relocation};
+use crate::cluster::transport::rpc::{Mode, Rpc};
 use crate::pg::catalog::{label, relations::sql_name};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
@@ -58,11 +59,19 @@ pub enum Step {
     },
 }
 
-impl Message for Step {
+impl Rpc for Step {
     const CALL: &str = "SELECT orochi_internal.resharding_step($1)";
 
-    fn is_autocommit(&self) -> bool {
-        matches!(self, Self::CheckDistribution { .. } | Self::CheckSplit { .. })
+    fn mode(&self) -> Mode {
+        match self {
+            // A session that waits for a move must have no transaction on other nodes.
+            Self::CheckDistribution { .. } | Self::CheckSplit { .. } => Mode::Autocommit,
+            _ => Mode::Writing,
+        }
+    }
+
+    fn check_privilege(_: Option<&Self>) -> Result<(), OrochiError> {
+        check_superuser()
     }
 
     fn execute(&self) -> Result<serde_json::Value, OrochiError> {
@@ -173,8 +182,7 @@ fn divide(table: Oid, number: u32, node: NodeId, shards: u32) -> Result<Transfer
 
 #[pg_extern(sql = false)]
 fn resharding_step(step: &str) -> String {
-    crate::cluster::moves::sql::require_superuser();
-    let step: Step = serde_json::from_str(step).map_err(invalid).or_raise();
+    let step = Step::accept(step).or_raise();
     let execute = || server::with_setting(c"jit", Some(c"off"), || here(|| step.execute()));
     server::with_system_names(|| relocation::with_exact_text(execute)).or_raise().to_string()
 }

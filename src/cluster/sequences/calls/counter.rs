@@ -2,20 +2,20 @@
 
 use super::prefetch;
 use crate::cluster::metadata::map::{self, NodeId};
+use crate::cluster::participant;
 use crate::cluster::sequences::home;
-use crate::cluster::session::request;
-use crate::cluster::transport;
+use crate::cluster::transport::rpc::{Mode, Rpc};
 use crate::pg::access::sequence::{self, Name, State};
 use crate::pg::catalog::relations;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
+use crate::pg::server::backend;
 use crate::pg::transaction::state;
 use crate::pg::{LockMode, OpenRel, server};
 use pgrx::prelude::*;
 use serde::{Deserialize, Serialize};
 use std::sync::OnceLock;
 
-const REQUEST: &str = "SELECT orochi_internal.sequence_request($1)";
 /// How often one operation follows a counter that has just moved.
 const MAX_HOPS: usize = 8;
 
@@ -91,11 +91,7 @@ fn execute(sequence: Oid, operation: Operation) -> Result<(Vec<i64>, State), Oro
             // Counters are not transactional, so the home need not take part in the commit.
             Some(node) => {
                 let name = Name::of(sequence).ok_or(OrochiError::NoSuchRelation { oid: sequence })?;
-                let argument = request::encode(&(name, operation));
-                let is_in_block = state::is_block();
-                // The lock on the counter then makes ALTER SEQUENCE wait for this transaction.
-                let link = if is_in_block { transport::to(node)? } else { transport::to_autocommit(node)? };
-                request::receive(&link.query_reading(REQUEST, &argument)?)?
+                Request(name, operation).ask(node)?
             }
         };
         node = match reply {
@@ -143,12 +139,39 @@ fn draw_here(oid: Oid, count: usize) -> Vec<i64> {
     drawn
 }
 
+/// Since cluster version 2.
+#[derive(Serialize, Deserialize)]
+struct Request(Name, Operation);
+
+impl Rpc for Request {
+    const CALL: &str = "SELECT orochi_internal.sequence_request($1)";
+
+    fn mode(&self) -> Mode {
+        // In a block, the lock on the counter makes ALTER SEQUENCE wait for this transaction.
+        if state::is_block() { Mode::Reading } else { Mode::Autocommit }
+    }
+
+    /// The coordinator has checked the user's privileges. The call must be the top-level statement, because other internal ones run user code.
+    fn check_privilege(_: Option<&Self>) -> Result<(), OrochiError> {
+        let is_top_level =
+            backend::with_client_statement(|text| text.to_bytes() == Self::CALL.as_bytes()) == Some(true);
+        if !participant::is_internal() || !is_top_level {
+            return Err(OrochiError::Forbidden { what: "this function is reserved for requests between nodes".into() });
+        }
+        Ok(())
+    }
+
+    fn execute(&self) -> Result<serde_json::Value, OrochiError> {
+        let Self(name, operation) = self;
+        let reply = name.find().map_or(Reply::Missing, |sequence| execute_here(sequence, *operation));
+        if matches!(operation, Operation::Draw { .. } | Operation::Set { .. }) {
+            MAKE_DURABLE.get().inspect(|flush| flush());
+        }
+        Ok(serde_json::json!(reply))
+    }
+}
+
 #[pg_extern(sql = false)]
 fn sequence_request(request: &str) -> String {
-    let (name, operation): (Name, Operation) = request::accept(REQUEST, request).or_raise();
-    let reply = name.find().map_or(Reply::Missing, |sequence| execute_here(sequence, operation));
-    if matches!(operation, Operation::Draw { .. } | Operation::Set { .. }) {
-        MAKE_DURABLE.get().inspect(|flush| flush());
-    }
-    serde_json::to_string(&reply).unwrap_or_default()
+    Request::accept(request).and_then(|request| request.execute()).or_raise().to_string()
 }

@@ -9,8 +9,7 @@ pub mod statements;
 
 use crate::cluster::metadata::map::{ClusterMap, NodeId};
 use crate::cluster::metadata::settings;
-use crate::cluster::session::request;
-use crate::cluster::transport;
+use crate::cluster::transport::{self, rpc};
 use crate::pg::catalog::large_object::{self, Visibility};
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::Oid;
@@ -29,10 +28,10 @@ pub fn cluster() -> Option<Rc<ClusterMap>> {
 fn other_holders(map: &ClusterMap, object: Oid, visibility: Visibility) -> Result<Vec<NodeId>, OrochiError> {
     let (is_reading, is_creating) = (visibility == Visibility::Snapshot, visibility == Visibility::Uncommitted);
     let query = format!("SELECT orochi_internal.has_large_object($1, {is_reading}, {is_creating})::text");
-    let ask = |node| Ok((node, transport::to(node)?.query_reading(&query, &request::encode(&object.to_u32()))?));
+    let ask = |node| Ok((node, transport::to(node)?.query_reading(&query, &[rpc::encode(&object.to_u32())?])?));
     let mut holders = Vec::new();
     for (node, reply) in map.others().map(|node| ask(node.id)).collect::<Result<Vec<_>, OrochiError>>()? {
-        holders.extend(request::receive::<bool>(&reply)?.then_some(node));
+        holders.extend(rpc::receive::<bool>(&reply)?.then_some(node));
     }
     Ok(holders)
 }
