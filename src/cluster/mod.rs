@@ -3,29 +3,22 @@
 //! A distributed table is hash-partitioned. A shard is a partition, attached only on the node that holds it. Every node
 //! has the parent table, so the same SQL addresses the local shards of any node.
 //!
-//! - [`map`]: nodes and shard placements. [`definition`]: distribution metadata of tables.
-//! - [`part`]: aliases that restrict a table reference to the local shards.
-//! - [`shippable`]: which expressions can be pushed down. [`deparse`]: their SQL. [`shard_pruning`]: which nodes
-//!   receive it.
-//! - [`function_effects`]: the tables and settings that user functions may use.
-//! - [`parameters`], [`codec`]: serialization of values.
-//! - [`router`]: statements and calls for one node.
-//! - [`read`]: the distributed planner and executor. [`write`]: distributed DML.
-//! - [`colocation`]: proves that a node has the rows for a query. [`exchange`]: broadcasts and repartitions rows for joins.
-//! - [`tables`]: table distribution and DDL propagation.
-//! - [`placement`]: checks that a statement sees all of the shards that it should.
-//! - [`moves`]: online shard moves and the rebalancer.
-//! - [`connection`]: connections to other nodes. [`transaction`]: two-phase commit. [`snapshot`]: consistent reads
-//!   across nodes.
-//! - [`session`]: redirected built-in functions, advisory locks and notifications.
-//! - [`sequence_home`]: the node with a sequence's counter. [`sequence_values`]: `currval` and `lastval`.
-//! - [`raft`]: consensus on the map, and membership changes. [`fence`]: stops a superseded primary.
-//! - [`statistics`]: planner statistics of unsharded tables.
-//! - [`stream`]: the rows that each node publishes.
-//! - [`removal`]: stops writes on a removed node.
-//! - [`deadlock`], [`waits`]: distributed deadlock detection.
-//! - [`hosted`]: access to the jobs and pipelines of other nodes.
-//! - [`health`]: extends `orochi.health()` to all servers.
+//! | Folder | Subject |
+//! |---|---|
+//! | [`metadata`] | Which nodes, tables and shards exist, and where; settings |
+//! | [`planner`] | Which nodes run which part of a statement, and the SQL that they get |
+//! | [`executor`] | The plan nodes that read and write other nodes |
+//! | [`ddl`] | Distributing tables, DDL propagation, dumps, publications |
+//! | [`sequences`] | Sequences that all nodes use |
+//! | [`session`] | Advisory locks, notifications and other state that PostgreSQL scopes to one server |
+//! | [`transaction`] | Two-phase commit, snapshots, deadlock detection |
+//! | [`transport`] | The coordinator's connections to other nodes |
+//! | [`participant`] | The backend at the far end of such a connection |
+//! | [`moves`] | Shard moves, splits and the rebalancer |
+//! | [`membership`] | Raft; adding, removing and readmitting nodes |
+//! | [`failover`] | Standbys, promotion and fencing |
+//! | [`health`] | `orochi.health()` across all servers |
+//! | [`sys`] | The parts that work on PostgreSQL's structures |
 
 use executor::write;
 use failover::fence;

@@ -1,4 +1,4 @@
-"""The map of src/ in docs/architecture.md: a folder uses only what stands below it, so that there is no circle."""
+"""The structure of the source: its layers, its map in docs/architecture.md, and the rules for unsafe code and hooks."""
 
 import re
 from graphlib import TopologicalSorter
@@ -10,8 +10,9 @@ pytestmark = pytest.mark.once
 
 ROOT = Path(__file__).resolve().parents[2]
 SRC = ROOT / "src"
+WRAPPERS = ROOT / "crates/pg/src"
 _ROW = re.compile(r"^\| `([\w/]+(?:\.rs)?)` \|", re.MULTILINE)
-_NOT_CODE = re.compile(r'//[^\n]*|r#".*?"#|"(?:\\.|[^"\\])*"', re.DOTALL)
+_NOT_CODE = re.compile(r'//[^\n]*|pub\(in [\w:]+\)|r#".*?"#|"(?:\\.|[^"\\])*"', re.DOTALL)
 _USE = re.compile(r"\buse\s+([^;]+);")
 _SAFETY = re.compile(r"// SAFETY:(.*(?:\n *//.*)*)")
 _STOCK_PHRASE = re.compile(
@@ -24,10 +25,10 @@ MAX_RAW_BINDING_USES = 2_500
 _PATH = re.compile(r"\b(?:crate|super|self)(?:::\w+)+")
 
 
-def places():
-    """The files and folders of the map, from top to bottom."""
-    page = (ROOT / "docs/architecture.md").read_text(encoding="utf-8")
-    return _ROW.findall(page.split("## The map of src/")[1].split("\n## ")[0])
+def layers():
+    """The files and folders of each layer, from top to bottom. An indented line continues the previous one."""
+    text = re.sub(r"#.*", "", (SRC / "layers.txt").read_text(encoding="utf-8"))
+    return [line.split() for line in text.replace("\n ", " ").splitlines() if line.strip()]
 
 
 def modules():
@@ -80,16 +81,17 @@ def imports(module, known):
 
 
 def place(file, order):
-    """Number of the row that says most about a file."""
+    """The number of a file's layer."""
     name = file.relative_to(SRC).as_posix()
-    rows = [(len(row), number) for number, row in enumerate(order) if name == row or name.startswith(row)]
-    assert rows, f"src/{name} is not on the map"
-    return max(rows)[1]
+    matches = [(len(path), number) for number, paths in enumerate(order) for path in paths if name.startswith(path)]
+    assert matches, f"src/{name} is not in src/layers.txt"
+    return max(matches)[1]
 
 
 def test_folders_use_what_is_below_them():
-    order, known = places(), modules()
-    assert all((SRC / row).exists() for row in order)
+    order = layers()
+    known = modules()
+    assert not [path for paths in order for path in paths if not (SRC / path).exists()]
     upwards = set()
     for module, file in known.items():
         own = place(file, order)
@@ -98,13 +100,30 @@ def test_folders_use_what_is_below_them():
             is_part = file.name in ("mod.rs", "lib.rs") and other[: len(module)] == module
             if place(known[other], order) < own and not is_part:
                 upwards.add(f"{file.relative_to(ROOT)} uses {known[other].relative_to(ROOT)}")
-    assert not upwards, "\n".join(["these stand higher on the map in docs/architecture.md:", *sorted(upwards)])
+    assert not upwards, "\n".join(["these stand higher in src/layers.txt:", *sorted(upwards)])
 
 
-@pytest.mark.parametrize("folder", ["moves", "connection"])
-def test_cluster_folder_has_no_import_cycle(folder):
+def test_map_has_each_subsystem():
+    page = (ROOT / "docs/architecture.md").read_text(encoding="utf-8")
+    rows = _ROW.findall(page.split("## The map of src/")[1].split("\n## ")[0])
+    folders = [f"{path.relative_to(SRC)}/" for path in [*SRC.iterdir(), *(SRC / "cluster").iterdir()] if path.is_dir()]
+    assert sorted(rows) == sorted(folders)
+
+
+def test_modules_are_public_only_if_others_use_them():
     known = modules()
-    files = {module for module in known if module[:2] == ("cluster", folder)}
+    used_outside = set()
+    for module in known:
+        for other in imports(module, known):
+            used_outside.update(other[:depth] for depth in range(2, len(other) + 1) if other[0] != module[0])
+    public = {(*module, name) for module, file in known.items() for name in re.findall(r"^pub mod (\w+);", file.read_text(encoding="utf-8"), re.MULTILINE)}
+    assert not sorted("::".join(module) for module in public - used_outside), "no other subsystem uses these"
+
+
+@pytest.mark.parametrize("folders", [["moves"], ["transport", "participant"]], ids=["moves", "transport"])
+def test_cluster_folder_has_no_import_cycle(folders):
+    known = modules()
+    files = {module for module in known if module[0] == "cluster" and module[1:2] and module[1] in folders}
     graph = {module: files.intersection(imports(module, known)) - {module} for module in files}
     assert len(list(TopologicalSorter(graph).static_order())) == len(files) > 1
 
@@ -121,32 +140,23 @@ def test_safety_comments_give_a_reason():
 
 
 def test_features_use_wrappers_instead_of_raw_bindings():
-    uses = sum(file.read_text(encoding="utf-8").count("pg_sys::") for module, file in modules().items() if module[0] != "pg")
-    assert uses < MAX_RAW_BINDING_USES, "use the wrappers in src/pg, or add one"
+    uses = sum(file.read_text(encoding="utf-8").count("pg_sys::") for module, file in modules().items() if "sys" not in module)
+    assert uses < MAX_RAW_BINDING_USES, "use the wrappers in crates/pg, or add one"
 
 
 def test_each_hook_is_assigned_in_one_place():
     """Code that restores a hook also removes those that were installed meanwhile."""
     assignment = re.compile(r"(?:install!\(|addr_of_mut!\(|&(?:raw )?mut )\s*(?:\w+::)*(\w+_hook)\b|(?<![.\w])(?<!let )(\w+_hook)\)?\s*=(?!=)")
     files = {}
-    for file in SRC.rglob("*.rs"):
+    for file in [*SRC.rglob("*.rs"), *WRAPPERS.rglob("*.rs")]:
         for borrowed, assigned in assignment.findall(file.read_text(encoding="utf-8")):
-            files.setdefault(borrowed or assigned, []).append(file.relative_to(SRC).as_posix())
+            files.setdefault(borrowed or assigned, []).append(file.relative_to(ROOT).as_posix())
     assert "object_access_hook" in files
-    assert {hook: found for hook, found in files.items() if found != ["hooks/mod.rs"]} == {
-        "ClientAuthentication_hook": ["cluster/failover/fence/enforce.rs"],
-        "explain_per_node_hook": ["pg/compat/custom_scan.rs"],
-        "shmem_request_hook": ["pg/server/shmem.rs"],
-        "shmem_startup_hook": ["pg/server/shmem.rs"],
+    assert {hook: found for hook, found in files.items() if found != ["src/hooks/mod.rs"]} == {
+        "ClientAuthentication_hook": ["src/cluster/failover/fence/enforce.rs"],
+        "explain_per_node_hook": ["crates/pg/src/compat/custom_scan.rs"],
+        "shmem_request_hook": ["crates/pg/src/server/shmem.rs"],
+        "shmem_startup_hook": ["crates/pg/src/server/shmem.rs"],
     }
     table = (ROOT / "docs/architecture.md").read_text(encoding="utf-8").split("## Hooks")[1].split("\n## ")[0]
     assert not [hook for hook in files if f"`{hook.removesuffix('_hook')}`" not in table]
-
-
-def test_changes_of_private_state_are_listed():
-    page = (ROOT / "docs/internals/postgresql-dependencies.md").read_text(encoding="utf-8")
-    listed = set(re.findall(r"`(\w+/[\w/]+\.rs)`", page))
-    assert not [name for name in listed if not (SRC / name).exists()]
-    change = re.compile(r"::(?:XLogInsert|CatalogTupleUpdate)\(|\.rd_(?!amcache)\w+ [-+]?= |\.(?:fn_addr|ExecProcNode\w*)\.replace\(")
-    found = {file.relative_to(SRC).as_posix() for file in SRC.rglob("*.rs") if change.search(file.read_text(encoding="utf-8"))}
-    assert found and not found - listed

@@ -1,7 +1,33 @@
-//! Wrappers for PostgreSQL internals, grouped by PostgreSQL's subsystems.
+//! Wrappers of PostgreSQL's C API, grouped by PostgreSQL's subsystems. The extension imports them as `crate::pg`.
 //!
-//! Everything here is thin: a function wraps one PostgreSQL facility, states what it needs, and hands back a
-//! guard or a plain value. Version conditions live in [`compat`] alone.
+//! A function wraps one facility, states what it needs, and returns a guard or a plain value. Code that serves one feature belongs in the
+//! `sys` module of its subsystem. Items are `pub` only if the extension uses them.
+//!
+//! | Module | Wraps |
+//! |---|---|
+//! | [`access`] | Relations, heap tuples, pages, low-level B-tree access |
+//! | [`catalog`] | Catalog lookups and updates, privileges, security labels, statistics |
+//! | [`commands`] | REINDEX, TRUNCATE, triggers, progress reporting |
+//! | [`compat`] | Differences between major versions. `until16.rs` and `since17.rs` export the same names, as do `until17.rs` and `since18.rs` |
+//! | [`copy`] | COPY: input as lines or datums, multi-row inserts, the client protocol |
+//! | [`error`] | Typed errors and error reporting |
+//! | [`executor`] | Slots, plan states, expression evaluation |
+//! | [`ffi`] | C functions. Import [`pg_sys`], not pgrx's: it does not inline the error guard of common functions, which shortens builds |
+//! | [`fmgr`] | Function call frames, aggregate states, diverted calls |
+//! | [`index`] | Index builds, pages, options, VACUUM |
+//! | [`logical`] | Publications and subscriptions |
+//! | [`memory`] | Memory contexts, the out-of-memory reserve, stack depth |
+//! | [`node`] | Query and plan trees; expressions that cannot raise an error |
+//! | [`parallel`] | Parallel contexts, dynamic shared memory, barriers |
+//! | [`partition`] | Partition bounds, tuple routing, partition DDL |
+//! | [`server`] | Shared memory, LWLocks, background workers, signals, settings, running a table's functions as its owner |
+//! | [`session_state`] | State that a session keeps between calls, and what an abort does to it |
+//! | [`sort`] | Sorting with PostgreSQL's comparators |
+//! | [`spi`] | Internal SQL statements |
+//! | [`statement`] | Triggers, result relations and subqueries outside a plan |
+//! | [`storage`] | Buffer manager, lock manager, temporary files |
+//! | [`transaction`] | Snapshots, subtransactions, visibility horizons, commit |
+//! | [`types`] | Varlenas, jsonb, dates, time zones, text and binary representations |
 
 pub mod access;
 pub mod catalog;

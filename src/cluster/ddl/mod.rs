@@ -1,10 +1,10 @@
 //! Distributed and reference tables: creation and DDL propagation.
 //!
 //! - [`key`]: the distribution column. [`group`]: co-location groups. [`value`]: the shard of a value.
-//! - [`conversion`]: from local to distributed and back, with [`relocation`] of the rows. [`partitions`], [`unsharded`]: other layouts.
-//! - [`ddl`]: utility statements, which [`ddl_propagation`] runs on all nodes. [`call_propagation`]: the same for function calls.
+//! - [`conversion`]: from local to distributed and back. [`partitions`], [`unsharded`]: other layouts.
+//! - [`utility`]: utility statements, which [`ddl_propagation`] runs on all nodes. [`call_propagation`]: the same for function calls.
 //! - [`recreate`]: deparses objects. [`schema_sync`]: copies them to a joining node.
-//! - [`sequences`], [`replication`], [`dump`], [`shard_hiding`]: make the nodes look like one server to these features.
+//! - [`replication`], [`dump`], [`shard_hiding`]: make the nodes look like one server to these features.
 //! - [`sql`], [`status`], [`health`]: SQL functions and the health check.
 
 pub mod call_propagation;

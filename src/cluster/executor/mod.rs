@@ -1,4 +1,9 @@
-//! TODO
+//! Executes statements on distributed tables.
+//!
+//! - [`read`]: DistributedScan and row locks. A [`remote_query`] is all that it knows of the planner.
+//! - [`write`]: DML and COPY.
+//! - [`exchange`]: broadcasts and repartitions rows for joins and aggregates.
+//! - [`newest_chunks`]: limits a query for the newest rows to few chunks. [`row_location`]: where a result row is stored.
 
 pub mod exchange;
 pub mod newest_chunks;

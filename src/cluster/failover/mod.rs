@@ -1,7 +1,7 @@
 //! Standbys, failover and switchover.
 //!
 //! The [`controller`] decides in the Raft thread, and the [`executor`] acts on PostgreSQL in the worker's main thread.
-//! [`commands`], [`maintenance`] and [`status`] are the SQL interface.
+//! [`commands`], [`maintenance`] and [`status`] are the SQL interface. The [`fence`] stops a superseded primary.
 
 mod archive;
 mod commands;

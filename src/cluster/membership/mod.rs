@@ -1,10 +1,11 @@
-//! The PostgreSQL side of Raft. The consensus itself is in [`orochi_raft`].
+//! Membership of the cluster: the PostgreSQL side of Raft. The consensus itself is in [`orochi_raft`].
 //!
 //! - [`worker`]: a member's process. [`directory`]: its files. [`link`]: its connections.
-//! - [`client`]: requests from backends. [`membership`], [`groups`]: their operations. [`view`], [`sql`], [`health`]:
+//! - [`client`]: requests from backends. [`changes`], [`groups`]: their operations. [`view`], [`sql`], [`health`]:
 //!   status reporting.
-//! - [`failover`]: standbys. [`resume`]: how restored, copied and upgraded servers rejoin.
-//! - [`upgrade`]: compatibility between releases. [`configuration`]: cluster-wide settings.
+//! - [`resume`]: how restored, copied and upgraded servers rejoin.
+//! - [`upgrade`]: compatibility between releases. [`audit`]: the events of all members.
+//! - [`configuration`]: cluster-wide settings.
 
 mod audit;
 pub mod changes;

@@ -6,6 +6,7 @@
 //! - The kinds of move: [`shard_move`] to another node, and [`resharding`] into new shards, with [`routing`] by hash.
 //! - [`request`]: what nodes ask of each other. [`staging`], [`replay`]: the target's side. [`catalog`]: what a shard consists of.
 //! - [`unsharded`]: single-shard tables that have no shard. [`published`]: logical replication.
+//! - [`relocation`]: sends rows to their nodes when a table's distribution changes.
 
 mod audit;
 pub mod capture;

@@ -3,7 +3,9 @@
 //! It becomes a participant by answering a challenge, and then runs each statement in the session that the coordinator describes.
 //! That state is in [`backend`].
 //!
-//! [`handshake`]: cluster, node and epoch. [`guards`]: what only a coordinator may do. [`reuse`]: serving another session.
+//! - [`protocol`]: the messages. [`handshake`]: cluster, node and epoch. [`guards`]: what only a coordinator may do.
+//! - [`relay`]: nested statements, which pass through the coordinator. [`callback`]: other requests to it.
+//! - [`reuse`]: serving another session.
 
 pub mod backend;
 pub mod callback;

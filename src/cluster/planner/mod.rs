@@ -1,9 +1,19 @@
-//! Reading distributed tables. docs/guides/distributed-planner.md shows the plans.
+//! Plans statements on distributed tables. docs/guides/distributed-planner.md shows the plans. This file has the hooks for queries.
 //!
-//! - [`query_pushdown`] runs before PostgreSQL's planner, and replaces queries that nodes can execute whole.
-//! - [`planner`] adds paths for scans, joins and aggregations to PostgreSQL's planner. It handles every query.
-//! - Both produce a [`remote_query`], which is all that the [`executor`] knows of them.
-//! - [`newest_chunks`] limits a query for the newest rows to few chunks.
+//! A statement takes the first of these ways that applies:
+//!
+//! 1. The [`router`] recognizes statements and calls for one node.
+//! 2. [`write`] chooses a strategy for INSERT, UPDATE, DELETE and MERGE.
+//! 3. [`query_pushdown`] runs before PostgreSQL's planner, and replaces queries that nodes can execute whole.
+//! 4. [`read`] adds paths for scans, joins and aggregations to PostgreSQL's planner. It handles every query.
+//!
+//! They share these analyses:
+//!
+//! - [`colocation`]: proves that a node has all rows for its share of a statement.
+//! - [`shippable`]: which expressions can be pushed down, and which are sent as parameters. [`deparse`]: their SQL.
+//! - [`function_effects`]: the tables and settings that user functions may use.
+//! - [`changing_keys`]: values that must not prune shards, because the statement changes them.
+//! - [`statistics`]: copies the statistics of unsharded tables from their nodes.
 
 pub mod changing_keys;
 pub mod colocation;

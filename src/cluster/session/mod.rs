@@ -1,7 +1,8 @@
 //! Makes features that PostgreSQL scopes to one server work across the cluster.
 //!
 //! - [`redirect`]: replaces calls of the built-in functions concerned.
-//! - [`sequences`]: sequence functions. [`large_objects`]: large objects. [`request`]: their messages.
+//! - [`large_objects`]: large objects.
+//! - [`hosted`]: the jobs and pipelines of other nodes.
 //! - [`backend_state`]: functions that describe the client or its transaction. [`object_ids`]: OIDs that become numbers. [`running_trigger`]: context for both.
 //! - [`storage`]: size and index maintenance functions.
 //! - [`advisory`]: advisory locks. [`notifications`]: LISTEN and NOTIFY. [`statements`]: their utility statements.

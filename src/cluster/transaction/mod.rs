@@ -12,6 +12,9 @@
 //! - [`durability`]: commits and standbys. [`supervisor`]: recovery after a failover. [`settle`]: transactions of a
 //!   lost node. [`stamps`]: commit timestamps.
 //! - [`restore_point`]: consistent physical backups. [`ddl_lock`]: one schema change at a time.
+//! - [`snapshot`]: consistent reads across nodes, by the [`commit_order`]. [`serializable`]: certification at commit.
+//! - [`events`]: savepoints. [`constraints`]: SET CONSTRAINTS. [`unseen`]: writes that a backend of the transaction cannot see.
+//! - [`deadlock`], [`waits`]: distributed deadlock detection.
 
 pub mod commit_order;
 pub mod constraints;

@@ -1,17 +1,17 @@
 //! Connections to other nodes. A session has at most one to each node, for all its roles, in a transaction that mirrors its own.
 //!
 //! A module imports only from its own layer and those below, without cycles. Links call upward through [`link::SessionEvents`] alone.
+//! The messages, and the other end, are in [`super::participant`]. [`super::transaction`] ends remote transactions.
 //!
 //! | Layer | Modules |
 //! |---|---|
-//! | Entry points | [`participant`]: control messages. [`events`]: savepoints. [`dispatch`]: calls from links. `cluster::transaction` ends transactions |
-//! | Requests of participants | [`relay`]: nested statements. [`notices`]. [`callback`]. [`remote_settings`]: SET |
-//! | Statements | [`node_query`]: internal ones. [`constraints`]: SET CONSTRAINTS. [`serializable`]: certification at commit |
+//! | Calls from links | [`dispatch`], [`notices`], [`remote_settings`]: SET |
+//! | Statements | [`rpc`]: typed requests. [`node_query`]: internal statements. [`sql`]: `run_on_nodes` |
 //! | The session's links | [`acquire`], [`pool`]. [`budget`]: the queue for connections. [`handover`]: passing them on. [`side`]: outside the transaction. [`standby_link`]: to standbys |
 //! | Operations on a link | [`login`], [`failover`], [`pipeline`], [`planned`], [`copy`], [`control`], [`cancellation`], [`autocommit`], [`reply`], [`wait`] |
 //! | A [`link`] and its state | [`clock`], [`context`], [`client`], [`nesting`], [`plans`], [`statement`], [`conversation`] |
-//! | Shared state | [`backend`]: this participant. [`shares`], [`capacity`], [`turn`]: connection limits |
-//! | Basics | [`protocol`]: messages. [`forwarded_settings`]. [`credentials`]: the cluster secret and role. [`standby`]: waits for replication |
+//! | Connection limits | [`shares`], [`capacity`], [`turn`] |
+//! | Basics | [`codec`], [`parameters`]: values as text. [`forwarded_settings`]. [`credentials`]: the cluster secret and role. [`standby`]: waits for replication |
 
 pub mod acquire;
 pub mod autocommit;

@@ -1,7 +1,6 @@
 //! Logical replication (docs/internals/replication.md).
 //!
-//! - [`record`]: Orochi's WAL records, whose rows are [`image`]s. [`decode`] turns them into changes, which pass the [`filter`].
-//! - [`publication`], [`subscription`]: their catalogs. [`listing`]: what `pg_publication_tables` shows.
+//! [`publication`] and [`subscription`] read their catalogs.
 
 pub mod publication;
 pub mod subscription;

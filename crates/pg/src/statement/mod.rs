@@ -1,8 +1,6 @@
 //! Executes statements and their parts.
 //!
-//! - [`analysis`]: name resolution. [`privileges`]: privileges and row security. [`prepared`]: the plan cache.
-//! - [`supplied_columns`]: what constraint violations may show. [`text_query`]: execution with text results.
-//! - [`rules`]: keeps rules from being applied twice.
+//! - [`supplied_columns`]: what constraint violations may show.
 //! - [`triggers`], [`trigger_call`], [`transition_tables`], [`result_relation`]: triggers.
 //! - [`query_desc`]: a starting query. [`subquery`], [`standalone`]: execution outside a plan. [`cursor`]: WHERE CURRENT OF.
 

@@ -1,6 +1,6 @@
 //! INSERT, UPDATE, DELETE, MERGE and COPY on distributed and reference tables.
 //!
-//! [`plan`] replaces ModifyTable with a ClusterWrite node, described by a [`write_plan`]. [`execute`] runs it: each node concerned, the
+//! The planner replaces ModifyTable with a ClusterWrite node, described by a [`write_plan`]. [`execute`] runs it: each node concerned, the
 //! coordinator included, executes [`fragment`]s, which are statements for its own shards. A [`scope`] makes several fragments behave as
 //! one statement, and [`participant`] is its counterpart on the receiving node. Changes to [`reference`] tables are computed on the
 //! coordinator and replicated as rows.
